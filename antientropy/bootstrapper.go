@@ -19,41 +19,40 @@ import (
 	"starling/store/replica"
 )
 
-// Bootstrapper fills the partitions that this node is to own. Make it with
-// [NewBootstrapper] and keep [Bootstrapper.Run] running.
+// A Bootstrapper copies the partitions that this node is about to own from their current owners.
+// Create it with [NewBootstrapper] and keep [Bootstrapper.Run] running.
 type Bootstrapper struct {
 	opts    BootstrapperOptions
 	kick    chan struct{}
-	metrics *fillMetrics
-	pace    *throttle.Limiter
-	fill    fill
-	// settledAt is when bits were set last; it belongs to the settling side of
-	// a round.
-	settledAt time.Time
+	metrics *bootstrapMetrics
+	limiter *throttle.Limiter
+	tracker bootstrapTracker
+	// markedAt is when in-sync bits were last published. It is guarded by round.publishMu.
+	markedAt time.Time
 }
 
-// NewBootstrapper checks the options and registers the metrics.
+// NewBootstrapper validates the options, registers the metrics and returns a Bootstrapper.
 func NewBootstrapper(o BootstrapperOptions) (*Bootstrapper, error) {
-	o, err := o.complete()
+	o, err := o.withDefaults()
 	if err != nil {
 		return nil, err
 	}
-	f := &Bootstrapper{opts: o, kick: make(chan struct{}, 1), pace: throttle.NewLimiter(throttle.Repair, o.Pace.Rate, o.Pressure)}
-	if f.metrics, err = newFillMetrics(f); err != nil {
-		return nil, fmt.Errorf("antientropy: metrics: %w", err)
+	f := &Bootstrapper{opts: o, kick: make(chan struct{}, 1), limiter: throttle.NewLimiter(throttle.Repair, o.RateLimit.Rate, o.Pressure)}
+	if f.metrics, err = newBootstrapMetrics(f); err != nil {
+		return nil, fmt.Errorf("register bootstrap metrics: %w", err)
 	}
 	return f, nil
 }
 
-// Kick starts a round; call it after every change of the view.
+// Kick starts a round without blocking. Call it after every change of the ring view.
 func (f *Bootstrapper) Kick() {
 	select {
 	case f.kick <- struct{}{}:
-	default: // one is waiting already
+	default: // A round is already scheduled.
 	}
 }
 
-// Run fills until ctx ends.
+// Run bootstraps pending partitions until ctx is done.
 func (f *Bootstrapper) Run(ctx context.Context) error {
 	retry := time.NewTimer(0)
 	defer retry.Stop()
@@ -66,10 +65,10 @@ func (f *Bootstrapper) Run(ctx context.Context) error {
 		}
 		more, err := f.round(ctx)
 		if err != nil && ctx.Err() == nil {
-			f.opts.Logger.Debug("antientropy: filling", "pending", len(f.pending()), "err", err)
+			f.opts.Logger.Debug("bootstrap round failed", "pending", len(f.pending()), "err", err)
 		}
 		switch {
-		case more && !f.pace.Paused():
+		case more && !f.limiter.Paused():
 			retry.Reset(0)
 		case len(f.pending()) > 0 || len(f.outgoing()) > 0:
 			retry.Reset(f.opts.RetryInterval)
@@ -93,15 +92,15 @@ func (f *Bootstrapper) outgoing() []int {
 	return v.Outgoing(f.opts.Replica.Self())
 }
 
-// round does one pass of the protocol in the package comment. more: its time
-// was over before its work was.
+// round runs the bootstrap protocol once; see the package comment. more is true if the round ran
+// out of time before it finished its work.
 func (f *Bootstrapper) round(ctx context.Context) (more bool, err error) {
 	v := f.opts.Replica.View()
 	if v == nil {
 		return false, nil
 	}
 	if !isAnnounced(v, f.opts.Replica.Self()) {
-		if err := f.opts.Membership.AnnounceFilling(); err != nil {
+		if err := f.opts.Membership.AnnounceBootstrap(); err != nil {
 			return false, err
 		}
 		v = f.opts.Replica.View()
@@ -113,48 +112,47 @@ func (f *Bootstrapper) round(ctx context.Context) (more bool, err error) {
 		return more, err
 	}
 	if len(f.pending()) == 0 {
-		f.fill.over()
-		if f.opts.OnSettled != nil {
-			f.opts.OnSettled()
+		f.tracker.reset()
+		if f.opts.OnInSync != nil {
+			f.opts.OnInSync()
 		}
 	}
 	return more, nil
 }
 
-// isAnnounced reports whether a node has announced exactly the partitions that it has to fill.
+// isAnnounced reports whether a node has announced exactly the partitions that it must bootstrap.
 func isAnnounced(v *ring.View, self ring.NodeID) bool {
 	toFill := v.PartitionsToBootstrap(self)
 	return len(toFill) == len(v.PendingFor(self)) && !slices.ContainsFunc(toFill, func(p int) bool { return !v.IsBootstrapping(self, p) })
 }
 
-// releaseBatch is how many partitions are released at once: not all, since a
-// change of the view in between would have all of it done again.
+// releaseBatch is the number of partitions that are released together. Batching limits the work
+// that must be repeated if the view changes during a release.
 const releaseBatch = 128
 
-// release gives up this node's votes in the partitions that it is outgoing
-// from and need not vote in any more: every owner confirms that it is one, under
-// the same stamp. Without that, nodes that go by different maps could all give
-// up their votes to each other, and leave the partition without an owner. Where
-// there are fewer owners than N, quorums become smaller with each that goes, and
-// the owners are given first what they lack.
+// release clears this node's in-sync bit for each outgoing partition whose owners all confirm their
+// ownership under the same placement hash. Without that confirmation, nodes with different cluster
+// maps could each release a partition to the others and leave it without an owner.
+//
+// If a partition has fewer than N owners, each release shrinks its quorums, so the owners first
+// receive any data that they lack.
 func (f *Bootstrapper) release(ctx context.Context, v *ring.View) error {
-	claims := f.released(ctx, v)
+	claims := f.releasable(ctx, v)
 	for len(claims) > 0 {
 		n := min(len(claims), releaseBatch)
 		batch := f.handOver(ctx, v, claims[:n])
 		if claims = claims[n:]; len(batch) == 0 {
 			continue
 		}
-		if _, err := f.opts.Membership.SetSettled(batch, false); err != nil {
+		if _, err := f.opts.Membership.SetInSync(batch, false); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-// released are the partitions that every owner confirms this node to be
-// outgoing in.
-func (f *Bootstrapper) released(ctx context.Context, v *ring.View) []ring.PartitionVersion {
+// releasable returns the partitions in which every owner confirms that this node is outgoing.
+func (f *Bootstrapper) releasable(ctx context.Context, v *ring.View) []ring.PartitionVersion {
 	outgoing := v.Outgoing(f.opts.Replica.Self())
 	if len(outgoing) == 0 {
 		return nil
@@ -164,17 +162,17 @@ func (f *Bootstrapper) released(ctx context.Context, v *ring.View) []ring.Partit
 		p.add(v.Placement(part))
 	}
 	if err := f.confirm(ctx, p); err != nil {
-		f.opts.Logger.Debug("antientropy: confirming new owners", "err", err)
+		f.opts.Logger.Debug("failed to confirm new owners", "err", err)
 	}
 	return p.unanimous()
 }
 
-// releaseStreams is how many partitions are handed over at once before they are
-// released: as many as a [Reclaimer] compares.
+// releaseStreams is the number of partitions that are handed over concurrently before their
+// release. It matches the default concurrency of a [Reclaimer].
 const releaseStreams = DefaultPartStreams
 
-// handOver gives the owners what they lack, where that has to be done, and
-// leaves out the claims for which it cannot.
+// handOver sends the owners of under-replicated partitions the data that they lack. It returns the
+// partitions that may now be released.
 func (f *Bootstrapper) handOver(ctx context.Context, v *ring.View, claims []ring.PartitionVersion) (done []ring.PartitionVersion) {
 	var mu sync.Mutex // guards done
 	var streams errgroup.Group
@@ -190,11 +188,12 @@ func (f *Bootstrapper) handOver(ctx context.Context, v *ring.View, claims []ring
 			return nil
 		})
 	}
-	_ = streams.Wait() // none fails
+	_ = streams.Wait() // The goroutines never return an error.
 	return done
 }
 
-// mayRelease hands a partition over, where that has to be done first.
+// mayRelease reports whether a partition may be released. An under-replicated partition is first
+// handed over to its owners.
 func (f *Bootstrapper) mayRelease(ctx context.Context, v *ring.View, c ring.PartitionVersion) bool {
 	part := int(c.Partition)
 	if !v.IsUnderReplicated(part) {
@@ -205,28 +204,29 @@ func (f *Bootstrapper) mayRelease(ctx context.Context, v *ring.View, c ring.Part
 	}
 	err := f.opts.HandOver(ctx, c, v.Placement(part).Owners)
 	if err != nil {
-		f.opts.Logger.Debug("antientropy: handing a partition over", "partition", part, "err", err)
+		f.opts.Logger.Debug("failed to hand over partition", "partition", part, "err", err)
 	}
 	return err == nil
 }
 
-// transfer fills what is pending in a view.
+// transfer bootstraps the partitions that are pending in v.
 func (f *Bootstrapper) transfer(ctx context.Context, v *ring.View) (more bool, err error) {
-	p := newPlan(v, f.opts.Replica.Self(), f.opts.GivenUp != nil && f.opts.GivenUp())
-	if f.fill.look(v.PendingFor(f.opts.Replica.Self())); len(p.owners) == 0 || f.pace.Paused() {
+	p := newPlan(v, f.opts.Replica.Self(), f.opts.HasForcedRemoval != nil && f.opts.HasForcedRemoval())
+	if f.tracker.setPending(v.PendingFor(f.opts.Replica.Self())); len(p.owners) == 0 || f.limiter.Paused() {
 		return false, nil
 	}
 	err = f.confirm(ctx, p)
 	c := newRound(f, p)
-	c.sizes(ctx)
+	c.fetchSizes(ctx)
 	more = c.run(ctx)
 	return more, errors.Join(err, c.err())
 }
 
-// confirm asks every live owner, all at once. One that sees another placement
-// is brought up to date, and its partitions are left for the next round.
+// confirm requests confirmations from all live owners concurrently. If an owner has a different
+// placement, confirm exchanges cluster maps with it and leaves the affected partitions for the next
+// round.
 func (f *Bootstrapper) confirm(ctx context.Context, p *plan) error {
-	var mu sync.Mutex // guards errs and what p has heard
+	var mu sync.Mutex // guards errs and p
 	var errs []error
 	var calls errgroup.Group
 	for owner, claims := range p.claims {
@@ -243,28 +243,28 @@ func (f *Bootstrapper) confirm(ctx context.Context, p *plan) error {
 			mu.Lock()
 			defer mu.Unlock()
 			errs = append(errs, err)
-			p.heard(owner, agreed)
+			p.recordReply(owner, agreed)
 			return nil
 		})
 	}
-	_ = calls.Wait() // no call fails: errs has what went wrong
+	_ = calls.Wait() // Errors are collected in errs.
 	return errors.Join(errs...)
 }
 
-// settle publishes the bits of the partitions that are still as they were
-// confirmed.
-func (f *Bootstrapper) settle(filled []ring.PartitionVersion) error {
+// markInSync publishes the in-sync bits of the partitions whose placement has not changed since it
+// was confirmed.
+func (f *Bootstrapper) markInSync(filled []ring.PartitionVersion) error {
 	v := f.opts.Replica.View()
-	done, err := f.opts.Membership.SetSettled(filled, true)
-	f.fill.settled(done)
+	done, err := f.opts.Membership.SetInSync(filled, true)
+	f.tracker.recordInSync(done)
 	begun := slices.DeleteFunc(slices.Clone(done), func(c ring.PartitionVersion) bool { return len(v.Placement(int(c.Partition)).Owners) > 0 })
 	if len(begun) > 0 {
-		f.opts.Logger.Warn("antientropy: partitions that were given up begin again here, with what was left of them", "partitions", len(begun))
+		f.opts.Logger.Warn("recreated partitions that lost all owners from the data that remained", "partitions", len(begun))
 	}
 	return err
 }
 
-// Defaults of BootstrapperOptions and ReclaimerOptions.
+// Default values for BootstrapperOptions and ReclaimerOptions.
 const (
 	DefaultStreams                = 4
 	DefaultTransferBytesPerSecond = 64 << 20
@@ -276,75 +276,75 @@ func setDefaultPace(l **Limit) {
 	}
 }
 
-// MaxStreams bounds BootstrapperOptions.Streams.
+// MaxStreams is the maximum value of BootstrapperOptions.Streams.
 const MaxStreams = 64
 
-// Membership is what filling needs of the cluster map.
+// Membership is the part of the cluster map that a [Bootstrapper] uses.
 type Membership interface {
-	// Alive is the failure detector's opinion of a member.
+	// Alive reports whether the failure detector considers a member to be up.
 	Alive(id ring.NodeID) bool
 	// Refresh exchanges cluster maps with a member.
 	Refresh(ctx context.Context, id ring.NodeID) error
-	// AnnounceFilling publishes the partitions that this node has to fill under
-	// its view, withdraws all others, and installs the resulting view.
-	AnnounceFilling() error
-	// SetSettled sets or clears this node's settled bits of the claims whose
-	// stamp is in force here all the while, durably, and spreads them. It gives
-	// those claims.
-	SetSettled(claims []ring.PartitionVersion, settled bool) (done []ring.PartitionVersion, err error)
+	// AnnounceBootstrap publishes the partitions that this node must bootstrap under its current
+	// view, withdraws all other announcements, and installs the resulting view.
+	AnnounceBootstrap() error
+	// SetInSync durably sets or clears this node's in-sync bits and gossips the change. It skips
+	// any partition whose placement hash is not current throughout the call, and returns the
+	// partitions that it updated.
+	SetInSync(claims []ring.PartitionVersion, inSync bool) (done []ring.PartitionVersion, err error)
 }
 
-// BootstrapperOptions configures a [Bootstrapper]. Zero values are the defaults.
+// BootstrapperOptions configures a [Bootstrapper]. Zero values select the defaults.
 type BootstrapperOptions struct {
-	// Replica is this node's copies.
+	// Replica holds this node's data.
 	Replica *replica.Replica
-	// Peers are asked for what is to be copied: whole partitions, and single keys.
+	// Peers sends the requests for partition snapshots and individual keys.
 	Peers      rpc.Caller
 	Membership Membership
-	// Streams is how many transfers are under way at once (1..[MaxStreams]).
+	// Streams is the number of concurrent transfers, from 1 to [MaxStreams].
 	Streams int
-	// PageBytes is the size of a page, of which each stream has one at most;
-	// default [DefaultPageBytes].
+	// PageBytes is the size of a page. Each stream holds at most one page at a time. The default is
+	// [DefaultPageBytes].
 	PageBytes uint32
-	// Pace is the most that all streams together receive, in encoded objects with
-	// their names. A busy node receives less, but never less than a tenth of it.
-	// At 0 nothing is begun. Default [DefaultTransferBytesPerSecond].
-	Pace *Limit
-	// Pressure says how busy this node is with requests of clients: 0 idle, 1
-	// as busy as it may be. May be nil: always idle.
+	// RateLimit limits the bytes per second that all streams together receive, counting encoded
+	// objects and their names. A busy node receives less, but at least a tenth of the limit. A
+	// limit of 0 pauses transfers. The default is [DefaultTransferBytesPerSecond].
+	RateLimit *Limit
+	// Pressure returns the node's client load, from 0 (idle) to 1 (saturated). If it is nil, the
+	// node counts as idle.
 	Pressure func() float64
-	// RetryInterval is the pause before a round that could not settle all is
-	// repeated; default 200 ms. A new view starts a round at once.
+	// RetryInterval is the delay before the next round if some partitions are still pending. The
+	// default is 200 ms. A new view starts a round immediately.
 	RetryInterval time.Duration
-	// CallTimeout bounds one request to a peer; default [DefaultCallTimeout].
+	// CallTimeout is the timeout of one request to a peer. The default is [DefaultCallTimeout].
 	CallTimeout time.Duration
-	// Learn gets what an owner knows of partitions beyond their objects, which are
-	// here, and says of which it has. May be nil: there is nothing.
-	Learn func(ctx context.Context, owner ring.NodeID, claims []ring.PartitionVersion) (learned []ring.PartitionVersion, err error)
-	// GivenUp says whether an administrator gave up partitions that have no owner
-	// any more, by a removal by force: then they begin again with what members
-	// have left of them. May be nil: they wait.
-	GivenUp func() bool
-	// HandOver gives the owners of a partition, under the stamp of a claim, what
-	// they lack of this node's copy; see [Reclaimer.HandOver]. May be nil: then
-	// nobody gives up a vote where that is asked for.
+	// FetchMetadata copies an owner's per-partition state other than objects, after the objects
+	// have arrived. It returns the partitions for which it succeeded. It may be nil if there is no
+	// such state.
+	FetchMetadata func(ctx context.Context, owner ring.NodeID, claims []ring.PartitionVersion) (fetched []ring.PartitionVersion, err error)
+	// HasForcedRemoval reports whether an administrator has removed a member by force, and so
+	// accepted data loss. If so, partitions without an owner are recreated from the data that
+	// remains on other members. If it is nil, such partitions stay pending.
+	HasForcedRemoval func() bool
+	// HandOver sends the owners of a partition the data that they lack, under the given placement
+	// hash; see [Reclaimer.HandOver]. If it is nil, under-replicated partitions are never released.
 	HandOver func(ctx context.Context, c ring.PartitionVersion, owners []ring.NodeID) error
-	// OnSettled is called after a round that left nothing pending; may be nil.
-	OnSettled func()
-	Logger    *slog.Logger
-	Metrics   prometheus.Registerer
+	// OnInSync, if not nil, is called after each round that leaves no partition pending.
+	OnInSync func()
+	Logger   *slog.Logger
+	Metrics  prometheus.Registerer
 }
 
-// complete checks the options and fills in the defaults.
-func (o BootstrapperOptions) complete() (BootstrapperOptions, error) {
+// withDefaults validates the options and fills in the defaults.
+func (o BootstrapperOptions) withDefaults() (BootstrapperOptions, error) {
 	switch {
 	case o.Replica == nil || o.Peers == nil || o.Membership == nil:
 		return o, errors.New("antientropy: Replica, Peers and Membership must be set")
 	case o.Streams < 0 || o.Streams > MaxStreams || o.RetryInterval < 0 || o.CallTimeout < 0:
-		return o, errors.New("antientropy: an option is out of bounds")
+		return o, errors.New("antientropy: Streams, RetryInterval or CallTimeout is out of range")
 	}
 	setDefault(&o.Streams, DefaultStreams)
-	setDefaultPace(&o.Pace)
+	setDefaultPace(&o.RateLimit)
 	setDefault(&o.RetryInterval, 200*time.Millisecond)
 	setDefault(&o.CallTimeout, DefaultCallTimeout)
 	if o.PageBytes == 0 {
@@ -358,37 +358,39 @@ func (o BootstrapperOptions) complete() (BootstrapperOptions, error) {
 	return o, nil
 }
 
-// plan is who has to confirm what in one round, and who did.
+// A plan records which nodes must confirm each partition in a round, and which of them have done
+// so.
 type plan struct {
-	owners    map[uint32]int                          // by partition: how many owners it has
-	claims    map[ring.NodeID][]ring.PartitionVersion // by owner: what to ask
-	confirmed map[uint32][]ring.NodeID                // by partition: which owners agreed
-	refused   map[uint32]bool                         // somebody alive did not agree
-	stamps    map[uint32]uint64
-	// rivals are, by partition, those that are pending as well and have not
-	// agreed yet that this node comes first.
+	owners    map[uint32]int                          // number of owners of each partition
+	claims    map[ring.NodeID][]ring.PartitionVersion // partitions that each node must confirm
+	confirmed map[uint32][]ring.NodeID                // owners that have confirmed each partition
+	rejected  map[uint32]bool                         // partitions that a live node did not confirm
+	hashes    map[uint32]uint64
+	// rivals lists, for each partition, the other pending nodes that have not yet agreed that this
+	// node goes first.
 	rivals map[uint32][]ring.NodeID
-	// lost are the partitions without an owner: what counts as an owner's there is
-	// what the other members have left.
+	// lost is the set of partitions without an owner. They are copied from the data that remains on
+	// the other members.
 	lost map[uint32]bool
-	// needsAll are the partitions in which an acknowledged write may be on a single owner.
+	// needsAll is the set of partitions in which an acknowledged write may exist on only one owner,
+	// so that every owner must confirm.
 	needsAll map[uint32]bool
 }
 
 func emptyPlan() *plan {
 	return &plan{
 		owners: map[uint32]int{}, claims: map[ring.NodeID][]ring.PartitionVersion{},
-		confirmed: map[uint32][]ring.NodeID{}, refused: map[uint32]bool{}, stamps: map[uint32]uint64{},
+		confirmed: map[uint32][]ring.NodeID{}, rejected: map[uint32]bool{}, hashes: map[uint32]uint64{},
 		rivals: map[uint32][]ring.NodeID{}, lost: map[uint32]bool{}, needsAll: map[uint32]bool{},
 	}
 }
 
-// newPlan is about the partitions that this node may settle next. Where there
-// are fewer owners than N, each that comes makes quorums larger: then the
-// pending nodes come one by one, and each other one has to agree to the order.
-// Those without any owner are begun again with what is left, if they were given
-// up.
-func newPlan(v *ring.View, self ring.NodeID, givenUp bool) *plan {
+// newPlan returns a plan for the partitions that this node may mark in sync next.
+//
+// If a partition has fewer than N owners, each new owner enlarges its quorums. The pending nodes
+// therefore become owners one at a time, and all of them must agree on the order. A partition
+// without any owner is recreated from the remaining data, but only after a forced removal.
+func newPlan(v *ring.View, self ring.NodeID, forcedRemoval bool) *plan {
 	p := emptyPlan()
 	for _, part := range v.PendingFor(self) {
 		if !v.CanMarkInSync(self, part) || !v.IsBootstrapping(self, part) || v.LogLoss(part) == ring.MajorityLost {
@@ -398,10 +400,10 @@ func newPlan(v *ring.View, self ring.NodeID, givenUp bool) *plan {
 		switch {
 		case len(pl.Owners) > 0:
 			p.add(pl)
-		case givenUp:
+		case forcedRemoval:
 			p.addLost(pl, v.Ring(), self)
 		default:
-			continue // nobody could confirm
+			continue // There is no owner that could confirm.
 		}
 		p.needsAll[uint32(part)] = v.LogLoss(part) == ring.MinorityLost
 		if v.IsUnderReplicated(part) {
@@ -411,7 +413,7 @@ func newPlan(v *ring.View, self ring.NodeID, givenUp bool) *plan {
 	return p
 }
 
-// addRivals has the other pending nodes of a partition asked.
+// addRivals requires a confirmation from the other pending nodes of a partition.
 func (p *plan) addRivals(pl ring.Placement, self ring.NodeID) {
 	part := uint32(pl.Partition)
 	for _, id := range pl.Pending {
@@ -422,8 +424,9 @@ func (p *plan) addRivals(pl ring.Placement, self ring.NodeID) {
 	}
 }
 
-// addLost has the members asked that are not to own a partition without an
-// owner: one of them may have an old copy. Those that are to own it are rivals.
+// addLost adds a partition that has no owner. It requests a confirmation from every member that is
+// not pending, because any of them may hold an old replica. The pending members are added by
+// addRivals.
 func (p *plan) addLost(pl ring.Placement, r *ring.Ring, self ring.NodeID) {
 	p.add(pl)
 	p.lost[uint32(pl.Partition)] = true
@@ -434,24 +437,24 @@ func (p *plan) addLost(pl ring.Placement, r *ring.Ring, self ring.NodeID) {
 	}
 }
 
-// add has the owners of a partition asked.
+// add requests a confirmation from each owner of a partition.
 func (p *plan) add(pl ring.Placement) {
 	part := uint32(pl.Partition)
-	p.owners[part], p.stamps[part] = len(pl.Owners), pl.Hash
+	p.owners[part], p.hashes[part] = len(pl.Owners), pl.Hash
 	for _, o := range pl.Owners {
 		p.claims[o] = append(p.claims[o], ring.PartitionVersion{Partition: part, PlacementHash: pl.Hash})
 	}
 }
 
-// heard notes an answer; what it left out was refused.
-func (p *plan) heard(id ring.NodeID, agreed []ring.PartitionVersion) {
+// recordReply records a node's confirmations. Any partition missing from agreed counts as rejected.
+func (p *plan) recordReply(id ring.NodeID, agreed []ring.PartitionVersion) {
 	yes := make(map[ring.PartitionVersion]bool, len(agreed))
 	for _, c := range agreed {
 		yes[c] = true
 	}
 	for _, c := range p.claims[id] {
 		if !yes[c] {
-			p.refused[c.Partition] = true
+			p.rejected[c.Partition] = true
 			continue
 		}
 		rival := slices.Index(p.rivals[c.Partition], id)
@@ -464,9 +467,9 @@ func (p *plan) heard(id ring.NodeID, agreed []ring.PartitionVersion) {
 	}
 }
 
-// ready lists, ascending, the partitions that every live owner, a majority of
-// the owners and all rivals confirmed; and those without an owner that every
-// live member and all rivals confirmed.
+// ready returns, in ascending order, the partitions that were confirmed by every live owner, a
+// majority of the owners and all rivals. A partition without an owner must instead be confirmed by
+// every live member and all rivals.
 func (p *plan) ready() []uint32 {
 	var ready []uint32
 	for part, owners := range p.owners {
@@ -474,7 +477,7 @@ func (p *plan) ready() []uint32 {
 		if p.needsAll[part] {
 			enough = len(p.confirmed[part]) == owners
 		}
-		if enough && !p.refused[part] && len(p.rivals[part]) == 0 {
+		if enough && !p.rejected[part] && len(p.rivals[part]) == 0 {
 			ready = append(ready, part)
 		}
 	}
@@ -482,11 +485,11 @@ func (p *plan) ready() []uint32 {
 	return ready
 }
 
-// unanimous lists, by partition, the claims that every owner confirmed.
+// unanimous returns the partitions that every owner has confirmed, in ascending order.
 func (p *plan) unanimous() (claims []ring.PartitionVersion) {
 	for part, n := range p.owners {
 		if n > 0 && len(p.confirmed[part]) == n {
-			claims = append(claims, ring.PartitionVersion{Partition: part, PlacementHash: p.stamps[part]})
+			claims = append(claims, ring.PartitionVersion{Partition: part, PlacementHash: p.hashes[part]})
 		}
 	}
 	slices.SortFunc(claims, func(a, b ring.PartitionVersion) int { return cmp.Compare(a.Partition, b.Partition) })

@@ -18,7 +18,7 @@ import (
 func (w *world) loseOwners() *Bootstrapper {
 	w.unsettled = true
 	w.spread()
-	return w.bootstrapper(func(o *BootstrapperOptions) { o.GivenUp = func() bool { return true } })
+	return w.bootstrapper(func(o *BootstrapperOptions) { o.HasForcedRemoval = func() bool { return true } })
 }
 
 // firsts are the partitions that the last node is to settle first.
@@ -123,9 +123,9 @@ func TestWhatAPartitionThatWasGivenUpWaitsFor(t *testing.T) {
 		// settles says whether a partition does.
 		settles func(w *world, p int) bool
 	}{
-		"nobody gave it up": {func(_ *world, f *Bootstrapper) { f.opts.GivenUp = func() bool { return false } },
+		"nobody gave it up": {func(_ *world, f *Bootstrapper) { f.opts.HasForcedRemoval = func() bool { return false } },
 			func(*world, int) bool { return false }},
-		"nobody can give it up": {func(_ *world, f *Bootstrapper) { f.opts.GivenUp = nil },
+		"nobody can give it up": {func(_ *world, f *Bootstrapper) { f.opts.HasForcedRemoval = nil },
 			func(*world, int) bool { return false }},
 		"a node that is down": {func(w *world, _ *Bootstrapper) { w.Disconnect(w.IDs[1]) },
 			func(w *world, p int) bool { return !inPlan(w, p, 1) }},
@@ -160,7 +160,7 @@ func TestWhatAPartitionThatWasGivenUpWaitsFor(t *testing.T) {
 				}
 				w.Reconnect(w.IDs...)
 				w.fail = nil
-				f.opts.GivenUp = func() bool { return true }
+				f.opts.HasForcedRemoval = func() bool { return true }
 				for range 2 {
 					_, _ = f.round(t.Context())
 				}

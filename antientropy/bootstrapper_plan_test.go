@@ -46,17 +46,17 @@ func TestPendingNodesComeOneByOneWhereOwnersAreFew(t *testing.T) {
 			t.Fatalf("partition %d: %v would settle before %v", part, second, first)
 		}
 		p := newPlan(v, first, false)
-		p.heard(owner, p.claims[owner])
+		p.recordReply(owner, p.claims[owner])
 		if slices.Contains(p.ready(), claim.Partition) {
 			t.Fatalf("partition %d: ready without the other pending node", part)
 		}
-		p.heard(second, p.claims[second])
+		p.recordReply(second, p.claims[second])
 		if !slices.Contains(p.ready(), claim.Partition) || len(p.confirmed[claim.Partition]) != 1 {
 			t.Fatalf("partition %d: not ready though all agreed, or copied from one that is pending", part)
 		}
 		p = newPlan(v, first, false)
-		p.heard(owner, p.claims[owner])
-		p.heard(second, nil)
+		p.recordReply(owner, p.claims[owner])
+		p.recordReply(second, nil)
 		if slices.Contains(p.ready(), claim.Partition) {
 			t.Fatalf("partition %d: ready though the other pending node goes by another placement", part)
 		}
@@ -75,7 +75,7 @@ type clearing struct {
 
 func (c *clearing) Alive(ring.NodeID) bool { return true }
 
-func (c *clearing) SetSettled(claims []ring.PartitionVersion, settled bool) ([]ring.PartitionVersion, error) {
+func (c *clearing) SetInSync(claims []ring.PartitionVersion, settled bool) ([]ring.PartitionVersion, error) {
 	if settled {
 		return nil, errors.New("set, and not cleared")
 	}

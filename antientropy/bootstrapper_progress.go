@@ -12,84 +12,84 @@ import (
 	"starling/store/object"
 )
 
-// Progress is how far a node is with filling its partitions. It is zero where
-// there is nothing to fill.
+// Progress describes a node's current bootstrap. It is zero if no partition is pending.
 type Progress struct {
-	// Partitions counts those that were to be filled since the fill began, and
-	// Settled those of them that are.
-	Partitions, Settled int
-	// BytesDone and BytesTotal are estimates, in bytes of objects. The total
-	// grows while owners are still asked how much they have.
+	// Partitions is the number of partitions in this bootstrap, and InSync is the number that are
+	// finished.
+	Partitions, InSync int
+	// BytesDone and BytesTotal are estimates of object bytes. BytesTotal grows as the owners report
+	// the sizes of their partitions.
 	BytesDone, BytesTotal int64
-	// Since is when the fill began: when the first partition became pending.
+	// Since is when the first partition became pending.
 	Since time.Time
 }
 
-// Progress tells how far the fill is that is under way.
-func (f *Bootstrapper) Progress() Progress { return f.fill.progress() }
+// Progress returns the progress of the current bootstrap.
+func (f *Bootstrapper) Progress() Progress { return f.tracker.progress() }
 
-// filling is what is known of one partition while it is filled. It survives
-// the rounds, so that one that was broken off goes on where it was. It is used
-// by one goroutine at a time, but for the numbers.
-type filling struct {
-	// begun: it was decided whether there is anything to stream.
+// partitionProgress is the bootstrap state of one partition. It outlives a round, so that an
+// interrupted transfer can resume. Except for the atomic fields, it is used by one goroutine at a
+// time.
+type partitionProgress struct {
+	// begun is set once the round has decided whether to stream a snapshot.
 	begun bool
-	// streamed: a snapshot is here, or was not needed. Up to then it is here
-	// up to after.
+	// streamed is set once the snapshot has arrived or proved unnecessary. Until then, after is the
+	// last key received.
 	streamed bool
 	after    object.Ref
-	// caughtUp are the owners whose keys were gone through since they confirmed
-	// this stamp.
-	stamp    uint64
-	caughtUp map[ring.NodeID]bool
-	// sized: an owner said how much it has, size; here is what is here of it.
-	sized      atomic.Bool
-	size, here atomic.Int64
+	// caughtUp is the set of owners whose keys have been compared since they confirmed
+	// placementHash.
+	placementHash uint64
+	caughtUp      map[ring.NodeID]bool
+	// sized is set once an owner has reported the partition's size in bytes. received is the number
+	// of bytes that this node holds.
+	sized          atomic.Bool
+	size, received atomic.Int64
 }
 
-// under has everything forgotten that was proven under another stamp.
-func (f *filling) under(stamp uint64) {
-	if f.stamp != stamp || f.caughtUp == nil {
-		f.stamp, f.caughtUp = stamp, map[ring.NodeID]bool{}
+// setPlacement discards the comparisons that were made under a different placement hash.
+func (f *partitionProgress) setPlacement(hash uint64) {
+	if f.placementHash != hash || f.caughtUp == nil {
+		f.placementHash, f.caughtUp = hash, map[ring.NodeID]bool{}
 	}
 }
 
-// fill is all partitions that are pending, from the time that the first of them
-// was. It is safe for concurrent use.
-type fill struct {
+// bootstrapTracker tracks all pending partitions, starting when the first one becomes pending. It
+// is safe for concurrent use.
+type bootstrapTracker struct {
 	mu    sync.Mutex
 	since time.Time
-	parts map[uint32]*filling
-	// done counts what was settled since then.
+	parts map[uint32]*partitionProgress
+	// done is the number of partitions marked in sync during this bootstrap.
 	done      int
 	doneBytes int64
 }
 
-// look takes in what is pending now.
-func (f *fill) look(pending []int) {
+// setPending replaces the set of pending partitions, and keeps the progress of those that remain.
+func (f *bootstrapTracker) setPending(pending []int) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	if f.since.IsZero() && len(pending) > 0 {
-		f.since, f.parts = time.Now(), map[uint32]*filling{}
+		f.since, f.parts = time.Now(), map[uint32]*partitionProgress{}
 	}
-	still := make(map[uint32]*filling, len(pending))
+	still := make(map[uint32]*partitionProgress, len(pending))
 	for _, p := range pending {
 		if still[uint32(p)] = f.parts[uint32(p)]; still[uint32(p)] == nil {
-			still[uint32(p)] = &filling{}
+			still[uint32(p)] = &partitionProgress{}
 		}
 	}
 	f.parts = still
 }
 
-// of gives a partition that look has seen.
-func (f *fill) of(partition uint32) *filling {
+// get returns the progress of a partition that was passed to setPending.
+func (f *bootstrapTracker) get(partition uint32) *partitionProgress {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	return f.parts[partition]
 }
 
-// settled takes in that the bits of partitions are set.
-func (f *fill) settled(claims []ring.PartitionVersion) {
+// recordInSync records that the given partitions have been marked in sync.
+func (f *bootstrapTracker) recordInSync(claims []ring.PartitionVersion) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	for _, c := range claims {
@@ -103,35 +103,35 @@ func (f *fill) settled(claims []ring.PartitionVersion) {
 	}
 }
 
-// over ends the fill.
-func (f *fill) over() {
+// reset clears the tracker at the end of a bootstrap.
+func (f *bootstrapTracker) reset() {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	f.since, f.parts, f.done, f.doneBytes = time.Time{}, nil, 0, 0
 }
 
-func (f *fill) progress() Progress {
+func (f *bootstrapTracker) progress() Progress {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	p := Progress{Partitions: f.done + len(f.parts), Settled: f.done, BytesDone: f.doneBytes, BytesTotal: f.doneBytes, Since: f.since}
+	p := Progress{Partitions: f.done + len(f.parts), InSync: f.done, BytesDone: f.doneBytes, BytesTotal: f.doneBytes, Since: f.since}
 	for _, part := range f.parts {
 		size := part.size.Load()
-		p.BytesDone += min(part.here.Load(), size)
+		p.BytesDone += min(part.received.Load(), size)
 		p.BytesTotal += size
 	}
 	return p
 }
 
-// fillMetrics are handles, so that nothing is looked up per page.
-type fillMetrics struct {
+// bootstrapMetrics caches metric handles to avoid a label lookup for each page.
+type bootstrapMetrics struct {
 	streamed, fetched shippedMetrics
 	broken            prometheus.Counter
 }
 
-func newFillMetrics(f *Bootstrapper) (*fillMetrics, error) {
+func newBootstrapMetrics(f *Bootstrapper) (*bootstrapMetrics, error) {
 	received := prometheus.NewCounterVec(prometheus.CounterOpts{Name: "starling_transfer_received_total",
-		Help: "What this node received from owners for its new partitions, in objects and in bytes, by snapshot or key by key."}, []string{"by", "unit"})
-	m := &fillMetrics{
+		Help: "Objects and bytes that this node received while bootstrapping partitions, by method (snapshot or key)."}, []string{"by", "unit"})
+	m := &bootstrapMetrics{
 		streamed: shippedMetrics{received.WithLabelValues("snapshot", "objects"), received.WithLabelValues("snapshot", "bytes")},
 		fetched:  shippedMetrics{received.WithLabelValues("key", "objects"), received.WithLabelValues("key", "bytes")},
 		broken: prometheus.NewCounter(prometheus.CounterOpts{Name: "starling_transfer_broken_total",
@@ -147,16 +147,16 @@ func newFillMetrics(f *Bootstrapper) (*fillMetrics, error) {
 	for _, c := range []prometheus.Collector{
 		received, m.broken,
 		prometheus.NewGaugeFunc(prometheus.GaugeOpts{Name: "starling_pending_partitions",
-			Help: "Partitions that this node is to own but does not hold yet."}, func() float64 { return float64(len(f.pending())) }),
+			Help: "Partitions that this node has yet to bootstrap."}, func() float64 { return float64(len(f.pending())) }),
 		prometheus.NewGaugeFunc(prometheus.GaugeOpts{Name: "starling_transfer_pace_bytes_per_second",
-			Help: "Limit of the rate at which this node receives partitions, before it yields to requests; 0 while transfers are paused."},
-			func() float64 { return float64(f.opts.Pace.Rate()) }),
+			Help: "Rate limit for receiving partitions, before throttling for client load; 0 while transfers are paused."},
+			func() float64 { return float64(f.opts.RateLimit.Rate()) }),
 		gauge("starling_transfer_bytes", "Estimated bytes of the transfer in progress; 0 if there is none.",
 			func(p Progress) float64 { return float64(p.BytesTotal) }),
-		gauge("starling_transfer_done_bytes", "Estimated bytes of it that have arrived.",
+		gauge("starling_transfer_done_bytes", "Estimated bytes received so far in the transfer in progress.",
 			func(p Progress) float64 { return float64(p.BytesDone) }),
-		gauge("starling_transfer_settled_partitions", "Partitions settled since the transfer in progress began.",
-			func(p Progress) float64 { return float64(p.Settled) }),
+		gauge("starling_transfer_settled_partitions", "Partitions marked in sync since the transfer in progress began.",
+			func(p Progress) float64 { return float64(p.InSync) }),
 	} {
 		errs = append(errs, f.opts.Metrics.Register(c))
 	}

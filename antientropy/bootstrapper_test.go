@@ -280,7 +280,7 @@ func TestRunRetriesUntilNothingIsPending(t *testing.T) {
 		}
 		f := w.bootstrapper()
 		settled := make(chan struct{}, 100)
-		f.opts.OnSettled = func() { settled <- struct{}{} }
+		f.opts.OnInSync = func() { settled <- struct{}{} }
 		ctx, stop := context.WithCancel(t.Context())
 		done := make(chan error)
 		go func() { done <- f.Run(ctx) }()
@@ -292,7 +292,7 @@ func TestRunRetriesUntilNothingIsPending(t *testing.T) {
 		w.Reconnect(w.IDs...)
 		<-settled
 		if w.pending() != 0 {
-			t.Fatal("OnSettled came early")
+			t.Fatal("OnInSync came early")
 		}
 		stop()
 		if err := <-done; err != nil {

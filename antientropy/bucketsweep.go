@@ -14,26 +14,26 @@ import (
 	"starling/internal/throttle"
 )
 
-// deletionClass is the share of the time that the deletion of dropped buckets and expired values may take.
+// deletionClass limits the fraction of time spent deleting dropped buckets and expired values.
 var deletionClass = throttle.Class{Busy: 0.25, Floor: 0.02}
 
-// sweepAgain is the pause before keys that could not be deleted are tried again.
-const sweepAgain = 10 * time.Second
+// sweepRetryDelay is the delay before a failed sweep is retried.
+const sweepRetryDelay = 10 * time.Second
 
 // BucketRows is the part of [store.Store] that a [Sweeper] uses.
 type BucketRows interface {
-	// Buckets ranges over the stored names of the buckets with keys in a partition.
+	// Buckets iterates over the stored names of the buckets that have keys in a partition.
 	Buckets(partition uint32) iter.Seq2[string, error]
-	// DropBucket deletes the keys of one, batch by batch, and calls each after
-	// every batch.
+	// DropBucket deletes a bucket's keys from a partition in batches, and calls each after every
+	// batch.
 	DropBucket(partition uint32, stored string, each func(keys int) error) error
 }
 
 // SweeperOptions configures a [Sweeper]. All fields are required.
 type SweeperOptions struct {
 	Store BucketRows
-	// Gone reports whether a stored bucket name belongs to a dropped bucket.
-	Gone func(stored string) bool
+	// IsDropped reports whether a stored bucket name belongs to a dropped bucket.
+	IsDropped func(stored string) bool
 	// Partitions returns the number of partitions, or 0 while it is unknown.
 	Partitions func() int
 	// Pressure returns the node's load from 0 to 1; see package throttle.
@@ -53,7 +53,7 @@ type Sweeper struct {
 	left    prometheus.Gauge
 
 	mu       sync.Mutex
-	deleting []string // the buckets of which keys are being deleted
+	deleting []string // buckets whose keys are being deleted
 }
 
 // NewSweeper returns a sweeper. It fails only if the metrics cannot be registered.
@@ -68,7 +68,7 @@ func NewSweeper(o SweeperOptions) (*Sweeper, error) {
 	return s, errors.Join(o.Metrics.Register(s.dropped), o.Metrics.Register(s.left))
 }
 
-// Kick has the partitions looked through, again if that is under way.
+// Kick schedules a scan of all partitions. If a scan is in progress, another one follows it.
 func (s *Sweeper) Kick() {
 	select {
 	case s.kicks <- struct{}{}:
@@ -76,7 +76,7 @@ func (s *Sweeper) Kick() {
 	}
 }
 
-// Run deletes what is to be deleted until ctx ends.
+// Run deletes the keys of dropped buckets until ctx is done.
 func (s *Sweeper) Run(ctx context.Context) error {
 	var again <-chan time.Time
 	for {
@@ -88,19 +88,19 @@ func (s *Sweeper) Run(ctx context.Context) error {
 		}
 		again = nil
 		if err := s.sweep(ctx); err != nil && ctx.Err() == nil {
-			s.opts.Logger.Warn("keys of dropped buckets are not deleted yet", "err", err)
-			again = time.After(sweepAgain)
+			s.opts.Logger.Warn("failed to delete the keys of dropped buckets; will retry", "err", err)
+			again = time.After(sweepRetryDelay)
 		}
 	}
 }
 
-// sweep looks through all partitions, then deletes what it found.
+// sweep scans all partitions for dropped buckets, and then deletes their keys.
 func (s *Sweeper) sweep(ctx context.Context) error {
 	var found []uint32
 	var errs []error
 	for p := range uint32(s.opts.Partitions()) {
 		start := time.Now()
-		names, err := s.goneIn(p)
+		names, err := s.droppedIn(p)
 		if errs = append(errs, err); len(names) > 0 {
 			found = append(found, p)
 		}
@@ -123,23 +123,24 @@ func (s *Sweeper) sweep(ctx context.Context) error {
 	return errors.Join(errs...)
 }
 
-// goneIn lists the buckets that are gone and have keys in a partition.
-func (s *Sweeper) goneIn(partition uint32) (names []string, err error) {
+// droppedIn returns the dropped buckets that still have keys in a partition.
+func (s *Sweeper) droppedIn(partition uint32) (names []string, err error) {
 	for name, err := range s.opts.Store.Buckets(partition) {
 		if err != nil {
 			return names, err
 		}
-		if s.opts.Gone(name) {
+		if s.opts.IsDropped(name) {
 			names = append(names, name)
 		}
 	}
 	return names, nil
 }
 
-// drop deletes the keys of the buckets that are gone in a partition.
+// drop deletes the keys of all dropped buckets from a partition.
 func (s *Sweeper) drop(ctx context.Context, partition uint32) (keys int, err error) {
-	s.mu.Lock() // a bucket that is not gone any more is seen here or there
-	names, err := s.goneIn(partition)
+	// If a bucket is purged concurrently, either droppedIn omits it or Deleting reports it.
+	s.mu.Lock()
+	names, err := s.droppedIn(partition)
 	s.deleting = names
 	s.mu.Unlock()
 	if err != nil {
@@ -166,8 +167,8 @@ func (s *Sweeper) drop(ctx context.Context, partition uint32) (keys int, err err
 	return keys, nil
 }
 
-// Deleting lists the stored names of the buckets of which keys are being deleted, or
-// will be, whatever becomes of the buckets.
+// Deleting returns the stored names of the buckets whose keys are being deleted or are queued for
+// deletion. Later changes to these buckets do not cancel the deletion.
 func (s *Sweeper) Deleting() []string {
 	s.mu.Lock()
 	defer s.mu.Unlock()

@@ -70,7 +70,7 @@ func (f *fakeRows) left(partition uint32, stored string) int {
 func newSweeper(t *testing.T, rows *fakeRows, pressure *float64) *Sweeper {
 	t.Helper()
 	s, err := NewSweeper(SweeperOptions{
-		Store: rows, Gone: func(name string) bool { return strings.HasPrefix(name, "gone") }, Partitions: func() int { return 4 },
+		Store: rows, IsDropped: func(name string) bool { return strings.HasPrefix(name, "gone") }, Partitions: func() int { return 4 },
 		Pressure: func() float64 { return *pressure }, Logger: slog.New(slog.DiscardHandler), Metrics: prometheus.NewRegistry(),
 	})
 	if err != nil {
@@ -145,7 +145,7 @@ func TestSweeperTriesAgain(t *testing.T) {
 		if rows.left(3, "gone") != 0 || rows.left(1, "gone") != 5 || testutil.ToFloat64(s.left) != 1 {
 			t.Errorf("after a failure: %v, %v partitions left", rows.keys, testutil.ToFloat64(s.left))
 		}
-		time.Sleep(2 * sweepAgain)
+		time.Sleep(2 * sweepRetryDelay)
 		synctest.Wait()
 		if rows.left(1, "gone") != 0 || testutil.ToFloat64(s.left) != 0 {
 			t.Errorf("then: %v, %v partitions left", rows.keys, testutil.ToFloat64(s.left))

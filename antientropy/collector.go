@@ -17,13 +17,13 @@ import (
 	"starling/store/object"
 )
 
-// Roster knows the members of the cluster map.
+// Roster provides the members of the cluster map.
 type Roster interface {
-	// Members lists all that are not removed, and who bumps the epoch for them:
-	// the active one with the lowest ID; zero if there is none. The list is that of
-	// a map at least as new as the one that the replica goes by.
+	// Members returns all members that have not been removed, from a cluster map at least as new as
+	// the replica's. bumper is the member that raises the epoch: the active member with the lowest
+	// ID, or zero if no member is active.
 	Members() (all []ring.NodeID, bumper ring.NodeID)
-	// Alive is the failure detector's opinion of a member.
+	// Alive reports whether the failure detector considers a member to be up.
 	Alive(id ring.NodeID) bool
 }
 
@@ -33,43 +33,42 @@ const DefaultCollectInterval = 10 * time.Second
 const (
 	// DefaultCollectKeys is the default of CollectorOptions.Keys.
 	DefaultCollectKeys = 1 << 16
-	// roundBytes bounds the names and vectors of a round's keys, which are all in
+	// roundBytes limits the total size of the names and vectors in a round, which are all held in
 	// memory.
 	roundBytes = 16 << 20
-	// probeKeys is enough to find out whether a member is back that held all up.
+	// probeKeys is the size of a round that only tests whether a blocking member has recovered.
 	probeKeys = 64
 )
 
-// CollectorOptions configures a [Collector]. Zero values are the defaults.
+// CollectorOptions configures a [Collector]. Zero values select the defaults.
 type CollectorOptions struct {
 	Roster Roster
-	// Local does this node's own part, Peers asks the others.
+	// Local handles the requests addressed to this node. Peers sends those addressed to other
+	// members.
 	Local *PurgeServer
 	Peers rpc.Caller
-	// Interval is the pause between two rounds when there is nothing to do, or
-	// something has to wait.
+	// Interval is the delay between rounds when there is nothing to purge or the purge is blocked.
 	Interval time.Duration
-	// Rest is the least pause after all partitions that this node leads were gone
-	// through, and nothing had to wait.
+	// Rest is the minimum delay after an unblocked sweep of all partitions that this node leads.
 	Rest time.Duration
-	// Keys bounds those of a round. One bump of the epoch is for all of them.
+	// Keys is the maximum number of keys in a round. They all share one epoch bump.
 	Keys int
-	// CallTimeout bounds one request to a member.
+	// CallTimeout is the timeout of one request to a member.
 	CallTimeout time.Duration
-	// PeerName labels a member in logs; default its ID.
+	// PeerName returns a member's name for logs. The default returns its ID.
 	PeerName func(ring.NodeID) string
-	// Logger may be nil: nothing is logged.
+	// Logger may be nil, which disables logging.
 	Logger *slog.Logger
 	// Metrics may be nil.
 	Metrics prometheus.Registerer
 }
 
-func (o CollectorOptions) complete() (CollectorOptions, error) {
+func (o CollectorOptions) withDefaults() (CollectorOptions, error) {
 	switch {
 	case o.Roster == nil || o.Local == nil || o.Peers == nil:
 		return o, errors.New("antientropy: Roster, Local and Peers must be set")
 	case o.Interval < 0 || o.Rest < 0 || o.Keys < 0 || o.CallTimeout < 0:
-		return o, errors.New("antientropy: an option is below zero")
+		return o, errors.New("antientropy: collector options must not be negative")
 	}
 	setDefault(&o.Interval, DefaultCollectInterval)
 	setDefault(&o.Keys, DefaultCollectKeys)
@@ -83,38 +82,39 @@ func (o CollectorOptions) complete() (CollectorOptions, error) {
 	return o, nil
 }
 
-// Collector leads the purge of the partitions of which its node is the first owner
-// that is alive. Every node runs one. Should two lead the purge of a partition, or
-// one that has stopped wake up again, each proof stands by itself.
+// A Collector purges tombstones. Every node runs one, and leads the purge of the partitions for
+// which it is the first live owner. It is safe for two nodes to lead the same partition, or for a
+// paused leader to resume, because each round proves its own safety.
 type Collector struct {
 	opts    CollectorOptions
 	metrics *collectorMetrics
 
-	// after is where the next round begins, most how many keys it is about.
+	// after is the key after which the next round starts, and limit is that round's maximum number
+	// of keys.
 	after object.Ref
-	most  int
-	// sweep has the blockers of the rounds since the last one that began at the
-	// first key, last those of the sweep before.
+	limit int
+	// sweep holds the blockers found in the current sweep over the keys, and last holds the
+	// blockers of the previous sweep.
 	sweep, last map[ring.NodeID]string
 
 	mu       sync.Mutex
 	blockers []purge.Blocker
 }
 
-// NewCollector checks the options and registers the metrics.
+// NewCollector validates the options, registers the metrics and returns a Collector.
 func NewCollector(o CollectorOptions) (*Collector, error) {
-	o, err := o.complete()
+	o, err := o.withDefaults()
 	if err != nil {
 		return nil, err
 	}
-	r := &Collector{opts: o, most: o.Keys, sweep: map[ring.NodeID]string{}}
+	r := &Collector{opts: o, limit: o.Keys, sweep: map[ring.NodeID]string{}}
 	r.metrics, err = newCollectorMetrics(r)
 	return r, err
 }
 
-// Run purges until ctx ends. There is one round at a time.
+// Run runs purge rounds, one at a time, until ctx is done.
 func (r *Collector) Run(ctx context.Context) error {
-	pause := time.NewTimer(until(r.opts.Interval))
+	pause := time.NewTimer(untilNextMultiple(r.opts.Interval))
 	defer pause.Stop()
 	for {
 		select {
@@ -122,13 +122,13 @@ func (r *Collector) Run(ctx context.Context) error {
 			return nil
 		case <-pause.C:
 		}
-		pause.Reset(until(r.round(ctx)))
+		pause.Reset(untilNextMultiple(r.round(ctx)))
 	}
 }
 
-// until is the time to the next multiple of a pause by the wall clock. So the
-// rounds of all members begin at about the same time, and share an epoch.
-func until(pause time.Duration) time.Duration {
+// untilNextMultiple returns the time until the wall clock reaches the next multiple of pause. This
+// aligns the rounds of all members, so that they can share one epoch bump.
+func untilNextMultiple(pause time.Duration) time.Duration {
 	if pause == 0 {
 		return 0
 	}
@@ -136,50 +136,51 @@ func until(pause time.Duration) time.Duration {
 	return now.Truncate(pause).Add(pause).Sub(now)
 }
 
-// Blockers says what kept keys from being purged when they were last looked at,
-// sorted by node: those of the partitions that this node leads.
+// Blockers returns the nodes that blocked the latest purge attempts in the partitions that this
+// node leads, sorted by node ID.
 func (r *Collector) Blockers() []purge.Blocker {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	return slices.Clone(r.blockers)
 }
 
-// round is one round. It returns the pause until the next.
+// round runs one purge round and returns the delay before the next.
 func (r *Collector) round(ctx context.Context) (pause time.Duration) {
 	v, ok := r.view()
 	if !ok {
 		return r.opts.Interval
 	}
-	keys, next, err := r.opts.Local.candidates(ctx, r.led(), r.after, r.most, roundBytes)
+	keys, next, err := r.opts.Local.candidates(ctx, r.ledPartitions(), r.after, r.limit, roundBytes)
 	if ctx.Err() != nil {
 		return r.opts.Interval
 	}
 	if err != nil {
-		r.stopped([]purge.Blocker{{Node: r.opts.Local.opts.Replica.Self(), Reason: "could not read what is to be purged: " + err.Error()}})
+		r.recordStopped([]purge.Blocker{{Node: r.opts.Local.opts.Replica.Self(), Reason: "failed to read purge candidates: " + err.Error()}})
 		return r.opts.Interval
 	}
 	core := purge.New(v, keys)
 	for core.Step() != purge.Done {
-		r.carryOut(ctx, core)
+		r.runStep(ctx, core)
 	}
 	if ctx.Err() != nil {
-		return r.opts.Interval // what was given up here says nothing of others
+		// The round was cancelled, so its failures are not the fault of other nodes.
+		return r.opts.Interval
 	}
 	res := core.Result()
 	r.metrics.count(len(keys), res)
 	if res.Purged+res.Pruned > 0 {
-		r.opts.Logger.Debug("antientropy: purged", "deleted", res.Purged, "pruned", res.Pruned)
+		r.opts.Logger.Debug("purged keys", "deleted", res.Purged, "pruned", res.Pruned)
 	}
 	if res.Stopped {
-		r.stopped(res.Blockers)
+		r.recordStopped(res.Blockers)
 		return r.opts.Interval
 	}
-	r.most = r.opts.Keys
-	return r.learn(res, next)
+	r.limit = r.opts.Keys
+	return r.recordResult(res, next)
 }
 
-// led are the partitions whose purge this node leads, in order.
-func (r *Collector) led() (partitions []uint32) {
+// ledPartitions returns the partitions whose purge this node leads, in ascending order.
+func (r *Collector) ledPartitions() (partitions []uint32) {
 	v := r.opts.Local.opts.Replica.View()
 	for p := range v.Ring().Config().Partitions {
 		for _, id := range v.Placement(p).Owners {
@@ -194,7 +195,8 @@ func (r *Collector) led() (partitions []uint32) {
 	return partitions
 }
 
-// view is what this node goes by now. The members are read after the placement.
+// view returns this node's current view. It reads the members after the placement, so they are at
+// least as recent.
 func (r *Collector) view() (purge.View, bool) {
 	v := r.opts.Local.opts.Replica.View()
 	if v == nil {
@@ -206,22 +208,23 @@ func (r *Collector) view() (purge.View, bool) {
 	}}, true
 }
 
-// stopped takes in who holds everything up. It is tried again with a few keys,
-// from the same place.
-func (r *Collector) stopped(blockers []purge.Blocker) {
-	r.most = min(probeKeys, r.opts.Keys)
+// recordStopped records the nodes that stopped a round. The next round retries from the same
+// position with only a few keys.
+func (r *Collector) recordStopped(blockers []purge.Blocker) {
+	r.limit = min(probeKeys, r.opts.Keys)
 	r.publish(r.last, r.sweep, reasons(blockers))
 }
 
-// learn takes in how a round went that nobody stopped, and returns the pause until
-// the next.
-func (r *Collector) learn(res purge.Result, next object.Ref) time.Duration {
+// recordResult records the result of a round that was not stopped, and returns the delay before the
+// next round.
+func (r *Collector) recordResult(res purge.Result, next object.Ref) time.Duration {
 	for _, b := range res.Blockers {
 		r.sweep[b.Node] = b.Reason
 	}
 	r.after = next
 	if next != (object.Ref{}) {
-		// What the last sweep found may come yet in this one.
+		// The blockers of the previous sweep may still apply to keys that this sweep has not
+		// reached.
 		r.publish(r.last, r.sweep)
 		if res.Purged+res.Pruned > 0 {
 			return 0
@@ -244,7 +247,8 @@ func reasons(blockers []purge.Blocker) map[ring.NodeID]string {
 	return of
 }
 
-// publish names who is in any of the maps; the last reason counts.
+// publish sets the reported blockers to the union of the maps. If a node occurs in several maps,
+// the last reason wins.
 func (r *Collector) publish(maps ...map[ring.NodeID]string) {
 	all := map[ring.NodeID]string{}
 	for _, m := range maps {
@@ -265,7 +269,7 @@ func (r *Collector) publish(maps ...map[ring.NodeID]string) {
 		return
 	}
 	for _, b := range list {
-		r.opts.Logger.Debug("antientropy: a purge has to wait", "peer", r.opts.PeerName(b.Node), "reason", b.Reason)
+		r.opts.Logger.Debug("purge is blocked", "peer", r.opts.PeerName(b.Node), "reason", b.Reason)
 	}
 }
 
@@ -273,16 +277,16 @@ func sameNodes(a, b []purge.Blocker) bool {
 	return slices.EqualFunc(a, b, func(a, b purge.Blocker) bool { return a.Node == b.Node })
 }
 
-// purgeCalls is how many members are asked at a time.
+// purgeCalls is the maximum number of concurrent requests to members.
 const purgeCalls = 16
 
-// purgeBytes bounds the names and vectors of a message, by one key at most.
+// purgeBytes limits the size of the names and vectors in a message. A message may exceed it by one
+// key.
 const purgeBytes = 256 << 10
 
-// carryOut does all that a step asks for and reports it to the core. Members
-// are asked at the same time, some at a time.
-func (r *Collector) carryOut(ctx context.Context, core *purge.Round) {
-	asks := core.Asks()
+// runStep sends the requests of the current step concurrently, and reports the replies to core.
+func (r *Collector) runStep(ctx context.Context, core *purge.Round) {
+	asks := core.Calls()
 	if asks[0].Step == purge.Bumping {
 		r.bump(ctx, core, asks[0].Epoch)
 		return
@@ -292,19 +296,19 @@ func (r *Collector) carryOut(ctx context.Context, core *purge.Round) {
 	calls.SetLimit(purgeCalls)
 	for i, a := range asks {
 		calls.Go(func() error {
-			reports[i] = r.ask(ctx, core, a)
+			reports[i] = r.send(ctx, core, a)
 			return nil
 		})
 	}
-	_ = calls.Wait() // no call fails
+	_ = calls.Wait() // The goroutines never return an error.
 	for _, report := range reports {
 		report()
 	}
 }
 
-// ask asks one member, in as many messages as it takes, and gives back how to
-// report its answer.
-func (r *Collector) ask(ctx context.Context, core *purge.Round, a purge.Ask) (report func()) {
+// send sends a request to one member, split into as many messages as needed. It returns a function
+// that reports the outcome to core.
+func (r *Collector) send(ctx context.Context, core *purge.Round, a purge.Call) (report func()) {
 	failed := func(reason string) func() {
 		return func() { core.Failed(a.Step, a.To, reason) }
 	}
@@ -314,7 +318,7 @@ func (r *Collector) ask(ctx context.Context, core *purge.Round, a purge.Ask) (re
 		for _, req := range parts {
 			n, err := r.purge(ctx, a.To, req)
 			if err != nil {
-				return failed("could not be asked: " + err.Error())
+				return failed("request failed: " + err.Error())
 			}
 			done += int(n)
 		}
@@ -324,12 +328,12 @@ func (r *Collector) ask(ctx context.Context, core *purge.Round, a purge.Ask) (re
 	for i, req := range parts {
 		var err error
 		if answers[i], err = r.verify(ctx, a.To, req); err != nil {
-			return failed("could not be asked: " + err.Error())
+			return failed("request failed: " + err.Error())
 		}
 	}
 	all, ok := purge.Join(parts, answers)
 	if !ok {
-		return failed("was restarted during the round")
+		return failed("restarted during the round")
 	}
 	return func() { core.Verified(a.Step, a.To, all) }
 }
@@ -352,18 +356,18 @@ func (r *Collector) purge(ctx context.Context, to ring.NodeID, req purge.Request
 	return purgeMethod.Call(ctx, r.opts.Peers, to, req)
 }
 
-// bump has the epoch bumped above that one by the member that does so for all.
+// bump requests an epoch greater than above from the member that raises the epoch for the cluster.
 func (r *Collector) bump(ctx context.Context, core *purge.Round, above uint64) {
 	_, bumper := r.opts.Roster.Members()
 	if bumper.IsZero() {
-		core.NotBumped([]purge.Blocker{{Node: r.opts.Local.opts.Replica.Self(), Reason: "knows no active member that could bump the epoch"}})
+		core.NotBumped([]purge.Blocker{{Node: r.opts.Local.opts.Replica.Self(), Reason: "found no active member that can raise the epoch"}})
 		return
 	}
-	// It may have to wait for the time of the next one, and is busy for as long as
-	// a call may take.
+	// The member may wait up to an interval before the next bump, and then needs time for its own
+	// requests.
 	ctx, cancel := context.WithTimeout(ctx, r.opts.CallTimeout+r.opts.Interval)
 	defer cancel()
-	var bumped Bumped
+	var bumped BumpReply
 	var err error
 	if bumper == r.opts.Local.opts.Replica.Self() {
 		bumped, err = r.opts.Local.HandleBump(ctx, above)
@@ -373,17 +377,17 @@ func (r *Collector) bump(ctx context.Context, core *purge.Round, above uint64) {
 	v, ok := r.view()
 	switch {
 	case err != nil:
-		core.NotBumped([]purge.Blocker{{Node: bumper, Reason: "could not bump the epoch: " + err.Error()}})
+		core.NotBumped([]purge.Blocker{{Node: bumper, Reason: "failed to raise the epoch: " + err.Error()}})
 	case len(bumped.Blockers) > 0:
 		core.NotBumped(bumped.Blockers)
 	case !ok || v.Epoch < bumped.Epoch:
-		core.NotBumped([]purge.Blocker{{Node: r.opts.Local.opts.Replica.Self(), Reason: "does not go by the epoch that was bumped"}})
+		core.NotBumped([]purge.Blocker{{Node: r.opts.Local.opts.Replica.Self(), Reason: "has not installed the new epoch"}})
 	default:
 		core.Bumped(v)
 	}
 }
 
-// collectorMetrics are handles, so that nothing is looked up per round.
+// collectorMetrics caches metric handles to avoid a label lookup for each round.
 type collectorMetrics struct {
 	idle, purged, blocked, waiting prometheus.Counter
 	deletedKeys, prunedKeys        prometheus.Counter
@@ -392,7 +396,7 @@ type collectorMetrics struct {
 
 func newCollectorMetrics(r *Collector) (*collectorMetrics, error) {
 	rounds := prometheus.NewCounterVec(prometheus.CounterOpts{Name: "starling_purge_rounds_total",
-		Help: "Purge rounds led by this node, by result: idle, purged (something), blocked (by a node), waiting (for owners to agree, or for actors to retire)."},
+		Help: "Purge rounds led by this node, by result: idle, purged (at least one key), blocked (by a node), waiting (for owners to agree, or for actors to retire)."},
 		[]string{"result"})
 	keys := prometheus.NewCounterVec(prometheus.CounterOpts{Name: "starling_purge_keys_total",
 		Help: "Keys that all owners purged, or whose vectors they pruned, in rounds led by this node."}, []string{"done"})

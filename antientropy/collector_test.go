@@ -162,7 +162,7 @@ func TestMembersThatAreDownBlockAndAreNamed(t *testing.T) {
 					}
 				}
 				b := w.blockers()
-				if len(b) != 2 || b[0].Node != away[0] || b[1].Node != away[1] || !strings.Contains(b[0].Reason, "could not be asked") {
+				if len(b) != 2 || b[0].Node != away[0] || b[1].Node != away[1] || !strings.Contains(b[0].Reason, "request failed") {
 					t.Errorf("blockers %+v", b)
 				}
 				w.Reconnect(away...)
@@ -251,7 +251,7 @@ func TestNoBumpWhileDataMoves(t *testing.T) {
 				pl := moving.Placement(3)
 				want := len(pl.Pending) + len(pl.Outgoing)
 				b := w.blockers()
-				if w.traces(ref) != 3 || w.bumped > 0 || len(b) != want || want == 0 || !strings.Contains(b[0].Reason, "data moves") {
+				if w.traces(ref) != 3 || w.bumped > 0 || len(b) != want || want == 0 || !strings.Contains(b[0].Reason, "is bootstrapping") {
 					t.Errorf("%d copies, the epoch was bumped %d times, blockers %+v of %d", w.traces(ref), w.bumped, b, want)
 				}
 				for _, x := range w.nodes {

@@ -1,210 +1,201 @@
-// Package antientropy makes the replicas of a partition equal again. It fills
-// the partitions that a node is to own and does not yet hold: [Bootstrapper] at the
-// node that is filled, [Server] at the owners. It makes the copies go that a
-// node is not to keep any more: [Reclaimer]. And it compares the owners of each
-// partition, all the time, repairs what differs, and knows when each pair was
-// last proven equal: [Exchanger] at the owner that begins, [ReplicaServer] at
-// the other, which also answers the first two.
+// Package antientropy brings the replicas of a partition back in sync. It has three main parts:
 //
-// The package also keeps each store in order. A [Healer] repairs damaged tables from the other
-// replicas, a [Collector] purges tombstones, an [Expirer] drops expired values, a [Sweeper] deletes
-// the keys of dropped buckets, and a [Forgetter] removes those buckets from the cluster map.
+//   - A [Bootstrapper] copies the partitions that a node is about to own. [Server] handles its
+//     requests at the owners.
+//   - A [Reclaimer] drops the replicas that a node no longer needs to keep.
+//   - An [Exchanger] continuously compares the owners of each partition, repairs differences, and
+//     records when each pair was last proven equal. [ReplicaServer] handles its requests at the
+//     other owner, and also serves the Bootstrapper and the Reclaimer.
 //
-// # How a partition settles
+// The package also maintains each store. A [Healer] repairs damaged tables from the other replicas,
+// a [Collector] purges tombstones, an [Expirer] drops expired values, a [Sweeper] deletes the keys
+// of dropped buckets, and a [Forgetter] removes those buckets from the cluster map.
 //
-// A node that the ring makes a target of a partition is pending there: writes
-// go to it, reads do not. It becomes an owner in this order:
+// # Bootstrapping a partition
 //
-//  1. The node announces in its member record that it is filling the partition,
-//     which keeps it pending even if the ring changes again. Every live owner,
-//     and at least a majority of the owners, confirms that it has received the
-//     announcement, by replying with the same placement
-//     stamp. From then on those owners refuse writes placed by an older ring,
-//     so an acknowledged write has either been applied by a confirmed owner
-//     already or was sent to the pending node too, under W + pending.
-//  2. One of these owners streams a snapshot: whole objects, page by page. Each
-//     request is the credit for one page, and a stream has one page under way
-//     at most. An owner that has clients lets a page wait, and makes it smaller,
-//     so that what it sends keeps to a part of its pace.
-//  3. The node goes through the keys of every owner that confirmed, and fetches
-//     what it does not know.
-//  4. It publishes its settled bit; several partitions at a time, while others
-//     are still filled.
+// When the ring makes a node a target of a partition, the node is pending: it receives writes but
+// serves no reads. It becomes an owner in four steps:
 //
-// Step 3 is what counts, step 2 only makes it cheap. When step 3 is over with an
-// owner, the node knows all that the owner held when it confirmed: keys whose
-// leaves were equal, or were listed with a vector that it has, it knew before,
-// and the others it has fetched, at least as new as they were listed. It is of no
-// consequence that the two differ again by then, because writes go on: what was
-// written after step 1 went to this node as a pending one, and is counted as
-// such. So constant writes do not hold a partition up. A write acknowledged
-// under the older ring is at W owners, so for a majority W at one that
-// confirmed. The documentation of package ring has the rest of the argument.
+//  1. The node announces in its member record that it is bootstrapping the
+//     partition, which keeps it pending even if the ring changes again. Every
+//     live owner, and at least a majority of the owners, confirms the
+//     announcement by replying with the same placement hash. From then on these
+//     owners reject writes routed by an older ring. So every acknowledged write
+//     was either applied by a confirming owner already, or was also sent to the
+//     pending node, with a quorum of W + pending.
+//  2. One of these owners streams a snapshot of whole objects, page by page.
+//     Each request allows one page, so a stream has at most one page in flight.
+//     An owner with client load delays and shrinks its pages to stay within a
+//     fraction of its rate limit.
+//  3. The node compares its keys with every confirming owner and fetches the
+//     versions that it lacks.
+//  4. The node publishes its in-sync bit. It does so for several partitions at a
+//     time, while others are still being copied.
 //
-// # How a transfer goes on
+// Correctness depends on step 3; step 2 only makes it cheap. After step 3 with an owner, the node
+// has everything that the owner held when it confirmed. The node already had the keys whose leaves
+// were equal or whose listed vectors it covered, and it has fetched the rest in versions at least
+// as new as those listed. The two replicas may differ again by then, but that is harmless: writes
+// after step 1 were sent to the pending node and counted in their quorums. Continuous writes
+// therefore do not delay a bootstrap. A write acknowledged under the older ring is on W owners, so
+// if W is a majority, it is on at least one confirming owner. Package ring documents the rest of
+// the argument.
 //
-// Objects are merged, in any order and any number of times. So nothing has to be
-// remembered on disk for a transfer that breaks off:
+// # Resuming a transfer
 //
-//   - A partition of which this node has a good part, after a restart or from
-//     former times, is not streamed. Step 3 ships what lacks, by the key.
-//   - While the node runs it knows how far a snapshot came, and goes on behind
-//     it, if need be from another owner.
-//   - What was proven in step 3 holds as long as the stamp that was confirmed. A
-//     round ends after some seconds, and the next one confirms again and goes on.
-//   - A stamp that changes, by a ring or an epoch, makes the proofs void and
-//     nothing else. If anything fails nothing is claimed.
+// Objects can be merged in any order and any number of times, so a transfer needs no state on disk:
 //
-// # How a partition that was lost begins again
+//   - If the node already holds much of a partition, after a restart or from earlier ownership, it
+//     skips the snapshot. Step 3 fetches the missing keys.
+//   - A running node remembers how far a snapshot got and resumes from there, from another owner if
+//     necessary.
+//   - The result of step 3 is valid for as long as the confirmed placement hash is current. A round
+//     ends after a few seconds, and the next round confirms again and continues.
+//   - A new placement hash, caused by a ring or epoch change, invalidates only those results. A
+//     partition is never marked in sync after a failure.
 //
-// A member that is removed by force may have been the last that had settled a
-// partition. Then nobody can confirm or give anything, and with step 1 above the
-// partition would wait for ever. The removal is marked in the cluster map: an
-// administrator gave up what is nowhere. Under that mark, and where the placement
-// has no owner, another rule holds for the first of the pending nodes; see
-// ring.View.Turn:
+// # Recreating a lost partition
 //
-//  1. Every other pending node, alive or not, and every other member that is
-//     alive confirms the same placement stamp.
-//  2. The node goes through the keys of all who did, as it would with owners: a
-//     node gives its copy of a partition that has no owner, whatever it is.
-//  3. It publishes its settled bit, under that stamp. It is the owner then, and the
-//     others are filled from it as ever.
+// A member that is removed by force may have been the last in-sync replica of a partition. No owner
+// can then confirm or send data, so step 1 would wait forever. The cluster map records the forced
+// removal, which means that an administrator has accepted the data loss. If that record exists and
+// the partition has no owner, the first pending node follows a different procedure (see
+// ring.View.CanMarkInSync):
 //
-// Nothing is hidden that is left: a write that was acknowledged went to owners,
-// pending and outgoing nodes of its time. Of these each that is a member still
-// and has not lost its copy is asked in step 1, unless it is down and to own the
-// partition no more. Who has confirmed goes by the removal, which raised the
-// epoch, and refuses writes of every ring before; so a write that it takes part
-// in was applied before it confirmed, and its keys are gone through after that.
-// Under the placement without owners none is acknowledged: a write needs an
-// acknowledgement more than there are pending nodes. A pending node that is down
-// holds all up, as it may have the only copy: it has to come back, or to be
-// removed too. An old copy at another member that is down comes in when that is
-// back, for it is not dropped before the owners lack nothing of it. Hints go to
-// the pending nodes, and to the owners once there are any, as ever.
+//  1. Every other pending node, live or not, and every other live member
+//     confirms the same placement hash.
+//  2. The node compares its keys with all of them, as it would with owners. Any
+//     node serves whatever data it has for a partition without an owner.
+//  3. The node publishes its in-sync bit under that hash. It is now the owner,
+//     and the other pending nodes bootstrap from it as usual.
 //
-// Two nodes do not do so both. Say that a did under one stamp and b under another.
-// A node confirms only what it goes by, and goes by no placement without owners
-// once its own bit is set; so a confirmed the stamp of b before it went by its
-// own, and asked b to confirm that one later. But b confirmed it before it went
-// by its own, which it did when it asked a: each asked before the other.
+// No surviving write is hidden. An acknowledged write went to the nodes that were owners, pending
+// or outgoing at the time. Step 1 contacts each of them that is still a member and still has its
+// data, unless it is down and no longer a target of the partition. A node that has confirmed has
+// seen the removal, which raised the epoch, so it rejects writes from all earlier rings. Any write
+// that it took part in was therefore applied before it confirmed, and its keys are compared after
+// that. No write is acknowledged while there is no owner, because a write needs one more
+// acknowledgement than there are pending nodes. A pending node that is down blocks the procedure,
+// because it may hold the only replica; it must return or be removed too. An old replica on another
+// member that is down is merged when that member returns, because it is not dropped until the
+// owners have all of its data. Hints are delivered as usual: to the pending nodes, and to the
+// owners once there are any.
 //
-// What only the removed members knew is gone, deletes too: an older value that was
-// left elsewhere is read again.
+// Two nodes cannot both recreate a partition. Suppose that a did so under one placement hash and b
+// under another. A node confirms only its current placement, and once its own bit is set, its
+// placement always has an owner. So a confirmed b's hash before a adopted its own hash, and only
+// later requested b's confirmation. By the same argument, b confirmed a's hash before b adopted its
+// own and sent its request to a. Each request would have preceded the other, which is impossible.
 //
-// # How an old copy goes
+// Data that existed only on the removed members is lost. That includes deletes, so an older value
+// that survived elsewhere becomes visible again.
 //
-// A node that is outgoing gives up its vote once every owner has
-// confirmed that it is one; see [Bootstrapper]. Its rows stay until [Reclaimer] drops
-// them, with one range deletion for a partition, when
+// # Dropping an old replica
 //
-//   - the node neither owns the partition nor is pending or outgoing there, and
-//     nobody is pending or outgoing: the new owners are settled;
-//   - under one stamp, and without any other view in between, every owner was
-//     given what it lacked of the copy, durably, until its keys were gone
-//     through under two salts and it lacked nothing. The copy's own keys are
-//     those of the beginning, read once. One owner that does not answer
-//     keeps the copy;
-//   - that stamp is still in force, under the gate that writes pass.
+// An outgoing node leaves the quorums of a partition once every owner has confirmed its ownership;
+// see [Bootstrapper]. Its rows stay until the [Reclaimer] drops them, with one range deletion per
+// partition. All of these conditions must hold:
 //
-// Why nothing is lost: a write goes to a node only by a view in which it is
-// owner, pending or outgoing, and a node that goes by another view refuses it. So
-// between the first comparison and the drop nothing comes into the copy, and
-// what is in it every owner has. Who goes by a newer ring already, in which this
-// node is pending, gets no acknowledgement from it before it goes by that ring
-// too: then the drop is refused, or came first, and the node is filled. Nobody
-// counts on a copy at a node whose bit is clear.
+//   - The node is not an owner, pending or outgoing, and no other node is pending or outgoing. That
+//     is, the new owners are in sync.
+//   - Every owner has durably received what it lacked, and comparisons under two salts have found
+//     nothing more that it lacks. All this happened under one placement hash, with no other view in
+//     between. The local keys are read once, at the start. If any owner does not respond, the
+//     replica is kept.
+//   - That placement hash is still current. This is checked under the same lock that admits writes.
 //
-// Why nothing comes back: a purge deletes what is left at former owners before
-// the owners delete, and a copy that could give it back would be one that was
-// read before. The Reclaimer lists the keys of an owner under the stamp, then
-// reads its own object, then pushes it under that stamp, and only if the owner
-// lacked it. If the stamp is from before the new epoch of the purge, the push is
-// refused. Else the owner held the tombstone, or something newer, when the epoch
-// came up: it either listed it, and what the tombstone supersedes is not
-// pushed; or had purged it, and then the old copy is gone and nothing is read.
+// No data is lost. A write is sent to a node only under a view in which the node is an owner,
+// pending or outgoing, and a node with a different view rejects it. So nothing enters the replica
+// between the first comparison and the drop, and every owner has all of its contents. A coordinator
+// may already use a newer ring in which this node is pending, but it gets no acknowledgement until
+// this node installs that ring too. By then the drop is either rejected or finished, and the node
+// bootstraps. No node relies on a replica whose in-sync bit is clear.
 //
-// A node that leaves the cluster hands its copies over in the same way, and drops
-// none: its directory is given up as a whole. It is done with a partition once,
-// in a placement without pending and outgoing nodes in which it has no vote,
-// every owner was given what it lacked under one stamp. Other views, in between
-// or after that, are of no consequence. Nothing comes into the copy any more: who
-// leaves is a target of nothing for good, so it is never pending again and never
-// votes again. And what each owner has taken under the stamp, durably, is held
-// like a write that all of them acknowledged, which the ring keeps whatever
-// comes; see package ring. So nothing is done again when another member ends its
-// leaving, which bumps the epoch. As long as the node is a member a purge
-// reaches the rows that stay with it, and after that nobody asks for them. What
-// was handed over is not remembered over a restart.
+// No purged data returns. A purge deletes the rows of former owners before the owners delete
+// theirs, so only an object that was read earlier could bring data back. The Reclaimer lists an
+// owner's keys under the placement hash, then reads its own object, and then pushes it under the
+// same hash if the owner lacked it. If the hash predates the purge's new epoch, the push is
+// rejected. Otherwise the owner held the tombstone, or something newer, when that epoch began.
+// Either the owner listed the tombstone, in which case the versions that it supersedes are not
+// pushed, or the owner had purged it, in which case the old row is already gone and there is
+// nothing to read.
 //
-// Hints are rows of their own and stay. The actor of a dropped partition is not
-// used again.
+// A node that leaves the cluster hands over its replicas in the same way but drops none of them,
+// because its whole data directory is discarded. It is finished with a partition once every owner
+// has received what it lacked under one placement hash, in a placement that has no pending or
+// outgoing nodes and in which the leaving node has no vote. Other views, in between or afterwards,
+// do not matter. Nothing more can enter the replica, because a leaving node is never again a
+// target, and so is never pending and never votes. The data that each owner durably accepted is
+// equivalent to a write acknowledged by all owners, which every ring change preserves; see package
+// ring. So the handover need not be repeated when another member finishes leaving and raises the
+// epoch. Purges reach the node's remaining rows while it is a member, and nothing reads them
+// afterwards. The set of handed-over partitions does not survive a restart.
 //
-// # How two owners become equal
+// Hints are stored in separate rows and are not dropped. The actor of a dropped partition is never
+// reused.
 //
-// Each pair of owners of a partition has one that begins. Once in an interval it
-// compares roots, those of many partitions in one message. Equal roots under
-// equal placement stamps prove that the two held the same at that time. Where
-// they differ it
+// # Repairing differences between two owners
 //
-//  1. compares those partitions again by themselves, some in one message, for in
-//     a message of many the roots are older, and sends a sketch of each tree. If
-//     few leaves differ the sketch tells which, and the answer lists their keys,
-//     with hash and vector;
-//  2. else the answer has the digests of the inner nodes: it sends its digests of
-//     the leaves below those that differ, and gets the keys of the leaves that
-//     differ, page by page;
-//  3. fetches what the other knows more of, pushes what the other knows less of,
-//     and does both where each knows something; so of two sides of which one is
-//     stale exactly the stale objects are shipped, once, in one direction;
-//  4. compares the roots once more, with all others that are due: only that they
-//     are equal is a proof.
+// In each pair of owners of a partition, one is the initiator. Once per interval it compares Merkle
+// roots, with many partitions in one message. Equal roots under equal placement hashes prove that
+// the two replicas held the same data at that time. If the roots differ:
 //
-// A peer that has just returned, or has missed writes without a hint, is served
+//  1. The initiator compares those partitions again in small batches, because
+//     the roots in a large message are older, and sends a sketch of each tree.
+//     If few leaves differ, the sketch identifies them, and the reply lists
+//     their keys with hashes and vectors.
+//  2. Otherwise the reply contains the digests of the inner nodes. The initiator
+//     sends its digests of the leaves below the differing nodes, and receives
+//     the keys of the differing leaves, page by page.
+//  3. The initiator fetches the objects that are newer at the peer, pushes those
+//     that are older there, and does both for concurrent versions. If only one
+//     side is stale, exactly the stale objects are sent, once, in one direction.
+//  4. The initiator compares the roots again, along with all others that are
+//     due. Only equal roots count as proof.
+//
+// A peer that has just returned, or has missed writes for which there is no hint, is repaired
 // before the others.
 //
-// A partition is exchanged with one owner at a time, on both sides. Else two
-// owners would ship the same objects to a third.
+// Each side exchanges a partition with one owner at a time. Otherwise two owners would send the
+// same objects to a third.
 //
-// A proof holds until the other side is seen down, or to have been restarted, or
-// a comparison finds the two different, or an exchange does not end in equality.
+// A proof of equality stays valid until the peer goes down or restarts, a comparison finds a
+// difference, or an exchange does not end in equality.
 //
 // # Requirements
 //
-// A stamp stands for one placement in one stretch of time: a change of the map
-// that makes a node a target no more and can be taken back, such as that of a
-// weight or a zone, bumps the epoch. Else writes that passed a pending node by
-// in between could be taken for ones that it has.
+// A placement hash must identify one placement during one continuous period. A reversible map
+// change that stops a node from being a target, such as a change of weight or zone, therefore
+// raises the epoch. Otherwise a pending node could be assumed to have writes that bypassed it in
+// between.
 //
 // # Invariants
 //
-//  1. A node sets its settled bit only for a partition for which it was
-//     pending when the owners confirmed and still is, and of which it has all
-//     that each of them held then. Where there is no owner, and the partition
-//     was given up, the other members stand for the owners.
-//  2. A node that is no longer among a partition's owners clears its settled
-//     bit there: from then on it does not see every write. Its copy stays until
-//     every owner has what is in it.
-//  3. What is pulled is merged under the placement stamp that it was read
-//     under, so that no purge that came in between is undone.
-//  4. A page of a pull holds at least one object, unless the rest is empty,
-//     and is bounded in bytes, so a pull always ends. A node that is filled has
-//     as many pages in its hands as it has streams, at most.
-//  5. An object travels with a placement stamp that was in force before it was
-//     read, in both directions, and is merged under that stamp: whoever goes by
-//     another placement by then refuses it. A purge relies on this.
-//  6. A pair that is said to hold was equal at its last comparison, and nothing is
-//     known to have happened since that makes a node forget.
-//  7. Every message is bounded, and an answer is checked against its request.
-//  8. An exchange, and a transfer, goes on however busy this node is, though
-//     more slowly: a transfer at a tenth of its rate at least.
-//  9. No purge bumps the epoch while a partition has pending or outgoing nodes
-//     by the view of who raises it.
-//  10. When Run has returned, nothing of its component is left running.
+//  1. A node sets its in-sync bit only if it was pending when the owners
+//     confirmed, is still pending, and has everything that each of them held at
+//     that time. After a forced removal that left no owner, the other members
+//     take the place of the owners.
+//  2. A node that is no longer an owner clears its in-sync bit, because it no
+//     longer sees every write. Its replica stays until every owner has its data.
+//  3. Pulled objects are merged under the placement hash that they were read
+//     under, so that they cannot undo a concurrent purge.
+//  4. A page of a pull is limited in bytes and holds at least one object unless
+//     none remains, so a pull always ends. A bootstrapping node holds at most
+//     one page per stream.
+//  5. In both directions, an object is sent with a placement hash that was
+//     current before the object was read, and is merged under that hash. A
+//     receiver with a different placement rejects it. Purging relies on this.
+//  6. A pair is reported as in sync only if it was equal at its last comparison
+//     and no event that could lose data has been observed since.
+//  7. Every message is bounded, and every reply is checked against its request.
+//  8. Exchanges and transfers slow down under load but never stop. A transfer
+//     keeps at least a tenth of its rate limit.
+//  9. A purge does not raise the epoch while any partition has pending or
+//     outgoing nodes in the view of the node that raises it.
+//  10. When Run returns, all goroutines of its component have stopped.
 //
-// Exchanges follow section 4.7 of the Dynamo paper (DeCandia et al., 2007), and
-// filling section 4.9 as to who sends what; settling before serving is this
-// project's answer to the lost writes of stores that count a half-filled node as
-// a replica.
+// Exchanges follow section 4.7 of the Dynamo paper (DeCandia et al., 2007), and bootstrapping
+// follows section 4.9 in which node sends which data. In addition, a node must be in sync before it
+// serves reads. This avoids the lost writes of stores that count a partly bootstrapped node as a
+// replica.
 package antientropy

@@ -12,16 +12,15 @@ import (
 	"starling/store/replica"
 )
 
-// Epoch bumps the epoch of the cluster map.
+// Epoch raises the epoch of the cluster map.
 type Epoch interface {
-	// Bump bumps it above every epoch heard of, durably, and exchanges maps
-	// with every member. When it returns nil all of them, and this node, have
-	// saved the epoch and go by it or a higher one. A [*EpochError] names those
-	// who do not.
+	// Bump durably raises the epoch above every known epoch, and exchanges maps with every member.
+	// If it returns nil, all members, including this node, have saved and installed that epoch or a
+	// higher one. Otherwise an [*EpochError] lists the members that have not.
 	Bump(ctx context.Context) (epoch uint64, err error)
 }
 
-// EpochError says who has not got a new epoch.
+// EpochError lists the members that did not receive a new epoch.
 type EpochError struct {
 	Missing []ring.NodeID
 	Err     error
@@ -29,76 +28,75 @@ type EpochError struct {
 
 // Error implements error.
 func (e *EpochError) Error() string {
-	return fmt.Sprintf("antientropy: %s did not get the new epoch: %v", words.Count(len(e.Missing), "member"), e.Err)
+	return fmt.Sprintf("%s did not receive the new epoch: %v", words.Count(len(e.Missing), "member"), e.Err)
 }
 
-// Unwrap gives the causes.
+// Unwrap returns the underlying error.
 func (e *EpochError) Unwrap() error { return e.Err }
 
-// bumper bumps the epoch for the leaders of all rounds. Each time the map of
-// every member changes, and requests that are on their way are placed once more.
-// So there is some time between two bumps, and whoever asks meanwhile gets
-// the next one together with all others.
+// A bumper raises the epoch on behalf of all purge leaders. Each bump changes every member's
+// cluster map and forces in-flight requests to be routed again. The bumper therefore enforces a
+// minimum interval, and all requests that arrive during it share the next bump.
 type bumper struct {
 	epoch   Epoch
 	replica *replica.Replica
 	every   time.Duration
 
-	turn    chan struct{} // holds what follows
-	reached uint64        // an epoch that every member has
+	sem     chan struct{} // a lock that guards the fields below
+	reached uint64        // an epoch that every member has installed
 	last    time.Time     // when the last bump began
 }
 
 func newBumper(f Epoch, r *replica.Replica, every time.Duration) *bumper {
-	return &bumper{epoch: f, replica: r, every: every, turn: make(chan struct{}, 1)}
+	return &bumper{epoch: f, replica: r, every: every, sem: make(chan struct{}, 1)}
 }
 
-// bump answers with an epoch above that one.
-func (r *bumper) bump(ctx context.Context, above uint64) (Bumped, error) {
+// bump returns an epoch greater than above that every member has installed, or the nodes that
+// prevent it.
+func (r *bumper) bump(ctx context.Context, above uint64) (BumpReply, error) {
 	select {
-	case r.turn <- struct{}{}:
-		defer func() { <-r.turn }()
+	case r.sem <- struct{}{}:
+		defer func() { <-r.sem }()
 	case <-ctx.Done():
-		return Bumped{}, ctx.Err()
+		return BumpReply{}, ctx.Err()
 	}
 	if r.reached > above {
-		return Bumped{Epoch: r.reached}, nil
+		return BumpReply{Epoch: r.reached}, nil
 	}
-	// Rounds begin at the same time everywhere: others are about to ask, too.
+	// All members start their rounds at the same time, so wait briefly for their requests.
 	pause := time.NewTimer(max(time.Until(r.last.Add(r.every)), r.every/8))
 	defer pause.Stop()
 	select {
 	case <-pause.C:
 	case <-ctx.Done():
-		return Bumped{}, ctx.Err()
+		return BumpReply{}, ctx.Err()
 	}
-	// A new epoch would break off every transfer, and transfers that begin again
-	// and again may never end.
-	if nodes := moving(r.replica.View()); len(nodes) > 0 {
-		return Bumped{Blockers: nodes}, nil
+	// A new epoch interrupts every transfer, and a transfer that keeps restarting may never finish.
+	if nodes := transferBlockers(r.replica.View()); len(nodes) > 0 {
+		return BumpReply{Blockers: nodes}, nil
 	}
 	r.last = time.Now()
 	epoch, err := r.epoch.Bump(ctx)
 	var missing *EpochError
 	switch {
 	case errors.As(err, &missing) && len(missing.Missing) > 0:
-		return Bumped{Blockers: missing.blockers()}, nil
+		return BumpReply{Blockers: missing.blockers()}, nil
 	case err != nil:
-		return Bumped{}, err
+		return BumpReply{}, err
 	}
 	r.reached = epoch
-	return Bumped{Epoch: epoch}, nil
+	return BumpReply{Epoch: epoch}, nil
 }
 
 func (e *EpochError) blockers() (list []purge.Blocker) {
 	for _, id := range e.Missing {
-		list = append(list, purge.Blocker{Node: id, Reason: "did not get the new epoch: " + e.Err.Error()})
+		list = append(list, purge.Blocker{Node: id, Reason: "did not receive the new epoch: " + e.Err.Error()})
 	}
 	return list
 }
 
-// moving names the nodes on account of which a view is not at rest.
-func moving(v *ring.View) []purge.Blocker {
+// transferBlockers returns the nodes that are pending or outgoing in any partition of v.
+func transferBlockers(v *ring.View) []purge.Blocker {
 	if v == nil {
 		return nil
 	}
@@ -114,7 +112,7 @@ func moving(v *ring.View) []purge.Blocker {
 	}
 	var list []purge.Blocker
 	for id, n := range count {
-		list = append(list, purge.Blocker{Node: id, Reason: fmt.Sprintf("data moves: it is being filled, or gives up, %s", words.Count(n, "partition"))})
+		list = append(list, purge.Blocker{Node: id, Reason: fmt.Sprintf("is bootstrapping or handing over %s", words.Count(n, "partition"))})
 	}
 	return list
 }

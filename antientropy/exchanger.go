@@ -18,14 +18,13 @@ import (
 	"starling/store/replica"
 )
 
-// Exchanger compares this node's partitions with their other owners, repairs
-// what differs, and knows when each pair was last proven equal. Make it with
-// [NewExchanger] and keep [Exchanger.Run] running. Its methods are safe for
-// concurrent use.
+// An Exchanger compares this node's partitions with their other owners, repairs the differences,
+// and records when each pair was last proven equal. Create it with [NewExchanger] and keep
+// [Exchanger.Run] running. Its methods are safe for concurrent use.
 type Exchanger struct {
 	opts    ExchangerOptions
 	metrics *exchangeMetrics
-	pace    *throttle.Limiter
+	limiter *throttle.Limiter
 	kick    chan struct{}
 	start   time.Time
 
@@ -36,33 +35,33 @@ type Exchanger struct {
 
 var _ Meter = (*Exchanger)(nil)
 
-// NewExchanger checks the options and registers the metrics.
+// NewExchanger validates the options, registers the metrics and returns an Exchanger.
 func NewExchanger(o ExchangerOptions) (*Exchanger, error) {
-	o, err := o.complete()
+	o, err := o.withDefaults()
 	if err != nil {
 		return nil, err
 	}
-	x := &Exchanger{opts: o, pace: throttle.NewLimiter(throttle.Repair, throttle.Fixed(o.BytesPerSecond), o.Pressure), kick: make(chan struct{}, 1), start: time.Now()}
-	x.ledger = ledger{self: o.Replica.Self(), interval: o.Interval, always: o.Enabled}
+	x := &Exchanger{opts: o, limiter: throttle.NewLimiter(throttle.Repair, throttle.Fixed(o.BytesPerSecond), o.Pressure), kick: make(chan struct{}, 1), start: time.Now()}
+	x.ledger = ledger{self: o.Replica.Self(), interval: o.Interval, periodic: o.Enabled}
 	if x.metrics, err = newExchangeMetrics(x); err != nil {
-		return nil, fmt.Errorf("antientropy: metrics: %w", err)
+		return nil, fmt.Errorf("register anti-entropy metrics: %w", err)
 	}
 	return x, nil
 }
 
-// now is the time since the start, by a clock that nobody sets.
+// now returns the monotonic time since the Exchanger was created.
 func (x *Exchanger) now() time.Duration { return time.Since(x.start) }
 
-// The bounds of the time between two looks at what is due: a fraction of the
-// interval, so that comparisons are spread over it and still share messages.
+// The scheduler ticks several times per interval, within these limits. This spreads comparisons
+// over the interval while still batching them into shared messages.
 const (
-	looksPerInterval = 10
+	ticksPerInterval = 10
 	minTick          = 10 * time.Millisecond
 	maxTick          = time.Second
 )
 
-// Run begins exchanges until ctx ends, waits for those under way, and returns
-// nil. Only one Run may be running.
+// Run starts exchanges until ctx is done, waits for those in progress, and returns nil. It returns
+// an error if another call of Run is active.
 func (x *Exchanger) Run(ctx context.Context) error {
 	if !x.setRunning(true) {
 		return errors.New("antientropy: already running")
@@ -70,10 +69,10 @@ func (x *Exchanger) Run(ctx context.Context) error {
 	defer x.setRunning(false)
 	var passes sync.WaitGroup
 	defer passes.Wait()
-	ticker := time.NewTicker(min(max(x.opts.Interval/looksPerInterval, minTick), maxTick))
+	ticker := time.NewTicker(min(max(x.opts.Interval/ticksPerInterval, minTick), maxTick))
 	defer ticker.Stop()
 	for ctx.Err() == nil {
-		x.look()
+		x.updateLedger()
 		for _, peer := range x.begin() {
 			passes.Go(func() { x.pass(ctx, peer) })
 		}
@@ -86,7 +85,7 @@ func (x *Exchanger) Run(ctx context.Context) error {
 	return nil
 }
 
-// setRunning reports whether that was a change.
+// setRunning sets the running flag and reports whether it changed.
 func (x *Exchanger) setRunning(to bool) bool {
 	x.mu.Lock()
 	defer x.mu.Unlock()
@@ -95,25 +94,26 @@ func (x *Exchanger) setRunning(to bool) bool {
 	return changed
 }
 
-// look takes in the view, and how the peers are.
-func (x *Exchanger) look() {
+// updateLedger updates the ledger with the current view and the liveness of the peers.
+func (x *Exchanger) updateLedger() {
 	view := x.opts.Replica.View()
 	x.mu.Lock()
 	x.ledger.update(view, x.now())
-	// A list, once made, is not changed: it may be walked without the lock.
+	// The slice is never modified in place, so it is safe to iterate without the lock.
 	peers := x.ledger.peers
 	x.mu.Unlock()
 	for _, p := range peers {
-		x.see(p.id)
+		x.observePeer(p.id)
 	}
 }
 
-// see takes in how a peer is. It is asked without the lock: it has its own.
-func (x *Exchanger) see(id ring.NodeID) {
+// observePeer records a peer's liveness. It queries Liveness, which has its own lock, before it
+// takes x.mu.
+func (x *Exchanger) observePeer(id ring.NodeID) {
 	alive, boot := x.opts.Liveness.Alive(id), x.opts.Liveness.Boot(id)
 	x.mu.Lock()
 	defer x.mu.Unlock()
-	x.ledger.see(x.now(), id, alive, boot)
+	x.ledger.observePeer(x.now(), id, alive, boot)
 }
 
 func (x *Exchanger) begin() []ring.NodeID {
@@ -122,28 +122,28 @@ func (x *Exchanger) begin() []ring.NodeID {
 	return x.ledger.begin(x.now())
 }
 
-// Kick has the view and the peers looked at now rather than at the next tick:
-// call it when one of them changed. It never blocks.
+// Kick makes the Exchanger check the view and the peers immediately instead of at the next tick.
+// Call it when either has changed. It never blocks.
 func (x *Exchanger) Kick() {
 	select {
 	case x.kick <- struct{}{}:
-	default: // a look is due already, and it will see what this one would
+	default: // A check is already scheduled, and it will see the same changes.
 	}
 }
 
-// Hold leaves partitions alone for a while: this node begins no exchange of
-// them, breaks off those under way before their next step, and refuses to
-// compare them. A purge deletes at one owner after the other, and what it has
-// deleted at one is not to be brought back by another. That would do no harm,
-// but the purge would have to begin again.
+// Hold suspends exchanges of the given partitions for d. This node starts no exchange of them,
+// aborts those in progress before their next step, and rejects comparisons from peers.
+//
+// A purge uses Hold because the owners delete a tombstone one after another, and an exchange could
+// copy it back. That would be harmless, but the purge would have to be repeated.
 func (x *Exchanger) Hold(partitions []uint32, d time.Duration) {
 	x.mu.Lock()
 	defer x.mu.Unlock()
 	x.ledger.hold(partitions, x.now()+d)
 }
 
-// reservation is how long a partition stays reserved for a peer that began to
-// exchange it: several times a turn, after which it would begin again.
+// reservation is how long a partition stays reserved for a peer that has started an exchange. It is
+// several times turnTime, after which the peer would start again.
 const reservation = 30 * time.Second
 
 // Admits implements [Meter].
@@ -157,8 +157,8 @@ func (x *Exchanger) Admits(peer ring.NodeID, partition uint32, begins bool) bool
 	return !x.ledger.isHeld(now, partition)
 }
 
-// reserve is Admits for an exchange that this node begins. The reservation
-// lasts until it is released.
+// reserve is the equivalent of Admits for an exchange that this node initiates. The reservation
+// lasts until release is called.
 func (x *Exchanger) reserve(peer ring.NodeID, partition uint32) (release func(), ok bool) {
 	x.mu.Lock()
 	defer x.mu.Unlock()
@@ -176,8 +176,8 @@ func (x *Exchanger) held(partition uint32) bool {
 	return x.ledger.isHeld(x.now(), partition)
 }
 
-// Verified reports whether this node's copy of a partition has been found equal to that of each
-// other owner since the node started. If so, it lacks nothing that they had before that start.
+// Verified reports whether this node's replica of a partition has been proven equal to every other
+// owner's replica since the node started. If so, it has all data that they held before that start.
 func (x *Exchanger) Verified(partition uint32) bool {
 	pl, err := x.opts.Replica.Placement(partition)
 	x.mu.Lock()
@@ -204,20 +204,19 @@ func (x *Exchanger) DroppedHints() int64 {
 
 // Compared implements [Meter].
 func (x *Exchanger) Compared(peer ring.NodeID, partition uint32, equal bool) {
-	// A peer that came back may ask before the next look: what its return
-	// makes void is what was proven before.
-	x.see(peer)
+	// A restarted peer may send its request before the next tick. Record the restart first, so that
+	// it invalidates only the earlier proofs.
+	x.observePeer(peer)
 	x.mu.Lock()
 	defer x.mu.Unlock()
 	x.ledger.compared(x.now(), peer, partition, equal)
 }
 
-// Repair makes pairs due now that this node begins exchanges of. There is one
-// repair at a time: it fails with [ErrRepairRunning] while another runs. Other
-// errors are [ErrNoPartition] and [ErrNotRunning]. The status is the last
-// repair's in any case.
+// Repair schedules an immediate exchange of the matching pairs that this node initiates. It returns
+// [ErrRepairRunning] if another repair is in progress, and may also return [ErrNoPartition] or
+// [ErrNotRunning]. It always returns the status of the latest repair.
 func (x *Exchanger) Repair(req RepairRequest) (RepairStatus, error) {
-	x.look()
+	x.updateLedger()
 	x.mu.Lock()
 	defer x.mu.Unlock()
 	err := ErrNotRunning
@@ -230,19 +229,19 @@ func (x *Exchanger) Repair(req RepairRequest) (RepairStatus, error) {
 	return x.ledger.repair.status(), err
 }
 
-// RepairStatus is how far the last repair is.
+// RepairStatus returns the progress of the latest repair.
 func (x *Exchanger) RepairStatus() RepairStatus {
 	x.mu.Lock()
 	defer x.mu.Unlock()
 	return x.ledger.repair.status()
 }
 
-// HandleReport says how far this node's copies have converged with those of others.
+// HandleReport returns the convergence state of this node's replicas.
 func (x *Exchanger) HandleReport(context.Context) (Report, error) {
-	x.look()
+	x.updateLedger()
 	r := Report{Pairs: x.pairs()}
 	if v := x.opts.Replica.View(); v != nil {
-		r.Filling = len(v.PendingFor(x.opts.Replica.Self()))
+		r.Bootstrapping = len(v.PendingFor(x.opts.Replica.Self()))
 	}
 	for _, t := range x.opts.Replica.HintTotals() {
 		r.Hints += t.Hints
@@ -255,7 +254,7 @@ func (x *Exchanger) HandleReport(context.Context) (Report, error) {
 	}
 	var err error
 	if r.Tombstones, err = x.opts.Replica.Tombstones(); err != nil {
-		return Report{}, fmt.Errorf("antientropy: counting tombstones: %w", err)
+		return Report{}, fmt.Errorf("count tombstones: %w", err)
 	}
 	return r, nil
 }
@@ -274,8 +273,8 @@ func (x *Exchanger) Oldest() (age time.Duration, open int) {
 	return x.ledger.oldest(x.now())
 }
 
-// compared counts the pairs that this node compares.
-func (x *Exchanger) compared() (n int) {
+// pairCount returns the number of pairs that this node belongs to.
+func (x *Exchanger) pairCount() (n int) {
 	x.mu.Lock()
 	defer x.mu.Unlock()
 	for _, peer := range x.ledger.peers {
@@ -284,7 +283,7 @@ func (x *Exchanger) compared() (n int) {
 	return n
 }
 
-// Defaults of ExchangerOptions.
+// Default values for ExchangerOptions.
 const (
 	DefaultInterval       = 10 * time.Second
 	DefaultBytesPerSecond = 64 << 20
@@ -292,68 +291,64 @@ const (
 	DefaultCallTimeout    = 10 * time.Second
 )
 
-// MaxPeers is how many peers a node exchanges with at once, as the one that
-// begins.
+// MaxPeers is the maximum number of peers with which a node initiates exchanges concurrently.
 const MaxPeers = 2
 
-// turnTime is how long a pass with one peer goes on while there is work: then
-// the peers that wait come first.
+// turnTime is the time slice of a pass with one peer. When it ends, waiting peers go first.
 const turnTime = time.Second
 
-// Liveness is what the exchanger needs of the cluster map.
+// Liveness is the part of the cluster map that an [Exchanger] uses.
 type Liveness interface {
-	// Alive is the failure detector's opinion of a member.
+	// Alive reports whether the failure detector considers a member to be up.
 	Alive(id ring.NodeID) bool
-	// Boot numbers the start of a member's store, as known here; it only ever
-	// rises. 0: not known.
+	// Boot returns the latest known boot number of a member's store, or 0 if it is unknown. The
+	// number never decreases.
 	Boot(id ring.NodeID) uint64
 	// Refresh exchanges cluster maps with a member.
 	Refresh(ctx context.Context, id ring.NodeID) error
 }
 
-// ExchangerOptions configures an [Exchanger]. Zero values are the defaults.
+// ExchangerOptions configures an [Exchanger]. Zero values select the defaults.
 type ExchangerOptions struct {
-	// Replica is this node's copies.
+	// Replica holds this node's data.
 	Replica  *replica.Replica
 	Peers    rpc.Caller
 	Liveness Liveness
-	// Enabled: partitions are compared by themselves. Else only a repair that
-	// is asked for begins exchanges here; those of other owners are answered,
-	// and their proofs noted, all the same.
+	// Enabled turns on periodic comparisons. If it is false, this node initiates exchanges only for
+	// a requested repair, but it still serves the exchanges of other owners and records their
+	// results.
 	Enabled bool
-	// Interval is the time in which this node begins an exchange of each of
-	// its pairs once, if the peer is there.
+	// Interval is how often this node initiates an exchange of each pair whose peer is up.
 	Interval time.Duration
-	// BytesPerSecond is the most that all exchanges together fetch and push,
-	// in encoded objects with their names.
+	// BytesPerSecond limits the total rate at which exchanges fetch and push data, counting encoded
+	// objects and their names.
 	BytesPerSecond int64
-	// Pressure says how busy this node is with requests of clients: 0 idle, 1
-	// as busy as it may be. May be nil: always idle.
+	// Pressure returns the node's client load, from 0 (idle) to 1 (saturated). If it is nil, the
+	// node counts as idle.
 	Pressure func() float64
-	// PageBytes ends the page of a fetch and of a push
-	// ([MinPageBytes]..[MaxPageBytes]).
+	// PageBytes is the page size of a fetch or push, from [MinPageBytes] to [MaxPageBytes].
 	PageBytes int
-	// CallTimeout bounds one request to a peer.
+	// CallTimeout is the timeout of one request to a peer.
 	CallTimeout time.Duration
-	// Blockers are those of the [Report]; may be nil.
+	// Blockers supplies [Report.Blockers]. It may be nil.
 	Blockers func() []purge.Blocker
-	// ScrubAge supplies that field of the [Report]. It may be nil.
+	// ScrubAge supplies [Report.ScrubAge]. It may be nil.
 	ScrubAge func() time.Duration
-	// PeerName labels a peer in logs; default its ID.
+	// PeerName returns a peer's name for logs. The default returns its ID.
 	PeerName func(ring.NodeID) string
-	// Logger may be nil: nothing is logged.
+	// Logger may be nil, which disables logging.
 	Logger *slog.Logger
 	// Metrics may be nil.
 	Metrics prometheus.Registerer
 }
 
-// complete checks the options and fills in the defaults.
-func (o ExchangerOptions) complete() (ExchangerOptions, error) {
+// withDefaults validates the options and fills in the defaults.
+func (o ExchangerOptions) withDefaults() (ExchangerOptions, error) {
 	switch {
 	case o.Replica == nil || o.Peers == nil || o.Liveness == nil:
 		return o, errors.New("antientropy: Replica, Peers and Liveness must be set")
 	case o.Interval < 0 || o.BytesPerSecond < 0 || o.PageBytes < 0 || o.CallTimeout < 0:
-		return o, errors.New("antientropy: an option is below zero")
+		return o, errors.New("antientropy: exchanger options must not be negative")
 	}
 	setDefault(&o.Interval, DefaultInterval)
 	setDefault(&o.BytesPerSecond, DefaultBytesPerSecond)
@@ -378,7 +373,7 @@ func setDefault[T int | int64 | time.Duration](v *T, d T) {
 	}
 }
 
-// exchangeMetrics are handles, so that nothing is looked up per exchange.
+// exchangeMetrics caches metric handles to avoid a label lookup for each exchange.
 type exchangeMetrics struct {
 	exchanges     [numOutcomes]prometheus.Counter
 	fetched       shippedMetrics
@@ -419,7 +414,7 @@ func newExchangeMetrics(x *Exchanger) (*exchangeMetrics, error) {
 	})
 	pairs := prometheus.NewGaugeFunc(prometheus.GaugeOpts{Name: "starling_antientropy_pairs",
 		Help: "Pairs of this node and another owner of a partition that anti-entropy compares."}, func() float64 {
-		return float64(x.compared())
+		return float64(x.pairCount())
 	})
 	for _, c := range []prometheus.Collector{exchanges, keys, bytes, m.redundantPush, oldest, open, pairs} {
 		if err := x.opts.Metrics.Register(c); err != nil {

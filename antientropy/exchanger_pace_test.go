@@ -340,7 +340,7 @@ func TestReport(t *testing.T) {
 			}
 		}
 		r, err := n.x.HandleReport(t.Context())
-		if err != nil || r.Tombstones != 7 || r.Hints != 8 || len(r.Blockers) != 1 || r.Filling != 0 {
+		if err != nil || r.Tombstones != 7 || r.Hints != 8 || len(r.Blockers) != 1 || r.Bootstrapping != 0 {
 			t.Errorf("report %+v, %v", r, err)
 		}
 		want := 0
@@ -354,8 +354,8 @@ func TestReport(t *testing.T) {
 		}
 		v := ring.NewView(c.Ring, func(id ring.NodeID, _ int) bool { return id != n.id })
 		n.setView(v)
-		if r, _ = n.x.HandleReport(t.Context()); len(r.Pairs) != 0 || r.Filling != want/2 {
-			t.Errorf("%d pairs and %d partitions to fill, want 0 and %d", len(r.Pairs), r.Filling, want/2)
+		if r, _ = n.x.HandleReport(t.Context()); len(r.Pairs) != 0 || r.Bootstrapping != want/2 {
+			t.Errorf("%d pairs and %d partitions to fill, want 0 and %d", len(r.Pairs), r.Bootstrapping, want/2)
 		}
 		_ = n.store.Close() // The cleanup reports its error.
 		if _, err = n.x.HandleReport(t.Context()); !errors.Is(err, store.ErrClosed) {

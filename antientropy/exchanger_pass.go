@@ -15,24 +15,24 @@ import (
 	"starling/store/replica"
 )
 
-// pass is a turn of exchanges with one peer. It belongs to one goroutine.
+// A pass is one time slice of exchanges with a peer. It is used by a single goroutine.
 type pass struct {
 	session
 	x *Exchanger
-	// over is when others have their turn, counted from the first answer; zero
-	// before. since is when the work began that was not rested after yet.
-	over, since time.Time
-	// refused: the two sides' maps seem to differ.
-	refused bool
+	// deadline is the end of the time slice. It is zero until the first reply arrives. since is the
+	// start of the work for which the pass has not yet been throttled.
+	deadline, since time.Time
+	// rejected is set if a rejection suggests that the two nodes have different cluster maps.
+	rejected bool
 }
 
-// pass exchanges with a peer until nothing is due or the turn is over.
+// pass runs exchanges with a peer until none is due or the time slice ends.
 func (x *Exchanger) pass(ctx context.Context, peer ring.NodeID) {
 	defer func() {
 		x.mu.Lock()
 		x.ledger.end(x.now(), peer)
 		x.mu.Unlock()
-		x.Kick() // others may wait for their turn
+		x.Kick() // Other peers may be waiting for a free slot.
 	}()
 	p := &pass{x: x, since: time.Now()}
 	p.session = session{
@@ -48,16 +48,16 @@ func (x *Exchanger) pass(ctx context.Context, peer ring.NodeID) {
 			break
 		}
 		if err := p.compareAll(ctx, due, generation); err != nil {
-			x.failed(ctx, peer, err)
+			x.backOff(ctx, peer, err)
 			break
 		}
 	}
-	if p.refused && ctx.Err() == nil {
+	if p.rejected && ctx.Err() == nil {
 		p.refresh(ctx)
 	}
 }
 
-func (p *pass) turnOver() bool { return !p.over.IsZero() && !time.Now().Before(p.over) }
+func (p *pass) turnOver() bool { return !p.deadline.IsZero() && !time.Now().Before(p.deadline) }
 
 func (x *Exchanger) take(peer ring.NodeID, dst []uint32) (due []uint32, generation uint64) {
 	x.mu.Lock()
@@ -65,49 +65,49 @@ func (x *Exchanger) take(peer ring.NodeID, dst []uint32) (due []uint32, generati
 	return x.ledger.take(x.now(), peer, dst)
 }
 
-// failed leaves a peer alone for a while, unless the end has come.
-func (x *Exchanger) failed(ctx context.Context, peer ring.NodeID, err error) {
+// backOff delays further exchanges with a peer after a failure, unless ctx is done.
+func (x *Exchanger) backOff(ctx context.Context, peer ring.NodeID, err error) {
 	if ctx.Err() != nil {
 		return
 	}
 	x.mu.Lock()
-	x.ledger.failed(x.now(), peer)
+	x.ledger.backOff(x.now(), peer)
 	x.mu.Unlock()
-	x.opts.Logger.Debug("antientropy: exchange broke off", "peer", x.opts.PeerName(peer), "err", err)
+	x.opts.Logger.Debug("anti-entropy exchange failed", "peer", x.opts.PeerName(peer), "err", err)
 }
 
-// ended notes how an exchange went.
-func (p *pass) ended(e ending) {
+// recordResult records the result of an exchange.
+func (p *pass) recordResult(e exchangeResult) {
 	e.peer = p.peer
-	p.refused = p.refused || e.outcome == outcomeRefused
+	p.rejected = p.rejected || e.outcome == outcomeRejected
 	p.x.metrics.exchanges[e.outcome].Inc()
 	p.x.mu.Lock()
 	defer p.x.mu.Unlock()
-	p.x.ledger.ended(p.x.now(), e)
+	p.x.ledger.recordResult(p.x.now(), e)
 }
 
-// compareAll compares roots, all in one message, and exchanges what differs. It
-// fails if the peer does.
+// compareAll compares the roots of the due partitions in one message, and repairs those that
+// differ. It returns an error if the peer fails.
 func (p *pass) compareAll(ctx context.Context, due []uint32, generation uint64) error {
 	began := p.x.now()
-	req := CompareRequest{From: p.x.opts.Replica.Self(), Roots: make([]RootClaim, 0, len(due))}
+	req := CompareRequest{From: p.x.opts.Replica.Self(), Roots: make([]PartitionRoot, 0, len(due))}
 	for _, partition := range due {
 		if root, o := p.root(partition); o == outcomeEqual {
 			req.Roots = append(req.Roots, root)
 		} else {
-			p.ended(ending{partition: partition, outcome: o})
+			p.recordResult(exchangeResult{partition: partition, outcome: o})
 		}
 	}
 	answers, err := p.compare(ctx, req)
 	if end := p.rest(ctx); end != nil {
 		return end
 	}
-	if p.over.IsZero() {
-		p.over = time.Now().Add(turnTime)
+	if p.deadline.IsZero() {
+		p.deadline = time.Now().Add(turnTime)
 	}
-	var unequal []ending
+	var unequal []exchangeResult
 	for i, root := range req.Roots {
-		e := ending{partition: root.Partition, generation: generation, began: began, outcome: outcomeFailed}
+		e := exchangeResult{partition: root.Partition, generation: generation, began: began, outcome: outcomeFailed}
 		if err == nil {
 			e.outcome = outcomeOf(answers[i].Verdict)
 		}
@@ -116,18 +116,18 @@ func (p *pass) compareAll(ctx context.Context, due []uint32, generation uint64) 
 			unequal = append(unequal, e)
 			continue
 		}
-		p.ended(e)
+		p.recordResult(e)
 	}
-	for len(unequal) > 0 && err == nil && !p.turnOver() { // the others stay due
+	for len(unequal) > 0 && err == nil && !p.turnOver() { // The remaining partitions stay due.
 		n := min(len(unequal), MaxSketches)
-		err = p.settle(ctx, unequal[:n])
+		err = p.repairBatch(ctx, unequal[:n])
 		unequal = unequal[n:]
 	}
 	return err
 }
 
-// outcomeOf is what a verdict makes of an exchange: outcomeUnfinished if it has
-// to go on.
+// outcomeOf maps a comparison result to the outcome of the exchange. It returns outcomeUnfinished
+// if the exchange must continue.
 func outcomeOf(v Verdict) outcome {
 	switch v {
 	case VerdictEqual:
@@ -137,27 +137,27 @@ func outcomeOf(v Verdict) outcome {
 	case VerdictBusy:
 		return outcomeBusy
 	}
-	return outcomeRefused
+	return outcomeRejected
 }
 
-// root reads what is to be compared of a partition; the outcome is not
-// outcomeEqual if there is nothing.
-func (p *pass) root(partition uint32) (RootClaim, outcome) {
-	claim, err := p.claim(partition)
+// root returns the Merkle root of a partition and outcomeEqual. Any other outcome means that the
+// partition cannot be compared.
+func (p *pass) root(partition uint32) (PartitionRoot, outcome) {
+	claim, err := p.currentVersion(partition)
 	if err != nil {
-		return RootClaim{}, outcomeRefused
+		return PartitionRoot{}, outcomeRejected
 	}
 	root, err := p.x.opts.Replica.Root(partition)
 	if err != nil {
-		p.x.opts.Logger.Warn("antientropy: partition cannot be read", "partition", partition, "err", err)
-		return RootClaim{}, outcomeFailed
+		p.x.opts.Logger.Warn("failed to read partition for anti-entropy", "partition", partition, "err", err)
+		return PartitionRoot{}, outcomeFailed
 	}
-	return RootClaim{PartitionVersion: claim, Root: root}, outcomeEqual
+	return PartitionRoot{PartitionVersion: claim, Root: root}, outcomeEqual
 }
 
-// claim gives the placement stamp in force. Whatever is read from the store
-// after it, it may travel with.
-func (p *pass) claim(partition uint32) (ring.PartitionVersion, error) {
+// currentVersion returns the partition's current placement hash. Any object read after this call
+// may be sent under that hash.
+func (p *pass) currentVersion(partition uint32) (ring.PartitionVersion, error) {
 	pl, ok := p.x.opts.Replica.View().LookupPlacement(partition)
 	if !ok || !contains(pl.Owners, p.x.opts.Replica.Self()) || !contains(pl.Owners, p.peer) {
 		return ring.PartitionVersion{}, fmt.Errorf("%w: partition %d is not shared with the peer", replica.ErrStaleRing, partition)
@@ -165,9 +165,9 @@ func (p *pass) claim(partition uint32) (ring.PartitionVersion, error) {
 	return ring.PartitionVersion{Partition: partition, PlacementHash: pl.Hash}, nil
 }
 
-// settled notes how the exchange of a partition went that differed. It fails if
-// the peer does, or when the end has come.
-func (p *pass) settled(ctx context.Context, e ending, err error) error {
+// finishExchange records the result of exchanging a partition that differed. It returns an error if
+// the peer failed or ctx is done.
+func (p *pass) finishExchange(ctx context.Context, e exchangeResult, err error) error {
 	switch {
 	case ctx.Err() != nil:
 		return ctx.Err()
@@ -177,108 +177,108 @@ func (p *pass) settled(ctx context.Context, e ending, err error) error {
 	case errors.Is(err, errHeld):
 		e.outcome = outcomeBusy
 	case errors.Is(err, replica.ErrStaleRing):
-		e.outcome = outcomeRefused
+		e.outcome = outcomeRejected
 	default:
 		e.outcome = outcomeFailed
 	}
-	p.ended(e)
+	p.recordResult(e)
 	if errors.Is(err, errPeer) {
 		return err
 	}
-	if e.outcome == outcomeFailed && !errors.Is(err, store.ErrDiskFull) { // which the store has logged, once
-		p.x.opts.Logger.Warn("antientropy: partition cannot be repaired here", "partition", e.partition, "err", err)
+	if e.outcome == outcomeFailed && !errors.Is(err, store.ErrDiskFull) { // The store logs a full disk itself.
+		p.x.opts.Logger.Warn("failed to repair partition", "partition", e.partition, "err", err)
 	}
 	return nil
 }
 
-// pay waits for the turn of so many bytes. That is no work.
-func (p *pass) pay(ctx context.Context, bytes int) error {
+// waitForRate blocks until the rate limit allows the given bytes. The wait does not count as work
+// time.
+func (p *pass) waitForRate(ctx context.Context, bytes int) error {
 	start := time.Now()
 	defer func() { p.since = p.since.Add(time.Since(start)) }()
-	return p.x.pace.Wait(ctx, bytes)
+	return p.x.limiter.Wait(ctx, bytes)
 }
 
-// rest pauses for what was done since the last rest.
+// rest sleeps in proportion to the work done since the previous call.
 func (p *pass) rest(ctx context.Context) error {
 	defer func() { p.since = time.Now() }()
 	return sleep.For(ctx, exchangeClass.Rest(time.Since(p.since), p.x.opts.Pressure()))
 }
 
-// refresh exchanges cluster maps with the peer: one of the two goes by an older
-// one. When the view changes here, a kick follows.
+// refresh exchanges cluster maps with the peer, because one of the two maps is stale. If that
+// changes the local view, Kick is called as usual.
 func (p *pass) refresh(ctx context.Context) {
 	callCtx, cancel := context.WithTimeout(ctx, p.x.opts.CallTimeout)
 	defer cancel()
 	if err := p.x.opts.Liveness.Refresh(callCtx, p.peer); err != nil {
-		p.x.opts.Logger.Debug("antientropy: refreshing the cluster map", "peer", p.x.opts.PeerName(p.peer), "err", err)
+		p.x.opts.Logger.Debug("failed to refresh the cluster map", "peer", p.x.opts.PeerName(p.peer), "err", err)
 	}
 }
 
-// errTurn: the turn is over before an exchange is.
-var errTurn = errors.New("antientropy: turn over")
+// errTurn means that the time slice ended before the exchange finished.
+var errTurn = errors.New("exchange time slice ended")
 
-// errHeld: the partition is to be left alone, or is exchanged with another.
-var errHeld = errors.New("antientropy: held")
+// errHeld means that exchanges of the partition are suspended, or that it is being exchanged with
+// another peer.
+var errHeld = errors.New("partition is busy")
 
-// exchange is that of one partition with the peer of a pass.
+// exchange is the state of one partition's exchange within a pass.
 type exchange struct {
 	*pass
-	// claim is from before the first object was read: everything that is
-	// shipped goes with it, in both directions.
+	// claim is the partition version, which was read before any object. Objects are sent under it
+	// in both directions.
 	claim ring.PartitionVersion
 	tree  *merkle.Tree
 	// found counts the keys that differed.
 	found int
 }
 
-// settle exchanges some partitions that differ, at most [MaxSketches]. It
-// compares them once more, by themselves and with the store as it is now, for in
-// a message of many the roots are older; then it makes the two sides equal in
-// one after the other, and notes how that went. It fails if the peer does, or
-// when the end has come.
-func (p *pass) settle(ctx context.Context, unequal []ending) error {
+// repairBatch repairs up to [MaxSketches] partitions that differ. It first compares them again
+// using fresh roots, because the roots in a large message are older. It then repairs them one at a
+// time and records the results. It returns an error if the peer fails or ctx is done.
+func (p *pass) repairBatch(ctx context.Context, unequal []exchangeResult) error {
 	var begun []*exchange
-	var ends []ending
+	var ends []exchangeResult
 	req := CompareRequest{From: p.x.opts.Replica.Self(), Inner: true, Salt: rand.Uint64()}
 	for _, e := range unequal {
 		release, ok := p.x.reserve(p.peer, e.partition)
 		if !ok {
 			e.outcome = outcomeBusy
-			p.ended(e)
+			p.recordResult(e)
 			continue
 		}
 		defer release()
 		e.began = p.x.now()
 		x, err := p.open(e.partition)
 		if err != nil {
-			if err = p.settled(ctx, e, err); err != nil {
+			if err = p.finishExchange(ctx, e, err); err != nil {
 				return err
 			}
 			continue
 		}
 		begun, ends = append(begun, x), append(ends, e)
-		req.Roots = append(req.Roots, RootClaim{x.claim, x.tree.Root()})
+		req.Roots = append(req.Roots, PartitionRoot{x.claim, x.tree.Root()})
 		req.Sketches = append(req.Sketches, x.tree.Sketch(req.Salt))
 	}
 	answers, failure := p.compare(ctx, req)
 	for i, x := range begun {
 		if i > 0 && p.turnOver() {
-			break // the others stay due; one made some progress
+			break // At least one partition has made progress. The rest stay due.
 		}
 		err := failure
 		if err == nil {
 			err = x.finish(ctx, &ends[i], req.Salt, &answers[i])
 		}
-		if err = p.settled(ctx, ends[i], err); err != nil {
+		if err = p.finishExchange(ctx, ends[i], err); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-// open reads what is compared of a partition.
+// open reads a partition's version and Merkle tree to start an exchange.
 func (p *pass) open(partition uint32) (*exchange, error) {
-	claim, err := p.claim(partition)
+	claim, err := p.currentVersion(partition)
 	if err != nil {
 		return nil, err
 	}
@@ -286,8 +286,8 @@ func (p *pass) open(partition uint32) (*exchange, error) {
 	return &exchange{pass: p, claim: claim, tree: tree}, err
 }
 
-// finish makes the two sides equal, or says in end why not, or fails.
-func (e *exchange) finish(ctx context.Context, end *ending, salt uint64, answer *Comparison) (err error) {
+// finish repairs the differences that the peer's reply shows, and stores the outcome in end.
+func (e *exchange) finish(ctx context.Context, end *exchangeResult, salt uint64, answer *Comparison) (err error) {
 	switch answer.Verdict {
 	case VerdictListed:
 		var plan keyPlan
@@ -310,7 +310,7 @@ func (e *exchange) finish(ctx context.Context, end *ending, salt uint64, answer 
 	return err
 }
 
-// ship carries a plan out.
+// ship fetches and pushes the objects in a plan.
 func (e *exchange) ship(ctx context.Context, plan *keyPlan) error {
 	e.found += plan.differences()
 	if err := e.fetch(ctx, plan.fetch, false); err != nil {
@@ -322,9 +322,9 @@ func (e *exchange) ship(ctx context.Context, plan *keyPlan) error {
 	return e.push(ctx, plan.push)
 }
 
-// fetch gets objects from the peer and merges them here; if they are to go
-// back, what they became here is pushed.
-func (e *exchange) fetch(ctx context.Context, refs []object.Ref, back bool) error {
+// fetch fetches objects from the peer and merges them locally. If pushBack is true, it also pushes
+// the merged objects to the peer.
+func (e *exchange) fetch(ctx context.Context, refs []object.Ref, pushBack bool) error {
 	for len(refs) > 0 {
 		if e.x.held(e.claim.Partition) {
 			return errHeld
@@ -340,10 +340,10 @@ func (e *exchange) fetch(ctx context.Context, refs []object.Ref, back bool) erro
 		}
 		e.x.metrics.fetched.add(len(page.Entries), bytes)
 		e.count(len(page.Entries), bytes)
-		if err := e.pay(ctx, bytes); err != nil {
+		if err := e.waitForRate(ctx, bytes); err != nil {
 			return err
 		}
-		if !back {
+		if !pushBack {
 			merged = nil
 		}
 		if err := e.pushAll(ctx, merged); err != nil {
@@ -356,7 +356,7 @@ func (e *exchange) fetch(ctx context.Context, refs []object.Ref, back bool) erro
 	return nil
 }
 
-// push reads objects and gives them to the peer, page by page.
+// push reads objects and sends them to the peer, page by page.
 func (e *exchange) push(ctx context.Context, refs []object.Ref) error {
 	for len(refs) > 0 {
 		page, bytes, err := e.readPage(refs, e.pageBytes())
@@ -374,11 +374,11 @@ func (e *exchange) push(ctx context.Context, refs []object.Ref) error {
 	return nil
 }
 
-// pushAll gives objects to the peer, in as many pages as they need.
+// pushAll sends entries to the peer, split into pages.
 func (e *exchange) pushAll(ctx context.Context, entries []object.Entry) error {
 	for len(entries) > 0 {
-		n, bytes, most := 0, 0, e.pageBytes()
-		for n < len(entries) && n < MaxRefs && bytes < most {
+		n, bytes, limit := 0, 0, e.pageBytes()
+		for n < len(entries) && n < MaxRefs && bytes < limit {
 			bytes += sizeOf(entries[n].Ref, entries[n].Object)
 			n++
 		}
@@ -394,7 +394,7 @@ func (e *exchange) pushPage(ctx context.Context, page []object.Entry, bytes int)
 	if len(page) == 0 {
 		return nil
 	}
-	if err := e.pay(ctx, bytes); err != nil {
+	if err := e.waitForRate(ctx, bytes); err != nil {
 		return err
 	}
 	if e.x.held(e.claim.Partition) {
@@ -410,16 +410,16 @@ func (e *exchange) pushPage(ctx context.Context, page []object.Entry, bytes int)
 	return nil
 }
 
-func (e *exchange) pageBytes() int { return pageBytes(e.x.pace, e.x.opts.PageBytes) }
+func (e *exchange) pageBytes() int { return pageBytes(e.x.limiter, e.x.opts.PageBytes) }
 
-// count counts what was shipped for the repair that may have asked for it.
+// count adds transferred keys and bytes to the statistics of the current repair, if any.
 func (e *exchange) count(keys, bytes int) {
 	e.x.mu.Lock()
 	defer e.x.mu.Unlock()
 	e.x.ledger.shipped(e.peer, e.claim.Partition, keys, bytes)
 }
 
-// pause rests after a page, and ends the exchange if the turn is over.
+// pause throttles the exchange after a page. It returns errTurn if the time slice has ended.
 func (e *exchange) pause(ctx context.Context) error {
 	if err := e.rest(ctx); err != nil {
 		return err

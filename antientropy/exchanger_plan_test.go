@@ -192,7 +192,7 @@ func TestPagesAreCheckedAgainstTheirRequest(t *testing.T) {
 		"absent key":           {{Leaf: 4, Keys: []object.Digest{{Ref: object.Ref{Partition: 7, Bucket: "b", Key: "a"}}}}},
 		"other partition":      {{Leaf: 4, Keys: []object.Digest{{Ref: object.Ref{Partition: 8, Bucket: "b", Key: "a"}, Hash: 1}}}},
 	} {
-		if _, err := req.list(&KeysPage{Leaves: leaves}); !errors.Is(err, errPage) {
+		if _, err := req.list(&KeysPage{Leaves: leaves}); !errors.Is(err, errBadReply) {
 			t.Errorf("%s: %v", name, err)
 		}
 	}
@@ -205,7 +205,7 @@ func TestPagesAreCheckedAgainstTheirRequest(t *testing.T) {
 	for i := range MaxKeysPage + 1 {
 		many.Leaves[0].Keys = append(many.Leaves[0].Keys, object.Digest{Ref: object.Ref{Partition: 7, Bucket: "b", Key: fmt.Sprintf("%06d", i)}, Hash: 1})
 	}
-	if _, err := req.list(&many); !errors.Is(err, errPage) {
+	if _, err := req.list(&many); !errors.Is(err, errBadReply) {
 		t.Errorf("too many keys: %v", err)
 	}
 	if (KeyPosition{Leaf: 1, Ref: object.Ref{Bucket: "z"}}).Compare(KeyPosition{Leaf: 2}) >= 0 {

@@ -10,7 +10,7 @@ import (
 )
 
 const (
-	// expireEvery is how often a node looks for values that have expired.
+	// expireEvery is how often a node checks for expired values.
 	expireEvery = 10 * time.Second
 	// expireMargin is how long a value must have been expired before it is dropped. It covers the
 	// difference that remains between the times of two members; see package clock.
@@ -40,7 +40,7 @@ func (e *Expirer) Run(ctx context.Context) error {
 		case <-tick.C:
 		}
 		if err := e.drop(ctx); err != nil && ctx.Err() == nil {
-			e.Logger.Warn("expired values are not dropped yet", "err", err)
+			e.Logger.Warn("failed to drop expired values; will retry", "err", err)
 		}
 	}
 }

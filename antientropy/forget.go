@@ -19,16 +19,17 @@ import (
 )
 
 const (
-	// forgetAfter is for how long a dropped bucket is left alone, as it may be used
-	// again. Where there is little room for others it is not.
+	// forgetAfter is how long the record of a dropped bucket is kept in case the bucket is used
+	// again. The delay does not apply when the registry is crowded.
 	forgetAfter = 10 * time.Minute
-	// forgetEvery is between two looks for buckets to forget.
+	// forgetEvery is the interval between checks for bucket records to purge.
 	forgetEvery = 30 * time.Second
-	// forgetPause is the shortest pause between two rounds. It is longer where they are.
+	// forgetPause is the minimum delay between rounds. A slow round is followed by a longer delay.
 	forgetPause = 200 * time.Millisecond
-	// crowded is how many records leave little room.
+	// crowded is the number of records above which the registry counts as crowded.
 	crowded = bucket.MaxRecords / 2
-	// forgetTime bounds one round: meanwhile nobody can write to its buckets.
+	// forgetTime is the timeout of a round. The buckets that a round has closed reject writes until
+	// it ends.
 	forgetTime = 5 * time.Second
 )
 
@@ -51,33 +52,33 @@ type ForgetterOptions struct {
 	Liveness Liveness
 	Epoch    Epoch
 	Buckets  Buckets
-	// TakesPart reports whether the node has reached its cluster since it started.
-	TakesPart func() bool
+	// HasJoined reports whether the node has reached its cluster since it started.
+	HasJoined func() bool
 	PeerName  func(ring.NodeID) string
 	Logger    *slog.Logger
 }
 
-// A Forgetter has the cluster forget buckets that were dropped and are not used any
-// more. The member that leads the purge does it, and all must answer:
+// A Forgetter removes the records of dropped, unused buckets from the cluster map. It runs on the
+// member that raises the epoch for purges, and needs a reply from every member:
 //
-//  1. Every member names the dropped buckets of which it holds anything: keys,
-//     operations or hints. The others can go.
-//  2. The leader closes them in the cluster map and bumps the epoch. Each member
-//     obeys both before it answers, and has the map on disk: nothing is written to these
-//     buckets any more, no message from before is taken, and what was deleted before the
-//     first answer stays deleted.
-//  3. Every member is asked again. What was written in between is found, and its
-//     bucket opened again. The others are forgotten.
+//  1. Every member lists the dropped buckets for which it holds keys, operation
+//     records or hints. The other dropped buckets are candidates.
+//  2. The leader closes the candidates in the cluster map and raises the epoch.
+//     Each member installs and saves that map before it replies. From then on
+//     these buckets accept no writes, earlier messages are rejected, and data
+//     that was deleted before the first reply stays deleted.
+//  3. Every member is queried again. A bucket that was written in between is
+//     reopened, and the records of the others are purged.
 //
-// Nobody but the member that closed a bucket opens or forgets it, so no two decide
-// differently. If it stops in between it opens the bucket when it is back; if it is
-// removed instead, the next leader does.
+// Only the member that closed a bucket reopens or purges it, so two members cannot make conflicting
+// decisions. If that member stops partway, it reopens the bucket when it restarts. If it is removed
+// instead, the next leader does so.
 type Forgetter struct {
 	opts  ForgetterOptions
 	kicks chan struct{}
 
-	mu sync.Mutex // a round at a time
-	// seen is since when this node knows of each dropped bucket as it is.
+	mu sync.Mutex // serializes rounds
+	// seen is when this node first saw the current record of each dropped bucket.
 	seen map[bucket.Record]time.Time
 }
 
@@ -110,7 +111,7 @@ func (f *Forgetter) kick() {
 
 func (f *Forgetter) closedHere(r bucket.Record) bool { return r.ClosedBy == f.opts.Self }
 
-// Run forgets buckets until ctx ends.
+// Run purges the records of dropped buckets until ctx is done.
 func (f *Forgetter) Run(ctx context.Context) error {
 	tick := time.NewTicker(forgetEvery)
 	defer tick.Stop()
@@ -123,7 +124,7 @@ func (f *Forgetter) Run(ctx context.Context) error {
 		}
 		begun := time.Now()
 		if err := f.Round(ctx, forgetAfter); err != nil && ctx.Err() == nil {
-			f.opts.Logger.Debug("dropped buckets are not forgotten yet", "err", err)
+			f.opts.Logger.Debug("failed to purge the records of dropped buckets", "err", err)
 			if slices.ContainsFunc(f.registry(), f.closedHere) {
 				f.kick()
 			}
@@ -132,15 +133,15 @@ func (f *Forgetter) Run(ctx context.Context) error {
 	}
 }
 
-// Round forgets the unused buckets that were dropped at least the given time ago. It does nothing
-// unless this node leads the purge. The error says why they cannot be forgotten yet.
+// Round purges the records of unused buckets that were dropped at least the given time ago. It does
+// nothing unless this node is the leader. The error says why the records cannot be purged yet.
 func (f *Forgetter) Round(ctx context.Context, after time.Duration) error {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	if !f.opts.TakesPart() {
-		return errors.New("this node does not take part yet")
+	if !f.opts.HasJoined() {
+		return errors.New("this node has not reached its cluster yet")
 	}
-	if slices.ContainsFunc(f.registry(), f.closedHere) { // by a round that was broken off
+	if slices.ContainsFunc(f.registry(), f.closedHere) { // An interrupted round left buckets closed.
 		if err := f.open(f.opts.Self); err != nil {
 			return err
 		}
@@ -164,7 +165,7 @@ func (f *Forgetter) Round(ctx context.Context, after time.Duration) error {
 		return err
 	}
 	for r := range f.seen {
-		if held[r.Name] { // it is used, or will be deleted first
+		if held[r.Name] { // The bucket is in use, or its keys have yet to be deleted.
 			f.seen[r] = time.Now()
 			delete(due, r.Name)
 		}
@@ -182,7 +183,8 @@ func (f *Forgetter) Round(ctx context.Context, after time.Duration) error {
 	if now, _ := f.opts.Roster.Members(); err == nil && !slices.Equal(now, members) {
 		err = errors.New("a member joined or was removed")
 	}
-	// A record that is committed later must not have a number that counts as forgotten by then.
+	// A prepared record that is committed later must not have an incarnation number that counts as
+	// purged by then.
 	if _, prepared := f.opts.Buckets.Known(); err == nil && slices.ContainsFunc(prepared, func(r bucket.Record) bool { return r.Incarnation <= closed.LastChange() }) {
 		err = errors.New("a member is starting a new incarnation of a bucket")
 	}
@@ -195,12 +197,12 @@ func (f *Forgetter) Round(ctx context.Context, after time.Duration) error {
 	if err != nil {
 		return err
 	}
-	f.opts.Logger.Info("forgot dropped buckets", "buckets", len(due))
+	f.opts.Logger.Info("purged the records of dropped buckets", "buckets", len(due))
 	return f.spread(ctx)
 }
 
-// due are the buckets that were dropped and not used since, as far as the cluster map
-// tells, and that this node has known for so long, or for any time if there is little room.
+// due returns the dropped buckets that the cluster map shows as unused, and that this node has seen
+// in that state for at least after. If the registry is crowded, it ignores after.
 func (f *Forgetter) due(g bucket.Registry, after time.Duration) map[string]bool {
 	seen, due := map[bucket.Record]time.Time{}, map[string]bool{}
 	for _, r := range g {
@@ -220,19 +222,20 @@ func (f *Forgetter) due(g bucket.Registry, after time.Duration) map[string]bool 
 	return due
 }
 
-// bucketsMethod asks a member for the dropped buckets of which it holds anything.
+// bucketsMethod returns the dropped buckets for which a member still holds data.
 var bucketsMethod = rpc.NewMethod(26, "buckets", rpc.Bulk, rpc.None, rpc.Message(codeBuckets))
 
 func codeBuckets(c *rpc.Codec, names *[]string) { c.Texts(1, names, bucket.MaxMerged) }
 
-// held names the dropped buckets of which this node holds anything.
+// held returns the dropped buckets for which this node still holds data.
 func (f *Forgetter) held(ctx context.Context, _ struct{}) ([]string, error) {
-	deleting := f.opts.Sweeper.Deleting() // keys of that name that came now would be deleted too
+	deleting := f.opts.Sweeper.Deleting() // New keys written to these buckets would be deleted too.
 	stored, err := f.opts.Store.BucketNames()
 	if err != nil {
 		return nil, err
 	}
-	// Once the bucket is forgotten, keys that came back with the loss of a log would stay.
+	// Make the deletions durable. Keys that reappeared after the loss of a log would never be
+	// deleted once the bucket's record is purged.
 	if err := f.opts.Store.Persist(ctx, nil); err != nil {
 		return nil, err
 	}
@@ -248,7 +251,7 @@ func (f *Forgetter) held(ctx context.Context, _ struct{}) ([]string, error) {
 	return slices.Collect(maps.Keys(names)), nil
 }
 
-// heldAnywhere names the dropped buckets of which any member holds anything.
+// heldAnywhere returns the dropped buckets for which any member still holds data.
 func (f *Forgetter) heldAnywhere(ctx context.Context) (map[string]bool, error) {
 	members, _ := f.opts.Roster.Members()
 	answers, missing := rpc.Gather(ctx, members, func(ctx context.Context, id ring.NodeID) ([]string, error) {
@@ -279,19 +282,20 @@ func (f *Forgetter) spread(ctx context.Context) error {
 		return struct{}{}, f.opts.Liveness.Refresh(ctx, id)
 	})
 	if len(missing) > 0 {
-		return fmt.Errorf("maps could not be exchanged with %s", words.Count(len(missing), "member"))
+		return fmt.Errorf("failed to exchange cluster maps with %s", words.Count(len(missing), "member"))
 	}
 	return nil
 }
 
-// open opens the buckets that a member closed.
+// open reopens the buckets that the given member closed.
 func (f *Forgetter) open(by ring.NodeID) error {
 	_, err := f.opts.Buckets.Update(func(r bucket.Registry) bucket.Registry { return r.Reopen(by, f.opts.Self) })
 	return err
 }
 
-// openAbandoned opens what members closed that were removed since, once everybody
-// has said what they made of it.
+// openAbandoned reopens the buckets that were closed by members that have since been removed. It
+// first exchanges maps with every member, in case one of them has seen the removed member's
+// decision.
 func (f *Forgetter) openAbandoned(ctx context.Context, members []ring.NodeID) error {
 	abandoned := func(r bucket.Record) bool {
 		return r.ClosedBy != [16]byte{} && !slices.Contains(members, ring.NodeID(r.ClosedBy))

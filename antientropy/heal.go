@@ -25,7 +25,7 @@ const (
 	salvageTimeout = 30 * time.Second
 	// fenceTimeout bounds the exchange of maps with one replica.
 	fenceTimeout = 2 * time.Second
-	// namesPerPage is the most keys in a namesPage.
+	// namesPerPage is the maximum number of keys in a namesPage.
 	namesPerPage = 4096
 )
 
@@ -36,8 +36,8 @@ type HealerOptions struct {
 	Liveness Liveness
 	// Damage receives a value whenever the store finds new damage; see [store.Options.OnDamage].
 	Damage <-chan struct{}
-	// TakesPart reports whether the node has reached its cluster since it started.
-	TakesPart func() bool
+	// HasJoined reports whether the node has reached its cluster since it started.
+	HasJoined func() bool
 	// NextEpoch publishes an epoch above the given one, and routes by it.
 	NextEpoch func(above uint64) error
 	// ReadOperations returns another replica's idempotency records of a partition.
@@ -46,13 +46,14 @@ type HealerOptions struct {
 	Logger         *slog.Logger
 }
 
-// A Healer repairs damaged tables in place. The node keeps its votes meanwhile, because a key that it
-// cannot read returns an error, which counts in no quorum. The Healer fetches only those keys, from all
-// other replicas, which serve whatever they can read even if they are damaged themselves. So a key is
-// recovered if any replica has a good copy, however many replicas of its partition are damaged.
+// A Healer repairs damaged tables in place. The node stays in its quorums during the repair,
+// because a read of a damaged key returns an error, which counts toward no quorum. The Healer
+// fetches only the unreadable keys, from all other replicas. These serve whatever they can read,
+// even if they are damaged themselves. A key is therefore recovered as long as one replica can read
+// it.
 type Healer struct {
 	opts HealerOptions
-	// repairing keeps a repair and the acceptance of lost keys apart.
+	// repairing prevents a repair from running concurrently with the acceptance of lost keys.
 	repairing sync.Mutex
 	// inherited wakes Run, which logs the names of lost keys.
 	inherited chan struct{}
@@ -61,7 +62,7 @@ type Healer struct {
 // NewHealer returns a healer. Register its [Healer.Handlers], and keep [Healer.Run] running.
 func NewHealer(o HealerOptions) *Healer { return &Healer{opts: o, inherited: make(chan struct{}, 1)} }
 
-// LostData is what could not be recovered from any replica.
+// LostData describes the data that could not be recovered from any replica.
 type LostData struct {
 	Keys []object.Ref
 	// Unnamed are partitions that may have lost keys whose names are unknown.
@@ -106,17 +107,17 @@ func (h *Healer) Run(ctx context.Context) error {
 			continue
 		}
 		if ctx.Err() == nil && failure.Error() != lastFailure {
-			h.opts.Logger.Error("damaged partitions are not repaired yet", "err", failure)
+			h.opts.Logger.Error("failed to repair damaged partitions; will retry", "err", failure)
 		}
 		failures++
 		retry, lastFailure = time.After(healBackoff.Delay(failures)), failure.Error()
 	}
 }
 
-// damagedPartition is one partition on its way through a repair.
+// damagedPartition is the state of one partition during a repair.
 type damagedPartition struct {
 	ring.Placement
-	// peers are the other replicas. There are none if this node only has an old copy.
+	// peers are the other replicas. There are none if this node holds only an old replica.
 	peers      []ring.NodeID
 	unreadable []object.Ref
 	recovery   store.Recovery
@@ -125,14 +126,14 @@ type damagedPartition struct {
 // Heal repairs a group of partitions that share damage; see [store.Store.Damaged].
 func (h *Healer) Heal(ctx context.Context, group []uint32) error {
 	v := h.opts.Replica.View()
-	if v == nil || !h.opts.TakesPart() {
+	if v == nil || !h.opts.HasJoined() {
 		return errors.New("the node has not reached its cluster yet")
 	}
 	var parts []*damagedPartition
 	for _, p := range group {
 		pl, exists := v.LookupPlacement(p)
 		if !exists {
-			break // a store that cannot read which partitions it has names all there could be
+			break // A store that cannot list its partitions reports every possible number.
 		}
 		part, err := h.surveyDamage(ctx, pl)
 		if err != nil {
@@ -296,7 +297,8 @@ func (h *Healer) fetchNames(ctx context.Context, method *rpc.Method[object.Ref, 
 // namesPage lists keys of a partition in the order of [store.CompareRefs].
 type namesPage struct {
 	Refs []object.Ref
-	// Complete says that no damage hides keys at the replica. More says that another page follows.
+	// Complete is true if no damage hides keys at the replica. More is true if another page
+	// follows.
 	Complete, More bool
 }
 
@@ -373,7 +375,8 @@ func (h *Healer) InheritLosses(ctx context.Context, owner ring.NodeID, partition
 	return nil
 }
 
-// whileKeeping runs read, and fails unless this node keeps the partition throughout.
+// whileKeeping runs read, and fails unless this node holds a replica of the partition for the whole
+// call.
 func (h *Healer) whileKeeping(partition uint32, read func() error) error {
 	return h.opts.Replica.RetryIfDropped(func() error {
 		if pl, ok := h.opts.Replica.View().LookupPlacement(partition); !ok || !pl.IsWriter(h.opts.Replica.Self()) {

@@ -6,7 +6,7 @@ import (
 	"time"
 )
 
-func TestALimitIsChangedForAWhile(t *testing.T) {
+func TestLimitOverrideExpires(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		l := NewLimit(1000)
 		expect := func(rate int64, until time.Time) {

@@ -16,84 +16,84 @@ import (
 	"starling/store/object"
 )
 
-// What nodes ask each other so that copies become equal without traffic.
+// The RPC methods of bootstrap, anti-entropy and purge.
 //
-// Push and purge carry many keys. Their errors are about the key that failed: those before
-// it may have been done. Both may be repeated.
+// Push and purge requests carry many keys. An error refers to the key that failed, and earlier keys
+// may have been applied. Both requests are safe to retry.
 var (
-	// ConfirmMethod asks which claims agree with the other node's own ring. When it
-	// has answered, no write placed by an older ring can still reach its copy.
+	// ConfirmMethod returns the partition versions that match the receiver's own ring. Once the
+	// receiver has replied, no write routed by an older ring can reach its replica.
 	ConfirmMethod = rpc.NewMethod(6, "confirm", rpc.Interactive, rpc.Message((*rpc.Codec).Claims), rpc.Message((*rpc.Codec).Claims))
-	// SizesMethod asks how much some partitions take.
-	SizesMethod = rpc.NewMethod(19, "sizes", rpc.Interactive, rpc.Message(codeSizesRequest), rpc.Message(codeSizesReply)).Checked(sized)
+	// SizesMethod returns the estimated sizes of partitions.
+	SizesMethod = rpc.NewMethod(19, "sizes", rpc.Interactive, rpc.Message(codeSizesRequest), rpc.Message(codeSizesReply)).Checked(checkSizesReply)
 	pullMethod  = rpc.NewMethod(7, "pull", rpc.Bulk, rpc.Message(codePullRequest), rpc.Message(codePullPage))
 
-	// The steps of an exchange. All but the first fail with [replica.ErrStaleRing] where that
-	// would answer [VerdictRefused].
-	compareMethod = rpc.NewMethod(10, "compare", rpc.Interactive, rpc.Message(codeCompareRequest), rpc.Message(codeComparisons)).Checked(compared)
+	// The steps of an exchange. Where compare would return [VerdictRejected], the other methods
+	// fail with [replica.ErrStaleRing].
+	compareMethod = rpc.NewMethod(10, "compare", rpc.Interactive, rpc.Message(codeCompareRequest), rpc.Message(codeComparisons)).Checked(checkCompareReply)
 	keysMethod    = rpc.NewMethod(11, "keys", rpc.Bulk, rpc.Message(codeKeysRequest), rpc.Message(codeKeysPage))
-	fetchMethod   = rpc.NewMethod(12, "fetch", rpc.Bulk, rpc.Message(codeFetchRequest), rpc.Message(codeFetchPage)).Checked(fetched)
+	fetchMethod   = rpc.NewMethod(12, "fetch", rpc.Bulk, rpc.Message(codeFetchRequest), rpc.Message(codeFetchPage)).Checked(checkFetchReply)
 	pushMethod    = rpc.NewMethod(13, "push", rpc.Bulk, rpc.Message(codePushRequest), rpc.Message(codeCount))
 
-	// ReportMethod asks for a node's own [Report].
+	// ReportMethod returns a node's [Report].
 	ReportMethod = rpc.NewMethod(14, "report", rpc.Interactive, rpc.None, rpc.Message(codeReport))
-	// RepairMethod begins the repair that the request describes, or, where that is nil,
-	// only asks how far the last one is.
+	// RepairMethod starts the requested repair. If the request is nil, it only returns the status
+	// of the latest repair.
 	RepairMethod = rpc.NewMethod(18, "repair", rpc.Interactive, rpc.Message(codeRepairRequest), rpc.Message(codeRepairStatus))
 
 	// The steps of a purge.
 	bumpMethod   = rpc.NewMethod(15, "bump", rpc.Interactive, rpc.Message(codeBump), rpc.Message(codeBumped))
-	verifyMethod = rpc.NewMethod(16, "verify", rpc.Bulk, rpc.Message(codePurgeRequest), rpc.Message(codeVerification)).Checked(verified)
+	verifyMethod = rpc.NewMethod(16, "verify", rpc.Bulk, rpc.Message(codePurgeRequest), rpc.Message(codeVerification)).Checked(checkVerifyReply)
 	purgeMethod  = rpc.NewMethod(17, "purge", rpc.Bulk, rpc.Message(codePurgeRequest), rpc.Message(codeCount))
 )
 
-// What goes by the order of the request's list has the same length.
+// The following functions check that the lists in a reply match the length of the request's list.
 
-func sized(q SizesRequest, a SizesReply) error {
+func checkSizesReply(q SizesRequest, a SizesReply) error {
 	return rpc.SameLength("sizes", len(a.Bytes), len(q.Partitions))
 }
 
-func compared(q CompareRequest, a []Comparison) error {
+func checkCompareReply(q CompareRequest, a []Comparison) error {
 	return rpc.SameLength("comparisons", len(a), len(q.Roots))
 }
 
-func fetched(q FetchRequest, a FetchPage) error {
+func checkFetchReply(q FetchRequest, a FetchPage) error {
 	if int(a.Done) > len(q.Refs) || len(a.Entries) > int(a.Done) {
-		return rpc.Malformed("%d objects of %d references, asked for %d", len(a.Entries), a.Done, len(q.Refs))
+		return rpc.Malformed("reply has %d objects for %d keys, but %d keys were requested", len(a.Entries), a.Done, len(q.Refs))
 	}
 	return nil
 }
 
-func verified(q purge.Request, a purge.Verification) error {
+func checkVerifyReply(q purge.Request, a purge.Verification) error {
 	return cmp.Or(rpc.SameLength("holdings", len(a.Holdings), len(q.Partitions)),
 		rpc.SameLength("counts of hint writes", len(a.HintWrites), len(q.Partitions)),
 		rpc.SameLength("states", len(a.States), len(q.Keys)))
 }
 
-// Handlers are what an owner does for nodes that fill their partitions.
+// Handlers returns the handlers for requests from bootstrapping nodes.
 func (s *Server) Handlers() []rpc.Handler {
 	return []rpc.Handler{ConfirmMethod.Handle(s.HandleConfirm), pullMethod.Handle(s.HandlePull), SizesMethod.Handle(s.HandleSizes)}
 }
 
-// Handlers answer the exchanges that other owners begin.
+// Handlers returns the handlers for exchanges that other owners initiate.
 func (s *ReplicaServer) Handlers() []rpc.Handler {
 	return []rpc.Handler{compareMethod.Handle(s.HandleCompare), keysMethod.Handle(s.HandleKeys), fetchMethod.Handle(s.HandleFetch), pushMethod.Handle(s.HandlePush)}
 }
 
-// Handlers are the member's part of a purge.
+// Handlers returns the handlers for requests from purge leaders.
 func (s *PurgeServer) Handlers() []rpc.Handler {
 	return []rpc.Handler{verifyMethod.Handle(s.HandleVerify), purgeMethod.Handle(s.HandlePurge), bumpMethod.Handle(s.HandleBump)}
 }
 
-// Handlers answer a node's own [Report].
+// Handlers returns the handler for [ReportMethod].
 func (x *Exchanger) Handlers() []rpc.Handler {
 	report := func(ctx context.Context, _ struct{}) (Report, error) { return x.HandleReport(ctx) }
 	return []rpc.Handler{ReportMethod.Handle(report)}
 }
 
-func init() { rpc.SendAs(rpc.ErrInvalid, ErrTooMuch) }
+func init() { rpc.SendAs(rpc.ErrInvalid, ErrTooLarge) }
 
-// Bounds of the messages, several times what a node asks for.
+// Decoder limits. They are several times the sizes that a node requests.
 const (
 	maxSizes     = 4 * MaxSizes
 	maxRoots     = 4 * MaxRoots
@@ -102,8 +102,8 @@ const (
 	maxRefs      = 4 * MaxRefs
 	maxPurgeKeys = 4 * MaxPurgeKeys
 	maxActors    = 8 * MaxActors
-	maxBlockers  = 4 * ring.MaxMembers // further ones are left out
-	// maxPairs is that of a node that owns every partition.
+	maxBlockers  = 4 * ring.MaxMembers // Further blockers are omitted.
+	// maxPairs is the number of pairs of a node that owns every partition.
 	maxPairs  = ring.MaxPartitions * (ring.MaxReplicas - 1)
 	maxAgeMS  = uint64(math.MaxInt64 / time.Millisecond)
 	maxBucket = 255
@@ -131,8 +131,8 @@ func codeSizesRequest(c *rpc.Codec, q *SizesRequest) {
 
 func codeSizesReply(c *rpc.Codec, a *SizesReply) { rpc.Varints(c, 1, &a.Bytes, maxSizes) }
 
-// codeCompareRequest has the root of each partition, some 27 bytes, and its sketch,
-// some 66 more, if it has one.
+// codeCompareRequest encodes or decodes a CompareRequest. Each partition takes about 27 bytes for
+// its root, and about 66 more if it has a sketch.
 func codeCompareRequest(c *rpc.Codec, q *CompareRequest) {
 	c.ID(1, &q.From)
 	c.Flag(2, &q.Inner)
@@ -146,16 +146,16 @@ func codeCompareRequest(c *rpc.Codec, q *CompareRequest) {
 	}
 }
 
-func codeRoot(c *rpc.Codec, x *RootClaim) {
+func codeRoot(c *rpc.Codec, x *PartitionRoot) {
 	c.Claim(&x.PartitionVersion)
 	c.Fixed(3, &x.Root.Sum)
 	rpc.Number(c, 4, &x.Root.Keys, math.MaxUint64)
 }
 
-// codeComparisons are a byte for each partition, the digests of those that differ,
-// nothing where they were not asked for, and the leaves of those that are listed,
-// each like a page of keys. Little becomes much where partitions are equal: 160
-// bytes of one, for at most maxRoots.
+// codeComparisons encodes or decodes the reply to a CompareRequest. The reply has one result byte
+// per partition, then the digests of the partitions that differ (empty if not requested), then the
+// leaves of the listed partitions, encoded like pages of keys. The one byte of an equal partition
+// decodes to 160 bytes, so the count is limited to maxRoots.
 func codeComparisons(c *rpc.Codec, a *[]Comparison) {
 	verdicts := make([]Verdict, len(*a))
 	for i := range *a {
@@ -170,44 +170,45 @@ func codeComparisons(c *rpc.Codec, a *[]Comparison) {
 			}
 		}
 	}
-	differ := about(c, 2, *a, VerdictDiffers, func(c *rpc.Codec, x *Comparison) { rpc.ArrayOrNone(c, 2, x.Inner[:]) })
+	differ := codeDetails(c, 2, *a, VerdictDiffers, func(c *rpc.Codec, x *Comparison) { rpc.ArrayOrNone(c, 2, x.Inner[:]) })
 	if c.Reading() && c.At(2) {
 		c.Fail("digests of a tree that does not differ")
 	}
-	listed := about(c, 3, *a, VerdictListed, codeLeaves)
+	listed := codeDetails(c, 3, *a, VerdictListed, codeLeaves)
 	if c.Reading() && c.At(3) {
 		c.Fail("leaves of a tree that is not listed")
 	}
 	if differ > 0 || listed > 0 {
-		c.FailMessage("no digests of the last %d trees that differ, no leaves of the last %d listed", differ, listed)
+		c.FailMessage("reply lacks the digests of %d differing trees and the leaves of %d listed trees", differ, listed)
 	}
 }
 
-// about is a field for each comparison with a verdict. It counts those that lack
-// theirs.
-func about(c *rpc.Codec, num protowire.Number, a []Comparison, v Verdict, detail func(*rpc.Codec, *Comparison)) (lack int) {
+// codeDetails encodes or decodes one field for each comparison whose result is v. It returns the
+// number of such comparisons whose field is missing.
+func codeDetails(c *rpc.Codec, num protowire.Number, a []Comparison, v Verdict, detail func(*rpc.Codec, *Comparison)) (missing int) {
 	for i := range a {
 		switch {
 		case a[i].Verdict != v:
 		case c.Reading() && !c.At(num):
-			lack++
+			missing++
 		default:
 			if detail(c, &a[i]); c.Reading() {
 				c.Next()
 			}
 		}
 	}
-	return lack
+	return missing
 }
 
-// codeLeaves are those of a comparison, of which there are few.
+// codeLeaves encodes or decodes the leaves of a comparison, of which there are at most
+// merkle.SketchLeaves.
 func codeLeaves(c *rpc.Codec, x *Comparison) {
 	page := KeysPage{Leaves: x.Leaves}
 	in := c.Open(3)
 	codeKeysPage(c, &page)
 	c.Close(in)
 	if page.More || len(page.Leaves) > merkle.SketchLeaves {
-		c.Fail("%d leaves listed, more of them is %v", len(page.Leaves), page.More)
+		c.Fail("too many leaves in a comparison: %d (more=%v)", len(page.Leaves), page.More)
 	}
 	if c.Reading() {
 		x.Leaves = page.Leaves
@@ -248,9 +249,8 @@ func codeKeysPage(c *rpc.Codec, a *KeysPage) {
 	c.Flag(2, &a.More)
 }
 
-// codeKeyDigest names the partition of every key, like any other reference. It
-// insists on the vector, which every object has: without one, a few bytes of a
-// message would become many in memory.
+// codeKeyDigest encodes or decodes a key digest, including its partition. It requires the vector,
+// which every object has. Otherwise a few bytes of input could decode to a much larger structure.
 func codeKeyDigest(c *rpc.Codec, x *object.Digest) {
 	c.Ref(&x.Ref)
 	c.Fixed(4, &x.Hash)
@@ -265,7 +265,8 @@ func codeFetchRequest(c *rpc.Codec, q *FetchRequest) {
 	rpc.Number(c, 4, &q.MaxBytes, math.MaxUint32)
 }
 
-// codeWanted insists on a key, see codeKeyDigest.
+// codeWanted encodes or decodes a reference. It requires a key for the reason given at
+// codeKeyDigest.
 func codeWanted(c *rpc.Codec, x *object.Ref) {
 	if c.Ref(x); x.Key == "" {
 		c.FailMessage("reference without a key")
@@ -279,19 +280,19 @@ func codePushRequest(c *rpc.Codec, q *PushRequest) {
 	c.Entries(3, &q.Entries)
 }
 
-// codeCount is the reply to a push and to a purge.
+// codeCount encodes or decodes the reply to a push or a purge.
 func codeCount(c *rpc.Codec, n *uint32) { rpc.Number(c, 1, n, math.MaxUint32) }
 func codeReport(c *rpc.Codec, a *Report) {
 	rpc.List(c, 1, &a.Pairs, maxPairs, codePair)
 	rpc.Number(c, 2, &a.Tombstones, math.MaxInt64)
 	rpc.Number(c, 3, &a.Hints, math.MaxInt64)
 	codeBlockers(c, 4, &a.Blockers)
-	rpc.Number(c, 5, &a.Filling, ring.MaxPartitions)
+	rpc.Number(c, 5, &a.Bootstrapping, ring.MaxPartitions)
 	rpc.Count(c, 6, &a.ScrubAge, math.MaxInt64)
 }
 
-// codePair takes some 30 bytes. It insists on the peer: without one, a few bytes of a
-// message would become many in memory.
+// codePair encodes or decodes a Pair, in about 30 bytes. It requires the peer ID. Otherwise a few
+// bytes of input could decode to a much larger structure.
 func codePair(c *rpc.Codec, x *Pair) {
 	rpc.Number(c, 1, &x.Partition, rpc.MaxPartition)
 	c.ID(2, &x.Peer)
@@ -305,7 +306,8 @@ func codePair(c *rpc.Codec, x *Pair) {
 	}
 }
 
-// codeBlockers leaves out those that the reader would not take.
+// codeBlockers encodes or decodes a list of blockers. The encoder truncates the list to the
+// decoder's limit.
 func codeBlockers(c *rpc.Codec, num protowire.Number, x *[]purge.Blocker) {
 	some := *x
 	if !c.Reading() {
@@ -321,7 +323,7 @@ func codeBlocker(c *rpc.Codec, x *purge.Blocker) {
 	c.Short(2, &x.Reason)
 }
 
-// codePurgeRequest asks to verify, or to purge.
+// codePurgeRequest encodes or decodes a verify or purge request.
 func codePurgeRequest(c *rpc.Codec, q *purge.Request) {
 	rpc.Number(c, 1, &q.Epoch, math.MaxUint64)
 	rpc.List(c, 2, &q.Partitions, maxPurgeKeys, codePurgePartition)
@@ -334,14 +336,14 @@ func codePurgePartition(c *rpc.Codec, x *purge.Partition) {
 	c.Flag(3, &x.Actors)
 }
 
-// codePurgeKey insists on what is to be done, and on the vector, which every object
-// has: a key that lacks them must not be taken for one of few.
+// codePurgeKey encodes or decodes a key to purge. It requires the action and the vector, which
+// every object has, so that a missing vector is not mistaken for a short one.
 func codePurgeKey(c *rpc.Codec, x *purge.Key) {
 	c.Ref(&x.Ref)
 	c.Fixed(4, &x.Hash)
 	rpc.Number(c, 5, &x.Action, uint64(purge.Prune))
 	if c.Vector(6, &x.Vector); x.Action == 0 || len(x.Vector) == 0 {
-		c.FailMessage("key to action without a vector, or what to do")
+		c.FailMessage("purge key lacks a vector or an action")
 	}
 }
 
@@ -354,19 +356,19 @@ func codeVerification(c *rpc.Codec, a *purge.Verification) {
 	rpc.Packed(c, 6, &a.Actors, maxActors)
 }
 
-// codeBump is the epoch above which another is wanted.
+// codeBump encodes or decodes the epoch that the new epoch must exceed.
 func codeBump(c *rpc.Codec, above *uint64) { rpc.Number(c, 1, above, math.MaxUint64) }
 
-func codeBumped(c *rpc.Codec, a *Bumped) {
+func codeBumped(c *rpc.Codec, a *BumpReply) {
 	rpc.Number(c, 1, &a.Epoch, math.MaxUint64)
 	codeBlockers(c, 2, &a.Blockers)
 }
 
-// codeRepairRequest asks for the status alone when it is nil.
+// codeRepairRequest encodes or decodes a repair request. A nil request queries only the status.
 func codeRepairRequest(c *rpc.Codec, q **RepairRequest) { rpc.Pointer(c, 1, q, codeRepairStart) }
 
 func codeRepairStart(c *rpc.Codec, x *RepairRequest) {
-	var after uint64 // the partition's number plus 1; 0: all of them
+	var after uint64 // the partition number plus 1, or 0 for all partitions
 	if x.Partition != nil {
 		after = uint64(*x.Partition) + 1
 	}
@@ -381,7 +383,7 @@ func codeRepairStart(c *rpc.Codec, x *RepairRequest) {
 func codeRepairStatus(c *rpc.Codec, a *RepairStatus) {
 	rpc.Number(c, 1, &a.ID, math.MaxUint64)
 	c.Flag(2, &a.Running)
-	started := a.Started.UnixMilli() // below 0: never
+	started := a.Started.UnixMilli() // negative if no repair has started
 	if rpc.Count(c, 3, &started, maxAgeMS); c.Reading() && started > 0 {
 		a.Started = time.UnixMilli(started)
 	}

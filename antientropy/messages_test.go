@@ -94,7 +94,7 @@ func fullReport() Report {
 			{Partition: 1023, Peer: nodeA, Proven: true, Age: 9500 * time.Millisecond, Holds: true},
 			{Partition: 1, Peer: nodeB, Proven: true, Age: time.Duration(maxAgeMS) * time.Millisecond, Holds: true},
 		},
-		Tombstones: math.MaxInt64, Hints: 3, Filling: 65536, ScrubAge: time.Hour,
+		Tombstones: math.MaxInt64, Hints: 3, Bootstrapping: 65536, ScrubAge: time.Hour,
 		Blockers: []purge.Blocker{{Node: nodeB, Reason: "unreachable"}, {Node: nodeA, Reason: strings.Repeat("r", rpc.MaxShort)}},
 	}
 }
@@ -113,12 +113,12 @@ func fullPurge() purge.Request {
 func fullVerification() purge.Verification {
 	return purge.Verification{
 		Epoch: 7, Boot: math.MaxUint64, Holdings: []purge.Holding{purge.Unknown, purge.Nothing}, HintWrites: []uint64{0, math.MaxUint64},
-		States: []purge.State{purge.Refused, purge.Agreed}, Actors: []version.Actor{math.MaxUint64, 0, 7},
+		States: []purge.State{purge.Rejected, purge.Agreed}, Actors: []version.Actor{math.MaxUint64, 0, 7},
 	}
 }
 
-func fullRaised() Bumped {
-	return Bumped{Epoch: math.MaxUint64, Blockers: fullReport().Blockers}
+func fullRaised() BumpReply {
+	return BumpReply{Epoch: math.MaxUint64, Blockers: fullReport().Blockers}
 }
 
 func fullRepair() *RepairRequest {
@@ -134,7 +134,7 @@ func fullRepairStatus() RepairStatus {
 }
 
 func fullCompare() CompareRequest {
-	q := CompareRequest{From: nodeA, Inner: true, Salt: 0x1112131415161718, Roots: []RootClaim{
+	q := CompareRequest{From: nodeA, Inner: true, Salt: 0x1112131415161718, Roots: []PartitionRoot{
 		{PartitionVersion: fullClaim, Root: merkle.Node{Sum: 1 << 60, Keys: 300}},
 		{PartitionVersion: fullClaims[1], Root: merkle.Node{Sum: math.MaxUint64, Keys: math.MaxUint64}},
 	}}
@@ -165,7 +165,7 @@ func fullListed() Comparison {
 // one comparison has every field.
 func fullComparisons() []Comparison {
 	return []Comparison{
-		{Verdict: VerdictEqual}, fullComparison(1), {Verdict: VerdictRefused}, fullListed(),
+		{Verdict: VerdictEqual}, fullComparison(1), {Verdict: VerdictRejected}, fullListed(),
 		{Verdict: VerdictDiffers}, fullComparison(2), {Verdict: VerdictBusy}, {Verdict: VerdictListed},
 	}
 }
@@ -226,8 +226,8 @@ func rootsAlone() CompareRequest {
 // An answer that is not about what was asked is not taken.
 func TestRepliesOfAnotherLength(t *testing.T) {
 	misfits(t, compareMethod, fullCompare(), []Comparison{fullComparison(1)}, "1 comparisons, want 2")
-	misfits(t, fetchMethod, fullFetch(), FetchPage{Done: 3}, "0 objects of 3 references, asked for 2")
-	misfits(t, fetchMethod, fullFetch(), FetchPage{Entries: fullPage().Entries, Done: 1}, "2 objects of 1 references")
+	misfits(t, fetchMethod, fullFetch(), FetchPage{Done: 3}, "0 objects for 3 keys, but 2 keys were requested")
+	misfits(t, fetchMethod, fullFetch(), FetchPage{Entries: fullPage().Entries, Done: 1}, "2 objects for 1 keys")
 	for _, of := range []int{0, 2, 4} {
 		misfits(t, SizesMethod, fullSizes, SizesReply{Bytes: make([]uint64, of)}, fmt.Sprintf("%d sizes, want 3", of))
 	}
@@ -261,7 +261,7 @@ func TestCompareIsSmall(t *testing.T) {
 	var q CompareRequest
 	var a []Comparison
 	for p := range uint32(256) {
-		q.Roots = append(q.Roots, RootClaim{
+		q.Roots = append(q.Roots, PartitionRoot{
 			PartitionVersion: ring.PartitionVersion{Partition: 4 * p, PlacementHash: math.MaxUint64},
 			Root:             merkle.Node{Sum: math.MaxUint64, Keys: 10_000},
 		})
@@ -377,16 +377,16 @@ func TestMalformedMessages(t *testing.T) {
 	refuses("unknown verdict", comparisons, text(1, []byte{5}), "verdict 5, at most 4")
 	refuses("digests of none", comparisons, text(2, digest(innerBytes)), "does not differ")
 	refuses("digests of an equal tree", comparisons, join(text(1, []byte{1}), text(2, digest(innerBytes))), "does not differ")
-	refuses("no digests", comparisons, join(text(1, []byte{2, 2}), text(2, digest(innerBytes))), "no digests of the last 1 trees")
+	refuses("no digests", comparisons, join(text(1, []byte{2, 2}), text(2, digest(innerBytes))), "lacks the digests of 1 differing trees")
 	refuses("few digests", comparisons, join(text(1, []byte{2}), text(2, digest(innerBytes-4))), "124 bytes, want 128")
 	refuses("sketch cut short", compare, text(5, digest(sketchBytes-4)), "60 bytes, want 64")
 	refuses("sketch of no tree", compare, text(5, digest(sketchBytes)), "1 sketches of 0 trees")
 	refuses("too many sketches", compare, bytes.Repeat(text(5, digest(sketchBytes)), maxSketches+1), "more than 64 times")
 	refuses("leaves of none", comparisons, text(3, leaf(1)), "tree that is not listed")
 	refuses("leaves of a tree that differs", comparisons, join(text(1, []byte{2}), text(2, nil), text(3, leaf(1))), "tree that is not listed")
-	refuses("no leaves", comparisons, text(1, []byte{4}), "no leaves of the last 1 listed")
-	refuses("too many leaves listed", comparisons, join(text(1, []byte{4}), text(3, join(leaf(1), leaf(2), leaf(3), leaf(4), leaf(5), leaf(6), leaf(7), leaf(8), leaf(9)))), "9 leaves listed")
-	refuses("more than is listed", comparisons, join(text(1, []byte{4}), text(3, rpctest.Uint(nil, 2, 1))), "more of them is true")
+	refuses("no leaves", comparisons, text(1, []byte{4}), "the leaves of 1 listed trees")
+	refuses("too many leaves listed", comparisons, join(text(1, []byte{4}), text(3, join(leaf(1), leaf(2), leaf(3), leaf(4), leaf(5), leaf(6), leaf(7), leaf(8), leaf(9)))), "too many leaves in a comparison: 9")
+	refuses("more than is listed", comparisons, join(text(1, []byte{4}), text(3, rpctest.Uint(nil, 2, 1))), "more=true")
 	refuses("listed leaf again", comparisons, join(text(1, []byte{4}), text(3, join(leaf(5), leaf(5)))), "leaf 5 out of order")
 	refuses("digests are a number", comparisons, join(text(1, []byte{2}), rpctest.Uint(nil, 2, 1)), "wire type 0")
 	refuses("digests of zero written out", comparisons, join(text(1, []byte{2}), text(2, make([]byte, innerBytes))), "field 2 has an explicit zero value")
@@ -415,8 +415,8 @@ func TestMalformedMessages(t *testing.T) {
 	refuses("too many blockers", report, bytes.Repeat(text(4, nil), maxBlockers+1), "more than 4096 times")
 	refuses("reason too long", report, text(4, text(2, digest(rpc.MaxShort+1))), "limit is 1024")
 	refuses("filling too much", report, rpctest.Uint(nil, 5, 65537), "limit is 65536")
-	refuses("key to purge without a vector", purges, text(3, rpctest.Uint(nil, 5, 1)), "without a vector, or what to do")
-	refuses("key to purge without a action", purges, text(3, text(6, vector)), "without a vector, or what to do")
+	refuses("key to purge without a vector", purges, text(3, rpctest.Uint(nil, 5, 1)), "lacks a vector or an action")
+	refuses("key to purge without a action", purges, text(3, text(6, vector)), "lacks a vector or an action")
 	refuses("unknown action", purges, text(3, rpctest.Uint(nil, 5, 3)), "is 3, limit is 2")
 	refuses("too many keys to purge", purges, bytes.Repeat(action, maxPurgeKeys+1), "more than 4096 times")
 	refuses("too many partitions to purge", purges, bytes.Repeat(text(2, nil), maxPurgeKeys+1), "more than 4096 times")

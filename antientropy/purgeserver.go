@@ -16,39 +16,38 @@ import (
 	"starling/store/version"
 )
 
-// PurgeServerOptions configures a [PurgeServer]. All is needed but Hold, the times
-// and Now.
+// PurgeServerOptions configures a [PurgeServer]. Replica, Boot and Epoch are required.
 type PurgeServerOptions struct {
-	// Replica is this node's copies.
+	// Replica holds this node's data.
 	Replica *replica.Replica
-	// Boot numbers the start of the store. It is never the same for two starts.
+	// Boot is the boot number of the store. It differs for every start.
 	Boot  uint64
 	Epoch Epoch
-	// BumpEvery is the least time between two bumps of the epoch by this node.
+	// BumpEvery is the minimum interval between epoch bumps by this node.
 	BumpEvery time.Duration
-	// Hold has this node's exchanges leave partitions alone for a while; may be
-	// nil.
+	// Hold, if not nil, suspends this node's exchanges of the partitions for d; see
+	// [Exchanger.Hold].
 	Hold func(partitions []uint32, d time.Duration)
-	// MinAge is how old, by this node's clock, a tombstone must be before it is
-	// a candidate, and how long ago a value must have expired.
+	// MinAge is how long a key must have been deleted or expired, by this node's clock, before it
+	// may be purged.
 	MinAge time.Duration
-	// Now is the wall clock; default time.Now.
+	// Now returns the wall-clock time. The default is time.Now.
 	Now func() time.Time
 }
 
-// PurgeServer does a member's part of a purge.
+// PurgeServer handles the requests of purge leaders at one member.
 type PurgeServer struct {
 	opts   PurgeServerOptions
 	bumper *bumper
 }
 
-// NewPurgeServer checks the options.
+// NewPurgeServer validates the options and returns a PurgeServer.
 func NewPurgeServer(o PurgeServerOptions) (*PurgeServer, error) {
 	switch {
 	case o.Replica == nil || o.Epoch == nil:
 		return nil, errors.New("antientropy: Replica and Epoch must be set")
 	case o.MinAge < 0 || o.BumpEvery < 0:
-		return nil, errors.New("antientropy: a time is below zero")
+		return nil, errors.New("antientropy: MinAge and BumpEvery must not be negative")
 	}
 	if o.Hold == nil {
 		o.Hold = func([]uint32, time.Duration) {}
@@ -59,25 +58,26 @@ func NewPurgeServer(o PurgeServerOptions) (*PurgeServer, error) {
 	return &PurgeServer{opts: o, bumper: newBumper(o.Epoch, o.Replica, o.BumpEvery)}, nil
 }
 
-// holdTime is how long exchanges leave a partition alone that is purged: longer
-// than it takes all owners to do it, so that none gives its tombstones back to
-// another that has purged already. Should one, they are purged again.
+// holdTime is how long exchanges of a partition are suspended during a purge. It is longer than all
+// owners need to purge, so that none copies a tombstone back to an owner that has already deleted
+// it. If that does happen, the tombstone is purged again.
 const holdTime = 5 * time.Second
 
-// HandleBump has the epoch bumped above this one, for all who ask at about the same
-// time at once.
-func (s *PurgeServer) HandleBump(ctx context.Context, above uint64) (Bumped, error) {
+// HandleBump raises the epoch to a value greater than above. Requests that arrive at about the same
+// time share one bump.
+func (s *PurgeServer) HandleBump(ctx context.Context, above uint64) (BumpReply, error) {
 	return s.bumper.bump(ctx, above)
 }
 
-// due is the time before which what dies now is old enough, Unix milliseconds.
-func (s *PurgeServer) due() int64 { return s.opts.Now().Add(-s.opts.MinAge).UnixMilli() }
+// cutoffMS returns the time, in Unix milliseconds, before which a key must have been deleted or
+// expired to be purged.
+func (s *PurgeServer) cutoffMS() int64 { return s.opts.Now().Add(-s.opts.MinAge).UnixMilli() }
 
-// candidates lists keys of some partitions that are due, from behind after: so
-// many, and about so many bytes of names and vectors, at most. next is where to go
-// on, zero if there are no others.
-func (s *PurgeServer) candidates(ctx context.Context, partitions []uint32, after object.Ref, most, bytes int) (keys []purge.Key, next object.Ref, err error) {
-	due := s.due()
+// candidates returns up to limit purgeable keys of the partitions, starting after the given key,
+// with roughly the given bytes of names and vectors at most. next is the position to resume from,
+// or zero if no candidates remain.
+func (s *PurgeServer) candidates(ctx context.Context, partitions []uint32, after object.Ref, limit, bytes int) (keys []purge.Key, next object.Ref, err error) {
+	due := s.cutoffMS()
 	for _, p := range partitions {
 		if p < after.Partition {
 			continue
@@ -87,9 +87,9 @@ func (s *PurgeServer) candidates(ctx context.Context, partitions []uint32, after
 		}
 		for c, err := range s.opts.Replica.Candidates(p, after, due) {
 			if err = errors.Join(err, ctx.Err()); err != nil {
-				return nil, next, fmt.Errorf("antientropy: candidates of partition %d: %w", p, err)
+				return nil, next, fmt.Errorf("list purge candidates of partition %d: %w", p, err)
 			}
-			if len(keys) == most || bytes < 0 {
+			if len(keys) == limit || bytes < 0 {
 				return keys, keys[len(keys)-1].Ref, nil
 			}
 			k := purge.Key{Ref: c.Ref, Hash: c.Hash, Action: purge.Prune, Vector: c.Vector}
@@ -103,31 +103,33 @@ func (s *PurgeServer) candidates(ctx context.Context, partitions []uint32, after
 	return keys, object.Ref{}, ctx.Err()
 }
 
-// HandleVerify answers about times at which this node went by what the request names.
-// What it says is on disk. A view is in force only when all that was written under
-// another is done, so it is enough to look at the view first.
+// HandleVerify reports this node's state of the requested partitions and keys, as of a time at
+// which it used the request's placement and epoch. The reported state is on disk when it returns.
+// It is enough to check the view once at the start, because a view is installed only after all
+// writes under the previous view have finished.
 func (s *PurgeServer) HandleVerify(ctx context.Context, req purge.Request) (purge.Verification, error) {
-	p, err := s.place(req)
+	p, err := s.matchPlacements(req)
 	if err != nil {
 		return purge.Verification{}, err
 	}
 	reply := purge.Verification{Boot: s.opts.Boot, Holdings: make([]purge.Holding, len(req.Partitions)),
 		HintWrites: make([]uint64, len(req.Partitions)), States: make([]purge.State, len(req.Keys))}
-	actors, due := map[version.Actor]struct{}{}, s.due()
+	actors, due := map[version.Actor]struct{}{}, s.cutoffMS()
 	for i := range req.Keys {
 		if err := ctx.Err(); err != nil {
 			return purge.Verification{}, err
 		}
 		k := &req.Keys[i]
 		if pl, ok := p.of(k.Ref.Partition); ok {
-			reply.States[i] = s.look(contains(pl.Owners, s.opts.Replica.Self()), k, due, actors)
+			reply.States[i] = s.verifyKey(contains(pl.Owners, s.opts.Replica.Self()), k, due, actors)
 		}
 	}
 	for i, part := range req.Partitions {
 		if pl, ok := p.of(part.Number); ok {
 			reply.Holdings[i], reply.HintWrites[i] = s.survey(contains(pl.Owners, s.opts.Replica.Self()), part.Number)
 		}
-		// They are read after the rows: whoever minted in one before is named.
+		// Read the actors after the rows, so that every actor that has issued a dot in those rows
+		// is included.
 		if part.Actors && len(actors) <= MaxActors {
 			for _, a := range s.opts.Replica.Actors(part.Number) {
 				actors[a] = struct{}{}
@@ -135,7 +137,7 @@ func (s *PurgeServer) HandleVerify(ctx context.Context, req purge.Request) (purg
 		}
 	}
 	if len(actors) > MaxActors {
-		refusePrunes(req, &reply)
+		rejectPrunes(req, &reply)
 	} else {
 		reply.Actors = slices.Collect(maps.Keys(actors))
 	}
@@ -152,9 +154,9 @@ func (s *PurgeServer) HandleVerify(ctx context.Context, req purge.Request) (purg
 	return reply, s.opts.Replica.Persist(ctx, agreed)
 }
 
-// refusePrunes leaves nothing to prune in the partitions whose actors are too many
-// to be named.
-func refusePrunes(req purge.Request, reply *purge.Verification) {
+// rejectPrunes marks the partitions with keys to prune as Unknown. It is used when there are too
+// many actors to list.
+func rejectPrunes(req purge.Request, reply *purge.Verification) {
 	for i := range req.Partitions {
 		if req.Partitions[i].Actors {
 			reply.Holdings[i] = purge.Unknown
@@ -162,23 +164,24 @@ func refusePrunes(req purge.Request, reply *purge.Verification) {
 	}
 }
 
-// placed are the placements that a request was made by, if this node goes by them.
-type placed map[uint32]ring.Placement
+// placements holds the requested partitions for which this node has the same placement as the
+// leader.
+type placements map[uint32]ring.Placement
 
-func (p placed) of(partition uint32) (ring.Placement, bool) {
+func (p placements) of(partition uint32) (ring.Placement, bool) {
 	pl, ok := p[partition]
 	return pl, ok
 }
 
-func (s *PurgeServer) place(req purge.Request) (placed, error) {
+func (s *PurgeServer) matchPlacements(req purge.Request) (placements, error) {
 	if most := max(len(req.Keys), len(req.Partitions)); most > MaxPurgeKeys {
-		return nil, fmt.Errorf("antientropy: purge of %d keys or partitions, at most %d", most, MaxPurgeKeys)
+		return nil, fmt.Errorf("purge request has %d keys or partitions, the limit is %d", most, MaxPurgeKeys)
 	}
 	v := s.opts.Replica.View()
 	if v == nil {
 		return nil, errors.New("antientropy: no ring yet")
 	}
-	p := placed{}
+	p := placements{}
 	for _, part := range req.Partitions {
 		if pl, ok := v.LookupPlacement(part.Number); ok && v.Epoch() >= req.Epoch && pl.LayoutHash() == part.Layout {
 			p[part.Number] = pl
@@ -187,9 +190,9 @@ func (s *PurgeServer) place(req purge.Request) (placed, error) {
 	return p, nil
 }
 
-// survey finds out whether this node has anything of a partition, but for an owner,
-// who is asked about each key anyway. The count of hint writes is read on both
-// sides of the look at the hints, so that none comes between the two unseen.
+// survey reports whether this node has any data in a partition. An owner always returns Something,
+// because it is queried about each key anyway. The hint write count is read before and after the
+// check for hints, so that a concurrent hint write is not missed.
 func (s *PurgeServer) survey(owner bool, partition uint32) (has purge.Holding, writes uint64) {
 	writes = s.opts.Replica.HintWrites(partition)
 	if owner {
@@ -210,12 +213,12 @@ func (s *PurgeServer) survey(owner bool, partition uint32) (has purge.Holding, w
 	}
 }
 
-// look finds out about a key. What cannot be read is refused. The actors of the
-// siblings of a key to prune are added to actors.
-func (s *PurgeServer) look(owner bool, k *purge.Key, due int64, actors map[version.Actor]struct{}) purge.State {
+// verifyKey returns the state of one key, or Rejected if the key cannot be read. For a key to
+// prune, it adds the actors of the siblings to actors.
+func (s *PurgeServer) verifyKey(owner bool, k *purge.Key, due int64, actors map[version.Actor]struct{}) purge.State {
 	hints, err := s.opts.Replica.Hinted(k.Ref)
 	if err != nil {
-		return purge.Refused
+		return purge.Rejected
 	}
 	if len(hints) > 0 {
 		return purge.Hinted
@@ -223,7 +226,7 @@ func (s *PurgeServer) look(owner bool, k *purge.Key, due int64, actors map[versi
 	o, err := s.opts.Replica.Get(k.Ref)
 	switch {
 	case err != nil:
-		return purge.Refused
+		return purge.Rejected
 	case !owner && k.Vector.Descends(o.Vector):
 		return purge.Agreed
 	case owner && k.Action == purge.Prune && o.Vector.Descends(k.Vector):
@@ -241,19 +244,18 @@ func (s *PurgeServer) look(owner bool, k *purge.Key, due int64, actors map[versi
 	}
 }
 
-// dead: everything in the object was deleted or has expired before a time, Unix
+// dead reports whether every sibling of o was deleted or expired before the given time, in Unix
 // milliseconds.
 func dead(o object.Object, beforeMS int64) bool {
 	return !slices.ContainsFunc(o.Siblings, func(s object.Sibling) bool { return s.DeadAtMS() >= beforeMS })
 }
 
-// HandlePurge answers with how many keys it is done, durably: nothing is held of them
-// any more, whether it was before or not, or, at an owner that is to prune, the vector
-// has none of the entries. A key is left alone when this node does not go by the
-// placement and the epoch of the request. On an error some may be gone; each was right
-// by itself.
+// HandlePurge durably deletes or prunes the requested keys, and returns how many are finished. A
+// key is finished if this node no longer holds it, even if it never did, or if an owner's vector no
+// longer has the entries to prune. A key is skipped if this node does not use the request's
+// placement and epoch. After an error some keys may already be deleted, which is safe.
 func (s *PurgeServer) HandlePurge(ctx context.Context, req purge.Request) (done uint32, err error) {
-	p, err := s.place(req)
+	p, err := s.matchPlacements(req)
 	if err != nil {
 		return 0, err
 	}
@@ -263,7 +265,7 @@ func (s *PurgeServer) HandlePurge(ctx context.Context, req purge.Request) (done 
 	}
 	s.opts.Hold(held, holdTime)
 	var waits []func() error
-	var oldCopies []object.Ref // unlike an owner's row, an old copy may hold a value that was deleted
+	var oldCopies []object.Ref // Unlike an owner's row, an old replica may hold a deleted value.
 	for i := range req.Keys {
 		if err = ctx.Err(); err != nil {
 			break
@@ -273,7 +275,7 @@ func (s *PurgeServer) HandlePurge(ctx context.Context, req purge.Request) (done 
 		if !ok {
 			continue
 		}
-		finished, wait, failure := s.forgetUnder(pl, k)
+		finished, wait, failure := s.purgeKeyUnder(pl, k)
 		if wait != nil {
 			waits = append(waits, wait)
 			if !contains(pl.Owners, s.opts.Replica.Self()) {
@@ -284,7 +286,7 @@ func (s *PurgeServer) HandlePurge(ctx context.Context, req purge.Request) (done 
 			done++
 		}
 	}
-	for _, wait := range slices.Backward(waits) { // the last one covers all
+	for _, wait := range slices.Backward(waits) { // Waiting for the last write covers the earlier ones.
 		err = errors.Join(err, wait())
 	}
 	if err == nil && len(oldCopies) > 0 {
@@ -296,13 +298,13 @@ func (s *PurgeServer) HandlePurge(ctx context.Context, req purge.Request) (done 
 	return done, nil
 }
 
-// forgetUnder forgets a key while its partition is placed so. Another epoch does
-// not matter, and may come up at any time.
-func (s *PurgeServer) forgetUnder(pl ring.Placement, k *purge.Key) (finished bool, wait func() error, err error) {
+// purgeKeyUnder purges a key as long as its partition keeps the layout of pl. It retries if only
+// the epoch has changed, which may happen at any time.
+func (s *PurgeServer) purgeKeyUnder(pl ring.Placement, k *purge.Key) (finished bool, wait func() error, err error) {
 	owner := contains(pl.Owners, s.opts.Replica.Self())
 	for {
 		err = s.opts.Replica.WithPlacement(k.Ref, pl.Hash, func() (err error) {
-			finished, wait, err = s.forget(owner, k)
+			finished, wait, err = s.purgeKey(owner, k)
 			return err
 		})
 		now, ok := s.opts.Replica.View().LookupPlacement(k.Ref.Partition)
@@ -313,9 +315,8 @@ func (s *PurgeServer) forgetUnder(pl ring.Placement, k *purge.Key) (finished boo
 	}
 }
 
-// forget does with one key what it is to be purged for, and says whether
-// nothing is left to do.
-func (s *PurgeServer) forget(owner bool, k *purge.Key) (finished bool, wait func() error, err error) {
+// purgeKey deletes or prunes one key, and reports whether the key is finished.
+func (s *PurgeServer) purgeKey(owner bool, k *purge.Key) (finished bool, wait func() error, err error) {
 	if owner && k.Action == purge.Prune {
 		return s.opts.Replica.Prune(k.Ref, k.Vector)
 	}
@@ -325,7 +326,8 @@ func (s *PurgeServer) forget(owner bool, k *purge.Key) (finished bool, wait func
 	}
 	hash := o.Hash(k.Ref.Bucket, k.Ref.Key)
 	if o.Absent() || owner && hash == k.Hash && dead(o, math.MaxInt64) || !owner && k.Vector.Descends(o.Vector) {
-		// What made it absent may not be durable yet: Purge has a wait for that.
+		// An earlier deletion may not be durable yet, so call Purge even for an absent key to get
+		// its wait function.
 		return s.opts.Replica.Purge(k.Ref, hash)
 	}
 	return false, nil, nil

@@ -55,13 +55,13 @@ func TestVerifyStates(t *testing.T) {
 		{name: "another that holds something else", other: true, holds: beside, want: purge.Differs},
 		{name: "a hint", holds: deleted, spoil: func(x *purgeNode, _ *purge.Request) { x.keepHint(ref) }, want: purge.Hinted},
 		{name: "a hint at another", other: true, spoil: func(x *purgeNode, _ *purge.Request) { x.keepHint(ref) }, want: purge.Hinted},
-		{name: "another placement", holds: deleted, spoil: func(_ *purgeNode, q *purge.Request) { q.Partitions[0].Layout++ }, want: purge.Refused},
-		{name: "an epoch not reached", holds: deleted, spoil: func(_ *purgeNode, q *purge.Request) { q.Epoch = 1 }, want: purge.Refused},
+		{name: "another placement", holds: deleted, spoil: func(_ *purgeNode, q *purge.Request) { q.Partitions[0].Layout++ }, want: purge.Rejected},
+		{name: "an epoch not reached", holds: deleted, spoil: func(_ *purgeNode, q *purge.Request) { q.Epoch = 1 }, want: purge.Rejected},
 		{name: "no such partition", holds: deleted, spoil: func(_ *purgeNode, q *purge.Request) {
 			q.Partitions[0].Number, q.Keys[0].Ref.Partition = partitions, partitions
-		}, want: purge.Refused},
-		{name: "a partition that is not named", holds: deleted, spoil: func(_ *purgeNode, q *purge.Request) { q.Keys[0].Ref.Partition++ }, want: purge.Refused},
-		{name: "a row that cannot be read", holds: deleted, spoil: func(x *purgeNode, _ *purge.Request) { x.Fail(store.ErrCorrupt, store.CallGet) }, want: purge.Refused},
+		}, want: purge.Rejected},
+		{name: "a partition that is not named", holds: deleted, spoil: func(_ *purgeNode, q *purge.Request) { q.Keys[0].Ref.Partition++ }, want: purge.Rejected},
+		{name: "a row that cannot be read", holds: deleted, spoil: func(x *purgeNode, _ *purge.Request) { x.Fail(store.ErrCorrupt, store.CallGet) }, want: purge.Rejected},
 		{name: "a live object that is to be deleted", holds: newer, spoil: to(newer, purge.Delete), want: purge.Early},
 		{name: "a tombstone that is young by this clock", holds: young, spoil: to(young, purge.Delete), want: purge.Early},
 		{name: "a value that was dropped, and is young by this clock", holds: dropped, spoil: to(dropped, purge.Delete), want: purge.Early},
@@ -94,7 +94,7 @@ func TestVerifyStates(t *testing.T) {
 	}
 }
 
-func TestVerifyTellsWhatIsHeld(t *testing.T) {
+func TestVerifyReportsHoldings(t *testing.T) {
 	w := newPurgeWorld(t, 5)
 	w.setEpoch(7)
 	ref := purgeRef(0)

@@ -21,42 +21,41 @@ import (
 	"starling/store/replica"
 )
 
-// Reclaimer makes old copies go: those of partitions that this node kept once and
-// is not to keep any more. Make it with [NewReclaimer] and keep [Reclaimer.Run]
-// running.
+// A Reclaimer drops old replicas, which are the rows of partitions that this node no longer needs
+// to keep. Create it with [NewReclaimer] and keep [Reclaimer.Run] running.
 type Reclaimer struct {
 	opts    ReclaimerOptions
 	metrics *reclaimMetrics
-	pace    *throttle.Limiter
-	// clear is the view under which there was nothing left to do.
-	clear *ring.View
-	given given
+	limiter *throttle.Limiter
+	// cleanView is the latest view in which there was nothing to reclaim.
+	cleanView  *ring.View
+	handedOver partitionSet
 }
 
-// NewReclaimer checks the options and registers the metrics.
+// NewReclaimer validates the options, registers the metrics and returns a Reclaimer.
 func NewReclaimer(o ReclaimerOptions) (*Reclaimer, error) {
-	o, err := o.complete()
+	o, err := o.withDefaults()
 	if err != nil {
 		return nil, err
 	}
-	p := &Reclaimer{opts: o, pace: throttle.NewLimiter(throttle.Repair, o.Pace.Rate, o.Pressure)}
+	p := &Reclaimer{opts: o, limiter: throttle.NewLimiter(throttle.Repair, o.RateLimit.Rate, o.Pressure)}
 	if p.metrics, err = newReclaimMetrics(o.Metrics); err != nil {
-		return nil, fmt.Errorf("antientropy: metrics: %w", err)
+		return nil, fmt.Errorf("register reclaimer metrics: %w", err)
 	}
 	return p, nil
 }
 
-// Run looks for old copies until ctx ends.
+// Run periodically reclaims old replicas until ctx is done.
 func (p *Reclaimer) Run(ctx context.Context) error {
 	for sleep.For(ctx, p.interval()) == nil {
-		p.look(ctx)
+		p.runRound(ctx)
 	}
 	return nil
 }
 
-// Remaining counts the partitions that have rows here and that this node
-// neither owns nor is to own, without those that it handed over to leave. One
-// that cannot be read counts. Without a view nothing is known, and it is 0.
+// Remaining returns the number of partitions that have rows on this node although it is neither an
+// owner nor pending. It includes unreadable partitions, and excludes those that a leaving node has
+// handed over. It returns 0 if there is no view yet.
 func (p *Reclaimer) Remaining() int {
 	v := p.opts.Replica.View()
 	if v == nil {
@@ -65,7 +64,7 @@ func (p *Reclaimer) Remaining() int {
 	n := 0
 	for part := range v.Ring().Config().Partitions {
 		pl := v.Placement(part)
-		if contains(pl.Owners, p.opts.Replica.Self()) || contains(pl.Pending, p.opts.Replica.Self()) || p.given.has(uint32(part)) {
+		if contains(pl.Owners, p.opts.Replica.Self()) || contains(pl.Pending, p.opts.Replica.Self()) || p.handedOver.has(uint32(part)) {
 			continue
 		}
 		if held, err := p.opts.Replica.Holds(uint32(part)); held || err != nil {
@@ -75,21 +74,20 @@ func (p *Reclaimer) Remaining() int {
 	return n
 }
 
-// look tries once to drop every old copy, or to hand it over where this node
-// leaves.
-func (p *Reclaimer) look(ctx context.Context) {
+// runRound tries once to drop every old replica, or to hand it over if this node is leaving.
+func (p *Reclaimer) runRound(ctx context.Context) {
 	v := p.opts.Replica.View()
-	if v == nil || v == p.clear {
-		return // under one view no copy comes to be that is not to be kept
+	if v == nil || v == p.cleanView {
+		return // A replica can become old only when the view changes.
 	}
 	l := newReclaimRound(p)
 	for n := range v.Ring().Config().Partitions {
-		if old, err := p.old(n); err != nil || old {
+		if old, err := p.hasOldReplica(n); err != nil || old {
 			l.left = append(l.left, uint32(n))
 		}
 	}
 	if p.metrics.due.Set(float64(len(l.left))); len(l.left) == 0 {
-		p.clear = v
+		p.cleanView = v
 	}
 	var workers sync.WaitGroup
 	for range min(p.opts.Streams, len(l.left)) {
@@ -100,51 +98,51 @@ func (p *Reclaimer) look(ctx context.Context) {
 	}
 	close(l.partitions)
 	if workers.Wait(); ctx.Err() != nil {
-		return // what was given up here says nothing of the copies
+		return // The round was cancelled, so its failures are not meaningful.
 	}
 	for w, n := range l.kept {
 		p.metrics.kept[w].Set(float64(n))
 	}
 	if l.gone > 0 {
-		what := "antientropy: dropped copies of partitions that other nodes keep now"
+		what := "dropped replicas of partitions that moved to other nodes"
 		if leaving(v, p.opts.Replica.Self()) {
-			what = "antientropy: handed over copies of partitions to leave"
+			what = "handed over partitions before leaving the cluster"
 		}
 		p.opts.Logger.Info(what, "partitions", l.gone)
 	}
 }
 
-// reclaimRound is one look at all old copies.
+// reclaimRound is the state of one attempt to reclaim all old replicas.
 type reclaimRound struct {
 	p          *Reclaimer
 	left       []uint32
 	partitions chan uint32
-	// dropping is held by the one that drops, and during the pause after it.
+	// dropping is a lock that is held during a drop and the pause after it.
 	dropping chan struct{}
 
-	mu   sync.Mutex // guards what follows
+	mu   sync.Mutex // guards the fields below
 	lost map[ring.NodeID]bool
 	kept [numWaiting]int
-	gone int // dropped, or handed over to leave
+	gone int // partitions dropped or handed over
 }
 
 func newReclaimRound(p *Reclaimer) *reclaimRound {
 	return &reclaimRound{p: p, lost: map[ring.NodeID]bool{}, partitions: make(chan uint32), dropping: make(chan struct{}, 1)}
 }
 
-// work takes partitions until there are none. After the end of ctx it does
-// nothing about them.
+// work reclaims partitions until the channel is closed. Once ctx is done, it only drains the
+// channel.
 func (l *reclaimRound) work(ctx context.Context) {
 	for n := range l.partitions {
 		if ctx.Err() != nil {
 			continue
 		}
-		l.took(n, l.p.reclaim(ctx, n, l))
+		l.recordResult(n, l.p.reclaim(ctx, n, l))
 	}
 }
 
-// took notes how it went with a partition.
-func (l *reclaimRound) took(partition uint32, err error) {
+// recordResult records the result of reclaiming a partition.
+func (l *reclaimRound) recordResult(partition uint32, err error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if err == nil {
@@ -153,27 +151,27 @@ func (l *reclaimRound) took(partition uint32, err error) {
 		return
 	}
 	l.kept[reasonFor(err)]++
-	l.p.opts.Logger.Debug("antientropy: an old copy is kept", "partition", partition, "err", err)
+	l.p.opts.Logger.Debug("cannot drop old replica yet", "partition", partition, "err", err)
 }
 
-// lose notes an owner that does not answer.
-func (l *reclaimRound) lose(id ring.NodeID) {
+// markUnreachable records that an owner did not respond.
+func (l *reclaimRound) markUnreachable(id ring.NodeID) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.lost[id] = true
 }
 
-func (l *reclaimRound) isLost(id ring.NodeID) bool {
+func (l *reclaimRound) isUnreachable(id ring.NodeID) bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	return l.lost[id]
 }
 
-// errMoving: a partition has not come to rest.
-var errMoving = errors.New("antientropy: the partition still moves")
+// errMoving means that a partition still has pending or outgoing nodes, or has no owner.
+var errMoving = errors.New("partition is still being transferred")
 
-// reasonFor is what an old copy that could not be dropped waits for.
-func reasonFor(err error) waiting {
+// reasonFor classifies the error that prevented an old replica from being dropped.
+func reasonFor(err error) waitReason {
 	switch {
 	case errors.Is(err, errMoving):
 		return waitMoving
@@ -187,20 +185,19 @@ func reasonFor(err error) waiting {
 	return waitFailed
 }
 
-// old says whether there is a copy here that is not to be kept and was not
-// handed over, as far as this node knows.
-func (p *Reclaimer) old(partition int) (bool, error) {
+// hasOldReplica reports whether this node has rows of a partition that it no longer needs to keep
+// and has not handed over.
+func (p *Reclaimer) hasOldReplica(partition int) (bool, error) {
 	v := p.opts.Replica.View()
-	if v == nil || partition >= v.Ring().Config().Partitions || v.Placement(partition).IsWriter(p.opts.Replica.Self()) || p.given.has(uint32(partition)) {
+	if v == nil || partition >= v.Ring().Config().Partitions || v.Placement(partition).IsWriter(p.opts.Replica.Self()) || p.handedOver.has(uint32(partition)) {
 		return false, nil
 	}
 	return p.opts.Replica.Holds(uint32(partition))
 }
 
-// reclaim gives every owner what it lacks and drops the copy, or says why not. The
-// placement is the same from before the first key is compared until the copy is
-// gone. A node that leaves drops nothing. An owner that does not answer is lost,
-// and those who are, are not asked.
+// reclaim sends every owner the data that it lacks, and then drops the local replica unless this
+// node is leaving. The placement must not change between the first comparison and the drop. An
+// owner that does not respond is not contacted again in this round.
 func (p *Reclaimer) reclaim(ctx context.Context, partition uint32, l *reclaimRound) error {
 	v := p.opts.Replica.View()
 	pl, ok := v.LookupPlacement(partition)
@@ -209,32 +206,32 @@ func (p *Reclaimer) reclaim(ctx context.Context, partition uint32, l *reclaimRou
 		return replica.ErrStaleRing
 	case pl.ExtraAcks() > 0 || len(pl.Owners) == 0:
 		return errMoving
-	case p.pace.Paused():
+	case p.limiter.Paused():
 		return throttle.ErrPaused
 	}
-	if slices.ContainsFunc(pl.Owners, l.isLost) {
+	if slices.ContainsFunc(pl.Owners, l.isUnreachable) {
 		return errPeer
 	}
 	claim := ring.PartitionVersion{Partition: partition, PlacementHash: pl.Hash}
 	if owner, err := p.handOver(ctx, claim, pl.Owners); err != nil {
 		if errors.Is(err, errPeer) {
-			l.lose(owner)
+			l.markUnreachable(owner)
 		}
 		return err
 	}
 	if leaving(v, p.opts.Replica.Self()) {
-		p.given.add(partition)
+		p.handedOver.add(partition)
 		return nil
 	}
 	return p.drop(ctx, v, claim, l)
 }
 
-// drop drops a copy that was handed over under a view.
+// drop deletes a replica that was handed over under view v.
 func (p *Reclaimer) drop(ctx context.Context, v *ring.View, claim ring.PartitionVersion, l *reclaimRound) error {
 	l.dropping <- struct{}{}
 	defer func() { <-l.dropping }()
-	// The stamp stands for the placement and not for the time: if it was another
-	// one in between, writes may have come that were not compared.
+	// Compare views rather than placement hashes. If the placement changed and then changed back,
+	// the replica may have received writes that were not compared.
 	if p.opts.Replica.View() != v {
 		return replica.ErrStaleRing
 	}
@@ -246,46 +243,46 @@ func (p *Reclaimer) drop(ctx context.Context, v *ring.View, claim ring.Partition
 	return nil
 }
 
-// HandOver gives each of the owners of a partition what it lacks of this node's
-// copy, durably and under the stamp of the claim, until it was found to lack
-// nothing. What comes into the copy meanwhile may be left out.
+// HandOver sends each owner of a partition the local data that it lacks, durably and under the
+// given placement hash, until a comparison finds nothing missing. Writes that arrive during the
+// call may be left out.
 func (p *Reclaimer) HandOver(ctx context.Context, claim ring.PartitionVersion, owners []ring.NodeID) error {
 	if held, err := p.opts.Replica.Holds(claim.Partition); err != nil || !held {
-		return err // nobody lacks what is not here either
+		return err // An empty replica has nothing to hand over.
 	}
-	if p.pace.Paused() {
+	if p.limiter.Paused() {
 		return throttle.ErrPaused
 	}
 	_, err := p.handOver(ctx, claim, owners)
 	return err
 }
 
-// handOver names the owner with which it failed.
+// handOver syncs each owner in turn. On failure it returns the owner that failed.
 func (p *Reclaimer) handOver(ctx context.Context, claim ring.PartitionVersion, owners []ring.NodeID) (ring.NodeID, error) {
-	index := newRemembered(p.opts.Replica)
+	index := newCachingReader(p.opts.Replica)
 	for _, owner := range owners {
 		s := &session{
 			replica: p.opts.Replica, index: index,
 			peers: p.opts.Peers, peer: owner, timeout: p.opts.CallTimeout,
 			yield: p.rest,
 		}
-		if err := p.give(ctx, s, claim); err != nil {
+		if err := p.syncOwner(ctx, s, claim); err != nil {
 			return owner, fmt.Errorf("%s: %w", p.opts.PeerName(owner), err)
 		}
 	}
 	return ring.NodeID{}, nil
 }
 
-// maxPasses is how often the keys of an owner are gone through in one look. A
-// copy that nobody writes to has told all that it knows in the first.
+// maxPasses limits the key comparisons with one owner in a round. One pass is enough to send all
+// data of a replica that receives no writes.
 const maxPasses = 6
 
-// errLacks: an owner goes on to lack what it was given.
-var errLacks = errors.New("antientropy: an owner does not keep what it is given")
+// errLacks means that an owner still lacks objects that were sent to it.
+var errLacks = errors.New("owner still lacks objects that were pushed to it")
 
-// give goes through the keys of an owner, until it was found under several salts
-// that it lacks nothing that is here.
-func (p *Reclaimer) give(ctx context.Context, s *session, claim ring.PartitionVersion) error {
+// syncOwner compares keys with an owner and pushes the objects that it lacks, until consecutive
+// passes under different salts find nothing missing.
+func (p *Reclaimer) syncOwner(ctx context.Context, s *session, claim ring.PartitionVersion) error {
 	clean := 0
 	for range maxPasses {
 		news := 0
@@ -308,95 +305,95 @@ func (p *Reclaimer) give(ctx context.Context, s *session, claim ring.PartitionVe
 	return errLacks
 }
 
-// push reads objects and gives them to an owner, page by page. It counts those
-// that were news there.
-func (p *Reclaimer) push(ctx context.Context, s *session, claim ring.PartitionVersion, refs []object.Ref) (news int, err error) {
+// push reads objects and sends them to an owner, page by page. It returns the number of objects
+// that changed the owner's replica.
+func (p *Reclaimer) push(ctx context.Context, s *session, claim ring.PartitionVersion, refs []object.Ref) (changed int, err error) {
 	for len(refs) > 0 {
-		page, bytes, err := s.readPage(refs, pageBytes(p.pace, p.opts.PageBytes))
+		page, bytes, err := s.readPage(refs, pageBytes(p.limiter, p.opts.PageBytes))
 		if err != nil {
-			return news, err
+			return changed, err
 		}
 		if refs = refs[page.Done:]; len(page.Entries) == 0 {
 			continue
 		}
-		if err := p.pace.Wait(ctx, bytes); err != nil {
-			return news, err
+		if err := p.limiter.Wait(ctx, bytes); err != nil {
+			return changed, err
 		}
 		n, err := s.send(ctx, claim, page.Entries)
 		if err != nil {
-			return news, err
+			return changed, err
 		}
-		news += n
+		changed += n
 		p.metrics.pushed.add(len(page.Entries), bytes)
 	}
-	return news, nil
+	return changed, nil
 }
 
-// rest pauses after the work of comparing a page of keys.
+// rest throttles the reclaimer after it has compared a page of keys.
 func (p *Reclaimer) rest(ctx context.Context, worked time.Duration) error {
 	return sleep.For(ctx, reclaimRest(worked, p.opts.Pressure(), p.opts.Streams))
 }
 
-// pause is between two drops. It ends with ctx.
+// pause sleeps between two drops. It returns early if ctx is done.
 func (p *Reclaimer) pause(ctx context.Context) {
 	f := throttle.Yielding(p.opts.Pressure())
 	_ = sleep.For(ctx, time.Duration(float64(p.opts.DropPause)/(f*f)))
 }
 
-// Defaults of ReclaimerOptions.
+// Default values for ReclaimerOptions.
 const (
 	DefaultPartInterval = 2 * time.Second
 	DefaultDropPause    = 20 * time.Millisecond
 	DefaultPartStreams  = 3
 )
 
-// ReclaimerOptions configures a [Reclaimer]. Zero values are the defaults.
+// ReclaimerOptions configures a [Reclaimer]. Zero values select the defaults.
 type ReclaimerOptions struct {
-	// Replica is this node's copies.
+	// Replica holds this node's data.
 	Replica *replica.Replica
-	// Peers are the owners, to be compared with and given what they lack.
+	// Peers sends the compare and push requests to the owners.
 	Peers rpc.Caller
-	// Interval is the pause between two looks for old copies.
+	// Interval is the delay between checks for old replicas.
 	Interval time.Duration
-	// Streams is how many copies are compared at once (1..[MaxStreams]): most of
-	// the time is spent waiting for owners.
+	// Streams is the number of partitions that are compared concurrently, from 1 to [MaxStreams]. A
+	// stream spends most of its time waiting for owners.
 	Streams int
-	// DropPause is the least time between two drops at an idle node; at a busy
-	// one it grows, up to ten times as long.
+	// DropPause is the minimum delay between two drops on an idle node. Under load it grows up to
+	// tenfold.
 	DropPause time.Duration
-	// Pace is the most that is pushed to owners, in encoded objects with their
-	// names. A busy node pushes less, but never less than a tenth of it. At 0
-	// no copy is compared or dropped. Default [DefaultTransferBytesPerSecond].
-	Pace *Limit
-	// Pressure says how busy this node is with requests of clients: 0 idle, 1
-	// as busy as it may be. May be nil: always idle.
+	// RateLimit limits the bytes per second pushed to owners, counting encoded objects and their
+	// names. A busy node pushes less, but at least a tenth of the limit. At 0, no replica is
+	// compared or dropped. The default is [DefaultTransferBytesPerSecond].
+	RateLimit *Limit
+	// Pressure returns the node's client load, from 0 (idle) to 1 (saturated). If it is nil, the
+	// node counts as idle.
 	Pressure func() float64
-	// PageBytes ends the page of a push ([MinPageBytes]..[MaxPageBytes]).
+	// PageBytes is the page size of a push, from [MinPageBytes] to [MaxPageBytes].
 	PageBytes int
-	// CallTimeout bounds one request to a peer.
+	// CallTimeout is the timeout of one request to a peer.
 	CallTimeout time.Duration
-	// PeerName labels a peer in logs; default its ID.
+	// PeerName returns a peer's name for logs. The default returns its ID.
 	PeerName func(ring.NodeID) string
-	// Logger may be nil: nothing is logged.
+	// Logger may be nil, which disables logging.
 	Logger *slog.Logger
 	// Metrics may be nil.
 	Metrics prometheus.Registerer
 }
 
-// complete checks the options and fills in the defaults.
-func (o ReclaimerOptions) complete() (ReclaimerOptions, error) {
+// withDefaults validates the options and fills in the defaults.
+func (o ReclaimerOptions) withDefaults() (ReclaimerOptions, error) {
 	switch {
 	case o.Replica == nil || o.Peers == nil:
 		return o, errors.New("antientropy: Replica and Peers must be set")
 	case o.Streams < 0 || o.Streams > MaxStreams:
 		return o, errors.New("antientropy: Streams is out of bounds")
 	case o.Interval < 0 || o.DropPause < 0 || o.PageBytes < 0 || o.CallTimeout < 0:
-		return o, errors.New("antientropy: an option is below zero")
+		return o, errors.New("antientropy: reclaimer options must not be negative")
 	}
 	setDefault(&o.Interval, DefaultPartInterval)
 	setDefault(&o.Streams, DefaultPartStreams)
 	setDefault(&o.DropPause, DefaultDropPause)
-	setDefaultPace(&o.Pace)
+	setDefaultPace(&o.RateLimit)
 	setDefault(&o.PageBytes, DefaultPageBytes)
 	o.PageBytes = min(max(o.PageBytes, MinPageBytes), MaxPageBytes)
 	setDefault(&o.CallTimeout, DefaultCallTimeout)
@@ -410,16 +407,15 @@ func (o ReclaimerOptions) complete() (ReclaimerOptions, error) {
 	return o, nil
 }
 
-// leaveInterval is the pause between two looks at a node that leaves: it waits
-// for nothing else.
+// leaveInterval is the delay between rounds on a leaving node. It is short because the handover is
+// all that delays the node's departure.
 const leaveInterval = 250 * time.Millisecond
 
-// leaving says whether a node leaves. Once it does, it does in every later
-// view: it is a target of nothing any more, so it never becomes pending, and a
-// vote that it has given up it never has again.
+// leaving reports whether a node is leaving the cluster. This stays true in all later views: the
+// node is no longer a target of any partition, so it never becomes pending or regains a vote.
 func leaving(v *ring.View, id ring.NodeID) bool { return v.IsDraining(id) }
 
-// interval is the pause before the next look.
+// interval returns the delay before the next round.
 func (p *Reclaimer) interval() time.Duration {
 	if v := p.opts.Replica.View(); v != nil && leaving(v, p.opts.Replica.Self()) {
 		return min(p.opts.Interval, leaveInterval)
@@ -427,15 +423,14 @@ func (p *Reclaimer) interval() time.Duration {
 	return p.opts.Interval
 }
 
-// given is the set of the partitions that this node, which leaves, has handed
-// over: it stands for good, see the package comment, but not over a restart.
-// It holds as many as there are partitions, at most.
-type given struct {
+// partitionSet records the partitions that a leaving node has handed over. An entry stays valid in
+// all later views (see the package comment), but is lost on restart.
+type partitionSet struct {
 	mu         sync.Mutex
 	partitions map[uint32]bool
 }
 
-func (g *given) add(partition uint32) {
+func (g *partitionSet) add(partition uint32) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	if g.partitions == nil {
@@ -444,34 +439,32 @@ func (g *given) add(partition uint32) {
 	g.partitions[partition] = true
 }
 
-func (g *given) has(partition uint32) bool {
+func (g *partitionSet) has(partition uint32) bool {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	return g.partitions[partition]
 }
 
-// maxRemembered is how many keys of a copy are remembered.
-const maxRemembered = 1 << 16
+// maxCachedKeys is the maximum number of keys in a cachingReader.
+const maxCachedKeys = 1 << 16
 
-// remembered is the store as it was when a copy was read first: each owner is
-// compared with the same leaves and keys, under every salt, and they are read
-// once. A copy that is given up gets no writes, and what a purge takes out of
-// it meanwhile is seen when the object itself is read. It is for one goroutine,
-// and one partition.
-type remembered struct {
-	copyReader
+// A cachingReader caches the leaves and keys of one partition, so that they are read only once for
+// all owners and salts. This is safe because an old replica receives no writes, and a concurrent
+// purge is noticed when the object itself is read. It is not safe for concurrent use.
+type cachingReader struct {
+	indexReader
 	leaves []merkle.Node
-	keys   map[uint16][]object.Digest // of a whole leaf
+	keys   map[uint16][]object.Digest // only leaves that were read completely
 	room   int
 }
 
-func newRemembered(s copyReader) *remembered {
-	return &remembered{copyReader: s, keys: map[uint16][]object.Digest{}, room: maxRemembered}
+func newCachingReader(s indexReader) *cachingReader {
+	return &cachingReader{indexReader: s, keys: map[uint16][]object.Digest{}, room: maxCachedKeys}
 }
 
-func (r *remembered) Leaves(partition uint32) ([]merkle.Node, error) {
+func (r *cachingReader) Leaves(partition uint32) ([]merkle.Node, error) {
 	if r.leaves == nil {
-		leaves, err := r.copyReader.Leaves(partition)
+		leaves, err := r.indexReader.Leaves(partition)
 		if err != nil {
 			return nil, err
 		}
@@ -480,21 +473,21 @@ func (r *remembered) Leaves(partition uint32) ([]merkle.Node, error) {
 	return slices.Clone(r.leaves), nil
 }
 
-func (r *remembered) KeyDigests(partition uint32, leaf uint16, after object.Ref) iter.Seq2[object.Digest, error] {
+func (r *cachingReader) KeyDigests(partition uint32, leaf uint16, after object.Ref) iter.Seq2[object.Digest, error] {
 	keys, known := r.keys[leaf]
 	switch {
 	case known:
-		return behind(keys, KeyPosition{leaf, after})
+		return keysAfter(keys, KeyPosition{leaf, after})
 	case after != object.Ref{} || r.room == 0:
-		return r.copyReader.KeyDigests(partition, leaf, after)
+		return r.indexReader.KeyDigests(partition, leaf, after)
 	}
 	return func(yield func(object.Digest, error) bool) {
 		var keys []object.Digest
-		for k, err := range r.copyReader.KeyDigests(partition, leaf, after) {
+		for k, err := range r.indexReader.KeyDigests(partition, leaf, after) {
 			if err == nil && len(keys) < r.room {
 				keys = append(keys, k)
 			} else {
-				r.room = 0 // an error, or too many
+				r.room = 0 // Stop caching after an error or when the cache is full.
 			}
 			if !yield(k, err) {
 				return
@@ -507,8 +500,8 @@ func (r *remembered) KeyDigests(partition uint32, leaf uint16, after object.Ref)
 	}
 }
 
-// behind ranges over the keys of a leaf that come after a position in it.
-func behind(keys []object.Digest, after KeyPosition) iter.Seq2[object.Digest, error] {
+// keysAfter iterates over the keys of a leaf that follow the given position.
+func keysAfter(keys []object.Digest, after KeyPosition) iter.Seq2[object.Digest, error] {
 	return func(yield func(object.Digest, error) bool) {
 		for _, k := range keys {
 			if after.Compare(KeyPosition{after.Leaf, k.Ref}) < 0 && !yield(k, nil) {
@@ -518,22 +511,22 @@ func behind(keys []object.Digest, after KeyPosition) iter.Seq2[object.Digest, er
 	}
 }
 
-// waiting is why an old copy is still here.
-type waiting uint8
+// waitReason is the reason why an old replica has not been dropped.
+type waitReason uint8
 
-// The reasons.
+// The possible reasons.
 const (
-	waitMoving      waiting = iota // the partition has pending or outgoing nodes
-	waitPlacement                  // an owner goes by another placement, or this node by a new one
-	waitUnreachable                // an owner does not answer
-	waitHeld                       // transfers are held
-	waitFailed                     // it cannot be read or dropped, or an owner does not keep what it is given
+	waitMoving      waitReason = iota // the partition has pending or outgoing nodes
+	waitPlacement                     // an owner has a different placement, or the local placement changed
+	waitUnreachable                   // an owner does not respond
+	waitHeld                          // transfers are paused
+	waitFailed                        // a read or the drop failed, or an owner still lacks pushed objects
 	numWaiting
 )
 
 var waitingNames = [numWaiting]string{"moving", "placement", "unreachable", "held", "failed"}
 
-// reclaimMetrics are handles, so that nothing is looked up per copy.
+// reclaimMetrics caches metric handles to avoid a label lookup for each partition.
 type reclaimMetrics struct {
 	kept    [numWaiting]prometheus.Gauge
 	due     prometheus.Gauge
@@ -543,16 +536,16 @@ type reclaimMetrics struct {
 
 func newReclaimMetrics(reg prometheus.Registerer) (*reclaimMetrics, error) {
 	kept := prometheus.NewGaugeVec(prometheus.GaugeOpts{Name: "starling_old_copies_waiting",
-		Help: "Old copies that could not be dropped at the last try, by reason: moving (the partition still moves), placement (nodes use different rings), unreachable (an owner is), held (transfers are paused), failed."},
+		Help: "Old replicas that the last attempt could not drop, by reason: moving (transfer in progress), placement (nodes use different rings), unreachable (an owner did not respond), held (transfers are paused), failed."},
 		[]string{"waits_for"})
 	pushed := prometheus.NewCounterVec(prometheus.CounterOpts{Name: "starling_old_copies_pushed_total",
-		Help: "What this node sent to owners before dropping its old copies, in objects and in bytes."}, []string{"unit"})
+		Help: "Objects and bytes that this node sent to owners before dropping its old replicas."}, []string{"unit"})
 	m := &reclaimMetrics{
 		pushed: shippedMetrics{pushed.WithLabelValues("objects"), pushed.WithLabelValues("bytes")},
 		due: prometheus.NewGauge(prometheus.GaugeOpts{Name: "starling_old_copies",
-			Help: "Partitions of which this node holds a copy that it is not to keep, except those that it has handed over in order to leave."}),
+			Help: "Partitions that this node still stores but no longer needs, excluding those handed over while leaving."}),
 		dropped: prometheus.NewCounter(prometheus.CounterOpts{Name: "starling_old_copies_dropped_total",
-			Help: "Copies of partitions that this node dropped once every owner had everything in them."}),
+			Help: "Old partition replicas that this node dropped after every owner had received their data."}),
 	}
 	for w := range m.kept {
 		m.kept[w] = kept.WithLabelValues(waitingNames[w])

@@ -38,7 +38,7 @@ func inLeaving(t *testing.T, change func(*ReclaimerOptions), test func(t *testin
 func (w *parted) wantGiven() (given int) {
 	w.t.Helper()
 	for p := range uint32(partitions) {
-		if !w.p.given.has(p) {
+		if !w.p.handedOver.has(p) {
 			continue
 		}
 		given++
@@ -108,7 +108,7 @@ func TestALeaverHandsOverAndDropsNothing(t *testing.T) {
 
 // Nothing counts as handed over while this node has a vote, while others are
 // still to be filled or to go, or while one owner does not answer.
-func TestALeaverWaits(t *testing.T) {
+func TestLeavingNodeWaitsForOwners(t *testing.T) {
 	for name, settled := range map[string]func(w *parted, targets []ring.NodeID, id ring.NodeID) bool{
 		"for its vote to go": func(w *parted, targets []ring.NodeID, id ring.NodeID) bool {
 			return slices.Contains(targets, id) || id == w.old.id
@@ -142,7 +142,7 @@ func TestALeaverWaits(t *testing.T) {
 }
 
 // What a node handed over is not known after its restart: it does so again.
-func TestALeaverBeginsAgainAfterARestart(t *testing.T) {
+func TestHandoverRepeatsAfterRestart(t *testing.T) {
 	inLeaving(t, nil, func(t *testing.T, w *parted) {
 		w.scatter(rand.New(rand.NewPCG(1, 8)), 100)
 		w.run(5 * time.Second)

@@ -38,7 +38,7 @@ func fewLeaves(t *testing.T, s *storetest.Store) map[uint16]int {
 }
 
 // digestsOf reads a leaf from behind a key, at most so many.
-func digestsOf(t *testing.T, s copyReader, leaf uint16, after object.Ref, most int) (refs []object.Ref) {
+func digestsOf(t *testing.T, s indexReader, leaf uint16, after object.Ref, most int) (refs []object.Ref) {
 	t.Helper()
 	for k, err := range s.KeyDigests(1, leaf, after) {
 		if err != nil {
@@ -53,10 +53,10 @@ func digestsOf(t *testing.T, s copyReader, leaf uint16, after object.Ref, most i
 
 // What was read whole once is not read again, from the beginning or from behind
 // a key; what was not is read from the store.
-func TestACopyIsRememberedAsItWasFirstRead(t *testing.T) {
+func TestCachingReaderKeepsFirstRead(t *testing.T) {
 	s := &countedStore{Store: storetest.Open(t)}
 	keys := fewLeaves(t, s.Store)
-	r := newRemembered(s)
+	r := newCachingReader(s)
 	reads := 0
 	s.Before(store.CallDigest, func(object.Ref) error { reads++; return nil })
 	for leaf, n := range keys {
@@ -90,10 +90,10 @@ func TestACopyIsRememberedAsItWasFirstRead(t *testing.T) {
 }
 
 // A copy with more keys than are remembered is read from the store again.
-func TestMemoryOfACopyIsBounded(t *testing.T) {
+func TestCachingReaderIsBounded(t *testing.T) {
 	s := storetest.Open(t)
 	keys := fewLeaves(t, s)
-	r := newRemembered(s)
+	r := newCachingReader(s)
 	r.room = 2
 	for leaf, n := range keys {
 		for range 2 {

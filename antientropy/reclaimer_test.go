@@ -20,7 +20,7 @@ import (
 
 // Copies go when every owner has what is in them, over a network that fails and
 // while placements change; what is to be kept stays.
-func TestOldCopiesGoWhenNobodyLacksThem(t *testing.T) {
+func TestOldReplicasAreDroppedOnceOwnersHaveTheData(t *testing.T) {
 	for seed := range uint64(6) {
 		t.Run(fmt.Sprint("seed ", seed), func(t *testing.T) {
 			inParted(t, nil, func(t *testing.T, w *parted) {
@@ -78,7 +78,7 @@ func TestOldCopiesGoWhenNobodyLacksThem(t *testing.T) {
 
 // Digests of all leaves that are equal by chance do not hide what an owner
 // lacks.
-func TestNothingIsOverlookedByChance(t *testing.T) {
+func TestDigestCollisionDoesNotHideMissingKeys(t *testing.T) {
 	inParted(t, nil, func(t *testing.T, w *parted) {
 		w.scatter(rand.New(rand.NewPCG(1, 1)), 100)
 		w.nothingIsLost()
@@ -95,7 +95,7 @@ func TestNothingIsOverlookedByChance(t *testing.T) {
 	})
 }
 
-func TestAnOwnerThatIsAwayKeepsTheCopy(t *testing.T) {
+func TestUnreachableOwnerPreventsDrop(t *testing.T) {
 	for name, fail := range map[string]func(w *parted, id ring.NodeID){
 		"down": func(w *parted, id ring.NodeID) { w.Disconnect(id) },
 		"hung": func(w *parted, id ring.NodeID) { w.Net.SetFault(rpctest.Hung, id) },
@@ -134,7 +134,7 @@ func TestAnOwnerThatIsAwayKeepsTheCopy(t *testing.T) {
 }
 
 // A copy stays while the partition has pending or outgoing nodes, or no owner.
-func TestNoCopyGoesWhileThePartitionMoves(t *testing.T) {
+func TestNoDropDuringTransfer(t *testing.T) {
 	for name, settled := range map[string]func(targets []ring.NodeID, id ring.NodeID) bool{
 		"pending":  func(targets []ring.NodeID, id ring.NodeID) bool { return slices.Contains(targets[:2], id) },
 		"outgoing": func(_ []ring.NodeID, id ring.NodeID) bool { return id != nodeID(0) },
@@ -193,7 +193,7 @@ func TestThePlacementChangesBeforeTheDrop(t *testing.T) {
 	}
 }
 
-func TestTheGateRefusesALateDrop(t *testing.T) {
+func TestDropUnderStalePlacementIsRejected(t *testing.T) {
 	inParted(t, nil, func(t *testing.T, w *parted) {
 		w.scatter(rand.New(rand.NewPCG(1, 5)), 200)
 		w.old.beforeDrop(func(uint32) error { return replica.ErrStaleRing }) // the placement changed after the last look at it
@@ -206,7 +206,7 @@ func TestTheGateRefusesALateDrop(t *testing.T) {
 
 // A purge that comes in the middle: rows at former owners go before those of the
 // owners do, and what has gone is not given back.
-func TestAnOldCopyBringsNothingBackThatWasPurged(t *testing.T) {
+func TestOldReplicaDoesNotResurrectPurgedKeys(t *testing.T) {
 	for _, when := range []string{"before the keys are listed", "after"} {
 		t.Run(when, func(t *testing.T) {
 			inParted(t, nil, func(t *testing.T, w *parted) {
@@ -273,7 +273,7 @@ func TestDropsArePaced(t *testing.T) {
 }
 
 // An owner that says that everything is news to it, for ever, keeps the copy.
-func TestAnOwnerThatKeepsNothing(t *testing.T) {
+func TestOwnerThatLosesPushesPreventsDrop(t *testing.T) {
 	inParted(t, nil, func(t *testing.T, w *parted) {
 		w.scatter(rand.New(rand.NewPCG(1, 7)), 100)
 		for _, r := range w.stores[1:] {
@@ -313,7 +313,7 @@ func TestReclaimerOptions(t *testing.T) {
 }
 
 // Several copies are compared at once, and dropped one after the other.
-func TestCopiesArePartedWithAtOnce(t *testing.T) {
+func TestOldReplicasAreComparedConcurrently(t *testing.T) {
 	inParted(t, func(o *ReclaimerOptions) { o.Streams = 3 }, func(t *testing.T, w *parted) {
 		w.scatter(rand.New(rand.NewPCG(1, 9)), 300)
 		w.nothingIsLost()

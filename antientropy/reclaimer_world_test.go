@@ -129,6 +129,6 @@ func (w *parted) run(d time.Duration) {
 	time.Sleep(d)
 }
 
-func (w *parted) kept(reason waiting) int {
+func (w *parted) kept(reason waitReason) int {
 	return int(testutil.ToFloat64(w.p.metrics.kept[reason]))
 }

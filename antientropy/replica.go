@@ -12,39 +12,39 @@ import (
 	"starling/store/replica"
 )
 
-// copyReader reads the copy of a partition: a [replica.Replica], or what is remembered
-// of one.
-type copyReader interface {
+// indexReader reads the Merkle tree and key digests of a partition. It is implemented by
+// [replica.Replica] and cachingReader.
+type indexReader interface {
 	Root(partition uint32) (merkle.Node, error)
 	Leaves(partition uint32) ([]merkle.Node, error)
 	KeyDigests(partition uint32, leaf uint16, after object.Ref) iter.Seq2[object.Digest, error]
 }
 
-// Meter hears what this node's answers prove. [Exchanger] is one.
+// A Meter records the results of comparisons that peers initiate, and decides whether to admit
+// them. [Exchanger] implements it.
 type Meter interface {
-	// Compared: the roots of this node and of the peer that asked, another
-	// owner, were compared under one stamp, and were equal or not.
+	// Compared records whether this node and peer, another owner, had equal roots under the same
+	// placement hash.
 	Compared(peer ring.NodeID, partition uint32, equal bool)
-	// Admits says whether the peer may compare the partition now, or, if it
-	// begins, exchange it: not while it is held, nor begin while it is
-	// exchanged with another. It is exchanged with the peer from then on,
-	// until the roots are equal, the peer is down or a while has passed. Only
-	// an owner begins.
+	// Admits reports whether peer may compare the partition now or, if begins is true, start an
+	// exchange. Neither is allowed while the partition is held, and an exchange is not allowed
+	// while another is in progress. An admitted exchange reserves the partition until the roots are
+	// equal, the peer goes down or the reservation expires. Only an owner may start an exchange.
 	Admits(peer ring.NodeID, partition uint32, begins bool) bool
 }
 
-// ReplicaServerOptions configures a [ReplicaServer]. All of it is needed.
+// ReplicaServerOptions configures a [ReplicaServer]. All fields are required.
 type ReplicaServerOptions struct {
-	// Replica is this node's copies.
+	// Replica holds this node's data.
 	Replica *replica.Replica
 	Meter   Meter
 }
 
-// ReplicaServer answers the exchanges that other owners begin. Every answer is
-// bounded, whatever the request asks for.
+// ReplicaServer serves the exchanges that other owners initiate. The size of every reply is
+// limited, regardless of the request.
 type ReplicaServer struct{ opts ReplicaServerOptions }
 
-// NewReplicaServer checks the options.
+// NewReplicaServer validates the options and returns a ReplicaServer.
 func NewReplicaServer(o ReplicaServerOptions) (*ReplicaServer, error) {
 	if o.Replica == nil || o.Meter == nil {
 		return nil, errors.New("antientropy: Replica and Meter must be set")
@@ -52,13 +52,13 @@ func NewReplicaServer(o ReplicaServerOptions) (*ReplicaServer, error) {
 	return &ReplicaServer{opts: o}, nil
 }
 
-// ErrTooMuch: a request passes the bounds of a message.
-var ErrTooMuch = errors.New("antientropy: request too large")
+// ErrTooLarge is returned for a request that exceeds the message limits.
+var ErrTooLarge = errors.New("antientropy: request too large")
 
-// HandleCompare answers a verdict for each root. What it cannot read it
-// refuses.
+// HandleCompare compares each root in the request with the local root. A partition that cannot be
+// read gets [VerdictRejected].
 func (s *ReplicaServer) HandleCompare(ctx context.Context, req CompareRequest) ([]Comparison, error) {
-	if err := req.bounded(); err != nil {
+	if err := req.checkLimits(); err != nil {
 		return nil, err
 	}
 	listable := MaxListedBytes
@@ -72,23 +72,23 @@ func (s *ReplicaServer) HandleCompare(ctx context.Context, req CompareRequest) (
 	return answers, nil
 }
 
-func (req *CompareRequest) bounded() error {
+func (req *CompareRequest) checkLimits() error {
 	sketches := len(req.Sketches)
 	switch {
 	case len(req.Roots) > MaxRoots:
-		return fmt.Errorf("%w: %d roots", ErrTooMuch, len(req.Roots))
+		return fmt.Errorf("%w: %d roots", ErrTooLarge, len(req.Roots))
 	case sketches > MaxSketches || sketches > 0 && sketches != len(req.Roots):
-		return fmt.Errorf("%w: %d sketches for %d roots", ErrTooMuch, sketches, len(req.Roots))
+		return fmt.Errorf("%w: %d sketches for %d roots", ErrTooLarge, sketches, len(req.Roots))
 	}
 	return nil
 }
 
-// compare answers about one root. listable is how many bytes of keys there is
-// still room for.
+// compare compares the i-th root of the request. listable is the number of bytes of keys that the
+// reply may still hold.
 func (s *ReplicaServer) compare(ctx context.Context, req *CompareRequest, i int, listable *int) Comparison {
 	theirs := &req.Roots[i]
-	// The stamp is checked first: what is read after it is newer than it.
-	pl, err := s.given(theirs.PartitionVersion)
+	// Check the placement hash first, so that all data is read after the hash became current.
+	pl, err := s.checkReadable(theirs.PartitionVersion)
 	if err != nil {
 		return Comparison{}
 	}
@@ -102,7 +102,7 @@ func (s *ReplicaServer) compare(ctx context.Context, req *CompareRequest, i int,
 	}
 	c := Comparison{Verdict: VerdictEqual}
 	if root != theirs.Root {
-		if c, err = s.differs(ctx, req, i, listable); err != nil {
+		if c, err = s.describeDifference(ctx, req, i, listable); err != nil {
 			return Comparison{}
 		}
 	}
@@ -112,8 +112,8 @@ func (s *ReplicaServer) compare(ctx context.Context, req *CompareRequest, i int,
 	return c
 }
 
-// differs is the answer about a root that differs.
-func (s *ReplicaServer) differs(ctx context.Context, req *CompareRequest, i int, listable *int) (c Comparison, err error) {
+// describeDifference builds the reply for a root that differs.
+func (s *ReplicaServer) describeDifference(ctx context.Context, req *CompareRequest, i int, listable *int) (c Comparison, err error) {
 	c.Verdict = VerdictDiffers
 	if !req.Inner {
 		return c, nil
@@ -139,26 +139,26 @@ func (s *ReplicaServer) differs(ctx context.Context, req *CompareRequest, i int,
 	return Comparison{Verdict: VerdictDiffers, Inner: tree.InnerDigests(req.Salt)}, nil
 }
 
-// given is the placement of a partition of which this node gives its copy, if it
-// is the one that the claim was made under; else [replica.ErrStaleRing].
-func (s *ReplicaServer) given(c ring.PartitionVersion) (ring.Placement, error) {
+// checkReadable returns the partition's placement if it matches c and this node may serve its data.
+// Otherwise it returns [replica.ErrStaleRing].
+func (s *ReplicaServer) checkReadable(c ring.PartitionVersion) (ring.Placement, error) {
 	pl, ok := s.opts.Replica.View().LookupPlacement(c.Partition)
-	if !ok || pl.Hash != c.PlacementHash || !gives(pl, s.opts.Replica.Self()) {
+	if !ok || pl.Hash != c.PlacementHash || !mayServe(pl, s.opts.Replica.Self()) {
 		return pl, fmt.Errorf("%w: partition %d", replica.ErrStaleRing, c.Partition)
 	}
 	return pl, nil
 }
 
-// obeyed is given for a partition that this node owns.
-func (s *ReplicaServer) obeyed(c ring.PartitionVersion) (ring.Placement, error) {
-	pl, err := s.given(c)
+// checkOwned is like checkReadable, but also requires this node to be an owner.
+func (s *ReplicaServer) checkOwned(c ring.PartitionVersion) (ring.Placement, error) {
+	pl, err := s.checkReadable(c)
 	if err == nil && !contains(pl.Owners, s.opts.Replica.Self()) {
 		err = fmt.Errorf("%w: partition %d", replica.ErrStaleRing, c.Partition)
 	}
 	return pl, err
 }
 
-func readTree(s copyReader, partition uint32) (*merkle.Tree, error) {
+func readTree(s indexReader, partition uint32) (*merkle.Tree, error) {
 	leaves, err := s.Leaves(partition)
 	if err != nil {
 		return nil, err
@@ -166,10 +166,10 @@ func readTree(s copyReader, partition uint32) (*merkle.Tree, error) {
 	return merkle.Build(leaves)
 }
 
-// HandleKeys answers a page of the keys in the leaves that differ. A page may
-// be asked for while the leaves change: it is about those that differ now.
+// HandleKeys returns a page of the keys in the leaves that differ. The leaves may change between
+// requests; each page reflects their current state.
 func (s *ReplicaServer) HandleKeys(ctx context.Context, req KeysRequest) (KeysPage, error) {
-	if _, err := s.given(req.PartitionVersion); err != nil {
+	if _, err := s.checkReadable(req.PartitionVersion); err != nil {
 		return KeysPage{}, err
 	}
 	tree, err := readTree(s.opts.Replica, req.Partition)
@@ -189,20 +189,20 @@ func (s *ReplicaServer) HandleKeys(ctx context.Context, req KeysRequest) (KeysPa
 	return KeysPage{Leaves: page, More: r.full()}, nil
 }
 
-// HandleFetch answers the objects of the leading refs. They are read after the
-// stamp was found to be in force.
+// HandleFetch returns the objects for a prefix of req.Refs. It checks the placement hash before it
+// reads them.
 func (s *ReplicaServer) HandleFetch(ctx context.Context, req FetchRequest) (FetchPage, error) {
 	if len(req.Refs) > MaxRefs {
-		return FetchPage{}, fmt.Errorf("%w: %d keys", ErrTooMuch, len(req.Refs))
+		return FetchPage{}, fmt.Errorf("%w: %d keys", ErrTooLarge, len(req.Refs))
 	}
-	if _, err := s.given(req.PartitionVersion); err != nil {
+	if _, err := s.checkReadable(req.PartitionVersion); err != nil {
 		return FetchPage{}, err
 	}
 	limit := int(min(max(req.MaxBytes, MinPageBytes), MaxPageBytes))
 	var page FetchPage
 	for _, ref := range req.Refs {
 		if ref.Partition != req.Partition {
-			return FetchPage{}, fmt.Errorf("%w: key of another partition", errPage)
+			return FetchPage{}, fmt.Errorf("%w: key of another partition", errBadReply)
 		}
 		o, err := s.opts.Replica.Get(ref)
 		if err = errors.Join(err, ctx.Err()); err != nil {
@@ -219,19 +219,19 @@ func (s *ReplicaServer) HandleFetch(ctx context.Context, req FetchRequest) (Fetc
 	return page, nil
 }
 
-// sizeOf is what an object counts for in the bounds and the pace, in bytes.
+// sizeOf returns the bytes that an object counts toward page sizes and rate limits.
 func sizeOf(ref object.Ref, o object.Object) int { return o.Size() + len(ref.Bucket) + len(ref.Key) }
 
-// HandlePush merges objects and returns when all that were merged are durable,
-// also when one of them was refused or failed. It counts those that were news.
+// HandlePush merges objects and returns how many changed the replica. It waits until the merged
+// objects are durable, even if another object was rejected or failed.
 func (s *ReplicaServer) HandlePush(ctx context.Context, req PushRequest) (uint32, error) {
-	if _, err := s.obeyed(req.PartitionVersion); err != nil {
+	if _, err := s.checkOwned(req.PartitionVersion); err != nil {
 		return 0, err
 	}
-	if err := req.bounded(); err != nil {
+	if err := req.checkLimits(); err != nil {
 		return 0, err
 	}
-	b := batch{replica: s.opts.Replica, stamp: req.PlacementHash}
+	b := batch{replica: s.opts.Replica, placementHash: req.PlacementHash}
 	var err error
 	for _, e := range req.Entries {
 		if err = ctx.Err(); err != nil {
@@ -241,51 +241,51 @@ func (s *ReplicaServer) HandlePush(ctx context.Context, req PushRequest) (uint32
 			break
 		}
 	}
-	return uint32(b.news), errors.Join(err, b.wait())
+	return uint32(b.changed), errors.Join(err, b.wait())
 }
 
-func (req *PushRequest) bounded() error {
+func (req *PushRequest) checkLimits() error {
 	if len(req.Entries) > MaxRefs {
-		return fmt.Errorf("%w: %d objects", ErrTooMuch, len(req.Entries))
+		return fmt.Errorf("%w: %d objects", ErrTooLarge, len(req.Entries))
 	}
 	bytes := 0
 	for _, e := range req.Entries {
 		if bytes > MaxPageBytes {
-			return fmt.Errorf("%w: objects of %d bytes", ErrTooMuch, bytes)
+			return fmt.Errorf("%w: objects of %d bytes", ErrTooLarge, bytes)
 		}
 		if e.Ref.Partition != req.Partition {
-			return fmt.Errorf("%w: key of another partition", errPage)
+			return fmt.Errorf("%w: key of another partition", errBadReply)
 		}
 		bytes += sizeOf(e.Ref, e.Object)
 	}
 	return nil
 }
 
-// batch merges objects here that came from another owner.
+// A batch merges objects from another node into the local replica.
 type batch struct {
-	replica *replica.Replica
-	stamp   uint64
-	news    int
-	waits   []func() error
+	replica       *replica.Replica
+	placementHash uint64
+	changed       int
+	waits         []func() error
 }
 
-// apply merges one, without waiting until it is durable.
+// apply merges one object without waiting for it to be durable.
 func (b *batch) apply(e object.Entry) (object.Object, error) {
-	w, err := b.replica.Merge(e.Ref, b.stamp, e.Object)
+	w, err := b.replica.Merge(e.Ref, b.placementHash, e.Object)
 	if errors.Is(err, replica.ErrGone) {
-		return e.Object, nil // there is nothing left to do about it
+		return e.Object, nil // The bucket was dropped, so there is nothing to store.
 	}
 	if err != nil {
-		return object.Object{}, fmt.Errorf("antientropy: merging: %w", err)
+		return object.Object{}, fmt.Errorf("merge object: %w", err)
 	}
 	b.waits = append(b.waits, w.Wait)
 	if w.Changed {
-		b.news++
+		b.changed++
 	}
 	return w.Object, nil
 }
 
-// wait returns when all that was merged is durable. It is called once.
+// wait blocks until all merged objects are durable. It must be called only once.
 func (b *batch) wait() error {
 	var errs []error
 	for _, wait := range b.waits {
@@ -294,19 +294,17 @@ func (b *batch) wait() error {
 	return errors.Join(errs...)
 }
 
-// keyReader reads the keys of some leaves, one leaf after another, until the
-// bounds are reached.
+// A keyReader reads the keys of successive leaves until it reaches a limit on keys or bytes.
 type keyReader struct {
-	store             copyReader
+	store             indexReader
 	partition         uint32
 	maxKeys, maxBytes int
 }
 
-// full: the bounds are reached, with the last key that was read.
+// full reports whether the reader has reached a limit.
 func (r *keyReader) full() bool { return r.maxKeys <= 0 || r.maxBytes <= 0 }
 
-// leaves reads those that are not before a position, until the bounds are
-// reached.
+// leaves reads the given leaves, starting after a position, until the reader is full.
 func (r *keyReader) leaves(ctx context.Context, numbers []uint16, after KeyPosition) (leaves []LeafKeys, err error) {
 	for _, leaf := range numbers {
 		switch {
@@ -324,8 +322,7 @@ func (r *keyReader) leaves(ctx context.Context, numbers []uint16, after KeyPosit
 	return leaves, nil
 }
 
-// read gives the keys of a leaf that are behind a position, as many as the
-// bounds allow.
+// read returns the keys of a leaf that follow a position, until the reader is full.
 func (r *keyReader) read(ctx context.Context, leaf uint16, after KeyPosition) ([]object.Digest, error) {
 	var from object.Ref
 	if leaf == after.Leaf {
@@ -349,7 +346,7 @@ func (r *keyReader) read(ctx context.Context, leaf uint16, after KeyPosition) ([
 	return keys, nil
 }
 
-// digestBytes is about what a digest takes in a message.
+// digestBytes returns the approximate encoded size of a digest.
 func digestBytes(k *object.Digest) int {
 	const fixed, dot = 24, 18
 	return fixed + len(k.Ref.Bucket) + len(k.Ref.Key) + dot*len(k.Vector)

@@ -14,11 +14,11 @@ import (
 
 // Where few leaves differ the answer to a sketch lists all their keys; where
 // many do, or the keys take too much room, it has digests.
-func TestCompareListsWhatDiffersIfThatIsLittle(t *testing.T) {
+func TestCompareListsSmallDifferences(t *testing.T) {
 	for _, keyBytes := range []int{10, 1000} {
 		s, n, _, claim := answering(t)
 		empty, _ := merkle.Build(make([]merkle.Node, merkle.Leaves))
-		req := CompareRequest{From: n.c.owners(0)[1].id, Inner: true, Salt: 9, Roots: []RootClaim{{PartitionVersion: claim}}, Sketches: []merkle.Sketch{empty.Sketch(9)}}
+		req := CompareRequest{From: n.c.owners(0)[1].id, Inner: true, Salt: 9, Roots: []PartitionRoot{{PartitionVersion: claim}}, Sketches: []merkle.Sketch{empty.Sketch(9)}}
 		leaves := map[uint16]bool{}
 		keys, listed, bytes := 0, 0, 0
 		for i := 0; len(leaves) <= merkle.SketchLeaves; i++ {
@@ -57,12 +57,12 @@ func TestCompareListsWhatDiffersIfThatIsLittle(t *testing.T) {
 }
 
 // The room for keys is that of all partitions of an answer together.
-func TestListsShareTheirRoom(t *testing.T) {
+func TestListedKeysShareOneSizeLimit(t *testing.T) {
 	s, n, _, claim := answering(t)
 	for _, letter := range []string{"a", "b", "c", "d"} { // together, two fifths of the room
 		n.store.MustMerge(object.Ref{Bucket: "b", Key: strings.Repeat(letter, MaxListedBytes/10)}, exPut(t, object.Object{}, 1, 1, 10))
 	}
-	req := CompareRequest{From: n.c.owners(0)[1].id, Inner: true, Roots: make([]RootClaim, 4), Sketches: make([]merkle.Sketch, 4)}
+	req := CompareRequest{From: n.c.owners(0)[1].id, Inner: true, Roots: make([]PartitionRoot, 4), Sketches: make([]merkle.Sketch, 4)}
 	for i := range req.Roots {
 		req.Roots[i].PartitionVersion = claim
 	}
@@ -75,11 +75,11 @@ func TestListsShareTheirRoom(t *testing.T) {
 		t.Errorf("verdicts %v, %v; want %v", verdicts, err, want)
 	}
 	req.Sketches = req.Sketches[:3]
-	if _, err := s.HandleCompare(t.Context(), req); !errors.Is(err, ErrTooMuch) {
+	if _, err := s.HandleCompare(t.Context(), req); !errors.Is(err, ErrTooLarge) {
 		t.Errorf("a sketch missing: %v", err)
 	}
-	req.Roots, req.Sketches = make([]RootClaim, MaxSketches+1), make([]merkle.Sketch, MaxSketches+1)
-	if _, err := s.HandleCompare(t.Context(), req); !errors.Is(err, ErrTooMuch) {
+	req.Roots, req.Sketches = make([]PartitionRoot, MaxSketches+1), make([]merkle.Sketch, MaxSketches+1)
+	if _, err := s.HandleCompare(t.Context(), req); !errors.Is(err, ErrTooLarge) {
 		t.Errorf("too many sketches: %v", err)
 	}
 }

@@ -66,14 +66,14 @@ func TestCompareTellsEqualFromDifferent(t *testing.T) {
 			notOwned = pl.PartitionVersion()
 		}
 	}
-	req := CompareRequest{From: other, Salt: 5, Inner: true, Roots: []RootClaim{
+	req := CompareRequest{From: other, Salt: 5, Inner: true, Roots: []PartitionRoot{
 		{claim, root}, {claim, merkle.Node{}}, {strange, root}, {ring.PartitionVersion{Partition: 1 << 31, PlacementHash: 1}, root}, {notOwned, merkle.Node{}}}}
 	answers, err := s.HandleCompare(t.Context(), req)
 	var verdicts []Verdict
 	for _, a := range answers {
 		verdicts = append(verdicts, a.Verdict)
 	}
-	if want := []Verdict{VerdictEqual, VerdictDiffers, VerdictRefused, VerdictRefused, VerdictRefused}; err != nil || !slices.Equal(verdicts, want) {
+	if want := []Verdict{VerdictEqual, VerdictDiffers, VerdictRejected, VerdictRejected, VerdictRejected}; err != nil || !slices.Equal(verdicts, want) {
 		t.Fatalf("verdicts %v, %v; want %v", verdicts, err, want)
 	}
 	tree, _ := readTree(n.store, 0)
@@ -88,7 +88,7 @@ func TestCompareTellsEqualFromDifferent(t *testing.T) {
 		t.Errorf("inner digests that were not asked for: %+v", answers[1])
 	}
 	h.busy = true
-	if answers, _ = s.HandleCompare(t.Context(), req); answers[0].Verdict != VerdictBusy || answers[2].Verdict != VerdictRefused {
+	if answers, _ = s.HandleCompare(t.Context(), req); answers[0].Verdict != VerdictBusy || answers[2].Verdict != VerdictRejected {
 		t.Errorf("while busy: %v", answers)
 	}
 	// A node that is no owner is answered, but reserves and proves nothing.
@@ -97,19 +97,19 @@ func TestCompareTellsEqualFromDifferent(t *testing.T) {
 	if answers[0].Verdict != VerdictEqual || answers[1].Inner != tree.InnerDigests(5) || len(h.proofs) != 4 || slices.Contains(h.begins, true) {
 		t.Errorf("a node that is no owner: %v, the meter heard %v, begins %v", answers[:2], h.proofs, h.begins)
 	}
-	req.Roots = make([]RootClaim, MaxRoots+1)
-	if _, err := s.HandleCompare(t.Context(), req); !errors.Is(err, ErrTooMuch) {
+	req.Roots = make([]PartitionRoot, MaxRoots+1)
+	if _, err := s.HandleCompare(t.Context(), req); !errors.Is(err, ErrTooLarge) {
 		t.Errorf("too many roots: %v", err)
 	}
 	n.store.Fail(store.ErrCorrupt, allCalls...)
-	req.Roots, req.From = []RootClaim{{claim, root}}, other
-	if answers, _ = s.HandleCompare(t.Context(), req); answers[0].Verdict != VerdictRefused {
+	req.Roots, req.From = []PartitionRoot{{claim, root}}, other
+	if answers, _ = s.HandleCompare(t.Context(), req); answers[0].Verdict != VerdictRejected {
 		t.Errorf("a partition that cannot be read: %v", answers[0])
 	}
 }
 
 // Every step of an exchange needs the stamp that is in force.
-func TestStepsNeedTheStampInForce(t *testing.T) {
+func TestExchangeRequiresCurrentPlacementHash(t *testing.T) {
 	s, n, _, claim := answering(t)
 	ref := refIn(0, 1)
 	o := exPut(t, object.Object{}, 1, 1, 10)
@@ -249,10 +249,10 @@ func TestFetchIsBoundedAndInOrder(t *testing.T) {
 	if got != 9 || fetches < 4 {
 		t.Errorf("%d objects in %d pages", got, fetches)
 	}
-	if _, err := s.HandleFetch(t.Context(), FetchRequest{PartitionVersion: claim, Refs: make([]object.Ref, MaxRefs+1)}); !errors.Is(err, ErrTooMuch) {
+	if _, err := s.HandleFetch(t.Context(), FetchRequest{PartitionVersion: claim, Refs: make([]object.Ref, MaxRefs+1)}); !errors.Is(err, ErrTooLarge) {
 		t.Errorf("too many: %v", err)
 	}
-	if _, err := s.HandleFetch(t.Context(), FetchRequest{PartitionVersion: claim, Refs: []object.Ref{refIn(1, 0)}}); !errors.Is(err, errPage) {
+	if _, err := s.HandleFetch(t.Context(), FetchRequest{PartitionVersion: claim, Refs: []object.Ref{refIn(1, 0)}}); !errors.Is(err, errBadReply) {
 		t.Errorf("another partition: %v", err)
 	}
 }
@@ -307,7 +307,7 @@ func (l looked) Err() error {
 
 // What came under one stamp is merged under that one, not under what is in
 // force by then.
-func TestPushMergesUnderTheStampItCameWith(t *testing.T) {
+func TestPushMergesUnderRequestPlacementHash(t *testing.T) {
 	s, n, _, claim := answering(t)
 	n.x = &Exchanger{} // to kick
 	req := PushRequest{PartitionVersion: claim, Entries: []object.Entry{{Ref: refIn(0, 1), Object: exPut(t, object.Object{}, 1, 1, 10)}}}
@@ -318,15 +318,15 @@ func TestPushMergesUnderTheStampItCameWith(t *testing.T) {
 
 func TestPushIsBounded(t *testing.T) {
 	s, n, _, claim := answering(t)
-	if _, err := s.HandlePush(t.Context(), PushRequest{PartitionVersion: claim, Entries: make([]object.Entry, MaxRefs+1)}); !errors.Is(err, ErrTooMuch) {
+	if _, err := s.HandlePush(t.Context(), PushRequest{PartitionVersion: claim, Entries: make([]object.Entry, MaxRefs+1)}); !errors.Is(err, ErrTooLarge) {
 		t.Errorf("too many: %v", err)
 	}
 	big := exPut(t, object.Object{}, 1, 1, MaxPageBytes+1)
 	entries := []object.Entry{{Ref: refIn(0, 0), Object: big}, {Ref: refIn(0, 1), Object: big}}
-	if _, err := s.HandlePush(t.Context(), PushRequest{PartitionVersion: claim, Entries: entries}); !errors.Is(err, ErrTooMuch) {
+	if _, err := s.HandlePush(t.Context(), PushRequest{PartitionVersion: claim, Entries: entries}); !errors.Is(err, ErrTooLarge) {
 		t.Errorf("too large: %v", err)
 	}
-	if _, err := s.HandlePush(t.Context(), PushRequest{PartitionVersion: claim, Entries: []object.Entry{{Ref: refIn(1, 0), Object: big}}}); !errors.Is(err, errPage) {
+	if _, err := s.HandlePush(t.Context(), PushRequest{PartitionVersion: claim, Entries: []object.Entry{{Ref: refIn(1, 0), Object: big}}}); !errors.Is(err, errBadReply) {
 		t.Errorf("another partition: %v", err)
 	}
 	if len(n.all()) != 0 {

@@ -11,63 +11,62 @@ import (
 	"starling/store/replica"
 )
 
-// The bounds of a pull's page, in bytes.
+// The minimum and maximum page size in bytes.
 const (
 	MinPageBytes = 4 << 10
 	MaxPageBytes = 8 << 20
 )
 
-// ServerOptions configures a [Server]. All of it is needed but Pressure and Pace.
+// ServerOptions configures a [Server]. Only Replica is required.
 type ServerOptions struct {
-	// Replica is this node's copies.
+	// Replica holds this node's data.
 	Replica *replica.Replica
-	// Pressure says how busy this node is with requests of clients: 0 idle, 1
-	// as busy as it may be. May be nil: always idle.
+	// Pressure returns the node's client load, from 0 (idle) to 1 (saturated). If it is nil, the
+	// node counts as idle.
 	Pressure func() float64
-	// Pace is what pages go by while this node has requests of clients: an eighth
-	// of it, down to a tenth the busier it is, where each object counts for some
-	// KiB more than its bytes. At 0 each stream gets an object every other second.
-	// Default [DefaultTransferBytesPerSecond].
-	Pace *Limit
+	// RateLimit throttles pages while this node has client load. The node then sends at an eighth
+	// of the limit, falling to a tenth as load rises, and each object is charged a few KiB on top
+	// of its size. At 0, each stream receives one object every two seconds. The default is
+	// [DefaultTransferBytesPerSecond].
+	RateLimit *Limit
 }
 
-// Server is the owner's side of filling a partition.
+// Server is the owner's side of a bootstrap.
 type Server struct {
 	opts     ServerOptions
 	pressure func() float64
 	limiter  *throttle.Limiter
 }
 
-// NewServer checks the options.
+// NewServer validates the options and returns a Server.
 func NewServer(o ServerOptions) (*Server, error) {
 	if o.Replica == nil {
 		return nil, errors.New("antientropy: Replica must be set")
 	}
-	setDefaultPace(&o.Pace)
+	setDefaultPace(&o.RateLimit)
 	pressure := transferPressure(o.Pressure)
-	return &Server{opts: o, pressure: pressure, limiter: throttle.NewLimiter(sendClass, o.Pace.Rate, pressure)}, nil
+	return &Server{opts: o, pressure: pressure, limiter: throttle.NewLimiter(sendClass, o.RateLimit.Rate, pressure)}, nil
 }
 
-// HandleConfirm answers the claims whose stamp is this node's own, of partitions
-// that it owns or waits to own, or that have no owner. When it returns, no write placed
-// by an older ring can still reach this node's copy.
+// HandleConfirm returns the partition versions that match this node's placement, among the
+// partitions that it owns, is pending for, or that have no owner. Once it returns, no write routed
+// by an older ring can reach this node's replica.
 func (s *Server) HandleConfirm(_ context.Context, claims []ring.PartitionVersion) ([]ring.PartitionVersion, error) {
 	var agreed []ring.PartitionVersion
 	for _, c := range claims {
 		pl, ok := s.placement(c.Partition)
-		if ok && pl.Hash == c.PlacementHash && (gives(pl, s.opts.Replica.Self()) || contains(pl.Pending, s.opts.Replica.Self())) {
+		if ok && pl.Hash == c.PlacementHash && (mayServe(pl, s.opts.Replica.Self()) || contains(pl.Pending, s.opts.Replica.Self())) {
 			agreed = append(agreed, c)
 		}
 	}
 	return agreed, nil
 }
 
-// HandlePull answers the next page. It is [replica.ErrStaleRing] if this node does not own
-// the first partition under the stamp of its claim (any more): its copy may lack
-// newer writes. Where nobody owns it, this copy is as good as any. A page ends
-// before a partition that is to be refused. While this node has requests of
-// clients, it waits before it answers, so that its part in all transfers
-// together stays small.
+// HandlePull returns the next page of a snapshot. It returns [replica.ErrStaleRing] if this node
+// does not own the first partition under the requested placement hash, because its replica may lack
+// newer writes. Any node may serve a partition that has no owner. A page ends before a later
+// partition that would be rejected. Under client load the reply is delayed, which limits the total
+// cost of all transfers to this node.
 func (s *Server) HandlePull(ctx context.Context, req PullRequest) (PullPage, error) {
 	page, cost, err := s.pull(ctx, req)
 	if err != nil {
@@ -76,13 +75,13 @@ func (s *Server) HandlePull(ctx context.Context, req PullRequest) (PullPage, err
 	return page, s.delayPage(ctx, cost)
 }
 
-// pull reads a page, and says what it counts for.
+// pull reads a page and returns it with its cost for the rate limit.
 func (s *Server) pull(ctx context.Context, req PullRequest) (page PullPage, cost int, err error) {
-	limit, most := int(min(max(req.MaxBytes, MinPageBytes), MaxPageBytes)), s.maxPageCost()
+	limit, maxCost := int(min(max(req.MaxBytes, MinPageBytes), MaxPageBytes)), s.maxPageCost()
 	bytes := 0
 	after := req.After
 	for _, c := range req.Claims {
-		if pl, ok := s.placement(c.Partition); !ok || pl.Hash != c.PlacementHash || !gives(pl, s.opts.Replica.Self()) {
+		if pl, ok := s.placement(c.Partition); !ok || pl.Hash != c.PlacementHash || !mayServe(pl, s.opts.Replica.Self()) {
 			if page.Done > 0 {
 				break
 			}
@@ -93,7 +92,7 @@ func (s *Server) pull(ctx context.Context, req PullRequest) (page PullPage, cost
 				return PullPage{}, 0, fmt.Errorf("antientropy: partition %d: %w", c.Partition, err)
 			}
 			size := e.Object.Size()
-			if n := len(page.Entries); n > 0 && (bytes+size > limit || pageCost(bytes+size, n+1) > most) {
+			if n := len(page.Entries); n > 0 && (bytes+size > limit || pageCost(bytes+size, n+1) > maxCost) {
 				return page, pageCost(bytes, n), nil
 			}
 			bytes += size
@@ -108,11 +107,11 @@ func (s *Server) pull(ctx context.Context, req PullRequest) (page PullPage, cost
 	return page, pageCost(bytes, len(page.Entries)), ctx.Err()
 }
 
-// HandleSizes answers estimates of what this node holds, whoever owns it. It fails with
-// [ErrTooMuch] if too many are asked for.
+// HandleSizes returns the estimated size of this node's data in each partition, whether or not it
+// is an owner. It returns [ErrTooLarge] for more than [MaxSizes] partitions.
 func (s *Server) HandleSizes(ctx context.Context, req SizesRequest) (SizesReply, error) {
 	if len(req.Partitions) > MaxSizes {
-		return SizesReply{}, fmt.Errorf("%w: the sizes of %d partitions", ErrTooMuch, len(req.Partitions))
+		return SizesReply{}, fmt.Errorf("%w: the sizes of %d partitions", ErrTooLarge, len(req.Partitions))
 	}
 	reply := SizesReply{Bytes: make([]uint64, len(req.Partitions))}
 	for i, p := range req.Partitions {
@@ -133,9 +132,9 @@ func (s *Server) placement(p uint32) (ring.Placement, bool) {
 	return s.opts.Replica.View().LookupPlacement(p)
 }
 
-// gives says whether a node gives its copy to one that is filled: as an owner,
-// or, where there is none, for what it has left.
-func gives(pl ring.Placement, id ring.NodeID) bool {
+// mayServe reports whether a node may send its data to a bootstrapping node. It may if it is an
+// owner, or if the partition has no owner.
+func mayServe(pl ring.Placement, id ring.NodeID) bool {
 	return len(pl.Owners) == 0 || contains(pl.Owners, id)
 }
 

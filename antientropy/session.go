@@ -16,25 +16,25 @@ import (
 	"starling/store/replica"
 )
 
-// session compares this node's copies with those of one peer and ships objects between
-// the two. Its users decide what to ship and how fast: the [Exchanger] ships in both
-// directions, the [Bootstrapper] only fetches, and the [Reclaimer] only pushes.
+// A session compares this node's replicas with one peer and transfers objects between the two. The
+// caller decides what to transfer and how fast: the [Exchanger] fetches and pushes, the
+// [Bootstrapper] only fetches, and the [Reclaimer] only pushes.
 //
-// A request fails with [replica.ErrStaleRing] if the peer's placement differs from the
-// claim, and with errPeer if anything else is wrong with the peer or its answer.
+// A request fails with [replica.ErrStaleRing] if the peer has a different placement, and with
+// errPeer if anything else is wrong with the peer or its reply.
 type session struct {
 	replica *replica.Replica
-	// index has the trees and keys that are compared: the replica, or a cache of it.
-	index   copyReader
+	// index supplies the trees and keys to compare. It is the replica or a cache of it.
+	index   indexReader
 	peers   rpc.Caller
 	peer    ring.NodeID
-	timeout time.Duration // of one request
+	timeout time.Duration // for each request
 	// yield pauses after local work of the given duration.
 	yield func(ctx context.Context, worked time.Duration) error
 }
 
-// errPeer: a peer did not answer, or not what it was asked for.
-var errPeer = errors.New("antientropy: peer")
+// errPeer means that a peer did not respond or sent an invalid reply.
+var errPeer = errors.New("peer request failed")
 
 // call sends one request to the peer of a session.
 func call[Q, A any](ctx context.Context, s *session, m *rpc.Method[Q, A], req Q) (A, error) {
@@ -44,7 +44,7 @@ func call[Q, A any](ctx context.Context, s *session, m *rpc.Method[Q, A], req Q)
 	return answer, peerError(err)
 }
 
-// peerError marks the error of a request as errPeer, unless the placement was refused.
+// peerError wraps the error of a request in errPeer, unless the peer rejected the placement.
 func peerError(err error) error {
 	if err == nil || errors.Is(err, replica.ErrStaleRing) {
 		return err
@@ -52,27 +52,27 @@ func peerError(err error) error {
 	return fmt.Errorf("%w: %w", errPeer, err)
 }
 
-// compare returns the peer's verdict on each root.
+// compare returns the peer's comparison result for each root.
 func (s *session) compare(ctx context.Context, req CompareRequest) ([]Comparison, error) {
 	if len(req.Roots) == 0 {
 		return nil, nil
 	}
 	answers, err := call(ctx, s, compareMethod, req)
 	if err == nil && len(answers) != len(req.Roots) {
-		err = fmt.Errorf("%w: %w: %d verdicts for %d roots", errPeer, errPage, len(answers), len(req.Roots))
+		err = fmt.Errorf("%w: %w: %d verdicts for %d roots", errPeer, errBadReply, len(answers), len(req.Roots))
 	}
 	return answers, err
 }
 
-// equal reports which partitions have the same root on both sides. One that cannot be
-// read or is refused does not count as equal.
+// equal reports which partitions have the same root on both nodes. A partition that is unreadable
+// or rejected does not count as equal.
 func (s *session) equal(ctx context.Context, claims []ring.PartitionVersion) (map[uint32]bool, error) {
 	same := map[uint32]bool{}
 	for claims := range slices.Chunk(claims, MaxRoots) {
 		req := CompareRequest{From: s.replica.Self()}
 		for _, c := range claims {
 			if root, err := s.index.Root(c.Partition); err == nil {
-				req.Roots = append(req.Roots, RootClaim{PartitionVersion: c, Root: root})
+				req.Roots = append(req.Roots, PartitionRoot{PartitionVersion: c, Root: root})
 			}
 		}
 		answers, err := s.compare(ctx, req)
@@ -87,14 +87,14 @@ func (s *session) equal(ctx context.Context, claims []ring.PartitionVersion) (ma
 }
 
 const (
-	// salts is how many times all keys are walked before two copies count as compared.
-	// The digests of different leaves collide with a chance of 2^-32 under each salt.
+	// salts is the number of passes over the keys, each with a new salt, that a full comparison
+	// needs. The digests of different leaves collide with probability 2^-32 under each salt.
 	salts = 2
-	// allInner has the bits of all inner nodes.
+	// allInner is the bit mask that selects all inner nodes.
 	allInner = 1<<merkle.Fanout - 1
 )
 
-// shipFunc carries out the plan for one page of keys.
+// shipFunc executes the plan for one page of keys.
 type shipFunc func(context.Context, *keyPlan) error
 
 // walkAll is [session.walk] over a whole partition, under a fresh salt.
@@ -112,10 +112,10 @@ func (s *session) walkAll(ctx context.Context, claim ring.PartitionVersion, ship
 	return s.walk(ctx, req, ship)
 }
 
-// walk goes through the keys of the leaves that differ and calls ship for each page.
+// walk iterates over the keys of the leaves that differ, and calls ship for each page.
 //
-// The peer lists a page's keys before ship reads an object here. The safety of giving up
-// a copy rests on that order; see the package comment.
+// The peer lists a page's keys before ship reads any local object. Dropping an old replica is safe
+// only in that order; see the package comment.
 func (s *session) walk(ctx context.Context, req KeysRequest, ship shipFunc) error {
 	for req.Inner != 0 {
 		page, err := call(ctx, s, keysMethod, req)
@@ -141,15 +141,15 @@ func (s *session) plan(ctx context.Context, req *KeysRequest, page *KeysPage) (k
 		return keyPlan{}, fmt.Errorf("%w: %w", errPeer, err)
 	}
 	began := time.Now()
-	mine, err := req.mine(ctx, s.index, page)
+	mine, err := req.listLocal(ctx, s.index, page)
 	if err != nil {
 		return keyPlan{}, err
 	}
 	return planKeys(mine, theirs), s.yield(ctx, time.Since(began))
 }
 
-// fetchPage gets the leading objects of refs and checks that the answer has no others.
-// Those that the peer no longer has are left out.
+// fetchPage fetches the objects for a prefix of refs, and checks that the reply contains no others.
+// Objects that the peer no longer has are omitted.
 func (s *session) fetchPage(ctx context.Context, claim ring.PartitionVersion, refs []object.Ref, maxBytes int) (FetchPage, error) {
 	req := FetchRequest{PartitionVersion: claim, Refs: refs[:min(len(refs), MaxRefs)], MaxBytes: uint32(maxBytes)}
 	page, err := call(ctx, s, fetchMethod, req)
@@ -159,10 +159,10 @@ func (s *session) fetchPage(ctx context.Context, claim ring.PartitionVersion, re
 	return page, req.check(&page)
 }
 
-// merge merges objects under the claim that they were fetched with, and waits until they
-// are durable. It returns what they became, and their size as they arrived.
+// merge merges objects under the partition version that they were fetched with, and waits until
+// they are durable. It returns the merged objects and the number of bytes received.
 func (s *session) merge(claim ring.PartitionVersion, entries []object.Entry) (merged []object.Entry, bytes int, err error) {
-	b := batch{replica: s.replica, stamp: claim.PlacementHash}
+	b := batch{replica: s.replica, placementHash: claim.PlacementHash}
 	merged = make([]object.Entry, 0, len(entries))
 	for _, e := range entries {
 		o, err := b.apply(e)
@@ -175,7 +175,7 @@ func (s *session) merge(claim ring.PartitionVersion, entries []object.Entry) (me
 	return merged, bytes, b.wait()
 }
 
-// readPage is fetchPage for the local copy. It also returns the size of the objects.
+// readPage is like fetchPage, but reads the local replica. It also returns the size of the objects.
 func (s *session) readPage(refs []object.Ref, maxBytes int) (page FetchPage, bytes int, err error) {
 	for _, ref := range refs {
 		if len(page.Entries) == MaxRefs || bytes >= maxBytes {
@@ -194,14 +194,15 @@ func (s *session) readPage(refs []object.Ref, maxBytes int) (page FetchPage, byt
 	return page, bytes, nil
 }
 
-// send has the peer merge objects durably, and returns how many changed its copy.
-func (s *session) send(ctx context.Context, claim ring.PartitionVersion, entries []object.Entry) (news int, err error) {
+// send pushes objects to the peer, which merges them durably. It returns how many changed the
+// peer's replica.
+func (s *session) send(ctx context.Context, claim ring.PartitionVersion, entries []object.Entry) (changed int, err error) {
 	n, err := call(ctx, s, pushMethod, PushRequest{PartitionVersion: claim, Entries: entries})
 	return int(n), err
 }
 
-// errPage: a peer's answer is not what it was asked for.
-var errPage = errors.New("antientropy: malformed answer")
+// errBadReply means that a peer's reply does not match the request.
+var errBadReply = errors.New("malformed message")
 
 // Compare orders positions by leaf, bucket, key.
 func (p KeyPosition) Compare(o KeyPosition) int {
@@ -216,27 +217,26 @@ type listedKey struct {
 
 func (k *listedKey) position() KeyPosition { return KeyPosition{Leaf: k.leaf, Ref: k.Ref} }
 
-// listing is what one replica holds of some leaves behind a position, in the
-// order of leaf, bucket, key.
+// A listing holds one replica's keys in some leaves, after a position. It is sorted by leaf, bucket
+// and key.
 type listing struct {
 	keys []listedKey
-	// more: there may be others behind the last key, of which there is one.
+	// more is true if further keys may follow. In that case keys is not empty.
 	more bool
 }
 
-// keyPlan says what makes two replicas equal in some keys. The lists are in
-// the order of leaf, bucket, key and have no key in common.
+// A keyPlan lists the transfers that make a range of keys equal on two replicas. Its lists are
+// disjoint and sorted by leaf, bucket and key.
 type keyPlan struct {
-	// fetch: the peer knows all that is known here, and more. push: the
-	// reverse. both: each knows something that the other does not, so the
-	// peer's object is fetched and the merge is pushed.
+	// fetch holds the keys that are newer at the peer, and push those that are newer locally. both
+	// holds the keys with concurrent versions, which are fetched, merged and pushed back.
 	fetch, push, both []object.Ref
-	// upTo is how far the plan reaches, if there may be more behind it.
+	// upTo is the last position that the plan covers. It is set only if more is true.
 	upTo KeyPosition
 	more bool
 }
 
-// planKeys compares what two replicas hold, as far as both lists reach.
+// planKeys compares two listings over the range that both cover.
 func planKeys(mine, theirs listing) keyPlan {
 	var p keyPlan
 	for _, side := range []listing{mine, theirs} {
@@ -270,8 +270,8 @@ func planKeys(mine, theirs listing) keyPlan {
 	return p
 }
 
-// nextKey tells which list has the first key: -1 a, +1 b, 0 both. One of them
-// is not empty.
+// nextKey returns -1 if a has the smaller first key, +1 if b has, and 0 if they are equal. At least
+// one list must be non-empty.
 func nextKey(a, b []listedKey) int {
 	switch {
 	case len(a) == 0:
@@ -282,7 +282,7 @@ func nextKey(a, b []listedKey) int {
 	return a[0].position().Compare(b[0].position())
 }
 
-// compare plans for a key that both replicas have.
+// compare adds a key that both replicas have to the plan, if the versions differ.
 func (p *keyPlan) compare(mine, theirs *object.Digest) {
 	below, above := theirs.Vector.Descends(mine.Vector), mine.Vector.Descends(theirs.Vector)
 	switch {
@@ -296,40 +296,40 @@ func (p *keyPlan) compare(mine, theirs *object.Digest) {
 	}
 }
 
-// differences counts the keys of the plan.
+// differences returns the number of keys in the plan.
 func (p *keyPlan) differences() int { return len(p.fetch) + len(p.push) + len(p.both) }
 
-// list checks a page against its request, and gives its keys in one list.
+// list validates a page against its request and flattens it into a listing.
 func (req *KeysRequest) list(page *KeysPage) (listing, error) {
 	l := listing{more: page.More}
 	last := req.After
 	for i := range page.Leaves {
 		leaf := &page.Leaves[i]
-		if i > 0 && leaf.Leaf <= page.Leaves[i-1].Leaf || !req.asksFor(leaf.Leaf) {
-			return listing{}, fmt.Errorf("%w: leaf %d", errPage, leaf.Leaf)
+		if i > 0 && leaf.Leaf <= page.Leaves[i-1].Leaf || !req.includesLeaf(leaf.Leaf) {
+			return listing{}, fmt.Errorf("%w: leaf %d", errBadReply, leaf.Leaf)
 		}
 		for _, k := range leaf.Keys {
 			key := listedKey{leaf.Leaf, k}
 			if k.Ref.Partition != req.Partition || k.Hash == 0 || key.position().Compare(last) <= 0 {
-				return listing{}, fmt.Errorf("%w: key of leaf %d", errPage, leaf.Leaf)
+				return listing{}, fmt.Errorf("%w: key of leaf %d", errBadReply, leaf.Leaf)
 			}
 			last = key.position()
 			l.keys = append(l.keys, key)
 		}
 	}
 	if len(l.keys) > MaxKeysPage || l.more && len(l.keys) == 0 {
-		return listing{}, fmt.Errorf("%w: page of %d keys", errPage, len(l.keys))
+		return listing{}, fmt.Errorf("%w: page of %d keys", errBadReply, len(l.keys))
 	}
 	return l, nil
 }
 
-// asksFor says whether a leaf is one that the request is about.
-func (req *KeysRequest) asksFor(leaf uint16) bool {
+// includesLeaf reports whether the request covers a leaf.
+func (req *KeysRequest) includesLeaf(leaf uint16) bool {
 	return leaf < merkle.Leaves && req.Inner>>(leaf/merkle.Fanout)&1 != 0 && leaf >= req.After.Leaf
 }
 
-// mine reads what is here of the leaves of a peer's page, from where it begins.
-func (req *KeysRequest) mine(ctx context.Context, store copyReader, page *KeysPage) (l listing, err error) {
+// listLocal reads the local keys in the leaves of a peer's page, from the same start position.
+func (req *KeysRequest) listLocal(ctx context.Context, store indexReader, page *KeysPage) (l listing, err error) {
 	r := keyReader{store: store, partition: req.Partition, maxKeys: MaxKeysPage, maxBytes: MaxKeysBytes}
 	for _, leaf := range page.Leaves {
 		keys, err := r.read(ctx, leaf.Leaf, req.After)
@@ -346,10 +346,10 @@ func (req *KeysRequest) mine(ctx context.Context, store copyReader, page *KeysPa
 	return l, nil
 }
 
-// check fails with errPeer if an answer has something that was not asked for.
+// check returns errPeer if the reply contains anything that was not requested.
 func (req *FetchRequest) check(page *FetchPage) error {
 	if page.Done == 0 || int64(page.Done) > int64(len(req.Refs)) {
-		return fmt.Errorf("%w: %w: %d of %d keys", errPeer, errPage, page.Done, len(req.Refs))
+		return fmt.Errorf("%w: %w: %d of %d keys", errPeer, errBadReply, page.Done, len(req.Refs))
 	}
 	asked := req.Refs[:page.Done]
 	for _, entry := range page.Entries {
@@ -357,7 +357,7 @@ func (req *FetchRequest) check(page *FetchPage) error {
 			asked = asked[1:]
 		}
 		if len(asked) == 0 {
-			return fmt.Errorf("%w: %w: an object that was not asked for", errPeer, errPage)
+			return fmt.Errorf("%w: %w: reply contains an object that was not requested", errPeer, errBadReply)
 		}
 		asked = asked[1:]
 	}

@@ -15,45 +15,44 @@ import (
 )
 
 const (
-	// roundTime is how long a round goes on while there is work: then what has
-	// changed meanwhile comes in. What was under way goes on in the next.
+	// roundTime is the maximum duration of a round. The next round picks up changes to the view and
+	// resumes unfinished transfers.
 	roundTime = 2 * time.Second
-	// settlePause is the least time between two changes of the settled bits.
-	// Each is synced here and told to all members.
-	settlePause = time.Second
-	// hereShare: a copy of which less than one part in so many is here is
-	// streamed. Writes may have come before the snapshot, and to go through all
-	// keys for their sake would cost more than to send them once more.
-	hereShare = 8
+	// publishInterval is the minimum time between updates of the in-sync bits. Each update is
+	// synced to disk and gossiped to all members.
+	publishInterval = time.Second
+	// A partition is streamed if this node holds less than 1/streamThreshold of it. A few writes
+	// may arrive before the snapshot, and resending them is cheaper than comparing all keys.
+	streamThreshold = 8
 )
 
-// errTime: the time of a round is over.
-var errTime = errors.New("antientropy: time over")
+// errRoundTimeout means that a round has run out of time.
+var errRoundTimeout = errors.New("bootstrap round ran out of time")
 
-// round is the streams of one round.
+// round is the state shared by the streams of one bootstrap round.
 type round struct {
 	f     *Bootstrapper
 	parts []*part
 	until time.Time
 
-	mu     sync.Mutex // guards what follows
-	queue  *queue
-	lost   map[ring.NodeID]bool    // failed to answer in this round
-	filled []ring.PartitionVersion // not yet settled
-	more   bool
-	errs   []error
+	mu          sync.Mutex // guards the fields below
+	queue       *queue
+	unreachable map[ring.NodeID]bool    // owners that failed to respond in this round
+	copied      []ring.PartitionVersion // fully copied, but not yet marked in sync
+	more        bool
+	errs        []error
 
-	// settling is held by the one that settles; it guards Bootstrapper.settledAt.
-	settling sync.Mutex
+	// publishMu is held while in-sync bits are published. It guards Bootstrapper.markedAt.
+	publishMu sync.Mutex
 }
 
 func newRound(f *Bootstrapper, p *plan) *round {
-	c := &round{f: f, lost: map[ring.NodeID]bool{}}
+	c := &round{f: f, unreachable: map[ring.NodeID]bool{}}
 	for _, n := range p.ready() {
-		part := &part{PartitionVersion: ring.PartitionVersion{Partition: n, PlacementHash: p.stamps[n]}, confirmed: p.confirmed[n], filling: f.fill.of(n)}
-		part.under(part.PlacementHash)
-		if len(part.confirmed) == 0 { // lost, and there is no other member
-			c.filled = append(c.filled, part.PartitionVersion)
+		part := &part{PartitionVersion: ring.PartitionVersion{Partition: n, PlacementHash: p.hashes[n]}, confirmed: p.confirmed[n], partitionProgress: f.tracker.get(n)}
+		part.setPlacement(part.PlacementHash)
+		if len(part.confirmed) == 0 { // The partition has no owner, and there is no other member.
+			c.copied = append(c.copied, part.PartitionVersion)
 			continue
 		}
 		c.parts = append(c.parts, part)
@@ -62,10 +61,9 @@ func newRound(f *Bootstrapper, p *plan) *round {
 	return c
 }
 
-// sizes asks the sources how much they have of what nobody was asked about yet.
-// It is for the progress, and to know what is hardly here: that it fails is no
-// harm.
-func (c *round) sizes(ctx context.Context) {
+// fetchSizes requests the sizes of the partitions whose size is not known yet. The sizes are used
+// only to report progress and to decide whether to stream, so a failure is harmless.
+func (c *round) fetchSizes(ctx context.Context) {
 	for _, source := range c.queue.sources {
 		var ask []*part
 		for _, p := range c.queue.waiting[source] {
@@ -82,7 +80,7 @@ func (c *round) sizes(ctx context.Context) {
 		}
 		reply, err := call(ctx, c.session(source), SizesMethod, req)
 		if err != nil || len(reply.Bytes) != len(ask) {
-			c.f.opts.Logger.Debug("antientropy: asking for sizes", "owner", source, "err", err)
+			c.f.opts.Logger.Debug("failed to fetch partition sizes", "owner", source, "err", err)
 			continue
 		}
 		for i, p := range ask {
@@ -92,7 +90,8 @@ func (c *round) sizes(ctx context.Context) {
 	}
 }
 
-// run fills until nothing is left to do or the time is over, and says which.
+// run copies partitions until all are finished or the round runs out of time. It reports whether
+// work remains.
 func (c *round) run(ctx context.Context) (more bool) {
 	c.until = time.Now().Add(roundTime)
 	var streams sync.WaitGroup
@@ -100,34 +99,34 @@ func (c *round) run(ctx context.Context) (more bool) {
 		streams.Go(func() { c.work(ctx) })
 	}
 	streams.Wait()
-	c.settle(ctx, true)
+	c.publishInSync(ctx, true)
 	return c.more
 }
 
-// err is what went wrong in the round.
+// err returns the errors that occurred in the round.
 func (c *round) err() error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	return errors.Join(c.errs...)
 }
 
-// work is one stream: it takes groups until there are none, or the time is over.
+// work runs one stream. It copies groups until none remains or the round runs out of time.
 func (c *round) work(ctx context.Context) {
 	for ctx.Err() == nil {
 		g, ok := c.take()
 		if !ok {
 			return
 		}
-		c.fill(ctx, g)
+		c.copyGroup(ctx, g)
 		c.mu.Lock()
 		c.queue.release(g)
 		c.mu.Unlock()
-		c.settle(ctx, false)
+		c.publishInSync(ctx, false)
 	}
 }
 
 func (c *round) take() (group, bool) {
-	late := c.late()
+	late := c.shouldStop()
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if late {
@@ -137,39 +136,39 @@ func (c *round) take() (group, bool) {
 	return c.queue.take(int64(c.f.opts.PageBytes))
 }
 
-// late: the time of the round is over, or transfers are held.
-func (c *round) late() bool { return c.f.pace.Paused() || !time.Now().Before(c.until) }
+// shouldStop reports whether the round has run out of time or transfers are paused.
+func (c *round) shouldStop() bool { return c.f.limiter.Paused() || !time.Now().Before(c.until) }
 
-// fill brings a group as far as it gets in this round.
-func (c *round) fill(ctx context.Context, g group) {
+// copyGroup copies as much of a group as the round allows.
+func (c *round) copyGroup(ctx context.Context, g group) {
 	for _, p := range g.parts {
 		if err := c.begin(p); err != nil {
 			c.abandon(p, err)
 		}
 	}
 	if err := c.stream(ctx, g); err != nil {
-		c.broke(ctx, g.source, g.parts, err)
+		c.handleFailure(ctx, g.source, g.parts, err)
 	}
 	for _, owner := range g.owners() {
-		if c.late() {
-			c.goOn()
+		if c.shouldStop() {
+			c.requestNextRound()
 			break
 		}
 		if err := c.catchUp(ctx, owner, g.parts); err != nil {
-			c.broke(ctx, owner, nil, err)
+			c.handleFailure(ctx, owner, nil, err)
 		}
 	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	for _, p := range g.parts {
 		if p.complete() {
-			c.filled = append(c.filled, p.PartitionVersion)
+			c.copied = append(c.copied, p.PartitionVersion)
 		}
 	}
 }
 
-// begin decides, once, whether a partition is streamed: not if a good part of it
-// is here already, from before a restart. Then the keys alone tell what lacks.
+// begin decides, once per partition, whether to stream a snapshot. If much of the partition is
+// already present, as after a restart, comparing keys is enough to find the rest.
 func (c *round) begin(p *part) error {
 	if p.begun {
 		return nil
@@ -183,16 +182,16 @@ func (c *round) begin(p *part) error {
 		if err != nil {
 			return err
 		}
-		p.here.Store(here)
-		p.streamed = !p.sized.Load() || here*hereShare >= p.size.Load()
+		p.received.Store(here)
+		p.streamed = !p.sized.Load() || here*streamThreshold >= p.size.Load()
 	}
 	p.begun = true
 	return nil
 }
 
-// abandon leaves a partition for a later round.
+// abandon postpones a partition to a later round.
 func (c *round) abandon(p *part, err error) {
-	p.out = true
+	p.abandoned = true
 	c.f.metrics.broken.Inc()
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -201,14 +200,14 @@ func (c *round) abandon(p *part, err error) {
 	}
 }
 
-// maxErrors is how many errors of a round are kept.
+// maxErrors is the maximum number of errors that a round records.
 const maxErrors = 16
 
-// broke takes in that the work with an owner broke off: parts cannot go on, and
-// if it is the owner's fault it is not asked for anything more in this round.
-func (c *round) broke(ctx context.Context, owner ring.NodeID, parts []*part, err error) {
+// handleFailure postpones the partitions whose transfer from an owner was interrupted. If the owner
+// caused the failure, it is not contacted again in this round.
+func (c *round) handleFailure(ctx context.Context, owner ring.NodeID, parts []*part, err error) {
 	for _, p := range parts {
-		if !p.out && !p.streamed {
+		if !p.abandoned && !p.streamed {
 			c.abandon(p, err)
 		}
 	}
@@ -217,36 +216,36 @@ func (c *round) broke(ctx context.Context, owner ring.NodeID, parts []*part, err
 	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if !c.lost[owner] {
-		c.f.opts.Logger.Info("antientropy: a transfer was interrupted and will resume later", "owner", owner, "err", err)
+	if !c.unreachable[owner] {
+		c.f.opts.Logger.Info("partition transfer was interrupted and will resume later", "owner", owner, "err", err)
 	}
-	c.lost[owner] = true
-	c.queue.giveUp(owner)
+	c.unreachable[owner] = true
+	c.queue.removeSource(owner)
 	if len(c.errs) < maxErrors {
 		c.errs = append(c.errs, err)
 	}
 }
 
-func (c *round) isLost(owner ring.NodeID) bool {
+func (c *round) isUnreachable(owner ring.NodeID) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	return c.lost[owner]
+	return c.unreachable[owner]
 }
 
-// settle publishes what is filled, a few times a second at most. The last call
-// waits until it may; it has the others behind it.
-func (c *round) settle(ctx context.Context, last bool) {
+// publishInSync marks the copied partitions in sync, at most once per publishInterval. If last is
+// true, it waits for the interval and for other callers instead of skipping the update.
+func (c *round) publishInSync(ctx context.Context, last bool) {
 	if last {
-		c.settling.Lock()
-	} else if !c.settling.TryLock() {
-		return // another stream is at it
+		c.publishMu.Lock()
+	} else if !c.publishMu.TryLock() {
+		return // Another stream is already publishing.
 	}
-	defer c.settling.Unlock()
-	early := settlePause - time.Since(c.f.settledAt)
+	defer c.publishMu.Unlock()
+	early := publishInterval - time.Since(c.f.markedAt)
 	c.mu.Lock()
-	filled := c.filled
+	filled := c.copied
 	if early <= 0 || last {
-		c.filled = nil
+		c.copied = nil
 	}
 	c.mu.Unlock()
 	if len(filled) == 0 || early > 0 && !last {
@@ -255,15 +254,15 @@ func (c *round) settle(ctx context.Context, last bool) {
 	if early > 0 && sleep.For(ctx, early) != nil {
 		return
 	}
-	c.f.settledAt = time.Now()
-	if err := c.f.settle(filled); err != nil {
+	c.f.markedAt = time.Now()
+	if err := c.f.markInSync(filled); err != nil {
 		c.mu.Lock()
 		defer c.mu.Unlock()
 		c.errs = append(c.errs, err)
 	}
 }
 
-// session begins a session with an owner.
+// session returns a session with an owner.
 func (c *round) session(owner ring.NodeID) *session {
 	return &session{
 		replica: c.f.opts.Replica, index: c.f.opts.Replica,
@@ -272,58 +271,57 @@ func (c *round) session(owner ring.NodeID) *session {
 	}
 }
 
-// rest pauses after a page: until the rate allows its bytes, and for the work
-// that it made.
+// rest throttles a stream after a page, for both the bytes received and the time worked.
 func (c *round) rest(ctx context.Context, bytes int, worked time.Duration) error {
-	if err := c.f.pace.Wait(ctx, bytes); err != nil && !errors.Is(err, throttle.ErrPaused) { // late ends the round then
+	if err := c.f.limiter.Wait(ctx, bytes); err != nil && !errors.Is(err, throttle.ErrPaused) { // If transfers are paused, shouldStop ends the round.
 		return err
 	}
 	return c.restFor(ctx, worked)
 }
 
-// restFor pauses for work that was done here.
+// restFor sleeps in proportion to the time worked.
 func (c *round) restFor(ctx context.Context, worked time.Duration) error {
 	return sleep.For(ctx, transferRest(worked, c.f.opts.Pressure(), c.f.opts.Streams))
 }
 
-// goOn has another round follow this one.
-func (c *round) goOn() {
+// requestNextRound makes another round start immediately after this one.
+func (c *round) requestNextRound() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.more = true
 }
 
-// part is one partition on its way through a round. One worker has it at a
-// time.
+// part is the state of one partition during a round. Only one worker uses it at a time.
 type part struct {
 	ring.PartitionVersion
-	// confirmed are the owners that confirmed the claim, or where there are none the
-	// members that did; never empty.
+	// confirmed lists the owners that confirmed the partition version or, if there is no owner, the
+	// members that did. It is never empty.
 	confirmed []ring.NodeID
-	*filling
-	// out: nothing more can be done about it in this round.
-	out bool
+	*partitionProgress
+	// abandoned is true if the partition has been postponed to a later round.
+	abandoned bool
 }
 
-// complete: what every owner that confirmed the claim held then is here.
+// complete reports whether this node has all data that each confirming owner held when it
+// confirmed.
 func (p *part) complete() bool {
-	if p.out || !p.streamed {
+	if p.abandoned || !p.streamed {
 		return false
 	}
 	return !slices.ContainsFunc(p.confirmed, func(id ring.NodeID) bool { return !p.caughtUp[id] })
 }
 
-// maxGroup bounds the partitions of a group.
+// maxGroup is the maximum number of partitions in a group.
 const maxGroup = 64
 
-// group is some partitions that one stream takes from one owner.
+// A group is a batch of partitions that one stream copies from one owner.
 type group struct {
 	source ring.NodeID
 	parts  []*part
 }
 
-// owners are those that confirmed any of the group, the source first: most of
-// what lacks comes from the first one that is asked.
+// owners returns the owners that confirmed any partition of the group. The source comes first,
+// because the first owner contacted supplies most of the missing data.
 func (g group) owners() []ring.NodeID {
 	owners := []ring.NodeID{g.source}
 	for _, p := range g.parts {
@@ -340,11 +338,10 @@ func (g group) owners() []ring.NodeID {
 type queue struct {
 	sources []ring.NodeID // sorted
 	waiting map[ring.NodeID][]*part
-	busy    map[ring.NodeID]int // streams, by source
+	busy    map[ring.NodeID]int // number of active streams per source
 }
 
-// newQueue gives each partition to one of the owners that confirmed it: the one
-// that has the fewest so far.
+// newQueue assigns each partition to the confirming owner that has the fewest partitions so far.
 func newQueue(parts []*part) *queue {
 	q := &queue{waiting: map[ring.NodeID][]*part{}, busy: map[ring.NodeID]int{}}
 	for _, p := range parts {
@@ -363,8 +360,8 @@ func newQueue(parts []*part) *queue {
 	return q
 }
 
-// take gives the next group, of the source with the fewest streams: partitions
-// of so many bytes together, one at least. The group must be released.
+// take returns the next group from the source with the fewest active streams. The group has at
+// least one partition, and otherwise at most the given total bytes. The caller must release it.
 func (q *queue) take(bytes int64) (g group, ok bool) {
 	for _, id := range q.sources {
 		if len(q.waiting[id]) > 0 && (!ok || q.busy[id] < q.busy[g.source]) {
@@ -386,8 +383,8 @@ func (q *queue) take(bytes int64) (g group, ok bool) {
 	return g, true
 }
 
-// release says that nothing of a group is under way any more.
+// release records that a stream has finished with a group.
 func (q *queue) release(g group) { q.busy[g.source]-- }
 
-// giveUp takes out what was to come from a source.
-func (q *queue) giveUp(source ring.NodeID) { delete(q.waiting, source) }
+// removeSource removes all partitions that are assigned to a source.
+func (q *queue) removeSource(source ring.NodeID) { delete(q.waiting, source) }

@@ -12,12 +12,12 @@ import (
 
 // What is held half-way stays where it is, and goes on by itself when the time
 // is over.
-func TestAHeldTransferGoesOnWhereItWas(t *testing.T) {
+func TestPausedTransferResumes(t *testing.T) {
 	inWorld(t, 4, func(t *testing.T, w *world) {
 		_, sum := w.load(1000, 1000)
 		parts := w.current().PendingFor(w.self())
 		limit := NewLimit(100_000)
-		f := w.bootstrapper(func(o *BootstrapperOptions) { o.Pace = limit })
+		f := w.bootstrapper(func(o *BootstrapperOptions) { o.RateLimit = limit })
 		stop := w.run(f)
 		time.Sleep(time.Duration(float64(sum) / 100_000 / 2 * float64(time.Second)))
 		hold := time.Hour
@@ -44,12 +44,12 @@ func TestAHeldTransferGoesOnWhereItWas(t *testing.T) {
 	})
 }
 
-func TestNothingIsBegunWhileTransfersAreHeld(t *testing.T) {
+func TestNoTransferStartsWhilePaused(t *testing.T) {
 	inWorld(t, 4, func(t *testing.T, w *world) {
 		w.load(100, 100)
 		limit := NewLimit(100_000)
 		limit.Change(0, time.Now().Add(time.Hour))
-		stop := w.run(w.bootstrapper(func(o *BootstrapperOptions) { o.Pace = limit }))
+		stop := w.run(w.bootstrapper(func(o *BootstrapperOptions) { o.RateLimit = limit }))
 		time.Sleep(time.Minute)
 		if len(w.seen.calls) > 0 {
 			t.Errorf("calls: %v", w.seen.calls)
@@ -61,7 +61,7 @@ func TestNothingIsBegunWhileTransfersAreHeld(t *testing.T) {
 }
 
 // An owner that is held gives next to nothing, whether it has clients or not.
-func TestAHeldOwnerGivesOneObjectAtATime(t *testing.T) {
+func TestPausedOwnerSendsOneObjectPerPage(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t, 4)
 		byPartition := map[uint32]int{}
@@ -80,7 +80,7 @@ func TestAHeldOwnerGivesOneObjectAtATime(t *testing.T) {
 				limit := NewLimit(1 << 30)
 				limit.Change(0, time.Now().Add(time.Hour))
 				s, err := NewServer(ServerOptions{Replica: w.views[0].Replica,
-					Pressure: func() float64 { return pressure }, Pace: limit})
+					Pressure: func() float64 { return pressure }, RateLimit: limit})
 				if err != nil {
 					t.Fatal(err)
 				}
@@ -97,9 +97,9 @@ func TestAHeldOwnerGivesOneObjectAtATime(t *testing.T) {
 	})
 }
 
-func TestOldCopiesStayWhileTransfersAreHeld(t *testing.T) {
+func TestOldReplicasStayWhilePaused(t *testing.T) {
 	limit := NewLimit(1 << 20)
-	inParted(t, func(o *ReclaimerOptions) { o.Pace = limit }, func(t *testing.T, w *parted) {
+	inParted(t, func(o *ReclaimerOptions) { o.RateLimit = limit }, func(t *testing.T, w *parted) {
 		w.scatter(rand.New(rand.NewPCG(1, 2)), 200)
 		w.nothingIsLost()
 		all := len(w.left())

@@ -17,7 +17,7 @@ func TestQueueSpreadsTheWork(t *testing.T) {
 	a, b, c := nodeID(1), nodeID(2), nodeID(3)
 	var parts []*part
 	for n := range uint32(30) {
-		p := &part{PartitionVersion: ring.PartitionVersion{Partition: n}, confirmed: []ring.NodeID{a, b, c}, filling: &filling{}}
+		p := &part{PartitionVersion: ring.PartitionVersion{Partition: n}, confirmed: []ring.NodeID{a, b, c}, partitionProgress: &partitionProgress{}}
 		if n%3 == 0 {
 			p.confirmed = []ring.NodeID{c, b}
 		}
@@ -60,21 +60,21 @@ func TestQueueSpreadsTheWork(t *testing.T) {
 			q.release(g)
 		}
 	}
-	q.giveUp(a)
+	q.removeSource(a)
 	for range 3 {
 		if g, _ := q.take(1); g.source != c || len(g.parts) != 1 { // however large it is
 			t.Errorf("%d parts from %v, of which b is busy and a was given up", len(g.parts), g.source)
 		}
 		q.busy[c]--
 	}
-	if q.giveUp(b); len(q.waiting[b]) != 0 {
+	if q.removeSource(b); len(q.waiting[b]) != 0 {
 		t.Error("b was not given up")
 	}
 }
 
 // Only the first partition of a request can go on from the middle.
 func TestRunsEndBeforeACursor(t *testing.T) {
-	fresh, begun := &part{filling: &filling{}}, &part{filling: &filling{after: object.Ref{Key: "k"}}}
+	fresh, begun := &part{partitionProgress: &partitionProgress{}}, &part{partitionProgress: &partitionProgress{after: object.Ref{Key: "k"}}}
 	for want, parts := range map[int][]*part{
 		1: {begun, begun}, 2: {begun, fresh, begun, fresh}, 3: {fresh, fresh, fresh},
 	} {
@@ -130,7 +130,7 @@ func TestSizes(t *testing.T) {
 	if err != nil || len(got.Bytes) != 3 || got.Bytes[0] < 1000 || got.Bytes[0] > 2000 || got.Bytes[1] != 0 || got.Bytes[2] != 0 {
 		t.Errorf("%v, %v", got, err)
 	}
-	if _, err := w.server(w.IDs[0]).HandleSizes(t.Context(), SizesRequest{Partitions: make([]uint32, MaxSizes+1)}); !errors.Is(err, ErrTooMuch) {
+	if _, err := w.server(w.IDs[0]).HandleSizes(t.Context(), SizesRequest{Partitions: make([]uint32, MaxSizes+1)}); !errors.Is(err, ErrTooLarge) {
 		t.Errorf("too many: %v", err)
 	}
 	ctx, cancel := context.WithCancel(t.Context())

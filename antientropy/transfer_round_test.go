@@ -27,7 +27,7 @@ func TestRoundsEndInTime(t *testing.T) {
 					}
 				}
 				w.settlesWithEverything()
-				f := w.bootstrapper(func(o *BootstrapperOptions) { o.PageBytes, o.Pace = 32<<10, NewLimit(32<<10) })
+				f := w.bootstrapper(func(o *BootstrapperOptions) { o.PageBytes, o.RateLimit = 32<<10, NewLimit(32<<10) })
 				rounds := 0
 				for more := true; more; rounds++ {
 					start := time.Now()
@@ -94,7 +94,7 @@ func TestOnePartitionIsLeftOut(t *testing.T) {
 }
 
 // An owner that hangs is asked once by each stream, and not for every group.
-func TestAnOwnerThatHangsIsLeftAlone(t *testing.T) {
+func TestHangingOwnerIsSkipped(t *testing.T) {
 	inWorld(t, 4, func(t *testing.T, w *world) {
 		w.load(400, 500)
 		calls := 0

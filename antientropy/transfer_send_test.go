@@ -44,7 +44,7 @@ func TestOwnersWithClientsSendSlowly(t *testing.T) {
 			t.Errorf("%.0f a second, wanted about %.0f", rate, sendShare*(64<<20))
 		}
 		idle := s.limiter.Rate()
-		if pressure = 1; s.limiter.Rate() > idle || s.limiter.Rate() < leastSendShare*(64<<20) {
+		if pressure = 1; s.limiter.Rate() > idle || s.limiter.Rate() < minSendShare*(64<<20) {
 			t.Errorf("%.0f a second on a node that is full, %.0f on one that is not", s.limiter.Rate(), idle)
 		}
 	})
@@ -72,7 +72,7 @@ func TestTheWaitForAPageIsBounded(t *testing.T) {
 }
 
 // Small objects count for more than their bytes.
-func TestObjectsCountForTheirWork(t *testing.T) {
+func TestPageCostIncludesPerObjectCharge(t *testing.T) {
 	if got, want := pageCost(1000, 10), 1000+10*objectCost/runtime.GOMAXPROCS(0); got != want {
 		t.Errorf("ten objects count for %d, want %d", got, want)
 	}
@@ -105,7 +105,7 @@ func TestPagesOfABusyOwnerAreSmall(t *testing.T) {
 			}
 			for pressure, want := range map[float64]int{0: n, 1: 1} {
 				s, err := NewServer(ServerOptions{Replica: w.views[0].Replica,
-					Pressure: func() float64 { return pressure }, Pace: NewLimit(64 << 10)})
+					Pressure: func() float64 { return pressure }, RateLimit: NewLimit(64 << 10)})
 				if err != nil {
 					t.Fatal(err)
 				}

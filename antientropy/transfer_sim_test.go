@@ -152,7 +152,7 @@ func (s *sim) check(p int) {
 // Writes at all times, by views that lag, and faults of all kinds: what was
 // acknowledged is read by every quorum, before and after a partition settles,
 // and the constant writes do not keep any from settling.
-func TestNoWriteIsLostWhilePartitionsAreFilled(t *testing.T) {
+func TestNoWriteIsLostDuringBootstrap(t *testing.T) {
 	for seed := range uint64(6) {
 		t.Run(fmt.Sprint("seed ", seed), func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
@@ -196,7 +196,7 @@ func (s *sim) simulate() {
 		writers.Go(func() { s.write(end) })
 	}
 	w.spreadLate() // the nodes learn of the newcomer
-	slow := func(o *BootstrapperOptions) { o.Pace = NewLimit(20_000) }
+	slow := func(o *BootstrapperOptions) { o.RateLimit = NewLimit(20_000) }
 	stop := w.run(w.bootstrapper(slow))
 	for range 6 {
 		time.Sleep(10 * s.short())

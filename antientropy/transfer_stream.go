@@ -12,19 +12,18 @@ import (
 	"starling/store/replica"
 )
 
-// stream gets the snapshots of a group that are still lacking from its source,
-// page by page. A partition whose placement has changed, there or here, is left
-// out, and the others go on.
+// stream pulls the outstanding snapshots of a group from its source, page by page. It skips any
+// partition whose placement has changed on either node, and continues with the others.
 func (c *round) stream(ctx context.Context, g group) error {
-	rest := slices.DeleteFunc(slices.Clone(g.parts), func(p *part) bool { return p.out || p.streamed })
+	rest := slices.DeleteFunc(slices.Clone(g.parts), func(p *part) bool { return p.abandoned || p.streamed })
 	for len(rest) > 0 {
-		if c.late() {
-			c.goOn()
+		if c.shouldStop() {
+			c.requestNextRound()
 			return nil
 		}
 		run := rest[:runLength(rest)]
 		page, err := c.page(ctx, g.source, run)
-		if errors.Is(err, replica.ErrStaleRing) { // it is about the first, see HandlePull
+		if errors.Is(err, replica.ErrStaleRing) { // The error refers to the first partition; see HandlePull.
 			c.abandon(rest[0], err)
 			rest = rest[1:]
 			continue
@@ -38,7 +37,7 @@ func (c *round) stream(ctx context.Context, g group) error {
 			return err
 		}
 		advance(page, run)
-		if rest = rest[page.Done:]; len(rest) > 0 && rest[0].out {
+		if rest = rest[page.Done:]; len(rest) > 0 && rest[0].abandoned {
 			rest = rest[1:]
 		}
 		if err := c.rest(ctx, bytes, time.Since(began)); err != nil {
@@ -48,8 +47,8 @@ func (c *round) stream(ctx context.Context, g group) error {
 	return nil
 }
 
-// runLength is how many of the partitions one request may be about: only the
-// first can go on from the middle.
+// runLength returns how many leading partitions can share one request. Only the first partition of
+// a request can resume from the middle.
 func runLength(parts []*part) int {
 	n := 1
 	for n < len(parts) && parts[n].after == (object.Ref{}) {
@@ -58,38 +57,38 @@ func runLength(parts []*part) int {
 	return n
 }
 
-// page asks for one page, which is the credit that the owner gets.
+// page requests one page. The owner sends nothing more until the next request.
 func (c *round) page(ctx context.Context, source ring.NodeID, run []*part) (page PullPage, err error) {
-	req := PullRequest{Claims: make([]ring.PartitionVersion, len(run)), After: run[0].after, MaxBytes: uint32(pageBytes(c.f.pace, int(c.f.opts.PageBytes)))}
+	req := PullRequest{Claims: make([]ring.PartitionVersion, len(run)), After: run[0].after, MaxBytes: uint32(pageBytes(c.f.limiter, int(c.f.opts.PageBytes)))}
 	for i, p := range run {
 		req.Claims[i] = p.PartitionVersion
 	}
 	page, err = call(ctx, c.session(source), pullMethod, req)
 	if err == nil && (int64(page.Done) > int64(len(run)) || page.Done == 0 && len(page.Entries) == 0) {
-		err = fmt.Errorf("%w: %w: a page that makes no progress (%d of %d partitions)", errPeer, errPage, page.Done, len(run))
+		err = fmt.Errorf("%w: %w: page makes no progress (%d of %d partitions done)", errPeer, errBadReply, page.Done, len(run))
 	}
 	return page, err
 }
 
-// merge returns when every object of the page is durable. Each is merged under
-// the stamp that it was read under; a partition where that is not in force any
-// more is left out.
+// merge merges the objects of a page and waits until they are durable. Each object is merged under
+// the placement hash that it was read under. A partition for which that hash is no longer current
+// is skipped.
 func (c *round) merge(page PullPage, run []*part) (bytes int, err error) {
 	b := batch{replica: c.f.opts.Replica}
 	for _, e := range page.Entries {
-		for len(run) > 0 && run[0].Partition != e.Ref.Partition { // both are in the same order
+		for len(run) > 0 && run[0].Partition != e.Ref.Partition { // The entries and run are in the same order.
 			run = run[1:]
 		}
 		if len(run) == 0 {
-			err = fmt.Errorf("%w: %w: an object of partition %d, which was not asked for", errPeer, errPage, e.Ref.Partition)
+			err = fmt.Errorf("%w: %w: page contains an object of partition %d, which was not requested", errPeer, errBadReply, e.Ref.Partition)
 			break
 		}
 		size := sizeOf(e.Ref, e.Object)
 		bytes += size
-		if run[0].out {
+		if run[0].abandoned {
 			continue
 		}
-		b.stamp = run[0].PlacementHash
+		b.placementHash = run[0].PlacementHash
 		if _, err = b.apply(e); errors.Is(err, replica.ErrStaleRing) {
 			c.abandon(run[0], err)
 			err = nil
@@ -98,16 +97,16 @@ func (c *round) merge(page PullPage, run []*part) (bytes int, err error) {
 		if err != nil {
 			break
 		}
-		run[0].here.Add(int64(size))
+		run[0].received.Add(int64(size))
 	}
 	c.f.metrics.streamed.add(len(b.waits), bytes)
 	return bytes, errors.Join(err, b.wait())
 }
 
-// advance notes how far the partitions of a run came with a page.
+// advance records the progress that a page made in each partition of run.
 func advance(page PullPage, run []*part) {
 	for _, p := range run[:page.Done] {
-		if !p.out {
+		if !p.abandoned {
 			p.streamed, p.after = true, object.Ref{}
 		}
 	}
@@ -115,18 +114,18 @@ func advance(page PullPage, run []*part) {
 	if n == 0 || int(page.Done) == len(run) {
 		return
 	}
-	if p := run[page.Done]; page.Entries[n-1].Ref.Partition == p.Partition && !p.out {
+	if p := run[page.Done]; page.Entries[n-1].Ref.Partition == p.Partition && !p.abandoned {
 		p.after = page.Entries[n-1].Ref
 	}
 }
 
-// catchUp goes through the keys of an owner in all partitions of a group that it
-// confirmed, and gets what is lacking here.
+// catchUp compares keys with an owner in all the partitions that it confirmed, and fetches the
+// objects that this node lacks.
 func (c *round) catchUp(ctx context.Context, owner ring.NodeID, parts []*part) error {
 	open := slices.DeleteFunc(slices.Clone(parts), func(p *part) bool {
-		return p.out || !p.streamed || p.caughtUp[owner] || !contains(p.confirmed, owner)
+		return p.abandoned || !p.streamed || p.caughtUp[owner] || !contains(p.confirmed, owner)
 	})
-	if len(open) == 0 || c.isLost(owner) {
+	if len(open) == 0 || c.isUnreachable(owner) {
 		return nil
 	}
 	claims := make([]ring.PartitionVersion, len(open))
@@ -147,28 +146,29 @@ func (c *round) catchUp(ctx context.Context, owner ring.NodeID, parts []*part) e
 		switch {
 		case err == nil:
 			equal = append(equal, p)
-		case errors.Is(err, errTime):
-			c.goOn()
+		case errors.Is(err, errRoundTimeout):
+			c.requestNextRound()
 		case errors.Is(err, errPeer) || ctx.Err() != nil:
 			return err
 		default:
 			c.abandon(p, err)
 		}
 	}
-	return c.learn(ctx, owner, equal)
+	return c.fetchMetadata(ctx, owner, equal)
 }
 
-// learn gets what is lacking beyond the objects of an owner.
-func (c *round) learn(ctx context.Context, owner ring.NodeID, parts []*part) error {
+// fetchMetadata copies an owner's per-partition state other than objects, and marks the partitions
+// as caught up with that owner.
+func (c *round) fetchMetadata(ctx context.Context, owner ring.NodeID, parts []*part) error {
 	claims := make([]ring.PartitionVersion, len(parts))
 	for i, p := range parts {
 		claims[i] = p.PartitionVersion
 	}
-	if c.f.opts.Learn != nil && len(claims) > 0 {
+	if c.f.opts.FetchMetadata != nil && len(claims) > 0 {
 		ctx, cancel := context.WithTimeout(ctx, c.f.opts.CallTimeout)
 		defer cancel()
 		var err error
-		if claims, err = c.f.opts.Learn(ctx, owner, claims); err != nil {
+		if claims, err = c.f.opts.FetchMetadata(ctx, owner, claims); err != nil {
 			return peerError(err)
 		}
 	}
@@ -178,16 +178,16 @@ func (c *round) learn(ctx context.Context, owner ring.NodeID, parts []*part) err
 	return nil
 }
 
-// compare goes through the keys that differ until what the owner held when it
-// began is here.
+// compare fetches differing keys until this node has everything that the owner held at the start of
+// the call.
 func (c *round) compare(ctx context.Context, s *session, p *part) error {
 	for range salts {
 		err := s.walkAll(ctx, p.PartitionVersion, func(ctx context.Context, plan *keyPlan) error {
 			if err := c.fetch(ctx, s, p, append(plan.fetch, plan.both...)); err != nil {
 				return err
 			}
-			if plan.more && c.late() {
-				return errTime
+			if plan.more && c.shouldStop() {
+				return errRoundTimeout
 			}
 			return nil
 		})
@@ -198,10 +198,10 @@ func (c *round) compare(ctx context.Context, s *session, p *part) error {
 	return nil
 }
 
-// fetch gets objects and returns when they are durable here.
+// fetch fetches objects and waits until they are durable locally.
 func (c *round) fetch(ctx context.Context, s *session, p *part, refs []object.Ref) error {
 	for len(refs) > 0 {
-		page, err := s.fetchPage(ctx, p.PartitionVersion, refs, pageBytes(c.f.pace, int(c.f.opts.PageBytes)))
+		page, err := s.fetchPage(ctx, p.PartitionVersion, refs, pageBytes(c.f.limiter, int(c.f.opts.PageBytes)))
 		if err != nil {
 			return err
 		}
@@ -210,13 +210,13 @@ func (c *round) fetch(ctx context.Context, s *session, p *part, refs []object.Re
 		if err != nil {
 			return err
 		}
-		p.here.Add(int64(bytes))
+		p.received.Add(int64(bytes))
 		c.f.metrics.fetched.add(len(page.Entries), bytes)
 		if err := c.rest(ctx, bytes, time.Since(began)); err != nil {
 			return err
 		}
-		if refs = refs[page.Done:]; len(refs) > 0 && c.late() {
-			return errTime // what was fetched will not differ any more
+		if refs = refs[page.Done:]; len(refs) > 0 && c.shouldStop() {
+			return errRoundTimeout // The next round will not need to fetch these objects again.
 		}
 	}
 	return nil

@@ -79,7 +79,7 @@ func TestEmptyPartitionsShareMessages(t *testing.T) {
 
 // Whatever breaks a transfer off, the next one does not send what is here again,
 // and nothing is settled without all.
-func TestATransferThatBreaksOffGoesOn(t *testing.T) {
+func TestInterruptedTransferResumes(t *testing.T) {
 	type run struct {
 		w    *world
 		f    *Bootstrapper
@@ -141,7 +141,7 @@ func TestATransferThatBreaksOffGoesOn(t *testing.T) {
 				}
 				// At most the page that was under way in each stream, and what is
 				// too little to matter.
-				if most := DefaultStreams*(MinPageBytes/1000+1) + len(refs)/hereShare; again > most {
+				if most := DefaultStreams*(MinPageBytes/1000+1) + len(refs)/streamThreshold; again > most {
 					t.Errorf("%d of %d objects were sent again, at most %d expected", again, len(refs), most)
 				}
 				t.Logf("%d of %d objects were sent again", again, len(refs))
@@ -151,7 +151,7 @@ func TestATransferThatBreaksOffGoesOn(t *testing.T) {
 }
 
 // A restarted node that has half of a partition does not have it streamed.
-func TestWhatIsHereIsNotStreamedAgain(t *testing.T) {
+func TestExistingDataIsNotStreamedAgain(t *testing.T) {
 	inWorld(t, 4, func(t *testing.T, w *world) {
 		refs, _ := w.load(500, 300)
 		lacking := map[object.Ref]bool{}
@@ -177,7 +177,7 @@ func TestWhatIsHereIsNotStreamedAgain(t *testing.T) {
 
 // What was proven under one placement is proven anew under another: in between
 // writes may have passed the newcomer by.
-func TestProofsEndWithTheirStamp(t *testing.T) {
+func TestPlacementChangeInvalidatesCatchUp(t *testing.T) {
 	inWorld(t, 4, func(t *testing.T, w *world) {
 		w.load(100, 100)
 		p := uint32(w.current().PendingFor(w.self())[0])
@@ -191,7 +191,7 @@ func TestProofsEndWithTheirStamp(t *testing.T) {
 		}
 		f := w.bootstrapper()
 		_, _ = f.round(t.Context())
-		if got := f.fill.of(p); w.settled[int(p)] || got.caughtUp[owners[2].id] || !got.caughtUp[owners[0].id] || !got.caughtUp[owners[1].id] {
+		if got := f.tracker.get(p); w.settled[int(p)] || got.caughtUp[owners[2].id] || !got.caughtUp[owners[0].id] || !got.caughtUp[owners[1].id] {
 			t.Fatalf("settled %v, caught up with %v", w.settled[int(p)], got.caughtUp)
 		}
 		changed := owners[0].Entries(p)[0]
@@ -223,7 +223,7 @@ func TestFewWritesBeforeTheSnapshot(t *testing.T) {
 
 // What only one owner knows is found, whichever it is, also when the digests of
 // all leaves are equal by chance.
-func TestWhatOneOwnerKnowsIsFound(t *testing.T) {
+func TestBootstrapFindsKeysOnSingleOwner(t *testing.T) {
 	for owner := range 3 {
 		t.Run(fmt.Sprint("owner ", owner), func(t *testing.T) {
 			inWorld(t, 4, func(t *testing.T, w *world) {
@@ -278,13 +278,13 @@ func TestReceiverMemoryIsBounded(t *testing.T) {
 }
 
 // The rate is kept, and under the highest pressure a tenth of it.
-func TestTransfersKeepTheirPace(t *testing.T) {
+func TestTransfersRespectRateLimit(t *testing.T) {
 	for _, c := range []struct{ rate, pressure, least, most float64 }{{50_000, 0, 0.8, 1.05}, {1_000_000, 1, 0.06, 0.105}} {
 		t.Run(fmt.Sprint("pressure ", c.pressure), func(t *testing.T) {
 			inWorld(t, 4, func(t *testing.T, w *world) {
 				_, sum := w.load(500, 1000)
 				f := w.bootstrapper(func(o *BootstrapperOptions) {
-					o.Pace, o.Pressure = NewLimit(int64(c.rate)), func() float64 { return c.pressure }
+					o.RateLimit, o.Pressure = NewLimit(int64(c.rate)), func() float64 { return c.pressure }
 				})
 				stop := w.run(f)
 				took := w.await(5 * time.Minute)
@@ -300,7 +300,7 @@ func TestTransfersKeepTheirPace(t *testing.T) {
 }
 
 // Bits are published while the transfer goes on, and not many times a second.
-func TestPartitionsSettleAsTheyAreReady(t *testing.T) {
+func TestPartitionsAreMarkedInSyncIncrementally(t *testing.T) {
 	inWorld(t, 4, func(t *testing.T, w *world) {
 		_, sum := w.load(1000, 1000)
 		var estimate int64 // A store estimates the size of a partition from a sample.
@@ -311,7 +311,7 @@ func TestPartitionsSettleAsTheyAreReady(t *testing.T) {
 			}
 			estimate += bytes
 		}
-		f := w.bootstrapper(func(o *BootstrapperOptions) { o.Pace = NewLimit(100_000) })
+		f := w.bootstrapper(func(o *BootstrapperOptions) { o.RateLimit = NewLimit(100_000) })
 		if p := f.Progress(); p != (Progress{}) {
 			t.Errorf("progress before the start: %+v", p)
 		}
@@ -324,14 +324,14 @@ func TestPartitionsSettleAsTheyAreReady(t *testing.T) {
 			if w.pending() == 0 {
 				break
 			}
-			if p.Partitions != targets || p.BytesDone < last.BytesDone || p.Settled < last.Settled || !p.Since.Equal(start) {
+			if p.Partitions != targets || p.BytesDone < last.BytesDone || p.InSync < last.InSync || !p.Since.Equal(start) {
 				t.Fatalf("progress %+v after %+v", p, last)
 			}
 			last = p
 		}
 		took := time.Since(start)
 		stop()
-		if last.BytesTotal != estimate || last.BytesDone < int64(sum)*8/10 || last.Settled < targets/2 {
+		if last.BytesTotal != estimate || last.BytesDone < int64(sum)*8/10 || last.InSync < targets/2 {
 			t.Errorf("the last progress was %+v, of %d bytes (estimated %d) and %d partitions", last, sum, estimate, targets)
 		}
 		if p := f.Progress(); p != (Progress{}) {
@@ -342,7 +342,7 @@ func TestPartitionsSettleAsTheyAreReady(t *testing.T) {
 			t.Errorf("%d times settled, first after %v of %v", len(settles), settles[0].Sub(start), took)
 		}
 		for i := range settles[1:] {
-			if pause := settles[i+1].Sub(settles[i]); pause < settlePause {
+			if pause := settles[i+1].Sub(settles[i]); pause < publishInterval {
 				t.Errorf("settled again after %v", pause)
 			}
 		}
@@ -356,7 +356,7 @@ func TestABootstrapperStopsWhileAnOwnerHangs(t *testing.T) {
 		w.load(100, 100)
 		w.Net.SetFault(rpctest.Hung, w.IDs[0])
 		var settled atomic.Bool
-		f := w.bootstrapper(func(o *BootstrapperOptions) { o.OnSettled = func() { settled.Store(true) } })
+		f := w.bootstrapper(func(o *BootstrapperOptions) { o.OnInSync = func() { settled.Store(true) } })
 		stop := w.run(f)
 		time.Sleep(time.Second)
 		start := time.Now()
@@ -368,14 +368,14 @@ func TestABootstrapperStopsWhileAnOwnerHangs(t *testing.T) {
 }
 
 // A partition counts once what every owner knows of it beyond its objects is here.
-func TestAPartitionIsSettledOnceAllIsLearned(t *testing.T) {
+func TestInSyncWaitsForMetadata(t *testing.T) {
 	inWorld(t, 4, func(t *testing.T, w *world) {
 		w.load(100, 100)
 		learned := map[ring.PartitionVersion]map[ring.NodeID]bool{}
 		refuse := true
 		f := w.bootstrapper(func(o *BootstrapperOptions) {
 			o.Streams = 1
-			o.Learn = func(_ context.Context, owner ring.NodeID, claims []ring.PartitionVersion) ([]ring.PartitionVersion, error) {
+			o.FetchMetadata = func(_ context.Context, owner ring.NodeID, claims []ring.PartitionVersion) ([]ring.PartitionVersion, error) {
 				if refuse {
 					return claims[:len(claims)-1], nil // the last one is placed otherwise there
 				}

@@ -138,7 +138,7 @@ func (w *world) current() *ring.View {
 	})
 }
 
-// announcedView is like [ring.NewViewIn], but every target has announced the
+// announcedView is like [ring.NewViewAtEpoch], but every target has announced the
 // partitions that it has to fill.
 func announcedView(r *ring.Ring, epoch uint64, settled func(ring.NodeID, int) bool) *ring.View {
 	v := ring.NewViewAtEpoch(r, epoch, settled)
@@ -153,9 +153,9 @@ func announcedView(r *ring.Ring, epoch uint64, settled func(ring.NodeID, int) bo
 	})
 }
 
-// AnnounceFilling installs the announcement at the node that is filled. The
+// AnnounceBootstrap installs the announcement at the node that is filled. The
 // others learn of it by Refresh.
-func (w *world) AnnounceFilling() error {
+func (w *world) AnnounceBootstrap() error {
 	w.mu.Lock()
 	w.unannounced = false
 	w.mu.Unlock()
@@ -280,7 +280,7 @@ func (w *world) Refresh(_ context.Context, id ring.NodeID) error {
 	return nil
 }
 
-func (w *world) SetSettled(claims []ring.PartitionVersion, settled bool) (done []ring.PartitionVersion, err error) {
+func (w *world) SetInSync(claims []ring.PartitionVersion, settled bool) (done []ring.PartitionVersion, err error) {
 	var parts []int
 	for _, c := range claims {
 		if w.newcomer().view.View().Placement(int(c.Partition)).Hash == c.PlacementHash {

@@ -7,200 +7,193 @@ import (
 	"starling/store/object"
 )
 
-// RootClaim is a partition's claim with the root of the sender's tree.
-type RootClaim struct {
+// PartitionRoot is the root of the sender's Merkle tree for one partition version.
+type PartitionRoot struct {
 	ring.PartitionVersion
 	Root merkle.Node
 }
 
-// CompareRequest asks how the trees of some partitions compare: the first step
-// of an exchange.
+// CompareRequest compares the Merkle trees of some partitions. It is the first step of an exchange.
 type CompareRequest struct {
-	// From is the asker, so that the answering side can note what was proven.
-	// It need not own the partitions.
+	// From is the sender, so that the receiver can record the result. The sender need not own the
+	// partitions.
 	From ring.NodeID
-	// Inner begins exchanges: it asks what differs where the trees do. Without
-	// it there are verdicts alone, which costs no look at leaves.
+	// Inner starts an exchange by requesting details of the trees that differ. If it is false, the
+	// reply has only the results, which the receiver can compute without reading leaves.
 	Inner bool
-	// Salt goes into the digests of this exchange, so that two nodes that
-	// were taken for equal by chance are not next time.
+	// Salt is mixed into the digests of this exchange, so that a hash collision does not recur in
+	// the next one.
 	Salt uint64
-	// Roots are at most [MaxRoots].
-	Roots []RootClaim
-	// Sketches are those of the trees under the salt, one for each root, which
-	// are then at most [MaxSketches]; or there are none. They go with Inner:
-	// where few leaves differ, they tell which.
+	// Roots has at most [MaxRoots] entries.
+	Roots []PartitionRoot
+	// Sketches is either empty or has one salted sketch per root, with at most [MaxSketches] roots.
+	// It is used with Inner. If only a few leaves differ, a sketch identifies them.
 	Sketches []merkle.Sketch
 }
 
-// The bounds of a comparison.
+// Limits of a comparison.
 const (
-	// MaxRoots bounds the partitions of a comparison, and MaxSketches those of
-	// one with sketches, which takes some 100 bytes for each.
+	// MaxRoots is the maximum number of partitions in a comparison. MaxSketches is the maximum if
+	// it includes sketches, which take about 100 bytes each.
 	MaxRoots    = 256
 	MaxSketches = 16
-	// MaxListedBytes is how large the keys in all of an answer are together.
+	// MaxListedBytes limits the total size of the keys in a reply.
 	MaxListedBytes = 32 << 10
 )
 
-// Verdict is the answer about one partition.
+// Verdict is the result of comparing one partition.
 type Verdict uint8
 
-// The verdicts of a comparison.
+// The possible results of a comparison.
 const (
-	// VerdictRefused: the stamp is not this node's, or it does not own the
-	// partition, or cannot read it. Nothing is known.
-	VerdictRefused Verdict = iota
-	// VerdictEqual: the roots are equal.
+	// VerdictRejected means that the receiver has a different placement hash, does not own the
+	// partition, or cannot read it. The roots were not compared.
+	VerdictRejected Verdict = iota
+	// VerdictEqual means that the roots are equal.
 	VerdictEqual
-	// VerdictDiffers: they differ.
+	// VerdictDiffers means that the roots differ.
 	VerdictDiffers
-	// VerdictBusy: not now. The partition is being exchanged with another
-	// owner, so that what that one ships is not shipped twice, or it is to be
-	// left alone for a while. Nothing is known.
+	// VerdictBusy means that the roots were not compared, because the partition is held or is being
+	// exchanged with another owner. A second exchange would transfer the same objects twice.
 	VerdictBusy
-	// VerdictListed: they differ, and the answer has the keys of the leaves
-	// in which they do.
+	// VerdictListed means that the roots differ, and the reply lists the keys of the differing
+	// leaves.
 	VerdictListed
 )
 
-// Comparison is the answer about one partition.
+// Comparison is the reply about one partition.
 type Comparison struct {
 	Verdict Verdict
-	// Inner are the answering side's salted digests of its inner nodes, if it
-	// was asked what differs and the verdict is [VerdictDiffers]; else zero.
+	// Inner holds the salted digests of the receiver's inner nodes. It is set only if they were
+	// requested and the result is [VerdictDiffers].
 	Inner [merkle.Fanout]merkle.Digest
-	// Leaves are those that differ, ascending, with all their keys at the
-	// answering side, if the verdict is [VerdictListed]; else there are none.
+	// Leaves holds the differing leaves in ascending order, each with all of the receiver's keys.
+	// It is set only if the result is [VerdictListed].
 	Leaves []LeafKeys
 }
 
-// KeysRequest asks for the keys of the leaves that differ: the second step,
-// where the first did not list them.
+// KeysRequest requests the keys of the leaves that differ. It is the second step of an exchange,
+// unless the first step already listed them.
 type KeysRequest struct {
 	ring.PartitionVersion
 	Salt uint64
 	// Inner has a bit set for each inner node that differs; bit i is node i.
 	Inner uint32
-	// Leaves are the sender's salted digests of the leaves under these nodes,
-	// merkle.Fanout for each, in order.
+	// Leaves holds the sender's salted digests of the leaves under these nodes, in order, with
+	// merkle.Fanout digests per node.
 	Leaves []merkle.Digest
-	// After continues behind a position; zero: from the start.
+	// After is the position after which the page starts. Zero starts at the beginning.
 	After KeyPosition
-	// MaxKeys ends the page (1..[MaxKeysPage]).
+	// MaxKeys is the maximum number of keys in the page, from 1 to [MaxKeysPage].
 	MaxKeys uint32
 }
 
-// The bounds of a page of keys, of a fetch and of a push.
+// Limits of key pages, fetches and pushes.
 const (
-	// MaxKeysPage bounds the keys of a page, and MaxKeysBytes their size: the
-	// page ends with the key that goes beyond.
+	// MaxKeysPage and MaxKeysBytes limit the number and total size of the keys in a page. The page
+	// ends with the key that reaches either limit.
 	MaxKeysPage  = 4096
 	MaxKeysBytes = 1 << 20
-	// MaxRefs bounds the keys of a fetch and the objects of a push.
+	// MaxRefs is the maximum number of keys in a fetch, and of objects in a push.
 	MaxRefs = 1024
 )
 
-// KeyPosition is a place in the order of leaf, bucket, key: behind that key,
-// or, where Ref is zero, at the leaf's start.
+// KeyPosition is a cursor over keys sorted by leaf, bucket and key. It points just after Ref, or at
+// the start of the leaf if Ref is zero.
 type KeyPosition struct {
 	Leaf uint16
 	Ref  object.Ref
 }
 
-// LeafKeys are keys of one leaf, in the order of bucket and key.
+// LeafKeys holds keys of one leaf, sorted by bucket and key.
 type LeafKeys struct {
 	Leaf uint16
 	Keys []object.Digest
 }
 
-// KeysPage is the answer to a [KeysRequest].
+// KeysPage is the reply to a [KeysRequest].
 type KeysPage struct {
-	// Leaves are those that differ, ascending, from the position that the page
-	// begins at to the one where it ends. One that has no keys there is among
-	// them: the asker may have some.
+	// Leaves holds the differing leaves in the page's range, in ascending order. It includes leaves
+	// without keys, because the requester may have keys in them.
 	Leaves []LeafKeys
-	// More: the page ends behind its last key, and there may be others.
+	// More is true if further keys may follow the last key of the page.
 	More bool
 }
 
-// FetchRequest asks for the objects of some keys.
+// FetchRequest requests the objects of some keys.
 type FetchRequest struct {
 	ring.PartitionVersion
-	// Refs are at most [MaxRefs].
+	// Refs has at most [MaxRefs] entries.
 	Refs []object.Ref
-	// MaxBytes ends the answer early, after one object at least
-	// ([MinPageBytes]..[MaxPageBytes]).
+	// MaxBytes limits the size of the reply, from [MinPageBytes] to [MaxPageBytes]. The first
+	// object is returned even if it is larger.
 	MaxBytes uint32
 }
 
-// FetchPage answers the leading refs; those that are absent are left out.
+// FetchPage holds the objects for a prefix of the requested keys. Absent keys are omitted.
 type FetchPage struct {
 	Entries []object.Entry
-	// Done counts the leading refs that the page is about.
+	// Done is the length of that prefix.
 	Done uint32
 }
 
-// PushRequest gives an owner objects to merge. The answer comes when all are
-// durable; it counts those that were news.
+// PushRequest sends objects to an owner to merge. The owner replies, once all are durable, with the
+// number that changed its replica.
 type PushRequest struct {
 	ring.PartitionVersion
-	// Entries are at most [MaxRefs], and without the last one at most
-	// [MaxPageBytes].
+	// Entries has at most [MaxRefs] entries. All but the last must total at most [MaxPageBytes].
 	Entries []object.Entry
 }
 
-// PullRequest asks for the next page of whole objects of some partitions, in
-// the order of the list. It is also the credit for that page: an owner sends
-// nothing that was not asked for.
+// PullRequest requests the next page of a snapshot of some partitions, in list order. It also
+// provides flow control, because an owner sends exactly one page per request.
 type PullRequest struct {
-	// Claims are the partitions still to be sent; the sender refuses those
-	// whose stamp is not its own.
+	// Claims lists the partitions that remain to be sent. The owner rejects those whose placement
+	// hash differs from its own.
 	Claims []ring.PartitionVersion
-	// After is the last object that the asker has of Claims[0]; zero: none.
+	// After is the last key of Claims[0] that the requester has received, or zero.
 	After object.Ref
-	// MaxBytes ends the page once it holds this many bytes of objects
-	// (always at least one object).
+	// MaxBytes limits the size of the objects in the page. The first object is returned even if it
+	// is larger.
 	MaxBytes uint32
 }
 
 // PullPage is one page of a pull.
 type PullPage struct {
 	Entries []object.Entry
-	// Done counts the leading claims that are complete with this page. The
-	// next request drops them.
+	// Done is the number of leading partitions that this page completes. The next request omits
+	// them.
 	Done uint32
 }
 
-// MaxSizes bounds the partitions of a [SizesRequest].
+// MaxSizes is the maximum number of partitions in a [SizesRequest].
 const MaxSizes = 4096
 
-// SizesRequest asks how much some partitions take: at most [MaxSizes].
+// SizesRequest requests the sizes of up to [MaxSizes] partitions.
 type SizesRequest struct {
 	Partitions []uint32
 }
 
-// SizesReply answers a [SizesRequest].
+// SizesReply is the reply to a [SizesRequest].
 type SizesReply struct {
-	// Bytes are estimates, one for each partition that was asked for, in the
-	// same order: of the objects that this node holds of it. 0 if that cannot
-	// be told.
+	// Bytes holds the estimated size of the receiver's objects in each requested partition, in
+	// request order. An entry is 0 if the size is unknown.
 	Bytes []uint64
 }
 
-// Bounds of a purge's messages.
+// Limits of purge messages.
 const (
-	// MaxPurgeKeys bounds the keys, and the partitions, of a [purge.Request].
+	// MaxPurgeKeys is the maximum number of keys, and of partitions, in a [purge.Request].
 	MaxPurgeKeys = 1024
-	// MaxActors bounds the actors of a [purge.Verification]. A member that has
-	// more to name refuses the keys to prune.
+	// MaxActors is the maximum number of actors in a [purge.Verification]. A member that has more
+	// rejects the keys to prune.
 	MaxActors = 1 << 17
 )
 
-// Bumped is the answer to who asks for a higher epoch.
-type Bumped struct {
-	// Epoch is one that every member has; 0: there are blockers.
+// BumpReply is the reply to a request to raise the epoch.
+type BumpReply struct {
+	// Epoch is an epoch that every member has installed, or 0 if there are blockers.
 	Epoch uint64
-	// Blockers are those on whose account the epoch was not bumped.
+	// Blockers lists the nodes that prevented the bump.
 	Blockers []purge.Blocker
 }

@@ -63,7 +63,7 @@ func (c *compactions) end(ref object.Ref, now time.Time) {
 // addPrunable adds to run the operation IDs that the counter can drop as part of this increment.
 // closed holds, for each earlier operation, how many owners reported it as sole and as quiet, and
 // need is the quorum size.
-func (c *Coordinator) addPrunable(ctx context.Context, ref object.Ref, pl ring.Placement, run *datatype.Run, closed map[datatype.Tag]*[2]int, need int) {
+func (c *Coordinator) addPrunable(ctx context.Context, ref object.Ref, pl ring.Placement, run *datatype.ClaimOutcome, closed map[datatype.Tag]*[2]int, need int) {
 	for op, n := range closed {
 		switch {
 		case n[0] >= need:

@@ -32,7 +32,7 @@ func addTo(t *testing.T, o object.Object, actor version.Actor, ops []object.OpID
 	t.Helper()
 	from := o.Vector.Max(actor)
 	for i, delta := range deltas {
-		seen, s, err := new(datatype.Run).Add(o, version.Dot{Actor: actor, Seq: from + uint64(i) + 1}, ops[i], delta, time.Now().UnixMilli())
+		seen, s, err := new(datatype.ClaimOutcome).Add(o, version.Dot{Actor: actor, Seq: from + uint64(i) + 1}, ops[i], delta, time.Now().UnixMilli())
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -452,7 +452,7 @@ func comeBackWith(t *testing.T, lost int) {
 // contest has some owners of a counter know that two nodes may have counted each of
 // the operations that it remembers, and nobody else may since closedMS.
 func (c *cluster) contest(key string, o object.Object, closedMS int64, owners []ring.NodeID) {
-	record := datatype.Record{Runners: []datatype.Runner{{Node: [16]byte{1}, Life: 1, Try: 1}, {Node: [16]byte{2}, Life: 1, Try: 1}}, ChangedMS: 1, ClosedMS: closedMS}
+	record := datatype.Record{Claimants: []datatype.Claimant{{Node: [16]byte{1}, Generation: 1, Try: 1}, {Node: [16]byte{2}, Generation: 1, Try: 1}}, ChangedMS: 1, ClosedMS: closedMS}
 	for _, op := range datatype.Remembered(o, datatype.MaxRecent, 0) {
 		for _, id := range owners {
 			if _, err := c.stores[id].UpdateOperations(refOf(key), []uint64{uint64(op)}, func(int, []byte) []byte { return record.Append(nil) }); err != nil {
@@ -478,7 +478,7 @@ func TestClosingAnOperationRequiresQuorum(t *testing.T) {
 		c.contest("k", twice, time.Now().UnixMilli(), owners[:1])
 		c.contest("k", twice, 0, owners[1:])
 		for _, want := range []int{n, 0} {
-			time.Sleep(datatype.RunForMS * time.Millisecond)
+			time.Sleep(datatype.ApplyWithinMS * time.Millisecond)
 			c.mustPut(owners[0], addReq("k", 1))
 			synctest.Wait()
 			o, _ := c.stores[owners[0]].Get(refOf("k"))
@@ -512,7 +512,7 @@ func TestCompactionSeesHintDeliveredDuringRead(t *testing.T) {
 		if _, err := c.stores[holder].MergeHint(owners[2], refOf("k"), lost); err != nil {
 			t.Fatal(err)
 		}
-		time.Sleep(datatype.RunForMS * time.Millisecond)
+		time.Sleep(datatype.ApplyWithinMS * time.Millisecond)
 		// The hint is delivered just before its holder is read.
 		c.Net.Intercept(func(ctx context.Context, call rpctest.Call, next rpctest.Deliver) error {
 			if call.Method == readMethod.Endpoint && call.From == owners[0] && call.To == holder {

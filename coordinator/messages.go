@@ -81,7 +81,7 @@ func init() {
 // Limits for decoding messages. They are looser than the limits on client requests.
 const (
 	maxTextBytes = 64 << 10
-	maxRunners   = datatype.MaxRunners * rpc.MaxReplicas
+	maxRunners   = datatype.MaxClaimants * rpc.MaxReplicas
 	// maxRecordBytes limits the size of an operation record.
 	maxRecordBytes = 4 << 10
 	// maxBatch limits the entries of a received message. It is several times maxMessageEntries.
@@ -219,7 +219,7 @@ func codeMatch(c *rpc.Codec, m *register.Match) {
 }
 
 func codeDecision(c *rpc.Codec, d *Decision) {
-	c.Flag(1, &d.Refused)
+	c.Flag(1, &d.Rejected)
 	rpc.Number(c, 2, &d.Version, math.MaxUint64)
 	rpc.Number(c, 3, &d.Fence, math.MaxUint64)
 	rpc.Number(c, 4, &d.ModifiedMS, math.MaxUint64)
@@ -354,9 +354,9 @@ func codeReserveRequest(c *rpc.Codec, q *ReserveRequest) {
 	rpc.Packed(c, 9, &q.Close, MaxClosing)
 }
 
-func codeRunner(c *rpc.Codec, x *datatype.Runner) {
+func codeRunner(c *rpc.Codec, x *datatype.Claimant) {
 	c.ID(1, (*ring.NodeID)(&x.Node))
-	c.Fixed(2, &x.Life)
+	c.Fixed(2, &x.Generation)
 	rpc.Number(c, 3, &x.Try, math.MaxUint64)
 }
 

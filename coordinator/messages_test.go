@@ -41,7 +41,7 @@ var (
 
 	nodeA, nodeB = ring.NodeID{0: 0xa0, 15: 1}, ring.NodeID{0: 0xb0, 15: 2}
 
-	testRunner    = datatype.Runner{Node: nodeA, Life: 1 << 63, Try: 300}
+	testRunner    = datatype.Claimant{Node: nodeA, Generation: 1 << 63, Try: 300}
 	testOperation = object.Operation{Ref: testRef, Tag: 0x0102030405060708, Record: []byte("known")}
 )
 
@@ -128,16 +128,16 @@ func testInspectReply() InspectReply {
 }
 
 func testOperationClaim() ReserveRequest {
-	other := datatype.Runner{Node: nodeB, Life: 2, Try: math.MaxUint64}
+	other := datatype.Claimant{Node: nodeB, Generation: 2, Try: math.MaxUint64}
 	return ReserveRequest{
 		Ref: testRef, PlacementHash: 1, Op: 7, Close: []datatype.Tag{8, math.MaxUint64},
-		Claim: datatype.Claim{By: testRunner, Idle: []datatype.Runner{other, testRunner}, Doubtful: []datatype.Runner{other}},
+		Claim: datatype.Claim{By: testRunner, Idle: []datatype.Claimant{other, testRunner}, Doubtful: []datatype.Claimant{other}},
 	}
 }
 
 func testOperationClaimed() ReserveReply {
 	return ReserveReply{
-		Applied: true, Object: testObject, Others: []datatype.Runner{testRunner, testRunner}, Idle: testRunner,
+		Applied: true, Object: testObject, Others: []datatype.Claimant{testRunner, testRunner}, Idle: testRunner,
 		Sole: []datatype.Tag{1}, Quiet: []datatype.Tag{2, 3},
 	}
 }
@@ -185,7 +185,7 @@ func messages() []rpctest.Message {
 			Value: testForward().Sibling, Age: 7, Edit: editForward().Edit, If: register.Condition{Match: match, NoneMatch: match},
 		}}, proposeMethod.Request),
 		rpctest.Of("propose-reply", Decision{Proposer: nodeA, Voters: []ring.NodeID{nodeA, nodeB}, Outcome: register.Outcome{
-			Refused: true, Version: math.MaxUint64, Fence: 256, ModifiedMS: 5, Value: testObject, Edited: editResult().Edited,
+			Rejected: true, Version: math.MaxUint64, Fence: 256, ModifiedMS: 5, Value: testObject, Edited: editResult().Edited,
 		}}, proposeMethod.Reply),
 		rpctest.Of("vote-request", voteRequest{testRef, 1, register.Request{Merge: testObject, Fetch: true, Have: 256}}, voteMethod.Request),
 		rpctest.Of("vote-reply", register.Reply{Ballots: register.Ballots{Promised: 512, Accepted: 257}, Changed: true, Provisional: true, Object: testObject}, voteMethod.Reply),

@@ -171,7 +171,7 @@ func (q *poll) awaitQuorum(ctx context.Context, r *register.Round) error {
 			if errors.Is(v.err, replica.ErrGone) {
 				return v.err
 			}
-			if v.err == nil && r.Take(v.reply) {
+			if v.err == nil && r.AddReply(v.reply) {
 				q.voters = append(q.voters, v.from)
 				provisional = provisional || v.reply.Provisional
 				fail.Received++
@@ -237,7 +237,7 @@ func (q *poll) corroborate(ctx context.Context, r *register.Round, fail *QuorumE
 	for len(q.votes) > 0 || slices.ContainsFunc(replicas, isAwaited) {
 		select {
 		case v := <-q.votes:
-			if v.err == nil && r.Take(v.reply) {
+			if v.err == nil && r.AddReply(v.reply) {
 				return nil
 			}
 			fail.Causes = append(fail.Causes, ReplicaError{v.from, cmp.Or(v.err, ErrContended)})

@@ -143,7 +143,7 @@ func (p *proposer) attempt(ctx context.Context) (next register.Proposal, err err
 	if err := p.poll(ctx, roundPrepare, prepare, nil); err != nil {
 		return next, err
 	}
-	if !prepare.Founded() {
+	if !prepare.VoterHasBase() {
 		p.ahead = true
 		return next, ErrContended
 	}

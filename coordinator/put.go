@@ -60,7 +60,7 @@ type put struct {
 	// whether W replicas hold the object to which the write was applied.
 	prior          GetResult
 	priorIsDurable bool
-	reservation    datatype.Run
+	reservation    datatype.ClaimOutcome
 	edited         crdt.Result
 
 	replicas   []ring.NodeID

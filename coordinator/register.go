@@ -75,7 +75,7 @@ func (c *Coordinator) putRegister(ctx context.Context, req Write) (PutResult, er
 	switch {
 	case err != nil:
 		return PutResult{}, err
-	case d.Refused:
+	case d.Rejected:
 		return PutResult{}, &ConditionError{Version: d.Version, Fence: d.Fence}
 	}
 	res := PutResult{ModifiedMS: d.ModifiedMS, Acked: len(d.Voters), Required: len(d.Voters), Coordinator: d.Proposer, Edited: d.Edited}

@@ -46,8 +46,8 @@ type ReserveReply struct {
 	Object  object.Object
 	// Others lists the competing attempts that hold a reservation at this owner. Idle is the
 	// owner's own latest attempt that is certain not to apply the increment.
-	Others []datatype.Runner
-	Idle   datatype.Runner
+	Others []datatype.Claimant
+	Idle   datatype.Claimant
 	// Sole lists the operations in Close that only one node can have applied. Quiet lists those
 	// that several nodes may have applied, and that have been closed long enough to be compacted.
 	Sole, Quiet []datatype.Tag
@@ -193,10 +193,10 @@ func (t *attemptTracker) end(y *incrementAttempt) {
 }
 
 // identity returns the ID under which other nodes see the attempt y.
-func (t *attemptTracker) identity(y *incrementAttempt) datatype.Runner {
+func (t *attemptTracker) identity(y *incrementAttempt) datatype.Claimant {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	return datatype.Runner{Node: t.self, Life: t.generation, Try: y.number}
+	return datatype.Claimant{Node: t.self, Generation: t.generation, Try: y.number}
 }
 
 // startApplying marks y as applying its increment, and returns true. If y has yielded to another
@@ -217,10 +217,10 @@ func (t *attemptTracker) startApplying(y *incrementAttempt) bool {
 // idle returns this node's latest attempt that has not applied the operation and never will. The
 // result has a zero Node if an attempt in progress may still apply it. An attempt that has not won
 // its reservation yet yields if the competing attempt by has priority.
-func (t *attemptTracker) idle(id attemptID, by datatype.Runner) datatype.Runner {
+func (t *attemptTracker) idle(id attemptID, by datatype.Claimant) datatype.Claimant {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	idle := datatype.Runner{Node: t.self, Life: t.generation, Try: t.last}
+	idle := datatype.Claimant{Node: t.self, Generation: t.generation, Try: t.last}
 	switch y := t.active[id]; {
 	case y == nil:
 	case !y.applying && by.Before(idle):
@@ -233,7 +233,7 @@ func (t *attemptTracker) idle(id attemptID, by datatype.Runner) datatype.Runner 
 
 // reserveRound collects the owners' replies to one reservation request.
 type reserveRound struct {
-	answers []datatype.Answer
+	answers []datatype.ClaimReply
 	granted int // number of replies that granted the reservation
 	counted *object.Object
 	// per operation, the number of owners that reported it as sole and as quiet
@@ -244,7 +244,7 @@ type reserveRound struct {
 // reserveOperation blocks until this node may apply the increment op, or finds that it was already
 // applied. run describes which is the case. On success, the caller must call end after applying the
 // increment.
-func (c *Coordinator) reserveOperation(ctx context.Context, ref object.Ref, pl ring.Placement, op object.OpID) (run datatype.Run, end func(), err error) {
+func (c *Coordinator) reserveOperation(ctx context.Context, ref object.Ref, pl ring.Placement, op object.OpID) (run datatype.ClaimOutcome, end func(), err error) {
 	y, err := c.increments.begin(ctx, attemptID{ref, datatype.TagOf(op)})
 	if err != nil {
 		return run, nil, err
@@ -259,7 +259,7 @@ func (c *Coordinator) reserveOperation(ctx context.Context, ref object.Ref, pl r
 
 // reserveWithRetry repeats reservation rounds until this node wins the operation or finds it
 // already applied.
-func (c *Coordinator) reserveWithRetry(ctx context.Context, ref object.Ref, pl ring.Placement, y *incrementAttempt) (run datatype.Run, err error) {
+func (c *Coordinator) reserveWithRetry(ctx context.Context, ref object.Ref, pl ring.Placement, y *incrementAttempt) (run datatype.ClaimOutcome, err error) {
 	o, err := c.replica.Get(ref)
 	if err != nil {
 		return run, err
@@ -274,10 +274,10 @@ func (c *Coordinator) reserveWithRetry(ctx context.Context, ref object.Ref, pl r
 			return run, err
 		}
 		if r.counted != nil {
-			return datatype.Run{Counted: r.counted}, nil
+			return datatype.ClaimOutcome{Counted: r.counted}, nil
 		}
 		next, step := req.Claim.Next(r.answers, need, away)
-		if step == datatype.Go && c.increments.startApplying(y) {
+		if step == datatype.Proceed && c.increments.startApplying(y) {
 			run.Doubtful = len(next.Doubtful) > 0
 			c.addPrunable(ctx, ref, pl, &run, r.closed, need)
 			return run, ctx.Err()
@@ -355,7 +355,7 @@ func (c *Coordinator) runReserveRound(ctx context.Context, pl ring.Placement, re
 }
 
 func (r *reserveRound) add(from ring.NodeID, reply ReserveReply) {
-	r.answers = append(r.answers, datatype.Answer{From: from, Others: reply.Others, Idle: reply.Idle})
+	r.answers = append(r.answers, datatype.ClaimReply{From: from, Others: reply.Others, Idle: reply.Idle})
 	if len(reply.Others) == 0 {
 		r.granted++
 	}

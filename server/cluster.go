@@ -496,8 +496,8 @@ func (m members) Refresh(ctx context.Context, id ring.NodeID) error {
 	return m.n.apply()
 }
 
-// AnnounceFilling implements [antientropy.Membership].
-func (m members) AnnounceFilling() error {
+// AnnounceBootstrap implements [antientropy.Membership].
+func (m members) AnnounceBootstrap() error {
 	m.n.applyMu.Lock()
 	defer m.n.applyMu.Unlock()
 	v := m.n.local.View()
@@ -507,9 +507,9 @@ func (m members) AnnounceFilling() error {
 	return m.n.applyLocked()
 }
 
-// SetSettled implements [antientropy.Membership]. It holds applyMu so that the view cannot change
+// SetInSync implements [antientropy.Membership]. It holds applyMu so that the view cannot change
 // between checking the placement hashes and updating the in-sync bits.
-func (m members) SetSettled(versions []ring.PartitionVersion, inSync bool) (done []ring.PartitionVersion, err error) {
+func (m members) SetInSync(versions []ring.PartitionVersion, inSync bool) (done []ring.PartitionVersion, err error) {
 	m.n.applyMu.Lock()
 	defer m.n.applyMu.Unlock()
 	v := m.n.local.View()

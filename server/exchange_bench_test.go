@@ -103,7 +103,7 @@ func benchCompare(b *testing.B, differing int) {
 			if err != nil {
 				b.Fatal(err)
 			}
-			req.Roots = append(req.Roots, antientropy.RootClaim{PartitionVersion: claim, Root: root})
+			req.Roots = append(req.Roots, antientropy.PartitionRoot{PartitionVersion: claim, Root: root})
 			if differing == 0 {
 				continue
 			}

@@ -88,7 +88,7 @@ func (n *Node) sample(s diagnosis.Sample) diagnosis.Sample {
 	s.Descriptors, s.DescriptorLimit = n.machine.Descriptors()
 
 	progress := n.bootstrapper.Progress()
-	s.Total.Transferred = uint64(progress.BytesDone) + uint64(progress.Settled)
+	s.Total.Transferred = uint64(progress.BytesDone) + uint64(progress.InSync)
 	var until time.Time
 	if s.Pace, until = n.transferLimit.Now(); !until.IsZero() {
 		s.PacedFor = time.Until(until)

@@ -12,27 +12,27 @@ import (
 func (n *Node) assembleTransfer() (err error) {
 	n.transferLimit = antientropy.NewLimit(n.cfg.TransferBytesPerSecond)
 	n.source, err = antientropy.NewServer(antientropy.ServerOptions{
-		Replica: n.local, Pressure: n.pressure, Pace: n.transferLimit,
+		Replica: n.local, Pressure: n.pressure, RateLimit: n.transferLimit,
 	})
 	if err != nil {
 		return err
 	}
 	n.bootstrapper, err = antientropy.NewBootstrapper(antientropy.BootstrapperOptions{
-		Replica: n.local, Peers: n.transport, Membership: members{n}, Pace: n.transferLimit, Pressure: n.pressure,
+		Replica: n.local, Peers: n.transport, Membership: members{n}, RateLimit: n.transferLimit, Pressure: n.pressure,
 		HandOver: func(ctx context.Context, c ring.PartitionVersion, owners []ring.NodeID) error {
 			return n.reclaimer.HandOver(ctx, c, owners) // the reclaimer is created below
 		},
-		Learn: n.copyPartitionState, GivenUp: func() bool {
+		FetchMetadata: n.copyPartitionState, HasForcedRemoval: func() bool {
 			m := cluster{n}.Map()
 			return m.HasForcedRemoval() || m.HasAcceptedLogLoss()
 		},
-		OnSettled: n.becomeActive, Logger: n.log, Metrics: n.registry,
+		OnInSync: n.becomeActive, Logger: n.log, Metrics: n.registry,
 	})
 	if err != nil {
 		return err
 	}
 	n.reclaimer, err = antientropy.NewReclaimer(antientropy.ReclaimerOptions{
-		Replica: n.local, Peers: n.transport, Pace: n.transferLimit, Pressure: n.pressure, PeerName: n.peerName, Logger: n.log, Metrics: n.registry,
+		Replica: n.local, Peers: n.transport, RateLimit: n.transferLimit, Pressure: n.pressure, PeerName: n.peerName, Logger: n.log, Metrics: n.registry,
 	})
 	return err
 }

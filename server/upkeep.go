@@ -9,16 +9,16 @@ import (
 // and dropped buckets.
 func (n *Node) assembleUpkeep() (err error) {
 	n.healer = antientropy.NewHealer(antientropy.HealerOptions{
-		Replica: n.local, Peers: n.transport, Liveness: members{n}, Damage: n.damage, TakesPart: n.participating.Load,
+		Replica: n.local, Peers: n.transport, Liveness: members{n}, Damage: n.damage, HasJoined: n.participating.Load,
 		NextEpoch: n.nextEpoch, ReadOperations: n.coord.ReadOperations, PeerName: n.peerName, Logger: n.log,
 	})
 	n.expirer = &antientropy.Expirer{Store: n.store, Now: n.clock.Verified, Pressure: n.pressure, Logger: n.log}
 	n.sweeper, err = antientropy.NewSweeper(antientropy.SweeperOptions{
-		Store: n.store, Gone: n.local.Gone, Partitions: n.partitions, Pressure: n.pressure, Logger: n.log, Metrics: n.registry,
+		Store: n.store, IsDropped: n.local.Gone, Partitions: n.partitions, Pressure: n.pressure, Logger: n.log, Metrics: n.registry,
 	})
 	n.forgetter = antientropy.NewForgetter(antientropy.ForgetterOptions{
 		Self: n.id, Store: n.store, Sweeper: n.sweeper, Peers: n.transport, Roster: roster{n}, Liveness: members{n}, Epoch: epoch{n},
-		Buckets: bucketRegistry{n}, TakesPart: n.participating.Load, PeerName: n.peerName, Logger: n.log,
+		Buckets: bucketRegistry{n}, HasJoined: n.participating.Load, PeerName: n.peerName, Logger: n.log,
 	})
 	return err
 }

@@ -123,7 +123,7 @@ func TestErrorsSurviveRPC(t *testing.T) {
 	}
 	for _, c := range []struct{ near, far, not error }{
 		{store.ErrInvalid, rpc.ErrInvalid, store.ErrInvalid},
-		{antientropy.ErrTooMuch, rpc.ErrInvalid, antientropy.ErrTooMuch},
+		{antientropy.ErrTooLarge, rpc.ErrInvalid, antientropy.ErrTooLarge},
 		{replica.ErrNoView, rpc.ErrNotReady, replica.ErrNoView},
 		{replica.ErrLeaving, rpc.ErrNotReady, replica.ErrLeaving},
 	} {

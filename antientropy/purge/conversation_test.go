@@ -130,7 +130,7 @@ func (k *talk) tell(what string, rest []string) {
 func (k *talk) verification(s Step, from ring.NodeID, words []string) Verification {
 	v := Verification{Epoch: k.view.Epoch, Boot: 1}
 	holdings := map[string]Holding{"unknown": Unknown, "something": Something, "nothing": Nothing}
-	states := map[string]State{"refused": Refused, "differs": Differs, "hinted": Hinted, "early": Early, "agreed": Agreed}
+	states := map[string]State{"refused": Rejected, "differs": Differs, "hinted": Hinted, "early": Early, "agreed": Agreed}
 	writes := uint64(0)
 	for i := 0; i < len(words); i++ {
 		if h, ok := holdings[words[i]]; ok {
@@ -157,7 +157,7 @@ func (k *talk) verification(s Step, from ring.NodeID, words []string) Verificati
 			k.t.Fatalf("no answer %q", words[i-1])
 		}
 	}
-	for _, a := range k.round.Asks() {
+	for _, a := range k.round.Calls() {
 		for a.Step == s && a.To == from && len(v.Holdings) < len(a.Partitions) {
 			v.Holdings = append(v.Holdings, Nothing)
 		}
@@ -183,13 +183,13 @@ func (k *talk) wants() string {
 		return "done" + describe(k.round.Result())
 	}
 	var out []string
-	for _, a := range k.round.Asks() {
+	for _, a := range k.round.Calls() {
 		out = append(out, k.describeAsk(a))
 	}
 	return stepNames[k.step] + strings.Join(out, ";")
 }
 
-func (k *talk) describeAsk(a Ask) string {
+func (k *talk) describeAsk(a Call) string {
 	if a.Step == Bumping {
 		return fmt.Sprintf(" above %d", a.Epoch)
 	}

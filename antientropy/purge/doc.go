@@ -1,85 +1,83 @@
-// Package purge decides one round of forgetting what was deleted: whom to ask
-// what next, and when tombstones, expired values and the vector entries of
-// retired actors may go for good. It is pure: reports go in, asks and a result
-// come out; there is no goroutine, clock, randomness or I/O. Package antientropy
-// carries the asks out. docs/design/deletes.md has the whole argument for operators.
+// Package purge implements one round of the protocol that permanently removes tombstones, expired
+// values and the vector entries of retired actors. It is a pure state machine: it consumes replies
+// and produces requests and a result, and uses no goroutine, clock, randomness or I/O. Package
+// antientropy sends the requests. docs/design/deletes.md presents the full argument for operators.
 //
-// # A round
+// # Steps of a round
 //
-//	Surveying  every member: who has nothing at all of a partition is asked about
-//	           none of its keys
-//	Verifying  the others: owners hold exactly this object, nobody else holds
-//	           what it does not supersede, nobody keeps a hint
-//	Bumping    the epoch is bumped at every member: placement stamps change
-//	Proving    every member again, in the new epoch: the same answers, the same
-//	           starts, no hint written in between
-//	Clearing   members that are no owners delete what they hold of the keys
-//	Purging    owners delete or prune
+//	Surveying  Every member reports whether it has any data in each partition. A
+//	           member that has none is not queried about individual keys.
+//	Verifying  The other members check that owners hold exactly this object, that
+//	           non-owners hold only versions that it supersedes, and that there
+//	           is no hint.
+//	Bumping    The epoch is raised at every member, which changes all placement
+//	           hashes.
+//	Proving    Every member is queried again in the new epoch. It must give the
+//	           same reply, with no restart and no hint written in between.
+//	Clearing   Non-owners delete their rows of the keys.
+//	Purging    Owners delete or prune.
 //
-// Whatever goes wrong on the way ends the round, for the keys concerned or for
-// all. Nothing but a higher epoch is left behind by a round that ended before
-// Clearing, and a deletion is right by itself, so the next round simply begins
-// anew. For the same reason rounds of several leaders may be about the same keys,
-// and share an epoch.
+// Any failure ends the round, either for the affected keys or for all keys. A round that ends
+// before Clearing leaves only a higher epoch behind, and each deletion is safe on its own, so the
+// next round simply starts over. For the same reason, the rounds of several leaders may cover the
+// same keys and share an epoch.
 //
-// # Why nothing older than the purged object can come back
+// # Why no older version can reappear
 //
-// Let T be the object, X a member, B(X) the time of its last answer before the
-// epoch and F(X) the time it goes by the new epoch. B(X) is before F(X), since
-// that answer was given under an older epoch.
+// Let T be the purged object and X a member. Let B(X) be the time of X's last reply before the new
+// epoch, and F(X) the time at which X installs the new epoch. B(X) precedes F(X), because that
+// reply was given under an older epoch.
 //
-//   - A message bears a stamp that its sender read before the object was read,
-//     and whoever reads an object for another does so under the asker's stamp.
-//     Messages with an older stamp are refused everywhere once Proving is done.
-//   - An object under a newer stamp was read at some X after F(X), from a data
-//     row or a hint row. An owner's data row held T at B(X) and only grows, so
-//     it was T or newer; the data rows of others are read for nobody, but for what an
-//     owner was found to lack under the present stamp; see docs/design/deletes.md.
-//   - A hint row of the key would have been there at B(X) or at the second
-//     answer, or been written in between, in the same start of X: each is seen.
-//   - What X answers when it proves is on disk. So no crash brings an older row or
-//     hint back.
-//   - The rows of members that are no owners would be the last place. They go
-//     before any owner's T does, durably.
+//   - Every message carries a placement hash that its sender read before the object, and a node
+//     that reads an object for another node does so under the requester's hash. Once Proving is
+//     complete, all members reject messages with an older hash.
+//   - An object sent under a newer hash was read at some X after F(X), from a data row or a hint
+//     row. An owner's data row held T at B(X) and only grows, so the object was T or newer. A
+//     non-owner's data row is read only to supply data that an owner was found to lack under the
+//     current hash; see docs/design/deletes.md.
+//   - A hint row for the key would have existed at B(X), existed at the second reply, or been
+//     written in between without a restart of X. Each case is detected.
+//   - The state that X reports in Proving is on disk, so no crash can restore an older row or hint.
+//   - The only remaining source is the rows of non-owners. They are durably deleted before any
+//     owner deletes T.
 //
-// T itself may come back, by a message of an owner that has yet to purge. It is
-// a tombstone as before, and is purged again.
+// T itself may reappear, in a message from an owner that has not purged it yet. It is still a
+// tombstone, and a later round purges it again.
 //
-// A put may have been stamped twice (package object), and T superseded one of the
-// two dots. The other is a write that T has not seen, and is found as any other is:
-// at an owner, whose object differs then, in a row that T does not supersede, or in
-// a hint. So nobody has to remember the put when T is gone.
+// A put may have been assigned two dots (see package object), of which T supersedes only one. The
+// other dot is a write that T has not seen, and it is detected like any other: as a different
+// object at an owner, as a row that T does not supersede, or as a hint. So no node needs to
+// remember the put once T is gone.
 //
-// Where T is to be pruned, an owner's row need not be T but have seen all of it:
-// then it has none of what T superseded, and gets none. So the entries of T may go
-// from any later object, where it has them just so. What that knows of replaced
-// puts stays, for the second dot may be alive at another owner.
+// If T is to be pruned, an owner's row need not equal T but must have seen all of it. The row then
+// contains nothing that T superseded and will never receive any of it. T's entries may therefore be
+// removed from any later object that has exactly those entries. That object keeps its record of
+// replaced puts, because the second dot may be live at another owner.
 //
 // # Requirements
 //
-//   - A member's answers are about times at which it went by the placement and
-//     the epoch of the request, all that was written under another being done.
-//     The hint writes of a partition are read after its keys are looked at, and
-//     in a survey before. The answers of [Proving] are on disk.
-//   - [Round.Raised] is called with a view and members that were read after the
-//     epoch was bumped.
-//   - [Ask.Keys] of [Clearing] and [Purging] are purged only while their placement
-//     is in force, and reported when that is durable.
-//   - One goroutine owns a round. A call that timed out is reported as failed,
-//     and its answer, should it come, not at all, or late: then it is ignored.
-//   - Every write of an object to a store passes the gate with the stamp that
-//     was read before the object. The tests show what becomes of it otherwise.
+//   - A member's reply must describe a time at which it used the request's placement and epoch, and
+//     all writes under other placements had finished. It reads a partition's hint write count after
+//     it examines the keys, or before that in the survey. The state reported in [Proving] must be
+//     on disk.
+//   - [Round.Bumped] must be called with a view and members that were read after the epoch was
+//     raised.
+//   - A member purges the keys of a [Clearing] or [Purging] request only while their placement is
+//     current, and replies only when the deletion is durable.
+//   - A round is used by one goroutine. A call that times out is reported as failed. Its reply, if
+//     it arrives later, is either dropped or reported late and ignored.
+//   - Every write of an object to a store is checked against the placement hash that was read
+//     before the object. The tests show what goes wrong otherwise.
 //
 // # Invariants
 //
-//  1. No key is purged that not every member answered for before the new epoch and
-//     behind it, and no owner is asked to before every other member has said that
-//     it holds nothing.
-//  2. A higher epoch is asked for only if some key could be purged for all that is
-//     known.
-//  3. Whoever stands in the way is named, unless nothing waits for it.
+//  1. A key is purged only if every member has replied for it both before and
+//     after the new epoch. No owner is told to purge it until every other member
+//     has confirmed that it holds nothing.
+//  2. A new epoch is requested only if some key still appears to be purgeable.
+//  3. Every node that blocks a key is reported in the result.
 //
-// The scheme answers section 4.7 of the Dynamo paper (DeCandia et al., 2007),
-// which says nothing of tombstones, and the grace periods of its successors,
-// after which deleted values may return.
+// Section 4.7 of the Dynamo paper (DeCandia et al., 2007) does not discuss tombstones. This
+// protocol takes the place of the grace periods in Dynamo's successors, after which deleted values
+// can reappear.
 package purge

@@ -10,43 +10,44 @@ import (
 	"starling/store/version"
 )
 
-// part is a partition on its way through a round.
+// part is the state of one partition during a round.
 type part struct {
 	Partition
 	owners []ring.NodeID
-	// By member, at the survey: the hint writes, and who is asked about each key.
-	writes []uint64
-	asked  []bool
-	items  []*item
-	out    bool // something stands in the way of all its keys
+	// Both slices are indexed by member and set during Surveying. writes is the member's hint write
+	// count, and asked is true if the member must be queried about each key.
+	writes   []uint64
+	asked    []bool
+	items    []*item
+	excluded bool // all keys of the partition are excluded from the round
 }
 
-// item is a key on its way through a round.
+// item is the state of one key during a round.
 type item struct {
 	Key
-	part *part
-	dead version.Vector // the entries that go, where Action is Prune
-	out  bool           // something stands in its way
+	part     *part
+	dead     version.Vector // the vector entries to remove, if Action is Prune
+	excluded bool           // the key is excluded from the round
 }
 
-// Round decides one round of the purge. Make it with [New].
+// Round is the state machine of one purge round. Create it with [New].
 type Round struct {
-	view    View // members sorted
+	view    View // with Members sorted
 	step    Step
-	waiting map[ring.NodeID]bool // asked in this step, not yet reported on
-	asks    []Ask
+	waiting map[ring.NodeID]bool // members whose reply to this step is outstanding
+	asks    []Call
 
-	failed   bool     // a member that everything depends on did not answer
-	parts    []*part  // that have keys
-	boots    []uint64 // by member, at the survey
-	epoch    uint64   // the highest that a first answer was given under
+	failed   bool     // a required member did not respond
+	parts    []*part  // partitions that still have keys to purge
+	boots    []uint64 // boot number of each member during Surveying
+	epoch    uint64   // the highest epoch in any reply before Bumping
 	actors   actorSet
 	blockers tally
 	result   Result
 }
 
-// New starts a round about keys that their leader, an owner, would have purged,
-// in the order of [CompareRefs]; [Round.Asks] says what to do first.
+// New starts a round for the keys that the leader, which owns them, wants to purge. The keys must
+// be sorted by [CompareRefs]. [Round.Calls] returns the first requests to send.
 func New(v View, keys []Key) *Round {
 	v.Members = sorted(v.Members)
 	r := &Round{view: v, epoch: v.Epoch, blockers: tally{}, actors: actorSet{}, boots: make([]uint64, len(v.Members))}
@@ -58,11 +59,12 @@ func New(v View, keys []Key) *Round {
 		r.parts = append(r.parts, r.newPart(keys[:n]))
 		keys = keys[n:]
 	}
-	r.unlessBlocked(func() { r.askAll(Surveying) })
+	r.unlessBlocked(func() { r.startStep(Surveying) })
 	return r
 }
 
-// newPart takes in the keys of a partition. One that is on the move has to wait.
+// newPart returns the state for one partition's keys. A partition with pending or outgoing nodes is
+// excluded.
 func (r *Round) newPart(keys []Key) *part {
 	number := keys[0].Ref.Partition
 	pl, ok := r.view.Place(number)
@@ -74,12 +76,13 @@ func (r *Round) newPart(keys []Key) *part {
 	for _, id := range slices.Concat(pl.Pending, pl.Outgoing) {
 		r.blockers.count(id, whyMoving, len(keys))
 	}
-	p.out = !ok || len(pl.Owners) == 0 || pl.ExtraAcks() > 0
+	p.excluded = !ok || len(pl.Owners) == 0 || pl.ExtraAcks() > 0
 	for _, id := range pl.Owners {
 		if m, member := r.member(id); member {
 			p.asked[m] = true
 		} else {
-			p.out = true // it was removed, and the placement does not know yet
+			// The owner has been removed, but the placement does not reflect that yet.
+			p.excluded = true
 		}
 	}
 	return p
@@ -91,17 +94,17 @@ func sorted(ids []ring.NodeID) []ring.NodeID {
 	return slices.Compact(ids)
 }
 
-// Step is how far the round has come.
+// Step returns the current step of the round.
 func (r *Round) Step() Step { return r.step }
 
-// Asks is what the present step asks for. Every ask is to be carried out once
-// and reported once, in any order; the step is over with the last report.
-func (r *Round) Asks() []Ask { return r.asks }
+// Calls returns the requests of the current step. The caller must send each once and report its
+// outcome once, in any order. The step ends with the last report.
+func (r *Round) Calls() []Call { return r.asks }
 
-// Result is what became of the round, once it is [Done].
+// Result returns the outcome of the round. It is valid once the step is [Done].
 func (r *Round) Result() Result { return r.result }
 
-func (r *Round) ask(a Ask) {
+func (r *Round) addCall(a Call) {
 	if r.waiting == nil {
 		r.waiting = make(map[ring.NodeID]bool)
 	}
@@ -109,9 +112,9 @@ func (r *Round) ask(a Ask) {
 	r.asks = append(r.asks, a)
 }
 
-// heard reports whether an answer is one that is waited for: the first of the
-// member to an ask of this step.
-func (r *Round) heard(s Step, from ring.NodeID) bool {
+// acceptReply reports whether a reply is the member's first for the current step, and if so stops
+// waiting for that member.
+func (r *Round) acceptReply(s Step, from ring.NodeID) bool {
 	if s != r.step || !r.waiting[from] {
 		return false
 	}
@@ -119,76 +122,76 @@ func (r *Round) heard(s Step, from ring.NodeID) bool {
 	return true
 }
 
-// Verified reports a member's answer to an ask of the given step, [Surveying],
+// Verified reports a member's reply to a request of the given step, which is [Surveying],
 // [Verifying] or [Proving].
 func (r *Round) Verified(s Step, from ring.NodeID, v Verification) {
-	if !r.heard(s, from) {
+	if !r.acceptReply(s, from) {
 		return
 	}
 	m, _ := r.member(from)
-	parts, items := r.about(s, m)
+	parts, items := r.scope(s, m)
 	switch {
 	case len(v.Holdings) != len(parts) || len(v.HintWrites) != len(parts) || len(v.States) != len(items):
-		r.fail(from, "gave a malformed answer")
+		r.fail(from, "sent a malformed reply")
 	case s != Surveying && v.Boot != r.boots[m]:
-		r.fail(from, "was restarted during the round")
+		r.fail(from, "restarted during the round")
 	case s == Proving && v.Epoch < r.view.Epoch:
-		r.fail(from, "does not go by the new epoch")
+		r.fail(from, "has not installed the new epoch")
 	default:
 		r.boots[m] = v.Boot
-		r.take(s, m, parts, items, v)
+		r.applyReply(s, m, parts, items, v)
 	}
 	r.proceed()
 }
 
-// Bumped reports that the epoch was bumped at every member, and what the leader
-// goes by since then.
+// Bumped reports that every member has installed the new epoch. v is the leader's view after the
+// bump.
 func (r *Round) Bumped(v View) {
-	if !r.heard(Bumping, ring.NodeID{}) {
+	if !r.acceptReply(Bumping, ring.NodeID{}) {
 		return
 	}
 	v.Members = sorted(v.Members)
 	r.result.Bumped = true
-	r.enter(v)
+	r.enterEpoch(v)
 	r.proceed()
 }
 
-// Purged reports with how many keys of an ask of the given step, [Clearing] or
-// [Purging], a member is done.
+// Purged reports how many keys a member has finished for a request of the given step, which is
+// [Clearing] or [Purging].
 func (r *Round) Purged(s Step, from ring.NodeID, done int) {
-	if !r.heard(s, from) {
+	if !r.acceptReply(s, from) {
 		return
 	}
 	m, _ := r.member(from)
-	if _, asked := r.about(s, m); done != len(asked) {
+	if _, asked := r.scope(s, m); done != len(asked) {
 		r.blockers.count(from, whyKept, max(1, len(asked)-done))
 		exclude(asked)
 	}
 	r.proceed()
 }
 
-// NotBumped reports that the epoch could not be bumped everywhere: who has not
-// got it, and why.
+// NotBumped reports that the epoch could not be raised everywhere. why lists the responsible
+// members and their reasons.
 func (r *Round) NotBumped(why []Blocker) {
-	if !r.heard(Bumping, ring.NodeID{}) {
+	if !r.acceptReply(Bumping, ring.NodeID{}) {
 		return
 	}
 	r.failed = true
 	for _, b := range why {
-		r.blockers.say(b.Node, b.Reason)
+		r.blockers.setMessage(b.Node, b.Reason)
 	}
 	r.proceed()
 }
 
-// Failed reports that an ask of a member came to nothing, and why.
+// Failed reports that a request to a member failed for the given reason.
 func (r *Round) Failed(s Step, from ring.NodeID, reason string) {
-	if s == Bumping || !r.heard(s, from) {
+	if s == Bumping || !r.acceptReply(s, from) {
 		return
 	}
 	if s == Clearing || s == Purging {
-		r.blockers.say(from, reason)
+		r.blockers.setMessage(from, reason)
 		m, _ := r.member(from)
-		_, asked := r.about(s, m)
+		_, asked := r.scope(s, m)
 		exclude(asked)
 	} else {
 		r.fail(from, reason)
@@ -198,10 +201,10 @@ func (r *Round) Failed(s Step, from ring.NodeID, reason string) {
 
 func (r *Round) fail(who ring.NodeID, reason string) {
 	r.failed = true
-	r.blockers.say(who, reason)
+	r.blockers.setMessage(who, reason)
 }
 
-// proceed goes on to the next step when the present one is over.
+// proceed advances to the next step if no reply is outstanding.
 func (r *Round) proceed() {
 	if len(r.waiting) > 0 {
 		return
@@ -209,30 +212,30 @@ func (r *Round) proceed() {
 	r.asks = nil
 	switch r.step {
 	case Surveying:
-		r.unlessBlocked(func() { r.askAll(Verifying) })
+		r.unlessBlocked(func() { r.startStep(Verifying) })
 	case Verifying:
 		r.findDead()
-		r.unlessBlocked(func() { r.step = Bumping; r.ask(Ask{Step: Bumping, Request: Request{Epoch: r.epoch}}) })
+		r.unlessBlocked(func() { r.step = Bumping; r.addCall(Call{Step: Bumping, Request: Request{Epoch: r.epoch}}) })
 	case Bumping:
-		r.unlessBlocked(func() { r.askAll(Proving) })
+		r.unlessBlocked(func() { r.startStep(Proving) })
 	case Proving:
 		r.findDead()
-		r.unlessBlocked(func() { r.askAll(Clearing) })
+		r.unlessBlocked(func() { r.startStep(Clearing) })
 	case Clearing:
-		r.unlessBlocked(func() { r.askAll(Purging) })
+		r.unlessBlocked(func() { r.startStep(Purging) })
 	case Purging:
 		r.countDone()
 		r.finish()
 	}
 }
 
-// unlessBlocked goes on with the keys that nothing stands in the way of, if
-// there are any.
+// unlessBlocked removes the excluded keys and calls next. It ends the round instead if the round
+// has failed or no key remains.
 func (r *Round) unlessBlocked(next func()) {
 	r.parts = slices.DeleteFunc(r.parts, func(p *part) bool {
-		p.items = slices.DeleteFunc(p.items, func(i *item) bool { return i.out })
+		p.items = slices.DeleteFunc(p.items, func(i *item) bool { return i.excluded })
 		p.Actors = slices.ContainsFunc(p.items, func(i *item) bool { return i.Action == Prune })
-		return p.out || len(p.items) == 0
+		return p.excluded || len(p.items) == 0
 	})
 	if r.failed || len(r.parts) == 0 {
 		r.finish()
@@ -250,7 +253,7 @@ func (r *Round) countDone() {
 	for _, p := range r.parts {
 		for _, i := range p.items {
 			switch {
-			case i.out:
+			case i.excluded:
 			case i.Action == Prune:
 				r.result.Pruned++
 			default:
@@ -260,10 +263,10 @@ func (r *Round) countDone() {
 	}
 }
 
-// about is what a member is asked about in a step. Every member is asked about
-// the partitions once before the new epoch and once in it, and about the keys
-// of those that it owns or has something of.
-func (r *Round) about(s Step, m int) (parts []*part, items []*item) {
+// scope returns the partitions and keys to send to member m in step s. Every member is queried
+// about the partitions once before the new epoch and once in it. It is queried about individual
+// keys only in partitions that it owns or has data in.
+func (r *Round) scope(s Step, m int) (parts []*part, items []*item) {
 	for _, p := range r.parts {
 		byKey := p.asked[m] && s != Surveying
 		if owner := slices.Contains(p.owners, r.view.Members[m]); s == Clearing && owner || s == Purging && !owner {
@@ -279,12 +282,12 @@ func (r *Round) about(s Step, m int) (parts []*part, items []*item) {
 	return parts, items
 }
 
-// askAll asks every member that a step has something for, and goes on to the
-// next step if there is none: all members may own all keys.
-func (r *Round) askAll(s Step) {
+// startStep creates a request for every member that takes part in step s. If there is none, as in
+// Clearing when all members are owners, it advances to the next step.
+func (r *Round) startStep(s Step) {
 	r.step = s
 	for m, id := range r.view.Members {
-		parts, items := r.about(s, m)
+		parts, items := r.scope(s, m)
 		if len(parts) == 0 {
 			continue
 		}
@@ -301,27 +304,28 @@ func (r *Round) askAll(s Step) {
 				q.Keys[n].Vector = i.dead
 			}
 		}
-		r.ask(Ask{Step: s, To: id, Request: q})
+		r.addCall(Call{Step: s, To: id, Request: q})
 	}
 	r.proceed()
 }
 
 func exclude(items []*item) {
 	for _, i := range items {
-		i.out = true
+		i.excluded = true
 	}
 }
 
-// member is the number of a member, if it is one.
+// member returns the index of id in the member list, and whether it was found.
 func (r *Round) member(id ring.NodeID) (int, bool) {
 	return slices.BinarySearchFunc(r.view.Members, id, ring.NodeID.Compare)
 }
 
-// why is a reason that is counted in keys.
-type why uint8
+// blockReason is a reason for which keys cannot be purged. The affected keys are counted per
+// reason.
+type blockReason uint8
 
 const (
-	whyRefused why = iota
+	whyRejected blockReason = iota
 	whyDiffers
 	whyNotSuperseded
 	whyHinted
@@ -334,18 +338,18 @@ const (
 )
 
 var whyTexts = [numWhys]string{
-	whyRefused:       "goes by another ring, or could not read its copy (keys: %d)",
-	whyDiffers:       "owns another object than the other owners (keys: %d)",
-	whyNotSuperseded: "holds a copy, as no owner, of what the owners do not know (keys: %d)",
-	whyHinted:        "keeps hints (keys: %d)",
+	whyRejected:      "uses a different ring or failed to read its replica (keys: %d)",
+	whyDiffers:       "holds a different version than the other owners (keys: %d)",
+	whyNotSuperseded: "is not an owner but holds a version that the owners lack (keys: %d)",
+	whyHinted:        "holds undelivered hints (keys: %d)",
 	whyWrites:        "wrote hints during the round (keys: %d)",
-	whyMoving:        "is being filled, or gives up, the partition (keys: %d)",
-	whyEarly:         "has a clock by which they are not due (keys: %d)",
-	whyAppeared:      "was given a copy during the round (keys: %d)",
-	whyKept:          "could not purge all it was asked to (keys: %d)",
+	whyMoving:        "is bootstrapping or handing over the partition (keys: %d)",
+	whyEarly:         "does not consider the keys old enough by its clock (keys: %d)",
+	whyAppeared:      "received data for the partition during the round (keys: %d)",
+	whyKept:          "failed to purge some keys (keys: %d)",
 }
 
-func whyState(s State, owner bool) why {
+func whyState(s State, owner bool) blockReason {
 	switch s {
 	case Hinted:
 		return whyHinted
@@ -357,14 +361,14 @@ func whyState(s State, owner bool) why {
 	case Early:
 		return whyEarly
 	default:
-		return whyRefused
+		return whyRejected
 	}
 }
 
-// reasons are what one node stands in the way with.
+// reasons records why one node blocks the purge.
 type reasons struct {
-	counts [numWhys]int
-	said   string // not counted in keys; the first
+	counts  [numWhys]int
+	message string // the first reason that is not counted per key
 }
 
 // tally collects the reasons of all nodes.
@@ -377,11 +381,11 @@ func (t tally) of(id ring.NodeID) *reasons {
 	return t[id]
 }
 
-func (t tally) count(id ring.NodeID, w why, keys int) { t.of(id).counts[w] += keys }
+func (t tally) count(id ring.NodeID, w blockReason, keys int) { t.of(id).counts[w] += keys }
 
-func (t tally) say(id ring.NodeID, reason string) {
-	if r := t.of(id); r.said == "" {
-		r.said = reason
+func (t tally) setMessage(id ring.NodeID, reason string) {
+	if r := t.of(id); r.message == "" {
+		r.message = reason
 	}
 }
 
@@ -395,8 +399,8 @@ func (t tally) list() []Blocker {
 
 func (r *reasons) text() string {
 	var parts []string
-	if r.said != "" {
-		parts = append(parts, r.said)
+	if r.message != "" {
+		parts = append(parts, r.message)
 	}
 	for w, n := range r.counts {
 		if n > 0 {
@@ -406,33 +410,33 @@ func (r *reasons) text() string {
 	return strings.Join(parts, "; ")
 }
 
-// take takes in what a member says of partitions and keys.
-func (r *Round) take(s Step, m int, parts []*part, items []*item, v Verification) {
+// applyReply applies a member's reply about partitions and keys.
+func (r *Round) applyReply(s Step, m int, parts []*part, items []*item, v Verification) {
 	id := r.view.Members[m]
 	if s < Bumping {
 		r.epoch = max(r.epoch, v.Epoch)
 	}
 	r.actors.add(v.Actors)
 	for n, p := range parts {
-		if why, bad := p.take(s, m, v.Holdings[n], v.HintWrites[n]); bad {
-			p.out = true
+		if why, bad := p.applyReply(s, m, v.Holdings[n], v.HintWrites[n]); bad {
+			p.excluded = true
 			r.blockers.count(id, why, len(p.items))
 		}
 	}
 	for n, i := range items {
 		if state := v.States[n]; state != Agreed {
-			i.out = true
+			i.excluded = true
 			r.blockers.count(id, whyState(state, slices.Contains(i.part.owners, id)), 1)
 		}
 	}
 }
 
-// take takes in what a member has of a partition, and how many hints it has
-// ever written there.
-func (p *part) take(s Step, m int, h Holding, writes uint64) (why why, bad bool) {
+// applyReply applies a member's reply about one partition: whether it has data, and its hint write
+// count. It reports whether the reply blocks the partition, and why.
+func (p *part) applyReply(s Step, m int, h Holding, writes uint64) (why blockReason, bad bool) {
 	switch {
 	case h == Unknown:
-		return whyRefused, true
+		return whyRejected, true
 	case s == Surveying:
 		p.writes[m] = writes
 		p.asked[m] = p.asked[m] || h == Something
@@ -444,13 +448,13 @@ func (p *part) take(s Step, m int, h Holding, writes uint64) (why why, bad bool)
 	return 0, false
 }
 
-// enter takes in what the leader goes by in the new epoch. The proof is
-// about the members and owners that were there at the first answers, which must
-// all have been given under a lower epoch, so a change of either ends it.
-func (r *Round) enter(v View) {
+// enterEpoch installs the leader's view in the new epoch. The proof covers only the members and
+// owners that gave the first replies, all under a lower epoch. A change of members therefore ends
+// the round, and a change of owners excludes the partition.
+func (r *Round) enterEpoch(v View) {
 	if v.Epoch <= r.epoch || !slices.Equal(v.Members, r.view.Members) {
 		for _, m := range changed(r.view.Members, v.Members) {
-			r.blockers.say(m, "joined or left during the round")
+			r.blockers.setMessage(m, "joined or left during the round")
 		}
 		r.failed = true
 		return
@@ -458,12 +462,12 @@ func (r *Round) enter(v View) {
 	r.view = v
 	for _, p := range r.parts {
 		if pl, ok := v.Place(p.Number); !ok || pl.LayoutHash() != p.Layout {
-			p.out = true
+			p.excluded = true
 		}
 	}
 }
 
-// changed lists who is in one of two sorted lists alone.
+// changed returns the IDs that occur in only one of two sorted lists.
 func changed(a, b []ring.NodeID) []ring.NodeID {
 	var ids []ring.NodeID
 	for _, pair := range [][2][]ring.NodeID{{a, b}, {b, a}} {
@@ -485,7 +489,7 @@ func (s actorSet) add(actors []version.Actor) {
 	}
 }
 
-// dead are the entries of v whose actors are not in the set.
+// dead returns the entries of v whose actors are not in the set.
 func (s actorSet) dead(v version.Vector) version.Vector {
 	var out version.Vector
 	for _, d := range v {
@@ -496,27 +500,27 @@ func (s actorSet) dead(v version.Vector) version.Vector {
 	return out
 }
 
-// findDead works out which entries go of the keys that are to be pruned, and
-// leaves those alone that have none: the epoch is not bumped for them. It is done
-// again in the new epoch, for a member may have named another actor since.
+// findDead computes the vector entries to remove from each key that is to be pruned. It excludes
+// keys that have none, so that the epoch is not raised for them. It runs again in the new epoch,
+// because a member may have reported another actor since.
 func (r *Round) findDead() {
 	for _, p := range r.parts {
 		for _, i := range p.items {
 			if i.Action == Prune {
 				i.dead = r.actors.dead(i.Vector)
-				i.out = i.out || len(i.dead) == 0 || len(i.dead) == len(i.Vector)
+				i.excluded = i.excluded || len(i.dead) == 0 || len(i.dead) == len(i.Vector)
 			}
 		}
 	}
 }
 
-// Split makes requests of q that are about so many keys and partitions at most,
-// and about so many bytes of names and vectors. A partition whose keys are in two
-// of them is in both. They are to be put in this order, one after the other.
-func (q Request) Split(most, bytes int) []Request {
+// Split divides q into requests with at most limit keys and partitions each, and roughly the given
+// bytes of names and vectors. A partition whose keys span two requests appears in both. The
+// requests must be sent sequentially, in order.
+func (q Request) Split(limit, bytes int) []Request {
 	var parts []Request
 	next := Request{Epoch: q.Epoch}
-	size, first := 0, 0 // of the keys of next, and where they begin
+	size, first := 0, 0 // size and start index of the keys in next
 	flush := func(end int) {
 		next.Keys = q.Keys[first:end:end]
 		parts = append(parts, next)
@@ -524,12 +528,12 @@ func (q Request) Split(most, bytes int) []Request {
 	}
 	n := 0
 	for _, p := range q.Partitions {
-		if len(next.Partitions) == most {
+		if len(next.Partitions) == limit {
 			flush(n)
 		}
 		next.Partitions = append(next.Partitions, p)
 		for ; n < len(q.Keys) && q.Keys[n].Ref.Partition == p.Number; n++ {
-			if n-first == most || size > bytes {
+			if n-first == limit || size > bytes {
 				flush(n)
 				next.Partitions = append(next.Partitions, p)
 			}
@@ -540,10 +544,10 @@ func (q Request) Split(most, bytes int) []Request {
 	return parts
 }
 
-// Join makes one answer of those to the parts of a request, which are as long as
-// they have to be. Of a partition that is in two of them the later one counts, for
-// it is about a time after all its keys were looked at; but what a member could not
-// tell once it has not told. ok is false if the member was restarted in between.
+// Join combines the replies to the requests from [Request.Split]. The caller must have checked
+// their lengths. If a partition appears in two replies, the later hint write count is used, because
+// it was read after all keys were examined. If either reply is [Unknown], so is the result. ok is
+// false if the member restarted between replies.
 func Join(parts []Request, answers []Verification) (all Verification, ok bool) {
 	last := int64(-1)
 	for i, v := range answers {

@@ -12,7 +12,7 @@ type simRound struct {
 	x    *member
 	core *Round
 	sent Step
-	kept []Ask // that the flaw ownersFirst put off
+	kept []Call // that the flaw ownersFirst put off
 }
 
 func (x *member) purgeView() View {
@@ -42,7 +42,7 @@ func (x *member) startRound() {
 
 // timeout gives up what is waited for.
 func (r *simRound) timeout() {
-	for _, a := range slices.Clone(r.core.Asks()) {
+	for _, a := range slices.Clone(r.core.Calls()) {
 		r.core.NotBumped(nil)
 		r.core.Failed(a.Step, a.To, "timeout")
 	}
@@ -59,7 +59,7 @@ func (r *simRound) goOn() {
 		r.over()
 		return
 	}
-	for _, a := range slices.Clone(r.core.Asks()) {
+	for _, a := range slices.Clone(r.core.Calls()) {
 		if a.Step == Bumping {
 			r.bump(a.Epoch)
 		} else {
@@ -80,7 +80,7 @@ func (r *simRound) over() {
 	}
 }
 
-func (r *simRound) carryOut(a Ask) {
+func (r *simRound) carryOut(a Call) {
 	switch flaw := r.x.w.flaw; {
 	case flaw == noFirst && a.Step < Bumping:
 		r.core.Verified(a.Step, a.To, yesTo(a.Request))
@@ -113,7 +113,7 @@ func yesTo(q Request) Verification {
 }
 
 // ask has a member do its part and gives back how to report the answer.
-func (r *simRound) ask(a Ask, y *member) (report func()) {
+func (r *simRound) ask(a Call, y *member) (report func()) {
 	if a.Step > Proving {
 		n := y.purge(a.Request)
 		return func() { r.core.Purged(a.Step, a.To, n) }
@@ -126,7 +126,7 @@ func (r *simRound) ask(a Ask, y *member) (report func()) {
 }
 
 // weaken hides from the core what a flaw would not look at.
-func (r *simRound) weaken(a Ask, v Verification) Verification {
+func (r *simRound) weaken(a Call, v Verification) Verification {
 	switch flaw := r.x.w.flaw; {
 	case flaw == noEpoch:
 		v.Epoch = r.core.view.Epoch
@@ -254,7 +254,7 @@ func (x *member) state(q Request, k Key) State {
 	o := x.rows[k.Ref]
 	switch {
 	case !x.goesBy(q, k.Ref.Partition):
-		return Refused
+		return Rejected
 	case x.hinted(k.Ref):
 		return Hinted
 	case x.owns() && k.Action == Prune && o.Vector.Descends(k.Vector),

@@ -8,27 +8,26 @@ import (
 	"starling/store/version"
 )
 
-// Action says what a purge would do with a key.
+// Action is what a purge does with a key.
 type Action uint8
 
-// What is done with the object of a candidate once it is proven that nothing
-// older is left anywhere.
+// The action is taken once the round has proven that no older version remains anywhere.
 const (
-	// Delete: nothing in it is live; the row goes.
+	// Delete removes the row of an object that has no live value.
 	Delete Action = 1 + iota
-	// Prune: its vector has many entries; those of retired actors go.
+	// Prune removes the entries of retired actors from a long version vector.
 	Prune
 )
 
 // Key is a key that is to be purged.
 type Key struct {
 	Ref object.Ref
-	// Hash is that of the object that is to be deleted. It does not count where
-	// Action is Prune: there the object may change all the time.
+	// Hash is the hash of the object to delete. It is ignored if Action is Prune, because the
+	// object may keep changing.
 	Hash   uint64
 	Action Action
-	// Vector is that of the object; where owners are to prune, the entries that
-	// go.
+	// Vector is the object's version vector. In a request that tells owners to prune, it holds only
+	// the entries to remove.
 	Vector version.Vector
 }
 
@@ -37,135 +36,137 @@ func CompareRefs(a, b object.Ref) int {
 	return cmp.Or(cmp.Compare(a.Partition, b.Partition), cmp.Compare(a.Bucket, b.Bucket), cmp.Compare(a.Key, b.Key))
 }
 
-// Partition is a partition under a placement: the layout is [ring.Placement.Layout].
-// The epoch is not in it, for the rounds of several leaders share the bumping of
-// the epoch, and none is to end another's.
+// Partition identifies a partition and its layout, as returned by [ring.Placement.LayoutHash]. The
+// layout excludes the epoch, so that an epoch bump by one leader does not abort the rounds of the
+// others.
 type Partition struct {
 	Number uint32
 	Layout uint64
-	// Actors: who may still mint in it is to be named, for keys to prune.
+	// Actors requests the actors that may still issue dots in the partition. It is set if there are
+	// keys to prune.
 	Actors bool
 }
 
-// Request is what a member is asked, or told to purge.
+// Request lists the partitions and keys that a member must verify or purge.
 type Request struct {
-	// Epoch is what the member must go by, or a higher one.
+	// Epoch is the minimum epoch that the member must have installed.
 	Epoch uint64
-	// Partitions are in the order of their numbers, and have those of all keys.
+	// Partitions is sorted by number, and includes the partition of every key.
 	Partitions []Partition
 	Keys       []Key
 }
 
-// Holding is what a member has of a partition, in rows and hints.
+// Holding says whether a member has any rows or hints in a partition.
 type Holding uint8
 
-// The answers about a partition.
+// The possible replies about a partition.
 const (
-	// Unknown: the member goes by another placement, or could not look.
+	// Unknown means that the member has a different placement or failed to read the partition.
 	Unknown Holding = iota
-	// Something: it has rows or hints. It has to be asked about each key.
+	// Something means that the member has rows or hints, and must be queried about each key.
 	Something
-	// Nothing: it has neither a row nor a hint of any key.
+	// Nothing means that the member has no rows and no hints in the partition.
 	Nothing
 )
 
-// State is a member's answer about one key.
+// State is a member's reply about one key.
 type State uint8
 
 // The states of a key at one member.
 const (
-	// Refused: the placement is not the member's, or its row could not be read.
-	Refused State = iota
-	// Differs: its object is another one, or, where the member is no owner, one
-	// that is not superseded.
+	// Rejected means that the member has a different placement or failed to read the row.
+	Rejected State = iota
+	// Differs means that an owner holds a different object, or that a non-owner holds one that is
+	// not superseded.
 	Differs
-	// Hinted: it keeps a hint for the key.
+	// Hinted means that the member holds a hint for the key.
 	Hinted
-	// Early: an owner holds this object, and it is not due by its clock.
+	// Early means that an owner holds the object, but by its clock the object is too recent to
+	// purge.
 	Early
-	// Agreed: an owner holds exactly this object, or, where it is to be pruned,
-	// one that has seen all of it; another member holds nothing that it does not
-	// supersede. No hint for the key is there.
+	// Agreed means that the member has no hint for the key and a matching object. An owner holds
+	// exactly this object or, for Prune, one that has seen all of it. A non-owner holds nothing
+	// that the object does not supersede.
 	Agreed
 )
 
-// Verification is a member's answer to a [Request].
+// Verification is a member's reply to a [Request].
 type Verification struct {
-	// Epoch is the highest that the member went by up to the answer, Boot the
-	// start of its store.
+	// Epoch is the highest epoch that the member had installed when it replied. Boot is the boot
+	// number of its store.
 	Epoch, Boot uint64
-	// Holdings has one for each partition, and HintWrites the count of hints ever
-	// written in it since the boot, read after the keys were looked at.
+	// Holdings and HintWrites have one entry per partition. HintWrites counts the hints written
+	// since boot, and is read after the keys are examined.
 	Holdings   []Holding
 	HintWrites []uint64
-	// States has one for each key.
+	// States has one entry per key.
 	States []State
-	// Actors are those that a pruned vector must keep: those that may still
-	// mint in the partitions that ask for them, and, at an owner, those of the
-	// siblings of keys to prune.
+	// Actors lists the actors that a pruned vector must keep: those that may still issue dots in
+	// the partitions that requested them and, at an owner, those of the siblings of the keys to
+	// prune.
 	Actors []version.Actor
 }
 
-// View is what the leader goes by: the epoch, all members that are not removed,
-// and the placement of each partition, false for one that there is not.
+// View is the leader's view of the cluster. Members excludes removed members. Place returns a
+// partition's placement, or false if the partition does not exist.
 type View struct {
 	Epoch   uint64
 	Members []ring.NodeID
 	Place   func(partition uint32) (ring.Placement, bool)
 }
 
-// Step is how far a round has come. Steps follow each other in this order.
+// Step is a phase of a round. The steps run in the order of their values.
 type Step uint8
 
 // The steps of a round.
 const (
-	// Surveying: every member is asked what it has of the partitions.
+	// Surveying queries every member about whether it has data in the partitions.
 	Surveying Step = iota
-	// Verifying: who has something is asked about the keys.
+	// Verifying queries the members that have data about each key.
 	Verifying
-	// Bumping: the epoch is to be bumped.
+	// Bumping raises the epoch.
 	Bumping
-	// Proving: every member is asked again, now in the new epoch.
+	// Proving queries every member again in the new epoch.
 	Proving
-	// Clearing: members delete what they hold of keys that they do not own.
+	// Clearing deletes the keys from members that do not own them.
 	Clearing
-	// Purging: owners delete or prune.
+	// Purging deletes or prunes the keys at their owners.
 	Purging
-	// Done: the round is over.
+	// Done means that the round has ended.
 	Done
 )
 
-// Ask is something that the caller is to do: ask one member, or, where Step is
-// Bumping, have the epoch bumped above that of the request.
-type Ask struct {
+// Call is a request that the caller must send to one member. If Step is Bumping, the caller must
+// instead raise the epoch above Request.Epoch.
+type Call struct {
 	Step Step
 	To   ring.NodeID
-	// Request must not be changed.
+	// Request must not be modified.
 	Request
 }
 
-// Blocker is a reason why something could not be purged.
+// Blocker identifies a node that prevents a purge, and the reason.
 type Blocker struct {
 	Node   ring.NodeID
 	Reason string
 }
 
-// Result is what became of a round.
+// Result is the outcome of a round.
 type Result struct {
-	// Stopped: nothing of any key can be purged, for a member did not do what
-	// everything depends on. Bumped tells whether the epoch was bumped.
+	// Stopped is true if no key could be purged because a required member failed. Bumped is true if
+	// the epoch was raised.
 	Stopped bool
 	Bumped  bool
-	// Purged and Pruned count the keys with which every owner is done.
+	// Purged and Pruned count the keys that every owner has deleted or pruned.
 	Purged, Pruned int
-	// Blockers are sorted by node, one a node.
+	// Blockers has one entry per node, sorted by node ID.
 	Blockers []Blocker
 }
 
-// Size is what a key counts for in a bound of bytes: its names and its vector.
+// Size returns the approximate encoded size of a key in bytes, including its names and vector.
 func Size(ref object.Ref, v version.Vector) int {
 	return len(ref.Bucket) + len(ref.Key) + version.SizeVector(v) + keyOverhead
 }
 
-// keyOverhead is about what a message says of a key beside its names and vector.
+// keyOverhead is the approximate encoded size of a key apart from its names and vector.
 const keyOverhead = 32

@@ -27,7 +27,7 @@ func Malformed(format string, args ...any) error {
 // and sets it when decoding. A message is therefore defined by a single function that lists its
 // fields in ascending order, with their limits:
 //
-//	func codeRoot(c *rpc.Codec, x *RootClaim) {
+//	func codeRoot(c *rpc.Codec, x *PartitionRoot) {
 //		c.Claim(&x.Claim)
 //		c.Fixed(3, &x.Sum)
 //		rpc.Number(c, 4, &x.Keys, math.MaxUint64)

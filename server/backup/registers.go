@@ -72,7 +72,7 @@ func (r *restoreRun) restoreRegister(ctx context.Context, ref object.Ref, k save
 	switch written, err := r.opts.Registers.Decide(ctx, ref.Bucket, ref.Key, change); {
 	case err != nil:
 		return result, fmt.Errorf("%w: %w", errUndecided, err)
-	case written.Refused:
+	case written.Rejected:
 		return ignored, fmt.Errorf("%w: it is being modified concurrently", errUndecided)
 	}
 	return result, nil

@@ -202,7 +202,7 @@ func (m *meter) add(node ring.NodeID, r *antientropy.Report) {
 	m.blockers = append(m.blockers, r.Blockers...)
 	m.tombstones += r.Tombstones
 	m.hints += r.Hints
-	m.bootstrapping += r.Filling
+	m.bootstrapping += r.Bootstrapping
 	m.scrubAge, m.neverScrubbed = max(m.scrubAge, r.ScrubAge), m.neverScrubbed || r.ScrubAge == 0
 }
 

@@ -235,7 +235,7 @@ func TestMeter(t *testing.T) {
 			[]string{"n1n2 4s", "n1n3 9s !", "n2n3 7s !"}, client.Convergence{Stale: 2, Unreachable: []string{"n3"}}},
 		"an unknown member is silent": {func(reports) {}, []ring.NodeID{nodeID(9)}, well, client.Convergence{Unreachable: []string{nodeID(9).String()}}},
 		"hints wait":                  {func(r reports) { r[1].Hints, r[2].Hints = 2, 3 }, nil, well, client.Convergence{Hints: 5}},
-		"partitions are being filled": {func(r reports) { r[1].Filling, r[3].Filling = 1, 1 }, nil, well, client.Convergence{Bootstrapping: 2}},
+		"partitions are being filled": {func(r reports) { r[1].Bootstrapping, r[3].Bootstrapping = 1, 1 }, nil, well, client.Convergence{Bootstrapping: 2}},
 		"deletes are no obstacle": {func(r reports) {
 			for _, report := range r {
 				report.Tombstones = 7
@@ -325,7 +325,7 @@ func randomReports(rng *rand.Rand) map[ring.NodeID]*antientropy.Report {
 		if rng.IntN(8) == 0 {
 			continue
 		}
-		r := &antientropy.Report{Tombstones: rng.Int64N(3), Hints: rng.Int64N(2), Filling: rng.IntN(2)}
+		r := &antientropy.Report{Tombstones: rng.Int64N(3), Hints: rng.Int64N(2), Bootstrapping: rng.IntN(2)}
 		for p := range uint32(testPartitions + 1) {
 			for peer := byte(1); peer <= 5; peer++ {
 				if rng.IntN(8) > 0 {

@@ -397,7 +397,7 @@ func (s *Server) listedKey(q *listing, e *object.Entry) (doc client.KeyDocument,
 	}
 	o := e.Object
 	if q.linearizable() {
-		o = register.Shown(o)
+		o = register.VisibleValue(o)
 	}
 	doc.Context = q.sealToken(e.Ref.Key, o.Vector)
 	live := siblingDocs(s.view(&q.bucketInfo, o).Live)

@@ -273,7 +273,7 @@ const (
 	// maxAddBytes is the size limit of an increment's body.
 	maxAddBytes = 1 << 10
 	// maxAddTimeout is the largest timeout of an increment. A node must apply an increment within
-	// datatype.RunForMS, so the request must not stay in flight for long.
+	// datatype.ApplyWithinMS, so the request must not stay in flight for long.
 	maxAddTimeout = 10 * time.Second
 )
 

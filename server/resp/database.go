@@ -106,7 +106,7 @@ func (db *database) peek(key []byte) (crdt.Value, error) {
 	// The key is a linearizable register, and its owners have already agreed that it has not
 	// expired.
 	if res.Fence != 0 {
-		return crdt.Read(register.Cell(res.Object), 0), nil
+		return crdt.Read(register.ToCRDT(res.Object), 0), nil
 	}
 	return crdt.Read(res.Object, db.c.nowMS()), nil
 }

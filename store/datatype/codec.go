@@ -8,11 +8,11 @@ import (
 	"starling/store/version"
 )
 
-// tallyFormat begins every encoded counter. It is not UTF-8, so no text and no
-// JSON value is taken for a counter. Its last byte is the version of the format.
+// tallyFormat is the prefix of every encoded counter. It is invalid UTF-8, so text and JSON cannot
+// be mistaken for a counter. Its last byte is the format version.
 const tallyFormat = "\xffcount\x02"
 
-// Least bytes of what is repeated in the encoding.
+// The minimum encoded sizes of repeated elements.
 const (
 	minShareBytes     = 8 + 7
 	minIncrementBytes = 8 + 2
@@ -20,11 +20,11 @@ const (
 
 var errTally = errors.New("datatype: malformed counter")
 
-// append appends the encoding: tallyFormat, the number of shares, then each with
-// its actor in 8 bytes, big end first, its lane, since, seq - since, direct, folded, first,
-// the number of recent operations and for each its tag in 8 bytes, delta and the time since
-// the one before. Numbers are varints, signed ones zigzag. Equal tallies have
-// equal bytes.
+// append appends the encoding of t to dst. It consists of tallyFormat, the number of shares, and
+// the shares. A share is its actor (8 bytes, big-endian), lane, since, seq - since, direct, folded,
+// first, and the number of recent operations. Each operation is its tag (8 bytes), its delta, and
+// the time since the previous operation. Other numbers are varints, zigzag-encoded if signed. Equal
+// tallies have equal encodings.
 func (t tally) append(dst []byte) []byte {
 	dst = binary.AppendUvarint(append(dst, tallyFormat...), uint64(len(t)))
 	for i := range t {
@@ -46,19 +46,19 @@ func (s *share) append(dst []byte) []byte {
 	for _, inc := range s.recent {
 		dst = binary.BigEndian.AppendUint64(dst, uint64(inc.op))
 		dst = binary.AppendVarint(dst, inc.delta)
-		dst = binary.AppendVarint(dst, inc.atMS-beforeMS) // wraps around, and back when it is decoded
+		dst = binary.AppendVarint(dst, inc.atMS-beforeMS) // Any overflow is reversed by the decoder.
 		beforeMS = inc.atMS
 	}
 	return dst
 }
 
-// size is the length of the encoding, or somewhat more.
+// size returns an upper bound on the length of the encoding.
 func (t tally) size() int {
 	return len(tallyFormat) + binary.MaxVarintLen64 + len(t)*(8+7*binary.MaxVarintLen64) + t.remembered()*(8+2*binary.MaxVarintLen64)
 }
 
-// decodeTally is the inverse of append and accepts nothing else. It allocates no
-// more than a small multiple of len(b).
+// decodeTally decodes the output of append and rejects any other input. It allocates at most a
+// small multiple of len(b).
 func decodeTally(b []byte) (tally, error) {
 	if len(b) < len(tallyFormat) || string(b[:len(tallyFormat)]) != tallyFormat {
 		return nil, fmt.Errorf("%w: not a counter", errTally)
@@ -72,7 +72,7 @@ func decodeTally(b []byte) (tally, error) {
 		}
 	}
 	if len(t) == 0 || len(d.rest) > 0 {
-		d.fail("no shares, or bytes after them")
+		d.fail("no shares, or trailing bytes")
 	}
 	if d.err != nil {
 		return nil, d.err
@@ -80,7 +80,7 @@ func decodeTally(b []byte) (tally, error) {
 	return t, nil
 }
 
-// decoder takes an encoding apart. After an error it gives zeros.
+// A decoder reads values from an encoding. After an error it returns zeros.
 type decoder struct {
 	rest []byte
 	err  error
@@ -113,17 +113,18 @@ func (d *decoder) uvarint() uint64 {
 	return x
 }
 
-// varint is the zigzag number.
+// varint reads a zigzag-encoded integer.
 func (d *decoder) varint() int64 {
 	x := d.uvarint()
 	return int64(x>>1) ^ -int64(x&1)
 }
 
-// length is the number of things that follow, each of so many bytes at least.
-func (d *decoder) length(least int) int {
+// length reads an element count, and checks that the remaining input can hold that many elements of
+// minBytes each.
+func (d *decoder) length(minBytes int) int {
 	n := d.uvarint()
-	if n > uint64(len(d.rest)/least) {
-		d.fail("more announced than there is")
+	if n > uint64(len(d.rest)/minBytes) {
+		d.fail("element count exceeds the remaining input")
 		return 0
 	}
 	return int(n)

@@ -11,7 +11,7 @@ import (
 	"starling/store/version"
 )
 
-// MaxRecent is how many operations a counter remembers by their IDs.
+// MaxRecent is the maximum number of operation IDs that a counter remembers.
 const MaxRecent = 8192
 
 // counter is the type of mode [Counter].
@@ -54,9 +54,9 @@ func (counter) Read(o object.Object, nowMS int64) View {
 	return View{Live: append([]object.Sibling{newest}, others...)}
 }
 
-// Restore brings the counter to its saved count. The difference is
-// added as the share of a new actor: the saved shares would lose to their own later states
-// in any concurrent increment.
+// Restore sets the counter to its saved count by adding the difference as the share of a new actor.
+// Restoring the saved shares would not work, because any concurrent increment would bring back
+// their later states.
 func (c counter) Restore(r Restoration) []object.Sibling {
 	if len(r.Live) == 0 {
 		return c.Base.Restore(r)
@@ -72,36 +72,35 @@ func (c counter) Restore(r Restoration) []object.Sibling {
 	if wantFits && haveFits && deltaFits && have != math.MinInt64 {
 		t = mergeTallies(t, tally{{actor: r.Actor, lane: 1, since: 1, seq: 1, direct: delta}})
 	} else {
-		t = theirs // no single share holds the difference
+		t = theirs // The difference does not fit in one share.
 	}
 	newest.Value = t.append(nil)
 	return append(others, newest)
 }
 
-// Count is the value of a counter at nowMS, Unix milliseconds. ok is false if
-// there is none, or if it has left the 64-bit integers.
+// Count returns the value of a counter at nowMS, in Unix milliseconds. ok is false if o holds no
+// counter or the value overflows int64.
 func Count(o object.Object, nowMS int64) (n int64, ok bool) {
 	t, _, _, found := tallyOf(o, nowMS)
 	n, ok = t.count().int64()
 	return n, ok && found
 }
 
-// Add is what an increment by delta becomes at a replica that holds o: the
-// context to update o with, and the sibling to store. op is counted once among
-// all that o knows: if it was counted already, the sibling adds nothing. The zero op
-// counts each time, and is not remembered. The sibling bears dot, op and nowMS,
-// Unix milliseconds; it lives for ever unless the caller sets an expiry.
+// Add applies an increment by delta to o. It returns the context to update o with and the sibling
+// to store. If o has already counted op, the sibling adds nothing. A zero op counts every time and
+// is not remembered. The sibling carries dot, op and nowMS (Unix milliseconds), and never expires
+// unless the caller sets an expiry.
 //
-// The errors are [ErrBusy], if there is no room for another operation, and
-// [ErrRange].
-func (r *Run) Add(o object.Object, dot version.Dot, op object.OpID, delta int64, nowMS int64) (version.Vector, object.Sibling, error) {
+// Add returns [ErrBusy] if the counter cannot remember another operation, and [ErrRange] on
+// overflow.
+func (r *ClaimOutcome) Add(o object.Object, dot version.Dot, op object.OpID, delta int64, nowMS int64) (version.Vector, object.Sibling, error) {
 	o = r.forget(o, nowMS)
 	t, _, others, ok := tallyOf(o, nowMS)
 	inc := increment{op: TagOf(op), delta: delta, atMS: nowMS}
 	if r.Counted != nil {
-		inc = increment{} // a counter that was reset since is zero
+		inc = increment{} // If the counter has been reset since, it stays at zero.
 	}
-	if !ok || inc != (increment{}) && (op.IsZero() || !t.knows(inc.op)) {
+	if !ok || inc != (increment{}) && (op.IsZero() || !t.remembers(inc.op)) {
 		var err error
 		if t, err = t.plus(dot, inc, r.Doubtful); err != nil {
 			return nil, object.Sibling{}, err
@@ -115,18 +114,18 @@ func (r *Run) Add(o object.Object, dot version.Dot, op object.OpID, delta int64,
 	return superseding(o, nil, kept), s, nil
 }
 
-// plus is t with an increment by the actor of a new dot.
+// plus returns t with an increment added by the actor of dot.
 func (t tally) plus(dot version.Dot, inc increment, doubtful bool) (tally, error) {
 	own, others := t.own(dot, doubtful)
 	own.seq = dot.Seq
 	switch direct, ok := addInt64(own.direct, inc.delta); {
 	case inc.op != 0:
 		if n := t.remembered(); n >= MaxRecent {
-			return nil, fmt.Errorf("%w: %d, at most %d", ErrBusy, n, MaxRecent)
+			return nil, fmt.Errorf("%w: %d, the limit is %d", ErrBusy, n, MaxRecent)
 		}
 		own.recent = append(own.recent[:len(own.recent):len(own.recent)], inc)
 	case !ok:
-		return nil, fmt.Errorf("%w: %d and %d more at one replica", ErrRange, own.direct, inc.delta)
+		return nil, fmt.Errorf("%w: adding %[3]d to one replica's share of %[2]d would overflow", ErrRange, own.direct, inc.delta)
 	default:
 		own.direct = direct
 	}
@@ -137,7 +136,7 @@ func (t tally) plus(dot version.Dot, inc increment, doubtful bool) (tally, error
 	return next, nil
 }
 
-// addInt64 is a + b, if 64 bits hold it.
+// addInt64 returns a + b, and false if the sum overflows.
 func addInt64(a, b int64) (int64, bool) {
 	if b > 0 && a > math.MaxInt64-b || b < 0 && a < math.MinInt64-b {
 		return 0, false
@@ -145,41 +144,38 @@ func addInt64(a, b int64) (int64, bool) {
 	return a + b, true
 }
 
-// tally is the state of a counter: what each actor has added to it, sorted by
-// actor and lane, each once. It is never changed once it was made.
+// A tally is the immutable state of a counter: the amount that each actor has added. It is sorted
+// by actor and lane, without duplicates.
 type tally []share
 
-// share is what one actor has added in one of its lanes.
+// A share is the amount that one actor has added in one of its lanes.
 //
-// Its operations form one list, which only the actor itself makes longer; first
-// of them are forgotten by now, by whomever, and recent are the rest. What is
-// forgotten is always a beginning of the list, and folded is a function of first
-// alone (see the package's documentation). So of two copies of a share the
-// greater seq tells direct and the list's end, and the greater first tells
-// folded and its beginning.
+// Its operations form a list to which only that actor appends. Any node may forget a prefix of the
+// list: first is the length of that prefix, and recent holds the rest. folded depends only on first
+// (see the package comment). So when two versions of a share are merged, the one with the greater
+// seq determines direct and the end of the list, and the one with the greater first determines
+// folded and the start of the list.
 type share struct {
 	actor version.Actor
-	// lane tells the lists of an actor apart. One that holds an operation which
-	// cannot be forgotten is left alone after a while, or all that came behind it
-	// would have to stay too. The first is for operations in doubt.
+	// lane distinguishes an actor's lists. An operation that cannot be forgotten also pins all
+	// later operations in its list, so the actor eventually moves to a new lane. Lane 0 is for
+	// operations in doubt.
 	lane uint64
-	// since and seq are the sequences of the first and the last dot under which
-	// the actor added anything. An actor whose share was reset begins anew, with a
-	// greater since.
+	// since and seq are the sequence numbers of the first and last dots under which the actor added
+	// to the share. After a reset, the actor starts a new share with a greater since.
 	since, seq uint64
-	direct     int64 // the sum of what was added without an operation
-	folded     int64 // the sum of what counts of the first operations
+	direct     int64 // sum of the increments without an operation ID
+	folded     int64 // sum of the forgotten operations that count in this share
 	first      uint64
 	recent     []increment
 }
 
-// Tag is what a counter and its owners remember of an operation's ID, which is
-// drawn at random or is a digest: both halves in one. That two of a million
-// operations of a counter have one tag, so that one of them is not counted, happens
-// once in 10^7 such counters.
+// A Tag is the 64-bit form of an operation ID that counters and their owners store. It is the XOR
+// of the halves of the ID, which is random or a digest. If two operations have the same tag, one is
+// not counted. That happens in about one of 10^7 counters with a million operations each.
 type Tag uint64
 
-// TagOf is not zero for an ID that is not.
+// TagOf returns the tag of op. The tag is zero only if op is zero.
 func TagOf(op object.OpID) Tag {
 	if op.IsZero() {
 		return 0
@@ -189,16 +185,16 @@ func TagOf(op object.OpID) Tag {
 
 // increment is one operation of a share.
 type increment struct {
-	op    Tag // 0: none
+	op    Tag // 0 if the operation has no ID
 	delta int64
-	atMS  int64 // when it was added, by the clock of who added it
+	atMS  int64 // when it was added, by the clock of the node that added it
 }
 
 func byActor(a, b share) int {
 	return cmp.Or(cmp.Compare(a.actor, b.actor), cmp.Compare(a.lane, b.lane))
 }
 
-// mergeTallies is all that a or b holds.
+// mergeTallies returns the merge of a and b, share by share.
 func mergeTallies(a, b tally) tally { return merge(a, b, byActor, mergeShares) }
 
 func mergeShares(a, b share) share {
@@ -218,9 +214,8 @@ func mergeShares(a, b share) share {
 	return a
 }
 
-// tallyOf merges the counters among the siblings of an object that count at nowMS
-// ([partsOf]), and lists the other living siblings. newest is the newest of the
-// counters; ok is false if there is none.
+// tallyOf merges the counter siblings of o that count at nowMS (see [partsOf]). It also returns the
+// newest of them, and the live siblings that are not counters. ok is false if there is no counter.
 func tallyOf(o object.Object, nowMS int64) (t tally, newest object.Sibling, others []object.Sibling, ok bool) {
 	parts, others := partsOf(o, nowMS, decodeTally)
 	for i, p := range parts {
@@ -233,8 +228,8 @@ func tallyOf(o object.Object, nowMS int64) (t tally, newest object.Sibling, othe
 	return t, newest, others, len(parts) > 0
 }
 
-// knows reports whether an operation is among those that t remembers.
-func (t tally) knows(op Tag) bool {
+// remembers reports whether t remembers an operation.
+func (t tally) remembers(op Tag) bool {
 	for i := range t {
 		if slices.ContainsFunc(t[i].recent, func(inc increment) bool { return inc.op == op }) {
 			return true
@@ -243,7 +238,7 @@ func (t tally) knows(op Tag) bool {
 	return false
 }
 
-// remembered is how many operations t remembers, each as often as it was added.
+// remembered returns the number of operations that t remembers, including duplicates.
 func (t tally) remembered() int {
 	n := 0
 	for i := range t {
@@ -252,8 +247,8 @@ func (t tally) remembered() int {
 	return n
 }
 
-// count is the value of the counter. An operation that several actors added
-// counts once, with the delta of the smallest of them.
+// count returns the value of the counter. An operation that several actors added counts once, with
+// the delta of the smallest actor.
 func (t tally) count() sum {
 	var n sum
 	var seen map[Tag]bool
@@ -274,12 +269,11 @@ func (t tally) count() sum {
 	return n
 }
 
-// laneLength is how many operations a lane may remember before the next one is
-// begun.
+// laneLength is the number of remembered operations at which an actor starts a new lane.
 const laneLength = 128
 
-// own is the share of an actor that the next increment goes to, and t without it;
-// one that begins at the dot if there is none.
+// own returns the share that receives the next increment of dot's actor, and t without that share.
+// If there is no such share, it returns a new one that starts at dot.
 func (t tally) own(dot version.Dot, doubtful bool) (share, tally) {
 	s := share{actor: dot.Actor, since: dot.Seq}
 	if !doubtful {
@@ -298,48 +292,48 @@ func (t tally) own(dot version.Dot, doubtful bool) (share, tally) {
 }
 
 const (
-	// RunForMS is how long a runner has, from when it began to claim an operation,
-	// to count it.
-	RunForMS = 15_000
-	// KnownForMS is how long at least an operation is known once it was counted.
+	// ApplyWithinMS is the time within which a claimant must count an operation, measured from the
+	// start of its claim.
+	ApplyWithinMS = 15_000
+	// KnownForMS is the minimum time for which a counted operation is recognized as a duplicate.
 	KnownForMS = 30 * 60_000
-	// CompactAt is how many operations a counter must be able to forget to make it worth
-	// reading the copies of all members.
+	// CompactAt is the number of forgettable operations that justifies reading the counter from all
+	// members.
 	CompactAt = 16
 )
 
-// Run says how an owner counts an operation that it has claimed, and what the
-// counter may forget along with it. The zero Run is for increments without an ID.
-type Run struct {
-	// Counted is a copy that counts the operation already, if there is one.
+// A ClaimOutcome tells an owner how to count an operation that it has claimed, and which operations
+// the counter may forget in the same write. The zero value is for increments without an ID.
+type ClaimOutcome struct {
+	// Counted, if not nil, is a replica's object that already counts the operation.
 	Counted *object.Object
-	// Doubtful: another runner may have counted it.
+	// Doubtful is true if another claimant may have counted the operation.
 	Doubtful bool
-	// Sole are operations that one runner has counted, and no other has or will.
+	// Sole lists operations that exactly one claimant has counted, and no other ever will.
 	Sole []Tag
-	// Quiet are operations that several may have counted, and none will any more.
+	// Quiet lists operations that several claimants may have counted, but none will count again.
 	Quiet []Tag
-	// Copies are those of all members, if Quiet is to be forgotten. Each was read from
-	// that member alone, hints included, after Quiet was known, and those of the owners
-	// after the others, because what the others hold goes there.
+	// Copies holds every member's object, and is needed to forget the Quiet operations. Each must
+	// be read from that member only, including its hints, after Quiet was determined. Owners must
+	// be read last, because the other members hand their data to the owners.
 	Copies []object.Object
 }
 
-// Remembers returns a function that reports whether a counter remembers an operation.
-// The counter is decoded once, which costs far more than a question.
+// Remembers returns a function that reports whether a counter remembers an operation. It decodes
+// the counter only once, because decoding costs far more than a lookup.
 func Remembers(o object.Object, nowMS int64) func(Tag) bool {
 	t, _, _, _ := tallyOf(o, nowMS)
-	return t.knows
+	return t.remembers
 }
 
-// Remembered lists operations that a counter remembers, each once, most of them at
-// most. Those that stand first in their lists, and can be forgotten first, come first.
-func Remembered(o object.Object, most int, nowMS int64) (ops []Tag) {
+// Remembered returns up to limit distinct operations that a counter remembers. Operations near the
+// start of their lists come first, because they can be forgotten first.
+func Remembered(o object.Object, limit int, nowMS int64) (ops []Tag) {
 	t, _, _, _ := tallyOf(o, nowMS)
-	for at, more := 0, true; more && len(ops) < most; at++ {
+	for at, more := 0, true; more && len(ops) < limit; at++ {
 		more = false
 		for i := range t {
-			if at >= len(t[i].recent) || len(ops) == most {
+			if at >= len(t[i].recent) || len(ops) == limit {
 				continue
 			}
 			more = true
@@ -351,8 +345,8 @@ func Remembered(o object.Object, most int, nowMS int64) (ops []Tag) {
 	return ops
 }
 
-// forget is o with a counter that remembers less.
-func (r *Run) forget(o object.Object, nowMS int64) object.Object {
+// forget returns o with the forgettable operations removed from its counter.
+func (r *ClaimOutcome) forget(o object.Object, nowMS int64) object.Object {
 	if r.Counted != nil {
 		o = object.Merge(o, *r.Counted)
 	}
@@ -367,14 +361,13 @@ func (r *Run) forget(o object.Object, nowMS int64) object.Object {
 	return withTally(o, newest, t)
 }
 
-func (r *Run) sole(op Tag, runs int) bool { return runs == 1 && slices.Contains(r.Sole, op) }
+func (r *ClaimOutcome) sole(op Tag, runs int) bool { return runs == 1 && slices.Contains(r.Sole, op) }
 
-// compact is o merged with the copies of all members, where the counter has
-// forgotten the quiet operations, and the sole ones before and behind them; the count
-// is that of the merge. It is for an increment in the same step alone, and is never
-// stored itself. If nothing can be forgotten it is o. The package's documentation has
-// the proof.
-func (r *Run) compact(o object.Object, nowMS int64) object.Object {
+// compact merges o with the objects of all members, and forgets the quiet operations and the sole
+// operations around them. The count equals the count of the merge. The result must be stored only
+// as part of an increment in the same step. compact returns o if nothing can be forgotten. See the
+// package comment for the proof.
+func (r *ClaimOutcome) compact(o object.Object, nowMS int64) object.Object {
 	held, _, _, _ := tallyOf(o, nowMS)
 	tallies := []tally{held}
 	merged := o
@@ -394,8 +387,8 @@ func (r *Run) compact(o object.Object, nowMS int64) object.Object {
 	return withTally(merged, newest, t)
 }
 
-// withTally is o where the newest of its counters, which all that the others know
-// is in too, is t.
+// withTally returns o with the value of its newest counter sibling replaced by t. t must include
+// the state of all the other counter siblings.
 func withTally(o object.Object, newest object.Sibling, t tally) object.Object {
 	o.Siblings = slices.Clone(o.Siblings)
 	at := slices.IndexFunc(o.Siblings, func(s object.Sibling) bool { return s.Dot == newest.Dot })
@@ -403,7 +396,7 @@ func withTally(o object.Object, newest object.Sibling, t tally) object.Object {
 	return o
 }
 
-// reset reports whether old holds shares that t has not, or that have begun anew.
+// reset reports whether old has a share that is missing from t or has been restarted in t.
 func (t tally) reset(old tally) bool {
 	return slices.ContainsFunc(old, func(s share) bool {
 		i, ok := slices.BinarySearchFunc(t, s, byActor)
@@ -411,13 +404,12 @@ func (t tally) reset(old tally) bool {
 	})
 }
 
-// place is where an operation stands: in which share, and where in its list.
+// place locates an operation by the index of its share and its position in that share's list.
 type place struct{ share, at int }
 
-// forget is t without those operations at the beginnings of its lists that may
-// go, each either in all lists or in none. may is told how many lists an operation
-// stands in. ok is false if there are none, or if a sum would leave the 64-bit
-// integers.
+// forget returns t without the leading operations of each list for which may returns true. An
+// operation is removed either from all lists or from none. may receives the number of lists that
+// contain the operation. ok is false if nothing can be removed or a sum would overflow.
 func (t tally) forget(may func(op Tag, runs int) bool) (next tally, ok bool) {
 	places := make(map[Tag][]place)
 	for i := range t {
@@ -425,7 +417,7 @@ func (t tally) forget(may func(op Tag, runs int) bool) (next tally, ok bool) {
 			places[inc.op] = append(places[inc.op], place{i, j})
 		}
 	}
-	ends := make([]int, len(t)) // how many of each list go
+	ends := make([]int, len(t)) // number of operations to remove from each list
 	for i := range t {
 		for ends[i] < len(t[i].recent) && may(t[i].recent[ends[i]].op, len(places[t[i].recent[ends[i]].op])) {
 			ends[i]++
@@ -438,7 +430,7 @@ func (t tally) forget(may func(op Tag, runs int) bool) (next tally, ok bool) {
 		s := &next[i]
 		for _, inc := range s.recent[:ends[i]] {
 			if places[inc.op][0].share != i {
-				continue // it counts with the smaller actor
+				continue // The operation counts in the share of a smaller actor.
 			}
 			var fits bool
 			if s.folded, fits = addInt64(s.folded, inc.delta); !fits {
@@ -452,8 +444,8 @@ func (t tally) forget(may func(op Tag, runs int) bool) (next tally, ok bool) {
 	return next, ok
 }
 
-// shorten ends each list before the first operation that stays in another one,
-// and reports whether it had to.
+// shorten reduces each entry of ends so that it stops before the first operation that must stay in
+// another list. It reports whether it changed any entry.
 func (t tally) shorten(ends []int, places map[Tag][]place) bool {
 	changed := false
 	for i := range t {

@@ -14,7 +14,7 @@ import (
 
 // add adds to a replica's counter.
 func add(r *replica, op object.OpID, delta, nowMS int64) error {
-	c, s, err := new(Run).Add(r.object, r.mint(), op, delta, nowMS)
+	c, s, err := new(ClaimOutcome).Add(r.object, r.mint(), op, delta, nowMS)
 	if err != nil {
 		return err
 	}
@@ -35,7 +35,7 @@ func wantCount(t *testing.T, o object.Object, want int64) {
 	}
 }
 
-func TestCounterTellsRetriesApart(t *testing.T) {
+func TestCounterDeduplicatesRetries(t *testing.T) {
 	a, b := &replica{actor: 1}, &replica{actor: 2}
 	mustAdd(t, a, opOf(1), 5, 1)
 	mustAdd(t, b, opOf(1), 5, 2) // a was down, and came back with what it has
@@ -75,7 +75,7 @@ func TestCounterReset(t *testing.T) {
 
 func TestCounterExpires(t *testing.T) {
 	a := &replica{actor: 1}
-	c, s, err := new(Run).Add(a.object, a.mint(), opOf(1), 5, 1)
+	c, s, err := new(ClaimOutcome).Add(a.object, a.mint(), opOf(1), 5, 1)
 	must(err)
 	s.ExpiresMS = 10
 	must(a.update(c, s))
@@ -90,7 +90,7 @@ func TestCounterExpires(t *testing.T) {
 func TestConcurrentIncrementsExpireTogether(t *testing.T) {
 	expiring := func(actor version.Actor, delta, expiresMS int64) *replica {
 		r := &replica{actor: actor}
-		c, s, err := new(Run).Add(r.object, r.mint(), opOf(int(actor)), delta, 1)
+		c, s, err := new(ClaimOutcome).Add(r.object, r.mint(), opOf(int(actor)), delta, 1)
 		must(err)
 		s.ExpiresMS = expiresMS
 		must(r.update(c, s))
@@ -106,7 +106,7 @@ func TestConcurrentIncrementsExpireTogether(t *testing.T) {
 }
 
 // Values from before the bucket counted stay beside the count.
-func TestCounterBesideOthers(t *testing.T) {
+func TestCounterKeepsNonCounterSiblings(t *testing.T) {
 	a := &replica{actor: 1}
 	write(t, Siblings, a, nil, value("12"), 1)
 	mustAdd(t, a, opOf(1), 5, 2)
@@ -149,7 +149,7 @@ func TestCounterFull(t *testing.T) {
 	mustAdd(t, a, opOf(77), 1, 1)
 	mustAdd(t, a, object.OpID{}, 1, 1)
 	wantCount(t, a.object, MaxRecent+1)
-	c, s, err := (&Run{Sole: Remembered(a.object, MaxRecent, 1)}).Add(a.object, a.mint(), opOf(MaxRecent), 1, 1)
+	c, s, err := (&ClaimOutcome{Sole: Remembered(a.object, MaxRecent, 1)}).Add(a.object, a.mint(), opOf(MaxRecent), 1, 1)
 	must(err)
 	must(a.update(c, s))
 	wantCount(t, a.object, MaxRecent+2)
@@ -188,7 +188,7 @@ func TestForget(t *testing.T) {
 		{[]int{4, 9}, []int{0, 1, 2, 3}},
 		{[]int{0, 1, 2, 3, 4}, nil},
 	} {
-		run := Run{}
+		run := ClaimOutcome{}
 		for _, op := range tc.sole {
 			run.Sole = append(run.Sole, TagOf(opOf(op)))
 		}
@@ -205,7 +205,7 @@ func TestForget(t *testing.T) {
 	c := &replica{actor: 3}
 	mustAdd(t, c, opOf(0), 1, 0)
 	twice := object.Merge(a.object, c.object)
-	if o := (&Run{Sole: []Tag{TagOf(opOf(0))}}).forget(twice, 1); !o.Equal(twice) {
+	if o := (&ClaimOutcome{Sole: []Tag{TagOf(opOf(0))}}).forget(twice, 1); !o.Equal(twice) {
 		t.Errorf("an operation that stands twice went: %v", o)
 	}
 	if got := Remembered(twice, 9, 1); len(got) != 5 {
@@ -217,13 +217,13 @@ func TestForget(t *testing.T) {
 func TestLanes(t *testing.T) {
 	a := &replica{actor: 1}
 	doubtful := func(op object.OpID) {
-		c, s, err := (&Run{Doubtful: true}).Add(a.object, a.mint(), op, 1, 0)
+		c, s, err := (&ClaimOutcome{Doubtful: true}).Add(a.object, a.mint(), op, 1, 0)
 		must(err)
 		must(a.update(c, s))
 	}
 	doubtful(opOf(0))
 	for i := range 5 * laneLength {
-		run := Run{Sole: Remembered(a.object, MaxRecent, 0)}
+		run := ClaimOutcome{Sole: Remembered(a.object, MaxRecent, 0)}
 		run.Sole = slices.DeleteFunc(run.Sole, func(op Tag) bool { return op == TagOf(opOf(0)) || op == TagOf(opOf(1)) })
 		c, s, err := run.Add(a.object, a.mint(), opOf(i+1), 1, 0)
 		must(err)
@@ -245,14 +245,14 @@ func TestCountedElsewhere(t *testing.T) {
 	mustAdd(t, a, opOf(1), 5, 1)
 	mustAdd(t, b, opOf(2), 7, 1)
 	for range 2 {
-		c, s, err := (&Run{Counted: &a.object}).Add(b.object, b.mint(), opOf(1), 5, 2)
+		c, s, err := (&ClaimOutcome{Counted: &a.object}).Add(b.object, b.mint(), opOf(1), 5, 2)
 		must(err)
 		must(b.update(c, s))
 		wantCount(t, b.object, 12)
 	}
 	// The counter was deleted since.
 	none := &replica{actor: 3}
-	c, s, err := (&Run{Counted: &none.object}).Add(none.object, none.mint(), opOf(1), 5, 2)
+	c, s, err := (&ClaimOutcome{Counted: &none.object}).Add(none.object, none.mint(), opOf(1), 5, 2)
 	must(err)
 	must(none.update(c, s))
 	wantCount(t, none.object, 0)
@@ -278,7 +278,7 @@ func TestCompact(t *testing.T) {
 		{[]int{3}, []int{4}},
 		{[]int{3, 4}, nil},
 	} {
-		run := Run{Quiet: quiet, Copies: []object.Object{a.object, b.object}}
+		run := ClaimOutcome{Quiet: quiet, Copies: []object.Object{a.object, b.object}}
 		for _, op := range tc.sole {
 			run.Sole = append(run.Sole, TagOf(opOf(op)))
 		}
@@ -306,15 +306,15 @@ func TestCompactDuringReset(t *testing.T) {
 	unaware.object = object.Merge(unaware.object, great.object)
 	great.object = small.object
 	quiet := []Tag{TagOf(opOf(1))}
-	compacted := (&Run{Quiet: quiet, Copies: []object.Object{small.object, great.object, unaware.object}}).compact(great.object, 2)
-	c, s, err := new(Run).Add(compacted, great.mint(), opOf(2), 10, 2)
+	compacted := (&ClaimOutcome{Quiet: quiet, Copies: []object.Object{small.object, great.object, unaware.object}}).compact(great.object, 2)
+	c, s, err := new(ClaimOutcome).Add(compacted, great.mint(), opOf(2), 10, 2)
 	must(err)
 	must(great.update(c, s))
 	mustAdd(t, unaware, opOf(3), 100, 2)
 	wantCount(t, object.Merge(great.object, unaware.object), 111)
 	// Once all know of it there is nothing in the way.
 	all := object.Merge(object.Merge(great.object, unaware.object), small.object)
-	compacted = (&Run{Quiet: Remembered(all, 9, 3), Copies: []object.Object{all, all, all}}).compact(all, 3)
+	compacted = (&ClaimOutcome{Quiet: Remembered(all, 9, 3), Copies: []object.Object{all, all, all}}).compact(all, 3)
 	if n := len(Remembered(compacted, 9, 3)); n != 0 {
 		t.Errorf("%d are remembered", n)
 	}
@@ -324,7 +324,7 @@ func TestCompactDuringReset(t *testing.T) {
 func TestResetAfterCompact(t *testing.T) {
 	a := &replica{actor: 1}
 	mustAdd(t, a, opOf(1), 5, 0)
-	c, s, err := (&Run{Sole: []Tag{TagOf(opOf(1))}}).Add(a.object, a.mint(), opOf(2), 5, 1)
+	c, s, err := (&ClaimOutcome{Sole: []Tag{TagOf(opOf(1))}}).Add(a.object, a.mint(), opOf(2), 5, 1)
 	must(err)
 	must(a.update(c, s))
 	old, _, _, _ := tallyOf(a.object, 1)

@@ -42,7 +42,7 @@ type countNode struct {
 type countTry struct {
 	op      int
 	claim   Claim
-	answers []Answer
+	answers []ClaimReply
 	closed  map[int][2]int // by how many: sole, quiet
 	counted *heard
 	begunMS int64
@@ -82,7 +82,7 @@ func (r *countRun) start(n *countNode) {
 }
 
 func (r *countRun) step() error {
-	r.nowMS += r.rand.Int64N(RunForMS / 200)
+	r.nowMS += r.rand.Int64N(ApplyWithinMS / 200)
 	if r.rand.IntN(400) == 0 {
 		r.nowMS += r.rand.Int64N(3 * KnownForMS) // a night
 	}
@@ -134,33 +134,33 @@ func (r *countRun) try(n *countNode) {
 	}
 	if n.tries[op] == nil {
 		n.last++
-		n.tries[op] = &countTry{op: op, begunMS: r.nowMS, closed: map[int][2]int{}, claim: Claim{By: Runner{n.id, n.life, n.last}}}
+		n.tries[op] = &countTry{op: op, begunMS: r.nowMS, closed: map[int][2]int{}, claim: Claim{By: Claimant{n.id, n.life, n.last}}}
 	}
 }
 
 // goOn takes a try one step further: another owner answers, or it is decided.
 func (r *countRun) goOn(n *countNode, y *countTry) error {
-	if r.nowMS-y.begunMS > RunForMS {
+	if r.nowMS-y.begunMS > ApplyWithinMS {
 		delete(n.tries, y.op) // it would be too late
 		return nil
 	}
 	if m := r.nodes[r.rand.IntN(len(r.nodes))]; y.counted == nil && len(y.answers) < r.need && r.rand.IntN(20) > 0 || r.rand.IntN(4) == 0 {
 		cut := m != n && (m.away || n.away)
-		if !cut && !slices.ContainsFunc(y.answers, func(a Answer) bool { return a.From == m.id }) {
+		if !cut && !slices.ContainsFunc(y.answers, func(a ClaimReply) bool { return a.From == m.id }) {
 			r.answer(m, n, y)
 		}
 		return nil
 	}
 	if y.counted != nil {
 		delete(n.tries, y.op)
-		r.write(n, Run{Counted: &y.counted.object}, y.op, *y.counted)
+		r.write(n, ClaimOutcome{Counted: &y.counted.object}, y.op, *y.counted)
 		return r.check(n.held)
 	}
 	away := func(id [16]byte) bool {
 		return r.nodes[id[0]-1].away
 	}
 	next, step := y.claim.Next(y.answers, r.need, away)
-	if step == Go && !y.yielded {
+	if step == Proceed && !y.yielded {
 		delete(n.tries, y.op)
 		return r.count(n, y)
 	}
@@ -175,17 +175,17 @@ func (r *countRun) goOn(n *countNode, y *countTry) error {
 
 // answer is what an owner says to a try; the answer may get lost.
 func (r *countRun) answer(m, n *countNode, y *countTry) {
-	idle := Runner{m.id, m.life, m.last}
+	idle := Claimant{m.id, m.life, m.last}
 	if other := m.tries[y.op]; other != nil && other != y {
 		if y.claim.By.Before(idle) {
 			other.yielded = true
 		} else {
-			idle = Runner{Life: m.life}
+			idle = Claimant{Generation: m.life}
 		}
 	}
 	rec := m.records[y.op]
 	known := rec.ClosedMS != 0 || Remembers(m.held.object, r.nowMS)(TagOf(opOf(y.op)))
-	var others []Runner
+	var others []Claimant
 	if !known {
 		m.records[y.op], others = rec.Claim(y.claim, r.nowMS)
 	}
@@ -209,12 +209,12 @@ func (r *countRun) answer(m, n *countNode, y *countTry) {
 		held := m.held
 		y.counted = &held
 	}
-	y.answers, y.closed = append(y.answers, Answer{m.id, others, idle}), closed
+	y.answers, y.closed = append(y.answers, ClaimReply{m.id, others, idle}), closed
 }
 
 // count has a node count what it has claimed, and forget what it may.
 func (r *countRun) count(n *countNode, y *countTry) error {
-	run, on := Run{Doubtful: len(y.claim.Doubtful) > 0}, heard{}
+	run, on := ClaimOutcome{Doubtful: len(y.claim.Doubtful) > 0}, heard{}
 	for op, votes := range y.closed {
 		switch tag := TagOf(opOf(op)); {
 		case votes[0] >= r.need:
@@ -244,7 +244,7 @@ func (r *countRun) count(n *countNode, y *countTry) error {
 }
 
 // write counts an operation at a node, which hears of others with that.
-func (r *countRun) write(n *countNode, run Run, op int, on heard) {
+func (r *countRun) write(n *countNode, run ClaimOutcome, op int, on heard) {
 	n.replica.object = n.held.object
 	c, s, err := run.Add(n.held.object, n.mint(), opOf(op), r.deltas[op], r.nowMS)
 	if err == nil {

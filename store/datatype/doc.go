@@ -1,9 +1,10 @@
-// Package datatype defines the operations on a key and the modes of buckets. It is pure: it uses
-// no goroutine, clock, randomness or I/O.
+// Package datatype defines the operations on a key and the modes of buckets. It is pure: it uses no
+// goroutine, clock, randomness or I/O.
 //
-// A write is an [Op]. The [Type] of the key's bucket says how the operation must be coordinated
-// ([Type.Plan]), what it becomes at the replica that assigns its dot ([Type.Apply]), and what a
-// reader sees of the key's siblings ([Type.Read]). To add a mode, implement Type and call [Register].
+// A write is an [Op]. The [Type] of the key's bucket defines how the operation must be coordinated
+// ([Type.Plan]), how it is applied at the replica that assigns its dot ([Type.Apply]), and what a
+// reader sees of the key's siblings ([Type.Read]). To add a mode, implement Type and call
+// [Register].
 //
 // Types take no part in replication. Reads, read repair, hints, anti-entropy and transfers all
 // merge objects with [object.Merge]. Read is a function of the object and the time, so replicas
@@ -12,166 +13,167 @@
 //
 // # The modes
 //
-//   - siblings: the living values, for their reader to resolve.
-//   - lww: the newest by its stamp, of equal stamps that with the greater dot, be
-//     it dead or not. A put is stamped later than all that its replica holds.
-//     What it wins over is kept for a while; what its context covers is not.
-//   - max, min, union, json-merge: the join of all living values that fit. A put
-//     folds those that its context does not cover into its own value and supersedes
-//     them; those that it covers it replaces, so a value can be corrected. What is
-//     folded lives as long as the longest-lived part of it.
-//   - counter: the sum of increments, below. A delete resets it.
-//   - redis: see package crdt, which has rules of its own. A put is a SET.
+//   - siblings: a read returns all live values, and the client resolves them.
+//   - lww: the sibling with the latest timestamp wins, even if it is deleted or expired, and the
+//     greater dot breaks ties. A put is timestamped after everything that its replica holds. The
+//     values that it beats are kept for a while, unless its context covers them.
+//   - max, min, union, json-merge: a read returns the join of all live values that fit the mode. A
+//     put folds the values that its context does not cover into its own value and supersedes them.
+//     It replaces the values that its context covers, so a value can be corrected. A folded value
+//     lives as long as its longest-lived part.
+//   - counter: a read returns the sum of the increments; see below. A delete resets it.
+//   - redis: see package crdt, which has its own rules. A put is a SET.
 //
-// What is merged expires as a whole. A part that has expired is read on while another
-// lives that was there with it, or was there with a third that was (partsOf). So while
-// nobody writes, a value stays what it is until it is absent, and what had expired before
-// the others were written does not come back. One case is left: a replica hears of a
-// concurrent write only after its own part has expired. By then it may have begun anew, or
-// its store may have dropped that part, which is then missing here, and in merges with this
-// copy, as if it had been deleted; copies that still have it compare as equal.
+// A merged value expires as a whole. An expired part stays visible while a live part overlaps it in
+// time, directly or through other parts (see partsOf). So without writes a value stays unchanged
+// until it becomes absent, and a part that expired before the others were written does not
+// reappear. There is one exception. A replica may receive a concurrent write only after its own
+// part has expired. By then it may have started a new value, or its store may have dropped the
+// part. The part is then missing from this replica, and from merges with it, as if it had been
+// deleted. Replicas that still have the part compare as equal to it.
 //
-// Values that do not fit, from before the bucket had its mode, are siblings beside
-// the one that the mode makes, until a put covers them.
+// Values that do not fit, because they predate the bucket's mode, remain as siblings next to the
+// merged value until a put covers them.
 //
-// Numbers compare exactly, whatever they are written like, and 1, 1.0 and 1e0 are
-// one. The text of a joined value is a function of the value.
+// Numbers are compared exactly, regardless of notation, so 1, 1.0 and 1e0 are equal. A joined value
+// has one canonical text.
 //
 // # Requirements
 //
-//   - Apply runs under the key's lock (store.Store.Update), with the dot of an actor that knows all
-//     of its own writes to the key.
-//   - A put with a context goes to a replica that knows what the context covers,
-//     or is made to: or else, in mode lww, the stamp may be earlier than one that
-//     the client saw, and a third value may win over it that had lost before.
-//   - Clients are answered with [Reply], not [object.Object.Reply].
+//   - Apply must run under the key's lock (store.Store.Update), with the dot of an actor that has
+//     all of its own writes to the key.
+//   - A put with a context must be applied at a replica that has, or is first given, the versions
+//     that the context covers. Otherwise, in mode lww, the put's timestamp may be earlier than one
+//     that the client saw, and a third value that had already lost may beat it.
+//   - The context returned to a client must come from [Reply], not [object.Object.ReplyContext].
 //
 // # Invariants
 //
-//  1. Read and Apply do not modify their arguments. The sibling that Apply returns
-//     shares no memory with the object's values.
-//  2. A put supersedes, beyond what the context covers, only siblings whose values
-//     it folded in, that nobody reads any more, or that mode lww keeps no longer. An increment
-//     supersedes all counters of the object, and what nobody reads any more.
-//  3. A value that fits leaves a union or another join only by a put or delete of a
-//     client who had been shown a value that held it, or wrote it. Who corrects a
-//     value while others add may have to do so again: what was folded elsewhere
-//     before the correction arrived comes back with it.
-//  4. Two stampings of one put may hold different values, as each replica folds
-//     what it has. All take part in joins; a reader is spared only those with
-//     equal values.
-//  5. Joins are idempotent, commutative and associative. Parsing takes time and
-//     memory that are linear in the length of the value, but for the sorting.
-//  6. The join of valid values is valid: a put whose result would be out of
-//     bounds is refused.
+//  1. Read and Apply do not modify their arguments. The sibling that Apply
+//     returns shares no memory with the object's values.
+//  2. Beyond what its context covers, a put supersedes only siblings that it
+//     folded in, that are no longer visible, or that mode lww no longer keeps. An
+//     increment supersedes all counter siblings and all invisible siblings.
+//  3. A value that fits leaves a join only through a put or delete by a client
+//     that had read a value containing it, or had written it. A client that
+//     corrects a value during concurrent additions may have to repeat the
+//     correction, because a value folded elsewhere in the meantime brings it back.
+//  4. Two attempts at one put may hold different values, because each replica
+//     folds in its own siblings. All attempts take part in joins. Only attempts
+//     with equal values are deduplicated for readers.
+//  5. Joins are idempotent, commutative and associative. Apart from sorting,
+//     parsing takes time and memory linear in the length of the value.
+//  6. The join of valid values is valid. A put whose result would exceed the
+//     limits is rejected.
 //
 // # Counters
 //
-// The value of a counter is a tally: for each actor the share that it has added, in
-// one or a few lanes. A share is a number added without operation IDs, and a list L
-// of operations, in the order in which the actor counted them. L only ever gets longer
-// at its end, by its actor. A copy of the share knows L up to some length n; it
-// remembers IDs and deltas from position f on, and of those before only the sum S(f)
-// of what counts. An ID may stand in several lists: each time is a run of it.
+// The value of a counter is a tally, which holds the share that each actor has added, in one or a
+// few lanes. A share consists of a number added without operation IDs, and a list L of operations
+// in the order in which the actor counted them. Only that actor extends L, and only by appending. A
+// replica knows L up to some length n. It remembers the IDs and deltas from position f on, and only
+// the sum S(f) of the earlier operations that count. An ID may appear in several lists; each
+// appearance is called a run of the operation.
 //
-// Tallies merge share by share: the greater seq has the longer list (the actor
-// never forgets: whoever holds its n-th change holds those before), the greater f
-// the longer forgotten beginning. The count is the sum of the numbers, of S(f) and
-// of the remembered operations, each ID once, with the smallest actor's delta.
+// Tallies merge share by share. The greater seq has the longer list, because an actor never loses
+// its own changes: a replica that has its n-th change also has the earlier ones. The greater f has
+// the longer forgotten prefix. The count is the sum of the plain numbers, of each S(f), and of the
+// remembered operations. Each ID counts once, with the delta of the smallest actor.
 //
-// A sibling's tally is the merge of those of all siblings that it supersedes, and
-// one increment. So the merge of the tallies of an object's siblings holds every
-// increment whose dot the vector covers, except those that had expired before the others
-// were written, or were superseded by a delete or by an increment that found the counter
-// expired. An actor whose share went with a delete begins a new one, with a
-// greater since, and that one stays: all that the old one held had been seen by
-// the delete. A delete loses to concurrent increments, with all that their
-// siblings hold, as a delete loses to any concurrent write.
+// A sibling's tally is the merge of the tallies of all siblings that it supersedes, plus one
+// increment. So the merged tally of an object holds every increment whose dot the vector covers,
+// except those that expired before the others were written, and those superseded by a delete or by
+// an increment that found the counter expired. An actor whose share was deleted starts a new share
+// with a greater since. The new share wins a merge, because the delete had seen everything in the
+// old one. Like any delete, a counter's delete loses to concurrent increments, including everything
+// that their siblings hold.
 //
-// # Who counts an operation
+// # Claiming an operation
 //
-// A copy that has forgotten an ID cannot tell it in one that comes later, from a node
-// that was away for a day, a hint, or a message that was long on its way. So it must
-// be known before an operation x is counted whether anybody else may count it, and
-// that is asked of the owners, who are there, and not of whoever went away:
+// A replica that has forgotten an ID cannot recognize it when it arrives later from a node that was
+// down for a day, from a hint, or in a delayed message. So before a node counts an operation x, it
+// must know whether any other node may count x. It finds out from the owners, which are available,
+// rather than from a node that has failed:
 //
-//   - A try to count x is a [Runner]. It claims x from the owners, and counts it only
-//     once a quorum has granted that ([Claim.Next]), within [RunForMS], and first in
-//     its own node's copy. Any two quorums have an owner in common, also through
-//     changes of the ring, as a new owner learns the records of all others.
-//   - An owner writes down whom it grants x to ([Record]), and grants it to nobody else,
-//     unless that runner's node says that it has not counted x and will not. Nobody
-//     can say so of a node that is away, or was started anew. Then x may be claimed in
-//     doubt: each owner that grants it keeps both runners.
-//   - An owner whose copy counts x says so, and gives the copy. The runner counts
-//     nothing then, and its answer waits until that copy is on W replicas.
-//   - An owner closes x when it is asked to, and its copy counts x. From then on it
-//     answers every claim with that copy.
+//   - Each attempt to count x is a [Claimant]. It claims x from the owners, and counts x only after
+//     a quorum has granted the claim ([Claim.Next]), within [ApplyWithinMS], and first in its own
+//     node's replica. Any two quorums share an owner, even across ring changes, because a new owner
+//     copies the records of all the others.
+//   - An owner records the claimant to which it grants x ([Record]). It grants x to no other
+//     claimant unless the first claimant's node confirms that it has not counted x and will not. A
+//     node that is down or has restarted cannot confirm that. In that case x may be claimed in
+//     doubt, and each owner that grants it records both claimants.
+//   - An owner whose replica already counts x replies with its object. The claimant then counts
+//     nothing, and responds to the client once that object is on W replicas.
+//   - An owner closes x on request if its replica counts x. From then on it replies to every claim
+//     with its object.
 //
-// Call x sole if a quorum has closed it, each of which knew one runner at most. Then x
-// has one run, and there will be no other. For say r and s both counted it, and a common
-// owner granted it to r first. That owner had r written down, and did not strike it out, as
-// r's node could not say that r had not counted x. So s claimed x in doubt, and every owner that
-// granted it wrote down both. One of these is among those that closed x: if it did so after
-// that, it knew two runners, and if before, it did not grant x to s.
+// Call x sole if it was closed by a quorum of owners, each of which had recorded at most one
+// claimant. Then x has one run and will never have another. Suppose that r and s both counted x,
+// and that an owner common to their quorums granted it to r first. That owner recorded r and never
+// removed it, because r's node could not confirm that r had not counted x. So s claimed x in doubt,
+// and every owner that granted s's claim recorded both. One of these owners is also in the quorum
+// that closed x. If it closed x after the grant, it had two claimants. If it closed x before, it
+// did not grant x to s. Both cases are contradictions.
 //
 // # Forgetting operations
 //
-// What is to be shown: every tally that anyone can hold counts each operation that
-// it has heard of exactly once, whatever was forgotten. It follows from
+// The goal is to show that every possible tally counts each operation that it has received exactly
+// once, whatever has been forgotten. This follows from the invariant
 //
-//	(I) In every tally, either all runs of x that there will ever be are
-//	    forgotten, and it counts in the sum of its smallest actor; or none is.
+//	(I) In every tally, either all runs of x that will ever exist are forgotten,
+//	    and x counts in the sum of its smallest actor; or no run is forgotten.
 //
-// For a sole x there is nothing to it: its one run is remembered or forgotten, and
-// counts once either way. Almost all operations are sole as soon as the put that counted
-// them was acknowledged, and the next increment forgets them. It needs no answer of a member
-// that is away, so the cost of an increment does not depend on any.
+// For a sole x this is trivial: its one run is either remembered or forgotten, and counts once
+// either way. Almost every operation is sole as soon as the write that counted it is acknowledged,
+// and the next increment forgets it. This needs no reply from a member that is down, so such a
+// member does not affect the cost of an increment.
 //
-// Of others, which were claimed in doubt, an increment forgets all runs in one step. They
-// have lanes of their own, and an actor begins another lane where one has got long, so that
-// they hold up nobody else. Let M be the merge of the copies of all members. x may go, if
+// For an operation that was claimed in doubt, an increment forgets all runs in one step. These
+// operations have their own lanes, and an actor starts a new lane when one grows long, so that they
+// do not pin other operations. Let M be the merge of all members' objects. x may be forgotten if
 //
-//	(0) no copy has a share that M has not, or has with another since: then
-//	    a delete is on its way, and siblings that do not know of it may come,
-//	(1) a quorum of the owners closed x, and each that knew several runners did so
-//	    RunForMS before the first copy was read, or earlier,
-//	(2) all operations before its runs, in each of their lists, may go too.
+//	(0) no member has a share that is missing from M or has a different since in
+//	    M. Otherwise a delete is still spreading, and siblings that have not seen
+//	    it may arrive;
+//	(1) a quorum of the owners has closed x, and each of them that recorded several
+//	    claimants closed it at least ApplyWithinMS before the first object was read;
+//	(2) all operations before its runs, in each of their lists, may be forgotten too.
 //
-// That the runs are all or none is what shorten makes sure of, which ends a list before
-// an operation one of whose runs stays, until nothing changes. M holds every run of x
-// there will ever be: by (1) none began since, and those from before had ended. Each is in
-// the copy of the node where it did, or of one to which that handed on what it had: nodes hand
-// on to owners, which are read after the others. (Where an owner that has only just closed x
-// knew s alone, s has ended too: when the first owner closed x it had been counted, by s or
-// in doubt of s, so s began before that.)
+// shorten ensures that all runs or none are forgotten. It repeatedly ends each list's prefix before
+// any operation that has a remaining run, until nothing changes. M holds every run of x that will
+// ever exist. By (1), no run has started since, and the earlier runs have ended. Each run is stored
+// on the node where it happened, or on a node to which that node handed its data. Nodes hand data
+// only to owners, which are read last. (If an owner that has only just closed x recorded s alone,
+// then s has ended too. When the first owner closed x, it had been counted either by s or in doubt
+// of s, so s started before that.)
 //
-// So (I) holds after that: M had all runs, and if one of them had been forgotten
-// before, all had, by (I) for M, and x could not be remembered. It holds after a
-// merge: f is the maximum for each share, so if a run is forgotten in the merge it
-// is in one of the two, and with it all others. S is a function of f alone, as the set of the
-// runs of each operation before f was the same, namely complete, whoever added it up: so it
-// does not matter whose sum a merge takes.
+// So (I) holds after forgetting. M had all runs, and if one of them had already been forgotten,
+// then by (I) for M all had been, and x could not be remembered. (I) also holds after a merge. The
+// merge takes the maximum f of each share, so a run that is forgotten in the merge is forgotten in
+// one of the inputs, together with all other runs. S depends only on f, because every node that
+// computed it saw the same, complete set of runs of each operation before f. So it does not matter
+// which input's sum a merge takes.
 //
-// A delete takes shares as a whole, and what it had seen of x with them; by (0) the
-// shares in which x is forgotten were those of all owners, so none of an earlier
-// time comes beside them. Nothing of this asks who forgets: the operations of an actor that
-// mints no more go as those of any other. What is forgotten spreads with the increment that
-// it came with. A write of its own would win over a concurrent delete.
+// A delete removes whole shares, including the runs of x that it has seen. By (0), the shares in
+// which x is forgotten were the shares of all owners, so no earlier share can appear next to them.
+// None of this depends on which node forgets, so the operations of a retired actor are forgotten
+// like any others. Forgetting spreads with the increment that performed it. It cannot be a separate
+// write, because that write would beat a concurrent delete.
 //
-// # What is bounded, and what a clock decides
+// # Limits and clocks
 //
-// While all members are there, an increment leaves fewer than [CompactAt] operations that
-// could be forgotten. While one is away, an operation in doubt keeps those behind it in its
-// list too, until that is so long that its actor begins another lane.
+// While all members are up, an increment leaves fewer than [CompactAt] forgettable operations.
+// While a member is down, an operation in doubt also pins the later operations in its list, until
+// the list is so long that its actor starts a new lane.
 //
-// Records are kept as long as the owner's copy remembers the operation, or it is in doubt, and
-// else for [KnownForMS]. Who repeats a call later makes a new one. If an owner's clock is
-// ahead by d, it is known for d less. Nothing else here goes by clocks but RunForMS, which
-// one clock measures.
+// An owner keeps a record as long as its replica remembers the operation or the operation is in
+// doubt, and otherwise for [KnownForMS]. A later retry counts as a new operation. If an owner's
+// clock is ahead by d, that period is shorter by d. The only other use of time is ApplyWithinMS,
+// which is measured on a single clock.
 //
-// While a member is away, a counter takes [MaxRecent] operations in doubt: those that this
-// member, or another in its absence, was about to count when it went, and that came again.
-// Beyond that it refuses operations with [ErrBusy], before anything is stored, until the member
-// is back or removed. Increments without an ID go on.
+// While a member is down, a counter accepts up to [MaxRecent] operations in doubt. These are the
+// retried operations that this member, or another that failed in its absence, was about to count
+// when it went down. Beyond that limit the counter rejects operations with [ErrBusy], before
+// storing anything, until the member returns or is removed. Increments without an ID still succeed.
 package datatype

@@ -13,8 +13,8 @@ import (
 	"starling/store/version"
 )
 
-// jsonType is the content type of counters and merged values, whatever their parts
-// were put with.
+// jsonType is the content type of counters and merged values, regardless of the content types of
+// their parts.
 const jsonType = "application/json"
 
 // fold is the type of the modes that merge JSON values.
@@ -42,7 +42,8 @@ func (f fold) Restore(r Restoration) []object.Sibling {
 	return slices.DeleteFunc(slices.Clone(r.Saved.Siblings), func(s object.Sibling) bool { return s.Tombstone })
 }
 
-// parse reads a value that fits a mode, or says with [ErrUnfit] why it does not.
+// parse parses a value. It returns an error that wraps [ErrUnfit] if the value does not fit the
+// mode.
 func (f fold) parse(value []byte) (node, error) {
 	n, err := parseJSON(value)
 	if err != nil {
@@ -72,14 +73,13 @@ func lesser(a, b node) node {
 	return b
 }
 
-// union is the set of what is in either of two arrays that are sorted and have
-// no item twice.
+// union returns the union of two sorted arrays that have no duplicates.
 func union(a, b node) node {
 	return node{kind: isArray, items: merge(a.items, b.items, compare, func(x, _ node) node { return x })}
 }
 
-// mergeJSON merges objects name by name. Of two values that are not both objects
-// the greater stays.
+// mergeJSON merges two objects recursively, field by field. If either value is not an object, the
+// greater value wins.
 func mergeJSON(a, b node) node {
 	if a.kind != isObject || b.kind != isObject {
 		return greater(a, b)
@@ -89,7 +89,8 @@ func mergeJSON(a, b node) node {
 	})}
 }
 
-// merge merges two sorted lists that have nothing twice, and joins what is in both.
+// merge merges two sorted lists that have no duplicates. It calls join on the elements that occur
+// in both.
 func merge[E any](a, b []E, order func(x, y E) int, join func(x, y E) E) []E {
 	out := make([]E, 0, max(len(a), len(b)))
 	for len(a) > 0 && len(b) > 0 {
@@ -142,7 +143,7 @@ func (f fold) Apply(m Mutation, at Target) (Update, error) {
 	value := own
 	var parts []part[node]
 	var unfit []object.Sibling
-	if slices.ContainsFunc(o.Siblings, func(t object.Sibling) bool { return !c.Covers(t.Dot) }) { // else nothing is parsed in vain
+	if slices.ContainsFunc(o.Siblings, func(t object.Sibling) bool { return !c.Covers(t.Dot) }) { // Skip parsing if the context covers every sibling.
 		parts, unfit = partsOf(o, nowMS, f.parse)
 	}
 	for _, p := range parts {
@@ -168,27 +169,28 @@ func (f fold) Apply(m Mutation, at Target) (Update, error) {
 	return Update{Sibling: s, Supersedes: superseding(o, c, kept)}, err
 }
 
-// Bounds of JSON numbers.
+// Limits on JSON numbers.
 const (
-	// MaxDigits bounds the digits of a number, without zeros at either end.
+	// MaxDigits is the maximum number of digits, excluding leading and trailing zeros.
 	MaxDigits = 1000
-	// MaxExponent bounds the power of ten that a number is written with, and
-	// the place of its first digit.
+	// MaxExponent limits the magnitude of both the written exponent and the position of the first
+	// digit.
 	MaxExponent = 1_000_000_000
 )
 
-// plainZeros is how many zeros a number may need to be written without exponent.
+// plainZeros is the maximum number of padding zeros in a number that is formatted without an
+// exponent.
 const plainZeros = 21
 
-// decimal is an exact number: 0.digits times ten to the power of point. digits
-// has no zero at either end; that of zero is empty, and its point and sign unset.
+// A decimal is the exact number 0.digits × 10^point. digits has no leading or trailing zeros. The
+// zero value represents 0.
 type decimal struct {
 	digits string
 	point  int64
 	neg    bool
 }
 
-// parseDecimal reads a valid JSON number, in time that is linear in its length.
+// parseDecimal parses a valid JSON number in linear time.
 func parseDecimal(text string) (decimal, error) {
 	mantissa, exponent, scaled := strings.Cut(strings.ReplaceAll(text, "E", "e"), "e")
 	var d decimal
@@ -202,7 +204,7 @@ func parseDecimal(text string) (decimal, error) {
 	if scaled {
 		power, err := strconv.ParseInt(exponent, 10, 64)
 		if err != nil || power < -MaxExponent || power > MaxExponent {
-			return decimal{}, fmt.Errorf("%w: number with an exponent beyond %d", ErrUnfit, MaxExponent)
+			return decimal{}, fmt.Errorf("%w: number has an exponent beyond %d", ErrUnfit, MaxExponent)
 		}
 		d.point += power
 	}
@@ -210,14 +212,14 @@ func parseDecimal(text string) (decimal, error) {
 	case d.digits == "":
 		return decimal{}, nil
 	case len(d.digits) > MaxDigits:
-		return decimal{}, fmt.Errorf("%w: number of %d digits, at most %d", ErrUnfit, len(d.digits), MaxDigits)
+		return decimal{}, fmt.Errorf("%w: number has %d digits, the limit is %d", ErrUnfit, len(d.digits), MaxDigits)
 	case d.point < -MaxExponent || d.point > MaxExponent:
 		return decimal{}, fmt.Errorf("%w: number beyond ten to the power of %d", ErrUnfit, MaxExponent)
 	}
 	return d, nil
 }
 
-// sign is -1, 0 or 1.
+// sign returns -1, 0 or 1.
 func (d decimal) sign() int {
 	switch {
 	case d.digits == "":
@@ -236,8 +238,8 @@ func (d decimal) compare(e decimal) int {
 	return d.sign() * cmp.Or(cmp.Compare(d.point, e.point), strings.Compare(d.digits, e.digits))
 }
 
-// append appends the one JSON text that stands for the number: plain if that
-// takes few zeros, and otherwise with one digit before the point.
+// append appends the canonical JSON text of d. It uses plain notation if that needs few zeros, and
+// scientific notation otherwise.
 func (d decimal) append(dst []byte) []byte {
 	digits := int64(len(d.digits))
 	if d.neg {
@@ -260,7 +262,7 @@ func (d decimal) append(dst []byte) []byte {
 	return strconv.AppendInt(append(dst, 'e'), d.point-1, 10)
 }
 
-// sum adds up 64-bit integers, as many as there may be, in 128 bits.
+// sum is a 128-bit accumulator for 64-bit integers.
 type sum struct {
 	high int64
 	low  uint64
@@ -271,7 +273,7 @@ func (s sum) plus(n int64) sum {
 	return sum{s.high + n>>63 + int64(carry), low}
 }
 
-// int64 is the sum, if 64 bits hold it.
+// int64 returns the sum, and false if it overflows int64.
 func (s sum) int64() (n int64, ok bool) {
 	n = int64(s.low)
 	return n, s.high == n>>63

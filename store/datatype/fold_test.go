@@ -85,7 +85,7 @@ func TestReplyAfterFolding(t *testing.T) {
 }
 
 // Each stamping of a put may have had others folded into it: all count.
-func TestFoldedStampings(t *testing.T) {
+func TestAllAttemptsOfAPutAreJoined(t *testing.T) {
 	a, b := &replica{actor: 1}, &replica{actor: 2}
 	s := object.Sibling{Value: []byte(`["x"]`), Op: opOf(1)}
 	write(t, Union, a, nil, value(`["a"]`), 1)

@@ -11,17 +11,16 @@ import (
 	"unicode/utf8"
 )
 
-// Bounds of JSON values.
+// Limits on JSON values.
 const (
 	// MaxDepth is how deeply arrays and objects may be nested.
 	MaxDepth = 64
-	// MaxElements is how many values, with all those inside them, a value may hold.
+	// MaxElements is the maximum number of values in a document, including nested values.
 	MaxElements = 100_000
 )
 
-// kind is the kind of a JSON value. Values of different kinds are in the order of
-// their kinds. That objects are above all others keeps the merge of objects
-// associative.
+// kind is the kind of a JSON value. Values of different kinds are ordered by kind. Objects must
+// sort last to keep the merge of objects associative.
 type kind uint8
 
 const (
@@ -34,7 +33,7 @@ const (
 	isObject
 )
 
-// node is a JSON value. It is never changed once it was made.
+// node is an immutable JSON value.
 type node struct {
 	kind   kind
 	number decimal
@@ -48,10 +47,9 @@ type member struct {
 	value node
 }
 
-// parseJSON reads one JSON value. Beyond what is not JSON it refuses, with
-// [ErrUnfit], what replicas could read differently or what is out of bounds:
-// names that occur twice in an object, text that is not UTF-8, too much depth or
-// too many values, numbers too long.
+// parseJSON parses one JSON value. It returns [ErrUnfit] for invalid JSON, for input that replicas
+// could interpret differently (duplicate names in an object, invalid UTF-8), and for input that
+// exceeds the limits on depth, elements or numbers.
 func parseJSON(value []byte) (node, error) {
 	switch {
 	case !utf8.Valid(value):
@@ -66,14 +64,14 @@ func parseJSON(value []byte) (node, error) {
 	return p.value(0)
 }
 
-// loneSurrogate finds escapes in valid JSON that are half a character, which a
-// decoder would take all for the same one.
+// loneSurrogate reports whether valid JSON contains an unpaired surrogate escape. The decoder would
+// map all of these to the same replacement character.
 func loneSurrogate(b []byte) bool {
 	unit := func(i int) uint64 {
 		if i+6 > len(b) || b[i] != '\\' || b[i+1] != 'u' {
 			return 0
 		}
-		u, _ := strconv.ParseUint(string(b[i+2:i+6]), 16, 16) // valid JSON has digits there
+		u, _ := strconv.ParseUint(string(b[i+2:i+6]), 16, 16) // Valid JSON has four hex digits here.
 		return u
 	}
 	for i := 0; i < len(b); i++ {
@@ -86,13 +84,13 @@ func loneSurrogate(b []byte) bool {
 		case 0xd800 <= u && u < 0xe000:
 			return true
 		default:
-			i++ // what is escaped may be a backslash
+			i++ // Skip the escaped character, which may be a backslash.
 		}
 	}
 	return false
 }
 
-// parser makes a node of the tokens of valid JSON.
+// A parser builds a node from the tokens of valid JSON.
 type parser struct {
 	tokens *json.Decoder
 	seen   int // values so far
@@ -129,7 +127,9 @@ func (p *parser) value(depth int) (node, error) {
 	return p.object(depth + 1)
 }
 
-func tooMany() error { return fmt.Errorf("%w: more than %d values in one", ErrUnfit, MaxElements) }
+func tooMany() error {
+	return fmt.Errorf("%w: document has more than %d values", ErrUnfit, MaxElements)
+}
 
 func (p *parser) array(depth int) (node, error) {
 	n := node{kind: isArray}
@@ -159,13 +159,13 @@ func (p *parser) object(depth int) (node, error) {
 	slices.SortFunc(n.fields, byName)
 	for i := 1; i < len(n.fields); i++ {
 		if n.fields[i-1].name == n.fields[i].name {
-			return node{}, fmt.Errorf("%w: name %.64q twice in an object", ErrUnfit, n.fields[i].name)
+			return node{}, fmt.Errorf("%w: duplicate name %.64q in an object", ErrUnfit, n.fields[i].name)
 		}
 	}
 	return n, p.end()
 }
 
-// end takes the bracket that closes an array or object.
+// end consumes the bracket that closes an array or object.
 func (p *parser) end() error {
 	if _, err := p.tokens.Token(); err != nil && err != io.EOF {
 		return fmt.Errorf("%w: %w", ErrUnfit, err)
@@ -200,7 +200,7 @@ func compare(a, b node) int {
 	return 0
 }
 
-// size is how many values n holds, itself included.
+// size returns the number of values in n, including n itself.
 func (n node) size() int {
 	size := 1
 	for _, item := range n.items {
@@ -212,8 +212,8 @@ func (n node) size() int {
 	return size
 }
 
-// append appends the one JSON text that stands for n: no space, names sorted,
-// and only those characters escaped that have to be.
+// append appends the canonical JSON text of n, with no whitespace, sorted names and minimal
+// escaping.
 func (n node) append(dst []byte) []byte {
 	switch n.kind {
 	case isNull:

@@ -9,13 +9,13 @@ import (
 	"starling/store/version"
 )
 
-// Bounds of mode lww.
+// Limits of mode lww.
 const (
-	// MaxPrevious is how many values that lost are kept.
+	// MaxPrevious is the maximum number of overwritten values that are kept.
 	MaxPrevious = 3
-	// PreviousFor is how long they are kept after they lost.
+	// PreviousFor is how long an overwritten value is kept.
 	PreviousFor = 10 * time.Minute
-	// MaxAheadMS is how far ahead of a coordinator's clock a stamp may be.
+	// MaxAheadMS is how far a timestamp may be ahead of the coordinator's clock, in milliseconds.
 	MaxAheadMS = 24 * 60 * 60 * 1000
 )
 
@@ -61,7 +61,7 @@ func (lastWriteWins) Read(o object.Object, nowMS int64) View {
 	if len(order) > 1 {
 		order = newestFirst(slices.Clone(order))
 	}
-	view := View{Previous: lost(order, nowMS)}
+	view := View{Previous: previousValues(order, nowMS)}
 	if !dead(&order[0], nowMS) {
 		view.Live = order[:1:1]
 	}
@@ -74,16 +74,16 @@ func newestFirst(siblings []object.Sibling) []object.Sibling {
 	return siblings
 }
 
-// lost is what lost against the first of some siblings, newest first, as far as
-// it is kept. Each lost when the next newer one was written.
-func lost(order []object.Sibling, nowMS int64) []object.Sibling {
+// previousValues returns the overwritten values that are still kept. order must be sorted newest
+// first. A value counts as overwritten from the time at which the next newer one was written.
+func previousValues(order []object.Sibling, nowMS int64) []object.Sibling {
 	var out []object.Sibling
 	for i := 1; i < len(order); i++ {
 		s := &order[i]
 		if len(out) == MaxPrevious || nowMS-order[i-1].ModifiedMS >= PreviousFor.Milliseconds() {
 			break
 		}
-		if !dead(s, nowMS) && !restamps(&order[0], s) && !restampsAny(out, s) {
+		if !dead(s, nowMS) && !isDuplicate(&order[0], s) && !duplicatesAny(out, s) {
 			out = append(out, *s)
 		}
 	}
@@ -94,7 +94,7 @@ func lost(order []object.Sibling, nowMS int64) []object.Sibling {
 func (t lastWriteWins) Apply(m Mutation, at Target) (Update, error) {
 	u, _ := t.Base.Apply(m, at)
 	o, c, s, nowMS := at.Object, m.Context, u.Sibling, at.NowMS
-	stampMS, err := nextStamp(o, c, nowMS)
+	stampMS, err := nextTimestamp(o, c, nowMS)
 	if err != nil {
 		return Update{}, err
 	}
@@ -107,7 +107,7 @@ func (t lastWriteWins) Apply(m Mutation, at Target) (Update, error) {
 	}
 	newestFirst(order[1:])
 	var kept []version.Dot
-	for _, loser := range lost(order, nowMS) {
+	for _, loser := range previousValues(order, nowMS) {
 		kept = append(kept, loser.Dot)
 	}
 	u = Update{Sibling: s, Supersedes: superseding(o, c, kept)}
@@ -131,11 +131,10 @@ func fits(u Update, at Target) bool {
 	return err != nil || next.Size() <= limit-slackBytes
 }
 
-// nextStamp is the stamp of a put: later than every stamp in o. Where that would
-// be too far ahead, stamps that the writer has seen do not count, for what bears
-// them is superseded whatever its stamp: so a key can be freed from a stamp of a
-// clock that was wrong.
-func nextStamp(o object.Object, c version.Vector, nowMS int64) (int64, error) {
+// nextTimestamp returns a timestamp for a put that is later than every timestamp in o. If that
+// would be too far in the future, it ignores the siblings that the writer has seen, which are
+// superseded anyway. This lets a client recover a key that was written with a wrong clock.
+func nextTimestamp(o object.Object, c version.Vector, nowMS int64) (int64, error) {
 	newest, newestUnseen := nowMS-1, nowMS-1
 	for i := range o.Siblings {
 		s := &o.Siblings[i]
@@ -150,6 +149,6 @@ func nextStamp(o object.Object, c version.Vector, nowMS int64) (int64, error) {
 	case newestUnseen < nowMS+MaxAheadMS:
 		return newestUnseen + 1, nil
 	}
-	return 0, fmt.Errorf("%w: the newest value is stamped %v ahead, at most %v", ErrFuture,
+	return 0, fmt.Errorf("%w: the newest value is %v ahead of the clock, the limit is %v", ErrFuture,
 		time.UnixMilli(newestUnseen).Sub(time.UnixMilli(nowMS)), time.Duration(MaxAheadMS)*time.Millisecond)
 }

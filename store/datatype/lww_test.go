@@ -82,7 +82,7 @@ func TestSkewedClocks(t *testing.T) {
 	wantView(t, Read(LWW, object.Merge(merged, far.object), now), "read", "")
 }
 
-func TestFutureStamps(t *testing.T) {
+func TestFutureTimestamps(t *testing.T) {
 	const now = 1_000_000_000_000
 	r := &replica{actor: 1}
 	write(t, LWW, r, nil, value("far"), now+MaxAheadMS)
@@ -104,7 +104,7 @@ func TestFutureStamps(t *testing.T) {
 }
 
 // The newest counts even where it is not shown, so what lost does not come back.
-func TestNewestIsGone(t *testing.T) {
+func TestDeadWinnerHidesOlderValues(t *testing.T) {
 	r := &replica{actor: 1}
 	write(t, LWW, r, nil, value("old"), 1)
 	write(t, LWW, r, nil, object.Sibling{Value: []byte("brief"), ExpiresMS: 100}, 2)
@@ -123,7 +123,7 @@ func TestNewestIsGone(t *testing.T) {
 }
 
 // One put that was stamped at two replicas is not its own previous value.
-func TestStampedTwice(t *testing.T) {
+func TestRetriedPutIsNotItsOwnPreviousValue(t *testing.T) {
 	a, b := &replica{actor: 1}, &replica{actor: 2}
 	s := object.Sibling{Value: []byte("v"), Op: opOf(1)}
 	write(t, LWW, a, nil, value("old"), 1)

@@ -76,7 +76,7 @@ func (r *modeRun) put(p *replica) error {
 	var err error
 	if r.mode == Counter && !s.Tombstone {
 		expiresMS := s.ExpiresMS
-		c2, s, err = new(Run).Add(p.object, s.Dot, s.Op, 1<<r.rand.IntN(20), nowMS)
+		c2, s, err = new(ClaimOutcome).Add(p.object, s.Dot, s.Op, 1<<r.rand.IntN(20), nowMS)
 		s.ExpiresMS = expiresMS
 	} else {
 		c2, s, err = applyPut(r.mode, p.object, c, s, nowMS)

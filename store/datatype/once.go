@@ -8,59 +8,62 @@ import (
 	"slices"
 )
 
-// Runner is one try of a node to count an operation.
-type Runner struct {
+// A Claimant identifies one attempt by a node to count an operation.
+type Claimant struct {
 	Node [16]byte
-	// Life tells the process, and Try its tries: later ones are greater.
-	Life, Try uint64
+	// Generation identifies the process. Try increases with each of its attempts.
+	Generation, Try uint64
 }
 
 // covers reports whether s is r or an earlier try of the same process.
-func (r Runner) covers(s Runner) bool { return r.Node == s.Node && r.Life == s.Life && s.Try <= r.Try }
+func (r Claimant) covers(s Claimant) bool {
+	return r.Node == s.Node && r.Generation == s.Generation && s.Try <= r.Try
+}
 
-// Before orders runners. Of two that are in each other's way the first goes on.
-func (r Runner) Before(s Runner) bool {
+// Before orders claimants by node ID. When two claimants conflict, the earlier one proceeds.
+func (r Claimant) Before(s Claimant) bool {
 	return slices.Compare(r.Node[:], s.Node[:]) < 0
 }
 
-func coveredBy(rs []Runner) func(Runner) bool {
-	return func(s Runner) bool { return slices.ContainsFunc(rs, func(r Runner) bool { return r.covers(s) }) }
+func coveredBy(rs []Claimant) func(Claimant) bool {
+	return func(s Claimant) bool { return slices.ContainsFunc(rs, func(r Claimant) bool { return r.covers(s) }) }
 }
 
-// MaxRunners bounds the runners of one operation that an owner knows: as many
-// nodes can have gone away while they counted it.
-const MaxRunners = 64
+// MaxClaimants is the maximum number of claimants that an owner records for one operation. It
+// limits how many nodes may fail while counting that operation.
+const MaxClaimants = 64
 
-// Record is what an owner keeps of an operation: who may have counted it, or may
-// yet, and since when nobody else may. It is never changed once it was made.
+// A Record is an owner's immutable state for one operation. It lists the claimants that may have
+// counted the operation or may still do so, and when it was closed to others.
 type Record struct {
-	Runners []Runner
-	// ClosedMS is when the owner's copy was found to count the operation, Unix
-	// milliseconds; 0: not yet.
+	Claimants []Claimant
+	// ClosedMS is when the owner's replica was found to count the operation, in Unix milliseconds.
+	// It is 0 while the operation is open.
 	ClosedMS int64
 	// ChangedMS is when the record was written.
 	ChangedMS int64
 }
 
-// Equal reports whether two records say the same.
+// Equal reports whether two records are identical.
 func (r Record) Equal(s Record) bool {
-	return r.ClosedMS == s.ClosedMS && r.ChangedMS == s.ChangedMS && slices.Equal(r.Runners, s.Runners)
+	return r.ClosedMS == s.ClosedMS && r.ChangedMS == s.ChangedMS && slices.Equal(r.Claimants, s.Claimants)
 }
 
-// Claim is what a runner asks of the owners before it counts an operation.
+// A Claim is the request that a claimant sends to the owners before it counts an operation.
+// Package coordinator calls this a reservation.
 type Claim struct {
-	By Runner
-	// Idle are runners that have not counted the operation, nor their earlier
-	// tries, and will not. Doubtful may have: nobody can say.
-	Idle, Doubtful []Runner
+	By Claimant
+	// Idle lists claimants that have not counted the operation, in this or an earlier attempt, and
+	// never will. Doubtful lists claimants that may have counted it.
+	Idle, Doubtful []Claimant
 }
 
-// Claim is the record after a claim. The operation is the claimant's if there are
-// no others; it must not be closed.
-func (r Record) Claim(c Claim, nowMS int64) (next Record, others []Runner) {
+// Claim applies a claim and returns the new record. The claim is granted if others is empty. The
+// record must not be closed.
+func (r Record) Claim(c Claim, nowMS int64) (next Record, others []Claimant) {
 	idle, doubtful := coveredBy(append(slices.Clip(c.Idle), c.By)), coveredBy(c.Doubtful)
-	var stay []Runner
-	for _, s := range r.Runners {
+	var stay []Claimant
+	for _, s := range r.Claimants {
 		switch {
 		case idle(s):
 			continue
@@ -77,70 +80,71 @@ func (r Record) Claim(c Claim, nowMS int64) (next Record, others []Runner) {
 			stay = append(stay, s)
 		}
 	}
-	if len(stay) >= MaxRunners {
+	if len(stay) >= MaxClaimants {
 		return r, stay
 	}
-	return Record{Runners: append(stay, c.By), ChangedMS: nowMS}, nil
+	return Record{Claimants: append(stay, c.By), ChangedMS: nowMS}, nil
 }
 
-// Closing is what an owner says of an operation that its copy counts.
+// Closing is an owner's status for an operation that its replica has counted.
 type Closing uint8
 
 const (
-	// Contested: another may be counting it.
+	// Contested means that another claimant may still be counting the operation.
 	Contested Closing = iota
-	// Sole: one runner has counted it, and no other has or will.
+	// Sole means that exactly one claimant has counted the operation, and no other ever will.
 	Sole
-	// Quiet: several may have, and whoever has is through with it.
+	// Quiet means that several claimants may have counted the operation, but all of them have
+	// finished.
 	Quiet
 )
 
-// Close is the record once nobody else may count the operation.
+// Close closes the operation to further claimants, and returns the new record and its status.
 func (r Record) Close(nowMS int64) (next Record, c Closing) {
 	if r.ClosedMS == 0 {
 		r.ClosedMS, r.ChangedMS = nowMS, nowMS
 	}
 	switch {
-	case len(r.Runners) <= 1:
+	case len(r.Claimants) <= 1:
 		return r, Sole
-	case r.ClosedMS <= nowMS-RunForMS:
+	case r.ClosedMS <= nowMS-ApplyWithinMS:
 		return r, Quiet
 	}
 	return r, Contested
 }
 
-// Merge is all that two owners know of an operation.
+// Merge returns the union of two owners' records of an operation.
 func (r Record) Merge(s Record) Record {
-	r.Runners = slices.Clone(r.Runners)
-	for _, runner := range s.Runners {
-		if !slices.Contains(r.Runners, runner) && len(r.Runners) < MaxRunners {
-			r.Runners = append(r.Runners, runner)
+	r.Claimants = slices.Clone(r.Claimants)
+	for _, runner := range s.Claimants {
+		if !slices.Contains(r.Claimants, runner) && len(r.Claimants) < MaxClaimants {
+			r.Claimants = append(r.Claimants, runner)
 		}
 	}
-	slices.SortFunc(r.Runners, compareRunners)
+	slices.SortFunc(r.Claimants, compareClaimants)
 	r.ClosedMS, r.ChangedMS = max(r.ClosedMS, s.ClosedMS), max(r.ChangedMS, s.ChangedMS)
 	return r
 }
 
-func compareRunners(r, s Runner) int {
-	return cmp.Or(slices.Compare(r.Node[:], s.Node[:]), cmp.Compare(r.Life, s.Life), cmp.Compare(r.Try, s.Try))
+func compareClaimants(r, s Claimant) int {
+	return cmp.Or(slices.Compare(r.Node[:], s.Node[:]), cmp.Compare(r.Generation, s.Generation), cmp.Compare(r.Try, s.Try))
 }
 
-// Stale reports whether the record may go: a repetition that comes later than
-// [KnownForMS] is another call. What an owner's copy remembers it has to keep, and
-// a doubt as long as nobody could resolve it.
+// Stale reports whether the record may be deleted. A retry after [KnownForMS] counts as a new
+// operation. A record must be kept while the owner's replica remembers the operation, and while the
+// operation is in unresolved doubt.
 func (r Record) Stale(nowMS int64, remembered bool) bool {
-	return !remembered && r.ChangedMS <= nowMS-KnownForMS && (r.ClosedMS != 0 || len(r.Runners) <= 1)
+	return !remembered && r.ChangedMS <= nowMS-KnownForMS && (r.ClosedMS != 0 || len(r.Claimants) <= 1)
 }
 
-// Append appends the encoding: the two times and the number of runners as
-// varints, then each runner with 16 bytes of its node, 8 of its life, big end first,
-// and its try.
+// Append appends the encoding of r to dst. The two times and the number of claimants are varints.
+// Each claimant is its node ID (16 bytes), its generation (8 bytes, big-endian) and its try (a
+// varint).
 func (r Record) Append(dst []byte) []byte {
 	dst = binary.AppendVarint(binary.AppendVarint(dst, r.ChangedMS), r.ClosedMS)
-	dst = binary.AppendUvarint(dst, uint64(len(r.Runners)))
-	for _, s := range r.Runners {
-		dst = binary.BigEndian.AppendUint64(append(dst, s.Node[:]...), s.Life)
+	dst = binary.AppendUvarint(dst, uint64(len(r.Claimants)))
+	for _, s := range r.Claimants {
+		dst = binary.BigEndian.AppendUint64(append(dst, s.Node[:]...), s.Generation)
 		dst = binary.AppendUvarint(dst, s.Try)
 	}
 	return dst
@@ -148,7 +152,7 @@ func (r Record) Append(dst []byte) []byte {
 
 var errRecord = errors.New("datatype: malformed record of an operation")
 
-// DecodeRecord is the inverse of [Record.Append]; no bytes are the zero Record.
+// DecodeRecord decodes the output of [Record.Append]. Empty input decodes to the zero Record.
 func DecodeRecord(b []byte) (r Record, err error) {
 	if len(b) == 0 {
 		return r, nil
@@ -156,15 +160,15 @@ func DecodeRecord(b []byte) (r Record, err error) {
 	d := decoder{rest: b}
 	r.ChangedMS, r.ClosedMS = d.varint(), d.varint()
 	if n := d.length(16 + 8 + 1); n > 0 {
-		r.Runners = make([]Runner, n)
+		r.Claimants = make([]Claimant, n)
 	}
-	for i := range r.Runners {
-		s := &r.Runners[i]
+	for i := range r.Claimants {
+		s := &r.Claimants[i]
 		copy(s.Node[:], d.bytes(len(s.Node)))
-		s.Life, s.Try = binary.BigEndian.Uint64(d.bytes(8)), d.uvarint()
+		s.Generation, s.Try = binary.BigEndian.Uint64(d.bytes(8)), d.uvarint()
 	}
 	if len(d.rest) > 0 {
-		d.fail("bytes after it")
+		d.fail("trailing bytes")
 	}
 	if d.err != nil {
 		return Record{}, fmt.Errorf("%w: %w", errRecord, d.err)
@@ -172,33 +176,35 @@ func DecodeRecord(b []byte) (r Record, err error) {
 	return r, nil
 }
 
-// Answer is what one owner says to a claim.
-type Answer struct {
+// ClaimReply is one owner's reply to a claim.
+type ClaimReply struct {
 	From [16]byte
-	// Others have the operation there; none: it is the claimant's.
-	Others []Runner
-	// Idle is the owner's own latest try if neither that nor an earlier one has
-	// counted the operation or will. Its Life is always set, and its Node only then.
-	Idle Runner
+	// Others lists the conflicting claimants. If it is empty, the claim is granted.
+	Others []Claimant
+	// Idle is the owner's own latest attempt, if neither it nor an earlier attempt has counted the
+	// operation or ever will. Idle.Generation is always set, but Idle.Node is set only in that
+	// case.
+	Idle Claimant
 }
 
-// Step is what a runner does next.
+// Step is a claimant's next action.
 type Step uint8
 
 const (
-	// Wait: somebody is at it. Claim again soon.
+	// Wait means that another claimant is active. Claim again after a short delay.
 	Wait Step = iota
-	// Again: claim at once, knowing more.
-	Again
-	// Go on: count the operation; in doubt if the claim names any doubtful.
-	Go
+	// Retry means that the claim has been updated and should be sent again immediately.
+	Retry
+	// Proceed means that the claimant may count the operation. The operation is in doubt if the
+	// claim lists any doubtful claimants.
+	Proceed
 )
 
-// Next decides by the answers to a claim, of which need must grant it. away tells
-// of a node whether it cannot be asked.
-func (c Claim) Next(answers []Answer, need int, away func(node [16]byte) bool) (Claim, Step) {
+// Next returns the updated claim and the next step, given the owners' replies. need is the number
+// of owners that must grant the claim. isDown reports whether a node is unreachable.
+func (c Claim) Next(answers []ClaimReply, need int, isDown func(node [16]byte) bool) (Claim, Step) {
 	granted := 0
-	var others []Runner
+	var others []Claimant
 	for _, a := range answers {
 		if len(a.Others) == 0 {
 			granted++
@@ -206,19 +212,20 @@ func (c Claim) Next(answers []Answer, need int, away func(node [16]byte) bool) (
 		others = append(others, a.Others...)
 	}
 	if granted >= need {
-		return c, Go
+		return c, Proceed
 	}
 	step := Wait
 	for _, o := range others {
 		if coveredBy(c.Idle)(o) || coveredBy(c.Doubtful)(o) {
-			continue // said already, and not heard everywhere
+			// The claim already lists this claimant, but not every owner has received it.
+			continue
 		}
-		i := slices.IndexFunc(answers, func(a Answer) bool { return a.From == o.Node })
+		i := slices.IndexFunc(answers, func(a ClaimReply) bool { return a.From == o.Node })
 		switch {
 		case i >= 0 && answers[i].Idle.covers(o):
-			c.Idle, step = append(slices.Clip(c.Idle), answers[i].Idle), Again
-		case i >= 0 && answers[i].Idle.Life != o.Life, i < 0 && away(o.Node):
-			c.Doubtful, step = append(slices.Clip(c.Doubtful), o), Again
+			c.Idle, step = append(slices.Clip(c.Idle), answers[i].Idle), Retry
+		case i >= 0 && answers[i].Idle.Generation != o.Generation, i < 0 && isDown(o.Node):
+			c.Doubtful, step = append(slices.Clip(c.Doubtful), o), Retry
 		default:
 			return c, Wait
 		}

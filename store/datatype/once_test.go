@@ -8,40 +8,40 @@ import (
 	"testing"
 )
 
-func runnerOf(node byte, life, try uint64) Runner { return Runner{[16]byte{node}, life, try} }
+func runnerOf(node byte, life, try uint64) Claimant { return Claimant{[16]byte{node}, life, try} }
 
 // A call as its owners see it: each is asked in turn, and says who has it.
 func TestClaims(t *testing.T) {
 	a1, a2, b1, c1 := runnerOf(1, 1, 1), runnerOf(1, 1, 2), runnerOf(2, 1, 1), runnerOf(3, 1, 1)
 	for _, tc := range []struct {
 		name   string
-		before []Runner
+		before []Claimant
 		claim  Claim
-		after  []Runner
-		others []Runner
+		after  []Claimant
+		others []Claimant
 	}{
-		{"new", nil, Claim{By: a1}, []Runner{a1}, nil},
-		{"again", []Runner{a1}, Claim{By: a1}, []Runner{a1}, nil},
-		{"a later try of the same process", []Runner{a1}, Claim{By: a2}, []Runner{a2}, nil},
-		{"one of another life", []Runner{a1}, Claim{By: runnerOf(1, 2, 9)}, []Runner{a1}, []Runner{a1}},
-		{"taken", []Runner{b1}, Claim{By: a1}, []Runner{b1}, []Runner{b1}},
-		{"given up", []Runner{b1}, Claim{By: a1, Idle: []Runner{runnerOf(2, 1, 7)}}, []Runner{a1}, nil},
-		{"given up before", []Runner{a2}, Claim{By: b1, Idle: []Runner{a1}}, []Runner{a2}, []Runner{a2}},
-		{"in doubt", []Runner{b1}, Claim{By: a1, Doubtful: []Runner{b1}}, []Runner{b1, a1}, nil},
-		{"in doubt, not heard of here", nil, Claim{By: a1, Doubtful: []Runner{b1}}, []Runner{b1, a1}, nil},
-		{"in doubt about one of two", []Runner{b1, c1}, Claim{By: a1, Doubtful: []Runner{b1}}, []Runner{b1, c1}, []Runner{c1}},
+		{"new", nil, Claim{By: a1}, []Claimant{a1}, nil},
+		{"again", []Claimant{a1}, Claim{By: a1}, []Claimant{a1}, nil},
+		{"a later try of the same process", []Claimant{a1}, Claim{By: a2}, []Claimant{a2}, nil},
+		{"one of another life", []Claimant{a1}, Claim{By: runnerOf(1, 2, 9)}, []Claimant{a1}, []Claimant{a1}},
+		{"taken", []Claimant{b1}, Claim{By: a1}, []Claimant{b1}, []Claimant{b1}},
+		{"given up", []Claimant{b1}, Claim{By: a1, Idle: []Claimant{runnerOf(2, 1, 7)}}, []Claimant{a1}, nil},
+		{"given up before", []Claimant{a2}, Claim{By: b1, Idle: []Claimant{a1}}, []Claimant{a2}, []Claimant{a2}},
+		{"in doubt", []Claimant{b1}, Claim{By: a1, Doubtful: []Claimant{b1}}, []Claimant{b1, a1}, nil},
+		{"in doubt, not heard of here", nil, Claim{By: a1, Doubtful: []Claimant{b1}}, []Claimant{b1, a1}, nil},
+		{"in doubt about one of two", []Claimant{b1, c1}, Claim{By: a1, Doubtful: []Claimant{b1}}, []Claimant{b1, c1}, []Claimant{c1}},
 	} {
-		next, others := Record{Runners: tc.before}.Claim(tc.claim, 5)
-		if !slices.Equal(next.Runners, tc.after) || !slices.Equal(others, tc.others) {
-			t.Errorf("%s: %v, others %v, want %v, %v", tc.name, next.Runners, others, tc.after, tc.others)
+		next, others := Record{Claimants: tc.before}.Claim(tc.claim, 5)
+		if !slices.Equal(next.Claimants, tc.after) || !slices.Equal(others, tc.others) {
+			t.Errorf("%s: %v, others %v, want %v, %v", tc.name, next.Claimants, others, tc.after, tc.others)
 		}
 	}
 	full := Record{}
-	for i := range uint64(MaxRunners) {
-		full.Runners = append(full.Runners, runnerOf(9, i, 1))
+	for i := range uint64(MaxClaimants) {
+		full.Claimants = append(full.Claimants, runnerOf(9, i, 1))
 	}
-	if next, others := full.Claim(Claim{By: a1, Doubtful: full.Runners}, 5); len(next.Runners) > MaxRunners || len(others) == 0 {
-		t.Errorf("%d runners, %d others", len(next.Runners), len(others))
+	if next, others := full.Claim(Claim{By: a1, Doubtful: full.Claimants}, 5); len(next.Claimants) > MaxClaimants || len(others) == 0 {
+		t.Errorf("%d runners, %d others", len(next.Claimants), len(others))
 	}
 }
 
@@ -53,10 +53,10 @@ func TestClosing(t *testing.T) {
 		want   Closing
 	}{
 		{Record{}, 5, Sole},
-		{Record{Runners: []Runner{a}}, 5, Sole},
-		{Record{Runners: []Runner{a, b}}, 5, Contested},
-		{Record{Runners: []Runner{a, b}, ClosedMS: 5}, 5 + RunForMS - 1, Contested}, // one may be at it yet
-		{Record{Runners: []Runner{a, b}, ClosedMS: 5}, 5 + RunForMS, Quiet},
+		{Record{Claimants: []Claimant{a}}, 5, Sole},
+		{Record{Claimants: []Claimant{a, b}}, 5, Contested},
+		{Record{Claimants: []Claimant{a, b}, ClosedMS: 5}, 5 + ApplyWithinMS - 1, Contested}, // one may be at it yet
+		{Record{Claimants: []Claimant{a, b}, ClosedMS: 5}, 5 + ApplyWithinMS, Quiet},
 	} {
 		next, got := tc.record.Close(tc.nowMS)
 		if got != tc.want || next.ClosedMS != 5 {
@@ -69,11 +69,11 @@ func TestClosing(t *testing.T) {
 		remembered bool
 		want       bool
 	}{
-		{Record{Runners: []Runner{a}, ChangedMS: 1}, KnownForMS, false, false},
-		{Record{Runners: []Runner{a}, ChangedMS: 1}, 1 + KnownForMS, false, true},
-		{Record{Runners: []Runner{a}, ChangedMS: 1}, 1 + KnownForMS, true, false},
-		{Record{Runners: []Runner{a, b}, ChangedMS: 1}, 100 * KnownForMS, false, false},
-		{Record{Runners: []Runner{a, b}, ChangedMS: 1, ClosedMS: 1}, 1 + KnownForMS, false, true},
+		{Record{Claimants: []Claimant{a}, ChangedMS: 1}, KnownForMS, false, false},
+		{Record{Claimants: []Claimant{a}, ChangedMS: 1}, 1 + KnownForMS, false, true},
+		{Record{Claimants: []Claimant{a}, ChangedMS: 1}, 1 + KnownForMS, true, false},
+		{Record{Claimants: []Claimant{a, b}, ChangedMS: 1}, 100 * KnownForMS, false, false},
+		{Record{Claimants: []Claimant{a, b}, ChangedMS: 1, ClosedMS: 1}, 1 + KnownForMS, false, true},
 	} {
 		if got := tc.record.Stale(tc.nowMS, tc.remembered); got != tc.want {
 			t.Errorf("%+v at %d, remembered %v: stale %v", tc.record, tc.nowMS, tc.remembered, got)
@@ -84,23 +84,25 @@ func TestClosing(t *testing.T) {
 // What a runner does next, by what three owners say, of which two must grant it.
 func TestNext(t *testing.T) {
 	me, other := runnerOf(1, 1, 9), runnerOf(2, 1, 4)
-	answer := func(from byte, idle Runner, others ...Runner) Answer { return Answer{[16]byte{from}, others, idle} }
-	busy := Runner{Life: 1}
+	answer := func(from byte, idle Claimant, others ...Claimant) ClaimReply {
+		return ClaimReply{[16]byte{from}, others, idle}
+	}
+	busy := Claimant{Generation: 1}
 	for _, tc := range []struct {
 		name    string
-		answers []Answer
+		answers []ClaimReply
 		away    bool
 		want    Claim
 		step    Step
 	}{
-		{"granted", []Answer{answer(1, busy), answer(3, busy), answer(2, busy, other)}, false, Claim{By: me}, Go},
-		{"too few", []Answer{answer(1, busy)}, false, Claim{By: me}, Wait},
-		{"the other is at it", []Answer{answer(1, busy), answer(2, busy, other), answer(3, busy, other)}, false, Claim{By: me}, Wait},
-		{"the other gave it up", []Answer{answer(1, busy), answer(2, runnerOf(2, 1, 5)), answer(3, busy, other)}, false, Claim{By: me}, Go},
-		{"the other gave it up, which not all know", []Answer{answer(2, runnerOf(2, 1, 5), other), answer(3, busy, other)}, false, Claim{By: me, Idle: []Runner{runnerOf(2, 1, 5)}}, Again},
-		{"the other was started anew", []Answer{answer(2, runnerOf(2, 7, 1), other), answer(3, busy, other)}, false, Claim{By: me, Doubtful: []Runner{other}}, Again},
-		{"the other is away", []Answer{answer(1, busy), answer(3, busy, other)}, true, Claim{By: me, Doubtful: []Runner{other}}, Again},
-		{"the other has not answered yet", []Answer{answer(1, busy), answer(3, busy, other)}, false, Claim{By: me}, Wait},
+		{"granted", []ClaimReply{answer(1, busy), answer(3, busy), answer(2, busy, other)}, false, Claim{By: me}, Proceed},
+		{"too few", []ClaimReply{answer(1, busy)}, false, Claim{By: me}, Wait},
+		{"the other is at it", []ClaimReply{answer(1, busy), answer(2, busy, other), answer(3, busy, other)}, false, Claim{By: me}, Wait},
+		{"the other gave it up", []ClaimReply{answer(1, busy), answer(2, runnerOf(2, 1, 5)), answer(3, busy, other)}, false, Claim{By: me}, Proceed},
+		{"the other gave it up, which not all know", []ClaimReply{answer(2, runnerOf(2, 1, 5), other), answer(3, busy, other)}, false, Claim{By: me, Idle: []Claimant{runnerOf(2, 1, 5)}}, Retry},
+		{"the other was started anew", []ClaimReply{answer(2, runnerOf(2, 7, 1), other), answer(3, busy, other)}, false, Claim{By: me, Doubtful: []Claimant{other}}, Retry},
+		{"the other is away", []ClaimReply{answer(1, busy), answer(3, busy, other)}, true, Claim{By: me, Doubtful: []Claimant{other}}, Retry},
+		{"the other has not answered yet", []ClaimReply{answer(1, busy), answer(3, busy, other)}, false, Claim{By: me}, Wait},
 	} {
 		got, step := Claim{By: me}.Next(tc.answers, 2, func([16]byte) bool { return tc.away })
 		if !reflect.DeepEqual(got, tc.want) || step != tc.step {
@@ -111,15 +113,15 @@ func TestNext(t *testing.T) {
 
 func TestMergeRecords(t *testing.T) {
 	a, b := runnerOf(1, 1, 1), runnerOf(2, 1, 1)
-	r, s := Record{Runners: []Runner{b}, ClosedMS: 3, ChangedMS: 3}, Record{Runners: []Runner{a, b}, ChangedMS: 4}
-	want := Record{Runners: []Runner{a, b}, ClosedMS: 3, ChangedMS: 4}
+	r, s := Record{Claimants: []Claimant{b}, ClosedMS: 3, ChangedMS: 3}, Record{Claimants: []Claimant{a, b}, ChangedMS: 4}
+	want := Record{Claimants: []Claimant{a, b}, ClosedMS: 3, ChangedMS: 4}
 	if got := r.Merge(s); !reflect.DeepEqual(got, want) || !reflect.DeepEqual(s.Merge(r), want) || !reflect.DeepEqual(got.Merge(s), want) {
 		t.Errorf("%+v, %+v, want %+v", got, s.Merge(r), want)
 	}
 }
 
 func FuzzRecord(f *testing.F) {
-	f.Add(Record{Runners: []Runner{runnerOf(1, 1<<63, 300), runnerOf(2, 1, 1)}, ClosedMS: 1_700_000_000_000, ChangedMS: -1}.Append(nil))
+	f.Add(Record{Claimants: []Claimant{runnerOf(1, 1<<63, 300), runnerOf(2, 1, 1)}, ClosedMS: 1_700_000_000_000, ChangedMS: -1}.Append(nil))
 	f.Add([]byte{})
 	f.Add([]byte{0, 0, 0xff, 0xff, 0xff, 0xff, 1})
 	f.Fuzz(func(t *testing.T, b []byte) {

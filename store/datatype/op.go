@@ -89,9 +89,10 @@ type Attempt struct {
 	// ID is the same in all attempts at one write, so that replicas apply the write once. A [*Put]
 	// or [*Delete] must have one.
 	ID object.OpID
-	// Run says whether there may be other attempts.
+	// Run indicates whether there may be other attempts.
 	Run object.Attempt
-	// Age is how long ago the first attempt began, if Run is [object.RunAgain]. Zero means unknown.
+	// Age is how long ago the first attempt began, if Run is [object.AttemptRetry]. Zero means
+	// unknown.
 	Age time.Duration
 }
 

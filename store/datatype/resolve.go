@@ -10,40 +10,38 @@ import (
 	"starling/store/version"
 )
 
-// Errors of this package. They are wrapped with what led to them; after one
-// nothing is to be stored.
+// Errors returned by this package, wrapped with details. The caller must not store anything after
+// an error.
 var (
-	// ErrUnfit: the value is not of the kind that the bucket's mode merges.
+	// ErrUnfit means that a value is not of the kind that the bucket's mode merges.
 	ErrUnfit = errors.New("datatype: value does not fit the bucket's mode")
-	// ErrFuture: the key holds a value stamped more than [MaxAheadMS] ahead of
-	// the clock. A put whose context covers that value goes through.
-	ErrFuture = errors.New("datatype: stamp too far in the future")
-	// ErrRange: the count, or the part of it that this actor keeps, would leave
-	// the 64-bit integers.
+	// ErrFuture means that the key holds a value whose timestamp is more than [MaxAheadMS] ahead of
+	// the clock. A put whose context covers that value still succeeds.
+	ErrFuture = errors.New("datatype: timestamp too far in the future")
+	// ErrRange means that the count, or this actor's share of it, would overflow int64.
 	ErrRange = errors.New("datatype: counter out of range")
-	// ErrBusy: the counter remembers [MaxRecent] operations, none of which may be
-	// forgotten yet. Try again later.
+	// ErrBusy means that the counter remembers [MaxRecent] operations and cannot forget any yet.
+	// The caller may retry later.
 	ErrBusy = errors.New("datatype: counter remembers too many operations")
 )
 
 // View is what a reader of a key sees.
 type View struct {
-	// Live is empty for an absent key, has one value for a present one, and
-	// several where the reader has to resolve them: in mode siblings, and where
-	// values do not fit the mode. The value that the mode made of those that fit
-	// comes first; it bears the dot, operation, times and metadata of the newest
-	// of them, and the latest expiry of any.
+	// Live is empty for an absent key and normally has one value otherwise. It has several if the
+	// reader must resolve them, which happens in mode siblings and when values do not fit the mode.
+	// The merged value comes first. It carries the dot, operation, times and metadata of its newest
+	// part, and the latest expiry of any part.
 	Live []object.Sibling
-	// Previous, in mode lww alone, is what lost against the newest value, newest
-	// first: [MaxPrevious] at most, each for [PreviousFor] after the write that
-	// won over it. The newest itself need not be live.
+	// Previous holds the overwritten values in mode lww, newest first. Up to [MaxPrevious] values
+	// are kept, each for [PreviousFor] after it was overwritten. The winning sibling need not be
+	// live.
 	Previous []object.Sibling
 }
 
-// Reply is what a client that had seen c and put the value wrote has seen, when
-// o is the object after it and d the put's dot. It is as [object.Object.Reply],
-// except that it does not cover the put where other values were folded into it:
-// the client has not seen those, so what it puts next must not replace them.
+// Reply returns the context for a client that has put the value wrote with context c. o is the
+// object after the put, and d is the put's dot. Unlike [object.Object.ReplyContext], the result
+// does not cover the put if other values were folded into it. The client has not seen those values,
+// so its next put must not replace them.
 func Reply(o object.Object, c version.Vector, d version.Dot, wrote []byte) version.Vector {
 	var op object.OpID
 	if i := slices.IndexFunc(o.Siblings, func(s object.Sibling) bool { return s.Dot == d }); i >= 0 {
@@ -60,32 +58,32 @@ func Reply(o object.Object, c version.Vector, d version.Dot, wrote []byte) versi
 	return superseding(o, c, unseen)
 }
 
-// dead reports whether nobody reads a sibling any more.
+// dead reports whether a sibling is a tombstone or has expired.
 func dead(s *object.Sibling, nowMS int64) bool { return s.Tombstone || s.Expired(nowMS) }
 
-// restamps reports whether two siblings are one put that was stamped twice. The
-// value takes part because each stamping may have had other values folded into it.
-func restamps(s, t *object.Sibling) bool {
+// isDuplicate reports whether two siblings are attempts at the same put with the same value. The
+// values must be compared because each attempt may have had different values folded into it.
+func isDuplicate(s, t *object.Sibling) bool {
 	return s.Op == t.Op && !s.Op.IsZero() && bytes.Equal(s.Value, t.Value)
 }
 
-// living are the siblings that are not dead: the list itself if all are.
+// living returns the siblings that are not dead. If none is dead, it returns the slice itself.
 func living(siblings []object.Sibling, nowMS int64) []object.Sibling {
 	return keep(siblings, func(i int) bool { return !dead(&siblings[i], nowMS) })
 }
 
-// part is a sibling that fits a mode which merges values, with what was parsed of it.
+// A part is a sibling that fits a merging mode, together with its parsed value.
 type part[T any] struct {
 	object.Sibling
 	parsed T
 }
 
-// partsOf finds what the merged value of an object consists of at nowMS, and the other
-// living siblings, which do not fit.
+// partsOf returns the parts of an object's merged value at nowMS, and the live siblings that do not
+// fit the mode.
 //
-// A merged value expires as a whole. So a part that has expired stays while another
-// lives that was there before it expired, or a third that was there with both, and so
-// on. What had expired before all of these were written does not come back.
+// A merged value expires as a whole. An expired part therefore still counts if its lifetime
+// overlaps that of a live part, directly or through a chain of other parts. A part that expired
+// before all of those were written does not count.
 func partsOf[T any](o object.Object, nowMS int64, parse func(value []byte) (T, error)) (parts []part[T], others []object.Sibling) {
 	for _, s := range o.Siblings {
 		if s.Tombstone {
@@ -99,7 +97,7 @@ func partsOf[T any](o object.Object, nowMS int64, parse func(value []byte) (T, e
 			others = append(others, s)
 		}
 	}
-	sinceMS := nowMS // from when to nowMS there was no gap
+	sinceMS := nowMS // start of the unbroken chain of lifetimes that reaches nowMS
 	for earlier := true; earlier; {
 		earlier = false
 		for i := range parts {
@@ -111,19 +109,20 @@ func partsOf[T any](o object.Object, nowMS int64, parse func(value []byte) (T, e
 	return slices.DeleteFunc(parts, func(p part[T]) bool { return p.Expired(sinceMS) }), others
 }
 
-// distinct leaves out those that restamp an earlier one.
+// distinct removes siblings that duplicate an earlier one.
 func distinct(siblings []object.Sibling) []object.Sibling {
-	return keep(siblings, func(i int) bool { return !restampsAny(siblings[:i], &siblings[i]) })
+	return keep(siblings, func(i int) bool { return !duplicatesAny(siblings[:i], &siblings[i]) })
 }
 
-func restampsAny(earlier []object.Sibling, s *object.Sibling) bool {
+func duplicatesAny(earlier []object.Sibling, s *object.Sibling) bool {
 	if s.Op.IsZero() {
 		return false
 	}
-	return slices.ContainsFunc(earlier, func(e object.Sibling) bool { return restamps(&e, s) })
+	return slices.ContainsFunc(earlier, func(e object.Sibling) bool { return isDuplicate(&e, s) })
 }
 
-// keep is the list of those that wanted holds for, or the list itself.
+// keep returns the siblings for which wanted returns true. If that is all of them, it returns the
+// slice itself.
 func keep(siblings []object.Sibling, wanted func(i int) bool) []object.Sibling {
 	for i := range siblings {
 		if wanted(i) {
@@ -140,12 +139,12 @@ func keep(siblings []object.Sibling, wanted func(i int) bool) []object.Sibling {
 	return siblings
 }
 
-// byAge orders siblings by their stamps, and equal ones by their dots.
+// byAge orders siblings by timestamp, and then by dot.
 func byAge(s, t *object.Sibling) int {
 	return cmp.Or(cmp.Compare(s.ModifiedMS, t.ModifiedMS), s.Dot.Compare(t.Dot))
 }
 
-// newer is the newer of two siblings, with the later expiry of both.
+// newer returns the newer of two siblings, with the later of their expiry times.
 func newer(s, t object.Sibling) object.Sibling {
 	expiresMS := laterExpiry(s.ExpiresMS, t.ExpiresMS)
 	if byAge(&t, &s) > 0 {
@@ -155,7 +154,7 @@ func newer(s, t object.Sibling) object.Sibling {
 	return s
 }
 
-// laterExpiry is the later of two expiries; 0, never, is the latest.
+// laterExpiry returns the later of two expiry times, where 0 means never.
 func laterExpiry(aMS, bMS int64) int64 {
 	if aMS == 0 || bMS == 0 {
 		return 0
@@ -163,7 +162,7 @@ func laterExpiry(aMS, bMS int64) int64 {
 	return max(aMS, bMS)
 }
 
-// superseding covers what c covers and all siblings of o but those that are kept.
+// superseding returns a vector that covers c and every sibling of o except those in kept.
 func superseding(o object.Object, c version.Vector, kept []version.Dot) version.Vector {
 	return version.Merge(c, o.Vector.Without(kept...))
 }

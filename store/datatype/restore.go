@@ -10,8 +10,8 @@ import (
 	"starling/store/version"
 )
 
-// Same reports whether two views show the same values, with the same types, metadata and
-// expiry, whenever and by whom they were written.
+// Same reports whether two views have the same values, content types, metadata and expiry times. It
+// ignores when and where the values were written.
 func (v View) Same(w View) bool {
 	rest := slices.Clone(w.Live)
 	for _, s := range v.Live {
@@ -26,13 +26,13 @@ func (v View) Same(w View) bool {
 	return len(rest) == 0
 }
 
-// Restorer writes the values of saved objects anew. docs/design/backup.md says why they cannot
-// simply be merged back.
+// A Restorer writes the values of backed-up objects as new versions. docs/design/backup.md explains
+// why they cannot simply be merged back.
 type Restorer struct {
 	// Salt is random. It makes the dots of this restorer differ from all others.
 	Salt [16]byte
-	// NowMS is when saved objects are read, and EarliestMS the least stamp of a value in a
-	// mode in which the last write wins; both in Unix milliseconds.
+	// NowMS is the time at which saved objects are read. EarliestMS is the minimum timestamp of a
+	// restored value in last-write-wins modes. Both are in Unix milliseconds.
 	NowMS, EarliestMS int64
 }
 
@@ -42,7 +42,7 @@ type Restoration struct {
 	Stored, Saved object.Object
 	// Live is what a reader sees of Saved at NowMS.
 	Live []object.Sibling
-	// NowMS and EarliestMS are those of the [Restorer].
+	// NowMS and EarliestMS are copied from the [Restorer].
 	NowMS, EarliestMS int64
 	// Dot is the dot that the first restored sibling will get.
 	Dot version.Dot
@@ -50,11 +50,11 @@ type Restoration struct {
 	Actor version.Actor
 }
 
-// Restore is o after a write that has seen all of it, and leaves what a reader sees of saved:
-// a delete if that is nothing.
+// Restore returns o after a write that supersedes all of it with the visible contents of saved. If
+// saved has no visible value, the write is a delete.
 //
-// Equal arguments give equal results, so an attempt may be repeated. The results of two
-// restorers for the same objects merge into one that is read like either.
+// Restore is deterministic, so it is safe to retry. If two restorers restore the same objects, the
+// merge of their results reads the same as either result.
 func (r Restorer) Restore(m Mode, o, saved object.Object) (next object.Object, err error) {
 	subject := version.AppendVector(version.AppendVector(nil, o.Vector), saved.Vector)
 	dot := version.Dot{Actor: actorOf(subject, r.Salt[:]), Seq: 1}

@@ -22,7 +22,7 @@ func written(t *testing.T, m Mode, o object.Object, actor version.Actor, n int64
 	s.ExpiresMS, s.Meta = 1000, []object.Field{{Name: "by", Value: actor.String()}}
 	seen, stored, err := applyPut(m, o, o.Vector, s, n)
 	if m == Counter {
-		seen, stored, err = new(Run).Add(o, s.Dot, object.OpID{}, n, 1)
+		seen, stored, err = new(ClaimOutcome).Add(o, s.Dot, object.OpID{}, n, 1)
 	}
 	if err == nil {
 		o, err = o.Update(seen, stored, object.Limits{})

@@ -103,7 +103,7 @@ type Target struct {
 	// MaxObjectBytes is the size above which the store rejects an object. Zero means no limit.
 	MaxObjectBytes int
 	// Claim is the outcome of the claim, if the plan asked for one.
-	Claim Run
+	Claim ClaimOutcome
 }
 
 // Sibling returns [Mutation.Sibling] with the target's dot and time.
@@ -221,7 +221,7 @@ func (siblings) Apply(m Mutation, at Target) (Update, error) {
 type linearizable struct{ Base }
 
 func (linearizable) Read(o object.Object, nowMS int64) View {
-	return View{Live: living(register.Shown(o).Siblings, nowMS)}
+	return View{Live: living(register.VisibleValue(o).Siblings, nowMS)}
 }
 
 func (linearizable) MergesValues() bool { return false }

@@ -140,7 +140,7 @@ func TestWhatPendingNodesHoldOutlivesTheOnlyOwner(t *testing.T) {
 		all := append(small, big...)
 		c.putAll(3, all, "after ")
 		c.wantAll(all, "after ", 2, 3)
-		if log := c.logOf(2) + c.logOf(3); !strings.Contains(log, "begin again here") {
+		if log := c.logOf(2) + c.logOf(3); !strings.Contains(log, "recreated partitions that lost all owners") {
 			t.Error("no log tells that partitions began again")
 		}
 	})

@@ -6,21 +6,22 @@ import (
 	"starling/store/version"
 )
 
-// encodedType marks a sibling whose value is an encoded cell, and ends in the version of the
-// format. No client can store it, since a content type has no control characters.
+// encodedType is the content type of a sibling that holds an encoded state. It ends in the format
+// version. Clients cannot store it, because their content types may not contain control characters.
 const encodedType = "\x00cell1"
 
-// encode writes a cell. Numbers are zigzag varints, and lists and bytes follow their length:
+// encode returns the encoding of c. Numbers are zigzag varints, and lists and byte strings are
+// prefixed with their length:
 //
-//	cell   floor:stamp, lives
-//	life   born:stamp, kind, expiresMS, expirySet:stamp, seen:dots, entries
-//	entry  name, written:stamp, then 0 and the value, or 1 and the sum
-//	stamp  ms, dot
-//	dot    actor (8 bytes, big-endian), sequence
-func (c cell) encode() []byte {
-	b := appendInt(appendStamp(nil, c.floor), len(c.lives))
-	for _, l := range c.lives {
-		b = appendInt(appendStamp(b, l.born), l.kind)
+//	state       floor:timestamp, generations
+//	generation  created:timestamp, kind, expiresMS, expirySet:timestamp, seen:dots, entries
+//	entry       name, written:timestamp, then 0 and the value, or 1 and the sum
+//	timestamp   ms, dot
+//	dot         actor (8 bytes, big-endian), sequence
+func (c state) encode() []byte {
+	b := appendInt(appendStamp(nil, c.floor), len(c.generations))
+	for _, l := range c.generations {
+		b = appendInt(appendStamp(b, l.created), l.kind)
 		b = appendStamp(appendInt(b, l.expiresMS), l.expirySet)
 		b = appendInt(b, len(l.seen))
 		for _, d := range l.seen {
@@ -45,13 +46,14 @@ func appendInt[T int | int64 | uint64 | Kind](b []byte, n T) []byte {
 
 func appendBytes[T string | []byte](b []byte, s T) []byte { return append(appendInt(b, len(s)), s...) }
 
-func appendStamp(b []byte, s stamp) []byte { return appendDot(appendInt(b, s.ms), s.dot) }
+func appendStamp(b []byte, s timestamp) []byte { return appendDot(appendInt(b, s.ms), s.dot) }
 
 func appendDot(b []byte, d version.Dot) []byte {
 	return appendInt(binary.BigEndian.AppendUint64(b, uint64(d.Actor)), d.Seq)
 }
 
-// The shortest encodings, which bound what a length can make the decoder allocate.
+// The minimum encoded sizes. They limit how much memory a length prefix can make the decoder
+// allocate.
 const (
 	minDotBytes   = 8 + 1
 	minEntryBytes = minDotBytes + 4
@@ -59,10 +61,10 @@ const (
 )
 
 // decode is the inverse of encode. Values share their memory with b.
-func decode(b []byte) (c cell, ok bool) {
+func decode(b []byte) (c state, ok bool) {
 	d := decoder{rest: b}
 	c.floor = d.stamp()
-	c.lives = list(&d, minLifeBytes, d.life, byBirth)
+	c.generations = list(&d, minLifeBytes, d.life, byCreation)
 	return c, !d.failed && len(d.rest) == 0
 }
 
@@ -89,8 +91,8 @@ func list[T any](d *decoder, minBytes int, item func() T, compare func(a, b T) i
 	return items
 }
 
-func (d *decoder) life() life {
-	l := life{born: d.stamp(), kind: Kind(d.int()), expiresMS: d.int(), expirySet: d.stamp()}
+func (d *decoder) life() generation {
+	l := generation{created: d.stamp(), kind: Kind(d.int()), expiresMS: d.int(), expirySet: d.stamp()}
 	d.require(String <= l.kind && l.kind <= Hash)
 	l.seen = list(d, minDotBytes, d.dot, version.Dot.Compare)
 	l.entries = list(d, minEntryBytes, d.entry, byField)
@@ -107,7 +109,7 @@ func (d *decoder) entry() entry {
 	return e
 }
 
-func (d *decoder) stamp() stamp { return stamp{d.int(), d.dot()} }
+func (d *decoder) stamp() timestamp { return timestamp{d.int(), d.dot()} }
 
 func (d *decoder) dot() version.Dot {
 	if !d.require(len(d.rest) >= minDotBytes) {

@@ -16,11 +16,12 @@ const (
 	documentPrefix = "application/vnd.starling."
 	setType        = documentPrefix + "set+json"
 	hashType       = documentPrefix + "hash+json"
-	// inBase64 follows the type if all strings are encoded, because some are not UTF-8.
+	// inBase64 is appended to the content type if all strings are base64-encoded, which is
+	// necessary when any is not valid UTF-8.
 	inBase64 = "; strings=base64"
 )
 
-// Document is a value that is not absent, as HTTP shows it.
+// Document returns the HTTP representation of v, which must not be absent.
 func (v Value) Document() (contentType string, body []byte) {
 	if v.Kind == String {
 		return "application/octet-stream", v.Bytes
@@ -43,16 +44,17 @@ func (v Value) Document() (contentType string, body []byte) {
 	return hashType + suffix, marshal(fields)
 }
 
-// marshal is [json.Marshal] without its escapes for HTML, which make one byte six.
+// marshal is like [json.Marshal] but omits HTML escaping, which would expand one byte to six.
 func marshal(v any) []byte {
 	var b bytes.Buffer
 	e := json.NewEncoder(&b)
 	e.SetEscapeHTML(false)
-	_ = e.Encode(v) // strings always encode
+	_ = e.Encode(v) // Encoding strings cannot fail.
 	return bytes.TrimSuffix(b.Bytes(), []byte("\n"))
 }
 
-// Check says what is wrong with a value whose content type announces a set or a hash.
+// Check returns an error if the content type denotes a set or hash and the body is not a valid
+// document of that type.
 func Check(contentType string, body []byte) error {
 	if !IsDocument(contentType) {
 		return nil
@@ -64,10 +66,11 @@ func Check(contentType string, body []byte) error {
 	return nil
 }
 
-// IsDocument reports whether a content type announces a set or a hash.
+// IsDocument reports whether a content type denotes a set or a hash.
 func IsDocument(contentType string) bool { return strings.HasPrefix(contentType, documentPrefix) }
 
-// Longest is the size of the longest value in the document of a hash, and 0 for a set.
+// Longest returns the size in bytes of the longest value in a hash document. It returns 0 for a
+// set.
 func Longest(contentType string, body []byte) (size int) {
 	_, fields, _ := parseDocument(contentType, body)
 	for _, value := range fields {
@@ -89,7 +92,7 @@ func parseDocument(contentType string, body []byte) (kind Kind, fields map[strin
 	first, _ := d.Token()
 	ok = first == opens && utf8.Valid(body) && json.Valid(body)
 	next := func() []byte {
-		token, _ := d.Token() // the text is valid
+		token, _ := d.Token() // The body has been validated.
 		text, isString := token.(string)
 		if ok = ok && isString; !encoded {
 			return []byte(text)

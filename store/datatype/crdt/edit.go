@@ -12,77 +12,79 @@ import (
 	"starling/store/version"
 )
 
-// Errors of [Edit.Apply]. After one, nothing is to be stored.
+// Errors returned by [Edit.Apply]. The caller must not store anything after an error.
 var (
 	ErrWrongKind  = errors.New("crdt: the key holds another kind of value")
 	ErrNotInteger = errors.New("crdt: the value is not a 64-bit integer")
 	ErrOverflow   = errors.New("crdt: the count would overflow")
-	// ErrUnchanged comes with a valid result: the edit has nothing to do.
+	// ErrUnchanged means that the edit has no effect. The accompanying result is valid.
 	ErrUnchanged = errors.New("crdt: nothing to change")
 )
 
-// Verb is what an [Edit] does.
+// Verb is the operation that an [Edit] performs.
 type Verb uint8
 
-// The verbs, and what each answers in [Result.N]. The numbers travel between nodes.
+// The verbs. Each comment ends with the value returned in [Result.N]. The numbers are part of the
+// wire format.
 const (
-	Assign    Verb = iota // replace the key with the string Value; 1
-	Delete                // delete the key; 1 if it was there
-	Expire                // set the expiry; 1 if the key is there
-	Increment             // add Delta to the field Name, which is "" in a string; the new count
-	Add                   // set Fields; how many are new
-	Remove                // remove Fields; how many were there
+	Assign    Verb = iota // replaces the key with the string Value; returns 1
+	Delete                // deletes the key; returns 1 if it existed
+	Expire                // sets the expiry; returns 1 if the key exists
+	Increment             // adds Delta to the field Name ("" for a string); returns the new count
+	Add                   // sets Fields; returns how many are new
+	Remove                // removes Fields; returns how many existed
 )
 
-// Condition is a set of requirements. An edit that misses one does nothing and answers 0.
+// Condition is a set of preconditions. If any is not met, the edit does nothing and returns 0.
 type Condition uint8
 
-// The conditions. The numbers travel between nodes.
+// The conditions. The numbers are part of the wire format.
 const (
 	IfExists     Condition = 1 << iota
 	IfExpiring             // the key has an expiry
-	IfPersistent           // it has none
+	IfPersistent           // the key has no expiry
 	IfLater                // the edit's expiry is later than the key's
-	IfEarlier              // it is earlier
+	IfEarlier              // the edit's expiry is earlier than the key's
 	IfAbsent
 )
 
-// MaxFields bounds the fields of a set or hash, and so the memory that reading one takes. Only
-// a merge of concurrent additions exceeds it.
+// MaxFields limits the number of fields in a set or hash, and so the memory needed to read it. Only
+// a merge of concurrent additions can exceed it.
 const MaxFields = 1 << 16
 
-// Edit is a change that depends on what a key holds.
+// Edit is a change whose effect depends on the key's current value.
 type Edit struct {
 	Verb Verb
-	// Kind is what the key must hold, unless it is absent. None is anything, and is not for
-	// Increment, Add and Remove.
+	// Kind is the kind of value that the key must hold if it exists. None allows any kind, and is
+	// invalid for Increment, Add and Remove.
 	Kind Kind
 	If   Condition
-	// ExpiresMS is the expiry for Assign, Expire, and a key that the edit creates, in Unix
-	// milliseconds; 0 is never. With KeepExpiry, Assign keeps that of an existing key.
+	// ExpiresMS is the expiry for Assign, for Expire, and for a key that the edit creates, in Unix
+	// milliseconds. Zero means never. If KeepExpiry is set, Assign preserves the expiry of an
+	// existing key.
 	ExpiresMS  int64
 	KeepExpiry bool
-	// Fetch asks for [Result.Old].
+	// Fetch requests the previous value in [Result.Old].
 	Fetch bool
 
 	Value  []byte
 	Name   string
 	Delta  int64
-	Fields []Field // of two with one name, the last counts
+	Fields []Field // If a name occurs twice, the last one wins.
 }
 
-// Result is what an edit answers.
+// Result is the reply to an edit.
 type Result struct {
 	// N depends on the [Verb].
 	N int64
-	// Existed says whether the key was there before, and Old is the string that it held.
+	// Existed is true if the key existed before the edit. Old is its previous string value.
 	Existed bool
 	Old     []byte
 }
 
-// Repeatable reports whether another replica may apply an edit whose outcome is unknown. An
-// increment would count twice, the first run of an addition could outlive a later removal,
-// and a fetch could answer with what its first run left.
+// Repeatable reports whether another replica may retry an edit whose outcome is unknown. A retried
+// increment would count twice, the first attempt of an addition could survive a later removal, and
+// a retried fetch could return the value that its first attempt wrote.
 func (e *Edit) Repeatable() bool {
 	return e.Verb == Expire || e.Verb != Increment && e.Verb != Add && !e.Fetch
 }
@@ -96,10 +98,10 @@ func (e *Edit) ChangesFields() bool { return e.Verb == Remove || e.Grows() }
 // Grows reports whether the edit can give a set or hash more content.
 func (e *Edit) Grows() bool { return e.Verb == Add || e.Verb == Increment && e.Kind == Hash }
 
-// Apply returns the sibling that replaces all those of o, under a new dot at nowMS, Unix
-// milliseconds. Neither it nor the result shares memory with o.
+// Apply returns the sibling that replaces all siblings of o, with the given new dot and the time
+// nowMS in Unix milliseconds. Neither the sibling nor the result shares memory with o.
 func (e *Edit) Apply(o object.Object, dot version.Dot, nowMS int64) (s object.Sibling, res Result, err error) {
-	c := of(o)
+	c := stateOf(o)
 	old := c.read(nowMS)
 	res.Existed = old.Kind != None
 	if res.Existed && e.Kind != None && e.Kind != old.Kind {
@@ -124,8 +126,8 @@ func (e *Edit) Apply(o object.Object, dot version.Dot, nowMS int64) (s object.Si
 	case Delete:
 		return object.Sibling{Dot: dot, ModifiedMS: at.ms, Tombstone: true}, res, nil
 	case Expire:
-		for i := range c.lives {
-			c.lives[i].expire(e.ExpiresMS, at)
+		for i := range c.generations {
+			c.generations[i].expire(e.ExpiresMS, at)
 		}
 	case Increment:
 		if res.N, err = e.count(old); err != nil {
@@ -142,12 +144,13 @@ func (e *Edit) Apply(o object.Object, dot version.Dot, nowMS int64) (s object.Si
 		}
 	}
 	if len(old.Fields)+len(e.Fields) >= MaxFields && len(c.read(nowMS).Fields) > max(MaxFields, len(old.Fields)) {
-		return s, res, fmt.Errorf("%w: a set or hash has %d fields at most", object.ErrTooLarge, MaxFields)
+		return s, res, fmt.Errorf("%w: a set or hash may have at most %d fields", object.ErrTooLarge, MaxFields)
 	}
 	return c.sibling(dot, nowMS), res, nil
 }
 
-// applies reports whether the edit's conditions hold, and it has something to work on.
+// applies reports whether the edit's conditions hold, and the key either exists or can be created
+// by the edit.
 func (e *Edit) applies(old Value) bool {
 	if old.Kind == None {
 		return e.If&^IfAbsent == 0 && (e.Verb == Assign || e.Verb == Increment || e.Verb == Add)
@@ -165,7 +168,7 @@ func (e *Edit) applies(old Value) bool {
 	return e.If&^holds == 0
 }
 
-// count is what an increment brings its field to.
+// count returns the value of the field after the increment.
 func (e *Edit) count(old Value) (int64, error) {
 	value, ok := old.Field(e.Name)
 	if old.Kind == String {
@@ -191,42 +194,44 @@ func (e *Edit) byName() map[string][]byte {
 	return fields
 }
 
-// keepOnly empties the lives that a reader does not see, so that no edit uncovers them.
-func (c *cell) keepOnly(kind Kind, nowMS int64) {
-	for i := range c.lives {
-		if l := &c.lives[i]; l.kind != kind || l.expired(nowMS) {
+// keepOnly empties the generations that are hidden from readers, so that a later edit cannot expose
+// them.
+func (c *state) keepOnly(kind Kind, nowMS int64) {
+	for i := range c.generations {
+		if l := &c.generations[i]; l.kind != kind || l.expired(nowMS) {
 			l.entries = nil
 		}
 	}
 }
 
-// open returns the life that takes the entries of an edit, and creates the key if it is absent.
-func (c *cell) open(e *Edit, at stamp, nowMS int64) *life {
-	for i, l := range slices.Backward(c.lives) {
+// open returns the generation that receives an edit's entries. It creates the key if it is absent.
+func (c *state) open(e *Edit, at timestamp, nowMS int64) *generation {
+	for i, l := range slices.Backward(c.generations) {
 		if len(l.entries) > 0 {
-			return &c.lives[i]
+			return &c.generations[i]
 		}
 	}
-	if len(c.lives) > 0 {
-		last := &c.lives[len(c.lives)-1]
+	if len(c.generations) > 0 {
+		last := &c.generations[len(c.generations)-1]
 		if last.kind == e.Kind && !last.expired(nowMS) {
-			// It was emptied field by field. Ending it would lose concurrent additions.
+			// The generation was emptied field by field. Ending it would lose concurrent additions.
 			last.expire(e.ExpiresMS, at)
 			return last
 		}
-		// Just above the old lives, and so below one that another replica begins now.
-		c.floor = last.born
+		// Set the floor just above the old generations, so that it stays below any generation that
+		// another replica creates concurrently.
+		c.floor = last.created
 		c.floor.dot.Seq++
 	}
-	c.lives = []life{{born: at, kind: e.Kind, expiresMS: e.ExpiresMS, expirySet: at}}
-	return &c.lives[0]
+	c.generations = []generation{{created: at, kind: e.Kind, expiresMS: e.ExpiresMS, expirySet: at}}
+	return &c.generations[0]
 }
 
 // remove removes the fields with these names, and returns how many there were.
-func (c *cell) remove(fields map[string][]byte) int {
+func (c *state) remove(fields map[string][]byte) int {
 	found := map[string]bool{}
-	for i := range c.lives {
-		c.lives[i].entries = slices.DeleteFunc(c.lives[i].entries, func(e entry) bool {
+	for i := range c.generations {
+		c.generations[i].entries = slices.DeleteFunc(c.generations[i].entries, func(e entry) bool {
 			_, named := fields[e.name]
 			if named {
 				found[e.name] = true
@@ -237,19 +242,19 @@ func (c *cell) remove(fields map[string][]byte) int {
 	return len(found)
 }
 
-func (l *life) expire(expiresMS int64, at stamp) {
+func (l *generation) expire(expiresMS int64, at timestamp) {
 	l.expiresMS, l.expirySet = expiresMS, l.expirySet.next(at.dot, at.ms)
 }
 
-func (l *life) add(fields map[string][]byte, at stamp) {
+func (l *generation) add(fields map[string][]byte, at timestamp) {
 	for name, value := range fields {
 		l.entries = append(l.entries, entry{name: name, written: at, value: value})
 	}
-	l.wrote(at)
+	l.recordWrite(at)
 }
 
-// increment replaces the actor's own sum, which no other actor adds to.
-func (l *life) increment(name string, delta int64, at stamp) {
+// increment adds delta to the actor's own sum, which no other actor modifies.
+func (l *generation) increment(name string, delta int64, at timestamp) {
 	own := func(e entry) bool { return e.counts && e.name == name && e.written.dot.Actor == at.dot.Actor }
 	if i := slices.IndexFunc(l.entries, own); i >= 0 {
 		l.entries[i].written = at
@@ -257,11 +262,11 @@ func (l *life) increment(name string, delta int64, at stamp) {
 	} else {
 		l.entries = append(l.entries, entry{name: name, written: at, counts: true, sum: delta})
 	}
-	l.wrote(at)
+	l.recordWrite(at)
 }
 
-// wrote restores the invariants of a life that has new entries.
-func (l *life) wrote(at stamp) {
+// recordWrite restores the invariants of a generation after entries were added.
+func (l *generation) recordWrite(at timestamp) {
 	l.seen = l.seen.With(at.dot)
 	slices.SortFunc(l.entries, byField)
 }

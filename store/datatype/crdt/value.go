@@ -11,7 +11,7 @@ import (
 // Kind is the type of a key's value.
 type Kind uint8
 
-// The kinds. A counter is a string of digits. The numbers are stored.
+// The kinds of value. A counter is a string of digits. The numbers are part of the storage format.
 const (
 	None Kind = iota
 	String
@@ -19,7 +19,7 @@ const (
 	Hash
 )
 
-// String is the name that the TYPE command answers.
+// String returns the name that the TYPE command reports.
 func (k Kind) String() string { return [...]string{"none", "string", "set", "hash"}[k] }
 
 // Field is a field of a hash or, without a value, a member of a set.
@@ -33,7 +33,7 @@ type Value struct {
 	Kind Kind
 	// Bytes is a string's content.
 	Bytes []byte
-	// Fields are those of a set or hash, at least one, sorted by name.
+	// Fields holds the fields of a set or hash, sorted by name. There is at least one.
 	Fields []Field
 	// ModifiedMS is when the newest part was written, and ExpiresMS when the key
 	// expires (0: never), both in Unix milliseconds.
@@ -49,17 +49,17 @@ func (v Value) Field(name string) (value []byte, ok bool) {
 	return v.Fields[i].Value, true
 }
 
-// Read is the value of o at nowMS, Unix milliseconds. It shares memory with o.
+// Read returns the value of o at nowMS, in Unix milliseconds. The result shares memory with o.
 func Read(o object.Object, nowMS int64) Value {
 	if s := plain(o); s != nil && !s.Expired(nowMS) {
 		return Value{Kind: String, Bytes: s.Value, ModifiedMS: s.ModifiedMS, ExpiresMS: s.ExpiresMS}
 	}
-	return of(o).read(nowMS)
+	return stateOf(o).read(nowMS)
 }
 
-func (c cell) read(nowMS int64) (v Value) {
+func (c state) read(nowMS int64) (v Value) {
 	var entries []entry
-	for _, l := range slices.Backward(c.lives) {
+	for _, l := range slices.Backward(c.generations) {
 		switch {
 		case len(l.entries) == 0 || l.expired(nowMS):
 		case v.Kind == None:
@@ -86,8 +86,8 @@ func (c cell) read(nowMS int64) (v Value) {
 
 var zero = []byte("0")
 
-// valueOf is the newest value among the entries of a field, plus all increments if it is a
-// number. Sums wrap around, so one actor's may overflow as long as the total does not.
+// valueOf returns the newest value among a field's entries, plus all increments if that value is a
+// number. Sums wrap around, so one actor's sum may overflow as long as the total does not.
 func valueOf(entries []entry) []byte {
 	value, sum := zero, int64(0)
 	for _, e := range entries {

@@ -11,14 +11,15 @@ import (
 	"starling/store/object"
 )
 
-// ErrForgotten says that an earlier try of a write may have taken effect, but the key has been
-// written too often since to tell. This try changed nothing.
-var ErrForgotten = errors.New("register: the outcome of an earlier try is no longer known")
+// ErrForgotten means that an earlier attempt at a write may have taken effect, but the key has
+// since been written too often to tell. The current attempt changed nothing.
+var ErrForgotten = errors.New("register: the outcome of an earlier attempt is no longer known")
 
-// MaxVersions bounds the versions that a [Match] lists.
+// MaxVersions is the maximum number of versions in a [Match].
 const MaxVersions = 64
 
-// Match is a set of values: any value, or those with certain versions. An absent key is in none.
+// A Match matches either any value or the values with the given versions. It never matches an
+// absent key.
 type Match struct {
 	Any      bool
 	Versions []Ballot
@@ -33,7 +34,8 @@ func (m Match) has(version Ballot) bool {
 // Condition is If-Match and If-None-Match of RFC 9110. The zero Condition always holds.
 type Condition struct{ Match, NoneMatch Match }
 
-// Unchanged is the condition that a key has this version, or for 0 that it has no value.
+// Unchanged returns the condition that a key has the given version or, if version is 0, that it has
+// no value.
 func Unchanged(version Ballot) Condition {
 	if version == 0 {
 		return Condition{NoneMatch: Match{Any: true}}
@@ -41,39 +43,41 @@ func Unchanged(version Ballot) Condition {
 	return Condition{Match: Match{Versions: []Ballot{version}}}
 }
 
-// Given reports whether c asks for anything.
+// Given reports whether c imposes any condition.
 func (c Condition) Given() bool { return c.Match.given() || c.NoneMatch.given() }
 
-// Holds reports whether a key with this version meets c; 0 is a key without a value.
+// Holds reports whether a key with the given version satisfies c. Version 0 denotes a key without a
+// value.
 func (c Condition) Holds(version Ballot) bool {
 	return (!c.Match.given() || c.Match.has(version)) && !c.NoneMatch.has(version)
 }
 
-// Change is what a client wants of a register. The zero Change reads it.
+// A Change is a client's operation on a register. The zero Change is a read.
 type Change struct {
-	// Value is the new value, or a tombstone. Its Op names the write and must not be zero.
-	// If its Run is [object.RunAgain], another try may have come before or may still be on
-	// its way; Age is how long ago the first began, or 0 if that is not known.
+	// Value is the new value or a tombstone. Its Op identifies the write and must not be zero. If
+	// its Attempt is [object.AttemptRetry], an earlier attempt may have been applied or may still
+	// be in flight. Age is the time since the first attempt began, or 0 if unknown.
 	Value object.Sibling
 	Age   time.Duration
 	If    Condition
-	// Edit, unless nil, makes the new value from the old. It must not be tried twice.
+	// Edit, if not nil, computes the new value from the old one. It must not be retried.
 	Edit *crdt.Edit
 }
 
 // Reads reports whether c is a read.
 func (c *Change) Reads() bool { return c.Value.Op.IsZero() }
 
-// Outcome is the answer to a [Change].
+// Outcome is the result of a [Change].
 type Outcome struct {
-	// Refused reports that the condition did not hold.
-	Refused bool
-	// Version and Fence are those of the value that was written, or else of the one that is
-	// there; 0 if there is none. The fence is the version since which the key has had these bytes
-	// without a break, so renewing a lease keeps it. ModifiedMS is in Unix milliseconds.
+	// Rejected is true if the condition did not hold.
+	Rejected bool
+	// Version and Fence describe the written value or, if nothing was written, the current value.
+	// They are 0 if there is no value. Fence is the version since which the key has continuously
+	// held the same bytes, so renewing a lease preserves it. ModifiedMS is in Unix milliseconds.
 	Version, Fence Ballot
 	ModifiedMS     int64
-	// Value is what a read found: one sibling, whose dot is the version, or nothing.
+	// Value is the result of a read. It is either empty or has one sibling, whose dot is the
+	// version.
 	Value  object.Object
 	Edited crdt.Result
 }
@@ -82,12 +86,13 @@ func (w write) outcome() Outcome {
 	return Outcome{Version: w.version, Fence: w.fence, ModifiedMS: w.ms}
 }
 
-// Proposal is what a change makes of a base.
+// A Proposal is the result of applying a change to a base state.
 type Proposal struct {
 	Ballot Ballot
-	// Differs reports whether it differs from the base. If not, confirming that will do.
+	// Differs is true if the proposal differs from its base. Otherwise it is enough to confirm the
+	// base.
 	Differs bool
-	// Outcome, or Err if that is not nil, is the answer once the proposal is chosen.
+	// Outcome is the result to return once the proposal is chosen, unless Err is set.
 	Outcome Outcome
 	Err     error
 
@@ -95,18 +100,18 @@ type Proposal struct {
 	wrote bool
 }
 
-// Proposer makes the proposals for one change, as many as it takes.
+// A Proposer creates successive proposals for one change until one is chosen.
 type Proposer struct {
 	Change
-	// BeganMS is when this try began, in Unix milliseconds.
+	// BeganMS is when this attempt began, in Unix milliseconds.
 	BeganMS int64
-	// MaxBytes bounds what an edit may grow a value to; 0 is no bound.
+	// MaxBytes is the maximum size to which an edit may grow a value. Zero means no limit.
 	MaxBytes int
 
-	sent []Proposal // those that carry out the change
+	sent []Proposal // the sent proposals that apply the change
 }
 
-// Sent notes that a replica may hold a proposal.
+// Sent records that a replica may have received a proposal.
 func (p *Proposer) Sent(proposal Proposal) {
 	if proposal.wrote {
 		proposal.state = state{}
@@ -114,7 +119,7 @@ func (p *Proposer) Sent(proposal Proposal) {
 	}
 }
 
-// MaybeApplied reports whether the change may take effect even if the proposer gives up.
+// MaybeApplied reports whether the change may take effect even if the proposer stops now.
 func (p *Proposer) MaybeApplied() bool { return len(p.sent) > 0 }
 
 // Propose applies the change to a base, under a ballot, at nowMS in Unix milliseconds. The error
@@ -126,22 +131,23 @@ func (p *Proposer) Propose(base object.Object, b Ballot, nowMS int64) (Proposal,
 	}
 	next := Proposal{Ballot: b, state: s}
 	if s.value.Expired(nowMS) {
-		// Expiry is decided like a delete, so that no slower clock brings the value back.
+		// Treat expiry as a delete that goes through consensus, so that a slower clock cannot bring
+		// the value back.
 		next.state.value, next.Differs = object.Sibling{Tombstone: true}, true
 	}
 	next.Outcome = next.state.current().outcome()
 	if p.Reads() {
-		next.Outcome.Value = next.state.shown()
+		next.Outcome.Value = next.state.visible()
 	} else if !p.recall(&next) {
 		p.apply(&next, nowMS)
 	}
 	if next.Differs && next.state.value.Tombstone {
-		next.state.value.ModifiedMS = nowMS // which keeps the purge away from what is remembered
+		next.state.value.ModifiedMS = nowMS // This delays the purge of the remembered writes.
 	}
 	return next, nil
 }
 
-// recall answers a write that has been decided before, and reports whether it did.
+// recall sets the outcome of a write that has already been decided, and reports whether it was.
 func (p *Proposer) recall(next *Proposal) bool {
 	s, op := &next.state, tag(p.Value.Op)
 	switch i := slices.IndexFunc(s.writes, func(w write) bool { return w.op == op }); {
@@ -152,8 +158,8 @@ func (p *Proposer) recall(next *Proposal) bool {
 				next.Outcome.Edited = sent.Outcome.Edited // the register does not remember the result of an edit
 			}
 		}
-	case slices.Contains(s.refusals, op):
-		next.Outcome.Refused = true
+	case slices.Contains(s.rejections, op):
+		next.Outcome.Rejected = true
 	case len(s.writes) == Remembered && p.mayPrecede(s.writes[0]):
 		next.Err = ErrForgotten
 	default:
@@ -165,7 +171,7 @@ func (p *Proposer) recall(next *Proposal) bool {
 // clockSlackMS allows for the clocks of two proposers to differ, and for a retry to be delayed.
 const clockSlackMS = 1000
 
-// mayPrecede reports whether a try of the change may have taken effect before a write.
+// mayPrecede reports whether an attempt at the change may have taken effect before w.
 func (p *Proposer) mayPrecede(w write) bool {
 	switch versions := p.If.Match.Versions; {
 	case len(p.sent) > 0 && p.sent[0].Ballot < w.version:
@@ -179,19 +185,21 @@ func (p *Proposer) mayPrecede(w write) bool {
 	}
 }
 
-// apply carries out a write, or refuses it.
+// apply applies the write to next, or rejects it if its condition does not hold.
 func (p *Proposer) apply(next *Proposal, nowMS int64) {
-	s, again := &next.state, p.Value.Attempt == object.AttemptRetry
+	s, isRetry := &next.state, p.Value.Attempt == object.AttemptRetry
 	if !p.If.Holds(s.current().version) {
-		next.Outcome.Refused = true
-		if again { // the first try must not succeed later, should the condition hold again
-			s.refusals, next.Differs = remember(s.refusals, tag(p.Value.Op)), true
+		next.Outcome.Rejected = true
+		// Record the rejection, so that the first attempt cannot succeed later if the condition
+		// holds again.
+		if isRetry {
+			s.rejections, next.Differs = remember(s.rejections, tag(p.Value.Op)), true
 		}
 		return
 	}
-	value, edited, err := p.newValue(s.shown(), next.Ballot, nowMS)
+	value, edited, err := p.newValue(s.visible(), next.Ballot, nowMS)
 	switch next.Outcome.Edited = edited; {
-	case errors.Is(err, crdt.ErrUnchanged), err == nil && value.Tombstone && s.value.Tombstone && !again:
+	case errors.Is(err, crdt.ErrUnchanged), err == nil && value.Tombstone && s.value.Tombstone && !isRetry:
 		return
 	case err != nil:
 		next.Err = err
@@ -210,13 +218,13 @@ func (p *Proposer) apply(next *Proposal, nowMS int64) {
 	next.Outcome.Edited = edited
 }
 
-// newValue is what the change puts in the place of a value. Sets and hashes are kept as their
-// documents, since nothing is ever merged with them.
+// newValue returns the value that the change writes in place of old. Sets and hashes are stored as
+// documents, because a register never merges them.
 func (p *Proposer) newValue(old object.Object, b Ballot, nowMS int64) (object.Sibling, crdt.Result, error) {
 	if p.Edit == nil {
 		return p.Value, crdt.Result{}, nil
 	}
-	s, result, err := p.Edit.Apply(Cell(old), b.Dot(), nowMS)
+	s, result, err := p.Edit.Apply(ToCRDT(old), b.Dot(), nowMS)
 	if err != nil {
 		return s, result, err
 	}
@@ -231,13 +239,13 @@ func (p *Proposer) newValue(old object.Object, b Ballot, nowMS int64) (object.Si
 		s.ContentType, s.Value = v.Document()
 	}
 	if s.ExpiresMS = v.ExpiresMS; p.MaxBytes > 0 && len(s.Value) > p.MaxBytes && p.Edit.Grows() {
-		err = fmt.Errorf("%w: %d bytes with the fields that are there, at most %d", object.ErrTooLarge, len(s.Value), p.MaxBytes)
+		err = fmt.Errorf("%w: %d bytes including the existing fields, the limit is %d", object.ErrTooLarge, len(s.Value), p.MaxBytes)
 	}
 	return s, result, err
 }
 
-// Cell turns an [Outcome.Value] into what package crdt reads and edits.
-func Cell(value object.Object) object.Object {
+// ToCRDT converts an [Outcome.Value] to the form that package crdt reads and edits.
+func ToCRDT(value object.Object) object.Object {
 	if !value.Absent() {
 		s := value.Siblings[0]
 		value.Siblings = []object.Sibling{crdt.Replace(object.Object{}, s, s.ModifiedMS)}

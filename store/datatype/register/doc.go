@@ -1,23 +1,24 @@
-// Package register is the keys of a bucket with conflicts=linearizable. Each is a register of
-// its own, decided by CASPaxos (Rystsov, "CASPaxos: Replicated State Machines without logs",
-// 2018) among the replicas of its partition. The package is pure: no goroutine, clock,
-// randomness or I/O. docs/design/linearizable.md has the argument for ring changes, purges and losses.
+// Package register implements the keys of buckets with conflicts=linearizable. Each key is an
+// independent register, replicated with CASPaxos (Rystsov, "CASPaxos: Replicated State Machines
+// without logs", 2018) among the replicas of its partition. The package is pure: it uses no
+// goroutine, clock, randomness or I/O. docs/design/linearizable.md covers ring changes, purges and
+// data loss.
 //
-// # An acceptor is an object
+// # Acceptor state
 //
-// A replica keeps a register as an ordinary object. Its vector has two entries, the ballots
-// that were promised and accepted, and its only sibling is the proposal of the latter. So
-// [object.Merge] keeps the higher promise and the later proposal, and that is all that an
-// acceptor does. The kinds of [Round] differ in what is merged and in what counts as a vote:
+// A replica stores a register as an ordinary object. Its vector has two entries, the promised and
+// the accepted ballot, and its only sibling is the accepted proposal. [object.Merge] therefore
+// keeps the higher promise and the later proposal, which is all that an acceptor needs to do. The
+// kinds of [Round] differ in what is merged and in what counts as a vote:
 //
 //	          merges                  a replica votes if
-//	Prepare   a promise of b          that raised its promise
+//	Prepare   a promise of b          the merge raised its promise
 //	Accept    the proposal of b       it then holds b, and has promised nothing higher
-//	Confirm   nothing                 the same
+//	Confirm   nothing                 it holds b, and has promised nothing higher
 //
-// A proposal is chosen once a quorum has voted for it in one round. Exchanges, transfers and
-// healing merge too, so they carry promises along with values, and can lower neither. A
-// replica may thus come to hold a proposal below its promise, but it never votes for one.
+// A proposal is chosen once a quorum has voted for it in one round. Anti-entropy, transfers and
+// repairs also merge, so they carry promises along with values and can lower neither. A replica may
+// thus receive a proposal below its promise, but it never votes for one.
 //
 // # Replicas that have missed writes
 //
@@ -27,28 +28,33 @@
 //
 // # Requirements
 //
-//   - A replica answers only when what it holds is on disk. Nor is its copy merged elsewhere
-//     or built on before that.
+//   - A replica replies only once its state is on disk. Until then, that state must not be merged
+//     elsewhere or used as a base.
 //   - The proposer's own replica merges a request before any other replica receives it. A replica
 //     that has lost votes can therefore recover every ballot that is still in use from the others.
-//   - Quorums meet: of any two rounds that are won, one has a voter that, when it voted,
-//     already held what the other round had left at one of its own voters.
-//   - A proposer proposes once under each ballot. It does so after it has won the Prepare of that
-//     ballot, on the base that this returned; or after its own
-//     proposal of the step before was chosen, on that.
+//   - Quorums intersect. Of any two successful rounds, one has a voter that, when it voted, already
+//     held the state that the other round left at one of its own voters.
+//   - A proposer proposes only once under each ballot. Its base is either the result of winning
+//     that ballot's Prepare, or its own chosen proposal of the previous step.
 //
 // # Invariants
 //
-//  1. A replica's ballots never fall, and it has promised at least what it has accepted.
-//  2. A ballot has at most one proposal. A replica promises it
-//     once at most, and quorums meet. So ballots need not name their proposers.
-//  3. If c is chosen, every proposal b > c descends from it. By induction: a later step is made
-//     from the one before. A first step is made from the latest proposal of a quorum. That met
-//     the quorum of c, and did so afterwards, or the promise of b would have cost c its vote. So
-//     the base is at least c and below b. It does not matter how the voter came by it.
-//  4. Every answer, even a read or a refusal, comes from a proposal that won a round during the
-//     request. By 3 that contains every write which was answered before the request began.
-//  5. A write's version is the ballot under which it was proposed, so versions only grow.
-//  6. A state lists its last [Remembered] writes. A write that is proposed again finds itself
-//     there, or is known to be missing, or ends with [ErrForgotten].
+//  1. A replica's ballots never decrease, and its promised ballot is at least its
+//     accepted ballot.
+//  2. A ballot has at most one proposal, because a replica promises it at most
+//     once and quorums intersect. So ballots need not identify their proposers.
+//  3. If c is chosen, every proposal b > c descends from it. The proof is by
+//     induction. A later step of a term is based on the previous step. A first
+//     step is based on the latest proposal in a quorum. That quorum shares a
+//     replica with c's quorum, and the replica voted for c first, because its
+//     promise of b would have prevented that vote. So the base is at least c and
+//     below b. It does not matter how the voter obtained the base.
+//  4. Every result, even of a read or a rejected write, comes from a proposal
+//     that won a round during the request. By 3, that proposal contains every
+//     write that completed before the request began.
+//  5. A write's version is the ballot under which it was proposed, so versions
+//     only increase.
+//  6. A state lists its last [Remembered] writes. A retried write is either found
+//     in that list, is known not to have been applied, or fails with
+//     [ErrForgotten].
 package register

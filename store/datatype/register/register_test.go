@@ -69,7 +69,7 @@ func (k *key) want(c Change, want string) {
 	k.t.Helper()
 	next := k.propose(&Proposer{Change: c, BeganMS: k.nowMS})
 	got := fmt.Sprintf("%d/%d %s", next.Outcome.Version, next.Outcome.Fence, text(next.Outcome.Value))
-	if next.Outcome.Refused {
+	if next.Outcome.Rejected {
 		got += "refused"
 	}
 	if errors.Is(next.Err, ErrForgotten) {
@@ -128,7 +128,7 @@ func TestARetryLearnsTheOutcome(t *testing.T) {
 	k.want(read, "5/5 c")
 }
 
-func TestWhatIsForgottenIsNotRepeated(t *testing.T) {
+func TestForgottenWriteIsNotReapplied(t *testing.T) {
 	k := key{t: t}
 	first := &Proposer{Change: put(1, "a", always)}
 	for i := range Remembered {
@@ -189,7 +189,7 @@ type network struct {
 
 func (n *network) ask(i int, q Request) Reply {
 	before, merged := n.acceptors[i], q.Merge
-	if b, value := BallotsOf(merged.Vector).Accepted, text(Shown(merged)); b != 0 {
+	if b, value := BallotsOf(merged.Vector).Accepted, text(VisibleValue(merged)); b != 0 {
 		if other, ok := n.proposals[b]; ok && other != value {
 			n.t.Fatalf("the ballot %v has the proposals %q and %q", b, other, value)
 		}
@@ -204,7 +204,7 @@ func (n *network) round(r *Round, won func()) {
 	voters := map[int]bool{}
 	for i := range n.acceptors {
 		n.underWay = append(n.underWay, func() {
-			if reply := n.ask(i, r.Request); len(voters) < 2 && r.Take(reply) {
+			if reply := n.ask(i, r.Request); len(voters) < 2 && r.AddReply(reply) {
 				if voters[i] = true; len(voters) == 2 {
 					won()
 				}
@@ -239,7 +239,7 @@ func TestChosenProposalsFormALine(t *testing.T) {
 		var accept func(base object.Object, b Ballot, atStart string)
 		propose := func(base object.Object, b Ballot, atStart string) (next Proposal, won func()) {
 			ops++
-			value := fmt.Sprint(text(Shown(base)), ops, ",")
+			value := fmt.Sprint(text(VisibleValue(base)), ops, ",")
 			next, _ = (&Proposer{Change: put(ops, value, always)}).Propose(base, b, 0)
 			return next, func() {
 				if answer(value, atStart); n.rng.IntN(2) == 0 {
@@ -261,7 +261,7 @@ func TestChosenProposalsFormALine(t *testing.T) {
 				n.round(r, func() { accept(r.Base, b, atStart) })
 			case dice == 1:
 				r := []*Round{Confirm(BallotsOf(own.Vector).Accepted), Repeat(own)}[n.rng.IntN(2)]
-				n.round(r, func() { answer(text(Shown(own)), atStart) })
+				n.round(r, func() { answer(text(VisibleValue(own)), atStart) })
 			case dice == 2: // an exchange
 				to := &n.acceptors[n.rng.IntN(3)]
 				*to = object.Merge(*to, own)
@@ -278,7 +278,7 @@ func TestChosenProposalsFormALine(t *testing.T) {
 const frozen = "010201" + "0000000000000001" + "8004d00f00" + "0000000000000002" + "020102" + "0000000000000003" + "76"
 
 func TestFormat(t *testing.T) {
-	s := state{value: object.Sibling{Value: []byte("v")}, writes: []write{{1, 256, 256, 1000}, {2, 257, 256, 999}}, refusals: []uint64{3}}
+	s := state{value: object.Sibling{Value: []byte("v")}, writes: []write{{1, 256, 256, 1000}, {2, 257, 256, 999}}, rejections: []uint64{3}}
 	o, err := object.Decode(s.object(257).Append(nil))
 	if err != nil || !o.IsRegister() || hex.EncodeToString(o.Siblings[0].Value) != frozen {
 		t.Errorf("%+v, %v", o, err)
@@ -294,7 +294,7 @@ func FuzzState(f *testing.F) {
 		o := new(state).object(1)
 		o.Siblings[0].Value = b
 		if s, err := stateOf(o); err == nil {
-			s.shown()
+			s.visible()
 			if back, err := stateOf(s.object(1)); err != nil || !reflect.DeepEqual(back, s) {
 				t.Errorf("%+v comes back as %+v, %v", s, back, err)
 			}

@@ -7,9 +7,10 @@ import (
 	"starling/store/version"
 )
 
-// Ballot orders the proposals for one key. From the top it has the epoch of the cluster map
-// (32 bits), a term (24) and a step (8). Whoever wins the Prepare of a term has all its steps.
-// Thanks to the epoch, ballots go on growing when a key has been purged or lost.
+// A Ballot orders the proposals for one key. From the most significant bit, it holds the epoch of
+// the cluster map (32 bits), a term (24 bits) and a step (8 bits). The proposer that wins the
+// Prepare of a term may use all its steps. The epoch keeps ballots increasing after a key has been
+// purged or lost.
 type Ballot uint64
 
 const (
@@ -17,28 +18,28 @@ const (
 	lastStep   = 1<<8 - 1
 )
 
-// NextTerm is the first ballot of an epoch that begins a term after b. It reports false if the
-// epoch has none left.
+// NextTerm returns the first ballot of the next term after b in the given epoch. It returns false
+// if the epoch has no terms left.
 func (b Ballot) NextTerm(epoch uint64) (Ballot, bool) {
 	next := (max(b, Ballot(epoch<<epochShift)) | lastStep) + 1
 	return next, next.Epoch() == epoch
 }
 
-// Epoch is the epoch that b belongs to.
+// Epoch returns the epoch that b belongs to.
 func (b Ballot) Epoch() uint64 { return uint64(b >> epochShift) }
 
-// NextStep is the ballot after b. It reports false if b is the last of its term.
+// NextStep returns the ballot after b. It returns false if b is the last step of its term.
 func (b Ballot) NextStep() (Ballot, bool) { return b + 1, b&lastStep != lastStep }
 
-// String is epoch.term.step.
+// String formats b as epoch.term.step.
 func (b Ballot) String() string {
 	return fmt.Sprintf("%d.%d.%d", b.Epoch(), uint32(b)/(lastStep+1), uint64(b&lastStep))
 }
 
-// Ballots are what a replica has promised and accepted.
+// Ballots holds a replica's promised and accepted ballots.
 type Ballots struct{ Promised, Accepted Ballot }
 
-// BallotsOf reads the vector of a register.
+// BallotsOf extracts the ballots from a register's version vector.
 func BallotsOf(v version.Vector) Ballots {
 	return Ballots{Promised: Ballot(v.Max(object.PromisedActor)), Accepted: Ballot(v.Max(object.AcceptedActor))}
 }
@@ -46,28 +47,29 @@ func BallotsOf(v version.Vector) Ballots {
 // Backs reports whether the replica holds the proposal of b and has promised nothing higher.
 func (r Ballots) Backs(b Ballot) bool { return r.Accepted == b && r.Promised == b }
 
-// Request is what a [Round] asks of each replica.
+// Request is the message that a [Round] sends to each replica.
 type Request struct {
 	// Merge is to be merged into the replica's object.
 	Merge object.Object
-	// Fetch asks for the result, if its proposal is later than Have.
+	// Fetch requests the merged object if its proposal is later than Have.
 	Fetch bool
 	// Have is the ballot of the latest proposal that the proposer has.
 	Have Ballot
 }
 
-// Reply is a replica's answer to a [Request].
+// Reply is a replica's response to a [Request].
 type Reply struct {
 	Ballots
-	// Changed reports that the request told the replica something new.
+	// Changed is true if the request changed the replica's object.
 	Changed bool
-	// Provisional reports that the replica may have forgotten earlier votes without knowing it.
+	// Provisional is true if the replica may have lost earlier votes without detecting it.
 	Provisional bool
 	// Object is absent unless it was fetched.
 	Object object.Object
 }
 
-// Reply is the answer of a replica that has done the merge. It may be given once w is on disk.
+// Reply builds a replica's response from the result of the merge. It must not be sent until w is on
+// disk.
 func (q Request) Reply(w object.WriteResult) Reply {
 	r := Reply{Ballots: BallotsOf(w.Object.Vector), Changed: w.Changed}
 	if q.Fetch && r.Accepted > q.Have {
@@ -76,19 +78,19 @@ func (q Request) Reply(w object.WriteResult) Reply {
 	return r
 }
 
-// Round is one request to the replicas of a key, and what their replies come to.
+// A Round holds one request to the replicas of a key, and accumulates their replies.
 type Round struct {
 	Request Request
-	// Highest is the highest promise that was heard of.
+	// Highest is the highest promised ballot in any reply.
 	Highest Ballot
 	// Base is, in a Prepare, the latest proposal among the voters and the proposer.
 	Base   object.Object
 	ballot Ballot
-	latest Ballot // of the voters' proposals
+	latest Ballot // the highest ballot that any voter has accepted
 }
 
-// Prepare asks for the promise of b. own is the proposer's copy, whose ballots are below b, or
-// absent. It spares voters sending what the proposer has.
+// Prepare returns a round that requests promises for b. own is the proposer's object, which is
+// absent or has ballots below b. Voters send their proposal only if it is later than own.
 func Prepare(b Ballot, own object.Object) *Round {
 	return &Round{ballot: b, Base: own, Request: Request{Merge: promiseOf(b), Fetch: true, Have: BallotsOf(own.Vector).Accepted}}
 }
@@ -97,22 +99,23 @@ func promiseOf(b Ballot) object.Object {
 	return object.Object{Vector: version.Vector{{Actor: object.PromisedActor, Seq: uint64(b)}}}
 }
 
-// Accept asks for votes for a proposal.
+// Accept returns a round that requests votes for a proposal.
 func Accept(p Proposal) *Round {
 	return &Round{ballot: p.Ballot, Request: Request{Merge: p.state.object(p.Ballot), Have: p.Ballot}}
 }
 
-// Repeat is the Accept of a proposal that the proposer's replica has on disk, for those that lack it.
+// Repeat returns an Accept round that resends a proposal to the replicas that lack it. The proposal
+// must be on disk at the proposer's replica.
 func Repeat(own object.Object) *Round {
 	return &Round{ballot: BallotsOf(own.Vector).Accepted, Request: Request{Merge: own}}
 }
 
-// Confirm asks for votes for a proposal that the replicas should have already. It writes nothing.
-// The ballot 0 stands for a key that nobody has heard of.
+// Confirm returns a round that requests votes for a proposal that the replicas should already have.
+// It writes nothing. Ballot 0 denotes a key for which no replica has any state.
 func Confirm(b Ballot) *Round { return &Round{ballot: b, Request: Request{Have: b}} }
 
-// Take takes in a reply, and reports whether it is a vote.
-func (r *Round) Take(reply Reply) bool {
+// AddReply records a reply and reports whether it counts as a vote.
+func (r *Round) AddReply(reply Reply) bool {
 	r.Highest = max(r.Highest, reply.Promised)
 	if !r.Request.Fetch {
 		return reply.Backs(r.ballot)
@@ -127,6 +130,6 @@ func (r *Round) Take(reply Reply) bool {
 	return true
 }
 
-// Founded reports whether a voter of a Prepare holds its base. If not, the base is the proposer's
-// copy, which may not be on disk yet and must not be built on.
-func (r *Round) Founded() bool { return r.latest == BallotsOf(r.Base.Vector).Accepted }
+// VoterHasBase reports whether any voter of a Prepare holds its base. If not, the base is the
+// proposer's own object, which may not be on disk yet and must not be used for a proposal.
+func (r *Round) VoterHasBase() bool { return r.latest == BallotsOf(r.Base.Vector).Accepted }

@@ -9,18 +9,19 @@ import (
 	"starling/store/version"
 )
 
-// ErrMalformed says that an object is not a register that this release can read.
+// ErrMalformed means that an object is not a register that this release can read.
 var ErrMalformed = errors.New("register: malformed state")
 
-// Remembered is how many writes a register remembers, and how many refusals.
+// Remembered is the number of recent writes that a register remembers. It remembers as many
+// rejections.
 const Remembered = 64
 
-// state is what a proposal proposes.
+// state is the content of a proposal.
 type state struct {
-	value object.Sibling // a tombstone if there is none
-	// Both lists begin with the oldest. The last write is that of the value.
-	writes   []write
-	refusals []uint64
+	value object.Sibling // a tombstone if the key has no value
+	// Both lists are sorted oldest first. The last write produced the current value.
+	writes     []write
+	rejections []uint64
 }
 
 // write is a change that took effect.
@@ -30,7 +31,7 @@ type write struct {
 	ms             int64
 }
 
-// tag is as much of an operation's ID as a register keeps.
+// tag reduces an operation ID to the 64 bits that a register stores.
 func tag(op object.OpID) uint64 {
 	return binary.BigEndian.Uint64(op[:]) ^ binary.BigEndian.Uint64(op[8:])
 }
@@ -38,7 +39,7 @@ func tag(op object.OpID) uint64 {
 // remember appends to a list, and drops its oldest entry if it is full.
 func remember[T any](list []T, x T) []T { return append(list[max(0, len(list)+1-Remembered):], x) }
 
-// current is the write that made the value; zero if there is no value.
+// current returns the write that produced the value, or zero if there is no value.
 func (s *state) current() write {
 	if s.value.Tombstone {
 		return write{}
@@ -46,8 +47,9 @@ func (s *state) current() write {
 	return s.writes[len(s.writes)-1]
 }
 
-// shown is the value as an object without ballots or memory, named by its version.
-func (s *state) shown() object.Object {
+// visible returns the value as an object without ballots or write history. Its dot is the value's
+// version.
+func (s *state) visible() object.Object {
 	if s.value.Tombstone {
 		return object.Object{}
 	}
@@ -56,21 +58,22 @@ func (s *state) shown() object.Object {
 	return object.Object{Vector: version.Vector{value.Dot}, Siblings: []object.Sibling{value}}
 }
 
-// Dot names a version in contexts and documents.
+// Dot returns the dot that represents version b in contexts and documents.
 func (b Ballot) Dot() version.Dot { return version.Dot{Actor: object.AcceptedActor, Seq: uint64(b)} }
 
-// Shown is the value in a stored register, as in [Outcome.Value]. It may have expired, and
-// nothing says that it was chosen. An object that came without its values is returned as it is.
-func Shown(o object.Object) object.Object {
+// VisibleValue returns the value of a stored register, in the form of [Outcome.Value]. The value
+// may have expired and may not have been chosen. An object that was read without its values is
+// returned unchanged.
+func VisibleValue(o object.Object) object.Object {
 	s, err := stateOf(o)
 	if err != nil {
 		return o
 	}
-	return s.shown()
+	return s.visible()
 }
 
-// Written reports whether a stored register remembers any write. Attempts that failed leave
-// registers that do not.
+// Written reports whether a stored register remembers any write. Failed attempts can leave a
+// register that has none.
 func Written(o object.Object) bool {
 	s, _ := stateOf(o)
 	return len(s.writes) > 0
@@ -78,16 +81,16 @@ func Written(o object.Object) bool {
 
 const format = 1
 
-// object is the proposal of s under a ballot. The bytes of its sibling are:
+// object encodes s as the proposal of ballot b. The value of its sibling has this layout:
 //
-//	format (1 byte), number of writes (1), number of refusals (1)
-//	each write:   operation (8), then as varints: version and time, both less those of
-//	              the write before, and version less fence
-//	each refusal: operation (8)
+//	format (1 byte), number of writes (1), number of rejections (1)
+//	each write:     operation (8), then three varints: the version and the time as
+//	                deltas from the previous write, and version minus fence
+//	each rejection: operation (8)
 //	the value
 func (s *state) object(b Ballot) object.Object {
-	buf := make([]byte, 0, 16+16*len(s.writes)+8*len(s.refusals)+len(s.value.Value))
-	buf = append(buf, format, byte(len(s.writes)), byte(len(s.refusals)))
+	buf := make([]byte, 0, 16+16*len(s.writes)+8*len(s.rejections)+len(s.value.Value))
+	buf = append(buf, format, byte(len(s.writes)), byte(len(s.rejections)))
 	var last write
 	for _, w := range s.writes {
 		buf = binary.BigEndian.AppendUint64(buf, w.op)
@@ -96,7 +99,7 @@ func (s *state) object(b Ballot) object.Object {
 		buf = binary.AppendVarint(buf, int64(w.version-w.fence))
 		last = w
 	}
-	for _, op := range s.refusals {
+	for _, op := range s.rejections {
 		buf = binary.BigEndian.AppendUint64(buf, op)
 	}
 	sibling := s.value
@@ -118,7 +121,7 @@ func stateOf(o object.Object) (state, error) {
 	if len(b) < 3 || b[0] != format || max(b[1], b[2]) > Remembered || b[1] == 0 && !s.value.Tombstone {
 		return state{}, ErrMalformed
 	}
-	s.writes, s.refusals = make([]write, b[1], b[1]+1), make([]uint64, b[2])
+	s.writes, s.rejections = make([]write, b[1], b[1]+1), make([]uint64, b[2])
 	d := decoder{rest: b[3:]}
 	var w write
 	for i := range s.writes {
@@ -128,8 +131,8 @@ func stateOf(o object.Object) (state, error) {
 		w.fence = w.version - Ballot(d.varint())
 		s.writes[i] = w
 	}
-	for i := range s.refusals {
-		s.refusals[i] = d.fixed()
+	for i := range s.rejections {
+		s.rejections[i] = d.fixed()
 	}
 	s.value.Value = d.rest
 	return s, d.err

@@ -221,7 +221,7 @@ func (n *node) lead(r *purge.Round) {
 		}
 		return
 	}
-	for _, a := range r.Asks() {
+	for _, a := range r.Calls() {
 		report := func(ok bool, answer func()) {
 			switch {
 			case ok:

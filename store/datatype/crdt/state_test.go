@@ -123,24 +123,24 @@ func TestConcurrentEdits(t *testing.T) {
 func TestJoinLaws(t *testing.T) {
 	for seed := range uint64(300) {
 		rng := rand.New(rand.NewPCG(seed, 0))
-		same := func(law string, a, b cell) {
+		same := func(law string, a, b state) {
 			if !bytes.Equal(a.encode(), b.encode()) {
 				t.Fatalf("seed %d: not %s:\n%+v\n%+v", seed, law, a, b)
 			}
 		}
-		rs, cells := replicas(100, 103, 90), []cell{{}}
+		rs, cells := replicas(100, 103, 90), []state{{}}
 		for range 60 {
 			r, other := pick(rng, rs...), pick(rng, rs...)
 			r.nowMS += rng.Int64N(2)
-			before := of(r.Object)
+			before := stateOf(r.Object)
 			if rng.IntN(3) == 0 {
 				r.hear(other)
-				same("what objects merge to", of(r.Object), join(before, of(other.Object)))
+				same("what objects merge to", stateOf(r.Object), join(before, stateOf(other.Object)))
 			} else {
 				_, _ = r.apply(randomEdit(rng, r.nowMS)) // refusals are part of it
-				same("moving up", of(r.Object), join(before, of(r.Object)))
+				same("moving up", stateOf(r.Object), join(before, stateOf(r.Object)))
 			}
-			a, b, c := of(r.Object), pick(rng, cells...), pick(rng, cells...)
+			a, b, c := stateOf(r.Object), pick(rng, cells...), pick(rng, cells...)
 			same("idempotent", join(a, a), a)
 			same("commutative", join(a, b), join(b, a))
 			same("associative", join(join(a, b), c), join(a, join(b, c)))
@@ -284,7 +284,7 @@ func sample(t testing.TB) []byte {
 	rs[0].do(t, set("x"), del(), hset("a", "1"))
 	rs[1].do(t, hincr("n"), expire(900))
 	rs[0].hear(rs[1])
-	return of(rs[0].Object).encode()
+	return stateOf(rs[0].Object).encode()
 }
 
 func TestFormatIsFrozen(t *testing.T) {

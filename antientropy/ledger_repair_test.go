@@ -10,7 +10,7 @@ import (
 	"starling/ring"
 )
 
-func TestRepairDoesWhatItWasAskedFor(t *testing.T) {
+func TestRepairSelectsRequestedPairs(t *testing.T) {
 	inExCluster(t, 3, 8, 3, ExchangerOptions{}, func(t *testing.T, c *exCluster) { // not enabled
 		size := c.differing(50, 100)
 		c.start()
@@ -83,7 +83,7 @@ func TestRepairDoesWhatItWasAskedFor(t *testing.T) {
 }
 
 // A repair ends also where a peer is down, fails or refuses, and names it.
-func TestRepairGivesUnreachablePeersUp(t *testing.T) {
+func TestRepairSkipsUnreachablePeers(t *testing.T) {
 	inExCluster(t, 4, 8, 4, ExchangerOptions{}, func(t *testing.T, c *exCluster) {
 		c.differing(50, 100)
 		c.start()

@@ -9,25 +9,26 @@ import (
 	"starling/ring"
 )
 
-// outcome is how an exchange of a pair ended.
+// outcome is the result of one exchange.
 type outcome uint8
 
-// The outcomes.
+// The possible outcomes.
 const (
-	// outcomeEqual: the roots were equal.
+	// outcomeEqual means that the roots were equal.
 	outcomeEqual outcome = iota
-	// outcomeRepaired: all differences that were found were shipped. Whether
-	// the two are equal then is for the next comparison to tell.
+	// outcomeRepaired means that all differences found were repaired. Only the next comparison can
+	// prove that the replicas are equal.
 	outcomeRepaired
-	// outcomeUnfinished: the turn was over before that.
+	// outcomeUnfinished means that the time slice ended before the exchange finished.
 	outcomeUnfinished
-	// outcomeVanished: the roots differed, but no key did when it was looked at.
+	// outcomeVanished means that the roots differed, but no key differed by the time the keys were
+	// compared.
 	outcomeVanished
-	// outcomeRefused: one of the two goes by another placement.
-	outcomeRefused
-	// outcomeBusy: the partition is held, or being exchanged with another.
+	// outcomeRejected means that the two nodes have different placements.
+	outcomeRejected
+	// outcomeBusy means that the partition is held or is being exchanged with another peer.
 	outcomeBusy
-	// outcomeFailed: the peer, or this node, could not do its part.
+	// outcomeFailed means that an error occurred at the peer or at this node.
 	outcomeFailed
 	numOutcomes
 )
@@ -35,35 +36,35 @@ const (
 var outcomeNames = [numOutcomes]string{"equal", "repaired", "unfinished", "vanished", "refused", "busy", "failed"}
 
 const (
-	// retryPause is the pause after the first exchange of a pair that proved
-	// nothing, and after the first failure of a peer. It doubles each time.
+	// retryPause is the initial backoff after an exchange that proved nothing, or after a peer
+	// failed. It doubles with each retry.
 	retryPause = 200 * time.Millisecond
-	// maxPause bounds it for peers that fail.
+	// maxPause is the maximum backoff for a failing peer.
 	maxPause = 10 * time.Second
-	// excusedRefusals is how many refusals in a row a new epoch may explain.
-	excusedRefusals = 2
+	// toleratedRejections is the number of consecutive rejections that a new epoch can explain.
+	toleratedRejections = 2
 )
 
-// pauseAfter doubles retryPause with each try, up to a bound.
-func pauseAfter(tries int, most time.Duration) time.Duration {
-	return backoff.Exponential{First: retryPause, Max: max(most, retryPause)}.Delay(tries)
+// pauseAfter returns the exponential backoff after the given number of tries, up to limit.
+func pauseAfter(tries int, limit time.Duration) time.Duration {
+	return backoff.Exponential{First: retryPause, Max: max(limit, retryPause)}.Delay(tries)
 }
 
-// nextTurn is when a partition's next regular comparison is: once in every
-// interval, each at its own time, so that they spread over it.
-func nextTurn(now time.Duration, partition uint32, interval time.Duration) time.Duration {
+// nextScheduled returns the time of a partition's next periodic comparison. Each partition has its
+// own offset within the interval, which spreads the comparisons evenly.
+func nextScheduled(now time.Duration, partition uint32, interval time.Duration) time.Duration {
 	const golden = 0x9e3779b9 // 2^32 over the golden ratio spreads numbers evenly
 	phase := time.Duration(float64(partition*golden) / (1 << 32) * float64(interval))
 	return now - (now-phase+interval)%interval + interval
 }
 
-// isDue says whether this node is to begin an exchange of the pair now.
+// isDue reports whether this node should start an exchange of the pair now.
 func (l *ledger) isDue(now time.Duration, p *pair) bool {
-	return p.begins && (l.always || p.wanted) && p.due <= now && l.parts[p.partition].heldUntil <= now
+	return p.initiator && (l.periodic || p.wanted) && p.due <= now && l.parts[p.partition].heldUntil <= now
 }
 
-// begin gives the peers with which a pass begins now, and marks them as busy:
-// first one that is behind, then those that wait longest, while there is room.
+// begin returns the peers with which a pass should start now, and marks them as busy. It fills the
+// free slots first with one peer that is behind, and then with the peers that have waited longest.
 func (l *ledger) begin(now time.Duration) []ring.NodeID {
 	var ready []*peerLedger
 	for _, p := range l.peers {
@@ -96,7 +97,7 @@ func (l *ledger) hasDue(now time.Duration, p *peerLedger) bool {
 	return false
 }
 
-// end notes that a pass is over.
+// end records that the pass with a peer has finished.
 func (l *ledger) end(now time.Duration, id ring.NodeID) {
 	l.busy = slices.DeleteFunc(slices.Clone(l.busy), func(b ring.NodeID) bool { return b == id })
 	if p := l.peer(id); p != nil {
@@ -104,8 +105,8 @@ func (l *ledger) end(now time.Duration, id ring.NodeID) {
 	}
 }
 
-// take appends up to MaxRoots partitions that are due with a peer, and gives
-// the generation that they are compared in. They stay due until they ended.
+// take appends to dst up to MaxRoots partitions that are due with a peer, and also returns the
+// peer's generation. The partitions stay due until recordResult is called.
 func (l *ledger) take(now time.Duration, id ring.NodeID, dst []uint32) (due []uint32, generation uint64) {
 	peer := l.peer(id)
 	if peer == nil || !peer.alive || peer.restUntil > now {
@@ -121,20 +122,20 @@ func (l *ledger) take(now time.Duration, id ring.NodeID, dst []uint32) (due []ui
 	return dst, peer.generation
 }
 
-// ending is how one exchange went.
-type ending struct {
+// exchangeResult is the result of one exchange.
+type exchangeResult struct {
 	peer      ring.NodeID
 	partition uint32
-	// generation is that of the peer when it was compared, at the time began.
+	// generation is the peer's generation when the comparison started, at the time began.
 	generation uint64
 	began      time.Duration
 	outcome    outcome
-	// differed: the roots were compared, and were not equal.
+	// differed is true if the roots were compared and were not equal.
 	differed bool
 }
 
-// ended notes how an exchange went that this node began.
-func (l *ledger) ended(now time.Duration, e ending) {
+// recordResult records the result of an exchange that this node initiated.
+func (l *ledger) recordResult(now time.Duration, e exchangeResult) {
 	peer := l.peer(e.peer)
 	p := peer.find(e.partition)
 	if p == nil {
@@ -144,24 +145,24 @@ func (l *ledger) ended(now time.Duration, e ending) {
 		peer.failures = 0
 	}
 	equal := e.outcome == outcomeEqual
-	again := p.tries == 0 && (e.outcome == outcomeRepaired || e.outcome == outcomeVanished)
+	recheck := p.tries == 0 && (e.outcome == outcomeRepaired || e.outcome == outcomeVanished)
 	if equal || e.outcome == outcomeRepaired || e.outcome == outcomeVanished {
 		p.caughtUp()
 	}
-	if p.wanted && !again {
-		l.repaired(peer, p, e.outcome)
+	if p.wanted && !recheck {
+		l.recordRepairOutcome(peer, p, e.outcome)
 	}
-	// A purge holds partitions and changes their stamps, and so puts comparisons off. That
-	// says nothing against the last proof, unless refusals go on.
-	postponed := !e.differed && (e.outcome == outcomeBusy || e.outcome == outcomeRefused && p.tries < excusedRefusals)
+	// A purge postpones comparisons, because it holds partitions and changes their placement
+	// hashes. That does not invalidate the last proof unless the rejections continue.
+	postponed := !e.differed && (e.outcome == outcomeBusy || e.outcome == outcomeRejected && p.tries < toleratedRejections)
 	proven := equal && e.generation == peer.generation
 	p.holds = proven || p.holds && postponed
 	switch {
-	case again: // it is compared at once: now the two should be equal
+	case recheck: // The replicas should be equal now, so compare them again immediately.
 		p.tries, p.due = 1, now
 	case proven:
 		p.known, p.proven, p.tries = true, e.began, 0
-		p.due = nextTurn(now, p.partition, l.interval)
+		p.due = nextScheduled(now, p.partition, l.interval)
 	case e.outcome == outcomeUnfinished, equal:
 		p.due = now
 	case e.outcome == outcomeBusy:
@@ -172,15 +173,15 @@ func (l *ledger) ended(now time.Duration, e ending) {
 	}
 }
 
-// failed notes that a peer did not answer: it is left alone for a while.
-func (l *ledger) failed(now time.Duration, id ring.NodeID) {
+// backOff records that a peer did not respond, and delays its next pass.
+func (l *ledger) backOff(now time.Duration, id ring.NodeID) {
 	if p := l.peer(id); p != nil {
 		p.failures++
 		p.restUntil = now + pauseAfter(p.failures, maxPause)
 	}
 }
 
-// hold leaves partitions alone until a time.
+// hold suspends exchanges of the partitions until the given time.
 func (l *ledger) hold(partitions []uint32, until time.Duration) {
 	for _, n := range partitions {
 		if p := l.part(n); p != nil {
@@ -189,7 +190,7 @@ func (l *ledger) hold(partitions []uint32, until time.Duration) {
 	}
 }
 
-// part gives what is known of a partition, nil if there is none of that number.
+// part returns the state of partition n, or nil if it does not exist.
 func (l *ledger) part(n uint32) *partLedger {
 	if int64(n) >= int64(len(l.parts)) {
 		return nil
@@ -202,15 +203,15 @@ func (l *ledger) isHeld(now time.Duration, partition uint32) bool {
 	return p != nil && p.heldUntil > now
 }
 
-// reserve has a partition exchanged with one owner and no other until a time,
-// and reports whether that can be. Two at once would ship the same objects.
-// The reservation of an owner that is down counts no more.
+// reserve reserves a partition for an exchange with one owner until the given time, and reports
+// whether it succeeded. Two concurrent exchanges would transfer the same objects twice. A
+// reservation for an owner that is down is ignored.
 func (l *ledger) reserve(now time.Duration, partition uint32, id ring.NodeID, until time.Duration) bool {
 	p := l.part(partition)
-	if p == nil || p.heldUntil > now || p.with != id && p.until > now && l.isAlive(p.with) {
+	if p == nil || p.heldUntil > now || p.reservedFor != id && p.until > now && l.isAlive(p.reservedFor) {
 		return false
 	}
-	p.with, p.until = id, until
+	p.reservedFor, p.until = id, until
 	return true
 }
 
@@ -219,9 +220,9 @@ func (l *ledger) isAlive(id ring.NodeID) bool {
 	return p != nil && p.alive
 }
 
-// release ends a reservation for that owner.
+// release ends the partition's reservation if the given owner holds it.
 func (l *ledger) release(now time.Duration, partition uint32, id ring.NodeID) {
-	if p := l.part(partition); p != nil && p.with == id {
+	if p := l.part(partition); p != nil && p.reservedFor == id {
 		p.until = now
 	}
 }

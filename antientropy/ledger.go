@@ -10,96 +10,97 @@ import (
 	"starling/ring"
 )
 
-// Pair is what a node knows of a partition that it shares with another owner.
+// Pair is the anti-entropy state of a partition that a node shares with one other owner.
 type Pair struct {
 	Partition uint32
 	Peer      ring.NodeID
-	// Proven: the two were found equal. Age is the time since then.
+	// Proven is true if the two replicas have ever been found equal. Age is the time since they
+	// last were.
 	Proven bool
 	Age    time.Duration
-	// Holds: nothing is known to have happened since that could have made
-	// them differ unseen: the last exchange ended well, and neither side was
-	// down or restarted after it.
+	// Holds is true if that proof is still valid: the last exchange succeeded, and neither node has
+	// been down or restarted since.
 	Holds bool
 }
 
-// Report is what a node says about the convergence of what it owns.
+// Report describes how far a node's replicas have converged.
 type Report struct {
 	Pairs []Pair
-	// Tombstones counts the keys that are deleted here and not purged.
+	// Tombstones is the number of deleted keys that this node has not yet purged.
 	Tombstones int64
-	// Hints are those that the node keeps for others.
+	// Hints is the number of hints that the node stores for other nodes.
 	Hints int64
-	// Blockers say what keeps keys from being purged, of the partitions whose
-	// purge the node leads.
+	// Blockers lists the nodes that block the purge of the partitions that this node leads.
 	Blockers []purge.Blocker
-	// Filling counts the partitions that the node is to own and lacks.
-	Filling int
+	// Bootstrapping is the number of partitions that the node has yet to bootstrap.
+	Bootstrapping int
 	// ScrubAge is the time since the node's last complete scrub began, or 0 if there was none.
 	ScrubAge time.Duration
 }
 
-// ledger is what this node knows of the pairs it belongs to: when each was last
-// proven equal, and when it is to be compared next. It is pure; times are
-// counted from the start of the [Exchanger].
+// A ledger records, for each pair that this node belongs to, when it was last proven equal and when
+// its next comparison is due. It does no I/O and reads no clock. Times are measured from the
+// creation of the [Exchanger].
 type ledger struct {
 	self ring.NodeID
-	// interval is the time in which every pair is to be compared once.
-	// always: pairs become due by themselves, not for repairs alone.
+	// interval is the time between comparisons of a pair. If periodic is false, pairs are compared
+	// only for a repair.
 	interval time.Duration
-	always   bool
+	periodic bool
 
 	view *ring.View
-	// peers are those with which partitions are shared now, by ID.
+	// peers lists the nodes that currently share a partition with this node, sorted by ID.
 	peers []*peerLedger
-	// busy are the peers with which a pass is under way, at most [MaxPeers].
+	// busy lists the peers that have a pass in progress, at most [MaxPeers].
 	busy []ring.NodeID
-	// parts is about each partition.
+	// parts is indexed by partition.
 	parts  []partLedger
 	repair repairLedger
 }
 
-// partLedger is about one partition.
+// partLedger is the ledger's state for one partition.
 type partLedger struct {
-	// heldUntil is until when it is left alone.
+	// heldUntil is the time until which exchanges are suspended.
 	heldUntil time.Duration
-	// with is the owner that it is exchanged with, until a time.
-	with  ring.NodeID
-	until time.Duration
-	// verifiedAt is the stamp of the latest placement that was found verified.
+	// reservedFor is the owner that the partition is being exchanged with. The reservation expires
+	// at until.
+	reservedFor ring.NodeID
+	until       time.Duration
+	// verifiedAt is the hash of the latest placement for which verified returned true.
 	verifiedAt uint64
 }
 
-// peerLedger is about one other member.
+// peerLedger is the ledger's state for one other member.
 type peerLedger struct {
 	id ring.NodeID
-	// alive and boot are as last seen. generation counts the times that what was
-	// proven became void: an answer to a question of an earlier one is none.
+	// alive and boot are the last observed values. generation is incremented whenever the peer's
+	// proofs are invalidated. A reply to a request from an earlier generation proves nothing.
 	alive            bool
 	boot, generation uint64
 	// served is when the last pass ended.
 	served time.Duration
-	// failures are those in a row; the peer is left alone until restUntil.
+	// failures counts consecutive failures. No pass starts before restUntil.
 	failures  int
 	restUntil time.Duration
-	pairs     []pair // by partition
+	pairs     []pair // sorted by partition
 }
 
 // pair is a partition that is shared with a peer.
 type pair struct {
 	partition uint32
-	// begins: this node begins the exchanges of the pair.
-	begins bool
-	// proven is when equality was last proven, if it ever was (known); holds:
-	// nothing has happened since.
+	// initiator is true if this node starts the exchanges of the pair.
+	initiator bool
+	// known is true if the pair has ever been proven equal, and proven is when it last was. holds
+	// is true if that proof is still valid.
 	known, holds bool
 	proven       time.Duration
-	// due is when it is to be compared next, if begins.
+	// due is the time of the next comparison, if this node is the initiator.
 	due time.Duration
-	// tries counts the exchanges in a row that ended without a proof. Only the
-	// first that repaired something is followed by the next at once.
+	// tries counts consecutive exchanges that ended without a proof. Only the first of them is
+	// followed by an immediate comparison, and only if it repaired something.
 	tries int
-	// wanted: a repair is for this pair; missed counts its failures.
+	// wanted is true if the current repair includes this pair. missed counts the pair's failures in
+	// that repair.
 	wanted bool
 	missed int
 	// behind is set if the peer may lack many writes, because it was away or
@@ -112,14 +113,14 @@ type pair struct {
 // caughtUp records that the peer has everything that it was known to lack.
 func (p *pair) caughtUp() { p.behind, p.droppedHints = false, 0 }
 
-// beginsExchange says which of two owners begins: the lower ID where the
-// partition's number is even, else the other.
-func beginsExchange(partition uint32, self, peer ring.NodeID) bool {
+// isInitiator reports whether self starts the exchanges with peer. The lower ID initiates for even
+// partitions, and the higher ID for odd ones.
+func isInitiator(partition uint32, self, peer ring.NodeID) bool {
 	return (self.Compare(peer) < 0) == (partition%2 == 0)
 }
 
-// update takes the pairs from a view, and keeps what is known of those that
-// were there before. What is new is due now.
+// update rebuilds the pairs from a view. Existing pairs keep their state, and new pairs are due
+// immediately.
 func (l *ledger) update(v *ring.View, now time.Duration) {
 	if v == nil || v == l.view {
 		return
@@ -128,7 +129,7 @@ func (l *ledger) update(v *ring.View, now time.Duration) {
 	before := l.peers
 	l.peers = nil
 	partitions := v.Ring().Config().Partitions
-	if len(l.parts) != partitions { // the first view; the number never changes
+	if len(l.parts) != partitions { // This is the first view. The partition count never changes.
 		l.parts = make([]partLedger, partitions)
 	}
 	index := make(map[ring.NodeID]*peerLedger)
@@ -148,7 +149,7 @@ func (l *ledger) update(v *ring.View, now time.Duration) {
 				l.peers = append(l.peers, peer)
 			}
 			partition := uint32(p)
-			peer.pairs = append(peer.pairs, pair{partition: partition, begins: beginsExchange(partition, l.self, id), due: now})
+			peer.pairs = append(peer.pairs, pair{partition: partition, initiator: isInitiator(partition, l.self, id), due: now})
 		}
 	}
 	slices.SortFunc(l.peers, func(a, b *peerLedger) int { return a.id.Compare(b.id) })
@@ -157,8 +158,8 @@ func (l *ledger) update(v *ring.View, now time.Duration) {
 	}
 }
 
-// inherit makes the record of a peer that was or was not there before, with no
-// pairs.
+// inherit returns a record without pairs for a peer. It copies the peer's other state from before,
+// if present.
 func inherit(before []*peerLedger, id ring.NodeID) *peerLedger {
 	for _, old := range before {
 		if old.id == id {
@@ -170,19 +171,18 @@ func inherit(before []*peerLedger, id ring.NodeID) *peerLedger {
 	return &peerLedger{id: id}
 }
 
-// carryOver keeps what is known of the pairs that are still there. next may be
-// nil.
+// carryOver copies the state of the pairs that still exist from old to next. next may be nil.
 func (l *ledger) carryOver(old, next *peerLedger) {
 	for _, was := range old.pairs {
 		if p := next.find(was.partition); p != nil {
 			*p = was
 		} else if was.wanted {
-			l.repair.total-- // it is a pair no more
+			l.repair.total-- // The pair no longer exists.
 		}
 	}
 }
 
-// find gives a pair, or nil.
+// find returns the pair for a partition, or nil. p may be nil.
 func (p *peerLedger) find(partition uint32) *pair {
 	if p == nil {
 		return nil
@@ -194,7 +194,7 @@ func (p *peerLedger) find(partition uint32) *pair {
 	return &p.pairs[i]
 }
 
-// peer gives a peer's record, or nil.
+// peer returns a peer's record, or nil.
 func (l *ledger) peer(id ring.NodeID) *peerLedger {
 	i, ok := slices.BinarySearchFunc(l.peers, id, func(p *peerLedger, id ring.NodeID) int { return p.id.Compare(id) })
 	if !ok {
@@ -203,38 +203,37 @@ func (l *ledger) peer(id ring.NodeID) *peerLedger {
 	return l.peers[i]
 }
 
-// see takes the failure detector's opinion of a peer, and its boot. While it is
-// down, and when it was restarted, nothing that was proven holds. All pairs of
-// a peer that came back are due.
-func (l *ledger) see(now time.Duration, id ring.NodeID, alive bool, boot uint64) {
+// observePeer records a peer's liveness and boot number. If the peer is down or has restarted, its
+// proofs are invalidated. When it returns, all its pairs become due.
+func (l *ledger) observePeer(now time.Duration, id ring.NodeID, alive bool, boot uint64) {
 	p := l.peer(id)
 	if p == nil {
 		return
 	}
-	came := alive && (!p.alive || boot != p.boot)
-	if !alive || came {
-		p.void()
+	returned := alive && (!p.alive || boot != p.boot)
+	if !alive || returned {
+		p.invalidateProofs()
 	}
 	p.alive, p.boot = alive, boot
 	switch {
-	case came:
+	case returned:
 		p.failures, p.restUntil = 0, 0
 		for i := range p.pairs {
 			p.pairs[i].due, p.pairs[i].tries, p.pairs[i].behind = now, 0, true
 		}
 	case !alive:
-		l.giveUp(p)
+		l.skipPeer(p)
 	}
 }
 
-func (p *peerLedger) void() {
+func (p *peerLedger) invalidateProofs() {
 	p.generation++
 	for i := range p.pairs {
 		p.pairs[i].holds = false
 	}
 }
 
-// compared notes what the answer to a peer's comparison proved.
+// compared records the result of a comparison that a peer initiated.
 func (l *ledger) compared(now time.Duration, id ring.NodeID, partition uint32, equal bool) {
 	peer := l.peer(id)
 	p := peer.find(partition)
@@ -267,10 +266,10 @@ func (l *ledger) droppedHints() (n int64) {
 	return n
 }
 
-// verified reports whether a partition was ever proven equal with each other owner. Every vote
-// on a register asks, so a yes is remembered.
+// verified reports whether a partition has ever been proven equal with every other owner. It is
+// called for every vote on a register, so a positive result is cached.
 func (l *ledger) verified(pl ring.Placement) bool {
-	if pl.Partition >= len(l.parts) { // there has been no view yet
+	if pl.Partition >= len(l.parts) { // No view has been installed yet.
 		return false
 	}
 	part := &l.parts[pl.Partition]
@@ -302,8 +301,8 @@ func (l *ledger) report(now time.Duration) []Pair {
 	return pairs
 }
 
-// oldest is the age of the oldest proof; a pair that was never proven is as
-// old as the ledger. open counts the pairs that do not hold.
+// oldest returns the age of the oldest proof, and the number of pairs without a valid proof. A pair
+// that has never been proven equal counts as being as old as the ledger.
 func (l *ledger) oldest(now time.Duration) (oldest time.Duration, open int) {
 	for _, peer := range l.peers {
 		for i := range peer.pairs {
@@ -321,64 +320,61 @@ func (l *ledger) oldest(now time.Duration) (oldest time.Duration, open int) {
 	return oldest, open
 }
 
-// The errors of [Exchanger.Repair].
+// Errors returned by [Exchanger.Repair].
 var (
-	// ErrRepairRunning: an earlier repair has not ended.
+	// ErrRepairRunning means that an earlier repair is still in progress.
 	ErrRepairRunning = errors.New("antientropy: a repair is running")
-	// ErrNoPartition: the cluster has no partition of that number.
+	// ErrNoPartition means that the requested partition does not exist.
 	ErrNoPartition = errors.New("antientropy: no such partition")
-	// ErrNotRunning: there is no view of the cluster yet, or [Exchanger.Run]
-	// is not running.
+	// ErrNotRunning means that the node has no view of the cluster yet, or that [Exchanger.Run] is
+	// not running.
 	ErrNotRunning = errors.New("antientropy: not running")
 )
 
-// RepairRequest says which pairs a repair is for: those whose exchanges this
-// node begins, and of these the ones that match. A cluster is repaired by
-// asking each of its members.
+// RepairRequest selects the pairs to repair among those that this node initiates. To repair a whole
+// cluster, send the request to every member.
 type RepairRequest struct {
-	// Partition is the only one; nil: all.
+	// Partition restricts the repair to one partition. Nil selects all partitions.
 	Partition *uint32
-	// Bucket is in all partitions, and these are compared as a whole: it
-	// narrows nothing down.
+	// Bucket does not restrict the repair, because a bucket spans all partitions and each partition
+	// is compared as a whole.
 	Bucket string
-	// Node is one of the two owners of a pair; zero: any.
+	// Node restricts the repair to the pairs that include this node ID. Zero selects all pairs.
 	Node ring.NodeID
 }
 
-// RepairStatus is how far the last repair is.
+// RepairStatus is the progress of the latest repair.
 type RepairStatus struct {
-	// ID counts the repairs since the start; 0: there was none.
+	// ID numbers the repairs since the node started. It is 0 if there has been none.
 	ID      uint64
 	Running bool
 	Started time.Time
-	// PairsDone counts the pairs that were found equal or whose differences
-	// were all shipped; PairsTotal those that the repair is for.
+	// PairsDone is the number of pairs that were found equal or fully repaired. PairsTotal is the
+	// number of pairs in the repair.
 	PairsDone, PairsTotal int
 	// KeysShipped and BytesShipped count the objects fetched and pushed for
 	// these pairs.
 	KeysShipped, BytesShipped uint64
-	// Unreachable are the peers for which the repair gave pairs up: they were
-	// down, or failed or refused again and again. Pairs that are given up are
-	// in PairsTotal and not in PairsDone.
+	// Unreachable lists the peers whose pairs were skipped because the peer was down, or repeatedly
+	// failed or rejected requests. Skipped pairs count in PairsTotal but not in PairsDone.
 	Unreachable []ring.NodeID
 }
 
-// repairMisses is how often a pair's exchange may fail before a repair gives
-// it up.
+// repairMisses is the number of failed exchanges after which a repair skips a pair.
 const repairMisses = 5
 
 // repairLedger is the state of the last repair.
 type repairLedger struct {
 	id          uint64
 	started     time.Time
-	total       int // the pairs that it is for
-	done        int // those of them that are done
-	givenUp     int // those that were given up
+	total       int // pairs in the repair
+	done        int // pairs that are finished
+	skipped     int // pairs that were skipped
 	keys, bytes uint64
-	unreachable []ring.NodeID // bounded by the peers
+	unreachable []ring.NodeID // at most one entry per peer
 }
 
-func (r *repairLedger) running() bool { return r.done+r.givenUp < r.total }
+func (r *repairLedger) running() bool { return r.done+r.skipped < r.total }
 
 func (r *repairLedger) status() RepairStatus {
 	return RepairStatus{
@@ -387,7 +383,7 @@ func (r *repairLedger) status() RepairStatus {
 	}
 }
 
-// startRepair makes all pairs that match due now.
+// startRepair makes all matching pairs due immediately.
 func (l *ledger) startRepair(now time.Duration, started time.Time, req RepairRequest) error {
 	switch {
 	case l.view == nil:
@@ -404,44 +400,44 @@ func (l *ledger) startRepair(now time.Duration, started time.Time, req RepairReq
 		}
 		for i := range peer.pairs {
 			p := &peer.pairs[i]
-			if p.begins && (req.Partition == nil || *req.Partition == p.partition) {
+			if p.initiator && (req.Partition == nil || *req.Partition == p.partition) {
 				p.wanted, p.missed, p.due, p.tries = true, 0, now, 0
 				l.repair.total++
 			}
 		}
 		peer.failures, peer.restUntil = 0, 0
 		if !peer.alive {
-			l.giveUp(peer)
+			l.skipPeer(peer)
 		}
 	}
 	return nil
 }
 
-// repaired counts an exchange of a pair that the repair is for.
-func (l *ledger) repaired(peer *peerLedger, p *pair, o outcome) {
+// recordRepairOutcome records the outcome of an exchange that is part of the current repair.
+func (l *ledger) recordRepairOutcome(peer *peerLedger, p *pair, o outcome) {
 	switch o {
 	case outcomeEqual, outcomeRepaired, outcomeVanished:
 		p.wanted = false
 		l.repair.done++
-	case outcomeFailed, outcomeRefused:
+	case outcomeFailed, outcomeRejected:
 		if p.missed++; p.missed >= repairMisses {
-			l.giveUpPair(peer, p)
+			l.skipPair(peer, p)
 		}
 	}
 }
 
-// giveUp gives up all pairs of a peer that the repair still waits for.
-func (l *ledger) giveUp(peer *peerLedger) {
+// skipPeer marks all of a peer's unfinished pairs as skipped in the current repair.
+func (l *ledger) skipPeer(peer *peerLedger) {
 	for i := range peer.pairs {
 		if p := &peer.pairs[i]; p.wanted {
-			l.giveUpPair(peer, p)
+			l.skipPair(peer, p)
 		}
 	}
 }
 
-func (l *ledger) giveUpPair(peer *peerLedger, p *pair) {
+func (l *ledger) skipPair(peer *peerLedger, p *pair) {
 	p.wanted = false
-	l.repair.givenUp++
+	l.repair.skipped++
 	if !slices.Contains(l.repair.unreachable, peer.id) {
 		l.repair.unreachable = append(l.repair.unreachable, peer.id)
 	}

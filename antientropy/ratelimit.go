@@ -11,39 +11,40 @@ import (
 	"starling/internal/throttle"
 )
 
-// Limit is a rate in bytes per second that may be changed for a while: it is
-// the one that was set at the start again when the while is over, and in the
-// next run. Make it with [NewLimit]; it may be used by many goroutines.
+// A Limit is a rate limit in bytes per second that can be overridden temporarily. It reverts to its
+// configured value when the override expires or the process restarts. Create it with [NewLimit]. It
+// is safe for concurrent use.
 type Limit struct {
 	setting int64
 
-	mu    sync.Mutex // guards what follows
+	mu    sync.Mutex // guards the fields below
 	rate  int64
-	until time.Time // zero: the setting is in force
+	until time.Time // end of the override, or zero if there is none
 }
 
-// NewLimit makes a limit of so many bytes per second, above 0.
+// NewLimit returns a limit with the given configured rate in bytes per second, which must be
+// positive.
 func NewLimit(setting int64) *Limit { return &Limit{setting: setting} }
 
-// Setting is the rate of the start.
+// Setting returns the configured rate in bytes per second.
 func (l *Limit) Setting() int64 { return l.setting }
 
-// Change has the limit be another rate until a time; 0 lets nothing through.
+// Change overrides the rate until the given time. A rate of 0 pauses all transfers.
 func (l *Limit) Change(bytesPerSecond int64, until time.Time) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.rate, l.until = max(bytesPerSecond, 0), until
 }
 
-// Reset goes back to the setting.
+// Reset cancels any override.
 func (l *Limit) Reset() {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.rate, l.until = 0, time.Time{}
 }
 
-// Now is the rate in force, and until when it was changed; the zero time is
-// that of the setting.
+// Now returns the current rate and the end of the override. until is zero if the configured rate
+// applies.
 func (l *Limit) Now() (bytesPerSecond int64, until time.Time) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -53,13 +54,13 @@ func (l *Limit) Now() (bytesPerSecond int64, until time.Time) {
 	return l.rate, l.until
 }
 
-// Rate is the rate in force, bytes per second; 0 lets nothing through.
+// Rate returns the current rate in bytes per second. A rate of 0 means that transfers are paused.
 func (l *Limit) Rate() int64 {
 	rate, _ := l.Now()
 	return rate
 }
 
-// exchangeClass is the share of the time that an exchange may work.
+// exchangeClass limits the fraction of time that an exchange spends working.
 var exchangeClass = throttle.Class{Busy: 0.125, Floor: 0.01}
 
 // pageBytes returns the size of a page, up to limit. A page is no larger than l allows in one
@@ -69,38 +70,38 @@ func pageBytes(l *throttle.Limiter, limit int) int {
 }
 
 const (
-	// fullPressure is the highest pressure that transfers know: there the rate is
-	// a tenth of what was set. A cluster may be grown because it is busy, and has
-	// to get there.
+	// fullPressure caps the pressure that transfers respond to. At this value the rate is a tenth
+	// of the limit. Transfers must keep making progress, because a cluster is often expanded
+	// precisely when it is overloaded.
 	fullPressure = 0.8418
-	// transferShare is the part of all processors that the streams together may
-	// work while there are requests of clients, and leastTransferShare that at the
-	// highest pressure.
-	transferShare, leastTransferShare = 0.12, 0.024
-	// reclaimShare and leastReclaimShare are the same for comparing old copies.
-	reclaimShare, leastReclaimShare = 0.03, 0.006
-	// sendShare is the part of its rate at which an owner sends while it has
-	// requests of clients, and leastSendShare that at the highest pressure.
-	sendShare, leastSendShare = 0.125, 0.1
-	// objectCost is what an object counts for besides its bytes, on one processor:
-	// to merge a small one is work for indexes and logs, not for the network.
+	// transferShare is the fraction of all CPUs that the streams together may use under client
+	// load. minTransferShare is the fraction at the highest pressure.
+	transferShare, minTransferShare = 0.12, 0.024
+	// reclaimShare and minReclaimShare are the corresponding fractions for comparing old replicas.
+	reclaimShare, minReclaimShare = 0.03, 0.006
+	// sendShare is the fraction of its rate limit at which an owner sends under client load.
+	// minSendShare is the fraction at the highest pressure.
+	sendShare, minSendShare = 0.125, 0.1
+	// objectCost is the fixed charge in bytes for each object, on a single CPU. The cost of merging
+	// a small object lies in index and log writes rather than in network traffic.
 	objectCost = 24 << 10
-	// pagesPerSecond is how many pages an owner sends in a second, while it has
-	// requests, at least: they become as small as that asks for.
+	// pagesPerSecond is the minimum page rate of an owner under client load. Pages shrink as needed
+	// to maintain it.
 	pagesPerSecond = 16
-	// maxSendWait bounds the wait for one page, far below the time of a call.
+	// maxSendWait is the maximum delay of one page. It is far below the call timeout.
 	maxSendWait = 2 * time.Second
 )
 
-// BusyRate estimates how many bytes an owner that has clients sends in a second at
-// a pace, where an object has so many bytes on average; see [ServerOptions]. One
-// that is filled while it has clients takes about as much.
+// BusyRate estimates the bytes per second that an owner sends under client load, given the rate
+// limit and the average object size; see [ServerOptions]. A bootstrapping node under client load
+// receives at about the same rate.
 func BusyRate(bytesPerSecond int64, objectBytes float64) int64 {
 	counts := objectBytes + float64(objectCost)/float64(runtime.GOMAXPROCS(0))
 	return int64(float64(bytesPerSecond) * sendShare * objectBytes / counts)
 }
 
-// transferPressure is the pressure as transfers see it; nil is always idle.
+// transferPressure wraps pressure so that it is capped at fullPressure. A nil function counts as
+// idle.
 func transferPressure(pressure func() float64) func() float64 {
 	if pressure == nil {
 		return func() float64 { return 0 }
@@ -108,27 +109,27 @@ func transferPressure(pressure func() float64) func() float64 {
 	return func() float64 { return min(pressure(), fullPressure) }
 }
 
-// streamShare is the part of the time that one of so many streams may be at
-// work, where all of them have a part of the processors.
+// streamShare returns the fraction of time that each stream may work if all streams together may
+// use the given fraction of the CPUs.
 func streamShare(part float64, streams int) float64 {
 	return min(part*float64(runtime.GOMAXPROCS(0))/float64(streams), 1)
 }
 
-// transferRest is how long one of so many streams pauses after work that took so
-// long. A node without requests does not pause.
+// transferRest returns how long a stream must sleep after working for the given duration. It is
+// zero on an idle node.
 func transferRest(worked time.Duration, pressure float64, streams int) time.Duration {
-	return throttle.Class{Busy: streamShare(transferShare, streams), Floor: streamShare(leastTransferShare, streams)}.Rest(worked, pressure)
+	return throttle.Class{Busy: streamShare(transferShare, streams), Floor: streamShare(minTransferShare, streams)}.Rest(worked, pressure)
 }
 
-// reclaimRest is the same for one of so many old copies that are compared at once.
+// reclaimRest is like transferRest, for the streams that compare old replicas.
 func reclaimRest(worked time.Duration, pressure float64, streams int) time.Duration {
-	return throttle.Class{Busy: streamShare(reclaimShare, streams), Floor: streamShare(leastReclaimShare, streams)}.Rest(worked, pressure)
+	return throttle.Class{Busy: streamShare(reclaimShare, streams), Floor: streamShare(minReclaimShare, streams)}.Rest(worked, pressure)
 }
 
 // sendClass is the share of its rate at which an owner sends pages. It limits bytes and objects
 // rather than the owner's own work, because the receiver does several times that work, and may
 // share a machine or disks with the owner.
-var sendClass = throttle.Class{Busy: sendShare, Floor: leastSendShare}
+var sendClass = throttle.Class{Busy: sendShare, Floor: minSendShare}
 
 // pageCost returns the bytes that a page is charged against an owner's rate limit.
 func pageCost(bytes, objects int) int { return bytes + objects*objectCost/runtime.GOMAXPROCS(0) }

@@ -33,10 +33,10 @@ func newLedger(t testing.TB, nodes, parts int) (*ledger, *ring.View) {
 		t.Fatal(err)
 	}
 	v := ring.NewView(r, settledEverywhere)
-	l := &ledger{self: nodeID(0), interval: 10 * time.Second, always: true}
+	l := &ledger{self: nodeID(0), interval: 10 * time.Second, periodic: true}
 	l.update(v, 0)
 	for _, p := range l.peers {
-		l.see(0, p.id, true, 1)
+		l.observePeer(0, p.id, true, 1)
 	}
 	return l, v
 }
@@ -47,7 +47,7 @@ func proveAll(l *ledger, now time.Duration) {
 		due, generation := l.take(now, peer.id, nil)
 		for ; len(due) > 0; due, generation = l.take(now, peer.id, nil) {
 			for _, p := range due {
-				l.ended(now, ending{peer: peer.id, partition: p, generation: generation, began: now, outcome: outcomeEqual})
+				l.recordResult(now, exchangeResult{peer: peer.id, partition: p, generation: generation, began: now, outcome: outcomeEqual})
 			}
 		}
 		for i := range peer.pairs {
@@ -58,17 +58,17 @@ func proveAll(l *ledger, now time.Duration) {
 
 // Each pair of owners is begun by one of its two, and every node begins about
 // as many as the others.
-func TestOneOfTwoOwnersBegins(t *testing.T) {
+func TestEachPairHasOneInitiator(t *testing.T) {
 	begun := map[ring.NodeID]int{}
 	_, v := newLedger(t, 5, 1024)
 	for p := range uint32(1024) {
 		owners := v.Placement(int(p)).Owners
 		for i, a := range owners {
 			for _, b := range owners[i+1:] {
-				if beginsExchange(p, a, b) == beginsExchange(p, b, a) {
-					t.Fatalf("partition %d: %s and %s agree on who begins: %v", p, a, b, beginsExchange(p, a, b))
+				if isInitiator(p, a, b) == isInitiator(p, b, a) {
+					t.Fatalf("partition %d: %s and %s agree on who begins: %v", p, a, b, isInitiator(p, a, b))
 				}
-				if beginsExchange(p, a, b) {
+				if isInitiator(p, a, b) {
 					begun[a]++
 				} else {
 					begun[b]++
@@ -84,16 +84,16 @@ func TestOneOfTwoOwnersBegins(t *testing.T) {
 }
 
 // Regular comparisons come once in an interval, and spread over it.
-func TestTurnsSpreadOverTheInterval(t *testing.T) {
+func TestComparisonsSpreadOverTheInterval(t *testing.T) {
 	for _, interval := range []time.Duration{10 * time.Millisecond, 10 * time.Second, 24 * time.Hour} {
 		for _, now := range []time.Duration{0, 1, interval - 1, interval, 1000*interval + 12345} {
 			var perTenth [10]int
 			for p := range uint32(1000) {
-				at := nextTurn(now, p, interval)
+				at := nextScheduled(now, p, interval)
 				if at <= now || at > now+interval {
 					t.Fatalf("at %v, partition %d of interval %v: next turn at %v", now, p, interval, at)
 				}
-				if again := nextTurn(at, p, interval); again != at+interval {
+				if again := nextScheduled(at, p, interval); again != at+interval {
 					t.Fatalf("the turn after %v is %v", at, again)
 				}
 				perTenth[(at-now-1)*10/interval]++
@@ -107,12 +107,12 @@ func TestTurnsSpreadOverTheInterval(t *testing.T) {
 	}
 }
 
-func TestAProofIsOnlyOneOfTheEpochItWasAskedIn(t *testing.T) {
+func TestReplyFromEarlierGenerationProvesNothing(t *testing.T) {
 	l, _ := newLedger(t, 3, 8)
 	peer := nodeID(1)
 	due, generation := l.take(0, peer, nil)
-	l.see(1, peer, true, 2) // restarted while the question was under way
-	l.ended(2, ending{peer: peer, partition: due[0], generation: generation, outcome: outcomeEqual})
+	l.observePeer(1, peer, true, 2) // restarted while the question was under way
+	l.recordResult(2, exchangeResult{peer: peer, partition: due[0], generation: generation, outcome: outcomeEqual})
 	if n := pairsOf(l, holding); n != 0 {
 		t.Fatalf("%d pairs hold by an answer from before the restart", n)
 	}
@@ -120,7 +120,7 @@ func TestAProofIsOnlyOneOfTheEpochItWasAskedIn(t *testing.T) {
 	if !slices.Equal(again, due) {
 		t.Fatalf("due %v, want %v again", again, due)
 	}
-	l.ended(4, ending{peer: peer, partition: due[0], generation: generation, began: 3, outcome: outcomeEqual})
+	l.recordResult(4, exchangeResult{peer: peer, partition: due[0], generation: generation, began: 3, outcome: outcomeEqual})
 	if n := pairsOf(l, holding); n != 1 {
 		t.Fatalf("%d pairs hold, want 1", n)
 	}
@@ -135,15 +135,15 @@ func TestProofOutlastsAPostponedComparison(t *testing.T) {
 	}{
 		{outcomeBusy, false, 30, true},
 		{outcomeBusy, true, 1, false},
-		{outcomeRefused, false, excusedRefusals, true},
-		{outcomeRefused, false, excusedRefusals + 1, false},
-		{outcomeRefused, true, 1, false},
+		{outcomeRejected, false, toleratedRejections, true},
+		{outcomeRejected, false, toleratedRejections + 1, false},
+		{outcomeRejected, true, 1, false},
 	} {
 		l, _ := newLedger(t, 3, 8)
 		proveAll(l, 0)
 		peer := l.peers[0]
 		for range tt.times {
-			l.ended(time.Minute, ending{peer: peer.id, generation: peer.generation, began: time.Minute, outcome: tt.outcome, differed: tt.differed})
+			l.recordResult(time.Minute, exchangeResult{peer: peer.id, generation: peer.generation, began: time.Minute, outcome: tt.outcome, differed: tt.differed})
 		}
 		if got := l.report(time.Minute)[0]; got.Holds != tt.holds || got.Age != time.Minute {
 			t.Errorf("%+v: %+v", tt, got)
@@ -152,20 +152,20 @@ func TestProofOutlastsAPostponedComparison(t *testing.T) {
 }
 
 // What voids a proof, and what does not.
-func TestProofsHoldUntilSomethingHappens(t *testing.T) {
+func TestProofInvalidation(t *testing.T) {
 	peer := nodeID(1)
 	for name, tc := range map[string]struct {
 		event func(l *ledger, v *ring.View)
 		holds bool
 	}{
 		"nothing":       {func(*ledger, *ring.View) {}, true},
-		"the same boot": {func(l *ledger, _ *ring.View) { l.see(5, peer, true, 1) }, true},
-		"down":          {func(l *ledger, _ *ring.View) { l.see(5, peer, false, 1) }, false},
-		"down and back": {func(l *ledger, _ *ring.View) { l.see(5, peer, false, 1); l.see(6, peer, true, 1) }, false},
-		"restarted":     {func(l *ledger, _ *ring.View) { l.see(5, peer, true, 2) }, false},
-		"other peer":    {func(l *ledger, _ *ring.View) { l.see(5, nodeID(2), false, 1) }, true},
+		"the same boot": {func(l *ledger, _ *ring.View) { l.observePeer(5, peer, true, 1) }, true},
+		"down":          {func(l *ledger, _ *ring.View) { l.observePeer(5, peer, false, 1) }, false},
+		"down and back": {func(l *ledger, _ *ring.View) { l.observePeer(5, peer, false, 1); l.observePeer(6, peer, true, 1) }, false},
+		"restarted":     {func(l *ledger, _ *ring.View) { l.observePeer(5, peer, true, 2) }, false},
+		"other peer":    {func(l *ledger, _ *ring.View) { l.observePeer(5, nodeID(2), false, 1) }, true},
 		"found equal while it is down": {func(l *ledger, _ *ring.View) {
-			l.see(5, peer, false, 1)
+			l.observePeer(5, peer, false, 1)
 			for p := range uint32(8) {
 				l.compared(6, peer, p, true)
 			}
@@ -179,7 +179,7 @@ func TestProofsHoldUntilSomethingHappens(t *testing.T) {
 		"no owner any more, then one again": {func(l *ledger, v *ring.View) {
 			l.update(ring.NewView(v.Ring(), func(id ring.NodeID, _ int) bool { return id != peer }), 5)
 			l.update(v, 6)
-			l.see(6, peer, true, 1)
+			l.observePeer(6, peer, true, 1)
 		}, false},
 	} {
 		l, v := newLedger(t, 3, 8)
@@ -204,18 +204,18 @@ func TestProofsHoldUntilSomethingHappens(t *testing.T) {
 // Without traffic and with all peers alive a pair is due once in an interval;
 // one that proves nothing is retried, ever less often; only to see what a first
 // repair achieved there is no pause.
-func TestRetriesPauseLongerAndLonger(t *testing.T) {
+func TestRetriesBackOff(t *testing.T) {
 	l, _ := newLedger(t, 3, 8)
 	peer := nodeID(1)
 	proveAll(l, 0)
-	l.see(0, peer, false, 1)
-	l.see(0, peer, true, 1)
+	l.observePeer(0, peer, false, 1)
+	l.observePeer(0, peer, true, 1)
 	now := time.Duration(0)
 	var pauses []time.Duration
 	for range 10 {
 		due, generation := l.take(now, peer, nil)
 		partition := due[0]
-		l.ended(now, ending{peer: peer, partition: partition, generation: generation, outcome: outcomeVanished})
+		l.recordResult(now, exchangeResult{peer: peer, partition: partition, generation: generation, outcome: outcomeVanished})
 		p := l.peer(peer).find(partition)
 		pauses = append(pauses, p.due-now)
 		now = p.due
@@ -223,8 +223,8 @@ func TestRetriesPauseLongerAndLonger(t *testing.T) {
 	if pauses[0] != 0 || pauses[1] != 2*retryPause || pauses[2] != 4*retryPause || pauses[9] != l.interval || !slices.IsSorted(pauses) {
 		t.Errorf("pauses %v", pauses)
 	}
-	l.failed(now, peer)
-	l.failed(now, peer)
+	l.backOff(now, peer)
+	l.backOff(now, peer)
 	if due, _ := l.take(now+retryPause, peer, nil); len(due) != 0 {
 		t.Error("a peer that failed twice is asked again after one pause")
 	}
@@ -270,7 +270,7 @@ func TestAPeerWithDroppedHintsIsRepairedFirst(t *testing.T) {
 	peer.served = time.Second
 	var partition uint32
 	for _, p := range peer.pairs {
-		if p.begins {
+		if p.initiator {
 			partition = p.partition
 		}
 	}
@@ -284,7 +284,7 @@ func TestAPeerWithDroppedHintsIsRepairedFirst(t *testing.T) {
 		outcome outcome
 		want    int64
 	}{{outcomeFailed, 1}, {outcomeUnfinished, 1}, {outcomeRepaired, 0}} {
-		l.ended(now, ending{peer: peer.id, partition: partition, generation: generation, outcome: step.outcome})
+		l.recordResult(now, exchangeResult{peer: peer.id, partition: partition, generation: generation, outcome: step.outcome})
 		if got := l.droppedHints(); got != step.want {
 			t.Errorf("after an exchange that ended as %s, %d hints count as dropped, want %d", outcomeNames[step.outcome], got, step.want)
 		}
@@ -325,7 +325,7 @@ func TestAPartitionIsExchangedWithOneOwnerAtATime(t *testing.T) {
 	l.compared(28, a, 3, true)
 	check("after equality", l.reserve(28, 3, b, 38), true)
 	check("after it ran out", l.reserve(50, 3, a, math.MaxInt64), true)
-	l.see(51, a, false, 1)
+	l.observePeer(51, a, false, 1)
 	check("while its owner is down", l.reserve(52, 3, b, 60), true)
 	l.hold([]uint32{5, 1 << 31}, 100)
 	check("held", l.reserve(99, 5, a, 110), false)
@@ -348,7 +348,7 @@ func BenchmarkIdleLook(b *testing.B) {
 			for b.Loop() {
 				l.update(v, 1)
 				for _, p := range l.peers {
-					l.see(1, p.id, true, 1)
+					l.observePeer(1, p.id, true, 1)
 				}
 				l.begin(1)
 			}
@@ -364,7 +364,7 @@ func TestACopyIsVerifiedByAllOtherOwners(t *testing.T) {
 		t.Error("verified by one owner of two")
 	}
 	l.compared(0, nodeID(2), 5, true)
-	l.see(0, nodeID(2), false, 1) // what befalls others later does not matter
+	l.observePeer(0, nodeID(2), false, 1) // what befalls others later does not matter
 	if !l.verified(v.Placement(5)) || l.verified(v.Placement(6)) {
 		t.Errorf("verified: partition 5 %v, partition 6 %v", l.verified(v.Placement(5)), l.verified(v.Placement(6)))
 	}

@@ -1,0 +1,203 @@
+package crdt
+
+import (
+	"cmp"
+	"slices"
+
+	"starling/store/object"
+	"starling/store/version"
+)
+
+// A timestamp orders writes by time in Unix milliseconds, and then by dot.
+type timestamp struct {
+	ms  int64
+	dot version.Dot
+}
+
+func (s timestamp) compare(t timestamp) int {
+	return cmp.Or(cmp.Compare(s.ms, t.ms), s.dot.Compare(t.dot))
+}
+
+// next returns the timestamp for a write that must be ordered after s.
+func (s timestamp) next(dot version.Dot, nowMS int64) timestamp {
+	t := timestamp{max(s.ms, nowMS), dot}
+	if t.compare(s) <= 0 {
+		t.ms++
+	}
+	return t
+}
+
+// state is the CRDT state of one key.
+type state struct {
+	floor       timestamp
+	generations []generation // oldest first; none was created below the floor
+}
+
+// A generation is the state of a key from one creation until it is replaced or deleted.
+type generation struct {
+	created   timestamp
+	kind      Kind
+	expiresMS int64 // 0 means never
+	expirySet timestamp
+	seen      version.Vector // covers all entries, also those that were removed
+	entries   []entry        // sorted by byField
+}
+
+// An entry is either a value of a field, or the sum of one actor's increments of that field.
+type entry struct {
+	name    string
+	written timestamp
+	value   []byte
+	counts  bool // the entry holds sum rather than value
+	sum     int64
+}
+
+func byField(a, b entry) int {
+	return cmp.Or(cmp.Compare(a.name, b.name), a.written.compare(b.written))
+}
+
+func byCreation(a, b generation) int { return a.created.compare(b.created) }
+
+func (l *generation) expired(nowMS int64) bool { return l.expiresMS != 0 && l.expiresMS <= nowMS }
+
+// newest returns the timestamp that a write must exceed to replace all of c.
+func (c state) newest() timestamp {
+	if len(c.generations) == 0 {
+		return c.floor
+	}
+	return c.generations[len(c.generations)-1].created
+}
+
+// stateOf returns the join of an object's siblings. Only the bytes of values share memory with o.
+func stateOf(o object.Object) (c state) {
+	for i := range o.Siblings {
+		c = join(c, ofSibling(&o.Siblings[i]))
+	}
+	return c
+}
+
+func ofSibling(s *object.Sibling) state {
+	at := timestamp{s.ModifiedMS, s.Dot}
+	switch {
+	case s.Tombstone && s.ExpiresMS != 0:
+		// The store has dropped an expired value. Its floor still applies, but must not end the
+		// value's own generation, whose expiry another replica may have extended.
+		return state{floor: timestamp{ms: s.ModifiedMS}}
+	case s.Tombstone:
+		return state{floor: at}
+	case s.ContentType == encodedType:
+		if c, ok := decode(s.Value); ok {
+			return c
+		}
+	}
+	return state{floor: at, generations: []generation{{
+		created: at, kind: String, expiresMS: s.ExpiresMS, expirySet: at,
+		seen: version.Vector{s.Dot}, entries: []entry{{written: at, value: s.Value}},
+	}}}
+}
+
+// sibling is the inverse of ofSibling.
+func (c state) sibling(dot version.Dot, nowMS int64) object.Sibling {
+	// Use the floor as the modification time, because only that time remains when the store drops
+	// the value. An empty state expires immediately, so that its key is purged.
+	s := object.Sibling{Dot: dot, ModifiedMS: c.floor.ms, ExpiresMS: nowMS, ContentType: encodedType, Value: c.encode()}
+	for _, l := range c.generations {
+		if len(l.entries) > 0 {
+			s.ExpiresMS = later(s.ExpiresMS, l.expiresMS)
+		}
+	}
+	return s
+}
+
+// later returns the later of two expiry times, where 0 means never.
+func later(aMS, bMS int64) int64 {
+	if aMS == 0 || bMS == 0 {
+		return 0
+	}
+	return max(aMS, bMS)
+}
+
+// join returns the least upper bound of a and b.
+func join(a, b state) state {
+	c := state{floor: a.floor}
+	if b.floor.compare(a.floor) > 0 {
+		c.floor = b.floor
+	}
+	for _, l := range slices.Concat(a.generations, b.generations) {
+		if i, both := slices.BinarySearchFunc(c.generations, l, byCreation); both {
+			c.generations[i] = joinGenerations(c.generations[i], l)
+		} else if l.created.compare(c.floor) >= 0 {
+			c.generations = slices.Insert(c.generations, i, l)
+		}
+	}
+	return c
+}
+
+// joinGenerations joins two versions of one generation. An entry that one side has seen but no
+// longer holds was removed, and is omitted.
+func joinGenerations(a, b generation) generation {
+	l := a
+	if b.expirySet.compare(a.expirySet) > 0 {
+		l = b
+	}
+	l.seen, l.entries = version.Merge(a.seen, b.seen), nil
+	for _, e := range a.entries {
+		if _, both := slices.BinarySearchFunc(b.entries, e, byField); both || !b.seen.Covers(e.written.dot) {
+			l.entries = append(l.entries, e)
+		}
+	}
+	for _, e := range b.entries {
+		if !a.seen.Covers(e.written.dot) {
+			l.entries = append(l.entries, e)
+		}
+	}
+	slices.SortFunc(l.entries, byField)
+	return l
+}
+
+// plain returns the only sibling of o if it is the value of a single SET, which is the common case.
+// Otherwise it returns nil.
+func plain(o object.Object) *object.Sibling {
+	if len(o.Siblings) == 1 {
+		if s := &o.Siblings[0]; !s.Tombstone && s.ContentType != encodedType {
+			return s
+		}
+	}
+	return nil
+}
+
+func newest(o object.Object) timestamp {
+	if s := plain(o); s != nil {
+		return timestamp{s.ModifiedMS, s.Dot}
+	}
+	return stateOf(o).newest()
+}
+
+// Replace timestamps s so that it replaces all of o. s is a value or tombstone that already has its
+// dot. A document that passes [Check] is converted to a set or hash. nowMS is in Unix milliseconds.
+func Replace(o object.Object, s object.Sibling, nowMS int64) object.Sibling {
+	at := newest(o).next(s.Dot, nowMS)
+	s.ModifiedMS = at.ms
+	if kind, fields, ok := parseDocument(s.ContentType, s.Value); ok {
+		return withFields(s, kind, fields)
+	}
+	return s
+}
+
+// Replace returns the sibling that replaces all of o with v. v must not be absent.
+func (v Value) Replace(o object.Object, dot version.Dot, nowMS int64) object.Sibling {
+	s := Replace(o, object.Sibling{Dot: dot, ExpiresMS: v.ExpiresMS, Value: v.Bytes}, nowMS)
+	if v.Kind == String {
+		return s
+	}
+	return withFields(s, v.Kind, (&Edit{Fields: v.Fields}).byName())
+}
+
+// withFields turns a timestamped sibling into a new set or hash with the given fields.
+func withFields(s object.Sibling, kind Kind, fields map[string][]byte) object.Sibling {
+	at := timestamp{s.ModifiedMS, s.Dot}
+	l := generation{created: at, kind: kind, expiresMS: s.ExpiresMS, expirySet: at}
+	l.add(fields, at)
+	s.ContentType, s.Value = encodedType, state{floor: at, generations: []generation{l}}.encode()
+	return s
+}
