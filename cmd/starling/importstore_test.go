@@ -39,7 +39,7 @@ func TestImportFromAnotherStore(t *testing.T) {
 	wantGolden(t, c, "import-consul", exitPrecondition, "import", "--from", "consul", "b", dumps+"consul/export.json", "--dry-run")
 	c.run("import", "--from", "dynamodb", "b", dumps+"dynamodb/scan.json", "--key", "id,n", "-o", "json").want(t, exitDone, `"written": 13`)
 	c.run("import", "--from", "redis", "b", dumps+"redis/mixed.rdb").want(t, exitFailed, "needs redis")
-	c.run("import", "--from", "etcd", "b", dumps+"etcd/v3.7.snap", "--rename", "typo=c", "--dry-run").want(t, exitFailed, "did nothing for typo")
+	c.run("import", "--from", "etcd", "b", dumps+"etcd/v3.7.snap", "--rename", "typo=c", "--dry-run").want(t, exitFailed, "had no effect for typo")
 
 	report := filepath.Join(t.TempDir(), "report")
 	etcd := []string{"import", "--from", "etcd", "a", dumps + "etcd/v3.7.snap", "--rename", "a=b", "--skip-leased", "--report", report}

@@ -76,7 +76,7 @@ saved only if it shows a violation or if fault injection had already finished.`,
 			if report == nil {
 				return cmp.Or(context.Cause(ctx), err)
 			}
-			v := report.Judge()
+			v := report.Check()
 			if ctx.Err() != nil && time.Since(report.Began) < o.Duration && (len(v.Violations) == 0 || v.Writes == 0) {
 				fmt.Fprintln(timeline) // interrupted without a violation: save nothing
 			} else if saveErr := report.Save(dir); saveErr != nil {
@@ -109,12 +109,12 @@ func newCheckCommand(a *app) *cobra.Command {
 			if err != nil {
 				return err
 			}
-			return a.printChaosResult(report.Judge())
+			return a.printChaosResult(report.Check())
 		},
 	}
 }
 
-func (a *app) printChaosResult(v chaos.Verdict) (err error) {
+func (a *app) printChaosResult(v chaos.Result) (err error) {
 	if a.output == outputJSON {
 		err = a.printJSON(v)
 	} else {

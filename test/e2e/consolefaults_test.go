@@ -63,7 +63,7 @@ func TestConsoleFaults(t *testing.T) {
 			var shown []string
 			for i, fault := range strings.Split(name, "-") {
 				node := 3 + i
-				repair, err := faults[fault].Strike(t.Context(), c.site(), node)
+				repair, err := faults[fault].Inject(t.Context(), c.site(), node)
 				if err != nil {
 					t.Fatal(err)
 				}

@@ -358,11 +358,11 @@ func (c *Cluster) agree(key string) error {
 }
 
 // request asks node i. header holds names and values in turns.
-func (c *Cluster) request(i int, method, path, body string, header ...string) clients.Answer {
+func (c *Cluster) request(i int, method, path, body string, header ...string) clients.Response {
 	return c.requestWithin(patience, i, method, path, body, header...)
 }
 
-func (c *Cluster) requestWithin(limit time.Duration, i int, method, path, body string, header ...string) clients.Answer {
+func (c *Cluster) requestWithin(limit time.Duration, i int, method, path, body string, header ...string) clients.Response {
 	ctx, cancel := context.WithTimeout(context.Background(), limit)
 	defer cancel()
 	return clients.Send(ctx, c.http, clients.Request{Method: method, URL: c.URL(i) + path, Body: body, Header: header})

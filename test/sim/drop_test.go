@@ -54,7 +54,7 @@ func (c *Cluster) rejoin() {
 	}
 }
 
-func (c *Cluster) drop(i int, bucket string) clients.Answer {
+func (c *Cluster) drop(i int, bucket string) clients.Response {
 	return c.request(i, "DELETE", "/v1/buckets/"+bucket+"?confirm="+bucket, "")
 }
 
@@ -73,7 +73,7 @@ func (c *Cluster) awaitStatus(want, i int, method, path, body string) {
 	})
 }
 
-func (c *Cluster) wantRefusal(a clients.Answer) {
+func (c *Cluster) wantRefusal(a clients.Response) {
 	c.t.Helper()
 	if a.Status != http.StatusServiceUnavailable || linear.MaybeApplied(a) {
 		c.t.Fatalf("got %d %s, want a 503 that says that nothing changed", a.Status, a.Body)

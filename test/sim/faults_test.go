@@ -410,7 +410,7 @@ func (r *run) dropScratch(i int) {
 	case a.Status == http.StatusOK:
 		outcome = oracle.Acknowledged
 	case !linear.MaybeApplied(a):
-		outcome = oracle.Refused
+		outcome = oracle.Rejected
 	}
 	r.Recorder.End(c, outcome)
 }

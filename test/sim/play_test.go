@@ -133,10 +133,10 @@ func (r *run) play(s scenario.Scenario) {
 	working, stop := context.WithTimeout(r.t.Context(), s.For)
 	defer stop()
 	if s.Registers > 0 {
-		all.Go(func() { registers.Work(working, s.Registers, s.Seed) })
+		all.Go(func() { registers.RunClients(working, s.Registers, s.Seed) })
 	}
 	for _, u := range s.Users() {
-		all.Go(func() { r.ledger.Use(r.t.Context(), u, end, r.anyNode) })
+		all.Go(func() { r.ledger.RunUser(r.t.Context(), u, end, r.anyNode) })
 	}
 	for _, f := range s.Faults {
 		all.Go(func() {

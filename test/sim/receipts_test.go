@@ -37,7 +37,7 @@ type receipts struct {
 	all []receipt
 }
 
-func (l *receipts) keep(c *oracle.Call, a clients.Answer) {
+func (l *receipts) keep(c *oracle.Call, a clients.Response) {
 	var doc client.Receipt
 	_ = json.Unmarshal(a.Body, &doc) // any other answer has no dot
 	x := receipt{call: c.ID, ref: object.Ref{Bucket: c.Bucket, Key: c.Key}, at: time.Now()}
@@ -55,7 +55,7 @@ func (l *receipts) keep(c *oracle.Call, a clients.Answer) {
 
 // checkReceipts wants the disk of a node that has just crashed to hold what it acknowledged in its last second.
 func (r *run) checkReceipts(i int, disk *vfs.MemFS) {
-	if r.s.Loses() || r.s.Count(fault.Join, fault.Leave, fault.Behind) > 0 {
+	if r.s.LosesDiskData() || r.s.Count(fault.Join, fault.Leave, fault.Behind) > 0 {
 		return // it may have given the write up since, or purged it
 	}
 	r.receipts.mu.Lock()

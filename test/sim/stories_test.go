@@ -73,7 +73,7 @@ func (s *story) leaves(want string) {
 	s.await("all nodes hold what they own", s.settled)
 	s.await("the replicas are equal", func() error { return s.agree("k") })
 	for i := range s.members[1:] {
-		var a clients.Answer
+		var a clients.Response
 		s.await("every node reads", func() error {
 			if a = s.request(i+1, "GET", storyPath+strict, ""); a.Status == 0 || a.Status >= 500 {
 				return fmt.Errorf("n%d answers with %d: %s", i+1, a.Status, a.Body)

@@ -73,7 +73,7 @@ func (r *backupRun) prepare(ctx context.Context, keys int) (err error) {
 	if r.client, err = r.dial(); err != nil {
 		return err
 	}
-	lab.Say("writing %d keys", keys)
+	lab.Logf("writing %d keys", keys)
 	if _, err := r.client.CreateBucket(ctx, "counters", client.BucketProperties{Conflicts: "counter"}); err != nil {
 		return err
 	}
@@ -94,7 +94,7 @@ func (r *backupRun) prepare(ctx context.Context, keys int) (err error) {
 
 // job runs one to its end.
 func (r *backupRun) job(ctx context.Context, c *client.Client, q client.BackupRequest) (client.BackupJob, error) {
-	lab.Say("%s", q.Kind)
+	lab.Logf("%s", q.Kind)
 	q.Target = r.target
 	begun, err := c.StartBackupJob(ctx, q)
 	if err != nil {
@@ -123,7 +123,7 @@ func (r *backupRun) rounds(ctx context.Context, more func(round int) bool) (map[
 // interleave measures the clients alternately during the beginning of a full backup and without one. The
 // machine's speed drifts by more than a backup costs, over the minutes that a whole one takes.
 func (r *backupRun) interleave(ctx context.Context) error {
-	lab.Say("with a backup and without, in turns")
+	lab.Logf("with a backup and without, in turns")
 	once := func(round int) bool { return round < 1 }
 	with, without := map[operation][]turn{}, map[operation][]turn{}
 	for range r.pairs {
@@ -237,7 +237,7 @@ func (r *backupRun) restoreElsewhere(ctx context.Context) error {
 	r.figure("restore into 3 nodes, N=2, Q=256", "%d keys in %.0f s", job.Keys, time.Since(began).Seconds())
 	bulk := standard(opGet).bucket()
 	for _, bucket := range []string{bulk, "siblings", "counters"} {
-		lab.Say("comparing %s", bucket)
+		lab.Logf("comparing %s", bucket)
 		n := max(len(r.contexts[bucket]), specialKeys)
 		want, err := fingerprints(ctx, r.client, bucket, n)
 		if err != nil {

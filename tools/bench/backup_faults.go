@@ -66,7 +66,7 @@ type faultyRun struct {
 
 // starling runs a command that knows of n1 alone.
 func (r *faultyRun) starling(ctx context.Context, job *client.BackupJob, args ...string) error {
-	lab.Say("starling %s", strings.Join(args, " "))
+	lab.Logf("starling %s", strings.Join(args, " "))
 	cmd := exec.CommandContext(ctx, "bin/starling", append(args, "--endpoint", r.endpoint(1), "-o", "json")...)
 	cmd.Stderr = os.Stderr
 	out, err := cmd.Output()
@@ -98,7 +98,7 @@ func (r *faultyRun) survive(ctx context.Context, victim int) error {
 		createErr = errors.Join(sleep.For(ctx, 3*time.Second), r.starling(ctx, &job, "backup", "create", r.target, "--full"))
 	})
 	err := r.halfWay(running)
-	if lab.Say("kill -9 of %s", what); victim == 0 {
+	if lab.Logf("kill -9 of %s", what); victim == 0 {
 		r.s3.kill()
 		err = errors.Join(err, sleep.For(ctx, 10*time.Second), r.s3.start(ctx))
 		working.Wait()

@@ -41,7 +41,7 @@ func (b *bench) another() *bench {
 // up starts n nodes with these settings, which go before those of the environment.
 func (b *bench) up(ctx context.Context, n int, settings ...string) error {
 	b.Env = append(b.Env, settings...)
-	lab.Say("starting %d nodes %s", n, strings.Join(settings, " "))
+	lab.Logf("starting %d nodes %s", n, strings.Join(settings, " "))
 	return b.Up(ctx, n)
 }
 

@@ -100,7 +100,7 @@ func (c *converger) begin(ctx context.Context, nodes, keys int, settings ...stri
 	if c.client, err = client.New(client.Options{Endpoints: c.Endpoints, Timeout: time.Minute}); err != nil {
 		return err
 	}
-	lab.Say("putting %d keys of %d bytes", keys, c.valueBytes)
+	lab.Logf("putting %d keys of %d bytes", keys, c.valueBytes)
 	return inBatches(ctx, c.client, convergeBucket, keys, func(i int) client.Op {
 		return client.Op{Kind: client.OpPut, Key: keyName(i), Data: c.value(keyName(i), "old")}
 	})
@@ -134,7 +134,7 @@ func (c *converger) measureAway(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	lab.Say("killing n%d, and changing %d of its keys", node, len(changed))
+	lab.Logf("killing n%d, and changing %d of its keys", node, len(changed))
 	if err := c.Node(ctx, "kill", node); err != nil {
 		return err
 	}
@@ -146,7 +146,7 @@ func (c *converger) measureAway(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	lab.Say("starting n%d; no request for %v", node, c.quiet)
+	lab.Logf("starting n%d; no request for %v", node, c.quiet)
 	back := time.Now()
 	if err := c.Node(ctx, "start", node); err != nil {
 		return err
@@ -173,7 +173,7 @@ func (c *converger) measureAway(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	lab.Say("all is equal: %v of idle time", c.idle)
+	lab.Logf("all is equal: %v of idle time", c.idle)
 	idle, err := c.during(ctx, c.idle)
 	if err != nil {
 		return err
@@ -230,7 +230,7 @@ func (c *converger) ownedBy(ctx context.Context, node int) (keys []string, err e
 
 // awaitProven waits until every pair of owners was proven equal from now on.
 func (c *converger) awaitProven(ctx context.Context) error {
-	lab.Say("waiting until all owners are proven equal")
+	lab.Logf("waiting until all owners are proven equal")
 	ctx, cancel := context.WithTimeout(ctx, converges)
 	defer cancel()
 	since := time.Now()
@@ -298,7 +298,7 @@ func (c *converger) measureMillion(ctx context.Context) error {
 		if err != nil {
 			return err
 		}
-		lab.Say("a first round: %.0f objects shipped", did.rise(shippedKeys))
+		lab.Logf("a first round: %.0f objects shipped", did.rise(shippedKeys))
 		if did.rise(shippedKeys) == 0 {
 			break
 		}
@@ -306,7 +306,7 @@ func (c *converger) measureMillion(ctx context.Context) error {
 			return fmt.Errorf("the replicas are not equal after %d rounds", firstRounds)
 		}
 	}
-	lab.Say("stopping n%d, and changing one key", node)
+	lab.Logf("stopping n%d, and changing one key", node)
 	if err := c.Node(ctx, "stop", node); err != nil {
 		return err
 	}
@@ -331,7 +331,7 @@ func (c *converger) measureMillion(ctx context.Context) error {
 }
 
 func (c *converger) measureWindows(ctx context.Context) error {
-	lab.Say("windows of %v: with nothing to do, with the difference, with none", c.interval)
+	lab.Logf("windows of %v: with nothing to do, with the difference, with none", c.interval)
 	if err := sleep.For(ctx, c.interval); err != nil { // after the start
 		return err
 	}
@@ -406,7 +406,7 @@ func (c *converger) measurePairs(ctx context.Context) error {
 	cmd := exec.CommandContext(ctx, "go", "test", "-run", "^$", "-bench", "^"+name+"$", "-timeout", "1h",
 		"-benchtime", strconv.Itoa(max(c.pairs, 20))+"x", "./tools/bench")
 	cmd.Stderr = os.Stderr
-	lab.Say("%s", strings.Join(cmd.Args, " "))
+	lab.Logf("%s", strings.Join(cmd.Args, " "))
 	text, err := cmd.Output()
 	if err != nil {
 		return fmt.Errorf("go test: %w: %s", err, text)
@@ -446,7 +446,7 @@ func requestsBeyond(busy, idle span) string {
 	methods := make(map[string]bool)
 	for _, m := range busy.after {
 		for series := range m {
-			if lab.Is(series, rpcRequests) {
+			if lab.MatchesSeries(series, rpcRequests) {
 				_, rest, _ := strings.Cut(series, `method="`)
 				method, _, _ := strings.Cut(rest, `"`)
 				methods[method] = true

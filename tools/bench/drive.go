@@ -86,7 +86,7 @@ func (b *bench) fill(ctx context.Context, t traffic) error {
 			if err == nil || ctx.Err() != nil || try == 100 {
 				return err
 			}
-			lab.Say("repeating a batch: %v", err)
+			lab.Logf("repeating a batch: %v", err)
 			_ = sleep.For(ctx, time.Second) // the next try fails if ctx has ended
 		}
 	})

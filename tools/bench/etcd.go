@@ -45,7 +45,7 @@ func agreement(b *bench, f *flag.FlagSet) func(context.Context) error {
 		}
 		b.row("\tBUCKET\t%sOVER STRICT (QUARTILES)\t", turnHeadings)
 		for _, op := range operations {
-			lab.Say("measuring: %s", op)
+			lab.Logf("measuring: %s", op)
 			strict.op, agreed.op = op, op
 			turns, err := r.inTurns(ctx, contender{b, agreed}, contender{b, strict})
 			if err != nil {
@@ -66,7 +66,7 @@ func agreement(b *bench, f *flag.FlagSet) func(context.Context) error {
 // spread over the three nodes of each. etcd is also measured at its best: with all puts sent to its
 // leader, which is the first of members.
 func (b *bench) besideEtcd(ctx context.Context, r *rounds, members []string, t traffic, op operation) error {
-	lab.Say("measuring beside etcd: %s", op)
+	lab.Logf("measuring beside etcd: %s", op)
 	var h2c http.Protocols
 	h2c.SetUnencryptedHTTP2(true)
 	http1, grpc := &http.Transport{MaxIdleConnsPerHost: t.connections}, &http.Transport{Protocols: &h2c, MaxConnsPerHost: 1}

@@ -53,7 +53,7 @@ func faults(b *bench, f *flag.FlagSet) func(context.Context) error {
 			return err
 		}
 		if o.Load.Rate == 0 {
-			lab.Say("measuring for %v what the cluster can do", *capacity)
+			lab.Logf("measuring for %v what the cluster can do", *capacity)
 			all, err := measureCapacity(ctx, b.Endpoints, *capacity, o.Load)
 			if err != nil {
 				return err
@@ -70,13 +70,13 @@ func faults(b *bench, f *flag.FlagSet) func(context.Context) error {
 func (b *bench) strike(ctx context.Context, chosen []lab.Experiment, o lab.FaultOptions) (failed error) {
 	b.row("FAULT\tWINDOW\tSECONDS\tREQ/S\tOK %%\tFAILED\tSTALE\tP50 MS\tP99 MS\tMAX MS\t")
 	for _, e := range chosen {
-		lab.Say("%s: n%d %s", e.Kind, o.Node, e.How)
+		lab.Logf("%s: n%d %s", e.Kind, o.Node, e.How)
 		r, err := lab.Measure(ctx, b.Cluster, e, o)
 		if ctx.Err() != nil {
 			return context.Cause(ctx)
 		}
 		if err != nil {
-			lab.Say("%v", err)
+			lab.Logf("%v", err)
 			failed = errors.Join(failed, err)
 			continue
 		}
@@ -86,9 +86,9 @@ func (b *bench) strike(ctx context.Context, chosen []lab.Experiment, o lab.Fault
 		}
 		b.tell("%s: %d keys with acknowledged puts, %d copies at their owners, %d with siblings, %d not as they must be, %.1f s after the load",
 			e.Kind, r.Check.Keys, r.Check.Copies, r.Check.Siblings, len(r.Check.Findings), r.Settled.Seconds())
-		b.tell("%s: all other nodes found %s after %.1f s", e.Kind, e.Finding, r.Named.Seconds())
-		if r.Named > 15*time.Second {
-			b.miss("%s: named after %v, wanted 15 s", e.Kind, r.Named)
+		b.tell("%s: all other nodes found %s after %.1f s", e.Kind, e.Finding, r.Detected.Seconds())
+		if r.Detected > 15*time.Second {
+			b.miss("%s: named after %v, wanted 15 s", e.Kind, r.Detected)
 		}
 		b.missed = append(b.missed, r.Missed...)
 		if len(r.Missed) > 0 {

@@ -97,7 +97,7 @@ func (g *grower) run(ctx context.Context) error {
 		return err
 	}
 	defer g.clients.Close()
-	lab.Say("writing %d keys of %d bytes", g.keys, g.valueBytes)
+	lab.Logf("writing %d keys of %d bytes", g.keys, g.valueBytes)
 	if err := g.clients.Fill(ctx); err != nil {
 		return err
 	}
@@ -120,7 +120,7 @@ func (g *grower) steady(ctx context.Context, name string) error {
 		return err
 	}
 	from := time.Now()
-	lab.Say("%s: %v without a change", name, g.steadily)
+	lab.Logf("%s: %v without a change", name, g.steadily)
 	if err := sleep.For(ctx, g.steadily); err != nil {
 		return err
 	}
@@ -130,7 +130,7 @@ func (g *grower) steady(ctx context.Context, name string) error {
 
 // change measures the time until a change is done.
 func (g *grower) change(ctx context.Context, name string, mishaps bool, f func(context.Context) error) error {
-	lab.Say("%s", name)
+	lab.Logf("%s", name)
 	from := time.Now()
 	ctx, cancel := context.WithTimeout(ctx, g.patience)
 	defer cancel()
@@ -145,7 +145,7 @@ func (g *grower) change(ctx context.Context, name string, mishaps bool, f func(c
 
 // check looks for every acknowledged write at its owners.
 func (g *grower) check(ctx context.Context, when string) error {
-	lab.Say("checking every acknowledged write at all its owners")
+	lab.Logf("checking every acknowledged write at all its owners")
 	found, err := lab.AwaitWrites(ctx, g.clients, checkWithin, time.Second)
 	if err != nil {
 		return err
@@ -239,7 +239,7 @@ func (g *grower) shrink(ctx context.Context) error {
 		if err := g.awaitMoved(ctx, "n4", 0.5); err != nil {
 			return err
 		}
-		lab.Say("killing n4")
+		lab.Logf("killing n4")
 		if err := g.Node(ctx, "kill", 4); err != nil {
 			return err
 		}
@@ -326,7 +326,7 @@ func (g *grower) three(ctx context.Context) error {
 		if err := g.awaitMoved(ctx, "n6", 0.3); err != nil {
 			return err
 		}
-		lab.Say("killing n6")
+		lab.Logf("killing n6")
 		if err := g.Node(ctx, "kill", 6); err != nil {
 			return err
 		}

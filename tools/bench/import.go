@@ -58,7 +58,7 @@ func (m *importer) run(ctx context.Context) error {
 		m.lines, m.valueBytes, m.atOnce, m.alone, len(m.Endpoints))
 	var ratios []float64
 	for round := range m.rounds {
-		lab.Say("round %d of %d", round+1, m.rounds)
+		lab.Logf("round %d of %d", round+1, m.rounds)
 		ratio, err := m.round(ctx, round+1)
 		if err != nil {
 			return err

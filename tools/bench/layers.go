@@ -79,7 +79,7 @@ type sender func(time.Duration) (turn, error)
 
 func (b *bench) profile(ctx context.Context, name string, send sender) error {
 	const seconds = 8
-	lab.Say("profiling: %s", name)
+	lab.Logf("profiling: %s", name)
 	before, err := b.allocated(ctx, send)
 	if err != nil {
 		return err

@@ -33,7 +33,7 @@ func linearizable(b *bench, f *flag.FlagSet) func(context.Context) error {
 	return func(ctx context.Context) error {
 		b.row("RUN\tSECONDS\tFAULTS\tDONE\tREFUSED\tSETTLED BY A RETRY\tUNKNOWN\tFAILED\tVIOLATIONS\t")
 		for run := 1; run <= *runs; run++ {
-			lab.Say("run %d of %d", run, *runs)
+			lab.Logf("run %d of %d", run, *runs)
 			if err := withTrial(ctx, uint64(run), func(t *trial) error { return t.history(ctx, &b.report) }); err != nil {
 				return err
 			}
@@ -81,7 +81,7 @@ func (t *trial) history(ctx context.Context, r *report) error {
 	h := linear.New(linear.Options{Recorder: recorder, HTTP: t.http, AnyNode: t.anyNode, Keys: 500 * time.Millisecond})
 	working, stop := context.WithCancel(ctx)
 	var users sync.WaitGroup
-	users.Go(func() { h.Work(working, 10, t.seed) })
+	users.Go(func() { h.RunClients(working, 10, t.seed) })
 	faults, err := t.disturb(ctx)
 	stop()
 	if users.Wait(); err != nil {

@@ -47,7 +47,7 @@ func (l *lister) run(ctx context.Context) error {
 		return err
 	}
 	defer c.Close()
-	lab.Say("writing %d keys and deleting all but one in %d", l.keys, l.every)
+	lab.Logf("writing %d keys and deleting all but one in %d", l.keys, l.every)
 	key := func(i int) string { return fmt.Sprintf("user/%08d", i) }
 	err = inBatches(ctx, c, listBucket, l.keys, func(i int) client.Op {
 		return client.Op{Kind: client.OpPut, Key: key(i), Data: fmt.Append(nil, "value of ", i)}

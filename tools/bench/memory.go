@@ -123,7 +123,7 @@ func (r *memoryRun) start(ctx context.Context) error {
 		return err
 	}
 	r.Env = append(r.Env, "REDIS=1", durability("sync"), fmt.Sprintf("STARLING_MAX_VALUE_BYTES=%dMiB", r.valueMiB), "STARLING_BACKUP_TARGETS="+target)
-	lab.Say("starting 3 nodes with %d MiB each", r.limitMiB)
+	lab.Logf("starting 3 nodes with %d MiB each", r.limitMiB)
 	for _, verb := range []string{"up 1", "add", "add"} {
 		if err := r.startNode(ctx, verb); err != nil {
 			return err
@@ -151,7 +151,7 @@ func (r *memoryRun) url(node, key int) string {
 
 // overload runs the clients, and returns the error of the join and the backup.
 func (r *memoryRun) overload(ctx context.Context, clients int, length time.Duration) error {
-	lab.Say("overloading with %d clients for %v", clients, length)
+	lab.Logf("overloading with %d clients for %v", clients, length)
 	clients -= clients % 2
 	began := time.Now()
 	succeeded := make([][2]atomic.Int64, length/memoryWindow)

@@ -66,14 +66,14 @@ func (q *quietDay) operate(ctx context.Context, turn int) error {
 	const extra = 6
 	switch turn % 3 {
 	case 0:
-		lab.Say("a rolling restart")
+		lab.Logf("a rolling restart")
 		return load.Each(ctx, len(q.Endpoints), 1, q.restart)
 	case 1:
-		lab.Say("n%d joins", extra)
+		lab.Logf("n%d joins", extra)
 		_, err := q.Call(ctx, nil, "add")
 		return err
 	default:
-		lab.Say("n%d leaves", extra)
+		lab.Logf("n%d leaves", extra)
 		return errors.Join(q.Node(ctx, "leave", extra), os.RemoveAll(q.Dir(extra)))
 	}
 }

@@ -51,14 +51,14 @@ func (b *bench) scaleKeys(ctx context.Context, r *rounds, few traffic, most int)
 	}
 	for many.keys < most {
 		many.keys = min(10*many.keys, most)
-		lab.Say("filling up to %d keys", many.keys)
+		lab.Logf("filling up to %d keys", many.keys)
 		if err := large.fill(ctx, many); err != nil {
 			return err
 		}
 		if err := large.awaitCompactions(ctx); err != nil {
 			return err
 		}
-		lab.Say("measuring %d keys", many.keys)
+		lab.Logf("measuring %d keys", many.keys)
 		for _, op := range operations {
 			if op == opInsert && many.keys < most {
 				continue // the small cluster would not stay small
@@ -96,7 +96,7 @@ func (b *bench) awaitCompactions(ctx context.Context) error {
 			quiet = 0
 		}
 	}
-	lab.Say("compactions went on for %.0f s", time.Since(began).Seconds())
+	lab.Logf("compactions went on for %.0f s", time.Since(began).Seconds())
 	return nil
 }
 
@@ -104,7 +104,7 @@ func (b *bench) awaitCompactions(ctx context.Context) error {
 // compactions behind, which would count against small ones.
 func (b *bench) vary(ctx context.Context, r *rounds, kinds []traffic, name func(traffic) string) error {
 	for _, t := range kinds {
-		lab.Say("measuring %s", name(t))
+		lab.Logf("measuring %s", name(t))
 		if err := b.fill(ctx, t); err != nil {
 			return err
 		}

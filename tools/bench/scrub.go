@@ -38,7 +38,7 @@ func (s *scrubber) run(ctx context.Context) error {
 	}
 	// The scrub skips what is in memtables or is compacted meanwhile, so a quarter more is written.
 	cold := traffic{keys: s.megabytes * 1e6 / 4096 * 5 / 4, valueBytes: 4096}
-	lab.Say("putting %d keys of %d bytes", cold.keys, cold.valueBytes)
+	lab.Logf("putting %d keys of %d bytes", cold.keys, cold.valueBytes)
 	for _, t := range []traffic{cold, standard(opGet)} {
 		if err := s.fill(ctx, t); err != nil {
 			return err
@@ -54,7 +54,7 @@ func (s *scrubber) run(ctx context.Context) error {
 
 // measure runs one scrub under one kind of traffic.
 func (s *scrubber) measure(ctx context.Context, t traffic) error {
-	lab.Say("%s: warming up, then %v without a scrub, a scrub, and %v without", t.op, s.rest, s.rest)
+	lab.Logf("%s: warming up, then %v without a scrub, a scrub, and %v without", t.op, s.rest, s.rest)
 	if _, err := s.drive(ctx, t, s.rest); err != nil {
 		return err
 	}

@@ -70,18 +70,18 @@ func (s *soaker) run(ctx context.Context) error {
 	}
 	defer s.client.Close()
 	s.tell("each is the mean of the nodes that answered")
-	lab.Say("measuring the empty cluster")
+	lab.Logf("measuring the empty cluster")
 	if err := sleep.For(ctx, settleTime); err != nil {
 		return err
 	}
 	if err := s.sample(ctx, "empty"); err != nil {
 		return err
 	}
-	lab.Say("load for %v", s.lasts)
+	lab.Logf("load for %v", s.lasts)
 	if err := s.underLoad(ctx); err != nil {
 		return err
 	}
-	lab.Say("deleting everything")
+	lab.Logf("deleting everything")
 	if err := s.deleteAll(ctx); err != nil {
 		return err
 	}
@@ -206,7 +206,7 @@ func (s *soaker) happenings(ctx, loaded context.Context) error {
 			return err
 		}
 		note := fmt.Sprintf("after %v: n%d %s, in %v", began.Sub(s.began).Round(time.Second), node, step.what, time.Since(began).Round(time.Second))
-		lab.Say("%s", note)
+		lab.Logf("%s", note)
 		s.mu.Lock()
 		s.tell("%s", note)
 		s.mu.Unlock()
@@ -230,7 +230,7 @@ func (s *soaker) bucketsComeAndGo(ctx, loaded context.Context) {
 		lasted := sleep.For(loaded, every)
 		if _, derr := s.client.DropBucket(ctx, name); err != nil || derr != nil {
 			s.count("buckets, failed", 1)
-			lab.Say("bucket %s: %v, %v", name, err, derr)
+			lab.Logf("bucket %s: %v, %v", name, err, derr)
 		} else {
 			s.count("buckets", 1)
 		}

@@ -35,7 +35,7 @@ func tlsCost(b *bench, f *flag.FlagSet) func(context.Context) error {
 		}
 		b.row("\tCLUSTER\t%sSECURE OVER PLAIN (QUARTILES)\t", turnHeadings)
 		for _, op := range operations {
-			lab.Say("measuring: %s", op)
+			lab.Logf("measuring: %s", op)
 			turns, err := r.inTurns(ctx, contender{secure, standard(op)}, contender{b, standard(op)})
 			if err != nil {
 				return err

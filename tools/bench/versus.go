@@ -110,7 +110,7 @@ func versus(b *bench, f *flag.FlagSet) func(context.Context) error {
 		}
 		b.row("\tBUILD\t%sTHIS TREE OVER IT (QUARTILES)\t", turnHeadings)
 		for _, op := range operations {
-			lab.Say("measuring: %s", op)
+			lab.Logf("measuring: %s", op)
 			t := standard(op)
 			t.rate = *rate
 			var all []contender

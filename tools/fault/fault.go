@@ -1,14 +1,14 @@
-// Package fault declares every fault that Starling's tools can inject: its name, what it means, and
-// which arguments it takes. The package injects nothing. Each environment says how it carries out the
-// faults that it supports:
+// Package fault declares every fault that Starling's tools can inject: its name, its meaning and
+// its arguments. The package does not inject faults itself. Each environment implements the faults
+// that it supports:
 //
 //   - test/sim on whole nodes in virtual time, and test/sim/cores on the pure packages.
 //   - tools/lab on real processes, for "starling lab chaos" and the measurements.
 //   - tools/lab/rig inside a real process, for tools/lab and the demo.
 //
-// To add a fault, declare it here and implement it where it is needed. Package scenario draws every
-// declared fault unless it lists the fault as not simulated. Tests fail for a fault that is drawn but
-// that the simulator does not implement, and for a fault that no environment implements.
+// To add a fault, declare it here and implement it where it is needed. Package scenario uses every
+// declared fault unless it lists the fault as not simulated. Tests fail if the simulator does not
+// implement a fault that scenarios use, or if no environment implements a fault.
 package fault
 
 import "slices"
@@ -16,13 +16,13 @@ import "slices"
 // Kind is the name of a fault, as it appears in scenario files and on command lines.
 type Kind string
 
-// These ranges must precede the faults. Go initializes a variable after those that it depends on, so
-// the faults might otherwise be declared in another order than the one in which they are written.
+// These ranges must be declared before the faults. Go initializes a variable after its
+// dependencies, so the faults might otherwise be registered out of source order.
 var one, two, some = Range{1, 1}, Range{2, 2}, Range{1, MaxNodes}
 
-// The faults. Clients can always reach every node that runs.
+// The faults. Clients can always reach every running node.
 //
-// The simulator draws faults by their position in this list, so reordering the list or adding a
+// The simulator selects faults by their position in this list, so reordering the list or adding a
 // simulated fault changes the scenario of every seed.
 var (
 	Cut      = declare("cut", "nothing gets through between two nodes", Spec{Nodes: two, links: among})
@@ -59,16 +59,16 @@ var (
 
 // A Spec describes a fault and its arguments.
 type Spec struct {
-	// About says what happens, as a clause without a capital letter or a period.
+	// About describes the fault, as a clause without a capital letter or a period.
 	About string
-	// Nodes is how many nodes the fault names.
+	// Nodes is the number of nodes that the fault takes as arguments.
 	Nodes Range
-	// Amount is the type of the argument that says how severe the fault is.
+	// Amount is the type of the argument that sets the fault's severity.
 	Amount Amount
-	// Loses is the most that a node can lose through the fault.
+	// Loses is the worst data loss that the fault can cause on a node.
 	Loses Loss
-	// links reports whether the fault affects messages from one node to another. It is nil for a fault
-	// that is not in the network.
+	// links reports whether the fault affects messages from one node to another. It is nil unless
+	// the fault is a network fault.
 	links func(nodes []int, from, to int) bool
 }
 
@@ -89,7 +89,7 @@ const (
 	Percent
 )
 
-// Loss says which of a node's data a fault can destroy.
+// Loss describes which of a node's data a fault can destroy.
 type Loss int
 
 const (
@@ -118,11 +118,11 @@ func All() []Kind { return slices.Clone(all) }
 // Spec returns the declaration of k, or the zero Spec if there is no such fault.
 func (k Kind) Spec() Spec { return specs[k] }
 
-// AffectsLinks reports whether k is a fault of the network.
+// AffectsLinks reports whether k is a network fault.
 func (k Kind) AffectsLinks() bool { return k.Spec().links != nil }
 
-// Links returns the pairs of sender and receiver that k affects when it names these nodes. It returns
-// nil if k is not a fault of the network.
+// Links returns the (sender, receiver) pairs that k affects when it is applied to nodes. It returns
+// nil if k is not a network fault.
 func (k Kind) Links(nodes []int) (links [][2]int) {
 	affects := k.Spec().links
 	if affects == nil {

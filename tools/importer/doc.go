@@ -1,21 +1,22 @@
-// Package importer copies the keys of another store into a cluster, and accounts for every one.
+// Package importer copies the keys of another store into a cluster, and reports the outcome for
+// every key.
 //
-// It reads each key before it writes it, and sends only what makes the cluster equal to the source.
-// So a copy keeps no state: after an interruption it is simply run again, and a dry run after
-// the end verifies it.
+// It reads each key before writing it, and sends only the writes needed to make the cluster match
+// the source. An import therefore keeps no state: after an interruption it can be run again, and a
+// dry run afterwards verifies it.
 //
 // # Guarantees
 //
-//  1. When [Copy] returns nil, each record is in the cluster or has a note that says why not.
-//  2. Running it again doubles nothing. Siblings are put with the context of the read, so they
-//     replace what was there and not each other. A counter is given the difference to a read of
-//     all its owners, which includes the increments of a run that failed halfway.
+//  1. When [Copy] returns nil, each record is either in the cluster or has a note with the reason.
+//  2. Running an import again creates no duplicates. Siblings are written with the context of the
+//     read, so they replace the existing values but not each other. A counter is incremented by its
+//     difference from a read of all its owners, which includes the increments of an interrupted run.
 //  3. A dry run only reads.
-//  4. No bucket that is declared or holds keys gets another mode, and no two parts of a source
-//     share a bucket.
+//  4. The conflict mode of a bucket that is declared or contains keys is never changed, and no two
+//     parts of a source share a bucket.
 //
 // # Requirements
 //
-// Only one copy writes to a bucket at a time. Two could both add to a counter, which a third
-// would correct.
+// Only one import may write to a bucket at a time. Two concurrent imports could both add to a
+// counter, although a third run would correct the value.
 package importer

@@ -16,41 +16,43 @@ import (
 	"starling/tools/importer/source"
 )
 
-// Options configure a [Copy]. Only Client is required.
+// Options configures a [Copy]. Only Client is required.
 type Options struct {
 	Client *client.Client
 	Batch  client.BatchOptions
-	// Concurrency is how many batches are under way at once (default 1).
+	// Concurrency is the number of batches in flight at once. The default is 1.
 	Concurrency int
-	// Rename maps the names that the source proposes for buckets to others.
+	// Rename maps bucket names proposed by the source to the names to use instead.
 	Rename map[string]string
 	DryRun bool
-	// MaxValueBytes and MaxObjectBytes are the nodes' limits, by which a dry run foresees what they
-	// would refuse. It needs both. A real run leaves that to the nodes.
+	// MaxValueBytes and MaxObjectBytes are the nodes' size limits. A dry run needs both to predict
+	// which values the nodes would reject. A real run leaves the check to the nodes.
 	MaxValueBytes, MaxObjectBytes int
-	// Done is called, one call at a time, with each record when its notes are complete. Its
-	// error ends the copy.
+	// Done is called with each record once its notes are complete. Calls are serialized. If Done
+	// returns an error, the import stops.
 	Done func(source.Record) error
 }
 
-// Report is what became of the records or, in a dry run, what would.
+// Report summarizes the outcome of an import or, for a dry run, the predicted outcome.
 type Report struct {
 	// Buckets are sorted by name, and Notes by outcome and reason.
 	Buckets []*BucketReport `json:"buckets"`
 	Notes   []*NoteCount    `json:"notes"`
 }
 
-// BucketReport counts the keys that are in a bucket now.
+// BucketReport counts the imported keys of one bucket.
 type BucketReport struct {
 	Name   string `json:"name"`
 	Origin string `json:"origin"`
 	Mode   string `json:"conflicts"`
-	// Written keys were absent or different, and Equal ones needed no write.
+	// Written counts the keys that were absent or different. Equal counts the keys that needed no
+	// write.
 	Written int64 `json:"written"`
 	Equal   int64 `json:"equal"`
 }
 
-// NoteCount counts the notes with one reason, and names the records of the first few.
+// NoteCount counts the notes that have the same reason, and lists the first few records as
+// examples.
 type NoteCount struct {
 	Outcome  source.Outcome `json:"outcome"`
 	Reason   string         `json:"reason"`
@@ -60,40 +62,40 @@ type NoteCount struct {
 
 const (
 	maxExamples = 5
-	// Bounds of the records that are gathered, and so of a batch.
+	// Limits on the buffered records, and therefore on the size of a batch.
 	batchRecords = 500
 	batchBytes   = 1 << 20
 )
 
-// copier is one call of Copy.
+// copier holds the state of one call to Copy.
 type copier struct {
 	Options
 	writers *errgroup.Group
 
-	// These belong to the source's calls.
+	// These fields are accessed only from the source's emit callback, whose calls are serialized.
 	targets       map[string]*target
-	gathered      map[*target][]source.Record
+	buffered      map[*target][]source.Record
 	records, size int
-	unmatched     map[string]string // of Rename
+	unmatched     map[string]string // entries of Rename that have not matched a bucket yet
 
 	mu     sync.Mutex
 	report Report
 }
 
-// Copy writes the records of a source, and declares their buckets. With an error, the report says
-// how far it got; some more keys may have been written.
+// Copy writes the records of a source to the cluster and declares their buckets. If it returns an
+// error, the report shows the progress so far, but additional keys may have been written.
 func Copy(ctx context.Context, from source.Source, o Options) (Report, error) {
-	c := &copier{Options: o, targets: map[string]*target{}, gathered: map[*target][]source.Record{}, report: Report{[]*BucketReport{}, []*NoteCount{}}}
+	c := &copier{Options: o, targets: map[string]*target{}, buffered: map[*target][]source.Record{}, report: Report{[]*BucketReport{}, []*NoteCount{}}}
 	c.unmatched = maps.Clone(o.Rename)
 	c.writers, ctx = errgroup.WithContext(ctx)
 	c.writers.SetLimit(max(1, o.Concurrency))
-	err := from.Read(ctx, func(r source.Record) error { return c.take(ctx, r) })
+	err := from.Read(ctx, func(r source.Record) error { return c.addRecord(ctx, r) })
 	if err == nil {
 		c.flush(ctx)
 	}
 	err = cmp.Or(c.writers.Wait(), err)
 	if err == nil && len(c.unmatched) > 0 {
-		err = fmt.Errorf("--rename did nothing for %s: the source has no keys for a bucket of that name", strings.Join(slices.Sorted(maps.Keys(c.unmatched)), ", "))
+		err = fmt.Errorf("--rename had no effect for %s: the source has no keys for a bucket with that name", strings.Join(slices.Sorted(maps.Keys(c.unmatched)), ", "))
 	}
 	slices.SortFunc(c.report.Buckets, func(a, b *BucketReport) int { return strings.Compare(a.Name, b.Name) })
 	slices.SortFunc(c.report.Notes, func(a, b *NoteCount) int {
@@ -104,7 +106,7 @@ func Copy(ctx context.Context, from source.Source, o Options) (Report, error) {
 
 var validBucket = regexp.MustCompile(fmt.Sprintf(`^[A-Za-z0-9._-]{1,%d}$`, client.MaxBucketBytes))
 
-func (c *copier) take(ctx context.Context, r source.Record) error {
+func (c *copier) addRecord(ctx context.Context, r source.Record) error {
 	delete(c.unmatched, r.Bucket.Name)
 	r.Bucket.Name = cmp.Or(c.Rename[r.Bucket.Name], r.Bucket.Name)
 	switch {
@@ -112,21 +114,21 @@ func (c *copier) take(ctx context.Context, r source.Record) error {
 		return context.Cause(ctx)
 	case r.Values == nil:
 	case !validBucket.MatchString(r.Bucket.Name):
-		r.Drop(source.LeftOut, "a bucket's name must be 1 to 64 of A-Z a-z 0-9 . _ -; use --rename", r.Bucket.Name)
+		r.Drop(source.LeftOut, "a bucket name must be 1 to 64 characters from A-Z a-z 0-9 . _ -; use --rename", r.Bucket.Name)
 	case r.Key == "" || len(r.Key) > client.MaxKeyBytes:
 		r.Drop(source.LeftOut, source.BadKey, "")
 	default:
-		return c.gather(ctx, r)
+		return c.buffer(ctx, r)
 	}
-	return c.account(r, nil)
+	return c.addToReport(r, nil)
 }
 
-func (c *copier) gather(ctx context.Context, r source.Record) error {
+func (c *copier) buffer(ctx context.Context, r source.Record) error {
 	t, err := c.target(ctx, r.Bucket)
 	if err != nil {
 		return err
 	}
-	c.gathered[t] = append(c.gathered[t], r)
+	c.buffered[t] = append(c.buffered[t], r)
 	for _, v := range r.Values {
 		c.size += len(v.Data)
 	}
@@ -136,17 +138,18 @@ func (c *copier) gather(ctx context.Context, r source.Record) error {
 	return nil
 }
 
-// flush blocks while all writers are busy, and so holds the source back.
+// flush hands the buffered records to the writers. It blocks while all writers are busy, which
+// applies backpressure to the source.
 func (c *copier) flush(ctx context.Context) {
-	for t, records := range c.gathered {
+	for t, records := range c.buffered {
 		c.writers.Go(func() error { return c.write(ctx, t, records) })
 	}
-	clear(c.gathered)
+	clear(c.buffered)
 	c.records, c.size = 0, 0
 }
 
-// account enters a record into the report, and adds it to count unless that is nil.
-func (c *copier) account(r source.Record, count *int64) error {
+// addToReport adds a record's notes to the report, and increments count unless it is nil.
+func (c *copier) addToReport(r source.Record, count *int64) error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if count != nil {
@@ -179,7 +182,7 @@ func example(r source.Record, note source.Note) string {
 	return text
 }
 
-// target is a bucket that is ready for records.
+// target is a destination bucket that is ready to receive records.
 type target struct {
 	BucketReport
 	properties client.BucketProperties
@@ -188,7 +191,7 @@ type target struct {
 func (c *copier) target(ctx context.Context, want source.Bucket) (*target, error) {
 	if t := c.targets[want.Name]; t != nil {
 		if t.Origin != want.Origin {
-			return nil, fmt.Errorf("both %s and %s would go into the bucket %s: import one of them by itself, with --rename", t.Origin, want.Origin, want.Name)
+			return nil, fmt.Errorf("both %s and %s map to bucket %s: import one of them separately with --rename", t.Origin, want.Origin, want.Name)
 		}
 		return t, nil
 	}
@@ -198,19 +201,19 @@ func (c *copier) target(ctx context.Context, want source.Bucket) (*target, error
 	}
 	if !b.Declared && want.Mode != b.Properties.Conflicts {
 		if err := c.declare(ctx, b, want.Mode); err != nil {
-			return nil, fmt.Errorf("declaring the bucket %s with --conflicts %s: %w", b.Name, want.Mode, err)
+			return nil, fmt.Errorf("declare bucket %s with --conflicts %s: %w", b.Name, want.Mode, err)
 		}
 	}
 	mode := b.Properties.Conflicts
 	if mode != want.Mode && (!keepsValues(mode) || want.Mode == "counter" || want.Mode == "redis") {
-		return nil, fmt.Errorf("the bucket %s is in use with conflicts=%s, but %s needs %s: import into another bucket (see --rename), or drop this one", b.Name, mode, want.Origin, want.Mode)
+		return nil, fmt.Errorf("bucket %s is in use with conflicts=%s, but %s needs %s: import into another bucket (see --rename), or drop this one", b.Name, mode, want.Origin, want.Mode)
 	}
 	t := &target{BucketReport{Name: b.Name, Origin: want.Origin, Mode: mode}, b.Properties}
 	c.targets[b.Name], c.report.Buckets = t, append(c.report.Buckets, &t.BucketReport)
 	return t, nil
 }
 
-// declare gives a bucket a mode, unless it holds keys.
+// declare sets the conflict mode of a bucket, unless the bucket already contains keys.
 func (c *copier) declare(ctx context.Context, b *client.Bucket, mode string) error {
 	for _, err := range c.Client.Keys(ctx, b.Name, &client.KeysOptions{Limit: 1}) {
 		return err
@@ -219,13 +222,13 @@ func (c *copier) declare(ctx context.Context, b *client.Bucket, mode string) err
 		return nil
 	}
 	declared, err := c.Client.CreateBucket(ctx, b.Name, client.BucketProperties{Conflicts: mode})
-	if err == nil && len(declared.Pending) > 0 { // they would store values in the wrong form
-		err = fmt.Errorf("%s did not confirm it: see starling status, and run the import again", strings.Join(declared.Pending, ", "))
+	if err == nil && len(declared.Pending) > 0 { // the pending members would store values in the wrong form
+		err = fmt.Errorf("%s did not confirm the declaration: check starling status, and run the import again", strings.Join(declared.Pending, ", "))
 	}
 	return err
 }
 
-// keepsValues reports whether a mode takes any value, and returns it as it was written.
+// keepsValues reports whether a conflict mode accepts any value and returns it unchanged.
 func keepsValues(mode string) bool {
 	return mode == "siblings" || mode == "lww" || mode == "linearizable"
 }

@@ -19,59 +19,60 @@ import (
 )
 
 const (
-	// maxTTL is a day short of the longest that nodes take, which is the longest that they show.
+	// maxTTL is one day less than the longest TTL that nodes accept and report.
 	maxTTL = 3649 * 24 * time.Hour
-	// expirySlack is how far two times of expiry may be apart and still count as equal. They
-	// travel as durations, so the time on the way and the difference of the clocks are added.
+	// expirySlack is the maximum difference between two expiry times that are considered equal.
+	// Expiry times are sent as durations, so they are shifted by network latency and clock skew.
 	expirySlack = 10 * time.Second
 )
 
-// write makes some keys of a bucket equal to their records.
+// write updates keys in t so that they match records.
 func (c *copier) write(ctx context.Context, t *target, records []source.Record) error {
-	held, err := c.read(ctx, t, records)
+	existing, err := c.read(ctx, t, records)
 	if err != nil {
 		return err
 	}
 	plans := make([][]client.Op, len(records))
 	for i := range records {
-		t.fit(&records[i], time.Now())
-		plans[i] = t.plan(&records[i], held[i], time.Now())
+		t.adapt(&records[i], time.Now())
+		plans[i] = t.plan(&records[i], existing[i], time.Now())
 	}
-	refusals, err := c.send(ctx, t, slices.Concat(plans...))
+	rejections, err := c.send(ctx, t, slices.Concat(plans...))
 	if err != nil {
 		return err
 	}
 	for i, r := range records {
 		sent := len(plans[i])
-		refused := slices.DeleteFunc(refusals[:sent], func(n source.Note) bool { return n == source.Note{} })
-		refusals = refusals[sent:]
+		rejected := slices.DeleteFunc(rejections[:sent], func(n source.Note) bool { return n == source.Note{} })
+		rejections = rejections[sent:]
 		var count *int64
 		switch {
 		case r.Values == nil:
 		case sent == 0:
 			count = &t.Equal
-		case len(refused) == sent:
-			r.Values, r.Notes = nil, refused
+		case len(rejected) == sent:
+			r.Values, r.Notes = nil, rejected
 		default:
-			count, r.Notes = &t.Written, append(r.Notes, refused...)
-			if len(held[i].Siblings) > 0 {
+			count, r.Notes = &t.Written, append(r.Notes, rejected...)
+			if len(existing[i].Siblings) > 0 {
 				r.Note(source.Replaced, "the key had another value or expiry", "")
 			}
 		}
-		if err := c.account(r, count); err != nil {
+		if err := c.addToReport(r, count); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-// read returns the context and the siblings, be they none or one, of each record's key.
+// read returns the current context and siblings of each record's key. A single value is returned as
+// one sibling, and a missing key as no siblings.
 func (c *copier) read(ctx context.Context, t *target, records []source.Record) ([]client.Value, error) {
 	gets := make([]client.Op, len(records))
 	for i, r := range records {
 		gets[i] = client.Op{Kind: client.OpGet, Key: r.Key}
 	}
-	// Whatever the bucket's consistency, the read must see what an earlier run wrote.
+	// The read must see the writes of an earlier run, regardless of the bucket's consistency level.
 	o := client.BatchOptions{Consistency: client.Consistency{Level: "quorum", Strict: true}, Timeout: c.Batch.Timeout, Resolve: client.LatestModified}
 	if t.Mode == "counter" {
 		o.Consistency.Level = "all"
@@ -96,25 +97,25 @@ func (c *copier) read(ctx context.Context, t *target, records []source.Record) (
 	return held, err
 }
 
-// fit reduces a record to what the bucket can hold, and notes how.
-func (t *target) fit(r *source.Record, now time.Time) {
+// adapt reduces a record to the data that the bucket can store, and adds a note for each change.
+func (t *target) adapt(r *source.Record, now time.Time) {
 	switch {
 	case !r.Expires.IsZero() && !r.Expires.After(now):
 		r.Drop(source.Skipped, "it has expired", "")
 	case r.TTL > maxTTL || r.Expires.After(now.Add(maxTTL)):
 		r.Expires, r.TTL = time.Time{}, maxTTL
-		r.Note(source.Changed, "its expiry was cut to ten years", "")
+		r.Note(source.Changed, "its TTL was reduced to ten years", "")
 	case r.Expires.IsZero() && r.TTL == 0 && t.properties.TTL > 0:
 		r.TTL = t.properties.TTL
-		r.Note(source.Changed, "it expires by the bucket's ttl", "")
+		r.Note(source.Changed, "it expires according to the bucket's ttl", "")
 	}
 	if older := len(r.Values) - 1; older > 0 && t.Mode != "siblings" {
 		r.Values = r.Values[older:]
-		r.Note(source.LeftOut, "all siblings but the newest, since the bucket keeps none", "")
+		r.Note(source.LeftOut, "all siblings except the newest, because the bucket does not keep siblings", "")
 	}
 }
 
-// plan returns the writes that turn what a key holds into its record.
+// plan returns the writes that change a key's current value into the value of r.
 func (t *target) plan(r *source.Record, held client.Value, now time.Time) (ops []client.Op) {
 	missing := func(v source.Value) bool {
 		return !slices.ContainsFunc(held.Siblings, func(s client.Sibling) bool { return t.sameValue(v, s) && sameExpiry(r, s.Expires) })
@@ -129,9 +130,10 @@ func (t *target) plan(r *source.Record, held client.Value, now time.Time) (ops [
 	for _, v := range r.Values {
 		op := client.Op{Kind: client.OpPut, Key: r.Key, TTL: ttl, Data: v.Data, ContentType: v.ContentType, Meta: v.Meta, Context: cmp.Or(held.Context, client.NoContext)}
 		if t.Mode == "counter" {
-			op = client.Op{Kind: client.OpAdd, Key: r.Key, TTL: ttl, Delta: count(v.Data)}
+			op = client.Op{Kind: client.OpAdd, Key: r.Key, TTL: ttl, Delta: parseCounter(v.Data)}
 			if len(held.Siblings) > 0 {
-				op.Delta -= count(held.Siblings[0].Data) // if this overflows, so does the sum, and the node refuses it
+				// if this overflows, the sum overflows too and the node rejects the write
+				op.Delta -= parseCounter(held.Siblings[0].Data)
 			}
 		}
 		ops = append(ops, op)
@@ -139,21 +141,22 @@ func (t *target) plan(r *source.Record, held client.Value, now time.Time) (ops [
 	return ops
 }
 
-// count is the value of a counter. What was put before the bucket was declared counts for nothing.
-func count(b []byte) int64 {
+// parseCounter returns the value of a counter. A non-numeric value that was written before the
+// bucket was declared counts as 0.
+func parseCounter(b []byte) int64 {
 	n, _ := strconv.ParseInt(string(b), 10, 64)
 	return n
 }
 
 func (t *target) sameValue(v source.Value, s client.Sibling) bool {
-	if t.Mode == "union" { // which has an order and a spelling of its own
-		return slices.Equal(elements(v.Data), elements(s.Data))
+	if t.Mode == "union" { // the node reorders and reformats the elements
+		return slices.Equal(sortedElements(v.Data), sortedElements(s.Data))
 	}
 	return bytes.Equal(v.Data, s.Data) && cmp.Or(v.ContentType, "application/octet-stream") == s.ContentType && maps.Equal(v.Meta, s.Meta)
 }
 
-// elements describes those of a JSON array, in order.
-func elements(array []byte) (texts []string) {
+// sortedElements returns a canonical string for each element of a JSON array, sorted.
+func sortedElements(array []byte) (texts []string) {
 	var list []any
 	if json.Unmarshal(array, &list) != nil {
 		return []string{string(array)}
@@ -166,44 +169,46 @@ func elements(array []byte) (texts []string) {
 }
 
 func sameExpiry(r *source.Record, expires time.Time) bool {
-	if r.TTL > 0 { // it has been running since an earlier import, and starts anew once half is over
+	// the TTL has been running since an earlier import, and is renewed once half of it has elapsed
+	if r.TTL > 0 {
 		left := time.Until(expires)
 		return left > r.TTL/2 && left <= r.TTL+expirySlack
 	}
 	return r.Expires.Sub(expires).Abs() <= expirySlack
 }
 
-// send carries out writes, and returns for each why the cluster will not take it, or the zero Note.
-func (c *copier) send(ctx context.Context, t *target, ops []client.Op) (refusals []source.Note, _ error) {
+// send executes ops. For each op it returns a Note with the reason why the cluster rejected it, or
+// the zero Note on success.
+func (c *copier) send(ctx context.Context, t *target, ops []client.Op) (rejections []source.Note, _ error) {
 	if c.DryRun {
 		for _, op := range ops {
-			refusals = append(refusals, c.foresee(t, op))
+			rejections = append(rejections, c.predictRejection(t, op))
 		}
-		return refusals, nil
+		return rejections, nil
 	}
 	o := c.Batch
 	o.Consistency.Level, o.Consistency.Strict, o.Consistency.Sloppy = cmp.Or(o.Consistency.Level, "quorum"), true, false // see read
 	for len(ops) > 0 {
 		n := batchLen(ops)
 		results, err := c.Client.Batch(ctx, t.Name, ops[:n], &o)
-		if err != nil && (n > 1 || refusal(ops[0], err).Reason != source.TooLarge) {
+		if err != nil && (n > 1 || rejectionNote(ops[0], err).Reason != source.TooLarge) {
 			return nil, err
 		} else if err != nil { // too large even for a batch
 			results = []client.Result{{Err: err}}
 		}
 		for i, r := range results {
-			note := refusal(ops[i], r.Err)
+			note := rejectionNote(ops[i], r.Err)
 			if r.Err != nil && note == (source.Note{}) {
 				return nil, r.Err
 			}
-			refusals = append(refusals, note)
+			rejections = append(rejections, note)
 		}
 		ops = ops[n:]
 	}
-	return refusals, nil
+	return rejections, nil
 }
 
-// batchLen is how many of ops go into the next batch. A large value goes alone.
+// batchLen returns how many of ops fit in the next batch. A large value gets its own batch.
 func batchLen(ops []client.Op) int {
 	size := 0
 	for i, op := range ops {
@@ -218,21 +223,23 @@ func batchLen(ops []client.Op) int {
 	return len(ops)
 }
 
-// refusal is the note for an error that is about one value, and the zero Note for any other.
-func refusal(op client.Op, err error) source.Note {
+// rejectionNote returns the note for an error that concerns a single value. It returns the zero
+// Note for any other error.
+func rejectionNote(op client.Op, err error) source.Note {
 	var p *client.Problem
 	switch {
 	case !errors.As(err, &p):
 	case p.Status == http.StatusRequestEntityTooLarge || p.Type == "/problems/siblings-too-large":
 		return tooLarge(op)
 	case p.Status == http.StatusConflict || p.Status == http.StatusUnprocessableEntity:
-		return source.Note{Outcome: source.LeftOut, Reason: "the cluster refused the value", Detail: p.Detail}
+		return source.Note{Outcome: source.LeftOut, Reason: "the cluster rejected the value", Detail: p.Detail}
 	}
 	return source.Note{}
 }
 
-// foresee is the refusal that the size of a value would meet.
-func (c *copier) foresee(t *target, op client.Op) source.Note {
+// predictRejection returns the note for a value that the cluster would reject as too large, or else
+// the zero Note.
+func (c *copier) predictRejection(t *target, op client.Op) source.Note {
 	own := cmp.Or(int(t.properties.MaxValueBytes), c.MaxObjectBytes)
 	longest := len(op.Data)
 	if t.Mode == "redis" && crdt.IsDocument(op.ContentType) && longest > c.MaxValueBytes {

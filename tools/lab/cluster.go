@@ -21,13 +21,13 @@ import (
 	"starling/internal/sleep"
 )
 
-// Cluster is a local cluster, by way of its script. Its nodes are numbered from 1.
+// Cluster is a local cluster that is controlled through cluster.sh. Its nodes are numbered from 1.
 type Cluster struct {
 	Script string
-	// Env has settings for the script and for the nodes that it starts, beside those of
-	// this process.
+	// Env holds environment variables for the script and the nodes that it starts, in addition to
+	// this process's environment.
 	Env []string
-	// Endpoints are those of the nodes that there were after the last Up.
+	// Endpoints holds the URLs of the nodes as of the last call to Up.
 	Endpoints []string
 
 	injecting sync.Mutex
@@ -43,8 +43,8 @@ func (c *Cluster) Up(ctx context.Context, n int) error {
 	return err
 }
 
-// Call runs a verb of the script and gives what it printed; settings are added
-// to the environment.
+// Call runs a command of the script and returns its standard output. settings are added to the
+// environment.
 func (c *Cluster) Call(ctx context.Context, settings []string, args ...string) (string, error) {
 	cmd := c.bash(ctx, append([]string{c.Script}, args...)...)
 	cmd.Env = append(cmd.Env, settings...)
@@ -56,14 +56,14 @@ func (c *Cluster) Call(ctx context.Context, settings []string, args ...string) (
 	return out.String(), nil
 }
 
-// Node runs a verb about one node.
+// Node runs a command of the script on node i.
 func (c *Cluster) Node(ctx context.Context, verb string, i int, settings ...string) error {
 	_, err := c.Call(ctx, settings, verb, strconv.Itoa(i))
 	return err
 }
 
-// Dir is where a node has its data, in "data", its log, "log", and the ID of its
-// process, "pid".
+// Dir returns the directory of node i. It contains the data directory "data", the log file "log"
+// and the process ID file "pid".
 func (c *Cluster) Dir(i int) string {
 	home := cmp.Or(os.Getenv("STARLING_HOME"), filepath.Join(filepath.Dir(c.Script), "..", ".."))
 	for _, text := range c.Env {
@@ -74,11 +74,11 @@ func (c *Cluster) Dir(i int) string {
 	return filepath.Join(home, ".starling", fmt.Sprint("n", i))
 }
 
-// caller keeps as many connections as any measurement has requests at a time.
-var caller = &http.Client{Transport: &http.Transport{MaxIdleConnsPerHost: 64, DisableCompression: true}}
+// httpClient keeps enough idle connections for the highest concurrency of any measurement.
+var httpClient = &http.Client{Transport: &http.Transport{MaxIdleConnsPerHost: 64, DisableCompression: true}}
 
-// Do sends a request and reads an answer of at most 16 MiB, within ten seconds: a node
-// that hangs is to hold up nobody. A status of 300 or more is an error.
+// Do sends a request and returns up to 16 MiB of the response body. It times out after ten seconds,
+// so that a hung node does not block the caller. A status of 300 or more is an error.
 func Do(ctx context.Context, method, target, body string) ([]byte, error) {
 	ctx, cancel := context.WithTimeout(ctx, 10*time.Second)
 	defer cancel()
@@ -89,7 +89,7 @@ func Do(ctx context.Context, method, target, body string) ([]byte, error) {
 	if body != "" {
 		req.Header.Set("Content-Type", "application/json")
 	}
-	resp, err := caller.Do(req)
+	resp, err := httpClient.Do(req)
 	if err != nil {
 		return nil, err
 	}
@@ -101,7 +101,7 @@ func Do(ctx context.Context, method, target, body string) ([]byte, error) {
 	return answer, err
 }
 
-// GetJSON reads a document.
+// GetJSON fetches a URL and decodes the JSON response into doc.
 func GetJSON(ctx context.Context, target string, doc any) error {
 	text, err := Do(ctx, http.MethodGet, target, "")
 	if err != nil {
@@ -113,12 +113,13 @@ func GetJSON(ctx context.Context, target string, doc any) error {
 	return nil
 }
 
-// View is the cluster as the node at an endpoint sees it.
+// View returns the cluster state as seen by the node at endpoint.
 func View(ctx context.Context, endpoint string) (doc client.Cluster, err error) {
 	return doc, GetJSON(ctx, endpoint+"/v1/cluster", &doc)
 }
 
-// Declare sets how a bucket resolves conflicts. It is an error if some member has not heard of that yet.
+// Declare sets the conflict mode of a bucket. It returns an error if any member has not received
+// the change yet.
 func Declare(ctx context.Context, endpoint, bucket, mode string) error {
 	text, err := Do(ctx, http.MethodPut, endpoint+"/v1/buckets/"+url.PathEscape(bucket), fmt.Sprintf(`{"conflicts":%q}`, mode))
 	if err != nil {
@@ -126,13 +127,13 @@ func Declare(ctx context.Context, endpoint, bucket, mode string) error {
 	}
 	var b client.Bucket
 	if err = json.Unmarshal(text, &b); err == nil && len(b.Pending) > 0 {
-		err = fmt.Errorf("%s is declared, but that has not reached %s yet", bucket, strings.Join(b.Pending, " and "))
+		err = fmt.Errorf("bucket %s is declared, but the declaration has not reached %s yet", bucket, strings.Join(b.Pending, " and "))
 	}
 	return err
 }
 
-// Metrics are a node's, by name and labels as they stand in /metrics. Those of a node that
-// is down are nil.
+// Metrics holds a node's metric values, keyed by name and labels as they appear in /metrics. It is
+// nil for a node that is down.
 type Metrics map[string]float64
 
 // Scrape reads the metrics of the node at an endpoint.
@@ -144,7 +145,7 @@ func Scrape(ctx context.Context, endpoint string) (Metrics, error) {
 	return ParseMetrics(string(text))
 }
 
-// ParseMetrics reads the text of /metrics.
+// ParseMetrics parses the text format of /metrics.
 func ParseMetrics(text string) (Metrics, error) {
 	m := make(Metrics)
 	for line := range strings.Lines(text) {
@@ -155,33 +156,33 @@ func ParseMetrics(text string) (Metrics, error) {
 		end := strings.LastIndexByte(line, ' ')
 		value, err := strconv.ParseFloat(line[end+1:], 64)
 		if end < 0 || err != nil {
-			return nil, fmt.Errorf("metrics: cannot read %q", line)
+			return nil, fmt.Errorf("parse metrics: invalid line %q", line)
 		}
 		m[line[:end]] = value
 	}
 	return m, nil
 }
 
-// Sum adds up a metric over its labels, or over those series that have these, such as
+// Sum returns the sum of the series of a metric that have all the given labels, such as
 // `result="ok"`.
 func (m Metrics) Sum(name string, labels ...string) (sum float64) {
 	for series, value := range m {
-		if Is(series, name, labels...) {
+		if MatchesSeries(series, name, labels...) {
 			sum += value
 		}
 	}
 	return sum
 }
 
-// Is tells whether a series is one of a metric, with these labels.
-func Is(series, name string, labels ...string) bool {
+// MatchesSeries reports whether series belongs to the named metric and has all the given labels.
+func MatchesSeries(series, name string, labels ...string) bool {
 	rest, ok := strings.CutPrefix(series, name)
 	return ok && (rest == "" || rest[0] == '{') &&
 		!slices.ContainsFunc(labels, func(l string) bool { return !strings.Contains(rest, l) })
 }
 
-// Until tries again and again until there is no error. At the end of ctx it gives the last
-// one.
+// Until calls try repeatedly, pausing between calls, until it succeeds. If ctx is done first, Until
+// returns an error that wraps the last failure.
 func Until(ctx context.Context, every time.Duration, try func(context.Context) error) error {
 	var last error
 	for {
@@ -189,7 +190,7 @@ func Until(ctx context.Context, every time.Duration, try func(context.Context) e
 		if err == nil {
 			return nil
 		}
-		if last == nil || ctx.Err() == nil { // a try that was cut short says nothing of the cause
+		if last == nil || ctx.Err() == nil { // the error of a canceled attempt would hide the real cause
 			last = err
 		}
 		if sleep.For(ctx, every) != nil {
@@ -198,5 +199,5 @@ func Until(ctx context.Context, every time.Duration, try func(context.Context) e
 	}
 }
 
-// Say tells whoever watches what is going on.
-func Say(format string, args ...any) { fmt.Fprintf(os.Stderr, format+"\n", args...) }
+// Logf prints a progress message to standard error.
+func Logf(format string, args ...any) { fmt.Fprintf(os.Stderr, format+"\n", args...) }

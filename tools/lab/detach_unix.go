@@ -4,5 +4,5 @@ package lab
 
 import "syscall"
 
-// detached keeps the terminal's signals from a process.
+// detached starts a process in its own session, so that it does not receive the terminal's signals.
 var detached = &syscall.SysProcAttr{Setsid: true}

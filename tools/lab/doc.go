@@ -1,11 +1,10 @@
-// Package lab runs local clusters of real processes by way of deploy/local/cluster.sh, and
-// strikes one node of them, in each way that a single node can fail. tools/bench
-// measures with it, and test/e2e tests. The commands of the lab get their clusters
-// from [Start].
+// Package lab runs local clusters of real processes through deploy/local/cluster.sh, and injects
+// each kind of single-node failure. tools/bench uses it for measurements, and test/e2e for tests.
+// The "starling lab" commands create their clusters with [Start].
 //
-// What must hold: with any single fault of [Experiments], 99.9 % of the gets and puts at quorum
-// through the other nodes succeed, from two seconds after the fault on. Once it is repaired,
-// every acknowledged put is at all owners of its key. "make bench NAME=faults" shows that at a
-// third of what the cluster can do, TestSingleFaults of test/e2e with a few
-// requests of patient clients.
+// The requirement under test is that, with any single fault from [Experiments], 99.9% of the quorum
+// gets and puts sent through the other nodes succeed, starting two seconds after the fault. After
+// the fault is repaired, every acknowledged put must be on all owners of its key. "make bench
+// NAME=faults" verifies this at a third of the cluster's capacity. TestSingleFaults in test/e2e
+// verifies it with a light load and long timeouts.
 package lab

@@ -17,35 +17,35 @@ import (
 	"starling/tools/load"
 )
 
-// An Experiment injects one fault into a single node, so that [Measure] can observe the effect. It needs
-// no rig, or starts its nodes on a rig itself, so it works on any local cluster.
+// An Experiment injects one fault into a single node, so that [Measure] can observe the effect. It
+// works on any local cluster, because it restarts nodes under package rig if it needs to.
 type Experiment struct {
 	Kind fault.Kind
-	// How says how the fault is carried out, as a predicate of the node.
+	// How describes the fault, as a phrase that follows the name of the node.
 	How string
-	// Finding is what the other nodes call it.
+	// Finding is the name of the health finding that the other nodes are expected to report.
 	Finding string
 	steps   func(victim) steps
 }
 
-// steps make a fault and repair it. All but strike and repair may be nil. Those two run
-// while clients are served, prepare before and tidy after that; tidy also runs after a
-// step that failed.
-type steps struct{ prepare, strike, repair, tidy func(context.Context) error }
+// steps holds the functions that inject and repair a fault. Only inject and repair are required,
+// and both run under client load. prepare runs before the load and cleanup after it. cleanup also
+// runs if a step fails.
+type steps struct{ prepare, inject, repair, cleanup func(context.Context) error }
 
 // Experiments lists the faults that are measured, in the order in which they are injected.
 var Experiments = []Experiment{
 	{fault.Crash, "is killed, and started again", "NodeDown", byMethod(fault.Crash)},
-	{fault.Restart, "is told to stop, and started again", "NodeStopped", byMethod(fault.Restart)},
+	{fault.Restart, "is stopped gracefully, and started again", "NodeStopped", byMethod(fault.Restart)},
 	{fault.Pause, "is suspended, with all connections open", "NodeDown", byMethod(fault.Pause)},
-	{fault.Starve, "is suspended seven eighths of the time", "ProcessStandstill", freezing},
+	{fault.Starve, "is suspended seven eighths of the time", "ProcessStandstill", starveProcess},
 	{fault.Slow, "responds to other nodes 300 ms late", "NodeSlow", byRestart("STARLING_TEST_REPLICA_DELAY=300ms")},
 	{fault.Ahead, "has its clock an hour ahead", "ClockSkew", byRestart("STARLING_TEST_CLOCK_OFFSET=1h")},
-	{fault.Full, "has less free disk space than it must leave", "DiskFull", full},
-	{fault.Descriptors, "has its limit of open files lowered", "FileDescriptorsLow", descriptors},
+	{fault.Full, "has less free disk space than its configured minimum", "DiskFull", fillDisk},
+	{fault.Descriptors, "has its limit of open files lowered", "FileDescriptorsLow", exhaustDescriptors},
 	{fault.Cut, "is cut off from one other node", "PeerUnreachable", cutOff},
-	{fault.Restore, "is started on an earlier copy of its data directory", "DataDirectoryOutdated", restored},
-	{fault.Flip, "has bytes of its tables overwritten", "CorruptionDetected", damaged},
+	{fault.Restore, "is started on an earlier copy of its data directory", "DataDirectoryOutdated", restoreOldCopy},
+	{fault.Flip, "has bytes of its tables overwritten", "CorruptionDetected", corruptData},
 }
 
 // FindExperiment returns the experiment for the fault with this name.
@@ -60,26 +60,26 @@ func FindExperiment(name string) (Experiment, error) {
 	return Experiment{}, fmt.Errorf("the fault %q cannot be measured: choose from %v", name, known)
 }
 
-// Strike makes the fault at a node, and returns what repairs it. The cluster must be under
-// load: some faults act only once a request meets them.
-func (e Experiment) Strike(ctx context.Context, c *Cluster, node int) (repair func(context.Context) error, err error) {
+// Inject injects the fault into a node, and returns a function that repairs it. The cluster must be
+// under load, because some faults take effect only when a request triggers them.
+func (e Experiment) Inject(ctx context.Context, c *Cluster, node int) (repair func(context.Context) error, err error) {
 	s := e.steps(victim{c, node})
-	tidy := func(ctx context.Context) error {
-		if s.tidy == nil {
+	cleanup := func(ctx context.Context) error {
+		if s.cleanup == nil {
 			return nil
 		}
-		return s.tidy(context.WithoutCancel(ctx))
+		return s.cleanup(context.WithoutCancel(ctx))
 	}
 	if s.prepare != nil {
-		s.strike = inTurn(s.prepare, s.strike)
+		s.inject = sequentially(s.prepare, s.inject)
 	}
-	if err := s.strike(ctx); err != nil {
-		return nil, errors.Join(err, tidy(ctx))
+	if err := s.inject(ctx); err != nil {
+		return nil, errors.Join(err, cleanup(ctx))
 	}
-	return func(ctx context.Context) error { return errors.Join(s.repair(ctx), tidy(ctx)) }, nil
+	return func(ctx context.Context) error { return errors.Join(s.repair(ctx), cleanup(ctx)) }, nil
 }
 
-// victim is the node of a cluster that is struck.
+// victim is the node into which a fault is injected.
 type victim struct {
 	*Cluster
 	node int
@@ -89,12 +89,12 @@ func (v victim) verb(verb string, settings ...string) func(context.Context) erro
 	return func(ctx context.Context) error { return v.Node(ctx, verb, v.node, settings...) }
 }
 
-// restart has the node stop and start with these settings.
+// restart returns a step that stops the node and starts it with the given settings.
 func (v victim) restart(settings ...string) func(context.Context) error {
-	return inTurn(v.verb("stop"), v.verb("start", settings...))
+	return sequentially(v.verb("stop"), v.verb("start", settings...))
 }
 
-func inTurn(all ...func(context.Context) error) func(context.Context) error {
+func sequentially(all ...func(context.Context) error) func(context.Context) error {
 	return func(ctx context.Context) error {
 		for _, f := range all {
 			if err := f(ctx); err != nil {
@@ -105,7 +105,7 @@ func inTurn(all ...func(context.Context) error) func(context.Context) error {
 	}
 }
 
-func atOnce(all ...func(context.Context) error) func(context.Context) error {
+func concurrently(all ...func(context.Context) error) func(context.Context) error {
 	return func(ctx context.Context) error {
 		errs := make([]error, len(all))
 		var wg sync.WaitGroup
@@ -117,37 +117,38 @@ func atOnce(all ...func(context.Context) error) func(context.Context) error {
 	}
 }
 
-// awaitMetric waits until a metric of the node is not 0 any more, and calls try meanwhile:
-// from then on the fault acts.
+// awaitMetric waits until a metric of the node is nonzero, which shows that the fault has taken
+// effect. It calls try between polls.
 func (v victim) awaitMetric(ctx context.Context, name string, try func()) error {
-	return settle(ctx, 20*time.Second, func(ctx context.Context) error {
+	return retryWithin(ctx, 20*time.Second, func(ctx context.Context) error {
 		m, err := Scrape(ctx, v.Endpoints[v.node-1])
 		if err != nil || m.Sum(name) > 0 {
 			return err
 		}
 		try()
-		return fmt.Errorf("the fault does not act: %s of n%d is 0", name, v.node)
+		return fmt.Errorf("the fault has not taken effect: %s on n%d is 0", name, v.node)
 	})
 }
 
-// byMethod carries out a fault as [Cluster.Begin] does.
+// byMethod returns steps that inject a fault with [Cluster.Begin] and repair it with [Cluster.End].
 func byMethod(kind fault.Kind) func(victim) steps {
 	return func(v victim) steps { return v.beginAndEnd(Fault{Kind: kind, Nodes: []int{v.node}}) }
 }
 
 func (v victim) beginAndEnd(f Fault) steps {
 	return steps{
-		strike: func(ctx context.Context) error { return v.Begin(ctx, f) },
+		inject: func(ctx context.Context) error { return v.Begin(ctx, f) },
 		repair: func(ctx context.Context) error { return v.End(ctx, f) },
 	}
 }
 
 func byRestart(setting string) func(victim) steps {
-	return func(v victim) steps { return steps{strike: v.restart(setting), repair: v.restart()} }
+	return func(v victim) steps { return steps{inject: v.restart(setting), repair: v.restart()} }
 }
 
-// freezing suspends the process for 0.7 s at a time: too briefly for its peers to give it up.
-func freezing(v victim) steps {
+// starveProcess repeatedly suspends the process for 0.7s, which is too short for its peers to mark
+// it as down.
+func starveProcess(v victim) steps {
 	const cycle = `trap 'kill -CONT "$pid"; exit 0' TERM; pid=$(cat "$0")
 		while kill -STOP "$pid"; do sleep 0.7; kill -CONT "$pid"; sleep 0.1; done`
 	freezer := exec.Command("sh", "-c", cycle, filepath.Join(v.Dir(v.node), "pid"))
@@ -157,22 +158,24 @@ func freezing(v victim) steps {
 		}
 		return errors.Join(freezer.Process.Signal(syscall.SIGTERM), freezer.Wait())
 	}
-	// The restart ends the finding, which would otherwise linger and hide that of the next fault.
-	return steps{strike: func(context.Context) error { return freezer.Start() }, repair: inTurn(thaw, v.restart()), tidy: thaw}
+	// The restart clears the health finding, which would otherwise persist and mask the next
+	// fault's finding.
+	return steps{inject: func(context.Context) error { return freezer.Start() }, repair: sequentially(thaw, v.restart()), cleanup: thaw}
 }
 
-func full(v victim) steps {
+func fillDisk(v victim) steps {
 	return steps{
-		strike: inTurn(v.restart("STARLING_FREE_FLOOR_BYTES=1TiB"), func(ctx context.Context) error {
+		inject: sequentially(v.restart("STARLING_FREE_FLOOR_BYTES=1TiB"), func(ctx context.Context) error {
 			return v.awaitMetric(ctx, "starling_store_disk_full", func() {})
 		}),
 		repair: v.restart(),
 	}
 }
 
-// damaged has the node notice the damage by reading: when it stops it writes its tables, and
-// when it starts it has none in memory. It repairs the damage itself, from the other owners.
-func damaged(v victim) steps {
+// corruptData corrupts the node's sstables and reads keys until the node detects the corruption.
+// Stopping the node flushes its data to sstables, and after the restart its caches are empty. The
+// node repairs the corruption itself, from the other owners.
+func corruptData(v victim) steps {
 	const bucket, clients, keys = "damaged", 16, 128
 	return steps{
 		prepare: func(ctx context.Context) error {
@@ -183,15 +186,15 @@ func damaged(v victim) steps {
 			defer rows.Close()
 			return rows.Fill(ctx)
 		},
-		strike: inTurn(v.verb("stop"), func(context.Context) error {
-			return damage(filepath.Join(v.Dir(v.node), "data"))
+		inject: sequentially(v.verb("stop"), func(context.Context) error {
+			return corruptTables(filepath.Join(v.Dir(v.node), "data"))
 		}, v.verb("start"), func(ctx context.Context) error {
 			next := 0
 			return v.awaitMetric(ctx, "starling_store_corruption_events_total", func() {
 				for range keys {
 					key := load.KeyName(next%clients, next/clients%keys)
 					next++
-					// What it answers does not matter here.
+					// The response does not matter.
 					_, _ = Do(ctx, http.MethodGet, fmt.Sprintf("%s/v1/buckets/%s/keys/%s?consistency=one", v.Endpoints[v.node-1], bucket, key), "")
 				}
 			})
@@ -200,17 +203,17 @@ func damaged(v victim) steps {
 	}
 }
 
-// damage overwrites bytes in the tables of a data directory: in some blocks of the first
-// half of each, where rows are. It leaves small tables alone.
-func damage(dir string) error {
-	const least, places = 16 << 10, 4
+// corruptTables overwrites a few blocks in the first half of each sstable in dir, where the rows
+// are stored. It skips small sstables.
+func corruptTables(dir string) error {
+	const minSize, places = 16 << 10, 4
 	damaged := 0
 	err := filepath.WalkDir(dir, func(path string, entry os.DirEntry, err error) error {
 		if err != nil || filepath.Ext(path) != ".sst" {
 			return err
 		}
 		info, err := entry.Info()
-		if err != nil || info.Size() < least {
+		if err != nil || info.Size() < minSize {
 			return err
 		}
 		f, err := os.OpenFile(path, os.O_WRONLY, 0)
@@ -225,17 +228,17 @@ func damage(dir string) error {
 		return errors.Join(err, f.Close())
 	})
 	if err == nil && damaged == 0 {
-		err = fmt.Errorf("%s has no table of %d bytes", dir, least)
+		err = fmt.Errorf("%s has no sstable of at least %d bytes", dir, minSize)
 	}
 	return err
 }
 
-// descriptors lowers the limit of the running process below what it has open: it can open no
-// file and take no connection any more. That is prlimit's work, of util-linux; where there is
-// none the error is [exec.ErrNotFound].
-func descriptors(v victim) steps {
+// exhaustDescriptors lowers the open file limit of the running process below its current usage, so
+// that it cannot open files or accept connections. It uses prlimit from util-linux. If prlimit is
+// not installed, the error is [exec.ErrNotFound].
+func exhaustDescriptors(v victim) steps {
 	return steps{
-		strike: func(ctx context.Context) error {
+		inject: func(ctx context.Context) error {
 			pid, err := os.ReadFile(filepath.Join(v.Dir(v.node), "pid"))
 			if err != nil {
 				return err
@@ -250,32 +253,33 @@ func descriptors(v victim) steps {
 	}
 }
 
-// cutOff takes the node after the victim for the other one.
+// cutOff cuts the link between the victim and the next node.
 func cutOff(v victim) steps {
 	other := victim{v.Cluster, v.node%len(v.Endpoints) + 1}
 	s := v.beginAndEnd(Fault{Kind: fault.Cut, Nodes: []int{v.node, other.node}})
-	s.prepare = atOnce(v.restart(Rigged), other.restart(Rigged))
-	s.tidy = inTurn(s.repair, atOnce(v.restart(), other.restart()))
+	s.prepare = concurrently(v.restart(Rigged), other.restart(Rigged))
+	s.cleanup = sequentially(s.repair, concurrently(v.restart(), other.restart()))
 	return s
 }
 
-// restored has the node away from its own directory until that is back: it refuses to
-// serve from a copy that lacks what it has acknowledged since.
-func restored(v victim) steps {
+// restoreOldCopy starts the node on an old copy of its data directory. The node must reject the
+// copy, which lacks writes that it has acknowledged, so it stays down until its real directory is
+// put back.
+func restoreOldCopy(v victim) steps {
 	data := filepath.Join(v.Dir(v.node), "data")
 	earlier, own := data+".earlier", data+".own"
 	return steps{
-		prepare: inTurn(v.verb("stop"), func(context.Context) error { return os.CopyFS(earlier, os.DirFS(data)) }, v.verb("start")),
-		strike: inTurn(v.verb("kill"), func(ctx context.Context) error {
+		prepare: sequentially(v.verb("stop"), func(context.Context) error { return os.CopyFS(earlier, os.DirFS(data)) }, v.verb("start")),
+		inject: sequentially(v.verb("kill"), func(ctx context.Context) error {
 			if err := errors.Join(os.Rename(data, own), os.Rename(earlier, data)); err != nil {
 				return err
 			}
-			if err := v.verb("start")(ctx); err == nil || !strings.Contains(err.Error(), "It is an older copy") {
-				return fmt.Errorf("the node does not refuse an earlier copy of its data: %v", err)
+			if err := v.verb("start")(ctx); err == nil || !strings.Contains(err.Error(), "is an older copy") {
+				return fmt.Errorf("the node did not reject an old copy of its data directory: %v", err)
 			}
 			return nil
 		}),
-		repair: inTurn(func(context.Context) error {
+		repair: sequentially(func(context.Context) error {
 			return errors.Join(os.RemoveAll(data), os.Rename(own, data))
 		}, v.verb("start")),
 	}

@@ -12,7 +12,7 @@ import (
 	"starling/tools/lab/rig"
 )
 
-// A Fault is a fault of package fault with its arguments. Nodes are numbered from 1.
+// A Fault is a [fault.Kind] with its arguments. Nodes are numbered from 1.
 type Fault struct {
 	Kind  fault.Kind
 	Nodes []int
@@ -21,8 +21,8 @@ type Fault struct {
 	Percent int
 }
 
-// A method is how a fault is carried out on real processes: either by verbs of the script, which run
-// for each of the fault's nodes, or by a fault of the rig.
+// A method describes how a fault is injected into real processes: either by script commands, which
+// run for each of the fault's nodes, or by a fault of package rig.
 type method struct {
 	begin, end []string
 	rig        fault.Kind
@@ -46,7 +46,7 @@ var methods = map[fault.Kind]method{
 	fault.Full:     {rig: fault.Full},
 }
 
-// Supports reports whether [Cluster.Begin] can carry out a kind of fault.
+// Supports reports whether [Cluster.Begin] can inject the given kind of fault.
 func Supports(kind fault.Kind) bool {
 	_, ok := methods[kind]
 	return ok
@@ -56,7 +56,7 @@ func Supports(kind fault.Kind) bool {
 // fault affects only nodes that were started with [Rigged].
 func (f Fault) StopsProcess() bool { return methods[f.Kind].begin != nil }
 
-// Begin starts a fault, and returns when the fault is in force.
+// Begin injects a fault, and returns once the fault is active.
 func (c *Cluster) Begin(ctx context.Context, f Fault) error {
 	return c.apply(ctx, f, methods[f.Kind].begin, c.Inject)
 }
@@ -66,7 +66,8 @@ func (c *Cluster) End(ctx context.Context, f Fault) error {
 	return c.apply(ctx, f, methods[f.Kind].end, c.Lift)
 }
 
-// Hold begins a fault, waits for d, and ends the fault. After an error the fault may still be in force.
+// Hold begins a fault, waits for d, and ends the fault. After an error the fault may still be
+// active.
 func (c *Cluster) Hold(ctx context.Context, f Fault, d time.Duration) error {
 	if err := c.Begin(ctx, f); err != nil {
 		return err
@@ -77,7 +78,8 @@ func (c *Cluster) Hold(ctx context.Context, f Fault, d time.Duration) error {
 	return c.End(ctx, f)
 }
 
-// apply runs the verbs on all nodes of f at once. If f is carried out by the rig, it calls onRig instead.
+// apply runs the script commands in verbs on all nodes of f concurrently. If package rig implements
+// f, apply calls onRig instead.
 func (c *Cluster) apply(ctx context.Context, f Fault, verbs []string, onRig func(...rig.Fault) error) error {
 	if !Supports(f.Kind) {
 		return fmt.Errorf("the fault %q cannot be injected into real processes", f.Kind)
@@ -99,7 +101,8 @@ func (c *Cluster) apply(ctx context.Context, f Fault, verbs []string, onRig func
 	return nodes.Wait()
 }
 
-// rigFaults returns a fault of the rig for each link that f affects, or else for each of its nodes.
+// rigFaults returns a [rig.Fault] for each link that f affects or, if f is not a network fault, for
+// each of its nodes.
 func (f Fault) rigFaults() (faults []rig.Fault) {
 	places := f.Kind.Links(f.Nodes)
 	if !f.Kind.AffectsLinks() {

@@ -22,7 +22,7 @@ func TestEveryFaultIsImplementedSomewhere(t *testing.T) {
 	}
 }
 
-func TestFaultsOfTheRigBeginAndEnd(t *testing.T) {
+func TestRigFaultsBeginAndEnd(t *testing.T) {
 	c := &Cluster{Env: []string{"STARLING_HOME=" + t.TempDir()}}
 	if err := os.Mkdir(filepath.Dir(c.faultFile()), 0o700); err != nil {
 		t.Fatal(err)

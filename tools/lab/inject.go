@@ -7,16 +7,16 @@ import (
 	"starling/tools/lab/rig"
 )
 
-// Rigged is the setting, for [Cluster.Env] or for one start, that has nodes run on the machine of
-// package rig. [Cluster.Inject] affects no others.
+// Rigged is the environment setting that makes nodes run on a [rig.Machine]. Pass it in
+// [Cluster.Env] or when starting one node. [Cluster.Inject] affects only such nodes.
 const Rigged = "LAB=1"
 
 func (c *Cluster) faultFile() string { return filepath.Join(filepath.Dir(c.Dir(1)), "faults") }
 
-// Injected returns the faults that are in force.
+// Injected returns the active faults.
 func (c *Cluster) Injected() ([]rig.Fault, error) { return rig.Read(c.faultFile()) }
 
-// Inject adds faults, which are in force when it returns. They outlast restarts of their nodes.
+// Inject adds faults, which are active when it returns. They persist across node restarts.
 func (c *Cluster) Inject(faults ...rig.Fault) error {
 	return c.ChangeFaults(func(all []rig.Fault) []rig.Fault { return append(all, faults...) })
 }
@@ -33,7 +33,7 @@ func (c *Cluster) Lift(faults ...rig.Fault) error {
 	})
 }
 
-// ChangeFaults replaces the faults that are in force, in one step.
+// ChangeFaults atomically replaces the active faults with the result of change.
 func (c *Cluster) ChangeFaults(change func([]rig.Fault) []rig.Fault) error {
 	c.injecting.Lock()
 	defer c.injecting.Unlock()

@@ -15,85 +15,89 @@ import (
 )
 
 const (
-	// goal is the part of the requests that succeed, in percent.
-	goal = 99.9
+	// minSuccessPercent is the percentage of requests that must succeed.
+	minSuccessPercent = 99.9
 
-	maxRuns       = 3
-	settlesWithin = 2 * time.Minute
+	maxRuns         = 3
+	recoveryTimeout = 2 * time.Minute
 )
 
-// FaultOptions say under which load a fault is made, and for how long.
+// FaultOptions specifies the load and the timing of a fault measurement.
 type FaultOptions struct {
-	// Node is struck; the first is 1. Requests go through all others.
+	// Node is the number of the faulty node, starting at 1. Requests are sent to all other nodes.
 	Node int
-	// Load is what clients do. Its endpoints and its bucket are of no account.
+	// Load configures the clients. Its endpoints and bucket are ignored.
 	Load load.ClientOptions
-	// Onset is the time from the fault on in which requests may fail.
+	// Onset is the period after the injection during which requests are allowed to fail.
 	Onset time.Duration
-	// Healthy is the time before the fault, During that from the onset's end on, and After
-	// that once it is repaired. Each is longer where Requests have not been answered by then.
+	// Healthy is the time measured before the fault, During the time after the onset, and After the
+	// time after the repair. Each period is extended until at least Requests requests have
+	// completed in it.
 	Healthy, During, After time.Duration
 	Requests               int64
 }
 
-// FaultResult is what clients noticed of one fault.
+// FaultResult describes the effect of one fault on clients.
 type FaultResult struct {
 	Kind    fault.Kind
 	Windows []Window
-	// Check is that of every acknowledged put at all its owners, which took Settled from
-	// the end of the load on.
+	// Check is the result of verifying every acknowledged put on all its owners. Settled is how
+	// long after the end of the load the verification finished.
 	Check   load.Check
 	Settled time.Duration
-	// Named is how long it took, once the fault acted, until all other nodes had its finding.
-	Named time.Duration
-	// Standstills of other nodes make it more than one fault.
-	Standstills int
-	// Failures are the first requests that failed.
+	// Detected is the time from when the fault took effect until all other nodes reported its
+	// health finding.
+	Detected time.Duration
+	// Pauses counts process pauses on the other nodes. If it is nonzero, the run had more than one
+	// fault.
+	Pauses int
+	// Failures describes the first few failed requests.
 	Failures []string
-	// Missed are the goals that were not reached.
+	// Missed lists the goals that were not met.
 	Missed []string
 }
 
-// Window is a time that was measured.
+// Window holds the measurements for one time interval.
 type Window struct {
 	load.Window
 	load.Summary
-	// Free: requests may fail.
-	Free bool
+	// MayFail is true if requests are allowed to fail in this window.
+	MayFail bool
 }
 
-// Measure strikes a node of a healthy cluster and repairs it. Where too many requests failed
-// while another node stood still, because the machine was too busy, that was no single
-// fault, and it is made again, [maxRuns] times in all. Nothing excuses a lost write.
+// Measure injects a fault into one node of a healthy cluster, repairs it, and reports the effect on
+// clients. If too many requests failed while another node was paused by an overloaded machine, the
+// run had more than one fault and is repeated, up to [maxRuns] runs in total. A run that loses a
+// write is never repeated.
 func Measure(ctx context.Context, c *Cluster, e Experiment, o FaultOptions) (FaultResult, error) {
 	for run := 1; ; run++ {
 		r, err := measure(ctx, c, e, o)
 		if err != nil {
 			return r, fmt.Errorf("%s: %w", e.Kind, err)
 		}
-		if len(r.Missed) == 0 || len(r.Check.Findings) > 0 || r.Standstills == 0 || run == maxRuns {
+		if len(r.Missed) == 0 || len(r.Check.Findings) > 0 || r.Pauses == 0 || run == maxRuns {
 			return r, nil
 		}
-		Say("%s: once more, for other nodes stood still %d times meanwhile: %q", e.Kind, r.Standstills, r.Missed)
+		Logf("%s: repeating the run, because other nodes paused %d times during it: %q", e.Kind, r.Pauses, r.Missed)
 	}
 }
 
 func measure(ctx context.Context, c *Cluster, e Experiment, o FaultOptions) (r FaultResult, err error) {
 	s := e.steps(victim{c, o.Node})
-	if s.tidy != nil {
-		defer func() { err = errors.Join(err, s.tidy(context.WithoutCancel(ctx))) }()
+	if s.cleanup != nil {
+		defer func() { err = errors.Join(err, s.cleanup(context.WithoutCancel(ctx))) }()
 	}
 	if s.prepare != nil {
 		if err := s.prepare(ctx); err != nil {
 			return r, err
 		}
 	}
-	if err := settle(ctx, settlesWithin, func(ctx context.Context) error { return Healthy(ctx, c.Endpoints) }); err != nil {
+	if err := retryWithin(ctx, recoveryTimeout, func(ctx context.Context) error { return Healthy(ctx, c.Endpoints) }); err != nil {
 		return r, err
 	}
 	others := slices.Delete(slices.Clone(c.Endpoints), o.Node-1, o.Node)
 	o.Load.Endpoints = others
-	o.Load.Bucket = fmt.Sprintf("fault-%s-%d", e.Kind, time.Now().UnixNano()) // that nobody has written to
+	o.Load.Bucket = fmt.Sprintf("fault-%s-%d", e.Kind, time.Now().UnixNano()) // a new, empty bucket
 	clients, err := load.NewClients(o.Load)
 	if err != nil {
 		return r, err
@@ -102,48 +106,49 @@ func measure(ctx context.Context, c *Cluster, e Experiment, o FaultOptions) (r F
 	if err := clients.Fill(ctx); err != nil {
 		return r, err
 	}
-	before, err := standstills(ctx, others)
+	before, err := countPauses(ctx, others)
 	if err != nil {
 		return r, err
 	}
 	var windows []Window
-	var named time.Duration
-	s.strike = inTurn(s.strike, func(ctx context.Context) error {
-		defer func(acts time.Time) { named = time.Since(acts) }(time.Now())
+	var detected time.Duration
+	s.inject = sequentially(s.inject, func(ctx context.Context) error {
+		defer func(acts time.Time) { detected = time.Since(acts) }(time.Now())
 		return awaitFinding(ctx, others, e.Finding, fmt.Sprint("n", o.Node))
 	})
 	err = clients.While(ctx, func() error {
-		windows, err = strike(ctx, clients, s, o)
+		windows, err = injectAndRepair(ctx, clients, s, o)
 		return err
 	})
 	if err != nil {
 		return r, errors.Join(err, fmt.Errorf("failed requests: %q", clients.Failures()))
 	}
-	after, err := standstills(ctx, others)
+	after, err := countPauses(ctx, others)
 	if err != nil {
 		return r, err
 	}
-	r = FaultResult{Kind: e.Kind, Named: named, Failures: clients.Failures(), Standstills: after - before}
+	r = FaultResult{Kind: e.Kind, Detected: detected, Failures: clients.Failures(), Pauses: after - before}
 	trace := clients.Trace()
 	for _, w := range windows {
 		w.Summary = trace.Summarize(w.Window)
 		r.Windows = append(r.Windows, w)
 	}
 	ended := time.Now()
-	verifying, cancel := context.WithTimeout(ctx, settlesWithin)
+	verifying, cancel := context.WithTimeout(ctx, recoveryTimeout)
 	defer cancel()
-	r.Check, err = AwaitWrites(verifying, clients, settlesWithin, 50*time.Millisecond)
+	r.Check, err = AwaitWrites(verifying, clients, recoveryTimeout, 50*time.Millisecond)
 	r.Settled = time.Since(ended)
-	r.Missed = r.judge()
+	r.Missed = r.missedGoals()
 	return r, err
 }
 
 // AwaitWrites repeats [load.Clients.Verify], with a pause in between, until every owner has every
-// acknowledged put or the time limit has passed. The limit does not interrupt a verification, but ctx
-// does. AwaitWrites returns the last complete check. Its findings are not an error.
+// acknowledged put or the time limit has passed. The limit does not interrupt a verification, but
+// ctx does. AwaitWrites returns the last complete check. Missing puts are reported in the check,
+// not as an error.
 func AwaitWrites(ctx context.Context, clients *load.Clients, limit, pause time.Duration) (last load.Check, err error) {
 	errLacking := errors.New("an owner lacks acknowledged puts")
-	retrying, cancel := context.WithTimeoutCause(ctx, limit, fmt.Errorf("not within %v", limit))
+	retrying, cancel := context.WithTimeoutCause(ctx, limit, fmt.Errorf("timed out after %v", limit))
 	defer cancel()
 	err = Until(retrying, pause, func(context.Context) error {
 		check, err := clients.Verify(ctx)
@@ -161,10 +166,11 @@ func AwaitWrites(ctx context.Context, clients *load.Clients, limit, pause time.D
 	return last, err
 }
 
-// strike makes a fault and repairs it, while clients are served.
-func strike(ctx context.Context, clients *load.Clients, s steps, o FaultOptions) ([]Window, error) {
-	// pass waits for a time and for enough requests.
-	pass := func(d time.Duration) error {
+// injectAndRepair injects and repairs a fault while clients are running, and returns the measured
+// windows.
+func injectAndRepair(ctx context.Context, clients *load.Clients, s steps, o FaultOptions) ([]Window, error) {
+	// wait waits for d to elapse and for o.Requests more requests to complete.
+	wait := func(d time.Duration) error {
 		enough := clients.Done() + o.Requests
 		err := sleep.For(ctx, d)
 		for err == nil && clients.Done() < enough {
@@ -173,36 +179,38 @@ func strike(ctx context.Context, clients *load.Clients, s steps, o FaultOptions)
 		return err
 	}
 	begun := time.Now()
-	if err := pass(o.Healthy); err != nil {
+	if err := wait(o.Healthy); err != nil {
 		return nil, err
 	}
-	struck := time.Now()
-	if err := s.strike(ctx); err != nil {
+	injected := time.Now()
+	if err := s.inject(ctx); err != nil {
 		return nil, err
 	}
-	// What takes long to strike is measured after that, too.
-	if err := errors.Join(sleep.For(ctx, time.Until(struck.Add(o.Onset))), pass(o.During)); err != nil {
+	// If the injection takes longer than the onset, the full During period is still measured after
+	// it.
+	if err := errors.Join(sleep.For(ctx, time.Until(injected.Add(o.Onset))), wait(o.During)); err != nil {
 		return nil, err
 	}
-	clients.FreshKeys() // what was written during the fault is not hidden by later puts
+	// so that later puts do not hide the loss of writes made during the fault
+	clients.FreshKeys()
 	repaired := time.Now()
 	if err := s.repair(ctx); err != nil {
 		return nil, err
 	}
-	if err := pass(o.After); err != nil {
+	if err := wait(o.After); err != nil {
 		return nil, err
 	}
 	return []Window{
-		{Window: load.Window{Name: "healthy", From: begun, Till: struck}},
-		{Window: load.Window{Name: "onset", From: struck, Till: struck.Add(o.Onset)}, Free: true},
-		{Window: load.Window{Name: "then", From: struck.Add(o.Onset), Till: repaired}},
+		{Window: load.Window{Name: "healthy", From: begun, Till: injected}},
+		{Window: load.Window{Name: "onset", From: injected, Till: injected.Add(o.Onset)}, MayFail: true},
+		{Window: load.Window{Name: "then", From: injected.Add(o.Onset), Till: repaired}},
 		{Window: load.Window{Name: "repaired", From: repaired, Till: time.Now()}},
 	}, nil
 }
 
-// awaitFinding waits until each of the nodes at these endpoints has a finding about a node.
+// awaitFinding waits until the node at each endpoint reports the named health finding about node.
 func awaitFinding(ctx context.Context, endpoints []string, name, node string) error {
-	ctx, cancel := context.WithTimeout(ctx, settlesWithin)
+	ctx, cancel := context.WithTimeout(ctx, recoveryTimeout)
 	defer cancel()
 	return Until(ctx, 500*time.Millisecond, func(ctx context.Context) error {
 		for _, endpoint := range endpoints {
@@ -211,15 +219,15 @@ func awaitFinding(ctx context.Context, endpoints []string, name, node string) er
 				return err
 			}
 			if !slices.ContainsFunc(h.Findings, func(f client.Finding) bool { return f.Name == name && f.Concerns(node) }) {
-				return fmt.Errorf("%s does not find %s about %s, but %v", h.Node, name, node, h.Findings)
+				return fmt.Errorf("%s does not report %s for %s; its findings are %v", h.Node, name, node, h.Findings)
 			}
 		}
 		return nil
 	})
 }
 
-// standstills counts how often the processes of these nodes stood still.
-func standstills(ctx context.Context, endpoints []string) (n int, err error) {
+// countPauses returns the total number of process pauses on the nodes at endpoints.
+func countPauses(ctx context.Context, endpoints []string) (n int, err error) {
 	for _, endpoint := range endpoints {
 		m, err := Scrape(ctx, endpoint)
 		if err != nil {
@@ -230,27 +238,28 @@ func standstills(ctx context.Context, endpoints []string) (n int, err error) {
 	return n, nil
 }
 
-// settle tries until there is no error. When time runs out it gives the last one.
-func settle(ctx context.Context, within time.Duration, try func(context.Context) error) error {
-	ctx, cancel := context.WithTimeoutCause(ctx, within, fmt.Errorf("not within %v", within))
+// retryWithin calls try until it succeeds. On timeout, it returns the last error.
+func retryWithin(ctx context.Context, within time.Duration, try func(context.Context) error) error {
+	ctx, cancel := context.WithTimeoutCause(ctx, within, fmt.Errorf("timed out after %v", within))
 	defer cancel()
 	return Until(ctx, 50*time.Millisecond, try)
 }
 
-func (r *FaultResult) judge() (missed []string) {
+func (r *FaultResult) missedGoals() (missed []string) {
 	for _, w := range r.Windows {
-		// In a short window one failure is more than a thousandth.
-		if !w.Free && w.Failed > 1 && w.SuccessPercent() < goal {
-			missed = append(missed, fmt.Sprintf("%s, %s: %.3f %% succeeded, wanted %.1f %%", r.Kind, w.Name, w.SuccessPercent(), goal))
+		// Allow one failure, which would exceed 0.1% in a short window.
+		if !w.MayFail && w.Failed > 1 && w.SuccessPercent() < minSuccessPercent {
+			missed = append(missed, fmt.Sprintf("%s, %s: %.3f %% succeeded, wanted %.1f %%", r.Kind, w.Name, w.SuccessPercent(), minSuccessPercent))
 		}
 	}
 	if n := len(r.Check.Findings); n > 0 {
-		missed = append(missed, fmt.Sprintf("%s: %d copies lack acknowledged puts, the first: %v", r.Kind, n, r.Check.Findings[0]))
+		missed = append(missed, fmt.Sprintf("%s: %d replicas lack acknowledged puts; the first is %v", r.Kind, n, r.Check.Findings[0]))
 	}
 	return missed
 }
 
-// Healthy is nil if each of these nodes is ready, sees all others, and keeps nothing for them.
+// Healthy returns nil if every node at endpoints is ready, can reach all other members, and reports
+// no pending partitions or hints.
 func Healthy(ctx context.Context, endpoints []string) error {
 	for _, endpoint := range endpoints {
 		if _, err := Do(ctx, http.MethodGet, endpoint+"/readyz", ""); err != nil {
@@ -265,10 +274,10 @@ func Healthy(ctx context.Context, endpoints []string) error {
 				continue
 			}
 			if m.Peer != nil && m.Name != doc.Node && !m.Usable {
-				return fmt.Errorf("%s does not call %s", doc.Node, m.Name)
+				return fmt.Errorf("%s has suspended requests to %s", doc.Node, m.Name)
 			}
 			if !m.Alive || m.Pending > 0 || m.Hints > 0 {
-				return fmt.Errorf("%s sees %s alive: %v, with %d partitions pending and %d hints", doc.Node, m.Name, m.Alive, m.Pending, m.Hints)
+				return fmt.Errorf("%s reports %s with alive=%v, %d pending partitions and %d hints", doc.Node, m.Name, m.Alive, m.Pending, m.Hints)
 			}
 		}
 	}

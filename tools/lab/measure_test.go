@@ -7,7 +7,7 @@ import (
 	"starling/tools/load"
 )
 
-func TestJudge(t *testing.T) {
+func TestMissedGoals(t *testing.T) {
 	window := func(name string, requests, failed int) Window {
 		return Window{load.Window{Name: name}, load.Summary{Requests: requests, Failed: failed}, name == "onset"}
 	}
@@ -23,7 +23,7 @@ func TestJudge(t *testing.T) {
 	} {
 		r := FaultResult{Check: load.Check{Findings: tt.findings}, Windows: []Window{
 			window("healthy", 3000, 0), window("onset", 3000, tt.onset), window("then", 3000, tt.then), window("repaired", 3000, tt.repaired)}}
-		if got := strings.Join(r.judge(), "; "); (got == "") != (tt.want == "") || !strings.Contains(got, tt.want) {
+		if got := strings.Join(r.missedGoals(), "; "); (got == "") != (tt.want == "") || !strings.Contains(got, tt.want) {
 			t.Errorf("%+v: %q", tt, got)
 		}
 	}

@@ -17,27 +17,27 @@ import (
 	"starling/deploy/local"
 )
 
-// MaxNodes is how many nodes the script can run.
+// MaxNodes is the maximum number of nodes that the script can run.
 const MaxNodes = 9
 
-// Options describe a scratch cluster.
+// Options describes a scratch cluster.
 type Options struct {
-	// Binary is the absolute path of starling; by default, this program.
+	// Binary is the absolute path of the starling executable. It defaults to the current program.
 	Binary string
-	// Nodes is how many to start, 1 to [MaxNodes].
+	// Nodes is the number of nodes to start, from 1 to [MaxNodes].
 	Nodes int
-	// Settings are those of all nodes, each name=value.
+	// Settings are applied to all nodes. Each has the form name=value.
 	Settings []string
 }
 
-// modest settings suit many nodes on one machine, with little data.
-var modest = []string{"partitions=32", "cache_bytes=16MiB", "huge_pages=false", "antientropy_interval=2s"}
+// scratchSettings suits many nodes with little data on one machine.
+var scratchSettings = []string{"partitions=32", "cache_bytes=16MiB", "huge_pages=false", "antientropy_interval=2s"}
 
-// Start starts a scratch cluster: [Rigged] nodes on free loopback ports, in a temporary directory.
-// [Cluster.Close] removes it. So does the end of this process, however that comes about.
+// Start starts a scratch cluster of [Rigged] nodes on free loopback ports, in a temporary
+// directory. The cluster is removed by [Cluster.Close], or when this process exits for any reason.
 //
-// STARLING_PORT_BASE says where to begin looking for ports. No other STARLING_ variable reaches
-// the nodes: it might point them at a real cluster, or at its backups.
+// STARLING_PORT_BASE sets the first port to try. No other STARLING_ variable is passed to the
+// nodes, because it might point them at a real cluster or its backups.
 func Start(ctx context.Context, o Options) (_ *Cluster, err error) {
 	if o.Binary == "" {
 		if o.Binary, err = os.Executable(); err != nil {
@@ -60,11 +60,11 @@ func Start(ctx context.Context, o Options) (_ *Cluster, err error) {
 	}
 	c.Script = filepath.Join(dir, "deploy", "local", "cluster.sh")
 	c.Env = []string{Rigged, "REDIS=", "MONITORING=", "STARLING_HOME=" + dir, fmt.Sprint("STARLING_PORT_BASE=", base)}
-	for _, setting := range slices.Concat(modest, o.Settings) {
+	for _, setting := range slices.Concat(scratchSettings, o.Settings) {
 		name, value, _ := strings.Cut(setting, "=")
 		c.Env = append(c.Env, "STARLING_"+strings.ToUpper(name)+"="+value)
 	}
-	if err := c.hireJanitor(dir); err != nil {
+	if err := c.startJanitor(dir); err != nil {
 		return nil, errors.Join(fmt.Errorf("a local cluster needs bash: %w", err), os.Remove(dir))
 	}
 	err = errors.Join(
@@ -80,15 +80,16 @@ func Start(ctx context.Context, o Options) (_ *Cluster, err error) {
 	return c, nil
 }
 
-// scratch is what a cluster of [Start] holds until it is closed.
+// scratch holds the resources of a cluster created by [Start], until the cluster is closed.
 type scratch struct {
-	ports    io.Closer
-	janitor  *exec.Cmd
-	lifeline io.Closer
+	ports        io.Closer
+	janitor      *exec.Cmd
+	janitorStdin io.Closer
 }
 
-// reservePorts finds a hundred free ports, and holds the first, which no node uses, to keep other labs
-// away. Its own choice lies below the ports of outgoing connections, which could take that of a dead node.
+// reservePorts finds a block of 100 free ports. It keeps listening on the first port, which no node
+// uses, so that other labs skip the block. The default blocks are below the ephemeral port range,
+// because an outgoing connection could otherwise take the port of a stopped node.
 func (c *Cluster) reservePorts() (base int, err error) {
 	first, err := strconv.Atoi(os.Getenv("STARLING_PORT_BASE"))
 	if err != nil {
@@ -111,17 +112,17 @@ func (c *Cluster) reservePorts() (base int, err error) {
 		}
 		_ = held.Close()
 	}
-	return 0, fmt.Errorf("no free ports from %d on, choose others with STARLING_PORT_BASE: %w", first, err)
+	return 0, fmt.Errorf("no free ports starting at %d (set STARLING_PORT_BASE to try others): %w", first, err)
 }
 
-// hireJanitor starts the process that removes the cluster when its input ends. The kernel sees to
-// that even if this process is killed. A node that is just starting, and has no recorded ID yet,
-// stops by itself once the list of faults is gone.
-func (c *Cluster) hireJanitor(dir string) error {
-	const chores = `trap '' HUP INT TERM; read -r _; rm -f "$1/bin/starling"
+// startJanitor starts a process that removes the cluster when its standard input is closed. The
+// kernel closes the pipe even if this process is killed. A node that is still starting and has no
+// pid file yet stops itself once the fault file is gone.
+func (c *Cluster) startJanitor(dir string) error {
+	const script = `trap '' HUP INT TERM; read -r _; rm -f "$1/bin/starling"
 		for node in "$1"/.starling/n?; do bash "$0" kill "${node##*/}" & done; wait
 		rm -rf "$1" || { sleep 2; rm -rf "$1"; }`
-	cmd := c.bash(context.Background(), "-c", chores, c.Script, dir)
+	cmd := c.bash(context.Background(), "-c", script, c.Script, dir)
 	lifeline, err := cmd.StdinPipe()
 	if err != nil {
 		return err
@@ -129,26 +130,27 @@ func (c *Cluster) hireJanitor(dir string) error {
 	if err := cmd.Start(); err != nil {
 		return err
 	}
-	c.janitor, c.lifeline = cmd, lifeline
+	c.janitor, c.janitorStdin = cmd, lifeline
 	return nil
 }
 
-// bash prepares a shell with the cluster's environment.
+// bash returns a bash command with the cluster's environment.
 func (c *Cluster) bash(ctx context.Context, args ...string) *exec.Cmd {
 	cmd := exec.CommandContext(ctx, "bash", args...)
 	cmd.Env = os.Environ()
 	if c.ports != nil { // a scratch cluster
 		cmd.Env = slices.DeleteFunc(cmd.Env, func(v string) bool { return strings.HasPrefix(v, "STARLING_") })
-		cmd.SysProcAttr = detached // Ctrl-C is for this process to handle
+		cmd.SysProcAttr = detached // only this process should receive Ctrl-C
 	}
 	cmd.Env = append(cmd.Env, c.Env...)
 	return cmd
 }
 
-// Close kills the nodes of a scratch cluster and deletes their data. It leaves other clusters alone.
+// Close kills the nodes of a scratch cluster and deletes their data. It does nothing for other
+// clusters.
 func (c *Cluster) Close() (err error) {
 	if c.janitor != nil {
-		err = errors.Join(c.lifeline.Close(), c.janitor.Wait())
+		err = errors.Join(c.janitorStdin.Close(), c.janitor.Wait())
 	}
 	if c.ports != nil {
 		err = errors.Join(err, c.ports.Close())

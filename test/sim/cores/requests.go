@@ -42,8 +42,8 @@ func (w *world) use(u *scenario.User) {
 			return
 		}
 		c := u.Next(w.history, w.now)
-		c.Plain = false
-		w.try(c, oracle.Refused, func() { w.use(u) })
+		c.Blind = false
+		w.try(c, oracle.Rejected, func() { w.use(u) })
 	})
 }
 
@@ -61,11 +61,11 @@ func (w *world) try(c *oracle.Call, sofar oracle.Outcome, done func()) {
 		}
 		answered = true
 		c.Tries = append(c.Tries, oracle.Try{Node: n.number, Answer: a.text})
-		if a.outcome != oracle.Refused {
+		if a.outcome != oracle.Rejected {
 			sofar = a.outcome
 		}
 		if sofar != oracle.Acknowledged && len(c.Tries) < scenario.Tries && w.now < c.Began+scenario.Patience {
-			c.Repeated = sofar == oracle.Unknown
+			c.Retried = sofar == oracle.Unknown
 			w.try(c, sofar, done)
 			return
 		}
@@ -76,7 +76,7 @@ func (w *world) try(c *oracle.Call, sofar oracle.Outcome, done func()) {
 	w.after(w.upTo(2*ms), func() {
 		switch {
 		case !n.up || n.pausedUntil > w.now:
-			reply(answer{outcome: oracle.Refused, text: "down"})
+			reply(answer{outcome: oracle.Rejected, text: "down"})
 		case c.Kind == oracle.Get:
 			n.get(c, k, reply)
 		default:
@@ -116,7 +116,7 @@ func (n *node) mint(c *oracle.Call, k *key, target ring.NodeID) (object.Object, 
 	if !s.Tombstone {
 		s.Value = valueOf(c)
 	}
-	if c.Repeated {
+	if c.Retried {
 		s.Attempt = object.AttemptRetry
 	}
 	if c.TTL > 0 {
@@ -134,7 +134,7 @@ func (n *node) put(c *oracle.Call, k *key, reply func(answer)) {
 	cfg := quorum.PutConfig{Owners: len(pl.Owners), Extra: pl.ExtraAcks(), W: required(c.Level, pl),
 		Hints: true, Sloppy: c.Level != oracle.Strict, Self: max(self, 0), Fallback: self < 0}
 	if n.full > 0 || cfg.Fallback && (!cfg.Sloppy || cfg.Owners == 0 || pl.IsWriter(n.id) || n.view.IsDraining(n.id)) {
-		reply(answer{outcome: oracle.Refused, text: "refused"})
+		reply(answer{outcome: oracle.Rejected, text: "refused"})
 		return
 	}
 	core := quorum.NewPut(cfg)
@@ -211,7 +211,7 @@ func (n *node) get(c *oracle.Call, k *key, reply func(answer)) {
 				n.push(nodes[i], nodes[i], pl, []entry{{k, o}}, ignore)
 			}
 		default:
-			reply(answer{outcome: oracle.Refused, text: core.Status().String()})
+			reply(answer{outcome: oracle.Rejected, text: core.Status().String()})
 		}
 	}
 	proceed()

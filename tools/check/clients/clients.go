@@ -19,56 +19,62 @@ import (
 )
 
 const (
-	// prompt is how long a write may take that surely no node has repeated.
-	prompt = 15 * time.Millisecond
-	// The i-th increment of a counter is 4^i, so its sum tells how often each was counted.
+	// maxSingleAttempt is the latency up to which a write is assumed not to have been retried by a
+	// node.
+	maxSingleAttempt = 15 * time.Millisecond
+	// maxAdds limits the increments per counter. The i-th increment adds 4^i, so the base-4 digits
+	// of the sum show how many times each increment was applied.
 	maxAdds = 31
 )
 
-// Ballast is a bucket of large values that are written once, so that tables have several blocks.
+// Ballast is the name of a bucket of large values that are written once, so that sstables have
+// several blocks.
 const Ballast = "ballast"
 
 var queries = map[oracle.Level]string{
 	oracle.Strict: "consistency=quorum&sloppy=false",
 	oracle.Sloppy: "consistency=quorum",
 	oracle.One:    "consistency=one",
-	oracle.Final:  "consistency=one", // an owner answers that from its own copy
+	oracle.Final:  "consistency=one", // an owner serves this read from its own replica
 }
 
-// Options connect clients to a cluster, whose nodes are numbered from 1. Only the last two may be nil.
+// Options connects clients to a cluster whose nodes are numbered from 1. Only RolledBack and
+// Acknowledged may be nil.
 type Options struct {
 	History  *oracle.History
 	Recorder *scenario.Recorder
 	HTTP     *http.Client
-	// URL is where a node serves.
+	// URL returns the base URL of a node.
 	URL func(node int) string
-	// Stalled reports whether a node was kept from running at any time since then.
+	// Stalled reports whether a node was prevented from running at any point since the given time.
 	Stalled func(node int, since time.Duration) bool
-	// Changed reports whether a fault has begun or ended since then, which can make a node repeat a write.
+	// Changed reports whether a fault has begun or ended since the given time. Either event can
+	// make a node retry a write.
 	Changed func(since time.Duration) bool
-	// RolledBack reports whether a node has silently forgotten writes: strict reads may miss them.
+	// RolledBack reports whether a node has silently lost writes, in which case strict reads may
+	// miss them.
 	RolledBack func() bool
-	// Acknowledged is given each answer that is a success.
-	Acknowledged func(*oracle.Call, Answer)
+	// Acknowledged is called with each successful response.
+	Acknowledged func(*oracle.Call, Response)
 }
 
-// A Ledger makes calls and keeps their history. It is safe for concurrent use; the history may be
-// read once all calls have ended.
+// A Ledger executes calls and records their history. It is safe for concurrent use. The history may
+// be read once all calls have ended.
 type Ledger struct {
 	Options
 
 	mu       sync.Mutex
 	keys     [][2]string
-	contexts map[int]string   // of the answers, by call
-	adds     map[string][]int // the calls, by key
+	contexts map[int]string   // the causal context of each response, by call ID
+	adds     map[string][]int // the IDs of the increment calls, by key
 }
 
-// New returns a ledger that has made no calls.
+// New returns a Ledger with no calls.
 func New(o Options) *Ledger {
 	return &Ledger{Options: o, contexts: map[int]string{}, adds: map[string][]int{}}
 }
 
-// Keys returns the bucket and the key of all that was written.
+// Keys returns the bucket and key of every key that was written.
 func (l *Ledger) Keys() [][2]string {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -82,7 +88,7 @@ func (l *Ledger) Begin(c oracle.Call) *oracle.Call {
 	return l.History.Begin(c, l.Recorder.Now())
 }
 
-// value is what a put writes.
+// value returns the value that the put with the given ID writes.
 func value(bucket string, id int) string {
 	padding := id % 3 * 100
 	if bucket == Ballast {
@@ -91,7 +97,7 @@ func value(bucket string, id int) string {
 	return strconv.Itoa(id) + strings.Repeat(".", padding)
 }
 
-// encode makes the request for a call.
+// encode builds the HTTP request for a call.
 func (l *Ledger) encode(c *oracle.Call) (method, path, body string, header []string) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -109,7 +115,7 @@ func (l *Ledger) encode(c *oracle.Call) (method, path, body string, header []str
 	if path += "?" + queries[c.Level] + "&timeout=" + scenario.Timeout.String(); c.TTL > 0 {
 		path += "&ttl=" + c.TTL.String()
 	}
-	if c.Context > 0 || c.Kind == oracle.Put && !c.Plain {
+	if c.Context > 0 || c.Kind == oracle.Put && !c.Blind {
 		header = append(header, "X-Starling-Context", l.contexts[c.Context])
 	}
 	if c.Kind != oracle.Get {
@@ -121,8 +127,8 @@ func (l *Ledger) encode(c *oracle.Call) (method, path, body string, header []str
 	return method, path, body, header
 }
 
-// decode takes in the answer to a call that succeeded.
-func (l *Ledger) decode(c *oracle.Call, a Answer) {
+// decode records the context and the values of a successful response.
+func (l *Ledger) decode(c *oracle.Call, a Response) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.contexts[c.ID] = a.Header.Get("X-Starling-Context")
@@ -146,14 +152,14 @@ func (l *Ledger) decode(c *oracle.Call, a Answer) {
 	case a.Status == http.StatusOK:
 		show(string(a.Body))
 	default:
-		for _, s := range a.reply().Siblings {
+		for _, s := range a.parseBody().Siblings {
 			show(s.Value)
 		}
 	}
 }
 
-// Use has a client make one call after another, until a time or the end of ctx.
-func (l *Ledger) Use(ctx context.Context, u *scenario.User, until time.Duration, node func() int) {
+// RunUser executes the calls of u one after another, until the given time or until ctx is done.
+func (l *Ledger) RunUser(ctx context.Context, u *scenario.User, until time.Duration, node func() int) {
 	for sleep.For(ctx, u.Pause()) == nil && l.Recorder.Now() < until {
 		l.mu.Lock()
 		c := u.Next(l.History, l.Recorder.Now())
@@ -162,14 +168,14 @@ func (l *Ledger) Use(ctx context.Context, u *scenario.User, until time.Duration,
 	}
 }
 
-// Call tries a call at one node after another, and ends it.
+// Call executes c, retrying on the nodes that the node function selects, and records the outcome.
 func (l *Ledger) Call(ctx context.Context, c *oracle.Call, node func() int) {
 	method, path, body, header := l.encode(c)
-	outcome := oracle.Refused
+	outcome := oracle.Rejected
 	for outcome != oracle.Acknowledged && len(c.Tries) < scenario.Tries && l.Recorder.Now() < c.Began+scenario.Patience {
 		at, began, header := node(), l.Recorder.Now(), slices.Clip(header)
 		if c.Kind != oracle.Get {
-			var age int64 // any other age makes a first try pass for a repetition
+			var age int64 // a nonzero age would make the first attempt look like a retry
 			if len(c.Tries) > 0 {
 				age = max((began - c.Began).Milliseconds(), int64(len(c.Tries)))
 			}
@@ -186,26 +192,26 @@ func (l *Ledger) Call(ctx context.Context, c *oracle.Call, node func() int) {
 			if l.Acknowledged != nil {
 				l.Acknowledged(c, a)
 			}
-		case a.Status == 0 && a.String() != "connection refused", a.reply().MaybeApplied:
+		case a.Status == 0 && a.String() != "connection refused", a.parseBody().MaybeApplied:
 			outcome = oracle.Unknown
 		case !slices.Contains([]int{0, 409, 412, 503, 504, 507}, a.Status) && (c.Bucket != scenario.Scratch || c.Context == 0):
-			l.Recorder.Violatef(oracle.Failed, "n%d answers #%d with %d: %s", at, c.ID, a.Status, a.Body)
+			l.Recorder.Violatef(oracle.Failed, "n%d responded to #%d with status %d: %s", at, c.ID, a.Status, a.Body)
 		}
 	}
-	c.Repeated = len(c.Tries) > 1 || l.Recorder.Now()-c.Began > prompt || l.Changed(c.Began)
+	c.Retried = len(c.Tries) > 1 || l.Recorder.Now()-c.Began > maxSingleAttempt || l.Changed(c.Began)
 	if c.Level == oracle.Strict && l.RolledBack != nil && l.RolledBack() {
 		c.Level = oracle.Sloppy
 	}
 	l.Recorder.End(c, outcome)
 }
 
-// ReadOwners makes the final reads of a key: one of each owner's copy. It fails while they do not
-// say that they agree, or are fewer than want.
+// ReadOwners performs the final reads of a key, one from each owner's replica. It returns an error
+// if the owners do not report that they agree, or if there are fewer than want owners.
 func (l *Ledger) ReadOwners(ctx context.Context, key [2]string, via, want int) error {
 	var doc client.Explanation
 	a := Send(ctx, l.HTTP, Request{Method: "GET", URL: l.URL(via) + "/v1/explain/" + key[0] + "/" + key[1]})
 	if a.Status != http.StatusOK || json.Unmarshal(a.Body, &doc) != nil {
-		return fmt.Errorf("n%d does not explain %s/%s: %v", via, key[0], key[1], a)
+		return fmt.Errorf("explain request to n%d for %s/%s failed: %v", via, key[0], key[1], a)
 	}
 	if !doc.Agree && !l.History.HintsOnly {
 		return fmt.Errorf("%s/%s: %s", key[0], key[1], doc.Verdict)

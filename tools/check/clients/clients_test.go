@@ -19,7 +19,7 @@ func (c *refusing) RoundTrip(r *http.Request) (*http.Response, error) {
 	return &http.Response{StatusCode: http.StatusServiceUnavailable, Body: http.NoBody}, nil
 }
 
-func TestAFirstTryHasNoAgeHoweverLateItIsSent(t *testing.T) {
+func TestDelayedFirstAttemptHasZeroAge(t *testing.T) {
 	var cluster refusing
 	var now time.Duration
 	l := New(Options{
@@ -29,7 +29,7 @@ func TestAFirstTryHasNoAgeHoweverLateItIsSent(t *testing.T) {
 		Stalled: func(int, time.Duration) bool { return false },
 		Changed: func(time.Duration) bool { return false },
 	})
-	l.Call(t.Context(), l.Begin(oracle.Call{Kind: oracle.Put, Plain: true}), func() int {
+	l.Call(t.Context(), l.Begin(oracle.Call{Kind: oracle.Put, Blind: true}), func() int {
 		now += 5 * time.Millisecond
 		return 1
 	})

@@ -9,27 +9,28 @@ import (
 	"strings"
 )
 
-// A Request is one try of a call.
+// A Request is one attempt of a call.
 type Request struct {
 	Method, URL, Body string
-	// Header holds names and values in turns.
+	// Header holds alternating names and values.
 	Header []string
 }
 
-// An Answer is what a node said. If it said nothing, Status is 0 and Body is the error.
-type Answer struct {
+// A Response is a node's HTTP response. If no response was received, Status is 0 and Body holds the
+// error message.
+type Response struct {
 	Status int
 	Header http.Header
 	Body   []byte
 }
 
 // Send sends a request. A write is never sent twice.
-func Send(ctx context.Context, via *http.Client, r Request) Answer {
+func Send(ctx context.Context, via *http.Client, r Request) Response {
 	req, err := http.NewRequestWithContext(ctx, r.Method, r.URL, strings.NewReader(r.Body))
 	if err != nil {
-		return Answer{Body: []byte(err.Error())}
+		return Response{Body: []byte(err.Error())}
 	}
-	req.GetBody = nil // or net/http would repeat some writes by itself
+	req.GetBody = nil // otherwise net/http would retry some writes automatically
 	if r.Body == "" && r.Method != "GET" {
 		req.Body = io.NopCloser(req.Body)
 	}
@@ -38,37 +39,37 @@ func Send(ctx context.Context, via *http.Client, r Request) Answer {
 	}
 	resp, err := via.Do(req)
 	if err != nil {
-		return Answer{Body: []byte(err.Error())}
+		return Response{Body: []byte(err.Error())}
 	}
 	defer resp.Body.Close()
-	a := Answer{Status: resp.StatusCode, Header: resp.Header}
+	a := Response{Status: resp.StatusCode, Header: resp.Header}
 	if a.Body, err = io.ReadAll(resp.Body); err != nil {
-		return Answer{Body: []byte(err.Error())}
+		return Response{Body: []byte(err.Error())}
 	}
 	return a
 }
 
-// reply is what the clients read of any answer in JSON.
-type reply struct {
+// jsonBody holds the fields that the clients read from any JSON response.
+type jsonBody struct {
 	Type, Dot    string
 	MaybeApplied bool `json:"maybe_applied"`
 	Siblings     []struct{ Dot, Value string }
 }
 
-func (a Answer) reply() (doc reply) {
+func (a Response) parseBody() (doc jsonBody) {
 	if strings.Contains(a.Header.Get("Content-Type"), "json") {
-		_ = json.Unmarshal(a.Body, &doc) // a counter is only a number
+		_ = json.Unmarshal(a.Body, &doc) // fails for a counter, whose body is a bare number
 	}
 	return doc
 }
 
-// String is the answer in a few words.
-func (a Answer) String() string {
+// String returns a short summary of the response.
+func (a Response) String() string {
 	if a.Status == 0 {
 		causes := strings.Split(string(a.Body), ": ")
 		return causes[len(causes)-1]
 	}
-	doc := a.reply()
+	doc := a.parseBody()
 	text := fmt.Sprint(a.Status, " ", strings.TrimPrefix(doc.Type, "/problems/"), doc.Dot)
 	for _, s := range doc.Siblings {
 		text += s.Dot + " "

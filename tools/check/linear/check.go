@@ -11,25 +11,27 @@ import (
 	"starling/tools/check/oracle"
 )
 
-// The rules that a history can break.
+// The rules that a history can violate.
 const (
-	Unordered oracle.Rule = "unordered" // no order of a key's calls explains their answers
-	Undecided oracle.Rule = "undecided" // the checker gave up
+	Unordered oracle.Rule = "unordered" // no ordering of a key's calls is consistent with their responses
+	Undecided oracle.Rule = "undecided" // the checker reached its step limit
 )
 
 type outcome string
 
 const (
-	done    outcome = "done"
-	refused outcome = "refused" // by its condition
-	unknown outcome = "unknown"
-	failed  outcome = "failed" // and had no effect
+	done     outcome = "done"
+	rejected outcome = "refused" // the call's condition was not met
+	unknown  outcome = "unknown"
+	failed   outcome = "failed" // the call failed and had no effect
 )
 
-// Values are named by the calls that wrote them. These two are the others that a call can mean.
+// A value is identified by the call that wrote it. absent means that the key has no value, and
+// anything means that a call has no condition.
 const absent, anything = 0, -1
 
-// call is one operation. Its times count the beginnings and ends of all calls, and its beginning is its name.
+// call is one operation. Its times come from a logical clock that ticks whenever a call begins or
+// ends. The start time also serves as the call's ID.
 type call struct {
 	began, ended int64
 	method       string
@@ -38,7 +40,7 @@ type call struct {
 	expires      bool
 
 	outcome outcome
-	found   int64 // by a GET, or left by a PUT
+	found   int64 // the value that a GET read or a PUT wrote
 	version uint64
 }
 
@@ -60,17 +62,18 @@ func (c *call) String() string {
 type register struct {
 	value   int64
 	expires bool
-	version uint64 // the highest that a put was answered with
+	version uint64 // the highest version returned by a put
 }
 
-// step applies a call, and reports whether that explains its answer.
+// step applies c to the register. It reports whether the result is consistent with c's response,
+// and returns the new state.
 func (r register) step(c *call) (bool, register) {
 	switch holds := c.expects == anything || c.expects == r.value; {
-	case c.method == "GET" && c.found == r.value, c.outcome == refused && !holds:
+	case c.method == "GET" && c.found == r.value, c.outcome == rejected && !holds:
 		return true, r
-	case c.method == "PUT" && holds && c.outcome != refused:
+	case c.method == "PUT" && holds && c.outcome != rejected:
 		return c.outcome == unknown || c.version > r.version, register{c.began, c.expires, max(c.version, r.version)}
-	case c.method == "DELETE" && holds && c.outcome != refused:
+	case c.method == "DELETE" && holds && c.outcome != rejected:
 		return true, register{version: r.version}
 	case r.expires:
 		return register{version: r.version}.step(c)
@@ -78,14 +81,15 @@ func (r register) step(c *call) (bool, register) {
 	return c.outcome == unknown, r
 }
 
-// maxSteps bounds the search for one key. A timeout would never come in virtual time.
+// maxSteps bounds the search for one key. A timeout cannot be used, because it would never fire in
+// virtual time.
 const maxSteps = 20_000_000
 
-// Check judges each key. All calls must have ended.
+// Check verifies that the history of each key is linearizable. All calls must have ended.
 func (h *History) Check() (violations []oracle.Violation) {
 	for _, key := range slices.Sorted(maps.Keys(h.calls)) {
 		if rule := check(h.calls[key], maxSteps); rule != "" {
-			text := fmt.Sprintf("the calls for k%d, where #0 is no value", key)
+			text := fmt.Sprintf("calls for k%d (#0 means no value)", key)
 			for _, c := range h.calls[key] {
 				text += "\n  " + c.String()
 			}
@@ -95,7 +99,7 @@ func (h *History) Check() (violations []oracle.Violation) {
 	return violations
 }
 
-// check returns the rule that the calls for one key break, if any.
+// check returns the rule that the calls for one key violate, or "" if they violate none.
 func check(calls []*call, steps int) oracle.Rule {
 	ops := make([]porcupine.Operation, len(calls))
 	for i, c := range calls {

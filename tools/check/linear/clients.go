@@ -20,28 +20,30 @@ import (
 	"starling/tools/check/scenario"
 )
 
-// Bucket must have been declared with conflicts=linearizable.
+// Bucket is the bucket that the clients use. It must have been declared with
+// conflicts=linearizable.
 const Bucket = "registers"
 
 const (
-	// timeout is short, so that many writes are retried while their first try is still about.
+	// timeout is short, so that many writes are retried while their first attempt is still in
+	// flight.
 	timeout   = 400 * time.Millisecond
 	meanPause = 100 * time.Millisecond
 	racers    = 3
 	raceEvery = 200 * time.Millisecond
 )
 
-// Options connect clients to a cluster.
+// Options connects clients to a cluster.
 type Options struct {
 	Recorder *scenario.Recorder
 	HTTP     *http.Client
-	// AnyNode picks the URL of a node, which may be down.
+	// AnyNode returns the URL of a random node, which may be down.
 	AnyNode func() string
-	// Keys is for how long the clients favour one key.
+	// Keys is how long the clients concentrate on one key before they move to the next.
 	Keys time.Duration
 }
 
-// A History makes calls and remembers them. It is safe for concurrent use.
+// A History executes calls and records them. It is safe for concurrent use.
 type History struct {
 	Options
 	clock atomic.Int64
@@ -50,25 +52,27 @@ type History struct {
 	calls map[int][]*call // by key
 }
 
-// New returns a history without calls.
+// New returns an empty History.
 func New(o Options) *History { return &History{Options: o, calls: map[int][]*call{}} }
 
-// Work has n clients use the bucket until ctx ends, and three more race to create keys.
-func (h *History) Work(ctx context.Context, n int, seed uint64) {
+// RunClients runs n clients against the bucket until ctx is done, plus three clients that race to
+// create keys.
+func (h *History) RunClients(ctx context.Context, n int, seed uint64) {
 	var all sync.WaitGroup
 	for i := range n + racers {
-		client := h.use
+		client := h.runClient
 		if i >= n {
-			client = h.race
+			client = h.runRacer
 		}
 		all.Go(func() { client(ctx, rand.New(rand.NewPCG(seed, uint64(200+i)))) })
 	}
 	all.Wait()
 }
 
-// use is one client, until ctx ends. It goes back to older keys too, in which a loss is not hidden by the next write.
-func (h *History) use(ctx context.Context, rng *rand.Rand) {
-	seen := map[int]*call{} // the last that showed a value
+// runClient runs one client until ctx is done. The client also revisits older keys, where a lost
+// write is not hidden by the next write.
+func (h *History) runClient(ctx context.Context, rng *rand.Rand) {
+	seen := map[int]*call{} // the last call that returned a value, by key
 	for ; ctx.Err() == nil; time.Sleep(scenario.Between(rng, 0, 2*meanPause)) {
 		c := &call{key: int(h.Recorder.Now() / h.Keys), expects: anything, method: []string{"GET", "GET", "GET", "PUT", "PUT", "PUT", "PUT", "DELETE"}[rng.IntN(8)]}
 		if rng.IntN(4) == 0 {
@@ -89,9 +93,10 @@ func (h *History) use(ctx context.Context, rng *rand.Rand) {
 	}
 }
 
-// race is one client that creates keys, until ctx ends. All who race try the same new key at the
-// same instant, which the other clients hardly ever do. In between each reads a recent one.
-func (h *History) race(ctx context.Context, rng *rand.Rand) {
+// runRacer runs one client that creates keys until ctx is done. All racers try to create the same
+// new key at the same instant, which the other clients rarely do. After each attempt, a racer reads
+// a recent key.
+func (h *History) runRacer(ctx context.Context, rng *rand.Rand) {
 	for ctx.Err() == nil {
 		tick := h.Recorder.Now()/raceEvery + 1
 		time.Sleep(tick*raceEvery - h.Recorder.Now())
@@ -101,7 +106,8 @@ func (h *History) race(ctx context.Context, rng *rand.Rand) {
 	}
 }
 
-// Finish reads and writes every key once more. The cluster must have healed, and the clients ended.
+// Finish reads and writes every key once more. The cluster must have healed, and the clients must
+// have stopped.
 func (h *History) Finish(ctx context.Context) {
 	for _, key := range slices.Sorted(maps.Keys(h.calls)) {
 		for _, method := range []string{"GET", "PUT"} {
@@ -113,7 +119,7 @@ func (h *History) Finish(ctx context.Context) {
 	}
 }
 
-// call tries one node after another until the outcome is known, or it is out of patience.
+// call retries c on random nodes until its outcome is known or scenario.Patience has elapsed.
 func (h *History) call(ctx context.Context, c *call, condition []string) {
 	c.began, c.outcome = h.clock.Add(1), failed
 	var answers []string
@@ -131,7 +137,7 @@ func (h *History) call(ctx context.Context, c *call, condition []string) {
 		ctx, cancel := context.WithTimeout(ctx, 2*timeout)
 		a := clients.Send(ctx, h.HTTP, r)
 		cancel()
-		if answers = append(answers, a.String()); h.take(c, a) {
+		if answers = append(answers, a.String()); h.handleResponse(c, a) {
 			break
 		}
 	}
@@ -145,8 +151,8 @@ func (h *History) call(ctx context.Context, c *call, condition []string) {
 	}
 }
 
-// take takes in an answer, and reports whether it ends the call.
-func (h *History) take(c *call, a clients.Answer) bool {
+// handleResponse records a response and reports whether it ends the call.
+func (h *History) handleResponse(c *call, a clients.Response) bool {
 	switch a.Status {
 	case http.StatusOK, http.StatusNoContent, http.StatusNotFound, http.StatusPreconditionFailed:
 	case 0, http.StatusConflict, http.StatusServiceUnavailable, http.StatusGatewayTimeout, http.StatusInsufficientStorage:
@@ -155,7 +161,7 @@ func (h *History) take(c *call, a clients.Answer) bool {
 		}
 		return a.Status == http.StatusConflict
 	default:
-		h.Recorder.Violatef(oracle.Failed, "%v is answered with %s", c, a.Body)
+		h.Recorder.Violatef(oracle.Failed, "%v received the unexpected response %s", c, a.Body)
 		return true
 	}
 	if c.outcome == unknown {
@@ -165,7 +171,7 @@ func (h *History) take(c *call, a clients.Answer) bool {
 	c.version = Version(a)
 	switch {
 	case a.Status == http.StatusPreconditionFailed:
-		c.outcome = refused
+		c.outcome = rejected
 	case c.method == "PUT":
 		c.found = c.began
 	case a.Status == http.StatusOK:
@@ -176,14 +182,14 @@ func (h *History) take(c *call, a clients.Answer) bool {
 	return true
 }
 
-// Version is that of an answer's tag, or 0 if it has none.
-func Version(a clients.Answer) uint64 {
+// Version returns the version in the response's ETag, or 0 if it has no ETag.
+func Version(a clients.Response) uint64 {
 	version, _ := strconv.ParseUint(strings.Trim(a.Header.Get("ETag"), `"`), 10, 64) // an error gives 0
 	return version
 }
 
 // MaybeApplied reports whether a write that did not succeed may have had an effect.
-func MaybeApplied(a clients.Answer) bool {
+func MaybeApplied(a clients.Response) bool {
 	if a.Status == 0 {
 		return a.String() != "connection refused"
 	}

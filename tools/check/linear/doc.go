@@ -1,7 +1,8 @@
-// Package linear uses a linearizable bucket over HTTP, and has porcupine check the history. It
-// serves the simulator and real processes alike, and knows nothing of how Starling decides.
+// Package linear exercises a linearizable bucket over HTTP and checks the resulting history with
+// porcupine. It works with both the simulator and real processes, and does not depend on how
+// Starling implements consensus.
 //
-// A call with all its retries is one operation, so a retry that is applied a second time shows as a
-// violation. One whose outcome stays unknown may take effect at any later time, or never. Versions
-// must grow. A value with a TTL may vanish at any moment, but not come back.
+// A call and all its retries form one operation, so a retry that is applied a second time appears
+// as a violation. An operation with an unknown outcome may take effect at any later time, or never.
+// Versions must increase. A value with a TTL may disappear at any moment, but must not reappear.
 package linear

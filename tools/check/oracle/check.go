@@ -9,22 +9,22 @@ import (
 )
 
 const (
-	// grace is how long after its timeout an answer may arrive.
+	// grace is how long after a request's timeout its response may still arrive.
 	grace = 250 * time.Millisecond
-	// remembered is how many replaced first tries a key remembers (docs/design/consistency.md, "Retries").
-	remembered = 2
-	never      = time.Duration(math.MaxInt64 / 2)
+	// trackedRetries is the number of superseded first attempts that a key tracks (see "Retries" in
+	// docs/design/consistency.md).
+	trackedRetries = 2
+	never          = time.Duration(math.MaxInt64 / 2)
 )
 
-// Check returns what is wrong with a history whose calls have all ended: of each key the
-// first violation.
+// Check returns the first violation for each key in the history. All calls must have ended.
 func (h *History) Check() (found []Violation) {
 	var keys []*key
 	byName := map[[2]string]*key{}
 	drops := map[string][]*Call{}
 	for _, c := range h.Calls {
 		if c.Kind == Drop {
-			if c.Outcome != Refused {
+			if c.Outcome != Rejected {
 				drops[c.Bucket] = append(drops[c.Bucket], c)
 			}
 			continue
@@ -45,24 +45,27 @@ func (h *History) Check() (found []Violation) {
 	return found
 }
 
-// key is the calls about one key, in the order in which they began.
+// key holds the calls for one key, ordered by start time.
 type key struct {
 	*History
 	calls, writes []*call
 	byID          map[int]*call
 	drops         []*Call
-	final         *call // the first such read
+	final         *call // the first final read
 }
 
-// call is a Call and what follows from it. Its sets hold writes, by their index.
+// call is a Call plus the state derived from it. Its sets hold the indexes of writes.
 type call struct {
 	*Call
 	index int
-	// covers is what the context of the answer surely covers, and saw what it may.
+	// covers is the set of writes that the response's context definitely covers, and saw is the set
+	// that it may cover.
 	covers, saw set
-	// session is what the client has made or seen, through all contexts up to this one.
+	// session is the set of writes that the client has made or seen, following the chain of
+	// contexts up to this call.
 	session set
-	// replaces is what a write surely replaces by its context, and mayReplace all that it can.
+	// replaces is the set of writes that this write's context definitely supersedes, and mayReplace
+	// is the set that this write could supersede.
 	replaces, mayReplace set
 }
 
@@ -75,7 +78,8 @@ func (k *key) add(c *Call) {
 }
 
 func (k *key) check() *Violation {
-	// A write hangs on a call that ended before it began, a read on writes that began before it ended.
+	// Process calls in dependency order. A write depends on a call that ended before the write
+	// began, and a read depends on writes that began before the read ended.
 	when := func(c *call) time.Duration {
 		if c.Kind == Get {
 			return c.Ended
@@ -84,48 +88,48 @@ func (k *key) check() *Violation {
 	}
 	slices.SortStableFunc(k.calls, func(a, b *call) int { return cmp.Compare(when(a), when(b)) })
 	for _, c := range k.calls {
-		if v := k.timely(c); v != nil {
+		if v := k.checkDeadline(c); v != nil {
 			return v
 		}
 		if c.Kind != Get {
-			k.wrote(c)
+			k.recordWrite(c)
 			continue
 		}
 		if c.Outcome != Acknowledged {
 			continue
 		}
-		for _, rule := range []func(*call) *Violation{k.genuine, k.concurrent, k.unexpired, k.undropped, k.current, k.agreed} {
+		for _, rule := range []func(*call) *Violation{k.checkValuesWritten, k.checkSiblings, k.checkExpiry, k.checkDrops, k.checkFreshness, k.checkConvergence} {
 			if v := rule(c); v != nil {
 				return v
 			}
 		}
-		k.read(c)
+		k.recordRead(c)
 	}
 	return nil
 }
 
-// context is the call whose context c sends along.
+// context returns the call whose causal context c sends.
 func (k *key) context(c *call) *call { return cmp.Or(k.byID[c.Context], &call{}) }
 
-// wrote works out what follows from a write.
-func (k *key) wrote(w *call) {
+// recordWrite computes the derived sets of a write.
+func (k *key) recordWrite(w *call) {
 	from := k.context(w)
 	w.replaces = from.covers
 	w.covers, w.saw, w.session = from.covers.with(w.index), from.saw.with(w.index), from.session.with(w.index)
-	if w.Outcome == Refused {
+	if w.Outcome == Rejected {
 		return
 	}
 	w.mayReplace = from.saw
 	for _, v := range k.writes {
-		if w.Plain && v.Began <= k.over(w.Call) {
+		if w.Blind && v.Began <= k.lastEffect(w.Call) {
 			w.mayReplace = w.mayReplace.with(v.index)
 		}
 	}
 }
 
-// explained is the writes that a read accounts for: those that it shows, those that leave nothing
-// to show, and whatever these may have replaced. Two puts that are both gone do not excuse each other,
-// unless lenient is set.
+// explained returns the writes that read r accounts for: the writes it returns, the writes that
+// leave no value, and any writes that these may have superseded. Two puts that are both missing do
+// not account for each other unless lenient is set.
 func (k *key) explained(r *call, lenient bool) (all set) {
 	followed := make([]bool, len(k.writes))
 	for more := true; more; {
@@ -145,51 +149,54 @@ func (k *key) explained(r *call, lenient bool) (all set) {
 	return all
 }
 
-// mayMissSuccessor reports whether r, a strict read, may lack both a strict write from outside its
-// session and the put that replaced it. That takes a put below a strict quorum, which r need not
-// see: another writer's context can tell the replicas of r what that put replaced.
+// mayMissSuccessor reports whether the strict read r may miss both a strict write from outside its
+// session and the put that superseded that write. This requires a put below a strict quorum, which
+// r need not see. Another writer's context can still inform r's replicas that the first write was
+// superseded.
 func (k *key) mayMissSuccessor(r *call) bool {
 	return r.Level == Strict && slices.ContainsFunc(k.writes, func(w *call) bool { return w.Level != Strict })
 }
 
-// leavesNothing reports whether r may show nothing of a write that nobody has replaced.
+// leavesNothing reports whether r may return no value for w even though w was not superseded,
+// because w is a delete, has expired or may have been dropped.
 func (k *key) leavesNothing(w, r *call) bool {
 	return w.Kind == Delete || w.TTL > 0 && w.Began+w.TTL-k.Skew-time.Millisecond <= r.Ended || k.mayBeDropped(w, r)
 }
 
-// read works out what follows from a read.
-func (k *key) read(r *call) {
-	for _, v := range k.shown(r) {
+// recordRead computes the derived sets of a read.
+func (k *key) recordRead(r *call) {
+	for _, v := range k.returnedWrites(r) {
 		r.saw, r.covers = r.saw.with(v.index), r.covers.union(v.replaces)
-		if !mayComeAgain(v, r) {
+		if !mayBeRewritten(v, r) {
 			r.covers = r.covers.with(v.index)
 		}
 	}
 	r.session = k.context(r).session.union(r.saw)
 }
 
-func (k *key) shown(r *call) (values []*call) {
+func (k *key) returnedWrites(r *call) (values []*call) {
 	for _, id := range r.Values {
 		values = append(values, k.byID[id])
 	}
 	return values
 }
 
-// precedes reports whether the quorum of c meets that of w.
+// precedes reports whether w was acknowledged before c began and their quorums overlap.
 func precedes(w, c *call) bool {
 	return w.Level == Strict && c.Level == Strict && w.Outcome == Acknowledged && w.Ended < c.Began
 }
 
-// over is the time after which a write can no longer be carried out.
-func (k *key) over(w *Call) time.Duration {
-	if w.Outcome == Acknowledged && !w.Repeated {
+// lastEffect returns the time after which a write can no longer be applied.
+func (k *key) lastEffect(w *Call) time.Duration {
+	if w.Outcome == Acknowledged && !w.Retried {
 		return w.Ended
 	}
 	return w.Ended + 2*k.Timeout
 }
 
-// mayMiss reports whether a call may have been served only by members that had not learned of a
-// drop. A strict call cannot, because a drop needs a majority of the owners of every partition.
+// mayMiss reports whether c may have been served only by members that had not yet learned of drop.
+// That is impossible for a strict call, because a drop needs a majority of the owners of every
+// partition.
 func mayMiss(c, drop *Call) bool {
 	return c.Level != Strict && c.Level != Final && drop.Level != Strict
 }
@@ -197,38 +204,40 @@ func mayMiss(c, drop *Call) bool {
 // mayBeDropped reports whether a write may have gone into a bucket that was dropped before r ended.
 func (k *key) mayBeDropped(w, r *call) bool {
 	return slices.ContainsFunc(k.drops, func(d *Call) bool {
-		return d.Began <= r.Ended && (w.Began <= k.over(d) || mayMiss(w.Call, d))
+		return d.Began <= r.Ended && (w.Began <= k.lastEffect(d) || mayMiss(w.Call, d))
 	})
 }
 
-// mayComeAgain reports whether a value may be written once more after r has shown it. A plain
-// put does that to outdo a newer value; the try that r saw of another may be lost in a crash.
-func mayComeAgain(v, r *call) bool {
-	return v.Plain && !precedes(v, r) || v.Repeated && v.Ended >= r.Began
+// mayBeRewritten reports whether v may be written again after r has returned it. A blind write is
+// reissued to supersede a newer value. For any other retried write, the attempt that r saw may be
+// lost in a crash.
+func mayBeRewritten(v, r *call) bool {
+	return v.Blind && !precedes(v, r) || v.Retried && v.Ended >= r.Began
 }
 
-// mayReturn reports whether a put that was replaced may show through another of its tries:
-// until the replicas of both tries have met, or for good if the key had forgotten the first.
-func (k *key) mayReturn(v, r *call) bool {
-	if !v.Repeated || r.Level != Final || k.HintsOnly {
-		return v.Repeated
+// mayReappear reports whether a superseded put may still be visible through another of its
+// attempts. That can last until the replicas of both attempts have synchronized, or permanently if
+// the key no longer tracks the first attempt.
+func (k *key) mayReappear(v, r *call) bool {
+	if !v.Retried || r.Level != Final || k.HintsOnly {
+		return v.Retried
 	}
 	others := 0
 	for _, w := range k.writes {
-		if w != v && w.Outcome != Refused && w.Began <= r.Ended && k.over(w.Call)+k.Skew >= v.Began {
+		if w != v && w.Outcome != Rejected && w.Began <= r.Ended && k.lastEffect(w.Call)+k.Skew >= v.Began {
 			others++
 		}
 	}
-	return others > remembered
+	return others > trackedRetries
 }
 
-// replacesUnseen reports whether a plain write surely replaces v. One that is repeated goes by
-// clocks, and a put then replaces nothing if it cannot read the key.
+// replacesUnseen reports whether the blind write w definitely supersedes v. A retried blind write
+// relies on clocks, and a retried put supersedes nothing if it cannot read the key.
 func (k *key) replacesUnseen(w, v *call) bool {
-	return w.Plain && precedes(v, w) && (!w.Repeated || w.Kind == Delete && k.Skew == 0)
+	return w.Blind && precedes(v, w) && (!w.Retried || w.Kind == Delete && k.Skew == 0)
 }
 
-// violation names some calls, and those whose contexts they sent.
+// violation returns a Violation that lists the given calls and the calls whose contexts they sent.
 func (k *key) violation(rule Rule, text string, calls ...*call) *Violation {
 	v := &Violation{Rule: rule, Text: text}
 	for _, c := range calls {
@@ -241,67 +250,68 @@ func (k *key) violation(rule Rule, text string, calls ...*call) *Violation {
 	return v
 }
 
-func (k *key) timely(c *call) *Violation {
+func (k *key) checkDeadline(c *call) *Violation {
 	for _, t := range c.Tries {
 		if t.Took > k.Timeout+grace && !t.Stalled {
-			return k.violation(Deadline, fmt.Sprintf("n%d took %v for #%d, and was allowed %v", t.Node, t.Took, c.ID, k.Timeout), c)
+			return k.violation(Deadline, fmt.Sprintf("n%d took %v for #%d, but the timeout was %v", t.Node, t.Took, c.ID, k.Timeout), c)
 		}
 	}
 	return nil
 }
 
-func (k *key) genuine(r *call) *Violation {
-	for _, v := range k.shown(r) {
+func (k *key) checkValuesWritten(r *call) *Violation {
+	for _, v := range k.returnedWrites(r) {
 		switch {
 		case v == nil || v.Kind != Put && v.Kind != Add || v.Began > r.Ended:
-			return k.violation(Invented, fmt.Sprintf("#%d shows a value that nobody had written to the key", r.ID), r)
-		case v.Outcome == Refused:
-			return k.violation(Invented, fmt.Sprintf("#%d shows #%d, which was refused", r.ID, v.ID), v, r)
+			return k.violation(Invented, fmt.Sprintf("#%d returned a value that was never written to the key", r.ID), r)
+		case v.Outcome == Rejected:
+			return k.violation(Invented, fmt.Sprintf("#%d returned #%d, which was rejected", r.ID, v.ID), v, r)
 		}
 	}
 	return nil
 }
 
-// concurrent wants no two siblings of which one knew the other. So there are never more of
-// them than writers who did not know of each other.
-func (k *key) concurrent(r *call) *Violation {
-	shown := k.shown(r)
+// checkSiblings verifies that r returns no two siblings where one write had seen the other. This
+// bounds the number of siblings by the number of concurrent writers.
+func (k *key) checkSiblings(r *call) *Violation {
+	shown := k.returnedWrites(r)
 	for i, v := range shown {
 		for j, w := range shown {
 			switch {
 			case i != j && v == w:
-				return k.violation(Siblings, fmt.Sprintf("#%d shows #%d twice", r.ID, v.ID), v, r)
-			case w.replaces.has(v.index) && !k.mayReturn(v, r) && !k.mayBeDropped(v, r):
-				return k.violation(Siblings, fmt.Sprintf("#%d shows #%d beside #%d, which replaced it", r.ID, v.ID, w.ID), v, w, r)
+				return k.violation(Siblings, fmt.Sprintf("#%d returned #%d twice", r.ID, v.ID), v, r)
+			case w.replaces.has(v.index) && !k.mayReappear(v, r) && !k.mayBeDropped(v, r):
+				return k.violation(Siblings, fmt.Sprintf("#%d returned #%d together with #%d, which replaced it", r.ID, v.ID, w.ID), v, w, r)
 			}
 		}
 	}
 	return nil
 }
 
-func (k *key) unexpired(r *call) *Violation {
-	for _, v := range k.shown(r) {
-		if v.TTL > 0 && r.Began > k.over(v.Call)+v.TTL+k.Skew {
-			return k.violation(Expiry, fmt.Sprintf("#%d shows #%d, which has expired", r.ID, v.ID), v, r)
+func (k *key) checkExpiry(r *call) *Violation {
+	for _, v := range k.returnedWrites(r) {
+		if v.TTL > 0 && r.Began > k.lastEffect(v.Call)+v.TTL+k.Skew {
+			return k.violation(Expiry, fmt.Sprintf("#%d returned #%d, which has expired", r.ID, v.ID), v, r)
 		}
 	}
 	return nil
 }
 
-func (k *key) undropped(r *call) *Violation {
-	for _, v := range k.shown(r) {
+func (k *key) checkDrops(r *call) *Violation {
+	for _, v := range k.returnedWrites(r) {
 		for _, d := range k.drops {
-			if d.Outcome == Acknowledged && k.over(v.Call) < d.Began && k.over(d) < r.Began && !mayMiss(r.Call, d) {
-				return k.violation(Resurrected, fmt.Sprintf("#%d shows #%d, whose bucket was dropped", r.ID, v.ID), v, &call{Call: d}, r)
+			if d.Outcome == Acknowledged && k.lastEffect(v.Call) < d.Began && k.lastEffect(d) < r.Began && !mayMiss(r.Call, d) {
+				return k.violation(Resurrected, fmt.Sprintf("#%d returned #%d, whose bucket was dropped", r.ID, v.ID), v, &call{Call: d}, r)
 			}
 		}
 	}
 	return nil
 }
 
-// current wants a read to reflect every write that it owes.
-func (k *key) current(r *call) *Violation {
-	shown, explained, session := k.shown(r), k.explained(r, false), k.context(r).session
+// checkFreshness verifies that r reflects every write that its consistency level and session
+// require.
+func (k *key) checkFreshness(r *call) *Violation {
+	shown, explained, session := k.returnedWrites(r), k.explained(r, false), k.context(r).session
 	excused := explained
 	if k.mayMissSuccessor(r) {
 		excused = k.explained(r, true)
@@ -321,24 +331,24 @@ func (k *key) current(r *call) *Violation {
 			continue
 		}
 		if !excused.has(w.index) || session.has(w.index) && !explained.has(w.index) {
-			return k.violation(missing, fmt.Sprintf("#%d lacks #%d, and shows nothing that can have replaced it", r.ID, w.ID), w, r)
+			return k.violation(missing, fmt.Sprintf("#%d is missing #%d, and returned nothing that could have replaced it", r.ID, w.ID), w, r)
 		}
 		for _, v := range shown {
 			replaced := w.replaces.has(v.index) || back != Session && k.replacesUnseen(w, v)
-			if replaced && !k.mayReturn(v, r) && !k.mayBeDropped(v, r) {
-				return k.violation(back, fmt.Sprintf("#%d shows #%d, which #%d had replaced", r.ID, v.ID, w.ID), v, w, r)
+			if replaced && !k.mayReappear(v, r) && !k.mayBeDropped(v, r) {
+				return k.violation(back, fmt.Sprintf("#%d returned #%d, which #%d had replaced", r.ID, v.ID, w.ID), v, w, r)
 			}
 		}
 	}
 	return nil
 }
 
-func (k *key) agreed(r *call) *Violation {
+func (k *key) checkConvergence(r *call) *Violation {
 	if r.Level != Final || k.HintsOnly {
 		return nil
 	}
-	lasting := func(r *call) (s set) { // the others may expire between two reads
-		for _, v := range k.shown(r) {
+	lasting := func(r *call) (s set) { // values with a TTL may expire between two reads
+		for _, v := range k.returnedWrites(r) {
 			if v.TTL == 0 {
 				s = s.with(v.index)
 			}
@@ -351,7 +361,7 @@ func (k *key) agreed(r *call) *Violation {
 	return nil
 }
 
-// set is a set of small numbers, which is never changed: bit i%64 of word i/64 is i.
+// set is an immutable bit set of small integers. Bit i%64 of word i/64 represents i.
 type set []uint64
 
 func (s set) has(i int) bool { return i/64 < len(s) && s[i/64]&(1<<(i%64)) != 0 }

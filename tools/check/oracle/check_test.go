@@ -29,9 +29,9 @@ func history(t *testing.T, text string) *History {
 			default:
 				set, ok := map[string]func(){
 					"unknown":   func() { c.Outcome = Unknown },
-					"refused":   func() { c.Outcome = Refused },
-					"plain":     func() { c.Plain = true },
-					"repeated":  func() { c.Repeated = true },
+					"refused":   func() { c.Outcome = Rejected },
+					"plain":     func() { c.Blind = true },
+					"repeated":  func() { c.Retried = true },
 					"overlaps":  func() { c.Ended += 12 * time.Second }, // the next call
 					"ttl":       func() { c.TTL = 15 * time.Second },
 					"skewed":    func() { h.Skew = 10 * time.Second },

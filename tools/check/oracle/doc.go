@@ -1,15 +1,18 @@
-// Package oracle judges what the clients of a cluster saw. It is pure, and imports nothing
-// of Starling: it knows neither dots nor vectors, only which answer each writer had seen.
+// Package oracle checks the history that the clients of a cluster observed. It does no I/O and
+// imports nothing from Starling. It does not use dots or version vectors, only a record of which
+// response each writer had seen.
 //
-// Every put writes a value of its own, the ID of its [Call], so a read names the writes
-// that it shows. For each read the oracle works out the acknowledged writes that it owes:
+// Every put writes a unique value, the ID of its [Call], so the result of a read identifies the
+// writes that it returns. For each read, the oracle computes the acknowledged writes that the read
+// must reflect:
 //
-//   - a strict read, every strict write that was acknowledged before it began;
-//   - a read with a context, the writes that its session has made or seen;
-//   - a final read, all of them.
+//   - for a strict read, every strict write that was acknowledged before the read began;
+//   - for a read with a context, the writes that its session has made or seen;
+//   - for a final read, all writes.
 //
-// A value that is owed must be shown, unless it may have been replaced by a chain of writes
-// that ends in a value that is shown, a delete or an expiry. A value that an owed write
-// surely replaced must not be. Between "may" and "surely" lies what docs/design/consistency.md
-// leaves open; each such case is a named function in check.go.
+// The read must return each such value, unless the value may have been superseded by a chain of
+// writes that ends in a returned value, a delete or an expiry. It must not return a value that one
+// of those writes definitely superseded. The gap between "may" and "definitely" is the behavior
+// that docs/design/consistency.md leaves unspecified. Each such case is a named function in
+// check.go.
 package oracle

@@ -5,9 +5,9 @@ import (
 	"slices"
 )
 
-// Growth judges three or more samples of a resource, taken at equal intervals under the same
-// load. In their first third caches may fill. The median of the last third must exceed that of
-// the second by no more than a twentieth, plus noise.
+// Growth checks a resource for leaks. It needs three or more samples, taken at equal intervals
+// under constant load. The first third is ignored, because caches may still be filling. The median
+// of the last third must not exceed the median of the second third by more than 5% plus noise.
 func Growth(resource string, samples []int64, noise int64) []Violation {
 	third := len(samples) / 3
 	median := func(from int) int64 { return slices.Sorted(slices.Values(samples[from : from+third]))[third/2] }

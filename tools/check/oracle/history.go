@@ -6,26 +6,28 @@ import (
 	"time"
 )
 
-// A History is all that clients did. Its times count from the start of the run, on one clock.
+// A History records all calls that the clients made. Its times are measured on a single clock from
+// the start of the run.
 type History struct {
 	Calls []*Call
-	// Timeout is what each request allows its node.
+	// Timeout is the server-side timeout of each request.
 	Timeout time.Duration
-	// Skew is the most by which the clocks of two nodes differ.
+	// Skew is the maximum difference between the clocks of two nodes.
 	Skew time.Duration
-	// HintsOnly says that anti-entropy was off. Owners must then have every acknowledged
-	// write in the end, but may differ in writes that failed.
+	// HintsOnly is true if anti-entropy was disabled. Owners must then eventually have every
+	// acknowledged write, but may disagree about failed writes.
 	HintsOnly bool
 }
 
-// Begin adds a call and gives it its ID. The caller fills in the rest as it happens.
+// Begin adds a call and assigns its ID. The caller fills in the remaining fields as the call
+// proceeds.
 func (h *History) Begin(c Call, now time.Duration) *Call {
 	c.ID, c.Began = len(h.Calls)+1, now
 	h.Calls = append(h.Calls, &c)
 	return &c
 }
 
-// Kind is what a call does.
+// Kind is the type of operation that a call performs.
 type Kind string
 
 // The kinds of calls.
@@ -33,72 +35,74 @@ const (
 	Get    Kind = "get"
 	Put    Kind = "put"
 	Delete Kind = "delete"
-	// Add increments a counter. To the oracle that is a put which replaces nothing, so
-	// the deltas must be such that a sum tells how often each was counted.
+	// Add increments a counter. The oracle treats it as a put that replaces nothing, so the deltas
+	// must be chosen such that the sum reveals how many times each was applied.
 	Add Kind = "add"
-	// Drop drops a bucket. It is Strict if every member confirmed that, and otherwise One.
+	// Drop drops a bucket. Its level is Strict if every member confirmed the drop, and One
+	// otherwise.
 	Drop Kind = "drop"
 )
 
-// Level is how many replicas a call waits for.
+// Level is the consistency level of a call, which determines how many replicas it waits for.
 type Level string
 
-// The levels.
+// The consistency levels.
 const (
 	Strict Level = "strict" // a majority of the owners
-	Sloppy Level = "sloppy" // as many nodes, with fallbacks
+	Sloppy Level = "sloppy" // the same number of nodes, but fallbacks count
 	One    Level = "one"    // one node
-	Final  Level = "final"  // a read of one owner's copy, after the cluster has healed
+	Final  Level = "final"  // a read of one owner's replica after the cluster has healed
 )
 
-// Outcome is what a client was told.
+// Outcome is the result of a call as seen by the client.
 type Outcome uint8
 
 // The outcomes.
 const (
 	Unknown Outcome = iota
 	Acknowledged
-	Refused // every node that was asked said that it had done nothing
+	Rejected // every attempt reported that it had no effect
 )
 
-// A Call is one operation of a client, with all its tries.
+// A Call is one client operation, including all its attempts.
 type Call struct {
 	ID          int // from 1
 	Client      string
 	Kind        Kind
 	Level       Level
 	Bucket, Key string
-	// Context is the ID of the call whose answer's context is sent along; 0 is one that
-	// has seen nothing. A Plain write has no context at all.
+	// Context is the ID of the call whose response supplied the causal context for this call. Zero
+	// means an empty context. A Blind write sends no context at all.
 	Context int
-	Plain   bool
+	Blind   bool `json:"Plain"` // saved chaos reports use this name
 	TTL     time.Duration
 
 	Began, Ended time.Duration
 	Tries        []Try
 	Outcome      Outcome
-	// Repeated says that the write may have been carried out more than once, because the
-	// client or a node tried again.
-	Repeated bool
-	// Values are the IDs of the writes that a get showed. Anything else is 0.
+	// Retried is true if the write may have been applied more than once, because the client or a
+	// node retried it.
+	Retried bool `json:"Repeated"` // saved chaos reports use this name
+	// Values holds the IDs of the writes that a get returned. An unrecognized value is recorded as
+	// 0.
 	Values []int
 }
 
-// A Try is one request.
+// A Try is a single request made for a call.
 type Try struct {
 	Node   int
 	Took   time.Duration
-	Answer string // for people
-	// Stalled says that the node was kept from running meanwhile.
+	Answer string // a human-readable summary of the response
+	// Stalled is true if the node was prevented from running during the request.
 	Stalled bool
 }
 
-// String is a line of a report.
+// String formats the call as one line of a report.
 func (c *Call) String() string {
 	var b strings.Builder
 	fmt.Fprintf(&b, "#%d %.3f-%.3f %s: %s %s %s/%s", c.ID, c.Began.Seconds(), c.Ended.Seconds(), c.Client, c.Level, c.Kind, c.Bucket, c.Key)
 	switch {
-	case c.Plain:
+	case c.Blind:
 		b.WriteString(" without a context")
 	case c.Context > 0:
 		fmt.Fprintf(&b, " with the context of #%d", c.Context)
@@ -115,40 +119,40 @@ func (c *Call) String() string {
 	return b.String()
 }
 
-// Rule names what was violated.
+// Rule identifies the guarantee that was violated.
 type Rule string
 
 // The rules that [History.Check] applies.
 const (
-	Lost        Rule = "lost"        // an acknowledged value is gone, and nothing can have replaced it
-	Resurrected Rule = "resurrected" // a value is back that was replaced, deleted or dropped
+	Lost        Rule = "lost"        // an acknowledged value is missing, and no write could have replaced it
+	Resurrected Rule = "resurrected" // a replaced, deleted or dropped value reappeared
 	Stale       Rule = "stale"       // a strict read misses an acknowledged write
-	Session     Rule = "session"     // a session goes back
-	Invented    Rule = "invented"    // a value was never written, or its write was refused
-	Siblings    Rule = "siblings"    // values stand side by side whose writes were not concurrent
+	Session     Rule = "session"     // a read misses a write that its session had made or seen
+	Invented    Rule = "invented"    // a value was never written, or its write was rejected
+	Siblings    Rule = "siblings"    // a read returns siblings whose writes were not concurrent
 	Expiry      Rule = "expiry"      // a value outlives its TTL
-	Diverged    Rule = "diverged"    // owners differ in the end
-	Deadline    Rule = "deadline"    // a node answers late, or not at all
+	Diverged    Rule = "diverged"    // owners disagree at the end of the run
+	Deadline    Rule = "deadline"    // a node responds late or not at all
 )
 
-// The rules that whoever runs the cluster applies.
+// The rules that the harness running the cluster applies.
 const (
-	Stuck    Rule = "stuck"    // the cluster does not heal, or does not purge what was deleted
-	Failed   Rule = "failed"   // a node ends without a reason, or rejects a valid request
-	Unsynced Rule = "unsynced" // a crash takes a write from a replica that had acknowledged it
+	Stuck    Rule = "stuck"    // the cluster does not heal, or does not purge tombstones
+	Failed   Rule = "failed"   // a node exits unexpectedly, or rejects a valid request
+	Unsynced Rule = "unsynced" // a replica loses an acknowledged write in a crash
 	Copy     Rule = "copy"     // an outdated copy of a data directory is accepted
-	Leak     Rule = "leak"     // a resource grows or is not given back; see [Growth]
+	Leak     Rule = "leak"     // a resource grows or is not released; see [Growth]
 )
 
-// A Violation is a broken rule.
+// A Violation describes a violated rule.
 type Violation struct {
 	Rule Rule
 	Text string
-	// Calls are those that show it.
+	// Calls lists the calls that demonstrate the violation.
 	Calls []*Call
 }
 
-// String is the violation with one line for each of its calls.
+// String formats the violation with one line for each of its calls.
 func (v Violation) String() string {
 	text := fmt.Sprintf("%s: %s", v.Rule, v.Text)
 	for _, c := range v.Calls {

@@ -8,24 +8,26 @@ import (
 	"starling/tools/check/oracle"
 )
 
-// How clients call, in both layers.
+// Client timing, shared by both layers of the simulator.
 const (
-	// Timeout is what a request allows its node, and Patience when the client hangs up.
+	// Timeout is the server-side timeout of a request. Patience is how long the client waits before
+	// it disconnects.
 	Timeout  = 2 * time.Second
 	Patience = 3 * time.Second
-	// Tries is at how many nodes a write is tried. None is begun later than Patience after the first.
+	// Tries is the maximum number of attempts for a write. No attempt starts later than Patience
+	// after the first.
 	Tries = 3
-	// TombstoneAge is how long deleted keys are kept: longer than anybody retries.
+	// TombstoneAge is how long tombstones are kept. It is longer than any client retries.
 	TombstoneAge = 2 * Patience
 )
 
-// Buckets with a meaning. All others keep siblings.
+// Buckets with special behavior. All other buckets keep siblings.
 const (
 	Counters = "counters"
-	Scratch  = "scratch" // it may be dropped
+	Scratch  = "scratch" // may be dropped by a fault
 )
 
-// A Client does the same thing again and again. The clients of a bucket share its keys.
+// A Client repeats one access pattern. All clients of a bucket share its keys.
 type Client struct {
 	Habit  Habit
 	Level  oracle.Level
@@ -33,40 +35,40 @@ type Client struct {
 	Every  time.Duration // the mean pause
 }
 
-// String is the client's line.
+// String formats the client as a line of a scenario file.
 func (c Client) String() string {
 	return fmt.Sprintf("client %s %s %s every %v", c.Habit, c.Level, c.Bucket, c.Every)
 }
 
-// Habit is what a client does. Of its writes over something every third is a delete.
+// Habit is a client's access pattern. On average, one in three of its overwrites is a delete.
 type Habit string
 
 // The habits.
 const (
-	Own     Habit = "own"     // writes over its own last write, and never reads
-	Careful Habit = "careful" // writes over what it has just read
+	Own     Habit = "own"     // overwrites its own last write, and never reads
+	Careful Habit = "careful" // reads a key, then overwrites the value it read
 	Plain   Habit = "plain"   // writes without a context
-	Session Habit = "session" // writes, and reads single replicas, always with its last context
-	Expire  Habit = "expire"  // is Own with a TTL
+	Session Habit = "session" // writes, and reads from single replicas, always with its latest context
+	Expire  Habit = "expire"  // like Own, but with a TTL
 	Count   Habit = "count"   // increments counters
-	Sweep   Habit = "sweep"   // reads and deletes keys that others have left
+	Sweep   Habit = "sweep"   // reads and deletes keys that other clients have stopped using
 	Audit   Habit = "audit"   // reads any key
 )
 
 var habits = []Habit{Own, Careful, Plain, Session, Expire, Count, Sweep, Audit}
 
-// A User is a client at work.
+// A User is the runtime state of a Client.
 type User struct {
 	Client
-	// Rand is for all of the user's choices.
+	// Rand is the source of all the user's random choices.
 	Rand *rand.Rand
 	name string
 	keys time.Duration
-	last *oracle.Call // the last call, and the last that was answered
+	last *oracle.Call // last is the latest call, and seen is the latest acknowledged call
 	seen *oracle.Call
 }
 
-// Users are the scenario's clients before their first call.
+// Users returns a new User for each of the scenario's clients.
 func (s Scenario) Users() (users []*User) {
 	for i, c := range s.Clients {
 		users = append(users, &User{Client: c, Rand: rand.New(rand.NewPCG(s.Seed, uint64(100+i))),
@@ -75,10 +77,10 @@ func (s Scenario) Users() (users []*User) {
 	return users
 }
 
-// Pause is how long to wait before the next call.
+// Pause returns how long to wait before the next call.
 func (u *User) Pause() time.Duration { return Between(u.Rand, time.Microsecond, 2*u.Every) }
 
-// Next begins the user's next call. The one before must have ended.
+// Next begins the user's next call. The previous call must have ended.
 func (u *User) Next(h *oracle.History, now time.Duration) *oracle.Call {
 	if u.last.Outcome == oracle.Acknowledged {
 		u.seen = u.last
@@ -108,13 +110,13 @@ func (u *User) Next(h *oracle.History, now time.Duration) *oracle.Call {
 		c.TTL = Between(u.Rand, 100*time.Millisecond, 5*time.Second).Round(time.Millisecond)
 	}
 	if u.Habit == Plain {
-		c.Plain, c.Context = true, 0
+		c.Blind, c.Context = true, 0
 	}
 	u.last = h.Begin(c, now)
 	return u.last
 }
 
-// Between draws a time from least up to most.
-func Between(rng *rand.Rand, least, most time.Duration) time.Duration {
-	return least + time.Duration(rng.Int64N(int64(max(1, most-least))))
+// Between returns a random duration in [lo, hi).
+func Between(rng *rand.Rand, lo, hi time.Duration) time.Duration {
+	return lo + time.Duration(rng.Int64N(int64(max(1, hi-lo))))
 }

@@ -1,21 +1,22 @@
-// Package scenario says what happens in a simulated run: how many nodes there are, what
-// clients do, and which faults strike when. A [Scenario] is drawn from a seed or read from
-// text, and both layers of the simulator play it.
+// Package scenario describes a simulated run: the number of nodes, the behavior of the clients, and
+// the schedule of faults. A [Scenario] is generated from a seed or parsed from text, and both
+// layers of the simulator can run it.
 //
-//	seed 7                             # decides all that the other lines leave open
+//	seed 7                             # determines everything not specified below
 //	nodes 4
-//	for 15s                            # clients work for so long
-//	keys 2s                            # and move on to a new key so often
-//	skew 5s                            # how far a wrong clock is off
-//	set hints_max_bytes=64KiB          # a setting of all nodes
+//	for 15s                            # how long the clients run
+//	keys 2s                            # how often they move to a new key
+//	skew 5s                            # the offset of a faulty clock
+//	set hints_max_bytes=64KiB          # a setting for all nodes
 //	client careful strict a every 50ms # habit, level, bucket, mean pause
 //	at 1s for 3s split n1 n2
 //	at 2.5s for 200ms crash n3
 //
-// The lines nodes, for and keys are required. "registers 10" adds ten clients of a linearizable
-// bucket, and three that race to create keys in it. Buckets may have any name, except that the habit
-// count goes with [Counters], and that the fault drop strikes [Scratch]. Every fault has a length, even
-// one that does not use it.
+// The nodes, for and keys lines are required. "registers 10" adds ten clients of a linearizable
+// bucket, and three that race to create keys in it. Buckets may have any name, except that the
+// count habit requires [Counters] and the drop fault always drops [Scratch]. Every fault has a
+// duration, even if it does not use it.
 //
-// Package fault lists the faults. They may overlap. One that finds its node gone, or in the hands of another, does nothing.
+// Package fault lists the faults. They may overlap. A fault does nothing if its node is gone or is
+// controlled by another fault.
 package scenario

@@ -11,8 +11,9 @@ import (
 
 const ms = time.Millisecond
 
-// Draw makes the scenario of a seed. It first picks a few kinds of faults, and then uses only
-// those: with all at once, they would hide each other (Groce et al., "Swarm Testing", 2012).
+// Draw generates the scenario for a seed. It picks a few kinds of faults and uses only those,
+// because using all kinds at once would let them mask each other (Groce et al., "Swarm Testing",
+// 2012).
 func Draw(seed uint64) Scenario {
 	rng := rand.New(rand.NewPCG(seed, 0))
 	s := Scenario{
@@ -29,7 +30,8 @@ func Draw(seed uint64) Scenario {
 			}
 		}
 	}
-	if rng.IntN(3) == 0 { // room for the row cache; without it, memtables are flushed often
+	// enables the row cache; with the smaller default, memtables are flushed often
+	if rng.IntN(3) == 0 {
 		s.Settings = append(s.Settings, "cache_bytes=16MiB")
 	}
 	for want := 4 + rng.IntN(9); len(s.Faults) < want; {
@@ -38,7 +40,7 @@ func Draw(seed uint64) Scenario {
 			swarm = append(swarm, pick(rng, append(slices.Clip(kinds), fault.Crash, fault.Crash, fault.Split, fault.Join, fault.Leave, fault.Flip, fault.Flip, fault.Full)...))
 		}
 		for try := 0; try < 2*want && len(s.Faults) < want; try++ {
-			if s.Faults = append(s.Faults, s.drawFault(rng, pick(rng, swarm...))); s.Validate() != nil || s.History().HintsOnly && s.Loses() {
+			if s.Faults = append(s.Faults, s.drawFault(rng, pick(rng, swarm...))); s.Validate() != nil || s.History().HintsOnly && s.LosesDiskData() {
 				s.Faults = s.Faults[:len(s.Faults)-1]
 			}
 		}
@@ -49,9 +51,10 @@ func Draw(seed uint64) Scenario {
 	return s
 }
 
-// DrawRegisters makes the scenario of a seed for ten clients of a linearizable bucket. They notice
-// only what happens while they work, so its faults are shorter than those of [Draw], and of more kinds.
-// There is no rollback, which they survive only while the other owners can be reached.
+// DrawRegisters generates the scenario for a seed, with ten clients of a linearizable bucket. These
+// clients only detect problems that occur while they run, so the faults are shorter and more varied
+// than in [Draw]. Rollbacks are excluded, because linearizability survives them only while the
+// other owners are reachable.
 func DrawRegisters(seed uint64) Scenario {
 	rng := rand.New(rand.NewPCG(seed, 1))
 	s := Scenario{
@@ -82,14 +85,14 @@ func (s *Scenario) drawLongSkew(rng *rand.Rand) {
 	}
 }
 
-// HasBallast reports whether large values are written beside what the clients do. Registers need
-// them only as something for a bit to flip in.
+// HasBallast reports whether the run writes large values in addition to the clients' data. A run
+// with registers needs them only as a target for bit flips.
 func (s Scenario) HasBallast() bool { return s.Registers == 0 || s.Count(fault.Flip) > 0 }
 
 func (s *Scenario) drawFault(rng *rand.Rand, kind fault.Kind) Fault {
 	longest := pick(rng, 300*ms, 2*time.Second, 2*time.Second, 5*time.Second, 5*time.Second, 12*time.Second, 90*time.Second)
 	f := Fault{Kind: kind, At: Between(rng, 0, s.For-time.Second), For: Between(rng, longest/4, longest)}
-	if len(s.Faults) > 0 && rng.IntN(3) == 0 { // while the cluster reacts to another
+	if len(s.Faults) > 0 && rng.IntN(3) == 0 { // start while the cluster is reacting to another fault
 		other := pick(rng, s.Faults...)
 		f.At = other.At + pick(rng, 0, min(other.For, s.For)) + Between(rng, 0, pick(rng, 10*ms, 500*ms))
 	}
@@ -106,7 +109,7 @@ func (s *Scenario) drawFault(rng *rand.Rand, kind fault.Kind) Fault {
 		f.Nodes = append(f.Nodes, i+1)
 	}
 	if i := slices.IndexFunc(s.Faults, func(o Fault) bool { return o.Kind == fault.Split }); kind == fault.Drop && i >= 0 {
-		split := s.Faults[i] // a drop is at its most dangerous on either side of a split
+		split := s.Faults[i] // a drop is most likely to expose bugs during a partition
 		f.At = (split.At + min(split.For, max(0, s.For-split.At))/4).Round(ms)
 		if nodes[0]%2 == 0 {
 			f.Nodes = split.Nodes[:1:1]
@@ -138,12 +141,13 @@ func (s *Scenario) drawClients(rng *rand.Rand) {
 
 func pick[T any](rng *rand.Rand, choices ...T) T { return choices[rng.IntN(len(choices))] }
 
-// Shrink simplifies a failing scenario for as long as it goes on failing. fails may try other
-// seeds, and returns the scenario with the one that failed.
+// Shrink simplifies a failing scenario for as long as it keeps failing. The fails function may try
+// other seeds, and returns the scenario with the seed that failed.
 func Shrink(s Scenario, fails func(Scenario) (Scenario, bool)) Scenario {
-	// Nothing is tried twice: a simpler scenario takes up the list where the last left off.
+	// No candidate is tried twice: after a successful simplification, the search continues from the
+	// same position in the list.
 	for next := 0; ; {
-		candidates := s.simpler()
+		candidates := s.simplifications()
 		if next >= len(candidates) {
 			return s
 		}
@@ -157,8 +161,8 @@ func Shrink(s Scenario, fails func(Scenario) (Scenario, bool)) Scenario {
 	}
 }
 
-// simpler lists s without each of its parts.
-func (s Scenario) simpler() (list []Scenario) {
+// simplifications returns variants of s, each with one part removed or reduced.
+func (s Scenario) simplifications() (list []Scenario) {
 	with := func(change func(*Scenario)) {
 		c := s
 		c.Settings, c.Clients, c.Faults = slices.Clone(s.Settings), slices.Clone(s.Clients), slices.Clone(s.Faults)

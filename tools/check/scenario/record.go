@@ -13,16 +13,17 @@ import (
 	"starling/tools/check/oracle"
 )
 
-// A Result is how a run went.
+// A Result is the outcome of a run.
 type Result struct {
 	Violations []oracle.Violation
-	// Digest is a hash of the timeline, which is equal only for runs that were the same.
+	// Digest is a hash of the timeline. Two runs have the same digest only if they were identical.
 	Digest uint64
-	// Counts says how often some things happened: a search in which nothing does finds nothing.
+	// Counts records how often certain events occurred, which shows whether a search exercised
+	// anything.
 	Counts map[string]int
 }
 
-// A Recorder writes the timeline of a run, and gathers its result. It is safe for concurrent use.
+// A Recorder writes the timeline of a run and collects its result. It is safe for concurrent use.
 type Recorder struct {
 	now    func() time.Duration
 	mu     sync.Mutex
@@ -31,13 +32,13 @@ type Recorder struct {
 	result Result
 }
 
-// NewRecorder returns a recorder that stamps each line with now.
+// NewRecorder returns a Recorder that timestamps each line by calling now.
 func NewRecorder(timeline io.Writer, now func() time.Duration) *Recorder {
 	digest := xxhash.New()
 	return &Recorder{now: now, out: io.MultiWriter(digest, timeline), digest: digest, result: Result{Counts: map[string]int{}}}
 }
 
-// Now is the time since the run began.
+// Now returns the time since the run began.
 func (r *Recorder) Now() time.Duration { return r.now() }
 
 // Notef adds a line to the timeline.
@@ -47,14 +48,14 @@ func (r *Recorder) Notef(format string, args ...any) {
 	fmt.Fprintf(r.out, "%10.6f %s\n", r.now().Seconds(), fmt.Sprintf(format, args...))
 }
 
-// Count adds to one of [Result.Counts].
+// Count adds n to the named entry of [Result.Counts].
 func (r *Recorder) Count(what string, n int) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.result.Counts[what] += n
 }
 
-// End ends a call.
+// End records the outcome and end time of a call.
 func (r *Recorder) End(c *oracle.Call, outcome oracle.Outcome) {
 	c.Outcome, c.Ended = outcome, r.now()
 	r.Notef("%v", c)
@@ -65,7 +66,7 @@ func (r *Recorder) End(c *oracle.Call, outcome oracle.Outcome) {
 	}
 }
 
-// Violatef reports a violation that no history shows.
+// Violatef reports a violation that is not visible in the history of calls.
 func (r *Recorder) Violatef(rule oracle.Rule, format string, args ...any) {
 	r.Report(oracle.Violation{Rule: rule, Text: fmt.Sprintf(format, args...)})
 }
@@ -80,7 +81,7 @@ func (r *Recorder) Report(violations ...oracle.Violation) {
 	r.result.Violations = append(r.result.Violations, violations...)
 }
 
-// Result is how the run has gone so far.
+// Result returns the result of the run so far.
 func (r *Recorder) Result() Result {
 	r.mu.Lock()
 	defer r.mu.Unlock()

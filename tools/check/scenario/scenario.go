@@ -12,40 +12,41 @@ import (
 	"starling/tools/fault"
 )
 
-// MaxNodes bounds the nodes of a run, those that join included.
+// MaxNodes is the maximum number of nodes in a run, including nodes that join.
 const MaxNodes = fault.MaxNodes
 
 // A Scenario is the plan of one run.
 type Scenario struct {
 	Seed  uint64
 	Nodes int
-	// For is how long clients work, Keys for how long on one key. Keys that nobody writes
-	// any more show losses that the next write would hide.
+	// For is how long the clients run, and Keys is how long they use each key. Keys that are no
+	// longer written reveal losses that the next write would hide.
 	For, Keys time.Duration
-	// Skew is how wrong a clock is that is Ahead or Behind.
+	// Skew is the clock offset that the Ahead and Behind faults apply.
 	Skew     time.Duration
 	Settings []string // name=value
 	Clients  []Client
-	// Registers is how many further clients use a linearizable bucket. The cores have none.
+	// Registers is the number of additional clients that use a linearizable bucket. The simulation
+	// of the pure packages (test/sim/cores) has none.
 	Registers int
 	Faults    []Fault
 }
 
-// A Fault is something that happens to some nodes, numbered from 1, for a while.
+// A Fault affects some nodes, numbered from 1, for a period of time.
 type Fault struct {
 	At, For time.Duration
 	Kind    fault.Kind
 	Nodes   []int
 }
 
-// notSimulated are the faults that only real processes can have.
+// notSimulated lists the faults that apply only to real processes.
 var notSimulated = []fault.Kind{fault.Descriptors}
 
 var (
 	kinds = slices.DeleteFunc(fault.All(), func(k fault.Kind) bool { return slices.Contains(notSimulated, k) })
-	// harmless faults lose nothing that a node has in its memory.
+	// harmless lists the faults that lose no data, not even data in memory.
 	harmless = kindsThatLose(fault.Nothing)
-	// losses destroy what was on a disk.
+	// losses lists the faults that destroy data on disk.
 	losses = kindsThatLose(fault.Disk)
 )
 
@@ -56,11 +57,11 @@ func kindsThatLose(loss fault.Loss) []fault.Kind {
 // Kinds returns the faults that a scenario may contain. The simulator must implement all of them.
 func Kinds() []fault.Kind { return slices.Clone(kinds) }
 
-// Links lists the pairs of sender and receiver that a fault of the network affects, and
-// nothing for other faults.
+// Links returns the (sender, receiver) pairs that a network fault affects. It returns nil for other
+// faults.
 func (f Fault) Links() [][2]int { return f.Kind.Links(f.Nodes) }
 
-// Count is the number of faults of these kinds.
+// Count returns the number of faults of the given kinds.
 func (s Scenario) Count(kinds ...fault.Kind) (n int) {
 	for _, f := range s.Faults {
 		if slices.Contains(kinds, f.Kind) {
@@ -70,13 +71,13 @@ func (s Scenario) Count(kinds ...fault.Kind) (n int) {
 	return n
 }
 
-// Loses reports whether a disk loses data.
-func (s Scenario) Loses() bool { return s.Count(losses...) > 0 }
+// LosesDiskData reports whether any fault destroys data on disk.
+func (s Scenario) LosesDiskData() bool { return s.Count(losses...) > 0 }
 
 const hintsOnly = "antientropy_enabled=false"
 
 const (
-	// toleratedSkew is the most by which one wrong clock may move a node's time, as long as a
+	// toleratedSkew is the maximum amount by which one faulty clock may shift a node's time while a
 	// majority of correct clocks outvotes it.
 	toleratedSkew = 2 * time.Second
 	// longSkew is the largest skew that a scenario may have without such a majority.
@@ -95,8 +96,9 @@ func (s Scenario) outvotesWrongClock() bool {
 	return len(wrong) <= 1 && s.Nodes-s.Count(fault.Leave, fault.Remove) >= 3
 }
 
-// CorrectedSkew is how far each clock fault may move a node's time once the other members have
-// corrected it. The cores apply it directly, because they do not model the comparison of clocks.
+// CorrectedSkew returns how far each clock fault may shift a node's time after the other members
+// have corrected it. test/sim/cores applies it directly, because it does not model clock
+// comparison.
 func (s Scenario) CorrectedSkew() time.Duration {
 	if s.Skew > longSkew {
 		return toleratedSkew / time.Duration(max(1, s.Count(fault.Ahead, fault.Behind)))
@@ -104,26 +106,28 @@ func (s Scenario) CorrectedSkew() time.Duration {
 	return s.Skew
 }
 
-// History is the empty history of a run.
+// History returns an empty history configured for this scenario.
 func (s Scenario) History() *oracle.History {
 	skew := s.CorrectedSkew() * time.Duration(s.Count(fault.Ahead, fault.Behind))
 	return &oracle.History{Timeout: Timeout, Skew: skew, HintsOnly: slices.Contains(s.Settings, hintsOnly)}
 }
 
-// levels are those at which Starling promises to keep a write through these faults.
+// levels returns the consistency levels at which Starling guarantees that a write survives the
+// scenario's faults.
 func (s Scenario) levels() []oracle.Level {
 	switch {
-	// A leaver may hand a hint to the node that has the other copy. Hints name the owners of their time.
-	case s.Loses() && s.Count(fault.Leave) > 0, slices.Contains(s.Settings, hintsOnly) && s.Count(fault.Join, fault.Leave) > 0:
+	// A leaving node may transfer a hint to the node that holds the other replica. A hint is
+	// addressed to the owners at the time it was written.
+	case s.LosesDiskData() && s.Count(fault.Leave) > 0, slices.Contains(s.Settings, hintsOnly) && s.Count(fault.Join, fault.Leave) > 0:
 		return []oracle.Level{oracle.Strict}
-	case s.Loses():
+	case s.LosesDiskData():
 		return []oracle.Level{oracle.Strict, oracle.Sloppy}
 	default:
 		return []oracle.Level{oracle.Strict, oracle.Sloppy, oracle.One}
 	}
 }
 
-// Validate refuses a scenario that cannot be played, or that asks more than Starling promises.
+// Validate rejects a scenario that cannot be run, or that exceeds Starling's guarantees.
 func (s Scenario) Validate() error {
 	staying := s.Nodes - s.Count(fault.Leave, fault.Remove)
 	switch {
@@ -131,18 +135,18 @@ func (s Scenario) Validate() error {
 		return errors.New(`"for" and "keys" must be positive`)
 	case staying < 1 || s.Nodes+s.Count(fault.Join) > MaxNodes:
 		return fmt.Errorf("there must be 1 to %d nodes at all times", MaxNodes)
-	case s.Count(losses...) > 1 || s.Loses() && staying < 3:
-		return fmt.Errorf("a quorum survives only one of %v, and only if three nodes stay", losses)
+	case s.Count(losses...) > 1 || s.LosesDiskData() && staying < 3:
+		return fmt.Errorf("a quorum survives at most one of the faults %v, and only if three nodes remain", losses)
 	case s.Count(fault.Restore) > 0 && staying < 2:
-		return errors.New("it takes a second node to tell that a copy is outdated")
+		return errors.New("detecting an outdated data directory requires a second node")
 	case s.Count(fault.Ahead, fault.Behind) > 0 && s.Skew <= 0:
-		return errors.New(`a wrong clock needs a line such as "skew 5s"`)
+		return errors.New(`a clock fault requires a line such as "skew 5s"`)
 	case s.Skew > longSkew && !s.outvotesWrongClock():
-		return errors.New("the skew must be a minute or less, unless only one node has a wrong clock and three nodes stay")
+		return errors.New("the skew must be a minute or less, unless only one node has a wrong clock and three nodes remain")
 	case slices.ContainsFunc(s.Settings, func(x string) bool { return strings.HasPrefix(x, "replicas=") }):
-		return errors.New("replicas cannot be set: the oracle counts on three")
+		return errors.New("replicas cannot be set: the oracle assumes three")
 	case slices.Contains(s.Settings, hintsOnly) && s.Count(harmless...) < len(s.Faults) && s.Count(fault.Flip) < len(s.Faults):
-		return fmt.Errorf("without anti-entropy, owners make up only for %v, or for a flip alone", harmless)
+		return fmt.Errorf("without anti-entropy, the only faults allowed are %v, or only flips", harmless)
 	}
 	for _, f := range s.Faults {
 		if err := s.validateFault(f); err != nil {
@@ -156,9 +160,9 @@ func (s Scenario) Validate() error {
 		case !slices.Contains(s.levels(), c.Level):
 			return fmt.Errorf("%v: with these faults the level must be one of %v", c, s.levels())
 		case c.Habit != Audit && (c.Habit == Count) != (c.Bucket == Counters):
-			return fmt.Errorf("%v: the habit %s and the bucket %s go together", c, Count, Counters)
+			return fmt.Errorf("%v: the habit %s and the bucket %s must be used together", c, Count, Counters)
 		case strings.Trim(c.Bucket, "abcdefghijklmnopqrstuvwxyz0123456789") != "":
-			return fmt.Errorf("%v: the bucket's name must be of small letters and digits", c)
+			return fmt.Errorf("%v: the bucket name must consist of lower-case letters and digits", c)
 		case c.Every <= 0:
 			return fmt.Errorf("%v: the pause must be positive", c)
 		}
@@ -169,26 +173,26 @@ func (s Scenario) Validate() error {
 func (s Scenario) validateFault(f Fault) error {
 	last := s.Nodes + s.Count(fault.Join)
 	if f.Kind == fault.Leave || f.Kind == fault.Restore || slices.Contains(losses, f.Kind) {
-		last = s.Nodes // the others may never have heard of a newcomer
+		last = s.Nodes // the other nodes may not have learned of a node that joined
 	}
 	switch want := f.Kind.Spec().Nodes; {
 	case !slices.Contains(kinds, f.Kind):
 		return fmt.Errorf("the fault must be one of %v", kinds)
 	case f.At < 0 || f.For < 0:
-		return errors.New("its times must not be negative")
+		return errors.New("start time and duration must not be negative")
 	case len(slices.Compact(slices.Sorted(slices.Values(f.Nodes)))) < len(f.Nodes):
-		return errors.New("it names a node twice")
+		return errors.New("a node is listed twice")
 	case want.Min == want.Max && len(f.Nodes) != want.Min:
 		return fmt.Errorf("the number of nodes must be %d", want.Min)
 	case len(f.Nodes) < want.Min || len(f.Nodes) > want.Max:
-		return fmt.Errorf("it takes %d to %d nodes", want.Min, want.Max)
+		return fmt.Errorf("the number of nodes must be from %d to %d", want.Min, want.Max)
 	case slices.ContainsFunc(f.Nodes, func(n int) bool { return n < 1 || n > last }):
-		return fmt.Errorf("it takes nodes from n1 to n%d", last)
+		return fmt.Errorf("nodes must be in the range n1 to n%d", last)
 	}
 	return nil
 }
 
-// String is the fault's line.
+// String formats the fault as a line of a scenario file.
 func (f Fault) String() string {
 	text := fmt.Sprintf("at %v for %v %s", f.At, f.For, f.Kind)
 	for _, n := range f.Nodes {
@@ -197,7 +201,7 @@ func (f Fault) String() string {
 	return text
 }
 
-// String is the text that [Parse] reads.
+// String formats the scenario in the syntax that [Parse] accepts.
 func (s Scenario) String() string {
 	var b strings.Builder
 	fmt.Fprintf(&b, "seed %d\nnodes %d\nfor %v\nkeys %v\n", s.Seed, s.Nodes, s.For, s.Keys)

@@ -11,7 +11,7 @@ import (
 	"starling/tools/fault"
 )
 
-func TestDrawnScenariosAreValidAndUseEverything(t *testing.T) {
+func TestGeneratedScenariosAreValidAndCoverAllFeatures(t *testing.T) {
 	var all strings.Builder
 	for seed := uint64(1); seed <= 100; seed++ {
 		text := Draw(seed).String()
@@ -28,7 +28,7 @@ func TestDrawnScenariosAreValidAndUseEverything(t *testing.T) {
 	}
 }
 
-func TestParseSaysWhatIsWrong(t *testing.T) {
+func TestParseErrors(t *testing.T) {
 	for lines, want := range map[string]string{
 		"crash n1":                                        `line 4: want "seed N"`,
 		"at soon for 1s crash n1":                         `invalid duration "soon"`,
@@ -39,11 +39,11 @@ func TestParseSaysWhatIsWrong(t *testing.T) {
 		"skew 48h\nat 1s for 1s leave n1":                 "a minute or less",
 		"set replicas=2":                                  "cannot be set",
 		"client own one a/b every 1s":                     "letters and digits",
-		"at 1s for 1s crash n4":                           "from n1 to n3",
+		"at 1s for 1s crash n4":                           "range n1 to n3",
 		"at 1s for 1s ahead n1":                           "skew",
-		"at 1s for 1s remove n1":                          "three nodes stay",
+		"at 1s for 1s remove n1":                          "three nodes remain",
 		"client lazy one a every 1s":                      "the habit must be",
-		"client count one a every 1s":                     "go together",
+		"client count one a every 1s":                     "must be used together",
 		"at 1s for 1s wipe n1\nclient own one a every 1s": "the level must be one of [strict sloppy]",
 	} {
 		if _, err := Parse("nodes 3\nfor 1s\nkeys 1s\n" + lines); !strings.Contains(fmt.Sprint(err), want) {
@@ -64,7 +64,7 @@ func TestEveryFaultIsDocumented(t *testing.T) {
 	}
 }
 
-func TestShrinkKeepsOnlyWhatMatters(t *testing.T) {
+func TestShrinkRemovesIrrelevantParts(t *testing.T) {
 	fails := func(s Scenario) (Scenario, bool) {
 		return s, s.Count(fault.Split) > 0 && slices.ContainsFunc(s.Clients, func(c Client) bool { return c.Habit == Own })
 	}

@@ -15,10 +15,10 @@ import (
 	"github.com/hashicorp/go-msgpack/v2/codec"
 )
 
-// Consul is a file that "consul kv export" or "consul snapshot save" wrote.
+// Consul reads a file written by "consul kv export" or "consul snapshot save".
 type Consul struct {
 	Path, Bucket string
-	// SkipLeased skips the keys that a session has locked. Only a snapshot tells which those are.
+	// SkipLeased skips keys that are locked by a session. Only snapshots record locks.
 	SkipLeased bool
 }
 
@@ -39,7 +39,7 @@ func (c Consul) Read(ctx context.Context, emit func(Record) error) error {
 		case zipped:
 			return c.snapshot(tar.NewReader(r), emit)
 		case c.SkipLeased:
-			return errors.New("an export does not say which keys are locked: use a file of consul snapshot save")
+			return errors.New("an export does not record which keys are locked: use a file from consul snapshot save")
 		default:
 			return c.export(json.NewDecoder(r), emit)
 		}
@@ -51,8 +51,8 @@ func (c Consul) export(d *json.Decoder, emit func(Record) error) error {
 	err := eachElement(d, func(e consulEntry) error {
 		empty = false
 		r := c.record(e)
-		if strings.ContainsRune(e.Key, utf8.RuneError) { // several keys may have this name now
-			r.Drop(LeftOut, "the export has garbled a name that is not UTF-8; a snapshot keeps it", "")
+		if strings.ContainsRune(e.Key, utf8.RuneError) { // several keys may have been mapped to this name
+			r.Drop(LeftOut, "the export corrupted a key name that is not UTF-8; use a snapshot to keep it", "")
 		}
 		return emit(r)
 	})
@@ -60,9 +60,9 @@ func (c Consul) export(d *json.Decoder, emit func(Record) error) error {
 	case err != nil:
 		return err
 	case d.More():
-		return errors.New("something follows the export: import one at a time")
+		return errors.New("unexpected data after the export: import one export at a time")
 	case empty:
-		return errors.New("the export is empty, as it is when Consul's token may read nothing")
+		return errors.New("the export is empty: check that the Consul token has read permission")
 	}
 	return nil
 }
@@ -71,12 +71,12 @@ func (c Consul) snapshot(archive *tar.Reader, emit func(Record) error) error {
 	for name := ""; name != "state.bin"; {
 		h, err := archive.Next()
 		if err != nil {
-			return fmt.Errorf("it is compressed, but not a snapshot of Consul: %w", err)
+			return fmt.Errorf("the file is compressed, but is not a Consul snapshot: %w", err)
 		}
 		name = h.Name
 	}
-	// After a header, each entry is a byte for its kind and a value. Other kinds
-	// than keys include the secrets of tokens, and must not get into any message.
+	// After a header, each entry consists of a type byte and a value. Entries other than keys
+	// include token secrets, so they must never appear in a message.
 	const kindKey = 2
 	r := bufio.NewReader(archive)
 	d := codec.NewDecoder(r, &codec.MsgpackHandle{})
@@ -139,7 +139,7 @@ func eachElement[T any](d *json.Decoder, visit func(T) error) error {
 
 func expect(d *json.Decoder, want json.Delim) error {
 	if got, err := d.Token(); got != want {
-		return errors.Join(fmt.Errorf("expected %q of JSON at byte %d: the file is cut short, or in another format", want, d.InputOffset()), err)
+		return errors.Join(fmt.Errorf("expected JSON delimiter %q at byte %d: the file is truncated or in another format", want, d.InputOffset()), err)
 	}
 	return nil
 }

@@ -1,12 +1,12 @@
-// Package source reads the keys of other stores, and turns them into Starling's terms: a running
-// Riak, and the dumps of Redis, etcd, Consul and DynamoDB. docs/how-to/moving-in.md says what becomes of what.
+// Package source reads the keys of other stores and converts them to Starling's data model. It
+// supports a running Riak cluster and dumps of Redis, etcd, Consul and DynamoDB.
+// docs/how-to/moving-in.md describes the conversions.
 //
 // # Guarantees
 //
-//  1. Every key of a source comes out as a [Record], with or without values. Whatever is missing
-//     from it or has another form is said in its notes.
+//  1. Every key of a source produces a [Record], with or without values. The record's notes
+//     describe anything that was omitted or converted.
 //  2. No two records with values have the same bucket and key, so they can be written in any order.
-//  3. A dump's checksums are verified before its first record.
-//  4. Memory does not grow with the number of keys: what must be remembered of them is in a
-//     temporary file.
+//  3. A dump's checksums are verified before its first record is emitted.
+//  4. Memory use does not grow with the number of keys. Per-key state is kept in a temporary file.
 package source

@@ -19,13 +19,14 @@ import (
 	"time"
 )
 
-// DynamoDB is a table in DynamoDB JSON: the directory of a full export to S3, one of its data
-// files, or the answers of Scan.
+// DynamoDB reads a table in DynamoDB JSON: the directory of a full export to S3, one of its data
+// files, or the output of Scan.
 type DynamoDB struct {
 	Path, Bucket string
-	// Key names the partition key and, if the table has one, the sort key. No dump says which they are.
+	// Key names the partition key and, if the table has one, the sort key. Dumps do not record the
+	// key schema.
 	Key []string
-	// TTLAttribute, unless empty, is the attribute that says when an item expires.
+	// TTLAttribute, if set, names the attribute that holds an item's expiry time.
 	TTLAttribute string
 }
 
@@ -36,15 +37,15 @@ func (t DynamoDB) Read(ctx context.Context, emit func(Record) error) error {
 		return err
 	}
 	return withKeySet(func(seen *keySet) error {
-		items, timed := 0, false
+		items, sawTTL := 0, false
 		visit := func(it item) error {
-			items, timed = items+1, timed || it[t.TTLAttribute].N != ""
+			items, sawTTL = items+1, sawTTL || it[t.TTLAttribute].N != ""
 			r, err := t.record(it)
 			if err != nil {
 				return err
 			}
 			if fresh, err := seen.add([]byte(r.Key)); !fresh || err != nil {
-				return cmp.Or(err, fmt.Errorf("two items have the key %q: does --key lack the table's sort key?", r.Key))
+				return cmp.Or(err, fmt.Errorf("two items have the key %q: check that --key includes the table's sort key", r.Key))
 			}
 			return emit(r)
 		}
@@ -53,14 +54,15 @@ func (t DynamoDB) Read(ctx context.Context, emit func(Record) error) error {
 				return err
 			}
 		}
-		if t.TTLAttribute != "" && items > 0 && !timed {
-			return fmt.Errorf("no item has a number named %q, so none expires: correct --ttl-attribute or leave it out, and import again", t.TTLAttribute)
+		if t.TTLAttribute != "" && items > 0 && !sawTTL {
+			return fmt.Errorf("no item has a numeric attribute %q, so no item will expire: correct or omit --ttl-attribute, and import again", t.TTLAttribute)
 		}
 		return t.checkCount(items)
 	})
 }
 
-// checkCount compares the number of items with that in an export's summary, if there is one.
+// checkCount compares the number of items read with the count in the export's summary, if there is
+// a summary.
 func (t DynamoDB) checkCount(items int) error {
 	text, err := os.ReadFile(filepath.Join(t.Path, "manifest-summary.json"))
 	if errors.Is(err, fs.ErrNotExist) || errors.Is(err, syscall.ENOTDIR) {
@@ -71,7 +73,7 @@ func (t DynamoDB) checkCount(items int) error {
 		return fmt.Errorf("manifest-summary.json: %w", err)
 	}
 	if items != summary.ItemCount {
-		return fmt.Errorf("the export has %d of the %d items that its summary counts: download it again", items, summary.ItemCount)
+		return fmt.Errorf("the export has %d items, but its summary lists %d: download it again", items, summary.ItemCount)
 	}
 	return nil
 }
@@ -83,7 +85,7 @@ func (t DynamoDB) files(ctx context.Context) (files []string, _ error) {
 	}
 	manifest, err := os.ReadFile(filepath.Join(t.Path, "manifest-files.json"))
 	if err != nil {
-		return nil, fmt.Errorf("%w: give the directory AWSDynamoDB/EXPORT-ID", err)
+		return nil, fmt.Errorf("%w: specify the directory AWSDynamoDB/EXPORT-ID", err)
 	}
 	for d := json.NewDecoder(bytes.NewReader(manifest)); d.More() || files == nil; {
 		var entry struct {
@@ -102,7 +104,7 @@ func (t DynamoDB) files(ctx context.Context) (files []string, _ error) {
 			if _, err := hashBody(ctx, h, f, 0); err != nil || bytes.Equal(h.Sum(nil), entry.MD5Checksum) {
 				return err
 			}
-			return errors.New("the checksum differs from the manifest's: download the file again")
+			return errors.New("the checksum does not match the manifest: download the file again")
 		})
 		if err != nil {
 			return nil, err
@@ -115,7 +117,7 @@ func (t DynamoDB) files(ctx context.Context) (files []string, _ error) {
 // eachItem reads a sequence of objects with one "Item" or many "Items".
 func eachItem(ctx context.Context, f *io.SectionReader, visit func(item) error) error {
 	if f.Size() == 0 {
-		return errors.New("the file is empty, as it is after a scan that failed")
+		return errors.New("the file is empty: the scan may have failed")
 	}
 	r, _, err := unzip(ctx, f)
 	if err != nil {
@@ -127,16 +129,17 @@ func eachItem(ctx context.Context, f *io.SectionReader, visit func(item) error) 
 			return err
 		}
 	}
-	if _, err := d.Token(); err != io.EOF { // More hides errors
+	if _, err := d.Token(); err != io.EOF { // Decoder.More does not report errors
 		return err
 	}
 	if continued {
-		return errors.New("the scan is incomplete: its last page says that more follow")
+		return errors.New("the scan is incomplete: its last page has a continuation token")
 	}
 	return nil
 }
 
-// readPage goes token by token, because the AWS CLI joins all pages of a scan into one.
+// readPage decodes one page token by token, because the AWS CLI joins all pages of a scan into one
+// large page.
 func readPage(d *json.Decoder, visit func(item) error) (continued bool, err error) {
 	found := false
 	for err = expect(d, '{'); err == nil && d.More(); {
@@ -157,14 +160,15 @@ func readPage(d *json.Decoder, visit func(item) error) (continued bool, err erro
 		}
 	}
 	if err == nil && !found {
-		err = errors.New(`an object has neither "Item" nor "Items": give a full export, not an incremental one, or the output of a scan`)
+		err = errors.New(`an object has neither "Item" nor "Items": use a full (not incremental) export, or the output of a scan`)
 	}
 	return continued, cmp.Or(err, expect(d, '}'))
 }
 
 type item map[string]attribute
 
-// attribute has one field set. Numbers stay text: they have up to 38 digits.
+// attribute is a DynamoDB attribute value, with exactly one field set. Numbers are kept as text
+// because they can have up to 38 digits.
 type attribute struct {
 	S          *string
 	N          json.Number
@@ -177,7 +181,8 @@ type attribute struct {
 	BS         [][]byte
 }
 
-// escapePartition keeps "/" out of a partition key, so that no two pairs of keys are joined to the same.
+// escapePartition escapes "/" in a partition key, so that different (partition key, sort key) pairs
+// never produce the same joined key.
 var escapePartition = strings.NewReplacer("%", "%25", "/", "%2F")
 
 func (t DynamoDB) record(it item) (Record, error) {
@@ -196,7 +201,7 @@ func (t DynamoDB) record(it item) (Record, error) {
 		}
 		r.Key += part
 	}
-	r.Values = jsonValue(attribute{M: it}.plain(&r))
+	r.Values = jsonValue(attribute{M: it}.toJSON(&r))
 	if seconds, err := it[t.TTLAttribute].N.Float64(); err == nil && seconds > 0 {
 		// DynamoDB never expires an item whose time is more than five years ago.
 		if at := time.Unix(int64(min(seconds, 1<<40)), 0); at.After(time.Now().AddDate(-5, 0, 0)) {
@@ -206,8 +211,9 @@ func (t DynamoDB) record(it item) (Record, error) {
 	return r, nil
 }
 
-// plain is the attribute without its type. It notes in r what that loses.
-func (a attribute) plain(r *Record) any {
+// toJSON returns the attribute's value without its type tag. It adds a note to r if the conversion
+// loses information.
+func (a attribute) toJSON(r *Record) any {
 	if a.SS != nil || a.NS != nil || a.BS != nil {
 		r.Note(Changed, "a set became a JSON array", "")
 	}
@@ -226,7 +232,7 @@ func (a attribute) plain(r *Record) any {
 	case a.M != nil:
 		object := map[string]any{}
 		for name, inner := range a.M {
-			object[name] = inner.plain(r)
+			object[name] = inner.toJSON(r)
 		}
 		return object
 	case a.SS != nil: // sets are sorted, so that two dumps of one item are equal
@@ -239,7 +245,7 @@ func (a attribute) plain(r *Record) any {
 		}
 	case a.L != nil:
 		for _, inner := range a.L {
-			list = append(list, inner.plain(r))
+			list = append(list, inner.toJSON(r))
 		}
 	default:
 		r.Note(LeftOut, "an attribute of an unknown type became null", "")

@@ -13,14 +13,14 @@ import (
 	"go.etcd.io/bbolt"
 )
 
-// Etcd is a file that "etcdctl snapshot save" wrote.
+// Etcd reads a file written by "etcdctl snapshot save".
 type Etcd struct {
 	Path, Bucket string
-	// SkipLeased skips the keys that have a lease, as locks and registrations do.
+	// SkipLeased skips keys that have a lease, such as locks and service registrations.
 	SkipLeased bool
 }
 
-// The fields of etcd's messages KeyValue and Lease.
+// Field numbers in etcd's KeyValue and Lease messages.
 const (
 	etcdKey, etcdValue, etcdLease = 1, 5, 6
 	etcdLeaseSeconds              = 2
@@ -41,16 +41,17 @@ func (e Etcd) Read(ctx context.Context, emit func(Record) error) error {
 		if err != nil {
 			return err
 		}
-		defer func() { _ = db.Close() }() // only read from
-		return db.View(func(tx *bbolt.Tx) error { return e.latest(ctx, tx, emit) })
+		defer func() { _ = db.Close() }() // opened read-only
+		return db.View(func(tx *bbolt.Tx) error { return e.emitLatest(ctx, tx, emit) })
 	})
 }
 
-// latest walks the revisions backwards: the first that it meets of a key is the current one.
-func (e Etcd) latest(ctx context.Context, tx *bbolt.Tx, emit func(Record) error) error {
+// emitLatest emits the current value of each key. It iterates over the revisions backwards, so the
+// first revision it finds for a key is the current one.
+func (e Etcd) emitLatest(ctx context.Context, tx *bbolt.Tx, emit func(Record) error) error {
 	revisions, leases := tx.Bucket([]byte("key")), tx.Bucket([]byte("lease"))
 	if revisions == nil || leases == nil {
-		return errors.New("it is not a snapshot of etcd 3")
+		return errors.New("not an etcd 3 snapshot")
 	}
 	return withKeySet(func(seen *keySet) error {
 		c := revisions.Cursor()
@@ -89,7 +90,7 @@ func (e Etcd) record(kv, lease message) Record {
 	case e.SkipLeased:
 		r.Drop(Skipped, "it has a lease", "")
 	default:
-		r.Note(Changed, "its lease became a ttl that starts anew", r.TTL.String())
+		r.Note(Changed, "its lease became a ttl that restarts at the import", r.TTL.String())
 	}
 	return r
 }

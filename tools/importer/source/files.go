@@ -15,7 +15,8 @@ import (
 	"starling/client"
 )
 
-// withFile passes a dump to read, and names it in errors. Dumps are read twice, so a pipe will not do.
+// withFile opens a dump, passes it to read, and adds the path to any error. The dump must be a
+// regular file, because it is read twice.
 func withFile(path string, read func(*io.SectionReader) error) error {
 	info, err := os.Stat(path)
 	if err != nil {
@@ -28,14 +29,14 @@ func withFile(path string, read func(*io.SectionReader) error) error {
 	if err != nil {
 		return err
 	}
-	defer func() { _ = f.Close() }() // only read from
+	defer func() { _ = f.Close() }() // opened read-only
 	if err := read(io.NewSectionReader(f, 0, info.Size())); err != nil {
 		return fmt.Errorf("%s: %w", path, err)
 	}
 	return nil
 }
 
-// hashBody writes a file to h, but for its last n bytes, which it returns.
+// hashBody writes all but the last n bytes of f to h, and returns those last n bytes.
 func hashBody(ctx context.Context, h io.Writer, f *io.SectionReader, n int64) (trailer []byte, _ error) {
 	if f.Size() < n {
 		return nil, io.ErrUnexpectedEOF
@@ -46,10 +47,11 @@ func hashBody(ctx context.Context, h io.Writer, f *io.SectionReader, n int64) (t
 	return io.ReadAll(io.NewSectionReader(f, f.Size()-n, n))
 }
 
-// unzip returns the content of a file that may be compressed with gzip. If so, it verifies the checksum first.
+// unzip returns a reader for the contents of f, which may be compressed with gzip. For a compressed
+// file, it verifies the checksum first.
 func unzip(ctx context.Context, f *io.SectionReader) (_ io.Reader, zipped bool, _ error) {
 	whole := func() *bufio.Reader { return bufio.NewReader(interruptible{ctx, io.NewSectionReader(f, 0, f.Size())}) }
-	if magic, _ := whole().Peek(2); string(magic) != "\x1f\x8b" { // the next read meets the error again
+	if magic, _ := whole().Peek(2); string(magic) != "\x1f\x8b" { // the next read returns the same error
 		return whole(), false, nil
 	}
 	z, err := gzip.NewReader(whole())
@@ -62,8 +64,8 @@ func unzip(ctx context.Context, f *io.SectionReader) (_ io.Reader, zipped bool, 
 	return z, true, z.Reset(whole())
 }
 
-// keySet is a set of keys in a temporary file. Keys that are too long for Starling stay too long
-// and distinct, but do not keep their ends.
+// keySet is a set of keys stored in a temporary file. A key that is too long for Starling is
+// truncated and suffixed with its hash, so it remains too long and distinct.
 type keySet struct {
 	db  *bbolt.DB
 	tx  *bbolt.Tx
@@ -71,16 +73,17 @@ type keySet struct {
 	len int
 }
 
-// keySetBatch is how many new keys a set holds in memory.
+// keySetBatch is the number of new keys that a keySet buffers in memory.
 const keySetBatch = 4096
 
-// withKeySet passes an empty set to use.
+// withKeySet calls use with an empty keySet, and deletes the set afterwards.
 func withKeySet(use func(*keySet) error) (err error) {
 	f, err := os.CreateTemp("", "starling-import-")
 	if err != nil {
 		return err
 	}
-	// Without a name, the file goes even if the process is killed. Not every system allows that.
+	// Unlink the file now, so that it is removed even if the process is killed. Some systems cannot
+	// unlink an open file.
 	if os.Remove(f.Name()) != nil {
 		defer func() { err = errors.Join(err, os.Remove(f.Name())) }()
 	}
@@ -96,7 +99,7 @@ func withKeySet(use func(*keySet) error) (err error) {
 		err = use(&s)
 	}
 	if s.tx != nil {
-		_ = s.tx.Rollback() // a commit that failed has ended it already
+		_ = s.tx.Rollback() // a failed commit has already closed the transaction
 	}
 	return errors.Join(err, s.db.Close())
 }
@@ -108,9 +111,9 @@ func (s *keySet) begin() (err error) {
 	return err
 }
 
-// add reports whether the key is new.
+// add inserts key and reports whether it was new.
 func (s *keySet) add(key []byte) (bool, error) {
-	name := append([]byte{0}, key[:min(len(key), client.MaxKeyBytes)]...) // bbolt takes no empty key
+	name := append([]byte{0}, key[:min(len(key), client.MaxKeyBytes)]...) // bbolt does not allow empty keys
 	if len(key) > client.MaxKeyBytes {
 		name = fmt.Appendf(name, "...%x", sha256.Sum256(key))
 	}
@@ -122,7 +125,7 @@ func (s *keySet) add(key []byte) (bool, error) {
 		return true, err
 	}
 	if err := s.tx.Commit(); err != nil {
-		return true, fmt.Errorf("keeping the keys in a temporary file ($TMPDIR says where): %w", err)
+		return true, fmt.Errorf("write keys to a temporary file (set $TMPDIR to change its location): %w", err)
 	}
 	return true, s.begin()
 }

@@ -8,14 +8,15 @@ import (
 	"google.golang.org/protobuf/encoding/protowire"
 )
 
-// message is the strings and numbers of a protocol buffer, by field number. That is all that the
-// few messages of etcd and Riak need, and saves their generated packages.
+// message holds the strings and numbers of a protocol buffer, by field number. That is enough for
+// the few etcd and Riak messages used here, and avoids depending on their generated packages.
 type message map[protowire.Number][][]byte
 
-// errOverflow is a number beyond 64 bits, which Riak sends for a counter that has grown so far.
+// errOverflow reports a varint of more than 64 bits, which Riak sends for a counter that has grown
+// that large.
 var errOverflow = errors.New("a counter has more than 64 bits")
 
-// parseMessage shares memory with b.
+// parseMessage decodes a protocol buffer. The result aliases b.
 func parseMessage(b []byte) (message, error) {
 	m := message{}
 	for len(b) > 0 {

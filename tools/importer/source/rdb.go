@@ -12,20 +12,23 @@ import (
 )
 
 const (
-	// maxRedisBytes bounds what is held of one key: no cluster takes more. Larger ones are passed over.
+	// maxRedisBytes limits the bytes buffered for one key. No cluster accepts larger values, so
+	// they are skipped.
 	maxRedisBytes = 16 << 20
-	// maxRedisItems bounds its strings, which take memory even if they are empty.
+	// maxRedisItems limits the number of strings buffered for one key, because even empty strings
+	// use memory.
 	maxRedisItems = 2 << 20
 )
 
-var errMalformed = errors.New("the encoding is malformed")
+var errMalformed = errors.New("malformed encoding")
 
 // rdbReader reads the numbers, strings and packed lists of an RDB file. After the first error all
 // reads return zeros, and all loops end.
 type rdbReader struct {
 	r   io.Reader
 	err error
-	// held and items count the strings of the current key. Once it is too large, they are nil.
+	// held and items count the bytes and strings of the current key. Once the key is too large, its
+	// strings are returned as nil.
 	held, items int
 	scratch     [8]byte
 }
@@ -43,8 +46,8 @@ func (d *rdbReader) fail(err error) {
 
 func (d *rdbReader) tooLarge() bool { return d.held > maxRedisBytes || d.items > maxRedisItems }
 
-// hold accounts for a string, and reports whether there is room for it.
-func (d *rdbReader) hold(size uint64) bool {
+// reserve counts a string against the limits of the current key, and reports whether it fits.
+func (d *rdbReader) reserve(size uint64) bool {
 	if !d.tooLarge() {
 		d.held += int(min(size, maxRedisBytes+1))
 		d.items++
@@ -68,7 +71,7 @@ func (d *rdbReader) skip(n uint64) {
 }
 
 func (d *rdbReader) bytes(n uint64) []byte {
-	if !d.hold(n) {
+	if !d.reserve(n) {
 		d.skip(n)
 		return nil
 	}
@@ -90,10 +93,10 @@ func (d *rdbReader) bigEndian(size int) uint64 {
 	return binary.BigEndian.Uint64(d.scratch[:])
 }
 
-// decimal is a string that was stored as a number.
+// decimal returns the text of a string that Redis stored as an integer.
 func (d *rdbReader) decimal(n int64) []byte {
 	b := strconv.AppendInt(nil, n, 10)
-	d.hold(uint64(len(b)))
+	d.reserve(uint64(len(b)))
 	return b
 }
 
@@ -137,7 +140,7 @@ func (d *rdbReader) string() []byte {
 		return d.decimal(d.int(1 << (first & 3)))
 	case 0xc3:
 		packed, size := d.length(), d.length()
-		if !d.hold(max(packed, size)) {
+		if !d.reserve(max(packed, size)) {
 			d.skip(packed)
 			return nil
 		}
@@ -151,7 +154,8 @@ func (d *rdbReader) string() []byte {
 	}
 }
 
-// unLZF decompresses to size bytes. The input is runs of literals and references to earlier output.
+// unLZF decompresses LZF data to exactly size bytes. The input consists of literal runs and
+// back-references to earlier output.
 func unLZF(in []byte, size int) (out []byte, ok bool) {
 	out = make([]byte, 0, size)
 	for len(in) >= 2 && len(out) < size {
@@ -170,7 +174,8 @@ func unLZF(in []byte, size int) (out []byte, ok bool) {
 			return nil, false
 		}
 		back := low<<8 | int(in[0]) + 1
-		for range n + 2 { // it may overlap what it appends
+		// copy byte by byte, because the source may overlap the bytes being appended
+		for range n + 2 {
 			out = append(out, out[len(out)-back])
 		}
 		in = in[1:]
@@ -178,7 +183,7 @@ func unLZF(in []byte, size int) (out []byte, ok bool) {
 	return out, len(in) == 0 && len(out) == size
 }
 
-// keep appends to the strings of the current key, unless that is too large.
+// keep appends more to list. It returns nil if the current key is too large.
 func (d *rdbReader) keep(list [][]byte, more ...[]byte) [][]byte {
 	if d.tooLarge() {
 		return nil
@@ -186,7 +191,7 @@ func (d *rdbReader) keep(list [][]byte, more ...[]byte) [][]byte {
 	return append(list, more...)
 }
 
-// packed reads a string that has a list packed into it, in the format that unpack reads.
+// packed reads a string that contains a packed list, and decodes the list with unpack.
 func (d *rdbReader) packed(unpack func(*rdbReader) [][]byte) [][]byte {
 	inner := rdbReader{held: d.held, items: d.items}
 	if inner.r = bytes.NewReader(d.string()); d.tooLarge() {
@@ -220,9 +225,10 @@ func intset(d *rdbReader) (list [][]byte) {
 
 const packedEnd = 0xff
 
-// ziplist is the packed list of Redis up to version 6.
+// ziplist decodes the packed list format of Redis 6 and earlier.
 func ziplist(d *rdbReader) (list [][]byte) {
-	d.skip(10) // its size, the offset of the last entry, and a count that may have overflowed
+	// total size, offset of the last entry, and a count that may have overflowed
+	d.skip(10)
 	for previous := d.byte(); previous != packedEnd && d.err == nil; previous = d.byte() {
 		if previous == 0xfe { // the size of the previous entry did not fit in a byte
 			d.skip(4)
@@ -241,22 +247,23 @@ func ziplist(d *rdbReader) (list [][]byte) {
 	return list
 }
 
-// The sizes of numbers in packed lists, by the byte that announces them.
+// The sizes in bytes of the integers in packed lists, by encoding byte.
 var (
 	ziplistInts  = map[byte]int{0xfe: 1, 0xc0: 2, 0xf0: 3, 0xd0: 4, 0xe0: 8}
 	listpackInts = map[byte]int{0xf1: 2, 0xf2: 3, 0xf3: 4, 0xf4: 8}
 )
 
-// listpack is the packed list of later versions.
+// listpack decodes the packed list format that replaced the ziplist.
 func listpack(d *rdbReader) (list [][]byte) {
-	d.skip(6) // its size, and a count that may have overflowed
+	d.skip(6) // total size, and a count that may have overflowed
 	for first := d.byte(); first != packedEnd && d.err == nil; first = d.byte() {
 		entry, size := listpackEntry(d, first)
 		if list = d.keep(list, entry); d.tooLarge() {
 			break
 		}
-		// The entry's size follows, seven bits to a byte. Some versions put a zero
-		// before 16383 and 2097151, and the file's version does not tell which.
+		// Skip the entry's size, which is encoded with seven bits per byte. Some Redis versions
+		// write a zero byte before the sizes 16383 and 2097151, and the file's version does not
+		// identify them.
 		if d.byte() == 0 {
 			d.byte()
 		}
@@ -273,7 +280,7 @@ func listpackEntry(d *rdbReader, first byte) (entry []byte, size int) {
 		return d.decimal(int64(first)), 1
 	case first < 0xc0:
 		entry, size = d.bytes(uint64(first&0x3f)), 1
-	case first < 0xe0: // 13 bits with a sign
+	case first < 0xe0: // a signed 13-bit integer
 		return d.decimal(int64(int8(first<<3))<<5 | int64(d.byte())), 2
 	case first < 0xf0:
 		entry, size = d.bytes(uint64(first&0x0f)<<8|d.bigEndian(1)), 2

@@ -12,36 +12,37 @@ import (
 
 // A Source is another store, or a dump of one.
 type Source interface {
-	// Read calls emit for each record, one call at a time, and returns its first error. The
-	// record's memory is emit's to keep.
+	// Read calls emit sequentially for each record, and stops at the first error. emit may retain
+	// the record.
 	Read(ctx context.Context, emit func(Record) error) error
 }
 
-// Bucket is where a record belongs.
+// Bucket describes the destination bucket of a record.
 type Bucket struct {
 	// Origin names the part of the source, such as "database 3".
 	Origin string
-	// Name is proposed for it, and need not be valid.
+	// Name is the proposed bucket name. It may be invalid.
 	Name string
-	// Mode is the value of the property "conflicts" that suits it.
+	// Mode is the value of the "conflicts" property that suits the data.
 	Mode string
 }
 
-// Record is one key or, with notes alone, something else that the source holds.
+// Record is one key of the source. A record with notes but no values can also describe other
+// content of the source.
 type Record struct {
 	Bucket Bucket
 	Key    string
-	// Values are concurrent and distinct, the newest last. A counter has one, in decimal.
-	// Without any, nothing is to be written.
+	// Values holds distinct concurrent values, with the newest last. A counter has one value, in
+	// decimal. If Values is empty, nothing is written.
 	Values []Value
-	// Expires is when the key ends. TTL is its lifetime where the source does not tell when
-	// that began. At most one of them is set.
+	// Expires is the key's expiry time. TTL is its lifetime, for sources that do not record when
+	// the lifetime began. At most one of the two is set.
 	Expires time.Time
 	TTL     time.Duration
 	Notes   []Note
 }
 
-// Value is a value with what is stored beside it. ContentType and Meta may be empty.
+// Value is a value and its metadata. ContentType and Meta may be empty.
 type Value struct {
 	Data        []byte
 	ContentType string
@@ -53,16 +54,17 @@ type Outcome string
 
 // The outcomes.
 const (
-	LeftOut  Outcome = "left out" // data that could not be carried
-	Changed  Outcome = "changed"  // carried in another form, or without some of its behaviour
-	Skipped  Outcome = "skipped"  // dead in the source, or not wanted
-	Replaced Outcome = "replaced" // written over another value
+	LeftOut  Outcome = "left out" // could not be imported
+	Changed  Outcome = "changed"  // imported in another form, or without some of its behavior
+	Skipped  Outcome = "skipped"  // deleted or expired in the source, or excluded by an option
+	Replaced Outcome = "replaced" // overwrote a different value
 )
 
-// Note tells the operator something about a record.
+// Note describes how a record was changed, or why it was not imported.
 type Note struct {
 	Outcome Outcome `json:"outcome"`
-	// Reason is one of a few fixed texts, by which notes are counted. Detail is about this record.
+	// Reason is one of a few fixed strings, by which notes are grouped. Detail is specific to this
+	// record.
 	Reason string `json:"reason"`
 	Detail string `json:"detail,omitempty"`
 }
@@ -74,12 +76,13 @@ func (r *Record) Note(outcome Outcome, reason, detail string) {
 	}
 }
 
-// Drop replaces the values of a record, and what was noted of them, by the reason why it is not written.
+// Drop discards the record's values and notes, and adds a note with the reason why the record is
+// not written.
 func (r *Record) Drop(outcome Outcome, reason, detail string) {
 	r.Values, r.Notes = nil, []Note{{outcome, reason, detail}}
 }
 
-// Reasons that both readers and the writer give.
+// Reasons that are used by both the sources and the importer.
 const (
 	TooLarge = "the value is too large"
 	BadKey   = "a key must have 1 to 1024 bytes"
@@ -96,7 +99,7 @@ func jsonValue(v any) []Value {
 	return []Value{{Data: bytes.TrimSuffix(b.Bytes(), []byte("\n")), ContentType: "application/json"}}
 }
 
-// jsonBinary is how bytes that are not text appear in JSON.
+// jsonBinary is the JSON representation of bytes that are not valid UTF-8.
 type jsonBinary struct {
 	Base64 []byte `json:"base64"`
 }
@@ -116,7 +119,8 @@ func jsonTexts(list [][]byte) []any {
 	return texts
 }
 
-// interruptible is a reader that ends with a context, for long passes without a record.
+// interruptible is a reader that fails once its context is done. It makes long passes that emit no
+// records cancelable.
 type interruptible struct {
 	ctx context.Context
 	r   io.Reader

@@ -14,14 +14,14 @@ import (
 	"time"
 )
 
-// Redis is an RDB file of Redis 2.6 or later, or of Valkey. Database 0 belongs in Bucket, and
-// database N in Bucket-N.
+// Redis reads an RDB file from Redis 2.6 or later, or from Valkey. Database 0 is imported into
+// Bucket, and database N into Bucket-N.
 //
-// Later versions of the format add types, and change none. So a file of any version is read, up
-// to a type that is not known: that is an error, for nothing says where its value ends.
+// Newer versions of the format add types but do not change existing ones, so any version is
+// accepted. An unknown type is an error, because the length of its value cannot be determined.
 type Redis struct{ Path, Bucket string }
 
-var errAppendOnly = errors.New("append-only files cannot be imported, and their base lacks the latest writes: take a dump with redis-cli --rdb FILE")
+var errAppendOnly = errors.New("append-only files cannot be imported, and their base file lacks the latest writes: take a dump with redis-cli --rdb FILE")
 
 // Read implements [Source].
 func (s Redis) Read(ctx context.Context, emit func(Record) error) error {
@@ -38,13 +38,14 @@ func (s Redis) Read(ctx context.Context, emit func(Record) error) error {
 		if err != nil {
 			return err
 		}
-		// The sum is 0 with "rdbchecksum no", but also where a crash has left zeros for the file's end.
+		// The checksum is 0 with "rdbchecksum no", but also if a crash left the end of the file
+		// zeroed. Check the end marker to distinguish the two.
 		var last [1]byte
 		if _, err := f.ReadAt(last[:], f.Size()-9); err != nil {
 			return err
 		}
 		if want := binary.LittleEndian.Uint64(trailer); want != uint64(sum) && want != 0 || last[0] != rdbEnd {
-			return errors.New("the checksum is wrong: the file is damaged, cut short or append-only; take a dump with redis-cli --rdb FILE")
+			return errors.New("the checksum is wrong: the file is corrupt, truncated or an append-only file; take a dump with redis-cli --rdb FILE")
 		}
 		return d.records(s.Bucket, emit)
 	})
@@ -64,7 +65,7 @@ func (c *rdbChecksum) Write(b []byte) (int, error) {
 type rdbFile struct {
 	*rdbReader
 	header string // such as REDIS0012 or VALKEY080
-	valkey bool   // from type 22 on, the two have numbers of their own
+	valkey bool   // Redis and Valkey number their types differently from type 22 on
 }
 
 func openRDB(r io.Reader) (*rdbFile, error) {
@@ -73,25 +74,25 @@ func openRDB(r io.Reader) (*rdbFile, error) {
 	d.valkey = strings.HasPrefix(d.header, "VALKEY")
 	version, err := strconv.Atoi(strings.TrimPrefix(d.header, "REDIS"))
 	if !d.valkey && (err != nil || version < 6) {
-		return nil, errors.Join(errors.New("it is not an RDB file of Redis 2.6 or later: take one with redis-cli --rdb FILE"), d.err)
+		return nil, errors.Join(errors.New("not an RDB file of Redis 2.6 or later: take a dump with redis-cli --rdb FILE"), d.err)
 	}
 	return d, nil
 }
 
-// What can stand between the keys of a dump.
+// Opcodes that can appear between the keys of a dump.
 const (
-	rdbFirstMark = 240
-	rdbSlotInfo  = 244
-	rdbFunction  = 245
-	rdbModuleAux = 247
-	rdbIdle      = 248
-	rdbFrequency = 249
-	rdbAux       = 250
-	rdbResize    = 251
-	rdbExpiresMS = 252
-	rdbExpires   = 253
-	rdbSelect    = 254
-	rdbEnd       = 255
+	rdbFirstOpcode = 240
+	rdbSlotInfo    = 244
+	rdbFunction    = 245
+	rdbModuleAux   = 247
+	rdbIdle        = 248
+	rdbFrequency   = 249
+	rdbAux         = 250
+	rdbResize      = 251
+	rdbExpiresMS   = 252
+	rdbExpires     = 253
+	rdbSelect      = 254
+	rdbEnd         = 255
 )
 
 func (d *rdbFile) records(bucket string, emit func(Record) error) error {
@@ -104,8 +105,8 @@ func (d *rdbFile) records(bucket string, emit func(Record) error) error {
 			return nil
 		case mark == rdbSelect:
 			r.Bucket = database(bucket, d.length())
-		case mark >= rdbFirstMark:
-			d.mark(mark, &r)
+		case mark >= rdbFirstOpcode:
+			d.readOpcode(mark, &r)
 		default:
 			r.Key = string(d.string())
 			if d.value(mark, &r); d.err != nil {
@@ -131,8 +132,8 @@ func database(bucket string, n uint64) Bucket {
 	return Bucket{Origin: fmt.Sprint("database ", n), Name: bucket, Mode: "redis"}
 }
 
-// mark reads something that is not a key. It may be about the next key, r.
-func (d *rdbFile) mark(mark byte, r *Record) {
+// readOpcode reads an entry that is not a key. The entry may apply to the next key, r.
+func (d *rdbFile) readOpcode(mark byte, r *Record) {
 	switch mark {
 	case rdbExpiresMS:
 		r.Expires = time.UnixMilli(d.int(8))
@@ -154,18 +155,18 @@ func (d *rdbFile) mark(mark byte, r *Record) {
 		shebang, _, _ := bytes.Cut(d.string(), []byte("\n"))
 		r.Note(LeftOut, "a library of functions", string(shebang))
 	case rdbModuleAux:
-		r.Note(Skipped, "the state of a module", d.module())
+		r.Note(Skipped, "the state of a module", d.skipModule())
 	default:
 		d.unknown(mark)
 	}
 }
 
 func (d *rdbFile) unknown(typ byte) {
-	d.fail(fmt.Errorf("type %d of the format %q is unknown to this build, so the rest of the file cannot be read", typ, d.header))
+	d.fail(fmt.Errorf("type %d of format %q is unknown to this build, so the rest of the file cannot be read", typ, d.header))
 }
 
-// module passes over the data of a module, and returns the name of its type.
-func (d *rdbFile) module() string {
+// skipModule skips the data of a module, and returns the name of its type.
+func (d *rdbFile) skipModule() string {
 	const alphabet = "ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789-_"
 	const end, signed, unsigned, float, double, text = 0, 1, 2, 3, 4, 5
 	id, name := d.length(), make([]byte, 9)

@@ -75,7 +75,7 @@ func unchecked(t *testing.T, content string) Redis {
 	return Redis{temp(t, []byte(content+"\xff\x00\x00\x00\x00\x00\x00\x00\x00")), "b"}
 }
 
-func TestRedisRefuses(t *testing.T) {
+func TestRedisRejectsInvalidFiles(t *testing.T) {
 	wantError(t, Redis{Path: "testdata/redis/aof-base.rdb"}, "append-only")
 	wantError(t, Redis{Path: "testdata/redis"}, "append-only")
 	wantError(t, Redis{Path: "testdata/redis/commands.txt"}, "not an RDB file")
@@ -93,7 +93,7 @@ func TestRedisRareEncodings(t *testing.T) {
 	}
 }
 
-func TestRedisPassesOverHugeKeys(t *testing.T) {
+func TestRedisSkipsHugeKeys(t *testing.T) {
 	const megabytes = 63
 	element := append([]byte("\x80\x00\x10\x00\x00"), make([]byte, 1<<20)...)
 	parts := []io.Reader{strings.NewReader("REDIS0009\x01\x04huge" + string(rune(megabytes)))}

@@ -71,18 +71,18 @@ func (d *rdbFile) value(typ byte, r *Record) {
 	case rdbArray:
 		document("an array", d.array())
 	case rdbModule:
-		r.Drop(LeftOut, "the value of a module", d.module())
+		r.Drop(LeftOut, "the value of a module", d.skipModule())
 		return
 	default:
 		d.unknown(typ)
 	}
 	if d.tooLarge() {
-		r.Drop(LeftOut, TooLarge, "whatever max_value_bytes is")
+		r.Drop(LeftOut, TooLarge, "regardless of max_value_bytes")
 	}
 }
 
-// strings reads a collection as a flat list. A hash has name, value and perhaps the time of
-// expiry for each field, and a sorted set has member and score.
+// strings reads a collection as a flat list. A hash has a name, a value and possibly an expiry time
+// for each field. A sorted set has a member and a score for each element.
 func (d *rdbFile) strings(typ byte) (list [][]byte) {
 	var earliest int64
 	if typ == rdbHashExpiring || typ == rdbHashListpackExpiry {
@@ -135,7 +135,8 @@ func (d *rdbFile) element(typ byte, earliest int64) [][]byte {
 
 func (d *rdbFile) double() []byte { return []byte(scoreText(math.Float64frombits(uint64(d.int(8))))) }
 
-// scoreText is the shortest text that reads as f. Whole numbers, which are often times, have no exponent.
+// scoreText returns the shortest text that parses as f. Whole numbers, which are often timestamps,
+// are formatted without an exponent.
 func scoreText(f float64) string {
 	if math.Abs(f) >= 1e-4 && math.Abs(f) < 1e21 {
 		return strconv.FormatFloat(f, 'f', -1, 64)
@@ -151,7 +152,7 @@ func (d *rdbFile) number(b []byte) int64 {
 	return n
 }
 
-// fields makes r a set or a hash.
+// fields stores list in r as a set or a hash.
 func (d *rdbFile) fields(r *Record, kind crdt.Kind, list [][]byte) {
 	v := crdt.Value{Kind: kind}
 	if kind == crdt.Set {
@@ -175,8 +176,8 @@ func (d *rdbFile) fields(r *Record, kind crdt.Kind, list [][]byte) {
 	}
 }
 
-// unexpired returns the names and values of the fields that are still there. If all of them will
-// expire, r does with the last.
+// unexpired returns the names and values of the fields that have not expired. If every field has an
+// expiry time, r expires no later than the last field.
 func (d *rdbFile) unexpired(r *Record, list [][]byte) (live [][]byte) {
 	var last time.Time
 	forever := false
@@ -189,7 +190,7 @@ func (d *rdbFile) unexpired(r *Record, list [][]byte) (live [][]byte) {
 			continue
 		case at.After(last):
 			last = at
-			r.Note(Changed, "the fields of a hash no longer expire one by one", "")
+			r.Note(Changed, "the fields of a hash no longer expire individually", "")
 		}
 		live = append(live, f[:2]...)
 	}
@@ -239,7 +240,7 @@ func (d *rdbFile) array() [][2]any {
 		default:
 			d.fail(errMalformed)
 		}
-		if d.hold(0) {
+		if d.reserve(0) {
 			pairs = append(pairs, [2]any{index, jsonText(element)})
 		}
 	}
@@ -256,15 +257,17 @@ func (d *rdbFile) stream(typ byte, r *Record) [][2]any {
 			entries = append(entries, d.streamNode(base, node)...)
 		}
 	}
-	d.skipLengths(3) // its length and last ID
+	d.skipLengths(3) // the stream's length and last ID
 	if typ >= rdbStream2 {
-		d.skipLengths(5) // the first and the last deleted ID, and the number ever added
+		// the first ID, the last deleted ID, and the total number of entries added
+		d.skipLengths(5)
 	}
 	for range d.times(d.length()) {
 		r.Note(LeftOut, "the consumer groups of a stream", "")
 		d.skipConsumerGroup(typ)
 	}
-	if typ >= rdbStream4 { // what tells repeated entries: two settings, the IDs of each producer, two counts
+	// deduplication state: two settings, the IDs of each producer, and two counts
+	if typ >= rdbStream4 {
 		d.skipLengths(2)
 		for range d.times(d.length()) {
 			d.string()
@@ -278,8 +281,8 @@ func (d *rdbFile) stream(typ byte, r *Record) [][2]any {
 	return entries
 }
 
-// streamNode decodes some entries. Their IDs count from base, and they may share the field names
-// with which the node begins.
+// streamNode decodes the entries of one stream node. Their IDs are relative to base, and they may
+// share the field names stored at the start of the node.
 func (d *rdbFile) streamNode(base []byte, node [][]byte) (entries [][2]any) {
 	const deleted, sharedNames = 1, 2
 	next := func() (b []byte) {
@@ -303,7 +306,7 @@ func (d *rdbFile) streamNode(base []byte, node [][]byte) (entries [][2]any) {
 		id := fmt.Sprintf("%d-%d", binary.BigEndian.Uint64(base)+number(), binary.BigEndian.Uint64(base[8:])+number())
 		if flags&sharedNames != 0 {
 			for _, name := range names {
-				d.hold(uint64(len(name)))
+				d.reserve(uint64(len(name)))
 				fields = append(fields, name, next())
 			}
 		} else {
@@ -337,6 +340,6 @@ func (d *rdbFile) skipConsumerGroup(typ byte) {
 		d.skip(streamIDBytes * d.length())
 	}
 	if typ >= rdbStream5 {
-		d.skip(streamIDBytes * d.length()) // entries that were given back
+		d.skip(streamIDBytes * d.length()) // entries that consumers released
 	}
 }

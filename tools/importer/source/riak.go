@@ -16,23 +16,25 @@ import (
 	"golang.org/x/sync/errgroup"
 )
 
-// Riak is a running cluster of Riak KV 2 or 3 without its security. A bucket of the default type
-// keeps its name, and any other is named TYPE.BUCKET.
+// Riak reads a running Riak KV 2 or 3 cluster that has security disabled. A bucket of the default
+// type keeps its name, and any other bucket is named TYPE.BUCKET.
 //
-// Keys and values are read through protocol buffers, because HTTP garbles metadata and cannot
-// list keys that are not UTF-8.
+// Keys and values are read through the protocol buffers API, because the HTTP API corrupts metadata
+// and cannot list keys that are not UTF-8.
 type Riak struct {
-	// Nodes are the host:port of protocol buffers, of at least one node and best of all.
+	// Nodes lists the host:port of the protocol buffers API of at least one node, and preferably of
+	// all nodes.
 	Nodes []string
-	// HTTP is the URL of one node, for the properties of buckets.
+	// HTTP is the URL of one node, which is used to read bucket properties.
 	HTTP string
-	// Buckets are TYPE, for all buckets of a type, or TYPE/BUCKET. Riak cannot list its types.
+	// Buckets selects the buckets to read. Each entry is TYPE/BUCKET, or TYPE for all buckets of a
+	// type. Riak cannot list its types.
 	Buckets []string
-	// Readers is how many keys are read at once, at least 1.
+	// Readers is the number of keys that are read concurrently. It must be at least 1.
 	Readers int
 }
 
-// riakBucket is a bucket with the properties that matter here.
+// riakBucket is a Riak bucket and the properties that affect the import.
 type riakBucket struct {
 	typ, name string
 	Props     struct {
@@ -78,13 +80,13 @@ func (s Riak) readType(ctx context.Context, typ string, emit func(Record) error)
 
 func (s Riak) readBucket(ctx context.Context, b *riakBucket, emit func(Record) error) error {
 	if err := s.properties(ctx, b); err != nil {
-		return fmt.Errorf("the properties of %s/%s: %w", b.typ, b.name, err)
+		return fmt.Errorf("read properties of %s/%s: %w", b.typ, b.name, err)
 	}
 	return withKeySet(func(keys *keySet) error {
 		const bucket, timeout, bucketType = 1, 2, 3
 		req := request{}.text(bucket, b.name).uint(timeout, uint64(riakListTimeout.Milliseconds())).text(bucketType, b.typ)
 		notes, err := s.list(ctx, riakListKeys, req, keys)
-		about := Record{Bucket: b.home(b.Props.Datatype), Notes: notes}
+		about := Record{Bucket: b.destination(b.Props.Datatype), Notes: notes}
 		if len(b.Props.Precommit)+len(b.Props.Postcommit) > 0 {
 			about.Note(Changed, "the bucket's commit hooks no longer run", "")
 		}
@@ -101,13 +103,14 @@ func (s Riak) readBucket(ctx context.Context, b *riakBucket, emit func(Record) e
 	})
 }
 
-// list takes the union of listings, because each asks only one copy of each key. It goes from node to
-// node until all have been asked, and the last few have found nothing new.
+// list adds the union of several listings to names, because each listing covers only one replica of
+// each key. It cycles through the nodes until all have been queried and the last few listings have
+// found nothing new.
 func (s Riak) list(ctx context.Context, code byte, req request, names *keySet) ([]Note, error) {
-	const agreeing, patience = 2, 8
-	for i, quiet := 0, 0; i < len(s.Nodes) || quiet < agreeing; i++ {
-		if i == len(s.Nodes)+patience {
-			return []Note{{Outcome: LeftOut, Reason: "keys may be missing, for listings kept growing: stop writes, and wait for handoffs"}}, nil
+	const stableListings, maxExtraListings = 2, 8
+	for i, quiet := 0, 0; i < len(s.Nodes) || quiet < stableListings; i++ {
+		if i == len(s.Nodes)+maxExtraListings {
+			return []Note{{Outcome: LeftOut, Reason: "keys may be missing because listings kept growing: stop writes, and wait for handoffs to finish"}}, nil
 		}
 		before, c := names.len, riakConn{address: s.Nodes[i%len(s.Nodes)]}
 		err := c.list(ctx, code, req, names)
@@ -163,9 +166,9 @@ func (s Riak) properties(ctx context.Context, b *riakBucket) error {
 	defer cancel()
 	escape := func(name string) string { return strings.ReplaceAll(url.QueryEscape(name), "+", "%20") }
 	where := strings.TrimSuffix(s.HTTP, "/") + "/types/" + escape(b.typ) + "/buckets/" + escape(b.name) + "/props"
-	if !utf8.ValidString(b.name) { // Riak fails to put the name into JSON
+	if !utf8.ValidString(b.name) { // Riak cannot encode this name as JSON
 		where = strings.TrimSuffix(s.HTTP, "/") + "/types/" + escape(b.typ) + "/props"
-		defer func() { b.Props.AllowMult, b.Props.LastWriteWins = true, false }() // which loses nothing
+		defer func() { b.Props.AllowMult, b.Props.LastWriteWins = true, false }() // keeping siblings loses no data
 	}
 	req, err := http.NewRequestWithContext(ctx, http.MethodGet, where, nil)
 	if err != nil {
@@ -174,19 +177,20 @@ func (s Riak) properties(ctx context.Context, b *riakBucket) error {
 	req.Close = true
 	answer, err := http.DefaultClient.Do(req)
 	if err != nil {
-		return fmt.Errorf("%w (--riak-http says where Riak serves HTTP)", err)
+		return fmt.Errorf("%w (set --riak-http to Riak's HTTP address)", err)
 	}
-	defer func() { _ = answer.Body.Close() }() // only read from
+	defer func() { _ = answer.Body.Close() }() // the body is only read
 	body, err := io.ReadAll(io.LimitReader(answer.Body, 1<<20))
 	if err == nil && (json.Unmarshal(body, b) != nil || b.Props.Replicas == 0) {
-		err = fmt.Errorf("%s answered %s: %.100q", where, answer.Status, body)
+		err = fmt.Errorf("%s returned %s: %.100q", where, answer.Status, body)
 	}
 	return err
 }
 
-// home is where a value of a datatype belongs, or a plain one. Riak mixes them in a bucket, which
-// Starling cannot: those that are not of the bucket's own kind get a bucket beside it.
-func (b *riakBucket) home(datatype string) Bucket {
+// destination returns the bucket for values of the given datatype, or for plain values if datatype
+// is empty. Riak can mix both in one bucket but Starling cannot, so values that do not match the
+// bucket's own datatype go to a separate bucket.
+func (b *riakBucket) destination(datatype string) Bucket {
 	home := Bucket{Origin: b.typ + "/" + b.name, Name: b.name, Mode: riakModes[datatype]}
 	if b.typ != "default" {
 		home.Name = b.typ + "." + b.name
@@ -204,6 +208,6 @@ func (b *riakBucket) home(datatype string) Bucket {
 	return home
 }
 
-// riakModes has the mode for each datatype. Maps do not get json-merge, which would silently keep
-// only one of two concurrent changes of a counter or set in them.
+// riakModes maps each Riak datatype to a conflict mode. Maps do not use json-merge, which would
+// silently keep only one of two concurrent changes to a nested counter or set.
 var riakModes = map[string]string{"counter": "counter", "set": "union", "gset": "union", "map": "siblings", "hll": "max"}

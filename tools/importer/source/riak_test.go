@@ -65,7 +65,7 @@ func TestRiak(t *testing.T) {
 	s.Buckets = []string{"nosuch"}
 	wantError(t, s, "No bucket-type named 'nosuch'")
 	s.Buckets = []string{"nosuch/bucket"}
-	wantError(t, s, "the properties of nosuch/bucket")
+	wantError(t, s, "read properties of nosuch/bucket")
 }
 
 func TestRiakListingsDiffer(t *testing.T) {

@@ -13,7 +13,8 @@ import (
 	"starling/internal/sleep"
 )
 
-// The codes of Riak's requests. That of an answer is one more, or riakError.
+// Message codes of Riak requests. The code of a response is the request's code plus one, or
+// riakError.
 const (
 	riakError       = 0
 	riakPing        = 1
@@ -25,24 +26,25 @@ const (
 )
 
 const (
-	// maxRiakFrame bounds an answer. Riak's own default limit for an object is 50 MiB.
+	// maxRiakFrame limits the size of a response. Riak's default object size limit is 50 MiB.
 	maxRiakFrame    = 64 << 20
 	riakDialTimeout = 10 * time.Second
-	// riakReadTimeout is a little more than Riak's own.
+	// riakReadTimeout is slightly longer than Riak's own timeout.
 	riakReadTimeout = 70 * time.Second
-	// riakListTimeout is long, because Bitcask walks the keys of all buckets to list one.
+	// riakListTimeout is long because Bitcask scans the keys of all buckets to list one bucket.
 	riakListTimeout = 6 * time.Hour
 	riakAttempts    = 3
 )
 
-// refusal is an error that Riak answered.
-type refusal string
+// serverError is an error response from Riak.
+type serverError string
 
-func (e refusal) Error() string { return "it answered " + string(e) }
+func (e serverError) Error() string { return "server returned " + string(e) }
 
-var errFrameSize = errors.New("the answer is too large")
+var errFrameSize = errors.New("response is too large")
 
-// riakConn talks to one node, for one goroutine. It connects when it needs to.
+// riakConn is a connection to one Riak node. It connects on demand, and is not safe for concurrent
+// use.
 type riakConn struct {
 	address string
 	conn    net.Conn
@@ -55,7 +57,7 @@ func (c *riakConn) close() {
 	}
 }
 
-// read sends a request that has one answer, several times if need be.
+// read sends a request that has a single response, and retries on failure.
 func (c *riakConn) read(ctx context.Context, code byte, req request) (answer message, err error) {
 	for attempt := 1; ; attempt++ {
 		err = c.exchange(ctx, frame(code, req), riakReadTimeout, func(m message) (bool, error) {
@@ -72,11 +74,12 @@ func (c *riakConn) read(ctx context.Context, code byte, req request) (answer mes
 	}
 }
 
-// list adds the names of a listing of keys or buckets to a set.
+// list adds the names from a listing of keys or buckets to set.
 func (c *riakConn) list(ctx context.Context, code byte, req request, set *keySet) error {
-	// Riak's HTTP port says nothing to a frame, which would pass for a slow listing.
+	// Ping first. Riak's HTTP port does not respond to a frame, which would look like a slow
+	// listing.
 	if err := c.exchange(ctx, frame(riakPing, nil), riakDialTimeout, func(message) (bool, error) { return true, nil }); err != nil {
-		return fmt.Errorf("%w (the port must be that of protocol buffers, 8087 by default)", err)
+		return fmt.Errorf("%w (use Riak's protocol buffers port, 8087 by default)", err)
 	}
 	const names, done = 1, 2
 	return c.exchange(ctx, frame(code, req), riakListTimeout, func(m message) (bool, error) {
@@ -89,19 +92,19 @@ func (c *riakConn) list(ctx context.Context, code byte, req request, set *keySet
 	})
 }
 
-// frame is a length of four bytes, a code, and a protocol buffer.
+// frame encodes a request as a four-byte length, a message code and a protocol buffer.
 func frame(code byte, body []byte) []byte {
 	return append(append(binary.BigEndian.AppendUint32(nil, uint32(1+len(body))), code), body...)
 }
 
-// exchange sends a frame, and passes the answers to take until that is done.
-func (c *riakConn) exchange(ctx context.Context, frame []byte, timeout time.Duration, take func(message) (done bool, _ error)) (err error) {
+// exchange sends a frame and passes each response to handle, until handle reports that it is done.
+func (c *riakConn) exchange(ctx context.Context, frame []byte, timeout time.Duration, handle func(message) (done bool, _ error)) (err error) {
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 	defer func() {
 		if err != nil {
-			c.close() // more answers may be on their way
-			err = fmt.Errorf("asking Riak at %s: %w", c.address, cmp.Or(context.Cause(ctx), err))
+			c.close() // more responses may be in flight
+			err = fmt.Errorf("request to Riak at %s: %w", c.address, cmp.Or(context.Cause(ctx), err))
 		}
 	}()
 	if c.conn == nil {
@@ -114,14 +117,14 @@ func (c *riakConn) exchange(ctx context.Context, frame []byte, timeout time.Dura
 	_, err = conn.Write(frame)
 	for done := false; err == nil && !done; {
 		var m message
-		if m, err = readAnswer(conn, frame[4]+1); err == nil {
-			done, err = take(m)
+		if m, err = readResponse(conn, frame[4]+1); err == nil {
+			done, err = handle(m)
 		}
 	}
 	return err
 }
 
-func readAnswer(r io.Reader, want byte) (message, error) {
+func readResponse(r io.Reader, want byte) (message, error) {
 	var head [5]byte
 	if _, err := io.ReadFull(r, head[:]); err != nil {
 		return nil, err
@@ -129,7 +132,7 @@ func readAnswer(r io.Reader, want byte) (message, error) {
 	size, code := binary.BigEndian.Uint32(head[:]), head[4]
 	switch {
 	case size == 0 || code != want && code != riakError:
-		return nil, errors.New("the answer is not in Riak's protocol")
+		return nil, errors.New("response is not in Riak's protocol")
 	case size > maxRiakFrame:
 		return nil, errFrameSize
 	}
@@ -139,7 +142,7 @@ func readAnswer(r io.Reader, want byte) (message, error) {
 	}
 	m, err := parseMessage(body)
 	if err == nil && code == riakError {
-		err = refusal(m.text(1))
+		err = serverError(m.text(1))
 	}
 	return m, err
 }

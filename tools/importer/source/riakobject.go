@@ -22,11 +22,12 @@ import (
 	"starling/client"
 )
 
-// riakAll is the quorum "all". With less, Riak says "not found" of keys that some copy has. Reads
-// also ask it of the primaries, so that a node that is down is an error and not an empty fallback.
+// riakAll encodes the quorum "all". With a smaller quorum, Riak can return "not found" for a key
+// that some replica has. Reads also use it as the primary quorum, so that a node that is down
+// causes an error instead of a read from an empty fallback.
 const riakAll = 1<<32 - 4
 
-// The fields of a sibling, RpbContent.
+// Field numbers of RpbContent, the message for one sibling.
 const (
 	contentValue    = 1
 	contentType     = 2
@@ -42,37 +43,38 @@ const (
 
 // read returns the record of a key, or two if it has both a datatype and plain siblings.
 func (b *riakBucket) read(ctx context.Context, c *riakConn, key string) ([]Record, error) {
-	r := Record{Bucket: b.home(b.Props.Datatype), Key: key}
+	r := Record{Bucket: b.destination(b.Props.Datatype), Key: key}
 	if key == "" || len(key) > client.MaxKeyBytes {
 		r.Drop(LeftOut, BadKey, "")
 		return []Record{r}, nil
 	}
 	records, err := b.fetch(ctx, c, key)
-	var refused refusal
+	var serverErr serverError
 	switch {
 	case err == nil && len(records) > 0:
 		return records, nil
 	case err == nil:
 		r.Drop(Skipped, "it is listed, but was deleted", "")
 	case errors.Is(err, errFrameSize):
-		r.Drop(LeftOut, TooLarge, "whatever max_value_bytes is")
+		r.Drop(LeftOut, TooLarge, "regardless of max_value_bytes")
 	case errors.Is(err, errOverflow):
 		r.Drop(LeftOut, errOverflow.Error(), "")
-	case errors.As(err, &refused) && !riakUnwell.MatchString(string(refused)):
-		r.Drop(LeftOut, "Riak cannot read it", fmt.Sprintf("%.200s", string(refused)))
+	case errors.As(err, &serverErr) && !riakClusterError.MatchString(string(serverErr)):
+		r.Drop(LeftOut, "Riak cannot read it", fmt.Sprintf("%.200s", string(serverErr)))
 	default:
-		return nil, fmt.Errorf("key %q of %s: %w; all nodes of Riak must be up", key, r.Bucket.Origin, err)
+		return nil, fmt.Errorf("key %q of %s: %w; all Riak nodes must be up", key, r.Bucket.Origin, err)
 	}
 	return []Record{r}, nil
 }
 
-// riakUnwell matches the refusals that are about the cluster, and not about one key.
-var riakUnwell = regexp.MustCompile(`^\W*(error\W+)?(pr_val_unsatisfied|insufficient_vnodes|overload|timeout)`)
+// riakClusterError matches Riak errors that concern the whole cluster rather than one key.
+var riakClusterError = regexp.MustCompile(`^\W*(error\W+)?(pr_val_unsatisfied|insufficient_vnodes|overload|timeout)`)
 
-// fetch reads the object first: the call for datatypes would show a plain value as empty.
+// fetch reads the records of a key. It fetches the plain object first, because the datatype API
+// would return a plain value as empty.
 func (b *riakBucket) fetch(ctx context.Context, c *riakConn, key string) (records []Record, _ error) {
 	const r, pr, bucketType = 3, 4, 13
-	answer, err := c.read(ctx, riakGet, b.about(key).uint(r, riakAll).uint(pr, riakAll).text(bucketType, b.typ))
+	answer, err := c.read(ctx, riakGet, b.keyRequest(key).uint(r, riakAll).uint(pr, riakAll).text(bucketType, b.typ))
 	if err != nil {
 		return nil, err
 	}
@@ -83,17 +85,17 @@ func (b *riakBucket) fetch(ctx context.Context, c *riakConn, key string) (record
 	siblings = slices.DeleteFunc(siblings, func(s message) bool { return s.uint(contentDeleted) != 0 })
 	datatype, live := b.Props.Datatype, len(siblings)
 	if b.typ == "default" {
-		datatype = "counter" // they are older than bucket types
+		datatype = "counter" // legacy counters predate bucket types
 	}
 	siblings = slices.DeleteFunc(siblings, func(s message) bool { return datatype != "" && s.text(contentType) == "application/riak_"+datatype })
 	if len(siblings) > 0 {
-		records = []Record{{Bucket: b.home(""), Key: key}}
+		records = []Record{{Bucket: b.destination(""), Key: key}}
 		if err := riakSiblings(siblings, &records[0]); err != nil {
 			return nil, err
 		}
 	}
 	if len(siblings) < live {
-		merged := Record{Bucket: b.home(datatype), Key: key}
+		merged := Record{Bucket: b.destination(datatype), Key: key}
 		if err = b.fetchDatatype(ctx, c, &merged); merged.Values != nil {
 			records = append(records, merged)
 		}
@@ -101,21 +103,21 @@ func (b *riakBucket) fetch(ctx context.Context, c *riakConn, key string) (record
 	return records, err
 }
 
-// about begins a request about a key.
-func (b *riakBucket) about(key string) request { return request{}.text(1, b.name).text(2, key) }
+// keyRequest returns a request with the bucket and key fields set.
+func (b *riakBucket) keyRequest(key string) request { return request{}.text(1, b.name).text(2, key) }
 
-// fetchDatatype gives a record its value, unless the key has been deleted meanwhile.
+// fetchDatatype sets the value of record, unless the key has been deleted since it was fetched.
 func (b *riakBucket) fetchDatatype(ctx context.Context, c *riakConn, record *Record) error {
 	if b.Props.Datatype == "" {
 		const r, pr, count = 3, 4, 1
-		answer, err := c.read(ctx, riakGetCounter, b.about(record.Key).uint(r, riakAll).uint(pr, riakAll))
+		answer, err := c.read(ctx, riakGetCounter, b.keyRequest(record.Key).uint(r, riakAll).uint(pr, riakAll))
 		if answer[count] != nil {
 			record.Values = jsonValue(answer.sint(count))
 		}
 		return err
 	}
 	const bucketType, r, pr, value = 3, 4, 5, 3
-	answer, err := c.read(ctx, riakGetDatatype, b.about(record.Key).text(bucketType, b.typ).uint(r, riakAll).uint(pr, riakAll))
+	answer, err := c.read(ctx, riakGetDatatype, b.keyRequest(record.Key).text(bucketType, b.typ).uint(r, riakAll).uint(pr, riakAll))
 	if err != nil || answer[value] == nil {
 		return err
 	}
@@ -129,22 +131,23 @@ func (b *riakBucket) fetchDatatype(ctx context.Context, c *riakConn, record *Rec
 		doc = jsonTexts(slices.Concat(v[set], v[growOnlySet]))
 	case "hll":
 		doc = v.uint(estimate)
-		record.Note(Changed, "of a HyperLogLog only the estimate is kept", "")
+		record.Note(Changed, "only the estimate of a HyperLogLog is kept", "")
 	case "map":
 		if err == nil {
 			doc, err = riakMap(v[entries])
 		}
 		record.Note(Changed, "a map became a JSON object, whose fields no longer merge", "")
 	default:
-		err = refusal("an unknown datatype")
+		err = serverError("an unknown datatype")
 	}
 	record.Values = jsonValue(doc)
 	return err
 }
 
-// riakMap gives a map the form that it has in Riak's HTTP interface.
+// riakMap converts a Riak map to the JSON form that Riak's HTTP API uses.
 func riakMap(entries [][]byte) (map[string]any, error) {
-	// The kinds of fields. An entry has the field as number 1, and its value as number kind+1.
+	// The field types. In an entry, protobuf field 1 describes the map field, and protobuf field
+	// type+1 holds its value.
 	const counter, set, register, flag, nested = 1, 2, 3, 4, 5
 	object := map[string]any{}
 	for _, b := range entries {
@@ -169,7 +172,7 @@ func riakMap(entries [][]byte) (map[string]any, error) {
 		case nested:
 			object[name+"_map"+suffix], err = riakMap(entry[nested+1])
 		default:
-			err = cmp.Or(err, error(refusal("an unknown kind of field")))
+			err = cmp.Or(err, error(serverError("an unknown kind of field")))
 		}
 		if err != nil {
 			return nil, err
@@ -178,11 +181,11 @@ func riakMap(entries [][]byte) (map[string]any, error) {
 	return object, nil
 }
 
-// riakModified is the metadata that says when a sibling was written. Applications resolve
-// conflicts by that, and Starling's own times will all be that of the import.
+// riakModified is the metadata field that records when a sibling was written. Applications use that
+// time to resolve conflicts, and Starling's own timestamps will all be the time of the import.
 const riakModified = "riak-modified"
 
-// riakSiblings gives r its values. Of equal siblings it keeps the newest.
+// riakSiblings sets the values of r. If several siblings are equal, it keeps the newest.
 func riakSiblings(siblings []message, r *Record) error {
 	modified := func(s message) time.Time {
 		return time.Unix(int64(s.uint(contentSeconds)), 1000*int64(s.uint(contentMicros))).UTC()
@@ -209,7 +212,8 @@ func riakSiblings(siblings []message, r *Record) error {
 	return nil
 }
 
-// riakValue converts a sibling. What has no counterpart becomes metadata, which it notes in r.
+// riakValue converts a sibling. Attributes that have no Starling equivalent become metadata, and
+// are noted in r.
 func riakValue(s message, r *Record) (Value, error) {
 	v, meta := Value{Data: s.bytes(contentValue), ContentType: s.text(contentType)}, map[string][]string{}
 	add := func(name, value string) { meta[name] = append(meta[name], value) }
@@ -243,8 +247,8 @@ func riakValue(s message, r *Record) (Value, error) {
 	return v, errors.Join(errMeta, errIndexes, errLinks)
 }
 
-// fitMeta makes metadata fit Starling's rules, so that no value is refused for its sake. It leaves
-// room for riakModified.
+// fitMeta adapts metadata to Starling's limits, so that no value is rejected because of its
+// metadata. It leaves room for riakModified.
 func fitMeta(meta map[string][]string, r *Record) map[string]string {
 	fit, room := map[string]string{}, client.MaxMetaBytes-64
 	for _, name := range slices.Sorted(maps.Keys(meta)) {
@@ -256,7 +260,7 @@ func fitMeta(meta map[string][]string, r *Record) map[string]string {
 		_, taken := fit[name]
 		size := len(name) + len(value)
 		if taken || !httpguts.ValidHeaderFieldName(name) || len(name) > client.MaxMetaNameBytes || len(fit) == client.MaxMetaFields-1 || size > room {
-			r.Note(LeftOut, "metadata beyond the limits, or with a name that no header can have", name)
+			r.Note(LeftOut, "metadata that exceeds the limits, or whose name is not a valid header name", name)
 			continue
 		}
 		fit[name], room = value, room-size

@@ -185,7 +185,7 @@ func TestConsul(t *testing.T) {
 		return want.KeyBase64 != nil || same(want, r)
 	}, "b/bad\uFFFD")
 	wantError(t, Consul{"testdata/consul/export.json", "b", true}, "snapshot")
-	for export, text := range map[string]string{`[]`: "token", `[{"key":"a"}`: "cut short", `[{"key":"a"}][]`: "follows", `{}`: "another format"} {
+	for export, text := range map[string]string{`[]`: "token", `[{"key":"a"}`: "truncated", `[{"key":"a"}][]`: "unexpected data after", `{}`: "another format"} {
 		wantError(t, Consul{Path: temp(t, []byte(export))}, text)
 	}
 	spaces := readAll(t, Consul{Bucket: "b", Path: temp(t, []byte(`[{"key":"a","namespace":"default"},{"key":"a","namespace":"team"}]`))})
@@ -232,21 +232,21 @@ func TestDynamoDB(t *testing.T) {
 	wantError(t, DynamoDB{Path: export, Key: key[:1]}, "sort key")
 	wantError(t, DynamoDB{Path: export, Key: []string{"ID"}}, `"ID"`)
 	for dump, text := range map[string]string{
-		`{"Items":[],"LastEvaluatedKey":{}}`: "incomplete", `{"Keys":{},"NewImage":{}}`: "incremental", `{"Items":[]`: "cut short",
+		`{"Items":[],"LastEvaluatedKey":{}}`: "incomplete", `{"Keys":{},"NewImage":{}}`: "incremental", `{"Items":[]`: "truncated",
 		`$ion_1_0 {Item:{}}`: "another format", `{"Items":[]}]`: "invalid character", `{"Item":{"id":{"N":"x"}}}`: "number", ``: "empty",
 	} {
 		wantError(t, DynamoDB{Path: temp(t, []byte(dump)), Key: key}, text)
 	}
-	wantError(t, DynamoDB{export, "b", key, "Expires"}, "none expires")
+	wantError(t, DynamoDB{export, "b", key, "Expires"}, "no item will expire")
 	write(t, filepath.Join(export, "manifest-summary.json"), []byte(`{"itemCount":9999}`))
-	wantError(t, DynamoDB{Path: export, Key: key}, "of the 9999 items")
+	wantError(t, DynamoDB{Path: export, Key: key}, "summary lists 9999")
 	write(t, filepath.Join(export, "data/2.json.gz"), nil)
 	if n := wantError(t, DynamoDB{Path: export, Key: key}, "2.json.gz: the checksum"); n > 0 {
 		t.Errorf("%d records of a damaged export", n)
 	}
 }
 
-func TestDamageIsFoundBeforeTheFirstRecord(t *testing.T) {
+func TestCorruptionIsDetectedBeforeFirstRecord(t *testing.T) {
 	for name, open := range map[string]func(string) Source{
 		"redis/mixed.rdb":   func(path string) Source { return Redis{Path: path} },
 		"etcd/v3.7.snap":    func(path string) Source { return Etcd{Path: path} },

@@ -44,14 +44,14 @@ func TestPlan(t *testing.T) {
 	}
 }
 
-func TestASavedReportIsJudgedAgain(t *testing.T) {
+func TestSavedReportCanBeRechecked(t *testing.T) {
 	for want, change := range map[string]func(*Report){
 		"\nCLEAN":                       func(*Report) {},
-		"lost: #2 lacks #1":             func(r *Report) { r.History.Calls[1].Values = nil },
+		"lost: #2 is missing #1":        func(r *Report) { r.History.Calls[1].Values = nil },
 		"stuck: for ever":               func(r *Report) { r.Observed = []oracle.Violation{{Rule: oracle.Stuck, Text: "for ever"}} },
 		"INCOMPLETE":                    func(r *Report) { r.History.Calls = r.History.Calls[:1] },
-		"not one write":                 func(r *Report) { r.History.Calls = nil },
-		"holds no history":              func(r *Report) { r.History = nil },
+		"no write was acknowledged":     func(r *Report) { r.History.Calls = nil },
+		"contains no history":           func(r *Report) { r.History = nil },
 		"call #1 is missing or damaged": func(r *Report) { r.History.Calls = r.History.Calls[1:] },
 	} {
 		r, dir := &Report{History: &oracle.History{}}, filepath.Join(t.TempDir(), "kept")
@@ -68,7 +68,7 @@ func TestASavedReportIsJudgedAgain(t *testing.T) {
 		if r, err := Load(dir); err != nil {
 			got = err.Error()
 		} else {
-			got = r.Judge().String()
+			got = r.Check().String()
 		}
 		if !strings.Contains(got, want) {
 			t.Errorf("got %q, want %q", got, want)

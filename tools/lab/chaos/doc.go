@@ -1,8 +1,10 @@
-// Package chaos is "starling lab chaos": the simulator's clients and oracle, on real processes in real time.
+// Package chaos implements "starling lab chaos", which runs the simulator's clients and oracle
+// against real processes in real time.
 //
-// A seed decides the plan, which is a scenario of the simulator, but not what comes of it: real runs
-// do not replay. So a run leaves a [Report] with its whole history, which can be judged again.
+// The seed determines the plan, which is a simulator scenario, but not the outcome, because real
+// runs are not reproducible. Each run therefore produces a [Report] with its complete history,
+// which can be checked again later.
 //
-// A run has three parts. Clients work while faults strike; the faults end and the cluster must
-// heal; every owner's copy of every key is read.
+// A run has three phases. First, clients send requests while faults are injected. Then the faults
+// end and the cluster must heal. Finally, every key is read from each of its owners.
 package chaos

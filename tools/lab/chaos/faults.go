@@ -15,19 +15,20 @@ import (
 	"starling/tools/lab"
 )
 
-// An effect is a fault that a run may draw.
+// An effect is a fault that a plan may include.
 type effect struct {
 	// family is the name by which [Options.Faults] selects the effect.
 	family string
-	// text is the line of the timeline. It takes the names of the nodes.
+	// text is the format of the timeline entry. Its argument is the list of node names.
 	text string
-	// Fault has the kind and the amount. The plan chooses the nodes.
+	// Fault holds the kind and the amount. The plan chooses the nodes.
 	lab.Fault
 }
 
 const skew = 5 * time.Second
 
-// The order within a family decides which fault a seed draws.
+// effects lists the available faults. The order within a family determines which fault a seed
+// selects.
 var effects = []effect{
 	{"kill", "kill %s", lab.Fault{Kind: fault.Crash}},
 	{"pause", "pause %s", lab.Fault{Kind: fault.Pause}},
@@ -42,7 +43,7 @@ var effects = []effect{
 	{"clock", "set the clock of %s back", lab.Fault{Kind: fault.Behind, By: skew}},
 }
 
-// effectOf returns the effect that carries out a fault of a plan.
+// effectOf returns the effect that implements a planned fault.
 func effectOf(f scenario.Fault) (effect, error) {
 	for _, e := range effects {
 		if e.Kind == f.Kind {
@@ -53,13 +54,15 @@ func effectOf(f scenario.Fault) (effect, error) {
 	return effect{}, fmt.Errorf("a chaos run cannot inject the fault %q", f.Kind)
 }
 
-// A spell is a state that comes and goes, and may overlap itself.
-type spell struct{ active, ended atomic.Int64 }
+// An activity tracks a condition that begins and ends repeatedly. Its occurrences may overlap.
+type activity struct{ active, ended atomic.Int64 }
 
-// since reports whether it held at any time from t on.
-func (s *spell) since(t time.Duration) bool { return s.active.Load() > 0 || s.ended.Load() >= int64(t) }
+// activeSince reports whether the condition held at any time at or after t.
+func (s *activity) activeSince(t time.Duration) bool {
+	return s.active.Load() > 0 || s.ended.Load() >= int64(t)
+}
 
-func (r *run) begin(s *spell) (end func()) {
+func (r *run) begin(s *activity) (end func()) {
 	s.active.Add(1)
 	return func() {
 		s.ended.Store(int64(r.Now()))
@@ -67,15 +70,16 @@ func (r *run) begin(s *spell) (end func()) {
 	}
 }
 
-// site is what a run knows of a node.
-type site struct {
-	// hands is held by the fault that is aimed at it, in case a slow start makes one run into the next.
-	hands   sync.Mutex
-	stalled spell
+// nodeState is the run's state for one node.
+type nodeState struct {
+	// faultMu is held while a fault targets the node, in case a slow restart makes one fault
+	// overlap the next.
+	faultMu sync.Mutex
+	stalled activity
 }
 
-// strike makes a fault, and returns when it is over.
-func (r *run) strike(ctx context.Context, f scenario.Fault) error {
+// inject injects a fault and returns after the fault has ended.
+func (r *run) inject(ctx context.Context, f scenario.Fault) error {
 	e, err := effectOf(f)
 	if err != nil {
 		return err
@@ -83,10 +87,10 @@ func (r *run) strike(ctx context.Context, f scenario.Fault) error {
 	var names []string
 	for _, i := range f.Nodes { // in ascending order
 		names = append(names, fmt.Sprint("n", i))
-		r.sites[i].hands.Lock()
-		defer r.sites[i].hands.Unlock()
+		r.nodes[i].faultMu.Lock()
+		defer r.nodes[i].faultMu.Unlock()
 		if e.StopsProcess() {
-			defer r.begin(&r.sites[i].stalled)()
+			defer r.begin(&r.nodes[i].stalled)()
 		}
 	}
 	change := func(apply func(context.Context, lab.Fault) error) error {
@@ -95,12 +99,12 @@ func (r *run) strike(ctx context.Context, f scenario.Fault) error {
 		if !e.StopsProcess() {
 			return err
 		}
-		if err != nil && ctx.Err() == nil { // a node has ended, or does not start
+		if err != nil && ctx.Err() == nil { // a node has exited or failed to start
 			r.Violatef(oracle.Failed, "%v", err)
 		}
 		return nil
 	}
-	r.tell(e.text+" for %v", words.List(names), f.For)
+	r.logf(e.text+" for %v", words.List(names), f.For)
 	if err := change(r.cluster.Begin); err != nil {
 		return err
 	}
@@ -110,21 +114,22 @@ func (r *run) strike(ctx context.Context, f scenario.Fault) error {
 	return change(r.cluster.End)
 }
 
-// The run takes its own pulse. If that is late, the whole machine is too busy, and a late answer proves nothing.
-const pulse, latePulse = 20 * time.Millisecond, 120 * time.Millisecond
+// The run detects pauses of its own process with a periodic tick. If a tick is late, the whole
+// machine is overloaded, and a late response does not count as a violation.
+const tickInterval, maxTickDelay = 20 * time.Millisecond, 120 * time.Millisecond
 
-func (r *run) takePulse(ctx context.Context) {
-	for sleep.For(ctx, pulse) == nil {
-		if r.pulseIsLate() {
+func (r *run) detectPauses(ctx context.Context) {
+	for sleep.For(ctx, tickInterval) == nil {
+		if r.tickIsLate() {
 			r.begin(&r.busy)()
 		}
-		r.lastPulse.Store(int64(r.Now()))
+		r.lastTick.Store(int64(r.Now()))
 	}
 }
 
-func (r *run) pulseIsLate() bool { return r.Now()-time.Duration(r.lastPulse.Load()) > latePulse }
+func (r *run) tickIsLate() bool { return r.Now()-time.Duration(r.lastTick.Load()) > maxTickDelay }
 
-// stalled reports whether a node is excused from the deadline of a request that began at some time.
+// stalled reports whether a node is exempt from the deadline of a request that began at since.
 func (r *run) stalled(node int, since time.Duration) bool {
-	return r.sites[node].stalled.since(since) || r.pulseIsLate() || r.busy.since(since)
+	return r.nodes[node].stalled.activeSince(since) || r.tickIsLate() || r.busy.activeSince(since)
 }

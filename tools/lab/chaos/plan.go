@@ -13,7 +13,7 @@ import (
 	"starling/tools/fault"
 )
 
-// families are the names by which faults are asked for.
+// families maps each name allowed in [Options.Faults] to its kinds of faults.
 var families = func() map[string][]fault.Kind {
 	families := map[string][]fault.Kind{}
 	for _, e := range effects {
@@ -22,18 +22,18 @@ var families = func() map[string][]fault.Kind {
 	return families
 }()
 
-// Faults returns the names that [Options.Faults] may have.
+// Faults returns the names that are valid in [Options.Faults].
 func Faults() []string { return slices.Sorted(maps.Keys(families)) }
 
-// maxCalls bounds the history, which is kept in memory.
+// maxCalls limits the size of the history, which is kept in memory.
 const maxCalls = 2_000_000
 
-// Options describe a run.
+// Options describes a run.
 type Options struct {
 	Seed     uint64
 	Nodes    int
 	Duration time.Duration
-	// Rate is how many calls all clients together make in a second, if answers take no time.
+	// Rate is the total number of calls per second from all clients, assuming zero latency.
 	Rate   int
 	Faults []string
 }
@@ -41,24 +41,24 @@ type Options struct {
 func (o Options) check() error {
 	for _, name := range o.Faults {
 		if families[name] == nil {
-			return fmt.Errorf("there is no fault %q: choose from %s", name, strings.Join(Faults(), ", "))
+			return fmt.Errorf("unknown fault %q: choose from %s", name, strings.Join(Faults(), ", "))
 		}
 	}
 	switch {
 	case o.Nodes < 3 || o.Nodes > scenario.MaxNodes:
-		return fmt.Errorf("a run takes 3 to %d nodes, not %d", scenario.MaxNodes, o.Nodes)
+		return fmt.Errorf("a run needs 3 to %d nodes, not %d", scenario.MaxNodes, o.Nodes)
 	case o.Duration < 5*time.Second:
-		return fmt.Errorf("a run takes at least 5s, not %v", o.Duration)
+		return fmt.Errorf("the duration must be at least 5s, not %v", o.Duration)
 	case o.Rate < 1 || o.Rate > 1000:
-		return fmt.Errorf("the rate is 1 to 1000 calls a second, not %d", o.Rate)
+		return fmt.Errorf("the rate must be 1 to 1000 calls per second, not %d", o.Rate)
 	case o.Duration.Seconds()*float64(o.Rate) > maxCalls:
 		return fmt.Errorf("a history holds at most %d calls: lower the duration or the rate", maxCalls)
 	}
 	return nil
 }
 
-// Plan draws the scenario of a run. Every family of faults has its turn before any has another.
-// Faults overlap, but no two are aimed at one node at the same time.
+// Plan generates the scenario of a run. Every family of faults is used once before any family is
+// used again. Faults may overlap, but never on the same node.
 func Plan(o Options) (scenario.Scenario, error) {
 	if err := o.check(); err != nil {
 		return scenario.Scenario{}, err
@@ -81,18 +81,18 @@ func Plan(o Options) (scenario.Scenario, error) {
 	upTo := func(most time.Duration) time.Duration {
 		return scenario.Between(rng, time.Second, most).Round(100 * time.Millisecond)
 	}
-	asked := slices.Sorted(slices.Values(o.Faults)) // their order must not change what a seed means
-	var turns []int
+	requested := slices.Sorted(slices.Values(o.Faults)) // the order of the names must not change the plan for a seed
+	var remaining []int
 	busyUntil := make([]time.Duration, o.Nodes)
-	for at := time.Second; at < s.For-time.Second && len(asked) > 0; at += upTo(7 * time.Second) {
+	for at := time.Second; at < s.For-time.Second && len(requested) > 0; at += upTo(7 * time.Second) {
 		free := slices.DeleteFunc(rng.Perm(o.Nodes), func(i int) bool { return busyUntil[i] > at })
 		if len(free) < 2 {
 			continue
 		}
-		if len(turns) == 0 {
-			turns = rng.Perm(len(asked))
+		if len(remaining) == 0 {
+			remaining = rng.Perm(len(requested))
 		}
-		kinds := families[asked[turns[0]]]
+		kinds := families[requested[remaining[0]]]
 		f := scenario.Fault{At: at, For: min(upTo(12*time.Second), s.For-at), Kind: kinds[rng.IntN(len(kinds))]}
 		victims := 1
 		if f.Kind == fault.Cut || (f.Kind == fault.Split || f.Kind == fault.Crash) && rng.IntN(2) == 0 {
@@ -101,7 +101,7 @@ func Plan(o Options) (scenario.Scenario, error) {
 		for _, i := range slices.Sorted(slices.Values(free[:victims])) {
 			f.Nodes, busyUntil[i] = append(f.Nodes, i+1), at+f.For+time.Second
 		}
-		s.Faults, turns = append(s.Faults, f), turns[1:]
+		s.Faults, remaining = append(s.Faults, f), remaining[1:]
 	}
 	return s, s.Validate()
 }

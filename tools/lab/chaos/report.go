@@ -16,17 +16,18 @@ import (
 
 const historyFile = "history.json"
 
-// A Report is all that is needed to judge a run.
+// A Report contains everything needed to check a run.
 type Report struct {
 	// Scenario is the plan, in the simulator's notation.
 	Scenario string
-	// Began is time 0 of the history, for finding a call in the logs.
+	// Began is the wall-clock time at which the history starts. Use it to find a call in the logs.
 	Began   time.Time
 	History *oracle.History
-	// Observed are the violations that no history shows, such as a node that ended.
+	// Observed lists the violations that are not visible in the history, such as a node that
+	// exited.
 	Observed []oracle.Violation
 
-	logs [][]byte // of n1, n2 and so on
+	logs [][]byte // the logs of n1, n2 and so on
 }
 
 // Save writes the report and the nodes' logs into a new directory.
@@ -57,7 +58,7 @@ func Load(dir string) (*Report, error) {
 		return nil, fmt.Errorf("%s: %w", file, err)
 	}
 	if r.History == nil {
-		return nil, fmt.Errorf("%s holds no history", file)
+		return nil, fmt.Errorf("%s contains no history", file)
 	}
 	for i, c := range r.History.Calls {
 		if c == nil || c.ID != i+1 || c.Context < 0 || c.Context > i {
@@ -72,21 +73,23 @@ func Load(dir string) (*Report, error) {
 	return &r, nil
 }
 
-// A Verdict is what the oracle makes of a report.
-type Verdict struct {
-	// Writes were acknowledged and Reads answered; all other calls Failed.
+// A Result is the outcome of checking a report.
+type Result struct {
+	// Writes counts acknowledged writes, Reads counts successful reads, and Failed counts all other
+	// calls.
 	Writes int `json:"writes"`
 	Reads  int `json:"reads"`
 	Failed int `json:"failed"`
-	// Unread counts the keys that were written, but not read in the end: the run was cut short.
+	// Unread counts the written keys that have no final read, because the run was interrupted.
 	Unread int `json:"unread"`
-	// Violations each name a rule, and have a line for each call that shows it.
+	// Violations has one entry per violation, with the name of the rule and one line for each call
+	// involved.
 	Violations []string `json:"violations"`
 }
 
-// Judge applies the oracle.
-func (r *Report) Judge() Verdict {
-	v := Verdict{Violations: []string{}}
+// Check runs the oracle on the report's history.
+func (r *Report) Check() Result {
+	v := Result{Violations: []string{}}
 	unread := map[[2]string]bool{}
 	for _, c := range r.History.Calls {
 		key := [2]string{c.Bucket, c.Key}
@@ -104,8 +107,8 @@ func (r *Report) Judge() Verdict {
 	}
 	v.Unread = len(unread)
 	found := slices.Concat(r.History.Check(), r.Observed)
-	if v.Writes == 0 { // a store that refuses everything loses nothing
-		found = append(found, oracle.Violation{Rule: oracle.Failed, Text: "not one write was acknowledged"})
+	if v.Writes == 0 { // a store that rejects every write would otherwise pass
+		found = append(found, oracle.Violation{Rule: oracle.Failed, Text: "no write was acknowledged"})
 	}
 	for _, violation := range found {
 		v.Violations = append(v.Violations, violation.String())
@@ -113,19 +116,19 @@ func (r *Report) Judge() Verdict {
 	return v
 }
 
-// String is the verdict for people, with its first few violations.
-func (v Verdict) String() string {
+// String formats the result for display, including the first few violations.
+func (v Result) String() string {
 	text := fmt.Sprintf("Checked %s, %s and %s.\n", words.Count(v.Writes, "acknowledged write"), words.Count(v.Reads, "read"), words.Count(v.Failed, "failed call"))
 	if len(v.Violations) == 0 && v.Unread > 0 {
 		return text + fmt.Sprintf("INCOMPLETE: no violation so far, but the final reads of %s are missing.", words.Count(v.Unread, "key"))
 	}
 	if len(v.Violations) == 0 {
-		return text + "CLEAN: no acknowledged write was lost, nothing deleted came back, no read was\nolder than promised, and all copies agree."
+		return text + "CLEAN: no acknowledged write was lost, no deleted value reappeared, no read was\nstaler than its guarantee, and all replicas agree."
 	}
 	shown := v.Violations[:min(len(v.Violations), 5)]
 	text += fmt.Sprintf("NOT CLEAN: %s. Each put writes the number of its call as its value.\n\n%s", words.Count(len(v.Violations), "violation"), strings.Join(shown, "\n\n"))
 	if more := len(v.Violations) - len(shown); more > 0 {
-		text += fmt.Sprintf("\n\nand %d more, which -o json lists.", more)
+		text += fmt.Sprintf("\n\nand %d more; use -o json to list them all.", more)
 	}
 	return text
 }

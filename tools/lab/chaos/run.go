@@ -23,7 +23,7 @@ import (
 	"starling/tools/lab"
 )
 
-// healTime is how long anything may take once the faults are over.
+// healTime is the timeout for each recovery step after the faults have ended.
 const healTime = 5 * time.Minute
 
 type run struct {
@@ -31,16 +31,17 @@ type run struct {
 	cluster *lab.Cluster
 	ledger  *clients.Ledger
 
-	sites          [scenario.MaxNodes + 1]site // by number
-	changing, busy spell
-	lastPulse      atomic.Int64
+	nodes          [scenario.MaxNodes + 1]nodeState // indexed by node number
+	changing, busy activity
+	lastTick       atomic.Int64
 
 	mu       sync.Mutex
 	timeline io.Writer
 }
 
-// Run plays a scenario of [Plan] on a scratch cluster, and prints the timeline as it goes. An error
-// means that the run was not completed; if it had begun, there is a report of that part.
+// Run executes a scenario from [Plan] on a scratch cluster, and prints the timeline as it
+// progresses. An error means that the run did not complete. If the run had started, Run also
+// returns a report of the completed part.
 func Run(ctx context.Context, s scenario.Scenario, timeline io.Writer) (_ *Report, err error) {
 	c, err := lab.Start(ctx, lab.Options{Nodes: s.Nodes, Settings: []string{fmt.Sprint("tombstones_min_age=", scenario.TombstoneAge)}})
 	if err != nil {
@@ -54,10 +55,10 @@ func Run(ctx context.Context, s scenario.Scenario, timeline io.Writer) (_ *Repor
 		s.Nodes, len(s.Clients), len(s.Faults), s.For, s.Seed, c.Endpoints[0], "SECONDS", "ANSWERED", "FAILED")
 
 	report := &Report{Scenario: s.String(), Began: time.Now(), History: s.History()}
-	report.History.Skew = min(report.History.Skew, 2*skew) // the faults of one clock do not add up
+	report.History.Skew = min(report.History.Skew, 2*skew) // offsets never accumulate on one clock
 	r := &run{cluster: c, timeline: timeline, Recorder: scenario.NewRecorder(io.Discard, func() time.Duration { return time.Since(report.Began) })}
 	r.ledger = clients.New(clients.Options{
-		History: report.History, Recorder: r.Recorder, Stalled: r.stalled, Changed: r.changing.since,
+		History: report.History, Recorder: r.Recorder, Stalled: r.stalled, Changed: r.changing.activeSince,
 		HTTP: &http.Client{Transport: &http.Transport{MaxIdleConnsPerHost: len(s.Clients)}},
 		URL:  func(node int) string { return c.Endpoints[node-1] },
 	})
@@ -76,31 +77,31 @@ func (r *run) play(ctx context.Context, s scenario.Scenario) error {
 	defer background.Wait()
 	ctx, stop := context.WithCancel(ctx)
 	defer stop()
-	background.Go(func() { r.takePulse(ctx) })
+	background.Go(func() { r.detectPauses(ctx) })
 
 	anyNode := func() int { return 1 + rand.N(s.Nodes) }
 	all, working := errgroup.WithContext(ctx)
 	for _, u := range s.Users() {
 		all.Go(func() error {
-			r.ledger.Use(working, u, s.For, anyNode)
+			r.ledger.RunUser(working, u, s.For, anyNode)
 			return context.Cause(working)
 		})
 	}
 	for _, f := range s.Faults {
 		if sleep.For(working, f.At-r.Now()) == nil {
-			all.Go(func() error { return r.strike(working, f) })
+			all.Go(func() error { return r.inject(working, f) })
 		}
 	}
 	if err := all.Wait(); err != nil {
 		return err
 	}
-	r.tell("all faults are over; waiting for hints, repairs and purges")
-	// First for the requests whose clients have given up.
+	r.logf("all faults are over; waiting for hints, repairs and purges")
+	// First wait for the nodes to finish the requests whose clients have timed out.
 	if sleep.For(ctx, 2*scenario.Timeout) == nil && r.eventually(ctx, "the cluster has healed", r.healed) {
-		r.tell("healed; reading every owner's copy of %d keys", len(r.ledger.Keys()))
+		r.logf("healed; reading %d keys from each of their owners", len(r.ledger.Keys()))
 		for _, key := range r.ledger.Keys() {
 			read := func(ctx context.Context) error { return r.ledger.ReadOwners(ctx, key, anyNode(), 3) }
-			if !r.eventually(ctx, "the owners of a key agree and answer", read) {
+			if !r.eventually(ctx, "the owners of a key respond and agree", read) {
 				break
 			}
 		}
@@ -108,17 +109,17 @@ func (r *run) play(ctx context.Context, s scenario.Scenario) error {
 	return context.Cause(ctx)
 }
 
-// tell adds a line to the timeline, with the calls so far.
-func (r *run) tell(format string, args ...any) {
+// logf adds a line to the timeline, with the call counts so far.
+func (r *run) logf(format string, args ...any) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	counts := r.Result().Counts
 	fmt.Fprintf(r.timeline, "%8.1f %9d %7d  %s\n", r.Now().Seconds(), counts["calls answered"], counts["calls failed"], fmt.Sprintf(format, args...))
 }
 
-// eventually waits for a condition, and reports a violation if it does not come.
+// eventually waits for a condition, and reports a violation if it does not hold within healTime.
 func (r *run) eventually(ctx context.Context, what string, holds func(context.Context) error) bool {
-	waiting, cancel := context.WithTimeoutCause(ctx, healTime, fmt.Errorf("waited %v until %s", healTime, what))
+	waiting, cancel := context.WithTimeoutCause(ctx, healTime, fmt.Errorf("timed out after %v waiting until %s", healTime, what))
 	defer cancel()
 	err := lab.Until(waiting, 500*time.Millisecond, holds)
 	if err != nil && ctx.Err() == nil {
@@ -136,7 +137,7 @@ func (r *run) healed(ctx context.Context) error {
 		return err
 	}
 	if !doc.Converged || doc.Tombstones > 0 {
-		return fmt.Errorf("converged %v, %d tombstones, the purge waits for %v", doc.Converged, doc.Tombstones, doc.PurgeBlockers)
+		return fmt.Errorf("converged=%v, %d tombstones, purge blocked by %v", doc.Converged, doc.Tombstones, doc.PurgeBlockers)
 	}
 	return nil
 }

@@ -21,8 +21,8 @@ import (
 //go:embed assets
 var assets embed.FS
 
-// A Console is the nodes' web console with the lab's panel on top. It passes the page's requests on
-// to a node that runs, so it survives whichever is killed.
+// A Console serves the nodes' web console with the lab's control panel added. It proxies the page's
+// requests to a running node, so it keeps working when any node is killed.
 type Console struct {
 	// URL is the address of the page, on loopback.
 	URL string
@@ -44,7 +44,7 @@ func OpenConsole() (*Console, error) {
 	return c, nil
 }
 
-// Attach has the console show a demo, or with nil, none.
+// Attach selects the demo that the console shows. A nil d detaches the current demo.
 func (c *Console) Attach(d *Demo) { c.demo.Store(d) }
 
 // Close stops serving.
@@ -56,20 +56,20 @@ func (c *Console) Close() error {
 	return err
 }
 
-// handler keeps other sites from pressing the buttons. A page of another origin is known by the
-// headers that browsers add, and cannot send JSON without a preflight, which is refused. A page whose
-// name was made to resolve to this machine passes for the same origin, but is given away by its Host.
-// The console's policy forbids framing.
+// handler returns the console's HTTP handler, which prevents other sites from sending commands. A
+// cross-origin request is detected by the headers that browsers add, and cannot send JSON without a
+// preflight request, which is rejected. A DNS rebinding attack appears as same-origin, but is
+// detected by its Host header. The console's content security policy forbids framing.
 func (c *Console) handler() http.Handler {
 	site := console.With(assets)
 	return http.NewCrossOriginProtection().Handler(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		host, _, _ := net.SplitHostPort(r.Host)
 		switch d := c.demo.Load(); {
 		case !slices.Contains([]string{"127.0.0.1", "localhost", "::1"}, host):
-			refuse(w, http.StatusForbidden, "this console answers only as 127.0.0.1 or localhost")
+			replyError(w, http.StatusForbidden, "the Host header must be 127.0.0.1 or localhost")
 		case r.Method == http.MethodGet && site.Serve(w, r):
 		case d == nil:
-			refuse(w, http.StatusServiceUnavailable, "the next cluster is starting")
+			replyError(w, http.StatusServiceUnavailable, "the next cluster is starting")
 		case r.URL.Path != "/lab":
 			d.forward(w, r)
 		case r.Method == http.MethodGet:
@@ -77,7 +77,7 @@ func (c *Console) handler() http.Handler {
 		case r.Method == http.MethodPost && r.Header.Get("Content-Type") == "application/json":
 			d.serveCommand(w, r)
 		default:
-			refuse(w, http.StatusBadRequest, "a command is a POST of application/json")
+			replyError(w, http.StatusBadRequest, "a command must be a POST with Content-Type application/json")
 		}
 	}))
 }
@@ -86,17 +86,17 @@ func reply(w http.ResponseWriter, status int, doc any) {
 	w.Header().Set("Content-Type", "application/json")
 	w.Header().Set("Cache-Control", "no-store")
 	w.WriteHeader(status)
-	_ = json.NewEncoder(w).Encode(doc) // a caller who went away cannot be told
+	_ = json.NewEncoder(w).Encode(doc) // fails only if the client has disconnected
 }
 
-func refuse(w http.ResponseWriter, status int, why string) {
+func replyError(w http.ResponseWriter, status int, why string) {
 	reply(w, status, client.Problem{Type: "about:blank", Title: http.StatusText(status), Status: status, Detail: why})
 }
 
 func (d *Demo) forward(w http.ResponseWriter, r *http.Request) {
 	endpoints := d.Endpoints()
 	if len(endpoints) == 0 {
-		refuse(w, http.StatusBadGateway, "no node is running")
+		replyError(w, http.StatusBadGateway, "no node is running")
 		return
 	}
 	proxy := httputil.ReverseProxy{
@@ -104,7 +104,9 @@ func (d *Demo) forward(w http.ResponseWriter, r *http.Request) {
 		Rewrite: func(r *httputil.ProxyRequest) {
 			r.Out.URL.Scheme, r.Out.URL.Host, _ = strings.Cut(endpoints[0], "://")
 		},
-		ErrorHandler: func(w http.ResponseWriter, _ *http.Request, err error) { refuse(w, http.StatusBadGateway, err.Error()) },
+		ErrorHandler: func(w http.ResponseWriter, _ *http.Request, err error) {
+			replyError(w, http.StatusBadGateway, err.Error())
+		},
 	}
 	proxy.ServeHTTP(w, r)
 }
@@ -112,7 +114,7 @@ func (d *Demo) forward(w http.ResponseWriter, r *http.Request) {
 func (d *Demo) serveState(w http.ResponseWriter) {
 	faults, err := d.cluster.Injected()
 	if err != nil {
-		refuse(w, http.StatusServiceUnavailable, err.Error())
+		replyError(w, http.StatusServiceUnavailable, err.Error())
 		return
 	}
 	d.mu.Lock()
@@ -129,13 +131,13 @@ func (d *Demo) serveState(w http.ResponseWriter) {
 func (d *Demo) serveCommand(w http.ResponseWriter, r *http.Request) {
 	var doc struct{ Command string }
 	if err := json.NewDecoder(http.MaxBytesReader(w, r.Body, 4<<10)).Decode(&doc); err != nil {
-		refuse(w, http.StatusBadRequest, err.Error())
+		replyError(w, http.StatusBadRequest, err.Error())
 		return
 	}
-	// Reloading the page must not leave a node half started.
+	// Ignore cancellation, so that reloading the page does not leave a node half started.
 	output, err := d.Run(context.WithoutCancel(r.Context()), doc.Command)
 	if err != nil {
-		refuse(w, http.StatusUnprocessableEntity, err.Error())
+		replyError(w, http.StatusUnprocessableEntity, err.Error())
 		return
 	}
 	reply(w, http.StatusOK, map[string]string{"output": output})

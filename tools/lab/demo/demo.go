@@ -17,15 +17,15 @@ import (
 	"starling/tools/lab"
 )
 
-// patience bounds every command.
-const patience = time.Minute
+// commandTimeout limits the duration of every command.
+const commandTimeout = time.Minute
 
-// What has been done to a node's process.
+// The states of a node's process.
 const (
 	running = "running"
 	paused  = "paused"
 	killed  = "killed"
-	gone    = "gone" // it is no member any more
+	gone    = "gone" // no longer a member
 )
 
 type node struct {
@@ -34,24 +34,24 @@ type node struct {
 	State  string `json:"state"`
 }
 
-// String is the node's name.
+// String returns the node's name.
 func (n node) String() string { return fmt.Sprint("n", n.Number) }
 
-// A Demo is a running cluster that takes commands. It is safe for concurrent use.
+// A Demo is a running cluster that accepts commands. It is safe for concurrent use.
 type Demo struct {
 	cluster *lab.Cluster
 	http    *http.Client
 	load    backgroundLoad
-	// life is the context of the background load's requests. Close ends it.
-	life    context.Context
-	endLife context.CancelFunc
+	// loadCtx is the context of the background load's requests. Close cancels it.
+	loadCtx    context.Context
+	cancelLoad context.CancelFunc
 
 	mu       sync.Mutex
 	nodes    []node                       // n1 first
-	changing map[int]bool                 // nodes that the script is busy with; 0 is one that joins
-	contexts map[[2]string]string         // what each person has seen of each key
-	actors   map[string]map[string]string // for each key, names for the IDs in its version vector
-	owned    map[string][]bool            // the partitions of each node, when the ring was last shown
+	changing map[int]bool                 // nodes that the script is operating on; 0 stands for a joining node
+	contexts map[[2]string]string         // the causal context for each user and key
+	actors   map[string]map[string]string // for each key, display names for the actor IDs in its version vector
+	owned    map[string][]bool            // each node's partitions when the ring was last shown
 	last     *journey
 }
 
@@ -69,7 +69,7 @@ func newDemo(c *lab.Cluster) *Demo {
 		cluster: c, http: &http.Client{Transport: &http.Transport{}, Timeout: 15 * time.Second},
 		changing: map[int]bool{}, contexts: map[[2]string]string{}, actors: map[string]map[string]string{},
 	}
-	d.life, d.endLife = context.WithCancel(context.Background())
+	d.loadCtx, d.cancelLoad = context.WithCancel(context.Background())
 	for i, endpoint := range c.Endpoints {
 		d.nodes = append(d.nodes, node{i + 1, endpoint, running})
 	}
@@ -83,7 +83,7 @@ func (d *Demo) Close() error {
 	return d.cluster.Close()
 }
 
-// Endpoints are the URLs of the nodes that run.
+// Endpoints returns the URLs of the running nodes.
 func (d *Demo) Endpoints() (urls []string) {
 	for _, n := range d.nodesIn(running) {
 		urls = append(urls, n.URL)
@@ -109,61 +109,62 @@ func (d *Demo) member(name string) (node, error) {
 	return node{}, fmt.Errorf("there is no node %q: choose from %v", name, d.members())
 }
 
-// A command's args are the names of its arguments; those in brackets may be left out.
+// A command is one command of the demo. args lists the names of its arguments, with optional ones
+// in brackets.
 type command struct {
 	name, args, help string
 	run              func(*call, context.Context) error
 }
 
-// commands are in groups, as the help shows them.
+// commands lists all commands, grouped as in the help text.
 var commands = [][]command{{
 	{"put", "BUCKET/KEY VALUE", "write a value", (*call).put},
-	{"get", "BUCKET/KEY", "read it", (*call).get},
-	{"delete", "BUCKET/KEY", "delete it", (*call).delete},
+	{"get", "BUCKET/KEY", "read a value", (*call).get},
+	{"delete", "BUCKET/KEY", "delete a value", (*call).delete},
 	{"add", "BUCKET/KEY NUMBER", "add to a counter", (*call).add},
-	{"bucket", "BUCKET MODE", "how it resolves conflicts: counter, union, lww, …", (*call).bucket},
+	{"bucket", "BUCKET MODE", "set the conflict mode: counter, union, lww, …", (*call).bucket},
 	{"sample", "", "write some sample data", (*call).sample},
 	{"fill", "BUCKET COUNT", "write the keys 1 to COUNT", (*call).fill},
-	{"load", "RATE", "keep sending so many requests a second; 0 stops", (*call).setLoad},
-	{"flood", "COUNT", "send so many writes at once", (*call).flood},
+	{"load", "RATE", "send RATE requests per second; 0 stops", (*call).setLoad},
+	{"flood", "COUNT", "send COUNT writes at once", (*call).flood},
 }, {
-	{"kill", "NODE", "end its process without warning", verb(killed, "is dead. Its data is still on its disk")},
+	{"kill", "NODE", "end its process without warning", scriptCommand(killed, "is dead. Its data is still on its disk")},
 	{"start", "NODE", "start it again", (*call).start},
-	{"pause", "NODE", "freeze its process", verb(paused, "is frozen. Its connections stay open")},
-	{"resume", "NODE", "let it go on", verb(running, "is running")},
+	{"pause", "NODE", "freeze its process", scriptCommand(paused, "is frozen. Its connections stay open")},
+	{"resume", "NODE", "resume a paused node", scriptCommand(running, "is running")},
 	{"cut", "NODE [NODE]", "cut it off from all others, or from one", (*call).cut},
 	{"delay", "NODE [NODE] TIME", "delay its messages, say by 200ms", (*call).delay},
-	{"lose", "NODE [NODE] PERCENT", "lose some of its packets", (*call).lose},
+	{"lose", "NODE [NODE] PERCENT", "drop some of its packets", (*call).lose},
 	{"disk", "NODE TIME|full", "slow its disk down, or fill it", (*call).disk},
 	{"clock", "NODE TIME", "shift its clock, say by -1h", (*call).clock},
-	{"heal", "[NODE] [NODE]", "mend links, disks and clocks: all, or those named", (*call).heal},
+	{"heal", "[NODE] [NODE]", "restore links, disks and clocks: all, or those named", (*call).heal},
 	{"join", "", "add a node", (*call).join},
-	{"leave", "NODE", "have it hand over its data and go", verb(gone, "has left the cluster")},
-	{"remove", "NODE", "give up a dead node for good", (*call).remove},
+	{"leave", "NODE", "transfer its data and leave the cluster", scriptCommand(gone, "has left the cluster")},
+	{"remove", "NODE", "remove a dead node permanently", (*call).remove},
 	{"repair", "", "compare all replicas now", (*call).repair},
-	{"wait", "", "wait until the cluster has settled", (*call).wait},
+	{"wait", "", "wait until the cluster is healthy", (*call).wait},
 }, {
-	{"copies", "BUCKET/KEY", "what each node holds of a key", (*call).copies},
-	{"leaf", "BUCKET/KEY", "its leaf in each owner's Merkle tree", (*call).leaf},
-	{"ls", "BUCKET", "the keys of a bucket", (*call).list},
-	{"nodes", "", "the members, as one of them sees them", (*call).showNodes},
-	{"ring", "", "who owns which partition, and what has changed", (*call).ring},
-	{"status", "", "what the cluster thinks is wrong", (*call).status},
-	{"metrics", "TEXT [TEXT]", "a node's metrics that contain these texts", (*call).metrics},
+	{"copies", "BUCKET/KEY", "show each node's replica of a key", (*call).copies},
+	{"leaf", "BUCKET/KEY", "show its leaf in each owner's Merkle tree", (*call).leaf},
+	{"ls", "BUCKET", "list the keys of a bucket", (*call).list},
+	{"nodes", "", "list the members, as one node sees them", (*call).showNodes},
+	{"ring", "", "show partition owners and recent changes", (*call).ring},
+	{"status", "", "show the cluster's health findings", (*call).status},
+	{"metrics", "TEXT [TEXT]", "show the metrics that contain each TEXT", (*call).metrics},
 	{"follow", "", "trace the next request that any client sends", (*call).follow},
 }}
 
 var options = []string{"via", "as", "r", "w", "sloppy", "timeout", "ttl", "id", "if"}
 
 const optionsHelp = `Options go after the arguments:
-  via=n2        ask this node, rather than the first that runs
+  via=n2        send to this node instead of the first running one
   as=alice      remember what Alice has seen, and send it with her writes
-  r=1, w=3      how many replicas must answer; sloppy=false counts only owners
+  r=1, w=3      replicas that must respond; sloppy=false counts only owners
   timeout=1s    how long the node may take; ttl=1m lets a value expire
   id=order-7    an idempotency key, which makes a write safe to repeat
   if=absent     write only if there is no value; needs a linearizable bucket`
 
-// A call is one command on its way. What it prints is set in columns at its tabs.
+// A call is one execution of a command. Its output is aligned in columns at tab characters.
 type call struct {
 	*Demo
 	line, name string
@@ -175,10 +176,11 @@ type call struct {
 
 func (c *call) printf(format string, args ...any) { fmt.Fprintf(c.out, format+"\n", args...) }
 
-// Run carries out one command, within a minute, and returns what it has to say. "help" lists them.
-// A request that the cluster refuses is an outcome to show, not an error.
+// Run executes one command with a timeout of one minute, and returns its output. The command "help"
+// lists all commands. A request that the cluster rejects is reported in the output, not as an
+// error.
 func (d *Demo) Run(ctx context.Context, line string) (string, error) {
-	ctx, cancel := context.WithTimeoutCause(ctx, patience, errors.New("gave up after a minute"))
+	ctx, cancel := context.WithTimeoutCause(ctx, commandTimeout, errors.New("timed out after one minute"))
 	defer cancel()
 	var out strings.Builder
 	c := &call{Demo: d, line: line, options: url.Values{}, out: tabwriter.NewWriter(&out, 0, 0, 2, ' ', 0)}
@@ -205,7 +207,7 @@ func (c *call) parse() (cmd command, err error) {
 	c.name = cmd.name
 	for _, word := range words[1:] {
 		switch name, value, isOption := strings.Cut(word, "="); {
-		case !isOption, strings.Contains(word, `"`): // such as the label of a metric
+		case !isOption, strings.Contains(word, `"`): // a word with quotes is an argument, such as a metric label
 			c.args = append(c.args, word)
 		case slices.Contains(options, name):
 			c.options.Set(name, value)
@@ -213,18 +215,18 @@ func (c *call) parse() (cmd command, err error) {
 			return cmd, fmt.Errorf("there is no option %q: choose from %s", name, strings.Join(options, ", "))
 		}
 	}
-	most := len(strings.Fields(cmd.args))
-	if strings.HasSuffix(cmd.args, "VALUE") && len(c.args) > most { // which may have spaces
-		c.args = append(c.args[:most-1], strings.Join(c.args[most-1:], " "))
+	maxArgs := len(strings.Fields(cmd.args))
+	if strings.HasSuffix(cmd.args, "VALUE") && len(c.args) > maxArgs { // a value may contain spaces
+		c.args = append(c.args[:maxArgs-1], strings.Join(c.args[maxArgs-1:], " "))
 	}
-	if n := len(c.args); n > most || n < most-strings.Count(cmd.args, "[") {
+	if n := len(c.args); n > maxArgs || n < maxArgs-strings.Count(cmd.args, "[") {
 		return cmd, fmt.Errorf("usage: %s %s", cmd.name, cmd.args)
 	}
 	if strings.HasPrefix(cmd.args, "BUCKET/KEY") && !strings.Contains(strings.Trim(c.args[0], "/"), "/") {
 		return cmd, fmt.Errorf("%q is not a bucket and a key, such as carts/alice", c.args[0])
 	}
 	if c.options.Has("via") {
-		c.via, err = c.member(c.take("via"))
+		c.via, err = c.member(c.takeOption("via"))
 	} else {
 		c.via = append(c.nodesIn(running), c.members()...)[0]
 	}
@@ -239,34 +241,34 @@ func lookUp(name string) (command, error) {
 		}
 		names = append(names, cmd.name)
 	}
-	if meant := words.Nearest(name, names); words.IsMisspelling(name, meant) {
-		return command{}, fmt.Errorf("there is no command %q; did you mean %s?", name, meant)
+	if suggestion := words.Nearest(name, names); words.IsMisspelling(name, suggestion) {
+		return command{}, fmt.Errorf("there is no command %q; did you mean %s?", name, suggestion)
 	}
 	return command{}, fmt.Errorf("there is no command %q: try help", name)
 }
 
-// take returns an option and removes it. Those that are left are parameters of the HTTP interface.
-func (c *call) take(option string) string {
+// takeOption returns an option and removes it. The remaining options become HTTP query parameters.
+func (c *call) takeOption(option string) string {
 	defer c.options.Del(option)
 	return c.options.Get(option)
 }
 
-// number is the last argument.
-func (c *call) number(least, most int) (int, error) {
+// number parses the last argument as an integer from lo to hi.
+func (c *call) number(lo, hi int) (int, error) {
 	text := c.args[len(c.args)-1]
 	n, err := strconv.Atoi(strings.TrimSuffix(text, "%"))
-	if err != nil || n < least || n > most {
-		return 0, fmt.Errorf("%q is not a number from %d to %d", text, least, most)
+	if err != nil || n < lo || n > hi {
+		return 0, fmt.Errorf("%q is not a number from %d to %d", text, lo, hi)
 	}
 	return n, nil
 }
 
-// duration is the last argument.
-func (c *call) duration(least, most time.Duration) (time.Duration, error) {
+// duration parses the last argument as a duration from lo to hi.
+func (c *call) duration(lo, hi time.Duration) (time.Duration, error) {
 	text := c.args[len(c.args)-1]
-	d, err := time.ParseDuration(text)
-	if err != nil || d < least || d > most {
-		return 0, fmt.Errorf("%q is not a time from %v to %v", text, least, most)
+	d, err := words.ParseDuration(text)
+	if err != nil || d < lo || d > hi {
+		return 0, fmt.Errorf("%q is not a duration from %v to %v", text, lo, hi)
 	}
 	return d, nil
 }

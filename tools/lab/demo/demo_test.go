@@ -17,7 +17,7 @@ func idle() *Demo {
 	return d
 }
 
-func TestMistakesAreExplained(t *testing.T) {
+func TestInvalidCommandErrors(t *testing.T) {
 	for line, want := range map[string]string{
 		"pasue n1":        "did you mean pause?",
 		"xyzzy":           "try help",
@@ -28,7 +28,7 @@ func TestMistakesAreExplained(t *testing.T) {
 		"get a/b via=n3":  "choose from [n1 n2]",
 		"kill $(reboot)":  "there is no node",
 		"cut n1 1":        "two different nodes",
-		"delay n1 n2":     "not a time from 1ms to 5s",
+		"delay n1 n2":     "not a duration from 1ms to 5s",
 		"lose n1 n2 101%": "not a number from 1 to 100",
 		"join":            "needs all nodes",
 		"resume n2":       "use start n2",
@@ -53,7 +53,7 @@ func TestHelpFitsATerminal(t *testing.T) {
 	}
 }
 
-func TestOtherSitesCannotPressTheButtons(t *testing.T) {
+func TestConsoleRejectsCrossSiteCommands(t *testing.T) {
 	for name, forge := range map[string]func(*http.Request){
 		"":               func(*http.Request) {},
 		"another site":   func(r *http.Request) { r.Header.Set("Sec-Fetch-Site", "cross-site") },

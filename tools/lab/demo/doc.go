@@ -1,6 +1,7 @@
-// Package demo is a scratch cluster to play with. One small language of commands drives it: typed at
-// the prompt of "starling demo", sent by the buttons of its [Console], or quoted in the lessons of the tour.
+// Package demo runs a scratch cluster for interactive experiments. It is controlled by a small
+// command language. Commands are typed at the prompt of "starling demo", sent by the buttons of the
+// [Console], or run by the lessons of the tour.
 //
-// The nodes know nothing of this. The buttons are served by the process that started them, and no
-// command names a file, a program or an address.
+// The nodes themselves have no demo features. The process that started them serves the buttons, and
+// no command accepts a file, a program or an address.
 package demo

@@ -16,10 +16,11 @@ import (
 	"starling/tools/lab/rig"
 )
 
-// verb is a command that the script has under the same name, and that leaves its node in a state.
-func verb(state, result string) func(*call, context.Context) error {
+// scriptCommand returns a command that runs the cluster.sh command of the same name, sets the
+// node's state and prints result.
+func scriptCommand(state, result string) func(*call, context.Context) error {
 	return func(c *call, ctx context.Context) error {
-		n, release, err := c.claimMember()
+		n, release, err := c.reserveMember()
 		if err != nil {
 			return err
 		}
@@ -36,8 +37,9 @@ func verb(state, result string) func(*call, context.Context) error {
 	}
 }
 
-// claim keeps the prompt and the buttons from running the script on one node at once.
-func (d *Demo) claim(number int) (release func(), err error) {
+// reserve marks a node as busy, so that the prompt and the buttons cannot run the script on it
+// concurrently.
+func (d *Demo) reserve(number int) (release func(), err error) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	if d.changing[number] {
@@ -51,10 +53,10 @@ func (d *Demo) claim(number int) (release func(), err error) {
 	}, nil
 }
 
-// claimMember claims the node that is the command's argument.
-func (c *call) claimMember() (n node, release func(), err error) {
+// reserveMember reserves the node named by the command's first argument.
+func (c *call) reserveMember() (n node, release func(), err error) {
 	if n, err = c.member(c.args[0]); err == nil {
-		release, err = c.claim(n.Number)
+		release, err = c.reserve(n.Number)
 	}
 	return n, release, err
 }
@@ -65,9 +67,10 @@ func (d *Demo) setState(n node, state string) {
 	d.nodes[n.Number-1].State = state
 }
 
-// start waits only briefly for a node: the faults in force may keep it from getting ready.
+// start starts a node. It waits only briefly, because active faults may prevent the node from
+// becoming ready.
 func (c *call) start(ctx context.Context) error {
-	n, release, err := c.claimMember()
+	n, release, err := c.reserveMember()
 	if err != nil {
 		return err
 	}
@@ -76,7 +79,7 @@ func (c *call) start(ctx context.Context) error {
 	defer cancel()
 	if err := c.cluster.Node(briefly, "start", n.Number); err == nil {
 		c.printf("%v is running.", n)
-	} else if _, silent := lab.Do(ctx, http.MethodGet, n.URL+"/healthz", ""); silent == nil {
+	} else if _, healthErr := lab.Do(ctx, http.MethodGet, n.URL+"/healthz", ""); healthErr == nil {
 		c.printf("%v is running, but is not ready yet.", n)
 	} else {
 		return err
@@ -86,34 +89,35 @@ func (c *call) start(ctx context.Context) error {
 }
 
 func (c *call) join(ctx context.Context) error {
-	if err := c.needWhole(); err != nil {
+	if err := c.requireAllReachable(); err != nil {
 		return err
 	}
-	release, err := c.claim(0)
+	release, err := c.reserve(0)
 	if err != nil {
 		return err
 	}
 	defer release()
-	// A node that does not get ready in time is there all the same, so ask the script what it has.
+	// The node exists even if it does not become ready in time, so compare the script's list of
+	// endpoints before and after.
 	before, err := c.cluster.Call(ctx, nil, "endpoints")
 	if err != nil {
 		return err
 	}
-	_, late := c.cluster.Call(ctx, nil, "add")
+	_, addErr := c.cluster.Call(ctx, nil, "add")
 	after, err := c.cluster.Call(context.WithoutCancel(ctx), nil, "endpoints")
 	endpoint := strings.TrimSpace(strings.TrimPrefix(after, before))
 	if endpoint == "" {
-		return errors.Join(late, err)
+		return errors.Join(addErr, err)
 	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	i := slices.IndexFunc(c.nodes, func(n node) bool { return n.URL == endpoint }) // one that has left
+	i := slices.IndexFunc(c.nodes, func(n node) bool { return n.URL == endpoint }) // the endpoint of a node that has left may be reused
 	if i < 0 {
 		i, c.nodes = len(c.nodes), append(c.nodes, node{})
 	}
 	c.nodes[i] = node{i + 1, endpoint, running}
-	if late != nil {
-		return fmt.Errorf("%v was started, but is not ready: %w", c.nodes[i], late)
+	if addErr != nil {
+		return fmt.Errorf("%v was started, but is not ready: %w", c.nodes[i], addErr)
 	}
 	c.printf("%v has joined, and holds its share of the data.", c.nodes[i])
 	return nil
@@ -125,7 +129,7 @@ func (c *call) remove(ctx context.Context) error {
 		return err
 	}
 	if n.State != killed {
-		return fmt.Errorf("%v is not dead: kill it first, or have it leave", n)
+		return fmt.Errorf("%v is not dead: kill it first, or use leave", n)
 	}
 	if _, err := lab.Do(ctx, http.MethodPost, c.via.URL+"/v1/cluster/remove", fmt.Sprintf(`{"node":"%v"}`, n)); err != nil {
 		return err
@@ -149,7 +153,8 @@ func (c *call) numbers(names []string) (numbers []int, err error) {
 	return numbers, nil
 }
 
-// inject puts faults in the place of those of their kind, so that a command may be repeated.
+// inject adds faults, replacing any existing fault of the same kind on the same node or link, so
+// that a command can be repeated.
 func (c *call) inject(faults ...rig.Fault) error {
 	return c.cluster.ChangeFaults(func(all []rig.Fault) []rig.Fault {
 		for _, f := range faults {
@@ -159,7 +164,7 @@ func (c *call) inject(faults ...rig.Fault) error {
 	})
 }
 
-// onLinks makes a fault between two nodes, or between one and all others.
+// onLinks injects a fault between two nodes, or between one node and all others.
 func (c *call) onLinks(names []string, f rig.Fault, result string) error {
 	ends, err := c.numbers(names)
 	if err != nil {
@@ -241,11 +246,12 @@ func (c *call) heal(context.Context) error {
 	})
 }
 
-// poll is how often a command looks at what it waits for.
-const poll = 200 * time.Millisecond
+// pollInterval is how often a waiting command checks its condition.
+const pollInterval = 200 * time.Millisecond
 
-// needWhole refuses what cannot end while some node is out of reach.
-func (c *call) needWhole() error {
+// requireAllReachable returns an error if a node is down or a link is cut. It guards commands that
+// could not finish in that state.
+func (c *call) requireAllReachable() error {
 	if len(c.nodesIn(killed, paused)) > 0 {
 		return fmt.Errorf("%s needs all nodes: use start or resume first", c.name)
 	}
@@ -257,10 +263,10 @@ func (c *call) needWhole() error {
 }
 
 func (c *call) wait(ctx context.Context) error {
-	if err := c.needWhole(); err != nil {
+	if err := c.requireAllReachable(); err != nil {
 		return err
 	}
-	if err := lab.Until(ctx, poll, func(ctx context.Context) error { return lab.Healthy(ctx, c.Endpoints()) }); err != nil {
+	if err := lab.Until(ctx, pollInterval, func(ctx context.Context) error { return lab.Healthy(ctx, c.Endpoints()) }); err != nil {
 		return err
 	}
 	c.printf("All nodes are in touch, and nothing is waiting to be delivered.")
@@ -271,9 +277,9 @@ func (c *call) repair(ctx context.Context) error {
 	if _, err := lab.Do(ctx, http.MethodPost, c.via.URL+"/v1/repair", ""); err != nil {
 		return err
 	}
-	return lab.Until(ctx, poll, func(ctx context.Context) error {
+	return lab.Until(ctx, pollInterval, func(ctx context.Context) error {
 		var doc client.RepairStatus
-		if err := c.ask(ctx, "/v1/repair", &doc); err != nil {
+		if err := c.getJSON(ctx, "/v1/repair", &doc); err != nil {
 			return err
 		}
 		if doc.Running {

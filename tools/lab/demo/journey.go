@@ -16,14 +16,16 @@ import (
 	"starling/tools/lab"
 )
 
-// A journey is a request's way from node to node. The terminal and the console both draw it.
+// A journey is the path of a request through the nodes. Both the terminal and the console display
+// it.
 type journey struct {
 	Request string `json:"request"`
 	Answer  string `json:"answer"`
-	Hops    []hop  `json:"hops"` // the client's first
+	Hops    []hop  `json:"hops"` // the first hop is the client's request
 }
 
-// A hop is a call, until its answer is back, or without To, work at a node.
+// A hop is a call from one node to another, including the response. If To is empty, it is local
+// work on a node.
 type hop struct {
 	From    string  `json:"from"`
 	To      string  `json:"to"`
@@ -34,13 +36,14 @@ type hop struct {
 	Failed  bool    `json:"failed"`
 }
 
-// awaitTrace returns what is known of a trace once it is complete, or after some seconds.
+// awaitTrace polls a trace until it is complete or six seconds have passed, and returns the latest
+// version.
 func (c *call) awaitTrace(ctx context.Context, name string) (t client.Trace) {
 	ctx, cancel := context.WithTimeout(ctx, 6*time.Second)
 	defer cancel()
 	for {
 		var now client.Trace
-		if c.ask(ctx, "/v1/trace/"+name, &now) != nil { // a request that is refused at the door has none
+		if c.getJSON(ctx, "/v1/trace/"+name, &now) != nil { // a request that the HTTP front end rejects has no trace
 			return t
 		}
 		if t = now; t.State == client.TraceComplete || sleep.For(ctx, 50*time.Millisecond) != nil {
@@ -59,7 +62,7 @@ func hopsOf(t client.Trace, who string) []hop {
 	hops := []hop{{From: who, To: request.Node, What: request.Name, TookMS: request.DurationMS, Failed: request.Failed}}
 	for _, s := range t.Spans[1:] {
 		h := hop{From: s.Node, To: s.Peer, What: s.Name, StartMS: s.StartMS, TookMS: s.DurationMS, Failed: s.Failed}
-		if h.To == h.From { // a node's own vote
+		if h.To == h.From { // a call to the coordinator's own replica
 			h.To = ""
 		}
 		switch absent := s.Attributes["hint_for"]; {
@@ -81,7 +84,7 @@ func hopsOf(t client.Trace, who string) []hop {
 	return hops
 }
 
-// show prints a journey, with a bar for the time of each hop, and keeps it for the console.
+// show prints a journey with a bar for the duration of each hop, and saves it for the console.
 func (c *call) show(j *journey) {
 	c.mu.Lock()
 	c.last = j
@@ -109,7 +112,7 @@ func (c *call) follow(ctx context.Context) error {
 	}
 	t := c.awaitTrace(ctx, name)
 	if len(t.Spans) == 0 {
-		return errors.New(`no request came: start some with "load 20"`)
+		return errors.New(`no request arrived: generate some with "load 20"`)
 	}
 	request := t.Spans[0]
 	c.show(&journey{

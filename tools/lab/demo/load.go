@@ -18,7 +18,7 @@ import (
 	"starling/tools/load"
 )
 
-// MaxRate is the most requests a second that the command load takes.
+// MaxRate is the highest rate that the load command accepts, in requests per second.
 const MaxRate = 500
 
 const (
@@ -28,8 +28,8 @@ const (
 	maxLoadLag = time.Second
 )
 
-// backgroundLoad reads and writes a hundred keys through the nodes that run. It never retries, so that
-// every failure shows. The zero value sends nothing.
+// backgroundLoad reads and writes 100 keys through the running nodes. It never retries, so that
+// every failure is visible. The zero value sends nothing.
 type backgroundLoad struct {
 	running sync.WaitGroup
 
@@ -38,17 +38,18 @@ type backgroundLoad struct {
 	end    context.CancelFunc // stops the engine, but lets its requests finish
 }
 
-// setRate replaces the engine by one with another rate. It returns the previous engine, or nil.
+// setRate replaces the engine with one that has the given rate. It returns the previous engine, or
+// nil.
 func (l *backgroundLoad) setRate(d *Demo, rate int) (previous *load.Engine) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if previous, l.engine = l.engine, nil; previous != nil {
 		l.end()
 	}
-	if rate == 0 || d.life.Err() != nil {
+	if rate == 0 || d.loadCtx.Err() != nil {
 		return previous
 	}
-	ctx, end := context.WithCancel(d.life)
+	ctx, end := context.WithCancel(d.loadCtx)
 	engine := &load.Engine{Workers: loadWorkers, Rate: float64(rate)}
 	l.engine, l.end = engine, end
 	l.running.Go(func() {
@@ -56,7 +57,7 @@ func (l *backgroundLoad) setRate(d *Demo, rate int) (previous *load.Engine) {
 			if ctx.Err() != nil || time.Since(s.Due) > maxLoadLag {
 				return load.Skipped, nil
 			}
-			return d.sendRandomRequest(d.life), nil
+			return d.sendRandomRequest(d.loadCtx), nil
 		})
 	})
 	return previous
@@ -72,9 +73,9 @@ func (l *backgroundLoad) rate() int {
 	return int(l.engine.Rate)
 }
 
-// stopLoad ends the background load for good, and waits for its workers.
+// stopLoad permanently stops the background load and waits for its workers.
 func (d *Demo) stopLoad() {
-	d.endLife()
+	d.cancelLoad()
 	d.load.setRate(d, 0) // waits for a concurrent call that may still start an engine
 	d.load.running.Wait()
 }
@@ -143,7 +144,7 @@ func (c *call) client() (*client.Client, error) {
 	return client.New(client.Options{Endpoints: []string{c.via.URL}, DisableRing: true})
 }
 
-// write carries out operations, and waits for all replicas.
+// write executes ops and waits for all replicas to acknowledge them.
 func (c *call) write(ctx context.Context, bucket string, ops ...client.Op) error {
 	store, err := c.client()
 	if err != nil {
@@ -196,7 +197,7 @@ func (c *call) sample(ctx context.Context) error {
 		if err := lab.Declare(ctx, c.via.URL, b.name, b.mode); err != nil {
 			return err
 		}
-		for _, op := range b.ops { // in this order
+		for _, op := range b.ops { // one at a time, because the order matters
 			if err := c.write(ctx, b.name, op); err != nil {
 				return err
 			}

@@ -17,12 +17,13 @@ import (
 	"starling/tools/lab"
 )
 
-func (c *call) ask(ctx context.Context, path string, doc any) error {
+func (c *call) getJSON(ctx context.Context, path string, doc any) error {
 	return lab.GetJSON(ctx, c.via.URL+path, doc)
 }
 
-// eachCopy prints a row for each member. It asks each about itself, so that it sees across cuts.
-func (c *call) eachCopy(ctx context.Context, row func(node, client.ExplainedReplica) string) {
+// eachReplica prints a row for each member. It queries each member directly, so that it works
+// during a partition.
+func (c *call) eachReplica(ctx context.Context, row func(node, client.ExplainedReplica) string) {
 	bucket, key := escape(c.args[0])
 	members := c.members()
 	rows := make([]string, len(members))
@@ -51,18 +52,18 @@ func (c *call) eachCopy(ctx context.Context, row func(node, client.ExplainedRepl
 
 func (c *call) copies(ctx context.Context) error {
 	c.printf("NODE\tROLE\tHOLDS\tVERSION VECTOR")
-	c.eachCopy(ctx, func(n node, r client.ExplainedReplica) string {
+	c.eachReplica(ctx, func(n node, r client.ExplainedReplica) string {
 		var vector []string
 		for actor, event := range r.Vector {
 			vector = append(vector, c.versionName(actor, "", event))
 		}
 		slices.Sort(vector)
-		return c.holding(ctx, n, r) + "\t" + strings.Join(vector, " ")
+		return c.describeReplica(ctx, n, r) + "\t" + strings.Join(vector, " ")
 	})
 	return nil
 }
 
-func (c *call) holding(ctx context.Context, n node, r client.ExplainedReplica) string {
+func (c *call) describeReplica(ctx context.Context, n node, r client.ExplainedReplica) string {
 	switch {
 	case r.Error != "":
 		return r.Error
@@ -76,10 +77,11 @@ func (c *call) holding(ctx context.Context, n node, r client.ExplainedReplica) s
 		return "nothing"
 	case !slices.ContainsFunc(r.Siblings, func(s client.ExplainedSibling) bool { return !s.Deleted }):
 		return "a tombstone"
-	case r.Role == "owner" && len(r.Vector) > 0: // it answers r=1 from its own copy, unless the key is linearizable
+	// an owner serves r=1 from its own replica, unless the key is linearizable
+	case r.Role == "owner" && len(r.Vector) > 0:
 		a := clients.Send(ctx, c.http, clients.Request{Method: http.MethodGet, URL: n.keyURL(c.args[0]) + "?r=1"})
 		if a.Status == http.StatusOK || a.Status == http.StatusMultipleChoices {
-			return values(a)
+			return formatValues(a)
 		}
 	}
 	return words.Count(len(r.Siblings), "value")
@@ -89,7 +91,7 @@ func (c *call) leaf(ctx context.Context) error {
 	var mu sync.Mutex
 	sums := map[string]bool{}
 	c.printf("NODE\tROLE\tLEAF\tHASH")
-	c.eachCopy(ctx, func(_ node, r client.ExplainedReplica) string {
+	c.eachReplica(ctx, func(_ node, r client.ExplainedReplica) string {
 		if r.Leaf == nil {
 			return ""
 		}
@@ -123,22 +125,25 @@ func (c *call) list(ctx context.Context) error {
 	return nil
 }
 
+// requestStates maps circuit breaker states to the words that "starling status" uses for them.
+var requestStates = map[string]string{"closed": "ok", "open": "suspended", "half_open": "retrying"}
+
 func (c *call) showNodes(ctx context.Context) error {
 	doc, err := lab.View(ctx, c.via.URL)
 	if err != nil {
 		return err
 	}
 	slices.SortFunc(doc.Members, func(a, b client.Member) int { return strings.Compare(a.Name, b.Name) })
-	c.printf("As %v sees it:\nNODE\tMEMBERSHIP\tLIVENESS\tBREAKER", c.via)
+	c.printf("As %v sees it:\nNODE\tMEMBERSHIP\tLIVENESS\tREQUESTS", c.via)
 	for _, m := range doc.Members {
-		liveness, breaker := "down", ""
+		liveness, requests := "down", ""
 		if m.Alive {
 			liveness = "up"
 		}
 		if m.Peer != nil && m.Name != doc.Node {
-			breaker = strings.ReplaceAll(m.Breaker, "_", " ")
+			requests = cmp.Or(requestStates[m.Breaker], m.Breaker)
 		}
-		c.printf("%s\t%s\t%s\t%s", m.Name, m.State, liveness, breaker)
+		c.printf("%s\t%s\t%s\t%s", m.Name, m.State, liveness, requests)
 	}
 	return nil
 }
@@ -146,7 +151,7 @@ func (c *call) showNodes(ctx context.Context) error {
 // ring prints a row for each node and a column for each partition.
 func (c *call) ring(ctx context.Context) error {
 	var doc client.Ring
-	if err := c.ask(ctx, "/v1/ring", &doc); err != nil {
+	if err := c.getJSON(ctx, "/v1/ring", &doc); err != nil {
 		return err
 	}
 	now := map[string][]bool{}
@@ -179,14 +184,14 @@ func (c *call) ring(ctx context.Context) error {
 		c.printf("%s\t%s\t%s", name, row, words.Count(kept+gained, "partition"))
 	}
 	if before != nil {
-		c.printf("Since you last looked, %d of %d copies have moved (+ gained, - given up).", moved, copies)
+		c.printf("Since you last looked, %d of %d copies have moved (+ gained, - released).", moved, copies)
 	}
 	return nil
 }
 
 func (c *call) status(ctx context.Context) error {
 	var health client.Health
-	if err := c.ask(ctx, "/v1/health", &health); err != nil {
+	if err := c.getJSON(ctx, "/v1/health", &health); err != nil {
 		return err
 	}
 	findings := slices.DeleteFunc(health.Findings, func(f client.Finding) bool { return f.Severity == client.Note })
@@ -197,7 +202,7 @@ func (c *call) status(ctx context.Context) error {
 		c.printf("%s: %s", f.Name, f.Summary)
 	}
 	var doc client.Convergence
-	if err := c.ask(ctx, "/v1/convergence?pairs=false", &doc); err != nil {
+	if err := c.getJSON(ctx, "/v1/convergence?pairs=false", &doc); err != nil {
 		return err
 	}
 	for _, b := range doc.PurgeBlockers {
@@ -221,7 +226,7 @@ func (c *call) metrics(ctx context.Context) error {
 	var previous string
 	for _, series := range slices.SortedFunc(maps.Keys(all), bySeries) {
 		name, _ := bucketOf(series)
-		if before, _ := bucketOf(previous); name != before || all[series] != all[previous] { // else the bucket adds nothing
+		if before, _ := bucketOf(previous); name != before || all[series] != all[previous] { // skip a histogram bucket with the same count as the previous one
 			c.printf("%s %.10g", series, all[series])
 		}
 		previous = series
@@ -229,7 +234,8 @@ func (c *call) metrics(ctx context.Context) error {
 	return nil
 }
 
-// bucketOf splits a bucket of a histogram into the histogram and the bound. Other series stay whole.
+// bucketOf splits the series of a histogram bucket into the histogram's name and the bucket's upper
+// bound. It returns other series unchanged.
 func bucketOf(series string) (name string, bound float64) {
 	name, rest, _ := strings.Cut(series, `le="`)
 	bound, err := strconv.ParseFloat(strings.TrimSuffix(rest, `"}`), 64)

@@ -12,12 +12,12 @@ import (
 	"golang.org/x/term"
 )
 
-// A Prompt reads commands from a person; at a terminal, with line editing and a history.
+// A Prompt reads commands from the user. On a terminal, it provides line editing and history.
 type Prompt struct {
 	Out io.Writer
 
 	lines  *bufio.Scanner
-	editor *term.Terminal // or nil
+	editor *term.Terminal // nil unless the input is a terminal
 	fd     int
 }
 
@@ -29,14 +29,15 @@ func NewPrompt(in io.Reader, out io.Writer) *Prompt {
 			io.Reader
 			io.Writer
 		}{in, out}, "")
-	} else if ok && term.IsTerminal(int(f.Fd())) { // reading would have the shell suspend this job
+	} else if ok && term.IsTerminal(int(f.Fd())) { // a background job is suspended if it reads from the terminal
 		p.lines = bufio.NewScanner(strings.NewReader(""))
 	}
 	return p
 }
 
-// Read returns the next line. Ctrl-C and Ctrl-D at a terminal read as "quit"; the end of other input
-// is [io.EOF]. A read cannot be interrupted, so once ctx has ended the prompt must not be used again.
+// Read returns the next line. On a terminal, Ctrl-C and Ctrl-D return "quit". Other input returns
+// [io.EOF] at its end. The underlying read cannot be interrupted, so the Prompt must not be used
+// again once ctx is done.
 func (p *Prompt) Read(ctx context.Context, prompt string) (string, error) {
 	if ctx.Err() != nil {
 		return "", context.Cause(ctx)
@@ -80,7 +81,7 @@ func (p *Prompt) scan(prompt string) (string, error) {
 
 func (p *Prompt) edit(prompt string) (string, error) {
 	if width, height, err := term.GetSize(p.fd); err == nil && width > 0 {
-		_ = p.editor.SetSize(width, height) // if it cannot write, neither can ReadLine
+		_ = p.editor.SetSize(width, height) // a write error also makes ReadLine fail
 	}
 	p.editor.SetPrompt(prompt)
 	line, err := p.editor.ReadLine()
@@ -89,12 +90,12 @@ func (p *Prompt) edit(prompt string) (string, error) {
 		return "quit", nil
 	}
 	if line == "" {
-		fmt.Fprint(p.Out, "\x1b[A\x1b[2K") // a bare Enter leaves no trace
+		fmt.Fprint(p.Out, "\x1b[A\x1b[2K") // erase the prompt after an empty line
 	}
 	return line, err
 }
 
-// Show prints what [Demo.Run] has returned.
+// Show prints the result of [Demo.Run].
 func (p *Prompt) Show(output string, err error) {
 	if err != nil {
 		output = err.Error()

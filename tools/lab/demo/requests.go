@@ -20,10 +20,11 @@ import (
 	"starling/tools/lab"
 )
 
-// maxContexts bounds what the people of a demo remember. Beyond it they start afresh.
+// maxContexts limits the number of causal contexts saved for the demo's users. When it is reached,
+// all contexts are discarded.
 const maxContexts = 10_000
 
-// escape returns the two parts of BUCKET/KEY as they stand in a path.
+// escape splits BUCKET/KEY and escapes both parts for use in a URL path.
 func escape(name string) (bucket, key string) {
 	bucket, key, _ = strings.Cut(name, "/")
 	return url.PathEscape(bucket), client.EscapeKey(key)
@@ -54,14 +55,15 @@ func (c *call) bucket(ctx context.Context) error {
 	return nil
 }
 
-// request sends one request about a key, exactly once, and shows its answer and its way.
+// request sends a request for a key without retrying, and prints the response and the request's
+// path through the nodes.
 func (c *call) request(ctx context.Context, method, suffix, body string) error {
-	trace, who := rand.Text(), c.take("as")
+	trace, who := rand.Text(), c.takeOption("as")
 	header, memory := []string{"X-Starling-Trace", trace}, [2]string{who, c.args[0]}
-	if id := c.take("id"); id != "" {
+	if id := c.takeOption("id"); id != "" {
 		header = append(header, "Idempotency-Key", id)
 	}
-	switch condition := c.take("if"); condition {
+	switch condition := c.takeOption("if"); condition {
 	case "":
 	case "absent":
 		header = append(header, "If-None-Match", "*")
@@ -94,8 +96,8 @@ func (c *call) request(ctx context.Context, method, suffix, body string) error {
 	return nil
 }
 
-// describe puts an answer into words.
-func (c *call) describe(method string, a clients.Answer) string {
+// describe returns a human-readable description of a response.
+func (c *call) describe(method string, a clients.Response) string {
 	var problem client.Problem
 	var receipt client.Receipt
 	switch {
@@ -106,9 +108,9 @@ func (c *call) describe(method string, a clients.Answer) string {
 	case a.Status >= 400 && json.Unmarshal(a.Body, &problem) == nil:
 		return describeProblem(method, problem)
 	case a.Status == http.StatusMultipleChoices:
-		return "300 Siblings: " + values(a)
+		return "300 Siblings: " + formatValues(a)
 	case method == http.MethodGet:
-		return "200 OK: " + values(a)
+		return "200 OK: " + formatValues(a)
 	case json.Unmarshal(a.Body, &receipt) == nil && receipt.Dot != "":
 		actor, event, _ := strings.Cut(receipt.Dot, ":")
 		if a.Header.Get("Starling-Fence") != "" { // the versions of a linearizable key belong to no node
@@ -139,8 +141,8 @@ func describeProblem(method string, p client.Problem) string {
 	}
 }
 
-// values are those that a get has found, fit for a terminal.
-func values(a clients.Answer) string {
+// formatValues formats the values in the response to a get for display on a terminal.
+func formatValues(a clients.Response) string {
 	show := func(value string) string {
 		if value = strings.TrimSpace(value); len(value) <= 200 && json.Valid([]byte(value)) && strconv.CanBackquote(value) {
 			return value
@@ -159,9 +161,9 @@ func values(a clients.Answer) string {
 	return strings.Join(all, " and ")
 }
 
-// actor names an actor of the key after the node that it belongs to, once that is known. A node gets
-// a new one when it has crashed: n1, then n1'.
-func (c *call) actor(id, node string) string {
+// actorName returns a display name for an actor of the key, based on the actor's node once that is
+// known. A node gets a new actor after a crash, so the names are n1, then n1'.
+func (c *call) actorName(id, node string) string {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	names := c.actors[c.args[0]]
@@ -184,5 +186,5 @@ func (c *call) versionName(actor, node string, seq uint64) string {
 	if actor != object.AcceptedActor.String() && actor != object.PromisedActor.String() {
 		seq /= version.SeqStep
 	}
-	return fmt.Sprint(c.actor(actor, node), ":", seq)
+	return fmt.Sprint(c.actorName(actor, node), ":", seq)
 }

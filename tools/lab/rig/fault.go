@@ -10,20 +10,19 @@ import (
 	"starling/tools/fault"
 )
 
-// supported are the faults that a [Machine] carries out. The package comment describes each.
+// supported lists the faults that a [Machine] implements. The package comment describes each.
 var supported = []fault.Kind{fault.Cut, fault.Slow, fault.Lossy, fault.Ahead, fault.SlowDisk, fault.Full}
 
-// A Fault is one thing that is wrong with a node, or with the link from it to a peer. Nodes are
-// numbered from 1.
+// A Fault affects one node, or the link from that node to a peer. Nodes are numbered from 1.
 type Fault struct {
 	Kind    fault.Kind    `json:"kind"`
 	Node    int           `json:"node"`
-	Peer    int           `json:"peer,omitzero"`    // the receiver, for a fault of the network
+	Peer    int           `json:"peer,omitzero"`    // the receiver, for a network fault
 	By      time.Duration `json:"by,omitzero"`      // the amount, if the kind takes a duration
 	Percent int           `json:"percent,omitzero"` // the amount, if the kind takes a percentage
 }
 
-// Between returns f for both directions of the links between a node and each of some others.
+// Between returns a copy of f for each direction of the links between node and each of others.
 func (f Fault) Between(node int, others ...int) (faults []Fault) {
 	for _, other := range others {
 		if other != node {
@@ -35,7 +34,7 @@ func (f Fault) Between(node int, others ...int) (faults []Fault) {
 	return faults
 }
 
-// String is the fault's line in the file.
+// String formats the fault as a line of the fault file.
 func (f Fault) String() string {
 	line := fmt.Sprintf("%s n%d", f.Kind, f.Node)
 	if f.Kind.AffectsLinks() {
@@ -74,8 +73,9 @@ func parse(line string) (f Fault, err error) {
 	return f, err
 }
 
-// fresh is how long a node goes by what it has read. deploy/local/cluster.sh waits longer.
-const fresh = 25 * time.Millisecond
+// cacheTTL is how long a node caches the contents of the fault file. deploy/local/cluster.sh waits
+// longer than this.
+const cacheTTL = 25 * time.Millisecond
 
 // Read returns the faults in a file.
 func Read(file string) (faults []Fault, err error) {
@@ -96,7 +96,8 @@ func Read(file string) (faults []Fault, err error) {
 	return faults, nil
 }
 
-// Write replaces the faults in a file, and returns when they are in force. Writers must take turns.
+// Write replaces the faults in a file, and returns once they are active. Calls must not be
+// concurrent.
 func Write(file string, faults []Fault) error {
 	var text []byte
 	for _, f := range faults {
@@ -105,6 +106,6 @@ func Write(file string, faults []Fault) error {
 	if err := os.WriteFile(file+".new", text, 0o600); err != nil {
 		return err
 	}
-	defer time.Sleep(fresh)
+	defer time.Sleep(cacheTTL)
 	return os.Rename(file+".new", file)
 }

@@ -13,14 +13,15 @@ import (
 
 // A Machine is the network, disk and clock of one node. All fields are required.
 type Machine struct {
-	// File lists the faults.
+	// File is the path of the fault file.
 	File string
-	// Node is this node's number, and NodeAt returns that of the node at a host:port.
+	// Node is this node's number. NodeAt returns the number of the node at a host:port.
 	Node   int
 	NodeAt func(addr string) int
 	// Connect opens a real connection.
 	Connect func(ctx context.Context, addr string) (net.Conn, error)
-	// Abandoned is called whenever File cannot be read: the lab is gone, and the node should stop.
+	// Abandoned is called whenever File cannot be read. That means the lab has been removed and the
+	// node should stop.
 	Abandoned func(error)
 
 	mu     sync.Mutex
@@ -32,7 +33,7 @@ type Machine struct {
 func (m *Machine) find(kind fault.Kind, node, peer int) (sum Fault, found bool) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	if now := time.Now(); now.Sub(m.readAt) >= fresh {
+	if now := time.Now(); now.Sub(m.readAt) >= cacheTTL {
 		var err error
 		if m.faults, err = Read(m.File); err != nil {
 			m.Abandoned(err)
@@ -47,13 +48,13 @@ func (m *Machine) find(kind fault.Kind, node, peer int) (sum Fault, found bool) 
 	return sum, found
 }
 
-// Now is the node's wall clock.
+// Now returns the node's wall-clock time.
 func (m *Machine) Now() time.Time {
 	wrong, _ := m.find(fault.Ahead, m.Node, 0)
 	return time.Now().Add(wrong.By)
 }
 
-// Disk is the node's file system.
+// Disk returns the node's file system.
 func (m *Machine) Disk() vfs.FS { return disk{vfs.Default, m} }
 
 type disk struct {
@@ -107,9 +108,9 @@ func (f file) SyncData() error {
 	return f.File.SyncData()
 }
 
-// stall waits for a slow disk, but no longer than the fault lasts.
+// stall blocks for the delay of a slowdisk fault. It returns early if the fault is lifted.
 func (f file) stall() {
-	for began := time.Now(); ; time.Sleep(fresh) {
+	for began := time.Now(); ; time.Sleep(cacheTTL) {
 		if slow, _ := f.m.find(fault.SlowDisk, f.m.Node, 0); time.Since(began) >= slow.By {
 			return
 		}

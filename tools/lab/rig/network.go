@@ -15,11 +15,13 @@ import (
 )
 
 const (
-	// retransmit is how long a stream takes to send lost bytes again: Linux's shortest timeout.
+	// retransmit is the delay before lost stream data is resent. It is Linux's minimum
+	// retransmission timeout.
 	retransmit = 200 * time.Millisecond
-	// linger is how long a closed connection goes on delivering what was written to it.
+	// linger is how long a closed connection continues to deliver buffered data.
 	linger = 10 * time.Second
-	// window is how many segments one direction of a stream holds before its writer has to wait.
+	// window is the number of segments that one direction of a stream buffers before its writer
+	// blocks.
 	window, segmentBytes = 256, 16 << 10
 )
 
@@ -41,8 +43,9 @@ func (l link) drops() bool {
 	return cut || rand.N(100) < loss.Percent
 }
 
-// carry waits until a segment that was sent at some time has got through, or ctx ends.
-func (l link) carry(ctx context.Context, sent time.Time) error {
+// awaitDelivery waits until a segment sent at the given time would have arrived, or until ctx is
+// done.
+func (l link) awaitDelivery(ctx context.Context, sent time.Time) error {
 	for wait := l.delay() - time.Since(sent); ; wait = retransmit {
 		if wait > 0 {
 			if err := sleep.For(ctx, wait); err != nil {
@@ -55,7 +58,8 @@ func (l link) carry(ctx context.Context, sent time.Time) error {
 	}
 }
 
-// relay carries a stream from src to dst, and then its end. Both must be closed when ctx ends.
+// relay copies a stream from src to dst, and then closes dst. The caller must close both
+// connections when ctx is done.
 func (l link) relay(ctx context.Context, dst, src net.Conn) {
 	type segment struct {
 		data []byte
@@ -73,9 +77,10 @@ func (l link) relay(ctx context.Context, dst, src net.Conn) {
 		}
 	}()
 	var err error
-	for s := range inFlight { // to the end even after an error, or the reader would be stuck
+	// drain the channel even after an error, so that the reading goroutine does not block
+	for s := range inFlight {
 		if err == nil {
-			err = l.carry(ctx, s.sent)
+			err = l.awaitDelivery(ctx, s.sent)
 		}
 		if err == nil && len(s.data) > 0 {
 			_, err = dst.Write(s.data)
@@ -84,13 +89,13 @@ func (l link) relay(ctx context.Context, dst, src net.Conn) {
 	_ = dst.Close()
 }
 
-// Dial connects to another node through a proxy. Like a socket in the kernel, the proxy outlives
-// the connection's Close while it has something to deliver, by ten seconds at most.
+// Dial connects to another node through a proxy. Like a kernel socket, the proxy continues to
+// deliver buffered data after Close, for up to ten seconds.
 func (m *Machine) Dial(ctx context.Context, addr string) (net.Conn, error) {
 	peer := m.NodeAt(addr)
 	there, back := link{m, m.Node, peer}, link{m, peer, m.Node}
 	for _, l := range []link{there, back} { // the handshake
-		if err := l.carry(ctx, time.Now()); err != nil {
+		if err := l.awaitDelivery(ctx, time.Now()); err != nil {
 			return nil, &net.OpError{Op: "dial", Net: "tcp", Err: err}
 		}
 	}
@@ -99,12 +104,12 @@ func (m *Machine) Dial(ctx context.Context, addr string) (net.Conn, error) {
 		return nil, err
 	}
 	own, near := net.Pipe()
-	life, end := context.WithCancel(context.Background())
-	go there.relay(life, far, near)
-	go back.relay(life, near, far)
+	relayCtx, cancel := context.WithCancel(context.Background())
+	go there.relay(relayCtx, far, near)
+	go back.relay(relayCtx, near, far)
 	return proxied{own, far, sync.OnceFunc(func() {
 		time.AfterFunc(linger, func() {
-			end()
+			cancel()
 			_, _ = near.Close(), far.Close()
 		})
 	})}, nil
@@ -126,7 +131,8 @@ func (c proxied) Close() error {
 	return c.Conn.Close()
 }
 
-// ListenGossip listens for gossip at a host:port, and sends it through the proxies.
+// ListenGossip listens for gossip at a host:port, and returns a transport that applies the network
+// faults to outgoing traffic.
 func (m *Machine) ListenGossip(addr string, log *slog.Logger) (gossip.Transport, error) {
 	t, err := gossip.Listen(addr, log)
 	if err != nil {
@@ -147,7 +153,7 @@ func (t transport) WriteTo(packet []byte, addr string) (time.Time, error) {
 	case l.drops():
 	case delay > 0:
 		packet = bytes.Clone(packet)
-		time.AfterFunc(delay, func() { _, _ = t.Transport.WriteTo(packet, addr) }) // packets may get lost
+		time.AfterFunc(delay, func() { _, _ = t.Transport.WriteTo(packet, addr) }) // packet delivery is best effort
 	default:
 		return t.Transport.WriteTo(packet, addr)
 	}

@@ -1,12 +1,14 @@
-// Package tour is "starling lab tour". Each lesson is a file in lessons/, which is taught in the
-// terminal by a [Guide], and checked and turned into docs/tour.md by [Lesson.Record].
+// Package tour implements "starling lab tour". Each lesson is a file in lessons/. A [Guide]
+// presents it in the terminal, and [Lesson.Record] verifies it and converts it to a section of
+// docs/tour.md.
 //
-// A lesson is Markdown with a few more kinds of paragraphs. The first describes its cluster:
+// A lesson is Markdown with a few additional kinds of paragraphs. The first paragraph describes its
+// cluster:
 //
 //	# The title
 //	nodes 4
-//	set hints_enabled=false    a setting of all nodes
-//	key orders/                {key} will stand for a key with this prefix that n1, n2 and n3 own
+//	set hints_enabled=false    a setting for all nodes
+//	key orders/                {key} is replaced by a key with this prefix that n1, n2 and n3 own
 //
 // A question, whose answer is revealed after the next command:
 //
@@ -14,14 +16,14 @@
 //	- A wrong answer.
 //	+ The right one.
 //
-// A command of package demo, and what the lesson claims about its output. A claim is a regular
-// expression, in which ^ and $ match at each line and one space stands for any number:
+// A command of package demo, followed by assertions about its output. An assertion is a regular
+// expression in which ^ and $ match at each line, and a space matches one or more spaces:
 //
 //	$ get carts/ours
 //	= ^200 OK        must match
-//	! milk           must not
-//	~ eggs           must match sooner or later: the command is repeated until all claims hold
-//	@ A caption      the page has a picture of the console here
+//	! milk           must not match
+//	~ eggs           must match eventually: the command is repeated until all assertions hold
+//	@ A caption      inserts a screenshot of the console into the page
 //
-// Every lesson gets a new cluster, so lessons may be taken in any order and readers may break anything.
+// Every lesson gets a new cluster, so readers can take lessons in any order and break anything.
 package tour

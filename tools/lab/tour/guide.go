@@ -19,7 +19,8 @@ import (
 type Guide struct {
 	Prompt  *demo.Prompt
 	Console *demo.Console
-	// Bookmark is the file that remembers how far the reader has come; empty for none.
+	// Bookmark is the file that stores the reader's progress. If it is empty, progress is not
+	// saved.
 	Bookmark string
 	// Bold allows escape codes in the output.
 	Bold bool
@@ -27,15 +28,16 @@ type Guide struct {
 	demo *demo.Demo
 }
 
-// A Place is a lesson, and how many of its steps are done.
+// A Place is a position in the tour: a lesson and the number of completed steps.
 type Place struct {
 	Lesson Lesson
 	step   int
 }
 
-// Bookmarked returns the place in a bookmark, or else the start of the tour.
+// Bookmarked returns the place saved in a bookmark file, or the start of the tour if there is no
+// valid bookmark.
 func Bookmarked(file string) Place {
-	text, _ := os.ReadFile(file) // a first visit has none
+	text, _ := os.ReadFile(file) // the file does not exist on the first visit
 	var name string
 	var step int
 	if _, err := fmt.Sscan(string(text), &name, &step); err == nil {
@@ -46,7 +48,7 @@ func Bookmarked(file string) Place {
 	return Place{Lesson: Lessons()[0]}
 }
 
-func (g *Guide) mark(p Place) {
+func (g *Guide) saveBookmark(p Place) {
 	if g.Bookmark == "" {
 		return
 	}
@@ -69,14 +71,14 @@ var (
 
 const directions = "`again` starts the lesson over, `next` skips to the next one, and `quit` or Ctrl-C saves your place and leaves."
 
-// Run teaches from a place on, until the tour is over or the reader leaves.
+// Run presents the lessons starting at from, until the tour ends or the reader quits.
 func (g *Guide) Run(ctx context.Context, from Place) error {
 	g.say("Welcome! Each lesson starts a real cluster on this machine, and cleans it up afterwards. " +
 		"All you have to do is press Enter. Whenever you are curious, type a command of your own instead; `help` lists them. " + directions)
 	g.say("To watch the requests travel, open " + g.Console.URL + " beside this terminal.")
 	for all := Lessons(); ; {
-		g.mark(from)
-		switch err := g.visit(ctx, from); {
+		g.saveBookmark(from)
+		switch err := g.runLesson(ctx, from); {
 		case errors.Is(err, errQuit), errors.Is(err, io.EOF), ctx.Err() != nil:
 			g.say("See you soon. `starling lab tour` picks up where you left off.")
 			return nil
@@ -87,7 +89,7 @@ func (g *Guide) Run(ctx context.Context, from Place) error {
 		case from.Lesson.Number < len(all):
 			from = Place{Lesson: all[from.Lesson.Number]}
 		default:
-			g.mark(Place{Lesson: all[0]})
+			g.saveBookmark(Place{Lesson: all[0]})
 			g.say("That is the end of the tour. Thank you for coming along! `starling demo` gives you a cluster " +
 				"to play with, and `starling lab chaos` does the breaking for you.")
 			return nil
@@ -95,8 +97,8 @@ func (g *Guide) Run(ctx context.Context, from Place) error {
 	}
 }
 
-// visit teaches one lesson on a new cluster.
-func (g *Guide) visit(ctx context.Context, from Place) (err error) {
+// runLesson presents one lesson on a new cluster.
+func (g *Guide) runLesson(ctx context.Context, from Place) (err error) {
 	l := from.Lesson
 	g.say(fmt.Sprintf("### Lesson %d of %d: %s", l.Number, len(Lessons()), l.Title))
 	g.say(fmt.Sprintf("Starting %d nodes …", l.Cluster.Nodes))
@@ -104,7 +106,7 @@ func (g *Guide) visit(ctx context.Context, from Place) (err error) {
 		return err
 	}
 	g.Console.Attach(g.demo)
-	err = g.teach(ctx, from)
+	err = g.runSteps(ctx, from)
 	g.Console.Attach(nil)
 	if err := g.demo.Close(); err != nil {
 		return err
@@ -112,8 +114,9 @@ func (g *Guide) visit(ctx context.Context, from Place) (err error) {
 	return err
 }
 
-// teach replays the steps that are done without stopping, which brings back both cluster and story.
-func (g *Guide) teach(ctx context.Context, from Place) error {
+// runSteps presents the steps of a lesson. It first replays the completed steps without pausing,
+// which restores the cluster's state and reminds the reader of the context.
+func (g *Guide) runSteps(ctx context.Context, from Place) error {
 	steps, err := from.Lesson.stepsFor(ctx, g.demo)
 	if err != nil {
 		return err
@@ -121,48 +124,50 @@ func (g *Guide) teach(ctx context.Context, from Place) error {
 	if from.step > 0 {
 		g.say("First, a replay up to where you left off.")
 	}
-	var verdict string
+	var feedback string
 	for i, s := range steps {
 		switch replay := i < from.step; {
 		case s.prose != "":
-			g.say(verdict + s.prose)
-			verdict = ""
+			g.say(feedback + s.prose)
+			feedback = ""
 		case s.question != "" && !replay:
-			verdict, err = g.ask(ctx, s)
+			feedback, err = g.ask(ctx, s)
 		case s.command != "":
-			if !replay && verdict == "" {
-				if _, err := g.listen(ctx, "[Enter: "+s.command+"] ", 0); err != nil {
+			if !replay && feedback == "" {
+				if _, err := g.readChoice(ctx, "[Enter: "+s.command+"] ", 0); err != nil {
 					return err
 				}
 			}
 			if err = g.perform(ctx, s); err == nil && !replay {
-				g.mark(Place{from.Lesson, i + 1})
+				g.saveBookmark(Place{from.Lesson, i + 1})
 			}
 		}
 		if err != nil {
 			return err
 		}
 	}
-	_, err = g.listen(ctx, "[Your turn. Enter ends the lesson] ", 0)
+	_, err = g.readChoice(ctx, "[Your turn. Enter ends the lesson] ", 0)
 	return err
 }
 
-// ask has the reader guess, and returns what to say once the cluster has answered.
-func (g *Guide) ask(ctx context.Context, s step) (verdict string, err error) {
+// ask asks the reader a question, and returns the feedback to print after the next command.
+func (g *Guide) ask(ctx context.Context, s step) (feedback string, err error) {
 	g.say("**Guess first.** " + s.question)
 	for i, choice := range s.choices {
 		fmt.Fprintf(g.Prompt.Out, "  %s) %s\n", letter(i), choice)
 	}
 	fmt.Fprintln(g.Prompt.Out)
-	guess, err := g.listen(ctx, "[Type a letter, then Enter] ", len(s.choices))
+	guess, err := g.readChoice(ctx, "[Type a letter, then Enter] ", len(s.choices))
 	if guess == s.right {
 		return "**You guessed it.** ", err
 	}
 	return fmt.Sprintf("**The answer is (%s).** ", letter(s.right)), err
 }
 
-// listen carries out the reader's own commands, until a line is one of so many letters, or is empty (-1).
-func (g *Guide) listen(ctx context.Context, prompt string, letters int) (int, error) {
+// readChoice runs the reader's own commands until the reader enters one of the first letters of the
+// alphabet, and returns that letter's index. letters is the number of valid choices. An empty line
+// returns -1.
+func (g *Guide) readChoice(ctx context.Context, prompt string, letters int) (int, error) {
 	for {
 		line, err := g.Prompt.Read(ctx, prompt)
 		if err != nil || line == "" {
@@ -189,7 +194,8 @@ func (g *Guide) listen(ctx context.Context, prompt string, letters int) (int, er
 	}
 }
 
-// perform runs a step's command. The lesson goes on if that surprises: the reader may have meant it to.
+// perform runs a step's command. The lesson continues after unexpected output, because the reader
+// may have changed the cluster on purpose.
 func (g *Guide) perform(ctx context.Context, s step) error {
 	fmt.Fprintln(g.Prompt.Out, g.bold("> "+s.command))
 	var output string
@@ -209,7 +215,7 @@ func (g *Guide) perform(ctx context.Context, s step) error {
 	switch {
 	case ctx.Err() != nil:
 		return context.Cause(ctx)
-	case errors.Is(err, errSurprise):
+	case errors.Is(err, errUnexpectedOutput):
 		g.Prompt.Show(output, nil)
 	default:
 		g.Prompt.Show(output, err)
@@ -225,7 +231,8 @@ var (
 	codeLink = regexp.MustCompile("\\[`([^`]+)`\\]\\(\\.\\./([^)]+)\\)")
 	pageLink = regexp.MustCompile(`\[[^]]+\]\(([^)]+)\)`)
 	strong   = regexp.MustCompile(`\*\*([^*]+)\*\*|^### (.+)`)
-	// A word is never broken, nor is a command, which the reader may want to copy.
+	// word matches text that is never wrapped: a word, or a quoted command that the reader may want
+	// to copy.
 	word = regexp.MustCompile("(`[^`]+`|\\S)+")
 )
 

@@ -14,11 +14,11 @@ import (
 //go:embed lessons
 var files embed.FS
 
-// A Lesson takes about five minutes.
+// A Lesson is one part of the tour. It takes about five minutes.
 type Lesson struct {
 	Number      int // from 1
 	Name, Title string
-	// Cluster is what it runs on.
+	// Cluster describes the cluster that the lesson runs on.
 	Cluster lab.Options
 
 	keyPrefix string
@@ -31,22 +31,22 @@ type step struct {
 
 	question string
 	choices  []string
-	right    int // the index of that choice
+	right    int // the index of the correct choice
 
-	command string
-	claims  []claim
-	repeat  bool
-	picture string // its caption
+	command    string
+	assertions []assertion
+	repeat     bool
+	picture    string // the caption of a screenshot, if the step has one
 }
 
-type claim struct {
+type assertion struct {
 	pattern *regexp.Regexp
 	matches bool
 }
 
 // Lessons returns all lessons, in order.
 func Lessons() (all []Lesson) {
-	entries, _ := files.ReadDir("lessons") // the compiler has seen them
+	entries, _ := files.ReadDir("lessons") // cannot fail for embedded files
 	for i, entry := range entries {
 		text, _ := files.ReadFile("lessons/" + entry.Name())
 		l, err := parse(string(text))
@@ -73,17 +73,17 @@ func Find(name string) (Lesson, bool) {
 func parse(text string) (l Lesson, err error) {
 	for i, paragraph := range strings.Split(strings.TrimSpace(text), "\n\n") {
 		var s step
-		take := s.take
+		parseLine := s.parseLine
 		switch {
 		case i == 0:
-			take = l.take
+			parseLine = l.parseLine
 		case !strings.HasPrefix(paragraph, "$ ") && !strings.HasPrefix(paragraph, "? "):
 			l.steps = append(l.steps, step{prose: paragraph})
 			continue
 		}
 		for line := range strings.SplitSeq(paragraph, "\n") {
-			sign, rest, _ := strings.Cut(line, " ")
-			if err := take(sign, rest); err != nil {
+			prefix, rest, _ := strings.Cut(line, " ")
+			if err := parseLine(prefix, rest); err != nil {
 				return l, fmt.Errorf("%q: %w", line, err)
 			}
 		}
@@ -94,10 +94,10 @@ func parse(text string) (l Lesson, err error) {
 	return l, nil
 }
 
-var errSign = errors.New("the package comment has no such line here")
+var errUnknownPrefix = errors.New("this line prefix is not valid here (see the package comment)")
 
-func (l *Lesson) take(sign, text string) (err error) {
-	switch sign {
+func (l *Lesson) parseLine(prefix, text string) (err error) {
+	switch prefix {
 	case "#":
 		l.Title = text
 	case "nodes":
@@ -107,13 +107,13 @@ func (l *Lesson) take(sign, text string) (err error) {
 	case "key":
 		l.keyPrefix = text
 	default:
-		return errSign
+		return errUnknownPrefix
 	}
 	return err
 }
 
-func (s *step) take(sign, text string) error {
-	switch sign {
+func (s *step) parseLine(prefix, text string) error {
+	switch prefix {
 	case "?":
 		s.question, s.right = text, -1
 	case "+":
@@ -125,27 +125,27 @@ func (s *step) take(sign, text string) error {
 		s.command = text
 	case "=", "!", "~":
 		pattern, err := regexp.Compile("(?m)" + strings.ReplaceAll(text, " ", " +"))
-		s.claims, s.repeat = append(s.claims, claim{pattern, sign != "!"}), s.repeat || sign == "~"
+		s.assertions, s.repeat = append(s.assertions, assertion{pattern, prefix != "!"}), s.repeat || prefix == "~"
 		return err
 	case "@":
 		s.picture = text
 	default:
-		return errSign
+		return errUnknownPrefix
 	}
 	return nil
 }
 
-// errSurprise means that the cluster did not do what the lesson says.
-var errSurprise = errors.New("not what the lesson says")
+// errUnexpectedOutput means that a command's output does not satisfy the lesson's assertions.
+var errUnexpectedOutput = errors.New("unexpected output")
 
 func (s step) check(output string) error {
-	for _, c := range s.claims {
+	for _, c := range s.assertions {
 		if got := c.pattern.MatchString(output); got != c.matches {
-			return fmt.Errorf("%w: matching `%v` is %v", errSurprise, c.pattern, got)
+			return fmt.Errorf("%w: matching `%v` is %v", errUnexpectedOutput, c.pattern, got)
 		}
 	}
 	return nil
 }
 
-// letter names a choice.
+// letter returns the label of choice i.
 func letter(i int) string { return string(rune('a' + i)) }

@@ -13,7 +13,8 @@ import (
 	"starling/tools/lab/demo"
 )
 
-// stepsFor returns the steps as they go on one cluster: who owns a key differs from one to the next.
+// stepsFor returns the lesson's steps with {key} substituted for this cluster. Key placement
+// differs between clusters.
 func (l Lesson) stepsFor(ctx context.Context, d *demo.Demo) ([]step, error) {
 	if l.keyPrefix == "" {
 		return l.steps, nil
@@ -32,10 +33,10 @@ func (l Lesson) stepsFor(ctx context.Context, d *demo.Demo) ([]step, error) {
 			return steps, nil
 		}
 	}
-	return nil, fmt.Errorf("n1, n2 and n3 own no key in %s together", l.keyPrefix)
+	return nil, fmt.Errorf("no key in %s is owned by n1, n2 and n3", l.keyPrefix)
 }
 
-// run carries out the step's command and checks its claims.
+// run executes the step's command and checks its assertions.
 func (s step) run(ctx context.Context, d *demo.Demo) (output string, err error) {
 	for deadline := time.Now().Add(time.Minute); ; {
 		if output, err = d.Run(ctx, s.command); err == nil {
@@ -47,9 +48,9 @@ func (s step) run(ctx context.Context, d *demo.Demo) (output string, err error) 
 	}
 }
 
-// Record plays the lesson on a new cluster of [Lesson.Cluster], and returns its section of
-// docs/tour.md, up to the first claim that does not hold. photograph is called when the console
-// shows what belongs in docs/tour/NAME.png.
+// Record runs the lesson on d, which must be a new cluster started with [Lesson.Cluster], and
+// returns the lesson's section of docs/tour.md. It stops at the first failed assertion. It calls
+// photograph when the console shows the state to capture in docs/tour/NAME.png.
 func (l Lesson) Record(ctx context.Context, d *demo.Demo, photograph func(name string)) (string, error) {
 	steps, err := l.stepsFor(ctx, d)
 	if err != nil {
@@ -87,7 +88,7 @@ func (l Lesson) Record(ctx context.Context, d *demo.Demo, photograph func(name s
 	return strings.ReplaceAll(page.String(), "```\n\n```text\n", "\n"), nil
 }
 
-// Preface is what docs/tour.md has before the first lesson.
+// Preface returns the text of docs/tour.md that precedes the first lesson.
 func Preface() string {
 	text := `# An evening's tour
 

@@ -26,11 +26,11 @@ func TestEveryLessonIsComplete(t *testing.T) {
 			}
 		}
 		for i, s := range l.steps {
-			if s.question != "" && (s.right < 0 || len(l.steps[i+1].claims) == 0) {
+			if s.question != "" && (s.right < 0 || len(l.steps[i+1].assertions) == 0) {
 				t.Errorf("%s: nothing checks the answer to %q", l.Name, s.question)
 			}
 			// A request that fails is no error of its command.
-			if verb, _, _ := strings.Cut(s.command, " "); slices.Contains([]string{"get", "put", "add", "delete"}, verb) && len(s.claims) == 0 {
+			if verb, _, _ := strings.Cut(s.command, " "); slices.Contains([]string{"get", "put", "add", "delete"}, verb) && len(s.assertions) == 0 {
 				t.Errorf("%s: nothing checks %q", l.Name, s.command)
 			}
 		}
@@ -57,7 +57,7 @@ func TestThePageIsUpToDate(t *testing.T) {
 	}
 }
 
-func TestClaims(t *testing.T) {
+func TestAssertions(t *testing.T) {
 	l, err := parse("# Title\n\n$ copies a/b\n= ^n1 milk$\n! eggs")
 	if err != nil {
 		t.Fatal(err)

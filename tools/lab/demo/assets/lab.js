@@ -1,5 +1,5 @@
-// The lab's panel, above every view of the console: the nodes and their links, buttons that break
-// them, and the way of the latest request. Each button sends a command of the prompt.
+// The lab's panel, shown above every view of the console. It displays the nodes and their links, buttons
+// that inject faults, and the path of the latest request. Each button sends a demo command.
 
 import { json } from './api.js';
 import { h, redraw, redrawEach, svg } from './dom.js';
@@ -61,7 +61,7 @@ function drawMap(nodes, faults, hops) {
     return [name, { x: centre.x + 110 * Math.sin(angle), y: centre.y - 110 * Math.cos(angle) }];
   }));
   const calls = hops.filter((hop) => hop.to);
-  const asked = at.get(calls[0]?.to); // the client stands beside it
+  const asked = at.get(calls[0]?.to); // the client is drawn next to this node
   const clientAt = asked && { x: asked.x > centre.x + 1 ? 432 : 28, y: asked.y + (asked.y < 240 ? 45 : 20) };
   return svg('svg', { viewBox: '0 0 460 305', role: 'img', 'aria-label': nodes.map((n) => `${n.name}: ${n.troubles.join(', ') || 'running'}`).join('; ') },
     nodes.map((a, i) => nodes.slice(i + 1).map((b) => drawLink({ ...a, ...at.get(a.name) }, { ...b, ...at.get(b.name) },
