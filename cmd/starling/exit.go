@@ -108,7 +108,7 @@ func connectionHint(err error, hasCredentials bool) string {
 // prefixes, and replaces all control characters except newlines.
 func errorText(err error) string {
 	text := shortenProblem(err)
-	for _, prefix := range []string{"client: ", "load: ", "config: ", "node: "} {
+	for _, prefix := range []string{"client: ", "load: ", "config: "} {
 		text = strings.ReplaceAll(strings.TrimPrefix(text, prefix), ": "+prefix, ": ")
 	}
 	lines := strings.Split(text, "\n")
