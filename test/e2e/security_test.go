@@ -188,7 +188,7 @@ func consoleSignsIn(b *browser) {
 	b.fill("#user", "alice")
 	b.fill("#secret", "not her password")
 	b.click("#sign-in button")
-	b.see("that it is wrong", text(".refusal", "is wrong"))
+	b.see("that it is wrong", text(".refusal", "is incorrect"))
 	b.inspect("sign-in")
 	b.fill("#secret", password)
 	b.click("#sign-in button")

@@ -59,6 +59,6 @@ export function problemOf(answer) {
   } catch {
     // The response may come from a proxy and have a different format.
   }
-  const text = doc && typeof doc.detail === 'string' ? doc.detail : `the answer was ${answer.status}`;
+  const text = doc && typeof doc.detail === 'string' ? doc.detail : `the response had status ${answer.status}`;
   return new Problem(text, { status: answer.status, doc });
 }

@@ -125,7 +125,7 @@ function drawLive() {
   const next = poll.nextAt > Date.now() ? `Trying again in ${Math.ceil((poll.nextAt - Date.now()) / 1000)} s.` : 'Trying again …';
   const since = age === null ? 'No data has been received yet.' : `The data shown is ${duration(age)} old.`;
   redraw(stale, [why, since], () => [
-    h('p', null, h('b', null, `${health.data?.node ?? 'The node'} does not answer${why}.`), ` ${since} `, h('span', { class: 'next' })),
+    h('p', null, h('b', null, `${health.data?.node ?? 'The node'} is not responding${why}.`), ` ${since} `, h('span', { class: 'next' })),
     h('button', { type: 'button', onclick: () => [health, cluster, history, events].forEach((p) => p.now()) }, 'Try now')]);
   stale.querySelector('.next').textContent = next;
 }

@@ -18,9 +18,9 @@ export function mount(root) {
   const deletes = h('div', { class: 'card-body' });
   root.append(
     h('div', { class: 'card' },
-      h('div', { class: 'card-head' }, h('h2', null, 'Are the copies equal?')), summary),
+      h('div', { class: 'card-head' }, h('h2', null, 'Are the replicas in sync?')), summary),
     h('div', { class: 'card' },
-      h('div', { class: 'card-head' }, h('h2', null, 'Proofs'), legend), rows, readout, rest),
+      h('div', { class: 'card-head' }, h('h2', null, 'Last comparison'), legend), rows, readout, rest),
     h('div', { class: 'card' }, h('div', { class: 'card-head' }, h('h2', null, 'Deleted keys')), deletes));
   const canvases = new Map();
   const repaint = () => canvases.forEach(({ canvas, group }) => paint(canvas, group));
@@ -74,9 +74,9 @@ export function mount(root) {
 }
 
 function noteOf(g) {
-  if (g.never > 0) return `${number(g.stale)} not proven, ${number(g.never)} of them never`;
+  if (g.never > 0) return `${number(g.stale)} not verified, ${number(g.never)} never compared`;
   if (g.stale > 0) return `${number(g.stale)} not verified since the last change`;
-  return `oldest proof ${duration(g.oldest)} ago`;
+  return `oldest comparison ${duration(g.oldest)} ago`;
 }
 
 function inWords(c) {
@@ -86,17 +86,17 @@ function inWords(c) {
 }
 
 function summaryOf(doc, poll) {
-  if (!doc) return h('p', { class: 'empty' }, poll.error ? `Unknown: ${poll.error.message}.` : 'Asking all members …');
+  if (!doc) return h('p', { class: 'empty' }, poll.error ? `Unknown: ${poll.error.message}.` : 'Querying all members …');
   const facts = [];
-  if (doc.stale > 0) facts.push(`${number(doc.stale)} of ${count(doc.pairs_total, 'pair', 'pairs')} of copies ${doc.stale === 1 ? 'is' : 'are'} not proven equal${doc.unproven > 0 ? `, ${number(doc.unproven)} of them never` : ''}.`);
+  if (doc.stale > 0) facts.push(`${number(doc.stale)} of ${count(doc.pairs_total, 'pair', 'pairs')} of replicas ${doc.stale === 1 ? 'is' : 'are'} not verified as equal${doc.unproven > 0 ? `, and ${number(doc.unproven)} ${doc.unproven === 1 ? 'was' : 'were'} never compared` : ''}.`);
   if (doc.unreachable?.length > 0) facts.push(`${doc.unreachable.join(', ')} did not respond, so ${doc.unreachable.length === 1 ? 'its' : 'their'} replicas cannot be verified.`);
   if (doc.hints > 0) facts.push(`${count(doc.hints, 'write waits', 'writes wait')} as hints.`);
-  if (doc.filling > 0) facts.push(`${count(doc.filling, 'partition is', 'partitions are')} being filled.`);
-  if (doc.converged) facts.push(doc.pairs_total > 0 ? `${doc.pairs_total === 1 ? 'The one pair of copies was' : `All ${number(doc.pairs_total)} pairs of copies were`} proven equal within ${within(doc.oldest_proof_seconds)}.` : 'There is one copy of each partition.');
+  if (doc.filling > 0) facts.push(`${count(doc.filling, 'partition is', 'partitions are')} bootstrapping.`);
+  if (doc.converged) facts.push(doc.pairs_total > 0 ? `${doc.pairs_total === 1 ? 'The one pair of replicas was' : `All ${number(doc.pairs_total)} pairs of replicas were`} verified as equal within ${within(doc.oldest_proof_seconds)}.` : 'Each partition has one replica.');
   const proven = doc.pairs_total > 0 ? percent(doc.pairs_total - doc.stale, doc.pairs_total) : '–';
   return [
     h('p', { class: 'lead' }, h('b', null, doc.converged ? 'Yes.' : 'Not all of them, as far as this node knows.'), ` ${facts.join(' ')}`),
-    doc.converged || doc.pairs_total === 0 ? null : h('p', { class: 'quiet' }, `${proven} of the pairs are proven. The nodes continuously compare their replicas and repair any differences.`),
+    doc.converged || doc.pairs_total === 0 ? null : h('p', { class: 'quiet' }, `${proven} of the pairs are verified. The nodes continuously compare their replicas and repair any differences.`),
     h('p', { class: 'quiet' }, Number.isFinite(doc.verified_seconds_ago)
       ? `The data on disk was last verified ${duration(doc.verified_seconds_ago)} ago (the oldest scrub among the members that responded).`
       : 'At least one member has never verified the data on its disk. Run starling scrub to verify it now.'),
@@ -116,7 +116,7 @@ function deletesOf(doc) {
 
 function legendItems() {
   const item = (step, name) => h('li', null, h('span', { class: `key step-${step}`, 'aria-hidden': 'true' }), name);
-  return [...proofSteps.map((s, i) => item(i, s.label)), item('stale', 'not since a change'), item('never', 'never')];
+  return [...proofSteps.map((s, i) => item(i, s.label)), item('stale', 'not since the last change'), item('never', 'never')];
 }
 
 // paint draws a group's cells in rows that fill the available width, using the style sheet's

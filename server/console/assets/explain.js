@@ -35,7 +35,7 @@ const sentence = (text) => {
 };
 
 const owners = (names) => names.length === 0 ? '' : `${list(names, 8)} ${names.length === 1 ? 'owns' : 'own'} it. `;
-const pending = (names) => names.length === 0 ? '' : `${list(names, 8)} will, and ${names.length === 1 ? 'is' : 'are'} being filled. `;
+const pending = (names) => names.length === 0 ? '' : `${list(names, 8)} will, and ${names.length === 1 ? 'is' : 'are'} bootstrapping. `;
 const fallbacks = (names) => names.length === 0 ? '' : `While an owner is down, ${names.slice(0, 3).join(', then ')} ${names.length === 1 ? 'stands' : 'stand'} in.`;
 
 // worthARow reports whether a replica gets its own row. Healthy, empty fallbacks share one line.

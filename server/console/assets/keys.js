@@ -109,7 +109,7 @@ export function mount(root) {
   function show(doc, error) {
     redraw(explained, [doc, error?.message], () => [
       h('div', { class: 'card-head' }, h('h2', null, 'Where it is kept')),
-      doc ? explanation(doc) : h('p', { class: 'empty' }, error ? `Unknown: ${error.message}` : 'Read a key to see which nodes keep it, and whether their copies are the same.'),
+      doc ? explanation(doc) : h('p', { class: 'empty' }, error ? `Unknown: ${error.message}` : 'Read a key to see which nodes store it, and whether their replicas agree.'),
     ]);
   }
 

@@ -27,7 +27,7 @@ export function mount(root) {
       h('div', { class: 'card ring-card' },
         h('div', { class: 'card-head' }, h('h2', null, 'Ring'), h('div', { class: 'switch', role: 'group', 'aria-label': 'Order of the partitions' }, switches)),
         stage, readout),
-      h('div', { class: 'card' }, h('div', { class: 'card-head' }, h('h2', null, 'Nodes'), h('small', { class: 'quiet' }, 'share of all copies')), nodes),
+      h('div', { class: 'card' }, h('div', { class: 'card-head' }, h('h2', null, 'Nodes'), h('small', { class: 'quiet' }, 'share of all replicas')), nodes),
       eventCard),
     figures);
   stage.addEventListener('pointermove', (event) => read(event));
@@ -101,8 +101,8 @@ function figuresOf(model) {
     ['Hints waiting', number(model.hints), model.hints === 0 ? 'no undelivered writes' : `at ${count(model.members.filter((m) => m.hints > 0).length, 'node', 'nodes')}`],
     ['Settling', number(model.members.reduce((sum, m) => sum + m.pending, 0)), settlingNote(model)],
     proofs
-      ? ['Copies proven equal', percent(proofs.pairs_total - proofs.stale, proofs.pairs_total), proofNote(proofs)]
-      : ['Copies proven equal', '–', 'not known yet'],
+      ? ['Replicas in sync', percent(proofs.pairs_total - proofs.stale, proofs.pairs_total), proofNote(proofs)]
+      : ['Replicas in sync', '–', 'not known yet'],
   ];
 }
 
@@ -113,7 +113,7 @@ function settlingNote(model) {
 
 function proofNote(c) {
   if (c.pairs_total === 0) return 'there is one copy of each';
-  if (c.stale === 0 && Number.isFinite(c.oldest_proof_seconds)) return `oldest proof ${duration(c.oldest_proof_seconds)} ago`;
+  if (c.stale === 0 && Number.isFinite(c.oldest_proof_seconds)) return `oldest comparison ${duration(c.oldest_proof_seconds)} ago`;
   return `${count(c.stale, 'pair', 'pairs')} to compare`;
 }
 

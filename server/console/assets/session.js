@@ -63,7 +63,7 @@ function showForm(why) {
       await json('v1/session', { method: 'POST', headers: { Authorization: token ? `Bearer ${token[0]}` : basic(user.value.trim(), secret.value) } });
       location.reload();
     } catch (error) {
-      fault.textContent = error.status ? error.message : `The node does not answer (${error.message}).`;
+      fault.textContent = error.status ? error.message : `The node is not responding (${error.message}).`;
       button.disabled = false;
       secret.select();
     }
@@ -75,6 +75,6 @@ function showForm(why) {
     h('div', { class: 'field' }, h('label', { for: 'secret' }, 'Password or token'), secret),
     button, fault,
     h('p', { class: 'quiet' }, 'A token needs no user name. An admin can create one with ', h('code', null, 'starling token create'),
-      ', or sets a password with ', h('code', null, 'starling user password'), '.')));
+      ', or set a password with ', h('code', null, 'starling user password'), '.')));
   user.focus();
 }
