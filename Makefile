@@ -30,14 +30,14 @@ help:
 	@echo "Without a NAME, check, bench and record list the names that they accept."
 	@echo "TESTFLAGS go to go test, BENCHFLAGS to a benchmark, SIMFLAGS to the simulator."
 
-# The go command notes version and commit in the binary, but gives up where git
-# is there and cannot read the repository.
+# The go command embeds the version and commit in the binary, but fails if git is installed and
+# cannot read the repository. Disable embedding in that case.
 .PHONY: build
 build: ## build bin/starling, one static binary
 	CGO_ENABLED=0 $(GO) build -trimpath -buildvcs=$(shell git status --porcelain >/dev/null 2>&1 && echo auto || echo false) -o bin/starling ./cmd/starling
 
-# These start no goroutine, so the race detector would only slow their tests down. It still
-# watches their code in the tests of the packages that use them.
+# These packages start no goroutines, so the race detector would only slow down their tests. It
+# still checks their code in the tests of the packages that import them.
 SEQUENTIAL := ring store/version store/object store/bucket store/datatype/crdt store/datatype/register store/datatype store/merkle \
 	gossip/state gossip/topology coordinator/quorum coordinator/breaker internal/backoff server/health/traffic \
 	antientropy/purge server/auth/registry internal/words server/health/diagnosis test/lint \
@@ -54,9 +54,10 @@ WATCHED = $(addprefix $(MODULE)/,store coordinator antientropy server test/sim s
 GOTEST  = $(GO) test -count 1 -vet=off -timeout 20m
 E2ETEST = cd test/e2e && $(GOTEST)
 
-# The race detector watches the package of Pebble that has the batches and iterators we use, but
-# not those beneath it, whose byte-by-byte loops it makes very slow. With intrinsics off their
-# atomic operations remain calls, so that it still sees what they synchronize.
+# Instrument Pebble's top-level package, which has the batches and iterators that we use, but not
+# its subpackages, whose byte-by-byte loops become very slow under the race detector. Disabling
+# intrinsics keeps their atomic operations as calls, so that the detector still sees the
+# synchronization.
 PEBBLE := github.com/cockroachdb/pebble/v2
 RACE   := -race -toolexec "'$(CURDIR)/test/pebble-without-assertions.sh'" \
 	-gcflags='$(PEBBLE)/...=-race=false -d=ssa/intrinsics/off,checkptr=0' -gcflags=$(PEBBLE)=-d=checkptr=0
@@ -65,8 +66,8 @@ RACE   := -race -toolexec "'$(CURDIR)/test/pebble-without-assertions.sh'" \
 # collection expensive, hence GOGC.
 RACETEST = GORACE=atexit_sleep_ms=50 GOGC=300 CGO_ENABLED=1 $(GOTEST) $(RACE)
 
-# Both halves run at once, because the end-to-end tests wait much of the time. Package
-# internal/skiptest appends to the file SKIPPED_TESTS.
+# Unit and end-to-end tests run concurrently, because the latter spend much of their time waiting.
+# Package internal/skiptest appends to the file SKIPPED_TESTS.
 .PHONY: test test-plain test-watched
 test: ## test all modules, and list the tests that were skipped
 	@SKIPPED_TESTS=$$(mktemp) && export SKIPPED_TESTS && trap 'rm -f "$$SKIPPED_TESTS"' EXIT || exit; \
@@ -74,8 +75,9 @@ test: ## test all modules, and list the tests that were skipped
 	if [ -s "$$SKIPPED_TESTS" ]; then echo; echo "Skipped on this machine:"; sort -u "$$SKIPPED_TESTS" | sed 's/^/  /'; fi; \
 	exit $$status
 
-# The end-to-end tests mostly drive bin/starling, which the race detector does not see. Their
-# stories in virtual time take many times as long with it: `make check NAME=race` runs those.
+# The end-to-end tests run without the race detector. Most of them drive bin/starling, which it
+# cannot see, and it makes the virtual-time tests many times slower. `make check NAME=race` runs
+# those with the detector.
 test-plain:
 	@status=0; \
 	for module in $(SUBMODULES); do (cd $$module && $(GOTEST) $(TESTFLAGS) ./...) || status=1; done; \
@@ -110,7 +112,7 @@ cluster: build ## start five local nodes and check that they work
 	@deploy/local/cluster.sh up
 	@deploy/local/tour.sh
 
-# docs/design/simulation.md says more; SIMFLAGS=-help lists the flags.
+# See docs/design/simulation.md. SIMFLAGS=-help lists the flags.
 SEARCH = $(GO) run ./test/sim/search $(SIMFLAGS)
 .PHONY: sim sim-registers
 sim: ## search simulated clusters for bugs; SEED=7 replays one run
@@ -118,7 +120,7 @@ sim: ## search simulated clusters for bugs; SEED=7 replays one run
 sim-registers: ## search simulated linearizable buckets for bugs
 	@$(GO) run ./test/sim/search -registers 200 $(SIMFLAGS)
 
-# With CANARY=NAME, the nodes are built with that planted bug.
+# With CANARY=NAME, the nodes are built with that injected bug.
 .PHONY: chaos
 chaos: build ## inject random faults into real nodes; takes CHAOSFLAGS
 	$(if $(CANARY),$(SEARCH) -canary '$(CANARY)' -product bin/starling-with-canaries)
@@ -155,7 +157,7 @@ check bench record:
 
 test-upgrade: check.upgrade ## the same as make check NAME=upgrade
 
-# The catalogue is read from a real node; all else is rendered from it.
+# The metrics catalogue is read from a real node, and the other files are generated from it.
 .PHONY: monitoring
 monitoring: ## generate the alert rules, dashboards and metrics reference
 	$(GO) test ./server -run TestCatalogueIsWhatANodeExposes -update
@@ -179,13 +181,13 @@ clean: ## remove what was built, but not the local cluster's data
 
 # make check
 
-check.race: ## the end-to-end stories in virtual time, with the race detector
+check.race: ## the end-to-end tests in virtual time, with the race detector
 	cd test/e2e && $(RACETEST) -short $(TESTFLAGS)
 check.assertions: ## the store's tests, with Pebble's internal assertions
 	$(GOTEST) -tags invariants $(TESTFLAGS) ./store
 check.lab: ## the lab on real processes: chaos, cuts, the demo and its cleanup
 	$(E2ETEST) -tags lab -run '^TestLab' $(TESTFLAGS)
-check.tour: ## every lesson of the tour, and what it claims
+check.tour: ## every lesson of the tour, with its assertions
 	$(E2ETEST) -tags lab -run '^TestTour' $(TESTFLAGS)
 check.console: ## status, doctor, alerts and console under each fault; pictures go to SHOTS
 	mkdir -p $(SHOTS)
@@ -201,9 +203,10 @@ check.month: ## nothing grows in a simulated month, idle or busy; takes two hour
 	@$(SEARCH) -month idle
 	@$(SEARCH) -month busy
 check.quiet-week: ## no node reports a fault in a simulated week of ordinary load
-	$(GOTEST) ./test/sim -run '^TestAnOrdinaryTimeIsSilent$$' -timeout 0 -v -ordinary 168h $(TESTFLAGS)
+	$(GOTEST) ./test/sim -run '^TestNormalOperationReportsNoFaults$$' -timeout 0 -v -ordinary 168h $(TESTFLAGS)
 
-# The release that this one must serve beside. A shallow clone fetches just that commit.
+# The previous release, which must interoperate with this one. A shallow clone fetches just that
+# commit.
 PREVIOUS := 8c3a1ea4ad47b04cb25ed52ad7b1e78a3c62fc73
 .PHONY: previous-commit
 previous-commit:
@@ -214,13 +217,15 @@ bin/previous/$(PREVIOUS): | previous-commit
 	CGO_ENABLED=0 $(GO) build -C $(@D)/.source -trimpath -buildvcs=false -o ../starling ./cmd/starling
 	rm -rf $(@D)/.source && touch $@
 
-# mmdebstrap mounts /proc and /sys in there. In a namespace of its own, no rm can meet them.
+# mmdebstrap mounts /proc and /sys in the target directory. A separate mount namespace keeps a later
+# rm from reaching them.
 bin/.debian:
 	rm -rf $@.new && mkdir -p bin
 	unshare --mount mmdebstrap --variant=minbase --include=systemd,dbus,logrotate,rpm --format=directory bookworm $@.new
 	mv $@.new $@
 
-# What the API server needs to judge the chart's ServiceMonitor, PrometheusRule and Certificate.
+# The CRDs that the API server needs to validate the chart's ServiceMonitor, PrometheusRule and
+# Certificate.
 MODULE_DIR = $$(cd / && $(GO) mod download -json $(1) | sed -n 's/.*"Dir": "\(.*\)",/\1/p')
 bin/crds:
 	rm -rf $@.new && mkdir -p $@.new
@@ -253,21 +258,21 @@ check.reproducible: release ## a second release, built from scratch, has the sam
 
 # These are the scenarios of tools/bench. BENCHFLAGS=-help lists the flags of each.
 bench.compare: ## three nodes and a bare echo server: throughput, CPU time, latency
-bench.versus: ## this tree and another commit, in turns: BENCHFLAGS='-with COMMIT'
+bench.versus: ## this tree against another commit: BENCHFLAGS='-with COMMIT'
 bench.layers: ## CPU time and allocations of a put and a get, layer by layer
 bench.scale: ## up to 5 million keys, 1,024 connections, 1 MiB values; needs 25 GB
-bench.redis: ## redis-benchmark, HTTP and the bare stores, in turns
-bench.tls: ## a secure cluster and a plain one, in turns
-bench.etcd: ## a linearizable bucket, strict quorums and etcd, in turns; needs etcd
+bench.redis: ## redis-benchmark against HTTP and the bare stores
+bench.tls: ## a secure cluster against an insecure one
+bench.etcd: ## a linearizable bucket against strict quorums and etcd; needs etcd
 bench.linearizable: ## 20 histories under faults and membership changes, checked by porcupine
 bench.faults: ## what clients see during each fault of one node in five
 bench.memory: ## five minutes of overload with a memory limit of 256 MiB; needs root
 bench.soak: ## resource use during an hour of mixed load while nodes come and go
 bench.quiet-day: ## two hours of ordinary load and maintenance: no alert may fire
 bench.grow: ## nodes join, leave, are replaced and removed under a checked load
-bench.import: ## starling import and one put per request, in turns
+bench.import: ## starling import against individual puts
 bench.list: ## the cost of a page of keys when nine keys in ten were deleted
-bench.converge: ## the time and cost of repair after a node was away
+bench.converge: ## the time and cost of repair after a node was down
 bench.scrub: ## the duration of a scrub under full load, and its cost to clients
 bench.backup: ## full and incremental backups of a million keys, and a restore
 bench.backup-faults: ## backups while nodes and the S3 server are killed; needs SeaweedFS

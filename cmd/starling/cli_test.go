@@ -279,7 +279,7 @@ func TestExitCodes(t *testing.T) {
 		{"get b k -o yaml", nil, 2, "must be table or json"},
 		{"get b k --timeout -1s", nil, 2, "must be positive"},
 		{"--endpoint ftp://x get b k", nil, 2, "http or https"},
-		{"bench --workload e", nil, 2, "a, b, c, d and f are known"},
+		{"bench --workload e", nil, 2, "a, b, c, d or f"},
 		{"bench --connections 0", nil, 2, "--connections 0"},
 		{"bench --duration 0s", nil, 2, "--duration"},
 		{"bench compare", nil, 2, "--echo is required"},

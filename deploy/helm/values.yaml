@@ -1,17 +1,18 @@
 # docs/how-to/kubernetes.md explains how to install, upgrade and scale.
 
 image:
-  # Where you have pushed the image of make release.
+  # The repository to which you pushed the image that make release built.
   repository: starling
-  # Empty: the version of the chart.
+  # Defaults to the version of the chart.
   tag: ""
   pullPolicy: IfNotPresent
   pullSecrets: []
 
-# Pods. Change it here, never with kubectl scale. Before you lower it, the last pods must leave.
+# The number of pods. Change it here, never with kubectl scale. Before you lower it, make the
+# highest-numbered pods leave the cluster.
 replicas: 3
 
-# Copies of every key (N), and partitions of the key space. Neither can be changed later.
+# The number of replicas of each key (N) and the number of partitions. Neither can be changed later.
 copies: 3
 partitions: 1024
 
@@ -19,37 +20,38 @@ partitions: 1024
 config:
   log_format: json
 
-# A stopping pod keeps serving for drainSeconds, while Services and load balancers forget it,
-# and the other members take up the pod that was restarted before it.
-# Requests that are running then get shutdownSeconds to finish.
+# A stopping pod keeps serving for drainSeconds. This gives Services and load balancers time to
+# remove it, and gives the other members time to reconnect to the previously restarted pod. Requests
+# still in flight then have shutdownSeconds to finish.
 drainSeconds: 10
 shutdownSeconds: 10
 
 tls:
-  # If false, whoever reaches a pod can read and change all data. It cannot be changed later.
+  # If false, anyone who can reach a pod can read and change all data. This cannot be changed later.
   enabled: true
-  # The certificate comes from a Secret of yours with ca.crt, tls.crt and tls.key,
+  # The name of an existing Secret with ca.crt, tls.crt and tls.key.
   secretName: ""
-  # or from cert-manager, as in {kind: Issuer, name: starling-ca}. With neither, Helm makes one.
+  # A cert-manager issuer, such as {kind: Issuer, name: starling-ca}. If neither this nor secretName
+  # is set, Helm generates a certificate.
   issuerRef: {}
-  # The certificate names this many pods,
+  # The number of pod names that the certificate covers.
   maxReplicas: 32
-  # and these hosts, by which clients outside of Kubernetes reach the Service.
+  # Additional host names for the certificate, for clients outside Kubernetes.
   extraHosts: []
 
 # Cannot be changed later through the chart.
 storage:
   size: 20Gi
-  # Empty: the default class.
+  # If empty, the default storage class is used.
   className: ""
 
-# Whether pods must be spread evenly over the zones, and be on different machines ("required"),
-# or only should ("preferred"). Kubernetes nodes without a zone get no pod if zones is required.
+# Whether spreading pods evenly over zones, and over different machines, is "required" or
+# "preferred". If zones is required, no pod is scheduled on a Kubernetes node without a zone.
 spread:
   zones: preferred
   machines: required
 
-# A node reads the memory limit of its container, and fits its caches and requests into it.
+# A node sizes its caches and request buffers to fit the memory limit of its container.
 resources:
   requests: {cpu: 500m, memory: 900Mi}
   limits: {memory: 1Gi}
@@ -64,14 +66,15 @@ monitoring:
   # These two need the Prometheus Operator. The rules cover all releases: enable them in one.
   serviceMonitor: false
   rules: false
-  # The labels by which your Prometheus selects them.
+  # The labels that your Prometheus uses to select the ServiceMonitor and the rules.
   labels: {}
-  # With TLS: a Secret whose key "token" is that of a user with the right to operate.
+  # With TLS, the name of a Secret whose key "token" holds the token of a user with the operate
+  # permission.
   tokenSecret: ""
   # A ConfigMap for the sidecar of Grafana's chart.
   dashboards: false
 
-# Passed on to the pods as they are.
+# These values are passed to the pods unchanged.
 podAnnotations: {}
 podLabels: {}
 nodeSelector: {}
@@ -82,5 +85,6 @@ env: []
 volumes: []
 volumeMounts: []
 
-# Skips the checks of replicas for this one revision of the release. Their errors name it.
+# Skips the safety checks on replicas for the given revision of the release. A failed check prints
+# the revision number to use.
 forceScaleAtRevision: 0

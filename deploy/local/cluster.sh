@@ -1,9 +1,9 @@
 #!/usr/bin/env bash
-# A cluster of real processes on this machine. Run without arguments for help.
+# Runs a cluster of real processes on this machine. Run without arguments for help.
 #
-# Needs bin/starling (make build) and no other tool beyond a POSIX system; runs
-# on bash 3.2. Every verb can be repeated. Only processes whose recorded id
-# still runs with the node's own data directory are ever signalled.
+# Needs only bin/starling (make build), bash 3.2 and POSIX tools. Every command is safe to repeat.
+# The script signals a recorded PID only if that process is still running with the node's data
+# directory.
 set -euo pipefail
 
 readonly max_nodes=9 default_nodes=5 ready_seconds=60 stop_seconds=30 leave_seconds=600
@@ -16,31 +16,30 @@ usage: cluster.sh VERB
   up [N]      start n1 to nN (default 5, at most 9) and every node that was
               added, wait until all are ready, print the endpoints
   down        stop every node, and Prometheus
-  status      processes, then what the cluster says
-  endpoints   one HTTP endpoint a line; Prometheus, if it runs, on standard error
+  status      processes, then the cluster's status
+  endpoints   print one HTTP endpoint per line, and Prometheus's URL on standard error
   kill I      SIGKILL node I
   stop I      SIGTERM node I and wait for its exit
   start I     start node I with its data, wait until it is ready; a node
               whose data is gone joins as a new member, and one that was leaving
-              goes on with that
+              resumes leaving
   pause I     SIGSTOP node I
   resume I    SIGCONT node I
-  cut I J     nodes I and J no longer hear each other; clients still reach both.
-              Each is first restarted behind the lab's proxies, if it runs without
-  heal        end all cuts
+  cut I J     cut the link between nodes I and J; clients still reach both.
+              Each is first restarted behind the lab's proxies, if necessary
+  heal        restore all cut links
   add         start one more node, which joins
-  leave I     node I hands over its data, leaves the cluster for good, and
-              exits; what is left of its data is put aside as data.left
-  replace I   start a new node in the place of node I, which is dead and whose
-              data is gone
-  logs I      show node I's log; with -f go on showing
-  wipe I      remove node I's data; it must not run
+  leave I     node I hands over its data, leaves the cluster permanently, and
+              exits; its data directory is renamed to data.left
+  replace I   start a new node to replace node I, which must be dead and wiped
+  logs I      show node I's log; -f follows it
+  wipe I      remove node I's data; it must be stopped
   wipe        down, then remove every node's data and log
 
 Node I serves HTTP on base + 10*I, RPC one above, gossip two above; base is
-4700 or STARLING_PORT_BASE. Data and logs lie under .starling/ in the
+4700 or STARLING_PORT_BASE. Data and logs are kept under .starling/ in the
 repository, or in STARLING_HOME. Other STARLING_ settings in the environment
-reach the nodes that this call starts.
+are passed to the nodes that this command starts.
 
 With REDIS=1 in the environment nodes also serve the Redis protocol, at
 base + 10*I + 3.
@@ -63,14 +62,14 @@ root=$(cd "$(dirname "${BASH_SOURCE[0]}")/../.." && pwd)
 readonly root binary=$root/bin/starling base=${STARLING_PORT_BASE:-4700}
 
 case $base in
-'' | *[!0-9]*) fail "STARLING_PORT_BASE is \"$base\": want a port number" ;;
+'' | *[!0-9]*) fail "STARLING_PORT_BASE is \"$base\": must be a port number" ;;
 esac
 readonly max_base=$((65535 - 99))
 if [ "$base" -lt 1 ] || [ "$base" -gt $max_base ]; then
-  fail "STARLING_PORT_BASE is $base: want 1 to $max_base"
+  fail "STARLING_PORT_BASE is $base: must be 1 to $max_base"
 fi
 
-# parent/.starling, absolute without requiring that it exists.
+# Make the path of parent/.starling absolute, even if the directory does not exist yet.
 parent=${STARLING_HOME:-$root}
 case $parent in
 /*) ;;
@@ -83,11 +82,11 @@ monitoring_port() { printf '%s' $((base + 99)); }
 monitoring_url() { printf 'http://127.0.0.1:%s' "$(monitoring_port)"; }
 endpoint() { printf 'http://127.0.0.1:%s' $((base + 10 * $1)); }
 
-# index checks a node number and prints it; n3 is 3.
+# index validates a node number, given as 3 or n3, and prints it without the prefix.
 index() {
   case ${1:-} in
   [1-9] | n[1-9]) printf '%s' "${1#n}" ;;
-  *) fail "node \"${1:-}\": want 1 to $max_nodes" ;;
+  *) fail "node \"${1:-}\": must be 1 to $max_nodes" ;;
   esac
 }
 
@@ -115,8 +114,7 @@ require_node() {
 
 # --- processes ---------------------------------------------------------------
 #
-# What is asked again and again starts as few processes as it can: each takes long on a busy
-# machine.
+# These functions are polled, so they avoid starting subprocesses, which are slow on a busy machine.
 
 command_line() { # PID
   local argument
@@ -127,9 +125,8 @@ command_line() { # PID
   fi
 }
 
-# pid_of prints the id of node I's process; fails when it does not run. An id
-# that the system gave to another process since, or that has exited and waits
-# to be reaped, has another command line.
+# pid_of prints the PID of node I, and fails if the node is not running. It checks the command line
+# to rule out a reused PID or a zombie process.
 pid_of() { # I
   local pid
   { read -r pid <"$home/n$1/pid"; } 2>/dev/null || return 1
@@ -157,7 +154,7 @@ signal() { # SIGNAL I
   if pid=$(pid_of "$2"); then kill "-$1" "$pid" 2>/dev/null || true; fi
 }
 
-# await_exit waits for the nodes to be gone; fails when time runs out.
+# await_exit waits for the nodes to exit, and fails on timeout.
 await_exit() { # SECONDS I...
   local end=$((SECONDS + $1)) i
   shift
@@ -175,7 +172,7 @@ await_exit() { # SECONDS I...
 
 listening() { (exec 3<>"/dev/tcp/127.0.0.1/$1") 2>/dev/null; } # PORT
 
-# port_owner names the process that listens on a port, if this user may know.
+# port_owner describes the process that listens on a port, if this user is allowed to see it.
 port_owner() { # PORT
   local pid='' inode
   if command -v lsof >/dev/null; then
@@ -192,11 +189,11 @@ port_owner() { # PORT
   fi
 }
 
-# ports prints those of a node: HTTP, RPC, gossip.
+# ports prints the ports of node I: HTTP, RPC, gossip and, if enabled, Redis.
 ports() { printf '%s\n' $((base + 10 * $1)) $((base + 10 * $1 + 1)) $((base + 10 * $1 + 2)) ${REDIS:+$((base + 10 * $1 + 3))}; } # I
 
-# await_free_ports waits a little for the ports of a node that has ended: its
-# process can have no command line any more while its sockets are still open.
+# await_free_ports waits briefly for the ports of an exited node to be released. A process can lose
+# its command line before its sockets are closed.
 await_free_ports() { # I
   local end=$((SECONDS + 2)) port
   for port in $(ports "$1"); do
@@ -208,19 +205,19 @@ require_free_ports() { # I
   local port
   for port in $(ports "$1"); do
     if listening "$port"; then
-      fail "n$1 needs port $port, which $(port_owner "$port") has. End it, or choose other ports with STARLING_PORT_BASE."
+      fail "n$1 needs port $port, which is in use by $(port_owner "$port"). Stop it, or choose other ports with STARLING_PORT_BASE."
     fi
   done
 }
 
-# ready asks /readyz without curl, which a fresh machine may lack. What the node
-# said is in $answer after that.
+# ready requests /readyz without curl, which may not be installed. It leaves the response in
+# $answer.
 ready() { # I
   answer=''
   {
     exec 3<>"/dev/tcp/127.0.0.1/$((base + 10 * $1))" || return 1
     printf 'GET /readyz HTTP/1.0\r\nHost: 127.0.0.1\r\n\r\n' >&3
-    IFS= read -r -t 2 -d '' answer <&3 || true # it ends with the connection
+    IFS= read -r -t 2 -d '' answer <&3 || true # read fails at EOF, which is expected
     exec 3>&-
   } 2>/dev/null
   case $answer in
@@ -231,9 +228,8 @@ ready() { # I
 
 # --- starting ----------------------------------------------------------------
 
-# seeds prints the join list of node I: the members that were there when this
-# call began, the first of them in front. The first node of all has none: it
-# creates the cluster.
+# seeds prints the join list for node I: the members that existed when the command began, in order.
+# The list is empty for the very first node, which creates the cluster.
 seeds() { # I MEMBER...
   local self=$1 list='' i
   shift
@@ -243,7 +239,7 @@ seeds() { # I MEMBER...
   printf '%s' "$list"
 }
 
-# settings prints a checksum of what a node would take from this environment.
+# settings prints a checksum of the settings that a node would inherit from this environment.
 settings() {
   local name
   for name in REDIS "${!STARLING_@}"; do
@@ -254,8 +250,8 @@ settings() {
   done | cksum
 }
 
-# launch starts the process of node I, if it does not run, with these members
-# to join; in the place of the dead member $replaces, if the caller has set it.
+# launch starts node I, unless it is running, and has it join the given members. If $replaces is
+# set, the node replaces that dead member.
 launch() { # I MEMBER...
   local i=$1 dir=$home/n$1 join run=(serve)
   if runs "$i"; then
@@ -273,8 +269,8 @@ launch() { # I MEMBER...
   fi
   (
     unset STARLING_HOME STARLING_PORT_BASE STARLING_ENDPOINT
-    trap '' HUP # the node outlives the terminal,
-    set -m      # and Ctrl-C, by a process group of its own
+    trap '' HUP # keep running when the terminal closes
+    set -m      # use a separate process group, so that Ctrl-C does not reach the node
     "$binary" "${run[@]}" --name "n$i" \
       --http "127.0.0.1:$((base + 10 * i))" --rpc "127.0.0.1:$((base + 10 * i + 1))" --gossip "127.0.0.1:$((base + 10 * i + 2))" \
       ${REDIS:+--redis "127.0.0.1:$((base + 10 * i + 3))"} \
@@ -285,8 +281,8 @@ launch() { # I MEMBER...
   await_command "$i"
 }
 
-# await_command waits until a new process shows its own command line, so that
-# from then on one that does not run has exited.
+# await_command waits until a new process shows the node's command line. After that, a failed pid_of
+# means that the node has exited.
 await_command() { # I
   local end=$((SECONDS + 10)) pid
   read -r pid <"$home/n$1/pid"
@@ -304,9 +300,8 @@ explain_failure() { # WHAT I...
   exit 1
 }
 
-# await_ready waits for nodes. One that is being filled may take its time, as
-# long as it goes on. For one that leaves, and is never ready, it is enough to run,
-# or to have left.
+# await_ready waits until the nodes are ready. A bootstrapping node gets more time as long as it
+# makes progress. A leaving node never becomes ready, so it only has to be running or to have left.
 await_ready() { # I...
   local end=$((SECONDS + ready_seconds)) i answer left before=''
   local leaves='"detail":"the node is leaving the cluster, and '
@@ -333,7 +328,7 @@ await_ready() { # I...
   done
 }
 
-# await_member waits until a node knows its cluster, be it ready or not.
+# await_member waits until a node has joined its cluster, even if it is not ready yet.
 await_member() { # I
   local end=$((SECONDS + ready_seconds))
   until "$binary" cluster plan --endpoint "$(endpoint "$1")" >/dev/null 2>&1; do
@@ -343,8 +338,8 @@ await_member() { # I
   done
 }
 
-# await_settled waits until every node of the list calls the cluster settled: it sends
-# requests to all members, and no data moves. A finding such as a full disk is no matter here.
+# await_settled waits until each listed node sends requests to all members and reports no data
+# transfers. Other findings, such as a full disk, are ignored.
 await_settled() { # I...
   local end=$((SECONDS + ready_seconds)) i answer
   for i in "$@"; do
@@ -361,8 +356,7 @@ await_settled() { # I...
 
 # --- monitoring --------------------------------------------------------------
 
-# monitoring_pid prints the id of the Prometheus of this cluster; fails when it
-# does not run.
+# monitoring_pid prints the PID of this cluster's Prometheus, and fails if it is not running.
 monitoring_pid() {
   local pid
   [ -f "$monitoring/pid" ] || return 1
@@ -377,7 +371,7 @@ monitoring_pid() {
   esac
 }
 
-# monitor starts Prometheus on all members, or tells the one that runs of them.
+# monitor starts Prometheus for all members, or updates its targets if it is already running.
 monitor() {
   local end=$((SECONDS + 20)) pid
   if ! command -v prometheus >/dev/null; then
@@ -390,7 +384,7 @@ monitor() {
   tell_monitoring
   if monitoring_pid >/dev/null; then return; fi
   if listening "$(monitoring_port)"; then
-    fail "prometheus needs port $(monitoring_port), which $(port_owner "$(monitoring_port)") has. End it, or choose other ports with STARLING_PORT_BASE."
+    fail "prometheus needs port $(monitoring_port), which is in use by $(port_owner "$(monitoring_port)"). Stop it, or choose other ports with STARLING_PORT_BASE."
   fi
   (
     trap '' HUP
@@ -403,13 +397,13 @@ monitor() {
   until listening "$(monitoring_port)"; do
     if ! kill -0 "$pid" 2>/dev/null || [ $SECONDS -ge $end ]; then
       tail -n 5 "$monitoring/log" >&2
-      fail "prometheus does not serve: see $monitoring/log"
+      fail "prometheus is not responding: see $monitoring/log"
     fi
     sleep 0.1
   done
 }
 
-# tell_monitoring writes the members down for Prometheus, which sees the change.
+# tell_monitoring writes the members to the targets file, which Prometheus reloads automatically.
 tell_monitoring() {
   local i
   [ -d "$monitoring" ] || return 0
@@ -425,32 +419,32 @@ end_monitoring() {
   if pid=$(monitoring_pid); then
     kill -TERM "$pid" 2>/dev/null || true
     while monitoring_pid >/dev/null; do
-      [ $SECONDS -lt $end ] || fail "prometheus (process $pid) does not end"
+      [ $SECONDS -lt $end ] || fail "prometheus (process $pid) did not exit"
       sleep 0.1
     done
   fi
   rm -f "$monitoring/pid"
 }
 
-# show_monitoring prints where Prometheus answers, if it runs.
+# show_monitoring prints the URL of Prometheus, if it is running.
 show_monitoring() {
   if monitoring_pid >/dev/null; then say "prometheus $(monitoring_url)"; fi
 }
 
-# --- verbs -------------------------------------------------------------------
+# --- commands ----------------------------------------------------------------
 
 up() { # N
   local n=$1 before all i
   case $n in
   [1-9]) ;;
-  *) fail "up $n: want 1 to $max_nodes nodes" ;;
+  *) fail "up $n: must be 1 to $max_nodes nodes" ;;
   esac
   before=$(members)
   all=$( (seq 1 "$n" && say "$before") | grep . | sort -u)
   # shellcheck disable=SC2086 # lists of numbers
   for i in $all; do
     launch "$i" ${before:-1}
-    if [ -z "$before" ]; then # n1 makes the cluster that the others join
+    if [ -z "$before" ]; then # n1 creates the cluster that the others join
       await_ready 1
     fi
   done
@@ -471,7 +465,7 @@ down() {
   local i
   for i in $left; do
     signal TERM "$i"
-    signal CONT "$i" # a paused process only then sees the first
+    signal CONT "$i" # a paused process handles SIGTERM only after it resumes
   done
   # shellcheck disable=SC2086
   if ! await_exit $stop_seconds $left; then
@@ -480,7 +474,7 @@ down() {
       signal KILL "$i"
     done
     # shellcheck disable=SC2086
-    await_exit 10 $left || fail "a node does not end"
+    await_exit 10 $left || fail "a node did not exit after SIGKILL"
   fi
 }
 
@@ -498,24 +492,24 @@ stop() { # I
   require_node "$1"
   signal TERM "$1"
   signal CONT "$1"
-  await_exit $stop_seconds "$1" || fail "n$1 still runs $stop_seconds seconds after SIGTERM; see logs $1"
+  await_exit $stop_seconds "$1" || fail "n$1 is still running $stop_seconds seconds after SIGTERM; see logs $1"
 }
 
 kill_node() { # I
   require_node "$1"
   signal KILL "$1"
-  await_exit 10 "$1" || fail "n$1 does not end"
+  await_exit 10 "$1" || fail "n$1 did not exit after SIGKILL"
 }
 
-# leave waits until the other members know that node I has left, and then for
-# its exit. Called again it goes on from there.
+# leave waits until the other members have recorded that node I has left, and then until it exits.
+# If interrupted, it can be called again to resume.
 leave() { # I
   local dir=$home/n$1
   require_node "$1"
   if ! has_data "$1" && [ -d "$dir/data.left" ]; then return 0; fi
   if runs "$1"; then
     signal CONT "$1"
-  elif ! has_left "$1"; then # it is started, so that it can hand over its data
+  elif ! has_left "$1"; then # start the node so that it can hand off its data
     # shellcheck disable=SC2046
     launch "$1" $(members)
     await_member "$1"
@@ -523,7 +517,7 @@ leave() { # I
   if runs "$1"; then
     "$binary" cluster leave --yes --wait --timeout "${leave_seconds}s" --endpoint "$(endpoint "$1")" >/dev/null ||
       await_left "$1" || fail "n$1 has not left; see status, and logs $1"
-    await_exit $stop_seconds "$1" || fail "n$1 has left and still runs after $stop_seconds seconds; see logs $1"
+    await_exit $stop_seconds "$1" || fail "n$1 has left but is still running after $stop_seconds seconds; see logs $1"
   fi
   await_left "$1" || fail "n$1 has not left; see status, and logs $1"
   rm -rf "$dir/data.left"
@@ -531,7 +525,7 @@ leave() { # I
   tell_monitoring
 }
 
-# await_left waits a little for has_left: a node ends its API before it is removed.
+# await_left waits briefly for has_left, because a node stops its API before it is removed.
 await_left() { # I
   local end=$((SECONDS + 10))
   until has_left "$1"; do
@@ -540,8 +534,7 @@ await_left() { # I
   done
 }
 
-# has_left says whether a node that runs knows a removed member with the address
-# of node I, and none that is not removed.
+# has_left reports whether a running node lists the address of node I only for removed members.
 has_left() { # I
   # shellcheck disable=SC2046
   { "$binary" status --removed -o json $(endpoint_flags) 2>/dev/null || true; } |
@@ -551,12 +544,12 @@ has_left() { # I
       END { exit !(left && !there) }'
 }
 
-# replace starts node I anew, without data, in the place of the member nI.
+# replace starts node I with an empty data directory, as the replacement for the member nI.
 replace() { # I
   local there replaces=n$1
   require_node "$1"
-  if runs "$1"; then fail "n$1 runs: only a node that is dead can be replaced"; fi
-  if has_data "$1"; then fail "n$1 has data: start it, or give the data up with wipe $1"; fi
+  if runs "$1"; then fail "n$1 is running: only a dead node can be replaced"; fi
+  if has_data "$1"; then fail "n$1 has data: start it, or delete the data with wipe $1"; fi
   there=$(members)
   [ -n "$there" ] || fail "no node has data, so there is no cluster: see up"
   # shellcheck disable=SC2086
@@ -565,18 +558,18 @@ replace() { # I
 }
 
 pause() { # I
-  runs "$1" || fail "n$1 does not run"
+  runs "$1" || fail "n$1 is not running"
   signal STOP "$1"
 }
 
 resume() { # I
-  runs "$1" || fail "n$1 does not run"
+  runs "$1" || fail "n$1 is not running"
   signal CONT "$1"
 }
 
 cut_link() { # I J
   local i pid answer
-  [ "$1" != "$2" ] || fail "cut $1 $2: want two different nodes"
+  [ "$1" != "$2" ] || fail "cut $1 $2: the two nodes must be different"
   for i in "$@"; do require_node "$i"; done
   for i in "$@"; do
     if pid=$(pid_of "$i") && [[ $(command_line "$pid") != *" lab-node $faults "* ]]; then
@@ -589,7 +582,7 @@ cut_link() { # I J
     fi
   done
   printf 'cut n%s n%s\n' "$1" "$2" "$2" "$1" >>"$faults"
-  sleep 0.05 # until the nodes have read it
+  sleep 0.05 # give the nodes time to read the file
 }
 
 heal() {
@@ -601,7 +594,7 @@ heal() {
 add() {
   local before last next
   before=$(members)
-  [ -n "$(running)" ] || fail "no node runs: see up"
+  [ -n "$(running)" ] || fail "no node is running: see up"
   last=${before##*$'\n'}
   next=$((last + 1))
   [ $next -le $max_nodes ] || fail "there are $max_nodes nodes already"
@@ -619,10 +612,10 @@ endpoints() {
     endpoint "$i"
     say
   done
-  show_monitoring >&2 # no endpoint of the cluster, for who reads them in a script
+  show_monitoring >&2 # stderr, so that scripts read only node endpoints from stdout
 }
 
-# endpoint_flags names the nodes that run to the command line.
+# endpoint_flags prints an --endpoint flag for each running node.
 endpoint_flags() {
   local i
   for i in $(running); do printf -- '--endpoint %s\n' "$(endpoint "$i")"; done
@@ -639,7 +632,7 @@ status() {
   done
   if [ -s "$faults" ]; then sort -u "$faults"; fi
   show_monitoring
-  [ -n "$(running)" ] || fail "no node runs: see up"
+  [ -n "$(running)" ] || fail "no node is running: see up"
   # shellcheck disable=SC2046
   "$binary" status $(endpoint_flags)
 }
@@ -653,7 +646,7 @@ logs() { # I [-f]
 wipe() { # [I]
   local i
   if [ -n "${1:-}" ]; then
-    if runs "$1"; then fail "n$1 runs: stop it before its data is removed"; fi
+    if runs "$1"; then fail "n$1 is running: stop it before removing its data"; fi
     rm -rf "$home/n$1"/{data,data.left}
     return
   fi

@@ -1,9 +1,9 @@
-// Package local has the script of the local cluster, so that the binary can run one without the source tree.
+// Package local embeds the local cluster script, so that the binary can run it without the source tree.
 package local
 
 import _ "embed"
 
-// Script is cluster.sh.
+// Script holds the contents of cluster.sh.
 //
 //go:embed cluster.sh
 var Script []byte

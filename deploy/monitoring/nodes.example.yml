@@ -1,5 +1,4 @@
-# The nodes of a cluster: copy this file to nodes.yml and write yours. The
-# addresses are those of "http" in the nodes' settings.
+# Copy this file to nodes.yml and list your nodes. Each address is the node's "http" setting.
 - targets: ["db1.internal:4700"]
   labels: {cluster: main, instance: n1}
 - targets: ["db2.internal:4700"]

@@ -1,7 +1,7 @@
-# Scrapes the nodes that nodes.yml beside this file lists, and reads the rules.
-# Start from nodes.example.yml. Prometheus sees changes of it by itself.
-# The label instance is what alerts and panels call a node: the name that the
-# node has in its cluster reads best. The label cluster tells clusters apart.
+# Scrapes the nodes listed in nodes.yml, in this directory, and loads the alert rules. Create
+# nodes.yml from nodes.example.yml; Prometheus reloads it automatically. Alerts and panels identify
+# a node by its instance label, so set that to the node's name. The cluster label distinguishes
+# clusters.
 global:
   scrape_interval: 15s
   evaluation_interval: 15s
@@ -13,7 +13,7 @@ scrape_configs:
     file_sd_configs:
       - files:
           - nodes.yml
-# To be told of alerts:
+# To receive alert notifications, configure an Alertmanager:
 # alerting:
 #   alertmanagers:
 #     - static_configs:

@@ -15,7 +15,7 @@
 #    "insecure: true" instead: anybody who reaches the node can then read and change all data.
 #certs_dir: /etc/starling/certs
 
-# The rack or availability zone. The copies of a key go to different zones.
+# The rack or availability zone. The replicas of a key are placed in different zones.
 #zone: rack-a
 
 # The first port is for clients. The others are for nodes only; gossip is TCP and UDP.
@@ -29,12 +29,12 @@ data_dir: /var/lib/starling
 # logrotate rotates this file. The node's own log is in the journal: journalctl -u starling
 audit_log: /var/log/starling/audit.log
 
-# A node that is told to stop fails /readyz and keeps serving for this long. Allow your
-# load balancer enough time to notice.
+# After SIGTERM, the node fails /readyz but keeps serving for this long. Allow your load balancer
+# enough time to notice.
 drain_delay: 5s
 
-# After a start the node is ready only once it has reached another member, so an upgrade
-# that cuts it off fails.
+# After a start, the node becomes ready only when it has reached another member. An upgrade that
+# isolates the node therefore fails.
 readiness: rollout
 
 # The node needs twice this much memory, plus 150 MiB and room for bursts. Under MemoryMax= or

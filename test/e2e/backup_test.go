@@ -132,7 +132,7 @@ func backupSettings(dir string, more ...string) []string {
 	return append([]string{"STARLING_BACKUP_TARGETS=" + dir, "STARLING_PARTITIONS=16"}, more...)
 }
 
-func TestRestoreIntoAnotherShape(t *testing.T) {
+func TestRestoreIntoDifferentClusterLayout(t *testing.T) {
 	dir, key := t.TempDir(), filepath.Join(t.TempDir(), "key")
 	if err := os.WriteFile(key, []byte(strings.Repeat("5a", 32)), 0o600); err != nil {
 		t.Fatal(err)
@@ -232,7 +232,7 @@ func TestRestoreIntoAnotherShape(t *testing.T) {
 	})
 }
 
-func TestRestoreBesideWhatIsThere(t *testing.T) {
+func TestRestoreAlongsideExistingData(t *testing.T) {
 	dir := t.TempDir()
 	simulate(t, 3, backupSettings(dir, "STARLING_TOMBSTONES_MIN_AGE=20s", "STARLING_ANTIENTROPY_INTERVAL=2s"), func(t *testing.T, c *cluster) {
 		ctx, o := t.Context(), operate(t, c.sim.Cluster, 3, dir)

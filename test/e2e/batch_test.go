@@ -152,7 +152,7 @@ func TestBatchAndSinglesAgree(t *testing.T) {
 
 // A delete in a batch writes a tombstone in an lww bucket even if it finds nothing, so it
 // beats an earlier put that only an unreachable owner has. The key shows in no listing.
-func TestABatchDeleteBeatsAPutThatItDidNotSee(t *testing.T) {
+func TestBatchDeleteSupersedesUnseenPut(t *testing.T) {
 	simulate(t, 3, nil, func(t *testing.T, c *cluster) {
 		c.declare("b", `{"conflicts":"lww"}`)
 		c.onEach("kill", 2, 3)

@@ -16,7 +16,7 @@ func (c *cluster) goClient() *client.Client {
 	return cl
 }
 
-func TestCountsOfBuckets(t *testing.T) {
+func TestBucketKeyCounts(t *testing.T) {
 	simulate(t, 4, nil, func(t *testing.T, c *cluster) {
 		cl := c.goClient()
 		defer cl.Close()

@@ -28,7 +28,7 @@ func (c *cluster) declareTimedBuckets() {
 	}
 }
 
-func TestOneWrongClockDestroysNothing(t *testing.T) {
+func TestOneSkewedClockLosesNoData(t *testing.T) {
 	for name, offset := range map[string]time.Duration{"ahead": wrongClock, "behind": -wrongClock} {
 		t.Run(name, func(t *testing.T) {
 			simulate(t, 3, nil, func(t *testing.T, c *cluster) {

@@ -128,7 +128,7 @@ func (c *cluster) metric(i int, name string, parts ...string) (sum float64) {
 
 // A node that missed writes gets exactly those, with no read, no hint and
 // nobody asking; and after that nothing is shipped.
-func TestExchangeShipsWhatIsMissing(t *testing.T) {
+func TestAntiEntropySendsOnlyMissingKeys(t *testing.T) {
 	simulate(t, 5, exchangeOnly, func(t *testing.T, c *cluster) {
 		const away, changed = 2, 200
 		var all []string
@@ -226,7 +226,7 @@ func TestDeletesStayDeleted(t *testing.T) {
 }
 
 // A clock that is an hour off purges nothing early and loses nothing.
-func TestConvergesWithAClockThatIsOff(t *testing.T) {
+func TestConvergesWithClockSkew(t *testing.T) {
 	simulate(t, 3, exchangeOnly, func(t *testing.T, c *cluster) {
 		for i, offset := range map[int]string{1: "1h", 2: "-1h"} {
 			c.run("stop", fmt.Sprint(i))

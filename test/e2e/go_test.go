@@ -11,7 +11,7 @@ import (
 
 // The program of docs/how-to/go.md is a module of its own, which needs nothing but this one,
 // and prints what the page says.
-func TestProgramOfAnotherModule(t *testing.T) {
+func TestClientExampleAsSeparateModule(t *testing.T) {
 	t.Parallel()
 	page, err := os.ReadFile(filepath.Join(root, "docs", "how-to", "go.md"))
 	if err != nil {

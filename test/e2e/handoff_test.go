@@ -136,7 +136,7 @@ func TestHintHolderKilled(t *testing.T) {
 
 // When no more hints fit, writes that need one for their quorum are refused and reads
 // continue. Every acknowledged write reaches all owners, by a hint or by anti-entropy.
-func TestHintBound(t *testing.T) {
+func TestHintSpaceLimit(t *testing.T) {
 	const bound, most = 256 << 10, 2000
 	simulate(t, 5, []string{"STARLING_READ_REPAIR_ENABLED=false", fmt.Sprintf("STARLING_HINTS_MAX_BYTES=%d", bound)}, func(t *testing.T, c *cluster) {
 		some, owners := c.ownedAlike(3)

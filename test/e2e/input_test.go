@@ -38,7 +38,7 @@ func (c *cluster) raw(method, target string, body io.Reader, header ...string) a
 type unsized struct{ io.Reader }
 
 // Each bad input has its documented answer, and stores nothing.
-func TestBadInputIsRefusedAndStoresNothing(t *testing.T) {
+func TestInvalidInputIsRejectedAndNotStored(t *testing.T) {
 	t.Parallel()
 	c := share(t)
 	foreign := c.raw("GET", keys+"another", nil).context()

@@ -239,7 +239,7 @@ func TestRegistersAreUnavailableAfterALoss(t *testing.T) {
 	})
 }
 
-func TestFencingNumbersOutliveTheirKey(t *testing.T) {
+func TestFencingNumbersSurviveKeyDeletion(t *testing.T) {
 	simulate(t, 3, []string{"STARLING_PARTITIONS=4", "STARLING_TOMBSTONES_MIN_AGE=1s", "STARLING_ANTIENTROPY_INTERVAL=1s", "STARLING_DURABILITY=interval"}, func(t *testing.T, c *cluster) {
 		const key = "/v1/buckets/b/keys/k"
 		var last uint64

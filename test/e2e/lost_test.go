@@ -69,7 +69,7 @@ func (c *cluster) lostWith(i int, node string) []int {
 
 // With one copy of everything a node is lost for good: its partitions are empty
 // after it was removed by force, and take requests again.
-func TestPartitionsRemovedByForceTakeRequestsAgain(t *testing.T) {
+func TestPartitionsServeRequestsAfterForcedRemoval(t *testing.T) {
 	t.Parallel()
 	c := up(t, 3, "STARLING_REPLICAS=1", "STARLING_PARTITIONS=64")
 	c.settled(1)
@@ -108,7 +108,7 @@ func TestPartitionsRemovedByForceTakeRequestsAgain(t *testing.T) {
 // The only owner of much is lost while two others are filled. What was
 // acknowledged meanwhile is at these, and all of it is read again; but not before
 // both are there.
-func TestWhatPendingNodesHoldOutlivesTheOnlyOwner(t *testing.T) {
+func TestWritesOnPendingNodesSurviveLossOfOnlyOwner(t *testing.T) {
 	simulate(t, 1, []string{"STARLING_REPLICAS=2", "STARLING_PARTITIONS=16", "STARLING_TRANSFER_BYTES_PER_SECOND=64KiB"}, func(t *testing.T, c *cluster) {
 		big := names("big", 96)
 		c.putAll(1, big, strings.Repeat("x", 64<<10)) // take a minute to copy

@@ -18,7 +18,7 @@ const window = "10s"
 // A cluster under load, a node that is killed and comes back: the panels show
 // it, the alert about it fires and clears, and every query has had data, whichever
 // kind of histogram is scraped.
-func TestWhatPrometheusSeesOfAFault(t *testing.T) {
+func TestPrometheusObservesFault(t *testing.T) {
 	t.Parallel()
 	needsPrometheus(t)
 	const victim = 3

@@ -146,7 +146,7 @@ func (c *cluster) restart(i int) {
 // A delete that an owner missed is kept for it as a hint. While the node that
 // keeps it is down nothing is purged, though every owner has the tombstone by
 // then: that node might have anything.
-func TestPurgeWaitsForTheHolderOfAHint(t *testing.T) {
+func TestPurgeWaitsForHintHolder(t *testing.T) {
 	simulate(t, 5, purging, func(t *testing.T, c *cluster) {
 		some, owners := c.ownedAlike(12)
 		away := owners[0]
@@ -202,7 +202,7 @@ func TestPurgeWaitsForTheHolderOfAHint(t *testing.T) {
 // has no trace anywhere. What was deleted since keeps its tombstones, at the
 // new owners too, as long as the lost member is still one, and blocks all
 // purging; once it is replaced they are purged.
-func TestNothingComesBackWhenAMemberIsLost(t *testing.T) {
+func TestDeletedKeysStayDeletedAfterMemberLoss(t *testing.T) {
 	simulate(t, 5, purging, func(t *testing.T, c *cluster) {
 		var purged, late, kept []string
 		for k := range 20 {
@@ -287,7 +287,7 @@ func TestNothingComesBackWhenAMemberIsLost(t *testing.T) {
 // Each start after a kill mints a new actor. A key that is written through many
 // of them does not carry them all for ever: once every member answers, its
 // vector loses those that mint no more, and the value stays.
-func TestVectorsLoseRetiredActors(t *testing.T) {
+func TestRetiredActorsArePrunedFromVectors(t *testing.T) {
 	const key, away, restarts, pruneLimit = "old", 3, 10, 8
 	simulate(t, 3, append(slices.Clone(purging), "STARLING_HINTS_ENABLED=false"), func(t *testing.T, c *cluster) {
 		c.doAbout(204, "PUT", 1, key, "?consistency=all", "first")
@@ -345,7 +345,7 @@ func TestVectorsLoseRetiredActors(t *testing.T) {
 
 // A directory that was copied and is put back later lacks what its node
 // acknowledged since. It is not served, and the log says what to do.
-func TestARestoredDirectoryIsRefused(t *testing.T) {
+func TestStaleDataDirectoryIsRejected(t *testing.T) {
 	t.Parallel()
 	c := up(t, 3, purging...)
 	const node = 2

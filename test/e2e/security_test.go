@@ -108,7 +108,7 @@ func secureNode(t *testing.T) (s *shell, addr string, node *os.Process, stop fun
 	return s, addr, node, stop
 }
 
-func TestAnOperatorOfASecureNode(t *testing.T) {
+func TestSecureNodeAdministration(t *testing.T) {
 	t.Parallel()
 	s, addr, node, stop := secureNode(t)
 	s.want(6, "STARLING_CERTS_DIR= starling status", "--certs-dir")

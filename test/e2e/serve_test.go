@@ -18,7 +18,7 @@ import (
 
 const keys = "/v1/buckets/b/keys/"
 
-func TestAnyNodeTakesAnyKeyAndOneMayBeDown(t *testing.T) {
+func TestAnyNodeServesAnyKeyWithOneNodeDown(t *testing.T) {
 	simulate(t, 5, nil, func(t *testing.T, c *cluster) {
 		for _, level := range []string{"one", "quorum", "all"} {
 			for i := 1; i <= 5; i++ {
@@ -61,7 +61,7 @@ func TestAnyNodeTakesAnyKeyAndOneMayBeDown(t *testing.T) {
 	})
 }
 
-func TestQuorumFailureSaysWhatWasRequiredAndReceived(t *testing.T) {
+func TestQuorumErrorReportsRequiredAndReceived(t *testing.T) {
 	simulate(t, 5, nil, func(t *testing.T, c *cluster) {
 		down := c.owners(1, "b", "k")[0]
 		c.run("kill", fmt.Sprint(down))
@@ -86,7 +86,7 @@ func TestQuorumFailureSaysWhatWasRequiredAndReceived(t *testing.T) {
 	})
 }
 
-func TestSiblingsFromBirthToResolution(t *testing.T) {
+func TestSiblingCreationAndResolution(t *testing.T) {
 	t.Parallel()
 	c := share(t)
 	path := keys + "cart"
@@ -226,7 +226,7 @@ func TestKillOfAllNodesLosesNoAcknowledgedWrite(t *testing.T) {
 
 // A node added to a loaded cluster gets what it is to own, and so do nodes
 // added at once; afterwards each owner alone answers every key it owns.
-func TestAddedNodesHoldWhatTheyOwn(t *testing.T) {
+func TestAddedNodesReceiveTheirPartitions(t *testing.T) {
 	const count = 300
 	simulate(t, 3, nil, func(t *testing.T, c *cluster) {
 		for k := range count {

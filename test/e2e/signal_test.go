@@ -105,7 +105,7 @@ func (p *process) wait() error {
 
 // After SIGTERM a node is not ready, answers what it has begun, and ends
 // with code 0.
-func TestStopFinishesWhatItHasBegun(t *testing.T) {
+func TestStopFinishesInFlightRequests(t *testing.T) {
 	t.Parallel()
 	p := serveAlone(t)
 	conn := p.begin()
@@ -131,7 +131,7 @@ func TestStopFinishesWhatItHasBegun(t *testing.T) {
 }
 
 // A second signal ends a node at once.
-func TestSecondSignalEndsAtOnce(t *testing.T) {
+func TestSecondSignalExitsImmediately(t *testing.T) {
 	t.Parallel()
 	p := serveAlone(t)
 	p.begin()

@@ -11,7 +11,7 @@ import (
 
 // What a node finds in its sockets when it goes on after a pause does not come
 // back: its clients have done it elsewhere, and written over it.
-func TestNothingComesLateFromAPausedNode(t *testing.T) {
+func TestPausedNodeDiscardsStaleRequests(t *testing.T) {
 	t.Parallel()
 	c := up(t, 5, handoffOnly...)
 	some, owners := c.ownedAlike(12)

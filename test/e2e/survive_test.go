@@ -95,14 +95,14 @@ type fault struct {
 // A node that is stopped, or leaves, finishes what it has begun. Clients who keep
 // their connections lose none of them with a request on it, and those of the other
 // nodes notice nothing.
-func TestGracefulEnds(t *testing.T) {
+func TestGracefulStopAndLeave(t *testing.T) {
 	t.Parallel()
 	c := up(t, 4, handoffOnly...)
 	clients := c.clients(load.ClientOptions{Clients: 16, KeysEach: 16, Timeout: 10 * time.Second})
 	stop := drive(t, clients)
 	var stops []fault
 	for i := 1; i <= c.n; i++ {
-		clients.GoHome()
+		clients.ResetEndpoints()
 		clients.FreshKeys()
 		awaitRequests(t, clients, 300)
 		before := strings.Count(c.logOf(i), "msg=stopped")
@@ -122,7 +122,7 @@ func TestGracefulEnds(t *testing.T) {
 	c.wantAllAcknowledged(clients)
 
 	stop = drive(t, clients)
-	clients.GoHome()
+	clients.ResetEndpoints()
 	awaitRequests(t, clients, 300)
 	c.run("leave", "4")
 	awaitRequests(t, clients, 100)

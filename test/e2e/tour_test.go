@@ -35,7 +35,7 @@ func logProcessPauses(t *testing.T, d *demo.Demo) {
 	}
 }
 
-func TestTourIsTakenUpAgain(t *testing.T) {
+func TestTourResumes(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()
 	visit := func(input, want string, args ...string) {

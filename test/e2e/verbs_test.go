@@ -14,7 +14,7 @@ import (
 )
 
 // Every verb of cluster.sh may be repeated, and none hangs on a paused node.
-func TestVerbsMayBeRepeatedAndMeetPausedNodes(t *testing.T) {
+func TestClusterScriptIsIdempotentAndHandlesPausedNodes(t *testing.T) {
 	t.Parallel()
 	c := up(t, 3)
 	ready := func(nodes ...int) {
@@ -174,8 +174,8 @@ func TestLeaveWipeAndReplace(t *testing.T) {
 	t.Parallel()
 	c := up(t, 4)
 	c.do(204, "PUT", 1, keys+"kept?consistency=all", "value")
-	c.wantRefusedVerb("n2 runs", "wipe", "2")
-	c.wantRefusedVerb("n2 runs", "replace", "2")
+	c.wantRefusedVerb("n2 is running", "wipe", "2")
+	c.wantRefusedVerb("n2 is running", "replace", "2")
 
 	c.run("pause", "4")
 	c.run("leave", "4")

@@ -24,52 +24,52 @@ import (
 	"starling/tools/check/clients"
 )
 
-// common are settings of every node.
-var common = []string{
+// commonSettings are passed to every node.
+var commonSettings = []string{
 	"STARLING_DATA_DIR=/data", "STARLING_PARTITIONS=64", "STARLING_CACHE_BYTES=1MiB", "STARLING_FREE_FLOOR_BYTES=1MiB",
 }
 
-// Options are those of a cluster.
+// Options configure a [Cluster].
 type Options struct {
-	// Nodes is how many it has at first.
+	// Nodes is the initial number of nodes.
 	Nodes int
-	// Settings are further STARLING_ settings of all nodes.
+	// Settings are additional STARLING_ environment variables for all nodes.
 	Settings []string
-	// Seed decides how long the network takes.
+	// Seed seeds the random network delays.
 	Seed uint64
-	// Log is the log of a node; without it there is none.
+	// Log returns the logger for a node. If Log is nil, the nodes do not log.
 	Log func(node int) *slog.Logger
 }
 
-// Cluster is some nodes on a network of their own, and a client's machine.
+// Cluster is a set of nodes and a client host, connected by a simulated network.
 type Cluster struct {
-	t       *testing.T
-	o       Options
-	net     *network
-	desk    *host // the client's machine
-	http    *http.Client
-	crashed sync.WaitGroup // nodes of hosts that crashed
+	t          *testing.T
+	o          Options
+	net        *network
+	clientHost *host // the host from which clients connect
+	http       *http.Client
+	crashed    sync.WaitGroup // counts crashed nodes whose goroutines are still running
 
-	mu      sync.Mutex // guards members where several goroutines start nodes
-	members []*member  // by number, from 1
+	mu      sync.Mutex // guards members while several goroutines start nodes
+	members []*member  // indexed by node number, starting at 1
 }
 
-// machine is what is wrong with a node's hardware. It outlasts the node.
+// machine holds the hardware faults of a node. They persist when the node restarts.
 type machine struct {
-	clock    atomic.Int64 // nanoseconds ahead
-	slowDisk atomic.Int64 // faults
+	clock    atomic.Int64 // offset of the wall clock, in nanoseconds
+	slowDisk atomic.Int64 // number of active slow-disk faults
 }
 
-// member is one life of a node.
+// member is one run of a node, from its start until it stops or crashes.
 type member struct {
 	*machine
 	host    *host
 	disk    *vfs.MemFS
-	drive   *drive // disk, as the node sees it
+	drive   *drive // wraps disk and injects faults
 	process process
 	node    *server.Node
 	stop    context.CancelFunc
-	done    chan struct{} // closed when the node's Run returned err
+	done    chan struct{} // closed after the node's Run has returned and err is set
 	err     error
 }
 
@@ -95,74 +95,75 @@ func (m *member) ended() bool {
 	}
 }
 
-// descriptors counts open files and connections.
+// descriptors returns the number of open files and connections.
 func (m *member) descriptors() int { return int(m.drive.files.Load() + m.host.conns.Load()) }
 
-// ip is that of node i. All are loopback addresses: there the first node makes a
-// cluster without being asked to.
+// ip returns the IP address of node i. All nodes use loopback addresses, because the first node
+// then creates a cluster without being configured to.
 func ip(i int) string { return fmt.Sprintf("127.0.%d.%d", i/256, i%256) }
 
 const clientIP = "127.1.0.1"
 
-// New starts nodes and waits until all of them are members. It must be called in a
-// bubble of [testing/synctest], and End at the end of it.
+// New starts a cluster and waits until all nodes have joined it. New must be called inside a
+// [testing/synctest] bubble, and the caller must call End before the bubble ends.
 func New(t *testing.T, o Options) *Cluster {
 	c := &Cluster{t: t, o: o, net: newNetwork(o.Seed), members: make([]*member, 1)}
-	c.desk = c.net.host(clientIP)
+	c.clientHost = c.net.host(clientIP)
 	c.http = &http.Client{Transport: &http.Transport{
 		MaxIdleConnsPerHost: 64,
 		DisableCompression:  true,
-		DialContext:         func(ctx context.Context, _, addr string) (net.Conn, error) { return c.desk.dial(ctx, addr) },
+		DialContext:         func(ctx context.Context, _, addr string) (net.Conn, error) { return c.clientHost.dial(ctx, addr) },
 	}}
 	for range o.Nodes {
 		c.Join()
 	}
-	c.await("all nodes are members and hold what they own", c.settled)
-	c.poll(time.Second, "nobody has what is not its own any more", c.still)
+	c.await("all nodes to be members with in-sync replicas", c.checkInSync)
+	c.poll(time.Second, "all old replicas to be released", c.checkNoTransfers)
 	return c
 }
 
-// Client is one that reaches the nodes.
+// Client returns an HTTP client that connects to the nodes over the simulated network.
 func (c *Cluster) Client() *http.Client { return c.http }
 
-// URL is the address of node i, from 1 on.
+// URL returns the base URL of node i. Nodes are numbered from 1.
 func (c *Cluster) URL(i int) string { return "http://" + net.JoinHostPort(ip(i), "4700") }
 
 // DialRedis connects to the Redis port of node i.
 func (c *Cluster) DialRedis(i int) (net.Conn, error) {
-	return c.desk.dial(c.t.Context(), net.JoinHostPort(ip(i), "6379"))
+	return c.clientHost.dial(c.t.Context(), net.JoinHostPort(ip(i), "6379"))
 }
 
-// Start starts node i on what is on its disk, and waits until it is ready.
+// Start starts node i from its existing disk and waits until it is ready.
 func (c *Cluster) Start(i int, settings ...string) {
 	c.start(i, c.members[i].disk, settings...)
 	c.await(fmt.Sprintf("n%d is ready", i), c.members[i].node.Ready)
 }
 
-// Kill ends node i as SIGKILL does: its disk keeps what was written.
+// Kill simulates a SIGKILL of node i. Everything that the node wrote stays on its disk, even if it
+// was not synced.
 func (c *Cluster) Kill(i int) {
 	c.members[i].disk = c.crash(i, vfs.CrashCloneCfg{UnsyncedDataPercent: 100, RNG: rand.New(rand.NewPCG(c.o.Seed, 1))})
 }
 
-// SetClock makes the wall clock of node i jump, so that it is wrong by the given offset.
+// SetClock sets the wall clock of node i to the true time plus offset.
 func (c *Cluster) SetClock(i int, offset time.Duration) { c.member(i).clock.Store(int64(offset)) }
 
-// Wipe gives node i, which does not run, an empty disk.
+// Wipe replaces the disk of node i with an empty one. The node must not be running.
 func (c *Cluster) Wipe(i int) { c.members[i].disk = vfs.NewCrashableMem() }
 
-// Add is Join, and waits until the new node is ready.
+// Add is like Join, but waits until the new node is ready.
 func (c *Cluster) Add(settings ...string) {
 	c.Join(settings...)
 	c.await("the new node is ready", c.members[len(c.members)-1].node.Ready)
 }
 
-// Join starts a node more, on an empty disk.
+// Join starts an additional node with an empty disk.
 func (c *Cluster) Join(settings ...string) {
-	c.start(c.grow(), vfs.NewCrashableMem(), settings...)
+	c.start(c.addMachine(), vfs.NewCrashableMem(), settings...)
 }
 
-// grow adds a machine on which nothing runs yet, and returns its number.
-func (c *Cluster) grow() int {
+// addMachine adds a machine without starting a node on it, and returns its number.
+func (c *Cluster) addMachine() int {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	i := len(c.members)
@@ -172,14 +173,14 @@ func (c *Cluster) grow() int {
 	return i
 }
 
-// start starts node i on what is on a disk.
+// start starts node i from disk, and fails the test on an error.
 func (c *Cluster) start(i int, disk *vfs.MemFS, settings ...string) {
 	if err := c.boot(i, disk, settings...); err != nil {
 		c.t.Fatal(err)
 	}
 }
 
-// boot is start for a node that may refuse its disk or its settings.
+// boot is like start, but returns the error if the node rejects its disk or its settings.
 func (c *Cluster) boot(i int, disk *vfs.MemFS, settings ...string) error {
 	last := c.member(i)
 	last.host.crash() // frees its ports
@@ -192,9 +193,9 @@ func (c *Cluster) boot(i int, disk *vfs.MemFS, settings ...string) error {
 			others = append(others, net.JoinHostPort(ip(other+1), "4701"))
 		}
 	}
-	cfg, err := config.Load(nil, slices.Concat(common, []string{
+	cfg, err := config.Load(nil, slices.Concat(commonSettings, []string{
 		fmt.Sprintf("STARLING_NAME=n%d", i), "STARLING_HTTP=" + addr("4700"), "STARLING_RPC=" + addr("4701"), "STARLING_GOSSIP=" + addr("4702"),
-		"STARLING_MEMORY_LIMIT=0", // a run must not depend on the machine that it runs on
+		"STARLING_MEMORY_LIMIT=0", // results must not depend on the memory of the real machine
 		"STARLING_REDIS=" + addr("6379"), "STARLING_JOIN=" + strings.Join(others, ","),
 	}, c.o.Settings, settings))
 	if err != nil {
@@ -221,7 +222,8 @@ func (c *Cluster) boot(i int, disk *vfs.MemFS, settings ...string) error {
 	go m.process.Do(func() {
 		defer close(m.done)
 		if m.err = m.node.Run(ctx); m.err != nil {
-			_ = gossip.Shutdown() // a node that fails before it has found its cluster has not taken this port over
+			// a node that fails before joining a cluster does not close the transport itself
+			_ = gossip.Shutdown()
 		}
 	})
 	c.mu.Lock()
@@ -230,30 +232,31 @@ func (c *Cluster) boot(i int, disk *vfs.MemFS, settings ...string) error {
 	return nil
 }
 
-// crash ends node i without a word, and returns what its disk has then: all that
-// was synced, and some of the rest.
+// crash stops node i abruptly and returns the contents of its disk: all synced data, and the share
+// of unsynced data that left selects.
 func (c *Cluster) crash(i int, left vfs.CrashCloneCfg) *vfs.MemFS {
 	m := c.member(i)
 	m.host.crash()
-	m.process.Pause(false) // it may hold a lock of the disk
+	m.process.Pause(false) // a paused node may hold a lock on the disk
 	disk := m.disk.CrashClone(left)
-	// It reaches nobody any more, and what it still writes is lost.
-	m.drive.mend()
+	// The node is now cut off from the network, and its further writes do not reach the cloned
+	// disk.
+	m.drive.clearFaults()
 	m.stop()
 	c.crashed.Go(func() { <-m.done })
 	return disk
 }
 
-// Stop ends node i as an operator does.
+// Stop shuts down node i gracefully.
 func (c *Cluster) Stop(i int) {
 	m := c.member(i)
 	m.stop()
 	if <-m.done; m.err != nil && !m.host.dead {
-		c.t.Errorf("n%d ended with %v", i, m.err)
+		c.t.Errorf("n%d exited with an error: %v", i, m.err)
 	}
 }
 
-// End ends all nodes.
+// End stops all nodes.
 func (c *Cluster) End() {
 	c.http.CloseIdleConnections()
 	var stopping sync.WaitGroup
@@ -262,11 +265,11 @@ func (c *Cluster) End() {
 	}
 	stopping.Wait()
 	c.crashed.Wait()
-	time.Sleep(15 * time.Second) // memberlist's last goroutines
+	time.Sleep(15 * time.Second) // let memberlist's remaining goroutines exit
 }
 
-// patience is how long a cluster without faults may take for anything.
-const patience = 10 * time.Minute
+// waitTimeout bounds every wait on a cluster that has no faults.
+const waitTimeout = 10 * time.Minute
 
 // await waits until a condition holds.
 func (c *Cluster) await(what string, holds func() error) {
@@ -277,12 +280,12 @@ func (c *Cluster) await(what string, holds func() error) {
 // poll checks a condition at an interval until it holds.
 func (c *Cluster) poll(interval time.Duration, what string, holds func() error) {
 	c.t.Helper()
-	waittest.NoError(c.t, what, holds, waittest.Within(patience), waittest.Every(interval))
+	waittest.NoError(c.t, what, holds, waittest.Within(waitTimeout), waittest.Every(interval))
 }
 
-// settled is nil once every node is ready and knows all of them as members that
-// wait for nothing.
-func (c *Cluster) settled() error {
+// checkInSync returns nil once every node is ready, lists all nodes as active members, and has no
+// pending partitions.
+func (c *Cluster) checkInSync() error {
 	for i, m := range c.members[1:] {
 		if err := m.node.Ready(); err != nil {
 			return fmt.Errorf("n%d: %w", i+1, err)
@@ -293,37 +296,37 @@ func (c *Cluster) settled() error {
 		}
 		for _, m := range ring.Members {
 			if m.State != "active" {
-				return fmt.Errorf("%s is %s for n%d", m.Name, m.State, i+1)
+				return fmt.Errorf("%s is %s according to n%d", m.Name, m.State, i+1)
 			}
 		}
 		for _, waiting := range ring.Pending {
 			if len(waiting) > 0 {
-				return fmt.Errorf("for n%d a partition has pending nodes", i+1)
+				return fmt.Errorf("n%d reports a partition with pending nodes", i+1)
 			}
 		}
 		if have, want := len(ring.Members), len(c.members)-1; have != want {
-			return fmt.Errorf("n%d knows %d members of %d", i+1, have, want)
+			return fmt.Errorf("n%d lists %d of %d members", i+1, have, want)
 		}
 	}
 	return nil
 }
 
-// still is nil once no node knows of a partition that moves.
-func (c *Cluster) still() error {
+// checkNoTransfers returns nil once no node reports a partition that is being transferred.
+func (c *Cluster) checkNoTransfers() error {
 	for i := range c.size() {
 		var doc client.Cluster
 		if err := c.getJSON(i+1, "/v1/cluster", &doc); err != nil {
 			return err
 		}
-		if moving(doc) {
-			return fmt.Errorf("for n%d some partitions move", i+1)
+		if hasTransfers(doc) {
+			return fmt.Errorf("n%d reports partitions that are being transferred", i+1)
 		}
 	}
 	return nil
 }
 
-// moving reports whether a partition has more complete copies than it should, or fewer.
-func moving(doc client.Cluster) bool {
+// hasTransfers reports whether a partition is pending, or has too many or too few in-sync replicas.
+func hasTransfers(doc client.Cluster) bool {
 	members, copies, pending := 0, 0, 0
 	for _, m := range doc.Members {
 		if m.State != "removed" {
@@ -333,7 +336,7 @@ func moving(doc client.Cluster) bool {
 	return pending > 0 || copies != doc.Partitions*min(members, doc.Replicas)
 }
 
-// ringDoc is what a node says of the ring, in part.
+// ringDoc holds the fields of a /v1/ring response that the tests use.
 type ringDoc struct {
 	Members []struct{ Name, State string }
 	Pending [][]int
@@ -344,8 +347,8 @@ func (c *Cluster) ring(i int) (ring ringDoc, err error) {
 	return ring, err
 }
 
-// agree is nil if all replicas of a key are equal.
-func (c *Cluster) agree(key string) error {
+// checkReplicasEqual returns nil if all replicas of key are equal.
+func (c *Cluster) checkReplicasEqual(key string) error {
 	var doc struct {
 		Agree   bool
 		Verdict string
@@ -357,9 +360,9 @@ func (c *Cluster) agree(key string) error {
 	return err
 }
 
-// request asks node i. header holds names and values in turns.
+// request sends an HTTP request to node i. header holds alternating names and values.
 func (c *Cluster) request(i int, method, path, body string, header ...string) clients.Response {
-	return c.requestWithin(patience, i, method, path, body, header...)
+	return c.requestWithin(waitTimeout, i, method, path, body, header...)
 }
 
 func (c *Cluster) requestWithin(limit time.Duration, i int, method, path, body string, header ...string) clients.Response {
@@ -371,7 +374,7 @@ func (c *Cluster) requestWithin(limit time.Duration, i int, method, path, body s
 func (c *Cluster) getJSON(i int, path string, into any) error {
 	a := c.request(i, "GET", path, "")
 	if a.Status != http.StatusOK {
-		return fmt.Errorf("n%d answers %s with %d: %s", i, path, a.Status, a.Body)
+		return fmt.Errorf("n%d: GET %s: status %d: %s", i, path, a.Status, a.Body)
 	}
 	return json.Unmarshal(a.Body, into)
 }

@@ -9,8 +9,8 @@ import (
 	"time"
 )
 
-// windowBytes is how much may be under way in one direction of a connection
-// before its writer waits.
+// windowBytes is the number of bytes that may be in flight in one direction of a connection before
+// the writer blocks.
 const windowBytes = 256 << 10
 
 // conn is one end of a connection.
@@ -19,7 +19,7 @@ type conn struct {
 	local, remote address
 }
 
-// connect makes the two ends of a connection.
+// connect creates a connection and returns its two ends.
 func connect(from *host, to *port) (near, far *conn) {
 	there := &stream{net: from.net, from: from, to: to.host, changed: make(chan struct{})}
 	back := &stream{net: from.net, from: to.host, to: from, changed: make(chan struct{})}
@@ -36,22 +36,23 @@ type stream struct {
 	from, to *host
 
 	mu      sync.Mutex
-	sent    []segment // and not read yet, in order
-	bytes   int       // of sent
+	sent    []segment // segments that were sent but not yet read, in order
+	bytes   int       // total size of sent
 	changed chan struct{}
-	// readBy and writeBy are the deadlines of the two ends.
+	// readBy and writeBy are the read deadline and the write deadline.
 	readBy, writeBy time.Time
-	// noReader and noWriter: that end was closed; reset: without a farewell.
+	// noReader and noWriter are set when the respective end is closed. reset is set when the
+	// connection is aborted, like a TCP RST.
 	noReader, noWriter, reset bool
 }
 
-// segment is what one Write sent.
+// segment holds the data of one Write.
 type segment struct {
 	arrives time.Time
 	b       []byte
 }
 
-// change changes the stream and wakes both ends.
+// change calls f with the stream locked, and then wakes the reader and the writer.
 func (s *stream) change(f func()) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -64,11 +65,12 @@ func (s *stream) wake() {
 	s.changed = make(chan struct{})
 }
 
-// route is the way of a stream at one moment.
+// route is a snapshot of the network conditions between the two ends of a stream.
 type route struct {
 	cut, senderDead, receiverDead bool
-	changed                       <-chan struct{} // closed when that changes
-	// What becomes of the next write.
+	changed                       <-chan struct{} // closed when the conditions change
+	// delay is the latency of the next write, and breaks is set if that write resets the
+	// connection.
 	delay  time.Duration
 	breaks bool
 }
@@ -81,8 +83,8 @@ func (s *stream) route() route {
 	return route{t.cut > 0, s.from.dead, s.to.dead, n.changed, n.delay(t), n.happens(t, resetEvery)}
 }
 
-// await returns when the stream or the network has changed, or at the earliest
-// of the times that are set.
+// await blocks until the stream or the network changes, or until the earliest nonzero time in
+// times.
 func await(changed, rerouted <-chan struct{}, times ...time.Time) {
 	var first time.Time
 	for _, t := range times {
@@ -103,7 +105,7 @@ func await(changed, rerouted <-chan struct{}, times ...time.Time) {
 	}
 }
 
-func over(deadline, now time.Time) bool { return !deadline.IsZero() && !now.Before(deadline) }
+func hasExpired(deadline, now time.Time) bool { return !deadline.IsZero() && !now.Before(deadline) }
 
 // Read implements [net.Conn].
 func (c *conn) Read(b []byte) (int, error) {
@@ -116,8 +118,8 @@ func (c *conn) Read(b []byte) (int, error) {
 	}
 }
 
-// read takes what has arrived. If that is nothing, wait is to be called before
-// the next try.
+// read copies the data that has arrived into b. If there is none, the caller must call wait and try
+// again.
 func (s *stream) read(b []byte) (n int, wait func(), err error) {
 	r := s.route()
 	s.mu.Lock()
@@ -129,10 +131,10 @@ func (s *stream) read(b []byte) (n int, wait func(), err error) {
 		return 0, nil, net.ErrClosed
 	case r.receiverDead:
 		return 0, nil, syscall.ECONNRESET
-	case over(s.readBy, now):
+	case hasExpired(s.readBy, now):
 		return 0, nil, os.ErrDeadlineExceeded
 	case r.cut:
-		if r.senderDead { // nobody is left to send it again
+		if r.senderDead { // a dead sender cannot retransmit
 			s.sent, s.bytes = nil, 0
 		}
 	case len(s.sent) > 0:
@@ -148,7 +150,7 @@ func (s *stream) read(b []byte) (n int, wait func(), err error) {
 	return 0, func() { await(changed, r.changed, next, deadline) }, nil
 }
 
-// take moves what has arrived to b.
+// take moves the data that has arrived by now into b.
 func (s *stream) take(b []byte, now time.Time) (n int) {
 	full := s.bytes >= windowBytes
 	for n < len(b) && len(s.sent) > 0 && !s.sent[0].arrives.After(now) {
@@ -160,12 +162,12 @@ func (s *stream) take(b []byte, now time.Time) (n int) {
 		}
 	}
 	if s.bytes -= n; full {
-		s.wake() // the writer
+		s.wake() // the writer may be blocked on the window
 	}
 	return n
 }
 
-// Write implements [net.Conn]. It sends b as a whole once there is any room.
+// Write implements [net.Conn]. It sends all of b as soon as the window is not full.
 func (c *conn) Write(b []byte) (int, error) {
 	for {
 		wait, err := c.out.write(b)
@@ -193,7 +195,7 @@ func (s *stream) write(b []byte) (wait func(), err error) {
 		fallthrough
 	case s.reset, r.senderDead, !r.cut && (r.receiverDead || s.noReader):
 		return nil, syscall.ECONNRESET
-	case over(s.writeBy, now):
+	case hasExpired(s.writeBy, now):
 		return nil, os.ErrDeadlineExceeded
 	case s.bytes >= windowBytes:
 		changed, deadline := s.changed, s.writeBy
@@ -222,7 +224,7 @@ func (c *conn) Close() error {
 	return err
 }
 
-// CloseWrite ends one direction, as [net.TCPConn.CloseWrite] does.
+// CloseWrite closes the sending direction, like [net.TCPConn.CloseWrite].
 func (c *conn) CloseWrite() (err error) {
 	c.out.change(func() {
 		if c.out.noWriter {
@@ -233,8 +235,8 @@ func (c *conn) CloseWrite() (err error) {
 	return err
 }
 
-// SetLinger is that of [net.TCPConn], for 0 alone: what has not arrived is
-// dropped, and the other end finds the connection reset.
+// SetLinger imitates [net.TCPConn.SetLinger], but only for sec == 0: it discards unread data and
+// resets the connection.
 func (c *conn) SetLinger(sec int) error {
 	if sec == 0 {
 		c.out.change(func() { c.out.sent, c.out.bytes, c.out.reset = nil, 0, true })

@@ -1,21 +1,23 @@
-// Package sim runs whole nodes, with Pebble, memberlist and HTTP, in one process and in
-// virtual time. docs/design/simulation.md is the manual of the simulator that is built on it. The
-// [Cluster] is for the tests of other packages, too.
+// Package sim runs complete nodes, including Pebble, memberlist and HTTP, in one process and in
+// virtual time. docs/design/simulation.md describes the simulator that is built on it. Tests in
+// other packages may also use [Cluster].
 //
-// # The world
+// # The simulated environment
 //
-//   - network.go and conn.go: hosts, the links between them, connections and packets.
-//   - drive.go: a disk that takes time, fills up, rots, and loses what was not synced.
-//   - cluster.go: nodes on such hosts and disks.
+//   - network.go and conn.go implement hosts, links, connections and packets.
+//   - drive.go implements a disk that has latency, and that can fill up, corrupt data and lose
+//     unsynced writes.
+//   - cluster.go runs nodes on these hosts and disks.
 //
 // # The simulator
 //
-//   - Package scenario says what happens in a run, and package oracle judges it.
-//   - play_test.go, faults_test.go and clients_test.go play a scenario on whole nodes, and
-//     package cores on the pure packages alone. month_test.go plays one a day.
-//   - Package search is make sim: it builds these tests with a runtime that replays, runs
-//     them for many seeds, and plants mistakes to see whether they are found.
-//   - testdata has the scenarios that once failed.
+//   - Package scenario describes the events of a run, and package oracle checks the result.
+//   - play_test.go, faults_test.go and clients_test.go run a scenario on complete nodes. Package
+//     cores runs it on only the packages that do no I/O. month_test.go runs one scenario for each
+//     simulated day.
+//   - Package search implements make sim. It builds these tests with a deterministic runtime, runs
+//     them with many seeds, and injects bugs to check that they are detected.
+//   - testdata holds scenarios that have failed in the past.
 //
-// The other tests are stories of their own, and run on the ordinary runtime.
+// The other tests are handwritten scenarios that run on the standard Go runtime.
 package sim

@@ -11,24 +11,26 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 )
 
-// The longest that a sync takes, on a good disk and on a slow one.
+// The maximum duration of a sync on a healthy disk and on a slow disk.
 const (
 	syncTime     = 2 * time.Millisecond
 	slowSyncTime = 300 * time.Millisecond
 )
 
-// drive is a disk in memory as one life of a node sees it: it takes time, fills up and rots.
+// drive wraps an in-memory disk for one run of a node. It simulates latency, a full disk and bit
+// rot.
 type drive struct {
 	*vfs.MemFS
 	machine *machine
-	files   atomic.Int64 // that are open
+	files   atomic.Int64 // number of open files
 	full    atomic.Bool
-	// flipIn counts down the reads of tables. The one that brings it to 0 finds a bit flipped, for good.
+	// flipIn is decremented by each read of an sstable. The read that brings it to 0 permanently
+	// flips a bit in the file.
 	flipIn atomic.Int64
 }
 
-// mend ends the faults that would keep a node from ending.
-func (d *drive) mend() {
+// clearFaults ends the faults that would prevent a node from shutting down.
+func (d *drive) clearFaults() {
 	d.full.Store(false)
 	d.flipIn.Store(0)
 }
@@ -105,10 +107,12 @@ func (f *file) Write(p []byte) (int, error) {
 	return f.File.Write(p)
 }
 
-// Sync implements [vfs.File]. A crash before it returns may lose all that it was to keep.
+// Sync implements [vfs.File]. If the node crashes before Sync returns, all unsynced data may be
+// lost.
 func (f *file) Sync() error {
 	switch {
-	case !seeded: // virtual time stands still while anybody waits for a mutex
+	// on the standard runtime, virtual time cannot advance while a goroutine waits for a mutex
+	case !seeded:
 	case f.drive.machine.slowDisk.Load() > 0:
 		time.Sleep(rand.N(slowSyncTime))
 	default:
@@ -126,7 +130,8 @@ func (f *file) ReadAt(p []byte, offset int64) (int, error) {
 	if n == 0 || !strings.HasSuffix(f.name, ".sst") || f.drive.flipIn.Add(-1) != 0 {
 		return n, err
 	}
-	// Early in the block, because Pebble tries every bit in turn to tell which one it was.
+	// Flip a bit near the start of the block, because Pebble tries each bit in order to identify
+	// the corrupt one.
 	p[rand.N(min(n, 16))] ^= 1 << rand.N(8)
 	w, err := f.drive.OpenReadWrite(f.name, vfs.WriteCategoryUnspecified)
 	if err != nil {

@@ -42,7 +42,7 @@ func (c *Cluster) split(side ...int) {
 func (c *Cluster) rejoin() {
 	c.t.Helper()
 	c.net.heal()
-	c.await("the cluster has settled", c.settled)
+	c.await("the cluster has settled", c.checkInSync)
 	for i := 1; i <= c.size(); i++ {
 		c.await("a node reaches all others", func() error {
 			a := c.request(i, "PUT", "/v1/buckets/probe?confirm=probe", `{"ttl":"1h"}`)
@@ -82,7 +82,7 @@ func (c *Cluster) wantRefusal(a clients.Response) {
 
 // With three replicas, each side of a 3|2 split lacks a majority for some partitions. With five, the
 // larger side has a majority for all of them.
-func TestADropOnEachSideOfASplit(t *testing.T) {
+func TestDropBucketOnEachSideOfPartition(t *testing.T) {
 	for _, replicas := range []int{3, 5} {
 		withCluster(t, 5, func(c *Cluster) {
 			for _, wait := range []time.Duration{0, time.Minute} { // before and after the failure detector notices
@@ -112,7 +112,7 @@ func TestADropOnEachSideOfASplit(t *testing.T) {
 
 // The dropping node is cut off at every point of the drop in turn, and sometimes also crashes. Whatever
 // the outcome is, the strict writes that the majority acknowledges afterwards must survive.
-func TestADropThatIsInterruptedDiscardsNoLaterWrite(t *testing.T) {
+func TestInterruptedDropKeepsLaterWrites(t *testing.T) {
 	withCluster(t, 3, func(c *Cluster) {
 		seen := map[string]int{}
 		for step := 0; seen["done"] < 4; step++ {
@@ -167,7 +167,7 @@ func TestADropThatIsInterruptedDiscardsNoLaterWrite(t *testing.T) {
 }
 
 // A member that is cut off cannot learn the mode, and acknowledges writes with w=1.
-func TestABucketDoesNotBecomeLinearizableBehindAMembersBack(t *testing.T) {
+func TestLinearizableModeRequiresAllMembers(t *testing.T) {
 	withCluster(t, 3, func(c *Cluster) {
 		const bucket, key = "/v1/buckets/b", "/v1/buckets/b/keys/k"
 		c.split(3)
@@ -181,7 +181,7 @@ func TestABucketDoesNotBecomeLinearizableBehindAMembersBack(t *testing.T) {
 }
 
 // Only a fallback has the write, so no listing shows it.
-func TestABucketWithHintsDoesNotBecomeLinearizable(t *testing.T) {
+func TestLinearizableModeRejectedWhileHintsExist(t *testing.T) {
 	tell(t, func(s *story) {
 		holder := 1
 		for slices.Contains(s.owners, holder) {
@@ -201,7 +201,7 @@ func TestABucketWithHintsDoesNotBecomeLinearizable(t *testing.T) {
 }
 
 // A write that races with the declaration lands in the linearizable bucket, or prevents the declaration.
-func TestAWriteDuringADeclarationIsNotDropped(t *testing.T) {
+func TestWriteDuringModeChangeIsNotLost(t *testing.T) {
 	withCluster(t, 3, func(c *Cluster) {
 		seen := map[int]int{}
 		for step := 0; seen[200] < 20; step++ {

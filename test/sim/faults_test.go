@@ -48,7 +48,7 @@ func (r *run) strike(f scenario.Fault) {
 		return
 	}
 	if f.Kind == fault.Join {
-		f.Nodes = []int{r.grow()}
+		f.Nodes = []int{r.addMachine()}
 	}
 	var all sync.WaitGroup
 	for _, i := range f.Nodes {
@@ -78,13 +78,13 @@ func (s *site) stalledSince(t time.Duration) bool {
 }
 
 // linkTroubles returns, for each fault of the network, what it adds to the links that it affects.
-var linkTroubles = map[fault.Kind]func(by int) trouble{
+var linkTroubles = map[fault.Kind]func(by int) linkFaults{
 	fault.Cut: cutBy, fault.Deaf: cutBy, fault.Mute: cutBy, fault.Split: cutBy,
-	fault.Lossy: func(by int) trouble { return trouble{lossy: by} },
-	fault.Slow:  func(by int) trouble { return trouble{slow: by} },
+	fault.Lossy: func(by int) linkFaults { return linkFaults{lossy: by} },
+	fault.Slow:  func(by int) linkFaults { return linkFaults{slow: by} },
 }
 
-func cutBy(by int) trouble { return trouble{cut: by} }
+func cutBy(by int) linkFaults { return linkFaults{cut: by} }
 
 func (r *run) troubleLinks(f scenario.Fault, by int) {
 	var links []link
@@ -253,7 +253,7 @@ func (r *run) falter(i int, disk *vfs.MemFS) {
 // stop stops a node as an operator does.
 func (r *run) stop(i int) {
 	m := r.member(i)
-	m.drive.mend()
+	m.drive.clearFaults()
 	m.stop()
 	select {
 	case <-m.done:

@@ -17,7 +17,7 @@ import (
 	api "starling/client"
 )
 
-var ordinary = flag.Duration("ordinary", 3*time.Minute, "how long TestAnOrdinaryTimeIsSilent goes on, in virtual time")
+var ordinary = flag.Duration("ordinary", 3*time.Minute, "how long TestNormalOperationReportsNoFaults goes on, in virtual time")
 
 func document[T any](c *Cluster, i int, path string) (doc T) {
 	c.t.Helper()
@@ -48,7 +48,7 @@ func (c *Cluster) wantFindings(i int, want ...string) {
 }
 
 // Without clients, and without anybody asking, a fault is named within 15 s.
-func TestFaultsAreNamed(t *testing.T) {
+func TestFaultsAreDiagnosed(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := New(t, Options{Nodes: 4})
 		defer c.End()
@@ -121,7 +121,7 @@ func (m *messages) take() (times map[string]int) {
 
 // Keys are written, expire and are deleted, and each day all nodes are restarted, one joins
 // and one leaves. No node ever finds a fault, and so no alert can fire.
-func TestAnOrdinaryTimeIsSilent(t *testing.T) {
+func TestNormalOperationReportsNoFaults(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const nodes = 3
 		day := min(*ordinary, 24*time.Hour)

@@ -77,7 +77,7 @@ func (c *Cluster) startGrown(n, partitions int) {
 	m := state.Map{Settings: state.Settings{Cluster: [16]byte{1}, Partitions: uint32(partitions), Replicas: 3, HashVersion: state.HashVersion}}
 	var stores []*store.Store
 	for i := 1; i <= n; i++ {
-		disk := c.member(c.grow()).disk
+		disk := c.member(c.addMachine()).disk
 		s, err := store.Open(store.Options{Dir: "/data", FS: disk})
 		must(err)
 		stores = append(stores, s)

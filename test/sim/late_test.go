@@ -16,7 +16,7 @@ const shortTimeout = "STARLING_DEFAULT_TIMEOUT=400ms"
 // overSlowLink runs requests while the link from one node to another is slow, and then waits until
 // everything that was sent has arrived.
 func (c *Cluster) overSlowLink(from, to int, requests func()) {
-	c.net.add(trouble{slow: 1}, link{ip(from), ip(to)})
+	c.net.add(linkFaults{slow: 1}, link{ip(from), ip(to)})
 	requests()
 	c.net.heal()
 	time.Sleep(time.Second)
@@ -61,7 +61,7 @@ func (c *Cluster) ownersOf(bucket, key string) (owners []int, other int) {
 
 // A forwarded write is slow to reach an owner. If another owner acknowledged it meanwhile, it would undo the
 // client's next write when it arrives.
-func TestALateForwardUndoesNoLaterRedisWrite(t *testing.T) {
+func TestDelayedForwardDoesNotUndoRedisWrite(t *testing.T) {
 	withCluster(t, 3, func(c *Cluster) {
 		c.awaitStatus(200, 1, "PUT", "/v1/buckets/redis", `{"conflicts":"redis"}`)
 		for i, tc := range slices.Repeat([]struct{ setup, late, next, read, want string }{
@@ -84,7 +84,7 @@ func TestALateForwardUndoesNoLaterRedisWrite(t *testing.T) {
 	}, shortTimeout)
 }
 
-func TestALateForwardUndoesNoLaterLWWDelete(t *testing.T) {
+func TestDelayedForwardDoesNotUndoLWWDelete(t *testing.T) {
 	withCluster(t, 5, func(c *Cluster) {
 		c.awaitStatus(200, 1, "PUT", "/v1/buckets/b", `{"conflicts":"lww"}`)
 		for i := range 30 {

@@ -38,14 +38,14 @@ func TestALostLogAndALostDiskAreReported(t *testing.T) {
 		if a := c.request(3, "POST", "/v1/cluster/accept-loss", ""); a.Status != http.StatusOK {
 			t.Fatalf("%d %s", a.Status, a.Body)
 		}
-		c.await("no partition moves", c.still)
+		c.await("no partition moves", c.checkNoTransfers)
 		c.awaitStatus(404, 3, "GET", storyPath+strict, "")
 	})
 }
 
 // While no majority of the clocks agrees, a listing must not omit keys as expired. An export would lack
 // them, and a bucket that seems empty can become linearizable, which discards its keys.
-func TestAListingNeedsTheTimeToOmitAKey(t *testing.T) {
+func TestListKeepsExpiredKeysWithoutClockMajority(t *testing.T) {
 	withCluster(t, 3, func(c *Cluster) {
 		c.awaitStatus(204, 1, "PUT", storyPath+"?ttl=720h&consistency=all", "v")
 		for i := 1; i <= 3; i++ {

@@ -19,54 +19,54 @@ import (
 )
 
 const (
-	// maxDelay is the longest that bytes take from one host to another; the shortest
-	// is a quarter of it.
+	// maxDelay is the maximum latency between two hosts. The minimum is a quarter of it.
 	maxDelay = 2 * time.Millisecond
-	// slowDelay is the longest over a slow link, and for a packet over a lossy one.
+	// slowDelay is the maximum latency of a slow link, and of a duplicated packet on a lossy link.
 	slowDelay = 500 * time.Millisecond
-	// Over a lossy link one in lossEvery packets is lost, and as many come twice. TCP sends
-	// them again after retransmit, and one in resetEvery writes breaks its connection.
+	// On a lossy link, one in lossEvery packets is lost and the same fraction is duplicated. TCP
+	// resends lost data after retransmit. One in resetEvery writes resets its connection.
 	lossEvery  = 6
 	retransmit = 200 * time.Millisecond
 	resetEvery = 60
 )
 
-// network connects hosts. What is sent over a cut link arrives once it is healed,
-// as TCP sends it again; memberlist's packets are lost.
+// network connects simulated hosts. TCP data sent over a cut link arrives after the link heals, as
+// if retransmitted. Memberlist's UDP packets are lost.
 type network struct {
 	mu    sync.Mutex
 	rng   *rand.Rand
 	ports map[string]*port // by host:port
-	links map[link]trouble
-	// changed is closed, and another made, when a link or a host changes.
+	links map[link]linkFaults
+	// changed is closed and replaced whenever a link or a host changes.
 	changed chan struct{}
-	// sent counts the bytes that all hosts have sent, and writes the packets and writes they took.
+	// sent is the total number of bytes sent by all hosts. writes is the number of packets and
+	// writes that carried them.
 	sent, writes atomic.Int64
-	// digest is a hash of all those bytes, and of when they were sent.
+	// digest is a hash of all sent bytes and their send times.
 	digest atomic.Uint64
 }
 
-// link is the way from one address to another; the way back is another link.
+// link is one direction of the path between two addresses.
 type link struct{ from, to string }
 
-// trouble counts the faults that a link suffers from.
-type trouble struct{ cut, lossy, slow int }
+// linkFaults counts the active faults of a link, by kind.
+type linkFaults struct{ cut, lossy, slow int }
 
 func newNetwork(seed uint64) *network {
-	return &network{rng: rand.New(rand.NewPCG(seed, 1)), ports: map[string]*port{}, links: map[link]trouble{}, changed: make(chan struct{})}
+	return &network{rng: rand.New(rand.NewPCG(seed, 1)), ports: map[string]*port{}, links: map[link]linkFaults{}, changed: make(chan struct{})}
 }
 
-// host is one life of a machine: it ends with a crash.
+// host is the network endpoint of a machine from boot until it crashes.
 type host struct {
 	net   *network
 	ip    string
 	dead  bool         // guarded by net.mu
-	conns atomic.Int64 // that are open
+	conns atomic.Int64 // number of open connections
 }
 
 func (n *network) host(ip string) *host { return &host{net: n, ip: ip} }
 
-// change changes links or hosts, and wakes all who wait for that.
+// change calls f with the network locked, and then wakes the goroutines that wait for a change.
 func (n *network) change(f func()) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -75,22 +75,22 @@ func (n *network) change(f func()) {
 	n.changed = make(chan struct{})
 }
 
-// add adds to the trouble of some links; negative numbers take it back.
-func (n *network) add(more trouble, links ...link) {
+// add adds faults to links. Negative counts remove faults.
+func (n *network) add(more linkFaults, links ...link) {
 	n.change(func() {
 		for _, l := range links {
 			t := n.links[l]
-			n.links[l] = trouble{t.cut + more.cut, t.lossy + more.lossy, t.slow + more.slow}
+			n.links[l] = linkFaults{t.cut + more.cut, t.lossy + more.lossy, t.slow + more.slow}
 		}
 	})
 }
 
-func (n *network) cut(links ...link) { n.add(trouble{cut: 1}, links...) }
+func (n *network) cut(links ...link) { n.add(linkFaults{cut: 1}, links...) }
 
-// heal makes every link whole.
+// heal removes all link faults.
 func (n *network) heal() { n.change(func() { clear(n.links) }) }
 
-// crash ends a host: its ports refuse, and its connections are reset.
+// crash marks the host as dead. Its ports refuse connections, and its open connections are reset.
 func (h *host) crash() {
 	h.net.change(func() {
 		h.dead = true
@@ -102,8 +102,8 @@ func (h *host) crash() {
 	})
 }
 
-// delay is how long the next bytes of a connection take. The caller holds mu.
-func (n *network) delay(t trouble) time.Duration {
+// delay returns a random latency for the next write on a link. The caller must hold mu.
+func (n *network) delay(t linkFaults) time.Duration {
 	d := scenario.Between(n.rng, maxDelay/4, maxDelay)
 	if t.slow > 0 {
 		d = scenario.Between(n.rng, d, slowDelay)
@@ -114,8 +114,11 @@ func (n *network) delay(t trouble) time.Duration {
 	return d
 }
 
-// happens is true once in so many times, over a lossy link. The caller holds mu.
-func (n *network) happens(t trouble, onceIn int) bool { return t.lossy > 0 && n.rng.IntN(onceIn) == 0 }
+// happens returns true with probability 1/onceIn on a lossy link, and false on other links. The
+// caller must hold mu.
+func (n *network) happens(t linkFaults, onceIn int) bool {
+	return t.lossy > 0 && n.rng.IntN(onceIn) == 0
+}
 
 func (n *network) count(b []byte) {
 	n.digest.Add(xxhash.Sum64(b) * uint64(2*time.Now().UnixNano()+1))
@@ -123,8 +126,7 @@ func (n *network) count(b []byte) {
 	n.writes.Add(1)
 }
 
-// port is what a host listens on: for connections, and for packets where it is
-// memberlist's.
+// port is a listening socket. It accepts connections, and memberlist's port also receives packets.
 type port struct {
 	host    *host
 	addr    string
@@ -134,7 +136,7 @@ type port struct {
 	once    sync.Once
 }
 
-// What waits at a port before it is taken from there.
+// The sizes of a port's accept backlog and packet queue.
 const (
 	waitingConns   = 1024
 	waitingPackets = 1024
@@ -168,7 +170,7 @@ func (p *port) Accept() (net.Conn, error) {
 	}
 }
 
-// Close implements [net.Listener]. Connections that nobody accepted are closed.
+// Close implements [net.Listener]. It also closes connections that were not yet accepted.
 func (p *port) Close() error {
 	err := net.ErrClosed
 	p.once.Do(func() {
@@ -203,7 +205,7 @@ func (address) Network() string { return "tcp" }
 // String implements [net.Addr].
 func (a address) String() string { return string(a) }
 
-// dial connects after a round trip; while a link is cut it waits.
+// dial connects to addr after one round trip. It blocks while the link is cut in either direction.
 func (h *host) dial(ctx context.Context, addr string) (net.Conn, error) {
 	ip, _, err := net.SplitHostPort(addr)
 	if err != nil {
@@ -241,7 +243,7 @@ func (h *host) connect(addr string) (net.Conn, error) {
 	return nil, &net.OpError{Op: "dial", Net: "tcp", Addr: address(addr), Err: syscall.ECONNREFUSED}
 }
 
-// gossiper is a port as memberlist's transport.
+// gossiper adapts a port to memberlist's transport interface.
 type gossiper struct {
 	*port
 	from *net.UDPAddr
@@ -279,7 +281,7 @@ func (g gossiper) WriteTo(b []byte, addr string) (time.Time, error) {
 		if to := n.ports[addr]; to != nil {
 			select {
 			case to.packets <- &gossip.Packet{Buf: slices.Clone(b), From: g.from, Timestamp: time.Now()}:
-			default: // lost, as packets are
+			default: // the queue is full, so drop the packet
 			}
 		}
 	}

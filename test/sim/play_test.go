@@ -26,7 +26,7 @@ import (
 )
 
 // make sim builds without the race detector, so one scenario is played here.
-func TestAScenarioOnTheOrdinaryRuntime(t *testing.T) {
+func TestScenarioOnStandardRuntime(t *testing.T) {
 	s, err := scenario.Parse(`
 		nodes 3
 		for 5s
@@ -241,8 +241,8 @@ func (r *run) healed() error {
 				return fmt.Errorf("for n%d, %s is %s, alive %v, answering %v, and has %d hints", i, m.Name, m.State, m.Alive, m.Responded, m.Hints)
 			}
 		}
-		if len(doc.Members) != len(nodes) || moving(doc) {
-			return fmt.Errorf("n%d knows %d of %d members, partitions move: %v", i, len(doc.Members), len(nodes), moving(doc))
+		if len(doc.Members) != len(nodes) || hasTransfers(doc) {
+			return fmt.Errorf("n%d knows %d of %d members, partitions move: %v", i, len(doc.Members), len(nodes), hasTransfers(doc))
 		}
 	}
 	if r.ledger.History.HintsOnly {

@@ -2,11 +2,12 @@
 
 package sim
 
-// seeded says whether the runtime is the one of make sim. On the ordinary one a run does not
-// replay, a disk takes no time, and a process can be neither paused nor starved.
+// seeded reports whether the tests use the deterministic runtime that make sim builds. On the
+// standard runtime, runs are not reproducible, disks have no latency, and processes cannot be
+// paused or starved of CPU.
 const seeded = false
 
-// process is the goroutines of one node.
+// process groups the goroutines of one node.
 type process struct{}
 
 func (process) Do(f func())          { f() }

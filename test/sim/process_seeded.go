@@ -4,7 +4,7 @@ package sim
 
 import "runtime"
 
-// The tag is set by package search, which also adds these names to the runtime.
+// Package search sets the seeded build tag, and adds SimProcess and SimSeed to the runtime.
 const seeded = true
 
 type process = runtime.SimProcess

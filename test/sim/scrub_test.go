@@ -32,7 +32,7 @@ func TestScrubRepairsColdDamage(t *testing.T) {
 		for i := 1; i <= nodes; i++ { // a restart moves the keys into tables
 			c.Stop(i)
 			c.Start(i)
-			c.await("the cluster has settled", c.settled)
+			c.await("the cluster has settled", c.checkInSync)
 		}
 		time.Sleep(15 * time.Second) // for compactions, which would read the damage
 		for i := 1; i <= nodes; i++ {

@@ -135,7 +135,7 @@ func status(_ any, err error) int {
 	return map[bool]int{true: 200}[err == nil]
 }
 
-func TestClosingAClusterThatRuns(t *testing.T) {
+func TestSecuringRunningCluster(t *testing.T) {
 	withCA(t, certs.Off, func(t *testing.T, c *closed) {
 		quorum := api.Consistency{Strict: true}
 		stop := c.load(quorum, c.client("", "", 1, 2, 3))
@@ -209,7 +209,7 @@ func TestRotationsUnderLoad(t *testing.T) {
 	})
 }
 
-func TestMembersThatWereAwayCatchUp(t *testing.T) {
+func TestOfflineMembersCatchUp(t *testing.T) {
 	withCA(t, certs.Require, func(t *testing.T, c *closed) {
 		ctx, admin, third := t.Context(), c.admin(1), c.admin(3)
 		token := c.token(1)
@@ -262,7 +262,7 @@ func TestMembersThatWereAwayCatchUp(t *testing.T) {
 	})
 }
 
-func TestARevokedNodeIsOut(t *testing.T) {
+func TestRevokedNodeIsRejected(t *testing.T) {
 	withCA(t, certs.Require, func(t *testing.T, c *closed) {
 		ctx, admin := t.Context(), c.admin(1)
 		c.Stop(2)
@@ -286,7 +286,7 @@ func TestARevokedNodeIsOut(t *testing.T) {
 	})
 }
 
-func TestStrangersOnTheNodePort(t *testing.T) {
+func TestUntrustedPeersOnRPCPort(t *testing.T) {
 	withCA(t, certs.Require, func(t *testing.T, c *closed) {
 		ctx, stranger, port := t.Context(), c.net.host("127.0.2.1"), net.JoinHostPort(ip(1), "4701")
 		as := func(source *certs.Source, id ring.NodeID) gossip.RPCExchanger {

@@ -70,8 +70,8 @@ func (s *story) do(i int, method, value, context string, want int, header ...str
 func (s *story) leaves(want string) {
 	s.t.Helper()
 	s.net.heal()
-	s.await("all nodes hold what they own", s.settled)
-	s.await("the replicas are equal", func() error { return s.agree("k") })
+	s.await("all nodes hold what they own", s.checkInSync)
+	s.await("the replicas are equal", func() error { return s.checkReplicasEqual("k") })
 	for i := range s.members[1:] {
 		var a clients.Response
 		s.await("every node reads", func() error {
@@ -102,7 +102,7 @@ func (s *story) placedAnew(i int) string {
 
 // A client deletes its own value through a replica that has heard neither of that
 // value nor of the one beside it, which the client has not seen.
-func TestDeleteThroughReplicaThatIsBehind(t *testing.T) {
+func TestDeleteThroughStaleReplica(t *testing.T) {
 	tell(t, func(s *story) {
 		first, second, behind := s.owners[0], s.owners[1], s.owners[2]
 		s.hears(behind, second)
@@ -115,7 +115,7 @@ func TestDeleteThroughReplicaThatIsBehind(t *testing.T) {
 
 // A put reaches one owner, which cannot pass it on. The client repeats it at
 // another, and who reads it there deletes it.
-func TestRepeatedPutStaysDeleted(t *testing.T) {
+func TestRetriedPutStaysDeleted(t *testing.T) {
 	tell(t, func(s *story) {
 		alone, other, third := s.owners[0], s.owners[1], s.owners[2]
 		s.hears(alone)
@@ -132,7 +132,7 @@ func TestRepeatedPutStaysDeleted(t *testing.T) {
 // Writes are on their way when the ring changes, and reach their owners after that.
 // These refuse what was placed by the old ring; the node that sent it learns the
 // present one from them, and places the writes anew.
-func TestWritesThatMeetANewRing(t *testing.T) {
+func TestWritesInFlightDuringRingChange(t *testing.T) {
 	tell(t, func(s *story) {
 		const far, witness, keys = 2, 3, 100
 		before := s.placedAnew(far)
@@ -161,9 +161,9 @@ func TestWritesThatMeetANewRing(t *testing.T) {
 		if s.placedAnew(far) == before {
 			t.Error("no write was placed anew")
 		}
-		s.await("all nodes hold what they own", s.settled)
+		s.await("all nodes hold what they own", s.checkInSync)
 		for k := range keys {
-			s.await("the replicas of a key are equal", func() error { return s.agree(fmt.Sprint(k)) })
+			s.await("the replicas of a key are equal", func() error { return s.checkReplicasEqual(fmt.Sprint(k)) })
 		}
 	})
 }

@@ -53,7 +53,7 @@ func fails(t *testing.T, c net.Conn, want error) {
 	}
 }
 
-func TestBytesArriveInOrderAndLater(t *testing.T) {
+func TestBytesArriveInOrderAfterDelay(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		_, near, far := pair(t)
 		began := time.Now()
@@ -73,7 +73,7 @@ func TestBytesArriveInOrderAndLater(t *testing.T) {
 	})
 }
 
-func TestCutLinkHoldsWhatIsSent(t *testing.T) {
+func TestCutLinkBuffersData(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n, near, far := pair(t)
 		n.cut(link{from: ip(1), to: ip(2)})
@@ -93,7 +93,7 @@ func TestCutLinkHoldsWhatIsSent(t *testing.T) {
 	})
 }
 
-func TestWhatWasResetDoesNotArrive(t *testing.T) {
+func TestResetDiscardsUnreadData(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n, near, far := pair(t)
 		n.cut(link{from: ip(1), to: ip(2)})

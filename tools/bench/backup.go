@@ -20,12 +20,13 @@ import (
 	"starling/tools/load"
 )
 
-// backup takes a full and an incremental backup under load, and restores into another shape.
+// backup takes a full and an incremental backup under load, and restores into a cluster with
+// different node, replica and partition counts.
 func backup(b *bench, f *flag.FlagSet) func(context.Context) error {
 	keys := f.Int("keys", 1_000_000, "keys of 1 KB")
-	length := f.Duration("turn", 2*time.Second, "length of a turn of updates or gets; 0: no backups under load")
-	pairs := f.Int("pairs", 21, "how often the clients are measured with a backup and without")
-	restore := f.Bool("restore", true, "restore and compare in the end")
+	length := f.Duration("turn", 2*time.Second, "length of one trial of updates or gets; 0 skips the backups under load")
+	pairs := f.Int("pairs", 21, "number of trial pairs with and without a running backup")
+	restore := f.Bool("restore", true, "restore the last backup and compare it with the source")
 	return func(ctx context.Context) error {
 		r := &backupRun{bench: b, target: filepath.Join(b.home, "backups"), hot: *keys / 100, length: *length, pairs: *pairs}
 		if err := os.Mkdir(r.target, 0o700); err != nil {
@@ -38,26 +39,27 @@ func backup(b *bench, f *flag.FlagSet) func(context.Context) error {
 		if err := r.measure(ctx); err != nil || !*restore {
 			return err
 		}
-		// One more, of the cluster at rest, to compare with.
-		if _, err := r.job(ctx, r.client, client.BackupRequest{Kind: client.JobCreate}); err != nil {
+		// Take a final backup without load, so that the restored data can be compared with the
+		// source.
+		if _, err := r.runJob(ctx, r.client, client.BackupRequest{Kind: client.JobCreate}); err != nil {
 			return err
 		}
 		return r.restoreElsewhere(ctx)
 	}
 }
 
-// backupRun is five nodes with data, and a target for their encrypted backups.
+// backupRun holds a five-node cluster with data and the target for its encrypted backups.
 type backupRun struct {
 	*bench
 	client   *client.Client
 	target   string
 	settings []string
-	hot      int // keys that the load is on
+	hot      int // number of keys that the load accesses
 	length   time.Duration
 	pairs    int
 }
 
-// specialKeys is how many keys have siblings, and how many are counters.
+// specialKeys is the number of keys with siblings, and also the number of counters.
 const specialKeys = 1000
 
 func (r *backupRun) prepare(ctx context.Context, keys int) (err error) {
@@ -92,8 +94,8 @@ func (r *backupRun) prepare(ctx context.Context, keys int) (err error) {
 	return errors.Join(err, r.fill(ctx, all))
 }
 
-// job runs one to its end.
-func (r *backupRun) job(ctx context.Context, c *client.Client, q client.BackupRequest) (client.BackupJob, error) {
+// runJob starts a backup job and waits for it to finish.
+func (r *backupRun) runJob(ctx context.Context, c *client.Client, q client.BackupRequest) (client.BackupJob, error) {
 	lab.Logf("%s", q.Kind)
 	q.Target = r.target
 	begun, err := c.StartBackupJob(ctx, q)
@@ -103,9 +105,9 @@ func (r *backupRun) job(ctx context.Context, c *client.Client, q client.BackupRe
 	return c.AwaitBackupJob(ctx, *begun, func(client.BackupJob) {})
 }
 
-// rounds sends updates and gets in turns, while more says so.
-func (r *backupRun) rounds(ctx context.Context, more func(round int) bool) (map[operation][]turn, error) {
-	turns := map[operation][]turn{}
+// rounds alternates trials of updates and gets for as long as more returns true.
+func (r *backupRun) rounds(ctx context.Context, more func(round int) bool) (map[operation][]trialResult, error) {
+	turns := map[operation][]trialResult{}
 	for round := 0; more(round); round++ {
 		for _, op := range []operation{opUpdate, opGet} {
 			t := standard(op)
@@ -120,12 +122,13 @@ func (r *backupRun) rounds(ctx context.Context, more func(round int) bool) (map[
 	return turns, nil
 }
 
-// interleave measures the clients alternately during the beginning of a full backup and without one. The
-// machine's speed drifts by more than a backup costs, over the minutes that a whole one takes.
+// interleave alternates trials during the start of a full backup with trials without a backup.
+// Timing one whole backup would be unreliable, because over several minutes the machine's speed
+// drifts by more than the backup costs.
 func (r *backupRun) interleave(ctx context.Context) error {
-	lab.Logf("with a backup and without, in turns")
+	lab.Logf("alternating trials with and without a backup")
 	once := func(round int) bool { return round < 1 }
-	with, without := map[operation][]turn{}, map[operation][]turn{}
+	with, without := map[operation][]trialResult{}, map[operation][]trialResult{}
 	for range r.pairs {
 		calm, err := r.rounds(ctx, once)
 		if err != nil {
@@ -143,7 +146,7 @@ func (r *backupRun) interleave(ctx context.Context) error {
 			return err
 		}
 		if job.Keys == 0 || job.Done == job.Total {
-			return fmt.Errorf("the backup was not under way for the whole turn (%d keys): take more -keys", job.Keys)
+			return fmt.Errorf("the backup did not run for the whole trial (%d keys): increase -keys", job.Keys)
 		}
 		for op := range busy {
 			with[op], without[op] = append(with[op], busy[op]...), append(without[op], calm[op]...)
@@ -151,18 +154,18 @@ func (r *backupRun) interleave(ctx context.Context) error {
 	}
 	for _, op := range slices.Sorted(maps.Keys(with)) {
 		ratio, text := speedup(with[op], without[op])
-		r.judged(ratio >= 0.8, string(op)+"s a second, in turns", "0.8 of before", "%s of %.0f", text, medianOf(without[op]).perSecond)
+		r.checkGoal(ratio >= 0.8, string(op)+"s per second, alternating", "0.8 of before", "%s of %.0f", text, medianOf(without[op]).perSecond)
 	}
 	return nil
 }
 
-// createUnderLoad takes a backup while clients send as much as they can.
-func (r *backupRun) createUnderLoad(ctx context.Context, what string, full bool) (job client.BackupJob, turns map[operation][]turn, err error) {
+// createUnderLoad takes a backup while clients send requests at the maximum rate.
+func (r *backupRun) createUnderLoad(ctx context.Context, what string, full bool) (job client.BackupJob, turns map[operation][]trialResult, err error) {
 	ended, began := make(chan error, 1), time.Now()
 	var took time.Duration
 	go func() {
 		var err error
-		job, err = r.job(ctx, r.client, client.BackupRequest{Kind: client.JobCreate, Full: full})
+		job, err = r.runJob(ctx, r.client, client.BackupRequest{Kind: client.JobCreate, Full: full})
 		took = time.Since(began)
 		ended <- err
 	}()
@@ -177,13 +180,14 @@ func (r *backupRun) measure(ctx context.Context) error {
 	if r.length == 0 {
 		return nil
 	}
-	// The compactions that follow the filling would make "before" easy to match.
+	// Wait for the compactions that follow the initial load. They would lower the baseline and make
+	// the goal too easy.
 	for busy := true; busy; {
 		s, err := r.during(ctx, 3*time.Second)
 		if err != nil {
 			return err
 		}
-		busy = s.rise("process_cpu_seconds_total") > 0.6
+		busy = s.increase("process_cpu_seconds_total") > 0.6
 	}
 	const warmUp, counted = 4, 7 // rounds
 	if _, err := r.rounds(ctx, func(round int) bool { return round < warmUp }); err != nil {
@@ -200,27 +204,27 @@ func (r *backupRun) measure(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	after, err := r.rounds(ctx, func(round int) bool { return round < counted }) // which changes the hot 1 % again
+	after, err := r.rounds(ctx, func(round int) bool { return round < counted }) // this also rewrites the hot 1% of the keys
 	if err != nil {
 		return err
 	}
 	for _, op := range slices.Sorted(maps.Keys(before)) {
 		was, is := medianOf(before[op]).perSecond, medianOf(during[op]).perSecond
-		r.judged(is >= 0.8*was, string(op)+"s a second meanwhile", "0.8 of before", "%.2f: %.0f; before %.0f, after %.0f", is/was, is, was, medianOf(after[op]).perSecond)
+		r.checkGoal(is >= 0.8*was, string(op)+"s per second during the backup", "0.8 of before", "%.2f: %.0f; before %.0f, after %.0f", is/was, is, was, medianOf(after[op]).perSecond)
 	}
-	next, _, err := r.createUnderLoad(ctx, "the next, with 1 % changed", false)
+	next, _, err := r.createUnderLoad(ctx, "incremental backup with 1 % changed", false)
 	if err != nil {
 		return err
 	}
 	read, sent := 100*float64(next.ReadBytes)/float64(full.ReadBytes), 100*float64(next.SentBytes)/float64(full.SentBytes)
-	r.judged(read < 3 && sent < 3, "that, of the first", "under 3 %", "read %.2f %%, sent %.2f %%", read, sent)
+	r.checkGoal(read < 3 && sent < 3, "incremental as a share of full", "under 3 %", "read %.2f %%, sent %.2f %%", read, sent)
 	return nil
 }
 
 // restoreElsewhere restores the latest backup into a new cluster, and compares what prepare wrote.
 func (r *backupRun) restoreElsewhere(ctx context.Context) error {
-	r.another() // its ports are those of the nodes 4 to 6
-	other := r.another()
+	r.newSideCluster() // skip the first port range, which nodes 4 to 6 use
+	other := r.newSideCluster()
 	if err := other.up(ctx, 3, append(r.settings, "STARLING_PARTITIONS=256", "STARLING_REPLICAS=2", "STARLING_BACKUP_BYTES_PER_SECOND=1GiB")...); err != nil {
 		return err
 	}
@@ -230,7 +234,7 @@ func (r *backupRun) restoreElsewhere(ctx context.Context) error {
 	}
 	defer c.Close()
 	began := time.Now()
-	job, err := r.job(ctx, c, client.BackupRequest{Kind: client.JobRestore})
+	job, err := r.runJob(ctx, c, client.BackupRequest{Kind: client.JobRestore})
 	if err != nil {
 		return err
 	}
@@ -253,12 +257,13 @@ func (r *backupRun) restoreElsewhere(ctx context.Context) error {
 				equal++
 			}
 		}
-		r.judged(equal == n, "equal keys in "+bucket, "all", "%d of %d", equal, n)
+		r.checkGoal(equal == n, "equal keys in "+bucket, "all", "%d of %d", equal, n)
 	}
 	return nil
 }
 
-// fingerprints stand for all that clients see of the keys 0 to n-1 but their versions.
+// fingerprints returns a hash of everything that a client can read from each of the keys 0 to n-1,
+// except for versions.
 func fingerprints(ctx context.Context, c *client.Client, bucket string, n int) ([][sha256.Size]byte, error) {
 	sums := make([][sha256.Size]byte, n)
 	return sums, load.Each(ctx, (n+client.MaxBatch-1)/client.MaxBatch, 4, func(ctx context.Context, batch int) error {

@@ -29,10 +29,11 @@ import (
 	"starling/tools/load"
 )
 
-// backupFaults kills something in the middle of each of three backups to a real S3 server.
+// backupFaults takes three backups to a real S3 server, and kills a different process halfway
+// through each.
 func backupFaults(b *bench, f *flag.FlagSet) func(context.Context) error {
 	keys := f.Int("keys", 100_000, "keys of 1 KB")
-	weed := f.String("weed", "weed", "the program of SeaweedFS")
+	weed := f.String("weed", "weed", "path of the SeaweedFS executable")
 	return func(ctx context.Context) error {
 		s3 := &s3Server{program: *weed, dir: filepath.Join(b.home, "s3"), port: b.base + 100, secret: rand.Text()}
 		defer s3.kill()
@@ -40,7 +41,8 @@ func backupFaults(b *bench, f *flag.FlagSet) func(context.Context) error {
 		if err != nil {
 			return err
 		}
-		// Under load a backup then takes some 40 s, so that it has checkpoints to go on from.
+		// With this rate limit a backup under load takes about 40s, long enough to write
+		// checkpoints to resume from.
 		settings = append(settings, fmt.Sprint("STARLING_BACKUP_BYTES_PER_SECOND=", *keys*200))
 		r := &faultyRun{backupRun{bench: b, target: "s3://" + s3Bucket + "/" + s3Prefix, settings: settings}, s3}
 		if err := r.prepare(ctx, *keys); err != nil {
@@ -48,14 +50,14 @@ func backupFaults(b *bench, f *flag.FlagSet) func(context.Context) error {
 		}
 		defer r.client.Close()
 		for _, victim := range []int{1, 3, 0} {
-			if err := r.survive(ctx, victim); err != nil {
+			if err := r.backupWithKill(ctx, victim); err != nil {
 				return err
 			}
 		}
 		if err := r.starling(ctx, new(client.BackupJob), "backup", "prune", r.target, "--keep", "1", "--yes"); err != nil {
 			return err
 		}
-		return errors.Join(r.restoreElsewhere(ctx), r.flip(ctx, "parts"), r.flip(ctx, "backups"))
+		return errors.Join(r.restoreElsewhere(ctx), r.corruptAndVerify(ctx, "parts"), r.corruptAndVerify(ctx, "backups"))
 	}
 }
 
@@ -64,7 +66,7 @@ type faultyRun struct {
 	s3 *s3Server
 }
 
-// starling runs a command that knows of n1 alone.
+// starling runs a CLI command with n1 as its only endpoint, and decodes the output into job.
 func (r *faultyRun) starling(ctx context.Context, job *client.BackupJob, args ...string) error {
 	lab.Logf("starling %s", strings.Join(args, " "))
 	cmd := exec.CommandContext(ctx, "bin/starling", append(args, "--endpoint", r.endpoint(1), "-o", "json")...)
@@ -73,9 +75,10 @@ func (r *faultyRun) starling(ctx context.Context, job *client.BackupJob, args ..
 	return errors.Join(err, json.Unmarshal(out, job))
 }
 
-// survive has n1 take a full backup under load, and kills a node, or the storage for 0, half way.
-func (r *faultyRun) survive(ctx context.Context, victim int) error {
-	what, bucket := map[int]string{0: "the storage server", 1: "the node that runs it", 3: "an owner"}[victim], fmt.Sprint("load", victim)
+// backupWithKill runs a full backup on n1 under load and kills the node victim halfway through. If
+// victim is 0, it kills the S3 server.
+func (r *faultyRun) backupWithKill(ctx context.Context, victim int) error {
+	what, bucket := map[int]string{0: "the storage server", 1: "the node running the backup", 3: "an owner"}[victim], fmt.Sprint("load", victim)
 	var job client.BackupJob
 	var createErr error
 	acknowledged := map[string]time.Time{}
@@ -97,7 +100,7 @@ func (r *faultyRun) survive(ctx context.Context, victim int) error {
 		defer stop()
 		createErr = errors.Join(sleep.For(ctx, 3*time.Second), r.starling(ctx, &job, "backup", "create", r.target, "--full"))
 	})
-	err := r.halfWay(running)
+	err := r.awaitHalfDone(running)
 	if lab.Logf("kill -9 of %s", what); victim == 0 {
 		r.s3.kill()
 		err = errors.Join(err, sleep.For(ctx, 10*time.Second), r.s3.start(ctx))
@@ -125,12 +128,12 @@ func (r *faultyRun) survive(ctx context.Context, victim int) error {
 		}
 		delete(acknowledged, key.Name)
 	}
-	r.judged(due > 0 && len(acknowledged) == 0, "kill -9 of "+what, "none lacking", "%s sent %d of %d keys, without %v; verified; lacks %d of %d earlier puts",
+	r.checkGoal(due > 0 && len(acknowledged) == 0, "kill -9 of "+what, "none missing", "%s sent %d of %d keys, without %v; verified; missing %d of %d earlier puts",
 		job.Node, job.Keys, backup.Keys, backup.Missed, len(acknowledged), due)
 	return nil
 }
 
-func (r *faultyRun) halfWay(ctx context.Context) error {
+func (r *faultyRun) awaitHalfDone(ctx context.Context) error {
 	return lab.Until(ctx, 250*time.Millisecond, func(ctx context.Context) error {
 		list, err := r.client.BackupJobs(ctx, "n1")
 		if err == nil && !slices.ContainsFunc(list.Jobs, func(j client.BackupJob) bool { return j.State == client.JobRunning && 2*j.Done > j.Total }) {
@@ -140,8 +143,9 @@ func (r *faultyRun) halfWay(ctx context.Context) error {
 	})
 }
 
-// flip changes a random byte in the last file of a folder, and wants verify to name it.
-func (r *faultyRun) flip(ctx context.Context, folder string) error {
+// corruptAndVerify flips a bit in the last file in folder, and checks that backup verify reports
+// that file.
+func (r *faultyRun) corruptAndVerify(ctx context.Context, folder string) error {
 	name := ""
 	for o := range r.s3.ListObjectsIter(ctx, s3Bucket, minio.ListObjectsOptions{Prefix: s3Prefix + "/" + folder + "/"}) {
 		name = max(name, o.Key)
@@ -161,16 +165,16 @@ func (r *faultyRun) flip(ctx context.Context, folder string) error {
 	}
 	var job client.BackupJob
 	failed := r.starling(ctx, &job, "backup", "verify", r.target) != nil
-	// Beside the one note about a file there may be advice.
+	// Ignore the general advice that may accompany the note about the file.
 	job.Notes = slices.DeleteFunc(job.Notes, func(note string) bool { return strings.HasPrefix(note, "Future backups") })
 	named := len(job.Notes) == 1 && strings.Contains(job.Notes[0], filepath.Base(name)+" is damaged")
-	r.judged(failed && named, "a flipped bit in "+folder, "found and named", "%.70s", strings.Join(job.Notes, " "))
+	r.checkGoal(failed && named, "a flipped bit in "+folder, "found and named", "%.70s", strings.Join(job.Notes, " "))
 	return nil
 }
 
 const s3Bucket, s3Prefix, s3User = "backups", "bench", "bench"
 
-// s3Server is SeaweedFS in one process, on eight ports of loopback.
+// s3Server is a single SeaweedFS process that listens on eight loopback ports.
 type s3Server struct {
 	*minio.Client
 	program, dir, secret string
@@ -178,7 +182,7 @@ type s3Server struct {
 	process              *exec.Cmd
 }
 
-// setUp starts the server for the first time, and returns the settings for nodes to use it.
+// setUp starts the server for the first time, and returns the settings that nodes need to use it.
 func (s *s3Server) setUp(ctx context.Context) (settings []string, err error) {
 	address, file := fmt.Sprint("127.0.0.1:", s.port), filepath.Join(s.dir, "credentials")
 	s.Client, err = minio.New(address, &minio.Options{Creds: credentials.NewStaticV4(s3User, s.secret, ""), MaxRetries: 1})
@@ -198,13 +202,13 @@ func (s *s3Server) start(ctx context.Context) error {
 	}
 	cmd.Dir, cmd.Env = s.dir, append(os.Environ(), "AWS_ACCESS_KEY_ID="+s3User, "AWS_SECRET_ACCESS_KEY="+s.secret)
 	if err := cmd.Start(); err != nil {
-		return fmt.Errorf("%w: install SeaweedFS 4, or name its program with -weed", err)
+		return fmt.Errorf("%w: install SeaweedFS 4, or pass its path with -weed", err)
 	}
 	s.process = cmd
 	ctx, cancel := context.WithTimeout(ctx, 2*time.Minute)
 	defer cancel()
 	return lab.Until(ctx, time.Second, func(ctx context.Context) error {
-		_ = s.MakeBucket(ctx, s3Bucket, minio.MakeBucketOptions{}) // it may be there; the put tells
+		_ = s.MakeBucket(ctx, s3Bucket, minio.MakeBucketOptions{}) // the bucket may already exist; any other problem makes the put fail
 		return s.put(ctx, "ready", []byte("yes"))
 	})
 }
@@ -216,7 +220,7 @@ func (s *s3Server) put(ctx context.Context, name string, content []byte) error {
 
 func (s *s3Server) kill() {
 	if s.process != nil {
-		_ = s.process.Process.Kill() // it may have ended by itself
+		_ = s.process.Process.Kill() // it may have exited already
 		_ = s.process.Wait()
 	}
 }

@@ -15,7 +15,7 @@ import (
 func TestReport(t *testing.T) {
 	var r report
 	r.figure("keys", "%d", 3)
-	r.judged(true, "reached", "< 3", "%d", 2)
+	r.checkGoal(true, "reached", "< 3", "%d", 2)
 	var b strings.Builder
 	if err := r.print(&b, true); err != nil || strings.Contains(b.String(), "MISS") || strings.Count(b.String(), "PASS") != 1 || !strings.Contains(b.String(), "no goal") {
 		t.Errorf("all goals reached: %v\n%s", err, b.String())
@@ -24,7 +24,7 @@ func TestReport(t *testing.T) {
 	if err := r.print(&b, false); err != nil || strings.Contains(b.String(), "every goal") {
 		t.Errorf("a measurement that did not end: %v\n%s", err, b.String())
 	}
-	r.judged(false, "not reached", "< 3", "%d", 4)
+	r.checkGoal(false, "not reached", "< 3", "%d", 4)
 	b.Reset()
 	if err := r.print(&b, true); !errors.Is(err, errGoals) || !strings.Contains(b.String(), "MISSED: not reached: 4, wanted < 3") {
 		t.Errorf("a goal was missed: %v\n%s", err, b.String())
@@ -32,17 +32,17 @@ func TestReport(t *testing.T) {
 }
 
 // A node that was down before counts from its start.
-func TestRiseOfCounters(t *testing.T) {
+func TestCounterIncrease(t *testing.T) {
 	const sent, received = `starling_rpc_bytes_total{direction="out"}`, `starling_rpc_bytes_total{direction="in"}`
-	s := span{before: reading{{sent: 100, received: 1}, nil}, after: reading{{sent: 150, received: 5}, {sent: 10}}}
-	if got := s.rise(sentBytes, out); got != 60 {
+	s := span{before: snapshot{{sent: 100, received: 1}, nil}, after: snapshot{{sent: 150, received: 5}, {sent: 10}}}
+	if got := s.increase(sentBytes, out); got != 60 {
 		t.Errorf("%v, want 60", got)
 	}
 }
 
-func TestRequestsBeyondThoseOfAnIdleTime(t *testing.T) {
-	asked := func(keys, ping float64) reading {
-		return reading{{
+func TestRequestsAboveIdleBaseline(t *testing.T) {
+	asked := func(keys, ping float64) snapshot {
+		return snapshot{{
 			`starling_rpc_requests_total{method="keys",result="ok",side="client"}`: keys,
 			`starling_rpc_requests_total{method="keys",result="ok",side="server"}`: 80,
 			`starling_rpc_requests_total{method="ping",result="ok",side="client"}`: ping,

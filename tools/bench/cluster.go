@@ -17,20 +17,20 @@ import (
 	"starling/tools/load"
 )
 
-// bench is a scenario under way.
+// bench is the state of a running scenario.
 type bench struct {
 	*lab.Cluster
 	report
 	access client.Options // TLS and the token of a secure cluster
 	home   string
-	base   int      // of the nodes' ports
-	others []*bench // more clusters, which end with this one
-	// contexts has the latest one of each key that fill wrote, by bucket.
+	base   int      // base of the nodes' port numbers
+	others []*bench // additional clusters, which are stopped with this one
+	// contexts holds, for each bucket, the latest context of each key that fill wrote.
 	contexts map[string][][]byte
 }
 
-// another makes a place for one more cluster of three nodes.
-func (b *bench) another() *bench {
+// newSideCluster reserves a directory and ports for an additional three-node cluster.
+func (b *bench) newSideCluster() *bench {
 	n := len(b.others) + 1
 	other := &bench{home: filepath.Join(b.home, fmt.Sprint("other", n)), base: b.base + 30*n}
 	other.Cluster = &lab.Cluster{Script: b.Script, Env: []string{"STARLING_HOME=" + other.home, fmt.Sprint("STARLING_PORT_BASE=", other.base)}}
@@ -38,19 +38,20 @@ func (b *bench) another() *bench {
 	return other
 }
 
-// up starts n nodes with these settings, which go before those of the environment.
+// up starts n nodes. The settings override those in the environment.
 func (b *bench) up(ctx context.Context, n int, settings ...string) error {
 	b.Env = append(b.Env, settings...)
 	lab.Logf("starting %d nodes %s", n, strings.Join(settings, " "))
 	return b.Up(ctx, n)
 }
 
-// durability is the setting of the environment, or else this one.
-func durability(otherwise string) string {
-	return "STARLING_DURABILITY=" + cmp.Or(os.Getenv("STARLING_DURABILITY"), otherwise)
+// durability returns the STARLING_DURABILITY setting from the environment, or with the value
+// fallback if it is unset.
+func durability(fallback string) string {
+	return "STARLING_DURABILITY=" + cmp.Or(os.Getenv("STARLING_DURABILITY"), fallback)
 }
 
-// endpoint is that of node i, be it there or not.
+// endpoint returns the URL of node i, whether or not the node exists.
 func (b *bench) endpoint(i int) string { return fmt.Sprintf("http://127.0.0.1:%d", b.base+10*i) }
 
 func (b *bench) keepLogs(dir string) error {
@@ -64,11 +65,11 @@ func (b *bench) keepLogs(dir string) error {
 	return err
 }
 
-// maxNodes is how many the script can start.
+// maxNodes is the maximum number of nodes that cluster.sh can start.
 const maxNodes = 9
 
-// inBatches carries out n operations, many in a request and four requests at once. It leaves
-// out those without a key.
+// inBatches executes op(0) to op(n-1) in batch requests, four at a time. It skips operations with
+// an empty key.
 func inBatches(ctx context.Context, c *client.Client, bucket string, n int, op func(i int) client.Op) error {
 	const size = 500
 	return load.Each(ctx, (n+size-1)/size, 4, func(ctx context.Context, k int) error {
@@ -89,7 +90,7 @@ func inBatches(ctx context.Context, c *client.Client, bucket string, n int, op f
 	})
 }
 
-// median is that of values in any order; 0 if there are none.
+// median returns the median of values, which need not be sorted, or 0 if there are none.
 func median(values []float64) float64 {
 	if len(values) == 0 {
 		return 0
@@ -98,12 +99,12 @@ func median(values []float64) float64 {
 	return (values[(len(values)-1)/2] + values[len(values)/2]) / 2
 }
 
-// reading has the metrics of all nodes, at about one time.
-type reading []lab.Metrics
+// snapshot holds the metrics of all nodes, scraped at about the same time.
+type snapshot []lab.Metrics
 
-// read asks all nodes but one that is down; 0: none is.
-func (b *bench) read(ctx context.Context, down int) (reading, error) {
-	all := make(reading, len(b.Endpoints))
+// read scrapes the metrics of every node except the one numbered down. Pass 0 to scrape all nodes.
+func (b *bench) read(ctx context.Context, down int) (snapshot, error) {
+	all := make(snapshot, len(b.Endpoints))
 	for i := range all {
 		if i+1 == down {
 			continue
@@ -116,32 +117,32 @@ func (b *bench) read(ctx context.Context, down int) (reading, error) {
 	return all, nil
 }
 
-func (r reading) sum(name string, labels ...string) (sum float64) {
+func (r snapshot) sum(name string, labels ...string) (sum float64) {
 	for _, m := range r {
 		sum += m.Sum(name, labels...)
 	}
 	return sum
 }
 
-// out is the label of what a node sends.
+// out is the metric label that selects outgoing traffic.
 const out = `direction="out"`
 
-// span is a time between two readings.
+// span is the interval between two snapshots.
 type span struct {
-	before, after reading
+	before, after snapshot
 	took          time.Duration
 }
 
-// during reads all nodes now and after a time.
+// during takes one snapshot now and another after d.
 func (b *bench) during(ctx context.Context, d time.Duration) (span, error) {
 	before, err := b.read(ctx, 0)
 	if err != nil {
 		return span{}, err
 	}
-	return b.sinceThen(ctx, before, d)
+	return b.finishSpan(ctx, before, d)
 }
 
-func (b *bench) sinceThen(ctx context.Context, before reading, d time.Duration) (span, error) {
+func (b *bench) finishSpan(ctx context.Context, before snapshot, d time.Duration) (span, error) {
 	if err := sleep.For(ctx, d); err != nil {
 		return span{}, err
 	}
@@ -149,7 +150,8 @@ func (b *bench) sinceThen(ctx context.Context, before reading, d time.Duration) 
 	return span{before, after, d}, err
 }
 
-// rise is what a counter of all nodes rose by. One that was down before counts from its start.
-func (s span) rise(name string, labels ...string) float64 {
+// increase returns how much a counter increased, summed over all nodes. A node that was down at the
+// start counts from zero.
+func (s span) increase(name string, labels ...string) float64 {
 	return s.after.sum(name, labels...) - s.before.sum(name, labels...)
 }

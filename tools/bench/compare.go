@@ -14,14 +14,15 @@ import (
 	"time"
 )
 
-// compare has "starling bench compare" measure three nodes that sync every write beside a
-// bare net/http echo server, and print the ratios. Then it measures what requests cost.
+// compare runs "starling bench compare" against three nodes that sync every write and a bare
+// net/http echo server, which prints their throughput ratios. It then measures the cost of each
+// kind of request.
 func compare(b *bench, f *flag.FlagSet) func(context.Context) error {
-	more := f.String("flags", "", "flags of starling bench compare, in one text: \"--rounds 3 --records 1000\"")
+	more := f.String("flags", "", "flags for starling bench compare, as one string: \"--rounds 3 --records 1000\"")
 	r := defineRounds(f, 5)
-	longTurn := f.Duration("long-turn", 15*time.Second, "length of a turn at half load; shorter ones may have no flush of a memtable in them")
+	longTurn := f.Duration("long-turn", 15*time.Second, "length of a trial at half load; a shorter trial may not include a memtable flush")
 	return func(ctx context.Context) error {
-		if err := r.ready(ctx, standard(opUpdate), b); err != nil {
+		if err := r.prepare(ctx, standard(opUpdate), b); err != nil {
 			return err
 		}
 		const binary, valueBytes = "bin/starling", "1024"
@@ -40,7 +41,7 @@ func compare(b *bench, f *flag.FlagSet) func(context.Context) error {
 		}()
 		address, err := bufio.NewReader(out).ReadString('\n')
 		if err != nil {
-			return fmt.Errorf("the echo server does not say where it is: %w", err)
+			return fmt.Errorf("read the echo server's address: %w", err)
 		}
 		args := []string{"bench", "compare", "--endpoints", strings.Join(b.Endpoints, ","), "--echo", strings.TrimSpace(address), "--connections", "32", "--value-bytes", valueBytes}
 		measure := exec.CommandContext(ctx, binary, append(args, strings.Fields(*more)...)...)
@@ -50,12 +51,12 @@ func compare(b *bench, f *flag.FlagSet) func(context.Context) error {
 	}
 }
 
-// tailGoal bounds the 99th percentile of the latency at half load, in medians.
+// tailGoal is the limit for the ratio of p99 to median latency at half load.
 const tailGoal = 5
 
-// costs measures each operation at full load, and at fixed shares of that rate.
+// costs measures each operation at full load, and at fixed fractions of that rate.
 func (b *bench) costs(ctx context.Context, r *rounds, longTurn time.Duration) error {
-	b.row("\tLOAD\t%s", turnHeadings)
+	b.row("\tLOAD\t%s", trialHeadings)
 	for _, op := range operations {
 		var full float64
 		for _, percent := range []float64{100, 75, 50, 25} {
@@ -64,7 +65,7 @@ func (b *bench) costs(ctx context.Context, r *rounds, longTurn time.Duration) er
 				r.length = longTurn
 			}
 			t.rate = full * percent / 100
-			turns, err := r.inTurns(ctx, contender{b, t})
+			turns, err := r.driveAlternately(ctx, contender{b, t})
 			if err != nil {
 				return err
 			}

@@ -21,40 +21,39 @@ import (
 	"starling/tools/load"
 )
 
-// The goals.
+// The goals that this scenario checks.
 const (
-	goalSeconds    = 120.0 // from the return of a node on
-	goalRatio      = 3.0   // of the bytes sent to those of the objects
-	goalBytes      = 200e3 // for one key among a million
-	goalCPU        = 2.0   // seconds of all nodes, for the same
-	goalThroughput = 0.95  // of that without comparisons
+	goalSeconds    = 120.0 // time to converge after a node returns
+	goalRatio      = 3.0   // bytes sent, relative to the size of the repaired objects
+	goalBytes      = 200e3 // bytes sent to repair one key among a million
+	goalCPU        = 2.0   // CPU seconds of all nodes to repair that key
+	goalThroughput = 0.95  // throughput relative to a cluster without anti-entropy
 )
 
 const (
-	convergeBucket = "converge"
-	converges      = 5 * time.Minute // that is waited for at most
-	windowsEach    = 3               // windows of each kind but the one with the difference
-	firstRounds    = 10
+	convergeBucket  = "converge"
+	convergeTimeout = 5 * time.Minute // maximum wait for convergence
+	windowsEach     = 3               // number of windows for each baseline
+	firstRounds     = 10
 )
 
-// The metrics.
+// The metrics that this scenario reads.
 const (
-	shippedKeys  = "starling_antientropy_shipped_keys_total" // by exchanges that the node began
+	shippedKeys  = "starling_antientropy_shipped_keys_total" // counts only exchanges that the node initiated
 	shippedBytes = "starling_antientropy_shipped_bytes_total"
 	sentBytes    = "starling_rpc_bytes_total" // with `direction="out"`
 	cpuSeconds   = "process_cpu_seconds_total"
-	openPairs    = "starling_antientropy_open_pairs" // that are not known to be equal
+	openPairs    = "starling_antientropy_open_pairs" // replica pairs not known to be equal
 	oldestProof  = "starling_antientropy_oldest_proof_seconds"
 	rpcRequests  = "starling_rpc_requests_total"
 )
 
-// converger measures what it takes to make replicas equal again, and what it costs while they
-// are: a node is away while some of its keys change; or one key differs among a million; or
-// throughput with and without exchanges.
+// converger measures the cost of anti-entropy, both during a repair and while replicas are equal.
+// It has three modes: a node is down while some of its keys change; one key among a million
+// differs; or throughput is compared with and without exchanges.
 //
-// Bytes are those that all nodes wrote on connections to other nodes, whatever they are for:
-// comparisons, objects, cluster maps, pings. So each measurement takes an idle time as well,
-// and tells what came on top of it.
+// The byte counts include all traffic between nodes: comparisons, objects, cluster maps and pings.
+// Each mode therefore also measures an idle period and subtracts it.
 type converger struct {
 	*bench
 	keys, valueBytes, changed int
@@ -69,15 +68,15 @@ type converger struct {
 
 func converge(b *bench, f *flag.FlagSet) func(context.Context) error {
 	c := converger{bench: b}
-	f.IntVar(&c.keys, "keys", 200_000, "keys that there are")
-	f.IntVar(&c.valueBytes, "value-bytes", 100, "bytes of a value")
-	f.IntVar(&c.changed, "changed", 1000, "keys of the node that is away that change meanwhile")
-	f.DurationVar(&c.quiet, "quiet", 30*time.Second, "time after the node's return in which nothing but metrics is asked for")
-	f.DurationVar(&c.idle, "idle", time.Minute, "time measured once all is equal")
+	f.IntVar(&c.keys, "keys", 200_000, "total number of keys")
+	f.IntVar(&c.valueBytes, "value-bytes", 100, "size of a value in bytes")
+	f.IntVar(&c.changed, "changed", 1000, "number of the stopped node's keys that change while it is down")
+	f.DurationVar(&c.quiet, "quiet", 30*time.Second, "time without client requests after the node returns")
+	f.DurationVar(&c.idle, "idle", time.Minute, "length of the idle period measured after convergence")
 	f.BoolVar(&c.million, "million", false, "measure the repair of one key among many instead")
-	f.IntVar(&c.millionKeys, "million-keys", 1_000_000, "keys of that measurement")
-	f.DurationVar(&c.interval, "interval", 10*time.Second, "length of each of its windows")
-	f.IntVar(&c.pairs, "pairs", 0, "measure so many pairs of windows with and without exchanges instead; at least 20")
+	f.IntVar(&c.millionKeys, "million-keys", 1_000_000, "with -million: number of keys")
+	f.DurationVar(&c.interval, "interval", 10*time.Second, "with -million: length of each measurement window")
+	f.IntVar(&c.pairs, "pairs", 0, "instead, measure this many pairs of windows with and without exchanges (at least 20)")
 	return func(ctx context.Context) error {
 		switch {
 		case c.pairs > 0:
@@ -90,8 +89,9 @@ func converge(b *bench, f *flag.FlagSet) func(context.Context) error {
 	}
 }
 
-// begin starts the nodes and puts the keys. Hints and read repair are off: exchanges have to
-// find what differs. What is measured is not what a sync costs, and there is much to load.
+// begin starts the nodes and writes the keys. Hints and read repair are disabled so that only
+// anti-entropy can repair differences. Writes are not synced individually by default, because that
+// would only slow down the initial load.
 func (c *converger) begin(ctx context.Context, nodes, keys int, settings ...string) (err error) {
 	settings = append(settings, durability("interval"), "STARLING_REPLICAS=3", "STARLING_HINTS_ENABLED=false", "STARLING_READ_REPAIR_ENABLED=false")
 	if err := c.up(ctx, nodes, settings...); err != nil {
@@ -108,13 +108,13 @@ func (c *converger) begin(ctx context.Context, nodes, keys int, settings ...stri
 
 func keyName(i int) string { return fmt.Sprintf("key%08d", i) }
 
-// value is one of the key's own.
+// value returns a value that is unique to key and text.
 func (c *converger) value(key, text string) []byte {
 	text = fmt.Sprintf("%s of %s ", text, key)
 	return []byte((text + strings.Repeat(".", max(0, c.valueBytes-len(text))))[:c.valueBytes])
 }
 
-// overwrite puts the new value of a key in the place of what is there.
+// overwrite replaces the value of key with its "new" value.
 func (c *converger) overwrite(ctx context.Context, key string) error {
 	_, err := c.client.Update(ctx, convergeBucket, key, func(*client.Value) ([]byte, error) { return c.value(key, "new"), nil })
 	return err
@@ -151,11 +151,11 @@ func (c *converger) measureAway(ctx context.Context) error {
 	if err := c.Node(ctx, "start", node); err != nil {
 		return err
 	}
-	var equal time.Time // when every pair of every node was first seen to hold
+	var equal time.Time // when all replica pairs were first reported equal
 	var repair span
 	for equal.IsZero() || time.Since(back) < c.quiet {
-		if time.Since(back) > converges {
-			return fmt.Errorf("not equal %v after the return", converges)
+		if time.Since(back) > convergeTimeout {
+			return fmt.Errorf("replicas still differ %v after the node returned", convergeTimeout)
 		}
 		now, err := c.read(ctx, 0)
 		if err != nil {
@@ -173,45 +173,45 @@ func (c *converger) measureAway(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	lab.Logf("all is equal: %v of idle time", c.idle)
+	lab.Logf("replicas are equal; measuring an idle period of %v", c.idle)
 	idle, err := c.during(ctx, c.idle)
 	if err != nil {
 		return err
 	}
-	wrong, err := c.wrongAt(ctx, node, changed)
+	wrong, err := c.countWrong(ctx, node, changed)
 	if err != nil {
 		return err
 	}
 	c.figure("keys, bytes of a value, changed", "%d, %d, %d", c.keys, c.valueBytes, len(changed))
-	c.judged(meter.Converged, "all pairs proven", "all", "%d of %d", meter.PairsTotal-meter.Stale, meter.PairsTotal)
+	c.checkGoal(meter.Converged, "all pairs proven", "all", "%d of %d", meter.PairsTotal-meter.Stale, meter.PairsTotal)
 	took := equal.Sub(back).Seconds()
-	c.judged(took <= goalSeconds, "seconds from the start of the node to that", fmt.Sprintf("<= %.0f", goalSeconds), "%.1f", took)
-	c.judged(int(repair.rise(shippedKeys)) == len(changed), "objects shipped", fmt.Sprintf("= %d", len(changed)), "%.0f", repair.rise(shippedKeys))
-	c.judged(wrong == 0, "changed keys that the node has not", "0", "%d", wrong)
+	c.checkGoal(took <= goalSeconds, "seconds from node start to convergence", fmt.Sprintf("<= %.0f", goalSeconds), "%.1f", took)
+	c.checkGoal(int(repair.increase(shippedKeys)) == len(changed), "objects shipped", fmt.Sprintf("= %d", len(changed)), "%.0f", repair.increase(shippedKeys))
+	c.checkGoal(wrong == 0, "changed keys missing on the node", "0", "%d", wrong)
 	c.reportCost(repair, idle)
 	return nil
 }
 
-// reportCost holds the bytes of a repair against those of the objects.
+// reportCost compares the bytes sent during a repair with the size of the repaired objects.
 func (c *converger) reportCost(repair, idle span) {
-	objects, sent := repair.rise(shippedBytes), repair.rise(sentBytes, out)
-	idleRate := idle.rise(sentBytes, out) / idle.took.Seconds()
+	objects, sent := repair.increase(shippedBytes), repair.increase(sentBytes, out)
+	idleRate := idle.increase(sentBytes, out) / idle.took.Seconds()
 	beyond := sent - idleRate*repair.took.Seconds()
 	ratio := beyond / max(objects, 1)
-	c.figure("bytes of these objects, with names and vectors", "%s", kib(objects))
-	c.figure("bytes that all nodes sent in that time", "%s in %.1f s", kib(sent), repair.took.Seconds())
-	c.figure("bytes beyond those of an idle time", "%s", kib(beyond))
-	c.judged(ratio < goalRatio, "these to those of the objects", fmt.Sprintf("< %.0f", goalRatio), "%.2f", ratio)
-	c.figure("requests between nodes beyond those of an idle time", "%s", requestsBeyond(repair, idle))
-	c.figure("idle: bytes that all nodes send in a second", "%s", kib(idleRate))
-	c.judged(idle.rise(shippedKeys) == 0, "idle: objects shipped", "0", "%.0f in %v", idle.rise(shippedKeys), c.idle)
+	c.figure("size of shipped objects, with keys and vectors", "%s", kib(objects))
+	c.figure("bytes sent by all nodes during the repair", "%s in %.1f s", kib(sent), repair.took.Seconds())
+	c.figure("bytes above the idle baseline", "%s", kib(beyond))
+	c.checkGoal(ratio < goalRatio, "ratio of those bytes to the object size", fmt.Sprintf("< %.0f", goalRatio), "%.2f", ratio)
+	c.figure("RPCs above the idle baseline", "%s", requestsBeyond(repair, idle))
+	c.figure("idle: bytes per second sent by all nodes", "%s", kib(idleRate))
+	c.checkGoal(idle.increase(shippedKeys) == 0, "idle: objects shipped", "0", "%.0f in %v", idle.increase(shippedKeys), c.idle)
 	for i := range idle.after {
 		alone := span{idle.before[i : i+1], idle.after[i : i+1], idle.took}
-		c.figure(fmt.Sprintf("idle: CPU of n%d", i+1), "%.2f %% of a core", 100*alone.rise(cpuSeconds)/idle.took.Seconds())
+		c.figure(fmt.Sprintf("idle: CPU of n%d", i+1), "%.2f %% of a core", 100*alone.increase(cpuSeconds)/idle.took.Seconds())
 	}
 }
 
-// ownedBy finds the keys that are to change.
+// ownedBy returns c.changed keys that node owns.
 func (c *converger) ownedBy(ctx context.Context, node int) (keys []string, err error) {
 	for i := 0; i < c.keys && len(keys) < c.changed; i++ {
 		var placement struct{ Owners []string }
@@ -228,10 +228,10 @@ func (c *converger) ownedBy(ctx context.Context, node int) (keys []string, err e
 	return keys, err
 }
 
-// awaitProven waits until every pair of owners was proven equal from now on.
+// awaitProven waits until every pair of owners has been proven equal since the call began.
 func (c *converger) awaitProven(ctx context.Context) error {
 	lab.Logf("waiting until all owners are proven equal")
-	ctx, cancel := context.WithTimeout(ctx, converges)
+	ctx, cancel := context.WithTimeout(ctx, convergeTimeout)
 	defer cancel()
 	since := time.Now()
 	return lab.Until(ctx, time.Second, func(ctx context.Context) error {
@@ -249,10 +249,10 @@ func (c *converger) awaitProven(ctx context.Context) error {
 	})
 }
 
-// awaitNoticed waits until the others have given a node up: until then their proofs of before
-// hold.
-func (c *converger) awaitNoticed(ctx context.Context, down int) (live reading, err error) {
-	ctx, cancel := context.WithTimeout(ctx, converges)
+// awaitNoticed waits until the other nodes have detected that a node is down. Until then they still
+// count their earlier proofs of equality as valid.
+func (c *converger) awaitNoticed(ctx context.Context, down int) (live snapshot, err error) {
+	ctx, cancel := context.WithTimeout(ctx, convergeTimeout)
 	defer cancel()
 	err = lab.Until(ctx, time.Second, func(ctx context.Context) error {
 		if live, err = c.read(ctx, down); err != nil {
@@ -268,8 +268,8 @@ func (c *converger) awaitNoticed(ctx context.Context, down int) (live reading, e
 	return live, err
 }
 
-// wrongAt counts the changed keys that are not as they must be in the node's own copy.
-func (c *converger) wrongAt(ctx context.Context, node int, keys []string) (int64, error) {
+// countWrong returns the number of keys whose new value is missing from the node's local replica.
+func (c *converger) countWrong(ctx context.Context, node int, keys []string) (int64, error) {
 	var wrong atomic.Int64
 	err := load.Each(ctx, len(keys), 32, func(ctx context.Context, i int) error {
 		got, err := lab.Do(ctx, http.MethodGet, c.endpoint(node)+"/v1/buckets/"+convergeBucket+"/keys/"+keys[i]+"?consistency=one", "")
@@ -284,9 +284,9 @@ func (c *converger) wrongAt(ctx context.Context, node int, keys []string) (int64
 	return wrong.Load(), err
 }
 
-// measureMillion measures the repair of one key that differs. Exchanges begin only when they
-// are asked for, so that what the start of a process costs is no part of it: in a window each
-// pair is compared once, as in an interval of the time in which that goes by itself.
+// measureMillion measures the repair of a single differing key. Exchanges run only on request,
+// which keeps the cost of a process start out of the result. Each window compares every pair once,
+// as one interval of automatic anti-entropy would.
 func (c *converger) measureMillion(ctx context.Context) error {
 	const node = 3
 	if err := c.begin(ctx, 3, c.millionKeys, "STARLING_ANTIENTROPY_ENABLED=false"); err != nil {
@@ -298,8 +298,8 @@ func (c *converger) measureMillion(ctx context.Context) error {
 		if err != nil {
 			return err
 		}
-		lab.Logf("a first round: %.0f objects shipped", did.rise(shippedKeys))
-		if did.rise(shippedKeys) == 0 {
+		lab.Logf("initial round: %.0f objects shipped", did.increase(shippedKeys))
+		if did.increase(shippedKeys) == 0 {
 			break
 		}
 		if round == firstRounds {
@@ -320,7 +320,7 @@ func (c *converger) measureMillion(ctx context.Context) error {
 		var meter client.Convergence
 		err := lab.GetJSON(ctx, c.endpoint(1)+"/v1/convergence?pairs=false", &meter)
 		if err == nil && len(meter.Unreachable) > 0 {
-			err = fmt.Errorf("n1 does not reach %v", meter.Unreachable)
+			err = fmt.Errorf("n1 cannot reach %v", meter.Unreachable)
 		}
 		return err
 	})
@@ -331,11 +331,11 @@ func (c *converger) measureMillion(ctx context.Context) error {
 }
 
 func (c *converger) measureWindows(ctx context.Context) error {
-	lab.Logf("windows of %v: with nothing to do, with the difference, with none", c.interval)
-	if err := sleep.For(ctx, c.interval); err != nil { // after the start
+	lab.Logf("measuring windows of %v: without comparisons, with one difference, and with no difference", c.interval)
+	if err := sleep.For(ctx, c.interval); err != nil { // let the restarted node settle
 		return err
 	}
-	quiet, err := c.typical(ctx, false)
+	quiet, err := c.baseline(ctx, false)
 	if err != nil {
 		return err
 	}
@@ -343,34 +343,35 @@ func (c *converger) measureWindows(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	idle, err := c.typical(ctx, true)
+	idle, err := c.baseline(ctx, true)
 	if err != nil {
 		return err
 	}
 	repair := costOf(one)
 	c.figure("keys, bytes of a value", "%d, %d", c.millionKeys, c.valueBytes)
-	c.judged(repair.shipped == 1 && idle.shipped == 0, "objects shipped, and after it", "1, 0", "%.0f, %.0f", repair.shipped, idle.shipped)
+	c.checkGoal(repair.shipped == 1 && idle.shipped == 0, "objects shipped during and after the repair", "1, 0", "%.0f, %.0f", repair.shipped, idle.shipped)
 	within := func(what string, beyond cost) {
 		sent, cpu := repair.sent-beyond.sent, repair.cpu-beyond.cpu
-		c.judged(sent < goalBytes, "bytes of "+what, "< "+kib(goalBytes), "%s", kib(sent))
-		c.judged(cpu < goalCPU, "CPU seconds of "+what, fmt.Sprintf("< %.0f", goalCPU), "%.2f", cpu)
+		c.checkGoal(sent < goalBytes, "bytes of "+what, "< "+kib(goalBytes), "%s", kib(sent))
+		c.checkGoal(cpu < goalCPU, "CPU seconds of "+what, fmt.Sprintf("< %.0f", goalCPU), "%.2f", cpu)
 	}
-	within("the repair, beyond an interval without a difference", idle)
-	within("a comparison of all with the repair, beyond no comparison", quiet)
+	within("the repair, relative to comparing equal replicas", idle)
+	within("comparison and repair, relative to no comparison", quiet)
 	c.figure("interval with all compared and equal", "%s, %.2f CPU seconds", kib(idle.sent), idle.cpu)
 	c.figure("interval with nothing compared", "%s, %.2f CPU seconds", kib(quiet.sent), quiet.cpu)
 	return nil
 }
 
-// cost is what a window took of all nodes.
+// cost is the resource use of all nodes during one window.
 type cost struct{ shipped, sent, cpu float64 }
 
 func costOf(s span) cost {
-	return cost{s.rise(shippedKeys), s.rise(sentBytes, out), s.rise(cpuSeconds)}
+	return cost{s.increase(shippedKeys), s.increase(sentBytes, out), s.increase(cpuSeconds)}
 }
 
-// typical measures some windows, and gives the medians, and all that was shipped.
-func (c *converger) typical(ctx context.Context, compare bool) (cost, error) {
+// baseline measures several windows. It returns the median bytes and CPU time, and the total number
+// of shipped objects.
+func (c *converger) baseline(ctx context.Context, compare bool) (cost, error) {
 	shipped, sent, cpu := 0.0, []float64(nil), []float64(nil)
 	for range windowsEach {
 		w, err := c.window(ctx, compare)
@@ -383,7 +384,8 @@ func (c *converger) typical(ctx context.Context, compare bool) (cost, error) {
 	return cost{shipped, median(sent), median(cpu)}, nil
 }
 
-// window measures an interval, at the beginning of which every pair is made due or none.
+// window measures one interval. If compare is set, it first requests a comparison of every replica
+// pair.
 func (c *converger) window(ctx context.Context, compare bool) (span, error) {
 	if !compare {
 		return c.during(ctx, c.interval)
@@ -395,12 +397,12 @@ func (c *converger) window(ctx context.Context, compare bool) (span, error) {
 	if _, err := c.client.Repair(ctx, nil); err != nil {
 		return span{}, err
 	}
-	return c.sinceThen(ctx, before, c.interval)
+	return c.finishSpan(ctx, before, c.interval)
 }
 
-// measurePairs runs the benchmark that measures three nodes in one process, with exchanges and
-// without, in turns. Two clusters one after the other would tell less: what else the machine
-// does differs by more than exchanges cost.
+// measurePairs runs BenchmarkExchangeCost, which alternates windows with and without exchanges on
+// three nodes in one process. Measuring two clusters in sequence would be less accurate, because
+// other activity on the machine varies by more than exchanges cost.
 func (c *converger) measurePairs(ctx context.Context) error {
 	const name = "BenchmarkExchangeCost"
 	cmd := exec.CommandContext(ctx, "go", "test", "-run", "^$", "-bench", "^"+name+"$", "-timeout", "1h",
@@ -414,16 +416,17 @@ func (c *converger) measurePairs(ctx context.Context) error {
 	found := benchmarkMetrics(string(text), name)
 	ratio, ok := found["throughput-ratio"]
 	if !ok {
-		return fmt.Errorf("no ratio in what the benchmark printed: %s", text)
+		return fmt.Errorf("benchmark output has no throughput-ratio: %s", text)
 	}
-	c.judged(ratio >= goalThroughput, "throughput with exchanges to without, median", fmt.Sprintf(">= %.2f", goalThroughput), "%.4f", ratio)
-	c.figure("middle half of the ratios", "%.4f to %.4f", found["ratio-p25"], found["ratio-p75"])
-	c.figure("requests a second without", "%.0f", found["req/s"])
-	c.figure("comparisons a second with", "%.0f", found["comparisons/s"])
+	c.checkGoal(ratio >= goalThroughput, "median throughput ratio with/without exchanges", fmt.Sprintf(">= %.2f", goalThroughput), "%.4f", ratio)
+	c.figure("interquartile range of the ratios", "%.4f to %.4f", found["ratio-p25"], found["ratio-p75"])
+	c.figure("requests per second without exchanges", "%.0f", found["req/s"])
+	c.figure("comparisons per second with exchanges", "%.0f", found["comparisons/s"])
 	return nil
 }
 
-// benchmarkMetrics are the values by unit of a line of go test -bench.
+// benchmarkMetrics parses the output of go test -bench, and returns the named benchmark's values by
+// unit.
 func benchmarkMetrics(text, name string) map[string]float64 {
 	found := make(map[string]float64)
 	for line := range strings.Lines(text) {
@@ -431,7 +434,7 @@ func benchmarkMetrics(text, name string) map[string]float64 {
 		if len(fields) < 2 || !strings.HasPrefix(fields[0], name) {
 			continue
 		}
-		for k := 2; k+1 < len(fields); k += 2 { // after the name and the count
+		for k := 2; k+1 < len(fields); k += 2 { // skip the name and the iteration count
 			if v, err := strconv.ParseFloat(fields[k], 64); err == nil {
 				found[fields[k+1]] = v
 			}
@@ -440,8 +443,8 @@ func benchmarkMetrics(text, name string) map[string]float64 {
 	return found
 }
 
-// requestsBeyond lists by method what nodes asked each other in a time, beyond what they do
-// when there is nothing to do.
+// requestsBeyond lists, by method, how many more RPCs the nodes sent during busy than they would
+// have at the idle rate.
 func requestsBeyond(busy, idle span) string {
 	methods := make(map[string]bool)
 	for _, m := range busy.after {
@@ -456,7 +459,7 @@ func requestsBeyond(busy, idle span) string {
 	var list []string
 	for _, name := range slices.Sorted(maps.Keys(methods)) {
 		labels := []string{`method="` + name + `"`, `side="client"`, `result="ok"`}
-		n := busy.rise(rpcRequests, labels...) - idle.rise(rpcRequests, labels...)*busy.took.Seconds()/idle.took.Seconds()
+		n := busy.increase(rpcRequests, labels...) - idle.increase(rpcRequests, labels...)*busy.took.Seconds()/idle.took.Seconds()
 		if n >= 1 {
 			list = append(list, fmt.Sprintf("%s %.0f", name, n))
 		}
@@ -464,5 +467,5 @@ func requestsBeyond(busy, idle span) string {
 	return strings.Join(list, ", ")
 }
 
-// kib is a number of bytes for a person.
+// kib formats a byte count in KiB.
 func kib(bytes float64) string { return fmt.Sprintf("%.1f KiB", bytes/1024) }

@@ -26,22 +26,24 @@ type operation string
 
 const (
 	opGet    operation = "get"
-	opUpdate operation = "update" // a put with the context of the one before
+	opUpdate operation = "update" // a put with the context of the previous put
 	opInsert operation = "new key"
 )
 
-// operations has new keys last, because they make the store larger.
+// operations lists the operations in measurement order. Inserts come last because they grow the
+// store.
 var operations = []operation{opUpdate, opGet, opInsert}
 
-// traffic is a load of one operation at quorum, spread evenly over keys and nodes.
+// traffic describes a load of one kind of operation at quorum, spread evenly over keys and nodes.
 type traffic struct {
 	op                            operation
 	keys, connections, valueBytes int
-	rate                          float64 // requests a second; 0: as many as are answered
-	mode, query                   string  // of the bucket and of each request; empty for the defaults
+	rate                          float64 // requests per second; 0 means unlimited
+	// the bucket's conflict mode and the requests' query string; empty for the defaults
+	mode, query string
 }
 
-// standard is the traffic that goals are stated for.
+// standard returns the traffic for which the performance goals are defined.
 func standard(op operation) traffic {
 	return traffic{op: op, keys: 10_000, connections: 32, valueBytes: 1024}
 }
@@ -56,7 +58,7 @@ func (t traffic) values() func() []byte {
 	return func() []byte { return pool[rand.IntN(spare):][:t.valueBytes] }
 }
 
-// fill writes the keys of t that are not there yet.
+// fill writes the keys of t that do not exist yet.
 func (b *bench) fill(ctx context.Context, t traffic) error {
 	c, err := b.dial()
 	if err != nil {
@@ -75,7 +77,8 @@ func (b *bench) fill(ctx context.Context, t traffic) error {
 		for i := range ops {
 			ops[i] = client.Op{Kind: client.OpPut, Key: strconv.Itoa(first + i), Data: value()}
 		}
-		// Millions of keys take long, and a stall of the machine must not undo all of it.
+		// Retry failed batches. Loading millions of keys takes a long time, and a brief stall
+		// should not abort it.
 		for try := 1; ; try++ {
 			results, err := c.Batch(ctx, t.bucket(), ops, nil)
 			for i, r := range results {
@@ -86,45 +89,46 @@ func (b *bench) fill(ctx context.Context, t traffic) error {
 			if err == nil || ctx.Err() != nil || try == 100 {
 				return err
 			}
-			lab.Logf("repeating a batch: %v", err)
+			lab.Logf("retrying a batch: %v", err)
 			_ = sleep.For(ctx, time.Second) // the next try fails if ctx has ended
 		}
 	})
 }
 
-// turn is what one stretch of traffic achieved, and what each request cost all nodes together.
-type turn struct {
+// trialResult holds the throughput and latency of one trial, which is a short period of traffic, and
+// the cost per request summed over all nodes.
+type trialResult struct {
 	perSecond, cpuMicros, allocations, syncs float64
 	p50, p99                                 float64 // milliseconds
 }
 
-// medianOf has the median of each figure.
-func medianOf(turns []turn) turn {
-	of := func(figure func(turn) float64) float64 {
+// medianOf returns the median of each field.
+func medianOf(turns []trialResult) trialResult {
+	of := func(figure func(trialResult) float64) float64 {
 		values := make([]float64, len(turns))
 		for i, t := range turns {
 			values[i] = figure(t)
 		}
 		return median(values)
 	}
-	return turn{
-		of(func(t turn) float64 { return t.perSecond }), of(func(t turn) float64 { return t.cpuMicros }),
-		of(func(t turn) float64 { return t.allocations }), of(func(t turn) float64 { return t.syncs }),
-		of(func(t turn) float64 { return t.p50 }), of(func(t turn) float64 { return t.p99 }),
+	return trialResult{
+		of(func(t trialResult) float64 { return t.perSecond }), of(func(t trialResult) float64 { return t.cpuMicros }),
+		of(func(t trialResult) float64 { return t.allocations }), of(func(t trialResult) float64 { return t.syncs }),
+		of(func(t trialResult) float64 { return t.p50 }), of(func(t trialResult) float64 { return t.p99 }),
 	}
 }
 
-const turnHeadings = "PER SECOND\tCPU µs\tALLOCATIONS\tSYNCS\tP50 ms\tP99 ms\t"
+const trialHeadings = "PER SECOND\tCPU µs\tALLOCATIONS\tSYNCS\tP50 ms\tP99 ms\t"
 
-// String returns the cells under turnHeadings.
-func (t turn) String() string {
+// String formats t as table cells that match trialHeadings.
+func (t trialResult) String() string {
 	return fmt.Sprintf("%.0f\t%.0f\t%.0f\t%.2f\t%.2f\t%.2f\t", t.perSecond, t.cpuMicros, t.allocations, t.syncs, t.p50, t.p99)
 }
 
-// drive sends traffic for a time. Any request that does not succeed is an error.
-func (b *bench) drive(ctx context.Context, t traffic, d time.Duration) (turn, error) {
+// drive sends the traffic t for the duration d. It returns an error if any request fails.
+func (b *bench) drive(ctx context.Context, t traffic, d time.Duration) (trialResult, error) {
 	if d <= 0 {
-		return turn{}, fmt.Errorf("%s: the duration must be positive, not %v", t.op, d)
+		return trialResult{}, fmt.Errorf("%s: the duration must be positive, not %v", t.op, d)
 	}
 	callers, value := make([]*caller, t.connections), t.values()
 	dial, head := new(net.Dialer).DialContext, t.query+" HTTP/1.1\r\nHost: bench\r\n"
@@ -135,7 +139,7 @@ func (b *bench) drive(ctx context.Context, t traffic, d time.Duration) (turn, er
 		_, addr, _ := strings.Cut(b.Endpoints[i%len(b.Endpoints)], "://")
 		conn, err := dial(ctx, "tcp", addr)
 		if err != nil {
-			return turn{}, err
+			return trialResult{}, err
 		}
 		defer conn.Close()
 		first, end := i*t.keys/t.connections, (i+1)*t.keys/t.connections
@@ -146,12 +150,12 @@ func (b *bench) drive(ctx context.Context, t traffic, d time.Duration) (turn, er
 	}
 	before, err := b.read(ctx, 0)
 	if err != nil {
-		return turn{}, err
+		return trialResult{}, err
 	}
 	began := time.Now()
 	for _, c := range callers {
 		if err := c.conn.SetDeadline(began.Add(d + time.Minute)); err != nil {
-			return turn{}, err
+			return trialResult{}, err
 		}
 	}
 	engine := load.Engine{Workers: len(callers), Rate: t.rate, Duration: d}
@@ -162,7 +166,7 @@ func (b *bench) drive(ctx context.Context, t traffic, d time.Duration) (turn, er
 		return load.Succeeded, cmp.Or(err, ctx.Err())
 	})
 	if err := cmp.Or(context.Cause(ctx), err); err != nil {
-		return turn{}, fmt.Errorf("%s: %w", t.op, err)
+		return trialResult{}, fmt.Errorf("%s: %w", t.op, err)
 	}
 	took := time.Since(began)
 	var all []time.Duration
@@ -170,29 +174,29 @@ func (b *bench) drive(ctx context.Context, t traffic, d time.Duration) (turn, er
 		all = append(all, c.latencies...)
 	}
 	if len(all) == 0 {
-		return turn{}, fmt.Errorf("%s: nothing was sent in %v", t.op, d)
+		return trialResult{}, fmt.Errorf("%s: nothing was sent in %v", t.op, d)
 	}
-	s, err := b.sinceThen(ctx, before, 0)
+	s, err := b.finishSpan(ctx, before, 0)
 	slices.Sort(all)
 	n := float64(len(all))
-	return turn{
-		perSecond: n / took.Seconds(), cpuMicros: s.rise("process_cpu_seconds_total") * 1e6 / n,
-		allocations: s.rise("go_memstats_mallocs_total") / n, syncs: s.rise("starling_store_wal_fsyncs_total") / n,
+	return trialResult{
+		perSecond: n / took.Seconds(), cpuMicros: s.increase("process_cpu_seconds_total") * 1e6 / n,
+		allocations: s.increase("go_memstats_mallocs_total") / n, syncs: s.increase("starling_store_wal_fsyncs_total") / n,
 		p50: all[len(all)/2].Seconds() * 1e3, p99: all[len(all)*99/100].Seconds() * 1e3,
 	}, err
 }
 
-// caller speaks just enough HTTP for these requests. It shares the CPUs with the nodes, and
-// the client of net/http would take so much of them that their differences shrank.
+// caller is a minimal HTTP client. The load generator shares its CPUs with the nodes, and
+// net/http's client would use so much CPU time that it would mask differences between them.
 type caller struct {
 	traffic
 	conn  net.Conn
 	in    *bufio.Reader
 	out   []byte
 	path  string
-	head  string // what follows the key in every request
+	head  string // the text that follows the key in every request
 	value func() []byte
-	// Each caller has a range of keys to itself, so that no siblings arise.
+	// Each caller writes its own range of keys, so that no siblings are created.
 	first    int
 	contexts [][]byte
 	// latencies has an entry for each request so far.
@@ -216,15 +220,15 @@ func (c *caller) call() error {
 	if _, err := c.conn.Write(c.out); err != nil {
 		return err
 	}
-	return c.answer(seen)
+	return c.readResponse(seen)
 }
 
-// answer reads a response, and keeps its context in seen unless that is nil. Siblings are an
-// error like any other: they would make one build's objects larger than another's.
-func (c *caller) answer(seen *[]byte) error {
+// readResponse reads a response and, if seen is not nil, stores its context there. It treats
+// siblings as an error, because they would make objects larger in one build than in another.
+func (c *caller) readResponse(seen *[]byte) error {
 	line, err := c.in.ReadSlice('\n')
 	if err == nil && !bytes.HasPrefix(line, []byte("HTTP/1.1 2")) {
-		return fmt.Errorf("the answer is %q", bytes.TrimSpace(line))
+		return fmt.Errorf("unexpected response %q", bytes.TrimSpace(line))
 	}
 	length := 0
 	for err == nil && len(line) > len("\r\n") {

@@ -21,10 +21,11 @@ import (
 	"starling/tools/load"
 )
 
-// agreement measures a linearizable bucket in turns with strict quorums, and with etcd.
-func agreement(b *bench, f *flag.FlagSet) func(context.Context) error {
+// compareEtcd compares a linearizable bucket with strict quorums and with etcd, in alternating
+// trials.
+func compareEtcd(b *bench, f *flag.FlagSet) func(context.Context) error {
 	r := defineRounds(f, 9)
-	program := f.String("etcd", "etcd", "the `program` to compare with")
+	program := f.String("etcd", "etcd", "path of the etcd `executable`")
 	return func(ctx context.Context) error {
 		members, stop, err := b.upEtcd(ctx, *program)
 		defer stop()
@@ -33,21 +34,21 @@ func agreement(b *bench, f *flag.FlagSet) func(context.Context) error {
 		}
 		strict, agreed := standard(opUpdate), standard(opUpdate)
 		strict.query, agreed.mode = "?sloppy=false", "linearizable"
-		if err := r.ready(ctx, strict, b); err != nil {
+		if err := r.prepare(ctx, strict, b); err != nil {
 			return err
 		}
 		if err := errors.Join(lab.Declare(ctx, b.Endpoints[0], agreed.bucket(), agreed.mode), b.fill(ctx, agreed)); err != nil {
 			return err
 		}
-		// After this an update mostly finds that its node wrote last.
+		// After this warm-up, most updates arrive at the node that last wrote the key.
 		if _, err := b.drive(ctx, agreed, r.warmUp); err != nil {
 			return err
 		}
-		b.row("\tBUCKET\t%sOVER STRICT (QUARTILES)\t", turnHeadings)
+		b.row("\tBUCKET\t%sOVER STRICT (QUARTILES)\t", trialHeadings)
 		for _, op := range operations {
 			lab.Logf("measuring: %s", op)
 			strict.op, agreed.op = op, op
-			turns, err := r.inTurns(ctx, contender{b, agreed}, contender{b, strict})
+			turns, err := r.driveAlternately(ctx, contender{b, agreed}, contender{b, strict})
 			if err != nil {
 				return err
 			}
@@ -58,22 +59,22 @@ func agreement(b *bench, f *flag.FlagSet) func(context.Context) error {
 				b.miss("%s: %.2f of the strict throughput, wanted 0.5", op, ratio)
 			}
 		}
-		return errors.Join(b.besideEtcd(ctx, r, members, agreed, opUpdate), b.besideEtcd(ctx, r, members, agreed, opInsert))
+		return errors.Join(b.measureAgainstEtcd(ctx, r, members, agreed, opUpdate), b.measureAgainstEtcd(ctx, r, members, agreed, opInsert))
 	}
 }
 
-// besideEtcd drives both stores with the client of net/http, since gRPC needs that. The clients are
-// spread over the three nodes of each. etcd is also measured at its best: with all puts sent to its
-// leader, which is the first of members.
-func (b *bench) besideEtcd(ctx context.Context, r *rounds, members []string, t traffic, op operation) error {
-	lab.Logf("measuring beside etcd: %s", op)
+// measureAgainstEtcd drives both stores with net/http's client, which gRPC requires. Clients are
+// spread over the three nodes of each store. etcd is also measured in its best case, with all puts
+// sent to its leader, members[0].
+func (b *bench) measureAgainstEtcd(ctx context.Context, r *rounds, members []string, t traffic, op operation) error {
+	lab.Logf("measuring against etcd: %s", op)
 	var h2c http.Protocols
 	h2c.SetUnencryptedHTTP2(true)
 	http1, grpc := &http.Transport{MaxIdleConnsPerHost: t.connections}, &http.Transport{Protocols: &h2c, MaxConnsPerHost: 1}
 	value, share := t.values(), t.keys/t.connections
 	ways := []func(ctx context.Context, client int, key string) error{
 		func(ctx context.Context, i int, key string) error {
-			_, err := exchange(ctx, http1, http.MethodPut, b.Endpoints[i%len(b.Endpoints)]+"/v1/buckets/"+t.bucket()+"/keys/"+key, value())
+			_, err := roundTrip(ctx, http1, http.MethodPut, b.Endpoints[i%len(b.Endpoints)]+"/v1/buckets/"+t.bucket()+"/keys/"+key, value())
 			return err
 		},
 		func(ctx context.Context, i int, key string) error {
@@ -83,7 +84,7 @@ func (b *bench) besideEtcd(ctx context.Context, r *rounds, members []string, t t
 			return putEtcd(ctx, grpc, members[0], key, value())
 		},
 	}
-	turns, err := r.alternate(len(ways), func(way int) (turn, error) {
+	turns, err := r.alternate(len(ways), func(way int) (trialResult, error) {
 		engine, began := load.Engine{Workers: t.connections, Duration: r.length}, time.Now()
 		err := engine.Run(ctx, func(s load.Slot) (load.Outcome, error) {
 			key := fmt.Sprint(s.Worker*t.keys/t.connections + rand.N(share))
@@ -92,14 +93,14 @@ func (b *bench) besideEtcd(ctx context.Context, r *rounds, members []string, t t
 			}
 			return load.Succeeded, ways[way](ctx, s.Worker, key)
 		})
-		return turn{perSecond: float64(engine.Counts().Operations) / time.Since(began).Seconds()}, cmp.Or(context.Cause(ctx), err)
+		return trialResult{perSecond: float64(engine.Counts().Operations) / time.Since(began).Seconds()}, cmp.Or(context.Cause(ctx), err)
 	})
 	if err != nil {
 		return err
 	}
 	ratio, text := speedup(turns[0], turns[1])
 	leaderRatio, overLeader := speedup(turns[0], turns[2])
-	b.tell("%s, by net/http: %.0f a second; etcd %.0f, ratio %s; its leader alone %.0f, ratio %s", op,
+	b.note("%s via net/http: %.0f per second; etcd %.0f, ratio %s; etcd leader only %.0f, ratio %s", op,
 		medianOf(turns[0]).perSecond, medianOf(turns[1]).perSecond, text, medianOf(turns[2]).perSecond, overLeader)
 	if ratio = min(ratio, leaderRatio); ratio <= 1 {
 		b.miss("%s: %.2f of etcd's throughput, wanted more than 1", op, ratio)
@@ -107,8 +108,9 @@ func (b *bench) besideEtcd(ctx context.Context, r *rounds, members []string, t t
 	return nil
 }
 
-// exchange sends a request that must succeed, and returns the trailer of its answer. A POST is a gRPC call.
-func exchange(ctx context.Context, via *http.Transport, method, url string, body []byte) (http.Header, error) {
+// roundTrip sends a request and returns the response's trailer, or an error unless the status is
+// 2xx. A POST is sent as a gRPC call.
+func roundTrip(ctx context.Context, via *http.Transport, method, url string, body []byte) (http.Header, error) {
 	req, err := http.NewRequestWithContext(ctx, method, url, bytes.NewReader(body))
 	if err != nil {
 		return nil, err
@@ -128,20 +130,20 @@ func exchange(ctx context.Context, via *http.Transport, method, url string, body
 }
 
 func putEtcd(ctx context.Context, via *http.Transport, endpoint, key string, value []byte) error {
-	const head = 5 // a flag for compression, and the length
+	const head = 5 // gRPC frame header: compression flag and length
 	message := make([]byte, head, 32+len(key)+len(value))
 	message = protowire.AppendString(protowire.AppendTag(message, 1, protowire.BytesType), key)
 	message = protowire.AppendBytes(protowire.AppendTag(message, 2, protowire.BytesType), value)
 	binary.BigEndian.PutUint32(message[1:], uint32(len(message)-head))
-	trailer, err := exchange(ctx, via, http.MethodPost, endpoint+"/etcdserverpb.KV/Put", message)
+	trailer, err := roundTrip(ctx, via, http.MethodPost, endpoint+"/etcdserverpb.KV/Put", message)
 	if err == nil && trailer.Get("Grpc-Status") != "0" {
-		err = fmt.Errorf("etcd refuses a put: %v", trailer)
+		err = fmt.Errorf("etcd rejected a put: %v", trailer)
 	}
 	return err
 }
 
-// upEtcd starts three members with their default settings, and returns their URLs, the leader's
-// first. stop ends them, after an error too.
+// upEtcd starts three etcd members with default settings and returns their URLs, leader first. The
+// caller must call stop, even after an error.
 func (b *bench) upEtcd(ctx context.Context, program string) (urls []string, stop func(), err error) {
 	var members []*exec.Cmd
 	stop = func() {
@@ -156,7 +158,7 @@ func (b *bench) upEtcd(ctx context.Context, program string) (urls []string, stop
 			"--listen-client-urls", url(i, 0), "--advertise-client-urls", url(i, 0), "--listen-peer-urls", url(i, 1), "--initial-advertise-peer-urls", url(i, 1),
 			"--initial-cluster", fmt.Sprintf("etcd0=%s,etcd1=%s,etcd2=%s", url(0, 1), url(1, 1), url(2, 1)))
 		if err := m.Start(); err != nil {
-			return nil, stop, fmt.Errorf("%w: install etcd, or name it with -etcd", err)
+			return nil, stop, fmt.Errorf("%w: install etcd, or pass its path with -etcd", err)
 		}
 		members = append(members, m)
 	}

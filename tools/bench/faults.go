@@ -12,9 +12,9 @@ import (
 	"starling/tools/load"
 )
 
-// faults measures first how many requests a second the cluster answers, then makes one fault
-// after the other under a third of that, with a row for each window of time. In the end every
-// acknowledged write is looked for at all its owners.
+// faults measures the cluster's maximum throughput, and then injects one fault at a time under a
+// third of that load. It prints a row for each time window, and checks that all owners have every
+// acknowledged write.
 func faults(b *bench, f *flag.FlagSet) func(context.Context) error {
 	var o lab.FaultOptions
 	var names []string
@@ -26,14 +26,14 @@ func faults(b *bench, f *flag.FlagSet) func(context.Context) error {
 	only := f.String("faults", strings.Join(names, ","), help)
 	capacity := f.Duration("capacity", 10*time.Second, "how long the cluster's capacity is measured")
 	f.IntVar(&o.Node, "node", 3, "the node that fails")
-	f.Float64Var(&o.Load.Rate, "rate", 0, "requests a second; 0: a third of the capacity")
-	f.IntVar(&o.Load.Clients, "connections", 64, "requests under way at once, at most")
+	f.Float64Var(&o.Load.Rate, "rate", 0, "requests per second; 0 uses a third of the measured capacity")
+	f.IntVar(&o.Load.Clients, "connections", 64, "maximum number of concurrent requests")
 	f.IntVar(&o.Load.KeysEach, "keys", 16, "keys for each connection")
-	f.IntVar(&o.Load.ValueBytes, "value-bytes", 1024, "bytes of a value")
+	f.IntVar(&o.Load.ValueBytes, "value-bytes", 1024, "size of a value in bytes")
 	f.DurationVar(&o.Onset, "onset", 2*time.Second, "time after each fault in which requests may fail")
 	f.DurationVar(&o.Healthy, "healthy", 10*time.Second, "time measured before each fault")
-	f.DurationVar(&o.During, "during", 15*time.Second, "time measured from the end of the onset on")
-	f.DurationVar(&o.After, "after", 5*time.Second, "time measured once it is repaired")
+	f.DurationVar(&o.During, "during", 15*time.Second, "time measured during each fault, after the onset")
+	f.DurationVar(&o.After, "after", 5*time.Second, "time measured after each fault has ended")
 	return func(ctx context.Context) error {
 		var chosen []lab.Experiment
 		for name := range strings.SplitSeq(*only, ",") {
@@ -45,29 +45,29 @@ func faults(b *bench, f *flag.FlagSet) func(context.Context) error {
 		}
 		const nodes = 5
 		if o.Node < 1 || o.Node > nodes {
-			return fmt.Errorf("there is no node %d among %d", o.Node, nodes)
+			return fmt.Errorf("node %d is out of range: the cluster has %d nodes", o.Node, nodes)
 		}
-		// What is found at the owners is to be the work of hints alone.
+		// Disable the other repair mechanisms, so that the final check tests only hinted handoff.
 		err := b.up(ctx, nodes, durability("sync"), "STARLING_REPLICAS=3", "STARLING_READ_REPAIR_ENABLED=false", "STARLING_ANTIENTROPY_ENABLED=false")
 		if err != nil {
 			return err
 		}
 		if o.Load.Rate == 0 {
-			lab.Logf("measuring for %v what the cluster can do", *capacity)
+			lab.Logf("measuring the cluster's capacity for %v", *capacity)
 			all, err := measureCapacity(ctx, b.Endpoints, *capacity, o.Load)
 			if err != nil {
 				return err
 			}
 			o.Load.Rate = all / 3
-			b.tell("capacity %.0f requests a second, half of them puts; the faults are measured at a third, %.0f", all, o.Load.Rate)
+			b.note("capacity: %.0f requests per second, half of them puts; faults are measured at a third of that, %.0f", all, o.Load.Rate)
 		}
-		return b.strike(ctx, chosen, o)
+		return b.runExperiments(ctx, chosen, o)
 	}
 }
 
-// strike makes the faults, and reports each. One that cannot be made keeps none from the
-// others.
-func (b *bench) strike(ctx context.Context, chosen []lab.Experiment, o lab.FaultOptions) (failed error) {
+// runExperiments injects each fault and reports the results. If one experiment fails, the others
+// still run.
+func (b *bench) runExperiments(ctx context.Context, chosen []lab.Experiment, o lab.FaultOptions) (failed error) {
 	b.row("FAULT\tWINDOW\tSECONDS\tREQ/S\tOK %%\tFAILED\tSTALE\tP50 MS\tP99 MS\tMAX MS\t")
 	for _, e := range chosen {
 		lab.Logf("%s: n%d %s", e.Kind, o.Node, e.How)
@@ -84,21 +84,21 @@ func (b *bench) strike(ctx context.Context, chosen []lab.Experiment, o lab.Fault
 			b.row("%s\t%s\t%.1f\t%.0f\t%.3f\t%d\t%d\t%s\t%s\t%s\t", e.Kind, s.Name, s.Till.Sub(s.From).Seconds(),
 				s.PerSecond, s.SuccessPercent(), s.Failed, s.Stale, ms(s.P50), ms(s.P99), ms(s.Max))
 		}
-		b.tell("%s: %d keys with acknowledged puts, %d copies at their owners, %d with siblings, %d not as they must be, %.1f s after the load",
+		b.note("%s: %d keys with acknowledged puts, %d replicas read, %d with siblings, %d incorrect, %.1f s after the load",
 			e.Kind, r.Check.Keys, r.Check.Copies, r.Check.Siblings, len(r.Check.Findings), r.Settled.Seconds())
-		b.tell("%s: all other nodes found %s after %.1f s", e.Kind, e.Finding, r.Detected.Seconds())
+		b.note("%s: all other nodes reported %s after %.1f s", e.Kind, e.Finding, r.Detected.Seconds())
 		if r.Detected > 15*time.Second {
-			b.miss("%s: named after %v, wanted 15 s", e.Kind, r.Detected)
+			b.miss("%s: detected after %v, wanted 15 s", e.Kind, r.Detected)
 		}
 		b.missed = append(b.missed, r.Missed...)
 		if len(r.Missed) > 0 {
-			b.tellFailures(r.Failures)
+			b.noteFailures(r.Failures)
 		}
 	}
 	return failed
 }
 
-// measureCapacity has every client send the next request when the last is answered.
+// measureCapacity returns the throughput of a closed-loop load, in requests per second.
 func measureCapacity(ctx context.Context, endpoints []string, lasts time.Duration, o load.ClientOptions) (float64, error) {
 	o.Endpoints, o.Bucket = endpoints, "capacity"
 	clients, err := load.NewClients(o)

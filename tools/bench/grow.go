@@ -18,73 +18,74 @@ import (
 	"starling/tools/load"
 )
 
-// The goals.
+// The goals that this scenario checks.
 const (
-	goalRefused      = 0.1 // percent of requests answered 503, at most
-	goalTransferring = 0.7 // of the throughput before, while partitions move
-	leastShare       = 0.7 // of an even share, the ring's bounds
-	mostShare        = 1.1
+	goalRefused      = 0.1 // maximum percentage of 503 responses
+	goalTransferring = 0.7 // minimum throughput during transfers, relative to the baseline
+	minShare         = 0.7 // the ring's balance bounds, relative to an even share
+	maxShare         = 1.1
 	checkWithin      = 30 * time.Second
 )
 
-// grower changes the members of a cluster under a constant load of gets and puts, and says
-// what clients noticed.
+// grower changes a cluster's membership under a constant load of gets and puts, and reports the
+// effect on clients.
 //
-// Every value is one of its own, every client is the only writer of its keys, and all requests
-// ask for a quorum of owners (sloppy=false). So every get tells whether it misses a write that
-// was acknowledged before it began, and in the end every acknowledged write is looked for.
+// Every value is unique, every key has a single writer, and all requests use a quorum of owners
+// (sloppy=false). Each get can therefore be checked against the writes that were acknowledged
+// before it began. At the end, every acknowledged write is checked at its owners.
 type grower struct {
 	*bench
-	todo                          string
-	steadily, patience            time.Duration
+	phases                        string
+	steadyTime, changeTimeout     time.Duration
 	turnsWanted                   int
 	connections, keys, valueBytes int
 
 	clients *load.Clients
 	windows []window
-	nodes   int // that there are
+	nodes   int // current number of nodes
 }
 
-// window is a time that is measured. What it is held against is the last steady one.
+// window is a measured period. Its throughput is compared with the most recent steady window.
 type window struct {
 	load.Window
 	steady bool
-	// mishaps: processes were killed, so that requests may fail otherwise than
-	// with 503.
-	mishaps bool
-	// turn: one of several windows of the same kind, whose median is judged.
+	// hasKills is set if processes were killed during the window, so requests may fail with errors
+	// other than 503.
+	hasKills bool
+	// turn is set for one of several repeated windows, whose median is checked against the goal.
 	turn bool
-	// paired, where it is set, has windows of this one.
+	// paired, if not nil, holds pairs of shorter windows within this one.
 	paired *pairs
 }
 
 func grow(b *bench, f *flag.FlagSet) func(context.Context) error {
 	g := grower{bench: b}
-	f.StringVar(&g.todo, "phases", "grow,turns,shrink,replace,three", "what to do, in this order")
-	f.DurationVar(&g.steadily, "steady", 10*time.Second, "time measured while nothing changes")
-	f.DurationVar(&g.patience, "patience", 10*time.Minute, "the longest that a change may take")
-	f.IntVar(&g.turnsWanted, "turns", 5, "turns, or pairs of windows, with and without a transfer; 0: none")
-	f.IntVar(&g.connections, "connections", 16, "requests under way at once")
-	f.IntVar(&g.keys, "keys", 100_000, "keys in all")
-	f.IntVar(&g.valueBytes, "value-bytes", 1024, "bytes of a value")
+	f.StringVar(&g.phases, "phases", "grow,turns,shrink,replace,three", "comma-separated phases to run, in order")
+	f.DurationVar(&g.steadyTime, "steady", 10*time.Second, "time measured while nothing changes")
+	f.DurationVar(&g.changeTimeout, "patience", 10*time.Minute, "timeout for each membership change")
+	f.IntVar(&g.turnsWanted, "turns", 5, "number of trials, or pairs of windows, with and without a transfer; 0 skips them")
+	f.IntVar(&g.connections, "connections", 16, "number of concurrent requests")
+	f.IntVar(&g.keys, "keys", 100_000, "total number of keys")
+	f.IntVar(&g.valueBytes, "value-bytes", 1024, "size of a value in bytes")
 	return g.run
 }
 
 func (g *grower) run(ctx context.Context) error {
 	known := map[string]func(context.Context) error{
-		"grow": g.grow, "turns": g.turns, "shrink": g.shrink, "replace": g.replace, "three": g.three,
+		"grow": g.grow, "turns": g.turns, "shrink": g.shrink, "replace": g.replace, "three": g.joinThree,
 	}
-	names := strings.Split(g.todo, ",")
+	names := strings.Split(g.phases, ",")
 	for _, name := range names {
 		if known[name] == nil {
-			return fmt.Errorf("phase %q: grow, turns, shrink, replace and three are there", name)
+			return fmt.Errorf("unknown phase %q: must be grow, turns, shrink, replace or three", name)
 		}
 	}
 	g.nodes = 3
 	if err := g.up(ctx, g.nodes, durability("sync"), "STARLING_REPLICAS=3"); err != nil {
 		return err
 	}
-	var all []string // nodes that do not exist refuse connections, and the next one is asked
+	// clients skip nodes that do not exist yet, because those refuse connections
+	var all []string
 	for i := range maxNodes {
 		all = append(all, g.endpoint(i+1))
 	}
@@ -101,7 +102,7 @@ func (g *grower) run(ctx context.Context) error {
 	if err := g.clients.Fill(ctx); err != nil {
 		return err
 	}
-	defer g.judge()
+	defer g.evaluate()
 	for _, name := range names {
 		if err := g.clients.While(ctx, func() error { return known[name](ctx) }); err != nil {
 			return fmt.Errorf("%s: %w", name, err)
@@ -113,44 +114,44 @@ func (g *grower) run(ctx context.Context) error {
 	return nil
 }
 
-// steady measures a time in which nothing changes.
+// steady measures a window without membership changes.
 func (g *grower) steady(ctx context.Context, name string) error {
-	g.clients.GoHome()
+	g.clients.ResetEndpoints()
 	if err := sleep.For(ctx, 2*time.Second); err != nil {
 		return err
 	}
 	from := time.Now()
-	lab.Logf("%s: %v without a change", name, g.steadily)
-	if err := sleep.For(ctx, g.steadily); err != nil {
+	lab.Logf("%s: %v without a change", name, g.steadyTime)
+	if err := sleep.For(ctx, g.steadyTime); err != nil {
 		return err
 	}
 	g.windows = append(g.windows, window{Window: load.Window{Name: name, From: from, Till: time.Now()}, steady: true})
 	return nil
 }
 
-// change measures the time until a change is done.
-func (g *grower) change(ctx context.Context, name string, mishaps bool, f func(context.Context) error) error {
+// change runs the membership change f and records its duration as a window.
+func (g *grower) change(ctx context.Context, name string, hasKills bool, f func(context.Context) error) error {
 	lab.Logf("%s", name)
 	from := time.Now()
-	ctx, cancel := context.WithTimeout(ctx, g.patience)
+	ctx, cancel := context.WithTimeout(ctx, g.changeTimeout)
 	defer cancel()
 	err := f(ctx)
-	g.windows = append(g.windows, window{Window: load.Window{Name: name, From: from, Till: time.Now()}, mishaps: mishaps})
+	g.windows = append(g.windows, window{Window: load.Window{Name: name, From: from, Till: time.Now()}, hasKills: hasKills})
 	if err != nil {
 		return err
 	}
-	g.tell("%s: %.1f s", name, time.Since(from).Seconds())
+	g.note("%s: %.1f s", name, time.Since(from).Seconds())
 	return nil
 }
 
-// check looks for every acknowledged write at its owners.
+// check verifies that all owners have every acknowledged write.
 func (g *grower) check(ctx context.Context, when string) error {
 	lab.Logf("checking every acknowledged write at all its owners")
 	found, err := lab.AwaitWrites(ctx, g.clients, checkWithin, time.Second)
 	if err != nil {
 		return err
 	}
-	g.tell("after %s: %d keys with acknowledged writes, %d copies at their owners, %d not as they must be",
+	g.note("after %s: %d keys with acknowledged writes, %d replicas read, %d incorrect",
 		when, found.Keys, found.Copies, len(found.Findings))
 	for _, f := range found.Findings[:min(len(found.Findings), maxShown)] {
 		g.miss("after %s: %s", when, f)
@@ -158,7 +159,7 @@ func (g *grower) check(ctx context.Context, when string) error {
 	return nil
 }
 
-// grow has two nodes join three, at once.
+// grow adds two nodes to a three-node cluster at the same time.
 func (g *grower) grow(ctx context.Context) error {
 	if err := g.steady(ctx, "three nodes"); err != nil {
 		return err
@@ -171,7 +172,7 @@ func (g *grower) grow(ctx context.Context) error {
 		var measuring sync.WaitGroup
 		measuring.Go(func() {
 			var err error
-			if paired, err = g.pairUp(joined, name, 5); err != nil && joined.Err() == nil {
+			if paired, err = g.measurePairs(joined, name, 5); err != nil && joined.Err() == nil {
 				g.miss("%s: measuring with and without transfers: %v", name, err)
 			}
 		})
@@ -179,7 +180,7 @@ func (g *grower) grow(ctx context.Context) error {
 		if _, err := g.Call(ctx, nil, "up", "5"); err != nil {
 			return err
 		}
-		err := g.awaitSettled(ctx, 1, 5)
+		err := g.awaitInSync(ctx, 1, 5)
 		end()
 		return err
 	})
@@ -188,18 +189,17 @@ func (g *grower) grow(ctx context.Context) error {
 	}
 	g.windows[len(g.windows)-1].paired = &paired
 	g.nodes = 5
-	if err := g.change(ctx, "old copies go", false, g.awaitNoOldCopies); err != nil {
+	if err := g.change(ctx, "old replicas are deleted", false, g.awaitNoOldReplicas); err != nil {
 		return err
 	}
-	if err := g.balance(ctx); err != nil {
+	if err := g.checkBalance(ctx); err != nil {
 		return err
 	}
 	return g.steady(ctx, "five nodes")
 }
 
-// balance holds the members' shares of the partitions against the bounds of
-// the ring.
-func (g *grower) balance(ctx context.Context) error {
+// checkBalance checks each member's share of the partitions against the ring's balance bounds.
+func (g *grower) checkBalance(ctx context.Context) error {
 	doc, err := lab.View(ctx, g.endpoint(1))
 	if err != nil {
 		return err
@@ -218,15 +218,15 @@ func (g *grower) balance(ctx context.Context) error {
 	slices.Sort(shares)
 	even := float64(sum) / float64(len(shares))
 	least, most := float64(shares[0])/even, float64(shares[len(shares)-1])/even
-	g.tell("balance of %d nodes: %.2f to %.2f of an even share of the partitions", len(shares), least, most)
-	if least < leastShare || most > mostShare {
-		g.miss("shares of %.2f to %.2f, wanted %.2f to %.2f", least, most, leastShare, mostShare)
+	g.note("balance of %d nodes: %.2f to %.2f of an even share of the partitions", len(shares), least, most)
+	if least < minShare || most > maxShare {
+		g.miss("shares of %.2f to %.2f, wanted %.2f to %.2f", least, most, minShare, maxShare)
 	}
 	return nil
 }
 
-// shrink has two of five nodes leave at once; one of them is killed half-way
-// and goes on when it is started again.
+// shrink makes two of five nodes leave at the same time. One of them is killed halfway, and resumes
+// leaving after a restart.
 func (g *grower) shrink(ctx context.Context) error {
 	g.nodes = 3
 	return g.change(ctx, "n4 and n5 leave, n4 is killed half-way", true, func(ctx context.Context) error {
@@ -246,19 +246,19 @@ func (g *grower) shrink(ctx context.Context) error {
 		for _, i := range []int{4, 5} {
 			go func() { errs <- g.Node(ctx, "leave", i) }()
 		}
-		return errors.Join(<-errs, <-errs, g.awaitSettled(ctx, 1, 3))
+		return errors.Join(<-errs, <-errs, g.awaitInSync(ctx, 1, 3))
 	})
 }
 
-// turns replaces the last node again and again, and measures the time before
-// each and while the new one is filled: with as many processes, and as many
-// copies of a write, on this machine as before. What differs is the transfer.
+// turns repeatedly replaces the last node, and measures throughput before and during each
+// bootstrap. The numbers of processes and replicas stay the same, so any difference is due to the
+// transfer.
 func (g *grower) turns(ctx context.Context) error {
 	for range g.turnsWanted {
 		if err := g.steady(ctx, fmt.Sprintf("%d nodes", g.nodes)); err != nil {
 			return err
 		}
-		err := g.change(ctx, fmt.Sprintf("n%d is filled again", g.nodes), true, func(ctx context.Context) error {
+		err := g.change(ctx, fmt.Sprintf("n%d bootstraps again", g.nodes), true, func(ctx context.Context) error {
 			if err := g.Node(ctx, "kill", g.nodes); err != nil {
 				return err
 			}
@@ -268,7 +268,7 @@ func (g *grower) turns(ctx context.Context) error {
 			if err := g.Node(ctx, "replace", g.nodes); err != nil {
 				return err
 			}
-			return g.awaitSettled(ctx, 1, g.nodes)
+			return g.awaitInSync(ctx, 1, g.nodes)
 		})
 		if err != nil {
 			return err
@@ -278,8 +278,8 @@ func (g *grower) turns(ctx context.Context) error {
 	return nil
 }
 
-// replace kills a node for good and has a fresh one take its place; then the
-// dead node's disk comes back.
+// replace kills a node permanently and replaces it with an empty one. It then checks that the old
+// node's data directory can no longer be used.
 func (g *grower) replace(ctx context.Context) error {
 	data := filepath.Join(g.Dir(3), "data")
 	old := data + ".old"
@@ -293,7 +293,7 @@ func (g *grower) replace(ctx context.Context) error {
 		if err := g.Node(ctx, "replace", 3); err != nil {
 			return err
 		}
-		return g.awaitSettled(ctx, 1, 3)
+		return g.awaitInSync(ctx, 1, 3)
 	})
 	if err != nil {
 		return err
@@ -308,21 +308,20 @@ func (g *grower) replace(ctx context.Context) error {
 			g.miss("a node that was replaced started from its old disk")
 		} else {
 			lines := strings.Split(err.Error(), "\n")
-			g.tell("the old disk: %s", lines[len(lines)-1])
+			g.note("the old disk: %s", lines[len(lines)-1])
 		}
 		_ = g.Node(ctx, "kill", 3)
-		return errors.Join(os.Rename(data, old), os.Rename(fresh, data), g.Node(ctx, "start", 3), g.awaitSettled(ctx, 1, 3))
+		return errors.Join(os.Rename(data, old), os.Rename(fresh, data), g.Node(ctx, "start", 3), g.awaitInSync(ctx, 1, 3))
 	})
 }
 
-// three has three nodes join at once, of which one is killed half-way for
-// good, and removed.
-func (g *grower) three(ctx context.Context) error {
+// joinThree adds three nodes at the same time. One of them is killed halfway and then removed.
+func (g *grower) joinThree(ctx context.Context) error {
 	return g.change(ctx, "three join, one dies and is removed", true, func(ctx context.Context) error {
 		up, stop := context.WithCancel(ctx)
 		defer stop()
 		var starting sync.WaitGroup
-		starting.Go(func() { _, _ = g.Call(up, nil, "up", "6") }) // it cannot end well: n6 dies
+		starting.Go(func() { _, _ = g.Call(up, nil, "up", "6") }) // expected to fail, because n6 is killed
 		if err := g.awaitMoved(ctx, "n6", 0.3); err != nil {
 			return err
 		}
@@ -339,13 +338,13 @@ func (g *grower) three(ctx context.Context) error {
 			return err
 		}
 		g.nodes = 5
-		return g.awaitSettled(ctx, 1, 5)
+		return g.awaitInSync(ctx, 1, 5)
 	})
 }
 
-// awaitSettled waits until the nodes first to last are all active, hold all
-// they own, and go by one map that has no others in it.
-func (g *grower) awaitSettled(ctx context.Context, first, last int) error {
+// awaitInSync waits until the nodes first to last are active, have no pending partitions, and share
+// a cluster map without other members.
+func (g *grower) awaitInSync(ctx context.Context, first, last int) error {
 	return g.until(ctx, func() error {
 		var hash string
 		for i := first; i <= last; i++ {
@@ -354,7 +353,7 @@ func (g *grower) awaitSettled(ctx context.Context, first, last int) error {
 				return err
 			}
 			if hash != "" && doc.MapHash != hash {
-				return fmt.Errorf("n%d goes by another map", i)
+				return fmt.Errorf("n%d has a different cluster map", i)
 			}
 			hash = doc.MapHash
 			there := 0
@@ -374,8 +373,8 @@ func (g *grower) awaitSettled(ctx context.Context, first, last int) error {
 	})
 }
 
-// awaitMoved waits until a node that joins, or leaves, holds this part of
-// what it is to hold, or of what it held when this was called, or less.
+// awaitMoved waits until a joining node holds at least the fraction part of its partitions, or a
+// leaving node holds at most that fraction of its original partitions.
 func (g *grower) awaitMoved(ctx context.Context, name string, part float64) error {
 	most := 0
 	return g.until(ctx, func() error {
@@ -392,10 +391,10 @@ func (g *grower) awaitMoved(ctx context.Context, name string, part float64) erro
 			case m.State == "leaving" && float64(m.InSync) <= part*float64(most):
 				return nil
 			case m.State == "removed", m.State == "active":
-				return nil // it was quicker than we
+				return nil // the change has already finished
 			}
 		}
-		return fmt.Errorf("%s has not moved enough", name)
+		return fmt.Errorf("%s has not transferred enough partitions", name)
 	})
 }
 
@@ -404,16 +403,15 @@ func (g *grower) awaitDead(ctx context.Context, name string) error {
 		doc, err := lab.View(ctx, g.endpoint(2))
 		for _, m := range doc.Members {
 			if m.Name == name && m.Alive {
-				err = errors.Join(err, fmt.Errorf("%s is held for alive", name))
+				err = errors.Join(err, fmt.Errorf("%s is still considered alive", name))
 			}
 		}
 		return err
 	})
 }
 
-// awaitNoOldCopies waits until no node keeps rows of partitions that it does
-// not own.
-func (g *grower) awaitNoOldCopies(ctx context.Context) error {
+// awaitNoOldReplicas waits until no node stores data for partitions that it does not own.
+func (g *grower) awaitNoOldReplicas(ctx context.Context) error {
 	return g.until(ctx, func() error {
 		for i := 1; i <= g.nodes; i++ {
 			m, err := lab.Scrape(ctx, g.endpoint(i))
@@ -421,70 +419,69 @@ func (g *grower) awaitNoOldCopies(ctx context.Context) error {
 				return err
 			}
 			if n := m.Sum("starling_old_copies"); n > 0 {
-				return fmt.Errorf("n%d keeps %.0f old copies", i, n)
+				return fmt.Errorf("n%d still has %.0f old replicas", i, n)
 			}
 		}
 		return nil
 	})
 }
 
-// until tries until f succeeds.
+// until retries f until it succeeds.
 func (g *grower) until(ctx context.Context, f func() error) error {
 	return lab.Until(ctx, 250*time.Millisecond, func(context.Context) error { return f() })
 }
 
 const (
 	pairWindow = 4 * time.Second
-	pairLead   = 500 * time.Millisecond // until what was under way has ended
-	// pairHold bounds a hold, should this program die.
+	pairLead   = 500 * time.Millisecond // lets transfers in progress finish before a window starts
+	// pairHold is when a pause of transfers expires, in case this program crashes.
 	pairHold = time.Minute
 )
 
-// pairs are windows of one change in turns, while partitions are transferred
-// and while they are held, with nothing else different: the same members,
-// processes, and copies of a write. Each of the former has one of the latter
-// before and after it.
+// pairs holds alternating windows of one membership change, with transfers running (moving) and
+// paused (held). Members, processes and replica counts are the same in both. Each moving window
+// lies between two held windows.
 type pairs struct {
 	name         string
 	moving, held []load.Window
 }
 
-// pairUp measures turns until it has as many as are wanted, or nothing is
-// pending any more, or ctx ends. In the end nothing is held.
-func (g *grower) pairUp(ctx context.Context, name string, nodes int) (p pairs, err error) {
+// measurePairs measures alternating windows until it has enough, no partition is pending, or ctx is
+// done. It resumes transfers before it returns.
+func (g *grower) measurePairs(ctx context.Context, name string, nodes int) (p pairs, err error) {
 	if p.name = name; g.turnsWanted == 0 {
 		return p, nil
 	}
 	defer func() {
 		release, cancel := context.WithTimeout(context.WithoutCancel(ctx), checkWithin)
 		defer cancel()
-		err = errors.Join(err, g.hold(release, nodes, false))
+		err = errors.Join(err, g.setPaused(release, nodes, false))
 	}()
-	if err := g.until(ctx, func() error { return g.moving(ctx, nodes) }); err != nil {
+	if err := g.until(ctx, func() error { return g.checkTransferring(ctx, nodes) }); err != nil {
 		return p, err
 	}
 	for len(p.moving) < g.turnsWanted {
-		held, err := g.measured(ctx, nodes, true)
+		held, err := g.measureWindow(ctx, nodes, true)
 		if err != nil {
 			return p, err
 		}
 		p.held = append(p.held, held)
-		moving, err := g.measured(ctx, nodes, false)
-		if err != nil || g.moving(ctx, nodes) != nil {
+		moving, err := g.measureWindow(ctx, nodes, false)
+		if err != nil || g.checkTransferring(ctx, nodes) != nil {
 			return p, err
 		}
 		p.moving = append(p.moving, moving)
 	}
-	held, err := g.measured(ctx, nodes, true)
+	held, err := g.measureWindow(ctx, nodes, true)
 	if err == nil {
 		p.held = append(p.held, held)
 	}
 	return p, err
 }
 
-// moving is nil while as many nodes are members, all of them alive, and some
-// partitions are pending.
-func (g *grower) moving(ctx context.Context, nodes int) error {
+// checkTransferring returns nil if the given number of nodes are alive and some partitions are
+// pending.
+func (g *grower) checkTransferring(ctx context.Context, nodes int) error {
 	doc, err := lab.View(ctx, g.endpoint(1))
 	if err != nil {
 		return err
@@ -502,9 +499,9 @@ func (g *grower) moving(ctx context.Context, nodes int) error {
 	return nil
 }
 
-// measured is a window in which transfers are held, or not.
-func (g *grower) measured(ctx context.Context, nodes int, held bool) (w load.Window, err error) {
-	if err := g.hold(ctx, nodes, held); err != nil {
+// measureWindow measures one window, with transfers paused if held is set.
+func (g *grower) measureWindow(ctx context.Context, nodes int, held bool) (w load.Window, err error) {
+	if err := g.setPaused(ctx, nodes, held); err != nil {
 		return w, err
 	}
 	if err := sleep.For(ctx, pairLead); err != nil {
@@ -516,8 +513,8 @@ func (g *grower) measured(ctx context.Context, nodes int, held bool) (w load.Win
 	return w, err
 }
 
-// hold has all nodes hold their transfers, or go on.
-func (g *grower) hold(ctx context.Context, nodes int, held bool) error {
+// setPaused pauses or resumes transfers on all nodes.
+func (g *grower) setPaused(ctx context.Context, nodes int, held bool) error {
 	method, doc := http.MethodDelete, ""
 	if held {
 		method, doc = http.MethodPut, fmt.Sprintf(`{"bytes_per_second":0,"seconds":%d}`, int(pairHold.Seconds()))
@@ -531,15 +528,15 @@ func (g *grower) hold(ctx context.Context, nodes int, held bool) error {
 	return errors.Join(errs...)
 }
 
-// judgePairs holds the throughput during a transfer against that around it,
-// while transfers were held.
-func (g *grower) judgePairs(trace load.Trace, p pairs, steady float64) {
+// evaluatePairs compares the throughput in each window with transfers to that in the adjacent
+// windows without.
+func (g *grower) evaluatePairs(trace load.Trace, p pairs, steady float64) {
 	p.moving = p.moving[:min(len(p.moving), max(len(p.held)-1, 0))]
 	switch {
 	case g.turnsWanted == 0:
 		return
 	case len(p.moving) == 0:
-		g.tell("%s: too quick for a pair of windows with and without transfers", p.name)
+		g.note("%s: finished too quickly to measure windows with and without transfers", p.name)
 		return
 	}
 	held := make([]float64, len(p.held))
@@ -552,15 +549,15 @@ func (g *grower) judgePairs(trace load.Trace, p pairs, steady float64) {
 	}
 	slices.Sort(ratios)
 	middle := median(ratios)
-	g.tell("%s: throughput while partitions are transferred: median %.2f of that while they are held (%.2f to %.2f, %d pairs); held it was %.2f of the steady one before",
+	g.note("%s: throughput with transfers running: median %.2f of that with transfers paused (%.2f to %.2f, %d pairs); with transfers paused: %.2f of the steady baseline",
 		p.name, middle, ratios[0], ratios[len(ratios)-1], len(ratios), median(held)/max(steady, 1))
 	if middle < goalTransferring {
 		g.miss("%s: %.2f of the throughput while partitions are transferred, wanted %.1f", p.name, middle, goalTransferring)
 	}
 }
 
-// judge holds every window against the goals, with a row for each.
-func (g *grower) judge() {
+// evaluate checks every window against the goals and adds a table row for each.
+func (g *grower) evaluate() {
 	trace := g.clients.Trace()
 	g.row("WINDOW\tSECONDS\tREQ/S\tOF STEADY\t503\tOTHERWISE FAILED\tSTALE\tP50 MS\tP99 MS\tMAX MS\t")
 	steady := 0.0
@@ -575,45 +572,45 @@ func (g *grower) judge() {
 		ratio := all.PerSecond / max(steady, 1)
 		g.row("%s\t%.1f\t%.0f\t%.2f\t%d\t%d\t%d\t%s\t%s\t%s\t", w.Name, w.Till.Sub(w.From).Seconds(), all.PerSecond, ratio,
 			refused, all.Failed-refused, all.Stale, ms(all.P50), ms(all.P99), ms(all.Max))
-		g.judgeWindow(w, all, refused)
+		g.evaluateWindow(w, all, refused)
 		if w.paired != nil {
-			g.judgePairs(trace, *w.paired, steady)
+			g.evaluatePairs(trace, *w.paired, steady)
 		}
 		if w.turn {
 			turns = append(turns, ratio)
 		}
 	}
-	g.judgeTurns(turns)
-	g.tellFailures(g.clients.Failures())
+	g.evaluateTrials(turns)
+	g.noteFailures(g.clients.Failures())
 }
 
-// judgeTurns holds the throughput during transfers against that before each.
-// With nodes that join there are more processes on the machine than before, and
-// each write has more copies: there [pairs] are judged.
-func (g *grower) judgeTurns(turns []float64) {
+// evaluateTrials compares the throughput during each bootstrap with the throughput just before it.
+// Joins are evaluated with [pairs] instead, because a join adds processes to the machine and
+// replicas to each write.
+func (g *grower) evaluateTrials(turns []float64) {
 	if len(turns) == 0 {
 		return
 	}
 	slices.Sort(turns)
 	middle := median(turns)
-	g.tell("throughput while a node is filled: median %.2f of that before (%.2f to %.2f, %d turns)", middle, turns[0], turns[len(turns)-1], len(turns))
+	g.note("throughput during a bootstrap: median %.2f of the baseline (%.2f to %.2f, %d trials)", middle, turns[0], turns[len(turns)-1], len(turns))
 	if middle < goalTransferring {
-		g.miss("%.2f of the throughput before while a node is filled, wanted %.1f", middle, goalTransferring)
+		g.miss("throughput during a bootstrap is %.2f of the baseline, wanted %.1f", middle, goalTransferring)
 	}
 }
 
-// judgeWindow holds a window against the goals.
-func (g *grower) judgeWindow(w window, all load.Summary, refused int) {
+// evaluateWindow checks one window against the goals.
+func (g *grower) evaluateWindow(w window, all load.Summary, refused int) {
 	if all.Stale > 0 {
-		g.miss("%s: %d gets missed a write that was acknowledged before", w.Name, all.Stale)
+		g.miss("%s: %d gets missed a previously acknowledged write", w.Name, all.Stale)
 	}
-	if w.mishaps {
+	if w.hasKills {
 		return
 	}
 	if failed := all.Failed - refused; failed > 0 {
-		g.miss("%s: %d requests failed otherwise than with 503", w.Name, failed)
+		g.miss("%s: %d requests failed with an error other than 503", w.Name, failed)
 	}
 	if part := 100 * float64(refused) / float64(max(all.Requests, 1)); part > goalRefused {
-		g.miss("%s: %.3f %% were answered 503, at most %.1f are wanted", w.Name, part, goalRefused)
+		g.miss("%s: %.3f %% of requests got status 503, wanted at most %.1f", w.Name, part, goalRefused)
 	}
 }

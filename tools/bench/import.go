@@ -19,33 +19,32 @@ import (
 	"starling/tools/load"
 )
 
-// importer compares "starling import" with one put a request, at the same number of requests
-// under way. In each round the same lines are imported and put one by one, each time into a
-// bucket of their own, so that what else the machine does meets both alike. Then both buckets
-// are read back: every line must be there.
+// importer compares "starling import" with individual puts at the same concurrency. Each round
+// writes the same lines both ways, into separate buckets, so that other activity on the machine
+// affects both equally. It then reads both buckets back to check that every line is present.
 type importer struct {
 	*bench
-	lines, rounds, atOnce, alone, valueBytes int
-	goal                                     float64
-	file                                     string
+	lines, rounds, concurrency, singleConcurrency, valueBytes int
+	goal                                                      float64
+	file                                                      string
 }
 
 func importing(b *bench, f *flag.FlagSet) func(context.Context) error {
 	m := importer{bench: b}
-	f.IntVar(&m.lines, "lines", 200_000, "lines of the import")
-	f.IntVar(&m.rounds, "rounds", 3, "rounds; the median decides")
-	f.IntVar(&m.atOnce, "at-once", 8, "requests under way at once: batches, or single puts")
-	f.IntVar(&m.alone, "single-at-once", 0, "the same for the single puts; 0: as -at-once")
-	f.IntVar(&m.valueBytes, "value-bytes", 128, "bytes of a value")
-	f.Float64Var(&m.goal, "goal", 3, "least median of import by single puts, in lines a second")
+	f.IntVar(&m.lines, "lines", 200_000, "number of lines to import")
+	f.IntVar(&m.rounds, "rounds", 3, "number of rounds; the median is compared with the goal")
+	f.IntVar(&m.concurrency, "at-once", 8, "number of concurrent requests, for both batches and single puts")
+	f.IntVar(&m.singleConcurrency, "single-at-once", 0, "number of concurrent single puts; 0 uses -at-once")
+	f.IntVar(&m.valueBytes, "value-bytes", 128, "size of a value in bytes")
+	f.Float64Var(&m.goal, "goal", 3, "minimum median ratio of import throughput to single-put throughput")
 	return m.run
 }
 
 func (m *importer) run(ctx context.Context) error {
-	if m.alone == 0 {
-		m.alone = m.atOnce
+	if m.singleConcurrency == 0 {
+		m.singleConcurrency = m.concurrency
 	}
-	if m.lines < 1 || m.rounds < 1 || m.atOnce < 1 || m.alone < 1 || m.valueBytes < 1 {
+	if m.lines < 1 || m.rounds < 1 || m.concurrency < 1 || m.singleConcurrency < 1 || m.valueBytes < 1 {
 		return errors.New("lines, rounds, at-once, single-at-once and value-bytes must be 1 or more")
 	}
 	if err := m.up(ctx, 5, durability("sync")); err != nil {
@@ -54,8 +53,8 @@ func (m *importer) run(ctx context.Context) error {
 	if err := m.write(filepath.Join(m.home, "lines.ndjson")); err != nil {
 		return err
 	}
-	m.tell("%d lines with values of %d bytes, %d requests at once (single puts: %d), %d nodes; lines a second:",
-		m.lines, m.valueBytes, m.atOnce, m.alone, len(m.Endpoints))
+	m.note("%d lines with values of %d bytes, %d requests at once (single puts: %d), %d nodes; lines a second:",
+		m.lines, m.valueBytes, m.concurrency, m.singleConcurrency, len(m.Endpoints))
 	var ratios []float64
 	for round := range m.rounds {
 		lab.Logf("round %d of %d", round+1, m.rounds)
@@ -65,7 +64,7 @@ func (m *importer) run(ctx context.Context) error {
 		}
 		ratios = append(ratios, ratio)
 	}
-	m.tell("median ratio %.2f, goal %.2f", median(ratios), m.goal)
+	m.note("median ratio %.2f, goal %.2f", median(ratios), m.goal)
 	if median(ratios) < m.goal {
 		m.miss("import is %.2f times as fast as single puts, wanted %.2f", median(ratios), m.goal)
 	}
@@ -79,7 +78,7 @@ func (m *importer) value(i int) string {
 	return text + strings.Repeat("x", max(0, m.valueBytes-len(text)-2)) + `"}`
 }
 
-// write makes the file that is imported.
+// write creates the file to import.
 func (m *importer) write(file string) error {
 	m.file = file
 	var text bytes.Buffer
@@ -92,7 +91,8 @@ func (m *importer) write(file string) error {
 	return os.WriteFile(file, text.Bytes(), 0o600)
 }
 
-// round measures both once, each first in every other round.
+// round measures both methods once and returns their throughput ratio. The order alternates between
+// rounds.
 func (m *importer) round(ctx context.Context, round int) (float64, error) {
 	var rates [2]float64
 	for k := range rates {
@@ -108,21 +108,21 @@ func (m *importer) round(ctx context.Context, round int) (float64, error) {
 			return 0, fmt.Errorf("round %d, %s: %w", round, bucket, err)
 		}
 	}
-	m.tell("round %d: import %.0f, single puts %.0f, ratio %.2f", round, rates[0], rates[1], rates[0]/rates[1])
+	m.note("round %d: import %.0f, single puts %.0f, ratio %.2f", round, rates[0], rates[1], rates[0]/rates[1])
 	return rates[0] / rates[1], nil
 }
 
 func (m *importer) importAll(ctx context.Context, bucket string) error {
-	cmd := exec.CommandContext(ctx, "bin/starling", "import", bucket, m.file, "--concurrency", strconv.Itoa(m.atOnce), "--endpoint", strings.Join(m.Endpoints, ","))
+	cmd := exec.CommandContext(ctx, "bin/starling", "import", bucket, m.file, "--concurrency", strconv.Itoa(m.concurrency), "--endpoint", strings.Join(m.Endpoints, ","))
 	if out, err := cmd.CombinedOutput(); err != nil {
 		return fmt.Errorf("%w\n%s", err, out)
 	}
 	return nil
 }
 
-// putAll puts every line in a request of its own, on connections that are kept.
+// putAll writes each line with a separate request, over keep-alive connections.
 func (m *importer) putAll(ctx context.Context, bucket string) error {
-	return load.Each(ctx, m.lines, m.alone, func(ctx context.Context, i int) error {
+	return load.Each(ctx, m.lines, m.singleConcurrency, func(ctx context.Context, i int) error {
 		_, err := lab.Do(ctx, http.MethodPut, m.target(bucket, i), m.value(i))
 		return err
 	})

@@ -18,14 +18,14 @@ import (
 	"starling/tools/load"
 )
 
-// layerNames are in the order of a put.
-var layerNames = []string{"door", "coordinating", "wire", "store", "log", "compaction", "runtime"}
+// layerNames lists the layers in the order in which a put passes through them.
+var layerNames = []string{"frontend", "coordinating", "wire", "store", "log", "compaction", "runtime"}
 
-// layerRules name the layer of a function by the beginning of its name; the first that fits counts.
+// layerRules assign functions to layers by name prefix. The first matching rule applies.
 var layerRules = []struct{ prefix, layer string }{
-	{"net/http.", "door"},
-	{"starling/server/httpapi.", "door"},
-	{"starling/server/resp.", "door"},
+	{"net/http.", "frontend"},
+	{"starling/server/httpapi.", "frontend"},
+	{"starling/server/resp.", "frontend"},
 	{"starling/coordinator.", "coordinating"},
 	{"starling/internal/rpc.", "wire"},
 	{"starling/internal/rpc/internal/", "wire"},
@@ -36,15 +36,15 @@ var layerRules = []struct{ prefix, layer string }{
 	{"github.com/cockroachdb/pebble/v2/sstable.(*RawColumnWriter)", "compaction"},
 }
 
-// layers divides the CPU time and the allocations of a request, which counters give, among
-// the layers in the proportions of the nodes' profiles.
+// layers breaks down the CPU time and allocations of a request by layer. The totals come from
+// metrics, and the proportions from the nodes' profiles.
 func layers(b *bench, f *flag.FlagSet) func(context.Context) error {
 	r := rounds{}
-	f.DurationVar(&r.warmUp, "warm-up", 20*time.Second, "how long the cluster is written to first")
+	f.DurationVar(&r.warmUp, "warm-up", 20*time.Second, "how long to write to the cluster before measuring")
 	set := f.Bool("set", false, "also profile the SET of redis-benchmark, which must be installed")
 	return func(ctx context.Context) error {
 		b.Env = append(b.Env, "REDIS=1")
-		if err := r.ready(ctx, standard(opUpdate), b); err != nil {
+		if err := r.prepare(ctx, standard(opUpdate), b); err != nil {
 			return err
 		}
 		b.row("\t\t%s\tALL\t", strings.ToUpper(strings.Join(layerNames, "\t")))
@@ -54,7 +54,7 @@ func layers(b *bench, f *flag.FlagSet) func(context.Context) error {
 			}
 		}
 		for _, op := range operations {
-			send := func(d time.Duration) (turn, error) { return b.drive(ctx, standard(op), d) }
+			send := func(d time.Duration) (trialResult, error) { return b.drive(ctx, standard(op), d) }
 			if err := b.profile(ctx, string(op), send); err != nil {
 				return err
 			}
@@ -69,13 +69,13 @@ func (b *bench) profileSet(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	return b.profile(ctx, "SET", func(d time.Duration) (turn, error) {
+	return b.profile(ctx, "SET", func(d time.Duration) (trialResult, error) {
 		return b.redisBenchmark(ctx, "set", t, int(filling.perSecond*d.Seconds()))
 	})
 }
 
-// sender loads a cluster for about so long.
-type sender func(time.Duration) (turn, error)
+// sender sends load to a cluster for about the given duration.
+type sender func(time.Duration) (trialResult, error)
 
 func (b *bench) profile(ctx context.Context, name string, send sender) error {
 	const seconds = 8
@@ -84,7 +84,7 @@ func (b *bench) profile(ctx context.Context, name string, send sender) error {
 	if err != nil {
 		return err
 	}
-	var cost turn
+	var cost trialResult
 	var cpu map[string]float64
 	var both errgroup.Group
 	both.Go(func() (err error) { cost, err = send(seconds * time.Second); return err })
@@ -107,8 +107,9 @@ func (b *bench) profile(ctx context.Context, name string, send sender) error {
 	return nil
 }
 
-// allocated counts the allocations of each layer since the start. A profile shows them as of
-// the last garbage collection, so traffic is sent until every node has had one.
+// allocated returns the number of allocations in each layer since the nodes started. A heap profile
+// is only current as of the last garbage collection, so allocated first sends traffic until every
+// node has collected.
 func (b *bench) allocated(ctx context.Context, send sender) (map[string]float64, error) {
 	const collections = "go_gc_duration_seconds_count"
 	before, err := b.read(ctx, 0)
@@ -125,7 +126,7 @@ func (b *bench) allocated(ctx context.Context, send sender) (map[string]float64,
 	return b.sample(ctx, "allocs", "alloc_objects")
 }
 
-// sample takes a profile of every node and adds up one kind of its values by layer.
+// sample fetches a profile from every node and sums the values of the sample type kind by layer.
 func (b *bench) sample(ctx context.Context, profile, kind string) (map[string]float64, error) {
 	files := make([]string, len(b.Endpoints))
 	err := load.Each(ctx, len(files), len(files), func(ctx context.Context, i int) error {
@@ -145,7 +146,7 @@ func (b *bench) sample(ctx context.Context, profile, kind string) (map[string]fl
 	return byLayer(string(traces)), err
 }
 
-// byLayer adds up the output of pprof -traces.
+// byLayer sums the output of pprof -traces by layer.
 func byLayer(traces string) map[string]float64 {
 	sums := make(map[string]float64)
 	for _, trace := range strings.Split(traces, "-----------+")[1:] {
@@ -160,8 +161,8 @@ func byLayer(traces string) map[string]float64 {
 	return sums
 }
 
-// layerOf is the layer of the innermost function that has one. So a layer pays for its own
-// system calls and allocations.
+// layerOf returns the layer of the innermost function in stack that matches a rule. System calls
+// and allocations are thus attributed to the layer that made them.
 func layerOf(stack []string) string {
 	for _, function := range stack {
 		for _, rule := range layerRules {
@@ -173,7 +174,7 @@ func layerOf(stack []string) string {
 	return "runtime"
 }
 
-// divide returns a cell with each layer's part of total, and one with total.
+// divide formats table cells with each layer's share of total, followed by total.
 func divide(total float64, shares map[string]float64) (cells string) {
 	sum := 0.0
 	for _, share := range shares {

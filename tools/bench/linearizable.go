@@ -26,10 +26,11 @@ import (
 	"starling/tools/load"
 )
 
-// linearizable checks a linearizable bucket on real processes, each time in a new cluster.
+// linearizable checks histories of a linearizable bucket on real processes. Each run uses a new
+// cluster.
 func linearizable(b *bench, f *flag.FlagSet) func(context.Context) error {
-	runs := f.Int("runs", 20, "histories of ten clients to check")
-	names := f.Int("names", 20, "names that a hundred clients race to create")
+	runs := f.Int("runs", 20, "number of ten-client histories to check")
+	names := f.Int("names", 20, "number of keys that 100 clients race to create")
 	return func(ctx context.Context) error {
 		b.row("RUN\tSECONDS\tFAULTS\tDONE\tREFUSED\tSETTLED BY A RETRY\tUNKNOWN\tFAILED\tVIOLATIONS\t")
 		for run := 1; run <= *runs; run++ {
@@ -42,12 +43,12 @@ func linearizable(b *bench, f *flag.FlagSet) func(context.Context) error {
 	}
 }
 
-// trial is four nodes with a linearizable bucket.
+// trial is a four-node cluster with a linearizable bucket.
 type trial struct {
 	*lab.Cluster
 	seed  uint64
 	http  *http.Client
-	nodes atomic.Pointer[[]string] // the URLs that clients know
+	nodes atomic.Pointer[[]string] // the node URLs that clients currently use
 }
 
 func withTrial(ctx context.Context, seed uint64, use func(*trial) error) (err error) {
@@ -60,7 +61,7 @@ func withTrial(ctx context.Context, seed uint64, use func(*trial) error) (err er
 		return err
 	}
 	defer func() { err = errors.Join(err, c.Close()) }()
-	t := &trial{Cluster: c, seed: seed, http: &http.Client{Transport: &http.Transport{MaxIdleConnsPerHost: rivals}}}
+	t := &trial{Cluster: c, seed: seed, http: &http.Client{Transport: &http.Transport{MaxIdleConnsPerHost: racingClients}}}
 	defer t.http.CloseIdleConnections()
 	t.nodes.Store(&c.Endpoints)
 	if err := lab.Declare(ctx, c.Endpoints[0], linear.Bucket, "linearizable"); err != nil {
@@ -74,7 +75,8 @@ func (t *trial) anyNode() string {
 	return nodes[rand.N(len(nodes))]
 }
 
-// history has ten clients work while the members change and faults strike, and checks what they saw.
+// history runs ten clients during membership changes and faults, and checks their history for
+// linearizability.
 func (t *trial) history(ctx context.Context, r *report) error {
 	began := time.Now()
 	recorder := simulated.NewRecorder(io.Discard, func() time.Duration { return time.Since(began) })
@@ -82,7 +84,7 @@ func (t *trial) history(ctx context.Context, r *report) error {
 	working, stop := context.WithCancel(ctx)
 	var users sync.WaitGroup
 	users.Go(func() { h.RunClients(working, 10, t.seed) })
-	faults, err := t.disturb(ctx)
+	faults, err := t.injectFaults(ctx)
 	stop()
 	if users.Wait(); err != nil {
 		return err
@@ -99,8 +101,9 @@ func (t *trial) history(ctx context.Context, r *report) error {
 	return nil
 }
 
-// disturb makes one fault after another, each kind at least once, for as long as the members change.
-func (t *trial) disturb(ctx context.Context) (faults int, _ error) {
+// injectFaults injects one fault at a time until the membership changes are done and each kind of
+// fault has occurred at least once.
+func (t *trial) injectFaults(ctx context.Context) (faults int, _ error) {
 	both, ctx := errgroup.WithContext(ctx)
 	var changed atomic.Bool
 	both.Go(func() error {
@@ -109,7 +112,7 @@ func (t *trial) disturb(ctx context.Context) (faults int, _ error) {
 	})
 	rng := rand.New(rand.NewPCG(t.seed, 0))
 	awhile := func() time.Duration { return simulated.Between(rng, 300*time.Millisecond, 1500*time.Millisecond) }
-	firstOrLast := func() []int { return []int{1 + 3*rng.IntN(2)} } // the others are in the hands of changeMembers
+	firstOrLast := func() []int { return []int{1 + 3*rng.IntN(2)} } // changeMembers controls n2 and n3
 	anyNode := func() []int { return []int{1 + rng.IntN(4)} }
 	kinds := []func() lab.Fault{
 		func() lab.Fault { return lab.Fault{Kind: fault.Crash, Nodes: firstOrLast()} },
@@ -129,7 +132,7 @@ func (t *trial) disturb(ctx context.Context) (faults int, _ error) {
 	return faults, err
 }
 
-// changeMembers has n5 join, n3 leave and n2 replaced, in any order.
+// changeMembers adds n5, makes n3 leave and replaces n2, in random order.
 func (t *trial) changeMembers(ctx context.Context) error {
 	changes := [][]string{{"add"}, {"leave 3"}, {"kill 2", "wipe 2", "replace 2"}}
 	for _, i := range rand.New(rand.NewPCG(t.seed, 1)).Perm(len(changes)) {
@@ -147,9 +150,10 @@ func (t *trial) changeMembers(ctx context.Context) error {
 	return nil
 }
 
-const rivals = 100
+const racingClients = 100
 
-// races has many clients create one name at once, again and again, and kills two nodes each time.
+// races makes many clients create the same key concurrently while two nodes are killed, and checks
+// that exactly one client succeeds. It repeats this for the given number of keys.
 func (t *trial) races(ctx context.Context, names int, r *report) error {
 	var unknown atomic.Int64
 	single := 0
@@ -164,8 +168,8 @@ func (t *trial) races(ctx context.Context, names int, r *report) error {
 			return err
 		}
 		path := fmt.Sprint("/v1/buckets/", linear.Bucket, "/keys/name-", name)
-		winners := make(chan string, rivals)
-		err := load.Each(ctx, len(victims)+rivals, len(victims)+rivals, func(ctx context.Context, i int) error {
+		winners := make(chan string, racingClients)
+		err := load.Each(ctx, len(victims)+racingClients, len(victims)+racingClients, func(ctx context.Context, i int) error {
 			if i < len(victims) {
 				return errors.Join(t.Node(ctx, "kill", victims[i]+1), t.Lift(slow[2*i:][:2]...), t.Node(ctx, "start", victims[i]+1))
 			}
@@ -186,11 +190,12 @@ func (t *trial) races(ctx context.Context, names int, r *report) error {
 			r.miss("%s has %d winners, and the value %q (%v)", path, n, value, err)
 		}
 	}
-	r.tell("%d of %d names had exactly one 2xx among %d clients, that of its value; retries resolved %d unknown outcomes", single, names, rivals, unknown.Load())
+	r.note("%d of %d keys had exactly one winner among %d clients and held its value; retries resolved %d unknown outcomes", single, names, racingClients, unknown.Load())
 	return nil
 }
 
-// create retries until it knows whether it has created a key, and counts the tries that left that open.
+// create retries a conditional put until its outcome is known, and reports whether it created the
+// key. It adds the attempts with an unknown outcome to unknown.
 func (t *trial) create(ctx context.Context, path, me string, unknown *atomic.Int64) (won bool, _ error) {
 	ctx, cancel := context.WithTimeout(ctx, time.Minute)
 	defer cancel()

@@ -14,24 +14,23 @@ import (
 	"starling/tools/lab"
 )
 
-// lister is the measurement of pages of keys. It writes keys, deletes all but one in every so
-// many, and goes through the bucket page by page: with all nodes, then with one of them killed.
-// Each time the pages must give exactly the keys that are left, in order. What a page reads of
-// deleted keys is bounded in coordinator/list.go.
+// lister measures paginated key listing. It writes keys, deletes most of them, and lists the bucket
+// twice: with all nodes up, and with one node killed. Each listing must return exactly the
+// remaining keys, in order. coordinator/list.go limits how many deleted keys a page reads.
 type lister struct {
 	*bench
 	keys, every, limit int
-	mostRows           float64
+	maxRowsPerPage     float64
 }
 
 const listBucket = "listing"
 
 func list(b *bench, f *flag.FlagSet) func(context.Context) error {
 	l := lister{bench: b}
-	f.IntVar(&l.keys, "keys", 100_000, "keys that are written")
-	f.IntVar(&l.every, "every", 10, "one in so many stays, the others are deleted")
-	f.IntVar(&l.limit, "limit", 100, "keys of a page")
-	f.Float64Var(&l.mostRows, "most-rows", 4*2*8192, "goal: the most rows that the nodes may read for a page, in the mean: 4 rounds, 2 copies, 8192 rows")
+	f.IntVar(&l.keys, "keys", 100_000, "number of keys to write")
+	f.IntVar(&l.every, "every", 10, "keep one in this many keys and delete the rest")
+	f.IntVar(&l.limit, "limit", 100, "number of keys per page")
+	f.Float64Var(&l.maxRowsPerPage, "most-rows", 4*2*8192, "goal for the mean number of rows read per page; the default is 4 rounds x 2 replicas x 8192 rows")
 	return l.run
 }
 
@@ -80,7 +79,7 @@ func (l *lister) run(ctx context.Context) error {
 	return l.list(ctx, "one node dead", left)
 }
 
-// list goes through the bucket once, a page at each node in turn.
+// list lists the whole bucket, requesting each page from the next node in rotation.
 func (l *lister) list(ctx context.Context, when string, want []string) error {
 	before, err := l.read(ctx, 0)
 	if err != nil {
@@ -104,22 +103,22 @@ func (l *lister) list(ctx context.Context, when string, want []string) error {
 			keys = append(keys, k.Key)
 		}
 		if complete = page.Complete; !complete && page.Next <= after {
-			return fmt.Errorf("%s: a page behind %q goes on at %q", when, after, page.Next)
+			return fmt.Errorf("%s: cursor did not advance: after=%q, next=%q", when, after, page.Next)
 		}
 		after = page.Next
 	}
 	if !slices.Equal(keys, want) {
-		return fmt.Errorf("%s: %d keys were listed, or not in order; want %d", when, len(keys), len(want))
+		return fmt.Errorf("%s: listed keys are wrong or out of order: got %d keys, want %d", when, len(keys), len(want))
 	}
 	now, err := l.read(ctx, 0)
 	if err != nil {
 		return err
 	}
 	slices.Sort(took)
-	mean := span{before: before, after: now}.rise("starling_list_rows_read_total") / float64(len(took))
+	mean := span{before: before, after: now}.increase("starling_list_rows_read_total") / float64(len(took))
 	l.row("%s\t%d\t%d\t%.0f\t%s\t%s\t%s\t", when, len(took), len(keys), mean, ms(took[len(took)/2]), ms(took[len(took)*99/100]), ms(took[len(took)-1]))
-	if mean > l.mostRows {
-		l.miss("%s: a page reads %.0f rows, at most %.0f are wanted", when, mean, l.mostRows)
+	if mean > l.maxRowsPerPage {
+		l.miss("%s: a page reads %.0f rows, wanted at most %.0f", when, mean, l.maxRowsPerPage)
 	}
 	return nil
 }

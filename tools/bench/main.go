@@ -1,10 +1,10 @@
-// Command bench measures local clusters of real processes. Each of its scenarios starts a
-// cluster of its own, prints figures beside their goals, and ends and removes all that it
-// started. The exit code is 1 where a goal is missed.
+// Command bench measures local clusters of real processes. Each scenario starts its own cluster,
+// prints measurements next to their goals, and then stops and removes the cluster. The exit code is
+// 1 if a goal is missed.
 //
-// It runs at the top of the repository, with the nodes of bin/starling. These settings of
-// the environment count: STARLING_PORT_BASE, STARLING_DURABILITY, and KEEP_LOGS, a directory
-// for the nodes' logs of a run that fails.
+// Run it from the repository root after building bin/starling. It reads the environment variables
+// STARLING_PORT_BASE, STARLING_DURABILITY and KEEP_LOGS. KEEP_LOGS names a directory in which to
+// save the nodes' logs if the run fails.
 package main
 
 import (
@@ -25,29 +25,30 @@ import (
 
 type scenario struct {
 	name, about string
-	// define defines flags, and gives what measures once there is a place for a cluster.
+	// define registers the scenario's flags and returns the function that runs it. That function is
+	// called after the cluster's directory has been created.
 	define func(*bench, *flag.FlagSet) func(context.Context) error
 }
 
 var scenarios = []scenario{
-	{"compare", "three nodes beside a bare echo server; the cost of a request, and its latency at fixed rates", compare},
-	{"versus", "this tree and other commits, in turns", versus},
+	{"compare", "three nodes against a bare echo server; cost per request, and latency at fixed rates", compare},
+	{"versus", "this tree against other commits, in alternating trials", versus},
 	{"layers", "CPU time and allocations of a request, layer by layer", layers},
 	{"scale", "more keys, more connections, larger values", scale},
-	{"redis", "redis-benchmark beside HTTP, and beside three stores without a network", redis},
-	{"tls", "a secure cluster and a plain one, in turns", tlsCost},
-	{"etcd", "a linearizable bucket, strict quorums and etcd, in turns", agreement},
-	{"linearizable", "histories of a linearizable bucket under faults and changes of the members", linearizable},
-	{"faults", "what clients of the other nodes notice while one node of five fails", faults},
+	{"redis", "redis-benchmark against HTTP, and against three stores without a network", redis},
+	{"tls", "a secure cluster against an insecure one, in alternating trials", tlsCost},
+	{"etcd", "a linearizable bucket against strict quorums and etcd, in alternating trials", compareEtcd},
+	{"linearizable", "histories of a linearizable bucket under faults and membership changes", linearizable},
+	{"faults", "the effect on clients of faults in one of five nodes", faults},
 	{"grow", "members join, leave, are replaced and removed under a load that is checked", grow},
-	{"converge", "how replicas become equal after a node was away, and at what cost", converge},
+	{"converge", "the time and cost of anti-entropy after a node was down", converge},
 	{"scrub", "how long a requested scrub takes under full load, and what it costs the clients", scrub},
-	{"import", "starling import beside one put a request", importing},
-	{"list", "pages of keys where most keys were deleted", list},
-	{"backup", "a full and an incremental backup under load, restored into another shape", backup},
+	{"import", "starling import against individual puts", importing},
+	{"list", "listing a bucket in which most keys were deleted", list},
+	{"backup", "a full and an incremental backup under load, and a restore into a different cluster layout", backup},
 	{"backup-faults", "backups to SeaweedFS while their node, an owner or the storage is killed", backupFaults},
 	{"memory", "overload over HTTP and Redis under a real memory limit, with a join and a backup; needs root", memory},
-	{"soak", "a long mixed load while nodes come and go, and what it takes of the machine", soak},
+	{"soak", "resource use under a long mixed load while nodes restart, join and leave", soak},
 	{"quiet-day", "hours of ordinary load and maintenance under Prometheus, which must raise no alarm", quiet},
 }
 
@@ -67,9 +68,9 @@ func main() {
 	flags := flag.NewFlagSet(name, flag.ExitOnError)
 	var b bench
 	measure := scenarios[i].define(&b, flags)
-	_ = flags.Parse(args) // it exits
+	_ = flags.Parse(args) // exits on an error
 	if flags.NArg() > 0 {
-		fmt.Fprintf(os.Stderr, "bench %s: %q is no flag\n", name, flags.Arg(0))
+		fmt.Fprintf(os.Stderr, "bench %s: unexpected argument %q\n", name, flags.Arg(0))
 		os.Exit(2)
 	}
 	ctx, stop := signal.NotifyContext(context.Background(), syscall.SIGTERM, os.Interrupt)
@@ -80,7 +81,7 @@ func main() {
 	}
 }
 
-// run measures, and leaves nothing behind.
+// run calls measure and prints the report. It always stops and removes the clusters.
 func (b *bench) run(ctx context.Context, measure func(context.Context) error) (err error) {
 	root, err := os.Getwd()
 	if err != nil {
@@ -89,8 +90,8 @@ func (b *bench) run(ctx context.Context, measure func(context.Context) error) (e
 	if b.base, err = strconv.Atoi(cmp.Or(os.Getenv("STARLING_PORT_BASE"), "14800")); err != nil {
 		return fmt.Errorf("STARLING_PORT_BASE: %w", err)
 	}
-	// Beside the checkout, for temporary directories are often in memory, where a sync
-	// costs nothing.
+	// Keep the data in the checkout, because temporary directories are often in memory, where syncs
+	// are free.
 	if b.home, err = os.MkdirTemp(root, ".bench."); err != nil {
 		return err
 	}
@@ -112,5 +113,5 @@ func (b *bench) run(ctx context.Context, measure func(context.Context) error) (e
 	if err = measure(ctx); errors.Is(err, context.Canceled) {
 		err = cmp.Or(context.Cause(ctx), err) // the cause names the signal
 	}
-	return errors.Join(err, b.print(os.Stdout, err == nil)) // what was measured before an error, too
+	return errors.Join(err, b.print(os.Stdout, err == nil)) // print partial results even after an error
 }

@@ -26,8 +26,8 @@ import (
 	"starling/tools/load"
 )
 
-// memory overloads three nodes that each run in a control group with a memory limit. Meanwhile a
-// fourth node joins and a backup is taken.
+// memory overloads three nodes that each run in a cgroup with a memory limit. During the overload
+// it adds a fourth node and takes a backup.
 func memory(b *bench, f *flag.FlagSet) func(context.Context) error {
 	r := &memoryRun{bench: b}
 	f.IntVar(&r.limitMiB, "limit", 256, "memory limit of each node, in MiB")
@@ -42,8 +42,8 @@ func memory(b *bench, f *flag.FlagSet) func(context.Context) error {
 			return err
 		}
 		maintained := r.overload(ctx, *clients, *length)
-		r.judged(maintained == nil, "join and backup", "complete", "%s", outcomeText(maintained))
-		r.judgeGroups()
+		r.checkGoal(maintained == nil, "join and backup", "complete", "%s", outcomeText(maintained))
+		r.checkNotKilled()
 		return r.verify(ctx)
 	}
 }
@@ -56,7 +56,7 @@ type memoryRun struct {
 	limitMiB, valueMiB int
 	groups             []controlGroup
 	http               *http.Client
-	noise              []byte        // incompressible bytes that values are cut from
+	noise              []byte        // incompressible bytes; values are slices of it
 	keys               []load.Ledger // each key is written by only one client
 }
 
@@ -67,7 +67,7 @@ func outcomeText(err error) string {
 	return "complete"
 }
 
-// A controlGroup is a directory of the memory controller, version 1 or 2.
+// A controlGroup is a cgroup directory with the memory controller, in cgroup v1 or v2.
 type controlGroup struct{ dir, limitFile, eventsFile string }
 
 func newControlGroup(name string, limit int) (controlGroup, error) {
@@ -90,7 +90,7 @@ func newControlGroup(name string, limit int) (controlGroup, error) {
 	return g, os.WriteFile(filepath.Join(g.dir, g.limitFile), fmt.Append(nil, limit), 0)
 }
 
-// startNode runs a verb of the cluster script inside a new control group, which the node inherits.
+// startNode runs a cluster.sh command inside a new cgroup, which the started node inherits.
 func (r *memoryRun) startNode(ctx context.Context, verb string) error {
 	g, err := newControlGroup(fmt.Sprintf("starling-bench-%d-%d", os.Getpid(), len(r.groups)+1), r.limitMiB<<20)
 	if err != nil {
@@ -135,7 +135,8 @@ func (r *memoryRun) start(ctx context.Context) error {
 	return errors.Join(lab.Declare(ctx, r.endpoint(1), "redis", "redis"), lab.Declare(ctx, r.endpoint(1), "http", "lww"))
 }
 
-// value returns the value with a sequence number. Half of all values have the largest size.
+// value returns the two parts of a value: a header that encodes seq, and random data. Half of all
+// values have the maximum size.
 func (r *memoryRun) value(seq int) (header, rest []byte) {
 	size := len(r.noise)
 	if rand.N(2) == 0 {
@@ -144,12 +145,13 @@ func (r *memoryRun) value(seq int) (header, rest []byte) {
 	return binary.BigEndian.AppendUint64(nil, uint64(seq)), r.noise[8:size]
 }
 
-// Even keys are written over HTTP and odd keys over Redis.
+// url returns the URL of a key. Even keys are written over HTTP and odd keys over Redis, in
+// separate buckets.
 func (r *memoryRun) url(node, key int) string {
 	return fmt.Sprintf("%s/v1/buckets/%s/keys/%d", r.endpoint(node), []string{"http", "redis"}[key%2], key)
 }
 
-// overload runs the clients, and returns the error of the join and the backup.
+// overload runs the clients, and returns any error from the concurrent join and backup.
 func (r *memoryRun) overload(ctx context.Context, clients int, length time.Duration) error {
 	lab.Logf("overloading with %d clients for %v", clients, length)
 	clients -= clients % 2
@@ -158,7 +160,7 @@ func (r *memoryRun) overload(ctx context.Context, clients int, length time.Durat
 	workers := make([]memoryClient, clients)
 	for i := range workers {
 		workers[i] = memoryClient{run: r, node: 1 + i/2%3, key: i}
-		defer workers[i].hangUp()
+		defer workers[i].closeRedis()
 	}
 	// Without the backoff, the load generator would take all the CPU.
 	engine := load.Engine{Workers: clients, Backoff: func(int) time.Duration { return rand.N(2 * time.Second) }}
@@ -191,10 +193,10 @@ func (r *memoryRun) overload(ctx context.Context, clients int, length time.Durat
 		for w := range succeeded {
 			counts = append(counts, float64(succeeded[w][p].Load()))
 		}
-		r.judged(slices.Min(counts) > 0, protocol+" requests that succeed in 10 s", "some in every interval", "fewest %.0f, median %.0f", slices.Min(counts), median(counts))
+		r.checkGoal(slices.Min(counts) > 0, protocol+" requests that succeed in 10 s", "some in every interval", "fewest %.0f, median %.0f", slices.Min(counts), median(counts))
 	}
 	rejected := engine.Counts().Errors
-	r.judged(rejected > 0, "requests that failed", "some, or it was no overload", "%d", rejected)
+	r.checkGoal(rejected > 0, "requests that failed", "some, which shows overload", "%d", rejected)
 	return err
 }
 
@@ -214,7 +216,7 @@ func (r *memoryRun) maintain(ctx context.Context, after time.Duration) error {
 	}
 	defer c.Close()
 	began = time.Now()
-	job, err := (&backupRun{target: filepath.Join(r.home, "backups")}).job(ctx, c, client.BackupRequest{Kind: client.JobCreate})
+	job, err := (&backupRun{target: filepath.Join(r.home, "backups")}).runJob(ctx, c, client.BackupRequest{Kind: client.JobCreate})
 	if err == nil && job.State != client.JobDone {
 		err = fmt.Errorf("the backup is %s", job.State)
 	}
@@ -222,7 +224,7 @@ func (r *memoryRun) maintain(ctx context.Context, after time.Duration) error {
 	return err
 }
 
-func (r *memoryRun) judgeGroups() {
+func (r *memoryRun) checkNotKilled() {
 	for i, g := range r.groups {
 		events, _ := os.ReadFile(filepath.Join(g.dir, g.eventsFile))
 		pid, _ := os.ReadFile(filepath.Join(r.Dir(i+1), "pid"))
@@ -230,7 +232,7 @@ func (r *memoryRun) judgeGroups() {
 		_, peak, running := strings.Cut(string(status), "VmHWM:")
 		kib, _ := strconv.Atoi(strings.Fields(peak + " 0")[0])
 		alive := running && strings.Contains(string(events), "oom_kill 0")
-		r.judged(alive, fmt.Sprintf("n%d", i+1), "not killed", "running: %v, peak resident memory %d MiB", alive, kib>>10)
+		r.checkGoal(alive, fmt.Sprintf("n%d", i+1), "not killed", "running: %v, peak resident memory %d MiB", alive, kib>>10)
 	}
 }
 
@@ -256,11 +258,11 @@ func (r *memoryRun) verify(ctx context.Context) error {
 			return nil
 		})
 	})
-	r.judged(lost.Load() == 0 && err == nil, "keys that lost an acknowledged write", "0", "%d of %d", lost.Load(), written.Load())
+	r.checkGoal(lost.Load() == 0 && err == nil, "keys that lost an acknowledged write", "0", "%d of %d", lost.Load(), written.Load())
 	return err
 }
 
-// A memoryClient writes its own keys, and reads those of all clients.
+// A memoryClient writes its own keys, and reads the keys of all clients.
 type memoryClient struct {
 	run   *memoryRun
 	node  int
@@ -268,7 +270,7 @@ type memoryClient struct {
 	redis *load.RedisConn
 }
 
-func (c *memoryClient) hangUp() {
+func (c *memoryClient) closeRedis() {
 	if c.redis != nil {
 		_ = c.redis.Close()
 		c.redis = nil
@@ -293,7 +295,7 @@ func (c *memoryClient) request(ctx context.Context, key int) error {
 	return err
 }
 
-// sendHTTP writes a key, or reads it if header is empty. So does sendRedis.
+// sendHTTP writes a key, or reads it if header is nil. sendRedis does the same over Redis.
 func (c *memoryClient) sendHTTP(ctx context.Context, key int, header, rest []byte) error {
 	method, body := http.MethodGet, io.Reader(nil)
 	if header != nil {
@@ -331,7 +333,7 @@ func (c *memoryClient) sendRedis(ctx context.Context, key int, header, rest []by
 		err = c.redis.Set(strconv.Itoa(key), header, rest)
 	}
 	if _, replied := errors.AsType[load.RedisError](err); err != nil && !replied {
-		c.hangUp()
+		c.closeRedis()
 	}
 	return err
 }

@@ -22,20 +22,20 @@ import (
 	"starling/tools/load"
 )
 
-// quietDay runs the applications of the soak under a real Prometheus with the shipped rules,
-// while an operator restarts all nodes in turn, adds one and takes it away again. Nothing
-// fails, so nobody may be bothered: no alert, no fault among the findings, and no line that
-// a log repeats while the nodes are left alone.
+// quietDay checks for false alarms. It runs the soak test's applications under a real Prometheus
+// with the shipped alert rules, while it performs rolling restarts and adds and removes a node.
+// Since nothing fails, there must be no alert, no fault finding, and no repeated log message
+// between maintenance operations.
 type quietDay struct {
 	soaker
-	looks, converged int
+	polls, converged int
 }
 
 func quiet(b *bench, f *flag.FlagSet) func(context.Context) error {
 	q := quietDay{soaker: soaker{bench: b, counts: map[string]int{}}}
-	f.DurationVar(&q.lasts, "for", 2*time.Hour, "how long there is load")
-	f.DurationVar(&q.every, "every", 10*time.Minute, "pause between two things that the operator does")
-	f.IntVar(&q.rate, "rate", 50, "operations a second, about")
+	f.DurationVar(&q.lasts, "for", 2*time.Hour, "duration of the load")
+	f.DurationVar(&q.every, "every", 10*time.Minute, "pause between maintenance operations")
+	f.IntVar(&q.rate, "rate", 50, "approximate number of operations per second")
 	return q.run
 }
 
@@ -51,17 +51,17 @@ func (q *quietDay) run(ctx context.Context) error {
 	defer stop()
 	var running sync.WaitGroup
 	err := q.startApplications(ctx, loaded, &running)
-	for turn := 0; err == nil && q.leaveAlone(loaded); turn++ {
+	for turn := 0; err == nil && q.observeIdle(loaded); turn++ {
 		err = q.operate(ctx, turn)
 	}
 	stop()
 	running.Wait()
-	q.tellCounts()
-	q.tell("converged at %d of %d looks while the nodes were left alone", q.converged, q.looks)
-	return errors.Join(err, q.askPrometheus(ctx))
+	q.noteCounts()
+	q.note("converged in %d of %d polls between maintenance operations", q.converged, q.polls)
+	return errors.Join(err, q.checkAlarms(ctx))
 }
 
-// operate does the next of the things that an operator does.
+// operate performs the next maintenance operation: a rolling restart, a join or a leave.
 func (q *quietDay) operate(ctx context.Context, turn int) error {
 	const extra = 6
 	switch turn % 3 {
@@ -96,22 +96,23 @@ func (q *quietDay) restart(ctx context.Context, i int) error {
 
 var logMessage = regexp.MustCompile(`msg=("[^"]*"|\S+)`)
 
-// leaveAlone watches the nodes until the operator's next turn, and reports whether that has come.
-func (q *quietDay) leaveAlone(ctx context.Context) bool {
+// observeIdle watches the nodes until the next maintenance operation is due. It returns false if
+// ctx ends first.
+func (q *quietDay) observeIdle(ctx context.Context) bool {
 	log := func(i int) []byte {
-		text, _ := os.ReadFile(filepath.Join(q.Dir(i+1), "log")) // a node that runs has one
+		text, _ := os.ReadFile(filepath.Join(q.Dir(i+1), "log")) // every running node has a log
 		return text
 	}
 	calm, cancel := context.WithTimeout(ctx, q.every)
 	defer cancel()
-	_ = sleep.For(calm, q.every/4) // for what the last turn has set going
+	_ = sleep.For(calm, q.every/4) // let the effects of the last operation subside
 	read := make([]int, len(q.Endpoints))
 	for i := range read {
 		read[i] = len(log(i))
 	}
 	for sleep.For(calm, 7*time.Second) == nil {
 		if doc, err := q.client.Convergence(calm, client.NoPairs); err == nil {
-			if q.looks++; doc.Converged {
+			if q.polls++; doc.Converged {
 				q.converged++
 			}
 		}
@@ -123,16 +124,16 @@ func (q *quietDay) leaveAlone(ctx context.Context) bool {
 		}
 		for _, message := range slices.Sorted(maps.Keys(times)) {
 			if times[message] > 1 {
-				q.isWrong("n%d logged %d times: %s", i+1, times[message], message)
+				q.recordViolation("n%d logged %d times: %s", i+1, times[message], message)
 			}
 		}
 	}
 	return ctx.Err() == nil
 }
 
-// askPrometheus looks for alerts and faults during the whole run, and the nodes' events for
-// faults that came and went between two scrapes.
-func (q *quietDay) askPrometheus(ctx context.Context) error {
+// checkAlarms queries Prometheus for alerts and fault findings during the run. It also checks the
+// nodes' events for faults that began and ended between two scrapes.
+func (q *quietDay) checkAlarms(ctx context.Context) error {
 	for _, c := range []struct {
 		what, series string
 		wanted       bool
@@ -146,13 +147,13 @@ func (q *quietDay) askPrometheus(ctx context.Context) error {
 		if err := lab.GetJSON(ctx, fmt.Sprintf("http://127.0.0.1:%d/api/v1/query?query=%s", q.base+99, url.QueryEscape(query)), &doc); err != nil {
 			return err
 		}
-		q.judged(len(doc.Data.Result) > 0 == c.wanted, c.what, map[bool]string{true: "some", false: "none"}[c.wanted], "%v", doc.Data.Result)
+		q.checkGoal(len(doc.Data.Result) > 0 == c.wanted, c.what, map[bool]string{true: "some", false: "none"}[c.wanted], "%v", doc.Data.Result)
 	}
 	doc, err := q.client.Events(ctx)
 	if err != nil {
 		return err
 	}
 	faults := slices.DeleteFunc(doc.Events, func(e client.Event) bool { return e.Kind != client.EventFault })
-	q.judged(len(faults) == 0, "faults among the events", "none", "%v", faults)
+	q.checkGoal(len(faults) == 0, "faults among the events", "none", "%v", faults)
 	return nil
 }

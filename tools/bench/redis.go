@@ -22,18 +22,18 @@ import (
 	"starling/tools/load"
 )
 
-// redis measures redis-benchmark in turns with HTTP, and with the stores alone.
+// redis compares redis-benchmark with the HTTP API and with bare stores, in alternating trials.
 func redis(b *bench, f *flag.FlagSet) func(context.Context) error {
 	with := f.String("with", "HEAD", "commit, or absolute path of a built checkout, that is measured over HTTP")
 	r := defineRounds(f, 15)
 	return func(ctx context.Context) error {
-		other := b.another()
+		other := b.newSideCluster()
 		if err := other.install(ctx, *with); err != nil {
 			return fmt.Errorf("building %s: %w", *with, err)
 		}
 		b.Env = append(b.Env, "REDIS=1")
 		puts, gets := standard(opUpdate), standard(opGet)
-		if err := r.ready(ctx, puts, b, other); err != nil {
+		if err := r.prepare(ctx, puts, b, other); err != nil {
 			return err
 		}
 		var stores []*store.Store
@@ -52,35 +52,36 @@ func redis(b *bench, f *flag.FlagSet) func(context.Context) error {
 			return err
 		}
 		b.row("\tPER SECOND\tCPU µs\tREDIS PROTOCOL OVER IT (QUARTILES)\t")
-		return errors.Join(b.compareWays(r, []way{
-			{"SET", func() (turn, error) { return b.redisBenchmark(ctx, "set", puts, puts.keys) }},
-			{"HTTP put of " + *with, func() (turn, error) { return other.drive(ctx, puts, r.length) }},
-			{"three stores alone", func() (turn, error) { return writeStores(ctx, stores, puts, puts.keys) }},
-		}), b.compareWays(r, []way{
-			{"GET", func() (turn, error) { return b.redisBenchmark(ctx, "get", gets, 3*gets.keys) }},
-			{"HTTP get of " + *with, func() (turn, error) { return other.drive(ctx, gets, r.length) }},
+		return errors.Join(b.compareVariants(r, []variant{
+			{"SET", func() (trialResult, error) { return b.redisBenchmark(ctx, "set", puts, puts.keys) }},
+			{"HTTP put of " + *with, func() (trialResult, error) { return other.drive(ctx, puts, r.length) }},
+			{"three stores alone", func() (trialResult, error) { return writeStores(ctx, stores, puts, puts.keys) }},
+		}), b.compareVariants(r, []variant{
+			{"GET", func() (trialResult, error) { return b.redisBenchmark(ctx, "get", gets, 3*gets.keys) }},
+			{"HTTP get of " + *with, func() (trialResult, error) { return other.drive(ctx, gets, r.length) }},
 		}))
 	}
 }
 
-// fillRedis declares the bucket of database 0, and writes the keys of t.
-func (b *bench) fillRedis(ctx context.Context, t traffic) (turn, error) {
+// fillRedis creates the bucket for Redis database 0 and writes the keys of t.
+func (b *bench) fillRedis(ctx context.Context, t traffic) (trialResult, error) {
 	if _, err := lab.Do(ctx, http.MethodPut, b.endpoint(1)+"/v1/buckets/redis", `{"conflicts":"redis"}`); err != nil {
-		return turn{}, err
+		return trialResult{}, err
 	}
 	// Six random writes for each key leave one key in 400 absent.
 	return b.redisBenchmark(ctx, "set", t, 6*t.keys)
 }
 
-// way is one way to do the same work.
-type way struct {
+// variant is one of several ways to perform the same work.
+type variant struct {
 	name    string
-	measure func() (turn, error)
+	measure func() (trialResult, error)
 }
 
-// compareWays measures in turns, and reports how the first compares with each.
-func (b *bench) compareWays(r *rounds, ways []way) error {
-	turns, err := r.alternate(len(ways), func(i int) (turn, error) { return ways[i].measure() })
+// compareVariants measures the variants in alternating trials, and reports the throughput of the
+// first relative to each of the others.
+func (b *bench) compareVariants(r *rounds, ways []variant) error {
+	turns, err := r.alternate(len(ways), func(i int) (trialResult, error) { return ways[i].measure() })
 	if err != nil {
 		return err
 	}
@@ -97,8 +98,9 @@ func (b *bench) compareWays(r *rounds, ways []way) error {
 	return nil
 }
 
-// redisBenchmark sends n commands to the first node: the program takes only one address.
-func (b *bench) redisBenchmark(ctx context.Context, command string, t traffic, n int) (result turn, err error) {
+// redisBenchmark sends n commands with redis-benchmark. They all go to the first node, because the
+// program accepts only one address.
+func (b *bench) redisBenchmark(ctx context.Context, command string, t traffic, n int) (result trialResult, err error) {
 	before, err := b.read(ctx, 0)
 	if err != nil {
 		return result, err
@@ -112,15 +114,15 @@ func (b *bench) redisBenchmark(ctx context.Context, command string, t traffic, n
 	if err != nil {
 		return result, fmt.Errorf("redis-benchmark %s: %w", args, err)
 	}
-	s, err := b.sinceThen(ctx, before, 0)
-	result.cpuMicros = s.rise("process_cpu_seconds_total") * 1e6 / float64(n)
-	result.allocations = s.rise("go_memstats_mallocs_total") / float64(n)
+	s, err := b.finishSpan(ctx, before, 0)
+	result.cpuMicros = s.increase("process_cpu_seconds_total") * 1e6 / float64(n)
+	result.allocations = s.increase("go_memstats_mallocs_total") / float64(n)
 	return result, err
 }
 
-// writeStores does what n puts do to the stores of their replicas, without any network, and
-// waits for all syncs. Like redis-benchmark it always writes the same value.
-func writeStores(ctx context.Context, stores []*store.Store, t traffic, n int) (turn, error) {
+// writeStores applies n puts directly to the stores of all replicas, without a network, and waits
+// for the syncs. Like redis-benchmark, it always writes the same value.
+func writeStores(ctx context.Context, stores []*store.Store, t traffic, n int) (trialResult, error) {
 	const partitions = 1024
 	value := t.values()()
 	replace := func(o object.Object, _ version.Dot) (version.Vector, object.Sibling, error) {
@@ -140,5 +142,5 @@ func writeStores(ctx context.Context, stores []*store.Store, t traffic, n int) (
 		}
 		return err
 	})
-	return turn{perSecond: float64(n) / time.Since(start).Seconds()}, err
+	return trialResult{perSecond: float64(n) / time.Since(start).Seconds()}, err
 }

@@ -8,14 +8,13 @@ import (
 	"time"
 )
 
-// errGoals ends a scenario that has printed which goals were missed.
+// errGoals is returned after the report has listed the missed goals.
 var errGoals = errors.New("not every goal was reached")
 
-// report is what a scenario prints in the end: a table, what else there is to tell, and the
-// goals that were missed.
+// report collects the output of a scenario: a table, additional notes, and the missed goals.
 type report struct {
-	rows   []string // of cells that end with a tab; the first has the headings
-	left   bool     // the columns are words, not numbers
+	rows   []string // tab-terminated cells; the first row holds the headings
+	left   bool     // align columns to the left, for text
 	facts  []string
 	missed []string
 }
@@ -24,31 +23,34 @@ func (r *report) row(format string, args ...any) {
 	r.rows = append(r.rows, fmt.Sprintf(format, args...))
 }
 
-func (r *report) tell(format string, args ...any) {
+func (r *report) note(format string, args ...any) {
 	r.facts = append(r.facts, fmt.Sprintf(format, args...))
 }
 
-// tellFailures tells of the first requests that failed.
-func (r *report) tellFailures(notes []string) {
+// noteFailures adds the first few failed requests to the report.
+func (r *report) noteFailures(notes []string) {
 	if len(notes) > 0 {
-		r.tell("the first requests that failed:")
+		r.note("the first requests that failed:")
 	}
 	for _, n := range notes[:min(len(notes), maxShown)] {
-		r.tell("  %s", n)
+		r.note("  %s", n)
 	}
 }
 
-const maxShown = 10 // failures, and findings
+const maxShown = 10 // maximum number of failures or findings to print
 
 func (r *report) miss(format string, args ...any) {
 	r.missed = append(r.missed, fmt.Sprintf(format, args...))
 }
 
-// figure adds a line about one figure to a table of them.
-func (r *report) figure(what, format string, args ...any) { r.judged(true, what, "", format, args...) }
+// figure adds a table row for a measurement that has no goal.
+func (r *report) figure(what, format string, args ...any) {
+	r.checkGoal(true, what, "", format, args...)
+}
 
-// judged is figure, with the goal.
-func (r *report) judged(reached bool, what, goal, format string, args ...any) {
+// checkGoal adds a table row for a measurement and its goal, and records a miss unless reached is
+// true.
+func (r *report) checkGoal(reached bool, what, goal, format string, args ...any) {
 	if len(r.rows) == 0 {
 		r.left = true
 		r.row("WHAT\tMEASURED\tGOAL\t")
@@ -64,7 +66,8 @@ func (r *report) judged(reached bool, what, goal, format string, args ...any) {
 	r.row("%s\t%s\t%s\t%s", what, measured, goal, verdict)
 }
 
-// print fails where a goal was missed. A measurement that did not end has reached none.
+// print writes the report to w and returns errGoals if a goal was missed. It reports success only
+// if the scenario ran to its end.
 func (r *report) print(w io.Writer, ended bool) error {
 	if len(r.rows)+len(r.facts)+len(r.missed) == 0 {
 		return nil
@@ -77,7 +80,7 @@ func (r *report) print(w io.Writer, ended bool) error {
 	for _, row := range r.rows {
 		fmt.Fprintln(t, row)
 	}
-	_ = t.Flush() // what cannot be printed cannot be told either
+	_ = t.Flush() // there is nowhere to report a write error
 	if len(r.rows) > 0 {
 		fmt.Fprintln(w)
 	}
@@ -96,5 +99,5 @@ func (r *report) print(w io.Writer, ended bool) error {
 	return nil
 }
 
-// ms is a time for a table.
+// ms formats d in milliseconds for a table.
 func ms(d time.Duration) string { return fmt.Sprintf("%.1f", float64(d.Microseconds())/1000) }

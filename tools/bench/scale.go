@@ -11,13 +11,14 @@ import (
 	"starling/tools/lab"
 )
 
-// manyKeysGoal is the least throughput of a large store, as a share of that of a small one.
+// manyKeysGoal is the minimum throughput of a large store relative to a small one.
 const manyKeysGoal = 0.7
 
-// scale varies one thing at a time: the number of keys, that of connections, the size of values.
+// scale varies one parameter at a time: the number of keys, the number of connections, and the
+// value size.
 func scale(b *bench, f *flag.FlagSet) func(context.Context) error {
-	keys := f.Int("keys", 5_000_000, "the most keys")
-	valueBytes := f.Int("value-bytes", 1024, "size of their values; the disk needs five times keys × value-bytes")
+	keys := f.Int("keys", 5_000_000, "maximum number of keys")
+	valueBytes := f.Int("value-bytes", 1024, "size of a value in bytes; needs 5 × keys × value-bytes of disk space")
 	r := defineRounds(f, 5)
 	return func(ctx context.Context) error {
 		if *valueBytes < 1 {
@@ -25,7 +26,7 @@ func scale(b *bench, f *flag.FlagSet) func(context.Context) error {
 		}
 		t := standard(opUpdate)
 		t.valueBytes = *valueBytes
-		b.row("\t\t%sOF 10,000 KEYS (QUARTILES)\t", turnHeadings)
+		b.row("\t\t%sOF 10,000 KEYS (QUARTILES)\t", trialHeadings)
 		if err := b.scaleKeys(ctx, r, t, *keys); err != nil {
 			return err
 		}
@@ -43,14 +44,15 @@ func scale(b *bench, f *flag.FlagSet) func(context.Context) error {
 	}
 }
 
-// scaleKeys fills a second cluster step by step, and measures it in turns with this one.
-func (b *bench) scaleKeys(ctx context.Context, r *rounds, few traffic, most int) error {
-	large, many := b.another(), few
-	if err := r.ready(ctx, few, b, large); err != nil {
+// scaleKeys grows a second cluster in steps, and at each step compares it with the small cluster b
+// in alternating trials.
+func (b *bench) scaleKeys(ctx context.Context, r *rounds, few traffic, maxKeys int) error {
+	large, many := b.newSideCluster(), few
+	if err := r.prepare(ctx, few, b, large); err != nil {
 		return err
 	}
-	for many.keys < most {
-		many.keys = min(10*many.keys, most)
+	for many.keys < maxKeys {
+		many.keys = min(10*many.keys, maxKeys)
 		lab.Logf("filling up to %d keys", many.keys)
 		if err := large.fill(ctx, many); err != nil {
 			return err
@@ -60,11 +62,11 @@ func (b *bench) scaleKeys(ctx context.Context, r *rounds, few traffic, most int)
 		}
 		lab.Logf("measuring %d keys", many.keys)
 		for _, op := range operations {
-			if op == opInsert && many.keys < most {
-				continue // the small cluster would not stay small
+			if op == opInsert && many.keys < maxKeys {
+				continue // inserts would grow the small cluster
 			}
 			few.op, many.op = op, op
-			turns, err := r.inTurns(ctx, contender{b, few}, contender{large, many})
+			turns, err := r.driveAlternately(ctx, contender{b, few}, contender{large, many})
 			if err != nil {
 				return err
 			}
@@ -80,8 +82,8 @@ func (b *bench) scaleKeys(ctx context.Context, r *rounds, few traffic, most int)
 	return err
 }
 
-// awaitCompactions waits for those that filling has left. They would slow the small cluster
-// down as well, on the same processors, and so flatter the large one.
+// awaitCompactions waits for the compactions caused by loading keys. They would also slow down the
+// small cluster, which shares the CPUs, and so inflate the large cluster's ratio.
 func (b *bench) awaitCompactions(ctx context.Context) error {
 	began := time.Now()
 	for quiet := 0; quiet < 3; {
@@ -96,12 +98,12 @@ func (b *bench) awaitCompactions(ctx context.Context) error {
 			quiet = 0
 		}
 	}
-	lab.Logf("compactions went on for %.0f s", time.Since(began).Seconds())
+	lab.Logf("compactions finished after %.0f s", time.Since(began).Seconds())
 	return nil
 }
 
-// vary measures gets and updates under each kind of traffic. Not in turns: large values leave
-// compactions behind, which would count against small ones.
+// vary measures gets and updates for each kind of traffic. The kinds do not alternate, because
+// compactions caused by large values would slow down the trials with small values.
 func (b *bench) vary(ctx context.Context, r *rounds, kinds []traffic, name func(traffic) string) error {
 	for _, t := range kinds {
 		lab.Logf("measuring %s", name(t))
@@ -109,7 +111,7 @@ func (b *bench) vary(ctx context.Context, r *rounds, kinds []traffic, name func(
 			return err
 		}
 		for _, t.op = range []operation{opGet, opUpdate} {
-			turns, err := r.inTurns(ctx, contender{b, t})
+			turns, err := r.driveAlternately(ctx, contender{b, t})
 			if err != nil {
 				return err
 			}

@@ -13,7 +13,7 @@ import (
 const (
 	goalScrubTime       = 5 * time.Minute
 	goalScrubThroughput = 0.8
-	// scrubTurn is the length of one measurement of the throughput.
+	// scrubTurn is the length of one throughput trial.
 	scrubTurn = 5 * time.Second
 )
 
@@ -36,7 +36,8 @@ func (s *scrubber) run(ctx context.Context) error {
 	if err := s.up(ctx, 3, durability("sync")); err != nil {
 		return err
 	}
-	// The scrub skips what is in memtables or is compacted meanwhile, so a quarter more is written.
+	// Write 25% extra, because the scrub skips data that is in memtables or is compacted while it
+	// runs.
 	cold := traffic{keys: s.megabytes * 1e6 / 4096 * 5 / 4, valueBytes: 4096}
 	lab.Logf("putting %d keys of %d bytes", cold.keys, cold.valueBytes)
 	for _, t := range []traffic{cold, standard(opGet)} {
@@ -79,18 +80,18 @@ func (s *scrubber) measure(ctx context.Context, t traffic) error {
 		return err
 	}
 	for i := range end {
-		read := span{before: start[i : i+1], after: end[i : i+1]}.rise("starling_scrub_read_bytes_total") / 1e6
-		s.judged(read >= float64(s.megabytes), fmt.Sprintf("%s: MB verified on n%d", t.op, i+1), fmt.Sprint(">= ", s.megabytes), "%.0f", read)
+		read := span{before: start[i : i+1], after: end[i : i+1]}.increase("starling_scrub_read_bytes_total") / 1e6
+		s.checkGoal(read >= float64(s.megabytes), fmt.Sprintf("%s: MB verified on n%d", t.op, i+1), fmt.Sprint(">= ", s.megabytes), "%.0f", read)
 	}
-	s.judged(took <= goalScrubTime, fmt.Sprintf("%s: seconds for starling scrub --wait", t.op), fmt.Sprint("<= ", goalScrubTime.Seconds()), "%.0f", took.Seconds())
+	s.checkGoal(took <= goalScrubTime, fmt.Sprintf("%s: seconds for starling scrub --wait", t.op), fmt.Sprint("<= ", goalScrubTime.Seconds()), "%.0f", took.Seconds())
 	s.figure(fmt.Sprintf("%s: requests a second before, during, after", t.op), "%.0f, %.0f, %.0f", before.perSecond, during, after.perSecond)
 	ratio := during / ((before.perSecond + after.perSecond) / 2)
-	s.judged(ratio >= goalScrubThroughput, fmt.Sprintf("%s: throughput with the scrub to without", t.op), fmt.Sprint(">= ", goalScrubThroughput), "%.2f", ratio)
+	s.checkGoal(ratio >= goalScrubThroughput, fmt.Sprintf("%s: throughput with the scrub to without", t.op), fmt.Sprint(">= ", goalScrubThroughput), "%.2f", ratio)
 	return nil
 }
 
-// driveDuringScrub sends traffic until "starling scrub --wait" ends, and returns the mean throughput
-// of the turns that lay entirely within the scrub.
+// driveDuringScrub sends traffic until "starling scrub --wait" exits, and returns the mean
+// throughput of the trials that ran entirely during the scrub.
 func (s *scrubber) driveDuringScrub(ctx context.Context, t traffic) (perSecond float64, took time.Duration, err error) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()

@@ -23,21 +23,21 @@ import (
 )
 
 const (
-	patience    = 15 * time.Second // of a client with one operation
-	attempts    = 10
-	maxWrong    = 20 // notes of reads that were wrong
-	deadFor     = 15 * time.Second
-	workerEach  = 25 // operations a second that one worker is good for
-	settleTime  = 20 * time.Second
-	sampleEvery = 20 * time.Second
-	maxRows     = 30 // of the table
+	operationTimeout = 15 * time.Second // client timeout for one operation
+	attempts         = 10
+	maxWrong         = 20 // maximum number of violations to record
+	deadFor          = 15 * time.Second
+	workerEach       = 25 // operations per second that one worker can sustain
+	settleTime       = 20 * time.Second
+	sampleEvery      = 20 * time.Second
+	maxRows          = 30 // maximum number of table rows
 )
 
-// soaker runs a cluster for a long time under what applications do in a week: sessions that
-// expire, carts, counters, a queue, buckets that come and go. Meanwhile nodes are restarted,
-// killed, paused, and replaced by new ones. Then all is deleted. It samples what the nodes take
-// of their machine. A goal is missed where something grew without end, did not come back, or a
-// client read what it must not.
+// soaker runs a cluster for a long time under typical application workloads: expiring sessions,
+// shopping carts, counters, a queue, and short-lived buckets. During the run, nodes are restarted,
+// killed, paused and replaced. At the end all data is deleted. The soaker samples the nodes'
+// resource use throughout. A goal is missed if a resource grows without bound or is not released,
+// or if a client reads an incorrect value.
 type soaker struct {
 	*bench
 	lasts, every, rest time.Duration
@@ -48,28 +48,28 @@ type soaker struct {
 
 	mu            sync.Mutex
 	samples       []sample
-	logs          float64 // bytes at the last sample
-	done, sampled int     // operations, in all and at the last sample
+	logs          float64 // total log size in bytes at the last sample
+	done, sampled int     // operation counts, now and at the last sample
 	counts        map[string]int
 }
 
 func soak(b *bench, f *flag.FlagSet) func(context.Context) error {
 	s := soaker{bench: b, counts: map[string]int{}}
-	f.DurationVar(&s.lasts, "for", time.Hour, "how long there is load")
-	f.DurationVar(&s.every, "every", 3*time.Minute, "pause between two things that happen to nodes")
-	f.DurationVar(&s.rest, "rest", 15*time.Minute, "how long all may take to come back after everything was deleted")
-	f.IntVar(&s.rate, "rate", 200, "operations a second, about")
+	f.DurationVar(&s.lasts, "for", time.Hour, "duration of the load")
+	f.DurationVar(&s.every, "every", 3*time.Minute, "pause between node faults")
+	f.DurationVar(&s.rest, "rest", 15*time.Minute, "how long to wait for resources to be released after all data is deleted")
+	f.IntVar(&s.rate, "rate", 200, "approximate number of operations per second")
 	return s.run
 }
 
-// run measures the empty cluster, then under load, then after everything was deleted, until it
-// is as it was or there is no time left.
+// run samples the cluster while it is empty, under load, and after all data is deleted. The last
+// phase ends when resource use is back at its initial level or the time is up.
 func (s *soaker) run(ctx context.Context) error {
 	if err := s.begin(ctx); err != nil {
 		return err
 	}
 	defer s.client.Close()
-	s.tell("each is the mean of the nodes that answered")
+	s.note("each value is the mean over the nodes that responded")
 	lab.Logf("measuring the empty cluster")
 	if err := sleep.For(ctx, settleTime); err != nil {
 		return err
@@ -92,8 +92,8 @@ func (s *soaker) run(ctx context.Context) error {
 		if err := s.sample(ctx, "deleted"); err != nil {
 			return err
 		}
-		if len(s.notBack()) == 0 || time.Now().After(end) {
-			s.judge()
+		if len(s.findLeaks()) == 0 || time.Now().After(end) {
+			s.evaluate()
 			return nil
 		}
 	}
@@ -101,23 +101,23 @@ func (s *soaker) run(ctx context.Context) error {
 
 // begin starts the cluster and its client.
 func (s *soaker) begin(ctx context.Context, settings ...string) error {
-	// A full cache is no growth, and must not hide any.
+	// Use a small cache, so that it fills early and neither looks like a leak nor hides one.
 	err := s.up(ctx, 5, append(settings, "STARLING_TOMBSTONES_MIN_AGE=1m", "STARLING_CACHE_BYTES=8MiB")...)
 	if err != nil {
 		return err
 	}
 	s.began = time.Now()
-	s.client, err = client.New(client.Options{Endpoints: s.Endpoints, Resolve: union, Timeout: patience, Attempts: attempts})
+	s.client, err = client.New(client.Options{Endpoints: s.Endpoints, Resolve: union, Timeout: operationTimeout, Attempts: attempts})
 	return err
 }
 
-func (s *soaker) tellCounts() {
+func (s *soaker) noteCounts() {
 	for _, name := range slices.Sorted(maps.Keys(s.counts)) {
-		s.tell("%s: %d", name, s.counts[name])
+		s.note("%s: %d", name, s.counts[name])
 	}
 }
 
-// count adds to a line of the report.
+// count adds n to the report's counter with the given name.
 func (s *soaker) count(what string, n int) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -125,8 +125,8 @@ func (s *soaker) count(what string, n int) {
 	s.done += n
 }
 
-// isWrong notes something that no client may see.
-func (s *soaker) isWrong(format string, args ...any) {
+// recordViolation records incorrect behavior as a missed goal.
+func (s *soaker) recordViolation(format string, args ...any) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if len(s.missed) < maxWrong {
@@ -134,8 +134,7 @@ func (s *soaker) isWrong(format string, args ...any) {
 	}
 }
 
-// underLoad runs the applications, lets things happen to the nodes, and takes
-// samples.
+// underLoad runs the applications while it injects node faults and takes samples.
 func (s *soaker) underLoad(ctx context.Context) error {
 	loaded, stop := context.WithTimeout(ctx, s.lasts)
 	defer stop()
@@ -144,18 +143,18 @@ func (s *soaker) underLoad(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	running.Go(func() { s.bucketsComeAndGo(ctx, loaded) })
-	running.Go(func() { err = s.happenings(ctx, loaded) })
+	running.Go(func() { s.churnBuckets(ctx, loaded) })
+	running.Go(func() { err = s.injectFaults(ctx, loaded) })
 	for sleep.For(loaded, sampleEvery) == nil {
 		if err := s.sample(ctx, "load"); err != nil {
-			s.isWrong("%v", err)
+			s.recordViolation("%v", err)
 		}
 	}
 	running.Wait()
 	return errors.Join(err, context.Cause(ctx))
 }
 
-// startApplications starts workers, which begin operations until loaded ends.
+// startApplications starts workers that issue operations until loaded is done.
 func (s *soaker) startApplications(ctx, loaded context.Context, running *sync.WaitGroup) error {
 	apps, err := s.applications(ctx)
 	if err != nil {
@@ -186,9 +185,8 @@ func (s *soaker) startApplications(ctx, loaded context.Context, running *sync.Wa
 	return nil
 }
 
-// happenings are what happens to nodes, one after the other. Each has ended when the
-// node is back.
-func (s *soaker) happenings(ctx, loaded context.Context) error {
+// injectFaults injects one node fault at a time. Each fault ends when the node is back.
+func (s *soaker) injectFaults(ctx, loaded context.Context) error {
 	steps := []struct {
 		what string
 		kind fault.Kind
@@ -208,14 +206,14 @@ func (s *soaker) happenings(ctx, loaded context.Context) error {
 		note := fmt.Sprintf("after %v: n%d %s, in %v", began.Sub(s.began).Round(time.Second), node, step.what, time.Since(began).Round(time.Second))
 		lab.Logf("%s", note)
 		s.mu.Lock()
-		s.tell("%s", note)
+		s.note("%s", note)
 		s.mu.Unlock()
 	}
 	return nil
 }
 
-// bucketsComeAndGo declares buckets, fills them, and drops them.
-func (s *soaker) bucketsComeAndGo(ctx, loaded context.Context) {
+// churnBuckets repeatedly creates a bucket, fills it and drops it.
+func (s *soaker) churnBuckets(ctx, loaded context.Context) {
 	const every, keys = 20 * time.Second, 300
 	for n := 0; ; n++ {
 		name := "batch-" + strconv.Itoa(n)
@@ -240,7 +238,7 @@ func (s *soaker) bucketsComeAndGo(ctx, loaded context.Context) {
 	}
 }
 
-// deleteAll deletes key by key, and drops what was declared.
+// deleteAll deletes every key individually, and drops the counter bucket.
 func (s *soaker) deleteAll(ctx context.Context) error {
 	for _, bucket := range []string{sessionBucket, cartBucket, hitBucket, queueBucket} {
 		names, err := s.names(ctx, bucket)
@@ -257,7 +255,7 @@ func (s *soaker) deleteAll(ctx context.Context) error {
 			return err
 		}
 		for _, name := range left {
-			s.isWrong("%s/%s is there after it was deleted", bucket, name)
+			s.recordViolation("%s/%s still exists after it was deleted", bucket, name)
 		}
 	}
 	_, err := s.client.DropBucket(ctx, hitBucket)
@@ -274,20 +272,20 @@ func (s *soaker) names(ctx context.Context, bucket string) (names []string, err 
 	return names, nil
 }
 
-// measure is something that nodes take of their machine.
-type measure struct {
+// resource describes a resource that nodes consume, and how to measure it.
+type resource struct {
 	name string
-	unit float64 // of the table
-	// growth is how much the last quarter of the load may have of the second, and
-	// slack what may be left of it at the end, more than there was at first.
+	unit float64 // divisor for display in the table
+	// growth is the allowed ratio of use in the last quarter of the load to use in the second
+	// quarter. slack is how far the final use may exceed the initial use.
 	growth, slack float64
 	of            func(m lab.Metrics, dir string) float64
 }
 
 const mib = 1 << 20
 
-// measures are those of a node, on average.
-var measures = []measure{
+// resources lists the resources that are sampled. Samples are averaged over the nodes.
+var resources = []resource{
 	{"MEMORY MIB", mib, 1.25, 64 * mib, func(m lab.Metrics, _ string) float64 { return m.Sum("process_resident_memory_bytes") }},
 	{"LIVE HEAP MIB", mib, 1.25, 16 * mib, func(m lab.Metrics, _ string) float64 { return m.Sum("go_gc_heap_live_bytes") }},
 	{"DISK MIB", mib, 1.25, 8 * mib, func(_ lab.Metrics, dir string) float64 { size, _ := usage(dir); return size }},
@@ -298,25 +296,25 @@ var measures = []measure{
 	{"SERIES", 1, 1.1, 100, func(m lab.Metrics, _ string) float64 { return float64(len(m)) }},
 }
 
-// logMeasure is the growth of the nodes' logs in a minute: they never shrink.
+// Logs never shrink, so they are measured by their growth per minute.
 const (
 	logName = "LOG KIB/MIN"
-	logIdle = 16 * 1024.0 // a minute, of each node that has nothing to do
+	logIdle = 16 * 1024.0 // maximum bytes per minute for an idle node
 )
 
-// sample is what all nodes took together at a time.
+// sample holds the mean resource use of the nodes at one time.
 type sample struct {
 	phase  string
 	at     time.Duration
 	nodes  int
-	values []float64 // by measure
-	log    float64   // bytes since the last sample, a minute
+	values []float64 // indexed like resources
+	log    float64   // log bytes per minute since the last sample
 	rate   float64   // operations a second since the last sample
 }
 
-// sample asks all nodes. One that is away counts as those that are there do.
+// sample scrapes all nodes and records their mean resource use. It skips nodes that are down.
 func (s *soaker) sample(ctx context.Context, phase string) error {
-	now := sample{phase: phase, at: time.Since(s.began), values: make([]float64, len(measures))}
+	now := sample{phase: phase, at: time.Since(s.began), values: make([]float64, len(resources))}
 	logs := 0.0
 	for i, endpoint := range s.Endpoints {
 		dir := s.Dir(i + 1)
@@ -327,15 +325,15 @@ func (s *soaker) sample(ctx context.Context, phase string) error {
 			continue
 		}
 		now.nodes++
-		for m := range measures {
-			now.values[m] += measures[m].of(metrics, filepath.Join(dir, "data"))
+		for m := range resources {
+			now.values[m] += resources[m].of(metrics, filepath.Join(dir, "data"))
 		}
 	}
 	if ctx.Err() != nil {
 		return context.Cause(ctx)
 	}
 	if now.nodes == 0 {
-		return fmt.Errorf("no node answers")
+		return fmt.Errorf("no node responded")
 	}
 	for m := range now.values {
 		now.values[m] /= float64(now.nodes)
@@ -352,11 +350,11 @@ func (s *soaker) sample(ctx context.Context, phase string) error {
 	return nil
 }
 
-// usage is the size of what is in a directory, in bytes, and how many files.
+// usage returns the total size in bytes and the number of the files under dir.
 func usage(dir string) (size, files float64) {
 	_ = filepath.WalkDir(dir, func(_ string, d fs.DirEntry, err error) error {
 		if err != nil || d.IsDir() {
-			return nil // it went in the meantime
+			return nil // the file may have been deleted during the walk
 		}
 		if info, err := d.Info(); err == nil {
 			size += float64(info.Size())
@@ -367,7 +365,7 @@ func usage(dir string) (size, files float64) {
 	return size, files
 }
 
-// during are the values of a measure in a part of the time under load.
+// during returns the samples of resource m between the fractions from and till of the load phase.
 func (s *soaker) during(m int, from, till float64) []float64 {
 	var loaded []float64
 	for _, x := range s.samples {
@@ -379,9 +377,9 @@ func (s *soaker) during(m int, from, till float64) []float64 {
 	return loaded[int(from*n):int(till*n)]
 }
 
-// grown says what took more and more of the machine while the load was the same.
-func (s *soaker) grown() (missed []string) {
-	for m, what := range measures {
+// findGrowth describes each resource whose use kept growing under constant load.
+func (s *soaker) findGrowth() (missed []string) {
+	for m, what := range resources {
 		early, late := median(s.during(m, 0.25, 0.5)), median(s.during(m, 0.75, 1))
 		if late > early*what.growth+what.slack/2 {
 			missed = append(missed, fmt.Sprintf("%s grew from %.0f to %.0f under the same load", what.name, early/what.unit, late/what.unit))
@@ -390,25 +388,25 @@ func (s *soaker) grown() (missed []string) {
 	return missed
 }
 
-// notBack says what has not come back since everything was deleted.
-func (s *soaker) notBack() (missed []string) {
+// findLeaks describes each resource that was not released after all data was deleted.
+func (s *soaker) findLeaks() (missed []string) {
 	first, last := s.samples[0], s.samples[len(s.samples)-1]
-	for m, what := range measures {
+	for m, what := range resources {
 		if last.values[m] > first.values[m]+what.slack {
 			missed = append(missed, fmt.Sprintf("%s is %.0f at the end, and was %.0f at first", what.name, last.values[m]/what.unit, first.values[m]/what.unit))
 		}
 	}
 	if last.log > logIdle {
-		missed = append(missed, fmt.Sprintf("%s is %.0f though nothing happens", logName, last.log/1024))
+		missed = append(missed, fmt.Sprintf("%s is %.0f although the cluster is idle", logName, last.log/1024))
 	}
 	return missed
 }
 
-// judge makes the table, and holds the samples against the goals.
-func (s *soaker) judge() {
+// evaluate builds the table and checks the samples against the goals.
+func (s *soaker) evaluate() {
 	row := func(cells []string) { s.row("%s\t", strings.Join(cells, "\t")) }
 	heads := []string{"AFTER", "PHASE", "NODES", "OPS/S"}
-	for _, m := range measures {
+	for _, m := range resources {
 		heads = append(heads, m.name)
 	}
 	row(append(heads, logName))
@@ -419,10 +417,10 @@ func (s *soaker) judge() {
 		}
 		cells := []string{x.at.Round(time.Second).String(), x.phase, strconv.Itoa(x.nodes), fmt.Sprintf("%.0f", x.rate)}
 		for m, v := range x.values {
-			cells = append(cells, fmt.Sprintf("%.0f", v/measures[m].unit))
+			cells = append(cells, fmt.Sprintf("%.0f", v/resources[m].unit))
 		}
 		row(append(cells, fmt.Sprintf("%.1f", x.log/1024)))
 	}
-	s.tellCounts()
-	s.missed = slices.Concat(s.missed, s.grown(), s.notBack())
+	s.noteCounts()
+	s.missed = slices.Concat(s.missed, s.findGrowth(), s.findLeaks())
 }

@@ -20,17 +20,18 @@ const (
 	sessionBucket, cartBucket, hitBucket, queueBucket = "sessions", "carts", "hits", "queue"
 
 	sessionTTL = 2 * time.Minute
-	sessions   = 2000 // that are known at a time
+	sessions   = 2000 // number of sessions tracked at a time
 	carts      = 20
-	cartItems  = 30 // then there is another cart
+	cartItems  = 30 // a full cart is replaced by a new one
 	counters   = 10
-	jobs       = 20 // that are taken at a time
+	jobs       = 20 // number of jobs dequeued at a time
 )
 
-// strict has every read meet every write that was acknowledged before it.
+// strict guarantees that a read sees every write that was acknowledged before it.
 var strict = client.Consistency{Level: client.Quorum, Strict: true}
 
-// application does one thing at a time, of many workers at once.
+// application is a simulated workload. Its step function performs one operation, and is called by
+// many workers concurrently.
 type application struct {
 	name string
 	step func(context.Context, *rand.Rand) error
@@ -45,17 +46,16 @@ func (s *soaker) applications(ctx context.Context) ([]application, error) {
 		{"sessions", (&sessionApp{soaker: s, known: map[string]session{}}).step},
 		{"carts", (&cartApp{soaker: s, items: map[string][]string{}}).step},
 		{"counters", (&counterApp{soaker: s}).step},
-		{"queue", (&queueApp{soaker: s, waiting: map[string]bool{}, over: map[string]bool{}}).step},
+		{"queue", (&queueApp{soaker: s, waiting: map[string]bool{}, dequeued: map[string]bool{}}).step},
 	}, nil
 }
 
-// sessionApp writes sessions that expire, renews some, and reads others. Its puts
-// know nothing of contexts.
+// sessionApp creates, renews and reads expiring sessions. It uses blind writes.
 type sessionApp struct {
 	*soaker
 	mu    sync.Mutex
 	next  int
-	known map[string]session // but for those that somebody is at
+	known map[string]session // excludes sessions that a worker is using
 }
 
 type session struct {
@@ -67,7 +67,7 @@ func (a *sessionApp) step(ctx context.Context, rng *rand.Rand) error {
 	a.mu.Lock()
 	id, was := "", session{}
 	if len(a.known) > rng.IntN(sessions) {
-		for id, was = range a.known { // any
+		for id, was = range a.known { // pick an arbitrary session
 			break
 		}
 		delete(a.known, id)
@@ -79,26 +79,26 @@ func (a *sessionApp) step(ctx context.Context, rng *rand.Rand) error {
 	now := was
 	if was.puts.Acked() > 0 && rng.IntN(2) == 0 {
 		v, err := a.client.Get(ctx, sessionBucket, id, &client.GetOptions{Consistency: strict})
-		expires := time.Until(was.till) < sessionTTL/4 // it may be gone, by some clock or for the time that this took
+		expires := time.Until(was.till) < sessionTTL/4 // clock skew or a slow request may have let it expire
 		switch {
 		case errors.Is(err, client.ErrNotFound) && expires:
 			return nil
 		case errors.Is(err, client.ErrNotFound):
-			a.isWrong("session %s is not there", id)
+			a.recordViolation("session %s is missing", id)
 			return nil
 		case err != nil:
 			return err
 		}
 		number, _ := strconv.Atoi(strings.TrimRight(string(v.Data), ".")) // a damaged value gives 0, which Check rejects
 		if err := was.puts.Check([]int{number}); err != nil {
-			a.isWrong("session %s is %.20s: it %v", id, v.Data, err)
+			a.recordViolation("session %s is %.20s: it %v", id, v.Data, err)
 		}
 	} else {
 		number := now.puts.Begin()
 		now.till = time.Now().Add(sessionTTL)
 		value := strconv.Itoa(number) + strings.Repeat(".", 200)
 		if _, err := a.client.Put(ctx, sessionBucket, id, []byte(value), &client.PutOptions{Consistency: strict, TTL: sessionTTL}); err != nil {
-			return err // and nobody knows what it is now
+			return err // the outcome is unknown, so stop tracking the session
 		}
 		now.puts.Ack(number, "")
 	}
@@ -108,14 +108,14 @@ func (a *sessionApp) step(ctx context.Context, rng *rand.Rand) error {
 	return nil
 }
 
-// cartApp adds items to carts that all workers share: each has seen what it adds to,
-// and siblings are united.
+// cartApp adds items to carts that all workers share. Each update reads the cart first, and
+// siblings are merged by union.
 type cartApp struct {
 	*soaker
 	mu    sync.Mutex
 	next  int
-	carts [carts]int          // which one of its kind it is
-	items map[string][]string // that are in a cart for certain
+	carts [carts]int          // current cart number for each slot
+	items map[string][]string // acknowledged items of each cart
 }
 
 func (a *cartApp) step(ctx context.Context, rng *rand.Rand) error {
@@ -126,7 +126,7 @@ func (a *cartApp) step(ctx context.Context, rng *rand.Rand) error {
 	old, item := "", strconv.Itoa(a.next)
 	if n := a.carts[kind]; len(a.items[name(n)]) >= cartItems {
 		a.carts[kind]++
-		old = name(n - 1) // nobody is at that one any more
+		old = name(n - 1) // no worker uses that cart any more
 		delete(a.items, old)
 	}
 	key := name(a.carts[kind])
@@ -144,7 +144,7 @@ func (a *cartApp) step(ctx context.Context, rng *rand.Rand) error {
 		}
 		for _, c := range certain {
 			if !slices.Contains(has, c) {
-				a.isWrong("item %s is not in cart %s, which has %v", c, key, has)
+				a.recordViolation("item %s is not in cart %s, which has %v", c, key, has)
 			}
 		}
 		return []byte(strings.Join(append(has, item), " ")), nil
@@ -158,7 +158,7 @@ func (a *cartApp) step(ctx context.Context, rng *rand.Rand) error {
 	return nil
 }
 
-// union resolves siblings: the items of all.
+// union resolves siblings to the union of their items.
 func union(siblings []client.Sibling) (client.Sibling, error) {
 	items := map[string]bool{}
 	for _, s := range siblings {
@@ -171,12 +171,13 @@ func union(siblings []client.Sibling) (client.Sibling, error) {
 	return one, nil
 }
 
-// counterApp counts, and looks now and then whether all is counted.
+// counterApp increments counters, and occasionally checks that a counter is within its expected
+// bounds.
 type counterApp struct {
 	*soaker
-	mu    sync.Mutex
-	least [counters]int64
-	most  [counters]int64
+	mu         sync.Mutex
+	lowerBound [counters]int64
+	upperBound [counters]int64
 }
 
 func (a *counterApp) step(ctx context.Context, rng *rand.Rand) error {
@@ -184,7 +185,7 @@ func (a *counterApp) step(ctx context.Context, rng *rand.Rand) error {
 	key := strconv.Itoa(i)
 	if rng.IntN(10) == 0 {
 		a.mu.Lock()
-		least := a.least[i]
+		least := a.lowerBound[i]
 		a.mu.Unlock()
 		v, err := a.client.Get(ctx, hitBucket, key, &client.GetOptions{Consistency: strict})
 		if errors.Is(err, client.ErrNotFound) && least == 0 {
@@ -195,35 +196,35 @@ func (a *counterApp) step(ctx context.Context, rng *rand.Rand) error {
 		}
 		n, err := strconv.ParseInt(string(v.Data), 10, 64)
 		a.mu.Lock()
-		most := a.most[i]
+		most := a.upperBound[i]
 		a.mu.Unlock()
 		if err != nil || n < least || n > most {
-			a.isWrong("counter %s is %q, want %d to %d", key, v.Data, least, most)
+			a.recordViolation("counter %s is %q, want %d to %d", key, v.Data, least, most)
 		}
 		return nil
 	}
 	a.mu.Lock()
-	a.most[i]++
+	a.upperBound[i]++
 	a.mu.Unlock()
 	_, err := a.client.Add(ctx, hitBucket, key, 1, &client.AddOptions{Consistency: strict})
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	switch {
 	case err == nil:
-		a.least[i]++
+		a.lowerBound[i]++
 	case !client.MaybeApplied(err):
-		a.most[i]--
+		a.upperBound[i]--
 	}
 	return err
 }
 
-// queueApp puts jobs into a queue, and takes the first ones out of it.
+// queueApp enqueues jobs and dequeues the oldest ones.
 type queueApp struct {
 	*soaker
-	mu      sync.Mutex
-	next    int
-	waiting map[string]bool // jobs that were put and not taken
-	over    map[string]bool // of the last ones that were taken
+	mu       sync.Mutex
+	next     int
+	waiting  map[string]bool // jobs that were enqueued and not yet dequeued
+	dequeued map[string]bool // recently dequeued jobs
 }
 
 func (a *queueApp) step(ctx context.Context, rng *rand.Rand) error {
@@ -245,24 +246,24 @@ func (a *queueApp) step(ctx context.Context, rng *rand.Rand) error {
 
 func (a *queueApp) take(ctx context.Context) error {
 	a.mu.Lock()
-	over := maps.Clone(a.over)
+	over := maps.Clone(a.dequeued)
 	a.mu.Unlock()
 	for key, err := range a.client.Keys(ctx, queueBucket, &client.KeysOptions{Limit: jobs}) {
 		if err != nil {
 			return err
 		}
 		if over[key.Name] {
-			a.isWrong("job %s is back", key.Name)
+			a.recordViolation("job %s reappeared after it was deleted", key.Name)
 		}
 		if _, err := a.client.Delete(ctx, queueBucket, key.Name, &client.DeleteOptions{Consistency: strict}); err != nil {
 			return err
 		}
 		a.mu.Lock()
 		delete(a.waiting, key.Name)
-		if len(a.over) >= 100*jobs {
-			clear(a.over)
+		if len(a.dequeued) >= 100*jobs {
+			clear(a.dequeued)
 		}
-		a.over[key.Name] = true
+		a.dequeued[key.Name] = true
 		a.mu.Unlock()
 	}
 	return nil

@@ -15,12 +15,12 @@ import (
 	"starling/tools/lab"
 )
 
-// tlsCost measures a secure cluster in turns with a plain one. The secure one has TLS to its clients
-// and between its nodes, and checks a token and its grants for every request.
+// tlsCost compares a secure cluster with an insecure one in alternating trials. The secure cluster
+// uses TLS for clients and between nodes, and checks a token and its grants on every request.
 func tlsCost(b *bench, f *flag.FlagSet) func(context.Context) error {
 	r := defineRounds(f, 21)
 	return func(ctx context.Context) error {
-		secure, warm := b.another(), standard(opUpdate)
+		secure, warm := b.newSideCluster(), standard(opUpdate)
 		stop, err := secure.upSecure(ctx)
 		defer stop()
 		if err != nil {
@@ -30,13 +30,13 @@ func tlsCost(b *bench, f *flag.FlagSet) func(context.Context) error {
 			return err
 		}
 		warmUp := rounds{count: 1 + int(r.warmUp/time.Second), length: time.Second}
-		if _, err := warmUp.inTurns(ctx, contender{secure, warm}, contender{b, warm}); err != nil {
+		if _, err := warmUp.driveAlternately(ctx, contender{secure, warm}, contender{b, warm}); err != nil {
 			return err
 		}
-		b.row("\tCLUSTER\t%sSECURE OVER PLAIN (QUARTILES)\t", turnHeadings)
+		b.row("\tCLUSTER\t%sSECURE OVER PLAIN (QUARTILES)\t", trialHeadings)
 		for _, op := range operations {
 			lab.Logf("measuring: %s", op)
-			turns, err := r.inTurns(ctx, contender{secure, standard(op)}, contender{b, standard(op)})
+			turns, err := r.driveAlternately(ctx, contender{secure, standard(op)}, contender{b, standard(op)})
 			if err != nil {
 				return err
 			}
@@ -51,7 +51,8 @@ func tlsCost(b *bench, f *flag.FlagSet) func(context.Context) error {
 	}
 }
 
-// upSecure starts three nodes with certificates, and gives b a token for them. stop ends them, after an error too.
+// upSecure starts three nodes with certificates and stores a token for them in b. The caller must
+// call stop, even after an error.
 func (b *bench) upSecure(ctx context.Context) (stop func(), err error) {
 	var nodes []*exec.Cmd
 	stop = func() {
@@ -87,7 +88,8 @@ func (b *bench) upSecure(ctx context.Context) (stop func(), err error) {
 	return stop, b.getToken(ctx)
 }
 
-// getToken waits for the nodes, and makes a user that may do what a measurement does.
+// getToken waits for the nodes to be ready, and creates a user and a token with the permissions
+// that the benchmark needs.
 func (b *bench) getToken(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, time.Minute)
 	defer cancel()
@@ -111,7 +113,7 @@ func (b *bench) getToken(ctx context.Context) error {
 	return nil
 }
 
-// dial makes a client with the cluster's credentials, if it needs any.
+// dial returns a client that has the cluster's credentials, if any are needed.
 func (b *bench) dial() (*client.Client, error) {
 	o := b.access
 	o.Endpoints, o.Timeout = b.Endpoints, time.Minute

@@ -15,7 +15,7 @@ import (
 	"starling/tools/lab"
 )
 
-// rounds says how long to measure.
+// rounds configures the number and length of trials.
 type rounds struct {
 	count          int
 	length, warmUp time.Duration
@@ -23,15 +23,15 @@ type rounds struct {
 
 func defineRounds(f *flag.FlagSet, count int) *rounds {
 	var r rounds
-	f.IntVar(&r.count, "rounds", count, "turns of each kind; the medians are printed")
-	f.DurationVar(&r.length, "turn", time.Second, "length of a turn")
-	f.DurationVar(&r.warmUp, "warm-up", 30*time.Second, "how long a new cluster is written to first; its memtables and logs start small")
+	f.IntVar(&r.count, "rounds", count, "number of trials of each kind; the medians are printed")
+	f.DurationVar(&r.length, "turn", time.Second, "length of a trial")
+	f.DurationVar(&r.warmUp, "warm-up", 30*time.Second, "how long to write to a new cluster before measuring, so that its memtables and logs reach full size")
 	return &r
 }
 
-// ready starts clusters of three nodes that sync every write, and gives them the keys of t.
-// They are warmed up in turns, because an idle node gives its log files back.
-func (r *rounds) ready(ctx context.Context, t traffic, clusters ...*bench) error {
+// prepare starts three-node clusters that sync every write, and loads the keys of t. It warms the
+// clusters up alternately, because an idle node releases its log files.
+func (r *rounds) prepare(ctx context.Context, t traffic, clusters ...*bench) error {
 	t.op = opUpdate
 	var all []contender
 	for _, b := range clusters {
@@ -44,28 +44,28 @@ func (r *rounds) ready(ctx context.Context, t traffic, clusters ...*bench) error
 		all = append(all, contender{b, t})
 	}
 	warmUp := rounds{count: max(1, int(r.warmUp/time.Second)), length: time.Second}
-	_, err := warmUp.inTurns(ctx, all...)
+	_, err := warmUp.driveAlternately(ctx, all...)
 	return err
 }
 
-// contender is a cluster under some traffic.
+// contender is a cluster and the traffic to send to it.
 type contender struct {
 	*bench
 	traffic
 }
 
-// inTurns drives the contenders alternately, and returns the turns of each.
-func (r *rounds) inTurns(ctx context.Context, all ...contender) ([][]turn, error) {
-	return r.alternate(len(all), func(i int) (turn, error) { return all[i].drive(ctx, all[i].traffic, r.length) })
+// driveAlternately drives the contenders alternately, and returns the trial results of each.
+func (r *rounds) driveAlternately(ctx context.Context, all ...contender) ([][]trialResult, error) {
+	return r.alternate(len(all), func(i int) (trialResult, error) { return all[i].drive(ctx, all[i].traffic, r.length) })
 }
 
-// alternate takes n measurements one after the other, again and again, so that whatever
-// else the machine does affects all alike.
-func (r *rounds) alternate(n int, measure func(i int) (turn, error)) ([][]turn, error) {
+// alternate runs n measurements in rotation for r.count rounds, so that other activity on the
+// machine affects them equally.
+func (r *rounds) alternate(n int, measure func(i int) (trialResult, error)) ([][]trialResult, error) {
 	if r.count < 1 {
 		return nil, errors.New("-rounds must be at least 1")
 	}
-	turns := make([][]turn, n)
+	turns := make([][]trialResult, n)
 	for round := range r.count {
 		for k := range n {
 			i := (round + k) % n
@@ -79,9 +79,9 @@ func (r *rounds) alternate(n int, measure func(i int) (turn, error)) ([][]turn, 
 	return turns, nil
 }
 
-// speedup compares the throughput of turns of the same round. The text has the median and
-// the quartiles.
-func speedup(of, over []turn) (ratio float64, text string) {
+// speedup returns the median throughput ratio between trials of the same round. text shows the
+// median and the quartiles.
+func speedup(of, over []trialResult) (ratio float64, text string) {
 	ratios := make([]float64, len(of))
 	for i := range of {
 		ratios[i] = of[i].perSecond / over[i].perSecond
@@ -91,24 +91,24 @@ func speedup(of, over []turn) (ratio float64, text string) {
 	return median(ratios), fmt.Sprintf("%.2f (%.2f to %.2f)", median(ratios), ratios[quarter], ratios[len(ratios)-1-quarter])
 }
 
-// versus measures this tree and other builds in turns.
+// versus compares this tree with other builds in alternating trials.
 func versus(b *bench, f *flag.FlagSet) func(context.Context) error {
-	others := f.String("with", "HEAD", "commits, or absolute paths of checkouts that are built, separated by commas")
-	rate := f.Float64("rate", 0, "requests a second, to compare latencies; 0 is as many as are answered")
+	others := f.String("with", "HEAD", "comma-separated commits, or absolute paths of built checkouts")
+	rate := f.Float64("rate", 0, "requests per second, for comparing latencies; 0 means unlimited")
 	r := defineRounds(f, 15)
 	return func(ctx context.Context) error {
 		names, clusters := strings.Split("this tree,"+*others, ","), []*bench{b}
 		for _, name := range names[1:] {
-			other := b.another()
+			other := b.newSideCluster()
 			if err := other.install(ctx, name); err != nil {
 				return fmt.Errorf("building %s: %w", name, err)
 			}
 			clusters = append(clusters, other)
 		}
-		if err := r.ready(ctx, standard(opUpdate), clusters...); err != nil {
+		if err := r.prepare(ctx, standard(opUpdate), clusters...); err != nil {
 			return err
 		}
-		b.row("\tBUILD\t%sTHIS TREE OVER IT (QUARTILES)\t", turnHeadings)
+		b.row("\tBUILD\t%sTHIS TREE OVER IT (QUARTILES)\t", trialHeadings)
 		for _, op := range operations {
 			lab.Logf("measuring: %s", op)
 			t := standard(op)
@@ -117,7 +117,7 @@ func versus(b *bench, f *flag.FlagSet) func(context.Context) error {
 			for _, c := range clusters {
 				all = append(all, contender{c, t})
 			}
-			turns, err := r.inTurns(ctx, all...)
+			turns, err := r.driveAlternately(ctx, all...)
 			if err != nil {
 				return err
 			}
@@ -133,7 +133,8 @@ func versus(b *bench, f *flag.FlagSet) func(context.Context) error {
 	}
 }
 
-// install makes the cluster run the build of a checkout, or that of a commit, which it builds.
+// install selects the build that the cluster runs. build is the absolute path of a built checkout,
+// or a commit, which install then builds.
 func (b *bench) install(ctx context.Context, build string) error {
 	const script = "deploy/local/cluster.sh"
 	if filepath.IsAbs(build) {

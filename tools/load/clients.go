@@ -24,30 +24,30 @@ import (
 
 // ClientOptions configure [Clients].
 type ClientOptions struct {
-	// Endpoints are "http://host:port" or "host:port", one or more. Client i
-	// is at home at endpoint i modulo their number.
+	// Endpoints lists one or more addresses as "http://host:port" or "host:port". The home endpoint
+	// of client i is Endpoints[i % len(Endpoints)].
 	Endpoints []string
-	// Bucket is the bucket of all keys. Default "faults". No other writer may
-	// use it.
+	// Bucket holds all keys of the clients, and must have no other writers. The default is
+	// "faults".
 	Bucket string
-	// Clients is how many requests are under way at once. Default 32.
+	// Clients is the number of concurrent clients. The default is 32.
 	Clients int
-	// Rate is how many requests a second fall due, for all clients together. 0: each
-	// client sends the next one when the last is answered.
+	// Rate is the total number of requests scheduled per second. If it is 0, each client sends its
+	// next request as soon as the previous one completes.
 	Rate float64
-	// KeysEach is how many keys each client has for itself at a time. Default
-	// 32.
+	// KeysEach is the number of keys that each client uses at a time. Clients do not share keys.
+	// The default is 32.
 	KeysEach int
 	// ValueBytes is the size of each value. Default 256, at least 64.
 	ValueBytes int
-	// Timeout is the timeout that requests ask for; a client waits a little
-	// longer for the answer. Default 2 s.
+	// Timeout is the timeout sent with each request. A client waits slightly longer than this for
+	// the response. The default is 2s.
 	Timeout time.Duration
 	// Consistency is the level of all requests. Default "quorum".
 	Consistency string
-	// Strict forbids nodes that stand in for owners (sloppy=false).
+	// Strict requires quorums of owners, without fallback nodes (sloppy=false).
 	Strict bool
-	// Seed decides what is drawn.
+	// Seed seeds the random choice of keys and operations.
 	Seed uint64
 }
 
@@ -56,18 +56,18 @@ const (
 	maxKeysEach     = 100_000
 	maxRate         = 1_000_000
 	minClientBytes  = 64
-	clientPatience  = 200 * time.Millisecond // beyond the timeout that was asked for
+	timeoutGrace    = 200 * time.Millisecond // how long a client waits beyond the request's timeout
 	maxFailureNotes = 200
-	maxGenerations  = 1000 // of keys
+	maxGenerations  = 1000 // limit on calls to FreshKeys
 	maxEndpoints    = 255
 	fillTries       = 5
 )
 
 func (o ClientOptions) withDefaults() (ClientOptions, error) {
-	err := within(
-		bound{"clients", &o.Clients, 32, 1, maxClients},
-		bound{"keys for each client", &o.KeysEach, 32, 1, maxKeysEach},
-		bound{"value bytes", &o.ValueBytes, 256, minClientBytes, maxValueBytes},
+	err := applyDefaults(
+		intOption{"clients", &o.Clients, 32, 1, maxClients},
+		intOption{"keys for each client", &o.KeysEach, 32, 1, maxKeysEach},
+		intOption{"value bytes", &o.ValueBytes, 256, minClientBytes, maxValueBytes},
 	)
 	if err != nil {
 		return o, err
@@ -82,34 +82,34 @@ func (o ClientOptions) withDefaults() (ClientOptions, error) {
 		o.Consistency = "quorum"
 	}
 	if o.Timeout < 0 {
-		return o, fmt.Errorf("load: a timeout of %v", o.Timeout)
+		return o, fmt.Errorf("load: timeout must not be negative, got %v", o.Timeout)
 	}
 	if o.Rate < 0 || o.Rate > maxRate {
-		return o, fmt.Errorf("load: %v requests a second; at most %d are allowed", o.Rate, maxRate)
+		return o, fmt.Errorf("load: rate of %v requests per second is out of range; the maximum is %d", o.Rate, maxRate)
 	}
 	if n := len(o.Endpoints); n == 0 || n > maxEndpoints {
-		return o, fmt.Errorf("load: the clients have %d endpoints; 1 to %d are allowed", n, maxEndpoints)
+		return o, fmt.Errorf("load: got %d endpoints, must be 1 to %d", n, maxEndpoints)
 	}
 	return o, nil
 }
 
-// Clients are writers and readers that outlive faults of the servers: see "Faults"
-// in the package's documentation.
+// Clients is a set of readers and writers that keep running while servers fail. See "Faults" in the
+// package documentation.
 type Clients struct {
 	opts      ClientOptions
-	endpoints []string // without a slash at the end
+	endpoints []string // without trailing slashes
 	query     string
 	epoch     time.Time
 	clients   []*client
-	// homeward counts the calls of GoHome, generation those of FreshKeys.
-	homeward, generation atomic.Int64
-	engine               Engine
+	// homeResets counts the calls to ResetEndpoints, and generation counts the calls to FreshKeys.
+	homeResets, generation atomic.Int64
+	engine                 Engine
 
 	mu    sync.Mutex
-	notes []string // of the first failures
+	notes []string // descriptions of the first failures
 }
 
-// NewClients checks the options. It sends nothing.
+// NewClients validates o and returns the clients. It sends no requests.
 func NewClients(o ClientOptions) (*Clients, error) {
 	o, err := o.withDefaults()
 	if err != nil {
@@ -145,10 +145,9 @@ func NewClients(o ClientOptions) (*Clients, error) {
 	return c, nil
 }
 
-// Run drives the clients until ctx ends, then lets the requests that are under way,
-// or were due before, be answered. It may be repeated, one at a time: the clients
-// know what they wrote before. Run ends early once a client has recorded a million
-// requests.
+// Run runs the clients until ctx is done, and then waits for the requests that are in flight or
+// were already due. It returns early once a client has recorded a million requests. Run may be
+// called again, but not concurrently. The clients keep their record of earlier writes.
 func (c *Clients) Run(ctx context.Context) {
 	_ = c.engine.Run(ctx, func(s Slot) (Outcome, error) { return c.clients[s.Worker].step(s.Due) }) // only errTraceFull is fatal
 }
@@ -161,7 +160,7 @@ func clientBackoff(failures int) time.Duration {
 	return retryBackoff.Delay(failures - 1)
 }
 
-// While runs the clients until f returns, and gives what f does.
+// While runs the clients until f returns, and returns the error from f.
 func (c *Clients) While(ctx context.Context, f func() error) error {
 	run, stop := context.WithCancel(ctx)
 	var running sync.WaitGroup
@@ -171,36 +170,36 @@ func (c *Clients) While(ctx context.Context, f func() error) error {
 	return f()
 }
 
-// Fill writes every key that has no acknowledged put yet, without recording the
-// requests. It fails with the first put that fails [fillTries] times in a row.
+// Fill writes every key that has no acknowledged put yet, without adding the requests to the trace.
+// It returns an error if a put fails [fillTries] times in a row.
 func (c *Clients) Fill(ctx context.Context) error {
 	return Each(ctx, len(c.clients), len(c.clients), func(ctx context.Context, i int) error { return c.clients[i].fill(ctx) })
 }
 
-// Close lets go of idle connections.
+// Close closes idle connections.
 func (c *Clients) Close() {
 	for _, cl := range c.clients {
 		cl.transport.CloseIdleConnections()
 	}
 }
 
-// GoHome sends every client back to its own endpoint, from where failures
-// drove it away. It may be called during a Run.
-func (c *Clients) GoHome() { c.homeward.Add(1) }
+// ResetEndpoints returns every client to its home endpoint, which it may have left after a failure.
+// It may be called during a Run.
+func (c *Clients) ResetEndpoints() { c.homeResets.Add(1) }
 
-// FreshKeys gives every client other keys, which nobody has written, at most
-// 1,000 times. The earlier ones stay as they are, so that what was written
-// during a fault is not hidden by later writes. It may be called during a Run.
+// FreshKeys switches every client to a new set of unwritten keys. The old keys are no longer
+// written, so later writes cannot hide a write that was lost during a fault. FreshKeys may be
+// called during a Run. It panics on the 1,000th call.
 func (c *Clients) FreshKeys() {
 	if c.generation.Add(1) >= maxGenerations {
-		panic("load: fresh keys without end")
+		panic("load: too many calls to FreshKeys")
 	}
 }
 
-// Done counts the requests that have ended. It may be called during a Run.
+// Done returns the number of completed requests. It may be called during a Run.
 func (c *Clients) Done() int64 { return c.engine.Counts().Operations }
 
-// Trace has all requests of the Runs that have ended.
+// Trace returns the requests of all completed Runs.
 func (c *Clients) Trace() Trace {
 	t := Trace{Epoch: c.epoch}
 	for _, cl := range c.clients {
@@ -209,7 +208,7 @@ func (c *Clients) Trace() Trace {
 	return t
 }
 
-// Failures describes the first failures, 200 at most.
+// Failures returns descriptions of the first 200 failures.
 func (c *Clients) Failures() []string {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -224,27 +223,26 @@ func (c *Clients) note(format string, args ...any) {
 	}
 }
 
-// KeyName is the name of a key by the numbers of its client and of the key among
-// those of the client, from 0.
+// KeyName returns the name of a client's key. Clients and their keys are numbered from 0.
 func KeyName(client, key int) string { return fmt.Sprintf("client-%d-key-%d", client, key) }
 
 func (c *Clients) keyURL(endpoint, key string) string {
 	return endpoint + "/v1/buckets/" + c.opts.Bucket + "/keys/" + key
 }
 
-// client is one of [Clients]. Its goroutine alone uses it during a Run.
+// client is a single client of [Clients]. During a Run, only its own goroutine accesses it.
 type client struct {
-	all       *Clients
-	transport *http.Transport
-	rng       *rand.Rand
-	index     int // among the clients
-	home, at  int // endpoints
-	homeward  int64
-	keys      []Ledger // of all generations; the last KeysEach are in use
-	requests  []Request
+	all        *Clients
+	transport  *http.Transport
+	rng        *rand.Rand
+	index      int // index in Clients.clients
+	home, at   int // indexes of the home endpoint and the current endpoint
+	homeResets int64
+	keys       []Ledger // keys of all generations; the last KeysEach are in use
+	requests   []Request
 }
 
-// maxRequestsEach bounds what a client records of all its Runs.
+// maxRequestsEach limits the number of requests that one client records over all Runs.
 const maxRequestsEach = 1 << 20
 
 var errTraceFull = errors.New("load: a client has recorded the maximum number of requests")
@@ -254,14 +252,14 @@ func (c *client) step(due time.Time) (Outcome, error) {
 	if len(c.requests) == maxRequestsEach {
 		return Skipped, errTraceFull
 	}
-	c.follow()
+	c.applyResets()
 	k := len(c.keys) - 1 - c.rng.IntN(c.all.opts.KeysEach)
-	return c.one(k, c.rng.IntN(2) == 0, due), nil
+	return c.sendAndRecord(k, c.rng.IntN(2) == 0, due), nil
 }
 
-// fill writes each key that has nothing yet.
+// fill writes each of the client's keys that has no acknowledged put.
 func (c *client) fill(ctx context.Context) error {
-	c.follow()
+	c.applyResets()
 	for k := range c.keys {
 		for try := 1; c.keys[k].acked == 0; try++ {
 			var r Request
@@ -280,19 +278,20 @@ func (c *client) fill(ctx context.Context) error {
 	return nil
 }
 
-// follow does what GoHome and FreshKeys asked for.
-func (c *client) follow() {
-	if n := c.all.homeward.Load(); n != c.homeward {
-		c.homeward, c.at = n, c.home
+// applyResets applies any calls to ResetEndpoints and FreshKeys since the client's last request.
+func (c *client) applyResets() {
+	if n := c.all.homeResets.Load(); n != c.homeResets {
+		c.homeResets, c.at = n, c.home
 	}
 	if wanted := int(c.all.generation.Load()+1) * c.all.opts.KeysEach; len(c.keys) < wanted {
 		c.keys = append(c.keys, make([]Ledger, wanted-len(c.keys))...)
 	}
 }
 
-// one does a get, or a put, which is what a key needs first, and records it. At
-// a fixed rate, what is answered too long after it was due has failed.
-func (c *client) one(k int, put bool, due time.Time) Outcome {
+// sendAndRecord sends a get or a put for key k and records the request. A key that has never been
+// written always gets a put. At a fixed rate, a response that arrives too long after the request
+// was due counts as a failure.
+func (c *client) sendAndRecord(k int, put bool, due time.Time) Outcome {
 	put = put || c.keys[k].acked == 0
 	r := Request{Start: due.Sub(c.all.epoch), Put: put}
 	var err error
@@ -308,16 +307,16 @@ func (c *client) one(k int, put bool, due time.Time) Outcome {
 		outcome = Failed
 		c.all.note("%v after %v: %v", c.all.endpoints[r.Endpoint], r.Took.Round(time.Millisecond), err)
 		c.at = (int(r.Endpoint) + 1) % len(c.all.endpoints)
-	case c.all.opts.Rate > 0 && r.Took > c.all.opts.Timeout+clientPatience:
+	case c.all.opts.Rate > 0 && r.Took > c.all.opts.Timeout+timeoutGrace:
 		outcome = Rejected
-		c.all.note("%v: answered %v after it was due", c.all.endpoints[r.Endpoint], r.Took.Round(time.Millisecond))
+		c.all.note("%v: response arrived %v after the request was due", c.all.endpoints[r.Endpoint], r.Took.Round(time.Millisecond))
 	}
 	r.Failed = outcome != Succeeded
 	c.requests = append(c.requests, r)
 	return outcome
 }
 
-// put writes the key's next value over the last one.
+// put writes the next value of key k, superseding the previous value.
 func (c *client) put(k int, r *Request) error {
 	h := &c.keys[k]
 	number := h.Begin()
@@ -326,9 +325,9 @@ func (c *client) put(k int, r *Request) error {
 	if err != nil {
 		return err
 	}
-	if !good(a.status) {
-		if a.refused() {
-			h.refuse(number)
+	if !isSuccess(a.status) {
+		if a.isNotApplied() {
+			h.reject(number)
 		}
 		return fmt.Errorf("PUT %s: %w", KeyName(c.index, k), a.asError())
 	}
@@ -336,14 +335,14 @@ func (c *client) put(k int, r *Request) error {
 	return nil
 }
 
-// get reads the key and learns from what it sees.
+// get reads key k and checks the result against the key's ledger.
 func (c *client) get(k int, r *Request) error {
 	h := &c.keys[k]
 	a, err := c.send(http.MethodGet, KeyName(c.index, k), nil, "", r)
 	if err != nil {
 		return err
 	}
-	if !good(a.status) && a.status != http.StatusNotFound {
+	if !isSuccess(a.status) && a.status != http.StatusNotFound {
 		return fmt.Errorf("GET %s: %w", KeyName(c.index, k), a.asError())
 	}
 	values, err := a.values()
@@ -354,32 +353,32 @@ func (c *client) get(k int, r *Request) error {
 	if err != nil {
 		return fmt.Errorf("GET %s: %w", KeyName(c.index, k), err)
 	}
-	r.Stale = h.saw(numbers, a.context)
+	r.Stale = h.recordRead(numbers, a.context)
 	return nil
 }
 
-// heard is an answer, read to its end.
-type heard struct {
+// response is an HTTP response whose body has been read.
+type response struct {
 	status  int
 	context string
 	body    []byte
 }
 
-// asError describes an answer that is not what was asked for.
-func (a *heard) asError() error {
+// asError returns an error that describes an unexpected response.
+func (a *response) asError() error {
 	return fmt.Errorf("status %d: %s", a.status, bytes.TrimSpace(a.body[:min(len(a.body), 500)]))
 }
 
-// refused tells whether the answer promises that the put left nothing behind.
-func (a *heard) refused() bool {
+// isNotApplied reports whether the response guarantees that the put had no effect.
+func (a *response) isNotApplied() bool {
 	var p struct {
 		MaybeApplied *bool `json:"maybe_applied"`
 	}
 	return json.Unmarshal(a.body, &p) == nil && p.MaybeApplied != nil && !*p.MaybeApplied
 }
 
-// values are those that a get answered: none, one, or siblings.
-func (a *heard) values() ([]string, error) {
+// values returns the values in the response to a get: none, one, or several siblings.
+func (a *response) values() ([]string, error) {
 	switch a.status {
 	case http.StatusOK:
 		return []string{string(a.body)}, nil
@@ -400,15 +399,15 @@ func (a *heard) values() ([]string, error) {
 	}
 }
 
-// send does one request. An endpoint that refuses the connection is passed
-// over; what happens once something may have been sent is final.
-func (c *client) send(method, key string, value []byte, token string, r *Request) (heard, error) {
-	// It outlives the Run's context: its end is no failure of the server.
-	ctx, cancel := context.WithTimeout(context.Background(), c.all.opts.Timeout+clientPatience)
+// send sends one request. If an endpoint refuses the connection, send tries the next one. It never
+// retries a request that may have reached a server.
+func (c *client) send(method, key string, value []byte, token string, r *Request) (response, error) {
+	// Do not derive from the Run's context, or the end of the run would count as a server failure.
+	ctx, cancel := context.WithTimeout(context.Background(), c.all.opts.Timeout+timeoutGrace)
 	defer cancel()
 	for refused := 0; ; refused++ {
 		r.Endpoint = uint8(c.at)
-		a, err := c.ask(ctx, method, c.all.keyURL(c.all.endpoints[c.at], key), value, token)
+		a, err := c.sendTo(ctx, method, c.all.keyURL(c.all.endpoints[c.at], key), value, token)
 		if errors.Is(err, syscall.ECONNREFUSED) && refused+1 < len(c.all.endpoints) {
 			c.at = (c.at + 1) % len(c.all.endpoints)
 			r.Moved = true
@@ -422,11 +421,11 @@ func (c *client) send(method, key string, value []byte, token string, r *Request
 	}
 }
 
-// ask sends a request to one endpoint and reads the answer.
-func (c *client) ask(ctx context.Context, method, target string, value []byte, token string) (heard, error) {
+// sendTo sends a request to one endpoint and reads the response.
+func (c *client) sendTo(ctx context.Context, method, target string, value []byte, token string) (response, error) {
 	req, err := http.NewRequestWithContext(ctx, method, target+"?"+c.all.query, bytes.NewReader(value))
 	if err != nil {
-		return heard{}, err
+		return response{}, err
 	}
 	if method == http.MethodPut {
 		req.Header.Set("Content-Type", "text/plain")
@@ -435,41 +434,42 @@ func (c *client) ask(ctx context.Context, method, target string, value []byte, t
 		}
 	}
 	req.Header.Set("Accept", "*/*, application/json")
-	return exchange(c.transport, req)
+	return roundTrip(c.transport, req)
 }
 
-// maxAnswerBytes bounds an answer: a key's siblings in JSON.
-const maxAnswerBytes = 64 << 20
+// maxResponseBytes limits the size of a response body, which may hold all siblings of a key as
+// JSON.
+const maxResponseBytes = 64 << 20
 
-// exchange sends a request and reads the answer to its end.
-func exchange(transport http.RoundTripper, req *http.Request) (heard, error) {
+// roundTrip sends req and reads the entire response.
+func roundTrip(transport http.RoundTripper, req *http.Request) (response, error) {
 	resp, err := transport.RoundTrip(req)
 	if err != nil {
-		return heard{}, err
+		return response{}, err
 	}
-	defer func() { _ = resp.Body.Close() }() // only read from
-	body, err := io.ReadAll(io.LimitReader(resp.Body, maxAnswerBytes))
+	defer func() { _ = resp.Body.Close() }() // the body was only read, so the error does not matter
+	body, err := io.ReadAll(io.LimitReader(resp.Body, maxResponseBytes))
 	if err != nil {
-		return heard{}, err
+		return response{}, err
 	}
-	return heard{status: resp.StatusCode, context: resp.Header.Get(headerContext), body: body}, nil
+	return response{status: resp.StatusCode, context: resp.Header.Get(headerContext), body: body}, nil
 }
 
-// valueOf is the value that a put of a key writes: it tells which one, and
-// has so many bytes.
+// valueOf returns the value for a put. The value contains the key and the put's number, and is
+// padded to size bytes.
 func valueOf(key string, number, size int) []byte {
 	text := fmt.Appendf(make([]byte, 0, size), "%s put %d ", key, number)
 	return append(text, bytes.Repeat([]byte{'.'}, max(0, size-len(text)))...)
 }
 
-// numbersOf is the inverse of valueOf for all values of a key, in ascending
-// order. A value that the key was never given is an error.
+// numbersOf returns the put numbers in values, in ascending order. It returns an error for a value
+// that valueOf could not have produced for key.
 func numbersOf(key string, values []string, size int) ([]int, error) {
 	numbers := make([]int, len(values))
 	for i, v := range values {
 		rest, ok := strings.CutPrefix(v, key+" put ")
 		if _, err := fmt.Sscanf(rest, "%d", &numbers[i]); !ok || err != nil || v != string(valueOf(key, numbers[i], size)) {
-			return nil, fmt.Errorf("a value that nobody wrote: %.80q", v)
+			return nil, fmt.Errorf("read a value that was never written: %.80q", v)
 		}
 	}
 	slices.Sort(numbers)

@@ -146,7 +146,7 @@ func TestClientsWriteTheirOwnKeysWithContexts(t *testing.T) {
 	}
 }
 
-func TestFreshKeysLeavesTheOldOnesAlone(t *testing.T) {
+func TestFreshKeysStopsWritingOldKeys(t *testing.T) {
 	all, cells := pretendCluster(t, 1)
 	c := newClients(t, ClientOptions{Endpoints: cells[0].urls, Clients: 2, KeysEach: 3})
 	c.runFor(t, all.handled(100))
@@ -165,7 +165,7 @@ func TestFreshKeysLeavesTheOldOnesAlone(t *testing.T) {
 
 // An endpoint that refuses connections costs nothing; one that hangs costs
 // each client one request.
-func TestClientsMoveOn(t *testing.T) {
+func TestClientsFailOver(t *testing.T) {
 	all, cells := pretendCluster(t, 2)
 	closed, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
@@ -204,14 +204,14 @@ func TestClientsMoveOn(t *testing.T) {
 	if notes := c.Failures(); len(notes) != 2 || !strings.Contains(notes[0], hanging) {
 		t.Errorf("failures %q", notes)
 	}
-	c.GoHome()
+	c.ResetEndpoints()
 	more := all.handled(1000)
 	c.runFor(t, func() bool { return more() && hung.Load() >= 4 })
 }
 
 // At a fixed rate an endpoint that hangs for a while is asked as often as before, and the
 // time that requests waited for a free client is theirs.
-func TestRateOutlivesAStall(t *testing.T) {
+func TestRateIsMaintainedDuringStall(t *testing.T) {
 	const rate, stall = 500, 300 * time.Millisecond
 	all := newRecorder()
 	var once sync.Once
@@ -248,7 +248,7 @@ func TestRateOutlivesAStall(t *testing.T) {
 }
 
 // Without an endpoint that answers every request fails, slowly.
-func TestClientsDoNotHammer(t *testing.T) {
+func TestClientsBackOff(t *testing.T) {
 	var asked atomic.Int64
 	refuse := serve(t, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		asked.Add(1)
@@ -264,7 +264,7 @@ func TestClientsDoNotHammer(t *testing.T) {
 	}
 }
 
-func TestVerifyFindsWhatIsWrong(t *testing.T) {
+func TestVerifyFindsIncorrectReplicas(t *testing.T) {
 	all, cells := pretendCluster(t, 3)
 	c := newClients(t, ClientOptions{Endpoints: cells[0].urls, Clients: 1, KeysEach: 1})
 	c.runFor(t, all.handled(20))
@@ -273,12 +273,12 @@ func TestVerifyFindsWhatIsWrong(t *testing.T) {
 		copyOf func(string, []byte) []byte
 		want   string
 	}{
-		{"lost", func(string, []byte) []byte { return nil }, "has nothing of put"},
-		{"older", func(string, []byte) []byte { return valueOf(KeyName(0, 0), 1, 256) }, "and of put"},
-		{"of another key", func(string, []byte) []byte { return valueOf(KeyName(0, 1), 1, 256) }, "nobody wrote"},
-		{"cut short", func(_ string, v []byte) []byte { return v[:len(v)-1] }, "nobody wrote"},
-		{"garbled", func(_ string, v []byte) []byte { return append(v[:len(v)-1:len(v)-1], 'x') }, "nobody wrote"},
-		{"not yet written", func(string, []byte) []byte { return valueOf(KeyName(0, 0), 1<<20, 256) }, "nothing"},
+		{"lost", func(string, []byte) []byte { return nil }, "has no value, but put"},
+		{"older", func(string, []byte) []byte { return valueOf(KeyName(0, 0), 1, 256) }, "is missing acknowledged put"},
+		{"of another key", func(string, []byte) []byte { return valueOf(KeyName(0, 1), 1, 256) }, "never written"},
+		{"cut short", func(_ string, v []byte) []byte { return v[:len(v)-1] }, "never written"},
+		{"garbled", func(_ string, v []byte) []byte { return append(v[:len(v)-1:len(v)-1], 'x') }, "never written"},
+		{"not yet written", func(string, []byte) []byte { return valueOf(KeyName(0, 0), 1<<20, 256) }, "is missing acknowledged put"},
 	} {
 		cells[1].copyOf = tt.copyOf
 		check, err := c.Verify(t.Context())
@@ -298,12 +298,12 @@ func TestClientOptions(t *testing.T) {
 	}
 	for want, o := range map[string]ClientOptions{
 		"endpoints":   {},
-		"wanted http": {Endpoints: []string{"http://"}},
+		"use http": {Endpoints: []string{"http://"}},
 		"clients":     {Endpoints: good.Endpoints, Clients: -1},
 		"keys":        {Endpoints: good.Endpoints, KeysEach: -1},
 		"value bytes": {Endpoints: good.Endpoints, ValueBytes: 10},
 		"timeout":     {Endpoints: good.Endpoints, Timeout: -1},
-		"a second":    {Endpoints: good.Endpoints, Rate: -1},
+		"per second":    {Endpoints: good.Endpoints, Rate: -1},
 	} {
 		if _, err := NewClients(o); err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("%+v: %v, want an error about %q", o, err, want)
@@ -321,13 +321,13 @@ func told(story string) *Ledger {
 		case 'a':
 			h.Ack(n, "token "+string(rune('0'+n)))
 		case 'r':
-			h.refuse(n)
+			h.reject(n)
 		}
 	}
 	return h
 }
 
-func TestCheckOfACopy(t *testing.T) {
+func TestLedgerCheck(t *testing.T) {
 	for _, tt := range []struct {
 		story  string
 		copy   []int
@@ -360,7 +360,7 @@ func TestCheckOfACopy(t *testing.T) {
 	}
 }
 
-func TestWhatAReaderLearns(t *testing.T) {
+func TestLedgerRecordRead(t *testing.T) {
 	for _, tt := range []struct {
 		story string
 		seen  []int
@@ -377,20 +377,20 @@ func TestWhatAReaderLearns(t *testing.T) {
 		{"a?a", []int{2}, true, "token 3"},
 	} {
 		h := told(tt.story)
-		if stale := h.saw(tt.seen, "read"); stale != tt.stale || h.token != tt.token {
+		if stale := h.recordRead(tt.seen, "read"); stale != tt.stale || h.token != tt.token {
 			t.Errorf("puts %q, read %v: stale %v, token %q", tt.story, tt.seen, stale, h.token)
 		}
 	}
 }
 
-func TestRefusedPutsAreBounded(t *testing.T) {
-	h := told(strings.Repeat("r", maxRefused+10))
-	if len(h.refused) != maxRefused || h.refused[0] != 11 || h.refused[maxRefused-1] != maxRefused+10 {
-		t.Errorf("%d kept, %v", len(h.refused), h.refused)
+func TestRejectedPutsAreBounded(t *testing.T) {
+	h := told(strings.Repeat("r", maxRejected+10))
+	if len(h.rejected) != maxRejected || h.rejected[0] != 11 || h.rejected[maxRejected-1] != maxRejected+10 {
+		t.Errorf("%d kept, %v", len(h.rejected), h.rejected)
 	}
 }
 
-func TestValuesTellTheirPut(t *testing.T) {
+func TestValuesEncodePutNumber(t *testing.T) {
 	value := func(n int) string { return string(valueOf("k", n, 100)) }
 	if numbers, err := numbersOf("k", []string{value(12), value(7)}, 100); err != nil || !slices.Equal(numbers, []int{7, 12}) {
 		t.Errorf("%v, %v", numbers, err)

@@ -18,20 +18,21 @@ type CompareOptions struct {
 	Records     int
 	ValueBytes  int
 	Seed        uint64
-	// Rounds is how often both are measured, in turns. Default 5.
+	// Rounds is the number of times that the two targets are measured, alternately. The default is
+	// 5.
 	Rounds int
 	// RoundDuration is the measured time of each of a round's four parts.
 	// Default 6 s.
 	RoundDuration time.Duration
-	// WarmUp precedes each part. Default 500 ms.
+	// WarmUp is the unmeasured time before each part. The default is 500ms.
 	WarmUp time.Duration
-	// PutGoal and GetGoal are the ratios of store to echo to be reached.
+	// PutGoal and GetGoal are the required ratios of store throughput to echo throughput.
 	PutGoal, GetGoal float64
-	// Progress, if not nil, hears which part is under way.
+	// Progress, if not nil, is called periodically with the name and progress of the current part.
 	Progress func(part string, p Progress)
 }
 
-// Round is one round's operations per second.
+// Round holds the throughputs of one round, in operations per second, and their ratios.
 type Round struct {
 	EchoPut  float64 `json:"echo_put"`
 	StorePut float64 `json:"store_put"`
@@ -41,34 +42,33 @@ type Round struct {
 	GetRatio float64 `json:"get_ratio"`
 }
 
-// Comparison is how a store does beside a bare echo server. Its JSON is part
-// of the command line's output.
+// Comparison holds the throughput of a store relative to a bare echo server. Its JSON encoding is
+// part of the CLI's output.
 type Comparison struct {
 	Connections int `json:"connections"`
 	Records     int `json:"records"`
 	ValueBytes  int `json:"value_bytes"`
-	// Rounds are in order; Median has the median of each of their columns,
-	// so that its ratios are medians of ratios and not of quotients.
+	// Rounds lists the rounds in order. Median holds the median of each field, so its ratios are
+	// medians of the per-round ratios rather than ratios of medians.
 	Rounds []Round `json:"rounds"`
 	Median Round   `json:"median"`
-	// PutGoal and GetGoal are reached when the median ratios are no lower.
+	// PutGoal and GetGoal are met if the median ratios are at least this high.
 	PutGoal float64 `json:"put_goal"`
 	GetGoal float64 `json:"get_goal"`
 	PutPass bool    `json:"put_pass"`
 	GetPass bool    `json:"get_pass"`
-	// Errors of the measured parts. With any of them the figures mean
-	// little, and Pass is not set.
+	// Errors is the number of errors in the measured parts. Errors make the results unreliable, so
+	// Pass is false if there are any.
 	Errors     int64  `json:"errors"`
 	FirstError string `json:"first_error,omitempty"`
 	Pass       bool   `json:"pass"`
-	// Store has the store's own measurements, for their latencies: a PUT
-	// and a GET for each round.
+	// Store holds the store's detailed results, including latencies: one PUT and one GET result for
+	// each round.
 	Store []Result `json:"store"`
 }
 
-// Compare measures echo PUT, store PUT, echo GET and store GET in turns, so
-// that what else the machine does meets both alike. The records are put into
-// the store first.
+// Compare loads the records into the store, and then measures echo PUT, store PUT, echo GET and
+// store GET in rotation, so that other activity on the machine affects both targets equally.
 func Compare(ctx context.Context, o CompareOptions) (Comparison, error) {
 	o, err := o.withDefaults()
 	if err != nil {
@@ -87,7 +87,7 @@ func Compare(ctx context.Context, o CompareOptions) (Comparison, error) {
 		return Comparison{}, err
 	}
 	defer echo.Close()
-	if err := store.Fill(ctx, o.hear("fill")); err != nil {
+	if err := store.Fill(ctx, o.progressFunc("fill")); err != nil {
 		return Comparison{}, err
 	}
 	c := Comparison{
@@ -121,7 +121,7 @@ func (o CompareOptions) withDefaults() (CompareOptions, error) {
 	return o, nil
 }
 
-func (o *CompareOptions) hear(part string) func(Progress) {
+func (o *CompareOptions) progressFunc(part string) func(Progress) {
 	if o.Progress == nil {
 		return nil
 	}
@@ -143,7 +143,7 @@ func (c *Comparison) round(ctx context.Context, o *CompareOptions, i int, echo, 
 	} {
 		res, err := part.load.Run(ctx, Phase{
 			Workload: part.workload, WarmUp: o.WarmUp, Duration: o.RoundDuration,
-			Progress: o.hear(fmt.Sprintf("round %d of %d: %s", i+1, o.Rounds, part.name)),
+			Progress: o.progressFunc(fmt.Sprintf("round %d of %d: %s", i+1, o.Rounds, part.name)),
 		})
 		if err != nil {
 			return r, err
@@ -158,13 +158,13 @@ func (c *Comparison) round(ctx context.Context, o *CompareOptions, i int, echo, 
 		}
 	}
 	if r.EchoPut == 0 || r.EchoGet == 0 {
-		return r, fmt.Errorf("load: the echo server answered nothing: %s", c.FirstError)
+		return r, fmt.Errorf("load: no request to the echo server succeeded: %s", c.FirstError)
 	}
 	r.PutRatio, r.GetRatio = r.StorePut/r.EchoPut, r.StoreGet/r.EchoGet
 	return r, nil
 }
 
-// conclude fills in the medians and what follows from them.
+// conclude computes the medians and whether the goals were met.
 func (c *Comparison) conclude() {
 	column := func(f func(Round) float64) float64 {
 		values := make([]float64, len(c.Rounds))
@@ -185,8 +185,8 @@ func (c *Comparison) conclude() {
 	c.Pass = c.PutPass && c.GetPass && c.Errors == 0
 }
 
-// median of values, which it sorts; of an even number, the mean of the middle
-// two.
+// median sorts values in place and returns their median. For an even count it returns the mean of
+// the two middle values.
 func median(values []float64) float64 {
 	if len(values) == 0 {
 		return 0
@@ -195,9 +195,9 @@ func median(values []float64) float64 {
 	return (values[(len(values)-1)/2] + values[len(values)/2]) / 2
 }
 
-// Echo is the least that an HTTP server can do for the same requests: it
-// answers every GET with a value of so many bytes, and reads and drops the
-// body of every PUT. What a store takes longer than this is the store's.
+// Echo returns a minimal HTTP handler that serves as a baseline. It responds to every GET with
+// valueBytes bytes, and reads and discards the body of every PUT. Any additional time that a store
+// takes is the cost of the store itself.
 func Echo(valueBytes int) http.Handler {
 	value := make([]byte, valueBytes)
 	for i := range value {
@@ -208,7 +208,7 @@ func Echo(valueBytes int) http.Handler {
 		switch r.Method {
 		case http.MethodGet:
 			w.Header()["Content-Type"] = contentType
-			_, _ = w.Write(value) // a caller who went away is no matter
+			_, _ = w.Write(value) // ignore clients that have disconnected
 		case http.MethodPut:
 			if _, err := io.Copy(io.Discard, r.Body); err == nil {
 				w.WriteHeader(http.StatusNoContent)

@@ -91,7 +91,7 @@ func TestCompareWithoutEcho(t *testing.T) {
 		Echo:        Target{Endpoints: []string{serve(t, http.HandlerFunc(gone))}},
 		Connections: 1, Records: 1, Rounds: 1, RoundDuration: 50 * time.Millisecond, WarmUp: time.Millisecond,
 	})
-	if err == nil || !strings.Contains(err.Error(), "echo server answered nothing") {
+	if err == nil || !strings.Contains(err.Error(), "no request to the echo server succeeded") {
 		t.Errorf("%v", err)
 	}
 }

@@ -12,7 +12,7 @@ import (
 	starling "starling/client"
 )
 
-// Target is a server, or several that serve the same keys.
+// Target is a server, or a group of servers that serve the same keys.
 type Target struct {
 	// Name is the target's name in results.
 	Name string
@@ -20,39 +20,37 @@ type Target struct {
 	Endpoints []string
 	// Bucket is the bucket of the records.
 	Bucket string
-	// Query goes with every request, for example "consistency=quorum".
+	// Query is the query string of every request, for example "consistency=quorum".
 	Query string
 	// Access has the TLS configuration and the credentials, if any; its other fields are not used.
 	Access starling.Options
-	// Redis: the endpoints speak the Redis protocol, and are "host:port" or
-	// "redis://host:port/database". Bucket and Query are not used.
+	// Redis selects the Redis protocol. Endpoints then have the form "host:port" or
+	// "redis://host:port/database", and Bucket and Query are ignored.
 	Redis bool
 }
 
 const headerContext = "X-Starling-Context"
 
-// conn is one keep-alive connection. It is used by one goroutine at a time
-// and reuses its two requests, so that what is measured is the server.
+// conn is one keep-alive connection. It is not safe for concurrent use. It reuses its two request
+// objects to keep client overhead out of the measurement.
 type conn struct {
 	transport *http.Transport
-	redis     *redisLink // in place of transport, unless nil
+	redis     *redisLink // if not nil, used instead of transport
 	endpoints []url.URL
-	header    http.Header // of every request
+	header    http.Header // sent with every request
 	at        int         // index of the endpoint in use
 	records   int
-	// prefix begins the names of the records that a Fill makes; inserted
-	// ones begin with fresh, which no other Load has, so that an insert
-	// never meets a record of an earlier run.
+	// prefix is the key prefix of the records that Fill creates. fresh is the prefix of inserted
+	// records. It is unique to this Load, so an insert never hits a record from an earlier run.
 	prefix, fresh string
 	name          []byte
-	ctx           context.Context // of the Fill or Run under way
+	ctx           context.Context // context of the current Fill or Run
 	url           *url.URL
 	get, put      *http.Request
 	body          *bodyReader
 }
 
-// bodyReader is a request body that can be filled again once the transport
-// has closed it.
+// bodyReader is a request body that can be reused after the transport has closed it.
 type bodyReader struct {
 	bytes.Reader
 	closed atomic.Bool
@@ -63,7 +61,7 @@ func (b *bodyReader) Close() error {
 	return nil
 }
 
-// reply is what the load generator looks at of an answer.
+// reply holds the parts of a response that the load generator uses.
 type reply struct {
 	status  int
 	bytes   int64
@@ -102,14 +100,14 @@ func newConn(o *Options, first int, id string) (*conn, error) {
 	return c, nil
 }
 
-// begin readies the connection for requests under ctx.
+// begin prepares the connection to send requests with ctx.
 func (c *conn) begin(ctx context.Context) {
 	c.ctx = ctx
 	c.renew()
 }
 
-// renew makes the reused parts anew, where the transport may still be reading
-// the old ones.
+// renew allocates new request objects. It is needed when the transport may still be reading the old
+// ones.
 func (c *conn) renew() {
 	c.redis.close()
 	c.url, c.body = new(url.URL), new(bodyReader)
@@ -124,8 +122,8 @@ func (c *conn) renew() {
 	c.put.Header.Set("Content-Type", "application/octet-stream")
 }
 
-// use points the connection's requests at a record.
-func (c *conn) use(record int) {
+// setRecord sets the URL of the connection's requests to the key of record.
+func (c *conn) setRecord(record int) {
 	prefix := c.prefix
 	if record >= c.records {
 		prefix = c.fresh
@@ -139,7 +137,7 @@ func (c *conn) use(record int) {
 }
 
 func (c *conn) doGet(record int) (reply, error) {
-	c.use(record)
+	c.setRecord(record)
 	if c.redis != nil {
 		return c.doRedis("GET", string(c.name))
 	}
@@ -148,9 +146,9 @@ func (c *conn) doGet(record int) (reply, error) {
 
 func (c *conn) doPut(record int, value []byte, token string) (reply, error) {
 	if !c.body.closed.Load() {
-		c.renew() // the last put was answered before it was read
+		c.renew() // the server responded before the previous body was fully sent
 	}
-	c.use(record)
+	c.setRecord(record)
 	if c.redis != nil {
 		return c.doRedis("SET", string(c.name), string(value))
 	}
@@ -165,11 +163,11 @@ func (c *conn) doPut(record int, value []byte, token string) (reply, error) {
 	return c.do(c.put)
 }
 
-// do sends a request and reads the answer to its end, without keeping it.
+// do sends a request, and reads and discards the response body.
 func (c *conn) do(r *http.Request) (reply, error) {
 	resp, err := c.transport.RoundTrip(r)
 	if err != nil {
-		c.fail()
+		c.failOver()
 		return reply{}, err
 	}
 	n, err := io.Copy(io.Discard, resp.Body)
@@ -177,14 +175,14 @@ func (c *conn) do(r *http.Request) (reply, error) {
 		err = cerr
 	}
 	if err != nil {
-		c.fail()
+		c.failOver()
 		return reply{}, err
 	}
 	return reply{status: resp.StatusCode, bytes: n, context: resp.Header.Get(headerContext)}, nil
 }
 
-// fail moves on to the next endpoint.
-func (c *conn) fail() {
+// failOver switches to the next endpoint.
+func (c *conn) failOver() {
 	c.at = (c.at + 1) % len(c.endpoints)
 	c.renew()
 }

@@ -1,64 +1,57 @@
-// Package load drives a key-value server over HTTP or the Redis protocol and measures what
-// it answers: the engine of "starling bench" and of tools/bench.
+// Package load generates load on a key-value server over HTTP or the Redis protocol, and measures
+// the responses. It is used by "starling bench" and tools/bench.
 //
-// [Engine] runs the workers of every load in this repository's tools: it paces them, backs off, stops
-// and counts. [Load] uses it to measure throughput and latency, and [Clients] to measure faults.
-// [Ledger] checks that a key with a single writer has lost no acknowledged put.
+// [Engine] runs the workers of every load generator in this repository. It schedules operations,
+// backs off after failures, stops the workers and counts outcomes. [Load] uses it to measure
+// throughput and latency, and [Clients] uses it to measure the effect of faults. [Ledger] checks
+// that a key with a single writer has lost no acknowledged put.
 //
-// The same program drives a Starling cluster and a bare echo server: a
-// [Target] is a list of addresses and a query, the requests are the same
-// bytes but for these. The ratio of two measurements then says what the store
-// costs on this machine, whatever the machine is.
+// The same code can drive a Starling cluster and a bare echo server. The requests differ only in
+// the addresses and query string of the [Target], so the ratio of the two results shows the cost of
+// the store independently of the machine.
 //
-// # The method
+// # Method
 //
-// A fixed number of connections each send one request after the other (a
-// closed loop): a slower server is asked less often, so latencies are those
-// at saturation and not those at a given rate. Connection i talks to address
-// i modulo their number, and moves on to the next one when it breaks; nothing
-// knows the ring. Warm-up is driven and not counted. What starts within the
-// measured time counts, and the time runs until the last of it is answered, so
-// that a stall at the end is not lost.
+// By default the loop is closed: each of a fixed number of connections sends one request at a time.
+// A slower server receives fewer requests, so the latencies are measured at saturation and not at a
+// given rate. Connection i uses address i modulo the number of addresses, and switches to the next
+// address when it breaks. Requests are not routed by the ring. Operations during the warm-up are
+// not counted. Every operation that starts in the measured period is counted, and the period is
+// extended until the last one completes, so that a stall at the end is included.
 //
-// With a [Phase.Rate] the loop is open: operations fall due on a fixed schedule, and one
-// that finds no free connection is timed from when it was due. A stall then shows in all
-// the operations that it held up, not just in one for each connection.
+// With a [Phase.Rate] the loop is open: operations are due on a fixed schedule, and an operation
+// that waits for a free connection is timed from when it was due. A stall then appears in the
+// latency of every operation that it delayed, not just in one for each connection.
 //
-// Workloads are those of YCSB (Cooper et al., 2010) that need get and put
-// alone: A, B, C, D and F, with its zipfian, scrambled over the key space, and
-// latest distributions.
+// The workloads are the YCSB workloads (Cooper et al., 2010) that need only get and put: A, B, C, D
+// and F. They use YCSB's scrambled zipfian and latest distributions.
 //
 // # Contexts
 //
-// A [Load] keeps the last context that it was answered for each record and gives
-// it with the next put of that record, as a client does that has read before it
-// writes.
+// A [Load] keeps the last context that it received for each record and sends it with the next put
+// of that record, like a client that reads before it writes.
 //
 // # Faults
 //
-// [Clients] measure what is noticed of servers that die, hang or slow down.
-// They send gets and puts in a closed loop too, or at a fixed rate: then each
-// request falls due at its time, whatever became of those before it, a free
-// client takes it on, and its latency counts from when it was due. So a slow
-// answer neither lowers the rate nor hides what it held up. In addition each
-// client
+// [Clients] measures what clients observe when servers crash, hang or slow down. It sends gets and
+// puts in a closed loop or at a fixed rate. At a fixed rate, the next free client sends each
+// request, and latency is measured from when the request was due. A slow response therefore neither
+// lowers the rate nor hides the requests that it delayed. In addition:
 //
-//   - has an endpoint as its home. Where the connection is refused, nothing was
-//     sent and it asks the next endpoint; where a request fails in another way
-//     or is not answered in time, the request has failed and the next one goes
-//     to the next endpoint.
-//   - records every request, so that a [Trace] can be cut into windows.
-//   - has keys that it alone writes, each time another value, with the context
-//     of the last acknowledged put. So it is known what each copy of a key must
-//     hold in the end: the value of the last acknowledged put, or that of a
-//     later one whose outcome is unknown, and never a value whose put was
-//     answered as not applied. [Clients.Verify] asks every owner.
+//   - Each client has a home endpoint. If a connection is refused, nothing was sent, so the client
+//     retries at the next endpoint. After any other error or a timeout, the request counts as
+//     failed and the following request goes to the next endpoint.
+//   - Each client records every request, so that a [Trace] can be divided into time windows.
+//   - Each client is the only writer of its keys. Every put has a unique value and the context of
+//     the last acknowledged put. In the end, each replica must hold the last acknowledged value or
+//     a later value whose outcome is unknown, and no value whose put was reported as not applied.
+//     [Clients.Verify] checks this at every owner.
 //
 // # Invariants
 //
-//  1. At most one request is under way on each connection.
-//  2. No goroutine outlives the Fill, Run or Verify that started it.
-//  3. Memory is bounded by Options: one context a record, one histogram for
-//     each connection and operation. Clients keep one context a key and 24
-//     bytes a request, of a million requests each at most.
+//   - At most one request is in flight on each connection.
+//   - No goroutine outlives the Fill, Run or Verify that started it.
+//   - Memory is bounded by the options. A Load keeps one context per record, and one histogram per
+//     connection and kind of operation. Clients keeps one context per key and 24 bytes per request,
+//     for at most a million requests per client.
 package load

@@ -76,7 +76,7 @@ type Counts struct {
 
 // Counts returns the totals so far. It may be called during a run.
 func (e *Engine) Counts() Counts {
-	errors := e.errors.Load() // first, so that it never exceeds the operations
+	errors := e.errors.Load() // load errors first, so that it never exceeds operations
 	return Counts{Operations: e.operations.Load(), Errors: errors}
 }
 
@@ -211,7 +211,7 @@ func Each(ctx context.Context, n, workers int, do func(ctx context.Context, i in
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
 	engine := Engine{Workers: workers, Limit: n}
-	_ = engine.Run(ctx, func(s Slot) (Outcome, error) { // the error is the cause of ctx
+	_ = engine.Run(ctx, func(s Slot) (Outcome, error) { // the error is returned below as the cause of ctx
 		err := do(ctx, s.Index)
 		if err != nil {
 			cancel(err)

@@ -19,14 +19,14 @@ import (
 // size is bounded, so it suits loads of millions of requests. Keys with several writers need the full
 // history that package oracle checks.
 type Ledger struct {
-	begun int // puts begun
-	acked int // the last acknowledged; 0: none
+	begun int // number of puts started
+	acked int // number of the last acknowledged put, or 0
 	token string
-	// refused are the latest puts that were answered as not applied.
-	refused []int
+	// rejected lists the most recent puts that the server reported as not applied.
+	rejected []int
 }
 
-const maxRefused = 64
+const maxRejected = 64
 
 // Begin records that a put is about to be sent, and returns its number.
 func (l *Ledger) Begin() int {
@@ -42,24 +42,23 @@ func (l *Ledger) Ack(number int, token string) {
 // Acked returns the number of the last acknowledged put, or 0 if there is none.
 func (l *Ledger) Acked() int { return l.acked }
 
-// refuse notes that a put was answered as not applied.
-func (l *Ledger) refuse(number int) {
-	if len(l.refused) == maxRefused {
-		l.refused = slices.Delete(l.refused, 0, 1)
+// reject records that the server reported a put as not applied.
+func (l *Ledger) reject(number int) {
+	if len(l.rejected) == maxRejected {
+		l.rejected = slices.Delete(l.rejected, 0, 1)
 	}
-	l.refused = append(l.refused, number)
+	l.rejected = append(l.rejected, number)
 }
 
-// current tells whether a value has all that was acknowledged: it is the
-// value of the last acknowledged put, or of one begun after it, which
-// supersedes it and whose outcome is not known.
-func (l *Ledger) current(number int) bool { return number >= l.acked && number <= l.begun }
+// isCurrent reports whether the put with this number is the last acknowledged put, or a later put
+// that supersedes it and whose outcome is unknown.
+func (l *Ledger) isCurrent(number int) bool { return number >= l.acked && number <= l.begun }
 
-// saw learns from a read, and reports whether it was stale: it lacked what
-// was acknowledged before. The context of an answer that shows more than the
-// last acknowledged value lets the next put supersede all of it.
-func (l *Ledger) saw(numbers []int, token string) (stale bool) {
-	if !slices.ContainsFunc(numbers, l.current) {
+// recordRead reports whether a read was stale, meaning that it missed the last acknowledged put. If
+// the read returned other values too, recordRead keeps its context so that the next put supersedes
+// all of them.
+func (l *Ledger) recordRead(numbers []int, token string) (stale bool) {
+	if !slices.ContainsFunc(numbers, l.isCurrent) {
 		return l.acked > 0
 	}
 	if len(numbers) > 1 || numbers[0] != l.acked {
@@ -75,16 +74,16 @@ func (l *Ledger) Check(numbers []int) error {
 	switch {
 	case l.acked == 0:
 	case len(numbers) == 0:
-		return fmt.Errorf("has nothing of put %d, which was acknowledged", l.acked)
-	case !slices.ContainsFunc(numbers, l.current):
-		return fmt.Errorf("has puts %v, and of put %d, which was acknowledged, nothing", numbers, l.acked)
+		return fmt.Errorf("has no value, but put %d was acknowledged", l.acked)
+	case !slices.ContainsFunc(numbers, l.isCurrent):
+		return fmt.Errorf("has puts %v, but is missing acknowledged put %d", numbers, l.acked)
 	}
 	for _, n := range numbers {
 		switch {
 		case n < 1 || n > l.begun:
-			return fmt.Errorf("has put %d; the last was %d", n, l.begun)
-		case slices.Contains(l.refused, n):
-			return fmt.Errorf("has put %d, which was answered as not applied", n)
+			return fmt.Errorf("has put %d, but the last put sent was %d", n, l.begun)
+		case slices.Contains(l.rejected, n):
+			return fmt.Errorf("has put %d, which was reported as not applied", n)
 		}
 	}
 	return nil
@@ -92,42 +91,43 @@ func (l *Ledger) Check(numbers []int) error {
 
 // Check is the outcome of [Clients.Verify].
 type Check struct {
-	// Keys had at least one acknowledged put; Copies of them were read.
+	// Keys is the number of keys with at least one acknowledged put. Copies is the number of
+	// replicas that were read.
 	Keys, Copies int
-	// Siblings counts copies with more than one value: puts whose outcome was
-	// unknown may leave them.
+	// Siblings is the number of replicas with more than one value. Puts with an unknown outcome can
+	// leave siblings.
 	Siblings int
-	// Findings says what is wrong, in no order. Empty: every owner has every
-	// acknowledged write.
+	// Findings lists the incorrect replicas, in no particular order. It is empty if every owner has
+	// every acknowledged write.
 	Findings []Finding
 }
 
-// Finding is a copy that is not as it must be.
+// Finding describes a replica that has incorrect contents.
 type Finding struct {
 	Key, Owner, Text string
 }
 
-// String is the finding in one line.
+// String formats the finding as one line.
 func (f Finding) String() string { return fmt.Sprintf("%s: %s %s", f.Key, f.Owner, f.Text) }
 
-// Verify asks each owner of each key for its copy: at consistency one an
-// owner answers from its own. Call it after a Run, once no fault is left.
+// Verify reads every key from each of its owners and checks the values. It uses consistency one, at
+// which an owner reads its local replica. Call Verify after a Run, when all faults have ended.
 func (c *Clients) Verify(ctx context.Context) (Check, error) {
 	v := verifier{all: c, ctx: ctx, transport: &http.Transport{MaxIdleConnsPerHost: len(c.clients)}}
 	defer v.transport.CloseIdleConnections()
-	if err := v.learnAddresses(); err != nil {
+	if err := v.fetchAddresses(); err != nil {
 		return Check{}, err
 	}
-	err := Each(ctx, len(c.clients), len(c.clients), func(_ context.Context, i int) error { return v.client(c.clients[i]) })
+	err := Each(ctx, len(c.clients), len(c.clients), func(_ context.Context, i int) error { return v.verifyClient(c.clients[i]) })
 	return v.check, err
 }
 
-func askJSON(ctx context.Context, transport http.RoundTripper, target string, doc any) error {
+func getJSON(ctx context.Context, transport http.RoundTripper, target string, doc any) error {
 	req, err := http.NewRequestWithContext(ctx, http.MethodGet, target, nil)
 	if err != nil {
 		return err
 	}
-	a, err := exchange(transport, req)
+	a, err := roundTrip(transport, req)
 	if err == nil && a.status != http.StatusOK {
 		err = a.asError()
 	}
@@ -140,23 +140,23 @@ func askJSON(ctx context.Context, transport http.RoundTripper, target string, do
 	return nil
 }
 
-// verifier is a Verify under way.
+// verifier is the state of one call to Verify.
 type verifier struct {
 	all       *Clients
 	ctx       context.Context
 	transport *http.Transport
-	live      int               // the endpoint that is asked for owners
+	live      int               // index of the endpoint used to look up owners
 	addresses map[string]string // by member name
 
 	mu    sync.Mutex
 	check Check
 }
 
-func (v *verifier) learnAddresses() error {
+func (v *verifier) fetchAddresses() error {
 	var doc starling.Cluster
 	var err error
 	for v.live = range v.all.endpoints {
-		if err = askJSON(v.ctx, v.transport, v.all.endpoints[v.live]+"/v1/cluster", &doc); err == nil {
+		if err = getJSON(v.ctx, v.transport, v.all.endpoints[v.live]+"/v1/cluster", &doc); err == nil {
 			break
 		}
 	}
@@ -170,20 +170,20 @@ func (v *verifier) learnAddresses() error {
 	return nil
 }
 
-// client checks the keys of one client.
-func (v *verifier) client(c *client) error {
+// verifyClient checks the keys of one client.
+func (v *verifier) verifyClient(c *client) error {
 	for k := range c.keys {
 		key := KeyName(c.index, k)
 		var ring struct{ Owners []string }
-		if err := askJSON(v.ctx, v.transport, fmt.Sprintf("%s/v1/ring/%s/%s", v.all.endpoints[v.live], v.all.opts.Bucket, key), &ring); err != nil {
+		if err := getJSON(v.ctx, v.transport, fmt.Sprintf("%s/v1/ring/%s/%s", v.all.endpoints[v.live], v.all.opts.Bucket, key), &ring); err != nil {
 			return err
 		}
 		for _, owner := range ring.Owners {
-			values, err := v.copyAt(owner, key)
+			values, err := v.readReplica(owner, key)
 			if err != nil {
 				return err
 			}
-			v.judge(&c.keys[k], key, owner, values)
+			v.checkReplica(&c.keys[k], key, owner, values)
 		}
 		if c.keys[k].acked > 0 {
 			v.mu.Lock()
@@ -194,24 +194,24 @@ func (v *verifier) client(c *client) error {
 	return nil
 }
 
-// copyAt reads the copy of one owner.
-func (v *verifier) copyAt(owner, key string) ([]string, error) {
+// readReplica returns the values of key in the local replica of owner.
+func (v *verifier) readReplica(owner, key string) ([]string, error) {
 	req, err := http.NewRequestWithContext(v.ctx, http.MethodGet, v.all.keyURL(v.addresses[owner], key)+"?consistency=one", nil)
 	if err != nil {
 		return nil, err
 	}
 	req.Header.Set("Accept", "*/*, application/json")
-	a, err := exchange(v.transport, req)
-	if err == nil && !good(a.status) && a.status != http.StatusNotFound {
+	a, err := roundTrip(v.transport, req)
+	if err == nil && !isSuccess(a.status) && a.status != http.StatusNotFound {
 		err = a.asError()
 	}
 	if err != nil {
-		return nil, fmt.Errorf("load: %s at its owner %s: %w", key, owner, err)
+		return nil, fmt.Errorf("load: read %s from owner %s: %w", key, owner, err)
 	}
 	return a.values()
 }
 
-func (v *verifier) judge(h *Ledger, key, owner string, values []string) {
+func (v *verifier) checkReplica(h *Ledger, key, owner string, values []string) {
 	numbers, err := numbersOf(key, values, v.all.opts.ValueBytes)
 	if err == nil {
 		err = h.Check(numbers)

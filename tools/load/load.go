@@ -17,7 +17,7 @@ import (
 	"starling/internal/sleep"
 )
 
-// Bounds of Options.
+// Upper limits for the fields of Options.
 const (
 	maxConnections = 4096
 	maxRecords     = 100_000_000
@@ -27,24 +27,24 @@ const (
 // Options configure a [Load].
 type Options struct {
 	Target Target
-	// Connections is how many requests are under way at once. Default 32.
+	// Connections is the number of concurrent requests. The default is 32.
 	Connections int
 	// Records is the size of the key space. Default 10,000.
 	Records int
 	// ValueBytes is the size of each value. Default 1,024.
 	ValueBytes int
-	// Timeout bounds the wait for an answer. Default 10 s.
+	// Timeout limits the wait for a response. The default is 10s.
 	Timeout time.Duration
-	// Seed decides all that is drawn; two loads with equal options ask for
-	// the same records on each connection.
+	// Seed seeds all random choices. Two loads with equal options request the same records on each
+	// connection.
 	Seed uint64
 }
 
 func (o Options) withDefaults() (Options, error) {
-	err := within(
-		bound{"connections", &o.Connections, 32, 1, maxConnections},
-		bound{"records", &o.Records, 10_000, 1, maxRecords},
-		bound{"value bytes", &o.ValueBytes, 1024, 1, maxValueBytes},
+	err := applyDefaults(
+		intOption{"connections", &o.Connections, 32, 1, maxConnections},
+		intOption{"records", &o.Records, 10_000, 1, maxRecords},
+		intOption{"value bytes", &o.ValueBytes, 1024, 1, maxValueBytes},
 	)
 	if err != nil {
 		return o, err
@@ -53,7 +53,7 @@ func (o Options) withDefaults() (Options, error) {
 		o.Timeout = 10 * time.Second
 	}
 	if o.Timeout < 0 {
-		return o, fmt.Errorf("load: a timeout of %v", o.Timeout)
+		return o, fmt.Errorf("load: timeout must not be negative, got %v", o.Timeout)
 	}
 	if len(o.Target.Endpoints) == 0 {
 		return o, errors.New("load: the target has no endpoints")
@@ -64,40 +64,41 @@ func (o Options) withDefaults() (Options, error) {
 	return o, nil
 }
 
-// bound is that of an option.
-type bound struct {
-	name                 string
-	value                *int
-	otherwise, low, high int
+// intOption describes the default and the allowed range of an integer option.
+type intOption struct {
+	name                    string
+	value                   *int
+	defaultValue, low, high int
 }
 
-// within sets options that are 0 to what they are otherwise, and checks all.
-func within(all ...bound) error {
+// applyDefaults sets each zero option to its default, and returns an error if an option is out of
+// range.
+func applyDefaults(all ...intOption) error {
 	for _, n := range all {
 		if *n.value == 0 {
-			*n.value = n.otherwise
+			*n.value = n.defaultValue
 		}
 		if *n.value < n.low || *n.value > n.high {
-			return fmt.Errorf("load: %d %s; %d to %d are allowed", *n.value, n.name, n.low, n.high)
+			return fmt.Errorf("load: got %d %s, must be %d to %d", *n.value, n.name, n.low, n.high)
 		}
 	}
 	return nil
 }
 
-// Load is a set of connections to a target. It is not safe for concurrent
-// use: one Fill or Run at a time. Close it.
+// Load is a set of connections to a target. It is not safe for concurrent use, so only one Fill or
+// Run may be active at a time. The caller must call Close.
 type Load struct {
 	opts  Options
 	conns []*conn
-	// pool is random bytes that values are cut from.
+	// pool holds random bytes. Values are slices of it.
 	pool []byte
-	// contexts is the last context answered for each record; nil: none.
+	// contexts holds the last context received for each record, or nil.
 	contexts []atomic.Pointer[string]
 	inserted *insertCounter
-	runs     uint64 // runs begun: each draws differently
+	runs     uint64 // number of runs started; gives each run a different random sequence
 }
 
-// New checks the options. It sends nothing.
+// New validates o and returns a Load. It sends no requests.
 func New(o Options) (*Load, error) {
 	o, err := o.withDefaults()
 	if err != nil {
@@ -124,7 +125,7 @@ func New(o Options) (*Load, error) {
 	return l, nil
 }
 
-// Close lets go of the connections.
+// Close closes the connections.
 func (l *Load) Close() {
 	for _, c := range l.conns {
 		c.transport.CloseIdleConnections()
@@ -132,30 +133,29 @@ func (l *Load) Close() {
 	}
 }
 
-// Progress is how far a Fill or a Run has come.
+// Progress describes the progress of a Fill or a Run.
 type Progress struct {
-	// Done is the part that is done, 0 to 1.
+	// Done is the completed fraction, from 0 to 1.
 	Done float64
-	// Ops and Errors count since the start, warm-up included.
+	// Ops and Errors are totals since the start, including the warm-up.
 	Ops, Errors int64
 	Elapsed     time.Duration
 }
 
-// fillAttempts is how often Fill tries one record at least.
+// fillAttempts is the minimum number of attempts that Fill makes for a record before it fails.
 const fillAttempts = 10
 
-// Fill makes sure that every record exists with a value of the wanted size,
-// and learns the contexts. It reads each record and writes it where that is
-// needed, so it may be repeated. A record that is refused with 503 or 504 is tried
-// at each endpoint in turn for Options.Timeout. A refusal of the credentials ends it at
-// once, with a [*starling.Problem]. progress may be nil.
+// Fill ensures that every record exists with a value of the configured size, and collects the
+// contexts. It reads each record and writes it only if necessary, so it is idempotent. After a 503
+// or 504 response it retries at successive endpoints for Options.Timeout. If the credentials are
+// rejected, it returns a [*starling.Problem] immediately. progress may be nil.
 func (l *Load) Fill(ctx context.Context, progress func(Progress)) error {
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
 	rngs := make([]*rand.Rand, len(l.conns))
 	for i, c := range l.conns {
 		c.begin(ctx)
-		defer func(at int) { c.at = at }(c.at) // a Run begins with its connections spread evenly
+		defer func(at int) { c.at = at }(c.at) // restore the even spread of connections for the next Run
 		rngs[i] = rand.New(rand.NewPCG(l.opts.Seed, ^uint64(i)))
 	}
 	engine := Engine{Workers: len(l.conns), Limit: l.opts.Records}
@@ -164,7 +164,7 @@ func (l *Load) Fill(ctx context.Context, progress func(Progress)) error {
 			progress(Progress{Done: float64(n.Operations) / float64(l.opts.Records), Ops: n.Operations, Elapsed: time.Since(start)})
 		}
 	}
-	_ = engine.Run(ctx, func(s Slot) (Outcome, error) { // the error is the cause of ctx
+	_ = engine.Run(ctx, func(s Slot) (Outcome, error) { // the error is returned below as the cause of ctx
 		err := l.fill(ctx, l.conns[s.Worker], s.Index, rngs[s.Worker])
 		if err != nil {
 			cancel(err)
@@ -175,7 +175,7 @@ func (l *Load) Fill(ctx context.Context, progress func(Progress)) error {
 }
 
 func (l *Load) fill(ctx context.Context, c *conn, record int, rng *rand.Rand) error {
-	var retryUntil time.Time // set by the first refusal that may pass
+	var retryUntil time.Time // set by the first 503 or 504 response
 	for attempt := 1; ; attempt++ {
 		r, err := l.fillOnce(c, record, rng)
 		if r.status == http.StatusUnauthorized || r.status == http.StatusForbidden {
@@ -185,12 +185,12 @@ func (l *Load) fill(ctx context.Context, c *conn, record int, rng *rand.Rand) er
 			return fmt.Errorf("load: filling %s: %w", l.opts.Target.Name, err)
 		}
 		if err == nil {
-			if good(r.status) {
-				l.learn(record, r)
+			if isSuccess(r.status) {
+				l.saveContext(record, r)
 				return nil
 			}
 			err = fmt.Errorf("status %d %s", r.status, http.StatusText(r.status))
-			c.fail()
+			c.failOver()
 		}
 		if retryUntil.IsZero() && (r.status == http.StatusServiceUnavailable || r.status == http.StatusGatewayTimeout) {
 			retryUntil = time.Now().Add(l.opts.Timeout)
@@ -202,26 +202,27 @@ func (l *Load) fill(ctx context.Context, c *conn, record int, rng *rand.Rand) er
 	}
 }
 
-// fillOnce reads a record, and writes it unless it is as wanted. It returns the last reply.
+// fillOnce reads a record and writes it unless it already has a single value of the right size. It
+// returns the last reply.
 func (l *Load) fillOnce(c *conn, record int, rng *rand.Rand) (reply, error) {
 	r, err := c.doGet(record)
-	if err != nil || !good(r.status) && r.status != http.StatusNotFound {
+	if err != nil || !isSuccess(r.status) && r.status != http.StatusNotFound {
 		return r, err
 	}
 	if r.status == http.StatusOK && r.bytes == int64(l.opts.ValueBytes) {
 		return r, nil
 	}
-	l.learn(record, r)
+	l.saveContext(record, r)
 	return c.doPut(record, l.value(rng), l.context(record))
 }
 
-// value cuts a value from the pool: each is different, none compresses.
+// value returns a random, incompressible slice of the pool.
 func (l *Load) value(rng *rand.Rand) []byte {
 	at := rng.IntN(len(l.pool) - l.opts.ValueBytes + 1)
 	return l.pool[at : at+l.opts.ValueBytes]
 }
 
-// context is what the next put of a record supersedes.
+// context returns the context to send with the next put of record.
 func (l *Load) context(record int) string {
 	if record < len(l.contexts) {
 		if p := l.contexts[record].Load(); p != nil {
@@ -231,53 +232,53 @@ func (l *Load) context(record int) string {
 	return ""
 }
 
-// learn keeps the context of an answer about a record.
-func (l *Load) learn(record int, r reply) {
+// saveContext stores the context of a reply for the next put of record.
+func (l *Load) saveContext(record int, r reply) {
 	if r.context != "" && record < len(l.contexts) {
 		l.contexts[record].Store(&r.context)
 	}
 }
 
-// Phase is one measurement.
+// Phase configures one call to [Load.Run].
 type Phase struct {
 	Workload Workload
-	// WarmUp is driven first and not counted.
+	// WarmUp is how long the workload runs before the measurement starts.
 	WarmUp time.Duration
-	// Duration is how long operations are begun and counted. Required.
+	// Duration is the length of the measured period. It must be positive.
 	Duration time.Duration
-	// Rate, unless 0, is how many operations fall due each second, whatever became of those
-	// before. The time that one waits for a free connection is part of its latency.
+	// Rate, if not 0, is the number of operations scheduled per second, whether or not earlier
+	// operations have completed. Time spent waiting for a free connection counts as latency.
 	Rate float64
 	// Progress, if not nil, is called a few times a second.
 	Progress func(Progress)
 }
 
-// run is a Run under way.
+// run is the state of one call to Run.
 type run struct {
 	load       *Load
 	workload   *Workload
-	from, till time.Time // operations begun in this time count
+	from, till time.Time // operations that start in this period are measured
 	rate       float64
 	unsent     atomic.Int64
 	firstError sync.Once
 	errText    string
 }
 
-// worker is one connection's part in a run.
+// worker is the state of one connection during a run.
 type worker struct {
 	run     *run
 	conn    *conn
 	rng     *rand.Rand
 	choose  chooser
 	tallies [opCount]*tally
-	last    time.Time // when the last operation that counts was answered
+	last    time.Time // when the last measured operation completed
 }
 
-// Run drives a workload for a time. When ctx ends early it answers what was
-// measured until then, with the context's error.
+// Run runs the workload of p and returns the measurements. If ctx is done early, Run returns the
+// results so far and the context's error.
 func (l *Load) Run(ctx context.Context, p Phase) (Result, error) {
 	if p.Duration <= 0 || p.WarmUp < 0 || p.Rate < 0 {
-		return Result{}, errors.New("load: the duration must be positive, and the warm-up and the rate not negative")
+		return Result{}, errors.New("load: the duration must be positive, and the warm-up and the rate must not be negative")
 	}
 	l.runs++
 	r := &run{load: l, workload: &p.Workload, rate: p.Rate}
@@ -304,7 +305,7 @@ func (l *Load) Run(ctx context.Context, p Phase) (Result, error) {
 	return r.result(workers), context.Cause(ctx)
 }
 
-// zipfian prepares the distribution that a run's connections share.
+// zipfian returns the distribution that all connections of a run share.
 func (l *Load) zipfian(d Distribution) zipfian {
 	switch d {
 	case Zipfian:
@@ -328,14 +329,14 @@ func (w *worker) step(ctx context.Context, s Slot) (Outcome, error) {
 	op := w.run.workload.choose(w.rng.Float64())
 	r, err := w.operate(op)
 	if err != nil && ctx.Err() != nil {
-		return Skipped, ctx.Err() // the end of the run, not the server's doing
+		return Skipped, ctx.Err() // the run was canceled, which is not a server failure
 	}
 	w.count(op, r, err, s.Start, time.Now())
 	switch {
 	case err != nil:
 		w.run.firstError.Do(func() { w.run.errText = err.Error() })
 		return Failed, nil
-	case !good(r.status):
+	case !isSuccess(r.status):
 		return Rejected, nil
 	default:
 		return Succeeded, nil
@@ -354,7 +355,7 @@ func (r *run) dropOverdue(s Slot) bool {
 	return true
 }
 
-// count notes an operation that was answered or failed.
+// count records a completed or failed operation, unless it began during the warm-up.
 func (w *worker) count(op Op, r reply, err error, begun, answered time.Time) {
 	if begun.Before(w.run.from) {
 		return
@@ -366,7 +367,7 @@ func (w *worker) count(op Op, r reply, err error, begun, answered time.Time) {
 	w.last = answered
 }
 
-// operate does one operation.
+// operate performs one operation of the kind op.
 func (w *worker) operate(op Op) (reply, error) {
 	l := w.run.load
 	if op == Insert {
@@ -377,10 +378,10 @@ func (w *worker) operate(op Op) (reply, error) {
 	record := w.choose.record()
 	if op == Read || op == ReadModifyWrite {
 		r, err := w.conn.doGet(record)
-		if err != nil || !good(r.status) {
+		if err != nil || !isSuccess(r.status) {
 			return r, err
 		}
-		l.learn(record, r)
+		l.saveContext(record, r)
 		if op == Read {
 			return r, nil
 		}
@@ -392,13 +393,13 @@ func (w *worker) operate(op Op) (reply, error) {
 func (w *worker) put(record int, token string) (reply, error) {
 	l := w.run.load
 	r, err := w.conn.doPut(record, l.value(w.rng), token)
-	if err == nil && good(r.status) {
-		l.learn(record, r)
+	if err == nil && isSuccess(r.status) {
+		l.saveContext(record, r)
 	}
 	return r, err
 }
 
-// result merges what all connections saw.
+// result merges the measurements of all workers.
 func (r *run) result(workers []*worker) Result {
 	o := &r.load.opts
 	res := Result{

@@ -48,7 +48,7 @@ func TestFill(t *testing.T) {
 	}
 }
 
-func TestFillGivesUp(t *testing.T) {
+func TestFillFailsAfterRetries(t *testing.T) {
 	refuse := func(w http.ResponseWriter, r *http.Request) { w.WriteHeader(http.StatusServiceUnavailable) }
 	l := newLoad(t, Options{Target: Target{Name: "store", Endpoints: []string{serve(t, http.HandlerFunc(refuse))}}, Connections: 2, Records: 5, Timeout: time.Second})
 	if err := l.Fill(context.Background(), nil); err == nil || !strings.Contains(err.Error(), "filling store") || !strings.Contains(err.Error(), "503") {
@@ -56,7 +56,7 @@ func TestFillGivesUp(t *testing.T) {
 	}
 }
 
-func TestFillOutlastsRefusals(t *testing.T) {
+func TestFillRetriesTemporaryErrors(t *testing.T) {
 	s := newRecorder()
 	var refusals atomic.Int64
 	s.before = func(w http.ResponseWriter, r *http.Request) bool {
@@ -72,7 +72,7 @@ func TestFillOutlastsRefusals(t *testing.T) {
 	}
 }
 
-func TestFillAvoidsANodeThatRefuses(t *testing.T) {
+func TestFillAvoidsFailingNode(t *testing.T) {
 	s := newRecorder()
 	refuse := func(w http.ResponseWriter, r *http.Request) { w.WriteHeader(http.StatusServiceUnavailable) }
 	l := newLoad(t, Options{Target: Target{Endpoints: []string{serve(t, http.HandlerFunc(refuse)), serve(t, s)}}, Connections: 1, Records: 3})
@@ -342,7 +342,7 @@ func TestCancel(t *testing.T) {
 
 // A server that answers before it has read the body leaves the transport
 // reading it: the next request must not touch it. The race detector judges.
-func TestAnswersBeforeTheBodyIsRead(t *testing.T) {
+func TestResponseBeforeBodyIsRead(t *testing.T) {
 	h := func(w http.ResponseWriter, r *http.Request) { w.WriteHeader(http.StatusServiceUnavailable) }
 	l := newLoad(t, Options{Target: Target{Endpoints: []string{serve(t, http.HandlerFunc(h))}}, Connections: 2, Records: 1, ValueBytes: 1 << 20})
 	if r := mustRun(t, l, Puts); r.Errors == 0 || r.Ops != 0 {

@@ -30,7 +30,7 @@ func drive(t *testing.T, stall time.Duration) (sent, slow, unsent int64) {
 	return sent, slow, r.unsent.Load()
 }
 
-func TestAStallShowsInEveryOperationThatItHeldUp(t *testing.T) {
+func TestStallCountsInEveryDelayedOperation(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		if sent, slow, unsent := drive(t, 2*time.Second); sent != 1000 || slow != 200 || unsent != 0 {
 			t.Errorf("a stall of 2 s: %d sent, %d slow, %d unsent", sent, slow, unsent)

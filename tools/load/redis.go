@@ -33,11 +33,11 @@ type RedisError string
 // Error implements error.
 func (e RedisError) Error() string { return string(e) }
 
-// NewRedisConn speaks over an open connection.
+// NewRedisConn returns a RedisConn that uses the open connection c.
 func NewRedisConn(c net.Conn) *RedisConn { return &RedisConn{Conn: c, in: bufio.NewReader(c)} }
 
-// Do sends a command and returns its reply: nil, a string (numbers too), or a []any of these.
-// After any error but a [RedisError] the connection is useless.
+// Do sends a command and returns its reply: nil, a string (also for integers), or a []any of these.
+// After any error other than a [RedisError], the connection must not be used again.
 func (c *RedisConn) Do(args ...string) (any, error) {
 	c.out = fmt.Appendf(c.out[:0], "*%d\r\n", len(args))
 	for _, arg := range args {
@@ -99,7 +99,7 @@ func (c *RedisConn) reply() (any, error) {
 	return items, nil
 }
 
-// redisEndpoint reads [redis:// | rediss://]host:port[/database].
+// redisEndpoint parses an endpoint of the form [redis:// | rediss://]host:port[/database].
 func (t *Target) redisEndpoint(s string) (*url.URL, error) {
 	scheme := "redis"
 	if t.Access.TLS != nil || t.Access.Authorization() != "" {
@@ -115,7 +115,7 @@ func (t *Target) redisEndpoint(s string) (*url.URL, error) {
 	return u, nil
 }
 
-// redisLink is the part of a conn that speaks the Redis protocol.
+// redisLink is the Redis transport of a conn.
 type redisLink struct {
 	opts *Options
 	conn *RedisConn // nil until it is needed
@@ -154,14 +154,14 @@ func (l *redisLink) send(ctx context.Context, args ...string) (any, error) {
 	return answer, err
 }
 
-// firstWord is that of an error reply, and empty for other errors.
+// firstWord returns the first word of a Redis error reply, or "" for any other error.
 func firstWord(err error) string {
 	refusal, _ := errors.AsType[RedisError](err)
 	word, _, _ := strings.Cut(string(refusal), " ")
 	return word
 }
 
-// do sends a command, and gives its reply the HTTP status of the same meaning.
+// do sends a command and maps its reply to the equivalent HTTP status.
 func (l *redisLink) do(ctx context.Context, to *url.URL, args ...string) (reply, error) {
 	if l.conn == nil {
 		if err := l.dial(ctx, to); err != nil {
@@ -181,19 +181,19 @@ func (l *redisLink) do(ctx context.Context, to *url.URL, args ...string) (reply,
 	return reply{status: http.StatusOK, bytes: int64(len(value))}, nil
 }
 
-// close may be called on a nil link.
+// close closes the connection, if any. l may be nil.
 func (l *redisLink) close() {
 	if l != nil && l.conn != nil {
-		_ = l.conn.Close() // nothing is under way
+		_ = l.conn.Close() // no command is in flight
 		l.conn = nil
 	}
 }
 
-// doRedis sends a command about the record in use.
+// doRedis sends a command to the current endpoint, and switches to the next endpoint on an error.
 func (c *conn) doRedis(args ...string) (reply, error) {
 	r, err := c.redis.do(c.ctx, &c.endpoints[c.at], args...)
 	if err != nil {
-		c.fail()
+		c.failOver()
 	}
 	return r, err
 }

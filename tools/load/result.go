@@ -8,8 +8,7 @@ import (
 	"github.com/HdrHistogram/hdrhistogram-go"
 )
 
-// Result is what a run measured. Its JSON is part of the command line's
-// output.
+// Result holds the measurements of a run. Its JSON encoding is part of the CLI's output.
 type Result struct {
 	Target          string  `json:"target"`
 	Workload        string  `json:"workload"`
@@ -17,29 +16,30 @@ type Result struct {
 	Records         int     `json:"records"`
 	ValueBytes      int     `json:"value_bytes"`
 	DurationSeconds float64 `json:"duration_seconds"`
-	// Ops were answered as they should be; Errors are all others.
+	// Ops is the number of successful operations. Errors counts all other operations.
 	Ops          int64   `json:"ops"`
 	OpsPerSecond float64 `json:"ops_per_second"`
 	Errors       int64   `json:"errors"`
-	// Rate is the operations a second that were asked for; 0 in a closed loop. Unsent of
-	// them still waited for a connection one timeout after the end, and are in no latency.
+	// Rate is the requested number of operations per second, or 0 in a closed loop. Unsent is the
+	// number of operations that were still waiting for a connection one timeout after the run
+	// ended. The latencies do not include them.
 	Rate   float64 `json:"rate,omitempty"`
 	Unsent int64   `json:"unsent,omitempty"`
-	// Operations is by the name of the operation.
+	// Operations holds the results for each kind of operation, by name.
 	Operations map[string]OpResult `json:"operations"`
-	// FirstError is the text of a failure of the transport, if there was one.
+	// FirstError is the text of the first transport error, if any.
 	FirstError string `json:"first_error,omitempty"`
 }
 
-// OpResult is what was measured of one kind of operation.
+// OpResult holds the measurements for one kind of operation.
 type OpResult struct {
 	Ops          int64   `json:"ops"`
 	OpsPerSecond float64 `json:"ops_per_second"`
 	Errors       int64   `json:"errors"`
-	// Statuses counts answers by HTTP status; "transport" are those that
-	// never came. A read-modify-write counts by its last answer.
+	// Statuses counts responses by HTTP status. Requests without a response are counted under
+	// "transport". A read-modify-write is counted by its last response.
 	Statuses map[string]int64 `json:"statuses"`
-	// Latency is of all that was answered.
+	// Latency covers all operations that received a response.
 	Latency Latency `json:"latency_us"`
 }
 
@@ -53,13 +53,14 @@ type Latency struct {
 	Max  int64   `json:"max"`
 }
 
-// longestLatency is what the histograms can hold; longer ones count as it.
+// longestLatency is the largest value that the histograms can hold. Longer latencies are clamped to
+// it.
 const longestLatency = 2 * time.Minute
 
-// maxStatus bounds the statuses that are told apart.
+// maxStatus is the exclusive upper limit of the HTTP statuses that are counted separately.
 const maxStatus = 600
 
-// tally is what one connection saw of one operation.
+// tally holds the measurements of one connection for one kind of operation.
 type tally struct {
 	hist      *hdrhistogram.Histogram
 	statuses  [maxStatus]int64
@@ -70,9 +71,8 @@ func newTally() *tally {
 	return &tally{hist: hdrhistogram.New(1, longestLatency.Microseconds(), 3)}
 }
 
-// good tells an answer that did what was asked: siblings (300) are an answer
-// to a read, and an echo server's 200 to a put.
-func good(status int) bool { return status >= 200 && status <= 300 }
+// isSuccess reports whether status is a 2xx status or 300, which a read returns for siblings.
+func isSuccess(status int) bool { return status >= 200 && status <= 300 }
 
 func (t *tally) add(r reply, err error, took time.Duration) {
 	if err != nil {
@@ -80,7 +80,7 @@ func (t *tally) add(r reply, err error, took time.Duration) {
 		return
 	}
 	t.statuses[min(max(r.status, 0), maxStatus-1)]++
-	_ = t.hist.RecordValue(min(max(took, time.Microsecond), longestLatency).Microseconds()) // within its bounds
+	_ = t.hist.RecordValue(min(max(took, time.Microsecond), longestLatency).Microseconds()) // cannot fail, because the value is clamped
 }
 
 func (t *tally) merge(o *tally) {
@@ -97,7 +97,7 @@ func (t *tally) result(elapsed time.Duration) OpResult {
 		switch {
 		case n == 0:
 			continue
-		case good(status):
+		case isSuccess(status):
 			r.Ops += n
 		default:
 			r.Errors += n
@@ -126,49 +126,49 @@ func perSecond(n int64, elapsed time.Duration) float64 {
 	return float64(n) / elapsed.Seconds()
 }
 
-// Request is one request of a client.
+// Request records one request of a client.
 type Request struct {
-	// Start is when it was due, since the trace's epoch; Took is the time from then to
-	// the end of the answer, or until the client gave up.
+	// Start is when the request was due, relative to the trace's epoch. Took is the time from Start
+	// until the response was read or the request failed.
 	Start, Took time.Duration
-	// Status is the HTTP status; 0: no answer came.
+	// Status is the HTTP status, or 0 if there was no response.
 	Status uint16
-	// Endpoint is the index of the endpoint that was asked last.
+	// Endpoint is the index of the last endpoint that was tried.
 	Endpoint uint8
-	// Put tells a put from a get.
+	// Put is true for a put and false for a get.
 	Put bool
-	// Failed: it was not answered, or otherwise than it should be.
+	// Failed is set if the response was missing, late or unsuccessful.
 	Failed bool
-	// Moved: an endpoint refused the connection, and the next one was asked.
+	// Moved is set if an endpoint refused the connection and the next endpoint was tried.
 	Moved bool
-	// Stale: a get that lacked what was acknowledged before it began.
+	// Stale is set for a get that missed a put acknowledged before the get began.
 	Stale bool
 }
 
-// Trace has requests in no order.
+// Trace holds recorded requests, in no particular order.
 type Trace struct {
 	Epoch    time.Time
 	Requests []Request
 }
 
-// Window is a part of a trace: what began at From or later and before Till.
+// Window selects the requests of a trace that began in the interval [From, Till).
 type Window struct {
 	Name       string
 	From, Till time.Time
-	// Only, if not nil, chooses among the requests.
+	// Only, if not nil, restricts the window to the requests for which it returns true.
 	Only func(Request) bool
 }
 
-// Summary is what happened in a window.
+// Summary holds statistics about the requests in a window.
 type Summary struct {
 	Requests, Failed, Stale int
 	PerSecond               float64
-	// P50, P99 and Max are of the latency of all its requests, those that
-	// failed included; 0 where there are none.
+	// P50, P99 and Max are latencies over all requests, including failed ones. They are 0 if the
+	// window is empty.
 	P50, P99, Max time.Duration
 }
 
-// SuccessPercent is the part of the requests that did not fail.
+// SuccessPercent returns the percentage of requests that did not fail.
 func (s Summary) SuccessPercent() float64 {
 	if s.Requests == 0 {
 		return 0
@@ -176,7 +176,7 @@ func (s Summary) SuccessPercent() float64 {
 	return 100 * float64(s.Requests-s.Failed) / float64(s.Requests)
 }
 
-// In are the requests of a window.
+// In returns the requests that w selects.
 func (t Trace) In(w Window) []Request {
 	from, till := w.From.Sub(t.Epoch), w.Till.Sub(t.Epoch)
 	var in []Request
@@ -188,7 +188,7 @@ func (t Trace) In(w Window) []Request {
 	return in
 }
 
-// Summarize measures a window.
+// Summarize computes statistics for the requests that w selects.
 func (t Trace) Summarize(w Window) Summary {
 	in := t.In(w)
 	s := Summary{Requests: len(in), PerSecond: perSecond(int64(len(in)), w.Till.Sub(w.From))}
@@ -207,8 +207,7 @@ func (t Trace) Summarize(w Window) Summary {
 	return s
 }
 
-// quantile of ascending values: the lowest that at least the part q of them
-// does not exceed; 0 if there are none.
+// quantile returns the q-quantile of sorted by the nearest-rank method, or 0 if sorted is empty.
 func quantile(sorted []time.Duration, q float64) time.Duration {
 	if len(sorted) == 0 {
 		return 0

@@ -11,8 +11,8 @@ import (
 // Op is a kind of operation.
 type Op int
 
-// The operations. ReadModifyWrite is a get and a put with the context that it
-// answered, measured as one.
+// The kinds of operation. ReadModifyWrite is a get followed by a put with the returned context,
+// measured as one operation.
 const (
 	Read Op = iota
 	Update
@@ -23,14 +23,14 @@ const (
 
 var opNames = [opCount]string{"read", "update", "insert", "read_modify_write"}
 
-// String is the operation's name in results.
+// String returns the name of the operation as it appears in results.
 func (o Op) String() string { return opNames[o] }
 
-// Distribution says which records are asked for.
+// Distribution determines how records are chosen.
 type Distribution int
 
-// The distributions. Zipfian's popular records lie scattered over the key
-// space; Latest prefers those inserted last.
+// The distributions. Zipfian scatters its popular records over the key space. Latest prefers
+// recently inserted records.
 const (
 	Uniform Distribution = iota
 	Zipfian
@@ -41,13 +41,13 @@ const (
 type Workload struct {
 	// Name is the workload's name in results.
 	Name string
-	// Share is the part of each operation; they add up to 1.
+	// Share is the fraction of each kind of operation. The fractions add up to 1.
 	Share [opCount]float64
 	// Distribution chooses the records of all operations but Insert.
 	Distribution Distribution
 }
 
-// The YCSB core workloads that need get and put alone.
+// workloads are the YCSB core workloads that need only get and put.
 var workloads = []Workload{
 	{"a", [opCount]float64{Read: 0.50, Update: 0.50}, Zipfian},
 	{"b", [opCount]float64{Read: 0.95, Update: 0.05}, Zipfian},
@@ -56,20 +56,21 @@ var workloads = []Workload{
 	{"f", [opCount]float64{Read: 0.50, ReadModifyWrite: 0.50}, Zipfian},
 }
 
-// Gets and Puts ask for one thing alone, uniformly.
+// Gets and Puts are read-only and write-only workloads with uniformly chosen records.
 var (
 	Gets = Workload{"get", [opCount]float64{Read: 1}, Uniform}
 	Puts = Workload{"put", [opCount]float64{Update: 1}, Uniform}
 )
 
-// ParseWorkload gives a YCSB workload by its letter, or [Gets] or [Puts] by its name.
+// ParseWorkload returns the YCSB workload with the letter s, or [Gets] or [Puts] for "get" or
+// "put".
 func ParseWorkload(s string) (Workload, error) {
 	for _, w := range append([]Workload{Gets, Puts}, workloads...) {
 		if strings.EqualFold(w.Name, s) {
 			return w, nil
 		}
 	}
-	return Workload{}, fmt.Errorf("load: there is no workload %q: get, put, a, b, c, d and f are known (e scans, which a key-value store has not)", s)
+	return Workload{}, fmt.Errorf("load: unknown workload %q: must be get, put, a, b, c, d or f (e needs range scans, which are not supported)", s)
 }
 
 // choose maps u, uniform in [0, 1), to an operation.
@@ -85,21 +86,20 @@ func (w *Workload) choose(u float64) Op {
 		u -= share
 		last = Op(op)
 	}
-	return last // the shares' sum was rounded below 1
+	return last // rounding made the shares add up to less than 1
 }
 
-// zipfian draws ranks from 0 (the most popular) by the method of Gray et al.,
-// "Quickly generating billion-record synthetic databases" (1994), as YCSB
-// does, with its exponent.
+// zipfian generates ranks, where 0 is the most popular. Like YCSB, it uses the method of Gray et
+// al., "Quickly generating billion-record synthetic databases" (1994), and it has the same
+// exponent.
 type zipfian struct {
 	items, zeta, alpha, eta, half float64
 }
 
 const zipfExponent = 0.99
 
-// The scrambled distribution draws ranks among so many items, whatever the
-// number of records, and hashes them: the sum over these is known once and
-// for all.
+// The scrambled distribution generates ranks among scrambledItems items, regardless of the number
+// of records, and hashes them to records. This allows its zeta sum to be precomputed.
 const (
 	scrambledItems = 10_000_000_000
 	scrambledZeta  = 26.46902820178302
@@ -137,7 +137,7 @@ func (z *zipfian) rank(u float64) int {
 	return min(int(z.items*math.Pow(z.eta*u-z.eta+1, z.alpha)), int(z.items)-1)
 }
 
-// scatter is YCSB's FNV-1 style hash of a rank: it spreads popular ranks.
+// scatter hashes a rank with YCSB's FNV-1 style hash, to spread popular ranks over the key space.
 func scatter(rank int) uint64 {
 	const offset, prime = 0xCBF29CE484222325, 1099511628211
 	h, v := uint64(offset), uint64(rank)
@@ -148,7 +148,7 @@ func scatter(rank int) uint64 {
 	return h
 }
 
-// chooser draws record numbers for one connection.
+// chooser picks record numbers for one connection.
 type chooser struct {
 	rng          *rand.Rand
 	distribution Distribution
@@ -156,7 +156,7 @@ type chooser struct {
 	inserted     *insertCounter
 }
 
-// record draws the number of a record that exists.
+// record returns the number of a random existing record.
 func (c *chooser) record() int {
 	n := c.inserted.known()
 	switch c.distribution {
@@ -169,17 +169,17 @@ func (c *chooser) record() int {
 	}
 }
 
-// insertCounter hands out the numbers of new records and knows up to which
-// one all are answered: a read must not ask for a record that is on its way.
+// insertCounter assigns numbers to new records and tracks which inserts have completed, so that no
+// read requests a record that is still being inserted.
 type insertCounter struct {
-	mu       sync.Mutex
-	next     int
-	answered int          // all records below are answered
-	early    map[int]bool // answered above that; one a connection at most
+	mu        sync.Mutex
+	next      int
+	completed int          // all inserts below this number have completed
+	early     map[int]bool // inserts that completed out of order
 }
 
 func newInsertCounter(records int) *insertCounter {
-	return &insertCounter{next: records, answered: records, early: make(map[int]bool)}
+	return &insertCounter{next: records, completed: records, early: make(map[int]bool)}
 }
 
 func (c *insertCounter) begin() int {
@@ -193,15 +193,15 @@ func (c *insertCounter) end(n int) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.early[n] = true
-	for c.early[c.answered] {
-		delete(c.early, c.answered)
-		c.answered++
+	for c.early[c.completed] {
+		delete(c.early, c.completed)
+		c.completed++
 	}
 }
 
-// known is the number of records that a read may ask for.
+// known returns the number of records that may be read.
 func (c *insertCounter) known() int {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	return c.answered
+	return c.completed
 }

@@ -20,8 +20,8 @@ type file struct {
 	owner int
 }
 
-// readTree reads a file, or all below a directory in order, under another name. It follows
-// symbolic links and skips hidden files.
+// readTree reads the file or directory tree at from, in sorted order, and returns its files with
+// paths under name. It follows symbolic links and skips hidden files.
 func readTree(from, name string) (all []file, err error) {
 	if info, err := os.Stat(from); err != nil || !info.IsDir() {
 		data, err := os.ReadFile(from)
@@ -68,7 +68,7 @@ func (r *release) saveTar(name string, files []file) error {
 	return errors.Join(r.writeTar(z, files), z.Close(), f.Close())
 }
 
-// archive is the plain download of a binary.
+// archive writes the tar.gz download that contains b and its licenses.
 func (r *release) archive(b *binary) error {
 	return r.saveTar(r.path(b, "tar.gz"), []file{
 		{name: "starling", mode: 0o755, data: b.data},
@@ -76,7 +76,7 @@ func (r *release) archive(b *binary) error {
 	})
 }
 
-// chart packages deploy/helm under the version.
+// chart packages the Helm chart in deploy/helm with the release's version.
 func (r *release) chart() error {
 	files, err := readTree("deploy/helm", "starling")
 	if err != nil {

@@ -16,7 +16,7 @@ import (
 	cdx "github.com/CycloneDX/cyclonedx-go"
 )
 
-// binary is starling for one platform.
+// binary is the starling executable for one platform.
 type binary struct {
 	os, arch   string
 	data       []byte
@@ -44,14 +44,14 @@ func (r *release) build(platform string) (*binary, error) {
 	return b, err
 }
 
-// component is somebody else's code in a binary.
+// component is a third-party dependency that is included in a binary.
 type component struct {
 	kind          string // the type of its package URL
 	name, version string
-	dir           string // has its license
+	dir           string // the directory that contains its license
 }
 
-// components lists what the linker has put into a binary, and the libraries of the console.
+// components lists the Go modules linked into a binary and the JavaScript libraries of the console.
 func components(path string) (all []component, err error) {
 	info, err := buildinfo.ReadFile(path)
 	if err != nil {
@@ -68,7 +68,8 @@ func components(path string) (all []component, err error) {
 	for i, dir := range strings.Split(dirs, "\n") {
 		m := info.Deps[i]
 		all = append(all, component{"golang", m.Path, m.Version, dir})
-		if m.Path == "golang.org/x/sys" { // it has Go's license, which some installations of Go lack
+		// use this module's copy of the Go license, because some Go installations omit it
+		if m.Path == "golang.org/x/sys" {
 			all = append(all, component{"golang", "stdlib", strings.TrimPrefix(info.GoVersion, "go"), dir})
 		}
 	}
@@ -82,7 +83,8 @@ func components(path string) (all []component, err error) {
 
 var licenseFile = regexp.MustCompile(`(?i)^(licen[cs]e|copying|notice)`)
 
-// licenses joins Starling's license and those of the components. One without any is an error.
+// licenses concatenates the licenses of Starling and the components. It returns an error if a
+// component has no license file.
 func licenses(components []component) ([]byte, error) {
 	text, err := os.ReadFile("LICENSE")
 	if err != nil {

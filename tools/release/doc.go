@@ -1,9 +1,9 @@
-// Release builds everything that is published for a version: archives with a static binary,
-// .deb and .rpm packages, a container image, the Helm chart, bills of materials, and checksums.
-// It runs in the root of the repository, as "make release", and needs only go and git.
+// Release builds all published artifacts of a version: archives with a static binary, .deb and .rpm
+// packages, a container image, the Helm chart, bills of materials, and checksums. Run it with "make
+// release" from the repository root. It needs only go and git.
 //
-// The same commit, version and Go toolchain give the same bytes: every time stamp is that of
-// the commit, and no path, owner or file mode is taken from the machine.
+// The build is reproducible for a given commit, version and Go toolchain. All timestamps are set to
+// the commit time, and no path, owner or file mode comes from the build machine.
 //
-// It is a module of its own, so that its libraries are not among those of Starling.
+// This is a separate module, so that its dependencies do not become dependencies of Starling.
 package main

@@ -15,7 +15,7 @@ import (
 	"golang.org/x/crypto/x509roots/fallback/bundle"
 )
 
-// user runs the image, and is its own group.
+// user is the UID and GID that the container runs as.
 const user = 65532
 
 // image writes one OCI archive for all architectures.
@@ -61,7 +61,8 @@ func (r *release) imageOf(b *binary) (v1.Image, error) {
 			User:       fmt.Sprintf("%d:%[1]d", user),
 			Entrypoint: []string{"/usr/bin/starling"},
 			Cmd:        []string{"serve"},
-			// The data lies below the volume's root, which may belong to root and hold lost+found.
+			// Use a subdirectory, because the volume's root may be owned by root and contain
+			// lost+found.
 			Env:          []string{"PATH=/usr/bin", "STARLING_DATA_DIR=/var/lib/starling/data", "STARLING_HTTP=:4700", "STARLING_RPC=:4701", "STARLING_GOSSIP=:4702"},
 			WorkingDir:   "/var/lib/starling",
 			Volumes:      map[string]struct{}{"/var/lib/starling": {}},
@@ -84,7 +85,7 @@ func (r *release) imageOf(b *binary) (v1.Image, error) {
 	return mutate.Append(base, mutate.Addendum{Layer: layer, History: v1.History{Created: v1.Time{Time: r.time}, CreatedBy: "make release"}})
 }
 
-// rootFS is all that the image holds.
+// rootFS returns all files of the image.
 func rootFS(b *binary) (files []file) {
 	for _, dir := range []string{"etc/", "etc/ssl/", "etc/ssl/certs/", "usr/", "usr/bin/", "var/", "var/lib/"} {
 		files = append(files, file{name: dir, mode: 0o755})
@@ -99,8 +100,8 @@ func rootFS(b *binary) (files []file) {
 	)
 }
 
-// publicCAs are Mozilla's, for S3 and for collectors of traces. Those that are trusted only
-// under a condition are left out, because PEM cannot express it.
+// publicCAs returns Mozilla's root certificates as PEM, for connections to S3 and trace collectors.
+// It omits roots that have trust constraints, because PEM cannot express them.
 func publicCAs() (text []byte) {
 	for root := range bundle.Roots() {
 		if root.Constraint == nil {

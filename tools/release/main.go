@@ -21,20 +21,20 @@ const (
 	license = "Apache-2.0"
 )
 
-// release is one run.
+// release holds the parameters of the release that is being built.
 type release struct {
-	version string // semantic, without the v
+	version string // semantic version without the leading v
 	commit  string
 	time    time.Time
-	out     string // the directory of the results
+	out     string // output directory
 	scratch string
 }
 
 func main() {
 	log.SetFlags(0)
 	out := flag.String("out", "dist", "`directory` to create")
-	version := flag.String("version", "", "such as v1.2.3; by default the commit's tag, or else made of its time and hash")
-	platforms := flag.String("platforms", "", "such as linux/amd64, separated by commas; by default all")
+	version := flag.String("version", "", "version such as v1.2.3 (default: the commit's tag, or a version derived from its time and hash)")
+	platforms := flag.String("platforms", "", "comma-separated platforms such as linux/amd64 (default: all)")
 	flag.Parse()
 	if err := run(*out, *version, cmp.Or(*platforms, "linux/amd64,linux/arm64,darwin/amd64,darwin/arm64")); err != nil {
 		log.Fatal("release: ", err)
@@ -77,10 +77,10 @@ func run(out, version, platforms string) (err error) {
 	return r.checksums()
 }
 
-// validVersion is what dpkg, rpm, Helm and the tag of an image all accept.
+// validVersion matches versions that are valid for dpkg, rpm, Helm and image tags alike.
 var validVersion = regexp.MustCompile(`^\d+\.\d+\.\d+(-[0-9A-Za-z.]+)?$`)
 
-// identify finds the commit, its time, and the version if none is given.
+// identify sets the commit, time and version of r. If version is empty, it is derived from git.
 func (r *release) identify(version string) error {
 	commit, err1 := output("git", "rev-parse", "HEAD")
 	stamp, err2 := output("git", "show", "--no-patch", "--no-show-signature", "--format=%ct")
@@ -101,17 +101,17 @@ func (r *release) identify(version string) error {
 		tag, untagged = "", untagged+".dirty"
 	}
 	if r.version = strings.TrimPrefix(cmp.Or(version, tag, untagged), "v"); !validVersion.MatchString(r.version) {
-		return fmt.Errorf("version %q: want one like v1.2.3 or v1.2.3-rc.1", r.version)
+		return fmt.Errorf("invalid version %q: use a form such as v1.2.3 or v1.2.3-rc.1", r.version)
 	}
 	return nil
 }
 
-// path is that of a result about a binary.
+// path returns the output path of the artifact for b with the given extension.
 func (r *release) path(b *binary, extension string) string {
 	return filepath.Join(r.out, fmt.Sprintf("starling_%s_%s_%s.%s", r.version, b.os, b.arch, extension))
 }
 
-// checksums writes and prints what "sha256sum -c" reads.
+// checksums writes SHA256SUMS in the format of "sha256sum -c", and also prints it.
 func (r *release) checksums() error {
 	results, err := readTree(r.out, "")
 	if err != nil {
@@ -125,7 +125,7 @@ func (r *release) checksums() error {
 	return os.WriteFile(filepath.Join(r.out, "SHA256SUMS"), sums, 0o644)
 }
 
-// output runs a command and returns what it printed, trimmed.
+// output runs a command and returns its standard output, trimmed of white space.
 func output(name string, args ...string) (string, error) {
 	cmd := exec.Command(name, args...)
 	cmd.Stderr = os.Stderr

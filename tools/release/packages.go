@@ -14,7 +14,7 @@ import (
 	_ "github.com/goreleaser/nfpm/v2/rpm"
 )
 
-// pack makes the package of a binary in a format, "deb" or "rpm".
+// pack builds a package for b. format is "deb" or "rpm".
 func (r *release) pack(b *binary, format string) error {
 	contents, err := r.contents(b)
 	if err != nil {
@@ -32,7 +32,7 @@ func (r *release) pack(b *binary, format string) error {
 				PreInstall: "deploy/packages/preinstall.sh", PostInstall: "deploy/packages/postinstall.sh",
 				PreRemove: "deploy/packages/preremove.sh", PostRemove: "deploy/packages/postremove.sh",
 			},
-			RPM: nfpm.RPM{BuildHost: "localhost"}, // by default that of this machine
+			RPM: nfpm.RPM{BuildHost: "localhost"}, // the default would be the build machine's host name
 		},
 	}
 	packager, err := nfpm.Get(format)

@@ -20,7 +20,7 @@ app.kubernetes.io/managed-by: {{ .Release.Service }}
 {{- define "starling.scheme" }}{{ ternary "https" "http" .Values.tls.enabled }}{{ end }}
 {{- define "starling.secret" }}{{ .Values.tls.secretName | default (print (include "starling.name" .) "-tls") }}{{ end }}
 
-{{/* The DNS names of the certificate. A wildcard would not do: it is no member's name. */}}
+{{/* The DNS names of the certificate. A wildcard does not work, because it does not identify a member. */}}
 {{- define "starling.hosts" -}}
 {{- $name := include "starling.name" . }}
 {{- $host := include "starling.host" . }}
@@ -31,7 +31,7 @@ app.kubernetes.io/managed-by: {{ .Release.Service }}
 {{- toYaml $hosts }}
 {{- end }}
 
-{{/* The settings that the chart decides. None depends on replicas, so scaling restarts no pod. */}}
+{{/* The settings that the chart controls. None depends on replicas, so scaling restarts no pod. */}}
 {{- define "starling.ownConfig" -}}
 join:
 {{- range until 3 }}
@@ -56,10 +56,11 @@ redis: ":6379"
 {{- end }}
 
 {{/*
-New pods ask all other pods, so that the first three cannot create a second cluster if they lose
-their disks together. At first that is each pod by its name: all must be new. Once the cluster
-exists it is the name that they share, with which no cluster is created at all. Members need
-neither, so they are not in the checksum that restarts them.
+A new pod contacts all other pods, so that the first three cannot create a second cluster if they
+lose their disks together. On the first install, the join list names each pod, and a cluster is
+created only if all are new. Once the cluster exists, the list holds the pods' shared DNS name,
+which never creates a cluster. Existing members do not need the list, so it is excluded from the
+checksum that triggers restarts.
 */}}
 {{- define "starling.configFile" -}}
 {{- $name := include "starling.name" . }}

@@ -33,7 +33,7 @@ type: kubernetes.io/tls
 metadata:
   name: {{ $name }}-ca
   labels: {{- include "starling.labels" . | nindent 4 }}
-  # Like the claims, it outlives the release.
+  # Like the PersistentVolumeClaims, this Secret is kept when the release is uninstalled.
   annotations: {helm.sh/resource-policy: keep}
 data:
   tls.crt: {{ b64enc $ca.Cert }}

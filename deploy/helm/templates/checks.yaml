@@ -1,4 +1,4 @@
-{{- /* Refuses values that would harm the cluster, before anything is applied. Renders nothing. */}}
+{{- /* Rejects values that would harm the cluster, before anything is applied. Renders nothing. */}}
 {{- $name := include "starling.name" . }}
 {{- $replicas := int .Values.replicas }}
 {{- $own := include "starling.ownConfig" . | fromYaml }}
@@ -37,7 +37,7 @@
     {{- fail (printf "the claim %s shows that the cluster had more pods: set replicas to their number %s" $claim $force) }}
   {{- end }}
 {{- else if $checkScale }}
-  {{- /* Surplus pods stop all at once. One that has left is restarted, and exits saying so. */}}
+  {{- /* Scaling down stops all surplus pods at once, so each must have left first. A pod that has left reports this in its termination message after a restart. */}}
   {{- range untilStep $replicas (int $running.spec.replicas) 1 }}
     {{- $pod := printf "%s-%d" $name . }}
     {{- $status := lookup "v1" "Pod" $.Release.Namespace $pod | dig "status" "containerStatuses" list | toJson }}

@@ -25,7 +25,7 @@ spec:
           name: {{ required "with TLS, Prometheus needs a token: set monitoring.tokenSecret" .Values.monitoring.tokenSecret }}
           key: token
       {{- end }}
-      # The labels that the rules and dashboards go by.
+      # The alert rules and dashboards depend on these labels.
       relabelings:
         - {targetLabel: job, replacement: starling}
         - {targetLabel: cluster, replacement: {{ .Release.Namespace }}/{{ $name }}}

@@ -1,4 +1,4 @@
-# For clients: the pods that are ready.
+# The Service for clients. It includes only ready pods.
 apiVersion: v1
 kind: Service
 metadata:
@@ -16,7 +16,8 @@ spec:
     - {name: redis, port: 6379, targetPort: redis}
     {{- end }}
 ---
-# A DNS name for each pod, even before it is ready: it must find the others to become so.
+# Gives each pod a DNS name even before it is ready, because pods must find each other to become
+# ready.
 apiVersion: v1
 kind: Service
 metadata:

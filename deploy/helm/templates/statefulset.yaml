@@ -71,10 +71,11 @@ spec:
             # Kubernetes copies this label from the pod's node.
             - name: STARLING_ZONE
               valueFrom: {fieldRef: {fieldPath: "metadata.labels['topology.kubernetes.io/zone']"}}
-            # Other nodes are told the pod's IP address instead, which no DNS cache can outdate.
+            # The node advertises its pod IP to other nodes instead of a name, so stale DNS caches
+            # do not matter.
             - name: STARLING_ADVERTISE_HTTP
               value: $(STARLING_NAME).{{ include "starling.domain" . }}:4700
-            # For commands under kubectl exec.
+            # Used by CLI commands run with kubectl exec.
             - name: STARLING_ENDPOINT
               value: {{ include "starling.scheme" . }}://$(STARLING_ADVERTISE_HTTP)
             {{- if .Values.tls.enabled }}
@@ -91,7 +92,8 @@ spec:
             - {name: redis, containerPort: 6379}
             {{- end }}
           {{- $scheme := include "starling.scheme" . | upper }}
-          # This is about the one process, not the cluster: an update stops all unready pods together.
+          # Readiness must depend only on this process and not on the cluster, because an update
+          # stops all unready pods at once.
           readinessProbe:
             httpGet: {path: /readyz, port: http, scheme: {{ $scheme }}}
             periodSeconds: 2
@@ -104,7 +106,7 @@ spec:
             httpGet: {path: /healthz, port: http, scheme: {{ $scheme }}}
             timeoutSeconds: 10
             failureThreshold: 12
-          # checks.yaml reads from this message that a member has left.
+          # checks.yaml reads this message to find out whether the member has left.
           terminationMessagePolicy: FallbackToLogsOnError
           resources: {{- toYaml .Values.resources | nindent 12 }}
           securityContext:
@@ -143,9 +145,9 @@ metadata:
   name: {{ $name }}
   labels: {{- include "starling.labels" . | nindent 4 }}
 spec:
-  # As many as leave every key a majority of its copies.
+  # The most pods that can be down while every key keeps a majority of its replicas.
   maxUnavailable: {{ div (sub .Values.copies 1) 2 }}
-  # Otherwise pods that serve nothing anyway could block a drain for ever.
+  # Allow evicting unready pods, which could otherwise block a drain indefinitely.
   unhealthyPodEvictionPolicy: AlwaysAllow
   selector:
     matchLabels: {{- include "starling.selector" . | nindent 6 }}

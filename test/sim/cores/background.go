@@ -11,18 +11,18 @@ import (
 	"starling/tools/check/scenario"
 )
 
-// tick does some of the work that a node does by itself, about twice a second.
+// tick runs the node's background work about twice a second.
 func (n *node) tick() {
 	n.after(n.w.upTo(time.Second), func() {
 		n.tick()
 		members := n.memberIDs()
 		n.gossip(members[n.w.rng.IntN(len(members))], ignore)
 		n.deliverHints()
-		n.announceFilling()
+		n.announceBootstrap()
 		for p := range partitions {
 			if !n.moving[p] {
 				n.moving[p] = true
-				n.tend(n.view.Placement(p), func(bool) { n.moving[p] = false })
+				n.maintainPartition(n.view.Placement(p), func(bool) { n.moving[p] = false })
 			}
 		}
 		if !n.purging && n.w.oneIn(4) {
@@ -41,7 +41,7 @@ func (n *node) memberIDs() (ids []ring.NodeID) {
 	return ids
 }
 
-func (n *node) announceFilling() {
+func (n *node) announceBootstrap() {
 	if self, _ := n.cluster.Member(n.id); !slices.Equal(self.Bootstrapping.List(), n.view.PartitionsToBootstrap(n.id)) {
 		n.change(n.id, func(r *state.Member) { r.AnnounceBootstrap(n.view) })
 	}
@@ -57,7 +57,7 @@ func (n *node) deliverHints() {
 		if !pl.IsWriter(h.target) {
 			to = pl.AppendWriters(nil)
 		}
-		all(to, func(id ring.NodeID, done func(bool)) { n.push(id, id, pl, []entry{{h.key, sent}}, done) }, func(delivered int) {
+		fanOut(to, func(id ring.NodeID, done func(bool)) { n.push(id, id, pl, []entry{{h.key, sent}}, done) }, func(delivered int) {
 			if h.sentIn = 0; delivered == len(to) && h.row.Equal(sent) {
 				n.write(&h.row, object.Object{})
 				n.w.Count("hints delivered", 1)
@@ -66,16 +66,17 @@ func (n *node) deliverHints() {
 	}
 }
 
-// tend does what the node's role in a partition asks for; see "Requirements" in package ring.
-func (n *node) tend(pl ring.Placement, done func(bool)) {
+// maintainPartition does the background work that the node's role in a partition requires. See
+// "Requirements" in package ring.
+func (n *node) maintainPartition(pl ring.Placement, done func(bool)) {
 	switch p := pl.Partition; {
 	case n.owns(p) && n.w.oneIn(partitions):
 		n.pull(pl.Owners[n.w.rng.IntN(len(pl.Owners))], pl, done)
 	case n.view.CanMarkInSync(n.id, p) && n.view.IsBootstrapping(n.id, p):
-		n.settle(pl, done)
+		n.bootstrap(pl, done)
 	case slices.Contains(pl.Outgoing, n.id):
 		n.release(pl, done)
-	case !pl.IsWriter(n.id) && pl.ExtraAcks() == 0 && len(n.copyOf(p)) > 0:
+	case !pl.IsWriter(n.id) && pl.ExtraAcks() == 0 && len(n.partitionEntries(p)) > 0:
 		view := n.view
 		n.handOver(pl, func(ok bool) {
 			if ok && n.view == view {
@@ -88,10 +89,10 @@ func (n *node) tend(pl ring.Placement, done func(bool)) {
 	}
 }
 
-// pull merges a member's copy of a partition.
+// pull fetches a partition from member id and merges it into the local replica.
 func (n *node) pull(id ring.NodeID, pl ring.Placement, done func(bool)) {
 	n.fetch(id, pl, func(entries []entry, ok bool) {
-		if ok = ok && n.goesBy(pl); ok {
+		if ok = ok && n.usesPlacement(pl); ok {
 			for _, e := range entries {
 				n.merge(&e.key.rows[n.number], e.Object)
 			}
@@ -100,22 +101,22 @@ func (n *node) pull(id ring.NodeID, pl ring.Placement, done func(bool)) {
 	})
 }
 
-// confirm asks whether all of some members go by a placement.
+// confirm checks whether all members in ids use the placement pl.
 func (n *node) confirm(ids []ring.NodeID, pl ring.Placement, done func(bool)) {
-	all(ids, func(id ring.NodeID, done func(bool)) {
+	fanOut(ids, func(id ring.NodeID, done func(bool)) {
 		n.fetch(id, pl, func(_ []entry, ok bool) { done(ok) })
 	}, func(confirmed int) { done(confirmed == len(ids)) })
 }
 
-func (n *node) settle(pl ring.Placement, done func(bool)) {
-	var rivals []ring.NodeID
+func (n *node) bootstrap(pl ring.Placement, done func(bool)) {
+	var otherPending []ring.NodeID
 	if n.view.IsUnderReplicated(pl.Partition) {
-		rivals = pl.Pending
+		otherPending = pl.Pending
 	}
-	n.confirm(rivals, pl, func(ok bool) {
-		all(pl.Owners, func(id ring.NodeID, done func(bool)) { n.pull(id, pl, done) }, func(pulled int) {
-			if ok && pulled >= ring.Majority(len(pl.Owners)) && n.goesBy(pl) {
-				n.w.Notef("%v settles partition %d", n, pl.Partition)
+	n.confirm(otherPending, pl, func(ok bool) {
+		fanOut(pl.Owners, func(id ring.NodeID, done func(bool)) { n.pull(id, pl, done) }, func(pulled int) {
+			if ok && pulled >= ring.Majority(len(pl.Owners)) && n.usesPlacement(pl) {
+				n.w.Notef("%v marks partition %d in sync", n, pl.Partition)
 				n.w.Count("partitions moved", 1)
 				n.change(n.id, func(r *state.Member) { r.MarkInSync(n.view, pl.Partition) })
 			}
@@ -126,8 +127,8 @@ func (n *node) settle(pl ring.Placement, done func(bool)) {
 
 func (n *node) release(pl ring.Placement, done func(bool)) {
 	finish := func(ok bool) {
-		if ok && n.goesBy(pl) {
-			n.unsettle(pl.Partition)
+		if ok && n.usesPlacement(pl) {
+			n.clearInSync(pl.Partition)
 		}
 		done(ok)
 	}
@@ -140,20 +141,21 @@ func (n *node) release(pl ring.Placement, done func(bool)) {
 	})
 }
 
-func (n *node) unsettle(p int) {
-	n.w.Notef("%v gives up partition %d", n, p)
+func (n *node) clearInSync(p int) {
+	n.w.Notef("%v releases partition %d", n, p)
 	n.change(n.id, func(r *state.Member) { r.InSync = r.InSync.Without(p) })
 }
 
-// handOver gives every owner what it lacks. It reads its own copy after theirs, or it could undo a purge.
+// handOver sends each owner the objects that it is missing. It reads the local replica after the
+// owner's replica, because otherwise it could resurrect a purged key.
 func (n *node) handOver(pl ring.Placement, done func(bool)) {
-	all(pl.Owners, func(id ring.NodeID, done func(bool)) {
+	fanOut(pl.Owners, func(id ring.NodeID, done func(bool)) {
 		n.fetch(id, pl, func(theirs []entry, ok bool) {
 			if !ok {
 				done(false)
 				return
 			}
-			lacking := slices.DeleteFunc(n.copyOf(pl.Partition), func(mine entry) bool {
+			lacking := slices.DeleteFunc(n.partitionEntries(pl.Partition), func(mine entry) bool {
 				return slices.ContainsFunc(theirs, func(e entry) bool { return e.key == mine.key && e.Vector.Descends(mine.Vector) })
 			})
 			n.push(id, id, pl, lacking, done)
@@ -161,28 +163,29 @@ func (n *node) handOver(pl ring.Placement, done func(bool)) {
 	}, func(given int) { done(given == len(pl.Owners)) })
 }
 
-// depart ends a leaving node that has nothing left, and tells one member that stays.
+// depart removes a leaving node once it holds no data, and notifies one of the remaining members.
 func (n *node) depart() {
 	if !n.view.IsDraining(n.id) || n.hasHints() {
 		return
 	}
 	for p := range partitions {
-		if n.view.Placement(p).IsWriter(n.id) || len(n.copyOf(p)) > 0 {
+		if n.view.Placement(p).IsWriter(n.id) || len(n.partitionEntries(p)) > 0 {
 			return
 		}
 	}
 	n.w.Notef("%v has left", n)
 	n.up, n.gone = false, true
 	n.advance(n.id, state.Removed)
-	other := n.w.reliable()
+	other := n.w.stableNode()
 	other.adopt(must(state.Merge(other.cluster, n.cluster)))
 }
 
-// longVector is the length from which a vector is pruned.
+// longVector is the length at which a version vector is pruned.
 const longVector = 4
 
-// due reports whether all of an object has been dead for long enough.
-func (n *node) due(o object.Object) bool {
+// isPurgeable reports whether all siblings of o have been deleted or expired for long enough to
+// purge o.
+func (n *node) isPurgeable(o object.Object) bool {
 	return o.DeadAtMS() < n.nowMS()-scenario.TombstoneAge.Milliseconds()
 }
 
@@ -192,7 +195,8 @@ func (n *node) purgeView() purge.View {
 	return purge.View{Epoch: n.view.Epoch(), Members: n.memberIDs(), Place: n.view.LookupPlacement}
 }
 
-// purge leads a round about all that the node owns, whoever else does so too.
+// purge runs a purge round for all partitions that the node owns. Other nodes may be purging the
+// same partitions concurrently.
 func (n *node) purge() {
 	var keys []purge.Key
 	for p := range partitions {
@@ -201,18 +205,18 @@ func (n *node) purge() {
 		}
 		for _, k := range n.w.keys[p] {
 			switch o := k.rows[n.number]; {
-			case !o.Absent() && n.due(o):
+			case !o.Absent() && n.isPurgeable(o):
 				keys = append(keys, purge.Key{Ref: k.ref, Hash: hash(k, o), Action: purge.Delete, Vector: o.Vector})
 			case len(o.Vector) >= longVector:
 				keys = append(keys, purge.Key{Ref: k.ref, Action: purge.Prune, Vector: o.Vector})
 			}
 		}
 	}
-	n.lead(purge.New(n.purgeView(), keys))
+	n.runPurgeRound(purge.New(n.purgeView(), keys))
 }
 
-// lead carries out the present step of a round, and then the next.
-func (n *node) lead(r *purge.Round) {
+// runPurgeRound executes the current step of r, and then the remaining steps.
+func (n *node) runPurgeRound(r *purge.Round) {
 	if n.purging = r.Step() != purge.Done; !n.purging {
 		if res := r.Result(); res.Purged+res.Pruned > 0 {
 			n.w.Notef("%v purged %d keys and pruned %d", n, res.Purged, res.Pruned)
@@ -229,26 +233,26 @@ func (n *node) lead(r *purge.Round) {
 			case a.Step == purge.Bumping:
 				r.NotBumped(nil)
 			default:
-				r.Failed(a.Step, a.To, "no answer")
+				r.Failed(a.Step, a.To, "no response")
 			}
 			if r.Step() != a.Step {
-				n.lead(r)
+				n.runPurgeRound(r)
 			}
 		}
 		switch a.Step {
 		case purge.Bumping:
 			n.change(n.id, func(self *state.Member) { self.Epoch = max(a.Epoch, n.cluster.Epoch()) + 1 })
 			members := n.memberIDs()
-			all(members, n.gossip, func(told int) { report(told == len(members), func() { r.Bumped(n.purgeView()) }) })
+			fanOut(members, n.gossip, func(told int) { report(told == len(members), func() { r.Bumped(n.purgeView()) }) })
 		case purge.Clearing, purge.Purging:
-			call(n, a.To, durably((*node).forget, a.Request), func(done int, ok bool) { report(ok, func() { r.Purged(a.Step, a.To, done) }) })
+			call(n, a.To, durably((*node).applyPurge, a.Request), func(done int, ok bool) { report(ok, func() { r.Purged(a.Step, a.To, done) }) })
 		default:
 			call(n, a.To, durably((*node).verify, a.Request), func(v purge.Verification, ok bool) { report(ok, func() { r.Verified(a.Step, a.To, v) }) })
 		}
 	}
 }
 
-// durably answers a request once what the answer says is on disk.
+// durably wraps a purge handler so that it replies only after the node's writes are synced.
 func durably[T any](handle func(*node, purge.Request) T, q purge.Request) func(*node, func(T, bool)) {
 	return func(n *node, reply func(T, bool)) {
 		answer := handle(n, q)
@@ -256,8 +260,9 @@ func durably[T any](handle func(*node, purge.Request) T, q purge.Request) func(*
 	}
 }
 
-// agrees reports whether the node places a partition as a request does.
-func (n *node) agrees(q purge.Request, p uint32) bool {
+// matchesLayout reports whether the node has reached the epoch of q and has the same layout for
+// partition p.
+func (n *node) matchesLayout(q purge.Request, p uint32) bool {
 	return n.view.Epoch() >= q.Epoch && slices.ContainsFunc(q.Partitions, func(part purge.Partition) bool {
 		return part.Number == p && part.Layout == n.view.Placement(int(p)).LayoutHash()
 	})
@@ -268,7 +273,7 @@ func (n *node) verify(q purge.Request) purge.Verification {
 	for _, part := range q.Partitions {
 		p, has := int(part.Number), purge.Nothing
 		switch {
-		case !n.agrees(q, part.Number):
+		case !n.matchesLayout(q, part.Number):
 			has = purge.Unknown
 		case n.owns(p), slices.ContainsFunc(n.w.keys[p], func(k *key) bool { return !k.rows[n.number].Absent() || !n.hinted(k).Absent() }):
 			has = purge.Something
@@ -280,7 +285,7 @@ func (n *node) verify(q purge.Request) purge.Verification {
 		switch o, owner := k.rows[n.number], n.owns(int(k.ref.Partition)); {
 		case !n.hinted(k).Absent():
 			is = purge.Hinted
-		case !owner && asked.Vector.Descends(o.Vector), owner && asked.Action == purge.Delete && hash(k, o) == asked.Hash && n.due(o):
+		case !owner && asked.Vector.Descends(o.Vector), owner && asked.Action == purge.Delete && hash(k, o) == asked.Hash && n.isPurgeable(o):
 			is = purge.Agreed
 		case owner && asked.Action == purge.Prune && o.Vector.Descends(asked.Vector):
 			is = purge.Agreed
@@ -293,11 +298,11 @@ func (n *node) verify(q purge.Request) purge.Verification {
 	return v
 }
 
-func (n *node) forget(q purge.Request) (done int) {
+func (n *node) applyPurge(q purge.Request) (done int) {
 	for _, asked := range q.Keys {
 		k := n.w.key(asked.Ref.Bucket, asked.Ref.Key)
 		switch row, owner := &k.rows[n.number], n.owns(int(k.ref.Partition)); {
-		case !n.agrees(q, k.ref.Partition):
+		case !n.matchesLayout(q, k.ref.Partition):
 			continue
 		case owner && asked.Action == purge.Prune:
 			n.write(row, row.PruneVector(asked.Vector))

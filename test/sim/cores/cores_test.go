@@ -28,7 +28,7 @@ func TestSomeSeeds(t *testing.T) {
 	}
 }
 
-func TestASeedReplaysOnTheOrdinaryRuntime(t *testing.T) {
+func TestSeedIsReproducibleOnStandardRuntime(t *testing.T) {
 	for seed := range uint64(3) {
 		var first, second strings.Builder
 		Play(scenario.Draw(seed), &first)

@@ -1,13 +1,16 @@
-// Package cores plays a scenario on Starling's pure packages: one thread, one queue of
-// events, one source of randomness. A run takes milliseconds, and replays on any Go runtime.
+// Package cores runs a scenario against Starling's cores, which are the packages that make
+// decisions but do no I/O. It uses one thread, one event queue and one source of randomness, so a
+// run takes milliseconds and is reproducible on any Go runtime.
 //
-// The decisions are the product's own: the cluster map (gossip/state), placement (ring),
-// quorums (coordinator/quorum), objects and their vectors (store/object, store/version) and
-// the purge (antientropy/purge). What the shells do around them is modelled here, after the
-// "Requirements" of those packages and no more carefully than these ask. So a violation is a
-// mistake in a core or in its argument; the shells are tried by package sim.
+// The production code makes all decisions about the cluster map (gossip/state), placement (ring),
+// quorums (coordinator/quorum), objects and their vectors (store/object, store/version) and purging
+// (antientropy/purge). This package models the surrounding I/O code (the shells). The model meets
+// the "Requirements" sections of those packages and deliberately does no more. A violation
+// therefore indicates a bug in a core or in its correctness argument. Package sim tests the real
+// shells.
 //
-// The network is worse than TCP: any message may be lost, come twice, or come seconds late.
-// What only shells do is left out: plain writes and increments become puts that have seen
-// nothing, settings are ignored, and so are the faults starve, rot, restore, rollback and drop.
+// The simulated network gives weaker guarantees than TCP: any message may be lost, duplicated or
+// delayed by seconds. Features that exist only in the shells are omitted. Blind writes and
+// increments become puts with an empty context. Settings are ignored, as are the faults starve,
+// rot, restore, rollback and drop.
 package cores

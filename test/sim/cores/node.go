@@ -12,7 +12,7 @@ import (
 	"starling/store/version"
 )
 
-// node is a data directory, and the process that may run on it.
+// node models a data directory and the process, if any, that runs on it.
 type node struct {
 	w      *world
 	number int
@@ -21,19 +21,20 @@ type node struct {
 	up, gone    bool
 	boot        uint64
 	pausedUntil time.Duration
-	clock       time.Duration // how wrong it is
-	slow, full  int           // faults of the disk
+	clock       time.Duration // offset from the true time
+	slow, full  int           // numbers of active disk faults
 
 	cluster state.Map
 	view    *ring.View
 	hints   []*hint
-	// unsynced are the last writes, which a crash may undo; synced counts those before them.
+	// unsynced lists the latest writes, which a crash may undo. synced is the number of writes
+	// before them.
 	unsynced []undo
 	synced   int
 	memory
 }
 
-// memory is what a node forgets when it ends.
+// memory is the state that a node loses when its process exits.
 type memory struct {
 	actors     [partitions]version.Actor
 	hintWrites [partitions]uint64
@@ -41,12 +42,12 @@ type memory struct {
 	purging    bool
 }
 
-// hint is a copy for another node. It is absent once it was delivered.
+// hint is an object held for another node. Its row is cleared after delivery.
 type hint struct {
 	key    *key
 	target ring.NodeID
 	row    object.Object
-	sentIn uint64 // the boot in which a delivery is under way
+	sentIn uint64 // the boot that started the delivery in progress, or 0
 }
 
 type undo struct {
@@ -54,7 +55,7 @@ type undo struct {
 	was object.Object
 }
 
-// install gives a machine an empty disk.
+// install creates the node with the given number, with a new ID and an empty disk.
 func (w *world) install(number int) *node {
 	n := &node{w: w, number: number, id: ring.NodeID{15: byte(number)}}
 	binary.BigEndian.PutUint64(n.id[:], w.rng.Uint64())
@@ -75,7 +76,8 @@ func (n *node) newRecord() state.Member {
 
 func (n *node) nowMS() int64 { return (24*time.Hour + n.w.now + n.clock).Milliseconds() }
 
-// after does something in the process that runs now, unless that has ended by then.
+// after schedules do to run after d. It does not run if the node's current process has exited by
+// then.
 func (n *node) after(d time.Duration, do func()) {
 	boot := n.boot
 	n.w.after(d, func() {
@@ -95,7 +97,7 @@ func (n *node) start() {
 	n.tick()
 }
 
-// crash ends the process, and undoes some of the last writes.
+// crash stops the process and undoes a random number of the latest unsynced writes.
 func (n *node) crash() {
 	for _, u := range slices.Backward(n.unsynced[n.w.rng.IntN(len(n.unsynced)+1):]) {
 		*u.row = u.was
@@ -103,7 +105,7 @@ func (n *node) crash() {
 	n.up, n.unsynced = false, nil
 }
 
-// write changes a row. That is visible at once, and durable after a sync.
+// write sets a row. The write is visible immediately and durable after the next sync.
 func (n *node) write(row *object.Object, o object.Object) {
 	n.unsynced = append(n.unsynced, undo{row, *row})
 	*row = o
@@ -128,10 +130,10 @@ func (n *node) sync(done func()) {
 	})
 }
 
-// flush is a sync that takes no time.
+// flush makes all writes durable without advancing time.
 func (n *node) flush() { n.unsynced, n.synced = nil, n.synced+len(n.unsynced) }
 
-// drop deletes the copy of a partition, and retires the actor that knew it.
+// drop deletes the node's replica of partition p and retires its actor.
 func (n *node) drop(p int) {
 	n.flush()
 	for _, k := range n.w.keys[p] {
@@ -140,7 +142,8 @@ func (n *node) drop(p int) {
 	n.actors[p] = 0
 }
 
-// rowFor is where the node is about to write a key for a member: itself, or another.
+// rowFor returns the row to which the node writes k on behalf of target: its own replica if it is
+// the target, and otherwise a hint.
 func (n *node) rowFor(target ring.NodeID, k *key) *object.Object {
 	if target == n.id {
 		return &k.rows[n.number]
@@ -168,12 +171,12 @@ func (n *node) hasHints() bool {
 
 func (n *node) owns(p int) bool { return slices.Contains(n.view.Placement(p).Owners, n.id) }
 
-// goesBy reports whether a placement is the one in force here.
-func (n *node) goesBy(pl ring.Placement) bool {
+// usesPlacement reports whether pl is the node's current placement.
+func (n *node) usesPlacement(pl ring.Placement) bool {
 	return n.view.Placement(pl.Partition).Hash == pl.Hash
 }
 
-// adopt saves a map and routes by it.
+// adopt saves the cluster map m and starts routing by it.
 func (n *node) adopt(m state.Map) {
 	view := must(m.ViewFrom(n.view))
 	if view != n.view {
@@ -182,7 +185,7 @@ func (n *node) adopt(m state.Map) {
 	n.cluster, n.view = m, view
 }
 
-// change changes a member's record in this node's map.
+// change updates a member's record in this node's cluster map.
 func (n *node) change(id ring.NodeID, change func(*state.Member)) {
 	r, _ := n.cluster.Member(id)
 	if change(&r); id == n.id {
@@ -191,12 +194,12 @@ func (n *node) change(id ring.NodeID, change func(*state.Member)) {
 	n.adopt(n.cluster.With(r))
 }
 
-// advance has a member leave, or removes it, in a new epoch.
+// advance moves a member to the leaving or removed state, in a new epoch.
 func (n *node) advance(id ring.NodeID, to state.Lifecycle) {
 	n.change(id, func(r *state.Member) { r.State, r.Epoch = max(r.State, to), n.cluster.Epoch()+1 })
 }
 
-// gossip exchanges maps with a member.
+// gossip exchanges cluster maps with member id.
 func (n *node) gossip(id ring.NodeID, done func(bool)) {
 	mine := n.cluster
 	call(n, id, func(peer *node, reply func(state.Map, bool)) {
@@ -212,10 +215,11 @@ func (n *node) gossip(id ring.NodeID, done func(bool)) {
 
 func ignore(bool) {}
 
-// placed is call under a placement. A member that goes by another refuses, and may exchange maps.
-func placed[T any](from *node, id ring.NodeID, pl ring.Placement, serve func(*node, func(T, bool)), done func(T, bool)) {
+// callWithPlacement is like call, but the receiver rejects the request unless it uses the placement
+// pl. After a rejection the receiver sometimes exchanges cluster maps with the caller.
+func callWithPlacement[T any](from *node, id ring.NodeID, pl ring.Placement, serve func(*node, func(T, bool)), done func(T, bool)) {
 	call(from, id, func(n *node, reply func(T, bool)) {
-		if n.goesBy(pl) {
+		if n.usesPlacement(pl) {
 			serve(n, reply)
 			return
 		}
@@ -226,15 +230,16 @@ func placed[T any](from *node, id ring.NodeID, pl ring.Placement, serve func(*no
 	}, done)
 }
 
-// entry is an object on its way.
+// entry is an object in a message, together with its key.
 type entry struct {
 	key *key
 	object.Object
 }
 
-// push has a member merge objects durably: into its copies, or its hints for another target.
+// push sends entries to member id, which merges and syncs them. The member stores them as hints if
+// target is another node.
 func (n *node) push(id, target ring.NodeID, pl ring.Placement, entries []entry, done func(bool)) {
-	placed(n, id, pl, func(peer *node, reply func(struct{}, bool)) {
+	callWithPlacement(n, id, pl, func(peer *node, reply func(struct{}, bool)) {
 		if peer.full > 0 || target != id && peer.view.IsDraining(id) && !pl.IsWriter(id) {
 			reply(struct{}{}, false)
 			return
@@ -246,8 +251,8 @@ func (n *node) push(id, target ring.NodeID, pl ring.Placement, entries []entry, 
 	}, func(_ struct{}, ok bool) { done(ok) })
 }
 
-// copyOf is what the node holds of a partition.
-func (n *node) copyOf(p int) (entries []entry) {
+// partitionEntries returns the objects in the node's replica of partition p.
+func (n *node) partitionEntries(p int) (entries []entry) {
 	for _, k := range n.w.keys[p] {
 		if o := k.rows[n.number]; !o.Absent() {
 			entries = append(entries, entry{k, o})
@@ -256,7 +261,7 @@ func (n *node) copyOf(p int) (entries []entry) {
 	return entries
 }
 
-// fetch reads a member's copy of a partition.
+// fetch reads a partition from the replica of member id.
 func (n *node) fetch(id ring.NodeID, pl ring.Placement, done func([]entry, bool)) {
-	placed(n, id, pl, func(peer *node, reply func([]entry, bool)) { reply(peer.copyOf(pl.Partition), true) }, done)
+	callWithPlacement(n, id, pl, func(peer *node, reply func([]entry, bool)) { reply(peer.partitionEntries(pl.Partition), true) }, done)
 }

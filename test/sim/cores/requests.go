@@ -16,8 +16,8 @@ import (
 	"starling/tools/check/scenario"
 )
 
-// answer is what a client is told.
-type answer struct {
+// response is the result of a client request.
+type response struct {
 	outcome oracle.Outcome
 	text    string
 	context version.Vector
@@ -34,8 +34,8 @@ func (w *world) key(bucket, name string) *key {
 	return w.keys[p][i]
 }
 
-// use has a client make one call after another.
-func (w *world) use(u *scenario.User) {
+// runUser makes a simulated client issue calls sequentially until the scenario ends.
+func (w *world) runUser(u *scenario.User) {
 	w.after(2*u.Pause(), func() {
 		if w.now > w.s.For {
 			w.busy--
@@ -43,47 +43,49 @@ func (w *world) use(u *scenario.User) {
 		}
 		c := u.Next(w.history, w.now)
 		c.Blind = false
-		w.try(c, oracle.Rejected, func() { w.use(u) })
+		w.try(c, oracle.Rejected, func() { w.runUser(u) })
 	})
 }
 
-// try makes one request for a call. sofar is the outcome of those before it.
-func (w *world) try(c *oracle.Call, sofar oracle.Outcome, done func()) {
+// try sends one request for c, and retries if needed. prior is the combined outcome of the earlier
+// attempts.
+func (w *world) try(c *oracle.Call, prior oracle.Outcome, done func()) {
 	k, n := w.key(c.Bucket, c.Key), w.nodes[1+w.rng.IntN(w.size)]
-	// Mostly a write is forwarded to an owner. Else the node takes all of them for dead.
+	// Writes are usually forwarded to an owner. Otherwise the node behaves as if all owners were
+	// down.
 	if owners := n.view.Placement(int(k.ref.Partition)).Owners; c.Kind != oracle.Get && len(owners) > 0 && !w.oneIn(8) {
 		n = w.nodes[numberOf(owners[w.rng.IntN(len(owners))])]
 	}
 	answered := false
-	reply := func(a answer) {
+	reply := func(a response) {
 		if answered {
 			return
 		}
 		answered = true
 		c.Tries = append(c.Tries, oracle.Try{Node: n.number, Answer: a.text})
 		if a.outcome != oracle.Rejected {
-			sofar = a.outcome
+			prior = a.outcome
 		}
-		if sofar != oracle.Acknowledged && len(c.Tries) < scenario.Tries && w.now < c.Began+scenario.Patience {
-			c.Retried = sofar == oracle.Unknown
-			w.try(c, sofar, done)
+		if prior != oracle.Acknowledged && len(c.Tries) < scenario.Tries && w.now < c.Began+scenario.Patience {
+			c.Retried = prior == oracle.Unknown
+			w.try(c, prior, done)
 			return
 		}
 		c.Values, w.contexts[c.ID] = a.values, a.context
-		w.End(c, sofar)
+		w.End(c, prior)
 		done()
 	}
 	w.after(w.upTo(2*ms), func() {
 		switch {
 		case !n.up || n.pausedUntil > w.now:
-			reply(answer{outcome: oracle.Rejected, text: "down"})
+			reply(response{outcome: oracle.Rejected, text: "down"})
 		case c.Kind == oracle.Get:
 			n.get(c, k, reply)
 		default:
 			n.put(c, k, reply)
 		}
 	})
-	w.after(scenario.Timeout, func() { reply(answer{text: "no answer"}) })
+	w.after(scenario.Timeout, func() { reply(response{text: "no answer"}) })
 }
 
 func required(level oracle.Level, pl ring.Placement) int {
@@ -97,8 +99,8 @@ func (n *node) fallbacks(pl ring.Placement) []ring.NodeID {
 	return slices.DeleteFunc(slices.Collect(n.view.Fallbacks(pl.Partition)), pl.IsWriter)
 }
 
-// mint makes a write into an object, under a dot of this node.
-func (n *node) mint(c *oracle.Call, k *key, target ring.NodeID) (object.Object, version.Dot) {
+// applyWrite assigns a dot from this node to the write c and applies it to the row for target.
+func (n *node) applyWrite(c *oracle.Call, k *key, target ring.NodeID) (object.Object, version.Dot) {
 	s := object.Sibling{Attempt: object.AttemptFirst, Tombstone: c.Kind == oracle.Delete, ModifiedMS: n.nowMS()}
 	binary.BigEndian.PutUint64(s.Op[:], uint64(c.ID))
 	row := n.rowFor(target, k)
@@ -107,7 +109,7 @@ func (n *node) mint(c *oracle.Call, k *key, target ring.NodeID) (object.Object, 
 	}
 	actor := &n.actors[k.ref.Partition]
 	if target != n.id {
-		actor = new(version.Actor) // a hint forgets what it has delivered
+		actor = new(version.Actor) // a hint is cleared after delivery, so each write needs a new actor
 	}
 	if *actor == 0 {
 		*actor = version.Actor(1 + n.w.rng.Uint32())
@@ -128,26 +130,26 @@ func (n *node) mint(c *oracle.Call, k *key, target ring.NodeID) (object.Object, 
 
 func valueOf(c *oracle.Call) []byte { return strconv.AppendInt(nil, int64(c.ID), 10) }
 
-func (n *node) put(c *oracle.Call, k *key, reply func(answer)) {
+func (n *node) put(c *oracle.Call, k *key, reply func(response)) {
 	pl := n.view.Placement(int(k.ref.Partition))
 	self := slices.Index(pl.Owners, n.id)
 	cfg := quorum.PutConfig{Owners: len(pl.Owners), Extra: pl.ExtraAcks(), W: required(c.Level, pl),
 		Hints: true, Sloppy: c.Level != oracle.Strict, Self: max(self, 0), Fallback: self < 0}
 	if n.full > 0 || cfg.Fallback && (!cfg.Sloppy || cfg.Owners == 0 || pl.IsWriter(n.id) || n.view.IsDraining(n.id)) {
-		reply(answer{outcome: oracle.Rejected, text: "refused"})
+		reply(response{outcome: oracle.Rejected, text: "refused"})
 		return
 	}
 	core := quorum.NewPut(cfg)
-	o, dot := n.mint(c, k, pl.Owners[cfg.Self])
+	o, dot := n.applyWrite(c, k, pl.Owners[cfg.Self])
 	report := func(event func(int), replica int) {
 		before := core.Status()
 		switch event(replica); {
 		case core.Status() == before:
 		case core.Status() == quorum.Done:
 			seen := datatype.Reply(o, n.w.contexts[c.Context], dot, valueOf(c))
-			reply(answer{outcome: oracle.Acknowledged, text: fmt.Sprint("dot ", dot), context: seen})
+			reply(response{outcome: oracle.Acknowledged, text: fmt.Sprint("dot ", dot), context: seen})
 		default:
-			reply(answer{text: fmt.Sprint("no quorum for dot ", dot)})
+			reply(response{text: fmt.Sprint("no quorum for dot ", dot)})
 		}
 	}
 	fallbacks := slices.DeleteFunc(n.fallbacks(pl), func(id ring.NodeID) bool { return id == n.id })
@@ -177,7 +179,7 @@ func (n *node) put(c *oracle.Call, k *key, reply func(answer)) {
 	}
 }
 
-func (n *node) get(c *oracle.Call, k *key, reply func(answer)) {
+func (n *node) get(c *oracle.Call, k *key, reply func(response)) {
 	pl := n.view.Placement(int(k.ref.Partition))
 	nodes := pl.Owners
 	if c.Level != oracle.Strict {
@@ -194,7 +196,7 @@ func (n *node) get(c *oracle.Call, k *key, reply func(answer)) {
 	var proceed func()
 	proceed = func() {
 		for i, ok := core.Next(); ok; i, ok = core.Next() {
-			placed(n, nodes[i], pl, read, func(o object.Object, ok bool) {
+			callWithPlacement(n, nodes[i], pl, read, func(o object.Object, ok bool) {
 				if ok {
 					core.Reply(i, o)
 				} else {
@@ -206,18 +208,18 @@ func (n *node) get(c *oracle.Call, k *key, reply func(answer)) {
 		switch o := core.Merged(); core.Status() {
 		case quorum.Waiting:
 		case quorum.Done:
-			reply(answer{outcome: oracle.Acknowledged, text: "read", context: o.Vector, values: n.values(o)})
+			reply(response{outcome: oracle.Acknowledged, text: "read", context: o.Vector, values: n.values(o)})
 			for _, i := range core.Stale() {
 				n.push(nodes[i], nodes[i], pl, []entry{{k, o}}, ignore)
 			}
 		default:
-			reply(answer{outcome: oracle.Rejected, text: core.Status().String()})
+			reply(response{outcome: oracle.Rejected, text: core.Status().String()})
 		}
 	}
 	proceed()
 }
 
-// values are the IDs of the writes that an object shows.
+// values returns the call IDs of the writes whose values are live in o.
 func (n *node) values(o object.Object) (ids []int) {
 	for _, s := range o.Live(n.nowMS()) {
 		id, _ := strconv.Atoi(string(s.Value))

@@ -20,52 +20,53 @@ const (
 	partitions = 4
 	replicas   = 3
 	ms         = time.Millisecond
-	// callTimeout is when a node gives up on another.
+	// callTimeout is how long a node waits for a reply from another node.
 	callTimeout = 600 * ms
-	// longestFault cuts faults short: no failure detector is here to outwait.
+	// longestFault caps the duration of a fault. Longer faults add nothing, because there is no
+	// failure detector for them to trigger.
 	longestFault = 12 * time.Second
-	// patience is how long healing may take.
-	patience = 5 * time.Minute
+	// healTimeout is how long the cluster may take to converge after the last fault.
+	healTimeout = 5 * time.Minute
 )
 
-// world is one run.
+// world is the state of one simulation run.
 type world struct {
 	*scenario.Recorder
 	s      scenario.Scenario
 	rng    *rand.Rand
 	now    time.Duration
 	events events
-	serial uint64 // numbers events, dots and versions
+	serial uint64 // source of sequence numbers for events, dots and versions
 
-	nodes [scenario.MaxNodes + 1]*node // by number
+	nodes [scenario.MaxNodes + 1]*node // indexed by node number
 	size  int
 	links [scenario.MaxNodes + 1][scenario.MaxNodes + 1]struct{ cut, lossy, slow int }
-	busy  int // clients and faults that have not ended
+	busy  int // number of clients and faults that are still active
 
 	history  *oracle.History
-	contexts map[int]version.Vector // of the answers, by call
+	contexts map[int]version.Vector // contexts returned to clients, by call ID
 	keys     [partitions][]*key     // sorted
 }
 
-// key is a key and all its copies, by the number of the node.
+// key holds all replicas of one key, indexed by node number.
 type key struct {
 	ref  object.Ref
 	rows [scenario.MaxNodes + 1]object.Object
 }
 
-// Play plays a valid scenario, and writes what happens to timeline.
+// Play runs the scenario s, which must be valid, and writes its events to timeline.
 func Play(s scenario.Scenario, timeline io.Writer) scenario.Result {
 	w := &world{s: s, rng: rand.New(rand.NewPCG(s.Seed, 1)), history: s.History(), contexts: map[int]version.Vector{}}
 	w.Recorder = scenario.NewRecorder(timeline, func() time.Duration { return w.now })
 	w.history.HintsOnly = false
-	w.found()
+	w.createCluster()
 	for _, u := range s.Users() {
 		w.busy++
-		w.use(u)
+		w.runUser(u)
 	}
 	for _, f := range s.Faults {
 		w.busy++
-		w.after(f.At, func() { w.strike(f) })
+		w.after(f.At, func() { w.injectFault(f) })
 	}
 	for w.busy > 0 {
 		w.run(time.Second)
@@ -76,8 +77,8 @@ func Play(s scenario.Scenario, timeline io.Writer) scenario.Result {
 	return w.Result()
 }
 
-// found makes a cluster in which every member holds what it owns.
-func (w *world) found() {
+// createCluster creates a cluster in which all replicas are in sync.
+func (w *world) createCluster() {
 	m := state.Map{Settings: state.Settings{Cluster: [16]byte{1}, Partitions: partitions, Replicas: replicas, HashVersion: state.HashVersion}}
 	for w.size < w.s.Nodes {
 		w.size++
@@ -94,17 +95,17 @@ func (w *world) found() {
 	}
 }
 
-// members are the nodes that have not gone for good.
+// members returns the nodes that have not been permanently removed.
 func (w *world) members() []*node {
 	return slices.DeleteFunc(slices.Clone(w.nodes[1:w.size+1]), func(n *node) bool { return n.gone })
 }
 
-// heal waits until nothing is left to do, and then reads every owner's copy.
+// heal waits for the cluster to converge, and then records a final read of every owner's replica.
 func (w *world) heal() {
-	w.run(lateBy) // what is still on its way
-	for deadline := w.now + patience; w.unhealed() != ""; w.run(time.Second) {
+	w.run(maxMessageDelay) // let delayed messages arrive
+	for deadline := w.now + healTimeout; w.pendingWork() != ""; w.run(time.Second) {
 		if w.now > deadline {
-			w.Violatef(oracle.Stuck, "%v after the last fault %s", patience, w.unhealed())
+			w.Violatef(oracle.Stuck, "%v after the last fault %s", healTimeout, w.pendingWork())
 			break
 		}
 	}
@@ -121,22 +122,22 @@ func (w *world) heal() {
 	}
 }
 
-// unhealed says what is left to do, if anything.
-func (w *world) unhealed() string {
+// pendingWork describes why the cluster has not converged, or returns "" if it has.
+func (w *world) pendingWork() string {
 	members := w.members()
 	for _, n := range members {
 		switch {
 		case n.cluster.Hash() != members[0].cluster.Hash():
 			return fmt.Sprintf("%v and %v have different maps", members[0], n)
 		case n.view.IsDraining(n.id) || len(n.view.Ring().Members()) != len(members):
-			return fmt.Sprintf("%v knows a member that should be gone", n)
+			return fmt.Sprintf("%v still lists a member that should have been removed", n)
 		case n.hasHints():
 			return fmt.Sprintf("%v has hints", n)
 		}
 		for p, keys := range w.keys {
 			pl := n.view.Placement(p)
 			if pl.ExtraAcks() > 0 {
-				return fmt.Sprintf("partition %d moves", p)
+				return fmt.Sprintf("partition %d is still being transferred", p)
 			}
 			for _, k := range keys {
 				switch row := k.rows[n.number]; {
@@ -180,7 +181,7 @@ func (w *world) after(d time.Duration, do func()) {
 	heap.Push(&w.events, &event{w.now + d, w.next(), do})
 }
 
-// run lets time pass.
+// run advances virtual time by d and executes the events that fall due.
 func (w *world) run(d time.Duration) {
 	end := w.now + d
 	for len(w.events) > 0 && w.events[0].at <= end {
@@ -194,25 +195,27 @@ func (w *world) run(d time.Duration) {
 func (w *world) upTo(d time.Duration) time.Duration { return scenario.Between(w.rng, d/10, d) }
 func (w *world) oneIn(n int) bool                   { return w.rng.IntN(n) == 0 }
 
-// lateBy is how late a message can be: later than a purge of its key.
-const lateBy = 2 * scenario.TombstoneAge
+// maxMessageDelay is the longest delay of a message. It is long enough for a message to arrive
+// after its key was purged.
+const maxMessageDelay = 2 * scenario.TombstoneAge
 
-// send has a message arrive, perhaps.
+// send schedules arrive on the node to. On a faulty link the message may be lost, delayed or
+// duplicated.
 func (w *world) send(from, to *node, arrive func()) {
 	link, delay := w.links[from.number][to.number], w.upTo(2*ms)
 	if link.slow > 0 {
 		delay = w.upTo(500 * ms)
 	}
 	if link.cut+link.lossy > 0 && w.oneIn(10) {
-		w.after(w.upTo(lateBy), func() { to.after(0, arrive) })
+		w.after(w.upTo(maxMessageDelay), func() { to.after(0, arrive) })
 	}
 	if link.cut == 0 && (link.lossy == 0 || !w.oneIn(4)) {
 		to.after(delay, arrive)
 	}
 }
 
-// call asks a member. done is called once, with false if there was a refusal or no answer
-// in time; not at all if the caller crashes.
+// call sends a request to member id. It calls done once, with false if the request was rejected or
+// timed out. If the caller crashes, done is not called.
 func call[T any](from *node, id ring.NodeID, serve func(n *node, reply func(T, bool)), done func(T, bool)) {
 	w, boot, answered := from.w, from.boot, false
 	answer := func(value T, ok bool) {
@@ -229,8 +232,9 @@ func call[T any](from *node, id ring.NodeID, serve func(n *node, reply func(T, b
 	}
 }
 
-// all does something for each of some members at once, and says for how many it succeeded.
-func all(ids []ring.NodeID, do func(id ring.NodeID, done func(bool)), done func(succeeded int)) {
+// fanOut calls do concurrently for each member in ids, and then passes the number of successes to
+// done.
+func fanOut(ids []ring.NodeID, do func(id ring.NodeID, done func(bool)), done func(succeeded int)) {
 	left, succeeded := len(ids), 0
 	if left == 0 {
 		done(0)
@@ -247,7 +251,7 @@ func all(ids []ring.NodeID, do func(id ring.NodeID, done func(bool)), done func(
 	}
 }
 
-// must is for errors that valid maps and fresh dots cannot cause.
+// must panics on err. It is used for calls that cannot fail with valid maps and fresh dots.
 func must[T any](value T, err error) T {
 	if err != nil {
 		panic(err)

@@ -17,13 +17,14 @@ import (
 	"starling/tools/check/scenario"
 )
 
-// bounds are the numbers of seeds within which a canary must be caught.
-var bounds = map[string]int{cores: 5000, nodes: 100, registers: 50}
+// seedLimits holds, for each layer, the number of seeds within which a mutant must be detected.
+var seedLimits = map[string]int{cores: 5000, nodes: 100, registers: 50}
 
-// A canary is a mistake that is planted in the product; see testdata/canaries.edits.
+// A canary is a mutant: a bug that is deliberately injected into the production code to check that
+// the simulator detects it. See testdata/canaries.edits.
 type canary struct {
 	name, layer, what string
-	// needs are patterns. Seeds whose scenario does not match all of them are passed over.
+	// needs lists patterns that a scenario must all match. Other scenarios are skipped.
 	needs []*regexp.Regexp
 	edits []*edit
 }
@@ -42,12 +43,12 @@ func canaries() (list []canary) {
 	return list
 }
 
-// plant plants all canaries, so that one build serves for them. Each wakes up only in a
-// process that has its name in the variable CANARY.
-func (o overlay) plant(root string) error {
+// injectMutants adds all mutants to the overlay, so that one build covers them all. A mutant is
+// active only in a process whose CANARY environment variable names it.
+func (o overlay) injectMutants(root string) error {
 	for _, c := range canaries() {
 		if err := o.apply(root, c.edits); err != nil {
-			return fmt.Errorf("canary %s: %w: adapt it in %s/search/testdata/canaries.edits", c.name, err, simDir)
+			return fmt.Errorf("mutant %s: %w: update it in %s/search/testdata/canaries.edits", c.name, err, simDir)
 		}
 		for _, e := range c.edits {
 			dir := filepath.Join(root, filepath.Dir(e.file))
@@ -57,9 +58,9 @@ func (o overlay) plant(root string) error {
 	return nil
 }
 
-// scenarios are the first n that the canary can show in.
+// scenarios returns the first n scenarios that can trigger the mutant.
 func (c canary) scenarios(n int) (list []scenario.Scenario) {
-	if s, err := load(filepath.Join(keptDir, c.name+".scenario")); err == nil {
+	if s, err := load(filepath.Join(regressionDir, c.name+".scenario")); err == nil {
 		return reseeded(s, n)
 	}
 	for seed := uint64(1); len(list) < n && seed < 1e5; seed++ {
@@ -71,11 +72,11 @@ func (c canary) scenarios(n int) (list []scenario.Scenario) {
 	return list
 }
 
-// hunt plays scenarios until an oracle catches the canary, in one that is clean without it.
-func (c canary) hunt(ctx context.Context, binary string) (tried int, seed uint64, by oracle.Rule) {
+// detect runs scenarios until one fails with the mutant and passes without it.
+func (c canary) detect(ctx context.Context, binary string) (tried int, seed uint64, by oracle.Rule) {
 	clean := player{binary: binary, layer: c.layer}
 	planted := player{binary: binary, layer: c.layer, env: []string{"CANARY=" + c.name}}
-	for batch := range slices.Chunk(c.scenarios(bounds[c.layer]), max(1, planted.batch()/5)) {
+	for batch := range slices.Chunk(c.scenarios(seedLimits[c.layer]), max(1, planted.batch()/5)) {
 		for i, r := range planted.play(ctx, batch...) {
 			tried++
 			if len(r.Violations) > 0 && r.Violations[0].Rule != crashed && r.Violations[0].Rule != linear.Undecided && len(clean.play(ctx, batch[i])[0].Violations) == 0 {
@@ -86,21 +87,21 @@ func (c canary) hunt(ctx context.Context, binary string) (tried int, seed uint64
 	return tried, 0, ""
 }
 
-// huntAll prints how soon each of some canaries is caught.
-func huntAll(ctx context.Context, binary string, list []canary) error {
+// detectAll prints how many seeds it takes to detect each mutant in list.
+func detectAll(ctx context.Context, binary string, list []canary) error {
 	rows, escaped := make([]string, len(list)), make([]error, len(list))
 	var all sync.WaitGroup
 	for i, c := range list {
 		all.Go(func() {
-			tried, seed, by := c.hunt(ctx, binary)
+			tried, seed, by := c.detect(ctx, binary)
 			if by == "" {
-				by, escaped[i] = "ESCAPED", fmt.Errorf("the canary %s was not caught within %d seeds", c.name, tried)
+				by, escaped[i] = "ESCAPED", fmt.Errorf("mutant %s was not detected within %d seeds", c.name, tried)
 			}
 			rows[i] = fmt.Sprintf("%s\t%s\t%d\t%d\t%s\t%s\n", c.name, c.layer, tried, seed, by, c.what)
 		})
 	}
 	all.Wait()
 	table := tabwriter.NewWriter(os.Stdout, 0, 0, 2, ' ', 0)
-	fmt.Fprint(table, "\ncanary\tlayer\ttried\tseed\tcaught as\tthe mistake\n", strings.Join(rows, ""))
+	fmt.Fprint(table, "\ncanary\tlayer\ttried\tseed\tcaught as\tbug\n", strings.Join(rows, ""))
 	return errors.Join(append(escaped, table.Flush())...)
 }

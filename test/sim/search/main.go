@@ -1,6 +1,6 @@
-// Search drives the simulator: it builds package sim with a seeded runtime, plays scenarios on
-// all processors, shrinks those that fail, and checks that planted mistakes are caught. It is
-// run by make sim, from the top of the repository. docs/design/simulation.md is its manual.
+// Search drives the simulator. It builds package sim with a deterministic runtime, runs scenarios
+// on all CPUs, shrinks failing scenarios, and checks that injected bugs (mutants) are detected. Run
+// it with make sim from the repository root. See docs/design/simulation.md.
 package main
 
 import (
@@ -26,31 +26,31 @@ import (
 )
 
 const (
-	simDir  = "test/sim"
-	keptDir = simDir + "/testdata"
-	outDir  = "bin/sim"
-	// One in replayEvery scenarios of a search is played twice.
+	simDir        = "test/sim"
+	regressionDir = simDir + "/testdata"
+	outDir        = "bin/sim"
+	// One in replayEvery scenarios is run twice to check that the run is deterministic.
 	replayEvery = 10
 )
 
 var (
 	from          = flag.Uint64("from", 1, "the first `seed` of a search")
-	coreSeeds     = flag.Uint("cores", 5000, "how many `seeds` the cores get")
-	nodeSeeds     = flag.Uint("nodes", 100, "how many `seeds` whole nodes get")
-	keptSeeds     = flag.Uint("kept", 2, "how many `seeds` each scenario in "+keptDir+" gets")
-	registerSeeds = flag.Uint("registers", 0, "search only linearizable buckets, with so many `seeds`, and hunt only their canaries")
-	hunted        = flag.String("canaries", ".", "hunt the canaries whose names match this `pattern`; none if it is empty")
-	shrinks       = flag.Bool("shrink", true, "shrink the first scenario of a search that fails")
+	coreSeeds     = flag.Uint("cores", 5000, "number of `seeds` for the cores layer")
+	nodeSeeds     = flag.Uint("nodes", 100, "number of `seeds` for the nodes layer")
+	keptSeeds     = flag.Uint("kept", 2, "number of `seeds` for each scenario in "+regressionDir)
+	registerSeeds = flag.Uint("registers", 0, "test only linearizable buckets and their mutants, with this number of `seeds`")
+	hunted        = flag.String("canaries", ".", "check the mutants whose names match this `pattern`; empty checks none")
+	shrinks       = flag.Bool("shrink", true, "shrink the first failing scenario of a search")
 
-	seed   = flag.String("seed", "", "do not search: play this `number`, or the scenario in this file, and print its timeline")
+	seed   = flag.String("seed", "", "instead of searching, run this seed `number` or scenario file and print its timeline")
 	layer  = flag.String("layer", nodes, "with -seed: cores, nodes or registers")
-	mutant = flag.String("canary", "", "with -seed: the `name` of a canary to plant")
-	seeds  = flag.Uint("seeds", 0, "with -seed: search that scenario with so many `seeds`, instead of printing a timeline")
+	mutant = flag.String("canary", "", "with -seed: `name` of the mutant to enable")
+	seeds  = flag.Uint("seeds", 0, "with -seed: run the scenario with this number of `seeds` instead of printing a timeline")
 
-	product = flag.String("product", "", "do not search: build starling with the canaries into this `file`")
+	product = flag.String("product", "", "instead of searching, build starling with the mutants and write it to this `file`")
 
-	month = flag.String("month", "", "do not search: run a cluster that is `idle` or busy for a month")
-	days  = flag.Uint("days", 30, "with -month: how long a month is")
+	month = flag.String("month", "", "instead of searching, simulate an `idle` or busy cluster for a month")
+	days  = flag.Uint("days", 30, "with -month: number of days to simulate")
 )
 
 func main() {
@@ -63,7 +63,7 @@ func main() {
 		do = replay
 	case *seeds > 0 || *mutant != "":
 		do = func(context.Context) error {
-			return errors.New("SEEDS and CANARY need a SEED; a search takes SIMFLAGS='-cores N -nodes N -canaries PATTERN'")
+			return errors.New("SEEDS and CANARY require SEED; to configure a search, use SIMFLAGS='-cores N -nodes N -canaries PATTERN'")
 		}
 	case *month != "":
 		do = runMonth
@@ -74,26 +74,26 @@ func main() {
 	}
 }
 
-// build makes the program that plays scenarios, with the canaries or as the product is.
-func build(ctx context.Context, planted bool) (binary string, err error) {
+// build compiles the test binary that runs scenarios, with or without the mutants.
+func build(ctx context.Context, withMutants bool) (binary string, err error) {
 	o, err := seededRuntime(ctx)
 	if err != nil {
 		return "", err
 	}
-	if binary = filepath.Join(outDir, "player"); planted {
+	if binary = filepath.Join(outDir, "player"); withMutants {
 		binary = filepath.Join(outDir, "player-with-canaries")
-		if err := o.plant("."); err != nil {
+		if err := o.injectMutants("."); err != nil {
 			return "", err
 		}
 	}
-	fmt.Fprintf(os.Stderr, "building %s; the first time that takes minutes\n", binary)
+	fmt.Fprintf(os.Stderr, "building %s (the first build takes several minutes)\n", binary)
 	return binary, o.build(ctx, binary, "test", "-c", "-tags", "seeded,search", "-vet=off", "./"+simDir)
 }
 
-// buildProduct makes starling itself with the canaries, for the lab.
+// buildProduct builds the starling binary with the mutants, for use by the lab.
 func buildProduct(ctx context.Context) error {
 	o := overlay{}
-	if err := errors.Join(checkCanary(), o.plant(".")); err != nil {
+	if err := errors.Join(checkCanary(), o.injectMutants(".")); err != nil {
 		return err
 	}
 	return o.build(ctx, *product, "build", "-buildvcs=false", "./cmd/starling")
@@ -101,19 +101,20 @@ func buildProduct(ctx context.Context) error {
 
 func checkCanary() error {
 	if *mutant != "" && !slices.ContainsFunc(canaries(), func(c canary) bool { return c.name == *mutant }) {
-		return fmt.Errorf("there is no canary %q in %s/search/testdata/canaries.edits", *mutant, simDir)
+		return fmt.Errorf("mutant %q is not defined in %s/search/testdata/canaries.edits", *mutant, simDir)
 	}
 	return nil
 }
 
-// load draws the scenario of a seed, or reads that of a file.
+// load generates the scenario for a seed if name is a number, and otherwise reads the scenario
+// file.
 func load(name string) (scenario.Scenario, error) {
 	if n, err := strconv.ParseUint(name, 10, 64); err == nil {
 		return draw(*layer, n), nil
 	}
 	text, err := os.ReadFile(name)
 	if err != nil {
-		return scenario.Scenario{}, fmt.Errorf("a seed is a number, or a file with a scenario: %w", err)
+		return scenario.Scenario{}, fmt.Errorf("seed must be a number or a scenario file: %w", err)
 	}
 	s, err := scenario.Parse(string(text))
 	if err = cmp.Or(err, checkSettings(s.Settings)); err != nil {
@@ -122,14 +123,15 @@ func load(name string) (scenario.Scenario, error) {
 	return s, nil
 }
 
-// checkSettings reads them as flags, among which an unknown name is an error.
+// checkSettings validates the settings of a scenario. It parses them as flags so that unknown names
+// are rejected.
 func checkSettings(settings []string) error {
 	flags := pflag.NewFlagSet("", pflag.ContinueOnError)
 	config.Register(flags)
 	for _, setting := range settings {
 		name, value, _ := strings.Cut(setting, "=")
 		if flags.Set(strings.ReplaceAll(name, "_", "-"), value) != nil {
-			return fmt.Errorf("there is no setting %s; see docs/reference/configuration.md", name)
+			return fmt.Errorf("unknown or invalid setting %s; see docs/reference/configuration.md", name)
 		}
 	}
 	_, err := config.Load(flags, nil)
@@ -150,9 +152,9 @@ func drawn(layer string, n uint) (list []scenario.Scenario) {
 	return list
 }
 
-// kept are the scenarios that once failed.
-func kept() (list []scenario.Scenario, err error) {
-	files, _ := filepath.Glob(keptDir + "/*.scenario") // the pattern is well formed
+// regressionScenarios returns the saved scenarios that have failed in the past.
+func regressionScenarios() (list []scenario.Scenario, err error) {
+	files, _ := filepath.Glob(regressionDir + "/*.scenario") // the pattern is well formed
 	for _, file := range files {
 		s, err := load(file)
 		if err != nil {
@@ -169,13 +171,13 @@ func searchAll(ctx context.Context) error {
 	if err != nil {
 		return fmt.Errorf("-canaries: %w", err)
 	}
-	prey := slices.DeleteFunc(canaries(), func(c canary) bool {
+	mutants := slices.DeleteFunc(canaries(), func(c canary) bool {
 		return !pattern.MatchString(c.name) || (c.layer == registers) != (*registerSeeds > 0)
 	})
-	if len(prey) == 0 && *hunted != "" {
-		return fmt.Errorf("no canary in %s/search/testdata/canaries.edits matches %q", simDir, *hunted)
+	if len(mutants) == 0 && *hunted != "" {
+		return fmt.Errorf("no mutant in %s/search/testdata/canaries.edits matches %q", simDir, *hunted)
 	}
-	old, err := kept()
+	old, err := regressionScenarios()
 	if err != nil {
 		return err
 	}
@@ -192,16 +194,16 @@ func searchAll(ctx context.Context) error {
 			search(ctx, "kept scenarios", player{binary: binary, layer: nodes}, old),
 		)
 	}
-	if err == nil && len(prey) > 0 {
+	if err == nil && len(mutants) > 0 {
 		if binary, err = build(ctx, true); err == nil {
-			err = huntAll(ctx, binary, prey)
+			err = detectAll(ctx, binary, mutants)
 		}
 	}
-	fmt.Printf("\n%v in all\n", time.Since(began).Round(time.Second))
+	fmt.Printf("\ntotal time: %v\n", time.Since(began).Round(time.Second))
 	return err
 }
 
-// search plays scenarios, and prints what happened in them and what was found.
+// search runs scenarios and prints their event counts and violations.
 func search(ctx context.Context, title string, p player, scenarios []scenario.Scenario) error {
 	if len(scenarios) == 0 {
 		return nil
@@ -224,12 +226,12 @@ func search(ctx context.Context, title string, p player, scenarios []scenario.Sc
 		}
 	}
 	failed := len(errs)
-	// The padding moves everything in memory, as another machine would.
+	// The padding shifts memory addresses, as running on another machine would.
 	again := player{binary: p.binary, layer: p.layer, env: append(slices.Clip(p.env), "PADDING="+strings.Repeat("x", 99))}
 	replays := again.play(ctx, scenarios[:1+(len(scenarios)-1)/replayEvery]...)
 	for i, r := range replays {
 		if r.Digest != results[i].Digest {
-			errs = append(errs, fmt.Errorf("%s: seed %d does not replay: something depends on the real machine", title, scenarios[i].Seed))
+			errs = append(errs, fmt.Errorf("%s: seed %d is not reproducible: the run depends on the real machine", title, scenarios[i].Seed))
 		}
 	}
 	var tally []string
@@ -240,7 +242,8 @@ func search(ctx context.Context, title string, p player, scenarios []scenario.Sc
 	return errors.Join(errs...)
 }
 
-// report prints a failure and saves its scenario. The error says how to replay it.
+// report prints a failure and saves its scenario. The returned error includes the command that
+// reproduces it.
 func report(ctx context.Context, p player, s scenario.Scenario, r scenario.Result, shrink bool) error {
 	v, first := r.Violations[0], s.Seed
 	fmt.Printf("\n%s, seed %d: %v\n", p.layer, first, v)
@@ -261,8 +264,8 @@ func replay(ctx context.Context) error {
 	switch err := errors.Join(err, checkCanary()); {
 	case err != nil:
 		return err
-	case bounds[*layer] == 0:
-		return fmt.Errorf("the layer is %s, %s or %s, not %q", cores, nodes, registers, *layer)
+	case seedLimits[*layer] == 0:
+		return fmt.Errorf("layer must be %s, %s or %s, not %q", cores, nodes, registers, *layer)
 	}
 	p := player{layer: *layer}
 	if p.binary, err = build(ctx, *mutant != ""); err != nil {
@@ -277,7 +280,7 @@ func replay(ctx context.Context) error {
 	fmt.Println(s)
 	p.timeline = os.Stdout
 	r := p.play(ctx, s)[0]
-	fmt.Printf("\n%d calls were answered, %d failed", r.Counts["calls answered"], r.Counts["calls failed"])
+	fmt.Printf("\n%d calls succeeded, %d failed", r.Counts["calls answered"], r.Counts["calls failed"])
 	if fmt.Printf("\n%d violations, digest %016x\n", len(r.Violations), r.Digest); len(r.Violations) > 0 {
 		return errors.New(r.Violations[0].String())
 	}

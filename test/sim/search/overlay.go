@@ -23,7 +23,7 @@ func embedded(name string) string {
 	return string(b)
 }
 
-// An overlay is source files, by path, that the compiler is to see instead of those on disk.
+// An overlay maps file paths to source text that the compiler uses instead of the files on disk.
 type overlay map[string]string
 
 // An edit replaces text in a file.
@@ -61,7 +61,7 @@ func parseEdits(text string) (edits []*edit) {
 	return edits
 }
 
-// apply makes edits to copies of the files below root.
+// apply applies edits to the overlay's copies of the files under root.
 func (o overlay) apply(root string, edits []*edit) error {
 	for _, e := range edits {
 		path := filepath.Join(root, e.file)
@@ -74,14 +74,14 @@ func (o overlay) apply(root string, edits []*edit) error {
 		}
 		old := strings.Join(e.old, "\n")
 		if n := strings.Count(o[path], old); n == 0 || n > 1 && !e.everywhere {
-			return fmt.Errorf("%s has %q %d times instead of once", e.file, old, n)
+			return fmt.Errorf("%s contains %q %d times, expected once", e.file, old, n)
 		}
 		o[path] = strings.ReplaceAll(o[path], old, strings.ReplaceAll(strings.Join(e.new, "\n"), "$0", old))
 	}
 	return nil
 }
 
-// seededRuntime is the overlay under which a run is a function of its seed.
+// seededRuntime returns the overlay that makes the Go runtime deterministic for a given seed.
 func seededRuntime(ctx context.Context) (overlay, error) {
 	out, err := exec.CommandContext(ctx, "go", "env", "GOROOT", "GOMODCACHE").Output()
 	if err != nil {
@@ -89,7 +89,7 @@ func seededRuntime(ctx context.Context) (overlay, error) {
 	}
 	root, modules, _ := strings.Cut(strings.TrimSpace(string(out)), "\n")
 	if strings.HasPrefix(root, modules+string(filepath.Separator)) {
-		return nil, fmt.Errorf("the go command allows no overlay on a toolchain that it has downloaded: install Go 1.26, or copy %s elsewhere and put its bin directory first in PATH", root)
+		return nil, fmt.Errorf("the go command cannot apply an overlay to a downloaded toolchain: install Go 1.26, or copy %s elsewhere and put its bin directory first in PATH", root)
 	}
 	o := overlay{filepath.Join(root, "src", "runtime", "seeded.go"): embedded("seeded.go.txt")}
 	if err := o.apply(filepath.Join(root, "src"), parseEdits(embedded("runtime.edits"))); err != nil {
@@ -98,7 +98,7 @@ func seededRuntime(ctx context.Context) (overlay, error) {
 	return o, nil
 }
 
-// build runs the go command with these arguments, the last of them a package, to make a binary.
+// build runs the go command with the overlay to produce binary. The last of args is the package.
 func (o overlay) build(ctx context.Context, binary string, args ...string) error {
 	dir, err := os.MkdirTemp("", "starling-sim")
 	if err != nil {
@@ -113,7 +113,7 @@ func (o overlay) build(ctx context.Context, binary string, args ...string) error
 		}
 	}
 	index := filepath.Join(dir, "overlay.json")
-	b, _ := json.Marshal(map[string]any{"Replace": replace}) // strings cannot fail
+	b, _ := json.Marshal(map[string]any{"Replace": replace}) // marshaling strings cannot fail
 	if err := os.WriteFile(index, b, 0o600); err != nil {
 		return err
 	}

@@ -18,28 +18,29 @@ import (
 	"starling/tools/check/scenario"
 )
 
-// The layers.
+// The layers at which a scenario can run.
 const (
 	cores = "cores"
 	nodes = "nodes"
-	// registers are whole nodes too, with scenarios for a linearizable bucket.
+	// registers runs complete nodes, like nodes, with scenarios for a linearizable bucket.
 	registers = "registers"
 )
 
 const (
-	// coresAtOnce is how many scenarios of the cores one process plays. Whole nodes need a
-	// process each, because libraries remember things from one run to the next.
+	// coresAtOnce is the number of scenarios that one process runs in the cores layer. The other
+	// layers need a process for each scenario, because libraries keep global state between runs.
 	coresAtOnce = 100
-	// watchdog ends a process that spins without letting virtual time pass.
+	// watchdog is the real-time limit for a process. It catches a busy loop that keeps virtual time
+	// from advancing.
 	watchdog = 10 * time.Minute
-	// crashed is the rule that a process breaks which ends without a result.
+	// crashed is the violation reported when a process exits without a result.
 	crashed oracle.Rule = "crashed"
 )
 
-// processes bounds those that run at once.
+// processes is a semaphore that limits the number of concurrent child processes.
 var processes = make(chan struct{}, runtime.GOMAXPROCS(0))
 
-// A player plays scenarios on one layer, in processes of their own.
+// A player runs scenarios at one layer, in child processes.
 type player struct {
 	binary, layer string
 	env           []string
@@ -71,17 +72,18 @@ func (p player) batch() int {
 	return 1
 }
 
-// run plays scenarios in one process, up to the first that crashes it.
+// run runs scenarios in one process. If a scenario crashes the process, the remaining scenarios get
+// no result.
 func (p player) run(ctx context.Context, scenarios []scenario.Scenario) (results []scenario.Result) {
 	ctx, cancel := context.WithTimeout(ctx, watchdog)
 	defer cancel()
 	cmd := exec.CommandContext(ctx, p.binary, "-test.run=^TestPlay$", "-layer="+p.layer, fmt.Sprint("-timeline=", p.timeline != nil))
-	cmd.Cancel = func() error { return cmd.Process.Signal(syscall.SIGQUIT) } // it then says where it was
+	cmd.Cancel = func() error { return cmd.Process.Signal(syscall.SIGQUIT) } // SIGQUIT makes the process dump its goroutines
 	cmd.Env = append([]string{"GOMAXPROCS=1", "TZ=UTC", "GOGC=off", "GOMEMLIMIT=4GiB"}, p.env...)
 	if p.layer == cores {
 		cmd.Env = append(cmd.Env, "GOGC=800")
 	}
-	in, _ := json.Marshal(scenarios) // numbers and strings cannot fail
+	in, _ := json.Marshal(scenarios) // marshaling numbers and strings cannot fail
 	var stdout, stderr bytes.Buffer
 	cmd.Stdin, cmd.Stdout, cmd.Stderr = bytes.NewReader(in), &stdout, &stderr
 	if p.timeline != nil {
@@ -108,11 +110,11 @@ func (p player) run(ctx context.Context, scenarios []scenario.Scenario) (results
 	return results
 }
 
-// shrinkSeeds is how many seeds a simpler scenario gets to fail with. Any change to a scenario
-// changes the order of all that follows, so one try would keep much that does not matter.
+// shrinkSeeds is the number of seeds tried for each simplified scenario. Any change to a scenario
+// reorders all later events, so with a single seed many irrelevant steps would appear necessary.
 const shrinkSeeds = 4
 
-// shrink simplifies a scenario that breaks a rule.
+// shrink returns a simplified version of s that still violates rule.
 func (p player) shrink(ctx context.Context, s scenario.Scenario, rule oracle.Rule) scenario.Scenario {
 	return scenario.Shrink(s, func(s scenario.Scenario) (scenario.Scenario, bool) {
 		for tries := range slices.Chunk(reseeded(s, shrinkSeeds), cap(processes)) {
@@ -126,7 +128,7 @@ func (p player) shrink(ctx context.Context, s scenario.Scenario, rule oracle.Rul
 	})
 }
 
-// reseeded is a scenario with its own seed and the following ones, n in all.
+// reseeded returns n copies of s with consecutive seeds, starting with s.Seed.
 func reseeded(s scenario.Scenario, n int) (list []scenario.Scenario) {
 	for range n {
 		list = append(list, s)

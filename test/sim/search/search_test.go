@@ -8,9 +8,9 @@ import (
 )
 
 // So whoever changes a line that a canary hangs on hears of it from make test.
-func TestCanariesFitTheProduct(t *testing.T) {
+func TestMutantEditsApply(t *testing.T) {
 	o := overlay{}
-	if err := o.plant("../../.."); err != nil {
+	if err := o.injectMutants("../../.."); err != nil {
 		t.Fatal(err)
 	}
 	for path, text := range o {
@@ -22,15 +22,15 @@ func TestCanariesFitTheProduct(t *testing.T) {
 		}
 	}
 	for _, c := range canaries() {
-		if bounds[c.layer] == 0 || len(c.edits) == 0 || len(c.scenarios(1)) == 0 {
+		if seedLimits[c.layer] == 0 || len(c.edits) == 0 || len(c.scenarios(1)) == 0 {
 			t.Errorf("%s needs a layer, an edit, and patterns that some seed matches", c.name)
 		}
 	}
 }
 
-func TestKeptScenariosAreValid(t *testing.T) {
+func TestRegressionScenariosAreValid(t *testing.T) {
 	t.Chdir("../../..")
-	if list, err := kept(); err != nil || len(list) == 0 {
+	if list, err := regressionScenarios(); err != nil || len(list) == 0 {
 		t.Errorf("%d scenarios: %v", len(list), err)
 	}
 }
@@ -40,8 +40,8 @@ func TestEdits(t *testing.T) {
 		"- b\n+ x$0":    "a\nxb\na",
 		"- a\n- b\n+ x": "x\na",
 		"* a\n+ x\n+ y": "x\ny\nb\nx\ny",
-		"- a\n+ x":      `f has "a" 2 times instead of once`,
-		"* c\n+ x":      `f has "c" 0 times instead of once`,
+		"- a\n+ x":      `f contains "a" 2 times, expected once`,
+		"* c\n+ x":      `f contains "c" 0 times, expected once`,
 	} {
 		o := overlay{"f": "a\nb\na"}
 		if err := o.apply("", parseEdits("@ f\n"+edits)); err != nil {
