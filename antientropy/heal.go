@@ -118,9 +118,13 @@ func (h *Healer) Run(ctx context.Context) error {
 type damagedPartition struct {
 	ring.Placement
 	// peers are the other replicas. There are none if this node holds only an old replica.
-	peers      []ring.NodeID
-	unreadable []object.Ref
-	recovery   store.Recovery
+	peers []ring.NodeID
+	// quorum is the number of intact owners that together have every acknowledged write.
+	quorum int
+	// askedForNames is true if the damage hid the names of some keys.
+	askedForNames bool
+	unreadable    []object.Ref
+	recovery      store.Recovery
 }
 
 // Heal repairs a group of partitions that share damage; see [store.Store.Damaged].
@@ -135,7 +139,7 @@ func (h *Healer) Heal(ctx context.Context, group []uint32) error {
 		if !exists {
 			break // A store that cannot list its partitions reports every possible number.
 		}
-		part, err := h.surveyDamage(ctx, pl)
+		part, err := h.surveyDamage(ctx, pl, readQuorum(v, pl))
 		if err != nil {
 			return fmt.Errorf("partition %d: %w", p, err)
 		}
@@ -163,9 +167,9 @@ func (h *Healer) Heal(ctx context.Context, group []uint32) error {
 
 // surveyDamage finds the keys of a partition that this node cannot read. If the damage hides some
 // of their names, it takes the names from the other replicas.
-func (h *Healer) surveyDamage(ctx context.Context, pl ring.Placement) (*damagedPartition, error) {
+func (h *Healer) surveyDamage(ctx context.Context, pl ring.Placement, quorum int) (*damagedPartition, error) {
 	p := uint32(pl.Partition)
-	part := &damagedPartition{Placement: pl, recovery: store.Recovery{Copies: map[object.Ref]store.Copy{}, Expendable: !pl.IsWriter(h.opts.Replica.Self())}}
+	part := &damagedPartition{Placement: pl, quorum: quorum, recovery: store.Recovery{Copies: map[object.Ref]store.Copy{}, Expendable: !pl.IsWriter(h.opts.Replica.Self())}}
 	if pl.IsWriter(h.opts.Replica.Self()) {
 		part.peers = slices.DeleteFunc(pl.AppendWriters(nil), func(id ring.NodeID) bool { return id == h.opts.Replica.Self() })
 	}
@@ -183,17 +187,21 @@ func (h *Healer) surveyDamage(ctx context.Context, pl ring.Placement) (*damagedP
 			completeOwners++
 		}
 	}
-	if silent != nil && completeOwners < readQuorum(pl) {
+	if silent != nil && completeOwners < quorum {
 		return nil, silent
 	}
-	part.recovery.Unnamed = completeOwners == 0
+	// With fewer complete lists, an acknowledged key may have existed only on the damaged replicas.
+	part.askedForNames, part.recovery.Unnamed = true, completeOwners < quorum
 	part.unreadable, _, err = h.opts.Replica.Survey(ctx, p, names)
 	return part, err
 }
 
-// readQuorum is the smallest number of owners that includes one of every majority.
-func readQuorum(pl ring.Placement) int {
-	return max(1, len(pl.Owners)-ring.Majority(len(pl.Owners))+1)
+// readQuorum is the smallest number of owners that includes one of every majority. A node that
+// has lost its log is not an owner until it has caught up, but it may have been part of the majority
+// that acknowledged a write. So its absence must not make the quorum smaller.
+func readQuorum(v *ring.View, pl ring.Placement) int {
+	n := max(len(pl.Owners), len(v.Ring().Targets(pl.Partition)))
+	return max(1, n-ring.Majority(n)+1)
 }
 
 // fenceOldRequests raises the epoch and exchanges maps with the replicas that a repair needs. It
@@ -202,7 +210,7 @@ func readQuorum(pl ring.Placement) int {
 func (h *Healer) fenceOldRequests(ctx context.Context, parts []*damagedPartition) (reached []ring.NodeID, err error) {
 	var peers []ring.NodeID
 	for _, part := range parts {
-		if len(part.unreadable) > 0 || h.opts.Replica.LostOperations(uint32(part.Partition)) {
+		if len(part.unreadable) > 0 || part.askedForNames || h.opts.Replica.LostOperations(uint32(part.Partition)) {
 			peers = append(peers, part.peers...)
 		}
 	}
@@ -243,7 +251,7 @@ func (h *Healer) fetchCopies(ctx context.Context, part *damagedPartition, reache
 				failed[id], silent = err, fmt.Errorf("waiting for %s: %w", h.opts.PeerName(id), err)
 			}
 		}
-		if good >= readQuorum(part.Placement) {
+		if good >= part.quorum {
 			return true, nil
 		}
 		return false, silent

@@ -27,7 +27,7 @@ type Recovery struct {
 	// Operations holds the other replicas' operation records. It is needed only if
 	// [Store.LostOperations] returns true.
 	Operations []object.Operation
-	// Unnamed is true if no replica could list all keys of the partition.
+	// Unnamed is true if too few replicas could list all their keys to rule out the loss of others.
 	Unnamed bool
 	// Expendable is true if keys that cannot be recovered need not be recorded as lost.
 	Expendable bool
