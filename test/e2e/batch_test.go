@@ -110,7 +110,10 @@ func TestImportKilledAndResumed(t *testing.T) {
 		return wrong == 0
 	}, waittest.Reason(func() string { return wrongAt }))
 
-	c.starling(0, 2, "import", "b", file) // once more: the same values, each once
+	// A second import leaves each value once. Only strict quorums guarantee that if a busy machine
+	// makes nodes miss their deadlines.
+	c.starling(0, 2, "bucket", "create", "b", "--sloppy=false")
+	c.starling(0, 2, "import", "b", file)
 	exported := c.starling(0, 5, "export", "b")
 	if exported != text.String() {
 		t.Errorf("the export has %d bytes, the import %d: %.300s", len(exported), text.Len(), exported)

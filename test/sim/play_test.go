@@ -18,6 +18,7 @@ import (
 	"time"
 
 	"starling/client"
+	"starling/internal/backoff"
 	"starling/tools/check/clients"
 	"starling/tools/check/linear"
 	"starling/tools/check/oracle"
@@ -189,7 +190,7 @@ const healTime = 5 * time.Minute
 // eventually waits for a condition, and reports a violation if it does not come.
 func (r *run) eventually(what string, holds func() error) bool {
 	deadline := time.Now().Add(healTime)
-	for pause := 100 * time.Millisecond; ; pause = min(2*pause, 3*time.Second) {
+	for failures := 1; ; failures++ {
 		err := holds()
 		if err == nil {
 			return true
@@ -198,7 +199,7 @@ func (r *run) eventually(what string, holds func() error) bool {
 			r.Violatef(oracle.Stuck, "waited %v until %s: %v", healTime, what, err)
 			return false
 		}
-		time.Sleep(pause)
+		time.Sleep(backoff.Exponential{First: 100 * time.Millisecond, Max: 3 * time.Second}.Delay(failures))
 	}
 }
 
