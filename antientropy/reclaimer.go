@@ -185,8 +185,8 @@ func reasonFor(err error) waitReason {
 	return waitFailed
 }
 
-// hasOldReplica reports whether this node has rows of a partition that it no longer needs to keep
-// and has not handed over.
+// hasOldReplica reports whether this node still stores rows of a partition that has moved to other
+// nodes. It returns false once the rows have been handed over to the partition's owners.
 func (p *Reclaimer) hasOldReplica(partition int) (bool, error) {
 	v := p.opts.Replica.View()
 	if v == nil || partition >= v.Ring().Config().Partitions || v.Placement(partition).IsWriter(p.opts.Replica.Self()) || p.handedOver.has(uint32(partition)) {

@@ -451,7 +451,7 @@ func (n *Node) followMap(ctx context.Context) error {
 // and then returns it.
 func (n *Node) exchange(_ context.Context, theirs state.Map) (state.Map, error) {
 	if n.clusterAbandoned.Load() {
-		return state.Map{}, fmt.Errorf("%w: the node has abandoned its cluster", rpc.ErrNotReady)
+		return state.Map{}, fmt.Errorf("%w: the node has stopped serving the cluster that it created, because another cluster lists its address as a member", rpc.ErrNotReady)
 	}
 	merged, err := n.gossip.Load().Merge(theirs)
 	if err != nil {

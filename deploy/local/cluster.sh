@@ -13,42 +13,41 @@ usage() {
   cat <<'TEXT'
 usage: cluster.sh VERB
 
-  up [N]      start n1 to nN (default 5, at most 9) and every node that was
-              added, wait until all are ready, print the endpoints
-  down        stop every node, and Prometheus
-  status      processes, then the cluster's status
-  endpoints   print one HTTP endpoint per line, and Prometheus's URL on standard error
-  kill I      SIGKILL node I
-  stop I      SIGTERM node I and wait for its exit
-  start I     start node I with its data, wait until it is ready; a node
-              whose data is gone joins as a new member, and one that was leaving
-              resumes leaving
-  pause I     SIGSTOP node I
-  resume I    SIGCONT node I
-  cut I J     cut the link between nodes I and J; clients still reach both.
-              Each is first restarted behind the lab's proxies, if necessary
-  heal        restore all cut links
-  add         start one more node, which joins
-  leave I     node I hands over its data, leaves the cluster permanently, and
-              exits; its data directory is renamed to data.left
+  up [N]      start n1 to nN (default 5, at most 9) and any added nodes, wait
+              until all are ready, and print their endpoints
+  down        stop all nodes and Prometheus
+  status      list the processes, then run "starling status"
+  endpoints   print one HTTP endpoint per line; if Prometheus is running, print
+              its address on standard error
+  kill I      send SIGKILL to node I
+  stop I      send SIGTERM to node I and wait for it to exit
+  start I     start node I and wait until it is ready; a node without data joins
+              as a new member, and a node that was leaving resumes leaving
+  pause I     send SIGSTOP to node I
+  resume I    send SIGCONT to node I
+  cut I J     block traffic between nodes I and J; clients can still reach both.
+              A node that is not behind the lab's proxies is restarted first
+  heal        undo all cuts
+  add         start a new node and join it to the cluster
+  leave I     decommission node I: it hands over its data and exits, and its
+              data directory is renamed to data.left
   replace I   start a new node to replace node I, which must be dead and wiped
-  logs I      show node I's log; -f follows it
-  wipe I      remove node I's data; it must be stopped
-  wipe        down, then remove every node's data and log
+  logs I      print node I's log; with -f, follow it
+  wipe I      delete node I's data; the node must be stopped
+  wipe        stop all nodes, then delete their data and logs
 
-Node I serves HTTP on base + 10*I, RPC one above, gossip two above; base is
-4700 or STARLING_PORT_BASE. Data and logs are kept under .starling/ in the
-repository, or in STARLING_HOME. Other STARLING_ settings in the environment
-are passed to the nodes that this command starts.
+Node I serves HTTP on port base + 10*I, and RPC and gossip on the next two
+ports. The base is STARLING_PORT_BASE, or 4700 by default. Data and logs are in
+$STARLING_HOME/.starling, and STARLING_HOME defaults to the repository. Other
+STARLING_ variables are passed to the nodes that this command starts.
 
-With REDIS=1 in the environment nodes also serve the Redis protocol, at
-base + 10*I + 3.
+With REDIS=1, nodes also serve the Redis protocol on port base + 10*I + 3.
 
-With LAB=1 in the environment nodes start behind the lab's proxies, so that cut
-needs no restart. That makes them slower.
+With LAB=1, nodes start behind the lab's proxies, so that cut does not have to
+restart them. The proxies make the nodes slower.
 
-With MONITORING=1 in the environment up also starts Prometheus on the nodes, at
-base + 99, with the rules of deploy/monitoring, if it is installed.
+With MONITORING=1, up also starts Prometheus, if it is installed. Prometheus
+listens on port base + 99 and uses the rules in deploy/monitoring.
 TEXT
 }
 

@@ -375,7 +375,7 @@ func appendStarts(dst []byte, starts []Start) []byte {
 
 func decodeStarts(b []byte) ([]Start, error) {
 	if len(b) == 0 || len(b)%startBytes != 0 || len(b) > MaxStarts*startBytes {
-		return nil, fmt.Errorf("start list has invalid length %d bytes", len(b))
+		return nil, fmt.Errorf("list of process starts is %d bytes long; must be 1 to %d entries of %d bytes", len(b), MaxStarts, startBytes)
 	}
 	var starts []Start
 	for ; len(b) > 0; b = b[startBytes:] {

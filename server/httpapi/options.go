@@ -178,9 +178,10 @@ type Options struct {
 	// fails and every response closes its connection, so that clients move to other nodes. Requests
 	// are still served.
 	Draining func() bool
-	// Awake, if set, is called before an administrative change. After a process pause it blocks for
-	// a while, so that ctx is canceled if the client has already abandoned the request. If it
-	// returns an error, the change is not made. Puts do the same check in the KV.
+	// Awake, if set, is called before an administrative change. If the process was recently paused,
+	// the client may have timed out while its request was queued. Awake then blocks briefly, which
+	// gives the server time to detect the closed connection and cancel ctx. If Awake returns an
+	// error, the change is not made. The coordinator performs the same check for puts.
 	Awake func(ctx context.Context) (late time.Duration, err error)
 
 	// MaxValueBytes is the maximum size of a value. The default is 1 MiB.

@@ -22,7 +22,8 @@ import (
 //     failed SET would wait on the isolated node, and erase the increments that the majority
 //     acknowledged in the meantime when the partition heals.
 //
-// A sloppy SET or DEL gives up the first and last of these to stay available; see [ReadAvailable].
+// A sloppy SET or DEL stays available without a quorum, so the first and third properties do not
+// hold for it; see [ReadAvailable].
 type redis struct{ Base }
 
 // Visible is uncertain about concurrent siblings, because a value may have lost to a delete.

@@ -40,7 +40,7 @@ type Restorer struct {
 type Restoration struct {
 	// Stored is the key as it is now, and Saved is the key in the backup.
 	Stored, Saved object.Object
-	// Live is what a reader sees of Saved at NowMS.
+	// Live holds the siblings of Saved that a read at NowMS would return.
 	Live []object.Sibling
 	// NowMS and EarliestMS are copied from the [Restorer].
 	NowMS, EarliestMS int64

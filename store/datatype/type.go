@@ -24,8 +24,8 @@ type Type interface {
 	// Visible reports whether Read would return a value, given an object whose siblings may lack
 	// their values. If that cannot be told without the values, certain is false.
 	Visible(o object.Object, nowMS int64) (visible, certain bool)
-	// MayExpire reports whether the passing of time can remove a value from what Read returns for o.
-	// The siblings of o may lack their values.
+	// MayExpire reports whether o may contain a value that expires, in which case the result of
+	// Read depends on the clock. It must also work if o was loaded without its siblings' values.
 	MayExpire(o object.Object) bool
 	// Check returns an error that wraps [ErrUnfit] if a [*Put] may not store the value.
 	Check(value []byte) error

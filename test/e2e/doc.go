@@ -1,11 +1,10 @@
-// Package e2e has the tests of whole clusters that are used as clients use them:
-// they speak HTTP. It has no code but its tests.
+// Package e2e tests whole clusters through the HTTP API, as a client would use them. It contains
+// only tests.
 //
-// Where the point is a process, its files, its sockets, or a program beside it,
-// they build the binary and run deploy/local/cluster.sh: each a cluster of its own
-// (up), or, if it breaks nothing, one that it shares (share). Where the point is
-// what nodes do together, these run in virtual time (simulate), which costs less,
-// and waits for nobody.
+// Tests that involve processes, files, sockets or external programs build the binary and run
+// deploy/local/cluster.sh. Such a test starts its own cluster (see up), or uses a shared cluster if
+// it injects no faults (see share). Tests of how nodes interact run the nodes in virtual time (see
+// simulate), which uses less CPU and does not wait for real timeouts.
 //
 // This is a module of its own, to keep chromedp and testscript out of Starling's go.mod. Run a
 // test with `go test -C test/e2e -run NAME`. Without a package argument the go command does not cache

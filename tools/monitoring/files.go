@@ -34,7 +34,7 @@ const rendered = "Rendered by \"make monitoring\" from tools/monitoring: change 
 func runbookIndex() []byte {
 	var b bytes.Buffer
 	fmt.Fprintf(&b, "<!-- %s -->\n# What to do when an alert fires\n\n", rendered)
-	b.WriteString("A critical alert means that clients notice, or that data may be lost: it should page somebody. A warning can wait for\nworking hours. " +
+	b.WriteString("A critical alert means that clients are affected or that data may be lost, and should page the on-call engineer. A warning can wait for\nworking hours. " +
 		"When several fire at once, start with the first finding of `starling doctor`.\n\n| alert | severity | what it says |\n|---|---|---|\n")
 	for _, a := range Alerts() {
 		fmt.Fprintf(&b, "| [%s](%s.md) | %s | %s |\n", a.Name, a.Name, a.Severity, withoutLabels(a.Summary))

@@ -108,7 +108,8 @@ func (k *key) check() *Violation {
 	return nil
 }
 
-// context returns the call whose causal context c sends.
+// context returns the earlier call from which c took its causal context, or an empty call if c
+// sent no context.
 func (k *key) context(c *call) *call { return cmp.Or(k.byID[c.Context], &call{}) }
 
 // recordWrite computes the derived sets of a write.
@@ -127,9 +128,10 @@ func (k *key) recordWrite(w *call) {
 	}
 }
 
-// explained returns the writes that read r accounts for: the writes it returns, the writes that
-// leave no value, and any writes that these may have superseded. Two puts that are both missing do
-// not account for each other unless lenient is set.
+// explained returns the writes that the result of read r does not show to be lost. A write is
+// explained if r returned its value, if it leaves no value (a delete, for example), or if another
+// explained write may have superseded it. If lenient is set, the superseding write need not be
+// explained itself, so two puts that are both missing from r can explain each other.
 func (k *key) explained(r *call, lenient bool) (all set) {
 	followed := make([]bool, len(k.writes))
 	for more := true; more; {
