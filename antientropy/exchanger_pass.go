@@ -149,7 +149,9 @@ func (p *pass) root(partition uint32) (PartitionRoot, outcome) {
 	}
 	root, err := p.x.opts.Replica.Root(partition)
 	if err != nil {
-		p.x.opts.Logger.Warn("failed to read partition for anti-entropy", "partition", partition, "err", err)
+		if !errors.Is(err, store.ErrCorrupt) { // The store has logged the damage already.
+			p.x.opts.Logger.Warn("failed to read partition for anti-entropy", "partition", partition, "err", err)
+		}
 		return PartitionRoot{}, outcomeFailed
 	}
 	return PartitionRoot{PartitionVersion: claim, Root: root}, outcomeEqual

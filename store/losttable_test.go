@@ -2,11 +2,14 @@ package store
 
 import (
 	"errors"
+	"log/slog"
 	"slices"
+	"strings"
 	"testing"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 
+	"starling/internal/waittest"
 	"starling/store/object"
 )
 
@@ -56,5 +59,26 @@ func TestMissingTableNeverYieldsOldData(t *testing.T) {
 			}
 			mustClose(t, s)
 		}
+	}
+}
+
+// Pebble 2.1.7 retries to load the statistics of an unreadable table without a pause, and reports
+// every attempt as a background error (table_stats.go).
+func TestUnreadableTableDoesNotFloodTheLog(t *testing.T) {
+	t.Parallel()
+	fs := vfs.NewMem()
+	o := small(fs)
+	o.HasReplicas = func(func(string) []byte) bool { return true }
+	s := mustOpen(t, o)
+	mustPut(t, s, testRef(1, "k"), nil, "v")
+	mustClose(t, s)
+	removeFiles(t, fs, ".sst")
+	var log strings.Builder
+	o.Logger = slog.New(slog.NewTextHandler(&log, nil))
+	s = mustOpen(t, o)
+	waittest.Eventually(t, "Pebble to retry", func() bool { return s.counts.backgroundErrors.Load() > 100 })
+	mustClose(t, s)
+	if lines := strings.Count(log.String(), "\n"); lines > 50 {
+		t.Errorf("the log has %d lines, and begins:\n%.2000s", lines, &log)
 	}
 }

@@ -563,6 +563,11 @@ func (s *Store) onBackgroundError(err error) {
 		s.space.recordFull(err) // logs only on a state change, because Pebble retries repeatedly
 		return
 	}
+	// A damaged table is logged once, when it is inspected. Pebble retries to load the statistics of
+	// such a table without a pause, which would fill the log.
+	if pebble.ExtractDataCorruptionInfo(err) != nil {
+		return
+	}
 	s.log.Error("background flush or compaction failed", "error", err.Error()) // err.Error omits the stack trace
 }
 

@@ -181,7 +181,7 @@ func (j *evaluation) checkCorruption(n *node, r *Report) {
 	switch {
 	case r.Damaged > 0:
 		f = j.addFinding(corruptionDetected, n.Name, "%s found damaged data on its disk, in %s.", n.Name, words.Count(r.Damaged, "partition")).
-			withImpact("It cannot read some keys, and will restore them from the other owners as soon as they are up.")
+			withImpact("It cannot read some keys, and is restoring them from the other owners, which must be up.")
 	case n.isRecovering():
 		f = j.addFinding(corruptionDetected, n.Name, "%s found its write-ahead log missing or damaged, and has to catch up with the other owners in %s.", n.Name, words.Count(n.pending, "partition")).
 			withImpact(j.unlessCritical("Reads and writes continue."), "Until it is done, it does not count towards read quorums.")
