@@ -34,7 +34,7 @@ func (n *Node) resolveAdvertised(ctx context.Context, self state.Member, peers [
 		_, port, _ := net.SplitHostPort(*a.addr)
 		switch {
 		case a.setting == "http" && n.certs != nil && n.certs.Certificate().VerifyHostname(localIP) != nil:
-			// Clients would reject the certificate at that address.
+			// Keep the configured address, because the node's certificate is not valid for localIP.
 		case localIP != "" && isWildcard(a.listen) && !n.cfg.IsSet("advertise_"+a.setting):
 			*a.addr = net.JoinHostPort(localIP, port)
 		case !isLoopback(*a.addr):

@@ -117,16 +117,16 @@ func (b bucketChanges) AcceptLoss(ctx context.Context) (partitions int, pending 
 	if err := errors.Join(b.n.gossip.Load().AcceptLosses(), b.n.apply()); err != nil {
 		return 0, nil, err
 	}
-	// A member may vote on lost keys again only under the new epoch, so that versions keep
-	// increasing.
+	// Distribute the new epoch before the members resume voting on the lost keys. Otherwise a key's
+	// version could go backwards.
 	pending = b.exchange(ctx, nil)
 	pending = lostKeys(true)
 	return len(affected), pending, nil
 }
 
 // exchange exchanges cluster maps with all other members except those in skip. It returns the
-// members that did not confirm the exchange, including the skipped members and any that the
-// exchange itself revealed.
+// members that did not confirm the exchange, including the skipped members and any new members that
+// this node discovered during the exchange.
 func (b bucketChanges) exchange(ctx context.Context, skip []ring.NodeID) (missing []ring.NodeID) {
 	ctx, cancel := context.WithTimeout(ctx, exchangeTimeout)
 	defer cancel()

@@ -50,8 +50,8 @@ func (n *Node) enterCluster(ctx context.Context) (*gossip.Gossip, error) {
 	}
 	n.startMap.Store(&m)
 	n.transport.SetCluster(m.Settings.Cluster)
-	// Open the guard before saving the map. If a new node crashes here, it must still count as new
-	// on its next start.
+	// Initialize access control before saving the map. Once the map is saved, the node no longer
+	// counts as new, so a crash in between would skip the setup for new nodes.
 	_, member := m.Member(n.id)
 	if err := n.guard.Open(ctx, !member && n.cfg.Security >= certs.Prefer); err != nil {
 		return nil, err
@@ -287,7 +287,8 @@ func (n *Node) checkPeer(ctx context.Context, addr string, known *state.Summariz
 	case errors.Is(err, state.ErrNewerRelease):
 		return state.Map{}, err
 	case errors.Is(err, state.ErrForeignCluster) && isMember:
-		// Another node has a member's address, perhaps that member without its disk.
+		// A node of another cluster is listening at this member's address. It may be the member
+		// itself, restarted with an empty disk.
 		n.log.Warn("a member's address is in use by a node of another cluster", "addr", addr, "err", err)
 		return state.Map{}, nil
 	case errors.Is(err, state.ErrForeignCluster) && slices.Contains(n.cfg.Join, addr):
@@ -308,8 +309,8 @@ func (n *Node) checkDuplicate(ctx context.Context, saved state.Map) error {
 	if last.RPC == "" || last.RPC == n.selfRecord().RPC {
 		return nil
 	}
-	// The old address may lead to this process. That is harmless, because it does not exchange maps
-	// yet.
+	// The old address may still resolve to this process. The exchange then fails, as it should,
+	// because this process does not serve map exchanges yet.
 	if _, err := n.maps.ExchangeWith(ctx, n.id, last.RPC, state.Map{Settings: saved.Settings}); err != nil {
 		return nil
 	}
@@ -376,8 +377,8 @@ func (n *Node) apply() error {
 	g := n.gossip.Load()
 	verified := g.DataDirVerified() && g.Admitted() // must be checked before the map is read
 	if verified {
-		// The saved map now shows that this node has no votes, so the store no longer needs to
-		// remember the log loss.
+		// The saved cluster map now records that this node must not vote, so the store's log loss
+		// marker can be cleared.
 		if err := n.store.AcknowledgeLogLoss(); err != nil {
 			return err
 		}
@@ -415,7 +416,9 @@ func (n *Node) applyLocked() error {
 		n.sweeper.Kick()
 		n.forgetter.Changed(m.Buckets)
 	}
-	n.local.SetPrepared(m.Prepared()) // after the buckets, so that writes do not resume just before a commit
+	// Update the prepared changes after the buckets. In the opposite order, writes to a bucket
+	// could resume before its committed change is installed.
+	n.local.SetPrepared(m.Prepared())
 	if self, _ := m.Member(n.id); len(self.Prepared) > 0 && len(n.preparing) == 0 {
 		signal(n.abandoned)
 	}
@@ -433,7 +436,7 @@ func (n *Node) applyLocked() error {
 	return nil
 }
 
-// followMap applies every change of the map.
+// followMap calls apply whenever the cluster map changes, until ctx is done.
 func (n *Node) followMap(ctx context.Context) error {
 	for {
 		select {
@@ -465,7 +468,8 @@ func (n *Node) becomeActive() {
 	g := n.gossip.Load()
 	self, _ := g.Map().Member(n.id)
 	if v := n.local.View(); len(self.Losses.Behind) > 0 && !slices.ContainsFunc(self.Losses.Behind.List(), v.IsUnderReplicated) {
-		// Other members have taken over the partitions that are left. A failure is retried after the next round.
+		// The partitions that this node has not caught up on are fully replicated on other members,
+		// so stop tracking them. If the update fails, it is retried after the next round.
 		_ = g.Update(func(m *state.Member) { m.Losses.Behind = nil })
 	}
 	if self.State != state.Joining {

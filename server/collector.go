@@ -16,9 +16,10 @@ const (
 	// bumpsPerInterval is the maximum number of epoch increments per antientropy_interval. With the
 	// default interval, that is one every 5s.
 	bumpsPerInterval = 2
-	// restsPerAge divides tombstones_min_age to give the pause between purge passes, one minute by
-	// default. The pause avoids constantly incrementing the epoch and rescanning keys that are not
-	// due yet. In return, a tombstone may be purged that much later.
+	// restsPerAge sets the pause between tombstone purge passes to tombstones_min_age/restsPerAge,
+	// which is one minute by default. Without the pause, the collector would constantly increment
+	// the epoch and rescan tombstones that are too young to purge. The pause may delay a purge by
+	// the same amount.
 	restsPerAge = 60
 )
 

@@ -29,8 +29,9 @@ import (
 //     established cluster with data keeps serving, so an outside caller cannot shut it down.
 
 const (
-	// quietTime is how long a node waits for misdirected calls. Members call once a second after
-	// they have declared a member dead, which takes 6 to 8 seconds.
+	// quietTime is how long a new node listens for calls from an existing cluster before it creates
+	// its own. It allows 6 to 8 seconds for that cluster to declare its member dead, after which
+	// the cluster calls the member's address once a second.
 	quietTime = 10 * time.Second
 	// newClusterAge is how long a cluster counts as new after its creation.
 	newClusterAge = time.Minute
@@ -106,7 +107,8 @@ func (n *Node) onMisdirectedCall(call rpc.MisdirectedCall) {
 	switch {
 	case n.clusterAbandoned.Load():
 	case g == nil:
-		// a node with a join list either joins that cluster or logs its own reason for waiting
+		// The node has no cluster yet. Log only if it has no join list, because gossip.Join logs
+		// its own reason for waiting.
 		if shouldLog && len(n.cfg.Join) == 0 {
 			n.log.Warn("not creating a cluster", "why", n.misdirectedError(call))
 		}
@@ -118,7 +120,8 @@ func (n *Node) onMisdirectedCall(call rpc.MisdirectedCall) {
 	}
 }
 
-// abandonCluster stops serving the cluster, and records this for later starts.
+// abandonCluster stops serving the cluster that this node created, and persists that decision so
+// that it survives a restart.
 func (n *Node) abandonCluster(call rpc.MisdirectedCall) {
 	if !n.clusterAbandoned.CompareAndSwap(false, true) {
 		return
@@ -163,8 +166,7 @@ func (n *Node) exchangeAsNewcomer(_ context.Context, theirs state.Map) (state.Ma
 	return gossip.NewcomerMap(n.selfRecord()), nil
 }
 
-// isNew reports whether neither the data directory nor --replace ties this node to an existing
-// cluster.
+// isNew reports whether this node has never belonged to a cluster and is not replacing a member.
 func (n *Node) isNew() bool { return n.store.Identity().Cluster == [16]byte{} && n.cfg.Replace == "" }
 
 // checkQuiet returns nil once the node has run for period without receiving a misdirected call.
@@ -183,8 +185,8 @@ func (n *Node) onJoinWait(why error) {
 	n.setWaitReason(fmt.Errorf("no cluster found at the join addresses yet: %w", why))
 }
 
-// resumeAbandoned resumes a cluster that an earlier start abandoned. It blocks until misdirected
-// calls have stopped.
+// resumeAbandoned checks whether a previous run abandoned this node's cluster. If so, it blocks
+// until no other cluster is calling this address, and then clears the abandoned marker.
 func (n *Node) resumeAbandoned(ctx context.Context) error {
 	mark, err := n.store.LoadMeta(abandonedRecord)
 	if err != nil || len(mark) == 0 {

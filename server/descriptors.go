@@ -13,8 +13,9 @@ func descriptors() (open, limit int) {
 	return openDescriptors(limit), limit
 }
 
-// connectionLimit returns how many of the wanted client connections fit within the file descriptor
-// limit. If the limit is low, clients get half of it.
+// connectionLimit returns the number of client connections to allow, at most wanted, given the
+// process's file descriptor limit. It sets aside reservedDescriptors, or half of the limit if that
+// is less.
 func connectionLimit(wanted int, descriptors uint64) int {
 	room := descriptors - min(reservedDescriptors, descriptors/2)
 	return int(max(1, min(uint64(wanted), room)))

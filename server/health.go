@@ -56,8 +56,8 @@ func (n *Node) observedCluster() diagnosis.Cluster {
 	return diagnosis.Cluster{Map: m, View: view}
 }
 
-// sample fills in s, which holds the constant fields, with the current state of every component. It
-// never blocks.
+// sample adds the current state of every component to s and returns the result. The caller sets the
+// fields that never change. sample never blocks.
 func (n *Node) sample(s diagnosis.Sample) diagnosis.Sample {
 	s.Uptime = time.Since(n.started)
 	if g := n.gossip.Load(); g != nil {

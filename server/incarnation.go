@@ -19,28 +19,36 @@ import (
 	"starling/store/replica"
 )
 
-// This file starts new incarnations of buckets by two-phase commit. See [bucket.Prepared].
+// This file implements the two-phase commit that starts a new incarnation of a bucket, for example
+// when the bucket is dropped. A new incarnation starts empty, so writes to the old one are
+// discarded. See [bucket.Prepared].
 //
 // Invariants:
 //
-//  1. This node commits an incarnation only while a majority of the owners of every partition has it
-//     as prepared. If the commit then spreads late, it finds no long run of writes to discard, because
-//     those owners have suspended writes, and gossip has passed that on to every member that they reach.
-//  2. It commits exactly the incarnation that it prepared. A later drop learns of that number from the
-//     majority and picks a higher one, so a late commit cannot discard what follows the later drop.
-//  3. It commits a linearizable incarnation only while every member has it as prepared, and after it
-//     has found no key in any replica or hint. A majority would not do: a member that is unaware of the
-//     mode can acknowledge a write with w=1 or a sloppy quorum, which the new incarnation would discard.
+//  1. This node commits an incarnation only after a majority of every partition's owners have
+//     seen it prepared. Those owners suspend writes to the bucket, as do the members that they
+//     gossip with. A commit that propagates slowly therefore cannot discard a long series of
+//     writes.
+//  2. This node commits exactly the incarnation number that it prepared. A later drop reads that
+//     number from the majority and picks a higher one, so a delayed commit cannot discard writes
+//     made after the later drop.
+//  3. This node commits a linearizable incarnation only after all members have seen it prepared,
+//     and no replica or hint holds a key of the bucket. A majority is not enough: a member that
+//     has not seen the change could acknowledge a write with w=1 or a sloppy quorum, and the new
+//     incarnation would discard that write.
 
-// errSuperseded means that a concurrent change of the same bucket came first. The change may be retried.
+// errSuperseded is returned when a bucket change conflicts with a concurrent change to the same
+// bucket. The change may be retried.
 var errSuperseded = fmt.Errorf("%w: another change of the bucket is in progress", rpc.ErrOverloaded)
 
 func isLinearizable(r bucket.Record) bool { return r.Properties.Mode == datatype.Linearizable }
 
-// startIncarnations prepares and commits a change that starts the incarnations in started. It returns
-// the new registry. Unless saving the map fails, an error means that the change never takes effect.
+// startIncarnations applies a bucket change using two-phase commit, and returns the new registry.
+// started lists the buckets for which the change starts a new incarnation. If it returns an error,
+// the change never takes effect, unless the error came from saving the cluster map.
 func (b bucketChanges) startIncarnations(ctx context.Context, change registryChange, started bucket.Registry, unresponsive []ring.NodeID) (bucket.Registry, error) {
-	// Preparing suspends writes, so skip it if the first exchange already lacked a quorum.
+	// Preparing suspends writes to the bucket, so fail early if too many members are already known
+	// to be unresponsive.
 	if err := b.checkQuorum(started, unresponsive); err != nil {
 		return nil, err
 	}
@@ -67,7 +75,8 @@ func (b bucketChanges) startIncarnations(ctx context.Context, change registryCha
 	before := g.Map()
 	for _, r := range prepared {
 		if was := before.Buckets.Find(r.Name); isLinearizable(r) && !was.Declared {
-			// A concurrent drop that picked the same incarnation would put ordinary keys into it.
+			// Abort if a concurrent drop has prepared the same incarnation number. It would allow
+			// non-linearizable writes to the new incarnation.
 			if slices.ContainsFunc(before.Prepared(), func(o bucket.Record) bool { return o.StoredName() == r.StoredName() && !isLinearizable(o) }) {
 				return nil, errSuperseded
 			}
@@ -96,14 +105,16 @@ func (b bucketChanges) startIncarnations(ctx context.Context, change registryCha
 	})
 }
 
-// prepare publishes the records in started as prepared by this node, and returns them. Their
-// incarnations are raised above every change and every prepared incarnation that this node knows.
+// prepare is the first phase of the commit. It publishes the records in started in this node's
+// member record, and returns them. It gives each record an incarnation number higher than any
+// committed or prepared number in the cluster map.
 func (b bucketChanges) prepare(started bucket.Registry) (bucket.Registry, error) {
 	g, prepared := b.n.gossip.Load(), slices.Clone(started)
 	err := g.Update(func(self *state.Member) {
 		m := g.Map() // the map cannot change during an update
 		highest := m.Buckets.LastChange()
-		for _, member := range m.Members { // even a removed member may have committed
+		// Include removed members, whose commits may not have reached this node yet.
+		for _, member := range m.Members {
 			highest = max(highest, member.Prepared.LastChange())
 		}
 		for i := range prepared {
@@ -117,8 +128,9 @@ func (b bucketChanges) prepare(started bucket.Registry) (bucket.Registry, error)
 	return prepared, b.n.apply()
 }
 
-// withdraw removes this node's prepared incarnations from the map, unless a change is in progress.
-// It runs after every change, and after a start in case a crash has interrupted one.
+// withdraw clears this node's prepared bucket changes from the cluster map, which lets writes
+// resume. It does nothing while a change is in progress. It runs after every change, and at startup
+// in case a crash interrupted a change.
 func (b bucketChanges) withdraw() error {
 	select {
 	case b.n.preparing <- struct{}{}:
@@ -136,8 +148,8 @@ func (b bucketChanges) withdraw() error {
 	return b.n.apply()
 }
 
-// withdrawAbandoned withdraws the incarnations that a crash or a failed withdrawal has left prepared.
-// It runs until ctx ends.
+// withdrawAbandoned runs until ctx is done. It clears prepared bucket changes that were left in the
+// cluster map by a crash or by a failed call to withdraw.
 func (b bucketChanges) withdrawAbandoned(ctx context.Context) error {
 	const recheckEvery, retryAfter = 30 * time.Second, 200 * time.Millisecond
 	for wait := recheckEvery; sleep.OrWake(ctx, wait, b.n.abandoned) == nil; {
@@ -150,7 +162,9 @@ func (b bucketChanges) withdrawAbandoned(ctx context.Context) error {
 	return nil
 }
 
-// checkQuorum returns [bucket.ErrNoQuorum] unless the incarnations can start without the missing members.
+// checkQuorum returns [bucket.ErrNoQuorum] if too many members are missing to commit the changes in
+// started. A linearizable bucket needs all members, and other buckets need a majority of every
+// partition's owners.
 func (b bucketChanges) checkQuorum(started bucket.Registry, missing []ring.NodeID) error {
 	if len(missing) > 0 && slices.ContainsFunc(started, isLinearizable) {
 		return fmt.Errorf("%w: making a bucket linearizable needs every member, and %s did not respond", bucket.ErrNoQuorum, b.names(missing))
@@ -161,8 +175,9 @@ func (b bucketChanges) checkQuorum(started bucket.Registry, missing []ring.NodeI
 	return nil
 }
 
-// checkMajorities returns an error unless every partition has a majority of owners that are not
-// missing. A partition without owners passes, because it cannot acknowledge strict writes.
+// checkMajorities returns an error if the missing members leave any partition without a majority of
+// its owners. Partitions that have no owners are ignored, because they cannot acknowledge strict
+// quorum writes.
 func (b bucketChanges) checkMajorities(missing []ring.NodeID) error {
 	v, short := b.n.local.View(), 0
 	for p := range b.n.partitions() {
@@ -187,9 +202,11 @@ func (b bucketChanges) names(ids []ring.NodeID) string {
 	return words.List(names)
 }
 
-// checkEmpty returns nil if no hint and no owner holds a key of a bucket whose writes are suspended.
+// checkEmpty returns an error if any replica or hint holds a key of bucket r. Writes to the bucket
+// must already be suspended.
 func (b bucketChanges) checkEmpty(ctx context.Context, r bucket.Record) error {
-	// Check hints first, so that a hint delivered during the check is found at its owner.
+	// Check hints before replicas. In the opposite order, a hint that is delivered between the two
+	// checks would be missed.
 	hinted, missing := callAll(ctx, b.n, func(ctx context.Context, id ring.NodeID) ([]string, error) {
 		if id == b.n.id {
 			return b.n.hintedBuckets(ctx, struct{}{})
@@ -207,7 +224,9 @@ func (b bucketChanges) checkEmpty(ctx context.Context, r bucket.Record) error {
 	switch empty, err := coordinator.Empty(ctx, b.n.lister.List, r.StoredName(), coordinator.LevelAll); {
 	case errors.Is(err, replica.ErrGone):
 		return errSuperseded
-	case err != nil: // not wrapped, because a listing that timed out has changed nothing
+	// Do not wrap err. A wrapped timeout would be reported as an unknown outcome, but nothing has
+	// changed.
+	case err != nil:
 		return fmt.Errorf("%w: listing %s at all owners: %v", bucket.ErrNoQuorum, r.Name, err)
 	case !empty:
 		return fmt.Errorf("%w: %s has keys", bucket.ErrNotEmpty, r.Name)

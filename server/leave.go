@@ -35,12 +35,13 @@ func (n *Node) isLeaving() bool {
 }
 
 // leaveBlocker describes what a leaving node is still waiting for, or returns "" if it may exit.
-// The result is meaningless if the node is not leaving. The node waits, in order, to reach another
-// member, to hand off its votes, for the owners to receive its rows, and to deliver its hints.
+// The result is meaningless if the node is not leaving. The node must, in order, reach another
+// member, stop being part of any quorum, copy its remaining data to the new owners, and deliver its
+// hints.
 //
-// This order prevents data loss. The node receives writes as long as it votes. After that its rows
-// no longer change, so a final exchange with each owner finds everything that the owner lacks. A
-// leaving node accepts no new hints, so their number only decreases.
+// This order prevents data loss. The node receives writes as long as it is part of a quorum. After
+// that its data no longer changes, so a final comparison with each owner finds everything that the
+// owner lacks. A leaving node accepts no new hints, so their number only decreases.
 func (n *Node) leaveBlocker() string {
 	v := n.local.View()
 	if v == nil {
@@ -65,8 +66,8 @@ func (n *Node) leaveBlocker() string {
 	return ""
 }
 
-// leave waits until this node is leaving and has handed off everything, and then stops the
-// client-facing components with errLeft. The remaining steps are in depart.
+// leave waits until this node is in the Leaving state and has transferred all of its data. It then
+// stops the client-facing components with errLeft, after which Run calls depart.
 func (n *Node) leave(ctx context.Context, stopFront context.CancelCauseFunc) error {
 	ticker := time.NewTicker(leavePollInterval)
 	defer ticker.Stop()
@@ -93,11 +94,11 @@ func (n *Node) leave(ctx context.Context, stopFront context.CancelCauseFunc) err
 	}
 }
 
-// depart completes a leave. The API has stopped, so this node can no longer create hints. It hands
-// off the last hints and asks a member to remove it from the cluster. If no member is reachable, it
-// waits until shortly after running is done. The node then remains in the Leaving state and resumes
-// on its next start. The channels drained and gossiped are closed when the hint drainer and gossip
-// have stopped.
+// depart performs the last steps of leaving the cluster, after the API has stopped and no new hints
+// can be created. It delivers the remaining hints and requests that another member remove this
+// node. If no member is reachable, it keeps trying until handOverTimeout after the running context
+// is done. The node then remains in the Leaving state and resumes on its next start. The channels
+// drained and gossiped are closed when the hint drainer and gossip have stopped.
 func (n *Node) depart(running context.Context, drained, gossiped <-chan struct{}) error {
 	ctx, cancel := context.WithCancel(context.WithoutCancel(running))
 	defer cancel()
@@ -172,5 +173,6 @@ func (n *Node) drain(ctx context.Context, blocker func() string) (remaining stri
 	}
 }
 
-// leavingCluster is the prefix of the /readyz message of a leaving node. cluster.sh matches on it.
+// leavingCluster is the prefix of the /readyz message of a leaving node. The cluster.sh script
+// depends on this text.
 const leavingCluster = "the node is leaving the cluster, and "

@@ -42,7 +42,8 @@ func revision() string {
 	return ""
 }
 
-// States of a partition's owners, according to this node's failure detector.
+// Availability levels of a partition, based on how many of its owners this node's failure detector
+// considers alive.
 const (
 	ownersAlive    = iota // the partition has all its owners, and all are alive
 	ownersDown            // some owners are down or missing, but a majority is alive

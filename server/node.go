@@ -98,8 +98,8 @@ type Node struct {
 	forgetter     *antientropy.Forgetter
 	healer        *antientropy.Healer
 	damage        chan struct{} // signals that the store has found damage
-	abandoned     chan struct{} // signals that this node has prepared incarnations to withdraw
-	preparing     chan struct{} // holds an element while this node changes its prepared incarnations
+	abandoned     chan struct{} // signals that prepared bucket changes need to be cleared
+	preparing     chan struct{} // semaphore held during a two-phase bucket change
 	backups       *backup.Service
 	observer      *observer.Observer
 	api           *httpapi.Server
@@ -287,7 +287,7 @@ func (n *Node) ID() ring.NodeID { return n.id }
 // Boot returns how many times the data directory has been opened, including this time.
 func (n *Node) Boot() uint64 { return n.store.Identity().Boot }
 
-// Exchanger returns the node's anti-entropy, so that a benchmark can pause it.
+// Exchanger returns the node's anti-entropy exchanger. Benchmarks use it to pause anti-entropy.
 func (n *Node) Exchanger() *antientropy.Exchanger { return n.exchanger }
 
 // Metrics returns the metrics that the node serves at /metrics.
@@ -324,8 +324,8 @@ func (n *Node) Ready() error {
 	case state.Active:
 	case state.Leaving:
 		if rollout {
-			// quorums still depend on this node, and an orchestrator may stop an unready node at
-			// any time
+			// Report ready, because quorums still depend on this node and an orchestrator may stop
+			// an unready node at any time.
 			return nil
 		}
 		return fmt.Errorf(leavingCluster+"waits for %s", cmp.Or(n.leaveBlocker(), "shutdown"))
@@ -383,7 +383,7 @@ func (n *Node) Run(ctx context.Context) error {
 	observing, stopObserving := context.WithCancel(back)
 	defer stopObserving()
 	start(observing, n.observer.Run)
-	// depart waits for these channels.
+	// These channels are closed when gossip and the hint drainer have stopped.
 	gossiped, drained := make(chan struct{}), make(chan struct{})
 	var departed error
 	start(front, func(serving context.Context) error {
@@ -408,8 +408,9 @@ func (n *Node) Run(ctx context.Context) error {
 	})
 	defer stopped()
 
-	// The remaining components need a cluster. Joining is canceled with the client-facing context,
-	// while most components run under the background context.
+	// The remaining components can start only after the node has joined a cluster. Joining uses the
+	// front context, so that a shutdown interrupts it. Most components use the back context, so
+	// that they keep running until client requests have finished.
 	g, err := n.enterCluster(front)
 	if err != nil {
 		close(drained)
@@ -447,8 +448,8 @@ func (n *Node) Run(ctx context.Context) error {
 	return err
 }
 
-// oncePlaced delays a component until the node has a view of the ring. A new node has none until an
-// established member has admitted it.
+// oncePlaced wraps run so that it starts only once the node has a view of the ring. A new node gets
+// its first view after an existing member has admitted it.
 func (n *Node) oncePlaced(run func(context.Context) error) func(context.Context) error {
 	return func(ctx context.Context) error {
 		select {

@@ -58,8 +58,8 @@ func hasReplicas(record func(name string) []byte) bool {
 	return err == nil && m.Settings.Replicas > 1 && holders > 1
 }
 
-// shareOfMemory returns how many items of size bytes fit into 1/parts of the memory limit, but at
-// least floor. Without a limit it returns 0.
+// shareOfMemory returns the number of items of the given size, in bytes, that fit in the fraction
+// 1/parts of the memory limit. The result is at least floor, or 0 if there is no memory limit.
 func (n *Node) shareOfMemory(parts, size, floor int) int {
 	if n.cfg.MemoryLimit == 0 {
 		return 0
@@ -118,6 +118,6 @@ func (n *Node) peerName(id ring.NodeID) string {
 	return id.String()
 }
 
-// wall returns the machine's wall clock plus test_clock_offset. Decisions about data use n.clock
-// instead.
+// wall returns the machine's wall clock time plus test_clock_offset. Timestamps and expiry use
+// n.clock instead.
 func (n *Node) wall() time.Time { return n.machine.Now().Add(n.cfg.TestClockOffset) }

@@ -21,25 +21,28 @@ import (
 	"starling/store"
 )
 
-// A pass of the scrub verifies the table files that exist when it begins, in the order of their
-// numbers. A file that a compaction deletes in the meantime is skipped: its rows have been verified
-// by the compaction and written again. So after a pass, every block has been verified or written
-// since the pass began, and that is the time from which the age of the scrub is counted.
+// The scrubber detects disk corruption by periodically reading all table files. Each pass verifies
+// the files that exist when it starts, in file number order. Files that a compaction deletes during
+// the pass are skipped, because the compaction has verified and rewritten their contents. When a
+// pass completes, every block has therefore been verified or written since the pass started, so the
+// scrub's age is measured from the start of the pass.
 
 const (
-	// scrubRecordName is the name of the scrubState among the store's records.
+	// scrubRecordName is the name of the store's metadata record that holds the scrubState.
 	scrubRecordName = "scrub"
-	// scrubCheckpoint is the minimum time between two saves of the position in a pass.
+	// scrubCheckpoint is the minimum interval at which a running pass saves its progress.
 	scrubCheckpoint = 10 * time.Second
-	// scrubWindowShare divides the interval to give the window, which is one day by default. A pass
-	// begins one window before the interval ends, is throttled to take half a window, and is overdue
-	// one window after the interval has ended.
+	// scrubWindowShare is the ratio of the scrub interval to the scrub window, which is one day by
+	// default. A pass starts one window before it is due, is throttled to take half a window, and
+	// is reported as overdue one window after it is due.
 	scrubWindowShare = 7
-	// scrubClockSlack is how far a saved time may lie in the future before it is discarded.
+	// scrubClockSlack is the clock skew tolerated when loading the saved state. A saved timestamp
+	// that is further in the future is discarded.
 	scrubClockSlack = time.Minute
 
-	// All passes read between minScrubRate and maxScrubRate bytes per second. A pass that was requested
-	// or is late reads at maxScrubRate, or at busyScrubRate while the node serves requests.
+	// Read rate limits, in bytes per second. A scheduled pass runs between minScrubRate and
+	// maxScrubRate. A manually started or late pass runs at maxScrubRate, or at busyScrubRate while
+	// the node is serving requests.
 	minScrubRate  = 1 << 20
 	busyScrubRate = 16 << 20
 	maxScrubRate  = 64 << 20
@@ -58,10 +61,12 @@ type scrubStore interface {
 
 // scrubState is the durable state of the scrub.
 type scrubState struct {
-	// Since is when the last complete pass began if Verified is true, and otherwise when the node first started.
+	// Since is the start time of the last completed pass, and Verified is true if there is such a
+	// pass. Otherwise, Since is the time at which the node first started.
 	Since    time.Time
 	Verified bool
-	// Pass counts the passes. The fields up to Error describe the latest one.
+	// Pass is the sequence number of the latest pass. The following fields, up to and including
+	// Error, describe that pass.
 	Pass               uint64
 	Began              time.Time
 	Running, Requested bool
@@ -69,14 +74,16 @@ type scrubState struct {
 	Next, Last            uint64
 	BytesDone, BytesTotal int64
 	DamagedFiles          int
-	// Error says why a file could not be verified. A pass with an error is not complete.
+	// Error is the first error that prevented a file from being verified. A pass with an error does
+	// not count as completed.
 	Error string
 	// Unrepaired lists the damaged files. The store does not persist damage reports, so these files
 	// are verified again after a restart.
 	Unrepaired []uint64
 }
 
-// shift converts the times from one clock to another, given simultaneous readings of both.
+// shift returns st with its timestamps converted from one clock to another. from and to are the
+// current time on the source and destination clock.
 func (st scrubState) shift(from, to time.Time) scrubState {
 	st.Since, st.Began = to.Add(st.Since.Sub(from)), to.Add(st.Began.Sub(from))
 	return st
@@ -86,8 +93,9 @@ func (st scrubState) shift(from, to time.Time) scrubState {
 type scrubber struct {
 	store    scrubStore
 	interval time.Duration
-	// now is the cluster's time, and awaitClock briefly waits until it is known. It is only used to
-	// carry ages across a restart. In between they follow the monotonic clock, and ignore jumps.
+	// now returns the cluster time, and awaitClock waits briefly for that time to become available.
+	// Cluster time is used only for the timestamps that are saved to disk. In memory, the scrubber
+	// uses the monotonic clock, so clock jumps do not affect it.
 	now        func() time.Time
 	awaitClock func(context.Context) error
 	pressure   func() float64
@@ -95,12 +103,13 @@ type scrubber struct {
 
 	bytes, passes prometheus.Counter
 	kick          chan struct{}
-	// saved is the state that was found at startup, with the cluster's times.
+	// saved is the state loaded from disk at startup. Its timestamps are in cluster time.
 	saved   scrubState
 	limiter *throttle.Limiter
 
 	mu sync.Mutex
-	// state has monotonic times. Only the goroutine of Run changes it, and may read it without mu.
+	// state is the current state, with timestamps from the monotonic clock. Only the Run goroutine
+	// modifies it, so that goroutine may read it without holding mu.
 	state scrubState
 	// wanted is true if a pass was requested but has not begun.
 	wanted bool
@@ -131,7 +140,8 @@ func (s *scrubber) restore() {
 	case s.saved.Since.IsZero():
 		st = scrubState{Since: now, Began: now}
 	case st.Began.Sub(now) > scrubClockSlack:
-		// A clock was or is wrong, so the age is unknown. A new pass is due at once.
+		// The saved start time is in the future, so the time since the last pass is unknown.
+		// Schedule a new pass immediately.
 		st.Since, st.Verified = now.Add(s.window()-s.interval), false
 		st.Began = st.Since
 	}
@@ -146,7 +156,8 @@ func (s *scrubber) update(change func(*scrubState)) {
 	change(&s.state)
 }
 
-// save makes the state durable. If that fails, a restart only repeats some work.
+// save persists the scrubber's state. Errors are only logged, because the worst outcome is that
+// some files are verified again after a restart.
 func (s *scrubber) save() {
 	if len(s.store.Damaged()) == 0 {
 		s.update(func(st *scrubState) { st.Unrepaired = nil })
@@ -160,7 +171,7 @@ func (s *scrubber) save() {
 	}
 }
 
-// Run scrubs until ctx ends. It always returns nil.
+// Run performs scheduled and requested scrub passes until ctx is done. It always returns nil.
 func (s *scrubber) Run(ctx context.Context) error {
 	_ = s.awaitClock(ctx) // If no other member responds, the scrub uses this node's clock.
 	s.restore()
@@ -183,11 +194,12 @@ func (s *scrubber) Run(ctx context.Context) error {
 	return nil
 }
 
-// awaitPass returns true when a pass is to be started or resumed, and false when ctx ends.
+// awaitPass blocks until a pass should be started or resumed. It returns false if ctx is done
+// first.
 func (s *scrubber) awaitPass(ctx context.Context) bool {
 	for ctx.Err() == nil {
 		wait := max(s.interval-s.window()-time.Since(s.state.Since), 0)
-		if s.state.Error != "" { // A pass that failed is not retried at once.
+		if s.state.Error != "" { // Back off after a failed pass.
 			wait = max(wait, s.window()/2-time.Since(s.state.Began))
 		}
 		s.mu.Lock()
@@ -205,7 +217,8 @@ func (s *scrubber) awaitPass(ctx context.Context) bool {
 	return false
 }
 
-// runPass continues the current pass until it is over, is replaced by a requested one, or ctx ends.
+// runPass verifies the remaining files of the current pass. It returns early if a new pass is
+// requested or ctx is done.
 func (s *scrubber) runPass(ctx context.Context) {
 	defer s.save()
 	files, err := s.store.TableFiles()
@@ -281,7 +294,7 @@ func (s *scrubber) verifyFile(ctx context.Context, f store.TableFile) bool {
 	return true
 }
 
-// rate returns how many bytes per second the current pass may read now.
+// rate returns the current read rate limit in bytes per second.
 func (s *scrubber) rate() int64 {
 	floor := int64(minScrubRate)
 	if !s.state.Running || s.state.Requested || time.Since(s.state.Since) > s.interval {
@@ -292,14 +305,15 @@ func (s *scrubber) rate() int64 {
 	return min(max(int64(float64(s.state.BytesTotal)/(s.window()/2).Seconds()), floor), maxScrubRate)
 }
 
-// throttle accounts for a read of n bytes, and waits as long as the rate requires.
+// throttle records a read of n bytes and blocks until the rate limiter allows it.
 func (s *scrubber) throttle(ctx context.Context, n int) error {
 	s.bytes.Add(float64(n))
 	return s.limiter.Wait(ctx, n)
 }
 
-// request asks for a new pass, which replaces a scheduled one. It does nothing while a requested
-// pass is running, so that repeated requests cannot keep every pass from ending.
+// request starts a new pass, interrupting a scheduled pass if one is running. It does nothing if
+// the running pass was itself requested, because repeated requests could otherwise prevent any pass
+// from completing.
 func (s *scrubber) request() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -310,17 +324,19 @@ func (s *scrubber) request() {
 	}
 }
 
-// unverifiedFor returns the longest time for which a block may have gone unverified.
+// unverifiedFor returns an upper bound on the time since any block on disk was last verified or
+// written.
 func (s *scrubber) unverifiedFor() time.Duration {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return max(time.Since(s.state.Since), time.Millisecond)
 }
 
-// age returns the time since the last complete pass began, or 0 if there was none.
+// age returns the time since the last completed pass started, or 0 if no pass has completed.
 func (s *scrubber) age() time.Duration { return s.status().Age }
 
-// overdue returns by how much the interval has been exceeded if that is more than a window, and otherwise 0.
+// overdue returns how long the scrub is past its due time. It returns 0 until the delay exceeds the
+// grace period of one scrub window.
 func (s *scrubber) overdue() time.Duration {
 	if late := s.unverifiedFor() - s.interval; late > s.window() {
 		return late
@@ -342,7 +358,8 @@ func (s *scrubber) status() httpapi.ScrubStatus {
 	return status
 }
 
-// scrubMethod returns the state of a member's scrub. If the request is true, it first asks for a pass.
+// scrubMethod is the RPC that returns a member's scrub status. If its argument is true, the member
+// first starts a pass.
 var scrubMethod = rpc.NewMethod(83, "scrub", rpc.Interactive, rpc.Message(func(c *rpc.Codec, start *bool) { c.Flag(1, start) }), rpc.Message(codeScrubStatus))
 
 func codeScrubStatus(c *rpc.Codec, s *httpapi.ScrubStatus) {
@@ -361,8 +378,8 @@ func (n *Node) handleScrub(_ context.Context, start bool) (httpapi.ScrubStatus, 
 	if start {
 		n.scrubber.request()
 	}
-	// A pass reports damage before it ends, and a repair reports lost keys before it ends. Reading
-	// in the same order ensures that damage shows in at least one of the three.
+	// Read the scrub status, the damaged tables and the lost keys in this order. Corruption moves
+	// through these states in the same order, so it cannot be missed by all three reads.
 	status := n.scrubber.status()
 	status.Repairing = len(n.store.Damaged()) > 0
 	status.KeysLost = len(n.healer.Lost().Partitions()) > 0

@@ -58,7 +58,7 @@ func (n *Node) loadCerts() (err error) {
 	cert := n.certs.Certificate()
 	n.log.Info("certificate loaded", "name", cfg.Name, "hosts", certs.Hosts(cert), "expires", n.certs.Expires(), "security", cfg.Security)
 
-	// Clients follow the advertised address, and check it against the certificate.
+	// Clients connect to the advertised address, so the certificate must be valid for its host.
 	host, port, _ := net.SplitHostPort(cfg.AdvertiseHTTP)
 	if cert.VerifyHostname(host) == nil {
 		return nil
@@ -93,7 +93,8 @@ func (n *Node) assembleGuard() error {
 	return err
 }
 
-// knownMap returns the cluster map. Unlike gossip's map, it is also available during startup.
+// knownMap returns the current cluster map. Before gossip has started, it returns the map loaded at
+// startup, or the zero map.
 func (n *Node) knownMap() state.Map {
 	if g := n.gossip.Load(); g != nil {
 		return g.Map()
@@ -113,8 +114,9 @@ func (n *Node) otherMembers() (ids []ring.NodeID) {
 	return ids
 }
 
-// applyRegistry applies revocations and gossip keys to the RPC and gossip ports. A revoked node is
-// disconnected before it returns, so that node never receives a gossip key created afterwards.
+// applyRegistry applies certificate revocations and gossip keys to the RPC and gossip ports. It
+// disconnects revoked nodes before it returns, so that they cannot receive gossip keys that are
+// created later.
 func (n *Node) applyRegistry(known *registry.Registry) {
 	n.transport.Reverify()
 	var keys [][]byte
@@ -236,9 +238,9 @@ func (n *Node) pollIfSecure(ctx context.Context, check func()) error {
 	return nil
 }
 
-// recoveryFile is the file in the data directory that requests a new admin user. It grants no extra
-// power, since write access to the directory already allows rewriting the registry, and it works
-// without stopping the node.
+// recoveryFile is the name of a file that an operator can place in the data directory to create an
+// admin user without stopping the node. This is not a privilege escalation, because write access to
+// the directory already allows rewriting the user registry.
 const recoveryFile = "new-admin.json"
 
 // recoveryLifetime is how long a token returned by [Recover] is valid.
@@ -311,7 +313,8 @@ func (n *Node) recoverAdmin(ctx context.Context, path string) error {
 	if err := json.Unmarshal(text, &request); err != nil {
 		return err
 	}
-	// A file that survived a crash or was restored from a backup must not undo a revocation.
+	// Ignore the request if it has expired or the user was removed after it was written. Otherwise
+	// a leftover file, for example from a backup, could restore revoked access.
 	known := n.guard.Registry()
 	removed := known.Get(registry.Key{Kind: registry.User, Name: request.User}).RevokedAt()
 	fresh := time.Now().Before(request.Expires) && removed.Before(request.Expires.Add(-recoveryLifetime))

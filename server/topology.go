@@ -138,15 +138,16 @@ func (t membership) SafeToStop(ctx context.Context, id ring.NodeID) (topology.Sa
 		},
 	}
 	for _, r := range m.Members {
-		// A member that has just returned receives no requests yet, and a draining member is about
-		// to stop.
+		// Treat a live member as impaired if it cannot be relied on for a quorum, for example
+		// because it has just restarted and receives no requests yet, or is about to stop.
 		s, responded := statuses[r.ID]
 		if r.ID != id && health.IsUp(r.Name) && (!responded || s.Draining || diagnosis.Impaired(health.Findings, r.Name, stopped.Name)) {
 			facts.Impaired = append(facts.Impaired, r.ID)
 		}
 	}
 	safety := topology.SafeToStop(m, id, facts)
-	// An unreachable node may be about to return, or may be serving the other side of a network
+	// If the node is unreachable but not known to have exited, report the result as unknown. The
+	// node may be about to return, or may be serving clients on the other side of a network
 	// partition.
 	missed := func(r topology.Reason) bool { return r.Kind == topology.KindDown && r.Partitions > 0 }
 	if slices.ContainsFunc(safety.Reasons, missed) && !t.n.observer.Link(id).State.Ended() {

@@ -37,8 +37,9 @@ func (n *Node) assembleTransfer() (err error) {
 	return err
 }
 
-// copyPartitionState copies an owner's idempotency records and its list of lost keys, after the
-// objects have arrived. It returns the partitions for which both are on disk.
+// copyPartitionState copies the idempotency records and the lists of lost keys for the given
+// partitions from owner. It is called after the partitions' objects have been transferred, and
+// returns the partitions whose state was copied and persisted.
 func (n *Node) copyPartitionState(ctx context.Context, owner ring.NodeID, partitions []ring.PartitionVersion) ([]ring.PartitionVersion, error) {
 	if err := n.healer.InheritLosses(ctx, owner, partitions); err != nil {
 		return nil, err

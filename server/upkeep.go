@@ -5,8 +5,8 @@ import (
 	"starling/store/bucket"
 )
 
-// assembleUpkeep makes the components that repair damaged tables, and that remove expired values
-// and dropped buckets.
+// assembleUpkeep creates the background components that repair damaged tables, delete expired
+// values and clean up dropped buckets.
 func (n *Node) assembleUpkeep() (err error) {
 	n.healer = antientropy.NewHealer(antientropy.HealerOptions{
 		Replica: n.local, Peers: n.transport, Liveness: members{n}, Damage: n.damage, HasJoined: n.participating.Load,
@@ -23,7 +23,7 @@ func (n *Node) assembleUpkeep() (err error) {
 	return err
 }
 
-// signal makes a value available in a channel of capacity 1, without blocking.
+// signal performs a non-blocking send on c, which must have a buffer of size 1.
 func signal(c chan<- struct{}) {
 	select {
 	case c <- struct{}{}:

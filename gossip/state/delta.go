@@ -21,7 +21,8 @@ type Delta struct {
 	Summary Summary
 	// SavedEpochs holds Member.SavedEpoch for each record.
 	SavedEpochs []uint64
-	// Rest holds the settings and all parts that were not omitted.
+	// Rest holds the settings and the member and bucket records that the receiver does not have
+	// yet.
 	Rest Map
 }
 

@@ -30,13 +30,13 @@ type Losses struct {
 	// InDoubtAt is the version at which the set last grew. Only the member writes these two fields.
 	InDoubt   Bits
 	InDoubtAt uint64
-	// Behind is the set of partitions that the member held when it lost its write-ahead log and has
-	// not caught up on since. BehindAt is the version of the latest such loss. Only the member
-	// writes these two fields.
+	// Behind is the set of partitions that may be missing writes because the member lost its
+	// write-ahead log. A partition is removed once the member has bootstrapped it again. BehindAt
+	// is the record version at the latest log loss. Only the member writes these two fields.
 	Behind   Bits
 	BehindAt uint64
-	// BehindAccepted is the latest BehindAt that an administrator has accepted. Any node may raise
-	// it.
+	// BehindAccepted is the highest value of BehindAt for which an administrator has accepted the
+	// data loss. Any node may raise it.
 	BehindAccepted uint64
 }
 

@@ -54,7 +54,8 @@ func (m Map) logLosses(v *ring.View) (losses map[int]ring.LogLoss) {
 			// their writes are lost too.
 			affected = max(affected, min(members, int(m.Settings.Replicas))-owners)
 		}
-		// Do not count a member whose position as an owner has since been taken by another node.
+		// A partition has at most (Replicas - owners) vacant positions. Any further affected
+		// members have already been replaced by other owners, so they do not count.
 		affected = min(affected, int(m.Settings.Replicas)-owners)
 		if affected < 2 && affected <= owners {
 			continue

@@ -92,8 +92,8 @@ type Member struct {
 	// BootstrapVersion identifies that announcement. See [Member.AnnounceBootstrap].
 	Bootstrapping    Bits
 	BootstrapVersion uint64
-	// Epoch is the highest epoch that was set through this record. It never decreases. See
-	// [Map.Epoch].
+	// Epoch is this record's contribution to the cluster epoch, which is the maximum over all
+	// records (see [Map.Epoch]). It never decreases.
 	Epoch uint64
 	// Successor is the member that took over this member's ring slot (see [ring.Member]), or zero
 	// if there is none. Any node may set it when it sets State to Removed. If two successors
@@ -111,10 +111,12 @@ type Member struct {
 	SavedEpoch uint64
 	// Features is the set of features supported by the release that the member last ran.
 	Features Features
-	// Losses records data loss that puts the keys of linearizable buckets in doubt.
+	// Losses records the data that this member has lost. After such a loss, linearizable buckets
+	// may be missing their latest writes.
 	Losses Losses
-	// Prepared holds the new incarnations of buckets that the member is about to commit. Only the member
-	// writes it. See [bucket.Prepared].
+	// Prepared lists the bucket changes that this member has prepared but not yet committed. Each
+	// one starts a new incarnation of a bucket. Only the member writes this field. See
+	// [bucket.Prepared].
 	Prepared bucket.Registry
 
 	// extra holds the encoding of unknown fields written by a newer release.
@@ -199,7 +201,7 @@ func (m Map) Epoch() (epoch uint64) {
 	return epoch
 }
 
-// Prepared returns the prepared incarnations of all members that are not removed.
+// Prepared returns the bucket changes that current members have prepared but not yet committed.
 func (m Map) Prepared() (all bucket.Prepared) {
 	for i := range m.Members {
 		if m.Members[i].State != Removed {
@@ -286,7 +288,8 @@ func (r *Member) AnnounceBootstrap(v *ring.View) {
 	r.Bootstrapping = Bits{}.With(partitions...)
 }
 
-// normalized returns r with the fields cleared that do not apply to a removed member.
+// normalized returns a copy of r. If the member is removed, the copy has InSync, Starts and
+// SavedEpoch cleared.
 func (r Member) normalized() Member {
 	if r.State == Removed {
 		r.InSync, r.Starts, r.SavedEpoch = nil, nil, 0

@@ -273,9 +273,9 @@ func (m Map) checkLimits() error {
 }
 
 const (
-	// MaxStarts is the maximum length of Member.Starts. A peer can detect a stale copy of a
-	// member's data directory as long as the peer has missed fewer than this many of the member's
-	// starts.
+	// MaxStarts is the maximum length of Member.Starts. It limits rollback detection: a peer that
+	// has missed MaxStarts or more of a member's restarts may fail to detect that the member is
+	// running on an old copy of its data directory.
 	MaxStarts = 8
 
 	startBytes = 8 + 4
@@ -291,8 +291,8 @@ type Start struct {
 	Token uint32
 }
 
-// compare orders starts from newest to oldest. Different versions of the same start compare as
-// equal.
+// compare orders starts from newest to oldest. It compares only the boot counter and the token, so
+// two entries for the same process run are equal.
 func (s Start) compare(o Start) int {
 	return cmp.Or(cmp.Compare(o.Version>>32, s.Version>>32), cmp.Compare(o.Token, s.Token))
 }
@@ -344,8 +344,9 @@ func DetectRollback(mine, theirs Map, id ring.NodeID) string {
 	return ""
 }
 
-// includesStart reports whether the record's own history includes s up to s.Version. A start older
-// than every entry of a full list is assumed to have been evicted, and counts as included.
+// includesStart reports whether r.Starts contains the process run s with at least s.Version. If
+// r.Starts is full and s is older than all of its entries, s is assumed to have been evicted and
+// the result is true.
 func (r Member) includesStart(s Start) bool {
 	i, found := slices.BinarySearchFunc(r.Starts, s, Start.compare)
 	if found {

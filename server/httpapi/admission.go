@@ -67,14 +67,16 @@ func (s *Server) awaitAdmission(q *keyRequest) *problem {
 		q.ticket.ReadOnly = !q.op.isWrite()
 		return s.queue(q, body+s.opts.Admission.RowBytes(1))
 	}
-	if body <= smallResponseBytes { // The batch queues later, once its operations are known.
+	// A small batch is queued only after its body has been parsed, when its cost is known.
+	if body <= smallResponseBytes {
 		return nil
 	}
 	return s.queue(q, batchCopies*body)
 }
 
-// queue waits until the request has acquired n more bytes of the admission window. A waiting request
-// does not count towards MaxInflight, so that queued large requests do not block small ones.
+// queue blocks until the admission queue grants the request n more bytes of memory. A waiting
+// request does not count towards MaxInflight, so that queued large requests do not block small
+// ones.
 func (s *Server) queue(q *keyRequest, n int64) *problem {
 	if s.opts.Admission == nil {
 		return nil
@@ -103,7 +105,7 @@ func (q *keyRequest) Write(b []byte) (n int, err error) {
 		return q.recorder.Write(b)
 	}
 	q.ticket.Transfer(func() { n, err = q.recorder.Write(b) }, func() {
-		_ = http.NewResponseController(q.ResponseWriter).SetWriteDeadline(time.Now()) // See receive.
+		_ = http.NewResponseController(q.ResponseWriter).SetWriteDeadline(time.Now()) // This fails only if the connection is already closed.
 	})
 	return n, err
 }

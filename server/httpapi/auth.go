@@ -19,8 +19,8 @@ const (
 	// sessionCookie is the name of the session cookie. The __Host- prefix makes browsers send it
 	// only to this host, and only over HTTPS.
 	sessionCookie = "__Host-starling"
-	// hAccessAge is set on every response while the node's access data is stale, which means that
-	// the node may have missed a revocation.
+	// hAccessAge is the response header that reports the age, in seconds, of the node's copy of the
+	// users and tokens. It is set only while that copy is stale and may be missing a revocation.
 	hAccessAge = "X-Starling-Access-Age"
 )
 

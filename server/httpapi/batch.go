@@ -193,8 +193,8 @@ func (s *Server) readBatchBody(q *keyRequest) ([]byte, *problem) {
 
 // batch holds the state of a batch request.
 type batch struct {
-	// timeUnknown is set once the node has failed to determine the current time. It is returned for
-	// all later operations that have a TTL.
+	// timeUnknown caches the error from a failed attempt to determine the current time. Later
+	// operations that have a TTL fail with it immediately.
 	timeUnknown *problem
 
 	s   *Server
@@ -206,7 +206,7 @@ type batch struct {
 type batchOp struct {
 	op  op // opAdmin if the operation could not be parsed
 	key string
-	// stored is the bucket's stored name at the time the operation was executed.
+	// stored is the name under which the store kept the bucket when the operation was executed.
 	stored string
 	// problem is set if the operation was rejected before execution. Otherwise, request was
 	// executed and result holds its outcome.
@@ -293,8 +293,8 @@ func (b *batch) setPutResult(a *client.ResultDocument, o *batchOp, res *coordina
 	}
 }
 
-// setAddResult fills in a with the result of an increment. The counter has the same form as in a
-// get.
+// setAddResult fills in a with the result of an increment. It encodes the counter's new value in
+// the same way as the result of a get.
 func (b *batch) setAddResult(a *client.ResultDocument, o *batchOp, res *coordinator.PutResult) {
 	b.setPutResult(a, o, res)
 	a.Status = http.StatusOK
@@ -397,7 +397,8 @@ func (b *batch) parseWrite(o *batchOp, doc *opDocument, c version.Vector, given 
 		}
 	}
 	if put.Scope == datatype.SupersedeRead && put.Consistency.Level == coordinator.LevelAny && put.Consistency.R == 0 {
-		put.Consistency.R = 1 // See paramScope.parse.
+		// Replacing the current values requires a read, and level "any" is valid only for writes.
+		put.Consistency.R = 1
 	}
 	if idempotency != "" {
 		if put.Run, put.Age, p = parseAttempt(b.q); p != nil {

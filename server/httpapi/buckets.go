@@ -39,8 +39,9 @@ type Buckets interface {
 	// A change that starts a new incarnation can also fail with [bucket.ErrNoQuorum] or
 	// [bucket.ErrNotEmpty], in which case it never takes effect, or with [bucket.ErrUnconfirmed].
 	ChangeBuckets(ctx context.Context, change func(bucket.Registry) (bucket.Registry, error)) (known bucket.Registry, pending []ring.NodeID, err error)
-	// AcceptLoss makes keys that are in doubt available again. It returns the number of affected
-	// partitions.
+	// AcceptLoss accepts that the latest writes to some keys may be lost, and makes those keys
+	// available again. It returns the number of affected partitions and the members that have not
+	// confirmed the change.
 	AcceptLoss(ctx context.Context) (partitions int, pending []ring.NodeID, err error)
 }
 
@@ -99,8 +100,9 @@ func (s *Server) putBucket(w http.ResponseWriter, r *http.Request) *problem {
 	if p != nil {
 		return p
 	}
-	// A PUT of the key ".." can arrive here if the client normalizes the path. Its value must not
-	// change a bucket that is in use, even if it parses as properties.
+	// Require confirmation, because an HTTP client that normalizes paths turns a PUT of the key
+	// ".." into a PUT of its bucket. If the value happened to be valid properties, it would
+	// reconfigure a bucket that is in use.
 	if p := checkConfirm(r, name, "This request replaces all properties of a bucket that may be in use"); p != nil {
 		if !named || r.URL.Query().Has("confirm") || !s.isHarmlessDeclaration(r.Context(), name, properties) {
 			return p
@@ -438,9 +440,9 @@ func (s *Server) resolveBucket(q *keyRequest) (changed bool) {
 }
 
 // retryAfterDrop reports whether a request that failed with err should be retried because its
-// bucket was dropped and now has a new stored name. If so, it decodes the client's context token
-// again. The context is empty if the token belongs to the dropped incarnation, but the token may
-// also come from a node that was already using the new one.
+// bucket was dropped concurrently. If so, it points q at the bucket's new incarnation and decodes
+// the client's context token again. A token issued for the new incarnation remains valid, and a
+// token for the dropped one yields an empty context.
 func (s *Server) retryAfterDrop(q *keyRequest, err error) bool {
 	if !errors.Is(err, replica.ErrGone) || !s.resolveBucket(q) {
 		return false
@@ -449,7 +451,8 @@ func (s *Server) retryAfterDrop(q *keyRequest, err error) bool {
 	return true
 }
 
-// view is the state of a key as it is presented to a client.
+// view holds the values of a key that are returned to a client, after expiry and conflict
+// resolution.
 type view struct {
 	datatype.View
 	// dots identifies the versions in Live. A merged value has a single dot that represents all of
@@ -457,7 +460,8 @@ type view struct {
 	dots []version.Dot
 }
 
-// view returns the client's view of o at the current time, according to the bucket's mode.
+// view returns the values of o to send to a client. It omits expired values and resolves siblings
+// according to the bucket's conflict mode.
 func (s *Server) view(b *bucketInfo, o object.Object) view {
 	if b.linearizable() { // The key's owners have already checked for expiry.
 		return view{datatype.View{Live: o.Siblings}, dotsOf(o.Siblings)}

@@ -6,12 +6,13 @@ import (
 	"net/url"
 )
 
-// Many HTTP clients and proxies resolve "." and ".." in a path before they send it. A request for the
-// key ".." then arrives as a request for its bucket, and a key with unescaped slashes can arrive at any
-// route. A PUT or DELETE that destroys something therefore needs the parameter confirm, which no request
-// for a key carries.
+// Many HTTP clients and proxies resolve "." and ".." in a path before they send it. A request for
+// the key ".." then arrives as a request for its bucket, and a key with unescaped slashes can
+// arrive at any route. Destructive admin requests therefore require a "confirm" query parameter,
+// which key requests never have.
 
-// confirmed wraps a handler so that it runs only if the parameter confirm repeats the named path parameter.
+// confirmed wraps h so that it runs only if the "confirm" query parameter equals the path parameter
+// pathName.
 func confirmed(pathName string, h adminHandler) adminHandler {
 	return func(w http.ResponseWriter, r *http.Request) *problem {
 		if p := checkConfirm(r, pathParam(r, pathName), "This request cannot be undone"); p != nil {
@@ -21,7 +22,8 @@ func confirmed(pathName string, h adminHandler) adminHandler {
 	}
 }
 
-// checkConfirm returns a problem that begins with reason unless the parameter confirm equals name.
+// checkConfirm returns nil if the "confirm" query parameter equals name. Otherwise it returns a
+// problem whose detail begins with reason.
 func checkConfirm(r *http.Request, name, reason string) *problem {
 	if query := r.URL.Query(); query.Has("confirm") && query.Get("confirm") == name {
 		return nil

@@ -157,8 +157,9 @@ type meter struct {
 type meterPair struct {
 	partition int
 	a, b      ring.NodeID
-	// reported records whether a and b, respectively, have reported on the pair. invalidated is
-	// true if either of them reported that it has no valid proof.
+	// reported[0] and reported[1] are true once a and b, respectively, have sent a report for this
+	// pair. invalidated is true if either report could not confirm that the replicas are still
+	// equal.
 	reported    [2]bool
 	invalidated bool
 	// proven is true if either owner has ever found the replicas equal. age is the time since the
@@ -248,8 +249,9 @@ func (m *meter) unresponsive(members state.Map, missing []ring.NodeID) []ring.No
 	return slices.Compact(silent)
 }
 
-// count returns the number of pairs without a valid proof, the number of those that have never been
-// proven equal, and the age of the oldest proof.
+// count returns the number of replica pairs that are not currently known to be equal (stale), the
+// number that have never been found equal (unproven), and the longest time since any pair was last
+// found equal.
 func (m *meter) count() (stale, unproven int, oldest time.Duration) {
 	for i := range m.pairs {
 		p := &m.pairs[i]
@@ -264,9 +266,8 @@ func (m *meter) count() (stale, unproven int, oldest time.Duration) {
 	return stale, unproven, oldest
 }
 
-// purgeBlockers returns the nodes that block tombstone purging, sorted, with one reason per node.
-// Several members may report the same node, because each member reports the blockers for the keys
-// whose purge it leads.
+// purgeBlockers returns the nodes that block tombstone purging, sorted by ID, with one reason per
+// node. It removes duplicates, because several members may report the same node.
 func (m *meter) purgeBlockers() []purge.Blocker {
 	sorted := slices.SortedFunc(slices.Values(m.blockers), func(a, b purge.Blocker) int {
 		return cmp.Or(a.Node.Compare(b.Node), cmp.Compare(a.Reason, b.Reason))

@@ -162,7 +162,8 @@ type summaryBuilder struct {
 	mode    datatype.Mode
 	m       state.Map
 	clauses []string
-	// newest is the version that other replicas are compared with. It is nil if no owner responded.
+	// newest is the most recent version of the key found on any owner. It is nil if no owner
+	// responded.
 	newest *coordinator.Copy
 }
 
@@ -170,8 +171,8 @@ func (v *summaryBuilder) addClause(format string, args ...any) {
 	v.clauses = append(v.clauses, fmt.Sprintf(format, args...))
 }
 
-// compareOwners finds the newest version and adds a clause that describes it and counts the owners
-// that have it.
+// compareOwners finds the newest version of the key among its owners, and adds a phrase to the
+// summary that states how many owners have that version.
 func (v *summaryBuilder) compareOwners() {
 	owners, answered, same := 0, 0, 0
 	for i := range v.e.Replicas {
@@ -236,8 +237,9 @@ func describeVersion(stored []coordinator.SiblingInfo, mode datatype.Mode) strin
 	}
 }
 
-// compareOthers adds a clause for each replica that did not respond or that has a different
-// version. It does not call a node down, because other members may still be able to reach it.
+// compareOthers adds a phrase to the summary for each replica that did not respond or that differs
+// from the newest version. An unresponsive node is not described as down, because other members may
+// still be able to reach it.
 func (v *summaryBuilder) compareOthers() {
 	for i := range v.e.Replicas {
 		r := &v.e.Replicas[i]
@@ -264,8 +266,8 @@ func (v *summaryBuilder) compareOthers() {
 	}
 }
 
-// describeBallot adds a clause that states whether a register's latest proposal is known to be
-// chosen.
+// describeBallot adds a phrase to the summary that states whether the latest Paxos proposal for a
+// linearizable key is known to have been accepted by a majority.
 func (v *summaryBuilder) describeBallot() {
 	var latest register.Ballot
 	for _, r := range v.e.Replicas {
@@ -289,8 +291,8 @@ func (v *summaryBuilder) describeBallot() {
 	}
 }
 
-// describeHints adds a clause for each node that has hints waiting, naming the nodes that hold
-// them.
+// describeHints adds a phrase to the summary for each node that has undelivered hints for the key.
+// The phrase names the nodes that store the hints.
 func (v *summaryBuilder) describeHints() {
 	holders := map[ring.NodeID][]string{}
 	var targets []ring.NodeID // in ring order

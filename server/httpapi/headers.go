@@ -186,8 +186,9 @@ func idempotencyKey(h http.Header) (string, *problem) {
 }
 
 // parseAttempt uses the Idempotency-Age header to determine whether a write is a retry, and how
-// long ago its first attempt began. A retried blind write must not replace values that are newer
-// than its first attempt. If the header is absent, the write is treated as a possible retry.
+// long ago its first attempt began. The age keeps a retried write without a context from
+// overwriting values that were written after its first attempt. If the header is absent, the write
+// is treated as a possible retry.
 func parseAttempt(q *keyRequest) (run object.Attempt, age time.Duration, _ *problem) {
 	h := q.r.Header
 	v, p := singleHeader(h, hIdempotencyAge)

@@ -43,8 +43,8 @@ type keyRequest struct {
 
 	start time.Time
 	label int // consistency label for metrics
-	// admitted is true while the request holds a slot. reserved is the number of bytes to release
-	// along with the slot.
+	// admitted is true while the request counts towards MaxInflight. reserved is the number of
+	// bytes that it counts towards MaxInflightBytes.
 	admitted bool
 	reserved int64
 	bodyRead bool // the body has been read completely
@@ -99,7 +99,8 @@ func (s *Server) valueHandler(o op, admit, execute func(*keyRequest) *problem) h
 	}
 }
 
-// admit checks a request for a single key.
+// admit authorizes and validates a single-key request, and applies the concurrency limit. It does
+// not read the value.
 func (s *Server) admit(q *keyRequest) *problem { return s.admitKey(q, q.r.URL) }
 
 // admitKey is like admit, but takes the bucket and key from the path of u.
@@ -163,7 +164,8 @@ func rejection(k *problemKind, o op, detail string) *problem {
 	return &problem{kind: k, detail: detail + writeOutcomeText(o.isWrite(), maybe), maybeApplied: &maybe}
 }
 
-// bytesOverloaded counts a request that exceeds MaxInflightBytes and returns its problem.
+// bytesOverloaded records a rejection due to MaxInflightBytes in the metrics, and returns the error
+// response for it.
 func (s *Server) bytesOverloaded(q *keyRequest) *problem {
 	s.metrics.countRejection(limitBytes)
 	return rejection(&kindOverloaded, q.op, fmt.Sprintf("This node has reached its limit of %d bytes for the values of in-flight requests.", s.opts.MaxInflightBytes))
@@ -204,8 +206,9 @@ func (q *keyRequest) openContext() *problem {
 // seal returns the context token that encodes c for the request's key.
 func (q *keyRequest) seal(c version.Vector) string { return q.sealToken(q.key, c) }
 
-// overdueGrace is how long await waits for the KV after the deadline. The KV's own error is more
-// informative than a generic timeout.
+// overdueGrace is how long a handler keeps waiting for a read or write after the request's
+// deadline. The wait lets the coordinator return its own error, which is more informative than a
+// generic timeout.
 const overdueGrace = 50 * time.Millisecond
 
 // await runs work on a worker goroutine and returns its result. It retries once if the bucket was
@@ -232,7 +235,8 @@ func await[T any](s *Server, q *keyRequest, work func(context.Context) (T, error
 			done <- w
 		}()
 		w.res, w.err = work(ctx)
-		for s.retryAfterDrop(q, w.err) { // Concurrent declarations can start several incarnations in a row.
+		// Loop, because the bucket may be dropped or redeclared again during the retry.
+		for s.retryAfterDrop(q, w.err) {
 			w.res, w.err = work(ctx)
 		}
 		w.panicked = false

@@ -31,8 +31,9 @@ type Lists interface {
 const (
 	// maxListings limits the number of pages that are fetched concurrently. Further requests wait.
 	maxListings = 32
-	// listBytes and listValueBytes are the bytes of MaxInflightBytes reserved for a page without
-	// and with values. They are held from before the page is fetched until it has been sent.
+	// listBytes is the memory reserved for one page of keys, and listValueBytes is the memory
+	// reserved if the page includes values. The reservation counts towards MaxInflightBytes until
+	// the page has been sent.
 	listBytes      = 512 << 10
 	listValueBytes = 2 * coordinator.MaxListBytes
 )
@@ -60,7 +61,7 @@ func (s *Server) listKeys(w http.ResponseWriter, r *http.Request) {
 	s.valueHandler(opList, admit, execute)(w, r)
 }
 
-// admitListing performs the checks on a listing that precede reading any keys.
+// admitListing authorizes and validates a list request, and applies the concurrency limit.
 func (s *Server) admitListing(q *listing) (p *problem) {
 	if q.bucket, p = parseBucketPath(q.r.URL, "/v1/buckets/", "/keys"); p != nil {
 		return p
@@ -291,7 +292,7 @@ type listParams struct {
 type listScope struct {
 	paramScope
 	maxLimit int
-	// common receives the parameters that listings share with other requests.
+	// common holds the parsed parameters that are not specific to listings, such as the timeout.
 	common *params
 }
 

@@ -138,10 +138,10 @@ func findMember(m state.Map, name string) (ring.NodeID, *problem) {
 	return mem.ID, nil
 }
 
-// change plans a membership change and then applies it. A change that m already reflects is not
+// change plans a membership change and then applies it. If m already reflects the change, it is not
 // applied again. This is safe even if m is stale, because member states only move forward. The
-// exception is a repeated removal with force, which is applied in order to abandon partitions that
-// were found to be lost after the first removal.
+// exception is repeating a removal with force, which lets an operator accept the loss of partitions
+// that was discovered after the first removal.
 func (s *Server) change(ctx context.Context, req ChangeRequest, m state.Map) (*client.Plan, *problem) {
 	c := topologyChange(req, m)
 	alreadyApplied := isApplied(req, m)
@@ -176,8 +176,8 @@ func isApplied(req ChangeRequest, m state.Map) bool {
 	}
 }
 
-// abandonsLostPartitions reports whether req adds force to an earlier unforced removal while some
-// partitions have no replica left.
+// abandonsLostPartitions reports whether req repeats an earlier removal with force in order to
+// accept the loss of partitions that have no in-sync replica left.
 func abandonsLostPartitions(req ChangeRequest, m state.Map) bool {
 	mem, _ := m.Member(req.Node)
 	return req.Force && !mem.Forced && len(m.LostPartitions()) > 0
@@ -391,8 +391,8 @@ func memberParameter(m state.Map, param, value, name string) (ring.NodeID, *prob
 	return findMember(m, name)
 }
 
-// setOnce stores to in the map entry of the named member. It rejects a second value for the same
-// member.
+// setOnce looks up the member with the given name and sets into[member] = to. It returns a problem
+// if the member already has an entry.
 func setOnce[T any](m state.Map, into map[ring.NodeID]T, param, value, name string, to T) *problem {
 	id, p := memberParameter(m, param, value, name)
 	if p != nil {

@@ -141,8 +141,9 @@ func (e *PreconditionError) Is(target error) bool { return target == ErrPrecondi
 type Options struct {
 	KV      KV
 	Cluster Cluster
-	// The fields from Batches to Backups are optional. If one is nil, the routes that depend on it
-	// respond with 503. If Diagnostics is nil, /v1/cluster omits the members' statuses.
+	// Batches and the following fields, up to and including Backups, are optional. If a field is
+	// nil, the routes that depend on it respond with 503. If Diagnostics is nil, /v1/cluster omits
+	// the members' statuses.
 	Batches     Batches
 	Lists       Lists
 	Census      Census
@@ -178,15 +179,15 @@ type Options struct {
 	// fails and every response closes its connection, so that clients move to other nodes. Requests
 	// are still served.
 	Draining func() bool
-	// Awake, if set, is called before an administrative change. If the process was recently paused,
-	// the client may have timed out while its request was queued. Awake then blocks briefly, which
-	// gives the server time to detect the closed connection and cancel ctx. If Awake returns an
-	// error, the change is not made. The coordinator performs the same check for puts.
+	// Awake, if set, is called before an administrative change, to avoid applying a request whose
+	// client timed out while this process was paused (for example, by a VM migration). After a
+	// recent pause, Awake must block long enough for the server to notice a closed connection and
+	// cancel ctx. If Awake returns an error, the change is not made.
 	Awake func(ctx context.Context) (late time.Duration, err error)
 
 	// MaxValueBytes is the maximum size of a value. The default is 1 MiB.
 	MaxValueBytes int
-	// MaxObjectBytes is the maximum total size that the store keeps for one key. The default is
+	// MaxObjectBytes is the maximum combined size of all siblings of one key. The default is
 	// MaxValueBytes.
 	MaxObjectBytes int
 	// MaxInflight limits the number of concurrent key requests, including those whose bodies are

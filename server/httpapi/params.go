@@ -27,7 +27,8 @@ type params struct {
 	ttl         time.Duration // 0: never expires
 	// expiresMS is the absolute alternative to ttl, in Unix milliseconds; 0 if it was not given.
 	expiresMS int64
-	// previous requests the values that lost to the last write, instead of the winning value.
+	// previous is true if the client requested the concurrent values that last-write-wins
+	// resolution discarded, instead of the current value.
 	previous bool
 	// hasCounts is true if r, w, pr or pw was specified.
 	hasCounts bool
@@ -245,8 +246,9 @@ func setTTL(_ *paramScope, p *params, value string) error {
 	return p.checkOneExpiry()
 }
 
-// setExpiresAt accepts a time in the past: a value may expire between the read and the write of an
-// update that keeps its expiry time, and must then stay expired.
+// setExpiresAt parses the expires_at parameter. It accepts times in the past, because a client that
+// updates a value and preserves its expiry time may send the write just after the value has
+// expired.
 func setExpiresAt(_ *paramScope, p *params, value string) error {
 	t, err := time.Parse(time.RFC3339, value)
 	if err != nil || t.UnixMilli() <= 0 {

@@ -53,7 +53,8 @@ type problem struct {
 	quorum *client.QuorumFailure
 	// lost and atRisk list the partitions that a rejected membership change would have endangered.
 	lost, atRisk []int
-	// etag and fence describe the key's current value if a condition was not met.
+	// etag and fence are the key's current ETag and fencing token. They are set if a conditional
+	// request failed.
 	etag  string
 	fence register.Ballot
 	// audited is true if the rejection has already been written to the audit log.

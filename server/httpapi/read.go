@@ -167,9 +167,9 @@ func dotsOf(siblings []object.Sibling) []version.Dot {
 	return dots
 }
 
-// etagOf returns an ETag that hashes the version vector and the dots of the returned versions, or
-// of the versions that they were merged from. The vector is not enough, because it does not change
-// when a sibling expires. For a register, the ETag is its version number.
+// etagOf computes the ETag of a response from the key's version vector and the dots of the returned
+// values. The dots are included because the vector does not change when a sibling expires. In a
+// linearizable bucket, the ETag is the key's version number instead.
 func etagOf(seen version.Vector, shown ...version.Dot) string {
 	if len(shown) == 1 && shown[0].Actor == object.AcceptedActor {
 		return versionTag(register.Ballot(shown[0].Seq))
@@ -189,8 +189,8 @@ func etagOf(seen version.Vector, shown ...version.Dot) string {
 	return string(tag[:])
 }
 
-// matchesETag reports whether an If-None-Match lists etag, compared weakly
-// (RFC 9110, section 13.1.2), or is *.
+// matchesETag reports whether the If-None-Match header is "*" or contains etag. It uses weak
+// comparison (RFC 9110, section 13.1.2).
 func matchesETag(header []string, etag string) bool {
 	etag = strings.TrimPrefix(etag, "W/")
 	for _, line := range header {
@@ -216,10 +216,11 @@ func matchesETag(header []string, etag string) bool {
 	return false
 }
 
-// headerSetter sets headers whose values share one allocation.
+// headerSetter sets response headers using one shared backing array, which avoids allocating a
+// slice for each header.
 type headerSetter []string
 
-// add sets a header whose name is in canonical form.
+// add sets a header in h. name must be in canonical form.
 func (s *headerSetter) add(h http.Header, name, value string) {
 	*s = append(*s, value)
 	n := len(*s)
@@ -299,7 +300,7 @@ func mustJSON(v any) []byte {
 	return b
 }
 
-// previous returns lost if the request has previous=true, and nil otherwise.
+// previous returns its argument if the request has the parameter previous=true, and nil otherwise.
 func (q *keyRequest) previous(lost []object.Sibling) []object.Sibling {
 	if !q.params.previous {
 		return nil
@@ -307,8 +308,8 @@ func (q *keyRequest) previous(lost []object.Sibling) []object.Sibling {
 	return lost
 }
 
-// respondPrevious responds with the values that lost to the last write, newest first. The list may
-// be empty.
+// respondPrevious responds with the concurrent values that last-write-wins resolution discarded,
+// newest first. The list may be empty.
 func (q *keyRequest) respondPrevious(token string, lost []object.Sibling) {
 	h := q.Header()
 	h["Cache-Control"] = noCache

@@ -11,10 +11,12 @@ import (
 	"starling/ring"
 )
 
-// Scrubs gives access to the members' scrubs, which verify the data on their disks.
+// Scrubs starts and monitors scrubs on all members. A scrub reads a member's data files to detect
+// corruption.
 type Scrubs interface {
-	// Scrub returns the status of every member that responds before ctx ends, this node included.
-	// If start is true, each member first starts a pass, unless it is running a requested one.
+	// Scrub returns the scrub status of every member, including this node, that responds before ctx
+	// is done. If start is true, each member first starts a scrub, unless a manually started scrub
+	// is already running there.
 	Scrub(ctx context.Context, start bool) map[ring.NodeID]ScrubStatus
 }
 
@@ -25,12 +27,13 @@ type ScrubStatus struct {
 	BytesDone, BytesTotal int64
 	DamagedFiles          int
 	Error                 string
-	// Age is the time since the last complete pass began, or 0 if there was none.
+	// Age is the time since the last completed scrub started, or 0 if no scrub has completed.
 	Age                 time.Duration
 	Repairing, KeysLost bool
 }
 
-// scrub reports the state of all members' scrubs. A POST first starts them.
+// scrub responds with the scrub status of all members. For a POST request, it first starts a scrub
+// on each member.
 func (s *Server) scrub(w http.ResponseWriter, r *http.Request) *problem {
 	if s.opts.Cluster.View() == nil {
 		return s.notReady(opAdmin)

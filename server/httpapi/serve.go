@@ -28,11 +28,11 @@ const (
 
 // Timing of a graceful shutdown.
 const (
-	// reconnectTime is the period before the listener closes during which responses keep their
-	// connections open. It lets clients that were disconnected earlier finish reconnecting.
+	// reconnectTime is how long the server stops sending "Connection: close" before it closes the
+	// listener. This lets clients that are reconnecting finish, so that closing the listener does
+	// not reset their connections.
 	reconnectTime = 50 * time.Millisecond
-	// quietTime is how long a connection must be silent before it is closed without a "Connection:
-	// close" response.
+	// quietTime is how long a connection must be idle during shutdown before the server closes it.
 	quietTime = 500 * time.Millisecond
 	// quietPoll is the interval between checks for quiet connections.
 	quietPoll = 20 * time.Millisecond
@@ -229,8 +229,8 @@ const (
 	// slowHeader is how long a request header may take to arrive before its connection is treated
 	// as idle. Well-behaved clients send the header all at once.
 	slowHeader = time.Second
-	// maxScanned limits the search for an evictable connection. If this many of the longest-idle
-	// connections have just received a request, the others probably have too.
+	// maxScanned is the maximum number of idle connections that are examined when looking for one
+	// to evict. If all of them have just received a request, the others probably have too.
 	maxScanned = 64
 )
 
@@ -293,8 +293,8 @@ func (c *servedConn) CloseWrite() error {
 	return errors.ErrUnsupported
 }
 
-// isQuiet reports whether the connection has been silent for quietTime. It measures from earlier
-// calls, so it must be polled.
+// isQuiet reports whether the connection has been idle for at least quietTime. It detects activity
+// by comparing with the previous call, so it must be called periodically.
 func (c *servedConn) isQuiet(now time.Time) bool {
 	if moves := c.activity.Load(); moves != c.lastActivity || c.lastActivityTime.IsZero() {
 		c.lastActivity, c.lastActivityTime = moves, now
@@ -400,8 +400,8 @@ func (o *openConns) trackState(nc net.Conn, state http.ConnState) {
 	}
 }
 
-// closeQuiet closes all quiet connections. It returns the number of open connections, which still
-// includes those that it has just closed.
+// closeQuiet closes the connections that have been idle for quietTime. It returns the number of
+// open connections, which still includes the ones that it has just closed.
 func (o *openConns) closeQuiet(now time.Time) int {
 	o.mu.Lock()
 	defer o.mu.Unlock()

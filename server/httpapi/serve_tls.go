@@ -229,7 +229,8 @@ func (s *Server) finish(w *recorder, r *http.Request) {
 		drain(w, r)
 	}
 	if w.held > 0 {
-		// Flush now, or net/http would wait for the client after the memory is released.
+		// Flush before releasing the reservation. Otherwise net/http could block on a slow client
+		// while holding memory that is no longer accounted for.
 		_ = http.NewResponseController(w.ResponseWriter).Flush()
 		s.anonymousBytes.Add(-w.held)
 	}

@@ -181,7 +181,8 @@ func respondNoStore(w http.ResponseWriter, doc any) *problem {
 type recorder struct {
 	http.ResponseWriter
 	status int
-	// held and aborted are set by [Server.limitAnonymous].
+	// held is the number of bytes that [Server.limitAnonymous] reserved for this request. aborted
+	// is true if the reservation failed and the stream was reset.
 	held    int64
 	aborted bool
 }

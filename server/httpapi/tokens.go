@@ -7,8 +7,9 @@ import (
 	"starling/store/version"
 )
 
-// sealer is a pooled [version.Sealer]. It records its secret because one process may run nodes of
-// several clusters.
+// sealer is a pooled [version.Sealer], which encodes and authenticates context tokens. It records
+// the cluster secret that it was created with, because one process may run nodes of several
+// clusters.
 type sealer struct {
 	*version.Sealer
 	secret string
@@ -25,9 +26,9 @@ func takeSealer(secret []byte) *sealer {
 	return &sealer{version.NewSealer(secret), string(secret)}
 }
 
-// openToken verifies and decodes a context token for a key in the request's bucket. A token from a
-// dropped incarnation yields an empty context, because the versions that it covers no longer exist
-// and all current versions are newer.
+// openToken verifies and decodes a context token for a key in the request's bucket. If the bucket
+// was dropped after the token was issued, it returns an empty context, because the versions that
+// the token refers to no longer exist.
 func (q *keyRequest) openToken(key, token string) (version.Vector, error) {
 	stored := q.bucket
 	if incarnation, sealed, later := strings.Cut(token, incarnationMark); later {

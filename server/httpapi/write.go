@@ -40,8 +40,8 @@ func (s *Server) write(q *keyRequest) *problem {
 			return p
 		}
 	}
-	// A put has a TTL or an absolute expiry time, never both. The sign distinguishes them in the
-	// operation ID.
+	// At most one of ttl and expiresMS is set. Combine them into one value for the operation ID: a
+	// TTL is positive and an absolute expiry time is negative.
 	expiry := q.params.ttl - time.Duration(q.params.expiresMS)
 	sib.Op = operationID(idempotency, q.bucket, q.key, q.context, &sib, expiry)
 	res, p := await(s, q, func(ctx context.Context) (coordinator.PutResult, error) {
@@ -159,8 +159,8 @@ var errNoRoom = errors.New("in-flight byte limit reached while reading the body"
 // bodyReader reads a complete request body into memory.
 type bodyReader struct {
 	from io.Reader
-	// size is the length of the body if exact is true. Otherwise it is an upper bound, which the
-	// from reader must enforce.
+	// size is the length of the body if exact is true. Otherwise it is an upper bound, and the
+	// underlying reader must enforce it.
 	size  int
 	exact bool
 	// admitted is true if admission control has already accounted for size bytes, so the buffer can
@@ -272,13 +272,13 @@ const (
 	addSuffix = "/add"
 	// maxAddBytes is the size limit of an increment's body.
 	maxAddBytes = 1 << 10
-	// maxAddTimeout is the largest timeout of an increment. A node must apply an increment within
-	// datatype.ApplyWithinMS, so the request must not stay in flight for long.
+	// maxAddTimeout is the maximum timeout that an increment request may specify. It is short
+	// because a node must apply an increment within datatype.ApplyWithinMS.
 	maxAddTimeout = 10 * time.Second
 )
 
-// addHandler returns the handler for POST requests under a bucket's keys. Increments are the only
-// valid such requests.
+// addHandler returns the handler for POST requests to a key. It serves counter increments, whose
+// path ends in "/add", and rejects all other requests.
 func (s *Server) addHandler() http.HandlerFunc {
 	add, refuse := s.valueHandler(opAdd, s.admitAdd, s.add), s.admin(forAnyone, s.unrouted)
 	return func(w http.ResponseWriter, r *http.Request) {
@@ -344,7 +344,8 @@ func (s *Server) add(q *keyRequest) *problem {
 	}
 	sib := object.Sibling{Op: addID(idempotency, q.bucket, q.key, q.delta, q.params.ttl)}
 	res, p := await(s, q, func(ctx context.Context) (coordinator.PutResult, error) {
-		// The bucket was dropped, and its new incarnation does not hold counters.
+		// Check the mode again, because on a retry the bucket may have been dropped and no longer
+		// be a counter bucket.
 		if q.checkCounterMode() != nil {
 			return coordinator.PutResult{}, replica.ErrGone
 		}
