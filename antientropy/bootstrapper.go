@@ -120,7 +120,8 @@ func (f *Bootstrapper) round(ctx context.Context) (more bool, err error) {
 	return more, nil
 }
 
-// isAnnounced reports whether a node has announced exactly the partitions that it must bootstrap.
+// isAnnounced reports whether the bootstrap announcement that self has published in the cluster map
+// is up to date.
 func isAnnounced(v *ring.View, self ring.NodeID) bool {
 	toFill := v.PartitionsToBootstrap(self)
 	return len(toFill) == len(v.PendingFor(self)) && !slices.ContainsFunc(toFill, func(p int) bool { return !v.IsBootstrapping(self, p) })
@@ -130,12 +131,12 @@ func isAnnounced(v *ring.View, self ring.NodeID) bool {
 // that must be repeated if the view changes during a release.
 const releaseBatch = 128
 
-// release clears this node's in-sync bit for each outgoing partition whose owners all confirm their
-// ownership under the same placement hash. Without that confirmation, nodes with different cluster
-// maps could each release a partition to the others and leave it without an owner.
+// release ends this node's ownership of partitions that have moved to other nodes, by clearing
+// its in-sync bits. It first requires all new owners to confirm the same placement hash. Otherwise
+// nodes with different cluster maps could each release a partition and leave it without an owner.
 //
-// If a partition has fewer than N owners, each release shrinks its quorums, so the owners first
-// receive any data that they lack.
+// If a partition has fewer than N owners, a release shrinks its quorums, so any missing data is
+// first pushed to the owners.
 func (f *Bootstrapper) release(ctx context.Context, v *ring.View) error {
 	claims := f.releasable(ctx, v)
 	for len(claims) > 0 {
@@ -151,7 +152,8 @@ func (f *Bootstrapper) release(ctx context.Context, v *ring.View) error {
 	return nil
 }
 
-// releasable returns the partitions in which every owner confirms that this node is outgoing.
+// releasable returns the partitions that are moving away from this node and whose new owners have
+// all confirmed the placement.
 func (f *Bootstrapper) releasable(ctx context.Context, v *ring.View) []ring.PartitionVersion {
 	outgoing := v.Outgoing(f.opts.Replica.Self())
 	if len(outgoing) == 0 {
@@ -167,12 +169,12 @@ func (f *Bootstrapper) releasable(ctx context.Context, v *ring.View) []ring.Part
 	return p.unanimous()
 }
 
-// releaseStreams is the number of partitions that are handed over concurrently before their
+// releaseStreams is the number of partitions that are pushed to their owners concurrently during a
 // release. It matches the default concurrency of a [Reclaimer].
 const releaseStreams = DefaultPartStreams
 
-// handOver sends the owners of under-replicated partitions the data that they lack. It returns the
-// partitions that may now be released.
+// handOver returns the partitions that may be released. For under-replicated partitions, it first
+// pushes any missing data to the owners.
 func (f *Bootstrapper) handOver(ctx context.Context, v *ring.View, claims []ring.PartitionVersion) (done []ring.PartitionVersion) {
 	var mu sync.Mutex // guards done
 	var streams errgroup.Group
@@ -192,8 +194,8 @@ func (f *Bootstrapper) handOver(ctx context.Context, v *ring.View, claims []ring
 	return done
 }
 
-// mayRelease reports whether a partition may be released. An under-replicated partition is first
-// handed over to its owners.
+// mayRelease reports whether this node may release ownership of a partition. If the partition is
+// under-replicated, it first pushes any missing data to the owners.
 func (f *Bootstrapper) mayRelease(ctx context.Context, v *ring.View, c ring.PartitionVersion) bool {
 	part := int(c.Partition)
 	if !v.IsUnderReplicated(part) {
@@ -209,7 +211,7 @@ func (f *Bootstrapper) mayRelease(ctx context.Context, v *ring.View, c ring.Part
 	return err == nil
 }
 
-// transfer bootstraps the partitions that are pending in v.
+// transfer copies the partitions that this node has yet to bootstrap according to v.
 func (f *Bootstrapper) transfer(ctx context.Context, v *ring.View) (more bool, err error) {
 	p := newPlan(v, f.opts.Replica.Self(), f.opts.HasForcedRemoval != nil && f.opts.HasForcedRemoval())
 	if f.tracker.setPending(v.PendingFor(f.opts.Replica.Self())); len(p.owners) == 0 || f.limiter.Paused() {
@@ -222,9 +224,9 @@ func (f *Bootstrapper) transfer(ctx context.Context, v *ring.View) (more bool, e
 	return more, errors.Join(err, c.err())
 }
 
-// confirm requests confirmations from all live owners concurrently. If an owner has a different
-// placement, confirm exchanges cluster maps with it and leaves the affected partitions for the next
-// round.
+// confirm concurrently requests each live node in p to confirm the placement of its partitions. If
+// a node has a different placement, confirm exchanges cluster maps with it and leaves the affected
+// partitions for the next round.
 func (f *Bootstrapper) confirm(ctx context.Context, p *plan) error {
 	var mu sync.Mutex // guards errs and p
 	var errs []error
@@ -251,8 +253,8 @@ func (f *Bootstrapper) confirm(ctx context.Context, p *plan) error {
 	return errors.Join(errs...)
 }
 
-// markInSync publishes the in-sync bits of the partitions whose placement has not changed since it
-// was confirmed.
+// markInSync announces that this node has finished bootstrapping the given partitions. It skips any
+// whose placement has changed since the owners confirmed it.
 func (f *Bootstrapper) markInSync(filled []ring.PartitionVersion) error {
 	v := f.opts.Replica.View()
 	done, err := f.opts.Membership.SetInSync(filled, true)
@@ -318,16 +320,16 @@ type BootstrapperOptions struct {
 	RetryInterval time.Duration
 	// CallTimeout is the timeout of one request to a peer. The default is [DefaultCallTimeout].
 	CallTimeout time.Duration
-	// FetchMetadata copies an owner's per-partition state other than objects, after the objects
-	// have arrived. It returns the partitions for which it succeeded. It may be nil if there is no
-	// such state.
+	// FetchMetadata copies the metadata of the given partitions from an owner. It is called after
+	// their objects have been copied, and returns the partitions for which it succeeded. It may be
+	// nil if there is no metadata.
 	FetchMetadata func(ctx context.Context, owner ring.NodeID, claims []ring.PartitionVersion) (fetched []ring.PartitionVersion, err error)
 	// HasForcedRemoval reports whether an administrator has removed a member by force, and so
 	// accepted data loss. If so, partitions without an owner are recreated from the data that
 	// remains on other members. If it is nil, such partitions stay pending.
 	HasForcedRemoval func() bool
-	// HandOver sends the owners of a partition the data that they lack, under the given placement
-	// hash; see [Reclaimer.HandOver]. If it is nil, under-replicated partitions are never released.
+	// HandOver pushes any missing data of a partition to its owners; see [Reclaimer.HandOver]. If
+	// it is nil, this node never releases ownership of an under-replicated partition.
 	HandOver func(ctx context.Context, c ring.PartitionVersion, owners []ring.NodeID) error
 	// OnInSync, if not nil, is called after each round that leaves no partition pending.
 	OnInSync func()
@@ -366,8 +368,8 @@ type plan struct {
 	confirmed map[uint32][]ring.NodeID                // owners that have confirmed each partition
 	rejected  map[uint32]bool                         // partitions that a live node did not confirm
 	hashes    map[uint32]uint64
-	// rivals lists, for each partition, the other pending nodes that have not yet agreed that this
-	// node goes first.
+	// rivals lists, for each partition, the other bootstrapping nodes that have yet to agree that
+	// this node becomes an owner first.
 	rivals map[uint32][]ring.NodeID
 	// lost is the set of partitions without an owner. They are copied from the data that remains on
 	// the other members.
@@ -385,7 +387,7 @@ func emptyPlan() *plan {
 	}
 }
 
-// newPlan returns a plan for the partitions that this node may mark in sync next.
+// newPlan returns a plan for the partitions that this node can finish bootstrapping next.
 //
 // If a partition has fewer than N owners, each new owner enlarges its quorums. The pending nodes
 // therefore become owners one at a time, and all of them must agree on the order. A partition
@@ -467,9 +469,9 @@ func (p *plan) recordReply(id ring.NodeID, agreed []ring.PartitionVersion) {
 	}
 }
 
-// ready returns, in ascending order, the partitions that were confirmed by every live owner, a
-// majority of the owners and all rivals. A partition without an owner must instead be confirmed by
-// every live member and all rivals.
+// ready returns the partitions that have enough confirmations to be copied, in ascending order. A
+// partition must be confirmed by every live owner, by a majority of all owners, and by the nodes in
+// p.rivals. If it has no owner, every live member must confirm it instead of the owners.
 func (p *plan) ready() []uint32 {
 	var ready []uint32
 	for part, owners := range p.owners {

@@ -33,16 +33,16 @@ func (f *Bootstrapper) Progress() Progress { return f.tracker.progress() }
 type partitionProgress struct {
 	// begun is set once the round has decided whether to stream a snapshot.
 	begun bool
-	// streamed is set once the snapshot has arrived or proved unnecessary. Until then, after is the
-	// last key received.
+	// streamed is set once the snapshot has been received or skipped. Until then, after is the last
+	// key received.
 	streamed bool
 	after    object.Ref
-	// caughtUp is the set of owners whose keys have been compared since they confirmed
-	// placementHash.
+	// caughtUp is the set of owners from which this node has fetched all missing data. It is valid
+	// only while the partition's placement hash equals placementHash.
 	placementHash uint64
 	caughtUp      map[ring.NodeID]bool
-	// sized is set once an owner has reported the partition's size in bytes. received is the number
-	// of bytes that this node holds.
+	// size is the partition's size in bytes as reported by an owner, and is valid once sized is
+	// set. received is the number of bytes that this node has so far.
 	sized          atomic.Bool
 	size, received atomic.Int64
 }

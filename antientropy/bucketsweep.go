@@ -22,10 +22,10 @@ const sweepRetryDelay = 10 * time.Second
 
 // BucketRows is the part of [store.Store] that a [Sweeper] uses.
 type BucketRows interface {
-	// Buckets iterates over the stored names of the buckets that have keys in a partition.
+	// Buckets iterates over the internal names of the buckets that have keys in a partition.
 	Buckets(partition uint32) iter.Seq2[string, error]
-	// DropBucket deletes a bucket's keys from a partition in batches, and calls each after every
-	// batch.
+	// DropBucket deletes a bucket's keys from a partition in batches. After every batch it calls
+	// the function each with the number of keys deleted.
 	DropBucket(partition uint32, stored string, each func(keys int) error) error
 }
 
@@ -42,9 +42,9 @@ type SweeperOptions struct {
 	Metrics  prometheus.Registerer
 }
 
-// A Sweeper deletes the keys of dropped buckets. The replica rejects writes to such buckets, so one
-// scan after each change of the buckets finds all their keys. Another scan at startup finishes a
-// sweep that was interrupted.
+// A Sweeper deletes the keys of dropped buckets. Writes to a dropped bucket are rejected, so one
+// scan after each drop finds all of its keys. The Sweeper also scans at startup, to finish any
+// deletion that was interrupted.
 type Sweeper struct {
 	opts SweeperOptions
 
@@ -138,7 +138,8 @@ func (s *Sweeper) droppedIn(partition uint32) (names []string, err error) {
 
 // drop deletes the keys of all dropped buckets from a partition.
 func (s *Sweeper) drop(ctx context.Context, partition uint32) (keys int, err error) {
-	// If a bucket is purged concurrently, either droppedIn omits it or Deleting reports it.
+	// Hold the lock during the scan. If a bucket's record is purged concurrently, the bucket is
+	// then either omitted by droppedIn or reported by Deleting.
 	s.mu.Lock()
 	names, err := s.droppedIn(partition)
 	s.deleting = names

@@ -19,9 +19,9 @@ import (
 
 // Roster provides the members of the cluster map.
 type Roster interface {
-	// Members returns all members that have not been removed, from a cluster map at least as new as
-	// the replica's. bumper is the member that raises the epoch: the active member with the lowest
-	// ID, or zero if no member is active.
+	// Members returns all members that have not been removed. The result is at least as recent as
+	// the local replica's ring view. bumper is the member responsible for incrementing the epoch:
+	// the active member with the lowest ID, or zero if no member is active.
 	Members() (all []ring.NodeID, bumper ring.NodeID)
 	// Alive reports whether the failure detector considers a member to be up.
 	Alive(id ring.NodeID) bool
@@ -33,10 +33,10 @@ const DefaultCollectInterval = 10 * time.Second
 const (
 	// DefaultCollectKeys is the default of CollectorOptions.Keys.
 	DefaultCollectKeys = 1 << 16
-	// roundBytes limits the total size of the names and vectors in a round, which are all held in
-	// memory.
+	// roundBytes limits the memory that a round uses for keys and their version vectors.
 	roundBytes = 16 << 20
-	// probeKeys is the size of a round that only tests whether a blocking member has recovered.
+	// probeKeys is the number of keys in a round that follows a failed round. It is small because
+	// the member that caused the failure may still be unavailable.
 	probeKeys = 64
 )
 
@@ -49,9 +49,11 @@ type CollectorOptions struct {
 	Peers rpc.Caller
 	// Interval is the delay between rounds when there is nothing to purge or the purge is blocked.
 	Interval time.Duration
-	// Rest is the minimum delay after an unblocked sweep of all partitions that this node leads.
+	// Rest is the minimum delay after a complete scan of this node's partitions in which no node
+	// blocked the purge.
 	Rest time.Duration
-	// Keys is the maximum number of keys in a round. They all share one epoch bump.
+	// Keys is the maximum number of keys in a round. A round increments the epoch only once,
+	// regardless of its size.
 	Keys int
 	// CallTimeout is the timeout of one request to a member.
 	CallTimeout time.Duration
@@ -83,8 +85,8 @@ func (o CollectorOptions) withDefaults() (CollectorOptions, error) {
 }
 
 // A Collector purges tombstones. Every node runs one, and leads the purge of the partitions for
-// which it is the first live owner. It is safe for two nodes to lead the same partition, or for a
-// paused leader to resume, because each round proves its own safety.
+// which it is the first live owner. Leadership is not exclusive: each round performs its own safety
+// checks, so two nodes may purge the same partition, and a paused leader may resume.
 type Collector struct {
 	opts    CollectorOptions
 	metrics *collectorMetrics
@@ -93,8 +95,8 @@ type Collector struct {
 	// of keys.
 	after object.Ref
 	limit int
-	// sweep holds the blockers found in the current sweep over the keys, and last holds the
-	// blockers of the previous sweep.
+	// sweep maps each node that has blocked the current scan over the keys to its reason. last is
+	// the same for the previous scan.
 	sweep, last map[ring.NodeID]string
 
 	mu       sync.Mutex
@@ -195,8 +197,8 @@ func (r *Collector) ledPartitions() (partitions []uint32) {
 	return partitions
 }
 
-// view returns this node's current view. It reads the members after the placement, so they are at
-// least as recent.
+// view returns this node's current view of the cluster. It reads the ring before the member list,
+// so that the member list is at least as recent as the ring.
 func (r *Collector) view() (purge.View, bool) {
 	v := r.opts.Local.opts.Replica.View()
 	if v == nil {
@@ -208,23 +210,23 @@ func (r *Collector) view() (purge.View, bool) {
 	}}, true
 }
 
-// recordStopped records the nodes that stopped a round. The next round retries from the same
-// position with only a few keys.
+// recordStopped records the nodes that caused a round to abort. The next round retries from the
+// same position with only a few keys.
 func (r *Collector) recordStopped(blockers []purge.Blocker) {
 	r.limit = min(probeKeys, r.opts.Keys)
 	r.publish(r.last, r.sweep, reasons(blockers))
 }
 
-// recordResult records the result of a round that was not stopped, and returns the delay before the
-// next round.
+// recordResult records the result of a round that ran to completion, and returns the delay before
+// the next round.
 func (r *Collector) recordResult(res purge.Result, next object.Ref) time.Duration {
 	for _, b := range res.Blockers {
 		r.sweep[b.Node] = b.Reason
 	}
 	r.after = next
 	if next != (object.Ref{}) {
-		// The blockers of the previous sweep may still apply to keys that this sweep has not
-		// reached.
+		// The scan is not finished. Keep reporting the blockers of the previous scan, which may
+		// apply to the remaining keys.
 		r.publish(r.last, r.sweep)
 		if res.Purged+res.Pruned > 0 {
 			return 0
@@ -280,8 +282,8 @@ func sameNodes(a, b []purge.Blocker) bool {
 // purgeCalls is the maximum number of concurrent requests to members.
 const purgeCalls = 16
 
-// purgeBytes limits the size of the names and vectors in a message. A message may exceed it by one
-// key.
+// purgeBytes limits the total size of the keys and version vectors in one message. A message may
+// exceed it by one key.
 const purgeBytes = 256 << 10
 
 // runStep sends the requests of the current step concurrently, and reports the replies to core.
@@ -356,15 +358,16 @@ func (r *Collector) purge(ctx context.Context, to ring.NodeID, req purge.Request
 	return purgeMethod.Call(ctx, r.opts.Peers, to, req)
 }
 
-// bump requests an epoch greater than above from the member that raises the epoch for the cluster.
+// bump requests a new epoch, greater than above, from the member responsible for incrementing it.
+// It reports the result to core.
 func (r *Collector) bump(ctx context.Context, core *purge.Round, above uint64) {
 	_, bumper := r.opts.Roster.Members()
 	if bumper.IsZero() {
 		core.NotBumped([]purge.Blocker{{Node: r.opts.Local.opts.Replica.Self(), Reason: "found no active member that can raise the epoch"}})
 		return
 	}
-	// The member may wait up to an interval before the next bump, and then needs time for its own
-	// requests.
+	// Extend the timeout, because the member rate-limits epoch increments and may wait up to
+	// Interval before it starts.
 	ctx, cancel := context.WithTimeout(ctx, r.opts.CallTimeout+r.opts.Interval)
 	defer cancel()
 	var bumped BumpReply

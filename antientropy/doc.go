@@ -2,7 +2,7 @@
 //
 //   - A [Bootstrapper] copies the partitions that a node is about to own. [Server] handles its
 //     requests at the owners.
-//   - A [Reclaimer] drops the replicas that a node no longer needs to keep.
+//   - A [Reclaimer] deletes the local data of partitions that have moved to other nodes.
 //   - An [Exchanger] continuously compares the owners of each partition, repairs differences, and
 //     records when each pair was last proven equal. [ReplicaServer] handles its requests at the
 //     other owner, and also serves the Bootstrapper and the Reclaimer.

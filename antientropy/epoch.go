@@ -34,9 +34,9 @@ func (e *EpochError) Error() string {
 // Unwrap returns the underlying error.
 func (e *EpochError) Unwrap() error { return e.Err }
 
-// A bumper raises the epoch on behalf of all purge leaders. Each bump changes every member's
-// cluster map and forces in-flight requests to be routed again. The bumper therefore enforces a
-// minimum interval, and all requests that arrive during it share the next bump.
+// A bumper increments the cluster epoch on behalf of all purge leaders. Each increment changes
+// every member's cluster map and forces in-flight requests to be routed again. The bumper therefore
+// enforces a minimum interval between increments, and batches the requests that arrive in between.
 type bumper struct {
 	epoch   Epoch
 	replica *replica.Replica
@@ -63,7 +63,8 @@ func (r *bumper) bump(ctx context.Context, above uint64) (BumpReply, error) {
 	if r.reached > above {
 		return BumpReply{Epoch: r.reached}, nil
 	}
-	// All members start their rounds at the same time, so wait briefly for their requests.
+	// All members start their purge rounds at the same time. Wait briefly, so that one increment
+	// serves all their requests.
 	pause := time.NewTimer(max(time.Until(r.last.Add(r.every)), r.every/8))
 	defer pause.Stop()
 	select {
@@ -95,7 +96,7 @@ func (e *EpochError) blockers() (list []purge.Blocker) {
 	return list
 }
 
-// transferBlockers returns the nodes that are pending or outgoing in any partition of v.
+// transferBlockers returns the nodes that are receiving or handing off a partition in v.
 func transferBlockers(v *ring.View) []purge.Blocker {
 	if v == nil {
 		return nil

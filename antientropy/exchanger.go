@@ -18,9 +18,9 @@ import (
 	"starling/store/replica"
 )
 
-// An Exchanger compares this node's partitions with their other owners, repairs the differences,
-// and records when each pair was last proven equal. Create it with [NewExchanger] and keep
-// [Exchanger.Run] running. Its methods are safe for concurrent use.
+// An Exchanger runs anti-entropy. It compares each of this node's partitions with the other owners,
+// repairs the differences, and records when the replicas were last found equal. Create it with
+// [NewExchanger] and keep [Exchanger.Run] running. Its methods are safe for concurrent use.
 type Exchanger struct {
 	opts    ExchangerOptions
 	metrics *exchangeMetrics
@@ -143,7 +143,7 @@ func (x *Exchanger) Hold(partitions []uint32, d time.Duration) {
 }
 
 // reservation is how long a partition stays reserved for a peer that has started an exchange. It is
-// several times turnTime, after which the peer would start again.
+// much longer than turnTime, so an active peer renews the reservation before it expires.
 const reservation = 30 * time.Second
 
 // Admits implements [Meter].
@@ -157,7 +157,7 @@ func (x *Exchanger) Admits(peer ring.NodeID, partition uint32, begins bool) bool
 	return !x.ledger.isHeld(now, partition)
 }
 
-// reserve is the equivalent of Admits for an exchange that this node initiates. The reservation
+// reserve reserves a partition for an exchange that this node initiates with peer. The reservation
 // lasts until release is called.
 func (x *Exchanger) reserve(peer ring.NodeID, partition uint32) (release func(), ok bool) {
 	x.mu.Lock()
@@ -176,8 +176,9 @@ func (x *Exchanger) held(partition uint32) bool {
 	return x.ledger.isHeld(x.now(), partition)
 }
 
-// Verified reports whether this node's replica of a partition has been proven equal to every other
-// owner's replica since the node started. If so, it has all data that they held before that start.
+// Verified reports whether this node's replica of a partition has been found equal to every other
+// owner's replica since the node started. If so, it has all data that the other owners held when it
+// started.
 func (x *Exchanger) Verified(partition uint32) bool {
 	pl, err := x.opts.Replica.Placement(partition)
 	x.mu.Lock()
@@ -185,9 +186,9 @@ func (x *Exchanger) Verified(partition uint32) bool {
 	return err == nil && x.ledger.verified(pl)
 }
 
-// HintDropped records that a peer has missed a write to a partition, and that no
-// node keeps a hint for it. That peer is then served before the
-// others. It does nothing unless this node and the peer both own the partition.
+// HintDropped records that a peer missed a write to a partition and that no hint is stored for it.
+// Anti-entropy then repairs that peer first. HintDropped does nothing unless both this node and the
+// peer own the partition.
 func (x *Exchanger) HintDropped(peer ring.NodeID, partition uint32) {
 	x.mu.Lock()
 	defer x.mu.Unlock()
@@ -204,17 +205,17 @@ func (x *Exchanger) DroppedHints() int64 {
 
 // Compared implements [Meter].
 func (x *Exchanger) Compared(peer ring.NodeID, partition uint32, equal bool) {
-	// A restarted peer may send its request before the next tick. Record the restart first, so that
-	// it invalidates only the earlier proofs.
+	// Check first whether the peer has restarted. If the restart were detected at the next tick
+	// instead, it would wrongly invalidate this result.
 	x.observePeer(peer)
 	x.mu.Lock()
 	defer x.mu.Unlock()
 	x.ledger.compared(x.now(), peer, partition, equal)
 }
 
-// Repair schedules an immediate exchange of the matching pairs that this node initiates. It returns
-// [ErrRepairRunning] if another repair is in progress, and may also return [ErrNoPartition] or
-// [ErrNotRunning]. It always returns the status of the latest repair.
+// Repair starts a manual repair of the replicas that req selects, without waiting for it to finish.
+// It returns [ErrRepairRunning] if another repair is in progress, and may also return
+// [ErrNoPartition] or [ErrNotRunning]. It always returns the status of the latest repair.
 func (x *Exchanger) Repair(req RepairRequest) (RepairStatus, error) {
 	x.updateLedger()
 	x.mu.Lock()
@@ -265,15 +266,15 @@ func (x *Exchanger) pairs() []Pair {
 	return x.ledger.report(x.now())
 }
 
-// Oldest returns the longest time since a pair was proven equal, and counts the pairs that
-// are not known to be equal now.
+// Oldest returns the longest time since any of this node's replicas was last found equal to a
+// peer's replica. open is the number of such pairs that are not currently known to be equal.
 func (x *Exchanger) Oldest() (age time.Duration, open int) {
 	x.mu.Lock()
 	defer x.mu.Unlock()
 	return x.ledger.oldest(x.now())
 }
 
-// pairCount returns the number of pairs that this node belongs to.
+// pairCount returns the number of (partition, peer) pairs that this node keeps in sync.
 func (x *Exchanger) pairCount() (n int) {
 	x.mu.Lock()
 	defer x.mu.Unlock()
@@ -294,7 +295,7 @@ const (
 // MaxPeers is the maximum number of peers with which a node initiates exchanges concurrently.
 const MaxPeers = 2
 
-// turnTime is the time slice of a pass with one peer. When it ends, waiting peers go first.
+// turnTime is how long a node runs exchanges with one peer before it yields to other waiting peers.
 const turnTime = time.Second
 
 // Liveness is the part of the cluster map that an [Exchanger] uses.
@@ -318,7 +319,7 @@ type ExchangerOptions struct {
 	// a requested repair, but it still serves the exchanges of other owners and records their
 	// results.
 	Enabled bool
-	// Interval is how often this node initiates an exchange of each pair whose peer is up.
+	// Interval is how often each partition is compared with each of its other live owners.
 	Interval time.Duration
 	// BytesPerSecond limits the total rate at which exchanges fetch and push data, counting encoded
 	// objects and their names.

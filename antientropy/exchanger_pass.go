@@ -15,14 +15,16 @@ import (
 	"starling/store/replica"
 )
 
-// A pass is one time slice of exchanges with a peer. It is used by a single goroutine.
+// A pass runs anti-entropy exchanges with one peer for a limited time slice. It is used by a single
+// goroutine.
 type pass struct {
 	session
 	x *Exchanger
-	// deadline is the end of the time slice. It is zero until the first reply arrives. since is the
-	// start of the work for which the pass has not yet been throttled.
+	// deadline is the end of the time slice. It is zero until the first reply arrives. since is
+	// when the pass last slept for throttling.
 	deadline, since time.Time
-	// rejected is set if a rejection suggests that the two nodes have different cluster maps.
+	// rejected is set if an exchange failed with a placement mismatch, which suggests that one of
+	// the two nodes has a stale cluster map.
 	rejected bool
 }
 
@@ -38,7 +40,8 @@ func (x *Exchanger) pass(ctx context.Context, peer ring.NodeID) {
 	p.session = session{
 		replica: x.opts.Replica, index: x.opts.Replica,
 		peers: x.opts.Peers, peer: peer, timeout: x.opts.CallTimeout,
-		// A pass times its own work, which includes waiting for the peer.
+		// Ignore the reported duration. The pass measures its own work time, including time spent
+		// waiting for the peer.
 		yield: func(ctx context.Context, _ time.Duration) error { return p.rest(ctx) },
 	}
 	var due []uint32
@@ -118,7 +121,7 @@ func (p *pass) compareAll(ctx context.Context, due []uint32, generation uint64) 
 		}
 		p.recordResult(e)
 	}
-	for len(unequal) > 0 && err == nil && !p.turnOver() { // The remaining partitions stay due.
+	for len(unequal) > 0 && err == nil && !p.turnOver() { // Partitions that are not reached remain scheduled for the next pass.
 		n := min(len(unequal), MaxSketches)
 		err = p.repairBatch(ctx, unequal[:n])
 		unequal = unequal[n:]
@@ -157,8 +160,8 @@ func (p *pass) root(partition uint32) (PartitionRoot, outcome) {
 	return PartitionRoot{PartitionVersion: claim, Root: root}, outcomeEqual
 }
 
-// currentVersion returns the partition's current placement hash. Any object read after this call
-// may be sent under that hash.
+// currentVersion returns the partition's current version. It must be called before reading the
+// objects that are sent with that version.
 func (p *pass) currentVersion(partition uint32) (ring.PartitionVersion, error) {
 	pl, ok := p.x.opts.Replica.View().LookupPlacement(partition)
 	if !ok || !contains(pl.Owners, p.x.opts.Replica.Self()) || !contains(pl.Owners, p.peer) {
@@ -207,8 +210,8 @@ func (p *pass) rest(ctx context.Context) error {
 	return sleep.For(ctx, exchangeClass.Rest(time.Since(p.since), p.x.opts.Pressure()))
 }
 
-// refresh exchanges cluster maps with the peer, because one of the two maps is stale. If that
-// changes the local view, Kick is called as usual.
+// refresh exchanges cluster maps with the peer after a placement mismatch. If the local ring
+// changes as a result, the Exchanger is notified through Kick.
 func (p *pass) refresh(ctx context.Context) {
 	callCtx, cancel := context.WithTimeout(ctx, p.x.opts.CallTimeout)
 	defer cancel()
@@ -227,17 +230,17 @@ var errHeld = errors.New("partition is busy")
 // exchange is the state of one partition's exchange within a pass.
 type exchange struct {
 	*pass
-	// claim is the partition version, which was read before any object. Objects are sent under it
-	// in both directions.
+	// claim is the partition version at the start of the exchange. It is attached to every fetch
+	// and push.
 	claim ring.PartitionVersion
 	tree  *merkle.Tree
 	// found counts the keys that differed.
 	found int
 }
 
-// repairBatch repairs up to [MaxSketches] partitions that differ. It first compares them again
-// using fresh roots, because the roots in a large message are older. It then repairs them one at a
-// time and records the results. It returns an error if the peer fails or ctx is done.
+// repairBatch repairs up to [MaxSketches] partitions that differ. It first compares them again,
+// because the Merkle roots from the initial comparison may be out of date. It then repairs them one
+// at a time and records the results. It returns an error if the peer fails or ctx is done.
 func (p *pass) repairBatch(ctx context.Context, unequal []exchangeResult) error {
 	var begun []*exchange
 	var ends []exchangeResult
@@ -265,7 +268,7 @@ func (p *pass) repairBatch(ctx context.Context, unequal []exchangeResult) error 
 	answers, failure := p.compare(ctx, req)
 	for i, x := range begun {
 		if i > 0 && p.turnOver() {
-			break // At least one partition has made progress. The rest stay due.
+			break // Leave the remaining partitions for the next pass.
 		}
 		err := failure
 		if err == nil {
@@ -288,7 +291,7 @@ func (p *pass) open(partition uint32) (*exchange, error) {
 	return &exchange{pass: p, claim: claim, tree: tree}, err
 }
 
-// finish repairs the differences that the peer's reply shows, and stores the outcome in end.
+// finish repairs the differences that the peer reported in answer, and stores the outcome in end.
 func (e *exchange) finish(ctx context.Context, end *exchangeResult, salt uint64, answer *Comparison) (err error) {
 	switch answer.Verdict {
 	case VerdictListed:

@@ -12,24 +12,24 @@ import (
 const (
 	// expireEvery is how often a node checks for expired values.
 	expireEvery = 10 * time.Second
-	// expireMargin is how long a value must have been expired before it is dropped. It covers the
-	// difference that remains between the times of two members; see package clock.
+	// expireMargin is how long after its expiry a value is dropped. It allows for the residual
+	// clock skew between members; see package clock.
 	expireMargin = 2 * time.Second
 )
 
-// An Expirer drops expired values from this node's store. Unlike the purge of a key, that needs no
-// proof from the other members. But no merge restores a value that one node has dropped, so the
-// Expirer must never run ahead of the time that the members agree on. All fields are required.
+// An Expirer drops expired values from this node's store. Unlike a tombstone purge, this requires
+// no coordination with other members. It cannot be undone, however, so the Expirer uses the
+// cluster's agreed time rather than the local clock. All fields are required.
 type Expirer struct {
 	Store *store.Store
-	// Now returns the agreed time, or the Unix epoch while there is none.
+	// Now returns the cluster's agreed time, or the Unix epoch if that is not known yet.
 	Now func() time.Time
 	// Pressure returns the node's load from 0 to 1; see package throttle.
 	Pressure func() float64
 	Logger   *slog.Logger
 }
 
-// Run drops values until ctx ends.
+// Run periodically drops expired values until ctx is done.
 func (e *Expirer) Run(ctx context.Context) error {
 	tick := time.NewTicker(expireEvery)
 	defer tick.Stop()

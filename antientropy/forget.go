@@ -19,26 +19,28 @@ import (
 )
 
 const (
-	// forgetAfter is how long the record of a dropped bucket is kept in case the bucket is used
-	// again. The delay does not apply when the registry is crowded.
+	// forgetAfter is how long the record of a dropped bucket is kept, in case the bucket is used
+	// again. The delay is skipped if the registry is more than half full.
 	forgetAfter = 10 * time.Minute
 	// forgetEvery is the interval between checks for bucket records to purge.
 	forgetEvery = 30 * time.Second
 	// forgetPause is the minimum delay between rounds. A slow round is followed by a longer delay.
 	forgetPause = 200 * time.Millisecond
-	// crowded is the number of records above which the registry counts as crowded.
+	// crowded is the registry size above which the records of dropped buckets are purged without
+	// delay.
 	crowded = bucket.MaxRecords / 2
-	// forgetTime is the timeout of a round. The buckets that a round has closed reject writes until
-	// it ends.
+	// forgetTime is the timeout of a round. It is short because the buckets being purged reject
+	// writes until the round ends.
 	forgetTime = 5 * time.Second
 )
 
 // Buckets is the registry of buckets in the cluster map.
 type Buckets interface {
-	// Known returns the registry, and the incarnations that members have prepared.
+	// Known returns the bucket registry, and the new bucket incarnations that members have prepared
+	// but not yet committed.
 	Known() (bucket.Registry, bucket.Prepared)
-	// Update saves and publishes a change of the registry, and returns the result once this node
-	// routes by it.
+	// Update applies change to the registry, saves and publishes the result, and returns it once it
+	// is in effect on this node.
 	Update(change func(bucket.Registry) bucket.Registry) (bucket.Registry, error)
 }
 
@@ -52,7 +54,7 @@ type ForgetterOptions struct {
 	Liveness Liveness
 	Epoch    Epoch
 	Buckets  Buckets
-	// HasJoined reports whether the node has reached its cluster since it started.
+	// HasJoined reports whether the node has contacted its cluster since it started.
 	HasJoined func() bool
 	PeerName  func(ring.NodeID) string
 	Logger    *slog.Logger
@@ -95,7 +97,8 @@ func (f *Forgetter) registry() bucket.Registry {
 	return known
 }
 
-// Changed must be called with the registry whenever that changes. It does not block.
+// Changed notifies the Forgetter that the bucket registry has changed. It must be called after
+// every change, and does not block.
 func (f *Forgetter) Changed(g bucket.Registry) {
 	if len(g) > crowded || slices.ContainsFunc(g, f.closedHere) {
 		f.kick()
@@ -183,8 +186,8 @@ func (f *Forgetter) Round(ctx context.Context, after time.Duration) error {
 	if now, _ := f.opts.Roster.Members(); err == nil && !slices.Equal(now, members) {
 		err = errors.New("a member joined or was removed")
 	}
-	// A prepared record that is committed later must not have an incarnation number that counts as
-	// purged by then.
+	// Abort if a member has prepared a bucket incarnation whose number this purge would cover. Once
+	// committed, that incarnation would be mistaken for a purged one.
 	if _, prepared := f.opts.Buckets.Known(); err == nil && slices.ContainsFunc(prepared, func(r bucket.Record) bool { return r.Incarnation <= closed.LastChange() }) {
 		err = errors.New("a member is starting a new incarnation of a bucket")
 	}
@@ -201,8 +204,8 @@ func (f *Forgetter) Round(ctx context.Context, after time.Duration) error {
 	return f.spread(ctx)
 }
 
-// due returns the dropped buckets that the cluster map shows as unused, and that this node has seen
-// in that state for at least after. If the registry is crowded, it ignores after.
+// due returns the dropped buckets whose records have been unused for at least the duration after,
+// as observed by this node. It ignores after if the registry is more than half full.
 func (f *Forgetter) due(g bucket.Registry, after time.Duration) map[string]bool {
 	seen, due := map[bucket.Record]time.Time{}, map[string]bool{}
 	for _, r := range g {
@@ -229,7 +232,8 @@ func codeBuckets(c *rpc.Codec, names *[]string) { c.Texts(1, names, bucket.MaxMe
 
 // held returns the dropped buckets for which this node still holds data.
 func (f *Forgetter) held(ctx context.Context, _ struct{}) ([]string, error) {
-	deleting := f.opts.Sweeper.Deleting() // New keys written to these buckets would be deleted too.
+	// Include buckets that are still being swept, because the sweep would also delete new keys.
+	deleting := f.opts.Sweeper.Deleting()
 	stored, err := f.opts.Store.BucketNames()
 	if err != nil {
 		return nil, err
@@ -272,7 +276,7 @@ func (f *Forgetter) heldAnywhere(ctx context.Context) (map[string]bool, error) {
 	return held, nil
 }
 
-// spread exchanges maps with every member that can be reached.
+// spread exchanges cluster maps with every other member. It returns an error if any is unreachable.
 func (f *Forgetter) spread(ctx context.Context) error {
 	members, _ := f.opts.Roster.Members()
 	_, missing := rpc.Gather(ctx, members, func(ctx context.Context, id ring.NodeID) (struct{}, error) {
@@ -294,8 +298,8 @@ func (f *Forgetter) open(by ring.NodeID) error {
 }
 
 // openAbandoned reopens the buckets that were closed by members that have since been removed. It
-// first exchanges maps with every member, in case one of them has seen the removed member's
-// decision.
+// first exchanges cluster maps with every member, in case the removed member already purged or
+// reopened those buckets.
 func (f *Forgetter) openAbandoned(ctx context.Context, members []ring.NodeID) error {
 	abandoned := func(r bucket.Record) bool {
 		return r.ClosedBy != [16]byte{} && !slices.Contains(members, ring.NodeID(r.ClosedBy))

@@ -23,7 +23,7 @@ var healBackoff = backoff.Exponential{First: time.Second, Max: 30 * time.Second}
 const (
 	// salvageTimeout bounds one request to another replica, which may have to search damaged tables.
 	salvageTimeout = 30 * time.Second
-	// fenceTimeout bounds the exchange of maps with one replica.
+	// fenceTimeout is the timeout for exchanging cluster maps with one replica.
 	fenceTimeout = 2 * time.Second
 	// namesPerPage is the maximum number of keys in a namesPage.
 	namesPerPage = 4096
@@ -36,9 +36,9 @@ type HealerOptions struct {
 	Liveness Liveness
 	// Damage receives a value whenever the store finds new damage; see [store.Options.OnDamage].
 	Damage <-chan struct{}
-	// HasJoined reports whether the node has reached its cluster since it started.
+	// HasJoined reports whether the node has contacted its cluster since it started.
 	HasJoined func() bool
-	// NextEpoch publishes an epoch above the given one, and routes by it.
+	// NextEpoch publishes and installs an epoch greater than above.
 	NextEpoch func(above uint64) error
 	// ReadOperations returns another replica's idempotency records of a partition.
 	ReadOperations func(ctx context.Context, from ring.NodeID, partition uint32) ([]object.Operation, error)
@@ -46,16 +46,15 @@ type HealerOptions struct {
 	Logger         *slog.Logger
 }
 
-// A Healer repairs damaged tables in place. The node stays in its quorums during the repair,
-// because a read of a damaged key returns an error, which counts toward no quorum. The Healer
-// fetches only the unreadable keys, from all other replicas. These serve whatever they can read,
-// even if they are damaged themselves. A key is therefore recovered as long as one replica can read
-// it.
+// A Healer repairs corrupt sstables without taking the node out of service. This is safe because
+// reading a corrupt key returns an error, which does not count toward a quorum. The Healer fetches
+// only the unreadable keys, from all other replicas. A replica serves every key that it can read,
+// even if it has corrupt tables too, so a key is recovered as long as one replica can read it.
 type Healer struct {
 	opts HealerOptions
-	// repairing prevents a repair from running concurrently with the acceptance of lost keys.
+	// repairing serializes repairs with changes to the list of lost keys.
 	repairing sync.Mutex
-	// inherited wakes Run, which logs the names of lost keys.
+	// inherited is signaled by InheritLosses, so that Run logs the newly recorded lost keys.
 	inherited chan struct{}
 }
 
@@ -65,7 +64,7 @@ func NewHealer(o HealerOptions) *Healer { return &Healer{opts: o, inherited: mak
 // LostData describes the data that could not be recovered from any replica.
 type LostData struct {
 	Keys []object.Ref
-	// Unnamed are partitions that may have lost keys whose names are unknown.
+	// Unnamed lists the partitions in which the lost keys, if any, could not be identified.
 	Unnamed []uint32
 }
 
@@ -79,7 +78,7 @@ func (l LostData) Partitions() []uint32 {
 	return slices.Compact(partitions)
 }
 
-// Run repairs what the store reports as damaged, until ctx ends.
+// Run repairs corruption as the store reports it, until ctx is done.
 func (h *Healer) Run(ctx context.Context) error {
 	var retry <-chan time.Time
 	failures, lastFailure, logged := 0, "", map[object.Ref]bool{}
@@ -117,17 +116,20 @@ func (h *Healer) Run(ctx context.Context) error {
 // damagedPartition is the state of one partition during a repair.
 type damagedPartition struct {
 	ring.Placement
-	// peers are the other replicas. There are none if this node holds only an old replica.
+	// peers lists the other replicas. It is empty if the partition is no longer assigned to this
+	// node.
 	peers []ring.NodeID
-	// quorum is the number of intact owners that together have every acknowledged write.
+	// quorum is the number of intact owners that must be read to observe every acknowledged write.
 	quorum int
-	// askedForNames is true if the damage hid the names of some keys.
+	// askedForNames is true if the corruption prevented this node from listing all keys, so that it
+	// requested the key names from its peers.
 	askedForNames bool
 	unreadable    []object.Ref
 	recovery      store.Recovery
 }
 
-// Heal repairs a group of partitions that share damage; see [store.Store.Damaged].
+// Heal repairs a group of partitions that are affected by the same corruption; see
+// [store.Store.Damaged].
 func (h *Healer) Heal(ctx context.Context, group []uint32) error {
 	v := h.opts.Replica.View()
 	if v == nil || !h.opts.HasJoined() {
@@ -165,8 +167,8 @@ func (h *Healer) Heal(ctx context.Context, group []uint32) error {
 	return h.opts.Replica.Repair(ctx, group, recoveries)
 }
 
-// surveyDamage finds the keys of a partition that this node cannot read. If the damage hides some
-// of their names, it takes the names from the other replicas.
+// surveyDamage finds the keys of a partition that this node cannot read. If the corruption prevents
+// it from listing all keys, it fetches the key names from the other replicas.
 func (h *Healer) surveyDamage(ctx context.Context, pl ring.Placement, quorum int) (*damagedPartition, error) {
 	p := uint32(pl.Partition)
 	part := &damagedPartition{Placement: pl, quorum: quorum, recovery: store.Recovery{Copies: map[object.Ref]store.Copy{}, Expendable: !pl.IsWriter(h.opts.Replica.Self())}}
@@ -190,23 +192,25 @@ func (h *Healer) surveyDamage(ctx context.Context, pl ring.Placement, quorum int
 	if silent != nil && completeOwners < quorum {
 		return nil, silent
 	}
-	// With fewer complete lists, an acknowledged key may have existed only on the damaged replicas.
+	// Unless a read quorum listed all its keys, an acknowledged key may be missing from names.
 	part.askedForNames, part.recovery.Unnamed = true, completeOwners < quorum
 	part.unreadable, _, err = h.opts.Replica.Survey(ctx, p, names)
 	return part, err
 }
 
-// readQuorum is the smallest number of owners that includes one of every majority. A node that
-// has lost its log is not an owner until it has caught up, but it may have been part of the majority
-// that acknowledged a write. So its absence must not make the quorum smaller.
+// readQuorum returns the smallest number of owners that intersects every majority. It also counts
+// target nodes that are not owners yet. A node that has lost its write-ahead log is not an owner
+// until it catches up, but it may have been part of the majority that acknowledged a write.
 func readQuorum(v *ring.View, pl ring.Placement) int {
 	n := max(len(pl.Owners), len(v.Ring().Targets(pl.Partition)))
 	return max(1, n-ring.Majority(n)+1)
 }
 
-// fenceOldRequests raises the epoch and exchanges maps with the replicas that a repair needs. It
-// returns those that it reached. They reject all requests that began earlier, so a Paxos round in
-// which this node made a promise that it can no longer read has either reached them or failed.
+// fenceOldRequests increments the epoch and sends the new cluster map to the replicas needed for
+// the repair, so that they reject all older requests. It returns the replicas that it reached.
+//
+// This matters because the corruption may have destroyed a Paxos promise. After fencing, the round
+// that obtained the promise has either reached those replicas or failed.
 func (h *Healer) fenceOldRequests(ctx context.Context, parts []*damagedPartition) (reached []ring.NodeID, err error) {
 	var peers []ring.NodeID
 	for _, part := range parts {
@@ -228,10 +232,12 @@ func (h *Healer) fenceOldRequests(ctx context.Context, parts []*damagedPartition
 	}), nil
 }
 
-// fetchCopies gets the unreadable keys and the lost operation records of a partition from its other replicas.
+// fetchCopies fetches a partition's unreadable keys and lost idempotency records from its other
+// replicas.
 func (h *Healer) fetchCopies(ctx context.Context, part *damagedPartition, reached []ring.NodeID) error {
-	// askPeers reports whether a read quorum of owners answered without damage. If not, and some
-	// replica did not answer at all, it returns an error, because that replica may have a good copy.
+	// askPeers calls ask for each peer and reports whether a read quorum of owners returned intact
+	// data. If there is no quorum and some peer did not respond, it returns an error, because that
+	// peer may have an intact copy.
 	failed := make(map[ring.NodeID]error)
 	askPeers := func(ask func(context.Context, ring.NodeID) error) (confirmed bool, silent error) {
 		good := 0
@@ -284,8 +290,8 @@ func (h *Healer) fetchCopies(ctx context.Context, part *damagedPartition, reache
 	return err
 }
 
-// fetchNames lists the keys that another replica has in a partition, and reports whether the
-// replica could name them all.
+// fetchNames lists the keys that another replica has in a partition. complete is false if
+// corruption on that replica may have left keys out.
 func (h *Healer) fetchNames(ctx context.Context, method *rpc.Method[object.Ref, namesPage], id ring.NodeID, partition uint32) (names []object.Ref, complete bool, err error) {
 	complete = true
 	for after := (object.Ref{Partition: partition}); ; after = names[len(names)-1] {
@@ -305,8 +311,8 @@ func (h *Healer) fetchNames(ctx context.Context, method *rpc.Method[object.Ref, 
 // namesPage lists keys of a partition in the order of [store.CompareRefs].
 type namesPage struct {
 	Refs []object.Ref
-	// Complete is true if no damage hides keys at the replica. More is true if another page
-	// follows.
+	// Complete is false if corruption may have left keys out of the list. More is true if another
+	// page follows.
 	Complete, More bool
 }
 
@@ -314,10 +320,11 @@ var (
 	// salvageMethod reads a replica's copy of a key, even from a damaged partition.
 	salvageMethod = rpc.NewMethod(80, "salvage", rpc.Bulk, rpc.Message((*rpc.Codec).Ref),
 		rpc.Message(func(c *rpc.Codec, o *object.Object) { c.Object(1, o) }))
-	// namesMethod lists the keys of a partition that follow the given one, which may have no name.
+	// namesMethod lists the keys of a partition, starting after the given key. An empty key starts
+	// at the beginning.
 	namesMethod = rpc.NewMethod(81, "names", rpc.Bulk, rpc.Message((*rpc.Codec).Ref), rpc.Message(codeNamesPage))
-	// lostKeysMethod returns the partitions in which a member has lost keys. If the request is true,
-	// the member also accepts the loss.
+	// lostKeysMethod returns the partitions in which a member has unrecoverable keys. The request
+	// is the accept flag of [Healer.LostPartitions].
 	lostKeysMethod = rpc.NewMethod(82, "lost_keys", rpc.Bulk, rpc.Message(func(c *rpc.Codec, accept *bool) { c.Flag(1, accept) }),
 		rpc.Message(func(c *rpc.Codec, partitions *[]uint32) { rpc.Packed(c, 1, partitions, ring.MaxPartitions) }))
 	// lostNamesMethod is like namesMethod, but lists only the keys that the member has lost.
@@ -338,8 +345,9 @@ func (h *Healer) Handlers() []rpc.Handler {
 	}
 }
 
-// LostPartitions returns the partitions in which a member, which may be this node, has lost keys. If
-// accept is true, the member also accepts the loss, and the keys read as absent from then on.
+// LostPartitions returns the partitions in which a member, which may be this node, has
+// unrecoverable keys. If accept is true, the member also acknowledges the data loss, and treats
+// those keys as absent from then on.
 func (h *Healer) LostPartitions(ctx context.Context, member ring.NodeID, accept bool) ([]uint32, error) {
 	if member == h.opts.Replica.Self() {
 		return h.handleLostKeys(ctx, accept)
@@ -347,8 +355,9 @@ func (h *Healer) LostPartitions(ctx context.Context, member ring.NodeID, accept 
 	return lostKeysMethod.Call(ctx, h.opts.Peers, member, accept)
 }
 
-// InheritLosses durably records, as this node's own, the keys that an owner has lost in partitions
-// which this node has copied from it. Otherwise the new owner would report those keys as absent.
+// InheritLosses copies an owner's list of unrecoverable keys for the given partitions and stores it
+// durably. It is called when this node bootstraps the partitions from that owner. Without the list,
+// this node would report the lost keys as absent.
 func (h *Healer) InheritLosses(ctx context.Context, owner ring.NodeID, partitions []ring.PartitionVersion) error {
 	affected, err := h.LostPartitions(ctx, owner, false)
 	if err != nil {
@@ -383,8 +392,8 @@ func (h *Healer) InheritLosses(ctx context.Context, owner ring.NodeID, partition
 	return nil
 }
 
-// whileKeeping runs read, and fails unless this node holds a replica of the partition for the whole
-// call.
+// whileKeeping calls read. It returns an error unless the partition is assigned to this node for
+// the whole call.
 func (h *Healer) whileKeeping(partition uint32, read func() error) error {
 	return h.opts.Replica.RetryIfDropped(func() error {
 		if pl, ok := h.opts.Replica.View().LookupPlacement(partition); !ok || !pl.IsWriter(h.opts.Replica.Self()) {
@@ -418,7 +427,8 @@ func (h *Healer) handleLostNames(_ context.Context, after object.Ref) (namesPage
 	}.after(after), nil
 }
 
-// after cuts a list of all names down to the page that follows the given key.
+// after returns the page of at most namesPerPage keys that follows the given key. The receiver must
+// hold the complete list.
 func (page namesPage) after(after object.Ref) namesPage {
 	first, found := slices.BinarySearchFunc(page.Refs, after, store.CompareRefs)
 	if found {
@@ -439,7 +449,7 @@ func (h *Healer) handleLostKeys(_ context.Context, accept bool) ([]uint32, error
 	return partitions, h.opts.Replica.AcceptLostKeys()
 }
 
-// Lost returns what this node could not recover, except for the keys of dropped buckets.
+// Lost returns the keys that this node could not recover, excluding keys in dropped buckets.
 func (h *Healer) Lost() (lost LostData) {
 	lost.Keys, lost.Unnamed = h.opts.Replica.LostKeys()
 	lost.Keys = slices.DeleteFunc(lost.Keys, func(ref object.Ref) bool { return h.opts.Replica.Gone(ref.Bucket) })

@@ -14,23 +14,23 @@ import (
 type Pair struct {
 	Partition uint32
 	Peer      ring.NodeID
-	// Proven is true if the two replicas have ever been found equal. Age is the time since they
-	// last were.
+	// Proven is true if a comparison has ever found the two replicas equal. Age is the time since
+	// the last such comparison.
 	Proven bool
 	Age    time.Duration
-	// Holds is true if that proof is still valid: the last exchange succeeded, and neither node has
-	// been down or restarted since.
+	// Holds is true if the replicas are still considered equal: the last exchange succeeded, and
+	// neither node has been down or restarted since.
 	Holds bool
 }
 
-// Report describes how far a node's replicas have converged.
+// Report summarizes the anti-entropy, hint and purge status of a node.
 type Report struct {
 	Pairs []Pair
 	// Tombstones is the number of deleted keys that this node has not yet purged.
 	Tombstones int64
 	// Hints is the number of hints that the node stores for other nodes.
 	Hints int64
-	// Blockers lists the nodes that block the purge of the partitions that this node leads.
+	// Blockers lists the nodes that are preventing this node from purging tombstones.
 	Blockers []purge.Blocker
 	// Bootstrapping is the number of partitions that the node has yet to bootstrap.
 	Bootstrapping int
@@ -38,13 +38,13 @@ type Report struct {
 	ScrubAge time.Duration
 }
 
-// A ledger records, for each pair that this node belongs to, when it was last proven equal and when
-// its next comparison is due. It does no I/O and reads no clock. Times are measured from the
-// creation of the [Exchanger].
+// A ledger schedules anti-entropy. For each partition and each other owner, it records when the two
+// replicas were last found equal and when to compare them next. It does no I/O and reads no clock.
+// Times are measured from the creation of the [Exchanger].
 type ledger struct {
 	self ring.NodeID
-	// interval is the time between comparisons of a pair. If periodic is false, pairs are compared
-	// only for a repair.
+	// interval is the time between comparisons of a partition with one peer. If periodic is false,
+	// comparisons run only when a repair is requested.
 	interval time.Duration
 	periodic bool
 
@@ -66,15 +66,17 @@ type partLedger struct {
 	// at until.
 	reservedFor ring.NodeID
 	until       time.Duration
-	// verifiedAt is the hash of the latest placement for which verified returned true.
+	// verifiedAt caches the result of ledger.verified. It is the last placement hash for which that
+	// method returned true.
 	verifiedAt uint64
 }
 
 // peerLedger is the ledger's state for one other member.
 type peerLedger struct {
 	id ring.NodeID
-	// alive and boot are the last observed values. generation is incremented whenever the peer's
-	// proofs are invalidated. A reply to a request from an earlier generation proves nothing.
+	// alive and boot are the peer's last observed liveness and boot number. generation is
+	// incremented when the peer goes down or restarts, so that comparisons begun before then are
+	// not trusted.
 	alive            bool
 	boot, generation uint64
 	// served is when the last pass ended.
@@ -85,32 +87,32 @@ type peerLedger struct {
 	pairs     []pair // sorted by partition
 }
 
-// pair is a partition that is shared with a peer.
+// pair is the anti-entropy state of one partition that this node shares with one peer.
 type pair struct {
 	partition uint32
-	// initiator is true if this node starts the exchanges of the pair.
+	// initiator is true if this node, rather than the peer, starts the exchanges.
 	initiator bool
-	// known is true if the pair has ever been proven equal, and proven is when it last was. holds
-	// is true if that proof is still valid.
+	// known is true if the replicas have ever been found equal, and proven is the last time that
+	// they were. holds is true if they are still considered equal.
 	known, holds bool
 	proven       time.Duration
 	// due is the time of the next comparison, if this node is the initiator.
 	due time.Duration
-	// tries counts consecutive exchanges that ended without a proof. Only the first of them is
-	// followed by an immediate comparison, and only if it repaired something.
+	// tries counts the consecutive exchanges that did not find the replicas equal. If the first of
+	// them repaired something, the replicas are compared again immediately. Later attempts back
+	// off.
 	tries int
-	// wanted is true if the current repair includes this pair. missed counts the pair's failures in
-	// that repair.
+	// wanted is true if this pair is part of the manual repair in progress. missed counts its
+	// failed exchanges in that repair.
 	wanted bool
 	missed int
-	// behind is set if the peer may lack many writes, because it was away or
-	// hints for it were dropped. Such a peer is served before the others.
-	// droppedHints counts those hints.
+	// behind is true if the peer may have missed many writes, because it was down or hints for it
+	// were dropped. Such peers are repaired first. droppedHints is the number of dropped hints.
 	behind       bool
 	droppedHints int64
 }
 
-// caughtUp records that the peer has everything that it was known to lack.
+// caughtUp records that the peer has received the writes that it missed.
 func (p *pair) caughtUp() { p.behind, p.droppedHints = false, 0 }
 
 // isInitiator reports whether self starts the exchanges with peer. The lower ID initiates for even
@@ -158,8 +160,8 @@ func (l *ledger) update(v *ring.View, now time.Duration) {
 	}
 }
 
-// inherit returns a record without pairs for a peer. It copies the peer's other state from before,
-// if present.
+// inherit returns a new peerLedger for id with no pairs. If before has an entry for id, its other
+// fields are copied.
 func inherit(before []*peerLedger, id ring.NodeID) *peerLedger {
 	for _, old := range before {
 		if old.id == id {
@@ -204,7 +206,8 @@ func (l *ledger) peer(id ring.NodeID) *peerLedger {
 }
 
 // observePeer records a peer's liveness and boot number. If the peer is down or has restarted, its
-// proofs are invalidated. When it returns, all its pairs become due.
+// replicas are no longer considered in sync. When it comes back, all shared partitions are
+// scheduled for immediate comparison.
 func (l *ledger) observePeer(now time.Duration, id ring.NodeID, alive bool, boot uint64) {
 	p := l.peer(id)
 	if p == nil {
@@ -248,7 +251,7 @@ func (l *ledger) compared(now time.Duration, id ring.NodeID, partition uint32, e
 	}
 }
 
-// hintDropped records that a peer has missed a write for which there is no hint.
+// hintDropped records that a peer missed a write and that the hint for it was dropped.
 func (l *ledger) hintDropped(id ring.NodeID, partition uint32) {
 	if p := l.peer(id).find(partition); p != nil {
 		p.holds, p.behind = false, true
@@ -256,7 +259,7 @@ func (l *ledger) hintDropped(id ring.NodeID, partition uint32) {
 	}
 }
 
-// droppedHints counts the dropped hints of all pairs that have not caught up.
+// droppedHints returns the number of dropped hints whose writes have not been repaired yet.
 func (l *ledger) droppedHints() (n int64) {
 	for _, peer := range l.peers {
 		for i := range peer.pairs {
@@ -266,8 +269,8 @@ func (l *ledger) droppedHints() (n int64) {
 	return n
 }
 
-// verified reports whether a partition has ever been proven equal with every other owner. It is
-// called for every vote on a register, so a positive result is cached.
+// verified reports whether the local replica of a partition has been found equal to every other
+// owner's replica at least once. It is called for every Paxos vote, so a positive result is cached.
 func (l *ledger) verified(pl ring.Placement) bool {
 	if pl.Partition >= len(l.parts) { // No view has been installed yet.
 		return false
@@ -301,8 +304,9 @@ func (l *ledger) report(now time.Duration) []Pair {
 	return pairs
 }
 
-// oldest returns the age of the oldest proof, and the number of pairs without a valid proof. A pair
-// that has never been proven equal counts as being as old as the ledger.
+// oldest returns the longest time since any pair was last found equal, and the number of pairs that
+// are not currently considered equal. For a pair that has never been found equal, the time is
+// measured from the creation of the ledger.
 func (l *ledger) oldest(now time.Duration) (oldest time.Duration, open int) {
 	for _, peer := range l.peers {
 		for i := range peer.pairs {
@@ -331,8 +335,8 @@ var (
 	ErrNotRunning = errors.New("antientropy: not running")
 )
 
-// RepairRequest selects the pairs to repair among those that this node initiates. To repair a whole
-// cluster, send the request to every member.
+// RepairRequest selects the replicas to repair. A node repairs only the pairs of replicas for which
+// it initiates exchanges, so to repair a whole cluster, send the request to every member.
 type RepairRequest struct {
 	// Partition restricts the repair to one partition. Nil selects all partitions.
 	Partition *uint32
@@ -383,7 +387,7 @@ func (r *repairLedger) status() RepairStatus {
 	}
 }
 
-// startRepair makes all matching pairs due immediately.
+// startRepair starts a manual repair by scheduling all matching pairs for immediate comparison.
 func (l *ledger) startRepair(now time.Duration, started time.Time, req RepairRequest) error {
 	switch {
 	case l.view == nil:
@@ -443,7 +447,8 @@ func (l *ledger) skipPair(peer *peerLedger, p *pair) {
 	}
 }
 
-// shipped counts objects that were fetched or pushed for a pair.
+// shipped adds transferred keys and bytes to the statistics of the current repair, if it includes
+// the pair.
 func (l *ledger) shipped(id ring.NodeID, partition uint32, keys, bytes int) {
 	if p := l.peer(id).find(partition); p != nil && p.wanted {
 		l.repair.keys += uint64(keys)

@@ -16,8 +16,8 @@ type outcome uint8
 const (
 	// outcomeEqual means that the roots were equal.
 	outcomeEqual outcome = iota
-	// outcomeRepaired means that all differences found were repaired. Only the next comparison can
-	// prove that the replicas are equal.
+	// outcomeRepaired means that all detected differences were repaired. Another comparison is
+	// needed to confirm that the replicas are now equal.
 	outcomeRepaired
 	// outcomeUnfinished means that the time slice ended before the exchange finished.
 	outcomeUnfinished
@@ -26,7 +26,8 @@ const (
 	outcomeVanished
 	// outcomeRejected means that the two nodes have different placements.
 	outcomeRejected
-	// outcomeBusy means that the partition is held or is being exchanged with another peer.
+	// outcomeBusy means that exchanges of the partition are suspended, or that it is being
+	// exchanged with another peer.
 	outcomeBusy
 	// outcomeFailed means that an error occurred at the peer or at this node.
 	outcomeFailed
@@ -36,12 +37,13 @@ const (
 var outcomeNames = [numOutcomes]string{"equal", "repaired", "unfinished", "vanished", "refused", "busy", "failed"}
 
 const (
-	// retryPause is the initial backoff after an exchange that proved nothing, or after a peer
-	// failed. It doubles with each retry.
+	// retryPause is the initial backoff after a failed or inconclusive exchange. It doubles with
+	// each retry.
 	retryPause = 200 * time.Millisecond
 	// maxPause is the maximum backoff for a failing peer.
 	maxPause = 10 * time.Second
-	// toleratedRejections is the number of consecutive rejections that a new epoch can explain.
+	// toleratedRejections is the number of consecutive placement mismatches that are considered
+	// normal while a new epoch propagates.
 	toleratedRejections = 2
 )
 
@@ -63,8 +65,8 @@ func (l *ledger) isDue(now time.Duration, p *pair) bool {
 	return p.initiator && (l.periodic || p.wanted) && p.due <= now && l.parts[p.partition].heldUntil <= now
 }
 
-// begin returns the peers with which a pass should start now, and marks them as busy. It fills the
-// free slots first with one peer that is behind, and then with the peers that have waited longest.
+// begin selects the peers with which to start a pass now, and marks them as busy. One peer that has
+// missed writes gets priority. The remaining slots go to the peers that have waited longest.
 func (l *ledger) begin(now time.Duration) []ring.NodeID {
 	var ready []*peerLedger
 	for _, p := range l.peers {
@@ -73,7 +75,8 @@ func (l *ledger) begin(now time.Duration) []ring.NodeID {
 		}
 	}
 	slices.SortStableFunc(ready, func(a, b *peerLedger) int { return cmp.Compare(a.served, b.served) })
-	// Only one pass at a time has priority, so that a long repair starves no other peer.
+	// Prioritize only one lagging peer at a time, so that long repairs do not starve the other
+	// peers.
 	isBehind := func(p *peerLedger) bool {
 		return p != nil && slices.ContainsFunc(p.pairs, func(pr pair) bool { return pr.behind && l.isDue(now, &pr) })
 	}
@@ -105,8 +108,9 @@ func (l *ledger) end(now time.Duration, id ring.NodeID) {
 	}
 }
 
-// take appends to dst up to MaxRoots partitions that are due with a peer, and also returns the
-// peer's generation. The partitions stay due until recordResult is called.
+// take appends to dst up to MaxRoots partitions that are due for comparison with a peer. It also
+// returns the peer's generation. A partition remains due until its result is passed to
+// recordResult.
 func (l *ledger) take(now time.Duration, id ring.NodeID, dst []uint32) (due []uint32, generation uint64) {
 	peer := l.peer(id)
 	if peer == nil || !peer.alive || peer.restUntil > now {
@@ -126,7 +130,7 @@ func (l *ledger) take(now time.Duration, id ring.NodeID, dst []uint32) (due []ui
 type exchangeResult struct {
 	peer      ring.NodeID
 	partition uint32
-	// generation is the peer's generation when the comparison started, at the time began.
+	// began is when the comparison started, and generation is peerLedger.generation at that time.
 	generation uint64
 	began      time.Duration
 	outcome    outcome
@@ -152,8 +156,8 @@ func (l *ledger) recordResult(now time.Duration, e exchangeResult) {
 	if p.wanted && !recheck {
 		l.recordRepairOutcome(peer, p, e.outcome)
 	}
-	// A purge postpones comparisons, because it holds partitions and changes their placement
-	// hashes. That does not invalidate the last proof unless the rejections continue.
+	// A tombstone purge briefly suspends exchanges and changes placement hashes. Keep treating the
+	// replicas as in sync in that case, unless the peer keeps rejecting comparisons.
 	postponed := !e.differed && (e.outcome == outcomeBusy || e.outcome == outcomeRejected && p.tries < toleratedRejections)
 	proven := equal && e.generation == peer.generation
 	p.holds = proven || p.holds && postponed

@@ -28,8 +28,8 @@ var (
 	SizesMethod = rpc.NewMethod(19, "sizes", rpc.Interactive, rpc.Message(codeSizesRequest), rpc.Message(codeSizesReply)).Checked(checkSizesReply)
 	pullMethod  = rpc.NewMethod(7, "pull", rpc.Bulk, rpc.Message(codePullRequest), rpc.Message(codePullPage))
 
-	// The steps of an exchange. Where compare would return [VerdictRejected], the other methods
-	// fail with [replica.ErrStaleRing].
+	// These methods implement an anti-entropy exchange. On a placement mismatch, compare returns
+	// [VerdictRejected] and the others fail with [replica.ErrStaleRing].
 	compareMethod = rpc.NewMethod(10, "compare", rpc.Interactive, rpc.Message(codeCompareRequest), rpc.Message(codeComparisons)).Checked(checkCompareReply)
 	keysMethod    = rpc.NewMethod(11, "keys", rpc.Bulk, rpc.Message(codeKeysRequest), rpc.Message(codeKeysPage))
 	fetchMethod   = rpc.NewMethod(12, "fetch", rpc.Bulk, rpc.Message(codeFetchRequest), rpc.Message(codeFetchPage)).Checked(checkFetchReply)
@@ -41,7 +41,7 @@ var (
 	// of the latest repair.
 	RepairMethod = rpc.NewMethod(18, "repair", rpc.Interactive, rpc.Message(codeRepairRequest), rpc.Message(codeRepairStatus))
 
-	// The steps of a purge.
+	// These methods implement the tombstone purge protocol.
 	bumpMethod   = rpc.NewMethod(15, "bump", rpc.Interactive, rpc.Message(codeBump), rpc.Message(codeBumped))
 	verifyMethod = rpc.NewMethod(16, "verify", rpc.Bulk, rpc.Message(codePurgeRequest), rpc.Message(codeVerification)).Checked(checkVerifyReply)
 	purgeMethod  = rpc.NewMethod(17, "purge", rpc.Bulk, rpc.Message(codePurgeRequest), rpc.Message(codeCount))
@@ -93,7 +93,7 @@ func (x *Exchanger) Handlers() []rpc.Handler {
 
 func init() { rpc.SendAs(rpc.ErrInvalid, ErrTooLarge) }
 
-// Decoder limits. They are several times the sizes that a node requests.
+// Limits that the decoders enforce. Most are several times larger than any valid message requires.
 const (
 	maxSizes     = 4 * MaxSizes
 	maxRoots     = 4 * MaxRoots
@@ -103,7 +103,7 @@ const (
 	maxPurgeKeys = 4 * MaxPurgeKeys
 	maxActors    = 8 * MaxActors
 	maxBlockers  = 4 * ring.MaxMembers // Further blockers are omitted.
-	// maxPairs is the number of pairs of a node that owns every partition.
+	// maxPairs is the length of [Report.Pairs] for a node that owns every partition.
 	maxPairs  = ring.MaxPartitions * (ring.MaxReplicas - 1)
 	maxAgeMS  = uint64(math.MaxInt64 / time.Millisecond)
 	maxBucket = 255
@@ -152,10 +152,10 @@ func codeRoot(c *rpc.Codec, x *PartitionRoot) {
 	rpc.Number(c, 4, &x.Root.Keys, math.MaxUint64)
 }
 
-// codeComparisons encodes or decodes the reply to a CompareRequest. The reply has one result byte
-// per partition, then the digests of the partitions that differ (empty if not requested), then the
-// leaves of the listed partitions, encoded like pages of keys. The one byte of an equal partition
-// decodes to 160 bytes, so the count is limited to maxRoots.
+// codeComparisons encodes or decodes the reply to a CompareRequest. The reply consists of one
+// Verdict byte per partition, the inner digests for each VerdictDiffers (empty if not requested),
+// and a KeysPage for each VerdictListed. A single byte can decode to a 160-byte Comparison, so the
+// count is limited to maxRoots.
 func codeComparisons(c *rpc.Codec, a *[]Comparison) {
 	verdicts := make([]Verdict, len(*a))
 	for i := range *a {
@@ -249,8 +249,9 @@ func codeKeysPage(c *rpc.Codec, a *KeysPage) {
 	c.Flag(2, &a.More)
 }
 
-// codeKeyDigest encodes or decodes a key digest, including its partition. It requires the vector,
-// which every object has. Otherwise a few bytes of input could decode to a much larger structure.
+// codeKeyDigest encodes or decodes a key digest, including its partition. It rejects an empty
+// version vector, which no valid object has, so that a small message cannot cause a large
+// allocation.
 func codeKeyDigest(c *rpc.Codec, x *object.Digest) {
 	c.Ref(&x.Ref)
 	c.Fixed(4, &x.Hash)
@@ -265,8 +266,8 @@ func codeFetchRequest(c *rpc.Codec, q *FetchRequest) {
 	rpc.Number(c, 4, &q.MaxBytes, math.MaxUint32)
 }
 
-// codeWanted encodes or decodes a reference. It requires a key for the reason given at
-// codeKeyDigest.
+// codeWanted encodes or decodes an object reference. It rejects an empty key, so that a small
+// message cannot cause a large allocation.
 func codeWanted(c *rpc.Codec, x *object.Ref) {
 	if c.Ref(x); x.Key == "" {
 		c.FailMessage("reference without a key")
@@ -291,8 +292,8 @@ func codeReport(c *rpc.Codec, a *Report) {
 	rpc.Count(c, 6, &a.ScrubAge, math.MaxInt64)
 }
 
-// codePair encodes or decodes a Pair, in about 30 bytes. It requires the peer ID. Otherwise a few
-// bytes of input could decode to a much larger structure.
+// codePair encodes or decodes a Pair, in about 30 bytes. It rejects a zero peer ID, so that a small
+// message cannot cause a large allocation.
 func codePair(c *rpc.Codec, x *Pair) {
 	rpc.Number(c, 1, &x.Partition, rpc.MaxPartition)
 	c.ID(2, &x.Peer)
@@ -336,8 +337,8 @@ func codePurgePartition(c *rpc.Codec, x *purge.Partition) {
 	c.Flag(3, &x.Actors)
 }
 
-// codePurgeKey encodes or decodes a key to purge. It requires the action and the vector, which
-// every object has, so that a missing vector is not mistaken for a short one.
+// codePurgeKey encodes or decodes a key to purge. It rejects a key without an action or a version
+// vector, because every valid object has a non-empty vector.
 func codePurgeKey(c *rpc.Codec, x *purge.Key) {
 	c.Ref(&x.Ref)
 	c.Fixed(4, &x.Hash)
@@ -356,7 +357,8 @@ func codeVerification(c *rpc.Codec, a *purge.Verification) {
 	rpc.Packed(c, 6, &a.Actors, maxActors)
 }
 
-// codeBump encodes or decodes the epoch that the new epoch must exceed.
+// codeBump encodes or decodes a request to increment the epoch. The new epoch must be greater than
+// above.
 func codeBump(c *rpc.Codec, above *uint64) { rpc.Number(c, 1, above, math.MaxUint64) }
 
 func codeBumped(c *rpc.Codec, a *BumpReply) {

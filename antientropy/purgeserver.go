@@ -35,7 +35,8 @@ type PurgeServerOptions struct {
 	Now func() time.Time
 }
 
-// PurgeServer handles the requests of purge leaders at one member.
+// PurgeServer handles the verify, purge and epoch requests of the tombstone purge protocol. Every
+// member runs one.
 type PurgeServer struct {
 	opts   PurgeServerOptions
 	bumper *bumper
@@ -58,9 +59,9 @@ func NewPurgeServer(o PurgeServerOptions) (*PurgeServer, error) {
 	return &PurgeServer{opts: o, bumper: newBumper(o.Epoch, o.Replica, o.BumpEvery)}, nil
 }
 
-// holdTime is how long exchanges of a partition are suspended during a purge. It is longer than all
-// owners need to purge, so that none copies a tombstone back to an owner that has already deleted
-// it. If that does happen, the tombstone is purged again.
+// holdTime is how long anti-entropy is suspended for a partition during a purge. It gives all
+// owners time to delete a tombstone, so that anti-entropy does not copy it back to an owner that
+// has already deleted it. If that does happen, the tombstone is purged again.
 const holdTime = 5 * time.Second
 
 // HandleBump raises the epoch to a value greater than above. Requests that arrive at about the same
@@ -73,9 +74,9 @@ func (s *PurgeServer) HandleBump(ctx context.Context, above uint64) (BumpReply, 
 // expired to be purged.
 func (s *PurgeServer) cutoffMS() int64 { return s.opts.Now().Add(-s.opts.MinAge).UnixMilli() }
 
-// candidates returns up to limit purgeable keys of the partitions, starting after the given key,
-// with roughly the given bytes of names and vectors at most. next is the position to resume from,
-// or zero if no candidates remain.
+// candidates returns the next batch of purgeable keys in the given partitions, starting after the
+// given key. The batch has at most limit keys and approximately the given size in bytes. next is
+// the position to resume from, or zero if no candidates remain.
 func (s *PurgeServer) candidates(ctx context.Context, partitions []uint32, after object.Ref, limit, bytes int) (keys []purge.Key, next object.Ref, err error) {
 	due := s.cutoffMS()
 	for _, p := range partitions {
@@ -103,9 +104,11 @@ func (s *PurgeServer) candidates(ctx context.Context, partitions []uint32, after
 	return keys, object.Ref{}, ctx.Err()
 }
 
-// HandleVerify reports this node's state of the requested partitions and keys, as of a time at
-// which it used the request's placement and epoch. The reported state is on disk when it returns.
-// It is enough to check the view once at the start, because a view is installed only after all
+// HandleVerify returns the local state of the requested partitions and keys, after making that
+// state durable. It rejects partitions for which this node's placement does not match the request
+// or its epoch is too old.
+//
+// It is enough to check the ring view once at the start, because a view is installed only after all
 // writes under the previous view have finished.
 func (s *PurgeServer) HandleVerify(ctx context.Context, req purge.Request) (purge.Verification, error) {
 	p, err := s.matchPlacements(req)
@@ -128,8 +131,8 @@ func (s *PurgeServer) HandleVerify(ctx context.Context, req purge.Request) (purg
 		if pl, ok := p.of(part.Number); ok {
 			reply.Holdings[i], reply.HintWrites[i] = s.survey(contains(pl.Owners, s.opts.Replica.Self()), part.Number)
 		}
-		// Read the actors after the rows, so that every actor that has issued a dot in those rows
-		// is included.
+		// Read the actors after the rows, so that the list includes every actor that wrote to those
+		// rows.
 		if part.Actors && len(actors) <= MaxActors {
 			for _, a := range s.opts.Replica.Actors(part.Number) {
 				actors[a] = struct{}{}
@@ -250,10 +253,10 @@ func dead(o object.Object, beforeMS int64) bool {
 	return !slices.ContainsFunc(o.Siblings, func(s object.Sibling) bool { return s.DeadAtMS() >= beforeMS })
 }
 
-// HandlePurge durably deletes or prunes the requested keys, and returns how many are finished. A
-// key is finished if this node no longer holds it, even if it never did, or if an owner's vector no
-// longer has the entries to prune. A key is skipped if this node does not use the request's
-// placement and epoch. After an error some keys may already be deleted, which is safe.
+// HandlePurge durably deletes or prunes the requested keys. It returns the number of keys that need
+// no further work, including those that were already absent or pruned. It skips keys for which this
+// node's placement does not match the request or its epoch is too old. After an error some keys may
+// already be deleted, which is safe.
 func (s *PurgeServer) HandlePurge(ctx context.Context, req purge.Request) (done uint32, err error) {
 	p, err := s.matchPlacements(req)
 	if err != nil {
@@ -265,7 +268,7 @@ func (s *PurgeServer) HandlePurge(ctx context.Context, req purge.Request) (done 
 	}
 	s.opts.Hold(held, holdTime)
 	var waits []func() error
-	var oldCopies []object.Ref // Unlike an owner's row, an old replica may hold a deleted value.
+	var oldCopies []object.Ref // Keys deleted from non-owners, whose rows may hold stale live values.
 	for i := range req.Keys {
 		if err = ctx.Err(); err != nil {
 			break
@@ -298,8 +301,8 @@ func (s *PurgeServer) HandlePurge(ctx context.Context, req purge.Request) (done 
 	return done, nil
 }
 
-// purgeKeyUnder purges a key as long as its partition keeps the layout of pl. It retries if only
-// the epoch has changed, which may happen at any time.
+// purgeKeyUnder purges a key, provided that its partition is still assigned to the nodes in pl. It
+// retries if only the epoch has changed, which may happen at any time.
 func (s *PurgeServer) purgeKeyUnder(pl ring.Placement, k *purge.Key) (finished bool, wait func() error, err error) {
 	owner := contains(pl.Owners, s.opts.Replica.Self())
 	for {
@@ -315,7 +318,8 @@ func (s *PurgeServer) purgeKeyUnder(pl ring.Placement, k *purge.Key) (finished b
 	}
 }
 
-// purgeKey deletes or prunes one key, and reports whether the key is finished.
+// purgeKey deletes or prunes one key. finished is true if the key needs no further work on this
+// node.
 func (s *PurgeServer) purgeKey(owner bool, k *purge.Key) (finished bool, wait func() error, err error) {
 	if owner && k.Action == purge.Prune {
 		return s.opts.Replica.Prune(k.Ref, k.Vector)

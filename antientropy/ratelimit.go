@@ -63,32 +63,34 @@ func (l *Limit) Rate() int64 {
 // exchangeClass limits the fraction of time that an exchange spends working.
 var exchangeClass = throttle.Class{Busy: 0.125, Floor: 0.01}
 
-// pageBytes returns the size of a page, up to limit. A page is no larger than l allows in one
-// second, so that a round does not overrun its time.
+// pageBytes returns the page size to use, at most limit. It caps the size at one second's worth of
+// l's rate, so that waiting for a single page does not delay the end of a round.
 func pageBytes(l *throttle.Limiter, limit int) int {
 	return max(min(limit, int(l.Rate())), MinPageBytes)
 }
 
 const (
-	// fullPressure caps the pressure that transfers respond to. At this value the rate is a tenth
-	// of the limit. Transfers must keep making progress, because a cluster is often expanded
-	// precisely when it is overloaded.
+	// fullPressure is the highest load value used to throttle transfers. At this value they run at
+	// a tenth of the rate limit. Transfers must keep making progress, because a cluster is often
+	// expanded precisely when it is overloaded.
 	fullPressure = 0.8418
-	// transferShare is the fraction of all CPUs that the streams together may use under client
-	// load. minTransferShare is the fraction at the highest pressure.
+	// transferShare is the fraction of total CPU time that transfers may use while the node is
+	// serving clients. It falls to minTransferShare at maximum load.
 	transferShare, minTransferShare = 0.12, 0.024
-	// reclaimShare and minReclaimShare are the corresponding fractions for comparing old replicas.
+	// reclaimShare and minReclaimShare are the equivalent CPU limits for the [Reclaimer].
 	reclaimShare, minReclaimShare = 0.03, 0.006
-	// sendShare is the fraction of its rate limit at which an owner sends under client load.
-	// minSendShare is the fraction at the highest pressure.
+	// sendShare is the fraction of the rate limit that a node uses to send partitions while it is
+	// serving clients. It falls to minSendShare at maximum load.
 	sendShare, minSendShare = 0.125, 0.1
-	// objectCost is the fixed charge in bytes for each object, on a single CPU. The cost of merging
-	// a small object lies in index and log writes rather than in network traffic.
+	// objectCost is the per-object overhead, in bytes, that is charged against the rate limit. It
+	// is divided by the number of CPUs. It accounts for index and log writes, which dominate the
+	// cost of transferring small objects.
 	objectCost = 24 << 10
-	// pagesPerSecond is the minimum page rate of an owner under client load. Pages shrink as needed
-	// to maintain it.
+	// pagesPerSecond is the minimum number of pages per second that a throttled sender delivers. It
+	// sends smaller pages if necessary.
 	pagesPerSecond = 16
-	// maxSendWait is the maximum delay of one page. It is far below the call timeout.
+	// maxSendWait is the longest that a sender delays a page for rate limiting. It is well below
+	// the RPC timeout.
 	maxSendWait = 2 * time.Second
 )
 
@@ -126,16 +128,16 @@ func reclaimRest(worked time.Duration, pressure float64, streams int) time.Durat
 	return throttle.Class{Busy: streamShare(reclaimShare, streams), Floor: streamShare(minReclaimShare, streams)}.Rest(worked, pressure)
 }
 
-// sendClass is the share of its rate at which an owner sends pages. It limits bytes and objects
-// rather than the owner's own work, because the receiver does several times that work, and may
-// share a machine or disks with the owner.
+// sendClass throttles a node that sends partitions. The limit is based on the bytes and objects
+// sent rather than on the sender's CPU time, because the receiver does several times as much work
+// and may share a machine or disks with the sender.
 var sendClass = throttle.Class{Busy: sendShare, Floor: minSendShare}
 
-// pageCost returns the bytes that a page is charged against an owner's rate limit.
+// pageCost returns the number of bytes to charge against the sender's rate limit for a page.
 func pageCost(bytes, objects int) int { return bytes + objects*objectCost/runtime.GOMAXPROCS(0) }
 
-// maxPageCost returns the largest pageCost of the next page. An idle owner has no limit. While
-// transfers are paused, a page holds one object.
+// maxPageCost returns the maximum pageCost of the next page. There is no limit if the node is idle.
+// While transfers are paused it returns 0, which limits the page to one object.
 func (s *Server) maxPageCost() int {
 	if !s.limiter.Paused() && s.pressure() <= 0 {
 		return math.MaxInt
@@ -143,8 +145,9 @@ func (s *Server) maxPageCost() int {
 	return int(s.limiter.Rate() / pagesPerSecond)
 }
 
-// delayPage waits until the rate allows a page, but at most maxSendWait. An idle owner does not wait.
-// It returns the error of ctx.
+// delayPage blocks until the rate limiter admits a page of the given cost, or for at most
+// maxSendWait. It does not block if the node is idle, unless transfers are paused. It returns an
+// error only if ctx is done.
 func (s *Server) delayPage(ctx context.Context, cost int) error {
 	if s.limiter.Paused() {
 		return sleep.For(ctx, maxSendWait)

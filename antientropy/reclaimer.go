@@ -21,8 +21,8 @@ import (
 	"starling/store/replica"
 )
 
-// A Reclaimer drops old replicas, which are the rows of partitions that this node no longer needs
-// to keep. Create it with [NewReclaimer] and keep [Reclaimer.Run] running.
+// A Reclaimer deletes old replicas: the local data of partitions that have moved to other nodes.
+// Create it with [NewReclaimer] and keep [Reclaimer.Run] running.
 type Reclaimer struct {
 	opts    ReclaimerOptions
 	metrics *reclaimMetrics
@@ -53,9 +53,10 @@ func (p *Reclaimer) Run(ctx context.Context) error {
 	return nil
 }
 
-// Remaining returns the number of partitions that have rows on this node although it is neither an
-// owner nor pending. It includes unreadable partitions, and excludes those that a leaving node has
-// handed over. It returns 0 if there is no view yet.
+// Remaining returns the number of partitions that have moved to other nodes but still have data on
+// this node. It includes partitions that cannot be read. If this node is leaving, it excludes
+// partitions whose data the new owners have already received. It returns 0 if the ring is not known
+// yet.
 func (p *Reclaimer) Remaining() int {
 	v := p.opts.Replica.View()
 	if v == nil {
@@ -74,7 +75,8 @@ func (p *Reclaimer) Remaining() int {
 	return n
 }
 
-// runRound tries once to drop every old replica, or to hand it over if this node is leaving.
+// runRound makes one attempt to delete each old replica. If this node is leaving, it only sends the
+// replicas' data to the new owners.
 func (p *Reclaimer) runRound(ctx context.Context) {
 	v := p.opts.Replica.View()
 	if v == nil || v == p.cleanView {
@@ -117,7 +119,7 @@ type reclaimRound struct {
 	p          *Reclaimer
 	left       []uint32
 	partitions chan uint32
-	// dropping is a lock that is held during a drop and the pause after it.
+	// dropping is a semaphore that serializes partition deletions, including the delay after each.
 	dropping chan struct{}
 
 	mu   sync.Mutex // guards the fields below
@@ -186,7 +188,7 @@ func reasonFor(err error) waitReason {
 }
 
 // hasOldReplica reports whether this node still stores rows of a partition that has moved to other
-// nodes. It returns false once the rows have been handed over to the partition's owners.
+// nodes. On a leaving node, it returns false once the new owners have received those rows.
 func (p *Reclaimer) hasOldReplica(partition int) (bool, error) {
 	v := p.opts.Replica.View()
 	if v == nil || partition >= v.Ring().Config().Partitions || v.Placement(partition).IsWriter(p.opts.Replica.Self()) || p.handedOver.has(uint32(partition)) {
@@ -195,9 +197,9 @@ func (p *Reclaimer) hasOldReplica(partition int) (bool, error) {
 	return p.opts.Replica.Holds(uint32(partition))
 }
 
-// reclaim sends every owner the data that it lacks, and then drops the local replica unless this
-// node is leaving. The placement must not change between the first comparison and the drop. An
-// owner that does not respond is not contacted again in this round.
+// reclaim pushes any missing data to each of the partition's owners, and then deletes the local
+// replica unless this node is leaving. The replica is kept if the placement changes in the
+// meantime. An owner that does not respond is not contacted again in this round.
 func (p *Reclaimer) reclaim(ctx context.Context, partition uint32, l *reclaimRound) error {
 	v := p.opts.Replica.View()
 	pl, ok := v.LookupPlacement(partition)
@@ -226,7 +228,8 @@ func (p *Reclaimer) reclaim(ctx context.Context, partition uint32, l *reclaimRou
 	return p.drop(ctx, v, claim, l)
 }
 
-// drop deletes a replica that was handed over under view v.
+// drop deletes the local replica of a partition, unless the ring view has changed since v, the view
+// in which its data was sent to the owners.
 func (p *Reclaimer) drop(ctx context.Context, v *ring.View, claim ring.PartitionVersion, l *reclaimRound) error {
 	l.dropping <- struct{}{}
 	defer func() { <-l.dropping }()
@@ -243,9 +246,9 @@ func (p *Reclaimer) drop(ctx context.Context, v *ring.View, claim ring.Partition
 	return nil
 }
 
-// HandOver sends each owner of a partition the local data that it lacks, durably and under the
-// given placement hash, until a comparison finds nothing missing. Writes that arrive during the
-// call may be left out.
+// HandOver pushes a partition's local data to each of its owners, until a comparison finds that
+// nothing is missing. The owners store the data durably, and reject it if their placement does not
+// match claim. Writes that arrive during the call may be left out.
 func (p *Reclaimer) HandOver(ctx context.Context, claim ring.PartitionVersion, owners []ring.NodeID) error {
 	if held, err := p.opts.Replica.Holds(claim.Partition); err != nil || !held {
 		return err // An empty replica has nothing to hand over.
@@ -273,8 +276,8 @@ func (p *Reclaimer) handOver(ctx context.Context, claim ring.PartitionVersion, o
 	return ring.NodeID{}, nil
 }
 
-// maxPasses limits the key comparisons with one owner in a round. One pass is enough to send all
-// data of a replica that receives no writes.
+// maxPasses limits how often a partition is compared with one owner in a round. The first pass
+// normally sends all missing data, because an old replica receives no writes.
 const maxPasses = 6
 
 // errLacks means that an owner still lacks objects that were sent to it.
@@ -407,8 +410,8 @@ func (o ReclaimerOptions) withDefaults() (ReclaimerOptions, error) {
 	return o, nil
 }
 
-// leaveInterval is the delay between rounds on a leaving node. It is short because the handover is
-// all that delays the node's departure.
+// leaveInterval is the delay between rounds on a leaving node. It is short because the node cannot
+// leave until the new owners have all its data.
 const leaveInterval = 250 * time.Millisecond
 
 // leaving reports whether a node is leaving the cluster. This stays true in all later views: the

@@ -23,13 +23,14 @@ type indexReader interface {
 // A Meter records the results of comparisons that peers initiate, and decides whether to admit
 // them. [Exchanger] implements it.
 type Meter interface {
-	// Compared records whether this node and peer, another owner, had equal roots under the same
-	// placement hash.
+	// Compared records whether the partition's Merkle root on this node was equal to the root on
+	// peer, which is another owner.
 	Compared(peer ring.NodeID, partition uint32, equal bool)
-	// Admits reports whether peer may compare the partition now or, if begins is true, start an
-	// exchange. Neither is allowed while the partition is held, and an exchange is not allowed
-	// while another is in progress. An admitted exchange reserves the partition until the roots are
-	// equal, the peer goes down or the reservation expires. Only an owner may start an exchange.
+	// Admits reports whether peer may compare the partition's Merkle root now or, if begins is
+	// true, start repairing it. Neither is allowed while exchanges of the partition are suspended.
+	// Only an owner may start a repair, and only if no other is in progress. The partition is then
+	// reserved for that peer until the roots are equal, the peer goes down or the reservation
+	// expires.
 	Admits(peer ring.NodeID, partition uint32, begins bool) bool
 }
 
@@ -83,11 +84,11 @@ func (req *CompareRequest) checkLimits() error {
 	return nil
 }
 
-// compare compares the i-th root of the request. listable is the number of bytes of keys that the
-// reply may still hold.
+// compare compares the i-th root of the request with the local root. listable is the remaining byte
+// budget for keys in the reply.
 func (s *ReplicaServer) compare(ctx context.Context, req *CompareRequest, i int, listable *int) Comparison {
 	theirs := &req.Roots[i]
-	// Check the placement hash first, so that all data is read after the hash became current.
+	// Check the placement hash before reading any data. Purges rely on this order.
 	pl, err := s.checkReadable(theirs.PartitionVersion)
 	if err != nil {
 		return Comparison{}
@@ -219,7 +220,8 @@ func (s *ReplicaServer) HandleFetch(ctx context.Context, req FetchRequest) (Fetc
 	return page, nil
 }
 
-// sizeOf returns the bytes that an object counts toward page sizes and rate limits.
+// sizeOf returns the size of an object and its key in bytes, for page size and rate limit
+// accounting.
 func sizeOf(ref object.Ref, o object.Object) int { return o.Size() + len(ref.Bucket) + len(ref.Key) }
 
 // HandlePush merges objects and returns how many changed the replica. It waits until the merged

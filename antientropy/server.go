@@ -31,7 +31,7 @@ type ServerOptions struct {
 	RateLimit *Limit
 }
 
-// Server is the owner's side of a bootstrap.
+// Server serves partition data to bootstrapping nodes.
 type Server struct {
 	opts     ServerOptions
 	pressure func() float64
@@ -48,9 +48,9 @@ func NewServer(o ServerOptions) (*Server, error) {
 	return &Server{opts: o, pressure: pressure, limiter: throttle.NewLimiter(sendClass, o.RateLimit.Rate, pressure)}, nil
 }
 
-// HandleConfirm returns the partition versions that match this node's placement, among the
-// partitions that it owns, is pending for, or that have no owner. Once it returns, no write routed
-// by an older ring can reach this node's replica.
+// HandleConfirm returns the requested partition versions that match this node's ring. It confirms a
+// partition only if this node owns it or is bootstrapping it, or if it has no owner. Once it
+// returns, no write routed by an older ring can reach this node's replica.
 func (s *Server) HandleConfirm(_ context.Context, claims []ring.PartitionVersion) ([]ring.PartitionVersion, error) {
 	var agreed []ring.PartitionVersion
 	for _, c := range claims {
@@ -62,11 +62,12 @@ func (s *Server) HandleConfirm(_ context.Context, claims []ring.PartitionVersion
 	return agreed, nil
 }
 
-// HandlePull returns the next page of a snapshot. It returns [replica.ErrStaleRing] if this node
-// does not own the first partition under the requested placement hash, because its replica may lack
-// newer writes. Any node may serve a partition that has no owner. A page ends before a later
-// partition that would be rejected. Under client load the reply is delayed, which limits the total
-// cost of all transfers to this node.
+// HandlePull returns the next page of a snapshot.
+//
+// It returns [replica.ErrStaleRing] if the first requested partition has a different placement hash
+// here, or if this node does not own it and so may lack recent writes. Any node may serve a
+// partition that has no owner. If a later partition fails these checks, the page ends before it.
+// Under client load the reply is delayed to enforce the rate limit.
 func (s *Server) HandlePull(ctx context.Context, req PullRequest) (PullPage, error) {
 	page, cost, err := s.pull(ctx, req)
 	if err != nil {

@@ -29,7 +29,7 @@ type session struct {
 	peers   rpc.Caller
 	peer    ring.NodeID
 	timeout time.Duration // for each request
-	// yield pauses after local work of the given duration.
+	// yield throttles the session by sleeping after it has worked for the given duration.
 	yield func(ctx context.Context, worked time.Duration) error
 }
 
@@ -87,8 +87,8 @@ func (s *session) equal(ctx context.Context, claims []ring.PartitionVersion) (ma
 }
 
 const (
-	// salts is the number of passes over the keys, each with a new salt, that a full comparison
-	// needs. The digests of different leaves collide with probability 2^-32 under each salt.
+	// salts is the number of times that a full comparison is repeated, each time with a new salt. A
+	// single pass misses a differing leaf with probability 2^-32.
 	salts = 2
 	// allInner is the bit mask that selects all inner nodes.
 	allInner = 1<<merkle.Fanout - 1
@@ -97,7 +97,7 @@ const (
 // shipFunc executes the plan for one page of keys.
 type shipFunc func(context.Context, *keyPlan) error
 
-// walkAll is [session.walk] over a whole partition, under a fresh salt.
+// walkAll calls [session.walk] for a whole partition, using a new random salt.
 func (s *session) walkAll(ctx context.Context, claim ring.PartitionVersion, ship shipFunc) error {
 	began := time.Now()
 	tree, err := readTree(s.index, claim.Partition)
@@ -159,8 +159,9 @@ func (s *session) fetchPage(ctx context.Context, claim ring.PartitionVersion, re
 	return page, req.check(&page)
 }
 
-// merge merges objects under the partition version that they were fetched with, and waits until
-// they are durable. It returns the merged objects and the number of bytes received.
+// merge merges fetched objects into the local replica and waits until they are durable. claim must
+// be the partition version used for the fetch. It returns the merged objects and the number of
+// bytes received.
 func (s *session) merge(claim ring.PartitionVersion, entries []object.Entry) (merged []object.Entry, bytes int, err error) {
 	b := batch{replica: s.replica, placementHash: claim.PlacementHash}
 	merged = make([]object.Entry, 0, len(entries))
@@ -217,8 +218,7 @@ type listedKey struct {
 
 func (k *listedKey) position() KeyPosition { return KeyPosition{Leaf: k.leaf, Ref: k.Ref} }
 
-// A listing holds one replica's keys in some leaves, after a position. It is sorted by leaf, bucket
-// and key.
+// A listing is one page of a replica's keys, sorted by Merkle leaf, bucket and key.
 type listing struct {
 	keys []listedKey
 	// more is true if further keys may follow. In that case keys is not empty.

@@ -21,8 +21,9 @@ const (
 	// publishInterval is the minimum time between updates of the in-sync bits. Each update is
 	// synced to disk and gossiped to all members.
 	publishInterval = time.Second
-	// A partition is streamed if this node holds less than 1/streamThreshold of it. A few writes
-	// may arrive before the snapshot, and resending them is cheaper than comparing all keys.
+	// streamThreshold determines how a partition is copied. If this node already has less than
+	// 1/streamThreshold of the data, it streams a full snapshot, because receiving a few objects
+	// twice is cheaper than comparing all keys.
 	streamThreshold = 8
 )
 
@@ -110,7 +111,8 @@ func (c *round) err() error {
 	return errors.Join(c.errs...)
 }
 
-// work runs one stream. It copies groups until none remains or the round runs out of time.
+// work is the main loop of a transfer goroutine. It copies groups of partitions until none remains
+// or the round runs out of time.
 func (c *round) work(ctx context.Context) {
 	for ctx.Err() == nil {
 		g, ok := c.take()
@@ -139,7 +141,7 @@ func (c *round) take() (group, bool) {
 // shouldStop reports whether the round has run out of time or transfers are paused.
 func (c *round) shouldStop() bool { return c.f.limiter.Paused() || !time.Now().Before(c.until) }
 
-// copyGroup copies as much of a group as the round allows.
+// copyGroup copies a group of partitions, stopping early if the round runs out of time.
 func (c *round) copyGroup(ctx context.Context, g group) {
 	for _, p := range g.parts {
 		if err := c.begin(p); err != nil {
@@ -232,8 +234,9 @@ func (c *round) isUnreachable(owner ring.NodeID) bool {
 	return c.unreachable[owner]
 }
 
-// publishInSync marks the copied partitions in sync, at most once per publishInterval. If last is
-// true, it waits for the interval and for other callers instead of skipping the update.
+// publishInSync marks the copied partitions as in sync. Updates are limited to one per
+// publishInterval. If it is too early or another update is in progress, publishInSync blocks if
+// last is true, and otherwise does nothing.
 func (c *round) publishInSync(ctx context.Context, last bool) {
 	if last {
 		c.publishMu.Lock()
@@ -302,8 +305,8 @@ type part struct {
 	abandoned bool
 }
 
-// complete reports whether this node has all data that each confirming owner held when it
-// confirmed.
+// complete reports whether the partition has been fully copied: the snapshot is done, and this node
+// has caught up with every owner in p.confirmed.
 func (p *part) complete() bool {
 	if p.abandoned || !p.streamed {
 		return false
@@ -334,7 +337,8 @@ func (g group) owners() []ring.NodeID {
 	return owners
 }
 
-// queue hands out the partitions of a round. It is not safe for concurrent use.
+// queue distributes the partitions of a round among the transfer goroutines. It is not safe for
+// concurrent use.
 type queue struct {
 	sources []ring.NodeID // sorted
 	waiting map[ring.NodeID][]*part

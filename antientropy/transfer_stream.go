@@ -12,8 +12,8 @@ import (
 	"starling/store/replica"
 )
 
-// stream pulls the outstanding snapshots of a group from its source, page by page. It skips any
-// partition whose placement has changed on either node, and continues with the others.
+// stream copies the partitions of g from g.source, page by page. It skips partitions that were
+// already copied or whose placement has changed on either node.
 func (c *round) stream(ctx context.Context, g group) error {
 	rest := slices.DeleteFunc(slices.Clone(g.parts), func(p *part) bool { return p.abandoned || p.streamed })
 	for len(rest) > 0 {
@@ -47,8 +47,9 @@ func (c *round) stream(ctx context.Context, g group) error {
 	return nil
 }
 
-// runLength returns how many leading partitions can share one request. Only the first partition of
-// a request can resume from the middle.
+// runLength returns how many partitions from the start of parts can be pulled in one request. A
+// partly copied partition must be the first in its request, because a request has only one resume
+// position.
 func runLength(parts []*part) int {
 	n := 1
 	for n < len(parts) && parts[n].after == (object.Ref{}) {
@@ -70,9 +71,8 @@ func (c *round) page(ctx context.Context, source ring.NodeID, run []*part) (page
 	return page, err
 }
 
-// merge merges the objects of a page and waits until they are durable. Each object is merged under
-// the placement hash that it was read under. A partition for which that hash is no longer current
-// is skipped.
+// merge merges the objects of a page into the local replica and waits until they are durable. It
+// skips any partition whose placement has changed since the page was requested.
 func (c *round) merge(page PullPage, run []*part) (bytes int, err error) {
 	b := batch{replica: c.f.opts.Replica}
 	for _, e := range page.Entries {
@@ -119,8 +119,8 @@ func advance(page PullPage, run []*part) {
 	}
 }
 
-// catchUp compares keys with an owner in all the partitions that it confirmed, and fetches the
-// objects that this node lacks.
+// catchUp compares the given partitions with an owner's replicas and fetches the objects that are
+// missing locally. It skips partitions whose placement that owner has not confirmed.
 func (c *round) catchUp(ctx context.Context, owner ring.NodeID, parts []*part) error {
 	open := slices.DeleteFunc(slices.Clone(parts), func(p *part) bool {
 		return p.abandoned || !p.streamed || p.caughtUp[owner] || !contains(p.confirmed, owner)
@@ -157,8 +157,8 @@ func (c *round) catchUp(ctx context.Context, owner ring.NodeID, parts []*part) e
 	return c.fetchMetadata(ctx, owner, equal)
 }
 
-// fetchMetadata copies an owner's per-partition state other than objects, and marks the partitions
-// as caught up with that owner.
+// fetchMetadata copies the partitions' metadata from an owner, and then marks the partitions as
+// caught up with that owner.
 func (c *round) fetchMetadata(ctx context.Context, owner ring.NodeID, parts []*part) error {
 	claims := make([]ring.PartitionVersion, len(parts))
 	for i, p := range parts {
@@ -178,8 +178,8 @@ func (c *round) fetchMetadata(ctx context.Context, owner ring.NodeID, parts []*p
 	return nil
 }
 
-// compare fetches differing keys until this node has everything that the owner held at the start of
-// the call.
+// compare compares a partition key by key with an owner's replica and fetches the newer versions.
+// On success, this node has all data that the owner held when the call began.
 func (c *round) compare(ctx context.Context, s *session, p *part) error {
 	for range salts {
 		err := s.walkAll(ctx, p.PartitionVersion, func(ctx context.Context, plan *keyPlan) error {
@@ -216,7 +216,7 @@ func (c *round) fetch(ctx context.Context, s *session, p *part, refs []object.Re
 			return err
 		}
 		if refs = refs[page.Done:]; len(refs) > 0 && c.shouldStop() {
-			return errRoundTimeout // The next round will not need to fetch these objects again.
+			return errRoundTimeout // The objects fetched so far are durable, so no progress is lost.
 		}
 	}
 	return nil

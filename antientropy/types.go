@@ -18,8 +18,8 @@ type CompareRequest struct {
 	// From is the sender, so that the receiver can record the result. The sender need not own the
 	// partitions.
 	From ring.NodeID
-	// Inner starts an exchange by requesting details of the trees that differ. If it is false, the
-	// reply has only the results, which the receiver can compute without reading leaves.
+	// Inner starts a repair by requesting details of the Merkle trees that differ. If it is false,
+	// the reply only indicates whether each root matches, which is cheaper to compute.
 	Inner bool
 	// Salt is mixed into the digests of this exchange, so that a hash collision does not recur in
 	// the next one.
@@ -53,8 +53,9 @@ const (
 	VerdictEqual
 	// VerdictDiffers means that the roots differ.
 	VerdictDiffers
-	// VerdictBusy means that the roots were not compared, because the partition is held or is being
-	// exchanged with another owner. A second exchange would transfer the same objects twice.
+	// VerdictBusy means that the roots were not compared, because exchanges of the partition are
+	// suspended or it is being exchanged with another owner. A second exchange would transfer the
+	// same objects twice.
 	VerdictBusy
 	// VerdictListed means that the roots differ, and the reply lists the keys of the differing
 	// leaves.
@@ -133,20 +134,20 @@ type FetchRequest struct {
 // FetchPage holds the objects for a prefix of the requested keys. Absent keys are omitted.
 type FetchPage struct {
 	Entries []object.Entry
-	// Done is the length of that prefix.
+	// Done is the number of requested keys that were processed, including absent ones.
 	Done uint32
 }
 
-// PushRequest sends objects to an owner to merge. The owner replies, once all are durable, with the
-// number that changed its replica.
+// PushRequest sends objects to an owner, which merges them into its replica. Once they are durable,
+// the owner replies with the number of objects that changed its replica.
 type PushRequest struct {
 	ring.PartitionVersion
 	// Entries has at most [MaxRefs] entries. All but the last must total at most [MaxPageBytes].
 	Entries []object.Entry
 }
 
-// PullRequest requests the next page of a snapshot of some partitions, in list order. It also
-// provides flow control, because an owner sends exactly one page per request.
+// PullRequest requests the next page of a snapshot of the listed partitions, which are sent in
+// order. The owner sends exactly one page per request, which provides flow control.
 type PullRequest struct {
 	// Claims lists the partitions that remain to be sent. The owner rejects those whose placement
 	// hash differs from its own.
@@ -185,8 +186,8 @@ type SizesReply struct {
 const (
 	// MaxPurgeKeys is the maximum number of keys, and of partitions, in a [purge.Request].
 	MaxPurgeKeys = 1024
-	// MaxActors is the maximum number of actors in a [purge.Verification]. A member that has more
-	// rejects the keys to prune.
+	// MaxActors is the maximum number of actors in a [purge.Verification]. If a member would exceed
+	// it, the affected version vectors are not pruned.
 	MaxActors = 1 << 17
 )
 

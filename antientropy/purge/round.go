@@ -14,8 +14,9 @@ import (
 type part struct {
 	Partition
 	owners []ring.NodeID
-	// Both slices are indexed by member and set during Surveying. writes is the member's hint write
-	// count, and asked is true if the member must be queried about each key.
+	// writes and asked are indexed by member and are set in the Surveying step. writes is the
+	// number of hints that the member has written. asked is true if the member must verify each key
+	// individually.
 	writes   []uint64
 	asked    []bool
 	items    []*item
@@ -46,8 +47,8 @@ type Round struct {
 	result   Result
 }
 
-// New starts a round for the keys that the leader, which owns them, wants to purge. The keys must
-// be sorted by [CompareRefs]. [Round.Calls] returns the first requests to send.
+// New starts a round that purges the given keys. It runs on the purge leader, which must own the
+// keys. The keys must be sorted by [CompareRefs]. [Round.Calls] returns the first requests to send.
 func New(v View, keys []Key) *Round {
 	v.Members = sorted(v.Members)
 	r := &Round{view: v, epoch: v.Epoch, blockers: tally{}, actors: actorSet{}, boots: make([]uint64, len(v.Members))}
@@ -63,8 +64,8 @@ func New(v View, keys []Key) *Round {
 	return r
 }
 
-// newPart returns the state for one partition's keys. A partition with pending or outgoing nodes is
-// excluded.
+// newPart returns the state for one partition's keys. A partition that is being transferred between
+// nodes is excluded from the round.
 func (r *Round) newPart(keys []Key) *part {
 	number := keys[0].Ref.Partition
 	pl, ok := r.view.Place(number)
@@ -97,8 +98,8 @@ func sorted(ids []ring.NodeID) []ring.NodeID {
 // Step returns the current step of the round.
 func (r *Round) Step() Step { return r.step }
 
-// Calls returns the requests of the current step. The caller must send each once and report its
-// outcome once, in any order. The step ends with the last report.
+// Calls returns the requests of the current step. The caller must send each request once and report
+// its result once, in any order. The step ends when all results have been reported.
 func (r *Round) Calls() []Call { return r.asks }
 
 // Result returns the outcome of the round. It is valid once the step is [Done].
@@ -122,8 +123,7 @@ func (r *Round) acceptReply(s Step, from ring.NodeID) bool {
 	return true
 }
 
-// Verified reports a member's reply to a request of the given step, which is [Surveying],
-// [Verifying] or [Proving].
+// Verified handles a member's reply to a [Surveying], [Verifying] or [Proving] request.
 func (r *Round) Verified(s Step, from ring.NodeID, v Verification) {
 	if !r.acceptReply(s, from) {
 		return
@@ -144,8 +144,8 @@ func (r *Round) Verified(s Step, from ring.NodeID, v Verification) {
 	r.proceed()
 }
 
-// Bumped reports that every member has installed the new epoch. v is the leader's view after the
-// bump.
+// Bumped records that every member has installed the new epoch. v is the leader's view of the
+// cluster in that epoch.
 func (r *Round) Bumped(v View) {
 	if !r.acceptReply(Bumping, ring.NodeID{}) {
 		return
@@ -156,8 +156,8 @@ func (r *Round) Bumped(v View) {
 	r.proceed()
 }
 
-// Purged reports how many keys a member has finished for a request of the given step, which is
-// [Clearing] or [Purging].
+// Purged handles a member's reply to a [Clearing] or [Purging] request. done is the number of keys
+// that the member has deleted or pruned.
 func (r *Round) Purged(s Step, from ring.NodeID, done int) {
 	if !r.acceptReply(s, from) {
 		return
@@ -170,8 +170,8 @@ func (r *Round) Purged(s Step, from ring.NodeID, done int) {
 	r.proceed()
 }
 
-// NotBumped reports that the epoch could not be raised everywhere. why lists the responsible
-// members and their reasons.
+// NotBumped records that some members did not install the new epoch. why lists those members and
+// the reasons.
 func (r *Round) NotBumped(why []Blocker) {
 	if !r.acceptReply(Bumping, ring.NodeID{}) {
 		return
@@ -183,7 +183,7 @@ func (r *Round) NotBumped(why []Blocker) {
 	r.proceed()
 }
 
-// Failed reports that a request to a member failed for the given reason.
+// Failed records that a request to a member failed for the given reason.
 func (r *Round) Failed(s Step, from ring.NodeID, reason string) {
 	if s == Bumping || !r.acceptReply(s, from) {
 		return
@@ -263,9 +263,9 @@ func (r *Round) countDone() {
 	}
 }
 
-// scope returns the partitions and keys to send to member m in step s. Every member is queried
-// about the partitions once before the new epoch and once in it. It is queried about individual
-// keys only in partitions that it owns or has data in.
+// scope returns the partitions and keys to include in the request to member m in step s. Every
+// member is queried about the partitions twice, before and after the epoch is incremented. It is
+// queried about individual keys only in partitions that it owns or has data in.
 func (r *Round) scope(s Step, m int) (parts []*part, items []*item) {
 	for _, p := range r.parts {
 		byKey := p.asked[m] && s != Surveying
@@ -368,10 +368,10 @@ func whyState(s State, owner bool) blockReason {
 // reasons records why one node blocks the purge.
 type reasons struct {
 	counts  [numWhys]int
-	message string // the first reason that is not counted per key
+	message string // first error that is not specific to a key
 }
 
-// tally collects the reasons of all nodes.
+// tally records, for each node, why it blocks the purge.
 type tally map[ring.NodeID]*reasons
 
 func (t tally) of(id ring.NodeID) *reasons {
@@ -448,9 +448,10 @@ func (p *part) applyReply(s Step, m int, h Holding, writes uint64) (why blockRea
 	return 0, false
 }
 
-// enterEpoch installs the leader's view in the new epoch. The proof covers only the members and
-// owners that gave the first replies, all under a lower epoch. A change of members therefore ends
-// the round, and a change of owners excludes the partition.
+// enterEpoch switches the round to v, the leader's view after the epoch was incremented. The
+// replies collected so far are valid only if they came from an older epoch and the topology has not
+// changed. A membership change therefore aborts the round, and an ownership change excludes the
+// affected partition.
 func (r *Round) enterEpoch(v View) {
 	if v.Epoch <= r.epoch || !slices.Equal(v.Members, r.view.Members) {
 		for _, m := range changed(r.view.Members, v.Members) {
@@ -480,7 +481,7 @@ func changed(a, b []ring.NodeID) []ring.NodeID {
 	return ids
 }
 
-// actorSet holds the actors whose entries a pruned vector keeps.
+// actorSet is the set of actors that are still in use and must not be pruned from version vectors.
 type actorSet map[version.Actor]struct{}
 
 func (s actorSet) add(actors []version.Actor) {
@@ -500,9 +501,9 @@ func (s actorSet) dead(v version.Vector) version.Vector {
 	return out
 }
 
-// findDead computes the vector entries to remove from each key that is to be pruned. It excludes
-// keys that have none, so that the epoch is not raised for them. It runs again in the new epoch,
-// because a member may have reported another actor since.
+// findDead computes the version vector entries to remove from each key that is to be pruned. It
+// excludes keys with nothing to remove, to avoid a needless epoch increment. It is called again
+// after the increment, because members may have reported more actors by then.
 func (r *Round) findDead() {
 	for _, p := range r.parts {
 		for _, i := range p.items {
@@ -514,9 +515,9 @@ func (r *Round) findDead() {
 	}
 }
 
-// Split divides q into requests with at most limit keys and partitions each, and roughly the given
-// bytes of names and vectors. A partition whose keys span two requests appears in both. The
-// requests must be sent sequentially, in order.
+// Split divides q into smaller requests, each with at most limit keys, at most limit partitions,
+// and approximately the given size in bytes. A partition whose keys span two requests appears in
+// both. The requests must be sent sequentially, in order.
 func (q Request) Split(limit, bytes int) []Request {
 	var parts []Request
 	next := Request{Epoch: q.Epoch}

@@ -8,10 +8,11 @@ import (
 	"starling/store/version"
 )
 
-// Action is what a purge does with a key.
+// Action specifies how a key is purged.
 type Action uint8
 
-// The action is taken once the round has proven that no older version remains anywhere.
+// The purge actions. They are performed only after the round has verified that no node holds an
+// older version of the key.
 const (
 	// Delete removes the row of an object that has no live value.
 	Delete Action = 1 + iota
@@ -36,14 +37,14 @@ func CompareRefs(a, b object.Ref) int {
 	return cmp.Or(cmp.Compare(a.Partition, b.Partition), cmp.Compare(a.Bucket, b.Bucket), cmp.Compare(a.Key, b.Key))
 }
 
-// Partition identifies a partition and its layout, as returned by [ring.Placement.LayoutHash]. The
-// layout excludes the epoch, so that an epoch bump by one leader does not abort the rounds of the
-// others.
+// Partition identifies a partition and the nodes that it is assigned to. Layout is the result of
+// [ring.Placement.LayoutHash]. It does not depend on the epoch, so that one purge leader can
+// increment the epoch without aborting the rounds of the others.
 type Partition struct {
 	Number uint32
 	Layout uint64
-	// Actors requests the actors that may still issue dots in the partition. It is set if there are
-	// keys to prune.
+	// Actors requests the list of actors that may still write to the partition. It is set if there
+	// are keys to prune.
 	Actors bool
 }
 
@@ -56,7 +57,7 @@ type Request struct {
 	Keys       []Key
 }
 
-// Holding says whether a member has any rows or hints in a partition.
+// Holding indicates whether a member stores any rows or hints for a partition.
 type Holding uint8
 
 // The possible replies about a partition.
@@ -76,24 +77,25 @@ type State uint8
 const (
 	// Rejected means that the member has a different placement or failed to read the row.
 	Rejected State = iota
-	// Differs means that an owner holds a different object, or that a non-owner holds one that is
-	// not superseded.
+	// Differs means that the member's version of the key prevents the purge. Either the member is
+	// an owner with a different version, or it is a non-owner with a version that the purged object
+	// does not supersede.
 	Differs
 	// Hinted means that the member holds a hint for the key.
 	Hinted
-	// Early means that an owner holds the object, but by its clock the object is too recent to
-	// purge.
+	// Early means that the key was deleted or expired too recently to be purged, according to this
+	// owner's clock.
 	Early
-	// Agreed means that the member has no hint for the key and a matching object. An owner holds
-	// exactly this object or, for Prune, one that has seen all of it. A non-owner holds nothing
-	// that the object does not supersede.
+	// Agreed means that this member allows the purge. It has no hint for the key. If it is an
+	// owner, it stores exactly the purged object or, for Prune, a descendant of it. Otherwise it
+	// stores only versions that the purged object supersedes.
 	Agreed
 )
 
 // Verification is a member's reply to a [Request].
 type Verification struct {
-	// Epoch is the highest epoch that the member had installed when it replied. Boot is the boot
-	// number of its store.
+	// Epoch is the member's epoch at the time of the reply. Boot is its store's boot number, which
+	// changes on every restart.
 	Epoch, Boot uint64
 	// Holdings and HintWrites have one entry per partition. HintWrites counts the hints written
 	// since boot, and is read after the keys are examined.
@@ -101,9 +103,9 @@ type Verification struct {
 	HintWrites []uint64
 	// States has one entry per key.
 	States []State
-	// Actors lists the actors that a pruned vector must keep: those that may still issue dots in
-	// the partitions that requested them and, at an owner, those of the siblings of the keys to
-	// prune.
+	// Actors lists the actors that must not be pruned from version vectors. It includes the actors
+	// that may still write to a partition for which [Partition.Actors] was set. An owner also lists
+	// the actors that wrote the current siblings of the keys to prune.
 	Actors []version.Actor
 }
 
@@ -126,7 +128,7 @@ const (
 	Verifying
 	// Bumping raises the epoch.
 	Bumping
-	// Proving queries every member again in the new epoch.
+	// Proving repeats the queries in the new epoch, to check that nothing has changed.
 	Proving
 	// Clearing deletes the keys from members that do not own them.
 	Clearing

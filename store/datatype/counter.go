@@ -11,10 +11,10 @@ import (
 	"starling/store/version"
 )
 
-// MaxRecent is the maximum number of operation IDs that a counter remembers.
+// MaxRecent is the maximum number of operation IDs that a counter stores for deduplication.
 const MaxRecent = 8192
 
-// counter is the type of mode [Counter].
+// counter implements [Type] for mode [Counter].
 type counter struct{ Base }
 
 func (counter) Check([]byte) error {
@@ -24,7 +24,7 @@ func (counter) Check([]byte) error {
 func (c counter) Plan(m Mutation) (Plan, error) {
 	switch m.Op.(type) {
 	case *Add:
-		// Only an owner can count an increment, and only an ID makes a retry safe.
+		// Fallback nodes cannot apply increments, and retries are safe only with an operation ID.
 		return Plan{Claim: !m.ID.IsZero(), Repeatable: !m.ID.IsZero(), UsesClock: true}, nil
 	case *Put:
 		return Plan{}, c.Check(nil)
@@ -32,7 +32,8 @@ func (c counter) Plan(m Mutation) (Plan, error) {
 	return c.Base.Plan(m)
 }
 
-// Apply does not limit the size of a counter, which is bounded by [MaxRecent].
+// Apply applies an increment or a delete. It skips the value size check, because [MaxRecent]
+// already bounds the size of a counter.
 func (c counter) Apply(m Mutation, at Target) (u Update, err error) {
 	add, ok := m.Op.(*Add)
 	if !ok {
@@ -43,7 +44,8 @@ func (c counter) Apply(m Mutation, at Target) (u Update, err error) {
 	return u, err
 }
 
-// Read returns the count in decimal digits. The count is exact even if it exceeds 64 bits.
+// Read returns the counter's value as a decimal string. The value is exact even if it exceeds 64
+// bits.
 func (counter) Read(o object.Object, nowMS int64) View {
 	t, newest, others, ok := tallyOf(o, nowMS)
 	others = distinct(others)
@@ -54,9 +56,9 @@ func (counter) Read(o object.Object, nowMS int64) View {
 	return View{Live: append([]object.Sibling{newest}, others...)}
 }
 
-// Restore sets the counter to its saved count by adding the difference as the share of a new actor.
-// Restoring the saved shares would not work, because any concurrent increment would bring back
-// their later states.
+// Restore sets the counter to its backed-up value by adding the difference under a new actor ID.
+// Restoring the old per-actor totals would not work, because a merge with any concurrent increment
+// would replace them with their newer versions.
 func (c counter) Restore(r Restoration) []object.Sibling {
 	if len(r.Live) == 0 {
 		return c.Base.Restore(r)
@@ -72,7 +74,7 @@ func (c counter) Restore(r Restoration) []object.Sibling {
 	if wantFits && haveFits && deltaFits && have != math.MinInt64 {
 		t = mergeTallies(t, tally{{actor: r.Actor, lane: 1, since: 1, seq: 1, direct: delta}})
 	} else {
-		t = theirs // The difference does not fit in one share.
+		t = theirs // The difference overflows int64.
 	}
 	newest.Value = t.append(nil)
 	return append(others, newest)
@@ -86,19 +88,20 @@ func Count(o object.Object, nowMS int64) (n int64, ok bool) {
 	return n, ok && found
 }
 
-// Add applies an increment by delta to o. It returns the context to update o with and the sibling
-// to store. If o has already counted op, the sibling adds nothing. A zero op counts every time and
-// is not remembered. The sibling carries dot, op and nowMS (Unix milliseconds), and never expires
-// unless the caller sets an expiry.
+// Add increments the counter in o by delta. It returns the context to update o with and the sibling
+// to store. If op has already been applied to o, the counter's value does not change. A zero op
+// disables deduplication. The sibling carries dot, op and nowMS (Unix milliseconds), and never
+// expires unless the caller sets an expiry.
 //
-// Add returns [ErrBusy] if the counter cannot remember another operation, and [ErrRange] on
+// Add returns [ErrBusy] if the counter cannot store another operation ID, and [ErrRange] on
 // overflow.
 func (r *ClaimOutcome) Add(o object.Object, dot version.Dot, op object.OpID, delta int64, nowMS int64) (version.Vector, object.Sibling, error) {
 	o = r.forget(o, nowMS)
 	t, _, others, ok := tallyOf(o, nowMS)
 	inc := increment{op: TagOf(op), delta: delta, atMS: nowMS}
 	if r.Counted != nil {
-		inc = increment{} // If the counter has been reset since, it stays at zero.
+		// The increment was already applied. Do not apply it again, even after a reset.
+		inc = increment{}
 	}
 	if !ok || inc != (increment{}) && (op.IsZero() || !t.remembers(inc.op)) {
 		var err error
@@ -148,31 +151,32 @@ func addInt64(a, b int64) (int64, bool) {
 // by actor and lane, without duplicates.
 type tally []share
 
-// A share is the amount that one actor has added in one of its lanes.
+// A share is one actor's contribution to a counter. An actor may have several shares, distinguished
+// by lane.
 //
-// Its operations form a list to which only that actor appends. Any node may forget a prefix of the
-// list: first is the length of that prefix, and recent holds the rest. folded depends only on first
-// (see the package comment). So when two versions of a share are merged, the one with the greater
-// seq determines direct and the end of the list, and the one with the greater first determines
-// folded and the start of the list.
+// A share has a log of increments to which only its actor appends. Any node may compact a prefix of
+// the log: first is the length of that prefix, folded is its sum, and recent holds the remaining
+// entries. folded depends only on first (see the package comment). So when two versions of a share
+// are merged, direct and the end of the log come from the version with the greater seq, and folded
+// and the start of the log come from the version with the greater first.
 type share struct {
 	actor version.Actor
-	// lane distinguishes an actor's lists. An operation that cannot be forgotten also pins all
-	// later operations in its list, so the actor eventually moves to a new lane. Lane 0 is for
-	// operations in doubt.
+	// lane distinguishes the shares of one actor. An increment that cannot be compacted blocks the
+	// compaction of all later increments in its share, so the actor eventually starts a new lane.
+	// Lane 0 holds the increments that another node may also have applied.
 	lane uint64
-	// since and seq are the sequence numbers of the first and last dots under which the actor added
-	// to the share. After a reset, the actor starts a new share with a greater since.
+	// since and seq are the sequence numbers of the actor's first and last writes to this share.
+	// After the counter is reset, the actor starts a new share with a greater since.
 	since, seq uint64
 	direct     int64 // sum of the increments without an operation ID
-	folded     int64 // sum of the forgotten operations that count in this share
+	folded     int64 // sum of the compacted increments, excluding duplicates
 	first      uint64
 	recent     []increment
 }
 
-// A Tag is the 64-bit form of an operation ID that counters and their owners store. It is the XOR
-// of the halves of the ID, which is random or a digest. If two operations have the same tag, one is
-// not counted. That happens in about one of 10^7 counters with a million operations each.
+// A Tag is an operation ID shortened to 64 bits for storage. It is the XOR of the two halves of the
+// ID, which is random or a digest. If two increments have the same tag, one is dropped as a
+// duplicate. That happens in about one of 10^7 counters with a million increments each.
 type Tag uint64
 
 // TagOf returns the tag of op. The tag is zero only if op is zero.
@@ -183,11 +187,11 @@ func TagOf(op object.OpID) Tag {
 	return Tag(max(1, binary.BigEndian.Uint64(op[:8])^binary.BigEndian.Uint64(op[8:])))
 }
 
-// increment is one operation of a share.
+// increment is one entry in a share's log.
 type increment struct {
 	op    Tag // 0 if the operation has no ID
 	delta int64
-	atMS  int64 // when it was added, by the clock of the node that added it
+	atMS  int64 // Unix milliseconds, by the clock of the node that applied it
 }
 
 func byActor(a, b share) int {
@@ -214,8 +218,9 @@ func mergeShares(a, b share) share {
 	return a
 }
 
-// tallyOf merges the counter siblings of o that count at nowMS (see [partsOf]). It also returns the
-// newest of them, and the live siblings that are not counters. ok is false if there is no counter.
+// tallyOf merges the counter siblings of o that are in effect at nowMS (see [partsOf]). It also
+// returns the newest of them, and the live siblings that are not counters. ok is false if there is
+// no counter.
 func tallyOf(o object.Object, nowMS int64) (t tally, newest object.Sibling, others []object.Sibling, ok bool) {
 	parts, others := partsOf(o, nowMS, decodeTally)
 	for i, p := range parts {
@@ -228,7 +233,7 @@ func tallyOf(o object.Object, nowMS int64) (t tally, newest object.Sibling, othe
 	return t, newest, others, len(parts) > 0
 }
 
-// remembers reports whether t remembers an operation.
+// remembers reports whether op is among the uncompacted increments of t.
 func (t tally) remembers(op Tag) bool {
 	for i := range t {
 		if slices.ContainsFunc(t[i].recent, func(inc increment) bool { return inc.op == op }) {
@@ -238,7 +243,7 @@ func (t tally) remembers(op Tag) bool {
 	return false
 }
 
-// remembered returns the number of operations that t remembers, including duplicates.
+// remembered returns the number of uncompacted increments in t, including duplicates.
 func (t tally) remembered() int {
 	n := 0
 	for i := range t {
@@ -247,8 +252,8 @@ func (t tally) remembered() int {
 	return n
 }
 
-// count returns the value of the counter. An operation that several actors added counts once, with
-// the delta of the smallest actor.
+// count returns the value of the counter. If several actors applied the same operation, only the
+// delta recorded by the lowest actor ID is included.
 func (t tally) count() sum {
 	var n sum
 	var seen map[Tag]bool
@@ -269,11 +274,12 @@ func (t tally) count() sum {
 	return n
 }
 
-// laneLength is the number of remembered operations at which an actor starts a new lane.
+// laneLength is the number of uncompacted increments in a share at which its actor starts a new
+// share.
 const laneLength = 128
 
-// own returns the share that receives the next increment of dot's actor, and t without that share.
-// If there is no such share, it returns a new one that starts at dot.
+// own returns the share to which dot's actor should append its next increment, and t without that
+// share. It creates the share if necessary.
 func (t tally) own(dot version.Dot, doubtful bool) (share, tally) {
 	s := share{actor: dot.Actor, since: dot.Seq}
 	if !doubtful {
@@ -292,42 +298,46 @@ func (t tally) own(dot version.Dot, doubtful bool) (share, tally) {
 }
 
 const (
-	// ApplyWithinMS is the time within which a claimant must count an operation, measured from the
-	// start of its claim.
+	// ApplyWithinMS is the deadline for applying an increment, in milliseconds from the start of
+	// its [Claim].
 	ApplyWithinMS = 15_000
-	// KnownForMS is the minimum time for which a counted operation is recognized as a duplicate.
+	// KnownForMS is the deduplication window in milliseconds. A retried increment is recognized for
+	// at least this long.
 	KnownForMS = 30 * 60_000
-	// CompactAt is the number of forgettable operations that justifies reading the counter from all
-	// members.
+	// CompactAt is the number of compactable increments that triggers a full compaction, which
+	// reads the counter from all members.
 	CompactAt = 16
 )
 
-// A ClaimOutcome tells an owner how to count an operation that it has claimed, and which operations
-// the counter may forget in the same write. The zero value is for increments without an ID.
+// A ClaimOutcome is the result of a successful [Claim]. It determines how the increment is applied,
+// and which older operation IDs can be discarded in the same write. The zero value is for
+// increments without an ID.
 type ClaimOutcome struct {
-	// Counted, if not nil, is a replica's object that already counts the operation.
+	// Counted, if not nil, is an object from a replica that has already applied the increment.
 	Counted *object.Object
-	// Doubtful is true if another claimant may have counted the operation.
+	// Doubtful is true if another node may also have applied the increment.
 	Doubtful bool
-	// Sole lists operations that exactly one claimant has counted, and no other ever will.
+	// Sole lists increments that were applied exactly once and can never be applied again.
 	Sole []Tag
-	// Quiet lists operations that several claimants may have counted, but none will count again.
+	// Quiet lists increments that may have been applied by several nodes, but can never be applied
+	// again.
 	Quiet []Tag
-	// Copies holds every member's object, and is needed to forget the Quiet operations. Each must
-	// be read from that member only, including its hints, after Quiet was determined. Owners must
-	// be read last, because the other members hand their data to the owners.
+	// Copies holds every member's version of the counter, which is needed to compact the increments
+	// in Quiet. Each must be a local read on that member, including its hints, made after Quiet was
+	// determined. Owners must be read last, because the other members transfer their data to the
+	// owners.
 	Copies []object.Object
 }
 
-// Remembers returns a function that reports whether a counter remembers an operation. It decodes
-// the counter only once, because decoding costs far more than a lookup.
+// Remembers returns a function that reports whether the counter in o still stores an operation ID.
+// It decodes the counter only once, because decoding costs far more than a lookup.
 func Remembers(o object.Object, nowMS int64) func(Tag) bool {
 	t, _, _, _ := tallyOf(o, nowMS)
 	return t.remembers
 }
 
-// Remembered returns up to limit distinct operations that a counter remembers. Operations near the
-// start of their lists come first, because they can be forgotten first.
+// Remembered returns up to limit distinct operation IDs that are stored in a counter. The oldest
+// IDs of each share come first, because they must be compacted first.
 func Remembered(o object.Object, limit int, nowMS int64) (ops []Tag) {
 	t, _, _, _ := tallyOf(o, nowMS)
 	for at, more := 0, true; more && len(ops) < limit; at++ {
@@ -345,7 +355,7 @@ func Remembered(o object.Object, limit int, nowMS int64) (ops []Tag) {
 	return ops
 }
 
-// forget returns o with the forgettable operations removed from its counter.
+// forget returns o without the operation IDs that are no longer needed for deduplication.
 func (r *ClaimOutcome) forget(o object.Object, nowMS int64) object.Object {
 	if r.Counted != nil {
 		o = object.Merge(o, *r.Counted)
@@ -363,9 +373,9 @@ func (r *ClaimOutcome) forget(o object.Object, nowMS int64) object.Object {
 
 func (r *ClaimOutcome) sole(op Tag, runs int) bool { return runs == 1 && slices.Contains(r.Sole, op) }
 
-// compact merges o with the objects of all members, and forgets the quiet operations and the sole
-// operations around them. The count equals the count of the merge. The result must be stored only
-// as part of an increment in the same step. compact returns o if nothing can be forgotten. See the
+// compact merges o with r.Copies and discards the operation IDs in r.Quiet and r.Sole where
+// possible, which does not change the merged counter's value. It returns o if no ID can be
+// discarded. The result must be stored only as part of the same write as an increment. See the
 // package comment for the proof.
 func (r *ClaimOutcome) compact(o object.Object, nowMS int64) object.Object {
 	held, _, _, _ := tallyOf(o, nowMS)
@@ -396,7 +406,8 @@ func withTally(o object.Object, newest object.Sibling, t tally) object.Object {
 	return o
 }
 
-// reset reports whether old has a share that is missing from t or has been restarted in t.
+// reset reports whether the counter was reset between old and t, that is, whether a share of old is
+// missing from t or was recreated.
 func (t tally) reset(old tally) bool {
 	return slices.ContainsFunc(old, func(s share) bool {
 		i, ok := slices.BinarySearchFunc(t, s, byActor)
@@ -404,12 +415,13 @@ func (t tally) reset(old tally) bool {
 	})
 }
 
-// place locates an operation by the index of its share and its position in that share's list.
+// place is the position of an increment in a tally: t[share].recent[at].
 type place struct{ share, at int }
 
-// forget returns t without the leading operations of each list for which may returns true. An
-// operation is removed either from all lists or from none. may receives the number of lists that
-// contain the operation. ok is false if nothing can be removed or a sum would overflow.
+// forget compacts the longest prefix of each share's log whose operations satisfy may. The second
+// argument of may is the number of shares that contain the operation. An operation is removed
+// either from all shares or from none. ok is false if nothing can be removed or a sum would
+// overflow.
 func (t tally) forget(may func(op Tag, runs int) bool) (next tally, ok bool) {
 	places := make(map[Tag][]place)
 	for i := range t {
@@ -430,7 +442,7 @@ func (t tally) forget(may func(op Tag, runs int) bool) (next tally, ok bool) {
 		s := &next[i]
 		for _, inc := range s.recent[:ends[i]] {
 			if places[inc.op][0].share != i {
-				continue // The operation counts in the share of a smaller actor.
+				continue // This is a duplicate of an increment in an earlier share.
 			}
 			var fits bool
 			if s.folded, fits = addInt64(s.folded, inc.delta); !fits {
@@ -444,8 +456,8 @@ func (t tally) forget(may func(op Tag, runs int) bool) (next tally, ok bool) {
 	return next, ok
 }
 
-// shorten reduces each entry of ends so that it stops before the first operation that must stay in
-// another list. It reports whether it changed any entry.
+// shorten lowers each ends[i] so that the prefix to compact excludes every operation that remains
+// in another share. It reports whether it changed ends.
 func (t tally) shorten(ends []int, places map[Tag][]place) bool {
 	changed := false
 	for i := range t {

@@ -2,8 +2,8 @@
 // goroutine, clock, randomness or I/O.
 //
 // A write is an [Op]. The [Type] of the key's bucket defines how the operation must be coordinated
-// ([Type.Plan]), how it is applied at the replica that assigns its dot ([Type.Apply]), and what a
-// reader sees of the key's siblings ([Type.Read]). To add a mode, implement Type and call
+// ([Type.Plan]), how it is applied at the replica that assigns its dot ([Type.Apply]), and how a
+// read resolves the key's siblings ([Type.Read]). To add a mode, implement Type and call
 // [Register].
 //
 // Types take no part in replication. Reads, read repair, hints, anti-entropy and transfers all
@@ -16,7 +16,7 @@
 //   - siblings: a read returns all live values, and the client resolves them.
 //   - lww: the sibling with the latest timestamp wins, even if it is deleted or expired, and the
 //     greater dot breaks ties. A put is timestamped after everything that its replica holds. The
-//     values that it beats are kept for a while, unless its context covers them.
+//     values that it overwrites are kept for [PreviousFor], unless its context covers them.
 //   - max, min, union, json-merge: a read returns the join of all live values that fit the mode. A
 //     put folds the values that its context does not cover into its own value and supersedes them.
 //     It replaces the values that its context covers, so a value can be corrected. A folded value

@@ -13,15 +13,16 @@ import (
 	"starling/store/version"
 )
 
-// jsonType is the content type of counters and merged values, regardless of the content types of
-// their parts.
+// jsonType is the content type reported for counters and merged values, regardless of the content
+// types that the clients wrote.
 const jsonType = "application/json"
 
-// fold is the type of the modes that merge JSON values.
+// fold implements [Type] for the modes that merge JSON values: max, min, union and json-merge.
 type fold struct {
 	Base
 	mode Mode
-	// kind is the kind of JSON value that the mode merges, and expected names it in errors.
+	// kind is the kind of JSON value that the mode accepts. expected describes it for error
+	// messages.
 	kind     kind
 	expected string
 	// join must be idempotent, commutative and associative.
@@ -33,8 +34,8 @@ func (f fold) Check(value []byte) error {
 	return err
 }
 
-// Restore keeps the parts of a merged value separate. Parts that have expired may still count, and
-// the join may be too large for one value.
+// Restore restores the backed-up siblings individually instead of merging them. Expired siblings
+// may still contribute to the merged value, and the merged value may exceed the size limit.
 func (f fold) Restore(r Restoration) []object.Sibling {
 	if len(r.Live) == 0 {
 		return f.Base.Restore(r)
@@ -106,8 +107,8 @@ func merge[E any](a, b []E, order func(x, y E) int, join func(x, y E) E) []E {
 	return append(append(out, a...), b...)
 }
 
-// Read joins the values that fit the mode. It includes every stored attempt of a retried put,
-// because each attempt may have had different values folded into it.
+// Read merges all values that are valid for the mode. It does not deduplicate the retries of a put,
+// because each retry may have been merged with different concurrent values.
 func (f fold) Read(o object.Object, nowMS int64) View {
 	var value node
 	var shown object.Sibling
@@ -127,9 +128,10 @@ func (f fold) Read(o object.Object, nowMS int64) View {
 	return View{Live: append([]object.Sibling{shown}, unfit...)}
 }
 
-// Apply folds into a put the parts of the merged value that its context does not cover, and
-// supersedes them together with all dead siblings. Live siblings that do not fit the mode stay. The
-// value is stored as it was written if the other parts add nothing to it.
+// Apply merges a put with the concurrent values, that is, those that its context does not cover.
+// The result replaces these values and all deleted or expired siblings. Concurrent values that are
+// invalid for the mode remain as siblings. If merging does not change the client's value, its
+// original bytes are stored.
 func (f fold) Apply(m Mutation, at Target) (Update, error) {
 	u, _ := f.Base.Apply(m, at)
 	if m.Deletes() {

@@ -37,9 +37,9 @@ const (
 type node struct {
 	kind   kind
 	number decimal
-	text   string   // of a string
-	items  []node   // of an array
-	fields []member // of an object, sorted by name, each name once
+	text   string   // set for strings
+	items  []node   // set for arrays
+	fields []member // set for objects; sorted by name, without duplicates
 }
 
 type member struct {
@@ -93,7 +93,7 @@ func loneSurrogate(b []byte) bool {
 // A parser builds a node from the tokens of valid JSON.
 type parser struct {
 	tokens *json.Decoder
-	seen   int // values so far
+	seen   int // number of values parsed so far
 }
 
 func (p *parser) value(depth int) (node, error) {
@@ -175,9 +175,9 @@ func (p *parser) end() error {
 
 func byName(a, b member) int { return strings.Compare(a.name, b.name) }
 
-// compare is a total order: values of different kinds by kind, numbers by value,
-// strings by their bytes, arrays item by item, objects name by name. Values that
-// are equal under it have the same text.
+// compare defines a total order on JSON values. It orders by kind first, then compares numbers by
+// value, strings bytewise, arrays element by element and objects field by field. Equal values have
+// the same canonical text.
 func compare(a, b node) int {
 	if a.kind != b.kind {
 		return int(a.kind) - int(b.kind)

@@ -19,7 +19,7 @@ const (
 	MaxAheadMS = 24 * 60 * 60 * 1000
 )
 
-// lastWriteWins is the type of mode [LWW].
+// lastWriteWins implements [Type] for mode [LWW].
 type lastWriteWins struct{ Base }
 
 func (lastWriteWins) MergesValues() bool { return false }
@@ -31,14 +31,14 @@ func (t lastWriteWins) Visible(o object.Object, nowMS int64) (visible, certain b
 func (t lastWriteWins) Plan(m Mutation) (Plan, error) {
 	plan, err := t.Base.Plan(m)
 	if plan.SkipIfAbsent {
-		// A delete writes its tombstone even if it finds nothing, because it must beat an earlier
-		// put that has not arrived yet.
+		// Write the tombstone even if the key appears to be absent. It must supersede any earlier
+		// put that has not reached this replica yet.
 		plan.Read, plan.SkipIfAbsent = ReadAvailable, false
 	}
 	return plan, err
 }
 
-// Restore timestamps the siblings after everything that is stored.
+// Restore gives the restored siblings later timestamps than all stored siblings, so that they win.
 func (t lastWriteWins) Restore(r Restoration) []object.Sibling {
 	earliestMS := r.EarliestMS
 	for i := range r.Stored.Siblings {
@@ -51,8 +51,7 @@ func (t lastWriteWins) Restore(r Restoration) []object.Sibling {
 	return restored
 }
 
-// Read shows only the winner, which is the sibling with the latest timestamp. The greater dot
-// breaks a tie.
+// Read returns the sibling with the latest timestamp as the current value. Ties are broken by dot.
 func (lastWriteWins) Read(o object.Object, nowMS int64) View {
 	if len(o.Siblings) == 0 {
 		return View{}
@@ -90,7 +89,8 @@ func previousValues(order []object.Sibling, nowMS int64) []object.Sibling {
 	return out
 }
 
-// Apply supersedes every sibling that it does not keep as a previous value.
+// Apply gives the write the latest timestamp. The write replaces all existing siblings, except for
+// a few that are retained for [View.Previous].
 func (t lastWriteWins) Apply(m Mutation, at Target) (Update, error) {
 	u, _ := t.Base.Apply(m, at)
 	o, c, s, nowMS := at.Object, m.Context, u.Sibling, at.NowMS
@@ -111,8 +111,8 @@ func (t lastWriteWins) Apply(m Mutation, at Target) (Update, error) {
 		kept = append(kept, loser.Dot)
 	}
 	u = Update{Sibling: s, Supersedes: superseding(o, c, kept)}
-	// Previous values make room, oldest first. Otherwise the fourth large put within PreviousFor
-	// would be rejected.
+	// Discard previous values, oldest first, until the object fits the size limit. Otherwise a few
+	// large puts within PreviousFor would cause the next put to be rejected.
 	for len(kept) > 0 && !fits(u, at) {
 		kept = kept[:len(kept)-1]
 		u.Supersedes = superseding(o, c, kept)

@@ -101,9 +101,10 @@ func (m Mode) Type() Type { return registry[m].typ }
 // Read is shorthand for m.Type().Read(o, nowMS).
 func Read(m Mode, o object.Object, nowMS int64) View { return m.Type().Read(o, nowMS) }
 
-// TypeFor returns the type that applies op in a bucket of mode m. That is m's type, with one
-// exception. A replica that has not yet learned of a bucket's declaration believes that the mode is
-// [Siblings], which has no increments or edits. The replica then uses the type that defines op.
+// TypeFor returns the type that applies op in a bucket of mode m. This is normally m.Type().
+// However, a replica that has not yet received a bucket's configuration uses the default mode
+// [Siblings], which supports neither increments nor edits. In that case TypeFor returns the default
+// type for op.
 func (m Mode) TypeFor(op Op) Type {
 	if m == Siblings {
 		return op.defaultMode().Type()

@@ -8,14 +8,15 @@ import (
 	"slices"
 )
 
-// A Claimant identifies one attempt by a node to count an operation.
+// A Claimant identifies one attempt by a node to apply a counter increment.
 type Claimant struct {
 	Node [16]byte
-	// Generation identifies the process. Try increases with each of its attempts.
+	// Generation identifies the node's process and changes on restart. Try numbers the attempts
+	// within that process.
 	Generation, Try uint64
 }
 
-// covers reports whether s is r or an earlier try of the same process.
+// covers reports whether s is r or an earlier attempt by the same process.
 func (r Claimant) covers(s Claimant) bool {
 	return r.Node == s.Node && r.Generation == s.Generation && s.Try <= r.Try
 }
@@ -29,16 +30,16 @@ func coveredBy(rs []Claimant) func(Claimant) bool {
 	return func(s Claimant) bool { return slices.ContainsFunc(rs, func(r Claimant) bool { return r.covers(s) }) }
 }
 
-// MaxClaimants is the maximum number of claimants that an owner records for one operation. It
-// limits how many nodes may fail while counting that operation.
+// MaxClaimants is the maximum number of claimants that an owner records for one increment. It
+// limits how many nodes may fail while applying that increment.
 const MaxClaimants = 64
 
-// A Record is an owner's immutable state for one operation. It lists the claimants that may have
-// counted the operation or may still do so, and when it was closed to others.
+// A Record is the deduplication state that an owner keeps for one counter increment. It lists the
+// claimants that may have applied the increment or may still do so. Records are immutable.
 type Record struct {
 	Claimants []Claimant
-	// ClosedMS is when the owner's replica was found to count the operation, in Unix milliseconds.
-	// It is 0 while the operation is open.
+	// ClosedMS is when the owner found the increment in its replica and stopped granting claims for
+	// it, in Unix milliseconds. It is 0 until then.
 	ClosedMS int64
 	// ChangedMS is when the record was written.
 	ChangedMS int64
@@ -49,17 +50,17 @@ func (r Record) Equal(s Record) bool {
 	return r.ClosedMS == s.ClosedMS && r.ChangedMS == s.ChangedMS && slices.Equal(r.Claimants, s.Claimants)
 }
 
-// A Claim is the request that a claimant sends to the owners before it counts an operation.
-// Package coordinator calls this a reservation.
+// A Claim requests the exclusive right to apply a counter increment. A node sends it to the key's
+// owners before it applies the increment. Package coordinator calls this a reservation.
 type Claim struct {
 	By Claimant
-	// Idle lists claimants that have not counted the operation, in this or an earlier attempt, and
-	// never will. Doubtful lists claimants that may have counted it.
+	// Idle lists claimants that are known not to have applied the increment, in any attempt, and
+	// that never will. Doubtful lists claimants that may have applied it.
 	Idle, Doubtful []Claimant
 }
 
-// Claim applies a claim and returns the new record. The claim is granted if others is empty. The
-// record must not be closed.
+// Claim processes c and returns the updated record and the conflicting claimants. The claim is
+// granted if there are no conflicts. The record must not be closed.
 func (r Record) Claim(c Claim, nowMS int64) (next Record, others []Claimant) {
 	idle, doubtful := coveredBy(append(slices.Clip(c.Idle), c.By)), coveredBy(c.Doubtful)
 	var stay []Claimant
@@ -86,20 +87,21 @@ func (r Record) Claim(c Claim, nowMS int64) (next Record, others []Claimant) {
 	return Record{Claimants: append(stay, c.By), ChangedMS: nowMS}, nil
 }
 
-// Closing is an owner's status for an operation that its replica has counted.
+// Closing is the deduplication status of an increment that an owner's replica already contains.
 type Closing uint8
 
 const (
-	// Contested means that another claimant may still be counting the operation.
+	// Contested means that another claimant may still be applying the increment.
 	Contested Closing = iota
-	// Sole means that exactly one claimant has counted the operation, and no other ever will.
+	// Sole means that exactly one claimant has applied the increment, and no other ever will.
 	Sole
-	// Quiet means that several claimants may have counted the operation, but all of them have
+	// Quiet means that several claimants may have applied the increment, but all of them have
 	// finished.
 	Quiet
 )
 
-// Close closes the operation to further claimants, and returns the new record and its status.
+// Close marks the record as closed, so that no further claims are granted. It returns the updated
+// record and its status.
 func (r Record) Close(nowMS int64) (next Record, c Closing) {
 	if r.ClosedMS == 0 {
 		r.ClosedMS, r.ChangedMS = nowMS, nowMS
@@ -130,9 +132,9 @@ func compareClaimants(r, s Claimant) int {
 	return cmp.Or(slices.Compare(r.Node[:], s.Node[:]), cmp.Compare(r.Generation, s.Generation), cmp.Compare(r.Try, s.Try))
 }
 
-// Stale reports whether the record may be deleted. A retry after [KnownForMS] counts as a new
-// operation. A record must be kept while the owner's replica remembers the operation, and while the
-// operation is in unresolved doubt.
+// Stale reports whether the record has outlived the deduplication window ([KnownForMS]) and may be
+// deleted. A record is never stale while the local counter still stores the operation ID
+// (remembered is true), or while it is open and has several claimants.
 func (r Record) Stale(nowMS int64, remembered bool) bool {
 	return !remembered && r.ChangedMS <= nowMS-KnownForMS && (r.ClosedMS != 0 || len(r.Claimants) <= 1)
 }
@@ -181,9 +183,8 @@ type ClaimReply struct {
 	From [16]byte
 	// Others lists the conflicting claimants. If it is empty, the claim is granted.
 	Others []Claimant
-	// Idle is the owner's own latest attempt, if neither it nor an earlier attempt has counted the
-	// operation or ever will. Idle.Generation is always set, but Idle.Node is set only in that
-	// case.
+	// Idle is the replying node's own latest attempt, if none of its attempts so far has applied
+	// the increment or ever will. Otherwise Idle.Node is zero. Idle.Generation is always set.
 	Idle Claimant
 }
 
@@ -195,8 +196,8 @@ const (
 	Wait Step = iota
 	// Retry means that the claim has been updated and should be sent again immediately.
 	Retry
-	// Proceed means that the claimant may count the operation. The operation is in doubt if the
-	// claim lists any doubtful claimants.
+	// Proceed means that the claimant may apply the increment. If [Claim.Doubtful] is not empty,
+	// another node may have applied it too.
 	Proceed
 )
 

@@ -10,12 +10,12 @@ import (
 	"starling/store/version"
 )
 
-// An Op is what a write does to a key: a [*Put], [*Delete], [*Add] or [*Edit]. It must not be
+// An Op is a write operation on a key: a [*Put], [*Delete], [*Add] or [*Edit]. It must not be
 // modified once it has been submitted.
 type Op interface {
-	// sibling returns the parts of the stored sibling that the client chooses.
+	// sibling returns a sibling in which only the client-supplied fields are set.
 	sibling() object.Sibling
-	// defaultMode returns the mode that applies the operation in an undeclared bucket.
+	// defaultMode returns the mode to use for this operation if the bucket has no configured mode.
 	defaultMode() Mode
 }
 
@@ -33,16 +33,16 @@ type Delete struct{}
 
 // Add increments a counter. Only mode [Counter] supports it.
 //
-// An Add with an [Attempt.ID] counts once, provided that every attempt ends within [KnownForMS] of
-// the start of the first. It needs a majority of the owners. An Add without an ID counts each time,
-// so it is never retried.
+// An Add with an [Attempt.ID] is applied exactly once, provided that all retries finish within
+// [KnownForMS] of the start of the first attempt. It requires a majority of the key's owners. An
+// Add without an ID is not idempotent, so it is never retried.
 type Add struct {
 	Delta int64
 	// ExpiresMS is when the counter expires, in Unix milliseconds. Zero means never.
 	ExpiresMS int64
 }
 
-// Edit is a Redis command whose effect depends on what the key holds. Only the modes [Redis] and
+// Edit is a read-modify-write Redis command, such as INCR or SADD. Only the modes [Redis] and
 // [Linearizable] support it.
 type Edit crdt.Edit
 
@@ -71,16 +71,17 @@ func unsupported(op Op) error {
 	return fmt.Errorf("%w: the operation needs conflicts=%s", ErrUnfit, op.defaultMode())
 }
 
-// Scope says which of a key's values a put or delete supersedes.
+// Scope determines which of a key's existing values a put or delete replaces.
 type Scope uint8
 
 const (
-	// SupersedeSeen supersedes the values that the writer's context covers.
+	// SupersedeSeen replaces the values that are covered by the client's causal context.
 	SupersedeSeen Scope = iota
-	// SupersedeStored is for a writer that gave no context. In mode [Siblings] the write supersedes
-	// what the replicas hold. The other modes resolve the conflict by their own rules.
+	// SupersedeStored is used when the client sent no causal context. In mode [Siblings], the write
+	// replaces all values stored on the replicas. The other modes apply their own conflict
+	// resolution.
 	SupersedeStored
-	// SupersedeRead supersedes what a read at the same consistency level returns.
+	// SupersedeRead replaces the values that a read at the same consistency level would return.
 	SupersedeRead
 )
 
@@ -89,18 +90,19 @@ type Attempt struct {
 	// ID is the same in all attempts at one write, so that replicas apply the write once. A [*Put]
 	// or [*Delete] must have one.
 	ID object.OpID
-	// Run indicates whether there may be other attempts.
+	// Run indicates whether this is the only attempt, the first of possibly several, or a retry.
 	Run object.Attempt
 	// Age is how long ago the first attempt began, if Run is [object.AttemptRetry]. Zero means
 	// unknown.
 	Age time.Duration
 }
 
-// A Mutation is an operation together with what its writer has seen.
+// A Mutation is a write operation together with the client's causal context and retry information.
 type Mutation struct {
 	Op Op
 	Attempt
-	// Context is the version vector that the writer has seen. It may be empty.
+	// Context is the version vector from the client's last read or write of the key. It may be
+	// empty.
 	Context version.Vector
 	Scope   Scope
 }
@@ -134,8 +136,9 @@ func (m Mutation) Change(condition register.Condition) (register.Change, error) 
 	return change, nil
 }
 
-// Result returns what the writer has seen once the mutation is stored in o under a dot, and for an
-// [*Add] the count at nowMS, in Unix milliseconds.
+// Result returns the causal context to send to the client after the mutation has been stored in o
+// with the given dot. For an [*Add], it also returns the counter's value at nowMS (Unix
+// milliseconds).
 func (m Mutation) Result(o object.Object, dot version.Dot, nowMS int64) (seen version.Vector, count int64) {
 	if _, ok := m.Op.(*Add); ok {
 		count, _ = Count(o, nowMS) // It was in range when it was written.

@@ -8,31 +8,33 @@ import (
 	"starling/store/object"
 )
 
-// redis is the type of mode [Redis]. Package crdt defines its values.
+// redis implements [Type] for mode [Redis]. Package crdt defines its values.
 //
-// Every write of a key goes to the first of its owners that is up. That owner reads a quorum, merges
-// the result with its own copy under the key's lock, and timestamps the write above everything that
-// it found. This has three consequences:
+// Every write of a key is routed to the first live owner. That owner performs a quorum read, merges
+// the result with its own replica under the key's lock, and gives the write a later timestamp than
+// any that it read. This has three consequences:
 //
 //   - If R + W > N, a write is ordered after every write that was acknowledged before it began,
-//     whatever the clocks say.
-//   - While the nodes agree on which owners are up, the key's lock serializes all its writes. No two
-//     INCRs return the same count, and only one GETDEL returns a value.
+//     regardless of clock skew.
+//   - While the nodes agree on which owners are up, the key's lock serializes all its writes. No
+//     two INCRs return the same count, and only one GETDEL returns a value.
 //   - An owner that cannot reach a quorum fails at the read, before it stores anything. Otherwise a
-//     failed SET would wait on the isolated node, and erase the increments that the majority
-//     acknowledged in the meantime when the partition heals.
+//     failed SET would remain on the isolated node. When the network partition healed, it would
+//     erase the increments that the majority had acknowledged in the meantime.
 //
 // A sloppy SET or DEL stays available without a quorum, so the first and third properties do not
 // hold for it; see [ReadAvailable].
 type redis struct{ Base }
 
-// Visible is uncertain about concurrent siblings, because a value may have lost to a delete.
+// Visible implements [Type]. If there are several siblings, a positive result is not certain,
+// because a concurrent delete may have won.
 func (t redis) Visible(o object.Object, nowMS int64) (visible, certain bool) {
 	visible, _ = t.Base.Visible(o, nowMS)
 	return visible, !visible || len(o.Siblings) == 1
 }
 
-// MayExpire is always true, because a value keeps expiry times inside its bytes.
+// MayExpire always returns true, because expiry times are encoded in the values, which may not have
+// been loaded.
 func (redis) MayExpire(object.Object) bool { return true }
 
 func (redis) Read(o object.Object, nowMS int64) View {
@@ -40,7 +42,8 @@ func (redis) Read(o object.Object, nowMS int64) View {
 	if v.Kind == crdt.None {
 		return View{}
 	}
-	// Redis clients may set any expiry. HTTP shows one that an import can set again.
+	// Redis clients can set arbitrarily distant expiry times. Cap the reported expiry so that an
+	// exported value can be imported again over HTTP.
 	const longestMS = 3649 * 24 * 60 * 60 * 1000
 	s := object.Sibling{Dot: o.Siblings[0].Dot, ModifiedMS: v.ModifiedMS, ExpiresMS: min(v.ExpiresMS, nowMS+longestMS)}
 	s.ContentType, s.Value = v.Document()
@@ -57,8 +60,8 @@ func (redis) Plan(m Mutation) (Plan, error) {
 		if plan.Read = ReadQuorum; e.AlwaysDeletes() && !e.Fetch {
 			plan.Read = ReadAvailable
 		}
-		// A removal takes only the fields that it has seen. It sees every acknowledged addition
-		// only if the quorums of the two overlap.
+		// A removal affects only the fields that the node has observed. Use strict quorums, so that
+		// it observes every acknowledged addition.
 		plan.Strict, plan.Repeatable = e.ChangesFields(), e.Repeatable()
 		plan.ClockUnderLock = true
 	default:
@@ -82,8 +85,8 @@ func (redis) Apply(m Mutation, at Target) (Update, error) {
 func applyEdit(e *crdt.Edit, at Target) (Update, error) {
 	s, result, err := e.Apply(at.Object, at.Dot, at.NowMS)
 	if errors.Is(err, ErrUnchanged) && e.AlwaysDeletes() {
-		// An earlier write may be waiting in a hint or at an owner that was not read. Only a
-		// tombstone with a later timestamp keeps it from appearing afterwards.
+		// The key appears to be absent, but an earlier write may exist in a hint or on an owner
+		// that was not read. Write a tombstone so that such a write cannot appear later.
 		s, err = crdt.Replace(at.Object, object.Sibling{Dot: at.Dot, Tombstone: true}, at.NowMS), nil
 	}
 	if err == nil && e.Grows() {

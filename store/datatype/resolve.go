@@ -13,35 +13,40 @@ import (
 // Errors returned by this package, wrapped with details. The caller must not store anything after
 // an error.
 var (
-	// ErrUnfit means that a value is not of the kind that the bucket's mode merges.
+	// ErrUnfit means that a value has the wrong format for the bucket's mode, such as a string in a
+	// bucket that merges numbers.
 	ErrUnfit = errors.New("datatype: value does not fit the bucket's mode")
 	// ErrFuture means that the key holds a value whose timestamp is more than [MaxAheadMS] ahead of
 	// the clock. A put whose context covers that value still succeeds.
 	ErrFuture = errors.New("datatype: timestamp too far in the future")
-	// ErrRange means that the count, or this actor's share of it, would overflow int64.
+	// ErrRange means that the counter's total, or one replica's contribution to it, would overflow
+	// int64.
 	ErrRange = errors.New("datatype: counter out of range")
-	// ErrBusy means that the counter remembers [MaxRecent] operations and cannot forget any yet.
-	// The caller may retry later.
+	// ErrBusy means that the counter already stores [MaxRecent] operation IDs for deduplication,
+	// and none can be discarded yet. The caller may retry later.
 	ErrBusy = errors.New("datatype: counter remembers too many operations")
 )
 
-// View is what a reader of a key sees.
+// View is the result of reading a key, after the bucket's mode has resolved conflicts.
 type View struct {
-	// Live is empty for an absent key and normally has one value otherwise. It has several if the
-	// reader must resolve them, which happens in mode siblings and when values do not fit the mode.
-	// The merged value comes first. It carries the dot, operation, times and metadata of its newest
-	// part, and the latest expiry of any part.
+	// Live holds the key's current values. It is empty for an absent key and normally has one
+	// element. It has several if the client must resolve a conflict, which happens in mode siblings
+	// and when a value has the wrong format for the mode.
+	//
+	// A merged value comes first. It takes its dot, operation ID, timestamps and metadata from the
+	// newest sibling that was merged into it, and its expiry from the sibling that expires last.
 	Live []object.Sibling
 	// Previous holds the overwritten values in mode lww, newest first. Up to [MaxPrevious] values
-	// are kept, each for [PreviousFor] after it was overwritten. The winning sibling need not be
-	// live.
+	// are kept, each for [PreviousFor] after it was overwritten. Previous may be set even if the
+	// key has been deleted or has expired.
 	Previous []object.Sibling
 }
 
-// Reply returns the context for a client that has put the value wrote with context c. o is the
-// object after the put, and d is the put's dot. Unlike [object.Object.ReplyContext], the result
-// does not cover the put if other values were folded into it. The client has not seen those values,
-// so its next put must not replace them.
+// Reply returns the causal context to send to a client after a put. o is the object after the put,
+// c is the context that the client sent, d is the put's dot, and wrote is the client's value.
+//
+// Unlike [object.Object.ReplyContext], the result does not cover the put if other values were
+// merged into it. The client has not seen those values, so its next put must not replace them.
 func Reply(o object.Object, c version.Vector, d version.Dot, wrote []byte) version.Vector {
 	var op object.OpID
 	if i := slices.IndexFunc(o.Siblings, func(s object.Sibling) bool { return s.Dot == d }); i >= 0 {
@@ -61,8 +66,9 @@ func Reply(o object.Object, c version.Vector, d version.Dot, wrote []byte) versi
 // dead reports whether a sibling is a tombstone or has expired.
 func dead(s *object.Sibling, nowMS int64) bool { return s.Tombstone || s.Expired(nowMS) }
 
-// isDuplicate reports whether two siblings are attempts at the same put with the same value. The
-// values must be compared because each attempt may have had different values folded into it.
+// isDuplicate reports whether two siblings come from retries of the same put and hold the same
+// value. The values must be compared because each retry may have been merged with different
+// concurrent values.
 func isDuplicate(s, t *object.Sibling) bool {
 	return s.Op == t.Op && !s.Op.IsZero() && bytes.Equal(s.Value, t.Value)
 }
@@ -72,18 +78,18 @@ func living(siblings []object.Sibling, nowMS int64) []object.Sibling {
 	return keep(siblings, func(i int) bool { return !dead(&siblings[i], nowMS) })
 }
 
-// A part is a sibling that fits a merging mode, together with its parsed value.
+// A part is a sibling that contributes to a merged value, together with its parsed form.
 type part[T any] struct {
 	object.Sibling
 	parsed T
 }
 
-// partsOf returns the parts of an object's merged value at nowMS, and the live siblings that do not
-// fit the mode.
+// partsOf returns the siblings of o that contribute to its merged value at nowMS. It also returns
+// the live siblings that parse rejects.
 //
-// A merged value expires as a whole. An expired part therefore still counts if its lifetime
-// overlaps that of a live part, directly or through a chain of other parts. A part that expired
-// before all of those were written does not count.
+// A merged value expires as a whole. An expired sibling therefore still contributes if its lifetime
+// overlaps the lifetime of a live sibling, directly or through a chain of other siblings. A sibling
+// that expired before all of those were written does not contribute.
 func partsOf[T any](o object.Object, nowMS int64, parse func(value []byte) (T, error)) (parts []part[T], others []object.Sibling) {
 	for _, s := range o.Siblings {
 		if s.Tombstone {
@@ -97,7 +103,7 @@ func partsOf[T any](o object.Object, nowMS int64, parse func(value []byte) (T, e
 			others = append(others, s)
 		}
 	}
-	sinceMS := nowMS // start of the unbroken chain of lifetimes that reaches nowMS
+	sinceMS := nowMS // start of the continuous period in which the key has had a value
 	for earlier := true; earlier; {
 		earlier = false
 		for i := range parts {
@@ -121,8 +127,8 @@ func duplicatesAny(earlier []object.Sibling, s *object.Sibling) bool {
 	return slices.ContainsFunc(earlier, func(e object.Sibling) bool { return isDuplicate(&e, s) })
 }
 
-// keep returns the siblings for which wanted returns true. If that is all of them, it returns the
-// slice itself.
+// keep filters siblings by the predicate wanted. It returns the original slice, without copying, if
+// every sibling matches.
 func keep(siblings []object.Sibling, wanted func(i int) bool) []object.Sibling {
 	for i := range siblings {
 		if wanted(i) {

@@ -14,15 +14,16 @@ import (
 // A Type defines how the keys of a bucket are written and read. Its methods must be pure functions
 // of their arguments, and must not modify them. Times are in Unix milliseconds.
 //
-// A Type has no part in replication: replicas merge objects with [object.Merge] in every mode. So
-// Read must give a sensible result for any set of concurrent siblings.
+// A Type is not involved in replication: replicas merge objects with [object.Merge] in every mode.
+// Read must therefore handle any set of concurrent siblings.
 //
-// To add a bucket mode, embed [Base], override what differs, and call [Register].
+// To add a bucket mode, embed [Base], override the methods that differ, and call [Register].
 type Type interface {
-	// Read returns what a reader sees of o. The result may share memory with o.
+	// Read resolves the siblings of o into the values to return to a client. The result may share
+	// memory with o.
 	Read(o object.Object, nowMS int64) View
-	// Visible reports whether Read would return a value, given an object whose siblings may lack
-	// their values. If that cannot be told without the values, certain is false.
+	// Visible reports whether Read would return a value. o may have been loaded without its
+	// siblings' values; certain is false if the result depends on them.
 	Visible(o object.Object, nowMS int64) (visible, certain bool)
 	// MayExpire reports whether o may contain a value that expires, in which case the result of
 	// Read depends on the clock. It must also work if o was loaded without its siblings' values.
@@ -31,49 +32,52 @@ type Type interface {
 	Check(value []byte) error
 	// MergesValues reports whether a stored value can differ from the value that was put.
 	MergesValues() bool
-	// Plan says how a mutation must be coordinated. The error wraps [ErrUnfit] if the type does
-	// not support the operation.
+	// Plan returns the replication requirements of a mutation. The error wraps [ErrUnfit] if the
+	// type does not support the operation.
 	Plan(m Mutation) (Plan, error)
-	// Apply computes the update of a key at the one replica that assigns the write its dot. It runs
-	// under the key's lock, and only for mutations that Plan accepts. After an error nothing is
-	// stored. [ErrUnchanged] comes with a valid [Update.Edited].
+	// Apply computes the update for a mutation that Plan has accepted. It runs under the key's
+	// lock, on the replica that assigns the write's dot. If it returns an error, nothing is stored.
+	// If the error is [ErrUnchanged], [Update.Edited] is still valid.
 	Apply(m Mutation, at Target) (Update, error)
-	// Restore returns the siblings that bring a key back to its state in a backup. They supersede
-	// all that is stored. The caller assigns their dots and operation IDs.
+	// Restore returns the siblings that reset a key to its state in a backup. They replace all
+	// stored siblings. The caller assigns their dots and operation IDs.
 	Restore(r Restoration) []object.Sibling
 }
 
-// A Plan tells the coordinator what a mutation needs from the replication protocol.
+// A Plan describes how the coordinator must execute a mutation.
 type Plan struct {
-	// Read is the read that precedes the write. With FirstOwner, the result is merged into
-	// [Target.Object]. Otherwise its version vector becomes the mutation's context.
+	// Read selects the read to perform before the write. If FirstOwner is set, the result is merged
+	// into [Target.Object]. Otherwise its version vector becomes the mutation's context.
 	Read PriorRead
-	// SkipIfAbsent means that nothing is written if that read finds no value.
+	// SkipIfAbsent skips the write if the preceding read finds no value.
 	SkipIfAbsent bool
-	// FirstOwner routes the write to the first owner that is up, so that one lock serializes the
-	// writes of a key. Such a write supersedes everything that its coordinator has found.
+	// FirstOwner routes the write to the first live owner, so that one lock serializes all writes
+	// to the key. The write replaces every version that this owner has read.
 	FirstOwner bool
-	// Blind means that the write also supersedes the older values that it finds at other replicas.
+	// Blind marks a write without a causal context. It also replaces the older values that other
+	// replicas report when they acknowledge it.
 	Blind bool
 	// Claim means that a majority of the owners must record the attempt before it is applied. See
 	// [Target.Claim].
 	Claim bool
-	// Strict forbids sloppy quorums, whatever the request says.
+	// Strict disables sloppy quorums, even if the request allows them.
 	Strict bool
-	// Fallback means that a node other than an owner may store [Mutation.Sibling] in a hint, without
-	// calling Apply.
+	// Fallback allows a node that does not own the key to store [Mutation.Sibling] as a hint,
+	// without calling Apply.
 	Fallback bool
-	// Repeatable means that another attempt may follow one whose outcome is unknown.
+	// Repeatable is true if the write is safe to retry after an attempt with an unknown outcome.
 	Repeatable bool
-	// UsesClock means that the write must wait until its node knows the time.
+	// UsesClock is true if the write depends on the current time, and must therefore wait until the
+	// node's clock has been validated.
 	UsesClock bool
-	// ClockUnderLock means that [Target.NowMS] is read under the key's lock, so that the write sees
-	// a value as expired if it expired during the wait. Otherwise the time is read before the wait,
-	// which keeps a stalled write from getting a later timestamp than the writes that overtook it.
+	// ClockUnderLock causes [Target.NowMS] to be read after the key's lock is acquired, so that a
+	// value that expired while the write was blocked is treated as expired. By default the time is
+	// read before locking, so that a stalled write does not get a later timestamp than the writes
+	// that overtook it.
 	ClockUnderLock bool
 }
 
-// PriorRead is a kind of read before a write.
+// PriorRead specifies the read that the coordinator performs before a write.
 type PriorRead uint8
 
 const (
@@ -81,11 +85,11 @@ const (
 	NoRead PriorRead = iota
 	// ReadQuorum means that the write fails without a read quorum.
 	ReadQuorum
-	// ReadAvailable is like ReadQuorum, but a sloppy write proceeds with the owners that are up. It
-	// suits writes that are ordered by their timestamps and do not depend on the old value.
+	// ReadAvailable is like ReadQuorum, but a sloppy write proceeds even if too few owners are up.
+	// It is for writes that are ordered by timestamp and do not depend on the old value.
 	ReadAvailable
-	// ReadToOrder is like ReadAvailable, and also reads no more replicas than the write needs. It
-	// suits writes that return nothing of the old value.
+	// ReadToOrder is like ReadAvailable, but reads no more replicas than the write quorum. It is
+	// for writes whose response does not depend on the old value.
 	ReadToOrder
 )
 
@@ -102,7 +106,7 @@ type Target struct {
 	MaxSiblings   int
 	// MaxObjectBytes is the size above which the store rejects an object. Zero means no limit.
 	MaxObjectBytes int
-	// Claim is the outcome of the claim, if the plan asked for one.
+	// Claim is the result of claiming the increment. It is set only if [Plan.Claim] was true.
 	Claim ClaimOutcome
 }
 
@@ -123,7 +127,7 @@ func (at *Target) CheckSize(value []byte) error {
 
 // An Update is the result of [Type.Apply].
 type Update struct {
-	// Sibling is stored, and replaces the siblings that Supersedes covers.
+	// Sibling is the new version to store. It replaces the siblings that Supersedes covers.
 	Sibling    object.Sibling
 	Supersedes version.Vector
 	// Edited is the reply to an [*Edit].
@@ -133,8 +137,8 @@ type Update struct {
 // ErrUnchanged is returned by [Type.Apply] if the mutation succeeds without changing the key.
 var ErrUnchanged = crdt.ErrUnchanged
 
-// Base is a [Type] that stores each put and delete as it is given, and shows all live siblings.
-// Other types embed it.
+// Base is the default implementation of [Type], for other types to embed. It stores puts and
+// deletes unchanged, and returns all live siblings on a read.
 type Base struct{}
 
 // Read implements [Type].
@@ -155,10 +159,10 @@ func (Base) MayExpire(o object.Object) bool {
 // Check implements [Type]. It accepts every value.
 func (Base) Check([]byte) error { return nil }
 
-// MergesValues implements [Type]. It returns true, which is the safe answer for any type.
+// MergesValues implements [Type]. It returns true, which is a safe default for any type.
 func (Base) MergesValues() bool { return true }
 
-// Plan implements [Type]. It accepts puts and deletes, at any owner or fallback.
+// Plan implements [Type]. It supports puts and deletes, which any owner or fallback node may store.
 func (Base) Plan(m Mutation) (Plan, error) {
 	if m.Op.defaultMode() != Siblings {
 		return Plan{}, unsupported(m.Op)
@@ -170,7 +174,7 @@ func (Base) Plan(m Mutation) (Plan, error) {
 	return plan, nil
 }
 
-// Apply implements [Type]. The write supersedes what its context covers.
+// Apply implements [Type]. The write replaces the siblings that its causal context covers.
 func (Base) Apply(m Mutation, at Target) (Update, error) {
 	s := at.Sibling(m)
 	// Two attempts at one write may have been merged with different values, so neither may be
@@ -179,7 +183,8 @@ func (Base) Apply(m Mutation, at Target) (Update, error) {
 	return Update{Sibling: s, Supersedes: m.Context}, nil
 }
 
-// Restore implements [Type]. It restores the values that a reader saw, or a tombstone.
+// Restore implements [Type]. It returns the live values from the backup, or a tombstone if there
+// are none.
 func (Base) Restore(r Restoration) []object.Sibling {
 	if len(r.Live) == 0 {
 		return []object.Sibling{{Tombstone: true, ModifiedMS: r.NowMS}}
@@ -187,7 +192,7 @@ func (Base) Restore(r Restoration) []object.Sibling {
 	return slices.Clone(r.Live)
 }
 
-// siblings is the type of mode [Siblings].
+// siblings implements [Type] for mode [Siblings].
 type siblings struct{ Base }
 
 func (siblings) MergesValues() bool { return false }
@@ -196,7 +201,8 @@ func (t siblings) Plan(m Mutation) (Plan, error) {
 	plan, err := t.Base.Plan(m)
 	plan.UsesClock = false
 	if m.Scope != SupersedeSeen && !m.Deletes() {
-		// The replicas report what else they hold when they acknowledge, which saves the read.
+		// No read is needed, because the replicas report their other versions when they acknowledge
+		// the write.
 		plan.Blind, plan.Read = true, NoRead
 	}
 	return plan, err
@@ -216,8 +222,8 @@ func (siblings) Apply(m Mutation, at Target) (Update, error) {
 	return u, nil
 }
 
-// linearizable is the type of mode [Linearizable]. It can only read: a register is written by the
-// consensus protocol of package register, which takes its operations from [Mutation.Change].
+// linearizable implements [Type] for mode [Linearizable]. It supports only reads. Writes are
+// converted by [Mutation.Change] and go through the consensus protocol in package register.
 type linearizable struct{ Base }
 
 func (linearizable) Read(o object.Object, nowMS int64) View {

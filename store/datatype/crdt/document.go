@@ -10,8 +10,9 @@ import (
 	"unicode/utf8"
 )
 
-// Outside the Redis protocol a set is a JSON array of strings and a hash a JSON object of
-// strings. A put with the same content type restores it, which is how export and import work.
+// Over HTTP, a set is represented as a JSON array of strings and a hash as a JSON object of
+// strings. A put with one of these content types recreates the set or hash. Export and import rely
+// on this.
 const (
 	documentPrefix = "application/vnd.starling."
 	setType        = documentPrefix + "set+json"

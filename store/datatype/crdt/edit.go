@@ -24,8 +24,8 @@ var (
 // Verb is the operation that an [Edit] performs.
 type Verb uint8
 
-// The verbs. Each comment ends with the value returned in [Result.N]. The numbers are part of the
-// wire format.
+// The supported operations. "Returns" refers to [Result.N]. The numeric values are part of the wire
+// format.
 const (
 	Assign    Verb = iota // replaces the key with the string Value; returns 1
 	Delete                // deletes the key; returns 1 if it existed
@@ -95,7 +95,7 @@ func (e *Edit) AlwaysDeletes() bool { return e.Verb == Delete && e.If == 0 }
 // ChangesFields reports whether the edit adds, increments or removes fields of a set or hash.
 func (e *Edit) ChangesFields() bool { return e.Verb == Remove || e.Grows() }
 
-// Grows reports whether the edit can give a set or hash more content.
+// Grows reports whether the edit can increase the size of a set or hash.
 func (e *Edit) Grows() bool { return e.Verb == Add || e.Verb == Increment && e.Kind == Hash }
 
 // Apply returns the sibling that replaces all siblings of o, with the given new dot and the time
@@ -194,8 +194,8 @@ func (e *Edit) byName() map[string][]byte {
 	return fields
 }
 
-// keepOnly empties the generations that are hidden from readers, so that a later edit cannot expose
-// them.
+// keepOnly clears the generations that have expired or are not of the given kind. Reads already
+// ignore them, and a later edit must not make them visible.
 func (c *state) keepOnly(kind Kind, nowMS int64) {
 	for i := range c.generations {
 		if l := &c.generations[i]; l.kind != kind || l.expired(nowMS) {
@@ -204,7 +204,8 @@ func (c *state) keepOnly(kind Kind, nowMS int64) {
 	}
 }
 
-// open returns the generation that receives an edit's entries. It creates the key if it is absent.
+// open returns the generation to which e should add its entries. It starts a new generation if the
+// key is absent.
 func (c *state) open(e *Edit, at timestamp, nowMS int64) *generation {
 	for i, l := range slices.Backward(c.generations) {
 		if len(l.entries) > 0 {
@@ -214,7 +215,8 @@ func (c *state) open(e *Edit, at timestamp, nowMS int64) *generation {
 	if len(c.generations) > 0 {
 		last := &c.generations[len(c.generations)-1]
 		if last.kind == e.Kind && !last.expired(nowMS) {
-			// The generation was emptied field by field. Ending it would lose concurrent additions.
+			// The key is empty only because all its fields were removed. Reuse the generation,
+			// because replacing it would discard concurrent additions.
 			last.expire(e.ExpiresMS, at)
 			return last
 		}

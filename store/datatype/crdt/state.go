@@ -30,7 +30,7 @@ func (s timestamp) next(dot version.Dot, nowMS int64) timestamp {
 // state is the CRDT state of one key.
 type state struct {
 	floor       timestamp
-	generations []generation // oldest first; none was created below the floor
+	generations []generation // oldest first; all were created at or after floor
 }
 
 // A generation is the state of a key from one creation until it is replaced or deleted.
@@ -39,7 +39,7 @@ type generation struct {
 	kind      Kind
 	expiresMS int64 // 0 means never
 	expirySet timestamp
-	seen      version.Vector // covers all entries, also those that were removed
+	seen      version.Vector // covers the dots of all entries, including removed ones
 	entries   []entry        // sorted by byField
 }
 
@@ -48,7 +48,7 @@ type entry struct {
 	name    string
 	written timestamp
 	value   []byte
-	counts  bool // the entry holds sum rather than value
+	counts  bool // true if sum is valid, false if value is
 	sum     int64
 }
 
@@ -80,8 +80,8 @@ func ofSibling(s *object.Sibling) state {
 	at := timestamp{s.ModifiedMS, s.Dot}
 	switch {
 	case s.Tombstone && s.ExpiresMS != 0:
-		// The store has dropped an expired value. Its floor still applies, but must not end the
-		// value's own generation, whose expiry another replica may have extended.
+		// This tombstone replaces an expired value. It still supersedes older generations, but not
+		// the value's own generation, whose expiry another replica may have extended.
 		return state{floor: timestamp{ms: s.ModifiedMS}}
 	case s.Tombstone:
 		return state{floor: at}
@@ -133,8 +133,8 @@ func join(a, b state) state {
 	return c
 }
 
-// joinGenerations joins two versions of one generation. An entry that one side has seen but no
-// longer holds was removed, and is omitted.
+// joinGenerations merges two versions of the same generation. If one version has seen an entry but
+// no longer contains it, the entry was removed and is omitted from the result.
 func joinGenerations(a, b generation) generation {
 	l := a
 	if b.expirySet.compare(a.expirySet) > 0 {
@@ -173,8 +173,9 @@ func newest(o object.Object) timestamp {
 	return stateOf(o).newest()
 }
 
-// Replace timestamps s so that it replaces all of o. s is a value or tombstone that already has its
-// dot. A document that passes [Check] is converted to a set or hash. nowMS is in Unix milliseconds.
+// Replace returns s with a timestamp that supersedes every sibling of o. s must be a value or
+// tombstone that already has a dot. A JSON document that passes [Check] is converted to a set or
+// hash. nowMS is in Unix milliseconds.
 func Replace(o object.Object, s object.Sibling, nowMS int64) object.Sibling {
 	at := newest(o).next(s.Dot, nowMS)
 	s.ModifiedMS = at.ms
@@ -184,7 +185,7 @@ func Replace(o object.Object, s object.Sibling, nowMS int64) object.Sibling {
 	return s
 }
 
-// Replace returns the sibling that replaces all of o with v. v must not be absent.
+// Replace returns a sibling that overwrites o with the value v, which must not be absent.
 func (v Value) Replace(o object.Object, dot version.Dot, nowMS int64) object.Sibling {
 	s := Replace(o, object.Sibling{Dot: dot, ExpiresMS: v.ExpiresMS, Value: v.Bytes}, nowMS)
 	if v.Kind == String {

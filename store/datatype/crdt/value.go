@@ -28,15 +28,15 @@ type Field struct {
 	Value []byte
 }
 
-// Value is what a reader sees of a key. The zero Value is an absent key.
+// Value is the result of reading a key. The zero Value represents an absent key.
 type Value struct {
 	Kind Kind
 	// Bytes is a string's content.
 	Bytes []byte
 	// Fields holds the fields of a set or hash, sorted by name. There is at least one.
 	Fields []Field
-	// ModifiedMS is when the newest part was written, and ExpiresMS when the key
-	// expires (0: never), both in Unix milliseconds.
+	// ModifiedMS is the time of the latest write to the value. ExpiresMS is when the key expires,
+	// or 0 for never. Both are in Unix milliseconds.
 	ModifiedMS, ExpiresMS int64
 }
 

@@ -11,8 +11,8 @@ import (
 	"starling/store/object"
 )
 
-// ErrForgotten means that an earlier attempt at a write may have taken effect, but the key has
-// since been written too often to tell. The current attempt changed nothing.
+// ErrForgotten means that the outcome of an earlier attempt at a write is unknown, because newer
+// writes may have evicted it from the register's history. The current attempt changed nothing.
 var ErrForgotten = errors.New("register: the outcome of an earlier attempt is no longer known")
 
 // MaxVersions is the maximum number of versions in a [Match].
@@ -31,7 +31,8 @@ func (m Match) has(version Ballot) bool {
 	return version != 0 && (m.Any || slices.Contains(m.Versions, version))
 }
 
-// Condition is If-Match and If-None-Match of RFC 9110. The zero Condition always holds.
+// Condition holds the If-Match and If-None-Match preconditions of RFC 9110. The zero Condition is
+// always satisfied.
 type Condition struct{ Match, NoneMatch Match }
 
 // Unchanged returns the condition that a key has the given version or, if version is 0, that it has
@@ -71,9 +72,9 @@ func (c *Change) Reads() bool { return c.Value.Op.IsZero() }
 type Outcome struct {
 	// Rejected is true if the condition did not hold.
 	Rejected bool
-	// Version and Fence describe the written value or, if nothing was written, the current value.
-	// They are 0 if there is no value. Fence is the version since which the key has continuously
-	// held the same bytes, so renewing a lease preserves it. ModifiedMS is in Unix milliseconds.
+	// Version is the version of the written value or, if nothing was written, of the current value.
+	// Fence is a fencing token: the version at which the value's bytes last changed, so renewing a
+	// lease preserves it. Both are 0 if there is no value. ModifiedMS is in Unix milliseconds.
 	Version, Fence Ballot
 	ModifiedMS     int64
 	// Value is the result of a read. It is either empty or has one sibling, whose dot is the
@@ -89,8 +90,8 @@ func (w write) outcome() Outcome {
 // A Proposal is the result of applying a change to a base state.
 type Proposal struct {
 	Ballot Ballot
-	// Differs is true if the proposal differs from its base. Otherwise it is enough to confirm the
-	// base.
+	// Differs is true if the proposal changes the register's state. If it is false, a [Confirm]
+	// round can replace the [Accept] round.
 	Differs bool
 	// Outcome is the result to return once the proposal is chosen, unless Err is set.
 	Outcome Outcome
@@ -100,7 +101,7 @@ type Proposal struct {
 	wrote bool
 }
 
-// A Proposer creates successive proposals for one change until one is chosen.
+// A Proposer generates the Paxos proposals for one [Change], one for each attempt at consensus.
 type Proposer struct {
 	Change
 	// BeganMS is when this attempt began, in Unix milliseconds.
@@ -108,7 +109,7 @@ type Proposer struct {
 	// MaxBytes is the maximum size to which an edit may grow a value. Zero means no limit.
 	MaxBytes int
 
-	sent []Proposal // the sent proposals that apply the change
+	sent []Proposal // proposals that contain the write and may have reached a replica
 }
 
 // Sent records that a replica may have received a proposal.
@@ -122,8 +123,9 @@ func (p *Proposer) Sent(proposal Proposal) {
 // MaybeApplied reports whether the change may take effect even if the proposer stops now.
 func (p *Proposer) MaybeApplied() bool { return len(p.sent) > 0 }
 
-// Propose applies the change to a base, under a ballot, at nowMS in Unix milliseconds. The error
-// is [ErrMalformed].
+// Propose applies the change to the register state in base and returns the result as a proposal
+// with ballot b. nowMS is in Unix milliseconds. It returns [ErrMalformed] if base cannot be
+// decoded.
 func (p *Proposer) Propose(base object.Object, b Ballot, nowMS int64) (Proposal, error) {
 	s, err := stateOf(base)
 	if err != nil {
@@ -142,12 +144,14 @@ func (p *Proposer) Propose(base object.Object, b Ballot, nowMS int64) (Proposal,
 		p.apply(&next, nowMS)
 	}
 	if next.Differs && next.state.value.Tombstone {
-		next.state.value.ModifiedMS = nowMS // This delays the purge of the remembered writes.
+		// A fresh timestamp delays the purge of the tombstone, which holds the write history.
+		next.state.value.ModifiedMS = nowMS
 	}
 	return next, nil
 }
 
-// recall sets the outcome of a write that has already been decided, and reports whether it was.
+// recall looks for an earlier attempt at this write in the register's history. If it finds one, or
+// the history is too short to rule one out, it sets the result in next and returns true.
 func (p *Proposer) recall(next *Proposal) bool {
 	s, op := &next.state, tag(p.Value.Op)
 	switch i := slices.IndexFunc(s.writes, func(w write) bool { return w.op == op }); {
@@ -155,7 +159,7 @@ func (p *Proposer) recall(next *Proposal) bool {
 		next.Outcome = s.writes[i].outcome()
 		for _, sent := range p.sent {
 			if sent.Ballot == next.Outcome.Version {
-				next.Outcome.Edited = sent.Outcome.Edited // the register does not remember the result of an edit
+				next.Outcome.Edited = sent.Outcome.Edited // The register's history does not store edit results.
 			}
 		}
 	case slices.Contains(s.rejections, op):
@@ -168,7 +172,7 @@ func (p *Proposer) recall(next *Proposal) bool {
 	return true
 }
 
-// clockSlackMS allows for the clocks of two proposers to differ, and for a retry to be delayed.
+// clockSlackMS is a safety margin for clock skew between proposers and for delayed retries.
 const clockSlackMS = 1000
 
 // mayPrecede reports whether an attempt at the change may have taken effect before w.

@@ -7,10 +7,10 @@ import (
 	"starling/store/version"
 )
 
-// A Ballot orders the proposals for one key. From the most significant bit, it holds the epoch of
-// the cluster map (32 bits), a term (24 bits) and a step (8 bits). The proposer that wins the
-// Prepare of a term may use all its steps. The epoch keeps ballots increasing after a key has been
-// purged or lost.
+// A Ballot is a Paxos ballot number, which orders the proposals for one key. From the most
+// significant bit, it holds the epoch of the cluster map (32 bits), a term (24 bits) and a step (8
+// bits). A proposer that completes the Prepare phase for a term may use every step of that term.
+// The epoch keeps ballots increasing after a key has been purged or lost.
 type Ballot uint64
 
 const (
@@ -44,14 +44,14 @@ func BallotsOf(v version.Vector) Ballots {
 	return Ballots{Promised: Ballot(v.Max(object.PromisedActor)), Accepted: Ballot(v.Max(object.AcceptedActor))}
 }
 
-// Backs reports whether the replica holds the proposal of b and has promised nothing higher.
+// Backs reports whether the replica has accepted ballot b and has not promised a higher one.
 func (r Ballots) Backs(b Ballot) bool { return r.Accepted == b && r.Promised == b }
 
 // Request is the message that a [Round] sends to each replica.
 type Request struct {
-	// Merge is to be merged into the replica's object.
+	// Merge is the object that the replica must merge into its stored object.
 	Merge object.Object
-	// Fetch requests the merged object if its proposal is later than Have.
+	// Fetch requests the replica's object in the reply, if its accepted ballot is higher than Have.
 	Fetch bool
 	// Have is the ballot of the latest proposal that the proposer has.
 	Have Ballot
@@ -64,7 +64,7 @@ type Reply struct {
 	Changed bool
 	// Provisional is true if the replica may have lost earlier votes without detecting it.
 	Provisional bool
-	// Object is absent unless it was fetched.
+	// Object is the replica's object. It is set only if the request had Fetch set.
 	Object object.Object
 }
 
@@ -83,14 +83,16 @@ type Round struct {
 	Request Request
 	// Highest is the highest promised ballot in any reply.
 	Highest Ballot
-	// Base is, in a Prepare, the latest proposal among the voters and the proposer.
+	// Base is the proposal with the highest ballot seen so far, including the proposer's own. It is
+	// used only in the Prepare phase.
 	Base   object.Object
 	ballot Ballot
 	latest Ballot // the highest ballot that any voter has accepted
 }
 
-// Prepare returns a round that requests promises for b. own is the proposer's object, which is
-// absent or has ballots below b. Voters send their proposal only if it is later than own.
+// Prepare returns a round for the Paxos Prepare phase of ballot b. own is the proposer's local
+// object, which must be absent or have ballots below b. A replica includes its accepted proposal in
+// the reply only if it is newer than own.
 func Prepare(b Ballot, own object.Object) *Round {
 	return &Round{ballot: b, Base: own, Request: Request{Merge: promiseOf(b), Fetch: true, Have: BallotsOf(own.Vector).Accepted}}
 }
@@ -110,8 +112,8 @@ func Repeat(own object.Object) *Round {
 	return &Round{ballot: BallotsOf(own.Vector).Accepted, Request: Request{Merge: own}}
 }
 
-// Confirm returns a round that requests votes for a proposal that the replicas should already have.
-// It writes nothing. Ballot 0 denotes a key for which no replica has any state.
+// Confirm returns a read-only round that checks whether the replicas have accepted ballot b. Ballot
+// 0 checks that they have no state for the key.
 func Confirm(b Ballot) *Round { return &Round{ballot: b, Request: Request{Have: b}} }
 
 // AddReply records a reply and reports whether it counts as a vote.
@@ -130,6 +132,7 @@ func (r *Round) AddReply(reply Reply) bool {
 	return true
 }
 
-// VoterHasBase reports whether any voter of a Prepare holds its base. If not, the base is the
-// proposer's own object, which may not be on disk yet and must not be used for a proposal.
+// VoterHasBase reports whether any replica that voted in this Prepare round has accepted r.Base. If
+// none has, r.Base is the proposer's local object, which may not be on disk yet and must not be
+// used for a proposal.
 func (r *Round) VoterHasBase() bool { return r.latest == BallotsOf(r.Base.Vector).Accepted }

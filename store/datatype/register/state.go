@@ -12,8 +12,8 @@ import (
 // ErrMalformed means that an object is not a register that this release can read.
 var ErrMalformed = errors.New("register: malformed state")
 
-// Remembered is the number of recent writes that a register remembers. It remembers as many
-// rejections.
+// Remembered is the number of recent writes that a register records in order to detect retries. The
+// same limit applies separately to rejected writes.
 const Remembered = 64
 
 // state is the content of a proposal.
@@ -24,7 +24,7 @@ type state struct {
 	rejections []uint64
 }
 
-// write is a change that took effect.
+// write records a successful write in a register's history.
 type write struct {
 	op             uint64
 	version, fence Ballot
@@ -72,8 +72,8 @@ func VisibleValue(o object.Object) object.Object {
 	return s.visible()
 }
 
-// Written reports whether a stored register remembers any write. Failed attempts can leave a
-// register that has none.
+// Written reports whether a stored register has any write in its history. A register may exist
+// without one if every attempt to write it failed.
 func Written(o object.Object) bool {
 	s, _ := stateOf(o)
 	return len(s.writes) > 0

@@ -19,8 +19,8 @@ import (
 )
 
 const (
-	// maxSingleAttempt is the latency up to which a write is assumed not to have been retried by a
-	// node.
+	// maxSingleAttempt is a latency threshold. A write that takes longer may have been retried
+	// internally by the server.
 	maxSingleAttempt = 15 * time.Millisecond
 	// maxAdds limits the increments per counter. The i-th increment adds 4^i, so the base-4 digits
 	// of the sum show how many times each increment was applied.
@@ -46,7 +46,7 @@ type Options struct {
 	HTTP     *http.Client
 	// URL returns the base URL of a node.
 	URL func(node int) string
-	// Stalled reports whether a node was prevented from running at any point since the given time.
+	// Stalled reports whether a fault suspended the node at any point since the given time.
 	Stalled func(node int, since time.Duration) bool
 	// Changed reports whether a fault has begun or ended since the given time. Either event can
 	// make a node retry a write.
@@ -175,7 +175,8 @@ func (l *Ledger) Call(ctx context.Context, c *oracle.Call, node func() int) {
 	for outcome != oracle.Acknowledged && len(c.Tries) < scenario.Tries && l.Recorder.Now() < c.Began+scenario.Patience {
 		at, began, header := node(), l.Recorder.Now(), slices.Clip(header)
 		if c.Kind != oracle.Get {
-			var age int64 // a nonzero age would make the first attempt look like a retry
+			// The age must be 0 on the first attempt, or the server treats it as a retry.
+			var age int64
 			if len(c.Tries) > 0 {
 				age = max((began - c.Began).Milliseconds(), int64(len(c.Tries)))
 			}
@@ -205,8 +206,8 @@ func (l *Ledger) Call(ctx context.Context, c *oracle.Call, node func() int) {
 	l.Recorder.End(c, outcome)
 }
 
-// ReadOwners performs the final reads of a key, one from each owner's replica. It returns an error
-// if the owners do not report that they agree, or if there are fewer than want owners.
+// ReadOwners reads a key from each of its owners at the end of a run. It returns an error if the
+// explain endpoint on node via reports that the replicas differ, or lists fewer than want owners.
 func (l *Ledger) ReadOwners(ctx context.Context, key [2]string, via, want int) error {
 	var doc client.Explanation
 	a := Send(ctx, l.HTTP, Request{Method: "GET", URL: l.URL(via) + "/v1/explain/" + key[0] + "/" + key[1]})

@@ -26,8 +26,8 @@ const (
 	failed   outcome = "failed" // the call failed and had no effect
 )
 
-// A value is identified by the call that wrote it. absent means that the key has no value, and
-// anything means that a call has no condition.
+// Values are represented by the ID of the call that wrote them. These are special IDs: absent means
+// that the key has no value, and anything means that a call has no precondition.
 const absent, anything = 0, -1
 
 // call is one operation. Its times come from a logical clock that ticks whenever a call begins or

@@ -39,7 +39,7 @@ type Options struct {
 	HTTP     *http.Client
 	// AnyNode returns the URL of a random node, which may be down.
 	AnyNode func() string
-	// Keys is how long the clients concentrate on one key before they move to the next.
+	// Keys is how long the clients use one key before they move to the next.
 	Keys time.Duration
 }
 
@@ -69,8 +69,8 @@ func (h *History) RunClients(ctx context.Context, n int, seed uint64) {
 	all.Wait()
 }
 
-// runClient runs one client until ctx is done. The client also revisits older keys, where a lost
-// write is not hidden by the next write.
+// runClient runs one client until ctx is done. The client sometimes revisits older keys, to detect
+// lost writes that frequent overwrites would mask.
 func (h *History) runClient(ctx context.Context, rng *rand.Rand) {
 	seen := map[int]*call{} // the last call that returned a value, by key
 	for ; ctx.Err() == nil; time.Sleep(scenario.Between(rng, 0, 2*meanPause)) {

@@ -11,8 +11,8 @@ import (
 const (
 	// grace is how long after a request's timeout its response may still arrive.
 	grace = 250 * time.Millisecond
-	// trackedRetries is the number of superseded first attempts that a key tracks (see "Retries" in
-	// docs/design/consistency.md).
+	// trackedRetries is the number of retried writes per key for which the store can still detect a
+	// duplicate after they have been overwritten. See "Retries" in docs/design/consistency.md.
 	trackedRetries = 2
 	never          = time.Duration(math.MaxInt64 / 2)
 )
@@ -54,15 +54,16 @@ type key struct {
 	final         *call // the first final read
 }
 
-// call is a Call plus the state derived from it. Its sets hold the indexes of writes.
+// call extends Call with the sets of writes that the checker derives for it. The sets hold indexes
+// into key.writes.
 type call struct {
 	*Call
 	index int
-	// covers is the set of writes that the response's context definitely covers, and saw is the set
-	// that it may cover.
+	// covers is the set of writes that the causal context in the response definitely includes. saw
+	// is the set of writes that it may include.
 	covers, saw set
-	// session is the set of writes that the client has made or seen, following the chain of
-	// contexts up to this call.
+	// session is the set of writes that the client has made or read in the session that leads up to
+	// this call.
 	session set
 	// replaces is the set of writes that this write's context definitely supersedes, and mayReplace
 	// is the set that this write could supersede.
@@ -128,10 +129,10 @@ func (k *key) recordWrite(w *call) {
 	}
 }
 
-// explained returns the writes that the result of read r does not show to be lost. A write is
-// explained if r returned its value, if it leaves no value (a delete, for example), or if another
-// explained write may have superseded it. If lenient is set, the superseding write need not be
-// explained itself, so two puts that are both missing from r can explain each other.
+// explained returns the writes that are consistent with the result of read r, and so do not count
+// as lost. A write qualifies if r returned its value, if it leaves no value (a delete, for
+// example), or if another qualifying write may have overwritten it. If lenient is true, any write
+// that may have overwritten it is enough, even one that is itself missing from r.
 func (k *key) explained(r *call, lenient bool) (all set) {
 	followed := make([]bool, len(k.writes))
 	for more := true; more; {
@@ -151,10 +152,10 @@ func (k *key) explained(r *call, lenient bool) (all set) {
 	return all
 }
 
-// mayMissSuccessor reports whether the strict read r may miss both a strict write from outside its
-// session and the put that superseded that write. This requires a put below a strict quorum, which
-// r need not see. Another writer's context can still inform r's replicas that the first write was
-// superseded.
+// mayMissSuccessor reports whether the strict read r may legitimately return neither an
+// acknowledged write from another session nor the put that overwrote it. This can happen if the put
+// used a weaker consistency level: r's replicas may lack the put, but learn from another client's
+// context that the first write was overwritten.
 func (k *key) mayMissSuccessor(r *call) bool {
 	return r.Level == Strict && slices.ContainsFunc(k.writes, func(w *call) bool { return w.Level != Strict })
 }
@@ -183,7 +184,8 @@ func (k *key) returnedWrites(r *call) (values []*call) {
 	return values
 }
 
-// precedes reports whether w was acknowledged before c began and their quorums overlap.
+// precedes reports whether w was acknowledged before c began and both used strict quorums, so that
+// c must observe w.
 func precedes(w, c *call) bool {
 	return w.Level == Strict && c.Level == Strict && w.Outcome == Acknowledged && w.Ended < c.Began
 }
@@ -196,9 +198,9 @@ func (k *key) lastEffect(w *Call) time.Duration {
 	return w.Ended + 2*k.Timeout
 }
 
-// mayMiss reports whether c may have been served only by members that had not yet learned of drop.
-// That is impossible for a strict call, because a drop needs a majority of the owners of every
-// partition.
+// mayMiss reports whether c may have been served only by nodes that were unaware of the bucket
+// drop. That is impossible for a strict call, because a drop needs a majority of the owners of
+// every partition.
 func mayMiss(c, drop *Call) bool {
 	return c.Level != Strict && c.Level != Final && drop.Level != Strict
 }
@@ -210,16 +212,16 @@ func (k *key) mayBeDropped(w, r *call) bool {
 	})
 }
 
-// mayBeRewritten reports whether v may be written again after r has returned it. A blind write is
-// reissued to supersede a newer value. For any other retried write, the attempt that r saw may be
-// lost in a crash.
+// mayBeRewritten reports whether the write v may be stored again, as a new version, after r has
+// returned it. The coordinator reissues a blind write if it finds another value to replace. Any
+// other write may be retried, and the attempt that r returned may be lost in a crash.
 func mayBeRewritten(v, r *call) bool {
 	return v.Blind && !precedes(v, r) || v.Retried && v.Ended >= r.Began
 }
 
-// mayReappear reports whether a superseded put may still be visible through another of its
-// attempts. That can last until the replicas of both attempts have synchronized, or permanently if
-// the key no longer tracks the first attempt.
+// mayReappear reports whether r may legitimately return v although v was overwritten, because a
+// retry stored v a second time. The duplicate remains until the replicas have synchronized, or
+// permanently if the key no longer tracks the first attempt.
 func (k *key) mayReappear(v, r *call) bool {
 	if !v.Retried || r.Level != Final || k.HintsOnly {
 		return v.Retried
@@ -233,13 +235,15 @@ func (k *key) mayReappear(v, r *call) bool {
 	return others > trackedRetries
 }
 
-// replacesUnseen reports whether the blind write w definitely supersedes v. A retried blind write
-// relies on clocks, and a retried put supersedes nothing if it cannot read the key.
+// replacesUnseen reports whether w is a blind write that is guaranteed to overwrite v. Retries
+// weaken this guarantee: they depend on synchronized clocks, and a retried put overwrites nothing
+// if it cannot read the key.
 func (k *key) replacesUnseen(w, v *call) bool {
 	return w.Blind && precedes(v, w) && (!w.Retried || w.Kind == Delete && k.Skew == 0)
 }
 
-// violation returns a Violation that lists the given calls and the calls whose contexts they sent.
+// violation builds a Violation from the given calls. It also includes the earlier calls that
+// supplied their causal contexts.
 func (k *key) violation(rule Rule, text string, calls ...*call) *Violation {
 	v := &Violation{Rule: rule, Text: text}
 	for _, c := range calls {
@@ -273,8 +277,8 @@ func (k *key) checkValuesWritten(r *call) *Violation {
 	return nil
 }
 
-// checkSiblings verifies that r returns no two siblings where one write had seen the other. This
-// bounds the number of siblings by the number of concurrent writers.
+// checkSiblings verifies that all siblings returned by r come from concurrent writes. This bounds
+// the number of siblings by the number of concurrent writers.
 func (k *key) checkSiblings(r *call) *Violation {
 	shown := k.returnedWrites(r)
 	for i, v := range shown {

@@ -71,8 +71,8 @@ type Call struct {
 	Kind        Kind
 	Level       Level
 	Bucket, Key string
-	// Context is the ID of the call whose response supplied the causal context for this call. Zero
-	// means an empty context. A Blind write sends no context at all.
+	// Context is the ID of the earlier call that returned the causal context sent with this call.
+	// Zero means an empty context. If Blind is true, no context is sent at all.
 	Context int
 	Blind   bool `json:"Plain"` // saved chaos reports use this name
 	TTL     time.Duration
@@ -93,7 +93,7 @@ type Try struct {
 	Node   int
 	Took   time.Duration
 	Answer string // a human-readable summary of the response
-	// Stalled is true if the node was prevented from running during the request.
+	// Stalled is true if a fault suspended the node during the request.
 	Stalled bool
 }
 

@@ -8,7 +8,8 @@ import (
 	"starling/tools/check/oracle"
 )
 
-// Client timing, shared by both layers of the simulator.
+// Client timeouts and retry limits, shared by the simulator of the full server and the one in
+// test/sim/cores.
 const (
 	// Timeout is the server-side timeout of a request. Patience is how long the client waits before
 	// it disconnects.
@@ -17,7 +18,8 @@ const (
 	// Tries is the maximum number of attempts for a write. No attempt starts later than Patience
 	// after the first.
 	Tries = 3
-	// TombstoneAge is how long tombstones are kept. It is longer than any client retries.
+	// TombstoneAge is how long tombstones are kept. It exceeds the time for which a client may
+	// retry a write.
 	TombstoneAge = 2 * Patience
 )
 
@@ -32,7 +34,7 @@ type Client struct {
 	Habit  Habit
 	Level  oracle.Level
 	Bucket string
-	Every  time.Duration // the mean pause
+	Every  time.Duration // mean delay between calls
 }
 
 // String formats the client as a line of a scenario file.

@@ -30,7 +30,8 @@ func Draw(seed uint64) Scenario {
 			}
 		}
 	}
-	// enables the row cache; with the smaller default, memtables are flushed often
+	// Sometimes use a larger cache, which enables the row cache. The smaller default exercises
+	// frequent memtable flushes.
 	if rng.IntN(3) == 0 {
 		s.Settings = append(s.Settings, "cache_bytes=16MiB")
 	}
@@ -85,14 +86,14 @@ func (s *Scenario) drawLongSkew(rng *rand.Rand) {
 	}
 }
 
-// HasBallast reports whether the run writes large values in addition to the clients' data. A run
-// with registers needs them only as a target for bit flips.
+// HasBallast reports whether the run writes large filler values in addition to the clients' data. A
+// run with a linearizable bucket needs them only if it injects bit flips.
 func (s Scenario) HasBallast() bool { return s.Registers == 0 || s.Count(fault.Flip) > 0 }
 
 func (s *Scenario) drawFault(rng *rand.Rand, kind fault.Kind) Fault {
 	longest := pick(rng, 300*ms, 2*time.Second, 2*time.Second, 5*time.Second, 5*time.Second, 12*time.Second, 90*time.Second)
 	f := Fault{Kind: kind, At: Between(rng, 0, s.For-time.Second), For: Between(rng, longest/4, longest)}
-	if len(s.Faults) > 0 && rng.IntN(3) == 0 { // start while the cluster is reacting to another fault
+	if len(s.Faults) > 0 && rng.IntN(3) == 0 { // Overlap this fault with the start or end of another one.
 		other := pick(rng, s.Faults...)
 		f.At = other.At + pick(rng, 0, min(other.For, s.For)) + Between(rng, 0, pick(rng, 10*ms, 500*ms))
 	}
@@ -109,7 +110,8 @@ func (s *Scenario) drawFault(rng *rand.Rand, kind fault.Kind) Fault {
 		f.Nodes = append(f.Nodes, i+1)
 	}
 	if i := slices.IndexFunc(s.Faults, func(o Fault) bool { return o.Kind == fault.Split }); kind == fault.Drop && i >= 0 {
-		split := s.Faults[i] // a drop is most likely to expose bugs during a partition
+		// Dropping a bucket is most likely to expose bugs during a network partition.
+		split := s.Faults[i]
 		f.At = (split.At + min(split.For, max(0, s.For-split.At))/4).Round(ms)
 		if nodes[0]%2 == 0 {
 			f.Nodes = split.Nodes[:1:1]

@@ -18,8 +18,8 @@ type Result struct {
 	Violations []oracle.Violation
 	// Digest is a hash of the timeline. Two runs have the same digest only if they were identical.
 	Digest uint64
-	// Counts records how often certain events occurred, which shows whether a search exercised
-	// anything.
+	// Counts maps event names to the number of occurrences. It shows which behavior the run
+	// actually exercised.
 	Counts map[string]int
 }
 

@@ -19,15 +19,15 @@ const MaxNodes = fault.MaxNodes
 type Scenario struct {
 	Seed  uint64
 	Nodes int
-	// For is how long the clients run, and Keys is how long they use each key. Keys that are no
-	// longer written reveal losses that the next write would hide.
+	// For is how long the clients run. Keys is how long they use a key before moving to the next.
+	// Rotating keys exposes lost writes that a later write to the same key would mask.
 	For, Keys time.Duration
 	// Skew is the clock offset that the Ahead and Behind faults apply.
 	Skew     time.Duration
 	Settings []string // name=value
 	Clients  []Client
-	// Registers is the number of additional clients that use a linearizable bucket. The simulation
-	// of the pure packages (test/sim/cores) has none.
+	// Registers is the number of additional clients that use a linearizable bucket. The simulator
+	// in test/sim/cores does not run these clients.
 	Registers int
 	Faults    []Fault
 }
@@ -77,10 +77,11 @@ func (s Scenario) LosesDiskData() bool { return s.Count(losses...) > 0 }
 const hintsOnly = "antientropy_enabled=false"
 
 const (
-	// toleratedSkew is the maximum amount by which one faulty clock may shift a node's time while a
-	// majority of correct clocks outvotes it.
+	// toleratedSkew is the maximum error that one faulty clock can cause in a node's time while a
+	// majority of the nodes have correct clocks.
 	toleratedSkew = 2 * time.Second
-	// longSkew is the largest skew that a scenario may have without such a majority.
+	// longSkew is the largest clock skew allowed in a scenario in which correct clocks are not in
+	// the majority.
 	longSkew = time.Minute
 )
 
@@ -116,8 +117,8 @@ func (s Scenario) History() *oracle.History {
 // scenario's faults.
 func (s Scenario) levels() []oracle.Level {
 	switch {
-	// A leaving node may transfer a hint to the node that holds the other replica. A hint is
-	// addressed to the owners at the time it was written.
+	// A hint is addressed to the nodes that were owners when it was written. A leaving node may
+	// therefore transfer its hint to the node that holds the only other copy of the write.
 	case s.LosesDiskData() && s.Count(fault.Leave) > 0, slices.Contains(s.Settings, hintsOnly) && s.Count(fault.Join, fault.Leave) > 0:
 		return []oracle.Level{oracle.Strict}
 	case s.LosesDiskData():
@@ -173,7 +174,8 @@ func (s Scenario) Validate() error {
 func (s Scenario) validateFault(f Fault) error {
 	last := s.Nodes + s.Count(fault.Join)
 	if f.Kind == fault.Leave || f.Kind == fault.Restore || slices.Contains(losses, f.Kind) {
-		last = s.Nodes // the other nodes may not have learned of a node that joined
+		// Exclude joining nodes, which the other nodes may not have discovered yet.
+		last = s.Nodes
 	}
 	switch want := f.Kind.Spec().Nodes; {
 	case !slices.Contains(kinds, f.Kind):
