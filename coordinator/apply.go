@@ -11,10 +11,11 @@ import (
 	"starling/store/version"
 )
 
-// This file applies a write at the owner that coordinates it. The type of the bucket supplies a
-// [datatype.Plan] and computes the update. Nothing here depends on which type that is.
+// This file applies a write on the owner that coordinates it. The code is independent of the
+// bucket's data type, which supplies a [datatype.Plan] and computes the new value.
 
-// plan returns the type that applies a write at this node, and the type's plan for it.
+// plan returns the data type that handles w on this node, and the plan that describes the steps
+// needed to apply w.
 func (c *Coordinator) plan(w Write) (datatype.Type, datatype.Plan, error) {
 	t := c.properties(w.Bucket).Mode.TypeFor(w.Op)
 	plan, err := t.Plan(w.Mutation)
@@ -53,7 +54,8 @@ func (c *Coordinator) coordinate(ctx context.Context, ref object.Ref, pl ring.Pl
 func (p *put) apply(ctx context.Context, t datatype.Type, plan datatype.Plan) (object.WriteResult, error) {
 	c, prior := p.c, p.prior.Object
 	if dot, known := prior.FindOp(p.req.ID); known {
-		// This is a retry. A new timestamp would undo what was written since the first attempt.
+		// An earlier attempt has already applied this write. Applying it again with a new timestamp
+		// would overwrite any writes made since then.
 		w, err := c.replica.Merge(p.ref, p.pl.Hash, prior)
 		w.Dot = dot
 		return w, err
@@ -71,7 +73,8 @@ func (p *put) apply(ctx context.Context, t datatype.Type, plan datatype.Plan) (o
 	}
 	p.nowMS = c.nowMS()
 	w, err := c.replica.Update(p.ref, p.pl.Hash, p.req.ID, func(o object.Object, dot version.Dot) (version.Vector, object.Sibling, error) {
-		// Even a small put copies the whole row if the old values stay as siblings.
+		// Count the row against the memory limit. Even a small put copies the whole row if the old
+		// values remain as siblings.
 		if !plan.FirstOwner && !o.Absent() && !p.rows.TryAdd(o.Size()) {
 			return nil, object.Sibling{}, c.outOfMemory("put", p.core.Required())
 		}
@@ -81,8 +84,9 @@ func (p *put) apply(ctx context.Context, t datatype.Type, plan datatype.Plan) (o
 		return p.update(t, o, dot)
 	})
 	if errors.Is(err, datatype.ErrUnchanged) && !p.priorIsDurable {
-		// There may be nothing to remove only because a failed removal reached one replica. Once
-		// this write is acknowledged, the removed data must not be read again.
+		// The data may appear to be gone only because an earlier, failed removal reached a single
+		// replica. Replicate the state that was read, so that the data cannot reappear after this
+		// write is acknowledged.
 		return c.replica.Merge(p.ref, p.pl.Hash, prior)
 	}
 	return w, err
@@ -106,7 +110,8 @@ func (p *put) update(t datatype.Type, o object.Object, dot version.Dot) (version
 	return u.Supersedes, u.Sibling, err
 }
 
-// readBefore performs the read that precedes a write to a partition with the given number of owners.
+// readBefore reads the key's current value for a write that depends on it. owners is the number of
+// owners of the key's partition.
 func (c *Coordinator) readBefore(ctx context.Context, w Write, kind datatype.PriorRead, owners int) (GetResult, error) {
 	get := GetRequest{Bucket: w.Bucket, Key: w.Key, Consistency: w.Consistency, wantHeld: true}
 	switch cons := &get.Consistency; kind {
@@ -115,19 +120,19 @@ func (c *Coordinator) readBefore(ctx context.Context, w Write, kind datatype.Pri
 	case datatype.ReadQuorum:
 		return c.Get(ctx, get)
 	case datatype.ReadToOrder:
-		// Read from at most W replicas, so that a small W still gives the caller higher
-		// availability.
+		// Require at most W responses, so that the read is no less available than the write itself.
 		cons.R, get.wantHeld = min(required(cons.R, cons.Level, owners), required(cons.W, cons.Level, owners)), false
 	}
 	return c.readToOverwrite(ctx, get)
 }
 
-// readToOverwrite reads a key before a write that is ordered by its timestamp and does not
-// depend on the old value. For a strict request it is [Coordinator.Get].
+// readToOverwrite reads a key before a write that is ordered by timestamp and does not depend on
+// the old value. For a strict request it is equivalent to [Coordinator.Get].
 //
-// A sloppy write must succeed with fallbacks in place of owners, but a fallback that holds
-// no hint for the key does not count towards a read. So if a sloppy request finds no read
-// quorum, readToOverwrite returns what this node holds, and the clocks decide the order.
+// A sloppy write must succeed even if only fallback nodes are reachable, but a fallback without a
+// hint for the key does not count towards a read quorum. If a sloppy request cannot reach a read
+// quorum, readToOverwrite therefore returns this node's local data, and the order of the writes
+// depends on timestamps alone.
 func (c *Coordinator) readToOverwrite(ctx context.Context, req GetRequest) (GetResult, error) {
 	if !c.isSloppy(req.Consistency) || req.Consistency.PR > 0 {
 		return c.Get(ctx, req)

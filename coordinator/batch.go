@@ -114,11 +114,12 @@ type batchReader struct {
 	c     *Coordinator
 	slots chan struct{} // semaphore for running gets
 	bytes atomic.Int64  // read so far
-	rows  admit.Hold    // counts the results, which outlive their gets
+	rows  admit.Hold    // accounts for the memory of the results until the batch ends
 }
 
 func (r *batchReader) get(ctx context.Context, req GetRequest) (GetResult, error) {
-	r.slots <- struct{}{} // This cannot block past ctx, because the running gets end with it.
+	// This does not block indefinitely, because the running gets return when ctx is done.
+	r.slots <- struct{}{}
 	defer func() { <-r.slots }()
 	if r.bytes.Load() >= r.c.opts.BatchReadBytes {
 		return GetResult{}, ErrBatchFull

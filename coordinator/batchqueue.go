@@ -270,7 +270,7 @@ func (l *queue[Q, A]) nextMessage() []*entry[Q, A] {
 func (l *queue[Q, A]) requeue(left []*entry[Q, A]) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	left = slices.DeleteFunc(left, func(e *entry[Q, A]) bool { return e.ctx.Err() != nil }) // their callers have returned
+	left = slices.DeleteFunc(left, func(e *entry[Q, A]) bool { return e.ctx.Err() != nil }) // drop entries whose callers have already returned
 	for _, e := range left {
 		l.bytes += e.bytes
 	}

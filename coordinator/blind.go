@@ -144,8 +144,9 @@ func isOlder(s, t *object.Sibling) bool {
 }
 
 // readContext reads the key and sets req.Context to the versions that a write without a client
-// context must supersede. found is false only if no quorum can read a value. A tombstone alone does
-// not prove that, because a failed delete may have reached only one owner.
+// context must supersede. found is false only if no quorum read could return a value. Reading a
+// tombstone is not enough to conclude that, because a failed delete may have reached only one
+// owner.
 func (c *Coordinator) readContext(ctx context.Context, req *Write, kind datatype.PriorRead) (seen GetResult, found bool, err error) {
 	get := GetRequest{Bucket: req.Bucket, Key: req.Key, Consistency: req.Consistency, wantHeld: true}
 	all, now := false, c.nowMS()
@@ -191,7 +192,9 @@ func dotsAfterFirstAttempt(o object.Object, req *Write, allResponded bool, nowMS
 	began := nowMS - age.Milliseconds()
 	for i := range o.Siblings {
 		s := &o.Siblings[i]
-		ahead := s.ModifiedMS > nowMS // A timestamp in the future comes from a wrong clock and proves nothing.
+		// A future timestamp comes from a skewed clock, so it does not show that the value is
+		// newer.
+		ahead := s.ModifiedMS > nowMS
 		if s.ModifiedMS >= began && !(ahead && req.Deletes()) {
 			newer = append(newer, s.Dot)
 		}

@@ -13,8 +13,9 @@ import (
 // bucketPollInterval is the time between checks of whether a bucket accepts writes again.
 const bucketPollInterval = 5 * time.Millisecond
 
-// waitUntilWritable blocks while the bucket's record is being purged or the bucket is getting a new
-// incarnation. Both normally finish quickly.
+// waitUntilWritable blocks until the bucket accepts writes. Writes are suspended briefly while the
+// bucket is being dropped or made linearizable, and while the record of a dropped bucket is being
+// purged.
 func (c *Coordinator) waitUntilWritable(ctx context.Context, stored string) error {
 	for c.replica.Buckets().IsClosed(stored) {
 		select {

@@ -7,12 +7,13 @@ import (
 	"starling/store/datatype/register"
 )
 
-// A read at an owner that has missed writes loses its confirm round. The replies to that round
-// carry the later proposal, so the owner can merge and confirm it without running a prepare round,
-// which would take the term away from the current writer.
+// A read of a linearizable key fails to confirm its value if the coordinating owner has missed
+// writes. The other replicas include their newer proposal in their replies, so the owner can merge
+// it and confirm it instead. This avoids a prepare round, which would preempt the ballot of the
+// node that is currently writing the key.
 
-// catchUp merges the later proposal into this node's replica. It returns [ErrContended] on success,
-// which makes the caller start another attempt.
+// catchUp merges the newer proposal returned by another replica into the local replica. On success
+// it returns [ErrContended], which makes the caller retry.
 func (p *proposer) catchUp(ctx context.Context) error {
 	q := &poll{proposer: p, req: voteRequest{Ref: p.ref, PlacementHash: p.pl.Hash}, votes: make(chan vote, 1)}
 	err := q.castLocalVote(register.Request{Merge: p.missed})

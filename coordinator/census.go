@@ -29,7 +29,8 @@ type Census struct {
 	c       *Coordinator
 	store   *store.Store
 	running chan struct{} // semaphore that allows one count at a time
-	// A sample ends with the partition in which it reaches sampleRows or sampleBytes.
+	// Sampling of a bucket stops at the end of a partition, once sampleRows rows or sampleBytes
+	// bytes have been read.
 	sampleRows, sampleBytes int
 	pageSize                int
 }
@@ -47,7 +48,7 @@ func NewCensus(c *Coordinator, s *store.Store) *Census {
 type CensusRequest struct {
 	// Patterns lists bucket names, or name prefixes followed by "*".
 	Patterns []string
-	// After excludes the names up to and including this one.
+	// After restricts the count to buckets whose names sort after it.
 	After string
 	// Exact disables sampling, so that every row is read.
 	Exact bool
@@ -60,14 +61,14 @@ func (r *CensusRequest) matches(name string) bool {
 	})
 }
 
-// BucketCount is the size of a bucket as readers see it. Each key counts once, regardless of
-// replication, and deleted or expired keys do not count.
+// BucketCount holds the logical size of a bucket. Each key counts once, regardless of replication.
+// Deleted and expired keys are excluded.
 type BucketCount struct {
 	Name string
 	// Bytes is the size of the keys and their values, siblings included.
 	Keys, Bytes int64
-	// Estimated is true if the numbers were extrapolated from a sample. Keys can be 0 only in that
-	// case.
+	// Estimated is true if the numbers were extrapolated from a sample. Keys is never 0 unless
+	// Estimated is true.
 	Estimated bool
 }
 
@@ -76,7 +77,8 @@ type CensusPage struct {
 	Buckets []BucketCount
 	// Next is the value of After for the next page. It is empty on the last page.
 	Next string
-	// lagging lists the nodes for which the counting nodes hold hints.
+	// lagging lists the nodes that are missing writes, as shown by hints that the responding nodes
+	// store for them.
 	lagging []ring.NodeID
 }
 
@@ -90,8 +92,9 @@ type countRequest struct {
 // must have a deadline.
 func (s *Census) Count(ctx context.Context, req CensusRequest) (CensusPage, error) {
 	page, err := s.gather(ctx, req, nil)
-	// A node that has just come back lacks the writes that are still in hints, and would
-	// undercount. Only the other nodes' replies reveal this, so count again without it.
+	// A node that has just recovered is missing the writes that are still stored as hints, so its
+	// counts may be too low. If the replies show that such a node is up, count again using other
+	// owners.
 	if slices.ContainsFunc(page.lagging, s.c.usable) {
 		return s.gather(ctx, req, page.lagging)
 	}

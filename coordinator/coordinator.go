@@ -60,20 +60,22 @@ type Options struct {
 	// NextEpoch raises the epoch of the cluster map above the given value. It is called when a
 	// register has run out of ballots. The default returns an error.
 	NextEpoch func(above uint64) error
-	// Verified reports whether this node's replica of a partition is known not to have been rolled
-	// back, for example from a snapshot. Until then, the node's votes are provisional. The default
-	// always returns true.
+	// Verified reports whether this node has checked that its replica of a partition was not rolled
+	// back, for example by restoring a disk snapshot. Until it has, the node's consensus votes for
+	// the partition are marked as provisional. The default always returns true.
 	Verified func(partition uint32) bool
 	// MaxObjectBytes limits the size to which edits may grow a register, and the size of the
 	// previous values that an lww key retains. Zero means no limit.
 	MaxObjectBytes int
-	// Admission counts the rows that operations hold in memory. An operation that would exceed its
-	// limit fails with rpc.ErrOverloaded before it writes anything. Admission may be nil.
+	// Admission tracks the memory used by the rows of in-flight operations. An operation that would
+	// exceed the memory limit fails with rpc.ErrOverloaded before it writes anything. Admission may
+	// be nil.
 	Admission *admit.Controller
-	// BatchReadBytes is how much the gets of one batch may read before the rest fail with
-	// ErrBatchFull; default MaxBatchReadBytes.
+	// BatchReadBytes limits the total bytes read by the gets of one batch. Once it is reached, the
+	// remaining gets fail with ErrBatchFull. The default is MaxBatchReadBytes.
 	BatchReadBytes int64
-	// Now returns the time by which values are timestamped and expire; default time.Now.
+	// Now returns the current time, which is used for timestamps and expiry. The default is
+	// time.Now.
 	Now func() time.Time
 	// Clock reports whether Now can be trusted. If it is nil, Now is always trusted.
 	Clock Clock
@@ -133,8 +135,9 @@ type Coordinator struct {
 	replica *replica.Replica
 	metrics *metrics
 
-	peers           sync.Map      // ring.NodeID → *peer
-	suspects        sync.Map      // the IDs of peers that may need a ping; see pingDue
+	peers sync.Map // ring.NodeID → *peer
+	// IDs of peers that may be down and are checked on every tick; see pingDue
+	suspects        sync.Map
 	rotation        atomic.Uint32 // rotates among equally good peers
 	hedges          hedges
 	draining        atomic.Bool

@@ -15,11 +15,13 @@ import (
 	"starling/store/object"
 )
 
-// A counter stores the ID of each recent increment until it is known which nodes may have applied
-// it. Almost always only one node can have done so, and the next increment removes the ID. If a
-// node failed in the middle of an increment, several nodes may have applied it, and removing the ID
-// requires a compaction that reads the counter from every member (see package datatype). Such IDs
-// remain for as long as any member does not respond. Once a key holds datatype.MaxRecent of them,
+// A counter stores the IDs of recent increments in order to detect duplicates. An ID can be removed
+// once it is known which nodes may have applied the increment. Almost always that is a single node,
+// and the next increment removes the ID.
+//
+// If a node failed during an increment, several nodes may have applied it. Removing the ID then
+// requires a compaction, which reads the counter from every member (see package datatype) and so
+// cannot run while any member is unreachable. Once a key holds datatype.MaxRecent such IDs,
 // increments with an ID are rejected with [datatype.ErrBusy].
 
 const (
@@ -60,9 +62,9 @@ func (c *compactions) end(ref object.Ref, now time.Time) {
 	c.notBefore[ref] = now.Add(compactCooldown)
 }
 
-// addPrunable adds to run the operation IDs that the counter can drop as part of this increment.
-// closed holds, for each earlier operation, how many owners reported it as sole and as quiet, and
-// need is the quorum size.
+// addPrunable adds to run the IDs of earlier operations that this increment can remove from the
+// counter. For each earlier operation, closed holds the number of owners that listed it in
+// [ReserveReply.Sole] and in [ReserveReply.Quiet]. need is the quorum size.
 func (c *Coordinator) addPrunable(ctx context.Context, ref object.Ref, pl ring.Placement, run *datatype.ClaimOutcome, closed map[datatype.Tag]*[2]int, need int) {
 	for op, n := range closed {
 		switch {
@@ -72,8 +74,8 @@ func (c *Coordinator) addPrunable(ctx context.Context, ref object.Ref, pl ring.P
 			run.Quiet = append(run.Quiet, op)
 		}
 	}
-	// A single quiet operation blocks the removal of all operations after it, so both kinds count
-	// towards the threshold.
+	// An operation in run.Quiet prevents the removal of all later operations, so those in run.Sole
+	// also count towards the compaction threshold.
 	if len(run.Quiet) == 0 || len(run.Quiet)+len(run.Sole) < datatype.CompactAt || !c.compactions.begin(ref, time.Now()) {
 		return
 	}

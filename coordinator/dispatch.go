@@ -11,9 +11,10 @@ import (
 	"starling/store/replica"
 )
 
-// callReplica calls send, which sends a peer a request that carries the placement hash for ref. If
-// the peer's ring is older than this node's, callReplica updates it and retries once. If the peer
-// reports that the bucket was dropped, callReplica fetches its cluster map.
+// callReplica calls send, which must send the peer a request with the placement hash for ref. If
+// the peer rejects the request because its ring is out of date, callReplica sends it the current
+// cluster map and retries once. If the peer reports that the bucket was dropped, callReplica
+// fetches the peer's cluster map.
 func (c *Coordinator) callReplica(ctx context.Context, to ring.NodeID, op int, ref object.Ref, placementHash uint64, send func() error) error {
 	return c.handleReplicaError(ctx, to, op, ref, placementHash, send, c.timed(ctx, to, op, send))
 }

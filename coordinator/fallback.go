@@ -23,8 +23,8 @@ const hintGrace = 5 * time.Second
 // hintTimeout is how long to wait for one fallback to store a hint.
 const hintTimeout = time.Second
 
-// fallbackNodes hands out the fallbacks for one put. Each node is handed out only once, so that no
-// node contributes two votes.
+// fallbackNodes holds the unused fallback nodes of one put. Each node is used at most once, so that
+// it cannot count twice towards the quorum.
 type fallbackNodes struct {
 	c  *Coordinator
 	pl ring.Placement
@@ -168,8 +168,8 @@ func (p *put) dropHint(i int, err error) {
 func (p *put) rebuildRequest() (ReplicateRequest, error) {
 	pl := p.c.replica.View().Placement(p.pl.Partition)
 	o, err := p.c.read(p.ref, pl, true)
-	// The key was purged, or is in a handed-off partition that the owners receive before it is
-	// dropped.
+	// Either the key was purged, or this node has handed off the partition. In the latter case the
+	// new owners received the key before the partition was dropped.
 	if o.Absent() {
 		err = cmp.Or(err, replica.StaleRing(p.ref.Partition))
 	}

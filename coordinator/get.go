@@ -29,7 +29,7 @@ func (c *Coordinator) Get(ctx context.Context, req GetRequest) (GetResult, error
 		before := c.replica.Changes()
 		res, err := c.getOnce(ctx, req)
 		if err == nil {
-			// The caller will hide what has expired.
+			// The caller filters out expired values, which requires a trusted clock.
 			err = c.awaitTimeIf(ctx, c.properties(req.Bucket).Mode.Type().MayExpire(res.Object))
 		}
 		if err == nil {
@@ -73,7 +73,7 @@ type get struct {
 	// there is no request to hedge.
 	hedgeAt time.Time
 	hedging bool        // the next request is a hedge
-	span    *trace.Span // of the request
+	span    *trace.Span // trace span of the request
 }
 
 func (c *Coordinator) getOnce(ctx context.Context, req GetRequest) (GetResult, error) {
@@ -219,8 +219,8 @@ func (g *get) hedge() {
 	}
 }
 
-// scheduleHedge moves g.hedgeAt up to the time at which a request sent to id now would count as
-// slow.
+// scheduleHedge sets g.hedgeAt to the time at which a request sent to id now should be hedged,
+// unless an earlier hedge is already scheduled.
 func (g *get) scheduleHedge(id ring.NodeID) {
 	after := g.c.readP95(id)
 	if after == 0 || after > g.c.opts.SlowAfter || g.batched {
@@ -281,9 +281,9 @@ func (g *get) startReadSpan(i int) (span *trace.Span) {
 
 var errNoMemory = fmt.Errorf("%w: other requests have exhausted the coordinator's memory budget", rpc.ErrOverloaded)
 
-// outOfMemory is the error of an operation whose row does not fit into memory. It is a QuorumError
-// so that a forwarded put is not tried at the next owner, which would no longer serialize it with
-// the other writes of its key.
+// outOfMemory returns the error for an operation whose row would exceed the memory limit. The error
+// is a QuorumError so that the sender of a forwarded put does not retry at another owner, where the
+// put would not be serialized with the other writes to its key.
 func (c *Coordinator) outOfMemory(op string, required int) error {
 	return &QuorumError{Op: op, Required: required, Causes: []ReplicaError{{Node: c.self, Err: errNoMemory}}}
 }

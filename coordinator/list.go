@@ -165,8 +165,8 @@ type ListerOptions struct {
 	MaxReaders int
 }
 
-// ScanRows is about how many stored rows the scan for one page has in memory at once, even if the
-// page has no values: a row from each level of the store.
+// ScanRows is the approximate number of rows that a scan holds in memory at a time: one for each
+// LSM level. This applies even if the listing does not return values.
 const ScanRows = 16
 
 // maxScans limits the concurrent scans on a node.
@@ -236,7 +236,7 @@ func (l *Lister) runRound(ctx context.Context, p *pageBuilder) error {
 	}
 }
 
-// isVisible reports whether a reader of the key sees a value in e, a merged row of page p.
+// isVisible reports whether the merged row e has a live value, and so belongs on page p.
 func (l *Lister) isVisible(ctx context.Context, p *pageBuilder, e object.Entry) (bool, error) {
 	if err := l.c.awaitTimeIf(ctx, p.mode.Type().MayExpire(e.Object)); err != nil {
 		return false, err

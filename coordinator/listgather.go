@@ -47,12 +47,13 @@ type listRound struct {
 type listPart struct {
 	pl   ring.Placement
 	need int // number of owners that must respond
-	// tried is a bit set of the owners that were queried. responded counts their replies. fast and
-	// slow count the outstanding requests, before and after they exceed listSlowAfter.
+	// tried is a bit set of the owners that were queried, and responded is the number that replied.
+	// slow counts the outstanding requests that have taken longer than listSlowAfter, and fast
+	// counts the others.
 	tried                 uint64
 	responded, fast, slow int
-	// lookups counts how often the placement was looked up again after a rejection, and generation
-	// how often it had changed.
+	// lookups is the number of times that the placement was looked up again after a rejection.
+	// generation is incremented whenever a lookup finds a different placement.
 	lookups, generation int
 }
 
@@ -82,7 +83,7 @@ func (l *Lister) gather(ctx context.Context, req ScanRequest, of ListRequest) (*
 	g := &listRound{l: l, req: req, cons: of.Consistency, done: true, ended: make(chan *listCall), rank: l.c.ranking(v)}
 	g.parts = make([]listPart, v.Ring().Config().Partitions)
 	for i := range g.parts {
-		if of.To == 0 || of.From <= i && i < of.To { // The other partitions keep a need of zero.
+		if of.To == 0 || of.From <= i && i < of.To { // Partitions outside the range need no responses.
 			g.parts[i] = g.newPart(v.Placement(i))
 			g.wanted++
 		}

@@ -48,7 +48,7 @@ type head struct {
 // heads is a min-heap ordered by each partition's next key.
 type heads []*head
 
-// Len implements [heap.Interface], as the other methods do.
+// Len, Less, Swap and Push implement [heap.Interface].
 func (h heads) Len() int           { return len(h) }
 func (h heads) Less(i, j int) bool { return h[i].rows[0].Ref.Key < h[j].rows[0].Ref.Key }
 func (h heads) Swap(i, j int)      { h[i], h[j] = h[j], h[i] }

@@ -451,8 +451,8 @@ func codeCopy(c *rpc.Codec, num protowire.Number, x *Copy) {
 	})
 }
 
-// codeSiblingInfo requires the dot to be present. Otherwise a small message of empty siblings could
-// cause a large allocation.
+// codeSiblingInfo encodes or decodes a SiblingInfo. The dot is a required field, because otherwise
+// a small message of empty siblings could cause a large allocation.
 func codeSiblingInfo(c *rpc.Codec, x *SiblingInfo) {
 	c.Dot(1, &x.Dot)
 	rpc.Number(c, 2, &x.Bytes, math.MaxInt32)

@@ -23,13 +23,14 @@ import (
 // A forwarded put is rejected. If its sender is still waiting, it learns that nothing was written
 // and can try another owner.
 const (
-	// tickInterval is the period of the pause detector. Its ticks are most of an idle node's work.
+	// tickInterval is the interval at which the pause detector runs. These ticks account for most
+	// of the CPU use of an idle node.
 	tickInterval = 100 * time.Millisecond
 	// minReportedPause is the shortest gap between ticks that counts towards [Coordinator.Pauses].
 	minReportedPause = 3 * tickInterval
-	// pauseThreshold is the shortest gap between ticks that starts a quarantine. It is below the
-	// one second of silence after which peers time out, because the silence may have begun before
-	// the pause.
+	// pauseThreshold is the shortest pause after which the node temporarily stops accepting puts.
+	// It is less than the one second after which peers time out, because a peer may already have
+	// been waiting when the pause began.
 	pauseThreshold = 500 * time.Millisecond
 	// pauseQuarantine is how long no puts are accepted after a pause. It is long enough to drain
 	// the sockets.

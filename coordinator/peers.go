@@ -16,8 +16,8 @@ import (
 const (
 	// pingTimeout limits a ping to a peer that is not usable.
 	pingTimeout = time.Second
-	// hintsFullBackoff is how long hints for a member are dropped without trying to store them,
-	// after no node had space for one.
+	// hintsFullBackoff is how long to stop storing hints for a member after all nodes have run out
+	// of space for them. Hints are dropped during this time.
 	hintsFullBackoff = 500 * time.Millisecond
 )
 
@@ -29,8 +29,8 @@ type peer struct {
 	health *breaker.Peer
 	// fullUntil is the end of this member's hintsFullBackoff. It is guarded by mu.
 	fullUntil time.Time
-	// Until tardyUntil, consensus rounds do not wait for an optional vote from this member. It is
-	// guarded by mu.
+	// tardyUntil is the time until which consensus rounds do not wait for an optional vote from
+	// this member, because it was recently slow. It is guarded by mu.
 	tardyUntil time.Time
 }
 
@@ -235,7 +235,8 @@ func (c *Coordinator) rankNodes(nodes []ring.NodeID, class breaker.Class) (order
 	return order, usable
 }
 
-// checksPerTick is the number of members checked on each tick, in addition to the suspects.
+// checksPerTick is the number of members whose health is checked in rotation on each tick. Members
+// that are suspected to be down are checked in addition.
 const checksPerTick = 16
 
 // pingDue pings the members that a circuit breaker or the failure detector has marked unusable, so
@@ -252,7 +253,8 @@ func (c *Coordinator) pingDue(ctx context.Context, members []ring.NodeID, tick i
 	}
 }
 
-// checkPeer pings a member if that is due, and reports whether it is a suspect.
+// checkPeer pings a member if a ping is due, and reports whether the member should be checked again
+// on the next tick.
 func (c *Coordinator) checkPeer(ctx context.Context, id ring.NodeID) (suspect bool) {
 	alive := c.opts.Membership.Alive(id)
 	p := c.peer(id)

@@ -47,15 +47,18 @@ type vote struct {
 // as one replica has the request.
 func (p *proposer) poll(ctx context.Context, kind roundKind, r *register.Round, sent func()) (err error) {
 	q, quorate := p.newPoll(kind, r)
-	// This node records the ballot before any other replica sees it. If a voter is later restored from
-	// a snapshot, anti-entropy with this node returns the ballot to it. See [poll.corroborate].
+	// Record the ballot locally before sending it to other replicas. If one of them is later
+	// restored from a snapshot, it can then recover the ballot from this node through anti-entropy.
+	// See [poll.corroborate].
 	if err := q.castLocalVote(r.Request); err != nil {
 		return err
 	}
 	rows := p.c.opts.Admission.Hold()
 	defer rows.Release()
 	if size := max(q.reply.Object.Size(), q.merged.Object.Size()); kind == roundAccept {
-		rows.Add(size) // This node has accepted the value, so the round must continue.
+		// Count the value even if it exceeds the memory limit, because this node has already
+		// accepted it.
+		rows.Add(size)
 	} else if !rows.TryAdd(size) {
 		return errNoMemory
 	}
@@ -114,9 +117,9 @@ func (q *poll) syncLocalVote(ctx context.Context, step string) {
 	})
 }
 
-// requestVotes sends the request to the next n spare replicas. The calls outlive the round. They
-// run until the deadline of ctx, and at least for corroborationWait so that a tardy replica is
-// detected.
+// requestVotes sends the request to the next n replicas in q.spare. The calls continue after the
+// round is decided. They run until the deadline of ctx, and for at least corroborationWait so that
+// slow replicas can be detected.
 func (q *poll) requestVotes(ctx context.Context, n int) {
 	asked := q.spare[:n]
 	if q.spare = q.spare[n:]; n == 0 || !q.c.tasks.start(n) {
@@ -205,21 +208,24 @@ const (
 	// corroborationWait is how long a round that has its quorum waits for the vote of a replica that
 	// the failure detector reports as down. The detector may be out of date, especially after a start.
 	corroborationWait = 500 * time.Millisecond
-	// tardyFor is how long rounds skip corroborationWait for a replica that has exceeded it.
+	// tardyFor is how long rounds stop waiting for a replica after it has failed to vote within
+	// corroborationWait.
 	tardyFor = 2 * time.Second
 )
 
-// errUncorroborated means that a quorum needs one more vote, and that the replica which could cast
-// it is up but did not reply. The proposer retries until its deadline.
+// errUncorroborated is returned if a quorum contains a provisional vote and so needs one additional
+// vote, but the replica that could provide it is up and did not reply. The proposer retries until
+// its deadline.
 var errUncorroborated = errors.New("coordinator: an owner has restarted, and another owner must confirm its vote")
 
-// corroborate collects one more vote for a quorum that contains a provisional vote. The provisional
-// voter may have been restored from a snapshot, and only the remaining replicas can know what it has
-// forgotten, so the round is lost if they reject it.
+// corroborate collects an additional vote for a quorum that contains a provisional vote. The
+// provisional voter may have been restored from a snapshot and lost earlier votes, which only the
+// remaining replicas would have a record of. The round therefore fails if they reject the request.
 //
-// The round waits for a slow replica until the request's deadline. The quorum stands without the extra
-// vote only if the remaining replicas are down, unreachable or unable to use their disks: a majority
-// must keep serving after a crash, and a crash cannot be told from a restored snapshot.
+// corroborate waits for a slow replica until the request's deadline. It accepts the quorum without
+// the additional vote only if the remaining replicas are down, unreachable or unable to use their
+// disks. This exception is necessary because a majority must remain available after a crash, and a
+// crash is indistinguishable from a restored snapshot.
 func (q *poll) corroborate(ctx context.Context, r *register.Round, fail *QuorumError) error {
 	q.requestAllVotes(ctx)
 	fail.Required++

@@ -24,8 +24,8 @@ type proposer struct {
 	register.Proposer
 	c   *Coordinator
 	ref object.Ref
-	// highest is the highest promised ballot seen so far. Ballots below confirmFrom are not worth
-	// confirming.
+	// highest is the highest promised ballot seen so far. The proposer does not try to confirm
+	// ballots below confirmFrom.
 	highest, confirmFrom register.Ballot
 	// ahead is true if this node's replica was newer than those of a quorum, and its own vote
 	// arrived too late to confirm it.
@@ -97,7 +97,8 @@ func (p *proposer) run(ctx context.Context) (register.Proposal, error) {
 			// Retry soon, while the register still records whether the proposal was chosen.
 			lost = min(lost, 2)
 		}
-		// A rival needs about as long for an attempt as this node does.
+		// Scale the backoff by the duration of this attempt, since a competing proposer needs about
+		// as long to finish.
 		longest := backoff.Exponential{First: max(time.Since(began), minProposeBackoff), Max: maxProposeBackoff}.Delay(lost + 1)
 		if sleep.For(ctx, rand.N(longest)) != nil {
 			return chosen, err
@@ -183,7 +184,8 @@ func (p *proposer) accept(ctx context.Context, next register.Proposal) error {
 }
 
 // proposalLocks serializes this node's proposals for each register, so that they do not compete
-// with each other. It also passes the term that one request has won on to the next.
+// with each other. It also caches the ballot of the last successful proposal, which lets the next
+// request skip the prepare round.
 type proposalLocks struct {
 	mu sync.Mutex
 	// waiting has an entry for each locked key, which lists the waiters in order.
@@ -191,7 +193,7 @@ type proposalLocks struct {
 	terms   map[object.Ref]term
 }
 
-// term is a ballot under which a proposal of this node was chosen, with the placement hash at that
+// term records the ballot of a successful proposal by this node, and the placement hash at that
 // time.
 type term struct {
 	ballot        register.Ballot

@@ -37,7 +37,7 @@ type putEvent struct {
 	replica int
 	kind    putKind
 	holder  ring.NodeID // the node that stored the hint
-	// the replica's object, if it has values that a blind write did not supersede
+	// concurrent is the replica's object if it has values that a blind write did not supersede.
 	concurrent object.Object
 	cause      ReplicaError // Err is nil on success
 }
@@ -51,8 +51,8 @@ type put struct {
 	core       *quorum.Put
 	self       int // index of this node, or of the replica for which it is the fallback
 	asFallback bool
-	span       *trace.Span // of the request; set by run
-	nowMS      int64       // the write's timestamp, unless its type chooses a later one
+	span       *trace.Span // trace span of the request; set by run
+	nowMS      int64       // timestamp of the write; the data type may choose a later one
 	// blind asks the replicas to return the values that the write does not supersede.
 	blind bool
 
@@ -72,7 +72,7 @@ type put struct {
 	gone       error // set if a replica reports that the bucket was dropped
 	concurrent []object.Object
 
-	// rows counts the written object until the last of the running replica tasks has ended.
+	// rows accounts for the memory of the written object until all replica tasks have finished.
 	rows    admit.Hold
 	running atomic.Int32
 }
@@ -118,7 +118,7 @@ func (p *put) run(ctx context.Context, write func() (object.WriteResult, error))
 		return PutResult{}, rpc.ErrNotReady
 	}
 	written, err := p.writeLocal(write)
-	p.rows.Release() // the old row, if write counted it
+	p.rows.Release() // release the memory that write reserved for the old row, if any
 	if err != nil {
 		p.c.tasks.done(len(p.replicas))
 		return PutResult{}, err
@@ -375,7 +375,8 @@ func (p *put) collect(ctx context.Context) (timeout bool) {
 		case e := <-p.events:
 			report(e)
 		case <-ctx.Done():
-			// A fallback that is slow to take a hint must not fail a put that has its votes.
+			// If the put already has enough acknowledgments, do not fail it just because a fallback
+			// is slow to store a hint.
 			for i := range p.replicas {
 				p.core.NoHint(i)
 			}

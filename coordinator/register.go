@@ -197,9 +197,9 @@ func (c *Coordinator) handleVote(_ context.Context, req voteRequest) (register.R
 	return reply, hold, err
 }
 
-// castVote returns this node's vote, which counts only once w is durable. A node votes only if its
-// registry shows the bucket as linearizable, because only then would it notify the other replicas
-// if it lost rows.
+// castVote applies req to the local replica and returns this node's vote. The vote must not be
+// counted until w is durable. The node votes only if its bucket registry lists the bucket as
+// linearizable, because otherwise it would not notify the other replicas if it lost data.
 func (c *Coordinator) castVote(req voteRequest) (reply register.Reply, w object.WriteResult, err error) {
 	if c.properties(req.Ref.Bucket).Mode != datatype.Linearizable && !c.replica.Gone(req.Ref.Bucket) {
 		return reply, w, fmt.Errorf("%w: bucket %q is not linearizable on this node", replica.ErrStaleRing, req.Ref.Bucket)

@@ -91,8 +91,8 @@ func (c *Coordinator) receive(req ReplicateRequest) (object.WriteResult, error) 
 // reached the disk anyway.
 func waitDurable(w object.WriteResult) error { return asUnknownOutcome(w.Wait()) }
 
-// onceDurable is the asynchronous form of waitDurable. It calls then with the result, and then must
-// not block. The caller must have registered a task for it.
+// onceDurable is the asynchronous form of waitDurable. It passes the result to the callback, which
+// must not block. The caller must have registered a task for it.
 func (c *Coordinator) onceDurable(w object.WriteResult, then func(error)) {
 	if w.OnDurable == nil {
 		c.tasks.spawn(func() { then(waitDurable(w)) })

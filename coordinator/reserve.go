@@ -44,8 +44,8 @@ type ReserveReply struct {
 	// of the counter, which includes it.
 	Applied bool
 	Object  object.Object
-	// Others lists the competing attempts that hold a reservation at this owner. Idle is the
-	// owner's own latest attempt that is certain not to apply the increment.
+	// Others lists the competing attempts that hold a reservation on this owner. Idle identifies
+	// the owner's own most recent attempt that has not applied the increment and never will.
 	Others []datatype.Claimant
 	Idle   datatype.Claimant
 	// Sole lists the operations in Close that only one node can have applied. Quiet lists those
@@ -59,7 +59,8 @@ const (
 	// reserveBackoff and maxReserveBackoff are the first and the longest delay before retrying a
 	// reservation that another node holds.
 	reserveBackoff, maxReserveBackoff = 5 * time.Millisecond, 200 * time.Millisecond
-	// closeBatchSize is the number of earlier operations that an increment tries to close.
+	// closeBatchSize is the maximum number of earlier operations that an increment lists in
+	// [ReserveRequest.Close].
 	closeBatchSize = 64
 )
 
@@ -236,14 +237,15 @@ type reserveRound struct {
 	answers []datatype.ClaimReply
 	granted int // number of replies that granted the reservation
 	counted *object.Object
-	// per operation, the number of owners that reported it as sole and as quiet
+	// closed holds, for each operation, the number of owners that listed it in ReserveReply.Sole
+	// and in ReserveReply.Quiet.
 	closed map[datatype.Tag]*[2]int
 	causes []ReplicaError
 }
 
-// reserveOperation blocks until this node may apply the increment op, or finds that it was already
-// applied. run describes which is the case. On success, the caller must call end after applying the
-// increment.
+// reserveOperation blocks until this node has reserved the increment op or has found that it was
+// already applied. The result run indicates which. On success, the caller must call end after
+// applying the increment.
 func (c *Coordinator) reserveOperation(ctx context.Context, ref object.Ref, pl ring.Placement, op object.OpID) (run datatype.ClaimOutcome, end func(), err error) {
 	y, err := c.increments.begin(ctx, attemptID{ref, datatype.TagOf(op)})
 	if err != nil {

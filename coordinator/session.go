@@ -11,11 +11,12 @@ import (
 	"starling/store/version"
 )
 
-// sessionVector returns the vector that a read with the context session must satisfy.
+// sessionVector returns the version vector that the result of a read must cover, given the client's
+// session context.
 //
-// In a bucket that merges values, the context of a put has a gap for the put itself if
-// other values were merged into it, so that the writer's next put does not replace
-// them. A read must still return that put.
+// In a bucket that merges values, the context returned by a put omits the put's own version if
+// other values were merged into it. This keeps the client's next put from replacing those values. A
+// read must still return that put, so sessionVector adds the version back.
 func (c *Coordinator) sessionVector(stored string, session version.Vector) version.Vector {
 	if len(session) == 0 || !c.properties(stored).Mode.Type().MergesValues() {
 		return session
@@ -67,7 +68,8 @@ func (g *get) readAll(ctx context.Context, nodes []ring.NodeID) (merged object.O
 	}
 	complete = asked == len(nodes)
 	for range asked {
-		e := <-answers // This cannot block past ctx, because the reads end with it.
+		// This does not block indefinitely, because the reads return when ctx is done.
+		e := <-answers
 		complete = complete && e.err == nil
 		if errors.Is(e.err, replica.ErrGone) {
 			g.abortErr = e.err

@@ -71,9 +71,9 @@ type Consistency struct {
 	linearizable bool
 }
 
-// In returns c with a bucket's mode and defaults applied. The bucket's level, R
-// and W apply unless c names a level. The bucket's sloppiness applies unless c
-// sets Strict or Sloppy, or names LevelAny, which asks for fallbacks by definition.
+// In returns c with the mode and defaults of a bucket applied. The bucket's level, R and W are used
+// unless c specifies a level. The bucket's sloppy quorum setting is used unless c sets Strict or
+// Sloppy, or specifies LevelAny, which always allows fallbacks.
 func (c Consistency) In(p bucket.Properties) Consistency {
 	if !p.IsSloppy() && !c.Sloppy && c.Level != LevelAny {
 		c.Strict = true
@@ -141,7 +141,8 @@ type PutResult struct {
 	Dot version.Dot
 	// ModifiedMS is the stored timestamp, Unix milliseconds.
 	ModifiedMS int64
-	// Acked, Hinted and Required count replicas.
+	// Acked is the number of replicas that acknowledged the write, Hinted is the number for which a
+	// hint was stored instead, and Required is the size of the quorum.
 	Acked, Hinted, Required int
 	// Coordinator is the node that assigned the dot.
 	Coordinator ring.NodeID
@@ -254,7 +255,7 @@ type ForwardRequest struct {
 	Trace trace.Parent
 }
 
-// Copy describes a node's version of an object, without the values.
+// Copy describes the state of an object on one node, without the values.
 type Copy struct {
 	Vector version.Vector
 	// Hash is the result of [object.Object.Hash], or 0 if the node has no data for the key.

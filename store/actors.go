@@ -101,8 +101,8 @@ func recordDot(dots map[uint64]version.Dot, limit int, id uint64, d version.Dot)
 	dots[id] = d
 }
 
-// recordPurge records that a data row is being purged, which means that all writes of the
-// partition's actor to that key are dead. held is the version vector of the purged object.
+// recordPurge records that a data row is being purged, so that the missing writes are not later
+// mistaken for data loss. held is the version vector of the purged object.
 func (a *actors) recordPurge(row []byte, partition uint32, held version.Vector) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -133,8 +133,8 @@ func lostWrites(actor version.Actor, held, claimed version.Vector) bool {
 }
 
 // lostDataWrites is like lostWrites, but for a data row, which may have been purged. Writes from
-// before the purge do not count as lost: they are dead, and any object that brings them back also
-// marks them as dead.
+// before the purge do not count as lost, because they were deleted or superseded, and any object
+// that still covers them records that.
 func (a *actors) lostDataWrites(row []byte, actor version.Actor, held, claimed version.Vector) bool {
 	if !lostWrites(actor, held, claimed) {
 		return false

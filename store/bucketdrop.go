@@ -49,7 +49,7 @@ func (s *Store) DropBucket(partition uint32, bucket string, onBatch func(keys in
 		if last == nil {
 			return s.dropOperations(partition, bucket)
 		}
-		// resume after last, because iterating over the deleted keys would be slow
+		// Resume after the last key, because iterating over the deleted keys would be slow.
 		start = append(last, 0)
 	}
 }
@@ -266,7 +266,7 @@ func (s *Store) BucketNames() (map[string]bool, error) {
 	return names, nil
 }
 
-// HintedBuckets returns the set of the stored names of the buckets for which the store holds hints.
+// HintedBuckets returns the stored names of all buckets that have hints in this store.
 func (s *Store) HintedBuckets() (map[string]bool, error) {
 	if !s.gate.enter() {
 		return nil, ErrClosed

@@ -135,8 +135,9 @@ func (f readableTable) ReadAt(p []byte, offset int64) (n int, err error) {
 	return n, markBadSector(err)
 }
 
-// markBadSector marks an I/O error as corruption, so that it is repaired like a wrong checksum. This
-// is how a disk reports a sector that it cannot read, and how btrfs and ZFS report a wrong checksum.
+// markBadSector marks an I/O error as corruption, so that it triggers the same repair as a checksum
+// mismatch. Disks report unreadable sectors as I/O errors, and btrfs and ZFS do the same for
+// checksum mismatches.
 func markBadSector(err error) error {
 	if errors.Is(err, syscall.EIO) && !pebble.IsCorruptionError(err) {
 		return fmt.Errorf("%w: %w", pebble.ErrCorruption, err)

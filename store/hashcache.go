@@ -30,11 +30,13 @@ func (s *Store) tagOf(key []byte, hash uint64) tag {
 	return tag(maphash.Bytes(s.salt, key) ^ maphash.Comparable(s.salt, drops) ^ hash)
 }
 
-// isHashCacheable reports whether a commit can replace o knowing only its hash and the
-// [object.Object.WithoutValues] form of an object with the same hash. That is not the case if o may
-// have changed without a change of hash: an expired value can become a tombstone, and a replaced
-// put can be marked as retried. It is also not the case if the existence of o's expiry row depends
-// on the size of its values.
+// isHashCacheable reports whether o may be added to the hash cache, which lets a commit replace o
+// without reading it. The commit then has only the [object.Object.WithoutValues] form of an object
+// with the same hash.
+//
+// An object is not cacheable if it can change without a change of hash, as when an expired value
+// becomes a tombstone or a replaced put is marked as retried. It is also not cacheable if the
+// existence of its expiry row depends on the size of its values.
 func isHashCacheable(o object.Object) bool {
 	return len(o.Siblings) > 0 && !o.IsRegister() && o.DropAtMS() == o.DeadAtMS() &&
 		!slices.ContainsFunc(o.Siblings, func(s object.Sibling) bool { return s.Tombstone }) &&

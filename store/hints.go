@@ -412,9 +412,9 @@ func totalsValue(t hintTotals) []byte {
 	return appendLeaf(nil, merkle.Node{Sum: uint64(t.bytes), Keys: uint64(t.hints)})
 }
 
-// restoreHintTotals replaces damaged totals by counting the hints. If hints are damaged too, it keeps
-// those before the first and after the last damaged block, as a repair would. It deletes the rest,
-// because a hint that the totals omit could bring a purged key back.
+// restoreHintTotals recomputes damaged hint totals by counting the hints. If some hints are also
+// damaged, it keeps those before the first damaged block and after the last, as a repair would. It
+// deletes the rest, because a hint that is missing from the totals could resurrect a purged key.
 func (s *Store) restoreHintTotals(b *pebble.Batch) error {
 	unreadable := gap{[]byte{kindHint}, []byte{kindHint + 1}}
 	it, err := s.db.NewIter(rangeOptions(unreadable.start, unreadable.end))

@@ -93,7 +93,8 @@ func (s *Store) maintainFilter(ctx context.Context) {
 		if err := s.buildFilter(ctx); err != nil {
 			s.log.Debug("failed to build the key filter; continuing without it", "reason", err)
 		}
-		// A lookup costs more than scanning keysPerWord index rows.
+		// Delay the next rebuild until lookups of absent keys have cost more than the rebuild
+		// would. One lookup costs more than scanning keysPerWord index rows.
 		s.filter.credit.Store(int64(max(s.filter.words, firstFilterAfter)))
 	}
 }

@@ -28,7 +28,7 @@ const (
 	pageBytes = 4 << 10
 )
 
-// durableWriter writes to a file as if that had been opened with O_DSYNC.
+// durableWriter writes to a file with O_DSYNC semantics: the data is durable when a write returns.
 type durableWriter interface {
 	io.WriterAt
 	io.Closer
@@ -83,7 +83,8 @@ type guardedLog struct {
 	// direct, if not nil, replaces a write followed by a sync with one durable write. It is used
 	// only if all earlier writes are already durable.
 	direct durableWriter
-	// the tail of the log, from the start of the first partial or unwritten page
+	// pages holds the tail of the log, starting at the first page that has not been completely
+	// written.
 	pages   []byte
 	syncing bool // the next write is the last before a sync
 	clean   bool // all data written so far is durable

@@ -38,7 +38,8 @@ type losses struct {
 	mu       sync.Mutex
 	list     []loss
 	suspects []string // sstables queued for inspection
-	// for each reported sstable, the earliest time at which it may be queued again
+	// inspectAfter holds, for each reported sstable, the earliest time at which it may be queued
+	// again.
 	inspectAfter map[string]time.Time
 	unreported   bool // OnDamage has not been called since list last grew
 	work         chan struct{}
@@ -383,8 +384,8 @@ func (g gap) covers(kind byte, partition uint32) bool {
 }
 
 // lostRows reports whether a non-empty partition may have lost rows in the gaps that cannot be
-// recomputed. Lost counts do not qualify, because they can be recomputed. A gap in the candidate
-// rows qualifies only if the partition may have candidates.
+// recomputed. Count rows are ignored, because they can be recomputed. A gap in the purge candidate
+// rows matters only if the partition may have candidates.
 func (s *Store) lostRows(partition uint32, gaps []gap) bool {
 	for _, kind := range partitionKinds {
 		if kind == kindCounts || !slices.ContainsFunc(gaps, func(g gap) bool { return g.covers(kind, partition) }) {

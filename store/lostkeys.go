@@ -20,9 +20,9 @@ import (
 const (
 	// lostKeysRecord is the name under which the lost keys are stored among the records of SaveMeta.
 	lostKeysRecord = "store/lost-keys"
-	// maxLostKeysBytes limits the size of that record, which is kept in memory and rewritten by
-	// every SaveMeta. It fits about 70,000 short keys. Further keys are only logged, and their
-	// partitions are marked as unnamed.
+	// maxLostKeysBytes limits the size of the list of lost keys, which is kept in memory and
+	// rewritten by every SaveMeta. It fits about 70,000 short keys. Further keys are only logged,
+	// and their partitions are added to lostKeys.unnamed.
 	maxLostKeysBytes = 2 << 20
 	// beforeRepairPrefix is the name prefix of directories that hold sstables saved before a
 	// repair.
@@ -64,8 +64,9 @@ func (l *lostKeys) clone() *lostKeys {
 	return c
 }
 
-// add records a lost key, and reports whether there was room for its name. A key that still
-// has a row is always named, because marking its partition as unnamed only covers absent keys.
+// add records a lost key, and reports whether its name was stored. If the list is full, add records
+// only the partition of an absent key. The name of a key that still has a row is always stored,
+// because a partition entry applies only to absent keys.
 func (l *lostKeys) add(ref object.Ref, absent bool) (named bool) {
 	switch {
 	case l.named[ref]:
@@ -86,7 +87,8 @@ func (l *lostKeys) list() (named []object.Ref, unnamed []uint32) {
 	return slices.Clone(l.sorted()), slices.Sorted(maps.Keys(l.unnamed))
 }
 
-// encode returns length-prefixed data keys. A partition with unnamed keys is a data key without a name.
+// encode serializes the list as length-prefixed data keys. Each partition in l.unnamed is encoded
+// as a data key with an empty name.
 func (l *lostKeys) encode() (b []byte) {
 	add := func(key []byte) { b = append(binary.AppendUvarint(b, uint64(len(key))), key...) }
 	named, unnamed := l.list()

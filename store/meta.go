@@ -25,7 +25,8 @@ const (
 	metaCluster  = "cluster"  // 16 bytes, once it is known
 	metaBoot     = "boot"     // 8 bytes: the number of times that the store has been opened
 	metaSequence = "sequence" // 8 bytes: the first sequence number that is not reserved
-	// 8 bytes: the boot that shut down cleanly; absent while the store is open
+	// The value is the 8-byte number of the boot that shut down cleanly. The record is absent while
+	// the store is open.
 	metaClean  = "clean"
 	metaActors = "actors" // the actors saved by a clean shutdown; absent while the store is open
 )
@@ -323,7 +324,8 @@ func (s *Store) restoreRecords() error {
 	}
 	b := s.db.NewBatch()
 	if damaged {
-		// The tombstone keeps reads of the records away from the block until a repair has replaced it.
+		// The range tombstone prevents reads from reaching the damaged block until a repair has
+		// replaced it.
 		_ = b.DeleteRange([]byte{kindMeta}, []byte{kindMeta + 1}, nil) // can fail only for an indexed batch
 		s.log.Error("store metadata is damaged; restoring it from the backup copy")
 	}

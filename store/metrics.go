@@ -157,7 +157,8 @@ var metricList = []metric{
 	counter("file_cache_misses_total", "Accesses to an sstable that had to be opened.", func(s sample) float64 { return float64(s.FileCache.Misses) }),
 	gauge("open_files", "Number of open sstables.", func(s sample) float64 { return float64(s.FileCache.TableCount) }),
 	gauge("open_iterators", "Number of open sstable iterators.", func(s sample) float64 { return float64(s.TableIters) }),
-	// Only level 0 receives flushes. Pebble's total over the levels would add the bytes of the log.
+	// Use the value for L0, which receives all flushes. Pebble's total over all levels also
+	// includes the bytes written to the WAL.
 	counter("flushed_bytes_total", "Bytes of tables flushed from memtables.", func(s sample) float64 { return float64(s.Levels[0].TableBytesFlushed) }),
 	counter("flushes_total", "Memtables flushed.", func(s sample) float64 { return float64(s.Flush.Count) }),
 	counter("compactions_total", "Compactions completed.", func(s sample) float64 { return float64(s.Compact.Count) }),

@@ -21,9 +21,9 @@ const MaxOperationBytes = 4 << 10
 //
 // Once wait returns nil, the records are as durable as puts. They precede all later writes in the
 // log. Like deletes, updates may use the disk reserve. If the reserve is exhausted and change
-// modifies a record, UpdateOperations writes nothing and returns [ErrDiskFull]. A call that only
-// reads never fails for lack of space, because other nodes must be able to learn which operations
-// this node has not counted.
+// modifies a record, UpdateOperations writes nothing and returns [ErrDiskFull]. A call that changes
+// no record succeeds even on a full disk, so that other nodes can still check which operations this
+// node has applied.
 func (s *Store) UpdateOperations(ref object.Ref, ops []uint64, change func(i int, record []byte) []byte) (wait func() error, err error) {
 	if !s.gate.enter() {
 		return nil, ErrClosed

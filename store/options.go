@@ -72,8 +72,8 @@ const (
 // sstable read would also have to read and decompress the index.
 const memtableShare = 8
 
-// Options configure a store. Without cgo the cache lies in the Go heap, so a limit
-// on that heap must be well above CacheBytes.
+// Options configure a store. Without cgo, the cache is allocated on the Go heap, so any heap limit
+// must be well above CacheBytes.
 type Options struct {
 	// Dir is the data directory. It is created if it does not exist.
 	Dir string
@@ -124,11 +124,14 @@ type Options struct {
 	// rows fail with [ErrCorrupt] until their partitions are repaired. OnDamage runs on a goroutine
 	// that Close waits for, so it must not call Close.
 	OnDamage func()
-	// HasReplicas reports whether other stores hold copies of this store's data, given the records
-	// of [Store.SaveMeta]. Open calls it if the manifest and its mirror are both lost. If it returns
-	// true, Open moves the tables and logs into a subdirectory, starts empty and reports a
-	// [Store.LogLoss]. If it is nil or returns false, Open fails with [ErrCorrupt]. Likewise, only a
-	// store with replicas opens without a table that the manifest names, and reports it as damaged.
+	// HasReplicas reports whether this store's data is replicated on other nodes. Its argument
+	// looks up a record written by [Store.SaveMeta].
+	//
+	// Open calls it if both the manifest and its mirror are lost. If it returns true, Open moves
+	// the sstables and logs into a subdirectory, starts with an empty database and reports a
+	// [Store.LogLoss]. If it is nil or returns false, Open fails with [ErrCorrupt]. Similarly, if
+	// an sstable listed in the manifest is missing, Open succeeds only if HasReplicas returns true,
+	// and reports the sstable as damaged.
 	HasReplicas func(record func(name string) []byte) bool
 	// OnFatal is called when the write-ahead log cannot be written. Acknowledged writes may then
 	// not be durable, so the process must stop. OnFatal is called with locks held, and must neither

@@ -41,7 +41,8 @@ func (s *Store) DropPartition(partition uint32) error {
 	}
 	s.states.get(partition).drops.Add(1)
 	for i := range s.stripes {
-		// clear all rows: searching would delay writers, and hot rows return after one miss
+		// Clear the whole row cache. Searching it for the partition's rows would delay writers, and
+		// hot rows are cached again after one miss.
 		s.stripes[i].cache.forgetRows()
 	}
 	b := s.db.NewBatch()
@@ -135,7 +136,8 @@ type partitionState struct {
 	drops atomic.Uint64 // number of DropPartition calls; changed only with all stripe locks held
 
 	mu sync.Mutex
-	// in-flight batches, which may be visible but are not yet included in the fields below
+	// writing is the number of in-flight batches. They may already be visible, but are not yet
+	// reflected in the fields below.
 	writing int
 	// sum is the partition's Merkle root if known is true. Otherwise it is the total change to the
 	// leaves since the store was opened.
@@ -302,7 +304,7 @@ func (s *Store) Holds(partition uint32) (held bool, err error) {
 	if err := checkPartitionNumber(partition); err != nil {
 		return false, err
 	}
-	// The index comes first because its rows are small, and finding a data row loads its value.
+	// Check the index rows first. They are small, whereas seeking to a data row loads its value.
 	for _, kind := range append([]byte{kindIndex}, partitionKinds[:]...) {
 		start, end := partitionRange(kind, partition)
 		s.scan(partition, start, end, func(_, _ []byte) error {

@@ -27,19 +27,20 @@ func (r *removals) commit(apply func()) {
 	r.committed.Add(1)
 }
 
-// count returns a number that includes every removal that a reader may have observed.
+// count returns the number of removals so far, including all that are already visible to readers.
 func (r *removals) count() uint64 {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	return r.committed.Load()
 }
 
-// Persist returns when a loss of the write-ahead log can no longer bring back an older version of
-// one of the keys, or a hint, partition or bucket that has been deleted. A caller must do this
-// before it lets other replicas forget their tombstones; otherwise deleted values could return.
+// Persist waits until the given keys and all earlier deletions of hints, partitions and buckets
+// have been flushed to sstables, so that a loss of the write-ahead log cannot undo them. It must be
+// called before other replicas purge their tombstones for these keys. Otherwise deleted values
+// could reappear.
 //
-// Persist flushes the memtables only if necessary, which is rare for old tombstones. It fails
-// with [ErrClosed], [ErrDiskFull], or the error of ctx.
+// Persist flushes the memtables only if necessary, which is rare for old tombstones. It fails with
+// [ErrClosed], [ErrDiskFull], or the error of ctx.
 func (s *Store) Persist(ctx context.Context, refs []object.Ref) error {
 	if !s.gate.enter() {
 		return ErrClosed

@@ -16,22 +16,25 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 )
 
-// Pebble cannot tell a log or a manifest that was cut short from one that a crash interrupted, and
-// it does not notice a log that is gone. The store therefore records, outside the engine, which of
-// these files exist and how far each has been synced. Only facts that a power failure cannot undo
-// are recorded, so a record may be stale but is never wrong. recovery.go compares the files with it.
+// Pebble cannot distinguish a truncated log or manifest from one whose last write was interrupted
+// by a crash, and it does not detect a missing log. The store therefore records, outside Pebble,
+// which of these files exist and how far each has been synced. Only durable state is recorded, so
+// the record may be out of date but never claims more than is on disk. On startup, recovery.go
+// checks the files against this record.
 
 const (
-	// positionsName is the slotFile that holds the positions.
+	// positionsName is the name of the slotFile that stores the synced length of each log and
+	// manifest.
 	positionsName = "POSITIONS"
-	// positionsWriteInterval is the shortest time between two writes of the positions. It bounds
-	// how stale they are after a crash of the process.
+	// positionsWriteInterval is the minimum time between writes of the POSITIONS file. It bounds
+	// how out of date the file can be after a process crash.
 	positionsWriteInterval = 10 * time.Millisecond
-	// positionsSyncInterval bounds how stale the positions are after a power failure.
+	// positionsSyncInterval is how often the POSITIONS file is synced. It bounds how out of date
+	// the file can be after a power failure.
 	positionsSyncInterval = time.Second
 
 	manifestPrefix = "MANIFEST-"
-	// mirrorPrefix names the second copy of a manifest.
+	// mirrorPrefix is the file name prefix of a manifest's backup copy.
 	mirrorPrefix = "mirror-"
 )
 
@@ -46,9 +49,11 @@ type position struct {
 
 // positionSet is the recorded state of the engine's files, which are identified by their numbers.
 type positionSet struct {
-	// manifest is the current manifest, or 0. A newer manifest may have replaced it since.
+	// manifest is the file number of the current manifest, or 0 if there is none. Pebble may have
+	// switched to a newer manifest since this was recorded.
 	manifest int
-	// files holds that manifest and the logs, including some that have been flushed.
+	// files holds the positions of the manifest and the logs, by file number. It may include logs
+	// that have already been flushed.
 	files map[int]position
 }
 
@@ -117,7 +122,7 @@ func (t *positionTracker) update(change func()) {
 	}
 }
 
-// created notes that a log, or the marker that makes a manifest current, has been created.
+// created records the creation of a log file or a manifest marker file.
 func (t *positionTracker) created(f engineFile) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -149,7 +154,7 @@ func (t *positionTracker) syncDir(sync func() error) error {
 	return nil
 }
 
-// advance notes that a file has been synced up to p.
+// advance records that a file has been synced up to p.
 func (t *positionTracker) advance(number int, p position) {
 	t.update(func() {
 		t.synced[number] = p
@@ -222,8 +227,8 @@ func (f *trackedFile) Write(p []byte) (int, error) {
 	if f.written.Length < int64(len(f.written.Head)) {
 		copy(f.written.Head[f.written.Length:], p)
 	}
-	// A vfs.File may modify p, so the checksum comes first. The engine does not use a log or
-	// manifest again after a write to it has failed.
+	// Compute the checksum first, because a vfs.File may modify p. It does not matter if the write
+	// then fails, because Pebble does not use a log or manifest after a failed write.
 	f.written.Checksum = crc32.Update(f.written.Checksum, castagnoli, p)
 	f.written.Length += int64(len(p))
 	return f.File.Write(p)
@@ -243,8 +248,8 @@ func (f *trackedFile) syncWith(sync func() error) error {
 	return err
 }
 
-// mirroredFile writes a manifest twice. Without a manifest the tables cannot be used, and a
-// manifest is small, so a second copy is the cheapest way to survive damage to it.
+// mirroredFile writes a manifest to two files. The sstables are unusable without the manifest, and
+// it is small, so a second copy is a cheap protection against corruption.
 type mirroredFile struct {
 	vfs.File
 	mirror vfs.File
@@ -306,7 +311,7 @@ func (g *guardedFS) track(name string, f vfs.File) (vfs.File, error) {
 	return &trackedFile{File: mirroredFile{f, mirror}, tracker: g.positions, number: number}, nil
 }
 
-// untrack is called before the engine removes or reuses a file.
+// untrack stops tracking a file. It is called before Pebble removes or recycles the file.
 func (g *guardedFS) untrack(name string) {
 	if !g.isOwn(name) {
 		return
@@ -315,7 +320,7 @@ func (g *guardedFS) untrack(name string) {
 		g.positions.forget(number)
 	} else if number, ok := numberAfter(name, manifestPrefix); ok && strings.HasPrefix(g.PathBase(name), manifestPrefix) {
 		g.positions.forget(number)
-		_ = g.FS.Remove(g.PathJoin(g.dir, numberedName(mirrorPrefix, number))) // the next Open removes a leftover
+		_ = g.FS.Remove(g.PathJoin(g.dir, numberedName(mirrorPrefix, number))) // if this fails, the next Open removes the file
 	}
 }
 

@@ -14,22 +14,23 @@ import (
 	"starling/store/object"
 )
 
-// A new register starts as a bare Paxos promise and receives its value a moment later. A bare
-// promise is a purge candidate, but listing it as one and then removing it again would cost four
-// row writes and trigger useless purges. Instead, the promise is recorded in a slot, which consists
-// of an in-memory entry and one row that the slot's next use overwrites. A promise that receives no
-// value is listed as a candidate later, even after a crash.
+// A new linearizable key initially holds only a Paxos promise, and receives its value shortly
+// afterwards. A key with only a promise is a purge candidate, but adding a candidate row and then
+// removing it would cost four row writes and trigger useless purges. Instead, the key is recorded
+// in a promise slot, which consists of an in-memory entry and one row that is overwritten when the
+// slot is reused. If the key never receives a value, it is added to the purge candidates later,
+// even after a crash.
 
 const (
-	// promiseSlots is the maximum number of unlisted promises. Further promises are listed
-	// immediately.
+	// promiseSlots is the number of promise slots. When all are in use, new promises are added to
+	// the purge candidates immediately.
 	promiseSlots = 256
-	// listEvery is how often unlisted promises are listed as purge candidates.
+	// listEvery is how often the keys in promise slots are added to the purge candidates.
 	listEvery = 10 * time.Second
 )
 
-// unlisted tracks the keys that hold a bare promise and are not yet in the candidate rows or the
-// counts. Entries are added and removed under the key's lock.
+// unlisted tracks the keys that hold only a Paxos promise and have not yet been added to the purge
+// candidates or the counts. Entries are added and removed under the key's lock.
 type unlisted struct {
 	mu    sync.Mutex
 	slots map[object.Ref]byte
@@ -103,7 +104,8 @@ func (s *Store) listPromisesEvery(ctx context.Context) {
 	}
 }
 
-// listPromises lists all unlisted promises as purge candidates, unless the disk is too full.
+// listPromises adds the keys in all promise slots to the purge candidates, unless the disk is too
+// full.
 func (s *Store) listPromises() {
 	for _, ref := range s.unlisted.keys() {
 		if s.admitDelete() == nil {

@@ -92,7 +92,8 @@ const (
 	// pruneEntries is the number of vector entries above which a key becomes a candidate for
 	// pruning. It leaves room for N replicas and a few restarts.
 	pruneEntries = 8
-	// always and never are timestamps before and after all real times.
+	// always is a timestamp earlier than any real time, and never is a timestamp later than any
+	// real time.
 	always = 0
 	never  = math.MaxInt64
 )
@@ -114,15 +115,15 @@ type purgeStatus struct {
 	// tombstones is true if the object exists and contains only tombstones.
 	tombstones bool
 	// deleteMS is the time of the object's last delete or expiry, in Unix milliseconds, after which
-	// nothing in it is live. It is never if a value does not expire.
+	// it has no live values. It equals the constant never if some value does not expire.
 	deleteMS int64
-	// pruneMS is always if the vector is long, and never otherwise. It does not depend on the time
-	// of the last write, or a frequently written key would never be pruned.
+	// pruneMS equals the constant always if the version vector is long enough to prune, and the
+	// constant never otherwise. It does not depend on the time of the last write, because a
+	// frequently written key would then never be pruned.
 	pruneMS int64
 }
 
-// dueMS returns the time at which the object becomes a candidate. That is the time of its deletion
-// or expiry, always if its vector is long, or never.
+// dueMS returns the earliest time at which the object can be purged or pruned.
 func (s purgeStatus) dueMS() int64 { return min(s.deleteMS, s.pruneMS) }
 
 func (s purgeStatus) isCandidate() bool { return s.dueMS() != never }

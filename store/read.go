@@ -232,7 +232,7 @@ func (s *Store) KeyDigests(partition uint32, leaf uint16, after object.Ref) iter
 			}
 			dataKey = append(appendPrefix(dataKey[:0], kindData, partition), key[leafBytes:]...)
 			d, _, err := s.digest(dataKey)
-			// A key that was purged since the loop began has no hash.
+			// A zero hash means that the key was purged after the iteration began.
 			if err == nil && d.Hash != 0 && !yield(d, nil) {
 				return errStop
 			}

@@ -373,7 +373,8 @@ func (s *scheduler) recordResult(i pebble.CompactionInfo) {
 	case i.Err == nil:
 		s.pause, s.until = 0, time.Time{}
 	case !errors.Is(i.Err, pebble.ErrCancelledCompaction):
-		// Package backoff is in a higher layer, which the store may not import.
+		// Compute the backoff here, because the store may not import package backoff, which is in a
+		// higher layer.
 		s.pause = min(max(compactionPause, 2*s.pause), maxCompactionPause)
 		s.until = time.Now().Add(s.pause)
 	}

@@ -93,10 +93,10 @@ func (s *Store) AcknowledgeLogLoss() error {
 // path returns the path of a file in the store's directory.
 func (s *Store) path(name string) string { return s.opts.FS.PathJoin(s.opts.Dir, name) }
 
-// fileCheck is the state of the comparison between the engine's files and their positions.
+// fileCheck holds the result of checking Pebble's files against their recorded positions.
 type fileCheck struct {
 	recorded positionSet
-	// known is false if the positions themselves are missing or damaged.
+	// known is false if the POSITIONS file is missing or damaged.
 	known bool
 	// firstLog is the lowest number of a log that has not been flushed.
 	firstLog int
@@ -153,8 +153,8 @@ func (s *Store) checkFiles() (c fileCheck, err error) {
 		return c, s.setLogsAside(c, loss)
 	}
 	if !c.known {
-		// Write the positions before creating the database, so that a database without them is
-		// known to be foreign.
+		// Write the POSITIONS file before creating the database, so that a database without that
+		// file can be recognized as created by another program.
 		if err := s.positions.save(); err != nil {
 			return c, s.classifyOpenError(err)
 		}
@@ -175,17 +175,19 @@ func (s *Store) checkManifest(marked int, recorded positionSet) (firstLog int, e
 		return 0, wrap("reading the manifest", err)
 	}
 	if number == 0 {
-		// The engine would create an empty database, and then delete the tables as obsolete.
+		// Without a manifest, Pebble would create an empty database and then delete the existing
+		// sstables as obsolete.
 		if slices.ContainsFunc(names, func(name string) bool { return strings.HasSuffix(name, ".sst") }) {
 			return 0, fmt.Errorf("%w: %s has tables, but the marker.manifest file and the files %s-* are missing; no file was deleted", ErrCorrupt, s.opts.Dir, positionsName)
 		}
 		return 0, nil
 	}
-	// A manifest that is newer than the record has no position, so only its mirror shows that this store wrote it.
+	// A manifest that is newer than the recorded one has no recorded position, so its mirror is the
+	// only evidence that this store wrote it.
 	if recorded.manifest != 0 && number > recorded.manifest && mirror == nil {
 		return 0, fmt.Errorf("%w: the marker.manifest file in %s names %s, which this store is not known to have written; no file was deleted", ErrCorrupt, s.opts.Dir, name)
 	}
-	// scan returns no edits for a copy that contradicts the recorded position.
+	// scan returns zero edits if the manifest contents in b do not match the recorded position.
 	scan := func(b []byte) (edits, firstLog int) {
 		if p := recorded.files[number]; int64(len(b)) < p.Length || crc32.Checksum(b[:p.Length], castagnoli) != p.Checksum {
 			return 0, 0
@@ -202,7 +204,8 @@ func (s *Store) checkManifest(marked int, recorded positionSet) (firstLog int, e
 			return 0, fmt.Errorf("%w: the marker.manifest file in %s is missing or outdated, and it is unknown which manifest is current; no file was deleted", ErrCorrupt, s.opts.Dir)
 		}
 	}
-	// The mirror may also be one edit ahead after a power failure. Either copy is correct then.
+	// After a power failure, the mirror may be one edit ahead of an intact manifest. In that case
+	// either copy is valid.
 	if mirrorEdits > edits {
 		if err := writeFile(fsys, s.path(name), mirror); err != nil {
 			return 0, s.classifyOpenError(err)
@@ -230,7 +233,7 @@ func (s *Store) checkManifest(marked int, recorded positionSet) (firstLog int, e
 	return firstLog, nil
 }
 
-// hasReplicas evaluates [Options].HasReplicas on the copy of the records.
+// hasReplicas calls [Options].HasReplicas with the metadata from the RECORDS file.
 func (s *Store) hasReplicas() bool {
 	return s.savedRecords != nil && s.opts.HasReplicas != nil && s.opts.HasReplicas(func(name string) []byte {
 		for r := batchrepr.Read(s.savedRecords); ; {
@@ -242,8 +245,9 @@ func (s *Store) hasReplicas() bool {
 	})
 }
 
-// setDatabaseAside records a loss, and moves the engine's files into a subdirectory. The marker and
-// the positions, which name the bad manifest, change last. So the next Open continues after a crash.
+// setDatabaseAside records a data loss and moves Pebble's files into a subdirectory. It updates the
+// manifest marker and the POSITIONS file last, so that after a crash the next Open finds the bad
+// manifest again and finishes the move.
 func (s *Store) setDatabaseAside(positions *slotFile) error {
 	fsys := s.opts.FS
 	dir := s.path(fmt.Sprint(setAsidePrefix, positions.generation))
@@ -276,22 +280,25 @@ func (s *Store) setDatabaseAside(positions *slotFile) error {
 	return errors.Join(err, positions.close())
 }
 
-// Pebble compares the tables with the manifest before it changes any file, and reports the
-// differences only in the text of its error.
+// These patterns match Pebble's errors for sstables that are missing or have the wrong size. Pebble
+// checks the sstables against the manifest before it modifies any file, but reports the details
+// only in the error text.
 var (
 	missingTable   = regexp.MustCompile(`L\d: (\d+): file \d+ \(type sstable\) unknown to the objstorage provider`)
 	wrongSizeTable = regexp.MustCompile(`L\d: (\d+): object size mismatch \(.*?\): (\d+) \(disk\) != (\d+) \(MANIFEST\)`)
 )
 
-// openWithPlaceholders opens the engine. If the store has replicas, it replaces each table that is
-// missing or has the wrong size by a file of zeros, which the engine accepts and then finds damaged.
-// A store without replicas changes nothing, so that the operator can put the file back.
+// openWithPlaceholders opens Pebble. If the store has replicas, it replaces each sstable that is
+// missing or has the wrong size with a zero-filled placeholder. Pebble then opens successfully and
+// later reports the placeholder as corrupt. If the store has no replicas, nothing is changed, so
+// that the operator can restore the file.
 func (s *Store) openWithPlaceholders() error {
 	err := s.openOnce()
 	if !errors.Is(err, ErrCorrupt) || !s.hasReplicas() {
 		return err
 	}
-	// Only the second error, about an empty file, reveals the size that a missing table had.
+	// The error for a missing sstable does not include its size. Create an empty file and open
+	// again, so that Pebble reports the expected size.
 	if missing := missingTable.FindAllStringSubmatch(err.Error(), -1); len(missing) > 0 {
 		for _, m := range missing {
 			if err := writeFile(s.opts.FS, s.path(m[1]+".sst"), nil); err != nil {
@@ -326,8 +333,8 @@ func (s *Store) openWithPlaceholders() error {
 	return s.openOnce()
 }
 
-// scanManifest counts the intact version edits at the start of a manifest, and returns the lowest
-// number of a log that they leave unflushed.
+// scanManifest returns the number of intact version edits at the start of a manifest, and the
+// number of the oldest unflushed log according to those edits.
 func scanManifest(b []byte) (edits, firstLog int) {
 	// These are the first two fields of a version edit, both optional. Pebble's decoder is internal.
 	const tagComparator, tagLogNumber = 1, 2
@@ -354,7 +361,8 @@ func nextRecord(r *record.Reader) ([]byte, error) {
 	return io.ReadAll(one)
 }
 
-// checkLogs describes the first unflushed log that contradicts its recorded position, or returns "".
+// checkLogs checks the unflushed logs against their recorded positions. It returns a description of
+// the first mismatch, or "" if there is none.
 func (s *Store) checkLogs(c fileCheck) (loss string, err error) {
 	for _, number := range slices.Sorted(maps.Keys(c.recorded.files)) {
 		if number < c.firstLog || number == c.recorded.manifest {
@@ -367,7 +375,8 @@ func (s *Store) checkLogs(c fileCheck) (loss string, err error) {
 	return loss, wrap("verifying the log", err)
 }
 
-// checkLog describes how a log contradicts its position, or returns "".
+// checkLog checks a log against its recorded position p. It returns a description of the mismatch,
+// or "" if there is none.
 func (s *Store) checkLog(number int, p position) (loss string, err error) {
 	name := fmt.Sprintf("%06d.log", number)
 	f, err := s.opts.FS.Open(s.path(name))
@@ -414,7 +423,7 @@ func (s *Store) setLogsAside(c fileCheck, loss string) error {
 			prefix = foreignPrefix
 			s.log.Warn("ignoring a log file that this store is not known to have written", "file", l.path)
 		}
-		// The engine may use the number again, so the generation keeps the new name unique.
+		// Pebble may reuse the file number, so include the generation to make the new name unique.
 		name := fmt.Sprintf("%s%020d-%06d", prefix, s.positions.file.generation, l.number)
 		if err := fsys.Rename(l.path, s.path(name)); err != nil {
 			return s.classifyOpenError(err)
@@ -434,8 +443,9 @@ func (s *Store) setLogsAside(c fileCheck, loss string) error {
 	return nil
 }
 
-// isForeign reports whether a log has intact records that the store did not write: either its first
-// record differs, or it contradicts its position without showing any damage.
+// isForeign reports whether a log contains intact records that this store did not write. That is
+// the case if its first record differs from the recorded one, or if it is undamaged but does not
+// match its recorded position.
 func (s *Store) isForeign(l logFile, p position) bool {
 	if loss, _ := s.checkLog(l.number, p); loss == "" {
 		return false // if the log cannot be read, salvageLog reports that
@@ -475,7 +485,8 @@ func (s *Store) salvageLogs() error {
 			return wrap("salvaging "+name, err)
 		}
 		s.syncLog()
-		// The removal must be durable: a log that came back later could undo a purge.
+		// Sync the removal, because a log that reappeared after a crash could resurrect purged
+		// keys.
 		if err := errors.Join(s.opts.FS.Remove(s.path(name)), syncDir(s.opts.FS, s.opts.Dir)); err != nil {
 			return wrap("removing "+name, err)
 		}
@@ -507,7 +518,8 @@ func (s *Store) salvageLog(name string) error {
 		}
 		switch {
 		case errors.Is(err, record.ErrInvalidChunk), errors.Is(err, record.ErrZeroedChunk):
-			// The reader returns these errors only if it has seen intact records further on.
+			// The reader returns these errors only if intact records follow the damage, so resume
+			// at the next block.
 			start += (intact/logBlockBytes + 1) * logBlockBytes
 		case errors.Is(err, io.EOF), errors.Is(err, record.ErrUnexpectedEOF):
 			return nil
@@ -518,9 +530,9 @@ func (s *Store) salvageLog(name string) error {
 	return nil
 }
 
-// mergeBatch merges the objects, hints and operation records that a batch of a log sets. All other
-// rows are derived from these. Deletions are skipped, which is safe because nothing relies on a
-// deletion before [Store.Persist] has moved it out of the log.
+// mergeBatch merges the objects, hints and operation records from one batch of a salvaged log. All
+// other rows are derived from these. Deletions are skipped, which is safe because nothing relies on
+// a deletion until [Store.Persist] has flushed it to an sstable.
 func (s *Store) mergeBatch(batch []byte) error {
 	for r := batchrepr.Read(batch); ; {
 		kind, key, value, ok, err := r.Next()

@@ -27,7 +27,8 @@ type Recovery struct {
 	// Operations holds the other replicas' operation records. It is needed only if
 	// [Store.LostOperations] returns true.
 	Operations []object.Operation
-	// Unnamed is true if too few replicas could list all their keys to rule out the loss of others.
+	// Unnamed is true if additional keys with unknown names may have been lost, because too few
+	// replicas could list all their keys.
 	Unnamed bool
 	// Expendable is true if keys that cannot be recovered need not be recorded as lost.
 	Expendable bool
@@ -120,8 +121,8 @@ func (s *Store) Repair(ctx context.Context, partitions []uint32, recoveries map[
 	return nil
 }
 
-// rebuild builds the batch that makes the partitions of a loss consistent again. Its user must hold
-// all stripe locks and metaMu.
+// rebuild builds the batch that repairs a group of damaged partitions. The caller must hold all
+// stripe locks and metaMu while using it.
 type rebuild struct {
 	s     *Store
 	loss  loss
@@ -188,7 +189,7 @@ func (r *rebuild) addKeys(ctx context.Context, p uint32, recovery Recovery) erro
 	}
 	for _, kind := range derivedKinds {
 		start, end := partitionRange(kind, p)
-		_ = r.batch.DeleteRange(start, end, nil) // the error of a batch shows when it is read
+		_ = r.batch.DeleteRange(start, end, nil) // any error is reported when the batch is read
 	}
 	leaves := make(map[uint16]merkle.Node)
 	suspects := make(map[uint16][]object.Ref) // keys that may have lost a write, by leaf
@@ -238,7 +239,8 @@ func (r *rebuild) addKeys(ctx context.Context, p uint32, recovery Recovery) erro
 		return nil
 	}
 	for _, leaf := range slices.Sorted(maps.Keys(suspects)) {
-		// If the leaf has the same sum as before, the copies are exactly what this replica had.
+		// If the Merkle leaf has the same sum as before the damage, the recovered objects are
+		// identical to the lost ones.
 		if !r.loss.covers(kindLeaf, p) {
 			if old, err := r.s.readLeaf(appendLeafKey(nil, p, leaf)); err == nil && old == leaves[leaf] {
 				continue
@@ -307,7 +309,8 @@ func (r *rebuild) commit() error {
 	if len(lost) > 0 {
 		_ = r.batch.Set(metaKey(scopeUser, lostKeysRecord), lost, nil)
 		s.records[lostKeysRecord] = lost
-		s.lostKeys.Store(r.lost) // before a reader can find the keys absent
+		// publish this first, so that readers never mistake a lost key for an absent one
+		s.lostKeys.Store(r.lost)
 	}
 	for i := range s.stripes {
 		s.stripes[i].cache.forgetAll()

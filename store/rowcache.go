@@ -139,7 +139,8 @@ func (c *rowCache) set(hash uint64, r cachedRow) {
 		return
 	}
 	if c.bytes += r.cost(); c.bytes > c.limit {
-		// Random eviction needs no bookkeeping on a hit, and a hot row is back after one miss.
+		// Evict random rows. This needs no bookkeeping on a cache hit, and an evicted hot row costs
+		// only one miss.
 		for victim := range c.rows {
 			if c.remove(victim); c.bytes <= c.limit {
 				break

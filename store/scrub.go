@@ -17,9 +17,10 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 )
 
-// The scrub computes block checksums itself instead of calling Pebble's ValidateBlockChecksums, which
-// decompresses every block, holds a whole block in memory (a block is as large as the largest
-// object), and does not say which blocks failed. All data is in tables: engineFormat predates blob files.
+// The scrub verifies block checksums itself instead of calling Pebble's ValidateBlockChecksums.
+// That function decompresses every block, holds a whole block in memory (a block can be as large as
+// the largest object), and does not report which blocks failed. Only sstables need to be checked,
+// because engineFormat does not support blob files.
 
 const (
 	// scrubChunkBytes is the size of one read from the disk, and of the scrub's buffer.
@@ -42,9 +43,10 @@ type readerAtCloser interface {
 	io.Closer
 }
 
-// TableFile is a file that holds one or more of the engine's tables.
+// TableFile describes an sstable file. One file may back several virtual sstables.
 type TableFile struct {
-	// Number identifies the file, also across restarts. Newer files have higher numbers.
+	// Number is Pebble's file number, which is stable across restarts. Newer files have higher
+	// numbers.
 	Number uint64
 	Bytes  int64
 }
@@ -87,9 +89,9 @@ func (s *Store) VerifyTable(number uint64, throttle func(bytes int) error) (dama
 	path := s.tableFilePath(number)
 	restored, intact, err := s.verifyBlocks(path, throttle)
 	if !intact && (err == nil || pebble.IsCorruptionError(err)) {
-		// A repair takes a damaged block out of use, but leaves it in the file. inspectTable
-		// distinguishes such a block from new damage. Evict the file first, so that it reads from
-		// the disk.
+		// A repair excises a damaged block but leaves it in the file, so use inspectTable to
+		// distinguish such blocks from new damage. Evict the file from the page cache first, so
+		// that inspectTable reads from disk.
 		if fsys, ok := s.opts.FS.(pageCachedFS); ok {
 			fsys.evict(path)
 		}
@@ -124,7 +126,8 @@ func (s *Store) verifyBlocks(path string, throttle func(bytes int) error) (resto
 		return false, false, err
 	}
 	defer func() { _ = cached.Close() }() // opened read-only
-	// Opening the table has verified the footer's checksum, but possibly in the page cache.
+	// Opening the sstable verified the footer's checksum, but may have read it from the page cache.
+	// Save the footer to compare it with the bytes on disk.
 	footer := make([]byte, layout.Footer.Length)
 	if _, err := cached.ReadAt(footer, int64(layout.Footer.Offset)); err != nil {
 		return false, false, err
@@ -167,8 +170,8 @@ func (s *Store) restoreFromPageCache(path string, cached io.ReaderAt, e extent) 
 		return false
 	}
 	err = r.copyTo(io.NewOffsetWriter(f, e.start), e.start, e.end)
-	// If a compaction has just deleted the file, opening it has created it again. The engine
-	// removes such an obsolete table when it next starts.
+	// If a compaction has just deleted the file, the open above recreated it. That is harmless,
+	// because Pebble removes obsolete sstables on startup.
 	return errors.Join(err, f.Sync(), f.Close()) == nil
 }
 
@@ -227,7 +230,7 @@ type chunkReader struct {
 	// exact disables read-ahead, so that a bad sector fails only the reads that include it.
 	exact bool
 	buf   []byte
-	// chunk is the part of buf that holds the file's contents from offset on.
+	// chunk is the part of buf that holds valid data. offset is its position in the file.
 	chunk  []byte
 	offset int64
 }

@@ -25,7 +25,7 @@ const (
 // therefore only tear a value that was never synced. A slotFile is not safe for concurrent use.
 type slotFile struct {
 	files      [2]vfs.File
-	next       int // index of the file that takes the next write
+	next       int // index of the file to write next
 	generation uint64
 }
 
@@ -76,11 +76,13 @@ func (f *slotFile) open(fsys vfs.FS, dir, name string) (err error) {
 	if created {
 		return syncDir(fsys, dir)
 	}
-	// A process that was killed may have left the newest value in the page cache only.
+	// Sync the newest value, because it may be only in the page cache if the previous process was
+	// killed.
 	return f.files[1-f.next].SyncData()
 }
 
-// write stores a value that survives a crash of the process, but not yet a power failure.
+// write stores a value without syncing it. The value survives a process crash, but may be lost in a
+// power failure.
 func (f *slotFile) write(value []byte) error {
 	f.generation++
 	b := binary.BigEndian.AppendUint32(make([]byte, 4, slotHeaderBytes+len(value)), uint32(len(value)))

@@ -73,7 +73,8 @@ type Store struct {
 	metaMu   sync.Mutex
 	identity Identity
 	records  map[string][]byte // the records written by SaveMeta
-	// recordsCopy holds the records outside the log. savedRecords is its value at the start of Open.
+	// recordsCopy is a backup of the metadata records, stored outside Pebble. savedRecords holds
+	// its contents from when Open began.
 	recordsCopy  *slotFile
 	savedRecords []byte
 
@@ -83,7 +84,8 @@ type Store struct {
 
 	cancel context.CancelFunc
 	tasks  sync.WaitGroup
-	// background tasks that commit, and so can block indefinitely on a full disk
+	// writers tracks the background tasks that commit batches, which can block indefinitely on a
+	// full disk.
 	writers   sync.WaitGroup
 	closeOnce sync.Once
 	closeErr  error
@@ -339,10 +341,10 @@ func (s *Store) classifyOpenError(err error) error {
 	return wrap("opening "+s.opts.Dir, err)
 }
 
-// ConfirmIdentity declares that this directory is the only one with its ID, and is not an old copy.
-// Call it when a peer that knew the store has seen neither a later boot nor another use of the
-// current boot. Afterwards, the store reuses the actors saved by the last clean shutdown. Until
-// then, puts use new actors.
+// ConfirmIdentity records that this data directory is current, and not an old or duplicate copy.
+// Call it once a peer that has seen this store before confirms that it has seen neither a later
+// boot number nor a duplicate of the current one. The store then reuses the actors saved by the
+// last clean shutdown. Until then, puts use new actors.
 func (s *Store) ConfirmIdentity() { s.actors.confirm() }
 
 // Actors returns the actors that may still assign dots to keys of the partition, in no particular
@@ -485,7 +487,8 @@ func (s *Store) engineOptions() *pebble.Options {
 		L0CompactionFileThreshold:   500,
 		L0StopWritesThreshold:       s.opts.MaxSublevels,
 		LBaseMaxBytes:               64 << 20,
-		// Pebble allows about twice the live size if that is larger; the default is 128 MiB
+		// Pebble's default is 128 MiB. It allows the manifest to grow to about twice its live size
+		// if that exceeds this limit.
 		MaxManifestFileSize:        64 << 10,
 		MaxOpenFiles:               2048,
 		BytesPerSync:               512 << 10,
@@ -498,12 +501,12 @@ func (s *Store) engineOptions() *pebble.Options {
 	for i := range o.Levels {
 		o.Levels[i].BlockSize = cmp.Or(s.opts.blockBytes, 16<<10)
 		if s.delay != nil {
-			// Memory is scarce, so a large value starts a block of its own. Otherwise a read
-			// of the small rows before it would load the value too, once for each sublevel.
+			// To save memory, start a new block for each large value. Otherwise reading the small
+			// rows before it would also load the large value, once for each sublevel.
 			o.Levels[i].BlockSizeThreshold = 1
 		}
 		o.Levels[i].IndexBlockSize = 256 << 10
-		// Only load uses the filters of the last level.
+		// The Bloom filters of the last level are used only by Store.load.
 		o.Levels[i].FilterPolicy = bloom.FilterPolicy(10)
 	}
 	o.ApplyCompressionSettings(func() pebble.DBCompressionSettings { return pebble.DBCompressionFastest })
@@ -563,8 +566,9 @@ func (s *Store) onBackgroundError(err error) {
 		s.space.recordFull(err) // logs only on a state change, because Pebble retries repeatedly
 		return
 	}
-	// A damaged table is logged once, when it is inspected. Pebble retries to load the statistics of
-	// such a table without a pause, which would fill the log.
+	// Do not log corruption here, because it is logged once when the sstable is inspected. Pebble
+	// retries loading the statistics of a damaged sstable in a tight loop, which would flood the
+	// log.
 	if pebble.ExtractDataCorruptionInfo(err) != nil {
 		return
 	}

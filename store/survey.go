@@ -23,11 +23,12 @@ import (
 
 // survey records which keys of a damaged partition exist and which are unreadable.
 type survey struct {
-	// keys has every key that may have a row. The value is true if the row cannot be read. Such a
-	// key rejects all reads and writes until the repair, so a copy that was fetched stays current.
+	// keys holds every key that may have a row. The value is true if the row is unreadable. Reads
+	// and writes of an unreadable key fail until the repair, so an object fetched from another
+	// replica cannot become stale in the meantime.
 	keys map[object.Ref]bool
 	// listed is true once the keys from the sstables have been added to keys. complete is true if
-	// damage hid none of them.
+	// that listing did not miss any keys because of damage.
 	listed, complete bool
 }
 
@@ -129,7 +130,7 @@ func (s *Store) Survey(ctx context.Context, partition uint32, others []object.Re
 	return unreadable, complete, nil
 }
 
-// probe adds a key to the survey of its partition, and notes whether it can be read.
+// probe adds a key to the survey of its partition, and records whether it is readable.
 func (s *Store) probe(partition uint32, ref object.Ref) error {
 	hash := nameHash(appendDataKey(nil, ref))
 	if ref.Partition != partition || s.checkRef(ref, hash) != nil {
@@ -172,9 +173,9 @@ func (s *Store) readNewest(ref object.Ref) (object.Object, error) {
 	return decode(value)
 }
 
-// Salvage reads a key for another replica that has lost its copy, and returns once the object is
-// on disk here. It can read more keys of a damaged partition than [Store.Get] can. It returns
-// [ErrCorrupt] for a key that cannot be read or that [Store.IsLost].
+// Salvage reads a key on behalf of a replica that is being repaired, and returns once the object is
+// durable in this store. In a damaged partition, it can read some keys for which [Store.Get] fails.
+// It returns [ErrCorrupt] if the key is unreadable or [Store.IsLost] returns true for it.
 func (s *Store) Salvage(ref object.Ref) (object.Object, error) {
 	if !s.gate.enter() {
 		return object.Object{}, ErrClosed
@@ -267,8 +268,8 @@ func (s *Store) visitReadable(ctx context.Context, g gap, visit func(key, _ []by
 	return complete, nil
 }
 
-// visitTable visits the keys of a table in a range, from its start up to the first damaged block
-// and from its end back to the last. The error is ErrCorrupt if there is such a block.
+// visitTable visits the keys of an sstable within the range g. If the range has damaged blocks, it
+// visits the keys before the first and after the last of them, and returns ErrCorrupt.
 func (s *Store) visitTable(path string, g gap, visit func(key, _ []byte) error) error {
 	r, err := s.openTable(path)
 	if err != nil {

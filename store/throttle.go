@@ -1,9 +1,10 @@
 package store
 
-// A loadThrottle bounds the memory that loading rows takes. The size of a row is unknown until it
-// has been read, so without a throttle every request in progress could load the largest object
-// before its coordinator notices. A slot is held only while the engine reads, so waiting for one
-// under a row's lock is like waiting for the disk. A nil loadThrottle does not throttle.
+// A loadThrottle is a semaphore that limits concurrent row reads, and therefore their memory use.
+// The size of a row is unknown until it has been read, so without this limit all in-flight requests
+// could load a maximum-size object before admission control reacts. A slot is held only for the
+// duration of a Pebble read, so it is safe to wait for one while holding a row's lock. A nil
+// loadThrottle imposes no limit.
 type loadThrottle chan struct{}
 
 func newLoadThrottle(o Options) loadThrottle {

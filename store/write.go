@@ -45,7 +45,8 @@ type row struct {
 	hash   uint64            // the nameHash of the bucket and key
 	stripe *stripe
 	old    stored
-	// unlisted is true if old is a bare promise that has no candidate row.
+	// unlisted is true if old holds only a Paxos promise and has no purge candidate row yet. See
+	// promises.go.
 	unlisted bool
 	// unread is true if old was matched in the hash cache instead of being read. It then has no
 	// values, and its size is an underestimate.

@@ -9,10 +9,10 @@ import (
 )
 
 const (
-	// defaultMaxSublevels is the depth of level 0 at which the engine stops all writes.
+	// defaultMaxSublevels is the number of L0 sublevels at which Pebble stalls all writes.
 	defaultMaxSublevels = 36
-	// Large writes are limited to delayedRate once level 0 reaches a third of its maximum depth.
-	// The rate is halved delayHalvings times between there and the maximum.
+	// Large writes are limited to delayedRate once L0 has a third of the maximum number of
+	// sublevels. As L0 grows from there to the maximum, the rate is halved delayHalvings times.
 	delayedRate   = 64 << 20 // bytes per second
 	delayHalvings = 6
 	// undelayedBytes is the size up to which a write is never delayed.
@@ -37,7 +37,8 @@ type writeDelay struct {
 	mu        sync.Mutex
 	rate      float64 // bytes per second; 0 is no limit
 	sampledAt time.Time
-	paidUntil time.Time // when the rate will have allowed all writes so far
+	// time at which the rate limit will have caught up with all writes so far
+	paidUntil time.Time
 }
 
 func (s *Store) newWriteDelay() *writeDelay {
@@ -47,7 +48,8 @@ func (s *Store) newWriteDelay() *writeDelay {
 	return &writeDelay{maxSublevels: s.opts.MaxSublevels, sublevels: func() int { return int(s.db.Metrics().Levels[0].Sublevels) }}
 }
 
-// rateAt returns the write rate in bytes per second at a depth of level 0, or 0 for no limit.
+// rateAt returns the write rate limit in bytes per second for the given number of L0 sublevels, or
+// 0 for no limit.
 func (d *writeDelay) rateAt(sublevels int) float64 {
 	from := d.maxSublevels / 3
 	if sublevels < from {
@@ -73,7 +75,7 @@ func (d *writeDelay) reserve(size int) time.Time {
 	return d.paidUntil
 }
 
-// apply returns w with its acknowledgement delayed as the engine's backlog requires.
+// apply returns w, modified to delay its acknowledgement if compactions have fallen behind.
 func (d *writeDelay) apply(w object.WriteResult) object.WriteResult {
 	if d == nil {
 		return w

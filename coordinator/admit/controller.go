@@ -8,26 +8,29 @@ import (
 )
 
 const (
-	// smallBytes is the size up to which requests and rows are not counted.
+	// Requests and rows of up to smallBytes bypass admission control.
 	smallBytes = 4 << 10
-	// The mean row size rises within a few rows and falls more slowly, because an estimate that is
-	// too low wastes work, while one that is too high only shortens the window for a moment.
+	// riseShift and fallShift set how quickly the moving average of the row size rises and falls.
+	// It rises faster, because an underestimate admits requests that later fail, whereas an
+	// overestimate only reduces concurrency briefly.
 	riseShift, fallShift = 3, 5
 )
 
 // Options configures a [Controller]. All fields must be positive.
 type Options struct {
-	// Bytes is the hard limit of all holds together. The window is at most half of it, which leaves
-	// room for requests that grow after they were admitted.
+	// Bytes is the hard limit on the total memory tracked by [Hold] values. The admission window is
+	// at most half of it, which leaves room for requests that grow after they are admitted.
 	Bytes int64
-	// MinWindowBytes is the size below which the window does not shrink.
+	// MinWindowBytes is the minimum size of the admission window, which limits the total bytes of
+	// admitted requests.
 	MinWindowBytes int64
-	// MaxWaiters bounds the queue, and MaxWait the time that a request spends in it. MaxWait is the
-	// same for all protocols: otherwise only the requests with the longest timeouts would reach the
-	// front of a full queue.
+	// MaxWaiters is the maximum number of queued requests, and MaxWait is the maximum time that a
+	// request may be queued. MaxWait is the same for all protocols, because otherwise only the
+	// requests with the longest timeouts would reach the front of a full queue.
 	MaxWaiters int
 	MaxWait    time.Duration
-	// TargetLatency is the service time above which a request shrinks the window.
+	// TargetLatency is the latency target for admitted requests. The admission window shrinks when
+	// a request takes longer.
 	TargetLatency time.Duration
 }
 
@@ -39,8 +42,8 @@ type Controller struct {
 
 	mu         sync.Mutex
 	window     int64
-	used       int64     // by tickets and holds
-	held       int64     // by holds only
+	used       int64     // bytes reserved by tickets and holds
+	held       int64     // bytes reserved by holds only
 	waiters    list.List // of *waiter
 	shrunkAt   time.Time
 	admittedAt time.Time // when a request was last admitted
@@ -52,7 +55,7 @@ type waiter struct {
 	admitted chan struct{} // closed under Controller.mu
 }
 
-// New returns a controller whose window is fully open.
+// New returns a Controller whose admission window starts at its maximum size.
 func New(o Options) *Controller {
 	return &Controller{opts: o, minWindow: min(o.MinWindowBytes, o.Bytes/2), maxWindow: o.Bytes / 2, window: o.Bytes / 2, admittedAt: time.Now()}
 }
@@ -65,7 +68,8 @@ func (c *Controller) RowBytes(n int) int64 {
 	return int64(n) * c.meanRow.Load()
 }
 
-// Parallelism returns how many rows one request should work on at once, from 1 to limit.
+// Parallelism returns the number of rows that one request should process concurrently, between 1
+// and limit.
 func (c *Controller) Parallelism(limit int) int {
 	row := c.RowBytes(1)
 	if row <= smallBytes {
@@ -74,7 +78,8 @@ func (c *Controller) Parallelism(limit int) int {
 	return int(min(max(c.Stats().WindowBytes/(2*row), 1), int64(limit)))
 }
 
-// observe updates the mean row size. A concurrent update may be lost, which an estimate can afford.
+// observe updates the mean row size. Concurrent updates may be lost, which is acceptable for an
+// estimate.
 func (c *Controller) observe(size int64) {
 	mean := c.meanRow.Load()
 	switch {
@@ -101,8 +106,8 @@ func (c *Controller) Stats() Stats {
 	return Stats{WindowBytes: c.window, UsedBytes: c.used, Waiters: c.waiters.Len()}
 }
 
-// admitWaiters admits requests from the front of the queue. The last one may overdraw the window,
-// or large requests would starve behind small ones. c.mu must be held.
+// admitWaiters admits queued requests in order until the window is full. The last request may
+// exceed the window, because otherwise small requests could starve large ones. c.mu must be held.
 func (c *Controller) admitWaiters() {
 	for c.used < c.window && c.waiters.Len() > 0 {
 		w := c.waiters.Remove(c.waiters.Front()).(*waiter)
@@ -114,13 +119,14 @@ func (c *Controller) admitWaiters() {
 // take admits a request of n bytes. c.mu must be held.
 func (c *Controller) take(n int64) { c.used, c.admittedAt = c.used+n, time.Now() }
 
-// isStalled reports whether no request has been admitted for a while although there is memory for
-// more, as happens while the store delays writes. c.mu must be held.
+// isStalled reports whether admission has stopped making progress even though memory is available.
+// This happens during a write stall in the store. c.mu must be held.
 func (c *Controller) isStalled() bool {
 	return c.used < c.opts.Bytes && time.Since(c.admittedAt) >= c.opts.MaxWait/2
 }
 
-// adjustWindow accounts for a finished request. c.mu must be held.
+// adjustWindow grows or shrinks the admission window based on the latency of a finished request.
+// c.mu must be held.
 func (c *Controller) adjustWindow(bytes int64, admittedAt time.Time, took time.Duration) {
 	switch {
 	case took <= c.opts.TargetLatency:
@@ -133,15 +139,15 @@ func (c *Controller) adjustWindow(bytes int64, admittedAt time.Time, took time.D
 	}
 }
 
-// isContended reports whether requests are waiting, or did so a moment ago.
+// isContended reports whether any request is queued or was queued recently.
 func (c *Controller) isContended() bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	return c.waiters.Len() > 0 || time.Since(c.queuedAt) < c.opts.MaxWait
 }
 
-// A Hold counts the rows that one operation of the coordinator has in memory. It is safe for
-// concurrent use, and must not be copied after its first use.
+// A Hold tracks the memory used by the rows of one coordinator operation. It is safe for concurrent
+// use, and must not be copied after first use.
 type Hold struct {
 	c     *Controller
 	bytes atomic.Int64
@@ -150,10 +156,12 @@ type Hold struct {
 // Hold returns an empty hold. The caller must release it.
 func (c *Controller) Hold() Hold { return Hold{c: c} }
 
-// TryAdd counts a row, unless the holds have reached their limit. The caller must then drop the row.
+// TryAdd reserves size bytes for a row. It returns false if the memory limit has been reached, in
+// which case the caller must discard the row.
 func (h *Hold) TryAdd(size int) bool { return h.add(int64(size), false) }
 
-// Add counts a row that cannot be dropped, for example because it has been written.
+// Add reserves size bytes even if that exceeds the memory limit. It is used for rows that cannot be
+// discarded, such as those already written.
 func (h *Hold) Add(size int) { h.add(int64(size), true) }
 
 func (h *Hold) add(size int64, force bool) bool {
@@ -176,7 +184,7 @@ func (h *Hold) add(size int64, force bool) bool {
 	return true
 }
 
-// Release stops counting all rows of the hold. The hold may be used again.
+// Release releases all memory reserved by h. The Hold may be reused.
 func (h *Hold) Release() {
 	if h.bytes.Load() == 0 {
 		return

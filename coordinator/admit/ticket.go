@@ -7,23 +7,24 @@ import (
 )
 
 const (
-	// While other requests wait, a client has transferGrace, and the time that its bytes take at
-	// minTransferRate, to send its request and receive the response.
+	// While other requests are queued, a client must send its request and receive the response
+	// within transferGrace plus the time needed to transfer the data at minTransferRate.
 	transferGrace   = 2 * time.Second
 	minTransferRate = 4 << 20 // bytes per second
-	// contentionPoll is the time between two checks of a transfer that is overdue.
+	// contentionPoll is how often a transfer that has exceeded its time limit checks whether other
+	// requests are queued.
 	contentionPoll = 250 * time.Millisecond
 )
 
-// A Ticket is one request's share of the window. It is for one goroutine at a time.
+// A Ticket is the memory reservation of one request. It is not safe for concurrent use.
 type Ticket struct {
 	c           *Controller
 	bytes       int64
 	wasAdmitted bool
 	admittedAt  time.Time
-	transfers   time.Duration // spent on the client's connection since admittedAt
-	// ReadOnly marks a request that writes nothing. Such requests pass the queue, one at a time,
-	// while stalled writes occupy the window.
+	transfers   time.Duration // time spent on client I/O since admittedAt
+	// ReadOnly marks a request that writes nothing. When stalled writes fill the window, read-only
+	// requests bypass the queue one at a time.
 	ReadOnly bool
 	// Waited is the time that the request has spent in the queue. It counts towards its timeout.
 	Waited time.Duration
@@ -32,15 +33,16 @@ type Ticket struct {
 // Ticket returns an empty ticket for a new request. The caller must release it.
 func (c *Controller) Ticket() Ticket { return Ticket{c: c} }
 
-// Bytes returns the ticket's share of the window.
+// Bytes returns the number of bytes that the ticket has reserved.
 func (t *Ticket) Bytes() int64 { return t.bytes }
 
-// Wait adds n bytes to the ticket when its turn has come. It returns false, and leaves the ticket
-// empty, if the queue is full, ctx ends, or MaxWait or half of the request's timeout has passed.
+// Wait blocks until the request is admitted, and then reserves n more bytes. It returns false and
+// leaves the ticket empty if the queue is full, ctx is done, or the wait exceeds MaxWait or half of
+// the request's timeout.
 //
-// A request that was admitted before, such as a listing that needs its next page, goes to the front
-// of the queue. Its bytes are not counted while it waits, or such requests could fill the window and
-// wait for each other.
+// A request that has been admitted before, such as a listing that needs its next page, goes to the
+// front of the queue. Its existing reservation is released while it waits, because otherwise such
+// requests could fill the window and deadlock.
 func (t *Ticket) Wait(ctx context.Context, n int64, timeout time.Duration) bool {
 	c := t.c
 	if c == nil || n <= smallBytes {
@@ -116,10 +118,11 @@ func (t *Ticket) Release() {
 	c.admitWaiters()
 }
 
-// Transfer runs io, which reads from the client or writes to it. That time does not shrink the
-// window. But a few slow clients could occupy the whole window, so Transfer calls abort if the
-// request has used up its time for transfers while other requests wait. abort runs on another
-// goroutine, never after Transfer has returned, and must make io return.
+// Transfer calls io, which reads from or writes to the client. The time spent in io is excluded
+// from the latency used to adjust the window. To keep a few slow clients from occupying the whole
+// window, Transfer calls abort if the request exceeds its I/O time limit while other requests are
+// queued. abort must cause io to return. It runs on another goroutine, and never after Transfer has
+// returned.
 func (t *Ticket) Transfer(io, abort func()) {
 	if t.bytes == 0 {
 		io()

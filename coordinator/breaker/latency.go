@@ -29,8 +29,8 @@ func (l *latency) sample(now time.Time, took time.Duration) {
 // average adds a sample to the moving average.
 func (l *latency) average(now time.Time, took time.Duration) {
 	old := l.estimate(now)
-	// Give the sample all the weight that the old estimate has lost to decay. A single response
-	// then restores the estimate for a peer that has long been idle.
+	// Increase the weight of the sample by the amount that the old estimate has decayed, so that a
+	// single response restores the estimate for a peer that has been idle.
 	weight := l.cfg.Weight
 	if l.mean > 0 {
 		weight = max(weight, 1-old/l.mean)

@@ -138,7 +138,8 @@ func (p *Peer) Snapshot(now time.Time) Snapshot {
 // State is the state of a peer's breaker.
 type State uint8
 
-// The states. Closed lets requests through, HalfOpen one at a time, Open none.
+// The circuit breaker states. Closed allows all requests, HalfOpen allows one at a time, and Open
+// allows none.
 const (
 	Closed State = iota
 	HalfOpen
@@ -152,7 +153,7 @@ func (s State) String() string { return [...]string{"closed", "half_open", "open
 // read does not, and a listing scans many keys.
 type Class uint8
 
-// The classes.
+// The latency classes.
 const (
 	Read Class = iota
 	Write
@@ -163,7 +164,7 @@ const (
 // Outcome is how a call ended.
 type Outcome uint8
 
-// The outcomes.
+// The possible outcomes of a call.
 const (
 	// OK means that the peer responded, even if with a rejection such as a stale ring.
 	OK Outcome = iota

@@ -353,7 +353,8 @@ func (p *pass) finish(ctx context.Context) {
 	p.t.finish(time.Now(), p.err)
 }
 
-// windowUnderPressure scales the window limit down according to the client load, to no less than 1.
+// windowUnderPressure returns the limit on concurrent deliveries, scaled down according to the
+// client load. The result is at least 1.
 func windowUnderPressure(pressure float64, limit int) int {
 	return max(int(float64(limit)*throttle.Yielding(pressure)), 1)
 }

@@ -51,8 +51,9 @@ var (
 	pendingBytes = prometheus.NewDesc("starling_hints_pending_bytes", "Size of stored hints in bytes, by target peer.", []string{"peer"}, nil)
 )
 
-// pendingCollector exports the per-target series. Every member has them from the start, so that
-// rates can be computed. A removed member has them for as long as it has hints.
+// pendingCollector exports the metrics for each hint target. It reports every member, even one
+// without hints, so that rate() works from the first hint. It reports a removed member for as long
+// as hints for it remain.
 type pendingCollector struct{ d *Drainer }
 
 // Describe implements prometheus.Collector.

@@ -52,8 +52,8 @@ type Options struct {
 	Logger *slog.Logger
 	// Metrics may be nil.
 	Metrics prometheus.Registerer
-	// Members lists the other members, which have metrics even while no hint is kept for
-	// them. It may be nil.
+	// Members returns the other members of the cluster, so that metrics can be exported for members
+	// that have no hints. It may be nil.
 	Members func() []ring.NodeID
 	// PeerName returns a target's label in metrics and logs. The default is its ID.
 	PeerName func(ring.NodeID) string

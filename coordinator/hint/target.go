@@ -106,8 +106,8 @@ func (t *target) report(total object.HintTotals) Target {
 const (
 	// firstWindow is the initial number of concurrent deliveries to a target.
 	firstWindow = 2
-	// A round is slow if its mean latency exceeds both slowFactor times the baseline and the
-	// baseline plus slowMargin. Smaller differences are within the disk's jitter.
+	// A round of deliveries counts as slow if its mean latency exceeds both slowFactor times the
+	// baseline and the baseline plus slowMargin. Smaller increases are normal disk jitter.
 	slowFactor = 2
 	slowMargin = 5 * time.Millisecond
 	// baselinePeriod is the minimum time for which the lowest latency is kept as the baseline.

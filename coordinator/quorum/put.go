@@ -6,8 +6,8 @@ import (
 
 // PutConfig describes one put.
 type PutConfig struct {
-	// Owners and Extra are the numbers of replicas that receive the put. Extra counts the nodes
-	// that are becoming owners, or have just ceased to be, in a ring change.
+	// Owners and Extra are the numbers of replicas that receive the put. Extra counts the pending
+	// and outgoing replicas during a ring change.
 	Owners, Extra int
 	// The put needs W + Extra acknowledgements in total, of which PW must come from owners. PW may
 	// be zero.
@@ -116,8 +116,8 @@ func (p *Put) Fail(i int) {
 	p.decide()
 }
 
-// SkipHint records that the failed replica i has a different ring. The put does not wait for a hint
-// for it, and expects no vote from one.
+// SkipHint records that replica i failed because it uses a different ring, so no hint will be
+// stored for it and the put need not wait for one.
 func (p *Put) SkipHint(i int) {
 	p.excused[i] = true
 	p.decide()

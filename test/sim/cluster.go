@@ -98,8 +98,8 @@ func (m *member) ended() bool {
 // descriptors returns the number of open files and connections.
 func (m *member) descriptors() int { return int(m.drive.files.Load() + m.host.conns.Load()) }
 
-// ip returns the IP address of node i. All nodes use loopback addresses, because the first node
-// then creates a cluster without being configured to.
+// ip returns the IP address of node i. It is a loopback address, because a first node that listens
+// on loopback creates a new cluster without further configuration.
 func ip(i int) string { return fmt.Sprintf("127.0.%d.%d", i/256, i%256) }
 
 const clientIP = "127.1.0.1"
@@ -222,7 +222,8 @@ func (c *Cluster) boot(i int, disk *vfs.MemFS, settings ...string) error {
 	go m.process.Do(func() {
 		defer close(m.done)
 		if m.err = m.node.Run(ctx); m.err != nil {
-			// a node that fails before joining a cluster does not close the transport itself
+			// Shut down the transport here, because a node that fails before joining a cluster
+			// leaves it open.
 			_ = gossip.Shutdown()
 		}
 	})
@@ -232,8 +233,8 @@ func (c *Cluster) boot(i int, disk *vfs.MemFS, settings ...string) error {
 	return nil
 }
 
-// crash stops node i abruptly and returns the contents of its disk: all synced data, and the share
-// of unsynced data that left selects.
+// crash stops node i abruptly and returns a copy of its disk. The copy contains all synced data.
+// The left argument controls how much unsynced data survives.
 func (c *Cluster) crash(i int, left vfs.CrashCloneCfg) *vfs.MemFS {
 	m := c.member(i)
 	m.host.crash()

@@ -111,7 +111,8 @@ func (f *file) Write(p []byte) (int, error) {
 // lost.
 func (f *file) Sync() error {
 	switch {
-	// on the standard runtime, virtual time cannot advance while a goroutine waits for a mutex
+	// Skip the delay on the standard runtime, where virtual time cannot advance while a goroutine
+	// waits for a mutex.
 	case !seeded:
 	case f.drive.machine.slowDisk.Load() > 0:
 		time.Sleep(rand.N(slowSyncTime))
@@ -130,8 +131,8 @@ func (f *file) ReadAt(p []byte, offset int64) (int, error) {
 	if n == 0 || !strings.HasSuffix(f.name, ".sst") || f.drive.flipIn.Add(-1) != 0 {
 		return n, err
 	}
-	// Flip a bit near the start of the block, because Pebble tries each bit in order to identify
-	// the corrupt one.
+	// Flip a bit near the start of the block. Pebble locates a flipped bit by trying each one in
+	// turn, which would be slow for a bit near the end.
 	p[rand.N(min(n, 16))] ^= 1 << rand.N(8)
 	w, err := f.drive.OpenReadWrite(f.name, vfs.WriteCategoryUnspecified)
 	if err != nil {

@@ -23,8 +23,9 @@ const (
 	maxDelay = 2 * time.Millisecond
 	// slowDelay is the maximum latency of a slow link, and of a duplicated packet on a lossy link.
 	slowDelay = 500 * time.Millisecond
-	// On a lossy link, one in lossEvery packets is lost and the same fraction is duplicated. TCP
-	// resends lost data after retransmit. One in resetEvery writes resets its connection.
+	// These constants describe a lossy link. One in lossEvery packets is lost, and the same
+	// fraction is duplicated. Lost TCP data is resent after the retransmit delay. One in resetEvery
+	// writes resets its connection.
 	lossEvery  = 6
 	retransmit = 200 * time.Millisecond
 	resetEvery = 60

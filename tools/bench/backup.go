@@ -122,9 +122,10 @@ func (r *backupRun) rounds(ctx context.Context, more func(round int) bool) (map[
 	return turns, nil
 }
 
-// interleave alternates trials during the start of a full backup with trials without a backup.
-// Timing one whole backup would be unreliable, because over several minutes the machine's speed
-// drifts by more than the backup costs.
+// interleave measures the effect of a backup on throughput. It alternates between trials that run
+// during the first part of a full backup and trials that run without a backup. A single long
+// measurement would be unreliable, because the machine's speed varies over several minutes by more
+// than the effect being measured.
 func (r *backupRun) interleave(ctx context.Context) error {
 	lab.Logf("alternating trials with and without a backup")
 	once := func(round int) bool { return round < 1 }
@@ -180,8 +181,8 @@ func (r *backupRun) measure(ctx context.Context) error {
 	if r.length == 0 {
 		return nil
 	}
-	// Wait for the compactions that follow the initial load. They would lower the baseline and make
-	// the goal too easy.
+	// Wait for the compactions caused by the initial load. They would lower the baseline throughput
+	// and so hide the cost of the backup.
 	for busy := true; busy; {
 		s, err := r.during(ctx, 3*time.Second)
 		if err != nil {
@@ -221,7 +222,8 @@ func (r *backupRun) measure(ctx context.Context) error {
 	return nil
 }
 
-// restoreElsewhere restores the latest backup into a new cluster, and compares what prepare wrote.
+// restoreElsewhere restores the latest backup into a new cluster and checks that the restored keys
+// match those in the source cluster.
 func (r *backupRun) restoreElsewhere(ctx context.Context) error {
 	r.newSideCluster() // skip the first port range, which nodes 4 to 6 use
 	other := r.newSideCluster()
@@ -262,8 +264,8 @@ func (r *backupRun) restoreElsewhere(ctx context.Context) error {
 	return nil
 }
 
-// fingerprints returns a hash of everything that a client can read from each of the keys 0 to n-1,
-// except for versions.
+// fingerprints reads the keys 0 to n-1 and returns a hash of each key's contents. The hashes
+// exclude versions.
 func fingerprints(ctx context.Context, c *client.Client, bucket string, n int) ([][sha256.Size]byte, error) {
 	sums := make([][sha256.Size]byte, n)
 	return sums, load.Each(ctx, (n+client.MaxBatch-1)/client.MaxBatch, 4, func(ctx context.Context, batch int) error {

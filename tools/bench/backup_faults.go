@@ -86,7 +86,7 @@ func (r *faultyRun) backupWithKill(ctx context.Context, victim int) error {
 	running, stop := context.WithCancel(ctx)
 	working.Go(func() {
 		writer, next := load.Engine{Workers: 1, ThinkTime: func(int) time.Duration { return 5 * time.Millisecond }}, 0
-		_ = writer.Run(running, func(load.Slot) (load.Outcome, error) { // no error is fatal
+		_ = writer.Run(running, func(load.Slot) (load.Outcome, error) { // the callback never returns an error
 			key := strconv.Itoa(next)
 			next++
 			if _, err := r.client.Put(running, bucket, key, []byte("v"), nil); err != nil {
@@ -165,7 +165,7 @@ func (r *faultyRun) corruptAndVerify(ctx context.Context, folder string) error {
 	}
 	var job client.BackupJob
 	failed := r.starling(ctx, &job, "backup", "verify", r.target) != nil
-	// Ignore the general advice that may accompany the note about the file.
+	// Keep only the notes about the corrupt file. The job may also include general advice.
 	job.Notes = slices.DeleteFunc(job.Notes, func(note string) bool { return strings.HasPrefix(note, "Future backups") })
 	named := len(job.Notes) == 1 && strings.Contains(job.Notes[0], filepath.Base(name)+" is damaged")
 	r.checkGoal(failed && named, "a flipped bit in "+folder, "found and named", "%.70s", strings.Join(job.Notes, " "))

@@ -14,8 +14,8 @@ import (
 	"time"
 )
 
-// compare runs "starling bench compare" against three nodes that sync every write and a bare
-// net/http echo server, which prints their throughput ratios. It then measures the cost of each
+// compare runs "starling bench compare" to measure the throughput of a three-node cluster relative
+// to a bare net/http echo server. The nodes sync every write. It then measures the cost of each
 // kind of request.
 func compare(b *bench, f *flag.FlagSet) func(context.Context) error {
 	more := f.String("flags", "", "flags for starling bench compare, as one string: \"--rounds 3 --records 1000\"")

@@ -33,7 +33,7 @@ const (
 const (
 	convergeBucket  = "converge"
 	convergeTimeout = 5 * time.Minute // maximum wait for convergence
-	windowsEach     = 3               // number of windows for each baseline
+	windowsEach     = 3               // number of intervals measured for each baseline
 	firstRounds     = 10
 )
 
@@ -228,7 +228,8 @@ func (c *converger) ownedBy(ctx context.Context, node int) (keys []string, err e
 	return keys, err
 }
 
-// awaitProven waits until every pair of owners has been proven equal since the call began.
+// awaitProven waits until anti-entropy has compared every pair of replicas and found them equal.
+// Comparisons made before the call do not count.
 func (c *converger) awaitProven(ctx context.Context) error {
 	lab.Logf("waiting until all owners are proven equal")
 	ctx, cancel := context.WithTimeout(ctx, convergeTimeout)
@@ -249,8 +250,8 @@ func (c *converger) awaitProven(ctx context.Context) error {
 	})
 }
 
-// awaitNoticed waits until the other nodes have detected that a node is down. Until then they still
-// count their earlier proofs of equality as valid.
+// awaitNoticed waits until the other nodes have detected that the given node is down. Until then,
+// they still report its replicas as equal to their own, based on earlier comparisons.
 func (c *converger) awaitNoticed(ctx context.Context, down int) (live snapshot, err error) {
 	ctx, cancel := context.WithTimeout(ctx, convergeTimeout)
 	defer cancel()
@@ -443,8 +444,8 @@ func benchmarkMetrics(text, name string) map[string]float64 {
 	return found
 }
 
-// requestsBeyond lists, by method, how many more RPCs the nodes sent during busy than they would
-// have at the idle rate.
+// requestsBeyond returns the number of extra RPCs, by method, that the nodes sent during the busy
+// interval compared with the idle interval.
 func requestsBeyond(busy, idle span) string {
 	methods := make(map[string]bool)
 	for _, m := range busy.after {

@@ -39,7 +39,8 @@ type traffic struct {
 	op                            operation
 	keys, connections, valueBytes int
 	rate                          float64 // requests per second; 0 means unlimited
-	// the bucket's conflict mode and the requests' query string; empty for the defaults
+	// mode is the bucket's conflict mode, and query is the query string of each request. Empty
+	// values select the defaults.
 	mode, query string
 }
 
@@ -194,7 +195,7 @@ type caller struct {
 	in    *bufio.Reader
 	out   []byte
 	path  string
-	head  string // the text that follows the key in every request
+	head  string // the part of every HTTP request that follows the key
 	value func() []byte
 	// Each caller writes its own range of keys, so that no siblings are created.
 	first    int
@@ -223,8 +224,9 @@ func (c *caller) call() error {
 	return c.readResponse(seen)
 }
 
-// readResponse reads a response and, if seen is not nil, stores its context there. It treats
-// siblings as an error, because they would make objects larger in one build than in another.
+// readResponse reads a response and, if seen is not nil, stores the response's causal context in
+// it. It returns an error if the key has siblings, because siblings enlarge objects and would skew
+// a comparison between builds.
 func (c *caller) readResponse(seen *[]byte) error {
 	line, err := c.in.ReadSlice('\n')
 	if err == nil && !bytes.HasPrefix(line, []byte("HTTP/1.1 2")) {

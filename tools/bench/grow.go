@@ -52,9 +52,11 @@ type window struct {
 	// hasKills is set if processes were killed during the window, so requests may fail with errors
 	// other than 503.
 	hasKills bool
-	// turn is set for one of several repeated windows, whose median is checked against the goal.
+	// turn is set if the window is one of several repeated trials. Only the median of these trials
+	// is checked against the goal.
 	turn bool
-	// paired, if not nil, holds pairs of shorter windows within this one.
+	// paired, if not nil, holds measurements taken during this window with transfers alternately
+	// running and paused.
 	paired *pairs
 }
 
@@ -434,7 +436,8 @@ func (g *grower) until(ctx context.Context, f func() error) error {
 const (
 	pairWindow = 4 * time.Second
 	pairLead   = 500 * time.Millisecond // lets transfers in progress finish before a window starts
-	// pairHold is when a pause of transfers expires, in case this program crashes.
+	// pairHold is the maximum time for which transfers stay paused, so that they resume even if
+	// this program crashes.
 	pairHold = time.Minute
 )
 
@@ -446,8 +449,9 @@ type pairs struct {
 	moving, held []load.Window
 }
 
-// measurePairs measures alternating windows until it has enough, no partition is pending, or ctx is
-// done. It resumes transfers before it returns.
+// measurePairs measures throughput with transfers alternately paused and running. It stops when it
+// has enough measurements, no partition is pending, or ctx is done. It resumes transfers before it
+// returns.
 func (g *grower) measurePairs(ctx context.Context, name string, nodes int) (p pairs, err error) {
 	if p.name = name; g.turnsWanted == 0 {
 		return p, nil
@@ -584,9 +588,9 @@ func (g *grower) evaluate() {
 	g.noteFailures(g.clients.Failures())
 }
 
-// evaluateTrials compares the throughput during each bootstrap with the throughput just before it.
-// Joins are evaluated with [pairs] instead, because a join adds processes to the machine and
-// replicas to each write.
+// evaluateTrials compares the throughput during each bootstrap of a replacement node with the
+// throughput just before it. This comparison would be unfair for a join, which adds processes to
+// the machine and replicas to each write, so joins use [pairs] instead.
 func (g *grower) evaluateTrials(turns []float64) {
 	if len(turns) == 0 {
 		return

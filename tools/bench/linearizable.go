@@ -159,7 +159,7 @@ func (t *trial) races(ctx context.Context, names int, r *report) error {
 	single := 0
 	for name := range names {
 		victims := rand.Perm(len(t.Endpoints))[:2]
-		// Slow disks make the race last long enough for the kills to land in it.
+		// Slow down the disks so that the puts are still in progress when the nodes are killed.
 		var slow []rig.Fault
 		for i := range t.Endpoints {
 			slow = append(slow, rig.Fault{Kind: fault.SlowDisk, Node: i + 1, By: time.Duration(1+name%5) * 20 * time.Millisecond})

@@ -48,7 +48,7 @@ func memory(b *bench, f *flag.FlagSet) func(context.Context) error {
 	}
 }
 
-// memoryWindow is the interval in which some request of each protocol must succeed.
+// At least one request of each protocol must succeed in every interval of length memoryWindow.
 const memoryWindow = 10 * time.Second
 
 type memoryRun struct {
@@ -80,7 +80,8 @@ func newControlGroup(name string, limit int) (controlGroup, error) {
 		if _, path, ok := strings.Cut(strings.TrimSpace(line), ":memory:"); ok {
 			g = controlGroup{filepath.Join("/sys/fs/cgroup/memory", path, name), "memory.limit_in_bytes", "memory.oom_control"}
 		} else if strings.HasPrefix(line, "0::") && g.dir == "" {
-			// Version 2 allows no controller below a group that has processes, so use the root.
+			// In cgroup v2, a group that contains processes cannot enable controllers for its
+			// children, so create the group under the root.
 			g = controlGroup{filepath.Join("/sys/fs/cgroup", name), "memory.max", "memory.events"}
 		}
 	}
@@ -111,7 +112,7 @@ func (r *memoryRun) removeGroups(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, 10*time.Second)
 	defer cancel()
 	for _, g := range r.groups {
-		// A group is busy until the kernel has finished with the last thread of its processes.
+		// Retry the removal, because it fails until the last thread in the cgroup has exited.
 		err = errors.Join(err, lab.Until(ctx, 100*time.Millisecond, func(context.Context) error { return os.Remove(g.dir) }))
 	}
 	return err
@@ -167,7 +168,7 @@ func (r *memoryRun) overload(ctx context.Context, clients int, length time.Durat
 	loading, stop := context.WithCancel(ctx)
 	var running sync.WaitGroup
 	running.Go(func() {
-		_ = engine.Run(loading, func(s load.Slot) (load.Outcome, error) { // no error is fatal
+		_ = engine.Run(loading, func(s load.Slot) (load.Outcome, error) { // the callback never returns an error
 			c := &workers[s.Worker]
 			err := c.request(loading, c.key)
 			if c.key += clients; c.key >= len(r.keys) {

@@ -22,7 +22,8 @@ import (
 	"starling/tools/load"
 )
 
-// redis compares redis-benchmark with the HTTP API and with bare stores, in alternating trials.
+// redis compares the throughput of the Redis protocol, measured with redis-benchmark, with the
+// throughput of the HTTP API and of direct writes to the stores. The trials alternate.
 func redis(b *bench, f *flag.FlagSet) func(context.Context) error {
 	with := f.String("with", "HEAD", "commit, or absolute path of a built checkout, that is measured over HTTP")
 	r := defineRounds(f, 15)
@@ -68,7 +69,8 @@ func (b *bench) fillRedis(ctx context.Context, t traffic) (trialResult, error) {
 	if _, err := lab.Do(ctx, http.MethodPut, b.endpoint(1)+"/v1/buckets/redis", `{"conflicts":"redis"}`); err != nil {
 		return trialResult{}, err
 	}
-	// Six random writes for each key leave one key in 400 absent.
+	// The keys are chosen at random, so write six times as many as there are. About one key in 400
+	// remains unwritten.
 	return b.redisBenchmark(ctx, "set", t, 6*t.keys)
 }
 

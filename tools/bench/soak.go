@@ -168,7 +168,7 @@ func (s *soaker) startApplications(ctx, loaded context.Context, running *sync.Wa
 	}
 	engine := load.Engine{Workers: workers, ThinkTime: func(i int) time.Duration { return time.Duration(rngs[i].Int64N(int64(2 * pause))) }}
 	running.Go(func() {
-		_ = engine.Run(loaded, func(slot load.Slot) (load.Outcome, error) { // no error is fatal
+		_ = engine.Run(loaded, func(slot load.Slot) (load.Outcome, error) { // the callback never returns an error
 			app := apps[slot.Worker%len(apps)]
 			switch err := app.step(ctx, rngs[slot.Worker]); {
 			case err == nil:
@@ -276,8 +276,9 @@ func (s *soaker) names(ctx context.Context, bucket string) (names []string, err 
 type resource struct {
 	name string
 	unit float64 // divisor for display in the table
-	// growth is the allowed ratio of use in the last quarter of the load to use in the second
-	// quarter. slack is how far the final use may exceed the initial use.
+	// growth and slack are the limits for leak detection. Usage in the last quarter of the load
+	// phase may be at most growth times the usage in the second quarter. The final usage may exceed
+	// the initial usage by at most slack.
 	growth, slack float64
 	of            func(m lab.Metrics, dir string) float64
 }

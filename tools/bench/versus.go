@@ -79,7 +79,8 @@ func (r *rounds) alternate(n int, measure func(i int) (trialResult, error)) ([][
 	return turns, nil
 }
 
-// speedup returns the median throughput ratio between trials of the same round. text shows the
+// speedup divides the throughput of each trial in the first slice by the throughput of the
+// corresponding trial in the second. It returns the median ratio, and a string that shows the
 // median and the quartiles.
 func speedup(of, over []trialResult) (ratio float64, text string) {
 	ratios := make([]float64, len(of))
@@ -91,7 +92,7 @@ func speedup(of, over []trialResult) (ratio float64, text string) {
 	return median(ratios), fmt.Sprintf("%.2f (%.2f to %.2f)", median(ratios), ratios[quarter], ratios[len(ratios)-1-quarter])
 }
 
-// versus compares this tree with other builds in alternating trials.
+// versus compares the performance of the current checkout with other builds, in alternating trials.
 func versus(b *bench, f *flag.FlagSet) func(context.Context) error {
 	others := f.String("with", "HEAD", "comma-separated commits, or absolute paths of built checkouts")
 	rate := f.Float64("rate", 0, "requests per second, for comparing latencies; 0 means unlimited")

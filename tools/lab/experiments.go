@@ -21,7 +21,7 @@ import (
 // works on any local cluster, because it restarts nodes under package rig if it needs to.
 type Experiment struct {
 	Kind fault.Kind
-	// How describes the fault, as a phrase that follows the name of the node.
+	// How describes the fault. Reports print it after the name of the node.
 	How string
 	// Finding is the name of the health finding that the other nodes are expected to report.
 	Finding string
@@ -194,7 +194,8 @@ func corruptData(v victim) steps {
 				for range keys {
 					key := load.KeyName(next%clients, next/clients%keys)
 					next++
-					// The response does not matter.
+					// The request only serves to make the node read its sstables, so ignore the
+					// response.
 					_, _ = Do(ctx, http.MethodGet, fmt.Sprintf("%s/v1/buckets/%s/keys/%s?consistency=one", v.Endpoints[v.node-1], bucket, key), "")
 				}
 			})
@@ -262,9 +263,9 @@ func cutOff(v victim) steps {
 	return s
 }
 
-// restoreOldCopy starts the node on an old copy of its data directory. The node must reject the
-// copy, which lacks writes that it has acknowledged, so it stays down until its real directory is
-// put back.
+// restoreOldCopy restarts the node from an old copy of its data directory. The copy lacks writes
+// that the node has acknowledged, so the node must detect this and fail to start. It stays down
+// until the repair step restores the current directory.
 func restoreOldCopy(v victim) steps {
 	data := filepath.Join(v.Dir(v.node), "data")
 	earlier, own := data+".earlier", data+".own"

@@ -16,7 +16,7 @@ import (
 type Fault struct {
 	Kind  fault.Kind
 	Nodes []int
-	// By and Percent hold the amount, if the kind takes a duration or a percentage.
+	// By and Percent are the size of the fault, for kinds that take a duration or a percentage.
 	By      time.Duration
 	Percent int
 }
@@ -32,7 +32,7 @@ var methods = map[fault.Kind]method{
 	fault.Crash:   {begin: []string{"kill"}, end: []string{"start"}},
 	fault.Restart: {begin: []string{"stop"}, end: []string{"start"}},
 	fault.Pause:   {begin: []string{"pause"}, end: []string{"resume"}},
-	// At the end a new node joins under the same number, so that the cluster has its former size.
+	// To end the fault, a new node joins with the same number, which restores the cluster's size.
 	fault.Leave: {begin: []string{"leave"}, end: []string{"wipe", "start"}},
 
 	fault.Cut:      {rig: fault.Cut},
@@ -41,7 +41,7 @@ var methods = map[fault.Kind]method{
 	fault.Lossy:    {rig: fault.Lossy},
 	fault.Slow:     {rig: fault.Slow},
 	fault.Ahead:    {rig: fault.Ahead},
-	fault.Behind:   {rig: fault.Ahead}, // by a negative amount
+	fault.Behind:   {rig: fault.Ahead}, // simulated as a negative clock offset
 	fault.SlowDisk: {rig: fault.SlowDisk},
 	fault.Full:     {rig: fault.Full},
 }

@@ -30,9 +30,9 @@ type FaultOptions struct {
 	Load load.ClientOptions
 	// Onset is the period after the injection during which requests are allowed to fail.
 	Onset time.Duration
-	// Healthy is the time measured before the fault, During the time after the onset, and After the
-	// time after the repair. Each period is extended until at least Requests requests have
-	// completed in it.
+	// Healthy, During and After are the lengths of the periods measured before the fault, after
+	// Onset has passed, and after the repair. Each period is extended until at least Requests
+	// requests have completed in it.
 	Healthy, During, After time.Duration
 	Requests               int64
 }
@@ -191,7 +191,7 @@ func injectAndRepair(ctx context.Context, clients *load.Clients, s steps, o Faul
 	if err := errors.Join(sleep.For(ctx, time.Until(injected.Add(o.Onset))), wait(o.During)); err != nil {
 		return nil, err
 	}
-	// so that later puts do not hide the loss of writes made during the fault
+	// Switch to new keys, so that later puts do not hide the loss of writes made during the fault.
 	clients.FreshKeys()
 	repaired := time.Now()
 	if err := s.repair(ctx); err != nil {
@@ -247,7 +247,8 @@ func retryWithin(ctx context.Context, within time.Duration, try func(context.Con
 
 func (r *FaultResult) missedGoals() (missed []string) {
 	for _, w := range r.Windows {
-		// Allow one failure, which would exceed 0.1% in a short window.
+		// Always allow a single failure, because in a short window even one would exceed the 0.1%
+		// limit.
 		if !w.MayFail && w.Failed > 1 && w.SuccessPercent() < minSuccessPercent {
 			missed = append(missed, fmt.Sprintf("%s, %s: %.3f %% succeeded, wanted %.1f %%", r.Kind, w.Name, w.SuccessPercent(), minSuccessPercent))
 		}

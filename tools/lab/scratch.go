@@ -30,7 +30,7 @@ type Options struct {
 	Settings []string
 }
 
-// scratchSettings suits many nodes with little data on one machine.
+// scratchSettings are node settings for running many small nodes on one machine.
 var scratchSettings = []string{"partitions=32", "cache_bytes=16MiB", "huge_pages=false", "antientropy_interval=2s"}
 
 // Start starts a scratch cluster of [Rigged] nodes on free loopback ports, in a temporary

@@ -149,10 +149,11 @@ func NewClients(o ClientOptions) (*Clients, error) {
 // were already due. It returns early once a client has recorded a million requests. Run may be
 // called again, but not concurrently. The clients keep their record of earlier writes.
 func (c *Clients) Run(ctx context.Context) {
-	_ = c.engine.Run(ctx, func(s Slot) (Outcome, error) { return c.clients[s.Worker].step(s.Due) }) // only errTraceFull is fatal
+	_ = c.engine.Run(ctx, func(s Slot) (Outcome, error) { return c.clients[s.Worker].step(s.Due) }) // the only possible error is errTraceFull
 }
 
-// clientBackoff does not wait after the first failure, because the next request goes to another endpoint.
+// clientBackoff returns the delay after the given number of consecutive failures. There is no delay
+// after the first failure, because the next request goes to another endpoint.
 func clientBackoff(failures int) time.Duration {
 	if failures == 1 {
 		return 0
@@ -183,8 +184,8 @@ func (c *Clients) Close() {
 	}
 }
 
-// ResetEndpoints returns every client to its home endpoint, which it may have left after a failure.
-// It may be called during a Run.
+// ResetEndpoints switches every client back to its initial endpoint, undoing any failovers. It may
+// be called during a Run.
 func (c *Clients) ResetEndpoints() { c.homeResets.Add(1) }
 
 // FreshKeys switches every client to a new set of unwritten keys. The old keys are no longer
@@ -271,7 +272,7 @@ func (c *client) fill(ctx context.Context) error {
 				return err
 			}
 			if err != nil {
-				_ = sleep.For(ctx, clientBackoff(try)) // the next try notices the end of ctx
+				_ = sleep.For(ctx, clientBackoff(try)) // the next attempt fails if ctx is done
 			}
 		}
 	}

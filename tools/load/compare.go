@@ -21,10 +21,10 @@ type CompareOptions struct {
 	// Rounds is the number of times that the two targets are measured, alternately. The default is
 	// 5.
 	Rounds int
-	// RoundDuration is the measured time of each of a round's four parts.
-	// Default 6 s.
+	// RoundDuration is the length of each of the four measurements in a round: PUT and GET against
+	// each target. The default is 6s.
 	RoundDuration time.Duration
-	// WarmUp is the unmeasured time before each part. The default is 500ms.
+	// WarmUp is how long requests are sent before each measurement starts. The default is 500ms.
 	WarmUp time.Duration
 	// PutGoal and GetGoal are the required ratios of store throughput to echo throughput.
 	PutGoal, GetGoal float64
@@ -52,7 +52,7 @@ type Comparison struct {
 	// medians of the per-round ratios rather than ratios of medians.
 	Rounds []Round `json:"rounds"`
 	Median Round   `json:"median"`
-	// PutGoal and GetGoal are met if the median ratios are at least this high.
+	// PutGoal and GetGoal are the minimum median ratios required to pass.
 	PutGoal float64 `json:"put_goal"`
 	GetGoal float64 `json:"get_goal"`
 	PutPass bool    `json:"put_pass"`
@@ -128,7 +128,7 @@ func (o *CompareOptions) progressFunc(part string) func(Progress) {
 	return func(p Progress) { o.Progress(part, p) }
 }
 
-// round measures the four parts once.
+// round runs one round, which measures PUT and GET throughput on both targets.
 func (c *Comparison) round(ctx context.Context, o *CompareOptions, i int, echo, store *Load) (r Round, err error) {
 	for _, part := range []struct {
 		name     string

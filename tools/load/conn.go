@@ -18,7 +18,7 @@ type Target struct {
 	Name string
 	// Endpoints are "http://host:port" or "host:port", one or more.
 	Endpoints []string
-	// Bucket is the bucket of the records.
+	// Bucket is the name of the bucket that holds the records.
 	Bucket string
 	// Query is the query string of every request, for example "consistency=quorum".
 	Query string

@@ -22,10 +22,11 @@ import (
 type Engine struct {
 	// Workers is the number of operations that may be in progress at once.
 	Workers int
-	// Rate is the number of operations that fall due each second, for all workers together. Zero
-	// selects the closed loop.
+	// Rate is the total number of operations to start per second. If it is zero, each worker starts
+	// an operation as soon as its previous one completes.
 	Rate float64
-	// Duration and Limit end a run after that time, or after that many operations. Zero sets no bound.
+	// Duration is the maximum length of a run, and Limit is the maximum number of operations. Zero
+	// means no limit.
 	Duration time.Duration
 	Limit    int
 	// ThinkTime, if not nil, returns how long a worker waits before each operation.
@@ -40,7 +41,7 @@ type Engine struct {
 	operations, errors atomic.Int64
 }
 
-// A Slot tells a worker which operation to perform.
+// A Slot describes one scheduled operation.
 type Slot struct {
 	// Worker is the index of the worker, from 0.
 	Worker int
@@ -49,8 +50,9 @@ type Slot struct {
 	Index int
 	// Due is the time at which the operation was scheduled.
 	Due time.Time
-	// Start equals Due, unless the worker was free early and slept. In that case Start is the time at
-	// which it woke up, so that a late timer does not count as the server's latency.
+	// Start is the time from which latency is measured. It equals Due unless the worker slept until
+	// the operation was due. In that case it is the time at which the worker woke up, so that timer
+	// delay does not count as server latency.
 	Start time.Time
 }
 
@@ -58,7 +60,7 @@ type Slot struct {
 type Outcome int
 
 const (
-	// Succeeded means that the server did what the operation requested.
+	// Succeeded means that the operation completed successfully.
 	Succeeded Outcome = iota
 	// Rejected counts as an error, but the worker continues without a delay.
 	Rejected
@@ -70,7 +72,8 @@ const (
 
 // Counts are the totals of all runs of an [Engine].
 type Counts struct {
-	// Operations is the number of operations that have ended, and includes the Errors.
+	// Operations is the number of completed operations, including failed ones. Errors is the number
+	// that failed.
 	Operations, Errors int64
 }
 
@@ -80,17 +83,18 @@ func (e *Engine) Counts() Counts {
 	return Counts{Operations: e.operations.Load(), Errors: errors}
 }
 
-// retryBackoff keeps a worker from flooding a server that is down.
+// retryBackoff delays retries so that workers do not flood a server that is down.
 var retryBackoff = backoff.Exponential{First: 2 * time.Millisecond, Max: 100 * time.Millisecond}
 
 const progressInterval = 200 * time.Millisecond
 
-// Run performs operations until ctx ends, or until the Duration or the Limit is reached, and returns
-// when all workers have stopped. Operations that fell due before that end are still performed. Run
-// does not interrupt an operation: an operation that should end with ctx must use ctx itself.
+// Run performs operations until ctx is done or Duration or Limit is reached, and returns when all
+// workers have stopped. Operations that were already due at that point are still performed. Run
+// does not interrupt an operation in progress, so operate must check ctx itself if it needs to be
+// canceled.
 //
-// An error from operate is fatal. The operation is not counted, no further operation begins, and Run
-// returns the first such error. The end of ctx is not an error.
+// If operate returns an error, that operation is not counted, no new operations start, and Run
+// returns the first such error. Cancellation of ctx does not cause Run to return an error.
 func (e *Engine) Run(ctx context.Context, operate func(Slot) (Outcome, error)) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
@@ -139,9 +143,9 @@ func (e *Engine) reportProgress(done <-chan struct{}) {
 type engineRun struct {
 	*Engine
 	start time.Time
-	// taken is the number of slots that workers have taken.
+	// taken is the number of operations that workers have claimed.
 	taken atomic.Int64
-	// stopped is the time at which a worker first noticed the end of the context.
+	// stopped is the time at which a worker first observed that the context was done.
 	stopped atomic.Pointer[time.Time]
 	fatal   atomic.Pointer[error]
 }
@@ -151,7 +155,7 @@ func (r *engineRun) work(ctx context.Context, worker int, operate func(Slot) (Ou
 	failures := 0
 	for {
 		if r.ThinkTime != nil {
-			_ = sleep.For(ctx, r.ThinkTime(worker)) // next notices the end of ctx
+			_ = sleep.For(ctx, r.ThinkTime(worker)) // r.next checks for cancellation
 		}
 		slot, ok := r.next(ctx, worker)
 		if !ok || r.fatal.Load() != nil {
@@ -171,7 +175,7 @@ func (r *engineRun) work(ctx context.Context, worker int, operate func(Slot) (Ou
 		if outcome != Failed {
 			failures = 0
 		} else if failures++; r.Backoff != nil {
-			_ = sleep.For(ctx, r.Backoff(failures)) // next notices the end of ctx
+			_ = sleep.For(ctx, r.Backoff(failures)) // r.next checks for cancellation
 		}
 	}
 }
@@ -191,7 +195,7 @@ func (r *engineRun) next(ctx context.Context, worker int) (Slot, bool) {
 		return slot, false
 	}
 	if slot.Due.After(now) {
-		_ = sleep.For(ctx, slot.Due.Sub(now)) // the end of ctx is handled below
+		_ = sleep.For(ctx, slot.Due.Sub(now)) // cancellation is handled below
 		slot.Start = time.Now()
 	}
 	if ctx.Err() == nil {

@@ -67,9 +67,10 @@ func (l *Ledger) recordRead(numbers []int, token string) (stale bool) {
 	return false
 }
 
-// Check takes the numbers of the values that a read returned while no put was in progress. It returns
-// an error if they include neither the last acknowledged put nor a later put, or if they include a put
-// that was never sent or that was rejected as not applied.
+// Check validates the result of a read. numbers holds the put number of each value returned, and no
+// put may have been in progress during the read. Check returns an error if the values include
+// neither the last acknowledged put nor a later put, or if they include a put that was never sent
+// or was rejected.
 func (l *Ledger) Check(numbers []int) error {
 	switch {
 	case l.acked == 0:

@@ -301,7 +301,7 @@ func (l *Load) Run(ctx context.Context, p Phase) (Result, error) {
 			p.Progress(Progress{Done: min(1, float64(elapsed)/float64(engine.Duration)), Ops: n.Operations, Errors: n.Errors, Elapsed: elapsed})
 		}
 	}
-	_ = engine.Run(ctx, func(s Slot) (Outcome, error) { return workers[s.Worker].step(ctx, s) }) // only the end of ctx is fatal
+	_ = engine.Run(ctx, func(s Slot) (Outcome, error) { return workers[s.Worker].step(ctx, s) }) // fails only if ctx is done
 	return r.result(workers), context.Cause(ctx)
 }
 
@@ -343,8 +343,9 @@ func (w *worker) step(ctx context.Context, s Slot) (Outcome, error) {
 	}
 }
 
-// dropOverdue reports whether an operation still waited for a connection one timeout after the end of
-// the run, and counts it as unsent if so. That bounds the time that a run spends on its backlog.
+// dropOverdue reports whether the operation in s should be dropped, and if so counts it as unsent.
+// An operation is dropped if it is still waiting for a connection when the run has been over for
+// longer than the request timeout. This limits the time spent draining the backlog.
 func (r *run) dropOverdue(s Slot) bool {
 	if r.rate == 0 || time.Since(r.till) < r.load.opts.Timeout {
 		return false

@@ -19,8 +19,8 @@ import (
 	starling "starling/client"
 )
 
-// RedisConn is a minimal RESP2 client. Unlike the usual libraries it neither pools, pipelines
-// nor retries, any of which would falsify a measurement.
+// RedisConn is a minimal RESP2 client. Unlike typical Redis clients, it does not pool connections,
+// pipeline commands or retry, because these features would distort measurements.
 type RedisConn struct {
 	net.Conn
 	in  *bufio.Reader
@@ -49,8 +49,8 @@ func (c *RedisConn) Do(args ...string) (any, error) {
 	return c.reply()
 }
 
-// Set sends a SET whose value is the concatenation of parts. Unlike Do it does not copy the value,
-// which would cost a generator of large values more CPU time than the server spends on it.
+// Set sends a SET command whose value is the concatenation of parts. Unlike Do, it does not copy
+// the value. With large values, copying would make the load generator use more CPU than the server.
 func (c *RedisConn) Set(key string, parts ...[]byte) error {
 	size := 0
 	for _, p := range parts {

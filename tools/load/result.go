@@ -20,9 +20,9 @@ type Result struct {
 	Ops          int64   `json:"ops"`
 	OpsPerSecond float64 `json:"ops_per_second"`
 	Errors       int64   `json:"errors"`
-	// Rate is the requested number of operations per second, or 0 in a closed loop. Unsent is the
-	// number of operations that were still waiting for a connection one timeout after the run
-	// ended. The latencies do not include them.
+	// Rate is the requested number of operations per second, or 0 if the rate was unlimited. Unsent
+	// is the number of operations that were dropped because no connection became free within the
+	// request timeout after the run ended. They are excluded from the latencies.
 	Rate   float64 `json:"rate,omitempty"`
 	Unsent int64   `json:"unsent,omitempty"`
 	// Operations holds the results for each kind of operation, by name.

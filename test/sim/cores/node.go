@@ -42,12 +42,13 @@ type memory struct {
 	purging    bool
 }
 
-// hint is an object held for another node. Its row is cleared after delivery.
+// hint is an object stored on behalf of another node. The object is cleared once it has been
+// delivered.
 type hint struct {
 	key    *key
 	target ring.NodeID
 	row    object.Object
-	sentIn uint64 // the boot that started the delivery in progress, or 0
+	sentIn uint64 // ID of the process run that is delivering the hint, or 0
 }
 
 type undo struct {
@@ -133,7 +134,8 @@ func (n *node) sync(done func()) {
 // flush makes all writes durable without advancing time.
 func (n *node) flush() { n.unsynced, n.synced = nil, n.synced+len(n.unsynced) }
 
-// drop deletes the node's replica of partition p and retires its actor.
+// drop deletes the node's replica of partition p and discards the actor ID that the node used for
+// writes to it.
 func (n *node) drop(p int) {
 	n.flush()
 	for _, k := range n.w.keys[p] {

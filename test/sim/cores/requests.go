@@ -99,7 +99,8 @@ func (n *node) fallbacks(pl ring.Placement) []ring.NodeID {
 	return slices.DeleteFunc(slices.Collect(n.view.Fallbacks(pl.Partition)), pl.IsWriter)
 }
 
-// applyWrite assigns a dot from this node to the write c and applies it to the row for target.
+// applyWrite applies the write c to the object that this node stores for target. It identifies the
+// write with a new dot (an actor ID and a counter).
 func (n *node) applyWrite(c *oracle.Call, k *key, target ring.NodeID) (object.Object, version.Dot) {
 	s := object.Sibling{Attempt: object.AttemptFirst, Tombstone: c.Kind == oracle.Delete, ModifiedMS: n.nowMS()}
 	binary.BigEndian.PutUint64(s.Op[:], uint64(c.ID))

@@ -22,8 +22,8 @@ const (
 	ms         = time.Millisecond
 	// callTimeout is how long a node waits for a reply from another node.
 	callTimeout = 600 * ms
-	// longestFault caps the duration of a fault. Longer faults add nothing, because there is no
-	// failure detector for them to trigger.
+	// longestFault caps the duration of a fault. Longer faults would not exercise more code,
+	// because this model has no failure detector.
 	longestFault = 12 * time.Second
 	// healTimeout is how long the cluster may take to converge after the last fault.
 	healTimeout = 5 * time.Minute
@@ -199,8 +199,8 @@ func (w *world) oneIn(n int) bool                   { return w.rng.IntN(n) == 0 
 // after its key was purged.
 const maxMessageDelay = 2 * scenario.TombstoneAge
 
-// send schedules arrive on the node to. On a faulty link the message may be lost, delayed or
-// duplicated.
+// send simulates a message by scheduling the callback arrive on the destination node. On a faulty
+// link the message may be lost, delayed or duplicated.
 func (w *world) send(from, to *node, arrive func()) {
 	link, delay := w.links[from.number][to.number], w.upTo(2*ms)
 	if link.slow > 0 {
@@ -251,7 +251,8 @@ func fanOut(ids []ring.NodeID, do func(id ring.NodeID, done func(bool)), done fu
 	}
 }
 
-// must panics on err. It is used for calls that cannot fail with valid maps and fresh dots.
+// must returns value, or panics if err is not nil. It wraps calls that can fail only if the
+// simulator passes invalid arguments.
 func must[T any](value T, err error) T {
 	if err != nil {
 		panic(err)

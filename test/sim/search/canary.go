@@ -24,7 +24,8 @@ var seedLimits = map[string]int{cores: 5000, nodes: 100, registers: 50}
 // the simulator detects it. See testdata/canaries.edits.
 type canary struct {
 	name, layer, what string
-	// needs lists patterns that a scenario must all match. Other scenarios are skipped.
+	// needs lists regular expressions that select the scenarios able to trigger the bug. A scenario
+	// is skipped unless it matches all of them.
 	needs []*regexp.Regexp
 	edits []*edit
 }

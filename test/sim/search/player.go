@@ -22,7 +22,7 @@ import (
 const (
 	cores = "cores"
 	nodes = "nodes"
-	// registers runs complete nodes, like nodes, with scenarios for a linearizable bucket.
+	// The registers layer runs complete nodes with scenarios that use a linearizable bucket.
 	registers = "registers"
 )
 

@@ -129,7 +129,8 @@ func (r *run) detectPauses(ctx context.Context) {
 
 func (r *run) tickIsLate() bool { return r.Now()-time.Duration(r.lastTick.Load()) > maxTickDelay }
 
-// stalled reports whether a node is exempt from the deadline of a request that began at since.
+// stalled reports whether a delay in a request that began at since can be attributed to a stall of
+// the node or the machine. Such a request may miss its deadline without counting as a violation.
 func (r *run) stalled(node int, since time.Duration) bool {
 	return r.nodes[node].stalled.activeSince(since) || r.tickIsLate() || r.busy.activeSince(since)
 }

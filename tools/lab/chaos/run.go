@@ -55,7 +55,7 @@ func Run(ctx context.Context, s scenario.Scenario, timeline io.Writer) (_ *Repor
 		s.Nodes, len(s.Clients), len(s.Faults), s.For, s.Seed, c.Endpoints[0], "SECONDS", "ANSWERED", "FAILED")
 
 	report := &Report{Scenario: s.String(), Began: time.Now(), History: s.History()}
-	report.History.Skew = min(report.History.Skew, 2*skew) // offsets never accumulate on one clock
+	report.History.Skew = min(report.History.Skew, 2*skew) // clock faults on one node never overlap, so their offsets do not add up
 	r := &run{cluster: c, timeline: timeline, Recorder: scenario.NewRecorder(io.Discard, func() time.Duration { return time.Since(report.Began) })}
 	r.ledger = clients.New(clients.Options{
 		History: report.History, Recorder: r.Recorder, Stalled: r.stalled, Changed: r.changing.activeSince,

@@ -164,7 +164,7 @@ const optionsHelp = `Options go after the arguments:
   id=order-7    an idempotency key, which makes a write safe to repeat
   if=absent     write only if there is no value; needs a linearizable bucket`
 
-// A call is one execution of a command. Its output is aligned in columns at tab characters.
+// A call is one execution of a command. Tabs in its output separate aligned columns.
 type call struct {
 	*Demo
 	line, name string

@@ -53,7 +53,7 @@ func (l *backgroundLoad) setRate(d *Demo, rate int) (previous *load.Engine) {
 	engine := &load.Engine{Workers: loadWorkers, Rate: float64(rate)}
 	l.engine, l.end = engine, end
 	l.running.Go(func() {
-		_ = engine.Run(ctx, func(s load.Slot) (load.Outcome, error) { // no error is fatal
+		_ = engine.Run(ctx, func(s load.Slot) (load.Outcome, error) { // the callback never returns an error
 			if ctx.Err() != nil || time.Since(s.Due) > maxLoadLag {
 				return load.Skipped, nil
 			}

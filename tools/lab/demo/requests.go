@@ -113,7 +113,7 @@ func (c *call) describe(method string, a clients.Response) string {
 		return "200 OK: " + formatValues(a)
 	case json.Unmarshal(a.Body, &receipt) == nil && receipt.Dot != "":
 		actor, event, _ := strings.Cut(receipt.Dot, ":")
-		if a.Header.Get("Starling-Fence") != "" { // the versions of a linearizable key belong to no node
+		if a.Header.Get("Starling-Fence") != "" { // a linearizable key's versions are not associated with a node
 			return "200 OK: agreed on version " + event
 		}
 		seq, _ := strconv.ParseUint(event, 10, 64)
@@ -161,8 +161,9 @@ func formatValues(a clients.Response) string {
 	return strings.Join(all, " and ")
 }
 
-// actorName returns a display name for an actor of the key, based on the actor's node once that is
-// known. A node gets a new actor after a crash, so the names are n1, then n1'.
+// actorName returns a display name for an actor ID in the key's version vector. Once the actor's
+// node is known, the name is derived from it. A node gets a new actor ID after a crash, so its
+// successive actors are named n1, n1' and so on.
 func (c *call) actorName(id, node string) string {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -180,8 +181,8 @@ func (c *call) actorName(id, node string) string {
 	return cmp.Or(names[id], fmt.Sprintf("%.4s", id))
 }
 
-// versionName formats a dot so that an actor's writes count 1, 2, 3. The ballots of a
-// linearizable key keep their numbers.
+// versionName formats a version for display, numbering each actor's writes from 1. The ballot
+// numbers of a linearizable key are shown unchanged.
 func (c *call) versionName(actor, node string, seq uint64) string {
 	if actor != object.AcceptedActor.String() && actor != object.PromisedActor.String() {
 		seq /= version.SeqStep

@@ -18,8 +18,8 @@ type Fault struct {
 	Kind    fault.Kind    `json:"kind"`
 	Node    int           `json:"node"`
 	Peer    int           `json:"peer,omitzero"`    // the receiver, for a network fault
-	By      time.Duration `json:"by,omitzero"`      // the amount, if the kind takes a duration
-	Percent int           `json:"percent,omitzero"` // the amount, if the kind takes a percentage
+	By      time.Duration `json:"by,omitzero"`      // size of the fault, for kinds that take a duration
+	Percent int           `json:"percent,omitzero"` // size of the fault, for kinds that take a percentage
 }
 
 // Between returns a copy of f for each direction of the links between node and each of others.

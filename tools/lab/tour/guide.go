@@ -22,7 +22,7 @@ type Guide struct {
 	// Bookmark is the file that stores the reader's progress. If it is empty, progress is not
 	// saved.
 	Bookmark string
-	// Bold allows escape codes in the output.
+	// Bold enables bold text, which uses ANSI escape codes.
 	Bold bool
 
 	demo *demo.Demo
@@ -62,7 +62,7 @@ func (g *Guide) saveBookmark(p Place) {
 	}
 }
 
-// The ways in which a reader leaves a lesson.
+// These errors indicate why the user left a lesson.
 var (
 	errQuit  = errors.New("quit")
 	errAgain = errors.New("again")
@@ -164,9 +164,9 @@ func (g *Guide) ask(ctx context.Context, s step) (feedback string, err error) {
 	return fmt.Sprintf("**The answer is (%s).** ", letter(s.right)), err
 }
 
-// readChoice runs the reader's own commands until the reader enters one of the first letters of the
-// alphabet, and returns that letter's index. letters is the number of valid choices. An empty line
-// returns -1.
+// readChoice prompts for a multiple-choice answer and returns its index (0 for "a"), or -1 for an
+// empty line. letters is the number of choices. Other input is run as a demo command, and the
+// prompt is repeated.
 func (g *Guide) readChoice(ctx context.Context, prompt string, letters int) (int, error) {
 	for {
 		line, err := g.Prompt.Read(ctx, prompt)
