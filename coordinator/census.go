@@ -67,8 +67,8 @@ type BucketCount struct {
 	Name string
 	// Bytes is the size of the keys and their values, siblings included.
 	Keys, Bytes int64
-	// Estimated is true if the numbers were extrapolated from a sample. Keys is never 0 unless
-	// Estimated is true.
+	// Estimated is true if the numbers were extrapolated from a sample. Buckets known to be empty
+	// are not reported, but an estimate may have zero Keys if the sample held no live keys.
 	Estimated bool
 }
 

@@ -23,7 +23,8 @@ const (
 	// would start an exchange.
 	minDiffPause, maxDiffPause = 20 * time.Millisecond, 100 * time.Millisecond
 	// A node waits a random delay in this range before it forwards a change received from another
-	// node. It skips peers that have announced the same hash by then.
+	// node. A peer whose announced map hash matches this node's by then already has the change, and
+	// is skipped.
 	minSpreadPause, maxSpreadPause = 200 * time.Millisecond, 500 * time.Millisecond
 	// batchPause batches changes in a large cluster, where handling each change requires a pass
 	// over all peers.

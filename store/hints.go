@@ -401,7 +401,7 @@ func (s *Store) HintTotals() []object.HintTotals {
 	return totals
 }
 
-// countHints adds a merge of d into the target's totals row to the batch.
+// countHints adds d to the target's stored hint totals, by writing a merge operation to b.
 func countHints(b *pebble.Batch, target [targetBytes]byte, d hintTotals) {
 	_ = b.Merge(totalsKey(target), totalsValue(d), nil) // can fail only for an indexed batch
 }

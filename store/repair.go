@@ -141,7 +141,9 @@ type rebuild struct {
 // derivedKinds lists the row kinds that can be recomputed from a partition's data rows.
 var derivedKinds = [...]byte{kindCounts, kindCandidate, kindIndex, kindLeaf}
 
-// prepare fills the batch. It returns the derived rows and operation records that lie in the gaps.
+// prepare writes the recovered rows, the rows derived from them and the corrected hint totals to
+// r.batch. It returns the derived rows and operation records that fall in the damaged key ranges,
+// which the caller must write back when it excises those ranges, and the number of hints lost.
 func (r *rebuild) prepare(ctx context.Context, recoveries map[uint32]Recovery, hints []keyValue) (rows []keyValue, lostHints int64, err error) {
 	for _, p := range r.loss.partitions {
 		recovery, ok := recoveries[p]

@@ -23,7 +23,8 @@ type Class struct {
 	// serving requests. Above [EasyPressure] it is multiplied by the square of [Yielding], because
 	// request latency rises long before a node is saturated.
 	Busy float64
-	// Floor is the minimum fraction of full speed at any pressure.
+	// Floor is the fraction of full speed below which the work is never slowed, however high the
+	// pressure.
 	Floor float64
 	// FloorBytes is the minimum rate in bytes per second, unless the configured limit is lower.
 	FloorBytes int64

@@ -147,8 +147,8 @@ func (s *Server) awaitConns(srv *http.Server) error {
 // draining reports whether the node is about to stop, so that clients should use other nodes.
 func (s *Server) draining() bool { return s.stopping.Load() || s.opts.Draining() }
 
-// maybeCloseConnection sets "Connection: close" if the node is draining or the connection exceeds
-// MaxConnections.
+// maybeCloseConnection sets "Connection: close" if the node is draining or the connection was
+// accepted while the server was already at MaxConnections.
 func (s *Server) maybeCloseConnection(w http.ResponseWriter, r *http.Request) {
 	if s.draining() && !s.keepAlive.Load() || isOverLimit(r) {
 		w.Header()["Connection"] = closeConnection

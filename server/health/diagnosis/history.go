@@ -113,7 +113,8 @@ func (p point) withLatencies(c *traffic.Counts) point {
 	return p
 }
 
-// set stores a point unless its step already has one.
+// set stores p in the named node's series. It does nothing if the series already has a point for
+// the same time step, or has reused that slot for a later step.
 func (h *history) set(name string, p point) {
 	if h.series[name] == nil {
 		h.series[name] = new(series)
