@@ -127,7 +127,7 @@ func TestLabCutsTheLocalCluster(t *testing.T) {
 			return err == nil && a.StatusCode == status
 		})
 	}
-	c.wantRefusedVerb("two different nodes", "cut", "1", "n1")
+	c.wantRefusedVerb("two nodes must be different", "cut", "1", "n1")
 	c.wantRefusedVerb("ends all cuts", "heal", "1", "2")
 	if out, err := c.script([]string{"STARLING_MAX_INFLIGHT=77"}, "cut", "1", "2"); err == nil || !strings.Contains(out, "other settings") {
 		t.Errorf("a cut that would change a node's settings: %v, %q", err, out)

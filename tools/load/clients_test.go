@@ -298,12 +298,12 @@ func TestClientOptions(t *testing.T) {
 	}
 	for want, o := range map[string]ClientOptions{
 		"endpoints":   {},
-		"use http": {Endpoints: []string{"http://"}},
+		"use http":    {Endpoints: []string{"http://"}},
 		"clients":     {Endpoints: good.Endpoints, Clients: -1},
 		"keys":        {Endpoints: good.Endpoints, KeysEach: -1},
 		"value bytes": {Endpoints: good.Endpoints, ValueBytes: 10},
 		"timeout":     {Endpoints: good.Endpoints, Timeout: -1},
-		"per second":    {Endpoints: good.Endpoints, Rate: -1},
+		"per second":  {Endpoints: good.Endpoints, Rate: -1},
 	} {
 		if _, err := NewClients(o); err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("%+v: %v, want an error about %q", o, err, want)
