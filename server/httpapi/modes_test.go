@@ -130,7 +130,7 @@ func TestInvalidIncrements(t *testing.T) {
 		t.Errorf("%+v", put)
 	}
 	f.do("GET", testKey, "").want(200).wantHeader("Starling-Expires-At", "2026-11-02T11:00:00.125Z")
-	f.do("POST", addPath, delta(1)).wantProblem(422, "counter-out-of-range", "9223372036854775807 and 1 more", "Nothing was added")
+	f.do("POST", addPath, delta(1)).wantProblem(422, "counter-out-of-range", "share of 9223372036854775807", "Nothing was added")
 	f.kv.onPut = func(context.Context, coordinator.Write) (coordinator.PutResult, error) {
 		return coordinator.PutResult{}, datatype.ErrBusy
 	}
@@ -215,7 +215,7 @@ func TestModeRejectsInvalidValues(t *testing.T) {
 		datatype.Max:       {"x": "not JSON", `"1"`: "a JSON number", "": "not JSON", "1 2": "not JSON", "1e9999999999": "exponent"},
 		datatype.Min:       {"[1]": "a JSON number", "\xff": "UTF-8"},
 		datatype.Union:     {"1": "a JSON array", `{"a":1}`: "a JSON array", `["\ud800"]`: "surrogate"},
-		datatype.JSONMerge: {"[]": "a JSON object", `{"a":1,"a":2}`: "twice", `{"a":` + strings.Repeat("[", 65) + strings.Repeat("]", 65) + `}`: "64"},
+		datatype.JSONMerge: {"[]": "a JSON object", `{"a":1,"a":2}`: "duplicate name", `{"a":` + strings.Repeat("[", 65) + strings.Repeat("]", 65) + `}`: "64"},
 		datatype.Counter:   {"1": "increments", "": "increments"},
 	} {
 		f := serveMode(t, m)
