@@ -239,6 +239,11 @@ func (c collector) Collect(out chan<- prometheus.Metric) {
 	v := sample{Metrics: s.db.Metrics(), store: s, hints: s.hints.total(),
 		freeBytes: float64(s.space.avail.Load()), totalBytes: float64(s.space.total.Load())}
 	v.levels = v.Total()
+	// Pebble reports the size that a recycled log had when it was opened, although the file may have
+	// grown since.
+	if size, err := s.measureLogs(); err == nil {
+		v.WAL.PhysicalSize, v.WAL.ObsoletePhysicalSize = size, 0
+	}
 	v.stalls, v.stallTime = s.counts.stallTotals()
 	var err error
 	if v.purge, err = s.purgeCounts(); err != nil {
@@ -281,6 +286,21 @@ func fsyncHistogram(h prometheus.Histogram) (uint64, prometheus.Metric, error) {
 	count := from.GetSampleCount()
 	c, err := prometheus.NewConstHistogram(fsyncDesc, count, from.GetSampleSum()/1e9, buckets)
 	return count, c, err
+}
+
+// measureLogs returns the total size of the log files in bytes. It takes no lock, so that a write
+// that is blocked on a full disk does not block the metrics.
+func (s *Store) measureLogs() (size uint64, _ error) {
+	names, err := s.opts.FS.List(s.opts.Dir)
+	for _, name := range names {
+		if _, isLog := s.files.logNumber(name); !isLog {
+			continue
+		}
+		if info, err := s.opts.FS.Stat(s.path(name)); err == nil { // Pebble may just have removed the file.
+			size += uint64(info.Size())
+		}
+	}
+	return size, err
 }
 
 func (s *Store) registerMetrics() error {
