@@ -115,6 +115,11 @@ func TestScrubFindsDamageInEveryKindOfBlock(t *testing.T) {
 // On a real file system the scrub reads every byte once, in bounded reads, without using the block cache.
 func TestScrubReadsEveryByte(t *testing.T) {
 	s := openFor(t, Options{Dir: t.TempDir(), Durability: None, FreeFloorBytes: -1})
+	// With two tables, the compaction drops the tombstones that Open wrote. A single table would only
+	// be moved, and Pebble would rewrite it in the background during the test.
+	if err := s.flush(); err != nil {
+		t.Fatal(err)
+	}
 	for i, bytes := range []int{10, 5000, 3 * scrubChunkBytes, 70_000} {
 		mustPut(t, s, testRef(1, key(i)), nil, string(noise(uint64(i), bytes)))
 	}
