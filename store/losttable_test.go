@@ -76,9 +76,9 @@ func TestUnreadableTableDoesNotFloodTheLog(t *testing.T) {
 	var log strings.Builder
 	o.Logger = slog.New(slog.NewTextHandler(&log, nil))
 	s = mustOpen(t, o)
-	waittest.Eventually(t, "Pebble to retry", func() bool { return s.counts.backgroundErrors.Load() > 100 })
+	waittest.Eventually(t, "Pebble to retry", func() bool { return s.counts.backgroundErrors.Load() > 10 })
 	mustClose(t, s)
-	if lines := strings.Count(log.String(), "\n"); lines > 50 {
-		t.Errorf("the log has %d lines, and begins:\n%.2000s", lines, &log)
+	if lines := strings.Count(log.String(), "level=ERROR"); lines > 10 {
+		t.Errorf("the log has %d errors, and begins:\n%.2000s", lines, &log)
 	}
 }

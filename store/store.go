@@ -560,16 +560,22 @@ func (s *Store) onSlowDisk(i pebble.DiskSlowInfo) {
 	s.log.Warn("disk is slow", "what", i.String())
 }
 
+// tableStatsRetryDelay is the pause between Pebble's attempts to read the statistics of a damaged table.
+const tableStatsRetryDelay = 50 * time.Millisecond
+
 func (s *Store) onBackgroundError(err error) {
 	s.counts.backgroundErrors.Add(1)
 	if isDiskFull(err) {
 		s.space.recordFull(err) // logs only on a state change, because Pebble retries repeatedly
 		return
 	}
-	// Do not log corruption here, because it is logged once when the sstable is inspected. Pebble
-	// retries loading the statistics of a damaged sstable in a tight loop, which would flood the
-	// log.
 	if pebble.ExtractDataCorruptionInfo(err) != nil {
+		// A damaged table is logged once, when it is inspected. If the table cannot be opened, Pebble
+		// retries to load its statistics without a pause, which would starve the repair. That job
+		// holds no lock during this call. A compaction, which does, reports "could not open table".
+		if strings.HasPrefix(err.Error(), "pebble: backing file") {
+			time.Sleep(tableStatsRetryDelay)
+		}
 		return
 	}
 	s.log.Error("background flush or compaction failed", "error", err.Error()) // err.Error omits the stack trace
