@@ -16,7 +16,8 @@ type BackupState string
 
 // The states of a backup.
 const (
-	BackupComplete   BackupState = "complete"
+	BackupComplete   BackupState = "complete"   // The backup has finished, and no damage has been found.
+	BackupDamaged    BackupState = "damaged"    // A file that the backup needs was found to be missing or damaged.
 	BackupUnfinished BackupState = "unfinished" // The backup is still running, or was interrupted.
 	BackupUnreadable BackupState = "unreadable" // The manifest cannot be read, so only the ID is known.
 )
@@ -27,8 +28,11 @@ type Backup struct {
 	// ID identifies the backup. IDs sort by start time.
 	ID    string      `json:"id"`
 	State BackupState `json:"state"`
-	// Error explains why the backup ended early or cannot be read.
+	// Error explains why the backup ended early, is damaged or cannot be read.
 	Error string `json:"error,omitempty"`
+	// Unlisted reports that the storage's listing omits the backup, which was found by its name. It
+	// can be restored, but the target rejects new backups and prunes.
+	Unlisted bool `json:"unlisted,omitempty"`
 	// Cluster is the ID of the cluster that was backed up. Node is the name of the member that took
 	// the backup.
 	Cluster   string `json:"cluster"`

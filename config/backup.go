@@ -54,6 +54,28 @@ func serverURL() kind[string] {
 		}}
 }
 
+// sseSetting matches the values of the x-amz-server-side-encryption header that Starling can send.
+// The ID, alias or ARN of a KMS key may follow.
+var sseSetting = regexp.MustCompile(`^(AES256|aws:kms(:[\w:/.-]+)?)$`)
+
+func serverSideEncryption() kind[string] {
+	return kind[string]{label: "method", allowed: "AES256, aws:kms or aws:kms:KEY", format: verbatim,
+		parse: func(s string) (string, bool) { return s, sseSetting.MatchString(s) }}
+}
+
+// storageClassName matches any plausible name, because each provider defines its own classes.
+var storageClassName = regexp.MustCompile(`^[A-Z][A-Z0-9_]*$`)
+
+// storageClass rejects the classes whose objects must be retrieved before they can be read. Every
+// backup reads the files of the previous one, and a restore must not have to wait for hours.
+func storageClass() kind[string] {
+	return kind[string]{label: "class", format: verbatim,
+		allowed: "a class that can be read immediately, such as STANDARD_IA or GLACIER_IR, but not GLACIER or DEEP_ARCHIVE",
+		parse: func(s string) (string, bool) {
+			return s, storageClassName.MatchString(s) && s != "GLACIER" && s != "DEEP_ARCHIVE"
+		}}
+}
+
 // deriveBackup computes the default of backup_max_age and checks that the backup schedule settings
 // are consistent.
 func (c *Config) deriveBackup() Problems {

@@ -16,7 +16,8 @@ func (n *Node) newBackups() *backup.Service {
 	cfg := n.cfg
 	return backup.New(backup.Options{
 		Archive: archive.Config{Targets: cfg.BackupTargets, KeyFile: cfg.BackupKeyFile,
-			S3Endpoint: cfg.BackupS3Endpoint, S3Region: cfg.BackupS3Region, S3CredentialsFile: cfg.BackupS3CredentialsFile},
+			S3Endpoint: cfg.BackupS3Endpoint, S3Region: cfg.BackupS3Region, S3CredentialsFile: cfg.BackupS3CredentialsFile,
+			S3CAFile: cfg.BackupS3CAFile, S3Encryption: cfg.BackupS3SSE, S3StorageClass: cfg.BackupS3StorageClass},
 		Schedule:       backup.Schedule{Every: cfg.BackupEvery, Keep: cfg.BackupKeep, KeepFor: cfg.BackupKeepFor},
 		BytesPerSecond: cfg.BackupBytesPerSecond, Pressure: n.pressure,
 		Replica: n.local, Peers: n.transport, Membership: members{n}, Buckets: bucketChanges{n}, Registers: registers{n},

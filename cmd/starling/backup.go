@@ -68,7 +68,8 @@ func newBackupLsCommand(a *app) *cobra.Command {
 		Use:   "ls TARGET",
 		Short: "List the backups in a target",
 		Long: `List the backups in a target, oldest first. SIZE is the total size of the files
-that a backup needs. NEW is the size of the files that it added to the target.`,
+that a backup needs. NEW is the size of the files that it added to the target.
+A backup is "damaged" if a job has found one of its files missing or damaged.`,
 		Example: `  starling backup ls /mnt/backups`,
 		Args:    targetArgs,
 		RunE: func(cmd *cobra.Command, args []string) error {
@@ -78,11 +79,15 @@ that a backup needs. NEW is the size of the files that it added to the target.`,
 			}
 			t := newTable("ID", "STATE", "CLUSTER", "BUCKETS", "KEYS", "SIZE", "NEW", "REMARKS")
 			for _, b := range list.Backups {
-				if b.State != client.BackupComplete {
+				if !hasContents(b) {
 					t.add(amber, b.ID, string(b.State), "-", "-", "-", "-", "-", b.Error)
 					continue
 				}
-				t.add(plain, b.ID, string(b.State), fmt.Sprintf("%.8s", b.Cluster), cmp.Or(strings.Join(b.Only, ","), "all"),
+				color := plain
+				if b.State == client.BackupDamaged {
+					color = red
+				}
+				t.add(color, b.ID, string(b.State), fmt.Sprintf("%.8s", b.Cluster), cmp.Or(strings.Join(b.Only, ","), "all"),
 					fmt.Sprint(b.Keys), words.Bytes(b.StoredBytes), words.Bytes(b.NewBytes), backupRemarks(b))
 			}
 			return a.printJSONOrTable(list, t)
@@ -90,8 +95,17 @@ that a backup needs. NEW is the size of the files that it added to the target.`,
 	}
 }
 
+// hasContents reports whether b has finished and its manifest's summary could be read.
+func hasContents(b client.Backup) bool { return b.State != client.BackupUnfinished && b.Cluster != "" }
+
 func backupRemarks(b client.Backup) string {
 	var remarks []string
+	if b.Error != "" {
+		remarks = append(remarks, b.Error)
+	}
+	if b.Unlisted {
+		remarks = append(remarks, "omitted from the storage's listing")
+	}
 	if b.Scheduled {
 		remarks = append(remarks, "scheduled")
 	}
@@ -131,7 +145,7 @@ func (a *app) printBackup(b client.Backup) error {
 	if a.output == outputJSON {
 		return a.printJSON(b)
 	}
-	if b.State != client.BackupComplete {
+	if !hasContents(b) {
 		return a.printLine(amber, "Backup %s is %s. %s", b.ID, b.State, b.Error)
 	}
 	var l lines
@@ -156,7 +170,11 @@ func newBackupVerifyCommand(a *app) *cobra.Command {
 		Short: "Check backups for missing or damaged files",
 		Long: `Read every file of all completed backups, verify its checksum and decode its
 objects. If any files are missing or damaged, they are listed and the exit code
-is 1.`,
+is 1.
+
+The findings are recorded in the target. A backup that needs such a file is then
+listed as damaged, a restore prefers an intact backup, a prune does not count it,
+and the next backup replaces the file. If you repair a file, verify again.`,
 		Example: `  starling backup verify /mnt/backups`,
 		Args:    targetArgs,
 		RunE:    func(cmd *cobra.Command, args []string) error { return a.runJob(cmd.Context(), args[0], r) },
@@ -174,7 +192,8 @@ func newBackupPruneCommand(a *app) *cobra.Command {
 		Short: "Remove old backups and free their space",
 		Long: `Remove this cluster's backups, except those retained by --keep or --keep-for.
 Retention applies separately to each set of buckets that was backed up, and the
-latest backup is always kept. Use --backup to remove one specific backup.
+latest intact backup is always kept. Damaged backups do not count toward --keep.
+Use --backup to remove one specific backup.
 
 Pruning also removes the leftovers of interrupted backups and all files that no
 backup needs. It is safe to prune while a backup is running.`,

@@ -41,24 +41,26 @@ type world struct {
 }
 
 func inWorld(t *testing.T, story func(w *world)) {
-	synctest.Test(t, func(t *testing.T) {
-		w := &world{t: t, Cluster: clustertest.New(t, clustertest.Options{Nodes: 5, Partitions: 1})}
-		w.Net.Intercept(w.intercept)
-		o := Options{Archive: archive.Config{Targets: []string{t.TempDir()}}, BytesPerSecond: 1 << 30, Pressure: func() float64 { return 0 },
-			Replica: replica.New(ring.NodeID{9}, nil), Peers: w.Net.Caller(ring.NodeID{9}), Membership: w, Buckets: w, Cluster: func() string { return "c" }, Available: func() error { return nil },
-			PeerName: func(id ring.NodeID) string { return fmt.Sprint("n", id[0]) }, Now: time.Now, Logger: slog.New(slog.DiscardHandler)}
-		w.runner = New(o)
-		w.runner.setOpen(true)
-		for id := range w.Ring.Order(0) {
-			node := w.Nodes[slices.Index(w.IDs, id)]
-			o.Replica, o.Peers = node.Replica, node.Peers
-			member := New(o)
-			w.Net.Serve(id, member.handlers...)
-			w.members = append(w.members, member)
-		}
-		w.newEpoch(ring.NodeID{})
-		story(w)
-	})
+	synctest.Test(t, func(t *testing.T) { story(newWorld(t)) })
+}
+
+func newWorld(t *testing.T) *world {
+	w := &world{t: t, Cluster: clustertest.New(t, clustertest.Options{Nodes: 5, Partitions: 1})}
+	w.Net.Intercept(w.intercept)
+	o := Options{Archive: archive.Config{Targets: []string{t.TempDir()}}, BytesPerSecond: 1 << 30, Pressure: func() float64 { return 0 },
+		Replica: replica.New(ring.NodeID{9}, nil), Peers: w.Net.Caller(ring.NodeID{9}), Membership: w, Buckets: w, Cluster: func() string { return "c" }, Available: func() error { return nil },
+		PeerName: func(id ring.NodeID) string { return fmt.Sprint("n", id[0]) }, Now: time.Now, Logger: slog.New(slog.DiscardHandler)}
+	w.runner = New(o)
+	w.runner.setOpen(true)
+	for id := range w.Ring.Order(0) {
+		node := w.Nodes[slices.Index(w.IDs, id)]
+		o.Replica, o.Peers = node.Replica, node.Peers
+		member := New(o)
+		w.Net.Serve(id, member.handlers...)
+		w.members = append(w.members, member)
+	}
+	w.newEpoch(ring.NodeID{})
+	return w
 }
 
 func (w *world) must(_ any, err error) {
@@ -262,6 +264,12 @@ func TestWhichBackupIsRestored(t *testing.T) {
 	} {
 		if got, err := selectForRestore(all, c.request); (err != nil) != (c.want == "") || err == nil && got.ID != c.want {
 			t.Errorf("%+v: got %q, %v; want %q", c.request, got.ID, err, c.want)
+		}
+	}
+	for _, c := range []struct{ damage, want string }{{"second", "first"}, {"first", "second"}} {
+		all[indexOf(all, c.damage)].State = client.BackupDamaged
+		if got, err := selectForRestore(all, client.BackupRequest{}); err != nil || got.ID != c.want {
+			t.Errorf("after damage to the %s backup: got %q, %v; want %q", c.damage, got.ID, err, c.want)
 		}
 	}
 	all[0] = client.Backup{State: client.BackupUnreadable}

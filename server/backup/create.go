@@ -38,13 +38,16 @@ type backupRun struct {
 	// requested buckets, and is empty for all buckets.
 	registry  bucket.Registry
 	only      []string
-	inventory archive.Inventory
+	inventory *archive.Inventory
+	// due holds the names of the inherited parts that this run verifies.
+	due       map[string]bool
 	copySlots chan struct{} // A semaphore that limits how many partitions copy objects concurrently.
 
 	mu       sync.Mutex // Guards the fields below.
 	manifest archive.Manifest
 	totals   totals
 	dropped  map[string]bool // The stored names of the buckets that were dropped during the run.
+	suspects []archive.Part  // The inherited parts that could not be reused and are not yet marked as damaged.
 }
 
 // totals counts keys and bytes by the stored name of their bucket.
@@ -108,12 +111,25 @@ func (c *backupRun) run(ctx context.Context) error {
 		base = make([][]archive.Part, c.partitions())
 	}
 	c.manifest.Partitions = slices.Clone(base)
+	if c.scheduled {
+		c.due = selectDueParts(slices.Concat(base...), c.opts.Now(), c.opts.Schedule.Every)
+	}
 	c.update(func(s *client.BackupJob) { s.Backup, s.Total = c.runID, len(base) })
 	g, ctx := errgroup.WithContext(ctx)
 	saved := make(chan struct{})
 	g.Go(func() error {
 		defer close(saved)
-		return c.eachUpTo(ctx, savers, len(base), func(ctx context.Context, p int) error { return c.save(ctx, uint32(p), base[p]) })
+		if err := c.eachUpTo(ctx, savers, len(base), func(ctx context.Context, p int) error { return c.save(ctx, uint32(p), base[p]) }); err != nil {
+			return err
+		}
+		if err := c.recordSuspects(ctx); err != nil {
+			return err
+		}
+		m := c.snapshot()
+		if err := c.checkStored(ctx, m.Parts()); err != nil {
+			return err
+		}
+		return c.protect(ctx, m.Parts())
 	})
 	g.Go(func() error {
 		for {
@@ -235,9 +251,8 @@ func (d *partitionBackup) ref(it archive.Item) object.Ref {
 // of their live keys.
 func (d *partitionBackup) inherit(ctx context.Context, base []archive.Part) (*listing, error) {
 	for _, p := range base {
-		items, err := d.archive.Index(ctx, p)
-		if err = cmp.Or(err, d.inventory.Check(p)); archive.IsBadFile(err) {
-			d.note("%v. Its keys were backed up again.", err)
+		items, err := d.checkInherited(ctx, &p)
+		if archive.IsBadFile(err) {
 			continue
 		}
 		if err := cmp.Or(err, d.limiter.wait(ctx, indexCost*p.HeadBytes)); err != nil {
@@ -369,6 +384,7 @@ func (d *partitionBackup) flush(ctx context.Context, minBytes int) error {
 		return nil
 	}
 	p, err := d.archive.WritePart(ctx, d.runID, &d.builder)
+	p.Verified = d.opts.Now().Unix()
 	d.written = append(d.written, p)
 	return err
 }

@@ -15,7 +15,6 @@ import (
 	"starling/client"
 	"starling/internal/backoff"
 	"starling/internal/sleep"
-	"starling/internal/words"
 	"starling/server/backup/archive"
 	"starling/store/bucket"
 )
@@ -33,6 +32,8 @@ const (
 	minRetryDelay, maxRetryDelay = 25 * time.Millisecond, 2 * time.Second
 	maxNotes                     = 100
 )
+
+var retryBackoff = backoff.Exponential{First: minRetryDelay, Max: maxRetryDelay}
 
 // The causes for which a job's context is canceled.
 var (
@@ -70,28 +71,16 @@ func (j *job) plan(all []client.Backup) (work func(context.Context) error, err e
 		return func(ctx context.Context) error { return j.prune(ctx, all) }, nil
 	case client.JobRestore:
 		b, err := selectForRestore(all, j.request)
-		if j.status.Backup = b.ID; err == nil {
-			j.noteChoice(all, b)
-		}
-		return func(ctx context.Context) error { return j.restore(ctx, b.ID) }, err
+		j.status.Backup = b.ID
+		return func(ctx context.Context) error {
+			id, err := j.chooseBackup(ctx, all)
+			if err != nil {
+				return err
+			}
+			return j.restore(ctx, id)
+		}, err
 	}
 	return j.create, nil
-}
-
-// noteChoice warns the operator if the backup chosen for a full restore does not have the latest
-// data of every bucket.
-func (j *job) noteChoice(all []client.Backup, chosen client.Backup) {
-	if len(j.request.Buckets) > 0 || j.request.Backup != "" {
-		return
-	}
-	if len(chosen.Only) > 0 {
-		j.note("This backup contains only %s. The target has no backup of all buckets.", words.List(chosen.Only))
-	}
-	for _, later := range all[:indexOf(all, chosen.ID)] {
-		if later.State == client.BackupComplete && len(later.Only) > 0 && j.request.At.IsZero() {
-			j.note("A newer backup contains only %s. Use --bucket to restore from it.", words.List(later.Only))
-		}
-	}
 }
 
 // perform runs work and records the job's final state.
@@ -153,7 +142,7 @@ func (j *job) note(format string, args ...any) {
 func (j *job) retry(ctx context.Context, call func() error) error {
 	began := time.Now()
 	for failures := 1; ; failures++ {
-		pause := backoff.Exponential{First: minRetryDelay, Max: maxRetryDelay}.Delay(failures)
+		pause := retryBackoff.Delay(failures)
 		err := call()
 		transient := errors.Is(err, archive.ErrUnavailable) || errors.Is(err, errNoQuorum) || errors.Is(err, errUndecided) || errors.As(err, new(*memberError))
 		if pause == maxRetryDelay { // Only report errors that have persisted for several attempts.

@@ -57,9 +57,8 @@ func (j *job) restore(ctx context.Context, id string) error {
 		}
 	})
 	// Restore all readable parts, even if others are damaged.
-	var bad badFiles
-	err = j.each(ctx, len(parts), func(ctx context.Context, i int) error { return bad.count(j, r.restorePart(ctx, parts[i])) })
-	if err = cmp.Or(err, bad.err()); err != nil || !j.request.Rewind {
+	bad, err := j.eachPart(ctx, parts, r.restorePart)
+	if err = cmp.Or(err, j.reportBadFiles(ctx, bad)); err != nil || !j.request.Rewind {
 		return err
 	}
 	return r.deleteOthers(ctx)

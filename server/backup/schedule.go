@@ -48,6 +48,9 @@ const (
 	runStaleAfter = 6 * checkpointInterval
 	// maxAhead is how far in the future a backup's start time may be before the backup is ignored.
 	maxAhead = time.Minute
+	// syncDelay is how long the storage gets to write a new backup to its disks before the schedule
+	// removes the only other backup. Most S3 servers respond to an upload before they sync it.
+	syncDelay = 2 * time.Minute
 )
 
 // targetState is the result of polling the target.
@@ -122,6 +125,7 @@ func (k *scheduler) poll(ctx context.Context) (s targetState, err error) {
 		return s, err
 	}
 	defer a.Close()
+	a.Retry = retryBriefly
 	marked, err := a.Mark(ctx, k.opts.Replica.Self().String())
 	if err != nil {
 		return s, err
@@ -143,7 +147,7 @@ func (k *scheduler) poll(ctx context.Context) (s targetState, err error) {
 		case b.State == client.BackupComplete:
 			s.last = b.Began.Time
 			return s, nil
-		case b.Error == "" && up[b.Node] && now.Sub(b.Updated.Time) < runStaleAfter:
+		case b.State == client.BackupUnfinished && b.Error == "" && up[b.Node] && now.Sub(b.Updated.Time) < runStaleAfter:
 			s.running = true
 		}
 	}
@@ -157,6 +161,9 @@ func (k *scheduler) backUp(ctx context.Context) error {
 		{Kind: client.JobCreate, Target: target},
 		{Kind: client.JobPrune, Target: target, Keep: int64(s.Keep), KeepSeconds: int64(s.KeepFor.Seconds())},
 	} {
+		if r.Keep == 1 && sleep.For(ctx, min(syncDelay, s.Every/4)) != nil {
+			return nil
+		}
 		j, err := k.start(ctx, r, true)
 		if err != nil {
 			return err

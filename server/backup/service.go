@@ -16,6 +16,7 @@ import (
 
 	"starling/client"
 	"starling/internal/rpc"
+	"starling/internal/sleep"
 	"starling/ring"
 	"starling/server/backup/archive"
 	"starling/store/bucket"
@@ -119,12 +120,13 @@ func (s *Service) ownJobs() []*job {
 func (s *Service) selfName() string { return s.opts.PeerName(s.opts.Replica.Self()) }
 func (s *Service) partitions() int  { return s.opts.Replica.View().Ring().Config().Partitions }
 
-// openTarget opens a target and lists its backups, newest first. It does not retry if the storage
-// is unavailable.
+// openTarget opens a target and lists its backups, newest first. If the storage is unavailable,
+// it retries only briefly, because a client is waiting.
 func (s *Service) openTarget(ctx context.Context, target string) (a *archive.Archive, all []client.Backup, err error) {
 	ctx, cancel := context.WithTimeout(ctx, client.BackupTimeout)
 	defer cancel()
 	if a, err = archive.Open(s.opts.Archive, target); err == nil {
+		a.Retry = retryBriefly
 		if all, err = a.List(ctx); err != nil {
 			a.Close()
 		}
@@ -133,6 +135,17 @@ func (s *Service) openTarget(ctx context.Context, target string) (a *archive.Arc
 		err = reject(ErrTarget, "node %s cannot use the backup target: %v", s.selfName(), err)
 	}
 	return a, all, err
+}
+
+// retryBriefly retries a storage call that fails with a transient error, for less than a second.
+func retryBriefly(ctx context.Context, call func() error) error {
+	const attempts = 5
+	for failures := 1; ; failures++ {
+		err := call()
+		if !errors.Is(err, archive.ErrUnavailable) || failures == attempts || sleep.For(ctx, retryBackoff.Delay(failures)) != nil {
+			return err
+		}
+	}
 }
 
 // List describes the backups in a target, oldest first and without their buckets.

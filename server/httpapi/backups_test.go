@@ -13,7 +13,7 @@ func TestBackupDocuments(t *testing.T) {
 	at, some := client.Time{Time: time.Unix(1e9, 0)}, []string{"x"}
 	for schema, doc := range map[string]any{
 		"Backups": client.Backups{Backups: []client.Backup{
-			{State: client.BackupUnreadable},
+			{State: client.BackupUnreadable}, {State: client.BackupDamaged, Unlisted: true},
 			{State: client.BackupComplete, Error: "e", Began: at, Updated: at, Only: some, KeyID: "k", Missed: some, Buckets: []client.BackupBucket{{}}},
 		}},
 		"BackupJobs": client.BackupJobs{Unreachable: some, Jobs: []client.BackupJob{

@@ -3647,8 +3647,9 @@ components:
       additionalProperties: false
       properties:
         id: {type: string}
-        state: {type: string, enum: [complete, unfinished, unreadable]}
-        error: {type: string, description: 'Why the backup ended early, or why it cannot be read.'}
+        state: {type: string, enum: [complete, damaged, unfinished, unreadable], description: A backup is `damaged` if a job has found one of its files missing or damaged.}
+        error: {type: string, description: 'Why the backup ended early, is damaged or cannot be read.'}
+        unlisted: {type: boolean, description: "The storage's listing omits the backup. It can be restored, but the target rejects new backups and prunes."}
         cluster: {type: string}
         node: {type: string, description: The member that created the backup.}
         scheduled: {type: boolean}

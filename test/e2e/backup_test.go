@@ -222,7 +222,7 @@ func TestRestoreIntoDifferentClusterLayout(t *testing.T) {
 		damage(func(b []byte) []byte { return b[:len(b)-1] })
 		old.job(client.JobVerify, client.BackupRequest{Backup: old.job(client.JobCreate, all).Backup})
 		damage(func(b []byte) []byte { b[len(b)-1] ^= 1; return b })
-		old.fails(client.JobVerify, all, "Future backups will not reuse")
+		old.fails(client.JobVerify, all, "Take a new backup")
 		old.job(client.JobPrune, client.BackupRequest{Keep: 1})
 		old.job(client.JobVerify, client.BackupRequest{Backup: old.job(client.JobCreate, all).Backup})
 

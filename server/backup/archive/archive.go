@@ -4,7 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"io/fs"
+	"net/http"
 	"strings"
 	"sync/atomic"
 	"time"
@@ -20,9 +20,20 @@ var (
 	// ErrDamaged indicates that a file differs from what was written, and ErrMissing that it does
 	// not exist. Both are formatted after the file name.
 	ErrDamaged, ErrMissing = errors.New("is damaged"), errors.New("is missing")
+	// ErrUndeliverable wraps ErrDamaged. It indicates that several attempts in quick succession failed
+	// to read a file while other files could be read. The fault may still be temporary.
+	ErrUndeliverable = fmt.Errorf("%w: the storage fails to deliver it, although it delivers other files", ErrDamaged)
 	// ErrUnreadable indicates that a file is intact but requires another encryption key or a newer
 	// release. It is formatted after the file name.
 	ErrUnreadable = errors.New("cannot be read")
+	// ErrIncompleteListing indicates that the storage omits existing backups from its listings. Such a
+	// target can be restored from, but is not safe to back up to or to prune.
+	ErrIncompleteListing = errors.New("the storage's listing is incomplete")
+
+	// errArchived indicates that a file has moved to a storage class that cannot be read directly.
+	errArchived = errors.New("it has been moved to an archive storage class")
+	// errThrottled wraps ErrUnavailable. It indicates that the server wants fewer requests.
+	errThrottled = fmt.Errorf("%w because of its rate limit", ErrUnavailable)
 )
 
 // IsBadFile reports whether err concerns a single file, as opposed to the storage as a whole.
@@ -40,6 +51,16 @@ type Config struct {
 	// S3Endpoint is a URL. If S3Region is empty, the region is requested from the server. If
 	// S3CredentialsFile is empty, credentials come from the environment or the machine's IAM role.
 	S3Endpoint, S3Region, S3CredentialsFile string
+	// S3CAFile is the path of a PEM file with certificate authorities to trust besides the system's. If
+	// it is empty, the environment variable AWS_CA_BUNDLE is used.
+	S3CAFile string
+	// S3Encryption requests server-side encryption. It is empty, AES256, aws:kms or aws:kms:KEY.
+	S3Encryption string
+	// S3StorageClass is the storage class of parts, or empty for the bucket's default. The other files
+	// are small or short-lived, and always use the default.
+	S3StorageClass string
+	// S3Transport replaces the network in tests.
+	S3Transport http.RoundTripper
 }
 
 const (
@@ -92,35 +113,29 @@ func (a *Archive) Close() {
 // Traffic returns the number of bytes downloaded from and uploaded to the target.
 func (a *Archive) Traffic() (fetched, sent int64) { return a.fetched.Load(), a.sent.Load() }
 
+// call runs a storage call with retries, and adds the operation and the file name to its error.
 func (a *Archive) call(ctx context.Context, op, name string, call func(context.Context) error) error {
 	return a.Retry(ctx, func() error {
-		if ctx.Err() != nil {
-			return context.Cause(ctx)
-		}
-		ctx, cancel := context.WithTimeout(ctx, callTimeout)
-		defer cancel()
-		if err := call(ctx); err != nil {
+		if err := attempt(ctx, call); err != nil {
 			return fmt.Errorf("%s %s: %w", op, name, err)
 		}
 		return nil
 	})
 }
 
+// attempt runs a storage call once, for at most callTimeout.
+func attempt(ctx context.Context, call func(context.Context) error) error {
+	if ctx.Err() != nil {
+		return context.Cause(ctx)
+	}
+	ctx, cancel := context.WithTimeout(ctx, callTimeout)
+	defer cancel()
+	return call(ctx)
+}
+
 func (a *Archive) put(ctx context.Context, name string, content []byte) error {
 	a.sent.Add(int64(len(content)))
 	return a.call(ctx, "writing", name, func(ctx context.Context) error { return a.storage.put(ctx, name, content) })
-}
-
-func (a *Archive) get(ctx context.Context, name string, limit int) (content []byte, err error) {
-	err = a.call(ctx, "reading", name, func(ctx context.Context) (err error) {
-		content, err = a.storage.get(ctx, name, limit)
-		a.fetched.Add(int64(len(content)))
-		return err
-	})
-	if errors.Is(err, fs.ErrNotExist) {
-		err = fmt.Errorf("%s %w", name, ErrMissing)
-	}
-	return content, err
 }
 
 func (a *Archive) list(ctx context.Context, folder string) (sizes map[string]int64, err error) {
@@ -184,9 +199,11 @@ func (a *Archive) Mark(ctx context.Context, member string) (map[string]bool, err
 type fileKind struct{ folder, suffix string }
 
 var (
-	parts         = fileKind{"parts", ".part"}
-	damageMarkers = fileKind{"parts", ".damaged"}
-	manifests     = fileKind{"backups", ".manifest"}
+	parts     = fileKind{"parts", ".part"}
+	manifests = fileKind{"backups", ".manifest"}
+	// A marker sorts before the manifests that need its file. A listing that ends early therefore
+	// cannot omit the marker without also omitting those manifests, which is detected.
+	damageMarkers = fileKind{"backups", ".damaged"}
 	running       = fileKind{"runs", ".running"}
 	abandoned     = fileKind{"runs", ".abandoned"}
 	marks         = fileKind{"members", ".mark"}

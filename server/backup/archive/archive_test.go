@@ -2,6 +2,7 @@ package archive
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"errors"
 	"flag"
@@ -150,12 +151,9 @@ func contents(a *Archive) (text string, err error) {
 func prune(a *Archive, doomed func(client.Backup) bool) {
 	ctx := context.Background()
 	all, _ := a.List(ctx)
-	for _, b := range all {
-		if doomed(b) {
-			_ = a.Remove(ctx, b)
-		}
-	}
-	g, _ := a.FindGarbage(ctx)
+	all = slices.DeleteFunc(all, func(b client.Backup) bool { return !doomed(b) })
+	_ = a.Remove(ctx, all, func(client.Backup) {})
+	g, _ := a.FindGarbage(ctx, false, all)
 	for _, file := range g.Files {
 		_ = a.Discard(ctx, file)
 	}
@@ -177,6 +175,7 @@ func TestEveryCorruptByteIsDetected(t *testing.T) {
 		files := map[string][]byte{}
 		a := inMemory(t, files, keys)
 		must(t, backUp(a, 1))
+		delete(files, indexFile) // It has no checksum, because nothing depends on it.
 		for name, good := range maps.Clone(files) {
 			if strings.HasSuffix(name, parts.suffix) && bytes.Contains(good, []byte("secret")) != (keys == "none") {
 				t.Errorf("key %s: %s has %q", keys, name, good)
@@ -208,7 +207,7 @@ func TestKeys(t *testing.T) {
 		t.Errorf("want parts inherited under the same key alone: %q, %v", got, err)
 	}
 	for _, keys := range []string{"none", newKey + " none", newKey + " " + oldKey} {
-		if _, err := inMemory(t, files, keys).FindGarbage(t.Context()); !errors.Is(err, ErrUnreadable) {
+		if _, err := inMemory(t, files, keys).FindGarbage(t.Context(), false, nil); !errors.Is(err, ErrUnreadable) {
 			t.Errorf("with %q: got %v", keys, err)
 		}
 	}
@@ -248,7 +247,7 @@ func TestTargetsAreConfined(t *testing.T) {
 	}
 }
 
-// make bench NAME=backup-faults uses a real server. This one fails in the ways that matter.
+// No file of this server can be read, so no failure may be blamed on a single file.
 func TestS3Errors(t *testing.T) {
 	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		w.Header().Set("Last-Modified", epoch.Format(http.TimeFormat))
@@ -256,7 +255,7 @@ func TestS3Errors(t *testing.T) {
 			w.Header().Set("Content-Length", "10")
 			return
 		}
-		w.WriteHeader(map[string]int{"gone": 404, "denied": 403, "busy": 503}[filepath.Base(r.URL.Path)])
+		w.WriteHeader(cmp.Or(map[string]int{"gone": 404, "denied": 403}[filepath.Base(r.URL.Path)], 503))
 	}))
 	defer server.Close()
 	a, err := Open(Config{Targets: []string{"s3://bucket"}, S3Endpoint: server.URL, S3Region: "r",
@@ -355,9 +354,10 @@ func TestPruneConcurrentWithRuns(t *testing.T) {
 		if _, err := contents(a); err != nil {
 			t.Fatalf("seed %d: %v", seed, err)
 		}
+		must(t, backUp(a, 3)) // A prune deletes no parts unless it sees a backup.
 		prune(a, func(client.Backup) bool { return true })
 		for name := range files {
-			if !strings.HasSuffix(name, abandoned.suffix) {
+			if !strings.HasSuffix(name, abandoned.suffix) && name != indexFile {
 				t.Fatalf("seed %d: %s is left when all is pruned", seed, name)
 			}
 		}
@@ -366,7 +366,7 @@ func TestPruneConcurrentWithRuns(t *testing.T) {
 
 // Chance rarely finds this: between two steps of a prune a run begins, and its base is removed.
 func TestBaseRemovedDuringPrune(t *testing.T) {
-	for step := 1; step <= 4; step++ {
+	for step := 1; step <= 5; step++ {
 		files, left := map[string][]byte{}, step
 		pruner, other := inMemory(t, files, "none"), inMemory(t, files, "none")
 		must(t, backUp(other, 0))
@@ -377,7 +377,7 @@ func TestBaseRemovedDuringPrune(t *testing.T) {
 				prune(other, func(b client.Backup) bool { return b.State == client.BackupComplete })
 			}
 		}}
-		if g, err := pruner.FindGarbage(t.Context()); err != nil || len(g.Files) > 0 {
+		if g, err := pruner.FindGarbage(t.Context(), false, nil); err != nil || len(g.Files) > 0 {
 			t.Errorf("before step %d: %v would go, %v", step, g.Files, err)
 		}
 	}

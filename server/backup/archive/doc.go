@@ -8,7 +8,8 @@
 // # Requirements
 //
 //   - The storage must replace files atomically, and must list a file as soon as it has been
-//     written.
+//     written. Runs and prunes check the listings against requests by name, and fail with
+//     [ErrIncompleteListing] if a backup is omitted.
 //   - A run must call [Archive.Begin] first, and then [Archive.Checkpoint] at intervals shorter
 //     than [AbandonAfter].
 //
@@ -19,7 +20,9 @@
 //     them.
 //   - A part is never deleted while a complete backup references it, or while a run that has not
 //     been abandoned may still reference it.
-//   - A checksum covers every byte of a file and the file's name. With an encryption key, they are
-//     also authenticated. Data that fails either check causes [ErrDamaged] and is never returned.
+//   - A backup that needs a file with a damage marker is never reported as complete.
+//   - A checksum covers the name and every byte of each part and manifest. With an encryption key,
+//     they are also authenticated. Data that fails either check causes [ErrDamaged] and is never
+//     returned.
 //   - The files in testdata/v1 pin the format.
 package archive

@@ -7,8 +7,6 @@ import (
 	"errors"
 	"fmt"
 	"iter"
-	"maps"
-	"regexp"
 	"slices"
 	"strings"
 	"time"
@@ -50,86 +48,60 @@ func NewID(now time.Time) string {
 	return now.UTC().Format(idTime) + "-" + strings.ToLower(rand.Text()[:8])
 }
 
-// idPrefix matches the run ID at the start of a file name. Files without it are never touched.
-var idPrefix = regexp.MustCompile(`^\d{8}T\d{6}\.\d{3}-[a-z2-7]{8}`)
-
-// catalog is the state of a target, as derived from its file names.
-type catalog struct {
-	// states maps the ID of each backup that has not been abandoned to its state.
-	states map[string]client.BackupState
-	// leftovers lists the files of abandoned runs, and the files that finished runs failed to
-	// remove.
-	leftovers []string
-}
-
-// catalog lists the target's backups. It lists runs before manifests, so that a run that finishes
-// concurrently appears in at least one of the listings.
-func (a *Archive) catalog(ctx context.Context) (catalog, error) {
-	files := map[string]string{} // Maps each file name to its run ID.
-	for _, folder := range []string{running.folder, manifests.folder} {
-		names, err := a.list(ctx, folder)
-		if err != nil {
-			return catalog{}, err
-		}
-		for name := range names {
-			files[folder+"/"+name] = idPrefix.FindString(name)
-		}
-	}
-	c := catalog{states: map[string]client.BackupState{}}
-	for file, id := range files {
-		switch {
-		case id == "" || file == abandoned.file(id):
-		case files[abandoned.file(id)] != "":
-			c.leftovers = append(c.leftovers, file)
-		case file == manifests.file(id):
-			c.states[id] = client.BackupComplete
-		case file != running.file(id):
-		case files[manifests.file(id)] != "":
-			c.leftovers = append(c.leftovers, file)
-		default:
-			c.states[id] = client.BackupUnfinished
-		}
-	}
-	return c, nil
-}
-
 func fileOf(id string, state client.BackupState) string {
-	if state == client.BackupComplete {
-		return manifests.file(id)
+	if state == client.BackupUnfinished {
+		return running.file(id)
 	}
-	return running.file(id)
+	return manifests.file(id)
 }
 
-// Backups returns an iterator over the backups in the target, newest first. If a manifest fails
-// with an [IsBadFile] error, a complete backup is reported as unreadable, and an unfinished backup
-// is reported with only its ID and state. Any other error stops the iteration.
+// Backups returns an iterator over the backups in the target, newest first. A finished backup is
+// reported as damaged if one of its files is marked, and otherwise as unreadable if its manifest
+// fails with an [IsBadFile] error. An unfinished backup with such an error is reported with only its
+// ID and state. Any other error stops the iteration.
 func (a *Archive) Backups(ctx context.Context) iter.Seq2[client.Backup, error] {
 	return func(yield func(client.Backup, error) bool) {
-		c, err := a.catalog(ctx)
+		c, err := a.catalog(ctx, fewLookups)
 		if err != nil {
 			yield(client.Backup{}, err)
 			return
 		}
-		for _, id := range slices.Backward(slices.Sorted(maps.Keys(c.states))) {
-			state := c.states[id]
-			b, err := a.describe(ctx, id, state)
-			if errors.Is(err, ErrMissing) && state == client.BackupUnfinished { // The run may have just finished.
-				state = client.BackupComplete
-				b, err = a.describe(ctx, id, state)
-			}
-			switch {
-			case errors.Is(err, ErrMissing): // The backup was just pruned.
+		for _, id := range c.ids() {
+			b, err := a.inspect(ctx, c, id)
+			if errors.Is(err, ErrMissing) { // The backup was just pruned.
 				continue
-			case IsBadFile(err) && state == client.BackupComplete:
-				b, err = client.Backup{ID: id, State: client.BackupUnreadable, Error: err.Error()}, nil
-			case IsBadFile(err):
-				b, err = client.Backup{ID: id, State: state}, nil
 			}
-			if !yield(b, err) || err != nil {
+			if b.Unlisted = slices.Contains(c.unlisted, id); !yield(b, err) || err != nil {
 				return
 			}
 		}
 	}
+}
+
+// inspect describes one backup in c. Of the [IsBadFile] errors, it returns only ErrMissing.
+func (a *Archive) inspect(ctx context.Context, c catalog, id string) (client.Backup, error) {
+	if c.states[id] == client.BackupUnfinished {
+		switch b, err := a.describe(ctx, id, client.BackupUnfinished); {
+		case errors.Is(err, ErrMissing): // The run may have just finished.
+		case IsBadFile(err):
+			return client.Backup{ID: id, State: client.BackupUnfinished}, nil
+		default:
+			return b, err
+		}
+	}
+	b, err := a.describe(ctx, id, client.BackupComplete)
+	if err == nil {
+		if b.Error, err = a.findMarkedFiles(ctx, c, id); b.Error != "" {
+			b.State = client.BackupDamaged
+		}
+	}
+	switch {
+	case !IsBadFile(err) || errors.Is(err, ErrMissing):
+		return b, err
+	case c.damaged[id]:
+		return client.Backup{ID: id, State: client.BackupDamaged, Error: err.Error()}, nil
+	}
+	return client.Backup{ID: id, State: client.BackupUnreadable, Error: err.Error()}, nil
 }
 
 // List returns the results of [Archive.Backups] as a slice.
@@ -195,9 +167,13 @@ func (a *Archive) writeManifest(ctx context.Context, m Manifest, state client.Ba
 // Begin registers a new run and returns the parts that it may reuse, by partition. They come from
 // the latest manifest that has the same cluster, buckets and encryption key and for which canReuse
 // returns true. The result is nil if there is no such manifest. The parts are not deleted until the
-// run is finished or abandoned.
+// run is finished or abandoned, but they may be damaged; see [Inventory.Check]. Begin fails with
+// [ErrIncompleteListing] if a prune would not see this run or another backup.
 func (a *Archive) Begin(ctx context.Context, run client.Backup, canReuse func(id string) bool) ([][]Part, error) {
 	if err := a.Checkpoint(ctx, Manifest{Backup: run}); err != nil {
+		return nil, err
+	}
+	if _, err := a.updateIndex(ctx, run.ID); err != nil {
 		return nil, err
 	}
 	for b, err := range a.Backups(ctx) {
@@ -225,17 +201,30 @@ func (a *Archive) Checkpoint(ctx context.Context, m Manifest) error {
 	return a.writeManifest(ctx, m, client.BackupUnfinished)
 }
 
-// Finish marks a run as a complete backup. It fails if a prune has abandoned the run.
+// Finish marks a run as a complete backup. It fails if a prune has abandoned the run, if the storage
+// does not list the manifest or return it intact, or if one of the parts has been marked as damaged.
 func (a *Archive) Finish(ctx context.Context, m Manifest) error {
 	if err := a.writeManifest(ctx, m, client.BackupComplete); err != nil {
 		return err
 	}
-	c, err := a.catalog(ctx)
+	// Best effort: the credentials may not allow deleting. A leftover file is ignored next to the
+	// manifest, and the next prune removes it.
+	_ = attempt(ctx, func(ctx context.Context) error { return a.storage.remove(ctx, running.file(m.ID)) })
+	c, err := a.updateIndex(ctx, m.ID)
 	if err != nil {
 		return err
 	}
 	if c.states[m.ID] != client.BackupComplete {
 		return errors.New("this backup was pruned before it finished; take another backup")
 	}
-	return a.remove(ctx, running.file(m.ID))
+	if _, err := a.Manifest(ctx, m.ID, client.BackupComplete); err != nil {
+		if errors.Is(err, ErrDamaged) {
+			err = errors.Join(err, a.MarkDamaged(ctx, m.ID, err))
+		}
+		return err
+	}
+	if slices.ContainsFunc(m.Parts(), func(p Part) bool { return c.damaged[p.Name] }) {
+		return errors.New("a part of this backup was found to be damaged while the backup ran; take another backup")
+	}
+	return nil
 }

@@ -22,6 +22,8 @@ type Part struct {
 	// file.
 	HeadBytes int `json:"head"`
 	FileBytes int `json:"file"`
+	// Verified is the Unix time in seconds at which a backup wrote the part or last read all of it.
+	Verified int64 `json:"verified,omitempty"`
 	// Dead is a bitmap, indexed by position in the part, of the keys that have changed or been
 	// removed since the part was written.
 	Dead []byte `json:"dead,omitempty"`
@@ -154,30 +156,4 @@ func (a *Archive) Objects(ctx context.Context, p Part) ([]object.Entry, error) {
 		}
 	}
 	return entries, nil
-}
-
-// MarkDamaged marks a part as damaged, so that later backups do not reuse it.
-func (a *Archive) MarkDamaged(ctx context.Context, p Part) error {
-	return a.put(ctx, damageMarkers.file(p.Name), nil)
-}
-
-// Inventory maps the name of each file in a target's parts folder to its size.
-type Inventory map[string]int64
-
-// Inventory lists the parts without reading them.
-func (a *Archive) Inventory(ctx context.Context) (Inventory, error) { return a.list(ctx, parts.folder) }
-
-// Check returns an [IsBadFile] error if a part is missing, has the wrong size or is marked as
-// damaged.
-func (in Inventory) Check(p Part) error {
-	size, listed := in[p.Name+parts.suffix]
-	switch _, marked := in[p.Name+damageMarkers.suffix]; {
-	case !listed:
-		return fmt.Errorf("%s %w", parts.file(p.Name), ErrMissing)
-	case marked:
-		return damaged(parts.file(p.Name), "it failed an earlier verification")
-	case size != int64(p.FileBytes):
-		return damaged(parts.file(p.Name), fmt.Sprintf("size is %d bytes, expected %d", size, p.FileBytes))
-	}
-	return nil
 }

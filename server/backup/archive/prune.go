@@ -1,6 +1,7 @@
 package archive
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -10,6 +11,7 @@ import (
 	"time"
 
 	"starling/client"
+	"starling/internal/words"
 )
 
 // AbandonAfter is how long a run may go without a checkpoint before a prune abandons it.
@@ -31,7 +33,8 @@ func shouldAbandon(run client.Backup, now time.Time) bool {
 
 // Retention is the retention policy for one cluster's backups. For each set of buckets, it keeps
 // the latest Keep backups (at least one) and all backups younger than For. If both are 0, it keeps
-// every backup.
+// every backup. A damaged backup does not count toward Keep, so it never displaces an intact backup,
+// and it is kept until Keep newer backups are intact.
 type Retention struct {
 	Cluster string
 	Keep    int
@@ -56,25 +59,45 @@ func (r Retention) Expired(all []client.Backup, now time.Time) (expired []client
 		case b.Began.After(now):
 		case kept[seriesKey(b)] >= max(r.Keep, 1) && now.Sub(b.Began.Time) >= r.For:
 			expired = append(expired, b)
-		default:
+		case b.State == client.BackupComplete:
 			kept[seriesKey(b)]++
 		}
 	}
 	return expired
 }
 
-// Remove deletes a backup's manifest, or abandons an unfinished backup. It does not delete any
-// parts.
-func (a *Archive) Remove(ctx context.Context, b client.Backup) error {
-	if b.State == client.BackupUnfinished {
-		if err := a.put(ctx, abandoned.file(b.ID), nil); err != nil {
-			return err
-		}
+// Remove deletes the manifests of finished backups, and abandons unfinished backups. It calls
+// removed after each, and does not delete any parts. If it fails with [ErrIncompleteListing], it has
+// removed nothing.
+func (a *Archive) Remove(ctx context.Context, backups []client.Backup, removed func(client.Backup)) error {
+	if len(backups) == 0 {
+		return nil
 	}
-	if err := a.remove(ctx, running.file(b.ID)); err != nil {
+	c, err := a.catalog(ctx, allLookups)
+	if err != nil {
 		return err
 	}
-	return a.remove(ctx, manifests.file(b.ID))
+	if err := c.checkListing(); err != nil {
+		return err
+	}
+	for _, b := range backups {
+		if b.State == client.BackupUnfinished {
+			if c.states[b.ID] == client.BackupComplete { // The run has finished after all.
+				continue
+			}
+			if err := a.put(ctx, abandoned.file(b.ID), nil); err != nil {
+				return err
+			}
+		}
+		for _, file := range []string{running.file(b.ID), manifests.file(b.ID)} {
+			if err := a.remove(ctx, file); err != nil {
+				return err
+			}
+		}
+		removed(b)
+	}
+	_, err = a.updateIndex(ctx)
+	return err
 }
 
 // Garbage lists the files that no current or future backup needs.
@@ -85,19 +108,22 @@ type Garbage struct {
 	Postponed string
 }
 
-// FindGarbage returns the files that can be deleted. It treats the backups in removed as already
-// deleted, which supports dry runs.
-func (a *Archive) FindGarbage(ctx context.Context, removed ...client.Backup) (Garbage, error) {
+// FindGarbage returns the files that can be deleted. removed holds the backups that the caller has
+// just removed, or would remove in a dry run. It fails with [ErrIncompleteListing] if a backup exists
+// without being listed.
+func (a *Archive) FindGarbage(ctx context.Context, dryRun bool, removed []client.Backup) (Garbage, error) {
 	sizes, err := a.list(ctx, parts.folder)
 	if err != nil {
 		return Garbage{}, err
 	}
-	before, err := a.catalog(ctx)
-	if err != nil {
+	maps.DeleteFunc(sizes, func(name string, _ int64) bool { return !idPrefix.MatchString(name) })
+	before, err := a.catalog(ctx, allLookups)
+	if err = cmp.Or(err, before.checkListing()); err != nil {
 		return Garbage{}, err
 	}
+	markers := maps.Clone(before.damaged)
 	for id, state := range before.states {
-		if slices.ContainsFunc(removed, func(b client.Backup) bool { return b.ID == id }) {
+		if dryRun && slices.ContainsFunc(removed, func(b client.Backup) bool { return b.ID == id }) {
 			continue
 		}
 		if state == client.BackupUnfinished {
@@ -112,23 +138,47 @@ func (a *Archive) FindGarbage(ctx context.Context, removed ...client.Backup) (Ga
 		case err != nil:
 			return Garbage{}, err
 		}
+		delete(markers, id)
 		for _, p := range m.Parts() {
 			delete(sizes, p.Name+parts.suffix)
-			delete(sizes, p.Name+damageMarkers.suffix)
+			delete(markers, p.Name)
 		}
+	}
+	if err := a.checkWritersAreGone(ctx, before, sizes); err != nil {
+		return Garbage{}, err
 	}
 	// List the backups again. A new run may be reusing the parts of a manifest that another prune
 	// removed before the first listing.
-	if after, err := a.catalog(ctx); err != nil || !maps.Equal(before.states, after.states) {
+	if after, err := a.catalog(ctx, allLookups); err != nil || !maps.Equal(before.states, after.states) {
 		return Garbage{Postponed: "another job is changing the target"}, err
+	}
+	if len(before.states) == 0 && len(removed) == 0 && len(sizes) > 0 {
+		return Garbage{}, fmt.Errorf("no space was freed because the target has %s but lists no backup; "+
+			"if the manifests are lost for good, take a new backup and prune again", words.Count(len(sizes), "part"))
 	}
 	g := Garbage{Files: before.leftovers}
 	for name, size := range sizes {
-		if idPrefix.MatchString(name) {
-			g.Files, g.Bytes = append(g.Files, parts.folder+"/"+name), g.Bytes+size
-		}
+		g.Files, g.Bytes = append(g.Files, parts.folder+"/"+name), g.Bytes+size
+	}
+	for name := range markers {
+		g.Files = append(g.Files, damageMarkers.file(name))
 	}
 	return g, nil
+}
+
+// checkWritersAreGone looks up each run that wrote one of the given parts and is not in c. It fails
+// if such a run exists, which protects the run's parts even if the index has lost its ID.
+func (a *Archive) checkWritersAreGone(ctx context.Context, c catalog, partSizes map[string]int64) error {
+	writers := map[string]bool{}
+	for name := range partSizes {
+		if id := idPrefix.FindString(name); c.states[id] == "" && !writers[id] {
+			writers[id] = true
+			if err := a.lookUp(ctx, &c, id); err != nil {
+				return err
+			}
+		}
+	}
+	return c.checkListing()
 }
 
 // Discard deletes one of the files listed in a [Garbage].

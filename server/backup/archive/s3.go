@@ -2,17 +2,23 @@ package archive
 
 import (
 	"bytes"
+	"cmp"
 	"context"
+	"crypto/tls"
+	"crypto/x509"
+	"errors"
 	"fmt"
 	"io"
 	"io/fs"
 	"net/http"
 	"net/url"
+	"os"
 	"path"
 	"strings"
 
 	"github.com/minio/minio-go/v7"
 	"github.com/minio/minio-go/v7/pkg/credentials"
+	"github.com/minio/minio-go/v7/pkg/encrypt"
 )
 
 // s3 implements storage under a prefix in an S3 bucket.
@@ -20,6 +26,8 @@ type s3 struct {
 	client         *minio.Client
 	transport      *http.Transport
 	bucket, prefix string
+	encryption     encrypt.ServerSide // nil if server-side encryption is not requested
+	storageClass   string
 }
 
 // openS3 opens a location of the form BUCKET/PREFIX. It performs no network I/O.
@@ -36,22 +44,69 @@ func openS3(c Config, location string) (storage, error) {
 			return nil, fmt.Errorf("%s must be readable and contain aws_access_key_id and aws_secret_access_key under [default]", c.S3CredentialsFile)
 		}
 	}
-	s, secure := new(s3), endpoint.Scheme == "https"
+	s, secure := &s3{storageClass: c.S3StorageClass}, endpoint.Scheme == "https"
 	s.bucket, s.prefix, _ = strings.Cut(location, "/")
 	if s.transport, err = minio.DefaultTransport(secure); err != nil {
 		return nil, err
 	}
+	if file := cmp.Or(c.S3CAFile, os.Getenv("AWS_CA_BUNDLE")); file != "" && secure {
+		if s.transport.TLSClientConfig.RootCAs, err = loadAuthorities(file); err != nil {
+			return nil, err
+		}
+	}
+	if s.encryption, err = parseEncryption(c.S3Encryption); err != nil {
+		return nil, err
+	}
 	// Disable the S3 client's retries. Archive.Retry handles them, and also covers interrupted
 	// downloads.
-	s.client, err = minio.New(endpoint.Host, &minio.Options{Creds: creds, Secure: secure, Region: c.S3Region, Transport: s.transport, MaxRetries: 1})
+	s.client, err = minio.New(endpoint.Host, &minio.Options{Creds: creds, Secure: secure, Region: c.S3Region,
+		Transport: cmp.Or[http.RoundTripper](c.S3Transport, s.transport), MaxRetries: 1})
 	return s, err
+}
+
+// loadAuthorities returns the system's certificate authorities together with those in a PEM file.
+func loadAuthorities(file string) (*x509.CertPool, error) {
+	text, err := os.ReadFile(file)
+	if err != nil {
+		return nil, fmt.Errorf("read the S3 server's certificate authority: %w", err)
+	}
+	pool, err := x509.SystemCertPool()
+	if err != nil { // The file is enough on a machine without authorities of its own.
+		pool = x509.NewCertPool()
+	}
+	if !pool.AppendCertsFromPEM(text) {
+		return nil, fmt.Errorf("%s must contain the certificate of the S3 server's authority in PEM format", file)
+	}
+	return pool, nil
+}
+
+// parseEncryption converts [Config.S3Encryption].
+func parseEncryption(setting string) (encrypt.ServerSide, error) {
+	switch key, isKMS := strings.CutPrefix(setting, "aws:kms"); {
+	case isKMS:
+		return encrypt.NewSSEKMS(strings.TrimPrefix(key, ":"), nil)
+	case setting != "":
+		return encrypt.NewSSE(), nil
+	}
+	return nil, nil
 }
 
 func (s *s3) put(ctx context.Context, name string, content []byte) error {
 	// Every S3-compatible server verifies Content-MD5, and buckets with object lock require a
 	// checksum.
-	_, err := s.client.PutObject(ctx, s.bucket, path.Join(s.prefix, name), bytes.NewReader(content), int64(len(content)),
-		minio.PutObjectOptions{DisableMultipart: true, SendContentMd5: true, DisableContentSha256: true})
+	o := minio.PutObjectOptions{DisableMultipart: true, SendContentMd5: true, DisableContentSha256: true, ServerSideEncryption: s.encryption}
+	if strings.HasSuffix(name, parts.suffix) {
+		o.StorageClass = s.storageClass
+	}
+	_, err := s.client.PutObject(ctx, s.bucket, path.Join(s.prefix, name), bytes.NewReader(content), int64(len(content)), o)
+	switch r := minio.ToErrorResponse(err); {
+	case r.Code == minio.AccessDenied:
+		return fmt.Errorf("%w (the credentials must allow uploads, and backup_s3_sse must match any encryption that the bucket's policy requires)", classify(err))
+	case r.Code == "InvalidStorageClass":
+		return fmt.Errorf("%w (backup_s3_storage_class is %s)", err, s.storageClass)
+	case r.StatusCode == http.StatusNotImplemented && s.encryption != nil:
+		return fmt.Errorf("%w (the server may not support backup_s3_sse)", err)
+	}
 	return classify(err)
 }
 
@@ -102,9 +157,20 @@ func classify(err error) error {
 	switch r := minio.ToErrorResponse(err); {
 	case err == nil:
 		return nil
+	case errors.As(err, new(x509.UnknownAuthorityError)):
+		return fmt.Errorf("%w; set backup_s3_ca_file to the certificate of the authority that signed the S3 server's certificate", err)
+	case errors.As(err, new(*tls.CertificateVerificationError)), r.StatusCode == http.StatusNotImplemented:
+		return err
 	case r.Code == minio.NoSuchKey:
 		return fs.ErrNotExist
-	case r.StatusCode/100 == 4 && r.StatusCode != http.StatusTooManyRequests && r.Code != "RequestTimeout" && r.Code != "BadDigest":
+	case r.Code == "InvalidObjectState":
+		return errArchived
+	// MinIO reports a damaged object as SlowDownRead, which therefore must not count as throttling.
+	case r.Code == "SlowDown" || r.StatusCode == http.StatusTooManyRequests:
+		return fmt.Errorf("%w: %w", errThrottled, err)
+	case r.Code == minio.AccessDenied:
+		return fmt.Errorf("%w: %w", fs.ErrPermission, err)
+	case r.StatusCode/100 == 4 && r.Code != "RequestTimeout" && r.Code != "BadDigest":
 		return err
 	}
 	return fmt.Errorf("%w: %w", ErrUnavailable, err)

@@ -1,0 +1,184 @@
+package archive
+
+// This file determines which backups a target contains. A listing is not enough for that, because
+// some servers omit files that exist and still report the listing as complete.
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"math"
+	"regexp"
+	"slices"
+	"strings"
+
+	"starling/client"
+)
+
+// indexFile holds the IDs of the backups and runs in the target, one per line and newest first. It
+// only provides names to look up if a listing omits them, so it may be missing, outdated or damaged.
+// It is not encrypted, because the same IDs appear in the file names.
+const indexFile = "runs/index"
+
+// maxIndexBytes limits how much of indexFile is read. It is enough for 100,000 backups.
+const maxIndexBytes = 3 << 20
+
+// The limits on how many IDs from indexFile may turn out not to exist before [Archive.catalog] stops
+// looking them up. After an interrupted prune there can be thousands, which would make a request to
+// list the backups time out. Jobs that change the target have no such deadline.
+const fewLookups, allLookups = 16, math.MaxInt
+
+// idPrefix matches the run ID at the start of a file name. Files without it are never deleted.
+var idPrefix = regexp.MustCompile(`^\d{8}T\d{6}\.\d{3}-[a-z2-7]{8}`)
+
+// catalog is the state of a target, as derived from its file names.
+type catalog struct {
+	// states maps the ID of each backup that has not been abandoned to its state, which is either
+	// complete or unfinished.
+	states map[string]client.BackupState
+	// leftovers lists the files of abandoned runs, and the files that finished runs failed to
+	// remove.
+	leftovers []string
+	// damaged has an entry for each part name and backup ID that has a damage marker. The value is
+	// false if the marker has been withdrawn.
+	damaged map[string]bool
+	// unlisted holds the IDs in states that the listings omitted.
+	unlisted []string
+}
+
+// catalog lists the target's backups, and adds those from indexFile that exist without being
+// listed. It lists runs before manifests, so that a run that finishes concurrently appears in at
+// least one of the listings.
+func (a *Archive) catalog(ctx context.Context, lookups int) (catalog, error) {
+	// Read the index first. Otherwise a run that begins after the listing would look unlisted.
+	index, err := a.get(ctx, indexFile, maxIndexBytes)
+	if err != nil && !IsBadFile(err) {
+		return catalog{}, err
+	}
+	files := map[string]int64{}
+	for _, folder := range []string{running.folder, manifests.folder} {
+		sizes, err := a.list(ctx, folder)
+		if err != nil {
+			return catalog{}, err
+		}
+		for name, size := range sizes {
+			files[folder+"/"+name] = size
+		}
+	}
+	c := newCatalog(files)
+	for id := range strings.FieldsSeq(string(index)) {
+		if idPrefix.FindString(id) != id || c.states[id] != "" {
+			continue
+		}
+		if err := a.lookUp(ctx, &c, id); err != nil {
+			return catalog{}, err
+		}
+		if c.states[id] == "" {
+			if lookups--; lookups == 0 {
+				break
+			}
+		}
+	}
+	return c, nil
+}
+
+// newCatalog interprets the names and sizes of the files in the runs and backups folders.
+func newCatalog(files map[string]int64) catalog {
+	c := catalog{states: map[string]client.BackupState{}, damaged: map[string]bool{}}
+	isListed := func(file string) bool { _, ok := files[file]; return ok }
+	for file, size := range files {
+		_, name, _ := strings.Cut(file, "/")
+		id, marked := idPrefix.FindString(name), strings.TrimSuffix(name, damageMarkers.suffix)
+		switch {
+		case id == "" || file == abandoned.file(id):
+		// Later backups can reuse the parts of an abandoned run, so its markers are not leftovers.
+		case file == damageMarkers.file(marked):
+			c.damaged[marked] = size > 0
+		case isListed(abandoned.file(id)):
+			c.leftovers = append(c.leftovers, file)
+		case file == manifests.file(id):
+			c.states[id] = client.BackupComplete
+		case file != running.file(id):
+		case isListed(manifests.file(id)):
+			c.leftovers = append(c.leftovers, file)
+		default:
+			c.states[id] = client.BackupUnfinished
+		}
+	}
+	return c
+}
+
+// lookUp requests the files of a run that is not in c by name, and adds the run to c if it exists
+// and has not been abandoned. The run must have begun before c was listed.
+func (a *Archive) lookUp(ctx context.Context, c *catalog, id string) error {
+	var state client.BackupState
+	// Follow the order in which a run writes its files, so that a finishing run is not missed.
+	for _, s := range []client.BackupState{client.BackupUnfinished, client.BackupComplete} {
+		if found, err := a.exists(ctx, fileOf(id, s)); err != nil {
+			return err
+		} else if found {
+			state = s
+		}
+	}
+	if state == "" {
+		return nil
+	}
+	if found, err := a.exists(ctx, abandoned.file(id)); found || err != nil {
+		return err
+	}
+	c.states[id], c.unlisted = state, append(c.unlisted, id)
+	return nil
+}
+
+// exists requests a file by name. A file that cannot be read still exists.
+func (a *Archive) exists(ctx context.Context, name string) (bool, error) {
+	switch _, err := a.get(ctx, name, 1); {
+	case errors.Is(err, ErrMissing):
+		return false, nil
+	case err == nil || IsBadFile(err):
+		return true, nil
+	default:
+		return false, err
+	}
+}
+
+// checkListing returns an error that wraps ErrIncompleteListing if the listings omitted a backup.
+func (c catalog) checkListing() error {
+	if len(c.unlisted) == 0 {
+		return nil
+	}
+	folder := manifests.folder
+	if c.states[c.unlisted[0]] == client.BackupUnfinished {
+		folder = running.folder
+	}
+	return fmt.Errorf("%w: %s exists but is not listed; if the target has an object named %q, delete it, "+
+		"and otherwise remove the bucket's delete markers or use a new target", ErrIncompleteListing, fileOf(c.unlisted[0], c.states[c.unlisted[0]]), folder)
+}
+
+// ids returns the IDs of the backups in c, newest first.
+func (c catalog) ids() []string {
+	ids := slices.Sorted(maps.Keys(c.states))
+	slices.Reverse(ids)
+	return ids
+}
+
+// updateIndex lists the target and records its backups in indexFile. The IDs in written are looked
+// up even if the index lacks them. updateIndex fails if the listings are incomplete.
+func (a *Archive) updateIndex(ctx context.Context, written ...string) (catalog, error) {
+	c, err := a.catalog(ctx, allLookups)
+	if err != nil {
+		return c, err
+	}
+	for _, id := range written {
+		if c.states[id] == "" {
+			if err := a.lookUp(ctx, &c, id); err != nil {
+				return c, err
+			}
+		}
+	}
+	if err := a.put(ctx, indexFile, []byte(strings.Join(c.ids(), "\n")+"\n")); err != nil {
+		return c, err
+	}
+	return c, c.checkListing()
+}

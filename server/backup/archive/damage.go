@@ -1,0 +1,200 @@
+package archive
+
+// This file detects and records damaged files.
+//
+// Damage is recorded for each file and not for each backup. The state of a backup is derived from
+// its manifest and the markers, so it is correct even for a backup that inherited a part just before
+// the part was marked.
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io/fs"
+	"maps"
+	"slices"
+	"sync"
+	"time"
+
+	"starling/client"
+	"starling/internal/words"
+)
+
+const (
+	// A file is undeliverable after maxDeliveryFailures failed downloads in a row, or after one that
+	// took longer than slowFailure, provided that another file could be read after each of them.
+	maxDeliveryFailures = 3
+	slowFailure         = 30 * time.Second
+	// maxControlManifests is how many manifests [Archive.canReadOtherFile] tries.
+	maxControlManifests = 3
+)
+
+// get reads up to limit bytes of a file. Servers that detect damage on their own disks report it
+// like an outage, with status 503 or by closing the connection. get tells the two apart by reading
+// another file.
+func (a *Archive) get(ctx context.Context, name string, limit int) (content []byte, err error) {
+	failures := 0
+	err = a.Retry(ctx, func() error {
+		began := time.Now()
+		err := attempt(ctx, func(ctx context.Context) (err error) {
+			content, err = a.storage.get(ctx, name, limit)
+			a.fetched.Add(int64(len(content)))
+			return err
+		})
+		switch {
+		case err == nil:
+			return nil
+		case errors.Is(err, fs.ErrNotExist):
+			return fmt.Errorf("%s %w", name, ErrMissing)
+		case errors.Is(err, errArchived):
+			return damaged(name, err)
+		case errors.Is(err, errThrottled) || !a.canReadOtherFile(ctx, name):
+			failures = 0
+		case !errors.Is(err, ErrUnavailable) || failures+1 == maxDeliveryFailures || time.Since(began) > slowFailure:
+			return fmt.Errorf("%s %w (%v)", name, ErrUndeliverable, rootCause(err))
+		default:
+			failures++
+		}
+		return fmt.Errorf("reading %s: %w", name, err)
+	})
+	if err != nil {
+		return nil, err
+	}
+	return content, nil
+}
+
+// rootCause returns err without the ErrUnavailable that wraps it, if any.
+func rootCause(err error) error {
+	if e, ok := err.(interface{ Unwrap() []error }); ok && e.Unwrap()[0] == ErrUnavailable {
+		return e.Unwrap()[1]
+	}
+	return err
+}
+
+// canReadOtherFile reports whether the storage currently delivers some file other than name. It
+// does not retry.
+func (a *Archive) canReadOtherFile(ctx context.Context, name string) (ok bool) {
+	ctx, cancel := context.WithTimeout(ctx, slowFailure)
+	defer cancel()
+	canRead := func(other string) bool {
+		if other == name || ctx.Err() != nil {
+			return false
+		}
+		content, err := a.storage.get(ctx, other, usualHeadBytes)
+		return err == nil && len(content) > 0
+	}
+	if canRead(indexFile) {
+		return true
+	}
+	sizes, _ := a.storage.list(ctx, manifests.folder) // If the listing fails, there is nothing to try.
+	names := slices.Sorted(maps.Keys(sizes))
+	return slices.ContainsFunc(names[max(0, len(names)-maxControlManifests):], func(n string) bool { return canRead(manifests.folder + "/" + n) })
+}
+
+// MarkDamaged records that a part, or the manifest of a backup, is missing or damaged. name is the
+// part's name or the backup's ID. From then on, every backup that needs the file is listed as
+// damaged, and new backups do not reuse it.
+func (a *Archive) MarkDamaged(ctx context.Context, name string, reason error) error {
+	return a.put(ctx, damageMarkers.file(name), []byte(reason.Error()+"\n"))
+}
+
+// MarkIntact withdraws [Archive.MarkDamaged]. It empties the marker, because the credentials may not
+// allow deleting it.
+func (a *Archive) MarkIntact(ctx context.Context, name string) error {
+	return a.put(ctx, damageMarkers.file(name), nil)
+}
+
+// Damaged returns the set of part names and backup IDs that are marked as damaged.
+func (a *Archive) Damaged(ctx context.Context) (map[string]bool, error) {
+	c, err := a.catalog(ctx, fewLookups)
+	maps.DeleteFunc(c.damaged, func(_ string, isMarked bool) bool { return !isMarked })
+	return c.damaged, err
+}
+
+// findMarkedFiles returns a description of the files of a complete backup that are marked as damaged,
+// or "" if there are none. It reads the manifest only if the target has markers.
+func (a *Archive) findMarkedFiles(ctx context.Context, c catalog, id string) (string, error) {
+	if c.damaged[id] {
+		return "its manifest is damaged", nil
+	}
+	if !slices.Contains(slices.Collect(maps.Values(c.damaged)), true) {
+		return "", nil
+	}
+	m, err := a.Manifest(ctx, id, client.BackupComplete)
+	if err != nil {
+		return "", err
+	}
+	all, marked := m.Parts(), 0
+	for _, p := range all {
+		if c.damaged[p.Name] {
+			marked++
+		}
+	}
+	if marked == 0 {
+		return "", nil
+	}
+	return DescribeDamage(marked, len(all)), nil
+}
+
+// DescribeDamage returns the Error of a backup in which bad out of total parts cannot be restored.
+func DescribeDamage(bad, total int) string {
+	return fmt.Sprintf("%d of its %s %s missing or damaged", bad, words.Count(total, "part"), words.Form(bad, "is", "are"))
+}
+
+// Inventory checks parts without downloading them. It is safe for concurrent use.
+type Inventory struct {
+	archive *Archive
+	sizes   map[string]int64
+	damaged map[string]bool
+
+	mu       sync.Mutex      // Guards unlisted.
+	unlisted map[string]bool // The parts that exist although the listing omitted them.
+}
+
+// Inventory lists the parts and their damage markers.
+func (a *Archive) Inventory(ctx context.Context) (in *Inventory, err error) {
+	in = &Inventory{archive: a, unlisted: map[string]bool{}}
+	if in.sizes, err = a.list(ctx, parts.folder); err != nil {
+		return nil, err
+	}
+	in.damaged, err = a.Damaged(ctx)
+	return in, err
+}
+
+// IsMarked reports whether a part is marked as damaged.
+func (in *Inventory) IsMarked(p Part) bool { return in.damaged[p.Name] }
+
+// Check returns an [IsBadFile] error if a part is missing, has the wrong size or is marked as
+// damaged. A part that is not listed is requested by name before it counts as missing.
+func (in *Inventory) Check(ctx context.Context, p Part) error {
+	name := parts.file(p.Name)
+	size, listed := in.sizes[p.Name+parts.suffix]
+	switch {
+	case in.IsMarked(p):
+		return damaged(name, "it failed an earlier verification")
+	case listed && size != int64(p.FileBytes):
+		return damaged(name, fmt.Sprintf("size is %d bytes, expected %d", size, p.FileBytes))
+	case listed:
+		return nil
+	}
+	in.mu.Lock()
+	found := in.unlisted[p.Name]
+	in.mu.Unlock()
+	if found {
+		return nil
+	}
+	if _, err := in.archive.get(ctx, name, 1); err != nil {
+		return err
+	}
+	in.mu.Lock()
+	defer in.mu.Unlock()
+	in.unlisted[p.Name] = true
+	return nil
+}
+
+// Unlisted returns the number of parts that Check has found although the listing omitted them.
+func (in *Inventory) Unlisted() int {
+	in.mu.Lock()
+	defer in.mu.Unlock()
+	return len(in.unlisted)
+}

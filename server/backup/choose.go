@@ -1,0 +1,133 @@
+package backup
+
+// This file chooses the backup that a restore uses.
+
+import (
+	"context"
+	"slices"
+
+	"starling/client"
+	"starling/internal/words"
+)
+
+// selectForRestore returns the backup that a restore request refers to. all must be sorted newest
+// first.
+func selectForRestore(all []client.Backup, r client.BackupRequest) (b client.Backup, err error) {
+	if r.Backup != "" {
+		b, err = findBackup(all, r.Backup)
+	} else {
+		b, err = latestBackup(all, r)
+	}
+	switch {
+	case err != nil:
+		return b, err
+	case b.State == client.BackupUnfinished:
+		return b, invalid("backup %s is unfinished", b.ID)
+	case b.Cluster == "": // The manifest cannot be read.
+		return b, reject(ErrTarget, "%s; to restore a different backup, specify its ID", b.Error)
+	}
+	for _, name := range r.Buckets {
+		if from, _ := parseRename(name); !slices.ContainsFunc(b.Buckets, func(in client.BackupBucket) bool { return in.Name == from }) {
+			return b, reject(ErrNotFound, "backup %s has no bucket %s; list its buckets with starling backup show", b.ID, from)
+		}
+	}
+	return b, nil
+}
+
+// matchingBackups returns the backups that finished by r.At and whose scope includes the requested
+// buckets. If r names no buckets, backups of the whole cluster take precedence.
+func matchingBackups(all []client.Backup, r client.BackupRequest) []client.Backup {
+	partial := func(b client.Backup) bool { return len(b.Only) > 0 }
+	all = slices.DeleteFunc(slices.Clone(all), func(b client.Backup) bool {
+		lacks := func(name string) bool {
+			from, _ := parseRename(name)
+			return partial(b) && !slices.Contains(b.Only, from)
+		}
+		return b.State == client.BackupUnfinished || !r.At.IsZero() && b.Updated.After(r.At.Time) || slices.ContainsFunc(r.Buckets, lacks)
+	})
+	if whole := slices.DeleteFunc(slices.Clone(all), partial); len(r.Buckets) == 0 && len(whole) > 0 {
+		return whole
+	}
+	return all
+}
+
+// latestBackup returns the newest backup that matches r and is not damaged. If all are damaged, it
+// returns the newest one that has a readable manifest.
+//
+// It does not skip unreadable backups, which may only need another key. It also does not choose
+// between backups of different clusters, because the newest may be a backup of the empty cluster
+// that is about to be restored into.
+func latestBackup(all []client.Backup, r client.BackupRequest) (client.Backup, error) {
+	all = matchingBackups(all, r)
+	if len(all) == 0 {
+		return client.Backup{}, reject(ErrNotFound, "no complete backup in the target matches the request; list backups with starling backup ls")
+	}
+	readable := slices.DeleteFunc(slices.Clone(all), func(b client.Backup) bool { return b.Cluster == "" })
+	if slices.ContainsFunc(readable, func(b client.Backup) bool { return b.Cluster != readable[0].Cluster }) {
+		return client.Backup{}, invalid("the target contains backups of several clusters; specify a backup ID")
+	}
+	if i := slices.IndexFunc(all, func(b client.Backup) bool { return b.State != client.BackupDamaged }); i >= 0 {
+		return all[i], nil
+	}
+	return append(readable, all[0])[0], nil
+}
+
+// chooseBackup returns the ID of the backup to restore. Unless the request names a backup,
+// chooseBackup skips backups with missing files, even if no verification has found them yet.
+func (j *job) chooseBackup(ctx context.Context, all []client.Backup) (string, error) {
+	b, err := selectForRestore(all, j.request)
+	if err == nil && j.request.Backup == "" {
+		b, err = j.selectIntact(ctx, all)
+	}
+	if err != nil {
+		return "", err
+	}
+	j.update(func(s *client.BackupJob) { s.Backup = b.ID })
+	j.noteChoice(all, b)
+	return b.ID, nil
+}
+
+// selectIntact repeats [selectForRestore] until the selected backup passes [job.checkFiles] or is
+// the best of only damaged backups. It updates the states in all.
+func (j *job) selectIntact(ctx context.Context, all []client.Backup) (client.Backup, error) {
+	inventory, err := j.archive.Inventory(ctx)
+	if err != nil {
+		return client.Backup{}, err
+	}
+	for {
+		b, err := selectForRestore(all, j.request)
+		if err != nil || b.State != client.BackupComplete {
+			return b, err
+		}
+		checked := &all[indexOf(all, b.ID)]
+		if err := j.checkFiles(ctx, inventory, checked); err != nil || checked.State == client.BackupComplete {
+			return b, err
+		}
+	}
+}
+
+// noteChoice warns the operator if the chosen backup is damaged, or does not have the latest data of
+// every bucket.
+func (j *job) noteChoice(all []client.Backup, chosen client.Backup) {
+	if chosen.State == client.BackupDamaged {
+		j.note("Backup %s is damaged: %s.", chosen.ID, chosen.Error)
+	}
+	if j.request.Backup != "" {
+		return
+	}
+	matching := matchingBackups(all, j.request)
+	for _, later := range matching[:indexOf(matching, chosen.ID)] {
+		j.note("The newer backup %s was skipped because %s. To restore its intact files, use --backup.", later.ID, later.Error)
+	}
+	if len(j.request.Buckets) > 0 {
+		return
+	}
+	if len(chosen.Only) > 0 {
+		j.note("This backup contains only %s. The target has no backup of all buckets.", words.List(chosen.Only))
+	}
+	for _, later := range all[:indexOf(all, chosen.ID)] {
+		if later.State == client.BackupComplete && len(later.Only) > 0 && j.request.At.IsZero() {
+			j.note("A newer backup contains only %s. Use --bucket to restore from it.", words.List(later.Only))
+		}
+	}
+}

@@ -1,0 +1,109 @@
+package backup
+
+// This file checks the parts that a backup inherits from an earlier one, and the parts that it ends up with.
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"slices"
+	"time"
+
+	"starling/client"
+	"starling/internal/words"
+	"starling/server/backup/archive"
+)
+
+const (
+	// verifyCycle is the time in which scheduled backups read all the parts that they inherit.
+	verifyCycle = 7 * 24 * time.Hour
+	// minVerifyBytes is the least that one scheduled backup verifies, so that a small backup is
+	// verified completely each time.
+	minVerifyBytes = 64 << 20
+)
+
+// selectDueParts returns the names of the parts that a scheduled backup verifies: one period's share
+// of the verification cycle, starting with the least recently verified, and every part that is overdue.
+func selectDueParts(parts []archive.Part, now time.Time, period time.Duration) map[string]bool {
+	// A time in the future comes from a wrong clock, and must not postpone verification.
+	verified := func(p archive.Part) int64 {
+		if p.Verified > now.Add(maxAhead).Unix() {
+			return 0
+		}
+		return p.Verified
+	}
+	slices.SortStableFunc(parts, func(a, b archive.Part) int { return cmp.Compare(verified(a), verified(b)) })
+	total := 0.0
+	for _, p := range parts {
+		total += float64(p.FileBytes)
+	}
+	budget, due := max(minVerifyBytes, total*period.Seconds()/verifyCycle.Seconds()), map[string]bool{}
+	for _, p := range parts {
+		if budget <= 0 && verified(p) > now.Add(-verifyCycle).Unix() {
+			break
+		}
+		due[p.Name], budget = true, budget-float64(p.FileBytes)
+	}
+	return due
+}
+
+// checkInherited returns the index of an inherited part, or an [archive.IsBadFile] error if the part
+// must not be reused. If the part is due, checkInherited verifies it and updates p.Verified.
+func (c *backupRun) checkInherited(ctx context.Context, p *archive.Part) (items []archive.Item, err error) {
+	if err = c.inventory.Check(ctx, *p); err == nil {
+		items, err = c.archive.Index(ctx, *p)
+	}
+	if err == nil && c.due[p.Name] {
+		select { // Whole parts are in memory, so share the limit of the partitions that copy objects.
+		case c.copySlots <- struct{}{}:
+		case <-ctx.Done():
+			return nil, context.Cause(ctx)
+		}
+		_, err = c.verifyPart(ctx, archive.Part{Name: p.Name})
+		<-c.copySlots
+		p.Verified = c.opts.Now().Unix()
+	}
+	if archive.IsBadFile(err) {
+		c.note("Some parts of the previous backup are missing or damaged. Their keys were backed up again.")
+		if !c.inventory.IsMarked(*p) {
+			c.mu.Lock()
+			defer c.mu.Unlock()
+			c.suspects = append(c.suspects, *p)
+		}
+	}
+	return items, err
+}
+
+// recordSuspects records which of the suspect parts are damaged, so that the earlier backups that
+// need them are no longer listed as complete. It is called after all partitions have been saved.
+func (c *backupRun) recordSuspects(ctx context.Context) error {
+	c.update(func(s *client.BackupJob) { s.Total += len(c.suspects) })
+	bad, err := c.eachPart(ctx, c.suspects, func(ctx context.Context, p archive.Part) error {
+		_, err := c.verifyPart(ctx, p)
+		return err
+	})
+	if err == nil {
+		_ = c.reportBadFiles(ctx, bad) // This backup does not need the bad files, so they do not make it fail.
+	}
+	return err
+}
+
+// checkStored checks that the storage still has all parts of the backup. It may have lost a part
+// that it acknowledged, and a lifecycle rule may have deleted an inherited part.
+func (c *backupRun) checkStored(ctx context.Context, parts []archive.Part) error {
+	inventory, err := c.archive.Inventory(ctx)
+	if err != nil {
+		return err
+	}
+	bad, err := checkParts(ctx, inventory, parts)
+	if err != nil {
+		return err
+	}
+	if err := c.reportBadFiles(ctx, bad); err != nil {
+		return fmt.Errorf("%w; take another backup, which will resume this one", err)
+	}
+	if n := inventory.Unlisted(); n > 0 {
+		c.note("The storage's listing omits %s that can be read by name. The backup is not affected, but a prune cannot delete files that are not listed.", words.Count(n, "part"))
+	}
+	return nil
+}

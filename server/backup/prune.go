@@ -1,0 +1,93 @@
+package backup
+
+import (
+	"context"
+	"errors"
+	"io/fs"
+	"slices"
+	"time"
+
+	"starling/client"
+	"starling/internal/words"
+	"starling/server/backup/archive"
+)
+
+// prune removes the backups in all that the request does not retain, and deletes the parts that are
+// no longer needed.
+func (j *job) prune(ctx context.Context, all []client.Backup) error {
+	expired, err := j.selectExpired(ctx, all)
+	if err != nil {
+		return err
+	}
+	err = j.remove(ctx, expired)
+	// Nodes are often denied the right to delete so that an intruder cannot destroy the backups. That
+	// must not make every scheduled backup look like a failure.
+	if j.scheduled && errors.Is(err, fs.ErrPermission) {
+		j.note("Old backups were not removed, because this node may not delete them (%v). Prune the target with other credentials.", err)
+		return nil
+	}
+	return err
+}
+
+// selectExpired returns the backups to remove. Before a backup may displace an older one,
+// selectExpired checks that its files are present.
+func (j *job) selectExpired(ctx context.Context, all []client.Backup) (expired []client.Backup, err error) {
+	// A backup that is named explicitly is always removed, so it must not count toward the retained
+	// backups.
+	if i := indexOf(all, j.request.Backup); i >= 0 {
+		expired = append(expired, all[i])
+		all = slices.Delete(all, i, i+1)
+	}
+	keep := archive.Retention{Cluster: j.opts.Cluster(), Keep: int(j.request.Keep), For: time.Duration(j.request.KeepSeconds) * time.Second, Scheduled: j.scheduled}
+	now := j.opts.Now()
+	if len(keep.Expired(all, now)) == 0 {
+		return expired, nil
+	}
+	inventory, err := j.archive.Inventory(ctx)
+	if err != nil {
+		return nil, err
+	}
+	for i := range all { // all is sorted newest first, so only the backups before i decide whether i expires.
+		if b := &all[i]; b.Cluster == keep.Cluster && indexOf(keep.Expired(all[:i+1], now), b.ID) < 0 {
+			if err := j.checkFiles(ctx, inventory, b); err != nil {
+				return nil, err
+			}
+			if b.State == client.BackupDamaged {
+				j.note("Backup %s is damaged, so it does not count toward the backups to keep: %s.", b.ID, b.Error)
+			}
+		}
+	}
+	return append(expired, keep.Expired(all, now)...), nil
+}
+
+// remove removes the given backups, and then deletes all files that no backup needs.
+func (j *job) remove(ctx context.Context, expired []client.Backup) error {
+	report := func(b client.Backup) { j.update(func(s *client.BackupJob) { s.Pruned = append(s.Pruned, b.ID) }) }
+	if j.request.DryRun {
+		for _, b := range expired {
+			report(b)
+		}
+	} else if err := j.archive.Remove(ctx, expired, report); err != nil {
+		return err
+	}
+	garbage, err := j.archive.FindGarbage(ctx, j.request.DryRun, expired)
+	if err != nil {
+		return err
+	}
+	if garbage.Postponed != "" {
+		j.note("Space will be freed by a later prune, because %s.", garbage.Postponed)
+	}
+	if j.request.DryRun {
+		garbage.Files = nil
+	}
+	j.update(func(s *client.BackupJob) { s.Total += len(garbage.Files) })
+	if err := j.each(ctx, len(garbage.Files), func(ctx context.Context, i int) error { return j.archive.Discard(ctx, garbage.Files[i]) }); err != nil {
+		return err
+	}
+	j.update(func(s *client.BackupJob) { s.FreedBytes = garbage.Bytes })
+	if garbage.Bytes > 0 && j.archive.KeepsVersions(ctx) {
+		j.update(func(s *client.BackupJob) { s.FreedBytes = 0 })
+		j.note("The bucket keeps old versions, so the %s of deleted files still use space. A lifecycle rule that expires noncurrent versions and delete markers frees it.", words.Bytes(garbage.Bytes))
+	}
+	return nil
+}
