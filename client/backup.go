@@ -101,9 +101,10 @@ type BackupRequest struct {
 	Buckets []string `json:"buckets,omitempty"`
 	// Full creates a backup that reuses no data from earlier backups.
 	Full bool `json:"full,omitempty"`
-	// By default, a restore writes only keys of which the cluster has no record. Undelete also
-	// restores deleted keys. Overwrite also restores keys that now have a different value. Rewind
-	// implies both, and additionally deletes keys that are not in the backup.
+	// By default, a restore writes the keys of which the cluster has no record. If the backup comes
+	// from another bucket or cluster, it also merges counters, sets and hashes. Undelete also
+	// restores deleted keys. Overwrite replaces the values that differ, instead of keeping or
+	// merging them. Rewind implies both, and additionally deletes keys that are not in the backup.
 	Undelete  bool `json:"undelete,omitempty"`
 	Overwrite bool `json:"overwrite,omitempty"`
 	Rewind    bool `json:"rewind,omitempty"`
@@ -149,12 +150,22 @@ type BackupJob struct {
 	ReadBytes    int64 `json:"read_bytes"`
 	FetchedBytes int64 `json:"fetched_bytes"`
 	SentBytes    int64 `json:"sent_bytes"`
-	// For a restore, these count the keys that already matched the backup (Equal), kept a different
-	// value (Kept), remained deleted (LeftDeleted) or were deleted by the restore (Deleted).
+	// TotalKeys is the number of keys that the backup has in the buckets of a restore. When the job
+	// has ended, each of them is counted in Keys or in exactly one of the next six fields.
+	TotalKeys int64 `json:"total_keys,omitempty"`
+	// Merged counts the keys whose value was combined with the value in the backup.
+	Merged int64 `json:"merged,omitempty"`
+	// Equal counts the keys that already had the backup's value, or had been merged with it before.
+	// Kept counts the keys that kept a different value, and LeftDeleted those that remained deleted.
 	Equal       int64 `json:"equal,omitempty"`
 	Kept        int64 `json:"kept,omitempty"`
 	LeftDeleted int64 `json:"left_deleted,omitempty"`
-	Deleted     int64 `json:"deleted,omitempty"`
+	// Expired counts the keys that have no live value in the backup.
+	Expired int64 `json:"expired,omitempty"`
+	// Failed counts the keys that were in damaged files, or that the job did not reach.
+	Failed int64 `json:"failed,omitempty"`
+	// Deleted counts the keys that a rewind deleted because the backup has no live value for them.
+	Deleted int64 `json:"deleted,omitempty"`
 	// For a prune, Pruned lists the IDs of the removed backups, and FreedBytes is the size of the
 	// deleted parts.
 	Pruned     []string `json:"pruned,omitempty"`
@@ -162,6 +173,12 @@ type BackupJob struct {
 	// Notes holds the first 100 messages for the operator, for example about damaged files, skipped
 	// buckets or unavailable members.
 	Notes []string `json:"notes,omitempty"`
+}
+
+// Unrestored returns the number of keys that a restore has not yet accounted for. When the job has
+// ended, it equals Failed.
+func (j BackupJob) Unrestored() int64 {
+	return j.TotalKeys - j.Keys - j.Merged - j.Equal - j.Kept - j.LeftDeleted - j.Expired
 }
 
 // BackupJobs lists the members' running and recent jobs, oldest first.

@@ -223,6 +223,13 @@ func describe(r Result) string {
 	return s
 }
 
+func TestEntriesOfBackupsAreNotPruned(t *testing.T) {
+	retired, backup := version.Dot{Actor: 1, Seq: 8}, version.Dot{Actor: 2, Seq: version.MinBackupSeq + 8}
+	if dead := (actorSet{}).dead(version.Vector{retired, backup}); !dead.Equal(version.Vector{retired}) {
+		t.Errorf("got %v, want only %v", dead, retired)
+	}
+}
+
 func TestConversations(t *testing.T) {
 	f, err := os.Open("testdata/rounds.txt")
 	if err != nil {

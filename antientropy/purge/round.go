@@ -490,11 +490,12 @@ func (s actorSet) add(actors []version.Actor) {
 	}
 }
 
-// dead returns the entries of v whose actors are not in the set.
+// dead returns the entries of v whose actors are not in the set. It keeps the entries of backups,
+// which prevent a repeated restore from merging a backup twice.
 func (s actorSet) dead(v version.Vector) version.Vector {
 	var out version.Vector
 	for _, d := range v {
-		if _, ok := s[d.Actor]; !ok {
+		if _, ok := s[d.Actor]; !ok && d.Seq < version.MinBackupSeq {
 			out = append(out, d)
 		}
 	}

@@ -22,7 +22,8 @@ func TestBackupCommands(t *testing.T) {
 	requests := make(chan []byte, 1)
 	node := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		job := client.BackupJob{ID: "J1", Node: "n1", Request: client.BackupRequest{Kind: client.JobCreate, Target: "/b"}, State: client.JobDone,
-			Backup: "B1", Done: 2, Total: 2, Keys: 12, ReadBytes: 9000, FetchedBytes: 4096, SentBytes: 1024, Kept: 2, LeftDeleted: 3}
+			Backup: "B1", Done: 2, Total: 2, Keys: 12, ReadBytes: 9000, FetchedBytes: 4096, SentBytes: 1024, 
+			TotalKeys: 27, Merged: 4, Equal: 1, Kept: 2, LeftDeleted: 3, Expired: 5}
 		var doc any = &job
 		switch r.Method + " " + r.URL.RequestURI() {
 		case "GET /v1/cluster":

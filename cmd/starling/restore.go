@@ -22,15 +22,19 @@ func newRestoreCommand(a *app) *cobra.Command {
 bucket properties. The cluster may be serving requests, and may differ from the
 original in its number of nodes, replicas and partitions.
 
-By default, only missing keys are written. A key that has a value keeps it, and a
-deleted key stays deleted as long as its tombstone exists. If a restore is
-interrupted, run it again to resume. See docs/how-to/backup.md.`,
+By default, missing keys are written and a key that has a value keeps it. If the
+backup comes from another cluster or bucket, counters, sets and hashes are merged
+with it, exactly once. A deleted key stays deleted only as long as its tombstone
+exists, so keys that were deleted since the backup can return.
+
+If a restore is interrupted, run it again to resume. See docs/how-to/backup.md.`,
 		Example: `  starling restore /mnt/backups --dry-run
   starling restore s3://acme/starling --yes
   starling restore /mnt/backups --bucket carts=carts-monday --yes
   starling restore /mnt/backups --bucket carts --at 2027-01-04T09:00:00Z --rewind`,
 		Args: targetArgs,
 		RunE: func(cmd *cobra.Command, args []string) error {
+			a.note("%s", restoreWarning(r))
 			if err := a.confirmJob(yes || r.DryRun, restoreQuestion(r)); err != nil {
 				return err
 			}
@@ -49,6 +53,14 @@ interrupted, run it again to resume. See docs/how-to/backup.md.`,
 	return cmd
 }
 
+// restoreWarning is printed before every restore, also if --yes skips the question.
+func restoreWarning(r client.BackupRequest) string {
+	if r.Undelete || r.Rewind {
+		return "Warning: keys that were deleted since the backup will return."
+	}
+	return "Warning: keys that were deleted since the backup will return, unless this cluster still has their tombstones."
+}
+
 func restoreQuestion(r client.BackupRequest) string {
 	effects := []string{"missing keys will be written"}
 	if r.Undelete || r.Rewind {
@@ -64,15 +76,21 @@ func restoreQuestion(r client.BackupRequest) string {
 }
 
 func restoreLines(j client.BackupJob) (l lines) {
-	l.add(plain, "Restored %s from backup %s.", words.Count(j.Keys, "key"), j.Backup)
+	if j.State != client.JobDone && j.TotalKeys == 0 { // The job ended before it read any key.
+		return nil
+	}
+	// Failed is not set if the job's node stopped responding.
+	failed := j.Unrestored()
+	l.add(plain, "Backup %s, %s: %d restored, %d merged, %d kept, %d expired, %d failed.",
+		j.Backup, words.Count(j.TotalKeys, "key"), j.Keys, j.Merged, j.Equal+j.Kept+j.LeftDeleted, j.Expired, failed)
 	add := func(n int64, format string) {
 		if n > 0 {
 			l.add(plain, format, words.Count(n, "key"))
 		}
 	}
-	add(j.Deleted, "Deleted %s not present in the backup.")
-	add(j.Equal, "Skipped %s already matching the backup.")
+	add(j.Equal, "Kept %s that already had the backup's data.")
 	add(j.Kept, "Kept %s with a different value; use --overwrite to replace such values.")
-	add(j.LeftDeleted, "Skipped %s deleted since the backup; use --undelete to restore deleted keys.")
+	add(j.LeftDeleted, "Kept %s deleted; use --undelete to restore deleted keys.")
+	add(j.Deleted, "Deleted %s not present in the backup.")
 	return l
 }

@@ -12,6 +12,8 @@
 //  3. A job needs a quorum to treat a partition as fully read, or to write to it.
 //  4. A restore writes under the placement hash that it read under, so it cannot undo a purge.
 //     It never writes the dots that are stored in the backup.
-//  5. Encryption keys and credentials never leave package archive.
-//  6. No goroutine runs without a job or a schedule, or after [Service.Run] has returned.
+//  5. A restore counts every key of the selected buckets exactly once in its summary. It counts a
+//     key as restored or merged only after a quorum has stored the result.
+//  6. Encryption keys and credentials never leave package archive.
+//  7. No goroutine runs without a job or a schedule, or after [Service.Run] has returned.
 package backup

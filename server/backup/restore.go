@@ -5,7 +5,6 @@ import (
 	"context"
 	"crypto/rand"
 	"fmt"
-	"maps"
 	"slices"
 	"strings"
 	"sync"
@@ -15,17 +14,16 @@ import (
 	"starling/server/backup/archive"
 	"starling/store/bucket"
 	"starling/store/datatype"
-	"starling/store/datatype/register"
-	"starling/store/object"
 )
 
 // restoreRun holds the state of a restore job.
 type restoreRun struct {
 	*cluster
 	manifest *archive.Manifest
+	// restorer is the template for the restorers of the destinations.
 	restorer datatype.Restorer
 	// into maps the stored name of each bucket in the backup to its destination bucket.
-	into map[string]*bucket.Record
+	into map[string]*destination
 	// used is true for undeclared buckets that hold keys. The restore treats them as declared.
 	used map[string]bool
 }
@@ -49,6 +47,8 @@ func (j *job) restore(ctx context.Context, id string) error {
 	if _, err := j.changeBuckets(ctx, r.declare); err != nil { // This also propagates the new epoch.
 		return err
 	}
+	r.beginSummary()
+	defer j.update(func(s *client.BackupJob) { s.Failed = s.Unrestored() })
 	defer r.noteMissed("Anti-entropy will bring them up to date.")
 	parts := m.Parts()
 	j.update(func(s *client.BackupJob) {
@@ -62,6 +62,21 @@ func (j *job) restore(ctx context.Context, id string) error {
 		return err
 	}
 	return r.deleteOthers(ctx)
+}
+
+// beginSummary sets the number of keys that the restore must account for. It includes the keys of
+// the buckets that are skipped because they were dropped.
+func (r *restoreRun) beginSummary() {
+	r.update(func(s *client.BackupJob) {
+		for _, b := range r.manifest.Buckets {
+			if r.into[r.manifest.Registry.Find(b.Name).StoredName()] != nil {
+				s.TotalKeys += b.Keys
+			} else if len(r.request.Buckets) == 0 {
+				s.TotalKeys += b.Keys
+				s.LeftDeleted += b.Keys
+			}
+		}
+	})
 }
 
 // parseRename parses a bucket argument of the form NAME=NEW or NAME. In the second case, to equals
@@ -125,7 +140,7 @@ func (r *restoreRun) declare(known bucket.Registry) (g bucket.Registry, err erro
 	for _, name := range dropped {
 		r.note("Bucket %s was skipped because it was dropped after the backup. Name it explicitly to restore it.", name)
 	}
-	g, r.into = known, map[string]*bucket.Record{}
+	g, r.into = known, map[string]*destination{}
 	for _, name := range names {
 		from, to := parseRename(name)
 		saved, present := r.manifest.Registry.Find(from), g.Find(to)
@@ -145,7 +160,7 @@ func (r *restoreRun) declare(known bucket.Registry) (g bucket.Registry, err erro
 				return nil, err
 			}
 		}
-		r.into[saved.StoredName()] = new(g.Find(to))
+		r.into[saved.StoredName()] = r.newDestination(saved, g.Find(to))
 	}
 	if r.request.DryRun {
 		return known, nil
@@ -163,23 +178,17 @@ func clampQuorums(p bucket.Properties, replicas int) bucket.Properties {
 }
 
 func (r *restoreRun) undeletes() bool { return r.request.Undelete || r.request.Rewind }
+func (r *restoreRun) overwrites() bool { return r.request.Overwrite || r.request.Rewind }
 
 // storedName returns the current stored name of bucket b, or an error if b was dropped. The stored
 // name can also change without a drop, when the cluster purges the record of an earlier drop. That
 // happens only while the bucket is empty.
-func (r *restoreRun) storedName(b *bucket.Record) (string, error) {
+func (r *restoreRun) storedName(b *destination) (string, error) {
 	now := r.opts.Replica.Buckets().Find(b.Name)
 	if now.Incarnation > b.Incarnation || b.Declared && !now.Declared && !r.request.DryRun {
 		return "", fmt.Errorf("bucket %s was dropped during the restore", b.Name)
 	}
 	return now.StoredName(), nil
-}
-
-// savedKey is a key to restore. Its object is absent if the key is not in the backup.
-type savedKey struct {
-	into   *bucket.Record
-	key    string
-	object object.Object
 }
 
 func (r *restoreRun) restorePart(ctx context.Context, p archive.Part) error {
@@ -203,129 +212,6 @@ func (r *restoreRun) restorePart(ctx context.Context, p archive.Part) error {
 	return r.restoreKeys(ctx, keys)
 }
 
-// outcome is the action that a restore takes for one key.
-type outcome int
-
-const (
-	ignored outcome = iota // The backup has no live value for the key, and nothing is deleted.
-	equal
-	kept
-	leftDeleted
-	restored
-	deleted
-)
-
-// decide implements the decision table in docs/how-to/backup.md. known reports whether the cluster has any
-// record of the key.
-func (r *restoreRun) decide(want, have datatype.View, known bool) outcome {
-	switch {
-	case len(want.Live) == 0 && len(have.Live) > 0 && r.request.Rewind:
-		return deleted
-	case len(want.Live) == 0:
-		return ignored
-	case !known:
-		return restored
-	case have.Same(want):
-		return equal
-	case len(have.Live) == 0 && !r.undeletes():
-		return leftDeleted
-	case len(have.Live) > 0 && !r.request.Overwrite && !r.request.Rewind:
-		return kept
-	}
-	return restored
-}
-
-func (r *restoreRun) restoreKeys(ctx context.Context, keys []savedKey) error {
-	// A key that was written by a failed attempt appears as equal on the retry, so keep the highest
-	// outcome of all attempts.
-	outcomes := make([]outcome, len(keys))
-	for done := 0; done < len(keys); {
-		var n, cost int
-		err := r.step(ctx, func(v *survey) (err error) {
-			n, cost, err = r.restoreBatch(ctx, v, keys[done:min(len(keys), done+batchKeys)], outcomes[done:])
-			return err
-		})
-		if err := cmp.Or(err, r.limiter.wait(ctx, cost)); err != nil {
-			return err
-		}
-		done += n
-	}
-	r.update(func(s *client.BackupJob) {
-		counts := [...]*int64{ignored: new(int64), equal: &s.Equal, kept: &s.Kept, leftDeleted: &s.LeftDeleted, restored: &s.Keys, deleted: &s.Deleted}
-		for _, o := range outcomes {
-			*counts[o]++
-		}
-	})
-	return nil
-}
-
-// restoreBatch restores the first n of keys. All reads and writes use the placement hashes of the
-// survey v.
-func (r *restoreRun) restoreBatch(ctx context.Context, v *survey, keys []savedKey, outcomes []outcome) (n, cost int, err error) {
-	refs := make([]object.Ref, len(keys))
-	for i, k := range keys {
-		stored, err := r.storedName(k.into)
-		if err != nil {
-			return 0, 0, err
-		}
-		refs[i] = object.Ref{Partition: uint32(ring.Partition(stored, k.key, r.partitions())), Bucket: stored, Key: k.key}
-	}
-	present, err := r.read(ctx, v, refs, v.locate)
-	if err != nil {
-		return 0, 0, err
-	}
-	var writes []object.Entry
-	var registers []int
-	for i, o := range present.objects {
-		mode, nowMS := keys[i].into.Properties.Mode, r.restorer.NowMS
-		if mode == datatype.Linearizable && !r.request.DryRun {
-			registers = append(registers, i)
-			continue
-		}
-		outcome := r.decide(datatype.Read(mode, keys[i].object, nowMS), datatype.Read(mode, o, nowMS), !o.Absent())
-		if outcomes[i] = max(outcomes[i], outcome); outcome >= restored {
-			if o, err = r.restorer.Restore(mode, o, keys[i].object); err != nil {
-				return 0, 0, err
-			}
-		}
-		// Also write divergent keys, because an earlier attempt may have reached fewer replicas
-		// than a quorum.
-		if (outcome >= restored || present.divergent[i]) && !r.request.DryRun {
-			writes = append(writes, object.Entry{Ref: refs[i], Object: o})
-		}
-	}
-	if cost, err = r.write(ctx, v, writes); err != nil {
-		return 0, 0, err
-	}
-	err = concurrently(ctx, len(registers), func(ctx context.Context, n int) error {
-		i := registers[n]
-		outcome, err := r.restoreRegister(ctx, refs[i], keys[i], register.Written(present.objects[i]))
-		outcomes[i] = max(outcomes[i], outcome)
-		return err
-	})
-	return len(present.objects), present.cost + cost, err
-}
-
-// write sends each entry to all of its available replicas. It fails unless they form a quorum.
-func (r *restoreRun) write(ctx context.Context, v *survey, entries []object.Entry) (cost int, err error) {
-	requests := map[ring.NodeID]writeRequest{}
-	for _, e := range entries {
-		pl := v.view.Placement(int(e.Ref.Partition))
-		replicas := pl.AppendWriters(nil)
-		if err := v.requireAvailable(e.Ref.Partition, replicas, ring.Majority(len(pl.Owners))+pl.ExtraAcks()); err != nil {
-			return 0, err
-		}
-		for _, id := range replicas {
-			if q := requests[id]; v.missed[id] == nil {
-				requests[id] = writeRequest{v.appendVersion(q.Claims, e.Ref), append(q.Entries, e)}
-				cost += keyCost + e.Object.Size()
-			}
-		}
-	}
-	_, errs := callMembers(ctx, r.Service, writeMethod, slices.Collect(maps.Keys(requests)), func(id ring.NodeID) writeRequest { return requests[id] })
-	return cost, cmp.Or(errs...)
-}
-
 // maxNamesInMemory is the approximate number of key hashes, of 8 bytes each, that a rewind holds in
 // memory at once.
 const maxNamesInMemory = 16 << 20
@@ -334,7 +220,7 @@ const maxNamesInMemory = 16 << 20
 // the cluster's partitions in ranges. The backup may be partitioned differently, so all of its
 // indexes are read for each range.
 func (r *restoreRun) deleteOthers(ctx context.Context) error {
-	byStored, storedAs := map[string]*bucket.Record{}, map[string]string{}
+	byStored, storedAs := map[string]*destination{}, map[string]string{}
 	for saved, b := range r.into {
 		stored, err := r.storedName(b)
 		if err != nil {

@@ -18,7 +18,7 @@ func TestBackupDocuments(t *testing.T) {
 		}},
 		"BackupJobs": client.BackupJobs{Unreachable: some, Jobs: []client.BackupJob{
 			{State: client.JobRunning, Request: client.BackupRequest{Kind: client.JobCreate}},
-			{State: client.JobDone, Error: "e", Backup: "b", Equal: 1, Kept: 1, LeftDeleted: 1, Deleted: 1, Pruned: some, FreedBytes: 1, Notes: some,
+			{State: client.JobDone, Error: "e", Backup: "b", TotalKeys: 1, Merged: 1, Expired: 1, Failed: 1, Equal: 1, Kept: 1, LeftDeleted: 1, Deleted: 1, Pruned: some, FreedBytes: 1, Notes: some,
 				Request: client.BackupRequest{Kind: client.JobRestore, Backup: "b", At: at, Buckets: some, Full: true,
 					Undelete: true, Overwrite: true, Rewind: true, Keep: 1, KeepSeconds: 1, DryRun: true}},
 		}},

@@ -3714,7 +3714,15 @@ components:
         read_bytes: {type: integer, description: Bytes read from the members' stores.}
         fetched_bytes: {type: integer, description: Bytes read from the target.}
         sent_bytes: {type: integer, description: Bytes written to the target.}
-        equal: {type: integer, description: Keys that already matched the backup.}
+        total_keys:
+          type: integer
+          description: |
+            The number of keys that the backup has in the buckets of a restore. When the job has ended, it is the sum of
+            `keys`, `merged`, `equal`, `kept`, `left_deleted`, `expired` and `failed`.
+        merged: {type: integer, description: Keys whose value was combined with the value in the backup.}
+        expired: {type: integer, description: Keys that have no live value in the backup.}
+        failed: {type: integer, description: 'Keys that were in damaged files, or that the job did not reach.'}
+        equal: {type: integer, description: 'Keys that already had the value in the backup, or had been merged with it before.'}
         kept: {type: integer, description: Keys that had a different value and were not overwritten.}
         left_deleted: {type: integer, description: Keys that stayed deleted.}
         deleted: {type: integer, description: Keys that a rewind deleted.}

@@ -39,7 +39,8 @@ const (
 	recordMaxValueBytes = 12 // varint
 	recordClosing       = 13 // 16 bytes
 	recordSloppy        = 14 // varint
-	recordLast          = recordSloppy
+	recordEra           = 15 // varint
+	recordLast          = recordEra
 )
 
 // Append appends the registry's encoding to dst. An empty registry encodes to zero bytes.
@@ -70,6 +71,7 @@ func (r Record) append(dst []byte) []byte {
 		dst = protowire.AppendBytes(protowire.AppendTag(dst, recordClosing, protowire.BytesType), r.ClosedBy[:])
 	}
 	dst = appendNumber(dst, recordSloppy, uint64(p.Sloppy))
+	dst = appendNumber(dst, recordEra, r.Era)
 	return append(dst, r.extra...)
 }
 
@@ -152,6 +154,8 @@ func (r *Record) decode(b []byte) (err error) {
 			copy(r.ClosedBy[:], f.bytes)
 		case recordSloppy:
 			p.Sloppy = Sloppiness(f.value)
+		case recordEra:
+			r.Era = f.value
 		}
 		return nil
 	})

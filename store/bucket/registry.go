@@ -32,6 +32,10 @@ type Record struct {
 	// Incarnation increases with each drop, to a value above the incarnations of all other buckets.
 	// Objects of earlier incarnations are treated as deleted.
 	Incarnation uint64
+	// Era is the registry's purge watermark at the time this incarnation was first declared. Once a
+	// drop has been purged, the name starts over at incarnation 0. Era then tells the new bucket from
+	// the dropped one, whose backups may still exist.
+	Era uint64
 	// Declared is true if the bucket's properties were set explicitly. Otherwise the bucket uses
 	// the defaults.
 	Declared bool
@@ -252,7 +256,7 @@ func Merge(a, b Registry) Registry {
 
 // Declare returns the record that results when writer sets the bucket's properties to p.
 func (r Record) Declare(p Properties, writer [16]byte) Record {
-	return Record{Name: r.Name, Incarnation: r.Incarnation, Declared: true, Version: r.Version + 1, Writer: writer, Properties: p, extra: r.extra}
+	return Record{Name: r.Name, Incarnation: r.Incarnation, Era: r.Era, Declared: true, Version: r.Version + 1, Writer: writer, Properties: p, extra: r.extra}
 }
 
 // Drop returns the record that results when writer drops the bucket. It starts the next
@@ -326,6 +330,9 @@ func (g Registry) Declare(name string, p Properties, writer [16]byte) Record {
 	r := g.Find(name)
 	if p.Mode == datatype.Linearizable && r.Properties.Mode != datatype.Linearizable {
 		r = g.Drop(name, writer)
+	}
+	if !r.Declared {
+		r.Era = g.purgeWatermark()
 	}
 	r.Version = g.LastChange()
 	return r.Declare(p, writer)

@@ -156,6 +156,29 @@ func TestDropWins(t *testing.T) {
 	}
 }
 
+func TestEraChangesOnlyAcrossAPurgedDrop(t *testing.T) {
+	var g Registry
+	change := func(r Record) Record { g = Merge(g, Registry{r}); return r }
+	dropAndPurge := func(name string) {
+		change(g.Drop(name, writer(1)))
+		g = g.Close(map[string]bool{name: true}, writer(1))
+		g = g.Purge(writer(1), g.LastChange(), func(string) bool { return false })
+	}
+	first := change(g.Declare("b", Properties{}, writer(1)))
+	dropAndPurge("other")
+	if changed := change(g.Declare("b", Properties{R: 1}, writer(1))); changed.Era != first.Era {
+		t.Errorf("new properties changed the era from %d to %d", first.Era, changed.Era)
+	}
+	dropAndPurge("b")
+	second := change(g.Declare("b", Properties{}, writer(1)))
+	if second.StoredName() != first.StoredName() || second.Era == first.Era {
+		t.Errorf("want the same stored name in another era: %+v, then %+v", first, second)
+	}
+	if decoded, err := Decode(g.Append(nil)); err != nil || decoded.Find("b") != second {
+		t.Errorf("decoded %+v, %v", decoded, err)
+	}
+}
+
 func TestIsDropped(t *testing.T) {
 	g := Registry{Record{Name: "b"}.Drop(writer(1)).Drop(writer(1)), Record{Name: "c"}.Declare(Properties{}, writer(1))}
 	for stored, want := range map[string]bool{

@@ -56,30 +56,6 @@ func (counter) Read(o object.Object, nowMS int64) View {
 	return View{Live: append([]object.Sibling{newest}, others...)}
 }
 
-// Restore sets the counter to its backed-up value by adding the difference under a new actor ID.
-// Restoring the old per-actor totals would not work, because a merge with any concurrent increment
-// would replace them with their newer versions.
-func (c counter) Restore(r Restoration) []object.Sibling {
-	if len(r.Live) == 0 {
-		return c.Base.Restore(r)
-	}
-	theirs, newest, others, ok := tallyOf(r.Saved, r.NowMS)
-	if !ok {
-		return others
-	}
-	t, _, _, _ := tallyOf(r.Stored, r.NowMS)
-	want, wantFits := theirs.count().int64()
-	have, haveFits := t.count().int64()
-	delta, deltaFits := addInt64(want, -have)
-	if wantFits && haveFits && deltaFits && have != math.MinInt64 {
-		t = mergeTallies(t, tally{{actor: r.Actor, lane: 1, since: 1, seq: 1, direct: delta}})
-	} else {
-		t = theirs // The difference overflows int64.
-	}
-	newest.Value = t.append(nil)
-	return append(others, newest)
-}
-
 // Count returns the value of a counter at nowMS, in Unix milliseconds. ok is false if o holds no
 // counter or the value overflows int64.
 func Count(o object.Object, nowMS int64) (n int64, ok bool) {

@@ -40,7 +40,19 @@ func (f fold) Restore(r Restoration) []object.Sibling {
 	if len(r.Live) == 0 {
 		return f.Base.Restore(r)
 	}
-	return slices.DeleteFunc(slices.Clone(r.Saved.Siblings), func(s object.Sibling) bool { return s.Tombstone })
+	return withoutTombstones(r.Saved.Siblings)
+}
+
+// Contribute returns the backed-up siblings, which reads then join with the stored ones.
+func (fold) Contribute(r Restoration) []object.Sibling {
+	if r.isDeleted() {
+		return nil
+	}
+	return withoutTombstones(r.Saved.Siblings)
+}
+
+func withoutTombstones(siblings []object.Sibling) []object.Sibling {
+	return slices.DeleteFunc(slices.Clone(siblings), func(s object.Sibling) bool { return s.Tombstone })
 }
 
 // parse parses a value. It returns an error that wraps [ErrUnfit] if the value does not fit the

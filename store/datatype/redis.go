@@ -102,3 +102,11 @@ func (redis) Restore(r Restoration) []object.Sibling {
 	v := crdt.Read(r.Saved, r.NowMS)
 	return []object.Sibling{v.Replace(r.Stored, r.Dot, max(v.ModifiedMS, r.EarliestMS))}
 }
+
+func (redis) Contribute(r Restoration) []object.Sibling {
+	c, ok := crdt.Contribute(r.Saved, r.Origin.Dot, r.Origin.Destination, r.Origin.BeganMS)
+	if !ok || !c.CanJoin(r.Stored, r.NowMS) {
+		return nil
+	}
+	return []object.Sibling{c.Sibling(r.Origin.BeganMS)}
+}

@@ -35,7 +35,7 @@ func written(t *testing.T, m Mode, o object.Object, actor version.Actor, n int64
 
 func restored(t *testing.T, salt byte, m Mode, o, saved object.Object) object.Object {
 	t.Helper()
-	next, err := Restorer{Salt: [16]byte{salt}, NowMS: 100, EarliestMS: 100}.Restore(m, o, saved)
+	next, err := Restorer{Origin: NewOrigin("b", "b", "id", 50), Salt: [16]byte{salt}, NowMS: 100, EarliestMS: 100}.Restore(m, o, saved)
 	if err == nil {
 		next, err = object.Decode(next.Append(nil))
 	}

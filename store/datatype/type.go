@@ -42,6 +42,12 @@ type Type interface {
 	// Restore returns the siblings that reset a key to its state in a backup. They replace all
 	// stored siblings. The caller assigns their dots and operation IDs.
 	Restore(r Restoration) []object.Sibling
+	// Contribute returns the siblings that add a backup of another bucket to a key, next to the
+	// stored siblings. It returns nil if the two values cannot be merged, or if the key was deleted.
+	// The stored object and the current time may decide whether the result is nil, but must not
+	// affect it otherwise, because every restore of the backup gives it the same dots. The caller
+	// may modify the result.
+	Contribute(r Restoration) []object.Sibling
 }
 
 // A Plan describes how the coordinator must execute a mutation.
@@ -191,6 +197,9 @@ func (Base) Restore(r Restoration) []object.Sibling {
 	}
 	return slices.Clone(r.Live)
 }
+
+// Contribute implements [Type]. It returns nil, so a restore keeps the key's live value.
+func (Base) Contribute(Restoration) []object.Sibling { return nil }
 
 // siblings implements [Type] for mode [Siblings].
 type siblings struct{ Base }

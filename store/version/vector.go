@@ -30,6 +30,10 @@ type Dot struct {
 // SeqStep, which lets a vector record a gap at the end of an actor's entry. See [Vector.Gaps].
 const SeqStep = 2
 
+// MinBackupSeq is the first of the sequence numbers that are reserved for restores. A dot in this
+// range records that a backup has been merged into the key, so it is never pruned from a vector.
+const MinBackupSeq = 1 << 62
+
 // Compare orders dots by actor and then by sequence number. This is not a causal order.
 func (d Dot) Compare(o Dot) int {
 	if c := cmp.Compare(d.Actor, o.Actor); c != 0 {

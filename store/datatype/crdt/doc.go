@@ -22,6 +22,9 @@
 // holds either a field's value or one actor's sum of increments. A string is a single unnamed
 // field, and the members of a set are fields without values.
 //
+// A restore from another bucket's backup adds a [Contribution]: a generation that is older than any
+// write, so that it combines with what clients have added and loses to any SET or DEL.
+//
 // # Requirements
 //
 //   - [Replace] and [Edit.Apply] must run atomically with the read and write of the object, using a

@@ -2,6 +2,7 @@ package crdt
 
 import (
 	"cmp"
+	"iter"
 	"slices"
 	"strconv"
 
@@ -70,13 +71,11 @@ func (c state) read(nowMS int64) (v Value) {
 		}
 	}
 	v.Fields = slices.Grow(v.Fields, len(entries))
-	first := 0
-	for i, e := range entries {
-		v.ModifiedMS = max(v.ModifiedMS, e.written.ms)
-		if i+1 == len(entries) || entries[i+1].name != e.name {
-			v.Fields = append(v.Fields, Field{e.name, valueOf(entries[first : i+1])})
-			first = i + 1
-		}
+	for _, e := range entries {
+		v.ModifiedMS = max(v.ModifiedMS, e.written.wallMS())
+	}
+	for field := range groupByField(entries) {
+		v.Fields = append(v.Fields, Field{field[0].name, valueOf(field)})
 	}
 	if v.Kind == String {
 		v.Bytes, v.Fields = v.Fields[0].Value, nil
@@ -84,17 +83,49 @@ func (c state) read(nowMS int64) (v Value) {
 	return v
 }
 
+// groupByField iterates over the runs of sorted entries that have the same name.
+func groupByField(entries []entry) iter.Seq[[]entry] {
+	return func(yield func([]entry) bool) {
+		first := 0
+		for i, e := range entries {
+			if i+1 < len(entries) && entries[i+1].name == e.name {
+				continue
+			}
+			if !yield(entries[first : i+1]) {
+				return
+			}
+			first = i + 1
+		}
+	}
+}
+
 var zero = []byte("0")
 
 // valueOf returns the newest value among a field's entries, plus all increments if that value is a
 // number. Sums wrap around, so one actor's sum may overflow as long as the total does not.
+//
+// Restored entries are older than all others, and never spoil a later write: a later value replaces
+// restored increments, and later increments replace a restored value that is not a number.
 func valueOf(entries []entry) []byte {
-	value, sum := zero, int64(0)
+	value, valueIsRestored := zero, false
+	var sum, restoredSum int64
 	for _, e := range entries {
-		if sum += e.sum; !e.counts {
-			value = e.value
+		switch {
+		case !e.counts:
+			value, valueIsRestored, restoredSum = e.value, e.written.isRestored(), 0
+			continue
+		case e.written.isRestored():
+			restoredSum += e.sum
+		default:
+			sum += e.sum
+		}
+		if valueIsRestored {
+			if _, ok := ParseInt(value); !ok {
+				value = zero
+			}
 		}
 	}
+	sum += restoredSum
 	if sum != 0 {
 		if n, ok := ParseInt(value); ok {
 			return strconv.AppendInt(nil, n+sum, 10)

@@ -1,0 +1,209 @@
+package backup
+
+// This file decides what a restore does with each key, and writes the result.
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"maps"
+	"slices"
+
+	"starling/client"
+	"starling/ring"
+	"starling/store/bucket"
+	"starling/store/datatype"
+	"starling/store/datatype/register"
+	"starling/store/object"
+)
+
+// destination is a bucket of this cluster that a bucket of the backup is restored into.
+type destination struct {
+	bucket.Record
+	restorer datatype.Restorer
+}
+
+func (r *restoreRun) newDestination(saved, present bucket.Record) *destination {
+	// uniqueName returns a name that no other bucket of any cluster ever has.
+	uniqueName := func(cluster string, b bucket.Record) string {
+		return fmt.Sprintf("%s/%s/%d", cluster, b.StoredName(), b.Era)
+	}
+	d, m := &destination{present, r.restorer}, r.manifest
+	d.restorer.Origin = datatype.NewOrigin(uniqueName(m.Cluster, saved), uniqueName(r.opts.Cluster(), present), m.ID, m.Began.UnixMilli())
+	return d
+}
+
+// savedKey is a key to restore. Its object is absent if the key is not in the backup.
+type savedKey struct {
+	into   *destination
+	key    string
+	object object.Object
+}
+
+// outcome is the action that a restore takes for one key.
+type outcome int
+
+const (
+	ignored outcome = iota // The backup has no live value for the key, and nothing is deleted.
+	equal
+	kept
+	leftDeleted
+	merged
+	restored
+	deleted
+)
+
+// decide implements the decision table in docs/how-to/backup.md for values that are not merged.
+// known reports whether the cluster has any record of the key.
+func (r *restoreRun) decide(want, have datatype.View, known bool) outcome {
+	switch {
+	case len(want.Live) == 0 && len(have.Live) > 0 && r.request.Rewind:
+		return deleted
+	case len(want.Live) == 0:
+		return ignored
+	case !known:
+		return restored
+	case have.Same(want):
+		return equal
+	case len(have.Live) == 0 && !r.undeletes():
+		return leftDeleted
+	case len(have.Live) > 0 && !r.overwrites():
+		return kept
+	}
+	return restored
+}
+
+// resolve returns the outcome for a key whose object in the cluster is stored, and the object that
+// the key must have afterwards.
+func (r *restoreRun) resolve(k savedKey, stored object.Object) (outcome, object.Object, error) {
+	mode, restorer := k.into.Properties.Mode, k.into.restorer
+	want, have := datatype.Read(mode, k.object, restorer.NowMS), datatype.Read(mode, stored, restorer.NowMS)
+	result := r.decide(want, have, !stored.Absent())
+	if len(want.Live) > 0 {
+		switch next, merge := restorer.Merge(mode, stored, k.object); {
+		case merge == datatype.AlreadyMerged && result == kept:
+			result = equal
+		case merge != datatype.Merged:
+		case stored.Absent():
+			return restored, next, nil
+		case len(have.Live) > 0 && r.overwrites():
+			// Write even an equal value. The write records the backup in the key, so that a later
+			// restore does not add it.
+			result = restored
+		case datatype.Read(mode, next, restorer.NowMS).Same(have):
+			return equal, next, nil
+		default:
+			return merged, next, nil
+		}
+	}
+	if result < restored {
+		return result, stored, nil
+	}
+	next, err := restorer.Restore(mode, stored, k.object)
+	return result, next, err
+}
+
+func (r *restoreRun) restoreKeys(ctx context.Context, keys []savedKey) error {
+	// A key that was written by a failed attempt appears as equal on the retry, so keep the highest
+	// outcome of all attempts.
+	outcomes := make([]outcome, len(keys))
+	for len(keys) > 0 {
+		var n, cost int
+		err := r.step(ctx, func(v *survey) (err error) {
+			n, cost, err = r.restoreBatch(ctx, v, keys[:min(len(keys), batchKeys)], outcomes)
+			return err
+		})
+		if err != nil {
+			return err
+		}
+		r.count(keys[:n], outcomes)
+		if err := r.limiter.wait(ctx, cost); err != nil {
+			return err
+		}
+		keys, outcomes = keys[n:], outcomes[n:]
+	}
+	return nil
+}
+
+// count adds keys, whose writes have been acknowledged, to the job's summary.
+func (r *restoreRun) count(keys []savedKey, outcomes []outcome) {
+	r.update(func(s *client.BackupJob) {
+		counts := [...]*int64{equal: &s.Equal, kept: &s.Kept, leftDeleted: &s.LeftDeleted, merged: &s.Merged, restored: &s.Keys, deleted: &s.Deleted}
+		for i, k := range keys {
+			o := outcomes[i]
+			if o != ignored {
+				*counts[o]++
+			}
+			// A backup counts every key that has more than tombstones, even if it cannot be read.
+			hasValue := slices.ContainsFunc(k.object.Siblings, func(s object.Sibling) bool { return !s.Tombstone })
+			if hasValue && (o == ignored || o == deleted) {
+				s.Expired++
+			}
+		}
+	})
+}
+
+// restoreBatch restores the first n of keys. All reads and writes use the placement hashes of the
+// survey v.
+func (r *restoreRun) restoreBatch(ctx context.Context, v *survey, keys []savedKey, outcomes []outcome) (n, cost int, err error) {
+	refs := make([]object.Ref, len(keys))
+	for i, k := range keys {
+		stored, err := r.storedName(k.into)
+		if err != nil {
+			return 0, 0, err
+		}
+		refs[i] = object.Ref{Partition: uint32(ring.Partition(stored, k.key, r.partitions())), Bucket: stored, Key: k.key}
+	}
+	present, err := r.read(ctx, v, refs, v.locate)
+	if err != nil {
+		return 0, 0, err
+	}
+	var writes []object.Entry
+	var registers []int
+	for i, stored := range present.objects {
+		if keys[i].into.Properties.Mode == datatype.Linearizable && !r.request.DryRun {
+			registers = append(registers, i)
+			continue
+		}
+		outcome, next, err := r.resolve(keys[i], stored)
+		if err != nil {
+			return 0, 0, err
+		}
+		outcomes[i] = max(outcomes[i], outcome)
+		// Also write divergent keys, because an earlier attempt may have reached fewer replicas
+		// than a quorum.
+		if (!next.Equal(stored) || present.divergent[i]) && !r.request.DryRun {
+			writes = append(writes, object.Entry{Ref: refs[i], Object: next})
+		}
+	}
+	if cost, err = r.write(ctx, v, writes); err != nil {
+		return 0, 0, err
+	}
+	err = concurrently(ctx, len(registers), func(ctx context.Context, n int) error {
+		i := registers[n]
+		outcome, err := r.restoreRegister(ctx, refs[i], keys[i], register.Written(present.objects[i]))
+		outcomes[i] = max(outcomes[i], outcome)
+		return err
+	})
+	return len(present.objects), present.cost + cost, err
+}
+
+// write sends each entry to all of its available replicas. It fails unless they form a quorum.
+func (r *restoreRun) write(ctx context.Context, v *survey, entries []object.Entry) (cost int, err error) {
+	requests := map[ring.NodeID]writeRequest{}
+	for _, e := range entries {
+		pl := v.view.Placement(int(e.Ref.Partition))
+		replicas := pl.AppendWriters(nil)
+		if err := v.requireAvailable(e.Ref.Partition, replicas, ring.Majority(len(pl.Owners))+pl.ExtraAcks()); err != nil {
+			return 0, err
+		}
+		for _, id := range replicas {
+			if q := requests[id]; v.missed[id] == nil {
+				requests[id] = writeRequest{v.appendVersion(q.Claims, e.Ref), append(q.Entries, e)}
+				cost += keyCost + e.Object.Size()
+			}
+		}
+	}
+	_, errs := callMembers(ctx, r.Service, writeMethod, slices.Collect(maps.Keys(requests)), func(id ring.NodeID) writeRequest { return requests[id] })
+	return cost, cmp.Or(errs...)
+}

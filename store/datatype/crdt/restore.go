@@ -1,0 +1,103 @@
+package crdt
+
+import (
+	"slices"
+
+	"starling/store/object"
+	"starling/store/version"
+)
+
+// restoredOffsetMS is subtracted from the timestamps of entries that come from another bucket's
+// backup. This makes the timestamps negative, so that these entries are ordered before every write
+// that a client made in this bucket, whatever the two clusters' clocks said.
+const restoredOffsetMS = 1 << 48
+
+func (s timestamp) isRestored() bool { return s.ms < 0 }
+
+// wallMS returns the time of the write in Unix milliseconds.
+func (s timestamp) wallMS() int64 {
+	if s.isRestored() {
+		return s.ms + restoredOffsetMS
+	}
+	return s.ms
+}
+
+// restoredGeneration returns the timestamp of the generation that all contributions of one kind
+// share. It is older than any write, so every SET or DEL of the key ends it.
+func restoredGeneration(kind Kind) timestamp { return timestamp{dot: version.Dot{Seq: uint64(kind)}} }
+
+// A Contribution is the content of a backed-up counter, set or hash, in a form that can be joined
+// with the same key of another bucket. docs/design/backup.md explains why it counts only once.
+type Contribution struct{ generation generation }
+
+// Contribute returns the contribution of the backed-up object saved, as it was at atMS, in Unix
+// milliseconds. dot identifies the backup, and its actor identifies the backed-up bucket. Entries
+// that came from a backup of the bucket destination are left out, because that bucket has them
+// already. ok is false if saved has no value, or holds a string that is not a number.
+func Contribute(saved object.Object, dot version.Dot, destination version.Actor, atMS int64) (_ Contribution, ok bool) {
+	c := stateOf(saved)
+	v := c.read(atMS)
+	if _, isNumber := ParseInt(v.Bytes); v.Kind == None || v.Kind == String && !isNumber {
+		return Contribution{}, false
+	}
+	c.keepOnly(v.Kind, atMS)
+	var entries []entry
+	for _, l := range c.generations {
+		entries = append(entries, l.entries...)
+	}
+	slices.SortFunc(entries, byField)
+
+	at := timestamp{v.ModifiedMS - restoredOffsetMS, dot}
+	l := generation{created: restoredGeneration(v.Kind), kind: v.Kind, expiresMS: v.ExpiresMS, expirySet: timestamp{-restoredOffsetMS, dot}}
+	// Entries that the backed-up bucket itself received from a backup keep their dots, so that they
+	// are recognized if that backup is restored here too.
+	for _, e := range entries {
+		if e.written.isRestored() && e.written.dot.Actor != destination {
+			l.entries, l.seen = append(l.entries, e), l.seen.With(e.written.dot)
+			at = e.written.next(dot, at.ms)
+		}
+	}
+	for field := range groupByField(entries) {
+		own := slices.DeleteFunc(slices.Clone(field), func(e entry) bool { return e.written.isRestored() })
+		if len(own) > 0 {
+			l.entries = append(l.entries, combine(own, at))
+		}
+	}
+	l.recordWrite(at)
+	return Contribution{l}, true
+}
+
+// combine returns a single entry with the same effect as the given entries of one field.
+func combine(entries []entry, at timestamp) entry {
+	combined := entry{name: entries[0].name, written: at, counts: true}
+	for _, e := range entries {
+		if !e.counts {
+			return entry{name: e.name, written: at, value: valueOf(entries)}
+		}
+		combined.sum += e.sum
+	}
+	return combined
+}
+
+// CanJoin reports whether the contribution may be added to o at nowMS, in Unix milliseconds. It may
+// not if a client has replaced or deleted the key, if the key has expired, or if it holds another
+// kind of value.
+func (c Contribution) CanJoin(o object.Object, nowMS int64) bool {
+	stored := stateOf(o)
+	if stored.floor.compare(c.generation.created) > 0 {
+		return false
+	}
+	if kind := stored.read(nowMS).Kind; kind != None {
+		return kind == c.generation.kind
+	}
+	// A set or hash from which all fields were removed has no value either, but the client removed
+	// only the fields that it saw.
+	return !slices.ContainsFunc(o.Siblings, func(s object.Sibling) bool { return s.Tombstone }) &&
+		!slices.ContainsFunc(stored.generations, func(l generation) bool { return len(l.entries) > 0 })
+}
+
+// Sibling returns the contribution as a sibling without a dot. atMS is the time given to
+// [Contribute].
+func (c Contribution) Sibling(atMS int64) object.Sibling {
+	return state{generations: []generation{c.generation}}.sibling(version.Dot{}, atMS)
+}

@@ -1,0 +1,176 @@
+package e2e
+
+import (
+	"fmt"
+	"os"
+	"path/filepath"
+	"strconv"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+
+	"starling/client"
+	"starling/internal/waittest"
+	"starling/test/sim"
+)
+
+// wantSummary checks the counts of a restore, and that they cover every key.
+func wantSummary(t *testing.T, j client.BackupJob, want string) {
+	t.Helper()
+	got := fmt.Sprintf("%d restored, %d merged, %d equal, %d kept, %d left deleted, %d expired, %d failed", j.Keys, j.Merged, j.Equal, j.Kept, j.LeftDeleted, j.Expired, j.Failed)
+	if got != want || j.Failed != j.Unrestored() {
+		t.Errorf("of %d keys: got %s, want %s", j.TotalKeys, got, want)
+	}
+}
+
+func TestRestoreMergesOnlyIntoOtherBuckets(t *testing.T) {
+	dir := t.TempDir()
+	settings := backupSettings(dir, "STARLING_TOMBSTONES_MIN_AGE=20s", "STARLING_ANTIENTROPY_INTERVAL=2s")
+	simulate(t, 1, settings, func(t *testing.T, c *cluster) {
+		ctx, old, all := t.Context(), operate(t, c.sim.Cluster, 1, dir), client.BackupRequest{}
+		declare := func(o *operator) {
+			for _, mode := range []string{"counter", "union", "linearizable"} {
+				o.ok(o.CreateBucket(ctx, mode, client.BucketProperties{Conflicts: mode}))
+			}
+		}
+		declare(old)
+		for _, key := range []string{"hit", "reset", "untouched"} {
+			old.ok(old.Add(ctx, "counter", key, 1000, nil))
+		}
+		old.put("union", "k", "[1]", "")
+		old.put("linearizable", "k", "old", "")
+		old.ok(old.Put(ctx, "brief", "k", []byte("v"), &client.PutOptions{TTL: 2 * time.Second}))
+		old.job(client.JobCreate, all)
+		waittest.Eventually(t, "the value expires", func() bool { return len(old.contents("brief", dataOf)) == 0 })
+
+		old.ok(old.Add(ctx, "counter", "hit", 5, nil))
+		wantSummary(t, old.job(client.JobRestore, all), "0 restored, 0 merged, 4 equal, 1 kept, 0 left deleted, 1 expired, 0 failed")
+		old.wantContents("counter", "hit:1005 reset:1000 untouched:1000")
+
+		other := sim.New(t, sim.Options{Nodes: 2, Settings: append(settings, "STARLING_REPLICAS=2")})
+		defer other.End()
+		fresh := operate(t, other, 2, dir)
+		declare(fresh)
+		fresh.ok(fresh.Add(ctx, "counter", "hit", 1, nil))
+		fresh.put("union", "k", "[2]", "")
+		fresh.put("linearizable", "k", "new", "")
+		for _, r := range []client.BackupRequest{{DryRun: true}, all} {
+			wantSummary(t, fresh.job(client.JobRestore, r), "2 restored, 2 merged, 0 equal, 1 kept, 0 left deleted, 1 expired, 0 failed")
+		}
+		fresh.ok(fresh.Delete(ctx, "counter", "reset", nil))
+		fresh.ok(fresh.Add(ctx, "counter", "reset", 1, nil))
+		wantSummary(t, fresh.job(client.JobRestore, all), "0 restored, 0 merged, 4 equal, 1 kept, 0 left deleted, 1 expired, 0 failed")
+		fresh.wantContents("counter", "hit:1001 reset:1 untouched:1000")
+		fresh.wantContents("union", "k:[1,2]")
+		fresh.wantContents("linearizable", "k:new")
+
+		// A dropped bucket is another bucket, also once the record of the drop is gone and the name
+		// has started over at incarnation 0.
+		for _, purged := range []bool{false, true} {
+			old.ok(old.DropBucket(ctx, "counter"))
+			wantSummary(t, old.job(client.JobRestore, all), "0 restored, 0 merged, 2 equal, 0 kept, 3 left deleted, 1 expired, 0 failed")
+			for purged && incarnationOf(t, old, "counter") != 0 {
+				time.Sleep(time.Minute)
+			}
+			declare(old)
+			old.ok(old.Add(ctx, "counter", "hit", 1, nil))
+			old.job(client.JobRestore, client.BackupRequest{Buckets: []string{"counter"}})
+			old.wantContents("counter", "hit:1001 reset:1000 untouched:1000")
+		}
+
+		parts, _ := filepath.Glob(filepath.Join(dir, "parts", "*.part"))
+		old.ok(nil, os.Truncate(parts[0], 10))
+		if job, err := fresh.try(client.JobRestore, all, func(client.BackupJob) {}); err == nil || job.Failed == 0 || job.Failed != job.Unrestored() {
+			t.Errorf("with a damaged file: %+v, %v", job, err)
+		}
+	})
+}
+
+func incarnationOf(t *testing.T, o *operator, name string) uint64 {
+	b, err := o.ShowBucket(t.Context(), name)
+	noError(t, err)
+	return b.Incarnation
+}
+
+// Clients increment every counter while a restore is canceled, and two more then run at once and
+// lose a node.
+func TestRestoreMergesOnceUnderTraffic(t *testing.T) {
+	const keys = 40
+	dir := t.TempDir()
+	simulate(t, 3, backupSettings(dir, "STARLING_BACKUP_BYTES_PER_SECOND=64KiB"), func(t *testing.T, c *cluster) {
+		ctx, o := t.Context(), operate(t, c.sim.Cluster, 3, dir)
+		for _, name := range []string{"old", "new"} {
+			o.ok(o.CreateBucket(ctx, name, client.BucketProperties{Conflicts: "counter"}))
+		}
+		for i := range keys {
+			o.ok(o.Add(ctx, "old", strconv.Itoa(i), 1000, nil))
+		}
+		o.job(client.JobCreate, client.BackupRequest{})
+
+		const rounds = 3
+		var work sync.WaitGroup
+		work.Go(func() {
+			for i := range rounds * keys {
+				if _, err := o.Add(ctx, "new", strconv.Itoa(i%keys), 1, nil); err != nil {
+					t.Error(err)
+				}
+				time.Sleep(50 * time.Millisecond)
+			}
+		})
+		request := client.BackupRequest{Buckets: []string{"old=new"}}
+		job, _ := o.try(client.JobRestore, request, func(j client.BackupJob) {
+			if j.Keys+j.Merged > 0 {
+				o.ok(o.CancelBackupJob(ctx, j.ID))
+			}
+		})
+		if job.State != client.JobCanceled || job.Failed == 0 || job.Failed == keys {
+			t.Errorf("want a restore that was canceled halfway: %+v", job)
+		}
+		for node := range 2 {
+			through := &operator{c.dial(node + 1), t, dir}
+			work.Go(func() {
+				if job, err := through.try(client.JobRestore, request, func(client.BackupJob) {}); err != nil || job.Failed > 0 {
+					t.Errorf("%+v, %v", job, err)
+				}
+			})
+		}
+		c.sim.Kill(3)
+		work.Wait()
+		c.sim.Start(3)
+		wantSummary(t, o.job(client.JobRestore, request), fmt.Sprintf("0 restored, 0 merged, %d equal, 0 kept, 0 left deleted, 0 expired, 0 failed", keys))
+		if got := fmt.Sprint(o.contents("new", dataOf)); strings.Count(got, fmt.Sprint(":", 1000+rounds)) != keys {
+			t.Errorf("want %d everywhere: %s", 1000+rounds, got)
+		}
+	})
+}
+
+// A lease that is taken before the restore is kept. The next holder must outrank the old cluster's.
+func TestFencingNumbersGrowIfTrafficCameFirst(t *testing.T) {
+	dir := t.TempDir()
+	simulate(t, 1, backupSettings(dir), func(t *testing.T, c *cluster) {
+		ctx, old := t.Context(), operate(t, c.sim.Cluster, 1, dir)
+		lockAndUnlock := func(o *operator, whileHeld func()) uint64 {
+			lease, err := o.Lock(ctx, "locks", "k", nil)
+			noError(t, err)
+			whileHeld()
+			noError(t, lease.Unlock(ctx))
+			return lease.Fence
+		}
+		for _, name := range []string{"a", "b", "locks"} { // Each of them starts an epoch.
+			old.ok(old.CreateBucket(ctx, name, client.BucketProperties{Conflicts: "linearizable"}))
+		}
+		last := lockAndUnlock(old, func() { old.job(client.JobCreate, client.BackupRequest{}) })
+
+		other := sim.New(t, sim.Options{Nodes: 1, Settings: backupSettings(dir)})
+		defer other.End()
+		fresh := operate(t, other, 1, dir)
+		fresh.ok(fresh.CreateBucket(ctx, "locks", client.BucketProperties{Conflicts: "linearizable"}))
+		lockAndUnlock(fresh, func() {
+			wantSummary(t, fresh.job(client.JobRestore, client.BackupRequest{}), "0 restored, 0 merged, 0 equal, 1 kept, 0 left deleted, 0 expired, 0 failed")
+		})
+		if next := lockAndUnlock(fresh, func() {}); next <= last {
+			t.Errorf("the fencing number went from %d to %d", last, next)
+		}
+	})
+}
