@@ -79,6 +79,8 @@ const (
 	RightList   Right = "list"
 	// RightOperate gives access to status, metrics, hints and repair, but not to keys or values.
 	RightOperate Right = "operate"
+	// RightBackup allows taking and listing backups, but not verifying, pruning or restoring them.
+	RightBackup Right = "backup"
 	// RightAdmin allows every operation.
 	RightAdmin Right = "admin"
 )
@@ -86,8 +88,8 @@ const (
 // Grant gives a user one right.
 type Grant struct {
 	Right Right `json:"right"`
-	// Bucket is a bucket name, or a name prefix followed by "*". It is empty for RightOperate and
-	// RightAdmin.
+	// Bucket is a bucket name, or a name prefix followed by "*". It is empty for RightOperate,
+	// RightBackup and RightAdmin.
 	Bucket string `json:"bucket,omitempty"`
 	// Prefix limits the right to the keys that begin with it.
 	Prefix string `json:"prefix,omitempty"`
@@ -314,4 +316,26 @@ func newAccessCall(op, method string, body map[string]any, segments ...string) *
 		k.body, _ = json.Marshal(body) // Marshaling strings and numbers cannot fail.
 	}
 	return k
+}
+
+// RestoredUsers describes what a restore did with the users of a backup. All lists are sorted.
+type RestoredUsers struct {
+	Added []RestoredUser `json:"added,omitempty"`
+	// Existing names the users that the cluster already has, and Removed those that it has removed.
+	// The restore changed neither.
+	Existing []string `json:"existing,omitempty"`
+	Removed  []string `json:"removed,omitempty"`
+	// RevokedUsers names the users that had been removed from the backup's cluster, and
+	// RevokedCertificates holds the fingerprints that it had revoked. They are now revoked here too.
+	RevokedUsers        []string `json:"revoked_users,omitempty"`
+	RevokedCertificates []string `json:"revoked_certificates,omitempty"`
+}
+
+// RestoredUser is a user that a restore has added.
+type RestoredUser struct {
+	Name   string  `json:"name"`
+	Grants []Grant `json:"grants,omitempty"`
+	// Password is true if the user's password was restored. Tokens holds the IDs of its tokens.
+	Password bool     `json:"password,omitempty"`
+	Tokens   []string `json:"tokens,omitempty"`
 }

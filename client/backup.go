@@ -56,6 +56,10 @@ type Backup struct {
 	Keys        int64 `json:"keys"`
 	StoredBytes int64 `json:"stored_bytes"`
 	NewBytes    int64 `json:"new_bytes"`
+	// PartitionsInDoubt counts the partitions, and KeysInDoubt the further keys, whose latest writes
+	// the cluster may have lost before the backup read them.
+	PartitionsInDoubt int `json:"partitions_in_doubt,omitempty"`
+	KeysInDoubt       int `json:"keys_in_doubt,omitempty"`
 	// Buckets is sorted by name. [Client.Backups] omits it.
 	Buckets []BackupBucket `json:"buckets,omitempty"`
 }
@@ -108,6 +112,8 @@ type BackupRequest struct {
 	Undelete  bool `json:"undelete,omitempty"`
 	Overwrite bool `json:"overwrite,omitempty"`
 	Rewind    bool `json:"rewind,omitempty"`
+	// Users makes a restore also add the users of the backup that the cluster has no record of.
+	Users bool `json:"users,omitempty"`
 	// A prune keeps this cluster's latest Keep backups (at least one) of each set of buckets, plus
 	// all backups younger than KeepSeconds. If both are 0, it keeps every backup.
 	Keep        int64 `json:"keep,omitempty"`
@@ -135,6 +141,8 @@ type BackupJob struct {
 	Node    string        `json:"node"`
 	Request BackupRequest `json:"request"`
 	State   JobState      `json:"state"`
+	// Scheduled is true if the backup schedule started the job.
+	Scheduled bool `json:"scheduled,omitempty"`
 	// Error explains why the job failed. While the job is running, it is the error that is being
 	// retried, if any.
 	Error string `json:"error,omitempty"`
@@ -166,6 +174,10 @@ type BackupJob struct {
 	Failed int64 `json:"failed,omitempty"`
 	// Deleted counts the keys that a rewind deleted because the backup has no live value for them.
 	Deleted int64 `json:"deleted,omitempty"`
+	// InDoubt counts the restored and merged keys that the backup marks as in doubt.
+	InDoubt int64 `json:"in_doubt,omitempty"`
+	// Users is set once a restore has restored the users.
+	Users *RestoredUsers `json:"users,omitempty"`
 	// For a prune, Pruned lists the IDs of the removed backups, and FreedBytes is the size of the
 	// deleted parts.
 	Pruned     []string `json:"pruned,omitempty"`

@@ -14,13 +14,17 @@ import (
 
 func (n *Node) newBackups() *backup.Service {
 	cfg := n.cfg
+	var users backup.Users
+	if n.guard.Certs() != nil {
+		users = n.guard
+	}
 	return backup.New(backup.Options{
 		Archive: archive.Config{Targets: cfg.BackupTargets, KeyFile: cfg.BackupKeyFile,
 			S3Endpoint: cfg.BackupS3Endpoint, S3Region: cfg.BackupS3Region, S3CredentialsFile: cfg.BackupS3CredentialsFile,
 			S3CAFile: cfg.BackupS3CAFile, S3Encryption: cfg.BackupS3SSE, S3StorageClass: cfg.BackupS3StorageClass},
 		Schedule:       backup.Schedule{Every: cfg.BackupEvery, Keep: cfg.BackupKeep, KeepFor: cfg.BackupKeepFor},
 		BytesPerSecond: cfg.BackupBytesPerSecond, Pressure: n.pressure,
-		Replica: n.local, Peers: n.transport, Membership: members{n}, Buckets: bucketChanges{n}, Registers: registers{n},
+		Replica: n.local, Peers: n.transport, Membership: members{n}, Buckets: bucketChanges{n}, Registers: registers{n}, Users: users,
 		Cluster:   func() string { return fmt.Sprintf("%x", n.store.Identity().Cluster) },
 		Available: func() error { return n.knownMap().CheckFeatures(state.Backups) },
 		PeerName:  n.peerName, Now: n.clock.Now, AwaitTime: n.clock.Await, Logger: n.log,

@@ -115,6 +115,12 @@ func backupRemarks(b client.Backup) string {
 	if len(b.Missed) > 0 {
 		remarks = append(remarks, fmt.Sprintf("skipped %s (at most %d at a time)", words.List(b.Missed), b.MissedAtOnce))
 	}
+	if b.PartitionsInDoubt > 0 {
+		remarks = append(remarks, words.Count(b.PartitionsInDoubt, "partition")+" in doubt")
+	}
+	if b.KeysInDoubt > 0 {
+		remarks = append(remarks, words.Count(b.KeysInDoubt, "key")+" in doubt")
+	}
 	return strings.Join(remarks, ", ")
 }
 

@@ -17,12 +17,12 @@ import (
 func TestBackupCommands(t *testing.T) {
 	at := client.Time{Time: time.Date(2027, 1, 4, 3, 0, 0, 0, time.UTC)}
 	backup := client.Backup{ID: "B1", State: client.BackupComplete, Cluster: "0123456789abcdef", Node: "n1", Scheduled: true, Began: at, Updated: at,
-		KeyID: "k", Missed: []string{"n3"}, MissedAtOnce: 1, Keys: 12, StoredBytes: 4096, NewBytes: 1024,
+		KeyID: "k", Missed: []string{"n3"}, MissedAtOnce: 1, PartitionsInDoubt: 2, KeysInDoubt: 1, Keys: 12, StoredBytes: 4096, NewBytes: 1024,
 		Buckets: []client.BackupBucket{{Name: "carts", Conflicts: "union", Keys: 12, Bytes: 9000}}}
 	requests := make(chan []byte, 1)
 	node := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		job := client.BackupJob{ID: "J1", Node: "n1", Request: client.BackupRequest{Kind: client.JobCreate, Target: "/b"}, State: client.JobDone,
-			Backup: "B1", Done: 2, Total: 2, Keys: 12, ReadBytes: 9000, FetchedBytes: 4096, SentBytes: 1024, 
+			Backup: "B1", Done: 2, Total: 2, Keys: 12, ReadBytes: 9000, FetchedBytes: 4096, SentBytes: 1024,
 			TotalKeys: 27, Merged: 4, Equal: 1, Kept: 2, LeftDeleted: 3, Expired: 5}
 		var doc any = &job
 		switch r.Method + " " + r.URL.RequestURI() {
@@ -41,6 +41,12 @@ func TestBackupCommands(t *testing.T) {
 				job.State, job.Error, job.Notes = client.JobFailed, "1 file is damaged", []string{"parts/x.part is damaged."}
 			} else if job.Request.Kind == client.JobPrune {
 				job.Pruned, job.FreedBytes = []string{"B0"}, 2048
+			} else if job.Request.Users {
+				job.InDoubt, job.Users = 1, &client.RestoredUsers{
+					Added: []client.RestoredUser{{Name: "idle"}, {Name: "shop", Password: true, Tokens: []string{"T1"},
+						Grants: []client.Grant{client.ParseGrant("read carts"), client.ParseGrant("write carts")}}},
+					Existing: []string{"admin"}, Removed: []string{"eve"}, RevokedUsers: []string{"bob"}, RevokedCertificates: []string{"F1"},
+				}
 			}
 		}
 		_ = json.NewEncoder(w).Encode(doc)
@@ -50,7 +56,7 @@ func TestBackupCommands(t *testing.T) {
 	for _, line := range []string{
 		"backup create /b --bucket carts --full", "backup ls /b", "backup show /b", "backup verify /b", "backup verify /b --backup bad",
 		"backup prune /b --keep 2", "backup prune /b --keep 2 --keep-for 1h --yes", "backup status", "backup cancel J1",
-		"restore /b --rewind", "restore /b --dry-run --bucket carts=old --at 2027-01-04T10:00:00+01:00",
+		"restore /b --rewind", "restore /b --users --yes", "restore /b --dry-run --bucket carts=old --at 2027-01-04T10:00:00+01:00",
 		"restore /b --yes --backup B1 --undelete --overwrite --rewind", "restore /b --yes --bucket=", "restore /b --yes --backup=",
 	} {
 		got := newCLI(t, node.URL).run(strings.Fields(line)...)

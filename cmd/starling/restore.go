@@ -27,9 +27,13 @@ backup comes from another cluster or bucket, counters, sets and hashes are merge
 with it, exactly once. A deleted key stays deleted only as long as its tombstone
 exists, so keys that were deleted since the backup can return.
 
+--users adds the backup's users after its keys. Their tokens and passwords work
+again if the backup is encrypted. Users that exist, or were removed from this
+cluster, are left as they are.
+
 If a restore is interrupted, run it again to resume. See docs/how-to/backup.md.`,
 		Example: `  starling restore /mnt/backups --dry-run
-  starling restore s3://acme/starling --yes
+  starling restore s3://acme/starling --users --yes
   starling restore /mnt/backups --bucket carts=carts-monday --yes
   starling restore /mnt/backups --bucket carts --at 2027-01-04T09:00:00Z --rewind`,
 		Args: targetArgs,
@@ -48,6 +52,7 @@ If a restore is interrupted, run it again to resume. See docs/how-to/backup.md.`
 	f.BoolVar(&r.Undelete, "undelete", false, "also restore keys that were deleted")
 	f.BoolVar(&r.Overwrite, "overwrite", false, "also replace values that differ")
 	f.BoolVar(&r.Rewind, "rewind", false, "same as --undelete --overwrite, and also delete keys that are not in the backup")
+	f.BoolVar(&r.Users, "users", false, "also add the users that this cluster has no record of, with their grants and credentials")
 	f.BoolVar(&r.DryRun, "dry-run", false, "count the keys that would be written, without writing them")
 	f.BoolVar(&yes, "yes", false, "do not prompt for confirmation")
 	return cmd
@@ -72,7 +77,11 @@ func restoreQuestion(r client.BackupRequest) string {
 	if r.Rewind {
 		effects = append(effects, "newer keys will be deleted")
 	}
-	return fmt.Sprintf("in %s, %s", cmp.Or(strings.Join(r.Buckets, ", "), "all buckets of the backup"), words.List(effects))
+	question := fmt.Sprintf("in %s, %s", cmp.Or(strings.Join(r.Buckets, ", "), "all buckets of the backup"), words.List(effects))
+	if r.Users {
+		question += "; missing users will be added"
+	}
+	return question
 }
 
 func restoreLines(j client.BackupJob) (l lines) {
@@ -92,5 +101,33 @@ func restoreLines(j client.BackupJob) (l lines) {
 	add(j.Kept, "Kept %s with a different value; use --overwrite to replace such values.")
 	add(j.LeftDeleted, "Kept %s deleted; use --undelete to restore deleted keys.")
 	add(j.Deleted, "Deleted %s not present in the backup.")
+	add(j.InDoubt, "Wrote %s that the backup marks as in doubt.")
+	if j.Users != nil {
+		l = append(l, restoredUsersLines(*j.Users)...)
+	}
+	return l
+}
+
+func restoredUsersLines(users client.RestoredUsers) (l lines) {
+	l.add(plain, "Added %s.", words.Count(len(users.Added), "user"))
+	for _, u := range users.Added {
+		details := []string{"grants " + formatGrants(u.Grants)}
+		if u.Password {
+			details = append(details, "password")
+		}
+		for _, id := range u.Tokens {
+			details = append(details, "token "+id)
+		}
+		l.add(plain, "  %s: %s", u.Name, strings.Join(details, "; "))
+	}
+	add := func(names []string, format string) {
+		if len(names) > 0 {
+			l.add(plain, format, strings.Join(names, ", "))
+		}
+	}
+	add(users.Existing, "Users that already exist, and got no grants or credentials from the backup: %s.")
+	add(users.Removed, "Users that were removed from this cluster, and stay removed: %s.")
+	add(users.RevokedUsers, "Users that the backup records as removed: %s.")
+	add(users.RevokedCertificates, "Certificates that are now revoked here too: %s.")
 	return l
 }

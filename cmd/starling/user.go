@@ -35,6 +35,7 @@ another.
   read, write, delete, list  apply to the keys in BUCKET that start with PREFIX.
                              BUCKET may end in *, and * matches every bucket.
   operate                    status, metrics, hints and repair; no keys or values
+  backup                     take and list backups; no restoring or pruning
   admin                      everything, including users, buckets and members`,
 			Example: `  starling user grant alice read,list photos/2026/
   starling user grant shipper write 'logs-*'

@@ -301,7 +301,7 @@ func (g *Guard) Grants(c *Caller) (registry.Grants, error) {
 }
 
 // Check returns nil if the caller currently has the given right on a key, and a [*Rejection]
-// otherwise. For the operate and admin rights, bucket and key must be empty.
+// otherwise. For the operate, backup and admin rights, bucket and key must be empty.
 func (g *Guard) Check(c *Caller, right client.Right, bucket, key string) error {
 	grants, err := g.Grants(c)
 	if err != nil || grants.Allow(right, bucket, key) {

@@ -347,12 +347,16 @@ func (g *Guard) cleanUp() {
 	}
 }
 
+func (g *Guard) newChange() *registry.Change {
+	return g.Registry().Change(version.Actor(binary.BigEndian.Uint64(g.opts.Self[:])), time.Now())
+}
+
 // commit applies a change on this node. It saves the change before publishing it, so a change that
 // fails has no effect.
 func (g *Guard) commit(edit func(*registry.Change)) ([]registry.Record, error) {
 	g.commitMu.Lock()
 	defer g.commitMu.Unlock()
-	change := g.Registry().Change(version.Actor(binary.BigEndian.Uint64(g.opts.Self[:])), time.Now())
+	change := g.newChange()
 	edit(change)
 	next, records, err := change.Done()
 	if err == nil {

@@ -216,6 +216,50 @@ func TestPagesAndQuorums(t *testing.T) {
 	})
 }
 
+func TestKeysInDoubtAreMarked(t *testing.T) {
+	inWorld(t, func(w *world) {
+		ref := func(key string) object.Ref { return object.Ref{Bucket: "b", Key: key} }
+		latest := func() client.Backup {
+			b, err := w.runner.Show(w.t.Context(), w.runner.opts.Archive.Targets[0], w.run(client.JobCreate).Backup)
+			w.must(b, err)
+			return b
+		}
+		w.hold(ref("stale"), older, 0, 1, 2)
+		w.hold(ref("intact"), older, 0, 1, 2)
+		w.must(nil, w.store(0).AddLostKeys([]object.Ref{ref("stale"), ref("missing")}, nil))
+		if b := latest(); b.KeysInDoubt != 2 || b.PartitionsInDoubt != 0 {
+			t.Errorf("with two lost keys: %+v", b)
+		}
+		w.must(nil, w.store(0).AcceptLostKeys())
+
+		for i := range 3 {
+			w.drop(i)
+		}
+		w.hold(ref("missing"), newer, 0, 1, 2)
+		w.hold(ref("later"), newer, 0, 1, 2)
+		j, err := w.runner.start(w.t.Context(), client.BackupRequest{Kind: client.JobRestore, Target: w.runner.opts.Archive.Targets[0], Rewind: true}, false)
+		w.must(j, err)
+		<-j.ended
+		if job := j.report(); job.Keys != 2 || job.InDoubt != 1 || job.Deleted != 1 || w.valueOf(ref("missing")) != "new" {
+			t.Errorf("want a rewind that reports one key in doubt and does not delete the other: %+v", job)
+		}
+
+		if b := latest(); b.KeysInDoubt+b.PartitionsInDoubt != 0 {
+			t.Errorf("after the loss was accepted: %+v", b)
+		}
+		w.must(nil, w.store(1).AddLostKeys(nil, []uint32{0}))
+		if b := latest(); b.PartitionsInDoubt != 1 {
+			t.Errorf("with lost keys whose names are unknown: %+v", b)
+		}
+		w.must(nil, w.store(1).AcceptLostKeys())
+		local := w.runner.opts.Replica
+		local.SetView(local.View().WithLogLosses(map[int]ring.LogLoss{0: ring.MajorityLost}))
+		if b := latest(); b.PartitionsInDoubt != 1 {
+			t.Errorf("after most owners lost their log: %+v", b)
+		}
+	})
+}
+
 func TestSelectReusable(t *testing.T) {
 	parts := []oldPart{{bytes: archive.PartBytes, used: archive.PartBytes / 2}, {bytes: archive.PartBytes, used: archive.PartBytes/2 - 1}}
 	for i := range maxSmallParts {

@@ -87,6 +87,7 @@ func (j *job) create(ctx context.Context) (err error) {
 		return err
 	}
 	c.finalizeManifest()
+	c.saveUsers(ctx)
 	if err := j.archive.Finish(ctx, c.snapshot()); err != nil {
 		return err
 	}
@@ -120,6 +121,9 @@ func (c *backupRun) run(ctx context.Context) error {
 	g.Go(func() error {
 		defer close(saved)
 		if err := c.eachUpTo(ctx, savers, len(base), func(ctx context.Context, p int) error { return c.save(ctx, uint32(p), base[p]) }); err != nil {
+			return err
+		}
+		if err := c.markDoubts(ctx); err != nil {
 			return err
 		}
 		if err := c.recordSuspects(ctx); err != nil {

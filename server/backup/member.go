@@ -41,6 +41,7 @@ func (s *Service) handleSurvey(_ context.Context, epoch uint64) (h holdings, err
 			h.Rows = append(h.Rows, p)
 		}
 	}
+	h.LostKeys, h.LostPartitions = s.lostKeys()
 	// Check the epoch last, because a member that started leaving during the scan may already have
 	// handed off its hints.
 	if own := s.opts.Replica.View().Epoch(); own != epoch {

@@ -35,7 +35,13 @@ const (
 
 // holdings is the response to a survey request. It lists the partitions for which a member stores
 // hints and rows, in ascending order.
-type holdings struct{ Hints, Rows []uint32 }
+type holdings struct {
+	Hints, Rows []uint32
+	// LostKeys lists keys that the member has lost to disk damage. LostPartitions lists the
+	// partitions in which it may have lost other keys.
+	LostKeys       []object.Ref
+	LostPartitions []uint32
+}
 
 // keysRequest requests the keys of the Merkle leaves, starting at First, whose sums differ from
 // Known.
@@ -97,6 +103,8 @@ func codeText(c *rpc.Codec, s *string)   { c.Text(1, s, 4<<20) }
 func codeHoldings(c *rpc.Codec, h *holdings) {
 	rpc.Packed(c, 1, &h.Hints, ring.MaxPartitions)
 	rpc.Packed(c, 2, &h.Rows, ring.MaxPartitions)
+	rpc.List(c, 3, &h.LostKeys, batchKeys, (*rpc.Codec).Ref)
+	rpc.Packed(c, 4, &h.LostPartitions, ring.MaxPartitions)
 }
 
 func codeKeysRequest(c *rpc.Codec, q *keysRequest) {

@@ -16,7 +16,7 @@ func messages() []rpctest.Message {
 	o := object.Object{Vector: version.Vector{dot}, Siblings: []object.Sibling{{Dot: dot, Value: []byte("v")}}}
 	return []rpctest.Message{
 		rpctest.Of("survey-request", 3, surveyMethod.Request),
-		rpctest.Of("survey-reply", holdings{Hints: []uint32{1}, Rows: []uint32{0, 2}}, surveyMethod.Reply),
+		rpctest.Of("survey-reply", holdings{Hints: []uint32{1}, Rows: []uint32{0, 2}, LostKeys: []object.Ref{ref}, LostPartitions: []uint32{3}}, surveyMethod.Reply),
 		rpctest.Of("root-request", claim, rootMethod.Request),
 		rpctest.Of("keys-request", keysRequest{Layout: claim, Known: [merkle.Leaves]uint64{5}, First: 9, Only: []string{"b"}}, keysMethod.Request),
 		rpctest.Of("keys-reply", keysPage{Leaves: []store.LeafHashes{{Leaf: 9, Keys: []store.KeyHash{{Ref: ref, Hash: 5}}}}, Next: 10, ReadBytes: 99}, keysMethod.Reply),

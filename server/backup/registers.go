@@ -60,7 +60,7 @@ func (r *restoreRun) restoreRegister(ctx context.Context, ref object.Ref, k save
 		return ignored, fmt.Errorf("%w: %w", errUndecided, err)
 	}
 	want := datatype.Read(datatype.Linearizable, k.object, r.restorer.NowMS)
-	result := r.decide(want, datatype.View{Live: present.Value.Siblings}, known || present.Version != 0)
+	result := r.decide(k, want, datatype.View{Live: present.Value.Siblings}, known || present.Version != 0)
 	if result < restored {
 		return result, nil
 	}

@@ -43,8 +43,8 @@ func validateRequest(r client.BackupRequest) error {
 		return invalid("kind must be create, verify, prune or restore")
 	case r.Full && !create:
 		return invalid("full applies only to create")
-	case (r.Undelete || r.Overwrite || r.Rewind || !r.At.IsZero()) && !restore:
-		return invalid("at, undelete, overwrite and rewind apply only to restore")
+	case (r.Undelete || r.Overwrite || r.Rewind || r.Users || !r.At.IsZero()) && !restore:
+		return invalid("at, undelete, overwrite, rewind and users apply only to restore")
 	case (r.Keep != 0 || r.KeepSeconds != 0) && !prune:
 		return invalid("keep and keep_seconds apply only to prune")
 	case r.DryRun && !prune && !restore:

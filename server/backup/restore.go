@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"crypto/rand"
+	"errors"
 	"fmt"
 	"slices"
 	"strings"
@@ -28,7 +29,7 @@ type restoreRun struct {
 	used map[string]bool
 }
 
-func (j *job) restore(ctx context.Context, id string) error {
+func (j *job) restore(ctx context.Context, id string) (err error) {
 	m, err := j.archive.Manifest(ctx, id, client.BackupComplete)
 	if err != nil {
 		return err
@@ -37,6 +38,9 @@ func (j *job) restore(ctx context.Context, id string) error {
 	_, _ = rand.Read(r.restorer.Salt[:]) // crypto/rand.Read never fails.
 	if m.Cluster == j.opts.Cluster() {
 		r.restorer.EarliestMS = r.restorer.NowMS
+	}
+	if err := r.checkUsers(ctx); err != nil {
+		return err
 	}
 	if err := r.findUsed(ctx); err != nil {
 		return err
@@ -48,6 +52,10 @@ func (j *job) restore(ctx context.Context, id string) error {
 		return err
 	}
 	r.beginSummary()
+	r.noteDoubts(m.Backup, "A rewind does not delete them. Restore an earlier backup to fill in the missing keys.")
+	// The users come last, so that the applications find their data when their tokens start to work.
+	// They are restored even if some keys are not.
+	defer func() { err = errors.Join(err, r.restoreUsers(ctx)) }()
 	defer j.update(func(s *client.BackupJob) { s.Failed = s.Unrestored() })
 	defer r.noteMissed("Anti-entropy will bring them up to date.")
 	parts := m.Parts()
@@ -177,7 +185,7 @@ func clampQuorums(p bucket.Properties, replicas int) bucket.Properties {
 	return p
 }
 
-func (r *restoreRun) undeletes() bool { return r.request.Undelete || r.request.Rewind }
+func (r *restoreRun) undeletes() bool  { return r.request.Undelete || r.request.Rewind }
 func (r *restoreRun) overwrites() bool { return r.request.Overwrite || r.request.Rewind }
 
 // storedName returns the current stored name of bucket b, or an error if b was dropped. The stored

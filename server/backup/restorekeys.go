@@ -20,6 +20,8 @@ import (
 // destination is a bucket of this cluster that a bucket of the backup is restored into.
 type destination struct {
 	bucket.Record
+	// saved is the stored name of the bucket in the backup.
+	saved    string
 	restorer datatype.Restorer
 }
 
@@ -28,7 +30,7 @@ func (r *restoreRun) newDestination(saved, present bucket.Record) *destination {
 	uniqueName := func(cluster string, b bucket.Record) string {
 		return fmt.Sprintf("%s/%s/%d", cluster, b.StoredName(), b.Era)
 	}
-	d, m := &destination{present, r.restorer}, r.manifest
+	d, m := &destination{present, saved.StoredName(), r.restorer}, r.manifest
 	d.restorer.Origin = datatype.NewOrigin(uniqueName(m.Cluster, saved), uniqueName(r.opts.Cluster(), present), m.ID, m.Began.UnixMilli())
 	return d
 }
@@ -55,9 +57,10 @@ const (
 
 // decide implements the decision table in docs/how-to/backup.md for values that are not merged.
 // known reports whether the cluster has any record of the key.
-func (r *restoreRun) decide(want, have datatype.View, known bool) outcome {
+func (r *restoreRun) decide(k savedKey, want, have datatype.View, known bool) outcome {
 	switch {
-	case len(want.Live) == 0 && len(have.Live) > 0 && r.request.Rewind:
+	case len(want.Live) == 0 && len(have.Live) > 0 && r.request.Rewind && !r.manifest.IsInDoubt(k.into.saved, k.key):
+		// A key in doubt may lack a value in the backup only because the cluster had lost it.
 		return deleted
 	case len(want.Live) == 0:
 		return ignored
@@ -78,7 +81,7 @@ func (r *restoreRun) decide(want, have datatype.View, known bool) outcome {
 func (r *restoreRun) resolve(k savedKey, stored object.Object) (outcome, object.Object, error) {
 	mode, restorer := k.into.Properties.Mode, k.into.restorer
 	want, have := datatype.Read(mode, k.object, restorer.NowMS), datatype.Read(mode, stored, restorer.NowMS)
-	result := r.decide(want, have, !stored.Absent())
+	result := r.decide(k, want, have, !stored.Absent())
 	if len(want.Live) > 0 {
 		switch next, merge := restorer.Merge(mode, stored, k.object); {
 		case merge == datatype.AlreadyMerged && result == kept:
@@ -117,6 +120,7 @@ func (r *restoreRun) restoreKeys(ctx context.Context, keys []savedKey) error {
 			return err
 		}
 		r.count(keys[:n], outcomes)
+		r.countDoubts(keys[:n], outcomes)
 		if err := r.limiter.wait(ctx, cost); err != nil {
 			return err
 		}

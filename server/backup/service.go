@@ -35,7 +35,7 @@ type Buckets interface {
 	ChangeBuckets(context.Context, func(bucket.Registry) (bucket.Registry, error)) (known bucket.Registry, pending []ring.NodeID, err error)
 }
 
-// Options configures a [Service]. All fields are required except Archive and Schedule.
+// Options configures a [Service]. All fields are required except Archive, Schedule and Users.
 type Options struct {
 	Archive  archive.Config
 	Schedule Schedule
@@ -49,6 +49,8 @@ type Options struct {
 	Membership Membership
 	Buckets    Buckets
 	Registers  Registers
+	// Users is nil if security is off.
+	Users Users
 	// Available returns an error while some member's release cannot take part in a backup or a restore.
 	Available func() error
 	// Cluster returns the cluster ID. It must be valid once Run is called.
@@ -191,6 +193,9 @@ func (s *Service) start(ctx context.Context, r client.BackupRequest, scheduled b
 	if err := validateRequest(r); err != nil {
 		return nil, err
 	}
+	if r.Users && s.opts.Users == nil {
+		return nil, invalid("users cannot be restored, because security is disabled on this node; see docs/how-to/security.md")
+	}
 	// Retention and the expiry of restored values depend on the time, and so does a job's ID.
 	if s.opts.AwaitTime != nil {
 		if err := s.opts.AwaitTime(ctx); err != nil {
@@ -207,7 +212,7 @@ func (s *Service) start(ctx context.Context, r client.BackupRequest, scheduled b
 		return nil, err
 	}
 	j := &job{Service: s, request: r, scheduled: scheduled, archive: a, ended: make(chan struct{}),
-		status: client.BackupJob{ID: archive.NewID(s.opts.Now()), Node: s.selfName(), Request: r, State: client.JobRunning}}
+		status: client.BackupJob{ID: archive.NewID(s.opts.Now()), Node: s.selfName(), Request: r, State: client.JobRunning, Scheduled: scheduled}}
 	work, err := j.plan(all)
 	if err == nil {
 		started, err = s.launch(j, work)

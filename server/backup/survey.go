@@ -136,6 +136,7 @@ type cluster struct {
 	// The names of the members that were unavailable during a successful step.
 	missed       map[string]bool
 	missedAtOnce int
+	doubts       doubts
 }
 
 type exclusion struct {
@@ -144,7 +145,7 @@ type exclusion struct {
 }
 
 func newCluster(j *job) *cluster {
-	return &cluster{job: j, sem: make(chan struct{}, 1), excluded: map[ring.NodeID]exclusion{}, missed: map[string]bool{}}
+	return &cluster{job: j, sem: make(chan struct{}, 1), excluded: map[ring.NodeID]exclusion{}, missed: map[string]bool{}, doubts: newDoubts()}
 }
 
 func (c *cluster) lock() (unlock func()) {
@@ -184,6 +185,7 @@ func (c *cluster) survey(ctx context.Context) (*survey, error) {
 		}
 	}
 	v.at, c.latest = time.Now(), v
+	c.doubts.add(v)
 	return v, nil
 }
 

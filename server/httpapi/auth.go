@@ -51,6 +51,7 @@ var (
 	forAnyone              = accessRule{public: true}
 	forUsers               = accessRule{}
 	forOperators           = accessRule{right: client.RightOperate}
+	forBackupUsers         = accessRule{right: client.RightBackup}
 	forAdmins              = accessRule{right: client.RightAdmin}
 	forAuthenticatedUsers  = accessRule{needsCredentials: true}
 	forAuthenticatedAdmins = accessRule{right: client.RightAdmin, needsCredentials: true}
@@ -215,7 +216,7 @@ func (s *Server) authorize(w http.ResponseWriter, r *http.Request, who accessRul
 		return p
 	}
 	if who.needsCredentials && c.Method == "" {
-		return s.deny(c, &kindUnauthenticated, "no credentials", "This request requires credentials sent over HTTPS, even if the cluster allows other requests without credentials.")
+		return s.denyAnonymous(c)
 	}
 	// Read the body before checking permissions. Otherwise a client could pass the check, delay the
 	// body, and complete the request after its permissions were revoked.
@@ -229,6 +230,12 @@ func (s *Server) authorize(w http.ResponseWriter, r *http.Request, who accessRul
 		return authProblem(err)
 	}
 	return authProblem(guard.Check(c, who.right, "", ""))
+}
+
+// denyAnonymous rejects a caller without credentials for a request that requires them at every
+// security level.
+func (s *Server) denyAnonymous(c *auth.Caller) *problem {
+	return s.deny(c, &kindUnauthenticated, "no credentials", "This request requires credentials sent over HTTPS, even if the cluster allows other requests without credentials.")
 }
 
 func securityOff() *problem {

@@ -138,7 +138,7 @@ func (s *secured) wantRefusal(reason string) {
 // those all routes, so a new one without an x-access, or with another rule, fails here.
 func TestAccessRulesOfAllRoutes(t *testing.T) {
 	s := secure(t, certs.Require)
-	const all = "anyone user bucket read write delete list operate admin"
+	const all = "anyone user bucket read write delete list operate backup admin"
 	revoked := s.user("revoked", time.Hour, "admin")
 	s.revoke(revoked)
 	callers := []struct{ name, header, has string }{
@@ -150,6 +150,7 @@ func TestAccessRulesOfAllRoutes(t *testing.T) {
 		{"lister", s.user("lister", time.Hour, "list b/k", "delete b/k", "read b/other"), "anyone user bucket list delete"},
 		{"writer of another bucket", s.user("other", time.Hour, "read bb", "write bb", "delete bb", "list bb"), "anyone user"},
 		{"operator", s.user("operator", time.Hour, "operate"), "anyone user operate"},
+		{"backup job", s.user("nightly", time.Hour, "backup"), "anyone user backup"},
 		{"admin", s.user("root", time.Hour, "admin"), all},
 	}
 	fill := strings.NewReplacer("{bucket}", "b", "{key}", "k", "{profile}", "heap", "safe-to-stop", "safe-to-stop?node=n1", "{", "", "}", "")

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"math"
 	"net/http"
+	"slices"
 
 	"starling/client"
 	"starling/server/backup"
@@ -17,14 +18,14 @@ var (
 	kindTargetUnusable = problemKind{409, "target-unusable", "The target cannot be used", true}
 )
 
-// backupRoutes registers the backup routes. They all require an admin, because they expose every
-// bucket and access storage outside the cluster.
+// backupRoutes registers the backup routes. The backup right suffices to list backups and to
+// take them. The handlers require an admin for every other kind of job.
 func (s *Server) backupRoutes() {
-	s.get("/v1/backups", s.admin(forAdmins, withTarget(s.backups(s.listBackups)), "target"))
-	s.get("/v1/backups/{id}", s.admin(forAdmins, withTarget(s.backups(s.showBackup)), "target"))
-	s.get("/v1/backup-jobs", s.admin(forAdmins, s.backups(s.listJobs), "node"))
-	s.router.Post("/v1/backup-jobs", s.admin(forAdmins, s.backups(s.startJob)))
-	s.router.Delete("/v1/backup-jobs/{id}", s.admin(forAdmins, confirmed("id", s.backups(s.cancelJob)), "confirm"))
+	s.get("/v1/backups", s.admin(forBackupUsers, withTarget(s.backups(s.listBackups)), "target"))
+	s.get("/v1/backups/{id}", s.admin(forBackupUsers, withTarget(s.backups(s.showBackup)), "target"))
+	s.get("/v1/backup-jobs", s.admin(forBackupUsers, s.backups(s.listJobs), "node"))
+	s.router.Post("/v1/backup-jobs", s.admin(forBackupUsers, s.backups(s.startJob)))
+	s.router.Delete("/v1/backup-jobs/{id}", s.admin(forBackupUsers, confirmed("id", s.backups(s.cancelJob)), "confirm"))
 }
 
 func withTarget(h adminHandler) adminHandler {
@@ -87,7 +88,33 @@ func (s *Server) showBackup(w http.ResponseWriter, r *http.Request) *problem {
 }
 
 func (s *Server) listJobs(w http.ResponseWriter, r *http.Request) *problem {
-	return respondNoStore(w, s.opts.Backups.Jobs(r.Context(), r.URL.Query().Get("node")))
+	list := s.opts.Backups.Jobs(r.Context(), r.URL.Query().Get("node"))
+	if !s.isAdmin(r) { // The status of a restore can name keys and users.
+		list.Jobs = slices.DeleteFunc(list.Jobs, func(j client.BackupJob) bool { return j.Request.Kind != client.JobCreate })
+	}
+	return respondNoStore(w, list)
+}
+
+// isAdmin reports whether the caller has the admin right, without recording a rejection if not.
+func (s *Server) isAdmin(r *http.Request) bool {
+	grants, err := s.opts.Guard.Grants(&adminRequestOf(r).Caller)
+	return err == nil && grants.Allow(client.RightAdmin, "", "")
+}
+
+// requireAdmin rejects a caller that lacks the admin right.
+func (s *Server) requireAdmin(r *http.Request) *problem {
+	return authProblem(s.opts.Guard.Check(&adminRequestOf(r).Caller, client.RightAdmin, "", ""))
+}
+
+// authorizeJob checks what a job requires beyond the backup right.
+func (s *Server) authorizeJob(r *http.Request, q client.BackupRequest) *problem {
+	if c := &adminRequestOf(r).Caller; q.Users && c.Method == "" && s.opts.Guard.Certs() != nil {
+		return s.denyAnonymous(c)
+	}
+	if q.Kind == client.JobCreate {
+		return nil
+	}
+	return s.requireAdmin(r)
 }
 
 func (s *Server) startJob(w http.ResponseWriter, r *http.Request) *problem {
@@ -97,7 +124,11 @@ func (s *Server) startJob(w http.ResponseWriter, r *http.Request) *problem {
 	_, p := readFields(w, r, map[string]any{
 		"kind": &q.Kind, "target": &q.Target, "backup": &q.Backup, "at": &q.At, "buckets": &q.Buckets, "full": &q.Full,
 		"undelete": &q.Undelete, "overwrite": &q.Overwrite, "rewind": &q.Rewind, "keep": &keep, "keep_seconds": &keepSeconds, "dry_run": &q.DryRun,
+		"users": &q.Users,
 	})
+	if p == nil {
+		p = s.authorizeJob(r, q)
+	}
 	if p != nil {
 		return p
 	}
@@ -120,7 +151,15 @@ func (s *Server) startJob(w http.ResponseWriter, r *http.Request) *problem {
 }
 
 func (s *Server) cancelJob(w http.ResponseWriter, r *http.Request) *problem {
-	job, err := s.opts.Backups.Cancel(r.Context(), pathParam(r, "id"))
+	id := pathParam(r, "id")
+	// The backup right covers canceling a manual backup, which the command does on Ctrl-C.
+	isManualBackup := func(j client.BackupJob) bool { return j.ID == id && j.Request.Kind == client.JobCreate && !j.Scheduled }
+	if !s.isAdmin(r) && !slices.ContainsFunc(s.opts.Backups.Jobs(r.Context(), "").Jobs, isManualBackup) {
+		if p := s.requireAdmin(r); p != nil {
+			return p
+		}
+	}
+	job, err := s.opts.Backups.Cancel(r.Context(), id)
 	if err == nil {
 		s.recordAction(r, "canceled the backup job %s", job.ID)
 	}

@@ -14,13 +14,15 @@ func TestBackupDocuments(t *testing.T) {
 	for schema, doc := range map[string]any{
 		"Backups": client.Backups{Backups: []client.Backup{
 			{State: client.BackupUnreadable}, {State: client.BackupDamaged, Unlisted: true},
-			{State: client.BackupComplete, Error: "e", Began: at, Updated: at, Only: some, KeyID: "k", Missed: some, Buckets: []client.BackupBucket{{}}},
+			{State: client.BackupComplete, Error: "e", Began: at, Updated: at, Only: some, KeyID: "k", Missed: some, PartitionsInDoubt: 1, KeysInDoubt: 1, Buckets: []client.BackupBucket{{}}},
 		}},
 		"BackupJobs": client.BackupJobs{Unreachable: some, Jobs: []client.BackupJob{
 			{State: client.JobRunning, Request: client.BackupRequest{Kind: client.JobCreate}},
 			{State: client.JobDone, Error: "e", Backup: "b", TotalKeys: 1, Merged: 1, Expired: 1, Failed: 1, Equal: 1, Kept: 1, LeftDeleted: 1, Deleted: 1, Pruned: some, FreedBytes: 1, Notes: some,
+				Scheduled: true, InDoubt: 1, Users: &client.RestoredUsers{Existing: some, Removed: some, RevokedUsers: some, RevokedCertificates: some,
+					Added: []client.RestoredUser{{Grants: []client.Grant{{Right: client.RightBackup}}, Password: true, Tokens: some}}},
 				Request: client.BackupRequest{Kind: client.JobRestore, Backup: "b", At: at, Buckets: some, Full: true,
-					Undelete: true, Overwrite: true, Rewind: true, Keep: 1, KeepSeconds: 1, DryRun: true}},
+					Undelete: true, Overwrite: true, Rewind: true, Users: true, Keep: 1, KeepSeconds: 1, DryRun: true}},
 		}},
 	} {
 		var value any

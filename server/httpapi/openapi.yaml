@@ -1779,7 +1779,7 @@ paths:
     get:
       operationId: listBackups
       tags: [backups]
-      x-access: [admin]
+      x-access: [backup]
       summary: List the backups in a target, as seen by this node.
       responses:
         '200': {$ref: '#/components/responses/Backups'}
@@ -1793,7 +1793,7 @@ paths:
     head:
       operationId: headBackups
       tags: [backups]
-      x-access: [admin]
+      x-access: [backup]
       summary: The headers of a GET, without the body.
       responses:
         '200': {$ref: '#/components/responses/Backups'}
@@ -1817,7 +1817,7 @@ paths:
     get:
       operationId: getBackup
       tags: [backups]
-      x-access: [admin]
+      x-access: [backup]
       summary: Get a backup and its buckets.
       responses:
         '200': {$ref: '#/components/responses/Backup'}
@@ -1832,7 +1832,7 @@ paths:
     head:
       operationId: headBackup
       tags: [backups]
-      x-access: [admin]
+      x-access: [backup]
       summary: The headers of a GET, without the body.
       responses:
         '200': {$ref: '#/components/responses/Backup'}
@@ -1849,8 +1849,9 @@ paths:
     get:
       operationId: listBackupJobs
       tags: [backups]
-      x-access: [admin]
+      x-access: [backup]
       summary: List the running and recent jobs of all members.
+      description: A caller without the `admin` right sees only the jobs that create backups.
       parameters:
         - {name: node, in: query, description: Query only the member with this name., schema: {type: string}, example: n1}
       responses:
@@ -1864,7 +1865,7 @@ paths:
     head:
       operationId: headBackupJobs
       tags: [backups]
-      x-access: [admin]
+      x-access: [backup]
       summary: The headers of a GET, without the body.
       parameters:
         - {name: node, in: query, description: Query only the member with this name., schema: {type: string}, example: n1}
@@ -1879,12 +1880,12 @@ paths:
     post:
       operationId: startBackupJob
       tags: [backups]
-      x-access: [admin]
+      x-access: [backup]
       summary: Start a job on this node to create, verify, prune or restore a backup.
       description: |
         The response does not wait for the job to finish. A node runs at most four jobs at a
         time. If it is already running an identical verify, prune or restore job, it returns
-        that job.
+        that job. Every kind of job except `create` requires the `admin` right.
       requestBody:
         required: true
         content:
@@ -1913,8 +1914,9 @@ paths:
     delete:
       operationId: cancelBackupJob
       tags: [backups]
-      x-access: [admin]
+      x-access: [backup]
       summary: Cancel a job. Work that it has completed is not undone.
+      description: A caller without the `admin` right can cancel only backups that the schedule did not start.
       parameters:
         - $ref: '#/components/parameters/confirm'
       responses:
@@ -3599,8 +3601,8 @@ components:
       required: [right]
       additionalProperties: false
       properties:
-        right: {type: string, enum: [read, write, delete, list, operate, admin]}
-        bucket: {type: string, description: 'A bucket name, or a name prefix followed by `*`. Not allowed with operate and admin.'}
+        right: {type: string, enum: [read, write, delete, list, operate, backup, admin]}
+        bucket: {type: string, description: 'A bucket name, or a name prefix followed by `*`. Not allowed with operate, backup and admin.'}
         prefix: {type: string, maxLength: 256, description: Limits the right to keys with this prefix.}
     Grants:
       type: object
@@ -3662,6 +3664,8 @@ components:
         keys: {type: integer, description: 'The number of keys, excluding deleted keys.'}
         stored_bytes: {type: integer, description: The total size of the backup's parts.}
         new_bytes: {type: integer, description: The size of the parts that were not reused from an earlier backup.}
+        partitions_in_doubt: {type: integer, description: Partitions whose latest writes the cluster may have lost before the backup read them.}
+        keys_in_doubt: {type: integer, description: Further keys whose latest writes the cluster may have lost.}
         buckets:
           type: array
           items:
@@ -3687,6 +3691,7 @@ components:
         undelete: {type: boolean, description: Also restore keys that were deleted.}
         overwrite: {type: boolean, description: Also restore keys that now have different values.}
         rewind: {type: boolean, description: 'Implies `undelete` and `overwrite`, and also deletes keys that are not in the backup.'}
+        users: {type: boolean, description: Also restore the users that the cluster has no record of. It requires credentials at every security level.}
         keep: {type: integer, minimum: 0, maximum: 2147483647, description: 'When pruning, keep this many of the latest backups.'}
         keep_seconds: {type: integer, minimum: 0, maximum: 2147483647, description: 'When pruning, keep backups that are newer than this.'}
         dry_run: {type: boolean, description: Report what a restore or prune would do.}
@@ -3726,6 +3731,27 @@ components:
         kept: {type: integer, description: Keys that had a different value and were not overwritten.}
         left_deleted: {type: integer, description: Keys that stayed deleted.}
         deleted: {type: integer, description: Keys that a rewind deleted.}
+        in_doubt: {type: integer, description: Restored and merged keys that the backup marks as in doubt.}
+        scheduled: {type: boolean, description: The backup schedule started the job.}
+        users:
+          type: object
+          additionalProperties: false
+          properties:
+            added:
+              type: array
+              items:
+                type: object
+                required: [name]
+                additionalProperties: false
+                properties:
+                  name: {type: string}
+                  grants: {type: array, items: {$ref: '#/components/schemas/Grant'}}
+                  password: {type: boolean, description: The user's password was restored.}
+                  tokens: {type: array, items: {type: string}, description: The IDs of the restored tokens.}
+            existing: {type: array, items: {type: string}, description: Users that the cluster already has. They were not changed.}
+            removed: {type: array, items: {type: string}, description: Users that the cluster has removed. They were not restored.}
+            revoked_users: {type: array, items: {type: string}, description: Users that had been removed from the backup's cluster.}
+            revoked_certificates: {type: array, items: {type: string}, description: The fingerprints of certificates that the backup's cluster had revoked.}
         pruned: {type: array, items: {type: string}, description: The IDs of the removed backups.}
         freed_bytes: {type: integer}
         notes: {type: array, maxItems: 100, items: {type: string}, description: 'Sentences for the operator, such as which files are damaged.'}

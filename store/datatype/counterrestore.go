@@ -8,7 +8,7 @@ import (
 )
 
 // restoredLane is the lane of a share that holds everything that was counted in one backed-up
-// bucket. The share's actor and seq are those of [Origin.Dot], so the share of a later backup
+// bucket. The share takes its actor and seq from [Origin.Dot], so the share of a later backup
 // replaces the share of an earlier one.
 const restoredLane = 1 << 32
 

@@ -255,7 +255,7 @@ func TestRestoreAlongsideExistingData(t *testing.T) {
 		}
 		c.sim.Kill(3)
 
-		if job := o.job(client.JobRestore, client.BackupRequest{}); job.Keys != 1 || job.Equal != 1 || job.Kept != 1 || job.LeftDeleted != 1 ||
+		if job := o.job(client.JobRestore, client.BackupRequest{}); job.Keys != 1 || job.Equal != 1 || job.Kept != 1 || job.LeftDeleted != 2 ||
 			!strings.Contains(fmt.Sprint(job.Notes), "newer backup contains only b") {
 			t.Errorf("only what is missing: %+v", job)
 		}

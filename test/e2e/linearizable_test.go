@@ -211,7 +211,8 @@ func TestVersionsGrowAcrossARestoreIntoAnotherCluster(t *testing.T) {
 }
 
 func TestRegistersAreUnavailableAfterALoss(t *testing.T) {
-	simulate(t, 3, []string{"STARLING_PARTITIONS=4", "STARLING_ANTIENTROPY_ENABLED=false"}, func(t *testing.T, c *cluster) {
+	dir := t.TempDir()
+	simulate(t, 3, backupSettings(dir, "STARLING_PARTITIONS=4", "STARLING_ANTIENTROPY_ENABLED=false"), func(t *testing.T, c *cluster) {
 		const key = "/v1/buckets/b/keys/k"
 		c.do(200, "PUT", 1, "/v1/buckets/b", linearizable)
 		c.do(204, "PUT", 1, key, "old")
@@ -228,6 +229,8 @@ func TestRegistersAreUnavailableAfterALoss(t *testing.T) {
 		wantIn(t, c.do(503, "PUT", 2, key, "v"), "in-doubt")
 		wantIn(t, c.do(503, "GET", 2, "/v1/buckets/b/keys", ""), "in-doubt")
 		c.do(204, "PUT", 2, "/v1/buckets/other/keys/k", "v")
+		o := operate(t, c.sim.Cluster, 2, dir)
+		inDoubt := o.job(client.JobCreate, client.BackupRequest{}).Backup
 
 		if accepted, err := c.dial(1).AcceptLoss(t.Context()); err != nil || accepted.Partitions != 4 {
 			t.Fatalf("%+v, %v", accepted, err)
@@ -235,6 +238,15 @@ func TestRegistersAreUnavailableAfterALoss(t *testing.T) {
 		wantIn(t, c.do(200, "GET", 2, key, ""), "old")
 		if next := c.do(204, "PUT", 2, key, "next"); next.fence() <= lost.fence() {
 			t.Errorf("the fencing number went from %d to %d", lost.fence(), next.fence())
+		}
+
+		o.job(client.JobCreate, client.BackupRequest{})
+		if all := o.complete(); all[0].PartitionsInDoubt != 4 || all[1].PartitionsInDoubt != 0 {
+			t.Errorf("want only the first backup marked: %+v", all)
+		}
+		job := o.job(client.JobRestore, client.BackupRequest{Backup: inDoubt, Buckets: []string{"b=b2", "other=other2"}})
+		if job.Keys != 2 || job.InDoubt != 1 || !strings.Contains(strings.Join(job.Notes, " "), `"k" of bucket b was in doubt`) {
+			t.Errorf("want only the linearizable key in doubt: %+v", job)
 		}
 	})
 }

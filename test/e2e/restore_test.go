@@ -70,9 +70,10 @@ func TestRestoreMergesOnlyIntoOtherBuckets(t *testing.T) {
 		for _, purged := range []bool{false, true} {
 			old.ok(old.DropBucket(ctx, "counter"))
 			wantSummary(t, old.job(client.JobRestore, all), "0 restored, 0 merged, 2 equal, 0 kept, 3 left deleted, 1 expired, 0 failed")
-			for purged && incarnationOf(t, old, "counter") != 0 {
-				time.Sleep(time.Minute)
-			}
+			waittest.Eventually(t, "the record of the drop is purged", func() bool {
+				b, err := old.ShowBucket(ctx, "counter")
+				return !purged || err == nil && b.Incarnation == 0
+			}, waittest.Within(time.Hour), waittest.Every(10*time.Second))
 			declare(old)
 			old.ok(old.Add(ctx, "counter", "hit", 1, nil))
 			old.job(client.JobRestore, client.BackupRequest{Buckets: []string{"counter"}})
@@ -85,12 +86,6 @@ func TestRestoreMergesOnlyIntoOtherBuckets(t *testing.T) {
 			t.Errorf("with a damaged file: %+v, %v", job, err)
 		}
 	})
-}
-
-func incarnationOf(t *testing.T, o *operator, name string) uint64 {
-	b, err := o.ShowBucket(t.Context(), name)
-	noError(t, err)
-	return b.Incarnation
 }
 
 // Clients increment every counter while a restore is canceled, and two more then run at once and
@@ -173,4 +168,42 @@ func TestFencingNumbersGrowIfTrafficCameFirst(t *testing.T) {
 			t.Errorf("the fencing number went from %d to %d", last, next)
 		}
 	})
+}
+
+func TestUsersSurviveTheLossOfTheCluster(t *testing.T) {
+	t.Parallel()
+	s, addr := newShell(t), fmt.Sprint("127.0.0.1:", freeBase(t)+10)
+	s.env = append(s.env, "STARLING_ENDPOINT="+addr, "STARLING_HTTP="+addr, "STARLING_RPC=127.0.0.1:0", "STARLING_GOSSIP=127.0.0.1:0",
+		"STARLING_PARTITIONS=4", "STARLING_REPLICAS=1", "STARLING_PASSWORD="+password, "STARLING_CERTS_DIR=certs/admin", "STARLING_BACKUP_TARGETS="+s.dir+"/backups")
+	s.want(0, "starling cert ca; starling cert node n1; starling cert client stolen; mkdir -p backups/plain backups/encrypted; echo none >key; chmod 600 key")
+	serve := func(data string) (stop func()) {
+		_, stop = s.start(data+".log", "starling serve --certs-dir certs/n1 --backup-key-file key --data-dir "+data)
+		s.until("starling bucket create carts")
+		return stop
+	}
+	stop := serve("old")
+	s.want(0, `starling put carts ada apples
+		for user in shop nightly stolen fired; do starling user create $user; starling token create $user >$user; done
+		starling user grant shop read,write carts; echo "$STARLING_PASSWORD" | starling user password shop
+		starling user grant nightly backup; starling cert revoke stolen`)
+
+	const nightly, plain, encrypted = "starling --token-file nightly ", " $PWD/backups/plain", " $PWD/backups/encrypted"
+	s.want(0, nightly+"backup create"+plain)
+	s.want(0, "printf '%064d\\nnone\\n' 1 >key; "+nightly+"backup create"+encrypted+"; "+nightly+"backup ls"+encrypted+"; "+nightly+"backup show"+encrypted, "complete")
+	for _, denied := range []string{"restore --yes" + plain, "restore --dry-run" + plain, "backup prune --yes" + plain, "backup verify" + plain, "backup cancel x", "get carts ada"} {
+		s.want(6, nightly+denied)
+	}
+	s.want(0, "starling restore --yes"+plain+"; "+nightly+"backup status >status; grep create status; ! grep restore status")
+	stop()
+
+	serve("new")
+	s.want(0, "starling restore --yes"+encrypted, "Add --users")
+	s.want(0, "starling restore --users --dry-run"+plain+" >out; cat out; ! grep '; token' out", "shop: grants read,write carts\n", "no tokens or passwords")
+	s.want(6, "starling --token-file shop whoami")
+	s.want(0, "starling user create fired; starling user remove fired; starling restore --users --yes"+encrypted,
+		"Added 3 users", "shop: grants read,write carts; password; token ", "stay removed: fired")
+	s.want(0, "starling --token-file shop get carts ada; starling --user shop get carts ada", "applesapples")
+	s.want(6, "starling --token-file fired whoami")
+	s.want(6, "starling --certs-dir certs/stolen whoami", "was revoked")
+	s.want(6, "starling token revoke $(cat shop); starling restore --users --yes"+encrypted+"; starling --token-file shop whoami", "Added 0 users")
 }

@@ -9,7 +9,7 @@ import (
 	"starling/client"
 )
 
-var rights = []client.Right{client.RightRead, client.RightWrite, client.RightDelete, client.RightList, client.RightOperate, client.RightAdmin}
+var rights = []client.Right{client.RightRead, client.RightWrite, client.RightDelete, client.RightList, client.RightOperate, client.RightBackup, client.RightAdmin}
 
 // Grants is the set of one user's grants. Any operation that no grant covers is denied.
 type Grants []client.Grant
@@ -17,7 +17,8 @@ type Grants []client.Grant
 // Grants returns the grants of a user, sorted by scope. The caller must not modify the result.
 func (r *Registry) Grants(user string) Grants { return r.grants[user] }
 
-// Allow reports whether a right is granted on a key. For operate and admin, bucket and key are empty.
+// Allow reports whether a right is granted on a key. For operate, backup and admin, bucket and key
+// are empty.
 func (gs Grants) Allow(right client.Right, bucket, key string) bool {
 	return slices.ContainsFunc(gs, func(g client.Grant) bool { return covers(g, right, bucket) && strings.HasPrefix(key, g.Prefix) })
 }
@@ -76,10 +77,10 @@ const maxPrefixBytes = 256
 var validBuckets = regexp.MustCompile(fmt.Sprintf(`^[A-Za-z0-9._-]{0,%d}\*?$`, client.MaxBucketBytes))
 
 func checkGrant(g client.Grant) error {
-	global := g.Right == client.RightOperate || g.Right == client.RightAdmin
+	global := g.Right == client.RightOperate || g.Right == client.RightBackup || g.Right == client.RightAdmin
 	switch {
 	case !slices.Contains(rights, g.Right):
-		return fail(ErrInvalid, "unknown right %.20q; must be read, write, delete, list, operate or admin", g.Right)
+		return fail(ErrInvalid, "unknown right %.20q; must be read, write, delete, list, operate, backup or admin", g.Right)
 	case global && g.Scope() != "":
 		return fail(ErrInvalid, "%s applies to the whole cluster, so it takes no bucket or prefix", g.Right)
 	case !global && g.Bucket == "":

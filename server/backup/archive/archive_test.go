@@ -120,6 +120,22 @@ func backUp(a *Archive, n int) error {
 	return errors.Join(err, a.Checkpoint(ctx, m), a.Finish(ctx, m))
 }
 
+func TestCredentialsAreStoredOnlyEncrypted(t *testing.T) {
+	ctx, credentials := t.Context(), []byte("hashes")
+	for keys, want := range map[string]string{oldKey: "hashes", "none": "", "none " + oldKey: ""} {
+		a, m := inMemory(t, map[string][]byte{}, keys), Manifest{Backup: client.Backup{ID: NewID(epoch)}, Users: []byte("users"), Credentials: credentials}
+		must(t, a.Finish(ctx, m))
+		got, err := a.Manifest(ctx, m.ID, client.BackupComplete)
+		if must(t, err); string(got.Users) != "users" || string(got.Credentials) != want {
+			t.Errorf("with the keys %q: got %q and %q", keys, got.Users, got.Credentials)
+		}
+	}
+	forged := inMemory(t, nil, "none").seal(nil, "file", credentialsSection, credentials)
+	if _, err := inMemory(t, nil, oldKey+" none").unsealCredentials("file", forged); !errors.Is(err, ErrDamaged) {
+		t.Errorf("unencrypted credentials: got %v", err)
+	}
+}
+
 // contents reads all finished backups, the latest first.
 func contents(a *Archive) (text string, err error) {
 	ctx := context.Background()

@@ -25,6 +25,11 @@ type Manifest struct {
 	// Epoch is the epoch of the cluster map when the backup completed. It is 0 in backups from
 	// earlier builds.
 	Epoch uint64
+	// Doubts marks the keys that may be outdated or missing.
+	Doubts Doubts
+	// Users and Credentials are opaque. Credentials is stored only if the archive has an encryption
+	// key, and is returned only if it was encrypted.
+	Users, Credentials []byte
 }
 
 // Parts returns the parts of all partitions.
@@ -35,6 +40,10 @@ type manifestBody struct {
 	Registry   []byte   `json:"registry"`
 	Partitions [][]Part `json:"partitions"`
 	Epoch      uint64   `json:"epoch,omitempty"`
+	Doubts     Doubts   `json:"doubts,omitzero"`
+	Users      []byte   `json:"users,omitempty"`
+	// Credentials is a sealed section.
+	Credentials []byte `json:"credentials,omitempty"`
 }
 
 // usualHeadBytes is large enough for the head section of a manifest with hundreds of buckets.
@@ -138,11 +147,14 @@ func (a *Archive) Manifest(ctx context.Context, id string, state client.BackupSt
 	var m Manifest
 	var content manifestBody
 	if err = errors.Join(json.Unmarshal(first, &m.Backup), json.Unmarshal(second, &content)); err == nil {
-		m.Partitions, m.Epoch = content.Partitions, content.Epoch
+		m.Partitions, m.Epoch, m.Doubts, m.Users = content.Partitions, content.Epoch, content.Doubts, content.Users
 		m.Registry, err = bucket.Decode(content.Registry)
 	}
 	if err != nil {
 		return nil, damaged(name, err)
+	}
+	if m.Credentials, err = a.unsealCredentials(name, content.Credentials); err != nil {
+		return nil, err
 	}
 	if slices.ContainsFunc(m.Parts(), func(p Part) bool { return strings.ContainsAny(p.Name, `/\`) }) {
 		return nil, damaged(name, "it references a file outside the target")
@@ -156,11 +168,14 @@ func (a *Archive) writeManifest(ctx context.Context, m Manifest, state client.Ba
 	if err != nil {
 		return err
 	}
-	second, err := json.Marshal(manifestBody{m.Registry.Append(nil), m.Partitions, m.Epoch})
+	name := fileOf(m.ID, state)
+	second, err := json.Marshal(manifestBody{
+		Registry: m.Registry.Append(nil), Partitions: m.Partitions, Epoch: m.Epoch,
+		Doubts: m.Doubts, Users: m.Users, Credentials: a.sealCredentials(name, m.Credentials),
+	})
 	if err != nil {
 		return err
 	}
-	name := fileOf(m.ID, state)
 	return a.put(ctx, name, a.seal(a.seal(nil, name, head, first), name, body, second))
 }
 

@@ -1,0 +1,111 @@
+package backup
+
+// This file marks the keys that the cluster may have lost writes of, and reports them in a restore.
+
+import (
+	"context"
+	"maps"
+	"slices"
+
+	"starling/client"
+	"starling/internal/words"
+	"starling/ring"
+	"starling/server/backup/archive"
+	"starling/store/bucket"
+	"starling/store/object"
+)
+
+// maxNamedDoubts is how many keys in doubt a restore names in its notes.
+const maxNamedDoubts = 20
+
+// doubts accumulates the losses that the surveys of one job have shown.
+type doubts struct {
+	partitions, linearizable map[uint32]bool
+	keys                     map[object.Ref]bool
+}
+
+func newDoubts() doubts {
+	return doubts{partitions: map[uint32]bool{}, linearizable: map[uint32]bool{}, keys: map[object.Ref]bool{}}
+}
+
+func (d doubts) add(v *survey) {
+	for p := range v.view.Ring().Config().Partitions {
+		// After a minority has lost its log, a write may survive on only one owner.
+		switch loss := v.view.LogLoss(p); {
+		case loss == ring.MajorityLost, loss == ring.MinorityLost && len(v.missed) > 0:
+			d.partitions[uint32(p)] = true
+		case v.view.InDoubt(p):
+			d.linearizable[uint32(p)] = true
+		}
+	}
+	for _, h := range v.members {
+		for _, p := range h.LostPartitions {
+			d.partitions[p] = true
+		}
+		for _, ref := range h.LostKeys {
+			d.keys[ref] = true
+		}
+	}
+}
+
+// lostKeys returns up to batchKeys of the keys that this node has lost to disk damage, and the
+// partitions of all others.
+func (s *Service) lostKeys() (named []object.Ref, partitions []uint32) {
+	named, partitions = s.opts.Replica.LostKeys()
+	for len(named) > batchKeys {
+		named, partitions = named[:len(named)-1], append(partitions, named[len(named)-1].Partition)
+	}
+	slices.Sort(partitions)
+	return named, slices.Compact(partitions)
+}
+
+// markDoubts records in the manifest which keys were in doubt at any time during the run. It is
+// called after all partitions have been saved.
+func (c *backupRun) markDoubts(ctx context.Context) error {
+	// Survey once more, because the loss of a key does not invalidate the previous survey.
+	c.latest = nil
+	if err := c.step(ctx, func(*survey) error { return nil }); err != nil {
+		return err
+	}
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	d, m := c.doubts, &c.manifest
+	if !slices.ContainsFunc(c.opts.Replica.Buckets().Linearizable(), c.includesBucket) {
+		clear(d.linearizable)
+	}
+	maps.DeleteFunc(d.linearizable, func(p uint32, _ bool) bool { return d.partitions[p] })
+	m.Doubts = archive.Doubts{Partitions: slices.Sorted(maps.Keys(d.partitions)), Linearizable: slices.Sorted(maps.Keys(d.linearizable))}
+	for ref := range d.keys {
+		if c.includesBucket(ref.Bucket) {
+			m.Doubts.Keys = append(m.Doubts.Keys, archive.DoubtfulKey(ref.Bucket, ref.Key))
+		}
+	}
+	slices.SortFunc(m.Doubts.Keys, slices.Compare)
+	m.PartitionsInDoubt, m.KeysInDoubt = len(d.partitions)+len(d.linearizable), len(m.Doubts.Keys)
+	c.noteDoubts(m.Backup, "Keep the earlier backups, and see starling doctor.")
+	return nil
+}
+
+// noteDoubts adds a note if the backup has keys in doubt, followed by advice.
+func (j *job) noteDoubts(b client.Backup, advice string) {
+	if b.PartitionsInDoubt+b.KeysInDoubt > 0 {
+		j.note("The backup has keys in doubt (%s and %s). The cluster may have lost their latest writes, so they may be outdated or missing. %s",
+			words.Count(b.PartitionsInDoubt, "partition"), words.Count(b.KeysInDoubt, "single key"), advice)
+	}
+}
+
+// countDoubts counts and names the keys that were restored although they are in doubt.
+func (r *restoreRun) countDoubts(keys []savedKey, outcomes []outcome) {
+	for i, k := range keys {
+		if o := outcomes[i]; o != restored && o != merged || !r.manifest.IsInDoubt(k.into.saved, k.key) {
+			continue
+		}
+		var n int64
+		r.update(func(s *client.BackupJob) { s.InDoubt++; n = s.InDoubt })
+		if name, _, _ := bucket.ParseStoredName(k.into.saved); n <= maxNamedDoubts {
+			r.note("The key %.200q of bucket %s was in doubt when it was backed up.", k.key, name)
+		} else {
+			r.note("Only the first %s in doubt are named.", words.Count(maxNamedDoubts, "key"))
+		}
+	}
+}
