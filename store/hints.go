@@ -412,48 +412,6 @@ func totalsValue(t hintTotals) []byte {
 	return appendLeaf(nil, merkle.Node{Sum: uint64(t.bytes), Keys: uint64(t.hints)})
 }
 
-// restoreHintTotals recomputes damaged hint totals by counting the hints. If some hints are also
-// damaged, it keeps those before the first damaged block and after the last, as a repair would. It
-// deletes the rest, because a hint that is missing from the totals could resurrect a purged key.
-func (s *Store) restoreHintTotals(b *pebble.Batch) error {
-	unreadable := gap{[]byte{kindHint}, []byte{kindHint + 1}}
-	it, err := s.db.NewIter(rangeOptions(unreadable.start, unreadable.end))
-	if err != nil {
-		return wrap("counting the hints", err)
-	}
-	defer func() { _ = it.Close() }() // Close repeats the error of the last read.
-	totals := map[[targetBytes]byte]hintTotals{}
-	count := func() {
-		target := [targetBytes]byte(it.Key()[1:])
-		totals[target] = totals[target].plus(hintTotals{hints: 1, bytes: int64(len(it.Key()) + len(it.Value()))})
-	}
-	for ok := it.First(); ok; ok = it.Next() {
-		count()
-		unreadable.start = append(bytes.Clone(it.Key()), 0)
-	}
-	discard := pebble.IsCorruptionError(it.Error())
-	if discard {
-		for ok := it.Last(); ok && bytes.Compare(it.Key(), unreadable.start) >= 0; ok = it.Prev() {
-			count()
-			unreadable.end = bytes.Clone(it.Key())
-		}
-	}
-	if err := it.Error(); err != nil && !pebble.IsCorruptionError(err) {
-		return wrap("counting the hints", err)
-	}
-	// The batch is not indexed, so its operations cannot fail.
-	if discard {
-		_ = b.DeleteRange(unreadable.start, unreadable.end, nil)
-	}
-	_ = b.DeleteRange([]byte{kindTotals}, []byte{kindTotals + 1}, nil)
-	for target, t := range totals {
-		_ = b.Set(totalsKey(target), totalsValue(t), nil)
-		s.hints.add(target, t)
-	}
-	s.log.Error("hint totals were damaged and have been recomputed", "hints_discarded", discard)
-	return nil
-}
-
 // loadHints reads the totals of all targets without reading the hints. It adds deletions of zero
 // totals to the batch, which is safe only if there are no concurrent hint writes.
 func (s *Store) loadHints(b *pebble.Batch) error {

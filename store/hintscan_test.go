@@ -251,9 +251,14 @@ func TestDamagedHints(t *testing.T) {
 			}
 			// No partition is lost with them, and those that can be read stay.
 			healAll(t, s, nil, noCopy)
-			want := slices.DeleteFunc(slices.Clone(got), func(p place) bool { return p.failed })
+			var want []place
+			for _, ref := range all {
+				if !lost[ref] {
+					want = append(want, place{ref, false})
+				}
+			}
 			if got := hintsFrom(t, s, target, object.Ref{}); !slices.Equal(got, want) {
-				t.Errorf("afterwards the hints are %v, want %v", got, want)
+				t.Errorf("afterwards there are %d hints, want the %d that were readable", len(got), len(want))
 			}
 			checkHints(t, s)
 		})

@@ -19,6 +19,7 @@ func TestMissingTableNeverYieldsOldData(t *testing.T) {
 	t.Parallel()
 	options := func(fs vfs.FS) Options {
 		o := small(fs)
+		o.manualCompactions = true
 		o.HasReplicas = func(func(string) []byte) bool { return true }
 		return o
 	}
@@ -80,5 +81,62 @@ func TestUnreadableTableDoesNotFloodTheLog(t *testing.T) {
 	mustClose(t, s)
 	if lines := strings.Count(log.String(), "level=ERROR"); lines > 10 {
 		t.Errorf("the log has %d errors, and begins:\n%.2000s", lines, &log)
+	}
+}
+
+// A missing table must not take the hints of newer tables with it. It must not bring back a hint
+// that was delivered either, although an older table still has that hint.
+func TestMissingTableKeepsNewerHints(t *testing.T) {
+	t.Parallel()
+	o := small(vfs.NewMem())
+	o.HintsMaxBytes, o.HintsMaxTargetBytes = 1<<20, 1<<20
+	o.manualCompactions = true
+	o.HasReplicas = func(func(string) []byte) bool { return true }
+	s := mustOpen(t, o)
+	target := [16]byte{7}
+	putHint := func(name string) object.Object {
+		result, err := s.PutHint(target, testRef(1, name), nil, object.Sibling{Value: []byte(name)})
+		if err != nil {
+			t.Fatal(err)
+		}
+		return result.Object
+	}
+	ref := testRef(1, "delivered")
+	delivered := putHint(ref.Key)
+	if err := errors.Join(s.flush(), s.db.Compact(t.Context(), []byte{0}, []byte{0xff}, false)); err != nil {
+		t.Fatal(err)
+	}
+	if dropped, err := s.DropHint(target, ref, delivered.Hash(ref.Bucket, ref.Key)); err != nil || !dropped {
+		t.Fatal(dropped, err)
+	}
+	putHint("a lost hint")
+	putHint("the other lost hint")
+	if err := s.flush(); err != nil {
+		t.Fatal(err)
+	}
+	missing := slices.Max(filesWith(t, o.FS, ".sst"))
+	putHint("newer")
+	mustClose(t, s)
+	if err := o.FS.Remove(missing); err != nil {
+		t.Fatal(err)
+	}
+
+	s = mustOpen(t, o)
+	defer mustClose(t, s)
+	waittest.Eventually(t, "the damage to be found", func() bool { return len(s.Damaged()) > 0 })
+	for _, group := range s.Damaged() {
+		if err := s.Repair(t.Context(), group, nil); err != nil {
+			t.Fatal(err)
+		}
+	}
+	var keys []string
+	for hint, err := range s.Hints(target, object.Ref{}) {
+		if err != nil {
+			t.Fatal(err)
+		}
+		keys = append(keys, hint.Ref.Key)
+	}
+	if counted := s.hints.forTarget(target).hints; !slices.Equal(keys, []string{"newer"}) || counted != 1 {
+		t.Errorf("the hints are %q and %d are counted, want only the newer hint", keys, counted)
 	}
 }

@@ -144,6 +144,8 @@ type Options struct {
 	// blockBytes is the sstable block size. 0 means 16 KiB. Corruption tests use smaller blocks,
 	// because Pebble tries flipping every bit of a damaged block.
 	blockBytes int
+	// manualCompactions disables automatic compactions, for tests that need a certain set of tables.
+	manualCompactions bool
 }
 
 // withDefaults validates o and returns it with defaults filled in.

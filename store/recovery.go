@@ -316,8 +316,10 @@ func (s *Store) openWithPlaceholders() error {
 	for _, m := range mismatches {
 		name, found := m[1]+".sst", m[2]
 		want, err := strconv.Atoi(m[3])
-		if err == nil && found != "0" {
-			err = s.opts.FS.Rename(s.path(name), s.path(wrongSizePrefix+m[1]))
+		// If the original has been kept already, this file is a placeholder that a crash cut short.
+		original := s.path(wrongSizePrefix + m[1])
+		if _, statErr := s.opts.FS.Stat(original); err == nil && found != "0" && statErr != nil {
+			err = s.opts.FS.Rename(s.path(name), original)
 		}
 		if err == nil {
 			err = writeFile(s.opts.FS, s.path(name), make([]byte, want))

@@ -422,7 +422,7 @@ func TestReadableHintsSurviveDamageToOtherHintsAndTheirTotals(t *testing.T) {
 	o.HintsMaxBytes, o.HintsMaxTargetBytes, o.blockBytes = 1<<20, 1<<20, 1 // a block for each row
 	s := mustOpen(t, o)
 	target := [16]byte{7}
-	// An iterator that moves backwards reads one row ahead, so the row next to the damage is lost too.
+	// An iterator that moves backwards reads one row ahead, so it misses the row next to the damage.
 	for i, value := range []string{"before", "in a damaged block", "next to it", "after"} {
 		if _, err := s.PutHint(target, testRef(1, key(i)), nil, object.Sibling{Value: []byte(value)}); err != nil {
 			t.Fatal(err)
@@ -438,7 +438,7 @@ func TestReadableHintsSurviveDamageToOtherHintsAndTheirTotals(t *testing.T) {
 	}
 	s = mustOpen(t, o)
 	defer mustClose(t, s)
-	if got := s.hints.forTarget(target).hints; got != 2 {
-		t.Errorf("%d hints are counted, want 2", got)
+	if got := s.hints.forTarget(target).hints; got != 3 {
+		t.Errorf("%d hints are counted, want 3", got)
 	}
 }

@@ -84,8 +84,11 @@ func (s *Store) Repair(ctx context.Context, partitions []uint32, recoveries map[
 		s.recordLoss(loss{partitions: more, gaps: n.gaps})
 		return fmt.Errorf("%w: %d more partitions have received writes in the damaged key range", ErrInvalid, len(more))
 	}
+	hints, err := s.hintsIn(ctx, n.gaps)
+	if err != nil {
+		return err
+	}
 	r := &rebuild{s: s, loss: n, batch: s.db.NewIndexedBatch(), lost: s.lostKeys.Load().clone(), roots: make(map[uint32]merkle.Node)}
-	hints := s.hintsIn(n.gaps)
 	rows, lostHints, err := r.prepare(ctx, recoveries, hints)
 	if err == nil && r.losesKeys {
 		err = s.keepTables(n.gaps)
@@ -470,40 +473,6 @@ func (s *Store) countRows(n loss) (rows []keyValue, err error) {
 // keyValue is a raw Pebble key and its value.
 type keyValue struct{ key, value []byte }
 
-// hintsIn returns the readable hints in the gaps, in key order. It reads each gap forwards from its
-// start and backwards from its end until it hits damage.
-func (s *Store) hintsIn(gaps []gap) (hints []keyValue) {
-	for _, g := range gaps {
-		start, end := intersect(g, gap{[]byte{kindHint}, []byte{kindHint + 1}})
-		if bytes.Compare(start, end) >= 0 {
-			continue
-		}
-		it, err := s.db.NewIter(&pebble.IterOptions{LowerBound: start, UpperBound: end})
-		if err != nil {
-			continue // no hint in this gap is readable
-		}
-		add := func() (ok bool) {
-			value, err := it.ValueAndErr()
-			if err == nil {
-				hints = append(hints, keyValue{bytes.Clone(it.Key()), bytes.Clone(value)})
-			}
-			return err == nil
-		}
-		for ok := it.First(); ok && add(); ok = it.Next() {
-			continue
-		}
-		if it.Error() != nil {
-			tailStart := len(hints)
-			for ok := it.Last(); ok && add(); ok = it.Prev() {
-				continue
-			}
-			slices.Reverse(hints[tailStart:])
-		}
-		_ = it.Close() // Close only repeats read errors
-	}
-	return hints
-}
-
 // intersect returns the intersection of two key ranges. If they are disjoint, start is not less
 // than end.
 func intersect(g, other gap) (start, end []byte) {
@@ -515,48 +484,6 @@ func intersect(g, other gap) (start, end []byte) {
 		end = other.end
 	}
 	return start, end
-}
-
-// recountHints recomputes the hint totals of the targets whose hints overlap the gaps, and adds the
-// corrections to the batch. surviving holds the hints that are still readable within the gaps. It
-// returns the number of hints lost.
-func (s *Store) recountHints(b *pebble.Batch, gaps []gap, surviving []keyValue) (lost int64, err error) {
-	for _, target := range s.hints.targets() {
-		all := gap{appendHintPrefix(nil, target, 0), appendHintPrefix(nil, target, MaxPartitions)}
-		var now hintTotals
-		count := func(key, value []byte) error {
-			now = now.plus(hintTotals{hints: 1, bytes: int64(len(key) + len(value))})
-			return nil
-		}
-		from, hit := all.start, false
-		for _, g := range gaps {
-			start, end := intersect(g, all)
-			if bytes.Compare(start, end) >= 0 {
-				continue
-			}
-			if err := s.visitRange(from, start, count); err != nil {
-				return lost, err
-			}
-			from, hit = end, true
-		}
-		if !hit {
-			continue
-		}
-		if err := s.visitRange(from, all.end, count); err != nil {
-			return lost, err
-		}
-		for _, h := range surviving {
-			if bytes.HasPrefix(h.key, all.start[:1+targetBytes]) {
-				_ = count(h.key, h.value) // never fails
-			}
-		}
-		before := s.hints.forTarget(target)
-		change := hintTotals{hints: now.hints - before.hints, bytes: now.bytes - before.bytes}
-		countHints(b, target, change)
-		s.hints.add(target, change)
-		lost -= change.hints
-	}
-	return lost, nil
 }
 
 // visitRange calls visit for each row in [start, end). The range may be empty.

@@ -483,6 +483,7 @@ func (s *Store) engineOptions() *pebble.Options {
 		EventListener:               s.events(compactions),
 		MemTableSize:                uint64(s.opts.MemtableBytes),
 		MemTableStopWritesThreshold: 4,
+		DisableAutomaticCompactions: s.opts.manualCompactions,
 		L0CompactionThreshold:       4,
 		L0CompactionFileThreshold:   500,
 		L0StopWritesThreshold:       s.opts.MaxSublevels,

@@ -242,7 +242,7 @@ func (s *Store) Names(ctx context.Context, partition uint32) (refs []object.Ref,
 
 // visitReadable visits the readable keys in a range, and reports whether the whole range was
 // readable. If the range is damaged, keys may be visited out of order, more than once and without
-// their values, and deleted keys may be included.
+// their values, and deleted keys may be included. Newer sstables are visited before older ones.
 func (s *Store) visitReadable(ctx context.Context, g gap, visit func(key, _ []byte) error) (complete bool, err error) {
 	if !s.losses.insideGap(g.start, g.end) {
 		if err := s.visitRange(g.start, g.end, visit); !errors.Is(err, ErrCorrupt) {
@@ -258,6 +258,7 @@ func (s *Store) visitReadable(ctx context.Context, g gap, visit func(key, _ []by
 		return false, wrap("listing tables", err)
 	}
 	complete = true
+	slices.Reverse(levels[0]) // Pebble lists the oldest sstable of level 0 first.
 	for _, t := range slices.Concat(levels...) {
 		start, end := intersect(g, gap{t.Smallest.UserKey, append(bytes.Clone(t.Largest.UserKey), 0)})
 		err := s.visitTable(s.tablePath(t), gap{start, end}, visit)

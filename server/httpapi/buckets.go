@@ -103,7 +103,7 @@ func (s *Server) putBucket(w http.ResponseWriter, r *http.Request) *problem {
 	// Require confirmation, because an HTTP client that normalizes paths turns a PUT of the key
 	// ".." into a PUT of its bucket. If the value happened to be valid properties, it would
 	// reconfigure a bucket that is in use.
-	if p := checkConfirm(r, name, "This request replaces all properties of a bucket that may be in use"); p != nil {
+	if p := checkConfirm(r, name, "This request replaces all properties of a bucket that may be in use and resets the properties that it omits"); p != nil {
 		if !named || r.URL.Query().Has("confirm") || !s.isHarmlessDeclaration(r.Context(), name, properties) {
 			return p
 		}
