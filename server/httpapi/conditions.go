@@ -6,6 +6,7 @@ import (
 	"encoding/binary"
 	"fmt"
 	"net/http"
+	"regexp"
 	"strconv"
 	"strings"
 
@@ -26,6 +27,10 @@ var (
 	kindInDoubt   = problemKind{503, "in-doubt", "The latest write may have been lost", true}
 	kindContended = problemKind{503, "contended", "Too many concurrent requests for the key", true}
 )
+
+// suffixedTag matches an ETag to which a proxy has appended the content coding, as Apache httpd and
+// Caddy do.
+var suffixedTag = regexp.MustCompile(`^"(\d{1,20})([-:;]+(?:gzip|br|zstd|deflate))"$`)
 
 func (b *bucketInfo) linearizable() bool { return b.record.Properties.Mode == datatype.Linearizable }
 
@@ -56,12 +61,17 @@ func (q *keyRequest) readMatch(name string) (m register.Match, _ *problem) {
 		return register.Match{Any: true}, nil
 	}
 	for item := range strings.SplitSeq(list, ",") {
-		tag, weak := strings.CutPrefix(strings.TrimSpace(item), "W/")
+		// RFC 9110 requires strong comparison for If-Match, but a proxy that compresses a response
+		// marks its ETag as weak. The tag still names exactly one version of the key.
+		tag := strings.TrimPrefix(strings.TrimSpace(item), "W/")
 		if len(tag) < 2 || tag[0] != '"' || tag[len(tag)-1] != '"' || len(m.Versions) == register.MaxVersions {
 			return m, badHeader(name, fmt.Sprintf(`%s must be * or a list of up to %d quoted ETags, such as "4294967552".`, name, register.MaxVersions))
 		}
+		if suffixed := suffixedTag.FindStringSubmatch(tag); suffixed != nil {
+			return m, badHeader(name, fmt.Sprintf(`A proxy that compresses responses has appended %q to the ETag in %s, so it can never match. Send "%s" instead, or configure the proxy not to change ETags.`, suffixed[2], name, suffixed[1]))
+		}
 		n, _ := strconv.ParseUint(tag[1:len(tag)-1], 10, 64)
-		if versionTag(register.Ballot(n)) != tag || weak && name == hIfMatch {
+		if versionTag(register.Ballot(n)) != tag {
 			n = 0 // Version 0 never matches.
 		}
 		m.Versions = append(m.Versions, register.Ballot(n))

@@ -2418,7 +2418,7 @@ components:
     ifMatch:
       name: If-Match
       in: header
-      description: With `conflicts=linearizable`, up to 64 entity tags of which the key must have one, or `*` for any value.
+      description: With `conflicts=linearizable`, up to 64 entity tags of which the key must have one, or `*` for any value. A weak tag matches too, because compressing proxies weaken tags. A tag to which a proxy has appended a content coding is rejected with 400.
       schema: {type: string}
       example: '"4294967552"'
     writeIfNoneMatch:

@@ -85,8 +85,10 @@ func conditionsOverHTTP(t *testing.T, c *cluster) {
 	c.do(400, "PUT", 2, key, "bob", "If-Match", strings.Trim(tag, `"`))
 	c.do(400, "PUT", 2, key, "bob", "If-Match", "")
 	c.do(400, "PUT", 2, key, "bob", "If-Match", tag, "X-Starling-Context", created.context())
-	c.do(412, "PUT", 2, key, "bob", "If-Match", "W/"+tag)
-	changed := c.do(204, "PUT", 2, key, "bob", "If-Match", `"other", `+tag)
+	// A proxy that compresses the response appends a suffix to the tag, or weakens it (nginx 1.22).
+	c.do(400, "PUT", 2, key, "bob", "If-Match", strings.TrimSuffix(tag, `"`)+`-gzip"`)
+	changed := c.do(204, "PUT", 2, key, "bob", "If-Match", `"other", W/`+tag)
+	c.do(412, "PUT", 2, key, "eve", "If-Match", "W/"+tag)
 	c.do(412, "GET", 3, key, "", "If-Match", tag)
 	c.do(412, "PUT", 3, key, "eve", "X-Starling-Context", created.context())
 	c.do(412, "DELETE", 3, key, "", "If-Match", tag)
