@@ -381,7 +381,7 @@ func (q *keyRequest) readDelta() (int64, *problem) {
 	q.bodyRead = true
 	delta, ok := parseDelta(body)
 	if !ok {
-		return 0, badAdd("This body does not have that form.")
+		return 0, badAdd("The request body is not in this format.")
 	}
 	return delta, nil
 }

@@ -111,6 +111,20 @@ func TestLabLeavesNothingBehind(t *testing.T) {
 	}
 }
 
+// The demo accepts the lines that the how-to page tells the reader to type.
+func TestLabPage(t *testing.T) {
+	page, err := os.ReadFile(filepath.Join(root, "docs", "how-to", "lab.md"))
+	if err != nil {
+		t.Fatal(err)
+	}
+	var input string
+	for _, m := range regexp.MustCompile(`(?m)^> (.*\n)`).FindAllStringSubmatch(string(page), -1) {
+		input += m[1]
+	}
+	wantOutput(t, labCommand(t, t.TempDir(), input+"quit\n", "demo", "--sample", "--load", "20"), `> copies carts/family.*milk, bread, eggs.*> heal`)
+	wantOutput(t, labCommand(t, t.TempDir(), "", "lab", "tour", "--list"), "(?i)siblings")
+}
+
 func TestLabChaos(t *testing.T) {
 	dir := t.TempDir()
 	wantOutput(t, labCommand(t, dir, "", "lab", "chaos", "--duration=15s", "--nodes=3", "--faults=cut,kill", "--rate=40", "--seed=1", "--keep=kept"),

@@ -53,7 +53,7 @@ func (m *importer) run(ctx context.Context) error {
 	if err := m.write(filepath.Join(m.home, "lines.ndjson")); err != nil {
 		return err
 	}
-	m.note("%d lines with values of %d bytes, %d requests at once (single puts: %d), %d nodes; lines a second:",
+	m.note("Throughput in records per second, for %d records with values of %d bytes, %d concurrent batches or %d concurrent puts, and %d nodes:",
 		m.lines, m.valueBytes, m.concurrency, m.singleConcurrency, len(m.Endpoints))
 	var ratios []float64
 	for round := range m.rounds {
