@@ -53,6 +53,8 @@ type Config struct {
 	// accepted, preferred or required.
 	CertsDir string
 	Security certs.Level
+	// PublicCertsDir is the directory of an optional second certificate, which is shown to clients.
+	PublicCertsDir string
 	// NodeNames holds the name patterns that identify node certificates issued by an external CA.
 	NodeNames []string
 	// Insecure allows the node to listen on non-loopback addresses when Security is lower than

@@ -110,6 +110,8 @@ var fields = []field{
 
 	bind("certs_dir", "", optional(path()), func(c *Config) *string { return &c.CertsDir },
 		"Directory with this node's ca.crt, tls.crt and tls.key. Setting it enables TLS, gossip encryption and authentication. Changes to the files take effect within a second."),
+	bind("public_certs_dir", "", optional(path()), func(c *Config) *string { return &c.PublicCertsDir },
+		"Directory with a second tls.crt and tls.key, for example from a public CA. Clients that connect to one of its names are shown this certificate. Requires certs_dir. Changes to the files take effect within a second."),
 	withDerivedDefault(bind("security", "", securityLevel(), func(c *Config) *certs.Level { return &c.Security },
 		"Security level. Raise it one step at a time to secure a running cluster. accept: the node accepts encrypted traffic. prefer: it also encrypts the traffic that it sends. require: it rejects unencrypted traffic and clients without credentials."), "require with certs_dir, else off"),
 	repeatable(bind("node_names", "", namePatterns(), func(c *Config) *[]string { return &c.NodeNames },

@@ -46,6 +46,8 @@ func (c *Config) deriveSecurity() Problems {
 	switch {
 	case c.Security != certs.Off && c.CertsDir == "":
 		return Problems{c.problem("security", "certs_dir to be set too, to the directory that starling cert node created for this node")}
+	case c.PublicCertsDir != "" && c.CertsDir == "":
+		return Problems{c.problem("public_certs_dir", "certs_dir to be set too, because nodes authenticate each other with the certificate in certs_dir")}
 	case c.Security == certs.Require && c.Insecure:
 		return Problems{c.problem("insecure", "false, because security is require; to secure a running cluster, set security to accept and then prefer first")}
 	}

@@ -17,7 +17,7 @@ import (
 // perNodeSettings are the settings that may differ between nodes or that matter only when a cluster
 // is created. All other settings should be equal on all nodes.
 var perNodeSettings = []string{"name", "data_dir", "http", "rpc", "gossip", "redis", "advertise_http", "advertise_rpc", "advertise_gossip",
-	"join", "bootstrap", "replace", "zone", "weight", "partitions", "replicas", "certs_dir", "audit_log", "log_level", "log_format"}
+	"join", "bootstrap", "replace", "zone", "weight", "partitions", "replicas", "certs_dir", "public_certs_dir", "audit_log", "log_level", "log_format"}
 
 // assembleObserver creates the component that evaluates the cluster's health.
 func (n *Node) assembleObserver() error {

@@ -10,7 +10,6 @@ import (
 	"net"
 	"os"
 	"path/filepath"
-	"slices"
 	"strings"
 	"time"
 
@@ -47,30 +46,16 @@ func (n *Node) loadCerts() (err error) {
 	if err := cfg.CheckExposure(); err != nil || cfg.Security == certs.Off {
 		return err
 	}
-	o := certs.Options{Dir: cfg.CertsDir, Level: cfg.Security, NodeNames: cfg.NodeNames}
+	o := certs.Options{Dir: cfg.CertsDir, Level: cfg.Security, NodeNames: cfg.NodeNames, PublicDir: cfg.PublicCertsDir}
 	if cfg.IsSet("name") {
 		o.Name = cfg.Name
 	}
 	if n.certs, err = certs.Load(o); err != nil {
-		return fmt.Errorf("certs_dir must contain a node's ca.crt, tls.crt and tls.key: %w", err)
+		return err
 	}
 	cfg.Name = n.certs.Name()
-	cert := n.certs.Certificate()
-	n.log.Info("certificate loaded", "name", cfg.Name, "hosts", certs.Hosts(cert), "expires", n.certs.Expires(), "security", cfg.Security)
-
-	// Clients connect to the advertised address, so the certificate must be valid for its host.
-	host, port, _ := net.SplitHostPort(cfg.AdvertiseHTTP)
-	if cert.VerifyHostname(host) == nil {
-		return nil
-	}
-	hosts := slices.DeleteFunc(certs.Hosts(cert), func(h string) bool { return strings.HasPrefix(h, "*") || isLoopback(net.JoinHostPort(h, port)) })
-	if cfg.IsSet("advertise_http") || len(hosts) == 0 {
-		return fmt.Errorf("the advertised host %s is not among the certificate's subject alternative names, %q: issue a certificate that includes it, or set advertise_http to one of those names",
-			host, certs.Hosts(cert))
-	}
-	cfg.AdvertiseHTTP = net.JoinHostPort(hosts[0], port)
-	n.log.Info("advertising a host name from the certificate to clients", "http", cfg.AdvertiseHTTP, "not_covered", host)
-	return nil
+	n.log.Info("certificate loaded", "name", cfg.Name, "hosts", n.certifiedHosts(), "expires", certs.Expiry(n.certs.Chain()), "security", cfg.Security)
+	return n.advertiseCertifiedHost()
 }
 
 // assembleGuard creates the component that authenticates and authorizes requests.
@@ -90,7 +75,10 @@ func (n *Node) assembleGuard() error {
 		Saved: saved, Save: func(b []byte) error { return n.store.SaveMeta(accessRecord, b) },
 		Audit: n.audit, Logger: n.log, Metrics: n.registry,
 	})
-	return err
+	if err != nil {
+		return err
+	}
+	return n.registry.Register(expiryCollector{n})
 }
 
 // knownMap returns the current cluster map. Before gossip has started, it returns the map loaded at
@@ -183,8 +171,12 @@ func (n *Node) sampleSecurity(s *diagnosis.Sample) {
 	if n.certs == nil {
 		return
 	}
-	cert := n.certs.Certificate()
-	s.CertificateLeft, s.CertificateLife = max(0, time.Until(n.certs.Expires())), cert.NotAfter.Sub(cert.NotBefore)
+	s.Expiries = diagnosis.MostUrgent(n.expiries())
+	if self, known := n.knownMap().Member(n.id); known {
+		if host, _, _ := net.SplitHostPort(self.HTTP); !n.certs.Covers(host) {
+			s.UncertifiedHost = host
+		}
+	}
 	if err := n.certsErr.Load(); err != nil {
 		s.CertificateError = strings.ReplaceAll((*err).Error(), "\n", "; ")
 	}
@@ -215,7 +207,7 @@ func (n *Node) watchCerts(ctx context.Context) error {
 			n.log.Error("failed to reload the certificate files; keeping the previous certificate", "err", err)
 		}
 		if changed {
-			n.log.Info("certificate reloaded", "expires", n.certs.Expires())
+			n.log.Info("certificate reloaded", "expires", certs.Expiry(n.certs.Chain()))
 			n.guard.AuditAction(&auth.Caller{Action: "reload certs_dir"}, "certificate "+certs.Fingerprint(n.certs.Certificate()), "")
 		}
 		n.transport.Reverify()

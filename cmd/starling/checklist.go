@@ -27,7 +27,7 @@ var checklist = []checklistItem{
 	{"zones", "The members are spread over at least three zones.", (*clusterState).checkZones, nil},
 	{"durability", "Writes are synced to disk, and all repair is on.", nil, []string{"UnsafeSettings"}},
 	{"security", "TLS and credentials are required, and no audit log reports an error.", settingIsNot("security", "off"), []string{"Insecure", "AuditFailing"}},
-	{"certificates", "No certificate is unusable or about to expire.", nil, []string{"CertificateExpiring", "CertificateUnusable", "CertificateRefused"}},
+	{"certificates", "No certificate is unusable or about to expire.", nil, []string{"CertificateExpiring", "CertificateMismatch", "CertificateUnusable", "CertificateRefused"}},
 	{"backups", "Backups are scheduled, and neither failing nor overdue.", settingIsNot("backup_every", "0s"), []string{"BackupFailing", "BackupOverdue"}},
 	{"draining", "A delay is set for load balancers to notice a stop.", settingIsNot("drain_delay", "0s"), nil},
 	{"disks", "Every disk has room, and keeps up.", nil, []string{"DiskFull", "DiskSpaceLow", "DiskSlow"}},

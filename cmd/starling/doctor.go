@@ -41,7 +41,9 @@ same findings. The severities are:
   note      advice about settings and versions
 
 The command also checks that every member's HTTP address is reachable from this
-machine. With --production, it also evaluates the checklist in docs/how-to/deploy.md.
+machine. An unreachable address is only a note, because it may be meant for clients
+in another network. With --production, the command also evaluates the checklist in
+docs/how-to/deploy.md.
 
 The exit code is 4 if there is any finding other than a note, or if a checklist
 item is not met.`,
@@ -116,7 +118,7 @@ func (a *app) printDoctor(doc *doctorDoc) error {
 	t := newTable("NAME", "UP", "VERSION", "UPTIME", "CLOCK", "STORE", "DISK FREE", "HTTP")
 	for _, n := range doc.Nodes {
 		if why, ok := doc.Unreachable[n.Name]; ok {
-			text.add(amber, "%s is up, but cannot be reached from this machine at %s: %s", n.Name, n.HTTP, why)
+			text.add(plain, "note: %s is up, but cannot be reached from this machine at %s: %s", n.Name, n.HTTP, why)
 		}
 		v := n.Vitals
 		if v == nil {

@@ -459,6 +459,24 @@ groups:
         annotations:
           summary: "The certificate of {{ $labels.subject }} is about to expire"
           runbook_url: docs/runbooks/CertificateExpiring.md
+      - alert: CredentialExpiring
+        expr: |-
+          max by (cluster, subject) (starling_finding{finding="CredentialExpiring",severity!="note"})
+        for: 1m
+        labels:
+          severity: warning
+        annotations:
+          summary: "A token or client certificate that {{ $labels.subject }} uses is about to expire"
+          runbook_url: docs/runbooks/CredentialExpiring.md
+      - alert: CertificateMismatch
+        expr: |-
+          max by (cluster, subject) (starling_finding{finding="CertificateMismatch",severity!="note"})
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: "The certificate of {{ $labels.subject }} is not valid for its address"
+          runbook_url: docs/runbooks/CertificateMismatch.md
       - alert: CertificateUnusable
         expr: |-
           max by (cluster, subject) (starling_finding{finding="CertificateUnusable",severity!="note"})

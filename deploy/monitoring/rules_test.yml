@@ -1327,6 +1327,68 @@ tests:
       - eval_time: 2m
         alertname: CertificateExpiring
         exp_alerts: []
+  - name: CredentialExpiring fires
+    interval: 1m
+    input_series:
+      - series: 'starling_finding{cluster="c",instance="n1",job="starling",finding="CredentialExpiring",subject="n3",severity="warning"}'
+        values: '1x2'
+      - series: 'starling_finding{cluster="c",instance="n2",job="starling",finding="CredentialExpiring",subject="n3",severity="warning"}'
+        values: '1x2'
+    alert_rule_test:
+      - eval_time: 2m
+        alertname: CredentialExpiring
+        exp_alerts:
+          - exp_labels:
+              severity: warning
+              cluster: c
+              subject: n3
+            exp_annotations:
+              summary: "A token or client certificate that n3 uses is about to expire"
+              runbook_url: docs/runbooks/CredentialExpiring.md
+  - name: CredentialExpiring is silent
+    interval: 1m
+    input_series:
+      - series: 'starling_finding{cluster="c",instance="n1",job="starling",finding="CredentialExpiring",subject="n3",severity="warning"}'
+        values: '1 stale'
+      - series: 'starling_finding{cluster="c",instance="n1",job="starling",finding="Another",subject="n3",severity="warning"}'
+        values: '1x2'
+      - series: 'starling_finding{cluster="c",instance="n2",job="starling",finding="CredentialExpiring",severity="note"}'
+        values: '1x2'
+    alert_rule_test:
+      - eval_time: 2m
+        alertname: CredentialExpiring
+        exp_alerts: []
+  - name: CertificateMismatch fires
+    interval: 1m
+    input_series:
+      - series: 'starling_finding{cluster="c",instance="n1",job="starling",finding="CertificateMismatch",subject="n3",severity="warning"}'
+        values: '1x6'
+      - series: 'starling_finding{cluster="c",instance="n2",job="starling",finding="CertificateMismatch",subject="n3",severity="warning"}'
+        values: '1x6'
+    alert_rule_test:
+      - eval_time: 6m
+        alertname: CertificateMismatch
+        exp_alerts:
+          - exp_labels:
+              severity: warning
+              cluster: c
+              subject: n3
+            exp_annotations:
+              summary: "The certificate of n3 is not valid for its address"
+              runbook_url: docs/runbooks/CertificateMismatch.md
+  - name: CertificateMismatch is silent
+    interval: 1m
+    input_series:
+      - series: 'starling_finding{cluster="c",instance="n1",job="starling",finding="CertificateMismatch",subject="n3",severity="warning"}'
+        values: '1 stale'
+      - series: 'starling_finding{cluster="c",instance="n1",job="starling",finding="Another",subject="n3",severity="warning"}'
+        values: '1x6'
+      - series: 'starling_finding{cluster="c",instance="n2",job="starling",finding="CertificateMismatch",severity="note"}'
+        values: '1x6'
+    alert_rule_test:
+      - eval_time: 6m
+        alertname: CertificateMismatch
+        exp_alerts: []
   - name: CertificateUnusable fires
     interval: 1m
     input_series:

@@ -115,14 +115,17 @@ func Pool(all []*x509.Certificate) *x509.CertPool {
 }
 
 // verify verifies chain, a leaf certificate followed by its intermediates, against roots. It
-// returns the time at which the last valid path to a root expires.
-func verify(chain []*x509.Certificate, roots *x509.CertPool, use x509.ExtKeyUsage) (until time.Time, err error) {
+// returns the path from the leaf to a root that stays valid the longest.
+func verify(chain []*x509.Certificate, roots *x509.CertPool, use x509.ExtKeyUsage) ([]*x509.Certificate, error) {
 	paths, err := chain[0].Verify(x509.VerifyOptions{Roots: roots, Intermediates: Pool(chain[1:]), KeyUsages: []x509.ExtKeyUsage{use}})
-	for _, path := range paths {
-		first := slices.MinFunc(path, func(a, b *x509.Certificate) int { return a.NotAfter.Compare(b.NotAfter) })
-		if first.NotAfter.After(until) {
-			until = first.NotAfter
-		}
+	if err != nil {
+		return nil, err
 	}
-	return until, err
+	return slices.MaxFunc(paths, func(a, b []*x509.Certificate) int { return Expiry(a).Compare(Expiry(b)) }), nil
+}
+
+// Expiry returns the time at which the first certificate of a chain expires. The chain must not be
+// empty.
+func Expiry(chain []*x509.Certificate) time.Time {
+	return slices.MinFunc(chain, func(a, b *x509.Certificate) int { return a.NotAfter.Compare(b.NotAfter) }).NotAfter
 }

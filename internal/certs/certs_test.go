@@ -5,6 +5,7 @@ import (
 	"crypto/x509"
 	"errors"
 	"io/fs"
+	"net"
 	"os"
 	"path/filepath"
 	"slices"
@@ -138,6 +139,8 @@ func TestVerifyUsesCurrentCAsAndTime(t *testing.T) {
 		check(renewed.Verify())
 		time.Sleep(time.Hour + time.Second)
 		wantError(t, renewed.Verify(), "expired")
+		_, err := Load(Options{Dir: filepath.Join(ca.dir, "n1")})
+		wantError(t, err, "renew it, or correct this machine's clock")
 	})
 }
 
@@ -163,15 +166,57 @@ func TestExternalCA(t *testing.T) {
 	_, err = Load(Options{Dir: own})
 	wantError(t, err, "set node_names")
 	_, err = Load(Options{Dir: issue(both[:1], "db-1.example.com"), NodeNames: patterns})
-	wantError(t, err, "clientAuth")
+	wantError(t, err, "without clientAuth in public_certs_dir")
+	_, err = Load(Options{Dir: issue(both, "*.example.com", "*.example.com"), NodeNames: []string{"*.example.com"}})
+	wantError(t, err, "wildcard name does not identify a node")
 	s := must(Load(Options{Dir: own, NodeNames: patterns}))
-	if s.Name() != "db-1" {
-		t.Errorf("the node is called %q", s.Name())
+	if s.Name() != "db-1" || len(s.Chain()) != 3 {
+		t.Errorf("the node is called %q, and its chain has %d certificates", s.Name(), len(s.Chain()))
 	}
 	for name, node := range map[string]bool{"db-2.example.com": true, "db-2": false, "db-2.x.example.com": false, "db-2.example.com.org": false} {
 		p := s.peerOf(issue(both, name))
 		if check(p.Verify()); p.IsNode("db-2") != node || (p.User() == name) == node || p.IsNode("db-1") || !p.HasExternalCA() {
 			t.Errorf("%s stands for the nodes %q and the user %q", name, p.nodes, p.User())
 		}
+	}
+}
+
+func TestPublicCertificate(t *testing.T) {
+	own, public := newCA(t), newCA(t)
+	issuePublic := func() string {
+		return Fingerprint(must(public.Issue(Request{Role: Node, Name: "db", Hosts: []string{"*.example.com"}, Lifetime: time.Hour})))
+	}
+	first, dir := issuePublic(), filepath.Join(public.dir, "db")
+	must(own.Issue(Request{Role: Node, Name: "n1", Hosts: []string{"n1.internal"}, Lifetime: time.Hour}))
+	s := must(Load(Options{Dir: filepath.Join(own.dir, "n1"), PublicDir: dir}))
+	// shown returns the fingerprint of the certificate that a client of the CA accepts for host.
+	shown := func(ca *Authority, host string) string {
+		near, far := net.Pipe()
+		defer near.Close()
+		go func() {
+			_ = tls.Server(far, s.ClientPort()).Handshake() // The client reports any error.
+			_ = far.Close()
+		}()
+		conn := tls.Client(near, &tls.Config{RootCAs: Pool(ca.trusted), ServerName: host})
+		check(conn.Handshake())
+		return Fingerprint(conn.ConnectionState().PeerCertificates[0])
+	}
+	if shown(public, "db.example.com") != first || shown(own, "n1.internal") != Fingerprint(s.Certificate()) {
+		t.Error("a client is shown the wrong certificate")
+	}
+	if !s.Covers("db.example.com") || s.Covers("example.com") || len(s.PublicChain()) != 2 {
+		t.Errorf("the public chain has %d certificates, or covers the wrong hosts", len(s.PublicChain()))
+	}
+	wantError(t, s.peerOf(dir).Verify(), "unknown authority")
+
+	second := issuePublic()
+	if !must(s.Reload()) || shown(public, "db.example.com") != second {
+		t.Error("the renewed certificate is not in use")
+	}
+	check(os.Remove(filepath.Join(dir, KeyFile)))
+	renewed := s.peerOf(own.make(Node, "n1")).Fingerprint
+	_, err := s.Reload()
+	if wantError(t, err, "public_certs_dir"); shown(public, "db.example.com") != second || Fingerprint(s.Certificate()) != renewed {
+		t.Error("invalid public files have affected a certificate that is in use")
 	}
 }

@@ -6,6 +6,9 @@
 // holds the private key. An [Authority] writes these directories. A [Source] loads a node's
 // directory and reloads it while the node runs. A [Peer] represents the remote end of a connection.
 //
+// A node may have a second, public certificate for its client ports. That certificate never
+// authenticates the node to other nodes, and its CA is never trusted.
+//
 // # Guarantees
 //
 //   - A Source only uses a set of three files that match each other. If they do not match, for

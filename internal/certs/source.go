@@ -30,6 +30,9 @@ type Options struct {
 	// In a pattern, * matches any characters except a dot. If NodeNames is empty, node certificates
 	// are identified by the role [Node].
 	NodeNames []string
+	// PublicDir is the directory of a second certificate, which the node shows to clients that
+	// connect to one of its names. It may be empty.
+	PublicDir string
 }
 
 // Source holds a node's certificate, its key and its trusted CAs, as last loaded from the
@@ -37,15 +40,16 @@ type Options struct {
 type Source struct {
 	opts    Options
 	current atomic.Pointer[bundle]
+	public  atomic.Pointer[bundle] // nil without Options.PublicDir
 }
 
 // bundle is a consistent snapshot of the certificate directory.
 type bundle struct {
-	text    []byte // concatenated contents of the three files
-	pair    tls.Certificate
-	roots   *x509.CertPool
-	names   []string
-	expires time.Time
+	text  []byte // concatenated contents of the files
+	pair  tls.Certificate
+	roots *x509.CertPool
+	names []string
+	chain []*x509.Certificate // from the certificate to its root CA
 }
 
 // Load reads a node's certificate directory. It returns an error for a certificate that other nodes
@@ -77,60 +81,113 @@ func (s *Source) Name() string { return s.opts.Name }
 // files.
 func (s *Source) Certificate() *x509.Certificate { return s.current.Load().pair.Leaf }
 
-// Expires returns the earliest expiry time in the chain from the node's certificate to its CA.
-func (s *Source) Expires() time.Time { return s.current.Load().expires }
+// Chain returns the node's certificate, its intermediates and its root CA, in that order.
+func (s *Source) Chain() []*x509.Certificate { return s.current.Load().chain }
 
 // Reload rereads the files and reports whether they changed. It compares file contents, so it
-// detects any kind of replacement, including swapped symbolic links. On error, the previously
-// loaded files remain in use.
+// detects any kind of replacement, including swapped symbolic links. If a directory is invalid,
+// Reload returns an error and the files that were last loaded from that directory remain in use.
 func (s *Source) Reload() (changed bool, err error) {
-	in := func(name string) string { return filepath.Join(s.opts.Dir, name) }
-	ca, caErr := os.ReadFile(in(CAFile))
-	cert, certErr := os.ReadFile(in(CertFile))
-	key, keyErr := readKey(in(KeyFile))
-	if err := errors.Join(caErr, certErr, keyErr); err != nil {
+	changed, err = s.reloadNode()
+	if err != nil {
+		err = fmt.Errorf("certs_dir must contain a node's ca.crt, tls.crt and tls.key: %w", err)
+	}
+	publicChanged, publicErr := s.reloadPublic()
+	if publicErr != nil {
+		publicErr = fmt.Errorf("public_certs_dir must contain a server's tls.crt and tls.key: %w", publicErr)
+	}
+	return changed || publicChanged, errors.Join(err, publicErr)
+}
+
+func (s *Source) reloadNode() (changed bool, err error) {
+	ca, err := os.ReadFile(filepath.Join(s.opts.Dir, CAFile))
+	if err != nil {
 		return false, err
 	}
-	b := &bundle{text: slices.Concat(ca, cert, key)}
-	if bytes.Equal(b.text, s.current.Load().text) {
-		return false, nil
-	}
-	cas, caErr := parse(in(CAFile), ca)
-	chain, certErr := parse(in(CertFile), cert)
-	if err := errors.Join(caErr, certErr); err != nil {
+	b, err := loadBundle(s.opts.Dir, ca, s.current.Load())
+	if b == nil {
 		return false, err
 	}
-	if bytes.Contains(key, []byte("ENCRYPTED")) {
-		return false, fmt.Errorf("%s is protected by a passphrase: remove the passphrase, for example with openssl pkey", in(KeyFile))
+	b.names = s.nodeNames(b.chain[0])
+	if err = s.checkName(b); err == nil {
+		err = b.verifyNode()
 	}
-	if b.pair, err = tls.X509KeyPair(cert, key); err != nil {
-		return false, fmt.Errorf("%s does not match the first certificate in %s: %w", in(KeyFile), CertFile, err)
-	}
-	b.roots, b.names = Pool(cas), s.nodeNames(chain[0])
-	if err := s.check(b, chain); err != nil {
-		return false, fmt.Errorf("%s: %w", in(CertFile), err)
+	if err != nil {
+		return false, fmt.Errorf("%s: %w", filepath.Join(s.opts.Dir, CertFile), err)
 	}
 	s.current.Store(b)
 	return true, nil
 }
 
-// check returns an error if chain is not a valid certificate for this node. On success it sets
-// b.expires.
-func (s *Source) check(b *bundle, chain []*x509.Certificate) (err error) {
-	switch leaf := chain[0]; {
+// loadBundle reads the certificate and key in dir. ca is the content of the directory's ca.crt, or
+// nil if it has none. The result is nil if the files are the same as in previous, which may be nil.
+func loadBundle(dir string, ca []byte, previous *bundle) (*bundle, error) {
+	in := func(name string) string { return filepath.Join(dir, name) }
+	cert, certErr := os.ReadFile(in(CertFile))
+	key, keyErr := readKey(in(KeyFile))
+	if err := errors.Join(certErr, keyErr); err != nil {
+		return nil, err
+	}
+	b := &bundle{text: slices.Concat(ca, cert, key)}
+	if previous != nil && bytes.Equal(b.text, previous.text) {
+		return nil, nil
+	}
+	var err error
+	if ca != nil {
+		cas, err := parse(in(CAFile), ca)
+		if err != nil {
+			return nil, err
+		}
+		b.roots = Pool(cas)
+	}
+	if b.chain, err = parse(in(CertFile), cert); err != nil {
+		return nil, err
+	}
+	if bytes.Contains(key, []byte("ENCRYPTED")) {
+		return nil, fmt.Errorf("%s is protected by a passphrase: remove the passphrase, for example with openssl pkey", in(KeyFile))
+	}
+	if b.pair, err = tls.X509KeyPair(cert, key); err != nil {
+		return nil, fmt.Errorf("%s does not match the first certificate in %s: %w", in(KeyFile), CertFile, err)
+	}
+	return b, nil
+}
+
+// checkName returns an error if the certificate in b does not identify this node.
+func (s *Source) checkName(b *bundle) error {
+	leaf := b.chain[0]
+	isWildcard := func(name string) bool { return strings.HasPrefix(name, "*") }
+	switch {
 	case RoleOf(leaf) == Client:
 		return fmt.Errorf("certificate belongs to client %s: issue a node certificate with starling cert node", leaf.Subject.CommonName)
+	case len(b.names) == 0 && slices.ContainsFunc(subjectNames(leaf), isWildcard):
+		return fmt.Errorf("certificate is for %q, and a wildcard name does not identify a node: give each node a certificate with its own name that matches node_names, and put the wildcard certificate in public_certs_dir", subjectNames(leaf))
 	case len(b.names) == 0:
 		return fmt.Errorf("certificate is for %q, which includes no node name: set node_names to patterns that match the full names of all nodes and nothing else (* does not match a dot)", subjectNames(leaf))
 	case s.opts.Name != "" && !slices.Contains(b.names, s.opts.Name):
 		return fmt.Errorf("certificate belongs to node %s, but this node is named %s", b.names[0], s.opts.Name)
 	}
-	for _, use := range []x509.ExtKeyUsage{x509.ExtKeyUsageServerAuth, x509.ExtKeyUsageClientAuth} {
-		if b.expires, err = verify(chain, b.roots, use); err != nil {
-			return fmt.Errorf("certificate must be currently valid for both serverAuth and clientAuth, and be followed by any intermediates up to a CA in %s: %w", CAFile, err)
-		}
-	}
 	return nil
+}
+
+// verifyNode checks that other nodes would accept the certificate in b on both ends of a
+// connection. On success it completes b.chain up to the root CA.
+func (b *bundle) verifyNode() error {
+	chain, err := verify(b.chain, b.roots, x509.ExtKeyUsageServerAuth)
+	if err == nil {
+		_, err = verify(b.chain, b.roots, x509.ExtKeyUsageClientAuth)
+	}
+	var invalid x509.CertificateInvalidError
+	switch {
+	case err == nil:
+		b.chain = chain
+		return nil
+	case errors.As(err, &invalid) && invalid.Reason == x509.Expired:
+		return fmt.Errorf("certificate %q is valid only from %s to %s: renew it, or correct this machine's clock",
+			invalid.Cert.Subject.CommonName, invalid.Cert.NotBefore.Format(time.RFC3339), invalid.Cert.NotAfter.Format(time.RFC3339))
+	case errors.As(err, &invalid) && invalid.Reason == x509.IncompatibleUsage:
+		return errors.New("a node certificate and its CAs must allow both serverAuth and clientAuth: put a certificate without clientAuth in public_certs_dir instead")
+	}
+	return fmt.Errorf("certificate must be followed by any intermediates up to a valid CA in %s: %w", CAFile, err)
 }
 
 // readKey reads a private key and rejects it if it is accessible to all users. Group access is
@@ -191,11 +248,10 @@ func matches(pattern, name string) bool {
 // called. This allows the server to respond to an invalid certificate with an explanation instead
 // of a failed handshake.
 func (s *Source) ClientPort(protocols ...string) *tls.Config {
-	return &tls.Config{MinVersion: tls.VersionTLS13, GetConfigForClient: func(*tls.ClientHelloInfo) (*tls.Config, error) {
-		b := s.current.Load()
+	return &tls.Config{MinVersion: tls.VersionTLS13, GetConfigForClient: func(hello *tls.ClientHelloInfo) (*tls.Config, error) {
 		return &tls.Config{
-			MinVersion: tls.VersionTLS13, NextProtos: protocols, Certificates: []tls.Certificate{b.pair},
-			ClientAuth: tls.RequestClientCert, ClientCAs: b.roots, DynamicRecordSizingDisabled: true,
+			MinVersion: tls.VersionTLS13, NextProtos: protocols, Certificates: []tls.Certificate{s.bundleFor(requestedHost(hello)).pair},
+			ClientAuth: tls.RequestClientCert, ClientCAs: s.current.Load().roots, DynamicRecordSizingDisabled: true,
 		}, nil
 	}}
 }
@@ -232,84 +288,6 @@ func (s *Source) MutualHandshake(conn net.Conn, dialled bool) (_ *tls.Conn, peer
 	secure := end(conn, config)
 	err = secure.Handshake()
 	return secure, peer, err
-}
-
-// Peer holds the certificate presented by the remote end of a connection. It is safe for concurrent
-// use.
-type Peer struct {
-	// Fingerprint is the [Fingerprint] of the peer's certificate.
-	Fingerprint string
-
-	source   *Source
-	chain    []*x509.Certificate
-	nodes    []string
-	verified atomic.Pointer[verification]
-}
-
-// verification caches a successful verification of a chain against the CAs of a bundle. It is valid
-// until the given time.
-type verification struct {
-	bundle *bundle
-	until  time.Time
-}
-
-// Peer returns the remote end of a completed handshake, or nil if it presented no certificate. The
-// contents of the certificate must not be trusted until [Peer.Verify] has succeeded.
-func (s *Source) Peer(state tls.ConnectionState) *Peer {
-	chain := state.PeerCertificates
-	if len(chain) == 0 {
-		return nil
-	}
-	return &Peer{Fingerprint: Fingerprint(chain[0]), source: s, chain: chain, nodes: s.nodeNames(chain[0])}
-}
-
-// Verify returns an error if the certificate is not currently valid. Signatures are rechecked only
-// when the CAs may have changed, so Verify is cheap enough to call on every request.
-func (p *Peer) Verify() error {
-	b := p.source.current.Load()
-	if known := p.verified.Load(); known != nil && known.bundle == b && time.Now().Before(known.until) {
-		return nil
-	}
-	until, err := verify(p.chain, b.roots, x509.ExtKeyUsageClientAuth)
-	if err != nil {
-		return fmt.Errorf("certificate of %s is not valid: %w", p, err)
-	}
-	p.verified.Store(&verification{b, until})
-	return nil
-}
-
-// IsNode reports whether the certificate identifies the node with the given name.
-func (p *Peer) IsNode(name string) bool { return slices.Contains(p.nodes, name) }
-
-// User returns the user name, which is the certificate's common name. It returns "" for a node
-// certificate.
-func (p *Peer) User() string {
-	if len(p.nodes) > 0 || RoleOf(p.chain[0]) == Node {
-		return ""
-	}
-	return p.chain[0].Subject.CommonName
-}
-
-// HasExternalCA reports whether the certificate may have been issued by a CA that is also used
-// outside this cluster.
-func (p *Peer) HasExternalCA() bool {
-	return len(p.source.opts.NodeNames) > 0 || RoleOf(p.chain[0]) == ""
-}
-
-// Issued returns the time at which the certificate was issued, with a precision of one second.
-func (p *Peer) Issued() time.Time {
-	if RoleOf(p.chain[0]) == "" {
-		return p.chain[0].NotBefore
-	}
-	return p.chain[0].NotBefore.Add(backdate)
-}
-
-// String returns the certificate's first name, quoted and truncated to 64 characters.
-func (p *Peer) String() string {
-	if names := subjectNames(p.chain[0]); len(names) > 0 {
-		return fmt.Sprintf("%.64q", names[0])
-	}
-	return "an unnamed subject"
 }
 
 // Sniffed is a connection whose first byte has been inspected. The first Read still returns that

@@ -79,6 +79,7 @@ type Guard struct {
 	passwords       *passwordVerifier
 	rejections      *prometheus.CounterVec
 	anonymous       prometheus.Counter
+	uses            useLog
 
 	commitMu sync.Mutex // Held from reading the registry until its successor is published.
 	unsaved  bool
@@ -225,8 +226,9 @@ func (g *Guard) Identify(ctx context.Context, c *Caller, creds Credentials) erro
 }
 
 // checkCredential returns a rejection if the caller's credential is not currently valid, and nil
-// otherwise.
+// otherwise. It records the use of the credential, because every operation passes through here.
 func (g *Guard) checkCredential(reg *registry.Registry, c *Caller) *Rejection {
+	g.recordUse(c)
 	switch {
 	case c.Method == "" && g.opts.Certs.Level() < certs.Require:
 		return nil

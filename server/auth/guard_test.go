@@ -330,7 +330,7 @@ func messages() []rpctest.Message {
 	}}
 	return []rpctest.Message{
 		rpctest.Of("exchange", exchange{Digest: 1, Records: records, Hashes: []uint64{2}}, exchangeMethod.Request),
-		rpctest.Of("saved", saved{AsOfMS: 1, Records: records}, savedMessage),
+		rpctest.Of("saved", saved{AsOfMS: 1, Records: records, Uses: []Use{{ByToken, "alice", "3f9c", "CN=root", 2, 3, 4}}}, savedMessage),
 	}
 }
 

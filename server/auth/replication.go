@@ -77,11 +77,13 @@ func codeRecord(c *rpc.Codec, r *registry.Record) {
 type saved struct {
 	AsOfMS  int64
 	Records []registry.Record
+	Uses    []Use
 }
 
 var savedMessage = rpc.Message(func(c *rpc.Codec, s *saved) {
 	c.Signed(1, &s.AsOfMS)
 	rpc.List(c, 2, &s.Records, registry.MaxMerged, codeRecord)
+	rpc.List(c, 3, &s.Uses, maxUses, codeUse)
 })
 
 func (g *Guard) load() error {
@@ -95,13 +97,16 @@ func (g *Guard) load() error {
 	}
 	g.syncedAt.Store(&asOf)
 	g.current.Store(registry.New().Merge(s.Records, time.Now()))
+	for _, u := range s.Uses {
+		g.uses.add(u)
+	}
 	g.opts.Saved = nil
 	return nil
 }
 
 // save writes a registry to disk. The caller holds commitMu.
 func (g *Guard) save(reg *registry.Registry) error {
-	err := g.opts.Save(savedMessage.Append(nil, saved{g.syncedAt.Load().UnixMilli(), reg.Except(nil)}))
+	err := g.opts.Save(savedMessage.Append(nil, saved{g.syncedAt.Load().UnixMilli(), reg.Except(nil), g.RecentUses()}))
 	g.unsaved = err != nil
 	return err
 }

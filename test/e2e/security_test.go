@@ -211,3 +211,20 @@ func consoleSignsIn(b *browser) {
 	b.see("the form, and no value", text(".refusal", "has ended")+" && !document.querySelector('#value')")
 	b.wantQuiet("401", "certificate")
 }
+
+// Health and the metrics report a CA and a token that expire soon, and a client that trusts only the
+// public CA can connect.
+func TestExpiryIsAnnounced(t *testing.T) {
+	t.Parallel()
+	s, port := newShell(t), freeBase(t)+10
+	s.env = append(s.env, fmt.Sprint("STARLING_ENDPOINT=127.0.0.1:", port), "STARLING_CERTS_DIR=certs/admin")
+	s.want(0, "starling cert ca --lifetime 20d; starling cert node n1 --lifetime 7d; starling cert ca --dir public; starling cert node --dir public db=db.example.com")
+	// The certificates of starling cert also cover loopback, so the node shows the public one there.
+	s.want(0, "cat public/ca.crt >>certs/admin/ca.crt")
+	s.start("log", fmt.Sprintf("starling serve --certs-dir certs/n1 --public-certs-dir public/db --data-dir data --partitions 16 --replicas 1 --http 127.0.0.1:%d --rpc 127.0.0.1:0 --gossip 127.0.0.1:0", port))
+	s.until("starling token create admin --lifetime 2d >token")
+	s.want(0, fmt.Sprintf(`curl -sf --cacert public/ca.crt --resolve db.example.com:%d:127.0.0.1 -H "Authorization: Bearer $(cat token)" https://db.example.com:%[1]d/metrics | grep ^starling_credential`, port),
+		`{kind="token"} 172`, `{kind="public_certificate"} 3.15`)
+	s.until("starling doctor | grep CredentialExpiring")
+	s.want(4, "starling doctor", "which the certificate of n1 depends on", "Renewing certificates does not help")
+}

@@ -263,10 +263,19 @@ var situations = []struct {
 	{"scrub fails", time.Hour, "ScrubOverdue n3", func(_ *world, n *machine) { n.ScrubOverdue, n.ScrubError = 48*time.Hour, "permission denied" }},
 	{"scrub catches up", 5 * time.Minute, "", func(_ *world, n *machine) { n.ScrubOverdue = 48 * time.Hour }},
 	{"descriptors", soon, "FileDescriptorsLow n3", func(_ *world, n *machine) { n.Descriptors = 60000 }},
-	{"certificate about to expire", soon, "CertificateExpiring n3", func(_ *world, n *machine) {
-		n.CertificateLeft, n.CertificateLife = 20*24*time.Hour, 365*24*time.Hour
-	}},
-	{"short-lived certificate", soon, "", func(_ *world, n *machine) { n.CertificateLeft, n.CertificateLife = 8*time.Hour, 24*time.Hour }},
+	{"certificate about to expire", soon, "CertificateExpiring n3", expiring(Expiry{Left: 20 * oneDay, Lifetime: 365 * oneDay})},
+	{"short-lived certificate", soon, "", expiring(Expiry{Left: 8 * time.Hour, Lifetime: oneDay})},
+	{"CA expires first", soon, "CertificateExpiring n3", expiring(Expiry{Left: 7 * oneDay, Lifetime: 7 * oneDay}, Expiry{CA: "CN=root", Left: 2 * oneDay, Lifetime: 2 * oneDay})},
+	{"public certificate expired", soon, "CertificateExpiring n3", expiring(Expiry{Kind: PublicCertificate, Lifetime: 90 * oneDay})},
+	{"token of a weekly job", soon, "CredentialExpiring shop", expiring(Expiry{Kind: Token, User: "shop", ID: "3f9c", Left: 5 * oneDay, Lifetime: 30 * oneDay, Idle: 6 * oneDay})},
+	{"token used for one task", soon, "CredentialExpiring alice", expiring(Expiry{Kind: Token, User: "alice", ID: "3f9c", Left: time.Hour, Lifetime: oneDay, Idle: 23 * time.Hour})},
+	{"client certificate renewed in time", soon, "CredentialExpiring shop", expiring(
+		Expiry{Kind: ClientCertificate, User: "shop", ID: "old", Left: 5 * oneDay, Lifetime: 30 * oneDay, Idle: 5 * oneDay},
+		Expiry{Kind: ClientCertificate, User: "shop", ID: "new", Left: 25 * oneDay, Lifetime: 30 * oneDay})},
+	{"one of two clients not renewed", soon, "CredentialExpiring shop", expiring(
+		Expiry{Kind: ClientCertificate, User: "shop", ID: "old", Left: 5 * oneDay, Lifetime: 30 * oneDay, Idle: time.Minute},
+		Expiry{Kind: ClientCertificate, User: "shop", ID: "new", Left: 25 * oneDay, Lifetime: 30 * oneDay})},
+	{"certificate of another machine", soon, "CertificateMismatch n3", func(_ *world, n *machine) { n.UncertifiedHost = "10.0.0.4" }},
 	{"bad certificate files", soon, "CertificateUnusable n3", func(_ *world, n *machine) { n.CertificateError = "tls.key is not the key of tls.crt" }},
 	{"revoked", soon, "CertificateRefused n3", func(_ *world, n *machine) { n.away = Untrusted }},
 	{"lacks the new CA", soon, "CertificateRefused n3", func(_ *world, n *machine) { n.away = Rejecting }},
@@ -415,4 +424,11 @@ func loseLog(m *state.Member) {
 	if m.InSync != nil {
 		m.InSync, m.Losses = nil, state.Losses{Behind: m.InSync, BehindAt: 1}
 	}
+}
+
+const oneDay = 24 * time.Hour
+
+// expiring returns a fault that gives a node the given expiries.
+func expiring(all ...Expiry) func(*world, *machine) {
+	return func(_ *world, n *machine) { n.Expiries = MostUrgent(slices.Clone(all)) }
 }

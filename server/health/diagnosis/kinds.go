@@ -36,7 +36,7 @@ var Kinds = []*Kind{
 	peerUnreachable, gossipBlocked, clockSkew, diskSpaceLow, hintsDropped, hintSpaceLow,
 	requestsRefused, requestsSlow, siblingsMany, handlerPanic,
 	ringDisagreement, transferStalled, hintsNotDelivered, convergenceStale, scrubOverdue, purgeBlocked, backupFailing, backupOverdue,
-	certificateExpiring, certificateUnusable, auditFailing, insecure, accessStale,
+	certificateExpiring, credentialExpiring, certificateMismatch, certificateUnusable, auditFailing, insecure, accessStale,
 	dataMoving, fewCopies, unsafeSettings, versionsDiffer, settingsDiffer, connectionsLimited, transfersPaced,
 }
 
@@ -98,6 +98,8 @@ var (
 // Findings about security.
 var (
 	certificateExpiring = &Kind{"CertificateExpiring", client.Warning, "The certificate of SUBJECT is about to expire", time.Minute}
+	credentialExpiring  = &Kind{"CredentialExpiring", client.Warning, "A token or client certificate that SUBJECT uses is about to expire", time.Minute}
+	certificateMismatch = &Kind{"CertificateMismatch", client.Warning, "The certificate of SUBJECT is not valid for its address", 5 * time.Minute}
 	certificateRefused  = &Kind{"CertificateRefused", client.Warning, "SUBJECT is excluded from the cluster because a certificate was rejected", time.Minute}
 	certificateUnusable = &Kind{"CertificateUnusable", client.Warning, "SUBJECT cannot use its new certificate files", 5 * time.Minute}
 	auditFailing        = &Kind{"AuditFailing", client.Warning, "SUBJECT cannot write its audit log", time.Minute}

@@ -58,9 +58,11 @@ type Sample struct {
 	// number of keys it sent.
 	Repair, RepairedKeys uint64
 
-	// CertificateLeft and CertificateLife are the remaining and total validity of the node's
-	// certificate. Both are 0 if it has none.
-	CertificateLeft, CertificateLife time.Duration
+	// Expiries lists the certificates and tokens that expire soon. See [MostUrgent].
+	Expiries []Expiry
+	// UncertifiedHost is the host of the node's advertised HTTP address if none of its certificates
+	// is valid for that host.
+	UncertifiedHost string
 	// CertificateError is the error from reloading the certificate, and AuditError the error from
 	// writing the audit log.
 	CertificateError, AuditError string

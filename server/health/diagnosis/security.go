@@ -2,14 +2,9 @@ package diagnosis
 
 import (
 	"cmp"
-	"time"
 
 	"starling/internal/words"
 )
-
-// renewWithin is how long before its expiry a certificate is reported. A short-lived certificate is
-// reported when a fifth of its lifetime remains, because renewal tools act when a third remains.
-const renewWithin = 30 * 24 * time.Hour
 
 func (j *evaluation) checkSecurity() {
 	open := names(j.reporters, func(n *node) bool {
@@ -21,6 +16,7 @@ func (j *evaluation) checkSecurity() {
 			withImpact("Anyone who can reach these ports can read and change all data.").
 			withStep(`To fix this without downtime, see "Enabling TLS on a running cluster" in docs/how-to/security.md.`, "")
 	}
+	j.checkExpiries()
 	for _, n := range j.reporters {
 		r := n.report
 		j.checkCertificate(n, r)
@@ -41,16 +37,13 @@ func (j *evaluation) checkCertificate(n *node, r *Report) {
 	if r.CertificateError != "" {
 		j.addFinding(certificateUnusable, n.Name, "%s cannot use its certificate files: %s.", n.Name, r.CertificateError).
 			withImpact("It keeps using its previous certificate, but would fail to restart.").
-			withStep("Put a matching ca.crt, tls.crt and tls.key into its certs_dir.", "")
+			withStep("Put matching files into that directory.", "")
 	}
-	if r.CertificateLife > 0 && r.CertificateLeft < min(renewWithin, r.CertificateLife/5) {
-		when := "has expired"
-		if r.CertificateLeft > 0 {
-			when = "expires in " + words.Duration(r.CertificateLeft)
-		}
-		j.addFinding(certificateExpiring, n.Name, "The certificate of %s, or its CA, %s.", n.Name, when).
-			withImpact("Without a valid certificate, neither clients nor members can connect to the node.").
-			withStep("Renew it on the machine that holds the CA, and copy the files to the node's certs_dir. No restart is needed.", "starling cert node --renew "+words.Shell(n.Name))
+	if r.UncertifiedHost != "" {
+		j.addFinding(certificateMismatch, n.Name, "The certificate of %s is not valid for its address %s.", n.Name, r.UncertifiedHost).
+			withImpact("Clients cannot connect to the node at that address, and send their requests through other nodes.").
+			withStep("Renew the certificate for this machine, and copy the files to the node's certs_dir. If clients reach the node at another address, set advertise_http instead.",
+				"starling cert node --renew "+words.Shell(n.Name+"="+r.UncertifiedHost))
 	}
 }
 

@@ -117,8 +117,6 @@ func codeSample(c *rpc.Codec, s *diagnosis.Sample) {
 	rpc.Number(c, 24, &s.Repair, anyNumber)
 	rpc.Number(c, 25, &s.RepairedKeys, anyNumber)
 	rpc.One(c, 26, &s.Total, codeCounters)
-	rpc.Count(c, 27, &s.CertificateLeft, anyCount)
-	rpc.Count(c, 28, &s.CertificateLife, anyCount)
 	c.Short(29, &s.CertificateError)
 	c.Short(30, &s.AuditError)
 	rpc.Count(c, 31, &s.AccessAge, anyCount)
@@ -132,6 +130,18 @@ func codeSample(c *rpc.Codec, s *diagnosis.Sample) {
 	rpc.Count(c, 53, &s.ScrubAge, anyCount)
 	rpc.Count(c, 54, &s.ScrubOverdue, anyCount)
 	c.Short(55, &s.ScrubError)
+	rpc.List(c, 60, &s.Expiries, diagnosis.MaxExpiries, codeExpiry)
+	c.Short(61, &s.UncertifiedHost)
+}
+
+func codeExpiry(c *rpc.Codec, e *diagnosis.Expiry) {
+	rpc.Number(c, 1, &e.Kind, math.MaxUint8)
+	c.Short(2, &e.User)
+	c.Short(3, &e.ID)
+	c.Short(4, &e.CA)
+	rpc.Count(c, 5, &e.Left, anyCount)
+	rpc.Count(c, 6, &e.Lifetime, anyCount)
+	rpc.Count(c, 7, &e.Idle, anyCount)
 }
 
 func codeCounters(c *rpc.Codec, x *diagnosis.Counters) {
