@@ -20,7 +20,7 @@ import (
 // LoadTLS builds a TLS configuration from a directory in the layout that "starling cert client"
 // writes. The file ca.crt holds the trusted CAs. If tls.crt and tls.key exist, the client
 // authenticates with them. They are reloaded for each new connection, so they can be renewed
-// without a restart.
+// without a restart. The CAs are read only once; [Options.CertsDir] also picks up new CAs.
 func LoadTLS(dir string) (*tls.Config, error) {
 	caFile, certFile := filepath.Join(dir, "ca.crt"), filepath.Join(dir, "tls.crt")
 	cas, err := os.ReadFile(caFile)
@@ -58,14 +58,6 @@ func LoadTLS(dir string) (*tls.Config, error) {
 func (c *Client) SetToken(token string) {
 	header := "Bearer " + token
 	c.authorization.Store(&header)
-}
-
-// roundTrip sends a request with the client's credentials.
-func (c *Client) roundTrip(req *http.Request) (*http.Response, error) {
-	if header := c.authorization.Load(); header != nil && req.URL.Scheme == "https" {
-		req.Header["Authorization"] = []string{*header}
-	}
-	return c.http.Do(req)
 }
 
 // Right is a permission that can be granted to a user.

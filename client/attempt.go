@@ -3,6 +3,7 @@ package client
 import (
 	"bytes"
 	"context"
+	"crypto/tls"
 	"errors"
 	"fmt"
 	"io"
@@ -31,6 +32,8 @@ type response struct {
 	header     http.Header
 	body       []byte
 	connClosed bool // The server closed the connection after this response.
+	// generation is the generation of the credential files with which the request was sent.
+	generation uint64
 }
 
 // outcome is the result of one attempt: either a response that completes the call, or an error.
@@ -70,10 +73,18 @@ func (c *Client) do(ctx context.Context, k *call) (*response, error) {
 	var tried []*endpoint
 	// An error response is more informative than a later connection failure, so it is kept.
 	gotResponse := false
+	// If a member's own address times out, a firewall may have closed all such addresses. Trying
+	// them one by one would use up the call's time, so the configured endpoints come next.
+	membersMayBeUnreachable := false
 	for {
 		// Writes prefer the first owner, so that a single replica assigns the key's dots and the
 		// version vector stays short. Reads are spread over all owners.
 		e, _ := c.routesFor(k).pick(hash, rotation, !k.write, tried, c.now())
+		if k.only == nil && (membersMayBeUnreachable || len(c.opts.Fallbacks) > 0) {
+			if given, fresh := (&routes{all: c.configured}).pick(0, rotation, false, tried, c.now()); fresh {
+				e = given
+			}
+		}
 		start := c.now()
 		out := c.attempt(ctx, k, e)
 		if out.maybeApplied && k.began == 0 {
@@ -92,6 +103,7 @@ func (c *Client) do(ctx context.Context, k *call) (*response, error) {
 			fail.Err = out.err
 		}
 		gotResponse = gotResponse || !out.noResponse
+		membersMayBeUnreachable = e.advertised && isTimeout(out.err)
 		tried = append(tried, e)
 		if !out.retryable || fail.Attempts >= c.opts.Attempts || !c.waitToRetry(ctx, k, rotation, tried, out) || c.pastRetryDeadline(k) {
 			break
@@ -101,6 +113,13 @@ func (c *Client) do(ctx context.Context, k *call) (*response, error) {
 		fail.Err = fmt.Errorf("%w; last error: %w", cause, fail.Err)
 	}
 	return nil, fail
+}
+
+// isTimeout reports whether an attempt failed because the network did not deliver a response in
+// time.
+func isTimeout(err error) bool {
+	e, ok := errors.AsType[net.Error](err)
+	return ok && e.Timeout()
 }
 
 // pastRetryDeadline reports whether it is too late to start another attempt of k.
@@ -193,6 +212,9 @@ func (c *Client) classifyTransportError(ctx context.Context, k *call, e *endpoin
 	suspension := e.recordFailure(c.now())
 	c.opts.Logger.Debug("node unreachable; avoiding it temporarily", "node", e.url.Host, "for", suspension, "err", err)
 	c.refreshRingSoon()
+	if errors.As(err, new(*tls.CertificateVerificationError)) {
+		c.reloadCredentials() // The node may have a certificate from a CA that was just added.
+	}
 	out.err = fmt.Errorf("%w: %w", ErrUnreachable, err)
 	out.retryable, out.failover = true, true
 	return out
@@ -212,9 +234,12 @@ func (c *Client) classifyResponse(k *call, e *endpoint, a *response) outcome {
 	out := outcome{err: p, maybeApplied: k.write && *p.MaybeApplied}
 	switch a.status {
 	case http.StatusUnauthorized:
-		// The connection may have been opened before the client's certificate was renewed.
-		if a.connClosed && c.opts.TLS != nil && c.authorization.Load() == nil && !k.redialled {
-			c.http.CloseIdleConnections()
+		switch {
+		case c.reloadCredentials() != a.generation:
+			out.retryable = true
+		case a.connClosed && c.opts.TLS != nil && c.authorization.Load() == nil && !k.redialled:
+			// The connection may have been opened before the client's certificate was renewed.
+			c.http.Load().CloseIdleConnections()
 			k.redialled, out.retryable = true, true
 		}
 	case http.StatusTooManyRequests, http.StatusBadGateway, http.StatusServiceUnavailable, http.StatusGatewayTimeout:
@@ -232,10 +257,9 @@ func (c *Client) classifyResponse(k *call, e *endpoint, a *response) outcome {
 
 // send performs one HTTP round trip and reads the entire response.
 func (c *Client) send(ctx context.Context, k *call, e *endpoint) (*response, error) {
-	u := e.url
-	u.Path, u.RawPath, u.RawQuery = k.path, k.rawPath, k.query
+	u := e.resolve(k.path, k.rawPath, k.query)
 	req := (&http.Request{
-		Method: k.method, URL: &u, Host: u.Host, Header: k.header.Clone(),
+		Method: k.method, URL: u, Host: u.Host, Header: k.header.Clone(),
 		Proto: "HTTP/1.1", ProtoMajor: 1, ProtoMinor: 1,
 	}).WithContext(ctx)
 	if k.method == http.MethodPut || k.body != nil {
@@ -261,12 +285,13 @@ func (c *Client) send(ctx context.Context, k *call, e *endpoint) (*response, err
 		}
 		req.Header.Set("Idempotency-Age", strconv.FormatInt(age.Milliseconds(), 10))
 	}
+	generation := c.files.generation.Load()
 	resp, err := c.roundTrip(req)
 	if err != nil {
 		return nil, err
 	}
 	defer func() { _ = resp.Body.Close() }()
-	a := &response{status: resp.StatusCode, header: resp.Header, connClosed: resp.Close}
+	a := &response{status: resp.StatusCode, header: resp.Header, connClosed: resp.Close, generation: generation}
 	limit := c.opts.MaxResponseBytes
 	if a.status >= 400 {
 		limit = maxProblemBytes

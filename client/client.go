@@ -3,6 +3,7 @@ package client
 import (
 	"context"
 	"net/http"
+	"slices"
 	"sync/atomic"
 	"time"
 )
@@ -11,7 +12,9 @@ import (
 // needed. It is safe for concurrent use.
 type Client struct {
 	opts Options
-	http *http.Client
+	// http is replaced when the files in Options.CertsDir change.
+	http  atomic.Pointer[http.Client]
+	files credentialFiles
 	// authorization is the value of the Authorization header, or nil without credentials.
 	authorization atomic.Pointer[string]
 	// traced is set if the transport supports httptrace, which shows whether a request obtained a
@@ -33,23 +36,30 @@ func New(o Options) (*Client, error) {
 	if err != nil {
 		return nil, err
 	}
-	c := &Client{opts: o, http: o.HTTPClient, start: time.Now()}
-	for _, s := range o.Endpoints {
+	c := &Client{opts: o, start: time.Now()}
+	var all []*endpoint
+	for _, s := range slices.Concat(o.Endpoints, o.Fallbacks) {
 		u, err := o.Endpoint(s)
 		if err != nil {
 			return nil, err
 		}
-		c.configured = append(c.configured, &endpoint{url: *u})
+		all = append(all, &endpoint{url: *u})
 	}
+	c.configured = all[:len(o.Endpoints)]
 	if header := o.Authorization(); header != "" {
 		c.authorization.Store(&header)
 	}
-	if c.http == nil {
-		c.http = newHTTPClient(o.TLS)
+	h := o.HTTPClient
+	if h == nil {
+		h = newHTTPClient(o.TLS)
 	}
-	_, c.traced = c.http.Transport.(*http.Transport)
-	c.traced = c.traced || c.http.Transport == nil
-	c.routes.Store(&routes{all: c.configured})
+	c.http.Store(h)
+	_, c.traced = h.Transport.(*http.Transport)
+	c.traced = c.traced || h.Transport == nil
+	if err := c.loadCredentials(); err != nil {
+		return nil, err
+	}
+	c.routes.Store(&routes{all: all})
 	c.ctx, c.cancel = context.WithCancel(context.Background())
 	return c, nil
 }
@@ -64,7 +74,7 @@ func (c *Client) Close() {
 	c.cancel()
 	c.ring.wg.Wait()
 	if c.opts.HTTPClient == nil {
-		c.http.CloseIdleConnections()
+		c.http.Load().CloseIdleConnections()
 	}
 }
 

@@ -118,7 +118,7 @@ func TestOptions(t *testing.T) {
 		"no endpoints":         {},
 		"scheme must be":       {Endpoints: []string{"ftp://a"}},
 		"has no host":          {Endpoints: []string{"http://:80"}},
-		"not have a path":      {Endpoints: []string{"http://a/prefix"}},
+		"not have a fragment":  {Endpoints: []string{"http://a/#top"}},
 		"must not be negative": {Endpoints: []string{"a:1"}, Attempts: -1},
 		"Options.Timeout":      {Endpoints: []string{"a:1"}, Timeout: -1},
 	} {

@@ -276,7 +276,7 @@ func (c *Client) endpoint(address string) (*endpoint, error) {
 		return nil, fmt.Errorf("%w: %w", ErrInvalid, err)
 	}
 	for _, e := range c.routes.Load().all {
-		if e.url.Host == u.Host {
+		if e.address() == u.Host+u.Path && e.isUsable() {
 			return e, nil
 		}
 	}

@@ -57,7 +57,7 @@
 //   - Keys reach the server byte for byte, including slashes, percent signs, dots and NUL.
 //   - The client never reads more than [Options.MaxResponseBytes] of a response.
 //   - Routing is only an optimization. Any node can serve any key, so requests still succeed if the
-//     client's ring is stale, wrong or missing.
+//     client's ring is stale, wrong or missing, or if only the configured endpoints are reachable.
 //
 // # Requirements
 //

@@ -20,6 +20,28 @@ type endpoint struct {
 	url            url.URL
 	failures       atomic.Int32
 	suspendedUntil atomic.Int64
+	// advertised is set if the address comes from the ring and not from Options.Endpoints.
+	advertised bool
+	// confirmed is set once the cluster has responded at an advertised address.
+	confirmed atomic.Bool
+}
+
+// isUsable reports whether requests may be sent to the endpoint. From where the client runs, a
+// member's address may lead nowhere, or to another cluster.
+func (e *endpoint) isUsable() bool { return !e.advertised || e.confirmed.Load() }
+
+// address returns the host, port and path of the endpoint.
+func (e *endpoint) address() string { return e.url.Host + e.url.Path }
+
+// resolve returns the URL of an API path at the endpoint. rawPath is the escaped form of path, or
+// empty for the default escaping.
+func (e *endpoint) resolve(path, rawPath, query string) *url.URL {
+	u := e.url
+	if rawPath != "" {
+		rawPath = u.EscapedPath() + rawPath
+	}
+	u.Path, u.RawPath, u.RawQuery = u.Path+path, rawPath, query
+	return &u
 }
 
 // isSuspended reports whether the endpoint should be avoided at time now.
@@ -89,7 +111,7 @@ func (r *routes) pick(hash uint64, rotation uint64, rotateOwners bool, tried []*
 	var untried, available, last *endpoint
 	for i := range len(owners) + len(r.all) {
 		e := candidate(i)
-		if e == nil {
+		if e == nil || !e.isUsable() {
 			continue
 		}
 		seen, suspended := contains(tried, e), e.isSuspended(now)

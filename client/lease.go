@@ -8,7 +8,9 @@ import (
 	"errors"
 	"fmt"
 	"math/rand/v2"
+	"net/http"
 	"os"
+	"sync/atomic"
 	"time"
 )
 
@@ -68,10 +70,17 @@ type Lease struct {
 	ttl         time.Duration
 	ctx         context.Context
 	cancel      context.CancelCauseFunc
-	// Closed when renewLoop exits. Until then, renewLoop owns the fields below.
+	// Closed when renewLoop exits. Until then, renewLoop owns etag.
 	renewDone chan struct{}
 	etag      string
-	written   time.Time // The time just before the last successful write was sent.
+	// term is replaced by each successful write.
+	term atomic.Pointer[leaseTerm]
+}
+
+// leaseTerm is the period that follows one successful write of a lease.
+type leaseTerm struct {
+	written  time.Time     // The time just before the write was sent.
+	extended chan struct{} // Closed when the next term begins.
 }
 
 // Lock acquires the lease on a key in a linearizable bucket. It keeps retrying, even while the
@@ -106,6 +115,13 @@ func isTransient(err error) bool {
 		return p.Retryable || p.Status >= 500 || *p.MaybeApplied
 	}
 	return errors.As(err, new(*Error))
+}
+
+// isUnauthenticated reports whether a node rejected the client's credentials. New credentials may
+// still be deployed before the lease ends.
+func isUnauthenticated(err error) bool {
+	p, ok := errors.AsType[*Problem](err)
+	return ok && p.Status == http.StatusUnauthorized
 }
 
 func (l *Lease) waitToRetry(ctx context.Context) bool {
@@ -152,21 +168,29 @@ func (l *Lease) write(ctx context.Context, o PutOptions) (*WriteResult, error) {
 	began := time.Now()
 	w, err := l.c.Put(ctx, l.bucket, l.key, l.value, &o)
 	if err == nil {
-		l.etag, l.written = w.ETag, began
+		l.etag = w.ETag
+		if previous := l.term.Swap(&leaseTerm{began, make(chan struct{})}); previous != nil {
+			close(previous.extended)
+		}
 	}
 	return w, err
 }
 
 func (l *Lease) renewLoop() {
 	defer close(l.renewDone)
-	for sleep(l.ctx, time.Until(l.written.Add(l.ttl/4))) {
+	for sleep(l.ctx, time.Until(l.term.Load().written.Add(l.ttl/4))) {
 		l.renew()
 	}
 }
 
 // renew extends the lease. If that fails, it cancels the lease's context with ErrLeaseLost.
 func (l *Lease) renew() {
-	ctx, cancel := context.WithDeadline(l.ctx, l.written.Add(l.validity()))
+	deadline, _ := l.Deadline()
+	if time.Now().After(deadline) {
+		l.cancel(fmt.Errorf("%w: this process was paused until it was too late to renew it", ErrLeaseLost))
+		return
+	}
+	ctx, cancel := context.WithDeadline(l.ctx, deadline)
 	defer cancel()
 	for {
 		err := writeIfFenceMatches(l.Fence, l.etag, func(etag string) (*WriteResult, error) { return l.write(ctx, PutOptions{IfMatch: etag}) })
@@ -174,7 +198,7 @@ func (l *Lease) renew() {
 		case err == nil:
 		case errors.Is(err, ErrLeaseLost):
 			l.cancel(err)
-		case isTransient(err) && l.waitToRetry(ctx):
+		case (isTransient(err) || isUnauthenticated(err)) && l.waitToRetry(ctx):
 			continue
 		default:
 			l.cancel(fmt.Errorf("%w: %w", ErrLeaseLost, err))
@@ -203,6 +227,14 @@ func writeIfFenceMatches(fence uint64, etag string, write func(etag string) (*Wr
 // Context returns a context that is canceled when the lease is lost, the lease is unlocked, or the
 // client is closed. If the lease was lost, the cause is [ErrLeaseLost].
 func (l *Lease) Context() context.Context { return l.ctx }
+
+// Deadline returns the time at which the lease counts as lost unless it is renewed, and a channel
+// that is closed at the next renewal. The lease expires a quarter of its TTL after the deadline.
+// Use Deadline to tell another process when to stop, in case this process is paused or killed.
+func (l *Lease) Deadline() (deadline time.Time, extended <-chan struct{}) {
+	t := l.term.Load()
+	return t.written.Add(l.validity()), t.extended
+}
 
 // Unlock releases the lease. It returns [ErrLeaseLost] if the lease was no longer held. After any
 // other error, the lease expires at the end of its TTL.

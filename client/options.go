@@ -27,17 +27,26 @@ const (
 
 // Options configure a [Client]. Only Endpoints is required.
 type Options struct {
-	// Endpoints lists the addresses of nodes, as "http://host:port", "https://host:port" or
-	// "host:port". The last form uses https if TLS or credentials are set. One endpoint is enough
-	// to discover the other nodes from the ring. With several, the client can start even if one is
-	// down.
+	// Endpoints lists the addresses of nodes or proxies, as "http://host:port", "https://host:port"
+	// or "host:port". The last form uses https if TLS or credentials are set. An address may end in
+	// a path, under which a proxy serves the API. One endpoint is enough to discover the other nodes
+	// from the ring. With several, the client can start even if one is down.
 	Endpoints []string
-	// TLS holds the trusted CAs and an optional client certificate. See [LoadTLS]. If it is nil,
-	// https endpoints are verified against the system's CAs. TLS and HTTPClient cannot both be set.
+	// Fallbacks lists further addresses, which are used only while Endpoints fail. It requires
+	// DisableRing, because otherwise the ring provides them.
+	Fallbacks []string
+	// TLS holds the trusted CAs and an optional client certificate. If it is nil, https endpoints
+	// are verified against the system's CAs. TLS and HTTPClient cannot both be set.
 	TLS *tls.Config
+	// CertsDir, if set, is used instead of TLS. It names a directory in the layout of [LoadTLS].
+	// When one of its files changes, the client switches to the new files within a second.
+	CertsDir string
 	// Token, or User and Password if Token is empty, authenticate the client. Credentials are never
 	// sent without TLS, so combining them with an http endpoint is an error.
 	Token, User, Password string
+	// TokenFile, if set, is used instead of Token. It names a regular file that contains a token.
+	// When the file changes, the client switches to the new token within a second.
+	TokenFile string
 	// HTTPClient sends the requests. If it is nil, the client creates one that keeps connections
 	// alive and does not follow redirects.
 	HTTPClient *http.Client
@@ -61,7 +70,8 @@ type Options struct {
 	Resolve Resolver
 	// DisableRing sends requests to Endpoints in round-robin order. By default, the client fetches
 	// the ring and sends each request to an owner of the key, which saves a network hop inside the
-	// cluster.
+	// cluster. It uses a member's address only after the member has responded there, so a client
+	// that can reach only a proxy stays with the proxy.
 	DisableRing bool
 	// RingRefresh is the age at which the cached ring is fetched again. The default is 30 s.
 	RingRefresh time.Duration
@@ -75,8 +85,11 @@ func (o Options) withDefaults() (Options, error) {
 	if len(o.Endpoints) == 0 {
 		return o, errors.New("client: no endpoints given")
 	}
-	if o.TLS != nil && o.HTTPClient != nil {
-		return o, errors.New("client: Options.TLS has no effect on Options.HTTPClient: set it in that client's transport instead")
+	if len(o.Fallbacks) > 0 && !o.DisableRing {
+		return o, errors.New("client: Options.Fallbacks requires Options.DisableRing")
+	}
+	if (o.TLS != nil || o.CertsDir != "") && o.HTTPClient != nil {
+		return o, errors.New("client: Options.TLS and Options.CertsDir have no effect on Options.HTTPClient: configure that client's transport instead")
 	}
 	for _, d := range []struct {
 		name  string
@@ -127,17 +140,18 @@ func (o Options) Authorization() string {
 func (o Options) Endpoint(s string) (*url.URL, error) {
 	u, err := ParseEndpoint(s)
 	switch {
-	case err != nil || o.TLS == nil && o.Authorization() == "":
+	case err != nil || o.TLS == nil && o.CertsDir+o.TokenFile+o.Authorization() == "":
 	case !strings.Contains(s, "://"):
 		u.Scheme = "https"
 	case u.Scheme != "https":
-		return nil, fmt.Errorf("client: endpoint %q is plain HTTP, but certificates or credentials are set: use https://%s", s, u.Host)
+		return nil, fmt.Errorf("client: endpoint %q is plain HTTP, but certificates or credentials are set: use https://%s", s, u.Host+u.EscapedPath())
 	}
 	return u, err
 }
 
-// ParseEndpoint parses an endpoint of the form "http://host:port", "https://host" or "host:port".
-// The returned URL has only a scheme and a host.
+// ParseEndpoint parses an endpoint of the form "http://host:port", "https://host" or "host:port",
+// optionally followed by a path. The returned URL has only a scheme, a host and a path, which does
+// not end in a slash.
 func ParseEndpoint(s string) (*url.URL, error) {
 	if strings.ContainsAny(s, "@?") { // The error does not quote s, which may contain a secret.
 		return nil, errors.New("client: endpoint must not contain credentials or a query; use http://host:port")
@@ -154,10 +168,10 @@ func ParseEndpoint(s string) (*url.URL, error) {
 		return nil, fmt.Errorf("client: endpoint %q: the scheme must be http or https", s)
 	case u.Hostname() == "":
 		return nil, fmt.Errorf("client: endpoint %q has no host; use http://host:port", s)
-	case u.Path != "" && u.Path != "/", u.Fragment != "":
-		return nil, fmt.Errorf("client: endpoint %q must not have a path or fragment; use http://host:port", s)
+	case u.Fragment != "":
+		return nil, fmt.Errorf("client: endpoint %q must not have a fragment; use http://host:port or http://host:port/path", s)
 	}
-	return &url.URL{Scheme: u.Scheme, Host: u.Host}, nil
+	return &url.URL{Scheme: u.Scheme, Host: u.Host, Path: strings.TrimRight(u.Path, "/"), RawPath: strings.TrimRight(u.RawPath, "/")}, nil
 }
 
 // newTransport returns the default transport. It keeps many idle connections, because a typical

@@ -3,12 +3,14 @@ package client
 import (
 	"context"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"io"
 	"math/bits"
 	"net"
 	"net/http"
 	"net/url"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -20,6 +22,8 @@ const (
 	ringRetry = time.Second
 	// ringTries is the maximum number of nodes that one refresh tries.
 	ringTries = 3
+	// maxProbes is the maximum number of advertised addresses that are tested concurrently.
+	maxProbes = 32
 	// The client rejects a ring that exceeds these limits or uses another hash.
 	maxRingBytes   = 64 << 20
 	maxPartitions  = 65536
@@ -101,10 +105,14 @@ type refresher struct {
 	running bool
 	closed  bool
 	wg      sync.WaitGroup
-	// etag is the ETag of the last ring, or empty if that ring showed an owner as down. The ETag
-	// does not cover liveness, so only an unconditional request reveals that the owner has
-	// recovered. Only the running refresh accesses this field.
-	etag string
+	// Only the running refresh accesses the remaining fields.
+
+	// etag and members are from the last ring.
+	etag    string
+	members []RingMember
+	// allOwnersUsable is false if the last ring showed an owner as down. The ETag does not cover
+	// liveness, so only an unconditional request reveals that the owner has recovered.
+	allOwnersUsable bool
 }
 
 // maybeRefreshRing starts a background refresh of the ring if one is due. It does not block.
@@ -124,6 +132,7 @@ func (c *Client) maybeRefreshRing() {
 			pause = min(pause, ringRetry)
 			c.opts.Logger.Debug("failed to refresh ring", "err", err)
 		}
+		c.confirmMembers()
 		c.ring.next.Store(int64(c.now() + pause))
 		c.ring.mu.Lock()
 		c.ring.running = false
@@ -161,47 +170,89 @@ func (c *Client) fetchRing() error {
 }
 
 func (c *Client) fetchRingFrom(e *endpoint) error {
+	etag := ""
+	if c.ring.allOwnersUsable {
+		etag = c.ring.etag
+	}
+	doc, etag, err := c.requestRing(e, etag)
+	if doc != nil {
+		c.ring.etag, c.ring.members = etag, doc.Members
+		c.ring.allOwnersUsable = c.installRing(doc, e.url.Scheme)
+	}
+	return err
+}
+
+// confirmMembers requests the ring from each advertised address that is not confirmed yet, and
+// confirms the addresses at which this cluster responds. No call waits for the result, so an address
+// that drops packets delays nothing.
+func (c *Client) confirmMembers() {
+	var probes sync.WaitGroup
+	defer probes.Wait()
+	slots := make(chan struct{}, maxProbes)
+	for _, e := range c.routes.Load().all {
+		if e.isUsable() {
+			continue
+		}
+		slots <- struct{}{}
+		probes.Go(func() {
+			defer func() { <-slots }()
+			doc, _, err := c.requestRing(e, c.ring.etag)
+			if err == nil && doc != nil && !doc.sharesMember(c.ring.members) {
+				err = errors.New("the node belongs to another cluster")
+			}
+			if err != nil {
+				c.opts.Logger.Debug("not using a member's advertised address", "node", e.url.Host, "err", err)
+				return
+			}
+			e.confirmed.Store(true)
+		})
+	}
+}
+
+// sharesMember reports whether the ring contains one of members.
+func (d *Ring) sharesMember(members []RingMember) bool {
+	return slices.ContainsFunc(d.Members, func(m RingMember) bool {
+		return slices.ContainsFunc(members, func(other RingMember) bool { return other.ID == m.ID })
+	})
+}
+
+// requestRing returns the ring of one endpoint and its ETag. The ring is nil if its ETag is known.
+func (c *Client) requestRing(e *endpoint, known string) (doc *Ring, etag string, err error) {
 	ctx, cancel := context.WithTimeout(c.ctx, c.opts.AttemptTimeout)
 	defer cancel()
-	u := e.url
-	u.Path = "/v1/ring"
-	req, err := http.NewRequestWithContext(ctx, http.MethodGet, u.String(), nil)
+	req, err := http.NewRequestWithContext(ctx, http.MethodGet, e.resolve("/v1/ring", "", "").String(), nil)
 	if err != nil {
-		return err
+		return nil, "", err
 	}
-	if c.ring.etag != "" {
-		req.Header.Set("If-None-Match", c.ring.etag)
+	if known != "" {
+		req.Header.Set("If-None-Match", known)
 	}
 	resp, err := c.roundTrip(req)
 	if err != nil {
 		e.recordFailure(c.now())
-		return err
+		return nil, "", err
 	}
 	defer func() { _ = resp.Body.Close() }()
 	e.recordResponse()
 	switch resp.StatusCode {
 	case http.StatusNotModified:
-		return nil
+		return nil, known, nil
 	case http.StatusOK:
 	default:
-		return fmt.Errorf("client: GET /v1/ring returned %s", resp.Status)
+		return nil, "", fmt.Errorf("client: GET /v1/ring returned %s", resp.Status)
 	}
 	body, err := readBody(resp, maxRingBytes)
 	if err != nil {
-		return err
+		return nil, "", err
 	}
-	var doc Ring
-	if err := json.Unmarshal(body, &doc); err != nil {
-		return fmt.Errorf("client: decode ring: %w", err)
+	doc = new(Ring)
+	if err := json.Unmarshal(body, doc); err != nil {
+		return nil, "", fmt.Errorf("client: decode ring: %w", err)
 	}
 	if err := doc.check(); err != nil {
-		return err
+		return nil, "", err
 	}
-	c.ring.etag = ""
-	if c.installRing(&doc, e.url.Scheme) {
-		c.ring.etag = resp.Header.Get("Etag")
-	}
-	return nil
+	return doc, resp.Header.Get("Etag"), nil
 }
 
 // installRing replaces the client's routes with routes built from doc. Known endpoints keep their
@@ -211,7 +262,7 @@ func (c *Client) installRing(doc *Ring, scheme string) (allOwnersUsable bool) {
 	known := make(map[string]*endpoint)
 	old := c.routes.Load()
 	for _, e := range old.all {
-		known[e.url.Host] = e
+		known[e.address()] = e
 	}
 	r := &routes{
 		all:     append([]*endpoint(nil), c.configured...),
@@ -225,7 +276,7 @@ func (c *Client) installRing(doc *Ring, scheme string) (allOwnersUsable bool) {
 		}
 		e := known[m.HTTP]
 		if e == nil {
-			e = &endpoint{url: url.URL{Scheme: scheme, Host: m.HTTP}}
+			e = &endpoint{url: url.URL{Scheme: scheme, Host: m.HTTP}, advertised: true}
 			known[m.HTTP] = e
 		}
 		r.members[i] = e

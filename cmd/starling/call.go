@@ -88,12 +88,12 @@ func checkLevel(level string, writes bool) error {
 	return usagef("invalid --consistency %s: valid levels are %s", level, strings.Join(allowed, ", "))
 }
 
-// dial creates a client for a single command. The client does not fetch the ring. It tries the
-// endpoints from the command line first, and then those in o.
+// dial creates a client for a single command. The client does not fetch the ring. It uses the
+// endpoints from the command line, and those in o only while these fail.
 func (a *app) dial(o client.Options) (*client.Client, error) {
-	o.Endpoints, o.DisableRing = slices.Concat(a.endpoints(), o.Endpoints), true
+	o.Endpoints, o.Fallbacks, o.DisableRing = a.endpoints(), o.Endpoints, true
 	if o.Attempts == 0 {
-		o.Attempts = max(callAttempts, len(o.Endpoints))
+		o.Attempts = max(callAttempts, len(o.Endpoints)+len(o.Fallbacks))
 	}
 	return a.newClient(o)
 }

@@ -29,7 +29,7 @@ type credentialFlags struct{ certsDir, tokenFile, user string }
 
 func (c *credentialFlags) add(flags *pflag.FlagSet) {
 	flags.StringVar(&c.certsDir, "certs-dir", "", "`directory` with ca.crt and, for certificate authentication, tls.crt and tls.key (default $"+certsEnv+")")
-	flags.StringVar(&c.tokenFile, "token-file", "", "authenticate with the token in this `file` (default: the token in $"+tokenEnv+")")
+	flags.StringVar(&c.tokenFile, "token-file", "", "authenticate with the token in this `file`, which is read again when it changes (default: the token in $"+tokenEnv+")")
 	flags.StringVar(&c.user, "user", "", "user `name` for password authentication; the password comes from $"+passwordEnv+" or a prompt (default $"+userEnv+")")
 }
 
@@ -41,8 +41,8 @@ func (a *app) hasCredentials() bool {
 // readCredentials returns client options in which only TLS and the credentials are set. Flags take
 // precedence over environment variables.
 func (a *app) readCredentials() (o client.Options, err error) {
-	if dir := cmp.Or(a.auth.certsDir, a.env(certsEnv)); dir != "" {
-		if o.TLS, err = client.LoadTLS(dir); err != nil {
+	if o.CertsDir = cmp.Or(a.auth.certsDir, a.env(certsEnv)); o.CertsDir != "" {
+		if o.TLS, err = client.LoadTLS(o.CertsDir); err != nil {
 			return o, fmt.Errorf("invalid --certs-dir: %w (create the directory with starling cert client)", err)
 		}
 	}
@@ -52,10 +52,10 @@ func (a *app) readCredentials() (o client.Options, err error) {
 	case strings.Contains(a.auth.tokenFile, client.TokenPrefix) && !fileExists(a.auth.tokenFile):
 		return o, errors.New("--token-file expects a file path; to pass the token itself, set $" + tokenEnv)
 	case a.auth.tokenFile != "":
-		text, err := os.ReadFile(a.auth.tokenFile)
-		if o.Token = strings.TrimSpace(string(text)); err == nil && (o.Token == "" || strings.ContainsAny(o.Token, " \n")) {
-			err = fmt.Errorf("%s must contain exactly one token", a.auth.tokenFile)
+		if info, err := os.Stat(a.auth.tokenFile); err == nil && info.Mode().IsRegular() { // a pipe can be read only once
+			o.TokenFile = a.auth.tokenFile
 		}
+		o.Token, err = client.LoadToken(a.auth.tokenFile)
 		return o, err
 	case a.auth.user == "" && a.env(tokenEnv) != "":
 		o.Token = strings.TrimSpace(a.env(tokenEnv))
@@ -87,6 +87,7 @@ func (a *app) withCredentials(o client.Options) (client.Options, error) {
 		a.credentials = &loaded
 	}
 	o.TLS, o.Token, o.User, o.Password = a.credentials.TLS, a.credentials.Token, a.credentials.User, a.credentials.Password
+	o.CertsDir, o.TokenFile = a.credentials.CertsDir, a.credentials.TokenFile
 	for _, e := range o.Endpoints {
 		if _, err := o.Endpoint(e); err != nil {
 			return o, usageError{err}

@@ -133,7 +133,7 @@ func (c *conn) setRecord(record int) {
 		c.name = append(c.name, byte('0'+record/div%10))
 	}
 	*c.url = c.endpoints[c.at]
-	c.url.Path = string(c.name)
+	c.url.Path += string(c.name) // the endpoint may have a path prefix
 }
 
 func (c *conn) doGet(record int) (reply, error) {

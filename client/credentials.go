@@ -1,0 +1,110 @@
+package client
+
+import (
+	"errors"
+	"fmt"
+	"net/http"
+	"os"
+	"path/filepath"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"time"
+)
+
+// reloadInterval is how long the client uses the contents of Options.TokenFile and
+// Options.CertsDir before it reads them again.
+const reloadInterval = time.Second
+
+// LoadToken returns the token in a file, without surrounding white space. It fails unless the file
+// contains exactly one token.
+func LoadToken(path string) (string, error) {
+	text, err := os.ReadFile(path)
+	if err != nil {
+		return "", fmt.Errorf("client: %w", err)
+	}
+	tokens := strings.Fields(string(text))
+	if len(tokens) != 1 {
+		return "", fmt.Errorf("client: %s must contain exactly one token", path)
+	}
+	return tokens[0], nil
+}
+
+// credentialFiles tracks the contents of Options.TokenFile and Options.CertsDir.
+type credentialFiles struct {
+	next       atomic.Int64  // When the files are read again, by [Client.now].
+	generation atomic.Uint64 // Incremented after the client has switched to new contents.
+
+	mu sync.Mutex
+	// token and certs are the contents that are in use.
+	token string
+	certs [3]string
+}
+
+// roundTrip sends a request with the client's current credentials.
+func (c *Client) roundTrip(req *http.Request) (*http.Response, error) {
+	if next, now := c.files.next.Load(), c.now(); int64(now) >= next && c.files.next.CompareAndSwap(next, int64(now+reloadInterval)) {
+		c.reloadCredentials()
+	}
+	if header := c.authorization.Load(); header != nil && req.URL.Scheme == "https" {
+		req.Header["Authorization"] = []string{*header}
+	}
+	return c.http.Load().Do(req)
+}
+
+// reloadCredentials switches to the credential files that have changed, and returns the generation
+// of the credentials. Halfway through a rotation a file may be missing, empty, or not match the
+// others. The previous credentials then stay in use.
+func (c *Client) reloadCredentials() uint64 {
+	if err := c.loadCredentials(); err != nil {
+		c.opts.Logger.Debug("failed to reload credentials; keeping the previous ones", "err", err)
+	}
+	return c.files.generation.Load()
+}
+
+func (c *Client) loadCredentials() error {
+	c.files.mu.Lock()
+	defer c.files.mu.Unlock()
+	return errors.Join(c.loadTokenFileLocked(), c.loadCertsDirLocked())
+}
+
+func (c *Client) loadTokenFileLocked() error {
+	if c.opts.TokenFile == "" {
+		return nil
+	}
+	token, err := LoadToken(c.opts.TokenFile)
+	if err != nil || token == c.files.token {
+		return err
+	}
+	c.files.token = token
+	c.SetToken(token)
+	c.files.generation.Add(1)
+	return nil
+}
+
+// loadCertsDirLocked replaces the whole HTTP client, because a transport's CAs cannot be changed,
+// and because its open connections would keep using the old certificate.
+func (c *Client) loadCertsDirLocked() error {
+	if c.opts.CertsDir == "" {
+		return nil
+	}
+	var certs [3]string
+	for i, name := range []string{"ca.crt", "tls.crt", "tls.key"} {
+		text, _ := os.ReadFile(filepath.Join(c.opts.CertsDir, name)) // LoadTLS reports the errors that matter.
+		certs[i] = string(text)
+	}
+	switch previous := c.files.certs; {
+	case certs == previous && certs != [3]string{}:
+		return nil
+	case certs[1] == "" && previous[1] != "":
+		return fmt.Errorf("client: the certificate in %s is missing or empty", c.opts.CertsDir)
+	}
+	config, err := LoadTLS(c.opts.CertsDir)
+	if err != nil {
+		return err
+	}
+	c.files.certs = certs
+	c.http.Swap(newHTTPClient(config)).CloseIdleConnections()
+	c.files.generation.Add(1)
+	return nil
+}

@@ -1,0 +1,29 @@
+package main
+
+import (
+	"fmt"
+	"os"
+	"testing"
+
+	"starling/client"
+	"starling/internal/certs"
+	"starling/internal/certs/certstest"
+)
+
+// The client reloads the files that it is told about. It must not be told about a pipe.
+func TestCredentialFilesArePassedToTheClient(t *testing.T) {
+	r, w, err := os.Pipe()
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer r.Close()
+	_, _ = w.WriteString("secret\n")
+	_ = w.Close()
+	dir, file := certstest.New(t).Make(certs.Client, "app"), writeFile(t, "secret\n")
+	for path, reloaded := range map[string]string{file: file, fmt.Sprint("/dev/fd/", r.Fd()): ""} {
+		a := &app{env: func(string) string { return "" }, auth: credentialFlags{certsDir: dir, tokenFile: path}}
+		if o, err := a.withCredentials(client.Options{}); err != nil || o.Token != "secret" || o.TokenFile != reloaded || o.CertsDir != dir {
+			t.Errorf("%s: %+v, %v", path, o, err)
+		}
+	}
+}
