@@ -11,6 +11,7 @@ import (
 	"syscall"
 
 	"starling/client"
+	"starling/internal/guard"
 )
 
 // Exit codes. Scripts depend on them, so they must not change.
@@ -22,6 +23,8 @@ const (
 	exitUnhealthy    = 4
 	exitPrecondition = 5
 	exitDenied       = 6
+	// exitNotExecuted is the code of flock(1) for a command that it cannot execute.
+	exitNotExecuted = 69
 )
 
 // usageError marks an error as caused by an invalid command line.
@@ -53,7 +56,9 @@ func exitCode(err error) int {
 	case err == nil:
 		return exitDone
 	case errors.As(err, &command):
-		return command.code()
+		return int(command)
+	case errors.Is(err, guard.ErrNotStarted):
+		return exitNotExecuted
 	case errors.Is(err, client.ErrLocked), errors.Is(err, client.ErrLeaseLost), errors.Is(err, client.ErrNoLease):
 		return exitPrecondition
 	case errors.As(err, &usage), errors.Is(err, client.ErrInvalid):

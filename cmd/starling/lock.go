@@ -6,30 +6,28 @@ import (
 	"fmt"
 	"os"
 	"os/exec"
-	"os/signal"
 	"strconv"
-	"syscall"
 	"time"
 
 	"github.com/spf13/cobra"
 
 	"starling/client"
+	"starling/internal/guard"
 )
 
 // fenceEnv is the environment variable that passes the fencing number to the command. It has no
 // STARLING_ prefix, because that prefix is reserved for node settings.
 const fenceEnv = "LEASE_FENCE"
 
-// commandError is the failure of a command that ran under a lock. starling exits with the same
-// code.
-type commandError struct{ *exec.ExitError }
+// guardCommand is the hidden command that "starling lock" starts to guard its command.
+const guardCommand = "lock-guard"
 
-func (e commandError) code() int {
-	if status, ok := e.Sys().(syscall.WaitStatus); ok && status.Signaled() {
-		return 128 + int(status.Signal())
-	}
-	return e.ExitCode()
-}
+// commandError is the exit code of a command that failed under a lock. starling exits with the same
+// code, and prints nothing.
+type commandError int
+
+// Error implements the error interface.
+func (e commandError) Error() string { return fmt.Sprint("exit status ", int(e)) }
 
 func newLockCommand(a *app) *cobra.Command {
 	var o client.LockOptions
@@ -37,17 +35,26 @@ func newLockCommand(a *app) *cobra.Command {
 		Use:   "lock BUCKET KEY -- COMMAND [ARGUMENT...]",
 		Short: "Run a command while holding a lease",
 		Long: `Acquire the lease on a key in a linearizable bucket, run a command while renewing the
-lease, and release it when the command exits. The exit code is the command's, or 5
-if the lease could not be acquired or was lost. --timeout limits how long to wait
-for the lease.
+lease, and release it when the command exits. --timeout limits how long to wait for
+the lease. The command uses the terminal, pipes and other open files as it would
+without starling, and receives the signals that are sent to starling.
 
-If the lease is lost, the command receives SIGTERM, followed by SIGKILL after one
-eighth of --ttl. Unless standard input is a terminal, the command's child processes
-receive these signals too, including any that are still running when it exits.
+The exit code is the command's, or 128 plus the number of the signal that ended it.
+It is 5 if the lease could not be acquired or was lost, and 69 if the command could
+not be executed.
 
-If starling itself receives SIGKILL or SIGSTOP, the command keeps running without
-the lease. To guard against that, pass $` + fenceEnv + ` to the resource that the
-command modifies, and make the resource reject numbers lower than it has seen.`,
+The command and its descendants end before the lease can expire. They receive
+SIGTERM, and SIGKILL after one eighth of --ttl, if the lease is lost or starling is
+killed. The same can happen if starling is stopped, as by Ctrl-Z, for more than half
+of --ttl. A second process, lease-guard, does this even after SIGKILL. Descendants
+that remain when the command exits are ended before the lease is released.
+
+This does not cover descendants that detach themselves or run as another user, a
+suspended machine, killing both starling and lease-guard, or the time until
+"starling lease break" is noticed. On macOS it covers only the command's process
+group or, at a terminal, only the command. If a former holder could do harm, pass
+$` + fenceEnv + ` to the resource that the command modifies, and make the resource
+reject numbers lower than it has seen.`,
 		Example: `  starling bucket create locks --conflicts linearizable
   starling lock locks nightly-report --no-wait -- ./report.sh`,
 		Args: func(cmd *cobra.Command, args []string) error {
@@ -58,19 +65,18 @@ command modifies, and make the resource reject numbers lower than it has seen.`,
 		},
 	}
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
-		child := exec.Command(args[2], args[3:]...)
-		switch {
-		case child.Err != nil:
-			return usageError{child.Err}
-		case o.TTL < time.Second:
+		if o.TTL < time.Second {
 			return usagef("invalid --ttl %v: must be at least 1s", o.TTL)
+		}
+		if _, err := exec.LookPath(args[2]); err != nil { // before waiting for the lease
+			return fmt.Errorf("%w: %w", guard.ErrNotStarted, err)
 		}
 		return a.withLeaseClient(cmd.Context(), args[0], func(ctx context.Context, c *client.Client) error {
 			lease, err := c.Lock(ctx, args[0], args[1], &o)
 			if err != nil {
 				return err
 			}
-			return a.runLocked(cmd.Context(), lease, child, o.TTL/8)
+			return a.runLocked(cmd.Context(), lease, args[2:], o.TTL/8)
 		})
 	}
 	f := cmd.Flags()
@@ -103,16 +109,18 @@ func (a *app) withLeaseClient(ctx context.Context, bucket string, fn func(contex
 	return fn(ctx, c)
 }
 
-// runLocked runs child while the lease is held, and then releases the lease.
-func (a *app) runLocked(ctx context.Context, lease *client.Lease, child *exec.Cmd, grace time.Duration) error {
-	child.Stdin, child.Stdout, child.Stderr = a.in, a.out, a.err
-	child.Env = append(os.Environ(), fmt.Sprint(fenceEnv, "=", lease.Fence))
-	if !isTerminal(a.in) { // a separate process group could not read from the terminal
-		setProcessGroup(child)
+// runLocked runs a command while the lease is held, and then releases the lease.
+func (a *app) runLocked(ctx context.Context, lease *client.Lease, args []string, grace time.Duration) error {
+	exit, err := guard.Run(lease, guard.Options{
+		Args: args, Env: append(os.Environ(), fmt.Sprint(fenceEnv, "=", lease.Fence)),
+		Stdin: a.in, Stdout: a.out, Stderr: a.err,
+		Grace: grace, ServeArgs: []string{guardCommand, "--"},
+	})
+	if errors.Is(err, guard.ErrExpired) {
+		err = fmt.Errorf("%w: %w", client.ErrLeaseLost, err)
 	}
-	err := supervise(lease.Context(), child, grace)
 	if errors.Is(err, client.ErrLeaseLost) {
-		return fmt.Errorf("%s was stopped: %w", child.Args[0], err)
+		return fmt.Errorf("%s was stopped: %w", args[0], err)
 	}
 	switch err := lease.Unlock(ctx); {
 	case errors.Is(err, client.ErrLeaseLost):
@@ -120,48 +128,21 @@ func (a *app) runLocked(ctx context.Context, lease *client.Lease, child *exec.Cm
 	case err != nil:
 		a.note("Failed to release the lease; it will expire on its own: %s", errorText(err))
 	}
-	if exit, ok := errors.AsType[*exec.ExitError](err); ok {
-		return fmt.Errorf("%s: %w", child.Args[0], commandError{exit})
-	}
-	return err
-}
-
-// supervise runs child, forwards signals to it, and terminates it when ctx is done.
-func supervise(ctx context.Context, child *exec.Cmd, grace time.Duration) error {
-	signals := make(chan os.Signal, 1)
-	signal.Notify(signals, syscall.SIGTERM, syscall.SIGINT, syscall.SIGHUP, syscall.SIGQUIT)
-	defer signal.Stop(signals)
-	defer ignoreSuspend(child)()
-	if err := child.Start(); err != nil {
+	if err != nil || exit.Code == 0 {
 		return err
 	}
-	exited := make(chan error, 1)
-	go func() { exited <- child.Wait() }()
-	for {
-		select {
-		case err := <-exited:
-			terminate(child, grace) // its remaining children must not outlive the lease
-			return err
-		case s := <-signals:
-			sendSignal(child, s.(syscall.Signal))
-		case <-ctx.Done():
-			terminate(child, grace)
-			<-exited
-			return context.Cause(ctx)
-		}
-	}
+	exit.Raise()
+	return commandError(exit.Code)
 }
 
-// terminate sends SIGTERM to the command's remaining processes, and SIGKILL if any are still
-// running after grace.
-func terminate(child *exec.Cmd, grace time.Duration) {
-	deadline := time.Now().Add(grace)
-	for running := sendSignal(child, syscall.SIGTERM); running; running = sendSignal(child, 0) {
-		if time.Now().After(deadline) {
-			sendSignal(child, syscall.SIGKILL)
-			return
-		}
-		time.Sleep(10 * time.Millisecond)
+func newLockGuardCommand(*app) *cobra.Command {
+	return &cobra.Command{
+		Use:     guardCommand + " -- DESCRIPTOR GRACE COMMAND [ARGUMENT...]",
+		Short:   "Run a command for starling lock, and end it before the lease expires",
+		Example: "  starling lock locks nightly-report -- ./report.sh   # runs starling " + guardCommand,
+		Hidden:  true,
+		Args:    cobra.MinimumNArgs(3),
+		RunE:    func(_ *cobra.Command, args []string) error { return guard.Serve(args) },
 	}
 }
 

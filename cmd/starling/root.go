@@ -2,6 +2,7 @@ package main
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"io"
 	"strings"
@@ -23,7 +24,7 @@ var commandGroups = []struct {
 		newDemoCommand, newLabCommand,
 	}},
 	{"Read and write data:", []func(*app) *cobra.Command{
-		newGetCommand, newPutCommand, newDeleteCommand, newAddCommand, newLsCommand, newBucketCommand, newLockCommand, newLeaseCommand,
+		newGetCommand, newPutCommand, newDeleteCommand, newAddCommand, newLsCommand, newBucketCommand, newLockCommand, newLockGuardCommand, newLeaseCommand,
 	}},
 	{"Back up and migrate data:", []func(*app) *cobra.Command{
 		newBackupCommand, newRestoreCommand, newExportCommand, newImportCommand,
@@ -92,8 +93,8 @@ func execute(ctx context.Context, a *app, args []string) int {
 	root := newRootCommand(a)
 	root.SetArgs(append([]string{}, escapeNegativeArgs(root, args)...))
 	cmd, err := root.ExecuteContextC(ctx)
-	if err == nil {
-		return exitDone
+	if err == nil || errors.As(err, new(commandError)) {
+		return exitCode(err)
 	}
 	if !a.started {
 		err = usageError{err}
@@ -132,7 +133,7 @@ Dynamo. This program is its server, its client and its administration tool.`,
 		return pflag.NormalizedName(name)
 	})
 	flags := root.PersistentFlags()
-	flags.StringSliceVar(&a.endpointFlag, "endpoint", nil, "address of a node; repeatable or comma-separated (default $"+endpointEnv+" or "+defaultEndpoint+")")
+	flags.StringSliceVar(&a.endpointFlag, "endpoint", nil, "address of a node, or URL of a proxy; repeatable or comma-separated (default $"+endpointEnv+" or "+defaultEndpoint+")")
 	flags.StringVarP(&a.output, "output", "o", outputTable, "output `format`: table or json")
 	durationVar(flags, &a.timeout, "timeout", 0, "how long to wait for the cluster (default 10s for the whole call)")
 	a.auth.add(flags)
