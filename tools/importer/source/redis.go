@@ -21,7 +21,11 @@ import (
 // accepted. An unknown type is an error, because the length of its value cannot be determined.
 type Redis struct{ Path, Bucket string }
 
-var errAppendOnly = errors.New("append-only files cannot be imported, and their base file lacks the latest writes: take a dump with redis-cli --rdb FILE")
+// dumpAdvice does not recommend "redis-cli --rdb", which fails on Valkey 9.1 once a hash field has
+// an expiry time.
+const dumpAdvice = "take a dump with BGSAVE, and import the server's dump.rdb when the save has finished"
+
+var errAppendOnly = errors.New("append-only files cannot be imported, and their base file lacks the latest writes: " + dumpAdvice)
 
 // Read implements [Source].
 func (s Redis) Read(ctx context.Context, emit func(Record) error) error {
@@ -45,7 +49,7 @@ func (s Redis) Read(ctx context.Context, emit func(Record) error) error {
 			return err
 		}
 		if want := binary.LittleEndian.Uint64(trailer); want != uint64(sum) && want != 0 || last[0] != rdbEnd {
-			return errors.New("the checksum is wrong: the file is corrupt, truncated or an append-only file; take a dump with redis-cli --rdb FILE")
+			return errors.New("the checksum is wrong: the file is corrupt, truncated or an append-only file; " + dumpAdvice)
 		}
 		return d.records(s.Bucket, emit)
 	})
@@ -66,6 +70,9 @@ type rdbFile struct {
 	*rdbReader
 	header string // such as REDIS0012 or VALKEY080
 	valkey bool   // Redis and Valkey number their types differently from type 22 on
+	// incoming is indexed by slot, and marks the slots that the node was receiving. It is nil if
+	// no migration was in progress.
+	incoming []bool
 }
 
 func openRDB(r io.Reader) (*rdbFile, error) {
@@ -74,25 +81,26 @@ func openRDB(r io.Reader) (*rdbFile, error) {
 	d.valkey = strings.HasPrefix(d.header, "VALKEY")
 	version, err := strconv.Atoi(strings.TrimPrefix(d.header, "REDIS"))
 	if !d.valkey && (err != nil || version < 6) {
-		return nil, errors.Join(errors.New("not an RDB file of Redis 2.6 or later: take a dump with redis-cli --rdb FILE"), d.err)
+		return nil, errors.Join(errors.New("not an RDB file of Redis 2.6 or later: "+dumpAdvice), d.err)
 	}
 	return d, nil
 }
 
 // Opcodes that can appear between the keys of a dump.
 const (
-	rdbFirstOpcode = 240
-	rdbSlotInfo    = 244
-	rdbFunction    = 245
-	rdbModuleAux   = 247
-	rdbIdle        = 248
-	rdbFrequency   = 249
-	rdbAux         = 250
-	rdbResize      = 251
-	rdbExpiresMS   = 252
-	rdbExpires     = 253
-	rdbSelect      = 254
-	rdbEnd         = 255
+	rdbFirstOpcode   = 240
+	valkeySlotImport = 243
+	rdbSlotInfo      = 244
+	rdbFunction      = 245
+	rdbModuleAux     = 247
+	rdbIdle          = 248
+	rdbFrequency     = 249
+	rdbAux           = 250
+	rdbResize        = 251
+	rdbExpiresMS     = 252
+	rdbExpires       = 253
+	rdbSelect        = 254
+	rdbEnd           = 255
 )
 
 func (d *rdbFile) records(bucket string, emit func(Record) error) error {
@@ -112,6 +120,7 @@ func (d *rdbFile) records(bucket string, emit func(Record) error) error {
 			if d.value(mark, &r); d.err != nil {
 				return fmt.Errorf("key %.100q of %s: %w", r.Key, r.Bucket.Origin, d.err)
 			}
+			d.skipIfIncoming(&r)
 		}
 		if d.err != nil {
 			return d.err
@@ -148,9 +157,17 @@ func (d *rdbFile) readOpcode(mark byte, r *Record) {
 	case rdbSlotInfo:
 		d.skipLengths(3)
 	case rdbAux:
-		if name, value := string(d.string()), string(d.string()); value == "1" && (name == "aof-base" || name == "aof-preamble") {
+		switch name, value := string(d.string()), string(d.string()); {
+		case value == "1" && (name == "aof-base" || name == "aof-preamble"):
 			d.fail(errAppendOnly)
+		case name == "cluster-asm-task":
+			d.readImportTask(value)
 		}
+	case valkeySlotImport:
+		if !d.valkey {
+			d.unknown(mark)
+		}
+		d.readImportJob()
 	case rdbFunction:
 		shebang, _, _ := bytes.Cut(d.string(), []byte("\n"))
 		r.Note(LeftOut, "a library of functions", string(shebang))

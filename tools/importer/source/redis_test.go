@@ -82,7 +82,67 @@ func TestRedisRejectsInvalidFiles(t *testing.T) {
 	wantError(t, unchecked(t, "REDIS0099\x63\x03new"), `key "new" of database 0: type 99`)
 	wantError(t, unchecked(t, "REDIS0012\x16\x01k\x00"), "type 22")
 	wantError(t, unchecked(t, "VALKEY080\x18\x01k"), "type 24")
-	wantError(t, unchecked(t, "VALKEY080\xf3"), "type 243")
+	wantError(t, unchecked(t, "REDIS0014\xf3"), "type 243")
+	wantError(t, unchecked(t, "VALKEY080\xf3\x01j\x01\x02\x01"), "slot range 2-1")
+	wantError(t, unchecked(t, importTask("a:b:c:import:connecting:0-16384")), "slot range 0-16384")
+	wantError(t, unchecked(t, importTask("a:b:c:import:connecting:1-2,4-5")), "slot range")
+	wantError(t, unchecked(t, importTask("new format")), "which slots")
+	wantError(t, Redis{Path: "testdata/redis/commands.txt"}, "BGSAVE")
+}
+
+// importTask returns the start of a dump whose field cluster-asm-task has a value of under 64 bytes.
+func importTask(task string) string {
+	return "REDIS0014\xfa\x10cluster-asm-task" + string(rune(len(task))) + task
+}
+
+func TestRedisSkipsIncomingSlots(t *testing.T) {
+	const fooAndBar = "\x00\x03foo\x01v\x00\x03bar\x01v" // in the slots 12182 and 5061
+	for _, tc := range []struct {
+		dump              Redis
+		imported, skipped string
+	}{
+		{Redis{"testdata/redis/redis-8.8-receiving.rdb", "b"}, "own:2709", "{cart}:3 {cart}:4"},
+		{Redis{"testdata/redis/valkey-9.1-receiving.rdb", "b"}, "k2", "foo {cart}:3 {cart}:4"},
+		{unchecked(t, importTask("a:b:c:import:takeover:0-5060 5062-12182")+fooAndBar), "bar", "foo"},
+		{unchecked(t, importTask("a:b:c:import:completed:0-16383")+fooAndBar), "bar foo", ""},
+		{unchecked(t, importTask("")+fooAndBar), "bar foo", ""},
+	} {
+		var imported, skipped []string
+		for _, r := range readAll(t, tc.dump) {
+			if r.Values != nil {
+				imported = append(imported, r.Key)
+			} else if noted(r, Skipped) {
+				skipped = append(skipped, r.Key)
+			}
+		}
+		slices.Sort(imported)
+		slices.Sort(skipped)
+		if strings.Join(imported, " ") != tc.imported || strings.Join(skipped, " ") != tc.skipped {
+			t.Errorf("%s: imported %q and skipped %q", tc.dump.Path, imported, skipped)
+		}
+	}
+}
+
+// The slots are the replies of Redis 8.8 to CLUSTER KEYSLOT.
+func TestKeySlot(t *testing.T) {
+	for key, want := range map[string]uint16{"123456789": 12739, "{a}b": 15495, "{}{a}": 13650, "x{{a}}": 10276, "x{a": 6541, "a}{b}{c}": 3300, "é": 10180} {
+		if got := keySlot(key); got != want {
+			t.Errorf("%q is in slot %d, want %d", key, got, want)
+		}
+	}
+}
+
+// Each line of numbers.txt is an element of the array "array", as ARGET returned it, and the score
+// that ZSCORE returned after the same text had been added to the sorted set "scores".
+func TestRedisNumbersKeepTheirText(t *testing.T) {
+	got := readAll(t, Redis{"testdata/redis/numbers.rdb", "b"})
+	elements, scores := decode[[][2]any](got["b/array"].Values[0].Data), decode[[][2]any](got["b/scores"].Values[0].Data)
+	for i, line := range strings.Split(strings.TrimSpace(string(sample("redis/numbers.txt"))), "\n") {
+		element, score, _ := strings.Cut(line, " ")
+		if elements[i][1] != element || !slices.Contains(scores, [2]any{element, score}) {
+			t.Errorf("%s became the element %v, or its score is not %s", element, elements[i][1], score)
+		}
+	}
 }
 
 // These are written by hand: a slot of a cluster, and encodings from before Redis 4.

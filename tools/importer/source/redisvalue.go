@@ -133,16 +133,7 @@ func (d *rdbFile) element(typ byte, earliest int64) [][]byte {
 	return [][]byte{d.string()}
 }
 
-func (d *rdbFile) double() []byte { return []byte(scoreText(math.Float64frombits(uint64(d.int(8))))) }
-
-// scoreText returns the shortest text that parses as f. Whole numbers, which are often timestamps,
-// are formatted without an exponent.
-func scoreText(f float64) string {
-	if math.Abs(f) >= 1e-4 && math.Abs(f) < 1e21 {
-		return strconv.FormatFloat(f, 'f', -1, 64)
-	}
-	return strings.TrimPrefix(strings.ToLower(strconv.FormatFloat(f, 'g', -1, 64)), "+")
-}
+func (d *rdbFile) double() []byte { return []byte(doubleText(math.Float64frombits(uint64(d.int(8))))) }
 
 func (d *rdbFile) number(b []byte) int64 {
 	n, err := strconv.ParseInt(string(b), 10, 64)
@@ -215,7 +206,7 @@ func (d *rdbFile) byScore(list [][]byte) [][2]any {
 	slices.SortFunc(members, func(a, b member) int { return cmp.Or(cmp.Compare(a.score, b.score), bytes.Compare(a.name, b.name)) })
 	pairs := make([][2]any, len(members))
 	for i, m := range members {
-		pairs[i] = [2]any{jsonText(m.name), scoreText(m.score)}
+		pairs[i] = [2]any{jsonText(m.name), doubleText(m.score)}
 	}
 	return pairs
 }
@@ -236,7 +227,11 @@ func (d *rdbFile) array() [][2]any {
 		case integer:
 			element = d.decimal(d.int(8))
 		case double:
-			element = d.double()
+			// Redis stores an element as a double only if this gives back its text. Without the
+			// point, it would have stored an integer.
+			if element = d.double(); !bytes.ContainsAny(element, ".en") {
+				element = append(element, ".0"...)
+			}
 		default:
 			d.fail(errMalformed)
 		}
