@@ -10,7 +10,6 @@ import (
 	"fmt"
 	"io"
 	"os"
-	"path/filepath"
 	"slices"
 	"strings"
 	"sync"
@@ -19,6 +18,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"starling/client"
+	"starling/internal/safefile"
 	"starling/internal/words"
 )
 
@@ -108,8 +108,8 @@ type diagDoc struct {
 	Failed []string `json:"failed"`
 }
 
-// writeDiagArchive collects the diagnostics into o.path. It writes to a temporary file and then
-// renames it, so that o.path never holds a partial archive.
+// writeDiagArchive collects the diagnostics into o.path. A regular file is replaced only by a
+// complete archive.
 func (a *app) writeDiagArchive(ctx context.Context, o diagOptions) (err error) {
 	members, err := a.fetchMembers(ctx)
 	if err != nil {
@@ -124,23 +124,23 @@ func (a *app) writeDiagArchive(ctx context.Context, o diagOptions) (err error) {
 		return err
 	}
 	defer c.Close()
-	tmp, err := os.CreateTemp(filepath.Dir(o.path), filepath.Base(o.path)+".*")
+	f, err := safefile.Create(o.path, 0o600)
 	if err != nil {
 		return usageError{err}
 	}
-	defer func() { _ = os.Remove(tmp.Name()) }() // a no-op after a successful rename
-	d := newDiagArchive(tmp)
+	out := &countingWriter{w: f}
+	if a.isStandardOutput(f.File) {
+		a.out = a.err // the summary must not end up in the archive
+	}
+	d := newDiagArchive(out)
 	a.fetchDiagnostics(ctx, d, c, members, o)
-	if err := errors.Join(d.close(), tmp.Close()); err != nil {
+	if err := d.close(); err != nil {
+		return errors.Join(err, f.Discard())
+	}
+	if err := f.Commit(); err != nil {
 		return err
 	}
-	if err := os.Rename(tmp.Name(), o.path); err != nil {
-		return err
-	}
-	d.doc.File = o.path
-	if info, err := os.Stat(o.path); err == nil {
-		d.doc.Bytes = info.Size()
-	}
+	d.doc.File, d.doc.Bytes = o.path, out.bytes
 	if a.output == outputJSON {
 		return a.printJSON(d.doc)
 	}
@@ -150,6 +150,30 @@ func (a *app) writeDiagArchive(ctx context.Context, o diagOptions) (err error) {
 		}
 	}
 	return a.printLine(plain, "%s: %s from %s, %s", o.path, words.Count(d.doc.Files, "file"), words.Count(len(d.doc.Nodes), "node"), words.Bytes(d.doc.Bytes))
+}
+
+// isStandardOutput reports whether f and standard output are the same file.
+func (a *app) isStandardOutput(f *os.File) bool {
+	out, ok := a.out.(*os.File)
+	if !ok {
+		return false
+	}
+	x, _ := f.Stat() // SameFile returns false for nil
+	y, _ := out.Stat()
+	return os.SameFile(x, y)
+}
+
+// countingWriter counts the bytes that are written to w.
+type countingWriter struct {
+	w     io.Writer
+	bytes int64
+}
+
+// Write implements [io.Writer].
+func (c *countingWriter) Write(b []byte) (int, error) {
+	n, err := c.w.Write(b)
+	c.bytes += int64(n)
+	return n, err
 }
 
 // fetchDiagnostics adds the cluster-wide documents and every member's files to d.

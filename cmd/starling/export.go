@@ -11,7 +11,6 @@ import (
 	"fmt"
 	"io"
 	"os"
-	"path/filepath"
 	"slices"
 	"strings"
 	"time"
@@ -19,19 +18,20 @@ import (
 	"github.com/spf13/cobra"
 
 	"starling/client"
+	"starling/internal/safefile"
 	"starling/internal/words"
 	"starling/server/auth/registry"
 )
 
-// partialExportPath returns the path of the file that holds an export until it is complete. The
-// name includes the bucket and a hash of the filter, so that an export of different keys never
-// resumes from it.
-func partialExportPath(path, bucket, filter string) string {
+// partialExportSuffix returns the suffix of the file that holds an export until it is complete. It
+// includes the bucket and a hash of the filter, so that an export of different keys never resumes
+// from that file.
+func partialExportSuffix(bucket, filter string) string {
 	if filter != "" {
 		sum := sha256.Sum256([]byte(filter))
 		bucket += "-" + hex.EncodeToString(sum[:4])
 	}
-	return path + "." + bucket + ".part"
+	return "." + bucket + ".part"
 }
 
 // exportOptions selects the keys and values to export.
@@ -58,11 +58,15 @@ func newExportCommand(a *app) *cobra.Command {
 order. "starling import" reads this format. Each line has key and value (or
 key_base64 and value_base64 if they are not UTF-8), content_type, meta, and the
 remaining ttl if the value expires. A key with siblings has one line per sibling,
-newest last; an import keeps only the last one.
+newest last, and their number in siblings. The bucket's properties are not exported.
 
 The export is written to FILE.BUCKET.part and renamed to FILE when it is complete.
-If it is interrupted, run the same command again to resume. An export is not a
-snapshot: keys that are written or deleted while it runs may or may not be included.`,
+If it is interrupted, run the same command again to resume. If there are no keys to
+export and FILE is not empty, FILE is kept and the exit code is 1. If FILE is a pipe
+or a device, the lines are written directly to it.
+
+An export is not a snapshot: keys that are written or deleted while it runs may or
+may not be included.`,
 		Example: `  starling export carts carts.ndjson
   starling export carts --prefix user/ | jq -r .key
   starling export carts --since 2026-03-01T12:00:00Z`,
@@ -80,11 +84,11 @@ snapshot: keys that are written or deleted while it runs may or may not be inclu
 			}
 		}
 		o.Level, o.Timeout, o.Values = client.Level(level), a.timeout, true
-		ctx := cancelOnSignal(cmd.Context(), func() {})
 		if len(args) == 1 || args[1] == "-" {
-			return a.exportTo(ctx, args[0], &o, a.out)
+			_, err := a.exportTo(cmd.Context(), args[0], &o, a.out)
+			return err
 		}
-		return a.exportFile(ctx, args[0], &o, args[1])
+		return a.exportFile(cmd.Context(), args[0], &o, args[1])
 	}
 	f := cmd.Flags()
 	f.StringVar(&o.Prefix, "prefix", "", "export only keys with this prefix")
@@ -107,47 +111,59 @@ func parseSince(text string) (time.Time, error) {
 	return time.Time{}, errors.New("must be a time such as 2026-03-01T12:00:00Z (or +02:00 in place of Z), or a date such as 2026-03-01")
 }
 
-// exportFile exports a bucket to a partial file, and renames that to path once it is complete.
+// exportFile exports a bucket to the file, pipe or device at path.
 func (a *app) exportFile(ctx context.Context, bucket string, o *exportOptions, path string) error {
-	part := partialExportPath(path, bucket, o.filterID())
-	f, err := os.OpenFile(part, os.O_RDWR|os.O_CREATE, 0o600)
+	if strings.ContainsAny(bucket, `/\`) { // the name becomes part of a path before the client validates it
+		return usagef("invalid bucket name %q: starling export takes BUCKET [FILE]", bucket)
+	}
+	f, err := safefile.Resume(path, partialExportSuffix(bucket, o.filterID()), 0o600)
 	if err != nil {
 		return usageError{err}
 	}
-	if o.After, err = resumeExport(f); err == nil {
-		if o.After != "" {
-			a.note("resuming after key %q; remove %s to start over", o.After, part)
+	if !f.IsStream() {
+		if o.After, err = resumeExport(f.File); err != nil {
+			return errors.Join(err, f.Close())
 		}
-		err = a.exportTo(ctx, bucket, o, f)
+		// Signals are not caught for a stream, because a write to it can block indefinitely.
+		ctx = cancelOnSignal(ctx, func() {})
 	}
-	if err = errors.Join(err, f.Sync(), f.Close()); err != nil {
-		if info, statErr := os.Stat(part); statErr == nil && info.Size() == 0 {
-			err = errors.Join(err, os.Remove(part))
-		}
+	if o.After != "" {
+		a.note("resuming after key %q; remove %s to start over", o.After, f.Name())
+	}
+	keys, err := a.exportTo(ctx, bucket, o, f)
+	if err == nil && keys == 0 && f.ReplacesData() {
+		err = fmt.Errorf("found no keys to export in bucket %s, so %s was not replaced: check the bucket's name, or remove the file", bucket, path)
+	}
+	switch {
+	case err != nil && keys == 0 && o.After == "":
+		return errors.Join(err, f.Discard())
+	case err != nil:
+		return errors.Join(err, f.Close())
+	}
+	if err := f.Commit(); err != nil {
 		return err
 	}
-	if err := os.Rename(part, path); err != nil {
-		return err
-	}
-	return syncDir(filepath.Dir(path))
+	a.note("%s exported", words.Count(keys, "key"))
+	return nil
 }
 
 // resumeExport prepares a partial export file for appending, and returns the key after which to
 // continue. The last key in the file may be missing some of its siblings, so its lines are
 // truncated and exported again.
 func resumeExport(f *os.File) (after string, err error) {
+	const recordStart = `{"key`
 	r := newLineReader(f, 0, 0)
 	var last string // the last key before offset; its lines start at lastStart
 	var offset, lastStart int64
 	for {
 		line, err := r.readLine()
-		if errors.Is(err, io.EOF) { // ignore an incomplete final line
-			break
+		if start := line[:min(len(line), len(recordStart))]; errors.Is(err, io.EOF) && strings.HasPrefix(recordStart, strings.TrimRight(string(start), "\x00")) {
+			break // ignore an incomplete final line, which a crash may have filled with zeros
 		}
-		if err != nil {
+		if err != nil && !errors.Is(err, io.EOF) {
 			return "", fmt.Errorf("%s: %w", f.Name(), err)
 		}
-		op, err := parseRecord(bytes.TrimSpace(line))
+		op, _, err := parseRecord(bytes.TrimSpace(line))
 		if err != nil {
 			return "", fmt.Errorf("%s is not a partial export: %w", f.Name(), err)
 		}
@@ -163,11 +179,11 @@ func resumeExport(f *os.File) (after string, err error) {
 	return after, err
 }
 
-// exportTo writes the selected keys of bucket to out.
-func (a *app) exportTo(ctx context.Context, bucket string, o *exportOptions, out io.Writer) error {
+// exportTo writes the selected keys of bucket to out, and returns their number.
+func (a *app) exportTo(ctx context.Context, bucket string, o *exportOptions, out io.Writer) (int, error) {
 	c, err := a.newClient(client.Options{Endpoints: a.endpoints()})
 	if err != nil {
-		return err
+		return 0, err
 	}
 	defer c.Close()
 	w := bufio.NewWriterSize(out, 256<<10)
@@ -196,8 +212,8 @@ func (a *app) exportTo(ctx context.Context, bucket string, o *exportOptions, out
 	}
 	err = errors.Join(err, w.Flush())
 	bar.clear()
-	if err == nil && out != a.out {
-		a.note("%s exported", words.Count(keys, "key"))
+	if err == nil {
+		a.noteConflictMode(ctx, c, bucket)
 	}
 	if err == nil && a.hasCredentials() {
 		a.warnIfPartialAccess(ctx, c, bucket, o.Prefix, client.RightList, client.RightRead)
@@ -208,7 +224,15 @@ func (a *app) exportTo(ctx context.Context, bucket string, o *exportOptions, out
 	if err != nil && keys > 0 {
 		err = fmt.Errorf("%w; %s written, up to %q", err, words.Count(keys, "key")+words.Form(keys, " was", " were"), last)
 	}
-	return err
+	return keys, err
+}
+
+// noteConflictMode reminds the user of a conflict mode that the export does not record. Imported
+// into a bucket with the default mode, counters and sets would become plain values.
+func (a *app) noteConflictMode(ctx context.Context, c *client.Client, bucket string) {
+	if b, err := c.ShowBucket(ctx, bucket); err == nil && b.Declared && b.Properties.Conflicts != "siblings" {
+		a.note("to import these keys, first create a bucket with --conflicts %s", b.Properties.Conflicts)
+	}
 }
 
 // warnIfPartialAccess prints a warning if the caller's grants may have hidden some keys. Without
@@ -231,11 +255,12 @@ func writeRecords(w io.Writer, key *client.Key, since, now time.Time) (lines int
 		siblings = []client.Sibling{{Data: v.Data, ContentType: v.ContentType, Meta: v.Meta, Modified: v.Modified, Expires: v.Expires}}
 	}
 	siblings = slices.SortedStableFunc(slices.Values(siblings), func(x, y client.Sibling) int { return x.Modified.Compare(y.Modified) })
+	siblings = slices.DeleteFunc(siblings, func(s client.Sibling) bool { return s.Modified.Before(since) })
 	for _, s := range siblings {
-		if s.Modified.Before(since) {
-			continue
-		}
 		doc := recordDoc{ContentType: s.ContentType, Meta: s.Meta}
+		if len(siblings) > 1 {
+			doc.Siblings = len(siblings)
+		}
 		doc.Key, doc.KeyBase64 = encodeField([]byte(key.Name))
 		doc.Value, doc.ValueBase64 = encodeField(s.Data)
 		if doc.ContentType == defaultContentType {

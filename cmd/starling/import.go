@@ -12,6 +12,7 @@ import (
 
 	"starling/client"
 	"starling/internal/words"
+	"starling/tools/importer"
 )
 
 // Limits on the lines and bytes in an import batch, and on the number of concurrent batches.
@@ -33,16 +34,19 @@ with key and value, and optionally content_type, meta and ttl (measured from the
 time of the import). Use key_base64 and value_base64 for data that is not UTF-8.
 The file must be UTF-8, with or without a byte order mark.
 
-An imported value replaces the key's current value, so it is safe to import a file
-twice. If several lines have the same key, the last one wins. Lines are sent in
-concurrent batches of up to 500 lines or 1 MiB. Counter buckets do not accept
-values and cannot be imported into.
+An imported value replaces the key's current value, in every conflict mode. A key
+that already has the value is not written, so importing a file twice changes
+nothing. If several lines have the same key, the last one wins, unless their field
+siblings marks them as concurrent values. Create the bucket first if it needs a
+conflict mode. Counters are set to the imported count, which needs all nodes up.
+Lines are sent in concurrent batches of up to 500 lines or 1 MiB, with strict
+quorums unless you choose otherwise.
 
 If the import of a file is interrupted, run the same command again to resume it.
 Progress is saved in FILE.import-state (or --state), which is deleted at the end.
-A line that is sent again counts as a retry of the same put, and does not overwrite
-newer writes. The import stops at the first line that cannot be written; all
-earlier lines have then been written. --dry-run only checks the syntax of the lines.
+Except for a counter, a line that is sent again does not overwrite newer writes. The
+import stops at the first line that cannot be written; all earlier lines have then
+been written. --dry-run only checks the syntax of the lines.
 
 Use --from to import from another store:
 
@@ -148,13 +152,13 @@ func (a *app) importFrom(ctx context.Context, o importOptions, input io.Reader, 
 		return err
 	}
 	defer c.Close()
-	imp.send = func(ctx context.Context, ops []client.Op, first bool) ([]client.Result, error) {
-		if o.dryRun {
-			return nil, nil
+	imp.send = func(context.Context, []client.Op, bool) ([]client.Result, error) { return nil, nil }
+	if !o.dryRun {
+		replacer, err := importer.NewReplacer(ctx, c, o.bucket, batch)
+		if err != nil {
+			return err
 		}
-		batch := batch
-		batch.FirstTry = first
-		return c.Batch(ctx, o.bucket, ops, &batch)
+		imp.send = replacer.Replace
 	}
 	bar := a.newProgressBar()
 	defer bar.clear()
@@ -193,7 +197,7 @@ func (a *app) printImport(d importDoc) error {
 	if !d.Complete {
 		s, state = amber, "stopped after"
 	}
-	return a.printLine(s, "%s %s (%s); %s written in %.1f s, %.0f lines/s",
+	return a.printLine(s, "%s %s (%s); %s processed in %.1f s, %.0f lines/s",
 		state, words.Count(d.Lines, "line"), words.Bytes(d.Bytes), words.Count(d.Written, "line"), d.Seconds, float64(d.Written)/max(d.Seconds, 1e-3))
 }
 

@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"encoding/binary"
 	"encoding/json"
@@ -23,30 +24,35 @@ import (
 // bucketNode is a node with one bucket in memory that takes batches and lists
 // keys.
 type bucketNode struct {
-	mu       sync.Mutex
-	values   map[string][]string // siblings, the newest last
-	ops      map[string]bool     // idempotency keys of puts
-	types    map[string]string
-	batches  int
-	replaced int
+	mu          sync.Mutex
+	values      map[string][]string // siblings, the newest last
+	ops         map[string]bool     // idempotency keys of puts
+	types       map[string]string
+	writes      map[string]int
+	batches     int
+	replaced    int
+	gets        int
+	isWriteOnly bool
 	// refuse, unless nil, is the status of the puts of a key; 0: done. It may
 	// block.
 	refuse func(key string) int
 }
 
 func newBucketNode() *bucketNode {
-	return &bucketNode{values: map[string][]string{}, ops: map[string]bool{}, types: map[string]string{}}
+	return &bucketNode{values: map[string][]string{}, ops: map[string]bool{}, types: map[string]string{}, writes: map[string]int{}}
 }
 
 type nodeOp struct {
-	Op, Key, Value, Idempotency_Key, Content_Type string
-	Replace                                       bool
+	Op, Key, Value, Idempotency_Key, Content_Type, Context string
+	Replace                                                bool
 }
 
 func (n *bucketNode) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	switch r.URL.Path {
 	case "/v1/buckets/b/batch":
 		n.batch(w, r)
+	case "/v1/buckets/b":
+		_, _ = w.Write([]byte(`{"name":"b","properties":{"conflicts":"siblings"}}`))
 	case "/v1/buckets/b/keys":
 		n.list(w, r)
 	default:
@@ -62,12 +68,43 @@ func (n *bucketNode) batch(w http.ResponseWriter, r *http.Request) {
 	}
 	results := []map[string]any{}
 	for _, op := range doc.Operations {
-		results = append(results, n.put(op))
+		if op.Op == "get" {
+			results = append(results, n.get(op.Key))
+		} else {
+			results = append(results, n.put(op))
+		}
 	}
 	n.mu.Lock()
-	n.batches++
+	if doc.Operations[0].Op != "get" {
+		n.batches++
+	}
 	n.mu.Unlock()
 	_ = json.NewEncoder(w).Encode(map[string]any{"results": results})
+}
+
+// get uses the number of writes of a key as its context.
+func (n *bucketNode) get(key string) map[string]any {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	if n.gets++; n.isWriteOnly {
+		return map[string]any{"status": http.StatusForbidden}
+	}
+	doc := n.describe(key)
+	doc["context"], doc["status"] = fmt.Sprint(n.writes[key]), []int{404, 200, 300}[min(len(n.values[key]), 2)]
+	return doc
+}
+
+func (n *bucketNode) describe(key string) map[string]any {
+	siblings := []map[string]any{}
+	for i, v := range n.values[key] {
+		siblings = append(siblings, map[string]any{"dot": "d", "content_type": cmp.Or(n.types[key], defaultContentType), "modified": fmt.Sprintf("2026-11-02T10:00:0%d.000Z", i), "encoding": "utf-8", "value": v})
+	}
+	doc := map[string]any{"context": "c", "siblings": siblings}
+	if len(siblings) == 1 {
+		doc = siblings[0]
+	}
+	doc["key"] = key
+	return doc
 }
 
 func (n *bucketNode) put(op nodeOp) map[string]any {
@@ -85,11 +122,12 @@ func (n *bucketNode) put(op nodeOp) map[string]any {
 	if op.Replace {
 		n.replaced++
 	}
-	if !n.ops[op.Idempotency_Key] {
-		n.ops[op.Idempotency_Key] = true
-		if op.Replace {
+	if id := op.Idempotency_Key + op.Context; !n.ops[id] {
+		n.ops[id] = true
+		if op.Replace || op.Context == fmt.Sprint(n.writes[op.Key]) {
 			n.values[op.Key] = nil
 		}
+		n.writes[op.Key]++
 		n.values[op.Key] = append(n.values[op.Key], op.Value)
 		n.types[op.Key] = op.Content_Type
 	}
@@ -104,16 +142,7 @@ func (n *bucketNode) list(w http.ResponseWriter, r *http.Request) {
 		if key <= r.URL.Query().Get("after") || !strings.HasPrefix(key, r.URL.Query().Get("prefix")) {
 			continue
 		}
-		siblings := []map[string]any{}
-		for i, v := range n.values[key] {
-			siblings = append(siblings, map[string]any{"dot": "d", "content_type": n.types[key], "modified": fmt.Sprintf("2026-11-02T10:00:0%d.000Z", i), "encoding": "utf-8", "value": v})
-		}
-		doc := map[string]any{"key": key, "context": "c", "siblings": siblings}
-		if len(siblings) == 1 {
-			doc = siblings[0]
-			doc["key"] = key
-		}
-		keys = append(keys, doc)
+		keys = append(keys, n.describe(key))
 	}
 	_ = json.NewEncoder(w).Encode(map[string]any{"bucket": "b", "keys": keys, "complete": true})
 }
@@ -181,10 +210,10 @@ func TestImportAndExport(t *testing.T) {
 	if _, err := os.Stat(path + ".import-state"); !errors.Is(err, os.ErrNotExist) {
 		t.Errorf("the state of a complete import: %v", err)
 	}
-	c.run("import", "b", path).want(t, 0) // again: another import, which replaces
+	c.run("import", "b", path).want(t, 0) // again: every key has its value already
 	n.wantLines(t, 1200)
-	if n.replaced != 2400 {
-		t.Errorf("%d of 2400 puts were to replace what is there", n.replaced)
+	if n.replaced != 1200 {
+		t.Errorf("two imports of 1200 lines sent %d puts", n.replaced)
 	}
 	out := path + ".out"
 	c.run("export", "b", out).want(t, 0, "1200 keys")
@@ -195,6 +224,19 @@ func TestImportAndExport(t *testing.T) {
 	c.in = linesOf(3)
 	c.run("import", "b").want(t, 0, "imported 3 lines")
 	c.run("import", "b", "-", "--state", out).want(t, 2, "cannot be resumed")
+}
+
+func TestImportWithoutPermissionToRead(t *testing.T) {
+	n := newBucketNode()
+	n.isWriteOnly = true
+	c := n.cli(t)
+	c.in = linesOf(2 * maxImportLines)
+	c.run("import", "b", "--concurrency", "1").want(t, 0)
+	if n.wantLines(t, 2*maxImportLines); n.gets != maxImportLines {
+		t.Errorf("%d reads were denied", n.gets)
+	}
+	c.in = strings.Repeat(`{"key":"k","value":"v","siblings":2}`+"\n", 2)
+	c.run("import", "b").want(t, exitDenied, "line 1")
 }
 
 // Files as some tools write them: with a byte order mark, also where two of them
@@ -255,7 +297,7 @@ func TestImportResumes(t *testing.T) {
 		t.Errorf("%d lines were other puts than before (%d done at first)", doubled, before)
 	}
 
-	n.refuse = full
+	n.refuse, n.values = full, map[string][]string{}
 	c.run("import", "b", path).want(t, 1)
 	text, _ := os.ReadFile(path)
 	text[200_00] = '#' // before the place
@@ -362,7 +404,7 @@ func TestImportFailsIfStateCannotBeSaved(t *testing.T) {
 func TestImportRemovesStateFiles(t *testing.T) {
 	n := newBucketNode()
 	path := writeFile(t, linesOf(10))
-	if err := os.WriteFile(path+".import-state.new", []byte("half a sta"), 0o600); err != nil {
+	if err := os.WriteFile(filepath.Join(filepath.Dir(path), ".lines.ndjson.import-state.starling-new"), []byte("half a sta"), 0o600); err != nil {
 		t.Fatal(err)
 	}
 	n.cli(t).run("import", "b", path).want(t, 0)
@@ -377,8 +419,8 @@ func TestExportSiblingsAndResume(t *testing.T) {
 	n.values = map[string][]string{"a": {"1"}, "b": {"old", "new"}, "c": {"3"}}
 	c := n.cli(t)
 	want := `{"key":"a","value":"1"}
-{"key":"b","value":"old"}
-{"key":"b","value":"new"}
+{"key":"b","value":"old","siblings":2}
+{"key":"b","value":"new","siblings":2}
 {"key":"c","value":"3"}
 `
 	o := c.run("export", "b")
@@ -395,7 +437,7 @@ func TestExportSiblingsAndResume(t *testing.T) {
 	c.run("export", "b", "--since", "yesterday").want(t, 2, "a date such as 2026-03-01")
 	path := filepath.Join(t.TempDir(), "out")
 	for cut := range len(want) + 1 { // wherever it was ended
-		if err := os.WriteFile(partialExportPath(path, "b", ""), []byte(want[:cut]), 0o600); err != nil {
+		if err := os.WriteFile(path+partialExportSuffix("b", ""), []byte(want[:cut]), 0o600); err != nil {
 			t.Fatal(err)
 		}
 		c.run("export", "b", path).want(t, 0)
@@ -403,20 +445,64 @@ func TestExportSiblingsAndResume(t *testing.T) {
 			t.Fatalf("cut at %d: %s", cut, got)
 		}
 	}
-	if err := os.WriteFile(partialExportPath(path, "b", ""), []byte("something else\n"), 0o600); err != nil {
+	if err := os.WriteFile(path+partialExportSuffix("b", ""), []byte("something else\n"), 0o600); err != nil {
 		t.Fatal(err)
 	}
 	c.run("export", "b", path).want(t, 1, "not a partial export")
 	// A part is gone on with by the export that it is of.
-	for _, other := range []string{partialExportPath(path, "c", ""), partialExportPath(path, "b", "a"), partialExportPath(path, "b", "b")} {
-		if other == partialExportPath(path, "b", "") {
+	for _, other := range []string{path + partialExportSuffix("c", ""), path + partialExportSuffix("b", "a"), path + partialExportSuffix("b", "b")} {
+		if other == path+partialExportSuffix("b", "") {
 			t.Errorf("%s is of several exports", other)
 		}
 	}
 	c.run("export", "b", path, "--prefix", "a").want(t, 0)
-	c.in = want
-	c.run("import", "b").want(t, 0)
-	if v := n.values["b"]; len(v) != 1 || v[0] != "new" {
-		t.Errorf("imported again: %q", v)
+	for _, tc := range []struct {
+		in   string
+		code int
+		want []string
+	}{
+		{want, 0, []string{"old", "new"}},
+		{want[:strings.Index(want, "new")], 1, nil},                  // no key is stored with only some of its siblings
+		{strings.Replace(want, `"b"`, `"x"`, 1), 0, []string{"new"}}, // unless a line was removed
+		{want + want, 0, []string{"old", "new"}},
+	} {
+		n.values, c.in = map[string][]string{}, tc.in
+		c.run("import", "b").want(t, tc.code)
+		if got := n.values["b"]; !slices.Equal(got, tc.want) || len(n.values["a"]) != 1 {
+			t.Errorf("after an import of\n%s\nthe bucket holds %q", tc.in, n.values)
+		}
 	}
+}
+
+func TestExportKeepsExistingFiles(t *testing.T) {
+	n := newBucketNode()
+	n.values["a"] = []string{"1"}
+	c := n.cli(t)
+	path := writeFile(t, "precious")
+	c.run("export", "b", path, "--prefix", "none").want(t, 1, "was not replaced")
+	c.run("export", "b", path, "--since", "2100-01-01").want(t, 1, "was not replaced")
+	c.run("export", "unknown", path).want(t, 1)
+	c.run("export", "../b", path).want(t, 2, "invalid bucket name")
+	c.run("export", "b", filepath.Dir(path)).want(t, 2, "is a directory")
+	c.run("import", "b", path, "--state", os.DevNull).want(t, 2, "not a regular file")
+	c.run("import", "b", path, "--from", "redis", "--report", path).want(t, 2, "already exists")
+	if entries, err := os.ReadDir(filepath.Dir(path)); err != nil || len(entries) != 1 {
+		t.Errorf("the directory has %v, %v", entries, err)
+	}
+	part := path + partialExportSuffix("b", "")
+	if err := os.WriteFile(part, []byte("precious"), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	c.run("export", "b", path).want(t, 1, "not a partial export")
+	// The keys of an interrupted export are gone by the time that it is resumed.
+	if err := os.WriteFile(path+partialExportSuffix("b", "k"), []byte(linesOf(3)), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	c.run("export", "b", path, "--prefix", "k").want(t, 1, "was not replaced")
+	for _, file := range []string{path, part} {
+		if got, err := os.ReadFile(file); string(got) != "precious" {
+			t.Errorf("%s has %q, %v", file, got, err)
+		}
+	}
+	c.run("export", "b", path+".new", "--prefix", "none").want(t, 0, "0 keys exported")
 }

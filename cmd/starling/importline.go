@@ -30,6 +30,9 @@ type recordDoc struct {
 	Meta        map[string]string `json:"meta,omitempty"`
 	// TTL is the lifetime of the value, measured from the time at which it is imported.
 	TTL string `json:"ttl,omitempty"`
+	// Siblings is the number of consecutive lines, including this one, that hold concurrent values
+	// of the key. It is omitted if the key has one value.
+	Siblings int `json:"siblings,omitempty"`
 }
 
 // defaultContentType is omitted from exported lines.
@@ -38,39 +41,42 @@ const defaultContentType = "application/octet-stream"
 // byteOrderMark is the UTF-8 byte order mark, which some tools write at the start of a file.
 var byteOrderMark = []byte("\ufeff")
 
-// parseRecord parses one input line into a put operation.
-func parseRecord(line []byte) (op client.Op, err error) {
+// parseRecord parses one input line into a put operation, and returns its field "siblings".
+func parseRecord(line []byte) (op client.Op, siblings int, err error) {
 	if bytes.IndexByte(line, 0) >= 0 { // never valid in JSON
-		return op, errors.New("input contains zero bytes and may be UTF-16 or UTF-32: convert it to UTF-8, for example with iconv -f UTF-16 -t UTF-8; to import a dump of another store, use --from")
+		return op, 0, errors.New("input contains zero bytes and may be UTF-16 or UTF-32: convert it to UTF-8, for example with iconv -f UTF-16 -t UTF-8; to import a dump of another store, use --from")
 	}
 	if !utf8.Valid(line) {
-		return op, errors.New("input is not UTF-8: use key_base64 and value_base64 for binary data; to import a dump of another store, use --from")
+		return op, 0, errors.New("input is not UTF-8: use key_base64 and value_base64 for binary data; to import a dump of another store, use --from")
 	}
 	var doc recordDoc
 	d := json.NewDecoder(bytes.NewReader(line))
 	d.DisallowUnknownFields()
 	if err := d.Decode(&doc); err != nil {
-		return op, err
+		return op, doc.Siblings, err
 	}
 	if _, err := d.Token(); err != io.EOF {
-		return op, errors.New("unexpected data after the JSON object")
+		return op, 0, errors.New("unexpected data after the JSON object")
+	}
+	if doc.Siblings < 0 || doc.Siblings > client.MaxBatch {
+		return op, 0, fmt.Errorf("invalid siblings %d: must be between 1 and %d", doc.Siblings, client.MaxBatch)
 	}
 	key, err := decodeField("key", doc.Key, doc.KeyBase64)
 	if err == nil && (len(key) == 0 || len(key) > client.MaxKeyBytes) {
 		err = fmt.Errorf("key is %d bytes long; must be between 1 and %d", len(key), client.MaxKeyBytes)
 	}
 	if err != nil {
-		return op, err
+		return op, doc.Siblings, err
 	}
 	op = client.Op{Kind: client.OpPut, Key: string(key), ContentType: doc.ContentType, Meta: doc.Meta}
 	if op.Data, err = decodeField("value", doc.Value, doc.ValueBase64); err != nil || doc.TTL == "" {
-		return op, err
+		return op, doc.Siblings, err
 	}
 	op.TTL, err = words.ParseDuration(doc.TTL)
 	if err == nil && op.TTL <= 0 {
 		err = fmt.Errorf("invalid ttl %q: must be positive", doc.TTL)
 	}
-	return op, err
+	return op, doc.Siblings, err
 }
 
 // decodeField returns the bytes of a field that is given either as text or in base64.
@@ -121,6 +127,17 @@ func (l *lineReader) next() ([]byte, error) {
 			return nil, err
 		}
 	}
+}
+
+// nextRecord returns the next non-blank line, and the results of parseRecord for it.
+func (l *lineReader) nextRecord() (op client.Op, siblings int, line []byte, err error) {
+	if line, err = l.next(); err != nil {
+		return op, 0, nil, err
+	}
+	if op, siblings, err = parseRecord(line); err != nil {
+		err = fmt.Errorf("line %d: %v", l.lines, err) // not wrapped, because io.EOF would mean the end of the input
+	}
+	return op, siblings, line, err
 }
 
 // readLine returns the next line including its newline. The last line may have no newline.

@@ -28,15 +28,17 @@ const (
 // If two lines have the same key, the second is sent only after the first has been acknowledged and
 // that progress has been saved to disk. The two lines are therefore never in flight together, and a
 // resumed import never resends the first line on top of the second. Each line replaces the key's
-// current value, whatever the bucket's conflict mode.
+// current value, whatever the bucket's conflict mode. The lines of a key's siblings count as one
+// line in this respect: they are always in the same batch.
 type lineImporter struct {
 	opts importOptions
 	file *os.File // the input if the import is resumable, otherwise nil
 	// lastMaybeSent is the number of the last line that an earlier run of this import may have
 	// sent.
 	lastMaybeSent int64
-	send          func(ctx context.Context, ops []client.Op, first bool) ([]client.Result, error)
-	progress      func(importState)
+	// send has the contract of [importer.Replacer.Replace].
+	send     func(ctx context.Context, ops []client.Op, first bool) ([]client.Result, error)
+	progress func(importState)
 
 	state importState // acknowledged progress; guarded by mu while batches are in flight
 
@@ -119,22 +121,28 @@ func (i *lineImporter) recordFailure(b *importBatch, err error) {
 func (i *lineImporter) readBatches(ctx context.Context, input io.Reader, startBatch func(*importBatch), inFlight *sync.WaitGroup) error {
 	lines := newLineReader(input, i.state.Offset, i.state.Lines)
 	b := &importBatch{}
+	// The siblings of a key must be written together. While some have yet to be read, missing is
+	// their number, and complete is the batch without that key.
+	missing, complete := 0, importBatch{}
 	for ctx.Err() == nil {
-		line, err := lines.next()
-		if err != nil {
+		op, siblings, line, err := lines.nextRecord()
+		if errors.Is(err, io.EOF) {
 			startBatch(b)
-			if errors.Is(err, io.EOF) {
-				return nil
+			return nil
+		}
+		if err != nil {
+			if missing > 0 {
+				b = &complete
 			}
+			startBatch(b)
 			return err
 		}
-		op, err := parseRecord(line)
-		if err != nil {
-			startBatch(b)
-			return fmt.Errorf("line %d: %w", lines.lines, err)
-		}
 		op.IdempotencyKey = i.state.idempotencyKey(lines.offset, line)
-		op.Replace = true
+		if missing > 0 && siblings > 1 && op.Key == b.ops[len(b.ops)-1].Key {
+			missing--
+			i.add(b, op, lines, len(line))
+			continue
+		}
 		if i.hasUnsavedLine(op.Key) {
 			startBatch(b)
 			b = &importBatch{}
@@ -143,10 +151,11 @@ func (i *lineImporter) readBatches(ctx context.Context, input io.Reader, startBa
 				return err
 			}
 		}
-		if len(b.ops) == maxImportLines || len(b.ops) > 0 && b.bytes+len(line) > maxImportBytes {
+		if len(b.ops) >= maxImportLines || len(b.ops) > 0 && b.bytes+len(line) > maxImportBytes {
 			startBatch(b)
 			b = &importBatch{}
 		}
+		missing, complete = max(siblings-1, 0), *b
 		i.add(b, op, lines, len(line))
 	}
 	return ctx.Err()

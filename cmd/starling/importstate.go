@@ -10,7 +10,8 @@ import (
 	"io"
 	"io/fs"
 	"os"
-	"path/filepath"
+
+	"starling/internal/safefile"
 )
 
 // importState is the progress of an import. It is saved to a file so that an interrupted import can
@@ -56,6 +57,9 @@ func (s *importState) idempotencyKey(end int64, line []byte) string {
 // loadImportState reads the state file at path and checks that it matches bucket and input. If the
 // file does not exist, it returns a new state.
 func loadImportState(path, bucket string, input io.ReaderAt) (importState, error) {
+	if info, err := os.Lstat(path); err == nil && !info.Mode().IsRegular() { // it would be removed at the end
+		return importState{}, usagef("state file %s is not a regular file; use --state to choose another", path)
+	}
 	text, err := readBounded(path, maxStateBytes)
 	if errors.Is(err, fs.ErrNotExist) {
 		return newImportState(bucket), nil
@@ -100,34 +104,14 @@ func digestBefore(input io.ReaderAt, offset int64) (string, error) {
 	return hex.EncodeToString(sum[:8]), nil
 }
 
-// save atomically replaces the state file at path. The temporary file has a fixed name, so a
-// leftover from a killed import is overwritten.
+// save atomically replaces the state file at path.
 func (s *importState) save(path string) error {
 	text, err := json.Marshal(s)
 	if err != nil {
 		return err
 	}
-	tmp := path + ".new"
-	f, err := os.OpenFile(tmp, os.O_WRONLY|os.O_CREATE|os.O_TRUNC, 0o600)
-	if err != nil {
+	if err := safefile.WriteFile(path, append(text, '\n'), 0o600); err != nil {
 		return fmt.Errorf("save import progress (use --state to choose another file): %w", err)
 	}
-	_, err = f.Write(append(text, '\n'))
-	err = errors.Join(err, f.Sync(), f.Close())
-	if err == nil {
-		err = os.Rename(tmp, path)
-	}
-	if err != nil {
-		return errors.Join(err, os.Remove(tmp))
-	}
-	return syncDir(filepath.Dir(path))
-}
-
-// syncDir syncs a directory, which makes a rename within it durable.
-func syncDir(path string) error {
-	d, err := os.Open(path)
-	if err != nil {
-		return err
-	}
-	return errors.Join(d.Sync(), d.Close())
+	return nil
 }

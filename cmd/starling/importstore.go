@@ -9,7 +9,6 @@ import (
 	"fmt"
 	"io"
 	"net"
-	"os"
 	"slices"
 	"strings"
 	"time"
@@ -18,6 +17,7 @@ import (
 
 	"starling/client"
 	"starling/config"
+	"starling/internal/safefile"
 	"starling/internal/words"
 	"starling/tools/importer"
 	"starling/tools/importer/source"
@@ -112,12 +112,15 @@ func (a *app) importStore(ctx context.Context, o importOptions, s *storeFlags, f
 	defer c.Close()
 	notes := bufio.NewWriter(io.Discard)
 	if s.report != "" {
-		f, openErr := os.OpenFile(s.report, os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o600) // O_EXCL: a typo must not overwrite the dump
+		f, openErr := safefile.Create(s.report, 0o600)
 		if openErr != nil {
 			return usagef("--report: %w", openErr)
 		}
+		if f.ReplacesData() { // a typo must not overwrite the dump
+			return errors.Join(usagef("--report: %s already exists: remove it, or choose another file", s.report), f.Discard())
+		}
 		notes.Reset(f)
-		defer func() { err = errors.Join(err, notes.Flush(), f.Close()) }()
+		defer func() { err = errors.Join(err, notes.Flush(), f.Commit()) }()
 	}
 	opts := importer.Options{Client: c, Batch: batch, Concurrency: o.concurrency, Rename: s.rename, DryRun: o.dryRun}
 	if o.dryRun {

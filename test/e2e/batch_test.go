@@ -110,9 +110,7 @@ func TestImportKilledAndResumed(t *testing.T) {
 		return wrong == 0
 	}, waittest.Reason(func() string { return wrongAt }))
 
-	// A second import leaves each value once. Only strict quorums guarantee that if a busy machine
-	// makes nodes miss their deadlines.
-	c.starling(0, 2, "bucket", "create", "b", "--sloppy=false")
+	// A second import, through another node, leaves each value once.
 	c.starling(0, 2, "import", "b", file)
 	exported := c.starling(0, 5, "export", "b")
 	if exported != text.String() {

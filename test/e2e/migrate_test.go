@@ -4,6 +4,8 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"os"
+	"os/exec"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -11,6 +13,8 @@ import (
 	"time"
 
 	"starling/client"
+	"starling/internal/skiptest"
+	"starling/internal/waittest"
 	"starling/tools/importer"
 	"starling/tools/importer/source"
 )
@@ -146,4 +150,37 @@ func importsAreRunAgain(t *testing.T, c *cluster, o importer.Options) {
 	c.run("kill", "3") // it might be the only one to know of an increment
 	wantCopy(t, from[:1], o, "counters need all nodes")
 	wantCopy(t, records{record("lww", "late", "1")}, o, "equal:0 written:1")
+}
+
+// The commands of the page work with a real server, also if a hash field has an expiry time.
+func TestDocumentedRedisDump(t *testing.T) {
+	t.Parallel()
+	for _, program := range []string{"redis-server", "redis-cli"} {
+		if _, err := exec.LookPath(program); err != nil {
+			skiptest.Missing(t, "Redis or Valkey (Debian: apt-get install redis-server)")
+		}
+	}
+	page, err := os.ReadFile(filepath.Join(root, "docs", "how-to", "moving-in.md"))
+	noError(t, err)
+	blocks := fencedBlock.FindAllStringSubmatch(string(page), -1)
+	commands := blocks[slices.IndexFunc(blocks, func(m []string) bool { return strings.Contains(m[3], "BGSAVE") })][3]
+	bin, err := filepath.Abs(filepath.Join(root, "bin"))
+	noError(t, err)
+	c, dir := share(t), t.TempDir()
+	server := exec.CommandContext(t.Context(), "redis-server", "--port", "0", "--unixsocket", "socket", "--save", "")
+	server.Dir = dir
+	noError(t, server.Start())
+	t.Cleanup(func() { _ = server.Wait() }) // it was killed
+	run := func(script string) error {
+		cmd := exec.Command("bash", "-euo", "pipefail", "-c", `redis-cli() { command redis-cli -s socket "$@"; }; `+script)
+		cmd.Dir, cmd.Env = dir, append(os.Environ(), "STARLING_ENDPOINT="+c.url(1, ""), "PATH="+bin+string(os.PathListSeparator)+os.Getenv("PATH"))
+		if out, err := cmd.CombinedOutput(); err != nil {
+			return fmt.Errorf("%w: %s", err, out)
+		}
+		return nil
+	}
+	waittest.NoError(t, "the server to start", func() error { return run("redis-cli -e HSET ada cart apples") })
+	// Servers older than Redis 7.4 and Valkey 9 reject HEXPIRE, which redis-cli ignores without -e.
+	noError(t, run("redis-cli HEXPIRE ada 3600 FIELDS 1 cart\n"+strings.ReplaceAll(commands, "sessions", "dumped")))
+	wantIn(t, c.do(200, "GET", 2, "/v1/buckets/dumped/keys/ada", ""), "apples")
 }

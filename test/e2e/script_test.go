@@ -18,6 +18,7 @@ import (
 //
 // which runs a program as exec does, and requires that exit code. $SHARED_CLUSTER is the endpoint
 // of the cluster that tests share. A script that uses it must break nothing, and have its own bucket.
+// $DUMPS is the directory with the dumps of other databases.
 func TestScripts(t *testing.T) {
 	t.Parallel()
 	bin, err := filepath.Abs(filepath.Join(root, "bin"))
@@ -30,6 +31,7 @@ func TestScripts(t *testing.T) {
 		RequireExplicitExec: true,
 		Setup: func(env *testscript.Env) error {
 			env.Setenv("PATH", bin+string(os.PathListSeparator)+env.Getenv("PATH"))
+			env.Setenv("DUMPS", filepath.Join(bin, "..", "tools", "importer", "source", "testdata"))
 			env.Setenv("SHARED_CLUSTER", shared.url(1, ""))
 			return nil
 		},

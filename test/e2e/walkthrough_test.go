@@ -6,6 +6,7 @@ import (
 	"os/exec"
 	"path/filepath"
 	"regexp"
+	"slices"
 	"strconv"
 	"strings"
 	"testing"
@@ -159,4 +160,46 @@ make() { command make -o build "$@"; }
 		}
 	}
 	return string(out)
+}
+
+// mention matches a starling command, or a flag on its own, in a page's text or code blocks.
+var mention = regexp.MustCompile("(?m)`(--[^`]*)`|(?:^|[`$&|] *| {2})starling ([a-z][^`#&|\n]*)")
+
+// Each command and flag that these pages mention, even in passing, is run by a walkthrough or a script.
+func TestMentionedCommandsAreRun(t *testing.T) {
+	t.Parallel()
+	read := func(path string) string {
+		text, err := os.ReadFile(filepath.Join(root, path))
+		noError(t, err)
+		return string(text)
+	}
+	run := read("test/e2e/testdata/script/moving-in.txtar")
+	for _, page := range []string{"buckets", "backup", "operations"} {
+		for _, s := range parseSteps(read("docs/how-to/" + page + ".md")) {
+			run += s.script
+		}
+	}
+	for _, page := range []string{"buckets", "moving-in"} {
+		for _, m := range mention.FindAllStringSubmatch(read("docs/how-to/"+page+".md"), -1) {
+			words := essentialWords(m[1] + m[2])
+			isRun := slices.ContainsFunc(strings.Split(strings.ReplaceAll(run, ";", "\n"), "\n"), func(line string) bool {
+				return !slices.ContainsFunc(words, func(w string) bool { return !slices.Contains(strings.Fields(line), w) })
+			})
+			if !isRun && !slices.Contains(words, "riak") { // Riak needs other machines
+				t.Errorf("%s.md mentions %q, but no test runs it", page, m[1]+m[2])
+			}
+		}
+	}
+}
+
+// essentialWords returns the subcommands, the flags and the source format of a command line.
+func essentialWords(command string) (words []string) {
+	previous := "starling"
+	for word := range strings.FieldsSeq(command) {
+		if strings.HasPrefix(word, "--") || word != "…" && slices.Contains([]string{"starling", "bucket", "cluster", "--from"}, previous) {
+			words = append(words, word)
+		}
+		previous = word
+	}
+	return words
 }

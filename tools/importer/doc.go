@@ -1,5 +1,5 @@
 // Package importer copies the keys of another store into a cluster, and reports the outcome for
-// every key.
+// every key ([Copy]). It also writes the keys of an export back to a bucket ([Replacer]).
 //
 // It reads each key before writing it, and sends only the writes needed to make the cluster match
 // the source. An import therefore keeps no state: after an interruption it can be run again, and a

@@ -4,17 +4,20 @@ import (
 	"bytes"
 	"cmp"
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"maps"
 	"net/http"
 	"slices"
 	"strconv"
+	"strings"
 	"time"
 
 	"starling/client"
+	"starling/store/datatype"
 	"starling/store/datatype/crdt"
+	"starling/store/object"
+	"starling/store/version"
 	"starling/tools/importer/source"
 )
 
@@ -65,36 +68,47 @@ func (c *copier) write(ctx context.Context, t *target, records []source.Record) 
 	return nil
 }
 
-// read returns the current context and siblings of each record's key. A single value is returned as
-// one sibling, and a missing key as no siblings.
+// read returns the current context and siblings of each record's key.
 func (c *copier) read(ctx context.Context, t *target, records []source.Record) ([]client.Value, error) {
-	gets := make([]client.Op, len(records))
+	keys := make([]string, len(records))
 	for i, r := range records {
-		gets[i] = client.Op{Kind: client.OpGet, Key: r.Key}
+		keys[i] = r.Key
 	}
 	// The read must see the writes of an earlier run, regardless of the bucket's consistency level.
-	o := client.BatchOptions{Consistency: client.Consistency{Level: "quorum", Strict: true}, Timeout: c.Batch.Timeout, Resolve: client.LatestModified}
+	o := client.BatchOptions{Consistency: client.Consistency{Level: "quorum", Strict: true}, Timeout: c.Batch.Timeout}
 	if t.Mode == "counter" {
 		o.Consistency.Level = "all"
 	}
-	results, err := c.Client.Batch(ctx, t.Name, gets, &o)
-	held := make([]client.Value, len(results))
+	held, errs, err := t.read(ctx, c.Client, keys, o)
+	return held, cmp.Or(err, cmp.Or(errs...))
+}
+
+// read returns the current context and siblings of each key, or the reason why the key could not be
+// read. A single value is returned as one sibling, and a missing key as no siblings.
+func (t *target) read(ctx context.Context, c *client.Client, keys []string, o client.BatchOptions) (held []client.Value, errs []error, _ error) {
+	gets := make([]client.Op, len(keys))
+	for i, key := range keys {
+		gets[i] = client.Op{Kind: client.OpGet, Key: key}
+	}
+	o.Resolve = client.LatestModified
+	results, err := c.Batch(ctx, t.Name, gets, &o)
+	held, errs = make([]client.Value, len(results)), make([]error, len(results))
 	for i, r := range results {
 		var absent *client.NotFoundError
 		switch v := r.Value; {
 		case errors.As(r.Err, &absent):
 			held[i].Context = absent.Context
 		case r.Err != nil && t.Mode == "counter":
-			return nil, fmt.Errorf("%w (counters need all nodes up)", r.Err)
+			errs[i] = fmt.Errorf("%w (counters need all nodes up, and the permission to read)", r.Err)
 		case r.Err != nil:
-			return nil, r.Err
+			errs[i] = r.Err
 		case v.Siblings == nil:
 			held[i] = client.Value{Context: v.Context, Siblings: []client.Sibling{{Data: v.Data, ContentType: v.ContentType, Meta: v.Meta, Expires: v.Expires}}}
 		default:
 			held[i] = *v
 		}
 	}
-	return held, err
+	return held, errs, err
 }
 
 // adapt reduces a record to the data that the bucket can store, and adds a note for each change.
@@ -130,15 +144,21 @@ func (t *target) plan(r *source.Record, held client.Value, now time.Time) (ops [
 	for _, v := range r.Values {
 		op := client.Op{Kind: client.OpPut, Key: r.Key, TTL: ttl, Data: v.Data, ContentType: v.ContentType, Meta: v.Meta, Context: cmp.Or(held.Context, client.NoContext)}
 		if t.Mode == "counter" {
-			op = client.Op{Kind: client.OpAdd, Key: r.Key, TTL: ttl, Delta: parseCounter(v.Data)}
-			if len(held.Siblings) > 0 {
-				// if this overflows, the sum overflows too and the node rejects the write
-				op.Delta -= parseCounter(held.Siblings[0].Data)
-			}
+			op = counterOp(op, held.Siblings)
 		}
 		ops = append(ops, op)
 	}
 	return ops
+}
+
+// counterOp returns the increment that changes a counter from its held value to the value of put.
+func counterOp(put client.Op, held []client.Sibling) client.Op {
+	add := client.Op{Kind: client.OpAdd, Key: put.Key, TTL: put.TTL, Delta: parseCounter(put.Data)}
+	if len(held) > 0 {
+		// if this overflows, the sum overflows too and the node rejects the write
+		add.Delta -= parseCounter(held[0].Data)
+	}
+	return add
 }
 
 // parseCounter returns the value of a counter. A non-numeric value that was written before the
@@ -148,24 +168,39 @@ func parseCounter(b []byte) int64 {
 	return n
 }
 
+// sameValue reports whether a read returns s after v has been written to the bucket.
 func (t *target) sameValue(v source.Value, s client.Sibling) bool {
-	if t.Mode == "union" { // the node reorders and reformats the elements
-		return slices.Equal(sortedElements(v.Data), sortedElements(s.Data))
+	if t.Mode == "counter" {
+		n, err := strconv.ParseInt(string(v.Data), 10, 64)
+		return err == nil && string(s.Data) == strconv.FormatInt(n, 10)
 	}
-	return bytes.Equal(v.Data, s.Data) && cmp.Or(v.ContentType, "application/octet-stream") == s.ContentType && maps.Equal(v.Meta, s.Meta)
+	v = t.normalize(v)
+	return bytes.Equal(v.Data, s.Data) && v.ContentType == s.ContentType && maps.Equal(v.Meta, s.Meta)
 }
 
-// sortedElements returns a canonical string for each element of a JSON array, sorted.
-func sortedElements(array []byte) (texts []string) {
-	var list []any
-	if json.Unmarshal(array, &list) != nil {
-		return []string{string(array)}
+// normalize returns v in the form in which a read returns it. For example, the mode union sorts and
+// reformats the elements of an array.
+func (t *target) normalize(v source.Value) source.Value {
+	put := &datatype.Put{Value: v.Data, ContentType: cmp.Or(v.ContentType, "application/octet-stream")}
+	for name, value := range v.Meta {
+		put.Meta = append(put.Meta, object.Field{Name: strings.ToLower(name), Value: value})
 	}
-	for _, e := range list {
-		texts = append(texts, fmt.Sprintf("%#v", e))
+	m := datatype.Mutation{Op: put}
+	s := m.Sibling()
+	if mode, err := datatype.ParseMode(t.Mode); err == nil && mode.Type().MergesValues() {
+		u, err := mode.Type().Apply(m, datatype.Target{Dot: version.Dot{Actor: 1, Seq: 1}})
+		if err != nil {
+			return source.Value{} // no read returns a value without a content type
+		}
+		if live := datatype.Read(mode, object.Object{Siblings: []object.Sibling{u.Sibling}}, 0).Live; len(live) == 1 {
+			s = live[0]
+		}
 	}
-	slices.Sort(texts)
-	return texts
+	v = source.Value{Data: s.Value, ContentType: s.ContentType, Meta: map[string]string{}}
+	for _, f := range s.Meta {
+		v.Meta[f.Name] = f.Value
+	}
+	return v
 }
 
 func sameExpiry(r *source.Record, expires time.Time) bool {

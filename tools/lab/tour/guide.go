@@ -12,6 +12,7 @@ import (
 	"time"
 	"unicode/utf8"
 
+	"starling/internal/safefile"
 	"starling/tools/lab/demo"
 )
 
@@ -54,7 +55,7 @@ func (g *Guide) saveBookmark(p Place) {
 	}
 	err := os.MkdirAll(filepath.Dir(g.Bookmark), 0o700)
 	if err == nil {
-		err = os.WriteFile(g.Bookmark, fmt.Appendln(nil, p.Lesson.Name, p.step), 0o600)
+		err = safefile.WriteFile(g.Bookmark, fmt.Appendln(nil, p.Lesson.Name, p.step), 0o600)
 	}
 	if err != nil {
 		g.Bookmark = ""

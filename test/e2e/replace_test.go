@@ -1,0 +1,177 @@
+package e2e
+
+import (
+	"bytes"
+	"context"
+	"crypto/rand"
+	"errors"
+	"fmt"
+	"io"
+	"net/http"
+	"slices"
+	"testing"
+	"time"
+
+	"starling/client"
+	"starling/store/datatype"
+	"starling/tools/importer"
+)
+
+// fillBucket creates a bucket that is named after its mode, with typical values for that mode.
+func fillBucket(t *testing.T, c *cluster, cl *client.Client, mode string) {
+	_, err := cl.CreateBucket(t.Context(), mode, client.BucketProperties{Conflicts: mode})
+	noError(t, err)
+	path := "/v1/buckets/" + mode + "/keys/"
+	switch mode {
+	case "counter":
+		c.do(200, "POST", 1, path+"k/add", `{"delta":1000}`)
+		c.do(200, "POST", 1, path+"zero/add", `{"delta":0}`)
+		c.do(200, "POST", 1, path+"expiring/add?ttl=24h", `{"delta":-9223372036854775808}`)
+		return
+	case "redis":
+		for _, command := range [][]string{{"SADD", "set", "a", "\xff"}, {"HSET", "hash", "f", "v"}, {"EXPIRE", "hash", "86400"}, {"INCRBY", "count", "7"}} {
+			c.redis(1, command...)
+		}
+	case "siblings":
+		for _, value := range []string{"z", "a", "m"} {
+			c.do(204, "PUT", 1, path+"many", value, "X-Starling-Context", client.NoContext)
+			time.Sleep(time.Second)
+		}
+	}
+	value := map[string]string{"union": `["b", 9007199254740993]`, "json-merge": `{"b": 1, "a": {}}`}[mode]
+	if value == "" {
+		value = "1.50"
+	}
+	c.do(204, "PUT", 1, path+"k", value, "Content-Type", "text/plain", "X-Starling-Meta-Owner", "ada")
+	c.do(204, "PUT", 1, path+"expiring?ttl=24h", value)
+}
+
+// exportBucket returns the puts for all values of a bucket, and the contexts of its keys.
+func exportBucket(t *testing.T, cl *client.Client, bucket string) (puts []client.Op, contexts []string) {
+	for key, err := range cl.Keys(t.Context(), bucket, &client.KeysOptions{Values: true}) {
+		noError(t, err)
+		v := key.Value
+		if contexts = append(contexts, v.Context); v.Siblings == nil {
+			v.Siblings = []client.Sibling{{Data: v.Data, ContentType: v.ContentType, Meta: v.Meta, Expires: v.Expires}}
+		}
+		slices.SortFunc(v.Siblings, func(a, b client.Sibling) int { return bytes.Compare(a.Data, b.Data) })
+		for _, s := range v.Siblings {
+			put := client.Op{Kind: client.OpPut, Key: key.Name, Data: s.Data, ContentType: s.ContentType, Meta: s.Meta}
+			if !s.Expires.IsZero() {
+				put.TTL = time.Until(s.Expires).Round(time.Hour)
+			}
+			puts = append(puts, put)
+		}
+	}
+	return puts, contexts
+}
+
+// newImport gives puts the idempotency keys of a new import.
+func newImport(puts []client.Op) []client.Op {
+	puts = slices.Clone(puts)
+	for i := range puts {
+		puts[i].IdempotencyKey = rand.Text()
+	}
+	return puts
+}
+
+func replace(ctx context.Context, cl *client.Client, bucket string, puts []client.Op, firstTry bool) error {
+	r, err := importer.NewReplacer(ctx, cl, bucket, client.BatchOptions{})
+	if err != nil {
+		return err
+	}
+	results, err := r.Replace(ctx, puts, firstTry)
+	for _, result := range results {
+		err = errors.Join(err, result.Err)
+	}
+	return err
+}
+
+// interruptedTransport passes a number of batches on, and keeps the next one instead of sending it.
+type interruptedTransport struct {
+	next    http.RoundTripper
+	batches int
+	kept    *http.Request
+}
+
+func (i *interruptedTransport) RoundTrip(r *http.Request) (*http.Response, error) {
+	if r.Method == http.MethodPost {
+		if i.batches--; i.batches < 0 {
+			i.kept = r.Clone(context.Background())
+			return nil, io.ErrUnexpectedEOF
+		}
+	}
+	return i.next.RoundTrip(r)
+}
+
+func TestEveryModeSurvivesExportAndImport(t *testing.T) {
+	simulate(t, 3, []string{"STARLING_PARTITIONS=4", "STARLING_REDIS_DATABASES=redis"}, func(t *testing.T, c *cluster) {
+		ctx, cl := t.Context(), c.dial(1, 2, 3)
+		for m := datatype.Siblings; m <= datatype.Linearizable; m++ {
+			mode := m.String()
+			fillBucket(t, c, cl, mode)
+			puts, _ := exportBucket(t, cl, mode)
+			// The import is killed before each of its requests in turn, and resumed through another node.
+			// The request of the killed import arrives just before, or after, the resumed import.
+			for run, isComplete := 0, false; !isComplete; run++ {
+				bucket := fmt.Sprint(mode, "-", run)
+				_, err := cl.CreateBucket(ctx, bucket, client.BucketProperties{Conflicts: mode})
+				noError(t, err)
+				transport := &interruptedTransport{next: c.http.Transport, batches: run / 2}
+				killed, err := client.New(client.Options{Endpoints: []string{c.url(1, "")}, HTTPClient: &http.Client{Transport: transport}, DisableRing: true, Attempts: 1})
+				noError(t, err)
+				first := newImport(puts)
+				isComplete = replace(ctx, killed, bucket, first, true) == nil
+				killed.Close()
+				for step := range 2 {
+					if step != run%2 {
+						noError(t, replace(ctx, c.dial(2), bucket, first, false))
+					} else if transport.kept != nil {
+						_, err := c.send(transport.kept)
+						noError(t, err)
+					}
+				}
+				got, contexts := exportBucket(t, cl, bucket)
+				if fmt.Sprint(got) != fmt.Sprint(puts) {
+					t.Fatalf("%s holds\n%v\nwant\n%v", bucket, got, puts)
+				}
+				noError(t, replace(ctx, c.dial(3), bucket, newImport(puts), true))
+				if _, after := exportBucket(t, cl, bucket); !slices.Equal(after, contexts) {
+					t.Fatalf("a second import wrote to %s", bucket)
+				}
+			}
+		}
+	})
+}
+
+func TestImportOverOtherValues(t *testing.T) {
+	simulate(t, 3, []string{"STARLING_PARTITIONS=4"}, func(t *testing.T, c *cluster) {
+		ctx, cl := t.Context(), c.dial(1, 2)
+		put := func(value string) []client.Op {
+			return newImport([]client.Op{{Kind: client.OpPut, Key: "k", Data: []byte(value)}})
+		}
+		for _, mode := range []string{"counter", "union"} {
+			_, err := cl.CreateBucket(ctx, mode, client.BucketProperties{Conflicts: mode})
+			noError(t, err)
+		}
+		for _, count := range []string{"5", "-2", "5"} {
+			noError(t, replace(ctx, cl, "counter", put(count), true))
+			wantHeld(t, cl, "counter", "k", count)
+		}
+
+		// A line that is sent again does not overwrite what a client has written since.
+		line := put("imported")
+		noError(t, replace(ctx, cl, "b", line, true))
+		c.do(204, "PUT", 1, keys+"k", "newer")
+		noError(t, replace(ctx, cl, "b", line, false))
+		wantHeld(t, cl, "b", "k", "newer")
+
+		// With an owner down, a blind write that may be a retry leaves recent values in place.
+		noError(t, replace(ctx, cl, "union", put("[9007199254740992]"), true))
+		c.run("kill", "3")
+		for _, bucket := range []string{"b", "union"} {
+			noError(t, replace(ctx, cl, bucket, put("[9007199254740993]"), false))
+			wantHeld(t, cl, bucket, "k", "[9007199254740993]")
+		}
+	})
+}

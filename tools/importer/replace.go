@@ -1,0 +1,274 @@
+package importer
+
+import (
+	"cmp"
+	"context"
+	"crypto/sha256"
+	"errors"
+	"fmt"
+	"net/http"
+	"slices"
+	"strconv"
+	"sync/atomic"
+	"time"
+
+	"starling/client"
+	"starling/tools/importer/source"
+)
+
+// maxAddTimeout is the longest timeout that a node accepts for a batch with increments.
+const maxAddTimeout = 10 * time.Second
+
+// A Replacer gives keys the values that an export lists, in a bucket of any conflict mode. Unlike
+// [Copy], it neither declares the bucket nor adapts values to it. It is safe for concurrent use on
+// different keys.
+type Replacer struct {
+	client *client.Client
+	bucket target
+	// reads and writes are the options of the two kinds of batches.
+	reads, writes client.BatchOptions
+	// isWriteOnly is set once all reads of a batch were denied. Further attempts would only fill the
+	// audit log.
+	isWriteOnly atomic.Bool
+}
+
+// NewReplacer returns a Replacer for a bucket. Unless o asks for something else, it reads and writes
+// with strict quorums whatever the bucket's properties, so that it sees all its earlier writes.
+func NewReplacer(ctx context.Context, c *client.Client, bucket string, o client.BatchOptions) (*Replacer, error) {
+	b, err := c.ShowBucket(ctx, bucket)
+	if err != nil {
+		return nil, err
+	}
+	o.Consistency.Level = cmp.Or(o.Consistency.Level, client.Quorum)
+	o.Consistency.Strict = o.Consistency.Strict || !o.Consistency.Sloppy && o.Consistency.Level != client.Any
+	r := &Replacer{client: c, bucket: target{BucketReport{Name: bucket, Mode: b.Properties.Conflicts}, b.Properties}, reads: o, writes: o}
+	switch {
+	case r.bucket.Mode == "counter":
+		// An increment that an interrupted import left on one owner would otherwise count twice.
+		r.reads.Consistency = client.Consistency{Level: client.All, Strict: true}
+		r.writes.Timeout = min(o.Timeout, maxAddTimeout)
+	case o.Consistency.Level == client.Any:
+		r.reads.Consistency.Level = client.One
+	}
+	return r, nil
+}
+
+// replacement is the state of one key during a call to Replace.
+type replacement struct {
+	puts   []client.Op    // the values to store, newest last
+	result *client.Result // of the key's first put
+	held   *client.Value  // as last read; nil if the caller may not read the key
+}
+
+// Replace makes each key hold exactly the values that puts lists for it, and does not write a key
+// that already does. Consecutive puts of one key are siblings, newest last. A bucket that does not
+// keep siblings gets the newest one.
+//
+// Each put must have an idempotency key, and firstTry is true if none of these has been used before.
+// If an earlier call has stored a put, and a client has overwritten it since, Replace keeps the
+// client's value. It cannot do so for a counter, which is always set to the given count.
+//
+// The results correspond to puts, and only their Err is set. If the error is not nil, the results
+// are nil and any of the keys may have been written.
+func (r *Replacer) Replace(ctx context.Context, puts []client.Op, firstTry bool) ([]client.Result, error) {
+	results := make([]client.Result, len(puts))
+	var keys []*replacement
+	for i, put := range puts {
+		if i == 0 || put.Key != puts[i-1].Key {
+			keys = append(keys, &replacement{result: &results[i]})
+		}
+		k := keys[len(keys)-1]
+		if r.bucket.Mode != "siblings" {
+			k.puts = nil
+		}
+		k.puts = append(k.puts, put)
+	}
+	err := r.read(ctx, keys)
+	switch keys = slices.DeleteFunc(keys, r.isFinished); {
+	case err != nil:
+	case r.bucket.Mode == "counter":
+		err = r.setCounters(ctx, keys)
+	default:
+		err = r.setValues(ctx, keys, firstTry)
+	}
+	if err != nil {
+		return nil, err
+	}
+	return results, nil
+}
+
+// isFinished reports whether k has failed, or held the right values when it was last read.
+func (r *Replacer) isFinished(k *replacement) bool {
+	return k.result.Err != nil || k.held != nil && len(k.held.Siblings) == len(k.puts) && len(r.missingPuts(k)) == 0
+}
+
+// missingPuts returns the puts whose values the key did not hold when it was last read.
+func (r *Replacer) missingPuts(k *replacement) (missing []client.Op) {
+	rest := slices.Clone(k.held.Siblings)
+	for _, put := range k.puts {
+		value := source.Value{Data: put.Data, ContentType: put.ContentType, Meta: put.Meta}
+		lifetime := source.Record{TTL: cmp.Or(put.TTL, r.bucket.properties.TTL)}
+		i := slices.IndexFunc(rest, func(s client.Sibling) bool { return r.bucket.sameValue(value, s) && sameExpiry(&lifetime, s.Expires) })
+		if i < 0 {
+			missing = append(missing, put)
+		} else {
+			rest = slices.Delete(rest, i, i+1)
+		}
+	}
+	return missing
+}
+
+// setValues writes keys that are not counters.
+//
+// It starts with a blind write, because the nodes recognize a blind write that is sent again even
+// if the key has changed in between. That is not enough for a key with siblings. Nor is it always
+// enough for a key that had a value: a retried blind write leaves values in place if it cannot tell
+// that they are older. Such keys are read again, and completed by further writes.
+func (r *Replacer) setValues(ctx context.Context, keys []*replacement, firstTry bool) error {
+	err := r.write(ctx, keys, firstTry, func(k *replacement) client.Op {
+		put := k.puts[0]
+		put.Replace = true
+		return put
+	})
+	if err != nil {
+		return err
+	}
+	keys = slices.DeleteFunc(keys, func(k *replacement) bool {
+		return k.result.Err != nil || k.held == nil || len(k.held.Siblings) == 0 && len(k.puts) == 1
+	})
+	unchanged, err := r.reread(ctx, keys)
+	if err != nil {
+		return err
+	}
+	pending := map[*replacement][]client.Op{}
+	for _, k := range keys {
+		if k.held != nil && !r.isFinished(k) {
+			pending[k] = r.planCompletion(k, unchanged[k])
+		}
+	}
+	// Siblings are written one after the other, so that their timestamps keep their order.
+	for i := 0; len(keys) > 0 && err == nil; i++ {
+		keys = slices.DeleteFunc(keys, func(k *replacement) bool { return k.result.Err != nil || len(pending[k]) <= i })
+		err = r.write(ctx, keys, false, func(k *replacement) client.Op { return pending[k][i] })
+	}
+	return err
+}
+
+// planCompletion returns the puts that a key still needs after its blind write. isUnchanged is true
+// if that write had no effect, because an earlier call had already stored it.
+func (r *Replacer) planCompletion(k *replacement, isUnchanged bool) []client.Op {
+	puts := r.missingPuts(k)
+	held := len(k.held.Siblings)
+	hasOnlyOwnValues := held > 0 && held == len(k.puts)-len(puts)
+	switch {
+	case hasOnlyOwnValues:
+	case isUnchanged: // a client has written the key since the earlier call
+		return nil
+	default:
+		puts = slices.Clone(k.puts)
+	}
+	// A put's context is part of its identity. With an empty one, a sibling is stored once even if
+	// both an interrupted call and its successor send it.
+	for i := range puts {
+		puts[i].Context = client.NoContext
+	}
+	if !hasOnlyOwnValues {
+		puts[0].Context = cmp.Or(k.held.Context, client.NoContext)
+	}
+	return puts
+}
+
+// setCounters adds to each counter the difference between the count to store and the count read.
+//
+// The increment's idempotency key is derived from the state that was read. Two imports that read the
+// same state therefore add the difference once, even if one is a killed process whose request is
+// still under way.
+func (r *Replacer) setCounters(ctx context.Context, keys []*replacement) error {
+	keys = slices.DeleteFunc(keys, func(k *replacement) bool {
+		if _, err := strconv.ParseInt(string(k.puts[0].Data), 10, 64); err != nil {
+			k.result.Err = fmt.Errorf("bucket %s holds counters, but the value %.40q is not a 64-bit integer", r.bucket.Name, k.puts[0].Data)
+		}
+		return k.result.Err != nil
+	})
+	increment := func(k *replacement) client.Op { return counterOp(k.puts[0], k.held.Siblings) }
+	err := r.write(ctx, keys, false, func(k *replacement) client.Op {
+		add := increment(k)
+		add.IdempotencyKey = fmt.Sprintf("import-%.16x", sha256.Sum256([]byte(k.held.Context)))
+		return add
+	})
+	if err != nil {
+		return err
+	}
+	// A counter that has expired or was purged returns to a state that it had before. The nodes may
+	// then mistake the increment for the one that an earlier import sent.
+	unchanged, err := r.reread(ctx, keys)
+	if err != nil {
+		return err
+	}
+	keys = slices.DeleteFunc(keys, func(k *replacement) bool { return k.result.Err != nil || !unchanged[k] })
+	return r.write(ctx, keys, false, increment)
+}
+
+// read updates the field held of each key. The permission to read is needed only for counters and
+// siblings. Other keys are then written without a comparison.
+func (r *Replacer) read(ctx context.Context, keys []*replacement) error {
+	needsRead := func(k *replacement) bool { return len(k.puts) > 1 || r.bucket.Mode == "counter" }
+	if r.isWriteOnly.Load() {
+		keys = slices.DeleteFunc(slices.Clone(keys), func(k *replacement) bool { return k.held == nil && !needsRead(k) })
+	}
+	names := make([]string, len(keys))
+	for i, k := range keys {
+		names[i] = k.puts[0].Key
+	}
+	held, errs, err := r.bucket.read(ctx, r.client, names, r.reads)
+	denied := 0
+	for i := range held {
+		k := keys[i]
+		if p, ok := errors.AsType[*client.Problem](errs[i]); ok && p.Status == http.StatusForbidden && !needsRead(k) {
+			k.held = nil
+			denied++
+		} else {
+			k.held, k.result.Err = &held[i], cmp.Or(k.result.Err, errs[i])
+		}
+	}
+	if denied > 0 && denied == len(keys) {
+		r.isWriteOnly.Store(true)
+	}
+	return err
+}
+
+// reread reads keys again, and returns those that have not been written since the previous read.
+func (r *Replacer) reread(ctx context.Context, keys []*replacement) (unchanged map[*replacement]bool, err error) {
+	before := make([]string, len(keys))
+	for i, k := range keys {
+		before[i] = k.held.Context
+	}
+	err = r.read(ctx, keys)
+	unchanged = map[*replacement]bool{}
+	for i, k := range keys {
+		unchanged[k] = k.held != nil && k.held.Context == before[i]
+	}
+	return unchanged, err
+}
+
+// write sends one operation for each key, and records the failures in the keys' results.
+func (r *Replacer) write(ctx context.Context, keys []*replacement, firstTry bool, opFor func(*replacement) client.Op) error {
+	ops := make([]client.Op, len(keys))
+	for i, k := range keys {
+		ops[i] = opFor(k)
+	}
+	o := r.writes
+	o.FirstTry = firstTry
+	for len(ops) > 0 {
+		n := batchLen(ops)
+		results, err := r.client.Batch(ctx, r.bucket.Name, ops[:n], &o)
+		if err != nil {
+			return err
+		}
+		for i, result := range results {
+			keys[i].result.Err = result.Err
+		}
+		ops, keys = ops[n:], keys[n:]
+	}
+	return nil
+}
