@@ -199,6 +199,8 @@ check.redis-suite: ## Redis's own tests; REDIS_SOURCE is the unpacked source of 
 		-redis-source $(abspath $(or $(REDIS_SOURCE),$(error set REDIS_SOURCE to the unpacked source of Redis 7.0)))
 check.redis-faults: ## INCR, Express, PHP and Django while nodes are killed and paused
 	$(E2ETEST) -tags redis -run '^TestRedis(Incr|Apps)$$' -v $(TESTFLAGS)
+check.disaster: build bin/bench ## a lost cluster is recovered by the commands of the backup how-to; needs Linux and SeaweedFS
+	bin/bench disaster $(BENCHFLAGS)
 check.month: ## nothing grows in a simulated month, idle or busy; takes two hours
 	@$(SEARCH) -month idle
 	@$(SEARCH) -month busy
@@ -292,8 +294,10 @@ bench.ring-balance: ## the table of worst-case balance in ring/doc.go
 bench.restart: ## how fast a store with a million keys opens after SIGKILL
 	$(MEASURE) ./store -run '^TestMillion$$' $(TESTFLAGS)
 
-$(filter-out $(GO_BENCHMARKS),$(filter bench.%,$(NAMED))): build
-	CGO_ENABLED=0 $(GO) build -o bin/bench ./tools/bench
+.PHONY: bin/bench
+bin/bench:
+	CGO_ENABLED=0 $(GO) build -o $@ ./tools/bench
+$(filter-out $(GO_BENCHMARKS),$(filter bench.%,$(NAMED))): build bin/bench
 	bin/bench $(@:bench.%=%) $(BENCHFLAGS)
 
 # make record

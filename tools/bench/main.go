@@ -47,6 +47,7 @@ var scenarios = []scenario{
 	{"list", "listing a bucket in which most keys were deleted", list},
 	{"backup", "a full and an incremental backup under load, and a restore into a different cluster layout", backup},
 	{"backup-faults", "backups to SeaweedFS while their node, an owner or the storage is killed", backupFaults},
+	{"disaster", "a secure cluster and a file of its newest backup are lost, and the how-to page recovers it", disaster},
 	{"memory", "overload over HTTP and Redis under a real memory limit, with a join and a backup; needs root", memory},
 	{"soak", "resource use under a long mixed load while nodes restart, join and leave", soak},
 	{"quiet-day", "hours of ordinary load and maintenance under Prometheus, which must raise no alarm", quiet},
