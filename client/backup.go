@@ -64,6 +64,10 @@ type Backup struct {
 	Buckets []BackupBucket `json:"buckets,omitempty"`
 }
 
+// HasKeysInDoubt reports whether some keys may be outdated in the backup, or missing from it,
+// because the cluster had lost writes.
+func (b Backup) HasKeysInDoubt() bool { return b.PartitionsInDoubt > 0 || b.KeysInDoubt > 0 }
+
 // BackupBucket describes one bucket in a backup. Bytes is the uncompressed size of its objects.
 type BackupBucket struct {
 	Name      string `json:"name"`

@@ -82,13 +82,13 @@ func (c *backupRun) markDoubts(ctx context.Context) error {
 	}
 	slices.SortFunc(m.Doubts.Keys, slices.Compare)
 	m.PartitionsInDoubt, m.KeysInDoubt = len(d.partitions)+len(d.linearizable), len(m.Doubts.Keys)
-	c.noteDoubts(m.Backup, "Keep the earlier backups, and see starling doctor.")
+	c.noteDoubts(m.Backup, "See starling doctor.")
 	return nil
 }
 
 // noteDoubts adds a note if the backup has keys in doubt, followed by advice.
 func (j *job) noteDoubts(b client.Backup, advice string) {
-	if b.PartitionsInDoubt+b.KeysInDoubt > 0 {
+	if b.HasKeysInDoubt() {
 		j.note("The backup has keys in doubt (%s and %s). The cluster may have lost their latest writes, so they may be outdated or missing. %s",
 			words.Count(b.PartitionsInDoubt, "partition"), words.Count(b.KeysInDoubt, "single key"), advice)
 	}

@@ -155,7 +155,7 @@ func (r *restoreRun) declare(known bucket.Registry) (g bucket.Registry, err erro
 		want := clampQuorums(saved.Properties, r.opts.Replica.View().Ring().Config().Replicas)
 		switch inUse := present.Declared || r.used[to]; {
 		case inUse && present.Properties.Mode != want.Mode:
-			return nil, fmt.Errorf("bucket %s has conflicts=%s, but %s in the backup has conflicts=%s; drop the bucket or restore under another name; nothing was changed",
+			return nil, fmt.Errorf("bucket %s has conflicts=%s, but %s in the backup has conflicts=%s; change its mode with starling bucket create, drop it, or restore under another name; nothing was changed",
 				to, present.Properties.Mode, from, want.Mode)
 		case present.Properties == want && (present.Declared || !saved.Declared):
 		case inUse && !r.request.Rewind:

@@ -320,6 +320,15 @@ func TestRetention(t *testing.T) {
 	}
 }
 
+func TestBackupInDoubtDisplacesNoOther(t *testing.T) {
+	backup := func(keysInDoubt int) client.Backup {
+		return client.Backup{State: client.BackupComplete, Began: client.Time{Time: epoch}, KeysInDoubt: keysInDoubt}
+	}
+	if expired := (Retention{Keep: 1}).Expired([]client.Backup{backup(1), backup(0), backup(2)}, epoch); len(expired) != 1 || expired[0].KeysInDoubt != 2 {
+		t.Errorf("got %+v, want only the oldest backup", expired)
+	}
+}
+
 func TestUnreadableRunIsAbandoned(t *testing.T) {
 	a := open(t, t.TempDir(), "none")
 	must(t, a.put(t.Context(), running.file(NewID(epoch)), []byte("damaged")))

@@ -26,7 +26,7 @@ func DoubtfulKey(stored, key string) []byte { return []byte(stored + "/" + key) 
 // IsInDoubt reports whether a key of the bucket with this stored name is marked in m.Doubts. The key
 // need not be in the backup.
 func (m *Manifest) IsInDoubt(stored, key string) bool {
-	if m.PartitionsInDoubt == 0 && m.KeysInDoubt == 0 {
+	if !m.HasKeysInDoubt() {
 		return false
 	}
 	partition := uint32(ring.Partition(stored, key, len(m.Partitions)))

@@ -34,7 +34,8 @@ func shouldAbandon(run client.Backup, now time.Time) bool {
 // Retention is the retention policy for one cluster's backups. For each set of buckets, it keeps
 // the latest Keep backups (at least one) and all backups younger than For. If both are 0, it keeps
 // every backup. A damaged backup does not count toward Keep, so it never displaces an intact backup,
-// and it is kept until Keep newer backups are intact.
+// and it is kept until Keep newer backups are intact. The same applies to a backup with keys in doubt,
+// because an earlier one may hold the only copy of those keys.
 type Retention struct {
 	Cluster string
 	Keep    int
@@ -59,7 +60,7 @@ func (r Retention) Expired(all []client.Backup, now time.Time) (expired []client
 		case b.Began.After(now):
 		case kept[seriesKey(b)] >= max(r.Keep, 1) && now.Sub(b.Began.Time) >= r.For:
 			expired = append(expired, b)
-		case b.State == client.BackupComplete:
+		case b.State == client.BackupComplete && !b.HasKeysInDoubt():
 			kept[seriesKey(b)]++
 		}
 	}
