@@ -117,7 +117,7 @@ func TestMergeBackup(t *testing.T) {
 		script string
 	}{
 		{"a hit before the restore", counters, "a add 1000; a save 1; b add 1; b restore 1; b is 1001; b restore 1; b add 1; b restore 1; b is 1002"},
-		{"a hit between two runs", counters, "a add 1000; a save 1; b restore 1; b add 1; b restore 1; b is 1001"},
+		{"a hit between two runs", counters, "a add 1000; a save 1; b restore 1; b add 1; b has 1; b restore 1; b is 1001"},
 		{"equal values", counters, "a add 1; a save 1; b add 1; b restore 1; b is 2"},
 		{"the same bucket", counters, "a add 1000; a save 1; a add 5; a restore 1; a is 1005"},
 		{"the same bucket after a purge", counters, "a add 1000; a save 1; a purge; a restore 1; a add 5; a restore 1; a is 1005"},
@@ -126,7 +126,8 @@ func TestMergeBackup(t *testing.T) {
 		{"a reset in the source", counters, "a add 1000; a save 1; a del; a add 7; a save 2; b restore 1; b add 1; b restore 2; b is 8"},
 		{"a delete before the restore", counters, "a add 1000; a save 1; b add 1; b del; b restore 1; b is"},
 		{"a delete between two runs", counters, "a add 1000; a save 1; a save 2; b restore 1; b del; b restore 1; b is; b add 1; b restore 1; b restore 2; b is 1"},
-		{"an overwrite", counters, "a add 1000; a save 1; b add 1; b overwrite 1; b add 2; b restore 1; b is 1002; b del; b add 3; b restore 1; b is 3"},
+		{"an overwrite", counters, "a add 1000; a save 1; b add 1; b overwrite 1; b add 2; b restore 1; b is 1002"},
+		{"a delete after an overwrite", counters, "a add 1000; a save 1; b add 1; b overwrite 1; b del; b add 3; b restore 1; b is 3"},
 		{"two sources", counters, "a add 1000; a save 1; b add 20; b save 2; c add 1; c restore 1; c restore 2; c is 1021"},
 		{"a chain", counters, "a add 1000; a save 1; b restore 1; b add 20; b save 2; c add 1; c restore 2; c restore 1; c is 1021; d restore 1; d restore 2; d is 1020"},
 		{"a chain through an overwrite", counters, "a add 1000; a save 1; b add 5; b overwrite 1; b add 20; b save 2; c restore 1; c restore 2; c is 1020"},
@@ -140,7 +141,7 @@ func TestMergeBackup(t *testing.T) {
 		{"a set", redis, "a sadd x; a save 1; b sadd y; b restore 1; b is [x,y]; b srem x; b restore 1; b is [y]"},
 		{"a set that became empty", redis, "a sadd x; a save 1; b sadd y; b srem y; b restore 1; b is [x]"},
 		{"a number that was set", redis, "a put 1000; a save 1; b add 1; b restore 1; b is 1001"},
-		{"a SET wins", redis, "a add 1000; a save 1; b put 5; b add 1; b restore 1; b is 6"},
+		{"a SET wins", redis, "a add 1000; a save 1; b put 5; b add 1; b rejects 1; b restore 1; b is 6"},
 		{"text is not merged", redis, "a put text; a save 1; b add 1; b restore 1; b is 1"},
 		{"another kind", redis, "a hset x 1; a save 1; b sadd y; b restore 1; b is [y]; b srem y; b is"},
 		{"an expired key", redis, "a add 1000; a save 1; b add 1; b expire 1; b restore 1; b is"},
@@ -172,6 +173,11 @@ func runMergeScript(t *testing.T, mode Mode, script string) {
 			backups[argument] = savedObject{k.bucket, nowMS, k.object}
 		case "restore", "overwrite":
 			k.object = k.restore(backups[argument], words[1] == "overwrite", nowMS)
+		case "has", "rejects":
+			want := map[string]MergeResult{"has": AlreadyMerged, "rejects": NotMergeable}[words[1]]
+			if _, got := k.restorer(backups[argument], nowMS).Merge(mode, k.object, backups[argument].object); got != want {
+				t.Fatalf("step %d (%s): got result %d", i+1, step, got)
+			}
 		case "purge":
 			k.object = object.Object{}
 		case "is":
