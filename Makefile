@@ -21,7 +21,7 @@ NAME :=
 SUBMODULES := test/e2e tools/monitoring/prometheus2 tools/monitoring/prometheus3 tools/release
 
 # These build tags select the tests that `make test` does not run. test/lint checks this list.
-TAGS := console,dashboards,deployment,lab,measure,network,record,redis,search
+TAGS := console,dashboards,deployment,lab,measure,network,record,redis,s3,search
 
 .PHONY: help
 help:
@@ -201,6 +201,8 @@ check.redis-faults: ## INCR, Express, PHP and Django while nodes are killed and 
 	$(E2ETEST) -tags redis -run '^TestRedis(Incr|Apps)$$' -v $(TESTFLAGS)
 check.disaster: build bin/bench ## a lost cluster is recovered by the commands of the backup how-to; needs Linux and SeaweedFS
 	bin/bench disaster $(BENCHFLAGS)
+check.object-stores: ## backups on real S3 servers; needs minio, weed, garage and rclone
+	$(GOTEST) ./server/backup -tags s3 -run '^TestRealServers$$' -timeout 20m -v $(TESTFLAGS)
 check.month: ## nothing grows in a simulated month, idle or busy; takes two hours
 	@$(SEARCH) -month idle
 	@$(SEARCH) -month busy

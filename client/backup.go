@@ -96,7 +96,8 @@ const (
 type BackupRequest struct {
 	Kind JobKind `json:"kind"`
 	// Target is a directory on the node or a location of the form s3://BUCKET/PREFIX. It must lie
-	// within the node's backup_targets setting.
+	// within the node's backup_targets setting. For JobCreate and JobVerify it may be empty, which
+	// selects the first target in that setting.
 	Target string `json:"target"`
 	// Backup is the ID of the backup to restore (default: the latest), verify (default: all) or
 	// prune. For JobCreate it names an interrupted backup to resume, which must exist in the
@@ -118,10 +119,13 @@ type BackupRequest struct {
 	Rewind    bool `json:"rewind,omitempty"`
 	// Users makes a restore also add the users of the backup that the cluster has no record of.
 	Users bool `json:"users,omitempty"`
-	// A prune keeps this cluster's latest Keep backups (at least one) of each set of buckets, plus
-	// all backups younger than KeepSeconds. If both are 0, it keeps every backup.
+	// A prune keeps this cluster's latest Keep intact backups (at least one) of each set of buckets,
+	// plus all backups younger than KeepSeconds. If both are 0, it keeps every backup.
 	Keep        int64 `json:"keep,omitempty"`
 	KeepSeconds int64 `json:"keep_seconds,omitempty"`
+	// Cluster makes a prune apply Keep and KeepSeconds to the backups of another cluster. It is that
+	// cluster's ID, or at least its first 8 digits.
+	Cluster string `json:"cluster,omitempty"`
 	// DryRun makes a restore or prune report what it would do without changing anything.
 	DryRun bool `json:"dry_run,omitempty"`
 }
@@ -183,7 +187,7 @@ type BackupJob struct {
 	// Users is set once a restore has restored the users.
 	Users *RestoredUsers `json:"users,omitempty"`
 	// For a prune, Pruned lists the IDs of the removed backups, and FreedBytes is the size of the
-	// deleted parts.
+	// deleted parts. It is 0 if the storage keeps them as old versions.
 	Pruned     []string `json:"pruned,omitempty"`
 	FreedBytes int64    `json:"freed_bytes,omitempty"`
 	// Notes holds the first 100 messages for the operator, for example about damaged files, skipped
@@ -217,7 +221,7 @@ const (
 	maxJobAttempts  = 5
 )
 
-// Backups lists the backups in a target.
+// Backups lists the backups in a target. An empty target selects the first of the node's targets.
 func (c *Client) Backups(ctx context.Context, target string) (*Backups, error) {
 	return callJSON[Backups](ctx, c, &call{op: "backups", method: http.MethodGet, path: "/v1/backups",
 		query: "target=" + url.QueryEscape(target), timeout: BackupTimeout})

@@ -23,7 +23,8 @@ func newBackupCommand(a *app) *cobra.Command {
 
 TARGET is an absolute path to a directory on the node's machine, or
 s3://BUCKET/PREFIX. It must be allowed by the node's backup_targets setting. The
-node does the work, using its own storage credentials and encryption key.
+node does the work, using its own storage credentials and encryption key. Except
+for prune, TARGET defaults to the first of backup_targets.
 See docs/how-to/backup.md.`,
 	}
 	cmd.AddCommand(newBackupCreateCommand(a), newBackupLsCommand(a), newBackupShowCommand(a), newBackupVerifyCommand(a),
@@ -31,32 +32,50 @@ See docs/how-to/backup.md.`,
 	return cmd
 }
 
-// targetArgs requires exactly one TARGET argument. It also rejects an empty --bucket or --backup,
-// because an unset shell variable would otherwise select everything.
-func targetArgs(cmd *cobra.Command, args []string) error {
-	for name, empty := range map[string]string{"bucket": "[]", "backup": ""} {
+// targetArgs requires exactly one TARGET argument.
+var targetArgs = cobra.MatchAll(rejectEmptySelection, exactArgs("TARGET"))
+
+// optionalTargetArgs is for the commands that cannot destroy data, which may use the default target.
+var optionalTargetArgs = cobra.MatchAll(rejectEmptySelection, optionalArg("TARGET"))
+
+// rejectEmptySelection rejects an empty TARGET, --bucket, --backup or --cluster, because an unset
+// shell variable would otherwise select the default.
+func rejectEmptySelection(cmd *cobra.Command, args []string) error {
+	for name, empty := range map[string]string{"bucket": "[]", "backup": "", "cluster": ""} {
 		if f := cmd.Flags().Lookup(name); f != nil && f.Changed && f.Value.String() == empty {
 			return fmt.Errorf("--%s is empty: specify a %[1]s, or omit the flag", name)
 		}
 	}
-	return exactArgs("TARGET")(cmd, args)
+	if len(args) > 0 && args[0] == "" {
+		return errors.New("TARGET is empty: specify a directory or s3://BUCKET/PREFIX")
+	}
+	return nil
+}
+
+// targetOf returns the TARGET argument, or "" for the node's default target.
+func targetOf(args []string) string {
+	if len(args) == 0 {
+		return ""
+	}
+	return args[0]
 }
 
 func newBackupCreateCommand(a *app) *cobra.Command {
 	r := client.BackupRequest{Kind: client.JobCreate}
 	cmd := &cobra.Command{
-		Use:   "create TARGET",
+		Use:   "create [TARGET]",
 		Short: "Back up a running cluster",
 		Long: `Back up every write that was acknowledged before this command started. Backups are
 incremental: only the changes since the last backup in TARGET are uploaded, even
 if that backup was interrupted. If the node that runs the backup fails, another
 node with access to TARGET resumes it.
 
-TARGET must be allowed by the nodes' backup_targets setting.`,
+TARGET must be allowed by the nodes' backup_targets setting, and defaults to the
+first target in it.`,
 		Example: `  starling backup create /mnt/backups
   starling backup create s3://acme/starling --bucket carts --bucket orders`,
-		Args: targetArgs,
-		RunE: func(cmd *cobra.Command, args []string) error { return a.runJob(cmd.Context(), args[0], r) },
+		Args: optionalTargetArgs,
+		RunE: func(cmd *cobra.Command, args []string) error { return a.runJob(cmd.Context(), targetOf(args), r) },
 	}
 	cmd.Flags().StringSliceVar(&r.Buckets, "bucket", nil, "back up only this `bucket`; repeatable")
 	cmd.Flags().BoolVar(&r.Full, "full", false, "upload all data instead of reusing files from earlier backups")
@@ -65,15 +84,17 @@ TARGET must be allowed by the nodes' backup_targets setting.`,
 
 func newBackupLsCommand(a *app) *cobra.Command {
 	return &cobra.Command{
-		Use:   "ls TARGET",
+		Use:   "ls [TARGET]",
 		Short: "List the backups in a target",
 		Long: `List the backups in a target, oldest first. SIZE is the total size of the files
 that a backup needs. NEW is the size of the files that it added to the target.
 A backup is "damaged" if a job has found one of its files missing or damaged.`,
 		Example: `  starling backup ls /mnt/backups`,
-		Args:    targetArgs,
+		Args:    optionalTargetArgs,
 		RunE: func(cmd *cobra.Command, args []string) error {
-			list, err := callBackupTarget(cmd.Context(), a, func(c *client.Client, ctx context.Context) (*client.Backups, error) { return c.Backups(ctx, args[0]) })
+			list, err := callBackupTarget(cmd.Context(), a, func(c *client.Client, ctx context.Context) (*client.Backups, error) {
+				return c.Backups(ctx, targetOf(args))
+			})
 			if err != nil {
 				return err
 			}
@@ -127,15 +148,15 @@ func backupRemarks(b client.Backup) string {
 func newBackupShowCommand(a *app) *cobra.Command {
 	var id string
 	cmd := &cobra.Command{
-		Use:   "show TARGET",
+		Use:   "show [TARGET]",
 		Short: "Show a backup and its buckets",
 		Long: `Show when a backup was created, by which node, and how many keys it holds for
 each bucket.`,
 		Example: `  starling backup show /mnt/backups`,
-		Args:    targetArgs,
+		Args:    optionalTargetArgs,
 		RunE: func(cmd *cobra.Command, args []string) error {
 			b, err := callBackupTarget(cmd.Context(), a, func(c *client.Client, ctx context.Context) (*client.Backup, error) {
-				return c.ShowBackup(ctx, args[0], id)
+				return c.ShowBackup(ctx, targetOf(args), id)
 			})
 			if err != nil {
 				return err
@@ -172,7 +193,7 @@ func (a *app) printBackup(b client.Backup) error {
 func newBackupVerifyCommand(a *app) *cobra.Command {
 	r := client.BackupRequest{Kind: client.JobVerify}
 	cmd := &cobra.Command{
-		Use:   "verify TARGET",
+		Use:   "verify [TARGET]",
 		Short: "Check backups for missing or damaged files",
 		Long: `Read every file of all completed backups, verify its checksum and decode its
 objects. If any files are missing or damaged, they are listed and the exit code
@@ -182,8 +203,8 @@ The findings are recorded in the target. A backup that needs such a file is then
 listed as damaged, a restore prefers an intact backup, a prune does not count it,
 and the next backup replaces the file. If you repair a file, verify again.`,
 		Example: `  starling backup verify /mnt/backups`,
-		Args:    targetArgs,
-		RunE:    func(cmd *cobra.Command, args []string) error { return a.runJob(cmd.Context(), args[0], r) },
+		Args:    optionalTargetArgs,
+		RunE:    func(cmd *cobra.Command, args []string) error { return a.runJob(cmd.Context(), targetOf(args), r) },
 	}
 	cmd.Flags().StringVar(&r.Backup, "backup", "", "verify only the backup with this `ID`")
 	return cmd
@@ -218,6 +239,7 @@ backup needs. It is safe to prune while a backup is running.`,
 	f.Int64Var(&r.Keep, "keep", 0, "keep this `number` of the latest backups")
 	durationVar(f, &keepFor, "keep-for", 0, "keep backups younger than this, for example 30d")
 	f.StringVar(&r.Backup, "backup", "", "remove the backup with this `ID`")
+	f.StringVar(&r.Cluster, "cluster", "", "apply --keep and --keep-for to the backups of the cluster with this `ID`, instead of this cluster's")
 	f.BoolVar(&r.DryRun, "dry-run", false, "show what would be removed, without removing it")
 	f.BoolVar(&yes, "yes", false, "do not prompt for confirmation")
 	return cmd

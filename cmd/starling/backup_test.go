@@ -28,8 +28,9 @@ func TestBackupCommands(t *testing.T) {
 		switch r.Method + " " + r.URL.RequestURI() {
 		case "GET /v1/cluster":
 			doc = client.Cluster{}
-		case "GET /v1/backups?target=%2Fb":
-			doc = client.Backups{Backups: []client.Backup{backup, {ID: "B2", State: client.BackupUnfinished, Error: "it was canceled"}}}
+		case "GET /v1/backups?target=%2Fb", "GET /v1/backups?target=":
+			damaged := client.Backup{ID: "B0", State: client.BackupDamaged, Cluster: backup.Cluster, Error: "1 of its 2 parts is missing or damaged", Unlisted: true}
+			doc = client.Backups{Backups: []client.Backup{damaged, backup, {ID: "B2", State: client.BackupUnfinished, Error: "it was canceled"}}}
 		case "GET /v1/backups/latest?target=%2Fb":
 			doc = backup
 		case "GET /v1/backup-jobs":
@@ -55,7 +56,8 @@ func TestBackupCommands(t *testing.T) {
 	var transcript strings.Builder
 	for _, line := range []string{
 		"backup create /b --bucket carts --full", "backup ls /b", "backup show /b", "backup verify /b", "backup verify /b --backup bad",
-		"backup prune /b --keep 2", "backup prune /b --keep 2 --keep-for 1h --yes", "backup status", "backup cancel J1",
+		"backup prune /b --keep 2", "backup prune /b --keep 2 --keep-for 1h --yes", "backup ls", "backup create", "backup prune --yes",
+		"backup prune /b --keep 1 --cluster 01234567 --yes", "backup status", "backup cancel J1",
 		"restore /b --rewind", "restore /b --users --yes", "restore /b --dry-run --bucket carts=old --at 2027-01-04T10:00:00+01:00",
 		"restore /b --yes --backup B1 --undelete --overwrite --rewind", "restore /b --yes --bucket=", "restore /b --yes --backup=",
 	} {

@@ -327,6 +327,7 @@ func TestInvalidRequests(t *testing.T) {
 		{}, {Kind: client.JobCreate, DryRun: true}, {Kind: client.JobCreate, Buckets: []string{"a=b"}}, {Kind: client.JobVerify, Rewind: true},
 		{Kind: client.JobPrune, Buckets: []string{"a"}}, {Kind: client.JobRestore, Buckets: []string{"a=b", "b"}}, {Kind: client.JobRestore, Buckets: []string{"a=b~1"}},
 	} {
+		r.Target = "/backups"
 		if err := validateRequest(r); !errors.Is(err, ErrInvalid) {
 			t.Errorf("%+v: got %v", r, err)
 		}

@@ -22,7 +22,7 @@ type fakeS3 struct {
 	objects map[string]*s3Object
 	// fault, if not nil, returns the response to a request for a key, or nil to serve the request.
 	fault func(r *http.Request, key string) *http.Response
-	// isHidden, if not nil, reports whether listings omit a key.
+	// isHidden, if not nil, reports whether listings, other than the listing of versions, omit a key.
 	isHidden func(key string) bool
 	// versioned and retention are the bucket's settings for versioning and object lock.
 	versioned bool
@@ -134,7 +134,12 @@ func (s *fakeS3) serveBucket(r *http.Request) *http.Response {
 	}
 	var rows bytes.Buffer
 	for _, key := range s.keys("") {
-		if strings.HasPrefix(key, r.URL.Query().Get("prefix")) && (s.isHidden == nil || !s.isHidden(key)) {
+		switch q := r.URL.Query(); {
+		case !strings.HasPrefix(key, q.Get("prefix")):
+		case q.Has("versions"): // Each object also has an old version, and a deleted neighbor.
+			fmt.Fprintf(&rows, `<Version><Key>%[1]s</Key><Size>%[2]d</Size><IsLatest>true</IsLatest></Version><Version><Key>%[1]s</Key><Size>1</Size></Version>
+				<DeleteMarker><Key>%[3]s20200101T000000.000-aaaaaaaa.running</Key><IsLatest>true</IsLatest></DeleteMarker>`, key, len(s.objects[key].content), q.Get("prefix"))
+		case s.isHidden == nil || !s.isHidden(key):
 			fmt.Fprintf(&rows, "<Contents><Key>%s</Key><Size>%d</Size></Contents>", key, len(s.objects[key].content))
 		}
 	}

@@ -103,7 +103,7 @@ func (c *backupRun) checkStored(ctx context.Context, parts []archive.Part) error
 		return fmt.Errorf("%w; take another backup, which will resume this one", err)
 	}
 	if n := inventory.Unlisted(); n > 0 {
-		c.note("The storage's listing omits %s that can be read by name. The backup is not affected, but a prune cannot delete files that are not listed.", words.Count(n, "part"))
+		c.note("The storage's listing omits %s that can be read by name. This backup is not affected.", words.Count(n, "part"))
 	}
 	return nil
 }

@@ -68,7 +68,8 @@ func (j *job) plan(all []client.Backup) (work func(context.Context) error, err e
 		selected, err := selectForVerify(all, j.request)
 		return func(ctx context.Context) error { return j.verify(ctx, selected) }, err
 	case client.JobPrune:
-		return func(ctx context.Context) error { return j.prune(ctx, all) }, nil
+		keep, err := j.retention(all)
+		return func(ctx context.Context) error { return j.prune(ctx, keep, all) }, err
 	case client.JobRestore:
 		b, err := selectForRestore(all, j.request)
 		j.status.Backup = b.ID

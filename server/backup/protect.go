@@ -3,6 +3,7 @@ package backup
 import (
 	"context"
 	"errors"
+	"io/fs"
 	"time"
 
 	"starling/client"
@@ -20,7 +21,9 @@ const lockMargin = time.Hour
 // cannot do as a note. It fails only if the storage is unavailable or the job ends.
 func (c *backupRun) protect(ctx context.Context, parts []archive.Part) error {
 	p, err := c.archive.Protection(ctx, c.runID)
-	if err != nil {
+	if errors.Is(err, fs.ErrNotExist) { // A prune has abandoned the run, which Finish reports.
+		return nil
+	} else if err != nil {
 		return err
 	}
 	if p.IsEncryptionIgnored {

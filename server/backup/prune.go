@@ -3,8 +3,10 @@ package backup
 import (
 	"context"
 	"errors"
+	"fmt"
 	"io/fs"
 	"slices"
+	"strings"
 	"time"
 
 	"starling/client"
@@ -12,10 +14,37 @@ import (
 	"starling/server/backup/archive"
 )
 
-// prune removes the backups in all that the request does not retain, and deletes the parts that are
-// no longer needed.
-func (j *job) prune(ctx context.Context, all []client.Backup) error {
-	expired, err := j.selectExpired(ctx, all)
+// shortClusterID is the number of digits of a cluster ID that starling backup ls shows.
+const shortClusterID = 8
+
+// retention returns the policy that a prune request specifies for all, the backups in the target.
+func (j *job) retention(all []client.Backup) (archive.Retention, error) {
+	r := j.request
+	keep := archive.Retention{Cluster: j.opts.Cluster(), Keep: int(r.Keep), For: time.Duration(r.KeepSeconds) * time.Second, Scheduled: j.scheduled}
+	var matches, others []string
+	for _, b := range all {
+		if len(r.Cluster) >= shortClusterID && strings.HasPrefix(b.Cluster, r.Cluster) && !slices.Contains(matches, b.Cluster) {
+			matches = append(matches, b.Cluster)
+		}
+		if short := fmt.Sprintf("%.*s", shortClusterID, b.Cluster); b.Cluster != "" && b.Cluster != keep.Cluster && !slices.Contains(others, short) {
+			others = append(others, short)
+		}
+	}
+	switch {
+	case len(matches) == 1:
+		keep.Cluster = matches[0]
+	case r.Cluster != "":
+		return keep, reject(ErrNotFound, "%q does not identify one cluster with backups in the target; use the CLUSTER column of starling backup ls", r.Cluster)
+	case len(others) > 0 && (keep.Keep > 0 || keep.For > 0):
+		j.note("The backups of other clusters (%s) were not considered. Use --cluster to prune them.", words.List(others))
+	}
+	return keep, nil
+}
+
+// prune removes the backups in all that keep does not retain, and deletes the parts that are no
+// longer needed.
+func (j *job) prune(ctx context.Context, keep archive.Retention, all []client.Backup) error {
+	expired, err := j.selectExpired(ctx, keep, all)
 	if err != nil {
 		return err
 	}
@@ -31,14 +60,13 @@ func (j *job) prune(ctx context.Context, all []client.Backup) error {
 
 // selectExpired returns the backups to remove. Before a backup may displace an older one,
 // selectExpired checks that its files are present.
-func (j *job) selectExpired(ctx context.Context, all []client.Backup) (expired []client.Backup, err error) {
+func (j *job) selectExpired(ctx context.Context, keep archive.Retention, all []client.Backup) (expired []client.Backup, err error) {
 	// A backup that is named explicitly is always removed, so it must not count toward the retained
 	// backups.
 	if i := indexOf(all, j.request.Backup); i >= 0 {
 		expired = append(expired, all[i])
 		all = slices.Delete(all, i, i+1)
 	}
-	keep := archive.Retention{Cluster: j.opts.Cluster(), Keep: int(j.request.Keep), For: time.Duration(j.request.KeepSeconds) * time.Second, Scheduled: j.scheduled}
 	now := j.opts.Now()
 	if len(keep.Expired(all, now)) == 0 {
 		return expired, nil

@@ -8,11 +8,19 @@ import (
 	"time"
 
 	"starling/client"
+	"starling/server/backup/archive"
 )
 
 // hide makes listings omit the keys that contain text.
 func (s *fakeS3) hide(text string) {
 	s.isHidden = func(key string) bool { return strings.Contains(key, text) }
+}
+
+func denyDeletes(r *http.Request, _ string) *http.Response {
+	if r.Method == http.MethodDelete {
+		return s3Error(403, "AccessDenied")
+	}
+	return nil
 }
 
 // expectPruneRejected checks that prunes fail with the phrase, and delete nothing.
@@ -50,6 +58,15 @@ func TestIncompleteListings(t *testing.T) {
 		s.s3.hide(second)
 		s.expectPruneRejected(incomplete)
 	})
+	withFakeS3(t, "only the leftover checkpoint of a backup is listed", func(s *site) {
+		s.s3.fault = denyDeletes
+		s.backUp(full)
+		s.s3.fault = nil
+		s.s3.hide("backups/")
+		s.runner.opts.Now = func() time.Time { return time.Now().Add(2 * archive.AbandonAfter) }
+		s.expectPruneRejected(incomplete)
+		s.expectRestores(1)
+	})
 	withFakeS3(t, "the manifests have been moved away", func(s *site) {
 		delete(s.s3.objects, manifestOf(s.backUp(full)))
 		s.expectPruneRejected("lists no backup")
@@ -80,22 +97,43 @@ func TestIncompleteListings(t *testing.T) {
 	})
 }
 
+// With versioning, the listing of versions shows the files that SeaweedFS 4.18 omits otherwise.
+func TestListingOfVersions(t *testing.T) {
+	for _, folder := range []string{"parts/", "runs/", "backups/"} {
+		withFakeS3(t, folder, func(s *site) {
+			s.s3.versioned = true
+			s.s3.hide(folder)
+			first := s.backUp(full)
+			s.backUp(full)
+			s.succeeds(keepOne)
+			if left := s.s3.keys(first); len(left) > 0 {
+				s.t.Errorf("the prune left %v", left)
+			}
+			s.expectRestores(2)
+			// The manifest of an abandoned run must stay invisible, because its parts may be gone.
+			s.s3.objects["runs/"+s.backUp(full)+".abandoned"] = new(s3Object)
+			s.expectStates("complete")
+		})
+	}
+}
+
 func TestCredentialsThatMayNotDelete(t *testing.T) {
 	withFakeS3(t, "", func(s *site) {
-		s.s3.fault = func(r *http.Request, _ string) *http.Response {
-			if r.Method == http.MethodDelete {
-				return s3Error(403, "AccessDenied")
-			}
-			return nil
-		}
+		s.runner.opts.Cluster = func() string { return "0123456789abcdef" }
+		s.s3.fault = denyDeletes
 		s.addKey("value")
 		s.must(nil, s.runSchedule(1))
 		s.must(nil, s.runSchedule(1))
 		s.fails(keepOne, "permission denied")
 		s.expectStates("complete complete")
 
+		// A node of another cluster prunes the target with better credentials.
 		s.s3.fault = nil
-		s.succeeds(keepOne)
+		s.runner.opts.Cluster = func() string { return "other" }
+		s.succeeds(keepOne, "other clusters (01234567)")
+		s.fails(client.BackupRequest{Kind: client.JobPrune, Keep: 1, Cluster: "0"}, "does not identify")
+		s.expectStates("complete complete")
+		s.succeeds(client.BackupRequest{Kind: client.JobPrune, Keep: 1, Cluster: "01234567"})
 		s.expectStates("complete")
 		if left := s.s3.keys(".running"); len(left) > 0 {
 			s.t.Errorf("the prune left %v", left)
@@ -121,6 +159,24 @@ func TestScheduleKeepsPreviousBackupUntilNewOneIsSynced(t *testing.T) {
 		})
 		s.must(nil, s.runSchedule(1))
 		s.expectStates("complete damaged")
+	})
+}
+
+func TestDefaultTarget(t *testing.T) {
+	withFakeS3(t, "", func(s *site) {
+		s.backUp(full)
+		if list, err := s.runner.List(s.t.Context(), ""); err != nil || len(list.Backups) != 1 {
+			s.t.Errorf("got %+v, %v", list, err)
+		}
+		for kind, hasDefault := range map[client.JobKind]bool{client.JobVerify: true, client.JobPrune: false, client.JobRestore: false} {
+			j, err := s.runner.start(s.t.Context(), client.BackupRequest{Kind: kind}, false)
+			if (err == nil) != hasDefault {
+				s.t.Fatalf("%s without a target: got %v", kind, err)
+			} else if hasDefault {
+				<-j.ended
+				s.expect(j.report(), client.JobDone)
+			}
+		}
 	})
 }
 

@@ -41,12 +41,14 @@ func validateRequest(r client.BackupRequest) error {
 	switch {
 	case !create && !prune && !restore && r.Kind != client.JobVerify:
 		return invalid("kind must be create, verify, prune or restore")
+	case r.Target == "" && (prune || restore):
+		return invalid("target is required for prune and restore")
 	case r.Full && !create:
 		return invalid("full applies only to create")
 	case (r.Undelete || r.Overwrite || r.Rewind || r.Users || !r.At.IsZero()) && !restore:
 		return invalid("at, undelete, overwrite, rewind and users apply only to restore")
-	case (r.Keep != 0 || r.KeepSeconds != 0) && !prune:
-		return invalid("keep and keep_seconds apply only to prune")
+	case (r.Keep != 0 || r.KeepSeconds != 0 || r.Cluster != "") && !prune:
+		return invalid("keep, keep_seconds and cluster apply only to prune")
 	case r.DryRun && !prune && !restore:
 		return invalid("dry_run applies only to prune and restore")
 	case len(r.Buckets) > 0 && !create && !restore, len(r.Buckets) > maxBuckets:

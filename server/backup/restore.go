@@ -30,8 +30,8 @@ type restoreRun struct {
 }
 
 func (j *job) restore(ctx context.Context, id string) (err error) {
-	m, err := j.archive.Manifest(ctx, id, client.BackupComplete)
-	if err != nil {
+	m, bad, err := j.readManifest(ctx, id)
+	if err = cmp.Or(err, j.reportBadFiles(ctx, bad)); err != nil {
 		return err
 	}
 	r := &restoreRun{cluster: newCluster(j), manifest: m, restorer: datatype.Restorer{NowMS: j.opts.Now().UnixMilli()}}
@@ -65,7 +65,7 @@ func (j *job) restore(ctx context.Context, id string) (err error) {
 		}
 	})
 	// Restore all readable parts, even if others are damaged.
-	bad, err := j.eachPart(ctx, parts, r.restorePart)
+	bad, err = j.eachPart(ctx, parts, r.restorePart)
 	if err = cmp.Or(err, j.reportBadFiles(ctx, bad)); err != nil || !j.request.Rewind {
 		return err
 	}

@@ -122,12 +122,20 @@ func (s *Service) ownJobs() []*job {
 func (s *Service) selfName() string { return s.opts.PeerName(s.opts.Replica.Self()) }
 func (s *Service) partitions() int  { return s.opts.Replica.View().Ring().Config().Partitions }
 
+// resolveTarget returns target, or the node's first target if target is empty.
+func (s *Service) resolveTarget(target string) string {
+	if target == "" && len(s.opts.Archive.Targets) > 0 {
+		return s.opts.Archive.Targets[0]
+	}
+	return target
+}
+
 // openTarget opens a target and lists its backups, newest first. If the storage is unavailable,
 // it retries only briefly, because a client is waiting.
 func (s *Service) openTarget(ctx context.Context, target string) (a *archive.Archive, all []client.Backup, err error) {
 	ctx, cancel := context.WithTimeout(ctx, client.BackupTimeout)
 	defer cancel()
-	if a, err = archive.Open(s.opts.Archive, target); err == nil {
+	if a, err = archive.Open(s.opts.Archive, s.resolveTarget(target)); err == nil {
 		a.Retry = retryBriefly
 		if all, err = a.List(ctx); err != nil {
 			a.Close()
@@ -196,6 +204,7 @@ func (s *Service) start(ctx context.Context, r client.BackupRequest, scheduled b
 	if r.Users && s.opts.Users == nil {
 		return nil, invalid("users cannot be restored, because security is disabled on this node; see docs/how-to/security.md")
 	}
+	r.Target = s.resolveTarget(r.Target)
 	// Retention and the expiry of restored values depend on the time, and so does a job's ID.
 	if s.opts.AwaitTime != nil {
 		if err := s.opts.AwaitTime(ctx); err != nil {

@@ -85,16 +85,16 @@ func (j *job) eachPart(ctx context.Context, parts []archive.Part, read func(cont
 }
 
 // reportBadFiles marks the bad files as damaged in the target, unless the job is a dry run, and adds
-// a note for each. It returns an error that counts them, or nil if there are none.
+// a note for each. It returns an error that counts them, or nil if bad is empty.
 func (j *job) reportBadFiles(ctx context.Context, bad badFiles) error {
 	if len(bad) == 0 {
 		return nil
 	}
 	names := slices.Sorted(maps.Keys(bad))
-	if !j.request.DryRun {
-		if err := j.markDamaged(ctx, names, bad); err != nil {
-			j.note("The damage could not be recorded in the target (%v). Take the next backup with --full, and remove the affected backups with prune --backup.", err)
-		}
+	if j.request.DryRun {
+		j.note("A dry run does not record damage. To record it, run: starling backup verify")
+	} else if err := j.markDamaged(ctx, names, bad); err != nil {
+		j.note("The damage could not be recorded in the target (%v). Take the next backup with --full, and remove the affected backups with prune --backup.", err)
 	}
 	// Leave room for the notes that explain the outcome of the job.
 	for _, name := range names[:min(len(names), maxNotes/2)] {

@@ -2,7 +2,9 @@ package backup
 
 import (
 	"bytes"
+	"context"
 	"fmt"
+	"io"
 	"maps"
 	"net/http"
 	"slices"
@@ -207,6 +209,21 @@ func TestUndeliverablePartsDoNotDelayOthers(t *testing.T) {
 			s.t.Errorf("the restore reached the intact part after %v, and ended after %v: %+v", reached, time.Since(began), job)
 		}
 		s.expectStates(strings.TrimSpace(strings.Repeat("damaged ", 2*workers+1)))
+	})
+}
+
+func TestPartWhoseDownloadHangs(t *testing.T) {
+	withFakeS3(t, "", func(s *site) {
+		id := s.backUp(full)
+		s.s3.failDownloads(func(r *http.Request) *http.Response {
+			response := s3Response(http.StatusOK, "")
+			body, w := io.Pipe()
+			context.AfterFunc(r.Context(), func() { w.CloseWithError(r.Context().Err()) })
+			response.Body = body
+			return response
+		}, partOf(id))
+		s.fails(verifyAll, partOf(id)+" is damaged")
+		s.expectStates("damaged")
 	})
 }
 

@@ -21,20 +21,11 @@ var (
 // backupRoutes registers the backup routes. The backup right suffices to list backups and to
 // take them. The handlers require an admin for every other kind of job.
 func (s *Server) backupRoutes() {
-	s.get("/v1/backups", s.admin(forBackupUsers, withTarget(s.backups(s.listBackups)), "target"))
-	s.get("/v1/backups/{id}", s.admin(forBackupUsers, withTarget(s.backups(s.showBackup)), "target"))
+	s.get("/v1/backups", s.admin(forBackupUsers, s.backups(s.listBackups), "target"))
+	s.get("/v1/backups/{id}", s.admin(forBackupUsers, s.backups(s.showBackup), "target"))
 	s.get("/v1/backup-jobs", s.admin(forBackupUsers, s.backups(s.listJobs), "node"))
 	s.router.Post("/v1/backup-jobs", s.admin(forBackupUsers, s.backups(s.startJob)))
 	s.router.Delete("/v1/backup-jobs/{id}", s.admin(forBackupUsers, confirmed("id", s.backups(s.cancelJob)), "confirm"))
-}
-
-func withTarget(h adminHandler) adminHandler {
-	return func(w http.ResponseWriter, r *http.Request) *problem {
-		if r.URL.Query().Get("target") == "" {
-			return badParameter("target", "The target parameter is required. Specify a directory on this node, or s3://BUCKET/PREFIX.")
-		}
-		return h(w, r)
-	}
 }
 
 // backups wraps h with the checks that all backup routes share.
@@ -124,7 +115,7 @@ func (s *Server) startJob(w http.ResponseWriter, r *http.Request) *problem {
 	_, p := readFields(w, r, map[string]any{
 		"kind": &q.Kind, "target": &q.Target, "backup": &q.Backup, "at": &q.At, "buckets": &q.Buckets, "full": &q.Full,
 		"undelete": &q.Undelete, "overwrite": &q.Overwrite, "rewind": &q.Rewind, "keep": &keep, "keep_seconds": &keepSeconds, "dry_run": &q.DryRun,
-		"users": &q.Users,
+		"users": &q.Users, "cluster": &q.Cluster,
 	})
 	if p == nil {
 		p = s.authorizeJob(r, q)
@@ -144,7 +135,7 @@ func (s *Server) startJob(w http.ResponseWriter, r *http.Request) *problem {
 			s.recordAction(r, "started a backup job: %s", q.Kind)
 		}
 		// Only the audit log gets the full request, because it contains bucket names.
-		request, _ := json.Marshal(q)
+		request, _ := json.Marshal(job.Request)
 		adminRequestOf(r).subject = "started the job " + job.ID + " " + string(request)
 	}
 	return s.respondBackup(w, job, err)

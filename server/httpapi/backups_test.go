@@ -22,7 +22,7 @@ func TestBackupDocuments(t *testing.T) {
 				Scheduled: true, InDoubt: 1, Users: &client.RestoredUsers{Existing: some, Removed: some, RevokedUsers: some, RevokedCertificates: some,
 					Added: []client.RestoredUser{{Grants: []client.Grant{{Right: client.RightBackup}}, Password: true, Tokens: some}}},
 				Request: client.BackupRequest{Kind: client.JobRestore, Backup: "b", At: at, Buckets: some, Full: true,
-					Undelete: true, Overwrite: true, Rewind: true, Users: true, Keep: 1, KeepSeconds: 1, DryRun: true}},
+					Undelete: true, Overwrite: true, Rewind: true, Users: true, Keep: 1, Cluster: "c", KeepSeconds: 1, DryRun: true}},
 		}},
 	} {
 		var value any

@@ -2249,10 +2249,9 @@ components:
     BackupTarget:
       name: target
       in: query
-      required: true
       description: |
         A directory on the node, or `s3://BUCKET/PREFIX`. It must be within the node's
-        `backup_targets`.
+        `backup_targets`. The default is the first of them.
       schema: {type: string}
       example: /mnt/backups
     user:
@@ -3679,11 +3678,11 @@ components:
               bytes: {type: integer, description: The size before compression.}
     BackupRequest:
       type: object
-      required: [kind, target]
+      required: [kind]
       additionalProperties: false
       properties:
         kind: {type: string, enum: [create, verify, prune, restore]}
-        target: {type: string}
+        target: {type: string, description: "Required for prune and restore. Otherwise the default is the first of the node's `backup_targets`."}
         backup: {type: string, description: 'The ID of the backup to restore (default: the latest), verify (default: all) or prune. For create, the ID of an interrupted backup, which must be in the target.'}
         at: {type: string, format: date-time, description: Restore the latest backup that had finished by this time.}
         buckets: {type: array, items: {type: string}, description: The buckets to back up or restore. `NAME=NEW` restores a bucket under another name.}
@@ -3692,8 +3691,9 @@ components:
         overwrite: {type: boolean, description: Also restore keys that now have different values.}
         rewind: {type: boolean, description: 'Implies `undelete` and `overwrite`, and also deletes keys that are not in the backup.'}
         users: {type: boolean, description: Also restore the users that the cluster has no record of. It requires credentials at every security level.}
-        keep: {type: integer, minimum: 0, maximum: 2147483647, description: 'When pruning, keep this many of the latest backups.'}
+        keep: {type: integer, minimum: 0, maximum: 2147483647, description: 'When pruning, keep this many of the latest intact backups.'}
         keep_seconds: {type: integer, minimum: 0, maximum: 2147483647, description: 'When pruning, keep backups that are newer than this.'}
+        cluster: {type: string, description: 'When pruning, apply `keep` and `keep_seconds` to the backups of the cluster with this ID. The first 8 digits are enough.'}
         dry_run: {type: boolean, description: Report what a restore or prune would do.}
     BackupJobs:
       type: object
@@ -3753,7 +3753,7 @@ components:
             revoked_users: {type: array, items: {type: string}, description: Users that had been removed from the backup's cluster.}
             revoked_certificates: {type: array, items: {type: string}, description: The fingerprints of certificates that the backup's cluster had revoked.}
         pruned: {type: array, items: {type: string}, description: The IDs of the removed backups.}
-        freed_bytes: {type: integer}
+        freed_bytes: {type: integer, description: The size of the deleted parts. It is 0 if the storage keeps them as old versions.}
         notes: {type: array, maxItems: 100, items: {type: string}, description: 'Sentences for the operator, such as which files are damaged.'}
     Tokens:
       type: object

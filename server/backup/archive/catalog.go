@@ -47,10 +47,10 @@ type catalog struct {
 	unlisted []string
 }
 
-// catalog lists the target's backups, and adds those from indexFile that exist without being
-// listed. It lists runs before manifests, so that a run that finishes concurrently appears in at
-// least one of the listings.
-func (a *Archive) catalog(ctx context.Context, lookups int) (catalog, error) {
+// catalog lists the target's backups, and adds the runs in written and in indexFile that exist
+// without being listed. It lists runs before manifests, so that a run that finishes concurrently
+// appears in at least one of the listings.
+func (a *Archive) catalog(ctx context.Context, lookups int, written ...string) (catalog, error) {
 	// Read the index first. Otherwise a run that begins after the listing would look unlisted.
 	index, err := a.get(ctx, indexFile, maxIndexBytes)
 	if err != nil && !IsBadFile(err) {
@@ -67,18 +67,25 @@ func (a *Archive) catalog(ctx context.Context, lookups int) (catalog, error) {
 		}
 	}
 	c := newCatalog(files)
-	for id := range strings.FieldsSeq(string(index)) {
-		if idPrefix.FindString(id) != id || c.states[id] != "" {
+	if err := a.findFinishedRuns(ctx, &c); err != nil {
+		return catalog{}, err
+	}
+	absent := 0
+	for _, id := range slices.Concat(written, strings.Fields(string(index))) {
+		if idPrefix.FindString(id) != id || c.states[id] != "" || absent == lookups {
 			continue
 		}
 		if err := a.lookUp(ctx, &c, id); err != nil {
 			return catalog{}, err
 		}
 		if c.states[id] == "" {
-			if lookups--; lookups == 0 {
-				break
-			}
+			absent++
 		}
+	}
+	// The index sorts after the other files of its folder, so a listing that ends early omits it.
+	_, isIndexListed := files[indexFile]
+	if (len(c.unlisted) > 0 || len(index) > 0 && !isIndexListed) && a.switchToVersionListing(ctx) {
+		return a.catalog(ctx, lookups, written...)
 	}
 	return c, nil
 }
@@ -107,6 +114,36 @@ func newCatalog(files map[string]int64) catalog {
 		}
 	}
 	return c
+}
+
+// findFinishedRuns requests the manifest of each unfinished run in c by name. A node that may not
+// delete leaves its checkpoint behind, so a backup whose manifest is not listed would otherwise look
+// like a run that has timed out.
+func (a *Archive) findFinishedRuns(ctx context.Context, c *catalog) error {
+	for _, id := range c.ids() {
+		if c.states[id] != client.BackupUnfinished {
+			continue
+		}
+		if found, err := a.exists(ctx, manifests.file(id)); err != nil {
+			return err
+		} else if !found {
+			continue
+		}
+		// List the folder again, because the run may have finished after the first listing.
+		sizes, err := a.list(ctx, manifests.folder)
+		if err != nil {
+			return err
+		}
+		if _, isListed := sizes[id+manifests.suffix]; isListed {
+			c.states[id] = client.BackupComplete
+			continue
+		}
+		delete(c.states, id)
+		if err := a.lookUp(ctx, c, id); err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
 // lookUp requests the files of a run that is not in c by name, and adds the run to c if it exists
@@ -166,16 +203,9 @@ func (c catalog) ids() []string {
 // updateIndex lists the target and records its backups in indexFile. The IDs in written are looked
 // up even if the index lacks them. updateIndex fails if the listings are incomplete.
 func (a *Archive) updateIndex(ctx context.Context, written ...string) (catalog, error) {
-	c, err := a.catalog(ctx, allLookups)
+	c, err := a.catalog(ctx, allLookups, written...)
 	if err != nil {
 		return c, err
-	}
-	for _, id := range written {
-		if c.states[id] == "" {
-			if err := a.lookUp(ctx, &c, id); err != nil {
-				return c, err
-			}
-		}
 	}
 	if err := a.put(ctx, indexFile, []byte(strings.Join(c.ids(), "\n")+"\n")); err != nil {
 		return c, err

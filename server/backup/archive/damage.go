@@ -111,8 +111,8 @@ func (a *Archive) Damaged(ctx context.Context) (map[string]bool, error) {
 	return c.damaged, err
 }
 
-// findMarkedFiles returns a description of the files of a complete backup that are marked as damaged,
-// or "" if there are none. It reads the manifest only if the target has markers.
+// findMarkedFiles describes the files of a complete backup that are marked as damaged. It returns ""
+// if no file is marked, and reads the manifest only if the target has markers.
 func (a *Archive) findMarkedFiles(ctx context.Context, c catalog, id string) (string, error) {
 	if c.damaged[id] {
 		return "its manifest is damaged", nil

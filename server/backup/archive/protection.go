@@ -105,6 +105,23 @@ func (a *Archive) KeepsVersions(ctx context.Context) bool {
 	return hasVersion(h)
 }
 
+// switchToVersionListing makes all further listings use ListObjectVersions, and reports whether this
+// call has made that change. It is called when a listing has omitted a file. On SeaweedFS 4.18, the
+// ordinary listing of a bucket with versioning ends early once delete markers fill a page, but the
+// listing of versions is complete. It is not the default because it grows with every deleted file.
+func (a *Archive) switchToVersionListing(ctx context.Context) bool {
+	s, ok := a.storage.(*s3)
+	if !ok || s.listsVersions.Load() || !a.KeepsVersions(ctx) {
+		return false
+	}
+	// The credentials may not allow this kind of listing.
+	err := a.call(ctx, "listing", marks.folder, func(ctx context.Context) error {
+		_, err := s.listWith(ctx, marks.folder, true)
+		return err
+	})
+	return err == nil && !s.listsVersions.Swap(true)
+}
+
 // readHeader returns the response header for a file that is not empty. It uses GET instead of HEAD,
 // because the response to HEAD has no body that would explain an error.
 func (s *s3) readHeader(ctx context.Context, name string) (http.Header, error) {

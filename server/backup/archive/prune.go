@@ -122,7 +122,8 @@ func (a *Archive) FindGarbage(ctx context.Context, dryRun bool, removed []client
 	if err = cmp.Or(err, before.checkListing()); err != nil {
 		return Garbage{}, err
 	}
-	markers := maps.Clone(before.damaged)
+	// After the loop, unused and markers hold only the files that no backup needs.
+	unused, markers, omitsParts := maps.Clone(sizes), maps.Clone(before.damaged), false
 	for id, state := range before.states {
 		if dryRun && slices.ContainsFunc(removed, func(b client.Backup) bool { return b.ID == id }) {
 			continue
@@ -141,11 +142,16 @@ func (a *Archive) FindGarbage(ctx context.Context, dryRun bool, removed []client
 		}
 		delete(markers, id)
 		for _, p := range m.Parts() {
-			delete(sizes, p.Name+parts.suffix)
+			_, isListed := sizes[p.Name+parts.suffix]
+			omitsParts = omitsParts || !isListed
+			delete(unused, p.Name+parts.suffix)
 			delete(markers, p.Name)
 		}
 	}
-	if err := a.checkWritersAreGone(ctx, before, sizes); err != nil {
+	if omitsParts && a.switchToVersionListing(ctx) {
+		return a.FindGarbage(ctx, dryRun, removed)
+	}
+	if err := a.checkWritersAreGone(ctx, before, unused); err != nil {
 		return Garbage{}, err
 	}
 	// List the backups again. A new run may be reusing the parts of a manifest that another prune
@@ -158,7 +164,7 @@ func (a *Archive) FindGarbage(ctx context.Context, dryRun bool, removed []client
 			"if the manifests are lost for good, take a new backup and prune again", words.Count(len(sizes), "part"))
 	}
 	g := Garbage{Files: before.leftovers}
-	for name, size := range sizes {
+	for name, size := range unused {
 		g.Files, g.Bytes = append(g.Files, parts.folder+"/"+name), g.Bytes+size
 	}
 	for name := range markers {

@@ -15,6 +15,7 @@ import (
 	"os"
 	"path"
 	"strings"
+	"sync/atomic"
 
 	"github.com/minio/minio-go/v7"
 	"github.com/minio/minio-go/v7/pkg/credentials"
@@ -28,6 +29,8 @@ type s3 struct {
 	bucket, prefix string
 	encryption     encrypt.ServerSide // nil if server-side encryption is not requested
 	storageClass   string
+	// listsVersions is set by [Archive.switchToVersionListing].
+	listsVersions atomic.Bool
 }
 
 // openS3 opens a location of the form BUCKET/PREFIX. It performs no network I/O.
@@ -127,12 +130,16 @@ func (s *s3) get(ctx context.Context, name string, limit int) ([]byte, error) {
 }
 
 func (s *s3) list(ctx context.Context, folder string) (map[string]int64, error) {
+	return s.listWith(ctx, folder, s.listsVersions.Load())
+}
+
+func (s *s3) listWith(ctx context.Context, folder string, versions bool) (map[string]int64, error) {
 	sizes, prefix := map[string]int64{}, path.Join(s.prefix, folder)+"/"
-	for o := range s.client.ListObjectsIter(ctx, s.bucket, minio.ListObjectsOptions{Prefix: prefix}) {
+	for o := range s.client.ListObjectsIter(ctx, s.bucket, minio.ListObjectsOptions{Prefix: prefix, WithVersions: versions}) {
 		if o.Err != nil {
 			return nil, classify(o.Err)
 		}
-		if !strings.HasSuffix(o.Key, "/") {
+		if isCurrent := !versions || o.IsLatest && !o.IsDeleteMarker; isCurrent && !strings.HasSuffix(o.Key, "/") {
 			sizes[strings.TrimPrefix(o.Key, prefix)] = o.Size
 		}
 	}
