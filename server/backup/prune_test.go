@@ -97,6 +97,33 @@ func TestIncompleteListings(t *testing.T) {
 	})
 }
 
+func TestRequestsForMissingFilesFail(t *testing.T) {
+	failMissing := func(s *site, status int, code string) {
+		s.s3.fault = func(r *http.Request, key string) *http.Response {
+			if r.Method == http.MethodGet && key != "" && s.s3.objects[key] == nil {
+				return s3Error(status, code)
+			}
+			return nil
+		}
+	}
+	// Amazon S3 documents this response for credentials that may not list the whole bucket.
+	withFakeS3(t, "denied", func(s *site) {
+		failMissing(s, 403, "AccessDenied")
+		s.backUp(full)
+		s.backUp(full)
+		s.succeeds(keepOne)
+		s.expectStates("complete")
+		s.expectRestores(2)
+	})
+	withFakeS3(t, "server error", func(s *site) {
+		first := s.backUp(full)
+		s.backUp(full)
+		delete(s.s3.objects, manifestOf(first))
+		failMissing(s, 500, "InternalError")
+		s.expectPruneRejected("does not report whether")
+	})
+}
+
 // With versioning, the listing of versions shows the files that SeaweedFS 4.18 omits otherwise.
 func TestListingOfVersions(t *testing.T) {
 	for _, folder := range []string{"parts/", "runs/", "backups/"} {

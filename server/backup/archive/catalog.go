@@ -7,6 +7,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io/fs"
 	"maps"
 	"math"
 	"regexp"
@@ -53,7 +54,7 @@ type catalog struct {
 func (a *Archive) catalog(ctx context.Context, lookups int, written ...string) (catalog, error) {
 	// Read the index first. Otherwise a run that begins after the listing would look unlisted.
 	index, err := a.get(ctx, indexFile, maxIndexBytes)
-	if err != nil && !IsBadFile(err) {
+	if err != nil && !IsBadFile(err) && !errors.Is(err, fs.ErrPermission) { // See [Archive.exists].
 		return catalog{}, err
 	}
 	files := map[string]int64{}
@@ -168,12 +169,16 @@ func (a *Archive) lookUp(ctx context.Context, c *catalog, id string) error {
 	return nil
 }
 
-// exists requests a file by name. A file that cannot be read still exists.
+// exists requests a file by name. It fails if the response does not show whether the file exists.
 func (a *Archive) exists(ctx context.Context, name string) (bool, error) {
 	switch _, err := a.get(ctx, name, 1); {
-	case errors.Is(err, ErrMissing):
+	// Amazon S3 denies access to a missing object unless the credentials may list the bucket, and a
+	// policy that restricts listing to a prefix may not count.
+	case errors.Is(err, ErrMissing) || errors.Is(err, fs.ErrPermission):
 		return false, nil
-	case err == nil || IsBadFile(err):
+	case errors.Is(err, ErrUndeliverable):
+		return false, fmt.Errorf("%w: it does not report whether %s exists", ErrUnavailable, name)
+	case err == nil || errors.Is(err, ErrDamaged): // An archived file exists.
 		return true, nil
 	default:
 		return false, err

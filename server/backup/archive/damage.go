@@ -51,7 +51,7 @@ func (a *Archive) get(ctx context.Context, name string, limit int) (content []by
 		case errors.Is(err, errThrottled) || !a.canReadOtherFile(ctx, name):
 			failures = 0
 		case !errors.Is(err, ErrUnavailable) || failures+1 == maxDeliveryFailures || time.Since(began) > slowFailure:
-			return fmt.Errorf("%s %w (%v)", name, ErrUndeliverable, rootCause(err))
+			return fmt.Errorf("%s %w (%w)", name, ErrUndeliverable, rootCause(err))
 		default:
 			failures++
 		}
