@@ -207,7 +207,7 @@ func consoleLoadsStill(b *browser) {
 		}
 		b.emulate(s, "light")
 		f.open(b, "")
-		b.see("that it waits", text("#live", "asking"))
+		b.see("that it waits", text("#live", "loading"))
 		for _, a := range arrivals {
 			b.eval("painted()", nil)
 			close(f.held[a.path])

@@ -124,7 +124,7 @@ func consoleShowsLoss(b *browser, c *cluster, i int) {
 	}
 	b.eval(fmt.Sprintf("location.hash = '#/keys/b/while-down-%d'", k), nil)
 	b.see("that an owner is silent", text("#explanation .lead", name+" did not respond"))
-	b.see("that this is no difference", text("#explanation .tag", "not all answered"))
+	b.see("that this is no difference", text("#explanation .tag", "not all responded"))
 	b.see("who holds a hint", text("#explanation .lead", "a hint for "+name))
 	b.inspect("down-key")
 	b.click("nav [data-view=overview]")

@@ -204,7 +204,7 @@ func consoleSignsIn(b *browser) {
 	b.click("#read")
 	b.see("the value", `document.querySelector("#value")?.value === "apples"`)
 	b.see("the one key that it may list", `document.querySelectorAll('.key-list a').length === 1`)
-	b.see("its copies", text("#explanation", "copies agree"))
+	b.see("its replicas", text("#explanation", "replicas agree"))
 	b.inspect("keys-only")
 	s.want(0, "starling token revoke $(cat token)")
 	b.click("#read")

@@ -1,7 +1,7 @@
 // Calls to this node's HTTP API. Paths are relative, so that the console also works behind a proxy
 // that serves it under a path prefix.
 
-const timeoutMS = 8000;
+const defaultTimeoutMS = 8000;
 
 // Problem is a failed call, with a human-readable message.
 export class Problem extends Error {
@@ -12,53 +12,53 @@ export class Problem extends Error {
   }
 }
 
-let signedOut = () => {};
+let signedOutHandler = () => {};
 
-// whenSignedOut registers a function to call with the Problem whenever credentials are rejected.
-export function whenSignedOut(then) {
-  signedOut = then;
+// onSignedOut registers a function to call with the Problem whenever credentials are rejected.
+export function onSignedOut(handler) {
+  signedOutHandler = handler;
 }
 
-// call sends a request and waits for the complete response, with a timeout.
-export async function call(path, { method = 'GET', headers = {}, body, signal, waitMS = timeoutMS } = {}) {
+// sendRequest sends a request and waits for the complete response, with a timeout.
+export async function sendRequest(path, { method = 'GET', headers = {}, body, signal, waitMS = defaultTimeoutMS } = {}) {
   const deadline = AbortSignal.timeout(waitMS);
-  const either = signal ? AbortSignal.any([signal, deadline]) : deadline;
+  const combinedSignal = signal ? AbortSignal.any([signal, deadline]) : deadline;
   try {
-    const response = await fetch(path, { method, headers, body, signal: either, credentials: 'same-origin' });
-    const answer = { status: response.status, headers: response.headers, bytes: new Uint8Array(await response.arrayBuffer()) };
-    if (answer.status === 401) signedOut(problemOf(answer));
-    return answer;
+    const response = await fetch(path, { method, headers, body, signal: combinedSignal, credentials: 'same-origin' });
+    const result = { status: response.status, headers: response.headers, bytes: new Uint8Array(await response.arrayBuffer()) };
+    if (result.status === 401) signedOutHandler(toProblem(result));
+    return result;
   } catch (error) {
     if (signal?.aborted) throw error;
-    if (deadline.aborted) throw new Problem(`no answer within ${waitMS / 1000} s`);
+    if (deadline.aborted) throw new Problem(`no response within ${waitMS / 1000} s`);
     throw new Problem('no connection');
   }
 }
 
-// json fetches a JSON document. Any status other than 200 throws a Problem.
-export async function json(path, options) {
-  const answer = await call(path, { headers: { Accept: 'application/json' }, ...options });
-  if (answer.status !== 200) throw problemOf(answer);
-  return parse(answer);
+// fetchJSON fetches a JSON document. Any status other than 200 throws a Problem.
+export async function fetchJSON(path, options) {
+  const result = await sendRequest(path, { headers: { Accept: 'application/json' }, ...options });
+  if (result.status !== 200) throw toProblem(result);
+  return parseJSON(result);
 }
 
-// parse decodes the JSON body of a response.
-export function parse(answer) {
+// parseJSON decodes the JSON body of a response.
+export function parseJSON(result) {
   try {
-    return JSON.parse(new TextDecoder().decode(answer.bytes));
+    return JSON.parse(new TextDecoder().decode(result.bytes));
   } catch {
-    throw new Problem('the response is not JSON', { status: answer.status });
+    throw new Problem('the response is not JSON', { status: result.status });
   }
 }
 
-// problemOf converts an error response to a Problem, using its RFC 9457 body if it has one.
-export function problemOf(answer) {
+// toProblem converts an error response to a Problem, using its RFC 9457 body if it has one.
+export function toProblem(result) {
   let doc = null;
   try {
-    doc = parse(answer);
+    doc = parseJSON(result);
   } catch {
     // The response may come from a proxy and have a different format.
   }
-  const text = doc && typeof doc.detail === 'string' ? doc.detail : `the response had status ${answer.status}`;
-  return new Problem(text, { status: answer.status, doc });
+  const text = doc && typeof doc.detail === 'string' ? doc.detail : `the response had status ${result.status}`;
+  return new Problem(text, { status: result.status, doc });
 }

@@ -16,9 +16,9 @@ export function toText(bytes) {
   }
 }
 
-// editable reports whether text survives a round trip through a text field, which converts CR to LF
-// and hides control characters.
-export function editable(text) {
+// isEditable reports whether text survives a round trip through a text field, which converts CR to
+// LF and hides control characters.
+export function isEditable(text) {
   // eslint-disable-next-line no-control-regex
   return text !== null && !/[\u0000-\u0008\u000b-\u001f\u007f]/.test(text);
 }
@@ -41,9 +41,9 @@ export function fromBase64(text) {
   }
 }
 
-// percentEncoded encodes bytes as one path segment. Slashes are encoded too, because browsers
+// percentEncode encodes bytes as one path segment. Slashes are encoded too, because browsers
 // resolve ".." between slashes.
-export function percentEncoded(bytes) {
+export function percentEncode(bytes) {
   let path = '';
   for (const b of bytes) {
     const c = String.fromCharCode(b);
@@ -52,8 +52,8 @@ export function percentEncoded(bytes) {
   return path;
 }
 
-// percentDecoded decodes a path segment, or returns null if its encoding is invalid.
-export function percentDecoded(text) {
+// percentDecode decodes a path segment, or returns null if its encoding is invalid.
+export function percentDecode(text) {
   const out = [];
   const raw = fromText(text);
   for (let i = 0; i < raw.length; i++) {

@@ -7,15 +7,15 @@ const svgNamespace = 'http://www.w3.org/2000/svg';
 // Attributes that are null, undefined or false are left out. `vars` sets CSS
 // custom properties, which a policy without inline styles allows.
 export function h(tag, props, ...children) {
-  return fill(document.createElement(tag), props, children);
+  return populateElement(document.createElement(tag), props, children);
 }
 
 // svg is like h, but creates an SVG element.
 export function svg(tag, props, ...children) {
-  return fill(document.createElementNS(svgNamespace, tag), props, children);
+  return populateElement(document.createElementNS(svgNamespace, tag), props, children);
 }
 
-function fill(element, props, children) {
+function populateElement(element, props, children) {
   for (const [name, value] of Object.entries(props ?? {})) {
     if (value === null || value === undefined || value === false) continue;
     if (name.startsWith('on')) element.addEventListener(name.slice(2), value);
@@ -34,40 +34,40 @@ function append(element, children) {
   }
 }
 
-const drawn = new WeakMap();
+const signatures = new WeakMap();
 
-// redraw replaces an element's children with the result of build, but only if `of`, the data they
+// redraw replaces an element's children with the result of build, but only if inputs, the data they
 // are built from, has changed. This preserves the user's selection and focus.
-export function redraw(element, of, build) {
-  const signature = JSON.stringify(of);
-  if (drawn.get(element) === signature) return;
-  drawn.set(element, signature);
+export function redraw(element, inputs, build) {
+  const signature = JSON.stringify(inputs);
+  if (signatures.get(element) === signature) return;
+  signatures.set(element, signature);
   element.replaceChildren();
   append(element, [build()]);
 }
 
-// redrawEach is like redraw for each item of a list. key identifies an item, and of returns the
+// redrawEach is like redraw for each item of a list. key identifies an item, and inputs returns the
 // data that its element is built from.
-export function redrawEach(parent, items, key, of, build) {
-  const before = new Map([...parent.children].map((child) => [child.dataset.key, child]));
-  const now = items.map((item) => {
+export function redrawEach(parent, items, key, inputs, build) {
+  const existing = new Map([...parent.children].map((child) => [child.dataset.key, child]));
+  const elements = items.map((item) => {
     const name = key(item);
-    const signature = JSON.stringify(of(item));
-    let element = before.get(name);
-    if (!element || drawn.get(element) !== signature) {
-      const focused = element?.contains(document.activeElement);
-      const fresh = build(item);
-      fresh.dataset.key = name;
-      drawn.set(fresh, signature);
-      if (element) element.replaceWith(fresh);
-      if (focused) (fresh.matches('button, a') ? fresh : fresh.querySelector('button, a'))?.focus();
-      element = fresh;
+    const signature = JSON.stringify(inputs(item));
+    let element = existing.get(name);
+    if (!element || signatures.get(element) !== signature) {
+      const hadFocus = element?.contains(document.activeElement);
+      const rebuilt = build(item);
+      rebuilt.dataset.key = name;
+      signatures.set(rebuilt, signature);
+      if (element) element.replaceWith(rebuilt);
+      if (hadFocus) (rebuilt.matches('button, a') ? rebuilt : rebuilt.querySelector('button, a'))?.focus();
+      element = rebuilt;
     }
-    before.delete(name);
+    existing.delete(name);
     return element;
   });
-  for (const gone of before.values()) gone.remove();
-  now.forEach((element, i) => {
+  for (const obsolete of existing.values()) obsolete.remove();
+  elements.forEach((element, i) => {
     if (parent.children[i] !== element) parent.insertBefore(element, parent.children[i] ?? null);
   });
 }

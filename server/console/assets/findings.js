@@ -1,8 +1,8 @@
 // The banner above every view. It shows the findings of /v1/health, unchanged and in order.
 
 import { h, icon, redraw, redrawEach } from './dom.js';
-import { levelOf } from './model.js';
-import { clock, count, duration } from './text.js';
+import { findingLevel } from './model.js';
+import { formatShortTime, formatCount, formatDuration } from './text.js';
 
 const defaultEndpoint = '127.0.0.1:4700';
 
@@ -13,31 +13,31 @@ export function mount(root) {
   return (health, { brief, stale }) => {
     const all = health.findings ?? [];
     const urgent = all.filter((f) => f.severity !== 'note');
-    const advice = all.filter((f) => f.severity === 'note');
-    const [worst] = urgent;
-    const level = stale ? 'unknown' : health.healthy ? 'ok' : levelOf(worst);
-    const summary = `${stale ? 'Last known: ' : ''}${health.healthy ? 'All is well.' : worst?.summary ?? 'The cluster is not healthy.'}`;
+    const noteFindings = all.filter((f) => f.severity === 'note');
+    const [mostSevere] = urgent;
+    const level = stale ? 'unknown' : health.healthy ? 'ok' : findingLevel(mostSevere);
+    const summary = `${stale ? 'Last known: ' : ''}${health.healthy ? 'All is well.' : mostSevere?.summary ?? 'The cluster is not healthy.'}`;
 
     document.title = `${summary} · ${health.node} · Starling`;
     root.className = `verdict ${level}${brief ? ' brief' : ''}`;
     redraw(headline, [level, summary], () => h('h1', { class: 'headline' }, icon(level), summary));
     redraw(more, [brief, urgent.length], () => [
-      urgent.length > 1 && h('span', null, `and ${count(urgent.length - 1, 'more finding', 'more findings')}`),
-      brief && worst && h('a', { href: '#/' }, 'What to do')]);
-    list.hidden = brief || !worst;
-    drawList(list, urgent, health.at, worst);
-    notes.hidden = brief || advice.length === 0;
-    notes.querySelector('summary').textContent = `${count(advice.length, 'note', 'notes')}: ${advice.map((f) => f.summary).join(' ')}`;
-    drawList(notes.querySelector('ul'), advice, health.at);
+      urgent.length > 1 && h('span', null, `and ${formatCount(urgent.length - 1, 'more finding', 'more findings')}`),
+      brief && mostSevere && h('a', { href: '#/' }, 'What to do')]);
+    list.hidden = brief || !mostSevere;
+    renderFindings(list, urgent, health.at, mostSevere);
+    notes.hidden = brief || noteFindings.length === 0;
+    notes.querySelector('summary').textContent = `${formatCount(noteFindings.length, 'note', 'notes')}: ${noteFindings.map((f) => f.summary).join(' ')}`;
+    renderFindings(notes.querySelector('ul'), noteFindings, health.at);
   };
 }
 
-// drawList updates ages and counts in place, so that a selected command stays selected. It omits
-// the summary of `headlined`, which is already shown.
-function drawList(list, findings, now, headlined) {
-  redrawEach(list, findings, (f) => `${f.name} ${f.subject}`, (f) => [f.severity, f.steps, f === headlined], (f) => item(f, f !== headlined));
+// renderFindings updates ages and counts in place, so that a selected command stays selected. It
+// omits the summary of headlineFinding, which is already shown.
+function renderFindings(list, findings, now, headlineFinding) {
+  redrawEach(list, findings, (f) => `${f.name} ${f.subject}`, (f) => [f.severity, f.steps, f === headlineFinding], (f) => renderFinding(f, f !== headlineFinding));
   findings.forEach((f, i) => {
-    const since = `since ${clock(f.since)}, for ${duration((Date.parse(now) - Date.parse(f.since)) / 1000)}`;
+    const since = `since ${formatShortTime(f.since)}, for ${formatDuration((Date.parse(now) - Date.parse(f.since)) / 1000)}`;
     for (const [part, text] of Object.entries({ summary: f.summary, impact: f.impact, since })) {
       const element = list.children[i].querySelector(`.${part}`);
       if (element) redraw(element, text, () => text);
@@ -45,30 +45,30 @@ function drawList(list, findings, now, headlined) {
   });
 }
 
-function item(f, titled) {
+function renderFinding(f, showTitle) {
   return h('li', { class: 'finding' },
-    titled && h('h2', null, icon(levelOf(f)), h('span', { class: 'summary' })),
+    showTitle && h('h2', null, icon(findingLevel(f)), h('span', { class: 'summary' })),
     h('div', { class: 'meaning' },
-      h('p', { class: 'when' }, h('span', { class: `tag ${levelOf(f)}` }, f.severity), h('span', { class: 'since' })),
+      h('p', { class: 'when' }, h('span', { class: `tag ${findingLevel(f)}` }, f.severity), h('span', { class: 'since' })),
       h('p', { class: 'impact' }),
       f.runbook && h('p', { class: 'runbook' }, 'Runbook: ', h('code', null, f.runbook))),
     f.steps?.length > 0 && h('div', { class: 'remedy' },
       h('p', { class: 'caption' }, 'What to do'),
-      h('ol', null, f.steps.map((s) => h('li', null, s.text, s.command && command(addressed(s.command)))))));
+      h('ol', null, f.steps.map((s) => h('li', null, s.text, s.command && renderCommand(addEndpointFlag(s.command)))))));
 }
 
-// addressed points a client command at the node that serves this page.
-function addressed(text) {
+// addEndpointFlag points a client command at the node that serves this page.
+function addEndpointFlag(text) {
   return /^starling (?!serve\b)/.test(text) && location.host !== defaultEndpoint ? `${text} --endpoint ${location.host}` : text;
 }
 
-// command renders a command that wraps only between words and keeps each flag with its value. By
-// default, a browser would break --data-dir at a hyphen.
-function command(text) {
-  return h('div', { class: 'command' }, h('code', null, text.split(/(?<!--\S+) | (?=--)/).map((word, i) => [i > 0 && ' ', h('span', null, word)])), copyButton(text));
+// renderCommand renders a command that wraps only between words and keeps each flag with its value.
+// By default, a browser would break --data-dir at a hyphen.
+function renderCommand(text) {
+  return h('div', { class: 'command' }, h('code', null, text.split(/(?<!--\S+) | (?=--)/).map((word, i) => [i > 0 && ' ', h('span', null, word)])), renderCopyButton(text));
 }
 
-function copyButton(text) {
+function renderCopyButton(text) {
   if (!navigator.clipboard) return null; // unavailable over plain HTTP, except on localhost
   const button = h('button', { type: 'button', class: 'copy-button', 'aria-label': `Copy ${text}` }, 'Copy');
   button.addEventListener('click', async () => {

@@ -1,11 +1,11 @@
 // The Keys view. The user selects a key by bucket and name, and can read, write or delete its value
 // and inspect its replicas.
 
-import { json, Problem } from './api.js';
-import { editable, fromBase64, fromText, isDotSegment, percentDecoded, percentEncoded, toBase64, toText } from './bytes.js';
+import { fetchJSON, Problem } from './api.js';
+import { isEditable, fromBase64, fromText, isDotSegment, percentDecode, percentEncode, toBase64, toText } from './bytes.js';
 import { h, redraw } from './dom.js';
-import { explanation } from './explain.js';
-import { clip, number } from './text.js';
+import { renderExplanation } from './explain.js';
+import { truncate, formatNumber } from './text.js';
 import { ValueCard } from './value.js';
 
 const levels = [
@@ -15,7 +15,7 @@ const levels = [
   ['all', 'all'],
   ['any', 'any (writes only)'],
 ];
-const pageOfKeys = 50;
+const keysPerPage = 50;
 const maxKeyBytes = 1024;
 
 // mount builds the view. Its open function selects the key named in the URL.
@@ -25,48 +25,48 @@ export function mount(root) {
   const form = h('select', { id: 'key-form', 'aria-label': 'Key encoding' }, h('option', { value: 'text' }, 'text'), h('option', { value: 'base64' }, 'base64'));
   const level = h('select', { id: 'level' }, levels.map(([value, name]) => h('option', { value }, name)));
   const message = h('p', { class: 'form-message', role: 'alert' });
-  const known = h('datalist', { id: 'buckets' });
-  const browser = h('div', { class: 'key-list' });
-  const explained = h('div', { class: 'card', id: 'explanation' });
-  const value = new ValueCard({ level: () => level.value, changed: () => explain() });
-  const at = { bucket: '', key: null, ask: null, list: null };
+  const bucketOptions = h('datalist', { id: 'buckets' });
+  const keyList = h('div', { class: 'key-list' });
+  const explanationCard = h('div', { class: 'card', id: 'explanation' });
+  const value = new ValueCard({ level: () => level.value, onChange: () => loadExplanation() });
+  const state = { bucket: '', key: null, explainRequest: null, listRequest: null };
 
   root.append(
     h('form', { class: 'card key-form', onsubmit: (e) => { e.preventDefault(); submit(); } },
-      field('Bucket', bucket), known,
+      renderField('Bucket', bucket), bucketOptions,
       h('div', { class: 'field grow' }, h('label', { for: 'key' }, 'Key'), h('div', { class: 'joined' }, key, form)),
-      field('Consistency', level),
+      renderField('Consistency', level),
       h('button', { type: 'submit', class: 'primary', id: 'read' }, 'Read'), message),
     h('div', { class: 'keys-columns' },
-      h('details', { class: 'card key-browser' }, h('summary', null, 'Keys in this bucket'), browser),
-      h('div', { class: 'keys-main' }, value.root, explained)));
-  const wide = matchMedia('(min-width: 60rem)');
+      h('details', { class: 'card key-browser' }, h('summary', null, 'Keys in this bucket'), keyList),
+      h('div', { class: 'keys-main' }, value.root, explanationCard)));
+  const wideScreen = matchMedia('(min-width: 60rem)');
   const details = root.querySelector('.key-browser');
-  const fold = () => { details.open = wide.matches; };
-  wide.addEventListener('change', fold);
-  fold();
-  bucket.addEventListener('change', () => list());
-  show(null);
+  const updateKeyListLayout = () => { details.open = wideScreen.matches; };
+  wideScreen.addEventListener('change', updateKeyListLayout);
+  updateKeyListLayout();
+  bucket.addEventListener('change', () => loadKeys());
+  showExplanation(null);
   showKeys(null, []);
 
-  // chosen returns the key entered in the form, or throws a Problem if the input is invalid.
-  function chosen() {
+  // parseKeyForm returns the key entered in the form, or throws a Problem if the input is invalid.
+  function parseKeyForm() {
     const name = bucket.value.trim();
     if (!/^[A-Za-z0-9._-]{1,64}$/.test(name)) throw new Problem('A bucket has 1 to 64 of the characters A-Z a-z 0-9 . _ -');
     const bytes = form.value === 'base64' ? fromBase64(key.value) : fromText(key.value);
     if (bytes === null) throw new Problem('The key is not base64.');
-    if (bytes.length === 0 || bytes.length > maxKeyBytes) throw new Problem(`A key has 1 to ${maxKeyBytes} bytes; this one has ${number(bytes.length)}.`);
+    if (bytes.length === 0 || bytes.length > maxKeyBytes) throw new Problem(`A key has 1 to ${maxKeyBytes} bytes; this one has ${formatNumber(bytes.length)}.`);
     if (isDotSegment(bytes) || isDotSegment(fromText(name))) throw new Problem('Browsers cannot request "." or "..". Use the command line instead.');
     return { bucket: name, key: bytes };
   }
 
   function submit() {
     try {
-      const c = chosen();
+      const c = parseKeyForm();
       message.textContent = '';
-      const place = `#/keys/${c.bucket}/${percentEncoded(c.key)}`;
-      if (location.hash === place) open(c.bucket, percentEncoded(c.key));
-      else location.hash = place; // the hash change opens the key
+      const fragment = `#/keys/${c.bucket}/${percentEncode(c.key)}`;
+      if (location.hash === fragment) open(c.bucket, percentEncode(c.key));
+      else location.hash = fragment; // the hash change opens the key
     } catch (error) {
       message.textContent = error.message;
     }
@@ -74,97 +74,98 @@ export function mount(root) {
 
   function open(bucketName, encodedKey) {
     if (!bucketName) return;
-    const bytes = percentDecoded(encodedKey ?? '');
+    const bytes = percentDecode(encodedKey ?? '');
     bucket.value = bucketName;
-    list();
+    loadKeys();
     if (bytes === null || bytes.length === 0) return;
     const text = toText(bytes);
-    form.value = editable(text) && !text.includes('\n') ? 'text' : 'base64';
+    form.value = isEditable(text) && !text.includes('\n') ? 'text' : 'base64';
     key.value = form.value === 'text' ? text : toBase64(bytes);
-    at.bucket = bucketName;
-    at.key = bytes;
+    state.bucket = bucketName;
+    state.key = bytes;
     try {
-      chosen();
+      parseKeyForm();
       message.textContent = '';
     } catch (error) {
       message.textContent = error.message;
       return;
     }
     value.open(bucketName, bytes, key.value);
-    explain();
+    loadExplanation();
   }
 
-  async function explain() {
-    at.ask?.abort();
-    const ask = new AbortController();
-    at.ask = ask;
+  async function loadExplanation() {
+    state.explainRequest?.abort();
+    const controller = new AbortController();
+    state.explainRequest = controller;
     try {
-      const doc = await json(`v1/explain/${at.bucket}/${percentEncoded(at.key)}`, { signal: ask.signal });
-      if (at.ask === ask) show(doc, null);
+      const doc = await fetchJSON(`v1/explain/${state.bucket}/${percentEncode(state.key)}`, { signal: controller.signal });
+      if (state.explainRequest === controller) showExplanation(doc, null);
     } catch (error) {
-      if (at.ask === ask) show(null, error);
+      if (state.explainRequest === controller) showExplanation(null, error);
     }
   }
 
-  function show(doc, error) {
-    redraw(explained, [doc, error?.message], () => [
-      h('div', { class: 'card-head' }, h('h2', null, 'Where it is kept')),
-      doc ? explanation(doc) : h('p', { class: 'empty' }, error ? `Unknown: ${error.message}` : 'Read a key to see which nodes store it, and whether their replicas agree.'),
+  function showExplanation(doc, error) {
+    redraw(explanationCard, [doc, error?.message], () => [
+      h('div', { class: 'card-head' }, h('h2', null, 'Replicas')),
+      doc ? renderExplanation(doc) : h('p', { class: 'empty' }, error ? `Unknown: ${error.message}` : 'Read a key to see which nodes store it, and whether their replicas agree.'),
     ]);
   }
 
-  // list shows the first keys of the bucket, or those after the last shown.
-  async function list(after = null, before = []) {
+  // loadKeys shows the first keys of the bucket, or those after the last shown.
+  async function loadKeys(after = null, loadedKeys = []) {
     const name = bucket.value.trim();
-    at.listed = name;
-    at.list?.abort();
+    state.listedBucket = name;
+    state.listRequest?.abort();
     if (!/^[A-Za-z0-9._-]{1,64}$/.test(name) || isDotSegment(fromText(name))) return showKeys(null, []);
-    const ask = new AbortController();
-    at.list = ask;
-    const from = after === null ? '' : `&after=${percentEncoded(after)}`;
+    const controller = new AbortController();
+    state.listRequest = controller;
+    const from = after === null ? '' : `&after=${percentEncode(after)}`;
     try {
-      const doc = await json(`v1/buckets/${name}/keys?limit=${pageOfKeys}${from}`, { signal: ask.signal });
-      if (at.list === ask) showKeys(doc, [...before, ...(Array.isArray(doc.keys) ? doc.keys : [])]);
+      const doc = await fetchJSON(`v1/buckets/${name}/keys?limit=${keysPerPage}${from}`, { signal: controller.signal });
+      if (state.listRequest === controller) showKeys(doc, [...loadedKeys, ...(Array.isArray(doc.keys) ? doc.keys : [])]);
     } catch (error) {
-      if (at.list === ask) browser.replaceChildren(h('p', { class: 'empty' }, `Unknown: ${error.message}`));
+      if (state.listRequest === controller) keyList.replaceChildren(h('p', { class: 'empty' }, `Unknown: ${error.message}`));
     }
   }
 
   function showKeys(doc, keys) {
     if (!doc) {
-      browser.replaceChildren(h('p', { class: 'empty' }, 'Choose a bucket.'));
+      keyList.replaceChildren(h('p', { class: 'empty' }, 'Choose a bucket.'));
       return;
     }
     if (keys.length === 0) {
-      browser.replaceChildren(h('p', { class: 'empty' }, 'The bucket is empty.'));
+      keyList.replaceChildren(h('p', { class: 'empty' }, 'The bucket is empty.'));
       return;
     }
     const next = doc.next_base64 !== undefined ? fromBase64(doc.next_base64) : doc.next !== undefined ? fromText(doc.next) : null;
-    browser.replaceChildren(
+    keyList.replaceChildren(
       h('ul', null, keys.map((k) => {
         const bytes = k.key_base64 !== undefined ? fromBase64(k.key_base64) : fromText(k.key ?? '');
         const name = k.key_base64 !== undefined ? `base64:${k.key_base64}` : k.key;
-        return h('li', null, h('a', { href: `#/keys/${at.listed}/${percentEncoded(bytes)}`, title: name }, clip(name, 48)));
+        return h('li', null, h('a', { href: `#/keys/${state.listedBucket}/${percentEncode(bytes)}`, title: name }, truncate(name, 48)));
       })),
-      next && !doc.complete && keys.length < 1000 ? h('button', { type: 'button', onclick: () => list(next, keys) }, 'More') : '');
+      next && !doc.complete && keys.length < 1000 ? h('button', { type: 'button', onclick: () => loadKeys(next, keys) }, 'More') : '');
   }
 
-  value.wrote = () => { if (bucket.value.trim()) list(); };
+  value.onWrite = () => { if (bucket.value.trim()) loadKeys(); };
 
-  // buckets offers the declared buckets, each labelled with its mode and whether its quorums are sloppy.
-  async function buckets() {
+  // loadBuckets offers the declared buckets, each labelled with its mode and whether its quorums
+  // are sloppy.
+  async function loadBuckets() {
     try {
-      const doc = await json('v1/buckets');
-      known.replaceChildren(...doc.buckets.slice(0, 200).map((b) => h('option', { value: b.name }, `conflicts=${b.properties.conflicts}, sloppy=${b.properties.sloppy}`)));
+      const doc = await fetchJSON('v1/buckets');
+      bucketOptions.replaceChildren(...doc.buckets.slice(0, 200).map((b) => h('option', { value: b.name }, `conflicts=${b.properties.conflicts}, sloppy=${b.properties.sloppy}`)));
     } catch {
       // The list is only used for autocompletion.
     }
   }
 
-  return { open, buckets };
+  return { open, loadBuckets };
 }
 
-function field(name, control) {
+function renderField(name, control) {
   return h('div', { class: 'field' }, h('label', { for: control.id }, name), control);
 }
 

@@ -2,15 +2,15 @@
 // Partitions that are moving to a new owner are drawn outside the bands.
 
 import { svg } from './dom.js';
-import { count, number } from './text.js';
+import { formatCount, formatNumber } from './text.js';
 
 const width = 520;
 const height = 440;
 const centre = { x: width / 2, y: height / 2 };
-const outer = 164;
-const inner = 104;
+const outerRadius = 164;
+const innerRadius = 104;
 const gap = 2;
-const settlingBand = { from: 168, to: 176 };
+const pendingBand = { from: 168, to: 176 };
 const labelRadius = 190;
 const letterWidth = 11.5; // approximate width of a letter in a label
 
@@ -21,26 +21,26 @@ export const orders = { owner: 'by owner', hash: 'by hash' };
 // drawRing draws a model's layout. The elements of member i have the class of-i, which is used to
 // highlight a node.
 export function drawRing(model, order) {
-  const sequence = sequenceOf(model.layout, order);
-  const turn = (2 * Math.PI) / Math.max(1, sequence.length);
-  const drawing = svg('svg', { class: 'ring', viewBox: `0 0 ${width} ${height}`, role: 'img', 'aria-label': describe(model) });
-  drawing.append(hatches());
+  const sequence = orderPartitions(model.layout, order);
+  const partitionAngle = (2 * Math.PI) / Math.max(1, sequence.length);
+  const drawing = svg('svg', { class: 'ring', viewBox: `0 0 ${width} ${height}`, role: 'img', 'aria-label': describeRing(model) });
+  drawing.append(drawHatchPattern());
   const ranks = Math.max(1, ...model.layout.owners.map((o) => o.length));
-  const thickness = (outer - inner + gap) / ranks - gap;
+  const thickness = (outerRadius - innerRadius + gap) / ranks - gap;
   for (let rank = 0; rank < ranks; rank++) {
-    const to = outer - rank * (thickness + gap);
-    const runs = runsOf(sequence, (p) => model.layout.owners[p][rank] ?? -1);
-    drawing.append(...bands(model, runs, to - thickness, to, turn, ''));
+    const to = outerRadius - rank * (thickness + gap);
+    const runs = mergeRuns(sequence, (p) => model.layout.owners[p][rank] ?? -1);
+    drawing.append(...drawBand(model, runs, to - thickness, to, partitionAngle, ''));
   }
-  const settling = runsOf(sequence, (p) => model.layout.pending[p]?.[0] ?? -1);
-  drawing.append(...bands(model, settling, settlingBand.from, settlingBand.to, turn, 'settling'));
-  drawing.append(heart(model));
-  if (order === 'owner') drawing.append(...labels(model, sequence, turn));
-  return { drawing, partitionAt: (x, y) => partitionAt(sequence, turn, x, y) };
+  const pendingRuns = mergeRuns(sequence, (p) => model.layout.pending[p]?.[0] ?? -1);
+  drawing.append(...drawBand(model, pendingRuns, pendingBand.from, pendingBand.to, partitionAngle, 'settling'));
+  drawing.append(drawCentreText(model));
+  if (order === 'owner') drawing.append(...drawLabels(model, sequence, partitionAngle));
+  return { drawing, partitionAt: (x, y) => partitionAt(sequence, partitionAngle, x, y) };
 }
 
-// sequenceOf returns the partitions in drawing order.
-function sequenceOf(layout, order) {
+// orderPartitions returns the partitions in drawing order.
+function orderPartitions(layout, order) {
   const all = layout.owners.map((_, p) => p);
   if (order === 'hash') return all;
   return all.sort((p, q) => {
@@ -54,11 +54,11 @@ function sequenceOf(layout, order) {
   });
 }
 
-// runsOf merges adjacent partitions with the same owner into runs of [owner, start, end).
-function runsOf(sequence, ownerOf) {
+// mergeRuns merges adjacent partitions with the same owner into runs of [owner, start, end).
+function mergeRuns(sequence, getOwner) {
   const runs = [];
   sequence.forEach((p, i) => {
-    const owner = ownerOf(p);
+    const owner = getOwner(p);
     const last = runs.at(-1);
     if (last && last[0] === owner) last[2] = i + 1;
     else runs.push([owner, i, i + 1]);
@@ -66,12 +66,12 @@ function runsOf(sequence, ownerOf) {
   return runs;
 }
 
-// bands returns the segments of one band, as one path per owner.
-function bands(model, runs, from, to, turn, kind) {
+// drawBand returns the segments of one band, as one path per owner.
+function drawBand(model, runs, from, to, partitionAngle, kind) {
   const paths = new Map();
-  for (const [owner, first, after] of runs) {
+  for (const [owner, first, end] of runs) {
     if (owner < 0) continue;
-    paths.set(owner, (paths.get(owner) ?? '') + piece(first * turn, after * turn, from, to));
+    paths.set(owner, (paths.get(owner) ?? '') + sectorPath(first * partitionAngle, end * partitionAngle, from, to));
   }
   return [...paths].map(([owner, d]) => {
     const m = model.members[owner];
@@ -80,34 +80,34 @@ function bands(model, runs, from, to, turn, kind) {
   });
 }
 
-const point = (angle, r) => `${(centre.x + r * Math.sin(angle)).toFixed(2)} ${(centre.y - r * Math.cos(angle)).toFixed(2)}`;
+const formatPoint = (angle, r) => `${(centre.x + r * Math.sin(angle)).toFixed(2)} ${(centre.y - r * Math.cos(angle)).toFixed(2)}`;
 
-// piece returns the path of an annular sector. A full circle is drawn as two halves, because SVG
-// omits an arc that ends where it begins.
-function piece(from, to, r, R) {
-  if (to - from > 2 * Math.PI - 1e-6) return piece(from, from + Math.PI, r, R) + piece(from + Math.PI, to - 1e-5, r, R);
+// sectorPath returns the path of an annular sector. A full circle is drawn as two halves, because
+// SVG omits an arc that ends where it begins.
+function sectorPath(from, to, r, R) {
+  if (to - from > 2 * Math.PI - 1e-6) return sectorPath(from, from + Math.PI, r, R) + sectorPath(from + Math.PI, to - 1e-5, r, R);
   const large = to - from > Math.PI ? 1 : 0;
-  return `M${point(from, R)}A${R} ${R} 0 ${large} 1 ${point(to, R)}L${point(to, r)}A${r} ${r} 0 ${large} 0 ${point(from, r)}Z`;
+  return `M${formatPoint(from, R)}A${R} ${R} 0 ${large} 1 ${formatPoint(to, R)}L${formatPoint(to, r)}A${r} ${r} 0 ${large} 0 ${formatPoint(from, r)}Z`;
 }
 
-function hatches() {
+function drawHatchPattern() {
   return svg('defs', null,
     svg('pattern', { id: 'hatch', width: 6, height: 6, patternUnits: 'userSpaceOnUse', patternTransform: 'rotate(45)' },
       svg('rect', { class: 'hatch-ground', width: 6, height: 6 }),
       svg('rect', { class: 'hatch-line', width: 2, height: 6 })));
 }
 
-// heart returns the text in the centre of the ring.
-function heart(model) {
+// drawCentreText returns the text in the centre of the ring.
+function drawCentreText(model) {
   const up = model.members.filter((m) => m.up).length;
   return svg('g', { class: 'heart', 'text-anchor': 'middle' },
-    svg('text', { class: 'heart-count', x: centre.x, y: centre.y + 4 }, `${number(up)} of ${number(model.members.length)}`),
+    svg('text', { class: 'heart-count', x: centre.x, y: centre.y + 4 }, `${formatNumber(up)} of ${formatNumber(model.members.length)}`),
     svg('text', { class: 'heart-what', x: centre.x, y: centre.y + 26 }, up === 1 && model.members.length === 1 ? 'node up' : 'nodes up'),
-    svg('text', { class: 'heart-more', x: centre.x, y: centre.y + 50 }, `${number(model.partitions)} partitions × ${number(model.replicas)}`));
+    svg('text', { class: 'heart-more', x: centre.x, y: centre.y + 50 }, `${formatNumber(model.partitions)} partitions × ${formatNumber(model.replicas)}`));
 }
 
-// labels places each node's name next to the partitions for which it is the first owner.
-function labels(model, sequence, turn) {
+// drawLabels places each node's name next to the partitions for which it is the first owner.
+function drawLabels(model, sequence, partitionAngle) {
   const span = model.members.map(() => null);
   sequence.forEach((p, i) => {
     const first = model.layout.owners[p][0];
@@ -116,37 +116,37 @@ function labels(model, sequence, turn) {
     span[first][1] = i + 1;
   });
   return model.members.flatMap((m, i) => {
-    if (!span[i] || (span[i][1] - span[i][0]) * turn < 0.08) return []; // no room
-    const angle = ((span[i][0] + span[i][1]) / 2) * turn;
+    if (!span[i] || (span[i][1] - span[i][0]) * partitionAngle < 0.08) return []; // no room
+    const angle = ((span[i][0] + span[i][1]) / 2) * partitionAngle;
     const x = centre.x + labelRadius * Math.sin(angle);
     const y = centre.y - labelRadius * Math.cos(angle);
     const anchor = Math.abs(Math.sin(angle)) < 0.25 ? 'middle' : Math.sin(angle) > 0 ? 'start' : 'end';
     return [svg('text', { class: `label of-${i}${m.up ? '' : ' down'}`, x, y: y + 5 - (m.up ? 0 : 6 + 10 * Math.cos(angle)), 'text-anchor': anchor },
-      svg('tspan', { class: 'label-name' }, ending(m.name, anchor === 'middle' ? 10 : Math.floor(Math.min(x, width - x) / letterWidth))),
+      svg('tspan', { class: 'label-name' }, truncateStart(m.name, anchor === 'middle' ? 10 : Math.floor(Math.min(x, width - x) / letterWidth))),
       m.up ? null : svg('tspan', { class: 'label-note', x, dy: 18 }, 'down'))];
   });
 }
 
-// ending truncates a name at the front, because node names usually differ at the end.
-const ending = (name, most) => (name.length <= most ? name : `…${name.slice(1 - most)}`);
+// truncateStart truncates a name at the front, because node names usually differ at the end.
+const truncateStart = (name, maxLength) => (name.length <= maxLength ? name : `…${name.slice(1 - maxLength)}`);
 
-function describe(model) {
-  const share = (m) => `${m.name}: ${m.up ? 'up' : 'down'}, owns ${count(m.settled, 'partition', 'partitions')}${m.pending ? `, ${m.pending} settling` : ''}${m.hints ? `, holds ${m.hints} hints` : ''}`;
-  return `Ring of ${count(model.partitions, 'partition', 'partitions')}. ${model.members.map(share).join('; ')}.`;
+function describeRing(model) {
+  const describeMember = (m) => `${m.name}: ${m.up ? 'up' : 'down'}, owns ${formatCount(m.settled, 'partition', 'partitions')}${m.pending ? `, ${m.pending} bootstrapping` : ''}${m.hints ? `, holds ${m.hints} hints` : ''}`;
+  return `Ring of ${formatCount(model.partitions, 'partition', 'partitions')}. ${model.members.map(describeMember).join('; ')}.`;
 }
 
 // partitionAt returns the partition at a point in drawing coordinates.
-function partitionAt(sequence, turn, x, y) {
+function partitionAt(sequence, partitionAngle, x, y) {
   const dx = x - centre.x;
   const dy = y - centre.y;
   const r = Math.hypot(dx, dy);
-  if (r < inner || r > settlingBand.to) return null;
+  if (r < innerRadius || r > pendingBand.to) return null;
   const angle = (Math.atan2(dx, -dy) + 2 * Math.PI) % (2 * Math.PI);
-  return sequence[Math.min(sequence.length - 1, Math.floor(angle / turn))] ?? null;
+  return sequence[Math.min(sequence.length - 1, Math.floor(angle / partitionAngle))] ?? null;
 }
 
-// drawingPoint converts screen coordinates to drawing coordinates.
-export function drawingPoint(drawing, event) {
+// toDrawingPoint converts screen coordinates to drawing coordinates.
+export function toDrawingPoint(drawing, event) {
   const box = drawing.getBoundingClientRect();
   const scale = Math.min(box.width / width, box.height / height);
   return [

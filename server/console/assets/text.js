@@ -1,31 +1,31 @@
 // Human-readable formatting of numbers, times and lists.
 
-const whole = new Intl.NumberFormat('en-US', { maximumFractionDigits: 0 });
+const integerFormat = new Intl.NumberFormat('en-US', { maximumFractionDigits: 0 });
 
-// number formats a count with separators, or returns an en dash if it is unknown.
-export function number(n) {
-  return Number.isFinite(n) ? whole.format(n) : '–';
+// formatNumber formats a count with separators, or returns an en dash if it is unknown.
+export function formatNumber(n) {
+  return Number.isFinite(n) ? integerFormat.format(n) : '–';
 }
 
-const short = new Intl.NumberFormat('en-US', { notation: 'compact', maximumSignificantDigits: 3 });
+const compactFormat = new Intl.NumberFormat('en-US', { notation: 'compact', maximumSignificantDigits: 3 });
 
-// measure formats a number with three significant digits: 0.25, 118, 12.4K.
-export function measure(n) {
-  return Number.isFinite(n) ? short.format(n) : '–';
+// formatCompact formats a number with three significant digits: 0.25, 118, 12.4K.
+export function formatCompact(n) {
+  return Number.isFinite(n) ? compactFormat.format(n) : '–';
 }
 
-export function count(n, one, many) {
-  return `${number(n)} ${n === 1 ? one : many}`;
+export function formatCount(n, singular, plural) {
+  return `${formatNumber(n)} ${n === 1 ? singular : plural}`;
 }
 
-export function percent(part, all) {
-  if (!(all > 0)) return '–';
-  const p = (100 * part) / all;
-  if (part < all && p >= 99.5) return `${Math.min(99.9, p).toFixed(1)} %`; // never round a partial share up to 100
+export function formatPercent(part, total) {
+  if (!(total > 0)) return '–';
+  const p = (100 * part) / total;
+  if (part < total && p >= 99.5) return `${Math.min(99.9, p).toFixed(1)} %`; // never round a partial share up to 100
   return `${p > 0 && p < 10 ? p.toFixed(1) : p.toFixed(0)} %`;
 }
 
-export function bytes(n) {
+export function formatBytes(n) {
   if (!Number.isFinite(n)) return '–';
   const units = ['bytes', 'KiB', 'MiB', 'GiB', 'TiB'];
   let unit = 0;
@@ -33,12 +33,12 @@ export function bytes(n) {
     n /= 1024;
     unit++;
   }
-  if (unit === 0) return count(n, 'byte', 'bytes');
+  if (unit === 0) return formatCount(n, 'byte', 'bytes');
   return `${n < 10 ? n.toFixed(1) : n.toFixed(0)} ${units[unit]}`;
 }
 
-// duration formats a number of seconds as a rounded duration.
-export function duration(seconds) {
+// formatDuration formats a number of seconds as a rounded duration.
+export function formatDuration(seconds) {
   if (!Number.isFinite(seconds)) return '–';
   if (seconds < 1) return 'under 1 s';
   if (seconds < 100) return `${Math.round(seconds)} s`;
@@ -49,44 +49,44 @@ export function duration(seconds) {
   return `${Math.round(hours / 24)} days`;
 }
 
-// within formats a time span that covers the last `seconds` seconds.
-export function within(seconds) {
-  return seconds < 1.5 ? 'the last second' : `the last ${duration(Math.ceil(seconds))}`;
+// formatRecentSpan formats a time span that covers the last `seconds` seconds.
+export function formatRecentSpan(seconds) {
+  return seconds < 1.5 ? 'the last second' : `the last ${formatDuration(Math.ceil(seconds))}`;
 }
 
-export function milliseconds(ms) {
+export function formatMilliseconds(ms) {
   if (!(ms > 0)) return '–';
   return ms < 10 ? `${ms.toFixed(1)} ms` : `${Math.round(ms)} ms`;
 }
 
-// list joins up to `most` names and counts the rest.
-export function list(names, most = 4) {
+// formatList joins up to maxNames names and counts the rest.
+export function formatList(names, maxNames = 4) {
   if (names.length <= 1) return names.join('');
-  if (names.length <= most) return `${names.slice(0, -1).join(', ')} and ${names.at(-1)}`;
-  return `${names.slice(0, most - 1).join(', ')} and ${names.length - most + 1} more`;
+  if (names.length <= maxNames) return `${names.slice(0, -1).join(', ')} and ${names.at(-1)}`;
+  return `${names.slice(0, maxNames - 1).join(', ')} and ${names.length - maxNames + 1} more`;
 }
 
-// time formats a timestamp in the local time zone, omitting the date if it is today.
-export function time(iso) {
+// formatTime formats a timestamp in the local time zone, omitting the date if it is today.
+export function formatTime(iso) {
   const t = new Date(iso);
   if (Number.isNaN(t.getTime())) return String(iso ?? '–');
-  const two = (n) => String(n).padStart(2, '0');
-  const today = t.toDateString() === new Date().toDateString();
-  const day = today ? 'today' : `${t.getFullYear()}-${two(t.getMonth() + 1)}-${two(t.getDate())}`;
-  return `${day} ${two(t.getHours())}:${two(t.getMinutes())}:${two(t.getSeconds())}`;
+  const padTwoDigits = (n) => String(n).padStart(2, '0');
+  const isToday = t.toDateString() === new Date().toDateString();
+  const day = isToday ? 'today' : `${t.getFullYear()}-${padTwoDigits(t.getMonth() + 1)}-${padTwoDigits(t.getDate())}`;
+  return `${day} ${padTwoDigits(t.getHours())}:${padTwoDigits(t.getMinutes())}:${padTwoDigits(t.getSeconds())}`;
 }
 
-// clock is like time, but omits the word "today".
-export function clock(moment) {
-  return time(moment).replace('today ', '');
+// formatShortTime is like formatTime, but omits the word "today".
+export function formatShortTime(moment) {
+  return formatTime(moment).replace('today ', '');
 }
 
-export function clip(text, most) {
-  const letters = [...text];
-  return letters.length <= most ? text : `${letters.slice(0, most - 1).join('')}…`;
+export function truncate(text, maxLength) {
+  const characters = [...text];
+  return characters.length <= maxLength ? text : `${characters.slice(0, maxLength - 1).join('')}…`;
 }
 
-// byName puts n2 before n10.
-export function byName(a, b) {
+// compareByName puts n2 before n10.
+export function compareByName(a, b) {
   return a.name.localeCompare(b.name, 'en', { numeric: true });
 }

@@ -1,45 +1,45 @@
-// The lab's panel, shown above every view of the console. It displays the nodes and their links, buttons
-// that inject faults, and the path of the latest request. Each button sends a demo command.
+// The lab's panel, shown above every view of the console. It displays the nodes and their links,
+// buttons that inject faults, and the path of the latest request. Each button sends a demo command.
 
-import { json } from './api.js';
+import { fetchJSON } from './api.js';
 import { h, redraw, redrawEach, svg } from './dom.js';
 import { Poller } from './poll.js';
 
-const radius = 21; // of a node
+const radius = 21; // radius of a node, in pixels
 const centre = { x: 230, y: 148 };
 
 const map = h('div', { class: 'lab-map' });
-const way = h('div', { class: 'lab-way' });
+const journeyPanel = h('div', { class: 'lab-way' });
 const rows = h('ul', { class: 'lab-nodes' });
 const actions = h('div', { class: 'lab-buttons' });
 const output = h('pre', { role: 'status' });
 const input = h('input', { 'aria-label': 'Command', placeholder: 'A command, or help', autocomplete: 'off', autocapitalize: 'off', spellcheck: 'false' });
 
-const state = new Poller((signal) => json('lab', { signal }), 500, draw);
+const state = new Poller((signal) => fetchJSON('lab', { signal }), 500, draw);
 
-async function run(command) {
+async function runCommand(command) {
   output.textContent = `> ${command}`;
   const body = JSON.stringify({ command });
-  const said = await json('lab', { method: 'POST', headers: { 'Content-Type': 'application/json' }, body, waitMS: 65_000 })
+  const reply = await fetchJSON('lab', { method: 'POST', headers: { 'Content-Type': 'application/json' }, body, waitMS: 65_000 })
     .then((doc) => doc.output, (error) => error.message);
-  output.textContent = `> ${command}\n${said.replace(/\n.*━.*/g, '')}`; // the hops are drawn above
-  state.now();
+  output.textContent = `> ${command}\n${reply.replace(/\n.*━.*/g, '')}`; // the hops are drawn above
+  state.pollNow();
 }
 
-const button = (text, command) => h('button', { type: 'button', title: command, onclick: () => run(command) }, text);
+const button = (text, command) => h('button', { type: 'button', title: command, onclick: () => runCommand(command) }, text);
 
 function draw() {
   if (!state.data) return;
   const { nodes, faults = [], load, journey } = state.data;
   for (const node of nodes) {
-    const own = faults.filter((f) => f.node === node.number);
+    const nodeFaults = faults.filter((f) => f.node === node.number);
     node.name = `n${node.number}`;
-    node.cutOff = nodes.length > 1 && own.filter((f) => f.kind === 'cut').length >= nodes.length - 1;
-    node.troubles = [node.state !== 'running' && node.state, node.cutOff && 'cut off',
-      ...own.map((f) => ({ slowdisk: 'slow disk', full: 'disk full', ahead: 'wrong clock' })[f.kind])].filter(Boolean);
+    node.isCutOff = nodes.length > 1 && nodeFaults.filter((f) => f.kind === 'cut').length >= nodes.length - 1;
+    node.problems = [node.state !== 'running' && node.state, node.isCutOff && 'cut off',
+      ...nodeFaults.map((f) => ({ slowdisk: 'slow disk', full: 'disk full', ahead: 'wrong clock' })[f.kind])].filter(Boolean);
   }
   redraw(map, [nodes, faults, journey], () => drawMap(nodes, faults, journey?.hops ?? []));
-  redraw(way, journey, () => drawWay(journey));
+  redraw(journeyPanel, journey, () => drawJourney(journey));
   redrawEach(rows, nodes, (node) => node.name, (node) => node, drawRow);
   redraw(actions, load, () => [
     button('Send a put', 'put demo/hello world'), button('Send a get', 'get demo/hello'),
@@ -47,34 +47,34 @@ function draw() {
     button('Follow a live request', 'follow'), button('Heal', 'heal')]);
 }
 
-function drawRow({ name, url, state: now, cutOff }) {
-  const act = (text, verb) => button(text, `${verb} ${name}`);
+function drawRow({ name, url, state: processState, isCutOff: cutOff }) {
+  const actionButton = (text, verb) => button(text, `${verb} ${name}`);
   return h('li', { class: 'lab-buttons' }, h('a', { href: url, title: `${name}'s own console` }, name),
-    now === 'killed' ? act('Start', 'start') : act('Kill', 'kill'),
-    Object.assign(now === 'paused' ? act('Resume', 'resume') : act('Pause', 'pause'), { disabled: now === 'killed' }),
-    cutOff ? act('Heal', 'heal') : act('Cut off', 'cut'));
+    processState === 'killed' ? actionButton('Start', 'start') : actionButton('Kill', 'kill'),
+    Object.assign(processState === 'paused' ? actionButton('Resume', 'resume') : actionButton('Pause', 'pause'), { disabled: processState === 'killed' }),
+    cutOff ? actionButton('Heal', 'heal') : actionButton('Cut off', 'cut'));
 }
 
 function drawMap(nodes, faults, hops) {
-  const at = new Map(nodes.map(({ name }, i) => {
+  const positions = new Map(nodes.map(({ name }, i) => {
     const angle = 2 * Math.PI * (i - 0.5) / nodes.length;
     return [name, { x: centre.x + 110 * Math.sin(angle), y: centre.y - 110 * Math.cos(angle) }];
   }));
   const calls = hops.filter((hop) => hop.to);
-  const asked = at.get(calls[0]?.to); // the client is drawn next to this node
-  const clientAt = asked && { x: asked.x > centre.x + 1 ? 432 : 28, y: asked.y + (asked.y < 240 ? 45 : 20) };
-  return svg('svg', { viewBox: '0 0 460 305', role: 'img', 'aria-label': nodes.map((n) => `${n.name}: ${n.troubles.join(', ') || 'running'}`).join('; ') },
-    nodes.map((a, i) => nodes.slice(i + 1).map((b) => drawLink({ ...a, ...at.get(a.name) }, { ...b, ...at.get(b.name) },
+  const entryNode = positions.get(calls[0]?.to); // the client is drawn next to this node
+  const clientAt = entryNode && { x: entryNode.x > centre.x + 1 ? 432 : 28, y: entryNode.y + (entryNode.y < 240 ? 45 : 20) };
+  return svg('svg', { viewBox: '0 0 460 305', role: 'img', 'aria-label': nodes.map((n) => `${n.name}: ${n.problems.join(', ') || 'running'}`).join('; ') },
+    nodes.map((a, i) => nodes.slice(i + 1).map((b) => drawLink({ ...a, ...positions.get(a.name) }, { ...b, ...positions.get(b.name) },
       faults.filter((f) => f.node === a.number && f.peer === b.number)))),
     calls.map((hop, i) => {
-      const [from, to] = [i ? at.get(hop.from) : clientAt, at.get(hop.to)];
+      const [from, to] = [i ? positions.get(hop.from) : clientAt, positions.get(hop.to)];
       const repeats = calls.slice(0, i).filter((other) => other.from === hop.from && other.to === hop.to).length;
       return from && to && drawArrow(from, to, hop, i + 1, i ? 34 + 36 * repeats : 0);
     }),
     clientAt && svg('text', clientAt, calls[0].from),
-    nodes.map(({ name, state: now, troubles }) => {
-      const { x, y } = at.get(name);
-      return svg('g', { class: `lab-node lab-${now}` }, svg('circle', { cx: x, cy: y, r: radius }), svg('text', { x, y }, name),
+    nodes.map(({ name, state: processState, problems: troubles }) => {
+      const { x, y } = positions.get(name);
+      return svg('g', { class: `lab-node lab-${processState}` }, svg('circle', { cx: x, cy: y, r: radius }), svg('text', { x, y }, name),
         svg('text', { class: 'lab-trouble', x, y: y + (y < centre.y - 1 ? -32 : 33) }, troubles.join(', ')));
     }));
 }
@@ -83,9 +83,9 @@ function drawLink(a, b, faults) {
   const command = `${faults.length ? 'heal' : 'cut'} ${a.name} ${b.name}`;
   const d = `M${a.x} ${a.y}L${b.x} ${b.y}`;
   const label = faults.map((f) => ({ cut: 'cut', slow: `${f.by / 1e6} ms`, lossy: `${f.percent}% lost` })[f.kind]).join(', ');
-  return svg('g', { class: `lab-link ${label && 'lab-broken'}`, onclick: () => run(command) },
+  return svg('g', { class: `lab-link ${label && 'lab-broken'}`, onclick: () => runCommand(command) },
     svg('title', null, command), svg('path', { d, class: 'lab-target' }), svg('path', { d }),
-    svg('text', { class: 'lab-trouble', x: 0.36 * a.x + 0.64 * b.x, y: 0.36 * a.y + 0.64 * b.y }, !a.cutOff && !b.cutOff && label));
+    svg('text', { class: 'lab-trouble', x: 0.36 * a.x + 0.64 * b.x, y: 0.36 * a.y + 0.64 * b.y }, !a.isCutOff && !b.isCutOff && label));
 }
 
 // drawArrow bends to one side, so that it hides neither the link nor an earlier call.
@@ -103,11 +103,11 @@ function drawArrow(a, b, hop, number, bend) {
     svg('circle', { cx: middle.x, cy: middle.y, r: 8.5 }), svg('text', middle, number));
 }
 
-function drawWay(journey) {
-  if (!journey) return h('p', { class: 'quiet' }, 'Send a request, here or in the terminal, to see its way from node to node. Click a link to cut it.');
+function drawJourney(journey) {
+  if (!journey) return h('p', { class: 'quiet' }, 'Send a request, here or in the terminal, to see its path through the cluster. Click a link to cut it.');
   const hops = journey.hops ?? [];
   const total = Math.max(0.001, ...hops.map((hop) => hop.start_ms + hop.took_ms));
-  const share = (ms) => `${100 * ms / total}%`;
+  const toPercent = (ms) => `${100 * ms / total}%`;
   let number = 0;
   return [h('code', null, journey.request), h('h3', null, journey.answer), h('ul', null, hops.map((hop) => h('li', null,
     h('b', null, hop.to && ++number),
@@ -115,21 +115,21 @@ function drawWay(journey) {
       hop.note && h('span', { class: `tag ${hop.failed ? 'bad' : ''}` }, hop.note)),
     h('span', { class: 'trace-time' }, `${hop.took_ms.toFixed(hop.took_ms < 10 ? 1 : 0)} ms`),
     h('span', { class: 'trace-track' }, h('i', {
-      class: `trace-${hop.failed ? 'failed' : hop.to ? 'call' : 'local'}`, vars: { '--from': share(hop.start_ms), '--length': share(hop.took_ms) },
+      class: `trace-${hop.failed ? 'failed' : hop.to ? 'call' : 'local'}`, vars: { '--from': toPercent(hop.start_ms), '--length': toPercent(hop.took_ms) },
     })))))];
 }
 
 function submit(event) {
   event.preventDefault();
-  run(input.value);
+  runCommand(input.value);
   input.select();
 }
 
 document.getElementById('main').prepend(h('details', { id: 'lab', class: 'card', open: true },
   h('summary', null, h('h2', null, 'Lab')),
-  h('div', { class: 'lab-body' }, h('div', { class: 'lab-scene' }, map, way), rows,
+  h('div', { class: 'lab-body' }, h('div', { class: 'lab-scene' }, map, journeyPanel), rows,
     h('div', { class: 'lab-controls' }, actions, h('form', { onsubmit: submit }, input, h('button', { class: 'primary' }, 'Run')), output))));
 
-const wake = () => document.hidden ? state.stop() : state.start();
-document.addEventListener('visibilitychange', wake);
-wake();
+const updatePolling = () => document.hidden ? state.stop() : state.start();
+document.addEventListener('visibilitychange', updatePolling);
+updatePolling();
