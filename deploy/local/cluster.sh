@@ -51,7 +51,7 @@ listens on port base + 99 and uses the rules in deploy/monitoring.
 TEXT
 }
 
-say() { printf '%s\n' "$*"; }
+print_line() { printf '%s\n' "$*"; }
 fail() {
   printf 'cluster.sh: %s\n' "$*" >&2
   exit 1
@@ -81,16 +81,16 @@ monitoring_port() { printf '%s' $((base + 99)); }
 monitoring_url() { printf 'http://127.0.0.1:%s' "$(monitoring_port)"; }
 endpoint() { printf 'http://127.0.0.1:%s' $((base + 10 * $1)); }
 
-# index validates a node number, given as 3 or n3, and prints it without the prefix.
-index() {
+# parse_node_number validates a node number, given as 3 or n3, and prints it without the prefix.
+parse_node_number() {
   case ${1:-} in
   [1-9] | n[1-9]) printf '%s' "${1#n}" ;;
   *) fail "node \"${1:-}\": must be 1 to $max_nodes" ;;
   esac
 }
 
-# nodes prints the numbers of the nodes that were ever started.
-nodes() {
+# list_nodes prints the numbers of the nodes that were ever started.
+list_nodes() {
   local i
   for ((i = 1; i <= max_nodes; i++)); do
     if [ -d "$home/n$i" ]; then printf '%s\n' "$i"; fi
@@ -99,8 +99,8 @@ nodes() {
 
 has_data() { [ -d "$home/n$1/data" ]; } # I
 
-# members prints the numbers of the nodes that have data.
-members() {
+# list_members prints the numbers of the nodes that have data.
+list_members() {
   local i
   for ((i = 1; i <= max_nodes; i++)); do
     if has_data "$i"; then printf '%s\n' "$i"; fi
@@ -115,7 +115,7 @@ require_node() {
 #
 # These functions are polled, so they avoid starting subprocesses, which are slow on a busy machine.
 
-command_line() { # PID
+read_command_line() { # PID
   local argument
   if [ -r "/proc/$1/cmdline" ]; then
     while IFS= read -r -d '' argument; do printf '%s ' "$argument"; done <"/proc/$1/cmdline"
@@ -124,55 +124,56 @@ command_line() { # PID
   fi
 }
 
-# pid_of prints the PID of node I, and fails if the node is not running. It checks the command line
-# to rule out a reused PID or a zombie process.
-pid_of() { # I
+# node_pid prints the PID of node I, and fails if the node is not running. It checks the command
+# line to rule out a reused PID or a zombie process.
+node_pid() { # I
   local pid
   { read -r pid <"$home/n$1/pid"; } 2>/dev/null || return 1
   case $pid in
   '' | *[!0-9]*) return 1 ;;
   esac
   kill -0 "$pid" 2>/dev/null || return 1
-  case "$(command_line "$pid") " in
+  case "$(read_command_line "$pid") " in
   *"--data-dir $home/n$1/data "*) printf '%s' "$pid" ;;
   *) return 1 ;;
   esac
 }
 
-runs() { pid_of "$1" >/dev/null; }
+is_running() { node_pid "$1" >/dev/null; }
 
-running() {
+list_running_nodes() {
   local i
-  for i in $(nodes); do
-    if runs "$i"; then printf '%s\n' "$i"; fi
+  for i in $(list_nodes); do
+    if is_running "$i"; then printf '%s\n' "$i"; fi
   done
 }
 
-signal() { # SIGNAL I
+signal_node() { # SIGNAL I
   local pid
-  if pid=$(pid_of "$2"); then kill "-$1" "$pid" 2>/dev/null || true; fi
+  if pid=$(node_pid "$2"); then kill "-$1" "$pid" 2>/dev/null || true; fi
 }
 
-# await_exit waits for the nodes to exit, and fails on timeout.
-await_exit() { # SECONDS I...
-  local end=$((SECONDS + $1)) i
+# wait_for_exit waits for the nodes to exit, and fails on timeout.
+wait_for_exit() { # SECONDS I...
+  local deadline=$((SECONDS + $1)) i
   shift
   for i in "$@"; do
-    while runs "$i"; do
-      [ $SECONDS -lt $end ] || return 1
+    while is_running "$i"; do
+      [ $SECONDS -lt $deadline ] || return 1
       sleep 0.1
     done
     rm -f "$home/n$i/pid"
-    await_free_ports "$i"
+    wait_for_free_ports "$i"
   done
 }
 
 # --- ports -------------------------------------------------------------------
 
-listening() { (exec 3<>"/dev/tcp/127.0.0.1/$1") 2>/dev/null; } # PORT
+is_listening() { (exec 3<>"/dev/tcp/127.0.0.1/$1") 2>/dev/null; } # PORT
 
-# port_owner describes the process that listens on a port, if this user is allowed to see it.
-port_owner() { # PORT
+# describe_port_owner describes the process that listens on a port, if this user is allowed to see
+# it.
+describe_port_owner() { # PORT
   local pid='' inode
   if command -v lsof >/dev/null; then
     pid=$(lsof -nP -t -iTCP:"$1" -sTCP:LISTEN 2>/dev/null | head -n 1) || true
@@ -182,44 +183,44 @@ port_owner() { # PORT
     pid=$(find /proc/[0-9]*/fd -lname "socket:\[$inode\]" 2>/dev/null | head -n 1 | cut -d / -f 3) || true
   fi
   if [ -n "$pid" ]; then
-    printf 'process %s (%s)' "$pid" "$(command_line "$pid" | cut -c 1-120)"
+    printf 'process %s (%s)' "$pid" "$(read_command_line "$pid" | cut -c 1-120)"
   else
     printf 'another process'
   fi
 }
 
-# ports prints the ports of node I: HTTP, RPC, gossip and, if enabled, Redis.
-ports() { printf '%s\n' $((base + 10 * $1)) $((base + 10 * $1 + 1)) $((base + 10 * $1 + 2)) ${REDIS:+$((base + 10 * $1 + 3))}; } # I
+# list_ports prints the ports of node I: HTTP, RPC, gossip and, if enabled, Redis.
+list_ports() { printf '%s\n' $((base + 10 * $1)) $((base + 10 * $1 + 1)) $((base + 10 * $1 + 2)) ${REDIS:+$((base + 10 * $1 + 3))}; } # I
 
-# await_free_ports waits briefly for the ports of an exited node to be released. A process can lose
-# its command line before its sockets are closed.
-await_free_ports() { # I
-  local end=$((SECONDS + 2)) port
-  for port in $(ports "$1"); do
-    while listening "$port" && [ $SECONDS -lt $end ]; do sleep 0.05; done
+# wait_for_free_ports waits briefly for the ports of an exited node to be released. A process can
+# lose its command line before its sockets are closed.
+wait_for_free_ports() { # I
+  local deadline=$((SECONDS + 2)) port
+  for port in $(list_ports "$1"); do
+    while is_listening "$port" && [ $SECONDS -lt $deadline ]; do sleep 0.05; done
   done
 }
 
 require_free_ports() { # I
   local port
-  for port in $(ports "$1"); do
-    if listening "$port"; then
-      fail "n$1 needs port $port, which is in use by $(port_owner "$port"). Stop it, or choose other ports with STARLING_PORT_BASE."
+  for port in $(list_ports "$1"); do
+    if is_listening "$port"; then
+      fail "n$1 needs port $port, which is in use by $(describe_port_owner "$port"). Stop it, or choose other ports with STARLING_PORT_BASE."
     fi
   done
 }
 
-# ready requests /readyz without curl, which may not be installed. It leaves the response in
-# $answer.
-ready() { # I
-  answer=''
+# is_ready requests /readyz without curl, which may not be installed. It leaves the response in
+# $response.
+is_ready() { # I
+  response=''
   {
     exec 3<>"/dev/tcp/127.0.0.1/$((base + 10 * $1))" || return 1
     printf 'GET /readyz HTTP/1.0\r\nHost: 127.0.0.1\r\n\r\n' >&3
-    IFS= read -r -t 2 -d '' answer <&3 || true # read fails at EOF, which is expected
+    IFS= read -r -t 2 -d '' response <&3 || true # read fails at EOF, which is expected
     exec 3>&-
   } 2>/dev/null
-  case $answer in
+  case $response in
   HTTP/1.?' 200'*) ;;
   *) return 1 ;;
   esac
@@ -227,9 +228,9 @@ ready() { # I
 
 # --- starting ----------------------------------------------------------------
 
-# seeds prints the join list for node I: the members that existed when the command began, in order.
-# The list is empty for the very first node, which creates the cluster.
-seeds() { # I MEMBER...
+# list_seeds prints the join list for node I: the members that existed when the command began, in
+# order. The list is empty for the very first node, which creates the cluster.
+list_seeds() { # I MEMBER...
   local self=$1 list='' i
   shift
   for i in "$@"; do
@@ -238,30 +239,30 @@ seeds() { # I MEMBER...
   printf '%s' "$list"
 }
 
-# settings prints a checksum of the settings that a node would inherit from this environment.
-settings() {
+# hash_settings prints a checksum of the settings that a node would inherit from this environment.
+hash_settings() {
   local name
   for name in REDIS "${!STARLING_@}"; do
     case $name in
     STARLING_HOME | STARLING_PORT_BASE | STARLING_ENDPOINT) ;;
-    *) say "$name=${!name:-}" ;;
+    *) print_line "$name=${!name:-}" ;;
     esac
   done | cksum
 }
 
-# launch starts node I, unless it is running, and has it join the given members. If $replaces is
-# set, the node replaces that dead member.
-launch() { # I MEMBER...
+# launch_node starts node I, unless it is running, and has it join the given members. If $replaces
+# is set, the node replaces that dead member.
+launch_node() { # I MEMBER...
   local i=$1 dir=$home/n$1 join run=(serve)
-  if runs "$i"; then
-    signal CONT "$i"
+  if is_running "$i"; then
+    signal_node CONT "$i"
     return
   fi
   [ -x "$binary" ] || fail "bin/starling is missing: run make build"
   require_free_ports "$i"
-  join=$(seeds "$@")
+  join=$(list_seeds "$@")
   mkdir -p "$dir/data"
-  settings >"$dir/settings"
+  hash_settings >"$dir/settings"
   if [ "${LAB:-}" = 1 ] || [ -s "$faults" ]; then
     : >>"$faults"
     run=(lab-node "$faults")
@@ -277,18 +278,18 @@ launch() { # I MEMBER...
     printf '%s\n' $! >"$dir/pid.new"
   )
   mv "$dir/pid.new" "$dir/pid"
-  await_command "$i"
+  wait_for_exec "$i"
 }
 
-# await_command waits until a new process shows the node's command line. After that, a failed pid_of
-# means that the node has exited.
-await_command() { # I
-  local end=$((SECONDS + 10)) pid
+# wait_for_exec waits until a new process shows the node's command line. After that, a failed
+# node_pid means that the node has exited.
+wait_for_exec() { # I
+  local deadline=$((SECONDS + 10)) pid
   read -r pid <"$home/n$1/pid"
-  until runs "$1" || ! kill -0 "$pid" 2>/dev/null || [ $SECONDS -ge $end ]; do sleep 0.05; done
+  until is_running "$1" || ! kill -0 "$pid" 2>/dev/null || [ $SECONDS -ge $deadline ]; do sleep 0.05; done
 }
 
-explain_failure() { # WHAT I...
+fail_with_logs() { # WHAT I...
   local i
   printf 'cluster.sh: %s\n' "$1" >&2
   shift
@@ -299,54 +300,55 @@ explain_failure() { # WHAT I...
   exit 1
 }
 
-# await_ready waits until the nodes are ready. A bootstrapping node gets more time as long as it
-# makes progress. A leaving node never becomes ready, so it only has to be running or to have left.
-await_ready() { # I...
-  local end=$((SECONDS + ready_seconds)) i answer left before=''
-  local leaves='"detail":"the node is leaving the cluster, and '
+# wait_until_ready waits until the nodes are ready. A bootstrapping node gets more time as long as
+# it makes progress. A leaving node never becomes ready, so it only has to be running or to have
+# left.
+wait_until_ready() { # I...
+  local deadline=$((SECONDS + ready_seconds)) i response left before=''
+  local leaving_prefix='"detail":"the node is leaving the cluster, and '
   for i in "$@"; do
-    until ready "$i"; do
-      case $answer in *"$leaves"*)
-        left=${answer#*"$leaves"}
-        say "n$i leaves the cluster, and ${left%%\"*}" >&2
+    until is_ready "$i"; do
+      case $response in *"$leaving_prefix"*)
+        left=${response#*"$leaving_prefix"}
+        print_line "n$i leaves the cluster, and ${left%%\"*}" >&2
         break
         ;;
       esac
-      if ! runs "$i"; then
+      if ! is_running "$i"; then
         ! has_left "$i" || break
-        explain_failure "n$i has exited" "$i"
+        fail_with_logs "n$i has exited" "$i"
       fi
-      if [ $SECONDS -ge $end ]; then
+      if [ $SECONDS -ge $deadline ]; then
         left=''
-        [[ ! $answer =~ ([0-9]+)' partitions' ]] || left=${BASH_REMATCH[1]}
-        [ "$left" != "$before" ] || explain_failure "n$i is not ready after $ready_seconds seconds" "$i"
-        before=$left end=$((SECONDS + ready_seconds))
+        [[ ! $response =~ ([0-9]+)' partitions' ]] || left=${BASH_REMATCH[1]}
+        [ "$left" != "$before" ] || fail_with_logs "n$i is not ready after $ready_seconds seconds" "$i"
+        before=$left deadline=$((SECONDS + ready_seconds))
       fi
       sleep 0.1
     done
   done
 }
 
-# await_member waits until a node has joined its cluster, even if it is not ready yet.
-await_member() { # I
-  local end=$((SECONDS + ready_seconds))
+# wait_until_joined waits until a node has joined its cluster, even if it is not ready yet.
+wait_until_joined() { # I
+  local deadline=$((SECONDS + ready_seconds))
   until "$binary" cluster plan --endpoint "$(endpoint "$1")" >/dev/null 2>&1; do
-    runs "$1" || explain_failure "n$1 has exited" "$1"
-    [ $SECONDS -lt $end ] || explain_failure "n$1 knows no cluster after $ready_seconds seconds" "$1"
+    is_running "$1" || fail_with_logs "n$1 has exited" "$1"
+    [ $SECONDS -lt $deadline ] || fail_with_logs "n$1 knows no cluster after $ready_seconds seconds" "$1"
     sleep 0.2
   done
 }
 
-# await_settled waits until each listed node sends requests to all members and reports no data
+# wait_until_stable waits until each listed node sends requests to all members and reports no data
 # transfers. Other findings, such as a full disk, are ignored.
-await_settled() { # I...
-  local end=$((SECONDS + ready_seconds)) i answer
+wait_until_stable() { # I...
+  local deadline=$((SECONDS + ready_seconds)) i response
   for i in "$@"; do
-    until answer=$("$binary" status -o json --endpoint "$(endpoint "$i")" 2>&1); [[ $answer == *'"settled": true'* ]]; do
-      if ! runs "$i" && has_left "$i"; then break; fi
-      if [ $SECONDS -ge $end ]; then
+    until response=$("$binary" status -o json --endpoint "$(endpoint "$i")" 2>&1); [[ $response == *'"settled": true'* ]]; do
+      if ! is_running "$i" && has_left "$i"; then break; fi
+      if [ $SECONDS -ge $deadline ]; then
         "$binary" status --endpoint "$(endpoint "$i")" >&2 || true
-        explain_failure "the cluster, as n$i sees it, has not settled after $ready_seconds seconds" "$i"
+        fail_with_logs "the cluster, as n$i sees it, has not settled after $ready_seconds seconds" "$i"
       fi
       sleep 0.2
     done
@@ -364,26 +366,27 @@ monitoring_pid() {
   '' | *[!0-9]*) return 1 ;;
   esac
   kill -0 "$pid" 2>/dev/null || return 1
-  case "$(command_line "$pid") " in
+  case "$(read_command_line "$pid") " in
   *"--storage.tsdb.path=$monitoring/data "*) printf '%s' "$pid" ;;
   *) return 1 ;;
   esac
 }
 
-# monitor starts Prometheus for all members, or updates its targets if it is already running.
-monitor() {
-  local end=$((SECONDS + 20)) pid
+# start_monitoring starts Prometheus for all members, or updates its targets if it is already
+# running.
+start_monitoring() {
+  local deadline=$((SECONDS + 20)) pid
   if ! command -v prometheus >/dev/null; then
-    say "MONITORING=1: prometheus is not installed here, so it is not started (Debian: apt-get install prometheus)" >&2
+    print_line "MONITORING=1: prometheus is not installed here, so it is not started (Debian: apt-get install prometheus)" >&2
     return
   fi
   mkdir -p "$monitoring/data"
   sed 's/15s$/5s/' "$root/deploy/monitoring/prometheus.yml" >"$monitoring/prometheus.yml"
   cp "$root/deploy/monitoring/rules.yml" "$monitoring/rules.yml"
-  tell_monitoring
+  write_monitoring_targets
   if monitoring_pid >/dev/null; then return; fi
-  if listening "$(monitoring_port)"; then
-    fail "prometheus needs port $(monitoring_port), which is in use by $(port_owner "$(monitoring_port)"). Stop it, or choose other ports with STARLING_PORT_BASE."
+  if is_listening "$(monitoring_port)"; then
+    fail "prometheus needs port $(monitoring_port), which is in use by $(describe_port_owner "$(monitoring_port)"). Stop it, or choose other ports with STARLING_PORT_BASE."
   fi
   (
     trap '' HUP
@@ -393,8 +396,8 @@ monitor() {
     printf '%s\n' $! >"$monitoring/pid"
   )
   pid=$(cat "$monitoring/pid")
-  until listening "$(monitoring_port)"; do
-    if ! kill -0 "$pid" 2>/dev/null || [ $SECONDS -ge $end ]; then
+  until is_listening "$(monitoring_port)"; do
+    if ! kill -0 "$pid" 2>/dev/null || [ $SECONDS -ge $deadline ]; then
       tail -n 5 "$monitoring/log" >&2
       fail "prometheus is not responding: see $monitoring/log"
     fi
@@ -402,32 +405,33 @@ monitor() {
   done
 }
 
-# tell_monitoring writes the members to the targets file, which Prometheus reloads automatically.
-tell_monitoring() {
+# write_monitoring_targets writes the members to the targets file, which Prometheus reloads
+# automatically.
+write_monitoring_targets() {
   local i
   [ -d "$monitoring" ] || return 0
-  for i in $(members); do
+  for i in $(list_members); do
     printf -- '- targets: ["127.0.0.1:%s"]\n  labels: {cluster: local, instance: n%s}\n' $((base + 10 * i)) "$i"
   done >"$monitoring/nodes.new"
   mv "$monitoring/nodes.new" "$monitoring/nodes.yml"
 }
 
-# end_monitoring stops Prometheus.
-end_monitoring() {
-  local end=$((SECONDS + stop_seconds)) pid
+# stop_monitoring stops Prometheus.
+stop_monitoring() {
+  local deadline=$((SECONDS + stop_seconds)) pid
   if pid=$(monitoring_pid); then
     kill -TERM "$pid" 2>/dev/null || true
     while monitoring_pid >/dev/null; do
-      [ $SECONDS -lt $end ] || fail "prometheus (process $pid) did not exit"
+      [ $SECONDS -lt $deadline ] || fail "prometheus (process $pid) did not exit"
       sleep 0.1
     done
   fi
   rm -f "$monitoring/pid"
 }
 
-# show_monitoring prints the URL of Prometheus, if it is running.
-show_monitoring() {
-  if monitoring_pid >/dev/null; then say "prometheus $(monitoring_url)"; fi
+# print_monitoring_url prints the URL of Prometheus, if it is running.
+print_monitoring_url() {
+  if monitoring_pid >/dev/null; then print_line "prometheus $(monitoring_url)"; fi
 }
 
 # --- commands ----------------------------------------------------------------
@@ -438,66 +442,66 @@ up() { # N
   [1-9]) ;;
   *) fail "up $n: must be 1 to $max_nodes nodes" ;;
   esac
-  before=$(members)
-  all=$( (seq 1 "$n" && say "$before") | grep . | sort -u)
+  before=$(list_members)
+  all=$( (seq 1 "$n" && print_line "$before") | grep . | sort -u)
   # shellcheck disable=SC2086 # lists of numbers
   for i in $all; do
-    launch "$i" ${before:-1}
+    launch_node "$i" ${before:-1}
     if [ -z "$before" ]; then # n1 creates the cluster that the others join
-      await_ready 1
+      wait_until_ready 1
     fi
   done
   # shellcheck disable=SC2086
-  await_ready $all
+  wait_until_ready $all
   # shellcheck disable=SC2086
-  await_settled $all
-  if [ "${MONITORING:-}" = 1 ]; then monitor; fi
+  wait_until_stable $all
+  if [ "${MONITORING:-}" = 1 ]; then start_monitoring; fi
   endpoints
 }
 
 down() {
   local left
-  end_monitoring
+  stop_monitoring
   heal
-  left=$(running)
+  left=$(list_running_nodes)
   [ -n "$left" ] || return 0
   local i
   for i in $left; do
-    signal TERM "$i"
-    signal CONT "$i" # a paused process handles SIGTERM only after it resumes
+    signal_node TERM "$i"
+    signal_node CONT "$i" # a paused process handles SIGTERM only after it resumes
   done
   # shellcheck disable=SC2086
-  if ! await_exit $stop_seconds $left; then
-    for i in $(running); do
-      say "n$i did not stop in $stop_seconds seconds: killing it" >&2
-      signal KILL "$i"
+  if ! wait_for_exit $stop_seconds $left; then
+    for i in $(list_running_nodes); do
+      print_line "n$i did not stop in $stop_seconds seconds: killing it" >&2
+      signal_node KILL "$i"
     done
     # shellcheck disable=SC2086
-    await_exit 10 $left || fail "a node did not exit after SIGKILL"
+    wait_for_exit 10 $left || fail "a node did not exit after SIGKILL"
   fi
 }
 
 start() { # I
-  local there
+  local existing
   require_node "$1"
-  there=$(members)
-  [ -n "$there" ] || fail "no node has data, so there is no cluster that n$1 could join: see up"
+  existing=$(list_members)
+  [ -n "$existing" ] || fail "no node has data, so there is no cluster that n$1 could join: see up"
   # shellcheck disable=SC2086
-  launch "$1" $there
-  await_ready "$1"
+  launch_node "$1" $existing
+  wait_until_ready "$1"
 }
 
 stop() { # I
   require_node "$1"
-  signal TERM "$1"
-  signal CONT "$1"
-  await_exit $stop_seconds "$1" || fail "n$1 is still running $stop_seconds seconds after SIGTERM; see logs $1"
+  signal_node TERM "$1"
+  signal_node CONT "$1"
+  wait_for_exit $stop_seconds "$1" || fail "n$1 is still running $stop_seconds seconds after SIGTERM; see logs $1"
 }
 
 kill_node() { # I
   require_node "$1"
-  signal KILL "$1"
-  await_exit 10 "$1" || fail "n$1 did not exit after SIGKILL"
+  signal_node KILL "$1"
+  wait_for_exit 10 "$1" || fail "n$1 did not exit after SIGKILL"
 }
 
 # leave waits until the other members have recorded that node I has left, and then until it exits.
@@ -506,29 +510,29 @@ leave() { # I
   local dir=$home/n$1
   require_node "$1"
   if ! has_data "$1" && [ -d "$dir/data.left" ]; then return 0; fi
-  if runs "$1"; then
-    signal CONT "$1"
+  if is_running "$1"; then
+    signal_node CONT "$1"
   elif ! has_left "$1"; then # start the node so that it can hand off its data
     # shellcheck disable=SC2046
-    launch "$1" $(members)
-    await_member "$1"
+    launch_node "$1" $(list_members)
+    wait_until_joined "$1"
   fi
-  if runs "$1"; then
+  if is_running "$1"; then
     "$binary" cluster leave --yes --wait --timeout "${leave_seconds}s" --endpoint "$(endpoint "$1")" >/dev/null ||
-      await_left "$1" || fail "n$1 has not left; see status, and logs $1"
-    await_exit $stop_seconds "$1" || fail "n$1 has left but is still running after $stop_seconds seconds; see logs $1"
+      wait_until_left "$1" || fail "n$1 has not left; see status, and logs $1"
+    wait_for_exit $stop_seconds "$1" || fail "n$1 has left but is still running after $stop_seconds seconds; see logs $1"
   fi
-  await_left "$1" || fail "n$1 has not left; see status, and logs $1"
+  wait_until_left "$1" || fail "n$1 has not left; see status, and logs $1"
   rm -rf "$dir/data.left"
   mv "$dir/data" "$dir/data.left"
-  tell_monitoring
+  write_monitoring_targets
 }
 
-# await_left waits briefly for has_left, because a node stops its API before it is removed.
-await_left() { # I
-  local end=$((SECONDS + 10))
+# wait_until_left waits briefly for has_left, because a node stops its API before it is removed.
+wait_until_left() { # I
+  local deadline=$((SECONDS + 10))
   until has_left "$1"; do
-    [ $SECONDS -lt $end ] || return 1
+    [ $SECONDS -lt $deadline ] || return 1
     sleep 0.2
   done
 }
@@ -539,43 +543,43 @@ has_left() { # I
   { "$binary" status --removed -o json $(endpoint_flags) 2>/dev/null || true; } |
     awk -v address="\"127.0.0.1:$((base + 10 * $1))\"" '
       $1 == "\"state\":" { state = $2 }
-      $1 == "\"http\":" && index($2, address) == 1 { if (state ~ /removed/) left = 1; else there = 1 }
-      END { exit !(left && !there) }'
+      $1 == "\"http\":" && index($2, address) == 1 { if (state ~ /removed/) left = 1; else present = 1 }
+      END { exit !(left && !present) }'
 }
 
 # replace starts node I with an empty data directory, as the replacement for the member nI.
 replace() { # I
-  local there replaces=n$1
+  local existing replaces=n$1
   require_node "$1"
-  if runs "$1"; then fail "n$1 is running: only a dead node can be replaced"; fi
+  if is_running "$1"; then fail "n$1 is running: only a dead node can be replaced"; fi
   if has_data "$1"; then fail "n$1 has data: start it, or delete the data with wipe $1"; fi
-  there=$(members)
-  [ -n "$there" ] || fail "no node has data, so there is no cluster: see up"
+  existing=$(list_members)
+  [ -n "$existing" ] || fail "no node has data, so there is no cluster: see up"
   # shellcheck disable=SC2086
-  launch "$1" $there
-  await_ready "$1"
+  launch_node "$1" $existing
+  wait_until_ready "$1"
 }
 
 pause() { # I
-  runs "$1" || fail "n$1 is not running"
-  signal STOP "$1"
+  is_running "$1" || fail "n$1 is not running"
+  signal_node STOP "$1"
 }
 
 resume() { # I
-  runs "$1" || fail "n$1 is not running"
-  signal CONT "$1"
+  is_running "$1" || fail "n$1 is not running"
+  signal_node CONT "$1"
 }
 
 cut_link() { # I J
-  local i pid answer
+  local i pid response
   [ "$1" != "$2" ] || fail "cut $1 $2: the two nodes must be different"
   for i in "$@"; do require_node "$i"; done
   for i in "$@"; do
-    if pid=$(pid_of "$i") && [[ $(command_line "$pid") != *" lab-node $faults "* ]]; then
-      [ "$(settings)" = "$(cat "$home/n$i/settings")" ] ||
+    if pid=$(node_pid "$i") && [[ $(read_command_line "$pid") != *" lab-node $faults "* ]]; then
+      [ "$(hash_settings)" = "$(cat "$home/n$i/settings")" ] ||
         fail "cut has to restart n$i, which was started with other settings: give the same here, or start it with LAB=1"
-      ready "$i" || fail "cut has to restart n$i, which is paused or not ready: resume it or wait, or start it with LAB=1"
-      say "restarting n$i behind the lab's proxies" >&2
+      is_ready "$i" || fail "cut has to restart n$i, which is paused or not ready: resume it or wait, or start it with LAB=1"
+      print_line "restarting n$i behind the lab's proxies" >&2
       stop "$i"
       LAB=1 start "$i"
     fi
@@ -592,46 +596,46 @@ heal() {
 
 add() {
   local before last next
-  before=$(members)
-  [ -n "$(running)" ] || fail "no node is running: see up"
+  before=$(list_members)
+  [ -n "$(list_running_nodes)" ] || fail "no node is running: see up"
   last=${before##*$'\n'}
   next=$((last + 1))
   [ $next -le $max_nodes ] || fail "there are $max_nodes nodes already"
   # shellcheck disable=SC2086
-  launch $next $before
-  tell_monitoring
-  await_ready $next
+  launch_node $next $before
+  write_monitoring_targets
+  wait_until_ready $next
   endpoint $next
-  say
+  print_line
 }
 
 endpoints() {
   local i
-  for i in $(members); do
+  for i in $(list_members); do
     endpoint "$i"
-    say
+    print_line
   done
-  show_monitoring >&2 # stderr, so that scripts read only node endpoints from stdout
+  print_monitoring_url >&2 # stderr, so that scripts read only node endpoints from stdout
 }
 
 # endpoint_flags prints an --endpoint flag for each running node.
 endpoint_flags() {
   local i
-  for i in $(running); do printf -- '--endpoint %s\n' "$(endpoint "$i")"; done
+  for i in $(list_running_nodes); do printf -- '--endpoint %s\n' "$(endpoint "$i")"; done
 }
 
 status() {
   local i pid
-  for i in $(members); do
-    if pid=$(pid_of "$i"); then
-      say "n$i process $pid $(endpoint "$i")"
+  for i in $(list_members); do
+    if pid=$(node_pid "$i"); then
+      print_line "n$i process $pid $(endpoint "$i")"
     else
-      say "n$i not running"
+      print_line "n$i not running"
     fi
   done
   if [ -s "$faults" ]; then sort -u "$faults"; fi
-  show_monitoring
-  [ -n "$(running)" ] || fail "no node is running: see up"
+  print_monitoring_url
+  [ -n "$(list_running_nodes)" ] || fail "no node is running: see up"
   # shellcheck disable=SC2046
   "$binary" status $(endpoint_flags)
 }
@@ -645,7 +649,7 @@ logs() { # I [-f]
 wipe() { # [I]
   local i
   if [ -n "${1:-}" ]; then
-    if runs "$1"; then fail "n$1 is running: stop it before removing its data"; fi
+    if is_running "$1"; then fail "n$1 is running: stop it before removing its data"; fi
     rm -rf "$home/n$1"/{data,data.left}
     return
   fi
@@ -661,17 +665,17 @@ main() {
   case $verb in
   up) up "${1:-$default_nodes}" ;;
   kill | stop | start | pause | resume | leave | replace | logs)
-    i=$(index "${1:-}")
+    i=$(parse_node_number "${1:-}")
     [ "$verb" != kill ] || verb=kill_node
     "$verb" "$i" "${2:-}"
     ;;
   cut)
-    i=$(index "${1:-}")
-    j=$(index "${2:-}")
+    i=$(parse_node_number "${1:-}")
+    j=$(parse_node_number "${2:-}")
     cut_link "$i" "$j"
     ;;
   wipe)
-    i=${1:+$(index "$1")}
+    i=${1:+$(parse_node_number "$1")}
     wipe "$i"
     ;;
   heal)

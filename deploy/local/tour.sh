@@ -13,8 +13,9 @@ if [ -z "$endpoint" ]; then
 fi
 export STARLING_ENDPOINT=$endpoint
 
-# read_back retries because a read at level one may reach a replica before the write does.
-read_back() { # LEVEL
+# get_with_retries prints the value of the key named LEVEL, read at that consistency level. It
+# retries because a read at level one may reach a replica before the write does.
+get_with_retries() { # LEVEL
   for _ in 1 2 3 4; do
     if bin/starling get tour "$1" --consistency "$1" 2>/dev/null; then return; fi
     sleep 0.2
@@ -25,7 +26,7 @@ read_back() { # LEVEL
 echo
 for level in one quorum all; do
   bin/starling put tour $level "written at $level" --consistency $level 2>&1
-  value=$(read_back $level)
+  value=$(get_with_retries $level)
   echo "  read at consistency $level: $value"
   bin/starling delete tour $level --consistency all >/dev/null 2>&1
 done
