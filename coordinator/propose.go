@@ -27,8 +27,8 @@ type proposer struct {
 	// highest is the highest promised ballot seen so far. The proposer does not try to confirm
 	// ballots below confirmFrom.
 	highest, confirmFrom register.Ballot
-	// ahead is true if this node's replica was newer than those of a quorum, and its own vote
-	// arrived too late to confirm it.
+	// ahead is true if this node's replica was newer than the replicas of a quorum, and this
+	// node's vote arrived too late to confirm its value.
 	ahead bool
 	// missed is the later proposal that another replica returned to a read. See catchUp.
 	missed object.Object

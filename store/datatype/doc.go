@@ -68,112 +68,148 @@
 //
 // # Counters
 //
-// The value of a counter is a tally, which holds the share that each actor has added, in one or a
-// few lanes. A share consists of a number added without operation IDs, and a list L of operations
-// in the order in which the actor counted them. Only that actor extends L, and only by appending. A
-// replica knows L up to some length n. It remembers the IDs and deltas from position f on, and only
-// the sum S(f) of the earlier operations that count. An ID may appear in several lists; each
-// appearance is called a run of the operation.
+// A counter is a state-based CRDT, like a PN-counter, that also deduplicates retries. An increment
+// may carry an operation ID, and increments with the same ID count once. A counter cannot store
+// every ID forever, so the following sections explain when it is safe to drop one.
 //
-// Tallies merge share by share. The greater seq has the longer list, because an actor never loses
-// its own changes: a replica that has its n-th change also has the earlier ones. The greater f has
-// the longer forgotten prefix. The count is the sum of the plain numbers, of each S(f), and of the
-// remembered operations. Each ID counts once, with the delta of the smallest actor.
+// The state of a counter is called a tally. It consists of shares, and each share holds increments
+// that one actor has applied. An actor has one share or a few, which are numbered by lane. A share
+// contains:
 //
-// A sibling's tally is the merge of the tallies of all siblings that it supersedes, plus one
-// increment. So the merged tally of an object holds every increment whose dot the vector covers,
-// except those that expired before the others were written, and those superseded by a delete or by
-// an increment that found the counter expired. An actor whose share was deleted starts a new share
-// with a greater since. The new share wins a merge, because the delete had seen everything in the
-// old one. Like any delete, a counter's delete loses to concurrent increments, including everything
-// that their siblings hold.
+//   - since and seq, the sequence numbers of the actor's first and last writes to the share;
+//   - the sum of the increments that had no ID;
+//   - a log L of the operations that had an ID, in the order in which the actor applied them. Only
+//     that actor extends L, and only by appending, so every replica has a prefix of L.
+//
+// A replica stores the IDs and deltas in L only from some position f on. These operations are
+// remembered. The operations before f are forgotten: the replica stores only S(f), the sum that
+// they contribute to the count. If an operation is retried at another node, its ID may appear in
+// several logs. Each appearance is called a run of the operation.
+//
+// The count is the sum of the increments without IDs, of each share's S(f), and of the remembered
+// operations. An operation with several runs counts once, with the delta of the run whose actor is
+// smallest.
+//
+// Tallies are merged share by share. The end of the log comes from the version with the greater
+// seq. That version has the longer log, because an actor never loses its own writes: a replica that
+// has the actor's n-th change also has the earlier ones. The forgotten prefix comes from the
+// version with the greater f.
+//
+// An increment writes a sibling whose tally is the merge of the tallies of all siblings that it
+// supersedes, plus the increment itself. The merged tally of an object therefore holds every
+// increment whose dot the object's version vector covers, with two exceptions: increments that
+// expired before the others were written, and increments that were superseded by a delete or by an
+// increment that found the counter expired.
+//
+// An actor whose share was deleted starts a new share with a greater since. The new share replaces
+// the old one in a merge, which is safe because the delete had seen everything in the old share.
+// Like any delete, a counter's delete loses to concurrent increments, so everything in the tallies
+// of those increments survives it.
 //
 // # Claiming an operation
 //
-// A replica that has forgotten an ID cannot recognize it when it arrives later from a node that was
-// down for a day, from a hint, or in a delayed message. So before a node counts an operation x, it
-// must know whether any other node may count x. It finds out from the owners, which are available,
-// rather than from a node that has failed:
+// A replica that has forgotten an ID cannot recognize a duplicate that arrives later, for example
+// from a node that was down for a day, from a hint, or in a delayed message. Before a node applies
+// an operation x, it must therefore know whether any other node may apply x. That other node may
+// have failed, so the key's owners keep this information. The protocol has four rules:
 //
-//   - Each attempt to count x is a [Claimant]. It claims x from the owners, and counts x only after
-//     a quorum has granted the claim ([Claim.Next]), within [ApplyWithinMS], and first in its own
-//     node's replica. Any two quorums share an owner, even across ring changes, because a new owner
-//     copies the records of all the others.
-//   - An owner records the claimant to which it grants x ([Record]). It grants x to no other
-//     claimant unless the first claimant's node confirms that it has not counted x and will not. A
-//     node that is down or has restarted cannot confirm that. In that case x may be claimed in
-//     doubt, and each owner that grants it records both claimants.
-//   - An owner whose replica already counts x replies with its object. The claimant then counts
-//     nothing, and responds to the client once that object is on W replicas.
-//   - An owner closes x on request if its replica counts x. From then on it replies to every claim
-//     with its object.
+//   - Each attempt to apply x is a [Claimant]. The claimant sends a claim for x to the owners, and
+//     applies x only after a quorum has granted the claim ([Claim.Next]). It must apply x within
+//     [ApplyWithinMS], and to its own node's replica first. Any two quorums have an owner in
+//     common, even across ring changes, because a new owner copies the records of all other owners.
+//   - An owner records the claimant to which it grants x ([Record]). It grants x to another
+//     claimant only if the first claimant's node confirms that it has not applied x and never will.
+//     A node that is down or has restarted cannot confirm that. In that case the second claimant
+//     may claim x "in doubt", and each owner that grants such a claim records both claimants.
+//   - If an owner's replica already counts x, the owner replies to a claim with its object. The
+//     claimant then applies nothing, and responds to the client once that object is on W replicas.
+//   - An owner whose replica counts x can be asked to close x. After closing x, it never grants x
+//     again, and replies to every claim with its object.
 //
-// Call x sole if it was closed by a quorum of owners, each of which had recorded at most one
-// claimant. Then x has one run and will never have another. Suppose that r and s both counted x,
-// and that an owner common to their quorums granted it to r first. That owner recorded r and never
-// removed it, because r's node could not confirm that r had not counted x. So s claimed x in doubt,
-// and every owner that granted s's claim recorded both. One of these owners is also in the quorum
-// that closed x. If it closed x after the grant, it had two claimants. If it closed x before, it
-// did not grant x to s. Both cases are contradictions.
+// An operation x is called sole if a quorum of owners has closed it, and each of those owners had
+// recorded at most one claimant. A sole operation has one run and will never have another.
+//
+// The proof is by contradiction. Suppose that two claimants r and s both applied x. Their quorums
+// have an owner in common; assume that it granted x to r first. That owner recorded r and never
+// removed the record, because r's node could not confirm that r had not applied x. So s claimed x
+// in doubt, and every owner that granted the claim of s recorded both claimants. One of these
+// owners is also in the quorum that closed x. If it closed x after the grant, it had recorded two
+// claimants, so x is not sole. If it closed x before the grant, it could not have granted x to s.
 //
 // # Forgetting operations
 //
-// The goal is to show that every possible tally counts each operation that it has received exactly
-// once, whatever has been forgotten. This follows from the invariant
+// Every tally that can arise must count each operation that it has received exactly once, no matter
+// which operations have been forgotten. This follows from the invariant
 //
-//	(I) In every tally, either all runs of x that will ever exist are forgotten,
-//	    and x counts in the sum of its smallest actor; or no run is forgotten.
+//	(I) In every tally, either no run of x is forgotten, or all runs of x that will
+//	    ever exist are forgotten and x counts in the S(f) of its smallest actor.
 //
-// For a sole x this is trivial: its one run is either remembered or forgotten, and counts once
-// either way. Almost every operation is sole as soon as the write that counted it is acknowledged,
-// and the next increment forgets it. This needs no reply from a member that is down, so such a
-// member does not affect the cost of an increment.
+// For a sole operation, (I) is trivial: its only run is either remembered or forgotten, and counts
+// once in both cases. Almost every operation is sole as soon as the write that applied it is
+// acknowledged, and the next increment forgets it. This requires no reply from a member that is
+// down, so such a member does not affect the cost of an increment.
 //
-// For an operation that was claimed in doubt, an increment forgets all runs in one step. These
-// operations have their own lanes, and an actor starts a new lane when one grows long, so that they
-// do not pin other operations. Let M be the merge of all members' objects. x may be forgotten if
+// An operation that was claimed in doubt may have several runs, which an increment must forget in
+// one step. Only a prefix of a log can be forgotten, so such an operation pins all later operations
+// in its log. To limit this effect, operations in doubt have their own lanes, and an actor starts a
+// new lane when a log grows long.
 //
-//	(0) no member has a share that is missing from M or has a different since in
-//	    M. Otherwise a delete is still spreading, and siblings that have not seen
-//	    it may arrive;
-//	(1) a quorum of the owners has closed x, and each of them that recorded several
-//	    claimants closed it at least ApplyWithinMS before the first object was read;
-//	(2) all operations before its runs, in each of their lists, may be forgotten too.
+// To forget an operation x that is in doubt, a node reads the key's object from all members. Let M
+// be the merge of these objects. The node may forget x if three conditions hold:
 //
-// shorten ensures that all runs or none are forgotten. It repeatedly ends each list's prefix before
-// any operation that has a remaining run, until nothing changes. M holds every run of x that will
-// ever exist. By (1), no run has started since, and the earlier runs have ended. Each run is stored
-// on the node where it happened, or on a node to which that node handed its data. Nodes hand data
-// only to owners, which are read last. (If an owner that has only just closed x recorded s alone,
-// then s has ended too. When the first owner closed x, it had been counted either by s or in doubt
-// of s, so s started before that.)
+//	(0) No member has a share that is missing from M or has a different since in M.
+//	    Otherwise a delete is still propagating, and siblings that have not seen
+//	    the delete may yet arrive.
+//	(1) A quorum of the owners has closed x. Each of these owners that recorded
+//	    several claimants closed x at least ApplyWithinMS before the first object
+//	    was read.
+//	(2) In every log that has a run of x, all earlier operations may be forgotten too.
 //
-// So (I) holds after forgetting. M had all runs, and if one of them had already been forgotten,
-// then by (I) for M all had been, and x could not be remembered. (I) also holds after a merge. The
-// merge takes the maximum f of each share, so a run that is forgotten in the merge is forgotten in
-// one of the inputs, together with all other runs. S depends only on f, because every node that
-// computed it saw the same, complete set of runs of each operation before f. So it does not matter
-// which input's sum a merge takes.
+// The function shorten ensures that either all runs of an operation are forgotten or none is. It
+// starts with a candidate prefix of each log, and cuts each prefix before any operation that has a
+// run outside the prefixes. It repeats this until nothing changes.
+//
+// M contains every run of x that will ever exist. By (1), no run has started since x was closed,
+// and the earlier runs had finished before the objects were read. Each run is stored on the node
+// that applied it, or on a node to which that node handed off its data. Nodes hand off data only to
+// owners, and the owners are read last, so the reads cannot miss a run that is being moved.
+// (Condition (1) requires no wait for an owner that recorded only one claimant s, because s has
+// finished too. When the first owner closed x, x had been applied either by s or by a claimant that
+// was in doubt about s, so s had started before then.)
+//
+// Forgetting preserves (I). M has all runs of x, and none of them was already forgotten: otherwise,
+// by (I) for M, all of them would have been forgotten, and M could not remember x. The increment
+// therefore forgets all runs together.
+//
+// Merging also preserves (I). A merge takes the maximum f of each share. A run that is forgotten in
+// the result was therefore forgotten in one of the inputs, and by (I) that input had also forgotten
+// all other runs. S(f) depends only on f, because every node that computed it saw the same,
+// complete set of runs of each operation before f. So it does not matter from which input a merge
+// takes the sum.
 //
 // A delete removes whole shares, including the runs of x that it has seen. By (0), the shares in
-// which x is forgotten were the shares of all owners, so no earlier share can appear next to them.
-// None of this depends on which node forgets, so the operations of a retired actor are forgotten
-// like any others. Forgetting spreads with the increment that performed it. It cannot be a separate
-// write, because that write would beat a concurrent delete.
+// which x was forgotten were the shares that all owners had, so no share from before a delete can
+// later appear next to them.
+//
+// The argument does not depend on which node forgets an operation, so the operations of a retired
+// actor are forgotten like any others. The new f is replicated as part of the increment that
+// advanced it. Forgetting cannot be a separate write, because that write would win over a
+// concurrent delete.
 //
 // # Limits and clocks
 //
-// While all members are up, an increment leaves fewer than [CompactAt] forgettable operations.
-// While a member is down, an operation in doubt also pins the later operations in its list, until
-// the list is so long that its actor starts a new lane.
+// While all members are up, an increment leaves fewer than [CompactAt] operations that could be
+// forgotten. While a member is down, an operation in doubt cannot be forgotten. It also pins the
+// later operations in its log, until the log is so long that its actor starts a new lane.
 //
-// An owner keeps a record as long as its replica remembers the operation or the operation is in
-// doubt, and otherwise for [KnownForMS]. A later retry counts as a new operation. If an owner's
-// clock is ahead by d, that period is shorter by d. The only other use of time is ApplyWithinMS,
-// which is measured on a single clock.
+// An owner keeps its [Record] of an operation as long as its replica remembers the operation or the
+// operation is in doubt, and otherwise for [KnownForMS]. A retry that arrives later counts as a new
+// operation. If an owner's clock is ahead by d, that period is shorter by d. The only other use of
+// time is ApplyWithinMS, which is measured on a single clock.
 //
-// While a member is down, a counter accepts up to [MaxRecent] operations in doubt. These are the
-// retried operations that this member, or another that failed in its absence, was about to count
-// when it went down. Beyond that limit the counter rejects operations with [ErrBusy], before
-// storing anything, until the member returns or is removed. Increments without an ID still succeed.
+// While a member is down, a counter accepts up to [MaxRecent] operations in doubt. These are
+// retries of the operations that the member was about to apply when it went down, or that another
+// member was about to apply when it failed during that outage. Beyond the limit, the counter
+// rejects operations with [ErrBusy] before storing anything, until the member returns or is
+// removed. Increments without an ID still succeed.
 package datatype

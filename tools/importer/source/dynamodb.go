@@ -78,7 +78,7 @@ func (t DynamoDB) checkCount(items int) error {
 	return nil
 }
 
-// files returns the data files, and verifies those of an export against its manifest.
+// files returns the data files. For an export, it verifies them against the export's manifest.
 func (t DynamoDB) files(ctx context.Context) (files []string, _ error) {
 	if info, err := os.Stat(t.Path); err != nil || !info.IsDir() {
 		return []string{t.Path}, err
