@@ -52,7 +52,7 @@ func (c *call) awaitTrace(ctx context.Context, name string) (t client.Trace) {
 	}
 }
 
-var notes = map[string]string{"": "still waiting", "down": "down, not tried", "unknown": "no answer", "canceled": "no longer needed"}
+var notes = map[string]string{"": "still waiting", "down": "down, not tried", "unknown": "no response", "canceled": "no longer needed"}
 
 func hopsOf(t client.Trace, who string) []hop {
 	if len(t.Spans) == 0 {
@@ -76,7 +76,7 @@ func hopsOf(t client.Trace, who string) []hop {
 		if s.Outcome != "ok" {
 			h.Note = cmp.Or(notes[s.Outcome], strings.ReplaceAll(s.Outcome, "_", " "))
 		} else if h.StartMS+h.TookMS > request.DurationMS {
-			h.Note = "after the answer"
+			h.Note = "after the response"
 		}
 		hops = append(hops, h)
 	}

@@ -35,7 +35,7 @@ func (c *call) eachReplica(ctx context.Context, row func(node, client.ExplainedR
 		all.Go(func() {
 			var doc client.Explanation
 			if rows[i] = "fallback\tnothing"; lab.GetJSON(ctx, n.URL+"/v1/explain/"+bucket+"/"+key, &doc) != nil {
-				rows[i] = "no answer"
+				rows[i] = "no response"
 			}
 			for _, r := range doc.Replicas {
 				if r.Node == n.String() {
