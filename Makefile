@@ -211,7 +211,7 @@ check.quiet-week: ## no node reports a fault in a simulated week of ordinary loa
 
 # The previous release, which must interoperate with this one. A shallow clone fetches just that
 # commit.
-PREVIOUS := 8c3a1ea4ad47b04cb25ed52ad7b1e78a3c62fc73
+PREVIOUS := 1ed6b395ab671398db053dae4708f98f1acd1960
 .PHONY: previous-commit
 previous-commit:
 	git cat-file -e $(PREVIOUS) || git fetch --depth 1 origin $(PREVIOUS)
