@@ -194,7 +194,19 @@ func TestUsersSurviveTheLossOfTheCluster(t *testing.T) {
 		s.want(6, nightly+denied)
 	}
 	s.want(0, "starling restore --yes"+plain+"; "+nightly+"backup status >status; grep create status; ! grep restore status")
+	jobID := func(kind string) string { return "$(starling backup status | awk '/ " + kind + " /{print $1; exit}')" }
+	s.want(6, nightly+"backup cancel "+jobID("restore"))
+	s.want(0, nightly+"backup cancel "+jobID("create"))
 	stop()
+
+	// Only an authenticated admin may restore users, even where clients need no credentials otherwise.
+	for level, code := range map[string]int{"accept": 6, "off": 1} {
+		_, stop = s.start(level+".log", "starling serve --certs-dir certs/n1 --backup-key-file key --security "+level+" --data-dir "+level)
+		s.until("STARLING_CERTS_DIR= starling bucket create carts")
+		s.want(code, "STARLING_CERTS_DIR= starling restore --users --yes"+encrypted)
+		s.want(1, "STARLING_CERTS_DIR= starling get carts ada", "not found")
+		stop()
+	}
 
 	serve("new")
 	s.want(0, "starling restore --yes"+encrypted, "Add --users")
