@@ -26,6 +26,9 @@ import (
 // whose clocks are behind.
 const backdate = time.Hour
 
+// caNamePrefix begins the common name of every CA that an [Authority] creates.
+const caNamePrefix = "Starling CA "
+
 // loopback lists the hosts that are added to every node certificate, so that commands on the node's
 // own machine can connect.
 var loopback = []string{"localhost", "127.0.0.1", "::1"}
@@ -83,7 +86,7 @@ func (a *Authority) Certificate() *x509.Certificate { return a.cert }
 // Rotate generates a new CA key and certificate and uses them for signing from now on. Every ca.crt
 // continues to trust the old CA until [Authority.DropOld] is called.
 func (a *Authority) Rotate(lifetime time.Duration) error {
-	template := newTemplate("Starling CA "+rand.Text()[:8], lifetime)
+	template := newTemplate(caNamePrefix+rand.Text()[:8], lifetime)
 	template.IsCA, template.MaxPathLenZero, template.KeyUsage = true, true, x509.KeyUsageCertSign
 	cert, key, err := sign(template, nil, nil)
 	if err != nil {
@@ -121,17 +124,28 @@ func (a *Authority) DropOld() error {
 	return a.writeTrustBundles([]*x509.Certificate{a.cert})
 }
 
-// writeTrustBundles replaces the contents of every ca.crt with cas.
+// writeTrustBundles makes cas the trusted CAs of the authority and of all its subdirectories.
 func (a *Authority) writeTrustBundles(cas []*x509.Certificate) error {
 	if err := writeCerts(filepath.Join(a.dir, CAFile), cas...); err != nil {
 		return err
 	}
-	a.trusted = cas
 	dirs, err := Issued(a.dir)
 	for _, dir := range dirs {
-		err = errors.Join(err, writeCerts(filepath.Join(dir, CAFile), cas...))
+		err = errors.Join(err, a.writeTrustBundle(dir, cas))
 	}
+	a.trusted = cas
 	return err
+}
+
+// writeTrustBundle replaces this authority's CAs in the ca.crt of a node or client with cas. It
+// keeps the CAs that an operator has appended, such as the issuer of the nodes' public certificate.
+func (a *Authority) writeTrustBundle(dir string, cas []*x509.Certificate) error {
+	path := filepath.Join(dir, CAFile)
+	appended, _ := Read(path) // A missing or invalid file has nothing to keep.
+	appended = slices.DeleteFunc(appended, func(c *x509.Certificate) bool {
+		return strings.HasPrefix(c.Subject.CommonName, caNamePrefix) || slices.ContainsFunc(slices.Concat(a.trusted, cas), c.Equal)
+	})
+	return writeCerts(path, slices.Concat(cas, appended)...)
 }
 
 // Issued returns the paths of the subdirectories of dir that contain a certificate.
@@ -215,7 +229,7 @@ func (a *Authority) Issue(r Request) (*x509.Certificate, error) {
 	if err := archiveCertificate(dir); err != nil {
 		return nil, err
 	}
-	if err := writeCerts(filepath.Join(dir, CAFile), a.trusted...); err != nil {
+	if err := a.writeTrustBundle(dir, a.trusted); err != nil {
 		return nil, err
 	}
 	if err := writeKey(filepath.Join(dir, KeyFile), key); err != nil {

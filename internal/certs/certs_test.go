@@ -220,3 +220,16 @@ func TestPublicCertificate(t *testing.T) {
 		t.Error("invalid public files have affected a certificate that is in use")
 	}
 }
+
+func TestAppendedCAIsKept(t *testing.T) {
+	ca := newCA(t)
+	public, _, err := sign(newTemplate("Example Root", time.Hour), nil, nil)
+	path := filepath.Join(ca.make(Client, "alice"), CAFile)
+	check(errors.Join(err, writeCerts(path, ca.cert, public)))
+	check(ca.Rotate(time.Hour))
+	ca.make(Client, "alice")
+	check(ca.DropOld())
+	if got := must(Read(path)); !slices.EqualFunc(got, []*x509.Certificate{ca.cert, public}, (*x509.Certificate).Equal) {
+		t.Errorf("ca.crt has %d certificates, want the new CA and the appended one", len(got))
+	}
+}
