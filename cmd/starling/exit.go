@@ -98,7 +98,9 @@ func connectionHint(err error, hasCredentials bool) string {
 	case errors.Is(err, syscall.ECONNREFUSED):
 		return "Nothing is listening at that address. Start the node, or choose another one with --endpoint or $" + endpointEnv + "."
 	case errors.As(err, new(x509.UnknownAuthorityError)):
-		return "Set --certs-dir or $" + certsEnv + " to a directory that contains this cluster's ca.crt."
+		return "Set --certs-dir or $" + certsEnv + " to a directory that contains this cluster's ca.crt. If the node has a public certificate, append its CA to that file."
+	case strings.Contains(text, "x509: certificate has expired or is not yet valid"):
+		return "Renew the node's certificate with starling cert node --renew NAME, or correct this machine's clock."
 	case errors.As(err, new(x509.HostnameError)):
 		return "Use one of the certificate's hosts as --endpoint, or add this one with starling cert node --renew NAME=HOST,..."
 	case errors.Is(err, http.ErrSchemeMismatch):

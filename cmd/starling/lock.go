@@ -40,8 +40,8 @@ the lease. The command uses the terminal, pipes and other open files as it would
 without starling, and receives the signals that are sent to starling.
 
 The exit code is the command's, or 128 plus the number of the signal that ended it.
-It is 5 if the lease could not be acquired or was lost, and 69 if the command could
-not be executed.
+It is 5 if another holder has the lease or the lease was lost, and 69 if the command
+could not be executed. Other errors have the codes that "starling --help" lists.
 
 The command and its descendants end before the lease can expire. They receive
 SIGTERM, and SIGKILL after one eighth of --ttl, if the lease is lost or starling is

@@ -103,13 +103,17 @@ func restoreLines(j client.BackupJob) (l lines) {
 	add(j.Deleted, "Deleted %s not present in the backup.")
 	add(j.InDoubt, "Wrote %s that the backup marks as in doubt.")
 	if j.Users != nil {
-		l = append(l, restoredUsersLines(*j.Users)...)
+		l = append(l, restoredUsersLines(*j.Users, j.Request.DryRun)...)
 	}
 	return l
 }
 
-func restoredUsersLines(users client.RestoredUsers) (l lines) {
-	l.add(plain, "Added %s.", words.Count(len(users.Added), "user"))
+func restoredUsersLines(users client.RestoredUsers, dryRun bool) (l lines) {
+	verb := "Added"
+	if dryRun {
+		verb = "Would add"
+	}
+	l.add(plain, "%s %s.", verb, words.Count(len(users.Added), "user"))
 	for _, u := range users.Added {
 		details := []string{"grants " + formatGrants(u.Grants)}
 		if u.Password {
