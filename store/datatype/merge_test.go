@@ -131,6 +131,9 @@ func TestMergeBackup(t *testing.T) {
 		{"two sources", counters, "a add 1000; a save 1; b add 20; b save 2; c add 1; c restore 1; c restore 2; c is 1021"},
 		{"a chain", counters, "a add 1000; a save 1; b restore 1; b add 20; b save 2; c add 1; c restore 2; c restore 1; c is 1021; d restore 1; d restore 2; d is 1020"},
 		{"a chain through an overwrite", counters, "a add 1000; a save 1; b add 5; b overwrite 1; b add 20; b save 2; c restore 1; c restore 2; c is 1020"},
+		{"a chain through an overwrite, restored in the other order", counters, "b add 1000; b save 1; a add 5; a overwrite 1; a add 20; a save 2; c restore 2; c restore 1; c is 1020"},
+		{"back to the source after an overwrite", counters, "a add 1000; a save 1; b add 5; b overwrite 1; b add 20; b save 2; a restore 2; a is 1020"},
+		{"back to the source after an undelete", counters, "a add 1000; a save 1; b del; b overwrite 1; b save 2; a restore 2; a is 1000"},
 		{"back to the source", counters, "a add 1000; a save 1; b restore 1; b add 20; b save 2; a restore 2; a is 1020; a purge; a restore 2; a is 1020"},
 
 		{"a hash", redis, "a hset x 1; a hset y 2; a save 1; b hset z 3; b restore 1; b is {x:1,y:2,z:3}"},
@@ -138,6 +141,7 @@ func TestMergeBackup(t *testing.T) {
 		{"fields that count", redis, "a hincr n 1000; a hset m 10; a hset x text; a save 1; b hincr n 1; b hincr m 1; b hincr x 1; b restore 1; b is {m:11,n:1001,x:1}"},
 		{"a field is removed between two runs", redis, "a hset x 1; a hset y 2; a save 1; b restore 1; b hdel x; b restore 1; b is {y:2}"},
 		{"a field is removed in the source", redis, "a hset x 1; a hset y 2; a save 1; a hdel x; a save 2; b restore 1; b hset z 3; b restore 2; b is {y:2,z:3}"},
+		{"a field returns after an overwrite", redis, "a hincr n 1000; a save 1; b hset x 1; b overwrite 1; b is {n:1000}; b hincr n 20; b save 2; a restore 2; a is {n:1020}"},
 		{"a set", redis, "a sadd x; a save 1; b sadd y; b restore 1; b is [x,y]; b srem x; b restore 1; b is [y]"},
 		{"a set that became empty", redis, "a sadd x; a save 1; b sadd y; b srem y; b restore 1; b is [x]"},
 		{"a number that was set", redis, "a put 1000; a save 1; b add 1; b restore 1; b is 1001"},

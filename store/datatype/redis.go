@@ -95,12 +95,22 @@ func applyEdit(e *crdt.Edit, at Target) (Update, error) {
 	return Update{Sibling: s, Supersedes: at.Object.Vector, Edited: result}, err
 }
 
-func (redis) Restore(r Restoration) []object.Sibling {
+func (t redis) Restore(r Restoration) []object.Sibling {
 	if len(r.Live) == 0 {
 		return []object.Sibling{crdt.Replace(r.Stored, object.Sibling{Dot: r.Dot, Tombstone: true}, r.NowMS)}
 	}
 	v := crdt.Read(r.Saved, r.NowMS)
-	return []object.Sibling{v.Replace(r.Stored, r.Dot, max(v.ModifiedMS, r.EarliestMS))}
+	atMS := max(v.ModifiedMS, r.EarliestMS)
+	// Record which bucket each entry came from, unless the contribution is only a part of the value.
+	// Otherwise a backup of this bucket would pass the entries off as its own, and they would count
+	// twice next to their source.
+	if c, ok := crdt.Contribute(r.Saved, r.Origin.Dot, r.Origin.Destination, r.Origin.BeganMS); ok && r.Origin.isForeign() {
+		siblings := []object.Sibling{c.Replace(r.Stored, r.Dot, atMS)}
+		if t.Read(object.Object{Siblings: siblings}, r.NowMS).Same(View{Live: r.Live}) {
+			return siblings
+		}
+	}
+	return []object.Sibling{v.Replace(r.Stored, r.Dot, atMS)}
 }
 
 func (redis) Contribute(r Restoration) []object.Sibling {

@@ -101,3 +101,11 @@ func (c Contribution) CanJoin(o object.Object, nowMS int64) bool {
 func (c Contribution) Sibling(atMS int64) object.Sibling {
 	return state{generations: []generation{c.generation}}.sibling(version.Dot{}, atMS)
 }
+
+// Replace is like [Value.Replace], but the entries remain marked as restored from their buckets.
+func (c Contribution) Replace(o object.Object, dot version.Dot, nowMS int64) object.Sibling {
+	l, at := c.generation, newest(o).next(dot, nowMS)
+	l.created, l.expirySet = at, at
+	value := state{floor: at, generations: []generation{l}}.encode()
+	return object.Sibling{Dot: dot, ModifiedMS: at.ms, ExpiresMS: l.expiresMS, ContentType: encodedType, Value: value}
+}
