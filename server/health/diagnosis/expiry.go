@@ -170,6 +170,6 @@ func (j *evaluation) reportUserExpiry(all []Expiry) {
 			withStep("Then revoke the old token, which clears this finding.", "starling token revoke "+e.ID)
 	default:
 		f.withStep("Renew the certificate on the machine that holds the CA, and give it to the client.", "starling cert client --renew "+words.Shell(e.User)).
-			withStep("Then revoke the old certificate, which clears this finding.", "starling cert revoke "+e.ID)
+			withStep("Then revoke the old certificate, which clears this finding. Skip this step if the new certificate has the same key, because it would be revoked too.", "starling cert revoke "+e.ID)
 	}
 }
