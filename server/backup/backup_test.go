@@ -48,7 +48,7 @@ func newWorld(t *testing.T) *world {
 	w := &world{t: t, Cluster: clustertest.New(t, clustertest.Options{Nodes: 5, Partitions: 1})}
 	w.Net.Intercept(w.intercept)
 	o := Options{Archive: archive.Config{Targets: []string{t.TempDir()}}, BytesPerSecond: 1 << 30, Pressure: func() float64 { return 0 },
-		Replica: replica.New(ring.NodeID{9}, nil), Peers: w.Net.Caller(ring.NodeID{9}), Membership: w, Buckets: w, Cluster: func() string { return "c" }, Available: func() error { return nil },
+		Replica: replica.New(ring.NodeID{9}, nil), Peers: w.Net.Caller(ring.NodeID{9}), Membership: w, Buckets: w, Registers: noRegisters{}, Cluster: func() string { return "c" }, Available: func() error { return nil },
 		PeerName: func(id ring.NodeID) string { return fmt.Sprint("n", id[0]) }, Now: time.Now, Logger: slog.New(slog.DiscardHandler)}
 	w.runner = New(o)
 	w.runner.setOpen(true)
@@ -102,6 +102,11 @@ func (*world) ChangeBuckets(_ context.Context, change func(bucket.Registry) (buc
 	g, err := change(nil)
 	return g, nil, err
 }
+
+// noRegisters stands in for a cluster that has no linearizable buckets.
+type noRegisters struct{ Registers }
+
+func (noRegisters) EpochAbove(uint64) error { return nil }
 
 func (w *world) run(kind client.JobKind) client.BackupJob {
 	j, err := w.runner.start(w.t.Context(), client.BackupRequest{Kind: kind, Target: w.runner.opts.Archive.Targets[0]}, false)

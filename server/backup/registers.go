@@ -33,13 +33,14 @@ const (
 
 // advanceEpoch raises the epoch so that new versions and fencing tokens exceed those of the cluster
 // that the backup came from. Clients may still hold that cluster's ETags, and resources protected
-// by its leases remember its fencing tokens.
+// by its leases remember its fencing tokens. That is so even if the backup has no linearizable
+// bucket, because the bucket may have been left out or declared later.
 //
 // The source cluster may have kept running until now. By default it starts a new epoch every five
 // seconds, and this function allows for one per second.
 func (r *restoreRun) advanceEpoch() error {
 	m := r.manifest
-	if r.request.DryRun || m.Cluster == r.opts.Cluster() || len(m.Registry.Linearizable()) == 0 {
+	if r.request.DryRun || m.Cluster == r.opts.Cluster() {
 		return nil
 	}
 	since := max(0, r.opts.Now().Sub(m.Began.Time))

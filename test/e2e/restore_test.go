@@ -170,6 +170,32 @@ func TestFencingNumbersGrowIfTrafficCameFirst(t *testing.T) {
 	})
 }
 
+// Leases are short-lived, so operators leave their bucket out of backups and declare it again.
+func TestFencingNumbersGrowIfTheBackupHasNoLeases(t *testing.T) {
+	dir := t.TempDir()
+	simulate(t, 1, backupSettings(dir), func(t *testing.T, c *cluster) {
+		ctx, old := t.Context(), operate(t, c.sim.Cluster, 1, dir)
+		firstFence := func(o *operator) uint64 {
+			o.ok(o.CreateBucket(ctx, "locks", client.BucketProperties{Conflicts: "linearizable"}))
+			lease, err := o.Lock(ctx, "locks", "k", nil)
+			noError(t, err)
+			noError(t, lease.Unlock(ctx))
+			return lease.Fence
+		}
+		last := firstFence(old)
+		old.put("orders", "k", "v", "")
+		old.job(client.JobCreate, client.BackupRequest{Buckets: []string{"orders"}})
+
+		other := sim.New(t, sim.Options{Nodes: 1, Settings: backupSettings(dir)})
+		defer other.End()
+		fresh := operate(t, other, 1, dir)
+		fresh.job(client.JobRestore, client.BackupRequest{})
+		if next := firstFence(fresh); next <= last {
+			t.Errorf("the fencing number went from %d to %d", last, next)
+		}
+	})
+}
+
 func TestUsersSurviveTheLossOfTheCluster(t *testing.T) {
 	t.Parallel()
 	s, addr := newShell(t), fmt.Sprint("127.0.0.1:", freeBase(t)+10)
