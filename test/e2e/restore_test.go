@@ -226,7 +226,7 @@ func TestUsersSurviveTheLossOfTheCluster(t *testing.T) {
 	stop()
 
 	// Only an authenticated admin may restore users, even where clients need no credentials otherwise.
-	for level, code := range map[string]int{"accept": 6, "off": 1} {
+	for level, code := range map[string]int{"accept": 6, "off": 2} {
 		_, stop = s.start(level+".log", "starling serve --certs-dir certs/n1 --backup-key-file key --security "+level+" --data-dir "+level)
 		s.until("STARLING_CERTS_DIR= starling bucket create carts")
 		s.want(code, "STARLING_CERTS_DIR= starling restore --users --yes"+encrypted)

@@ -209,6 +209,7 @@ func consoleSignsIn(b *browser) {
 	s.want(0, "starling token revoke $(cat token)")
 	b.click("#read")
 	b.see("the form, and no value", text(".refusal", "has ended")+" && !document.querySelector('#value')")
+	b.visit("about:blank") // Other rejected requests may still be in flight, and must not reach the next test.
 	b.wantQuiet("401", "certificate")
 }
 
