@@ -150,6 +150,9 @@ func TestMergeBackup(t *testing.T) {
 		{"another kind", redis, "a hset x 1; a save 1; b sadd y; b restore 1; b is [y]; b srem y; b is"},
 		{"an expired key", redis, "a add 1000; a save 1; b add 1; b expire 1; b restore 1; b is"},
 		{"the backup expires", redis, "a add 1000; a expire 5; a save 1; b add 1; b restore 1; b is 1001; b is 1"},
+		{"a client extends the expiry", redis, "a hset x 1; a expire 6; a save 1; b hset y 2; b expire 99; b restore 1; b has 1; b has 1; b is {x:1,y:2}"},
+		{"a client sets an expiry", redis, "a add 1000; a save 1; b add 1; b expire 3; b restore 1; b is 1001; b is"},
+		{"a later backup keeps the client's expiry", redis, "a add 1000; a save 1; a add 9; a expire 6; a save 2; b restore 1; b expire 99; b restore 2; b has 2; b has 2; b is 1009"},
 
 		{"a union", []Mode{Union}, "a put [1,2]; a save 1; b put [3]; b restore 1; b is [1,2,3]; b replace [2,3]; b restore 1; b is [2,3]"},
 		{"a deleted union", []Mode{Union}, "a put [1]; a save 1; b del; b restore 1; b is"},

@@ -6,6 +6,7 @@ import (
 
 	"starling/store/datatype/crdt"
 	"starling/store/object"
+	"starling/store/version"
 )
 
 // redis implements [Type] for mode [Redis]. Package crdt defines its values.
@@ -119,4 +120,8 @@ func (redis) Contribute(r Restoration) []object.Sibling {
 		return nil
 	}
 	return []object.Sibling{c.Sibling(r.Origin.BeganMS)}
+}
+
+func (redis) reconcile(merged object.Object, dot version.Dot, nowMS int64) (object.Sibling, bool) {
+	return crdt.AdoptExpiry(merged, dot, nowMS)
 }

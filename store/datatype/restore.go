@@ -165,7 +165,31 @@ func (r Restorer) Merge(m Mode, o, saved object.Object) (object.Object, MergeRes
 	if o.Absent() && !t.Read(contribution, r.NowMS).Same(t.Read(saved, r.NowMS)) {
 		return o, NotMergeable
 	}
-	return object.Merge(o, contribution), Merged
+	return r.reconcile(t, object.Merge(o, contribution)), Merged
+}
+
+// A reconciler is a [Type] that may have to adjust a contribution to the stored value. The
+// contribution itself cannot do that, because it must depend only on the backup.
+type reconciler interface {
+	// reconcile returns a sibling with the given dot that replaces all siblings of merged, or false
+	// if none is needed. The sibling must be safe to write any number of times.
+	reconcile(merged object.Object, dot version.Dot, nowMS int64) (object.Sibling, bool)
+}
+
+// reconcile applies the adjustment of a [reconciler] to an object that includes a contribution.
+func (r Restorer) reconcile(t Type, merged object.Object) object.Object {
+	rec, ok := t.(reconciler)
+	if !ok {
+		return merged
+	}
+	dot := version.Dot{Actor: actorOf(version.AppendVector(nil, merged.Vector), r.Salt[:]), Seq: version.SeqStep}
+	if s, ok := rec.reconcile(merged, dot, r.NowMS); ok {
+		// Update fails only if the object is too large, and the unadjusted object is still correct.
+		if next, err := merged.Update(merged.Vector, s, object.Limits{}); err == nil {
+			return next
+		}
+	}
+	return merged
 }
 
 // contribute returns the siblings that Merge adds to o, or nil if it adds none.

@@ -109,3 +109,29 @@ func (c Contribution) Replace(o object.Object, dot version.Dot, nowMS int64) obj
 	value := state{floor: at, generations: []generation{l}}.encode()
 	return object.Sibling{Dot: dot, ModifiedMS: at.ms, ExpiresMS: l.expiresMS, ContentType: encodedType, Value: value}
 }
+
+// AdoptExpiry returns a sibling that replaces all siblings of o, and in which the restored
+// generation has the expiry that a client last gave to the key. Without it, restored fields would
+// keep the expiry from the backup, although an EXPIRE applies to the whole key. ok is false if no
+// client has set an expiry.
+//
+// The expiry keeps the timestamp of the client's write, so it loses to any later EXPIRE.
+func AdoptExpiry(o object.Object, dot version.Dot, nowMS int64) (_ object.Sibling, ok bool) {
+	c := stateOf(o)
+	kind := c.read(nowMS).Kind
+	restored := slices.IndexFunc(c.generations, func(l generation) bool { return l.created == restoredGeneration(kind) })
+	if restored < 0 {
+		return object.Sibling{}, false
+	}
+	target := &c.generations[restored]
+	for _, l := range c.generations {
+		isSetByClient := !l.expirySet.isRestored() && (l.expiresMS != 0 || l.expirySet != l.created)
+		if l.kind == kind && !l.expired(nowMS) && isSetByClient && l.expirySet.compare(target.expirySet) >= 0 {
+			target.expiresMS, target.expirySet, ok = l.expiresMS, l.expirySet, true
+		}
+	}
+	if !ok {
+		return object.Sibling{}, false
+	}
+	return c.sibling(dot, nowMS), true
+}
