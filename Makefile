@@ -14,6 +14,11 @@ TESTFLAGS   ?=
 STATICCHECK := honnef.co/go/tools/cmd/staticcheck@v0.8.2
 SCRIPTS     := deploy/local/*.sh deploy/packages/*.sh test/*.sh test/deploy/testdata/*.sh findings/*.sh .ci/run
 
+# The go command keeps a separate cache entry for each combination of these two settings. Using the
+# settings of bin/starling for tests, linters and tools avoids compiling every package twice.
+export CGO_ENABLED := 0
+export GOFLAGS     := $(filter-out -trimpath,$(shell $(GO) env GOFLAGS)) -trimpath
+
 # Some systems set NAME in the environment. Only the command line may set it here.
 NAME :=
 
@@ -34,7 +39,7 @@ help:
 # cannot read the repository. Disable embedding in that case.
 .PHONY: build
 build: ## build bin/starling, one static binary
-	CGO_ENABLED=0 $(GO) build -trimpath -buildvcs=$(shell git status --porcelain >/dev/null 2>&1 && echo auto || echo false) -o bin/starling ./cmd/starling
+	$(GO) build -buildvcs=$(shell git status --porcelain >/dev/null 2>&1 && echo auto || echo false) -o bin/starling ./cmd/starling
 
 # These packages start no goroutines, so the race detector would only slow down their tests. It
 # still checks their code in the tests of the packages that import them.
@@ -116,15 +121,15 @@ cluster: build ## start five local nodes and check that they work
 SEARCH = $(GO) run ./test/sim/search $(SIMFLAGS)
 .PHONY: sim sim-registers
 sim: ## search simulated clusters for bugs; SEED=7 replays one run
-	@$(SEARCH) -seed '$(SEED)' -seeds $(SEEDS) -layer $(LAYER) -canary '$(CANARY)'
+	@$(SEARCH) -seed '$(SEED)' -seeds $(SEEDS) -layer $(LAYER) -mutant '$(MUTANT)'
 sim-registers: ## search simulated linearizable buckets for bugs
 	@$(GO) run ./test/sim/search -registers 200 $(SIMFLAGS)
 
-# With CANARY=NAME, the nodes are built with that injected bug.
+# With MUTANT=NAME, the nodes are built with that injected bug.
 .PHONY: chaos
 chaos: build ## inject random faults into real nodes; takes CHAOSFLAGS
-	$(if $(CANARY),$(SEARCH) -canary '$(CANARY)' -product bin/starling-with-canaries)
-	$(if $(CANARY),CANARY='$(CANARY)' bin/starling-with-canaries,bin/starling) lab chaos $(CHAOSFLAGS)
+	$(if $(MUTANT),$(SEARCH) -mutant '$(MUTANT)' -product bin/starling-with-mutants)
+	$(if $(MUTANT),MUTANT='$(MUTANT)' bin/starling-with-mutants,bin/starling) lab chaos $(CHAOSFLAGS)
 
 .PHONY: fuzz
 fuzz: ## run every fuzz target for FUZZTIME (30s)
@@ -132,7 +137,7 @@ fuzz: ## run every fuzz target for FUZZTIME (30s)
 		| sed -E 's|^(.*)/[^/]*:func (Fuzz[A-Za-z0-9_]*).*|\1 \2|' | sort -u \
 		| while read -r package target; do \
 			echo "fuzzing $$target in $$package for $(FUZZTIME)"; \
-			CGO_ENABLED=0 $(GO) test -C "$$package" -run '^$$' -fuzz "^$$target\$$" -fuzztime $(FUZZTIME) || exit 1; \
+			$(GO) test -C "$$package" -run '^$$' -fuzz "^$$target\$$" -fuzztime $(FUZZTIME) || exit 1; \
 		done
 
 COVER = -coverpkg=$(MODULE)/... $(TESTFLAGS)
@@ -167,7 +172,7 @@ monitoring: ## generate the alert rules, dashboards and metrics reference
 RELEASE = release -version '$(VERSION)' -platforms '$(PLATFORMS)'
 .PHONY: release
 release: ## build dist/; PLATFORMS=linux/amd64 builds for one platform
-	CGO_ENABLED=0 $(GO) build -C tools/release -trimpath -buildvcs=false -o ../../bin/release .
+	$(GO) build -C tools/release -buildvcs=false -o ../../bin/release .
 	rm -rf dist
 	bin/$(RELEASE)
 
@@ -218,7 +223,7 @@ previous-commit:
 bin/previous/$(PREVIOUS): | previous-commit
 	rm -rf $(@D) && mkdir -p $(@D)/.source
 	git archive $(PREVIOUS) | tar -xf - -C $(@D)/.source
-	CGO_ENABLED=0 $(GO) build -C $(@D)/.source -trimpath -buildvcs=false -o ../starling ./cmd/starling
+	$(GO) build -C $(@D)/.source -buildvcs=false -o ../starling ./cmd/starling
 	rm -rf $(@D)/.source && touch $@
 
 # mmdebstrap mounts /proc and /sys in the target directory. A separate mount namespace keeps a later
@@ -266,6 +271,12 @@ bench.versus: ## this tree against another commit: BENCHFLAGS='-with COMMIT'
 bench.layers: ## CPU time and allocations of a put and a get, layer by layer
 bench.scale: ## up to 5 million keys, 1,024 connections, 1 MiB values; needs 25 GB
 bench.redis: ## redis-benchmark against HTTP and the bare stores
+bench.bulk: ## HTTP batches and Redis pipelines against another commit
+bench.join: ## the CPU time of a join with 500,000 keys against another commit
+bench.maps: ## patches of maps against plain puts of the same size
+bench.wait: ## the cost of 5,000 requests that wait for one key, and for 5,000 keys
+bench.changes: ## the cost of a change feed's journal and reader, and the delay of its events
+bench.mirror: ## a mirror behind nginx through a kill, a join, a leave and restarts; needs nginx
 bench.tls: ## a secure cluster against an insecure one
 bench.etcd: ## a linearizable bucket against strict quorums and etcd; needs etcd
 bench.linearizable: ## 20 histories under faults and membership changes, checked by porcupine
@@ -284,7 +295,7 @@ bench.backup-faults: ## backups while nodes and the S3 server are killed; needs 
 # These are Go tests. The large clusters run on one thread, so that idle threads that spin do not
 # count as CPU time of the nodes.
 MEASURE = $(GOTEST) -tags measure -timeout 0 -v
-GO_BENCHMARKS := bench.large-cluster bench.large-gossip bench.ring bench.ring-balance bench.restart
+GO_BENCHMARKS := bench.large-cluster bench.large-gossip bench.ring bench.ring-balance bench.restart bench.storage
 bench.large-cluster: ## the cost of each of NODES (100) simulated nodes, idle and in changes
 	$(MEASURE) ./test/sim -run '^TestLargeCluster$$' -cpu 1 -large $(NODES) $(TESTFLAGS)
 bench.large-gossip: ## how fast gossip spreads among NODES (100, up to 1,000) nodes
@@ -295,10 +306,12 @@ bench.ring-balance: ## the table of worst-case balance in ring/doc.go
 	$(MEASURE) ./ring -run '^TestSweep$$' $(TESTFLAGS)
 bench.restart: ## how fast a store with a million keys opens after SIGKILL
 	$(MEASURE) ./store -run '^TestMillion$$' $(TESTFLAGS)
+bench.storage: ## the bytes that a store writes for a put and reads for a cold get, with other engine settings
+	$(MEASURE) ./store -run '^TestStorageCosts$$' $(TESTFLAGS)
 
 .PHONY: bin/bench
 bin/bench:
-	CGO_ENABLED=0 $(GO) build -o $@ ./tools/bench
+	$(GO) build -o $@ ./tools/bench
 $(filter-out $(GO_BENCHMARKS),$(filter bench.%,$(NAMED))): build bin/bench
 	bin/bench $(@:bench.%=%) $(BENCHFLAGS)
 

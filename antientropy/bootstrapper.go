@@ -123,8 +123,8 @@ func (f *Bootstrapper) round(ctx context.Context) (more bool, err error) {
 // isAnnounced reports whether the bootstrap announcement that self has published in the cluster map
 // is up to date.
 func isAnnounced(v *ring.View, self ring.NodeID) bool {
-	toFill := v.PartitionsToBootstrap(self)
-	return len(toFill) == len(v.PendingFor(self)) && !slices.ContainsFunc(toFill, func(p int) bool { return !v.IsBootstrapping(self, p) })
+	toBootstrap := v.PartitionsToBootstrap(self)
+	return len(toBootstrap) == len(v.PendingFor(self)) && !slices.ContainsFunc(toBootstrap, func(p int) bool { return !v.IsBootstrapping(self, p) })
 }
 
 // releaseBatch is the number of partitions that are released together. Batching limits the work
@@ -138,11 +138,11 @@ const releaseBatch = 128
 // If a partition has fewer than N owners, a release shrinks its quorums, so any missing data is
 // first pushed to the owners.
 func (f *Bootstrapper) release(ctx context.Context, v *ring.View) error {
-	claims := f.releasable(ctx, v)
-	for len(claims) > 0 {
-		n := min(len(claims), releaseBatch)
-		batch := f.handOver(ctx, v, claims[:n])
-		if claims = claims[n:]; len(batch) == 0 {
+	versions := f.releasable(ctx, v)
+	for len(versions) > 0 {
+		n := min(len(versions), releaseBatch)
+		batch := f.handOver(ctx, v, versions[:n])
+		if versions = versions[n:]; len(batch) == 0 {
 			continue
 		}
 		if _, err := f.opts.Membership.SetInSync(batch, false); err != nil {
@@ -175,11 +175,11 @@ const releaseStreams = DefaultPartStreams
 
 // handOver returns the partitions that may be released. For under-replicated partitions, it first
 // pushes any missing data to the owners.
-func (f *Bootstrapper) handOver(ctx context.Context, v *ring.View, claims []ring.PartitionVersion) (done []ring.PartitionVersion) {
+func (f *Bootstrapper) handOver(ctx context.Context, v *ring.View, versions []ring.PartitionVersion) (done []ring.PartitionVersion) {
 	var mu sync.Mutex // guards done
 	var streams errgroup.Group
 	streams.SetLimit(releaseStreams)
-	for _, c := range claims {
+	for _, c := range versions {
 		streams.Go(func() error {
 			if !f.mayRelease(ctx, v, c) {
 				return nil
@@ -224,22 +224,22 @@ func (f *Bootstrapper) transfer(ctx context.Context, v *ring.View) (more bool, e
 	return more, errors.Join(err, c.err())
 }
 
-// confirm concurrently requests each live node in p to confirm the placement of its partitions. If
-// a node has a different placement, confirm exchanges cluster maps with it and leaves the affected
-// partitions for the next round.
+// confirm sends a request to each live node in p, concurrently, to confirm the placement of its
+// partitions. If a node has a different placement, confirm exchanges cluster maps with it and
+// leaves the affected partitions for the next round.
 func (f *Bootstrapper) confirm(ctx context.Context, p *plan) error {
 	var mu sync.Mutex // guards errs and p
 	var errs []error
 	var calls errgroup.Group
-	for owner, claims := range p.claims {
+	for owner, versions := range p.versions {
 		if !f.opts.Membership.Alive(owner) {
 			continue
 		}
 		calls.Go(func() error {
 			callCtx, cancel := context.WithTimeout(ctx, f.opts.CallTimeout)
 			defer cancel()
-			agreed, err := ConfirmMethod.Call(callCtx, f.opts.Peers, owner, claims)
-			if err != nil || len(agreed) < len(claims) {
+			agreed, err := ConfirmMethod.Call(callCtx, f.opts.Peers, owner, versions)
+			if err != nil || len(agreed) < len(versions) {
 				err = errors.Join(err, f.opts.Membership.Refresh(callCtx, owner))
 			}
 			mu.Lock()
@@ -255,13 +255,13 @@ func (f *Bootstrapper) confirm(ctx context.Context, p *plan) error {
 
 // markInSync announces that this node has finished bootstrapping the given partitions. It skips any
 // whose placement has changed since the owners confirmed it.
-func (f *Bootstrapper) markInSync(filled []ring.PartitionVersion) error {
+func (f *Bootstrapper) markInSync(bootstrapped []ring.PartitionVersion) error {
 	v := f.opts.Replica.View()
-	done, err := f.opts.Membership.SetInSync(filled, true)
+	done, err := f.opts.Membership.SetInSync(bootstrapped, true)
 	f.tracker.recordInSync(done)
-	begun := slices.DeleteFunc(slices.Clone(done), func(c ring.PartitionVersion) bool { return len(v.Placement(int(c.Partition)).Owners) > 0 })
-	if len(begun) > 0 {
-		f.opts.Logger.Warn("recreated partitions that lost all owners from the data that remained", "partitions", len(begun))
+	ownerless := slices.DeleteFunc(slices.Clone(done), func(c ring.PartitionVersion) bool { return len(v.Placement(int(c.Partition)).Owners) > 0 })
+	if len(ownerless) > 0 {
+		f.opts.Logger.Warn("recreated partitions that lost all owners from the data that remained", "partitions", len(ownerless))
 	}
 	return err
 }
@@ -272,7 +272,7 @@ const (
 	DefaultTransferBytesPerSecond = 64 << 20
 )
 
-func setDefaultPace(l **Limit) {
+func setDefaultRateLimit(l **Limit) {
 	if *l == nil {
 		*l = NewLimit(DefaultTransferBytesPerSecond)
 	}
@@ -293,7 +293,7 @@ type Membership interface {
 	// SetInSync durably sets or clears this node's in-sync bits and gossips the change. It skips
 	// any partition whose placement hash is not current throughout the call, and returns the
 	// partitions that it updated.
-	SetInSync(claims []ring.PartitionVersion, inSync bool) (done []ring.PartitionVersion, err error)
+	SetInSync(versions []ring.PartitionVersion, inSync bool) (done []ring.PartitionVersion, err error)
 }
 
 // BootstrapperOptions configures a [Bootstrapper]. Zero values select the defaults.
@@ -323,7 +323,7 @@ type BootstrapperOptions struct {
 	// FetchMetadata copies the metadata of the given partitions from an owner. It is called after
 	// their objects have been copied, and returns the partitions for which it succeeded. It may be
 	// nil if there is no metadata.
-	FetchMetadata func(ctx context.Context, owner ring.NodeID, claims []ring.PartitionVersion) (fetched []ring.PartitionVersion, err error)
+	FetchMetadata func(ctx context.Context, owner ring.NodeID, versions []ring.PartitionVersion) (fetched []ring.PartitionVersion, err error)
 	// HasForcedRemoval reports whether an administrator has removed a member by force, and so
 	// accepted data loss. If so, partitions without an owner are recreated from the data that
 	// remains on other members. If it is nil, such partitions stay pending.
@@ -346,7 +346,7 @@ func (o BootstrapperOptions) withDefaults() (BootstrapperOptions, error) {
 		return o, errors.New("antientropy: Streams, RetryInterval or CallTimeout is out of range")
 	}
 	setDefault(&o.Streams, DefaultStreams)
-	setDefaultPace(&o.RateLimit)
+	setDefaultRateLimit(&o.RateLimit)
 	setDefault(&o.RetryInterval, 200*time.Millisecond)
 	setDefault(&o.CallTimeout, DefaultCallTimeout)
 	if o.PageBytes == 0 {
@@ -364,16 +364,16 @@ func (o BootstrapperOptions) withDefaults() (BootstrapperOptions, error) {
 // so.
 type plan struct {
 	owners    map[uint32]int                          // number of owners of each partition
-	claims    map[ring.NodeID][]ring.PartitionVersion // partitions that each node must confirm
+	versions  map[ring.NodeID][]ring.PartitionVersion // partitions that each node must confirm
 	confirmed map[uint32][]ring.NodeID                // owners that have confirmed each partition
 	rejected  map[uint32]bool                         // partitions that a live node did not confirm
 	hashes    map[uint32]uint64
-	// rivals lists, for each partition, the other bootstrapping nodes that have yet to agree that
-	// this node becomes an owner first.
-	rivals map[uint32][]ring.NodeID
-	// lost is the set of partitions without an owner. They are copied from the data that remains on
-	// the other members.
-	lost map[uint32]bool
+	// competitors lists, for each partition, the other bootstrapping nodes that have yet to agree
+	// that this node becomes an owner first.
+	competitors map[uint32][]ring.NodeID
+	// ownerless is the set of partitions without an owner. They are copied from the data that
+	// remains on the other members.
+	ownerless map[uint32]bool
 	// needsAll is the set of partitions in which an acknowledged write may exist on only one owner,
 	// so that every owner must confirm.
 	needsAll map[uint32]bool
@@ -381,9 +381,9 @@ type plan struct {
 
 func emptyPlan() *plan {
 	return &plan{
-		owners: map[uint32]int{}, claims: map[ring.NodeID][]ring.PartitionVersion{},
+		owners: map[uint32]int{}, versions: map[ring.NodeID][]ring.PartitionVersion{},
 		confirmed: map[uint32][]ring.NodeID{}, rejected: map[uint32]bool{}, hashes: map[uint32]uint64{},
-		rivals: map[uint32][]ring.NodeID{}, lost: map[uint32]bool{}, needsAll: map[uint32]bool{},
+		competitors: map[uint32][]ring.NodeID{}, ownerless: map[uint32]bool{}, needsAll: map[uint32]bool{},
 	}
 }
 
@@ -403,38 +403,38 @@ func newPlan(v *ring.View, self ring.NodeID, forcedRemoval bool) *plan {
 		case len(pl.Owners) > 0:
 			p.add(pl)
 		case forcedRemoval:
-			p.addLost(pl, v.Ring(), self)
+			p.addOwnerless(pl, v.Ring(), self)
 		default:
 			continue // There is no owner that could confirm.
 		}
 		p.needsAll[uint32(part)] = v.LogLoss(part) == ring.MinorityLost
 		if v.IsUnderReplicated(part) {
-			p.addRivals(pl, self)
+			p.addCompetitors(pl, self)
 		}
 	}
 	return p
 }
 
-// addRivals requires a confirmation from the other pending nodes of a partition.
-func (p *plan) addRivals(pl ring.Placement, self ring.NodeID) {
+// addCompetitors requires a confirmation from the other pending nodes of a partition.
+func (p *plan) addCompetitors(pl ring.Placement, self ring.NodeID) {
 	part := uint32(pl.Partition)
 	for _, id := range pl.Pending {
 		if id != self {
-			p.rivals[part] = append(p.rivals[part], id)
-			p.claims[id] = append(p.claims[id], ring.PartitionVersion{Partition: part, PlacementHash: pl.Hash})
+			p.competitors[part] = append(p.competitors[part], id)
+			p.versions[id] = append(p.versions[id], ring.PartitionVersion{Partition: part, PlacementHash: pl.Hash})
 		}
 	}
 }
 
-// addLost adds a partition that has no owner. It requests a confirmation from every member that is
-// not pending, because any of them may hold an old replica. The pending members are added by
-// addRivals.
-func (p *plan) addLost(pl ring.Placement, r *ring.Ring, self ring.NodeID) {
+// addOwnerless adds a partition that has no owner. It requests a confirmation from every member
+// that is not pending, because any of them may hold an old replica. The pending members are added
+// by addCompetitors.
+func (p *plan) addOwnerless(pl ring.Placement, r *ring.Ring, self ring.NodeID) {
 	p.add(pl)
-	p.lost[uint32(pl.Partition)] = true
+	p.ownerless[uint32(pl.Partition)] = true
 	for _, m := range r.Members() {
 		if m.ID != self && !contains(pl.Pending, m.ID) {
-			p.claims[m.ID] = append(p.claims[m.ID], ring.PartitionVersion{Partition: uint32(pl.Partition), PlacementHash: pl.Hash})
+			p.versions[m.ID] = append(p.versions[m.ID], ring.PartitionVersion{Partition: uint32(pl.Partition), PlacementHash: pl.Hash})
 		}
 	}
 }
@@ -444,26 +444,26 @@ func (p *plan) add(pl ring.Placement) {
 	part := uint32(pl.Partition)
 	p.owners[part], p.hashes[part] = len(pl.Owners), pl.Hash
 	for _, o := range pl.Owners {
-		p.claims[o] = append(p.claims[o], ring.PartitionVersion{Partition: part, PlacementHash: pl.Hash})
+		p.versions[o] = append(p.versions[o], ring.PartitionVersion{Partition: part, PlacementHash: pl.Hash})
 	}
 }
 
 // recordReply records a node's confirmations. Any partition missing from agreed counts as rejected.
 func (p *plan) recordReply(id ring.NodeID, agreed []ring.PartitionVersion) {
-	yes := make(map[ring.PartitionVersion]bool, len(agreed))
+	isAgreed := make(map[ring.PartitionVersion]bool, len(agreed))
 	for _, c := range agreed {
-		yes[c] = true
+		isAgreed[c] = true
 	}
-	for _, c := range p.claims[id] {
-		if !yes[c] {
+	for _, c := range p.versions[id] {
+		if !isAgreed[c] {
 			p.rejected[c.Partition] = true
 			continue
 		}
-		rival := slices.Index(p.rivals[c.Partition], id)
-		if rival >= 0 {
-			p.rivals[c.Partition] = slices.Delete(p.rivals[c.Partition], rival, rival+1)
+		competitor := slices.Index(p.competitors[c.Partition], id)
+		if competitor >= 0 {
+			p.competitors[c.Partition] = slices.Delete(p.competitors[c.Partition], competitor, competitor+1)
 		}
-		if rival < 0 || p.lost[c.Partition] {
+		if competitor < 0 || p.ownerless[c.Partition] {
 			p.confirmed[c.Partition] = append(p.confirmed[c.Partition], id)
 		}
 	}
@@ -475,11 +475,11 @@ func (p *plan) recordReply(id ring.NodeID, agreed []ring.PartitionVersion) {
 func (p *plan) ready() []uint32 {
 	var ready []uint32
 	for part, owners := range p.owners {
-		enough := p.lost[part] || len(p.confirmed[part]) >= ring.Majority(owners)
+		hasQuorum := p.ownerless[part] || len(p.confirmed[part]) >= ring.Majority(owners)
 		if p.needsAll[part] {
-			enough = len(p.confirmed[part]) == owners
+			hasQuorum = len(p.confirmed[part]) == owners
 		}
-		if enough && !p.rejected[part] && len(p.rivals[part]) == 0 {
+		if hasQuorum && !p.rejected[part] && len(p.competitors[part]) == 0 {
 			ready = append(ready, part)
 		}
 	}
@@ -488,12 +488,12 @@ func (p *plan) ready() []uint32 {
 }
 
 // unanimous returns the partitions that every owner has confirmed, in ascending order.
-func (p *plan) unanimous() (claims []ring.PartitionVersion) {
+func (p *plan) unanimous() (versions []ring.PartitionVersion) {
 	for part, n := range p.owners {
 		if n > 0 && len(p.confirmed[part]) == n {
-			claims = append(claims, ring.PartitionVersion{Partition: part, PlacementHash: p.hashes[part]})
+			versions = append(versions, ring.PartitionVersion{Partition: part, PlacementHash: p.hashes[part]})
 		}
 	}
-	slices.SortFunc(claims, func(a, b ring.PartitionVersion) int { return cmp.Compare(a.Partition, b.Partition) })
-	return claims
+	slices.SortFunc(versions, func(a, b ring.PartitionVersion) int { return cmp.Compare(a.Partition, b.Partition) })
+	return versions
 }

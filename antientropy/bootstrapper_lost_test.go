@@ -77,7 +77,7 @@ func (w *world) hasAll(refs []object.Ref) {
 
 // A partition without owners begins again at the first of the pending nodes, with
 // what all members have left of it, and nowhere else.
-func TestAPartitionThatWasGivenUpBeginsAgain(t *testing.T) {
+func TestAbandonedPartitionRestartsEmpty(t *testing.T) {
 	inWorld(t, 5, func(t *testing.T, w *world) {
 		f := w.loseOwners()
 		mine := w.firsts()
@@ -115,7 +115,7 @@ func (w *world) settledParts() (parts []int) {
 
 // What hinders a partition without owners from beginning again, and what does
 // not.
-func TestWhatAPartitionThatWasGivenUpWaitsFor(t *testing.T) {
+func TestConditionsForRestartingAnAbandonedPartition(t *testing.T) {
 	inPlan := func(w *world, p int, i int) bool { return contains(w.current().Placement(p).Pending, w.IDs[i]) }
 	old := func(w *world, i int) { w.views[i].set(ring.NewView(w.ringOf(5), settledEverywhere)) }
 	for name, tc := range map[string]struct {
@@ -176,7 +176,7 @@ func TestWhatAPartitionThatWasGivenUpWaitsFor(t *testing.T) {
 }
 
 // The only member that is left has nobody to ask.
-func TestTheLastMemberBeginsAgainAlone(t *testing.T) {
+func TestLastMemberRestartsPartitionsAlone(t *testing.T) {
 	inWorld(t, 1, func(t *testing.T, w *world) {
 		f := w.loseOwners()
 		refs := w.leftovers([]int{3})
@@ -190,7 +190,7 @@ func TestTheLastMemberBeginsAgainAlone(t *testing.T) {
 
 // Members that are not to own a partition give what they have left of it while it
 // has no owner, under the stamp in force, and take nothing.
-func TestAnyMemberGivesWhatItHasOfAPartitionWithoutOwners(t *testing.T) {
+func TestAnyMemberServesAPartitionWithoutOwners(t *testing.T) {
 	inWorld(t, 5, func(t *testing.T, w *world) {
 		w.loseOwners()
 		v := w.current()
@@ -208,7 +208,7 @@ func TestAnyMemberGivesWhatItHasOfAPartitionWithoutOwners(t *testing.T) {
 			if len(agreed) == 0 {
 				errs["confirm"] = replica.ErrStaleRing
 			}
-			page, err := s.HandlePull(ctx, PullRequest{Claims: []ring.PartitionVersion{c}})
+			page, err := s.HandlePull(ctx, PullRequest{Partitions: []ring.PartitionVersion{c}})
 			if errs["pull"] = err; err == nil && len(page.Entries) == 0 {
 				t.Error("a pull gave nothing")
 			}

@@ -34,7 +34,7 @@ func threeMembers() []ring.Member {
 
 // Where quorums grow with each node that settles, the pending nodes settle one by
 // one, and each waits for the others to agree.
-func TestPendingNodesComeOneByOneWhereOwnersAreFew(t *testing.T) {
+func TestPendingNodesBootstrapSequentiallyWithFewOwners(t *testing.T) {
 	members := threeMembers()
 	owner, a, b := members[0].ID, members[1].ID, members[2].ID
 	v := shortView(t, members, owner)
@@ -46,16 +46,16 @@ func TestPendingNodesComeOneByOneWhereOwnersAreFew(t *testing.T) {
 			t.Fatalf("partition %d: %v would settle before %v", part, second, first)
 		}
 		p := newPlan(v, first, false)
-		p.recordReply(owner, p.claims[owner])
+		p.recordReply(owner, p.versions[owner])
 		if slices.Contains(p.ready(), claim.Partition) {
 			t.Fatalf("partition %d: ready without the other pending node", part)
 		}
-		p.recordReply(second, p.claims[second])
+		p.recordReply(second, p.versions[second])
 		if !slices.Contains(p.ready(), claim.Partition) || len(p.confirmed[claim.Partition]) != 1 {
 			t.Fatalf("partition %d: not ready though all agreed, or copied from one that is pending", part)
 		}
 		p = newPlan(v, first, false)
-		p.recordReply(owner, p.claims[owner])
+		p.recordReply(owner, p.versions[owner])
 		p.recordReply(second, nil)
 		if slices.Contains(p.ready(), claim.Partition) {
 			t.Fatalf("partition %d: ready though the other pending node goes by another placement", part)
@@ -93,7 +93,7 @@ func (agreeing) Call(_ context.Context, _ ring.NodeID, _ *rpc.Endpoint, claims, 
 
 // Where quorums shrink with each node that goes, it hands over first what the
 // others lack.
-func TestAVoteIsGivenUpAfterHandingOverWhereOwnersAreFew(t *testing.T) {
+func TestVoteIsReleasedAfterHandoverWithFewOwners(t *testing.T) {
 	members := threeMembers()
 	self := members[2].ID
 	members[2].Draining = true

@@ -31,19 +31,19 @@ func (f *Bootstrapper) Progress() Progress { return f.tracker.progress() }
 // interrupted transfer can resume. Except for the atomic fields, it is used by one goroutine at a
 // time.
 type partitionProgress struct {
-	// begun is set once the round has decided whether to stream a snapshot.
-	begun bool
-	// streamed is set once the snapshot has been received or skipped. Until then, after is the last
-	// key received.
+	// started is set once the round has decided whether to stream a snapshot.
+	started bool
+	// streamed is set once the snapshot has been received or skipped. Until then, the field after
+	// holds the last key received.
 	streamed bool
 	after    object.Ref
 	// caughtUp is the set of owners from which this node has fetched all missing data. It is valid
 	// only while the partition's placement hash equals placementHash.
 	placementHash uint64
 	caughtUp      map[ring.NodeID]bool
-	// size is the partition's size in bytes as reported by an owner, and is valid once sized is
+	// size is the partition's size in bytes as reported by an owner, and is valid once hasSize is
 	// set. received is the number of bytes that this node has so far.
-	sized          atomic.Bool
+	hasSize        atomic.Bool
 	size, received atomic.Int64
 }
 
@@ -72,13 +72,13 @@ func (f *bootstrapTracker) setPending(pending []int) {
 	if f.since.IsZero() && len(pending) > 0 {
 		f.since, f.parts = time.Now(), map[uint32]*partitionProgress{}
 	}
-	still := make(map[uint32]*partitionProgress, len(pending))
+	remaining := make(map[uint32]*partitionProgress, len(pending))
 	for _, p := range pending {
-		if still[uint32(p)] = f.parts[uint32(p)]; still[uint32(p)] == nil {
-			still[uint32(p)] = &partitionProgress{}
+		if remaining[uint32(p)] = f.parts[uint32(p)]; remaining[uint32(p)] == nil {
+			remaining[uint32(p)] = &partitionProgress{}
 		}
 	}
-	f.parts = still
+	f.parts = remaining
 }
 
 // get returns the progress of a partition that was passed to setPending.
@@ -89,10 +89,10 @@ func (f *bootstrapTracker) get(partition uint32) *partitionProgress {
 }
 
 // recordInSync records that the given partitions have been marked in sync.
-func (f *bootstrapTracker) recordInSync(claims []ring.PartitionVersion) {
+func (f *bootstrapTracker) recordInSync(versions []ring.PartitionVersion) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	for _, c := range claims {
+	for _, c := range versions {
 		part := f.parts[c.Partition]
 		if part == nil {
 			continue
@@ -125,7 +125,7 @@ func (f *bootstrapTracker) progress() Progress {
 // bootstrapMetrics caches metric handles to avoid a label lookup for each page.
 type bootstrapMetrics struct {
 	streamed, fetched shippedMetrics
-	broken            prometheus.Counter
+	interrupted       prometheus.Counter
 }
 
 func newBootstrapMetrics(f *Bootstrapper) (*bootstrapMetrics, error) {
@@ -134,7 +134,7 @@ func newBootstrapMetrics(f *Bootstrapper) (*bootstrapMetrics, error) {
 	m := &bootstrapMetrics{
 		streamed: shippedMetrics{received.WithLabelValues("snapshot", "objects"), received.WithLabelValues("snapshot", "bytes")},
 		fetched:  shippedMetrics{received.WithLabelValues("key", "objects"), received.WithLabelValues("key", "bytes")},
-		broken: prometheus.NewCounter(prometheus.CounterOpts{Name: "starling_transfer_broken_total",
+		interrupted: prometheus.NewCounter(prometheus.CounterOpts{Name: "starling_transfer_broken_total",
 			Help: "Transfers of partitions to this node that were interrupted; they resume later."}),
 	}
 	gauge := func(name, help string, value func(Progress) float64) prometheus.Collector {
@@ -145,7 +145,7 @@ func newBootstrapMetrics(f *Bootstrapper) (*bootstrapMetrics, error) {
 	}
 	var errs []error
 	for _, c := range []prometheus.Collector{
-		received, m.broken,
+		received, m.interrupted,
 		prometheus.NewGaugeFunc(prometheus.GaugeOpts{Name: "starling_pending_partitions",
 			Help: "Partitions that this node has yet to bootstrap."}, func() float64 { return float64(len(f.pending())) }),
 		prometheus.NewGaugeFunc(prometheus.GaugeOpts{Name: "starling_transfer_pace_bytes_per_second",

@@ -15,7 +15,7 @@ import (
 	"starling/store/version"
 )
 
-func TestFillGetsWhatAnySingleOwnerHolds(t *testing.T) {
+func TestBootstrapCopiesKeysThatOnlyOneOwnerHolds(t *testing.T) {
 	inWorld(t, 4, func(t *testing.T, w *world) {
 		targets := w.current().PendingFor(w.self())
 		if len(targets) < partitions/2 {
@@ -59,7 +59,7 @@ func TestFillGetsWhatAnySingleOwnerHolds(t *testing.T) {
 
 // The owners must confirm a stamp that includes the announcement. Otherwise a
 // later ring could let them acknowledge writes without the node.
-func TestANodeAnnouncesAPartitionBeforeItSettles(t *testing.T) {
+func TestNodeAnnouncesAPartitionBeforeItIsInSync(t *testing.T) {
 	inWorld(t, 4, func(t *testing.T, w *world) {
 		w.unannounced = true
 		w.spread()
@@ -82,7 +82,7 @@ func TestANodeAnnouncesAPartitionBeforeItSettles(t *testing.T) {
 	})
 }
 
-func TestADeadOwnerDoesNotHinderAMajority(t *testing.T) {
+func TestBootstrapCompletesWithOneOwnerDown(t *testing.T) {
 	inWorld(t, 4, func(t *testing.T, w *world) {
 		w.Disconnect(w.IDs[0])
 		w.fill(1)
@@ -92,7 +92,7 @@ func TestADeadOwnerDoesNotHinderAMajority(t *testing.T) {
 	})
 }
 
-func TestAMinorityFillsNothing(t *testing.T) {
+func TestMinorityOfOwnersCannotCompleteABootstrap(t *testing.T) {
 	inWorld(t, 4, func(t *testing.T, w *world) {
 		before := w.pending()
 		w.Disconnect(w.IDs[0], w.IDs[1])
@@ -105,7 +105,7 @@ func TestAMinorityFillsNothing(t *testing.T) {
 
 // A live owner whose ring is older still takes writes that pass the newcomer
 // by: nothing settles before it was brought up to date.
-func TestAnOldRingIsRefreshedBeforeAnythingSettles(t *testing.T) {
+func TestStaleRingIsRefreshedBeforeMarkingInSync(t *testing.T) {
 	inWorld(t, 4, func(t *testing.T, w *world) {
 		before := w.pending()
 		old := ring.NewView(w.ringOf(3), func(ring.NodeID, int) bool { return true })
@@ -128,7 +128,7 @@ func TestAnOldRingIsRefreshedBeforeAnythingSettles(t *testing.T) {
 	})
 }
 
-func TestABrokenPullSettlesNothingOfIt(t *testing.T) {
+func TestFailedPullMarksNothingInSync(t *testing.T) {
 	inWorld(t, 4, func(t *testing.T, w *world) {
 		w.Net.SetFault(rpctest.Down, w.IDs[1])
 		w.fill(2)
@@ -153,7 +153,7 @@ func TestABrokenPullSettlesNothingOfIt(t *testing.T) {
 }
 
 // A partition that stopped being pending while it was pulled is not settled.
-func TestOnlyPendingPartitionsSettle(t *testing.T) {
+func TestOnlyPendingPartitionsAreMarkedInSync(t *testing.T) {
 	inWorld(t, 4, func(t *testing.T, w *world) {
 		without := ring.NewView(w.ringOf(3), func(ring.NodeID, int) bool { return true })
 		w.forge = func(*PullPage) { w.views[3].set(without) } // the ring forgets the newcomer meanwhile
@@ -164,7 +164,7 @@ func TestOnlyPendingPartitionsSettle(t *testing.T) {
 	})
 }
 
-func TestAPullWithoutProgressEnds(t *testing.T) {
+func TestPullWithoutProgressEnds(t *testing.T) {
 	inWorld(t, 4, func(t *testing.T, w *world) {
 		for name, forge := range map[string]func(*PullPage){
 			"empty page":          func(p *PullPage) { *p = PullPage{} },
@@ -179,7 +179,7 @@ func TestAPullWithoutProgressEnds(t *testing.T) {
 	})
 }
 
-func TestAnOutgoingNodeClearsItsBit(t *testing.T) {
+func TestOutgoingNodeClearsItsBit(t *testing.T) {
 	inWorld(t, 5, func(t *testing.T, w *world) {
 		self := w.IDs[0]
 		v := ring.NewView(w.ringOf(5), func(ring.NodeID, int) bool { return true })
@@ -223,7 +223,7 @@ func TestAnOutgoingNodeClearsItsBit(t *testing.T) {
 func TestOnlyOwnersServePulls(t *testing.T) {
 	inWorld(t, 4, func(t *testing.T, w *world) {
 		p := w.current().PendingFor(w.self())[0]
-		_, err := w.server(w.self()).HandlePull(t.Context(), PullRequest{Claims: []ring.PartitionVersion{{Partition: uint32(p)}}})
+		_, err := w.server(w.self()).HandlePull(t.Context(), PullRequest{Partitions: []ring.PartitionVersion{{Partition: uint32(p)}}})
 		if err == nil {
 			t.Fatal("a pending node served a pull")
 		}
@@ -237,7 +237,7 @@ func TestOnlyOwnersServePulls(t *testing.T) {
 
 // A partition whose placement changes during a pull, at the owner or here, is
 // not settled by it; the others are, and the next round does the rest.
-func TestAPlacementThatChangesDuringAPull(t *testing.T) {
+func TestPlacementChangeDuringPullDefersPartition(t *testing.T) {
 	inWorld(t, 4, func(t *testing.T, w *world) {
 		pending := w.current().PendingFor(w.self())
 		for k := range 400 {

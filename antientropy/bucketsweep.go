@@ -15,7 +15,7 @@ import (
 )
 
 // deletionClass limits the fraction of time spent deleting dropped buckets and expired values.
-var deletionClass = throttle.Class{Busy: 0.25, Floor: 0.02}
+var deletionClass = throttle.Class{BusyShare: 0.25, Floor: 0.02}
 
 // sweepRetryDelay is the delay before a failed sweep is retried.
 const sweepRetryDelay = 10 * time.Second
@@ -24,8 +24,8 @@ const sweepRetryDelay = 10 * time.Second
 type BucketRows interface {
 	// Buckets iterates over the internal names of the buckets that have keys in a partition.
 	Buckets(partition uint32) iter.Seq2[string, error]
-	// DropBucket deletes a bucket's keys from a partition in batches. After every batch it calls
-	// the function each with the number of keys deleted.
+	// DropBucket deletes a bucket's keys from a partition in batches. After every batch it passes
+	// the number of deleted keys to the callback.
 	DropBucket(partition uint32, stored string, each func(keys int) error) error
 }
 
@@ -48,9 +48,9 @@ type SweeperOptions struct {
 type Sweeper struct {
 	opts SweeperOptions
 
-	kicks   chan struct{}
-	dropped prometheus.Counter
-	left    prometheus.Gauge
+	kicks     chan struct{}
+	dropped   prometheus.Counter
+	remaining prometheus.Gauge
 
 	mu       sync.Mutex
 	deleting []string // buckets whose keys are being deleted
@@ -62,10 +62,10 @@ func NewSweeper(o SweeperOptions) (*Sweeper, error) {
 	s.dropped = prometheus.NewCounter(prometheus.CounterOpts{
 		Name: "starling_bucket_rows_dropped_total", Help: "Keys of dropped buckets that were deleted from the store.",
 	})
-	s.left = prometheus.NewGauge(prometheus.GaugeOpts{
+	s.remaining = prometheus.NewGauge(prometheus.GaugeOpts{
 		Name: "starling_bucket_drop_partitions", Help: "Partitions that still have keys of dropped buckets.",
 	})
-	return s, errors.Join(o.Metrics.Register(s.dropped), o.Metrics.Register(s.left))
+	return s, errors.Join(o.Metrics.Register(s.dropped), o.Metrics.Register(s.remaining))
 }
 
 // Kick schedules a scan of all partitions. If a scan is in progress, another one follows it.
@@ -78,18 +78,18 @@ func (s *Sweeper) Kick() {
 
 // Run deletes the keys of dropped buckets until ctx is done.
 func (s *Sweeper) Run(ctx context.Context) error {
-	var again <-chan time.Time
+	var retry <-chan time.Time
 	for {
 		select {
 		case <-ctx.Done():
 			return nil
 		case <-s.kicks:
-		case <-again:
+		case <-retry:
 		}
-		again = nil
+		retry = nil
 		if err := s.sweep(ctx); err != nil && ctx.Err() == nil {
 			s.opts.Logger.Warn("failed to delete the keys of dropped buckets; will retry", "err", err)
-			again = time.After(sweepRetryDelay)
+			retry = time.After(sweepRetryDelay)
 		}
 	}
 }
@@ -104,17 +104,17 @@ func (s *Sweeper) sweep(ctx context.Context) error {
 		if errs = append(errs, err); len(names) > 0 {
 			found = append(found, p)
 		}
-		if err := s.rest(ctx, time.Since(start)); err != nil {
+		if err := s.throttle(ctx, time.Since(start)); err != nil {
 			return err
 		}
 	}
-	s.left.Set(float64(len(found)))
+	s.remaining.Set(float64(len(found)))
 	start, keys := time.Now(), 0
 	for _, p := range found {
 		n, err := s.drop(ctx, p)
 		keys += n
 		if errs = append(errs, err); err == nil {
-			s.left.Dec()
+			s.remaining.Dec()
 		}
 	}
 	if keys > 0 {
@@ -157,7 +157,7 @@ func (s *Sweeper) drop(ctx context.Context, partition uint32) (keys int, err err
 		err := s.opts.Store.DropBucket(partition, name, func(n int) error {
 			keys += n
 			s.dropped.Add(float64(n))
-			err := s.rest(ctx, time.Since(start))
+			err := s.throttle(ctx, time.Since(start))
 			start = time.Now()
 			return err
 		})
@@ -176,6 +176,6 @@ func (s *Sweeper) Deleting() []string {
 	return s.deleting
 }
 
-func (s *Sweeper) rest(ctx context.Context, worked time.Duration) error {
-	return sleep.For(ctx, deletionClass.Rest(worked, s.opts.Pressure()))
+func (s *Sweeper) throttle(ctx context.Context, worked time.Duration) error {
+	return sleep.For(ctx, deletionClass.PauseAfter(worked, s.opts.Pressure()))
 }

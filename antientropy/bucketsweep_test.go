@@ -92,7 +92,7 @@ func (s *Sweeper) running(t *testing.T) {
 	})
 }
 
-func TestSweeperDeletesWhatIsGone(t *testing.T) {
+func TestSweeperDeletesDroppedBuckets(t *testing.T) {
 	for pressure, rest := range map[float64]time.Duration{
 		0:   0,
 		0.1: 30 * time.Millisecond,  // at work a quarter of the time
@@ -106,7 +106,7 @@ func TestSweeperDeletesWhatIsGone(t *testing.T) {
 				start := time.Now()
 				s.Kick()
 				synctest.Wait()
-				if n := testutil.ToFloat64(s.left); n != 2 {
+				if n := testutil.ToFloat64(s.remaining); n != 2 {
 					t.Errorf("%v partitions are to be swept, want 2", n)
 				}
 				for rows.left(2, "gone~1") > 0 {
@@ -124,7 +124,7 @@ func TestSweeperDeletesWhatIsGone(t *testing.T) {
 				if n := testutil.ToFloat64(s.dropped); n != 95 {
 					t.Errorf("%v keys counted, want 95", n)
 				}
-				if n := testutil.ToFloat64(s.left); n != 0 {
+				if n := testutil.ToFloat64(s.remaining); n != 0 {
 					t.Errorf("%v partitions are left", n)
 				}
 			})
@@ -133,7 +133,7 @@ func TestSweeperDeletesWhatIsGone(t *testing.T) {
 }
 
 // What cannot be deleted is tried again, and a kick during a sweep is not lost.
-func TestSweeperTriesAgain(t *testing.T) {
+func TestSweeperRetries(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		rows := &fakeRows{keys: map[uint32]map[string]int{1: {"gone": 5}, 3: {"gone": 5}}, fails: map[uint32]int{1: 2}}
 		idle := 0.0
@@ -142,13 +142,13 @@ func TestSweeperTriesAgain(t *testing.T) {
 		s.Kick()
 		time.Sleep(time.Second)
 		synctest.Wait()
-		if rows.left(3, "gone") != 0 || rows.left(1, "gone") != 5 || testutil.ToFloat64(s.left) != 1 {
-			t.Errorf("after a failure: %v, %v partitions left", rows.keys, testutil.ToFloat64(s.left))
+		if rows.left(3, "gone") != 0 || rows.left(1, "gone") != 5 || testutil.ToFloat64(s.remaining) != 1 {
+			t.Errorf("after a failure: %v, %v partitions left", rows.keys, testutil.ToFloat64(s.remaining))
 		}
 		time.Sleep(2 * sweepRetryDelay)
 		synctest.Wait()
-		if rows.left(1, "gone") != 0 || testutil.ToFloat64(s.left) != 0 {
-			t.Errorf("then: %v, %v partitions left", rows.keys, testutil.ToFloat64(s.left))
+		if rows.left(1, "gone") != 0 || testutil.ToFloat64(s.remaining) != 0 {
+			t.Errorf("then: %v, %v partitions left", rows.keys, testutil.ToFloat64(s.remaining))
 		}
 		rows.mu.Lock()
 		rows.keys[0] = map[string]int{"gone": 10}

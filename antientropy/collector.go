@@ -17,8 +17,8 @@ import (
 	"starling/store/object"
 )
 
-// Roster provides the members of the cluster map.
-type Roster interface {
+// MemberList provides the members of the cluster map.
+type MemberList interface {
 	// Members returns all members that have not been removed. The result is at least as recent as
 	// the local replica's ring view. bumper is the member responsible for incrementing the epoch:
 	// the active member with the lowest ID, or zero if no member is active.
@@ -42,16 +42,16 @@ const (
 
 // CollectorOptions configures a [Collector]. Zero values select the defaults.
 type CollectorOptions struct {
-	Roster Roster
+	MemberList MemberList
 	// Local handles the requests addressed to this node. Peers sends those addressed to other
 	// members.
 	Local *PurgeServer
 	Peers rpc.Caller
 	// Interval is the delay between rounds when there is nothing to purge or the purge is blocked.
 	Interval time.Duration
-	// Rest is the minimum delay after a complete scan of this node's partitions in which no node
-	// blocked the purge.
-	Rest time.Duration
+	// SweepPause is the minimum delay after a complete scan of this node's partitions in which no
+	// node blocked the purge.
+	SweepPause time.Duration
 	// Keys is the maximum number of keys in a round. A round increments the epoch only once,
 	// regardless of its size.
 	Keys int
@@ -67,9 +67,9 @@ type CollectorOptions struct {
 
 func (o CollectorOptions) withDefaults() (CollectorOptions, error) {
 	switch {
-	case o.Roster == nil || o.Local == nil || o.Peers == nil:
-		return o, errors.New("antientropy: Roster, Local and Peers must be set")
-	case o.Interval < 0 || o.Rest < 0 || o.Keys < 0 || o.CallTimeout < 0:
+	case o.MemberList == nil || o.Local == nil || o.Peers == nil:
+		return o, errors.New("antientropy: MemberList, Local and Peers must be set")
+	case o.Interval < 0 || o.SweepPause < 0 || o.Keys < 0 || o.CallTimeout < 0:
 		return o, errors.New("antientropy: collector options must not be negative")
 	}
 	setDefault(&o.Interval, DefaultCollectInterval)
@@ -95,8 +95,8 @@ type Collector struct {
 	// of keys.
 	after object.Ref
 	limit int
-	// sweep maps each node that has blocked the current scan over the keys to its reason. last is
-	// the same for the previous scan.
+	// sweep holds the nodes that have blocked the purge during the current scan of the keys, with
+	// the reason for each. last holds the same information for the previous scan.
 	sweep, last map[ring.NodeID]string
 
 	mu       sync.Mutex
@@ -189,7 +189,7 @@ func (r *Collector) ledPartitions() (partitions []uint32) {
 			if id == r.opts.Local.opts.Replica.Self() {
 				partitions = append(partitions, uint32(p))
 			}
-			if id == r.opts.Local.opts.Replica.Self() || r.opts.Roster.Alive(id) {
+			if id == r.opts.Local.opts.Replica.Self() || r.opts.MemberList.Alive(id) {
 				break
 			}
 		}
@@ -204,7 +204,7 @@ func (r *Collector) view() (purge.View, bool) {
 	if v == nil {
 		return purge.View{}, false
 	}
-	members, _ := r.opts.Roster.Members()
+	members, _ := r.opts.MemberList.Members()
 	return purge.View{Epoch: v.Epoch(), Members: members, Place: func(p uint32) (ring.Placement, bool) {
 		return v.LookupPlacement(p)
 	}}, true
@@ -238,7 +238,7 @@ func (r *Collector) recordResult(res purge.Result, next object.Ref) time.Duratio
 	if len(r.last) > 0 {
 		return r.opts.Interval
 	}
-	return max(r.opts.Interval, r.opts.Rest)
+	return max(r.opts.Interval, r.opts.SweepPause)
 }
 
 func reasons(blockers []purge.Blocker) map[ring.NodeID]string {
@@ -288,15 +288,15 @@ const purgeBytes = 256 << 10
 
 // runStep sends the requests of the current step concurrently, and reports the replies to core.
 func (r *Collector) runStep(ctx context.Context, core *purge.Round) {
-	asks := core.Calls()
-	if asks[0].Step == purge.Bumping {
-		r.bump(ctx, core, asks[0].Epoch)
+	requests := core.Calls()
+	if requests[0].Step == purge.Bumping {
+		r.bump(ctx, core, requests[0].Epoch)
 		return
 	}
-	reports := make([]func(), len(asks))
+	reports := make([]func(), len(requests))
 	var calls errgroup.Group
 	calls.SetLimit(purgeCalls)
-	for i, a := range asks {
+	for i, a := range requests {
 		calls.Go(func() error {
 			reports[i] = r.send(ctx, core, a)
 			return nil
@@ -326,14 +326,14 @@ func (r *Collector) send(ctx context.Context, core *purge.Round, a purge.Call) (
 		}
 		return func() { core.Purged(a.Step, a.To, done) }
 	}
-	answers := make([]purge.Verification, len(parts))
+	replies := make([]purge.Verification, len(parts))
 	for i, req := range parts {
 		var err error
-		if answers[i], err = r.verify(ctx, a.To, req); err != nil {
+		if replies[i], err = r.verify(ctx, a.To, req); err != nil {
 			return failed("request failed: " + err.Error())
 		}
 	}
-	all, ok := purge.Join(parts, answers)
+	all, ok := purge.Join(parts, replies)
 	if !ok {
 		return failed("restarted during the round")
 	}
@@ -358,12 +358,12 @@ func (r *Collector) purge(ctx context.Context, to ring.NodeID, req purge.Request
 	return purgeMethod.Call(ctx, r.opts.Peers, to, req)
 }
 
-// bump requests a new epoch, greater than above, from the member responsible for incrementing it.
-// It reports the result to core.
+// bump requests a new epoch from the member that is responsible for incrementing it, and reports
+// the result to core. The new epoch must exceed the argument above.
 func (r *Collector) bump(ctx context.Context, core *purge.Round, above uint64) {
-	_, bumper := r.opts.Roster.Members()
+	_, bumper := r.opts.MemberList.Members()
 	if bumper.IsZero() {
-		core.NotBumped([]purge.Blocker{{Node: r.opts.Local.opts.Replica.Self(), Reason: "found no active member that can raise the epoch"}})
+		core.BumpFailed([]purge.Blocker{{Node: r.opts.Local.opts.Replica.Self(), Reason: "found no active member that can raise the epoch"}})
 		return
 	}
 	// Extend the timeout, because the member rate-limits epoch increments and may wait up to
@@ -380,11 +380,11 @@ func (r *Collector) bump(ctx context.Context, core *purge.Round, above uint64) {
 	v, ok := r.view()
 	switch {
 	case err != nil:
-		core.NotBumped([]purge.Blocker{{Node: bumper, Reason: "failed to raise the epoch: " + err.Error()}})
+		core.BumpFailed([]purge.Blocker{{Node: bumper, Reason: "failed to raise the epoch: " + err.Error()}})
 	case len(bumped.Blockers) > 0:
-		core.NotBumped(bumped.Blockers)
+		core.BumpFailed(bumped.Blockers)
 	case !ok || v.Epoch < bumped.Epoch:
-		core.NotBumped([]purge.Blocker{{Node: r.opts.Local.opts.Replica.Self(), Reason: "has not installed the new epoch"}})
+		core.BumpFailed([]purge.Blocker{{Node: r.opts.Local.opts.Replica.Self(), Reason: "has not installed the new epoch"}})
 	default:
 		core.Bumped(v)
 	}

@@ -38,7 +38,7 @@ func (w *purgeWorld) afterRounds(n int) {
 
 // Every node leads a share, all get by with one epoch, and nobody is asked about
 // keys of which it has nothing.
-func TestDeletedKeysGoWithoutATrace(t *testing.T) {
+func TestPurgeRemovesAllRowsOfDeletedKeys(t *testing.T) {
 	inPurgeWorld(t, 5, nil, func(w *purgeWorld) {
 		var gone, kept []object.Ref
 		for n := range 40 {
@@ -99,7 +99,7 @@ func TestCollectorMetrics(t *testing.T) {
 	}
 }
 
-func TestVectorsLoseRetiredActors(t *testing.T) {
+func TestRetiredActorsArePrunedFromVectors(t *testing.T) {
 	inPurgeWorld(t, 4, nil, func(w *purgeWorld) {
 		ref := purgeRef(0)
 		owners, others := w.owners(ref)
@@ -138,7 +138,7 @@ func TestVectorsLoseRetiredActors(t *testing.T) {
 
 // All who are down are named, the first owners of what waits among them, and the
 // one that bumps the epoch.
-func TestMembersThatAreDownBlockAndAreNamed(t *testing.T) {
+func TestDownMembersAreReportedAsBlockers(t *testing.T) {
 	for name, fail := range map[string]func(w *purgeWorld, id ring.NodeID){
 		"down":             func(w *purgeWorld, id ring.NodeID) { w.Net.SetFault(rpctest.Down, id) },
 		"down and noticed": func(w *purgeWorld, id ring.NodeID) { w.Disconnect(id) },
@@ -180,7 +180,7 @@ func TestMembersThatAreDownBlockAndAreNamed(t *testing.T) {
 	}
 }
 
-func TestNobodyIsBlamedWhenNothingWaits(t *testing.T) {
+func TestNoBlockerIsReportedWithoutCandidates(t *testing.T) {
 	inPurgeWorld(t, 4, nil, func(w *purgeWorld) {
 		w.Net.SetFault(rpctest.Down, w.IDs[2])
 		w.afterRounds(2)
@@ -207,7 +207,7 @@ func TestSeveralLeadersOfOnePartition(t *testing.T) {
 	})
 }
 
-func TestEpochThatDoesNotReachAll(t *testing.T) {
+func TestPurgeWhenMembersMissEpoch(t *testing.T) {
 	inPurgeWorld(t, 5, nil, func(w *purgeWorld) {
 		ref := purgeRef(0)
 		w.deleted(ref)
@@ -266,7 +266,7 @@ func TestNoBumpWhileDataMoves(t *testing.T) {
 	}
 }
 
-func TestAnEpochThatALeaderDoesNotGoBy(t *testing.T) {
+func TestPurgeWhenLeaderHasNotAdoptedEpoch(t *testing.T) {
 	inPurgeWorld(t, 4, nil, func(w *purgeWorld) {
 		ref := purgeRef(0)
 		w.deleted(ref)
@@ -280,14 +280,14 @@ func TestAnEpochThatALeaderDoesNotGoBy(t *testing.T) {
 	})
 }
 
-func TestAHintInBetweenBlocks(t *testing.T) {
+func TestHintWrittenDuringARoundBlocksThePurge(t *testing.T) {
 	inPurgeWorld(t, 5, nil, func(w *purgeWorld) {
 		ref := purgeRef(0)
 		w.deleted(ref)
 		_, others := w.owners(ref)
 		w.onRaise = func() { others[0].wroteHint(ref) } // and it is delivered already
 		w.afterRounds(1)
-		if b := w.blockers(); w.traces(ref) != 3 || len(b) != 1 || !strings.Contains(b[0].Reason, "wrote hints") {
+		if b := w.blockers(); w.traces(ref) != 3 || len(b) != 1 || !strings.Contains(b[0].Reason, "stored new hints") {
 			t.Errorf("%d copies, blockers %+v", w.traces(ref), b)
 		}
 		w.onRaise = nil
@@ -300,7 +300,7 @@ func TestAHintInBetweenBlocks(t *testing.T) {
 
 // Rounds follow each other while there is more, in step with the epoch, which all
 // leaders share.
-func TestManyKeysGoInRounds(t *testing.T) {
+func TestManyKeysArePurgedInSeveralRounds(t *testing.T) {
 	inPurgeWorld(t, 20, func(o *CollectorOptions) { o.Keys = 4 }, func(w *purgeWorld) {
 		const keys = 676
 		for n := range keys {
@@ -322,7 +322,7 @@ func TestManyKeysGoInRounds(t *testing.T) {
 }
 
 // What blocks one part of the keys stays named while others are looked at.
-func TestBlockersOfASweepAreKept(t *testing.T) {
+func TestBlockersPersistThroughSweep(t *testing.T) {
 	inPurgeWorld(t, 4, func(o *CollectorOptions) { o.Keys = 5 }, func(w *purgeWorld) {
 		for n := range 60 {
 			ref := purgeRef(n)
@@ -352,8 +352,8 @@ func TestBlockersOfASweepAreKept(t *testing.T) {
 }
 
 // Where nothing had to wait, the next sweep comes later.
-func TestRestAfterASweep(t *testing.T) {
-	inPurgeWorld(t, 3, func(o *CollectorOptions) { o.Rest = 10 * DefaultCollectInterval }, func(w *purgeWorld) {
+func TestCollectorPausesAfterSweep(t *testing.T) {
+	inPurgeWorld(t, 3, func(o *CollectorOptions) { o.SweepPause = 10 * DefaultCollectInterval }, func(w *purgeWorld) {
 		w.deleted(purgeRef(0))
 		w.afterRounds(1)
 		if w.bumped != 1 {
@@ -371,7 +371,7 @@ func TestRestAfterASweep(t *testing.T) {
 	})
 }
 
-func TestCollectorStopsInTheMiddle(t *testing.T) {
+func TestCollectorStopsDuringRound(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newPurgeWorld(t, 4)
 		ref := purgeRef(0)
@@ -402,7 +402,7 @@ func TestCollectorOptions(t *testing.T) {
 	w := newPurgeWorld(t, 1)
 	good := w.collector(w.IDs[0], nil).opts
 	for name, spoil := range map[string]func(*CollectorOptions){
-		"no roster":         func(o *CollectorOptions) { o.Roster = nil },
+		"no roster":         func(o *CollectorOptions) { o.MemberList = nil },
 		"no local part":     func(o *CollectorOptions) { o.Local = nil },
 		"negative interval": func(o *CollectorOptions) { o.Interval = -1 },
 	} {

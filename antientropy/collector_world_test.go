@@ -53,7 +53,7 @@ func newPurgeWorld(t *testing.T, n int) *purgeWorld {
 	w.Net.Intercept(w.intercept)
 	for _, node := range w.Nodes {
 		x := &purgeNode{Store: node.Store, t: t, view: view{Replica: node.Replica}}
-		s, err := NewPurgeServer(PurgeServerOptions{Replica: x.view.Replica, Boot: 1, Epoch: purgeEpoch{w}, BumpEvery: time.Second,
+		s, err := NewPurgeServer(PurgeServerOptions{Replica: x.view.Replica, Boot: 1, Epoch: purgeEpoch{w}, BumpInterval: time.Second,
 			MinAge: time.Minute, Hold: func(parts []uint32, _ time.Duration) { w.hold(parts) }})
 		if err != nil {
 			t.Fatal(err)
@@ -74,7 +74,7 @@ func (w *purgeWorld) hold(parts []uint32) {
 // setEpoch has all nodes go by an epoch, everybody settled.
 func (w *purgeWorld) setEpoch(epoch uint64) {
 	w.epoch = epoch
-	w.SetView(clustertest.SettledView(w.Ring, epoch))
+	w.SetView(clustertest.StableView(w.Ring, epoch))
 }
 
 // isDown reports whether a node neither responds nor does anything.
@@ -83,7 +83,7 @@ func (w *purgeWorld) isDown(id ring.NodeID) bool {
 }
 
 func (w *purgeWorld) collector(id ring.NodeID, change func(*CollectorOptions)) *Collector {
-	o := CollectorOptions{Roster: purgeRoster{w, id}, Peers: w.Net.Caller(id), Local: w.nodes[id].server, CallTimeout: time.Second}
+	o := CollectorOptions{MemberList: purgeRoster{w, id}, Peers: w.Net.Caller(id), Local: w.nodes[id].server, CallTimeout: time.Second}
 	if change != nil {
 		change(&o)
 	}

@@ -22,7 +22,7 @@ import (
 // A node that was away catches up for less than two and a half times what it
 // missed, everything that is sent from its return until all is proven equal
 // counted: 5 nodes, 200,000 keys, 1,000 of them changed.
-func TestCatchingUpCostsLittle(t *testing.T) {
+func TestCatchUpTrafficIsProportionalToMissedData(t *testing.T) {
 	const changed = 1000
 	synctest.Test(t, func(t *testing.T) {
 		const parts = 1024
@@ -51,7 +51,7 @@ func TestCatchingUpCostsLittle(t *testing.T) {
 }
 
 // One that missed a single write does for two objects' worth.
-func TestOneKeyCostsLittle(t *testing.T) {
+func TestRepairOfOneKeyTransfersFewBytes(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		partition := costRef("key-000070", 16).Partition
 		c := newCostCluster(t, 3, 16, 16_000, func(k int, ref object.Ref) bool { return k%32 == 0 || ref.Partition == partition })
@@ -161,12 +161,12 @@ func (c *costCluster) catchUp(away *exNode) spent {
 			n.start()
 		}
 	}
-	c.await(func(p Pair) bool { return p.Holds || p.Peer == away.id })
+	c.await(func(p Pair) bool { return p.StillEqual || p.Peer == away.id })
 	c.mu.Lock()
 	c.spent = spent{bytes: map[string]int{}, calls: map[string]int{}}
 	c.mu.Unlock()
 	c.revive(away)
-	c.await(func(p Pair) bool { return p.Holds })
+	c.await(func(p Pair) bool { return p.StillEqual })
 	c.stop()
 	return c.spent
 }

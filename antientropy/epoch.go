@@ -38,21 +38,21 @@ func (e *EpochError) Unwrap() error { return e.Err }
 // every member's cluster map and forces in-flight requests to be routed again. The bumper therefore
 // enforces a minimum interval between increments, and batches the requests that arrive in between.
 type bumper struct {
-	epoch   Epoch
-	replica *replica.Replica
-	every   time.Duration
+	epoch    Epoch
+	replica  *replica.Replica
+	interval time.Duration
 
 	sem     chan struct{} // a lock that guards the fields below
 	reached uint64        // an epoch that every member has installed
 	last    time.Time     // when the last bump began
 }
 
-func newBumper(f Epoch, r *replica.Replica, every time.Duration) *bumper {
-	return &bumper{epoch: f, replica: r, every: every, sem: make(chan struct{}, 1)}
+func newBumper(f Epoch, r *replica.Replica, interval time.Duration) *bumper {
+	return &bumper{epoch: f, replica: r, interval: interval, sem: make(chan struct{}, 1)}
 }
 
-// bump returns an epoch greater than above that every member has installed, or the nodes that
-// prevent it.
+// bump returns an epoch that exceeds the argument above and that every member has installed. If
+// there is no such epoch, the reply lists the nodes that prevent an increment.
 func (r *bumper) bump(ctx context.Context, above uint64) (BumpReply, error) {
 	select {
 	case r.sem <- struct{}{}:
@@ -65,7 +65,7 @@ func (r *bumper) bump(ctx context.Context, above uint64) (BumpReply, error) {
 	}
 	// All members start their purge rounds at the same time. Wait briefly, so that one increment
 	// serves all their requests.
-	pause := time.NewTimer(max(time.Until(r.last.Add(r.every)), r.every/8))
+	pause := time.NewTimer(max(time.Until(r.last.Add(r.interval)), r.interval/8))
 	defer pause.Stop()
 	select {
 	case <-pause.C:

@@ -33,7 +33,7 @@ type Exchanger struct {
 	ledger  ledger
 }
 
-var _ Meter = (*Exchanger)(nil)
+var _ ComparisonTracker = (*Exchanger)(nil)
 
 // NewExchanger validates the options, registers the metrics and returns an Exchanger.
 func NewExchanger(o ExchangerOptions) (*Exchanger, error) {
@@ -143,10 +143,10 @@ func (x *Exchanger) Hold(partitions []uint32, d time.Duration) {
 }
 
 // reservation is how long a partition stays reserved for a peer that has started an exchange. It is
-// much longer than turnTime, so an active peer renews the reservation before it expires.
+// much longer than timeSlice, so an active peer renews the reservation before it expires.
 const reservation = 30 * time.Second
 
-// Admits implements [Meter].
+// Admits implements [ComparisonTracker].
 func (x *Exchanger) Admits(peer ring.NodeID, partition uint32, begins bool) bool {
 	x.mu.Lock()
 	defer x.mu.Unlock()
@@ -170,7 +170,7 @@ func (x *Exchanger) reserve(peer ring.NodeID, partition uint32) (release func(),
 	}, ok
 }
 
-func (x *Exchanger) held(partition uint32) bool {
+func (x *Exchanger) isHeld(partition uint32) bool {
 	x.mu.Lock()
 	defer x.mu.Unlock()
 	return x.ledger.isHeld(x.now(), partition)
@@ -203,14 +203,14 @@ func (x *Exchanger) DroppedHints() int64 {
 	return x.ledger.droppedHints()
 }
 
-// Compared implements [Meter].
-func (x *Exchanger) Compared(peer ring.NodeID, partition uint32, equal bool) {
+// RecordComparison implements [ComparisonTracker].
+func (x *Exchanger) RecordComparison(peer ring.NodeID, partition uint32, equal bool) {
 	// Check first whether the peer has restarted. If the restart were detected at the next tick
 	// instead, it would wrongly invalidate this result.
 	x.observePeer(peer)
 	x.mu.Lock()
 	defer x.mu.Unlock()
-	x.ledger.compared(x.now(), peer, partition, equal)
+	x.ledger.recordComparison(x.now(), peer, partition, equal)
 }
 
 // Repair starts a manual repair of the replicas that req selects, without waiting for it to finish.
@@ -266,9 +266,9 @@ func (x *Exchanger) pairs() []Pair {
 	return x.ledger.report(x.now())
 }
 
-// Oldest returns the longest time since any of this node's replicas was last found equal to a
-// peer's replica. open is the number of such pairs that are not currently known to be equal.
-func (x *Exchanger) Oldest() (age time.Duration, open int) {
+// OldestComparison returns the longest time since any of this node's replicas was last found equal
+// to a peer's replica. open is the number of such pairs that are not currently known to be equal.
+func (x *Exchanger) OldestComparison() (age time.Duration, open int) {
 	x.mu.Lock()
 	defer x.mu.Unlock()
 	return x.ledger.oldest(x.now())
@@ -295,8 +295,8 @@ const (
 // MaxPeers is the maximum number of peers with which a node initiates exchanges concurrently.
 const MaxPeers = 2
 
-// turnTime is how long a node runs exchanges with one peer before it yields to other waiting peers.
-const turnTime = time.Second
+// timeSlice is how long a node runs exchanges with one peer before it yields to other waiting peers.
+const timeSlice = time.Second
 
 // Liveness is the part of the cluster map that an [Exchanger] uses.
 type Liveness interface {
@@ -395,7 +395,7 @@ func newExchangeMetrics(x *Exchanger) (*exchangeMetrics, error) {
 		fetched: shippedMetrics{keys.WithLabelValues("fetched"), bytes.WithLabelValues("fetched")},
 		pushed:  shippedMetrics{keys.WithLabelValues("pushed"), bytes.WithLabelValues("pushed")},
 		redundantPush: prometheus.NewCounter(prometheus.CounterOpts{Name: "starling_antientropy_redundant_pushes_total",
-			Help: "Objects pushed to owners that already had them by then."}),
+			Help: "Objects that this node pushed to an owner that already had them."}),
 	}
 	for o := range m.exchanges {
 		m.exchanges[o] = exchanges.WithLabelValues(outcomeNames[o])
@@ -404,17 +404,17 @@ func newExchangeMetrics(x *Exchanger) (*exchangeMetrics, error) {
 		return m, nil
 	}
 	oldest := prometheus.NewGaugeFunc(prometheus.GaugeOpts{Name: "starling_antientropy_oldest_proof_seconds",
-		Help: "Longest time, over all pairs of owners, since the two were last proven equal."}, func() float64 {
-		age, _ := x.Oldest()
+		Help: "Longest time since any replica on this node was last verified to be in sync with another owner's replica."}, func() float64 {
+		age, _ := x.OldestComparison()
 		return age.Seconds()
 	})
 	open := prometheus.NewGaugeFunc(prometheus.GaugeOpts{Name: "starling_antientropy_open_pairs",
-		Help: "Pairs of this node and another owner of a partition that are not known to be equal."}, func() float64 {
-		_, n := x.Oldest()
+		Help: "Replica pairs that are not known to be in sync. A pair is this node's replica of a partition and another owner's replica."}, func() float64 {
+		_, n := x.OldestComparison()
 		return float64(n)
 	})
 	pairs := prometheus.NewGaugeFunc(prometheus.GaugeOpts{Name: "starling_antientropy_pairs",
-		Help: "Pairs of this node and another owner of a partition that anti-entropy compares."}, func() float64 {
+		Help: "Replica pairs that anti-entropy compares. A pair is this node's replica of a partition and another owner's replica."}, func() float64 {
 		return float64(x.pairCount())
 	})
 	for _, c := range []prometheus.Collector{exchanges, keys, bytes, m.redundantPush, oldest, open, pairs} {

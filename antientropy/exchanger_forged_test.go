@@ -10,7 +10,7 @@ import (
 )
 
 // A peer that answers nonsense is left alone, and nothing of it is merged.
-func TestForgedAnswersAreRefused(t *testing.T) {
+func TestInvalidRepliesAreRejected(t *testing.T) {
 	stranger := object.Ref{Bucket: "b", Key: "stranger"}
 	onKeys := func(change func(p *KeysPage)) func(any) {
 		onPage := func(p *KeysPage) {
@@ -22,7 +22,7 @@ func TestForgedAnswersAreRefused(t *testing.T) {
 			onAnswer(a, onPage)
 			onAnswer(a, func(answers *[]Comparison) {
 				for i := range *answers {
-					if c := &(*answers)[i]; c.Verdict == VerdictListed {
+					if c := &(*answers)[i]; c.Result == CompareListed {
 						page := KeysPage{Leaves: c.Leaves}
 						onPage(&page)
 						c.Leaves = page.Leaves
@@ -34,7 +34,7 @@ func TestForgedAnswersAreRefused(t *testing.T) {
 	for name, forge := range map[string]func(answer any){
 		"no verdicts":         func(a any) { onAnswer(a, func(v *[]Comparison) { *v = nil }) },
 		"too many verdicts":   func(a any) { onAnswer(a, func(v *[]Comparison) { *v = append(*v, *v...) }) },
-		"unknown verdict":     func(a any) { onAnswer(a, func(v *[]Comparison) { (*v)[0].Verdict = 200 }) },
+		"unknown verdict":     func(a any) { onAnswer(a, func(v *[]Comparison) { (*v)[0].Result = 200 }) },
 		"more and no key":     onKeys(func(p *KeysPage) { *p = KeysPage{More: true} }),
 		"leaf out of range":   onKeys(func(p *KeysPage) { p.Leaves[len(p.Leaves)-1].Leaf = 5000 }),
 		"leaves unordered":    onKeys(func(p *KeysPage) { slices.Reverse(p.Leaves) }),

@@ -42,12 +42,12 @@ func (x *Exchanger) pass(ctx context.Context, peer ring.NodeID) {
 		peers: x.opts.Peers, peer: peer, timeout: x.opts.CallTimeout,
 		// Ignore the reported duration. The pass measures its own work time, including time spent
 		// waiting for the peer.
-		yield: func(ctx context.Context, _ time.Duration) error { return p.rest(ctx) },
+		yield: func(ctx context.Context, _ time.Duration) error { return p.throttle(ctx) },
 	}
 	var due []uint32
-	for !p.turnOver() {
+	for !p.hasTimeSliceEnded() {
 		var generation uint64
-		if due, generation = x.take(peer, due[:0]); len(due) == 0 {
+		if due, generation = x.takeDue(peer, due[:0]); len(due) == 0 {
 			break
 		}
 		if err := p.compareAll(ctx, due, generation); err != nil {
@@ -60,12 +60,14 @@ func (x *Exchanger) pass(ctx context.Context, peer ring.NodeID) {
 	}
 }
 
-func (p *pass) turnOver() bool { return !p.deadline.IsZero() && !time.Now().Before(p.deadline) }
+func (p *pass) hasTimeSliceEnded() bool {
+	return !p.deadline.IsZero() && !time.Now().Before(p.deadline)
+}
 
-func (x *Exchanger) take(peer ring.NodeID, dst []uint32) (due []uint32, generation uint64) {
+func (x *Exchanger) takeDue(peer ring.NodeID, dst []uint32) (due []uint32, generation uint64) {
 	x.mu.Lock()
 	defer x.mu.Unlock()
-	return x.ledger.take(x.now(), peer, dst)
+	return x.ledger.takeDue(x.now(), peer, dst)
 }
 
 // backOff delays further exchanges with a peer after a failure, unless ctx is done.
@@ -101,18 +103,18 @@ func (p *pass) compareAll(ctx context.Context, due []uint32, generation uint64) 
 			p.recordResult(exchangeResult{partition: partition, outcome: o})
 		}
 	}
-	answers, err := p.compare(ctx, req)
-	if end := p.rest(ctx); end != nil {
+	replies, err := p.compare(ctx, req)
+	if end := p.throttle(ctx); end != nil {
 		return end
 	}
 	if p.deadline.IsZero() {
-		p.deadline = time.Now().Add(turnTime)
+		p.deadline = time.Now().Add(timeSlice)
 	}
 	var unequal []exchangeResult
 	for i, root := range req.Roots {
 		e := exchangeResult{partition: root.Partition, generation: generation, began: began, outcome: outcomeFailed}
 		if err == nil {
-			e.outcome = outcomeOf(answers[i].Verdict)
+			e.outcome = outcomeOf(replies[i].Result)
 		}
 		if e.outcome == outcomeUnfinished {
 			e.differed = true
@@ -121,7 +123,7 @@ func (p *pass) compareAll(ctx context.Context, due []uint32, generation uint64) 
 		}
 		p.recordResult(e)
 	}
-	for len(unequal) > 0 && err == nil && !p.turnOver() { // Partitions that are not reached remain scheduled for the next pass.
+	for len(unequal) > 0 && err == nil && !p.hasTimeSliceEnded() { // Partitions that are not reached remain scheduled for the next pass.
 		n := min(len(unequal), MaxSketches)
 		err = p.repairBatch(ctx, unequal[:n])
 		unequal = unequal[n:]
@@ -131,13 +133,13 @@ func (p *pass) compareAll(ctx context.Context, due []uint32, generation uint64) 
 
 // outcomeOf maps a comparison result to the outcome of the exchange. It returns outcomeUnfinished
 // if the exchange must continue.
-func outcomeOf(v Verdict) outcome {
+func outcomeOf(v CompareResult) outcome {
 	switch v {
-	case VerdictEqual:
+	case CompareEqual:
 		return outcomeEqual
-	case VerdictDiffers, VerdictListed:
+	case CompareDiffers, CompareListed:
 		return outcomeUnfinished
-	case VerdictBusy:
+	case CompareBusy:
 		return outcomeBusy
 	}
 	return outcomeRejected
@@ -146,7 +148,7 @@ func outcomeOf(v Verdict) outcome {
 // root returns the Merkle root of a partition and outcomeEqual. Any other outcome means that the
 // partition cannot be compared.
 func (p *pass) root(partition uint32) (PartitionRoot, outcome) {
-	claim, err := p.currentVersion(partition)
+	version, err := p.currentVersion(partition)
 	if err != nil {
 		return PartitionRoot{}, outcomeRejected
 	}
@@ -157,7 +159,7 @@ func (p *pass) root(partition uint32) (PartitionRoot, outcome) {
 		}
 		return PartitionRoot{}, outcomeFailed
 	}
-	return PartitionRoot{PartitionVersion: claim, Root: root}, outcomeEqual
+	return PartitionRoot{PartitionVersion: version, Root: root}, outcomeEqual
 }
 
 // currentVersion returns the partition's current version. It must be called before reading the
@@ -177,7 +179,7 @@ func (p *pass) finishExchange(ctx context.Context, e exchangeResult, err error) 
 	case ctx.Err() != nil:
 		return ctx.Err()
 	case err == nil:
-	case errors.Is(err, errTurn):
+	case errors.Is(err, errTimeSliceEnded):
 		e.outcome = outcomeUnfinished
 	case errors.Is(err, errHeld):
 		e.outcome = outcomeBusy
@@ -204,10 +206,10 @@ func (p *pass) waitForRate(ctx context.Context, bytes int) error {
 	return p.x.limiter.Wait(ctx, bytes)
 }
 
-// rest sleeps in proportion to the work done since the previous call.
-func (p *pass) rest(ctx context.Context) error {
+// throttle sleeps in proportion to the work done since the previous call.
+func (p *pass) throttle(ctx context.Context) error {
 	defer func() { p.since = time.Now() }()
-	return sleep.For(ctx, exchangeClass.Rest(time.Since(p.since), p.x.opts.Pressure()))
+	return sleep.For(ctx, exchangeClass.PauseAfter(time.Since(p.since), p.x.opts.Pressure()))
 }
 
 // refresh exchanges cluster maps with the peer after a placement mismatch. If the local ring
@@ -220,8 +222,8 @@ func (p *pass) refresh(ctx context.Context) {
 	}
 }
 
-// errTurn means that the time slice ended before the exchange finished.
-var errTurn = errors.New("exchange time slice ended")
+// errTimeSliceEnded means that the time slice ended before the exchange finished.
+var errTimeSliceEnded = errors.New("exchange time slice ended")
 
 // errHeld means that exchanges of the partition are suspended, or that it is being exchanged with
 // another peer.
@@ -230,10 +232,10 @@ var errHeld = errors.New("partition is busy")
 // exchange is the state of one partition's exchange within a pass.
 type exchange struct {
 	*pass
-	// claim is the partition version at the start of the exchange. It is attached to every fetch
+	// version is the partition version at the start of the exchange. It is attached to every fetch
 	// and push.
-	claim ring.PartitionVersion
-	tree  *merkle.Tree
+	version ring.PartitionVersion
+	tree    *merkle.Tree
 	// found counts the keys that differed.
 	found int
 }
@@ -242,8 +244,8 @@ type exchange struct {
 // because the Merkle roots from the initial comparison may be out of date. It then repairs them one
 // at a time and records the results. It returns an error if the peer fails or ctx is done.
 func (p *pass) repairBatch(ctx context.Context, unequal []exchangeResult) error {
-	var begun []*exchange
-	var ends []exchangeResult
+	var started []*exchange
+	var results []exchangeResult
 	req := CompareRequest{From: p.x.opts.Replica.Self(), Inner: true, Salt: rand.Uint64()}
 	for _, e := range unequal {
 		release, ok := p.x.reserve(p.peer, e.partition)
@@ -261,20 +263,20 @@ func (p *pass) repairBatch(ctx context.Context, unequal []exchangeResult) error 
 			}
 			continue
 		}
-		begun, ends = append(begun, x), append(ends, e)
-		req.Roots = append(req.Roots, PartitionRoot{x.claim, x.tree.Root()})
+		started, results = append(started, x), append(results, e)
+		req.Roots = append(req.Roots, PartitionRoot{x.version, x.tree.Root()})
 		req.Sketches = append(req.Sketches, x.tree.Sketch(req.Salt))
 	}
-	answers, failure := p.compare(ctx, req)
-	for i, x := range begun {
-		if i > 0 && p.turnOver() {
+	replies, failure := p.compare(ctx, req)
+	for i, x := range started {
+		if i > 0 && p.hasTimeSliceEnded() {
 			break // Leave the remaining partitions for the next pass.
 		}
 		err := failure
 		if err == nil {
-			err = x.finish(ctx, &ends[i], req.Salt, &answers[i])
+			err = x.finish(ctx, &results[i], req.Salt, &replies[i])
 		}
-		if err = p.finishExchange(ctx, ends[i], err); err != nil {
+		if err = p.finishExchange(ctx, results[i], err); err != nil {
 			return err
 		}
 	}
@@ -283,29 +285,30 @@ func (p *pass) repairBatch(ctx context.Context, unequal []exchangeResult) error 
 
 // open reads a partition's version and Merkle tree to start an exchange.
 func (p *pass) open(partition uint32) (*exchange, error) {
-	claim, err := p.currentVersion(partition)
+	version, err := p.currentVersion(partition)
 	if err != nil {
 		return nil, err
 	}
 	tree, err := readTree(p.x.opts.Replica, partition)
-	return &exchange{pass: p, claim: claim, tree: tree}, err
+	return &exchange{pass: p, version: version, tree: tree}, err
 }
 
-// finish repairs the differences that the peer reported in answer, and stores the outcome in end.
-func (e *exchange) finish(ctx context.Context, end *exchangeResult, salt uint64, answer *Comparison) (err error) {
-	switch answer.Verdict {
-	case VerdictListed:
+// finish repairs the differences that the peer reported in reply, and stores the
+// outcome in *end.
+func (e *exchange) finish(ctx context.Context, end *exchangeResult, salt uint64, reply *Comparison) (err error) {
+	switch reply.Result {
+	case CompareListed:
 		var plan keyPlan
-		plan, err = e.plan(ctx, &KeysRequest{PartitionVersion: e.claim, Inner: allInner}, &KeysPage{Leaves: answer.Leaves})
+		plan, err = e.plan(ctx, &KeysRequest{PartitionVersion: e.version, Inner: allInner}, &KeysPage{Leaves: reply.Leaves})
 		if err == nil {
 			err = e.ship(ctx, &plan)
 		}
-	case VerdictDiffers:
-		inner := e.tree.DiffInner(salt, &answer.Inner)
+	case CompareDiffers:
+		inner := e.tree.DiffInner(salt, &reply.Inner)
 		leaves := e.tree.LeafDigests(salt, inner)
-		err = e.walk(ctx, KeysRequest{PartitionVersion: e.claim, Salt: salt, Inner: inner, Leaves: leaves, MaxKeys: MaxKeysPage}, e.ship)
+		err = e.walk(ctx, KeysRequest{PartitionVersion: e.version, Salt: salt, Inner: inner, Leaves: leaves, MaxKeys: MaxKeysPage}, e.ship)
 	default:
-		end.outcome = outcomeOf(answer.Verdict)
+		end.outcome = outcomeOf(reply.Result)
 		return nil
 	}
 	end.outcome = outcomeRepaired
@@ -321,7 +324,7 @@ func (e *exchange) ship(ctx context.Context, plan *keyPlan) error {
 	if err := e.fetch(ctx, plan.fetch, false); err != nil {
 		return err
 	}
-	if err := e.fetch(ctx, plan.both, true); err != nil {
+	if err := e.fetch(ctx, plan.concurrent, true); err != nil {
 		return err
 	}
 	return e.push(ctx, plan.push)
@@ -331,15 +334,15 @@ func (e *exchange) ship(ctx context.Context, plan *keyPlan) error {
 // the merged objects to the peer.
 func (e *exchange) fetch(ctx context.Context, refs []object.Ref, pushBack bool) error {
 	for len(refs) > 0 {
-		if e.x.held(e.claim.Partition) {
+		if e.x.isHeld(e.version.Partition) {
 			return errHeld
 		}
-		page, err := e.fetchPage(ctx, e.claim, refs, e.pageBytes())
+		page, err := e.fetchPage(ctx, e.version, refs, e.pageBytes())
 		if err != nil {
 			return err
 		}
 		refs = refs[page.Done:]
-		merged, bytes, err := e.merge(e.claim, page.Entries)
+		merged, bytes, err := e.merge(e.version, page.Entries)
 		if err != nil {
 			return err
 		}
@@ -402,15 +405,15 @@ func (e *exchange) pushPage(ctx context.Context, page []object.Entry, bytes int)
 	if err := e.waitForRate(ctx, bytes); err != nil {
 		return err
 	}
-	if e.x.held(e.claim.Partition) {
+	if e.x.isHeld(e.version.Partition) {
 		return errHeld
 	}
-	news, err := e.send(ctx, e.claim, page)
+	changed, err := e.send(ctx, e.version, page)
 	if err != nil {
 		return err
 	}
 	e.x.metrics.pushed.add(len(page), bytes)
-	e.x.metrics.redundantPush.Add(float64(max(0, len(page)-news)))
+	e.x.metrics.redundantPush.Add(float64(max(0, len(page)-changed)))
 	e.count(len(page), bytes)
 	return nil
 }
@@ -421,16 +424,16 @@ func (e *exchange) pageBytes() int { return pageBytes(e.x.limiter, e.x.opts.Page
 func (e *exchange) count(keys, bytes int) {
 	e.x.mu.Lock()
 	defer e.x.mu.Unlock()
-	e.x.ledger.shipped(e.peer, e.claim.Partition, keys, bytes)
+	e.x.ledger.recordShipped(e.peer, e.version.Partition, keys, bytes)
 }
 
-// pause throttles the exchange after a page. It returns errTurn if the time slice has ended.
+// pause throttles the exchange after a page. It returns errTimeSliceEnded if the time slice has ended.
 func (e *exchange) pause(ctx context.Context) error {
-	if err := e.rest(ctx); err != nil {
+	if err := e.throttle(ctx); err != nil {
 		return err
 	}
-	if e.turnOver() {
-		return errTurn
+	if e.hasTimeSliceEnded() {
+		return errTimeSliceEnded
 	}
 	return nil
 }

@@ -94,7 +94,7 @@ func page(keys []listedKey, after KeyPosition, most int) listing {
 	return listing{keys: rest[:n], more: n == most}
 }
 
-func TestPlansInPagesAreThoseOfTheNaiveTwin(t *testing.T) {
+func TestPagedPlansMatchTheReference(t *testing.T) {
 	const seed = 21
 	rng := rand.New(rand.NewPCG(seed, 0))
 	seen := map[string]int{}
@@ -109,7 +109,7 @@ func TestPlansInPagesAreThoseOfTheNaiveTwin(t *testing.T) {
 				t.Fatalf("seed %d, case %d: the plan does not end", seed, n)
 			}
 			p := planKeys(page(mine, after, myPage), page(theirs, after, theirPage))
-			for what, refs := range map[string][]object.Ref{"fetch": p.fetch, "push": p.push, "both": p.both} {
+			for what, refs := range map[string][]object.Ref{"fetch": p.fetch, "push": p.push, "both": p.concurrent} {
 				for _, ref := range refs {
 					if got[ref] != "" {
 						t.Fatalf("seed %d, case %d: %v is planned twice", seed, n, ref)
@@ -136,7 +136,7 @@ func TestPlansInPagesAreThoseOfTheNaiveTwin(t *testing.T) {
 }
 
 // Where objects are exchanged as planned, both sides hold the merge.
-func TestAPlanCarriedOutMakesBothSidesEqual(t *testing.T) {
+func TestExecutingAPlanMakesReplicasEqual(t *testing.T) {
 	const seed = 22
 	rng := rand.New(rand.NewPCG(seed, 0))
 	for n := range 500 {
@@ -165,10 +165,10 @@ func TestAPlanCarriedOutMakesBothSidesEqual(t *testing.T) {
 		}
 		want := object.Merge(sides[0], sides[1])
 		p := planKeys(list(sides[0]), list(sides[1]))
-		if len(p.fetch)+len(p.both) > 0 {
+		if len(p.fetch)+len(p.concurrent) > 0 {
 			sides[0] = object.Merge(sides[0], sides[1])
 		}
-		if len(p.push)+len(p.both) > 0 {
+		if len(p.push)+len(p.concurrent) > 0 {
 			sides[1] = object.Merge(sides[1], sides[0])
 		}
 		if !sides[0].Equal(want) || !sides[1].Equal(want) || p.differences() > 1 {

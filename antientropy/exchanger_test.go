@@ -101,7 +101,7 @@ func TestConvergesFromRandomDifferences(t *testing.T) {
 
 // A node that was away gets exactly what it missed, once, and sends nothing;
 // and at once when it is back.
-func TestAReturningNodeGetsExactlyWhatItMissed(t *testing.T) {
+func TestReturningNodeReceivesOnlyMissedWrites(t *testing.T) {
 	inExCluster(t, 5, 256, 3, ExchangerOptions{Enabled: true}, func(t *testing.T, c *exCluster) {
 		for k := range 4000 {
 			c.everywhere(fmt.Sprintf("key-%05d", k), uint64(k+1), 200)
@@ -165,7 +165,7 @@ func TestAReturningNodeGetsExactlyWhatItMissed(t *testing.T) {
 }
 
 // An hour in which nobody writes costs messages that say so, and nothing else.
-func TestAnIdleHourShipsNothing(t *testing.T) {
+func TestIdleClusterTransfersNoKeys(t *testing.T) {
 	const nodes, parts = 3, 8
 	inExCluster(t, nodes, parts, nodes, ExchangerOptions{Enabled: true}, func(t *testing.T, c *exCluster) {
 		for k := range 200 {
@@ -181,7 +181,7 @@ func TestAnIdleHourShipsNothing(t *testing.T) {
 				r, _ := n.x.HandleReport(t.Context())
 				for _, p := range r.Pairs {
 					oldest = max(oldest, p.Age)
-					if !p.Holds {
+					if !p.StillEqual {
 						t.Fatalf("%s: pair %+v does not hold", n.id, p)
 					}
 				}
@@ -235,7 +235,7 @@ func TestDifferencesShareMessages(t *testing.T) {
 	})
 }
 
-func TestOneDifferenceAmongManyCostsLittle(t *testing.T) {
+func TestOneDifferenceAmongManyKeysTransfersFewBytes(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const parts = 128
 		o := exPut(t, object.Object{}, 1, 1, 100)
@@ -278,7 +278,7 @@ func TestOneDifferenceAmongManyCostsLittle(t *testing.T) {
 
 // Once a node goes by another placement it takes nothing that was read under
 // the old one; the exchange is made again under the new one.
-func TestAStampThatChangesInTheMiddleRefuses(t *testing.T) {
+func TestPlacementChangeAbortsAnExchange(t *testing.T) {
 	for _, method := range []string{"compare", "keys", "fetch", "push"} {
 		for _, whose := range []string{"theirs", "mine"} {
 			t.Run(method+" "+whose, func(t *testing.T) {
@@ -322,14 +322,14 @@ func TestAStampThatChangesInTheMiddleRefuses(t *testing.T) {
 
 // A peer that was down, or started again, voids what was proven with it, on
 // both sides, until it is proven again.
-func TestProofsEndWithTheirPeer(t *testing.T) {
+func TestPeerRestartInvalidatesComparisons(t *testing.T) {
 	inExCluster(t, 3, 16, 3, ExchangerOptions{Enabled: true}, func(t *testing.T, c *exCluster) {
 		c.start()
 		c.converge(5 * time.Second)
 		holding := func(n *exNode, peer *exNode) (holds, proven int) {
 			r, _ := n.x.HandleReport(t.Context())
 			for _, p := range r.Pairs {
-				if p.Peer == peer.id && p.Holds {
+				if p.Peer == peer.id && p.StillEqual {
 					holds++
 				}
 				if p.Peer == peer.id && p.Proven {
@@ -366,7 +366,7 @@ func TestProofsEndWithTheirPeer(t *testing.T) {
 }
 
 // A replica that cannot read a partition proves nothing about it.
-func TestAStoreThatFailsProvesNothing(t *testing.T) {
+func TestStoreErrorDoesNotProveEquality(t *testing.T) {
 	for i := range 2 {
 		inExCluster(t, 2, 1, 2, ExchangerOptions{Enabled: true}, func(t *testing.T, c *exCluster) {
 			c.everywhere("a", 1, 10)
@@ -376,7 +376,7 @@ func TestAStoreThatFailsProvesNothing(t *testing.T) {
 			c.start()
 			time.Sleep(time.Minute)
 			for _, n := range c.nodes {
-				if pairs := n.x.pairs(); len(pairs) != 1 || pairs[0].Proven || pairs[0].Holds {
+				if pairs := n.x.pairs(); len(pairs) != 1 || pairs[0].Proven || pairs[0].StillEqual {
 					t.Fatalf("report %+v", pairs)
 				}
 			}

@@ -55,7 +55,7 @@ func (n *exNode) start() {
 	if err != nil {
 		t.Fatal(err)
 	}
-	server, err := NewReplicaServer(ReplicaServerOptions{Replica: n.Replica, Meter: x})
+	server, err := NewReplicaServer(ReplicaServerOptions{Replica: n.Replica, ComparisonTracker: x})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -232,7 +232,7 @@ func (c *exCluster) converged() bool {
 			c.t.Fatal(err)
 		}
 		for _, p := range r.Pairs {
-			if !p.Holds || !p.Proven {
+			if !p.StillEqual || !p.Proven {
 				return false
 			}
 		}

@@ -10,8 +10,8 @@ import (
 )
 
 const (
-	// expireEvery is how often a node checks for expired values.
-	expireEvery = 10 * time.Second
+	// expireInterval is how often a node checks for expired values.
+	expireInterval = 10 * time.Second
 	// expireMargin is how long after its expiry a value is dropped. It allows for the residual
 	// clock skew between members; see package clock.
 	expireMargin = 2 * time.Second
@@ -31,7 +31,7 @@ type Expirer struct {
 
 // Run periodically drops expired values until ctx is done.
 func (e *Expirer) Run(ctx context.Context) error {
-	tick := time.NewTicker(expireEvery)
+	tick := time.NewTicker(expireInterval)
 	defer tick.Stop()
 	for {
 		select {
@@ -55,7 +55,7 @@ func (e *Expirer) drop(ctx context.Context) error {
 	}
 	start := time.Now()
 	return e.Store.DropExpired(cutoffMS, func(int) error {
-		err := sleep.For(ctx, deletionClass.Rest(time.Since(start), e.Pressure()))
+		err := sleep.For(ctx, deletionClass.PauseAfter(time.Since(start), e.Pressure()))
 		start = time.Now()
 		return err
 	})

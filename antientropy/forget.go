@@ -19,19 +19,19 @@ import (
 )
 
 const (
-	// forgetAfter is how long the record of a dropped bucket is kept, in case the bucket is used
-	// again. The delay is skipped if the registry is more than half full.
-	forgetAfter = 10 * time.Minute
-	// forgetEvery is the interval between checks for bucket records to purge.
-	forgetEvery = 30 * time.Second
+	// recordRetention is how long the record of a dropped bucket is kept, in case the bucket is
+	// used again. The delay is skipped if the registry is more than half full.
+	recordRetention = 10 * time.Minute
+	// forgetInterval is the interval between checks for bucket records to purge.
+	forgetInterval = 30 * time.Second
 	// forgetPause is the minimum delay between rounds. A slow round is followed by a longer delay.
 	forgetPause = 200 * time.Millisecond
-	// crowded is the registry size above which the records of dropped buckets are purged without
-	// delay.
-	crowded = bucket.MaxRecords / 2
-	// forgetTime is the timeout of a round. It is short because the buckets being purged reject
+	// eagerPurgeThreshold is the registry size above which the records of dropped buckets are
+	// purged without delay.
+	eagerPurgeThreshold = bucket.MaxRecords / 2
+	// forgetTimeout is the timeout of a round. It is short because the buckets being purged reject
 	// writes until the round ends.
-	forgetTime = 5 * time.Second
+	forgetTimeout = 5 * time.Second
 )
 
 // Buckets is the registry of buckets in the cluster map.
@@ -46,14 +46,14 @@ type Buckets interface {
 
 // ForgetterOptions configures a [Forgetter]. All fields are required.
 type ForgetterOptions struct {
-	Self     ring.NodeID
-	Store    *store.Store
-	Sweeper  *Sweeper
-	Peers    rpc.Caller
-	Roster   Roster
-	Liveness Liveness
-	Epoch    Epoch
-	Buckets  Buckets
+	Self       ring.NodeID
+	Store      *store.Store
+	Sweeper    *Sweeper
+	Peers      rpc.Caller
+	MemberList MemberList
+	Liveness   Liveness
+	Epoch      Epoch
+	Buckets    Buckets
 	// HasJoined reports whether the node has contacted its cluster since it started.
 	HasJoined func() bool
 	PeerName  func(ring.NodeID) string
@@ -90,7 +90,7 @@ func NewForgetter(o ForgetterOptions) *Forgetter {
 }
 
 // Handler returns the handler for the requests of the member that leads a round.
-func (f *Forgetter) Handler() rpc.Handler { return bucketsMethod.Handle(f.held) }
+func (f *Forgetter) Handler() rpc.Handler { return bucketsMethod.Handle(f.localBucketsWithData) }
 
 func (f *Forgetter) registry() bucket.Registry {
 	known, _ := f.opts.Buckets.Known()
@@ -100,7 +100,7 @@ func (f *Forgetter) registry() bucket.Registry {
 // Changed notifies the Forgetter that the bucket registry has changed. It must be called after
 // every change, and does not block.
 func (f *Forgetter) Changed(g bucket.Registry) {
-	if len(g) > crowded || slices.ContainsFunc(g, f.closedHere) {
+	if len(g) > eagerPurgeThreshold || slices.ContainsFunc(g, f.isClosedBySelf) {
 		f.kick()
 	}
 }
@@ -112,11 +112,11 @@ func (f *Forgetter) kick() {
 	}
 }
 
-func (f *Forgetter) closedHere(r bucket.Record) bool { return r.ClosedBy == f.opts.Self }
+func (f *Forgetter) isClosedBySelf(r bucket.Record) bool { return r.ClosedBy == f.opts.Self }
 
 // Run purges the records of dropped buckets until ctx is done.
 func (f *Forgetter) Run(ctx context.Context) error {
-	tick := time.NewTicker(forgetEvery)
+	tick := time.NewTicker(forgetInterval)
 	defer tick.Stop()
 	for {
 		select {
@@ -125,14 +125,14 @@ func (f *Forgetter) Run(ctx context.Context) error {
 		case <-tick.C:
 		case <-f.kicks:
 		}
-		begun := time.Now()
-		if err := f.Round(ctx, forgetAfter); err != nil && ctx.Err() == nil {
+		began := time.Now()
+		if err := f.Round(ctx, recordRetention); err != nil && ctx.Err() == nil {
 			f.opts.Logger.Debug("failed to purge the records of dropped buckets", "err", err)
-			if slices.ContainsFunc(f.registry(), f.closedHere) {
+			if slices.ContainsFunc(f.registry(), f.isClosedBySelf) {
 				f.kick()
 			}
 		}
-		_ = sleep.For(ctx, max(forgetPause, 4*time.Since(begun))) // The loop checks ctx.
+		_ = sleep.For(ctx, max(forgetPause, 4*time.Since(began))) // The loop checks ctx.
 	}
 }
 
@@ -144,26 +144,26 @@ func (f *Forgetter) Round(ctx context.Context, after time.Duration) error {
 	if !f.opts.HasJoined() {
 		return errors.New("this node has not reached its cluster yet")
 	}
-	if slices.ContainsFunc(f.registry(), f.closedHere) { // An interrupted round left buckets closed.
-		if err := f.open(f.opts.Self); err != nil {
+	if slices.ContainsFunc(f.registry(), f.isClosedBySelf) { // An interrupted round left buckets closed.
+		if err := f.reopen(f.opts.Self); err != nil {
 			return err
 		}
 	}
-	members, leader := f.opts.Roster.Members()
+	members, leader := f.opts.MemberList.Members()
 	if leader != f.opts.Self {
 		f.seen = nil
 		return nil
 	}
-	ctx, cancel := context.WithTimeout(ctx, forgetTime)
+	ctx, cancel := context.WithTimeout(ctx, forgetTimeout)
 	defer cancel()
-	if err := f.openAbandoned(ctx, members); err != nil {
+	if err := f.reopenAbandoned(ctx, members); err != nil {
 		return err
 	}
-	due := f.due(f.registry(), after)
+	due := f.dueBuckets(f.registry(), after)
 	if len(due) == 0 {
 		return nil
 	}
-	held, err := f.heldAnywhere(ctx)
+	held, err := f.bucketsWithData(ctx)
 	if err != nil {
 		return err
 	}
@@ -181,9 +181,9 @@ func (f *Forgetter) Round(ctx context.Context, after time.Duration) error {
 		return err
 	}
 	if _, err = f.opts.Epoch.Bump(ctx); err == nil {
-		held, err = f.heldAnywhere(ctx)
+		held, err = f.bucketsWithData(ctx)
 	}
-	if now, _ := f.opts.Roster.Members(); err == nil && !slices.Equal(now, members) {
+	if current, _ := f.opts.MemberList.Members(); err == nil && !slices.Equal(current, members) {
 		err = errors.New("a member joined or was removed")
 	}
 	// Abort if a member has prepared a bucket incarnation whose number this purge would cover. Once
@@ -192,7 +192,7 @@ func (f *Forgetter) Round(ctx context.Context, after time.Duration) error {
 		err = errors.New("a member is starting a new incarnation of a bucket")
 	}
 	if err != nil {
-		return errors.Join(err, f.open(f.opts.Self))
+		return errors.Join(err, f.reopen(f.opts.Self))
 	}
 	_, err = f.opts.Buckets.Update(func(r bucket.Registry) bucket.Registry {
 		return r.Purge(f.opts.Self, closed.LastChange(), func(name string) bool { return held[name] })
@@ -201,15 +201,15 @@ func (f *Forgetter) Round(ctx context.Context, after time.Duration) error {
 		return err
 	}
 	f.opts.Logger.Info("purged the records of dropped buckets", "buckets", len(due))
-	return f.spread(ctx)
+	return f.exchangeMaps(ctx)
 }
 
-// due returns the dropped buckets whose records have been unused for at least the duration after,
-// as observed by this node. It ignores after if the registry is more than half full.
-func (f *Forgetter) due(g bucket.Registry, after time.Duration) map[string]bool {
+// dueBuckets returns the dropped buckets whose records this node has seen unchanged for at least
+// the given duration. If the registry is more than half full, it ignores the duration.
+func (f *Forgetter) dueBuckets(g bucket.Registry, after time.Duration) map[string]bool {
 	seen, due := map[bucket.Record]time.Time{}, map[string]bool{}
 	for _, r := range g {
-		if !r.Unused() {
+		if !r.IsUnused() {
 			continue
 		}
 		since, ok := f.seen[r]
@@ -217,7 +217,7 @@ func (f *Forgetter) due(g bucket.Registry, after time.Duration) map[string]bool 
 			since = time.Now()
 		}
 		seen[r] = since
-		if len(g) > crowded || time.Since(since) >= after {
+		if len(g) > eagerPurgeThreshold || time.Since(since) >= after {
 			due[r.Name] = true
 		}
 	}
@@ -230,8 +230,8 @@ var bucketsMethod = rpc.NewMethod(26, "buckets", rpc.Bulk, rpc.None, rpc.Message
 
 func codeBuckets(c *rpc.Codec, names *[]string) { c.Texts(1, names, bucket.MaxMerged) }
 
-// held returns the dropped buckets for which this node still holds data.
-func (f *Forgetter) held(ctx context.Context, _ struct{}) ([]string, error) {
+// localBucketsWithData returns the dropped buckets for which this node still holds data.
+func (f *Forgetter) localBucketsWithData(ctx context.Context, _ struct{}) ([]string, error) {
 	// Include buckets that are still being swept, because the sweep would also delete new keys.
 	deleting := f.opts.Sweeper.Deleting()
 	stored, err := f.opts.Store.BucketNames()
@@ -255,12 +255,12 @@ func (f *Forgetter) held(ctx context.Context, _ struct{}) ([]string, error) {
 	return slices.Collect(maps.Keys(names)), nil
 }
 
-// heldAnywhere returns the dropped buckets for which any member still holds data.
-func (f *Forgetter) heldAnywhere(ctx context.Context) (map[string]bool, error) {
-	members, _ := f.opts.Roster.Members()
-	answers, missing := rpc.Gather(ctx, members, func(ctx context.Context, id ring.NodeID) ([]string, error) {
+// bucketsWithData returns the dropped buckets for which any member still holds data.
+func (f *Forgetter) bucketsWithData(ctx context.Context) (map[string]bool, error) {
+	members, _ := f.opts.MemberList.Members()
+	replies, missing := rpc.Gather(ctx, members, func(ctx context.Context, id ring.NodeID) ([]string, error) {
 		if id == f.opts.Self {
-			return f.held(ctx, struct{}{})
+			return f.localBucketsWithData(ctx, struct{}{})
 		}
 		return bucketsMethod.Call(ctx, f.opts.Peers, id, struct{}{})
 	})
@@ -268,7 +268,7 @@ func (f *Forgetter) heldAnywhere(ctx context.Context) (map[string]bool, error) {
 		return nil, fmt.Errorf("%s did not respond, including %s", words.Count(len(missing), "member"), f.opts.PeerName(missing[0]))
 	}
 	held := map[string]bool{}
-	for _, names := range answers {
+	for _, names := range replies {
 		for _, name := range names {
 			held[name] = true
 		}
@@ -276,9 +276,10 @@ func (f *Forgetter) heldAnywhere(ctx context.Context) (map[string]bool, error) {
 	return held, nil
 }
 
-// spread exchanges cluster maps with every other member. It returns an error if any is unreachable.
-func (f *Forgetter) spread(ctx context.Context) error {
-	members, _ := f.opts.Roster.Members()
+// exchangeMaps exchanges cluster maps with every other member. It returns an error if any is
+// unreachable.
+func (f *Forgetter) exchangeMaps(ctx context.Context) error {
+	members, _ := f.opts.MemberList.Members()
 	_, missing := rpc.Gather(ctx, members, func(ctx context.Context, id ring.NodeID) (struct{}, error) {
 		if id == f.opts.Self {
 			return struct{}{}, nil
@@ -291,28 +292,28 @@ func (f *Forgetter) spread(ctx context.Context) error {
 	return nil
 }
 
-// open reopens the buckets that the given member closed.
-func (f *Forgetter) open(by ring.NodeID) error {
+// reopen reopens the buckets that the given member closed.
+func (f *Forgetter) reopen(by ring.NodeID) error {
 	_, err := f.opts.Buckets.Update(func(r bucket.Registry) bucket.Registry { return r.Reopen(by, f.opts.Self) })
 	return err
 }
 
-// openAbandoned reopens the buckets that were closed by members that have since been removed. It
+// reopenAbandoned reopens the buckets that were closed by members that have since been removed. It
 // first exchanges cluster maps with every member, in case the removed member already purged or
 // reopened those buckets.
-func (f *Forgetter) openAbandoned(ctx context.Context, members []ring.NodeID) error {
+func (f *Forgetter) reopenAbandoned(ctx context.Context, members []ring.NodeID) error {
 	abandoned := func(r bucket.Record) bool {
 		return r.ClosedBy != [16]byte{} && !slices.Contains(members, ring.NodeID(r.ClosedBy))
 	}
 	if !slices.ContainsFunc(f.registry(), abandoned) {
 		return nil
 	}
-	if err := f.spread(ctx); err != nil {
+	if err := f.exchangeMaps(ctx); err != nil {
 		return err
 	}
 	for _, r := range f.registry() {
 		if abandoned(r) {
-			if err := f.open(r.ClosedBy); err != nil {
+			if err := f.reopen(r.ClosedBy); err != nil {
 				return err
 			}
 		}

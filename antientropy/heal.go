@@ -38,7 +38,7 @@ type HealerOptions struct {
 	Damage <-chan struct{}
 	// HasJoined reports whether the node has contacted its cluster since it started.
 	HasJoined func() bool
-	// NextEpoch publishes and installs an epoch greater than above.
+	// NextEpoch publishes and installs an epoch that exceeds the argument above.
 	NextEpoch func(above uint64) error
 	// ReadOperations returns another replica's idempotency records of a partition.
 	ReadOperations func(ctx context.Context, from ring.NodeID, partition uint32) ([]object.Operation, error)
@@ -64,13 +64,14 @@ func NewHealer(o HealerOptions) *Healer { return &Healer{opts: o, inherited: mak
 // LostData describes the data that could not be recovered from any replica.
 type LostData struct {
 	Keys []object.Ref
-	// Unnamed lists the partitions in which the lost keys, if any, could not be identified.
-	Unnamed []uint32
+	// UnknownKeyPartitions lists the partitions in which the lost keys, if any, could not be
+	// identified.
+	UnknownKeyPartitions []uint32
 }
 
 // Partitions lists the affected partitions in ascending order.
 func (l LostData) Partitions() []uint32 {
-	partitions := slices.Clone(l.Unnamed)
+	partitions := slices.Clone(l.UnknownKeyPartitions)
 	for _, ref := range l.Keys {
 		partitions = append(partitions, ref.Partition)
 	}
@@ -83,7 +84,7 @@ func (h *Healer) Run(ctx context.Context) error {
 	var retry <-chan time.Time
 	failures, lastFailure, logged := 0, "", map[object.Ref]bool{}
 	for {
-		for _, ref := range h.Lost().Keys {
+		for _, ref := range h.LostKeys().Keys {
 			if !logged[ref] {
 				logged[ref] = true
 				name, _, _ := bucket.ParseStoredName(ref.Bucket)
@@ -121,11 +122,11 @@ type damagedPartition struct {
 	peers []ring.NodeID
 	// quorum is the number of intact owners that must be read to observe every acknowledged write.
 	quorum int
-	// askedForNames is true if the corruption prevented this node from listing all keys, so that it
-	// requested the key names from its peers.
-	askedForNames bool
-	unreadable    []object.Ref
-	recovery      store.Recovery
+	// requestedNames is true if the corruption prevented this node from listing all keys, so that
+	// it requested the key names from its peers.
+	requestedNames bool
+	unreadable     []object.Ref
+	recovery       store.Recovery
 }
 
 // Heal repairs a group of partitions that are affected by the same corruption; see
@@ -141,7 +142,7 @@ func (h *Healer) Heal(ctx context.Context, group []uint32) error {
 		if !exists {
 			break // A store that cannot list its partitions reports every possible number.
 		}
-		part, err := h.surveyDamage(ctx, pl, readQuorum(v, pl))
+		part, err := h.findUnreadableKeys(ctx, pl, readQuorum(v, pl))
 		if err != nil {
 			return fmt.Errorf("partition %d: %w", p, err)
 		}
@@ -154,7 +155,7 @@ func (h *Healer) Heal(ctx context.Context, group []uint32) error {
 	recoveries := make(map[uint32]store.Recovery)
 	for _, part := range parts {
 		p := uint32(part.Partition)
-		if err := h.fetchCopies(ctx, part, reached); err != nil {
+		if err := h.fetchFromReplicas(ctx, part, reached); err != nil {
 			return fmt.Errorf("partition %d: %w", p, err)
 		}
 		if h.opts.Replica.View().Placement(part.Partition).LayoutHash() != part.LayoutHash() {
@@ -167,34 +168,34 @@ func (h *Healer) Heal(ctx context.Context, group []uint32) error {
 	return h.opts.Replica.Repair(ctx, group, recoveries)
 }
 
-// surveyDamage finds the keys of a partition that this node cannot read. If the corruption prevents
+// findUnreadableKeys finds the keys of a partition that this node cannot read. If the corruption prevents
 // it from listing all keys, it fetches the key names from the other replicas.
-func (h *Healer) surveyDamage(ctx context.Context, pl ring.Placement, quorum int) (*damagedPartition, error) {
+func (h *Healer) findUnreadableKeys(ctx context.Context, pl ring.Placement, quorum int) (*damagedPartition, error) {
 	p := uint32(pl.Partition)
-	part := &damagedPartition{Placement: pl, quorum: quorum, recovery: store.Recovery{Copies: map[object.Ref]store.Copy{}, Expendable: !pl.IsWriter(h.opts.Replica.Self())}}
+	part := &damagedPartition{Placement: pl, quorum: quorum, recovery: store.Recovery{Objects: map[object.Ref]store.RecoveredObject{}, Expendable: !pl.IsWriter(h.opts.Replica.Self())}}
 	if pl.IsWriter(h.opts.Replica.Self()) {
 		part.peers = slices.DeleteFunc(pl.AppendWriters(nil), func(id ring.NodeID) bool { return id == h.opts.Replica.Self() })
 	}
 	var complete bool
 	var err error
-	if part.unreadable, complete, err = h.opts.Replica.Survey(ctx, p, nil); err != nil || complete {
+	if part.unreadable, complete, err = h.opts.Replica.ScanDamage(ctx, p, nil); err != nil || complete {
 		return part, err
 	}
 	var names []object.Ref
-	var silent error
+	var peerErr error
 	completeOwners := 0
 	for _, id := range part.peers {
-		theirs, complete, err := h.fetchNames(ctx, namesMethod, id, p)
-		if names, silent = append(names, theirs...), errors.Join(silent, err); complete && slices.Contains(pl.Owners, id) {
+		remote, complete, err := h.fetchNames(ctx, namesMethod, id, p)
+		if names, peerErr = append(names, remote...), errors.Join(peerErr, err); complete && slices.Contains(pl.Owners, id) {
 			completeOwners++
 		}
 	}
-	if silent != nil && completeOwners < quorum {
-		return nil, silent
+	if peerErr != nil && completeOwners < quorum {
+		return nil, peerErr
 	}
 	// Unless a read quorum listed all its keys, an acknowledged key may be missing from names.
-	part.askedForNames, part.recovery.Unnamed = true, completeOwners < quorum
-	part.unreadable, _, err = h.opts.Replica.Survey(ctx, p, names)
+	part.requestedNames, part.recovery.HasUnknownKeys = true, completeOwners < quorum
+	part.unreadable, _, err = h.opts.Replica.ScanDamage(ctx, p, names)
 	return part, err
 }
 
@@ -214,7 +215,7 @@ func readQuorum(v *ring.View, pl ring.Placement) int {
 func (h *Healer) fenceOldRequests(ctx context.Context, parts []*damagedPartition) (reached []ring.NodeID, err error) {
 	var peers []ring.NodeID
 	for _, part := range parts {
-		if len(part.unreadable) > 0 || part.askedForNames || h.opts.Replica.LostOperations(uint32(part.Partition)) {
+		if len(part.unreadable) > 0 || part.requestedNames || h.opts.Replica.HasLostOperations(uint32(part.Partition)) {
 			peers = append(peers, part.peers...)
 		}
 	}
@@ -232,15 +233,15 @@ func (h *Healer) fenceOldRequests(ctx context.Context, parts []*damagedPartition
 	}), nil
 }
 
-// fetchCopies fetches a partition's unreadable keys and lost idempotency records from its other
-// replicas.
-func (h *Healer) fetchCopies(ctx context.Context, part *damagedPartition, reached []ring.NodeID) error {
-	// askPeers calls ask for each peer and reports whether a read quorum of owners returned intact
-	// data. If there is no quorum and some peer did not respond, it returns an error, because that
-	// peer may have an intact copy.
+// fetchFromReplicas fetches a partition's unreadable keys and lost idempotency records from its
+// other replicas.
+func (h *Healer) fetchFromReplicas(ctx context.Context, part *damagedPartition, reached []ring.NodeID) error {
+	// queryPeers calls query for each peer and reports whether a read quorum of owners returned
+	// intact data. If there is no quorum and some peer did not respond, it returns an error,
+	// because that peer may have an intact copy.
 	failed := make(map[ring.NodeID]error)
-	askPeers := func(ask func(context.Context, ring.NodeID) error) (confirmed bool, silent error) {
-		good := 0
+	queryPeers := func(query func(context.Context, ring.NodeID) error) (confirmed bool, peerErr error) {
+		responded := 0
 		for _, id := range part.peers {
 			err := failed[id]
 			if !slices.Contains(reached, id) {
@@ -248,25 +249,25 @@ func (h *Healer) fetchCopies(ctx context.Context, part *damagedPartition, reache
 			}
 			if err == nil {
 				ctx, cancel := context.WithTimeout(ctx, salvageTimeout)
-				err = ask(ctx, id)
+				err = query(ctx, id)
 				cancel()
 			}
 			if err == nil && slices.Contains(part.Owners, id) {
-				good++
+				responded++
 			} else if err != nil && !errors.Is(err, store.ErrCorrupt) {
-				failed[id], silent = err, fmt.Errorf("waiting for %s: %w", h.opts.PeerName(id), err)
+				failed[id], peerErr = err, fmt.Errorf("waiting for %s: %w", h.opts.PeerName(id), err)
 			}
 		}
-		if good >= part.quorum {
+		if responded >= part.quorum {
 			return true, nil
 		}
-		return false, silent
+		return false, peerErr
 	}
 	for _, ref := range part.unreadable {
-		c := store.Copy{Confirmed: true}
-		if !h.opts.Replica.Gone(ref.Bucket) {
+		c := store.RecoveredObject{Confirmed: true}
+		if !h.opts.Replica.IsDropped(ref.Bucket) {
 			var err error
-			c.Confirmed, err = askPeers(func(ctx context.Context, id ring.NodeID) error {
+			c.Confirmed, err = queryPeers(func(ctx context.Context, id ring.NodeID) error {
 				o, err := salvageMethod.Call(ctx, h.opts.Peers, id, ref)
 				if err == nil {
 					c.Object = object.Merge(c.Object, o)
@@ -277,12 +278,12 @@ func (h *Healer) fetchCopies(ctx context.Context, part *damagedPartition, reache
 				return err
 			}
 		}
-		part.recovery.Copies[ref] = c
+		part.recovery.Objects[ref] = c
 	}
-	if !h.opts.Replica.LostOperations(uint32(part.Partition)) {
+	if !h.opts.Replica.HasLostOperations(uint32(part.Partition)) {
 		return nil
 	}
-	_, err := askPeers(func(ctx context.Context, id ring.NodeID) error {
+	_, err := queryPeers(func(ctx context.Context, id ring.NodeID) error {
 		ops, err := h.opts.ReadOperations(ctx, id, uint32(part.Partition))
 		part.recovery.Operations = append(part.recovery.Operations, ops...)
 		return err
@@ -374,15 +375,15 @@ func (h *Healer) InheritLosses(ctx context.Context, owner ring.NodeID, partition
 		}
 		lost.Keys = append(lost.Keys, names...)
 		if !complete {
-			lost.Unnamed = append(lost.Unnamed, p.Partition)
+			lost.UnknownKeyPartitions = append(lost.UnknownKeyPartitions, p.Partition)
 		}
 	}
-	if len(lost.Keys)+len(lost.Unnamed) == 0 {
+	if len(lost.Keys)+len(lost.UnknownKeyPartitions) == 0 {
 		return nil
 	}
 	h.repairing.Lock()
 	defer h.repairing.Unlock()
-	if err := h.opts.Replica.AddLostKeys(lost.Keys, lost.Unnamed); err != nil {
+	if err := h.opts.Replica.AddLostKeys(lost.Keys, lost.UnknownKeyPartitions); err != nil {
 		return err
 	}
 	select {
@@ -392,19 +393,19 @@ func (h *Healer) InheritLosses(ctx context.Context, owner ring.NodeID, partition
 	return nil
 }
 
-// whileKeeping calls read. It returns an error unless the partition is assigned to this node for
-// the whole call.
-func (h *Healer) whileKeeping(partition uint32, read func() error) error {
+// withOwnershipCheck calls read, and returns an error if the partition was not assigned to this
+// node for the whole duration of that call.
+func (h *Healer) withOwnershipCheck(partition uint32, read func() error) error {
 	return h.opts.Replica.RetryIfDropped(func() error {
 		if pl, ok := h.opts.Replica.View().LookupPlacement(partition); !ok || !pl.IsWriter(h.opts.Replica.Self()) {
-			return replica.StaleRing(partition)
+			return replica.StaleRingError(partition)
 		}
 		return read()
 	})
 }
 
 func (h *Healer) handleSalvage(_ context.Context, ref object.Ref) (o object.Object, err error) {
-	err = h.whileKeeping(ref.Partition, func() error {
+	err = h.withOwnershipCheck(ref.Partition, func() error {
 		o, err = h.opts.Replica.Salvage(ref)
 		return err
 	})
@@ -412,18 +413,18 @@ func (h *Healer) handleSalvage(_ context.Context, ref object.Ref) (o object.Obje
 }
 
 func (h *Healer) handleNames(ctx context.Context, after object.Ref) (page namesPage, err error) {
-	err = h.whileKeeping(after.Partition, func() error {
-		page.Refs, page.Complete, err = h.opts.Replica.Names(ctx, after.Partition)
+	err = h.withOwnershipCheck(after.Partition, func() error {
+		page.Refs, page.Complete, err = h.opts.Replica.ListKeys(ctx, after.Partition)
 		return err
 	})
 	return page.after(after), err
 }
 
 func (h *Healer) handleLostNames(_ context.Context, after object.Ref) (namesPage, error) {
-	lost := h.Lost()
+	lost := h.LostKeys()
 	return namesPage{
 		Refs:     slices.DeleteFunc(lost.Keys, func(ref object.Ref) bool { return ref.Partition != after.Partition }),
-		Complete: !slices.Contains(lost.Unnamed, after.Partition),
+		Complete: !slices.Contains(lost.UnknownKeyPartitions, after.Partition),
 	}.after(after), nil
 }
 
@@ -441,17 +442,17 @@ func (page namesPage) after(after object.Ref) namesPage {
 
 func (h *Healer) handleLostKeys(_ context.Context, accept bool) ([]uint32, error) {
 	if !accept {
-		return h.Lost().Partitions(), nil
+		return h.LostKeys().Partitions(), nil
 	}
 	h.repairing.Lock()
 	defer h.repairing.Unlock()
-	partitions := h.Lost().Partitions()
+	partitions := h.LostKeys().Partitions()
 	return partitions, h.opts.Replica.AcceptLostKeys()
 }
 
-// Lost returns the keys that this node could not recover, excluding keys in dropped buckets.
-func (h *Healer) Lost() (lost LostData) {
-	lost.Keys, lost.Unnamed = h.opts.Replica.LostKeys()
-	lost.Keys = slices.DeleteFunc(lost.Keys, func(ref object.Ref) bool { return h.opts.Replica.Gone(ref.Bucket) })
+// LostKeys returns the keys that this node could not recover, excluding keys in dropped buckets.
+func (h *Healer) LostKeys() (lost LostData) {
+	lost.Keys, lost.UnknownKeyPartitions = h.opts.Replica.LostKeys()
+	lost.Keys = slices.DeleteFunc(lost.Keys, func(ref object.Ref) bool { return h.opts.Replica.IsDropped(ref.Bucket) })
 	return lost
 }

@@ -18,9 +18,9 @@ type Pair struct {
 	// the last such comparison.
 	Proven bool
 	Age    time.Duration
-	// Holds is true if the replicas are still considered equal: the last exchange succeeded, and
-	// neither node has been down or restarted since.
-	Holds bool
+	// StillEqual is true if the replicas are still considered equal: the last exchange succeeded,
+	// and neither node has been down or restarted since.
+	StillEqual bool
 }
 
 // Report summarizes the anti-entropy, hint and purge status of a node.
@@ -79,12 +79,12 @@ type peerLedger struct {
 	// not trusted.
 	alive            bool
 	boot, generation uint64
-	// served is when the last pass ended.
-	served time.Duration
-	// failures counts consecutive failures. No pass starts before restUntil.
-	failures  int
-	restUntil time.Duration
-	pairs     []pair // sorted by partition
+	// lastPassAt is when the last pass ended.
+	lastPassAt time.Duration
+	// failures counts consecutive failures. No pass starts before pausedUntil.
+	failures    int
+	pausedUntil time.Duration
+	pairs       []pair // sorted by partition
 }
 
 // pair is the anti-entropy state of one partition that this node shares with one peer.
@@ -93,19 +93,19 @@ type pair struct {
 	// initiator is true if this node, rather than the peer, starts the exchanges.
 	initiator bool
 	// known is true if the replicas have ever been found equal, and proven is the last time that
-	// they were. holds is true if they are still considered equal.
-	known, holds bool
-	proven       time.Duration
+	// they were. stillEqual is true if they are still considered equal.
+	known, stillEqual bool
+	proven            time.Duration
 	// due is the time of the next comparison, if this node is the initiator.
 	due time.Duration
-	// tries counts the consecutive exchanges that did not find the replicas equal. If the first of
-	// them repaired something, the replicas are compared again immediately. Later attempts back
+	// attempts counts the consecutive exchanges that did not find the replicas equal. If the first
+	// of them repaired something, the replicas are compared again immediately. Later attempts back
 	// off.
-	tries int
-	// wanted is true if this pair is part of the manual repair in progress. missed counts its
-	// failed exchanges in that repair.
-	wanted bool
-	missed int
+	attempts int
+	// inRepair is true if this pair is part of the manual repair in progress. repairFailures counts
+	// its failed exchanges in that repair.
+	inRepair       bool
+	repairFailures int
 	// behind is true if the peer may have missed many writes, because it was down or hints for it
 	// were dropped. Such peers are repaired first. droppedHints is the number of dropped hints.
 	behind       bool
@@ -160,8 +160,8 @@ func (l *ledger) update(v *ring.View, now time.Duration) {
 	}
 }
 
-// inherit returns a new peerLedger for id with no pairs. If before has an entry for id, its other
-// fields are copied.
+// inherit returns a new peerLedger for id with no pairs. If the list of previous peers has an entry
+// for id, the remaining fields are copied from that entry.
 func inherit(before []*peerLedger, id ring.NodeID) *peerLedger {
 	for _, old := range before {
 		if old.id == id {
@@ -175,10 +175,10 @@ func inherit(before []*peerLedger, id ring.NodeID) *peerLedger {
 
 // carryOver copies the state of the pairs that still exist from old to next. next may be nil.
 func (l *ledger) carryOver(old, next *peerLedger) {
-	for _, was := range old.pairs {
-		if p := next.find(was.partition); p != nil {
-			*p = was
-		} else if was.wanted {
+	for _, oldPair := range old.pairs {
+		if p := next.find(oldPair.partition); p != nil {
+			*p = oldPair
+		} else if oldPair.inRepair {
 			l.repair.total-- // The pair no longer exists.
 		}
 	}
@@ -213,16 +213,16 @@ func (l *ledger) observePeer(now time.Duration, id ring.NodeID, alive bool, boot
 	if p == nil {
 		return
 	}
-	returned := alive && (!p.alive || boot != p.boot)
-	if !alive || returned {
+	recovered := alive && (!p.alive || boot != p.boot)
+	if !alive || recovered {
 		p.invalidateProofs()
 	}
 	p.alive, p.boot = alive, boot
 	switch {
-	case returned:
-		p.failures, p.restUntil = 0, 0
+	case recovered:
+		p.failures, p.pausedUntil = 0, 0
 		for i := range p.pairs {
-			p.pairs[i].due, p.pairs[i].tries, p.pairs[i].behind = now, 0, true
+			p.pairs[i].due, p.pairs[i].attempts, p.pairs[i].behind = now, 0, true
 		}
 	case !alive:
 		l.skipPeer(p)
@@ -232,18 +232,18 @@ func (l *ledger) observePeer(now time.Duration, id ring.NodeID, alive bool, boot
 func (p *peerLedger) invalidateProofs() {
 	p.generation++
 	for i := range p.pairs {
-		p.pairs[i].holds = false
+		p.pairs[i].stillEqual = false
 	}
 }
 
-// compared records the result of a comparison that a peer initiated.
-func (l *ledger) compared(now time.Duration, id ring.NodeID, partition uint32, equal bool) {
+// recordComparison records the result of a comparison that a peer initiated.
+func (l *ledger) recordComparison(now time.Duration, id ring.NodeID, partition uint32, equal bool) {
 	peer := l.peer(id)
 	p := peer.find(partition)
 	if p == nil {
 		return
 	}
-	p.holds = equal && peer.alive
+	p.stillEqual = equal && peer.alive
 	if equal {
 		p.known, p.proven = true, now
 		p.caughtUp()
@@ -254,7 +254,7 @@ func (l *ledger) compared(now time.Duration, id ring.NodeID, partition uint32, e
 // hintDropped records that a peer missed a write and that the hint for it was dropped.
 func (l *ledger) hintDropped(id ring.NodeID, partition uint32) {
 	if p := l.peer(id).find(partition); p != nil {
-		p.holds, p.behind = false, true
+		p.stillEqual, p.behind = false, true
 		p.droppedHints++
 	}
 }
@@ -294,11 +294,11 @@ func (l *ledger) report(now time.Duration) []Pair {
 	for _, peer := range l.peers {
 		for i := range peer.pairs {
 			p := &peer.pairs[i]
-			said := Pair{Partition: p.partition, Peer: peer.id, Proven: p.known, Holds: p.holds}
+			entry := Pair{Partition: p.partition, Peer: peer.id, Proven: p.known, StillEqual: p.stillEqual}
 			if p.known {
-				said.Age = now - p.proven
+				entry.Age = now - p.proven
 			}
-			pairs = append(pairs, said)
+			pairs = append(pairs, entry)
 		}
 	}
 	return pairs
@@ -316,7 +316,7 @@ func (l *ledger) oldest(now time.Duration) (oldest time.Duration, open int) {
 				age = now - p.proven
 			}
 			oldest = max(oldest, age)
-			if !p.holds {
+			if !p.stillEqual {
 				open++
 			}
 		}
@@ -405,11 +405,11 @@ func (l *ledger) startRepair(now time.Duration, started time.Time, req RepairReq
 		for i := range peer.pairs {
 			p := &peer.pairs[i]
 			if p.initiator && (req.Partition == nil || *req.Partition == p.partition) {
-				p.wanted, p.missed, p.due, p.tries = true, 0, now, 0
+				p.inRepair, p.repairFailures, p.due, p.attempts = true, 0, now, 0
 				l.repair.total++
 			}
 		}
-		peer.failures, peer.restUntil = 0, 0
+		peer.failures, peer.pausedUntil = 0, 0
 		if !peer.alive {
 			l.skipPeer(peer)
 		}
@@ -421,10 +421,10 @@ func (l *ledger) startRepair(now time.Duration, started time.Time, req RepairReq
 func (l *ledger) recordRepairOutcome(peer *peerLedger, p *pair, o outcome) {
 	switch o {
 	case outcomeEqual, outcomeRepaired, outcomeVanished:
-		p.wanted = false
+		p.inRepair = false
 		l.repair.done++
 	case outcomeFailed, outcomeRejected:
-		if p.missed++; p.missed >= repairMisses {
+		if p.repairFailures++; p.repairFailures >= repairMisses {
 			l.skipPair(peer, p)
 		}
 	}
@@ -433,24 +433,24 @@ func (l *ledger) recordRepairOutcome(peer *peerLedger, p *pair, o outcome) {
 // skipPeer marks all of a peer's unfinished pairs as skipped in the current repair.
 func (l *ledger) skipPeer(peer *peerLedger) {
 	for i := range peer.pairs {
-		if p := &peer.pairs[i]; p.wanted {
+		if p := &peer.pairs[i]; p.inRepair {
 			l.skipPair(peer, p)
 		}
 	}
 }
 
 func (l *ledger) skipPair(peer *peerLedger, p *pair) {
-	p.wanted = false
+	p.inRepair = false
 	l.repair.skipped++
 	if !slices.Contains(l.repair.unreachable, peer.id) {
 		l.repair.unreachable = append(l.repair.unreachable, peer.id)
 	}
 }
 
-// shipped adds transferred keys and bytes to the statistics of the current repair, if it includes
-// the pair.
-func (l *ledger) shipped(id ring.NodeID, partition uint32, keys, bytes int) {
-	if p := l.peer(id).find(partition); p != nil && p.wanted {
+// recordShipped adds transferred keys and bytes to the statistics of the current repair, if it
+// includes the pair.
+func (l *ledger) recordShipped(id ring.NodeID, partition uint32, keys, bytes int) {
+	if p := l.peer(id).find(partition); p != nil && p.inRepair {
 		l.repair.keys += uint64(keys)
 		l.repair.bytes += uint64(bytes)
 	}

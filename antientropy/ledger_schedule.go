@@ -12,7 +12,7 @@ import (
 // outcome is the result of one exchange.
 type outcome uint8
 
-// The possible outcomes.
+// The possible outcomes of an exchange.
 const (
 	// outcomeEqual means that the roots were equal.
 	outcomeEqual outcome = iota
@@ -47,22 +47,22 @@ const (
 	toleratedRejections = 2
 )
 
-// pauseAfter returns the exponential backoff after the given number of tries, up to limit.
-func pauseAfter(tries int, limit time.Duration) time.Duration {
-	return backoff.Exponential{First: retryPause, Max: max(limit, retryPause)}.Delay(tries)
+// pauseAfter returns the exponential backoff after the given number of attempts, up to limit.
+func pauseAfter(attempts int, limit time.Duration) time.Duration {
+	return backoff.Exponential{First: retryPause, Max: max(limit, retryPause)}.Delay(attempts)
 }
 
 // nextScheduled returns the time of a partition's next periodic comparison. Each partition has its
 // own offset within the interval, which spreads the comparisons evenly.
 func nextScheduled(now time.Duration, partition uint32, interval time.Duration) time.Duration {
-	const golden = 0x9e3779b9 // 2^32 over the golden ratio spreads numbers evenly
-	phase := time.Duration(float64(partition*golden) / (1 << 32) * float64(interval))
+	const goldenRatio = 0x9e3779b9 // 2^32 over the golden ratio spreads numbers evenly
+	phase := time.Duration(float64(partition*goldenRatio) / (1 << 32) * float64(interval))
 	return now - (now-phase+interval)%interval + interval
 }
 
 // isDue reports whether this node should start an exchange of the pair now.
 func (l *ledger) isDue(now time.Duration, p *pair) bool {
-	return p.initiator && (l.periodic || p.wanted) && p.due <= now && l.parts[p.partition].heldUntil <= now
+	return p.initiator && (l.periodic || p.inRepair) && p.due <= now && l.parts[p.partition].heldUntil <= now
 }
 
 // begin selects the peers with which to start a pass now, and marks them as busy. One peer that has
@@ -70,25 +70,25 @@ func (l *ledger) isDue(now time.Duration, p *pair) bool {
 func (l *ledger) begin(now time.Duration) []ring.NodeID {
 	var ready []*peerLedger
 	for _, p := range l.peers {
-		if p.alive && p.restUntil <= now && !contains(l.busy, p.id) && l.hasDue(now, p) {
+		if p.alive && p.pausedUntil <= now && !contains(l.busy, p.id) && l.hasDue(now, p) {
 			ready = append(ready, p)
 		}
 	}
-	slices.SortStableFunc(ready, func(a, b *peerLedger) int { return cmp.Compare(a.served, b.served) })
+	slices.SortStableFunc(ready, func(a, b *peerLedger) int { return cmp.Compare(a.lastPassAt, b.lastPassAt) })
 	// Prioritize only one lagging peer at a time, so that long repairs do not starve the other
 	// peers.
 	isBehind := func(p *peerLedger) bool {
 		return p != nil && slices.ContainsFunc(p.pairs, func(pr pair) bool { return pr.behind && l.isDue(now, &pr) })
 	}
-	taken := slices.ContainsFunc(l.busy, func(id ring.NodeID) bool { return isBehind(l.peer(id)) })
-	if i := slices.IndexFunc(ready, isBehind); i > 0 && !taken {
+	isCatchingUp := slices.ContainsFunc(l.busy, func(id ring.NodeID) bool { return isBehind(l.peer(id)) })
+	if i := slices.IndexFunc(ready, isBehind); i > 0 && !isCatchingUp {
 		ready = slices.Concat(ready[i:i+1], ready[:i], ready[i+1:])
 	}
-	room := MaxPeers - len(l.busy)
-	for _, p := range ready[:min(len(ready), room)] {
+	freeSlots := MaxPeers - len(l.busy)
+	for _, p := range ready[:min(len(ready), freeSlots)] {
 		l.busy = append(l.busy, p.id)
 	}
-	return l.busy[len(l.busy)-min(len(ready), room):]
+	return l.busy[len(l.busy)-min(len(ready), freeSlots):]
 }
 
 func (l *ledger) hasDue(now time.Duration, p *peerLedger) bool {
@@ -104,16 +104,16 @@ func (l *ledger) hasDue(now time.Duration, p *peerLedger) bool {
 func (l *ledger) end(now time.Duration, id ring.NodeID) {
 	l.busy = slices.DeleteFunc(slices.Clone(l.busy), func(b ring.NodeID) bool { return b == id })
 	if p := l.peer(id); p != nil {
-		p.served = now
+		p.lastPassAt = now
 	}
 }
 
-// take appends to dst up to MaxRoots partitions that are due for comparison with a peer. It also
+// takeDue appends to dst up to MaxRoots partitions that are due for comparison with a peer. It also
 // returns the peer's generation. A partition remains due until its result is passed to
 // recordResult.
-func (l *ledger) take(now time.Duration, id ring.NodeID, dst []uint32) (due []uint32, generation uint64) {
+func (l *ledger) takeDue(now time.Duration, id ring.NodeID, dst []uint32) (due []uint32, generation uint64) {
 	peer := l.peer(id)
-	if peer == nil || !peer.alive || peer.restUntil > now {
+	if peer == nil || !peer.alive || peer.pausedUntil > now {
 		return dst, 0
 	}
 	for i := range peer.pairs {
@@ -149,31 +149,31 @@ func (l *ledger) recordResult(now time.Duration, e exchangeResult) {
 		peer.failures = 0
 	}
 	equal := e.outcome == outcomeEqual
-	recheck := p.tries == 0 && (e.outcome == outcomeRepaired || e.outcome == outcomeVanished)
+	recheck := p.attempts == 0 && (e.outcome == outcomeRepaired || e.outcome == outcomeVanished)
 	if equal || e.outcome == outcomeRepaired || e.outcome == outcomeVanished {
 		p.caughtUp()
 	}
-	if p.wanted && !recheck {
+	if p.inRepair && !recheck {
 		l.recordRepairOutcome(peer, p, e.outcome)
 	}
 	// A tombstone purge briefly suspends exchanges and changes placement hashes. Keep treating the
 	// replicas as in sync in that case, unless the peer keeps rejecting comparisons.
-	postponed := !e.differed && (e.outcome == outcomeBusy || e.outcome == outcomeRejected && p.tries < toleratedRejections)
+	postponed := !e.differed && (e.outcome == outcomeBusy || e.outcome == outcomeRejected && p.attempts < toleratedRejections)
 	proven := equal && e.generation == peer.generation
-	p.holds = proven || p.holds && postponed
+	p.stillEqual = proven || p.stillEqual && postponed
 	switch {
 	case recheck: // The replicas should be equal now, so compare them again immediately.
-		p.tries, p.due = 1, now
+		p.attempts, p.due = 1, now
 	case proven:
-		p.known, p.proven, p.tries = true, e.began, 0
+		p.known, p.proven, p.attempts = true, e.began, 0
 		p.due = nextScheduled(now, p.partition, l.interval)
 	case e.outcome == outcomeUnfinished, equal:
 		p.due = now
 	case e.outcome == outcomeBusy:
 		p.due = now + retryPause
 	default:
-		p.tries++
-		p.due = now + pauseAfter(p.tries, l.interval)
+		p.attempts++
+		p.due = now + pauseAfter(p.attempts, l.interval)
 	}
 }
 
@@ -181,7 +181,7 @@ func (l *ledger) recordResult(now time.Duration, e exchangeResult) {
 func (l *ledger) backOff(now time.Duration, id ring.NodeID) {
 	if p := l.peer(id); p != nil {
 		p.failures++
-		p.restUntil = now + pauseAfter(p.failures, maxPause)
+		p.pausedUntil = now + pauseAfter(p.failures, maxPause)
 	}
 }
 

@@ -20,7 +20,7 @@ func pairsOf(l *ledger, match func(Pair) bool) (n int) {
 	return n
 }
 
-func holding(p Pair) bool { return p.Holds }
+func holding(p Pair) bool { return p.StillEqual }
 
 func newLedger(t testing.TB, nodes, parts int) (*ledger, *ring.View) {
 	t.Helper()
@@ -44,14 +44,14 @@ func newLedger(t testing.TB, nodes, parts int) (*ledger, *ring.View) {
 // proveAll has every pair of the ledger proven equal.
 func proveAll(l *ledger, now time.Duration) {
 	for _, peer := range l.peers {
-		due, generation := l.take(now, peer.id, nil)
-		for ; len(due) > 0; due, generation = l.take(now, peer.id, nil) {
+		due, generation := l.takeDue(now, peer.id, nil)
+		for ; len(due) > 0; due, generation = l.takeDue(now, peer.id, nil) {
 			for _, p := range due {
 				l.recordResult(now, exchangeResult{peer: peer.id, partition: p, generation: generation, began: now, outcome: outcomeEqual})
 			}
 		}
 		for i := range peer.pairs {
-			l.compared(now, peer.id, peer.pairs[i].partition, true)
+			l.recordComparison(now, peer.id, peer.pairs[i].partition, true)
 		}
 	}
 }
@@ -110,13 +110,13 @@ func TestComparisonsSpreadOverTheInterval(t *testing.T) {
 func TestReplyFromEarlierGenerationProvesNothing(t *testing.T) {
 	l, _ := newLedger(t, 3, 8)
 	peer := nodeID(1)
-	due, generation := l.take(0, peer, nil)
+	due, generation := l.takeDue(0, peer, nil)
 	l.observePeer(1, peer, true, 2) // restarted while the question was under way
 	l.recordResult(2, exchangeResult{peer: peer, partition: due[0], generation: generation, outcome: outcomeEqual})
 	if n := pairsOf(l, holding); n != 0 {
 		t.Fatalf("%d pairs hold by an answer from before the restart", n)
 	}
-	again, generation := l.take(3, peer, nil)
+	again, generation := l.takeDue(3, peer, nil)
 	if !slices.Equal(again, due) {
 		t.Fatalf("due %v, want %v again", again, due)
 	}
@@ -145,7 +145,7 @@ func TestProofOutlastsAPostponedComparison(t *testing.T) {
 		for range tt.times {
 			l.recordResult(time.Minute, exchangeResult{peer: peer.id, generation: peer.generation, began: time.Minute, outcome: tt.outcome, differed: tt.differed})
 		}
-		if got := l.report(time.Minute)[0]; got.Holds != tt.holds || got.Age != time.Minute {
+		if got := l.report(time.Minute)[0]; got.StillEqual != tt.holds || got.Age != time.Minute {
 			t.Errorf("%+v: %+v", tt, got)
 		}
 	}
@@ -167,12 +167,12 @@ func TestProofInvalidation(t *testing.T) {
 		"found equal while it is down": {func(l *ledger, _ *ring.View) {
 			l.observePeer(5, peer, false, 1)
 			for p := range uint32(8) {
-				l.compared(6, peer, p, true)
+				l.recordComparison(6, peer, p, true)
 			}
 		}, false},
 		"found to differ": {func(l *ledger, _ *ring.View) {
 			for p := range uint32(8) {
-				l.compared(5, peer, p, false)
+				l.recordComparison(5, peer, p, false)
 			}
 		}, false},
 		"same view, new epoch": {func(l *ledger, v *ring.View) { l.update(ring.NewViewAtEpoch(v.Ring(), 9, settledEverywhere), 5) }, true},
@@ -188,11 +188,11 @@ func TestProofInvalidation(t *testing.T) {
 			t.Fatalf("%d of 16 pairs hold to begin with", n)
 		}
 		tc.event(l, v)
-		n := pairsOf(l, func(p Pair) bool { return p.Peer == peer && p.Holds })
+		n := pairsOf(l, func(p Pair) bool { return p.Peer == peer && p.StillEqual })
 		if n != map[bool]int{true: 8}[tc.holds] {
 			t.Errorf("%s: %d of 8 pairs hold", name, n)
 		}
-		if n := pairsOf(l, func(p Pair) bool { return p.Peer != peer && p.Holds }); n != 8 && name != "other peer" {
+		if n := pairsOf(l, func(p Pair) bool { return p.Peer != peer && p.StillEqual }); n != 8 && name != "other peer" {
 			t.Errorf("%s: %d of 8 pairs with another peer hold", name, n)
 		}
 		if _, open := l.oldest(7); tc.holds && open != 0 && name != "other peer" || !tc.holds && open != 8 {
@@ -213,7 +213,7 @@ func TestRetriesBackOff(t *testing.T) {
 	now := time.Duration(0)
 	var pauses []time.Duration
 	for range 10 {
-		due, generation := l.take(now, peer, nil)
+		due, generation := l.takeDue(now, peer, nil)
 		partition := due[0]
 		l.recordResult(now, exchangeResult{peer: peer, partition: partition, generation: generation, outcome: outcomeVanished})
 		p := l.peer(peer).find(partition)
@@ -225,17 +225,17 @@ func TestRetriesBackOff(t *testing.T) {
 	}
 	l.backOff(now, peer)
 	l.backOff(now, peer)
-	if due, _ := l.take(now+retryPause, peer, nil); len(due) != 0 {
+	if due, _ := l.takeDue(now+retryPause, peer, nil); len(due) != 0 {
 		t.Error("a peer that failed twice is asked again after one pause")
 	}
-	if due, _ := l.take(now+2*retryPause, peer, nil); len(due) == 0 {
+	if due, _ := l.takeDue(now+2*retryPause, peer, nil); len(due) == 0 {
 		t.Error("a peer that failed is not asked again")
 	}
 }
 
 // While peers wait, those served last come last; and never more than MaxPeers
 // have a pass.
-func TestPeersTakeTurns(t *testing.T) {
+func TestPeersAreScheduledInRotation(t *testing.T) {
 	l, _ := newLedger(t, 6, 64)
 	served := map[ring.NodeID]int{}
 	now := time.Duration(0)
@@ -262,12 +262,12 @@ func TestPeersTakeTurns(t *testing.T) {
 }
 
 // A repair does not wait for pairs that are there no more.
-func TestAPeerWithDroppedHintsIsRepairedFirst(t *testing.T) {
+func TestPeerWithDroppedHintsIsRepairedFirst(t *testing.T) {
 	l, _ := newLedger(t, 5, 64)
 	proveAll(l, 0)
 	// By ID and by the time of the last pass, this peer would come last.
 	peer := l.peers[len(l.peers)-1]
-	peer.served = time.Second
+	peer.lastPassAt = time.Second
 	var partition uint32
 	for _, p := range peer.pairs {
 		if p.initiator {
@@ -279,7 +279,7 @@ func TestAPeerWithDroppedHintsIsRepairedFirst(t *testing.T) {
 	if first := l.begin(now); first[0] != peer.id {
 		t.Errorf("passes begin with %v, want %v first", first, peer.id)
 	}
-	_, generation := l.take(now, peer.id, nil)
+	_, generation := l.takeDue(now, peer.id, nil)
 	for _, step := range []struct {
 		outcome outcome
 		want    int64
@@ -291,7 +291,7 @@ func TestAPeerWithDroppedHintsIsRepairedFirst(t *testing.T) {
 	}
 }
 
-func TestARepairEndsThoughItsPairsAreGone(t *testing.T) {
+func TestRepairEndsAfterItsPairsAreRemoved(t *testing.T) {
 	l, v := newLedger(t, 3, 8)
 	if err := l.startRepair(1, time.Time{}, RepairRequest{Node: nodeID(1)}); err != nil || !l.repair.running() {
 		t.Fatal(err)
@@ -307,7 +307,7 @@ func TestARepairEndsThoughItsPairsAreGone(t *testing.T) {
 }
 
 // Of several owners that would exchange a partition with this node one does.
-func TestAPartitionIsExchangedWithOneOwnerAtATime(t *testing.T) {
+func TestPartitionIsExchangedWithOneOwnerAtATime(t *testing.T) {
 	l, _ := newLedger(t, 3, 8)
 	a, b := nodeID(1), nodeID(2)
 	check := func(what string, got, want bool) {
@@ -322,7 +322,7 @@ func TestAPartitionIsExchangedWithOneOwnerAtATime(t *testing.T) {
 	l.release(12, 3, b)
 	check("released by another", l.reserve(13, 3, b, 36), false)
 	check("the same again", l.reserve(27, 3, a, 37), true)
-	l.compared(28, a, 3, true)
+	l.recordComparison(28, a, 3, true)
 	check("after equality", l.reserve(28, 3, b, 38), true)
 	check("after it ran out", l.reserve(50, 3, a, math.MaxInt64), true)
 	l.observePeer(51, a, false, 1)
@@ -356,14 +356,14 @@ func BenchmarkIdleLook(b *testing.B) {
 	}
 }
 
-func TestACopyIsVerifiedByAllOtherOwners(t *testing.T) {
+func TestReplicaIsVerifiedByAllOtherOwners(t *testing.T) {
 	l, v := newLedger(t, 3, 8)
-	l.compared(0, nodeID(1), 5, true)
-	l.compared(0, nodeID(2), 5, false)
+	l.recordComparison(0, nodeID(1), 5, true)
+	l.recordComparison(0, nodeID(2), 5, false)
 	if l.verified(v.Placement(5)) {
 		t.Error("verified by one owner of two")
 	}
-	l.compared(0, nodeID(2), 5, true)
+	l.recordComparison(0, nodeID(2), 5, true)
 	l.observePeer(0, nodeID(2), false, 1) // what befalls others later does not matter
 	if !l.verified(v.Placement(5)) || l.verified(v.Placement(6)) {
 		t.Errorf("verified: partition 5 %v, partition 6 %v", l.verified(v.Placement(5)), l.verified(v.Placement(6)))

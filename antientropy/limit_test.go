@@ -11,7 +11,7 @@ func TestLimitOverrideExpires(t *testing.T) {
 		l := NewLimit(1000)
 		expect := func(rate int64, until time.Time) {
 			t.Helper()
-			got, end := l.Now()
+			got, end := l.Current()
 			if got != rate || !end.Equal(until) || l.Rate() != rate || l.Setting() != 1000 {
 				t.Errorf("limit %d until %v, want %d until %v", got, end, rate, until)
 			}

@@ -23,16 +23,16 @@ import (
 var (
 	// ConfirmMethod returns the partition versions that match the receiver's own ring. Once the
 	// receiver has replied, no write routed by an older ring can reach its replica.
-	ConfirmMethod = rpc.NewMethod(6, "confirm", rpc.Interactive, rpc.Message((*rpc.Codec).Claims), rpc.Message((*rpc.Codec).Claims))
+	ConfirmMethod = rpc.NewMethod(6, "confirm", rpc.Interactive, rpc.Message((*rpc.Codec).PartitionVersions), rpc.Message((*rpc.Codec).PartitionVersions))
 	// SizesMethod returns the estimated sizes of partitions.
-	SizesMethod = rpc.NewMethod(19, "sizes", rpc.Interactive, rpc.Message(codeSizesRequest), rpc.Message(codeSizesReply)).Checked(checkSizesReply)
+	SizesMethod = rpc.NewMethod(19, "sizes", rpc.Interactive, rpc.Message(codeSizesRequest), rpc.Message(codeSizesReply)).WithReplyCheck(checkSizesReply)
 	pullMethod  = rpc.NewMethod(7, "pull", rpc.Bulk, rpc.Message(codePullRequest), rpc.Message(codePullPage))
 
 	// These methods implement an anti-entropy exchange. On a placement mismatch, compare returns
-	// [VerdictRejected] and the others fail with [replica.ErrStaleRing].
-	compareMethod = rpc.NewMethod(10, "compare", rpc.Interactive, rpc.Message(codeCompareRequest), rpc.Message(codeComparisons)).Checked(checkCompareReply)
+	// [CompareRejected] and the others fail with [replica.ErrStaleRing].
+	compareMethod = rpc.NewMethod(10, "compare", rpc.Interactive, rpc.Message(codeCompareRequest), rpc.Message(codeComparisons)).WithReplyCheck(checkCompareReply)
 	keysMethod    = rpc.NewMethod(11, "keys", rpc.Bulk, rpc.Message(codeKeysRequest), rpc.Message(codeKeysPage))
-	fetchMethod   = rpc.NewMethod(12, "fetch", rpc.Bulk, rpc.Message(codeFetchRequest), rpc.Message(codeFetchPage)).Checked(checkFetchReply)
+	fetchMethod   = rpc.NewMethod(12, "fetch", rpc.Bulk, rpc.Message(codeFetchRequest), rpc.Message(codeFetchPage)).WithReplyCheck(checkFetchReply)
 	pushMethod    = rpc.NewMethod(13, "push", rpc.Bulk, rpc.Message(codePushRequest), rpc.Message(codeCount))
 
 	// ReportMethod returns a node's [Report].
@@ -43,18 +43,18 @@ var (
 
 	// These methods implement the tombstone purge protocol.
 	bumpMethod   = rpc.NewMethod(15, "bump", rpc.Interactive, rpc.Message(codeBump), rpc.Message(codeBumped))
-	verifyMethod = rpc.NewMethod(16, "verify", rpc.Bulk, rpc.Message(codePurgeRequest), rpc.Message(codeVerification)).Checked(checkVerifyReply)
+	verifyMethod = rpc.NewMethod(16, "verify", rpc.Bulk, rpc.Message(codePurgeRequest), rpc.Message(codeVerification)).WithReplyCheck(checkVerifyReply)
 	purgeMethod  = rpc.NewMethod(17, "purge", rpc.Bulk, rpc.Message(codePurgeRequest), rpc.Message(codeCount))
 )
 
 // The following functions check that the lists in a reply match the length of the request's list.
 
 func checkSizesReply(q SizesRequest, a SizesReply) error {
-	return rpc.SameLength("sizes", len(a.Bytes), len(q.Partitions))
+	return rpc.CheckLength("sizes", len(a.Bytes), len(q.Partitions))
 }
 
 func checkCompareReply(q CompareRequest, a []Comparison) error {
-	return rpc.SameLength("comparisons", len(a), len(q.Roots))
+	return rpc.CheckLength("comparisons", len(a), len(q.Roots))
 }
 
 func checkFetchReply(q FetchRequest, a FetchPage) error {
@@ -65,9 +65,9 @@ func checkFetchReply(q FetchRequest, a FetchPage) error {
 }
 
 func checkVerifyReply(q purge.Request, a purge.Verification) error {
-	return cmp.Or(rpc.SameLength("holdings", len(a.Holdings), len(q.Partitions)),
-		rpc.SameLength("counts of hint writes", len(a.HintWrites), len(q.Partitions)),
-		rpc.SameLength("states", len(a.States), len(q.Keys)))
+	return cmp.Or(rpc.CheckLength("holdings", len(a.Presence), len(q.Partitions)),
+		rpc.CheckLength("counts of hint writes", len(a.HintWrites), len(q.Partitions)),
+		rpc.CheckLength("states", len(a.States), len(q.Keys)))
 }
 
 // Handlers returns the handlers for requests from bootstrapping nodes.
@@ -110,7 +110,7 @@ const (
 )
 
 func codePullRequest(c *rpc.Codec, q *PullRequest) {
-	c.Claims(&q.Claims)
+	c.PartitionVersions(&q.Partitions)
 	rpc.Optional(c, 2, &q.After, (*rpc.Codec).Ref)
 	rpc.Number(c, 3, &q.MaxBytes, math.MaxUint32)
 }
@@ -147,48 +147,49 @@ func codeCompareRequest(c *rpc.Codec, q *CompareRequest) {
 }
 
 func codeRoot(c *rpc.Codec, x *PartitionRoot) {
-	c.Claim(&x.PartitionVersion)
+	c.PartitionVersion(&x.PartitionVersion)
 	c.Fixed(3, &x.Root.Sum)
 	rpc.Number(c, 4, &x.Root.Keys, math.MaxUint64)
 }
 
 // codeComparisons encodes or decodes the reply to a CompareRequest. The reply consists of one
-// Verdict byte per partition, the inner digests for each VerdictDiffers (empty if not requested),
-// and a KeysPage for each VerdictListed. A single byte can decode to a 160-byte Comparison, so the
-// count is limited to maxRoots.
+// CompareResult byte per partition, the inner digests for each CompareDiffers (empty if not
+// requested), and a KeysPage for each CompareListed. A single byte can decode to a 160-byte
+// Comparison, so the count is limited to maxRoots.
 func codeComparisons(c *rpc.Codec, a *[]Comparison) {
-	verdicts := make([]Verdict, len(*a))
+	results := make([]CompareResult, len(*a))
 	for i := range *a {
-		verdicts[i] = (*a)[i].Verdict
+		results[i] = (*a)[i].Result
 	}
-	rpc.Codes(c, 1, &verdicts, maxRoots, math.MaxUint8)
-	if c.Reading() && len(verdicts) > 0 {
-		*a = make([]Comparison, len(verdicts))
-		for i, v := range verdicts {
-			if (*a)[i].Verdict = v; v > VerdictListed {
-				c.Fail("verdict %d, at most %d", v, VerdictListed)
+	rpc.Codes(c, 1, &results, maxRoots, math.MaxUint8)
+	if c.Reading() && len(results) > 0 {
+		*a = make([]Comparison, len(results))
+		for i, v := range results {
+			if (*a)[i].Result = v; v > CompareListed {
+				c.Fail("verdict %d, at most %d", v, CompareListed)
 			}
 		}
 	}
-	differ := codeDetails(c, 2, *a, VerdictDiffers, func(c *rpc.Codec, x *Comparison) { rpc.ArrayOrNone(c, 2, x.Inner[:]) })
+	differing := codeDetails(c, 2, *a, CompareDiffers, func(c *rpc.Codec, x *Comparison) { rpc.ArrayOrNone(c, 2, x.Inner[:]) })
 	if c.Reading() && c.At(2) {
 		c.Fail("digests of a tree that does not differ")
 	}
-	listed := codeDetails(c, 3, *a, VerdictListed, codeLeaves)
+	listed := codeDetails(c, 3, *a, CompareListed, codeLeaves)
 	if c.Reading() && c.At(3) {
 		c.Fail("leaves of a tree that is not listed")
 	}
-	if differ > 0 || listed > 0 {
-		c.FailMessage("reply lacks the digests of %d differing trees and the leaves of %d listed trees", differ, listed)
+	if differing > 0 || listed > 0 {
+		c.FailMessage("reply lacks the digests of %d differing trees and the leaves of %d listed trees", differing, listed)
 	}
 }
 
-// codeDetails encodes or decodes one field for each comparison whose result is v. It returns the
-// number of such comparisons whose field is missing.
-func codeDetails(c *rpc.Codec, num protowire.Number, a []Comparison, v Verdict, detail func(*rpc.Codec, *Comparison)) (missing int) {
+// codeDetails encodes or decodes the details of the comparisons whose verdict is v, as one field
+// per comparison. It returns the number of those comparisons that have no such field in the
+// message.
+func codeDetails(c *rpc.Codec, num protowire.Number, a []Comparison, v CompareResult, detail func(*rpc.Codec, *Comparison)) (missing int) {
 	for i := range a {
 		switch {
-		case a[i].Verdict != v:
+		case a[i].Result != v:
 		case c.Reading() && !c.At(num):
 			missing++
 		default:
@@ -216,7 +217,7 @@ func codeLeaves(c *rpc.Codec, x *Comparison) {
 }
 
 func codeKeysRequest(c *rpc.Codec, q *KeysRequest) {
-	c.Claim(&q.PartitionVersion)
+	c.PartitionVersion(&q.PartitionVersion)
 	c.Fixed(3, &q.Salt)
 	rpc.Number(c, 4, &q.Inner, math.MaxUint32)
 	rpc.Packed(c, 5, &q.Leaves, merkle.Leaves)
@@ -261,7 +262,7 @@ func codeKeyDigest(c *rpc.Codec, x *object.Digest) {
 }
 
 func codeFetchRequest(c *rpc.Codec, q *FetchRequest) {
-	c.Claim(&q.PartitionVersion)
+	c.PartitionVersion(&q.PartitionVersion)
 	rpc.List(c, 3, &q.Refs, maxRefs, codeWanted)
 	rpc.Number(c, 4, &q.MaxBytes, math.MaxUint32)
 }
@@ -277,7 +278,7 @@ func codeWanted(c *rpc.Codec, x *object.Ref) {
 func codeFetchPage(c *rpc.Codec, a *FetchPage) { codePullPage(c, (*PullPage)(a)) }
 
 func codePushRequest(c *rpc.Codec, q *PushRequest) {
-	c.Claim(&q.PartitionVersion)
+	c.PartitionVersion(&q.PartitionVersion)
 	c.Entries(3, &q.Entries)
 }
 
@@ -302,7 +303,7 @@ func codePair(c *rpc.Codec, x *Pair) {
 	if rpc.Count(c, 4, &age, maxAgeMS); c.Reading() {
 		x.Age = time.Duration(age) * time.Millisecond
 	}
-	if c.Flag(5, &x.Holds); x.Peer == (ring.NodeID{}) {
+	if c.Flag(5, &x.StillEqual); x.Peer == (ring.NodeID{}) {
 		c.FailMessage("pair without a peer")
 	}
 }
@@ -310,12 +311,12 @@ func codePair(c *rpc.Codec, x *Pair) {
 // codeBlockers encodes or decodes a list of blockers. The encoder truncates the list to the
 // decoder's limit.
 func codeBlockers(c *rpc.Codec, num protowire.Number, x *[]purge.Blocker) {
-	some := *x
+	truncated := *x
 	if !c.Reading() {
-		some = some[:min(len(some), maxBlockers)]
+		truncated = truncated[:min(len(truncated), maxBlockers)]
 	}
-	if rpc.List(c, num, &some, maxBlockers, codeBlocker); c.Reading() {
-		*x = some
+	if rpc.List(c, num, &truncated, maxBlockers, codeBlocker); c.Reading() {
+		*x = truncated
 	}
 }
 
@@ -351,14 +352,14 @@ func codePurgeKey(c *rpc.Codec, x *purge.Key) {
 func codeVerification(c *rpc.Codec, a *purge.Verification) {
 	rpc.Number(c, 1, &a.Epoch, math.MaxUint64)
 	rpc.Number(c, 2, &a.Boot, math.MaxUint64)
-	rpc.Codes(c, 3, &a.Holdings, maxPurgeKeys, purge.Nothing)
+	rpc.Codes(c, 3, &a.Presence, maxPurgeKeys, purge.NoData)
 	rpc.Varints(c, 4, &a.HintWrites, maxPurgeKeys)
 	rpc.Codes(c, 5, &a.States, maxPurgeKeys, purge.Agreed)
 	rpc.Packed(c, 6, &a.Actors, maxActors)
 }
 
-// codeBump encodes or decodes a request to increment the epoch. The new epoch must be greater than
-// above.
+// codeBump encodes or decodes a request to increment the epoch. The request's only field, above, is
+// the epoch that the new epoch must exceed.
 func codeBump(c *rpc.Codec, above *uint64) { rpc.Number(c, 1, above, math.MaxUint64) }
 
 func codeBumped(c *rpc.Codec, a *BumpReply) {

@@ -45,7 +45,7 @@ var (
 var fullClaim = ring.PartitionVersion{Partition: 1023, PlacementHash: 0x0102030405060708}
 
 func fullPull() PullRequest {
-	return PullRequest{Claims: fullClaims, After: fullRef, MaxBytes: math.MaxUint32}
+	return PullRequest{Partitions: fullClaims, After: fullRef, MaxBytes: math.MaxUint32}
 }
 
 func fullPage() PullPage {
@@ -91,8 +91,8 @@ func fullPush() PushRequest {
 func fullReport() Report {
 	return Report{
 		Pairs: []Pair{
-			{Partition: 1023, Peer: nodeA, Proven: true, Age: 9500 * time.Millisecond, Holds: true},
-			{Partition: 1, Peer: nodeB, Proven: true, Age: time.Duration(maxAgeMS) * time.Millisecond, Holds: true},
+			{Partition: 1023, Peer: nodeA, Proven: true, Age: 9500 * time.Millisecond, StillEqual: true},
+			{Partition: 1, Peer: nodeB, Proven: true, Age: time.Duration(maxAgeMS) * time.Millisecond, StillEqual: true},
 		},
 		Tombstones: math.MaxInt64, Hints: 3, Bootstrapping: 65536, ScrubAge: time.Hour,
 		Blockers: []purge.Blocker{{Node: nodeB, Reason: "unreachable"}, {Node: nodeA, Reason: strings.Repeat("r", rpc.MaxShort)}},
@@ -112,7 +112,7 @@ func fullPurge() purge.Request {
 
 func fullVerification() purge.Verification {
 	return purge.Verification{
-		Epoch: 7, Boot: math.MaxUint64, Holdings: []purge.Holding{purge.Unknown, purge.Nothing}, HintWrites: []uint64{0, math.MaxUint64},
+		Epoch: 7, Boot: math.MaxUint64, Presence: []purge.Presence{purge.Unknown, purge.NoData}, HintWrites: []uint64{0, math.MaxUint64},
 		States: []purge.State{purge.Rejected, purge.Agreed}, Actors: []version.Actor{math.MaxUint64, 0, 7},
 	}
 }
@@ -150,7 +150,7 @@ func fullCompare() CompareRequest {
 
 // fullComparison is a comparison with other digests for every seed.
 func fullComparison(seed uint32) Comparison {
-	c := Comparison{Verdict: VerdictDiffers}
+	c := Comparison{Result: CompareDiffers}
 	for i := range c.Inner {
 		c.Inner[i] = merkle.Digest(seed<<16 | uint32(i))
 	}
@@ -158,15 +158,15 @@ func fullComparison(seed uint32) Comparison {
 }
 
 func fullListed() Comparison {
-	return Comparison{Verdict: VerdictListed, Leaves: append(fullKeysPage().Leaves[:1:1], LeafKeys{Leaf: 9})}
+	return Comparison{Result: CompareListed, Leaves: append(fullKeysPage().Leaves[:1:1], LeafKeys{Leaf: 9})}
 }
 
 // fullComparisons have digests and leaves as the verdicts want them, so that no
 // one comparison has every field.
 func fullComparisons() []Comparison {
 	return []Comparison{
-		{Verdict: VerdictEqual}, fullComparison(1), {Verdict: VerdictRejected}, fullListed(),
-		{Verdict: VerdictDiffers}, fullComparison(2), {Verdict: VerdictBusy}, {Verdict: VerdictListed},
+		{Result: CompareEqual}, fullComparison(1), {Result: CompareRejected}, fullListed(),
+		{Result: CompareDiffers}, fullComparison(2), {Result: CompareBusy}, {Result: CompareListed},
 	}
 }
 
@@ -207,7 +207,7 @@ func BenchmarkMessages(b *testing.B) { rpctest.Bench(b, messages()) }
 // Digests come for the partitions that differ alone, if they were asked for,
 // and leaves for those that are listed.
 func TestMixedComparisons(t *testing.T) {
-	rpctest.Check(t, rpctest.Before(
+	rpctest.Check(t, rpctest.FromOlderVersion(
 		rpctest.Of("compare-reply-mixed", fullComparisons(), compareMethod.Reply),
 		// A comparison of roots alone is the same as before there were sketches.
 		rpctest.Of("compare-request", rootsAlone(), compareMethod.Request),
@@ -224,7 +224,7 @@ func rootsAlone() CompareRequest {
 }
 
 // An answer that is not about what was asked is not taken.
-func TestRepliesOfAnotherLength(t *testing.T) {
+func TestRepliesOfWrongLengthAreRejected(t *testing.T) {
 	misfits(t, compareMethod, fullCompare(), []Comparison{fullComparison(1)}, "1 comparisons, want 2")
 	misfits(t, fetchMethod, fullFetch(), FetchPage{Done: 3}, "0 objects for 3 keys, but 2 keys were requested")
 	misfits(t, fetchMethod, fullFetch(), FetchPage{Entries: fullPage().Entries, Done: 1}, "2 objects for 1 keys")
@@ -242,7 +242,7 @@ func TestRepliesOfAnotherLength(t *testing.T) {
 		{2, 3, 2, "3 counts of hint writes, want 2"},
 	} {
 		misfits(t, verifyMethod, fullPurge(), purge.Verification{
-			Holdings: make([]purge.Holding, c.holdings), States: make([]purge.State, c.states), HintWrites: make([]uint64, c.writes),
+			Presence: make([]purge.Presence, c.holdings), States: make([]purge.State, c.states), HintWrites: make([]uint64, c.writes),
 		}, c.want)
 	}
 }
@@ -265,7 +265,7 @@ func TestCompareIsSmall(t *testing.T) {
 			PartitionVersion: ring.PartitionVersion{Partition: 4 * p, PlacementHash: math.MaxUint64},
 			Root:             merkle.Node{Sum: math.MaxUint64, Keys: 10_000},
 		})
-		a = append(a, Comparison{Verdict: VerdictEqual})
+		a = append(a, Comparison{Result: CompareEqual})
 	}
 	q.From, q.Salt = nodeA, math.MaxUint64
 	got := len(compareMethod.Request.Append(nil, q)) + len(compareMethod.Reply.Append(nil, a)) + 2*rpctest.HeaderBytes
@@ -276,7 +276,7 @@ func TestCompareIsSmall(t *testing.T) {
 
 // The largest messages that a node may ask for, with the longest names and
 // long vectors, pass the bounds of the decoders and of a frame.
-func TestLargestPagesPass(t *testing.T) {
+func TestLargestPagesFitMessageLimits(t *testing.T) {
 	ref := object.Ref{Partition: 65535, Bucket: strings.Repeat("b", 255), Key: strings.Repeat("k", rpc.MaxName)}
 	var v version.Vector
 	for i := range 20 {
@@ -290,7 +290,7 @@ func TestLargestPagesPass(t *testing.T) {
 		verify.Partitions = append(verify.Partitions, purge.Partition{Number: 65535, Layout: math.MaxUint64, Actors: true})
 		verify.Keys = append(verify.Keys, purge.Key{Ref: ref, Hash: math.MaxUint64, Action: purge.Delete, Vector: v})
 		reply.States = append(reply.States, purge.Agreed)
-		reply.Holdings = append(reply.Holdings, purge.Nothing)
+		reply.Presence = append(reply.Presence, purge.NoData)
 		reply.HintWrites = append(reply.HintWrites, math.MaxUint64)
 	}
 	for i := range MaxKeysPage {
@@ -333,7 +333,7 @@ func TestPushTooLarge(t *testing.T) {
 }
 
 // A report never grows beyond what its reader takes.
-func TestLongReportIsCut(t *testing.T) {
+func TestLongReportIsTruncated(t *testing.T) {
 	a := Report{Pairs: []Pair{{Peer: nodeA, Age: -time.Second}}}
 	for range maxBlockers + 10 {
 		a.Blockers = append(a.Blockers, purge.Blocker{Node: nodeA, Reason: strings.Repeat("é", rpc.MaxShort)})

@@ -23,8 +23,8 @@ type PurgeServerOptions struct {
 	// Boot is the boot number of the store. It differs for every start.
 	Boot  uint64
 	Epoch Epoch
-	// BumpEvery is the minimum interval between epoch bumps by this node.
-	BumpEvery time.Duration
+	// BumpInterval is the minimum interval between epoch bumps by this node.
+	BumpInterval time.Duration
 	// Hold, if not nil, suspends this node's exchanges of the partitions for d; see
 	// [Exchanger.Hold].
 	Hold func(partitions []uint32, d time.Duration)
@@ -47,8 +47,8 @@ func NewPurgeServer(o PurgeServerOptions) (*PurgeServer, error) {
 	switch {
 	case o.Replica == nil || o.Epoch == nil:
 		return nil, errors.New("antientropy: Replica and Epoch must be set")
-	case o.MinAge < 0 || o.BumpEvery < 0:
-		return nil, errors.New("antientropy: MinAge and BumpEvery must not be negative")
+	case o.MinAge < 0 || o.BumpInterval < 0:
+		return nil, errors.New("antientropy: MinAge and BumpInterval must not be negative")
 	}
 	if o.Hold == nil {
 		o.Hold = func([]uint32, time.Duration) {}
@@ -56,7 +56,7 @@ func NewPurgeServer(o PurgeServerOptions) (*PurgeServer, error) {
 	if o.Now == nil {
 		o.Now = time.Now
 	}
-	return &PurgeServer{opts: o, bumper: newBumper(o.Epoch, o.Replica, o.BumpEvery)}, nil
+	return &PurgeServer{opts: o, bumper: newBumper(o.Epoch, o.Replica, o.BumpInterval)}, nil
 }
 
 // holdTime is how long anti-entropy is suspended for a partition during a purge. It gives all
@@ -64,8 +64,8 @@ func NewPurgeServer(o PurgeServerOptions) (*PurgeServer, error) {
 // has already deleted it. If that does happen, the tombstone is purged again.
 const holdTime = 5 * time.Second
 
-// HandleBump raises the epoch to a value greater than above. Requests that arrive at about the same
-// time share one bump.
+// HandleBump raises the epoch to a value that exceeds the argument above. Requests that arrive at
+// about the same time share one bump.
 func (s *PurgeServer) HandleBump(ctx context.Context, above uint64) (BumpReply, error) {
 	return s.bumper.bump(ctx, above)
 }
@@ -115,7 +115,7 @@ func (s *PurgeServer) HandleVerify(ctx context.Context, req purge.Request) (purg
 	if err != nil {
 		return purge.Verification{}, err
 	}
-	reply := purge.Verification{Boot: s.opts.Boot, Holdings: make([]purge.Holding, len(req.Partitions)),
+	reply := purge.Verification{Boot: s.opts.Boot, Presence: make([]purge.Presence, len(req.Partitions)),
 		HintWrites: make([]uint64, len(req.Partitions)), States: make([]purge.State, len(req.Keys))}
 	actors, due := map[version.Actor]struct{}{}, s.cutoffMS()
 	for i := range req.Keys {
@@ -129,7 +129,7 @@ func (s *PurgeServer) HandleVerify(ctx context.Context, req purge.Request) (purg
 	}
 	for i, part := range req.Partitions {
 		if pl, ok := p.of(part.Number); ok {
-			reply.Holdings[i], reply.HintWrites[i] = s.survey(contains(pl.Owners, s.opts.Replica.Self()), part.Number)
+			reply.Presence[i], reply.HintWrites[i] = s.checkPresence(contains(pl.Owners, s.opts.Replica.Self()), part.Number)
 		}
 		// Read the actors after the rows, so that the list includes every actor that wrote to those
 		// rows.
@@ -162,7 +162,7 @@ func (s *PurgeServer) HandleVerify(ctx context.Context, req purge.Request) (purg
 func rejectPrunes(req purge.Request, reply *purge.Verification) {
 	for i := range req.Partitions {
 		if req.Partitions[i].Actors {
-			reply.Holdings[i] = purge.Unknown
+			reply.Presence[i] = purge.Unknown
 		}
 	}
 }
@@ -177,8 +177,8 @@ func (p placements) of(partition uint32) (ring.Placement, bool) {
 }
 
 func (s *PurgeServer) matchPlacements(req purge.Request) (placements, error) {
-	if most := max(len(req.Keys), len(req.Partitions)); most > MaxPurgeKeys {
-		return nil, fmt.Errorf("purge request has %d keys or partitions, the limit is %d", most, MaxPurgeKeys)
+	if count := max(len(req.Keys), len(req.Partitions)); count > MaxPurgeKeys {
+		return nil, fmt.Errorf("purge request has %d keys or partitions, the limit is %d", count, MaxPurgeKeys)
 	}
 	v := s.opts.Replica.View()
 	if v == nil {
@@ -193,33 +193,33 @@ func (s *PurgeServer) matchPlacements(req purge.Request) (placements, error) {
 	return p, nil
 }
 
-// survey reports whether this node has any data in a partition. An owner always returns Something,
-// because it is queried about each key anyway. The hint write count is read before and after the
-// check for hints, so that a concurrent hint write is not missed.
-func (s *PurgeServer) survey(owner bool, partition uint32) (has purge.Holding, writes uint64) {
+// checkPresence reports whether this node has any data in a partition. An owner always reports
+// [purge.HasData], because the leader queries owners about each key anyway. The hint write count
+// is read before and after the check for hints, so that a concurrent hint write is not missed.
+func (s *PurgeServer) checkPresence(owner bool, partition uint32) (presence purge.Presence, writes uint64) {
 	writes = s.opts.Replica.HintWrites(partition)
 	if owner {
-		return purge.Something, writes
+		return purge.HasData, writes
 	}
 	root, err := s.opts.Replica.Root(partition)
 	if err != nil {
 		return purge.Unknown, writes
 	}
-	hints, err := s.opts.Replica.HintsIn(partition)
+	hints, err := s.opts.Replica.HasHintsIn(partition)
 	switch {
 	case err != nil:
 		return purge.Unknown, writes
 	case root.Keys > 0 || hints || s.opts.Replica.HintWrites(partition) != writes:
-		return purge.Something, writes
+		return purge.HasData, writes
 	default:
-		return purge.Nothing, writes
+		return purge.NoData, writes
 	}
 }
 
 // verifyKey returns the state of one key, or Rejected if the key cannot be read. For a key to
 // prune, it adds the actors of the siblings to actors.
 func (s *PurgeServer) verifyKey(owner bool, k *purge.Key, due int64, actors map[version.Actor]struct{}) purge.State {
-	hints, err := s.opts.Replica.Hinted(k.Ref)
+	hints, err := s.opts.Replica.HintsForKey(k.Ref)
 	if err != nil {
 		return purge.Rejected
 	}
@@ -238,8 +238,8 @@ func (s *PurgeServer) verifyKey(owner bool, k *purge.Key, due int64, actors map[
 		}
 		return purge.Agreed
 	case owner && k.Action == purge.Delete && o.Hash(k.Ref.Bucket, k.Ref.Key) == k.Hash:
-		if !dead(o, due) {
-			return purge.Early
+		if !isDead(o, due) {
+			return purge.TooRecent
 		}
 		return purge.Agreed
 	default:
@@ -247,9 +247,9 @@ func (s *PurgeServer) verifyKey(owner bool, k *purge.Key, due int64, actors map[
 	}
 }
 
-// dead reports whether every sibling of o was deleted or expired before the given time, in Unix
+// isDead reports whether every sibling of o was deleted or expired before the given time, in Unix
 // milliseconds.
-func dead(o object.Object, beforeMS int64) bool {
+func isDead(o object.Object, beforeMS int64) bool {
 	return !slices.ContainsFunc(o.Siblings, func(s object.Sibling) bool { return s.DeadAtMS() >= beforeMS })
 }
 
@@ -268,7 +268,7 @@ func (s *PurgeServer) HandlePurge(ctx context.Context, req purge.Request) (done 
 	}
 	s.opts.Hold(held, holdTime)
 	var waits []func() error
-	var oldCopies []object.Ref // Keys deleted from non-owners, whose rows may hold stale live values.
+	var oldReplicas []object.Ref // Keys deleted from non-owners, whose rows may hold stale live values.
 	for i := range req.Keys {
 		if err = ctx.Err(); err != nil {
 			break
@@ -282,7 +282,7 @@ func (s *PurgeServer) HandlePurge(ctx context.Context, req purge.Request) (done 
 		if wait != nil {
 			waits = append(waits, wait)
 			if !contains(pl.Owners, s.opts.Replica.Self()) {
-				oldCopies = append(oldCopies, k.Ref)
+				oldReplicas = append(oldReplicas, k.Ref)
 			}
 		}
 		if failure == nil && finished {
@@ -292,8 +292,8 @@ func (s *PurgeServer) HandlePurge(ctx context.Context, req purge.Request) (done 
 	for _, wait := range slices.Backward(waits) { // Waiting for the last write covers the earlier ones.
 		err = errors.Join(err, wait())
 	}
-	if err == nil && len(oldCopies) > 0 {
-		err = s.opts.Replica.Persist(ctx, oldCopies)
+	if err == nil && len(oldReplicas) > 0 {
+		err = s.opts.Replica.Persist(ctx, oldReplicas)
 	}
 	if err != nil {
 		return 0, err
@@ -310,11 +310,11 @@ func (s *PurgeServer) purgeKeyUnder(pl ring.Placement, k *purge.Key) (finished b
 			finished, wait, err = s.purgeKey(owner, k)
 			return err
 		})
-		now, ok := s.opts.Replica.View().LookupPlacement(k.Ref.Partition)
-		if err == nil || !ok || now.Hash == pl.Hash || now.LayoutHash() != pl.LayoutHash() {
+		current, ok := s.opts.Replica.View().LookupPlacement(k.Ref.Partition)
+		if err == nil || !ok || current.Hash == pl.Hash || current.LayoutHash() != pl.LayoutHash() {
 			return finished, wait, err
 		}
-		pl = now
+		pl = current
 	}
 }
 
@@ -329,7 +329,7 @@ func (s *PurgeServer) purgeKey(owner bool, k *purge.Key) (finished bool, wait fu
 		return false, nil, err
 	}
 	hash := o.Hash(k.Ref.Bucket, k.Ref.Key)
-	if o.Absent() || owner && hash == k.Hash && dead(o, math.MaxInt64) || !owner && k.Vector.Descends(o.Vector) {
+	if o.Absent() || owner && hash == k.Hash && isDead(o, math.MaxInt64) || !owner && k.Vector.Descends(o.Vector) {
 		// An earlier deletion may not be durable yet, so call Purge even for an absent key to get
 		// its wait function.
 		return s.opts.Replica.Purge(k.Ref, hash)

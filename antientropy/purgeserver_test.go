@@ -62,9 +62,9 @@ func TestVerifyStates(t *testing.T) {
 		}, want: purge.Rejected},
 		{name: "a partition that is not named", holds: deleted, spoil: func(_ *purgeNode, q *purge.Request) { q.Keys[0].Ref.Partition++ }, want: purge.Rejected},
 		{name: "a row that cannot be read", holds: deleted, spoil: func(x *purgeNode, _ *purge.Request) { x.Fail(store.ErrCorrupt, store.CallGet) }, want: purge.Rejected},
-		{name: "a live object that is to be deleted", holds: newer, spoil: to(newer, purge.Delete), want: purge.Early},
-		{name: "a tombstone that is young by this clock", holds: young, spoil: to(young, purge.Delete), want: purge.Early},
-		{name: "a value that was dropped, and is young by this clock", holds: dropped, spoil: to(dropped, purge.Delete), want: purge.Early},
+		{name: "a live object that is to be deleted", holds: newer, spoil: to(newer, purge.Delete), want: purge.TooRecent},
+		{name: "a tombstone that is young by this clock", holds: young, spoil: to(young, purge.Delete), want: purge.TooRecent},
+		{name: "a value that was dropped, and is young by this clock", holds: dropped, spoil: to(dropped, purge.Delete), want: purge.TooRecent},
 		{name: "a live object that is to be pruned", holds: newer, spoil: to(newer, purge.Prune), want: purge.Agreed},
 		{name: "one to be pruned that was written to since", holds: newer, spoil: to(older, purge.Prune), want: purge.Agreed},
 		{name: "one to be pruned that lacks a write", holds: older, spoil: to(newer, purge.Prune), want: purge.Differs},
@@ -94,7 +94,7 @@ func TestVerifyStates(t *testing.T) {
 	}
 }
 
-func TestVerifyReportsHoldings(t *testing.T) {
+func TestVerifyReportsPresence(t *testing.T) {
 	w := newPurgeWorld(t, 5)
 	w.setEpoch(7)
 	ref := purgeRef(0)
@@ -107,17 +107,17 @@ func TestVerifyReportsHoldings(t *testing.T) {
 		name    string
 		node    *purgeNode
 		spoil   func(x *purgeNode, q *purge.Request)
-		holding purge.Holding
+		holding purge.Presence
 		writes  uint64
 	}{
-		{"a row", owners[0], nil, purge.Something, 11},
-		{"nothing", others[0], nil, purge.Nothing, 0},
+		{"a row", owners[0], nil, purge.HasData, 11},
+		{"nothing", others[0], nil, purge.NoData, 0},
 		{"a hint of another key", others[0], func(x *purgeNode, _ *purge.Request) {
 			x.keepHint(object.Ref{Partition: ref.Partition, Bucket: "b", Key: "other"})
-		}, purge.Something, 1},
+		}, purge.HasData, 1},
 		{"a hint that comes and goes during the look", others[1], func(x *purgeNode, _ *purge.Request) {
 			x.Before(store.CallRoot, func(object.Ref) error { x.wroteHint(ref); return nil })
-		}, purge.Something, 0},
+		}, purge.HasData, 0},
 		{"an epoch not reached", owners[0], func(_ *purgeNode, q *purge.Request) { q.Epoch = 8 }, purge.Unknown, 0},
 		{"damage", others[0], func(x *purgeNode, _ *purge.Request) { x.Fail(store.ErrCorrupt, store.CallRoot) }, purge.Unknown, 1},
 	} {
@@ -127,7 +127,7 @@ func TestVerifyReportsHoldings(t *testing.T) {
 			tc.spoil(tc.node, &q)
 		}
 		reply, err := tc.node.server.HandleVerify(t.Context(), q)
-		if err != nil || reply.Epoch != 7 || reply.Boot != 1 || reply.Holdings[0] != tc.holding || reply.HintWrites[0] != tc.writes {
+		if err != nil || reply.Epoch != 7 || reply.Boot != 1 || reply.Presence[0] != tc.holding || reply.HintWrites[0] != tc.writes {
 			t.Errorf("%s: answered %+v, %v", tc.name, reply, err)
 		}
 	}
@@ -136,7 +136,7 @@ func TestVerifyReportsHoldings(t *testing.T) {
 	}
 }
 
-func TestVerifyNamesTheActorsToKeep(t *testing.T) {
+func TestVerifyReturnsLiveActors(t *testing.T) {
 	w := newPurgeWorld(t, 5)
 	ref, other := purgeRef(0), purgeRef(1)
 	o := purgeWritten(t, purgeValue(3, 1), purgeValue(4, 2))
@@ -182,8 +182,8 @@ func TestVerifyNamesTheActorsToKeep(t *testing.T) {
 		req.Keys = append(req.Keys, purge.Key{Ref: key, Action: purge.Prune})
 	}
 	reply, err := owners[0].server.HandleVerify(t.Context(), req)
-	if err != nil || len(reply.Actors) > 0 || reply.Holdings[0] != purge.Unknown {
-		t.Errorf("with too many actors: holding %d, %d actors, %v", reply.Holdings[0], len(reply.Actors), err)
+	if err != nil || len(reply.Actors) > 0 || reply.Presence[0] != purge.Unknown {
+		t.Errorf("with too many actors: holding %d, %d actors, %v", reply.Presence[0], len(reply.Actors), err)
 	}
 }
 
@@ -265,7 +265,7 @@ func TestPurgeWhileTheEpochIsBumped(t *testing.T) {
 	}
 }
 
-func TestCandidatesInPages(t *testing.T) {
+func TestCandidatesArePaginated(t *testing.T) {
 	w := newPurgeWorld(t, 5)
 	x := w.nodes[w.IDs[2]]
 	odd := []uint32{}
@@ -305,7 +305,7 @@ func TestCandidatesInPages(t *testing.T) {
 	}
 }
 
-func TestCandidatesOfManyBytes(t *testing.T) {
+func TestCandidatePagesAreBoundedInBytes(t *testing.T) {
 	w := newPurgeWorld(t, 1)
 	x := w.nodes[w.IDs[0]]
 	o := purgeWritten(t, purgeTombstone(1, 1))

@@ -43,9 +43,9 @@ func (l *Limit) Reset() {
 	l.rate, l.until = 0, time.Time{}
 }
 
-// Now returns the current rate and the end of the override. until is zero if the configured rate
-// applies.
-func (l *Limit) Now() (bytesPerSecond int64, until time.Time) {
+// Current returns the current rate and the end of the override. until is zero if the configured
+// rate applies.
+func (l *Limit) Current() (bytesPerSecond int64, until time.Time) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if l.until.IsZero() || !time.Now().Before(l.until) {
@@ -56,15 +56,15 @@ func (l *Limit) Now() (bytesPerSecond int64, until time.Time) {
 
 // Rate returns the current rate in bytes per second. A rate of 0 means that transfers are paused.
 func (l *Limit) Rate() int64 {
-	rate, _ := l.Now()
+	rate, _ := l.Current()
 	return rate
 }
 
 // exchangeClass limits the fraction of time that an exchange spends working.
-var exchangeClass = throttle.Class{Busy: 0.125, Floor: 0.01}
+var exchangeClass = throttle.Class{BusyShare: 0.125, Floor: 0.01}
 
-// pageBytes returns the page size to use, at most limit. It caps the size at one second's worth of
-// l's rate, so that waiting for a single page does not delay the end of a round.
+// pageBytes returns the page size to use, which does not exceed limit. It also caps the size at one
+// second's worth of l's rate, so that waiting for a single page does not delay the end of a round.
 func pageBytes(l *throttle.Limiter, limit int) int {
 	return max(min(limit, int(l.Rate())), MinPageBytes)
 }
@@ -98,8 +98,8 @@ const (
 // limit and the average object size; see [ServerOptions]. A bootstrapping node under client load
 // receives at about the same rate.
 func BusyRate(bytesPerSecond int64, objectBytes float64) int64 {
-	counts := objectBytes + float64(objectCost)/float64(runtime.GOMAXPROCS(0))
-	return int64(float64(bytesPerSecond) * sendShare * objectBytes / counts)
+	cost := objectBytes + float64(objectCost)/float64(runtime.GOMAXPROCS(0))
+	return int64(float64(bytesPerSecond) * sendShare * objectBytes / cost)
 }
 
 // transferPressure wraps pressure so that it is capped at fullPressure. A nil function counts as
@@ -117,21 +117,21 @@ func streamShare(part float64, streams int) float64 {
 	return min(part*float64(runtime.GOMAXPROCS(0))/float64(streams), 1)
 }
 
-// transferRest returns how long a stream must sleep after working for the given duration. It is
+// transferPause returns how long a stream must sleep after working for the given duration. It is
 // zero on an idle node.
-func transferRest(worked time.Duration, pressure float64, streams int) time.Duration {
-	return throttle.Class{Busy: streamShare(transferShare, streams), Floor: streamShare(minTransferShare, streams)}.Rest(worked, pressure)
+func transferPause(worked time.Duration, pressure float64, streams int) time.Duration {
+	return throttle.Class{BusyShare: streamShare(transferShare, streams), Floor: streamShare(minTransferShare, streams)}.PauseAfter(worked, pressure)
 }
 
-// reclaimRest is like transferRest, for the streams that compare old replicas.
-func reclaimRest(worked time.Duration, pressure float64, streams int) time.Duration {
-	return throttle.Class{Busy: streamShare(reclaimShare, streams), Floor: streamShare(minReclaimShare, streams)}.Rest(worked, pressure)
+// reclaimPause is like transferPause, for the streams that compare old replicas.
+func reclaimPause(worked time.Duration, pressure float64, streams int) time.Duration {
+	return throttle.Class{BusyShare: streamShare(reclaimShare, streams), Floor: streamShare(minReclaimShare, streams)}.PauseAfter(worked, pressure)
 }
 
 // sendClass throttles a node that sends partitions. The limit is based on the bytes and objects
 // sent rather than on the sender's CPU time, because the receiver does several times as much work
 // and may share a machine or disks with the sender.
-var sendClass = throttle.Class{Busy: sendShare, Floor: minSendShare}
+var sendClass = throttle.Class{BusyShare: sendShare, Floor: minSendShare}
 
 // pageCost returns the number of bytes to charge against the sender's rate limit for a page.
 func pageCost(bytes, objects int) int { return bytes + objects*objectCost/runtime.GOMAXPROCS(0) }

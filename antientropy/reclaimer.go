@@ -65,10 +65,10 @@ func (p *Reclaimer) Remaining() int {
 	n := 0
 	for part := range v.Ring().Config().Partitions {
 		pl := v.Placement(part)
-		if contains(pl.Owners, p.opts.Replica.Self()) || contains(pl.Pending, p.opts.Replica.Self()) || p.handedOver.has(uint32(part)) {
+		if contains(pl.Owners, p.opts.Replica.Self()) || contains(pl.Pending, p.opts.Replica.Self()) || p.handedOver.presence(uint32(part)) {
 			continue
 		}
-		if held, err := p.opts.Replica.Holds(uint32(part)); held || err != nil {
+		if held, err := p.opts.Replica.HasPartition(uint32(part)); held || err != nil {
 			n++
 		}
 	}
@@ -85,17 +85,17 @@ func (p *Reclaimer) runRound(ctx context.Context) {
 	l := newReclaimRound(p)
 	for n := range v.Ring().Config().Partitions {
 		if old, err := p.hasOldReplica(n); err != nil || old {
-			l.left = append(l.left, uint32(n))
+			l.remaining = append(l.remaining, uint32(n))
 		}
 	}
-	if p.metrics.due.Set(float64(len(l.left))); len(l.left) == 0 {
+	if p.metrics.due.Set(float64(len(l.remaining))); len(l.remaining) == 0 {
 		p.cleanView = v
 	}
 	var workers sync.WaitGroup
-	for range min(p.opts.Streams, len(l.left)) {
+	for range min(p.opts.Streams, len(l.remaining)) {
 		workers.Go(func() { l.work(ctx) })
 	}
-	for _, n := range l.left {
+	for _, n := range l.remaining {
 		l.partitions <- n
 	}
 	close(l.partitions)
@@ -105,27 +105,27 @@ func (p *Reclaimer) runRound(ctx context.Context) {
 	for w, n := range l.kept {
 		p.metrics.kept[w].Set(float64(n))
 	}
-	if l.gone > 0 {
-		what := "dropped replicas of partitions that moved to other nodes"
-		if leaving(v, p.opts.Replica.Self()) {
-			what = "handed over partitions before leaving the cluster"
+	if l.completed > 0 {
+		message := "dropped replicas of partitions that moved to other nodes"
+		if isLeaving(v, p.opts.Replica.Self()) {
+			message = "handed over partitions before leaving the cluster"
 		}
-		p.opts.Logger.Info(what, "partitions", l.gone)
+		p.opts.Logger.Info(message, "partitions", l.completed)
 	}
 }
 
 // reclaimRound is the state of one attempt to reclaim all old replicas.
 type reclaimRound struct {
 	p          *Reclaimer
-	left       []uint32
+	remaining  []uint32
 	partitions chan uint32
 	// dropping is a semaphore that serializes partition deletions, including the delay after each.
 	dropping chan struct{}
 
-	mu   sync.Mutex // guards the fields below
-	lost map[ring.NodeID]bool
-	kept [numWaiting]int
-	gone int // partitions dropped or handed over
+	mu        sync.Mutex // guards the fields below
+	lost      map[ring.NodeID]bool
+	kept      [numWaiting]int
+	completed int // partitions dropped or handed over
 }
 
 func newReclaimRound(p *Reclaimer) *reclaimRound {
@@ -148,7 +148,7 @@ func (l *reclaimRound) recordResult(partition uint32, err error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if err == nil {
-		l.gone++
+		l.completed++
 		l.p.metrics.due.Dec()
 		return
 	}
@@ -191,10 +191,10 @@ func reasonFor(err error) waitReason {
 // nodes. On a leaving node, it returns false once the new owners have received those rows.
 func (p *Reclaimer) hasOldReplica(partition int) (bool, error) {
 	v := p.opts.Replica.View()
-	if v == nil || partition >= v.Ring().Config().Partitions || v.Placement(partition).IsWriter(p.opts.Replica.Self()) || p.handedOver.has(uint32(partition)) {
+	if v == nil || partition >= v.Ring().Config().Partitions || v.Placement(partition).IsWriter(p.opts.Replica.Self()) || p.handedOver.presence(uint32(partition)) {
 		return false, nil
 	}
-	return p.opts.Replica.Holds(uint32(partition))
+	return p.opts.Replica.HasPartition(uint32(partition))
 }
 
 // reclaim pushes any missing data to each of the partition's owners, and then deletes the local
@@ -214,23 +214,23 @@ func (p *Reclaimer) reclaim(ctx context.Context, partition uint32, l *reclaimRou
 	if slices.ContainsFunc(pl.Owners, l.isUnreachable) {
 		return errPeer
 	}
-	claim := ring.PartitionVersion{Partition: partition, PlacementHash: pl.Hash}
-	if owner, err := p.handOver(ctx, claim, pl.Owners); err != nil {
+	version := ring.PartitionVersion{Partition: partition, PlacementHash: pl.Hash}
+	if owner, err := p.handOver(ctx, version, pl.Owners); err != nil {
 		if errors.Is(err, errPeer) {
 			l.markUnreachable(owner)
 		}
 		return err
 	}
-	if leaving(v, p.opts.Replica.Self()) {
+	if isLeaving(v, p.opts.Replica.Self()) {
 		p.handedOver.add(partition)
 		return nil
 	}
-	return p.drop(ctx, v, claim, l)
+	return p.drop(ctx, v, version, l)
 }
 
 // drop deletes the local replica of a partition, unless the ring view has changed since v, the view
 // in which its data was sent to the owners.
-func (p *Reclaimer) drop(ctx context.Context, v *ring.View, claim ring.PartitionVersion, l *reclaimRound) error {
+func (p *Reclaimer) drop(ctx context.Context, v *ring.View, version ring.PartitionVersion, l *reclaimRound) error {
 	l.dropping <- struct{}{}
 	defer func() { <-l.dropping }()
 	// Compare views rather than placement hashes. If the placement changed and then changed back,
@@ -238,7 +238,7 @@ func (p *Reclaimer) drop(ctx context.Context, v *ring.View, claim ring.Partition
 	if p.opts.Replica.View() != v {
 		return replica.ErrStaleRing
 	}
-	if err := p.opts.Replica.DropPartition(claim.Partition, claim.PlacementHash); err != nil {
+	if err := p.opts.Replica.DropPartition(version.Partition, version.PlacementHash); err != nil {
 		return err
 	}
 	p.metrics.dropped.Inc()
@@ -248,28 +248,28 @@ func (p *Reclaimer) drop(ctx context.Context, v *ring.View, claim ring.Partition
 
 // HandOver pushes a partition's local data to each of its owners, until a comparison finds that
 // nothing is missing. The owners store the data durably, and reject it if their placement does not
-// match claim. Writes that arrive during the call may be left out.
-func (p *Reclaimer) HandOver(ctx context.Context, claim ring.PartitionVersion, owners []ring.NodeID) error {
-	if held, err := p.opts.Replica.Holds(claim.Partition); err != nil || !held {
+// match version. Writes that arrive during the call may be left out.
+func (p *Reclaimer) HandOver(ctx context.Context, version ring.PartitionVersion, owners []ring.NodeID) error {
+	if held, err := p.opts.Replica.HasPartition(version.Partition); err != nil || !held {
 		return err // An empty replica has nothing to hand over.
 	}
 	if p.limiter.Paused() {
 		return throttle.ErrPaused
 	}
-	_, err := p.handOver(ctx, claim, owners)
+	_, err := p.handOver(ctx, version, owners)
 	return err
 }
 
 // handOver syncs each owner in turn. On failure it returns the owner that failed.
-func (p *Reclaimer) handOver(ctx context.Context, claim ring.PartitionVersion, owners []ring.NodeID) (ring.NodeID, error) {
+func (p *Reclaimer) handOver(ctx context.Context, version ring.PartitionVersion, owners []ring.NodeID) (ring.NodeID, error) {
 	index := newCachingReader(p.opts.Replica)
 	for _, owner := range owners {
 		s := &session{
 			replica: p.opts.Replica, index: index,
 			peers: p.opts.Peers, peer: owner, timeout: p.opts.CallTimeout,
-			yield: p.rest,
+			yield: p.throttle,
 		}
-		if err := p.syncOwner(ctx, s, claim); err != nil {
+		if err := p.syncOwner(ctx, s, version); err != nil {
 			return owner, fmt.Errorf("%s: %w", p.opts.PeerName(owner), err)
 		}
 	}
@@ -280,24 +280,24 @@ func (p *Reclaimer) handOver(ctx context.Context, claim ring.PartitionVersion, o
 // normally sends all missing data, because an old replica receives no writes.
 const maxPasses = 6
 
-// errLacks means that an owner still lacks objects that were sent to it.
-var errLacks = errors.New("owner still lacks objects that were pushed to it")
+// errOwnerIncomplete means that an owner still lacks objects that were sent to it.
+var errOwnerIncomplete = errors.New("owner still lacks objects that were pushed to it")
 
 // syncOwner compares keys with an owner and pushes the objects that it lacks, until consecutive
 // passes under different salts find nothing missing.
-func (p *Reclaimer) syncOwner(ctx context.Context, s *session, claim ring.PartitionVersion) error {
+func (p *Reclaimer) syncOwner(ctx context.Context, s *session, version ring.PartitionVersion) error {
 	clean := 0
 	for range maxPasses {
-		news := 0
-		err := s.walkAll(ctx, claim, func(ctx context.Context, plan *keyPlan) error {
-			n, err := p.push(ctx, s, claim, append(plan.push, plan.both...))
-			news += n
+		changed := 0
+		err := s.walkAll(ctx, version, func(ctx context.Context, plan *keyPlan) error {
+			n, err := p.push(ctx, s, version, append(plan.push, plan.concurrent...))
+			changed += n
 			return err
 		})
 		if err != nil {
 			return err
 		}
-		if news > 0 {
+		if changed > 0 {
 			clean = 0
 			continue
 		}
@@ -305,12 +305,12 @@ func (p *Reclaimer) syncOwner(ctx context.Context, s *session, claim ring.Partit
 			return nil
 		}
 	}
-	return errLacks
+	return errOwnerIncomplete
 }
 
 // push reads objects and sends them to an owner, page by page. It returns the number of objects
 // that changed the owner's replica.
-func (p *Reclaimer) push(ctx context.Context, s *session, claim ring.PartitionVersion, refs []object.Ref) (changed int, err error) {
+func (p *Reclaimer) push(ctx context.Context, s *session, version ring.PartitionVersion, refs []object.Ref) (changed int, err error) {
 	for len(refs) > 0 {
 		page, bytes, err := s.readPage(refs, pageBytes(p.limiter, p.opts.PageBytes))
 		if err != nil {
@@ -322,7 +322,7 @@ func (p *Reclaimer) push(ctx context.Context, s *session, claim ring.PartitionVe
 		if err := p.limiter.Wait(ctx, bytes); err != nil {
 			return changed, err
 		}
-		n, err := s.send(ctx, claim, page.Entries)
+		n, err := s.send(ctx, version, page.Entries)
 		if err != nil {
 			return changed, err
 		}
@@ -332,14 +332,14 @@ func (p *Reclaimer) push(ctx context.Context, s *session, claim ring.PartitionVe
 	return changed, nil
 }
 
-// rest throttles the reclaimer after it has compared a page of keys.
-func (p *Reclaimer) rest(ctx context.Context, worked time.Duration) error {
-	return sleep.For(ctx, reclaimRest(worked, p.opts.Pressure(), p.opts.Streams))
+// throttle throttles the reclaimer after it has compared a page of keys.
+func (p *Reclaimer) throttle(ctx context.Context, worked time.Duration) error {
+	return sleep.For(ctx, reclaimPause(worked, p.opts.Pressure(), p.opts.Streams))
 }
 
 // pause sleeps between two drops. It returns early if ctx is done.
 func (p *Reclaimer) pause(ctx context.Context) {
-	f := throttle.Yielding(p.opts.Pressure())
+	f := throttle.YieldFactor(p.opts.Pressure())
 	_ = sleep.For(ctx, time.Duration(float64(p.opts.DropPause)/(f*f)))
 }
 
@@ -396,7 +396,7 @@ func (o ReclaimerOptions) withDefaults() (ReclaimerOptions, error) {
 	setDefault(&o.Interval, DefaultPartInterval)
 	setDefault(&o.Streams, DefaultPartStreams)
 	setDefault(&o.DropPause, DefaultDropPause)
-	setDefaultPace(&o.RateLimit)
+	setDefaultRateLimit(&o.RateLimit)
 	setDefault(&o.PageBytes, DefaultPageBytes)
 	o.PageBytes = min(max(o.PageBytes, MinPageBytes), MaxPageBytes)
 	setDefault(&o.CallTimeout, DefaultCallTimeout)
@@ -414,13 +414,13 @@ func (o ReclaimerOptions) withDefaults() (ReclaimerOptions, error) {
 // leave until the new owners have all its data.
 const leaveInterval = 250 * time.Millisecond
 
-// leaving reports whether a node is leaving the cluster. This stays true in all later views: the
+// isLeaving reports whether a node is leaving the cluster. This stays true in all later views: the
 // node is no longer a target of any partition, so it never becomes pending or regains a vote.
-func leaving(v *ring.View, id ring.NodeID) bool { return v.IsDraining(id) }
+func isLeaving(v *ring.View, id ring.NodeID) bool { return v.IsDraining(id) }
 
 // interval returns the delay before the next round.
 func (p *Reclaimer) interval() time.Duration {
-	if v := p.opts.Replica.View(); v != nil && leaving(v, p.opts.Replica.Self()) {
+	if v := p.opts.Replica.View(); v != nil && isLeaving(v, p.opts.Replica.Self()) {
 		return min(p.opts.Interval, leaveInterval)
 	}
 	return p.opts.Interval
@@ -442,7 +442,7 @@ func (g *partitionSet) add(partition uint32) {
 	g.partitions[partition] = true
 }
 
-func (g *partitionSet) has(partition uint32) bool {
+func (g *partitionSet) presence(partition uint32) bool {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	return g.partitions[partition]
@@ -456,13 +456,13 @@ const maxCachedKeys = 1 << 16
 // purge is noticed when the object itself is read. It is not safe for concurrent use.
 type cachingReader struct {
 	indexReader
-	leaves []merkle.Node
-	keys   map[uint16][]object.Digest // only leaves that were read completely
-	room   int
+	leaves   []merkle.Node
+	keys     map[uint16][]object.Digest // only leaves that were read completely
+	capacity int
 }
 
 func newCachingReader(s indexReader) *cachingReader {
-	return &cachingReader{indexReader: s, keys: map[uint16][]object.Digest{}, room: maxCachedKeys}
+	return &cachingReader{indexReader: s, keys: map[uint16][]object.Digest{}, capacity: maxCachedKeys}
 }
 
 func (r *cachingReader) Leaves(partition uint32) ([]merkle.Node, error) {
@@ -481,24 +481,24 @@ func (r *cachingReader) KeyDigests(partition uint32, leaf uint16, after object.R
 	switch {
 	case known:
 		return keysAfter(keys, KeyPosition{leaf, after})
-	case after != object.Ref{} || r.room == 0:
+	case after != object.Ref{} || r.capacity == 0:
 		return r.indexReader.KeyDigests(partition, leaf, after)
 	}
 	return func(yield func(object.Digest, error) bool) {
 		var keys []object.Digest
 		for k, err := range r.indexReader.KeyDigests(partition, leaf, after) {
-			if err == nil && len(keys) < r.room {
+			if err == nil && len(keys) < r.capacity {
 				keys = append(keys, k)
 			} else {
-				r.room = 0 // Stop caching after an error or when the cache is full.
+				r.capacity = 0 // Stop caching after an error or when the cache is full.
 			}
 			if !yield(k, err) {
 				return
 			}
 		}
-		if r.room > 0 {
+		if r.capacity > 0 {
 			r.keys[leaf] = keys
-			r.room -= len(keys)
+			r.capacity -= len(keys)
 		}
 	}
 }
@@ -517,7 +517,7 @@ func keysAfter(keys []object.Digest, after KeyPosition) iter.Seq2[object.Digest,
 // waitReason is the reason why an old replica has not been dropped.
 type waitReason uint8
 
-// The possible reasons.
+// The reasons for keeping an old replica.
 const (
 	waitMoving      waitReason = iota // the partition has pending or outgoing nodes
 	waitPlacement                     // an owner has a different placement, or the local placement changed

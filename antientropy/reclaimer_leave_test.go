@@ -38,7 +38,7 @@ func inLeaving(t *testing.T, change func(*ReclaimerOptions), test func(t *testin
 func (w *parted) wantGiven() (given int) {
 	w.t.Helper()
 	for p := range uint32(partitions) {
-		if !w.p.handedOver.has(p) {
+		if !w.p.handedOver.presence(p) {
 			continue
 		}
 		given++
@@ -55,7 +55,7 @@ func (w *parted) wantGiven() (given int) {
 
 // A node that leaves hands over all that it has, drops nothing, and does not do
 // so again, over a network that fails and while epochs go up.
-func TestALeaverHandsOverAndDropsNothing(t *testing.T) {
+func TestLeavingNodeHandsOverWithoutDropping(t *testing.T) {
 	for seed := range uint64(4) {
 		t.Run(fmt.Sprint("seed ", seed), func(t *testing.T) {
 			inLeaving(t, nil, func(t *testing.T, w *parted) {
@@ -165,7 +165,7 @@ func TestHandoverRepeatsAfterRestart(t *testing.T) {
 
 // Before a vote is given up an empty copy is not compared with anybody's, and
 // one that cannot be read keeps the vote.
-func TestHandingOverAnEmptyCopy(t *testing.T) {
+func TestHandoverOfEmptyReplica(t *testing.T) {
 	inLeaving(t, nil, func(t *testing.T, w *parted) {
 		p := uint32(3)
 		pl := w.old.view.View().Placement(int(p))

@@ -94,7 +94,7 @@ func TestCachingReaderIsBounded(t *testing.T) {
 	s := storetest.Open(t)
 	keys := fewLeaves(t, s)
 	r := newCachingReader(s)
-	r.room = 2
+	r.capacity = 2
 	for leaf, n := range keys {
 		for range 2 {
 			if got := len(digestsOf(t, r, leaf, object.Ref{}, n+1)); got != n {

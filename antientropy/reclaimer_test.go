@@ -159,7 +159,7 @@ func TestNoDropDuringTransfer(t *testing.T) {
 
 // The placement changes after the last owner was compared: nothing is dropped,
 // whether or not it is the old one again when it comes to that.
-func TestThePlacementChangesBeforeTheDrop(t *testing.T) {
+func TestPlacementChangePreventsDrop(t *testing.T) {
 	for name, change := range map[string]func(w *parted){
 		"another": func(w *parted) { w.old.view.set(w.restingView(1)) },
 		"another and back": func(w *parted) {
@@ -248,7 +248,7 @@ func TestOldReplicaDoesNotResurrectPurgedKeys(t *testing.T) {
 }
 
 // Drops keep a pause, and a longer one at a busy node.
-func TestDropsArePaced(t *testing.T) {
+func TestDropsAreRateLimited(t *testing.T) {
 	for pressure, within := range map[float64][2]time.Duration{
 		0: {20 * time.Millisecond, 40 * time.Millisecond},
 		1: {180 * time.Millisecond, 220 * time.Millisecond},

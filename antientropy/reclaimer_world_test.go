@@ -27,7 +27,7 @@ type parted struct {
 }
 
 func (w *world) restingView(epoch uint64) *ring.View {
-	return clustertest.SettledView(w.Ring, epoch)
+	return clustertest.StableView(w.Ring, epoch)
 }
 
 func inParted(t *testing.T, change func(*ReclaimerOptions), test func(t *testing.T, w *parted)) {
@@ -116,7 +116,7 @@ func (w *parted) nothingIsLost() {
 
 func (w *parted) left() (parts []int) {
 	for _, p := range w.away {
-		if held, _ := w.old.Holds(uint32(p)); held {
+		if held, _ := w.old.HasPartition(uint32(p)); held {
 			parts = append(parts, p)
 		}
 	}

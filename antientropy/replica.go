@@ -1,12 +1,15 @@
 package antientropy
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"iter"
+	"slices"
 
 	"starling/ring"
+	"starling/store"
 	"starling/store/merkle"
 	"starling/store/object"
 	"starling/store/replica"
@@ -20,25 +23,25 @@ type indexReader interface {
 	KeyDigests(partition uint32, leaf uint16, after object.Ref) iter.Seq2[object.Digest, error]
 }
 
-// A Meter records the results of comparisons that peers initiate, and decides whether to admit
-// them. [Exchanger] implements it.
-type Meter interface {
-	// Compared records whether the partition's Merkle root on this node was equal to the root on
-	// peer, which is another owner.
-	Compared(peer ring.NodeID, partition uint32, equal bool)
-	// Admits reports whether peer may compare the partition's Merkle root now or, if begins is
-	// true, start repairing it. Neither is allowed while exchanges of the partition are suspended.
-	// Only an owner may start a repair, and only if no other is in progress. The partition is then
-	// reserved for that peer until the roots are equal, the peer goes down or the reservation
-	// expires.
+// A ComparisonTracker records the results of comparisons that peers initiate, and decides whether
+// to admit them. [Exchanger] implements it.
+type ComparisonTracker interface {
+	// RecordComparison records whether the partition's Merkle root on this node was equal to the
+	// root on peer, which is another owner.
+	RecordComparison(peer ring.NodeID, partition uint32, equal bool)
+	// Admits reports whether peer may compare the partition's Merkle root now. If begins is true,
+	// it reports instead whether peer may start a repair of the partition. Neither is allowed while
+	// exchanges of the partition are suspended. Only an owner may start a repair, and only if no
+	// other is in progress. The partition is then reserved for that peer until the roots are equal,
+	// the peer goes down or the reservation expires.
 	Admits(peer ring.NodeID, partition uint32, begins bool) bool
 }
 
 // ReplicaServerOptions configures a [ReplicaServer]. All fields are required.
 type ReplicaServerOptions struct {
 	// Replica holds this node's data.
-	Replica *replica.Replica
-	Meter   Meter
+	Replica           *replica.Replica
+	ComparisonTracker ComparisonTracker
 }
 
 // ReplicaServer serves the exchanges that other owners initiate. The size of every reply is
@@ -47,8 +50,8 @@ type ReplicaServer struct{ opts ReplicaServerOptions }
 
 // NewReplicaServer validates the options and returns a ReplicaServer.
 func NewReplicaServer(o ReplicaServerOptions) (*ReplicaServer, error) {
-	if o.Replica == nil || o.Meter == nil {
-		return nil, errors.New("antientropy: Replica and Meter must be set")
+	if o.Replica == nil || o.ComparisonTracker == nil {
+		return nil, errors.New("antientropy: Replica and ComparisonTracker must be set")
 	}
 	return &ReplicaServer{opts: o}, nil
 }
@@ -57,29 +60,29 @@ func NewReplicaServer(o ReplicaServerOptions) (*ReplicaServer, error) {
 var ErrTooLarge = errors.New("antientropy: request too large")
 
 // HandleCompare compares each root in the request with the local root. A partition that cannot be
-// read gets [VerdictRejected].
+// read gets [CompareRejected].
 func (s *ReplicaServer) HandleCompare(ctx context.Context, req CompareRequest) ([]Comparison, error) {
 	if err := req.checkLimits(); err != nil {
 		return nil, err
 	}
 	listable := MaxListedBytes
-	answers := make([]Comparison, len(req.Roots))
+	replies := make([]Comparison, len(req.Roots))
 	for i := range req.Roots {
-		answers[i] = s.compare(ctx, &req, i, &listable)
+		replies[i] = s.compare(ctx, &req, i, &listable)
 		if err := ctx.Err(); err != nil {
 			return nil, err
 		}
 	}
-	return answers, nil
+	return replies, nil
 }
 
 func (req *CompareRequest) checkLimits() error {
 	sketches := len(req.Sketches)
 	switch {
 	case len(req.Roots) > MaxRoots:
-		return fmt.Errorf("%w: %d roots", ErrTooLarge, len(req.Roots))
+		return fmt.Errorf("%w: %d roots; the limit is %d", ErrTooLarge, len(req.Roots), MaxRoots)
 	case sketches > MaxSketches || sketches > 0 && sketches != len(req.Roots):
-		return fmt.Errorf("%w: %d sketches for %d roots", ErrTooLarge, sketches, len(req.Roots))
+		return fmt.Errorf("%w: %d sketches for %d roots; must be none, or one per root and at most %d", ErrTooLarge, sketches, len(req.Roots), MaxSketches)
 	}
 	return nil
 }
@@ -87,35 +90,35 @@ func (req *CompareRequest) checkLimits() error {
 // compare compares the i-th root of the request with the local root. listable is the remaining byte
 // budget for keys in the reply.
 func (s *ReplicaServer) compare(ctx context.Context, req *CompareRequest, i int, listable *int) Comparison {
-	theirs := &req.Roots[i]
+	remote := &req.Roots[i]
 	// Check the placement hash before reading any data. Purges rely on this order.
-	pl, err := s.checkReadable(theirs.PartitionVersion)
+	pl, err := s.checkReadable(remote.PartitionVersion)
 	if err != nil {
 		return Comparison{}
 	}
 	owner := contains(pl.Owners, req.From)
-	if !s.opts.Meter.Admits(req.From, theirs.Partition, req.Inner && owner) {
-		return Comparison{Verdict: VerdictBusy}
+	if !s.opts.ComparisonTracker.Admits(req.From, remote.Partition, req.Inner && owner) {
+		return Comparison{Result: CompareBusy}
 	}
-	root, err := s.opts.Replica.Root(theirs.Partition)
+	root, err := s.opts.Replica.Root(remote.Partition)
 	if err != nil {
 		return Comparison{}
 	}
-	c := Comparison{Verdict: VerdictEqual}
-	if root != theirs.Root {
+	c := Comparison{Result: CompareEqual}
+	if root != remote.Root {
 		if c, err = s.describeDifference(ctx, req, i, listable); err != nil {
 			return Comparison{}
 		}
 	}
 	if owner {
-		s.opts.Meter.Compared(req.From, theirs.Partition, c.Verdict == VerdictEqual)
+		s.opts.ComparisonTracker.RecordComparison(req.From, remote.Partition, c.Result == CompareEqual)
 	}
 	return c
 }
 
 // describeDifference builds the reply for a root that differs.
 func (s *ReplicaServer) describeDifference(ctx context.Context, req *CompareRequest, i int, listable *int) (c Comparison, err error) {
-	c.Verdict = VerdictDiffers
+	c.Result = CompareDiffers
 	if !req.Inner {
 		return c, nil
 	}
@@ -125,19 +128,19 @@ func (s *ReplicaServer) describeDifference(ctx context.Context, req *CompareRequ
 		return c, err
 	}
 	if len(req.Sketches) > 0 {
-		mine := tree.Sketch(req.Salt)
-		if leaves, few := mine.Diff(&req.Sketches[i]); few {
+		local := tree.Sketch(req.Salt)
+		if leaves, decoded := local.Diff(&req.Sketches[i]); decoded {
 			r := keyReader{store: s.opts.Replica, partition: partition, maxKeys: MaxKeysPage, maxBytes: *listable}
-			if c.Leaves, err = r.leaves(ctx, leaves, KeyPosition{}); err != nil {
+			if c.Leaves, err = r.readLeaves(ctx, leaves, KeyPosition{}); err != nil {
 				return c, err
 			}
-			if !r.full() {
-				c.Verdict, *listable = VerdictListed, r.maxBytes
+			if !r.isFull() {
+				c.Result, *listable = CompareListed, r.maxBytes
 				return c, nil
 			}
 		}
 	}
-	return Comparison{Verdict: VerdictDiffers, Inner: tree.InnerDigests(req.Salt)}, nil
+	return Comparison{Result: CompareDiffers, Inner: tree.InnerDigests(req.Salt)}, nil
 }
 
 // checkReadable returns the partition's placement if it matches c and this node may serve its data.
@@ -183,11 +186,11 @@ func (s *ReplicaServer) HandleKeys(ctx context.Context, req KeysRequest) (KeysPa
 	}
 	r := keyReader{store: s.opts.Replica, partition: req.Partition,
 		maxKeys: int(min(max(req.MaxKeys, 1), MaxKeysPage)), maxBytes: MaxKeysBytes}
-	page, err := r.leaves(ctx, leaves, req.After)
+	page, err := r.readLeaves(ctx, leaves, req.After)
 	if err != nil {
 		return KeysPage{}, err
 	}
-	return KeysPage{Leaves: page, More: r.full()}, nil
+	return KeysPage{Leaves: page, More: r.isFull()}, nil
 }
 
 // HandleFetch returns the objects for a prefix of req.Refs. It checks the placement hash before it
@@ -233,17 +236,11 @@ func (s *ReplicaServer) HandlePush(ctx context.Context, req PushRequest) (uint32
 	if err := req.checkLimits(); err != nil {
 		return 0, err
 	}
-	b := batch{replica: s.opts.Replica, placementHash: req.PlacementHash}
-	var err error
-	for _, e := range req.Entries {
-		if err = ctx.Err(); err != nil {
-			break
-		}
-		if _, err = b.apply(e); err != nil {
-			break
-		}
+	if err := ctx.Err(); err != nil {
+		return 0, err
 	}
-	return uint32(b.changed), errors.Join(err, b.wait())
+	_, changed, err := mergeEntries(s.opts.Replica, req.PlacementHash, req.Entries, false)
+	return uint32(changed), err
 }
 
 func (req *PushRequest) checkLimits() error {
@@ -263,37 +260,38 @@ func (req *PushRequest) checkLimits() error {
 	return nil
 }
 
-// A batch merges objects from another node into the local replica.
-type batch struct {
-	replica       *replica.Replica
-	placementHash uint64
-	changed       int
-	waits         []func() error
+// mergeEntries merges objects from another node into the local replica, and waits until they are
+// durable. It returns the merged objects, and the number of keys that changed. If it returns an error,
+// some objects may have been merged. isTransfer is true if the objects belong to a partition that is
+// moving to this node, and so get no journal entries.
+func mergeEntries(r *replica.Replica, placementHash uint64, entries []object.Entry, isTransfer bool) (merged []object.Entry, changed int, err error) {
+	writes := make([]replica.Write, len(entries))
+	for i, e := range entries {
+		writes[i] = replica.Write{Write: store.Write{Ref: e.Ref, Object: e.Object, Transferred: isTransfer}, PlacementHash: placementHash}
+	}
+	r.Apply(writes)
+	merged = slices.Clone(entries)
+	for i := range writes {
+		w := &writes[i]
+		if err = cmp.Or(err, awaitMerge(w)); w.Err == nil {
+			merged[i].Object = w.Result.Object
+		}
+		if w.Result.Changed {
+			changed++
+		}
+	}
+	return merged, changed, err
 }
 
-// apply merges one object without waiting for it to be durable.
-func (b *batch) apply(e object.Entry) (object.Object, error) {
-	w, err := b.replica.Merge(e.Ref, b.placementHash, e.Object)
-	if errors.Is(err, replica.ErrGone) {
-		return e.Object, nil // The bucket was dropped, so there is nothing to store.
+// awaitMerge waits until an applied merge is durable, or returns the reason why it failed.
+func awaitMerge(w *replica.Write) error {
+	switch {
+	case errors.Is(w.Err, replica.ErrGone):
+		return nil // The bucket was dropped, so there is nothing to store.
+	case w.Err != nil:
+		return fmt.Errorf("merge object: %w", w.Err)
 	}
-	if err != nil {
-		return object.Object{}, fmt.Errorf("merge object: %w", err)
-	}
-	b.waits = append(b.waits, w.Wait)
-	if w.Changed {
-		b.changed++
-	}
-	return w.Object, nil
-}
-
-// wait blocks until all merged objects are durable. It must be called only once.
-func (b *batch) wait() error {
-	var errs []error
-	for _, wait := range b.waits {
-		errs = append(errs, wait())
-	}
-	return errors.Join(errs...)
+	return w.Result.Wait()
 }
 
 // A keyReader reads the keys of successive leaves until it reaches a limit on keys or bytes.
@@ -303,16 +301,16 @@ type keyReader struct {
 	maxKeys, maxBytes int
 }
 
-// full reports whether the reader has reached a limit.
-func (r *keyReader) full() bool { return r.maxKeys <= 0 || r.maxBytes <= 0 }
+// isFull reports whether the reader has reached a limit.
+func (r *keyReader) isFull() bool { return r.maxKeys <= 0 || r.maxBytes <= 0 }
 
-// leaves reads the given leaves, starting after a position, until the reader is full.
-func (r *keyReader) leaves(ctx context.Context, numbers []uint16, after KeyPosition) (leaves []LeafKeys, err error) {
+// readLeaves reads the given leaves, starting after a position, until the reader is full.
+func (r *keyReader) readLeaves(ctx context.Context, numbers []uint16, after KeyPosition) (leaves []LeafKeys, err error) {
 	for _, leaf := range numbers {
 		switch {
 		case leaf < after.Leaf:
 			continue
-		case r.full():
+		case r.isFull():
 			return leaves, nil
 		}
 		keys, err := r.read(ctx, leaf, after)
@@ -341,7 +339,7 @@ func (r *keyReader) read(ctx context.Context, leaf uint16, after KeyPosition) ([
 		keys = append(keys, k)
 		r.maxKeys--
 		r.maxBytes -= digestBytes(&k)
-		if r.full() {
+		if r.isFull() {
 			break
 		}
 	}

@@ -42,10 +42,10 @@ func TestCompareListsSmallDifferences(t *testing.T) {
 			bytes += digestBytes(&object.Digest{Ref: ref, Vector: version.Vector{{}}})
 			few := len(leaves) <= merkle.SketchLeaves && bytes < MaxListedBytes
 			switch {
-			case few && (a.Verdict != VerdictListed || len(a.Leaves) != len(leaves) || len(l.keys) != keys || a.Inner != [merkle.Fanout]merkle.Digest{}):
-				t.Fatalf("%d keys of %d bytes in %d leaves: verdict %d, %d keys in %d leaves", keys, bytes, len(leaves), a.Verdict, len(l.keys), len(a.Leaves))
-			case !few && (a.Verdict != VerdictDiffers || len(a.Leaves) != 0 || a.Inner != tree.InnerDigests(9)):
-				t.Fatalf("%d keys of %d bytes in %d leaves: verdict %d, %d keys in %d leaves", keys, bytes, len(leaves), a.Verdict, len(l.keys), len(a.Leaves))
+			case few && (a.Result != CompareListed || len(a.Leaves) != len(leaves) || len(l.keys) != keys || a.Inner != [merkle.Fanout]merkle.Digest{}):
+				t.Fatalf("%d keys of %d bytes in %d leaves: verdict %d, %d keys in %d leaves", keys, bytes, len(leaves), a.Result, len(l.keys), len(a.Leaves))
+			case !few && (a.Result != CompareDiffers || len(a.Leaves) != 0 || a.Inner != tree.InnerDigests(9)):
+				t.Fatalf("%d keys of %d bytes in %d leaves: verdict %d, %d keys in %d leaves", keys, bytes, len(leaves), a.Result, len(l.keys), len(a.Leaves))
 			case few:
 				listed++
 			}
@@ -67,11 +67,11 @@ func TestListedKeysShareOneSizeLimit(t *testing.T) {
 		req.Roots[i].PartitionVersion = claim
 	}
 	answers, err := s.HandleCompare(t.Context(), req)
-	var verdicts []Verdict
+	var verdicts []CompareResult
 	for _, a := range answers {
-		verdicts = append(verdicts, a.Verdict)
+		verdicts = append(verdicts, a.Result)
 	}
-	if want := []Verdict{VerdictListed, VerdictListed, VerdictDiffers, VerdictDiffers}; err != nil || !slices.Equal(verdicts, want) {
+	if want := []CompareResult{CompareListed, CompareListed, CompareDiffers, CompareDiffers}; err != nil || !slices.Equal(verdicts, want) {
 		t.Errorf("verdicts %v, %v; want %v", verdicts, err, want)
 	}
 	req.Sketches = req.Sketches[:3]

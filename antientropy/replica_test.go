@@ -24,7 +24,9 @@ type heard struct {
 	begins []bool
 }
 
-func (h *heard) Compared(_ ring.NodeID, _ uint32, equal bool) { h.proofs = append(h.proofs, equal) }
+func (h *heard) RecordComparison(_ ring.NodeID, _ uint32, equal bool) {
+	h.proofs = append(h.proofs, equal)
+}
 
 func (h *heard) Admits(_ ring.NodeID, _ uint32, begins bool) bool {
 	h.begins = append(h.begins, begins)
@@ -37,7 +39,7 @@ func answering(t *testing.T) (*ReplicaServer, *exNode, *heard, ring.PartitionVer
 	c := newExCluster(t, clustertest.Options{Nodes: 4, Partitions: 8, Sync: true}, ExchangerOptions{})
 	n := c.owners(0)[0]
 	h := &heard{}
-	s, err := NewReplicaServer(ReplicaServerOptions{Replica: n.Replica, Meter: h})
+	s, err := NewReplicaServer(ReplicaServerOptions{Replica: n.Replica, ComparisonTracker: h})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -53,7 +55,7 @@ func refIn(partition uint32, i int) object.Ref {
 	}
 }
 
-func TestCompareTellsEqualFromDifferent(t *testing.T) {
+func TestCompareDetectsDifferences(t *testing.T) {
 	s, n, h, claim := answering(t)
 	other := n.c.owners(0)[1].id
 	n.store.MustMerge(refIn(0, 1), exPut(t, object.Object{}, 1, 1, 10))
@@ -69,11 +71,11 @@ func TestCompareTellsEqualFromDifferent(t *testing.T) {
 	req := CompareRequest{From: other, Salt: 5, Inner: true, Roots: []PartitionRoot{
 		{claim, root}, {claim, merkle.Node{}}, {strange, root}, {ring.PartitionVersion{Partition: 1 << 31, PlacementHash: 1}, root}, {notOwned, merkle.Node{}}}}
 	answers, err := s.HandleCompare(t.Context(), req)
-	var verdicts []Verdict
+	var verdicts []CompareResult
 	for _, a := range answers {
-		verdicts = append(verdicts, a.Verdict)
+		verdicts = append(verdicts, a.Result)
 	}
-	if want := []Verdict{VerdictEqual, VerdictDiffers, VerdictRejected, VerdictRejected, VerdictRejected}; err != nil || !slices.Equal(verdicts, want) {
+	if want := []CompareResult{CompareEqual, CompareDiffers, CompareRejected, CompareRejected, CompareRejected}; err != nil || !slices.Equal(verdicts, want) {
 		t.Fatalf("verdicts %v, %v; want %v", verdicts, err, want)
 	}
 	tree, _ := readTree(n.store, 0)
@@ -84,17 +86,17 @@ func TestCompareTellsEqualFromDifferent(t *testing.T) {
 		t.Errorf("the meter heard %v", h.proofs)
 	}
 	req.Inner = false
-	if answers, _ = s.HandleCompare(t.Context(), req); !reflect.DeepEqual(answers[1], Comparison{Verdict: VerdictDiffers}) {
+	if answers, _ = s.HandleCompare(t.Context(), req); !reflect.DeepEqual(answers[1], Comparison{Result: CompareDiffers}) {
 		t.Errorf("inner digests that were not asked for: %+v", answers[1])
 	}
 	h.busy = true
-	if answers, _ = s.HandleCompare(t.Context(), req); answers[0].Verdict != VerdictBusy || answers[2].Verdict != VerdictRejected {
+	if answers, _ = s.HandleCompare(t.Context(), req); answers[0].Result != CompareBusy || answers[2].Result != CompareRejected {
 		t.Errorf("while busy: %v", answers)
 	}
 	// A node that is no owner is answered, but reserves and proves nothing.
 	h.busy, h.begins, req.From, req.Inner = false, nil, nodeID(99), true
 	answers, _ = s.HandleCompare(t.Context(), req)
-	if answers[0].Verdict != VerdictEqual || answers[1].Inner != tree.InnerDigests(5) || len(h.proofs) != 4 || slices.Contains(h.begins, true) {
+	if answers[0].Result != CompareEqual || answers[1].Inner != tree.InnerDigests(5) || len(h.proofs) != 4 || slices.Contains(h.begins, true) {
 		t.Errorf("a node that is no owner: %v, the meter heard %v, begins %v", answers[:2], h.proofs, h.begins)
 	}
 	req.Roots = make([]PartitionRoot, MaxRoots+1)
@@ -103,7 +105,7 @@ func TestCompareTellsEqualFromDifferent(t *testing.T) {
 	}
 	n.store.Fail(store.ErrCorrupt, allCalls...)
 	req.Roots, req.From = []PartitionRoot{{claim, root}}, other
-	if answers, _ = s.HandleCompare(t.Context(), req); answers[0].Verdict != VerdictRejected {
+	if answers, _ = s.HandleCompare(t.Context(), req); answers[0].Result != CompareRejected {
 		t.Errorf("a partition that cannot be read: %v", answers[0])
 	}
 }
@@ -141,7 +143,7 @@ func TestExchangeRequiresCurrentPlacementHash(t *testing.T) {
 
 // Pages of keys hold all keys of the leaves that differ, in order, each once,
 // and never more than their bounds.
-func TestKeysComeInBoundedPages(t *testing.T) {
+func TestKeyPagesAreBounded(t *testing.T) {
 	s, n, _, claim := answering(t)
 	keys := map[object.Ref]bool{}
 	for i := range 6000 {
@@ -283,12 +285,12 @@ func TestPushWaitsForTheDisk(t *testing.T) {
 		}
 		return nil
 	})
-	if _, err := s.HandlePush(t.Context(), req); !errors.Is(err, replica.ErrStaleRing) || waited != 2 {
-		t.Errorf("refused in the middle: %v, %d of 2 waited for", err, waited)
+	if _, err := s.HandlePush(t.Context(), req); !errors.Is(err, replica.ErrStaleRing) || waited != 3 {
+		t.Errorf("refused in the middle: %v, %d of 3 waited for", err, waited)
 	}
 	ended, end := context.WithCancel(t.Context())
 	end()
-	if _, err := s.HandlePush(ended, req); !errors.Is(err, context.Canceled) || waited != 2 {
+	if _, err := s.HandlePush(ended, req); !errors.Is(err, context.Canceled) || waited != 3 {
 		t.Errorf("past its end: %v", err)
 	}
 }

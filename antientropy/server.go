@@ -43,7 +43,7 @@ func NewServer(o ServerOptions) (*Server, error) {
 	if o.Replica == nil {
 		return nil, errors.New("antientropy: Replica must be set")
 	}
-	setDefaultPace(&o.RateLimit)
+	setDefaultRateLimit(&o.RateLimit)
 	pressure := transferPressure(o.Pressure)
 	return &Server{opts: o, pressure: pressure, limiter: throttle.NewLimiter(sendClass, o.RateLimit.Rate, pressure)}, nil
 }
@@ -51,9 +51,9 @@ func NewServer(o ServerOptions) (*Server, error) {
 // HandleConfirm returns the requested partition versions that match this node's ring. It confirms a
 // partition only if this node owns it or is bootstrapping it, or if it has no owner. Once it
 // returns, no write routed by an older ring can reach this node's replica.
-func (s *Server) HandleConfirm(_ context.Context, claims []ring.PartitionVersion) ([]ring.PartitionVersion, error) {
+func (s *Server) HandleConfirm(_ context.Context, versions []ring.PartitionVersion) ([]ring.PartitionVersion, error) {
 	var agreed []ring.PartitionVersion
-	for _, c := range claims {
+	for _, c := range versions {
 		pl, ok := s.placement(c.Partition)
 		if ok && pl.Hash == c.PlacementHash && (mayServe(pl, s.opts.Replica.Self()) || contains(pl.Pending, s.opts.Replica.Self())) {
 			agreed = append(agreed, c)
@@ -81,7 +81,7 @@ func (s *Server) pull(ctx context.Context, req PullRequest) (page PullPage, cost
 	limit, maxCost := int(min(max(req.MaxBytes, MinPageBytes), MaxPageBytes)), s.maxPageCost()
 	bytes := 0
 	after := req.After
-	for _, c := range req.Claims {
+	for _, c := range req.Partitions {
 		if pl, ok := s.placement(c.Partition); !ok || pl.Hash != c.PlacementHash || !mayServe(pl, s.opts.Replica.Self()) {
 			if page.Done > 0 {
 				break

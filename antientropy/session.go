@@ -29,6 +29,8 @@ type session struct {
 	peers   rpc.Caller
 	peer    ring.NodeID
 	timeout time.Duration // for each request
+	// isTransfer makes merge omit the journal entries; see mergeEntries.
+	isTransfer bool
 	// yield throttles the session by sleeping after it has worked for the given duration.
 	yield func(ctx context.Context, worked time.Duration) error
 }
@@ -40,8 +42,8 @@ var errPeer = errors.New("peer request failed")
 func call[Q, A any](ctx context.Context, s *session, m *rpc.Method[Q, A], req Q) (A, error) {
 	ctx, cancel := context.WithTimeout(ctx, s.timeout)
 	defer cancel()
-	answer, err := m.Call(ctx, s.peers, s.peer, req)
-	return answer, peerError(err)
+	reply, err := m.Call(ctx, s.peers, s.peer, req)
+	return reply, peerError(err)
 }
 
 // peerError wraps the error of a request in errPeer, unless the peer rejected the placement.
@@ -57,30 +59,30 @@ func (s *session) compare(ctx context.Context, req CompareRequest) ([]Comparison
 	if len(req.Roots) == 0 {
 		return nil, nil
 	}
-	answers, err := call(ctx, s, compareMethod, req)
-	if err == nil && len(answers) != len(req.Roots) {
-		err = fmt.Errorf("%w: %w: %d verdicts for %d roots", errPeer, errBadReply, len(answers), len(req.Roots))
+	replies, err := call(ctx, s, compareMethod, req)
+	if err == nil && len(replies) != len(req.Roots) {
+		err = fmt.Errorf("%w: %w: %d verdicts for %d roots", errPeer, errBadReply, len(replies), len(req.Roots))
 	}
-	return answers, err
+	return replies, err
 }
 
 // equal reports which partitions have the same root on both nodes. A partition that is unreadable
 // or rejected does not count as equal.
-func (s *session) equal(ctx context.Context, claims []ring.PartitionVersion) (map[uint32]bool, error) {
+func (s *session) equal(ctx context.Context, versions []ring.PartitionVersion) (map[uint32]bool, error) {
 	same := map[uint32]bool{}
-	for claims := range slices.Chunk(claims, MaxRoots) {
+	for versions := range slices.Chunk(versions, MaxRoots) {
 		req := CompareRequest{From: s.replica.Self()}
-		for _, c := range claims {
+		for _, c := range versions {
 			if root, err := s.index.Root(c.Partition); err == nil {
 				req.Roots = append(req.Roots, PartitionRoot{PartitionVersion: c, Root: root})
 			}
 		}
-		answers, err := s.compare(ctx, req)
+		replies, err := s.compare(ctx, req)
 		if err != nil {
 			return nil, err
 		}
-		for i, a := range answers {
-			same[req.Roots[i].Partition] = a.Verdict == VerdictEqual
+		for i, a := range replies {
+			same[req.Roots[i].Partition] = a.Result == CompareEqual
 		}
 	}
 	return same, nil
@@ -98,13 +100,13 @@ const (
 type shipFunc func(context.Context, *keyPlan) error
 
 // walkAll calls [session.walk] for a whole partition, using a new random salt.
-func (s *session) walkAll(ctx context.Context, claim ring.PartitionVersion, ship shipFunc) error {
+func (s *session) walkAll(ctx context.Context, version ring.PartitionVersion, ship shipFunc) error {
 	began := time.Now()
-	tree, err := readTree(s.index, claim.Partition)
+	tree, err := readTree(s.index, version.Partition)
 	if err != nil {
-		return fmt.Errorf("antientropy: partition %d: %w", claim.Partition, err)
+		return fmt.Errorf("antientropy: partition %d: %w", version.Partition, err)
 	}
-	req := KeysRequest{PartitionVersion: claim, Salt: rand.Uint64(), Inner: allInner, MaxKeys: MaxKeysPage}
+	req := KeysRequest{PartitionVersion: version, Salt: rand.Uint64(), Inner: allInner, MaxKeys: MaxKeysPage}
 	req.Leaves = tree.LeafDigests(req.Salt, req.Inner)
 	if err := s.yield(ctx, time.Since(began)); err != nil {
 		return err
@@ -136,22 +138,22 @@ func (s *session) walk(ctx context.Context, req KeysRequest, ship shipFunc) erro
 
 // plan compares a page of the peer's keys with the local ones.
 func (s *session) plan(ctx context.Context, req *KeysRequest, page *KeysPage) (keyPlan, error) {
-	theirs, err := req.list(page)
+	remote, err := req.list(page)
 	if err != nil {
 		return keyPlan{}, fmt.Errorf("%w: %w", errPeer, err)
 	}
 	began := time.Now()
-	mine, err := req.listLocal(ctx, s.index, page)
+	local, err := req.listLocal(ctx, s.index, page)
 	if err != nil {
 		return keyPlan{}, err
 	}
-	return planKeys(mine, theirs), s.yield(ctx, time.Since(began))
+	return planKeys(local, remote), s.yield(ctx, time.Since(began))
 }
 
 // fetchPage fetches the objects for a prefix of refs, and checks that the reply contains no others.
 // Objects that the peer no longer has are omitted.
-func (s *session) fetchPage(ctx context.Context, claim ring.PartitionVersion, refs []object.Ref, maxBytes int) (FetchPage, error) {
-	req := FetchRequest{PartitionVersion: claim, Refs: refs[:min(len(refs), MaxRefs)], MaxBytes: uint32(maxBytes)}
+func (s *session) fetchPage(ctx context.Context, version ring.PartitionVersion, refs []object.Ref, maxBytes int) (FetchPage, error) {
+	req := FetchRequest{PartitionVersion: version, Refs: refs[:min(len(refs), MaxRefs)], MaxBytes: uint32(maxBytes)}
 	page, err := call(ctx, s, fetchMethod, req)
 	if err != nil {
 		return page, err
@@ -159,21 +161,17 @@ func (s *session) fetchPage(ctx context.Context, claim ring.PartitionVersion, re
 	return page, req.check(&page)
 }
 
-// merge merges fetched objects into the local replica and waits until they are durable. claim must
-// be the partition version used for the fetch. It returns the merged objects and the number of
+// merge merges fetched objects into the local replica and waits until they are durable. version
+// must be the partition version used for the fetch. It returns the merged objects and the number of
 // bytes received.
-func (s *session) merge(claim ring.PartitionVersion, entries []object.Entry) (merged []object.Entry, bytes int, err error) {
-	b := batch{replica: s.replica, placementHash: claim.PlacementHash}
-	merged = make([]object.Entry, 0, len(entries))
-	for _, e := range entries {
-		o, err := b.apply(e)
-		if err != nil {
-			return nil, 0, errors.Join(err, b.wait())
-		}
-		bytes += sizeOf(e.Ref, e.Object)
-		merged = append(merged, object.Entry{Ref: e.Ref, Object: o})
+func (s *session) merge(version ring.PartitionVersion, entries []object.Entry) (merged []object.Entry, bytes int, err error) {
+	if merged, _, err = mergeEntries(s.replica, version.PlacementHash, entries, s.isTransfer); err != nil {
+		return nil, 0, err
 	}
-	return merged, bytes, b.wait()
+	for _, e := range entries {
+		bytes += sizeOf(e.Ref, e.Object)
+	}
+	return merged, bytes, nil
 }
 
 // readPage is like fetchPage, but reads the local replica. It also returns the size of the objects.
@@ -197,8 +195,8 @@ func (s *session) readPage(refs []object.Ref, maxBytes int) (page FetchPage, byt
 
 // send pushes objects to the peer, which merges them durably. It returns how many changed the
 // peer's replica.
-func (s *session) send(ctx context.Context, claim ring.PartitionVersion, entries []object.Entry) (changed int, err error) {
-	n, err := call(ctx, s, pushMethod, PushRequest{PartitionVersion: claim, Entries: entries})
+func (s *session) send(ctx context.Context, version ring.PartitionVersion, entries []object.Entry) (changed int, err error) {
+	n, err := call(ctx, s, pushMethod, PushRequest{PartitionVersion: version, Entries: entries})
 	return int(n), err
 }
 
@@ -228,18 +226,19 @@ type listing struct {
 // A keyPlan lists the transfers that make a range of keys equal on two replicas. Its lists are
 // disjoint and sorted by leaf, bucket and key.
 type keyPlan struct {
-	// fetch holds the keys that are newer at the peer, and push those that are newer locally. both
-	// holds the keys with concurrent versions, which are fetched, merged and pushed back.
-	fetch, push, both []object.Ref
+	// fetch holds the keys that are newer at the peer, and push those that are newer locally.
+	// concurrent holds the keys with concurrent versions, which are fetched, merged and pushed
+	// back.
+	fetch, push, concurrent []object.Ref
 	// upTo is the last position that the plan covers. It is set only if more is true.
 	upTo KeyPosition
 	more bool
 }
 
 // planKeys compares two listings over the range that both cover.
-func planKeys(mine, theirs listing) keyPlan {
+func planKeys(local, remote listing) keyPlan {
 	var p keyPlan
-	for _, side := range []listing{mine, theirs} {
+	for _, side := range []listing{local, remote} {
 		if !side.more {
 			continue
 		}
@@ -247,7 +246,7 @@ func planKeys(mine, theirs listing) keyPlan {
 			p.more, p.upTo = true, end
 		}
 	}
-	a, b := mine.keys, theirs.keys
+	a, b := local.keys, remote.keys
 	for len(a) > 0 || len(b) > 0 {
 		order := nextKey(a, b)
 		first := b
@@ -270,8 +269,8 @@ func planKeys(mine, theirs listing) keyPlan {
 	return p
 }
 
-// nextKey returns -1 if a has the smaller first key, +1 if b has, and 0 if they are equal. At least
-// one list must be non-empty.
+// nextKey compares the first keys of a and b. It returns -1 if a's key is smaller, +1 if b's key is
+// smaller, and 0 if they are equal. At least one list must be non-empty.
 func nextKey(a, b []listedKey) int {
 	switch {
 	case len(a) == 0:
@@ -283,21 +282,21 @@ func nextKey(a, b []listedKey) int {
 }
 
 // compare adds a key that both replicas have to the plan, if the versions differ.
-func (p *keyPlan) compare(mine, theirs *object.Digest) {
-	below, above := theirs.Vector.Descends(mine.Vector), mine.Vector.Descends(theirs.Vector)
+func (p *keyPlan) compare(local, remote *object.Digest) {
+	below, above := remote.Vector.Descends(local.Vector), local.Vector.Descends(remote.Vector)
 	switch {
-	case mine.Hash == theirs.Hash:
+	case local.Hash == remote.Hash:
 	case below && !above:
-		p.fetch = append(p.fetch, mine.Ref)
+		p.fetch = append(p.fetch, local.Ref)
 	case above && !below:
-		p.push = append(p.push, mine.Ref)
+		p.push = append(p.push, local.Ref)
 	default:
-		p.both = append(p.both, mine.Ref)
+		p.concurrent = append(p.concurrent, local.Ref)
 	}
 }
 
 // differences returns the number of keys in the plan.
-func (p *keyPlan) differences() int { return len(p.fetch) + len(p.push) + len(p.both) }
+func (p *keyPlan) differences() int { return len(p.fetch) + len(p.push) + len(p.concurrent) }
 
 // list validates a page against its request and flattens it into a listing.
 func (req *KeysRequest) list(page *KeysPage) (listing, error) {
@@ -339,7 +338,7 @@ func (req *KeysRequest) listLocal(ctx context.Context, store indexReader, page *
 		for _, k := range keys {
 			l.keys = append(l.keys, listedKey{leaf.Leaf, k})
 		}
-		if l.more = r.full(); l.more {
+		if l.more = r.isFull(); l.more {
 			break
 		}
 	}
@@ -351,15 +350,15 @@ func (req *FetchRequest) check(page *FetchPage) error {
 	if page.Done == 0 || int64(page.Done) > int64(len(req.Refs)) {
 		return fmt.Errorf("%w: %w: %d of %d keys", errPeer, errBadReply, page.Done, len(req.Refs))
 	}
-	asked := req.Refs[:page.Done]
+	requested := req.Refs[:page.Done]
 	for _, entry := range page.Entries {
-		for len(asked) > 0 && asked[0] != entry.Ref {
-			asked = asked[1:]
+		for len(requested) > 0 && requested[0] != entry.Ref {
+			requested = requested[1:]
 		}
-		if len(asked) == 0 {
+		if len(requested) == 0 {
 			return fmt.Errorf("%w: %w: reply contains an object that was not requested", errPeer, errBadReply)
 		}
-		asked = asked[1:]
+		requested = requested[1:]
 	}
 	return nil
 }

@@ -66,27 +66,27 @@ func newRound(f *Bootstrapper, p *plan) *round {
 // only to report progress and to decide whether to stream, so a failure is harmless.
 func (c *round) fetchSizes(ctx context.Context) {
 	for _, source := range c.queue.sources {
-		var ask []*part
+		var unsized []*part
 		for _, p := range c.queue.waiting[source] {
-			if !p.sized.Load() && len(ask) < MaxSizes {
-				ask = append(ask, p)
+			if !p.hasSize.Load() && len(unsized) < MaxSizes {
+				unsized = append(unsized, p)
 			}
 		}
-		if len(ask) == 0 {
+		if len(unsized) == 0 {
 			continue
 		}
-		req := SizesRequest{Partitions: make([]uint32, len(ask))}
-		for i, p := range ask {
+		req := SizesRequest{Partitions: make([]uint32, len(unsized))}
+		for i, p := range unsized {
 			req.Partitions[i] = p.Partition
 		}
 		reply, err := call(ctx, c.session(source), SizesMethod, req)
-		if err != nil || len(reply.Bytes) != len(ask) {
+		if err != nil || len(reply.Bytes) != len(unsized) {
 			c.f.opts.Logger.Debug("failed to fetch partition sizes", "owner", source, "err", err)
 			continue
 		}
-		for i, p := range ask {
+		for i, p := range unsized {
 			p.size.Store(int64(min(reply.Bytes[i], 1<<62)))
-			p.sized.Store(true)
+			p.hasSize.Store(true)
 		}
 	}
 }
@@ -128,10 +128,10 @@ func (c *round) work(ctx context.Context) {
 }
 
 func (c *round) take() (group, bool) {
-	late := c.shouldStop()
+	shouldStop := c.shouldStop()
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if late {
+	if shouldStop {
 		c.more = true
 		return group{}, false
 	}
@@ -160,6 +160,14 @@ func (c *round) copyGroup(ctx context.Context, g group) {
 			c.handleFailure(ctx, owner, nil, err)
 		}
 	}
+	for _, p := range g.parts {
+		// If an owner is down, it is unknown which of the copied versions it lacks.
+		if owners := c.f.opts.Replica.View().Placement(int(p.Partition)).Owners; p.complete() && len(p.confirmed) < len(owners) {
+			if err := c.f.opts.Replica.JournalPartition(p.Partition); err != nil {
+				c.abandon(p, err)
+			}
+		}
+	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	for _, p := range g.parts {
@@ -172,29 +180,29 @@ func (c *round) copyGroup(ctx context.Context, g group) {
 // begin decides, once per partition, whether to stream a snapshot. If much of the partition is
 // already present, as after a restart, comparing keys is enough to find the rest.
 func (c *round) begin(p *part) error {
-	if p.begun {
+	if p.started {
 		return nil
 	}
-	held, err := c.f.opts.Replica.Holds(p.Partition)
+	held, err := c.f.opts.Replica.HasPartition(p.Partition)
 	if err != nil {
 		return err
 	}
 	if held {
-		here, err := c.f.opts.Replica.PartitionBytes(p.Partition)
+		localBytes, err := c.f.opts.Replica.PartitionBytes(p.Partition)
 		if err != nil {
 			return err
 		}
-		p.received.Store(here)
-		p.streamed = !p.sized.Load() || here*streamThreshold >= p.size.Load()
+		p.received.Store(localBytes)
+		p.streamed = !p.hasSize.Load() || localBytes*streamThreshold >= p.size.Load()
 	}
-	p.begun = true
+	p.started = true
 	return nil
 }
 
 // abandon postpones a partition to a later round.
 func (c *round) abandon(p *part, err error) {
 	p.abandoned = true
-	c.f.metrics.broken.Inc()
+	c.f.metrics.interrupted.Inc()
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if !errors.Is(err, replica.ErrStaleRing) && len(c.errs) < maxErrors {
@@ -235,8 +243,8 @@ func (c *round) isUnreachable(owner ring.NodeID) bool {
 }
 
 // publishInSync marks the copied partitions as in sync. Updates are limited to one per
-// publishInterval. If it is too early or another update is in progress, publishInSync blocks if
-// last is true, and otherwise does nothing.
+// publishInterval. If the previous update is too recent or still in progress, publishInSync returns
+// without publishing, unless last is true, in which case it waits.
 func (c *round) publishInSync(ctx context.Context, last bool) {
 	if last {
 		c.publishMu.Lock()
@@ -244,21 +252,21 @@ func (c *round) publishInSync(ctx context.Context, last bool) {
 		return // Another stream is already publishing.
 	}
 	defer c.publishMu.Unlock()
-	early := publishInterval - time.Since(c.f.markedAt)
+	wait := publishInterval - time.Since(c.f.markedAt)
 	c.mu.Lock()
-	filled := c.copied
-	if early <= 0 || last {
+	bootstrapped := c.copied
+	if wait <= 0 || last {
 		c.copied = nil
 	}
 	c.mu.Unlock()
-	if len(filled) == 0 || early > 0 && !last {
+	if len(bootstrapped) == 0 || wait > 0 && !last {
 		return
 	}
-	if early > 0 && sleep.For(ctx, early) != nil {
+	if wait > 0 && sleep.For(ctx, wait) != nil {
 		return
 	}
 	c.f.markedAt = time.Now()
-	if err := c.f.markInSync(filled); err != nil {
+	if err := c.f.markInSync(bootstrapped); err != nil {
 		c.mu.Lock()
 		defer c.mu.Unlock()
 		c.errs = append(c.errs, err)
@@ -270,21 +278,21 @@ func (c *round) session(owner ring.NodeID) *session {
 	return &session{
 		replica: c.f.opts.Replica, index: c.f.opts.Replica,
 		peers: c.f.opts.Peers, peer: owner, timeout: c.f.opts.CallTimeout,
-		yield: c.restFor,
+		yield: c.pauseAfterWork,
 	}
 }
 
-// rest throttles a stream after a page, for both the bytes received and the time worked.
-func (c *round) rest(ctx context.Context, bytes int, worked time.Duration) error {
+// throttle throttles a stream after a page, for both the bytes received and the time worked.
+func (c *round) throttle(ctx context.Context, bytes int, worked time.Duration) error {
 	if err := c.f.limiter.Wait(ctx, bytes); err != nil && !errors.Is(err, throttle.ErrPaused) { // If transfers are paused, shouldStop ends the round.
 		return err
 	}
-	return c.restFor(ctx, worked)
+	return c.pauseAfterWork(ctx, worked)
 }
 
-// restFor sleeps in proportion to the time worked.
-func (c *round) restFor(ctx context.Context, worked time.Duration) error {
-	return sleep.For(ctx, transferRest(worked, c.f.opts.Pressure(), c.f.opts.Streams))
+// pauseAfterWork sleeps in proportion to the time worked.
+func (c *round) pauseAfterWork(ctx context.Context, worked time.Duration) error {
+	return sleep.For(ctx, transferPause(worked, c.f.opts.Pressure(), c.f.opts.Streams))
 }
 
 // requestNextRound makes another round start immediately after this one.
@@ -364,8 +372,9 @@ func newQueue(parts []*part) *queue {
 	return q
 }
 
-// take returns the next group from the source with the fewest active streams. The group has at
-// least one partition, and otherwise at most the given total bytes. The caller must release it.
+// take returns the next group from the source with the fewest active streams. The group's total
+// size does not exceed the given number of bytes, unless it consists of a single partition. The
+// caller must release it.
 func (q *queue) take(bytes int64) (g group, ok bool) {
 	for _, id := range q.sources {
 		if len(q.waiting[id]) > 0 && (!ok || q.busy[id] < q.busy[g.source]) {

@@ -85,7 +85,7 @@ func TestPausedOwnerSendsOneObjectPerPage(t *testing.T) {
 					t.Fatal(err)
 				}
 				start := time.Now()
-				page, err := s.HandlePull(t.Context(), PullRequest{Claims: []ring.PartitionVersion{pl.PartitionVersion()}, MaxBytes: MaxPageBytes})
+				page, err := s.HandlePull(t.Context(), PullRequest{Partitions: []ring.PartitionVersion{pl.PartitionVersion()}, MaxBytes: MaxPageBytes})
 				if took := time.Since(start); err != nil || len(page.Entries) != 1 || took != maxSendWait {
 					t.Errorf("pressure %v: %d objects after %v, %v; want one after %v", pressure, len(page.Entries), took, err, maxSendWait)
 				}

@@ -13,7 +13,7 @@ import (
 	"starling/store/version"
 )
 
-func TestQueueSpreadsTheWork(t *testing.T) {
+func TestQueueBalancesSources(t *testing.T) {
 	a, b, c := nodeID(1), nodeID(2), nodeID(3)
 	var parts []*part
 	for n := range uint32(30) {
@@ -73,7 +73,7 @@ func TestQueueSpreadsTheWork(t *testing.T) {
 }
 
 // Only the first partition of a request can go on from the middle.
-func TestRunsEndBeforeACursor(t *testing.T) {
+func TestOnlyFirstPartitionOfPullResumesFromCursor(t *testing.T) {
 	fresh, begun := &part{partitionProgress: &partitionProgress{}}, &part{partitionProgress: &partitionProgress{after: object.Ref{Key: "k"}}}
 	for want, parts := range map[int][]*part{
 		1: {begun, begun}, 2: {begun, fresh, begun, fresh}, 3: {fresh, fresh, fresh},
@@ -84,7 +84,7 @@ func TestRunsEndBeforeACursor(t *testing.T) {
 	}
 }
 
-func TestTransferRest(t *testing.T) {
+func TestTransferPause(t *testing.T) {
 	procs := runtime.GOMAXPROCS(0)
 	for _, c := range []struct {
 		pressure float64
@@ -95,7 +95,7 @@ func TestTransferRest(t *testing.T) {
 		{0.1, procs, 7333 * time.Microsecond}, {0.1, 2 * procs, 15667 * time.Microsecond}, // 88 parts of 100, 94
 		{1, procs, 40667 * time.Microsecond},
 	} {
-		if got := transferRest(time.Millisecond, c.pressure, c.streams); got.Round(time.Microsecond) != c.want {
+		if got := transferPause(time.Millisecond, c.pressure, c.streams); got.Round(time.Microsecond) != c.want {
 			t.Errorf("pressure %v, %d streams: rest of %v, want %v", c.pressure, c.streams, got, c.want)
 		}
 	}

@@ -40,9 +40,9 @@ func (r *member) beforeDrop(hook func(partition uint32) error) {
 	r.Before(store.CallDrop, func(ref object.Ref) error { return hook(ref.Partition) })
 }
 
-// Compared and Admits implement Meter.
-func (r *member) Compared(ring.NodeID, uint32, bool)    {}
-func (r *member) Admits(ring.NodeID, uint32, bool) bool { return true }
+// RecordComparison and Admits implement ComparisonTracker.
+func (r *member) RecordComparison(ring.NodeID, uint32, bool) {}
+func (r *member) Admits(ring.NodeID, uint32, bool) bool      { return true }
 
 // written is an object with one value.
 func written(t *testing.T, value int, d version.Dot) object.Object {

@@ -12,7 +12,7 @@ import (
 
 // A round ends in time, whether snapshots or keys take long, and the next one
 // goes on; nothing is sent twice.
-func TestRoundsEndInTime(t *testing.T) {
+func TestRoundsRespectTimeLimitAndResume(t *testing.T) {
 	for name, half := range map[string]bool{"by snapshot": false, "by key": true} {
 		keys := 3000
 		if half {
@@ -73,7 +73,7 @@ func (w *world) crowd(p uint32, keys int) (refs []object.Ref) {
 
 // A partition whose placement changes here while its page is merged is left out,
 // and the others of the page are not.
-func TestOnePartitionIsLeftOut(t *testing.T) {
+func TestPlacementChangeSkipsOnlyAffectedPartition(t *testing.T) {
 	inWorld(t, 4, func(t *testing.T, w *world) {
 		w.load(200, 10)
 		for _, p := range w.current().PendingFor(w.self()) {

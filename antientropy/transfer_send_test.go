@@ -19,7 +19,7 @@ func sender(limit int64, pressure func() float64) *Server {
 
 // An owner with clients sends what its cost allows, however many ask; one
 // without sends at once.
-func TestOwnersWithClientsSendSlowly(t *testing.T) {
+func TestBusyOwnerThrottlesPages(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		pressure := 0.0
 		s := sender(64<<20, func() float64 { return pressure })
@@ -51,7 +51,7 @@ func TestOwnersWithClientsSendSlowly(t *testing.T) {
 }
 
 // Nobody waits longer than maxSendWait, and nobody whose request is over.
-func TestTheWaitForAPageIsBounded(t *testing.T) {
+func TestWaitForAPageIsBounded(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := sender(1000, func() float64 { return 1 })
 		began := time.Now()
@@ -78,7 +78,7 @@ func TestPageCostIncludesPerObjectCharge(t *testing.T) {
 	}
 }
 
-func TestBusyRateIsWhatTheSendLimiterLetsThrough(t *testing.T) {
+func TestBusyRateMatchesTheSendLimiter(t *testing.T) {
 	const rate, objects, size = 64 << 20, 100, 1000
 	s := sender(rate, func() float64 { return 0.001 })
 	seconds := float64(pageCost(objects*size, objects)) / s.limiter.Rate()
@@ -109,7 +109,7 @@ func TestPagesOfABusyOwnerAreSmall(t *testing.T) {
 				if err != nil {
 					t.Fatal(err)
 				}
-				page, err := s.HandlePull(t.Context(), PullRequest{Claims: []ring.PartitionVersion{pl.PartitionVersion()}, MaxBytes: MaxPageBytes})
+				page, err := s.HandlePull(t.Context(), PullRequest{Partitions: []ring.PartitionVersion{pl.PartitionVersion()}, MaxBytes: MaxPageBytes})
 				if err != nil || len(page.Entries) != want {
 					t.Errorf("pressure %v: %d objects of %d, %v; want %d", pressure, len(page.Entries), n, err, want)
 				}

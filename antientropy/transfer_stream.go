@@ -1,6 +1,7 @@
 package antientropy
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -8,6 +9,7 @@ import (
 	"time"
 
 	"starling/ring"
+	"starling/store"
 	"starling/store/object"
 	"starling/store/replica"
 )
@@ -15,17 +17,17 @@ import (
 // stream copies the partitions of g from g.source, page by page. It skips partitions that were
 // already copied or whose placement has changed on either node.
 func (c *round) stream(ctx context.Context, g group) error {
-	rest := slices.DeleteFunc(slices.Clone(g.parts), func(p *part) bool { return p.abandoned || p.streamed })
-	for len(rest) > 0 {
+	remaining := slices.DeleteFunc(slices.Clone(g.parts), func(p *part) bool { return p.abandoned || p.streamed })
+	for len(remaining) > 0 {
 		if c.shouldStop() {
 			c.requestNextRound()
 			return nil
 		}
-		run := rest[:runLength(rest)]
+		run := remaining[:runLength(remaining)]
 		page, err := c.page(ctx, g.source, run)
 		if errors.Is(err, replica.ErrStaleRing) { // The error refers to the first partition; see HandlePull.
-			c.abandon(rest[0], err)
-			rest = rest[1:]
+			c.abandon(remaining[0], err)
+			remaining = remaining[1:]
 			continue
 		}
 		if err != nil {
@@ -37,10 +39,10 @@ func (c *round) stream(ctx context.Context, g group) error {
 			return err
 		}
 		advance(page, run)
-		if rest = rest[page.Done:]; len(rest) > 0 && rest[0].abandoned {
-			rest = rest[1:]
+		if remaining = remaining[page.Done:]; len(remaining) > 0 && remaining[0].abandoned {
+			remaining = remaining[1:]
 		}
-		if err := c.rest(ctx, bytes, time.Since(began)); err != nil {
+		if err := c.throttle(ctx, bytes, time.Since(began)); err != nil {
 			return err
 		}
 	}
@@ -60,9 +62,9 @@ func runLength(parts []*part) int {
 
 // page requests one page. The owner sends nothing more until the next request.
 func (c *round) page(ctx context.Context, source ring.NodeID, run []*part) (page PullPage, err error) {
-	req := PullRequest{Claims: make([]ring.PartitionVersion, len(run)), After: run[0].after, MaxBytes: uint32(pageBytes(c.f.limiter, int(c.f.opts.PageBytes)))}
+	req := PullRequest{Partitions: make([]ring.PartitionVersion, len(run)), After: run[0].after, MaxBytes: uint32(pageBytes(c.f.limiter, int(c.f.opts.PageBytes)))}
 	for i, p := range run {
-		req.Claims[i] = p.PartitionVersion
+		req.Partitions[i] = p.PartitionVersion
 	}
 	page, err = call(ctx, c.session(source), pullMethod, req)
 	if err == nil && (int64(page.Done) > int64(len(run)) || page.Done == 0 && len(page.Entries) == 0) {
@@ -74,7 +76,8 @@ func (c *round) page(ctx context.Context, source ring.NodeID, run []*part) (page
 // merge merges the objects of a page into the local replica and waits until they are durable. It
 // skips any partition whose placement has changed since the page was requested.
 func (c *round) merge(page PullPage, run []*part) (bytes int, err error) {
-	b := batch{replica: c.f.opts.Replica}
+	writes := make([]replica.Write, 0, len(page.Entries))
+	parts := make([]*part, 0, len(page.Entries)) // the partition of each write
 	for _, e := range page.Entries {
 		for len(run) > 0 && run[0].Partition != e.Ref.Partition { // The entries and run are in the same order.
 			run = run[1:]
@@ -83,24 +86,29 @@ func (c *round) merge(page PullPage, run []*part) (bytes int, err error) {
 			err = fmt.Errorf("%w: %w: page contains an object of partition %d, which was not requested", errPeer, errBadReply, e.Ref.Partition)
 			break
 		}
-		size := sizeOf(e.Ref, e.Object)
-		bytes += size
-		if run[0].abandoned {
-			continue
+		if bytes += sizeOf(e.Ref, e.Object); !run[0].abandoned {
+			w := store.Write{Ref: e.Ref, Object: e.Object, Transferred: true}
+			writes, parts = append(writes, replica.Write{Write: w, PlacementHash: run[0].PlacementHash}), append(parts, run[0])
 		}
-		b.placementHash = run[0].PlacementHash
-		if _, err = b.apply(e); errors.Is(err, replica.ErrStaleRing) {
-			c.abandon(run[0], err)
-			err = nil
-			continue
-		}
-		if err != nil {
-			break
-		}
-		run[0].received.Add(int64(size))
 	}
-	c.f.metrics.streamed.add(len(b.waits), bytes)
-	return bytes, errors.Join(err, b.wait())
+	c.f.opts.Replica.Apply(writes)
+	stored := 0
+	for i, p := range parts {
+		w := &writes[i]
+		switch mergeErr := awaitMerge(w); {
+		case mergeErr == nil:
+			p.received.Add(int64(sizeOf(w.Ref, w.Object)))
+		case !errors.Is(mergeErr, replica.ErrStaleRing):
+			err = cmp.Or(err, mergeErr)
+		case !p.abandoned:
+			c.abandon(p, mergeErr)
+		}
+		if w.Err == nil {
+			stored++
+		}
+	}
+	c.f.metrics.streamed.add(stored, bytes)
+	return bytes, err
 }
 
 // advance records the progress that a page made in each partition of run.
@@ -128,12 +136,12 @@ func (c *round) catchUp(ctx context.Context, owner ring.NodeID, parts []*part) e
 	if len(open) == 0 || c.isUnreachable(owner) {
 		return nil
 	}
-	claims := make([]ring.PartitionVersion, len(open))
+	versions := make([]ring.PartitionVersion, len(open))
 	for i, p := range open {
-		claims[i] = p.PartitionVersion
+		versions[i] = p.PartitionVersion
 	}
 	s := c.session(owner)
-	same, err := s.equal(ctx, claims)
+	same, err := s.equal(ctx, versions)
 	if err != nil {
 		return err
 	}
@@ -160,30 +168,38 @@ func (c *round) catchUp(ctx context.Context, owner ring.NodeID, parts []*part) e
 // fetchMetadata copies the partitions' metadata from an owner, and then marks the partitions as
 // caught up with that owner.
 func (c *round) fetchMetadata(ctx context.Context, owner ring.NodeID, parts []*part) error {
-	claims := make([]ring.PartitionVersion, len(parts))
+	versions := make([]ring.PartitionVersion, len(parts))
 	for i, p := range parts {
-		claims[i] = p.PartitionVersion
+		versions[i] = p.PartitionVersion
 	}
-	if c.f.opts.FetchMetadata != nil && len(claims) > 0 {
+	if c.f.opts.FetchMetadata != nil && len(versions) > 0 {
 		ctx, cancel := context.WithTimeout(ctx, c.f.opts.CallTimeout)
 		defer cancel()
 		var err error
-		if claims, err = c.f.opts.FetchMetadata(ctx, owner, claims); err != nil {
+		if versions, err = c.f.opts.FetchMetadata(ctx, owner, versions); err != nil {
 			return peerError(err)
 		}
 	}
 	for _, p := range parts {
-		p.caughtUp[owner] = p.caughtUp[owner] || slices.Contains(claims, p.PartitionVersion)
+		p.caughtUp[owner] = p.caughtUp[owner] || slices.Contains(versions, p.PartitionVersion)
 	}
 	return nil
 }
 
 // compare compares a partition key by key with an owner's replica and fetches the newer versions.
 // On success, this node has all data that the owner held when the call began.
+//
+// A version may arrive without a journal entry only if all owners have it; see "Ring changes" in
+// docs/design/changes.md. The snapshot and the versions from the first owner get no entries, because
+// the comparisons with the other owners follow. Each of those journals every difference that it finds.
 func (c *round) compare(ctx context.Context, s *session, p *part) error {
+	s.isTransfer = !slices.ContainsFunc(p.confirmed, func(id ring.NodeID) bool { return p.caughtUp[id] })
 	for range salts {
 		err := s.walkAll(ctx, p.PartitionVersion, func(ctx context.Context, plan *keyPlan) error {
-			if err := c.fetch(ctx, s, p, append(plan.fetch, plan.both...)); err != nil {
+			if err := c.f.opts.Replica.JournalKeys(slices.Concat(plan.push, plan.concurrent)); err != nil {
+				return err
+			}
+			if err := c.fetch(ctx, s, p, append(plan.fetch, plan.concurrent...)); err != nil {
 				return err
 			}
 			if plan.more && c.shouldStop() {
@@ -212,7 +228,7 @@ func (c *round) fetch(ctx context.Context, s *session, p *part, refs []object.Re
 		}
 		p.received.Add(int64(bytes))
 		c.f.metrics.fetched.add(len(page.Entries), bytes)
-		if err := c.rest(ctx, bytes, time.Since(began)); err != nil {
+		if err := c.throttle(ctx, bytes, time.Since(began)); err != nil {
 			return err
 		}
 		if refs = refs[page.Done:]; len(refs) > 0 && c.shouldStop() {

@@ -43,7 +43,7 @@ func (w *world) load(keys, bytes int) (refs []object.Ref, sum int) {
 
 // Owners that are equal send every object once: by snapshot, from one owner, all
 // owners about alike. That the others have nothing else takes a root.
-func TestASnapshotComesFromOneOwner(t *testing.T) {
+func TestSnapshotComesFromOneOwner(t *testing.T) {
 	inWorld(t, 4, func(t *testing.T, w *world) {
 		refs, _ := w.load(400, 500)
 		w.settlesWithEverything()
@@ -208,7 +208,7 @@ func TestPlacementChangeInvalidatesCatchUp(t *testing.T) {
 }
 
 // A few writes that come before the snapshot do not turn it into an exchange.
-func TestFewWritesBeforeTheSnapshot(t *testing.T) {
+func TestEarlyWritesDoNotPreventSnapshot(t *testing.T) {
 	inWorld(t, 4, func(t *testing.T, w *world) {
 		refs, _ := w.load(800, 300)
 		for i := 0; i < len(refs); i += 40 {
@@ -351,7 +351,7 @@ func TestPartitionsAreMarkedInSyncIncrementally(t *testing.T) {
 
 // An owner that hangs costs its own partitions time, and the bootstrapper stops at
 // once when it is told to.
-func TestABootstrapperStopsWhileAnOwnerHangs(t *testing.T) {
+func TestBootstrapperStopsWhileAnOwnerHangs(t *testing.T) {
 	inWorld(t, 4, func(t *testing.T, w *world) {
 		w.load(100, 100)
 		w.Net.SetFault(rpctest.Hung, w.IDs[0])

@@ -209,7 +209,7 @@ func (w *world) server(id ring.NodeID) *Server {
 
 func (w *world) replicaServer(id ring.NodeID) *ReplicaServer {
 	r := w.stores[w.index(id)]
-	s, err := NewReplicaServer(ReplicaServerOptions{Replica: r.view.Replica, Meter: r})
+	s, err := NewReplicaServer(ReplicaServerOptions{Replica: r.view.Replica, ComparisonTracker: r})
 	if err != nil {
 		w.t.Error(err)
 	}

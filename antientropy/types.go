@@ -33,43 +33,43 @@ type CompareRequest struct {
 
 // Limits of a comparison.
 const (
-	// MaxRoots is the maximum number of partitions in a comparison. MaxSketches is the maximum if
-	// it includes sketches, which take about 100 bytes each.
+	// MaxRoots is the maximum number of partitions in a comparison. MaxSketches replaces that limit for a
+	// comparison that includes a sketch of each partition, because a sketch takes about 100 bytes.
 	MaxRoots    = 256
 	MaxSketches = 16
 	// MaxListedBytes limits the total size of the keys in a reply.
 	MaxListedBytes = 32 << 10
 )
 
-// Verdict is the result of comparing one partition.
-type Verdict uint8
+// CompareResult is the result of comparing one partition.
+type CompareResult uint8
 
 // The possible results of a comparison.
 const (
-	// VerdictRejected means that the receiver has a different placement hash, does not own the
+	// CompareRejected means that the receiver has a different placement hash, does not own the
 	// partition, or cannot read it. The roots were not compared.
-	VerdictRejected Verdict = iota
-	// VerdictEqual means that the roots are equal.
-	VerdictEqual
-	// VerdictDiffers means that the roots differ.
-	VerdictDiffers
-	// VerdictBusy means that the roots were not compared, because exchanges of the partition are
+	CompareRejected CompareResult = iota
+	// CompareEqual means that the roots are equal.
+	CompareEqual
+	// CompareDiffers means that the roots differ.
+	CompareDiffers
+	// CompareBusy means that the roots were not compared, because exchanges of the partition are
 	// suspended or it is being exchanged with another owner. A second exchange would transfer the
 	// same objects twice.
-	VerdictBusy
-	// VerdictListed means that the roots differ, and the reply lists the keys of the differing
+	CompareBusy
+	// CompareListed means that the roots differ, and the reply lists the keys of the differing
 	// leaves.
-	VerdictListed
+	CompareListed
 )
 
 // Comparison is the reply about one partition.
 type Comparison struct {
-	Verdict Verdict
+	Result CompareResult
 	// Inner holds the salted digests of the receiver's inner nodes. It is set only if they were
-	// requested and the result is [VerdictDiffers].
+	// requested and the result is [CompareDiffers].
 	Inner [merkle.Fanout]merkle.Digest
 	// Leaves holds the differing leaves in ascending order, each with all of the receiver's keys.
-	// It is set only if the result is [VerdictListed].
+	// It is set only if the result is [CompareListed].
 	Leaves []LeafKeys
 }
 
@@ -149,10 +149,10 @@ type PushRequest struct {
 // PullRequest requests the next page of a snapshot of the listed partitions, which are sent in
 // order. The owner sends exactly one page per request, which provides flow control.
 type PullRequest struct {
-	// Claims lists the partitions that remain to be sent. The owner rejects those whose placement
-	// hash differs from its own.
-	Claims []ring.PartitionVersion
-	// After is the last key of Claims[0] that the requester has received, or zero.
+	// Partitions lists the partitions that remain to be sent. The owner rejects those whose
+	// placement hash differs from its own.
+	Partitions []ring.PartitionVersion
+	// After is the last key of Partitions[0] that the requester has received, or zero.
 	After object.Ref
 	// MaxBytes limits the size of the objects in the page. The first object is returned even if it
 	// is larger.

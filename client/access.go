@@ -321,6 +321,9 @@ type RestoredUsers struct {
 	// RevokedCertificates holds the fingerprints that it had revoked. They are now revoked here too.
 	RevokedUsers        []string `json:"revoked_users,omitempty"`
 	RevokedCertificates []string `json:"revoked_certificates,omitempty"`
+	// NotRevoked names the users that had been removed from the backup's cluster, but exist in this
+	// one. They keep their access. [FirstAdmin] is the usual case, because every cluster starts with it.
+	NotRevoked []string `json:"not_revoked,omitempty"`
 }
 
 // RestoredUser is a user that a restore has added.

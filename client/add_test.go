@@ -45,8 +45,8 @@ func TestAdd(t *testing.T) {
 		t.Errorf("an answer without a count: %v", err)
 	}
 	for _, bad := range []error{
-		second(c.Add(t.Context(), "b/c", "k", 1, nil)), second(c.Add(t.Context(), "b", "", 1, nil)), second(c.Add(t.Context(), "b", "k", 1, &AddOptions{TTL: -1})),
-		second(c.Add(t.Context(), "b", "k", 1, &AddOptions{Consistency: Consistency{W: -1}})),
+		errorOf(c.Add(t.Context(), "b/c", "k", 1, nil)), errorOf(c.Add(t.Context(), "b", "", 1, nil)), errorOf(c.Add(t.Context(), "b", "k", 1, &AddOptions{TTL: -1})),
+		errorOf(c.Add(t.Context(), "b", "k", 1, &AddOptions{Consistency: Consistency{W: -1}})),
 	} {
 		if !errors.Is(bad, ErrInvalid) {
 			t.Errorf("%v", bad)
@@ -54,7 +54,7 @@ func TestAdd(t *testing.T) {
 	}
 }
 
-func second[T any](_ T, err error) error { return err }
+func errorOf[T any](_ T, err error) error { return err }
 
 // The attempts of one Add are one increment, and none begins that may end after
 // the cluster has forgotten the first.
@@ -67,7 +67,7 @@ func TestAddRetriesWithinDedupWindow(t *testing.T) {
 		{3 * time.Second, 9 * time.Second, 30*time.Minute - 9*time.Second},
 	} {
 		synctest.Test(t, func(t *testing.T) {
-			s := &script{play: []any{func() *http.Response { return problemReply(503, `,"maybe_applied":true`, "Retry-After", "1") }}}
+			s := &scriptedTransport{outcomes: []any{func() *http.Response { return problemReply(503, `,"maybe_applied":true`, "Retry-After", "1") }}}
 			c := s.client(t, Options{Endpoints: []string{"a:1"}, Attempts: 5000, Timeout: time.Hour, AttemptTimeout: tt.attempt})
 			_, err := c.Add(t.Context(), "b", "k", 1, &AddOptions{Timeout: tt.timeout})
 			if err == nil || !MaybeApplied(err) || !strings.Contains(err.Error(), "may have been applied") {
@@ -85,7 +85,7 @@ func TestAddRetriesWithinDedupWindow(t *testing.T) {
 		})
 	}
 	synctest.Test(t, func(t *testing.T) {
-		s := &script{play: []any{func() *http.Response { return problemReply(503, `,"maybe_applied":false`) }}}
+		s := &scriptedTransport{outcomes: []any{func() *http.Response { return problemReply(503, `,"maybe_applied":false`) }}}
 		_, err := s.client(t, Options{Endpoints: []string{"a:1"}, Attempts: 2}).Add(t.Context(), "b", "k", 1, nil)
 		if err == nil || MaybeApplied(err) || !strings.Contains(err.Error(), "(nothing was added)") {
 			t.Errorf("%v", err)
@@ -99,7 +99,7 @@ func TestBatchOfAdds(t *testing.T) {
 		case op["op"] != "add":
 			return object{"status": 204}
 		case try == 1:
-			return failed(503, "quorum-not-reached", object{"maybe_applied": true})
+			return failedResult(503, "quorum-not-reached", object{"maybe_applied": true})
 		}
 		return object{"status": 200, "value": "-3", "encoding": "utf-8", "content_type": "application/json", "dot": "d", "modified": "2026-03-01T12:00:00Z"}
 	})
@@ -121,13 +121,13 @@ func TestBatchOfAdds(t *testing.T) {
 }
 
 func TestPrevious(t *testing.T) {
-	answer := `{"context":"seen","previous":[{"dot":"d","content_type":"text/plain","modified":"2026-03-01T12:00:00.5Z","encoding":"base64","value":"/w=="}]}`
+	response := `{"context":"seen","previous":[{"dot":"d","content_type":"text/plain","modified":"2026-03-01T12:00:00.5Z","encoding":"base64","value":"/w=="}]}`
 	var got *http.Request
 	srv := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		got = r
 		w.Header().Set(headerReplicas, "acked=2 hinted=0 required=2")
 		w.Header().Set(headerCoordinator, "n1")
-		_, _ = w.Write([]byte(answer))
+		_, _ = w.Write([]byte(response))
 	}))
 	defer srv.Close()
 	c := newClient(t, Options{Endpoints: []string{srv.URL}, DisableRing: true})
@@ -140,13 +140,13 @@ func TestPrevious(t *testing.T) {
 	if got.Method != http.MethodGet || got.URL.RawQuery != "r=2&previous=true" || got.Header.Get(headerContext) != "c" {
 		t.Errorf("%s %s", got.Method, got.URL)
 	}
-	answer = `{"context":"seen","previous":[]}`
+	response = `{"context":"seen","previous":[]}`
 	if p, err = c.Previous(t.Context(), "b", "k", nil); err != nil || len(p.Values) != 0 || got.URL.RawQuery != "previous=true" {
 		t.Errorf("%+v, %v", p, err)
 	}
-	for _, answer = range []string{"", `{"previous":[{"encoding":"x"}]}`} {
+	for _, response = range []string{"", `{"previous":[{"encoding":"x"}]}`} {
 		if _, err = c.Previous(t.Context(), "b", "k", nil); err == nil {
-			t.Errorf("%q is no answer", answer)
+			t.Errorf("%q is no answer", response)
 		}
 	}
 }

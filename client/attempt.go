@@ -64,12 +64,15 @@ func (c *Client) do(ctx context.Context, k *call) (*response, error) {
 	}
 	if _, ok := ctx.Deadline(); !ok {
 		var cancel context.CancelFunc
-		ctx, cancel = context.WithTimeout(ctx, max(c.opts.Timeout, k.timeout+deadlineSlack))
+		ctx, cancel = context.WithTimeout(ctx, max(c.opts.Timeout, k.timeout+deadlineSlack)+time.Duration(c.opts.Attempts)*k.wait)
 		defer cancel()
 	}
 	c.maybeRefreshRing()
 	fail := &Error{Op: k.op, Bucket: k.bucket, Key: k.key}
 	hash, rotation := keyHash(k.bucket, k.key), c.rotation.Add(1)-1
+	if k.rotation != nil {
+		rotation = *k.rotation
+	}
 	var tried []*endpoint
 	// An error response is more informative than a later connection failure, so it is kept.
 	gotResponse := false
@@ -77,14 +80,7 @@ func (c *Client) do(ctx context.Context, k *call) (*response, error) {
 	// them one by one would use up the call's time, so the configured endpoints come next.
 	membersMayBeUnreachable := false
 	for {
-		// Writes prefer the first owner, so that a single replica assigns the key's dots and the
-		// version vector stays short. Reads are spread over all owners.
-		e, _ := c.routesFor(k).pick(hash, rotation, !k.write, tried, c.now())
-		if k.only == nil && (membersMayBeUnreachable || len(c.opts.Fallbacks) > 0) {
-			if given, fresh := (&routes{all: c.configured}).pick(0, rotation, false, tried, c.now()); fresh {
-				e = given
-			}
-		}
+		e := c.pickEndpoint(k, hash, rotation, tried, membersMayBeUnreachable)
 		start := c.now()
 		out := c.attempt(ctx, k, e)
 		if out.maybeApplied && k.began == 0 {
@@ -99,13 +95,16 @@ func (c *Client) do(ctx context.Context, k *call) (*response, error) {
 		if errors.Is(out.err, ErrNotFound) {
 			return nil, out.err
 		}
+		if k.rotation != nil {
+			*k.rotation++ // A hung node would block for a whole wait, so start the next call elsewhere.
+		}
 		if !out.noResponse || !gotResponse {
 			fail.Err = out.err
 		}
 		gotResponse = gotResponse || !out.noResponse
 		membersMayBeUnreachable = e.advertised && isTimeout(out.err)
 		tried = append(tried, e)
-		if !out.retryable || fail.Attempts >= c.opts.Attempts || !c.waitToRetry(ctx, k, rotation, tried, out) || c.pastRetryDeadline(k) {
+		if !out.retryable || k.atMostOnce && fail.MaybeApplied || fail.Attempts >= c.opts.Attempts || !c.waitToRetry(ctx, k, rotation, tried, out) || c.pastRetryDeadline(k) {
 			break
 		}
 	}
@@ -113,6 +112,20 @@ func (c *Client) do(ctx context.Context, k *call) (*response, error) {
 		fail.Err = fmt.Errorf("%w; last error: %w", cause, fail.Err)
 	}
 	return nil, fail
+}
+
+// pickEndpoint chooses the endpoint for the next attempt of k. If preferConfigured is set, it tries
+// Options.Endpoints before the members' own addresses.
+func (c *Client) pickEndpoint(k *call, hash, rotation uint64, tried []*endpoint, preferConfigured bool) *endpoint {
+	if k.pinned == nil && (preferConfigured || len(c.opts.Fallbacks) > 0) {
+		if given, fresh := (&routes{all: c.configured}).pick(0, rotation, false, tried, c.now()); fresh {
+			return given
+		}
+	}
+	// Writes prefer the first owner, so that a single replica assigns the key's dots and the
+	// version vector stays short. Reads are spread over all owners.
+	e, _ := c.routesFor(k).pick(hash, rotation, !k.write, tried, c.now())
+	return e
 }
 
 // isTimeout reports whether an attempt failed because the network did not deliver a response in
@@ -129,8 +142,8 @@ func (c *Client) pastRetryDeadline(k *call) bool { return k.retryUntil != 0 && c
 func (c *Client) routesFor(k *call) *routes {
 	r := c.routes.Load()
 	switch {
-	case k.only != nil:
-		return &routes{all: []*endpoint{k.only}}
+	case k.pinned != nil:
+		return &routes{all: []*endpoint{k.pinned}}
 	case k.bucket == "":
 		return &routes{all: r.all}
 	default:
@@ -176,7 +189,7 @@ func (c *Client) attempt(ctx context.Context, k *call, e *endpoint) outcome {
 	if k.timeout > 0 {
 		limit = k.timeout + deadlineSlack
 	}
-	attemptCtx, cancel := context.WithTimeout(ctx, limit)
+	attemptCtx, cancel := context.WithTimeout(ctx, limit+k.wait)
 	defer cancel()
 	var sent atomic.Bool
 	sent.Store(!c.traced)
@@ -224,12 +237,12 @@ func (c *Client) classifyTransportError(ctx context.Context, k *call, e *endpoin
 // retry.
 func (c *Client) classifyResponse(k *call, e *endpoint, a *response) outcome {
 	e.recordResponse()
-	if a.status < 400 && a.status != http.StatusNotModified {
+	if a.status < 400 && (a.status != http.StatusNotModified || k.wait > 0) {
 		return outcome{resp: a}
 	}
 	p := a.problem(time.Now())
 	if token, ok := a.header[headerContext]; a.status == http.StatusNotFound && (ok || p.Type == problemKeyNotFound) {
-		return outcome{err: &NotFoundError{Bucket: k.bucket, Key: k.key, Context: strings.Join(token, "")}}
+		return outcome{err: &NotFoundError{Bucket: k.bucket, Key: k.key, Context: strings.Join(token, ""), ETag: a.header.Get("Etag")}}
 	}
 	out := outcome{err: p, maybeApplied: k.write && *p.MaybeApplied}
 	switch a.status {
@@ -237,10 +250,10 @@ func (c *Client) classifyResponse(k *call, e *endpoint, a *response) outcome {
 		switch {
 		case c.reloadCredentials() != a.generation:
 			out.retryable = true
-		case a.connClosed && c.opts.TLS != nil && c.authorization.Load() == nil && !k.redialled:
+		case a.connClosed && c.opts.TLS != nil && c.authorization.Load() == nil && !k.reconnected:
 			// The connection may have been opened before the client's certificate was renewed.
 			c.http.Load().CloseIdleConnections()
-			k.redialled, out.retryable = true, true
+			k.reconnected, out.retryable = true, true
 		}
 	case http.StatusTooManyRequests, http.StatusBadGateway, http.StatusServiceUnavailable, http.StatusGatewayTimeout:
 		out.retryable, out.minDelay = true, p.RetryAfter
@@ -255,8 +268,8 @@ func (c *Client) classifyResponse(k *call, e *endpoint, a *response) outcome {
 	return out
 }
 
-// send performs one HTTP round trip and reads the entire response.
-func (c *Client) send(ctx context.Context, k *call, e *endpoint) (*response, error) {
+// newRequest builds the HTTP request for one attempt of k.
+func (c *Client) newRequest(ctx context.Context, k *call, e *endpoint) *http.Request {
 	u := e.resolve(k.path, k.rawPath, k.query)
 	req := (&http.Request{
 		Method: k.method, URL: u, Host: u.Host, Header: k.header.Clone(),
@@ -285,12 +298,22 @@ func (c *Client) send(ctx context.Context, k *call, e *endpoint) (*response, err
 		}
 		req.Header.Set("Idempotency-Age", strconv.FormatInt(age.Milliseconds(), 10))
 	}
+	return req
+}
+
+// send performs one HTTP round trip and reads the entire response.
+func (c *Client) send(ctx context.Context, k *call, e *endpoint) (*response, error) {
 	generation := c.files.generation.Load()
-	resp, err := c.roundTrip(req)
+	resp, err := c.roundTrip(c.newRequest(ctx, k, e))
 	if err != nil {
 		return nil, err
 	}
 	defer func() { _ = resp.Body.Close() }()
+	return c.readResponse(resp, generation)
+}
+
+// readResponse reads the body of resp. generation identifies the credentials of the request.
+func (c *Client) readResponse(resp *http.Response, generation uint64) (_ *response, err error) {
 	a := &response{status: resp.StatusCode, header: resp.Header, connClosed: resp.Close, generation: generation}
 	limit := c.opts.MaxResponseBytes
 	if a.status >= 400 {

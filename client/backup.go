@@ -41,15 +41,16 @@ type Backup struct {
 	Began     Time   `json:"began,omitzero"`
 	// Updated is the time of completion or, for an unfinished backup, of the last checkpoint.
 	Updated Time `json:"updated,omitzero"`
-	// Only lists the buckets that were requested. It is empty for a backup of the whole cluster.
-	Only []string `json:"only,omitempty"`
+	// SelectedBuckets lists the buckets that were requested. It is empty for a backup of the whole
+	// cluster.
+	SelectedBuckets []string `json:"only,omitempty"`
 	// KeyID identifies the encryption key, if the backup is encrypted. It is not secret.
 	KeyID string `json:"key_id,omitempty"`
-	// Missed lists the members that were unavailable during part of the backup, and MissedAtOnce is
-	// the largest number that were unavailable at the same time. The backup contains every earlier
-	// write that was stored on more than MissedAtOnce nodes.
-	Missed       []string `json:"missed,omitempty"`
-	MissedAtOnce int      `json:"missed_at_once"`
+	// Unavailable lists the members that were unavailable during part of the backup, and
+	// MaxUnavailable is the largest number that were unavailable at the same time. The backup
+	// contains every earlier write that was stored on more than MaxUnavailable nodes.
+	Unavailable    []string `json:"missed,omitempty"`
+	MaxUnavailable int      `json:"missed_at_once"`
 	// Keys is the number of keys, excluding deleted keys. StoredBytes is the total size of the
 	// backup's part files. NewBytes is the size of the parts that it did not reuse from an earlier
 	// backup.
@@ -178,7 +179,8 @@ type BackupJob struct {
 	LeftDeleted int64 `json:"left_deleted,omitempty"`
 	// Expired counts the keys that have no live value in the backup.
 	Expired int64 `json:"expired,omitempty"`
-	// Failed counts the keys that were in damaged files, or that the job did not reach.
+	// Failed counts the keys that were in damaged files, that the job did not reach, or whose merged
+	// number would overflow 64 bits.
 	Failed int64 `json:"failed,omitempty"`
 	// Deleted counts the keys that a rewind deleted because the backup has no live value for them.
 	Deleted int64 `json:"deleted,omitempty"`

@@ -9,10 +9,10 @@ import (
 	"time"
 )
 
-// survivor is a node that cannot reach n1, and finishes any job at once.
-type survivor struct{}
+// survivingNode is a node that cannot reach n1, and finishes any job at once.
+type survivingNode struct{}
 
-func (survivor) RoundTrip(r *http.Request) (*http.Response, error) {
+func (survivingNode) RoundTrip(r *http.Request) (*http.Response, error) {
 	var doc any = BackupJobs{Unreachable: []string{"n1"}}
 	if r.Method == http.MethodPost {
 		job := BackupJob{Node: "n2", State: JobDone}
@@ -26,7 +26,7 @@ func (survivor) RoundTrip(r *http.Request) (*http.Response, error) {
 
 func TestRestoreWithUnresponsiveNode(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c, err := New(Options{Endpoints: []string{"n2:4700"}, DisableRing: true, HTTPClient: &http.Client{Transport: survivor{}}})
+		c, err := New(Options{Endpoints: []string{"n2:4700"}, DisableRing: true, HTTPClient: &http.Client{Transport: survivingNode{}}})
 		if err != nil {
 			t.Fatal(err)
 		}

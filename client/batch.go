@@ -10,6 +10,7 @@ import (
 	"net/http"
 	"slices"
 	"strconv"
+	"strings"
 	"time"
 	"unicode/utf8"
 )
@@ -26,15 +27,17 @@ const (
 	OpPut    OpKind = "put"
 	OpDelete OpKind = "delete"
 	OpAdd    OpKind = "add"
+	OpPatch  OpKind = "patch"
 )
 
 // Op is one operation in a batch. Its fields correspond to the arguments of [Client.Get],
-// [Client.Put], [Client.Delete] and [Client.Add]. Fields that do not apply to Kind must be zero.
+// [Client.Put], [Client.Delete], [Client.Add] and [Client.PatchJSON]. Fields that do not apply to
+// Kind must be zero.
 type Op struct {
 	Kind OpKind
 	Key  string
 	// Data is the value that a put writes. ContentType, Meta and TTL are stored with it. TTL also
-	// applies to an add.
+	// applies to an add and a patch. For a patch, Data is a JSON merge patch or a JSON list of [MapOp].
 	Data        []byte
 	ContentType string
 	Meta        map[string]string
@@ -59,6 +62,8 @@ type Result struct {
 	Written *WriteResult
 	// Count is the value of the counter after an add.
 	Count int64
+	// Document is the JSON of the map after a patch.
+	Document []byte
 	// Err is the error that the equivalent single-key call would have returned: a [*NotFoundError],
 	// a [*SiblingsError] or an [*Error].
 	Err error
@@ -75,6 +80,9 @@ type BatchOptions struct {
 	// FirstTry declares that none of the idempotency keys of the puts and deletes has been sent
 	// before. See [PutOptions] for the cost that this avoids.
 	FirstTry bool
+	// Typed returns the values of a "map" bucket in their typed form; see [TypedMap]. It has no effect
+	// in other buckets.
+	Typed bool
 }
 
 // Batch executes up to [MaxBatch] operations on one bucket in as few requests as possible, and
@@ -82,7 +90,7 @@ type BatchOptions struct {
 // in no particular order, and each succeeds or fails on its own.
 //
 // Operations that fail with a transient error are retried like single calls, for up to
-// Options.Attempts attempts. A batch that contains increments is also subject to the time limit of
+// Options.Attempts attempts. A batch that contains increments or patches is also subject to the time limit of
 // [Client.Add].
 //
 // A non-nil error applies to the whole batch, and the results are then nil. If it wraps
@@ -146,7 +154,7 @@ func (c *Client) newBatch(bucket string, ops []Op, o *BatchOptions) (*batch, err
 	}
 	b.call.header.Set("Content-Type", "application/json")
 	b.call.freshKeys = o.FirstTry || !slices.ContainsFunc(ops, func(op Op) bool { return op.IdempotencyKey != "" })
-	if slices.ContainsFunc(ops, func(op Op) bool { return op.Kind == OpAdd }) {
+	if slices.ContainsFunc(ops, func(op Op) bool { return op.Kind == OpAdd || op.Kind == OpPatch }) {
 		timeout, until := c.addTimeouts(o.Timeout)
 		b.call.retryUntil = until
 		if err := b.call.setParams(o.Consistency, timeout, 0); err != nil {
@@ -154,6 +162,9 @@ func (c *Client) newBatch(bucket string, ops []Op, o *BatchOptions) (*batch, err
 		}
 	} else if err := b.call.setParams(o.Consistency, o.Timeout, 0); err != nil {
 		return nil, err
+	}
+	if o.Typed {
+		b.call.query = strings.TrimPrefix(b.call.query+"&typed=true", "&")
 	}
 	for i := range ops {
 		b.pending[i] = i
@@ -170,16 +181,18 @@ func (d *OpDocument) set(bucket string, op *Op) error {
 	if err := checkNames(bucket, op.Key); err != nil {
 		return err
 	}
-	hasValue := op.Data != nil || op.ContentType != "" || len(op.Meta) > 0 || op.Replace
-	isAdd := op.Kind == OpAdd
+	isAdd, isPatch := op.Kind == OpAdd, op.Kind == OpPatch
+	hasValue := op.Data != nil && !isPatch || op.ContentType != "" || len(op.Meta) > 0 || op.Replace
 	switch {
-	case op.Kind != OpGet && op.Kind != OpPut && op.Kind != OpDelete && !isAdd:
+	case op.Kind != OpGet && op.Kind != OpPut && op.Kind != OpDelete && !isAdd && !isPatch:
 		return fmt.Errorf("%w: unknown operation kind %q", ErrInvalid, op.Kind)
 	case hasValue && op.Kind != OpPut, op.IdempotencyKey != "" && op.Kind == OpGet,
-		op.TTL != 0 && op.Kind != OpPut && !isAdd, op.Delta != 0 && !isAdd, op.Context != "" && isAdd:
+		op.TTL != 0 && op.Kind != OpPut && !isAdd && !isPatch, op.Delta != 0 && !isAdd, op.Context != "" && isAdd:
 		return fmt.Errorf("%w: %s operation sets fields that do not apply to it", ErrInvalid, op.Kind)
 	case op.Replace && op.Context != "":
 		return fmt.Errorf("%w: Replace and Context cannot both be set", ErrInvalid)
+	case isPatch && !json.Valid(op.Data):
+		return fmt.Errorf("%w: the Data of a patch is not valid JSON", ErrInvalid)
 	case op.TTL < 0:
 		return fmt.Errorf("%w: TTL must not be negative", ErrInvalid)
 	}
@@ -190,6 +203,8 @@ func (d *OpDocument) set(bucket string, op *Op) error {
 		d.Value, d.ValueBase64 = textOrBase64(op.Data)
 	case OpAdd:
 		d.Delta = &op.Delta
+	case OpPatch:
+		d.Patch = op.Data
 	}
 	if op.TTL > 0 {
 		d.TTL = orNull(op.TTL.String())
@@ -281,6 +296,9 @@ func (b *batch) recordResult(i int, r *ResultDocument, a *response, round int) b
 			// The increment was applied even if the count in the response cannot be parsed.
 			count, _ := r.sibling()
 			res.Count, _ = strconv.ParseInt(string(count.Data), 10, 64)
+		}
+		if op.Kind == OpPatch && r.SiblingDocument != nil {
+			res.Document = []byte(r.Value)
 		}
 	}
 	return false

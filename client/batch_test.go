@@ -19,7 +19,7 @@ type batchServer struct {
 	requests []string // bodies
 	queries  []string
 	tries    map[string]int
-	answer   func(op map[string]any, try int) any
+	respond  func(op map[string]any, try int) any
 	fail     func(w http.ResponseWriter, request int) bool // answers in place of the results
 }
 
@@ -44,15 +44,15 @@ func (s *batchServer) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	for _, op := range doc.Operations {
 		key, _ := op["key"].(string)
 		s.tries[key]++
-		results = append(results, s.answer(op, s.tries[key]))
+		results = append(results, s.respond(op, s.tries[key]))
 	}
 	w.Header().Set(headerCoordinator, "n1")
 	_ = json.NewEncoder(w).Encode(map[string]any{"results": results})
 }
 
-func batchClient(t *testing.T, answer func(op map[string]any, try int) any) (*Client, *batchServer) {
+func batchClient(t *testing.T, respond func(op map[string]any, try int) any) (*Client, *batchServer) {
 	t.Helper()
-	s := &batchServer{tries: map[string]int{}, answer: answer}
+	s := &batchServer{tries: map[string]int{}, respond: respond}
 	srv := httptest.NewServer(s)
 	t.Cleanup(srv.Close)
 	return newClient(t, Options{Endpoints: []string{srv.URL}, DisableRing: true, Backoff: time.Millisecond, Attempts: 3}), s
@@ -60,7 +60,7 @@ func batchClient(t *testing.T, answer func(op map[string]any, try int) any) (*Cl
 
 type object = map[string]any
 
-func failed(status int, slug string, more object) object {
+func failedResult(status int, slug string, more object) object {
 	p := object{"type": "/problems/" + slug, "title": "T", "status": status, "detail": "D", "retryable": true}
 	for k, v := range more {
 		p[k] = v
@@ -82,9 +82,9 @@ func TestBatchResults(t *testing.T) {
 		case "two":
 			return object{"status": 300, "context": "both", "siblings": []object{one, {"dot": "d2", "modified": "2026-03-02T12:00:00Z", "encoding": "utf-8", "value": "new"}}}
 		case "absent":
-			return failed(404, "key-not-found", nil)
+			return failedResult(404, "key-not-found", nil)
 		case "large":
-			return failed(413, "value-too-large", nil)
+			return failedResult(413, "value-too-large", nil)
 		}
 		return object{"status": 204, "context": "written", "etag": `"w"`, "replicas": "acked=3 hinted=0 required=2", "coordinator": "n2"}
 	})
@@ -140,15 +140,15 @@ func TestBatchRetries(t *testing.T) {
 		if key, ok := op["idempotency_key"].(string); ok && keys[op["key"]] == "" {
 			keys[op["key"]] = key
 		} else if ok && keys[op["key"]] != key {
-			return failed(400, "another-key", nil)
+			return failedResult(400, "another-key", nil)
 		}
 		switch {
 		case op["key"] == "never":
-			return failed(503, "quorum-not-reached", object{"maybe_applied": try == 1})
+			return failedResult(503, "quorum-not-reached", object{"maybe_applied": try == 1})
 		case op["key"] == "soon" && try < 3:
-			return failed(504, "deadline-exceeded", object{"maybe_applied": true})
+			return failedResult(504, "deadline-exceeded", object{"maybe_applied": true})
 		case op["key"] == "wrong":
-			return failed(409, "too-many-siblings", nil)
+			return failedResult(409, "too-many-siblings", nil)
 		}
 		return object{"status": 204}
 	})
@@ -170,9 +170,9 @@ func TestBatchRetries(t *testing.T) {
 func TestBatchResumesTruncatedResponse(t *testing.T) {
 	c, s := batchClient(t, nil)
 	served := 0
-	s.answer = func(op object, try int) any {
+	s.respond = func(op object, try int) any {
 		if served++; served%4 == 0 {
-			return failed(413, "batch-answer-too-large", nil)
+			return failedResult(413, "batch-answer-too-large", nil)
 		}
 		return object{"status": 200, "encoding": "utf-8", "value": op["key"]}
 	}
@@ -192,7 +192,7 @@ func TestBatchResumesTruncatedResponse(t *testing.T) {
 	if len(s.requests) <= 3 {
 		t.Errorf("%d requests are no more than attempts", len(s.requests))
 	}
-	s.answer = func(object, int) any { return failed(413, "batch-answer-too-large", nil) }
+	s.respond = func(object, int) any { return failedResult(413, "batch-answer-too-large", nil) }
 	if rs, err := c.Batch(t.Context(), "b", ops[:1], nil); err != nil || rs[0].Err == nil {
 		t.Errorf("one that never fits: %+v, %v", rs, err)
 	}
@@ -210,9 +210,9 @@ func TestBatchFailsAsAWhole(t *testing.T) {
 	if rs, err := c.Batch(t.Context(), "b", put, nil); err != nil || rs[0].Err != nil {
 		t.Errorf("after a refusal: %+v, %v", rs, err)
 	}
-	for body, maybe := range map[string]bool{`{"results":[]}`: true, "x": true} {
+	for body, maybeApplied := range map[string]bool{`{"results":[]}`: true, "x": true} {
 		s.fail = func(w http.ResponseWriter, _ int) bool { _, _ = w.Write([]byte(body)); return true }
-		if rs, err := c.Batch(t.Context(), "b", put, nil); err == nil || rs != nil || MaybeApplied(err) != maybe {
+		if rs, err := c.Batch(t.Context(), "b", put, nil); err == nil || rs != nil || MaybeApplied(err) != maybeApplied {
 			t.Errorf("%s: %+v, %v", body, rs, err)
 		}
 	}

@@ -43,7 +43,7 @@ type BucketUsage struct {
 // BucketProperties are the settings of a bucket. The zero value of each field selects the default.
 type BucketProperties struct {
 	// Conflicts selects how concurrent writes to one key are resolved: "siblings", "lww", "max",
-	// "min", "union", "json-merge", "counter", "redis" or "linearizable".
+	// "min", "map", "counter", "redis" or "linearizable".
 	Conflicts string
 	// Consistency is the default level for requests that do not specify one. R and W override it,
 	// and range from 1 to the replication factor.
@@ -59,6 +59,9 @@ type BucketProperties struct {
 	// produce.
 	MaxSiblings   int
 	MaxValueBytes int64
+	// Changes is how long the nodes keep the journal of the bucket's change feed, from 1 s to 365
+	// days. Zero means that the bucket has no feed. See [Client.Changes].
+	Changes time.Duration
 }
 
 // bucketDocument is the JSON representation of a bucket in the HTTP API.
@@ -82,6 +85,8 @@ type propertiesDocument struct {
 	TTL           *string `json:"ttl"`
 	MaxSiblings   *int    `json:"max_siblings"`
 	MaxValueBytes *int64  `json:"max_value_bytes"`
+	// Changes is omitted if it is null, because nodes of earlier releases reject the property.
+	Changes *string `json:"changes,omitempty"`
 }
 
 // UnmarshalJSON decodes a bucket from its representation in the HTTP API.
@@ -100,6 +105,11 @@ func (b *Bucket) UnmarshalJSON(text []byte) (err error) {
 			return fmt.Errorf("client: parse ttl of bucket %s: %w", doc.Name, err)
 		}
 	}
+	if d.Changes != nil {
+		if b.Properties.Changes, err = time.ParseDuration(*d.Changes); err != nil {
+			return fmt.Errorf("client: parse changes of bucket %s: %w", doc.Name, err)
+		}
+	}
 	return nil
 }
 
@@ -114,6 +124,9 @@ func (p *BucketProperties) document() propertiesDocument {
 		MaxSiblings: orNull(p.MaxSiblings), MaxValueBytes: orNull(p.MaxValueBytes)}
 	if p.TTL != 0 {
 		d.TTL = orNull(FormatDuration(p.TTL))
+	}
+	if p.Changes != 0 {
+		d.Changes = orNull(FormatDuration(p.Changes))
 	}
 	return d
 }

@@ -61,8 +61,8 @@ func TestBuckets(t *testing.T) {
 		t.Errorf("%s %s: %+v, %v", n.method, n.path, one, err)
 	}
 	text, err := json.Marshal(sessions)
-	var again Bucket
-	if err != nil || json.Unmarshal(text, &again) != nil || !reflect.DeepEqual(again, sessions) {
+	var second Bucket
+	if err != nil || json.Unmarshal(text, &second) != nil || !reflect.DeepEqual(second, sessions) {
 		t.Errorf("%s, %v", text, err)
 	}
 }

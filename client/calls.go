@@ -53,6 +53,8 @@ type GetOptions struct {
 	Context string
 	// Resolve overrides [Options.Resolve] for this call.
 	Resolve Resolver
+	// Typed requests the typed form of a map; see [TypedMap]. Other values are not affected.
+	Typed bool
 }
 
 // NoContext is the causal context that covers no writes. A put with this context supersedes
@@ -128,7 +130,7 @@ type call struct {
 	path      string // The unescaped path.
 	rawPath   string // The escaped path, as sent.
 	query     string
-	only      *endpoint // The node to send to, or nil for any node.
+	pinned    *endpoint // The node to send to, or nil for any node.
 	header    http.Header
 	body      []byte
 	write     bool
@@ -136,11 +138,16 @@ type call struct {
 	// Start of the first attempt that may have been applied, by [Client.now], or 0.
 	began   time.Duration
 	timeout time.Duration // The server-side timeout, or 0 for the server's default.
+	wait    time.Duration // How long the server may hold the request, in addition to timeout.
+	// rotation, if not nil, replaces the client's counter that spreads calls over the endpoints.
+	rotation *uint64
 	// No attempt starts after this time, by [Client.now]. Zero means no limit.
 	retryUntil time.Duration
+	// The request is not idempotent, so it is not repeated once it may have been applied.
+	atMostOnce bool
 
 	// The client has already reconnected once after its certificate was rejected.
-	redialled bool
+	reconnected bool
 }
 
 // newCall validates the bucket and key, and builds a request for that key.
@@ -215,6 +222,9 @@ func (k *call) setParams(c Consistency, timeout, ttl time.Duration) error {
 	k.query, k.timeout = q.Encode(), timeout
 	return nil
 }
+
+// addParam appends an escaped name=value pair to the query string.
+func (k *call) addParam(pair string) { k.query = strings.TrimPrefix(k.query+"&"+pair, "&") }
 
 // setHeader sets a request header, unless value is empty.
 func (k *call) setHeader(name, value string) {
@@ -302,10 +312,7 @@ func (c *Client) Previous(ctx context.Context, bucket, key string, o *GetOptions
 	if err != nil {
 		return nil, err
 	}
-	if k.query != "" {
-		k.query += "&"
-	}
-	k.query += "previous=true"
+	k.addParam("previous=true")
 	a, err := c.do(ctx, k)
 	if err != nil {
 		return nil, err
@@ -329,6 +336,9 @@ func newGetCall(op, bucket, key string, o *GetOptions) (*call, error) {
 		return nil, err
 	}
 	k.header.Set("Accept", acceptSiblings)
+	if o.Typed {
+		k.header.Set("Accept", TypedMapContentType+", "+acceptSiblings)
+	}
 	k.setHeader(headerContext, o.Context)
 	return k, nil
 }
@@ -347,7 +357,7 @@ func (c *Client) Put(ctx context.Context, bucket, key string, data []byte, o *Pu
 		return nil, err
 	}
 	if !o.Expires.IsZero() {
-		k.query = strings.TrimPrefix(k.query+"&expires_at="+url.QueryEscape(o.Expires.UTC().Format(time.RFC3339Nano)), "&")
+		k.addParam("expires_at=" + url.QueryEscape(o.Expires.UTC().Format(time.RFC3339Nano)))
 	}
 	k.body = data
 	k.header.Set("Content-Type", "application/octet-stream")

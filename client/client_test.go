@@ -165,8 +165,8 @@ func TestSiblings(t *testing.T) {
 	if err != nil || v.Siblings[0].Dot != "1" {
 		t.Errorf("a resolver that reorders reaches the value: %+v, %v", v, err)
 	}
-	refuse := errors.New("no idea")
-	if _, err = c.Get(ctx, "b", "k", &GetOptions{Resolve: func([]Sibling) (Sibling, error) { return Sibling{}, refuse }}); !errors.Is(err, refuse) {
+	reject := errors.New("no idea")
+	if _, err = c.Get(ctx, "b", "k", &GetOptions{Resolve: func([]Sibling) (Sibling, error) { return Sibling{}, reject }}); !errors.Is(err, reject) {
 		t.Errorf("a failed resolver: %v", err)
 	}
 	if _, err := c.Put(ctx, "b", "k", []byte("both"), &PutOptions{Context: v.Context}); err != nil {

@@ -11,7 +11,7 @@ import (
 
 // Cluster is one node's view of the cluster.
 type Cluster struct {
-	// ID is empty if the node has not joined a cluster yet. WaitsFor then holds a human-readable
+	// ID is empty if the node has not joined a cluster yet. WaitingFor then holds a human-readable
 	// reason.
 	ID         string `json:"cluster_id"`
 	MapHash    string `json:"map_hash"`
@@ -19,9 +19,9 @@ type Cluster struct {
 	// Replicas is the replication factor.
 	Replicas int `json:"replicas"`
 	// Node is the name of the node that responded.
-	Node     string   `json:"node"`
-	WaitsFor string   `json:"waits_for,omitempty"`
-	Members  []Member `json:"members"`
+	Node       string   `json:"node"`
+	WaitingFor string   `json:"waits_for,omitempty"`
+	Members    []Member `json:"members"`
 	// Features lists the features that the responding node supports, oldest first.
 	Features []Feature `json:"features,omitempty"`
 }
@@ -33,8 +33,8 @@ type Feature struct {
 	// a required feature can no longer run in the cluster.
 	Permanent bool `json:"permanent"`
 	Required  bool `json:"required"`
-	// Lacking names the members that must be upgraded before the feature can be used.
-	Lacking []string `json:"lacking,omitempty"`
+	// UnsupportedBy names the members that must be upgraded before the feature can be used.
+	UnsupportedBy []string `json:"lacking,omitempty"`
 }
 
 // Member is one node of a [Cluster].
@@ -109,8 +109,8 @@ type Explanation struct {
 	Partition int    `json:"partition"`
 	// Agree reports whether all owners and pending nodes responded and store identical data.
 	Agree bool `json:"agree"`
-	// Verdict is a human-readable explanation of Agree. Programs must not parse it.
-	Verdict  string             `json:"verdict"`
+	// Summary is a human-readable explanation of Agree. Programs must not parse it.
+	Summary  string             `json:"verdict"`
 	Replicas []ExplainedReplica `json:"replicas"`
 }
 
@@ -259,7 +259,7 @@ func callJSON[T any](ctx context.Context, c *Client, k *call) (*T, error) {
 
 // callNodeJSON is like callJSON, but sends the call to the node at address.
 func callNodeJSON[T any](ctx context.Context, c *Client, address string, k *call) (_ *T, err error) {
-	if k.only, err = c.endpoint(address); err != nil {
+	if k.pinned, err = c.endpoint(address); err != nil {
 		return nil, err
 	}
 	return callJSON[T](ctx, c, k)

@@ -11,16 +11,16 @@ import (
 	"time"
 )
 
-// documents answers JSON by path, or a problem, and notes what was asked.
-type documents struct {
-	answers map[string]string // by "METHOD escaped-path"
-	asked   []string
+// documentServer serves a JSON document or a problem for each path, and records the requests.
+type documentServer struct {
+	responses map[string]string // by "METHOD escaped-path"
+	requests  []string
 }
 
-func (d *documents) ServeHTTP(w http.ResponseWriter, r *http.Request) {
+func (d *documentServer) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	path := r.Method + " " + r.URL.EscapedPath()
-	d.asked = append(d.asked, path+"?"+r.URL.RawQuery)
-	body, ok := d.answers[path]
+	d.requests = append(d.requests, path+"?"+r.URL.RawQuery)
+	body, ok := d.responses[path]
 	if !ok {
 		fakeProblem(w, http.StatusNotFound, "no-such-node", nil)
 		return
@@ -32,7 +32,7 @@ func (d *documents) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	_, _ = w.Write([]byte(body))
 }
 
-func documentsClient(t *testing.T, d *documents) (c *Client, address string) {
+func documentsClient(t *testing.T, d *documentServer) (c *Client, address string) {
 	t.Helper()
 	srv := httptest.NewServer(d)
 	t.Cleanup(srv.Close)
@@ -40,7 +40,7 @@ func documentsClient(t *testing.T, d *documents) (c *Client, address string) {
 }
 
 func TestClusterDocument(t *testing.T) {
-	d := &documents{answers: map[string]string{"GET /v1/cluster": `{"cluster_id":"c1","map_hash":"ab","partitions":8,"replicas":2,"node":"n1","members":[
+	d := &documentServer{responses: map[string]string{"GET /v1/cluster": `{"cluster_id":"c1","map_hash":"ab","partitions":8,"replicas":2,"node":"n1","members":[
 		{"name":"n1","id":"01","state":"active","alive":true,"http":"h:1","rpc":"h:2","gossip":"h:3","zone":"z","weight":100,"boot":3,"version":"3.1",
 		 "settled":5,"pending":1,"answered":true,"hints":7,"hint_bytes":700,"draining":true},
 		{"name":"n2","id":"02","state":"joining","answered":false,"hints":0,"usable":true,"breaker":"half_open","in_flight":4,"read_p95_ms":1.5,"write_p95_ms":2}]}`}}
@@ -60,7 +60,7 @@ func TestClusterDocument(t *testing.T) {
 }
 
 func TestExplain(t *testing.T) {
-	d := &documents{answers: map[string]string{"GET /v1/explain/b/a%2F%2E%2E": `{"bucket":"b","key":"a/..","partition":9,"agree":true,"verdict":"well","replicas":[
+	d := &documentServer{responses: map[string]string{"GET /v1/explain/b/a%2F%2E%2E": `{"bucket":"b","key":"a/..","partition":9,"agree":true,"verdict":"well","replicas":[
 		{"node":"n1","role":"owner","hash":"22","hinted":false,"vector":{"feed":2},"siblings":[
 		 {"dot":"feed:2","bytes":12,"modified":"2026-03-01T12:00:00.125Z","expires":"2026-03-01T13:00:00Z","deleted":true}],
 		 "hints":1,"held_for":[{"node":"n4","hash":"11"}],"leaf":{"number":7,"keys":3,"sum":"ab"},"error":""},
@@ -71,7 +71,7 @@ func TestExplain(t *testing.T) {
 		t.Fatal(err)
 	}
 	at := time.Date(2026, 3, 1, 12, 0, 0, 125e6, time.UTC)
-	want := &Explanation{KeyName: KeyName{Bucket: "b", Key: "a/.."}, Partition: 9, Agree: true, Verdict: "well", Replicas: []ExplainedReplica{
+	want := &Explanation{KeyName: KeyName{Bucket: "b", Key: "a/.."}, Partition: 9, Agree: true, Summary: "well", Replicas: []ExplainedReplica{
 		{Node: "n1", Role: "owner", Hash: "22", Vector: map[string]uint64{"feed": 2},
 			Siblings: []ExplainedSibling{{Dot: "feed:2", Bytes: 12, Modified: Time{at}, Expires: Time{time.Date(2026, 3, 1, 13, 0, 0, 0, time.UTC)}, Deleted: true}},
 			Hints:    1, HeldFor: []HeldFor{{"n4", "11"}}, Leaf: &Leaf{Number: 7, Keys: 3, Sum: "ab"}},
@@ -80,14 +80,14 @@ func TestExplain(t *testing.T) {
 	if !reflect.DeepEqual(got, want) {
 		t.Errorf("got %+v\nwant %+v", got, want)
 	}
-	if _, err := c.Explain(context.Background(), "b", ""); !errors.Is(err, ErrInvalid) || len(d.asked) != 1 {
-		t.Errorf("an empty key: %v, %v", err, d.asked)
+	if _, err := c.Explain(context.Background(), "b", ""); !errors.Is(err, ErrInvalid) || len(d.requests) != 1 {
+		t.Errorf("an empty key: %v, %v", err, d.requests)
 	}
 }
 
 // Hints are those of the node that is named, and of no other.
 func TestHintsOfANode(t *testing.T) {
-	one, other := &documents{}, &documents{answers: map[string]string{
+	one, other := &documentServer{}, &documentServer{responses: map[string]string{
 		"GET /v1/hints":         `{"node":"n2","hints":3,"bytes":30,"targets":[{"target":"n4","id":"04","hints":3,"bytes":30,"state":"waiting","delivered":2,"last_error":"refused"}]}`,
 		"POST /v1/hints/replay": `{"pending":3}`,
 	}}
@@ -104,13 +104,13 @@ func TestHintsOfANode(t *testing.T) {
 			t.Errorf("replay of %q: %d, %v", target, n, err)
 		}
 	}
-	if got := strings.Join(other.asked, " "); got != "GET /v1/hints? POST /v1/hints/replay? POST /v1/hints/replay?target=n+4" {
+	if got := strings.Join(other.requests, " "); got != "GET /v1/hints? POST /v1/hints/replay? POST /v1/hints/replay?target=n+4" {
 		t.Errorf("asked %s", got)
 	}
-	if len(one.asked) != 0 {
-		t.Errorf("another node was asked %v", one.asked)
+	if len(one.requests) != 0 {
+		t.Errorf("another node was asked %v", one.requests)
 	}
-	delete(other.answers, "POST /v1/hints/replay")
+	delete(other.responses, "POST /v1/hints/replay")
 	var p *Problem
 	if _, err := c.ReplayHints(ctx, address, "n7"); !errors.As(err, &p) || p.Type != "/problems/no-such-node" || MaybeApplied(err) ||
 		!strings.HasPrefix(err.Error(), "client: replay: D no-such-node (HTTP 404)") {
@@ -124,13 +124,13 @@ func TestHintsOfANode(t *testing.T) {
 // An answer about the cluster that cannot be had from one node is had from
 // another.
 func TestClusterFailsOver(t *testing.T) {
-	s := &script{play: []any{errDial, plain503, func() *http.Response { return reply(200, "application/json", `{"node":"n3"}`) }}}
+	s := &scriptedTransport{outcomes: []any{errDial, plain503, func() *http.Response { return reply(200, "application/json", `{"node":"n3"}`) }}}
 	c := s.client(t, Options{Endpoints: []string{"a:1", "b:1", "c:1"}})
 	got, err := c.Cluster(context.Background())
 	if err != nil || got.Node != "n3" || len(s.sent) != 3 || s.sent[0].host == s.sent[1].host || s.sent[1].host == s.sent[2].host {
 		t.Errorf("%+v, %v, after %v", got, err, s.sent)
 	}
-	s.play = []any{func() *http.Response { return reply(200, "text/html", "<html>") }}
+	s.outcomes = []any{func() *http.Response { return reply(200, "text/html", "<html>") }}
 	if got, err := c.Cluster(context.Background()); err == nil || got != nil || !strings.HasPrefix(err.Error(), "client: cluster: ") {
 		t.Errorf("no document: %+v, %v", got, err)
 	}
@@ -164,7 +164,7 @@ func TestReceipt(t *testing.T) {
 		t.Errorf("without asking: %+v, %v, Prefer %q", w, err, prefer)
 	}
 	// A server that does not know the preference has done the put all the same.
-	prefer204 := &script{play: []any{ok}}
+	prefer204 := &scriptedTransport{outcomes: []any{okResponse}}
 	c = prefer204.client(t, Options{Endpoints: []string{"a:1"}})
 	if w, err = c.Put(context.Background(), "b", "k", nil, &PutOptions{Receipt: true}); err != nil || w.Receipt != nil {
 		t.Errorf("from a server that sends none: %+v, %v", w, err)
@@ -173,7 +173,7 @@ func TestReceipt(t *testing.T) {
 
 // A problem says which replicas failed, and why.
 func TestProblemReplicas(t *testing.T) {
-	s := &script{play: []any{func() *http.Response {
+	s := &scriptedTransport{outcomes: []any{func() *http.Response {
 		return problemReply(503, `,"required":2,"received":1,"replicas":[{"node":"n4","error":"peer unreachable"}]`)
 	}}}
 	c := s.client(t, Options{Endpoints: []string{"a:1"}, Attempts: 1})

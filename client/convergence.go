@@ -48,9 +48,9 @@ type ConvergencePair struct {
 	B string `json:"b"`
 	// ProvenSecondsAgo is the age of the proof, or nil if the owners have never been proven equal.
 	ProvenSecondsAgo *float64 `json:"proven_seconds_ago"`
-	// Holds reports whether the proof is still valid: neither owner has recorded a later event that
+	// Valid reports whether the proof is still valid: neither owner has recorded a later event that
 	// could have made them diverge.
-	Holds bool `json:"holds"`
+	Valid bool `json:"holds"`
 }
 
 // PurgeBlocker is a reason why tombstones are not purged.

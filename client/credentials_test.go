@@ -38,7 +38,7 @@ func (n *tokenNode) RoundTrip(r *http.Request) (*http.Response, error) {
 	case r.Method == http.MethodGet:
 		return reply(404, "", "", headerContext, "c"), nil
 	}
-	return ok(), nil
+	return okResponse(), nil
 }
 
 func TestTokenFileIsReloaded(t *testing.T) {

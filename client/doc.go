@@ -21,19 +21,21 @@
 //
 // [Client.CreateBucket] declares a bucket, and can select a different way to resolve concurrent
 // writes. [Client.Buckets], [Client.ShowBucket] and [Client.DropBucket] list, inspect and drop
-// buckets. [Client.Add] increments a key in a counter bucket, and [Client.Previous] returns the
-// losing values in a last-write-wins bucket. [Client.Keys] iterates over the keys of a bucket in
-// byte order. [Client.Batch] executes many operations in one request.
+// buckets. [Client.Add] increments a key in a counter bucket, [Client.Patch] edits a JSON document
+// in a map bucket, and [Client.Previous] returns the losing values in a last-write-wins bucket.
+// [Client.Keys] iterates over the keys of a bucket in byte order, and [Client.DeletePrefix] deletes
+// the keys with a prefix. [Client.Batch] executes many operations in one request.
+// [Client.Watch] iterates over the changes of a key, and [Client.Changes] over the changes of a bucket.
 //
 // # Cluster administration
 //
 // [Client.Cluster], [Client.Ring], [Client.Where], [Client.Explain], [Client.Convergence],
 // [Client.Repair], [Client.Scrub] and the related status methods monitor and maintain the cluster.
-// Any node can serve them. [Client.Node], [Client.Ready], [Client.Reach], [Client.Hints],
-// [Client.ReplayHints], [Client.Pace] and [Client.SetPace] address a specific node, as does
-// [Client.Fetch], which reads routes that have no dedicated method. [Client.Plan],
-// [Client.SafeToStop], [Client.Leave], [Client.Remove] and [Client.Replace] plan and make
-// membership changes.
+// Any node can serve them. [Client.Node], [Client.Ready], [Client.CheckConnectivity],
+// [Client.Hints], [Client.ReplayHints], [Client.TransferLimit] and [Client.SetTransferLimit]
+// address a specific node, as does [Client.Fetch], which reads routes that have no dedicated
+// method. [Client.Plan], [Client.SafeToStop], [Client.Leave], [Client.Remove] and [Client.Replace]
+// plan and make membership changes.
 //
 // The server marshals the types of this package directly, so their comments also document the JSON
 // of the HTTP API.
@@ -53,9 +55,11 @@
 //   - The error of a failed write reports whether the write may have been applied
 //     ([Error.MaybeApplied]). The flag is false only if no attempt can have been applied.
 //   - Every call terminates: when its context ends, after [Options.Timeout] if the context has no
-//     deadline, or after [Options.Attempts] attempts.
+//     deadline, or after [Options.Attempts] attempts. The exceptions are [Client.Watch],
+//     [Client.Changes], [Client.Lock] and [Client.Elect], which keep trying until their context ends.
 //   - Keys reach the server byte for byte, including slashes, percent signs, dots and NUL.
-//   - The client never reads more than [Options.MaxResponseBytes] of a response.
+//   - The client never reads more than [Options.MaxResponseBytes] of a response, or of one event of
+//     a change feed.
 //   - Routing is only an optimization. Any node can serve any key, so requests still succeed if the
 //     client's ring is stale, wrong or missing, or if only the configured endpoints are reachable.
 //

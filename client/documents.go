@@ -1,6 +1,9 @@
 package client
 
-import "time"
+import (
+	"encoding/json"
+	"time"
+)
 
 // This file defines the wire format of the HTTP API. Only programs that implement the API or call
 // it directly need these types. The methods of [Client] use more convenient ones.
@@ -88,6 +91,19 @@ type KeyDocument struct {
 	Siblings []SiblingDocument `json:"siblings,omitempty"`
 }
 
+// FeedEventDocument is one event of a change feed. Type determines which fields are set.
+type FeedEventDocument struct {
+	Type FeedEventType `json:"type"`
+	// KeyDocument and ETag describe the key of a put or a delete. A delete has no value.
+	KeyDocument
+	ETag string `json:"etag,omitempty"`
+	// Fence is the [Value.Fence] of a put in a linearizable bucket.
+	Fence uint64 `json:"fence,omitempty,string"`
+	*Checkpoint
+	// Error is set in an event of type [FeedError].
+	Error *Problem `json:"error,omitempty"`
+}
+
 // BatchDocument is the body of a batch request, with 1 to [MaxBatch] operations. T is [OpDocument],
 // or a raw type that defers decoding.
 type BatchDocument[T any] struct {
@@ -109,6 +125,7 @@ type OpDocument struct {
 	IdempotencyKey *string           `json:"idempotency_key,omitempty"`
 	Replace        bool              `json:"replace,omitempty"`
 	Delta          *int64            `json:"delta,omitempty"`
+	Patch          json.RawMessage   `json:"patch,omitempty"`
 }
 
 // ResultsDocument is the response to a batch request. The results are in the order of the

@@ -25,7 +25,7 @@ func TestHangingNodeIsSuspended(t *testing.T) {
 					<-r.Context().Done()
 					return nil, r.Context().Err()
 				}
-				return ok(), nil
+				return okResponse(), nil
 			})},
 		})
 		get := func() {
@@ -61,20 +61,20 @@ func TestHangingNodeIsSuspended(t *testing.T) {
 // A node without a quorum is not to blame: the next calls ask it as before.
 func TestQuorumFailureDoesNotSuspendNode(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		s := &script{play: []any{func() *http.Response { return problemReply(503, `,"required":2`, "Retry-After", "7") }, ok}}
+		s := &scriptedTransport{outcomes: []any{func() *http.Response { return problemReply(503, `,"required":2`, "Retry-After", "7") }, okResponse}}
 		c := s.client(t, Options{Endpoints: []string{"a:1", "b:1"}})
 		for range 4 {
 			if _, err := c.Get(context.Background(), "b", "k", nil); err != nil {
 				t.Fatal(err)
 			}
 		}
-		asked := 0
+		requests := 0
 		for _, a := range s.sent[1:] {
 			if a.host == s.sent[0].host {
-				asked++
+				requests++
 			}
 		}
-		if asked == 0 {
+		if requests == 0 {
 			t.Errorf("it was not asked again: %v", s.sent)
 		}
 	})
@@ -108,14 +108,14 @@ func TestDeadEndpointIsSkippedByLaterCalls(t *testing.T) {
 		}
 	}
 	// It is tried again after minSuspension, so that much time explains one more.
-	if most := 1 + int(time.Since(start)/minSuspension); dials < 1 || dials > most {
+	if limit := 1 + int(time.Since(start)/minSuspension); dials < 1 || dials > limit {
 		t.Errorf("%d dials of a dead endpoint in 20 calls", dials)
 	}
 }
 
 func TestBusyNodeIsSuspended(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		s := &script{play: []any{func() *http.Response { return problemReply(503, "", "Retry-After", "7") }, ok}}
+		s := &scriptedTransport{outcomes: []any{func() *http.Response { return problemReply(503, "", "Retry-After", "7") }, okResponse}}
 		c := s.client(t, Options{Endpoints: []string{"a:1", "b:1"}})
 		for range 5 {
 			if _, err := c.Get(context.Background(), "b", "k", nil); err != nil {

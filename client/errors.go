@@ -18,6 +18,9 @@ var (
 	// ErrConditionFailed indicates that the condition of a write was not met and that no attempt
 	// was applied. The [*Problem] holds the current ETag.
 	ErrConditionFailed = errors.New("client: write condition failed")
+	// ErrCursorExpired indicates that a change feed cannot continue from its cursor without missing
+	// changes (HTTP 410). The reader must start over without a cursor. The [*Problem] gives the reason.
+	ErrCursorExpired = errors.New("client: the cursor of the change feed has expired")
 	// ErrUnreachable indicates that no attempt received a response.
 	ErrUnreachable = errors.New("endpoint unreachable")
 	// ErrInvalid indicates that the arguments of the call are invalid. Nothing was sent.
@@ -34,6 +37,9 @@ type NotFoundError struct {
 	// Context is the causal context of the read, which may cover a deletion. Pass it to the put
 	// that recreates the key. It is empty if the key never existed.
 	Context string
+	// ETag identifies this absence of a value, for use in [WatchOptions.ETag]. It is empty for an
+	// operation of a batch.
+	ETag string
 }
 
 // Error implements error.
@@ -77,15 +83,15 @@ func (e *Error) Error() string {
 	}
 	fmt.Fprintf(&b, ": %v", e.Err)
 	p, isProblem := errors.AsType[*Problem](e.Err)
-	saysNotApplied := isProblem && strings.Contains(strings.ToLower(p.Detail), "nothing was ")
+	reportsNotApplied := isProblem && strings.Contains(strings.ToLower(p.Detail), "nothing was ")
 	switch {
 	case e.MaybeApplied && e.Bucket == "":
 		b.WriteString(" (the change may have been applied; it is safe to retry)")
-	case e.MaybeApplied && saysNotApplied: // The node's text describes only the last attempt.
+	case e.MaybeApplied && reportsNotApplied: // The node's text describes only the last attempt.
 		b.WriteString(" (but an earlier attempt may have been applied)")
 	case e.MaybeApplied:
 		b.WriteString(" (the write may have been applied)")
-	case saysNotApplied: // The node's text already states this.
+	case reportsNotApplied: // The node's text already states this.
 	case e.Op == "put" || e.Op == "delete":
 		b.WriteString(" (nothing was written)")
 	case e.Op == "add":
@@ -159,9 +165,11 @@ func (p *Problem) Error() string {
 	return fmt.Sprintf("%s (HTTP %d)", text, p.Status)
 }
 
-// Is reports whether target is [ErrConditionFailed] and p describes a failed write condition.
+// Is reports whether p is the problem that target stands for, which may be [ErrConditionFailed] or
+// [ErrCursorExpired].
 func (p *Problem) Is(target error) bool {
-	return target == ErrConditionFailed && p.Type == "/problems/condition-failed"
+	return target == ErrConditionFailed && p.Type == "/problems/condition-failed" ||
+		target == ErrCursorExpired && p.Type == "/problems/cursor-expired"
 }
 
 // ProblemPrecondition is the [Problem.Type] of a membership change that was rejected because of the
@@ -191,16 +199,16 @@ func (p *Problem) inferMaybeApplied(fromNode bool) {
 	if p.MaybeApplied != nil {
 		return
 	}
-	maybe := false
+	maybeApplied := false
 	switch p.Status {
 	case http.StatusServiceUnavailable:
 		// A node sets maybe_applied on a 503 whenever the outcome is unknown. A 503 from a proxy
 		// reveals nothing about what the node behind it did.
-		maybe = !fromNode
+		maybeApplied = !fromNode
 	case http.StatusInternalServerError, http.StatusBadGateway, http.StatusGatewayTimeout:
-		maybe = true
+		maybeApplied = true
 	}
-	p.MaybeApplied = &maybe
+	p.MaybeApplied = &maybeApplied
 }
 
 // parseRetryAfter parses a Retry-After header in seconds or as an HTTP date. It returns 0 for a

@@ -149,3 +149,62 @@ func ExampleSiblings() {
 	// a:1 apples,pears
 	// b:2 apples,milk
 }
+
+// feed responds like a node whose bucket has two keys, one of which is then deleted.
+func feed() *httptest.Server {
+	return httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+		w.Header().Set("Content-Type", "application/x-ndjson")
+		_, _ = w.Write([]byte(`{"type": "snapshot_start"}
+			{"type": "put", "key": "apple", "encoding": "utf-8", "value": "3"}
+			{"type": "put", "key": "pear", "encoding": "utf-8", "value": "5"}
+			{"type": "snapshot_end"}
+			{"type": "delete", "key": "pear"}
+			{"type": "checkpoint", "cursor": "cursor-1"}
+		`))
+	}))
+}
+
+// A mirror applies each event, and saves the cursor of each checkpoint together with its data. If the
+// cursor expires, the mirror starts over with a new snapshot.
+func ExampleClient_Changes() {
+	srv := feed()
+	defer srv.Close()
+	c, err := client.New(client.Options{Endpoints: []string{srv.URL}})
+	if err != nil {
+		log.Fatal(err)
+	}
+	defer c.Close()
+	ctx, stop := context.WithCancel(context.Background())
+	defer stop()
+
+	prices, cursor := map[string]string{}, "" // A durable mirror loads both from its storage.
+	follow := func() error {
+		for event, err := range c.Changes(ctx, "prices", &client.ChangesOptions{Since: cursor, Resolve: client.LatestModified}) {
+			if err != nil {
+				return err
+			}
+			switch event.Type {
+			case client.FeedSnapshotStart:
+				clear(prices)
+			case client.FeedPut:
+				prices[event.Key] = string(event.Value.Data)
+			case client.FeedDelete:
+				delete(prices, event.Key)
+			case client.FeedCheckpoint:
+				cursor = event.Checkpoint.Cursor
+				if !event.Checkpoint.InSnapshot {
+					fmt.Println("the mirror is complete:", prices)
+					stop() // A real mirror keeps running.
+				}
+			}
+		}
+		return nil
+	}
+	for err = follow(); errors.Is(err, client.ErrCursorExpired); err = follow() {
+		cursor = ""
+	}
+	fmt.Println(err)
+	// Output:
+	// the mirror is complete: map[apple:3]
+	// context canceled
+}

@@ -52,9 +52,9 @@ func (f *fakeStore) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	rest, ok := strings.CutPrefix(r.URL.EscapedPath(), "/v1/buckets/")
-	bucket, rawKey, ok2 := strings.Cut(rest, "/keys/")
+	bucket, rawKey, found := strings.Cut(rest, "/keys/")
 	key, err := url.PathUnescape(rawKey)
-	if !ok || !ok2 || err != nil {
+	if !ok || !found || err != nil {
 		fakeProblem(w, http.StatusNotFound, "no-such-resource", nil)
 		return
 	}

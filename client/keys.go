@@ -32,6 +32,9 @@ type KeysOptions struct {
 	Limit int
 	// Values requests that [Key.Value] be set.
 	Values bool
+	// Typed returns the values of a "map" bucket in their typed form; see [TypedMap]. It has no effect
+	// in other buckets.
+	Typed bool
 }
 
 // Key is one entry of a key listing.
@@ -95,15 +98,24 @@ func (c *Client) fetchKeysPage(ctx context.Context, bucket string, o *KeysOption
 	if err != nil || page.Complete {
 		return page, err
 	}
-	next, err := decodeTextOrBase64(page.Next, page.NextBase64)
+	if err := advanceCursor(&o.After, page.Next, page.NextBase64); err != nil {
+		return nil, fmt.Errorf("client: list keys of %s: %w", bucket, err)
+	}
+	return page, nil
+}
+
+// advanceCursor sets *after to the cursor of a response, which is either text or encoded in base64.
+// It fails if the cursor does not advance, because the caller would then never finish.
+func advanceCursor(after *string, text, encoded string) error {
+	next, err := decodeTextOrBase64(text, encoded)
 	switch {
 	case err != nil:
-		return nil, fmt.Errorf("client: list keys of %s: decode cursor: %w", bucket, err)
-	case next <= o.After:
-		return nil, fmt.Errorf("client: list keys of %s: cursor did not advance: after=%q, next=%q", bucket, o.After, next)
+		return fmt.Errorf("decode cursor: %w", err)
+	case next <= *after:
+		return fmt.Errorf("cursor did not advance: after=%q, next=%q", *after, next)
 	}
-	o.After = next
-	return page, nil
+	*after = next
+	return nil
 }
 
 func newKeysCall(bucket string, o *KeysOptions, limit int) (*call, error) {
@@ -128,6 +140,9 @@ func newKeysCall(bucket string, o *KeysOptions, limit int) (*call, error) {
 	}
 	if o.Values {
 		q.Set("values", "true")
+	}
+	if o.Typed {
+		q.Set("typed", "true")
 	}
 	if k.query != "" {
 		k.query += "&"

@@ -84,8 +84,9 @@ type leaseTerm struct {
 }
 
 // Lock acquires the lease on a key in a linearizable bucket. It keeps retrying, even while the
-// cluster is unavailable, until it succeeds or ctx ends. Waiters are not served in any particular
-// order. After Lock returns, ctx has no effect on the lease.
+// cluster is unavailable, until it succeeds or ctx ends. While the lease is held, Lock watches the key,
+// so it notices a release or an expiry at once. Waiters are not served in any particular order. After
+// Lock returns, ctx has no effect on the lease.
 //
 // If Lock returns an error, the lease may still have been acquired. It then expires unused.
 func (c *Client) Lock(ctx context.Context, bucket, key string, o *LockOptions) (*Lease, error) {
@@ -96,13 +97,8 @@ func (c *Client) Lock(ctx context.Context, bucket, key string, o *LockOptions) (
 	}
 	host, _ := os.Hostname() // The host name is only a label, so an error is harmless.
 	l.value, _ = json.Marshal(leaseDocument{cmp.Or(o.Owner, fmt.Sprint(host, ":", os.Getpid())), newIdempotencyKey()})
-	for err := l.acquire(ctx); err != nil; err = l.acquire(ctx) {
-		if o.NoWait || !errors.Is(err, ErrLocked) && !isTransient(err) {
-			return nil, err
-		}
-		if !l.waitToRetry(ctx) {
-			return nil, fmt.Errorf("%w; last error: %w", context.Cause(ctx), err)
-		}
+	if err := l.acquire(ctx, o.NoWait); err != nil {
+		return nil, err
 	}
 	l.ctx, l.cancel = context.WithCancelCause(c.ctx)
 	go l.renewLoop()
@@ -135,32 +131,76 @@ func (l *Lease) timeout() time.Duration { return min(l.ttl/8, 2*time.Second) }
 // validity returns how long after a write the holder may rely on its lease.
 func (l *Lease) validity() time.Duration { return l.ttl / 4 * 3 }
 
-func (l *Lease) acquire(ctx context.Context) error {
+// acquire takes the lease. Unless noWait is set, it waits for as long as the lease is held.
+func (l *Lease) acquire(ctx context.Context, noWait bool) error {
+	// A live holder changes the key every quarter of its TTL, so a longer wait would only delay the
+	// detection of a node that hangs.
+	watch := l.c.newKeyWatch(l.bucket, l.key, WatchOptions{Timeout: l.timeout(), Wait: min(l.ttl/2, DefaultWait)})
+	var held string // The ETag from which to wait, or empty if the next read must not wait.
+	var last error
+	for {
+		v, err := l.readAfter(ctx, watch, held)
+		if held = ""; err == nil {
+			held, err = l.acquireFrom(ctx, v)
+		}
+		retryable := errors.Is(err, ErrLocked) || errors.Is(err, errNoNewETag) || isTransient(err)
+		if err == nil || noWait || !retryable && ctx.Err() == nil {
+			return err
+		}
+		if last == nil || ctx.Err() == nil {
+			last = err
+		}
+		// After an error, the next read does not wait. A client therefore falls back to polling if the
+		// nodes reject its waits, or if a proxy keeps them from working.
+		if ctx.Err() != nil || held == "" && !l.waitToRetry(ctx) {
+			return fmt.Errorf("%w; last error: %w", context.Cause(ctx), last)
+		}
+	}
+}
+
+// readAfter returns the value of the lease's key, or nil if it has none. If etag is set, readAfter
+// first waits until the key has another ETag.
+func (l *Lease) readAfter(ctx context.Context, watch *keyWatch, etag string) (*Value, error) {
+	for etag != "" {
+		if change, err := watch.next(ctx, etag); err != nil || change.ETag != "" {
+			return change.Value, err
+		}
+	}
+	v, err := l.c.Get(ctx, l.bucket, l.key, &GetOptions{Timeout: l.timeout()})
+	if errors.Is(err, ErrNotFound) {
+		return nil, nil
+	}
+	return v, err
+}
+
+// acquireFrom tries once to take the lease, given the value v of its key, which is nil if the key has
+// none. If another client holds the lease, it returns ErrLocked and the ETag from which to wait.
+func (l *Lease) acquireFrom(ctx context.Context, v *Value) (held string, _ error) {
 	var o PutOptions
-	switch v, err := l.c.Get(ctx, l.bucket, l.key, &GetOptions{Timeout: l.timeout()}); {
-	case errors.Is(err, ErrNotFound):
+	switch {
+	case v == nil:
 		o.IfNoneMatch = "*"
-	case err != nil:
-		return err
 	case bytes.Equal(v.Data, l.value): // An earlier attempt succeeded, although its response was lost.
 		o.IfMatch = v.ETag
 	default:
 		h, err := holderOf(v)
 		if err != nil {
-			return err
+			return "", err
 		}
-		return fmt.Errorf("%w by %s", ErrLocked, h.Owner)
+		return v.ETag, fmt.Errorf("%w by %s", ErrLocked, h.Owner)
 	}
 	ctx, cancel := context.WithTimeout(ctx, l.validity())
 	defer cancel()
 	w, err := l.write(ctx, o)
 	if errors.Is(err, ErrConditionFailed) {
-		return ErrLocked
+		// The key may hold this client's own lease, from an earlier attempt that arrived late. So the
+		// next read must return the value instead of waiting for it to change.
+		return unknownETag, ErrLocked
 	}
 	if err == nil {
 		l.Fence = w.Fence
 	}
-	return err
+	return "", err
 }
 
 func (l *Lease) write(ctx context.Context, o PutOptions) (*WriteResult, error) {

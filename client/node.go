@@ -46,15 +46,15 @@ func (n *Node) Setting(name string) string {
 	return ""
 }
 
-// Reach is the result of one node's connectivity test to the other members.
-type Reach struct {
+// Connectivity is the result of one node's connectivity test to the other members.
+type Connectivity struct {
 	// Node is the name of the node that ran the test.
-	Node  string      `json:"node"`
-	Peers []PeerReach `json:"peers"`
+	Node  string             `json:"node"`
+	Peers []PeerConnectivity `json:"peers"`
 }
 
-// PeerReach is the result of a connectivity test to one member.
-type PeerReach struct {
+// PeerConnectivity is the result of a connectivity test to one member.
+type PeerConnectivity struct {
 	Name string `json:"name"`
 	ID   string `json:"id"`
 	// Alive reports whether the testing node's failure detector considers the member alive.
@@ -72,20 +72,20 @@ type PingResult struct {
 	Error       string  `json:"error"`
 }
 
-// Limits for [Client.SetPace]. MinPace and MaxPace bound a non-zero rate, in bytes per second.
-// MaxPaceFor bounds the duration of the override.
+// Limits for [Client.SetTransferLimit]. MinTransferRate and MaxTransferRate bound a non-zero rate, in bytes per second.
+// MaxTransferLimitDuration bounds the duration of the override.
 const (
-	MinPace    = 64 << 10
-	MaxPace    = 64 << 30
-	MaxPaceFor = 24 * time.Hour
+	MinTransferRate          = 64 << 10
+	MaxTransferRate          = 64 << 30
+	MaxTransferLimitDuration = 24 * time.Hour
 )
 
-// Pace is a node's rate limit for partition transfers, in bytes per second.
-type Pace struct {
+// TransferLimit is a node's rate limit for partition transfers, in bytes per second.
+type TransferLimit struct {
 	Node string `json:"node"`
-	// BytesPerSecond is the effective limit. If transfers are paused, it is 0 and Held is true.
+	// BytesPerSecond is the effective limit. If transfers are paused, it is 0 and Paused is true.
 	BytesPerSecond int64 `json:"bytes_per_second"`
-	Held           bool  `json:"held"`
+	Paused         bool  `json:"held"`
 	// Setting is the configured limit, which applies when there is no temporary override.
 	Setting int64 `json:"setting"`
 	// Until is the time at which the override ends. It is zero if the configured limit is in
@@ -112,35 +112,35 @@ func (c *Client) Ready(ctx context.Context, address string) (*Probe, error) {
 	return callNodeJSON[Probe](ctx, c, address, &call{op: "ready", method: http.MethodGet, path: "/readyz"})
 }
 
-// Reach makes the node at address test its connectivity to the other members. The test takes up to
-// two seconds.
-func (c *Client) Reach(ctx context.Context, address string) (*Reach, error) {
-	return callNodeJSON[Reach](ctx, c, address, &call{op: "reach", method: http.MethodGet, path: "/v1/node/peers"})
+// CheckConnectivity makes the node at address test its connectivity to the other members. The test
+// takes up to two seconds.
+func (c *Client) CheckConnectivity(ctx context.Context, address string) (*Connectivity, error) {
+	return callNodeJSON[Connectivity](ctx, c, address, &call{op: "reach", method: http.MethodGet, path: "/v1/node/peers"})
 }
 
-const pacePath = "/v1/node/pace"
+const transferLimitPath = "/v1/node/pace"
 
-// Pace returns the rate limit for partition transfers of the node at address.
-func (c *Client) Pace(ctx context.Context, address string) (*Pace, error) {
-	return callNodeJSON[Pace](ctx, c, address, &call{op: "pace", method: http.MethodGet, path: pacePath})
+// TransferLimit returns the rate limit for partition transfers of the node at address.
+func (c *Client) TransferLimit(ctx context.Context, address string) (*TransferLimit, error) {
+	return callNodeJSON[TransferLimit](ctx, c, address, &call{op: "transfer-limit", method: http.MethodGet, path: transferLimitPath})
 }
 
-// SetPace temporarily overrides the rate limit for partition transfers of the node at address. The
-// rate must be between [MinPace] and [MaxPace], or 0 to pause transfers. The override ends after
+// SetTransferLimit temporarily overrides the rate limit for partition transfers of the node at address. The
+// rate must be between [MinTransferRate] and [MaxTransferRate], or 0 to pause transfers. The override ends after
 // span or when the node restarts. span is rounded up to whole seconds and must not exceed
-// [MaxPaceFor].
-func (c *Client) SetPace(ctx context.Context, address string, bytesPerSecond int64, span time.Duration) (*Pace, error) {
-	if bytesPerSecond != 0 && (bytesPerSecond < MinPace || bytesPerSecond > MaxPace) || span <= 0 || span > MaxPaceFor {
+// [MaxTransferLimitDuration].
+func (c *Client) SetTransferLimit(ctx context.Context, address string, bytesPerSecond int64, span time.Duration) (*TransferLimit, error) {
+	if bytesPerSecond != 0 && (bytesPerSecond < MinTransferRate || bytesPerSecond > MaxTransferRate) || span <= 0 || span > MaxTransferLimitDuration {
 		return nil, fmt.Errorf("%w: rate limit of %d bytes per second for %v: the rate must be 0 or between %d and %d, and the duration must be positive and at most %v",
-			ErrInvalid, bytesPerSecond, span, MinPace, MaxPace, MaxPaceFor)
+			ErrInvalid, bytesPerSecond, span, MinTransferRate, MaxTransferRate, MaxTransferLimitDuration)
 	}
 	body := fmt.Appendf(nil, `{"bytes_per_second":%d,"seconds":%d}`, bytesPerSecond, (span+time.Second-1)/time.Second)
-	return callNodeJSON[Pace](ctx, c, address, &call{op: "set-pace", method: http.MethodPut, path: pacePath, body: body, write: true})
+	return callNodeJSON[TransferLimit](ctx, c, address, &call{op: "set-transfer-limit", method: http.MethodPut, path: transferLimitPath, body: body, write: true})
 }
 
-// ResetPace restores the configured rate limit for partition transfers on the node at address.
-func (c *Client) ResetPace(ctx context.Context, address string) (*Pace, error) {
-	return callNodeJSON[Pace](ctx, c, address, &call{op: "reset-pace", method: http.MethodDelete, path: pacePath, write: true})
+// ResetTransferLimit restores the configured rate limit for partition transfers on the node at address.
+func (c *Client) ResetTransferLimit(ctx context.Context, address string) (*TransferLimit, error) {
+	return callNodeJSON[TransferLimit](ctx, c, address, &call{op: "reset-transfer-limit", method: http.MethodDelete, path: transferLimitPath, write: true})
 }
 
 // Fetch sends a GET request to the node at address and returns the raw response body. Use it for
@@ -152,7 +152,7 @@ func (c *Client) Fetch(ctx context.Context, address, path string) ([]byte, error
 		return nil, err
 	}
 	path, query, _ := strings.Cut(path, "?")
-	a, err := c.do(ctx, &call{op: "fetch", method: http.MethodGet, path: path, query: query, only: e, header: make(http.Header)})
+	a, err := c.do(ctx, &call{op: "fetch", method: http.MethodGet, path: path, query: query, pinned: e, header: make(http.Header)})
 	if err != nil {
 		return nil, err
 	}

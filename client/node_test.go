@@ -12,13 +12,13 @@ import (
 
 // What is about one node is asked of that node, and of no other.
 func TestNodeCallsGoToNamedNode(t *testing.T) {
-	const pace = `{"node":"n2","bytes_per_second":0,"held":true,"setting":67108864,"until":"2026-03-01T21:00:00.000Z"}`
-	one, other := &documents{}, &documents{answers: map[string]string{
+	const limit = `{"node":"n2","bytes_per_second":0,"held":true,"setting":67108864,"until":"2026-03-01T21:00:00.000Z"}`
+	one, other := &documentServer{}, &documentServer{responses: map[string]string{
 		"GET /v1/node": `{"node":"n2","id":"02","cluster_id":"c1","version":"v1","revision":"abc","go":"go1","os":"linux","arch":"amd64","cpus":2,
 			"started":"2026-03-01T12:00:00.125Z","now":"2026-03-01T13:00:00.000Z","settings":[{"name":"zone","value":"z","source":"file"}]}`,
 		"GET /v1/node/peers": `{"node":"n2","peers":[{"name":"n1","id":"01","alive":true,"udp":{"ok":false,"round_trip_ms":0,"error":"no answer"},"rpc":{"ok":true,"round_trip_ms":0.42,"error":""}}]}`,
 		"GET /readyz":        `{"status":"ready","node":"n2","version":"v1"}`,
-		"GET /v1/node/pace":  pace, "PUT /v1/node/pace": pace, "DELETE /v1/node/pace": pace,
+		"GET /v1/node/pace":  limit, "PUT /v1/node/pace": limit, "DELETE /v1/node/pace": limit,
 		"GET /metrics": "up 1\n",
 	}}
 	c, _ := documentsClient(t, one)
@@ -27,37 +27,37 @@ func TestNodeCallsGoToNamedNode(t *testing.T) {
 	at := func(hour, ms int) Time {
 		return Time{time.Date(2026, 3, 1, hour, 0, 0, ms*1e6, time.UTC)}
 	}
-	held := &Pace{Node: "n2", Held: true, Setting: 64 << 20, Until: at(21, 0)}
+	held := &TransferLimit{Node: "n2", Paused: true, Setting: 64 << 20, Until: at(21, 0)}
 	for _, tc := range []struct {
-		asked string
-		ask   func() (any, error)
-		want  any
+		requests string
+		request  func() (any, error)
+		want     any
 	}{
 		{"GET /v1/node?", func() (any, error) { return c.Node(ctx, address) }, &Node{Name: "n2", ID: "02", ClusterID: "c1", Version: "v1", Revision: "abc", Go: "go1", OS: "linux", Arch: "amd64", CPUs: 2,
 			Started: at(12, 125), Now: at(13, 0), Settings: []Setting{{"zone", "z", "file"}}}},
-		{"GET /v1/node/peers?", func() (any, error) { return c.Reach(ctx, address) },
-			&Reach{Node: "n2", Peers: []PeerReach{{Name: "n1", ID: "01", Alive: true, UDP: PingResult{Error: "no answer"}, RPC: PingResult{OK: true, RoundTripMS: 0.42}}}}},
+		{"GET /v1/node/peers?", func() (any, error) { return c.CheckConnectivity(ctx, address) },
+			&Connectivity{Node: "n2", Peers: []PeerConnectivity{{Name: "n1", ID: "01", Alive: true, UDP: PingResult{Error: "no answer"}, RPC: PingResult{OK: true, RoundTripMS: 0.42}}}}},
 		{"GET /readyz?", func() (any, error) { return c.Ready(ctx, address) }, &Probe{"ready", "n2", "v1"}},
-		{"GET /v1/node/pace?", func() (any, error) { return c.Pace(ctx, address) }, held},
-		{"PUT /v1/node/pace?", func() (any, error) { return c.SetPace(ctx, address, 0, time.Hour) }, held},
-		{"DELETE /v1/node/pace?", func() (any, error) { return c.ResetPace(ctx, address) }, held},
+		{"GET /v1/node/pace?", func() (any, error) { return c.TransferLimit(ctx, address) }, held},
+		{"PUT /v1/node/pace?", func() (any, error) { return c.SetTransferLimit(ctx, address, 0, time.Hour) }, held},
+		{"DELETE /v1/node/pace?", func() (any, error) { return c.ResetTransferLimit(ctx, address) }, held},
 		{"GET /metrics?x=1", func() (any, error) { return c.Fetch(ctx, address, "/metrics?x=1") }, []byte("up 1\n")},
 	} {
-		got, err := tc.ask()
-		if err != nil || !reflect.DeepEqual(got, tc.want) || other.asked[len(other.asked)-1] != tc.asked {
-			t.Errorf("%s: %+v, %v, asked %v", tc.asked, got, err, other.asked)
+		got, err := tc.request()
+		if err != nil || !reflect.DeepEqual(got, tc.want) || other.requests[len(other.requests)-1] != tc.requests {
+			t.Errorf("%s: %+v, %v, asked %v", tc.requests, got, err, other.requests)
 		}
 	}
-	if len(one.asked) != 0 {
-		t.Errorf("another node was asked %v", one.asked)
+	if len(one.requests) != 0 {
+		t.Errorf("another node was asked %v", one.requests)
 	}
-	for _, rate := range []int64{-1, 1, MinPace - 1, MaxPace + 1} {
-		if _, err := c.SetPace(ctx, address, rate, time.Hour); !errors.Is(err, ErrInvalid) {
-			t.Errorf("a pace of %d: %v", rate, err)
+	for _, rate := range []int64{-1, 1, MinTransferRate - 1, MaxTransferRate + 1} {
+		if _, err := c.SetTransferLimit(ctx, address, rate, time.Hour); !errors.Is(err, ErrInvalid) {
+			t.Errorf("a limit of %d: %v", rate, err)
 		}
 	}
-	if _, err := c.SetPace(ctx, address, MinPace, MaxPaceFor+1); !errors.Is(err, ErrInvalid) {
-		t.Errorf("a pace for more than a day: %v", err)
+	if _, err := c.SetTransferLimit(ctx, address, MinTransferRate, MaxTransferLimitDuration+1); !errors.Is(err, ErrInvalid) {
+		t.Errorf("a limit for more than a day: %v", err)
 	}
 	if _, err := c.Fetch(ctx, "ftp://x", "/metrics"); !errors.Is(err, ErrInvalid) {
 		t.Errorf("no address: %v", err)
@@ -65,7 +65,7 @@ func TestNodeCallsGoToNamedNode(t *testing.T) {
 }
 
 func TestRingAndWhere(t *testing.T) {
-	d := &documents{answers: map[string]string{
+	d := &documentServer{responses: map[string]string{
 		"GET /v1/ring": `{"partitions":2,"replicas":1,"hash":"xxh64","map_hash":"ab","members":[{"name":"n1","id":"01","http":"h:1","zone":"z","weight":100,"state":"active","alive":true,"owns":2}],
 			"owners":[[0],[0]],"pending":[[],[]]}`,
 		"GET /v1/ring/b/a%2F%2E%2E": `{"partition":1,"owners":["n1"],"pending":[],"fallbacks":["n2"]}`,

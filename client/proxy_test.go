@@ -15,7 +15,7 @@ import (
 
 // throughProxy returns a client that is given only the endpoint proxy:1/prefix. If direct returns a
 // response or an error, it replaces the result of a request to a member's own address.
-func throughProxy(t *testing.T, f *flock, direct func(*http.Request) (*http.Response, error)) *Client {
+func throughProxy(t *testing.T, f *fakeCluster, direct func(*http.Request) (*http.Response, error)) *Client {
 	return newClient(t, Options{Endpoints: []string{"proxy:1/prefix/"}, HTTPClient: &http.Client{Transport: roundTrip(func(r *http.Request) (*http.Response, error) {
 		r = r.Clone(r.Context())
 		var hasPrefix bool
@@ -46,12 +46,12 @@ func TestClientStaysWithProxy(t *testing.T) {
 		},
 	} {
 		synctest.Test(t, func(t *testing.T) {
-			f := newFlock(5, 8, 3)
+			f := newFakeCluster(5, 8, 3)
 			c := throughProxy(t, f, direct)
 			for i := range 100 {
 				start := time.Now()
 				put(t, c, fmt.Sprint(i))
-				if got := f.asked(); time.Since(start) > 0 || !slices.Equal(got, []string{"proxy:1"}) {
+				if got := f.takeRequestedHosts(); time.Since(start) > 0 || !slices.Equal(got, []string{"proxy:1"}) {
 					t.Fatalf("%s: put %d took %v, and went to %v", name, i, time.Since(start), got)
 				}
 				time.Sleep(time.Second)
@@ -63,18 +63,18 @@ func TestClientStaysWithProxy(t *testing.T) {
 func TestClientFollowsTheFirewall(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var isOpen atomic.Bool
-		f := newFlock(5, 8, 3)
+		f := newFakeCluster(5, 8, 3)
 		c := throughProxy(t, f, func(r *http.Request) (*http.Response, error) {
 			if isOpen.Load() {
 				return nil, nil
 			}
 			return dropPackets(r)
 		})
-		warm(t, c, f)
+		warmUpRing(t, c, f)
 		time.Sleep(2 * DefaultRingRefresh)
 		isOpen.Store(true)
-		warm(t, c, f)
-		if put(t, c, "k"); !slices.Equal(f.asked(), []string{f.owner("k", 0)}) {
+		warmUpRing(t, c, f)
+		if put(t, c, "k"); !slices.Equal(f.takeRequestedHosts(), []string{f.owner("k", 0)}) {
 			t.Error("the client does not use a member that has become reachable")
 		}
 		isOpen.Store(false)
@@ -87,12 +87,12 @@ func TestClientFollowsTheFirewall(t *testing.T) {
 
 func TestFallbacksAreUsedOnlyWhileEndpointsFail(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		f := newFlock(2, 1, 1)
+		f := newFakeCluster(2, 1, 1)
 		c := f.client(t, Options{Fallbacks: []string{"n1:1"}, DisableRing: true})
 		defer c.Close()
 		for _, want := range []string{"n0:1", "n0:1", "n1:1", "n0:1", "n0:1"} {
 			f.down["n0:1"] = want != "n0:1"
-			if put(t, c, "k"); !slices.Equal(f.asked(), []string{want}) {
+			if put(t, c, "k"); !slices.Equal(f.takeRequestedHosts(), []string{want}) {
 				t.Fatalf("the request did not go to %s", want)
 			}
 			time.Sleep(maxSuspension)

@@ -42,28 +42,28 @@ func problemReply(status int, members string, headers ...string) *http.Response 
 	return reply(status, "application/problem+json", fmt.Sprintf(`{"type":"/problems/x","title":"x","detail":"y"%s}`, members), headers...)
 }
 
-// sent is one attempt as the script saw it.
+// sent is one attempt as the scriptedTransport received it.
 type sent struct {
 	host, idempotency string
 	at                time.Duration
 	body              string
 }
 
-// script is a transport that plays one outcome an attempt, the last one again
-// and again, and notes the attempts.
-type script struct {
-	start time.Time
-	sent  []sent
-	play  []any // *http.Response maker, error, or time.Duration of hanging
+// scriptedTransport returns one scripted outcome per attempt, repeats the last one indefinitely,
+// and records the attempts.
+type scriptedTransport struct {
+	start    time.Time
+	sent     []sent
+	outcomes []any // *http.Response maker, error, or time.Duration of hanging
 }
 
-func (s *script) RoundTrip(r *http.Request) (*http.Response, error) {
+func (s *scriptedTransport) RoundTrip(r *http.Request) (*http.Response, error) {
 	var body []byte
 	if r.Body != nil {
 		body, _ = io.ReadAll(r.Body)
 	}
 	s.sent = append(s.sent, sent{r.URL.Host, strings.Join(r.Header[strings.ToLower("Idempotency-Key")], ","), time.Since(s.start), string(body)})
-	step := s.play[min(len(s.sent), len(s.play))-1]
+	step := s.outcomes[min(len(s.sent), len(s.outcomes))-1]
 	switch step := step.(type) {
 	case error:
 		return nil, step
@@ -76,55 +76,55 @@ func (s *script) RoundTrip(r *http.Request) (*http.Response, error) {
 	panic("unknown step")
 }
 
-func (s *script) client(t *testing.T, o Options) *Client {
+func (s *scriptedTransport) client(t *testing.T, o Options) *Client {
 	s.start = time.Now()
 	o.HTTPClient, o.DisableRing = &http.Client{Transport: s}, true
 	return newClient(t, o)
 }
 
-func ok() *http.Response       { return reply(204, "", "") }
-func plain503() *http.Response { return problemReply(503, "") }
+func okResponse() *http.Response { return reply(204, "", "") }
+func plain503() *http.Response   { return problemReply(503, "") }
 
 // What an error says of a write's outcome, and how often the write is sent.
 func TestOutcomes(t *testing.T) {
-	quorum := func(maybe bool) func() *http.Response {
+	quorum := func(maybeApplied bool) func() *http.Response {
 		return func() *http.Response {
-			return problemReply(503, fmt.Sprintf(`,"required":2,"received":1,"maybe_applied":%v`, maybe))
+			return problemReply(503, fmt.Sprintf(`,"required":2,"received":1,"maybe_applied":%v`, maybeApplied))
 		}
 	}
 	status := func(n int) func() *http.Response { return func() *http.Response { return problemReply(n, "") } }
 	for name, tc := range map[string]struct {
-		play     []any
-		attempts int
-		maybe    bool
-		done     bool
+		outcomes     []any
+		attempts     int
+		maybeApplied bool
+		done         bool
 	}{
-		"at once":                        {play: []any{ok}, attempts: 1, done: true},
-		"refused connections":            {play: []any{errDial}, attempts: 3},
-		"a refused connection, then ok":  {play: []any{errDial, ok}, attempts: 2, done: true},
-		"a reset, then ok":               {play: []any{errReset, ok}, attempts: 2, done: true},
-		"resets":                         {play: []any{errReset}, attempts: 3, maybe: true},
-		"a reset, then refused":          {play: []any{errReset, errDial}, attempts: 3, maybe: true},
-		"a reset, then a 400":            {play: []any{errReset, status(400)}, attempts: 2, maybe: true},
-		"overload":                       {play: []any{plain503}, attempts: 3},
-		"too many requests":              {play: []any{status(429)}, attempts: 3},
-		"quorum, nothing applied":        {play: []any{quorum(false)}, attempts: 3},
-		"quorum, maybe applied":          {play: []any{quorum(true)}, attempts: 3, maybe: true},
-		"quorum maybe, then nothing":     {play: []any{quorum(true), quorum(false)}, attempts: 3, maybe: true},
-		"quorum maybe, then ok":          {play: []any{quorum(true), ok}, attempts: 2, done: true},
-		"deadline":                       {play: []any{status(504)}, attempts: 3, maybe: true},
-		"a proxy's 503":                  {play: []any{func() *http.Response { return reply(503, "text/html", "<h1>") }}, attempts: 3, maybe: true},
-		"internal error is not repeated": {play: []any{status(500)}, attempts: 1, maybe: true},
-		"disk full is not repeated":      {play: []any{status(507)}, attempts: 1},
-		"bad request":                    {play: []any{status(400)}, attempts: 1},
-		"sibling cap":                    {play: []any{status(409)}, attempts: 1},
-		"hanging":                        {play: []any{"hang"}, attempts: 3, maybe: true},
+		"at once":                        {outcomes: []any{okResponse}, attempts: 1, done: true},
+		"refused connections":            {outcomes: []any{errDial}, attempts: 3},
+		"a refused connection, then ok":  {outcomes: []any{errDial, okResponse}, attempts: 2, done: true},
+		"a reset, then ok":               {outcomes: []any{errReset, okResponse}, attempts: 2, done: true},
+		"resets":                         {outcomes: []any{errReset}, attempts: 3, maybeApplied: true},
+		"a reset, then refused":          {outcomes: []any{errReset, errDial}, attempts: 3, maybeApplied: true},
+		"a reset, then a 400":            {outcomes: []any{errReset, status(400)}, attempts: 2, maybeApplied: true},
+		"overload":                       {outcomes: []any{plain503}, attempts: 3},
+		"too many requests":              {outcomes: []any{status(429)}, attempts: 3},
+		"quorum, nothing applied":        {outcomes: []any{quorum(false)}, attempts: 3},
+		"quorum, maybe applied":          {outcomes: []any{quorum(true)}, attempts: 3, maybeApplied: true},
+		"quorum maybe, then nothing":     {outcomes: []any{quorum(true), quorum(false)}, attempts: 3, maybeApplied: true},
+		"quorum maybe, then ok":          {outcomes: []any{quorum(true), okResponse}, attempts: 2, done: true},
+		"deadline":                       {outcomes: []any{status(504)}, attempts: 3, maybeApplied: true},
+		"a proxy's 503":                  {outcomes: []any{func() *http.Response { return reply(503, "text/html", "<h1>") }}, attempts: 3, maybeApplied: true},
+		"internal error is not repeated": {outcomes: []any{status(500)}, attempts: 1, maybeApplied: true},
+		"disk full is not repeated":      {outcomes: []any{status(507)}, attempts: 1},
+		"bad request":                    {outcomes: []any{status(400)}, attempts: 1},
+		"sibling cap":                    {outcomes: []any{status(409)}, attempts: 1},
+		"hanging":                        {outcomes: []any{"hang"}, attempts: 3, maybeApplied: true},
 	} {
 		synctest.Test(t, func(t *testing.T) {
-			s := &script{play: tc.play}
+			s := &scriptedTransport{outcomes: tc.outcomes}
 			c := s.client(t, Options{Endpoints: []string{"a:1", "b:1"}, Attempts: 3})
 			_, err := c.Put(context.Background(), "b", "k", []byte("v"), nil)
-			if (err == nil) != tc.done || len(s.sent) != tc.attempts || MaybeApplied(err) != tc.maybe {
+			if (err == nil) != tc.done || len(s.sent) != tc.attempts || MaybeApplied(err) != tc.maybeApplied {
 				t.Errorf("%s: %d attempts, maybe %v, %v", name, len(s.sent), MaybeApplied(err), err)
 			}
 			var e *Error
@@ -147,11 +147,11 @@ func TestOutcomes(t *testing.T) {
 
 // The answer of a node that is there is not hidden by others that are not.
 func TestErrorResponseIsPreferredToConnectionError(t *testing.T) {
-	for name, play := range map[string][]any{
+	for name, outcomes := range map[string][]any{
 		"before": {plain503, errDial}, "between": {errDial, plain503, errReset}, "behind": {errDial, errReset, plain503}, "a hung node": {plain503, "hang"},
 	} {
 		synctest.Test(t, func(t *testing.T) {
-			s := &script{play: play}
+			s := &scriptedTransport{outcomes: outcomes}
 			c := s.client(t, Options{Endpoints: []string{"a:1", "b:1", "c:1"}, Attempts: 3})
 			_, err := c.Put(context.Background(), "b", "k", []byte("v"), nil)
 			var p *Problem
@@ -163,7 +163,7 @@ func TestErrorResponseIsPreferredToConnectionError(t *testing.T) {
 }
 
 func TestPutsGenerateDistinctIdempotencyKeys(t *testing.T) {
-	s := &script{play: []any{ok}}
+	s := &scriptedTransport{outcomes: []any{okResponse}}
 	c := s.client(t, Options{Endpoints: []string{"a:1"}})
 	for range 2 {
 		if _, err := c.Put(context.Background(), "b", "k", nil, nil); err != nil {
@@ -178,30 +178,30 @@ func TestPutsGenerateDistinctIdempotencyKeys(t *testing.T) {
 func TestRetryAfter(t *testing.T) {
 	busy := func() *http.Response { return problemReply(503, "", "Retry-After", "7") }
 	quorum := func() *http.Response { return problemReply(503, `,"required":2`, "Retry-After", "7") }
-	maybe := func() *http.Response {
+	maybeApplied := func() *http.Response {
 		return problemReply(503, `,"required":2,"maybe_applied":true`, "Retry-After", "7")
 	}
 	for name, tc := range map[string]struct {
 		endpoints []string
-		play      []any
+		outcomes  []any
 		// from and to bound the time between the last two attempts.
 		from, to time.Duration
 	}{
-		"one busy node is waited for":     {[]string{"a:1"}, []any{busy, ok}, 7 * time.Second, 7 * time.Second},
-		"another node is asked at once":   {[]string{"a:1", "b:1"}, []any{busy, ok}, 0, 0},
-		"another node may have a quorum":  {[]string{"a:1", "b:1"}, []any{quorum, ok}, 0, 0},
-		"no node has a quorum":            {[]string{"a:1", "b:1"}, []any{quorum, quorum, ok}, 7 * time.Second, 7 * time.Second},
-		"what may have happened can wait": {[]string{"a:1", "b:1"}, []any{maybe, ok}, 7 * time.Second, 7 * time.Second},
-		"without it the backoff is short": {[]string{"a:1"}, []any{plain503, ok}, 25 * time.Millisecond, 50 * time.Millisecond},
+		"one busy node is waited for":     {[]string{"a:1"}, []any{busy, okResponse}, 7 * time.Second, 7 * time.Second},
+		"another node is asked at once":   {[]string{"a:1", "b:1"}, []any{busy, okResponse}, 0, 0},
+		"another node may have a quorum":  {[]string{"a:1", "b:1"}, []any{quorum, okResponse}, 0, 0},
+		"no node has a quorum":            {[]string{"a:1", "b:1"}, []any{quorum, quorum, okResponse}, 7 * time.Second, 7 * time.Second},
+		"what may have happened can wait": {[]string{"a:1", "b:1"}, []any{maybeApplied, okResponse}, 7 * time.Second, 7 * time.Second},
+		"without it the backoff is short": {[]string{"a:1"}, []any{plain503, okResponse}, 25 * time.Millisecond, 50 * time.Millisecond},
 	} {
 		synctest.Test(t, func(t *testing.T) {
-			s := &script{play: tc.play}
+			s := &scriptedTransport{outcomes: tc.outcomes}
 			c := s.client(t, Options{Endpoints: tc.endpoints})
 			if _, err := c.Put(context.Background(), "b", "k", nil, nil); err != nil {
 				t.Fatalf("%s: %v", name, err)
 			}
 			last := s.sent[len(s.sent)-2:]
-			if got := last[1].at - last[0].at; got < tc.from || got > tc.to || len(s.sent) != len(tc.play) {
+			if got := last[1].at - last[0].at; got < tc.from || got > tc.to || len(s.sent) != len(tc.outcomes) {
 				t.Errorf("%s: %v between attempts: %v", name, got, s.sent)
 			}
 			if len(tc.endpoints) > 1 && s.sent[0].host == s.sent[1].host {
@@ -219,7 +219,7 @@ func TestRetryAfter(t *testing.T) {
 // A pause that the deadline would cut short is not begun.
 func TestRetryAfterBeyondTheDeadline(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		s := &script{play: []any{func() *http.Response { return problemReply(503, "", "Retry-After", "60") }}}
+		s := &scriptedTransport{outcomes: []any{func() *http.Response { return problemReply(503, "", "Retry-After", "60") }}}
 		c := s.client(t, Options{Endpoints: []string{"a:1"}})
 		_, err := c.Put(context.Background(), "b", "k", nil, nil)
 		var p *Problem
@@ -231,7 +231,7 @@ func TestRetryAfterBeyondTheDeadline(t *testing.T) {
 
 func TestBackoffGrowsToItsBound(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		s := &script{play: []any{plain503}}
+		s := &scriptedTransport{outcomes: []any{plain503}}
 		c := s.client(t, Options{Endpoints: []string{"a:1"}, Attempts: 12, Timeout: time.Hour})
 		if _, err := c.Get(context.Background(), "b", "k", nil); err == nil {
 			t.Fatal("no error")
@@ -251,7 +251,7 @@ func TestBackoffGrowsToItsBound(t *testing.T) {
 
 func TestTheCallersContextEndsTheCall(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		s := &script{play: []any{"hang"}}
+		s := &scriptedTransport{outcomes: []any{"hang"}}
 		c := s.client(t, Options{Endpoints: []string{"a:1", "b:1"}})
 		ctx, cancel := context.WithTimeout(context.Background(), time.Second)
 		defer cancel()
@@ -270,7 +270,7 @@ func TestTheCallersContextEndsTheCall(t *testing.T) {
 
 func TestWithoutADeadlineTimeoutBoundsTheCall(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		s := &script{play: []any{"hang"}}
+		s := &scriptedTransport{outcomes: []any{"hang"}}
 		c := s.client(t, Options{Endpoints: []string{"a:1"}, Attempts: 100, Timeout: 7 * time.Second})
 		_, err := c.Get(context.Background(), "b", "k", nil)
 		if !errors.Is(err, context.DeadlineExceeded) || time.Since(s.start) != 7*time.Second {
@@ -282,7 +282,7 @@ func TestWithoutADeadlineTimeoutBoundsTheCall(t *testing.T) {
 // The server's own deadline is given time to answer with what it knows.
 func TestServerTimeoutLengthensTheAttempt(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		s := &script{play: []any{"hang"}}
+		s := &scriptedTransport{outcomes: []any{"hang"}}
 		c := s.client(t, Options{Endpoints: []string{"a:1"}, Attempts: 1})
 		if _, err := c.Get(context.Background(), "b", "k", &GetOptions{Timeout: 20 * time.Second}); err == nil {
 			t.Error("no error")
@@ -304,12 +304,12 @@ func TestOutcomesOverSockets(t *testing.T) {
 	cut := httptest.NewServer(http.HandlerFunc(func(http.ResponseWriter, *http.Request) { panic(http.ErrAbortHandler) }))
 	defer cut.Close()
 	for _, tc := range []struct {
-		endpoint string
-		maybe    bool
+		endpoint     string
+		maybeApplied bool
 	}{{closed, false}, {cut.URL, true}} {
 		c := newClient(t, Options{Endpoints: []string{tc.endpoint}, DisableRing: true, Attempts: 2, Backoff: time.Millisecond})
 		_, err := c.Put(context.Background(), "b", "k", []byte("v"), nil)
-		if !errors.Is(err, ErrUnreachable) || MaybeApplied(err) != tc.maybe {
+		if !errors.Is(err, ErrUnreachable) || MaybeApplied(err) != tc.maybeApplied {
 			t.Errorf("%s: %v", tc.endpoint, err)
 		}
 	}
@@ -335,7 +335,7 @@ func TestOutcomesOverSockets(t *testing.T) {
 }
 
 func TestErrorTexts(t *testing.T) {
-	s := &script{play: []any{func() *http.Response { return problemReply(503, `,"required":2,"received":1,"maybe_applied":true`) }}}
+	s := &scriptedTransport{outcomes: []any{func() *http.Response { return problemReply(503, `,"required":2,"received":1,"maybe_applied":true`) }}}
 	c := s.client(t, Options{Endpoints: []string{"a:1"}, Attempts: 1})
 	_, err := c.Put(context.Background(), "b", "k", nil, nil)
 	const want = `client: put b/"k": y (HTTP 503, 1 of 2 required replicas) (the write may have been applied)`
@@ -345,14 +345,14 @@ func TestErrorTexts(t *testing.T) {
 }
 
 func TestForeign404IsNotKeyNotFound(t *testing.T) {
-	s := &script{play: []any{func() *http.Response { return reply(404, "text/plain", "404 page not found") }}}
+	s := &scriptedTransport{outcomes: []any{func() *http.Response { return reply(404, "text/plain", "404 page not found") }}}
 	c := s.client(t, Options{Endpoints: []string{"a:1"}})
 	_, err := c.Get(context.Background(), "b", "k", nil)
 	var p *Problem
 	if errors.Is(err, ErrNotFound) || !errors.As(err, &p) || p.Status != 404 {
 		t.Errorf("%v", err)
 	}
-	s.play = []any{func() *http.Response {
+	s.outcomes = []any{func() *http.Response {
 		return reply(404, "application/problem+json", `{"type":"/problems/key-not-found"}`)
 	}}
 	if _, err := c.Get(context.Background(), "b", "k", nil); !errors.Is(err, ErrNotFound) {

@@ -143,10 +143,10 @@ func (c *Client) maybeRefreshRing() {
 // refreshRingSoon moves the next refresh forward. It is called when a node does not respond,
 // because a newer ring may show which nodes are down.
 func (c *Client) refreshRingSoon() {
-	soon := int64(c.now() + ringRetry)
+	retryAt := int64(c.now() + ringRetry)
 	for {
 		next := c.ring.next.Load()
-		if next <= soon || c.ring.next.CompareAndSwap(next, soon) {
+		if next <= retryAt || c.ring.next.CompareAndSwap(next, retryAt) {
 			return
 		}
 	}

@@ -16,9 +16,9 @@ import (
 	"time"
 )
 
-// flock is a cluster behind a transport: hosts n0:1, n1:1, … that answer the
-// ring and every key, and note what each was asked.
-type flock struct {
+// fakeCluster is a transport that simulates the hosts n0:1, n1:1, and so on. Each host serves the
+// ring and every key, and its requests are recorded.
+type fakeCluster struct {
 	mu      sync.Mutex
 	ring    map[string]any
 	etag    string
@@ -28,8 +28,8 @@ type flock struct {
 	matched int      // 304s
 }
 
-func newFlock(nodes, partitions, replicas int) *flock {
-	f := &flock{down: map[string]bool{}, etag: `"1"`}
+func newFakeCluster(nodes, partitions, replicas int) *fakeCluster {
+	f := &fakeCluster{down: map[string]bool{}, etag: `"1"`}
 	members, owners := []map[string]any{}, make([][]int, partitions)
 	for i := range nodes {
 		members = append(members, map[string]any{"name": fmt.Sprint("n", i), "http": fmt.Sprintf("n%d:1", i), "alive": true, "state": "active"})
@@ -43,13 +43,13 @@ func newFlock(nodes, partitions, replicas int) *flock {
 	return f
 }
 
-func (f *flock) setAlive(i int, alive bool) {
+func (f *fakeCluster) setAlive(i int, alive bool) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	f.ring["members"].([]map[string]any)[i]["alive"] = alive
 }
 
-func (f *flock) RoundTrip(r *http.Request) (*http.Response, error) {
+func (f *fakeCluster) RoundTrip(r *http.Request) (*http.Response, error) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	host := r.URL.Host
@@ -58,7 +58,7 @@ func (f *flock) RoundTrip(r *http.Request) (*http.Response, error) {
 	}
 	if r.URL.Path != "/v1/ring" {
 		f.keys = append(f.keys, host)
-		return ok(), nil
+		return okResponse(), nil
 	}
 	if r.Header.Get("If-None-Match") == f.etag {
 		f.matched++
@@ -72,8 +72,8 @@ func (f *flock) RoundTrip(r *http.Request) (*http.Response, error) {
 	return reply(200, "application/json", string(b), "ETag", f.etag), nil
 }
 
-// asked takes the hosts that were asked since the last time.
-func (f *flock) asked() []string {
+// takeRequestedHosts returns the hosts that have received a request for a key since the last call.
+func (f *fakeCluster) takeRequestedHosts() []string {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	hosts := f.keys
@@ -81,7 +81,7 @@ func (f *flock) asked() []string {
 	return hosts
 }
 
-func (f *flock) client(t *testing.T, o Options) *Client {
+func (f *fakeCluster) client(t *testing.T, o Options) *Client {
 	t.Helper()
 	o.HTTPClient = &http.Client{Transport: f}
 	if o.Endpoints == nil {
@@ -94,13 +94,13 @@ func (f *flock) client(t *testing.T, o Options) *Client {
 	return c
 }
 
-// warm makes the first request, which starts the fetch of the ring.
-func warm(t *testing.T, c *Client, f *flock) {
+// warmUpRing makes the first request, which starts the fetch of the ring.
+func warmUpRing(t *testing.T, c *Client, f *fakeCluster) {
 	t.Helper()
 	put(t, c, "warm")
 	synctest.Wait()
 	f.matched = 0 // the client has confirmed the members' addresses
-	f.asked()
+	f.takeRequestedHosts()
 }
 
 func put(t *testing.T, c *Client, key string) {
@@ -111,22 +111,22 @@ func put(t *testing.T, c *Client, key string) {
 }
 
 // first gives the host of a key's first owner by the flock's placement.
-func (f *flock) owner(key string, i int) string {
+func (f *fakeCluster) owner(key string, i int) string {
 	const partitions, bits = 8, 3
 	return fmt.Sprintf("n%d:1", (int(keyHash("b", key)>>(64-bits))+i)%5)
 }
 
 func TestRequestsGoToOwners(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		f := newFlock(5, 8, 3)
+		f := newFakeCluster(5, 8, 3)
 		c := f.client(t, Options{})
 		defer c.Close()
-		warm(t, c, f)
+		warmUpRing(t, c, f)
 		seen := map[string]bool{}
 		for i := range 40 {
 			key := fmt.Sprint("key", i)
 			put(t, c, key)
-			if got := f.asked(); !slices.Equal(got, []string{f.owner(key, 0)}) {
+			if got := f.takeRequestedHosts(); !slices.Equal(got, []string{f.owner(key, 0)}) {
 				t.Fatalf("%s was put to %v, want its first owner %s", key, got, f.owner(key, 0))
 			}
 			seen[f.owner(key, 0)] = true
@@ -139,7 +139,7 @@ func TestRequestsGoToOwners(t *testing.T) {
 			if _, err := c.Get(context.Background(), "b", "k", nil); err != nil {
 				t.Fatal(err)
 			}
-			reads[f.asked()[0]]++
+			reads[f.takeRequestedHosts()[0]]++
 		}
 		want := map[string]int{f.owner("k", 0): 10, f.owner("k", 1): 10, f.owner("k", 2): 10}
 		if !maps.Equal(reads, want) {
@@ -150,15 +150,15 @@ func TestRequestsGoToOwners(t *testing.T) {
 
 func TestDeadOwnerIsSkipped(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		f := newFlock(5, 8, 3)
+		f := newFakeCluster(5, 8, 3)
 		c := f.client(t, Options{})
 		defer c.Close()
-		warm(t, c, f)
+		warmUpRing(t, c, f)
 		for i := range 3 {
 			f.down[f.owner("k", i)] = true
 		}
 		put(t, c, "k") // by the two that are left, though they own nothing of it
-		if got := f.asked(); len(got) != 1 || f.down[got[0]] {
+		if got := f.takeRequestedHosts(); len(got) != 1 || f.down[got[0]] {
 			t.Errorf("asked %v, down are %v", got, f.down)
 		}
 	})
@@ -168,24 +168,24 @@ func TestDeadOwnerIsSkipped(t *testing.T) {
 // the ring says that it is back, although the ring's tag has not changed.
 func TestLivenessIsFollowed(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		f := newFlock(5, 8, 3)
+		f := newFakeCluster(5, 8, 3)
 		dead := f.owner("k", 0)
 		index := int(dead[1] - '0')
 		f.setAlive(index, false)
 		c := f.client(t, Options{Endpoints: []string{f.owner("k", 1)}})
 		defer c.Close()
-		warm(t, c, f)
+		warmUpRing(t, c, f)
 		put(t, c, "k")
-		if got := f.asked(); !slices.Equal(got, []string{f.owner("k", 1)}) {
+		if got := f.takeRequestedHosts(); !slices.Equal(got, []string{f.owner("k", 1)}) {
 			t.Errorf("with the first owner dead: %v", got)
 		}
 		f.setAlive(index, true)
 		time.Sleep(DefaultRingRefresh + time.Second)
 		put(t, c, "k")
 		synctest.Wait()
-		f.asked()
+		f.takeRequestedHosts()
 		put(t, c, "k")
-		if got := f.asked(); !slices.Equal(got, []string{dead}) {
+		if got := f.takeRequestedHosts(); !slices.Equal(got, []string{dead}) {
 			t.Errorf("with the first owner back: %v", got)
 		}
 		if f.rings != 2 || f.matched != 1 { // the 304 confirms the owner's address
@@ -196,10 +196,10 @@ func TestLivenessIsFollowed(t *testing.T) {
 
 func TestRefreshIsLazyAndConditional(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		f := newFlock(5, 8, 3)
+		f := newFakeCluster(5, 8, 3)
 		c := f.client(t, Options{})
 		defer c.Close()
-		warm(t, c, f)
+		warmUpRing(t, c, f)
 		for range 10 {
 			put(t, c, "k")
 			synctest.Wait()
@@ -218,9 +218,9 @@ func TestRefreshIsLazyAndConditional(t *testing.T) {
 		if f.rings != 1 || f.matched != 1 {
 			t.Errorf("after a pause: %d rings, %d 304s", f.rings, f.matched)
 		}
-		f.asked()
+		f.takeRequestedHosts()
 		put(t, c, "k")
-		if got := f.asked(); !slices.Equal(got, []string{f.owner("k", 0)}) {
+		if got := f.takeRequestedHosts(); !slices.Equal(got, []string{f.owner("k", 0)}) {
 			t.Errorf("after the 304: %v", got)
 		}
 	})
@@ -230,10 +230,10 @@ func TestRefreshIsLazyAndConditional(t *testing.T) {
 // anew within a second or so, and not for each failure.
 func TestFailuresRefreshTheRing(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		f := newFlock(5, 8, 3)
+		f := newFakeCluster(5, 8, 3)
 		c := f.client(t, Options{Endpoints: []string{"n0:1", "n1:1", "n2:1", "n3:1", "n4:1"}})
 		defer c.Close()
-		warm(t, c, f)
+		warmUpRing(t, c, f)
 		dead := f.owner("k", 0)
 		f.down[dead] = true
 		f.setAlive(int(dead[1]-'0'), false)
@@ -247,18 +247,18 @@ func TestFailuresRefreshTheRing(t *testing.T) {
 		if f.rings != 2 {
 			t.Errorf("%d rings were fetched", f.rings)
 		}
-		f.asked()
+		f.takeRequestedHosts()
 		time.Sleep(time.Minute)
 		f.down[dead] = false
 		put(t, c, "k")
-		if got := f.asked(); slices.Contains(got, dead) {
+		if got := f.takeRequestedHosts(); slices.Contains(got, dead) {
 			t.Errorf("asked %v; the ring says that %s is dead", got, dead)
 		}
 	})
 }
 
 func TestInvalidRingsAreRejected(t *testing.T) {
-	for name, spoil := range map[string]func(ring map[string]any){
+	for name, corrupt := range map[string]func(ring map[string]any){
 		"another hash":         func(r map[string]any) { r["hash"] = "xxh3" },
 		"no power of two":      func(r map[string]any) { r["partitions"] = 7 },
 		"missing partitions":   func(r map[string]any) { r["owners"] = [][]int{{0}} },
@@ -267,18 +267,18 @@ func TestInvalidRingsAreRejected(t *testing.T) {
 		"no ring":              func(r map[string]any) { clear(r) },
 	} {
 		synctest.Test(t, func(t *testing.T) {
-			f := newFlock(5, 8, 3)
-			spoil(f.ring)
+			f := newFakeCluster(5, 8, 3)
+			corrupt(f.ring)
 			c := f.client(t, Options{})
 			defer c.Close()
-			warm(t, c, f)
+			warmUpRing(t, c, f)
 			if f.rings != 1 {
 				t.Fatalf("%s: %d rings", name, f.rings)
 			}
 			for i := range 5 {
 				put(t, c, fmt.Sprint(i))
 			}
-			if got := strings.Join(f.asked(), " "); got != "n0:1 n0:1 n0:1 n0:1 n0:1" {
+			if got := strings.Join(f.takeRequestedHosts(), " "); got != "n0:1 n0:1 n0:1 n0:1 n0:1" {
 				t.Errorf("%s: requests went to %s", name, got)
 			}
 		})
@@ -289,16 +289,16 @@ func TestInvalidRingsAreRejected(t *testing.T) {
 // reason to fail.
 func TestRingWithGaps(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		f := newFlock(5, 1, 3)
+		f := newFakeCluster(5, 1, 3)
 		members := f.ring["members"].([]map[string]any)
 		members[0]["http"], members[1]["http"], members[2]["http"] = "", "nowhere", ":4700"
 		c := f.client(t, Options{Endpoints: []string{"n4:1"}})
 		defer c.Close()
-		warm(t, c, f)
+		warmUpRing(t, c, f)
 		for range 4 {
 			put(t, c, "k")
 		}
-		if got := f.asked(); !slices.Contains(got, "n3:1") || !slices.Contains(got, "n4:1") {
+		if got := f.takeRequestedHosts(); !slices.Contains(got, "n3:1") || !slices.Contains(got, "n4:1") {
 			t.Errorf("asked %v", got)
 		}
 	})
@@ -306,12 +306,12 @@ func TestRingWithGaps(t *testing.T) {
 
 func TestSinglePartition(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		f := newFlock(3, 1, 1)
+		f := newFakeCluster(3, 1, 1)
 		c := f.client(t, Options{Endpoints: []string{"n2:1"}})
 		defer c.Close()
-		warm(t, c, f)
+		warmUpRing(t, c, f)
 		put(t, c, "k")
-		if got := f.asked(); !slices.Equal(got, []string{"n0:1"}) {
+		if got := f.takeRequestedHosts(); !slices.Equal(got, []string{"n0:1"}) {
 			t.Errorf("asked %v", got)
 		}
 	})
@@ -319,14 +319,14 @@ func TestSinglePartition(t *testing.T) {
 
 func TestDisableRing(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		f := newFlock(5, 8, 3)
+		f := newFakeCluster(5, 8, 3)
 		c := f.client(t, Options{Endpoints: []string{"n0:1", "n1:1"}, DisableRing: true})
 		defer c.Close()
 		for range 4 {
 			put(t, c, "k")
 			synctest.Wait()
 		}
-		if got := strings.Join(f.asked(), " "); f.rings != 0 || got != "n0:1 n1:1 n0:1 n1:1" {
+		if got := strings.Join(f.takeRequestedHosts(), " "); f.rings != 0 || got != "n0:1 n1:1 n0:1 n1:1" {
 			t.Errorf("%d rings, asked %s", f.rings, got)
 		}
 	})
@@ -335,10 +335,10 @@ func TestDisableRing(t *testing.T) {
 // A refresh that is due is not put off by further failures.
 func TestFailuresDoNotStarveTheRefresh(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		f := newFlock(5, 8, 3)
+		f := newFakeCluster(5, 8, 3)
 		c := f.client(t, Options{Endpoints: []string{"n0:1", "n1:1", "n2:1", "n3:1", "n4:1"}})
 		defer c.Close()
-		warm(t, c, f)
+		warmUpRing(t, c, f)
 		f.etag = `"2"`
 		for i := range 8 { // each with a failure less than a second after the last
 			host := fmt.Sprintf("n%d:1", i%5)
@@ -354,7 +354,7 @@ func TestFailuresDoNotStarveTheRefresh(t *testing.T) {
 }
 
 // keyOwnedBy finds a key whose first owner is the given host.
-func keyOwnedBy(f *flock, host string) string {
+func keyOwnedBy(f *fakeCluster, host string) string {
 	for i := 0; ; i++ {
 		if key := fmt.Sprint(i); f.owner(key, 0) == host {
 			return key
@@ -364,17 +364,17 @@ func keyOwnedBy(f *flock, host string) string {
 
 // Close ends a refresh that hangs, and waits for it. There is one at most.
 func TestClose(t *testing.T) {
-	const lastWords = time.Second
+	const finalLog = time.Second
 	synctest.Test(t, func(t *testing.T) {
 		refreshes := 0
 		c, err := New(Options{Endpoints: []string{"a:1"}, HTTPClient: &http.Client{Transport: roundTrip(func(r *http.Request) (*http.Response, error) {
 			if r.URL.Path == "/v1/ring" {
 				refreshes++
 				<-r.Context().Done()
-				time.Sleep(lastWords)
+				time.Sleep(finalLog)
 				return nil, r.Context().Err()
 			}
-			return ok(), nil
+			return okResponse(), nil
 		})}})
 		if err != nil {
 			t.Fatal(err)
@@ -386,7 +386,7 @@ func TestClose(t *testing.T) {
 		start := time.Now()
 		c.Close()
 		c.Close()
-		if got := time.Since(start); got != lastWords || refreshes != 1 {
+		if got := time.Since(start); got != finalLog || refreshes != 1 {
 			t.Errorf("closing took %v, there were %d refreshes", got, refreshes)
 		}
 		if _, err := c.Get(context.Background(), "b", "k", nil); !errors.Is(err, ErrClosed) {

@@ -27,7 +27,7 @@ var wantPlan = Plan{
 }
 
 func TestPlan(t *testing.T) {
-	d := &documents{answers: map[string]string{"GET /v1/cluster/plan": planBody}}
+	d := &documentServer{responses: map[string]string{"GET /v1/cluster/plan": planBody}}
 	c, _ := documentsClient(t, d)
 	got, err := c.Plan(context.Background(), Proposal{
 		Leave: []string{"n 1", "n2"}, Remove: []string{"n3"}, Join: []string{"n6:eu:200"}, Replace: []string{"n4:n7"}, Weight: []string{"n5:50"}, Zone: []string{"n5:"},
@@ -38,20 +38,20 @@ func TestPlan(t *testing.T) {
 	if _, err = c.Plan(context.Background(), Proposal{}); err != nil {
 		t.Error(err)
 	}
-	if got := strings.Join(d.asked, " "); got != "GET /v1/cluster/plan?join=n6%3Aeu%3A200&leave=n+1&leave=n2&remove=n3&replace=n4%3An7&weight=n5%3A50&zone=n5%3A GET /v1/cluster/plan?" {
+	if got := strings.Join(d.requests, " "); got != "GET /v1/cluster/plan?join=n6%3Aeu%3A200&leave=n+1&leave=n2&remove=n3&replace=n4%3An7&weight=n5%3A50&zone=n5%3A GET /v1/cluster/plan?" {
 		t.Errorf("asked %s", got)
 	}
 }
 
 func TestSafeToStop(t *testing.T) {
-	d := &documents{answers: map[string]string{"GET /v1/cluster/safe-to-stop": safetyBody}}
+	d := &documentServer{responses: map[string]string{"GET /v1/cluster/safe-to-stop": safetyBody}}
 	c, _ := documentsClient(t, d)
 	got, err := c.SafeToStop(context.Background(), "n&3")
 	want := &Safety{Node: "n3", Reasons: []SafetyReason{{"quorum", 12, "d"}}}
-	if err != nil || !reflect.DeepEqual(got, want) || d.asked[0] != "GET /v1/cluster/safe-to-stop?node=n%263" {
-		t.Errorf("%+v, %v, asked %v", got, err, d.asked)
+	if err != nil || !reflect.DeepEqual(got, want) || d.requests[0] != "GET /v1/cluster/safe-to-stop?node=n%263" {
+		t.Errorf("%+v, %v, asked %v", got, err, d.requests)
 	}
-	if _, err := c.SafeToStop(context.Background(), ""); !errors.Is(err, ErrInvalid) || len(d.asked) != 1 {
+	if _, err := c.SafeToStop(context.Background(), ""); !errors.Is(err, ErrInvalid) || len(d.requests) != 1 {
 		t.Errorf("of no node: %v", err)
 	}
 }
@@ -100,7 +100,7 @@ func TestChanges(t *testing.T) {
 // TestChangeRejected: a precondition is told with its partitions, is final, and
 // nothing has changed.
 func TestChangeRejected(t *testing.T) {
-	s := &script{play: []any{func() *http.Response {
+	s := &scriptedTransport{outcomes: []any{func() *http.Response {
 		body, _ := json.Marshal(map[string]any{"type": ProblemPrecondition, "title": "T", "status": 409, "detail": "D", "lost_partitions": []int{3}, "at_risk_partitions": []int{4, 5}})
 		return reply(409, "application/problem+json", string(body))
 	}}}
@@ -116,7 +116,7 @@ func TestChangeRejected(t *testing.T) {
 // TestChangeFailsOver: a change that one node did not answer is asked of
 // another, with the same body; where nobody answers it may have been made.
 func TestChangeFailsOver(t *testing.T) {
-	s := &script{play: []any{errDial, errReset, func() *http.Response { return reply(202, "application/json", `{"node":"n3"}`) }}}
+	s := &scriptedTransport{outcomes: []any{errDial, errReset, func() *http.Response { return reply(202, "application/json", `{"node":"n3"}`) }}}
 	c := s.client(t, Options{Endpoints: []string{"a:1", "b:1", "c:1"}})
 	if got, err := c.Leave(context.Background(), "n3"); err != nil || got.Node != "n3" || len(s.sent) != 3 {
 		t.Errorf("%+v, %v, after %v", got, err, s.sent)
@@ -126,7 +126,7 @@ func TestChangeFailsOver(t *testing.T) {
 			t.Errorf("attempt %d sent %q", i, r.body)
 		}
 	}
-	s = &script{play: []any{errReset}}
+	s = &scriptedTransport{outcomes: []any{errReset}}
 	c = s.client(t, Options{Endpoints: []string{"a:1"}, Attempts: 1})
 	if _, err := c.Leave(context.Background(), "n3"); !MaybeApplied(err) || !strings.HasSuffix(err.Error(), "(the change may have been applied; it is safe to retry)") {
 		t.Errorf("cut off: %v", err)

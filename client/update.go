@@ -27,6 +27,12 @@ const updateRounds = 4
 // In a linearizable bucket, Update is a compare-and-swap. If the key has changed since the read,
 // Update starts over until ctx ends.
 //
+// In a map bucket, Update writes only what fn changed, so concurrent updates of different fields or
+// set members all apply. Of concurrent changes to one number or plain array, only one survives: two
+// updates that each add 1 may add 1 in total. If a map with more than 256 fields and array elements
+// keeps changing, Update fails with a [*Problem] of status 412 and writes nothing. [Client.Patch]
+// has neither limitation.
+//
 // In other buckets, Update is not atomic. Two concurrent updates both succeed and create two
 // siblings, which the next read merges. The server may reject the write because the key has too
 // many siblings (409), or the read because the requested version is not yet visible (412). Neither

@@ -105,6 +105,8 @@ type Config struct {
 	// HintsMaxBytes limits the total size of the hints stored on this node. HintsMaxTargetBytes
 	// limits the size of the hints for a single target node.
 	HintsMaxBytes, HintsMaxTargetBytes int64
+	// ChangesMaxBytes limits the size of this node's journal for each bucket with a change feed.
+	ChangesMaxBytes int64
 	// HintsBytesPerSecond is the rate limit for hint delivery.
 	HintsBytesPerSecond int64
 	AntientropyEnabled  bool
@@ -197,6 +199,9 @@ func (c Config) IsSet(name string) bool {
 	return ok
 }
 
+// IsFromEnv reports whether the value of a setting comes from an environment variable.
+func (c Config) IsFromEnv(name string) bool { return strings.HasPrefix(c.source(name), "env ") }
+
 func (c Config) source(name string) string {
 	if s, ok := c.sources[name]; ok {
 		return s
@@ -213,11 +218,11 @@ type machine struct {
 	memoryLimit func() int64
 }
 
-// derive computes the defaults that depend on other settings or on the host. bad holds the names of
-// settings with invalid values, from which nothing is derived.
-func (c *Config) derive(m machine, bad map[string]bool) Problems {
+// derive computes the defaults that depend on other settings or on the host. invalid holds the
+// names of settings with invalid values, from which nothing is derived.
+func (c *Config) derive(m machine, invalid map[string]bool) Problems {
 	problems := append(c.deriveSecurity(), c.deriveBackup()...)
-	if len(bad) == 0 {
+	if len(invalid) == 0 {
 		problems = append(problems, c.deriveMemory(m)...)
 	}
 	if !c.IsSet("hints_max_target_bytes") {
@@ -239,7 +244,7 @@ func (c *Config) derive(m machine, bad map[string]bool) Problems {
 		{"rpc", "advertise_rpc", &c.RPC, &c.AdvertiseRPC},
 		{"gossip", "advertise_gossip", &c.Gossip, &c.AdvertiseGossip},
 	} {
-		if c.IsSet(a.advertise) || bad[a.listen] {
+		if c.IsSet(a.advertise) || invalid[a.listen] {
 			continue
 		}
 		addr, ok := advertiseAddress(*a.from, m)
@@ -330,8 +335,8 @@ func (p Problems) Error() string {
 	}
 	var b strings.Builder
 	fmt.Fprintf(&b, "config: %d problems:", len(p))
-	for _, one := range p {
-		b.WriteString("\n  " + one.String())
+	for _, problem := range p {
+		b.WriteString("\n  " + problem.String())
 	}
 	return b.String()
 }

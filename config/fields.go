@@ -34,9 +34,9 @@ func (f field) shownDefault() string {
 
 // bind returns a field whose value is parsed and formatted by k, and stored in the Config field
 // that at points to.
-func bind[T any](name, def string, k kind[T], at func(*Config) *T, about string) field {
+func bind[T any](name, def string, k kind[T], at func(*Config) *T, description string) field {
 	return field{
-		name: name, def: def, description: about, label: k.label, allowed: k.allowed,
+		name: name, def: def, description: description, label: k.label, allowed: k.allowed,
 		set: func(c *Config, text string) bool {
 			v, ok := k.parse(text)
 			if ok {
@@ -127,7 +127,7 @@ var fields = []field{
 		"Number of partitions of the key space (Q). Fixed when the cluster is created. Load is balanced with at least 12 partitions per node: use 1024 for up to 85 nodes, 4096 for up to 341, and 16384 for up to the limit of 1024 nodes."),
 
 	bind("durability", "sync", choice("sync", "interval", "none"), func(c *Config) *string { return &c.Durability },
-		"When a replica acknowledges a write. sync: after the write is on disk. interval: immediately, and the log is synced periodically; a process or machine crash loses up to one interval of acknowledged writes. none: immediately; a process crash loses the last few tens of KiB of writes, and a machine crash loses the last few minutes."),
+		"When a replica acknowledges a write. sync: after the write is on disk. interval: immediately, and the log is synced periodically; a process or machine crash loses up to one interval of acknowledged writes. none: immediately; a process crash loses the last few tens of KiB of writes, and a machine crash loses the last few minutes. Linearizable buckets and buckets with a change feed always use sync."),
 	bind("durability_interval", "100ms", duration(time.Millisecond, time.Minute), func(c *Config) *time.Duration { return &c.DurabilityInterval },
 		"Maximum time between log syncs when durability is interval."),
 	bind("max_value_bytes", "1MiB", size(1, 4*mib), func(c *Config) *int64 { return &c.MaxValueBytes },
@@ -148,7 +148,7 @@ var fields = []field{
 	bind("max_inflight_bytes", "256MiB", size(mib, tib), func(c *Config) *int64 { return &c.MaxInflightBytes },
 		"Maximum total size of the values held by concurrent client requests. Further requests are rejected with status 503."),
 	bind("max_connections", "8192", number[int](1, 1<<20), func(c *Config) *int { return &c.MaxConnections },
-		"Maximum number of open client connections per protocol. If the file descriptor limit requires a lower value, the node logs it at startup. At the limit, a new connection replaces the connection that has been idle longest, or is rejected with status 503 if none is idle."),
+		"Maximum number of open client connections per protocol. If the file descriptor limit requires a lower value, the node logs it at startup. At the limit, a new connection replaces the connection that has been idle longest, or is rejected with status 503 if none is idle. Up to three quarters of this number of requests may wait for a key to change."),
 	bind("default_timeout", "5s", duration(time.Millisecond, time.Hour), func(c *Config) *time.Duration { return &c.DefaultTimeout },
 		"Timeout for requests that do not specify one."),
 	bind("max_timeout", "1m", duration(time.Millisecond, time.Hour), func(c *Config) *time.Duration { return &c.MaxTimeout },
@@ -170,6 +170,8 @@ var fields = []field{
 		"Maximum size of the hints that this node stores for a single target node."), "half of hints_max_bytes"),
 	bind("hints_bytes_per_second", "8MiB", size(64*kib, 64*gib), func(c *Config) *int64 { return &c.HintsBytesPerSecond },
 		"Rate limit for hint delivery on an idle node. The rate is reduced under client load."),
+	bind("changes_max_bytes", "1GiB", size(64*kib, 64*tib), func(c *Config) *int64 { return &c.ChangesMaxBytes },
+		"Maximum size of this node's journal for each bucket with a change feed. A change takes about 40 bytes plus the lengths of the bucket's name and the key. Beyond the limit, the oldest changes are discarded before the bucket's changes property says so."),
 	bind("antientropy_enabled", "true", boolean(), func(c *Config) *bool { return &c.AntientropyEnabled },
 		"Whether this node compares its partitions with their other owners in the background and repairs differences. If false, the node also stops coordinating purges, so the tombstones that it would purge remain."),
 	bind("antientropy_interval", "10s", duration(10*time.Millisecond, day), func(c *Config) *time.Duration { return &c.AntientropyInterval },
@@ -200,7 +202,7 @@ var fields = []field{
 	bind("backup_s3_storage_class", "", optional(storageClass()), func(c *Config) *string { return &c.BackupS3StorageClass },
 		"S3 storage class for the data files of backups. If empty, the bucket's default is used."),
 	bind("backup_bytes_per_second", "64MiB", size(64*kib, 64*gib), func(c *Config) *int64 { return &c.BackupBytesPerSecond },
-		"Rate limit for the backups and restores that this node runs, in an idle cluster. Under client load the limit is 5% of this value per CPU core, up to 20%."),
+		"Rate limit for the backups and restores that this node runs, in an idle cluster. Under client load the limit is 3% of this value per CPU core, but at least 5% and at most 20%."),
 	bind("backup_every", "0s", duration(0, year), func(c *Config) *time.Duration { return &c.BackupEvery },
 		"Interval between scheduled backups of the cluster. They are written to the first of backup_targets, which all nodes must share. 0s disables scheduled backups."),
 	bind("backup_keep", "7", number[int](1, 1000), func(c *Config) *int { return &c.BackupKeep },

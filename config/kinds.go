@@ -39,8 +39,8 @@ func label(mayBeEmpty bool) kind[string] {
 	return kind[string]{
 		label: "name", allowed: fmt.Sprintf("%d to %d characters from A-Z a-z 0-9 . _ -", minLen, maxLabelBytes), format: verbatim,
 		parse: func(s string) (string, bool) {
-			bad := strings.IndexFunc(s, func(r rune) bool { return !isLabelRune(r) })
-			return s, bad < 0 && len(s) >= minLen && len(s) <= maxLabelBytes
+			firstInvalid := strings.IndexFunc(s, func(r rune) bool { return !isLabelRune(r) })
+			return s, firstInvalid < 0 && len(s) >= minLen && len(s) <= maxLabelBytes
 		},
 	}
 }
@@ -129,7 +129,7 @@ func peerAddress() kind[string] {
 }
 
 func peerAddresses() kind[[]string] {
-	one := peerAddress()
+	single := peerAddress()
 	return kind[[]string]{
 		label: "host:port,…", allowed: fmt.Sprintf("at most %d host:port pairs, separated by commas", maxAddresses),
 		format: func(v []string) string { return strings.Join(v, ",") },
@@ -139,7 +139,7 @@ func peerAddresses() kind[[]string] {
 				if part = strings.TrimSpace(part); part == "" {
 					continue // a trailing comma, or an empty list
 				}
-				addr, ok := one.parse(part)
+				addr, ok := single.parse(part)
 				if _, port, _ := splitAddress(addr); !ok || port == 0 {
 					return nil, false
 				}
@@ -173,7 +173,7 @@ func isLoopback(address string) bool {
 }
 
 func choice(names ...string) kind[string] {
-	return kind[string]{label: strings.Join(names, "|"), allowed: orList(names), format: verbatim,
+	return kind[string]{label: strings.Join(names, "|"), allowed: joinWithOr(names), format: verbatim,
 		parse: func(s string) (string, bool) {
 			for _, w := range names {
 				if s == w {
@@ -184,7 +184,7 @@ func choice(names ...string) kind[string] {
 		}}
 }
 
-func orList(names []string) string {
+func joinWithOr(names []string) string {
 	last := len(names) - 1
 	return strings.Join(names[:last], ", ") + " or " + names[last]
 }
@@ -205,7 +205,7 @@ func logLevel() kind[slog.Level] {
 	for i, l := range logLevels {
 		names[i] = format(l)
 	}
-	return kind[slog.Level]{label: strings.Join(names, "|"), allowed: orList(names), format: format,
+	return kind[slog.Level]{label: strings.Join(names, "|"), allowed: joinWithOr(names), format: format,
 		parse: func(s string) (slog.Level, bool) {
 			for i, w := range names {
 				if s == w {
@@ -221,7 +221,7 @@ func number[T int | uint32](lo, hi T) kind[T] {
 		format: func(v T) string { return fmt.Sprint(v) },
 		parse: func(s string) (T, bool) {
 			n, err := strconv.ParseInt(s, 10, 64)
-			return T(n), err == nil && within(n, int64(lo), int64(hi))
+			return T(n), err == nil && inRange(n, int64(lo), int64(hi))
 		}}
 }
 
@@ -236,7 +236,7 @@ func powerOfTwo(limit int) kind[int] {
 	return k
 }
 
-func within[T cmp.Ordered](v, lo, hi T) bool { return lo <= v && v <= hi }
+func inRange[T cmp.Ordered](v, lo, hi T) bool { return lo <= v && v <= hi }
 
 func duration(lo, hi time.Duration) kind[time.Duration] {
 	return kind[time.Duration]{
@@ -244,7 +244,7 @@ func duration(lo, hi time.Duration) kind[time.Duration] {
 		format: formatDuration,
 		parse: func(s string) (time.Duration, bool) {
 			d, err := words.ParseDuration(s)
-			return d, err == nil && within(d, lo, hi)
+			return d, err == nil && inRange(d, lo, hi)
 		},
 	}
 }
@@ -286,7 +286,7 @@ func size(lo, hi int64) kind[int64] {
 		format: formatSize,
 		parse: func(s string) (int64, bool) {
 			n, ok := ParseSize(s)
-			return n, ok && within(n, lo, hi)
+			return n, ok && inRange(n, lo, hi)
 		},
 	}
 }

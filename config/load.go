@@ -35,8 +35,8 @@ type layer map[string]rawValue
 func load(fs *pflag.FlagSet, environ []string, m machine) (Config, error) {
 	vars := starlingVars(environ)
 	env, ignored, problems := fromEnv(vars)
-	file, more := fromFile(filePath(fs, vars))
-	problems = append(problems, more...)
+	file, fileProblems := fromFile(filePath(fs, vars))
+	problems = append(problems, fileProblems...)
 
 	c := Config{Ignored: ignored, sources: make(map[string]string)}
 	problems = append(problems, c.applyLayers([]layer{fromFlags(fs), env, file}, m)...)
@@ -50,7 +50,7 @@ func load(fs *pflag.FlagSet, environ []string, m machine) (Config, error) {
 // defaults, and validates the result.
 func (c *Config) applyLayers(layers []layer, m machine) Problems {
 	var problems Problems
-	bad := make(map[string]bool)
+	invalid := make(map[string]bool)
 	for _, f := range fields {
 		v := f.lookup(layers)
 		if v.source != "" {
@@ -59,15 +59,15 @@ func (c *Config) applyLayers(layers []layer, m machine) Problems {
 			continue // computed later by derive, because it may depend on other fields
 		}
 		if !f.set(c, v.text) {
-			bad[f.name] = true
+			invalid[f.name] = true
 			if strings.ContainsAny(v.text, "@?") && (f.label == "url" || f.name == "backup_targets") || backupKey.MatchString(v.text) {
 				v.text = "(redacted: may contain a secret)"
 			}
 			problems = append(problems, Problem{Setting: f.name, Value: v.text, Source: c.source(f.name), Want: f.allowed})
 		}
 	}
-	problems = append(problems, c.derive(m, bad)...)
-	return append(problems, c.checkConsistency(bad)...)
+	problems = append(problems, c.derive(m, invalid)...)
+	return append(problems, c.checkConsistency(invalid)...)
 }
 
 func (f field) lookup(layers []layer) rawValue {
@@ -80,16 +80,16 @@ func (f field) lookup(layers []layer) rawValue {
 }
 
 // checkConsistency checks the constraints that involve more than one setting. It skips the settings
-// in bad, which have already been reported as invalid.
-func (c *Config) checkConsistency(bad map[string]bool) Problems {
+// in invalid, which have already been reported.
+func (c *Config) checkConsistency(invalid map[string]bool) Problems {
 	var problems Problems
-	if !bad["default_timeout"] && !bad["max_timeout"] && c.DefaultTimeout > c.MaxTimeout {
+	if !invalid["default_timeout"] && !invalid["max_timeout"] && c.DefaultTimeout > c.MaxTimeout {
 		problems = append(problems, c.problem("default_timeout", "at most max_timeout, which is "+formatDuration(c.MaxTimeout)))
 	}
-	if !bad["replace"] && !bad["join"] && c.Replace != "" && len(c.Join) == 0 {
+	if !invalid["replace"] && !invalid["join"] && c.Replace != "" && len(c.Join) == 0 {
 		problems = append(problems, c.problem("replace", "join to be set too, listing members of the dead member's cluster"))
 	}
-	if !bad["bootstrap"] && !bad["join"] && c.Bootstrap && len(c.Join) > 0 {
+	if !invalid["bootstrap"] && !invalid["join"] && c.Bootstrap && len(c.Join) > 0 {
 		problems = append(problems, c.problem("bootstrap", "false when join is set: new nodes that all have the same join list, including themselves, create the cluster automatically"))
 	}
 	if c.AdvertiseRPC != "" && c.AdvertiseGossip != "" && isLoopback(c.AdvertiseRPC) != isLoopback(c.AdvertiseGossip) {
@@ -99,13 +99,13 @@ func (c *Config) checkConsistency(bad map[string]bool) Problems {
 		}
 		problems = append(problems, c.problem(loopback, "an address that other machines can reach, like "+external+": set "+strings.TrimPrefix(loopback, "advertise_")+" too"))
 	}
-	if n := len(c.RedisDatabases); !bad["redis_databases"] && slices.ContainsFunc(c.RedisPrefixes, func(p RedisPrefix) bool { return p.Database >= n }) {
+	if n := len(c.RedisDatabases); !invalid["redis_databases"] && slices.ContainsFunc(c.RedisPrefixes, func(p RedisPrefix) bool { return p.Database >= n }) {
 		problems = append(problems, c.problem("redis_prefixes", fmt.Sprintf("database numbers from 0 to %d, as defined by redis_databases", n-1)))
 	}
 	listeners := c.listeners()
 	for i, a := range listeners {
 		for _, b := range listeners[:i] {
-			if !bad[a.name] && !bad[b.name] && portsConflict(a.addr, b.addr) {
+			if !invalid[a.name] && !invalid[b.name] && portsConflict(a.addr, b.addr) {
 				problems = append(problems, c.problem(a.name, "a different port from "+b.name+", which uses "+b.addr))
 			}
 		}
@@ -160,12 +160,12 @@ func fromEnv(vars map[string]string) (_ layer, ignored []string, _ Problems) {
 			out[name] = rawValue{vars[env], "env " + env}
 		case !slices.Contains(nonSettingVars, env):
 			names := append(slices.Collect(maps.Keys(known)), nonSettingVars...)
-			likely := words.Nearest(env, names)
-			if !words.IsMisspelling(strings.TrimPrefix(env, envPrefix), strings.TrimPrefix(likely, envPrefix)) {
+			suggestion := words.Nearest(env, names)
+			if !words.IsMisspelling(strings.TrimPrefix(env, envPrefix), strings.TrimPrefix(suggestion, envPrefix)) {
 				ignored = append(ignored, env)
 				continue
 			}
-			problems = append(problems, Problem{Setting: env, Source: "env " + env, Nearest: likely})
+			problems = append(problems, Problem{Setting: env, Source: "env " + env, Nearest: suggestion})
 		}
 	}
 	return out, ignored, problems

@@ -75,12 +75,12 @@ func (c *Config) deriveMemory(m machine) Problems {
 	}
 	needed := baseBytes + backgroundObjects*int64(c.MaxObjectBytes())
 	var derived []consumer
-	var given []string
+	var explicit []string
 	var percents int64
 	for _, u := range c.consumers() {
 		if c.IsSet(u.setting) {
 			needed += u.value * u.cost
-			given = append(given, u.setting)
+			explicit = append(explicit, u.setting)
 			continue
 		}
 		needed += u.floor * u.cost
@@ -89,7 +89,7 @@ func (c *Config) deriveMemory(m machine) Problems {
 	}
 	smallest := (needed*100/plannedPercent + mib - 1) / mib * mib
 	if c.MemoryLimit < smallest {
-		return Problems{c.tooLittleMemory(smallest, given)}
+		return Problems{c.lowMemoryProblem(smallest, explicit)}
 	}
 	surplus := max(0, c.MemoryLimit/100*plannedPercent-needed)
 	for _, u := range derived {
@@ -99,16 +99,16 @@ func (c *Config) deriveMemory(m machine) Problems {
 	return nil
 }
 
-func (c *Config) tooLittleMemory(smallest int64, given []string) Problem {
+func (c *Config) lowMemoryProblem(smallest int64, explicit []string) Problem {
 	p := c.problem("memory_limit", fmt.Sprintf("at least %s, the minimum for these settings", formatSize(smallest)))
 	if !c.IsSet("memory_limit") {
 		p.Source = "the control group's limit"
 	}
 	if c.MaxValueBytes > mib {
-		given = append(given, "max_value_bytes")
+		explicit = append(explicit, "max_value_bytes")
 	}
-	if len(given) > 0 {
-		p.Want += ". Raise the limit, or lower or unset " + strings.Join(given, ", ")
+	if len(explicit) > 0 {
+		p.Want += ". Raise the limit, or lower or unset " + strings.Join(explicit, ", ")
 	} else {
 		p.Want += ". Raise the limit: cache_bytes and the request limits are already at their minimum"
 	}

@@ -23,7 +23,7 @@ func (p RedisPrefix) String() string {
 
 func parseRedisPrefix(s string) (p RedisPrefix, ok bool) {
 	bucket, prefix, _ := strings.Cut(s, "/")
-	if number, rest, given := strings.Cut(bucket, "="); given {
+	if number, rest, hasNumber := strings.Cut(bucket, "="); hasNumber {
 		n, err := strconv.ParseUint(number, 10, 16)
 		if err != nil {
 			return p, false

@@ -14,7 +14,7 @@ func securityLevel() kind[certs.Level] {
 	for level := range certs.Require + 1 {
 		names = append(names, level.String())
 	}
-	return kind[certs.Level]{label: strings.Join(names, "|"), allowed: orList(names), format: certs.Level.String,
+	return kind[certs.Level]{label: strings.Join(names, "|"), allowed: joinWithOr(names), format: certs.Level.String,
 		parse: func(s string) (certs.Level, bool) {
 			i := slices.Index(names, s)
 			return certs.Level(max(i, 0)), i >= 0

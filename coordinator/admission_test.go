@@ -23,7 +23,7 @@ func limitedCluster(t *testing.T, mode datatype.Mode) *cluster {
 	}).inMode(bucket.Properties{Mode: mode})
 }
 
-func TestLargeRowsAreRejectedWhileMemoryIsUsedUp(t *testing.T) {
+func TestLargeRowsAreRejectedAtMemoryLimit(t *testing.T) {
 	for _, mode := range []datatype.Mode{datatype.Siblings, datatype.LWW, datatype.Redis} {
 		synctest.Test(t, func(t *testing.T) {
 			c := limitedCluster(t, mode)
@@ -61,7 +61,7 @@ func TestLargeRowsAreRejectedWhileMemoryIsUsedUp(t *testing.T) {
 	}
 }
 
-func TestAPutCountsUntilItsSlowestReplicaResponds(t *testing.T) {
+func TestPutHoldsMemoryUntilSlowestReplicaResponds(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := limitedCluster(t, datatype.Siblings)
 		owners := c.owners("k")

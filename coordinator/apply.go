@@ -31,8 +31,8 @@ func (c *Coordinator) coordinate(ctx context.Context, ref object.Ref, pl ring.Pl
 	}
 	p := c.newPut(ref, pl, w, ownerIndex(pl, c.self), false)
 	p.blind = plan.Blind
-	if plan.FirstOwner {
-		if p.prior, err = c.readBefore(ctx, w, plan.Read, len(pl.Owners)); err != nil {
+	if plan.FirstOwner && !plan.Claim { // A reservation often makes the read unnecessary; see put.reserve.
+		if p.prior, err = c.readBefore(ctx, w, plan, len(pl.Owners)); err != nil {
 			return PutResult{}, err
 		}
 		rows := c.opts.Admission.Hold()
@@ -61,7 +61,7 @@ func (p *put) apply(ctx context.Context, t datatype.Type, plan datatype.Plan) (o
 		return w, err
 	}
 	if plan.Claim {
-		claim, release, err := c.reserveOperation(ctx, p.ref, p.pl, p.req.ID)
+		release, err := p.reserve(ctx, t, plan)
 		if err != nil {
 			return object.WriteResult{}, err
 		}
@@ -69,10 +69,14 @@ func (p *put) apply(ctx context.Context, t datatype.Type, plan datatype.Plan) (o
 		if err := c.checkNotPaused(); err != nil { // Another node may have reserved the operation during a process pause.
 			return object.WriteResult{}, err
 		}
-		p.reservation = claim
+		if applied := p.reservation.Counted; applied != nil && !p.prior.Object.Absent() {
+			// Store.Update would ignore the read if this replica already has the write, and the
+			// client would then receive a stale value.
+			return c.replica.Merge(p.ref, p.pl.Hash, object.Merge(p.prior.Object, *applied))
+		}
 	}
 	p.nowMS = c.nowMS()
-	w, err := c.replica.Update(p.ref, p.pl.Hash, p.req.ID, func(o object.Object, dot version.Dot) (version.Vector, object.Sibling, error) {
+	w, err := c.updateLocal(batchOf(ctx), p.ref, p.pl.Hash, p.req.ID, func(o object.Object, dot version.Dot) (version.Vector, object.Sibling, error) {
 		// Count the row against the memory limit. Even a small put copies the whole row if the old
 		// values remain as siblings.
 		if !plan.FirstOwner && !o.Absent() && !p.rows.TryAdd(o.Size()) {
@@ -83,6 +87,9 @@ func (p *put) apply(ctx context.Context, t datatype.Type, plan datatype.Plan) (o
 		}
 		return p.update(t, o, dot)
 	})
+	if _, isIncrement := p.req.Op.(*datatype.Add); isIncrement && plan.Claim && err == nil {
+		c.closeOperation(p.ref, p.pl, p.req.ID)
+	}
 	if errors.Is(err, datatype.ErrUnchanged) && !p.priorIsDurable {
 		// The data may appear to be gone only because an earlier, failed removal reached a single
 		// replica. Replicate the state that was read, so that the data cannot reappear after this
@@ -92,12 +99,49 @@ func (p *put) apply(ctx context.Context, t datatype.Type, plan datatype.Plan) (o
 	return w, err
 }
 
+// reserve reserves the write's operation ID, and then performs the read that the plan requires. On
+// success, the caller must call release after applying the write.
+func (p *put) reserve(ctx context.Context, t datatype.Type, plan datatype.Plan) (release func(), err error) {
+	ctx, cancel := context.WithTimeout(ctx, maxReserveTime)
+	defer cancel()
+	r, release, err := p.c.reserveOperation(ctx, p.ref, p.pl, p.req.ID)
+	if err != nil {
+		return nil, err
+	}
+	p.reservation = r.ClaimOutcome
+	if !plan.FirstOwner {
+		return release, nil
+	}
+	if p.isQuorumRead(t, r) {
+		p.prior = GetResult{Object: r.local}
+	} else if p.prior, err = p.c.readBefore(ctx, p.req, plan, len(p.pl.Owners)); err != nil {
+		release()
+		return nil, err
+	}
+	p.rows.Add(p.prior.Object.Size())
+	return release, nil
+}
+
+// isQuorumRead reports whether the replies to a reservation show that a read before the write could
+// return this node's replica.
+func (p *put) isQuorumRead(t datatype.Type, r reservation) bool {
+	cons := p.req.Consistency
+	if r.sameOwners < max(requiredReplicas(cons.R, cons.Level, len(p.pl.Owners)), cons.PR) {
+		return false
+	}
+	if loss := p.c.replica.View().LogLoss(p.pl.Partition); loss == ring.MinorityLost || loss == ring.MajorityLost {
+		return false
+	}
+	h, ok := t.(datatype.HistoryTracker)
+	return len(p.req.Context) == 0 || ok && len(h.Unseen(r.local, p.req.Context)) == 0
+}
+
 // update computes the new sibling from o, this node's replica. It runs under the key's lock.
 func (p *put) update(t datatype.Type, o object.Object, dot version.Dot) (version.Vector, object.Sibling, error) {
 	if !p.prior.Object.Absent() {
 		o = object.Merge(o, p.prior.Object)
 	}
-	p.priorIsDurable = o.Absent() || p.prior.held && o.Equal(p.prior.Object)
+	p.priorIsDurable = o.Absent() || p.prior.onWriteQuorum && o.Equal(p.prior.Object)
 	if err := cmp.Or(p.req.checkFresh(), p.c.checkTimeToUpdate(t, o)); err != nil {
 		return nil, object.Sibling{}, err
 	}
@@ -112,16 +156,19 @@ func (p *put) update(t datatype.Type, o object.Object, dot version.Dot) (version
 
 // readBefore reads the key's current value for a write that depends on it. owners is the number of
 // owners of the key's partition.
-func (c *Coordinator) readBefore(ctx context.Context, w Write, kind datatype.PriorRead, owners int) (GetResult, error) {
-	get := GetRequest{Bucket: w.Bucket, Key: w.Key, Consistency: w.Consistency, wantHeld: true}
-	switch cons := &get.Consistency; kind {
+func (c *Coordinator) readBefore(ctx context.Context, w Write, plan datatype.Plan, owners int) (GetResult, error) {
+	get := GetRequest{Bucket: w.Bucket, Key: w.Key, Consistency: w.Consistency, checkWriteQuorum: true}
+	if plan.ObservedRemove {
+		get.Session = w.Context
+	}
+	switch cons := &get.Consistency; plan.Read {
 	case datatype.NoRead:
 		return GetResult{}, nil
 	case datatype.ReadQuorum:
 		return c.Get(ctx, get)
 	case datatype.ReadToOrder:
 		// Require at most W responses, so that the read is no less available than the write itself.
-		cons.R, get.wantHeld = min(required(cons.R, cons.Level, owners), required(cons.W, cons.Level, owners)), false
+		cons.R, get.checkWriteQuorum = min(requiredReplicas(cons.R, cons.Level, owners), requiredReplicas(cons.W, cons.Level, owners)), false
 	}
 	return c.readToOverwrite(ctx, get)
 }
@@ -141,14 +188,14 @@ func (c *Coordinator) readToOverwrite(ctx context.Context, req GetRequest) (GetR
 	if err != nil {
 		return GetResult{}, err
 	}
-	usable := 0
+	numUsable := 0
 	for _, id := range pl.Owners {
-		if c.usable(id) {
-			usable++
+		if c.isUsable(id) {
+			numUsable++
 		}
 	}
-	if usable > 0 {
-		req.Consistency.R = min(usable, required(req.Consistency.R, req.Consistency.Level, len(pl.Owners)))
+	if numUsable > 0 {
+		req.Consistency.R = min(numUsable, requiredReplicas(req.Consistency.R, req.Consistency.Level, len(pl.Owners)))
 		ctx, cancel := shareOfDeadline(ctx, 2)
 		defer cancel()
 		res, err := c.Get(ctx, req)

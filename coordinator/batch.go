@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -13,27 +14,37 @@ import (
 	"starling/coordinator/admit"
 	"starling/internal/rpc"
 	"starling/internal/trace"
+	"starling/store"
+	"starling/store/datatype"
 	"starling/store/object"
+	"starling/store/replica"
 )
 
-// The operations of a batch share network messages and nothing else. Each runs as if it had been
-// sent alone, with its own quorum, placement hash, hints, operation ID and result. Requests that
-// one batch sends to the same node at about the same time are combined into one message (see
-// batchqueue.go). The receiver also handles each entry independently, but waits for all their syncs
-// together.
+// The operations of a batch share network messages, Pebble iterators and commits, and nothing else. Each
+// runs as if it had been sent alone, with its own quorum, placement hash, hints, operation ID and
+// result. batchqueue.go combines their requests. The receiver of a message also gives each entry its own
+// result, but commits and syncs the entries together.
 //
 // A message has a single response, so its entries wait for each other. To keep one slow entry from
 // making the others miss their deadline, a node that coordinates forwarded puts times each one out
 // shortly before the response is due.
 
-// ErrBatchFull is returned for a get in a batch whose earlier gets have reached
-// Options.BatchReadBytes. The key was not read, and can be requested in another batch.
+// ErrBatchFull is returned for a get or patch in a batch whose earlier gets and patches have returned
+// Options.BatchReadBytes. The operation was not executed, and can be sent in another batch.
 var ErrBatchFull = errors.New("coordinator: the batch exceeded its read limit")
 
 // BatchOp is one operation of a batch. Exactly one field must be set.
 type BatchOp struct {
 	Get *GetRequest
 	Put *Write
+}
+
+func (op BatchOp) isPatch() bool {
+	if op.Put == nil {
+		return false
+	}
+	_, ok := op.Put.Op.(*datatype.Patch)
+	return ok
 }
 
 // BatchResult is the result of one [BatchOp]. If Err is nil, Get or Put holds the result that the
@@ -58,9 +69,9 @@ const (
 	maxBatchOps = 2048
 	// maxOpsPerBatch limits the concurrent operations of a single batch.
 	maxOpsPerBatch = 256
-	// maxGetsPerBatch limits the concurrent gets of a single batch. Gets that start after
-	// Options.BatchReadBytes have been read are rejected, so a batch holds at most that many bytes
-	// plus maxGetsPerBatch objects.
+	// maxGetsPerBatch limits the concurrent gets and patches of a single batch. Those that start
+	// after Options.BatchReadBytes have been read are rejected, so a batch holds at most that many
+	// bytes plus maxGetsPerBatch objects.
 	maxGetsPerBatch = 64
 	// MaxBatchReadBytes is the default of Options.BatchReadBytes.
 	MaxBatchReadBytes = 16 << 20
@@ -75,11 +86,14 @@ const (
 // batches holds the state that all batches on a node share.
 type batches struct {
 	own, forwarded chan struct{} // semaphores for running operations
-	metrics        *batchMetrics
+	// hints combines the deliveries of hints. It has no running operations, so it sends a request at
+	// once unless an earlier message to the same node is in flight.
+	hints   *batch
+	metrics *batchMetrics
 }
 
-func newBatches(m *batchMetrics) batches {
-	return batches{own: make(chan struct{}, maxBatchOps), forwarded: make(chan struct{}, maxBatchOps), metrics: m}
+func newBatches(c *Coordinator, m *batchMetrics) batches {
+	return batches{own: make(chan struct{}, maxBatchOps), forwarded: make(chan struct{}, maxBatchOps), hints: &batch{c: c}, metrics: m}
 }
 
 // Batch executes gets and puts on arbitrary keys concurrently. It returns when all have finished,
@@ -90,16 +104,26 @@ func (c *Coordinator) Batch(ctx context.Context, ops []BatchOp) []BatchResult {
 	trace.From(ctx).SetInt("operations", len(ops))
 	ctx = trace.With(ctx, nil) // Tracing each operation would create thousands of spans.
 	results := make([]BatchResult, len(ops))
-	c.batches.metrics.operations[batchOwn].Add(float64(len(ops)))
 	reads := &batchReader{c: c, slots: make(chan struct{}, maxGetsPerBatch), rows: c.opts.Admission.Hold()}
 	defer reads.rows.Release()
-	c.runBatch(ctx, c.batches.own, len(ops), func(ctx context.Context, i int, err error) {
+	if c.opts.Admission != nil && slices.ContainsFunc(ops, BatchOp.isPatch) {
+		reads.beginSlowStart()
+	}
+	c.RunBatch(ctx, len(ops), maxOpsPerBatch, func(ctx context.Context, i int, err error) {
 		r := &results[i]
 		switch op := ops[i]; {
 		case err != nil:
 			r.Err = err
 		case op.Get != nil:
-			r.Get, r.Err = reads.get(ctx, *op.Get)
+			r.Err = reads.run(ctx, func() (size int, err error) {
+				r.Get, err = c.Get(ctx, *op.Get)
+				return r.Get.Object.Size(), err
+			})
+		case op.isPatch(): // A patch of a few bytes returns the whole map.
+			r.Err = reads.run(ctx, func() (size int, err error) {
+				r.Put, err = c.Put(ctx, *op.Put)
+				return len(r.Put.Document), err
+			})
 		case op.Put != nil:
 			r.Put, r.Err = c.Put(ctx, *op.Put)
 		default:
@@ -109,56 +133,134 @@ func (c *Coordinator) Batch(ctx context.Context, ops []BatchOp) []BatchResult {
 	return results
 }
 
-// batchReader limits the concurrency and the total size of one batch's gets.
+// batchReader limits the concurrency and the total size of one batch's gets and patches.
 type batchReader struct {
 	c     *Coordinator
-	slots chan struct{} // semaphore for running gets
+	slots chan struct{} // semaphore for running operations
 	bytes atomic.Int64  // read so far
 	rows  admit.Hold    // accounts for the memory of the results until the batch ends
+	// withheld is the number of slots that beginSlowStart still holds, if it is positive.
+	withheld atomic.Int64
 }
 
-func (r *batchReader) get(ctx context.Context, req GetRequest) (GetResult, error) {
-	// This does not block indefinitely, because the running gets return when ctx is done.
-	r.slots <- struct{}{}
+// beginSlowStart withholds slots, so that the running operations fit in the read limit even if each
+// returns a map of the maximum size. Each small result then frees one more slot. A node with a memory
+// limit needs this. It can discard the result of a get that turns out to be large, but not the result
+// of a patch.
+func (r *batchReader) beginSlowStart() {
+	for range cap(r.slots) - max(1, int(r.c.opts.BatchReadBytes/datatype.MaxMapBytes)) {
+		r.slots <- struct{}{}
+		r.withheld.Add(1)
+	}
+}
+
+// run calls read unless the batch is full. read returns the size of its result in bytes.
+func (r *batchReader) run(ctx context.Context, read func() (int, error)) error {
+	// This does not block indefinitely, because the running operations end at the batch's deadline.
+	acquireSlot(batchOf(ctx), r.slots, nil)
 	defer func() { <-r.slots }()
 	if r.bytes.Load() >= r.c.opts.BatchReadBytes {
-		return GetResult{}, ErrBatchFull
+		return ErrBatchFull
 	}
-	res, err := r.c.Get(ctx, req)
-	r.bytes.Add(int64(res.Object.Size()))
-	r.rows.Add(res.Object.Size())
-	return res, err
+	size, err := read()
+	r.bytes.Add(int64(size))
+	r.rows.Add(size)
+	if err == nil && int64(size) <= r.c.opts.BatchReadBytes/maxGetsPerBatch && r.withheld.Add(-1) >= 0 {
+		<-r.slots
+	}
+	return err
 }
 
-// runBatch calls do for each of n operations, with a context that makes them share messages. It
-// runs at most maxOpsPerBatch at a time, and each holds one of slots while it runs. If an operation
-// cannot be started, do receives the reason in err.
-func (c *Coordinator) runBatch(ctx context.Context, slots chan struct{}, n int, do func(ctx context.Context, i int, err error)) {
-	if n > 1 {
-		ctx = context.WithValue(ctx, batchKey{}, newBatch(c))
+// RunBatch calls do for each index in [0, n), up to limit calls at a time, and returns when all calls
+// have returned. The puts and gets that do performs with its context share messages and commits. If a
+// call cannot be started before ctx ends, do receives an error that wraps [rpc.ErrOverloaded], and must
+// perform none. ctx must have a deadline. do must not call RunBatch.
+func (c *Coordinator) RunBatch(ctx context.Context, n, limit int, do func(ctx context.Context, i int, err error)) {
+	c.batches.metrics.operations[batchOwn].Add(float64(n))
+	c.runBatch(ctx, c.batches.own, n, limit, do)
+}
+
+// runBatch implements RunBatch. Each operation holds one of slots while it runs.
+func (c *Coordinator) runBatch(ctx context.Context, slots chan struct{}, n, limit int, do func(ctx context.Context, i int, err error)) {
+	workers := min(n, limit, c.opts.Admission.Parallelism(maxOpsPerBatch))
+	var b *batch
+	if workers > 1 {
+		b = &batch{c: c, running: workers}
+		ctx = withBatch(ctx, b)
 	}
 	var next atomic.Int64
-	var wg sync.WaitGroup
-	defer wg.Wait()
-	for range min(n, c.opts.Admission.Parallelism(maxOpsPerBatch)) {
-		wg.Go(func() {
-			for i := int(next.Add(1)) - 1; i < n; i = int(next.Add(1)) - 1 {
-				select {
-				case slots <- struct{}{}:
-					do(ctx, i, nil)
-					<-slots
-				case <-ctx.Done():
-					do(ctx, i, fmt.Errorf("%w: %d batch operations are already in progress", rpc.ErrOverloaded, cap(slots)))
-				}
+	work := func() {
+		for i := int(next.Add(1)) - 1; i < n; i = int(next.Add(1)) - 1 {
+			if !acquireSlot(b, slots, ctx.Done()) {
+				do(ctx, i, fmt.Errorf("%w: %d batch operations are already in progress", rpc.ErrOverloaded, cap(slots)))
+				continue
 			}
-		})
+			do(ctx, i, nil)
+			<-slots
+		}
+	}
+	if b == nil {
+		work()
+		return
+	}
+	var wg sync.WaitGroup
+	wg.Add(workers)
+	worker := func() {
+		defer wg.Done()
+		growStack(-1)
+		work()
+		(&waiter{batch: b}).beginWait() // The batch must not wait for this worker again.
+	}
+	for range workers {
+		c.tasks.spawn(worker)
+	}
+	wg.Wait()
+}
+
+// growStack grows the stack of a new goroutine to the size that a put needs. The runtime would otherwise
+// double it several times, and would have to adjust more frames each time. i must be negative.
+//
+//go:noinline
+func growStack(i int) byte {
+	if i < 0 { // The frame has been reserved by now, and need not be cleared.
+		return 0
+	}
+	var frame [20 << 10]byte
+	return frame[i]
+}
+
+// acquireSlot takes one of slots for an operation of b, which may be nil. It returns false if cancel is
+// closed before a slot is free.
+func acquireSlot(b *batch, slots chan<- struct{}, cancel <-chan struct{}) bool {
+	select {
+	case <-cancel:
+		return false
+	case slots <- struct{}{}:
+		return true
+	default:
+	}
+	w := waiter{batch: b}
+	w.beginWait()
+	defer w.endWait()
+	select {
+	case <-cancel:
+		return false
+	case slots <- struct{}{}:
+		return true
 	}
 }
 
 // HandleReadBatch reads keys from this node's replica in order. It stops early if the reply reaches
 // maxReplyBytes or ctx ends, but always handles the first request.
 func (c *Coordinator) HandleReadBatch(ctx context.Context, reqs []ReadRequest) ([]EntryResult[ReadReply], error) {
-	answers := make([]EntryResult[ReadReply], 0, len(reqs))
+	replies := make([]EntryResult[ReadReply], 0, len(reqs))
+	var refs []object.Ref
+	for i := range reqs {
+		if reqs[i].KnownHash == 0 { // The hash cache usually has the reply to the other requests.
+			refs = append(refs, reqs[i].Ref)
+		}
+	}
+	c.replica.Prefetch(refs)
 	bytes := 0
 	for i, req := range reqs {
 		if i > 0 && (bytes >= maxReplyBytes || ctx.Err() != nil) {
@@ -166,29 +268,35 @@ func (c *Coordinator) HandleReadBatch(ctx context.Context, reqs []ReadRequest) (
 		}
 		reply, err := c.HandleRead(ctx, req)
 		bytes += reply.Object.Size()
-		answers = append(answers, EntryResult[ReadReply]{reply, err})
+		replies = append(replies, EntryResult[ReadReply]{reply, err})
 	}
-	return answers, nil
+	return replies, nil
 }
 
 // HandleReplicateBatch merges each object as HandleReplicate does. It returns when all successful
 // merges are durable.
-func (c *Coordinator) HandleReplicateBatch(ctx context.Context, reqs []ReplicateRequest) ([]EntryResult[ReplicateReply], error) {
-	answers := make([]EntryResult[ReplicateReply], 0, len(reqs))
-	written := make([]object.WriteResult, 0, len(reqs))
+func (c *Coordinator) HandleReplicateBatch(_ context.Context, reqs []ReplicateRequest) ([]EntryResult[ReplicateReply], error) {
+	c.replicaRequests.Add(uint64(len(reqs)))
+	merges := make([]replica.Write, 0, len(reqs))
+	written := make([]EntryResult[object.WriteResult], len(reqs))
 	for i, req := range reqs {
-		if i > 0 && ctx.Err() != nil {
-			break
-		}
-		w, err := c.receive(req)
-		written, answers = append(written, w), append(answers, EntryResult[ReplicateReply]{Err: err})
-	}
-	for i := range answers {
-		if answers[i].Err == nil {
-			answers[i].Value, answers[i].Err = c.replyTo(reqs[i], written[i]), waitDurable(written[i])
+		if c.isHint(&req) {
+			written[i].Value, written[i].Err = c.acceptHint(req)
+		} else {
+			merges = append(merges, replica.Write{Write: store.Write{Ref: req.Ref, Object: req.Object, Base: req.Base}, PlacementHash: req.PlacementHash})
 		}
 	}
-	return answers, nil
+	c.replica.Apply(merges)
+	replies := make([]EntryResult[ReplicateReply], len(reqs))
+	for i, w := range written {
+		if !c.isHint(&reqs[i]) {
+			w.Value, w.Err, merges = merges[0].Result, merges[0].Err, merges[1:]
+		}
+		if replies[i].Err = w.Err; w.Err == nil {
+			replies[i].Value, replies[i].Err = c.replyTo(reqs[i], w.Value), waitDurable(w.Value)
+		}
+	}
+	return replies, nil
 }
 
 // HandleForwardBatch coordinates writes that another node has forwarded. They run as a batch, so
@@ -199,15 +307,15 @@ func (c *Coordinator) HandleForwardBatch(ctx context.Context, reqs []ForwardRequ
 		ctx, cancel = context.WithDeadline(ctx, deadline.Add(-min(forwardMargin, time.Until(deadline)/4)))
 		defer cancel()
 	}
-	answers := make([]EntryResult[PutResult], len(reqs))
+	replies := make([]EntryResult[PutResult], len(reqs))
 	c.batches.metrics.operations[batchForwarded].Add(float64(len(reqs)))
-	c.runBatch(ctx, c.batches.forwarded, len(reqs), func(ctx context.Context, i int, err error) {
+	c.runBatch(ctx, c.batches.forwarded, len(reqs), maxOpsPerBatch, func(ctx context.Context, i int, err error) {
 		if err == nil {
-			answers[i].Value, err = c.HandleForward(ctx, reqs[i])
+			replies[i].Value, err = c.HandleForward(ctx, reqs[i])
 		}
-		answers[i].Err = err
+		replies[i].Err = err
 	})
-	return answers, nil
+	return replies, nil
 }
 
 // Origins of batch operations, used as a metric label.

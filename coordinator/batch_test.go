@@ -7,6 +7,7 @@ import (
 	"math/rand/v2"
 	"slices"
 	"strings"
+	"sync"
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
@@ -44,7 +45,7 @@ func (n batchNet) count(entries int) {
 
 // travel is how long any message is on its way, by the bubble's clock: until all
 // who have something for its node have come.
-func (n batchNet) travel() { time.Sleep(messageLinger / 2) }
+func (n batchNet) travel() { time.Sleep(batchLinger / 2) }
 
 // newBatchCluster is newCluster with hints, whose nodes send messages of
 // batches.
@@ -110,6 +111,64 @@ func TestBatchCombinesMessages(t *testing.T) {
 		}
 		if m := net.messages.Load(); m > 30 {
 			t.Errorf("%d gets in %d messages", n, m)
+		}
+	})
+}
+
+// A batch that fits into one message sends one to each peer, in each round.
+func TestBatchSendsOneMessagePerPeer(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c, net := newBatchCluster(t, 3)
+		ops := puts("k", 64, all)
+		wantDone(t, c.batch(c.IDs[0], ops...))
+		if m, e := net.messages.Swap(0), net.entries.Swap(0); m != 2 || e != 128 {
+			t.Errorf("64 puts sent %d entries in %d messages, want 128 in 2", e, m)
+		}
+		for i := range ops {
+			ops[i] = getOp(ops[i].Put.Key, Consistency{})
+		}
+		wantDone(t, c.batch(c.IDs[0], ops...))
+		if m, e := net.messages.Load(), net.entries.Load(); m != 1 || e != 64 {
+			t.Errorf("64 gets sent %d entries in %d messages, want 64 in 1", e, m)
+		}
+	})
+}
+
+// An operation that blocks on something unknown to its batch delays the others by at most batchLinger in
+// each round.
+func TestBlockedOperationDoesNotBlockItsBatch(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := newCluster(t, 3, nil)
+		node, began, written := c.nodes[c.IDs[0]], time.Now(), make(chan struct{})
+		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
+		defer cancel()
+		node.RunBatch(ctx, 2, 2, func(ctx context.Context, i int, _ error) {
+			if i == 0 {
+				<-written
+				return
+			}
+			defer close(written)
+			if _, err := node.Put(ctx, putReq("k", "v", all)); err != nil || time.Since(began) > 2*batchLinger {
+				t.Errorf("the put returned %v after %v", err, time.Since(began))
+			}
+		})
+	})
+}
+
+func TestConcurrentHintDeliveriesShareMessages(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c, net := newBatchCluster(t, 3)
+		var wg sync.WaitGroup
+		for i := range 32 {
+			wg.Go(func() {
+				if err := c.nodes[c.IDs[0]].Deliver(t.Context(), c.IDs[1], refOf(fmt.Sprint("k", i)), oneValue("v")); err != nil {
+					t.Error(err)
+				}
+			})
+		}
+		wg.Wait()
+		if m, e := net.messages.Load(), net.entries.Load(); m != 1 || e != 31 {
+			t.Errorf("%d entries followed the first hint, in %d messages, want 31 in 1", e, m)
 		}
 	})
 }
@@ -239,7 +298,7 @@ func outcomeOfOp(r BatchResult) string {
 	return fmt.Sprintf("required %d or %d, values %s", r.Get.Required, r.Put.Required, strings.Join(values, " "))
 }
 
-func TestABatchWithAReplicaDownLeavesHints(t *testing.T) {
+func TestBatchWithAReplicaDownLeavesHints(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		for _, f := range []fault{refused, lostReply, hung} {
 			c, _ := newBatchCluster(t, 5)
@@ -408,21 +467,21 @@ func TestCanceledBatchEntryIsNotSent(t *testing.T) {
 		c, net := newBatchCluster(t, 3)
 		c.setFault(c.IDs[1], delayed)
 		node := c.nodes[c.IDs[0]]
-		batched := context.WithValue(t.Context(), batchKey{}, newBatch(node))
+		batched := withBatch(t.Context(), &batch{c: node})
 		pl := c.placement("k")
 		read := func(ctx context.Context) error {
-			_, err := node.sendRead(ctx, c.IDs[1], ReadRequest{Ref: refOf("k"), PlacementHash: pl.Hash})
+			_, err := callPeer(ctx, node, readMethod, remoteReads, c.IDs[1], ReadRequest{Ref: refOf("k"), PlacementHash: pl.Hash})
 			return err
 		}
 		first := make(chan error, 1)
 		go func() { first <- read(batched) }()
 		synctest.Wait() // it is under way
-		ctx, cancel := context.WithTimeout(batched, messageLinger/2)
+		ctx, cancel := context.WithTimeout(batched, batchLinger/2)
 		defer cancel()
 		if err := read(ctx); !errors.Is(err, context.DeadlineExceeded) || errors.Is(err, rpc.ErrUnknown) {
 			t.Errorf("given up before it was sent: %v", err)
 		}
-		late, cancelLate := context.WithTimeout(batched, 10*messageLinger)
+		late, cancelLate := context.WithTimeout(batched, 10*batchLinger)
 		defer cancelLate()
 		if err := read(late); !errors.Is(err, rpc.ErrUnknown) {
 			t.Errorf("given up after it was sent: %v", err)

@@ -2,45 +2,80 @@ package coordinator
 
 import (
 	"context"
-	"errors"
 	"fmt"
-	"runtime"
 	"slices"
 	"sync"
 	"time"
 
 	"starling/internal/rpc"
 	"starling/ring"
+	"starling/store"
 	"starling/store/object"
+	"starling/store/replica"
 	"starling/store/version"
 )
+
+// The operations of a batch advance in rounds. Each operation runs the ordinary code of a put or get
+// until it needs this node's store or another node. It then adds its request to a queue and waits. Once
+// all operations are waiting, each queue is sent as one message, or is applied to the store in one call.
+//
+// Invariants:
+//
+//  1. Each queued request receives exactly one result, unless it is withdrawn before it is sent.
+//  2. A request is sent within batchLinger. The count of running operations only decides whether it is
+//     sent sooner, so a wrong count costs time but cannot block or fail an operation. That is why an
+//     operation may also wait for something that the batch does not know of, such as a consensus round.
+//  3. A forwarded write is never sent with a later deadline than its own.
 
 // Limits of a batched message. It uses the same connections as single requests, so a larger message
 // would delay the requests queued after it.
 const (
 	maxMessageEntries = 256
 	maxMessageBytes   = 256 << 10 // A larger entry is sent in a message of its own.
-	// messageLinger is how long entries wait to be combined with others while an earlier message to
-	// the same node is in flight.
-	messageLinger = time.Millisecond
+	// batchLinger is the longest time that a request waits to be combined with others.
+	batchLinger = time.Millisecond
 )
 
-// batch holds the outgoing request queues of one batch, by request type and destination.
+// batch holds the queues of operations that run together.
 type batch struct {
 	c *Coordinator
 
-	mu         sync.Mutex
-	reads      map[ring.NodeID]*queue[ReadRequest, ReadReply]
-	replicates map[ring.NodeID]*queue[ReplicateRequest, ReplicateReply]
-	forwards   map[ring.NodeID]*queue[ForwardRequest, PutResult]
+	// mu guards the fields below, the queues and the waiters.
+	mu sync.Mutex
+	// running is the number of operations that are not waiting. It can be negative, because background
+	// tasks such as placing a hint also wait for their requests.
+	running int
+	// queues holds the queues that have requests waiting or in flight.
+	queues []flusher
+	linger *time.Timer // nil unless the timer is running
+	// readPeers lists the nodes that the batch has chosen for reads.
+	readPeers []ring.NodeID
 }
 
-func newBatch(c *Coordinator) *batch {
-	return &batch{
-		c: c, reads: map[ring.NodeID]*queue[ReadRequest, ReadReply]{},
-		replicates: map[ring.NodeID]*queue[ReplicateRequest, ReplicateReply]{},
-		forwards:   map[ring.NodeID]*queue[ForwardRequest, PutResult]{},
+// preferReadPeers moves the nodes that the batch already reads from to the front of order, after this
+// node, so that its reads need fewer messages. order holds indexes of owners, of which the caller will
+// read the first n.
+func (b *batch) preferReadPeers(owners []ring.NodeID, order []int, n int) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	chosen := 0
+	for k, i := range order {
+		if owners[i] == b.c.self || slices.Contains(b.readPeers, owners[i]) {
+			copy(order[chosen+1:k+1], order[chosen:k])
+			order[chosen] = i
+			chosen++
+		}
 	}
+	for ; chosen < min(n, len(order)); chosen++ {
+		b.readPeers = append(b.readPeers, owners[order[chosen]])
+	}
+}
+
+// A flusher is a queue of any request type.
+type flusher interface {
+	// flush sends the messages that are due, or all of them if force is true. It returns the number of
+	// requests that are still waiting, and of messages in flight. batch.mu must be held.
+	flush(force bool) (waiting, inFlight int)
 }
 
 // batchKey is the context key for the batch that an operation belongs to.
@@ -51,290 +86,375 @@ func batchOf(ctx context.Context) *batch {
 	return b
 }
 
-// withoutBatch returns a context whose requests are sent individually, even if ctx belongs to a
-// batch.
-func withoutBatch(ctx context.Context) context.Context {
-	return context.WithValue(ctx, batchKey{}, (*batch)(nil))
+// withBatch returns a context whose requests go through the queues of b. If b is nil, they are sent
+// individually.
+func withBatch(ctx context.Context, b *batch) context.Context {
+	return context.WithValue(ctx, batchKey{}, b)
 }
 
-// sendRead sends a read request to a node. If ctx belongs to a batch, the request may share a
-// message with others.
-func (c *Coordinator) sendRead(ctx context.Context, to ring.NodeID, req ReadRequest) (ReadReply, error) {
-	b := batchOf(ctx)
-	if b == nil {
-		return readMethod.Call(ctx, c.opts.Peers, to, req)
+// addRunning changes the number of running operations, and starts the next round if none is left. b.mu
+// must be held.
+func (b *batch) addRunning(n int) {
+	if b.running += n; n < 0 && b.running <= 0 {
+		b.flush(false)
 	}
-	l := queueOf(b, b.reads, to, methodPair[ReadRequest, ReadReply]{opRead, opReadBatch, readMethod, readBatchMethod})
-	return l.call(ctx, req, refBytes(req.Ref))
 }
 
-// sendReplicate is like sendRead, for a replicate request.
-func (c *Coordinator) sendReplicate(ctx context.Context, to ring.NodeID, req ReplicateRequest) (ReplicateReply, error) {
-	b := batchOf(ctx)
-	if b == nil {
-		return replicateMethod.Call(ctx, c.opts.Peers, to, req)
+// flush calls flush on all queues. b.mu must be held.
+func (b *batch) flush(force bool) {
+	remaining := 0
+	b.queues = slices.DeleteFunc(b.queues, func(q flusher) bool {
+		waiting, inFlight := q.flush(force)
+		remaining += waiting
+		return waiting+inFlight == 0
+	})
+	if remaining == 0 && b.linger != nil {
+		b.linger.Stop()
+		b.linger = nil
 	}
-	l := queueOf(b, b.replicates, to, methodPair[ReplicateRequest, ReplicateReply]{opReplicate, opReplicateBatch, replicateMethod, replicateBatchMethod})
-	return l.call(ctx, req, refBytes(req.Ref)+req.Object.Size()+req.Base.Size())
 }
 
-// sendForward is like sendRead, for a forwarded write.
-func (c *Coordinator) sendForward(ctx context.Context, to ring.NodeID, req ForwardRequest) (PutResult, error) {
-	b := batchOf(ctx)
-	if b == nil {
-		return forwardMethod.Call(ctx, c.opts.Peers, to, req)
-	}
-	l := queueOf(b, b.forwards, to, methodPair[ForwardRequest, PutResult]{opForward, opForwardBatch, forwardMethod, forwardBatchMethod})
-	bytes := refBytes(object.Ref{Bucket: req.Bucket, Key: req.Key}) + version.SizeVector(req.Context) + len(req.Sibling.Value)
-	for _, f := range req.Sibling.Meta {
-		bytes += len(f.Name) + len(f.Value)
-	}
-	return l.call(ctx, req, bytes)
+func (b *batch) onLingerExpired() {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	b.linger = nil
+	b.flush(true)
 }
+
+// A waiter tells a batch when one of its operations is waiting. Its methods do nothing if batch is nil.
+type waiter struct {
+	batch     *batch
+	isWaiting bool
+}
+
+// beginWait must be called before the operation blocks.
+func (w *waiter) beginWait() {
+	if b := w.batch; b != nil {
+		b.mu.Lock()
+		defer b.mu.Unlock()
+		w.isWaiting = true
+		b.addRunning(-1)
+	}
+}
+
+// endWait must be called when the operation resumes. Code that is about to wake the operation should
+// call it too, so that the next round does not start before the operation has been scheduled.
+func (w *waiter) endWait() {
+	if b := w.batch; b != nil {
+		b.mu.Lock()
+		defer b.mu.Unlock()
+		w.endWaitLocked()
+	}
+}
+
+func (w *waiter) endWaitLocked() {
+	if w.isWaiting {
+		w.isWaiting = false
+		w.batch.addRunning(1)
+	}
+}
+
+// requestKind describes how requests of one type are combined.
+type requestKind[Q, A any] struct {
+	// size estimates the encoded size of a request. It is nil if the requests do not leave this node.
+	size func(*Q) int
+	// send executes requests on a node. It returns the results of a non-empty prefix of them.
+	send func(ctx context.Context, c *Coordinator, to ring.NodeID, reqs []Q) ([]EntryResult[A], error)
+	// useFirstDeadline gives a message the earliest of its entries' deadlines instead of the latest.
+	useFirstDeadline bool
+}
+
+var (
+	remoteReads = &requestKind[ReadRequest, ReadReply]{
+		size: func(q *ReadRequest) int { return refBytes(q.Ref) },
+		send: sendMessage(opRead, readMethod, opReadBatch, readBatchMethod),
+	}
+	remoteWrites = &requestKind[ReplicateRequest, ReplicateReply]{
+		size: func(q *ReplicateRequest) int { return refBytes(q.Ref) + q.Object.Size() + q.Base.Size() },
+		send: sendMessage(opReplicate, replicateMethod, opReplicateBatch, replicateBatchMethod),
+	}
+	forwards = &requestKind[ForwardRequest, PutResult]{
+		size: forwardBytes,
+		send: sendMessage(opForward, forwardMethod, opForwardBatch, forwardBatchMethod),
+		// No forwarded write may be applied after its own deadline; see [forwardWindow].
+		useFirstDeadline: true,
+	}
+	localReads  = &requestKind[object.Ref, struct{}]{send: prefetchRows}
+	localWrites = &requestKind[replica.Write, object.WriteResult]{send: applyWrites}
+)
 
 // refBytes estimates the encoded size of r plus the fixed overhead of an entry.
 func refBytes(r object.Ref) int { return len(r.Bucket) + len(r.Key) + 64 }
 
-// methodPair holds the single and the batched RPC method for one request type.
-type methodPair[Q, A any] struct {
-	op, batchOp int
-	one         *rpc.Method[Q, A]
-	many        *rpc.Method[[]Q, []EntryResult[A]]
+func forwardBytes(q *ForwardRequest) int {
+	bytes := refBytes(object.Ref{Bucket: q.Bucket, Key: q.Key}) + version.SizeVector(q.Context) + len(q.Sibling.Value)
+	for _, f := range q.Sibling.Meta {
+		bytes += len(f.Name) + len(f.Value)
+	}
+	if e := q.Edit; e != nil {
+		bytes += len(e.Name) + len(e.Value)
+		for _, f := range e.Fields {
+			bytes += len(f.Name) + len(f.Value)
+		}
+	}
+	return bytes
 }
 
-// send sends reqs in one message. If the peer's version lacks the batched method, send falls back
-// to parallel single requests.
-func (k *methodPair[Q, A]) send(ctx context.Context, peers rpc.Caller, to ring.NodeID, reqs []Q) ([]EntryResult[A], error) {
-	answers, err := k.many.Call(ctx, peers, to, reqs)
-	if !errors.Is(err, rpc.ErrMethod) {
-		return answers, err
+// sendMessage returns the send function for requests to a peer. The peer's health is updated once for
+// the message, not for each entry.
+func sendMessage[Q, A any](op int, single *rpc.Method[Q, A], batchOp int, batched *rpc.Method[[]Q, []EntryResult[A]]) func(context.Context, *Coordinator, ring.NodeID, []Q) ([]EntryResult[A], error) {
+	return func(ctx context.Context, c *Coordinator, to ring.NodeID, reqs []Q) (replies []EntryResult[A], err error) {
+		c.batches.metrics.entries.Observe(float64(len(reqs)))
+		if len(reqs) == 1 {
+			replies = make([]EntryResult[A], 1)
+			return replies, c.trackCall(ctx, to, op, func() (err error) {
+				replies[0].Value, err = single.Call(ctx, c.opts.Peers, to, reqs[0])
+				return err
+			})
+		}
+		err = c.trackCall(ctx, to, batchOp, func() (err error) {
+			replies, err = batched.Call(ctx, c.opts.Peers, to, reqs)
+			return err
+		})
+		return replies, err
 	}
-	answers = make([]EntryResult[A], len(reqs))
-	var wg sync.WaitGroup
-	for i, q := range reqs {
-		wg.Go(func() { answers[i].Value, answers[i].Err = k.one.Call(ctx, peers, to, q) })
-	}
-	wg.Wait()
-	return answers, nil
 }
 
-// queue combines requests of one type to one node. The first request is sent almost immediately.
-// Requests that arrive while it is in flight wait until it completes, messageLinger passes, or they
-// fill a message.
+func prefetchRows(_ context.Context, c *Coordinator, _ ring.NodeID, refs []object.Ref) ([]EntryResult[struct{}], error) {
+	c.replica.Prefetch(refs)
+	return make([]EntryResult[struct{}], len(refs)), nil
+}
+
+func applyWrites(_ context.Context, c *Coordinator, _ ring.NodeID, writes []replica.Write) ([]EntryResult[object.WriteResult], error) {
+	if err := c.checkNotPaused(); err != nil { // The process may have paused while the writes were queued.
+		return nil, err
+	}
+	c.replica.Apply(writes)
+	results := make([]EntryResult[object.WriteResult], len(writes))
+	for i := range writes {
+		results[i] = EntryResult[object.WriteResult]{writes[i].Result, writes[i].Err}
+	}
+	return results, nil
+}
+
+// prefetch waits until the batch b has loaded the row of a key together with its other rows. It returns
+// immediately if b is nil or the row is in memory.
+func (c *Coordinator) prefetch(b *batch, ref object.Ref) {
+	if b != nil && c.replica.NeedsPrefetch(ref) {
+		_, _ = localReads.call(context.Background(), b, c.self, ref) // The read that follows reports any error.
+	}
+}
+
+// updateLocal is like [replica.Replica.Update]. If b is not nil, the write shares a commit with the
+// other writes of that batch.
+func (c *Coordinator) updateLocal(b *batch, ref object.Ref, placementHash uint64, op object.OpID, update store.UpdateFunc) (object.WriteResult, error) {
+	if b == nil {
+		return c.replica.Update(ref, placementHash, op, update)
+	}
+	// The call has no deadline, because the caller must know whether the write was applied.
+	w := replica.Write{Write: store.Write{Ref: ref, Op: op, Update: update}, PlacementHash: placementHash}
+	return localWrites.call(context.Background(), b, c.self, w)
+}
+
+// callPeer sends a request to a peer and waits for the reply. If ctx belongs to a batch, the request may
+// share a message with others.
+func callPeer[Q, A any](ctx context.Context, c *Coordinator, method *rpc.Method[Q, A], kind *requestKind[Q, A], to ring.NodeID, req Q) (A, error) {
+	if b := batchOf(ctx); b != nil {
+		return kind.call(ctx, b, to, req)
+	}
+	return method.Call(ctx, c.opts.Peers, to, req)
+}
+
+// queue holds the requests of one kind that a batch has for one node.
 type queue[Q, A any] struct {
-	c       *Coordinator
-	to      ring.NodeID
-	methods methodPair[Q, A]
+	batch *batch
+	kind  *requestKind[Q, A]
+	to    ring.NodeID
 
-	mu       sync.Mutex
 	waiting  []*entry[Q, A]
-	bytes    int         // total size of waiting
-	senders  int         // number of goroutines running sendLoop
-	starting bool        // a sender has been started but has not taken a message yet
-	linger   *time.Timer // nil unless the timer is running
+	bytes    int // total size of waiting
+	inFlight int // number of messages
 }
 
 // entry is one queued request.
 type entry[Q, A any] struct {
-	ctx   context.Context
-	req   Q
-	bytes int
-	done  chan EntryResult[A] // receives exactly one result; buffered
+	req      Q
+	deadline time.Time // zero if there is none
+	// waiter belongs to the operation that a successful result wakes.
+	waiter   *waiter
+	receiver rpc.Receiver[A]
+	bytes    int
 }
 
-func queueOf[Q, A any](b *batch, queues map[ring.NodeID]*queue[Q, A], to ring.NodeID, with methodPair[Q, A]) *queue[Q, A] {
+// enqueue adds e to the batch's queue for the node to, and returns that queue.
+func (k *requestKind[Q, A]) enqueue(b *batch, to ring.NodeID, e *entry[Q, A]) *queue[Q, A] {
+	if k.size != nil {
+		e.bytes = k.size(&e.req)
+	}
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	l := queues[to]
-	if l == nil {
-		l = &queue[Q, A]{c: b.c, to: to, methods: with}
-		queues[to] = l
-	}
-	return l
+	q := k.queueOf(b, to)
+	q.waiting, q.bytes = append(q.waiting, e), q.bytes+e.bytes
+	q.flush(false)
+	return q
 }
 
-// call queues req and waits for its response.
-func (l *queue[Q, A]) call(ctx context.Context, req Q, bytes int) (A, error) {
-	e := &entry[Q, A]{ctx: ctx, req: req, bytes: bytes, done: make(chan EntryResult[A], 1)}
-	l.add(e)
+// queueOf returns the batch's queue for the node to, and creates it if necessary. b.mu must be held.
+func (k *requestKind[Q, A]) queueOf(b *batch, to ring.NodeID) *queue[Q, A] {
+	for _, f := range b.queues {
+		if q, ok := f.(*queue[Q, A]); ok && q.to == to {
+			return q
+		}
+	}
+	q := &queue[Q, A]{batch: b, kind: k, to: to}
+	b.queues = append(b.queues, q)
+	return q
+}
+
+// resultChan is an [rpc.Receiver] for a goroutine that waits. It must have room for one result.
+type resultChan[A any] chan EntryResult[A]
+
+// Receive implements [rpc.Receiver].
+func (c resultChan[A]) Receive(a A, err error) { c <- EntryResult[A]{a, err} }
+
+// call queues req and waits for its result.
+func (k *requestKind[Q, A]) call(ctx context.Context, b *batch, to ring.NodeID, req Q) (A, error) {
+	done := make(resultChan[A], 1)
+	e := &entry[Q, A]{req: req, waiter: &waiter{batch: b}, receiver: done}
+	e.deadline, _ = ctx.Deadline()
+	q := k.enqueue(b, to, e)
+	e.waiter.beginWait()
+	defer e.waiter.endWait()
 	select {
-	case a := <-e.done:
-		return a.Value, a.Err
+	case r := <-done:
+		return r.Value, r.Err
 	case <-ctx.Done():
 	}
-	var none A
-	if l.withdraw(e) {
-		return none, fmt.Errorf("coordinator: request was not sent: %w", ctx.Err())
+	var zero A
+	if q.withdraw(e) {
+		return zero, notSentError(ctx.Err())
 	}
 	select {
-	case a := <-e.done:
-		return a.Value, a.Err
+	case r := <-done:
+		return r.Value, r.Err
 	default:
-		return none, fmt.Errorf("%w: %w", rpc.ErrUnknown, ctx.Err())
+		return zero, fmt.Errorf("%w: %w", rpc.ErrUnknown, ctx.Err())
 	}
 }
 
-func (l *queue[Q, A]) add(e *entry[Q, A]) {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	l.waiting = append(l.waiting, e)
-	l.bytes += e.bytes
-	l.scheduleSend()
+func notSentError(cause error) error {
+	return fmt.Errorf("coordinator: request was not sent: %w", cause)
 }
 
 // withdraw removes e from the queue. It returns false if e has already been sent.
-func (l *queue[Q, A]) withdraw(e *entry[Q, A]) bool {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	for i, w := range l.waiting {
-		if w == e {
-			l.waiting = append(l.waiting[:i:i], l.waiting[i+1:]...)
-			l.bytes -= e.bytes
-			return true
+func (q *queue[Q, A]) withdraw(e *entry[Q, A]) bool {
+	q.batch.mu.Lock()
+	defer q.batch.mu.Unlock()
+	i := slices.Index(q.waiting, e)
+	if i >= 0 {
+		q.waiting, q.bytes = slices.Delete(q.waiting, i, i+1), q.bytes-e.bytes
+	}
+	return i >= 0
+}
+
+// flush implements flusher. A message is due if it is full, or if no more requests are expected soon.
+// Requests that follow a message in flight wait for it, so that they can be combined.
+func (q *queue[Q, A]) flush(force bool) (waiting, inFlight int) {
+	b := q.batch
+	force = force || b.running <= 0 && q.inFlight == 0
+	for len(q.waiting) > 0 && (force || q.bytes >= maxMessageBytes || len(q.waiting) >= maxMessageEntries) {
+		m := q.nextMessage()
+		if !b.c.tasks.start(1) {
+			failEntries(m, rpc.ErrNotReady)
+			continue
 		}
+		q.inFlight++
+		b.c.tasks.spawn(func() { q.send(m) })
 	}
-	return false
+	if len(q.waiting) > 0 && b.linger == nil {
+		b.linger = time.AfterFunc(batchLinger, b.onLingerExpired)
+	}
+	return len(q.waiting), q.inFlight
 }
 
-// scheduleSend starts a sender or the linger timer if the waiting entries need one. l.mu must be
-// held.
-func (l *queue[Q, A]) scheduleSend() {
-	full := l.bytes >= maxMessageBytes || len(l.waiting) >= maxMessageEntries
-	switch {
-	case len(l.waiting) == 0 || l.starting:
-	case l.senders == 0 || full:
-		l.start()
-	case l.linger == nil:
-		l.linger = time.AfterFunc(messageLinger, l.onLingerExpired)
-	}
-}
-
-// start starts a sender goroutine. l.mu must be held.
-func (l *queue[Q, A]) start() {
-	if !l.c.tasks.start(1) {
-		for _, e := range l.waiting {
-			e.done <- EntryResult[A]{Err: rpc.ErrNotReady}
-		}
-		l.waiting, l.bytes = nil, 0
-		return
-	}
-	l.senders++
-	l.starting = true
-	go l.sendLoop()
-}
-
-func (l *queue[Q, A]) onLingerExpired() {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	l.linger = nil
-	if len(l.waiting) > 0 && !l.starting {
-		l.start()
-	}
-}
-
-// sendLoop sends messages until the queue is empty.
-func (l *queue[Q, A]) sendLoop() {
-	defer l.c.tasks.done(1)
-	runtime.Gosched() // Let the batch's other operations queue their requests first.
-	for m := l.nextMessage(); len(m) > 0; m = l.nextMessage() {
-		l.send(m)
-	}
-}
-
-// nextMessage dequeues the entries of the next message. If it returns none, the calling sender must
-// exit.
-func (l *queue[Q, A]) nextMessage() []*entry[Q, A] {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	l.starting = false
+// nextMessage dequeues the entries of the next message. batch.mu must be held.
+func (q *queue[Q, A]) nextMessage() []*entry[Q, A] {
 	n, bytes := 0, 0
-	for n < min(len(l.waiting), maxMessageEntries) && (n == 0 || bytes+l.waiting[n].bytes <= maxMessageBytes) {
-		bytes += l.waiting[n].bytes
+	for n < min(len(q.waiting), maxMessageEntries) && (n == 0 || bytes+q.waiting[n].bytes <= maxMessageBytes) {
+		bytes += q.waiting[n].bytes
 		n++
 	}
-	m := l.waiting[:n:n]
-	l.waiting = l.waiting[n:]
-	l.bytes -= bytes
-	if n == 0 {
-		l.senders--
-	}
-	if len(l.waiting) == 0 && l.linger != nil {
-		l.linger.Stop()
-		l.linger = nil
-	}
-	l.scheduleSend()
+	m := q.waiting[:n:n]
+	q.waiting, q.bytes = q.waiting[n:], q.bytes-bytes
 	return m
 }
 
-// requeue returns entries that the peer did not start to the front of the queue.
-func (l *queue[Q, A]) requeue(left []*entry[Q, A]) {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	left = slices.DeleteFunc(left, func(e *entry[Q, A]) bool { return e.ctx.Err() != nil }) // drop entries whose callers have already returned
-	for _, e := range left {
-		l.bytes += e.bytes
+func failEntries[Q, A any](entries []*entry[Q, A], err error) {
+	var zero A
+	for _, e := range entries {
+		e.receiver.Receive(zero, err)
 	}
-	l.waiting = append(left, l.waiting...)
 }
 
-// send sends one message and distributes the results to its entries.
-func (l *queue[Q, A]) send(m []*entry[Q, A]) {
-	answers, err := l.roundTrip(m)
-	if err == nil && len(answers) == 0 {
-		err = fmt.Errorf("%w: batch response has no entries", rpc.ErrUnknown)
-	}
-	for i, e := range m {
-		switch {
-		case err != nil:
-			e.done <- EntryResult[A]{Err: err}
-		case i < len(answers):
-			e.done <- answers[i]
-		default:
-			l.requeue(m[i:])
-			return
+// send sends the entries m and distributes their results. If the node handles only some of them, send
+// sends the others again.
+func (q *queue[Q, A]) send(m []*entry[Q, A]) {
+	b := q.batch
+	defer b.c.tasks.done(1)
+	for m = dropExpired(m); len(m) > 0; m = dropExpired(m) {
+		results, err := q.roundTrip(m)
+		if err != nil {
+			failEntries(m, err)
+			break
 		}
+		// Mark all operations as running before any can wait again and start a round on its own.
+		b.mu.Lock()
+		for i := range results {
+			if results[i].Err == nil {
+				m[i].waiter.endWaitLocked()
+			}
+		}
+		b.mu.Unlock()
+		for i, r := range results {
+			m[i].receiver.Receive(r.Value, r.Err)
+		}
+		m = m[len(results):]
 	}
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	q.inFlight--
+	b.flush(false)
 }
 
-// roundTrip sends a message and returns the response. The peer's health is updated once for the
-// message, not for each entry.
-func (l *queue[Q, A]) roundTrip(m []*entry[Q, A]) (answers []EntryResult[A], err error) {
-	k := &l.methods
-	l.c.batches.metrics.entries.Observe(float64(len(m)))
-	if len(m) == 1 {
-		var a A
-		err = l.c.timedMessage(m[0].ctx, l.to, k.op, func() error {
-			a, err = k.one.Call(m[0].ctx, l.c.opts.Peers, l.to, m[0].req)
-			return err
-		})
-		return []EntryResult[A]{{a, err}}, nil
-	}
-	ctx, cancel := messageContext(m, k.op == opForward)
-	defer cancel()
-	reqs := make([]Q, len(m))
+// dropExpired fails the entries whose deadline has passed, and returns the others.
+func dropExpired[Q, A any](m []*entry[Q, A]) []*entry[Q, A] {
+	now := time.Now()
+	return slices.DeleteFunc(m, func(e *entry[Q, A]) bool {
+		isExpired := !e.deadline.IsZero() && !now.Before(e.deadline)
+		if isExpired {
+			failEntries([]*entry[Q, A]{e}, notSentError(context.DeadlineExceeded))
+		}
+		return isExpired
+	})
+}
+
+// roundTrip sends one message, and returns the results of a non-empty prefix of its entries.
+func (q *queue[Q, A]) roundTrip(m []*entry[Q, A]) ([]EntryResult[A], error) {
+	reqs, deadline := make([]Q, len(m)), m[0].deadline
 	for i, e := range m {
 		reqs[i] = e.req
+		if isEarlier(e.deadline, deadline) == q.kind.useFirstDeadline {
+			deadline = e.deadline
+		}
 	}
-	err = l.c.timedMessage(ctx, l.to, k.batchOp, func() error {
-		answers, err = k.send(ctx, l.c.opts.Peers, l.to, reqs)
-		return err
-	})
-	return answers, err
+	ctx, cancel := rpc.DetachedContext(context.Background(), deadline)
+	defer cancel()
+	results, err := q.kind.send(ctx, q.batch.c, q.to, reqs)
+	if err == nil && (len(results) == 0 || len(results) > len(m)) {
+		err = fmt.Errorf("%w: batch response has %d results for %d entries", rpc.ErrUnknown, len(results), len(m))
+	}
+	return results, err
 }
 
-// messageContext returns the context for a message that carries the entries m. Its deadline is the
-// latest of the entries' deadlines, or the earliest if useFirst is true. Forwarded writes need the
-// earliest, because none of them may be applied after its own deadline; see [forwardWindow].
-func messageContext[Q, A any](m []*entry[Q, A], useFirst bool) (context.Context, context.CancelFunc) {
-	var end time.Time
-	for _, e := range m {
-		deadline, ok := e.ctx.Deadline()
-		if !ok {
-			return context.WithCancel(context.WithoutCancel(e.ctx))
-		}
-		if end.IsZero() || deadline.Before(end) == useFirst {
-			end = deadline
-		}
-	}
-	return context.WithDeadline(context.WithoutCancel(m[0].ctx), end)
-}
+// isEarlier reports whether deadline a precedes deadline b. The zero time means no deadline.
+func isEarlier(a, b time.Time) bool { return !a.IsZero() && (b.IsZero() || a.Before(b)) }

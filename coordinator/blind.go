@@ -76,7 +76,7 @@ func hasConcurrent(sent, merged object.Object, nowMS int64) bool {
 // supersedeConcurrent runs the second round of a blind write. The write has reached its quorum with
 // the result done, and the replicas have reported the values in p.concurrent.
 func (p *put) supersedeConcurrent(ctx context.Context, done PutResult) (PutResult, error) {
-	mine := object.Sibling{Dot: done.Dot, Op: p.req.ID, ModifiedMS: done.ModifiedMS}
+	written := object.Sibling{Dot: done.Dot, Op: p.req.ID, ModifiedMS: done.ModifiedMS}
 	var older version.Vector
 	all, newer := done.Context, false
 	for _, o := range p.concurrent {
@@ -85,12 +85,12 @@ func (p *put) supersedeConcurrent(ctx context.Context, done PutResult) (PutResul
 		for i := range o.Siblings {
 			s := &o.Siblings[i]
 			switch {
-			case s.Dot == mine.Dot:
+			case s.Dot == written.Dot:
 				replaced = false
 				kept = append(kept, s.Dot)
-			case s.Op == mine.Op:
+			case s.Op == written.Op:
 				kept = append(kept, s.Dot)
-			case !isOlder(s, &mine):
+			case !isOlder(s, &written):
 				newer = true
 				kept = append(kept, s.Dot)
 			}
@@ -148,9 +148,9 @@ func isOlder(s, t *object.Sibling) bool {
 // tombstone is not enough to conclude that, because a failed delete may have reached only one
 // owner.
 func (c *Coordinator) readContext(ctx context.Context, req *Write, kind datatype.PriorRead) (seen GetResult, found bool, err error) {
-	get := GetRequest{Bucket: req.Bucket, Key: req.Key, Consistency: req.Consistency, wantHeld: true}
+	get := GetRequest{Bucket: req.Bucket, Key: req.Key, Consistency: req.Consistency, checkWriteQuorum: true}
 	all, now := false, c.nowMS()
-	if req.Run == object.AttemptRetry {
+	if req.Kind == object.AttemptRetry {
 		seen, all = c.readAllOwners(ctx, get)
 	}
 	if !all {
@@ -170,10 +170,10 @@ func (c *Coordinator) readContext(ctx context.Context, req *Write, kind datatype
 		return seen, true, nil
 	}
 	req.Context = o.Vector
-	if req.Run == object.AttemptRetry {
+	if req.Kind == object.AttemptRetry {
 		req.Context = o.Vector.Without(dotsAfterFirstAttempt(o, req, all, now)...)
 	}
-	return seen, len(o.Live(c.nowMS())) > 0 || !o.Absent() && !seen.held, nil
+	return seen, len(o.Live(c.nowMS())) > 0 || !o.Absent() && !seen.onWriteQuorum, nil
 }
 
 // dotsAfterFirstAttempt returns the dots of the values in o that a retried write must not
@@ -216,17 +216,17 @@ func (c *Coordinator) readAllOwners(ctx context.Context, req GetRequest) (GetRes
 // asRetry returns req marked as a retry of an attempt that started at began and may have been
 // applied.
 func (c *Coordinator) asRetry(ctx context.Context, req Write, began time.Time) Write {
-	if req.Run == object.AttemptRetry {
+	if req.Kind == object.AttemptRetry {
 		return req
 	}
-	req.Run, req.Age = object.AttemptRetry, time.Since(began)
+	req.Kind, req.Age = object.AttemptRetry, time.Since(began)
 	return c.withReadContext(ctx, req)
 }
 
 // withReadContext gives a retried blind write an explicit context, which it reads from the
 // replicas. If the read fails, the write supersedes nothing. Other writes are returned unchanged.
 func (c *Coordinator) withReadContext(ctx context.Context, req Write) Write {
-	if req.Scope == datatype.SupersedeStored && req.Run == object.AttemptRetry {
+	if req.Scope == datatype.SupersedeStored && req.Kind == object.AttemptRetry {
 		req.Scope = datatype.SupersedeSeen
 		_, _, _ = c.readContext(ctx, &req, datatype.ReadQuorum)
 	}

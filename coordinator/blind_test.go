@@ -121,7 +121,7 @@ func TestRetriedBlindWriteKeepsNewerValues(t *testing.T) {
 			c.setFault(id, refused)
 		}
 		first := plainReq("k", "mine")
-		first.Run = object.AttemptFirst
+		first.Kind = object.AttemptFirst
 		if _, err := c.put(c.IDs[0], first); err == nil {
 			t.Fatal("a put at one of three was acknowledged")
 		}
@@ -133,7 +133,7 @@ func TestRetriedBlindWriteKeepsNewerValues(t *testing.T) {
 		c.mustPut(c.IDs[1], plainReq("k", "newer"))
 		time.Sleep(10 * time.Second)
 		again := first
-		again.Run, again.Age = object.AttemptRetry, 20*time.Second
+		again.Kind, again.Age = object.AttemptRetry, 20*time.Second
 		c.mustPut(c.IDs[2], again)
 		res, err := c.get(c.IDs[1], GetRequest{Key: "k"})
 		if err != nil || len(res.Object.Live(0)) != 2 {
@@ -156,7 +156,7 @@ func TestSlowRetryKeepsConcurrentPut(t *testing.T) {
 		time.Sleep(time.Minute)
 		c.delay(c.IDs[0], func(ring.NodeID) time.Duration { return 400 * time.Millisecond })
 		again := plainReq("k", "mine")
-		again.Run, again.Age = object.AttemptRetry, 100*time.Millisecond
+		again.Kind, again.Age = object.AttemptRetry, 100*time.Millisecond
 		var done sync.WaitGroup
 		done.Go(func() { c.mustPut(c.IDs[0], again) })
 		time.Sleep(200 * time.Millisecond)
@@ -203,7 +203,7 @@ func TestRetriedDeleteTakesEffect(t *testing.T) {
 				c.mustPut(c.IDs[1], plainReq("k", "value"))
 				time.Sleep(max(0, -tc.put))
 				del := deleteReq("k")
-				del.Run = object.AttemptRetry
+				del.Kind = object.AttemptRetry
 				time.Sleep(300 * time.Millisecond)
 				if tc.ages {
 					del.Age = max(0, tc.put) + 300*time.Millisecond
@@ -235,7 +235,7 @@ func TestDeleteCompletesEarlierFailedDelete(t *testing.T) {
 				del := deleteReq("k")
 				del.Consistency = cons
 				_, err := c.put(c.IDs[0], del)
-				wantQuorumError(t, err, required(cons.W, cons.Level, 3), 1, true)
+				wantQuorumError(t, err, requiredReplicas(cons.W, cons.Level, 3), 1, true)
 				for _, id := range c.IDs[1:] {
 					c.setFault(id, healthy)
 				}
@@ -263,7 +263,7 @@ func TestRetryReplicatesEffectOfFirstAttempt(t *testing.T) {
 					t.Fatal(err)
 				}
 				first := write
-				first.Run = object.AttemptFirst
+				first.Kind = object.AttemptFirst
 				supersedeAll := func(o object.Object, _ version.Dot) (version.Vector, object.Sibling, error) {
 					s := first.Sibling()
 					s.ModifiedMS = time.Now().UnixMilli()
@@ -273,7 +273,7 @@ func TestRetryReplicatesEffectOfFirstAttempt(t *testing.T) {
 					t.Fatal(err)
 				}
 				again := write
-				again.Run, again.Age = object.AttemptRetry, time.Second
+				again.Kind, again.Age = object.AttemptRetry, time.Second
 				c.mustPut(pl.Owners[1], again)
 				synctest.Wait()
 				c.setFault(c.IDs[0], refused)
@@ -330,11 +330,11 @@ func (s *plainSearch) write(seed uint64) {
 	if p.deletes = rng.IntN(4) == 0; p.deletes {
 		req, tries = deleteReq("k"), 3
 	}
-	req.Run = object.AttemptFirst
+	req.Kind = object.AttemptFirst
 	for range tries {
 		at := rng.IntN(len(s.IDs))
 		_, err := s.put(s.IDs[at], req)
-		s.t.Logf("put %s at %d, run %d: %v", p.value, at, req.Run, err)
+		s.t.Logf("put %s at %d, run %d: %v", p.value, at, req.Kind, err)
 		if err == nil {
 			s.mu.Lock()
 			p.acked, p.end = true, s.tick()
@@ -345,7 +345,7 @@ func (s *plainSearch) write(seed uint64) {
 		p.first, p.repeated = cmp.Or(p.first, s.tick()), true
 		s.mu.Unlock()
 		time.Sleep(time.Duration(rng.IntN(100)) * time.Millisecond)
-		req.Run, req.Age = object.AttemptRetry, max(time.Since(began), time.Millisecond)
+		req.Kind, req.Age = object.AttemptRetry, max(time.Since(began), time.Millisecond)
 	}
 }
 

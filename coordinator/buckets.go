@@ -37,7 +37,7 @@ func (c *Coordinator) waitUntilWritable(ctx context.Context, stored string) erro
 // syncDroppedBucket exchanges cluster maps with a peer that returned replica.ErrGone, unless this
 // node has already recorded the drop.
 func (c *Coordinator) syncDroppedBucket(ctx context.Context, peer ring.NodeID, stored string) {
-	if c.replica.Gone(stored) {
+	if c.replica.IsDropped(stored) {
 		return
 	}
 	if err := c.opts.Membership.Refresh(ctx, peer); err != nil {

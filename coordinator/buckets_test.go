@@ -13,6 +13,7 @@ import (
 	"starling/store/datatype"
 	"starling/store/object"
 	"starling/store/replica"
+	"starling/store/storetest"
 	"starling/store/version"
 )
 
@@ -83,7 +84,7 @@ func TestDroppedBucketRejectsWrites(t *testing.T) {
 			t.Fatalf("a copy from another owner: %v", err)
 		}
 		for _, target := range []ring.NodeID{{}, c.owners("k")[1]} { // a copy, a hint
-			req := ReplicateRequest{Ref: ref, PlacementHash: stamp, Object: o, For: target}
+			req := ReplicateRequest{Ref: ref, PlacementHash: stamp, Object: o, HintFor: target}
 			if _, err := owner.HandleReplicate(t.Context(), req); !errors.Is(err, replica.ErrGone) {
 				t.Fatalf("a write for %s: %v", target, err)
 			}
@@ -141,7 +142,7 @@ func TestCoordinatorLearnsOfDropFromReplica(t *testing.T) {
 						}
 					}
 					synctest.Wait()
-					if !c.nodes[at].replica.Gone("b") {
+					if !c.nodes[at].replica.IsDropped("b") {
 						t.Fatal("it has not learned of the drop")
 					}
 					if n := c.held(c.owners("k")[2]); n != 0 {
@@ -231,8 +232,8 @@ func TestBucketSiblingLimit(t *testing.T) {
 }
 
 // The properties are those of the incarnation that the key is of.
-func TestPropertiesOfABucket(t *testing.T) {
-	c := Coordinator{replica: replica.New(nodeID(0), nil)}
+func TestBucketPropertiesFollowIncarnation(t *testing.T) {
+	c := Coordinator{replica: replica.New(nodeID(0), storetest.Open(t).Store)}
 	if n := c.properties("b").MaxSiblings; n != 0 {
 		t.Fatalf("%d without a registry", n)
 	}

@@ -30,7 +30,7 @@ func (c *cluster) missWrite(at ring.NodeID, absent ...ring.NodeID) {
 	synctest.Wait()
 }
 
-func TestAnOwnerThatHasMissedWritesCatchesUp(t *testing.T) {
+func TestOwnerThatHasMissedWritesCatchesUp(t *testing.T) {
 	swap := func(c *cluster, at ring.NodeID, latest PutResult) {
 		req := putReq("k", "mine", agreed)
 		req.If = register.Unchanged(register.Ballot(latest.Dot.Seq))
@@ -77,7 +77,7 @@ func TestAnOwnerThatHasMissedWritesCatchesUp(t *testing.T) {
 	}
 }
 
-func TestAReadBringsALaggingPartnerUpToDate(t *testing.T) {
+func TestReadBringsALaggingPartnerUpToDate(t *testing.T) {
 	withRegisters(t, func(t *testing.T, c *cluster, owners []ring.NodeID) {
 		c.missWrite(owners[1], owners[2])
 		c.gateVotes(owners[0], func(_ ring.NodeID, _ voteRequest, deliver func() error) error {
@@ -89,7 +89,7 @@ func TestAReadBringsALaggingPartnerUpToDate(t *testing.T) {
 	})
 }
 
-func TestASecondOwnerThatHasMissedWritesCostsNoExtraRound(t *testing.T) {
+func TestSecondOwnerThatHasMissedWritesCostsNoExtraRound(t *testing.T) {
 	withRegistersOf(t, 5, func(t *testing.T, c *cluster, owners []ring.NodeID) {
 		c.missWrite(owners[2], owners[0], owners[1])
 		c.setFault(owners[3], refused)
@@ -102,7 +102,7 @@ func TestSuspectedOwnerIsContactedAsLastResort(t *testing.T) {
 	for _, next := range []fault{hung, refused} {
 		withRegisters(t, func(t *testing.T, c *cluster, owners []ring.NodeID) {
 			c.missWrite(owners[0], owners[2])
-			if c.nodes[owners[0]].usable(owners[2]) {
+			if c.nodes[owners[0]].isUsable(owners[2]) {
 				t.Fatal("its breaker is not open")
 			}
 			c.setFault(owners[1], next)

@@ -56,8 +56,8 @@ type CensusRequest struct {
 
 func (r *CensusRequest) matches(name string) bool {
 	return name > r.After && slices.ContainsFunc(r.Patterns, func(pattern string) bool {
-		start, wild := strings.CutSuffix(pattern, "*")
-		return name == pattern || wild && strings.HasPrefix(name, start)
+		start, isPrefix := strings.CutSuffix(pattern, "*")
+		return name == pattern || isPrefix && strings.HasPrefix(name, start)
 	})
 }
 
@@ -95,7 +95,7 @@ func (s *Census) Count(ctx context.Context, req CensusRequest) (CensusPage, erro
 	// A node that has just recovered is missing the writes that are still stored as hints, so its
 	// counts may be too low. If the replies show that such a node is up, count again using other
 	// owners.
-	if slices.ContainsFunc(page.lagging, s.c.usable) {
+	if slices.ContainsFunc(page.lagging, s.c.isUsable) {
 		return s.gather(ctx, req, page.lagging)
 	}
 	return page, err
@@ -108,20 +108,20 @@ func (s *Census) gather(ctx context.Context, req CensusRequest, lagging []ring.N
 		return CensusPage{}, rpc.ErrNotReady
 	}
 	var (
-		mu     sync.Mutex
-		pages  []CensusPage
-		failed []ReplicaError
-		open   []uint32
+		mu      sync.Mutex
+		pages   []CensusPage
+		failed  []ReplicaError
+		pending []uint32
 	)
 	for p := range v.Ring().Config().Partitions {
-		open = append(open, uint32(p))
+		pending = append(pending, uint32(p))
 	}
-	for len(open) > 0 {
-		shares, ok := s.assignPartitions(open, failed, lagging)
+	for len(pending) > 0 {
+		shares, ok := s.assignPartitions(pending, failed, lagging)
 		if !ok || ctx.Err() != nil {
 			return CensusPage{}, &QuorumError{Op: "list", Required: 1, Timeout: ctx.Err() != nil, Causes: failed}
 		}
-		open = nil
+		pending = nil
 		var calls sync.WaitGroup
 		for node, partitions := range shares {
 			calls.Go(func() {
@@ -129,7 +129,7 @@ func (s *Census) gather(ctx context.Context, req CensusRequest, lagging []ring.N
 				mu.Lock()
 				defer mu.Unlock()
 				if err != nil {
-					open, failed = append(open, partitions...), append(failed, ReplicaError{Node: node, Err: err})
+					pending, failed = append(pending, partitions...), append(failed, ReplicaError{Node: node, Err: err})
 					return
 				}
 				pages = append(pages, page)
@@ -151,9 +151,9 @@ func (s *Census) assignPartitions(partitions []uint32, failed []ReplicaError, la
 		if len(owners) == 0 {
 			return nil, false
 		}
-		best := slices.IndexFunc(owners, func(id ring.NodeID) bool { return s.c.usable(id) && !slices.Contains(lagging, id) })
+		best := slices.IndexFunc(owners, func(id ring.NodeID) bool { return s.c.isUsable(id) && !slices.Contains(lagging, id) })
 		if best < 0 {
-			best = max(0, slices.IndexFunc(owners, s.c.usable))
+			best = max(0, slices.IndexFunc(owners, s.c.isUsable))
 		}
 		owner := owners[best]
 		shares[owner] = append(shares[owner], p)
@@ -257,7 +257,7 @@ func (s *Census) countLocal(ctx context.Context, req countRequest) (page CensusP
 				trim()
 			}
 			name, _, _ := bucket.ParseStoredName(stored)
-			if !req.matches(name) || page.Next != "" && name > page.Next || s.c.replica.Gone(stored) {
+			if !req.matches(name) || page.Next != "" && name > page.Next || s.c.replica.IsDropped(stored) {
 				continue
 			}
 			if samples[name] == nil {

@@ -50,7 +50,7 @@ func TestCensusSamplesOnlyLargeBuckets(t *testing.T) {
 	}
 }
 
-func TestCensusInPages(t *testing.T) {
+func TestCensusIsPaginated(t *testing.T) {
 	keys := map[string]int{}
 	var got, want []BucketCount
 	for i := range 11 {
@@ -88,7 +88,7 @@ func TestAddPages(t *testing.T) {
 	}
 }
 
-func TestOnlyOwnersCount(t *testing.T) {
+func TestCensusRejectsPartitionsNotOwned(t *testing.T) {
 	c := newCluster(t, 5, nil)
 	s := NewCensus(c.nodes[c.others("k")[0]], nil)
 	for _, p := range []uint32{refOf("k").Partition, ring.MaxPartitions} {

@@ -100,7 +100,7 @@ func ringWith(t *testing.T, n, replicas int) *ring.Ring {
 }
 
 // settledView is the view of n nodes that came to rest: the targets are settled.
-func settledView(t *testing.T, n int) *ring.View { return clustertest.SettledView(ringOf(t, n), 0) }
+func settledView(t *testing.T, n int) *ring.View { return clustertest.StableView(ringOf(t, n), 0) }
 
 // newCluster starts n coordinators; they stop with the test.
 func newCluster(t *testing.T, n int, set func(*Options)) *cluster {
@@ -206,7 +206,7 @@ func (c *cluster) untilUsableBut(at ring.NodeID, but ...ring.NodeID) {
 // untilGivenUp waits until a node sends another no more requests.
 func (c *cluster) untilGivenUp(at, other ring.NodeID) {
 	c.t.Helper()
-	waittest.Eventually(c.t, "the node is unusable", func() bool { return !c.nodes[at].usable(other) }, waittest.Every(tickInterval))
+	waittest.Eventually(c.t, "the node is unusable", func() bool { return !c.nodes[at].isUsable(other) }, waittest.Every(tickInterval))
 }
 
 // placement is where a key of bucket "b" lies.

@@ -42,10 +42,10 @@ type Options struct {
 	// partition and no node keeps a hint for it. It must not block.
 	HintDropped func(target ring.NodeID, partition uint32)
 	// Transfer returns the bytes received and expected for the partitions that this node is
-	// bootstrapping. LeaveWaits describes what keeps this node from leaving the cluster, or returns
-	// "". Both are used only for status reports, and may be nil.
-	Transfer   func() (done, total int64)
-	LeaveWaits func() string
+	// bootstrapping. LeaveBlocker describes what keeps this node from leaving the cluster, or
+	// returns "". Both are used only for status reports, and may be nil.
+	Transfer     func() (done, total int64)
+	LeaveBlocker func() string
 	// ReadRepair makes a get send the merged object to the owners that returned stale data.
 	ReadRepair bool
 	// SlowAfter is the longest that a get waits for a replica before it sends a hedged request to
@@ -60,10 +60,10 @@ type Options struct {
 	// NextEpoch raises the epoch of the cluster map above the given value. It is called when a
 	// register has run out of ballots. The default returns an error.
 	NextEpoch func(above uint64) error
-	// Verified reports whether this node has checked that its replica of a partition was not rolled
-	// back, for example by restoring a disk snapshot. Until it has, the node's consensus votes for
-	// the partition are marked as provisional. The default always returns true.
-	Verified func(partition uint32) bool
+	// IsVerified reports whether this node has checked that its replica of a partition was not
+	// rolled back, for example by restoring a disk snapshot. Until it has, the node's consensus
+	// votes for the partition are marked as provisional. The default always returns true.
+	IsVerified func(partition uint32) bool
 	// MaxObjectBytes limits the size to which edits may grow a register, and the size of the
 	// previous values that an lww key retains. Zero means no limit.
 	MaxObjectBytes int
@@ -71,8 +71,8 @@ type Options struct {
 	// exceed the memory limit fails with rpc.ErrOverloaded before it writes anything. Admission may
 	// be nil.
 	Admission *admit.Controller
-	// BatchReadBytes limits the total bytes read by the gets of one batch. Once it is reached, the
-	// remaining gets fail with ErrBatchFull. The default is MaxBatchReadBytes.
+	// BatchReadBytes limits the total bytes returned by the gets and patches of one batch. Once it is
+	// reached, the remaining ones fail with ErrBatchFull. The default is MaxBatchReadBytes.
 	BatchReadBytes int64
 	// Now returns the current time, which is used for timestamps and expiry. The default is
 	// time.Now.
@@ -105,8 +105,8 @@ func (o Options) withDefaults() (Options, error) {
 			return errors.New("coordinator: cannot raise the epoch: Options.NextEpoch is not set")
 		}
 	}
-	if o.Verified == nil {
-		o.Verified = func(uint32) bool { return true }
+	if o.IsVerified == nil {
+		o.IsVerified = func(uint32) bool { return true }
 	}
 	if o.Logger == nil {
 		o.Logger = slog.Default()
@@ -136,7 +136,7 @@ type Coordinator struct {
 	metrics *metrics
 
 	peers sync.Map // ring.NodeID → *peer
-	// IDs of peers that may be down and are checked on every tick; see pingDue
+	// IDs of peers that may be down and are checked on every tick; see pingSuspects
 	suspects        sync.Map
 	rotation        atomic.Uint32 // rotates among equally good peers
 	hedges          hedges
@@ -166,7 +166,7 @@ func New(o Options) (*Coordinator, error) {
 	if err != nil {
 		return nil, fmt.Errorf("coordinator: register metrics: %w", err)
 	}
-	c.batches = newBatches(batched)
+	c.batches = newBatches(c, batched)
 	return c, nil
 }
 
@@ -201,9 +201,9 @@ func (c *Coordinator) place(bucket, key string) (object.Ref, ring.Placement, err
 	return object.Ref{Partition: uint32(p), Bucket: bucket, Key: key}, v.Placement(p), nil
 }
 
-// required returns the number of replicas that must respond. It is number if that is positive, and
-// is otherwise derived from the level l.
-func required(number int, l Level, owners int) int {
+// requiredReplicas returns the number of replicas that must respond. It is number if that is
+// positive, and is otherwise derived from the level l.
+func requiredReplicas(number int, l Level, owners int) int {
 	if number > 0 {
 		return number
 	}

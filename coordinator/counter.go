@@ -64,24 +64,24 @@ func (c *compactions) end(ref object.Ref, now time.Time) {
 
 // addPrunable adds to run the IDs of earlier operations that this increment can remove from the
 // counter. For each earlier operation, closed holds the number of owners that listed it in
-// [ReserveReply.Sole] and in [ReserveReply.Quiet]. need is the quorum size.
+// [ReserveReply.AppliedOnce] and in [ReserveReply.Finished]. need is the quorum size.
 func (c *Coordinator) addPrunable(ctx context.Context, ref object.Ref, pl ring.Placement, run *datatype.ClaimOutcome, closed map[datatype.Tag]*[2]int, need int) {
 	for op, n := range closed {
 		switch {
 		case n[0] >= need:
-			run.Sole = append(run.Sole, op)
+			run.AppliedOnce = append(run.AppliedOnce, op)
 		case n[0]+n[1] >= need:
-			run.Quiet = append(run.Quiet, op)
+			run.Finished = append(run.Finished, op)
 		}
 	}
-	// An operation in run.Quiet prevents the removal of all later operations, so those in run.Sole
-	// also count towards the compaction threshold.
-	if len(run.Quiet) == 0 || len(run.Quiet)+len(run.Sole) < datatype.CompactAt || !c.compactions.begin(ref, time.Now()) {
+	// An operation in run.Finished prevents the removal of all later operations, so those in
+	// run.AppliedOnce also count towards the compaction threshold.
+	if len(run.Finished) == 0 || len(run.Finished)+len(run.AppliedOnce) < datatype.CompactAt || !c.compactions.begin(ref, time.Now()) {
 		return
 	}
 	defer func() { c.compactions.end(ref, time.Now()) }()
 	var err error
-	if run.Copies, err = c.readCounter(ctx, ref, pl); err != nil {
+	if run.Replicas, err = c.readCounter(ctx, ref, pl); err != nil {
 		c.opts.Logger.Debug("coordinator: failed to read a counter for compaction", "bucket", ref.Bucket, "err", err)
 	}
 }
@@ -93,7 +93,7 @@ func (c *Coordinator) readCounter(ctx context.Context, ref object.Ref, pl ring.P
 	var others, owners []ring.NodeID
 	for _, m := range c.replica.View().Ring().Members() {
 		switch {
-		case !c.usable(m.ID):
+		case !c.isUsable(m.ID):
 			return nil, fmt.Errorf("%s: %w", c.opts.PeerName(m.ID), errDown)
 		case slices.Contains(pl.Owners, m.ID) || slices.Contains(pl.Pending, m.ID):
 			owners = append(owners, m.ID)
@@ -103,7 +103,7 @@ func (c *Coordinator) readCounter(ctx context.Context, ref object.Ref, pl ring.P
 	}
 	ctx, cancel := context.WithTimeout(ctx, compactTimeout)
 	defer cancel()
-	copies, err := c.readEach(ctx, others, ref, pl)
+	replicas, err := c.readEach(ctx, others, ref, pl)
 	if err != nil {
 		return nil, err
 	}
@@ -111,21 +111,21 @@ func (c *Coordinator) readCounter(ctx context.Context, ref object.Ref, pl ring.P
 	if err != nil {
 		return nil, err
 	}
-	return append(copies, owned...), nil
+	return append(replicas, owned...), nil
 }
 
 // readEach reads the key from the given members in parallel, including their hints, and returns one
 // object per member.
 func (c *Coordinator) readEach(ctx context.Context, ids []ring.NodeID, ref object.Ref, pl ring.Placement) ([]object.Object, error) {
-	copies := make([]object.Object, len(ids))
+	replicas := make([]object.Object, len(ids))
 	reads, ctx := errgroup.WithContext(ctx)
 	for i, id := range ids {
 		reads.Go(func() (err error) {
-			copies[i], err = c.readFrom(ctx, id, ref, pl)
+			replicas[i], err = c.readFrom(ctx, id, ref, pl)
 			return err
 		})
 	}
-	return copies, reads.Wait()
+	return replicas, reads.Wait()
 }
 
 // readFrom returns one member's replica of the key, merged with its hints for the key.

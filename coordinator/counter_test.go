@@ -87,6 +87,28 @@ func (c *cluster) remembers(id ring.NodeID, key string) (bytes int) {
 	return bytes
 }
 
+// The store also recognizes such a retry, but only until it restarts or has seen many other writes.
+func TestReservationRecognizesAnIncrementAfterADelete(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := newCluster(t, 5, nil).inMode(counting)
+		owners := c.owners("k")
+		add, del := addReq("k", 5), putReq("k", "", atAll)
+		del.Op, del.Scope = &datatype.Delete{}, datatype.SupersedeRead
+		c.mustPut(owners[0], add)
+		c.mustPut(owners[0], del)
+		for _, at := range owners {
+			ref, pl, _ := c.nodes[at].place("b", "k")
+			r, end, err := c.nodes[at].reserveOperation(t.Context(), ref, pl, add.ID)
+			if err != nil {
+				t.Fatal(err)
+			}
+			if end(); r.Counted == nil {
+				t.Errorf("%s may apply the increment again", at)
+			}
+		}
+	})
+}
+
 func TestIncrementsByAnyNode(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 5, nil).withHints().inMode(counting)
@@ -254,7 +276,7 @@ func TestIncrementFailsIfTooFewOwnersCanWrite(t *testing.T) {
 
 // Without an operation ID an increment is not tried again once it may have been
 // applied, and is said to be so.
-func TestAnIncrementWithoutAnIDIsTriedOnce(t *testing.T) {
+func TestIncrementWithoutAnIDIsTriedOnce(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 5, nil).withHints().inMode(counting)
 		c.credulous.Store(true)
@@ -393,7 +415,7 @@ func comeBackWith(t *testing.T, lost int) {
 		c.untilUsable(owners[0])
 	}
 	for i, want := range []int{lost, 0, 0} {
-		if o, _ := c.stores[owners[i]].Get(refOf("k")); len(datatype.Remembered(o, datatype.MaxRecent, 0)) != want {
+		if o, _ := c.stores[owners[i]].Get(refOf("k")); len(datatype.TrackedOperations(o, datatype.MaxRecent, 0)) != want {
 			t.Fatalf("owner %d has not counted %d alone", i, want)
 		}
 	}
@@ -452,8 +474,8 @@ func comeBackWith(t *testing.T, lost int) {
 // contest has some owners of a counter know that two nodes may have counted each of
 // the operations that it remembers, and nobody else may since closedMS.
 func (c *cluster) contest(key string, o object.Object, closedMS int64, owners []ring.NodeID) {
-	record := datatype.Record{Claimants: []datatype.Claimant{{Node: [16]byte{1}, Generation: 1, Try: 1}, {Node: [16]byte{2}, Generation: 1, Try: 1}}, ChangedMS: 1, ClosedMS: closedMS}
-	for _, op := range datatype.Remembered(o, datatype.MaxRecent, 0) {
+	record := datatype.Record{Claimants: []datatype.Claimant{{Node: [16]byte{1}, Generation: 1, Attempt: 1}, {Node: [16]byte{2}, Generation: 1, Attempt: 1}}, ChangedMS: 1, ClosedMS: closedMS}
+	for _, op := range datatype.TrackedOperations(o, datatype.MaxRecent, 0) {
 		for _, id := range owners {
 			if _, err := c.stores[id].UpdateOperations(refOf(key), []uint64{uint64(op)}, func(int, []byte) []byte { return record.Append(nil) }); err != nil {
 				c.t.Fatal(err)
@@ -482,7 +504,7 @@ func TestClosingAnOperationRequiresQuorum(t *testing.T) {
 			c.mustPut(owners[0], addReq("k", 1))
 			synctest.Wait()
 			o, _ := c.stores[owners[0]].Get(refOf("k"))
-			if got := len(datatype.Remembered(o, datatype.MaxRecent, 0)); got < want || got > want+2 {
+			if got := len(datatype.TrackedOperations(o, datatype.MaxRecent, 0)); got < want || got > want+2 {
 				t.Fatalf("%d are remembered, want %d and the latest", got, want)
 			}
 		}

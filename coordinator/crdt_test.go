@@ -53,7 +53,7 @@ func (c *cluster) wantCell(at ring.NodeID, want string) {
 
 // A key expires while a PERSIST waits for its lock. Readers have seen that the key is gone, so the
 // PERSIST must not bring it back.
-func TestAnEditDoesNotReviveAKeyThatExpiredWhileItWaited(t *testing.T) {
+func TestEditDoesNotReviveAKeyThatExpiredWhileItWaited(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := cellCluster(t, nil)
 		first := c.owners("k")[0]
@@ -109,7 +109,7 @@ func TestCRDTPutIsReplicatedOnce(t *testing.T) {
 	})
 }
 
-func TestAnEditSeesWhatItsOwnerMissed(t *testing.T) {
+func TestEditSeesWritesThatItsOwnerMissed(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := cellCluster(t, nil)
 		owners := c.owners("k")
@@ -152,7 +152,7 @@ func TestOnlyIdempotentEditsAreRetriedAtAnotherOwner(t *testing.T) {
 	})
 }
 
-func TestADeleteThatFindsNothingCompletesAnEarlierOne(t *testing.T) {
+func TestDeleteThatFindsNothingCompletesAnEarlierOne(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := cellCluster(t, nil)
 		owners := c.owners("k")
@@ -210,7 +210,7 @@ func sloppyDelete() Write {
 	return req
 }
 
-func TestALaterDeleteBeatsAPutThatItDidNotSee(t *testing.T) {
+func TestLaterDeleteWinsOverConcurrentPut(t *testing.T) {
 	for _, test := range []struct {
 		name string
 		mode datatype.Mode
@@ -258,7 +258,7 @@ func TestALaterDeleteBeatsAPutThatItDidNotSee(t *testing.T) {
 	}
 }
 
-func TestAFailedSetDoesNotEraseLaterIncrements(t *testing.T) {
+func TestFailedSetDoesNotEraseLaterIncrements(t *testing.T) {
 	for _, knowsOfPartition := range []bool{true, false} {
 		synctest.Test(t, func(t *testing.T) {
 			c := cellCluster(t, nil).withHints()
@@ -282,7 +282,7 @@ func TestAFailedSetDoesNotEraseLaterIncrements(t *testing.T) {
 }
 
 // One client changes a hash through alternating sides of a partition, in a sloppy bucket.
-func TestARemovedFieldDoesNotReturn(t *testing.T) {
+func TestRemovedFieldIsNotResurrected(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := cellCluster(t, nil).withHints()
 		field := func(verb crdt.Verb, value string) Write {

@@ -27,7 +27,7 @@ func (c *Coordinator) Explain(ctx context.Context, bucket, key string) (Explanat
 	parts := v.Ring().Config().Partitions
 	ref := object.Ref{Partition: uint32(ring.Partition(bucket, key, parts)), Bucket: bucket, Key: key}
 	pl := v.Placement(int(ref.Partition))
-	e := Explanation{Partition: int(ref.Partition), Replicas: roles(v, pl)}
+	e := Explanation{Partition: int(ref.Partition), Replicas: listRoles(v, pl)}
 	ctx, cancel := context.WithTimeout(ctx, inspectTimeout)
 	defer cancel()
 	forEach(len(e.Replicas), func(i int) {
@@ -38,8 +38,8 @@ func (c *Coordinator) Explain(ctx context.Context, bucket, key string) (Explanat
 	return e, nil
 }
 
-// roles lists a partition's nodes: owners, pending, outgoing, fallbacks.
-func roles(v *ring.View, pl ring.Placement) []ExplainedReplica {
+// listRoles lists a partition's nodes: owners, pending, outgoing, fallbacks.
+func listRoles(v *ring.View, pl ring.Placement) []ExplainedReplica {
 	var all []ExplainedReplica
 	add := func(role Role, ids []ring.NodeID) {
 		for _, id := range ids {
@@ -64,10 +64,10 @@ func allAgree(replicas []ExplainedReplica) bool {
 		if r.Role != RoleOwner && r.Role != RolePending {
 			continue
 		}
-		if r.Err != nil || i > 0 && r.Reply.Copy.Hash != hash {
+		if r.Err != nil || i > 0 && r.Reply.Object.Hash != hash {
 			return false
 		}
-		hash = r.Reply.Copy.Hash
+		hash = r.Reply.Object.Hash
 	}
 	return true
 }
@@ -82,21 +82,21 @@ func (c *Coordinator) inspect(ctx context.Context, id ring.NodeID, ref object.Re
 // HandleInspect describes this node's replica and hints for a key, whether or not the node owns it.
 // For a dropped bucket the reply is empty, even if rows have yet to be deleted.
 func (c *Coordinator) HandleInspect(_ context.Context, ref object.Ref) (InspectReply, error) {
-	if c.replica.Gone(ref.Bucket) {
+	if c.replica.IsDropped(ref.Bucket) {
 		return InspectReply{}, nil
 	}
 	o, err := c.replica.Get(ref)
 	if err != nil {
 		return InspectReply{}, err
 	}
-	reply := InspectReply{Copy: describe(ref, o)}
+	reply := InspectReply{Object: describeObject(ref, o)}
 	if c.opts.Hints {
-		hints, err := c.replica.Hinted(ref)
+		hints, err := c.replica.HintsForKey(ref)
 		if err != nil {
 			return InspectReply{}, err
 		}
 		for _, h := range hints {
-			reply.Hints = append(reply.Hints, HintCopy{For: h.Target, Copy: describe(ref, h.Object)})
+			reply.Hints = append(reply.Hints, HintInfo{Target: h.Target, Object: describeObject(ref, h.Object)})
 		}
 	}
 	leaf, node, err := c.replica.LeafOf(ref)
@@ -104,8 +104,8 @@ func (c *Coordinator) HandleInspect(_ context.Context, ref object.Ref) (InspectR
 	return reply, err
 }
 
-func describe(ref object.Ref, o object.Object) Copy {
-	d := Copy{Vector: o.Vector, Hash: o.Hash(ref.Bucket, ref.Key), Siblings: make([]SiblingInfo, len(o.Siblings))}
+func describeObject(ref object.Ref, o object.Object) ObjectInfo {
+	d := ObjectInfo{Vector: o.Vector, Hash: o.Hash(ref.Bucket, ref.Key), Siblings: make([]SiblingInfo, len(o.Siblings))}
 	for i, s := range o.Siblings {
 		d.Siblings[i] = SiblingInfo{Dot: s.Dot, Bytes: len(s.Value), ModifiedMS: s.ModifiedMS, ExpiresMS: s.ExpiresMS, Tombstone: s.Tombstone}
 	}
@@ -125,8 +125,8 @@ func (c *Coordinator) HandleStatus(context.Context) (NodeStatus, error) {
 	if c.opts.Transfer != nil {
 		s.TransferDone, s.TransferTotal = c.opts.Transfer()
 	}
-	if c.opts.LeaveWaits != nil {
-		s.Leaving = c.opts.LeaveWaits()
+	if c.opts.LeaveBlocker != nil {
+		s.Leaving = c.opts.LeaveBlocker()
 	}
 	return s, nil
 }
@@ -160,7 +160,7 @@ func (c *Coordinator) status(ctx context.Context, id ring.NodeID) (NodeStatus, e
 	switch {
 	case id == c.self:
 		return c.HandleStatus(ctx)
-	case !c.usable(id):
+	case !c.isUsable(id):
 		return NodeStatus{}, rpc.ErrUnreachable
 	default:
 		return statusMethod.Call(ctx, c.opts.Peers, id, struct{}{})

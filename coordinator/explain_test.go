@@ -19,7 +19,7 @@ func TestExplainShowsWhatEveryNodeHolds(t *testing.T) {
 				t.Fatal(err)
 			}
 			for _, r := range e.Replicas {
-				roles += fmt.Sprint(r.Role, " ", r.Err == nil, " ", len(r.Reply.Copy.Siblings), " ", len(r.Reply.Hints), "; ")
+				roles += fmt.Sprint(r.Role, " ", r.Err == nil, " ", len(r.Reply.Object.Siblings), " ", len(r.Reply.Hints), "; ")
 			}
 			return roles, e
 		}
@@ -28,7 +28,7 @@ func TestExplainShowsWhatEveryNodeHolds(t *testing.T) {
 		if roles != want || !e.Agree {
 			t.Fatalf("%s, agree %v", roles, e.Agree)
 		}
-		if s := e.Replicas[0].Reply.Copy.Siblings[0]; s.Bytes != 1 || s.Tombstone || e.Replicas[0].Reply.Copy.Hash == 0 {
+		if s := e.Replicas[0].Reply.Object.Siblings[0]; s.Bytes != 1 || s.Tombstone || e.Replicas[0].Reply.Object.Hash == 0 {
 			t.Fatalf("%+v", e.Replicas[0])
 		}
 
@@ -42,7 +42,7 @@ func TestExplainShowsWhatEveryNodeHolds(t *testing.T) {
 		if roles != want || e.Agree {
 			t.Fatalf("%s, agree %v", roles, e.Agree)
 		}
-		if h := e.Replicas[3].Reply.Hints[0]; h.For != owners[1] || h.Copy.Hash != e.Replicas[0].Reply.Copy.Hash {
+		if h := e.Replicas[3].Reply.Hints[0]; h.Target != owners[1] || h.Object.Hash != e.Replicas[0].Reply.Object.Hash {
 			t.Fatalf("hint %+v", h)
 		}
 
@@ -73,7 +73,7 @@ func TestStatusReportsTransferAndLeaveProgress(t *testing.T) {
 		c := newCluster(t, 4, func(o *Options) {
 			if o.Replica.Self() == nodeID(0) {
 				o.Transfer = func() (done, total int64) { return 5, 7 }
-				o.LeaveWaits = func() string { return waits }
+				o.LeaveBlocker = func() string { return waits }
 			}
 		})
 		r := ringOf(t, 4)

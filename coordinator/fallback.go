@@ -37,13 +37,13 @@ type fallbackNodes struct {
 // maxFallbacks limits the number of fallbacks that one put or get considers.
 const maxFallbacks = 8
 
-// fallbacks returns up to maxFallbacks usable nodes that are not replicas of the partition, in
-// preference order and excluding this node. If newHint is true, it also excludes leaving nodes,
+// selectFallbacks returns up to maxFallbacks usable nodes that are not replicas of the partition,
+// in preference order and excluding this node. If newHint is true, it also excludes leaving nodes,
 // which accept no new hints but may still hold old ones.
-func (c *Coordinator) fallbacks(v *ring.View, pl ring.Placement, newHint bool) []ring.NodeID {
+func (c *Coordinator) selectFallbacks(v *ring.View, pl ring.Placement, newHint bool) []ring.NodeID {
 	var nodes []ring.NodeID
 	for id := range v.Fallbacks(pl.Partition) {
-		if id == c.self || slices.Contains(pl.Outgoing, id) || newHint && v.IsDraining(id) || !c.usable(id) {
+		if id == c.self || slices.Contains(pl.Outgoing, id) || newHint && v.IsDraining(id) || !c.isUsable(id) {
 			continue
 		}
 		if nodes = append(nodes, id); len(nodes) == maxFallbacks {
@@ -76,7 +76,7 @@ func (s *fallbackNodes) count() int {
 
 func (s *fallbackNodes) load() {
 	if !s.loaded {
-		s.loaded, s.nodes = true, s.c.fallbacks(s.c.replica.View(), s.pl, true)
+		s.loaded, s.nodes = true, s.c.selectFallbacks(s.c.replica.View(), s.pl, true)
 	}
 }
 
@@ -96,11 +96,11 @@ func (p *put) placeHint(ctx context.Context, i int, o object.Object) {
 	}
 	ctx, cancel := rpc.DetachedContext(ctx, deadline)
 	defer cancel()
-	req := ReplicateRequest{Ref: p.ref, PlacementHash: p.pl.Hash, Object: o, For: p.replicas[i]}
+	req := ReplicateRequest{Ref: p.ref, PlacementHash: p.pl.Hash, Object: o, HintFor: p.replicas[i]}
 	var full ReplicaError
 	for id, ok := p.fallbacks.next(); ok; id, ok = p.fallbacks.next() {
-		tryCtx, cancel := context.WithTimeout(ctx, hintTimeout)
-		_, err := p.c.replicate(tryCtx, id, req)
+		attemptCtx, cancel := context.WithTimeout(ctx, hintTimeout)
+		_, err := p.c.replicate(attemptCtx, id, req)
 		cancel()
 		if err == nil {
 			p.c.metrics.hintsPlaced.Inc()
@@ -108,7 +108,7 @@ func (p *put) placeHint(ctx context.Context, i int, o object.Object) {
 			return
 		}
 		if errors.Is(err, replica.ErrGone) {
-			p.events <- putEvent{replica: i, kind: putGone, cause: ReplicaError{id, err}}
+			p.events <- putEvent{replica: i, kind: putBucketDropped, cause: ReplicaError{id, err}}
 			return
 		}
 		p.c.opts.Logger.Debug("coordinator: failed to store a hint on a fallback", "peer", p.c.opts.PeerName(id), "err", err)
@@ -128,7 +128,7 @@ func (p *put) storeHintLocally(i int, o object.Object, full ReplicaError) {
 	span := p.span.Start("write")
 	span.SetNode("hint_for", p.replicas[i])
 	w, err := p.c.replica.MergeHint(p.replicas[i], p.ref, p.pl.Hash, o)
-	for try := 1; try < maxTries && errors.Is(err, replica.ErrStaleRing); try++ {
+	for attempt := 1; attempt < maxAttempts && errors.Is(err, replica.ErrStaleRing); attempt++ {
 		var req ReplicateRequest
 		if req, err = p.rebuildRequest(); err == nil {
 			w, err = p.c.replica.MergeHint(p.replicas[i], p.ref, req.PlacementHash, req.Object)
@@ -141,10 +141,10 @@ func (p *put) storeHintLocally(i int, o object.Object, full ReplicaError) {
 	switch {
 	case err == nil:
 		p.c.metrics.hintsPlaced.Inc()
-		p.events <- putEvent{replica: i, kind: putKept, holder: p.c.self, cause: full}
+		p.events <- putEvent{replica: i, kind: putHintedWithoutVote, holder: p.c.self, cause: full}
 		return
 	case errors.Is(err, replica.ErrGone):
-		p.events <- putEvent{replica: i, kind: putGone, cause: ReplicaError{p.c.self, err}}
+		p.events <- putEvent{replica: i, kind: putBucketDropped, cause: ReplicaError{p.c.self, err}}
 		return
 	case errors.Is(err, store.ErrHintsFull):
 		p.c.markHintsFull(p.replicas[i])
@@ -158,7 +158,7 @@ func (p *put) dropHint(i int, err error) {
 	if p.c.opts.HintDropped != nil {
 		p.c.opts.HintDropped(p.replicas[i], p.ref.Partition)
 	}
-	p.events <- putEvent{replica: i, kind: putHintless, cause: ReplicaError{p.c.self, err}}
+	p.events <- putEvent{replica: i, kind: putHintFailed, cause: ReplicaError{p.c.self, err}}
 }
 
 // rebuildRequest builds the request for a replica that missed a put whose placement hash is now
@@ -171,7 +171,7 @@ func (p *put) rebuildRequest() (ReplicateRequest, error) {
 	// Either the key was purged, or this node has handed off the partition. In the latter case the
 	// new owners received the key before the partition was dropped.
 	if o.Absent() {
-		err = cmp.Or(err, replica.StaleRing(p.ref.Partition))
+		err = cmp.Or(err, replica.StaleRingError(p.ref.Partition))
 	}
 	return ReplicateRequest{Ref: p.ref, PlacementHash: pl.Hash, Object: o}, err
 }
@@ -195,10 +195,10 @@ func (c *Coordinator) acceptHint(req ReplicateRequest) (object.WriteResult, erro
 	switch {
 	case !c.opts.Hints:
 		return object.WriteResult{}, fmt.Errorf("%w: hinted handoff is disabled on this node", rpc.ErrNotReady)
-	case c.replica.Leaving():
+	case c.replica.IsLeaving():
 		return object.WriteResult{}, replica.ErrLeaving
 	}
-	return c.replica.MergeHint(req.For, req.Ref, req.PlacementHash, req.Object)
+	return c.replica.MergeHint(req.HintFor, req.Ref, req.PlacementHash, req.Object)
 }
 
 // readHints returns the merge of all hints that this node holds for a key.
@@ -206,7 +206,7 @@ func (c *Coordinator) readHints(ref object.Ref) (o object.Object, err error) {
 	if !c.opts.Hints {
 		return o, nil
 	}
-	hints, err := c.replica.Hinted(ref)
+	hints, err := c.replica.HintsForKey(ref)
 	for _, h := range hints {
 		o = object.Merge(o, h.Object)
 	}
@@ -217,17 +217,18 @@ func (c *Coordinator) readHints(ref object.Ref) (o object.Object, err error) {
 // because its hints go to other nodes.
 func (c *Coordinator) Usable(target ring.NodeID) bool {
 	v := c.replica.View()
-	return v != nil && (!v.Ring().Has(target) || c.usable(target))
+	return v != nil && (!v.Ring().Has(target) || c.isUsable(target))
 }
 
 // Deliver sends a hinted object to target or, if target no longer replicates the partition, to
 // every node that does. It returns nil once the object is durable there, or if its bucket has been
-// dropped.
+// dropped. Concurrent deliveries to one node share messages.
 func (c *Coordinator) Deliver(ctx context.Context, target ring.NodeID, ref object.Ref, o object.Object) error {
 	v := c.replica.View()
 	if v == nil {
 		return rpc.ErrNotReady
 	}
+	ctx = withBatch(ctx, c.batches.hints)
 	pl := v.Placement(int(ref.Partition))
 	if pl.IsWriter(target) {
 		return c.deliverTo(ctx, target, ref, pl, o)
@@ -250,7 +251,7 @@ func (c *Coordinator) deliverToAll(ctx context.Context, ref object.Ref, pl ring.
 // deliverTo sends an object to one replica of the partition. It returns nil if the bucket has been
 // dropped, because the object is then no longer needed.
 func (c *Coordinator) deliverTo(ctx context.Context, id ring.NodeID, ref object.Ref, pl ring.Placement, o object.Object) error {
-	if c.replica.Gone(ref.Bucket) {
+	if c.replica.IsDropped(ref.Bucket) {
 		return nil
 	}
 	req := ReplicateRequest{Ref: ref, PlacementHash: pl.Hash, Object: o}
@@ -285,7 +286,7 @@ func ignoreDropped(err error) error {
 // partition, it stores no hints at all.
 
 // Leaving reports whether this node is leaving the cluster, according to its current view.
-func (c *Coordinator) Leaving() bool { return c.replica.Leaving() }
+func (c *Coordinator) Leaving() bool { return c.replica.IsLeaving() }
 
 // Move transfers a hint for target to another member. A leaving node uses it for hints whose target
 // is down. If target no longer replicates the partition, Move behaves like [Coordinator.Deliver].
@@ -301,17 +302,17 @@ func (c *Coordinator) Move(ctx context.Context, target ring.NodeID, ref object.R
 	if !pl.IsWriter(target) {
 		return c.deliverToAll(ctx, ref, pl, o)
 	}
-	if c.replica.Gone(ref.Bucket) {
+	if c.replica.IsDropped(ref.Bucket) {
 		return nil
 	}
-	req := ReplicateRequest{Ref: ref, PlacementHash: pl.Hash, Object: o, For: target}
+	req := ReplicateRequest{Ref: ref, PlacementHash: pl.Hash, Object: o, HintFor: target}
 	var errs []error
 	for _, id := range c.hintFallbacks(v, pl) {
 		if ctx.Err() != nil {
 			break
 		}
-		tryCtx, cancel := context.WithTimeout(ctx, hintTimeout)
-		err := ignoreDropped(c.replicateTo(tryCtx, id, req))
+		attemptCtx, cancel := context.WithTimeout(ctx, hintTimeout)
+		err := ignoreDropped(c.replicateTo(attemptCtx, id, req))
 		cancel()
 		if err == nil {
 			return nil
@@ -329,9 +330,9 @@ func (c *Coordinator) Move(ctx context.Context, target ring.NodeID, ref object.R
 // may include the hint's target if it has just come back. The target then merges the object into
 // its own replica.
 func (c *Coordinator) hintFallbacks(v *ring.View, pl ring.Placement) []ring.NodeID {
-	ids := c.fallbacks(v, pl, true)
+	ids := c.selectFallbacks(v, pl, true)
 	for _, id := range pl.AppendWriters(nil) {
-		if id != c.self && !v.IsDraining(id) && c.usable(id) {
+		if id != c.self && !v.IsDraining(id) && c.isUsable(id) {
 			ids = append(ids, id)
 		}
 	}

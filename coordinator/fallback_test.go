@@ -100,7 +100,7 @@ func TestTwoOwnersDown(t *testing.T) {
 }
 
 // With no owner left any live node takes the write, under dots of its own.
-func TestNoOwnerLeft(t *testing.T) {
+func TestFallbackAcceptsPutWhenAllOwnersAreDown(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newSloppyCluster(t, 5)
 		owners, others := c.owners("k"), c.others("k")
@@ -165,7 +165,7 @@ func TestCoordinatorStoresHintWithoutFallbacks(t *testing.T) {
 }
 
 // A replica that fails after the answer is owed a hint all the same.
-func TestALateFailureLeavesAHint(t *testing.T) {
+func TestLateFailureLeavesAHint(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newSloppyCluster(t, 5)
 		c.credulous.Store(true)
@@ -217,11 +217,11 @@ func TestWriteIsResentAfterPlacementChange(t *testing.T) {
 
 func (c *cluster) bumpEpoch() {
 	r := c.latest.Ring()
-	c.latest = clustertest.SettledView(r, c.latest.Epoch()+1)
+	c.latest = clustertest.StableView(r, c.latest.Epoch()+1)
 	c.SetView(c.latest)
 }
 
-func TestWithoutRoomForHintsOnlyPutsThatNeedThemFail(t *testing.T) {
+func TestFullHintStoreFailsOnlyPutsThatNeedHints(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var dropped atomic.Int64
 		c := newCluster(t, 5, func(o *Options) { o.HintDropped = func(ring.NodeID, uint32) { dropped.Add(1) } }).withHints()
@@ -273,24 +273,24 @@ func TestHungFallbacksDoNotFailAPutThatOwnersHaveStored(t *testing.T) {
 
 // Hints are never placed, nor counted, under a ring that the holder knows to be
 // old.
-func TestHintsObeyThePlacement(t *testing.T) {
+func TestHintsRequireCurrentPlacement(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newSloppyCluster(t, 5)
 		pl, other := c.placement("k"), c.others("k")[0]
-		req := ReplicateRequest{Ref: refOf("k"), PlacementHash: pl.Hash + 1, Object: objectOf("v"), For: pl.Owners[0]}
+		req := ReplicateRequest{Ref: refOf("k"), PlacementHash: pl.Hash + 1, Object: objectOf("v"), HintFor: pl.Owners[0]}
 		if _, err := c.nodes[other].HandleReplicate(t.Context(), req); !errors.Is(err, replica.ErrStaleRing) {
 			t.Fatalf("a hint under another stamp: %v", err)
 		}
-		req.PlacementHash, req.For = pl.Hash, c.others("k")[1]
+		req.PlacementHash, req.HintFor = pl.Hash, c.others("k")[1]
 		if _, err := c.nodes[other].HandleReplicate(t.Context(), req); !errors.Is(err, replica.ErrStaleRing) {
 			t.Fatalf("a hint for a node that is no replica: %v", err)
 		}
-		req.For = pl.Owners[0]
+		req.HintFor = pl.Owners[0]
 		if _, err := c.nodes[other].HandleReplicate(t.Context(), req); err != nil {
 			t.Fatal(err)
 		}
 		// A node asked to stand in for itself takes the object as its own.
-		req.For = pl.Owners[1]
+		req.HintFor = pl.Owners[1]
 		if _, err := c.nodes[pl.Owners[1]].HandleReplicate(t.Context(), req); err != nil {
 			t.Fatal(err)
 		}
@@ -302,7 +302,7 @@ func TestHintsObeyThePlacement(t *testing.T) {
 }
 
 // The hints for a member that is gone go to those that keep the partition now.
-func TestHintsOfARemovedMemberGoToThePresentOwners(t *testing.T) {
+func TestHintsForRemovedMemberGoToCurrentOwners(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newSloppyCluster(t, 5)
 		gone := ring.NodeID{0: 99}

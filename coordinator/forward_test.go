@@ -58,7 +58,7 @@ func TestForwardFailsWithoutReachableOwner(t *testing.T) {
 }
 
 // A put is forwarded once: a node that is no owner refuses it.
-func TestAForwardIsNotForwarded(t *testing.T) {
+func TestForwardedPutIsNotForwardedAgain(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 5, nil)
 		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
@@ -74,7 +74,7 @@ func TestAForwardIsNotForwarded(t *testing.T) {
 // The connection to the first owner breaks while that owner is about to lock the key for a forwarded
 // delete. Another owner acknowledges the retry, and the client writes the key again. Whenever the
 // first attempt gets the lock, it must not delete the new value.
-func TestALateAttemptDoesNotUndoALaterWrite(t *testing.T) {
+func TestLateAttemptDoesNotUndoALaterWrite(t *testing.T) {
 	for _, stall := range []time.Duration{forwardWindow / 2, forwardWindow, 2 * forwardWindow} {
 		t.Run(fmt.Sprint("stalled for ", stall), func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
@@ -104,7 +104,7 @@ func TestALateAttemptDoesNotUndoALaterWrite(t *testing.T) {
 // Two owners reject a forwarded delete because they know a newer ring, and the connection to the last
 // owner breaks. The delete is then retried under the new ring, so the attempt at the last owner must
 // not delete a later write either.
-func TestALateAttemptAtTheLastOwnerDoesNotUndoALaterWrite(t *testing.T) {
+func TestLateAttemptAtTheLastOwnerDoesNotUndoALaterWrite(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := cellCluster(t, nil)
 		at, last := c.others("k")[0], c.owners("k")[2]
@@ -122,7 +122,7 @@ func TestALateAttemptAtTheLastOwnerDoesNotUndoALaterWrite(t *testing.T) {
 			c.setFault(last, refused)
 			c.mu.Lock()
 			defer c.mu.Unlock()
-			c.latest = clustertest.SettledView(c.Ring, 1)
+			c.latest = clustertest.StableView(c.Ring, 1)
 			for id, node := range c.nodes {
 				if id != last {
 					node.replica.SetView(c.latest)

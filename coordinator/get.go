@@ -13,6 +13,7 @@ import (
 	"starling/internal/rpc"
 	"starling/internal/trace"
 	"starling/ring"
+	"starling/store/datatype"
 	"starling/store/object"
 	"starling/store/replica"
 	"starling/store/version"
@@ -25,8 +26,18 @@ func (c *Coordinator) Get(ctx context.Context, req GetRequest) (GetResult, error
 	if req.Consistency.linearizable {
 		return c.getRegister(ctx, req)
 	}
-	for try := 1; ; try++ {
-		before := c.replica.Changes()
+	if len(req.Session) > 0 {
+		if h, ok := c.properties(req.Bucket).Mode.Type().(datatype.HistoryTracker); ok {
+			return c.getWithHistory(ctx, req, h)
+		}
+	}
+	return c.getWithRetry(ctx, req)
+}
+
+// getWithRetry reads a key, and repeats the read if the ring changes meanwhile.
+func (c *Coordinator) getWithRetry(ctx context.Context, req GetRequest) (GetResult, error) {
+	for attempt := 1; ; attempt++ {
+		before := c.replica.ChangeCount()
 		res, err := c.getOnce(ctx, req)
 		if err == nil {
 			// The caller filters out expired values, which requires a trusted clock.
@@ -35,7 +46,7 @@ func (c *Coordinator) Get(ctx context.Context, req GetRequest) (GetResult, error
 		if err == nil {
 			return res, nil
 		}
-		if !c.waitToRetry(ctx, err, try, before) {
+		if !c.waitToRetry(ctx, err, attempt, before) {
 			return GetResult{}, c.metrics.recordFailure("get", err)
 		}
 	}
@@ -43,9 +54,9 @@ func (c *Coordinator) Get(ctx context.Context, req GetRequest) (GetResult, error
 
 // getEvent is one node's response to a read.
 type getEvent struct {
-	node int
-	copy object.Object
-	// shared is true if copy aliases this node's own object, and so takes no further memory.
+	node   int
+	object object.Object
+	// shared is true if object aliases this node's own object, and so takes no further memory.
 	shared bool
 	err    error
 }
@@ -56,7 +67,8 @@ type get struct {
 	ref       object.Ref
 	pl        ring.Placement
 	sloppy    bool
-	batched   bool // part of a batch, so its requests share messages
+	durable   bool // counts only objects that are on disk
+	waiter    waiter
 	session   version.Vector
 	nodes     []ring.NodeID
 	core      *quorum.Get
@@ -65,7 +77,7 @@ type get struct {
 	localHash uint64
 	reads     []rpc.Pending
 	causes    []ReplicaError
-	late      bool  // a node failed to respond before the deadline
+	timedOut  bool  // a node failed to respond before the deadline
 	abortErr  error // set if the bucket was dropped or memory is exhausted
 	rows      admit.Hold
 	needed    int // the number of replicas that must respond
@@ -84,21 +96,27 @@ func (c *Coordinator) getOnce(ctx context.Context, req GetRequest) (GetResult, e
 	if err != nil {
 		return GetResult{}, err
 	}
-	needed := max(required(req.Consistency.R, req.Consistency.Level, len(pl.Owners)), req.Consistency.PR)
+	needed := max(requiredReplicas(req.Consistency.R, req.Consistency.Level, len(pl.Owners)), req.Consistency.PR)
 	switch c.replica.View().LogLoss(pl.Partition) {
 	case ring.MajorityLost:
 		return GetResult{}, ErrInDoubt
 	case ring.MinorityLost:
 		needed = max(needed, len(pl.Owners)) // An acknowledged write may survive on only one owner.
 	}
-	g := &get{c: c, ref: ref, pl: pl, batched: batchOf(ctx) != nil, sloppy: c.isSloppy(req.Consistency), session: c.sessionVector(req.Bucket, req.Session), nodes: pl.Owners}
-	order, usable := c.rankNodes(pl.Owners, breaker.Read)
+	g := &get{c: c, ref: ref, pl: pl, waiter: waiter{batch: batchOf(ctx)}, sloppy: c.isSloppy(req.Consistency), session: c.sessionVector(req.Bucket, req.Session), nodes: pl.Owners, durable: req.stable}
+	order, numUsable := c.rankNodes(pl.Owners, breaker.Read)
+	if b := g.waiter.batch; b != nil {
+		b.preferReadPeers(pl.Owners, order[:numUsable], needed)
+	}
+	if i := slices.Index(order, ownerIndex(pl, req.via)); i > 0 {
+		order[0], order[i] = order[i], order[0]
+	}
 	cfg := quorum.GetConfig{
 		Owners: len(pl.Owners), Order: order,
 		R: needed, PR: req.Consistency.PR, Session: g.session,
 	}
-	if usable < len(order) && g.sloppy {
-		cfg.Order = slices.Insert(order, usable, g.addFallbacks()...)
+	if numUsable < len(order) && g.sloppy {
+		cfg.Order = slices.Insert(order, numUsable, g.addFallbacks()...)
 	}
 	g.span = trace.From(ctx)
 	g.span.SetInt("partition", pl.Partition)
@@ -113,10 +131,14 @@ func (c *Coordinator) getOnce(ctx context.Context, req GetRequest) (GetResult, e
 	}
 	switch g.core.Status() {
 	case quorum.Done:
-		g.repairStale()
 		res := GetResult{Object: g.core.Merged(), Required: cfg.R, Received: g.core.Received(), Hinted: g.core.FromHints()}
-		if req.wantHeld {
-			res.held = g.core.UpToDate() >= max(required(req.Consistency.W, req.Consistency.Level, len(pl.Owners)), req.Consistency.PW)
+		if req.forWatch || req.stable {
+			err := g.stabilize(ctx, &res, req.via)
+			return res, err
+		}
+		g.repairStale()
+		if req.checkWriteQuorum {
+			res.onWriteQuorum = g.core.UpToDate() >= max(requiredReplicas(req.Consistency.W, req.Consistency.Level, len(pl.Owners)), req.Consistency.PW)
 		}
 		return res, nil
 	case quorum.NotVisible:
@@ -129,8 +151,8 @@ func (c *Coordinator) getOnce(ctx context.Context, req GetRequest) (GetResult, e
 		}
 		return GetResult{}, fmt.Errorf("%w (read from %d replicas)", ErrNotVisible, g.core.Received())
 	default:
-		need, got := g.core.Shortfall()
-		return GetResult{}, &QuorumError{Op: "get", Required: need, Received: got, Timeout: timeout, Causes: g.causes}
+		need, received := g.core.Shortfall()
+		return GetResult{}, &QuorumError{Op: "get", Required: need, Received: received, Timeout: timeout, Causes: g.causes}
 	}
 }
 
@@ -138,25 +160,20 @@ func (c *Coordinator) getOnce(ctx context.Context, req GetRequest) (GetResult, e
 // indexes. This node comes first, unless it is an owner.
 func (g *get) addFallbacks() []int {
 	g.sloppy = false // Add the fallbacks only once.
-	fallbacks := g.c.fallbacks(g.c.replica.View(), g.pl, false)
+	fallbacks := g.c.selectFallbacks(g.c.replica.View(), g.pl, false)
 	if ownerIndex(g.pl, g.c.self) < 0 {
 		fallbacks = append([]ring.NodeID{g.c.self}, fallbacks...)
 	}
-	numbers := make([]int, len(fallbacks))
+	indexes := make([]int, len(fallbacks))
 	for k := range fallbacks {
-		numbers[k] = len(g.nodes) + k
+		indexes[k] = len(g.nodes) + k
 	}
 	g.nodes = append(g.nodes[:len(g.nodes):len(g.nodes)], fallbacks...)
-	return numbers
+	return indexes
 }
 
 // run queries nodes until the quorum is decided, the get is aborted, or ctx ends.
 func (g *get) run(ctx context.Context) (timeout bool) {
-	if g.batched {
-		var cancel context.CancelFunc
-		ctx, cancel = context.WithCancel(ctx)
-		defer cancel()
-	}
 	defer g.cancelReads()
 	g.c.hedges.earn()
 	if g.core.Status() == quorum.Impossible {
@@ -170,20 +187,20 @@ func (g *get) run(ctx context.Context) (timeout bool) {
 	slow := time.NewTimer(g.untilHedge())
 	defer slow.Stop()
 	for g.core.Status() == quorum.Waiting && g.abortErr == nil {
-		select {
-		case e := <-g.events:
+		switch e, ok := nextEvent(&g.waiter, g.events, ctx.Done(), slow.C); {
+		case ok:
 			g.report(e)
-		case <-slow.C:
+		case ctx.Err() != nil:
+			return true
+		default:
 			g.hedge()
 			slow.Reset(g.untilHedge())
-		case <-ctx.Done():
-			return true
 		}
 		if !isExpired(ctx) {
 			g.sendReads(ctx)
 		}
 	}
-	timeout = isExpired(ctx) || g.late
+	timeout = isExpired(ctx) || g.timedOut
 	if g.core.Status() == quorum.Impossible && g.abortErr == nil {
 		drain(ctx, g.events, func() bool { return g.core.Outstanding() > 0 }, g.report)
 	}
@@ -223,7 +240,7 @@ func (g *get) hedge() {
 // unless an earlier hedge is already scheduled.
 func (g *get) scheduleHedge(id ring.NodeID) {
 	after := g.c.readP95(id)
-	if after == 0 || after > g.c.opts.SlowAfter || g.batched {
+	if after == 0 || after > g.c.opts.SlowAfter || g.waiter.batch != nil {
 		after = g.c.opts.SlowAfter
 	}
 	at := time.Now().Add(max(after, minHedgeDelay))
@@ -243,15 +260,21 @@ func (g *get) sendReads(ctx context.Context) {
 		hints := i >= len(g.pl.Owners)
 		span := g.startReadSpan(i)
 		if g.nodes[i] == g.c.self {
+			if !hints {
+				g.c.prefetch(g.waiter.batch, g.ref)
+			}
 			o, err := g.c.read(g.ref, g.pl, hints)
+			if err == nil && g.durable {
+				err = g.c.waitStable(g.ref)
+			}
 			endSpan(span, err)
 			if err == nil && !o.Absent() {
 				g.local, g.localHash = o, o.Hash(g.ref.Bucket, g.ref.Key)
 			}
-			g.report(&getEvent{node: i, copy: o, err: err})
+			g.report(&getEvent{node: i, object: o, err: err})
 			continue
 		}
-		req := ReadRequest{Ref: g.ref, PlacementHash: g.pl.Hash, Have: g.localHash, Hints: hints}
+		req := ReadRequest{Ref: g.ref, PlacementHash: g.pl.Hash, KnownHash: g.localHash, Hints: hints, Durable: g.durable}
 		if !g.c.tasks.start(1) {
 			endSpan(span, rpc.ErrNotReady)
 			g.report(&getEvent{node: i, err: rpc.ErrNotReady})
@@ -292,20 +315,17 @@ func (c *Coordinator) outOfMemory(op string, required int) error {
 // it.
 func (g *get) readRemote(ctx context.Context, i int, req ReadRequest, span *trace.Span) {
 	to, local := g.nodes[i], g.local // Copy both, because they may change before the reply arrives.
-	then := func(reply ReadReply, err error) {
+	callback := func(reply ReadReply, err error) {
 		defer g.c.tasks.done(1)
 		endSpan(span, err)
-		if err == nil && reply.Same {
+		if err == nil && reply.Unchanged {
 			reply.Object = local
 		}
-		g.events <- &getEvent{node: i, copy: reply.Object, shared: reply.Same, err: err}
+		g.events <- &getEvent{node: i, object: reply.Object, shared: reply.Unchanged, err: err}
 	}
-	if g.batched {
-		g.c.tasks.spawn(func() { then(g.c.readAt(ctx, to, req)) })
-		return
-	}
-	deadline, _ := ctx.Deadline()
-	d := &dispatch[ReadRequest, ReadReply]{method: readMethod, request: req, ref: req.Ref, placementHash: req.PlacementHash, deadline: deadline, onDone: then}
+	d := &dispatch[ReadRequest, ReadReply]{method: readMethod, kind: remoteReads, ref: req.Ref, placementHash: req.PlacementHash, onDone: callback}
+	d.req, d.waiter = req, &g.waiter
+	d.deadline, _ = ctx.Deadline()
 	g.reads = append(g.reads, d.start(g.c, to, opRead))
 }
 
@@ -319,19 +339,19 @@ func (g *get) cancelReads() {
 // readAt reads a key from a peer and waits for the reply.
 func (c *Coordinator) readAt(ctx context.Context, to ring.NodeID, req ReadRequest) (reply ReadReply, err error) {
 	err = c.callReplica(ctx, to, opRead, req.Ref, req.PlacementHash, func() (err error) {
-		reply, err = c.sendRead(ctx, to, req)
+		reply, err = callPeer(ctx, c, readMethod, remoteReads, to, req)
 		return err
 	})
 	return reply, err
 }
 
 func (g *get) report(e *getEvent) {
-	if e.err == nil && !e.shared && !g.rows.TryAdd(e.copy.Size()) {
+	if e.err == nil && !e.shared && !g.rows.TryAdd(e.object.Size()) {
 		g.abortErr = g.c.outOfMemory("get", g.needed)
 		return
 	}
 	if e.err == nil {
-		g.core.Reply(e.node, e.copy)
+		g.core.Reply(e.node, e.object)
 		return
 	}
 	if errors.Is(e.err, replica.ErrGone) {
@@ -339,7 +359,7 @@ func (g *get) report(e *getEvent) {
 		return
 	}
 	g.causes = append(g.causes, ReplicaError{Node: g.nodes[e.node], Err: e.err})
-	g.late = g.late || errors.Is(e.err, context.DeadlineExceeded)
+	g.timedOut = g.timedOut || errors.Is(e.err, context.DeadlineExceeded)
 	if g.sloppy {
 		g.core.Extend(g.addFallbacks())
 	}

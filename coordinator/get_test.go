@@ -27,7 +27,7 @@ func TestGetHedgesWhenReplicaHangs(t *testing.T) {
 }
 
 // Of equal replicas only the coordinator reads the key, for a put as for a get. One that differs does too.
-func TestEqualReplicasDoNotRead(t *testing.T) {
+func TestUpToDateReplicasSkipStoreRead(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 3, nil)
 		at, other := c.IDs[0], c.stores[c.IDs[1]]

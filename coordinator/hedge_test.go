@@ -20,7 +20,7 @@ type delays struct {
 	reads map[ring.NodeID]int
 }
 
-func TestReadsGoToTheQuickestOwner(t *testing.T) {
+func TestReadsGoToFastestOwner(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newSloppyCluster(t, 3)
 		at, quick, slow := c.IDs[0], c.IDs[1], c.IDs[2]

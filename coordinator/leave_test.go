@@ -76,7 +76,7 @@ func TestLeavingNodeRejectsNewHints(t *testing.T) {
 		if res.Hinted != 1 || c.hintsAt(leaver) != 0 {
 			t.Fatalf("%+v, %d hints at the node that leaves", res, c.hintsAt(leaver))
 		}
-		req := ReplicateRequest{Ref: refOf(key), PlacementHash: pl.Hash, Object: objectOf("v"), For: down}
+		req := ReplicateRequest{Ref: refOf(key), PlacementHash: pl.Hash, Object: objectOf("v"), HintFor: down}
 		if _, err := c.nodes[leaver].HandleReplicate(t.Context(), req); !errors.Is(err, replica.ErrLeaving) {
 			t.Fatalf("a hint: %v, want ErrLeaving", err)
 		}
@@ -149,7 +149,7 @@ func TestLeavingOwnerStoresHintsForItsOwnPuts(t *testing.T) {
 		}
 
 		// It takes none from others.
-		req := ReplicateRequest{Ref: refOf("k"), PlacementHash: pl.Hash, Object: objectOf("v"), For: down}
+		req := ReplicateRequest{Ref: refOf("k"), PlacementHash: pl.Hash, Object: objectOf("v"), HintFor: down}
 		if _, err := c.nodes[leaver].HandleReplicate(t.Context(), req); !errors.Is(err, replica.ErrLeaving) {
 			t.Fatalf("got %v", err)
 		}
@@ -181,7 +181,7 @@ func TestLeavingNodeMovesHints(t *testing.T) {
 		leavers := []ring.NodeID{nodeID(5), nodeID(6)}
 		leaver := leavers[0]
 		c := newLeavingCluster(t, 7, leavers...)
-		if !c.nodes[leaver].replica.Leaving() || c.nodes[c.IDs[0]].replica.Leaving() {
+		if !c.nodes[leaver].replica.IsLeaving() || c.nodes[c.IDs[0]].replica.IsLeaving() {
 			t.Fatal("who leaves is not known")
 		}
 		key := c.firstFallback(leavers[1])
@@ -243,14 +243,14 @@ func TestLeavingNodeMovesHints(t *testing.T) {
 
 // A hint that moves is placed by the same rule as any copy: a holder that goes
 // by another ring refuses it.
-func TestAMovedHintObeysThePlacement(t *testing.T) {
+func TestMovedHintRequiresCurrentPlacement(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		leaver := nodeID(5)
 		c := newLeavingCluster(t, 6, leaver)
 		target := c.owners("k")[0]
 		c.setFault(target, refused)
 		r := c.latest.Ring()
-		c.latest = clustertest.SettledView(r, 1)
+		c.latest = clustertest.StableView(r, 1)
 		for _, id := range c.IDs {
 			if id != leaver {
 				c.nodes[id].replica.SetView(c.latest)

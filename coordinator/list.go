@@ -61,12 +61,14 @@ type ListRequest struct {
 	Consistency Consistency
 	// Values includes values, content types and metadata in the returned siblings.
 	Values bool
+	// IncludeDeleted also lists the keys that some replica has, but that have no live value.
+	IncludeDeleted bool
 }
 
 // ListPage is a page of keys.
 type ListPage struct {
-	// Entries are sorted by key, and each has at least one live value. Only the Key field of their
-	// Refs is set.
+	// Entries are sorted by key, and each has at least one live value unless the request set
+	// IncludeDeleted. Only the Key field of their Refs is set.
 	Entries []object.Entry
 	// More is true if there may be keys after Next, even if this page is empty. Next is then
 	// greater than the request's After, and not less than any key on the page.
@@ -95,9 +97,9 @@ func ListWithin(ctx context.Context, list func(context.Context, ListRequest) (Li
 	return page, err
 }
 
-// Empty reports whether a listing at the given level finds no keys. bucket is the bucket's stored
-// name.
-func Empty(ctx context.Context, list func(context.Context, ListRequest) (ListPage, error), bucket string, level Level) (bool, error) {
+// IsBucketEmpty reports whether a listing at the given level finds no keys. bucket is the bucket's
+// stored name.
+func IsBucketEmpty(ctx context.Context, list func(context.Context, ListRequest) (ListPage, error), bucket string, level Level) (bool, error) {
 	for req := (ListRequest{Bucket: bucket, Limit: 1, Consistency: Consistency{Level: level}}); ; {
 		page, err := list(ctx, req)
 		if err != nil || len(page.Entries) > 0 {
@@ -224,13 +226,13 @@ func (l *Lister) List(ctx context.Context, req ListRequest) (ListPage, error) {
 // runRound adds one round of results to p. Like a get, it retries if the owners rejected the
 // placement.
 func (l *Lister) runRound(ctx context.Context, p *pageBuilder) error {
-	for try := 1; ; try++ {
-		before := l.c.replica.Changes()
+	for attempt := 1; ; attempt++ {
+		before := l.c.replica.ChangeCount()
 		g, err := l.gather(ctx, p.nextScan(), p.req)
 		if err == nil {
 			return p.add(g, func(e object.Entry) (bool, error) { return l.isVisible(ctx, p, e) })
 		}
-		if !l.c.waitToRetry(ctx, err, try, before) {
+		if !l.c.waitToRetry(ctx, err, attempt, before) {
 			return err
 		}
 	}
@@ -238,6 +240,9 @@ func (l *Lister) runRound(ctx context.Context, p *pageBuilder) error {
 
 // isVisible reports whether the merged row e has a live value, and so belongs on page p.
 func (l *Lister) isVisible(ctx context.Context, p *pageBuilder, e object.Entry) (bool, error) {
+	if p.req.IncludeDeleted {
+		return true, nil
+	}
 	if err := l.c.awaitTimeIf(ctx, p.mode.Type().MayExpire(e.Object)); err != nil {
 		return false, err
 	}
@@ -337,12 +342,12 @@ func (l *Lister) HandleList(ctx context.Context, req ScanRequest) (ScanReply, er
 	}
 	var reply ScanReply
 	err := l.c.replica.RetryIfDropped(func() error {
-		partitions, refused, err := l.splitByOwnership(req)
+		partitions, rejected, err := l.splitByOwnership(req)
 		if err != nil {
 			return err
 		}
 		reply, err = l.scan(ctx, req, partitions)
-		reply.Rejected = refused
+		reply.Rejected = rejected
 		return err
 	})
 	return reply, err
@@ -381,11 +386,11 @@ func (l *Lister) splitByOwnership(req ScanRequest) (owned, rejected []uint32, er
 		return nil, nil, fmt.Errorf("%w: partition %d does not exist", rpc.ErrInvalid, last)
 	}
 	owned = make([]uint32, 0, len(req.Partitions))
-	for _, claim := range req.Partitions {
-		if pl := v.Placement(int(claim.Partition)); pl.Hash == claim.PlacementHash && ownerIndex(pl, l.c.self) >= 0 {
-			owned = append(owned, claim.Partition)
+	for _, pv := range req.Partitions {
+		if pl := v.Placement(int(pv.Partition)); pl.Hash == pv.PlacementHash && ownerIndex(pl, l.c.self) >= 0 {
+			owned = append(owned, pv.Partition)
 		} else {
-			rejected = append(rejected, claim.Partition)
+			rejected = append(rejected, pv.Partition)
 		}
 	}
 	return owned, rejected, nil
@@ -398,8 +403,8 @@ func (l *Lister) scan(ctx context.Context, req ScanRequest, partitions []uint32)
 		return ScanReply{}, err
 	}
 	defer func() {
-		if bad := reader.Close(); err == nil {
-			err = bad
+		if closeErr := reader.Close(); err == nil {
+			err = closeErr
 		}
 	}()
 	s := scan{req: req, reader: reader, nowMS: l.c.nowMS(), mode: l.c.properties(req.Bucket).Mode}

@@ -389,7 +389,7 @@ func TestPartitionDroppedDuringScan(t *testing.T) {
 	})
 }
 
-func TestScansOutOfBounds(t *testing.T) {
+func TestScanRejectsRequestsOverLimits(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newListCluster(t, 3, nil)
 		l := c.listers[c.IDs[0]]

@@ -35,12 +35,12 @@ type listRound struct {
 	ended    chan *listCall
 	// rows holds the rows of all replies. done is true if every reply reached the end. Otherwise
 	// upTo is the last key that all replies cover.
-	rows   []object.Entry
-	done   bool
-	upTo   string
-	causes []ReplicaError
-	gone   error // set if a node reports that the bucket was dropped
-	late   bool
+	rows       []object.Entry
+	done       bool
+	upTo       string
+	causes     []ReplicaError
+	droppedErr error // set if a node reports that the bucket was dropped
+	timedOut   bool
 }
 
 // listPart tracks the progress of one partition within a round.
@@ -80,7 +80,7 @@ func (l *Lister) gather(ctx context.Context, req ScanRequest, of ListRequest) (*
 	if err := l.c.replica.CheckBucket(req.Bucket); err != nil {
 		return nil, err
 	}
-	g := &listRound{l: l, req: req, cons: of.Consistency, done: true, ended: make(chan *listCall), rank: l.c.ranking(v)}
+	g := &listRound{l: l, req: req, cons: of.Consistency, done: true, ended: make(chan *listCall), rank: l.c.rankForListing(v)}
 	g.parts = make([]listPart, v.Ring().Config().Partitions)
 	for i := range g.parts {
 		if of.To == 0 || of.From <= i && i < of.To { // Partitions outside the range need no responses.
@@ -93,11 +93,12 @@ func (l *Lister) gather(ctx context.Context, req ScanRequest, of ListRequest) (*
 
 // newPart returns the initial state of a partition.
 func (g *listRound) newPart(pl ring.Placement) listPart {
-	return listPart{pl: pl, need: max(required(g.cons.R, g.cons.Level, len(pl.Owners)), g.cons.PR)}
+	return listPart{pl: pl, need: max(requiredReplicas(g.cons.R, g.cons.Level, len(pl.Owners)), g.cons.PR)}
 }
 
-// ranking orders the members for listings: this node first, then the usable peers by latency.
-func (c *Coordinator) ranking(v *ring.View) map[ring.NodeID]int {
+// rankForListing orders the members for listings: this node first, then the usable peers by
+// latency.
+func (c *Coordinator) rankForListing(v *ring.View) map[ring.NodeID]int {
 	members := v.Ring().Members()
 	ids := make([]ring.NodeID, len(members))
 	for i, m := range members {
@@ -105,8 +106,8 @@ func (c *Coordinator) ranking(v *ring.View) map[ring.NodeID]int {
 	}
 	order, _ := c.rankNodes(ids, breaker.List)
 	rank := make(map[ring.NodeID]int, len(ids))
-	for place, i := range order {
-		rank[ids[i]] = place
+	for position, i := range order {
+		rank[ids[i]] = position
 	}
 	return rank
 }
@@ -114,19 +115,19 @@ func (c *Coordinator) ranking(v *ring.View) map[ring.NodeID]int {
 // run queries nodes until every partition has its quorum, some partition can no longer reach it, or
 // ctx ends.
 func (g *listRound) run(ctx context.Context) error {
-	callers := ctx
+	callerCtx := ctx
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel() // Cancel the calls that are no longer needed.
 	g.l.c.hedges.earn()
 	slow := time.NewTicker(listSlowAfter / 4)
 	defer slow.Stop()
 	for {
-		if short := g.sendScans(ctx); short != nil {
-			drain(ctx, g.ended, func() bool { return len(g.inFlight) > 0 && g.gone == nil }, g.report)
-			if g.gone != nil {
-				return g.gone
+		if unsatisfiable := g.sendScans(ctx); unsatisfiable != nil {
+			drain(ctx, g.ended, func() bool { return len(g.inFlight) > 0 && g.droppedErr == nil }, g.report)
+			if g.droppedErr != nil {
+				return g.droppedErr
 			}
-			return g.failure(short, g.late)
+			return g.failure(unsatisfiable, g.timedOut)
 		}
 		if g.firstIncomplete() == nil {
 			return nil
@@ -139,11 +140,11 @@ func (g *listRound) run(ctx context.Context) error {
 			g.report(call)
 		case now := <-slow.C:
 			g.hedge(now)
-		case <-callers.Done():
+		case <-callerCtx.Done():
 			return g.failure(g.firstIncomplete(), true)
 		}
-		if g.gone != nil {
-			return g.gone
+		if g.droppedErr != nil {
+			return g.droppedErr
 		}
 	}
 }
@@ -163,8 +164,8 @@ func (g *listRound) failure(p *listPart, timeout bool) error {
 
 // sendScans requests every partition that needs more replies, with one call per node. It returns a
 // partition that can no longer reach its quorum, or nil.
-func (g *listRound) sendScans(ctx context.Context) (short *listPart) {
-	asks := make(map[ring.NodeID]*listCall)
+func (g *listRound) sendScans(ctx context.Context) (unsatisfiable *listPart) {
+	calls := make(map[ring.NodeID]*listCall)
 	for i := range g.parts {
 		p := &g.parts[i]
 		for p.responded+p.fast < p.need {
@@ -175,11 +176,11 @@ func (g *listRound) sendScans(ctx context.Context) (short *listPart) {
 			p.tried |= 1 << owner
 			p.fast++
 			id := p.pl.Owners[owner]
-			if asks[id] == nil {
-				asks[id] = &listCall{node: id}
+			if calls[id] == nil {
+				calls[id] = &listCall{node: id}
 			}
-			asks[id].partitions = append(asks[id].partitions, ring.PartitionVersion{Partition: uint32(i), PlacementHash: p.pl.Hash})
-			asks[id].generations = append(asks[id].generations, p.generation)
+			calls[id].partitions = append(calls[id].partitions, ring.PartitionVersion{Partition: uint32(i), PlacementHash: p.pl.Hash})
+			calls[id].generations = append(calls[id].generations, p.generation)
 		}
 		if p.need > len(p.pl.Owners) {
 			g.causes = append(g.causes, ReplicaError{Node: g.l.c.self, Err: fmt.Errorf("%w: %d in partition %d", ErrTooFewOwners, len(p.pl.Owners), i)})
@@ -188,7 +189,7 @@ func (g *listRound) sendScans(ctx context.Context) (short *listPart) {
 			return p
 		}
 	}
-	for _, call := range asks {
+	for _, call := range calls {
 		g.start(ctx, call)
 	}
 	return nil
@@ -248,7 +249,7 @@ func (g *listRound) execute(ctx context.Context, call *listCall, req ScanRequest
 		return
 	}
 	span := trace.From(ctx).Call("scan", call.node)
-	call.err = c.timed(ctx, call.node, opList, func() (err error) {
+	call.err = c.trackCall(ctx, call.node, opList, func() (err error) {
 		call.reply, err = listMethod.Call(ctx, g.l.c.opts.Peers, call.node, req)
 		return err
 	})
@@ -288,8 +289,8 @@ func (g *listRound) hedge(now time.Time) {
 // was made.
 func (g *listRound) currentParts(call *listCall) func(yield func(*listPart, ring.PartitionVersion) bool) {
 	return func(yield func(*listPart, ring.PartitionVersion) bool) {
-		for i, claim := range call.partitions {
-			if p := &g.parts[claim.Partition]; p.generation == call.generations[i] && !yield(p, claim) {
+		for i, pv := range call.partitions {
+			if p := &g.parts[pv.Partition]; p.generation == call.generations[i] && !yield(p, pv) {
 				return
 			}
 		}
@@ -303,26 +304,26 @@ func (g *listRound) report(call *listCall) {
 		call.err = checkReply(g.req.After, call)
 	}
 	if errors.Is(call.err, replica.ErrGone) {
-		g.gone = call.err
+		g.droppedErr = call.err
 		return
 	}
-	refused := call.reply.Rejected
-	answered := call.err == nil
-	if !answered {
-		g.late = g.late || errors.Is(call.err, context.DeadlineExceeded)
+	rejected := call.reply.Rejected
+	responded := call.err == nil
+	if !responded {
+		g.timedOut = g.timedOut || errors.Is(call.err, context.DeadlineExceeded)
 		g.causes = append(g.causes, ReplicaError{Node: call.node, Err: call.err})
 	}
-	for p, claim := range g.currentParts(call) {
+	for p, pv := range g.currentParts(call) {
 		if call.slow {
 			p.slow--
 		} else {
 			p.fast--
 		}
-		if _, no := slices.BinarySearch(refused, claim.Partition); answered && !no {
+		if _, no := slices.BinarySearch(rejected, pv.Partition); responded && !no {
 			p.responded++
 		}
 	}
-	if answered {
+	if responded {
 		g.addRows(&call.reply)
 		g.reassignRejected(call)
 	}
@@ -350,7 +351,7 @@ func (g *listRound) reassignRejected(call *listCall) {
 		p := &g.parts[n]
 		pl := v.Placement(int(n))
 		switch {
-		case p.lookups == maxTries || !call.refreshed && pl.Hash == p.pl.Hash:
+		case p.lookups == maxAttempts || !call.refreshed && pl.Hash == p.pl.Hash:
 			failed = true
 		case pl.Hash == p.pl.Hash:
 			p.lookups++
@@ -358,9 +359,9 @@ func (g *listRound) reassignRejected(call *listCall) {
 				p.tried &^= 1 << i
 			}
 		default:
-			placed, replaced := p.lookups+1, p.generation+1
+			lookups, generation := p.lookups+1, p.generation+1
 			*p = g.newPart(pl)
-			p.lookups, p.generation = placed, replaced
+			p.lookups, p.generation = lookups, generation
 		}
 	}
 	if failed {
@@ -380,13 +381,13 @@ func checkReply(after string, call *listCall) error {
 	if !a.Done && (a.UpTo < last || a.UpTo <= after) {
 		return fmt.Errorf("%w: scan reply did not advance the cursor", rpc.ErrInvalid)
 	}
-	claims := call.partitions
+	versions := call.partitions
 	for _, p := range a.Rejected {
-		i, asked := slices.BinarySearchFunc(claims, p, func(c ring.PartitionVersion, p uint32) int { return cmp.Compare(c.Partition, p) })
-		if !asked {
+		i, requested := slices.BinarySearchFunc(versions, p, func(c ring.PartitionVersion, p uint32) int { return cmp.Compare(c.Partition, p) })
+		if !requested {
 			return fmt.Errorf("%w: scan reply rejects partition %d, which was not requested", rpc.ErrInvalid, p)
 		}
-		claims = claims[i+1:]
+		versions = versions[i+1:]
 	}
 	return nil
 }

@@ -111,8 +111,8 @@ func (s *scan) begin(ctx context.Context, partitions []uint32) error {
 	for i, p := range partitions {
 		h := &all[i]
 		*h = head{partition: p, chunk: chunk}
-		left := len(partitions) - i - 1 // Reserve one row for each remaining partition.
-		if err := s.refill(ctx, h, s.req.After, s.budget-left); err != nil {
+		remaining := len(partitions) - i - 1 // Reserve one row for each remaining partition.
+		if err := s.refill(ctx, h, s.req.After, s.budget-remaining); err != nil {
 			return err
 		}
 		if len(h.rows) > 0 {
@@ -141,7 +141,7 @@ func (s *scan) refill(ctx context.Context, h *head, after string, limit int) err
 
 // addRow appends row to the reply, unless its object has been purged since it was read.
 func (s *scan) addRow(row object.Entry) error {
-	alive, _ := s.mode.Type().Visible(row.Object, s.nowMS)
+	visible, _ := s.mode.Type().Visible(row.Object, s.nowMS)
 	if s.fetch != nil && !onlyTombstones(row.Object) {
 		o, err := s.fetch(row.Ref)
 		if err != nil {
@@ -152,7 +152,7 @@ func (s *scan) addRow(row object.Entry) error {
 	if row.Object.Absent() {
 		return nil
 	}
-	if alive {
+	if visible {
 		s.liveRows++
 	}
 	row.Ref = object.Ref{Key: row.Ref.Key}

@@ -32,14 +32,18 @@ var (
 	proposeMethod    = rpc.NewMethod(70, "propose", rpc.Interactive, rpc.Message(codeProposeRequest), rpc.Message(codeDecision))
 	voteMethod       = rpc.NewMethod(71, "vote", rpc.Interactive, rpc.Message(codeVoteRequest), rpc.Message(codeVoteReply))
 
+	subscribeMethod = rpc.NewMethod(75, "subscribe", rpc.Interactive,
+		rpc.Message(codeSubscribeRequest), rpc.Message(codeSubscribeReply)).WithReplyCheck(checkAccepted)
+	notificationsMethod = rpc.NewMethod(76, "notifications", rpc.Interactive, rpc.Message(codeSessionID), rpc.Message(codeNotifications))
+
 	// The response to a batch has results for a non-empty prefix of its entries, in order. The
 	// remaining entries were not started, and may be sent again.
 	readBatchMethod = rpc.NewMethod(20, "read_batch", rpc.Interactive,
-		rpc.Message(codeReadBatch), rpc.Message(codeEntryResults(codeReadReply))).Checked(checkResultCount)
+		rpc.Message(codeReadBatch), rpc.Message(codeEntryResults(codeReadReply))).WithReplyCheck(checkResultCount)
 	replicateBatchMethod = rpc.NewMethod(21, "replicate_batch", rpc.Interactive,
-		rpc.Message(codeReplicateBatch), rpc.Message(codeEntryResults(codeReplicateReply))).Checked(checkResultCount)
+		rpc.Message(codeReplicateBatch), rpc.Message(codeEntryResults(codeReplicateReply))).WithReplyCheck(checkResultCount)
 	forwardBatchMethod = rpc.NewMethod(22, "forward_batch", rpc.Interactive,
-		rpc.Message(codeForwardBatch), rpc.Message(codeEntryResults(codePutResult))).Checked(checkResultCount)
+		rpc.Message(codeForwardBatch), rpc.Message(codeEntryResults(codePutResult))).WithReplyCheck(checkResultCount)
 )
 
 // Handlers returns the RPC handlers that serve other nodes' coordinators.
@@ -64,14 +68,20 @@ func (l *Lister) Handlers() []rpc.Handler { return []rpc.Handler{listMethod.Hand
 // Handlers returns the RPC handler that counts keys for other nodes.
 func (s *Census) Handlers() []rpc.Handler { return []rpc.Handler{countMethod.Handle(s.handleCount)} }
 
+// Handlers returns the RPC handlers that serve the subscriptions of other nodes.
+func (w *Watcher) Handlers() []rpc.Handler {
+	return []rpc.Handler{subscribeMethod.Handle(w.handleSubscribe), notificationsMethod.Handle(w.handleNotifications)}
+}
+
 func init() {
 	rpc.RegisterErrors(rpc.Retryable, map[uint64]error{
 		1: replica.ErrStaleRing, 6: ErrNotVisible, 10: store.ErrDiskFull, 11: store.ErrCorrupt, 12: store.ErrClosed,
 		20: store.ErrHintsFull, 21: ErrTooFewOwners, 26: datatype.ErrBusy, 50: ErrContended, 52: ErrInDoubt,
 	})
 	rpc.RegisterErrors(rpc.Final, map[uint64]error{
-		8: object.ErrTooManySiblings, 9: object.ErrTooLarge, 22: replica.ErrGone, 23: datatype.ErrUnfit, 24: datatype.ErrFuture, 25: datatype.ErrRange,
+		8: object.ErrTooManySiblings, 9: object.ErrTooLarge, 22: replica.ErrGone, 23: datatype.ErrModeMismatch, 24: datatype.ErrFuture, 25: datatype.ErrRange,
 		36: crdt.ErrWrongKind, 37: crdt.ErrNotInteger, 38: crdt.ErrOverflow, 51: register.ErrForgotten,
+		39: datatype.ErrMapFull, 40: datatype.ErrKeyReused, 41: datatype.ErrMapChanged,
 	})
 	rpc.SendAs(rpc.ErrNotReady, replica.ErrNoView, replica.ErrLeaving)
 	rpc.SendAs(rpc.ErrInvalid, store.ErrInvalid)
@@ -80,8 +90,8 @@ func init() {
 
 // Limits for decoding messages. They are looser than the limits on client requests.
 const (
-	maxTextBytes = 64 << 10
-	maxRunners   = datatype.MaxClaimants * rpc.MaxReplicas
+	maxTextBytes      = 64 << 10
+	maxReplyClaimants = datatype.MaxClaimants * rpc.MaxReplicas
 	// maxRecordBytes limits the size of an operation record.
 	maxRecordBytes = 4 << 10
 	// maxBatch limits the entries of a received message. It is several times maxMessageEntries.
@@ -100,21 +110,23 @@ func codePlacedRef(c *rpc.Codec, x *object.Ref, placementHash *uint64) {
 
 func codeReadRequest(c *rpc.Codec, q *ReadRequest) {
 	codePlacedRef(c, &q.Ref, &q.PlacementHash)
-	c.Fixed(5, &q.Have)
+	c.Fixed(5, &q.KnownHash)
 	c.Flag(6, &q.Hints)
+	c.Flag(7, &q.Durable)
 }
 
 func codeReadReply(c *rpc.Codec, a *ReadReply) {
 	c.Object(1, &a.Object)
-	c.Flag(2, &a.Same)
+	c.Flag(2, &a.Unchanged)
 }
 
-// codeReplicateRequest encodes or decodes a ReplicateRequest. An older node that ignores the For
-// field cannot mistake a hint for its own data: it is not a replica, so it rejects the request.
+// codeReplicateRequest encodes or decodes a ReplicateRequest. An older node that ignores the
+// HintFor field cannot mistake a hint for its own data: it is not a replica, so it rejects the
+// request.
 func codeReplicateRequest(c *rpc.Codec, q *ReplicateRequest) {
 	codePlacedRef(c, &q.Ref, &q.PlacementHash)
 	c.Object(5, &q.Object)
-	c.ID(6, &q.For)
+	c.ID(6, &q.HintFor)
 	c.Flag(7, &q.WantConcurrent)
 	c.Object(8, &q.Base)
 }
@@ -148,6 +160,8 @@ func codeForwardRequest(c *rpc.Codec, q *ForwardRequest) {
 	}
 	rpc.Pointer(c, 22, &q.Edit, codeEdit)
 	c.Flag(23, &q.MayBeRetried)
+	c.Flag(24, &q.Patch)
+	c.Flag(25, &q.Typed)
 }
 
 func newForwardRequest(w Write, placementHash uint64) ForwardRequest {
@@ -160,6 +174,8 @@ func newForwardRequest(w Write, placementHash uint64) ForwardRequest {
 		q.Add, q.Delta = true, op.Delta
 	case *datatype.Edit:
 		q.Edit = (*crdt.Edit)(op)
+	case *datatype.Patch:
+		q.Patch, q.Typed = true, op.Typed
 	}
 	return q
 }
@@ -167,7 +183,7 @@ func newForwardRequest(w Write, placementHash uint64) ForwardRequest {
 // write is the inverse of [newForwardRequest].
 func (q *ForwardRequest) write() Write {
 	w := Write{Bucket: q.Bucket, Key: q.Key, Consistency: q.Consistency}
-	w.Attempt, w.Context = datatype.Attempt{ID: q.Sibling.Op, Run: q.Sibling.Attempt, Age: q.Age}, q.Context
+	w.Attempt, w.Context = datatype.Attempt{ID: q.Sibling.Op, Kind: q.Sibling.Attempt, Age: q.Age}, q.Context
 	switch {
 	case q.SupersedeStored:
 		w.Scope = datatype.SupersedeStored
@@ -177,6 +193,8 @@ func (q *ForwardRequest) write() Write {
 	switch {
 	case q.Edit != nil:
 		w.Op = (*datatype.Edit)(q.Edit)
+	case q.Patch:
+		w.Op = &datatype.Patch{Body: q.Sibling.Value, ExpiresMS: q.Sibling.ExpiresMS, Typed: q.Typed}
 	case q.Add:
 		w.Op = &datatype.Add{Delta: q.Delta, ExpiresMS: q.Sibling.ExpiresMS}
 	default:
@@ -229,6 +247,7 @@ func codeDecision(c *rpc.Codec, d *Decision) {
 	c.Signed(8, &d.Edited.N)
 	c.Flag(9, &d.Edited.Existed)
 	c.Bytes(10, &d.Edited.Old, math.MaxInt)
+	rpc.Number(c, 11, &d.LastWrite, math.MaxUint64)
 }
 
 func codeVoteRequest(c *rpc.Codec, q *voteRequest) {
@@ -244,6 +263,36 @@ func codeVoteReply(c *rpc.Codec, a *register.Reply) {
 	c.Flag(3, &a.Changed)
 	c.Object(4, &a.Object)
 	c.Flag(5, &a.Provisional)
+}
+
+func codeSubscribeRequest(c *rpc.Codec, q *subscribeRequest) {
+	c.ID(1, &q.Watcher)
+	c.Fixed(2, &q.Session)
+	rpc.List(c, 3, &q.Remove, maxWatchBatch, codeWatchedKey)
+	rpc.List(c, 4, &q.Add, maxWatchBatch, codeWatchedKey)
+}
+
+func codeWatchedKey(c *rpc.Codec, ref *object.Ref) {
+	c.Ref(ref)
+	requireKey(c, ref.Key)
+}
+
+func codeSubscribeReply(c *rpc.Codec, a *subscribeReply) {
+	c.Fixed(1, &a.Session)
+	rpc.Number(c, 2, &a.Accepted, maxWatchBatch)
+}
+
+func checkAccepted(q subscribeRequest, a subscribeReply) error {
+	if a.Accepted > len(q.Add) {
+		return rpc.Malformed("%d of %d subscriptions accepted", a.Accepted, len(q.Add))
+	}
+	return nil
+}
+
+func codeSessionID(c *rpc.Codec, id *uint64) { c.Fixed(1, id) }
+
+func codeNotifications(c *rpc.Codec, refs *[]object.Ref) {
+	rpc.List(c, 1, refs, maxWatchBatch, codeWatchedKey)
 }
 
 func codeEdit(c *rpc.Codec, e *crdt.Edit) {
@@ -291,6 +340,7 @@ func codePutResult(c *rpc.Codec, a *PutResult) {
 	c.Signed(10, &a.Edited.N)
 	c.Flag(11, &a.Edited.Existed)
 	c.Bytes(12, &a.Edited.Old, math.MaxInt)
+	c.Bytes(13, &a.Document, math.MaxInt)
 }
 
 // The entries of a batch are encoded like single requests, but each must have a key. Otherwise a
@@ -329,18 +379,18 @@ func requireKey(c *rpc.Codec, key string) {
 // codeEntryResults returns the codec for a batch response. Each result has either an error or a
 // value, which is omitted if empty.
 func codeEntryResults[A any](value func(*rpc.Codec, *A)) func(*rpc.Codec, *[]EntryResult[A]) {
-	each := func(c *rpc.Codec, x *EntryResult[A]) {
-		valued := x.Err == nil && rpc.Optional(c, 1, &x.Value, value)
-		if c.Error(2, &x.Err); valued && x.Err != nil {
+	codeEntry := func(c *rpc.Codec, x *EntryResult[A]) {
+		hasValue := x.Err == nil && rpc.Optional(c, 1, &x.Value, value)
+		if c.Error(2, &x.Err); hasValue && x.Err != nil {
 			c.Fail("batch result has both an error and a value")
 		}
 	}
-	return func(c *rpc.Codec, xs *[]EntryResult[A]) { rpc.List(c, 1, xs, maxBatch, each) }
+	return func(c *rpc.Codec, xs *[]EntryResult[A]) { rpc.List(c, 1, xs, maxBatch, codeEntry) }
 }
 
-func checkResultCount[Q, A any](reqs []Q, answers []EntryResult[A]) error {
-	if len(answers) == 0 || len(answers) > len(reqs) {
-		return rpc.Malformed("%d results for %d entries", len(answers), len(reqs))
+func checkResultCount[Q, A any](reqs []Q, replies []EntryResult[A]) error {
+	if len(replies) == 0 || len(replies) > len(reqs) {
+		return rpc.Malformed("%d results for %d entries", len(replies), len(reqs))
 	}
 	return nil
 }
@@ -348,29 +398,31 @@ func checkResultCount[Q, A any](reqs []Q, answers []EntryResult[A]) error {
 func codeReserveRequest(c *rpc.Codec, q *ReserveRequest) {
 	codePlacedRef(c, &q.Ref, &q.PlacementHash)
 	c.Fixed(5, (*uint64)(&q.Op))
-	rpc.One(c, 6, &q.Claim.By, codeRunner)
-	rpc.List(c, 7, &q.Claim.Idle, maxRunners, codeRunner)
-	rpc.List(c, 8, &q.Claim.Doubtful, maxRunners, codeRunner)
+	rpc.One(c, 6, &q.Claim.By, codeClaimant)
+	rpc.List(c, 7, &q.Claim.Idle, maxReplyClaimants, codeClaimant)
+	rpc.List(c, 8, &q.Claim.InDoubt, maxReplyClaimants, codeClaimant)
 	rpc.Packed(c, 9, &q.Close, MaxClosing)
 }
 
-func codeRunner(c *rpc.Codec, x *datatype.Claimant) {
+func codeClaimant(c *rpc.Codec, x *datatype.Claimant) {
 	c.ID(1, (*ring.NodeID)(&x.Node))
 	c.Fixed(2, &x.Generation)
-	rpc.Number(c, 3, &x.Try, math.MaxUint64)
+	rpc.Number(c, 3, &x.Attempt, math.MaxUint64)
 }
 
 func codeReserveReply(c *rpc.Codec, a *ReserveReply) {
 	c.Flag(1, &a.Applied)
 	c.Object(2, &a.Object)
-	rpc.List(c, 3, &a.Others, maxRunners, codeRunner)
-	rpc.One(c, 4, &a.Idle, codeRunner)
-	rpc.Packed(c, 5, &a.Sole, MaxClosing)
-	rpc.Packed(c, 6, &a.Quiet, MaxClosing)
+	rpc.List(c, 3, &a.Conflicts, maxReplyClaimants, codeClaimant)
+	rpc.One(c, 4, &a.Idle, codeClaimant)
+	rpc.Packed(c, 5, &a.AppliedOnce, MaxClosing)
+	rpc.Packed(c, 6, &a.Finished, MaxClosing)
+	c.Fixed(7, &a.Request)
+	c.Fixed(8, &a.Hash)
 }
 
 func codeOperationsRequest(c *rpc.Codec, q *OperationsRequest) {
-	rpc.List(c, 1, &q.Partitions, ring.MaxPartitions, (*rpc.Codec).Claim)
+	rpc.List(c, 1, &q.Partitions, ring.MaxPartitions, (*rpc.Codec).PartitionVersion)
 	rpc.Optional(c, 2, &q.After, codeOperation)
 }
 
@@ -430,21 +482,21 @@ func codeScanReply(c *rpc.Codec, a *ScanReply) {
 	requireAscending(c, a.Rejected)
 }
 func codeInspectReply(c *rpc.Codec, a *InspectReply) {
-	codeCopy(c, 1, &a.Copy)
-	rpc.List(c, 2, &a.Hints, rpc.MaxReplicas, codeHintCopy)
+	codeObjectInfo(c, 1, &a.Object)
+	rpc.List(c, 2, &a.Hints, rpc.MaxReplicas, codeHintInfo)
 	rpc.Number(c, 3, &a.Leaf, math.MaxUint16)
 	c.Fixed(4, &a.LeafSum)
 	rpc.Number(c, 5, &a.LeafKeys, math.MaxUint64)
 }
 
-func codeHintCopy(c *rpc.Codec, x *HintCopy) {
-	c.ID(1, &x.For)
-	codeCopy(c, 2, &x.Copy)
+func codeHintInfo(c *rpc.Codec, x *HintInfo) {
+	c.ID(1, &x.Target)
+	codeObjectInfo(c, 2, &x.Object)
 }
 
-// codeCopy encodes or decodes x as field num, which is omitted if x is empty.
-func codeCopy(c *rpc.Codec, num protowire.Number, x *Copy) {
-	rpc.Optional(c, num, x, func(c *rpc.Codec, x *Copy) {
+// codeObjectInfo encodes or decodes x as field num, which is omitted if x is empty.
+func codeObjectInfo(c *rpc.Codec, num protowire.Number, x *ObjectInfo) {
+	rpc.Optional(c, num, x, func(c *rpc.Codec, x *ObjectInfo) {
 		c.Vector(1, &x.Vector)
 		c.Fixed(2, &x.Hash)
 		rpc.List(c, 3, &x.Siblings, object.MaxSiblings, codeSiblingInfo)

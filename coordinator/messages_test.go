@@ -41,7 +41,7 @@ var (
 
 	nodeA, nodeB = ring.NodeID{0: 0xa0, 15: 1}, ring.NodeID{0: 0xb0, 15: 2}
 
-	testRunner    = datatype.Claimant{Node: nodeA, Generation: 1 << 63, Try: 300}
+	testRunner    = datatype.Claimant{Node: nodeA, Generation: 1 << 63, Attempt: 300}
 	testOperation = object.Operation{Ref: testRef, Tag: 0x0102030405060708, Record: []byte("known")}
 )
 
@@ -74,13 +74,14 @@ func editForward() ForwardRequest {
 		Verb: crdt.Remove, Kind: crdt.Hash, If: crdt.IfEarlier, ExpiresMS: 5, KeepExpiry: true, Fetch: true,
 		Value: []byte("v"), Name: "n", Delta: -1, Fields: []crdt.Field{{Name: "f", Value: []byte("w")}},
 	}
-	q.MayBeRetried = true
+	q.MayBeRetried, q.Patch, q.Typed = true, true, true
 	return q
 }
 
 func editResult() PutResult {
 	a := testResult(nodeB, nodeA)
 	a.Edited = crdt.Result{N: -2, Existed: true, Old: []byte("old")}
+	a.Document = []byte("{}")
 	return a
 }
 
@@ -115,30 +116,30 @@ func testStatus() NodeStatus {
 }
 
 func testInspectReply() InspectReply {
-	held := func(hash uint64) Copy {
-		return Copy{Vector: testVector, Hash: hash, Siblings: []SiblingInfo{
+	held := func(hash uint64) ObjectInfo {
+		return ObjectInfo{Vector: testVector, Hash: hash, Siblings: []SiblingInfo{
 			{Dot: testVector[0], Bytes: 5, ModifiedMS: 1_700_000_000_000, ExpiresMS: 1_800_000_000_000, Tombstone: true},
 			{Dot: testVector[1], Bytes: math.MaxInt32, ModifiedMS: math.MinInt64, ExpiresMS: 1, Tombstone: true},
 		}}
 	}
 	return InspectReply{
-		Copy: held(1), Leaf: math.MaxUint16, LeafSum: 1 << 60, LeafKeys: math.MaxUint64,
-		Hints: []HintCopy{{For: nodeA, Copy: held(2)}, {For: nodeB, Copy: held(3)}},
+		Object: held(1), Leaf: math.MaxUint16, LeafSum: 1 << 60, LeafKeys: math.MaxUint64,
+		Hints: []HintInfo{{Target: nodeA, Object: held(2)}, {Target: nodeB, Object: held(3)}},
 	}
 }
 
 func testOperationClaim() ReserveRequest {
-	other := datatype.Claimant{Node: nodeB, Generation: 2, Try: math.MaxUint64}
+	other := datatype.Claimant{Node: nodeB, Generation: 2, Attempt: math.MaxUint64}
 	return ReserveRequest{
 		Ref: testRef, PlacementHash: 1, Op: 7, Close: []datatype.Tag{8, math.MaxUint64},
-		Claim: datatype.Claim{By: testRunner, Idle: []datatype.Claimant{other, testRunner}, Doubtful: []datatype.Claimant{other}},
+		Claim: datatype.Claim{By: testRunner, Idle: []datatype.Claimant{other, testRunner}, InDoubt: []datatype.Claimant{other}},
 	}
 }
 
 func testOperationClaimed() ReserveReply {
 	return ReserveReply{
-		Applied: true, Object: testObject, Others: []datatype.Claimant{testRunner, testRunner}, Idle: testRunner,
-		Sole: []datatype.Tag{1}, Quiet: []datatype.Tag{2, 3},
+		Applied: true, Object: testObject, Conflicts: []datatype.Claimant{testRunner, testRunner}, Idle: testRunner,
+		AppliedOnce: []datatype.Tag{1}, Finished: []datatype.Tag{2, 3}, Request: 4, Hash: 5,
 	}
 }
 
@@ -170,23 +171,31 @@ func testScanned() ScanReply {
 	}
 }
 
+func testDecision(lastWrite register.Ballot) Decision {
+	return Decision{Proposer: nodeA, Voters: []ring.NodeID{nodeA, nodeB}, Outcome: register.Outcome{
+		Rejected: true, Version: math.MaxUint64, Fence: 256, ModifiedMS: 5, Value: testObject, Edited: editResult().Edited, LastWrite: lastWrite,
+	}}
+}
+
 // messages are one of each kind, every field set.
 func messages() []rpctest.Message {
-	based := ReplicateRequest{Ref: testRef, PlacementHash: 1, Object: testObject, Base: testObject.WithoutValues(), For: nodeB, WantConcurrent: true}
+	based := ReplicateRequest{Ref: testRef, PlacementHash: 1, Object: testObject, Base: testObject.WithoutValues(), HintFor: nodeB, WantConcurrent: true}
 	refused := rpctest.Remote(replica.ErrStaleRing)
 	match := register.Match{Any: true, Versions: []register.Ballot{256, math.MaxUint64}}
 	return []rpctest.Message{
-		rpctest.Of("read-request-hints", ReadRequest{Ref: testRef, PlacementHash: 1, Have: 1 << 60, Hints: true}, readMethod.Request),
-		rpctest.Of("read-reply", ReadReply{Object: testObject, Same: true}, readMethod.Reply),
+		rpctest.Of("read-request-durable", ReadRequest{Ref: testRef, PlacementHash: 1, KnownHash: 1 << 60, Hints: true, Durable: true}, readMethod.Request),
+		rpctest.Of("read-reply", ReadReply{Object: testObject, Unchanged: true}, readMethod.Reply),
 		rpctest.Of("replicate-request-base", based, replicateMethod.Request),
 		rpctest.Of("forward-request-edit", editForward(), forwardMethod.Request),
 		rpctest.Of("forward-reply-edit", editResult(), forwardMethod.Reply),
 		rpctest.Of("propose-request", proposeRequest{Ref: testRef, PlacementHash: 1, Trace: tracedForward().Trace, Change: register.Change{
 			Value: testForward().Sibling, Age: 7, Edit: editForward().Edit, If: register.Condition{Match: match, NoneMatch: match},
 		}}, proposeMethod.Request),
-		rpctest.Of("propose-reply", Decision{Proposer: nodeA, Voters: []ring.NodeID{nodeA, nodeB}, Outcome: register.Outcome{
-			Rejected: true, Version: math.MaxUint64, Fence: 256, ModifiedMS: 5, Value: testObject, Edited: editResult().Edited,
-		}}, proposeMethod.Reply),
+		rpctest.Of("propose-reply-last-write", testDecision(512), proposeMethod.Reply),
+		rpctest.Of("subscribe-request", subscribeRequest{nodeA, 1 << 60, []object.Ref{testRef}, []object.Ref{testRef, testRef}}, subscribeMethod.Request),
+		rpctest.Of("subscribe-reply", subscribeReply{1 << 60, maxWatchBatch}, subscribeMethod.Reply),
+		rpctest.Of("notifications-request", 1<<60, notificationsMethod.Request),
+		rpctest.Of("notifications-reply", []object.Ref{testRef, testRef}, notificationsMethod.Reply),
 		rpctest.Of("vote-request", voteRequest{testRef, 1, register.Request{Merge: testObject, Fetch: true, Have: 256}}, voteMethod.Request),
 		rpctest.Of("vote-reply", register.Reply{Ballots: register.Ballots{Promised: 512, Accepted: 257}, Changed: true, Provisional: true, Object: testObject}, voteMethod.Reply),
 		rpctest.Of("claim-request", testOperationClaim(), reserveMethod.Request),
@@ -201,12 +210,11 @@ func messages() []rpctest.Message {
 		rpctest.Of("list-reply", testScanned(), listMethod.Reply),
 		rpctest.Of("count-request", countRequest{CensusRequest{[]string{"a", "b*"}, "a", true}, []uint32{1, 7}}, countMethod.Request),
 		rpctest.Of("count-reply", CensusPage{[]BucketCount{{"b", 2, 300, true}}, "c", []ring.NodeID{nodeID(1)}}, countMethod.Reply),
-		rpctest.Of("read-batch", []ReadRequest{{Ref: testRef, PlacementHash: 1, Have: 1 << 60, Hints: true}, {Ref: testRef, PlacementHash: 2, Have: 3, Hints: true}},
-			readBatchMethod.Request),
+		rpctest.Of("read-batch-durable", []ReadRequest{{Ref: testRef, PlacementHash: 1, KnownHash: 1 << 60, Hints: true, Durable: true}}, readBatchMethod.Request),
 		rpctest.Of("replicate-batch-base", []ReplicateRequest{based, based}, replicateBatchMethod.Request),
 		rpctest.Of("forward-batch-edit", []ForwardRequest{editForward(), editForward()}, forwardBatchMethod.Request),
 		rpctest.Of("read-answers", []EntryResult[ReadReply]{
-			{Value: ReadReply{Object: testObject, Same: true}}, {}, {Err: refused},
+			{Value: ReadReply{Object: testObject, Unchanged: true}}, {}, {Err: refused},
 		}, readBatchMethod.Reply),
 		rpctest.Of("replicate-answers", []EntryResult[ReplicateReply]{{}, {Err: refused}, {Value: ReplicateReply{Concurrent: testObject}}}, replicateBatchMethod.Reply),
 		rpctest.Of("forward-answers-edit", []EntryResult[PutResult]{
@@ -217,8 +225,12 @@ func messages() []rpctest.Message {
 
 // earlier are messages without the fields that were added later.
 func earlier() []rpctest.Message {
-	hint := ReplicateRequest{Ref: testRef, PlacementHash: 1, Object: testObject, For: nodeB, WantConcurrent: true}
-	return rpctest.Before(
+	hint := ReplicateRequest{Ref: testRef, PlacementHash: 1, Object: testObject, HintFor: nodeB, WantConcurrent: true}
+	return rpctest.FromOlderVersion(
+		rpctest.Of("read-request-hints", ReadRequest{Ref: testRef, PlacementHash: 1, KnownHash: 1 << 60, Hints: true}, readMethod.Request),
+		rpctest.Of("read-batch", []ReadRequest{{Ref: testRef, PlacementHash: 1, KnownHash: 1 << 60, Hints: true}, {Ref: testRef, PlacementHash: 2, KnownHash: 3, Hints: true}},
+			readBatchMethod.Request),
+		rpctest.Of("propose-reply", testDecision(0), proposeMethod.Reply),
 		rpctest.Of("replicate-request-hint", hint, replicateMethod.Request),
 		rpctest.Of("replicate-batch", []ReplicateRequest{hint, hint}, replicateBatchMethod.Request),
 		rpctest.Of("forward-request-traced", tracedForward(), forwardMethod.Request),
@@ -227,7 +239,7 @@ func earlier() []rpctest.Message {
 		rpctest.Of("forward-answers", []EntryResult[PutResult]{
 			{Value: testResult(nodeB, nodeA)}, {Err: rpctest.Remote(testQuorumError())},
 		}, forwardBatchMethod.Reply),
-		rpctest.Of("read-request", ReadRequest{Ref: testRef, PlacementHash: 1, Have: 1 << 60}, readMethod.Request),
+		rpctest.Of("read-request", ReadRequest{Ref: testRef, PlacementHash: 1, KnownHash: 1 << 60}, readMethod.Request),
 		rpctest.Of("replicate-request", ReplicateRequest{Ref: testRef, PlacementHash: 1, Object: testObject}, replicateMethod.Request),
 		rpctest.Of("forward-request-increment", testForward(), forwardMethod.Request),
 		rpctest.Of("forward-batch", []ForwardRequest{testForward(), testForward()}, forwardBatchMethod.Request),
@@ -249,7 +261,7 @@ func BenchmarkMessages(b *testing.B) { rpctest.Bench(b, messages()) }
 
 // What a put and a get send is appended without an allocation.
 func TestAppendingDoesNotAllocate(t *testing.T) {
-	hot := []string{"read-request-hints", "read-reply", "replicate-request-hint", "forward-request-increment", "forward-reply-edit"}
+	hot := []string{"read-request-durable", "read-reply", "replicate-request-hint", "forward-request-increment", "forward-reply-edit"}
 	for _, m := range messages() {
 		if !slices.Contains(hot, m.Name) {
 			continue
@@ -423,26 +435,6 @@ func TestBatchResponseMustMatchRequest(t *testing.T) {
 	count = 1
 	if answers, err := replicateBatchMethod.Call(t.Context(), caller, to, reqs); err != nil || len(answers) != 1 {
 		t.Errorf("a part of the answers: %v, %v", answers, err)
-	}
-}
-
-// A node that does not know the messages gets the entries one by one.
-func TestBatchToAnOlderNode(t *testing.T) {
-	caller, to, _ := rpctest.Pair(t,
-		readBatchMethod.Handle(func(context.Context, []ReadRequest) ([]EntryResult[ReadReply], error) { return nil, rpc.ErrMethod }),
-		readMethod.Handle(func(_ context.Context, q ReadRequest) (ReadReply, error) {
-			if q.Ref.Key == "bad" {
-				return ReadReply{}, replica.ErrStaleRing
-			}
-			return ReadReply{Object: testObject}, nil
-		}))
-	k := methodPair[ReadRequest, ReadReply]{one: readMethod, many: readBatchMethod}
-	answers, err := k.send(t.Context(), caller, to, []ReadRequest{{Ref: testRef}, {Ref: object.Ref{Key: "bad"}}, {Ref: testRef}})
-	if err != nil || len(answers) != 3 || !reflect.DeepEqual(answers[2].Value.Object, testObject) || answers[0].Err != nil {
-		t.Errorf("answers %v, %v", answers, err)
-	}
-	if !errors.Is(answers[1].Err, replica.ErrStaleRing) {
-		t.Errorf("got %v", answers[1].Err)
 	}
 }
 

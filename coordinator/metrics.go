@@ -125,7 +125,7 @@ func newMetrics(reg prometheus.Registerer, peers prometheus.Collector) (*metrics
 		pauses: counter("starling_standstills_total",
 			"Process pauses of 500 ms or more. Puts that arrived during a pause were delayed or rejected."),
 		listRows: counter("starling_list_rows_read_total",
-			"Rows that this node read for listings of its own clients and of other nodes, including deleted and expired ones."),
+			"Rows that this node read to list keys, including deleted and expired rows. Counts listings that any node coordinates."),
 		repairsDone:    repairs.WithLabelValues("done"),
 		repairsFailed:  repairs.WithLabelValues("failed"),
 		repairsDropped: repairs.WithLabelValues("dropped"),
@@ -191,7 +191,7 @@ func (peerCollector) Describe(ch chan<- *prometheus.Desc) {
 // Collect implements prometheus.Collector.
 func (pc peerCollector) Collect(ch chan<- prometheus.Metric) {
 	seen := map[string]bool{} // Two nodes that join concurrently may briefly share a name.
-	for _, id := range pc.c.Others() {
+	for _, id := range pc.c.OtherMembers() {
 		if p := pc.c.peer(id); !seen[p.name] {
 			seen[p.name] = true
 			for _, s := range p.series {
@@ -214,7 +214,7 @@ func (m *metrics) round(kind roundKind, err error) {
 
 // recordFailure counts a failed request and returns err. It ignores nil and failed conditions.
 func (m *metrics) recordFailure(op string, err error) error {
-	if _, refused := errors.AsType[*ConditionError](err); err == nil || refused {
+	if _, rejected := errors.AsType[*ConditionError](err); err == nil || rejected {
 		return err
 	}
 	var q *QuorumError

@@ -64,8 +64,6 @@ func TestPutFollowsBucketMode(t *testing.T) {
 		{datatype.LWW, "a", "b", "c", "b after a", "c", "a after c"},
 		{datatype.Max, "7", "3.0", "5", "7", "5", "7"},
 		{datatype.Min, "7", "3", "5", "3", "5", "5"},
-		{datatype.Union, `["a","b"]`, `["b","c"]`, `["c"]`, `["a","b","c"]`, `["c"]`, `["a","b","c"]`},
-		{datatype.JSONMerge, `{"x":1,"y":{"z":2}}`, `{"x":4,"y":{"w":3}}`, `{}`, `{"x":4,"y":{"w":3,"z":2}}`, `{}`, `{"x":1,"y":{"z":2}}`},
 	} {
 		t.Run(test.mode.String(), func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
@@ -104,7 +102,6 @@ func TestConcurrentWritesExpireTogether(t *testing.T) {
 		want          string
 	}{
 		{datatype.Counter, addReq("k", 5), addReq("k", 3), "8"},
-		{datatype.Union, putReq("k", `["a"]`, one), putReq("k", `["b"]`, one), `["a","b"]`},
 		{datatype.Max, putReq("k", "7", one), putReq("k", "3", one), "7"},
 	} {
 		t.Run(test.mode.String(), func(t *testing.T) {
@@ -168,8 +165,8 @@ func TestModeRejectionReachesCaller(t *testing.T) {
 		req     Write
 		refused error
 	}{
-		{"unfit", datatype.Max, nil, putReq("k", "many", atAll), datatype.ErrUnfit},
-		{"a put to a counter", datatype.Counter, nil, putReq("k", "1", atAll), datatype.ErrUnfit},
+		{"unfit", datatype.Max, nil, putReq("k", "many", atAll), datatype.ErrModeMismatch},
+		{"a put to a counter", datatype.Counter, nil, putReq("k", "1", atAll), datatype.ErrModeMismatch},
 		{"far ahead", datatype.LWW, func() object.Object { return stamped(datatype.MaxAheadMS + 1000) }, putReq("k", "v", atAll), datatype.ErrFuture},
 		{"out of range", datatype.Counter, func() object.Object { return counted(t, 1, 1<<62, 1<<62-1) }, addReq("k", 1), datatype.ErrRange},
 		{"busy", datatype.Counter, func() object.Object { return remembering(t, datatype.MaxRecent) }, addReq("k", 1), datatype.ErrBusy},
@@ -245,13 +242,13 @@ func TestWriteAtNodeUnawareOfBucketMode(t *testing.T) {
 // remembers is not.
 func TestBucketLimitAppliesToMergedValue(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c := newCluster(t, 3, nil).inMode(bucket.Properties{Mode: datatype.Union, MaxValueBytes: 12})
-		c.mustPut(c.IDs[0], putReq("k", `["a","b"]`, atAll))
-		if _, err := c.put(c.IDs[1], putReq("k", `["c","d"]`, atAll)); !errors.Is(err, object.ErrTooLarge) {
-			t.Errorf("a set that would be too large: %v", err)
+		c := newCluster(t, 3, nil).inMode(bucket.Properties{Mode: datatype.Max, MaxValueBytes: 12})
+		c.mustPut(c.IDs[0], putReq("k", "1e15", atAll))
+		if _, err := c.put(c.IDs[1], putReq("k", "1", atAll)); !errors.Is(err, object.ErrTooLarge) {
+			t.Errorf("a maximum whose canonical text is too large: %v", err)
 		}
-		if got, _ := c.show(c.IDs[2], datatype.Union, GetRequest{Key: "k"}); got != `["a","b"]` {
-			t.Errorf("the set is %s", got)
+		if got, _ := c.show(c.IDs[2], datatype.Max, GetRequest{Key: "k"}); got != "1000000000000000" {
+			t.Errorf("the maximum is %s", got)
 		}
 		c.inMode(bucket.Properties{Mode: datatype.Counter, MaxValueBytes: 12})
 		for range 20 {

@@ -2,7 +2,6 @@ package coordinator
 
 import (
 	"context"
-	"encoding/json"
 	"errors"
 	"flag"
 	"fmt"
@@ -32,7 +31,7 @@ var (
 // what a dumb twin of its mode makes of the puts that were acknowledged, and of
 // some of those that may have been applied.
 func TestModesUnderFaults(t *testing.T) {
-	for _, m := range []datatype.Mode{datatype.LWW, datatype.Max, datatype.Min, datatype.Union, datatype.JSONMerge, datatype.Counter} {
+	for _, m := range []datatype.Mode{datatype.LWW, datatype.Max, datatype.Min, datatype.Counter} {
 		t.Run(m.String(), func(t *testing.T) {
 			for seed := *modeSeed; seed < *modeSeed+*modeRuns; seed++ {
 				synctest.Test(t, func(t *testing.T) {
@@ -162,16 +161,7 @@ func (s *modeSearch) write() {
 }
 
 // value is that of a put by its number.
-func (s *modeSearch) value(n int) string {
-	switch s.mode {
-	case datatype.Union:
-		return fmt.Sprintf(`["%02d"]`, n)
-	case datatype.JSONMerge:
-		return fmt.Sprintf(`{"k":{"%02d":1},"m":%d}`, n, n)
-	default:
-		return fmt.Sprint((n*37)%101 - 50)
-	}
-}
+func (s *modeSearch) value(n int) string { return fmt.Sprint((n*37)%101 - 50) }
 
 // exchange makes the copies of two owners equal, as anti-entropy does.
 func (s *modeSearch) exchange(a, b ring.NodeID) {
@@ -266,24 +256,6 @@ func (s *modeSearch) numbers(live []object.Sibling) (ns []int) {
 	}
 	value := live[0].Value
 	switch s.mode {
-	case datatype.Union:
-		var items []string
-		s.parse(value, &items)
-		for _, item := range items {
-			ns = append(ns, atoi(s.t, item))
-		}
-	case datatype.JSONMerge:
-		var doc struct {
-			K map[string]int
-			M int
-		}
-		s.parse(value, &doc)
-		for item := range doc.K {
-			ns = append(ns, atoi(s.t, item))
-		}
-		if doc.M != slices.Max(ns) {
-			s.t.Fatalf("the greatest is %d in %s", doc.M, value)
-		}
 	case datatype.Counter:
 		sum, ok := new(big.Int).SetString(string(value), 10)
 		if !ok {
@@ -302,12 +274,6 @@ func (s *modeSearch) numbers(live []object.Sibling) (ns []int) {
 		}
 	}
 	return ns
-}
-
-func (s *modeSearch) parse(value []byte, into any) {
-	if err := json.Unmarshal(value, into); err != nil {
-		s.t.Fatalf("%v in %s", err, value)
-	}
 }
 
 func atoi(t *testing.T, digits string) int {
@@ -343,7 +309,7 @@ func (s *modeSearch) checkAcked(o object.Object) {
 	ns := s.numbers(view.Live)
 	for _, put := range s.acked {
 		switch {
-		case s.mode == datatype.Union || s.mode == datatype.JSONMerge || s.mode == datatype.Counter:
+		case s.mode == datatype.Counter:
 			if !slices.Contains(ns, put.n) {
 				s.t.Fatalf("%s lacks put %d", view.Live[0].Value, put.n)
 			}

@@ -38,7 +38,7 @@ func (c *Coordinator) HandleOperations(ctx context.Context, req OperationsReques
 	for i, p := range req.Partitions {
 		pl, err := c.replica.Placement(p.Partition)
 		if err == nil && pl.Hash != p.PlacementHash {
-			err = replica.StaleRing(p.Partition)
+			err = replica.StaleRingError(p.Partition)
 		}
 		if err != nil && i > 0 {
 			break
@@ -95,8 +95,8 @@ func (c *Coordinator) ImportOperations(ctx context.Context, from ring.NodeID, pa
 func (c *Coordinator) ReadOperations(ctx context.Context, from ring.NodeID, partition uint32) (ops []object.Operation, err error) {
 	var after object.Operation
 	for {
-		claim := ring.PartitionVersion{Partition: partition, PlacementHash: c.replica.PlacementHash(partition)}
-		page, err := operationsMethod.Call(ctx, c.opts.Peers, from, OperationsRequest{Partitions: []ring.PartitionVersion{claim}, After: after})
+		pv := ring.PartitionVersion{Partition: partition, PlacementHash: c.replica.PlacementHash(partition)}
+		page, err := operationsMethod.Call(ctx, c.opts.Peers, from, OperationsRequest{Partitions: []ring.PartitionVersion{pv}, After: after})
 		if ops = append(ops, page.Operations...); err != nil || page.Done > 0 || len(page.Operations) == 0 {
 			return ops, err
 		}
@@ -116,7 +116,7 @@ func (c *Coordinator) mergeOperations(partitions []ring.PartitionVersion, page O
 		for len(partitions) > 0 && partitions[0].Partition != op.Ref.Partition { // both are in the same order
 			partitions = partitions[1:]
 		}
-		theirs, err := datatype.DecodeRecord(op.Record)
+		remote, err := datatype.DecodeRecord(op.Record)
 		if len(partitions) == 0 {
 			err = fmt.Errorf("partition %d was not requested", op.Ref.Partition)
 		}
@@ -125,11 +125,11 @@ func (c *Coordinator) mergeOperations(partitions []ring.PartitionVersion, page O
 		}
 		err = c.replica.WithPlacement(op.Ref, partitions[0].PlacementHash, func() (err error) {
 			wait, err = c.replica.UpdateOperations(op.Ref, []uint64{op.Tag}, func(_ int, record []byte) []byte {
-				ours, err := datatype.DecodeRecord(record)
+				local, err := datatype.DecodeRecord(record)
 				if err != nil {
 					return nil
 				}
-				return ours.Merge(theirs).Append(nil)
+				return local.Merge(remote).Append(nil)
 			})
 			return err
 		})
@@ -141,7 +141,7 @@ func (c *Coordinator) mergeOperations(partitions []ring.PartitionVersion, page O
 }
 
 // pruneInterval is the time between scans for expired idempotency records.
-const pruneInterval = datatype.KnownForMS / 6 * time.Millisecond
+const pruneInterval = datatype.DedupWindowMS / 6 * time.Millisecond
 
 // pruneLoop periodically deletes expired idempotency records until ctx ends.
 func (c *Coordinator) pruneLoop(ctx context.Context) {
@@ -179,9 +179,10 @@ func (c *Coordinator) isRecordExpired(ref object.Ref, op uint64, record []byte) 
 		err = c.opts.Clock.Check()
 	}
 	nowMS := c.nowMS()
-	if err != nil || c.replica.Gone(ref.Bucket) || !r.Stale(nowMS, false) {
-		return c.replica.Gone(ref.Bucket)
+	if err != nil || c.replica.IsDropped(ref.Bucket) || !r.IsStale(nowMS, false) {
+		return c.replica.IsDropped(ref.Bucket)
 	}
 	o, err := c.replica.Get(ref)
-	return err == nil && r.Stale(nowMS, datatype.Remembers(o, nowMS)(datatype.Tag(op)))
+	_, remembered := datatype.OperationLookup(o, nowMS)(datatype.Tag(op))
+	return err == nil && r.IsStale(nowMS, remembered)
 }

@@ -13,7 +13,7 @@ import (
 
 // A new owner learns what all others know of operations, so that a retry is known
 // when none of them is there any more.
-func TestANewOwnerLearnsOperations(t *testing.T) {
+func TestNewOwnerLearnsOperations(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 5, nil).withHints().inMode(counting)
 		owners := c.owners("k")
@@ -69,7 +69,7 @@ func (p *pages) Call(_ context.Context, _ ring.NodeID, _ *rpc.Endpoint, _, reply
 	return nil
 }
 
-func TestPagesOfOperations(t *testing.T) {
+func TestOperationsArePaginated(t *testing.T) {
 	c := newCluster(t, 3, nil).inMode(counting)
 	node, from := c.nodes[c.IDs[0]], c.IDs[1]
 	tags := make([]uint64, MaxOperations+10)

@@ -86,7 +86,7 @@ func (p *pauseDetector) recentPause(now time.Time) (since time.Duration, paused 
 	if last != 0 && time.Duration(at-last) >= pauseThreshold {
 		return time.Duration(at - last), true
 	}
-	if woke := p.pauseEnd.Load(); woke != 0 && time.Duration(at-woke) < pauseQuarantine {
+	if resumedAt := p.pauseEnd.Load(); resumedAt != 0 && time.Duration(at-resumedAt) < pauseQuarantine {
 		return time.Duration(at - p.pauseStart.Load()), true
 	}
 	return 0, false
@@ -100,16 +100,16 @@ func (c *Coordinator) tickLoop(ctx context.Context) {
 	defer tick.Stop()
 	var view *ring.View
 	var others []ring.NodeID
-	for beat := 0; ; beat++ {
+	for ticks := 0; ; ticks++ {
 		if gap := c.pauses.tick(time.Now()); gap > 0 {
 			c.metrics.pauses.Inc()
 			c.opts.Logger.Warn("coordinator: process was paused; puts received during the pause may be stale", "duration", gap)
 		}
 		if v := c.replica.View(); v != view {
-			view, others = v, c.Others()
+			view, others = v, c.OtherMembers()
 			c.prunePeers(others)
 		}
-		c.pingDue(ctx, others, beat)
+		c.pingSuspects(ctx, others, ticks)
 		select {
 		case <-ctx.Done():
 			return
@@ -124,7 +124,7 @@ var errPaused = fmt.Errorf("%w: process has just resumed from a pause and is rej
 
 // checkNotPaused returns errPaused during a process pause and its quarantine.
 func (c *Coordinator) checkNotPaused() error {
-	if _, still := c.pauses.recentPause(time.Now()); still {
+	if _, paused := c.pauses.recentPause(time.Now()); paused {
 		return errPaused
 	}
 	return nil
@@ -132,14 +132,14 @@ func (c *Coordinator) checkNotPaused() error {
 
 // WaitAfterPause blocks during the quarantine that follows a process pause. This gives a request
 // that its client has abandoned time to be canceled through ctx, in which case the error wraps
-// [rpc.ErrNotReady]. late is an upper bound on how long the pause has delayed the request.
-func (c *Coordinator) WaitAfterPause(ctx context.Context) (late time.Duration, err error) {
+// [rpc.ErrNotReady]. delay is an upper bound on how long the pause has delayed the request.
+func (c *Coordinator) WaitAfterPause(ctx context.Context) (delay time.Duration, err error) {
 	for {
-		since, still := c.pauses.recentPause(time.Now())
-		if !still {
-			return late, nil
+		since, paused := c.pauses.recentPause(time.Now())
+		if !paused {
+			return delay, nil
 		}
-		late = since + tickInterval
+		delay = since + tickInterval
 		select {
 		case <-ctx.Done():
 			return 0, errors.Join(errPaused, ctx.Err())

@@ -158,7 +158,7 @@ func TestPauseBeforeCommitRejectsPut(t *testing.T) {
 }
 
 // A put that has begun is done, whatever becomes of its caller.
-func TestAPutOutlivesItsCaller(t *testing.T) {
+func TestPutOutlivesItsCaller(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 3, nil)
 		ctx, leave := context.WithTimeout(t.Context(), time.Second)
@@ -183,7 +183,7 @@ func TestPingsInALargeCluster(t *testing.T) {
 		if _, ok := self.suspects.Load(dead); !ok {
 			t.Error("the dead member was never checked")
 		}
-		_ = self.timed(t.Context(), back, opRead, func() error { return rpc.ErrUnreachable })
+		_ = self.trackCall(t.Context(), back, opRead, func() error { return rpc.ErrUnreachable })
 		time.Sleep(3 * tickInterval)
 		if got := self.Peers()[0]; got.Node != back || got.Breaker != breaker.HalfOpen {
 			t.Errorf("it was not pinged: %+v", got)

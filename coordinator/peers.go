@@ -29,9 +29,9 @@ type peer struct {
 	health *breaker.Peer
 	// fullUntil is the end of this member's hintsFullBackoff. It is guarded by mu.
 	fullUntil time.Time
-	// tardyUntil is the time until which consensus rounds do not wait for an optional vote from
+	// slowUntil is the time until which consensus rounds do not wait for an optional vote from
 	// this member, because it was recently slow. It is guarded by mu.
-	tardyUntil time.Time
+	slowUntil time.Time
 }
 
 // peer returns the record of a member, creating it if necessary.
@@ -44,8 +44,8 @@ func (c *Coordinator) peer(id ring.NodeID) *peer {
 	return actual.(*peer)
 }
 
-// Others returns all members except this node, in the order of the ring's member list.
-func (c *Coordinator) Others() (ids []ring.NodeID) {
+// OtherMembers returns all members except this node, in the order of the ring's member list.
+func (c *Coordinator) OtherMembers() (ids []ring.NodeID) {
 	if v := c.replica.View(); v != nil {
 		for _, m := range v.Ring().Members() {
 			if m.ID != c.self {
@@ -90,24 +90,20 @@ func outcomeOf(err error, ctxEnded bool) breaker.Outcome {
 var classOf = [numOps]breaker.Class{opRead: breaker.Read, opReplicate: breaker.Write, opForward: breaker.Write, opList: breaker.List,
 	opReadBatch: breaker.Write, opReplicateBatch: breaker.Write, opForwardBatch: breaker.Write, opReserve: breaker.Write}
 
-// timed runs call, a request to a peer, and records it in the peer's metrics and health. Requests
-// in a batch are not recorded here, because their shared message is.
-func (c *Coordinator) timed(ctx context.Context, to ring.NodeID, op int, call func() error) error {
+// trackCall runs call, a request to a peer, and records it in the peer's metrics and health.
+// Requests in a batch are not recorded here, because their shared message is.
+func (c *Coordinator) trackCall(ctx context.Context, to ring.NodeID, op int, call func() error) error {
 	if batchOf(ctx) != nil {
 		return call()
 	}
-	return c.timedMessage(ctx, to, op, call)
-}
-
-// timedMessage is like timed, but records the call even if ctx belongs to a batch.
-func (c *Coordinator) timedMessage(ctx context.Context, to ring.NodeID, op int, call func() error) error {
 	t := c.beginTiming(to, op)
 	err := call()
 	t.end(err, ctx.Err() != nil)
 	return err
 }
 
-// timing tracks a message to a peer from when it is sent until the response arrives.
+// timing tracks a message to a peer from when it is sent until the response arrives. If peer is nil, the
+// request is part of a message that has its own timing.
 type timing struct {
 	c     *Coordinator
 	to    ring.NodeID
@@ -125,16 +121,19 @@ func (c *Coordinator) beginTiming(to ring.NodeID, op int) timing {
 }
 
 func (t *timing) end(err error, ctxEnded bool) {
-	p, took := t.peer, time.Since(t.began)
+	if t.peer == nil {
+		return
+	}
+	p, elapsed := t.peer, time.Since(t.began)
 	p.mu.Lock()
 	before := p.health.Breaker()
-	p.health.End(t.began.Add(took), classOf[t.op], took, outcomeOf(err, ctxEnded))
+	p.health.End(t.began.Add(elapsed), classOf[t.op], elapsed, outcomeOf(err, ctxEnded))
 	after := p.health.Breaker()
 	p.mu.Unlock()
 	if after != before {
 		t.c.onBreakerChange(t.to, before, after, err)
 	}
-	p.duration[t.op].Observe(took.Seconds())
+	p.duration[t.op].Observe(elapsed.Seconds())
 	p.results[t.op][resultOf(err)].Inc()
 }
 
@@ -153,8 +152,8 @@ func (c *Coordinator) onBreakerChange(id ring.NodeID, before, after breaker.Stat
 		"from", before.String(), "to", after.String(), "err", err)
 }
 
-// usable reports whether requests should be sent to a node now. It is always true for this node.
-func (c *Coordinator) usable(id ring.NodeID) bool {
+// isUsable reports whether requests should be sent to a node now. It is always true for this node.
+func (c *Coordinator) isUsable(id ring.NodeID) bool {
 	if id == c.self {
 		return true
 	}
@@ -195,30 +194,30 @@ func (c *Coordinator) readP95(id ring.NodeID) time.Duration {
 }
 
 // rankNodes returns the indexes of nodes in the order in which to try them: this node, the usable
-// peers by cost, and then the unusable peers. Peers of equal cost rotate between calls. usable is
-// the number of usable nodes.
-func (c *Coordinator) rankNodes(nodes []ring.NodeID, class breaker.Class) (order []int, usable int) {
+// peers by cost, and then the unusable peers. Peers of equal cost rotate between calls. numUsable
+// is the number of usable nodes.
+func (c *Coordinator) rankNodes(nodes []ring.NodeID, class breaker.Class) (order []int, numUsable int) {
 	type choice struct {
-		node   int
-		usable bool
-		cost   time.Duration
+		node      int
+		numUsable bool
+		cost      time.Duration
 	}
 	choices := make([]choice, 0, 8) // on the stack
-	turn := int(c.rotation.Add(1))
+	offset := int(c.rotation.Add(1))
 	for k := range nodes {
-		i := (turn + k) % len(nodes)
-		ch := choice{node: i, usable: c.usable(nodes[i])}
-		if ch.usable {
+		i := (offset + k) % len(nodes)
+		ch := choice{node: i, numUsable: c.isUsable(nodes[i])}
+		if ch.numUsable {
 			ch.cost = c.cost(nodes[i], class)
-			usable++
+			numUsable++
 		}
 		choices = append(choices, ch)
 	}
 	slices.SortStableFunc(choices, func(a, b choice) int {
 		switch {
-		case a.usable != b.usable && a.usable:
+		case a.numUsable != b.numUsable && a.numUsable:
 			return -1
-		case a.usable != b.usable:
+		case a.numUsable != b.numUsable:
 			return 1
 		case a.cost < b.cost:
 			return -1
@@ -232,17 +231,18 @@ func (c *Coordinator) rankNodes(nodes []ring.NodeID, class breaker.Class) (order
 	for k, ch := range choices {
 		order[k] = ch.node
 	}
-	return order, usable
+	return order, numUsable
 }
 
 // checksPerTick is the number of members whose health is checked in rotation on each tick. Members
 // that are suspected to be down are checked in addition.
 const checksPerTick = 16
 
-// pingDue pings the members that a circuit breaker or the failure detector has marked unusable, so
-// that they can recover without putting a client request at risk. It checks the suspects on every
-// tick and the other members in rotation, so the cost of a tick does not grow with the cluster.
-func (c *Coordinator) pingDue(ctx context.Context, members []ring.NodeID, tick int) {
+// pingSuspects pings the members that a circuit breaker or the failure detector has marked
+// unusable, so that they can recover without putting a client request at risk. It checks the
+// suspects on every tick and the other members in rotation, so the cost of a tick does not grow
+// with the cluster.
+func (c *Coordinator) pingSuspects(ctx context.Context, members []ring.NodeID, tick int) {
 	for i := range min(len(members), checksPerTick) {
 		c.checkPeer(ctx, members[(tick%len(members)*checksPerTick+i)%len(members)])
 	}
@@ -280,7 +280,7 @@ func (c *Coordinator) ping(ctx context.Context, id ring.NodeID) {
 	p := c.peer(id)
 	p.mu.Lock()
 	before := p.health.Breaker()
-	p.health.Probed(time.Now(), time.Since(start), err == nil)
+	p.health.RecordProbe(time.Now(), time.Since(start), err == nil)
 	after := p.health.Breaker()
 	p.mu.Unlock()
 	if after != before {
@@ -308,7 +308,7 @@ func (c *Coordinator) markHintsFull(id ring.NodeID) {
 // Peers returns this node's view of the health of the other members, in the order of the ring's
 // member list.
 func (c *Coordinator) Peers() (peers []PeerStatus) {
-	for _, id := range c.Others() {
+	for _, id := range c.OtherMembers() {
 		alive := c.opts.Membership.Alive(id)
 		p, now := c.peer(id), time.Now()
 		p.mu.Lock()

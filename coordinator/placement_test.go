@@ -97,7 +97,7 @@ func TestOutgoingReplicasIncreaseWriteQuorum(t *testing.T) {
 }
 
 // Invariant 1: when SetView returns, no write under an older stamp is applied.
-func TestNoWriteOfAnOldViewAfterSetView(t *testing.T) {
+func TestSetViewFencesWritesUnderOldView(t *testing.T) {
 	old, next := settledView(t, 3), settledView(t, 4)
 	key := "k"
 	part := func() int { return ring.Partition("b", key, testPartitions) }

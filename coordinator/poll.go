@@ -46,7 +46,7 @@ type vote struct {
 // poll runs a round and returns nil if it wins a quorum. If sent is not nil, it is called as soon
 // as one replica has the request.
 func (p *proposer) poll(ctx context.Context, kind roundKind, r *register.Round, sent func()) (err error) {
-	q, quorate := p.newPoll(kind, r)
+	q, hasQuorum := p.newPoll(kind, r)
 	// Record the ballot locally before sending it to other replicas. If one of them is later
 	// restored from a snapshot, it can then recover the ballot from this node through anti-entropy.
 	// See [poll.corroborate].
@@ -66,7 +66,7 @@ func (p *proposer) poll(ctx context.Context, kind roundKind, r *register.Round, 
 		sent()
 	}
 	q.syncLocalVote(ctx, roundNames[kind])
-	if kind == roundAccept || !quorate || q.reply.Provisional { // Every replica should store the value, or its vote may be needed.
+	if kind == roundAccept || !hasQuorum || q.reply.Provisional { // Every replica should store the value, or its vote may be needed.
 		q.requestVotes(ctx, len(q.spare))
 	} else {
 		q.requestVotes(ctx, votesNeeded(p.pl)-1)
@@ -78,22 +78,22 @@ func (p *proposer) poll(ctx context.Context, kind roundKind, r *register.Round, 
 }
 
 // newPoll prepares a round, and reports whether enough replicas appear usable to form a quorum.
-func (p *proposer) newPoll(kind roundKind, r *register.Round) (q *poll, quorate bool) {
+func (p *proposer) newPoll(kind roundKind, r *register.Round) (q *poll, hasQuorum bool) {
 	q = &poll{proposer: p, kind: kind, req: voteRequest{Ref: p.ref, PlacementHash: p.pl.Hash, Request: r.Request}}
 	if !p.hasLock { // A read fetches the writes that this node has missed; see catchUp.
 		q.req.Fetch = true
 	}
 	replicas := p.pl.AppendWriters(nil)
-	order, usable := p.c.rankNodes(replicas, breaker.Write)
+	order, numUsable := p.c.rankNodes(replicas, breaker.Write)
 	q.spare, q.votes = make([]ring.NodeID, len(order)), make(chan vote, len(order))
 	for k, i := range order {
 		q.spare[k] = replicas[i]
 	}
-	if quorate = usable >= votesNeeded(p.pl); quorate {
-		q.spare, q.down = q.spare[:usable:usable], q.spare[usable:]
+	if hasQuorum = numUsable >= votesNeeded(p.pl); hasQuorum {
+		q.spare, q.down = q.spare[:numUsable:numUsable], q.spare[numUsable:]
 	}
 	q.spare = slices.DeleteFunc(q.spare, func(id ring.NodeID) bool { return id == p.c.self })
-	return q, quorate
+	return q, hasQuorum
 }
 
 // castLocalVote applies req to this node's replica and stores the vote in q.
@@ -110,7 +110,7 @@ func (q *poll) syncLocalVote(ctx context.Context, step string) {
 	}
 	span := trace.From(ctx).Call(step, q.c.self)
 	reply := q.reply
-	q.c.onceDurable(q.merged, func(err error) {
+	q.c.afterDurable(q.merged, func(err error) {
 		defer q.c.tasks.done(1)
 		endSpan(span, err)
 		q.votes <- vote{q.c.self, reply, err}
@@ -121,9 +121,9 @@ func (q *poll) syncLocalVote(ctx context.Context, step string) {
 // round is decided. They run until the deadline of ctx, and for at least corroborationWait so that
 // slow replicas can be detected.
 func (q *poll) requestVotes(ctx context.Context, n int) {
-	asked := q.spare[:n]
+	voters := q.spare[:n]
 	if q.spare = q.spare[n:]; n == 0 || !q.c.tasks.start(n) {
-		for _, id := range asked {
+		for _, id := range voters {
 			q.votes <- vote{from: id, err: rpc.ErrNotReady}
 		}
 		return
@@ -131,14 +131,15 @@ func (q *poll) requestVotes(ctx context.Context, n int) {
 	deadline, _ := ctx.Deadline()
 	began := time.Now()
 	deadline = began.Add(max(deadline.Sub(began), corroborationWait))
-	for _, id := range asked {
+	for _, id := range voters {
 		span := trace.From(ctx).Call(roundNames[q.kind], id)
-		d := &dispatch[voteRequest, register.Reply]{method: voteMethod, request: q.req, ref: q.req.Ref, placementHash: q.req.PlacementHash, deadline: deadline}
+		d := &dispatch[voteRequest, register.Reply]{method: voteMethod, ref: q.req.Ref, placementHash: q.req.PlacementHash}
+		d.req, d.deadline = q.req, deadline
 		d.onDone = func(reply register.Reply, err error) {
 			defer q.c.tasks.done(1)
 			endSpan(span, err)
 			if late := time.Since(d.began) >= corroborationWait; late || err == nil {
-				q.c.setTardy(id, late)
+				q.c.setSlowVoter(id, late)
 			}
 			q.votes <- vote{id, reply, err}
 		}
@@ -208,9 +209,9 @@ const (
 	// corroborationWait is how long a round that has its quorum waits for the vote of a replica that
 	// the failure detector reports as down. The detector may be out of date, especially after a start.
 	corroborationWait = 500 * time.Millisecond
-	// tardyFor is how long rounds stop waiting for a replica after it has failed to vote within
-	// corroborationWait.
-	tardyFor = 2 * time.Second
+	// slowVoterPeriod is how long rounds stop waiting for a replica after it has failed to vote
+	// within corroborationWait.
+	slowVoterPeriod = 2 * time.Second
 )
 
 // errUncorroborated is returned if a quorum contains a provisional vote and so needs one additional
@@ -235,7 +236,7 @@ func (q *poll) corroborate(ctx context.Context, r *register.Round, fail *QuorumE
 		if slices.Contains(q.voters, id) || slices.ContainsFunc(fail.Causes, func(e ReplicaError) bool { return e.Node == id }) {
 			return false
 		}
-		return isUp(id) || time.Since(began) < corroborationWait && !q.c.isTardy(id)
+		return isUp(id) || time.Since(began) < corroborationWait && !q.c.isSlowVoter(id)
 	}
 	replicas := q.pl.AppendWriters(nil)
 	recheck := time.NewTicker(stragglersWait)
@@ -269,22 +270,22 @@ func isTransient(err error) bool {
 	return errors.Is(err, rpc.ErrOverloaded) || errors.Is(err, rpc.ErrUnknown) || errors.Is(err, context.DeadlineExceeded)
 }
 
-// isTardy reports whether a replica has recently taken longer than corroborationWait to vote.
-func (c *Coordinator) isTardy(id ring.NodeID) bool {
+// isSlowVoter reports whether a replica has recently taken longer than corroborationWait to vote.
+func (c *Coordinator) isSlowVoter(id ring.NodeID) bool {
 	if id == c.self {
 		return false
 	}
 	p := c.peer(id)
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	return time.Now().Before(p.tardyUntil)
+	return time.Now().Before(p.slowUntil)
 }
 
-func (c *Coordinator) setTardy(id ring.NodeID, late bool) {
+func (c *Coordinator) setSlowVoter(id ring.NodeID, slow bool) {
 	p := c.peer(id)
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if p.tardyUntil = (time.Time{}); late {
-		p.tardyUntil = time.Now().Add(tardyFor)
+	if p.slowUntil = (time.Time{}); slow {
+		p.slowUntil = time.Now().Add(slowVoterPeriod)
 	}
 }

@@ -57,8 +57,8 @@ func (c *Coordinator) propose(ctx context.Context, ref object.Ref, change regist
 		return Decision{}, err
 	}
 	p := &proposer{c: c, ref: ref, Proposer: register.Proposer{Change: change, BeganMS: c.nowMS(), MaxBytes: c.opts.MaxObjectBytes}}
-	if own := int(c.properties(ref.Bucket).MaxValueBytes); own > 0 {
-		p.MaxBytes = min(own, cmp.Or(p.MaxBytes, own))
+	if bucketLimit := int(c.properties(ref.Bucket).MaxValueBytes); bucketLimit > 0 {
+		p.MaxBytes = min(bucketLimit, cmp.Or(p.MaxBytes, bucketLimit))
 	}
 	chosen, err := p.run(ctx)
 	if err == nil {
@@ -87,7 +87,7 @@ func (p *proposer) run(ctx context.Context) (register.Proposal, error) {
 	}
 	defer p.c.proposalLocks.unlock(p.ref)
 	p.hasLock = true
-	for lost := 1; ; lost++ {
+	for conflicts := 1; ; conflicts++ {
 		began := time.Now()
 		chosen, err := p.attempt(ctx)
 		if !p.mayWinLater(err) {
@@ -95,12 +95,12 @@ func (p *proposer) run(ctx context.Context) (register.Proposal, error) {
 		}
 		if p.MaybeApplied() {
 			// Retry soon, while the register still records whether the proposal was chosen.
-			lost = min(lost, 2)
+			conflicts = min(conflicts, 2)
 		}
 		// Scale the backoff by the duration of this attempt, since a competing proposer needs about
 		// as long to finish.
-		longest := backoff.Exponential{First: max(time.Since(began), minProposeBackoff), Max: maxProposeBackoff}.Delay(lost + 1)
-		if sleep.For(ctx, rand.N(longest)) != nil {
+		maxDelay := backoff.Exponential{First: max(time.Since(began), minProposeBackoff), Max: maxProposeBackoff}.Delay(conflicts + 1)
+		if sleep.For(ctx, rand.N(maxDelay)) != nil {
 			return chosen, err
 		}
 	}
@@ -123,7 +123,7 @@ func (p *proposer) attempt(ctx context.Context) (next register.Proposal, err err
 		switch next, err = p.Propose(p.own, step, p.c.nowMS()); {
 		case err != nil:
 			return next, err
-		case !next.Differs && own.Accepted >= p.confirmFrom:
+		case !next.ChangesState && own.Accepted >= p.confirmFrom:
 			p.confirmFrom = own.Accepted + 1
 			return next, p.confirm(ctx, own.Accepted)
 		case p.hasLock && inTerm && p.c.proposalLocks.resumeTerm(p.ref, term{own.Accepted, p.pl.Hash}):
@@ -135,7 +135,7 @@ func (p *proposer) attempt(ctx context.Context) (next register.Proposal, err err
 	}
 	ballot, ok := p.highest.NextTerm(p.epoch)
 	if !ok {
-		return next, cmp.Or(p.c.opts.NextEpoch(p.epoch), replica.StaleRing(p.ref.Partition))
+		return next, cmp.Or(p.c.opts.NextEpoch(p.epoch), replica.StaleRingError(p.ref.Partition))
 	}
 	if p.ahead {
 		p.own = object.Object{}
@@ -217,15 +217,15 @@ func (t *proposalLocks) lock(ctx context.Context, ref object.Ref) bool {
 		t.waiting[ref] = nil
 		return true
 	}
-	mine := make(chan struct{})
-	t.waiting[ref] = append(t.waiting[ref], mine)
+	granted := make(chan struct{})
+	t.waiting[ref] = append(t.waiting[ref], granted)
 	t.mu.Unlock()
 	select {
-	case <-mine:
+	case <-granted:
 	case <-ctx.Done():
 	}
 	t.mu.Lock()
-	i := slices.Index(t.waiting[ref], mine)
+	i := slices.Index(t.waiting[ref], granted)
 	if i >= 0 {
 		t.waiting[ref] = slices.Delete(t.waiting[ref], i, i+1)
 	}

@@ -23,13 +23,13 @@ import (
 type putKind uint8
 
 const (
-	putAcked    putKind = iota
-	putFailed           // the replica will not acknowledge
-	putExcused          // the replica has a different ring, and needs no hint
-	putHinted           // a fallback stored the hint, which counts as a vote
-	putKept             // a node that has already voted stored the hint
-	putHintless         // no node stored the hint
-	putGone             // the bucket was dropped
+	putAcked             putKind = iota
+	putFailed                    // the replica will not acknowledge
+	putHintSkipped               // the replica has a different ring, and needs no hint
+	putHinted                    // a fallback stored the hint, which counts as a vote
+	putHintedWithoutVote         // a node that has already voted stored the hint
+	putHintFailed                // no node stored the hint
+	putBucketDropped             // the bucket was dropped
 )
 
 // putEvent is a report about one replica.
@@ -54,7 +54,8 @@ type put struct {
 	span       *trace.Span // trace span of the request; set by run
 	nowMS      int64       // timestamp of the write; the data type may choose a later one
 	// blind asks the replicas to return the values that the write does not supersede.
-	blind bool
+	blind  bool
+	waiter waiter // set by run
 
 	// prior is the read that preceded the write at this node. priorIsDurable reports
 	// whether W replicas hold the object to which the write was applied.
@@ -69,7 +70,7 @@ type put struct {
 	fallbacks  *fallbackNodes
 	events     chan putEvent
 	causes     []ReplicaError
-	gone       error // set if a replica reports that the bucket was dropped
+	droppedErr error // set if a replica reports that the bucket was dropped
 	concurrent []object.Object
 
 	// rows accounts for the memory of the written object until all replica tasks have finished.
@@ -84,7 +85,7 @@ func (c *Coordinator) newPut(ref object.Ref, pl ring.Placement, req Write, self 
 		c: c, ref: ref, pl: pl, req: req, self: self, asFallback: asFallback, nowMS: c.nowMS(),
 		core: quorum.NewPut(quorum.PutConfig{
 			Owners: len(pl.Owners), Extra: pl.ExtraAcks(),
-			W:    max(required(req.Consistency.W, req.Consistency.Level, len(pl.Owners)), req.Consistency.PW),
+			W:    max(requiredReplicas(req.Consistency.W, req.Consistency.Level, len(pl.Owners)), req.Consistency.PW),
 			PW:   req.Consistency.PW,
 			Self: self, Fallback: asFallback, Hints: c.opts.Hints, Sloppy: c.isSloppy(req.Consistency),
 		}),
@@ -108,7 +109,7 @@ func (p *put) sibling() object.Sibling {
 // run calls write to update this node's replica, sends the result to the other replicas, and waits
 // until the quorum is decided. ctx must have a deadline.
 func (p *put) run(ctx context.Context, write func() (object.WriteResult, error)) (PutResult, error) {
-	p.span = trace.From(ctx)
+	p.span, p.waiter.batch = trace.From(ctx), batchOf(ctx)
 	p.span.SetInt("partition", p.pl.Partition)
 	p.span.SetInt("w", p.core.Required())
 	if err := p.precheck(); err != nil {
@@ -128,12 +129,12 @@ func (p *put) run(ctx context.Context, write func() (object.WriteResult, error))
 	p.running.Store(int32(len(p.replicas)))
 	p.send(ctx, written)
 	timeout := p.collect(ctx)
-	if p.gone != nil {
-		return PutResult{}, p.gone
+	if p.droppedErr != nil {
+		return PutResult{}, p.droppedErr
 	}
 	if p.core.Status() != quorum.Done {
-		need, got := p.core.Shortfall()
-		return PutResult{}, &QuorumError{Op: "put", Required: need, Received: got,
+		need, received := p.core.Shortfall()
+		return PutResult{}, &QuorumError{Op: "put", Required: need, Received: received,
 			MaybeApplied: true, Timeout: timeout, Causes: p.causes}
 	}
 	return p.result(written), nil
@@ -142,17 +143,17 @@ func (p *put) run(ctx context.Context, write func() (object.WriteResult, error))
 // send starts a task for each replica. The tasks continue after the put has returned, until the
 // deadline of ctx.
 func (p *put) send(ctx context.Context, w object.WriteResult) {
-	batched := batchOf(ctx) != nil
 	for i := range p.replicas {
 		p.span.Hold()
 		switch {
 		case i == p.self && !p.asFallback:
 			span := p.span.Start("sync")
-			p.c.onceDurable(w, func(err error) {
+			p.c.afterDurable(w, func(err error) {
 				defer p.taskDone()
+				p.waiter.endWait()
 				p.reportLocalSync(span, err)
 			})
-		case i != p.self && p.up[i] && !batched:
+		case i != p.self && p.up[i]:
 			p.dispatch(ctx, i, p.replicateRequest(w))
 		default:
 			p.c.tasks.spawn(func() { p.writeReplica(ctx, i, w) })
@@ -201,9 +202,9 @@ func (p *put) precheck() error {
 		return fail
 	}
 	for i, id := range p.replicas {
-		p.up[i] = p.c.usable(id)
+		p.up[i] = p.c.isUsable(id)
 	}
-	if !p.enoughUp() { // As a last resort, include peers whose circuit breaker is half open.
+	if !p.hasEnoughUsable() { // As a last resort, include peers whose circuit breaker is half open.
 		for i, id := range p.replicas {
 			p.up[i] = p.up[i] || p.c.isHalfOpen(id)
 		}
@@ -214,15 +215,15 @@ func (p *put) precheck() error {
 			p.report(putEvent{replica: i, kind: putFailed, cause: ReplicaError{id, errDown}})
 		}
 	}
-	if !p.enoughUp() {
+	if !p.hasEnoughUsable() {
 		fail.Causes = p.causes
 		return fail
 	}
 	return p.checkHintSpace()
 }
 
-// enoughUp reports whether the usable replicas and fallbacks can form a quorum.
-func (p *put) enoughUp() bool {
+// hasEnoughUsable reports whether the usable replicas and fallbacks can form a quorum.
+func (p *put) hasEnoughUsable() bool {
 	down, ownersUp := 0, 0
 	for i, up := range p.up {
 		switch {
@@ -265,15 +266,16 @@ var errNoRoomForHints = fmt.Errorf("%w on every node that could store the hint",
 // errDown is the error recorded for a replica that was skipped because it is not usable.
 var errDown = fmt.Errorf("%w: node is marked as down", rpc.ErrUnreachable)
 
-// dispatch asynchronously sends the write to replica i, a usable peer, in an unbatched message.
+// dispatch asynchronously sends the write to replica i, a usable peer.
 func (p *put) dispatch(ctx context.Context, i int, req ReplicateRequest) {
 	span := p.span.Call("replicate", p.replicas[i])
-	deadline, _ := ctx.Deadline()
-	d := &dispatch[ReplicateRequest, ReplicateReply]{method: replicateMethod, request: req, ref: p.ref, placementHash: p.pl.Hash, deadline: deadline}
+	d := &dispatch[ReplicateRequest, ReplicateReply]{method: replicateMethod, kind: remoteWrites, ref: p.ref, placementHash: p.pl.Hash}
+	d.req, d.waiter = req, &p.waiter
+	d.deadline, _ = ctx.Deadline()
 	d.onDone = func(reply ReplicateReply, err error) {
 		defer p.taskDone()
 		endSpan(span, err)
-		p.handleReply(ctx, i, d.request.Object, reply, err)
+		p.handleReply(ctx, i, d.req.Object, reply, err)
 	}
 	d.start(p.c, p.replicas[i], opReplicate)
 }
@@ -308,10 +310,10 @@ func (p *put) handleReply(ctx context.Context, i int, o object.Object, reply Rep
 	case err == nil:
 		p.events <- putEvent{replica: i, kind: putAcked, concurrent: reply.Concurrent}
 	case errors.Is(err, replica.ErrStaleRing):
-		p.events <- putEvent{replica: i, kind: putExcused, cause: cause}
+		p.events <- putEvent{replica: i, kind: putHintSkipped, cause: cause}
 		p.resend(ctx, i, o)
 	case errors.Is(err, replica.ErrGone):
-		p.events <- putEvent{replica: i, kind: putGone, cause: cause}
+		p.events <- putEvent{replica: i, kind: putBucketDropped, cause: cause}
 	default:
 		p.events <- putEvent{replica: i, kind: putFailed, cause: cause}
 		if i != p.self {
@@ -323,11 +325,11 @@ func (p *put) handleReply(ctx context.Context, i int, o object.Object, reply Rep
 // replicate sends an object to one peer and waits for the reply.
 func (c *Coordinator) replicate(ctx context.Context, to ring.NodeID, req ReplicateRequest) (reply ReplicateReply, err error) {
 	span := trace.From(ctx).Call("replicate", to)
-	if req.For != (ring.NodeID{}) {
-		span.SetNode("hint_for", req.For)
+	if req.HintFor != (ring.NodeID{}) {
+		span.SetNode("hint_for", req.HintFor)
 	}
 	err = c.callReplica(ctx, to, opReplicate, req.Ref, req.PlacementHash, func() error {
-		reply, err = c.sendReplicate(ctx, to, req)
+		reply, err = callPeer(ctx, c, replicateMethod, remoteWrites, to, req)
 		return err
 	})
 	endSpan(span, err)
@@ -347,14 +349,14 @@ func (c *Coordinator) refreshPeer(ctx context.Context, peer ring.NodeID, partiti
 // reportLocalSync reports the result of syncing this node's own write.
 func (p *put) reportLocalSync(span *trace.Span, err error) {
 	e := putEvent{replica: p.self}
-	done, undone := putAcked, putFailed
+	onSuccess, onFailure := putAcked, putFailed
 	if p.asFallback {
-		e.holder, done, undone = p.c.self, putHinted, putHintless
+		e.holder, onSuccess, onFailure = p.c.self, putHinted, putHintFailed
 	}
-	e.kind = done
+	e.kind = onSuccess
 	endSpan(span, err)
 	if err != nil {
-		e.kind, e.cause = undone, ReplicaError{p.c.self, err}
+		e.kind, e.cause = onFailure, ReplicaError{p.c.self, err}
 	}
 	p.events <- e
 }
@@ -370,11 +372,9 @@ func (p *put) collect(ctx context.Context) (timeout bool) {
 		p.report(e)
 		timeout = timeout || e.cause.Err != nil && (ctx.Err() != nil || errors.Is(e.cause.Err, context.DeadlineExceeded))
 	}
-	for p.core.Status() == quorum.Waiting && p.gone == nil {
-		select {
-		case e := <-p.events:
-			report(e)
-		case <-ctx.Done():
+	for p.core.Status() == quorum.Waiting && p.droppedErr == nil {
+		e, ok := nextEvent(&p.waiter, p.events, ctx.Done(), nil)
+		if !ok {
 			// If the put already has enough acknowledgments, do not fail it just because a fallback
 			// is slow to store a hint.
 			for i := range p.replicas {
@@ -382,11 +382,27 @@ func (p *put) collect(ctx context.Context) (timeout bool) {
 			}
 			return true
 		}
+		report(e)
 	}
-	if p.core.Status() == quorum.Impossible && p.gone == nil {
+	if p.core.Status() == quorum.Impossible && p.droppedErr == nil {
 		drain(ctx, p.events, p.core.HasOutstanding, report)
 	}
 	return timeout
+}
+
+// nextEvent waits for an operation's next event. It returns false if done is closed or timer fires first.
+func nextEvent[E any](w *waiter, events <-chan E, done <-chan struct{}, timer <-chan time.Time) (e E, ok bool) {
+	if len(events) == 0 {
+		w.beginWait()
+		defer w.endWait()
+	}
+	select {
+	case e = <-events:
+		return e, true
+	case <-done:
+	case <-timer:
+	}
+	return e, false
 }
 
 // report passes e to p.core, and records the details needed for the result.
@@ -399,30 +415,31 @@ func (p *put) report(e putEvent) {
 		}
 	case putFailed:
 		p.core.Fail(e.replica)
-	case putExcused:
+	case putHintSkipped:
 		p.core.SkipHint(e.replica)
 		p.core.Fail(e.replica)
 	case putHinted:
 		p.core.Hint(e.replica)
 		p.holders[e.replica] = e.holder
-	case putKept:
+	case putHintedWithoutVote:
 		p.core.HintWithoutVote(e.replica)
 		p.holders[e.replica] = e.holder
-	case putHintless:
+	case putHintFailed:
 		p.core.NoHint(e.replica)
-	case putGone:
-		p.gone = e.cause.Err
+	case putBucketDropped:
+		p.droppedErr = e.cause.Err
 	}
 	if e.cause.Err != nil {
 		p.causes = append(p.causes, e.cause)
 	}
 }
 
-// drain passes events to report for as long as more returns true, but at most for stragglersWait.
-func drain[E any](ctx context.Context, events <-chan E, more func() bool, report func(E)) {
+// drain passes events to report for as long as hasOutstanding returns true, but at most for
+// stragglersWait.
+func drain[E any](ctx context.Context, events <-chan E, hasOutstanding func() bool, report func(E)) {
 	ctx, cancel := context.WithTimeout(ctx, stragglersWait)
 	defer cancel()
-	for more() {
+	for hasOutstanding() {
 		select {
 		case e := <-events:
 			report(e)
@@ -450,7 +467,8 @@ func (p *put) result(w object.WriteResult) PutResult {
 		}
 		res.Replicas[i] = r
 	}
-	res.Context, res.Count = p.req.Result(w.Object, w.Dot, p.nowMS)
+	r := p.req.Result(w.Object, w.Dot, p.nowMS)
+	res.Context, res.Count, res.Document = r.Context, r.Count, r.Document
 	for _, s := range w.Object.Siblings {
 		if s.Dot == w.Dot { // A retried put keeps the timestamp of its first attempt.
 			res.ModifiedMS = s.ModifiedMS

@@ -110,7 +110,7 @@ func TestReplicationContinuesAfterPutReturns(t *testing.T) {
 	})
 }
 
-func TestDeleteDeletesWhatAReadSees(t *testing.T) {
+func TestDeleteRemovesAllReadableValues(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 5, nil)
 		del := func(at ring.NodeID) PutResult {

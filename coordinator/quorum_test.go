@@ -91,7 +91,7 @@ func TestQuorumLargerThanOwnersIsRejected(t *testing.T) {
 	})
 }
 
-func TestDeadlineEndsEverything(t *testing.T) {
+func TestRequestsFailAtDeadline(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 3, nil)
 		c.credulous.Store(true)

@@ -59,8 +59,9 @@ type voteRequest struct {
 }
 
 func (c *Coordinator) getRegister(ctx context.Context, req GetRequest) (GetResult, error) {
-	d, err := c.Decide(ctx, req.Bucket, req.Key, register.Change{})
-	return GetResult{Object: d.Value, Fence: d.Fence, Required: len(d.Voters), Received: len(d.Voters)}, c.metrics.recordFailure("get", err)
+	d, err := c.decideVia(ctx, req.Bucket, req.Key, register.Change{}, req.via)
+	res := GetResult{Object: d.Value, Fence: d.Fence, LastWrite: d.LastWrite, Required: len(d.Voters), Received: len(d.Voters), sources: d.Voters}
+	return res, c.metrics.recordFailure("get", err)
 }
 
 func (c *Coordinator) putRegister(ctx context.Context, req Write) (PutResult, error) {
@@ -92,11 +93,16 @@ func (c *Coordinator) putRegister(ctx context.Context, req Write) (PutResult, er
 // deadline. Decide returns the same errors as [Coordinator.Put], and also [ErrContended],
 // [ErrInDoubt] and [register.ErrForgotten].
 func (c *Coordinator) Decide(ctx context.Context, bucket, key string, change register.Change) (Decision, error) {
+	return c.decideVia(ctx, bucket, key, change, ring.NodeID{})
+}
+
+// decideVia implements Decide. If via is an owner of the key, no other node may be the proposer.
+func (c *Coordinator) decideVia(ctx context.Context, bucket, key string, change register.Change, via ring.NodeID) (Decision, error) {
 	if batchOf(ctx) != nil {
-		ctx = withoutBatch(ctx)
+		ctx = withBatch(ctx, nil)
 	}
-	for try := 1; ; try++ {
-		before := c.replica.Changes()
+	for attempt := 1; ; attempt++ {
+		before := c.replica.ChangeCount()
 		if !change.Reads() {
 			if err := c.waitUntilWritable(ctx, bucket); err != nil {
 				return Decision{}, err
@@ -109,8 +115,8 @@ func (c *Coordinator) Decide(ctx context.Context, bucket, key string, change reg
 		if len(pl.Owners) == 0 && c.replica.View().InDoubt(pl.Partition) { // No owner is left to return this error.
 			return Decision{}, ErrInDoubt
 		}
-		d, err := c.decideAtOwner(ctx, pl, proposeRequest{Ref: ref, PlacementHash: pl.Hash, Change: change})
-		if q, ok := errors.AsType[*QuorumError](err); ok && q.MaybeApplied || !c.waitToRetry(ctx, err, try, before) {
+		d, err := c.decideAtOwner(ctx, pl, proposeRequest{Ref: ref, PlacementHash: pl.Hash, Change: change}, via)
+		if q, ok := errors.AsType[*QuorumError](err); ok && q.MaybeApplied || !c.waitToRetry(ctx, err, attempt, before) {
 			return d, err
 		}
 	}
@@ -120,7 +126,13 @@ func (c *Coordinator) Decide(ctx context.Context, bucket, key string, change reg
 // it is an owner, and then uses ring order, so that few proposers compete. A write that may have
 // been proposed is not sent to another owner, because only its proposer can reliably determine its
 // outcome.
-func (c *Coordinator) decideAtOwner(ctx context.Context, pl ring.Placement, req proposeRequest) (Decision, error) {
+func (c *Coordinator) decideAtOwner(ctx context.Context, pl ring.Placement, req proposeRequest, via ring.NodeID) (Decision, error) {
+	switch {
+	case via == c.self && ownerIndex(pl, via) >= 0:
+		return c.propose(ctx, req.Ref, req.Change)
+	case ownerIndex(pl, via) >= 0:
+		return c.proposeAt(ctx, via, req, 1)
+	}
 	fail := &QuorumError{Op: opOf(&req.Change), Required: votesNeeded(pl)}
 	self := ownerIndex(pl, c.self)
 	if self >= 0 {
@@ -130,7 +142,8 @@ func (c *Coordinator) decideAtOwner(ctx context.Context, pl ring.Placement, req 
 		}
 		fail.Causes = append(fail.Causes, ReplicaError{c.self, err})
 	}
-	order := slices.DeleteFunc(c.inRingOrder(pl.Owners), func(i int) bool { return i == self })
+	order, _ := c.inRingOrder(pl.Owners)
+	order = slices.DeleteFunc(order, func(i int) bool { return i == self })
 	for n, i := range order {
 		d, err := c.proposeAt(ctx, pl.Owners[i], req, len(order)-n)
 		if err == nil || !shouldTryNextOwner(err) {
@@ -153,12 +166,12 @@ func opOf(change *register.Change) string {
 	return "put"
 }
 
-// proposeAt sends req to one owner. left is the number of owners still to be tried, including this
-// one.
-func (c *Coordinator) proposeAt(ctx context.Context, to ring.NodeID, req proposeRequest, left int) (d Decision, err error) {
+// proposeAt sends req to one owner. ownersLeft is the number of owners still to be tried, including
+// this one.
+func (c *Coordinator) proposeAt(ctx context.Context, to ring.NodeID, req proposeRequest, ownersLeft int) (d Decision, err error) {
 	if req.Change.Reads() {
 		var cancel context.CancelFunc
-		ctx, cancel = shareOfDeadline(ctx, left)
+		ctx, cancel = shareOfDeadline(ctx, ownersLeft)
 		defer cancel()
 	}
 	span := trace.From(ctx).Call("forward", to)
@@ -201,7 +214,7 @@ func (c *Coordinator) handleVote(_ context.Context, req voteRequest) (register.R
 // counted until w is durable. The node votes only if its bucket registry lists the bucket as
 // linearizable, because otherwise it would not notify the other replicas if it lost data.
 func (c *Coordinator) castVote(req voteRequest) (reply register.Reply, w object.WriteResult, err error) {
-	if c.properties(req.Ref.Bucket).Mode != datatype.Linearizable && !c.replica.Gone(req.Ref.Bucket) {
+	if c.properties(req.Ref.Bucket).Mode != datatype.Linearizable && !c.replica.IsDropped(req.Ref.Bucket) {
 		return reply, w, fmt.Errorf("%w: bucket %q is not linearizable on this node", replica.ErrStaleRing, req.Ref.Bucket)
 	}
 	if err := c.replica.CheckSuspended(req.Ref.Bucket); err != nil && !req.Merge.Absent() {
@@ -210,7 +223,7 @@ func (c *Coordinator) castVote(req voteRequest) (reply register.Reply, w object.
 	if c.replica.IsLost(req.Ref) {
 		return reply, w, fmt.Errorf("%w: this replica may have lost its votes on the key", store.ErrCorrupt)
 	}
-	verified := c.opts.Verified(req.Ref.Partition) // This must be checked before the replica is read.
+	verified := c.opts.IsVerified(req.Ref.Partition) // This must be checked before the replica is read.
 	w, err = c.replica.Merge(req.Ref, req.PlacementHash, req.Merge)
 	reply = req.Reply(w)
 	reply.Provisional = !verified

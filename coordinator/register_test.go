@@ -23,7 +23,7 @@ import (
 	"starling/store/version"
 )
 
-var agreed = Consistency{}.In(bucket.Properties{Mode: datatype.Linearizable})
+var agreed = Consistency{}.WithBucketDefaults(bucket.Properties{Mode: datatype.Linearizable})
 
 // withRegisters runs a test on five nodes whose bucket "b" is linearizable.
 func withRegisters(t *testing.T, test func(t *testing.T, c *cluster, owners []ring.NodeID)) {
@@ -33,7 +33,7 @@ func withRegisters(t *testing.T, test func(t *testing.T, c *cluster, owners []ri
 func withRegistersOf(t *testing.T, replicas int, test func(t *testing.T, c *cluster, owners []ring.NodeID)) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 5, nil).withHints()
-		c.latest = clustertest.SettledView(ringWith(t, 5, replicas), 0)
+		c.latest = clustertest.StableView(ringWith(t, 5, replicas), 0)
 		for _, n := range c.nodes {
 			n.replica.SetView(c.latest)
 			n.replica.SetBuckets(bucket.Registry{{Name: "b", Declared: true, Version: 1, Properties: bucket.Properties{Mode: datatype.Linearizable}}})
@@ -49,7 +49,7 @@ func (c *cluster) wantRegister(at ring.NodeID, want ...string) {
 
 // restarted makes a node's votes provisional.
 func (c *cluster) restarted(id ring.NodeID) {
-	c.nodes[id].opts.Verified = func(uint32) bool { return false }
+	c.nodes[id].opts.IsVerified = func(uint32) bool { return false }
 }
 
 func (c *cluster) rounds() (sum float64) {
@@ -88,7 +88,7 @@ func TestRoundsOfARegister(t *testing.T) {
 	})
 }
 
-func TestARegisterNeedsAMajorityAndNoMore(t *testing.T) {
+func TestRegisterRequiresOnlyMajority(t *testing.T) {
 	withRegisters(t, func(t *testing.T, c *cluster, owners []ring.NodeID) {
 		c.credulous.Store(true)
 		c.mustPut(owners[0], putReq("k", "old", agreed))
@@ -116,7 +116,7 @@ func TestARegisterNeedsAMajorityAndNoMore(t *testing.T) {
 }
 
 // One owner has a write, one missed it, and one has forgotten it.
-func TestAnOwnerThatWasRolledBackDoesNotUndoAWrite(t *testing.T) {
+func TestOwnerThatWasRolledBackDoesNotUndoAWrite(t *testing.T) {
 	for at := range 2 {
 		withRegisters(t, func(t *testing.T, c *cluster, owners []ring.NodeID) {
 			c.credulous.Store(true)
@@ -165,12 +165,12 @@ func TestProvisionalVotesDoNotKeepWaitingForAnOwnerThatIsDown(t *testing.T) {
 					t.Fatal(err)
 				}
 			}
-			time.Sleep(corroborationWait + tardyFor)
+			time.Sleep(corroborationWait + slowVoterPeriod)
 		}
 	})
 }
 
-func TestAPendingNodeIsNoSubstituteForAnOwner(t *testing.T) {
+func TestPendingNodeDoesNotReplaceOwnerVote(t *testing.T) {
 	withRegisters(t, func(t *testing.T, c *cluster, owners []ring.NodeID) {
 		settled := []ring.NodeID{owners[0], owners[1], c.others("k")[0]}
 		c.latest = ring.NewView(c.latest.Ring(), func(id ring.NodeID, _ int) bool { return slices.Contains(settled, id) })
@@ -184,10 +184,10 @@ func TestAPendingNodeIsNoSubstituteForAnOwner(t *testing.T) {
 	})
 }
 
-func TestContentionEnds(t *testing.T) {
+func TestContendingProposalsTerminate(t *testing.T) {
 	withRegisters(t, func(t *testing.T, c *cluster, owners []ring.NodeID) {
 		var all sync.WaitGroup
-		for i := range register.Remembered {
+		for i := range register.MaxHistory {
 			all.Go(func() {
 				req := Write{Bucket: "b", Key: "k", Consistency: agreed, Mutation: datatype.Mutation{Op: &datatype.Edit{Verb: crdt.Increment, Kind: crdt.String, Delta: 1}}}
 				if _, err := c.put(c.IDs[i%len(c.IDs)], req); err != nil {
@@ -196,7 +196,7 @@ func TestContentionEnds(t *testing.T) {
 			})
 		}
 		all.Wait()
-		c.wantRegister(owners[0], fmt.Sprint(register.Remembered))
+		c.wantRegister(owners[0], fmt.Sprint(register.MaxHistory))
 	})
 }
 
@@ -216,11 +216,11 @@ func TestForwardedWriteWithLostResponse(t *testing.T) {
 	})
 }
 
-func TestARegisterThatRunsOutOfBallotsRaisesTheEpoch(t *testing.T) {
+func TestRegisterThatRunsOutOfBallotsRaisesTheEpoch(t *testing.T) {
 	withRegisters(t, func(t *testing.T, c *cluster, owners []ring.NodeID) {
 		n, r := c.nodes[owners[0]], c.latest.Ring()
 		n.opts.NextEpoch = func(above uint64) error {
-			c.latest = clustertest.SettledView(r, above+1)
+			c.latest = clustertest.StableView(r, above+1)
 			n.replica.SetView(c.latest)
 			return nil
 		}

@@ -13,23 +13,32 @@ import (
 
 // HandleRead returns this node's replica of an object, merged with its hints if req.Hints is set.
 func (c *Coordinator) HandleRead(_ context.Context, req ReadRequest) (ReadReply, error) {
+	reply, err := c.readReplica(req)
+	if err == nil && req.Durable {
+		err = c.waitStable(req.Ref)
+	}
+	return reply, err
+}
+
+// readReplica is like HandleRead, but ignores req.Durable.
+func (c *Coordinator) readReplica(req ReadRequest) (ReadReply, error) {
 	c.replicaRequests.Add(1)
 	pl, err := c.replica.Check(req.Ref, req.PlacementHash)
 	if err != nil {
 		return ReadReply{}, err
 	}
 	if !req.Hints && !pl.IsWriter(c.self) {
-		return ReadReply{}, replica.StaleRing(req.Ref.Partition)
+		return ReadReply{}, replica.StaleRingError(req.Ref.Partition)
 	}
-	if req.Have != 0 && !req.Hints && c.replica.HasCachedHash(req.Ref, pl.Hash, req.Have) {
-		return ReadReply{Same: true}, nil
+	if req.KnownHash != 0 && !req.Hints && c.replica.HasCachedHash(req.Ref, pl.Hash, req.KnownHash) {
+		return ReadReply{Unchanged: true}, nil
 	}
 	o, err := c.read(req.Ref, pl, req.Hints)
 	if err != nil {
 		return ReadReply{}, err
 	}
-	if req.Have != 0 && req.Have == o.Hash(req.Ref.Bucket, req.Ref.Key) {
-		return ReadReply{Same: true}, nil
+	if req.KnownHash != 0 && req.KnownHash == o.Hash(req.Ref.Bucket, req.Ref.Key) {
+		return ReadReply{Unchanged: true}, nil
 	}
 	return ReadReply{Object: o}, nil
 }
@@ -50,7 +59,7 @@ func (c *Coordinator) read(ref object.Ref, pl ring.Placement, hints bool) (o obj
 	return object.Merge(o, kept), err
 }
 
-// HandleReplicate merges an object into this node's replica, or into its hint for req.For. It
+// HandleReplicate merges an object into this node's replica, or into its hint for req.HintFor. It
 // returns once the result is durable.
 func (c *Coordinator) HandleReplicate(_ context.Context, req ReplicateRequest) (ReplicateReply, error) {
 	w, err := c.receive(req)
@@ -81,34 +90,39 @@ func (c *Coordinator) replyTo(req ReplicateRequest, w object.WriteResult) (reply
 // receive is like HandleReplicate, but does not wait for the sync.
 func (c *Coordinator) receive(req ReplicateRequest) (object.WriteResult, error) {
 	c.replicaRequests.Add(1)
-	if req.For != (ring.NodeID{}) && req.For != c.self {
+	if c.isHint(&req) {
 		return c.acceptHint(req)
 	}
 	return c.replica.MergeOver(req.Ref, req.PlacementHash, req.Object, req.Base)
+}
+
+// isHint reports whether this node must store the object of req as a hint for another node.
+func (c *Coordinator) isHint(req *ReplicateRequest) bool {
+	return req.HintFor != (ring.NodeID{}) && req.HintFor != c.self
 }
 
 // waitDurable waits for w to be synced. Its error wraps rpc.ErrUnknown, because the write may have
 // reached the disk anyway.
 func waitDurable(w object.WriteResult) error { return asUnknownOutcome(w.Wait()) }
 
-// onceDurable is the asynchronous form of waitDurable. It passes the result to the callback, which
+// afterDurable is the asynchronous form of waitDurable. It passes the result to the callback, which
 // must not block. The caller must have registered a task for it.
-func (c *Coordinator) onceDurable(w object.WriteResult, then func(error)) {
+func (c *Coordinator) afterDurable(w object.WriteResult, callback func(error)) {
 	if w.OnDurable == nil {
-		c.tasks.spawn(func() { then(waitDurable(w)) })
+		c.tasks.spawn(func() { callback(waitDurable(w)) })
 		return
 	}
-	w.OnDurable(func(err error) { then(asUnknownOutcome(err)) })
+	w.OnDurable(func(err error) { callback(asUnknownOutcome(err)) })
 }
 
 // holdUntilDurable returns a hold that delays an RPC response until w is durable. If w does not
 // support callbacks, it blocks until then instead.
 func holdUntilDurable(w object.WriteResult) (rpc.Hold, error) {
-	then := w.OnDurable
-	if then == nil {
+	callback := w.OnDurable
+	if callback == nil {
 		return nil, waitDurable(w)
 	}
-	return func(release func(error)) { then(func(err error) { release(asUnknownOutcome(err)) }) }, nil
+	return func(release func(error)) { callback(func(err error) { release(asUnknownOutcome(err)) }) }, nil
 }
 
 func asUnknownOutcome(err error) error {

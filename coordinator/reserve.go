@@ -1,6 +1,7 @@
 package coordinator
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"math/rand/v2"
@@ -22,7 +23,7 @@ import (
 // sends a reservation request to the owners, and a quorum of them must confirm that no other node
 // holds the ID. Each owner records the nodes that it has granted the ID to, so every later attempt,
 // at any node, learns of the first. Package datatype explains why this is sufficient, and what
-// happens if a node fails while it holds a reservation.
+// happens if a node fails while it holds a reservation. Writes of maps use the same protocol.
 
 // MaxClosing is the maximum length of [ReserveRequest.Close].
 const MaxClosing = 256
@@ -44,18 +45,26 @@ type ReserveReply struct {
 	// of the counter, which includes it.
 	Applied bool
 	Object  object.Object
-	// Others lists the competing attempts that hold a reservation on this owner. Idle identifies
+	// Request is the [datatype.RequestOf] the applied operation, or 0 if it is unknown.
+	Request uint64
+	// Hash is the [object.Object.Hash] of the owner's replica.
+	Hash uint64
+	// Conflicts lists the competing attempts that hold a reservation on this owner. Idle identifies
 	// the owner's own most recent attempt that has not applied the increment and never will.
-	Others []datatype.Claimant
-	Idle   datatype.Claimant
-	// Sole lists the operations in Close that only one node can have applied. Quiet lists those
-	// that several nodes may have applied, and that have been closed long enough to be compacted.
-	Sole, Quiet []datatype.Tag
+	Conflicts []datatype.Claimant
+	Idle      datatype.Claimant
+	// AppliedOnce lists the operations in Close that only one node can have applied. Finished lists
+	// those that several nodes may have applied, and that have been closed long enough to be
+	// compacted.
+	AppliedOnce, Finished []datatype.Tag
 }
 
 const (
 	// reserveTimeout is how long one reservation round waits for the owners.
 	reserveTimeout = time.Second
+	// maxReserveTime limits an attempt's rounds and its read, whatever the request's timeout, because
+	// the operation must be applied within datatype.ApplyWithinMS.
+	maxReserveTime = 10 * time.Second
 	// reserveBackoff and maxReserveBackoff are the first and the longest delay before retrying a
 	// reservation that another node holds.
 	reserveBackoff, maxReserveBackoff = 5 * time.Millisecond, 200 * time.Millisecond
@@ -81,7 +90,7 @@ func (c *Coordinator) reserveLocal(req ReserveRequest) (reply ReserveReply, wait
 	reply.Idle = c.increments.idle(attemptID{req.Ref, req.Op}, req.Claim.By)
 	err = c.replica.WithPlacement(req.Ref, req.PlacementHash, func() (err error) {
 		if pl := c.replica.View().Placement(int(req.Ref.Partition)); !pl.IsWriter(c.self) {
-			return replica.StaleRing(req.Ref.Partition)
+			return replica.StaleRingError(req.Ref.Partition)
 		}
 		wait, err = c.recordReservation(req, &reply)
 		return err
@@ -96,45 +105,70 @@ func (c *Coordinator) recordReservation(req ReserveRequest, reply *ReserveReply)
 	if err != nil {
 		return nil, err
 	}
+	reply.Hash = o.Hash(req.Ref.Bucket, req.Ref.Key)
 	nowMS := c.nowMS()
-	ops, remembers := []uint64{uint64(req.Op)}, datatype.Remembers(o, nowMS)
+	ops, lookup := []uint64{uint64(req.Op)}, datatype.OperationLookup(o, nowMS)
 	for _, op := range req.Close {
-		if op != req.Op && remembers(op) {
+		if _, remembered := lookup(op); remembered && op != req.Op {
 			ops = append(ops, uint64(op))
 		}
 	}
-	var failed error
+	var updateErr error
 	closed := false
 	wait, err = c.replica.UpdateOperations(req.Ref, ops, func(i int, record []byte) []byte {
 		r, err := datatype.DecodeRecord(record)
 		if err != nil {
-			failed = err
+			updateErr = err
 			return nil
 		}
 		next := r
 		op := datatype.Tag(ops[i])
+		request, remembered := lookup(op)
+		request = cmp.Or(request, r.Request)
 		if i > 0 {
-			var closing datatype.Closing
+			var closing datatype.DedupStatus
 			switch next, closing = r.Close(nowMS); closing {
-			case datatype.Sole:
-				reply.Sole = append(reply.Sole, op)
-			case datatype.Quiet:
-				reply.Quiet = append(reply.Quiet, op)
+			case datatype.AppliedOnce:
+				reply.AppliedOnce = append(reply.AppliedOnce, op)
+			case datatype.Finished:
+				reply.Finished = append(reply.Finished, op)
 			}
-		} else if closed = r.ClosedMS != 0; closed || remembers(op) {
-			reply.Applied, reply.Object = true, o
+			next.Request = request
+		} else if closed = r.ClosedMS != 0; closed || remembered {
+			reply.Applied, reply.Object, reply.Request = true, o, request
 		} else {
-			next, reply.Others = r.Claim(req.Claim, nowMS)
+			next, reply.Conflicts = r.Claim(req.Claim, nowMS)
 		}
 		if next.Equal(r) {
 			return nil
 		}
 		return next.Append(nil)
 	})
-	if err = errors.Join(err, failed); err == nil && closed { // The operation may have been closed after the read above.
+	if err = errors.Join(err, updateErr); err == nil && closed { // The operation may have been closed after the read above.
 		reply.Object, err = c.replica.Get(req.Ref)
 	}
 	return wait, err
+}
+
+// closeOperation closes this node's record of an increment that it has just applied. A counter
+// forgets its increments when it is deleted or expires, and without the closed record this node
+// would then tell a retry that it had never applied the increment. A map needs no such step, because
+// its tombstone keeps its log.
+//
+// The record is not synced, and a failure is not reported: the increment itself has been stored, and
+// the next increment closes the record too.
+func (c *Coordinator) closeOperation(ref object.Ref, pl ring.Placement, op object.OpID) {
+	_ = c.replica.WithPlacement(ref, pl.Hash, func() error {
+		_, err := c.replica.UpdateOperations(ref, []uint64{uint64(datatype.TagOf(op))}, func(_ int, record []byte) []byte {
+			r, err := datatype.DecodeRecord(record)
+			if err != nil || r.ClosedMS != 0 {
+				return nil
+			}
+			r, _ = r.Close(c.nowMS())
+			return r.Append(nil)
+		})
+		return err
+	})
 }
 
 // attemptTracker tracks this node's attempts to apply increments.
@@ -172,10 +206,10 @@ func (t *attemptTracker) begin(ctx context.Context, id attemptID) (*incrementAtt
 		before := t.active[id]
 		if before == nil {
 			t.last++
-			begun := &incrementAttempt{id: id, number: t.last, done: make(chan struct{})}
-			t.active[id] = begun
+			attempt := &incrementAttempt{id: id, number: t.last, done: make(chan struct{})}
+			t.active[id] = attempt
 			t.mu.Unlock()
-			return begun, nil
+			return attempt, nil
 		}
 		t.mu.Unlock()
 		select {
@@ -197,7 +231,7 @@ func (t *attemptTracker) end(y *incrementAttempt) {
 func (t *attemptTracker) identity(y *incrementAttempt) datatype.Claimant {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	return datatype.Claimant{Node: t.self, Generation: t.generation, Try: y.number}
+	return datatype.Claimant{Node: t.self, Generation: t.generation, Attempt: y.number}
 }
 
 // startApplying marks y as applying its increment, and returns true. If y has yielded to another
@@ -221,38 +255,59 @@ func (t *attemptTracker) startApplying(y *incrementAttempt) bool {
 func (t *attemptTracker) idle(id attemptID, by datatype.Claimant) datatype.Claimant {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	idle := datatype.Claimant{Node: t.self, Generation: t.generation, Try: t.last}
+	idle := datatype.Claimant{Node: t.self, Generation: t.generation, Attempt: t.last}
 	switch y := t.active[id]; {
 	case y == nil:
 	case !y.applying && by.Before(idle):
 		y.yielded = true
 	default:
-		idle.Node, idle.Try = ring.NodeID{}, 0
+		idle.Node, idle.Attempt = ring.NodeID{}, 0
 	}
 	return idle
 }
 
 // reserveRound collects the owners' replies to one reservation request.
 type reserveRound struct {
-	answers []datatype.ClaimReply
-	granted int // number of replies that granted the reservation
+	replies []datatype.ClaimReply
+	hashes  []uint64 // the ReserveReply.Hash of each answer
+	granted int      // number of replies that granted the reservation
 	counted *object.Object
-	// closed holds, for each operation, the number of owners that listed it in ReserveReply.Sole
-	// and in ReserveReply.Quiet.
+	request uint64 // the ReserveReply.Request that came with counted
+	// closed holds, for each operation, the number of owners that listed it in
+	// ReserveReply.AppliedOnce and in ReserveReply.Finished.
 	closed map[datatype.Tag]*[2]int
 	causes []ReplicaError
+}
+
+// A reservation is the outcome of reserving an operation ID.
+type reservation struct {
+	datatype.ClaimOutcome
+	// local is this node's replica of the key, and sameOwners is the number of owners that reported
+	// an equal replica, including this node.
+	local      object.Object
+	sameOwners int
+}
+
+// ownersWith returns the number of owners whose replicas had the given hash.
+func (r *reserveRound) ownersWith(pl ring.Placement, hash uint64) (n int) {
+	for i, a := range r.replies {
+		if r.hashes[i] == hash && ownerIndex(pl, a.From) >= 0 {
+			n++
+		}
+	}
+	return n
 }
 
 // reserveOperation blocks until this node has reserved the increment op or has found that it was
 // already applied. The result run indicates which. On success, the caller must call end after
 // applying the increment.
-func (c *Coordinator) reserveOperation(ctx context.Context, ref object.Ref, pl ring.Placement, op object.OpID) (run datatype.ClaimOutcome, end func(), err error) {
+func (c *Coordinator) reserveOperation(ctx context.Context, ref object.Ref, pl ring.Placement, op object.OpID) (run reservation, end func(), err error) {
 	y, err := c.increments.begin(ctx, attemptID{ref, datatype.TagOf(op)})
 	if err != nil {
 		return run, nil, err
 	}
 	end = func() { c.increments.end(y) }
-	if run, err = c.reserveWithRetry(ctx, ref, pl, y); err != nil {
+	if run, err = c.reserveWithRetry(ctx, ref, pl, y, datatype.RequestOf(op)); err != nil {
 		end()
 		return run, nil, err
 	}
@@ -261,31 +316,36 @@ func (c *Coordinator) reserveOperation(ctx context.Context, ref object.Ref, pl r
 
 // reserveWithRetry repeats reservation rounds until this node wins the operation or finds it
 // already applied.
-func (c *Coordinator) reserveWithRetry(ctx context.Context, ref object.Ref, pl ring.Placement, y *incrementAttempt) (run datatype.ClaimOutcome, err error) {
+func (c *Coordinator) reserveWithRetry(ctx context.Context, ref object.Ref, pl ring.Placement, y *incrementAttempt, request uint64) (run reservation, err error) {
 	o, err := c.replica.Get(ref)
 	if err != nil {
 		return run, err
 	}
-	req := ReserveRequest{Ref: ref, PlacementHash: pl.Hash, Op: y.id.op, Close: datatype.Remembered(o, closeBatchSize, c.nowMS())}
+	req := ReserveRequest{Ref: ref, PlacementHash: pl.Hash, Op: y.id.op, Close: datatype.TrackedOperations(o, closeBatchSize, c.nowMS())}
 	need := ring.Majority(len(pl.Owners)) + pl.ExtraAcks()
-	away := func(id [16]byte) bool { return !pl.IsWriter(id) || !c.usable(id) }
+	isUnavailable := func(id [16]byte) bool { return !pl.IsWriter(id) || !c.isUsable(id) }
 	for waits := 0; ; {
 		req.Claim.By = c.increments.identity(y)
 		r, err := c.runReserveRound(ctx, pl, req, need)
 		if err != nil {
 			return run, err
 		}
-		if r.counted != nil {
-			return datatype.ClaimOutcome{Counted: r.counted}, nil
+		if r.request != 0 && r.request != request {
+			return run, datatype.ErrKeyReused
 		}
-		next, step := req.Claim.Next(r.answers, need, away)
+		if r.counted != nil {
+			run.Counted = r.counted
+			return run, nil
+		}
+		next, step := req.Claim.Next(r.replies, need, isUnavailable)
 		if step == datatype.Proceed && c.increments.startApplying(y) {
-			run.Doubtful = len(next.Doubtful) > 0
-			c.addPrunable(ctx, ref, pl, &run, r.closed, need)
+			run.InDoubt = len(next.InDoubt) > 0
+			run.local, run.sameOwners = o, r.ownersWith(pl, o.Hash(ref.Bucket, ref.Key))
+			c.addPrunable(ctx, ref, pl, &run.ClaimOutcome, r.closed, need)
 			return run, ctx.Err()
 		}
 		req.Claim = next
-		if len(r.answers) < need || ctx.Err() != nil {
+		if len(r.replies) < need || ctx.Err() != nil {
 			return run, &QuorumError{Op: "put", Required: need, Received: r.granted, Timeout: ctx.Err() != nil, Causes: r.causes}
 		}
 		if step != datatype.Wait {
@@ -317,11 +377,11 @@ func (c *Coordinator) runReserveRound(ctx context.Context, pl ring.Placement, re
 	r.add(c.self, own)
 	replicas := pl.AppendWriters(nil)
 	replicas = slices.DeleteFunc(replicas, func(id ring.NodeID) bool {
-		away := !c.usable(id) && !c.isHalfOpen(id)
-		if away {
+		isUnavailable := !c.isUsable(id) && !c.isHalfOpen(id)
+		if isUnavailable {
 			r.causes = append(r.causes, ReplicaError{id, errDown})
 		}
-		return away || id == c.self
+		return isUnavailable || id == c.self
 	})
 	if !c.tasks.start(len(replicas)) {
 		return r, rpc.ErrNotReady
@@ -357,14 +417,15 @@ func (c *Coordinator) runReserveRound(ctx context.Context, pl ring.Placement, re
 }
 
 func (r *reserveRound) add(from ring.NodeID, reply ReserveReply) {
-	r.answers = append(r.answers, datatype.ClaimReply{From: from, Others: reply.Others, Idle: reply.Idle})
-	if len(reply.Others) == 0 {
+	r.replies = append(r.replies, datatype.ClaimReply{From: from, Others: reply.Conflicts, Idle: reply.Idle})
+	r.hashes = append(r.hashes, reply.Hash)
+	if len(reply.Conflicts) == 0 {
 		r.granted++
 	}
 	if reply.Applied {
-		r.counted = &reply.Object
+		r.counted, r.request = &reply.Object, reply.Request
 	}
-	for i, ops := range [...][]datatype.Tag{reply.Sole, reply.Quiet} {
+	for i, ops := range [...][]datatype.Tag{reply.AppliedOnce, reply.Finished} {
 		for _, op := range ops {
 			if r.closed[op] == nil {
 				r.closed[op] = new([2]int)
@@ -378,7 +439,7 @@ func (r *reserveRound) add(from ring.NodeID, reply ReserveReply) {
 func (c *Coordinator) reserveAt(ctx context.Context, id ring.NodeID, req ReserveRequest) (reply ReserveReply, err error) {
 	span := trace.From(ctx).Call("claim", id)
 	defer func() { endSpan(span, err) }()
-	err = c.callReplica(withoutBatch(ctx), id, opReserve, req.Ref, req.PlacementHash, func() (err error) {
+	err = c.callReplica(withBatch(ctx, nil), id, opReserve, req.Ref, req.PlacementHash, func() (err error) {
 		reply, err = reserveMethod.Call(ctx, c.opts.Peers, id, req)
 		return err
 	})

@@ -60,7 +60,7 @@ func (c *cluster) antiEntropy(owners []ring.NodeID) {
 	}
 	for _, id := range owners {
 		_, _ = c.stores[id].Merge(refOf("k"), all)
-		c.nodes[id].opts.Verified = func(uint32) bool { return true }
+		c.nodes[id].opts.IsVerified = func(uint32) bool { return true }
 	}
 }
 
@@ -72,7 +72,7 @@ func swapReq(from PutResult, value string) Write {
 
 // Ada's compare-and-swap is stuck in the network when its proposer is restored from a snapshot. Bob's
 // compare-and-swap must not get the ballot of Ada's, wherever and whenever her messages arrive.
-func TestADelayedRequestFromARolledBackProposer(t *testing.T) {
+func TestDelayedRequestFromARolledBackProposer(t *testing.T) {
 	for _, stuck := range []string{"prepare", "accept", "accept without prepare"} {
 		for _, arrives := range []string{"before bob's write", "between bob's rounds", "after bob's write"} {
 			for variant := range 3 * 2 * 2 {
@@ -138,7 +138,7 @@ func TestADelayedRequestFromARolledBackProposer(t *testing.T) {
 
 // An owner promises a ballot and is restored from a snapshot while its reply is delayed. The proposer
 // then counts a promise that the owner has forgotten, so anti-entropy must be able to restore it.
-func TestADelayedPromiseFromARolledBackVoter(t *testing.T) {
+func TestDelayedPromiseFromARolledBackVoter(t *testing.T) {
 	for _, adaLags := range []bool{false, true} {
 		withRegisters(t, func(t *testing.T, c *cluster, owners []ring.NodeID) {
 			voter, adaAt, bobAt := owners[0], owners[1], owners[2]
@@ -180,7 +180,7 @@ func TestADelayedPromiseFromARolledBackVoter(t *testing.T) {
 }
 
 // One owner has a write, one has missed it, and one has lost it in a rollback.
-func TestASlowOwnerStillPreventsARollbackFromUndoingAWrite(t *testing.T) {
+func TestSlowOwnerStillPreventsARollbackFromUndoingAWrite(t *testing.T) {
 	for name, fail := range map[string]error{"slow": nil, "overloaded": rpc.ErrOverloaded, "losing requests": rpc.ErrUnknown} {
 		t.Run(name, func(t *testing.T) {
 			withRegisters(t, func(t *testing.T, c *cluster, owners []ring.NodeID) {

@@ -6,6 +6,7 @@ import (
 	"slices"
 
 	"starling/ring"
+	"starling/store/datatype"
 	"starling/store/object"
 	"starling/store/replica"
 	"starling/store/version"
@@ -22,6 +23,27 @@ func (c *Coordinator) sessionVector(stored string, session version.Vector) versi
 		return session
 	}
 	return session.WithGapsFilled()
+}
+
+// getWithHistory performs a session read of a key whose contexts may cover more than its vector.
+// Only the data type can tell whether a result has caught up with such a context, so the read first
+// ignores the session, and is repeated for the part of the session that is still missing.
+func (c *Coordinator) getWithHistory(ctx context.Context, req GetRequest, h datatype.HistoryTracker) (GetResult, error) {
+	session := req.Session
+	req.Session = nil
+	first, err := c.getWithRetry(ctx, req)
+	if err != nil {
+		return GetResult{}, err
+	}
+	if req.Session = h.Unseen(first.Object, session); len(req.Session) == 0 {
+		return first, nil
+	}
+	res, err := c.getWithRetry(ctx, req)
+	if err != nil {
+		return GetResult{}, err
+	}
+	res.Object, res.onWriteQuorum = object.Merge(first.Object, res.Object), false
+	return res, nil
 }
 
 // searchAllMembers completes a get whose session context the owners' data does not cover. It
@@ -44,37 +66,37 @@ func (g *get) searchAllMembers(ctx context.Context) (object.Object, bool) {
 			others = append(others, m.ID)
 		}
 	}
-	hinted, heard := g.readAll(ctx, others)
-	again, reread := g.readAll(ctx, g.pl.Owners)
-	merged = object.Merge(merged, object.Merge(hinted, again))
-	return merged, heard && reread || merged.Vector.Satisfies(g.session)
+	hinted, readHints := g.readAll(ctx, others)
+	owned, readOwners := g.readAll(ctx, g.pl.Owners)
+	merged = object.Merge(merged, object.Merge(hinted, owned))
+	return merged, readHints && readOwners || merged.Vector.Satisfies(g.session)
 }
 
 // readAll reads the key from the given nodes, including their hints, and merges the results.
 // complete is true if all nodes responded. It sets g.abortErr if a node reports that the bucket was
 // dropped.
 func (g *get) readAll(ctx context.Context, nodes []ring.NodeID) (merged object.Object, complete bool) {
-	answers := make(chan getEvent, len(nodes))
-	asked := 0
+	replies := make(chan getEvent, len(nodes))
+	pending := 0
 	for i, id := range nodes {
 		if !g.c.tasks.start(1) {
 			break
 		}
-		asked++
+		pending++
 		go func() {
 			defer g.c.tasks.done(1)
-			answers <- g.readWithHints(ctx, i, id)
+			replies <- g.readWithHints(ctx, i, id)
 		}()
 	}
-	complete = asked == len(nodes)
-	for range asked {
+	complete = pending == len(nodes)
+	for range pending {
 		// This does not block indefinitely, because the reads return when ctx is done.
-		e := <-answers
+		e := <-replies
 		complete = complete && e.err == nil
 		if errors.Is(e.err, replica.ErrGone) {
 			g.abortErr = e.err
 		}
-		merged = object.Merge(merged, e.copy)
+		merged = object.Merge(merged, e.object)
 	}
 	return merged, complete
 }
@@ -82,5 +104,5 @@ func (g *get) readAll(ctx context.Context, nodes []ring.NodeID) (merged object.O
 // readWithHints reads the key from one node, including its hints.
 func (g *get) readWithHints(ctx context.Context, node int, id ring.NodeID) getEvent {
 	o, err := g.c.readFrom(ctx, id, g.ref, g.pl)
-	return getEvent{node: node, copy: o, err: err}
+	return getEvent{node: node, object: o, err: err}
 }

@@ -34,7 +34,7 @@ func TestSessionReads(t *testing.T) {
 
 // A context may name what a purge has removed since: it must not fail for
 // ever. It must while a member that may have what it names cannot be asked.
-func TestASessionOutlivesAPurge(t *testing.T) {
+func TestSessionOutlivesAPurge(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newSloppyCluster(t, 5)
 		at, others := c.owners("k")[0], c.others("k")
@@ -68,7 +68,7 @@ func TestSessionReadFindsHintedWrite(t *testing.T) {
 			t.Fatal(err)
 		}
 		o := objectOf("hinted")
-		if _, err := c.nodes[holder].HandleReplicate(t.Context(), ReplicateRequest{Ref: ref, PlacementHash: pl.Hash, Object: o, For: pl.Owners[1]}); err != nil {
+		if _, err := c.nodes[holder].HandleReplicate(t.Context(), ReplicateRequest{Ref: ref, PlacementHash: pl.Hash, Object: o, HintFor: pl.Owners[1]}); err != nil {
 			t.Fatal(err)
 		}
 		session := GetRequest{Bucket: "b", Key: "k", Consistency: one, Session: o.Vector}
@@ -79,7 +79,7 @@ func TestSessionReadFindsHintedWrite(t *testing.T) {
 }
 
 // A hint that is delivered while a session read looks for it is not missed.
-func TestASessionFindsAHintThatIsBeingDelivered(t *testing.T) {
+func TestSessionFindsAHintThatIsBeingDelivered(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newSloppyCluster(t, 5)
 		at, holder := c.owners("k")[0], c.others("k")[1]
@@ -88,7 +88,7 @@ func TestASessionFindsAHintThatIsBeingDelivered(t *testing.T) {
 			t.Fatal(err)
 		}
 		o := objectOf("hinted")
-		if _, err := c.nodes[holder].HandleReplicate(t.Context(), ReplicateRequest{Ref: ref, PlacementHash: pl.Hash, Object: o, For: pl.Owners[1]}); err != nil {
+		if _, err := c.nodes[holder].HandleReplicate(t.Context(), ReplicateRequest{Ref: ref, PlacementHash: pl.Hash, Object: o, HintFor: pl.Owners[1]}); err != nil {
 			t.Fatal(err)
 		}
 		// The holder answers late: by then its hint is with the owner.
@@ -112,7 +112,7 @@ func TestASessionFindsAHintThatIsBeingDelivered(t *testing.T) {
 
 // Bob replaces Alice's value at one replica. Carol's put there learns that Alice's value is
 // gone, and her next put carries that to a replica that lacks Bob's value.
-func TestASessionShowsItsValueOrTheReplacement(t *testing.T) {
+func TestSessionReadReturnsItsWriteOrNewer(t *testing.T) {
 	// Bob's write is at the end of its actor's entry in Carol's context, or inside it.
 	for _, carolWritesAt := range []int{0, 1} {
 		synctest.Test(t, func(t *testing.T) {
@@ -142,16 +142,16 @@ func TestASessionShowsItsValueOrTheReplacement(t *testing.T) {
 	}
 }
 
-func TestASessionShowsItsOwnMergedWrite(t *testing.T) {
+func TestSessionReadReturnsItsMergedWrite(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c := newCluster(t, 3, nil).inMode(bucket.Properties{Mode: datatype.Union})
+		c := newCluster(t, 3, nil).inMode(bucket.Properties{Mode: datatype.Max})
 		owners := c.owners("k")
-		c.mustPut(owners[0], putReq("k", "[1]", all))
+		c.mustPut(owners[0], putReq("k", "1", all))
 		heal := c.isolate(owners[1])
-		session := c.mustPut(owners[1], putReq("k", "[2]", one)).Context
+		session := c.mustPut(owners[1], putReq("k", "2", one)).Context
 		heal()
-		if got, _ := c.show(owners[2], datatype.Union, GetRequest{Key: "k", Consistency: one, Session: session}); got != "[1,2]" {
-			t.Errorf("the writer read %s, want [1,2]", got)
+		if got, _ := c.show(owners[2], datatype.Max, GetRequest{Key: "k", Consistency: one, Session: session}); got != "2" {
+			t.Errorf("the writer read %s, want 2", got)
 		}
 	})
 }

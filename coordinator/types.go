@@ -63,7 +63,7 @@ type Consistency struct {
 	// Strict forbids fallbacks (sloppy=false).
 	Strict bool
 	// Sloppy allows fallbacks even if the bucket forbids them by default
-	// (sloppy=true). Only [Consistency.In] reads it.
+	// (sloppy=true). Only [Consistency.WithBucketDefaults] reads it.
 	Sloppy bool `rpc:"-"`
 	// linearizable is true if the bucket is linearizable, in which case the other fields are
 	// ignored. It is part of the request because the caller may learn of a new bucket before the
@@ -71,10 +71,10 @@ type Consistency struct {
 	linearizable bool
 }
 
-// In returns c with the mode and defaults of a bucket applied. The bucket's level, R and W are used
-// unless c specifies a level. The bucket's sloppy quorum setting is used unless c sets Strict or
-// Sloppy, or specifies LevelAny, which always allows fallbacks.
-func (c Consistency) In(p bucket.Properties) Consistency {
+// WithBucketDefaults returns c with the mode and defaults of a bucket applied. The bucket's level,
+// R and W are used unless c specifies a level. The bucket's sloppy quorum setting is used unless c
+// sets Strict or Sloppy, or specifies LevelAny, which always allows fallbacks.
+func (c Consistency) WithBucketDefaults(p bucket.Properties) Consistency {
 	if !p.IsSloppy() && !c.Sloppy && c.Level != LevelAny {
 		c.Strict = true
 	}
@@ -100,23 +100,30 @@ type GetRequest struct {
 	Bucket, Key string
 	Consistency Consistency
 	// Session, if set, requires a result at least as new as this causal context.
-	Session  version.Vector
-	wantHeld bool // asks Get to set GetResult.held
+	Session          version.Vector
+	checkWriteQuorum bool // asks Get to set GetResult.onWriteQuorum
+	forWatch         bool // asks Get to write its result back, and to set GetResult.sources
+	// stable and via are set by [Coordinator.GetStable].
+	stable bool
+	via    ring.NodeID
 }
 
 // GetResult is the merged response of the replicas.
 type GetResult struct {
 	// Object holds all siblings and tombstones, and is zero if no replica has the key. Its vector
 	// is the reader's new causal context. For a linearizable key, Object is
-	// [register.Outcome.Value] and Fence is its fencing token.
-	Object object.Object
-	Fence  register.Ballot
+	// [register.Outcome.Value], Fence is its fencing token, and LastWrite is
+	// [register.Outcome.LastWrite].
+	Object           object.Object
+	Fence, LastWrite register.Ballot
 	// Required and Received count replica responses. Hinted is how many of those received came from
 	// hints on fallbacks.
 	Required, Received, Hinted int
-	// held is true if the request set wantHeld and a write quorum of replicas, at the same
-	// consistency, returned exactly Object.
-	held bool
+	// onWriteQuorum is true if the request set checkWriteQuorum and a write quorum of replicas, at
+	// the same consistency, returned exactly Object.
+	onWriteQuorum bool
+	// sources lists the nodes whose responses make up Object. It is empty if they are not known.
+	sources []ring.NodeID
 }
 
 // Write is one operation on one key. The bucket's data type determines how the operation is
@@ -150,6 +157,8 @@ type PutResult struct {
 	Replicas []Receipt
 	// Count is the counter's value on the coordinating replica after an increment.
 	Count int64
+	// Document is the map on the coordinating replica after a patch, as JSON.
+	Document []byte
 	// Edited is the result of an edit. If the edit changed nothing, all other fields may be zero.
 	Edited crdt.Result
 	// Fence is the fencing token of a value in a linearizable bucket; see [register.Outcome].
@@ -194,18 +203,21 @@ func (o Outcome) String() string {
 type ReadRequest struct {
 	Ref           object.Ref
 	PlacementHash uint64
-	// Have, if not zero, is the hash of the sender's own object. A replica whose object has the
-	// same hash sets Same instead of returning it.
-	Have uint64
+	// KnownHash, if not zero, is the hash of the sender's own object. A replica whose object has
+	// the same hash sets Unchanged instead of returning it.
+	KnownHash uint64
 	// Hints asks the node to include its hints for the key, and allows it to respond even if it is
 	// not a replica. A node with no data returns the zero object.
 	Hints bool
+	// Durable asks the replica to respond only once its object is on disk, and to fail if disk damage
+	// may have replaced the object with an older one.
+	Durable bool
 }
 
 // ReadReply is the response to a [ReadRequest].
 type ReadReply struct {
-	Object object.Object
-	Same   bool
+	Object    object.Object
+	Unchanged bool
 }
 
 // ReplicateRequest asks a replica to merge an object into its own.
@@ -219,9 +231,9 @@ type ReplicateRequest struct {
 	// WantConcurrent asks the replica to report values that Object does not supersede. Blind writes
 	// set it.
 	WantConcurrent bool
-	// For, if not zero, makes the receiver store Object as a hint for this node. The receiver may
-	// be any member, but For must be a replica under PlacementHash.
-	For ring.NodeID
+	// HintFor, if not zero, makes the receiver store Object as a hint for this node. The receiver
+	// may be any member, but HintFor must be a replica under PlacementHash.
+	HintFor ring.NodeID
 }
 
 // ReplicateReply confirms that a replica has stored an object durably.
@@ -246,6 +258,8 @@ type ForwardRequest struct {
 	Add   bool
 	Delta int64
 	Edit  *crdt.Edit
+	// Patch and Typed encode a [datatype.Patch], whose body is the value of Sibling.
+	Patch, Typed bool
 
 	PlacementHash uint64
 	// MayBeRetried is true if the sender will try another owner when it gets no response. The
@@ -255,8 +269,8 @@ type ForwardRequest struct {
 	Trace trace.Parent
 }
 
-// Copy describes the state of an object on one node, without the values.
-type Copy struct {
+// ObjectInfo describes the state of an object on one node, without the values.
+type ObjectInfo struct {
 	Vector version.Vector
 	// Hash is the result of [object.Object.Hash], or 0 if the node has no data for the key.
 	Hash     uint64
@@ -271,17 +285,17 @@ type SiblingInfo struct {
 	Tombstone             bool
 }
 
-// HintCopy describes a hint that a node stores for the replica For.
-type HintCopy struct {
-	For  ring.NodeID
-	Copy Copy
+// HintInfo describes a hint that a node stores for the replica Target.
+type HintInfo struct {
+	Target ring.NodeID
+	Object ObjectInfo
 }
 
 // InspectReply describes everything that a node stores for a key.
 type InspectReply struct {
-	Copy Copy
+	Object ObjectInfo
 	// Hints lists the node's hints for the key, sorted by target.
-	Hints []HintCopy
+	Hints []HintInfo
 	// Leaf is the index of the key's Merkle tree leaf. LeafSum and LeafKeys are that leaf's hash
 	// sum and key count. All three are zero unless the node is a replica.
 	Leaf              int

@@ -46,23 +46,23 @@ func isEstablished(r state.Member) bool {
 	return r.State == state.Active || r.State == state.Leaving || len(r.InSync) > 0
 }
 
-// noteAdmission marks this node as admitted if peer is established and its map contains this node.
-// A peer that is itself new does not count, because each of two new nodes may be known only
+// recordAdmission marks this node as admitted if peer is established and its map contains this
+// node. A peer that is itself new does not count, because each of two new nodes may be known only
 // to the other.
-func (g *Gossip) noteAdmission(peer ring.NodeID, theirs state.Map) {
-	r, _ := theirs.Member(peer)
-	if _, listed := theirs.Member(g.self.ID); listed && isEstablished(r) && !g.admitted.Swap(true) {
+func (g *Gossip) recordAdmission(peer ring.NodeID, remote state.Map) {
+	r, _ := remote.Member(peer)
+	if _, listed := remote.Member(g.self.ID); listed && isEstablished(r) && !g.admitted.Swap(true) {
 		wake(g.changes)
 	}
 }
 
-// seekAdmission exchanges maps with established members until this node is admitted.
-func (g *Gossip) seekAdmission(ctx context.Context) {
+// requestAdmission exchanges maps with established members until this node is admitted.
+func (g *Gossip) requestAdmission(ctx context.Context) {
 	for !g.Admitted() {
 		peers := slices.DeleteFunc(slices.Clone(g.Map().Members), func(r state.Member) bool { return !isEstablished(r) })
 		rand.Shuffle(len(peers), func(i, j int) { peers[i], peers[j] = peers[j], peers[i] })
 		for _, r := range peers[:min(len(peers), admissionPeers)] {
-			_, _ = g.sync.request(r.ID) // The syncer calls noteAdmission.
+			_, _ = g.sync.request(r.ID) // The syncer calls recordAdmission.
 		}
 		if sleep.For(ctx, admissionRetry) != nil {
 			return

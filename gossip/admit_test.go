@@ -10,7 +10,7 @@ import (
 
 // Two newcomers copy the map and are then cut off from the founder. They learn of each other, but a purge by the founder
 // would ask neither of them, so neither is admitted until the partition heals.
-func TestANewcomerIsAdmittedByAnEstablishedMember(t *testing.T) {
+func TestNewcomerIsAdmittedByAnEstablishedMember(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		net := newNetwork(t)
 		founder, a, b := newNode(t, net, 1), newNode(t, net, 2), newNode(t, net, 3)

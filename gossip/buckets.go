@@ -24,7 +24,7 @@ import (
 func (g *Gossip) UpdateBuckets(change func(bucket.Registry) (bucket.Registry, error)) (bucket.Registry, error) {
 	g.commitMu.Lock()
 	defer g.commitMu.Unlock()
-	if err := g.stopped(); err != nil {
+	if err := g.checkRunning(); err != nil {
 		return nil, err
 	}
 	m := g.current.Load().Map
@@ -41,10 +41,10 @@ func (g *Gossip) UpdateBuckets(change func(bucket.Registry) (bucket.Registry, er
 	if m, err = m.Require(state.FeaturesOf(next) &^ state.FeaturesOf(m.Buckets)); err != nil {
 		return nil, err
 	}
-	if had := len(m.Buckets.Linearizable()); len(next.Linearizable()) > had {
+	if oldCount := len(m.Buckets.Linearizable()); len(next.Linearizable()) > oldCount {
 		// keeps the bucket's versions above those of any dropped bucket with the same name
 		m = m.RaiseEpoch(g.self.ID, 1)
-		if had == 0 {
+		if oldCount == 0 {
 			// there were no linearizable buckets, so earlier losses cannot affect one
 			m = m.AcceptLosses()
 		}

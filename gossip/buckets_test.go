@@ -192,7 +192,7 @@ func TestReturningNodeLearnsOfBuckets(t *testing.T) {
 			t.Fatal(err)
 		}
 		back.crash()
-		if err := errors.Join(nodes[1].drop("b"), nodes[1].declare("new", datatype.Union)); err != nil {
+		if err := errors.Join(nodes[1].drop("b"), nodes[1].declare("new", datatype.Max)); err != nil {
 			t.Fatal(err)
 		}
 		waittest.Eventually(t, "the others agree and hold it for dead", func() bool {
@@ -218,7 +218,7 @@ func TestReturningNodeLearnsOfBuckets(t *testing.T) {
 		net.hold = nil
 		net.mu.Unlock()
 		for what, g := range map[string]bucket.Registry{"map": back.g.Map().Buckets, "disk": back.saved().Buckets} {
-			if !g.IsDropped("b") || g.Find("new").Properties.Mode != datatype.Union {
+			if !g.IsDropped("b") || g.Find("new").Properties.Mode != datatype.Max {
 				t.Errorf("its %s has %+v", what, g)
 			}
 		}

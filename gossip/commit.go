@@ -19,7 +19,7 @@ import (
 func (g *Gossip) Update(change func(*state.Member)) error {
 	g.commitMu.Lock()
 	defer g.commitMu.Unlock()
-	if err := g.stopped(); err != nil {
+	if err := g.checkRunning(); err != nil {
 		return err
 	}
 	cur := g.current.Load()
@@ -63,7 +63,7 @@ func (g *Gossip) withNextVersion(self state.Member) state.Member {
 func (g *Gossip) renew() error {
 	g.commitMu.Lock()
 	defer g.commitMu.Unlock()
-	if err := g.stopped(); err != nil || !g.startPublished() {
+	if err := g.checkRunning(); err != nil || !g.isStartPublished() {
 		return err
 	}
 	cur := g.current.Load()
@@ -77,7 +77,7 @@ func (g *Gossip) renew() error {
 func (g *Gossip) RecordSavedEpoch(epoch uint64, ids []ring.NodeID) error {
 	g.commitMu.Lock()
 	defer g.commitMu.Unlock()
-	if err := g.stopped(); err != nil {
+	if err := g.checkRunning(); err != nil {
 		return err
 	}
 	return g.commitChange(g.current.Load().WithSavedEpoch(epoch, ids))
@@ -118,7 +118,7 @@ func checkUpdate(old, next state.Member) error {
 func (g *Gossip) AdvanceState(id ring.NodeID, to state.Lifecycle) error {
 	g.commitMu.Lock()
 	defer g.commitMu.Unlock()
-	if err := g.stopped(); err != nil {
+	if err := g.checkRunning(); err != nil {
 		return err
 	}
 	m, err := withState(g.current.Load().Map, id, to)
@@ -151,14 +151,14 @@ func withState(m state.Map, id ring.NodeID, to state.Lifecycle) (state.Map, erro
 func (g *Gossip) Remove(id ring.NodeID, force bool) error {
 	g.commitMu.Lock()
 	defer g.commitMu.Unlock()
-	if err := g.stopped(); err != nil {
+	if err := g.checkRunning(); err != nil {
 		return err
 	}
 	m, err := withState(g.current.Load().Map, id, state.Removed)
 	if err != nil {
 		return err
 	}
-	if was, _ := g.current.Load().Member(id); was.State != state.Removed {
+	if current, _ := g.current.Load().Member(id); current.State != state.Removed {
 		r, _ := m.Member(id)
 		r.RecordDataLoss()
 		m = m.With(r)
@@ -179,7 +179,7 @@ func (g *Gossip) Remove(id ring.NodeID, force bool) error {
 func (g *Gossip) Replace(dead, successor ring.NodeID, force bool) error {
 	g.commitMu.Lock()
 	defer g.commitMu.Unlock()
-	if err := g.stopped(); err != nil {
+	if err := g.checkRunning(); err != nil {
 		return err
 	}
 	if dead == g.self.ID {
@@ -204,14 +204,17 @@ func (g *Gossip) Replace(dead, successor ring.NodeID, force bool) error {
 const lostEpochMargin = 1000
 
 // AcceptLosses accepts all recorded data losses, so that no partition remains in doubt. It also
-// raises the epoch above any Paxos ballot that the lost members may have used.
+// raises the epoch above any Paxos ballot that the lost members may have used, and restarts the
+// change feeds, whose readers may have received the lost writes.
 func (g *Gossip) AcceptLosses() error {
 	g.commitMu.Lock()
 	defer g.commitMu.Unlock()
-	if err := g.stopped(); err != nil {
+	if err := g.checkRunning(); err != nil {
 		return err
 	}
-	return g.commitChange(g.current.Load().AcceptLosses().AcceptLogLosses().RaiseEpoch(g.self.ID, lostEpochMargin))
+	m := g.current.Load().AcceptLosses().AcceptLogLosses().RaiseEpoch(g.self.ID, lostEpochMargin)
+	m.Buckets = m.Buckets.RestartFeeds(g.self.ID)
+	return g.commitChange(m)
 }
 
 // Merge merges another node's map into this node's map and returns the result. It is the receiving
@@ -221,35 +224,35 @@ func (g *Gossip) AcceptLosses() error {
 // A map from another cluster is rejected with [state.ErrForeignCluster] or [state.ErrSettings] and
 // changes nothing. If the map shows that this node's data directory is stale, Merge returns
 // [ErrStaleDataDir] and Run stops with the same error.
-func (g *Gossip) Merge(theirs state.Map) (state.Map, error) {
-	m, _, err := g.merge(theirs)
+func (g *Gossip) Merge(remote state.Map) (state.Map, error) {
+	m, _, err := g.merge(remote)
 	return m, err
 }
 
-func (g *Gossip) merge(theirs state.Map) (m state.Map, changed bool, err error) {
+func (g *Gossip) merge(remote state.Map) (m state.Map, changed bool, err error) {
 	g.commitMu.Lock()
 	defer g.commitMu.Unlock()
-	if err := g.stopped(); err != nil {
+	if err := g.checkRunning(); err != nil {
 		return state.Map{}, false, err
 	}
 	cur := g.current.Load()
-	if cur.isSame(theirs) && g.startPublished() {
+	if cur.isSame(remote) && g.isStartPublished() {
 		return cur.Map, false, nil
 	}
-	merged, err := state.Merge(cur.Map, theirs)
+	merged, err := state.Merge(cur.Map, remote)
 	if err != nil {
 		return state.Map{}, false, err
 	}
-	if what := state.DetectRollback(cur.Map, theirs, g.self.ID); what != "" {
-		return state.Map{}, false, g.fail(staleDataDirError(g.self, what))
+	if reason := state.DetectRollback(cur.Map, remote, g.self.ID); reason != "" {
+		return state.Map{}, false, g.fail(staleDataDirError(g.self, reason))
 	}
 	if g.opt.Security == certs.Require {
 		if err := checkNoRenames(cur.Map, merged); err != nil {
 			return state.Map{}, false, err
 		}
 	}
-	began := g.startPublished()
-	if merged, err = g.recordStart(merged, len(theirs.Members) > 0); err != nil {
+	began := g.isStartPublished()
+	if merged, err = g.recordStart(merged, len(remote.Members) > 0); err != nil {
 		return state.Map{}, false, g.fail(err)
 	}
 	if merged.Hash() == cur.hash {
@@ -265,8 +268,8 @@ func (g *Gossip) merge(theirs state.Map) (m state.Map, changed bool, err error) 
 // the current start. The caller must already have merged that map, which checks that it has no
 // unknown starts of this node. Peers that were not in the map at startup do not count, because all
 // of their information may have come from this node.
-func (g *Gossip) recordConfirmation(by ring.NodeID, theirs state.Map) {
-	self, _ := theirs.Member(g.self.ID)
+func (g *Gossip) recordConfirmation(by ring.NodeID, remote state.Map) {
+	self, _ := remote.Member(g.self.ID)
 	g.confirmMu.Lock()
 	defer g.confirmMu.Unlock()
 	if _, isInitial := g.initialPeers[by]; !isInitial || !self.HasStart(g.token) || g.isConfirmed() {
@@ -351,8 +354,8 @@ func (g *Gossip) fail(err error) error {
 	return err
 }
 
-// stopped returns an error if this node has failed, in which case the map must not be changed.
-func (g *Gossip) stopped() error {
+// checkRunning returns an error if this node has failed, in which case the map must not be changed.
+func (g *Gossip) checkRunning() error {
 	select {
 	case <-g.failed:
 		return errors.Join(ErrStopped, g.failure)

@@ -170,9 +170,9 @@ func (w *nursery) clusters() (ids [][16]byte, without int) {
 	return ids, without
 }
 
-// TestOneJoinListMakesOneCluster starts nodes at random moments, and ends some of them half-way, to start them anew,
-// some without their disks.
-func TestOneJoinListMakesOneCluster(t *testing.T) {
+// TestSharedJoinListFormsOneCluster starts nodes at random moments, and ends some of them half-way,
+// to start them anew, some without their disks.
+func TestSharedJoinListFormsOneCluster(t *testing.T) {
 	for seed := range uint64(800) {
 		synctest.Test(t, func(t *testing.T) {
 			w := newNursery(t, seed, 1+int(seed%5))

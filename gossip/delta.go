@@ -50,26 +50,26 @@ type deltaExchanger struct {
 	offer OfferFunc // may be nil
 }
 
-// exchange returns the map of the node at addr. Unless fetchOnly is set, that node merges mine
+// exchange returns the map of the node at addr. Unless fetchOnly is set, that node merges local
 // first.
-func (c deltaExchanger) exchange(ctx context.Context, addr string, mine *state.Summarized, fetchOnly bool) (state.Map, error) {
-	if c.offer != nil && isLarge(mine.Map) {
-		if theirs, ok, err := c.exchangeDeltas(ctx, addr, mine, fetchOnly); ok || err != nil {
-			return theirs, err
+func (c deltaExchanger) exchange(ctx context.Context, addr string, local *state.Summarized, fetchOnly bool) (state.Map, error) {
+	if c.offer != nil && isLarge(local.Map) {
+		if remote, ok, err := c.exchangeDeltas(ctx, addr, local, fetchOnly); ok || err != nil {
+			return remote, err
 		}
 	}
 	if fetchOnly {
-		return c.full.Exchange(ctx, addr, state.Map{Settings: mine.Map.Settings})
+		return c.full.Exchange(ctx, addr, state.Map{Settings: local.Map.Settings})
 	}
-	return c.full.Exchange(ctx, addr, mine.Map)
+	return c.full.Exchange(ctx, addr, local.Map)
 }
 
 // exchangeDeltas performs an exchange using offers. It returns ok == false and no error if the
 // caller must fall back to sending the full map.
-func (c deltaExchanger) exchangeDeltas(ctx context.Context, addr string, mine *state.Summarized, fetchOnly bool) (theirs state.Map, ok bool, err error) {
-	o := Offer{Map: mine.HashOnly(), FetchOnly: fetchOnly}
+func (c deltaExchanger) exchangeDeltas(ctx context.Context, addr string, local *state.Summarized, fetchOnly bool) (remote state.Map, ok bool, err error) {
+	o := Offer{Map: local.HashOnly(), FetchOnly: fetchOnly}
 	if fetchOnly {
-		o.Map.Summary, o.Map.Rest.Settings = mine.Summary, mine.Map.Settings
+		o.Map.Summary, o.Map.Rest.Settings = local.Summary, local.Map.Settings
 	}
 	for range maxOffers {
 		r, err := c.offer(ctx, addr, o)
@@ -79,29 +79,29 @@ func (c deltaExchanger) exchangeDeltas(ctx context.Context, addr string, mine *s
 		case err != nil:
 			return state.Map{}, false, err
 		case !r.NeedMore:
-			theirs, ok = mine.Expand(r.Map)
-			return theirs, ok, nil
+			remote, ok = local.Expand(r.Map)
+			return remote, ok, nil
 		}
-		o.Map = mine.DeltaFor(r.Map.Summary)
+		o.Map = local.DeltaFor(r.Map.Summary)
 	}
 	return state.Map{}, false, nil
 }
 
 // serveOffer is the receiving side of [deltaExchanger.exchangeDeltas].
 func (g *Gossip) serveOffer(ctx context.Context, o Offer, merge MergeFunc) (Reply, error) {
-	theirs := state.Map{Settings: o.Map.Rest.Settings}
+	remote := state.Map{Settings: o.Map.Rest.Settings}
 	if !o.FetchOnly {
-		mine, ok := g.current.Load().summarized, false
-		if theirs, ok = mine.Expand(o.Map); !ok {
-			return Reply{Map: state.Delta{Summary: mine.Summary}, NeedMore: true}, nil
+		local, ok := g.current.Load().summarized, false
+		if remote, ok = local.Expand(o.Map); !ok {
+			return Reply{Map: state.Delta{Summary: local.Summary}, NeedMore: true}, nil
 		}
-		if o.Map.Hash == mine.Hash {
+		if o.Map.Hash == local.Hash {
 			// a hash-only offer has no summary, and the local map may change before the reply is
 			// built
-			o.Map.Summary = mine.Summary
+			o.Map.Summary = local.Summary
 		}
 	}
-	if _, err := merge(ctx, theirs); err != nil {
+	if _, err := merge(ctx, remote); err != nil {
 		return Reply{}, err
 	}
 	merged := g.current.Load().summarized

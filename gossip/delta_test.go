@@ -163,6 +163,6 @@ func TestLargeClusterSpreadsChangesWithoutHashBroadcasts(t *testing.T) {
 		last.crash()
 		last.disk = older
 		last.start()
-		waittest.Eventually(t, "the older copy stops", func() bool { return errors.Is(last.g.stopped(), ErrStaleDataDir) }, waittest.Within(2*time.Second))
+		waittest.Eventually(t, "the older copy stops", func() bool { return errors.Is(last.g.checkRunning(), ErrStaleDataDir) }, waittest.Within(2*time.Second))
 	})
 }

@@ -112,11 +112,11 @@ func (g *Gossip) Changes() <-chan struct{} { return g.changes }
 // map since it started. Until then, the directory might be a stale copy, and other members must not
 // rely on its data. A new member or a cluster's only member needs no check.
 func (g *Gossip) DataDirVerified() bool {
-	return g.startPublished() || isOnlyMember(g.Map(), g.self.ID)
+	return g.isStartPublished() || isOnlyMember(g.Map(), g.self.ID)
 }
 
-// startPublished reports whether the current start is recorded in this node's Starts.
-func (g *Gossip) startPublished() bool {
+// isStartPublished reports whether the current start is recorded in this node's Starts.
+func (g *Gossip) isStartPublished() bool {
 	self, _ := g.Map().Member(g.self.ID)
 	return self.HasStart(g.token)
 }
@@ -203,7 +203,7 @@ func (g *Gossip) Run(ctx context.Context) error {
 		func(ctx context.Context) { g.rejoin(ctx, ml) },
 		g.exchangeAtRandom,
 		g.renewLoop,
-		g.seekAdmission,
+		g.requestAdmission,
 	} {
 		wg.Go(func() { loop(loops) })
 	}

@@ -118,9 +118,10 @@ func TestOwnMapRevealsStaleDataDir(t *testing.T) {
 	})
 }
 
-// TestRestoredDirectoryAlone: nobody can be reached, so the copy runs, and is started many times. The first who is reached and
-// does not know better takes it in; it stops as soon as one does, and the others do not forget what they know.
-func TestRestoredDirectoryAlone(t *testing.T) {
+// TestIsolatedRestoredDirectoryStopsOnceDetected: nobody can be reached, so the copy runs, and is
+// started many times. The first who is reached and does not know better takes it in; it stops as
+// soon as one does, and the others do not forget what they know.
+func TestIsolatedRestoredDirectoryStopsOnceDetected(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		net := newNetwork(t)
 		nodes := cluster(t, net, 3)

@@ -27,8 +27,8 @@ const (
 	joinTimeout  = 2 * time.Second // limit for one attempt on one address
 
 	firstJoinPause, maxJoinPause = 100 * time.Millisecond, 2 * time.Second
-	// joinLogEvery is the minimum interval between log messages while Join is waiting.
-	joinLogEvery = 10 * time.Second
+	// joinLogInterval is the minimum interval between log messages while Join is waiting.
+	joinLogInterval = 10 * time.Second
 )
 
 // JoinOptions configures [Join]: where a new node looks for its cluster, and which settings it
@@ -116,7 +116,7 @@ func Join(ctx context.Context, o JoinOptions) (state.Map, error) {
 		if o.OnWait != nil {
 			o.OnWait(err)
 		}
-		if time.Since(lastLogged) >= joinLogEvery {
+		if time.Since(lastLogged) >= joinLogInterval {
 			lastLogged = time.Now()
 			o.Logger.Info("waiting for a join address to respond with a cluster map", "addresses", o.Addrs,
 				"waited", time.Since(started).Round(time.Second), "error", err)

@@ -48,13 +48,13 @@ func (g *Gossip) watchPeers(ctx context.Context) {
 			return
 		case <-g.table.dirty:
 		}
-		now := maps.Collect(g.table.each)
-		g.logLiveness(before, now)
+		current := maps.Collect(g.table.each)
+		g.logLiveness(before, current)
 		largeCluster := isLarge(g.Map())
-		for id, p := range now {
+		for id, p := range current {
 			switch {
 			case g.needsConfirmation(id):
-				g.sync.schedule(id, always, randomDuration(minDiffPause, maxDiffPause))
+				g.sync.schedule(id, exchangeAlways, randomDuration(minDiffPause, maxDiffPause))
 			case largeCluster:
 				// Large clusters do not broadcast hashes, so the peer's hash is stale. If the peer
 				// was down, either side may have missed a change.
@@ -62,25 +62,25 @@ func (g *Gossip) watchPeers(ctx context.Context) {
 					wake(g.toSpread)
 				}
 			case p.MapHash != g.MapHash():
-				g.sync.schedule(id, ifDifferent, randomDuration(minDiffPause, maxDiffPause))
+				g.sync.schedule(id, exchangeIfDifferent, randomDuration(minDiffPause, maxDiffPause))
 			}
 		}
-		if before = now; largeCluster {
+		if before = current; largeCluster {
 			_ = sleep.For(ctx, batchPause)
 		}
 	}
 }
 
 // logLiveness logs and counts the peers that came up or went down.
-func (g *Gossip) logLiveness(before, now map[ring.NodeID]Peer) {
-	for id, p := range now {
+func (g *Gossip) logLiveness(before, current map[ring.NodeID]Peer) {
+	for id, p := range current {
 		if old, ok := before[id]; !ok || old.Boot != p.Boot {
 			g.metrics.cameAlive.Inc()
 			g.logger.Info("peer is alive", "peer", g.name(id), "id", id, "boot", p.Boot, "rpc", p.RPC)
 		}
 	}
 	for id := range before {
-		if _, ok := now[id]; !ok {
+		if _, ok := current[id]; !ok {
 			g.metrics.wentDown.Inc()
 			g.logger.Info("peer is down or has left", "peer", g.name(id), "id", id)
 		}
@@ -113,7 +113,7 @@ func (g *Gossip) spread(ctx context.Context) {
 			if !local {
 				pause = randomDuration(minSpreadPause, maxSpreadPause)
 			}
-			g.sync.schedule(p.ID, ifDifferent, pause)
+			g.sync.schedule(p.ID, exchangeIfDifferent, pause)
 		}
 		if isLarge(m) {
 			_ = sleep.For(ctx, batchPause)
@@ -162,7 +162,7 @@ func (g *Gossip) announce(ctx context.Context, ml *memberlist.Memberlist) {
 func (g *Gossip) exchangeAtRandom(ctx context.Context) {
 	for sleep.For(ctx, jitter(g.opt.ExchangeInterval)) == nil {
 		for _, p := range g.table.sample(1) {
-			g.sync.schedule(p.ID, always, 0)
+			g.sync.schedule(p.ID, exchangeAlways, 0)
 		}
 	}
 }

@@ -22,8 +22,8 @@ const (
 	// streamTimeout limits each memberlist dial and state exchange.
 	streamTimeout  = 3 * time.Second
 	gossipInterval = 100 * time.Millisecond
-	// bindTries is the number of attempts to find a port that is free for both TCP and UDP.
-	bindTries = 10
+	// bindAttempts is the number of attempts to find a port that is free for both TCP and UDP.
+	bindAttempts = 10
 )
 
 // memberlistConfig returns a configuration based on memberlist's LAN defaults, which detects a dead
@@ -112,7 +112,7 @@ func Listen(addr string, logger *slog.Logger) (*memberlist.NetTransport, error) 
 	}
 	c := &memberlist.NetTransportConfig{BindAddrs: []string{ip}, BindPort: port, Logger: log.New(&logWriter{logger: logger}, "", 0)}
 	var nt *memberlist.NetTransport
-	for range bindTries {
+	for range bindAttempts {
 		if nt, err = memberlist.NewNetTransport(c); err == nil || port != 0 {
 			break
 		}
@@ -157,7 +157,7 @@ func advertise(nt *memberlist.NetTransport, want string) (string, error) {
 			return "", fmt.Errorf("%w: Self.Gossip: invalid port %q", ErrOptions, port)
 		}
 	}
-	if host == "" || unspecified(host) {
+	if host == "" || isUnspecified(host) {
 		ip, _, err := nt.FinalAdvertiseAddr("", 0)
 		if err == nil && ip.IsUnspecified() {
 			err = errors.New("listening on a wildcard address")
@@ -173,7 +173,7 @@ func advertise(nt *memberlist.NetTransport, want string) (string, error) {
 	return net.JoinHostPort(host, port), nil
 }
 
-func unspecified(host string) bool {
+func isUnspecified(host string) bool {
 	ip := net.ParseIP(host)
 	return ip != nil && ip.IsUnspecified()
 }

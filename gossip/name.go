@@ -81,20 +81,20 @@ func warnIfRenamed(logger *slog.Logger, before state.Map, self state.Member, con
 	if self.Name == configured {
 		return
 	}
-	how := "joins as a new member"
+	action := "joins as a new member"
 	if _, known := before.Member(self.ID); known {
-		how = "is running as member"
+		action = "is running as member"
 	}
-	lost, _ := before.OtherMemberNamed(configured, self.ID)
-	logger.Warn(fmt.Sprintf("the data directory of %[1]s (id %[2]v) is missing: this node %[4]s %[3]s; %[1]s remains a member and keeps its ring slot until you run `starling cluster replace %[1]s --by %[3]s` or `starling cluster remove %[1]s`; if its disk is only unmounted, stop this node and mount it", lost.Name, lost.ID, self.Name, how))
+	previous, _ := before.OtherMemberNamed(configured, self.ID)
+	logger.Warn(fmt.Sprintf("the data directory of %[1]s (id %[2]v) is missing: this node %[4]s %[3]s; %[1]s remains a member and keeps its ring slot until you run `starling cluster replace %[1]s --by %[3]s` or `starling cluster remove %[1]s`; if its disk is only unmounted, stop this node and mount it", previous.Name, previous.ID, self.Name, action))
 }
 
 // checkNoRenames rejects a map that renames a member. Certificates identify members by name, so a
 // node that could rename members could impersonate them.
 func checkNoRenames(before, after state.Map) error {
-	for _, was := range before.Members {
-		if is, ok := after.Member(was.ID); ok && is.Name != was.Name {
-			return fmt.Errorf("%w: the map renames member %s to %s, but names cannot change while security is required", state.ErrInvalid, was.Name, is.Name)
+	for _, old := range before.Members {
+		if is, ok := after.Member(old.ID); ok && is.Name != old.Name {
+			return fmt.Errorf("%w: the map renames member %s to %s, but names cannot change while security is required", state.ErrInvalid, old.Name, is.Name)
 		}
 	}
 	return nil

@@ -36,7 +36,7 @@ var (
 // Exchanger sends this node's map to the peer at rpcAddr (host:port) and returns the result of the
 // peer's [Gossip.Merge]. It must be safe for concurrent use.
 type Exchanger interface {
-	Exchange(ctx context.Context, rpcAddr string, mine state.Map) (theirs state.Map, err error)
+	Exchange(ctx context.Context, rpcAddr string, local state.Map) (remote state.Map, err error)
 }
 
 // Transport carries memberlist's packets and streams. The simulator and the lab supply their own

@@ -47,21 +47,21 @@ func (t *peerTable) NotifyUpdate(n *memberlist.Node) { t.update(n.Name, n.Meta) 
 func (t *peerTable) NotifyLeave(n *memberlist.Node) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	gone, ok := t.byName[n.Name]
+	departed, ok := t.byName[n.Name]
 	if !ok {
 		return
 	}
 	delete(t.byName, n.Name)
 	var latest Peer
 	for _, p := range t.byName {
-		if p.ID == gone.ID && p.Boot > latest.Boot {
+		if p.ID == departed.ID && p.Boot > latest.Boot {
 			latest = p
 		}
 	}
 	if latest.ID.IsZero() {
-		t.live.Delete(gone.ID)
+		t.live.Delete(departed.ID)
 	} else {
-		t.live.Store(gone.ID, latest)
+		t.live.Store(departed.ID, latest)
 	}
 	wake(t.dirty)
 }
@@ -123,8 +123,8 @@ func (t *peerTable) each(yield func(ring.NodeID, Peer) bool) {
 	t.live.Range(func(id, p any) bool { return yield(id.(ring.NodeID), p.(Peer)) })
 }
 
-// empty reports whether no peer is alive.
-func (t *peerTable) empty() bool {
+// isEmpty reports whether no peer is alive.
+func (t *peerTable) isEmpty() bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	return len(t.byName) == 0

@@ -58,7 +58,7 @@ func TestPeerTableIgnoresSelf(t *testing.T) {
 	}
 }
 
-func TestTableIsBoundedAndCounts(t *testing.T) {
+func TestPeerTableIsBoundedAndCountsDrops(t *testing.T) {
 	tab := testTable()
 	for i := range maxPeers + 3 {
 		tab.byName[nodeName(ring.NodeID{9, byte(i >> 8), byte(i)}, 1)] = Peer{}
@@ -74,7 +74,7 @@ func TestTableIsBoundedAndCounts(t *testing.T) {
 	}
 }
 
-func TestMetaFits(t *testing.T) {
+func TestMetaFitsSizeLimit(t *testing.T) {
 	long := strings.Repeat("a", state.MaxAddressBytes)
 	p := Peer{ID: nodeID(1), Boot: state.MaxBoot, RPC: long, HTTP: long, MapHash: 1<<64 - 1}
 	b := p.encode(maxPad)

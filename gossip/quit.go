@@ -22,7 +22,7 @@ const quitPause = 250 * time.Millisecond
 // member, in which case the node detects this on its next start.
 func (g *Gossip) Quit(ctx context.Context) error {
 	g.quitting.Store(true)
-	for g.stopped() == nil {
+	for g.checkRunning() == nil {
 		err := g.tryQuit(ctx)
 		if err == nil {
 			return nil
@@ -34,7 +34,7 @@ func (g *Gossip) Quit(ctx context.Context) error {
 	if errors.Is(g.failure, ErrRemoved) {
 		return nil // the response was lost, but the removal came back through gossip
 	}
-	return g.stopped()
+	return g.checkRunning()
 }
 
 // tryQuit sends this node's removal to one remaining member, preferring a live one, and then
@@ -44,13 +44,13 @@ func (g *Gossip) tryQuit(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	staying := slices.DeleteFunc(slices.Clone(m.Members), func(r state.Member) bool { return r.State >= state.Leaving })
-	if len(staying) == 0 {
+	remaining := slices.DeleteFunc(slices.Clone(m.Members), func(r state.Member) bool { return r.State >= state.Leaving })
+	if len(remaining) == 0 {
 		return errors.New("gossip: all other members are leaving too")
 	}
-	rand.Shuffle(len(staying), func(i, j int) { staying[i], staying[j] = staying[j], staying[i] })
-	live := slices.IndexFunc(staying, func(r state.Member) bool { return g.Alive(r.ID) })
-	addr, _ := g.rpcAddr(staying[max(live, 0)].ID)
+	rand.Shuffle(len(remaining), func(i, j int) { remaining[i], remaining[j] = remaining[j], remaining[i] })
+	live := slices.IndexFunc(remaining, func(r state.Member) bool { return g.Alive(r.ID) })
+	addr, _ := g.rpcAddr(remaining[max(live, 0)].ID)
 
 	ctx, cancel := context.WithTimeout(ctx, g.opt.ExchangeTimeout)
 	defer cancel()

@@ -33,12 +33,12 @@ func (g *Gossip) rejoin(ctx context.Context, ml *memberlist.Memberlist) {
 	isolatedRounds := 0
 	for round := 0; ; round++ {
 		missing := g.downMembers()
-		g.dialSome(ctx, ml, missing, round)
-		if !g.table.empty() || (round+1)*rejoinDials >= len(missing) {
+		g.dialMissing(ctx, ml, missing, round)
+		if !g.table.isEmpty() || (round+1)*rejoinDials >= len(missing) {
 			g.dialed.Store(true) // every member was dialed, or a live peer has reported the others
 		}
 		next := jitter(g.opt.RejoinInterval)
-		if g.table.empty() {
+		if g.table.isEmpty() {
 			g.exchangeWithSeed(ctx, missing, round)
 			isolatedRounds++
 			next = jitter(backoff.Exponential{First: firstRejoinPause, Max: g.opt.RejoinInterval}.Delay(isolatedRounds))
@@ -60,8 +60,9 @@ func (g *Gossip) downMembers() []state.Member {
 	return list
 }
 
-// dialSome dials up to rejoinDials of the missing members, choosing the next batch in each round.
-func (g *Gossip) dialSome(ctx context.Context, ml *memberlist.Memberlist, missing []state.Member, round int) {
+// dialMissing dials up to rejoinDials of the missing members, choosing the next batch in each
+// round.
+func (g *Gossip) dialMissing(ctx context.Context, ml *memberlist.Memberlist, missing []state.Member, round int) {
 	if len(missing) > rejoinDials {
 		start := round * rejoinDials % len(missing)
 		missing = slices.Concat(missing[start:], missing[:start])[:rejoinDials]

@@ -253,8 +253,9 @@ func wantName(t *testing.T, at, of *node, want string) {
 	}
 }
 
-// TestTakenNames: only who has the address of a member that cannot run may come under a name that is taken.
-func TestTakenNames(t *testing.T) {
+// TestNameConflicts: only who has the address of a member that cannot run may come under a name
+// that is taken.
+func TestNameConflicts(t *testing.T) {
 	member := func(n int, name, rpc string) state.Member {
 		return state.Member{ID: nodeID(n), Name: name, RPC: rpc, State: state.Active, Boot: 1, Version: state.FirstVersion(1), Weight: 100}
 	}
@@ -289,7 +290,7 @@ func TestTakenNames(t *testing.T) {
 
 // What takes a member out of the ring, or moves it there, bumps the epoch in
 // the same change: a ring that is what it was before has other stamps then.
-func TestChangesOfTheRingBumpTheEpoch(t *testing.T) {
+func TestRingChangesIncrementEpoch(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		net := newNetwork(t)
 		nodes := cluster(t, net, 3)

@@ -125,7 +125,7 @@ func TestCloseReleasesTheAddress(t *testing.T) {
 	}
 }
 
-func TestAStreamThatCannotBeWrittenIsClosed(t *testing.T) {
+func TestUnwritableStreamIsClosed(t *testing.T) {
 	near, far := net.Pipe()
 	far.Close()
 	released := false

@@ -149,7 +149,7 @@ func withStartRecord(m state.Map, self state.Member, replace ring.NodeID) (state
 	self.Version = state.FirstVersion(self.Boot)
 	if old, known := m.Member(self.ID); known {
 		if old.Boot > self.Boot {
-			return m, staleDataDirError(self, fmt.Sprintf("start %d, while this is only start %d", old.Boot, self.Boot))
+			return m, staleDataDirError(self, fmt.Sprintf("the node has been started %d times, but this directory counts only %d starts", old.Boot, self.Boot))
 		}
 		if old.Version >= self.Version {
 			// NewCluster has already used the first version of this start.
@@ -168,11 +168,11 @@ func withStartRecord(m state.Map, self state.Member, replace ring.NodeID) (state
 	return m, self.Validate()
 }
 
-// staleDataDirError returns an ErrStaleDataDir with advice for the operator. what describes the
+// staleDataDirError returns an ErrStaleDataDir with advice for the operator. reason describes the
 // information that the data directory lacks.
-func staleDataDirError(self state.Member, what string) error {
+func staleDataDirError(self state.Member, reason string) error {
 	return fmt.Errorf("%w: the cluster has newer information about %s (%v) than this directory: %s. The directory is an older copy, or another copy has been in use, and restarting will not help: start the node with an empty data directory. See \"Copying or moving a data directory\" in docs/how-to/operations.md for how to take over the old member's partitions and how to recover writes that exist only in this directory",
-		ErrStaleDataDir, self.Name, self.ID, what)
+		ErrStaleDataDir, self.Name, self.ID, reason)
 }
 
 // CheckRemoved returns [ErrRemoved], naming the successor if there is one, if m shows that member
@@ -187,10 +187,10 @@ func CheckRemoved(m state.Map, id ring.NodeID) error {
 // removedError returns an ErrRemoved that names this node's successor, if any, and explains how to
 // reuse the machine.
 func removedError(m state.Map, self state.Member) error {
-	how := ""
+	detail := ""
 	if r, _ := m.Member(self.ID); !r.Successor.IsZero() {
 		successor, _ := m.Member(r.Successor)
-		how = fmt.Sprintf(": %s (%v) has replaced it", successor.Name, r.Successor)
+		detail = fmt.Sprintf(": %s (%v) has replaced it", successor.Name, r.Successor)
 	}
-	return fmt.Errorf("%w%s: %s (%v) cannot rejoin under its old identity: to use this machine again, start it as a new member with an empty data directory", ErrRemoved, how, self.Name, self.ID)
+	return fmt.Errorf("%w%s: %s (%v) cannot rejoin under its old identity: to use this machine again, start it as a new member with an empty data directory", ErrRemoved, detail, self.Name, self.ID)
 }

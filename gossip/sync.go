@@ -23,13 +23,13 @@ const (
 	maxBackoff    = 10 * time.Second
 )
 
-// urgency is the condition under which a scheduled exchange runs.
-type urgency uint8
+// exchangeCondition is the condition under which a scheduled exchange runs.
+type exchangeCondition uint8
 
 const (
-	never urgency = iota
-	ifDifferent
-	always
+	exchangeNever exchangeCondition = iota
+	exchangeIfDifferent
+	exchangeAlways
 )
 
 // syncer schedules map exchanges. It runs one goroutine per peer for as long as exchanges with that
@@ -46,7 +46,7 @@ type syncer struct {
 
 // worker holds the pending exchange request for one peer.
 type worker struct {
-	want      urgency
+	condition exchangeCondition
 	next      *result       // result of the next exchange; nil if no caller is waiting for it
 	skipDelay chan struct{} // capacity 1; signalled to skip the current delay
 }
@@ -83,11 +83,11 @@ func (s *syncer) stop() {
 }
 
 // schedule requests a background exchange with a peer after the given delay.
-func (s *syncer) schedule(id ring.NodeID, want urgency, delay time.Duration) {
+func (s *syncer) schedule(id ring.NodeID, condition exchangeCondition, delay time.Duration) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.ctx != nil {
-		s.ensureWorker(id, want, delay)
+		s.ensureWorker(id, condition, delay)
 	}
 }
 
@@ -99,7 +99,7 @@ func (s *syncer) request(id ring.NodeID) (*result, error) {
 	if s.ctx == nil {
 		return nil, ErrStopped
 	}
-	f := s.ensureWorker(id, always, 0)
+	f := s.ensureWorker(id, exchangeAlways, 0)
 	if f.next == nil {
 		f.next = &result{done: make(chan struct{})}
 	}
@@ -107,9 +107,9 @@ func (s *syncer) request(id ring.NodeID) (*result, error) {
 	return f.next, nil
 }
 
-// ensureWorker returns the peer's worker, starting it if necessary, and raises its urgency to at
-// least want. The caller must hold mu.
-func (s *syncer) ensureWorker(id ring.NodeID, want urgency, delay time.Duration) *worker {
+// ensureWorker returns the peer's worker, starting it if necessary, and makes its exchange run at
+// least under the given condition. The caller must hold mu.
+func (s *syncer) ensureWorker(id ring.NodeID, condition exchangeCondition, delay time.Duration) *worker {
 	f, ok := s.workers[id]
 	if !ok {
 		f = &worker{skipDelay: make(chan struct{}, 1)}
@@ -117,7 +117,7 @@ func (s *syncer) ensureWorker(id ring.NodeID, want urgency, delay time.Duration)
 		ctx := s.ctx
 		s.wg.Go(func() { s.runWorker(ctx, id, f, delay) })
 	}
-	f.want = max(f.want, want)
+	f.condition = max(f.condition, condition)
 	return f
 }
 
@@ -125,11 +125,11 @@ func (s *syncer) ensureWorker(id ring.NodeID, want urgency, delay time.Duration)
 func (s *syncer) runWorker(ctx context.Context, id ring.NodeID, f *worker, delay time.Duration) {
 	for failures := 0; ; {
 		_ = sleep.OrWake(ctx, delay, f.skipDelay) // takeRequest checks ctx.
-		want, waiting, ok := s.takeRequest(ctx, id, f)
+		condition, waiting, ok := s.takeRequest(ctx, id, f)
 		if !ok {
 			return
 		}
-		if want == ifDifferent && !s.differs(id) {
+		if condition == exchangeIfDifferent && !s.differs(id) {
 			continue
 		}
 		progress, err := s.exchange(ctx, id, f, waiting != nil)
@@ -151,26 +151,26 @@ func (s *syncer) runWorker(ctx context.Context, id ring.NodeID, f *worker, delay
 
 // takeRequest returns and clears the peer's pending request. If there is none or ctx is done, it
 // unregisters the worker and returns false.
-func (s *syncer) takeRequest(ctx context.Context, id ring.NodeID, f *worker) (want urgency, waiting *result, ok bool) {
+func (s *syncer) takeRequest(ctx context.Context, id ring.NodeID, f *worker) (condition exchangeCondition, waiting *result, ok bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	want, waiting = f.want, f.next
-	f.want, f.next = never, nil
+	condition, waiting = f.condition, f.next
+	f.condition, f.next = exchangeNever, nil
 	if ctx.Err() != nil {
 		waiting.finish(ErrStopped)
-		want = never
+		condition = exchangeNever
 	}
-	if want == never {
+	if condition == exchangeNever {
 		delete(s.workers, id)
-		return never, nil, false
+		return exchangeNever, nil, false
 	}
-	return want, waiting, true
+	return condition, waiting, true
 }
 
 func (s *syncer) reschedule(f *worker) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	f.want = max(f.want, ifDifferent)
+	f.condition = max(f.condition, exchangeIfDifferent)
 }
 
 // differs reports whether the peer is alive and its last known map hash differs from this node's.
@@ -197,25 +197,25 @@ func (s *syncer) exchange(ctx context.Context, id ring.NodeID, f *worker, awaite
 		}
 	}
 	before := s.g.MapHash()
-	theirs, err := s.g.exchange(ctx, addr)
+	remote, err := s.g.exchange(ctx, addr)
 	if err != nil {
 		return false, err
 	}
-	hash, after := s.g.current.Load().hashOf(theirs), s.g.MapHash()
+	hash, after := s.g.current.Load().hashOf(remote), s.g.MapHash()
 	s.g.table.setMapHash(id, hash)
-	s.g.recordConfirmation(id, theirs)
-	s.g.noteAdmission(id, theirs)
+	s.g.recordConfirmation(id, remote)
+	s.g.recordAdmission(id, remote)
 	return hash == after || before != after, nil
 }
 
 // exchange sends this node's map to the node at addr, then merges and returns that node's map.
 // Until the current start has been published, it only fetches, because a possibly stale data
 // directory must not spread its map.
-func (g *Gossip) exchange(ctx context.Context, addr string) (theirs state.Map, err error) {
+func (g *Gossip) exchange(ctx context.Context, addr string) (remote state.Map, err error) {
 	ctx, cancel := context.WithTimeout(ctx, g.opt.ExchangeTimeout)
 	defer cancel()
-	fetchOnly := !g.startPublished()
-	theirs, err = deltaExchanger{g.opt.Exchanger, g.opt.Offer}.exchange(ctx, addr, g.current.Load().summarized, fetchOnly)
+	fetchOnly := !g.isStartPublished()
+	remote, err = deltaExchanger{g.opt.Exchanger, g.opt.Offer}.exchange(ctx, addr, g.current.Load().summarized, fetchOnly)
 	if errors.Is(err, state.ErrNewerRelease) {
 		return state.Map{}, g.fail(err)
 	}
@@ -227,7 +227,7 @@ func (g *Gossip) exchange(ctx context.Context, addr string) (theirs state.Map, e
 		}
 		return state.Map{}, fmt.Errorf("gossip: exchange maps with %s: %w", addr, err)
 	}
-	_, changed, err := g.merge(theirs)
+	_, changed, err := g.merge(remote)
 	switch {
 	case err != nil:
 		g.metrics.exchangeRejected.Inc()
@@ -237,5 +237,5 @@ func (g *Gossip) exchange(ctx context.Context, addr string) (theirs state.Map, e
 	default:
 		g.metrics.exchangeSame.Inc()
 	}
-	return theirs, nil
+	return remote, nil
 }

@@ -33,7 +33,7 @@ func codeMap(c *rpc.Codec, m *state.Map) {
 }
 
 // MergeFunc merges a peer's map into the local map and returns the result.
-type MergeFunc func(ctx context.Context, theirs state.Map) (state.Map, error)
+type MergeFunc func(ctx context.Context, remote state.Map) (state.Map, error)
 
 // HandleExchange returns an RPC handler that serves map exchanges by calling merge.
 func HandleExchange(merge MergeFunc) rpc.Handler {
@@ -43,15 +43,15 @@ func HandleExchange(merge MergeFunc) rpc.Handler {
 // RPCExchanger implements [Exchanger] over an RPC transport.
 type RPCExchanger struct{ Transport *rpc.Transport }
 
-// Exchange sends mine to whichever node is listening at addr and returns that node's map.
-func (w RPCExchanger) Exchange(ctx context.Context, addr string, mine state.Map) (state.Map, error) {
-	return w.ExchangeWith(ctx, ring.NodeID{}, addr, mine)
+// Exchange sends local to whichever node is listening at addr and returns that node's map.
+func (w RPCExchanger) Exchange(ctx context.Context, addr string, local state.Map) (state.Map, error) {
+	return w.ExchangeWith(ctx, ring.NodeID{}, addr, local)
 }
 
 // ExchangeWith is like Exchange, but fails if the node at addr is not the given node.
-func (w RPCExchanger) ExchangeWith(ctx context.Context, node ring.NodeID, addr string, mine state.Map) (state.Map, error) {
-	theirs, err := exchangeMethod.CallAt(ctx, w.Transport, addr, node, mine)
-	return theirs, markForeignCluster(err)
+func (w RPCExchanger) ExchangeWith(ctx context.Context, node ring.NodeID, addr string, local state.Map) (state.Map, error) {
+	remote, err := exchangeMethod.CallAt(ctx, w.Transport, addr, node, local)
+	return remote, markForeignCluster(err)
 }
 
 // markForeignCluster wraps rpc.ErrWrongCluster errors so that they also match

@@ -35,7 +35,7 @@ func fairShare(r *Ring) float64 {
 func gained(from, to *Ring) int {
 	copies := 0
 	for _, m := range Diff(from, to) {
-		copies += len(m.Gain)
+		copies += len(m.Added)
 	}
 	return copies
 }
@@ -88,8 +88,9 @@ func ratios(t *testing.T, cfg Config, nodes, sets int) (join, leave float64) {
 	return float64(joinMoved) / float64(joinLeast), float64(leaveMoved) / float64(leaveLeast)
 }
 
-// TestMoves holds invariant 5. The numbers are means of few name sets; the limits leave room for that.
-func TestMoves(t *testing.T) {
+// TestMembershipChangesMoveFewPartitions holds invariant 5. The numbers are means of few name sets;
+// the limits leave room for that.
+func TestMembershipChangesMoveFewPartitions(t *testing.T) {
 	for _, c := range []struct {
 		nodes, sets int
 		limit       float64

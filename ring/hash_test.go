@@ -47,7 +47,7 @@ func golden(t *testing.T, name, text string) {
 	}
 }
 
-func TestHashFrozen(t *testing.T) {
+func TestGoldenHash(t *testing.T) {
 	var b strings.Builder
 	for _, c := range [][2]string{
 		{"", ""}, {"b", ""}, {"", "b"}, {"b", "k"}, {"default", "user:1"}, {"default", "user:2"}, {"sessions", "user:1"},
@@ -138,8 +138,8 @@ func TestPartitionRange(t *testing.T) {
 	}
 }
 
-// TestPlacementFrozen freezes the placement: nodes of different versions must agree on it.
-func TestPlacementFrozen(t *testing.T) {
+// TestGoldenPlacement freezes the placement: nodes of different versions must agree on it.
+func TestGoldenPlacement(t *testing.T) {
 	zoned := func(n, zones int) []Member {
 		members := equals(n, n)
 		for i := range members {
@@ -180,7 +180,7 @@ func TestPlacementFrozen(t *testing.T) {
 	golden(t, "placement.golden", b.String())
 }
 
-func TestPlacementHashFrozen(t *testing.T) {
+func TestGoldenPlacementHash(t *testing.T) {
 	ids := names(1, 7)
 	var b strings.Builder
 	for _, c := range []struct{ owners, pending, outgoing []NodeID }{

@@ -16,7 +16,7 @@ type placer struct {
 	members    int
 	width      int
 	rows       []candidate // each partition's candidates, best first; see rankMembers
-	zones      *zoning
+	zones      *zoneRules
 	quotas     []quota
 	targets    [][]uint16 // indexed by partition
 	load       []int      // number of partitions, indexed by member
@@ -34,7 +34,7 @@ func place(partitions, width int, members []Member) *placer {
 }
 
 func newPlacer(partitions, width int, members []Member) *placer {
-	zones := newZoning(members, width)
+	zones := newZoneRules(members, width)
 	quotas, rates := zones.quotas(partitions, width, members)
 	p := &placer{
 		partitions: partitions,
@@ -342,18 +342,18 @@ type step struct {
 // capacity fills the last vacancy.
 func (p *placer) augment(partition int) bool {
 	steps := []step{{partition: partition, prev: -1}}
-	tried := make([]bool, p.members)
+	visited := make([]bool, p.members)
 	for at := 0; at < len(steps); at++ {
 		set := p.remainingTargets(steps[at])
 		for _, c := range p.row(steps[at].partition) {
-			if tried[c.member] || !p.zones.allows(set, c.member) {
+			if visited[c.member] || !p.zones.allows(set, c.member) {
 				continue
 			}
 			if p.load[c.member] < p.quotas[c.member].ceiling {
 				p.applyPath(steps, at, c.member)
 				return true
 			}
-			tried[c.member] = true
+			visited[c.member] = true
 			for other := range p.partitions {
 				if slices.Contains(p.targets[other], c.member) && !pathContains(steps, at, other) {
 					steps = append(steps, step{partition: other, member: c.member, prev: at})
@@ -407,7 +407,7 @@ func (p *placer) overload(partition int) {
 			return
 		}
 	}
-	panic("ring: no eligible member for a partition that needs another target") // unreachable: the zone rules form a matroid of rank width
+	panic("ring: no eligible member for a partition that needs another target") // unreachable: a set of too few targets can always be extended; see zoneRules
 }
 
 // raiseToFloors moves partitions to members whose load is below their floor. It takes them from
@@ -424,20 +424,20 @@ func (p *placer) raiseToFloors() {
 	}
 }
 
-// takeOverPartition makes member a target of its best-ranked partition in which it can replace a
-// target whose load is at least minDonorLoad. If several targets qualify, it replaces the
-// worst-ranked one. It reports whether it found such a partition.
+// takeOverPartition moves one partition to member. It picks the member's best-ranked partition that
+// has a replaceable target with a load of at least minDonorLoad. If several targets qualify, it
+// replaces the worst-ranked one. It reports whether it found such a partition.
 func (p *placer) takeOverPartition(member uint16, minDonorLoad func(quota) int) bool {
 	var best candidate
 	partition, donor := -1, uint16(0)
 	for at := range p.partitions {
 		row := p.row(at)
-		own := slices.IndexFunc(row, func(c candidate) bool { return c.member == member })
-		if partition >= 0 && row[own].compare(best) > 0 || slices.Contains(p.targets[at], member) {
+		position := slices.IndexFunc(row, func(c candidate) bool { return c.member == member })
+		if partition >= 0 && row[position].compare(best) > 0 || slices.Contains(p.targets[at], member) {
 			continue
 		}
 		if from, ok := p.findDonor(at, member, minDonorLoad); ok {
-			best, partition, donor = row[own], at, from
+			best, partition, donor = row[position], at, from
 		}
 	}
 	if partition < 0 {
@@ -463,22 +463,22 @@ func (p *placer) findDonor(partition int, member uint16, minDonorLoad func(quota
 	return 0, false
 }
 
-// zoning holds the rules for spreading a partition's replicas over the zones of the non-draining
+// zoneRules holds the rules for spreading a partition's replicas over the zones of the non-draining
 // members. A zone holds at most maxPerZone replicas, and at most maxFullZones zones hold that many.
 // The replicas therefore lie in min(N, zones) distinct zones. If there are fewer than N zones,
 // their replica counts differ by at most one, unless a zone has too few members.
 //
 // The member sets that satisfy these rules are the independent sets of a matroid. Any such set with
 // fewer than N members can be extended, and choosing members greedily by score yields the best set.
-type zoning struct {
+type zoneRules struct {
 	zone         []int // zone index of each member, or -1 if the member is draining
 	sizes        []int // number of members in each zone
 	maxPerZone   int
 	maxFullZones int
 }
 
-func newZoning(members []Member, width int) *zoning {
-	z := &zoning{zone: make([]int, len(members)), maxFullZones: width}
+func newZoneRules(members []Member, width int) *zoneRules {
+	z := &zoneRules{zone: make([]int, len(members)), maxFullZones: width}
 	numbers := map[string]int{}
 	for i, m := range members {
 		if m.Draining {
@@ -498,48 +498,48 @@ func newZoning(members []Member, width int) *zoning {
 	// that places the last replica.
 	for {
 		z.maxPerZone++
-		room := 0
+		capacity := 0
 		for _, size := range z.sizes {
 			if size >= z.maxPerZone {
-				room++
+				capacity++
 			}
 		}
-		if room >= z.maxFullZones {
+		if capacity >= z.maxFullZones {
 			return z
 		}
-		z.maxFullZones -= room
+		z.maxFullZones -= capacity
 	}
 }
 
 // allows reports whether member i may be added to set, the current targets of a partition.
-func (z *zoning) allows(set []uint16, i uint16) bool {
+func (z *zoneRules) allows(set []uint16, i uint16) bool {
 	zone := z.zone[i]
 	if zone < 0 {
 		return false
 	}
-	same := 0
+	sameZone := 0
 	for _, member := range set {
 		if member == i {
 			return false
 		}
 		if z.zone[member] == zone {
-			same++
+			sameZone++
 		}
 	}
-	return same+1 < z.maxPerZone || same+1 == z.maxPerZone && z.fullZones(set) < z.maxFullZones
+	return sameZone+1 < z.maxPerZone || sameZone+1 == z.maxPerZone && z.fullZones(set) < z.maxFullZones
 }
 
 // fullZones returns the number of zones that have maxPerZone members in set.
-func (z *zoning) fullZones(set []uint16) int {
+func (z *zoneRules) fullZones(set []uint16) int {
 	full := 0
 	for at, member := range set {
-		same := 1
+		sameZone := 1
 		for _, earlier := range set[:at] {
 			if z.zone[earlier] == z.zone[member] {
-				same++
+				sameZone++
 			}
 		}
-		if same == z.maxPerZone {
+		if sameZone == z.maxPerZone {
 			full++
 		}
 	}
@@ -549,18 +549,18 @@ func (z *zoning) fullZones(set []uint16) int {
 // quotas returns each member's quota and score rate. The fair shares divide the min(N, nodes)
 // replicas of every partition by weight, subject to the zone rules and to at most one replica of a
 // partition per member.
-func (z *zoning) quotas(partitions, width int, members []Member) ([]quota, []uint64) {
+func (z *zoneRules) quotas(partitions, width int, members []Member) ([]quota, []uint64) {
 	quotas, rates := make([]quota, len(members)), make([]uint64, len(members))
 	var weights uint64
 	for zone, share := range divide(fraction{uint64(width), 1}, z.zoneRecipients(members)) {
-		inside := z.membersOf(zone)
-		recipients := make([]recipient, len(inside))
-		for at, i := range inside {
+		zoneMembers := z.membersOf(zone)
+		recipients := make([]recipient, len(zoneMembers))
+		for at, i := range zoneMembers {
 			recipients[at] = recipient{weight: uint64(members[i].Weight), maxShare: 1}
 			weights += recipients[at].weight
 		}
 		for at, f := range divide(share, recipients) {
-			i := inside[at]
+			i := zoneMembers[at]
 			quotas[i] = newQuota(partitions, f, members[i].slot())
 			rates[i] = f.rate()
 		}
@@ -571,7 +571,7 @@ func (z *zoning) quotas(partitions, width int, members []Member) ([]quota, []uin
 
 // zoneRecipients returns each zone's weight and its minimum and maximum number of replicas of a
 // partition.
-func (z *zoning) zoneRecipients(members []Member) []recipient {
+func (z *zoneRules) zoneRecipients(members []Member) []recipient {
 	recipients := make([]recipient, len(z.sizes))
 	for zone, size := range z.sizes {
 		recipients[zone].minShare, recipients[zone].maxShare = uint64(min(size, z.maxPerZone-1)), uint64(min(size, z.maxPerZone))
@@ -585,7 +585,7 @@ func (z *zoning) zoneRecipients(members []Member) []recipient {
 }
 
 // membersOf returns the indexes of the members in zone.
-func (z *zoning) membersOf(zone int) []int {
+func (z *zoneRules) membersOf(zone int) []int {
 	members := make([]int, 0, z.sizes[zone])
 	for i, of := range z.zone {
 		if of == zone {
@@ -595,9 +595,9 @@ func (z *zoning) membersOf(zone int) []int {
 	return members
 }
 
-// setDrainingRates gives each draining member the other members' average rate per unit of weight,
-// multiplied by its own weight.
-func (z *zoning) setDrainingRates(rates []uint64, weights uint64, members []Member) {
+// setDrainingRates sets the score rate of each draining member in proportion to its weight, using
+// the average rate per unit of weight of the other members.
+func (z *zoneRules) setDrainingRates(rates []uint64, weights uint64, members []Member) {
 	var sum uint64
 	for _, rate := range rates {
 		sum += rate

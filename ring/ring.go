@@ -296,8 +296,8 @@ func Partition(bucket, key string, partitions int) int {
 // Move describes how the targets of one partition differ between two rings.
 type Move struct {
 	Partition int
-	Gain      []NodeID // targets only in the new ring, in its preference order
-	Lose      []NodeID // targets only in the old ring, in its preference order
+	Added     []NodeID // targets only in the new ring, in its preference order
+	Removed   []NodeID // targets only in the old ring, in its preference order
 }
 
 // Diff returns a Move for each partition whose set of targets differs between the two rings, in
@@ -309,10 +309,10 @@ func Diff(from, to *Ring) []Move {
 	}
 	var moves []Move
 	for p := range from.cfg.Partitions {
-		gain := without(to.Targets(p), from.Targets(p))
-		lose := without(from.Targets(p), to.Targets(p))
-		if len(gain)+len(lose) > 0 {
-			moves = append(moves, Move{Partition: p, Gain: gain, Lose: lose})
+		added := without(to.Targets(p), from.Targets(p))
+		removed := without(from.Targets(p), to.Targets(p))
+		if len(added)+len(removed) > 0 {
+			moves = append(moves, Move{Partition: p, Added: added, Removed: removed})
 		}
 	}
 	return moves

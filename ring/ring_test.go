@@ -115,7 +115,7 @@ func sameRing(a, b *Ring) bool {
 		slices.Equal(a.load, b.load)
 }
 
-func TestMembersInAnyOrder(t *testing.T) {
+func TestPlacementIgnoresMemberOrder(t *testing.T) {
 	eachCluster(t, func(t *testing.T, rng *rand.Rand, cfg Config, members []Member) {
 		shuffled := slices.Clone(members)
 		rng.Shuffle(len(shuffled), func(i, j int) { shuffled[i], shuffled[j] = shuffled[j], shuffled[i] })
@@ -125,7 +125,7 @@ func TestMembersInAnyOrder(t *testing.T) {
 	})
 }
 
-func TestDrainingIsLikeLeaving(t *testing.T) {
+func TestDrainingMemberHasSameTargetsAsRemovedMember(t *testing.T) {
 	eachCluster(t, func(t *testing.T, _ *rand.Rand, cfg Config, members []Member) {
 		stay := slices.DeleteFunc(slices.Clone(members), func(m Member) bool { return m.Draining })
 		with, without := mustNew(t, cfg, members), mustNew(t, cfg, stay)
@@ -197,9 +197,9 @@ func TestDiff(t *testing.T) {
 		if i >= 0 {
 			m = moves[i]
 		}
-		kept := slices.DeleteFunc(slices.Clone(from.Targets(p)), func(id NodeID) bool { return slices.Contains(m.Lose, id) })
-		after := append(kept, m.Gain...)
-		if len(after) != 3 || !sameSet(after, to.Targets(p)) || i >= 0 && len(m.Gain) == 0 {
+		kept := slices.DeleteFunc(slices.Clone(from.Targets(p)), func(id NodeID) bool { return slices.Contains(m.Removed, id) })
+		after := append(kept, m.Added...)
+		if len(after) != 3 || !sameSet(after, to.Targets(p)) || i >= 0 && len(m.Added) == 0 {
 			t.Errorf("partition %d: %v and move %+v do not make %v", p, from.Targets(p), m, to.Targets(p))
 		}
 	}
@@ -216,8 +216,9 @@ func sameSet(a, b []NodeID) bool {
 	return slices.Equal(sort(a), sort(b))
 }
 
-// TestCapacity checks loads of members of different weights against a fair share worked out naively.
-func TestCapacity(t *testing.T) {
+// TestLoadIsProportionalToWeight checks loads of members of different weights against a fair share
+// worked out naively.
+func TestLoadIsProportionalToWeight(t *testing.T) {
 	for seed := range uint64(12) {
 		rng := rand.New(rand.NewPCG(seed, 1))
 		members := equals(int(seed), 3+rng.IntN(18))
@@ -234,11 +235,12 @@ func TestCapacity(t *testing.T) {
 	}
 }
 
-// TestQuotasHold: zones and weights of any kind never force a load above its bound or below its floor.
-func TestQuotasHold(t *testing.T) {
+// TestLoadStaysWithinQuotas: zones and weights of any kind never force a load above its bound or
+// below its floor.
+func TestLoadStaysWithinQuotas(t *testing.T) {
 	eachCluster(t, func(t *testing.T, _ *rand.Rand, cfg Config, members []Member) {
 		r := mustNew(t, cfg, members)
-		quotas, _ := newZoning(r.members, r.width).quotas(cfg.Partitions, r.width, r.members)
+		quotas, _ := newZoneRules(r.members, r.width).quotas(cfg.Partitions, r.width, r.members)
 		shares := 0.0
 		for i, q := range quotas {
 			shares += float64(q.share) / (1 << shareBits)

@@ -19,9 +19,9 @@ func replace(rng *rand.Rand, members []Member) (after []Member, successors map[N
 	return after, successors
 }
 
-// TestSlotsMoveNothingElse: the successors are where those were that they replaced, in every order, target list and load, and
-// whoever was not replaced stays where it was.
-func TestSlotsMoveNothingElse(t *testing.T) {
+// TestReplacementPreservesPlacement: the successors are where those were that they replaced, in
+// every order, target list and load, and whoever was not replaced stays where it was.
+func TestReplacementPreservesPlacement(t *testing.T) {
 	check := func(t *testing.T, rng *rand.Rand, cfg Config, members []Member) {
 		before := mustNew(t, cfg, members)
 		first, successors := replace(rng, members)

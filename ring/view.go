@@ -22,9 +22,9 @@ type Placement struct {
 	// Owners are the first N in-sync nodes in preference order, or all in-sync nodes if there are
 	// fewer. They form the read and write quorums.
 	//
-	// If the ring has fewer than N targets, all targets are in sync and some draining nodes are
-	// also in sync, there is one owner fewer, but never fewer owners than targets. This makes the
-	// draining nodes leave one at a time.
+	// There is one exception, which makes draining nodes leave a small cluster one at a time. If
+	// the ring has fewer than N targets, and all targets and some draining nodes are in sync, the
+	// number of owners is reduced by one. It never falls below the number of targets.
 	Owners []NodeID
 	// Pending are the nodes that are not yet in sync but are targets or have announced that they
 	// are bootstrapping the partition (see [MemberPartitions]), in preference order.
@@ -137,10 +137,10 @@ func NextView(prev *View, r *Ring, epoch uint64, partitionsOf func(NodeID) Membe
 	numInSync, numBootstrapping := make([]int, q), make([]int, q)
 	for i := range v.members {
 		h := &v.members[i]
-		for p := range bitset(h.InSync).below(q) {
+		for p := range bitset(h.InSync).elementsBelow(q) {
 			numInSync[p]++
 		}
-		for p := range bitset(h.Bootstrapping).below(q) {
+		for p := range bitset(h.Bootstrapping).elementsBelow(q) {
 			if h.isBootstrapping(p) {
 				numBootstrapping[p]++
 			}
@@ -169,13 +169,13 @@ func NextView(prev *View, r *Ring, epoch uint64, partitionsOf func(NodeID) Membe
 func (v *View) changedSince(prev *View) []bool {
 	changed := make([]bool, v.ring.cfg.Partitions)
 	for i := range v.members {
-		now, was := &v.members[i], &prev.members[i]
-		announced := now.Announcement != was.Announcement
-		if !announced && bytes.Equal(now.InSync, was.InSync) && bytes.Equal(now.Bootstrapping, was.Bootstrapping) {
+		cur, old := &v.members[i], &prev.members[i]
+		announced := cur.Announcement != old.Announcement
+		if !announced && bytes.Equal(cur.InSync, old.InSync) && bytes.Equal(cur.Bootstrapping, old.Bootstrapping) {
 			continue
 		}
 		for p := range changed {
-			if now.isInSync(p) != was.isInSync(p) || now.isBootstrapping(p) != was.isBootstrapping(p) || announced && now.isBootstrapping(p) {
+			if cur.isInSync(p) != old.isInSync(p) || cur.isBootstrapping(p) != old.isBootstrapping(p) || announced && cur.isBootstrapping(p) {
 				changed[p] = true
 			}
 		}
@@ -183,9 +183,10 @@ func (v *View) changedSince(prev *View) []bool {
 	return changed
 }
 
-// place computes the placement of partition p, given the number of members that are in sync and
-// that are bootstrapping. These members are almost always near the start of the preference list, so
-// the loop ends early and its cost does not depend on the cluster size.
+// place computes the placement of partition p. numInSync is the number of members that are in sync
+// for p, and numBootstrapping is the number that are bootstrapping it. The scan of the preference
+// list stops once it has found all of these members and all targets. They are almost always near
+// the start of the list, so the cost does not depend on the cluster size.
 func (v *View) place(p, numInSync, numBootstrapping int) Placement {
 	r := v.ring
 	inSync, pending, inSyncTargets := make([]NodeID, 0, numInSync), []NodeID{}, 0
@@ -430,8 +431,8 @@ type bitset []byte
 func (b bitset) set(i int)      { b[i/8] |= 1 << (i % 8) }
 func (b bitset) get(i int) bool { return i/8 < len(b) && b[i/8]>>(i%8)&1 != 0 }
 
-// below iterates over the elements of the set that are less than end.
-func (b bitset) below(end int) iter.Seq[int] {
+// elementsBelow iterates over the elements of the set that are less than end.
+func (b bitset) elementsBelow(end int) iter.Seq[int] {
 	return func(yield func(int) bool) {
 		for at, x := range b {
 			for ; x != 0; x &= x - 1 {

@@ -83,7 +83,7 @@ func (n *Node) advertiseCertifiedHost() error {
 	}
 	ctx, cancel := context.WithTimeout(context.Background(), lookupTimeout)
 	defer cancel()
-	i := slices.IndexFunc(hosts, func(h string) bool { return leadsToListener(ctx, h, cfg.HTTP) })
+	i := slices.IndexFunc(hosts, func(h string) bool { return resolvesToListener(ctx, h, cfg.HTTP) })
 	if i < 0 {
 		n.log.Warn("no host in the certificate leads to this node; renew the certificate for this machine, or set advertise_http", "http", cfg.AdvertiseHTTP, "hosts", hosts)
 		return nil
@@ -93,10 +93,10 @@ func (n *Node) advertiseCertifiedHost() error {
 	return nil
 }
 
-// leadsToListener reports whether host resolves only to this machine, and to an address that the
+// resolvesToListener reports whether host resolves only to this machine, and to an address that the
 // listen address includes. A name that resolves to loopback counts as the machine's own name,
 // because many systems list their host name that way in /etc/hosts.
-func leadsToListener(ctx context.Context, host, listen string) bool {
+func resolvesToListener(ctx context.Context, host, listen string) bool {
 	ips, err := net.DefaultResolver.LookupIP(ctx, "ip", host)
 	if err != nil || slices.ContainsFunc(ips, func(ip net.IP) bool { return !isOwnIP(ip) }) {
 		return false
@@ -112,8 +112,8 @@ func leadsToListener(ctx context.Context, host, listen string) bool {
 // isOwnIP reports whether ip belongs to this machine. It also reports true if the machine's
 // addresses cannot be listed.
 func isOwnIP(ip net.IP) bool {
-	own, err := net.InterfaceAddrs()
-	return err != nil || ip.IsLoopback() || slices.ContainsFunc(own, func(a net.Addr) bool {
+	localAddrs, err := net.InterfaceAddrs()
+	return err != nil || ip.IsLoopback() || slices.ContainsFunc(localAddrs, func(a net.Addr) bool {
 		n, ok := a.(*net.IPNet)
 		return ok && n.IP.Equal(ip)
 	})

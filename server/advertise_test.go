@@ -17,7 +17,7 @@ func TestAddressOfAnotherMachineIsNotAdvertised(t *testing.T) {
 	if err := n.loadCerts(); err != nil || n.cfg.AdvertiseHTTP != cfg.AdvertiseHTTP {
 		t.Errorf("the node advertises %s: %v", n.cfg.AdvertiseHTTP, err)
 	}
-	if own := sourceAddr(net.IPv4(127, 0, 0, 1)); !leadsToListener(t.Context(), own, ":4700") {
+	if own := sourceAddr(net.IPv4(127, 0, 0, 1)); !resolvesToListener(t.Context(), own, ":4700") {
 		t.Errorf("%s does not count as this machine's address", own)
 	}
 }

@@ -40,7 +40,21 @@ func (r registers) Decide(ctx context.Context, bucket, key string, c register.Ch
 }
 
 func (r registers) Empty(ctx context.Context, bucket string) (bool, error) {
-	return coordinator.Empty(ctx, r.n.lister.List, bucket, coordinator.LevelQuorum)
+	return coordinator.IsBucketEmpty(ctx, r.n.lister.List, bucket, coordinator.LevelQuorum)
+}
+
+func (r registers) ExpiringKeys(ctx context.Context, bucket, after string) (keys []string, next string, err error) {
+	page, err := r.n.lister.List(ctx, coordinator.ListRequest{Bucket: bucket, After: after, Limit: coordinator.MaxListLimit,
+		Consistency: coordinator.Consistency{Level: coordinator.LevelQuorum}})
+	for _, e := range page.Entries {
+		if e.Object.Siblings[0].ExpiresMS != 0 {
+			keys = append(keys, e.Ref.Key)
+		}
+	}
+	if page.More {
+		next = page.Next
+	}
+	return keys, next, err
 }
 
 func (r registers) EpochAbove(epoch uint64) error { return r.n.nextEpoch(epoch) }

@@ -45,7 +45,7 @@ func (b bucketChanges) ChangeBuckets(ctx context.Context, change registryChange)
 	// Refresh the map first. A change based on a stale map would be overridden by newer changes.
 	unresponsive := b.exchange(ctx, nil)
 	next, started, err := b.tryChange(ctx, change, unresponsive)
-	for errors.Is(err, errSuperseded) || errors.Is(err, bucket.ErrClosing) || errors.Is(err, bucket.ErrFull) && slices.ContainsFunc(g.Map().Buckets, bucket.Record.Unused) {
+	for errors.Is(err, errSuperseded) || errors.Is(err, bucket.ErrClosing) || errors.Is(err, bucket.ErrFull) && slices.ContainsFunc(g.Map().Buckets, bucket.Record.IsUnused) {
 		select {
 		case <-time.After(changeRetryDelay):
 		case <-ctx.Done():
@@ -93,18 +93,18 @@ func (b bucketChanges) AcceptLoss(ctx context.Context) (partitions int, pending 
 	affected := make(map[int]bool)
 	v := b.n.local.View()
 	for p := range v.Ring().Config().Partitions {
-		if _, doubted := slices.BinarySearch(v.PartitionsInDoubt(), p); doubted || v.LogLoss(p) == ring.MajorityLost {
+		if _, inDoubt := slices.BinarySearch(v.PartitionsInDoubt(), p); inDoubt || v.LogLoss(p) == ring.MajorityLost {
 			affected[p] = true
 		}
 	}
 	lostKeys := func(accept bool) (missing []ring.NodeID) {
-		answers, missing := callAll(ctx, b.n, func(ctx context.Context, id ring.NodeID) ([]uint32, error) {
+		replies, missing := callAll(ctx, b.n, func(ctx context.Context, id ring.NodeID) ([]uint32, error) {
 			if slices.Contains(pending, id) {
 				return nil, rpc.ErrUnreachable
 			}
 			return b.n.healer.LostPartitions(ctx, id, accept)
 		})
-		for _, partitions := range answers {
+		for _, partitions := range replies {
 			for _, p := range partitions {
 				affected[int(p)] = true
 			}

@@ -193,7 +193,7 @@ func TestRestartedNodeLearnsOfDropBeforeServing(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer func() { _ = g.Close() }()
-	if !back.local.Gone("b") {
+	if !back.local.IsDropped("b") {
 		t.Error("it serves a bucket that was dropped")
 	}
 	if m, err := back.loadMap(); err != nil || !m.Buckets.IsDropped("b") {

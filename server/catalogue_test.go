@@ -10,6 +10,7 @@ import (
 	"strconv"
 	"strings"
 	"testing"
+	"time"
 
 	"starling/server/catalogue"
 
@@ -18,6 +19,7 @@ import (
 	dto "github.com/prometheus/client_model/go"
 
 	"starling/internal/waittest"
+	"starling/store/bucket"
 )
 
 var update = flag.Bool("update", false, "write the catalogue of metrics anew")
@@ -30,6 +32,12 @@ func TestCatalogueIsWhatANodeExposes(t *testing.T) {
 	n := nodes[0]
 	if code, body := n.request("PUT", "/v1/buckets/b/keys/k?consistency=all", "v"); code != 204 {
 		t.Fatalf("PUT: %d %s", code, body)
+	}
+	_, _, err := bucketChanges{n.Node}.ChangeBuckets(t.Context(), func(g bucket.Registry) (bucket.Registry, error) {
+		return g.With(g.Declare("feed", bucket.Properties{Changes: time.Hour}, n.id))
+	})
+	if err != nil {
+		t.Fatal(err)
 	}
 	nodes[1].shut()
 	waittest.Eventually(t, "a hint", func() bool {

@@ -16,6 +16,7 @@ import (
 	"starling/internal/rpc"
 	"starling/internal/words"
 	"starling/ring"
+	"starling/store/bucket"
 )
 
 // mapRecord is the name of the store's metadata record that holds the cluster map.
@@ -107,7 +108,7 @@ func (n *Node) initialHandlers() []rpc.Handler {
 func (n *Node) handlers() []rpc.Handler {
 	return slices.Concat(
 		n.initialHandlers(), []rpc.Handler{antientropy.RepairMethod.Handle(n.handleRepair), n.forgetter.Handler(), hintedBucketsMethod.Handle(n.hintedBuckets)},
-		rpc.Delayed(slices.Concat(n.coord.Handlers(), n.observer.Handlers()), n.cfg.TestReplicaDelay), n.coord.DiagnosticHandlers(), n.lister.Handlers(), n.census.Handlers(),
+		rpc.WithDelay(slices.Concat(n.coord.Handlers(), n.observer.Handlers()), n.cfg.TestReplicaDelay), n.coord.DiagnosticHandlers(), n.lister.Handlers(), n.census.Handlers(), n.watcher.Handlers(), n.feeds.Handlers(),
 		n.source.Handlers(), n.exchanger.Handlers(), n.replica.Handlers(), n.purges.Handlers(), n.tracer.Handlers(), n.backups.Handlers(),
 		n.healer.Handlers(), []rpc.Handler{scrubMethod.Handle(n.handleScrub)},
 	)
@@ -240,34 +241,34 @@ func (n *Node) checkSettings(s state.Settings) error {
 // The peers' maps are merged before this node serves requests. This detects a stale data directory,
 // and prevents serving a bucket that was dropped while the node was down. Unresponsive peers do not
 // block the start, because gossip keeps retrying them. However, the node may reuse its previous
-// actors only if all members responded; see keepActors.
+// actors only if all members responded; see confirmActors.
 func (n *Node) checkPeers(ctx context.Context, saved state.Map) error {
 	ctx, cancel := context.WithTimeout(ctx, peerCheckTimeout)
 	defer cancel()
-	here := n.selfRecord().RPC
-	addrs := slices.DeleteFunc(slices.Clone(n.cfg.Join), func(addr string) bool { return addr == here })
+	selfAddr := n.selfRecord().RPC
+	addrs := slices.DeleteFunc(slices.Clone(n.cfg.Join), func(addr string) bool { return addr == selfAddr })
 	for _, m := range saved.Members {
 		if m.ID != n.id && m.State != state.Removed && !slices.Contains(addrs, m.RPC) {
 			addrs = append(addrs, m.RPC)
 		}
 	}
 	type response struct {
-		theirs state.Map
+		remote state.Map
 		err    error
 	}
 	responses, known := make(chan response, len(addrs)), saved.Summarize()
 	for _, addr := range addrs {
 		go func() {
-			theirs, err := n.checkPeer(ctx, addr, known)
-			responses <- response{theirs, err}
+			remote, err := n.checkPeer(ctx, addr, known)
+			responses <- response{remote, err}
 		}()
 	}
 	errs := []error{n.checkDuplicate(ctx, saved)}
 	all := true
 	for range addrs {
 		a := <-responses
-		all = all && len(a.theirs.Members) > 0
-		merged, err := state.Merge(n.peerMap, a.theirs)
+		all = all && len(a.remote.Members) > 0
+		merged, err := state.Merge(n.peerMap, a.remote)
 		if err == nil {
 			n.peerMap = merged
 		}
@@ -279,9 +280,9 @@ func (n *Node) checkPeers(ctx context.Context, saved state.Map) error {
 
 // checkPeer fetches the cluster map of the node at addr. It returns a zero map if there is no
 // response.
-func (n *Node) checkPeer(ctx context.Context, addr string, known *state.Summarized) (theirs state.Map, err error) {
+func (n *Node) checkPeer(ctx context.Context, addr string, known *state.Summarized) (remote state.Map, err error) {
 	saved := known.Map
-	theirs, err = n.maps.Fetch(ctx, addr, known)
+	remote, err = n.maps.Fetch(ctx, addr, known)
 	isMember := slices.ContainsFunc(saved.Members, func(m state.Member) bool { return m.RPC == addr })
 	switch {
 	case errors.Is(err, state.ErrNewerRelease):
@@ -298,7 +299,7 @@ func (n *Node) checkPeer(ctx context.Context, addr string, known *state.Summariz
 		n.log.Debug("peer did not respond to the startup check", "addr", addr, "err", err)
 		return state.Map{}, nil
 	}
-	return theirs, gossip.CheckRemoved(theirs, n.id)
+	return remote, gossip.CheckRemoved(remote, n.id)
 }
 
 // checkDuplicate returns an error if a node with this identity is still running at a previous,
@@ -318,19 +319,19 @@ func (n *Node) checkDuplicate(ctx context.Context, saved state.Map) error {
 		last.Name, n.id, last.RPC, n.cfg.DataDir)
 }
 
-// keepActors allows the store to reuse the actors from its last clean shutdown once two conditions
-// hold: no member had seen this boot number before it was published (see checkPeers), and a
-// majority has seen it since. Any copy of the directory that starts later is then detected, and no
-// copy that started earlier or concurrently can have used those actors. Otherwise every partition
-// gets a new actor, which is always safe but adds an entry to version vectors.
-func (n *Node) keepActors(ctx context.Context) error {
+// confirmActors allows the store to reuse the actors from its last clean shutdown once two
+// conditions hold: no member had seen this boot number before it was published (see checkPeers),
+// and a majority has seen it since. Any copy of the directory that starts later is then detected,
+// and no copy that started earlier or concurrently can have used those actors. Otherwise every
+// partition gets a new actor, which is always safe but adds an entry to version vectors.
+func (n *Node) confirmActors(ctx context.Context) error {
 	if !n.allResponded {
 		return nil
 	}
 	select {
 	case <-n.gossip.Load().IdentityConfirmed():
 		n.store.ConfirmIdentity()
-		n.actorsKept.Store(true)
+		n.actorsConfirmed.Store(true)
 		n.log.Debug("reusing the actors from the last clean shutdown")
 	case <-ctx.Done():
 	}
@@ -361,6 +362,10 @@ func (n *Node) loadMap() (state.Map, error) {
 		return state.Map{}, err
 	}
 	m, err := state.Decode(b)
+	if old, ok := errors.AsType[*bucket.RemovedModeError](err); ok {
+		return m, fmt.Errorf("%w: start the previous build, run \"starling export %s FILE\" and \"starling bucket drop %[2]s\", "+
+			"and then import the data into a bucket with conflicts=map", old, old.Bucket)
+	}
 	if err != nil {
 		return m, fmt.Errorf("decode cluster map in %s: %w", n.cfg.DataDir, err)
 	}
@@ -387,7 +392,20 @@ func (n *Node) apply() error {
 		return err
 	}
 	n.updateHandlers(verified)
+	if n.local.View() != nil && !n.isPlaced() {
+		close(n.placed)
+	}
 	return nil
+}
+
+// isPlaced reports whether the node's first view of the ring has taken effect.
+func (n *Node) isPlaced() bool {
+	select {
+	case <-n.placed:
+		return true
+	default:
+		return false
+	}
 }
 
 // applyLocked installs the buckets and the ring view of the current map. The caller must hold
@@ -414,6 +432,8 @@ func (n *Node) applyLocked() error {
 	if !slices.Equal(n.local.Buckets(), m.Buckets) {
 		n.local.SetBuckets(m.Buckets)
 		n.sweeper.Kick()
+		n.feeds.Kick()
+		n.watcher.Kick()
 		n.forgetter.Changed(m.Buckets)
 	}
 	// Update the prepared changes after the buckets. In the opposite order, writes to a bucket
@@ -426,12 +446,11 @@ func (n *Node) applyLocked() error {
 		n.memberRecords = len(m.Members)
 		n.clock.Kick()
 	}
-	if old := n.local.View(); old != v {
-		if n.local.SetView(v); old == nil {
-			close(n.placed)
-		}
+	if n.local.View() != v {
+		n.local.SetView(v)
 		n.bootstrapper.Kick()
 		n.exchanger.Kick()
+		n.watcher.Kick()
 	}
 	return nil
 }
@@ -452,11 +471,11 @@ func (n *Node) followMap(ctx context.Context) error {
 
 // exchange handles a peer's map exchange. It merges the peer's map, puts the result into effect,
 // and then returns it.
-func (n *Node) exchange(_ context.Context, theirs state.Map) (state.Map, error) {
+func (n *Node) exchange(_ context.Context, remote state.Map) (state.Map, error) {
 	if n.clusterAbandoned.Load() {
 		return state.Map{}, fmt.Errorf("%w: the node has stopped serving the cluster that it created, because another cluster lists its address as a member", rpc.ErrNotReady)
 	}
-	merged, err := n.gossip.Load().Merge(theirs)
+	merged, err := n.gossip.Load().Merge(remote)
 	if err != nil {
 		return merged, err
 	}

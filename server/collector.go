@@ -16,25 +16,25 @@ const (
 	// bumpsPerInterval is the maximum number of epoch increments per antientropy_interval. With the
 	// default interval, that is one every 5s.
 	bumpsPerInterval = 2
-	// restsPerAge sets the pause between tombstone purge passes to tombstones_min_age/restsPerAge,
-	// which is one minute by default. Without the pause, the collector would constantly increment
-	// the epoch and rescan tombstones that are too young to purge. The pause may delay a purge by
-	// the same amount.
-	restsPerAge = 60
+	// sweepsPerMinAge sets the pause between tombstone purge passes to
+	// tombstones_min_age/sweepsPerMinAge, which is one minute by default. Without the pause, the
+	// collector would constantly increment the epoch and rescan tombstones that are too young to
+	// purge. The pause may delay a purge by the same amount.
+	sweepsPerMinAge = 60
 )
 
 // assembleCollector creates the tombstone collector and the server that handles its requests.
 func (n *Node) assembleCollector() (err error) {
 	n.purges, err = antientropy.NewPurgeServer(antientropy.PurgeServerOptions{
-		Replica: n.local, Boot: n.store.Identity().Boot, Epoch: epoch{n}, BumpEvery: n.cfg.AntientropyInterval / bumpsPerInterval,
-		MinAge: n.cfg.TombstonesMinAge, Now: n.clock.Verified, Hold: n.exchanger.Hold,
+		Replica: n.local, Boot: n.store.Identity().Boot, Epoch: epoch{n}, BumpInterval: n.cfg.AntientropyInterval / bumpsPerInterval,
+		MinAge: n.cfg.TombstonesMinAge, Now: n.clock.VerifiedNow, Hold: n.exchanger.Hold,
 	})
 	if err != nil {
 		return err
 	}
 	n.collector, err = antientropy.NewCollector(antientropy.CollectorOptions{
-		Roster: roster{n}, Local: n.purges, Peers: n.transport,
-		Interval: n.cfg.AntientropyInterval, Rest: n.cfg.TombstonesMinAge / restsPerAge,
+		MemberList: memberList{n}, Local: n.purges, Peers: n.transport,
+		Interval: n.cfg.AntientropyInterval, SweepPause: n.cfg.TombstonesMinAge / sweepsPerMinAge,
 		PeerName: n.peerName, Logger: n.log, Metrics: n.registry,
 	})
 	return err
@@ -44,12 +44,12 @@ func (n *Node) assembleCollector() (err error) {
 // this indirection because it is created before the collector.
 func (n *Node) purgeBlockers() []purge.Blocker { return n.collector.Blockers() }
 
-// roster provides the member list that the purge protocol needs.
-type roster struct{ n *Node }
+// memberList provides the member list that the purge protocol needs.
+type memberList struct{ n *Node }
 
-func (r roster) Alive(id ring.NodeID) bool { return members(r).Alive(id) }
+func (r memberList) Alive(id ring.NodeID) bool { return members(r).Alive(id) }
 
-func (r roster) Members() (all []ring.NodeID, bumper ring.NodeID) {
+func (r memberList) Members() (all []ring.NodeID, bumper ring.NodeID) {
 	g := r.n.gossip.Load()
 	if g == nil {
 		return nil, bumper

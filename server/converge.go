@@ -20,7 +20,7 @@ func (n *Node) assembleExchange() (err error) {
 	if err != nil {
 		return err
 	}
-	n.replica, err = antientropy.NewReplicaServer(antientropy.ReplicaServerOptions{Replica: n.local, Meter: n.exchanger})
+	n.replica, err = antientropy.NewReplicaServer(antientropy.ReplicaServerOptions{Replica: n.local, ComparisonTracker: n.exchanger})
 	return err
 }
 
@@ -62,7 +62,7 @@ type allMembers struct{ n *Node }
 // callAll runs call concurrently for every member. It returns the responses and the members for
 // which the call failed.
 func callAll[T any](ctx context.Context, n *Node, call func(ctx context.Context, id ring.NodeID) (T, error)) (responses map[ring.NodeID]T, missing []ring.NodeID) {
-	all, _ := roster{n}.Members()
+	all, _ := memberList{n}.Members()
 	return rpc.Gather(ctx, all, call)
 }
 
@@ -76,16 +76,16 @@ func (e allMembers) Reports(ctx context.Context) (reports map[ring.NodeID]antien
 }
 
 func (e allMembers) Repair(ctx context.Context, req antientropy.RepairRequest, local bool) (map[ring.NodeID]antientropy.RepairStatus, error) {
-	own, err := e.n.exchanger.Repair(req)
+	localStatus, err := e.n.exchanger.Repair(req)
 	if err != nil {
 		return nil, err
 	}
 	if local {
-		return map[ring.NodeID]antientropy.RepairStatus{e.n.id: own}, nil
+		return map[ring.NodeID]antientropy.RepairStatus{e.n.id: localStatus}, nil
 	}
-	begun := e.repairs(ctx, &req)
-	begun[e.n.id] = own
-	return begun, nil
+	started := e.repairs(ctx, &req)
+	started[e.n.id] = localStatus
+	return started, nil
 }
 
 func (e allMembers) RepairStatuses(ctx context.Context) map[ring.NodeID]antientropy.RepairStatus {
@@ -95,11 +95,11 @@ func (e allMembers) RepairStatuses(ctx context.Context) map[ring.NodeID]antientr
 // repairs sends a repair request to all other members and returns each member's status. The local
 // node only reports its status.
 func (e allMembers) repairs(ctx context.Context, start *antientropy.RepairRequest) map[ring.NodeID]antientropy.RepairStatus {
-	answers, _ := callAll(ctx, e.n, func(ctx context.Context, id ring.NodeID) (antientropy.RepairStatus, error) {
+	replies, _ := callAll(ctx, e.n, func(ctx context.Context, id ring.NodeID) (antientropy.RepairStatus, error) {
 		if id == e.n.id {
 			return e.n.exchanger.RepairStatus(), nil
 		}
 		return antientropy.RepairMethod.Call(ctx, e.n.transport, id, start)
 	})
-	return answers
+	return replies
 }

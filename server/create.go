@@ -81,13 +81,13 @@ func (n *Node) checkJoined() error {
 	if call, ok := n.misdirected.within(n.quietTime); ok || n.clusterAbandoned.Load() {
 		return n.misdirectedError(call)
 	}
-	if why := n.waitReason.Load(); why != nil {
-		return *why
+	if reason := n.waitReason.Load(); reason != nil {
+		return *reason
 	}
 	return errors.New("the node is looking for its cluster")
 }
 
-func (n *Node) setWaitReason(why error) { n.waitReason.Store(&why) }
+func (n *Node) setWaitReason(reason error) { n.waitReason.Store(&reason) }
 
 // misdirectedError returns an error that explains a misdirected call and how to resolve it.
 func (n *Node) misdirectedError(call rpc.MisdirectedCall) error {
@@ -145,7 +145,7 @@ func (n *Node) canAbandon(m state.Map) bool {
 		return false
 	}
 	for p := range m.Settings.Partitions {
-		if held, err := n.store.Holds(p); held || err != nil {
+		if hasData, err := n.store.HasPartition(p); hasData || err != nil {
 			return false
 		}
 	}
@@ -153,10 +153,10 @@ func (n *Node) canAbandon(m state.Map) bool {
 }
 
 // exchangeAsNewcomer handles map exchanges from other new nodes while this node has no cluster.
-func (n *Node) exchangeAsNewcomer(_ context.Context, theirs state.Map) (state.Map, error) {
+func (n *Node) exchangeAsNewcomer(_ context.Context, remote state.Map) (state.Map, error) {
 	_, misdirected := n.misdirected.within(n.quietTime)
 	switch {
-	case !theirs.Settings.IsZero():
+	case !remote.Settings.IsZero():
 		return state.Map{}, fmt.Errorf("%w: the node has not joined a cluster yet", rpc.ErrNotReady)
 	case misdirected:
 		return state.Map{}, fmt.Errorf("%w: the node's address belongs to a member of another cluster", rpc.ErrNotReady)
@@ -174,22 +174,22 @@ func (n *Node) checkQuiet(period time.Duration) error {
 	if call, ok := n.misdirected.within(period); ok {
 		return n.misdirectedError(call)
 	}
-	if left := period - time.Since(n.started); left > 0 {
-		return fmt.Errorf("waiting another %v for calls from an existing cluster before serving a new one", left.Round(time.Second))
+	if remaining := period - time.Since(n.started); remaining > 0 {
+		return fmt.Errorf("waiting another %v for calls from an existing cluster before serving a new one", remaining.Round(time.Second))
 	}
 	return nil
 }
 
 // onJoinWait records why [gossip.Join] is still waiting.
-func (n *Node) onJoinWait(why error) {
-	n.setWaitReason(fmt.Errorf("no cluster found at the join addresses yet: %w", why))
+func (n *Node) onJoinWait(reason error) {
+	n.setWaitReason(fmt.Errorf("no cluster found at the join addresses yet: %w", reason))
 }
 
 // resumeAbandoned checks whether a previous run abandoned this node's cluster. If so, it blocks
 // until no other cluster is calling this address, and then clears the abandoned marker.
 func (n *Node) resumeAbandoned(ctx context.Context) error {
-	mark, err := n.store.LoadMeta(abandonedRecord)
-	if err != nil || len(mark) == 0 {
+	record, err := n.store.LoadMeta(abandonedRecord)
+	if err != nil || len(record) == 0 {
 		return err
 	}
 	if err := n.awaitQuiet(ctx, n.quietTime); err != nil {
@@ -228,9 +228,9 @@ func (n *Node) quietPeriod(self state.Member) time.Duration {
 // other machines and --bootstrap is not set, it blocks until ctx is done instead.
 func (n *Node) createStandalone(ctx context.Context, self state.Member) (state.Map, error) {
 	if !isLoopback(self.RPC) && !n.cfg.Bootstrap {
-		why := fmt.Errorf("%s is empty and this node is reachable from other machines, so it may be a member that lost its disk: "+"restart it with --join to join an existing cluster, or with --bootstrap to create a new one", n.cfg.DataDir)
-		n.log.Warn("waiting for --join or --bootstrap", "why", why)
-		n.setWaitReason(why)
+		reason := fmt.Errorf("%s is empty and this node is reachable from other machines, so it may be a member that lost its disk: "+"restart it with --join to join an existing cluster, or with --bootstrap to create a new one", n.cfg.DataDir)
+		n.log.Warn("waiting for --join or --bootstrap", "why", reason)
+		n.setWaitReason(reason)
 		<-ctx.Done()
 		return state.Map{}, context.Cause(ctx)
 	}
@@ -243,12 +243,12 @@ func (n *Node) createStandalone(ctx context.Context, self state.Member) (state.M
 // createForJoinList returns the function that [gossip.Join] calls to create a cluster when every
 // node in the join list is new.
 func (n *Node) createForJoinList(self state.Member) func(context.Context, func(context.Context) error) (state.Map, error) {
-	return func(ctx context.Context, alone func(context.Context) error) (state.Map, error) {
+	return func(ctx context.Context, checkStillNew func(context.Context) error) (state.Map, error) {
 		if err := n.checkQuiet(n.quietPeriod(self)); err != nil {
 			return state.Map{}, err
 		}
 		n.committed.Store(true)
-		if err := alone(ctx); err != nil {
+		if err := checkStillNew(ctx); err != nil {
 			n.committed.Store(false)
 			return state.Map{}, err
 		}
@@ -267,9 +267,9 @@ func (n *Node) create(self state.Member) (state.Map, error) {
 	if err == nil {
 		n.created = time.Now()
 		n.log.Info("created a cluster", "settings", s.String(), "max_nodes", ring.MaxMembers)
-		if even := s.Ring().MaxBalancedMembers(); even < ring.MaxMembers {
+		if maxBalanced := s.Ring().MaxBalancedMembers(); maxBalanced < ring.MaxMembers {
 			n.log.Info(fmt.Sprintf("%d partitions balance the load well on up to %d nodes; the count is fixed, so create clusters that will grow to twice that size with --partitions %d",
-				s.Partitions, even, ring.PartitionsFor(min(2*even, ring.MaxMembers))))
+				s.Partitions, maxBalanced, ring.PartitionsFor(min(2*maxBalanced, ring.MaxMembers))))
 		}
 	}
 	return m, err

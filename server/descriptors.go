@@ -17,9 +17,14 @@ func descriptors() (open, limit int) {
 // process's file descriptor limit. It sets aside reservedDescriptors, or half of the limit if that
 // is less.
 func connectionLimit(wanted int, descriptors uint64) int {
-	room := descriptors - min(reservedDescriptors, descriptors/2)
-	return int(max(1, min(uint64(wanted), room)))
+	available := descriptors - min(reservedDescriptors, descriptors/2)
+	return int(max(1, min(uint64(wanted), available)))
 }
+
+// waiterLimit returns the number of requests that may wait for a key to change. A waiting request
+// needs little more memory than its connection, which the memory budget already covers. A quarter of
+// the connections is left for other requests.
+func waiterLimit(connections int) int { return max(1, connections/4*3) }
 
 // clientConnections computes, logs and returns the connection limit for each protocol that this
 // node serves.

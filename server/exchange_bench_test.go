@@ -23,7 +23,7 @@ type benchReplica struct {
 	server *antientropy.ReplicaServer
 }
 
-func (r *benchReplica) Compared(ring.NodeID, uint32, bool) {}
+func (r *benchReplica) RecordComparison(ring.NodeID, uint32, bool) {}
 
 func (r *benchReplica) Admits(ring.NodeID, uint32, bool) bool { return true }
 
@@ -50,7 +50,7 @@ func benchReplicas(b *testing.B) (mine, theirs *benchReplica) {
 		copies.SetView(view)
 		rep := &benchReplica{id: id, view: view, store: s}
 		rep.server, err = antientropy.NewReplicaServer(antientropy.ReplicaServerOptions{
-			Replica: copies, Meter: rep,
+			Replica: copies, ComparisonTracker: rep,
 		})
 		if err != nil {
 			b.Fatal(err)
@@ -93,7 +93,7 @@ func benchCompare(b *testing.B, differing int) {
 	for k := range differing * benchPartitions {
 		write(b, 2, k, theirs)
 	}
-	want := []antientropy.Verdict{antientropy.VerdictEqual, antientropy.VerdictListed}[differing]
+	want := []antientropy.CompareResult{antientropy.CompareEqual, antientropy.CompareListed}[differing]
 	b.ReportAllocs()
 	for p := uint32(0); b.Loop(); p = (p + antientropy.MaxSketches) % benchPartitions {
 		req := antientropy.CompareRequest{From: mine.id, Inner: true, Salt: uint64(p)}
@@ -122,8 +122,8 @@ func benchCompare(b *testing.B, differing int) {
 			b.Fatal(err)
 		}
 		for _, a := range answers {
-			if a.Verdict != want {
-				b.Fatalf("verdict %d, want %d", a.Verdict, want)
+			if a.Result != want {
+				b.Fatalf("verdict %d, want %d", a.Result, want)
 			}
 		}
 	}

@@ -19,7 +19,7 @@ func (n *Node) expiries() (all []diagnosis.Expiry) {
 	}
 	addChain := func(kind diagnosis.CredentialKind, chain []*x509.Certificate) {
 		for i, c := range chain {
-			e := diagnosis.Expiry{Kind: kind, Left: max(0, time.Until(c.NotAfter)), Lifetime: c.NotAfter.Sub(c.NotBefore)}
+			e := diagnosis.Expiry{Kind: kind, Remaining: max(0, time.Until(c.NotAfter)), Lifetime: c.NotAfter.Sub(c.NotBefore)}
 			if i > 0 {
 				e.CA = c.Subject.String()
 			}
@@ -31,7 +31,7 @@ func (n *Node) expiries() (all []diagnosis.Expiry) {
 	for _, u := range n.guard.RecentUses() {
 		e := diagnosis.Expiry{
 			Kind: diagnosis.ClientCertificate, User: u.User, ID: u.Credential, CA: u.CA,
-			Left: max(0, time.Until(time.UnixMilli(u.ExpiresMS))), Lifetime: u.Lifetime, Idle: max(0, time.Since(time.UnixMilli(u.UsedMS))),
+			Remaining: max(0, time.Until(time.UnixMilli(u.ExpiresMS))), Lifetime: u.Lifetime, Idle: max(0, time.Since(time.UnixMilli(u.UsedMS))),
 		}
 		if u.Method == auth.ByToken {
 			e.Kind = diagnosis.Token
@@ -64,7 +64,7 @@ func (c expiryCollector) Collect(ch chan<- prometheus.Metric) {
 		first := math.Inf(1)
 		for _, e := range all {
 			if e.Kind == diagnosis.CredentialKind(kind) && (e.User == "" || e.IsNear()) {
-				first = min(first, e.Left.Seconds())
+				first = min(first, e.Remaining.Seconds())
 			}
 		}
 		ch <- prometheus.MustNewConstMetric(expiryDesc, prometheus.GaugeValue, first, label)

@@ -169,7 +169,7 @@ func TestDamageAtEveryReplica(t *testing.T) {
 					}
 					return err == nil
 				})
-				if named := p.healer.Lost().Keys; len(named) != 1 || named[0].Key != "k09" {
+				if named := p.healer.LostKeys().Keys; len(named) != 1 || named[0].Key != "k09" {
 					t.Errorf("%s has lost %v", p.cfg.Name, named)
 				}
 			}
@@ -194,7 +194,7 @@ func TestDamageAtEveryReplica(t *testing.T) {
 			waittest.Eventually(t, "n4 to own the partition", func() bool {
 				return slices.Contains(joined.local.View().Placement(0).Owners, joined.id)
 			})
-			if named := joined.healer.Lost().Keys; len(named) != 1 || named[0].Key != "k09" {
+			if named := joined.healer.LostKeys().Keys; len(named) != 1 || named[0].Key != "k09" {
 				t.Fatalf("the new owner has lost %v", named)
 			}
 			if code, body := joined.request("GET", path(lost)+"?consistency=one", ""); code < 500 && mode == "siblings" {
@@ -204,7 +204,7 @@ func TestDamageAtEveryReplica(t *testing.T) {
 			n.eventuallyReads("/v1/health", 200, "b/k09")
 			waittest.Eventually(t, "the loss to be accepted", func() bool {
 				n.request("POST", "/v1/cluster/accept-loss", "")
-				return !slices.ContainsFunc(nodes, func(p *proc) bool { return len(p.healer.Lost().Keys) > 0 })
+				return !slices.ContainsFunc(nodes, func(p *proc) bool { return len(p.healer.LostKeys().Keys) > 0 })
 			})
 			n.eventuallyReads(path(lost), 404, "")
 		})
@@ -239,7 +239,7 @@ func damageTables(t *testing.T, dir string) {
 }
 
 // In a small store, the node's own records share a block with its keys.
-func TestANodeWithDamagedRecordsStartsAndHeals(t *testing.T) {
+func TestNodeWithDamagedRecordsStartsAndHeals(t *testing.T) {
 	t.Parallel()
 	nodes := form(t, 3, "STARLING_PARTITIONS=16")
 	if status, text := nodes[0].insist("PUT", "/v1/buckets/b/keys/k?consistency=all", "v"); status != 204 {
@@ -285,7 +285,7 @@ func TestMemberRecoversLostTable(t *testing.T) {
 				}
 				return err == nil && p.metric("starling_store_damage_healed_total") > 0 && len(p.store.Damaged()) == 0
 			})
-			if lost := p.healer.Lost().Partitions(); len(lost) > 0 {
+			if lost := p.healer.LostKeys().Partitions(); len(lost) > 0 {
 				t.Errorf("keys are lost in the partitions %v", lost)
 			}
 		})

@@ -22,32 +22,32 @@ var perNodeSettings = []string{"name", "data_dir", "http", "rpc", "gossip", "red
 // assembleObserver creates the component that evaluates the cluster's health.
 func (n *Node) assembleObserver() error {
 	identity := n.store.Identity()
-	fixed := diagnosis.Sample{Boot: identity.Boot, Crashed: !identity.Clean && !identity.Created, Version: n.version, HintLimitBytes: n.cfg.HintsMaxBytes}
+	base := diagnosis.Sample{Boot: identity.Boot, Crashed: !identity.Clean && !identity.Created, Version: n.version, HintLimitBytes: n.cfg.HintsMaxBytes}
 	if commit := revision(); len(commit) >= 7 && !strings.Contains(n.version, commit[:7]) {
-		fixed.Version += " " + commit[:7]
+		base.Version += " " + commit[:7]
 	}
 	for _, s := range n.cfg.Settings() {
 		if !slices.Contains(perNodeSettings, s.Name) {
-			fixed.Settings += s.Name + "=" + s.Value + "\n"
+			base.Settings += s.Name + "=" + s.Value + "\n"
 		}
 	}
 	n.observer = observer.New(observer.Options{
 		Self: n.id, Name: n.cfg.Name, Boot: identity.Boot, Transport: n.transport,
-		Cluster: n.observedCluster, Sample: func() diagnosis.Sample { return n.sample(fixed) },
-		Settings: fixed.Settings, Alive: cluster{n}.Alive,
+		Cluster: n.observedCluster, Sample: func() diagnosis.Sample { return n.sample(base) },
+		Settings: base.Settings, Alive: cluster{n}.Alive,
 		Ping: func(ctx context.Context, id ring.NodeID) bool {
 			_, err := n.gossip.Load().Ping(ctx, id)
 			return err == nil
 		},
-		Now: n.wall, Logger: n.log,
+		Now: n.wallTime, Logger: n.log,
 	})
 	return n.registry.Register(n.observer)
 }
 
 // observedCluster returns this node's view of the cluster for health evaluation.
 func (n *Node) observedCluster() diagnosis.Cluster {
-	if why := n.checkJoined(); why != nil {
-		return diagnosis.Cluster{WaitReason: why.Error()}
+	if reason := n.checkJoined(); reason != nil {
+		return diagnosis.Cluster{WaitReason: reason.Error()}
 	}
 	m, view := n.gossip.Load().Map(), n.local.View()
 	if view == nil {
@@ -83,19 +83,19 @@ func (n *Node) sample(s diagnosis.Sample) diagnosis.Sample {
 	n.sampleSecurity(&s)
 	n.sampleBackups(&s)
 	s.Total.Traffic = n.api.Traffic()
-	s.Total.Freezes, s.Total.Frozen = n.coord.Pauses()
+	s.Total.Pauses, s.Total.PauseTime = n.coord.Pauses()
 	s.Connections, s.ConnectionLimit = n.api.Connections()
 	s.Descriptors, s.DescriptorLimit = n.machine.Descriptors()
 
 	progress := n.bootstrapper.Progress()
 	s.Total.Transferred = uint64(progress.BytesDone) + uint64(progress.InSync)
 	var until time.Time
-	if s.Pace, until = n.transferLimit.Now(); !until.IsZero() {
-		s.PacedFor = time.Until(until)
+	if s.TransferLimit, until = n.transferLimit.Current(); !until.IsZero() {
+		s.TransferLimitRemaining = time.Until(until)
 	}
 	if n.cfg.AntientropyEnabled {
-		oldest, _ := n.exchanger.Oldest()
-		s.OldestProof = max(0, oldest-n.cfg.AntientropyInterval)
+		oldest, _ := n.exchanger.OldestComparison()
+		s.ComparisonOverdue = max(0, oldest-n.cfg.AntientropyInterval)
 	}
 	s.DroppedHints = n.exchanger.DroppedHints()
 	s.PurgeBlocked = len(n.collector.Blockers()) > 0
@@ -108,8 +108,8 @@ func (n *Node) sample(s diagnosis.Sample) diagnosis.Sample {
 // sampleLostKeys reports the keys that no replica could restore. If security is on, it omits their
 // names, because a user who may read health reports may not be allowed to see keys.
 func (n *Node) sampleLostKeys(s *diagnosis.Sample) {
-	lost := n.healer.Lost()
-	s.LostKeys, s.UnnamedLosses = len(lost.Keys), len(lost.Unnamed)
+	lost := n.healer.LostKeys()
+	s.LostKeys, s.UnknownKeyPartitions = len(lost.Keys), len(lost.UnknownKeyPartitions)
 	if n.cfg.Security != certs.Off {
 		return
 	}

@@ -29,9 +29,9 @@ func (h host) Report() client.Node {
 	return r
 }
 
-// Reach implements [httpapi.Host]. It probes all members concurrently, with one UDP ping and one
-// RPC each.
-func (h host) Reach(ctx context.Context) []httpapi.Reachability {
+// ProbeMembers implements [httpapi.Host]. It probes all members concurrently, with one UDP ping and
+// one RPC each.
+func (h host) ProbeMembers(ctx context.Context) []httpapi.Reachability {
 	g := h.n.gossip.Load()
 	if g == nil {
 		return nil
@@ -45,11 +45,11 @@ func (h host) Reach(ctx context.Context) []httpapi.Reachability {
 	var probes sync.WaitGroup
 	for i := range results {
 		result := &results[i]
-		probes.Go(func() { result.UDP.Took, result.UDP.Err = g.Ping(ctx, result.Node) })
+		probes.Go(func() { result.UDP.RTT, result.UDP.Err = g.Ping(ctx, result.Node) })
 		probes.Go(func() {
 			start := time.Now()
 			result.RPC.Err = rpc.Ping(ctx, h.n.transport, result.Node)
-			result.RPC.Took = time.Since(start)
+			result.RPC.RTT = time.Since(start)
 			if errors.Is(result.RPC.Err, context.DeadlineExceeded) {
 				result.RPC.Err = errors.New("timed out waiting for a response")
 			}

@@ -74,13 +74,13 @@ func (b bucketChanges) startIncarnations(ctx context.Context, change registryCha
 	}
 	before := g.Map()
 	for _, r := range prepared {
-		if was := before.Buckets.Find(r.Name); isLinearizable(r) && !was.Declared {
+		if old := before.Buckets.Find(r.Name); isLinearizable(r) && !old.Declared {
 			// Abort if a concurrent drop has prepared the same incarnation number. It would allow
 			// non-linearizable writes to the new incarnation.
 			if slices.ContainsFunc(before.Prepared(), func(o bucket.Record) bool { return o.StoredName() == r.StoredName() && !isLinearizable(o) }) {
 				return nil, errSuperseded
 			}
-			if err := b.checkEmpty(ctx, was); err != nil {
+			if err := b.checkEmpty(ctx, old); err != nil {
 				return nil, err
 			}
 		}
@@ -92,12 +92,12 @@ func (b bucketChanges) startIncarnations(ctx context.Context, change registryCha
 		}
 		next = slices.Clone(next)
 		for i, r := range next {
-			was := current.Find(r.Name)
-			if r.Incarnation == was.Incarnation {
+			old := current.Find(r.Name)
+			if r.Incarnation == old.Incarnation {
 				continue
 			}
 			next[i].Incarnation = prepared.Find(r.Name).Incarnation
-			if next[i].Incarnation <= was.Incarnation || was.Incarnation != before.Buckets.Find(r.Name).Incarnation {
+			if next[i].Incarnation <= old.Incarnation || old.Incarnation != before.Buckets.Find(r.Name).Incarnation {
 				return nil, errSuperseded
 			}
 		}
@@ -151,9 +151,9 @@ func (b bucketChanges) withdraw() error {
 // withdrawAbandoned runs until ctx is done. It clears prepared bucket changes that were left in the
 // cluster map by a crash or by a failed call to withdraw.
 func (b bucketChanges) withdrawAbandoned(ctx context.Context) error {
-	const recheckEvery, retryAfter = 30 * time.Second, 200 * time.Millisecond
-	for wait := recheckEvery; sleep.OrWake(ctx, wait, b.n.abandoned) == nil; {
-		wait = recheckEvery
+	const recheckInterval, retryAfter = 30 * time.Second, 200 * time.Millisecond
+	for wait := recheckInterval; sleep.OrWake(ctx, wait, b.n.abandoned) == nil; {
+		wait = recheckInterval
 		if err := b.withdraw(); err != nil {
 			b.n.log.Debug("failed to withdraw an unfinished change of buckets", "err", err)
 			wait = retryAfter
@@ -167,7 +167,7 @@ func (b bucketChanges) withdrawAbandoned(ctx context.Context) error {
 // partition's owners.
 func (b bucketChanges) checkQuorum(started bucket.Registry, missing []ring.NodeID) error {
 	if len(missing) > 0 && slices.ContainsFunc(started, isLinearizable) {
-		return fmt.Errorf("%w: making a bucket linearizable needs every member, and %s did not respond", bucket.ErrNoQuorum, b.names(missing))
+		return fmt.Errorf("%w: making a bucket linearizable needs every member, and %s did not respond", bucket.ErrNoQuorum, b.formatNames(missing))
 	}
 	if err := b.checkMajorities(missing); err != nil {
 		return fmt.Errorf("%w: %w", bucket.ErrNoQuorum, err)
@@ -179,21 +179,21 @@ func (b bucketChanges) checkQuorum(started bucket.Registry, missing []ring.NodeI
 // its owners. Partitions that have no owners are ignored, because they cannot acknowledge strict
 // quorum writes.
 func (b bucketChanges) checkMajorities(missing []ring.NodeID) error {
-	v, short := b.n.local.View(), 0
+	v, withoutMajority := b.n.local.View(), 0
 	for p := range b.n.partitions() {
 		owners := v.Placement(p).Owners
 		present := slices.DeleteFunc(slices.Clone(owners), func(id ring.NodeID) bool { return slices.Contains(missing, id) })
 		if len(owners) > 0 && len(present) < ring.Majority(len(owners)) {
-			short++
+			withoutMajority++
 		}
 	}
-	if short > 0 {
-		return fmt.Errorf("without %s, there is no majority of owners for %s", b.names(missing), words.Count(short, "partition"))
+	if withoutMajority > 0 {
+		return fmt.Errorf("without %s, there is no majority of owners for %s", b.formatNames(missing), words.Count(withoutMajority, "partition"))
 	}
 	return nil
 }
 
-func (b bucketChanges) names(ids []ring.NodeID) string {
+func (b bucketChanges) formatNames(ids []ring.NodeID) string {
 	var names []string
 	for _, id := range ids {
 		names = append(names, b.n.peerName(id))
@@ -214,14 +214,14 @@ func (b bucketChanges) checkEmpty(ctx context.Context, r bucket.Record) error {
 		return hintedBucketsMethod.Call(ctx, b.n.transport, id, struct{}{})
 	})
 	if len(missing) > 0 {
-		return fmt.Errorf("%w: %s did not report on hints", bucket.ErrNoQuorum, b.names(missing))
+		return fmt.Errorf("%w: %s did not report on hints", bucket.ErrNoQuorum, b.formatNames(missing))
 	}
 	for id, stored := range hinted {
 		if slices.Contains(stored, r.StoredName()) {
 			return fmt.Errorf("%w: %s holds hints with writes to %s", bucket.ErrNotEmpty, b.n.peerName(id), r.Name)
 		}
 	}
-	switch empty, err := coordinator.Empty(ctx, b.n.lister.List, r.StoredName(), coordinator.LevelAll); {
+	switch empty, err := coordinator.IsBucketEmpty(ctx, b.n.lister.List, r.StoredName(), coordinator.LevelAll); {
 	case errors.Is(err, replica.ErrGone):
 		return errSuperseded
 	// Do not wrap err. A wrapped timeout would be reported as an unknown outcome, but nothing has

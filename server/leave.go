@@ -55,7 +55,7 @@ func (n *Node) leaveBlocker() string {
 		pausedNote = ", while transfers are paused"
 	}
 	if votes := v.OwnedBy(n.id) + len(v.Outgoing(n.id)); votes > 0 {
-		return words.Count(votes, "partition") + " until others hold " + words.Form(votes, "it", "them") + pausedNote
+		return words.Count(votes, "partition") + " until others hold " + words.ChooseForm(votes, "it", "them") + pausedNote
 	}
 	if rows := n.reclaimer.Remaining(); rows > 0 {
 		return words.Count(rows, "partition") + " for a last comparison with the owners" + pausedNote
@@ -63,12 +63,15 @@ func (n *Node) leaveBlocker() string {
 	if hints := n.hintCount(); hints > 0 {
 		return words.Count(hints, "hint") + " to be delivered or handed off"
 	}
+	if n.feeds.DelaysLeave() {
+		return "the readers of change feeds to reach the end of its journals"
+	}
 	return ""
 }
 
 // leave waits until this node is in the Leaving state and has transferred all of its data. It then
 // stops the client-facing components with errLeft, after which Run calls depart.
-func (n *Node) leave(ctx context.Context, stopFront context.CancelCauseFunc) error {
+func (n *Node) leave(ctx context.Context, stopFrontend context.CancelCauseFunc) error {
 	ticker := time.NewTicker(leavePollInterval)
 	defer ticker.Stop()
 	var loggedAt time.Time
@@ -84,7 +87,7 @@ func (n *Node) leave(ctx context.Context, stopFront context.CancelCauseFunc) err
 		blocker := n.leaveBlocker()
 		if blocker == "" {
 			n.log.Info("handoff complete, shutting down")
-			stopFront(errLeft)
+			stopFrontend(errLeft)
 			return nil
 		}
 		if time.Since(loggedAt) >= leaveLogInterval {
@@ -98,23 +101,23 @@ func (n *Node) leave(ctx context.Context, stopFront context.CancelCauseFunc) err
 // can be created. It delivers the remaining hints and requests that another member remove this
 // node. If no member is reachable, it keeps trying until handOverTimeout after the running context
 // is done. The node then remains in the Leaving state and resumes on its next start. The channels
-// drained and gossiped are closed when the hint drainer and gossip have stopped.
-func (n *Node) depart(running context.Context, drained, gossiped <-chan struct{}) error {
+// drained and gossipDone are closed when the hint drainer and gossip have stopped.
+func (n *Node) depart(running context.Context, drained, gossipDone <-chan struct{}) error {
 	ctx, cancel := context.WithCancel(context.WithoutCancel(running))
 	defer cancel()
 	defer context.AfterFunc(running, func() { time.AfterFunc(handOverTimeout, cancel) })()
-	slow := time.AfterFunc(leaveLogInterval, func() {
+	logTimer := time.AfterFunc(leaveLogInterval, func() {
 		n.log.Warn("leaving the cluster", "waits_for", cmp.Or(n.leaveBlocker(), "another member to respond"))
 	})
-	defer slow.Stop()
+	defer logTimer.Stop()
 	<-drained // the drainer stops with the client-facing components
-	if waits := n.drain(ctx, n.leaveBlocker); waits != "" {
-		return fmt.Errorf("leave is incomplete: still waiting for %s; restart the node to resume", waits)
+	if blocker := n.drain(ctx, n.leaveBlocker); blocker != "" {
+		return fmt.Errorf("leave is incomplete: still waiting for %s; restart the node to resume", blocker)
 	}
 	if err := n.gossip.Load().Quit(ctx); err != nil {
 		return fmt.Errorf("leave is incomplete: no member has confirmed it (%w); restart the node to resume", err)
 	}
-	<-gossiped // gossip announces the departure before it stops
+	<-gossipDone // gossip announces the departure before it stops
 	n.log.Info("left the cluster")
 	return nil
 }
@@ -135,14 +138,14 @@ func (n *Node) handOver(ctx context.Context, drained <-chan struct{}) {
 	n.participating.Store(true) // safe because the node no longer serves clients
 	ctx, cancel := context.WithTimeout(ctx, handOverTimeout)
 	defer cancel()
-	waits := n.drain(ctx, func() string {
+	blocker := n.drain(ctx, func() string {
 		if hints := n.hintCount(); hints > 0 {
 			return words.Count(hints, "hint")
 		}
 		return ""
 	})
-	if waits != "" {
-		n.log.Warn("undelivered hints remain in the data directory", "left", waits, "dir", n.cfg.DataDir)
+	if blocker != "" {
+		n.log.Warn("undelivered hints remain in the data directory", "left", blocker, "dir", n.cfg.DataDir)
 	}
 }
 

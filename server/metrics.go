@@ -90,7 +90,7 @@ func (c collector) Collect(ch chan<- prometheus.Metric) {
 	n := c.n
 	gauge(infoDesc, 1, n.cfg.Name, n.id.String(), n.cfg.Zone)
 	gauge(readyDesc, boolToFloat(n.Ready() == nil))
-	gauge(clockDesc, float64(n.wall().UnixMicro())/1e6)
+	gauge(clockDesc, float64(n.wallTime().UnixMicro())/1e6)
 	g, view := n.gossip.Load(), n.local.View()
 	if g == nil || view == nil {
 		return
@@ -113,9 +113,9 @@ func countPartitions(view *ring.View, alive func(ring.NodeID) bool) (owners [num
 	want := view.Ring().Config().Replicas
 	known := make(map[ring.NodeID]bool)
 	for p := range view.Ring().Config().Partitions {
-		place := view.Placement(p)
+		pl := view.Placement(p)
 		live := 0
-		for _, id := range place.Owners {
+		for _, id := range pl.Owners {
 			up, cached := known[id]
 			if !cached {
 				up = alive(id)
@@ -126,14 +126,14 @@ func countPartitions(view *ring.View, alive func(ring.NodeID) bool) (owners [num
 			}
 		}
 		switch {
-		case live < len(place.Owners)/2+1:
+		case live < len(pl.Owners)/2+1:
 			owners[ownersNoQuorum]++
-		case live < len(place.Owners) || live < want:
+		case live < len(pl.Owners) || live < want:
 			owners[ownersDown]++
 		default:
 			owners[ownersAlive]++
 		}
-		if place.ExtraAcks() > 0 {
+		if pl.ExtraAcks() > 0 {
 			moving++
 		}
 	}

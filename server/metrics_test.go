@@ -8,8 +8,8 @@ import (
 	"starling/ring"
 )
 
-// The survey tells partitions with all owners alive from those with some down
-// and those without a majority, and agrees with the view.
+// The counts distinguish partitions with all owners alive from those with some down
+// and those without a majority, and agree with the view.
 func TestCountPartitions(t *testing.T) {
 	t.Parallel()
 	nodes := form(t, 5, "STARLING_PARTITIONS=64")

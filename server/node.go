@@ -17,6 +17,7 @@ import (
 	"starling/antientropy"
 	"starling/config"
 	"starling/coordinator"
+	"starling/coordinator/feed"
 	"starling/coordinator/hint"
 	"starling/gossip"
 	"starling/gossip/clock"
@@ -34,6 +35,7 @@ import (
 	"starling/server/httpapi"
 	"starling/server/resp"
 	"starling/store"
+	"starling/store/bucket"
 	"starling/store/replica"
 )
 
@@ -78,11 +80,14 @@ type Node struct {
 	transport     *rpc.Transport
 	maps          gossip.RPCExchanger // exchanges cluster maps
 	clock         *clock.Clock
+	hasClock      atomic.Bool // set once clock may be used; see verifiedTime
 	local         *replica.Replica
 	coord         *coordinator.Coordinator
 	tracer        *trace.Tracer
 	lister        *coordinator.Lister
 	census        *coordinator.Census
+	watcher       *coordinator.Watcher
+	feeds         *feed.Service
 	drainer       *hint.Drainer
 	source        *antientropy.Server
 	bootstrapper  *antientropy.Bootstrapper
@@ -121,7 +126,8 @@ type Node struct {
 	applyMu sync.Mutex
 	// memberRecords is the number of member records in the most recently applied map.
 	memberRecords int
-	// placed is closed when the node has its first view of the ring.
+	// placed is closed when the node has its first view of the ring, and has enabled the requests that
+	// it may serve under that view.
 	placed        chan struct{}
 	participating atomic.Bool // whether node-to-node requests are enabled; see updateHandlers
 	draining      atomic.Bool
@@ -138,11 +144,11 @@ type Node struct {
 	// replaces is the member that this node replaces when it joins, or zero.
 	replaces ring.NodeID
 	// peerMap is the merge of the maps that peers returned at startup, and allResponded reports
-	// whether every peer responded. actorsKept is set once the store may reuse its actors; see
-	// keepActors.
-	peerMap      state.Map
-	allResponded bool
-	actorsKept   atomic.Bool
+	// whether every peer responded. actorsConfirmed is set once the store may reuse its actors; see
+	// confirmActors.
+	peerMap         state.Map
+	allResponded    bool
+	actorsConfirmed atomic.Bool
 }
 
 // New opens the data directory and binds the HTTP and RPC ports. The caller must call [Node.Run],
@@ -192,8 +198,8 @@ func (n *Node) open() error {
 	if n.store, err = n.openStore(); err != nil {
 		return err
 	}
-	if _, err := n.loadMap(); errors.Is(err, state.ErrNewerRelease) {
-		return err // fail before any component reads data written by a newer release
+	if _, err := n.loadMap(); errors.Is(err, state.ErrNewerRelease) || errors.As(err, new(*bucket.RemovedModeError)) {
+		return err // fail before any component reads data that this build does not support
 	}
 	identity := n.store.Identity()
 	n.id = ring.NodeID(identity.ID)
@@ -217,7 +223,8 @@ func (n *Node) assemble() (err error) {
 		return err
 	}
 	n.maps = gossip.RPCExchanger{Transport: n.transport}
-	n.clock = clock.New(clock.Options{Wall: n.wall, Peers: n.otherMembers, Caller: n.transport, Logger: n.log})
+	n.clock = clock.New(clock.Options{Wall: n.wallTime, Peers: n.otherMembers, Caller: n.transport, Logger: n.log})
+	n.hasClock.Store(true)
 	n.local = replica.New(n.id, n.store)
 	n.tracer, err = trace.New(trace.Options{
 		Node: n.cfg.Name, Version: n.version, Peers: n.transport, PeerName: n.peerName,
@@ -229,9 +236,9 @@ func (n *Node) assemble() (err error) {
 	admission := n.newAdmission()
 	co := coordinator.Options{
 		Replica: n.local, Hints: n.cfg.HintsEnabled, Peers: n.transport, Membership: members{n},
-		Transfer: n.transferred, LeaveWaits: n.leaveReason, ReadRepair: n.cfg.ReadRepairEnabled, Now: n.clock.Now, Clock: n.clock,
+		Transfer: n.transferProgress, LeaveBlocker: n.leaveReason, ReadRepair: n.cfg.ReadRepairEnabled, Now: n.clock.Now, Clock: n.clock,
 		NextEpoch: n.nextEpoch, MaxObjectBytes: n.cfg.MaxObjectBytes(), Admission: admission, BatchReadBytes: n.batchReadBytes(),
-		Verified:    func(partition uint32) bool { return n.exchanger.Verified(partition) },
+		IsVerified:  func(partition uint32) bool { return n.exchanger.Verified(partition) },
 		HintDropped: func(target ring.NodeID, partition uint32) { n.exchanger.HintDropped(target, partition) },
 		Tracer:      n.tracer, Logger: n.log, Metrics: n.registry, PeerName: n.peerName,
 	}
@@ -247,27 +254,36 @@ func (n *Node) assemble() (err error) {
 	}
 	n.drainer, err = hint.New(hint.Options{
 		Store: n.store, Deliverer: n.coord, Mover: n.coord, Pressure: n.pressure, BytesPerSecond: n.cfg.HintsBytesPerSecond,
-		Members: n.coord.Others, Logger: n.log, Metrics: n.registry, PeerName: n.peerName,
+		Members: n.coord.OtherMembers, Logger: n.log, Metrics: n.registry, PeerName: n.peerName,
 	})
 	if err != nil {
 		return err
 	}
 	n.scrubber = &scrubber{store: n.store, interval: n.cfg.ScrubInterval, now: n.clock.Now, awaitClock: n.clock.Await, pressure: n.pressure, log: n.log}
-	if err = errors.Join(n.scrubber.open(n.registry), n.assembleTransfer(), n.assembleExchange(), n.assembleCollector(), n.assembleUpkeep(), n.assembleObserver()); err != nil {
+	if err = errors.Join(n.scrubber.open(n.registry), n.assembleTransfer(), n.assembleExchange(), n.assembleCollector(), n.assembleMaintenance(), n.assembleObserver()); err != nil {
 		return err
 	}
 	n.backups = n.newBackups()
 	connections := n.clientConnections()
+	waiters := waiterLimit(connections)
+	n.watcher, err = coordinator.NewWatcher(coordinator.WatcherOptions{Coordinator: n.coord, MaxKeys: waiters, Metrics: n.registry})
+	if err != nil {
+		return err
+	}
+	if n.feeds, err = n.newFeeds(); err != nil {
+		return err
+	}
 	n.api, err = httpapi.New(httpapi.Options{
+		Watcher: n.watcher, Feeds: httpFeeds{n.feeds}, MaxWaiters: waiters,
 		KV: n.coord, Batches: n.coord, Lists: n.lister, Census: n.census, Cluster: cluster{n}, Diagnostics: n.coord, Hints: n.drainer, Convergence: allMembers{n},
-		Scrubs: allMembers{n}, Topology: membership{n}, Buckets: bucketChanges{n}, Host: host{n}, Observer: n.observer, Pace: n.transferLimit, Profiles: n.cfg.ProfilesEnabled,
-		Self: n.id, Name: n.cfg.Name, Version: n.version, Ready: n.Ready, Draining: n.draining.Load, Awake: n.coord.WaitAfterPause,
+		Scrubs: allMembers{n}, Topology: membership{n}, Buckets: bucketChanges{n}, Host: host{n}, Observer: n.observer, TransferLimit: n.transferLimit, Profiles: n.cfg.ProfilesEnabled,
+		Self: n.id, Name: n.cfg.Name, Version: n.version, Ready: n.Ready, Draining: n.draining.Load, WaitAfterPause: n.coord.WaitAfterPause,
 		MaxValueBytes: int(n.cfg.MaxValueBytes), MaxObjectBytes: n.cfg.MaxObjectBytes(), MaxInflight: n.cfg.MaxInflight,
 		MaxInflightBytes: max(n.cfg.MaxInflightBytes, n.cfg.MaxValueBytes), MaxConnections: connections, LowMemory: n.machine.LowMemory,
 		Admission: admission, BatchReadBytes: n.batchReadBytes(),
 		DefaultTimeout: n.cfg.DefaultTimeout, MaxTimeout: n.cfg.MaxTimeout,
 		ShutdownGrace: n.cfg.ShutdownGrace, DrainDelay: n.cfg.DrainDelay,
-		Backups: n.backups, Guard: n.guard, Now: n.clock.Now, TTLStart: n.clock.TTLStart, Wall: n.wall,
+		Backups: n.backups, Guard: n.guard, Now: n.clock.Now, TTLStart: n.clock.TTLStart, Wall: n.wallTime,
 		Tracer: n.tracer, Logger: n.log, Metrics: n.registry, Gatherer: n.registry,
 	})
 	return errors.Join(err, n.assembleRedis(connections, admission), n.registry.Register(collector{n}))
@@ -309,7 +325,7 @@ func (n *Node) Ready() error {
 	if err := n.checkJoined(); err != nil {
 		return err
 	}
-	if n.local.View() == nil {
+	if !n.isPlaced() {
 		return errors.New("the node has not loaded its cluster map yet")
 	}
 	if n.isRejected() {
@@ -365,92 +381,94 @@ func (n *Node) close() error {
 // Run serves requests until ctx is done or a component fails. It returns after all components have
 // stopped and the store is closed.
 func (n *Node) Run(ctx context.Context) error {
-	front, stopFront := context.WithCancelCause(ctx)
-	back, stopBack := context.WithCancel(context.WithoutCancel(ctx))
-	defer stopBack()
+	frontendCtx, stopFrontend := context.WithCancelCause(ctx)
+	backendCtx, stopBackend := context.WithCancel(context.WithoutCancel(ctx))
+	defer stopBackend()
 	var parts sync.WaitGroup
 	start := func(ctx context.Context, part func(context.Context) error) {
 		parts.Go(func() {
 			if err := part(ctx); err != nil {
-				stopFront(err)
+				stopFrontend(err)
 			}
 		})
 	}
-	start(back, func(ctx context.Context) error { return n.transport.Serve(ctx, n.listeners["rpc"]) })
-	start(back, n.coord.Run)
-	start(back, n.tracer.Run)
-	start(back, n.watchCerts)
-	observing, stopObserving := context.WithCancel(back)
+	start(backendCtx, func(ctx context.Context) error { return n.transport.Serve(ctx, n.listeners["rpc"]) })
+	start(backendCtx, n.coord.Run)
+	start(backendCtx, n.watcher.Run)
+	start(backendCtx, n.feeds.Run)
+	start(backendCtx, n.tracer.Run)
+	start(backendCtx, n.watchCerts)
+	observing, stopObserving := context.WithCancel(backendCtx)
 	defer stopObserving()
 	start(observing, n.observer.Run)
 	// These channels are closed when gossip and the hint drainer have stopped.
-	gossiped, drained := make(chan struct{}), make(chan struct{})
+	gossipDone, drained := make(chan struct{}), make(chan struct{})
 	var departed error
-	start(front, func(serving context.Context) error {
-		defer stopBack() // background components run until the last client request has finished
+	start(frontendCtx, func(serving context.Context) error {
+		defer stopBackend() // background components run until the last client request has finished
 		err := n.serveClients(serving)
 		stopObserving()
 		switch cause := context.Cause(serving); {
 		case errors.Is(cause, errLeft):
-			n.observer.AnnounceExit(back, cluster{n}.Map(), diagnosis.Stopped)
-			departed = n.depart(ctx, drained, gossiped)
+			n.observer.AnnounceExit(backendCtx, cluster{n}.Map(), diagnosis.Stopped)
+			departed = n.depart(ctx, drained, gossipDone)
 		case errors.Is(cause, gossip.ErrStaleDataDir):
-			n.observer.AnnounceExit(back, cluster{n}.Map(), diagnosis.Outdated)
-			n.handOver(back, drained)
+			n.observer.AnnounceExit(backendCtx, cluster{n}.Map(), diagnosis.Outdated)
+			n.handOver(backendCtx, drained)
 		case ctx.Err() != nil: // a requested shutdown, not a failure
-			n.observer.AnnounceExit(back, cluster{n}.Map(), diagnosis.Stopped)
+			n.observer.AnnounceExit(backendCtx, cluster{n}.Map(), diagnosis.Stopped)
 		}
 		return err
 	})
-	stopped := context.AfterFunc(front, func() {
+	stopped := context.AfterFunc(frontendCtx, func() {
 		n.draining.Store(true)
 		n.coord.Drain()
 	})
 	defer stopped()
 
 	// The remaining components can start only after the node has joined a cluster. Joining uses the
-	// front context, so that a shutdown interrupts it. Most components use the back context, so
-	// that they keep running until client requests have finished.
-	g, err := n.enterCluster(front)
+	// frontend context, so that a shutdown interrupts it. Most components use the backend context,
+	// so that they keep running until client requests have finished.
+	g, err := n.enterCluster(frontendCtx)
 	if err != nil {
 		close(drained)
-		stopFront(err)
+		stopFrontend(err)
 	} else {
-		start(back, closeWhenDone(gossiped, g.Run))
+		start(backendCtx, closeWhenDone(gossipDone, g.Run))
 		n.observer.Kick()
-		start(back, n.clock.Run)
-		start(back, n.followMap)
-		start(back, n.guard.Run)
-		start(back, n.oncePlaced(n.watchRecovery))
-		start(back, n.oncePlaced(n.bootstrapper.Run))
-		start(back, n.oncePlaced(n.healer.Run))
-		start(front, n.scrubber.Run)
-		start(back, n.oncePlaced(n.reclaimer.Run))
-		start(back, n.oncePlaced(n.sweeper.Run))
-		start(back, n.expirer.Run)
-		start(back, n.oncePlaced(n.forgetter.Run))
-		start(back, bucketChanges{n}.withdrawAbandoned)
-		start(back, n.oncePlaced(n.keepActors))
-		start(front, n.oncePlaced(n.exchanger.Run))
-		start(front, n.oncePlaced(n.backups.Run))
+		start(backendCtx, n.clock.Run)
+		start(backendCtx, n.followMap)
+		start(backendCtx, n.guard.Run)
+		start(backendCtx, n.afterFirstView(n.watchRecovery))
+		start(backendCtx, n.afterFirstView(n.bootstrapper.Run))
+		start(backendCtx, n.afterFirstView(n.healer.Run))
+		start(frontendCtx, n.scrubber.Run)
+		start(backendCtx, n.afterFirstView(n.reclaimer.Run))
+		start(backendCtx, n.afterFirstView(n.sweeper.Run))
+		start(backendCtx, n.expirer.Run)
+		start(backendCtx, n.afterFirstView(n.forgetter.Run))
+		start(backendCtx, bucketChanges{n}.withdrawAbandoned)
+		start(backendCtx, n.afterFirstView(n.confirmActors))
+		start(frontendCtx, n.afterFirstView(n.exchanger.Run))
+		start(frontendCtx, n.afterFirstView(n.backups.Run))
 		if n.cfg.AntientropyEnabled {
-			start(front, n.oncePlaced(n.collector.Run))
+			start(frontendCtx, n.afterFirstView(n.collector.Run))
 		}
-		start(front, closeWhenDone(drained, n.oncePlaced(n.drainer.Run)))
-		start(front, func(ctx context.Context) error { return n.leave(ctx, stopFront) })
+		start(frontendCtx, closeWhenDone(drained, n.afterFirstView(n.drainer.Run)))
+		start(frontendCtx, func(ctx context.Context) error { return n.leave(ctx, stopFrontend) })
 	}
 	parts.Wait()
 	err = errors.Join(departed, n.close())
-	if cause := context.Cause(front); ctx.Err() == nil && cause != nil && !errors.Is(cause, errLeft) {
+	if cause := context.Cause(frontendCtx); ctx.Err() == nil && cause != nil && !errors.Is(cause, errLeft) {
 		err = errors.Join(cause, err)
 	}
-	stopFront(nil)
+	stopFrontend(nil)
 	return err
 }
 
-// oncePlaced wraps run so that it starts only once the node has a view of the ring. A new node gets
-// its first view after an existing member has admitted it.
-func (n *Node) oncePlaced(run func(context.Context) error) func(context.Context) error {
+// afterFirstView wraps run so that it starts only once the node has a view of the ring. A new node
+// gets its first view after an existing member has admitted it.
+func (n *Node) afterFirstView(run func(context.Context) error) func(context.Context) error {
 	return func(ctx context.Context) error {
 		select {
 		case <-n.placed:

@@ -203,7 +203,7 @@ func TestRestartKeepsIdentityUnderANewAddress(t *testing.T) {
 	}
 }
 
-func TestASingleNodeServesAndRestartsAlone(t *testing.T) {
+func TestSingleNodeServesAndRestartsAlone(t *testing.T) {
 	dir := t.TempDir()
 	n := launch(t, dir, "n1", "STARLING_PARTITIONS=16")
 	waittest.Eventually(t, "ready", n.ready)
@@ -409,7 +409,7 @@ func TestCopyOfRunningNodeIsRejected(t *testing.T) {
 
 // The image of a machine may have a data directory that was made and has joined
 // nothing yet. Only one of the machines that are made of it can be a member.
-func TestCopiesOfADirectoryThatHasNotJoined(t *testing.T) {
+func TestCopiesOfUnjoinedDataDir(t *testing.T) {
 	first := launch(t, t.TempDir(), "n1", "STARLING_PARTITIONS=16")
 	waittest.Eventually(t, "n1 ready", first.ready)
 	join := "STARLING_JOIN=" + first.RPCAddr()
@@ -483,7 +483,7 @@ func TestActorsAreReusedOnlyIfAllMembersRespond(t *testing.T) {
 	third.shut()
 
 	third = launch(t, dir, "n3", join)
-	waittest.Eventually(t, "n3 to be vouched for", func() bool { return third.ready() && third.actorsKept.Load() })
+	waittest.Eventually(t, "n3 to be vouched for", func() bool { return third.ready() && third.actorsConfirmed.Load() })
 	if n := minted(third); n != 0 {
 		t.Fatalf("a witnessed restart minted %d actors", n)
 	}

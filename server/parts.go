@@ -31,6 +31,7 @@ func (n *Node) openStore() (*store.Store, error) {
 			Bytes:    cfg.MaxObjectBytes(),
 		},
 		HintsMaxBytes: cfg.HintsMaxBytes, HintsMaxTargetBytes: cfg.HintsMaxTargetBytes, IndexHashes: len(cfg.BackupTargets) > 0,
+		JournalMaxBytes: cfg.ChangesMaxBytes, Now: n.verifiedTime,
 		Logger: n.log, Metrics: n.registry,
 		OnDamage: func() { signal(n.damage) }, HasReplicas: hasReplicas,
 	})
@@ -40,7 +41,7 @@ func (n *Node) openStore() (*store.Store, error) {
 		err = fmt.Errorf("cannot start, because the data directory %s is damaged. If other members have replicas of its data, replace this node: "+
 			"start it with an empty --data-dir, --join with the address of another member, and --replace %s. "+
 			"If it has the only replica, accept the loss of its data with \"mv %s %s\", start it again, and restore a backup. Cause: %w",
-			cfg.DataDir, cfg.Name, words.Shell(cfg.DataDir), words.Shell(filepath.Clean(cfg.DataDir)+".damaged"), err)
+			cfg.DataDir, cfg.Name, words.ShellQuote(cfg.DataDir), words.ShellQuote(filepath.Clean(cfg.DataDir)+".damaged"), err)
 	}
 	return s, err
 }
@@ -118,6 +119,15 @@ func (n *Node) peerName(id ring.NodeID) string {
 	return id.String()
 }
 
-// wall returns the machine's wall clock time plus test_clock_offset. Timestamps and expiry use
+// wallTime returns the machine's wall clock time plus test_clock_offset. Timestamps and expiry use
 // n.clock instead.
-func (n *Node) wall() time.Time { return n.machine.Now().Add(n.cfg.TestClockOffset) }
+func (n *Node) wallTime() time.Time { return n.machine.Now().Add(n.cfg.TestClockOffset) }
+
+// verifiedTime returns [clock.Clock.VerifiedNow]. The store, which is opened before the clock exists, may
+// call it at any time.
+func (n *Node) verifiedTime() time.Time {
+	if !n.hasClock.Load() {
+		return time.Unix(0, 0)
+	}
+	return n.clock.VerifiedNow()
+}

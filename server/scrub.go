@@ -111,8 +111,8 @@ type scrubber struct {
 	// state is the current state, with timestamps from the monotonic clock. Only the Run goroutine
 	// modifies it, so that goroutine may read it without holding mu.
 	state scrubState
-	// wanted is true if a pass was requested but has not begun.
-	wanted bool
+	// requested is true if a pass was requested but has not begun.
+	requested bool
 }
 
 // open loads the saved state, and registers the metrics.
@@ -203,10 +203,10 @@ func (s *scrubber) awaitPass(ctx context.Context) bool {
 			wait = max(wait, s.window()/2-time.Since(s.state.Began))
 		}
 		s.mu.Lock()
-		if st := &s.state; s.wanted || wait == 0 && !st.Running {
+		if st := &s.state; s.requested || wait == 0 && !st.Running {
 			*st = scrubState{Since: st.Since, Verified: st.Verified, Unrepaired: st.Unrepaired,
-				Pass: st.Pass + 1, Began: time.Now(), Running: true, Requested: s.wanted, Last: math.MaxUint64}
-			s.wanted = false
+				Pass: st.Pass + 1, Began: time.Now(), Running: true, Requested: s.requested, Last: math.MaxUint64}
+			s.requested = false
 		}
 		s.mu.Unlock()
 		if s.state.Running {
@@ -223,20 +223,20 @@ func (s *scrubber) runPass(ctx context.Context) {
 	defer s.save()
 	files, err := s.store.TableFiles()
 	files = slices.DeleteFunc(files, func(f store.TableFile) bool { return f.Number < s.state.Next || f.Number > s.state.Last })
-	var left int64
+	var remaining int64
 	for _, f := range files {
-		left += f.Bytes
+		remaining += f.Bytes
 	}
 	s.update(func(st *scrubState) {
-		if st.BytesTotal = max(st.BytesTotal, left); len(files) > 0 {
+		if st.BytesTotal = max(st.BytesTotal, remaining); len(files) > 0 {
 			st.Last = files[len(files)-1].Number
 		}
-		st.BytesDone = st.BytesTotal - left
+		st.BytesDone = st.BytesTotal - remaining
 		if err != nil {
 			st.Error = err.Error()
 		}
 	})
-	s.log.Info("scrub running", "pass", s.state.Pass, "requested", s.state.Requested, "bytes_left", left)
+	s.log.Info("scrub running", "pass", s.state.Pass, "requested", s.state.Requested, "bytes_left", remaining)
 	var savedAt time.Time
 	for _, f := range files {
 		if time.Since(savedAt) >= scrubCheckpoint {
@@ -263,9 +263,9 @@ func (s *scrubber) verifyFile(ctx context.Context, f store.TableFile) bool {
 	damaged, err := s.store.VerifyTable(f.Number, func(n int) error {
 		s.mu.Lock()
 		s.state.BytesDone = min(s.state.BytesDone+int64(n), done)
-		wanted := s.wanted
+		requested := s.requested
 		s.mu.Unlock()
-		if wanted {
+		if requested {
 			return errScrubRestarts
 		}
 		return s.throttle(ctx, n)
@@ -317,7 +317,7 @@ func (s *scrubber) throttle(ctx context.Context, n int) error {
 func (s *scrubber) request() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.wanted = s.wanted || !s.state.Running || !s.state.Requested
+	s.requested = s.requested || !s.state.Running || !s.state.Requested
 	select {
 	case s.kick <- struct{}{}:
 	default:
@@ -338,8 +338,8 @@ func (s *scrubber) age() time.Duration { return s.status().Age }
 // overdue returns how long the scrub is past its due time. It returns 0 until the delay exceeds the
 // grace period of one scrub window.
 func (s *scrubber) overdue() time.Duration {
-	if late := s.unverifiedFor() - s.interval; late > s.window() {
-		return late
+	if overdue := s.unverifiedFor() - s.interval; overdue > s.window() {
+		return overdue
 	}
 	return 0
 }
@@ -349,7 +349,7 @@ func (s *scrubber) status() httpapi.ScrubStatus {
 	defer s.mu.Unlock()
 	st := &s.state
 	status := httpapi.ScrubStatus{Pass: st.Pass, Running: st.Running, BytesDone: st.BytesDone, BytesTotal: st.BytesTotal, DamagedFiles: st.DamagedFiles, Error: st.Error}
-	if s.wanted {
+	if s.requested {
 		status = httpapi.ScrubStatus{Pass: st.Pass + 1, Running: true}
 	}
 	if st.Verified {
@@ -382,7 +382,7 @@ func (n *Node) handleScrub(_ context.Context, start bool) (httpapi.ScrubStatus, 
 	// through these states in the same order, so it cannot be missed by all three reads.
 	status := n.scrubber.status()
 	status.Repairing = len(n.store.Damaged()) > 0
-	status.KeysLost = len(n.healer.Lost().Partitions()) > 0
+	status.KeysLost = len(n.healer.LostKeys().Partitions()) > 0
 	return status, nil
 }
 

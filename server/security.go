@@ -51,6 +51,10 @@ func (n *Node) loadCerts() (err error) {
 		o.Name = cfg.Name
 	}
 	if n.certs, err = certs.Load(o); err != nil {
+		// Client commands read the same variable, so a shell often has it set to a client's directory.
+		if cfg.IsFromEnv("certs_dir") {
+			return fmt.Errorf("%w (certs_dir is set by STARLING_CERTS_DIR; if that variable is meant for client commands, unset it or pass --certs-dir)", err)
+		}
 		return err
 	}
 	cfg.Name = n.certs.Name()
@@ -128,8 +132,8 @@ func (n *Node) admitPeer(peer *certs.Peer, id [16]byte) error {
 	return nil
 }
 
-func (n *Node) onPeerAuthFailure(from net.Addr, peer *certs.Peer, why error) {
-	n.guard.RejectPeer(auth.Caller{From: from.String(), Action: "connect to the node port"}, peer, why)
+func (n *Node) onPeerAuthFailure(from net.Addr, peer *certs.Peer, reason error) {
+	n.guard.RejectPeer(auth.Caller{From: from.String(), Action: "connect to the node port"}, peer, reason)
 }
 
 // isRejected reports whether some members reject this node's certificate and none accepts it.
@@ -137,7 +141,7 @@ func (n *Node) onPeerAuthFailure(from net.Addr, peer *certs.Peer, why error) {
 func (n *Node) isRejected() (rejected bool) {
 	for _, id := range n.otherMembers() {
 		switch n.observer.Link(id).State {
-		case diagnosis.Reached:
+		case diagnosis.Reachable:
 			return false
 		case diagnosis.Rejecting:
 			rejected = true
@@ -180,7 +184,7 @@ func (n *Node) sampleSecurity(s *diagnosis.Sample) {
 	if err := n.certsErr.Load(); err != nil {
 		s.CertificateError = strings.ReplaceAll((*err).Error(), "\n", "; ")
 	}
-	if age := n.guard.Age(); age >= auth.Stale {
+	if age := n.guard.Age(); age >= auth.StaleAfter {
 		s.AccessAge = age
 	}
 }
@@ -258,9 +262,9 @@ func Recover(ctx context.Context, dataDir, user string) (token *client.Token, do
 	if _, err := os.Stat(filepath.Join(dataDir, "LOCK")); err != nil {
 		return nil, false, fmt.Errorf("--data-dir must be a node's data directory that you own: %w", err)
 	}
-	secret, kept := auth.NewSecret(recoveryLifetime)
-	token = &client.Token{ID: kept.ID, User: user, Secret: secret, Created: client.Time{Time: time.Now()}, Expires: client.Time{Time: kept.Expires}}
-	request := recovery{user, kept.ID, []byte(kept.Hash), kept.Expires}
+	secret, credential := auth.NewSecret(recoveryLifetime)
+	token = &client.Token{ID: credential.ID, User: user, Secret: secret, Created: client.Time{Time: time.Now()}, Expires: client.Time{Time: credential.Expires}}
+	request := recovery{user, credential.ID, []byte(credential.Hash), credential.Expires}
 	trial := registry.New().Change(0, time.Now())
 	request.apply(trial)
 	if _, _, err := trial.Done(); err != nil {
@@ -309,8 +313,8 @@ func (n *Node) recoverAdmin(ctx context.Context, path string) error {
 	// a leftover file, for example from a backup, could restore revoked access.
 	known := n.guard.Registry()
 	removed := known.Get(registry.Key{Kind: registry.User, Name: request.User}).RevokedAt()
-	fresh := time.Now().Before(request.Expires) && removed.Before(request.Expires.Add(-recoveryLifetime))
-	if fresh && !known.Has(registry.Key{Kind: registry.Token, Name: request.ID}) {
+	isValid := time.Now().Before(request.Expires) && removed.Before(request.Expires.Add(-recoveryLifetime))
+	if isValid && !known.Has(registry.Key{Kind: registry.Token, Name: request.ID}) {
 		if _, err := n.guard.Change(ctx, request.apply); err != nil {
 			return err
 		}

@@ -56,7 +56,7 @@ func (t membership) change(ctx context.Context, g *gossip.Gossip, req httpapi.Ch
 			return err
 		}
 		return g.AdvanceState(req.Node, state.Leaving)
-	case member.State == state.Removed && (req.Kind == httpapi.ChangeRemove || member.Successor == req.By):
+	case member.State == state.Removed && (req.Kind == httpapi.ChangeRemove || member.Successor == req.Successor):
 		if req.Force { // further data loss may have been discovered since the removal
 			return g.Remove(req.Node, true)
 		}
@@ -66,7 +66,7 @@ func (t membership) change(ctx context.Context, g *gossip.Gossip, req httpapi.Ch
 		return err
 	}
 	if req.Kind == httpapi.ChangeReplace {
-		return g.Replace(req.Node, req.By, req.Force)
+		return g.Replace(req.Node, req.Successor, req.Force)
 	}
 	if _, err := topology.Apply(g.Map(), topology.Change{Remove: []ring.NodeID{req.Node}}); err != nil {
 		return err

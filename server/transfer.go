@@ -47,8 +47,8 @@ func (n *Node) copyPartitionState(ctx context.Context, owner ring.NodeID, partit
 	return n.coord.ImportOperations(ctx, owner, partitions)
 }
 
-// transferred returns the progress of bootstrapping this node's partitions, in bytes.
-func (n *Node) transferred() (done, total int64) {
+// transferProgress returns the progress of bootstrapping this node's partitions, in bytes.
+func (n *Node) transferProgress() (done, total int64) {
 	p := n.bootstrapper.Progress()
 	return p.BytesDone, p.BytesTotal
 }

@@ -5,19 +5,19 @@ import (
 	"starling/store/bucket"
 )
 
-// assembleUpkeep creates the background components that repair damaged tables, delete expired
+// assembleMaintenance creates the background components that repair damaged tables, delete expired
 // values and clean up dropped buckets.
-func (n *Node) assembleUpkeep() (err error) {
+func (n *Node) assembleMaintenance() (err error) {
 	n.healer = antientropy.NewHealer(antientropy.HealerOptions{
 		Replica: n.local, Peers: n.transport, Liveness: members{n}, Damage: n.damage, HasJoined: n.participating.Load,
 		NextEpoch: n.nextEpoch, ReadOperations: n.coord.ReadOperations, PeerName: n.peerName, Logger: n.log,
 	})
-	n.expirer = &antientropy.Expirer{Store: n.store, Now: n.clock.Verified, Pressure: n.pressure, Logger: n.log}
+	n.expirer = &antientropy.Expirer{Store: n.store, Now: n.clock.VerifiedNow, Pressure: n.pressure, Logger: n.log}
 	n.sweeper, err = antientropy.NewSweeper(antientropy.SweeperOptions{
-		Store: n.store, IsDropped: n.local.Gone, Partitions: n.partitions, Pressure: n.pressure, Logger: n.log, Metrics: n.registry,
+		Store: n.store, IsDropped: n.local.IsDropped, Partitions: n.partitions, Pressure: n.pressure, Logger: n.log, Metrics: n.registry,
 	})
 	n.forgetter = antientropy.NewForgetter(antientropy.ForgetterOptions{
-		Self: n.id, Store: n.store, Sweeper: n.sweeper, Peers: n.transport, Roster: roster{n}, Liveness: members{n}, Epoch: epoch{n},
+		Self: n.id, Store: n.store, Sweeper: n.sweeper, Peers: n.transport, MemberList: memberList{n}, Liveness: members{n}, Epoch: epoch{n},
 		Buckets: bucketRegistry{n}, HasJoined: n.participating.Load, PeerName: n.peerName, Logger: n.log,
 	})
 	return err

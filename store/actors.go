@@ -39,7 +39,7 @@ type actors struct {
 
 	mu          sync.Mutex
 	byPartition map[uint32]partitionActor
-	hinted      map[uint64]version.Dot // the last dot assigned in each hint row, by rowID
+	hintDots    map[uint64]version.Dot // the last dot assigned in each hint row, by rowID
 	purgedDots  map[uint64]version.Dot // the last dot assigned in each purged data row, by rowID
 	seed        maphash.Seed
 	confirmed   bool
@@ -47,14 +47,14 @@ type actors struct {
 	limit       uint64 // the first sequence number that is not reserved
 }
 
-// nextDot returns a new dot for a data row of the partition. held is the version vector of the
-// stored object, and claimed is the causal context that the writer sent.
-func (a *actors) nextDot(row []byte, partition uint32, held, claimed version.Vector) (version.Dot, error) {
+// nextDot returns a new dot for a data row of the partition. storedVector is the version vector of
+// the stored object, and remoteVector is the causal context that the writer sent.
+func (a *actors) nextDot(row []byte, partition uint32, storedVector, remoteVector version.Vector) (version.Dot, error) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	t, ok := a.byPartition[partition]
-	if !ok || (t.inherited && !a.confirmed) || a.lostDataWrites(row, t.actor, held, claimed) {
-		actor, err := a.newActor(held, claimed)
+	if !ok || (t.inherited && !a.confirmed) || a.hasLostDataWrites(row, t.actor, storedVector, remoteVector) {
+		actor, err := a.newActor(storedVector, remoteVector)
 		if err != nil {
 			return version.Dot{}, err
 		}
@@ -67,13 +67,13 @@ func (a *actors) nextDot(row []byte, partition uint32, held, claimed version.Vec
 // nextHintDot returns a new dot for a hint row. It reuses the row's previous actor only if the row
 // still contains the last dot of that actor, which proves that none of the actor's writes were
 // lost. The caller must call recordHintDot after it has written the dot to the row.
-func (a *actors) nextHintDot(row []byte, partition uint32, held, claimed version.Vector) (version.Dot, error) {
+func (a *actors) nextHintDot(row []byte, partition uint32, storedVector, remoteVector version.Vector) (version.Dot, error) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	last, ok := a.hinted[a.rowID(row)]
-	if !ok || held.Max(last.Actor) != last.Seq || lostWrites(last.Actor, held, claimed) {
+	last, ok := a.hintDots[a.rowID(row)]
+	if !ok || storedVector.Max(last.Actor) != last.Seq || hasLostWrites(last.Actor, storedVector, remoteVector) {
 		data := version.Vector{{Actor: a.byPartition[partition].actor, Seq: 1}}
-		actor, err := a.newActor(held, claimed, data)
+		actor, err := a.newActor(storedVector, remoteVector, data)
 		if err != nil {
 			return version.Dot{}, err
 		}
@@ -86,7 +86,7 @@ func (a *actors) nextHintDot(row []byte, partition uint32, held, claimed version
 func (a *actors) recordHintDot(row []byte, d version.Dot) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	recordDot(a.hinted, maxHintActors, a.rowID(row), d)
+	recordDot(a.hintDots, maxHintActors, a.rowID(row), d)
 }
 
 // recordDot sets dots[id] to d. If dots already has limit entries, it evicts an arbitrary one.
@@ -102,12 +102,12 @@ func recordDot(dots map[uint64]version.Dot, limit int, id uint64, d version.Dot)
 }
 
 // recordPurge records that a data row is being purged, so that the missing writes are not later
-// mistaken for data loss. held is the version vector of the purged object.
-func (a *actors) recordPurge(row []byte, partition uint32, held version.Vector) {
+// mistaken for data loss. storedVector is the version vector of the purged object.
+func (a *actors) recordPurge(row []byte, partition uint32, storedVector version.Vector) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	t := a.byPartition[partition]
-	d, id := version.Dot{Actor: t.actor, Seq: held.Max(t.actor)}, a.rowID(row)
+	d, id := version.Dot{Actor: t.actor, Seq: storedVector.Max(t.actor)}, a.rowID(row)
 	if last := a.purgedDots[id]; d.Seq > 0 && (last.Actor != d.Actor || last.Seq < d.Seq) {
 		recordDot(a.purgedDots, maxPurged, id, d)
 	}
@@ -117,38 +117,38 @@ func (a *actors) recordPurge(row []byte, partition uint32, held version.Vector) 
 func (a *actors) dropHint(row []byte) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	delete(a.hinted, a.rowID(row))
+	delete(a.hintDots, a.rowID(row))
 }
 
 // rowID returns a hash that identifies a row. The hash is seeded, so clients cannot force
 // collisions. If two hint rows collide by chance, they only keep replacing each other's actors. If
-// a data row collides with a purged one, lostDataWrites could miss a lost write. The probability is
-// at most 2^-48 per loss.
+// a data row collides with a purged one, hasLostDataWrites could miss a lost write. The probability
+// is at most 2^-48 per loss.
 func (a *actors) rowID(row []byte) uint64 { return maphash.Bytes(a.seed, row) }
 
-// lostWrites reports whether claimed includes a write by actor that is missing from held, the
-// version vector of the stored object.
-func lostWrites(actor version.Actor, held, claimed version.Vector) bool {
-	return !held.ForActor(actor).Descends(claimed.ForActor(actor))
+// hasLostWrites reports whether remoteVector includes a write by actor that is missing from
+// storedVector, the version vector of the stored object.
+func hasLostWrites(actor version.Actor, storedVector, remoteVector version.Vector) bool {
+	return !storedVector.ForActor(actor).Descends(remoteVector.ForActor(actor))
 }
 
-// lostDataWrites is like lostWrites, but for a data row, which may have been purged. Writes from
-// before the purge do not count as lost, because they were deleted or superseded, and any object
-// that still covers them records that.
-func (a *actors) lostDataWrites(row []byte, actor version.Actor, held, claimed version.Vector) bool {
-	if !lostWrites(actor, held, claimed) {
+// hasLostDataWrites is like hasLostWrites, but for a data row, which may have been purged. Writes
+// from before the purge do not count as lost, because they were deleted or superseded, and any
+// object that still covers them records that.
+func (a *actors) hasLostDataWrites(row []byte, actor version.Actor, storedVector, remoteVector version.Vector) bool {
+	if !hasLostWrites(actor, storedVector, remoteVector) {
 		return false
 	}
 	last := a.purgedDots[a.rowID(row)]
-	return last.Actor != actor || claimed.Max(actor) > last.Seq
+	return last.Actor != actor || remoteVector.Max(actor) > last.Seq
 }
 
-// observe checks claimed, the version vector of an object from another replica. If it includes a
-// write by the partition's actor that this store has lost, observe retires the actor.
-func (a *actors) observe(row []byte, partition uint32, held, claimed version.Vector) {
+// observe checks remoteVector, the version vector of an object from another replica. If it includes
+// a write by the partition's actor that this store has lost, observe retires the actor.
+func (a *actors) observe(row []byte, partition uint32, storedVector, remoteVector version.Vector) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	if t, ok := a.byPartition[partition]; ok && a.lostDataWrites(row, t.actor, held, claimed) {
+	if t, ok := a.byPartition[partition]; ok && a.hasLostDataWrites(row, t.actor, storedVector, remoteVector) {
 		delete(a.byPartition, partition)
 	}
 }
@@ -165,11 +165,11 @@ func (a *actors) drop(partition uint32) {
 func (a *actors) listActive(partition uint32) []version.Actor {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	list := make([]version.Actor, 0, 1+len(a.hinted))
+	list := make([]version.Actor, 0, 1+len(a.hintDots))
 	if t, ok := a.byPartition[partition]; ok {
 		list = append(list, t.actor)
 	}
-	for _, d := range a.hinted {
+	for _, d := range a.hintDots {
 		list = append(list, d.Actor)
 	}
 	return list

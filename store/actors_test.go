@@ -189,8 +189,8 @@ func TestRestoredCopy(t *testing.T) {
 	mustClose(t, s)
 }
 
-// TestSequencesOnlyRise checks invariant 5 over blocks, clean stops and crashes.
-func TestSequencesOnlyRise(t *testing.T) {
+// TestSequenceNumbersAreMonotonic checks invariant 5 over blocks, clean stops and crashes.
+func TestSequenceNumbersAreMonotonic(t *testing.T) {
 	fs := vfs.NewCrashableMem()
 	last := uint64(0)
 	for i := range 6 {

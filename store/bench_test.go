@@ -209,7 +209,7 @@ func BenchmarkHinted(b *testing.B) {
 				}
 			}
 			share(b, 2, func(rng *rand.Rand) error {
-				_, err := s.Hinted(benchRef(benchKeys + rng.IntN(benchKeys)))
+				_, err := s.HintsForKey(benchRef(benchKeys + rng.IntN(benchKeys)))
 				return err
 			})
 		})

@@ -31,7 +31,7 @@ func TestPrefixIntervalContainsEveryKeyInItsRange(t *testing.T) {
 	}
 }
 
-func TestAScanSkipsTheBlocksOfOtherPartitions(t *testing.T) {
+func TestScanSkipsTheBlocksOfOtherPartitions(t *testing.T) {
 	s := openFor(t, small(vfs.NewMem()))
 	noise := make([]byte, 20<<10)
 	_, _ = newRand(1).Read(noise) // it never fails

@@ -62,7 +62,7 @@ func (s *Store) dropOperations(partition uint32, bucket string) error {
 	defer s.gate.leave()
 	name := append(appendPrefix(nil, kindOperation, partition), bucket...)
 	start, end := append(slices.Clip(name), 0), append(slices.Clip(name), 1)
-	if first, err := s.firstKeys(start, end); err != nil || len(first) == 0 {
+	if first, err := s.readFirstKeys(start, end); err != nil || len(first) == 0 {
 		return s.partitionError("reading the bucket's operation records", partition, err)
 	}
 	b := s.db.NewBatch()
@@ -94,7 +94,7 @@ func (s *Store) dropBatch(partition uint32, start, end []byte) (dropped int, las
 	if err := s.admitDelete(); err != nil {
 		return 0, nil, err
 	}
-	keys, err := s.firstKeys(start, end)
+	keys, err := s.readFirstKeys(start, end)
 	if err != nil {
 		return 0, nil, s.partitionError("reading the bucket's keys", partition, err)
 	}
@@ -119,15 +119,15 @@ func (s *Store) dropBatch(partition uint32, start, end []byte) (dropped int, las
 	p.end(change, 0)
 	for _, key := range keys[:seen] {
 		if ref, err := parseDataKey(key); err == nil {
-			s.unlisted.remove(ref)
+			s.promises.remove(ref)
 		}
 	}
 	s.garbage.add(partition, int64(size))
 	return dropped, keys[seen-1], nil
 }
 
-// firstKeys returns the first keys in [start, end), up to dropRows of them.
-func (s *Store) firstKeys(start, end []byte) (keys [][]byte, err error) {
+// readFirstKeys returns the first keys in [start, end), up to dropRows of them.
+func (s *Store) readFirstKeys(start, end []byte) (keys [][]byte, err error) {
 	it, err := s.db.NewIter(&pebble.IterOptions{LowerBound: start, UpperBound: end})
 	if err != nil {
 		return nil, err
@@ -139,8 +139,7 @@ func (s *Store) firstKeys(start, end []byte) (keys [][]byte, err error) {
 }
 
 // lockStripes locks the stripes of the given data keys and returns a function that unlocks them. It
-// locks in ascending order, like lockAll, to avoid deadlock. All other code holds at most one
-// stripe lock.
+// locks in ascending order, to avoid deadlock (invariant 17).
 func (s *Store) lockStripes(keys [][]byte) (unlock func()) {
 	held := make([]uint64, len(keys))
 	for i, k := range keys {
@@ -201,13 +200,13 @@ func (s *Store) deleteRow(b *pebble.Batch, key, value []byte) (change merkle.Nod
 	if err != nil {
 		return change, err
 	}
-	r := row{ref: ref, key: key, hash: nameHash(key), old: stored{Object: o, size: len(value)}}
+	r := row{ref: ref, key: key, hash: nameHash(key), old: loadedObject{Object: o, size: len(value)}}
 	if r.unlisted, err = s.isUnlisted(&r); err != nil {
 		return change, err
 	}
 	change = s.updateDerivedRows(b, &r, object.Object{})
 	_ = b.Delete(key, nil) // can fail only for an indexed batch
-	s.stripes[r.hash%stripeCount].cache.forget(r.hash, r.oldTag)
+	s.stripes[r.hash%stripeCount].cache.evict(r.hash, r.oldTag)
 	return change, nil
 }
 

@@ -108,7 +108,7 @@ func TestDropBucket(t *testing.T) {
 		if got := buckets(t, s, 2); !slices.Equal(got, names) {
 			t.Errorf("seed %d: another partition's are %q, want %q", seed, got, names)
 		}
-		if hints, err := s.Hinted(hinted.ref); err != nil || len(hints) != 1 {
+		if hints, err := s.HintsForKey(hinted.ref); err != nil || len(hints) != 1 {
 			t.Errorf("seed %d: hints %v, %v", seed, hints, err)
 		}
 		s = openFor(t, small(crashed))

@@ -125,8 +125,8 @@ func TestOrdinaryKeysHaveNoExtraRows(t *testing.T) {
 	}
 }
 
-// TestCandidatesInPages ranges from every place, over some partitions.
-func TestCandidatesInPages(t *testing.T) {
+// TestCandidatesArePaginated ranges from every place, over some partitions.
+func TestCandidatesArePaginated(t *testing.T) {
 	s := openFor(t, small(vfs.NewMem()))
 	partitions := []uint32{0, 1, 2, MaxPartitions - 1}
 	var want []object.Ref
@@ -149,7 +149,7 @@ func TestCandidatesInPages(t *testing.T) {
 			after = want[i-1]
 		}
 		var got []object.Ref
-		for c, err := range s.Candidates(1, after, never) {
+		for c, err := range s.Candidates(1, after, maxTimeMS) {
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -164,12 +164,12 @@ func TestCandidatesInPages(t *testing.T) {
 		t.Fatal(err)
 	}
 	wantTombstones(t, s, int64((len(partitions)-1)*len(want)))
-	if got := candidates(t, s, 1, never); len(got) > 0 {
+	if got := candidates(t, s, 1, maxTimeMS); len(got) > 0 {
 		t.Errorf("a dropped partition has the candidates %v", got)
 	}
 	// A candidate that changes while the loop runs comes as it is by then.
 	n := 0
-	for c, err := range s.Candidates(2, object.Ref{}, never) {
+	for c, err := range s.Candidates(2, object.Ref{}, maxTimeMS) {
 		if err != nil || c.Ref.Key == key(1) {
 			t.Errorf("%+v, %v", c, err)
 		}
@@ -201,12 +201,12 @@ func TestPurgeStatusMatchesReference(t *testing.T) {
 			}
 			o.Siblings = append(o.Siblings, sib)
 		}
-		want := int64(never)
+		want := int64(maxTimeMS)
 		if times := twinDue(o); len(times) > 0 {
 			want = slices.Min(times)
 		}
 		st := purgeStatusOf(o)
-		if st.dueMS() != want || st.isCandidate() != (want != never) || st.tombstones != onlyTombstones(o) {
+		if st.dueMS() != want || st.isCandidate() != (want != maxTimeMS) || st.tombstones != onlyTombstones(o) {
 			t.Fatalf("%+v is %+v, want due %d", o, st, want)
 		}
 	}
@@ -224,7 +224,7 @@ func TestDamagedPurgeRows(t *testing.T) {
 	key := appendDataKey(nil, testRef(1, "k"))
 	key[0] = kindCandidate
 	set(key)
-	for c, err := range s.Candidates(1, object.Ref{}, never) {
+	for c, err := range s.Candidates(1, object.Ref{}, maxTimeMS) {
 		if wantError(t, err, ErrCorrupt); err == nil {
 			t.Errorf("a damaged row gives %+v", c)
 		}
@@ -272,7 +272,7 @@ func TestLostCandidates(t *testing.T) {
 				if p == 3 {
 					want = ErrCorrupt
 				}
-				for _, got = range s.Candidates(p, object.Ref{}, never) {
+				for _, got = range s.Candidates(p, object.Ref{}, maxTimeMS) {
 				}
 				wantError(t, got, want)
 			}
@@ -289,7 +289,7 @@ func TestLostCandidates(t *testing.T) {
 			} else {
 				healAll(t, s, []uint32{3}, noCopy)
 			}
-			if got := candidates(t, s, 3, never); len(got) != left {
+			if got := candidates(t, s, 3, maxTimeMS); len(got) != left {
 				t.Errorf("afterwards there are %v", got)
 			}
 			wantTombstones(t, s, left)

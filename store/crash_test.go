@@ -463,7 +463,7 @@ func (w *markerWatch) Create(name string, c vfs.DiskWriteCategory) (vfs.File, er
 	return f, err
 }
 
-func TestAPowerLossWhileTheManifestIsReplaced(t *testing.T) {
+func TestPowerLossWhileTheManifestIsReplaced(t *testing.T) {
 	fs, ref := &markerWatch{MemFS: vfs.NewCrashableMem()}, testRef(0, "k")
 	s := mustOpen(t, small(fs.MemFS))
 	mustPut(t, s, ref, nil, "v")

@@ -5,9 +5,10 @@
 //
 // # Guarantees
 //
-//   - A write is visible when Put, Update or Merge returns. With [Sync] durability, it survives a
+//   - A write is visible when Put, Update, Merge or Apply returns. With [Sync] durability, it survives a
 //     machine crash once its Wait has returned nil. This also applies to hints and to writes that
-//     changed nothing. For registers it applies under every durability setting.
+//     changed nothing. For registers, and for buckets with a journal, it applies under every
+//     durability setting.
 //   - A hint is kept until DropHint deletes it, and DropHint does not delete a hint that has
 //     changed since its delivery. Hints never exceed their size limits: a hint that does not fit is
 //     rejected.
@@ -38,7 +39,7 @@
 //   - [Store.Persist] is called before other replicas purge a tombstone.
 //   - [Store.ConfirmIdentity] is called once a peer has confirmed that it has seen no later boot of
 //     this store.
-//   - The partitions listed by [Store.Damaged] are passed to [Store.Survey] and then to
+//   - The partitions listed by [Store.Damaged] are passed to [Store.ScanDamage] and then to
 //     [Store.Repair], along with their unreadable keys fetched from other replicas.
 //   - DropHint is called with the hash of an object that is durable at its destination. A crash can
 //     undo an unsynced hint deletion, so a caller that relies on the absence of hints, such as the
@@ -121,6 +122,13 @@
 //     differ. Tags are ignored while damage is known or suspected.
 //  15. The key filter never excludes a key that has a data row. It is consulted only after all
 //     index rows have been read without error, and never during a commit to the key's stripe.
+//  16. In a bucket with a journal, the batch that changes an object also holds its journal entry and
+//     its timers. The exceptions are changes that no reader can see, and transferred objects, which add
+//     only timers. An entry is readable only once all earlier entries have been committed. A journal's
+//     trim position is advanced before its entries are deleted, and both are in one synced batch.
+//  17. Code that holds several stripe locks takes them in ascending order. A batch of [Store.Apply]
+//     changes at most one row of each stripe, so the invariants above hold for each row as if the row
+//     had a batch of its own.
 //
 // # Actors and purged keys
 //
@@ -140,8 +148,8 @@
 // to this store have been retired.
 //
 // The old object can come back in a merge, or as the context of a put. It then covers A:m while the
-// row does not, which looks like data loss (see observe and lostWrites). Retiring A is always safe,
-// but adds an entry to the vector of every key that is written afterwards. This would happen
+// row does not, which looks like data loss (see observe and hasLostWrites). Retiring A is always
+// safe, but adds an entry to the vector of every key that is written afterwards. This would happen
 // whenever one owner has purged a key before another, and whenever a client writes with the context
 // from a 404 response. The store therefore remembers A:m for a bounded number of purged rows until
 // it is closed. A context that covers at most A:m is then not treated as data loss, but one that

@@ -41,13 +41,40 @@ func (s *Store) applySynced(b *pebble.Batch) (seq uint64, wait func() error) {
 // becomes durable with the next sync. applyNoSync takes ownership of the batch.
 func (s *Store) applyNoSync(b *pebble.Batch) (seq uint64) {
 	defer s.exitOnPanic()
-	s.space.wrote(b.Len())
+	s.space.recordWrite(b.Len())
 	s.pacer.wrote(b.Len())
 	s.must(s.db.Apply(b, pebble.NoSync))
 	s.unsynced.Store(true)
 	seq = uint64(b.SeqNum())
-	_ = b.Close() // only releases memory
+	s.releaseBatch(b)
 	return seq
+}
+
+// The store keeps the batches of large objects in a pool of its own. Pebble's pool discards a batch
+// above 1 MiB. Raising that limit would let large buffers spread to the hundreds of small writes that
+// can be in progress.
+const minLargeBatchBytes, maxLargeBatchBytes = 512 << 10, 4 << 20
+
+// newBatch returns an empty batch for objects of the given total size.
+func (s *Store) newBatch(objectBytes int) *pebble.Batch {
+	if objectBytes <= minLargeBatchBytes {
+		return s.db.NewBatch()
+	}
+	if b, _ := s.largeBatches.Get().(*pebble.Batch); b != nil {
+		return b
+	}
+	return s.db.NewBatch(pebble.WithMaxRetainedSizeBytes(maxLargeBatchBytes))
+}
+
+// releaseBatch makes the memory of a committed batch available for reuse.
+func (s *Store) releaseBatch(b *pebble.Batch) {
+	if b.Len() > minLargeBatchBytes {
+		if b.Reset(); cap(b.Repr()) > minLargeBatchBytes {
+			s.largeBatches.Put(b)
+			return
+		}
+	}
+	_ = b.Close() // only releases memory
 }
 
 // waitFor returns a function that waits until the commit with sequence number seq is durable. A
@@ -97,7 +124,7 @@ func (s *Store) flush() error {
 // checkStalled returns ErrDiskFull if a commit would block in Pebble because the memtables are full
 // and the disk has no space to flush them.
 func (s *Store) checkStalled() error {
-	if s.counts.stalling() {
+	if s.counts.isStalled() {
 		return s.space.check()
 	}
 	return nil
@@ -144,8 +171,8 @@ func (s *Store) saveRows(b *pebble.Batch) {
 	_ = b.Close() // only releases memory
 }
 
-// syncEvery periodically syncs the log until ctx is done. It implements [Interval] durability.
-func (s *Store) syncEvery(ctx context.Context) {
+// syncLoop periodically syncs the log until ctx is done. It implements [Interval] durability.
+func (s *Store) syncLoop(ctx context.Context) {
 	tick := time.NewTicker(s.opts.SyncEvery)
 	defer tick.Stop()
 	for {

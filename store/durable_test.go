@@ -98,9 +98,9 @@ func TestNoOpWriteWaitsForEarlierWrite(t *testing.T) {
 	}
 }
 
-// TestWaitNeedsNoSync checks that what is known to be on disk is not synced
+// TestWaitSkipsSyncOfDurableWrite checks that what is known to be on disk is not synced
 // again: with the disk held up for good, Wait returns.
-func TestWaitNeedsNoSync(t *testing.T) {
+func TestWaitSkipsSyncOfDurableWrite(t *testing.T) {
 	ref := testRef(1, "k")
 	h := newHeldSyncs()
 	s := openFor(t, small(h.fs()))
@@ -179,13 +179,13 @@ func TestWritersShareASync(t *testing.T) {
 }
 
 // A sync says nothing of the commit that follows it.
-func TestHorizonEndsWithTheSync(t *testing.T) {
+func TestSyncDoesNotCoverLaterCommits(t *testing.T) {
 	s := openFor(t, small(vfs.NewMem()))
 	mustPut(t, s, testRef(1, "first"), nil, "v")
 	b := s.db.NewBatch()
 	_ = b.Set(metaKey(scopeUser, "x"), nil, nil)
 	if seq := s.applyNoSync(b); s.syncer.isSynced(seq) || !s.syncer.isSynced(seq-1) {
-		t.Errorf("the horizon is at %d, and the next commit %d", s.syncer.horizon.Load(), seq)
+		t.Errorf("the horizon is at %d, and the next commit %d", s.syncer.durableSeqNum.Load(), seq)
 	}
 }
 
@@ -197,7 +197,7 @@ func TestWaitAfterClose(t *testing.T) {
 	}
 }
 
-func TestInterval(t *testing.T) {
+func TestIntervalDurability(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		fs := vfs.NewCrashableMem()
 		o := small(fs)
@@ -223,9 +223,9 @@ func TestInterval(t *testing.T) {
 	})
 }
 
-// TestNone checks that without syncs a clean stop still loses nothing, and
+// TestNoneDurability checks that without syncs a clean stop still loses nothing, and
 // that what a crash loses stays consistent and is never minted again.
-func TestNone(t *testing.T) {
+func TestNoneDurability(t *testing.T) {
 	fs := vfs.NewCrashableMem()
 	o := small(fs)
 	o.Durability, o.MemtableBytes = None, MinMemtableBytes

@@ -27,8 +27,8 @@ func appendExpiryKey(dst []byte, ms int64, rowKey []byte) []byte {
 	return append(binary.BigEndian.AppendUint64(append(dst, kindExpiry), uint64(ms)), rowKey...)
 }
 
-// updateExpiry adds the changes to the batch that make r's expiry row match next. An object with a
-// value that never expires has no expiry row.
+// updateExpiry updates the expiry row of r for its new object next, and adds the changes to the
+// batch. An object with a value that never expires has no expiry row.
 func updateExpiry(b *pebble.Batch, r *row, next object.Object) {
 	before, after := r.old.DropAtMS(), next.DropAtMS()
 	if r.unread {
@@ -37,11 +37,11 @@ func updateExpiry(b *pebble.Batch, r *row, next object.Object) {
 	if before == after {
 		return
 	}
-	if before != never {
+	if before != maxTimeMS {
 		op := b.DeleteDeferred(expiryBytes + len(r.key))
 		finishOp(op, appendExpiryKey(op.Key[:0], before, r.key), len(op.Key))
 	}
-	if after != never {
+	if after != maxTimeMS {
 		op := b.SetDeferred(expiryBytes+len(r.key), 0)
 		finishOp(op, appendExpiryKey(op.Key[:0], after, r.key), len(op.Key))
 	}
@@ -49,7 +49,7 @@ func updateExpiry(b *pebble.Batch, r *row, next object.Object) {
 
 // HasExpired reports whether [Store.DropExpired] has any work to do for the time beforeMS.
 func (s *Store) HasExpired(beforeMS int64) (bool, error) {
-	due, err := s.firstExpired([]byte{kindExpiry}, beforeMS, 1)
+	due, err := s.readExpiryKeys([]byte{kindExpiry}, beforeMS, 1)
 	return len(due) > 0, err
 }
 
@@ -67,7 +67,7 @@ func (s *Store) HasExpired(beforeMS int64) (bool, error) {
 func (s *Store) DropExpired(beforeMS int64, onBatch func(keys int) error) error {
 	var damage error
 	for start := []byte{kindExpiry}; ; {
-		due, err := s.firstExpired(start, beforeMS, dropExpiredRows)
+		due, err := s.readExpiryKeys(start, beforeMS, dropExpiredRows)
 		if err != nil || len(due) == 0 {
 			return errors.Join(err, damage)
 		}
@@ -86,9 +86,9 @@ func (s *Store) DropExpired(beforeMS int64, onBatch func(keys int) error) error 
 	}
 }
 
-// firstExpired returns the keys of up to limit expiry rows, beginning at start, whose times are
+// readExpiryKeys returns the keys of up to limit expiry rows, beginning at start, whose times are
 // before beforeMS.
-func (s *Store) firstExpired(start []byte, beforeMS int64, limit int) (keys [][]byte, err error) {
+func (s *Store) readExpiryKeys(start []byte, beforeMS int64, limit int) (keys [][]byte, err error) {
 	if !s.gate.enter() {
 		return nil, ErrClosed
 	}
@@ -125,12 +125,13 @@ func (s *Store) dropExpired(expiryKey []byte, beforeMS int64) error {
 		return nil
 	}
 	next := r.old.DropExpired(beforeMS)
-	b, size, change, err := s.prepare(r, next)
-	if err != nil {
+	b := s.db.NewBatch()
+	if err := s.prepare(b, r, next); err != nil {
+		_ = b.Close() // only releases memory
 		return err
 	}
-	s.endCommit(r, s.applyNoSync(b), change)
-	s.garbage.add(r.garbageOf(), int64(r.old.size-size))
+	s.endCommit(r, s.applyNoSync(b), r.staged.change)
+	s.garbage.add(r.garbageOf(), int64(r.old.size-r.staged.size))
 	s.counts.expired.Add(1)
 	return nil
 }

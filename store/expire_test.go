@@ -44,7 +44,7 @@ func expiryRows(t testing.TB, s *Store) (got, want map[string]bool) {
 			for _, sib := range o.Siblings {
 				last, worth = max(last, sib.DeadAtMS()), worth || !sib.Tombstone && len(sib.Value) >= 128
 			}
-			if worth && last != never {
+			if worth && last != maxTimeMS {
 				want[hex.EncodeToString(appendExpiryKey(nil, last, key))] = true
 			}
 		})
@@ -64,7 +64,7 @@ func TestDropExpired(t *testing.T) {
 	mustMerge(t, s, ref, before)
 	mustMerge(t, s, other, siblings(expires(20), object.Sibling{Value: large(1)}))
 	mustMergeHint(t, s, hintName{testTarget(1), ref}, siblings(expires(20)))
-	root, due := mustRoot(t, s, 1), candidates(t, s, 1, never)
+	root, due := mustRoot(t, s, 1), candidates(t, s, 1, maxTimeMS)
 	for _, tt := range []struct {
 		beforeMS int64
 		keys     int
@@ -102,7 +102,7 @@ func TestDropExpired(t *testing.T) {
 		checkPartition(t, s, 1)
 		checkHints(t, s)
 	}
-	if now := candidates(t, s, 1, never); len(now) != len(due) {
+	if now := candidates(t, s, 1, maxTimeMS); len(now) != len(due) {
 		t.Errorf("the candidates are %v, were %v", now, due)
 	}
 

@@ -256,20 +256,21 @@ func (g *guardedFS) emptyLogs(last int) error {
 }
 
 // fail terminates the process if err is not nil.
-func (g *guardedFS) fail(doing string, err error) {
+func (g *guardedFS) fail(action string, err error) {
 	if err != nil {
-		g.fatal(fmt.Errorf("store: %s the log: %w", doing, err))
+		g.fatal(fmt.Errorf("store: %s the log: %w", action, err))
 	}
 }
 
-// retryOnDiskFull calls do until it stops failing with a disk-full error. While the store is
-// opening or closing, the attempts are limited. It sleeps outside Pebble's disk-full callback,
-// because no file can be removed during that callback, and because quota errors do not trigger it.
+// retryOnDiskFull calls the given function until it stops failing with a disk-full error. While the
+// store is opening or closing, the attempts are limited. It sleeps outside Pebble's disk-full
+// callback, because no file can be removed during that callback, and because quota errors do not
+// trigger it.
 func (g *guardedFS) retryOnDiskFull(do func() error) error {
 	err := do()
-	for tries := 1; isDiskFull(err) && tries < diskFullAttempts; err = do() {
+	for attempt := 1; isDiskFull(err) && attempt < diskFullAttempts; err = do() {
 		if !g.serving.Load() || g.space.stopped() {
-			tries++
+			attempt++
 		}
 		g.space.onFull()
 	}
@@ -286,8 +287,8 @@ type essentialFile struct {
 // Write implements vfs.File.
 func (f essentialFile) Write(p []byte) (n int, err error) {
 	err = f.fs.retryOnDiskFull(func() error {
-		more, err := f.File.Write(p[n:])
-		n += more
+		written, err := f.File.Write(p[n:])
+		n += written
 		return err
 	})
 	return n, err
@@ -304,7 +305,7 @@ type tableWriter struct {
 }
 
 func (g *guardedFS) newTable(f vfs.File) *tableWriter {
-	return &tableWriter{bufferedFile: buffered(f, tableBufferBytes), pacer: g.pacer, since: time.Now()}
+	return &tableWriter{bufferedFile: newBufferedFile(f, tableBufferBytes), pacer: g.pacer, since: time.Now()}
 }
 
 // Write implements vfs.File.
@@ -348,10 +349,10 @@ type compactedTable struct {
 func (f *compactedTable) Write(p []byte) (int, error) {
 	if f.unchecked += len(p); f.unchecked >= compactionStep {
 		f.unchecked = 0
-		spare := f.fs.space.reserve / 2
+		headroom := f.fs.space.reserve / 2
 		usage, err := f.fs.GetDiskUsage(f.fs.dir)
-		if err == nil && usage.AvailBytes < uint64(spare) {
-			return 0, fmt.Errorf("%w: compaction aborted to keep %d bytes free", syscall.ENOSPC, spare)
+		if err == nil && usage.AvailBytes < uint64(headroom) {
+			return 0, fmt.Errorf("%w: compaction aborted to keep %d bytes free", syscall.ENOSPC, headroom)
 		}
 	}
 	return f.File.Write(p)
@@ -365,7 +366,7 @@ type bufferedFile struct {
 	buf *bufio.Writer
 }
 
-func buffered(f vfs.File, size int) bufferedFile {
+func newBufferedFile(f vfs.File, size int) bufferedFile {
 	return bufferedFile{f, bufio.NewWriterSize(f, size)}
 }
 

@@ -31,7 +31,7 @@ func startPut(s *Store) <-chan error {
 }
 
 // Removing tables is what makes room, so a write that waits for room must let it happen.
-func TestWaitingWriteLetsFilesBeRemoved(t *testing.T) {
+func TestBlockedWriteDoesNotBlockFileRemoval(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var full atomic.Bool
 		s := openFor(t, small(failing(vfs.NewMem(), &full, syscall.ENOSPC, onLogWrite)))
@@ -81,7 +81,7 @@ func (f countedTable) Close() error {
 }
 
 // A table that is removed while it is open would keep the disk full.
-func TestATableThatFailsIsClosed(t *testing.T) {
+func TestFailedTableIsClosed(t *testing.T) {
 	for _, kind := range []errorfs.OpKind{errorfs.OpFileWrite, errorfs.OpFileSyncData} {
 		synctest.Test(t, func(t *testing.T) {
 			var full atomic.Bool
@@ -149,7 +149,7 @@ func TestFullDiskIsNotSlow(t *testing.T) {
 	}
 }
 
-func TestWhichLogsAreZeroedAhead(t *testing.T) {
+func TestLogZeroFillConditions(t *testing.T) {
 	for name, tt := range map[string]struct{ reused, syncs, each, want int }{
 		"short":        {syncs: 7, each: zeroStep / 8, want: zeroStep / 8 * 7},
 		"busy":         {syncs: 17, each: zeroStep / 8, want: 3 * zeroStep},

@@ -58,8 +58,8 @@ type hashCache struct {
 	release func()
 }
 
-// find returns the slot that holds t in the set that owner maps to, or nil. Passing 0 for t finds a
-// free slot.
+// find searches for the tag t in one set, which the tag owner selects. It returns the matching
+// slot, or nil. If t is 0, it returns a free slot.
 func (c *hashCache) find(t, owner tag) *tag {
 	if len(c.sets) == 0 {
 		return nil
@@ -149,7 +149,7 @@ func (s *Store) HasCachedHash(ref object.Ref, hash uint64) bool {
 func (s *Store) hasCachedHash(key []byte, name, hash uint64) bool {
 	known := !s.losses.any.Load() && s.stripes[name%stripeCount].cache.has(s.tagOf(key, hash))
 	if known {
-		s.counts.recalled.Add(1)
+		s.counts.hashCacheHits.Add(1)
 	}
 	return known
 }

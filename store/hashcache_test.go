@@ -113,7 +113,7 @@ func rowsOf(t *testing.T, s *Store) map[string]string {
 }
 
 // Two replicas get the same copies, late, twice or never, and only one of them their bases.
-func TestMergeOverIsMerge(t *testing.T) {
+func TestMergeOverMatchesMerge(t *testing.T) {
 	open := func() *Store {
 		o := small(vfs.NewMem())
 		o.Durability, o.IndexHashes = None, true
@@ -173,7 +173,7 @@ func TestMergeOverIsMerge(t *testing.T) {
 	if got, want := recalling.garbage.total(), reading.garbage.total(); got != want {
 		t.Errorf("%d bytes count as deleted, want %d", got, want)
 	}
-	if n := recalling.counts.recalled.Load(); n < 200 {
+	if n := recalling.counts.hashCacheHits.Load(); n < 200 {
 		t.Errorf("only %d reads were saved", n)
 	}
 }

@@ -46,7 +46,7 @@ func (s *Store) KeyHashes(partition uint32, known *[merkle.Leaves]uint64, first 
 	err = s.withIterator(func(it *pebble.Iterator) error {
 		h := hashReader{it: it, partition: partition}
 		defer func() { read += h.read }()
-		sums, err := h.sums()
+		sums, err := h.readSums()
 		if err != nil {
 			return err
 		}
@@ -54,7 +54,7 @@ func (s *Store) KeyHashes(partition uint32, known *[merkle.Leaves]uint64, first 
 			if sums[leaf] == known[leaf] {
 				continue
 			}
-			keys, sum, err := h.keys(leaf)
+			keys, sum, err := h.readKeys(leaf)
 			if err == nil && sum != sums[leaf] {
 				keys, err = s.rehash(keys, &read)
 			}
@@ -87,7 +87,7 @@ type hashReader struct {
 	read      int // bytes
 }
 
-func (h *hashReader) sums() (sums [merkle.Leaves]uint64, err error) {
+func (h *hashReader) readSums() (sums [merkle.Leaves]uint64, err error) {
 	h.it.SetBounds(partitionRange(kindLeaf, h.partition))
 	err = visitRows(h.it, leafVisitor(func(n int, l merkle.Node) {
 		sums[n] = l.Sum
@@ -96,7 +96,7 @@ func (h *hashReader) sums() (sums [merkle.Leaves]uint64, err error) {
 	return sums, err
 }
 
-func (h *hashReader) keys(leaf uint16) (keys []KeyHash, sum uint64, err error) {
+func (h *hashReader) readKeys(leaf uint16) (keys []KeyHash, sum uint64, err error) {
 	h.it.SetBounds(leafRange(h.partition, leaf, object.Ref{}))
 	err = visitRows(h.it, func(key, value []byte) error {
 		ref, err := parseIndexKey(key)

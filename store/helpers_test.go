@@ -10,6 +10,7 @@ import (
 	"sync"
 	"testing"
 
+	"github.com/cockroachdb/pebble/v2"
 	"github.com/cockroachdb/pebble/v2/vfs"
 
 	"starling/store/merkle"
@@ -44,6 +45,20 @@ func newRand(seed uint64) io.Reader {
 func small(fs vfs.FS) Options {
 	return Options{Dir: testDir, FS: fs, MemtableBytes: DefaultMemtableBytes}
 }
+
+// withBlockSize sets the size of data blocks. Tests of corruption use small blocks, because Pebble tries
+// flipping every bit of a damaged block. Index blocks shrink too, so that small tables have the two-level
+// index of large ones.
+func withBlockSize(bytes int) func(*pebble.Options) {
+	return func(o *pebble.Options) {
+		for i := range o.Levels {
+			o.Levels[i].BlockSize, o.Levels[i].IndexBlockSize = bytes, max(bytes/8, 256)
+		}
+	}
+}
+
+// disableCompactions is for tests that need a certain set of tables.
+func disableCompactions(o *pebble.Options) { o.DisableAutomaticCompactions = true }
 
 func mustOpen(t testing.TB, o Options) *Store {
 	t.Helper()

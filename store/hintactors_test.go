@@ -120,7 +120,7 @@ func TestHintActors(t *testing.T) {
 func TestHintActorsAreBounded(t *testing.T) {
 	a := actors{
 		rand: newRand(1), onNewActor: func() {}, reserve: func(uint64) {}, next: 1, limit: 1 << 40,
-		hinted: make(map[uint64]version.Dot), seed: maphash.MakeSeed(),
+		hintDots: make(map[uint64]version.Dot), seed: maphash.MakeSeed(),
 	}
 	mint := func(n int, held version.Vector) version.Dot {
 		t.Helper()
@@ -137,12 +137,12 @@ func TestHintActorsAreBounded(t *testing.T) {
 	for n := range dots {
 		dots[n] = mint(n, nil)
 	}
-	if len(a.hinted) != maxHintActors {
-		t.Errorf("%d hints are remembered, want %d", len(a.hinted), maxHintActors)
+	if len(a.hintDots) != maxHintActors {
+		t.Errorf("%d hints are remembered, want %d", len(a.hintDots), maxHintActors)
 	}
 	kept := 0
 	for n, d := range dots {
-		if a.hinted[a.rowID(appendHintKey(nil, testTarget(1), testRef(1, fmt.Sprint(n))))] == d {
+		if a.hintDots[a.rowID(appendHintKey(nil, testTarget(1), testRef(1, fmt.Sprint(n))))] == d {
 			kept++
 		}
 	}
@@ -160,7 +160,7 @@ func TestHintActorsAreBounded(t *testing.T) {
 func TestHintIDsThatCollide(t *testing.T) {
 	a := actors{
 		rand: newRand(2), onNewActor: func() {}, reserve: func(uint64) {}, next: 1, limit: 1 << 40,
-		hinted: make(map[uint64]version.Dot), seed: maphash.MakeSeed(),
+		hintDots: make(map[uint64]version.Dot), seed: maphash.MakeSeed(),
 	}
 	row := []byte("both")
 	var one, two version.Vector
@@ -192,7 +192,7 @@ func TestHintActorWithRepeatingRandomSource(t *testing.T) {
 	source := bytes.NewReader([]byte{7: 9, 15: 5, 23: 10})
 	a := actors{
 		rand: source, onNewActor: func() {}, byPartition: map[uint32]partitionActor{1: {actor: 5}}, next: 1, limit: 2,
-		hinted: make(map[uint64]version.Dot), seed: maphash.MakeSeed(),
+		hintDots: make(map[uint64]version.Dot), seed: maphash.MakeSeed(),
 	}
 	d, err := a.nextHintDot([]byte("row"), 1, version.Vector{{Actor: 9, Seq: 3}}, nil)
 	if err != nil || d.Actor != 10 {

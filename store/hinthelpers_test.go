@@ -62,7 +62,7 @@ func mustDropHint(t testing.TB, s *Store, name hintName, o object.Object) {
 // hintOf is what a hint holds; the zero object if there is none.
 func hintOf(t testing.TB, s *Store, name hintName) object.Object {
 	t.Helper()
-	hints, err := s.Hinted(name.ref)
+	hints, err := s.HintsForKey(name.ref)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -75,7 +75,7 @@ func hintOf(t testing.TB, s *Store, name hintName) object.Object {
 }
 
 // checkHints holds the totals in memory and on disk to a scan of all hint rows
-// (invariant 8), and what Hints and Hinted say to the rows. It returns the hints.
+// (invariant 8), and what Hints and HintsForKey say to the rows. It returns the hints.
 func checkHints(t testing.TB, s *Store) map[hintName]object.Object {
 	t.Helper()
 	hints := make(map[hintName]object.Object)

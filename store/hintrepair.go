@@ -52,8 +52,9 @@ func (s *Store) restoreHintTotals(b *pebble.Batch) error {
 	return nil
 }
 
-// hintsIn returns the hints in the gaps whose newest version is readable, in no particular order.
-func (s *Store) hintsIn(ctx context.Context, gaps []gap) (hints []keyValue, err error) {
+// readHintsInGaps returns the hints in the gaps whose newest version is readable, in no particular
+// order.
+func (s *Store) readHintsInGaps(ctx context.Context, gaps []gap) (hints []keyValue, err error) {
 	add := func(key, value []byte) { hints = append(hints, keyValue{bytes.Clone(key), bytes.Clone(value)}) }
 	for _, g := range gaps {
 		start, end := intersect(g, allHints)
@@ -134,12 +135,12 @@ func (s *Store) salvageHints(ctx context.Context, damage gap, visit func(key, va
 func (s *Store) recountHints(b *pebble.Batch, gaps []gap, surviving []keyValue) (lost int64, err error) {
 	for _, target := range s.hints.targets() {
 		all := gap{appendHintPrefix(nil, target, 0), appendHintPrefix(nil, target, MaxPartitions)}
-		var now hintTotals
+		var recounted hintTotals
 		count := func(key, value []byte) error {
-			now = now.plus(hintTotals{hints: 1, bytes: int64(len(key) + len(value))})
+			recounted = recounted.plus(hintTotals{hints: 1, bytes: int64(len(key) + len(value))})
 			return nil
 		}
-		from, hit := all.start, false
+		from, isDamaged := all.start, false
 		for _, g := range gaps {
 			start, end := intersect(g, all)
 			if bytes.Compare(start, end) >= 0 {
@@ -148,9 +149,9 @@ func (s *Store) recountHints(b *pebble.Batch, gaps []gap, surviving []keyValue) 
 			if err := s.visitRange(from, start, count); err != nil {
 				return lost, err
 			}
-			from, hit = end, true
+			from, isDamaged = end, true
 		}
-		if !hit {
+		if !isDamaged {
 			continue
 		}
 		if err := s.visitRange(from, all.end, count); err != nil {
@@ -162,7 +163,7 @@ func (s *Store) recountHints(b *pebble.Batch, gaps []gap, surviving []keyValue) 
 			}
 		}
 		before := s.hints.forTarget(target)
-		change := hintTotals{hints: now.hints - before.hints, bytes: now.bytes - before.bytes}
+		change := hintTotals{hints: recounted.hints - before.hints, bytes: recounted.bytes - before.bytes}
 		countHints(b, target, change)
 		s.hints.add(target, change)
 		lost -= change.hints

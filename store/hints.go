@@ -54,9 +54,9 @@ func (s *Store) MergeHint(target [16]byte, ref object.Ref, o object.Object) (obj
 	return s.merge(r, o)
 }
 
-// Hinted returns all hints for a key, sorted by target. An unreadable hint is never skipped: it
-// causes an error such as [ErrCorrupt]. The call is very cheap if the store has no hints.
-func (s *Store) Hinted(ref object.Ref) ([]object.Hint, error) {
+// HintsForKey returns all hints for a key, sorted by target. An unreadable hint is never skipped:
+// it causes an error such as [ErrCorrupt]. The call is very cheap if the store has no hints.
+func (s *Store) HintsForKey(ref object.Ref) ([]object.Hint, error) {
 	targets := s.hints.targets()
 	if len(targets) == 0 {
 		return nil, nil
@@ -84,9 +84,9 @@ func (s *Store) Hinted(ref object.Ref) ([]object.Hint, error) {
 	return hints, nil
 }
 
-// HintsIn reports whether the store has any hint, for any target, in a partition. The call is very
-// cheap if the store has no hints.
-func (s *Store) HintsIn(partition uint32) (bool, error) {
+// HasHintsIn reports whether the store has any hint, for any target, in a partition. The call is
+// very cheap if the store has no hints.
+func (s *Store) HasHintsIn(partition uint32) (bool, error) {
 	if err := checkPartitionNumber(partition); err != nil {
 		return false, err
 	}
@@ -143,8 +143,8 @@ func (s *Store) DropHint(target [16]byte, ref object.Ref, hash uint64) (bool, er
 // was opened. A write is counted before it returns and before DropHint can delete the hint.
 //
 // Callers can use it to prove that a key had no hint during an interval. Call HintWrites and then
-// [Store.Hinted] at the start, and Hinted and then HintWrites at the end. If neither lookup finds a
-// hint and the two counts are equal, the key had no hint in between.
+// [Store.HintsForKey] at the start, and HintsForKey and then HintWrites at the end. If neither
+// lookup finds a hint and the two counts are equal, the key had no hint in between.
 func (s *Store) HintWrites(partition uint32) uint64 {
 	if partition >= MaxPartitions {
 		return 0
@@ -163,7 +163,7 @@ func (s *Store) countHint(b *pebble.Batch, r *row, size int) error {
 		d = hintTotals{hints: 1, bytes: int64(len(r.key) + size)}
 	}
 	if err := s.hints.reserve(r.target, d); err != nil {
-		s.counts.hintsRefused.Add(1)
+		s.counts.hintsRejected.Add(1)
 		return fmt.Errorf("%w: cannot add %d bytes for node %x", err, d.bytes, r.target)
 	}
 	countHints(b, r.target, d)
@@ -181,25 +181,26 @@ const hintPageBytes = 1 << 20
 //
 // An unreadable hint does not end the iteration. It is yielded as an error, together with the
 // target and the Ref reached so far. Continuing the loop, or starting a new one after that Ref,
-// yields the remaining readable hints. One error covers all hints in a damaged block and the hint
-// after it, as well as everything between two damaged blocks in the same partition. An error ends
-// the iteration only if the store is closed or Pebble cannot create an iterator.
+// yields the remaining readable hints. A single error may represent several hints: all hints in a
+// damaged block, the first hint after that block, and all hints between two damaged blocks of one
+// partition. An error ends the iteration only if the store is closed or Pebble cannot create an
+// iterator.
 func (s *Store) Hints(target [16]byte, after object.Ref) iter.Seq2[object.Hint, error] {
 	return func(yield func(object.Hint, error) bool) {
-		here := object.Hint{Target: target, Ref: after}
+		cursor := object.Hint{Target: target, Ref: after}
 		var damage error // reported once the next readable position is known
 		start, end := append(appendHintKey(nil, target, after), 0), appendHintPrefix(nil, target, MaxPartitions)
 		for bytes.Compare(start, end) < 0 {
 			p := s.hintPage(start, end)
 			for _, h := range p.hints {
-				here.Ref = h.Ref
-				if !yield(h.Hint, h.err) || damage != nil && !yield(here, damage) {
+				cursor.Ref = h.Ref
+				if !yield(h.Hint, h.err) || damage != nil && !yield(cursor, damage) {
 					return
 				}
 				damage = nil
 			}
 			if p.end != nil {
-				yield(here, p.end)
+				yield(cursor, p.end)
 				return
 			}
 			if damage == nil {
@@ -208,8 +209,8 @@ func (s *Store) Hints(target [16]byte, after object.Ref) iter.Seq2[object.Hint, 
 			start = p.next
 		}
 		if damage != nil {
-			here.Ref = object.Ref{Partition: MaxPartitions} // sorts after all hints
-			yield(here, damage)
+			cursor.Ref = object.Ref{Partition: MaxPartitions} // sorts after all hints
+			yield(cursor, damage)
 		}
 	}
 }

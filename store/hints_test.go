@@ -23,7 +23,7 @@ func TestHints(t *testing.T) {
 	s := mustOpen(t, hinting(fs))
 	ref := testRef(1, "k")
 	one, two := hintName{testTarget(1), ref}, hintName{testTarget(2), ref}
-	if hints, err := s.Hinted(ref); err != nil || len(hints) != 0 || len(s.HintTotals()) != 0 {
+	if hints, err := s.HintsForKey(ref); err != nil || len(hints) != 0 || len(s.HintTotals()) != 0 {
 		t.Fatalf("a new store has hints: %v, %v", hints, err)
 	}
 	sent := foreign(7, 1, "sent")
@@ -42,7 +42,7 @@ func TestHints(t *testing.T) {
 	if err := s.DropPartition(1); err != nil {
 		t.Fatal(err)
 	}
-	hints, err := s.Hinted(ref)
+	hints, err := s.HintsForKey(ref)
 	if err != nil || len(hints) != 2 || hints[0].Target != one.target || hints[1].Target != two.target || hints[0].Ref != ref {
 		t.Fatalf("hinted are %+v, %v", hints, err)
 	}
@@ -125,7 +125,7 @@ func TestHintErrors(t *testing.T) {
 			wantError(t, err, ErrInvalid)
 		}
 	}
-	_, err := s.Hinted(testRef(ref.Partition^1, "k"))
+	_, err := s.HintsForKey(testRef(ref.Partition^1, "k"))
 	wantError(t, err, ErrInvalid)
 	mustPutHint(t, s, name, nil, object.Sibling{})
 	_, err = s.PutHint(name.target, ref, nil, object.Sibling{})
@@ -149,7 +149,7 @@ func TestHintErrors(t *testing.T) {
 	_, err1 := s.PutHint(name.target, ref, nil, object.Sibling{})
 	_, err2 := s.MergeHint(name.target, ref, object.Object{})
 	_, err3 := s.DropHint(name.target, ref, 1)
-	_, err4 := s.Hinted(ref)
+	_, err4 := s.HintsForKey(ref)
 	for _, err := range []error{err1, err2, err3, err4} {
 		wantError(t, err, ErrClosed)
 	}
@@ -210,8 +210,8 @@ func TestHintBounds(t *testing.T) {
 	if n := len(checkHints(t, s)); n != 5 {
 		t.Errorf("%d hints, want 5", n)
 	}
-	if s.counts.hintsRefused.Load() != 14 || s.counts.hintsDeleted.Load() != 1 {
-		t.Errorf("%d refused and %d deleted are counted", s.counts.hintsRefused.Load(), s.counts.hintsDeleted.Load())
+	if s.counts.hintsRejected.Load() != 14 || s.counts.hintsDeleted.Load() != 1 {
+		t.Errorf("%d refused and %d deleted are counted", s.counts.hintsRejected.Load(), s.counts.hintsDeleted.Load())
 	}
 
 	// Without room there are no hints, and a store that lost its room keeps them.
@@ -283,7 +283,7 @@ func TestHintLimitsUnderConcurrency(t *testing.T) {
 		}
 	}
 	wg.Wait()
-	if s.counts.hintsRefused.Load() == 0 || s.counts.hintsDeleted.Load() == 0 {
+	if s.counts.hintsRejected.Load() == 0 || s.counts.hintsDeleted.Load() == 0 {
 		t.Error("nothing was refused, or nothing was dropped")
 	}
 	checkHints(t, s)
@@ -387,9 +387,9 @@ func checkModel(t *testing.T, s *Store, model map[hintName]object.Object) {
 	}
 }
 
-// TestHintWaits checks that a write to a hint that changes nothing waits for
+// TestNoOpHintWriteWaitsForSync checks that a write to a hint that changes nothing waits for
 // the durability of what is there.
-func TestHintWaits(t *testing.T) {
+func TestNoOpHintWriteWaitsForSync(t *testing.T) {
 	name := hintName{testTarget(1), testRef(1, "k")}
 	again := map[string]func(s *Store, first object.WriteResult) (object.WriteResult, error){
 		"retry": func(s *Store, _ object.WriteResult) (object.WriteResult, error) {
@@ -438,7 +438,7 @@ func TestHintsOnFullDisk(t *testing.T) {
 		fs := vfs.NewMem()
 		free := func(bytes uint64) {
 			fs.TestingSetDiskUsage(vfs.DiskUsage{AvailBytes: bytes, TotalBytes: 10 * floor})
-			time.Sleep(spaceEvery)
+			time.Sleep(spaceCheckInterval)
 			synctest.Wait()
 		}
 		free(2 * floor)

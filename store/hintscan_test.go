@@ -148,7 +148,7 @@ func TestUndecodableHint(t *testing.T) {
 		t.Errorf("behind the bad hint come %v", got)
 	}
 	wantCorruptHint(t, s, bad)
-	if _, err := s.Hinted(want[1].ref); err != nil {
+	if _, err := s.HintsForKey(want[1].ref); err != nil {
 		t.Errorf("a hint beside the bad one: %v", err)
 	}
 }
@@ -157,7 +157,7 @@ func TestUndecodableHint(t *testing.T) {
 func wantCorruptHint(t *testing.T, s *Store, name hintName) {
 	t.Helper()
 	before := s.HintTotals()
-	_, err1 := s.Hinted(name.ref)
+	_, err1 := s.HintsForKey(name.ref)
 	_, err2 := s.MergeHint(name.target, name.ref, foreign(8, 1, "over"))
 	_, err3 := s.PutHint(name.target, name.ref, object.Object{}.Vector, object.Sibling{})
 	dropped, err4 := s.DropHint(name.target, name.ref, 0)
@@ -192,7 +192,9 @@ func TestDamagedHints(t *testing.T) {
 	target := testTarget(2)
 	value := func(i int) string { return strings.Repeat(string(rune('a'+i%26)), 1200) + key(i) }
 	fs := vfs.NewCrashableMem()
-	s := mustOpen(t, hinting(fs))
+	o := hinting(fs)
+	o.tuneEngine = withBlockSize(16 << 10) // The offsets below depend on the size of the blocks.
+	s := mustOpen(t, o)
 	var all []object.Ref
 	for p := range uint32(partitions) {
 		for i := range keys {

@@ -51,7 +51,7 @@ func (s *Store) interceptedWait(seq uint64) func() error {
 	return func() error { return cmp.Or(s.syncer.wait(seq), s.intercept(CallSync, object.Ref{})) }
 }
 
-// interceptedThen is used instead of syncer.after when a test hook is set.
-func (s *Store) interceptedThen(then func(error)) {
-	s.syncer.after(func(err error) { then(cmp.Or(err, s.intercept(CallSync, object.Ref{}))) })
+// interceptedAfterSync is used instead of syncer.after when a test hook is set.
+func (s *Store) interceptedAfterSync(callback func(error)) {
+	s.syncer.after(func(err error) { callback(cmp.Or(err, s.intercept(CallSync, object.Ref{}))) })
 }

@@ -15,9 +15,9 @@ const (
 	// keysPerWord is the maximum load at which the filter is still useful. The false positive rate
 	// is about 1 in 6 at this load, and 3% at half of it.
 	keysPerWord = 16
-	// firstFilterAfter is the number of lookups of absent keys after which the first filter is
+	// firstFilterMisses is the number of lookups of absent keys after which the first filter is
 	// built.
-	firstFilterAfter = 1024
+	firstFilterMisses = 1024
 )
 
 // keyFilter is an in-memory Bloom filter over all data rows. It lets most puts of new keys skip the
@@ -27,10 +27,10 @@ const (
 // lookups that it failed to prevent, and is rebuilt once they have cost more than a scan of the
 // index.
 type keyFilter struct {
-	words   int
-	current atomic.Pointer[keySet] // nil if there is no filter
-	credit  atomic.Int64           // lookups of absent keys remaining until the next build
-	due     chan struct{}
+	words            int
+	current          atomic.Pointer[keySet] // nil if there is no filter
+	missesUntilBuild atomic.Int64           // lookups of absent keys remaining until the next build
+	buildDue         chan struct{}
 }
 
 // keySet is a blocked Bloom filter. Each key sets four bits in a single word, so a lookup takes one
@@ -41,8 +41,8 @@ type keySet struct {
 }
 
 func newKeyFilter(bytes int64) *keyFilter {
-	f := &keyFilter{words: max(1, int(bytes/8)), due: make(chan struct{}, 1)}
-	f.credit.Store(firstFilterAfter)
+	f := &keyFilter{words: max(1, int(bytes/8)), buildDue: make(chan struct{}, 1)}
+	f.missesUntilBuild.Store(firstFilterMisses)
 	return f
 }
 
@@ -57,8 +57,9 @@ func (k *keySet) add(hash uint64) {
 	word.Or(mask)
 }
 
-// add records a new key. It must be called after the commit, so that a concurrent build either
-// receives the key here or finds it in a scan that has not started yet.
+// add records a new key. It must be called after the commit. A concurrent rebuild of the filter
+// then cannot miss the key: either this call adds the key to the new filter, or the rebuild's scan
+// starts later and finds the row.
 func (f *keyFilter) add(hash uint64) {
 	if k := f.current.Load(); k != nil {
 		k.add(hash)
@@ -77,8 +78,8 @@ func (f *keyFilter) excludes(hash uint64) bool {
 
 // recordMiss counts a Pebble lookup that found no row, and triggers a rebuild after enough of them.
 func (f *keyFilter) recordMiss() {
-	if f.credit.Add(-1) == 0 {
-		f.due <- struct{}{} // never blocks, because credit is only reset after a receive
+	if f.missesUntilBuild.Add(-1) == 0 {
+		f.buildDue <- struct{}{} // never blocks, because credit is only reset after a receive
 	}
 }
 
@@ -88,14 +89,14 @@ func (s *Store) maintainFilter(ctx context.Context) {
 		select {
 		case <-ctx.Done():
 			return
-		case <-s.filter.due:
+		case <-s.filter.buildDue:
 		}
 		if err := s.buildFilter(ctx); err != nil {
 			s.log.Debug("failed to build the key filter; continuing without it", "reason", err)
 		}
 		// Delay the next rebuild until lookups of absent keys have cost more than the rebuild
 		// would. One lookup costs more than scanning keysPerWord index rows.
-		s.filter.credit.Store(int64(max(s.filter.words, firstFilterAfter)))
+		s.filter.missesUntilBuild.Store(int64(max(s.filter.words, firstFilterMisses)))
 	}
 }
 

@@ -14,13 +14,13 @@ func excluded(s *Store, i int) bool {
 	return s.filter.excludes(nameHash(appendDataKey(nil, testRef(1, key(i)))))
 }
 
-func TestKeyFilterIsBuiltWhenLookupsAreFutile(t *testing.T) {
+func TestKeyFilterIsBuiltAfterManyMisses(t *testing.T) {
 	o := small(vfs.NewMem())
 	s := mustOpen(t, o)
 	mustPut(t, s, testRef(1, key(0)), nil, "before the restart")
 	mustClose(t, s)
 	s = openFor(t, o)
-	for range firstFilterAfter {
+	for range firstFilterMisses {
 		mustGet(t, s, testRef(1, key(1)))
 	}
 	waittest.Eventually(t, "an absent key is excluded", func() bool { return excluded(s, 1) })
@@ -32,7 +32,7 @@ func TestKeyFilterIsBuiltWhenLookupsAreFutile(t *testing.T) {
 		t.Fatal(err)
 	}
 	waittest.Eventually(t, "a worn filter forgets a deleted key", func() bool {
-		s.filter.credit.CompareAndSwap(int64(s.filter.words), 1)
+		s.filter.missesUntilBuild.CompareAndSwap(int64(s.filter.words), 1)
 		mustGet(t, s, testRef(1, key(0)))
 		return excluded(s, 0)
 	})
@@ -49,7 +49,7 @@ func TestKeyFilterLosesNoKeyWrittenDuringABuild(t *testing.T) {
 			continue
 		}
 	})
-	for i := range firstFilterAfter / 2 {
+	for i := range firstFilterMisses / 2 {
 		mustPut(t, s, testRef(1, key(i)), nil, "v")
 		for j := max(0, i-20); j <= i; j++ {
 			if excluded(s, j) {

@@ -19,6 +19,8 @@ import (
 //	'g' partition bucket 00 key          time at which this purge candidate is due
 //	'h' target partition bucket 00 key   the encoded object, as a hint for the target
 //	'i' partition leaf bucket 00 key     a current or former object hash, or empty
+//	'j' bucket 00 boot offset            a journal entry; see journal.go
+//	'k' bucket 00 time key               empty; a value of the key expires then, see timers.go
 //	'm' partition leaf                   sum of object hashes, number of keys
 //	'o' partition bucket 00 key tag      the record of an operation on the key
 //	'p' slot                             the key of a 'd' row that may lack its 'g' row
@@ -41,6 +43,8 @@ const (
 	kindCandidate byte = 'g'
 	kindHint      byte = 'h'
 	kindIndex     byte = 'i'
+	kindJournal   byte = 'j'
+	kindTimer     byte = 'k'
 	kindLeaf      byte = 'm'
 	kindOperation byte = 'o'
 	kindPromise   byte = 'p'

@@ -73,7 +73,7 @@ func TestGoldenKeys(t *testing.T) {
 func goldenCandidate(t *testing.T, dataKey []byte) string {
 	t.Helper()
 	b := new(pebble.Batch)
-	setCandidate(b, dataKey, purgeStatus{deleteMS: 0x0102030405060708, pruneMS: never})
+	setCandidate(b, dataKey, purgeStatus{deleteMS: 0x0102030405060708, pruneMS: maxTimeMS})
 	rows := b.Reader()
 	kind, key, value, ok, err := rows.Next()
 	if !ok || err != nil || kind != pebble.InternalKeyKindSet {
@@ -82,7 +82,7 @@ func goldenCandidate(t *testing.T, dataKey []byte) string {
 	return fmt.Sprintf("%x = %x", key, value)
 }
 
-func TestKeysParseBack(t *testing.T) {
+func TestKeysRoundTrip(t *testing.T) {
 	rng := rand.New(rand.NewPCG(1, 1))
 	for range 1000 {
 		ref := object.Ref{Partition: rng.Uint32N(MaxPartitions), Bucket: randomName(rng, 1), Key: randomName(rng, 0)}

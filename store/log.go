@@ -36,8 +36,8 @@ type durableWriter interface {
 
 // newUringWriter returns an io_uring writer for a log file on the operating system's file system.
 func (s *Store) newUringWriter(name string, f vfs.File) (durableWriter, error) {
-	w, err := uring.NewWriter(f.Fd(), func(took time.Duration) {
-		s.onSlowDisk(vfs.DiskSlowInfo{Path: name, OpType: vfs.OpTypeSyncData, Duration: took})
+	w, err := uring.NewWriter(f.Fd(), func(elapsed time.Duration) {
+		s.onSlowDisk(vfs.DiskSlowInfo{Path: name, OpType: vfs.OpTypeSyncData, Duration: elapsed})
 	})
 	if err != nil {
 		s.log.Debug("io_uring is unavailable; using regular writes for the write-ahead log", "why", err)
@@ -63,7 +63,7 @@ func (g *guardedFS) newLog(name string, f vfs.File) bufferedLog {
 	if log.direct != nil {
 		log.pages = make([]byte, 0, logBufferBytes+zeroStep+2*pageBytes) // Go page-aligns allocations of this size
 	}
-	return bufferedLog{buffered(log, logBufferBytes), log}
+	return bufferedLog{newBufferedFile(log, logBufferBytes), log}
 }
 
 // SyncData implements vfs.File.
@@ -106,8 +106,8 @@ func (f *guardedLog) Write(p []byte) (int, error) {
 		f.fs.fail("writing", err)
 		return n, err
 	}
-	for piece := range slices.Chunk(p, logBufferBytes) {
-		f.pages, f.written = append(f.pages, piece...), f.written+int64(len(piece))
+	for chunk := range slices.Chunk(p, logBufferBytes) {
+		f.pages, f.written = append(f.pages, chunk...), f.written+int64(len(chunk))
 		if err := f.writePages(); err != nil {
 			f.fs.fail("writing", err)
 			return 0, err
@@ -121,8 +121,8 @@ func (f *guardedLog) Write(p []byte) (int, error) {
 func (f *guardedLog) writePages() error {
 	start := f.written - int64(len(f.pages))
 	if f.syncing && f.clean {
-		zeros := f.zerosWanted()
-		_, err := f.direct.WriteAt(padded(f.pages, int(zeros)), start)
+		zeros := f.zeroFillBytes()
+		_, err := f.direct.WriteAt(padToPage(f.pages, int(zeros)), start)
 		if err == nil {
 			f.size = max(f.size, f.written+zeros)
 		}
@@ -134,17 +134,17 @@ func (f *guardedLog) writePages() error {
 	}
 	f.clean = false
 	return f.fs.retryOnDiskFull(func() error {
-		_, err := f.WriteAt(padded(f.pages, 0), start)
+		_, err := f.WriteAt(padToPage(f.pages, 0), start)
 		return err
 	})
 }
 
-// padded extends b with at least the given number of zeros, up to a page boundary. b must have
+// padToPage extends b with at least the given number of zeros, up to a page boundary. b must have
 // enough capacity.
-func padded(b []byte, zeros int) []byte {
-	whole := b[:(len(b)+zeros+pageBytes-1)&^(pageBytes-1)]
-	clear(whole[len(b):])
-	return whole
+func padToPage(b []byte, zeros int) []byte {
+	padded := b[:(len(b)+zeros+pageBytes-1)&^(pageBytes-1)]
+	clear(padded[len(b):])
+	return padded
 }
 
 // Close implements vfs.File.
@@ -165,7 +165,7 @@ func (f *guardedLog) Sync() error {
 // SyncData implements vfs.File.
 func (f *guardedLog) SyncData() (err error) {
 	if !f.clean || f.direct == nil {
-		if n := f.zerosWanted(); n > 0 {
+		if n := f.zeroFillBytes(); n > 0 {
 			_, _ = f.WriteAt(zeros[:n], f.written) // best effort: the zeros are only an optimization
 			f.size = f.written + n
 		}
@@ -178,11 +178,11 @@ func (f *guardedLog) SyncData() (err error) {
 
 var zeros [zeroStep]byte
 
-// zerosWanted returns the number of zeros to write ahead of a busy log that has reached the end of
-// its file. A sync that extends a file must also write the inode, even if the space was
+// zeroFillBytes returns the number of zeros to write ahead of a busy log that has reached the end
+// of its file. A sync that extends a file must also write the inode, even if the space was
 // preallocated, so it takes twice as long as a sync that overwrites. Pebble treats the zeros like
 // the stale tail of a recycled log.
-func (f *guardedLog) zerosWanted() int64 {
+func (f *guardedLog) zeroFillBytes() int64 {
 	if f.written < max(f.size, zeroStep) || f.written-f.synced > smallSync {
 		return 0
 	}

@@ -113,8 +113,9 @@ func (n loss) union(o loss) loss {
 	return n
 }
 
-// suspect queues an sstable for inspection, unless it was inspected recently or the queue is full.
-func (l *losses) suspect(table string, now time.Time) {
+// queueInspection queues an sstable for inspection, unless it was inspected recently or the queue
+// is full.
+func (l *losses) queueInspection(table string, now time.Time) {
 	l.mu.Lock()
 	defer l.updateAndUnlock()
 	if until, ok := l.inspectAfter[table]; ok && now.Before(until) || len(l.suspects) == maxSuspects {
@@ -275,9 +276,9 @@ func (s *Store) inspectTable(table string) (lost bool, err error) {
 	return true, nil
 }
 
-// damagedSpan returns an offset n <= limit such that the partition at offset n+1 is readable again,
-// or limit if it finds none. It uses exponential search followed by binary search, because a seek
-// fails for every partition that a damaged block spans.
+// damagedSpan returns how many of the following partitions are unreadable, up to limit. If the
+// result n is less than limit, the partition at offset n+1 is readable. It uses exponential search
+// followed by binary search, because a seek fails for every partition that a damaged block spans.
 func damagedSpan(limit uint32, readable func(n uint32) bool) uint32 {
 	bad, step := uint32(0), uint32(1)
 	for step <= limit && !readable(step) {
@@ -311,8 +312,8 @@ func mergeGaps(gaps []gap) (merged []gap) {
 }
 
 // A segment is the smallest key range that is treated as lost. There is one segment for each row
-// kind and partition, and one for each hint target and partition. The expiry rows, the promise
-// slots, the hint totals and the store's records each form a single segment. A segment is
+// kind and partition, and one for each hint target and partition. The expiry rows, the journal
+// entries, the timers, the promise slots, the hint totals and the store's records each form a single segment. A segment is
 // identified by the common prefix of its keys.
 
 // segmentOf returns the prefix of the segment that contains key.
@@ -327,7 +328,8 @@ func segmentOf(key []byte) []byte {
 	return bytes.Clone(key[:min(size, len(key))])
 }
 
-// A run is a sequence of segments whose prefixes differ only in the partition.
+// A run is a sequence of segments whose prefixes differ only in the partition, such as the data
+// rows of all partitions.
 
 // inRun reports whether a segment belongs to a run.
 func inRun(segment []byte) bool {
@@ -383,10 +385,10 @@ func (g gap) covers(kind byte, partition uint32) bool {
 	return bytes.Compare(g.start, start) <= 0 && bytes.Compare(start, g.end) < 0
 }
 
-// lostRows reports whether a non-empty partition may have lost rows in the gaps that cannot be
+// hasLostRows reports whether a non-empty partition may have lost rows in the gaps that cannot be
 // recomputed. Count rows are ignored, because they can be recomputed. A gap in the purge candidate
 // rows matters only if the partition may have candidates.
-func (s *Store) lostRows(partition uint32, gaps []gap) bool {
+func (s *Store) hasLostRows(partition uint32, gaps []gap) bool {
 	for _, kind := range partitionKinds {
 		if kind == kindCounts || !slices.ContainsFunc(gaps, func(g gap) bool { return g.covers(kind, partition) }) {
 			continue
@@ -407,18 +409,18 @@ func (s *Store) affectedPartitions(gaps []gap) ([]uint32, error) {
 	if err != nil {
 		return nil, err
 	}
-	return slices.DeleteFunc(held, func(p uint32) bool { return !s.lostRows(p, gaps) }), nil
+	return slices.DeleteFunc(held, func(p uint32) bool { return !s.hasLostRows(p, gaps) }), nil
 }
 
 // newlyAffectedPartitions returns the partitions that are not part of n, but have received rows in
 // its gaps since n was recorded. The caller must hold all stripe locks.
-func (s *Store) newlyAffectedPartitions(n loss) (more []uint32) {
+func (s *Store) newlyAffectedPartitions(n loss) (partitions []uint32) {
 	for p := range s.states.changed() {
-		if _, known := slices.BinarySearch(n.partitions, p); !known && s.lostRows(p, n.gaps) {
-			more = append(more, p)
+		if _, known := slices.BinarySearch(n.partitions, p); !known && s.hasLostRows(p, n.gaps) {
+			partitions = append(partitions, p)
 		}
 	}
-	return more
+	return partitions
 }
 
 // heldPartitions returns the partitions that have keys. It also includes a partition if its leaves,

@@ -49,32 +49,32 @@ func damagedStore(t *testing.T, parts ...float64) *vfs.MemFS {
 func lostPartitions(s *Store) []uint32 { return slices.Concat(s.Damaged()...) }
 
 // repair repairs a group with the objects that source has of the unreadable keys.
-func repair(t testing.TB, s *Store, group []uint32, source func(object.Ref) Copy, names func(uint32) []object.Ref) error {
+func repair(t testing.TB, s *Store, group []uint32, source func(object.Ref) RecoveredObject, names func(uint32) []object.Ref) error {
 	t.Helper()
 	recoveries := make(map[uint32]Recovery)
 	for _, p := range group {
 		if p >= healPartitions {
 			break
 		}
-		unreadable, complete, err := s.Survey(t.Context(), p, nil)
+		unreadable, complete, err := s.ScanDamage(t.Context(), p, nil)
 		if err == nil && !complete && names != nil {
-			unreadable, _, err = s.Survey(t.Context(), p, names(p))
+			unreadable, _, err = s.ScanDamage(t.Context(), p, names(p))
 		}
 		if err != nil {
 			return err
 		}
-		recoveries[p] = Recovery{Copies: make(map[object.Ref]Copy), Unnamed: !complete && names == nil}
+		recoveries[p] = Recovery{Objects: make(map[object.Ref]RecoveredObject), HasUnknownKeys: !complete && names == nil}
 		for _, ref := range unreadable {
-			recoveries[p].Copies[ref] = source(ref)
+			recoveries[p].Objects[ref] = source(ref)
 		}
 	}
 	return s.Repair(t.Context(), group, recoveries)
 }
 
-func noCopy(object.Ref) Copy { return Copy{} }
+func noCopy(object.Ref) RecoveredObject { return RecoveredObject{} }
 
 // healAll repairs the groups that the store names until it names no more, and checks their partitions.
-func healAll(t testing.TB, s *Store, want []uint32, source func(object.Ref) Copy) {
+func healAll(t testing.TB, s *Store, want []uint32, source func(object.Ref) RecoveredObject) {
 	t.Helper()
 	waittest.Eventually(t, "the damage is found", func() bool { return len(s.Damaged()) > 0 })
 	var repaired []uint32
@@ -185,12 +185,12 @@ func TestUnconfirmedCopies(t *testing.T) {
 	s := openFor(t, small(fs))
 	readAll(t, s)
 	var stale object.Ref
-	healAll(t, s, []uint32{0}, func(ref object.Ref) Copy {
+	healAll(t, s, []uint32{0}, func(ref object.Ref) RecoveredObject {
 		if stale == (object.Ref{}) {
 			stale = ref
-			return Copy{Object: foreign(9, 1, "older")}
+			return RecoveredObject{Object: foreign(9, 1, "older")}
 		}
-		return Copy{Object: mustGet(t, intact, ref)}
+		return RecoveredObject{Object: mustGet(t, intact, ref)}
 	})
 	if named, _ := s.LostKeys(); !slices.Equal(named, []object.Ref{stale}) || !s.IsLost(stale) {
 		t.Errorf("%v are lost, want %v", named, stale)
@@ -203,10 +203,10 @@ func TestUnconfirmedCopies(t *testing.T) {
 // A power failure at any point of a repair must leave each key readable or damaged, never absent.
 func TestPowerFailureDuringRepair(t *testing.T) {
 	fs := damagedStore(t, 0.005)
-	source := func(ref object.Ref) Copy {
+	source := func(ref object.Ref) RecoveredObject {
 		var i int
 		_, _ = fmt.Sscanf(ref.Key, "key-%d", &i)
-		return Copy{Object: foreign(9, 1, lossValue(0, i)), Confirmed: true}
+		return RecoveredObject{Object: foreign(9, 1, lossValue(0, i)), Confirmed: true}
 	}
 	scanFails := func(s *Store) (failed bool) {
 		for _, err := range s.Scan(0, object.Ref{}) {
@@ -327,7 +327,7 @@ func TestDamagedSpan(t *testing.T) {
 }
 
 // However many keys are lost, a repair completes. It keeps the damaged tables until the loss is accepted.
-func TestMoreLostKeysThanCanBeNamed(t *testing.T) {
+func TestLostKeyListOverflow(t *testing.T) {
 	fs := damagedStore(t, 0.005)
 	s := mustOpen(t, small(fs))
 	full := (*lostKeys)(nil).clone()

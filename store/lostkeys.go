@@ -165,10 +165,10 @@ func (s *Store) IsLost(ref object.Ref) bool {
 	return err != nil
 }
 
-// keepTables saves the tables that overlap the gaps before a repair discards keys. A single bad
+// preserveTables saves the tables that overlap the gaps before a repair discards keys. A single bad
 // block can hide intact rows, in its own table and in the levels below it. The result is a Pebble
 // checkpoint, whose tables are hard links.
-func (s *Store) keepTables(gaps []gap) error {
+func (s *Store) preserveTables(gaps []gap) error {
 	if len(gaps) == 0 {
 		return nil
 	}

@@ -19,7 +19,7 @@ func TestMissingTableNeverYieldsOldData(t *testing.T) {
 	t.Parallel()
 	options := func(fs vfs.FS) Options {
 		o := small(fs)
-		o.manualCompactions = true
+		o.tuneEngine = disableCompactions
 		o.HasReplicas = func(func(string) []byte) bool { return true }
 		return o
 	}
@@ -90,7 +90,7 @@ func TestMissingTableKeepsNewerHints(t *testing.T) {
 	t.Parallel()
 	o := small(vfs.NewMem())
 	o.HintsMaxBytes, o.HintsMaxTargetBytes = 1<<20, 1<<20
-	o.manualCompactions = true
+	o.tuneEngine = disableCompactions
 	o.HasReplicas = func(func(string) []byte) bool { return true }
 	s := mustOpen(t, o)
 	target := [16]byte{7}

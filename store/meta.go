@@ -244,7 +244,7 @@ func (s *Store) boot() error {
 	boot, err3 := s.fixedMeta(metaBoot, 8)
 	sequence, err4 := s.fixedMeta(metaSequence, 8)
 	clean, err5 := s.fixedMeta(metaClean, 8)
-	kept, err6 := s.meta(scopeStore, metaActors)
+	savedActors, err6 := s.meta(scopeStore, metaActors)
 	if err := errors.Join(err1, err2, err3, err4, err5, err6, s.loadRecords()); err != nil {
 		return err
 	}
@@ -258,7 +258,7 @@ func (s *Store) boot() error {
 	}
 	if clean != nil && binary.BigEndian.Uint64(clean) == last {
 		s.identity.Clean = true
-		if err := s.actors.inherit(kept); err != nil {
+		if err := s.actors.inherit(savedActors); err != nil {
 			return err
 		}
 	}

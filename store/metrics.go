@@ -14,12 +14,12 @@ import (
 
 // counts holds the store's counters. They start at zero when the store is opened.
 type counts struct {
-	actors, retries, recalled, corruptions, backgroundErrors, slowDisk atomic.Uint64
-	hintsStored, hintsRefused, hintsDeleted                            atomic.Uint64
-	purged, pruned, expired, healed                                    atomic.Uint64
-	syncs, slowSyncs                                                   atomic.Uint64
-	usedBytes                                                          atomic.Int64 // as last measured
-	hashCacheBytes                                                     atomic.Int64
+	actors, retries, hashCacheHits, corruptions, backgroundErrors, slowDisk atomic.Uint64
+	hintsStored, hintsRejected, hintsDeleted                                atomic.Uint64
+	purged, pruned, expired, repairs                                        atomic.Uint64
+	syncs, slowSyncs                                                        atomic.Uint64
+	usedBytes                                                               atomic.Int64 // as last measured
+	hashCacheBytes                                                          atomic.Int64
 
 	mu         sync.Mutex
 	stalls     uint64
@@ -27,14 +27,14 @@ type counts struct {
 	stallSince time.Time // zero unless writes are stalled
 }
 
-func (c *counts) stallBegins() {
+func (c *counts) onStallBegin() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.stalls++
 	c.stallSince = time.Now()
 }
 
-func (c *counts) stallEnds() {
+func (c *counts) onStallEnd() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if !c.stallSince.IsZero() {
@@ -43,8 +43,8 @@ func (c *counts) stallEnds() {
 	}
 }
 
-// stalling reports whether Pebble is currently stalling writes.
-func (c *counts) stalling() bool {
+// isStalled reports whether Pebble is currently stalling writes.
+func (c *counts) isStalled() bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	return !c.stallSince.IsZero()
@@ -65,10 +65,10 @@ func (c *counts) stallTotals() (n uint64, total time.Duration) {
 const slowSync = 100 * time.Millisecond
 
 // observeSyncWait records how long a write waited for a sync.
-func (s *Store) observeSyncWait(took time.Duration) {
-	s.syncWaits.Observe(took.Seconds())
+func (s *Store) observeSyncWait(elapsed time.Duration) {
+	s.syncWaits.Observe(elapsed.Seconds())
 	s.counts.syncs.Add(1)
-	if took > slowSync {
+	if elapsed > slowSync {
 		s.counts.slowSyncs.Add(1)
 	}
 }
@@ -152,7 +152,7 @@ var metricList = []metric{
 	counter("write_stall_seconds_total", "Total time that writes were stalled.", func(s sample) float64 { return s.stallTime.Seconds() }),
 	counter("block_cache_hits_total", "Blocks found in the cache.", func(s sample) float64 { return float64(s.BlockCache.Hits) }),
 	counter("block_cache_misses_total", "Blocks read from disk.", func(s sample) float64 { return float64(s.BlockCache.Misses) }),
-	counter("hash_cache_hits_total", "Key reads avoided because the cached hash matched the coordinator's version.", func(s sample) float64 { return load(&s.store.counts.recalled) }),
+	counter("hash_cache_hits_total", "Key reads avoided because the cached hash matched the coordinator's version.", func(s sample) float64 { return load(&s.store.counts.hashCacheHits) }),
 	counter("file_cache_hits_total", "Accesses to an sstable that was already open.", func(s sample) float64 { return float64(s.FileCache.Hits) }),
 	counter("file_cache_misses_total", "Accesses to an sstable that had to be opened.", func(s sample) float64 { return float64(s.FileCache.Misses) }),
 	gauge("open_files", "Number of open sstables.", func(s sample) float64 { return float64(s.FileCache.TableCount) }),
@@ -170,11 +170,11 @@ var metricList = []metric{
 	counter("background_errors_total", "Flushes and compactions that failed.", func(s sample) float64 { return load(&s.store.counts.backgroundErrors) }),
 	counter("slow_disk_total", "Disk operations that hung for seconds.", func(s sample) float64 { return load(&s.store.counts.slowDisk) }),
 	counter("corruption_events_total", "Damaged blocks or files that a read, a compaction or the scrub found.", func(s sample) float64 { return load(&s.store.counts.corruptions) }),
-	counter("damage_healed_total", "Times that damaged tables were rewritten from their readable rows and from other replicas.", func(s sample) float64 { return load(&s.store.counts.healed) }),
+	counter("damage_healed_total", "Times that damaged tables were rewritten from their readable rows and from other replicas.", func(s sample) float64 { return load(&s.store.counts.repairs) }),
 	counter("actors_minted_total", "Actor IDs created: one on the first put to each partition, one for each hint that coordinates puts, and more after an unclean shutdown or data loss.", func(s sample) float64 { return load(&s.store.counts.actors) }),
 	counter("retries_answered_total", "Retried puts that were recognized as already applied, here or on another replica, and returned the original dot.", func(s sample) float64 { return load(&s.store.counts.retries) }),
 	counter("hints_stored_total", "Hints stored for other nodes.", func(s sample) float64 { return load(&s.store.counts.hintsStored) }),
-	counter("hints_refused_total", "Hints rejected because a hint size limit was reached.", func(s sample) float64 { return load(&s.store.counts.hintsRefused) }),
+	counter("hints_refused_total", "Hints rejected because a hint size limit was reached.", func(s sample) float64 { return load(&s.store.counts.hintsRejected) }),
 	counter("hints_deleted_total", "Hints deleted after delivery.", func(s sample) float64 { return load(&s.store.counts.hintsDeleted) }),
 	gauge("hints", "Hints currently stored for other nodes.", func(s sample) float64 { return float64(s.hints.hints) }),
 	gauge("hint_bytes", "Bytes of the hints' keys and values.", func(s sample) float64 { return float64(s.hints.bytes) }),
@@ -215,6 +215,8 @@ func newSyncWaits() prometheus.Histogram {
 		NativeHistogramBucketFactor: 1.1, NativeHistogramMaxBucketNumber: 100, NativeHistogramMinResetDuration: time.Hour})
 }
 
+var journalBytesDesc = describe("journal_bytes", "Uncompressed size of this node's journal for a bucket with a change feed. The setting changes_max_bytes limits it.", "bucket")
+
 // collector exports the metrics of one store.
 type collector struct{ s *Store }
 
@@ -223,6 +225,7 @@ func (c collector) Describe(out chan<- *prometheus.Desc) {
 	out <- fsyncDesc
 	out <- levelFilesDesc
 	out <- levelBytesDesc
+	out <- journalBytesDesc
 	c.s.syncWaits.Describe(out)
 	for _, m := range metricList {
 		out <- m.desc
@@ -261,6 +264,9 @@ func (c collector) Collect(out chan<- prometheus.Metric) {
 		level, l := strconv.Itoa(i), &v.Levels[i]
 		out <- prometheus.MustNewConstMetric(levelFilesDesc, prometheus.GaugeValue, float64(l.TablesCount), level)
 		out <- prometheus.MustNewConstMetric(levelBytesDesc, prometheus.GaugeValue, float64(l.TablesSize), level)
+	}
+	for _, j := range s.activeJournals() {
+		out <- prometheus.MustNewConstMetric(journalBytesDesc, prometheus.GaugeValue, float64(j.size()), j.bucket)
 	}
 	for _, m := range metricList {
 		out <- prometheus.MustNewConstMetric(m.desc, m.kind, m.get(v))

@@ -71,7 +71,7 @@ func TestMetrics(t *testing.T) {
 	}
 	mustGet(t, s, testRef(1, "k"))
 	mustGet(t, s, testRef(2, "k")) // another row of the same block
-	s.counts.stallBegins()
+	s.counts.onStallBegin()
 	s.space.recordFull(ErrDiskFull)
 	now := scrape(t, r)
 	change := func(name string) float64 { return now["starling_store_"+name] - before["starling_store_"+name] }
@@ -122,8 +122,8 @@ func TestMetrics(t *testing.T) {
 		openFor(t, o)
 	}
 	scrape(t, shared)
-	s.counts.stallEnds()
-	s.counts.stallEnds()
+	s.counts.onStallEnd()
+	s.counts.onStallEnd()
 	mustClose(t, s)
 	if left := scrape(t, r); len(left) != 0 {
 		t.Errorf("a closed store still has %v", left)

@@ -82,7 +82,7 @@ func TestMeta(t *testing.T) {
 	mustClose(t, s)
 }
 
-func TestClosed(t *testing.T) {
+func TestClosedStoreRejectsCalls(t *testing.T) {
 	s := mustOpen(t, small(vfs.NewMem()))
 	w, err := s.Put(testRef(1, "k"), nil, object.Sibling{Value: []byte("v")})
 	if err != nil {
@@ -121,9 +121,9 @@ func TestClosed(t *testing.T) {
 	}
 }
 
-// TestCloseWaits closes a store under a scan that writes: its writes are
+// TestCloseWaitsForRunningScan closes a store under a scan that writes: its writes are
 // refused, but it comes to its end, and only then does Close.
-func TestCloseWaits(t *testing.T) {
+func TestCloseWaitsForRunningScan(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := mustOpen(t, small(vfs.NewMem()))
 		for i := range 10 {
@@ -152,8 +152,8 @@ func TestCloseWaits(t *testing.T) {
 	})
 }
 
-// TestOneCluster sets the cluster from many goroutines: one wins.
-func TestOneCluster(t *testing.T) {
+// TestConcurrentSetClusterHasOneWinner sets the cluster from many goroutines: one wins.
+func TestConcurrentSetClusterHasOneWinner(t *testing.T) {
 	s := openFor(t, small(vfs.NewMem()))
 	var wg sync.WaitGroup
 	var won atomic.Int64
@@ -173,7 +173,7 @@ func TestOneCluster(t *testing.T) {
 	}
 }
 
-func TestLocked(t *testing.T) {
+func TestOpenRejectsLockedDirectory(t *testing.T) {
 	fs := vfs.NewMem()
 	s := mustOpen(t, small(fs))
 	_, err := Open(small(fs))

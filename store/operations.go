@@ -155,8 +155,8 @@ func (s *Store) deleteOperations(keys, records [][]byte) error {
 	for i, key := range keys {
 		stripe := &s.stripes[nameHash(key[:len(key)-tagBytes])%stripeCount]
 		stripe.mu.Lock()
-		now, err := s.operation(key)
-		if err == nil && bytes.Equal(now, records[i]) {
+		current, err := s.operation(key)
+		if err == nil && bytes.Equal(current, records[i]) {
 			b := s.db.NewBatch()
 			_ = b.Delete(key, nil) // can fail only for an indexed batch
 			s.applyNoSync(b)

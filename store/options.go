@@ -9,6 +9,7 @@ import (
 	"path/filepath"
 	"time"
 
+	"github.com/cockroachdb/pebble/v2"
 	"github.com/cockroachdb/pebble/v2/vfs"
 	"github.com/prometheus/client_golang/prometheus"
 
@@ -53,12 +54,13 @@ func ParseDurability(s string) (Durability, error) {
 
 // Defaults of [Options].
 const (
-	DefaultCacheBytes     = 256 << 20
-	DefaultMemtableBytes  = 64 << 20
-	DefaultFreeFloorBytes = 256 << 20
-	DefaultMaxSiblings    = 100
-	DefaultMaxObjectBytes = 32 << 20
-	DefaultSyncEvery      = 100 * time.Millisecond
+	DefaultCacheBytes      = 256 << 20
+	DefaultMemtableBytes   = 64 << 20
+	DefaultFreeFloorBytes  = 256 << 20
+	DefaultMaxSiblings     = 100
+	DefaultMaxObjectBytes  = 32 << 20
+	DefaultJournalMaxBytes = 1 << 30
+	DefaultSyncEvery       = 100 * time.Millisecond
 )
 
 // Bounds of [Options].MemtableBytes.
@@ -96,8 +98,9 @@ type Options struct {
 	// no limit.
 	MaxConcurrentLoads int
 	// MaxSublevels bounds the depth of level 0, because a compaction or a scan keeps one block of
-	// each sublevel in memory, and a block is as large as its largest value. The default and maximum
-	// is 36. With a lower bound, large writes are slowed down gradually before they reach it.
+	// each sublevel in memory, and a block is as large as its largest value. The default and
+	// maximum is 36. If it is set to a smaller value, large writes are slowed down gradually as
+	// level 0 approaches that depth.
 	MaxSublevels int
 	// Limits restricts the size and sibling count of an object after a put. A zero field selects
 	// the default, and a negative field means no limit.
@@ -106,6 +109,12 @@ type Options struct {
 	// for a single target. Both count keys and values. A write that would exceed a limit fails with
 	// [ErrHintsFull]. A limit of 0 rejects all new hints, but keeps existing ones.
 	HintsMaxBytes, HintsMaxTargetBytes int64
+	// JournalMaxBytes limits the size of each bucket's journal. Beyond it, the oldest entries are
+	// deleted before their retention time is over. 0 selects the default.
+	JournalMaxBytes int64
+	// Now returns the time for journal entries and for the expiry of values in buckets with a journal.
+	// It returns the Unix epoch while the time is unknown. If nil, time.Now is used.
+	Now func() time.Time
 	// IndexHashes keeps the hashes in the index up to date, so that [Store.KeyHashes] does not have
 	// to read values. It adds one row write to every update.
 	IndexHashes bool
@@ -141,11 +150,8 @@ type Options struct {
 	// TestHook is nil outside tests. Package storetest sets it.
 	TestHook TestHook
 
-	// blockBytes is the sstable block size. 0 means 16 KiB. Corruption tests use smaller blocks,
-	// because Pebble tries flipping every bit of a damaged block.
-	blockBytes int
-	// manualCompactions disables automatic compactions, for tests that need a certain set of tables.
-	manualCompactions bool
+	// tuneEngine, if not nil, changes Pebble's options. Only tests set it.
+	tuneEngine func(*pebble.Options)
 }
 
 // withDefaults validates o and returns it with defaults filled in.
@@ -157,8 +163,8 @@ func (o Options) withDefaults() (Options, error) {
 		return o, fmt.Errorf("%w: unknown %s", ErrInvalid, o.Durability)
 	case o.Partitions < 0 || o.Partitions > MaxPartitions || bits.OnesCount(uint(o.Partitions)) > 1:
 		return o, fmt.Errorf("%w: Partitions is %d, must be a power of two up to %d", ErrInvalid, o.Partitions, MaxPartitions)
-	case o.CacheBytes < 0 || o.MemtableBytes < 0 || o.SyncEvery < 0 || o.HintsMaxBytes < 0 || o.HintsMaxTargetBytes < 0:
-		return o, fmt.Errorf("%w: cache size, memtable size, hint limits and sync interval must not be negative", ErrInvalid)
+	case o.CacheBytes < 0 || o.MemtableBytes < 0 || o.SyncEvery < 0 || o.HintsMaxBytes < 0 || o.HintsMaxTargetBytes < 0 || o.JournalMaxBytes < 0:
+		return o, fmt.Errorf("%w: cache size, memtable size, hint and journal limits and sync interval must not be negative", ErrInvalid)
 	case o.MemtableBytes != 0 && (o.MemtableBytes < MinMemtableBytes || o.MemtableBytes > MaxMemtableBytes):
 		return o, fmt.Errorf("%w: memtable size is %d bytes, must be between %d and %d", ErrInvalid, o.MemtableBytes, MinMemtableBytes, MaxMemtableBytes)
 	}
@@ -181,6 +187,10 @@ func (o Options) withDefaults() (Options, error) {
 	setDefault(&o.FreeFloorBytes, DefaultFreeFloorBytes)
 	setDefault(&o.Limits.Siblings, DefaultMaxSiblings)
 	setDefault(&o.Limits.Bytes, DefaultMaxObjectBytes)
+	setDefault(&o.JournalMaxBytes, DefaultJournalMaxBytes)
+	if o.Now == nil {
+		o.Now = time.Now
+	}
 	if o.Rand == nil {
 		o.Rand = rand.Reader
 	}

@@ -9,12 +9,13 @@ import (
 )
 
 const (
-	// paceSlice is how long an sstable writer works before it pauses for a multiple of that time.
-	paceSlice = 500 * time.Microsecond
-	// maxPacePause limits a single pause, so that an already slow disk is not slowed much further.
-	maxPacePause = 20 * time.Millisecond
-	// paceEvery is how often the pause ratio is recomputed while sstables are being written.
-	paceEvery = 50 * time.Millisecond
+	// pacerWorkSlice is how long an sstable writer works between pauses. Each pause lasts a multiple of
+	// this time.
+	pacerWorkSlice = 500 * time.Microsecond
+	// pacerMaxPause limits a single pause, so that an already slow disk is not slowed much further.
+	pacerMaxPause = 20 * time.Millisecond
+	// pacerUpdateInterval is how often the pause ratio is recomputed while sstables are being written.
+	pacerUpdateInterval = 50 * time.Millisecond
 )
 
 // pacer throttles flushes and compactions while the store is serving requests. At full speed, each
@@ -25,8 +26,8 @@ const (
 // See Balmau et al., "SILK: Preventing Latency Spikes in Log-Structured Merge Key-Value Stores",
 // USENIX ATC 2019.
 type pacer struct {
-	// backlogLimit is the value of unflushed at which throttling stops. At that point, the memtable
-	// after the one being flushed is half full. Writes stall at four memtables.
+	// backlogLimit is the number of unflushed bytes at which throttling stops. At that point, the
+	// memtable after the one being flushed is half full. Writes stall at four memtables.
 	backlogLimit int64
 	// unflushed estimates the size of the running flush, if any, plus the bytes written since it
 	// began.
@@ -85,7 +86,7 @@ func (p *pacer) run(ctx context.Context, ratio func() int64) {
 		} else {
 			p.pauseRatio.Store(0)
 		}
-		sleep(ctx, paceEvery)
+		sleep(ctx, pacerUpdateInterval)
 	}
 }
 
@@ -93,7 +94,7 @@ func (p *pacer) run(ctx context.Context, ratio func() int64) {
 // necessary, and returns the value to pass to the next call.
 func (p *pacer) step(since time.Time) time.Time {
 	worked := time.Since(since)
-	if worked < paceSlice {
+	if worked < pacerWorkSlice {
 		return since
 	}
 	select {
@@ -101,7 +102,7 @@ func (p *pacer) step(since time.Time) time.Time {
 	default:
 	}
 	if p.waiters.Load() == 0 && p.unflushed.Load() < p.backlogLimit {
-		pause := min(worked*time.Duration(p.pauseRatio.Load()), maxPacePause)
+		pause := min(worked*time.Duration(p.pauseRatio.Load()), pacerMaxPause)
 		time.Sleep(pause)
 		p.pausedNanos.Add(int64(pause))
 	}

@@ -13,7 +13,7 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs/errorfs"
 )
 
-func TestPaceFollowsLevel0(t *testing.T) {
+func TestPacerFollowsLevel0(t *testing.T) {
 	for sublevels, want := range map[int32]int64{0: 7, 2: 7, 3: 3, 4: 1, 5: 0, 100: 0} {
 		if got := pauseRatioAt(sublevels); got != want {
 			t.Errorf("with %d sublevels it rests %d times as long as it works, want %d", sublevels, got, want)
@@ -31,7 +31,7 @@ func TestTableWritesAreThrottledWhileStoreIsInUse(t *testing.T) {
 		go p.run(ctx, func() int64 { return 7 })
 		// restAfter is the last rest of a writer that works so long between its steps.
 		restAfter := func(work time.Duration, meanwhile func()) (last time.Duration) {
-			for since, end := time.Now(), time.Now().Add(3*paceEvery+3*work); since.Before(end); {
+			for since, end := time.Now(), time.Now().Add(3*pacerUpdateInterval+3*work); since.Before(end); {
 				time.Sleep(work)
 				meanwhile()
 				synctest.Wait()
@@ -48,7 +48,7 @@ func TestTableWritesAreThrottledWhileStoreIsInUse(t *testing.T) {
 			}
 		}
 		want("under writes", restAfter(time.Millisecond, write), 7*time.Millisecond)
-		want("on a slow disk", restAfter(time.Second, write), maxPacePause)
+		want("on a slow disk", restAfter(time.Second, write), pacerMaxPause)
 		done := p.suspend()
 		want("in a hurry", restAfter(time.Millisecond, write), 0)
 		done()
@@ -67,9 +67,9 @@ func TestTableWritesAreThrottledWhileStoreIsInUse(t *testing.T) {
 	})
 }
 
-// pacedStore opens a store whose disk takes a millisecond for each write to a table, and writes
+// throttledStore opens a store whose disk takes a millisecond for each write to a table, and writes
 // 8 KiB so many times, with pauses. It is for virtual time.
-func pacedStore(t *testing.T, memtableBytes int64, writes int, pause time.Duration) *Store {
+func throttledStore(t *testing.T, memtableBytes int64, writes int, pause time.Duration) *Store {
 	o := small(errorfs.Wrap(vfs.NewMem(), errorfs.InjectorFunc(func(op errorfs.Op) error {
 		if op.Kind == errorfs.OpFileWrite && strings.HasSuffix(op.Path, ".sst") {
 			time.Sleep(time.Millisecond)
@@ -87,14 +87,14 @@ func pacedStore(t *testing.T, memtableBytes int64, writes int, pause time.Durati
 	return s
 }
 
-func TestPacedStoreKeepsUp(t *testing.T) {
+func TestThrottledStoreKeepsUp(t *testing.T) {
 	for _, c := range []struct {
 		memtableBytes int64
 		writes        int
 		pause         time.Duration
 	}{{4 << 20, 3000, 5 * time.Millisecond}, {4 << 20, 4000, 200 * time.Microsecond}, {1 << 20, 1500, 120 * time.Microsecond}} {
 		synctest.Test(t, func(t *testing.T) {
-			s := pacedStore(t, c.memtableBytes, c.writes, c.pause)
+			s := throttledStore(t, c.memtableBytes, c.writes, c.pause)
 			if s.pacer.pausedNanos.Load() == 0 {
 				t.Errorf("%+v: nothing has rested", c)
 			}
@@ -113,11 +113,11 @@ func TestReadsSlowAFlushDown(t *testing.T) {
 		"HasCachedHash": func(s *Store) { s.HasCachedHash(testRef(1, "k"), 1) },
 	} {
 		synctest.Test(t, func(t *testing.T) {
-			s := pacedStore(t, 32<<20, 1500, 0) // no flush is due
+			s := throttledStore(t, 32<<20, 1500, 0) // no flush is due
 			s.pacer.used.Store(false)
-			for range 3 * reclaimEvery / (paceEvery / 2) {
+			for range 3 * reclaimInterval / (pacerUpdateInterval / 2) {
 				read(s)
-				time.Sleep(paceEvery / 2)
+				time.Sleep(pacerUpdateInterval / 2)
 			}
 			if rested := time.Duration(s.pacer.pausedNanos.Load()); (rested > 0) != (name != "nothing") {
 				t.Errorf("beside %s it has rested for %v", name, rested)
@@ -131,7 +131,7 @@ func TestReadsSlowAFlushDown(t *testing.T) {
 
 func TestWorkThatFreesSpaceIsNotThrottled(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		s := pacedStore(t, 16<<20, 500, 0) // no flush is due
+		s := throttledStore(t, 16<<20, 500, 0) // no flush is due
 		start, end := garbageRange(0, 15)
 		if err := s.compact(t.Context(), start, end); err != nil {
 			t.Fatal(err)

@@ -43,7 +43,7 @@ func (s *Store) DropPartition(partition uint32) error {
 	for i := range s.stripes {
 		// Clear the whole row cache. Searching it for the partition's rows would delay writers, and
 		// hot rows are cached again after one miss.
-		s.stripes[i].cache.forgetRows()
+		s.stripes[i].cache.evictRows()
 	}
 	b := s.db.NewBatch()
 	for _, kind := range partitionKinds {
@@ -51,15 +51,15 @@ func (s *Store) DropPartition(partition uint32) error {
 		_ = b.DeleteRange(start, end, nil) // can fail only for an indexed batch
 	}
 	s.removals.commit(func() { s.saveRows(b) })
-	for _, ref := range s.unlisted.keys() {
+	for _, ref := range s.promises.readKeys() {
 		if ref.Partition == partition {
-			s.unlisted.remove(ref)
+			s.promises.remove(ref)
 		}
 	}
 	s.states.get(partition).reset(merkle.Node{})
 	s.actors.drop(partition)
 	s.losses.forget(partition)
-	s.surveys.set(partition, nil)
+	s.damageScans.set(partition, nil)
 	s.garbage.add(partition, int64(size))
 	return nil
 }
@@ -296,11 +296,11 @@ func checkPartitionNumber(partition uint32) error {
 // size.
 const sampleKeys = 12
 
-// Holds reports whether the store has any rows of a partition. These include objects, tombstones,
-// and the leaf and count rows that remain after all keys are purged, but not hints, which belong to
-// other nodes. It returns false after [Store.DropPartition]. Holds can fail with [ErrInvalid],
-// [ErrCorrupt] or [ErrClosed].
-func (s *Store) Holds(partition uint32) (held bool, err error) {
+// HasPartition reports whether the store has any rows of a partition. These include objects,
+// tombstones, and the leaf and count rows that remain after all keys are purged, but not hints,
+// which belong to other nodes. It returns false after [Store.DropPartition]. HasPartition can fail
+// with [ErrInvalid], [ErrCorrupt] or [ErrClosed].
+func (s *Store) HasPartition(partition uint32) (held bool, err error) {
 	if err := checkPartitionNumber(partition); err != nil {
 		return false, err
 	}

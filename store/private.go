@@ -28,16 +28,16 @@ func (p privateFS) Create(name string, c vfs.DiskWriteCategory) (vfs.File, error
 // makePrivate removes group and other permissions from a directory and the files in it.
 func makePrivate(dir string) error {
 	entries, err := os.ReadDir(dir)
-	err = errors.Join(err, restrict(dir))
+	err = errors.Join(err, restrictPermissions(dir))
 	for _, e := range entries {
 		if e.Type().IsRegular() {
-			err = errors.Join(err, restrict(filepath.Join(dir, e.Name())))
+			err = errors.Join(err, restrictPermissions(filepath.Join(dir, e.Name())))
 		}
 	}
 	return err
 }
 
-func restrict(path string) error {
+func restrictPermissions(path string) error {
 	info, err := os.Stat(path)
 	if err != nil || info.Mode()&0o077 == 0 {
 		return err

@@ -25,13 +25,13 @@ const (
 	// promiseSlots is the number of promise slots. When all are in use, new promises are added to
 	// the purge candidates immediately.
 	promiseSlots = 256
-	// listEvery is how often the keys in promise slots are added to the purge candidates.
-	listEvery = 10 * time.Second
+	// promiseListInterval is how often the keys in promise slots are added to the purge candidates.
+	promiseListInterval = 10 * time.Second
 )
 
-// unlisted tracks the keys that hold only a Paxos promise and have not yet been added to the purge
-// candidates or the counts. Entries are added and removed under the key's lock.
-type unlisted struct {
+// promiseTracker tracks the keys that hold only a Paxos promise and have not yet been added to the
+// purge candidates or the counts. Entries are added and removed under the key's lock.
+type promiseTracker struct {
 	mu    sync.Mutex
 	slots map[object.Ref]byte
 	taken [promiseSlots]bool
@@ -41,7 +41,7 @@ func isBarePromise(o object.Object) bool { return len(o.Siblings) == 0 && o.IsRe
 
 // add assigns the lowest free slot to a key, because Pebble is fastest at rewriting recently
 // written keys. ok is false if all slots are taken.
-func (u *unlisted) add(ref object.Ref) (slot byte, ok bool) {
+func (u *promiseTracker) add(ref object.Ref) (slot byte, ok bool) {
 	u.mu.Lock()
 	defer u.mu.Unlock()
 	i := slices.Index(u.taken[:], false)
@@ -51,7 +51,7 @@ func (u *unlisted) add(ref object.Ref) (slot byte, ok bool) {
 	return byte(i), i >= 0
 }
 
-func (u *unlisted) has(ref object.Ref) bool {
+func (u *promiseTracker) has(ref object.Ref) bool {
 	u.mu.Lock()
 	defer u.mu.Unlock()
 	_, ok := u.slots[ref]
@@ -59,7 +59,7 @@ func (u *unlisted) has(ref object.Ref) bool {
 }
 
 // remove frees a key's slot. The batch that makes the slot unnecessary must already be in the log.
-func (u *unlisted) remove(ref object.Ref) {
+func (u *promiseTracker) remove(ref object.Ref) {
 	u.mu.Lock()
 	defer u.mu.Unlock()
 	if slot, ok := u.slots[ref]; ok {
@@ -68,28 +68,28 @@ func (u *unlisted) remove(ref object.Ref) {
 	}
 }
 
-func (u *unlisted) keys() []object.Ref {
+func (u *promiseTracker) readKeys() []object.Ref {
 	u.mu.Lock()
 	defer u.mu.Unlock()
 	return slices.SortedFunc(maps.Keys(u.slots), func(a, b object.Ref) int { return int(u.slots[a]) - int(u.slots[b]) })
 }
 
-// notePromise records next in a promise slot if it is a bare promise for a new key and a slot is
+// recordPromise records next in a promise slot if it is a bare promise for a new key and a slot is
 // free. It reports whether it added the slot's row to the batch.
-func (s *Store) notePromise(b *pebble.Batch, r *row, next object.Object) bool {
+func (s *Store) recordPromise(b *pebble.Batch, r *row, next object.Object) bool {
 	if r.old.size > 0 || !isBarePromise(next) {
 		return false
 	}
-	slot, ok := s.unlisted.add(r.ref)
+	slot, ok := s.promises.add(r.ref)
 	if ok {
 		_ = b.Set([]byte{kindPromise, slot}, r.key, nil) // can fail only for an indexed batch
 	}
 	return ok
 }
 
-// listPromisesEvery calls listPromises periodically until ctx is done.
-func (s *Store) listPromisesEvery(ctx context.Context) {
-	tick := time.NewTicker(listEvery)
+// listPromisesLoop calls listPromises periodically until ctx is done.
+func (s *Store) listPromisesLoop(ctx context.Context) {
+	tick := time.NewTicker(promiseListInterval)
 	defer tick.Stop()
 	for {
 		select {
@@ -107,7 +107,7 @@ func (s *Store) listPromisesEvery(ctx context.Context) {
 // listPromises adds the keys in all promise slots to the purge candidates, unless the disk is too
 // full.
 func (s *Store) listPromises() {
-	for _, ref := range s.unlisted.keys() {
+	for _, ref := range s.promises.readKeys() {
 		if s.admitDelete() == nil {
 			s.listPromise(ref)
 		}
@@ -119,11 +119,11 @@ func (s *Store) listPromise(ref object.Ref) {
 	stripe := &s.stripes[nameHash(r.key)%stripeCount]
 	stripe.mu.Lock()
 	defer stripe.mu.Unlock()
-	if s.unlisted.has(ref) {
+	if s.promises.has(ref) {
 		b := s.db.NewBatch()
-		updatePurgeRows(b, &r, purgeStatus{tombstones: true, deleteMS: always, pruneMS: never})
+		updatePurgeRows(b, &r, purgeStatus{tombstones: true, deleteMS: minTimeMS, pruneMS: maxTimeMS})
 		s.applyNoSync(b)
-		s.unlisted.remove(ref)
+		s.promises.remove(ref)
 	}
 }
 
@@ -138,8 +138,8 @@ func (s *Store) loadPromises() error {
 		if r.old.Object, _, err = s.read(dataKey); err == nil {
 			r.unlisted, err = s.isUnlisted(&r)
 		}
-		if r.unlisted && !s.unlisted.has(r.ref) {
-			s.unlisted.slots[r.ref], s.unlisted.taken[key[1]] = key[1], true
+		if r.unlisted && !s.promises.has(r.ref) {
+			s.promises.slots[r.ref], s.promises.taken[key[1]] = key[1], true
 		}
 		return ignoreCorrupt(err)
 	})
@@ -149,7 +149,7 @@ func (s *Store) loadPromises() error {
 // isUnlisted reports whether a data row holds a bare promise that has no candidate row. If the key
 // has no slot, it looks up the candidate row, because the slot may have been lost to corruption.
 func (s *Store) isUnlisted(r *row) (bool, error) {
-	if bare := isBarePromise(r.old.Object); !bare || s.unlisted.has(r.ref) {
+	if bare := isBarePromise(r.old.Object); !bare || s.promises.has(r.ref) {
 		return bare, nil
 	}
 	_, closer, err := s.db.Get(append([]byte{kindCandidate}, r.key[1:]...))

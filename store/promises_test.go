@@ -70,7 +70,7 @@ func TestUnlistedPromises(t *testing.T) {
 				}
 				s.listPromises()
 				checkPartition(t, s, 1)
-				if left := s.unlisted.keys(); len(left) > 0 {
+				if left := s.promises.readKeys(); len(left) > 0 {
 					t.Errorf("slots are still taken by %v", left)
 				}
 			})
@@ -78,17 +78,17 @@ func TestUnlistedPromises(t *testing.T) {
 	}
 }
 
-func TestPromisesThatStayBecomeCandidates(t *testing.T) {
+func TestLongLivedPromisesBecomeCandidates(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := openFor(t, small(vfs.NewMem()))
 		const beyondSlots = 3
 		for i := range promiseSlots + beyondSlots {
 			mergeDurably(t, s, testRef(1, key(i)), promiseOf(1))
 		}
-		if n := len(candidates(t, s, 1, never)); n != beyondSlots {
+		if n := len(candidates(t, s, 1, maxTimeMS)); n != beyondSlots {
 			t.Errorf("%d candidates at once, want %d", n, beyondSlots)
 		}
-		time.Sleep(listEvery)
+		time.Sleep(promiseListInterval)
 		synctest.Wait()
 		checkPartition(t, s, 1)
 	})
@@ -106,7 +106,7 @@ func TestCloseListsPromises(t *testing.T) {
 func TestLostSlotLeavesTheCountsExact(t *testing.T) {
 	s, ref := openFor(t, small(vfs.NewMem())), testRef(1, "k")
 	mergeDurably(t, s, ref, promiseOf(1))
-	s.unlisted.remove(ref)
+	s.promises.remove(ref)
 	mergeDurably(t, s, ref, proposalOf(1))
 	checkPartition(t, s, 1)
 }
@@ -131,7 +131,7 @@ func TestCloseTimesOutDuringWriteStall(t *testing.T) {
 			_, err = s.Put(testRef(1, key(i)), nil, object.Sibling{Value: make([]byte, 2000)})
 		}
 	}()
-	waittest.Eventually(t, "the engine stalls", s.counts.stalling)
+	waittest.Eventually(t, "the engine stalls", s.counts.isStalled)
 	s.writers.Go(func() { s.listPromise(testRef(2, "r")) })
 	synced := make(chan error, 1)
 	s.syncer.after(func(err error) { synced <- err })

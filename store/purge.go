@@ -15,13 +15,13 @@ import (
 )
 
 // Purge deletes a key without leaving a tombstone, provided that its object has the given
-// [object.Object.Hash]. It does nothing if the object has changed. gone reports whether the key is
-// now absent, even if an earlier call deleted it. A concurrent put either comes first, in which
-// case gone is false, or finds the key absent. A retry of a purged put is treated as a new put.
+// [object.Object.Hash]. It does nothing if the object has changed. purged reports whether the key
+// is now absent, even if an earlier call deleted it. A concurrent put either comes first, in which
+// case purged is false, or finds the key absent. A retry of a purged put is treated as a new put.
 //
 // wait blocks until this or the earlier deletion is on disk, regardless of [Options].Durability.
-// Other replicas may then delete the object that supersedes this one. wait is nil only if err is
-// not. When purging many keys, call the last wait first, so that one sync covers them all.
+// Other replicas may then delete the object that supersedes this one. If err is nil, wait is not
+// nil. When purging many keys, call the last wait first, so that one sync covers them all.
 //
 // The caller must have established that nothing in the object is live, or that all owners hold an
 // object that supersedes it, and that no unsuperseded copy of any part of it exists anywhere. The
@@ -29,7 +29,7 @@ import (
 //
 // Purge can fail with [ErrInvalid], [ErrDiskFull], [ErrCorrupt] or [ErrClosed], and then has no
 // effect. On a full disk, it works until the reserve is exhausted.
-func (s *Store) Purge(ref object.Ref, hash uint64) (gone bool, wait func() error, err error) {
+func (s *Store) Purge(ref object.Ref, hash uint64) (purged bool, wait func() error, err error) {
 	if err := s.admitDelete(); err != nil {
 		return false, nil, err
 	}
@@ -53,9 +53,10 @@ func (s *Store) Purge(ref object.Ref, hash uint64) (gone bool, wait func() error
 	return true, s.waitFor(seq), nil
 }
 
-// Prune removes the entries in dead from the version vector of the key's current object, using
-// [object.Object.PruneVector]. pruned reports whether the vector no longer contains any actor of
-// dead. wait behaves like [object.WriteResult].Wait, and is nil only if err is not.
+// Prune removes the entries listed in the argument dead from the version vector of the key's
+// current object, using [object.Object.PruneVector]. pruned reports whether the vector no longer
+// contains any actor of dead. wait behaves like [object.WriteResult].Wait. If err is nil, wait is
+// not nil.
 //
 // The caller must have established that no sibling covered by these entries exists anywhere.
 //
@@ -70,12 +71,12 @@ func (s *Store) Prune(ref object.Ref, dead version.Vector) (pruned bool, wait fu
 	if len(next.Vector) == len(r.old.Vector) {
 		return !sharesActor(next.Vector, dead), s.waitFor(r.stripe.last), nil
 	}
-	wait, err = s.commit(r, next)
-	if err != nil {
-		return false, nil, err
+	r.skipEntry, r.isPruned, r.result = true, true, object.WriteResult{Object: next, Changed: true}
+	if s.commit(r); r.err != nil {
+		return false, nil, r.err
 	}
 	s.counts.pruned.Add(1)
-	return !sharesActor(next.Vector, dead), wait, nil
+	return !sharesActor(next.Vector, dead), r.result.Wait, nil
 }
 
 // sharesActor reports whether v contains any actor that is in dead.
@@ -92,10 +93,9 @@ const (
 	// pruneEntries is the number of vector entries above which a key becomes a candidate for
 	// pruning. It leaves room for N replicas and a few restarts.
 	pruneEntries = 8
-	// always is a timestamp earlier than any real time, and never is a timestamp later than any
-	// real time.
-	always = 0
-	never  = math.MaxInt64
+	// These sentinel timestamps are earlier and later than any real time, respectively.
+	minTimeMS = 0
+	maxTimeMS = math.MaxInt64
 )
 
 // Candidate is a key that can be purged or pruned once the caller has established that no older
@@ -126,20 +126,20 @@ type purgeStatus struct {
 // dueMS returns the earliest time at which the object can be purged or pruned.
 func (s purgeStatus) dueMS() int64 { return min(s.deleteMS, s.pruneMS) }
 
-func (s purgeStatus) isCandidate() bool { return s.dueMS() != never }
+func (s purgeStatus) isCandidate() bool { return s.dueMS() != maxTimeMS }
 
 // purgeStatusOf returns the purge status of o. An object that exists but has no siblings counts as
 // containing only tombstones.
 func purgeStatusOf(o object.Object) purgeStatus {
 	if o.Absent() {
-		return purgeStatus{deleteMS: never, pruneMS: never}
+		return purgeStatus{deleteMS: maxTimeMS, pruneMS: maxTimeMS}
 	}
-	st := purgeStatus{tombstones: true, deleteMS: o.DeadAtMS(), pruneMS: never}
+	st := purgeStatus{tombstones: true, deleteMS: o.DeadAtMS(), pruneMS: maxTimeMS}
 	for i := range o.Siblings {
 		st.tombstones = st.tombstones && o.Siblings[i].Tombstone
 	}
 	if countActors(o.Vector) > pruneEntries {
-		st.pruneMS = always
+		st.pruneMS = minTimeMS
 	}
 	return st
 }
@@ -184,8 +184,9 @@ func (s purgeStatus) counts() (c purgeCounts) {
 	return c
 }
 
-// updatePurgeRows adds the changes to the batch that make r's candidate row and its partition's
-// counts match after. It adds nothing if the key neither was nor becomes a candidate.
+// updatePurgeRows updates r's candidate row and its partition's counts for the key's new purge
+// status, and adds the changes to the batch. It adds nothing if the key neither was nor becomes a
+// candidate.
 func updatePurgeRows(b *pebble.Batch, r *row, after purgeStatus) {
 	before := purgeStatusOf(r.old.Object)
 	if r.unlisted {

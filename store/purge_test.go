@@ -188,13 +188,13 @@ func TestPrune(t *testing.T) {
 	}
 }
 
-// TestHintsIn finds the partitions that hints are for.
-func TestHintsIn(t *testing.T) {
+// TestHasHintsIn finds the partitions that hints are for.
+func TestHasHintsIn(t *testing.T) {
 	s := openFor(t, hinting(vfs.NewMem()))
 	check := func(what string, want ...uint32) {
 		t.Helper()
 		for p := range uint32(5) {
-			if has, err := s.HintsIn(p); err != nil || has != slices.Contains(want, p) {
+			if has, err := s.HasHintsIn(p); err != nil || has != slices.Contains(want, p) {
 				t.Errorf("%s: partition %d has hints %v, %v", what, p, has, err)
 			}
 		}
@@ -207,7 +207,7 @@ func TestHintsIn(t *testing.T) {
 	check("two targets", 1, 3)
 	mustDropHint(t, s, first, hintOf(t, s, first))
 	check("one delivered", 3)
-	if _, err := s.HintsIn(MaxPartitions); !errors.Is(err, ErrInvalid) {
+	if _, err := s.HasHintsIn(MaxPartitions); !errors.Is(err, ErrInvalid) {
 		t.Errorf("a partition that there is not: %v", err)
 	}
 }
@@ -309,10 +309,10 @@ func TestPurgingAClosedStore(t *testing.T) {
 		"Tombstones": func() error { _, err := s.Tombstones(); return err },
 		"Purge":      func() error { _, _, err := s.Purge(ref, hash); return err },
 		"Prune":      func() error { _, _, err := s.Prune(ref, o.Vector); return err },
-		"HintsIn":    func() error { _, err := s.HintsIn(1); return err },
+		"HasHintsIn": func() error { _, err := s.HasHintsIn(1); return err },
 		"Sync":       s.Sync,
 		"Candidates": func() (err error) {
-			for _, err = range s.Candidates(1, object.Ref{}, never) {
+			for _, err = range s.Candidates(1, object.Ref{}, maxTimeMS) {
 			}
 			return err
 		},

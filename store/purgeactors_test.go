@@ -165,7 +165,7 @@ func TestLostWriteAfterPurge(t *testing.T) {
 
 // TestPurgeRequestsAreBounded purges more keys than the store remembers, some again.
 func TestPurgeRequestsAreBounded(t *testing.T) {
-	a := actors{byPartition: map[uint32]partitionActor{1: {actor: 5}}, purgedDots: map[uint64]version.Dot{}, seed: newRecent().seed}
+	a := actors{byPartition: map[uint32]partitionActor{1: {actor: 5}}, purgedDots: map[uint64]version.Dot{}, seed: newRecentPutTable().seed}
 	for i := range maxPurged - 100 {
 		a.purgedDots[uint64(i)] = version.Dot{Actor: 5, Seq: 3}
 	}

@@ -103,7 +103,7 @@ func checkPurge(t testing.TB, s *Store, partition uint32, objects map[object.Ref
 	if got, err := s.countsOf(partition); err != nil || got != want {
 		t.Errorf("partition %d: the counts are %+v, %v, want %+v", partition, got, err, want)
 	}
-	for _, c := range candidates(t, s, partition, never) {
+	for _, c := range candidates(t, s, partition, maxTimeMS) {
 		o := objects[c.Ref]
 		if _, ok := due[c.Ref]; !ok || c.Hash != o.Hash(c.Ref.Bucket, c.Ref.Key) || !c.Vector.Equal(o.Vector) {
 			t.Errorf("partition %d: candidate %+v of %+v", partition, c, o)

@@ -34,8 +34,8 @@ func (s *Store) checkRef(ref object.Ref, hash uint64) error {
 	return nil
 }
 
-// stored is an object that was read from a row.
-type stored struct {
+// loadedObject is an object that was read from a row.
+type loadedObject struct {
 	object.Object           // the values alias Pebble's memory until close is called
 	size          int       // size of the row's value, or 0 if there is no row
 	value         []byte    // the row's value, if it was read from Pebble
@@ -43,7 +43,7 @@ type stored struct {
 }
 
 // close releases the Pebble memory that o references.
-func (o *stored) close() error {
+func (o *loadedObject) close() error {
 	if o.closer == nil {
 		return nil
 	}
@@ -54,37 +54,42 @@ func (o *stored) close() error {
 //
 // load uses an iterator because Pebble's Get skips the Bloom filters of the last level. With Get,
 // every put of a new key would read a block only to find that the key is absent.
-func (s *Store) load(key []byte) (stored, error) {
+func (s *Store) load(key []byte) (loadedObject, error) {
 	s.loads.acquire()
 	defer s.loads.release()
-	it, err := s.db.NewIter(&pebble.IterOptions{KeyTypes: pebble.IterKeyTypePointsOnly, UseL6Filters: true})
+	it, err := s.newPointIter()
 	if err != nil {
-		return stored{}, wrap("reading an object", err)
+		return loadedObject{}, wrap("reading an object", err)
 	}
 	if !it.SeekPrefixGE(key) { // the comparer treats the whole key as the prefix
-		return stored{}, wrap("reading an object", it.Close())
+		return loadedObject{}, wrap("reading an object", it.Close())
 	}
 	b, err := it.ValueAndErr()
 	if err != nil {
-		return stored{}, errors.Join(wrap("reading an object", err), it.Close())
+		return loadedObject{}, errors.Join(wrap("reading an object", err), it.Close())
 	}
 	o, err := decode(b)
 	if err != nil {
-		return stored{}, errors.Join(err, it.Close())
+		return loadedObject{}, errors.Join(err, it.Close())
 	}
-	return stored{o, len(b), b, it}, nil
+	return loadedObject{o, len(b), b, it}, nil
+}
+
+// newPointIter returns an iterator for looking up single rows with SeekPrefixGE.
+func (s *Store) newPointIter() (*pebble.Iterator, error) {
+	return s.db.NewIter(&pebble.IterOptions{KeyTypes: pebble.IterKeyTypePointsOnly, UseL6Filters: true})
 }
 
 // loadData is like load for a data row, but first checks the row cache and the key filter. hash is
 // the key's nameHash.
-func (s *Store) loadData(key []byte, hash uint64) (o stored, gen generation, err error) {
+func (s *Store) loadData(key []byte, hash uint64) (o loadedObject, gen generation, err error) {
 	value, gen := s.stripes[hash%stripeCount].cache.get(hash, key)
 	switch {
 	case value != nil:
 		o.size = len(value)
 		o.Object, err = decode(value)
-	case gen.changing() || !s.filter.excludes(hash): // a key is added to the filter only after its commit
-		if o, err = s.load(key); o.size == 0 && !gen.changing() {
+	case gen.isChanging() || !s.filter.excludes(hash): // a key is added to the filter only after its commit
+		if o, err = s.load(key); o.size == 0 && !gen.isChanging() {
 			s.filter.recordMiss()
 		}
 	}
@@ -92,7 +97,7 @@ func (s *Store) loadData(key []byte, hash uint64) (o stored, gen generation, err
 }
 
 // detach copies o's values out of Pebble's memory, closes o and returns the object.
-func (o *stored) detach() (object.Object, error) {
+func (o *loadedObject) detach() (object.Object, error) {
 	if o.closer != nil {
 		for i := range o.Siblings {
 			o.Siblings[i].Value = cloneValue(o.Siblings[i].Value)
@@ -139,7 +144,7 @@ func (s *Store) Get(ref object.Ref) (object.Object, error) {
 	if err := s.checkRef(ref, hash); err != nil {
 		return object.Object{}, err
 	}
-	if err := s.surveys.check(ref, false); err != nil {
+	if err := s.damageScans.check(ref, false); err != nil {
 		return object.Object{}, err
 	}
 	o, gen, err := s.loadData(r.key, hash)
@@ -150,14 +155,23 @@ func (s *Store) Get(ref object.Ref) (object.Object, error) {
 		return object.Object{}, errLostKey
 	}
 	if o.value != nil {
-		cache := &s.stripes[hash%stripeCount].cache
-		var t tag
-		if isHashCacheable(o.Object) {
-			t = s.tagOf(r.key, o.Hash(ref.Bucket, ref.Key))
-		}
-		cache.fill(hash, cache.copyOf(r.key, o.value), t, gen)
+		s.cacheRow(ref, r.key, o, gen)
 	}
 	return o.detach()
+}
+
+// cacheRow adds a data row that was read from Pebble, and its tag, to the caches. gen is the generation
+// of the row's stripe from before the read. cacheRow returns false if the row is too large to be cached.
+func (s *Store) cacheRow(ref object.Ref, key []byte, o loadedObject, gen generation) (fits bool) {
+	hash := nameHash(key)
+	cache := &s.stripes[hash%stripeCount].cache
+	var t tag
+	if isHashCacheable(o.Object) {
+		t = s.tagOf(key, o.Hash(ref.Bucket, ref.Key))
+	}
+	copied := cache.copyOf(key, o.value)
+	cache.fill(hash, copied, t, gen)
+	return copied.data != nil
 }
 
 // Scan iterates over a partition's objects, ordered by bucket and key. It starts after the given

@@ -15,8 +15,9 @@ import (
 // that on its own in key ranges that receive many writes. In an idle store or an idle key range,
 // the space would never be freed, so the store triggers the compactions itself.
 const (
-	// reclaimEvery is how often the store checks for reclaimable space while the disk is not full.
-	reclaimEvery = 10 * time.Second
+	// reclaimInterval is how often the store checks for reclaimable space while the disk is not
+	// full.
+	reclaimInterval = 10 * time.Second
 	// A compaction is worthwhile if it frees at least minReclaimBytes, and at least 1/reclaimShare
 	// of the data that it must rewrite.
 	minReclaimBytes = 1 << 20
@@ -24,9 +25,9 @@ const (
 	// reclaimBytes is the maximum size of the sstables compacted at a time. It is further limited
 	// to half of the free space, because the output is written before the input is deleted.
 	reclaimBytes = 64 << 20
-	// A store is quiet if it writes at most quietBytes per reclaimEvery. A store that is not quiet
-	// pauses after each compaction for busyPauseRatio times its duration.
-	quietBytes     = 4 << 20
+	// A store is quiet if it writes at most idleBytes per reclaimInterval. A store that is not
+	// quiet pauses after each compaction for busyPauseRatio times its duration.
+	idleBytes      = 4 << 20
 	busyPauseRatio = 9
 	// flushDepth is the number of L0 sublevels at which compact stops triggering flushes while it
 	// waits. It is half the number at which writes stall.
@@ -88,24 +89,24 @@ func (g *garbage) total() (sum int64) {
 
 // reclaim periodically reclaims disk space until ctx is done.
 func (s *Store) reclaim(ctx context.Context) {
-	tick := time.NewTicker(reclaimEvery)
+	tick := time.NewTicker(reclaimInterval)
 	defer tick.Stop()
 	for {
 		s.counts.usedBytes.Store(int64(s.db.Metrics().DiskSpaceUsage()))
-		quiet := true // on a full disk, reclaiming space takes priority
+		isIdle := true // on a full disk, reclaiming space takes priority
 		select {
 		case <-ctx.Done():
 			return
-		case <-s.space.tight:
+		case <-s.space.lowSpace:
 		case <-tick.C:
-			quiet = s.space.quiet() || s.space.full.Load()
+			isIdle = s.space.isIdle() || s.space.full.Load()
 		}
 		if s.garbage.total() >= minReclaimBytes {
-			if err := s.compactGarbage(ctx, quiet); err != nil && ctx.Err() == nil {
+			if err := s.compactGarbage(ctx, isIdle); err != nil && ctx.Err() == nil {
 				s.log.Warn("failed to reclaim the space of deleted values; will retry", "error", err)
 			}
 		}
-		if quiet {
+		if isIdle {
 			if err := s.shrinkLogs(ctx); err != nil && ctx.Err() == nil {
 				s.log.Warn("failed to reclaim the space of old log files; will retry", "error", err)
 			}
@@ -115,7 +116,7 @@ func (s *Store) reclaim(ctx context.Context) {
 
 // compactGarbage compacts the partitions in which a compaction would free enough space. The other
 // partitions keep their garbage counts.
-func (s *Store) compactGarbage(ctx context.Context, quiet bool) error {
+func (s *Store) compactGarbage(ctx context.Context, isIdle bool) error {
 	dead := s.garbage.take()
 	defer func() {
 		for p, n := range dead {
@@ -132,18 +133,18 @@ func (s *Store) compactGarbage(ctx context.Context, quiet bool) error {
 		for _, p := range parts[:n] {
 			freed += dead[p]
 		}
-		worth := freed >= minReclaimBytes && freed >= size/reclaimShare
+		isWorthwhile := freed >= minReclaimBytes && freed >= size/reclaimShare
 		// Flush only if it will help. A small amount of garbage may remain indefinitely, and must
 		// not cause a flush on every round.
-		if !flushed && (worth || s.space.full.Load()) {
+		if !flushed && (isWorthwhile || s.space.full.Load()) {
 			if err := s.flushUntil(ctx); err != nil {
 				return err
 			}
 			flushed = true
 			continue // the flush added sstables, so estimate again
 		}
-		if worth {
-			begun := time.Now()
+		if isWorthwhile {
+			began := time.Now()
 			start, end := garbageRange(parts[0], parts[n-1])
 			if err := s.compact(ctx, start, end); err != nil {
 				return err
@@ -151,7 +152,7 @@ func (s *Store) compactGarbage(ctx context.Context, quiet bool) error {
 			for _, p := range parts[:n] {
 				delete(dead, p)
 			}
-			if !quiet && !sleep(ctx, busyPauseRatio*time.Since(begun)) {
+			if !isIdle && !sleep(ctx, busyPauseRatio*time.Since(began)) {
 				return ctx.Err()
 			}
 		}
@@ -171,7 +172,7 @@ func (s *Store) compact(ctx context.Context, start, end []byte) error {
 		select {
 		case err := <-done:
 			return err
-		case <-s.space.tight:
+		case <-s.space.lowSpace:
 			dead := s.garbage.total()
 			if dead >= flushed+minReclaimBytes && s.db.Metrics().Levels[0].Sublevels < flushDepth {
 				if err := s.flushUntil(ctx); err != nil {
@@ -227,11 +228,11 @@ func (s *Store) shrinkLogs(ctx context.Context) error {
 	for _, l := range files {
 		size += l.bytes
 	}
-	kept := int64(keptLogBytes)
+	limit := int64(keptLogBytes)
 	if s.space.full.Load() {
-		kept = fullLogBytes
+		limit = fullLogBytes
 	}
-	if size <= kept {
+	if size <= limit {
 		return nil
 	}
 	// After the flush, all log files up to newest are obsolete.
@@ -283,7 +284,7 @@ const (
 // does not poll while there is nothing to compact.
 type scheduler struct {
 	db   pebble.DBForCompaction
-	poke chan struct{}
+	kick chan struct{}
 	stop chan struct{}
 	done chan struct{}
 
@@ -296,7 +297,7 @@ type scheduler struct {
 }
 
 func newScheduler() *scheduler {
-	return &scheduler{poke: make(chan struct{}, 1), stop: make(chan struct{}), done: make(chan struct{})}
+	return &scheduler{kick: make(chan struct{}, 1), stop: make(chan struct{}), done: make(chan struct{})}
 }
 
 // Register implements pebble.CompactionScheduler.
@@ -338,7 +339,7 @@ func (s *scheduler) begin() bool {
 // UpdateGetAllowedWithoutPermission implements pebble.CompactionScheduler.
 func (s *scheduler) UpdateGetAllowedWithoutPermission() {
 	select {
-	case s.poke <- struct{}{}:
+	case s.kick <- struct{}{}:
 	default:
 	}
 }
@@ -394,7 +395,7 @@ func (s *scheduler) run() {
 		select {
 		case <-s.stop:
 			return
-		case <-s.poke:
+		case <-s.kick:
 		case <-retry:
 		}
 		s.grant()

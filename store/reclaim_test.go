@@ -59,7 +59,7 @@ func TestDeletedBytesAreReclaimed(t *testing.T) {
 		},
 		"drop of the partition": func(s *Store, ref object.Ref) error { return s.DropPartition(ref.Partition) },
 		"delivery of the hint": func(s *Store, ref object.Ref) error {
-			hints, err := s.Hinted(ref)
+			hints, err := s.HintsForKey(ref)
 			if err != nil {
 				return err
 			}
@@ -139,7 +139,7 @@ func TestFewDeletesCompactNothing(t *testing.T) {
 		flushes := s.db.Metrics().Flush.Count
 		for i := range 5 {
 			mustPut(t, s, testRef(2, key(i)), nil, "small")
-			time.Sleep(reclaimEvery)
+			time.Sleep(reclaimInterval)
 		}
 		if n := s.db.Metrics().Flush.Count - flushes; n > 0 {
 			t.Errorf("%d more flushes for what is not compacted", n)
@@ -147,9 +147,9 @@ func TestFewDeletesCompactNothing(t *testing.T) {
 	})
 }
 
-// TestIdleLogs checks that a store at rest gives back the space of its log files,
+// TestIdleStoreShrinksLogs checks that a store at rest gives back the space of its log files,
 // and that no crash before, between or after loses anything.
-func TestIdleLogs(t *testing.T) {
+func TestIdleStoreShrinksLogs(t *testing.T) {
 	fs := vfs.NewCrashableMem()
 	o := small(fs)
 	o.MemtableBytes = 1 << 20
@@ -221,7 +221,7 @@ func TestFlushesStopBeforeWritesStall(t *testing.T) {
 		for range flushDepth + 6 {
 			seen = mustPut(t, s, testRef(1, "k"), seen, "v").Object.Vector
 			s.garbage.add(1, minReclaimBytes)
-			s.space.tight <- struct{}{}
+			s.space.lowSpace <- struct{}{}
 			synctest.Wait()
 		}
 		if depth := s.db.Metrics().Levels[0].Sublevels; depth != flushDepth {

@@ -328,7 +328,7 @@ func (s *Store) openWithPlaceholders() error {
 			return s.classifyOpenError(err)
 		}
 		s.counts.corruptions.Add(1)
-		s.losses.suspect(s.path(name), time.Now())
+		s.losses.queueInspection(s.path(name), time.Now())
 		s.log.Error("a table is missing or has the wrong size; its keys will be copied from other replicas",
 			"table", s.path(name), "bytes", found, "expected_bytes", want)
 	}
@@ -356,11 +356,11 @@ func scanManifest(b []byte) (edits, firstLog int) {
 }
 
 func nextRecord(r *record.Reader) ([]byte, error) {
-	one, err := r.Next()
+	record, err := r.Next()
 	if err != nil {
 		return nil, err
 	}
-	return io.ReadAll(one)
+	return io.ReadAll(record)
 }
 
 // checkLogs checks the unflushed logs against their recorded positions. It returns a description of
@@ -412,7 +412,7 @@ func (s *Store) setLogsAside(c fileCheck, loss string) error {
 	}
 	s.logLoss.Store(&loss)
 	s.counts.corruptions.Add(1)
-	logs, _, err := s.guarded(fsys).logFiles()
+	logs, _, err := s.newGuardedFS(fsys).logFiles()
 	if err != nil {
 		return wrap("listing the logs", err)
 	}

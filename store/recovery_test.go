@@ -157,7 +157,7 @@ func TestPowerFailureDuringRecoveryKeepsTheLoss(t *testing.T) {
 	}
 }
 
-func TestPowerFailureIsNoLoss(t *testing.T) {
+func TestPowerFailureIsNotReportedAsLogLoss(t *testing.T) {
 	for durability := range None + 1 {
 		moments := atEveryWrite(vfs.NewCrashableMem(), func(fs vfs.FS) {
 			for range 2 {
@@ -383,11 +383,11 @@ func TestDamagedRecordsAreRestoredFromTheirCopy(t *testing.T) {
 	}
 }
 
-func TestHintsAreCountedAgainIfTheirTotalsAreDamaged(t *testing.T) {
+func TestDamagedHintTotalsAreRecounted(t *testing.T) {
 	t.Parallel()
 	fs := vfs.NewMem()
 	o := small(fs)
-	o.HintsMaxBytes, o.HintsMaxTargetBytes, o.blockBytes = 1<<20, 1<<20, 1 // a block for each row
+	o.HintsMaxBytes, o.HintsMaxTargetBytes, o.tuneEngine = 1<<20, 1<<20, withBlockSize(1) // a block for each row
 	s := mustOpen(t, o)
 	target := [16]byte{7}
 	for i := range 3 {
@@ -419,7 +419,7 @@ func TestReadableHintsSurviveDamageToOtherHintsAndTheirTotals(t *testing.T) {
 	t.Parallel()
 	fs := vfs.NewMem()
 	o := small(fs)
-	o.HintsMaxBytes, o.HintsMaxTargetBytes, o.blockBytes = 1<<20, 1<<20, 1 // a block for each row
+	o.HintsMaxBytes, o.HintsMaxTargetBytes, o.tuneEngine = 1<<20, 1<<20, withBlockSize(1) // a block for each row
 	s := mustOpen(t, o)
 	target := [16]byte{7}
 	// An iterator that moves backwards reads one row ahead, so it misses the row next to the damage.

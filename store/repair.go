@@ -22,21 +22,21 @@ import (
 
 // Recovery holds the data that was fetched from other replicas to repair one partition.
 type Recovery struct {
-	// Copies has an entry for every key that [Store.Survey] found unreadable.
-	Copies map[object.Ref]Copy
+	// Objects has an entry for every key that [Store.ScanDamage] found unreadable.
+	Objects map[object.Ref]RecoveredObject
 	// Operations holds the other replicas' operation records. It is needed only if
-	// [Store.LostOperations] returns true.
+	// [Store.HasLostOperations] returns true.
 	Operations []object.Operation
-	// Unnamed is true if additional keys with unknown names may have been lost, because too few
-	// replicas could list all their keys.
-	Unnamed bool
+	// HasUnknownKeys is true if additional keys with unknown names may have been lost, because too
+	// few replicas could list all their keys.
+	HasUnknownKeys bool
 	// Expendable is true if keys that cannot be recovered need not be recorded as lost.
 	Expendable bool
 }
 
-// Copy is the result of merging the other replicas' objects for a key. Object is absent if no
-// replica had the key.
-type Copy struct {
+// RecoveredObject is the result of merging the other replicas' objects for a key. Object is absent
+// if no replica had the key.
+type RecoveredObject struct {
 	Object object.Object
 	// Confirmed is true if enough replicas responded that Object includes every write acknowledged
 	// by a quorum.
@@ -76,22 +76,24 @@ func (s *Store) Repair(ctx context.Context, partitions []uint32, recoveries map[
 	if err := s.flushWithTimeout(ctx); err != nil {
 		return err
 	}
-	begun := time.Now()
+	began := time.Now()
+	s.journals.mu.Lock()
+	defer s.journals.mu.Unlock()
 	defer s.lockAll()()
 	s.metaMu.Lock()
 	defer s.metaMu.Unlock()
-	if more := s.newlyAffectedPartitions(n); len(more) > 0 {
-		s.recordLoss(loss{partitions: more, gaps: n.gaps})
-		return fmt.Errorf("%w: %d more partitions have received writes in the damaged key range", ErrInvalid, len(more))
+	if affected := s.newlyAffectedPartitions(n); len(affected) > 0 {
+		s.recordLoss(loss{partitions: affected, gaps: n.gaps})
+		return fmt.Errorf("%w: %d more partitions have received writes in the damaged key range", ErrInvalid, len(affected))
 	}
-	hints, err := s.hintsIn(ctx, n.gaps)
+	hints, err := s.readHintsInGaps(ctx, n.gaps)
 	if err != nil {
 		return err
 	}
 	r := &rebuild{s: s, loss: n, batch: s.db.NewIndexedBatch(), lost: s.lostKeys.Load().clone(), roots: make(map[uint32]merkle.Node)}
 	rows, lostHints, err := r.prepare(ctx, recoveries, hints)
 	if err == nil && r.losesKeys {
-		err = s.keepTables(n.gaps)
+		err = s.preserveTables(n.gaps)
 	}
 	if err != nil {
 		return errors.Join(err, r.batch.Close())
@@ -105,10 +107,11 @@ func (s *Store) Repair(ctx context.Context, partitions []uint32, recoveries map[
 	for _, ref := range r.overflow {
 		s.log.Error("key lost to disk damage; the list of lost keys is full, so this is the only record of it", "bucket", ref.Bucket, "key", ref.Key)
 	}
+	entries := s.salvageJournals(n.gaps)
 	if err := s.flushWithTimeout(ctx); err != nil {
 		return err
 	}
-	rows = slices.Concat(rows, hints, s.hints.rows(), s.metaRows())
+	rows = slices.Concat(rows, hints, entries, s.hints.rows(), s.metaRows())
 	slices.SortFunc(rows, func(a, b keyValue) int { return bytes.Compare(a.key, b.key) })
 	for _, g := range n.gaps {
 		if err := s.excise(ctx, g, rows, r.keys); err != nil {
@@ -117,9 +120,9 @@ func (s *Store) Repair(ctx context.Context, partitions []uint32, recoveries map[
 	}
 	s.losses.markRepaired(n, time.Now())
 	if len(n.gaps) > 0 {
-		s.counts.healed.Add(1)
+		s.counts.repairs.Add(1)
 		s.log.Warn("repaired damaged tables", "tables", n.tables, "partitions", len(recoveries),
-			"recovered_keys", r.recovered, "lost_hints", lostHints, "took", time.Since(begun))
+			"recovered_keys", len(r.recovered), "lost_hints", lostHints, "took", time.Since(began))
 	}
 	return nil
 }
@@ -133,8 +136,9 @@ type rebuild struct {
 	lost  *lostKeys
 	roots map[uint32]merkle.Node
 	// keys lists the keys that have a data row, in row order.
-	keys      []object.Ref
-	recovered int
+	keys []object.Ref
+	// recovered lists the keys whose objects came from other replicas.
+	recovered []object.Ref
 	// losesKeys is true if the repair adds to the lost keys. overflow holds the lost keys whose
 	// names did not fit into the list.
 	losesKeys bool
@@ -185,12 +189,12 @@ func (r *rebuild) prepare(ctx context.Context, recoveries map[uint32]Recovery, h
 // addKeys adds the recovered data rows of a partition to the batch, and all its derived rows.
 func (r *rebuild) addKeys(ctx context.Context, p uint32, recovery Recovery) error {
 	var keys map[object.Ref]bool
-	if r.s.surveys.with(p, func(one *survey) {
-		if one.listed {
-			keys = maps.Clone(one.keys)
+	if r.s.damageScans.with(p, func(scan *damageScan) {
+		if scan.listed {
+			keys = maps.Clone(scan.keys)
 		}
 	}); keys == nil {
-		return fmt.Errorf("%w: partition %d has not been surveyed", ErrInvalid, p)
+		return fmt.Errorf("%w: partition %d has not been scanned for damage", ErrInvalid, p)
 	}
 	for _, kind := range derivedKinds {
 		start, end := partitionRange(kind, p)
@@ -202,7 +206,7 @@ func (r *rebuild) addKeys(ctx context.Context, p uint32, recovery Recovery) erro
 		row := row{ref: ref, key: appendDataKey(nil, ref)}
 		row.hash = nameHash(row.key)
 		leaf := merkle.LeafOf(row.hash)
-		fetched, ok := recovery.Copies[ref]
+		fetched, ok := recovery.Objects[ref]
 		o := fetched.Object
 		switch {
 		case !keys[ref]:
@@ -220,7 +224,10 @@ func (r *rebuild) addKeys(ctx context.Context, p uint32, recovery Recovery) erro
 		default:
 			_ = r.batch.Set(row.key, o.Append(nil), nil)
 			r.s.filter.add(row.hash)
-			if r.recovered++; !fetched.Confirmed {
+			if row.journal = r.s.journalOf(ref.Bucket); row.journal != nil {
+				r.s.updateTimers(r.batch, &row, o)
+			}
+			if r.recovered = append(r.recovered, ref); !fetched.Confirmed {
 				suspects[leaf] = append(suspects[leaf], ref)
 			}
 		}
@@ -253,12 +260,12 @@ func (r *rebuild) addKeys(ctx context.Context, p uint32, recovery Recovery) erro
 		}
 		for _, ref := range suspects[leaf] {
 			r.losesKeys = true
-			if !r.lost.add(ref, recovery.Copies[ref].Object.Absent()) {
+			if !r.lost.add(ref, recovery.Objects[ref].Object.Absent()) {
 				r.overflow = append(r.overflow, ref)
 			}
 		}
 	}
-	if recovery.Unnamed {
+	if recovery.HasUnknownKeys {
 		r.lost.unnamed[p], r.losesKeys = true, true
 	}
 	return nil
@@ -275,7 +282,7 @@ func (r *rebuild) isIndexed(ref object.Ref, leaf uint16) bool {
 
 // addOperations rewrites a partition's operation records if they lie in a gap. It merges the
 // locally readable records with the records from other replicas, and adds the result to the batch.
-func (r *rebuild) addOperations(ctx context.Context, p uint32, others []object.Operation) error {
+func (r *rebuild) addOperations(ctx context.Context, p uint32, remote []object.Operation) error {
 	if !r.loss.covers(kindOperation, p) {
 		return nil
 	}
@@ -296,7 +303,7 @@ func (r *rebuild) addOperations(ctx context.Context, p uint32, others []object.O
 		add(key, record)
 		return ignoreCorrupt(err)
 	})
-	for _, op := range others {
+	for _, op := range remote {
 		if op.Ref.Partition == p {
 			add(appendOperationKey(nil, op.Ref, op.Tag), op.Record)
 		}
@@ -314,22 +321,30 @@ func (r *rebuild) commit() error {
 	if len(lost) > 0 {
 		_ = r.batch.Set(metaKey(scopeUser, lostKeysRecord), lost, nil)
 		s.records[lostKeysRecord] = lost
-		// publish this first, so that readers never mistake a lost key for an absent one
+		// Publish the lost keys first, so that readers never mistake a lost key for an absent one.
 		s.lostKeys.Store(r.lost)
 	}
 	for i := range s.stripes {
-		s.stripes[i].cache.forgetAll()
+		s.stripes[i].cache.evictAll()
+	}
+	// A recovered object may be newer than the lost one, so it counts as a change.
+	entries := s.newJournalBatch(r.batch)
+	for _, ref := range r.recovered {
+		if j := s.journalOf(ref.Bucket); j != nil {
+			entries.add(j, JournalEntry{Key: ref.Key})
+		}
 	}
 	s.removals.commit(func() { s.saveRows(r.batch) })
-	for _, ref := range s.unlisted.keys() {
+	entries.publish()
+	for _, ref := range s.promises.readKeys() {
 		if _, rebuilt := r.roots[ref.Partition]; rebuilt {
-			s.unlisted.remove(ref)
+			s.promises.remove(ref)
 		}
 	}
 	for p, root := range r.roots {
 		s.states.get(p).reset(root)
 		s.actors.drop(p)
-		s.surveys.set(p, nil)
+		s.damageScans.set(p, nil)
 	}
 	if len(lost) > 0 {
 		return s.copyRecords()
@@ -365,15 +380,15 @@ func (s *Store) checkEdges(g gap) error {
 		path := s.tablePath(t)
 		if err := s.checkEdge(path, g, before, after); err != nil {
 			s.losses.allowReinspection(path, time.Time{})
-			s.losses.suspect(path, time.Now())
+			s.losses.queueInspection(path, time.Now())
 			return wrap("reading "+path+" next to a damaged range", err)
 		}
 	}
 	return nil
 }
 
-// checkEdge reads the last row before the gap if before is true, and the first row after the gap if
-// after is true.
+// checkEdge reads the rows next to a gap. Its two boolean arguments select the last row before the
+// gap and the first row after the gap.
 func (s *Store) checkEdge(path string, g gap, before, after bool) error {
 	r, err := s.openTable(path)
 	if err != nil {
@@ -437,7 +452,7 @@ func (s *Store) excise(ctx context.Context, g gap, rows []keyValue, keys []objec
 }
 
 // countRows recomputes the purge counts from the candidate rows, for all partitions that are not
-// being rebuilt. Those partitions have no candidate rows in a gap (see lostRows).
+// being rebuilt. Those partitions have no candidate rows in a gap (see hasLostRows).
 func (s *Store) countRows(n loss) (rows []keyValue, err error) {
 	counts := make(map[uint32]purgeCounts)
 	count := func(first, limit uint32) error {

@@ -18,7 +18,7 @@ import (
 	"starling/store/version"
 )
 
-var healSeeds = flag.Int("store.healseeds", 8, "random patterns of damage in TestHeal")
+var healSeeds = flag.Int("store.healseeds", 8, "random patterns of damage in TestRepairRestoresDamagedTables")
 
 // healPartitions is how many partitions the stores of these tests have, healKeys how
 // many keys each.
@@ -30,7 +30,7 @@ func healValue(p uint32, i int) string { return string(noise(uint64(p)<<8|uint64
 
 func healOptions(fs vfs.FS) Options {
 	o := hinting(fs)
-	o.blockBytes = 2 << 10
+	o.tuneEngine = withBlockSize(2 << 10)
 	return o
 }
 
@@ -73,9 +73,9 @@ func healStore(t *testing.T) *vfs.MemFS {
 	return copyFS(fs)
 }
 
-// TestHeal damages tables anywhere. After the repair from an intact replica the damage
-// has to be gone for good, and every key has to be there.
-func TestHeal(t *testing.T) {
+// TestRepairRestoresDamagedTables damages tables anywhere. After the repair from an intact replica
+// the damage has to be gone for good, and every key has to be there.
+func TestRepairRestoresDamagedTables(t *testing.T) {
 	whole := healStore(t)
 	intact := openFor(t, healOptions(copyFS(whole)))
 	for seed := range uint64(*healSeeds) {
@@ -84,7 +84,7 @@ func TestHeal(t *testing.T) {
 }
 
 // In a small table one block holds both the counts and the rows that they are made anew from.
-func TestHealASmallTable(t *testing.T) {
+func TestRepairRestoresSmallTable(t *testing.T) {
 	fs := vfs.NewCrashableMem()
 	s := mustOpen(t, healOptions(fs))
 	defer mustClose(t, s)
@@ -142,7 +142,9 @@ func testHeal(t *testing.T, fs *vfs.MemFS, intact *Store, rng *rand.Rand) {
 			for _, p := range group {
 				repaired[p] = true
 			}
-			source := func(ref object.Ref) Copy { return Copy{Object: mustGet(t, intact, ref), Confirmed: true} }
+			source := func(ref object.Ref) RecoveredObject {
+				return RecoveredObject{Object: mustGet(t, intact, ref), Confirmed: true}
+			}
 			names := func(p uint32) []object.Ref { return slices.Collect(maps.Keys(checkPartition(t, intact, p))) }
 			if err := repair(t, s, group, source, names); err != nil {
 				t.Logf("repairing %v: %v", group, err)
@@ -224,9 +226,9 @@ func checkHealed(t *testing.T, s *Store) {
 	}
 }
 
-// TestRecordsInMemory: a damaged table that had records of the store is replaced by
-// one with those that are in memory, so these have to be all.
-func TestRecordsInMemory(t *testing.T) {
+// TestAllMetadataRecordsAreKeptInMemory: a damaged table that had records of the store is replaced
+// by one with those that are in memory, so these have to be all.
+func TestAllMetadataRecordsAreKeptInMemory(t *testing.T) {
 	s := openFor(t, small(vfs.NewMem()))
 	if err := errors.Join(s.SetCluster([16]byte{1}), s.SaveMeta("b", []byte("two")), s.SaveMeta("a", nil), s.SaveMeta("b", []byte("three"))); err != nil {
 		t.Fatal(err)

@@ -73,19 +73,19 @@ func TestRetries(t *testing.T) {
 	}
 }
 
-func TestRecentIsBounded(t *testing.T) {
-	r := newRecent()
+func TestRecentPutTableIsBounded(t *testing.T) {
+	r := newRecentPutTable()
 	id := func(n int) putID { return r.id(object.OpID{byte(n), byte(n >> 8), byte(n >> 16)}, []byte("k")) }
-	for i := range recentPuts + 10 {
+	for i := range maxRecentPuts + 10 {
 		r.add(id(i), version.Dot{Actor: 1, Seq: uint64(i + 1)}, nil)
 	}
-	if len(r.dots) != recentPuts || len(r.ring) != recentPuts {
-		t.Errorf("%d dots and %d places, want %d", len(r.dots), len(r.ring), recentPuts)
+	if len(r.dots) != maxRecentPuts || len(r.ring) != maxRecentPuts {
+		t.Errorf("%d dots and %d places, want %d", len(r.dots), len(r.ring), maxRecentPuts)
 	}
 	if _, ok := r.find(id(9)); ok {
 		t.Error("the oldest puts are still there")
 	}
-	for _, n := range []int{10, recentPuts + 9} {
+	for _, n := range []int{10, maxRecentPuts + 9} {
 		if d, ok := r.find(id(n)); !ok || d.Seq != uint64(n+1) {
 			t.Errorf("put %d is %v %v", n, d, ok)
 		}

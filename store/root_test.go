@@ -168,9 +168,9 @@ func changePartition(t *testing.T, s *Store, rng *rand.Rand, ref object.Ref, seq
 	}
 }
 
-// TestRowsChangeTogether looks at a partition while it is written to: at every
+// TestDerivedRowsAreUpdatedAtomically looks at a partition while it is written to: at every
 // moment its rows must fit together, as they must after a crash at that moment.
-func TestRowsChangeTogether(t *testing.T) {
+func TestDerivedRowsAreUpdatedAtomically(t *testing.T) {
 	s := openFor(t, small(vfs.NewMem()))
 	done := make(chan struct{})
 	go func() {
@@ -244,7 +244,7 @@ func TestRootWhileAWriteHangs(t *testing.T) {
 			done <- nil
 		}()
 		synctest.Wait()
-		if !s.counts.stalling() {
+		if !s.counts.isStalled() {
 			t.Fatal("the writer is not held up")
 		}
 		before := mustRoot(t, s, 1)

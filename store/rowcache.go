@@ -35,7 +35,7 @@ type rowCache struct {
 // during a change.
 type generation uint64
 
-func (g generation) changing() bool { return g%2 == 1 }
+func (g generation) isChanging() bool { return g%2 == 1 }
 
 // cachedRow holds a row's key followed by its value. The bytes are immutable, so objects may alias
 // them. The zero value means no row.
@@ -60,7 +60,7 @@ func (c *rowCache) get(hash uint64, key []byte) ([]byte, generation) {
 	c.mu.Lock()
 	r, gen := c.rows[hash], c.gen
 	c.mu.Unlock()
-	if gen.changing() || !bytes.Equal(r.data[:r.keyBytes], key) {
+	if gen.isChanging() || !bytes.Equal(r.data[:r.keyBytes], key) {
 		return nil, gen
 	}
 	return r.value(), gen
@@ -70,7 +70,7 @@ func (c *rowCache) get(hash uint64, key []byte) ([]byte, generation) {
 func (c *rowCache) has(t tag) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	return !c.gen.changing() && c.hashes.has(t)
+	return !c.gen.isChanging() && c.hashes.has(t)
 }
 
 // fill caches a row that was read from Pebble, and its tag. gen is the generation that get returned
@@ -78,21 +78,21 @@ func (c *rowCache) has(t tag) bool {
 func (c *rowCache) fill(hash uint64, r cachedRow, t tag, gen generation) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if gen == c.gen && !gen.changing() {
+	if gen == c.gen && !gen.isChanging() {
 		c.set(hash, r)
 		c.hashes.add(t)
 	}
 }
 
-// begin marks the start of a change. Lookups miss until end or endForgotten is called.
+// begin marks the start of a change. Lookups miss until end or endBulkChange is called.
 func (c *rowCache) begin() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.gen++
 }
 
-// end completes a change to one row. It caches r and replaces the tag from with the tag to. If r is
-// zero, the row is evicted.
+// end completes a change to one row. It caches r, and replaces the row's old tag (from) with its
+// new tag (to). If r is zero, the row is evicted.
 func (c *rowCache) end(hash uint64, r cachedRow, from, to tag) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -102,31 +102,31 @@ func (c *rowCache) end(hash uint64, r cachedRow, from, to tag) {
 	c.hashes.add(to)
 }
 
-// endForgotten completes a change to any number of rows. The caller must have evicted all of them
+// endBulkChange completes a change to any number of rows. The caller must have evicted all of them
 // since calling begin.
-func (c *rowCache) endForgotten() {
+func (c *rowCache) endBulkChange() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.gen++
 }
 
-// forget evicts a row and its tag.
-func (c *rowCache) forget(hash uint64, t tag) {
+// evict evicts a row and its tag.
+func (c *rowCache) evict(hash uint64, t tag) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.remove(hash)
 	c.hashes.remove(t)
 }
 
-// forgetRows evicts all rows, but keeps the tags.
-func (c *rowCache) forgetRows() {
+// evictRows evicts all rows, but keeps the tags.
+func (c *rowCache) evictRows() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.rows, c.bytes = nil, 0
 }
 
-// forgetAll empties the cache.
-func (c *rowCache) forgetAll() {
+// evictAll empties the cache.
+func (c *rowCache) evictAll() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.rows, c.bytes = nil, 0

@@ -12,7 +12,7 @@ import (
 )
 
 // Every order of a reader's get (g) and fill (f) and a writer's begin (b) and end (e).
-func TestRowCacheTakesNoRowThatMayHaveChanged(t *testing.T) {
+func TestRowCacheRejectsFillDuringWrite(t *testing.T) {
 	k := []byte("k")
 	for steps, cached := range map[string]bool{
 		"gf": true, "begf": true, "gfb": false, "gfbe": false, "gbfe": false, "gbef": false, "bgf": false, "bgfe": false, "bgef": false,
@@ -106,7 +106,7 @@ func TestEveryChangeReachesTheRowCache(t *testing.T) {
 }
 
 // Anti-entropy reads the engine first and then calls Get, which must not be behind it.
-func TestGetIsNeverBehindTheEngine(t *testing.T) {
+func TestGetNeverReturnsStaleCachedRow(t *testing.T) {
 	s, ref := openFor(t, small(vfs.NewMem())), testRef(1, "k")
 	if err := s.buildFilter(t.Context()); err != nil {
 		t.Fatal(err)
@@ -117,12 +117,13 @@ func TestGetIsNeverBehindTheEngine(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if b, _, change, err := s.prepare(r, foreign(7, uint64(i+1), value)); err != nil {
+		b := s.db.NewBatch()
+		if err := s.prepare(b, r, foreign(7, uint64(i+1), value)); err != nil {
 			t.Error(err)
 		} else {
 			seq := s.applyNoSync(b)
 			wantValues(t, mustGet(t, s, ref), value)
-			s.endCommit(r, seq, change)
+			s.endCommit(r, seq, r.staged.change)
 		}
 		s.release(r)
 	}

@@ -59,7 +59,9 @@ func largestTable(t *testing.T, s *Store) (TableFile, *sstable.Layout) {
 // repairFrom repairs all known damage from an intact store, and checks that nothing is left or lost.
 func repairFrom(t *testing.T, s, intact *Store) {
 	t.Helper()
-	source := func(ref object.Ref) Copy { return Copy{Object: mustGet(t, intact, ref), Confirmed: true} }
+	source := func(ref object.Ref) RecoveredObject {
+		return RecoveredObject{Object: mustGet(t, intact, ref), Confirmed: true}
+	}
 	names := func(p uint32) []object.Ref { return slices.Collect(maps.Keys(checkPartition(t, intact, p))) }
 	waittest.Eventually(t, "the damage to be repaired", func() bool {
 		for _, group := range s.Damaged() {

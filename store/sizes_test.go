@@ -15,13 +15,13 @@ import (
 
 func wantHolds(t *testing.T, s *Store, partition uint32, want bool) {
 	t.Helper()
-	held, err := s.Holds(partition)
+	held, err := s.HasPartition(partition)
 	if err != nil || held != want {
 		t.Errorf("partition %d is held: %v, %v; want %v", partition, held, err, want)
 	}
 }
 
-func TestHolds(t *testing.T) {
+func TestHasPartition(t *testing.T) {
 	s := openFor(t, hinting(vfs.NewMem()))
 	wantHolds(t, s, 1, false)
 	mustPut(t, s, testRef(1, "k"), nil, "v")
@@ -41,13 +41,13 @@ func TestHolds(t *testing.T) {
 		}
 		wantHolds(t, s, p, false)
 	}
-	if _, err := s.Holds(MaxPartitions); !errors.Is(err, ErrInvalid) {
+	if _, err := s.HasPartition(MaxPartitions); !errors.Is(err, ErrInvalid) {
 		t.Errorf("a partition beyond the last: %v", err)
 	}
 }
 
 // Every kind of row counts, so that none is left behind.
-func TestHoldsFindsEveryKindOfRow(t *testing.T) {
+func TestHasPartitionFindsEveryKindOfRow(t *testing.T) {
 	s := openFor(t, small(vfs.NewMem()))
 	for i, kind := range partitionKinds {
 		p := uint32(10 + i)
@@ -123,7 +123,7 @@ func TestPartitionBytes(t *testing.T) {
 
 // Where a leaf has many keys all of it is looked at: its first keys are those of
 // the first bucket.
-func TestPartitionBytesLooksAtWholeLeaves(t *testing.T) {
+func TestPartitionBytesSamplesWholeLeaves(t *testing.T) {
 	s := openFor(t, small(vfs.NewMem()))
 	n, dataKey := 0, []byte(nil)
 	for i := 0; n < 2*sampleKeys; i++ {
@@ -152,7 +152,7 @@ func TestSizesOfDamagedRows(t *testing.T) {
 		t.Errorf("got %v, want ErrCorrupt", err)
 	}
 	mustClose(t, s)
-	if _, err := s.Holds(1); !errors.Is(err, ErrClosed) {
+	if _, err := s.HasPartition(1); !errors.Is(err, ErrClosed) {
 		t.Errorf("got %v, want ErrClosed", err)
 	}
 	if _, err := s.PartitionBytes(1); !errors.Is(err, ErrClosed) {

@@ -11,8 +11,8 @@ import (
 )
 
 const (
-	// spaceEvery is how often free space is measured.
-	spaceEvery = time.Second
+	// spaceCheckInterval is how often free space is measured.
+	spaceCheckInterval = time.Second
 	// diskFullCooldown is how long after the last disk-full error the store waits before it accepts
 	// new values again. Pebble keeps retrying its background work during that time.
 	diskFullCooldown = time.Second
@@ -52,9 +52,9 @@ type space struct {
 	avail     atomic.Int64 // free bytes at the last measurement, or -1 if unknown
 	total     atomic.Int64 // size of the disk in bytes, or -1 if unknown
 	written   atomic.Int64 // bytes written since the last measurement
-	logged    atomic.Int64 // bytes written since the last call to quiet
+	logged    atomic.Int64 // bytes written since the last call to isIdle
 	kick      chan struct{}
-	tight     chan struct{} // signaled after each measurement while the disk is full
+	lowSpace  chan struct{} // signaled after each measurement while the disk is full
 	stop      <-chan struct{}
 
 	mu         sync.Mutex
@@ -70,7 +70,7 @@ func newSpace(o Options, stop <-chan struct{}) *space {
 		fs: o.FS, dir: o.Dir, floor: floor, reserve: reserve, step: min(max(floor/16, minMeasureBytes), maxMeasureBytes), log: o.Logger,
 		errFull:      fmt.Errorf("%w: new values are rejected while fewer than %d bytes are free: delete some keys, or free up space on the disk", ErrDiskFull, floor),
 		errExhausted: fmt.Errorf("%w: deletes are rejected too while fewer than %d bytes are free: free up space on the disk", ErrDiskFull, reserve),
-		kick:         make(chan struct{}, 1), tight: make(chan struct{}, 1), stop: stop,
+		kick:         make(chan struct{}, 1), lowSpace: make(chan struct{}, 1), stop: stop,
 	}
 }
 
@@ -90,11 +90,11 @@ func (s *space) checkDelete() error {
 	return nil
 }
 
-// quiet reports whether at most quietBytes were written since the previous call.
-func (s *space) quiet() bool { return s.logged.Swap(0) <= quietBytes }
+// isIdle reports whether at most idleBytes were written since the previous call.
+func (s *space) isIdle() bool { return s.logged.Swap(0) <= idleBytes }
 
-// wrote counts n written bytes, and triggers a measurement after every s.step bytes.
-func (s *space) wrote(n int) {
+// recordWrite counts n written bytes, and triggers a measurement after every s.step bytes.
+func (s *space) recordWrite(n int) {
 	s.logged.Add(int64(n))
 	if s.written.Add(int64(n)) < s.step {
 		return
@@ -142,7 +142,7 @@ func (s *space) addCompactions(delta int) {
 
 // run measures free space periodically and on demand, until s.stop is closed.
 func (s *space) run() {
-	tick := time.NewTicker(spaceEvery)
+	tick := time.NewTicker(spaceCheckInterval)
 	defer tick.Stop()
 	for {
 		select {
@@ -193,21 +193,21 @@ func (s *space) measure() {
 	}
 	if s.full.Load() {
 		select {
-		case s.tight <- struct{}{}:
+		case s.lowSpace <- struct{}{}:
 		default:
 		}
 	}
 }
 
 // set updates the full state and logs any change. The caller must hold s.mu.
-func (s *space) set(full bool, why ...any) {
+func (s *space) set(full bool, logAttrs ...any) {
 	if s.full.Swap(full) == full {
 		return
 	}
 	if full {
-		s.log.Error("disk is full: rejecting new values until space is freed", why...)
+		s.log.Error("disk is full: rejecting new values until space is freed", logAttrs...)
 	} else {
-		s.log.Info("disk has space again: accepting new values", why...)
+		s.log.Info("disk has space again: accepting new values", logAttrs...)
 	}
 }
 

@@ -15,14 +15,14 @@ import (
 	"starling/store/version"
 )
 
-// TestFloor lowers and raises the free space around the floor.
-func TestFloor(t *testing.T) {
+// TestFreeSpaceFloorRejectsWrites lowers and raises the free space around the floor.
+func TestFreeSpaceFloorRejectsWrites(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const floor = 1 << 30
 		fs := vfs.NewMem()
 		free := func(bytes uint64) {
 			fs.TestingSetDiskUsage(vfs.DiskUsage{AvailBytes: bytes, TotalBytes: 10 * floor})
-			time.Sleep(spaceEvery)
+			time.Sleep(spaceCheckInterval)
 			synctest.Wait()
 		}
 		free(2 * floor)
@@ -85,9 +85,9 @@ func TestFloor(t *testing.T) {
 	})
 }
 
-// TestReserve deletes below the floor, as a client does and as another replica that
-// was told of it. That is taken down to the reserve.
-func TestReserve(t *testing.T) {
+// TestDeletesMayUseSpaceBelowFloor deletes below the floor, as a client does and as another replica
+// that was told of it. That is taken down to the reserve.
+func TestDeletesMayUseSpaceBelowFloor(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const floor = 1 << 30
 		fs := vfs.NewMem()
@@ -104,7 +104,7 @@ func TestReserve(t *testing.T) {
 			{1, spaceReserve + spaceReserve/8, ErrDiskFull}, {1, spaceReserve + spaceReserve/4, nil},
 		} {
 			fs.TestingSetDiskUsage(vfs.DiskUsage{AvailBytes: 2 * floor, TotalBytes: 10 * floor})
-			time.Sleep(spaceEvery)
+			time.Sleep(spaceCheckInterval)
 			synctest.Wait()
 			put, merged := testRef(1, key(i)), testRef(2, key(i))
 			seen := mustPut(t, s, put, nil, "v").Object.Vector
@@ -115,7 +115,7 @@ func TestReserve(t *testing.T) {
 			}
 			for _, bytes := range []uint64{step.before, step.bytes} {
 				fs.TestingSetDiskUsage(vfs.DiskUsage{AvailBytes: bytes, TotalBytes: 10 * floor})
-				time.Sleep(spaceEvery)
+				time.Sleep(spaceCheckInterval)
 				synctest.Wait()
 			}
 			_, err = s.Put(put, nil, object.Sibling{Value: []byte("new")})
@@ -138,15 +138,15 @@ func TestReserve(t *testing.T) {
 	})
 }
 
-// TestFloorBetweenTicks writes much between two ticks of the clock: the space
+// TestFreeSpaceIsMeasuredBetweenTicks writes much between two ticks of the clock: the space
 // is measured all the same.
-func TestFloorBetweenTicks(t *testing.T) {
+func TestFreeSpaceIsMeasuredBetweenTicks(t *testing.T) {
 	const floor = 1 << 30
 	fs := vfs.NewMem()
 	fs.TestingSetDiskUsage(vfs.DiskUsage{AvailBytes: 2 * floor, TotalBytes: 10 * floor})
 	s := newSpace(Options{FS: fs, Dir: "/", FreeFloorBytes: floor, Logger: Options{}.mustDefaults(t).Logger}, nil)
 	for i, asks := range []bool{false, true, false, true} {
-		s.wrote(maxMeasureBytes / 2)
+		s.recordWrite(maxMeasureBytes / 2)
 		asked := false
 		select {
 		case <-s.kick:
@@ -157,13 +157,13 @@ func TestFloorBetweenTicks(t *testing.T) {
 			t.Errorf("after %d writes a measurement is asked for: %v", i+1, asked)
 		}
 	}
-	s.wrote(maxMeasureBytes)
-	s.wrote(maxMeasureBytes) // nobody listens, nobody waits
+	s.recordWrite(maxMeasureBytes)
+	s.recordWrite(maxMeasureBytes) // nobody listens, nobody waits
 }
 
-// TestFullStaysFull measures right after a write met a full disk: neither an
+// TestDiskFullStatePersistsDuringCooldown measures right after a write met a full disk: neither an
 // unknown nor an ample free space may take writes at once.
-func TestFullStaysFull(t *testing.T) {
+func TestDiskFullStatePersistsDuringCooldown(t *testing.T) {
 	for _, avail := range []uint64{0, 1 << 40} { // 0: the file system does not know
 		synctest.Test(t, func(t *testing.T) {
 			fs := vfs.NewMem()
@@ -233,7 +233,7 @@ func TestDiskFull(t *testing.T) {
 			}
 		}
 		on.Store(false)
-		time.Sleep(diskFullCooldown + 2*spaceEvery)
+		time.Sleep(diskFullCooldown + 2*spaceCheckInterval)
 		for i := range 100 {
 			if err := put(taken + i); err != nil {
 				t.Fatalf("after space came back: %v", err)
@@ -306,7 +306,7 @@ func TestStalledWriteDoesNotBlockOtherCalls(t *testing.T) {
 			}
 		}()
 		synctest.Wait()
-		if !s.counts.stalling() {
+		if !s.counts.isStalled() {
 			t.Fatal("the writer is not held up")
 		}
 		close(reached)

@@ -1,7 +1,6 @@
 package store
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -45,30 +44,33 @@ type Store struct {
 	tables    sstable.ReaderOptions
 	newTables sstable.WriterOptions
 
-	gate     *gate
-	stripes  [stripeCount]stripe
-	filter   *keyFilter
-	salt     maphash.Seed // seeds the hash cache's tags
-	actors   actors
-	recent   *recent
-	hints    *hints
-	states   partitionStates
-	space    *space
-	pacer    *pacer
-	garbage  *garbage
-	losses   *losses
-	surveys  surveys
-	lostKeys atomic.Pointer[lostKeys]
-	unlisted unlisted
-	syncer   *syncer
-	delay    *writeDelay
-	counts   counts
+	gate        *gate
+	stripes     [stripeCount]stripe
+	filter      *keyFilter
+	salt        maphash.Seed // seeds the hash cache's tags
+	actors      actors
+	recent      *recentPutTable
+	hints       *hints
+	states      partitionStates
+	space       *space
+	pacer       *pacer
+	garbage     *garbage
+	losses      *losses
+	damageScans damageScans
+	lostKeys    atomic.Pointer[lostKeys]
+	promises    promiseTracker
+	journals    journalSet
+	syncer      *syncer
+	delay       *writeDelay
+	counts      counts
+	onChange    atomic.Pointer[func(object.Ref)] // see OnChange
 
-	thenSynced func(func(error)) // syncer.after, stored to avoid an allocation per write
-	syncWaits  prometheus.Histogram
+	afterSync    func(func(error)) // syncer.after, stored to avoid an allocation per write
+	syncWaits    prometheus.Histogram
+	largeBatches sync.Pool // see newBatch
 
 	serving  atomic.Bool // set when Open has finished
-	unsynced atomic.Bool // the log has writes that syncEvery has not synced yet
+	unsynced atomic.Bool // the log has writes that syncLoop has not synced yet
 
 	metaMu   sync.Mutex
 	identity Identity
@@ -102,19 +104,19 @@ func Open(o Options) (*Store, error) {
 	ctx, cancel := context.WithCancel(context.Background())
 	s := &Store{
 		opts: o, log: o.Logger, gate: newGate(), cancel: cancel, filter: newKeyFilter(o.CacheBytes / filterShare),
-		recent: newRecent(), hints: newHints(o), space: newSpace(o, ctx.Done()), garbage: newGarbage(), losses: newLosses(), syncWaits: newSyncWaits(),
+		recent: newRecentPutTable(), hints: newHints(o), space: newSpace(o, ctx.Done()), garbage: newGarbage(), losses: newLosses(), syncWaits: newSyncWaits(),
 	}
 	s.loads, s.delay = newLoadThrottle(o), s.newWriteDelay()
 	s.salt, s.pacer = maphash.MakeSeed(), newPacer(o.MemtableBytes)
 	s.syncer = newSyncer(s.syncLog, s.observeSyncWait)
-	s.unlisted.slots = map[object.Ref]byte{}
-	s.thenSynced = s.syncer.after
+	s.promises.slots = map[object.Ref]byte{}
+	s.afterSync = s.syncer.after
 	if o.TestHook != nil {
-		s.thenSynced = s.interceptedThen
+		s.afterSync = s.interceptedAfterSync
 	}
 	s.actors = actors{
 		rand: o.Rand, reserve: s.reserve, onNewActor: func() { s.counts.actors.Add(1) },
-		byPartition: make(map[uint32]partitionActor), hinted: make(map[uint64]version.Dot), purgedDots: make(map[uint64]version.Dot), seed: maphash.MakeSeed(),
+		byPartition: make(map[uint32]partitionActor), hintDots: make(map[uint64]version.Dot), purgedDots: make(map[uint64]version.Dot), seed: maphash.MakeSeed(),
 	}
 	hashes := hashCache{maxSets: int(o.CacheBytes / hashCacheShare / stripeCount / setBytes), reserve: s.reserveForHashes}
 	for i := range s.stripes {
@@ -167,6 +169,9 @@ func (s *Store) start(ctx context.Context) error {
 	if err := s.loadPromises(); err != nil {
 		return err
 	}
+	if err := s.loadJournals(); err != nil {
+		return err
+	}
 	s.space.measure()
 	if err := s.salvageLogs(); err != nil {
 		return err
@@ -179,7 +184,8 @@ func (s *Store) start(ctx context.Context) error {
 	}
 	s.serving.Store(true)
 	s.writers.Go(s.syncer.run)
-	s.writers.Go(func() { s.listPromisesEvery(ctx) })
+	s.writers.Go(func() { s.listPromisesLoop(ctx) })
+	s.writers.Go(func() { s.maintainJournals(ctx) })
 	s.tasks.Go(s.space.run)
 	s.tasks.Go(func() { s.recordPositions(ctx) })
 	s.tasks.Go(func() { s.pacer.run(ctx, s.pauseRatio) })
@@ -187,7 +193,7 @@ func (s *Store) start(ctx context.Context) error {
 	s.tasks.Go(func() { s.watchLosses(ctx) })
 	s.tasks.Go(func() { s.maintainFilter(ctx) })
 	if s.opts.Durability == Interval {
-		s.writers.Go(func() { s.syncEvery(ctx) })
+		s.writers.Go(func() { s.syncLoop(ctx) })
 	}
 	return nil
 }
@@ -201,7 +207,7 @@ func (s *Store) lockDir() error {
 	switch {
 	case err == nil:
 		s.dir = lock
-		if _, real := s.opts.FS.(privateFS); real {
+		if _, isOSFS := s.opts.FS.(privateFS); isOSFS {
 			if err := makePrivate(s.opts.Dir); err != nil {
 				s.opts.Logger.Warn("failed to restrict permissions on the data directory, so other users may be able to read it; use a directory owned by the node's user", "err", err)
 			}
@@ -468,6 +474,11 @@ func isDiskFull(err error) bool {
 // log from a truncated one, and sstable footers have checksums.
 const engineFormat = pebble.FormatTableFormatV6
 
+// blockBytes is the size of the data blocks and index blocks of sstables. A get that misses the cache
+// reads and decompresses a whole block of each kind. "Reading cold data" in docs/design/performance.md
+// compares the sizes.
+const blockBytes = 4 << 10
+
 // engineOptions returns the options for opening Pebble. The caller must unreference the cache once
 // Pebble is open.
 func (s *Store) engineOptions() *pebble.Options {
@@ -483,7 +494,6 @@ func (s *Store) engineOptions() *pebble.Options {
 		EventListener:               s.events(compactions),
 		MemTableSize:                uint64(s.opts.MemtableBytes),
 		MemTableStopWritesThreshold: 4,
-		DisableAutomaticCompactions: s.opts.manualCompactions,
 		L0CompactionThreshold:       4,
 		L0CompactionFileThreshold:   500,
 		L0StopWritesThreshold:       s.opts.MaxSublevels,
@@ -498,34 +508,39 @@ func (s *Store) engineOptions() *pebble.Options {
 		CompactionConcurrencyRange: func() (int, int) { return 1, min(4, max(1, runtime.NumCPU()/2)) },
 	}
 	o.Experimental.CompactionScheduler = compactions
-	o.TargetFileSizes[0] = 4 << 20 // doubles with every level
+	// The size of tables doubles with every further level. Each new table allocates several buffers as large
+	// as its largest value, so smaller tables would make large values more expensive.
+	copy(o.TargetFileSizes[:], []int64{8 << 20, 16 << 20, 16 << 20})
 	for i := range o.Levels {
-		o.Levels[i].BlockSize = cmp.Or(s.opts.blockBytes, 16<<10)
+		o.Levels[i].BlockSize = blockBytes
 		if s.delay != nil {
 			// To save memory, start a new block for each large value. Otherwise reading the small
 			// rows before it would also load the large value, once for each sublevel.
 			o.Levels[i].BlockSizeThreshold = 1
 		}
-		o.Levels[i].IndexBlockSize = 256 << 10
+		o.Levels[i].IndexBlockSize = blockBytes
 		// The Bloom filters of the last level are used only by Store.load.
 		o.Levels[i].FilterPolicy = bloom.FilterPolicy(10)
 	}
 	o.ApplyCompressionSettings(func() pebble.DBCompressionSettings { return pebble.DBCompressionFastest })
+	if s.opts.tuneEngine != nil {
+		s.opts.tuneEngine(o)
+	}
 	if vfs.Root(o.FS) == vfs.Default {
 		// This adds Pebble's slow-disk detection. It must be wrapped by guardedFS, or waiting for
 		// space on a full disk would be reported as a slow write.
 		o.WithFSDefaults()
 	}
-	s.files = s.guarded(o.FS)
+	s.files = s.newGuardedFS(o.FS)
 	o.FS = s.files
 	return o
 }
 
-// guarded wraps fs for use by Pebble. Writes that hit a full disk are retried, and a failure to
-// write the log terminates the process.
-func (s *Store) guarded(fs vfs.FS) *guardedFS {
+// newGuardedFS wraps fs for use by Pebble. Writes that hit a full disk are retried, and a failure
+// to write the log terminates the process.
+func (s *Store) newGuardedFS(fs vfs.FS) *guardedFS {
 	g := &guardedFS{FS: vfs.OnDiskFull(fs, s.space.onFull), dir: s.opts.Dir, fatal: s.fatal, space: s.space, pacer: s.pacer, positions: s.positions, serving: &s.serving}
-	if _, real := s.opts.FS.(privateFS); real {
+	if _, isOSFS := s.opts.FS.(privateFS); isOSFS {
 		g.direct = s.newUringWriter
 	}
 	return g
@@ -543,16 +558,16 @@ func (s *Store) events(compactions *scheduler) *pebble.EventListener {
 		},
 		DataCorruption: func(i pebble.DataCorruptionInfo) {
 			s.counts.corruptions.Add(1)
-			s.losses.suspect(i.Path, time.Now())
+			s.losses.queueInspection(i.Path, time.Now())
 		},
 		DiskSlow:   s.onSlowDisk,
 		FlushBegin: s.pacer.flushBegins,
 		FlushEnd:   s.pacer.flushEnds,
 		WriteStallBegin: func(i pebble.WriteStallBeginInfo) {
-			s.counts.stallBegins()
+			s.counts.onStallBegin()
 			s.log.Warn("storage engine is stalling writes", "reason", i.Reason)
 		},
-		WriteStallEnd: s.counts.stallEnds,
+		WriteStallEnd: s.counts.onStallEnd,
 	}
 }
 
@@ -571,9 +586,11 @@ func (s *Store) onBackgroundError(err error) {
 		return
 	}
 	if pebble.ExtractDataCorruptionInfo(err) != nil {
-		// A damaged table is logged once, when it is inspected. If the table cannot be opened, Pebble
-		// retries to load its statistics without a pause, which would starve the repair. That job
-		// holds no lock during this call. A compaction, which does, reports "could not open table".
+		// Do not log errors about a damaged table here, because it is logged once when it is
+		// inspected. If Pebble cannot open the table, it retries loading the table's statistics in
+		// a tight loop, which would starve the repair, so sleep between its attempts. Sleeping is
+		// safe because that job holds no lock during this call. A compaction does hold a lock, and
+		// is recognized by the text "could not open table".
 		if strings.HasPrefix(err.Error(), "pebble: backing file") {
 			time.Sleep(tableStatsRetryDelay)
 		}

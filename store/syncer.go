@@ -20,42 +20,43 @@ type syncer struct {
 	sync   func() (seq uint64) // syncs the log and returns the last sequence number covered
 	waited func(time.Duration) // called with the wait time of each writer
 
-	// horizon is the highest Pebble sequence number known to be durable. The log holds batches in
-	// sequence order, so syncing one batch covers all earlier ones. This includes older log files,
-	// which are synced when they are closed.
-	horizon atomic.Uint64
+	// durableSeqNum is the highest Pebble sequence number known to be durable. The log holds
+	// batches in sequence order, so syncing one batch covers all earlier ones. This includes older
+	// log files, which are synced when they are closed.
+	durableSeqNum atomic.Uint64
 
-	mu      sync.Mutex
-	wanted  sync.Cond
-	waiters []waiter // in arrival order
-	stopped bool
-	err     error // passed to waiters after stop
+	mu         sync.Mutex
+	hasWaiters sync.Cond
+	waiters    []waiter // in arrival order
+	stopped    bool
+	err        error // passed to waiters after stop
 }
 
 type waiter struct {
-	since time.Time
-	then  func(error)
+	since    time.Time
+	callback func(error)
 }
 
 func newSyncer(sync func() uint64, waited func(time.Duration)) *syncer {
 	s := &syncer{sync: sync, waited: waited}
-	s.wanted.L = &s.mu
+	s.hasWaiters.L = &s.mu
 	return s
 }
 
-func (s *syncer) isSynced(seq uint64) bool { return s.horizon.Load() >= seq }
+func (s *syncer) isSynced(seq uint64) bool { return s.durableSeqNum.Load() >= seq }
 
-// after calls then once everything currently in the log is durable. then must not block.
-func (s *syncer) after(then func(error)) {
+// after registers a callback that runs once everything currently in the log is durable. The
+// callback must not block.
+func (s *syncer) after(callback func(error)) {
 	s.mu.Lock()
 	if s.stopped {
 		s.mu.Unlock()
-		then(s.err)
+		callback(s.err)
 		return
 	}
-	s.waiters = append(s.waiters, waiter{time.Now(), then})
+	s.waiters = append(s.waiters, waiter{time.Now(), callback})
 	s.mu.Unlock()
-	s.wanted.Signal()
+	s.hasWaiters.Signal()
 }
 
 // wait blocks until the commit with sequence number seq is durable.
@@ -88,12 +89,12 @@ func (s *syncer) run() {
 		s.mu.Lock()
 		covered := len(s.waiters)
 		s.mu.Unlock()
-		s.horizon.Store(s.sync())
+		s.durableSeqNum.Store(s.sync())
 		group = s.take(group[:0], covered)
 		now := time.Now()
 		for _, w := range group {
 			s.waited(now.Sub(w.since))
-			w.then(nil)
+			w.callback(nil)
 		}
 		clear(group)
 	}
@@ -104,7 +105,7 @@ func (s *syncer) awaitWaiter() bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	for len(s.waiters) == 0 && !s.stopped {
-		s.wanted.Wait()
+		s.hasWaiters.Wait()
 	}
 	return !s.stopped
 }
@@ -124,11 +125,11 @@ func (s *syncer) take(group []waiter, n int) []waiter {
 // all commits are durable and no more will follow.
 func (s *syncer) stop(err error) {
 	s.mu.Lock()
-	left := s.waiters
+	remaining := s.waiters
 	s.waiters, s.stopped, s.err = nil, true, err
 	s.mu.Unlock()
-	s.wanted.Signal()
-	for _, w := range left {
-		w.then(err)
+	s.hasWaiters.Signal()
+	for _, w := range remaining {
+		w.callback(err)
 	}
 }

@@ -25,6 +25,13 @@ type stripe struct {
 	_     [24]byte // padding to prevent false sharing
 }
 
+// lastCommit waits for any write in progress under the stripe's lock, and returns s.last.
+func (s *stripe) lastCommit() uint64 {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.last
+}
+
 // lockRows locks the stripe for changes to any of its rows. The caller must evict the changed rows
 // from the cache before calling unlockRows.
 func (s *stripe) lockRows() {
@@ -33,7 +40,7 @@ func (s *stripe) lockRows() {
 }
 
 func (s *stripe) unlockRows() {
-	s.cache.endForgotten()
+	s.cache.endBulkChange()
 	s.mu.Unlock()
 }
 
@@ -44,17 +51,40 @@ type row struct {
 	key    []byte            // the row's Pebble key
 	hash   uint64            // the nameHash of the bucket and key
 	stripe *stripe
-	old    stored
+	old    loadedObject
 	// unlisted is true if old holds only a Paxos promise and has no purge candidate row yet. See
 	// promises.go.
 	unlisted bool
 	// unread is true if old was matched in the hash cache instead of being read. It then has no
 	// values, and its size is an underestimate.
 	unread bool
+	// journal is the journal of a data row's bucket, or nil. If skipEntry is true, a change of the row
+	// gets no entry in it.
+	journal   *journal
+	skipEntry bool
+	// isPruned is true if the write only prunes the version vector, which changes no value.
+	isPruned bool
 
 	// These fields update the row cache after the batch is applied.
 	next            cachedRow
 	oldTag, nextTag tag
+
+	// result and err are the outcome of the row's write. planUpdate or planMerge sets them, and commit
+	// completes them. Until then, result.Object may alias Pebble's memory.
+	result object.WriteResult
+	err    error
+	// received is the object that a merge was given.
+	received object.Object
+	staged   stagedRow
+}
+
+// stagedRow describes the part of a batch that stores one row's new object.
+type stagedRow struct {
+	size   int         // of the row's new value
+	change merkle.Node // to the row's Merkle leaf
+	// entry is the offset of the row's journal entry, if hasEntry is true.
+	entry    uint64
+	hasEntry bool
 }
 
 // isHint reports whether r is a hint row.
@@ -95,26 +125,35 @@ func (s *Store) lockRow(r *row, hash uint64, base object.Object) (*row, error) {
 	}
 	r.hash, r.stripe = hash, &s.stripes[hash%stripeCount]
 	r.stripe.mu.Lock()
-	err := s.checkRef(r.ref, hash)
+	if err := s.readRow(r, base); err != nil {
+		s.release(r)
+		return nil, err
+	}
+	return r, nil
+}
+
+// readRow sets the current object and the journal of a row whose stripe is locked. base is as for
+// lockExpecting.
+func (s *Store) readRow(r *row, base object.Object) error {
+	if !r.isHint() {
+		r.journal = s.journalOf(r.ref.Bucket)
+	}
+	err := s.checkRef(r.ref, r.hash)
 	if err == nil && !r.isHint() {
-		err = s.surveys.check(r.ref, true)
+		err = s.damageScans.check(r.ref, true)
 	}
 	switch {
 	case err != nil:
 	case r.isHint():
 		r.old, err = s.load(r.key)
-	case !base.Absent() && s.hasCachedHash(r.key, hash, base.Hash(r.ref.Bucket, r.ref.Key)):
-		r.old, r.unread = stored{Object: base, size: base.Size()}, true
+	case !base.Absent() && s.hasCachedHash(r.key, r.hash, base.Hash(r.ref.Bucket, r.ref.Key)):
+		r.old, r.unread = loadedObject{Object: base, size: base.Size()}, true
 	default:
-		if r.old, _, err = s.loadData(r.key, hash); err == nil {
+		if r.old, _, err = s.loadData(r.key, r.hash); err == nil {
 			r.unlisted, err = s.isUnlisted(r)
 		}
 	}
-	if err != nil {
-		s.release(r)
-		return nil, err
-	}
-	return r, nil
+	return err
 }
 
 // release unlocks the key and frees the row's resources.
@@ -131,8 +170,8 @@ func (r *row) free() {
 	rowPool.Put(r)
 }
 
-// detach returns o after copying any of its values that alias the stored object out of Pebble's
-// memory.
+// detach returns o in a form that remains valid after the row is released. It copies the values of
+// o that point into Pebble's memory.
 func (r *row) detach(o object.Object) object.Object {
 	if r.old.closer == nil {
 		return o
@@ -166,7 +205,7 @@ func cloneValue(b []byte) []byte {
 // [ErrClosed]. On error, nothing has been written. See section 4.4 of the Dynamo paper; this
 // implementation uses dotted version vectors.
 func (s *Store) Put(ref object.Ref, c version.Vector, sib object.Sibling) (object.WriteResult, error) {
-	return s.Update(ref, sib.Op, constant(c, sib))
+	return s.Update(ref, sib.Op, constantUpdate(c, sib))
 }
 
 // UpdateFunc computes a write from the stored object and the dot assigned to the write. It returns
@@ -182,8 +221,8 @@ func (s *Store) Put(ref object.Ref, c version.Vector, sib object.Sibling) (objec
 // one.
 type UpdateFunc = func(o object.Object, dot version.Dot) (version.Vector, object.Sibling, error)
 
-// constant returns an UpdateFunc that always returns c and sib.
-func constant(c version.Vector, sib object.Sibling) UpdateFunc {
+// constantUpdate returns an UpdateFunc that always returns c and sib.
+func constantUpdate(c version.Vector, sib object.Sibling) UpdateFunc {
 	return func(object.Object, version.Dot) (version.Vector, object.Sibling, error) { return c, sib, nil }
 }
 
@@ -202,14 +241,21 @@ func (s *Store) Update(ref object.Ref, op object.OpID, fn UpdateFunc) (object.Wr
 
 // put implements Put for a locked row.
 func (s *Store) put(r *row, c version.Vector, sib object.Sibling) (object.WriteResult, error) {
-	return s.update(r, sib.Op, constant(c, sib))
+	return s.update(r, sib.Op, constantUpdate(c, sib))
 }
 
 // update implements Update for a locked row.
 func (s *Store) update(r *row, op object.OpID, fn UpdateFunc) (object.WriteResult, error) {
+	r.result, r.err = s.planUpdate(r, op, fn)
+	s.commit(r)
+	return r.result, r.err
+}
+
+// planUpdate computes the result of an update of a locked row, without writing it.
+func (s *Store) planUpdate(r *row, op object.OpID, fn UpdateFunc) (object.WriteResult, error) {
 	if d, known := s.findRetry(r, op); known {
 		s.counts.retries.Add(1)
-		return s.unchanged(r, d), nil
+		return s.unchangedResult(r, d), nil
 	}
 	c, sib, err := s.applyUpdate(r, fn)
 	if err != nil {
@@ -223,27 +269,20 @@ func (s *Store) update(r *row, op object.OpID, fn UpdateFunc) (object.WriteResul
 		}
 		return object.WriteResult{}, err
 	}
-	wait, err := s.commit(r, next)
-	if err != nil {
-		return object.WriteResult{}, err
-	}
-	if r.isHint() {
-		s.actors.recordHintDot(r.key, sib.Dot)
-	}
-	w := object.WriteResult{Object: r.detach(next), Dot: sib.Dot, Changed: true, Wait: wait, OnDurable: s.onDurableFunc(next)}
+	w := object.WriteResult{Object: next, Dot: sib.Dot, Changed: true}
 	if isHashCacheable(r.old.Object) && canReplaceUnread(r.old.Object, next) {
 		w.Base = r.old.WithoutValues()
 	}
-	return s.delay.apply(w), nil
+	return w, nil
 }
 
 // applyUpdate assigns a dot and calls fn on the locked row. The writer's context is known only
 // after fn returns. If the context shows that the row has lost writes of the dot's actor,
 // applyUpdate calls fn again with a dot from a new actor.
 func (s *Store) applyUpdate(r *row, fn UpdateFunc) (version.Vector, object.Sibling, error) {
-	var claimed version.Vector
+	var remoteVector version.Vector
 	for {
-		dot, err := s.nextDot(r, claimed)
+		dot, err := s.nextDot(r, remoteVector)
 		if err != nil {
 			return nil, object.Sibling{}, err
 		}
@@ -252,19 +291,19 @@ func (s *Store) applyUpdate(r *row, fn UpdateFunc) (version.Vector, object.Sibli
 			return nil, object.Sibling{}, err
 		}
 		sib.Dot = dot
-		if !lostWrites(dot.Actor, r.old.Vector, seen) || !lostWrites(dot.Actor, claimed, seen) {
+		if !hasLostWrites(dot.Actor, r.old.Vector, seen) || !hasLostWrites(dot.Actor, remoteVector, seen) {
 			return seen, sib, nil
 		}
-		claimed = version.Merge(claimed, seen)
+		remoteVector = version.Merge(remoteVector, seen)
 	}
 }
 
 // nextDot returns a new dot for a row, from an actor that has lost none of its writes to that row.
-func (s *Store) nextDot(r *row, claimed version.Vector) (version.Dot, error) {
+func (s *Store) nextDot(r *row, remoteVector version.Vector) (version.Dot, error) {
 	if r.isHint() {
-		return s.actors.nextHintDot(r.key, r.ref.Partition, r.old.Vector, claimed)
+		return s.actors.nextHintDot(r.key, r.ref.Partition, r.old.Vector, remoteVector)
 	}
-	return s.actors.nextDot(r.key, r.ref.Partition, r.old.Vector, claimed)
+	return s.actors.nextDot(r.key, r.ref.Partition, r.old.Vector, remoteVector)
 }
 
 // retireActor retires the actor that assigns dots for a row.
@@ -294,9 +333,9 @@ func (s *Store) findRetry(r *row, op object.OpID) (d version.Dot, known bool) {
 	return version.Dot{}, known
 }
 
-// recordSuperseded adds the siblings that are in from but not in next to s.recent, so that retries
-// of their puts are still recognized. The siblings in next need no entry, because they carry their
-// own operation IDs.
+// recordSuperseded records in s.recent the siblings that a write has superseded, so that retries of
+// their puts are still recognized. from and next are the objects before and after the write. The
+// siblings in next need no entry, because they carry their own operation IDs.
 func (s *Store) recordSuperseded(r *row, from, next object.Object) {
 	kept := next.Siblings
 	for i := range from.Siblings {
@@ -321,89 +360,150 @@ func (s *Store) Merge(ref object.Ref, obj object.Object) (object.WriteResult, er
 // by [object.WriteResult].Base. The result is the same, but if the hash cache shows that this store
 // also holds base, MergeOver does not need to read the key.
 func (s *Store) MergeOver(ref object.Ref, obj, base object.Object) (object.WriteResult, error) {
-	if !canReplaceUnread(base, obj) {
-		base = object.Object{}
-	}
-	r, err := s.lockExpecting(ref, base)
+	r, err := s.lockExpecting(ref, usableBase(base, obj))
 	if err != nil {
 		return object.WriteResult{}, err
 	}
 	defer s.release(r)
-	s.actors.observe(r.key, ref.Partition, r.old.Vector, obj.Vector)
 	return s.merge(r, obj)
+}
+
+// usableBase returns base if obj can be merged into it without reading the row, and otherwise an
+// absent object.
+func usableBase(base, obj object.Object) object.Object {
+	if canReplaceUnread(base, obj) {
+		return base
+	}
+	return object.Object{}
 }
 
 // merge implements Merge for a locked row.
 func (s *Store) merge(r *row, obj object.Object) (object.WriteResult, error) {
+	r.result = s.planMerge(r, obj)
+	s.commit(r)
+	return r.result, r.err
+}
+
+// planMerge computes the result of a merge into a locked row, without writing it.
+func (s *Store) planMerge(r *row, obj object.Object) object.WriteResult {
+	if !r.isHint() {
+		s.actors.observe(r.key, r.ref.Partition, r.old.Vector, obj.Vector)
+	}
 	if obj.Equal(r.old.Object) { // return the caller's object to avoid a copy
-		return object.WriteResult{Object: obj, Wait: s.waitFor(r.stripe.last)}, nil
+		return object.WriteResult{Object: obj, Wait: s.waitFor(r.stripe.last)}
 	}
 	next := object.Merge(r.old.Object, obj)
 	if next.Equal(r.old.Object) {
 		s.recordSuperseded(r, obj, next)
-		return s.unchanged(r, version.Dot{}), nil
+		return s.unchangedResult(r, version.Dot{})
 	}
-	wait, err := s.commit(r, next)
-	if err != nil {
-		return object.WriteResult{}, err
-	}
-	s.recordSuperseded(r, obj, next)
-	return s.delay.apply(object.WriteResult{Object: r.detach(next), Changed: true, Wait: wait, OnDurable: s.onDurableFunc(next)}), nil
+	r.received = obj
+	return object.WriteResult{Object: next, Changed: true}
 }
 
-// needsSync reports whether a write of o must wait for a sync. A register's Paxos vote must survive
-// a crash regardless of [Options].Durability.
-func (s *Store) needsSync(o object.Object) bool { return s.opts.Durability == Sync || o.IsRegister() }
+// needsSync reports whether a write of o to the row r must wait for a sync. Regardless of
+// [Options].Durability, a crash must not undo a register's Paxos vote, nor a state that a change feed
+// has delivered.
+func (s *Store) needsSync(r *row, o object.Object) bool {
+	return s.opts.Durability == Sync || o.IsRegister() || r.journal != nil
+}
 
 // onDurableFunc returns the OnDurable function for a write that stored o.
-func (s *Store) onDurableFunc(o object.Object) func(func(error)) {
-	if s.needsSync(o) {
-		return s.thenSynced
+func (s *Store) onDurableFunc(r *row, o object.Object) func(func(error)) {
+	if s.needsSync(r, o) {
+		return s.afterSync
 	}
-	return func(then func(error)) { then(nil) }
+	return func(callback func(error)) { callback(nil) }
 }
 
-// unchanged returns the result of a write that the row already contains.
-func (s *Store) unchanged(r *row, d version.Dot) object.WriteResult {
+// unchangedResult returns the result of a write that the row already contains.
+func (s *Store) unchangedResult(r *row, d version.Dot) object.WriteResult {
 	return object.WriteResult{Object: r.detach(r.old.Object), Dot: d, Wait: s.waitFor(r.stripe.last)}
 }
 
-// commit writes a row's new object and its derived rows in one batch. It can fail with
-// [ErrHintsFull] or [ErrDiskFull], in which case nothing has been written.
-func (s *Store) commit(r *row, next object.Object) (wait func() error, err error) {
-	b, size, change, err := s.prepare(r, next)
-	if err != nil {
-		return nil, err
+// commit writes the planned results of locked rows, together with their derived rows, in one batch.
+// It skips the rows whose result is not a change. The rows must be in different stripes. If a row
+// fails with [ErrHintsFull] or [ErrDiskFull], commit sets its err and writes only the others.
+func (s *Store) commit(rows ...*row) {
+	objectBytes := 0
+	for _, r := range rows {
+		if r.result.Changed {
+			objectBytes += r.result.Object.Size()
+		}
+	}
+	b, needsSync := s.newBatch(objectBytes), false
+	for _, r := range rows {
+		if !r.result.Changed {
+			continue
+		}
+		next := r.result.Object
+		if r.err = s.prepare(b, r, next); r.err != nil {
+			r.result = object.WriteResult{}
+			continue
+		}
+		r.staged.entry, r.staged.hasEntry = s.journalChange(b, r, next)
+		needsSync = needsSync || s.needsSync(r, next)
 	}
 	var seq uint64
-	if s.needsSync(next) {
+	var wait func() error
+	switch {
+	case b.Empty():
+		_ = b.Close() // only releases memory
+	case needsSync:
 		seq, wait = s.applySynced(b)
-	} else {
-		seq, wait = s.apply(b)
+	default:
+		s.applyNoSync(b)
 	}
-	s.endCommit(r, seq, change)
-	if r.isHint() {
-		s.counts.hintsStored.Add(1)
+	for _, r := range rows {
+		switch {
+		case !r.result.Changed:
+		case s.needsSync(r, r.result.Object):
+			s.finishWrite(r, seq, wait)
+		default:
+			s.finishWrite(r, 0, noWait)
+		}
 	}
-	if purgeStatusOf(next).tombstones {
-		s.garbage.add(r.garbageOf(), int64(r.old.size-size))
-	}
-	s.recordSuperseded(r, r.old.Object, next)
-	return wait, nil
 }
 
-// prepare builds the batch that stores a row's new object, and calls beginCommit. The caller must
-// apply the batch and call endCommit. size is the size of the row's new value, and change is the
-// delta to its Merkle leaf. prepare returns the same errors as commit.
-func (s *Store) prepare(r *row, next object.Object) (b *pebble.Batch, size int, change merkle.Node, err error) {
-	if err := s.admit(r.old.Object, next); err != nil {
-		return nil, 0, change, err
+// finishWrite updates the in-memory state for a row that commit has written, and completes its result.
+func (s *Store) finishWrite(r *row, seq uint64, wait func() error) {
+	w, next := r.result, r.result.Object
+	s.endCommit(r, seq, r.staged.change)
+	if r.staged.hasEntry {
+		r.journal.publish(r.staged.entry)
 	}
-	b, size = s.db.NewBatch(), next.Size()
+	if r.isHint() {
+		s.counts.hintsStored.Add(1)
+		if w.Dot.Seq > 0 {
+			s.actors.recordHintDot(r.key, w.Dot)
+		}
+	}
+	if purgeStatusOf(next).tombstones {
+		s.garbage.add(r.garbageOf(), int64(r.old.size-r.staged.size))
+	}
+	s.recordSuperseded(r, r.old.Object, next)
+	s.recordSuperseded(r, r.received, next)
+	if r.isPruned {
+		r.result.Wait = wait
+		return
+	}
+	s.reportChange(r, next)
+	w.Object, w.Wait, w.OnDurable = r.detach(next), wait, s.onDurableFunc(r, next)
+	r.result = s.delay.apply(w)
+}
+
+// prepare adds the operations that store a row's new object to b, sets r.staged, and calls
+// beginCommit. The caller must apply the batch and call endCommit. prepare can fail with
+// [ErrHintsFull] or [ErrDiskFull], in which case it has added nothing.
+func (s *Store) prepare(b *pebble.Batch, r *row, next object.Object) error {
+	if err := s.admit(r.old.Object, next); err != nil {
+		return err
+	}
+	size := next.Size()
+	var change merkle.Node
 	if r.isHint() {
 		if err := s.countHint(b, r, size); err != nil {
-			_ = b.Close() // only releases memory
-			return nil, 0, change, err
+			return err
 		}
 		updateExpiry(b, r, next)
 	} else {
@@ -420,8 +520,9 @@ func (s *Store) prepare(r *row, next object.Object) (b *pebble.Batch, size int, 
 	if !r.isHint() && (r.old.size > 0 || next.IsRegister() && len(next.Siblings) == 0) {
 		r.next = r.stripe.cache.copyOf(r.key, op.Value)
 	}
+	r.staged = stagedRow{size: size, change: change}
 	s.beginCommit(r)
-	return b, size, change, nil
+	return nil
 }
 
 // beginCommit must be called before committing a batch that changes r. The caller must call
@@ -447,16 +548,17 @@ func (s *Store) endCommit(r *row, seq uint64, change merkle.Node) {
 			s.filter.add(r.hash)
 		}
 		if r.unlisted {
-			s.unlisted.remove(r.ref)
+			s.promises.remove(r.ref)
 		}
 		r.stripe.cache.end(r.hash, r.next, r.oldTag, r.nextTag)
 	}
 	s.states.get(r.ref.Partition).end(change, hintWrites)
 }
 
-// updateDerivedRows adds the changes to the batch that make the leaf, index, candidate, count and
-// expiry rows match next. It returns the delta to the leaf. An absent next means that the row is
-// being deleted.
+// updateDerivedRows updates the rows that are derived from the data row r: its Merkle leaf, index
+// row, purge candidate row, expiry row and the partition's counts. It adds the updates to b, and
+// returns the change to the Merkle leaf. next is the row's new object, or an absent object if the
+// row is being deleted.
 func (s *Store) updateDerivedRows(b *pebble.Batch, r *row, next object.Object) (change merkle.Node) {
 	partition, leaf := r.ref.Partition, merkle.LeafOf(r.hash)
 	hash, oldHash := next.Hash(r.ref.Bucket, r.ref.Key), r.old.Hash(r.ref.Bucket, r.ref.Key)
@@ -480,7 +582,7 @@ func (s *Store) updateDerivedRows(b *pebble.Batch, r *row, next object.Object) (
 	op := b.MergeDeferred(leafBytes, leafValueBytes)
 	appendLeafKey(op.Key[:0], partition, leaf)
 	finishOp(op, appendLeaf(op.Value[:0], change), leafValueBytes)
-	if !s.notePromise(b, r, next) {
+	if !s.recordPromise(b, r, next) {
 		updatePurgeRows(b, r, purgeStatusOf(next))
 	}
 	updateExpiry(b, r, next)
@@ -496,14 +598,14 @@ func finishOp(op *pebble.DeferredBatchOp, written []byte, size int) {
 	_ = op.Finish() // can fail only for an indexed batch
 }
 
-// recentPuts is the number of superseded puts that the store remembers in order to recognize
+// maxRecentPuts is the number of superseded puts that the store remembers in order to recognize
 // retries. They take about 16 MiB.
-const recentPuts = 1 << 17
+const maxRecentPuts = 1 << 17
 
-// recent maps the operation IDs of recently superseded puts to their dots, so that a retry still
-// gets the original dot. It includes dots assigned by any replica. An entry is used only if the row
-// covers its dot.
-type recent struct {
+// recentPutTable maps the operation IDs of recently superseded puts to their dots, so that a retry
+// still gets the original dot. It includes dots assigned by any replica. An entry is used only if
+// the row covers its dot.
+type recentPutTable struct {
 	seed maphash.Seed
 
 	mu   sync.Mutex
@@ -519,24 +621,24 @@ type putID struct {
 	name uint64
 }
 
-func newRecent() *recent {
-	return &recent{seed: maphash.MakeSeed(), dots: make(map[putID]version.Dot)}
+func newRecentPutTable() *recentPutTable {
+	return &recentPutTable{seed: maphash.MakeSeed(), dots: make(map[putID]version.Dot)}
 }
 
-func (r *recent) id(op object.OpID, key []byte) putID {
+func (r *recentPutTable) id(op object.OpID, key []byte) putID {
 	return putID{op, maphash.Bytes(r.seed, key)}
 }
 
-func (r *recent) find(id putID) (version.Dot, bool) {
+func (r *recentPutTable) find(id putID) (version.Dot, bool) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	d, ok := r.dots[id]
 	return d, ok
 }
 
-// add records a put, and evicts the oldest entry if the table is full. If the put already has a
-// dot, add keeps that dot as long as covered includes it.
-func (r *recent) add(id putID, d version.Dot, covered version.Vector) {
+// add records a put, and evicts the oldest entry if the table is full. If the table already has a
+// dot for the put and the vector covered includes that dot, the entry is left unchanged.
+func (r *recentPutTable) add(id putID, d version.Dot, covered version.Vector) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	first, exists := r.dots[id]
@@ -546,11 +648,11 @@ func (r *recent) add(id putID, d version.Dot, covered version.Vector) {
 	r.dots[id] = d
 	switch {
 	case exists:
-	case len(r.ring) < recentPuts:
+	case len(r.ring) < maxRecentPuts:
 		r.ring = append(r.ring, id)
 	default:
 		delete(r.dots, r.ring[r.next])
 		r.ring[r.next] = id
-		r.next = (r.next + 1) % recentPuts
+		r.next = (r.next + 1) % maxRecentPuts
 	}
 }

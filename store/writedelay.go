@@ -19,8 +19,8 @@ const (
 	undelayedBytes = 16 << 10
 	// maxWriteDelay keeps a delayed write well within the timeout of its request.
 	maxWriteDelay = 1500 * time.Millisecond
-	// sampleSublevelsEvery is how often the depth of level 0 is sampled.
-	sampleSublevelsEvery = 100 * time.Millisecond
+	// sublevelSampleInterval is how often the depth of level 0 is sampled.
+	sublevelSampleInterval = 100 * time.Millisecond
 )
 
 // A writeDelay slows writers down gradually as compactions fall behind, like the delayed write rate
@@ -37,7 +37,7 @@ type writeDelay struct {
 	mu        sync.Mutex
 	rate      float64 // bytes per second; 0 is no limit
 	sampledAt time.Time
-	// time at which the rate limit will have caught up with all writes so far
+	// paidUntil is the time at which all writes so far would have finished at the limited rate.
 	paidUntil time.Time
 }
 
@@ -64,7 +64,7 @@ func (d *writeDelay) reserve(size int) time.Time {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	now := time.Now()
-	if now.Sub(d.sampledAt) >= sampleSublevelsEvery {
+	if now.Sub(d.sampledAt) >= sublevelSampleInterval {
 		d.rate, d.sampledAt = d.rateAt(d.sublevels()), now
 	}
 	if d.rate == 0 {
@@ -88,13 +88,13 @@ func (d *writeDelay) apply(w object.WriteResult) object.WriteResult {
 	if until.IsZero() {
 		return w
 	}
-	wait, then := w.Wait, w.OnDurable
+	wait, callback := w.Wait, w.OnDurable
 	w.Wait = func() error {
 		time.Sleep(time.Until(until))
 		return wait()
 	}
 	w.OnDurable = func(done func(error)) {
-		then(func(err error) { time.AfterFunc(time.Until(until), func() { done(err) }) })
+		callback(func(err error) { time.AfterFunc(time.Until(until), func() { done(err) }) })
 	}
 	return w
 }

@@ -18,7 +18,7 @@ func TestLargeWritesAreDelayedAsLevelZeroDeepens(t *testing.T) {
 			sublevels, size int
 			want            time.Duration
 		}{{5, size, 0}, {6, size, time.Second / 1024}, {18, size, time.Second / 16}, {18, 1 << 10, 0}, {99, 4 << 20, maxWriteDelay}} {
-			time.Sleep(sampleSublevelsEvery)
+			time.Sleep(sublevelSampleInterval)
 			s.delay.sublevels = func() int { return tt.sublevels }
 			began := time.Now()
 			w, err := s.Merge(testRef(0, key(i)), foreign(1, 1, string(make([]byte, tt.size))))

@@ -107,13 +107,13 @@ func (k *talk) say(words []string) string {
 func (k *talk) tell(what string, rest []string) {
 	r := k.round
 	switch what {
-	case "survey", "verify", "prove":
+	case "poll", "verify", "prove":
 		step := Step(slices.Index(stepNames[:], what))
 		r.Verified(step, node(rest[0]), k.verification(step, node(rest[0]), rest[1:]))
 	case "bump":
 		r.Bumped(k.view)
 	case "bump-failed":
-		r.NotBumped([]Blocker{{node(rest[0]), strings.Join(rest[1:], " ")}})
+		r.BumpFailed([]Blocker{{node(rest[0]), strings.Join(rest[1:], " ")}})
 	case "clear":
 		r.Purged(Clearing, node(rest[0]), int(k.number(rest[1])))
 	case "purge":
@@ -129,12 +129,12 @@ func (k *talk) tell(what string, rest []string) {
 // said, a state for each key, then pairs of boot, writes, epoch, actors.
 func (k *talk) verification(s Step, from ring.NodeID, words []string) Verification {
 	v := Verification{Epoch: k.view.Epoch, Boot: 1}
-	holdings := map[string]Holding{"unknown": Unknown, "something": Something, "nothing": Nothing}
-	states := map[string]State{"refused": Rejected, "differs": Differs, "hinted": Hinted, "early": Early, "agreed": Agreed}
+	holdings := map[string]Presence{"unknown": Unknown, "something": HasData, "nothing": NoData}
+	states := map[string]State{"refused": Rejected, "differs": Differs, "hinted": Hinted, "early": TooRecent, "agreed": Agreed}
 	writes := uint64(0)
 	for i := 0; i < len(words); i++ {
 		if h, ok := holdings[words[i]]; ok {
-			v.Holdings = append(v.Holdings, h)
+			v.Presence = append(v.Presence, h)
 			continue
 		}
 		if s, ok := states[words[i]]; ok {
@@ -158,18 +158,18 @@ func (k *talk) verification(s Step, from ring.NodeID, words []string) Verificati
 		}
 	}
 	for _, a := range k.round.Calls() {
-		for a.Step == s && a.To == from && len(v.Holdings) < len(a.Partitions) {
-			v.Holdings = append(v.Holdings, Nothing)
+		for a.Step == s && a.To == from && len(v.Presence) < len(a.Partitions) {
+			v.Presence = append(v.Presence, NoData)
 		}
 	}
-	for range v.Holdings {
+	for range v.Presence {
 		v.HintWrites = append(v.HintWrites, writes)
 	}
 	return v
 }
 
 // stepNames are as conversations have them.
-var stepNames = [numSteps]string{"survey", "verify", "bump", "prove", "clear", "purge", "done"}
+var stepNames = [numSteps]string{"poll", "verify", "bump", "prove", "clear", "purge", "done"}
 
 const numSteps = Done + 1
 
@@ -194,7 +194,7 @@ func (k *talk) describeAsk(a Call) string {
 		return fmt.Sprintf(" above %d", a.Epoch)
 	}
 	s := " " + string(a.To[0])
-	if a.Step == Surveying || a.Step == Proving {
+	if a.Step == Polling || a.Step == Proving {
 		for _, p := range a.Partitions {
 			s += fmt.Sprintf(" %d", p.Number)
 		}
@@ -225,12 +225,12 @@ func describe(r Result) string {
 
 func TestEntriesOfBackupsAreNotPruned(t *testing.T) {
 	retired, backup := version.Dot{Actor: 1, Seq: 8}, version.Dot{Actor: 2, Seq: version.MinBackupSeq + 8}
-	if dead := (actorSet{}).dead(version.Vector{retired, backup}); !dead.Equal(version.Vector{retired}) {
+	if dead := (actorSet{}).deadEntries(version.Vector{retired, backup}); !dead.Equal(version.Vector{retired}) {
 		t.Errorf("got %v, want only %v", dead, retired)
 	}
 }
 
-func TestConversations(t *testing.T) {
+func TestRoundScripts(t *testing.T) {
 	f, err := os.Open("testdata/rounds.txt")
 	if err != nil {
 		t.Fatal(err)

@@ -5,7 +5,7 @@
 //
 // # Steps of a round
 //
-//	Surveying  Every member reports whether it has any data in each partition. A
+//	Polling    Every member reports whether it has any data in each partition. A
 //	           member that has none is not queried about individual keys.
 //	Verifying  The other members check that owners hold exactly this object, that
 //	           non-owners hold only versions that it supersedes, and that there
@@ -58,7 +58,7 @@
 //
 //   - A member's reply must describe a time at which it used the request's placement and epoch, and
 //     all writes under other placements had finished. It reads a partition's hint write count after
-//     it examines the keys, or before that in the survey. The state reported in [Proving] must be
+//     it examines the keys, or before that in [Polling]. The state reported in [Proving] must be
 //     on disk.
 //   - [Round.Bumped] must be called with a view and members that were read after the epoch was
 //     raised.

@@ -14,11 +14,11 @@ import (
 type part struct {
 	Partition
 	owners []ring.NodeID
-	// writes and asked are indexed by member and are set in the Surveying step. writes is the
-	// number of hints that the member has written. asked is true if the member must verify each key
-	// individually.
+	// writes and queried are indexed by member and are set in the Polling step. writes is the
+	// number of hints that the member has written. queried is true if the member must verify each
+	// key individually.
 	writes   []uint64
-	asked    []bool
+	queried  []bool
 	items    []*item
 	excluded bool // all keys of the partition are excluded from the round
 }
@@ -36,11 +36,11 @@ type Round struct {
 	view    View // with Members sorted
 	step    Step
 	waiting map[ring.NodeID]bool // members whose reply to this step is outstanding
-	asks    []Call
+	calls   []Call
 
 	failed   bool     // a required member did not respond
 	parts    []*part  // partitions that still have keys to purge
-	boots    []uint64 // boot number of each member during Surveying
+	boots    []uint64 // boot number of each member during Polling
 	epoch    uint64   // the highest epoch in any reply before Bumping
 	actors   actorSet
 	blockers tally
@@ -60,7 +60,7 @@ func New(v View, keys []Key) *Round {
 		r.parts = append(r.parts, r.newPart(keys[:n]))
 		keys = keys[n:]
 	}
-	r.unlessBlocked(func() { r.startStep(Surveying) })
+	r.continueUnlessBlocked(func() { r.startStep(Polling) })
 	return r
 }
 
@@ -70,17 +70,17 @@ func (r *Round) newPart(keys []Key) *part {
 	number := keys[0].Ref.Partition
 	pl, ok := r.view.Place(number)
 	p := &part{Partition: Partition{Number: number, Layout: pl.LayoutHash()}, owners: pl.Owners,
-		writes: make([]uint64, len(r.view.Members)), asked: make([]bool, len(r.view.Members))}
+		writes: make([]uint64, len(r.view.Members)), queried: make([]bool, len(r.view.Members))}
 	for _, k := range keys {
 		p.items = append(p.items, &item{Key: k, part: p})
 	}
 	for _, id := range slices.Concat(pl.Pending, pl.Outgoing) {
-		r.blockers.count(id, whyMoving, len(keys))
+		r.blockers.count(id, blockMoving, len(keys))
 	}
 	p.excluded = !ok || len(pl.Owners) == 0 || pl.ExtraAcks() > 0
 	for _, id := range pl.Owners {
 		if m, member := r.member(id); member {
-			p.asked[m] = true
+			p.queried[m] = true
 		} else {
 			// The owner has been removed, but the placement does not reflect that yet.
 			p.excluded = true
@@ -100,7 +100,7 @@ func (r *Round) Step() Step { return r.step }
 
 // Calls returns the requests of the current step. The caller must send each request once and report
 // its result once, in any order. The step ends when all results have been reported.
-func (r *Round) Calls() []Call { return r.asks }
+func (r *Round) Calls() []Call { return r.calls }
 
 // Result returns the outcome of the round. It is valid once the step is [Done].
 func (r *Round) Result() Result { return r.result }
@@ -110,7 +110,7 @@ func (r *Round) addCall(a Call) {
 		r.waiting = make(map[ring.NodeID]bool)
 	}
 	r.waiting[a.To] = true
-	r.asks = append(r.asks, a)
+	r.calls = append(r.calls, a)
 }
 
 // acceptReply reports whether a reply is the member's first for the current step, and if so stops
@@ -123,7 +123,7 @@ func (r *Round) acceptReply(s Step, from ring.NodeID) bool {
 	return true
 }
 
-// Verified handles a member's reply to a [Surveying], [Verifying] or [Proving] request.
+// Verified handles a member's reply to a [Polling], [Verifying] or [Proving] request.
 func (r *Round) Verified(s Step, from ring.NodeID, v Verification) {
 	if !r.acceptReply(s, from) {
 		return
@@ -131,9 +131,9 @@ func (r *Round) Verified(s Step, from ring.NodeID, v Verification) {
 	m, _ := r.member(from)
 	parts, items := r.scope(s, m)
 	switch {
-	case len(v.Holdings) != len(parts) || len(v.HintWrites) != len(parts) || len(v.States) != len(items):
+	case len(v.Presence) != len(parts) || len(v.HintWrites) != len(parts) || len(v.States) != len(items):
 		r.fail(from, "sent a malformed reply")
-	case s != Surveying && v.Boot != r.boots[m]:
+	case s != Polling && v.Boot != r.boots[m]:
 		r.fail(from, "restarted during the round")
 	case s == Proving && v.Epoch < r.view.Epoch:
 		r.fail(from, "has not installed the new epoch")
@@ -163,21 +163,21 @@ func (r *Round) Purged(s Step, from ring.NodeID, done int) {
 		return
 	}
 	m, _ := r.member(from)
-	if _, asked := r.scope(s, m); done != len(asked) {
-		r.blockers.count(from, whyKept, max(1, len(asked)-done))
-		exclude(asked)
+	if _, queried := r.scope(s, m); done != len(queried) {
+		r.blockers.count(from, blockNotDeleted, max(1, len(queried)-done))
+		exclude(queried)
 	}
 	r.proceed()
 }
 
-// NotBumped records that some members did not install the new epoch. why lists those members and
-// the reasons.
-func (r *Round) NotBumped(why []Blocker) {
+// BumpFailed records that some members did not install the new epoch. blockers lists those members
+// and the reasons.
+func (r *Round) BumpFailed(blockers []Blocker) {
 	if !r.acceptReply(Bumping, ring.NodeID{}) {
 		return
 	}
 	r.failed = true
-	for _, b := range why {
+	for _, b := range blockers {
 		r.blockers.setMessage(b.Node, b.Reason)
 	}
 	r.proceed()
@@ -191,17 +191,17 @@ func (r *Round) Failed(s Step, from ring.NodeID, reason string) {
 	if s == Clearing || s == Purging {
 		r.blockers.setMessage(from, reason)
 		m, _ := r.member(from)
-		_, asked := r.scope(s, m)
-		exclude(asked)
+		_, queried := r.scope(s, m)
+		exclude(queried)
 	} else {
 		r.fail(from, reason)
 	}
 	r.proceed()
 }
 
-func (r *Round) fail(who ring.NodeID, reason string) {
+func (r *Round) fail(node ring.NodeID, reason string) {
 	r.failed = true
-	r.blockers.setMessage(who, reason)
+	r.blockers.setMessage(node, reason)
 }
 
 // proceed advances to the next step if no reply is outstanding.
@@ -209,29 +209,29 @@ func (r *Round) proceed() {
 	if len(r.waiting) > 0 {
 		return
 	}
-	r.asks = nil
+	r.calls = nil
 	switch r.step {
-	case Surveying:
-		r.unlessBlocked(func() { r.startStep(Verifying) })
+	case Polling:
+		r.continueUnlessBlocked(func() { r.startStep(Verifying) })
 	case Verifying:
 		r.findDead()
-		r.unlessBlocked(func() { r.step = Bumping; r.addCall(Call{Step: Bumping, Request: Request{Epoch: r.epoch}}) })
+		r.continueUnlessBlocked(func() { r.step = Bumping; r.addCall(Call{Step: Bumping, Request: Request{Epoch: r.epoch}}) })
 	case Bumping:
-		r.unlessBlocked(func() { r.startStep(Proving) })
+		r.continueUnlessBlocked(func() { r.startStep(Proving) })
 	case Proving:
 		r.findDead()
-		r.unlessBlocked(func() { r.startStep(Clearing) })
+		r.continueUnlessBlocked(func() { r.startStep(Clearing) })
 	case Clearing:
-		r.unlessBlocked(func() { r.startStep(Purging) })
+		r.continueUnlessBlocked(func() { r.startStep(Purging) })
 	case Purging:
 		r.countDone()
 		r.finish()
 	}
 }
 
-// unlessBlocked removes the excluded keys and calls next. It ends the round instead if the round
-// has failed or no key remains.
-func (r *Round) unlessBlocked(next func()) {
+// continueUnlessBlocked removes the excluded keys and calls next. It ends the round instead if the
+// round has failed or no key remains.
+func (r *Round) continueUnlessBlocked(next func()) {
 	r.parts = slices.DeleteFunc(r.parts, func(p *part) bool {
 		p.items = slices.DeleteFunc(p.items, func(i *item) bool { return i.excluded })
 		p.Actors = slices.ContainsFunc(p.items, func(i *item) bool { return i.Action == Prune })
@@ -268,14 +268,14 @@ func (r *Round) countDone() {
 // queried about individual keys only in partitions that it owns or has data in.
 func (r *Round) scope(s Step, m int) (parts []*part, items []*item) {
 	for _, p := range r.parts {
-		byKey := p.asked[m] && s != Surveying
+		byKey := p.queried[m] && s != Polling
 		if owner := slices.Contains(p.owners, r.view.Members[m]); s == Clearing && owner || s == Purging && !owner {
 			byKey = false
 		}
 		if byKey {
 			items = append(items, p.items...)
 		}
-		if byKey || s == Surveying || s == Proving {
+		if byKey || s == Polling || s == Proving {
 			parts = append(parts, p)
 		}
 	}
@@ -325,49 +325,49 @@ func (r *Round) member(id ring.NodeID) (int, bool) {
 type blockReason uint8
 
 const (
-	whyRejected blockReason = iota
-	whyDiffers
-	whyNotSuperseded
-	whyHinted
-	whyWrites
-	whyMoving
-	whyEarly
-	whyAppeared
-	whyKept
-	numWhys
+	blockRejected blockReason = iota
+	blockDiffers
+	blockNotSuperseded
+	blockHinted
+	blockHintWrites
+	blockMoving
+	blockTooRecent
+	blockDataAppeared
+	blockNotDeleted
+	numBlockReasons
 )
 
-var whyTexts = [numWhys]string{
-	whyRejected:      "uses a different ring or failed to read its replica (keys: %d)",
-	whyDiffers:       "holds a different version than the other owners (keys: %d)",
-	whyNotSuperseded: "is not an owner but holds a version that the owners lack (keys: %d)",
-	whyHinted:        "holds undelivered hints (keys: %d)",
-	whyWrites:        "wrote hints during the round (keys: %d)",
-	whyMoving:        "is bootstrapping or handing over the partition (keys: %d)",
-	whyEarly:         "does not consider the keys old enough by its clock (keys: %d)",
-	whyAppeared:      "received data for the partition during the round (keys: %d)",
-	whyKept:          "failed to purge some keys (keys: %d)",
+var blockReasonTexts = [numBlockReasons]string{
+	blockRejected:      "uses a different ring or failed to read its replica (keys: %d)",
+	blockDiffers:       "holds a different version than the other owners (keys: %d)",
+	blockNotSuperseded: "is not an owner but holds a version that the owners lack (keys: %d)",
+	blockHinted:        "holds undelivered hints (keys: %d)",
+	blockHintWrites:    "stored new hints while the purge was running (keys: %d)",
+	blockMoving:        "is bootstrapping or handing over the partition (keys: %d)",
+	blockTooRecent:     "does not consider the keys old enough by its clock (keys: %d)",
+	blockDataAppeared:  "received data for the partition while the purge was running (keys: %d)",
+	blockNotDeleted:    "failed to purge some keys (keys: %d)",
 }
 
-func whyState(s State, owner bool) blockReason {
+func blockReasonOf(s State, owner bool) blockReason {
 	switch s {
 	case Hinted:
-		return whyHinted
+		return blockHinted
 	case Differs:
 		if !owner {
-			return whyNotSuperseded
+			return blockNotSuperseded
 		}
-		return whyDiffers
-	case Early:
-		return whyEarly
+		return blockDiffers
+	case TooRecent:
+		return blockTooRecent
 	default:
-		return whyRejected
+		return blockRejected
 	}
 }
 
 // reasons records why one node blocks the purge.
 type reasons struct {
-	counts  [numWhys]int
+	counts  [numBlockReasons]int
 	message string // first error that is not specific to a key
 }
 
@@ -404,7 +404,7 @@ func (r *reasons) text() string {
 	}
 	for w, n := range r.counts {
 		if n > 0 {
-			parts = append(parts, fmt.Sprintf(whyTexts[w], n))
+			parts = append(parts, fmt.Sprintf(blockReasonTexts[w], n))
 		}
 	}
 	return strings.Join(parts, "; ")
@@ -418,32 +418,32 @@ func (r *Round) applyReply(s Step, m int, parts []*part, items []*item, v Verifi
 	}
 	r.actors.add(v.Actors)
 	for n, p := range parts {
-		if why, bad := p.applyReply(s, m, v.Holdings[n], v.HintWrites[n]); bad {
+		if reason, blocked := p.applyReply(s, m, v.Presence[n], v.HintWrites[n]); blocked {
 			p.excluded = true
-			r.blockers.count(id, why, len(p.items))
+			r.blockers.count(id, reason, len(p.items))
 		}
 	}
 	for n, i := range items {
 		if state := v.States[n]; state != Agreed {
 			i.excluded = true
-			r.blockers.count(id, whyState(state, slices.Contains(i.part.owners, id)), 1)
+			r.blockers.count(id, blockReasonOf(state, slices.Contains(i.part.owners, id)), 1)
 		}
 	}
 }
 
 // applyReply applies a member's reply about one partition: whether it has data, and its hint write
 // count. It reports whether the reply blocks the partition, and why.
-func (p *part) applyReply(s Step, m int, h Holding, writes uint64) (why blockReason, bad bool) {
+func (p *part) applyReply(s Step, m int, h Presence, writes uint64) (reason blockReason, blocked bool) {
 	switch {
 	case h == Unknown:
-		return whyRejected, true
-	case s == Surveying:
+		return blockRejected, true
+	case s == Polling:
 		p.writes[m] = writes
-		p.asked[m] = p.asked[m] || h == Something
+		p.queried[m] = p.queried[m] || h == HasData
 	case s == Proving && p.writes[m] != writes:
-		return whyWrites, true
-	case s == Proving && h == Something && !p.asked[m]:
-		return whyAppeared, true
+		return blockHintWrites, true
+	case s == Proving && h == HasData && !p.queried[m]:
+		return blockDataAppeared, true
 	}
 	return 0, false
 }
@@ -454,7 +454,7 @@ func (p *part) applyReply(s Step, m int, h Holding, writes uint64) (why blockRea
 // affected partition.
 func (r *Round) enterEpoch(v View) {
 	if v.Epoch <= r.epoch || !slices.Equal(v.Members, r.view.Members) {
-		for _, m := range changed(r.view.Members, v.Members) {
+		for _, m := range symmetricDifference(r.view.Members, v.Members) {
 			r.blockers.setMessage(m, "joined or left during the round")
 		}
 		r.failed = true
@@ -468,8 +468,8 @@ func (r *Round) enterEpoch(v View) {
 	}
 }
 
-// changed returns the IDs that occur in only one of two sorted lists.
-func changed(a, b []ring.NodeID) []ring.NodeID {
+// symmetricDifference returns the IDs that occur in only one of two sorted lists.
+func symmetricDifference(a, b []ring.NodeID) []ring.NodeID {
 	var ids []ring.NodeID
 	for _, pair := range [][2][]ring.NodeID{{a, b}, {b, a}} {
 		for _, id := range pair[0] {
@@ -490,9 +490,9 @@ func (s actorSet) add(actors []version.Actor) {
 	}
 }
 
-// dead returns the entries of v whose actors are not in the set. It keeps the entries of backups,
-// which prevent a repeated restore from merging a backup twice.
-func (s actorSet) dead(v version.Vector) version.Vector {
+// deadEntries returns the entries of v whose actors are not in the set. It keeps the entries of
+// backups, which prevent a repeated restore from merging a backup twice.
+func (s actorSet) deadEntries(v version.Vector) version.Vector {
 	var out version.Vector
 	for _, d := range v {
 		if _, ok := s[d.Actor]; !ok && d.Seq < version.MinBackupSeq {
@@ -509,7 +509,7 @@ func (r *Round) findDead() {
 	for _, p := range r.parts {
 		for _, i := range p.items {
 			if i.Action == Prune {
-				i.dead = r.actors.dead(i.Vector)
+				i.dead = r.actors.deadEntries(i.Vector)
 				i.excluded = i.excluded || len(i.dead) == 0 || len(i.dead) == len(i.Vector)
 			}
 		}
@@ -550,9 +550,9 @@ func (q Request) Split(limit, bytes int) []Request {
 // their lengths. If a partition appears in two replies, the later hint write count is used, because
 // it was read after all keys were examined. If either reply is [Unknown], so is the result. ok is
 // false if the member restarted between replies.
-func Join(parts []Request, answers []Verification) (all Verification, ok bool) {
+func Join(parts []Request, replies []Verification) (all Verification, ok bool) {
 	last := int64(-1)
-	for i, v := range answers {
+	for i, v := range replies {
 		if i > 0 && v.Boot != all.Boot {
 			return Verification{}, false
 		}
@@ -560,12 +560,12 @@ func Join(parts []Request, answers []Verification) (all Verification, ok bool) {
 		all.States = append(all.States, v.States...)
 		all.Actors = append(all.Actors, v.Actors...)
 		for n, p := range parts[i].Partitions {
-			if at := len(all.Holdings) - 1; int64(p.Number) == last {
-				all.Holdings[at], all.HintWrites[at] = min(all.Holdings[at], v.Holdings[n]), v.HintWrites[n]
+			if at := len(all.Presence) - 1; int64(p.Number) == last {
+				all.Presence[at], all.HintWrites[at] = min(all.Presence[at], v.Presence[n]), v.HintWrites[n]
 				continue
 			}
 			last = int64(p.Number)
-			all.Holdings, all.HintWrites = append(all.Holdings, v.Holdings[n]), append(all.HintWrites, v.HintWrites[n])
+			all.Presence, all.HintWrites = append(all.Presence, v.Presence[n]), append(all.HintWrites, v.HintWrites[n])
 		}
 	}
 	return all, true

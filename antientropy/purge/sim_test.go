@@ -157,7 +157,7 @@ func simRuns(t *testing.T, runs uint64) uint64 {
 	return n
 }
 
-func TestNothingComesBackAndNothingIsLost(t *testing.T) {
+func TestPurgeNeverResurrectsOrLosesData(t *testing.T) {
 	var sum simStats
 	runs := simRuns(t, 120)
 	for seed := range runs {
@@ -192,7 +192,7 @@ func (s *simStats) add(o simStats) {
 
 // Every weakening is caught. The seeds are those of the first counterexample;
 // a change of the simulation may move it, so the search goes on behind it.
-func TestFlawsAreCaught(t *testing.T) {
+func TestSimulationDetectsWeakenedProtocol(t *testing.T) {
 	for _, tc := range []struct {
 		flaw flaw
 		seed uint64

@@ -43,7 +43,7 @@ func (x *member) startRound() {
 // timeout gives up what is waited for.
 func (r *simRound) timeout() {
 	for _, a := range slices.Clone(r.core.Calls()) {
-		r.core.NotBumped(nil)
+		r.core.BumpFailed(nil)
 		r.core.Failed(a.Step, a.To, "timeout")
 	}
 	r.goOn()
@@ -102,9 +102,9 @@ func (r *simRound) carryOut(a Call) {
 
 // yesTo is the answer that has a purge go on.
 func yesTo(q Request) Verification {
-	v := Verification{Holdings: make([]Holding, len(q.Partitions)), HintWrites: make([]uint64, len(q.Partitions)), States: make([]State, len(q.Keys))}
-	for i := range v.Holdings {
-		v.Holdings[i] = Something
+	v := Verification{Presence: make([]Presence, len(q.Partitions)), HintWrites: make([]uint64, len(q.Partitions)), States: make([]State, len(q.Keys))}
+	for i := range v.Presence {
+		v.Presence[i] = HasData
 	}
 	for i := range v.States {
 		v.States[i] = Agreed
@@ -220,7 +220,7 @@ func (x *member) verify(q Request) Verification {
 		}
 	}
 	for _, p := range q.Partitions {
-		v.Holdings = append(v.Holdings, x.holding(q, p.Number))
+		v.Presence = append(v.Presence, x.holding(q, p.Number))
 		v.HintWrites = append(v.HintWrites, x.hintWrites[x.w.refs[p.Number]])
 		if p.Actors {
 			v.Actors = append(v.Actors, x.actor)
@@ -238,15 +238,15 @@ func (x *member) hinted(ref object.Ref) bool {
 	return false
 }
 
-func (x *member) holding(q Request, partition uint32) Holding {
+func (x *member) holding(q Request, partition uint32) Presence {
 	ref := x.w.refs[partition]
 	switch {
 	case !x.goesBy(q, partition):
 		return Unknown
 	case x.hinted(ref) || !x.rows[ref].Absent():
-		return Something
+		return HasData
 	default:
-		return Nothing
+		return NoData
 	}
 }
 

@@ -16,7 +16,7 @@ import (
 func answer(q Request) (v Verification) {
 	v.Boot, v.Epoch = 7, q.Epoch+1
 	for _, p := range q.Partitions {
-		v.Holdings = append(v.Holdings, Holding(p.Number%3))
+		v.Presence = append(v.Presence, Presence(p.Number%3))
 		v.HintWrites = append(v.HintWrites, uint64(p.Number)*10)
 	}
 	for _, k := range q.Keys {
@@ -63,15 +63,15 @@ func TestSplitAndJoin(t *testing.T) {
 	}
 }
 
-func TestJoinTakesTheLaterAnswer(t *testing.T) {
+func TestJoinKeepsTheLaterReply(t *testing.T) {
 	p := []Partition{{Number: 3}}
 	parts := []Request{{Partitions: p}, {Partitions: p}, {Partitions: p}}
 	answers := []Verification{
-		{Boot: 1, Holdings: []Holding{Something}, HintWrites: []uint64{1}},
-		{Boot: 1, Holdings: []Holding{Unknown}, HintWrites: []uint64{2}},
-		{Boot: 1, Holdings: []Holding{Nothing}, HintWrites: []uint64{3}},
+		{Boot: 1, Presence: []Presence{HasData}, HintWrites: []uint64{1}},
+		{Boot: 1, Presence: []Presence{Unknown}, HintWrites: []uint64{2}},
+		{Boot: 1, Presence: []Presence{NoData}, HintWrites: []uint64{3}},
 	}
-	if v, ok := Join(parts, answers); !ok || len(v.Holdings) != 1 || v.Holdings[0] != Unknown || v.HintWrites[0] != 3 {
+	if v, ok := Join(parts, answers); !ok || len(v.Presence) != 1 || v.Presence[0] != Unknown || v.HintWrites[0] != 3 {
 		t.Errorf("joined to %+v, %v", v, ok)
 	}
 	answers[2].Boot = 2

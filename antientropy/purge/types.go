@@ -57,17 +57,17 @@ type Request struct {
 	Keys       []Key
 }
 
-// Holding indicates whether a member stores any rows or hints for a partition.
-type Holding uint8
+// Presence indicates whether a member stores any rows or hints for a partition.
+type Presence uint8
 
 // The possible replies about a partition.
 const (
 	// Unknown means that the member has a different placement or failed to read the partition.
-	Unknown Holding = iota
-	// Something means that the member has rows or hints, and must be queried about each key.
-	Something
-	// Nothing means that the member has no rows and no hints in the partition.
-	Nothing
+	Unknown Presence = iota
+	// HasData means that the member has rows or hints, and must be queried about each key.
+	HasData
+	// NoData means that the member has no rows and no hints in the partition.
+	NoData
 )
 
 // State is a member's reply about one key.
@@ -83,9 +83,9 @@ const (
 	Differs
 	// Hinted means that the member holds a hint for the key.
 	Hinted
-	// Early means that the key was deleted or expired too recently to be purged, according to this
-	// owner's clock.
-	Early
+	// TooRecent means that the key was deleted or expired too recently to be purged, according to
+	// this owner's clock.
+	TooRecent
 	// Agreed means that this member allows the purge. It has no hint for the key. If it is an
 	// owner, it stores exactly the purged object or, for Prune, a descendant of it. Otherwise it
 	// stores only versions that the purged object supersedes.
@@ -97,9 +97,9 @@ type Verification struct {
 	// Epoch is the member's epoch at the time of the reply. Boot is its store's boot number, which
 	// changes on every restart.
 	Epoch, Boot uint64
-	// Holdings and HintWrites have one entry per partition. HintWrites counts the hints written
+	// Presence and HintWrites have one entry per partition. HintWrites counts the hints written
 	// since boot, and is read after the keys are examined.
-	Holdings   []Holding
+	Presence   []Presence
 	HintWrites []uint64
 	// States has one entry per key.
 	States []State
@@ -122,8 +122,8 @@ type Step uint8
 
 // The steps of a round.
 const (
-	// Surveying queries every member about whether it has data in the partitions.
-	Surveying Step = iota
+	// Polling queries every member about whether it has data in the partitions.
+	Polling Step = iota
 	// Verifying queries the members that have data about each key.
 	Verifying
 	// Bumping raises the epoch.

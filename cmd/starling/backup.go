@@ -108,7 +108,7 @@ A backup is "damaged" if a job has found one of its files missing or damaged.`,
 				if b.State == client.BackupDamaged {
 					color = red
 				}
-				t.add(color, b.ID, string(b.State), fmt.Sprintf("%.8s", b.Cluster), cmp.Or(strings.Join(b.Only, ","), "all"),
+				t.add(color, b.ID, string(b.State), fmt.Sprintf("%.8s", b.Cluster), cmp.Or(strings.Join(b.SelectedBuckets, ","), "all"),
 					fmt.Sprint(b.Keys), words.Bytes(b.StoredBytes), words.Bytes(b.NewBytes), backupRemarks(b))
 			}
 			return a.printJSONOrTable(list, t)
@@ -133,8 +133,8 @@ func backupRemarks(b client.Backup) string {
 	if b.KeyID != "" {
 		remarks = append(remarks, "encrypted")
 	}
-	if len(b.Missed) > 0 {
-		remarks = append(remarks, fmt.Sprintf("skipped %s (at most %d at a time)", words.List(b.Missed), b.MissedAtOnce))
+	if len(b.Unavailable) > 0 {
+		remarks = append(remarks, fmt.Sprintf("skipped %s (at most %d at a time)", words.List(b.Unavailable), b.MaxUnavailable))
 	}
 	if b.PartitionsInDoubt > 0 {
 		remarks = append(remarks, words.Count(b.PartitionsInDoubt, "partition")+" in doubt")

@@ -17,8 +17,8 @@ import (
 func TestBackupCommands(t *testing.T) {
 	at := client.Time{Time: time.Date(2027, 1, 4, 3, 0, 0, 0, time.UTC)}
 	backup := client.Backup{ID: "B1", State: client.BackupComplete, Cluster: "0123456789abcdef", Node: "n1", Scheduled: true, Began: at, Updated: at,
-		KeyID: "k", Missed: []string{"n3"}, MissedAtOnce: 1, PartitionsInDoubt: 2, KeysInDoubt: 1, Keys: 12, StoredBytes: 4096, NewBytes: 1024,
-		Buckets: []client.BackupBucket{{Name: "carts", Conflicts: "union", Keys: 12, Bytes: 9000}}}
+		KeyID: "k", Unavailable: []string{"n3"}, MaxUnavailable: 1, PartitionsInDoubt: 2, KeysInDoubt: 1, Keys: 12, StoredBytes: 4096, NewBytes: 1024,
+		Buckets: []client.BackupBucket{{Name: "carts", Conflicts: "map", Keys: 12, Bytes: 9000}}}
 	requests := make(chan []byte, 1)
 	node := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		job := client.BackupJob{ID: "J1", Node: "n1", Request: client.BackupRequest{Kind: client.JobCreate, Target: "/b"}, State: client.JobDone,

@@ -76,7 +76,7 @@ var conflictModes = datatype.ModeNames()
 func newBucketCreateCommand(a *app) *cobra.Command {
 	var p client.BucketProperties
 	var level string
-	var sloppy bool
+	var sloppy, yes bool
 	cmd := &cobra.Command{
 		Use:   "create BUCKET",
 		Short: "Declare a bucket or replace its properties",
@@ -88,8 +88,7 @@ you omit is reset to its default. A bucket can be used without being declared.
   siblings      keep all values until a later write replaces them
   lww           return the newest value (last write wins)
   max, min      keep the largest or smallest number
-  union         merge JSON arrays
-  json-merge    merge JSON objects
+  map           merge edits of the fields, sets and counters of JSON objects
   counter       add up increments
   redis         hold the keys of Redis clients
   linearizable  run consensus among the key's owners for every read and write,
@@ -98,10 +97,17 @@ you omit is reset to its default. A bucket can be used without being declared.
 The mode of a declared bucket can only be changed between siblings and lww. Any
 other change fails with exit code 5; drop the bucket first.
 
-Once a redis or linearizable bucket has been created, the cluster can never be
-downgraded to a release that lacks that mode. See "starling cluster features".`,
+--changes enables the bucket's change feed, which "starling watch BUCKET" follows.
+A reader can resume after a pause of up to that time. Omitting --changes disables
+the feed, and changing --conflicts restarts it. Its readers must then start over,
+so the command asks for confirmation first.
+
+Once a map, redis or linearizable bucket or a change feed has been created, the
+cluster can never be downgraded to a release that lacks that feature. See
+"starling cluster features".`,
 		Example: `  starling bucket create sessions --conflicts lww --ttl 24h
-  starling bucket create carts --conflicts union --consistency quorum`,
+  starling bucket create carts --conflicts map --consistency quorum
+  starling bucket create products --changes 7d`,
 		Args: exactArgs("BUCKET"),
 	}
 	f := cmd.Flags()
@@ -109,10 +115,12 @@ downgraded to a release that lacks that mode. See "starling cluster features".`,
 	f.StringVar(&level, "consistency", "", "consistency `level` for requests that do not specify one: "+strings.Join(consistencyLevels[:len(consistencyLevels)-1], ", ")+" (default quorum)")
 	f.IntVar(&p.R, "r", 0, "default number of replicas that must respond to a read; overrides --consistency")
 	f.IntVar(&p.W, "w", 0, "default number of replicas that must acknowledge a write; overrides --consistency")
-	f.BoolVar(&sloppy, "sloppy", false, "use fallback nodes when owners are down; disable with --sloppy=false (default true, but false for redis and linearizable)")
+	f.BoolVar(&sloppy, "sloppy", false, "use fallback nodes when owners are down; disable with --sloppy=false (default true, but false for map, redis and linearizable)")
 	durationVar(f, &p.TTL, "ttl", 0, "TTL for values that are written without one, for example 24h or 30d (default: no expiry)")
 	f.IntVar(&p.MaxSiblings, "max-siblings", 0, "maximum number of siblings that a put may leave on a key (default: the node's setting)")
 	f.Int64Var(&p.MaxValueBytes, "max-value-bytes", 0, "maximum size of a value in bytes (default: the node's setting)")
+	durationVar(f, &p.Changes, "changes", 0, "enable the change feed, and keep its journal for this long, from 1s to 365d (default: no feed)")
+	f.BoolVar(&yes, "yes", false, "do not prompt before disabling or restarting a change feed")
 	completeFlag(cmd, "conflicts", conflictModes...)
 	completeFlag(cmd, "consistency", consistencyLevels[:len(consistencyLevels)-1]...)
 	cmd.ValidArgsFunction = a.completeBucket
@@ -123,7 +131,7 @@ downgraded to a release that lacks that mode. See "starling cluster features".`,
 			}
 		}
 		for name, bad := range map[string]bool{
-			"r": p.R < 1, "w": p.W < 1, "ttl": p.TTL <= 0, "max-siblings": p.MaxSiblings < 1, "max-value-bytes": p.MaxValueBytes < 1,
+			"r": p.R < 1, "w": p.W < 1, "ttl": p.TTL <= 0, "max-siblings": p.MaxSiblings < 1, "max-value-bytes": p.MaxValueBytes < 1, "changes": p.Changes <= 0,
 		} {
 			if bad && cmd.Flags().Changed(name) {
 				return usagef("invalid --%s %s: must be positive; omit it to use the default", name, cmd.Flag(name).Value)
@@ -132,6 +140,11 @@ downgraded to a release that lacks that mode. See "starling cluster features".`,
 		p.Consistency = client.Level(level)
 		if cmd.Flags().Changed("sloppy") {
 			p.Sloppy = &sloppy
+		}
+		if !yes {
+			if err := a.confirmFeedChange(cmd.Context(), args[0], &p); err != nil {
+				return err
+			}
 		}
 		b, err := callNode(cmd.Context(), a, func(c *client.Client, ctx context.Context) (*client.Bucket, error) {
 			return c.CreateBucket(ctx, args[0], p)
@@ -142,6 +155,27 @@ downgraded to a release that lacks that mode. See "starling cluster features".`,
 		return a.printBucket(b)
 	}
 	return cmd
+}
+
+// confirmFeedChange prompts for confirmation if replacing a bucket's properties with p would expire
+// the cursors of its change feed. Declaring the old properties again would not undo that.
+func (a *app) confirmFeedChange(ctx context.Context, name string, p *client.BucketProperties) error {
+	b, err := a.fetchBucket(ctx, name)
+	if err != nil || b.Properties.Changes == 0 {
+		return err
+	}
+	old, siblings := &b.Properties, datatype.Siblings.String()
+	effect := "restarted"
+	if p.Changes == 0 {
+		effect = "disabled"
+	} else if cmp.Or(p.Conflicts, siblings) == cmp.Or(old.Conflicts, siblings) {
+		return nil
+	}
+	question := fmt.Sprintf("the change feed of bucket %s will be %s, and its readers must start over", name, effect)
+	if !isTerminal(a.in) || !isTerminal(a.err) {
+		return usagef("--yes is required: %s (to keep the feed, pass --conflicts %s --changes %s)", question, cmp.Or(old.Conflicts, siblings), client.FormatDuration(old.Changes))
+	}
+	return promptConfirm(a.in, a.err, question)
 }
 
 func newBucketDropCommand(a *app) *cobra.Command {
@@ -264,6 +298,7 @@ type propertiesDoc struct {
 	TTL           string       `json:"ttl,omitempty"`
 	MaxSiblings   int          `json:"max_siblings,omitempty"`
 	MaxValueBytes int64        `json:"max_value_bytes,omitempty"`
+	Changes       string       `json:"changes,omitempty"`
 }
 
 func newBucketDoc(b *client.Bucket) bucketDoc {
@@ -272,6 +307,9 @@ func newBucketDoc(b *client.Bucket) bucketDoc {
 		Conflicts: p.Conflicts, Consistency: p.Consistency, R: p.R, W: p.W, Sloppy: p.Sloppy, MaxSiblings: p.MaxSiblings, MaxValueBytes: p.MaxValueBytes}}
 	if p.TTL != 0 {
 		d.Properties.TTL = p.TTL.String()
+	}
+	if p.Changes != 0 {
+		d.Properties.Changes = p.Changes.String()
 	}
 	return d
 }
@@ -292,13 +330,20 @@ func (a *app) printBuckets(list ...client.Bucket) error {
 	if counted {
 		header = slices.Insert(header, 1, "KEYS", "SIZE")
 	}
+	hasFeeds := slices.ContainsFunc(list, func(b client.Bucket) bool { return b.Properties.Changes != 0 })
+	if hasFeeds {
+		header = append(header, "CHANGES")
+	}
 	t := newTable(header...)
 	for _, b := range list {
-		p, yesOrNo := b.Properties, map[bool]string{true: "yes", false: "no"}
-		row := []string{b.Name, yesOrNo[b.Declared], yesOrNo[b.Incarnation > 0 && b.Properties.Conflicts != "linearizable"], p.Conflicts, formatConsistency(p), formatTTL(p.TTL),
+		p, formatBool := b.Properties, map[bool]string{true: "yes", false: "no"}
+		row := []string{b.Name, formatBool[b.Declared], formatBool[b.Incarnation > 0 && b.Properties.Conflicts != "linearizable"], p.Conflicts, formatConsistency(p), formatDurationOrDash(p.TTL),
 			formatOrDash(int64(p.MaxSiblings), func(n int64) string { return strconv.FormatInt(n, 10) }), formatOrDash(p.MaxValueBytes, words.Bytes)}
 		if counted {
 			row = slices.Insert(row, 1, usageCells(b.Usage)...)
+		}
+		if hasFeeds {
+			row = append(row, formatDurationOrDash(p.Changes))
 		}
 		t.add(plain, row...)
 	}
@@ -332,7 +377,7 @@ func formatConsistency(p client.BucketProperties) string {
 	return text
 }
 
-func formatTTL(d time.Duration) string {
+func formatDurationOrDash(d time.Duration) string {
 	if d == 0 {
 		return "-"
 	}

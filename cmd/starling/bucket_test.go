@@ -5,7 +5,9 @@ import (
 	"maps"
 	"net/http"
 	"reflect"
+	"strings"
 	"testing"
+	"time"
 
 	"starling/client"
 )
@@ -66,6 +68,27 @@ func TestBucketCommands(t *testing.T) {
 	}
 }
 
+func TestBucketWithChangeFeed(t *testing.T) {
+	f := newFakeNode(t)
+	f.docs["/v1/buckets/b"] = client.Bucket{Name: "b", Declared: true, Properties: client.BucketProperties{Changes: 48 * time.Hour}}
+	c := newCLI(t, f.URL)
+	c.run("bucket", "create", "b", "--changes", "2d").want(t, exitDone, "CHANGES\n")
+	if !strings.Contains(string(f.body), `"changes":"48h"`) {
+		t.Errorf("create sent %s", f.body)
+	}
+	c.run("bucket", "show", "b", "-o", "json").want(t, exitDone, `"changes": "48h0m0s"`)
+
+	for effect, flags := range map[string][]string{"disabled": {"--ttl", "1h"}, "restarted": {"--conflicts", "lww", "--changes", "2d"}} {
+		args := append([]string{"bucket", "create", "b"}, flags...)
+		if out := c.run(args...); out.code != exitUsage || !strings.Contains(out.err, effect) || f.last.Method != http.MethodGet {
+			t.Errorf("%v: code %d after a %s: %s", args, out.code, f.last.Method, out.err)
+		}
+		if out := c.run(append(args, "--yes")...); out.code != exitDone || f.last.Method != http.MethodPut {
+			t.Errorf("%v --yes: code %d after a %s: %s", args, out.code, f.last.Method, out.err)
+		}
+	}
+}
+
 func TestBucketUsage(t *testing.T) {
 	f := newFakeNode(t)
 	f.withBuckets()
@@ -73,7 +96,7 @@ func TestBucketUsage(t *testing.T) {
 	for _, args := range [][]string{
 		{"bucket", "drop", "sessions"}, {"bucket", "drop"}, {"bucket", "show", "a", "b"}, {"bucket", "list"}, {"bucket", "ls", "--count", "x"},
 		{"bucket", "create", "b", "--consistency", "any"}, {"bucket", "create", "b", "--r", "0"}, {"bucket", "create", "b", "--ttl", "-1s"},
-		{"bucket", "create", "b", "--max-siblings", "0"}, {"bucket", "create", "a/b"}, {"bucket", "drop", "a/b", "--yes"},
+		{"bucket", "create", "b", "--max-siblings", "0"}, {"bucket", "create", "b", "--changes", "0s"}, {"bucket", "create", "a/b"}, {"bucket", "drop", "a/b", "--yes"},
 	} {
 		f.last = nil
 		if out := c.run(args...); out.code != exitUsage || f.last != nil {
@@ -81,7 +104,7 @@ func TestBucketUsage(t *testing.T) {
 		}
 	}
 	f = newFakeNode(t)
-	f.answer = func(w http.ResponseWriter) { problem(w, http.StatusConflict, "conflicts-differ", "") }
+	f.respond = func(w http.ResponseWriter) { problem(w, http.StatusConflict, "conflicts-differ", "") }
 	if out := newCLI(t, f.URL).run("bucket", "create", "b", "--conflicts", "counter"); out.code != exitPrecondition {
 		t.Errorf("code %d: %s", out.code, out.err)
 	}

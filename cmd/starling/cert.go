@@ -233,7 +233,7 @@ func newCertListCommand(a *app, dir *string) *cobra.Command {
 		Example: "  starling cert ls --dir /etc/starling/certs",
 		Args:    exactArgs(),
 		RunE: func(*cobra.Command, []string) error {
-			dirs, err := certs.Issued(*dir)
+			dirs, err := certs.ListIssued(*dir)
 			if err != nil {
 				return err
 			}
@@ -334,7 +334,7 @@ func findCerts(dir, arg string, onlyOld bool) ([]*x509.Certificate, error) {
 		if err != nil {
 			continue
 		}
-		found, err := certs.Replaced(sub)
+		found, err := certs.ListReplaced(sub)
 		if !onlyOld {
 			found = append(found, current[0])
 		} else if err == nil && len(found) == 0 {

@@ -41,8 +41,8 @@ type checklistResult struct {
 	Name        string `json:"name"`
 	Requirement string `json:"wants"`
 	Met         bool   `json:"met"`
-	// Why explains why the item is not met. It is empty if the item is met.
-	Why string `json:"why,omitempty"`
+	// Reason explains why the item is not met. It is empty if the item is met.
+	Reason string `json:"why,omitempty"`
 }
 
 // clusterState holds the data that the checklist is evaluated against.
@@ -56,21 +56,21 @@ type clusterState struct {
 func (e *clusterState) evaluateChecklist() (results []checklistResult) {
 	unreported := e.memberNames(func(n client.NodeHealth) bool { return n.Vitals == nil })
 	for _, item := range checklist {
-		var why []string
+		var reasons []string
 		if item.check != nil {
 			if problem := item.check(e); problem != "" {
-				why = append(why, problem)
+				reasons = append(reasons, problem)
 			}
 		}
 		for _, f := range e.health.Findings {
 			if slices.Contains(item.findings, f.Name) {
-				why = append(why, f.Summary)
+				reasons = append(reasons, f.Summary)
 			}
 		}
-		if why == nil && item.findings != nil && unreported != nil {
-			why = append(why, "There is no report from "+words.List(unreported)+".")
+		if reasons == nil && item.findings != nil && unreported != nil {
+			reasons = append(reasons, "There is no report from "+words.List(unreported)+".")
 		}
-		results = append(results, checklistResult{Name: item.name, Requirement: item.requirement, Met: why == nil, Why: strings.Join(why, " ")})
+		results = append(results, checklistResult{Name: item.name, Requirement: item.requirement, Met: reasons == nil, Reason: strings.Join(reasons, " ")})
 	}
 	return results
 }
@@ -142,6 +142,6 @@ func (l *lines) addChecklist(results []checklistResult) {
 			continue
 		}
 		l.add(amber, "  NO  %-13s %s", p.Name, p.Requirement)
-		l.add(plain, "      %-13s %s", "", p.Why)
+		l.add(plain, "      %-13s %s", "", p.Reason)
 	}
 }

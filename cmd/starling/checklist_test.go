@@ -10,8 +10,8 @@ import (
 	"starling/server/health/diagnosis"
 )
 
-// flawless is a cluster that meets every point.
-func flawless() *clusterState {
+// productionReadyState returns a cluster that meets every item of the checklist.
+func productionReadyState() *clusterState {
 	e := &clusterState{health: &client.Health{Healthy: true}, nodes: map[string]*client.Node{},
 		cluster: &client.Cluster{Replicas: 3, Members: []client.Member{{Name: "gone", State: stateRemoved}}}}
 	for _, name := range []string{"n1", "n2", "n3"} {
@@ -26,8 +26,8 @@ func flawless() *clusterState {
 
 func TestChecklist(t *testing.T) {
 	for _, c := range []struct {
-		unmet string
-		spoil func(*clusterState)
+		unmet   string
+		violate func(*clusterState)
 	}{
 		{"", func(*clusterState) {}},
 		{"health", func(e *clusterState) { e.health.Healthy = false }},
@@ -41,8 +41,8 @@ func TestChecklist(t *testing.T) {
 		{"security backups draining", func(e *clusterState) { delete(e.nodes, "n3") }},
 		{"copies durability security certificates backups disks clocks descriptors uniformity", func(e *clusterState) { e.health.Nodes[0].Vitals = nil }},
 	} {
-		e := flawless()
-		c.spoil(e)
+		e := productionReadyState()
+		c.violate(e)
 		var unmet []string
 		for _, p := range e.evaluateChecklist() {
 			if !p.Met {
@@ -74,8 +74,8 @@ func TestChecklistMatchesDocsAndFindings(t *testing.T) {
 
 func TestDoctorProductionChecklist(t *testing.T) {
 	got := newCLI(t, fakeNodes(t)[0].URL).run("doctor", "--production")
-	_, points, _ := strings.Cut(got.out, "Production checklist\n")
-	if golden(t, "doctor-production.txt", points); got.code != exitUnhealthy {
+	_, items, _ := strings.Cut(got.out, "Production checklist\n")
+	if golden(t, "doctor-production.txt", items); got.code != exitUnhealthy {
 		t.Errorf("%+v", got)
 	}
 }

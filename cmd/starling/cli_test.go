@@ -25,7 +25,7 @@ func TestGolden(t *testing.T) {
 	f := newFakeNode(t)
 	c := newCLI(t, f.URL)
 	unchanged := func([]map[string]any) {}
-	ill := func(m []map[string]any) {
+	unhealthy := func(m []map[string]any) {
 		m[1]["alive"], m[2]["pending"], m[2]["state"] = false, 3, "joining"
 		m[1]["answered"], m[1]["hints"], m[1]["breaker"], m[1]["usable"] = false, 0, "open", false
 		m[2]["breaker"], m[2]["draining"] = "half_open", true
@@ -38,7 +38,7 @@ func TestGolden(t *testing.T) {
 		args   []string
 	}{
 		{"status", unchanged, 0, []string{"status"}},
-		{"status-ill", ill, 4, []string{"status"}},
+		{"status-ill", unhealthy, 4, []string{"status"}},
 		{"ring", unchanged, 0, []string{"ring"}},
 		{"ring-all", unchanged, 0, []string{"ring", "--all"}},
 		{"explain", unchanged, 0, []string{"explain", "carts", "a/b"}},
@@ -52,7 +52,7 @@ func TestGolden(t *testing.T) {
 	} {
 		f.cluster(tc.change)
 		if tc.code != exitDone {
-			doc := illConvergence()
+			doc := unconvergedDoc()
 			delete(doc, "pairs") // they are not asked for
 			f.docs["/v1/convergence"] = doc
 		}
@@ -123,7 +123,7 @@ func TestJSONFlag(t *testing.T) {
 func TestGetSiblingsAndMissingKey(t *testing.T) {
 	f := newFakeNode(t)
 	c := newCLI(t, f.URL)
-	f.answer = func(w http.ResponseWriter) {
+	f.respond = func(w http.ResponseWriter) {
 		w.WriteHeader(http.StatusMultipleChoices)
 		_, _ = io.WriteString(w, `{"context":"seen","siblings":[
 			{"dot":"a:1","content_type":"text/plain","modified":"2026-03-01T12:00:00.5Z","encoding":"utf-8","value":"pears\u001b[2J"},
@@ -140,7 +140,7 @@ func TestGetSiblingsAndMissingKey(t *testing.T) {
 	if got.code != exitPrecondition || !strings.Contains(got.err, help) {
 		t.Errorf("siblings: %+v", got)
 	}
-	f.answer = func(w http.ResponseWriter) { problem(w, http.StatusNotFound, "key-not-found", "") }
+	f.respond = func(w http.ResponseWriter) { problem(w, http.StatusNotFound, "key-not-found", "") }
 	if got = c.run("get", "carts", "alice"); got.code != 1 || got.out != "" || !strings.Contains(got.err, "carts/alice: not found") {
 		t.Errorf("absent: %+v", got)
 	}
@@ -164,10 +164,10 @@ func TestExitCodes(t *testing.T) {
 		return func(w http.ResponseWriter) { problem(w, status, "x", members) }
 	}
 	for _, tc := range []struct {
-		args   string
-		answer func(w http.ResponseWriter)
-		code   int
-		says   string // on standard error
+		args     string
+		response func(w http.ResponseWriter)
+		code     int
+		wantText string // on standard error
 	}{
 		{"version", nil, 0, ""},
 		{"", nil, 0, ""},
@@ -234,15 +234,15 @@ func TestExitCodes(t *testing.T) {
 		{"cluster remove --yes", nil, 2, "NODE is missing"},
 		{"cluster replace n3 --yes", nil, 2, "--by is required"},
 		{"cluster replace --by n4", nil, 2, "DEAD is missing"},
-		{"cluster pace fast", nil, 2, "RATE fast: must be hold, default, or between 64KiB and 64GiB per second"},
-		{"cluster pace hold n1", nil, 2, `unexpected argument "n1"`},
-		{"cluster pace hold --for 25h", nil, 2, "must be between 1s and 24h"},
-		{"cluster pace 8MiB --for 999ms", nil, 2, "must be between 1s and 24h"},
-		{"cluster pace --for 2h", nil, 2, "can only be used with a RATE or hold"},
-		{"cluster pace default --for 2h", nil, 2, "can only be used with a RATE or hold"},
-		{"cluster pace hold --node n9", nil, 2, "--node n9: no such member"},
-		{"--endpoint " + closed + " cluster pace", nil, 3, "refused"},
-		{"--endpoint " + closed + " cluster pace hold", nil, 3, "refused"},
+		{"cluster throttle fast", nil, 2, "RATE fast: must be hold, default, or between 64KiB and 64GiB per second"},
+		{"cluster throttle hold n1", nil, 2, `unexpected argument "n1"`},
+		{"cluster throttle hold --for 25h", nil, 2, "must be between 1s and 24h"},
+		{"cluster throttle 8MiB --for 999ms", nil, 2, "must be between 1s and 24h"},
+		{"cluster throttle --for 2h", nil, 2, "can only be used with a RATE or hold"},
+		{"cluster throttle default --for 2h", nil, 2, "can only be used with a RATE or hold"},
+		{"cluster throttle hold --node n9", nil, 2, "--node n9: no such member"},
+		{"--endpoint " + closed + " cluster throttle", nil, 3, "refused"},
+		{"--endpoint " + closed + " cluster throttle hold", nil, 3, "refused"},
 		{"safe-to-stop n1 n2", nil, 2, `unexpected argument "n2"`},
 		{"safe-to-stop n1", nil, 1, "404"},
 		{"status --until-settled", nil, 2, "require --watch"},
@@ -286,10 +286,10 @@ func TestExitCodes(t *testing.T) {
 		{"bench compare --echo x --rounds 0", nil, 2, "--rounds 0"},
 		{"bench-echo --bytes -1", nil, 2, "--bytes -1"},
 	} {
-		f.answer = tc.answer
+		f.respond = tc.response
 		got := newCLI(t, f.URL).run(strings.Fields(tc.args)...)
-		if got.code != tc.code || !strings.Contains(got.err, tc.says) || (got.code == 0) != (got.err == "") {
-			t.Errorf("starling %s: exit code %d, want %d; %q, want %q in it", tc.args, got.code, tc.code, got.err, tc.says)
+		if got.code != tc.code || !strings.Contains(got.err, tc.wantText) || (got.code == 0) != (got.err == "") {
+			t.Errorf("starling %s: exit code %d, want %d; %q, want %q in it", tc.args, got.code, tc.code, got.err, tc.wantText)
 		}
 		if got.code == exitUsage != strings.Contains(got.err, "--help' for usage") {
 			t.Errorf("starling %s: %q", tc.args, got.err)
@@ -389,14 +389,14 @@ func TestFlagsAreSentInRequests(t *testing.T) {
 func TestGetBinaryValue(t *testing.T) {
 	f := newFakeNode(t)
 	c := newCLI(t, f.URL)
-	f.answer = func(w http.ResponseWriter) { _, _ = w.Write([]byte("\x1b[31m\xff\x00\n")) }
+	f.respond = func(w http.ResponseWriter) { _, _ = w.Write([]byte("\x1b[31m\xff\x00\n")) }
 	if got := c.run("get", "b", "k"); got.out != "\x1b[31m\xff\x00\n" || got.code != 0 {
 		t.Errorf("%+v", got)
 	}
 	if got := c.run("get", "b", "k", "--json"); !strings.Contains(got.out, `"encoding": "base64"`) || !strings.Contains(got.out, `"value": "G1szMW3/AAo="`) {
 		t.Errorf("%+v", got)
 	}
-	f.answer = func(http.ResponseWriter) {}
+	f.respond = func(http.ResponseWriter) {}
 	if got := c.run("get", "b", "k", "--json"); !strings.Contains(got.out, `"value": ""`) {
 		t.Errorf("an empty value: %+v", got)
 	}
@@ -473,7 +473,7 @@ func TestCommandCompletion(t *testing.T) {
 		"ad": "add\t", "get b k --prev": "--previous\t", "ex": "explain\t", "hi": "hints\t", "hints ": "ls\t", "hints r": "replay\t", "hints replay --ta": "--target\t", "hints replay --target ": "n1\nn2\nn3\n",
 		"conv": "convergence\t", "rep": "repair\t", "repair ": "start\t", "repair s": "status\t", "repair start --b": "--bucket\t",
 		"repair start --node ": "n1\nn2\nn3\n", "cluster ": "plan\t", "cluster leave ": "n1\nn2\nn3\n", "cluster replace n1 --by ": "n1\nn2\nn3\n",
-		"cluster pace ": "hold\ndefault\n", "cluster pace hold --node ": "n1\nn2\nn3\n",
+		"cluster throttle ": "hold\ndefault\n", "cluster throttle hold --node ": "n1\nn2\nn3\n",
 		"cluster plan --re": "--remove\t", "safe-to-stop ": "n1\nn2\nn3\n", "cluster remove n1 ": ":4\n",
 	} {
 		if got := newCLI(t, f.URL).run(append([]string{"__complete"}, strings.Split(line, " ")...)...); !strings.Contains(got.out, want) {

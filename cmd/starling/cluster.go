@@ -18,7 +18,7 @@ func newClusterCommand(a *app) *cobra.Command {
 		Use:   "cluster",
 		Short: "Plan and make membership changes, and throttle transfers",
 	}
-	cmd.AddCommand(newPlanCommand(a), newLeaveCommand(a), newRemoveCommand(a), newReplaceCommand(a), newAcceptLossCommand(a), newPaceCommand(a), newKeysCommand(a), newFeaturesCommand(a))
+	cmd.AddCommand(newPlanCommand(a), newLeaveCommand(a), newRemoveCommand(a), newReplaceCommand(a), newAcceptLossCommand(a), newThrottleCommand(a), newKeysCommand(a), newFeaturesCommand(a))
 	return cmd
 }
 
@@ -145,7 +145,8 @@ func newAcceptLossCommand(a *app) *cobra.Command {
 
 The cluster then serves the remaining data. A key may revert to an older value or
 disappear, and a lease may be lost while it is held. Versions and fencing numbers
-still only increase. This cannot be undone.
+still only increase. The readers of all change feeds must start over. This cannot be
+undone.
 
 If you removed or replaced nodes, first make sure that they are stopped, and wait until
 "starling status" shows no pending partitions.`,
@@ -299,8 +300,8 @@ func promptConfirm(in io.Reader, out io.Writer, question string) error {
 	if _, err := fmt.Fprintf(out, "%s. Continue? [y/N] ", printable(question)); err != nil {
 		return err
 	}
-	var answer string
-	if _, err := fmt.Fscanln(in, &answer); err != nil || answer != "y" && answer != "yes" {
+	var response string
+	if _, err := fmt.Fscanln(in, &response); err != nil || response != "y" && response != "yes" {
 		return errAborted
 	}
 	return nil

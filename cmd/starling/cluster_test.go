@@ -37,8 +37,8 @@ func planDoc() map[string]any {
 	}
 }
 
-// illPlanDoc has everything that a plan can warn of.
-func illPlanDoc() map[string]any {
+// planDocWithWarnings returns a plan with every kind of warning.
+func planDocWithWarnings() map[string]any {
 	doc := planDoc()
 	nodes := doc["nodes"].([]any)
 	nodes[1].(map[string]any)["state"], nodes[1].(map[string]any)["down"] = "removed", true
@@ -81,7 +81,7 @@ func TestClusterGolden(t *testing.T) {
 	wantGolden(t, c, "leave", exitDone, "cluster", "leave", "n3", "--yes")
 	wantGolden(t, c, "removed", exitDone, "cluster", "remove", "n3", "--yes")
 	wantGolden(t, c, "removed", exitDone, "cluster", "replace", "n3", "--by", "n4", "--yes")
-	f.docs["/v1/cluster/plan"] = illPlanDoc()
+	f.docs["/v1/cluster/plan"] = planDocWithWarnings()
 	wantGolden(t, c, "plan-ill", exitDone, "cluster", "remove", "n3", "--dry-run")
 }
 
@@ -141,10 +141,10 @@ func TestMembershipChangesRequireConfirmation(t *testing.T) {
 }
 
 func TestPromptConfirm(t *testing.T) {
-	for answer, want := range map[string]error{"y\n": nil, "yes\n": nil, "\n": errAborted, "": errAborted, "n\n": errAborted, "yesterday\n": errAborted, "no y\n": errAborted} {
+	for response, want := range map[string]error{"y\n": nil, "yes\n": nil, "\n": errAborted, "": errAborted, "n\n": errAborted, "yesterday\n": errAborted, "no y\n": errAborted} {
 		var out bytes.Buffer
-		if err := promptConfirm(strings.NewReader(answer), &out, "n3\x1b leaves"); !errors.Is(err, want) {
-			t.Errorf("%q: %v, want %v", answer, err, want)
+		if err := promptConfirm(strings.NewReader(response), &out, "n3\x1b leaves"); !errors.Is(err, want) {
+			t.Errorf("%q: %v, want %v", response, err, want)
 		}
 		if out.String() != "n3\uFFFD leaves. Continue? [y/N] " {
 			t.Errorf("asked %q", out.String())
@@ -174,28 +174,28 @@ func TestNodeDefaultsToSingleEndpoint(t *testing.T) {
 // A refusal is final, whatever other endpoints there are, and says what would
 // be lost.
 func TestRejectedChangeReportsDataLoss(t *testing.T) {
-	asked := 0
+	requests := 0
 	srv := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
-		asked++
+		requests++
 		problem(w, http.StatusConflict, "precondition", `,"lost_partitions":[4,2],"at_risk_partitions":[7]`)
 	}))
 	defer srv.Close()
 	got := newCLI(t, srv.URL, "127.0.0.1:1").run("cluster", "remove", "n3", "--yes")
 	for _, want := range []string{"The detail.", "2 partitions (4, 2)", "1 partition (7)"} {
-		if got.code != exitPrecondition || !strings.Contains(got.err, want) || asked != 1 {
-			t.Errorf("%+v, asked %d times; want %q", got, asked, want)
+		if got.code != exitPrecondition || !strings.Contains(got.err, want) || requests != 1 {
+			t.Errorf("%+v, asked %d times; want %q", got, requests, want)
 		}
 	}
 }
 
-// leaveAt has a member leave, as a node tells it in one answer after the
-// other; nil is none. From then on the last is repeated.
-func leaveAt(t *testing.T, timeout time.Duration, answers ...map[string]any) (told string, failed error) {
+// runAwaitRemoval waits for a member to leave, while a fake node reports the member's states in
+// order and then repeats the last. A nil state means that the node does not respond.
+func runAwaitRemoval(t *testing.T, timeout time.Duration, responses ...map[string]any) (output string, failed error) {
 	t.Helper()
-	asked := 0
+	requests := 0
 	other := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
-		doc := answers[min(asked, len(answers)-1)]
-		asked++
+		doc := responses[min(requests, len(responses)-1)]
+		requests++
 		if doc == nil {
 			problem(w, http.StatusServiceUnavailable, "not-ready", "")
 			return
@@ -204,7 +204,7 @@ func leaveAt(t *testing.T, timeout time.Duration, answers ...map[string]any) (to
 	}))
 	defer other.Close()
 	var out bytes.Buffer
-	a := &app{err: &out, endpointFlag: []string{refusing(t)}, timeout: timeout, env: func(string) string { return "" }}
+	a := &app{err: &out, endpointFlag: []string{closedAddress(t)}, timeout: timeout, env: func(string) string { return "" }}
 	failed = a.awaitRemoval(context.Background(), "03", []string{other.URL}, time.Millisecond)
 	return out.String(), failed
 }
@@ -213,22 +213,22 @@ func TestAwaitRemoval(t *testing.T) {
 	member := func(state string, alive bool) map[string]any {
 		return map[string]any{"name": "n3", "id": "03", "state": state, "alive": alive, "settled": 2}
 	}
-	gone, going, dead := member("removed", false), member("leaving", true), member("leaving", false)
+	removed, leaving, dead := member("removed", false), member("leaving", true), member("leaving", false)
 	for name, tc := range map[string]struct {
-		answers    []map[string]any
-		told, says string
+		responses        []map[string]any
+		output, wantText string
 	}{
-		"to the end":        {[]map[string]any{going, nil, going, gone}, "", ""},
-		"through its death": {[]map[string]any{going, dead, dead, going, gone}, "n3 is not alive; it will resume leaving when it is restarted\n", ""},
-		"nobody answers":    {[]map[string]any{going, nil}, "", "The detail. (HTTP 503)"},
+		"to the end":        {[]map[string]any{leaving, nil, leaving, removed}, "", ""},
+		"through its death": {[]map[string]any{leaving, dead, dead, leaving, removed}, "n3 is not alive; it will resume leaving when it is restarted\n", ""},
+		"nobody answers":    {[]map[string]any{leaving, nil}, "", "The detail. (HTTP 503)"},
 		"nobody knows it":   {[]map[string]any{{"id": "04"}}, "", "is not in the queried node's member list"},
 	} {
-		told, err := leaveAt(t, 0, tc.answers...)
-		if told != tc.told || (err == nil) != (tc.says == "") || err != nil && !strings.Contains(err.Error(), tc.says) {
-			t.Errorf("%s: %q, %v", name, told, err)
+		output, err := runAwaitRemoval(t, 0, tc.responses...)
+		if output != tc.output || (err == nil) != (tc.wantText == "") || err != nil && !strings.Contains(err.Error(), tc.wantText) {
+			t.Errorf("%s: %q, %v", name, output, err)
 		}
 	}
-	if _, err := leaveAt(t, 30*time.Millisecond, going); err == nil || !strings.Contains(err.Error(), "continues to leave") || exitCode(err) != exitFailed {
+	if _, err := runAwaitRemoval(t, 30*time.Millisecond, leaving); err == nil || !strings.Contains(err.Error(), "continues to leave") || exitCode(err) != exitFailed {
 		t.Errorf("a wait that is cut short: %v", err)
 	}
 }
@@ -313,9 +313,9 @@ func TestSafeToStop(t *testing.T) {
 	if f.last.URL.RawQuery != "node=n1" {
 		t.Errorf("asked %s", f.last.URL)
 	}
-	noted := safetyDoc(true)
-	noted["reasons"] = []map[string]any{{"kind": "down", "partitions": 0, "detail": "it is down already"}}
-	f.docs["/v1/cluster/safe-to-stop"] = noted
+	notes := safetyDoc(true)
+	notes["reasons"] = []map[string]any{{"kind": "down", "partitions": 0, "detail": "it is down already"}}
+	f.docs["/v1/cluster/safe-to-stop"] = notes
 	if got := c.run("safe-to-stop", "n3"); got.code != exitDone || !strings.Contains(got.out, "it is down already") {
 		t.Errorf("%+v", got)
 	}

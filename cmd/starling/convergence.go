@@ -161,7 +161,7 @@ func (g *staleGroup) oldest() string {
 func staleGroups(pairs []client.ConvergencePair) []*staleGroup {
 	groups := make(map[[2]string]*staleGroup)
 	for _, p := range pairs {
-		if p.Holds {
+		if p.Valid {
 			continue
 		}
 		g := groups[[2]string{p.A, p.B}]

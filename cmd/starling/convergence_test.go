@@ -10,17 +10,17 @@ import (
 	"starling/client"
 )
 
-// wellConvergence is the answer of a converged cluster of three.
-func wellConvergence() map[string]any {
+// convergedDoc returns the response of a converged cluster of three nodes.
+func convergedDoc() map[string]any {
 	return map[string]any{
 		"node": "n1", "converged": true, "oldest_proof_seconds": 12.345, "partitions": 8, "pairs_total": 8, "stale": 0, "unproven": 0,
 		"pairs": []any{}, "unreachable": []any{}, "filling": 0, "hints": 0, "tombstones": 0, "purge_blockers": []any{},
 	}
 }
 
-// illConvergence has one of everything that can stand in the way.
-func illConvergence() map[string]any {
-	doc := wellConvergence()
+// unconvergedDoc returns a response with every kind of obstacle to convergence.
+func unconvergedDoc() map[string]any {
+	doc := convergedDoc()
 	pairs := []map[string]any{
 		{"partition": 0, "a": "n1", "b": "n2", "proven_seconds_ago": 0.25, "holds": true},
 		{"partition": 1, "a": "n1", "b": "n2", "proven_seconds_ago": 3.04, "holds": false},
@@ -41,15 +41,15 @@ func TestConvergenceGolden(t *testing.T) {
 	f := newFakeNode(t)
 	f.cluster(func([]map[string]any) {})
 	c := newCLI(t, f.URL)
-	for name, doc := range map[string]map[string]any{"convergence": wellConvergence(), "convergence-ill": illConvergence()} {
+	for name, doc := range map[string]map[string]any{"convergence": convergedDoc(), "convergence-ill": unconvergedDoc()} {
 		f.docs["/v1/convergence"] = doc
-		code, says := exitDone, ""
+		code, wantText := exitDone, ""
 		if name == "convergence-ill" {
-			code, says = exitUnhealthy, "starling: the cluster is not converged\n"
+			code, wantText = exitUnhealthy, "starling: the cluster is not converged\n"
 		}
 		for _, format := range []string{outputTable, outputJSON} {
 			got := c.run("convergence", "-o", format)
-			if got.code != code || got.err != says {
+			if got.code != code || got.err != wantText {
 				t.Errorf("%s as %s: exit code %d, want %d; %q", name, format, got.code, code, got.err)
 			}
 			golden(t, name+"."+map[string]string{outputTable: "txt", outputJSON: "json"}[format], got.out)
@@ -90,11 +90,11 @@ func TestStatusShowsConvergence(t *testing.T) {
 	f.cluster(func([]map[string]any) {})
 	c := newCLI(t, f.URL)
 	for name, tc := range map[string]struct {
-		doc  any
-		says string
+		doc      any
+		wantText string
 	}{
-		"converged":     {wellConvergence(), "converged, oldest proof 12 s ago\n"},
-		"not converged": {illConvergence(), "not converged: 4 unverified replica pairs, n2, n4"},
+		"converged":     {convergedDoc(), "converged, oldest proof 12 s ago\n"},
+		"not converged": {unconvergedDoc(), "not converged: 4 unverified replica pairs, n2, n4"},
 		"unknown":       {nil, "convergence unknown: The detail. (HTTP 404)"},
 	} {
 		f.docs["/v1/convergence"] = tc.doc
@@ -103,7 +103,7 @@ func TestStatusShowsConvergence(t *testing.T) {
 		}
 		got := c.run("status")
 		lines := strings.Split(strings.TrimSuffix(got.out, "\n"), "\n")
-		if got.code != exitDone || got.err != "" || !strings.HasPrefix(lines[len(lines)-1]+"\n", tc.says) {
+		if got.code != exitDone || got.err != "" || !strings.HasPrefix(lines[len(lines)-1]+"\n", tc.wantText) {
 			t.Errorf("%s: %+v", name, got)
 		}
 		if f.last.URL.String() != "/v1/convergence?pairs=false" {
@@ -122,7 +122,7 @@ func TestStatusSkipsConvergenceBeforeJoining(t *testing.T) {
 	f.docs["/v1/cluster"] = map[string]any{"cluster_id": "", "members": []any{}}
 	f.docs["/v1/convergence"] = func(r *http.Request) any {
 		t.Errorf("asked %s", r.URL)
-		return wellConvergence()
+		return convergedDoc()
 	}
 	if got := newCLI(t, f.URL).run("status"); strings.Contains(got.out, "onverge") {
 		t.Errorf("%+v", got)

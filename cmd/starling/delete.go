@@ -1,11 +1,9 @@
 package main
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
-	"iter"
 
 	"github.com/spf13/cobra"
 
@@ -25,11 +23,13 @@ func newDeleteCommand(a *app) *cobra.Command {
 Otherwise the key is first read at the given consistency, and the values found are
 deleted. A concurrent write survives the delete, except in an lww bucket, where
 the later operation wins. Deleting a key that does not exist is not an error.
-Deleting a counter resets it to 0.
+Deleting a counter resets it to 0. In a map bucket, only the fields and members
+that are written concurrently survive.
 
-With --prefix, all keys that start with the prefix are deleted in byte order. If
-the command is interrupted, run it again to delete the remaining keys. Keys that
-are written while it runs may survive. To empty a whole bucket, use
+With --prefix, the cluster deletes all keys that start with the prefix, in byte
+order. This requires the list and delete permissions on the whole prefix. If the
+command is interrupted, run it again to delete the remaining keys. Keys that are
+written while it runs may survive. To empty a whole bucket, use
 "starling bucket drop".`,
 		Example: `  starling delete carts alice
   starling delete carts alice --consistency all
@@ -88,7 +88,7 @@ are written while it runs may survive. To empty a whole bucket, use
 	f.StringVar(&bulk.prefix, "prefix", "", "delete all keys that start with this `text`")
 	f.StringVar(&bulk.after, "after", "", "with --prefix: start after this `key`, to resume an earlier run")
 	f.BoolVar(&bulk.yes, "yes", false, "with --prefix: do not prompt for confirmation; required without a terminal")
-	f.BoolVar(&bulk.dryRun, "dry-run", false, "with --prefix: count the keys without deleting them")
+	f.BoolVar(&bulk.dryRun, "dry-run", false, "with --prefix: count the keys and show the first ten, without deleting them")
 	return cmd
 }
 
@@ -105,6 +105,8 @@ type deletedDoc struct {
 	Keys     int    `json:"keys"`
 	DryRun   bool   `json:"dry_run"`
 	Complete bool   `json:"complete"`
+	// First holds the first keys that a dry run found.
+	First []string `json:"first_keys,omitempty"`
 }
 
 func (a *app) deletePrefix(ctx context.Context, bucket string, f *prefixFlags) error {
@@ -126,63 +128,35 @@ func (a *app) deletePrefix(ctx context.Context, bucket string, f *prefixFlags) e
 	}
 	defer c.Close()
 	ctx = cancelOnSignal(ctx, func() {})
-	doc, bar, last := deletedDoc{Bucket: bucket, DryRun: f.dryRun}, a.newProgressBar(), ""
-	list := client.KeysOptions{Prefix: f.prefix, After: f.after, Level: f.consistency.Level, R: f.consistency.R, Timeout: batch.Timeout}
-	if list.Level == "any" {
-		list.Level = "one"
-	}
-	err = forEachDeleteBatch(c.Keys(ctx, bucket, &list), func(ops []client.Op) error {
-		if !f.dryRun {
-			results, err := c.Batch(ctx, bucket, ops, &batch)
-			for _, r := range results {
-				err = cmp.Or(err, r.Err)
-			}
-			if err != nil {
-				return err
-			}
-		}
-		doc.Keys, last = doc.Keys+len(ops), ops[len(ops)-1].Key
-		bar.draw(listProgressLine(doc.Keys, last))
-		return nil
+	bar := a.newProgressBar()
+	done, err := c.DeletePrefix(ctx, bucket, f.prefix, &client.DeletePrefixOptions{
+		Consistency: f.consistency, Timeout: batch.Timeout, After: f.after, DryRun: f.dryRun,
+		Progress: func(d client.DeletedKeys) { bar.draw(listProgressLine(d.Count, d.Next)) },
 	})
 	bar.clear()
-	switch doc.Complete = err == nil; {
-	case err == nil && a.hasCredentials():
-		a.warnIfPartialAccess(ctx, c, bucket, f.prefix, client.RightList)
-	case err != nil && last != "" && last == printable(last) && !f.dryRun:
-		a.note("run the command again to resume; add --after %s to skip the keys that are already deleted", words.Shell(last))
+	if err != nil && done.Next != "" && done.Next == printable(done.Next) && !f.dryRun {
+		a.note("run the command again to resume; add --after %s to skip the keys that are already deleted", words.ShellQuote(done.Next))
 	}
-	return errors.Join(err, a.printDeleted(doc))
-}
-
-// forEachDeleteBatch turns keys into batches of delete operations and calls send for each batch. It
-// stops at the first error.
-func forEachDeleteBatch(keys iter.Seq2[client.Key, error], send func([]client.Op) error) error {
-	var ops []client.Op
-	for key, err := range keys {
-		if err != nil {
-			return err
-		}
-		if ops = append(ops, client.Op{Kind: client.OpDelete, Key: key.Name}); len(ops) == client.MaxBatch {
-			if err := send(ops); err != nil {
-				return err
-			}
-			ops = nil
-		}
-	}
-	if len(ops) == 0 {
-		return nil
-	}
-	return send(ops)
+	return errors.Join(err, a.printDeleted(deletedDoc{Bucket: bucket, Keys: done.Count, DryRun: f.dryRun, Complete: err == nil, First: done.First}))
 }
 
 func (a *app) printDeleted(d deletedDoc) error {
 	switch keys := words.Count(d.Keys, "key"); {
 	case a.output == outputJSON:
 		return a.printJSON(d)
+	case !d.Complete && d.DryRun:
+		return a.printLine(amber, "stopped after counting %s", keys)
 	case !d.Complete:
 		return a.printLine(amber, "stopped after deleting at least %s", keys)
 	case d.DryRun:
+		for _, key := range d.First {
+			if err := a.printLine(plain, "%s", printable(key)); err != nil {
+				return err
+			}
+		}
+		if len(d.First) < d.Keys {
+			keys += fmt.Sprintf(", of which these are the first %d", len(d.First))
+		}
 		return a.printLine(plain, "would delete %s", keys)
 	default:
 		return a.printLine(plain, "deleted %s", keys)

@@ -1,10 +1,42 @@
 package main
 
 import (
+	"encoding/json"
 	"fmt"
+	"maps"
 	"net/http"
+	"slices"
+	"strings"
 	"testing"
+
+	"starling/client"
 )
+
+// deletePrefix handles at most 500 keys in one request, and stops at a key that n.refuse rejects.
+func (n *bucketNode) deletePrefix(w http.ResponseWriter, r *http.Request) {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	q := r.URL.Query()
+	doc := client.DeletedKeysDocument{Complete: true}
+	for _, key := range slices.Sorted(maps.Keys(n.values)) {
+		if key <= q.Get("after") || !strings.HasPrefix(key, q.Get("prefix")) {
+			continue
+		}
+		if doc.Count == 500 || n.putStatus != nil && n.putStatus(key) != 0 {
+			if doc.Complete = false; doc.Count == 0 {
+				problem(w, n.putStatus(key), "disk-full", "")
+				return
+			}
+			break
+		}
+		if doc.Count, doc.Next = doc.Count+1, key; q.Get("confirm") == "b" {
+			delete(n.values, key)
+		} else if doc.Count <= client.MaxDryRunKeys {
+			doc.Keys = append(doc.Keys, client.KeyDocument{Key: key})
+		}
+	}
+	_ = json.NewEncoder(w).Encode(doc)
+}
 
 func TestDeletePrefix(t *testing.T) {
 	n := newBucketNode()
@@ -18,14 +50,15 @@ func TestDeletePrefix(t *testing.T) {
 	c.run("delete", "b", "j", "--prefix", "k", "--yes").want(t, exitUsage)
 	c.run("delete", "b", "j", "--dry-run").want(t, exitUsage, "can only be used with --prefix")
 	c.run("delete", "b", "--prefix", "k", "--after", "k1089", "--dry-run").want(t, exitDone, "would delete 10 keys")
-	if n.batches != 0 {
-		t.Fatalf("%d batches before anything was to be deleted", n.batches)
+	c.run("delete", "b", "--prefix", "k", "--dry-run").want(t, exitDone, "k0000\n", "k0009\nwould delete 1100 keys, of which these are the first 10")
+	if len(n.values) != 1102 {
+		t.Fatalf("%d keys remain after the dry runs, want 1102", len(n.values))
 	}
 
-	n.refuse = func(key string) int { return map[string]int{"k1050": http.StatusInsufficientStorage}[key] }
-	c.run("delete", "b", "--prefix", "k", "--yes").want(t, exitFailed, "at least 1000 keys", "--after k0999", "k1050")
-	n.refuse = nil
-	c.run("delete", "b", "--prefix", "k", "--yes", "--json").want(t, exitDone, `"keys": 1,`, `"complete": true`)
+	n.putStatus = func(key string) int { return map[string]int{"k1050": http.StatusInsufficientStorage}[key] }
+	c.run("delete", "b", "--prefix", "k", "--yes").want(t, exitFailed, "at least 1050 keys", "--after k1049")
+	n.putStatus = nil
+	c.run("delete", "b", "--prefix", "k", "--yes", "--json").want(t, exitDone, `"keys": 50,`, `"complete": true`)
 	if got := fmt.Sprint(n.values); got != "map[j:[stays] l:[stays]]" {
 		t.Errorf("left: %.200s", got)
 	}

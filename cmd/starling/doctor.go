@@ -117,8 +117,8 @@ func (a *app) printDoctor(doc *doctorDoc) error {
 	var text lines
 	t := newTable("NAME", "UP", "VERSION", "UPTIME", "CLOCK", "STORE", "DISK FREE", "HTTP")
 	for _, n := range doc.Nodes {
-		if why, ok := doc.Unreachable[n.Name]; ok {
-			text.add(plain, "note: %s is up, but cannot be reached from this machine at %s: %s", n.Name, n.HTTP, why)
+		if reason, ok := doc.Unreachable[n.Name]; ok {
+			text.add(plain, "note: %s is up, but cannot be reached from this machine at %s: %s", n.Name, n.HTTP, reason)
 		}
 		v := n.Vitals
 		if v == nil {
@@ -178,7 +178,7 @@ func (l *lines) addAdvice(f client.Finding, endpoints []string) {
 	for _, step := range f.Steps {
 		l.add(plain, "  - %s", step.Text)
 		if len(endpoints) > 0 && strings.HasPrefix(step.Command, "starling ") && !strings.HasPrefix(step.Command, "starling serve ") {
-			step.Command += " --endpoint " + words.Shell(strings.Join(endpoints, ","))
+			step.Command += " --endpoint " + words.ShellQuote(strings.Join(endpoints, ","))
 		}
 		if step.Command != "" {
 			l.add(bold, "      %s", step.Command)

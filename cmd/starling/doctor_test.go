@@ -9,11 +9,11 @@ import (
 	"starling/client"
 )
 
-var noon = time.Date(2026, 3, 1, 12, 0, 0, 0, time.UTC)
+var testTime = time.Date(2026, 3, 1, 12, 0, 0, 0, time.UTC)
 
 // healthOf is a judgement that fits the members of a fake node.
 func healthOf(members []map[string]any) *client.Health {
-	h := &client.Health{Node: "n1", At: client.Time{Time: noon}, Healthy: true, Findings: []client.Finding{}}
+	h := &client.Health{Node: "n1", At: client.Time{Time: testTime}, Healthy: true, Findings: []client.Finding{}}
 	for _, m := range members {
 		if m["state"] == stateRemoved {
 			continue
@@ -23,7 +23,7 @@ func healthOf(members []map[string]any) *client.Health {
 			n.Vitals = &client.Vitals{Version: "v1.2.0", UptimeSeconds: 5400, ClockOffsetSeconds: -0.002, DiskUsedBytes: 10 << 30, DiskFreeBytes: 50 << 30, DiskTotalBytes: 64 << 30}
 		} else {
 			h.Healthy, h.Findings = false, append(h.Findings, client.Finding{
-				Name: "NodeDown", Severity: client.Warning, Subject: n.Name, Since: client.Time{Time: noon.Add(-3 * time.Minute)},
+				Name: "NodeDown", Severity: client.Warning, Subject: n.Name, Since: client.Time{Time: testTime.Add(-3 * time.Minute)},
 				Summary: n.Name + " is down.\x1b[2J", Impact: "Its clients must use another node.", Runbook: "docs/runbooks/NodeDown.md",
 				Steps: []client.Step{{Text: "Read its log."}, {Text: "Start it, and watch:", Command: "starling status --watch"}},
 			})
@@ -38,7 +38,7 @@ func fakeNodes(t *testing.T) []*fakeNode {
 	list := []*fakeNode{newFakeNode(t), newFakeNode(t), newFakeNode(t)}
 	for i, name := range []string{"n1", "n2", "n3"} {
 		f := list[i]
-		f.docs["/v1/node"], f.docs["/v1/node/peers"] = client.Node{Name: name, Version: "v1.2.0"}, client.Reach{Node: name}
+		f.docs["/v1/node"], f.docs["/v1/node/peers"] = client.Node{Name: name, Version: "v1.2.0"}, client.Connectivity{Node: name}
 		f.docs["/readyz"], f.docs["/metrics"] = map[string]any{"status": "ready"}, map[string]any{}
 		f.cluster(func(m []map[string]any) {
 			for k := range m {

@@ -16,13 +16,14 @@ import (
 
 // Exit codes. Scripts depend on them, so they must not change.
 const (
-	exitDone         = 0
-	exitFailed       = 1
-	exitUsage        = 2
-	exitUnreachable  = 3
-	exitUnhealthy    = 4
-	exitPrecondition = 5
-	exitDenied       = 6
+	exitDone          = 0
+	exitFailed        = 1
+	exitUsage         = 2
+	exitUnreachable   = 3
+	exitUnhealthy     = 4
+	exitPrecondition  = 5
+	exitDenied        = 6
+	exitCursorExpired = 7
 	// exitNotExecuted is the code of flock(1) for a command that it cannot execute.
 	exitNotExecuted = 69
 )
@@ -61,6 +62,8 @@ func exitCode(err error) int {
 		return exitNotExecuted
 	case errors.Is(err, client.ErrLocked), errors.Is(err, client.ErrLeaseLost), errors.Is(err, client.ErrNoLease):
 		return exitPrecondition
+	case errors.Is(err, client.ErrCursorExpired):
+		return exitCursorExpired
 	case errors.As(err, &usage), errors.Is(err, client.ErrInvalid):
 		return exitUsage
 	case errors.Is(err, errUnhealthy), errors.Is(err, errNotConverged), errors.Is(err, errNotSafe), errors.Is(err, errNotForProduction):

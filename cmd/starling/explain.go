@@ -60,7 +60,7 @@ func (a *app) printExplanation(doc *client.Explanation) error {
 	if doc.Agree {
 		color = green
 	}
-	return a.printLine(color, "partition %d: %s", doc.Partition, doc.Verdict)
+	return a.printLine(color, "partition %d: %s", doc.Partition, doc.Summary)
 }
 
 func hashCell(r client.ExplainedReplica) string {

@@ -58,7 +58,8 @@ func newExportCommand(a *app) *cobra.Command {
 order. "starling import" reads this format. Each line has key and value (or
 key_base64 and value_base64 if they are not UTF-8), content_type, meta, and the
 remaining ttl if the value expires. A key with siblings has one line per sibling,
-newest last, and their number in siblings. The bucket's properties are not exported.
+newest last, and their number in siblings. A map is exported in its typed form, which
+lists the fields that are sets and counters. The bucket's properties are not exported.
 
 The export is written to FILE.BUCKET.part and renamed to FILE when it is complete.
 If it is interrupted, run the same command again to resume. If there are no keys to
@@ -83,7 +84,7 @@ may not be included.`,
 				return err
 			}
 		}
-		o.Level, o.Timeout, o.Values = client.Level(level), a.timeout, true
+		o.Level, o.Timeout, o.Values, o.Typed = client.Level(level), a.timeout, true, true
 		if len(args) == 1 || args[1] == "-" {
 			_, err := a.exportTo(cmd.Context(), args[0], &o, a.out)
 			return err
@@ -219,10 +220,10 @@ func (a *app) exportTo(ctx context.Context, bucket string, o *exportOptions, out
 		a.warnIfPartialAccess(ctx, c, bucket, o.Prefix, client.RightList, client.RightRead)
 	}
 	if withSiblings > 0 {
-		a.note("%s siblings; each sibling is on its own line, newest last", words.Count(withSiblings, "key")+words.Form(withSiblings, " has", " have"))
+		a.note("%s siblings; each sibling is on its own line, newest last", words.Count(withSiblings, "key")+words.ChooseForm(withSiblings, " has", " have"))
 	}
 	if err != nil && keys > 0 {
-		err = fmt.Errorf("%w; %s written, up to %q", err, words.Count(keys, "key")+words.Form(keys, " was", " were"), last)
+		err = fmt.Errorf("%w; %s written, up to %q", err, words.Count(keys, "key")+words.ChooseForm(keys, " was", " were"), last)
 	}
 	return keys, err
 }
@@ -241,7 +242,7 @@ func (a *app) warnIfPartialAccess(ctx context.Context, c *client.Client, bucket,
 	s, err := c.Session(ctx)
 	if err != nil {
 		a.note("could not check whether your grants cover all these keys: %s", errorText(err))
-	} else if slices.ContainsFunc(rights, func(r client.Right) bool { return !registry.Grants(s.Grants).Allow(r, bucket, prefix) }) {
+	} else if slices.ContainsFunc(rights, func(r client.Right) bool { return !registry.Grants(s.Grants).Allows(r, bucket, prefix) }) {
 		a.note("this covers only the keys in %s that %s may %s", bucket, s.User, words.List(rights))
 	}
 }

@@ -68,17 +68,17 @@ func golden(t *testing.T, name, got string) {
 // the request, and has one key, carts/alice.
 type fakeNode struct {
 	*httptest.Server
-	docs   map[string]any
-	mu     sync.Mutex // guards last and body while nodes are asked at once
-	last   *http.Request
-	body   []byte
-	answer func(w http.ResponseWriter) // for the keys; nil: 204 or the value
-	// missing is the problem of a path without a document.
-	missing string
+	docs    map[string]any
+	mu      sync.Mutex // guards last and body while nodes are asked at once
+	last    *http.Request
+	body    []byte
+	respond func(w http.ResponseWriter) // for the keys; nil: 204 or the value
+	// missingProblem is the problem that is returned for a path without a document.
+	missingProblem string
 }
 
 func newFakeNode(t *testing.T) *fakeNode {
-	f := &fakeNode{docs: map[string]any{}, missing: "no-such-resource"}
+	f := &fakeNode{docs: map[string]any{}, missingProblem: "no-such-resource"}
 	f.Server = httptest.NewServer(f)
 	t.Cleanup(f.Server.Close)
 	return f
@@ -90,22 +90,22 @@ func (f *fakeNode) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	f.last, f.body = r, body
 	f.mu.Unlock()
 	if doc, ok := f.docs[r.URL.EscapedPath()]; ok {
-		if made, ok := doc.(func(*http.Request) any); ok {
-			doc = made(r)
+		if build, ok := doc.(func(*http.Request) any); ok {
+			doc = build(r)
 		}
-		doc = asNode(r.URL.Path, doc)
+		doc = toNodeDocument(r.URL.Path, doc)
 		_ = json.NewEncoder(w).Encode(doc)
 		return
 	}
 	if !strings.HasPrefix(r.URL.Path, "/v1/buckets/") {
-		problem(w, http.StatusNotFound, f.missing, "")
+		problem(w, http.StatusNotFound, f.missingProblem, "")
 		return
 	}
 	w.Header().Set("X-Starling-Context", "seen")
 	w.Header().Set("X-Starling-Coordinator", "n1")
 	switch {
-	case f.answer != nil:
-		f.answer(w)
+	case f.respond != nil:
+		f.respond(w)
 	case r.URL.Query().Get("previous") == "true":
 		w.Header().Set("X-Starling-Replicas", "acked=1 hinted=1 required=2")
 		_, _ = io.WriteString(w, `{"context":"seen","previous":[
@@ -131,8 +131,8 @@ func (f *fakeNode) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	}
 }
 
-// asNode gives a document the fields and the order that a node's has.
-func asNode(path string, doc any) any {
+// toNodeDocument gives a document the same fields, in the same order, as a real node would.
+func toNodeDocument(path string, doc any) any {
 	for prefix, typed := range map[string]any{
 		"/v1/convergence": &client.Convergence{}, "/v1/explain/": &client.Explanation{}, "/v1/repair": &client.RepairStatus{},
 		"/v1/scrub": &client.ScrubStatus{},
@@ -184,7 +184,7 @@ func (f *fakeNode) cluster(change func(members []map[string]any)) {
 		"partition": 3, "owners": []string{"n1", "n2"}, "pending": []string{}, "fallbacks": []string{"n3"},
 	}
 	f.docs["/v1/convergence"] = func(r *http.Request) any {
-		doc := wellConvergence()
+		doc := convergedDoc()
 		if r.URL.Query().Get("pairs") == "false" {
 			delete(doc, "pairs")
 		}

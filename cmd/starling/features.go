@@ -50,8 +50,8 @@ func (a *app) printFeatures(features []client.Feature) error {
 	t := newTable("FEATURE", "STATE", "DOWNGRADE")
 	for _, f := range features {
 		color, status, downgrade := plain, "on", "possible"
-		if len(f.Lacking) > 0 {
-			color, status = amber, "off: not supported by "+words.List(f.Lacking)
+		if len(f.UnsupportedBy) > 0 {
+			color, status = amber, "off: not supported by "+words.List(f.UnsupportedBy)
 		}
 		switch {
 		case f.Required:

@@ -11,7 +11,7 @@ func TestFeatures(t *testing.T) {
 	f := newFakeNode(t)
 	features := []client.Feature{
 		{Name: "redis-buckets", Permanent: true, Required: true},
-		{Name: "backups", Lacking: []string{"n2", "n3"}},
+		{Name: "backups", UnsupportedBy: []string{"n2", "n3"}},
 		{Name: "telepathy", Permanent: true},
 	}
 	f.docs["/v1/cluster"] = client.Cluster{ID: "c", Features: features}

@@ -61,6 +61,7 @@ first. Up to three such values are kept, each for ten minutes.`,
 	quorum.add(cmd, true, false)
 	cmd.Flags().StringVar(&o.Context, "context", "", "context `token` from an earlier response; do not return anything older")
 	cmd.Flags().BoolVar(&previous, "previous", false, "in an lww bucket, show the values that lost to the current one")
+	cmd.Flags().BoolVar(&o.Typed, "typed", false, "in a map bucket, also list the fields that are sets and counters")
 	cmd.Flags().BoolVar(&asJSON, "json", false, "shorthand for -o json")
 	return cmd
 }
@@ -130,7 +131,7 @@ func (p *valuePrinter) print(v *client.Value, err error) error {
 	switch {
 	case errors.As(err, &notFound):
 		if p.json {
-			if jerr := p.printJSON(valueDoc{Bucket: p.bucket, Key: p.key, Context: notFound.Context}); jerr != nil {
+			if jerr := p.printJSON(valueDoc{Bucket: p.bucket, Key: p.key, Context: notFound.Context, ETag: notFound.ETag}); jerr != nil {
 				return jerr
 			}
 		}

@@ -109,10 +109,10 @@ type memberFailure struct {
 
 // hintsDoc is the JSON output of "hints ls".
 type hintsDoc struct {
-	Hints      int64           `json:"hints"`
-	Bytes      int64           `json:"bytes"`
-	Holders    []client.Hints  `json:"holders"`
-	Unanswered []memberFailure `json:"unanswered"`
+	Hints       int64           `json:"hints"`
+	Bytes       int64           `json:"bytes"`
+	Holders     []client.Hints  `json:"holders"`
+	Unreachable []memberFailure `json:"unanswered"`
 }
 
 func (a *app) listHints(ctx context.Context) error {
@@ -126,7 +126,7 @@ func (a *app) listHints(ctx context.Context) error {
 	}
 	doc := hintsDoc{Holders: []client.Hints{}}
 	var failed error
-	doc.Unanswered, failed = checkResponses(a, responses)
+	doc.Unreachable, failed = checkResponses(a, responses)
 	for _, r := range responses {
 		if r.err == nil {
 			doc.Holders = append(doc.Holders, *r.doc)
@@ -163,9 +163,9 @@ func (a *app) printHints(doc *hintsDoc) error {
 
 // replayDoc is the JSON output of "hints replay".
 type replayDoc struct {
-	Pending    int64           `json:"pending"`
-	Holders    []replayHolder  `json:"holders"`
-	Unanswered []memberFailure `json:"unanswered"`
+	Pending     int64           `json:"pending"`
+	Holders     []replayHolder  `json:"holders"`
+	Unreachable []memberFailure `json:"unanswered"`
 }
 
 type replayHolder struct {
@@ -194,7 +194,7 @@ func (a *app) replayHints(ctx context.Context, target string) error {
 	}
 	doc := replayDoc{Holders: []replayHolder{}}
 	var failed error
-	doc.Unanswered, failed = checkResponses(a, responses)
+	doc.Unreachable, failed = checkResponses(a, responses)
 	for _, r := range responses {
 		if r.err == nil {
 			doc.Holders = append(doc.Holders, replayHolder{Node: r.member.Name, Pending: *r.doc})

@@ -29,12 +29,12 @@ func hintedCluster(t *testing.T) []*fakeNode {
 	}}
 	nodes[0].docs["/v1/hints/replay"] = map[string]any{"pending": 5}
 	nodes[2].docs["/v1/hints/replay"] = map[string]any{"pending": 1}
-	reach(nodes, func([]map[string]any) {})
+	setMemberAddresses(nodes, func([]map[string]any) {})
 	return nodes
 }
 
-// reach gives the members their addresses, and then a change.
-func reach(nodes []*fakeNode, change func(members []map[string]any)) {
+// setMemberAddresses sets each member's address to that of its fake node, and then applies change.
+func setMemberAddresses(nodes []*fakeNode, change func(members []map[string]any)) {
 	nodes[0].cluster(func(m []map[string]any) {
 		for i, f := range nodes {
 			m[i]["http"] = strings.TrimPrefix(f.URL, "http://")
@@ -43,8 +43,8 @@ func reach(nodes []*fakeNode, change func(members []map[string]any)) {
 	})
 }
 
-// refusing is an address that nobody listens on.
-func refusing(t *testing.T) string {
+// closedAddress returns an address on which nothing listens.
+func closedAddress(t *testing.T) string {
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)
@@ -56,19 +56,19 @@ func refusing(t *testing.T) string {
 func TestHintsGolden(t *testing.T) {
 	nodes := hintedCluster(t)
 	c := newCLI(t, nodes[0].URL)
-	dead := refusing(t)
-	for _, ill := range []bool{false, true} {
-		if ill {
+	dead := closedAddress(t)
+	for _, unhealthy := range []bool{false, true} {
+		if unhealthy {
 			// The second is dead, and a fourth has left for good.
-			reach(nodes, func(m []map[string]any) { m[1]["alive"], m[1]["http"] = false, dead })
+			setMemberAddresses(nodes, func(m []map[string]any) { m[1]["alive"], m[1]["http"] = false, dead })
 		}
 		for name, args := range map[string][]string{"hints": {"hints", "ls"}, "replay": {"hints", "replay"}} {
-			if ill {
+			if unhealthy {
 				name += "-ill"
 			}
 			for _, format := range []string{outputTable, outputJSON} {
 				got := c.run(append(args, "-o", format)...)
-				if got.code != 0 || strings.Contains(got.err, "skipped n2, which is down") != ill {
+				if got.code != 0 || strings.Contains(got.err, "skipped n2, which is down") != unhealthy {
 					t.Errorf("%s: %+v", name, got)
 				}
 				golden(t, name+"."+map[string]string{outputTable: "txt", outputJSON: "json"}[format], strings.ReplaceAll(got.out, dead, "ADDRESS"))
@@ -83,11 +83,11 @@ func TestHintsGolden(t *testing.T) {
 func TestHintsWithUnresponsiveMembers(t *testing.T) {
 	nodes := hintedCluster(t)
 	c := newCLI(t, nodes[0].URL)
-	dead := refusing(t)
+	dead := closedAddress(t)
 	for name, tc := range map[string]struct {
-		change func(m []map[string]any)
-		code   int
-		says   string
+		change   func(m []map[string]any)
+		code     int
+		wantText string
 	}{
 		"one that is alive": {func(m []map[string]any) { m[1]["http"] = dead }, exitFailed, "n2 did not respond: "},
 		"one that has left": {func(m []map[string]any) { m[1]["http"], m[1]["state"], m[1]["alive"] = dead, "removed", false }, exitDone, ""},
@@ -100,8 +100,8 @@ func TestHintsWithUnresponsiveMembers(t *testing.T) {
 			}
 		}, exitUnreachable, "refused"},
 	} {
-		reach(nodes, tc.change)
-		if got := c.run("hints", "ls"); got.code != tc.code || !strings.Contains(got.err, tc.says) || tc.code == 0 && got.err != "" {
+		setMemberAddresses(nodes, tc.change)
+		if got := c.run("hints", "ls"); got.code != tc.code || !strings.Contains(got.err, tc.wantText) || tc.code == 0 && got.err != "" {
 			t.Errorf("%s: exit code %d, want %d; %s", name, got.code, tc.code, got.err)
 		}
 	}
@@ -120,15 +120,15 @@ func TestHintsReplayToTarget(t *testing.T) {
 	}
 	// One that has left the map is known to those alone that keep something.
 	delete(nodes[1].docs, "/v1/hints/replay")
-	nodes[1].missing = "no-such-node"
+	nodes[1].missingProblem = "no-such-node"
 	got := c.run("hints", "replay", "--target", "n4", "-o", "json")
 	var doc replayDoc
-	if err := json.Unmarshal([]byte(got.out), &doc); err != nil || got.code != 0 || doc.Pending != 6 || len(doc.Holders) != 3 || len(doc.Unanswered) != 0 {
+	if err := json.Unmarshal([]byte(got.out), &doc); err != nil || got.code != 0 || doc.Pending != 6 || len(doc.Holders) != 3 || len(doc.Unreachable) != 0 {
 		t.Errorf("%+v, %v", got, err)
 	}
 	for _, f := range nodes {
 		delete(f.docs, "/v1/hints/replay")
-		f.missing = "no-such-node"
+		f.missingProblem = "no-such-node"
 	}
 	if got := c.run("hints", "replay", "--target", "n7"); got.code != exitFailed || !strings.Contains(got.err, "(HTTP 404)") {
 		t.Errorf("nobody knows it: %+v", got)

@@ -35,18 +35,19 @@ time of the import). Use key_base64 and value_base64 for data that is not UTF-8.
 The file must be UTF-8, with or without a byte order mark.
 
 An imported value replaces the key's current value, in every conflict mode. A key
-that already has the value is not written, so importing a file twice changes
-nothing. If several lines have the same key, the last one wins, unless their field
-siblings marks them as concurrent values. Create the bucket first if it needs a
-conflict mode. Counters are set to the imported count, which needs all nodes up.
-Lines are sent in concurrent batches of up to 500 lines or 1 MiB, with strict
-quorums unless you choose otherwise.
+that already has the value is not written and its ttl is not renewed, so importing
+a file twice changes nothing. If several lines have the same key, the last one wins,
+unless their field siblings marks them as concurrent values. Create the bucket first
+if it needs a conflict mode. Counters are set to the imported count, which needs all
+nodes up. Lines are sent in concurrent batches of up to 500 lines or 1 MiB, with
+strict quorums unless you choose otherwise.
 
 If the import of a file is interrupted, run the same command again to resume it.
 Progress is saved in FILE.import-state (or --state), which is deleted at the end.
-Except for a counter, a line that is sent again does not overwrite newer writes. The
-import stops at the first line that cannot be written; all earlier lines have then
-been written. --dry-run only checks the syntax of the lines.
+A line that is sent again does not undo newer writes. For counters whose requests
+got no response, that holds only if you resume within 20 minutes. The import stops
+at the first line that cannot be written; all earlier lines have then been written.
+--dry-run only checks the syntax of the lines.
 
 Use --from to import from another store:
 
@@ -152,13 +153,15 @@ func (a *app) importFrom(ctx context.Context, o importOptions, input io.Reader, 
 		return err
 	}
 	defer c.Close()
-	imp.send = func(context.Context, []client.Op, bool) ([]client.Result, error) { return nil, nil }
+	imp.send = func(context.Context, []client.Op, bool) ([]importer.Result, error) { return nil, nil }
 	if !o.dryRun {
 		replacer, err := importer.NewReplacer(ctx, c, o.bucket, batch)
 		if err != nil {
 			return err
 		}
-		imp.send = replacer.Replace
+		if imp.send = replacer.Replace; file != nil {
+			replacer.Journal = imp
+		}
 	}
 	bar := a.newProgressBar()
 	defer bar.clear()
@@ -167,23 +170,22 @@ func (a *app) importFrom(ctx context.Context, o importOptions, input io.Reader, 
 	err = imp.run(cancelOnSignal(ctx, func() {}), input)
 	bar.clear()
 	done := importDoc{Bucket: o.bucket, Lines: imp.state.Lines, Bytes: imp.state.Offset, Complete: err == nil,
-		Written: imp.state.Lines - before.Lines, Seconds: time.Since(start).Seconds()}
-	if o.dryRun {
-		done.DryRun, done.Written = true, 0
-	}
+		Written: imp.written, Unchanged: imp.unchanged, Seconds: time.Since(start).Seconds(), DryRun: o.dryRun}
 	return errors.Join(err, a.printImport(done))
 }
 
 // importDoc is the JSON output of an import of JSON lines. Lines and Bytes measure the acknowledged
-// part of the input, including earlier runs. Written counts only the lines of this run.
+// part of the input, including earlier runs. Written and Unchanged count only the lines of this run,
+// by whether their key was written.
 type importDoc struct {
-	Bucket   string  `json:"bucket"`
-	Lines    int64   `json:"lines"`
-	Bytes    int64   `json:"bytes"`
-	Written  int64   `json:"written"`
-	Seconds  float64 `json:"seconds"`
-	Complete bool    `json:"complete"`
-	DryRun   bool    `json:"dry_run,omitempty"`
+	Bucket    string  `json:"bucket"`
+	Lines     int64   `json:"lines"`
+	Bytes     int64   `json:"bytes"`
+	Written   int64   `json:"written"`
+	Unchanged int64   `json:"unchanged"`
+	Seconds   float64 `json:"seconds"`
+	Complete  bool    `json:"complete"`
+	DryRun    bool    `json:"dry_run,omitempty"`
 }
 
 func (a *app) printImport(d importDoc) error {
@@ -197,8 +199,8 @@ func (a *app) printImport(d importDoc) error {
 	if !d.Complete {
 		s, state = amber, "stopped after"
 	}
-	return a.printLine(s, "%s %s (%s); %s processed in %.1f s, %.0f lines/s",
-		state, words.Count(d.Lines, "line"), words.Bytes(d.Bytes), words.Count(d.Written, "line"), d.Seconds, float64(d.Written)/max(d.Seconds, 1e-3))
+	return a.printLine(s, "%s %s (%s); this run wrote %d and left %d unchanged in %.1f s, %.0f lines/s",
+		state, words.Count(d.Lines, "line"), words.Bytes(d.Bytes), d.Written, d.Unchanged, d.Seconds, float64(d.Written+d.Unchanged)/max(d.Seconds, 1e-3))
 }
 
 // importProgressLine formats the progress of an import. size is the size of the input in bytes, or

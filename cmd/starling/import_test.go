@@ -19,6 +19,7 @@ import (
 	"unicode/utf16"
 
 	"starling/client"
+	"starling/tools/importer"
 )
 
 // bucketNode is a node with one bucket in memory that takes batches and lists
@@ -33,9 +34,9 @@ type bucketNode struct {
 	replaced    int
 	gets        int
 	isWriteOnly bool
-	// refuse, unless nil, is the status of the puts of a key; 0: done. It may
+	// putStatus, if not nil, returns the status for a put of the key, or 0 for success. It may
 	// block.
-	refuse func(key string) int
+	putStatus func(key string) int
 }
 
 func newBucketNode() *bucketNode {
@@ -54,6 +55,10 @@ func (n *bucketNode) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	case "/v1/buckets/b":
 		_, _ = w.Write([]byte(`{"name":"b","properties":{"conflicts":"siblings"}}`))
 	case "/v1/buckets/b/keys":
+		if r.Method == http.MethodDelete {
+			n.deletePrefix(w, r)
+			return
+		}
 		n.list(w, r)
 	default:
 		problem(w, http.StatusNotFound, "no-such-resource", "")
@@ -108,8 +113,8 @@ func (n *bucketNode) describe(key string) map[string]any {
 }
 
 func (n *bucketNode) put(op nodeOp) map[string]any {
-	if n.refuse != nil {
-		if status := n.refuse(op.Key); status != 0 {
+	if n.putStatus != nil {
+		if status := n.putStatus(op.Key); status != 0 {
 			return map[string]any{"status": status, "problem": map[string]any{"type": "/problems/x", "title": "Refused", "status": status, "detail": "no"}}
 		}
 	}
@@ -202,7 +207,7 @@ func TestImportAndExport(t *testing.T) {
 	n := newBucketNode()
 	c := n.cli(t)
 	path := writeFile(t, linesOf(1200))
-	c.run("import", "b", path, "--concurrency", "1").want(t, 0, "imported 1200 lines")
+	c.run("import", "b", path, "--concurrency", "1").want(t, 0, "imported 1200 lines", "wrote 1200 and left 0 unchanged")
 	n.wantLines(t, 1200)
 	if n.batches != 3 {
 		t.Errorf("%d batches", n.batches)
@@ -210,7 +215,7 @@ func TestImportAndExport(t *testing.T) {
 	if _, err := os.Stat(path + ".import-state"); !errors.Is(err, os.ErrNotExist) {
 		t.Errorf("the state of a complete import: %v", err)
 	}
-	c.run("import", "b", path).want(t, 0) // again: every key has its value already
+	c.run("import", "b", path).want(t, 0, "wrote 0 and left 1200 unchanged")
 	n.wantLines(t, 1200)
 	if n.replaced != 1200 {
 		t.Errorf("two imports of 1200 lines sent %d puts", n.replaced)
@@ -286,18 +291,18 @@ func TestImportResumes(t *testing.T) {
 		}
 		return 0
 	}
-	n.refuse = full
+	n.putStatus = full
 	c.run("import", "b", path, "--concurrency", "2").want(t, 1, "line 1701", "stopped after 1500 lines")
-	n.refuse = nil
+	n.putStatus = nil
 	before := len(n.ops)
 	c.run("import", "c", path).want(t, 2, "bucket b")
-	c.run("import", "b", path, "-o", "json").want(t, 0, `"written": 1500`, "resuming after line 1500")
+	c.run("import", "b", path, "-o", "json").want(t, 0, `"written": 1300`, `"unchanged": 200`, "resuming after line 1500")
 	n.wantLines(t, 3000)
 	if doubled := len(n.ops) - 3000; doubled != 0 || before <= 1500 {
 		t.Errorf("%d lines were other puts than before (%d done at first)", doubled, before)
 	}
 
-	n.refuse, n.values = full, map[string][]string{}
+	n.putStatus, n.values = full, map[string][]string{}
 	c.run("import", "b", path).want(t, 1)
 	text, _ := os.ReadFile(path)
 	text[200_00] = '#' // before the place
@@ -317,6 +322,29 @@ func TestImportResumes(t *testing.T) {
 		t.Fatal(err)
 	}
 	c.run("import", "b", path).want(t, 2, "different or modified input file")
+}
+
+// The state file keeps the increments of exactly the lines that a resumed import will read again.
+func TestImportSavesIncrements(t *testing.T) {
+	path := writeFile(t, linesOf(maxImportLines+1))
+	f, err := os.Open(path)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer f.Close()
+	imp := &lineImporter{file: f, state: newImportState("b"), progress: func(importState) {},
+		opts: importOptions{bucket: "b", concurrency: 1, statePath: path + ".state"}}
+	imp.send = func(_ context.Context, ops []client.Op, _ bool) ([]importer.Result, error) {
+		increments := map[string]importer.Increment{ops[0].IdempotencyKey: {Delta: int64(len(ops))}}
+		err := imp.Record(increments)
+		if s, loadErr := loadImportState(path+".state", "b", f); loadErr != nil || !maps.Equal(s.Increments, increments) {
+			t.Errorf("the state has %v, want %v: %v", s.Increments, increments, loadErr)
+		}
+		return make([]importer.Result, len(ops)), err
+	}
+	if err := imp.run(t.Context(), f); err != nil {
+		t.Error(err)
+	}
 }
 
 func TestImportRejectsInvalidLines(t *testing.T) {
@@ -356,7 +384,7 @@ func TestImportSavesStateBetweenDuplicateKeys(t *testing.T) {
 	seconds := 0
 	imp := &lineImporter{file: f, state: newImportState("b"), progress: func(importState) {},
 		opts: importOptions{bucket: "b", concurrency: 4, statePath: path + ".state"}}
-	imp.send = func(_ context.Context, ops []client.Op, _ bool) ([]client.Result, error) {
+	imp.send = func(_ context.Context, ops []client.Op, _ bool) ([]importer.Result, error) {
 		for _, op := range ops {
 			if string(op.Data) != "second" {
 				continue
@@ -367,7 +395,7 @@ func TestImportSavesStateBetweenDuplicateKeys(t *testing.T) {
 				t.Errorf("before the second line: %+v, %v", s, err)
 			}
 		}
-		return make([]client.Result, len(ops)), nil
+		return make([]importer.Result, len(ops)), nil
 	}
 	if err := imp.run(t.Context(), f); err != nil || imp.state.Lines != 2 || seconds != 1 {
 		t.Errorf("%v after %d lines, %d second ones", err, imp.state.Lines, seconds)
@@ -388,11 +416,11 @@ func TestImportFailsIfStateCannotBeSaved(t *testing.T) {
 	}
 	imp := &lineImporter{file: f, state: newImportState("b"), progress: func(importState) {},
 		opts: importOptions{bucket: "b", concurrency: 1, statePath: filepath.Join(dir, "state")}}
-	imp.send = func(_ context.Context, ops []client.Op, _ bool) ([]client.Result, error) {
+	imp.send = func(_ context.Context, ops []client.Op, _ bool) ([]importer.Result, error) {
 		imp.mu.Lock()
 		defer imp.mu.Unlock()
 		imp.lastSaved = time.Time{}
-		return make([]client.Result, len(ops)), os.RemoveAll(dir)
+		return make([]importer.Result, len(ops)), os.RemoveAll(dir)
 	}
 	if err := imp.run(t.Context(), f); !errors.Is(err, os.ErrNotExist) || imp.state.Lines == 3*maxImportLines {
 		t.Errorf("%v after %d lines", err, imp.state.Lines)

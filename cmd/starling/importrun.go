@@ -5,11 +5,13 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"maps"
 	"os"
 	"sync"
 	"time"
 
 	"starling/client"
+	"starling/tools/importer"
 )
 
 const (
@@ -37,7 +39,7 @@ type lineImporter struct {
 	// sent.
 	lastMaybeSent int64
 	// send has the contract of [importer.Replacer.Replace].
-	send     func(ctx context.Context, ops []client.Op, first bool) ([]client.Result, error)
+	send     func(ctx context.Context, ops []client.Op, first bool) ([]importer.Result, error)
 	progress func(importState)
 
 	state importState // acknowledged progress; guarded by mu while batches are in flight
@@ -51,6 +53,8 @@ type lineImporter struct {
 	lastSaved   time.Time
 	failure     error // error of the failed batch that comes first in the input
 	failedLine  int64 // number of the first line of that batch
+	// written and unchanged count the lines of this run by whether their key had to be written.
+	written, unchanged int64
 }
 
 // importBatch is a group of lines that are sent in one request.
@@ -185,12 +189,43 @@ func (i *lineImporter) sendBatch(ctx context.Context, b *importBatch) error {
 	if err != nil {
 		return fmt.Errorf("lines %d to %d: %w", b.lines[0], b.lines[len(b.lines)-1], err)
 	}
+	i.count(results)
 	for k, r := range results {
 		if r.Err != nil {
 			return fmt.Errorf("line %d: %w", b.lines[k], r.Err)
 		}
 	}
 	return i.acknowledge(b)
+}
+
+func (i *lineImporter) count(results []importer.Result) {
+	i.mu.Lock()
+	defer i.mu.Unlock()
+	for _, r := range results {
+		if r.Written {
+			i.written++
+		} else if r.Err == nil {
+			i.unchanged++
+		}
+	}
+}
+
+// Increment implements [importer.Journal].
+func (i *lineImporter) Increment(putID string) importer.Increment {
+	i.mu.Lock()
+	defer i.mu.Unlock()
+	return i.state.Increments[putID]
+}
+
+// Record implements [importer.Journal].
+func (i *lineImporter) Record(byPutID map[string]importer.Increment) error {
+	i.mu.Lock()
+	defer i.mu.Unlock()
+	if i.state.Increments == nil {
+		i.state.Increments = map[string]importer.Increment{}
+	}
+	maps.Copy(i.state.Increments, byPutID)
+	return i.saveStateLocked()
 }
 
 // acknowledge marks b as done and advances the import's position past all leading batches that are
@@ -204,6 +239,7 @@ func (i *lineImporter) acknowledge(b *importBatch) error {
 		i.state.Offset, i.state.Lines = first.endOffset, first.lastLine
 		for _, op := range first.ops {
 			i.acked = append(i.acked, op.Key)
+			delete(i.state.Increments, op.IdempotencyKey)
 		}
 		i.batches = i.batches[1:]
 		<-i.window
@@ -229,7 +265,7 @@ func (i *lineImporter) saveState() error {
 func (i *lineImporter) saveStateLocked() (err error) {
 	if i.file != nil {
 		i.lastSaved = time.Now()
-		if i.state.Before, err = digestBefore(i.file, i.state.Offset); err == nil {
+		if i.state.PrefixDigest, err = digestBefore(i.file, i.state.Offset); err == nil {
 			err = i.state.save(i.opts.statePath)
 		}
 	}

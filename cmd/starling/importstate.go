@@ -12,6 +12,7 @@ import (
 	"os"
 
 	"starling/internal/safefile"
+	"starling/tools/importer"
 )
 
 // importState is the progress of an import. It is saved to a file so that an interrupted import can
@@ -25,17 +26,20 @@ type importState struct {
 	// Offset is the byte offset before which all lines are acknowledged. Lines is their number.
 	Offset int64 `json:"offset"`
 	Lines  int64 `json:"lines"`
-	// Before is a digest of the bytes just before Offset. It detects that the input has been
+	// PrefixDigest is a digest of the bytes just before Offset. It detects that the input has been
 	// replaced or edited.
-	Before string `json:"before"`
+	PrefixDigest string `json:"before"`
+	// Increments is the [importer.Journal] of an import of counters. It covers only lines after Offset.
+	Increments map[string]importer.Increment `json:"increments,omitempty"`
 }
 
 const (
 	importStateVersion = 1
 	// digestWindow is the number of bytes before the offset that the digest covers.
 	digestWindow = 4 << 10
-	// maxStateBytes is the maximum size of a state file.
-	maxStateBytes = 64 << 10
+	// maxStateBytes is the maximum size of a state file. It fits the increments of all lines that can
+	// be in progress.
+	maxStateBytes = 64 << 20
 )
 
 func newImportState(bucket string) importState {
@@ -79,7 +83,7 @@ func loadImportState(path, bucket string, input io.ReaderAt) (importState, error
 		return s, usagef("state file %s belongs to an import into bucket %s; remove it to start over", path, s.Bucket)
 	}
 	before, err := digestBefore(input, s.Offset)
-	if err != nil || before != s.Before {
+	if err != nil || before != s.PrefixDigest {
 		return s, usagef("state file %s belongs to a different or modified input file; remove it to start over", path)
 	}
 	return s, nil

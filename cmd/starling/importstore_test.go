@@ -15,10 +15,10 @@ import (
 
 // emptyNode has declared buckets, in which it finds no key and takes every write.
 func emptyNode(w http.ResponseWriter, r *http.Request) {
-	var answer any = client.Bucket{Name: "b", Declared: true, Properties: client.BucketProperties{Conflicts: "lww"}}
+	var response any = client.Bucket{Name: "b", Declared: true, Properties: client.BucketProperties{Conflicts: "lww"}}
 	switch r.URL.Path {
 	case "/v1/node":
-		answer = json.RawMessage(`{"settings":[{"name":"max_value_bytes","value":"1KiB"}]}`)
+		response = json.RawMessage(`{"settings":[{"name":"max_value_bytes","value":"1KiB"}]}`)
 	case "/v1/buckets/b/batch":
 		var batch struct{ Operations []nodeOp }
 		var doc client.ResultsDocument
@@ -26,9 +26,9 @@ func emptyNode(w http.ResponseWriter, r *http.Request) {
 		for _, op := range batch.Operations {
 			doc.Results = append(doc.Results, client.ResultDocument{Status: map[string]int{"get": 404, "put": 204}[op.Op]})
 		}
-		answer = doc
+		response = doc
 	}
-	_ = json.NewEncoder(w).Encode(answer)
+	_ = json.NewEncoder(w).Encode(response)
 }
 
 func TestImportFromAnotherStore(t *testing.T) {

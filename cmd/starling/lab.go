@@ -82,7 +82,7 @@ saved only if it shows a violation or if fault injection had already finished.`,
 			} else if saveErr := report.Save(dir); saveErr != nil {
 				err = errors.Join(err, saveErr)
 			} else {
-				fmt.Fprintf(timeline, "\nThe history and the logs were saved. To check them again: starling lab check %s\n\n", words.Shell(dir))
+				fmt.Fprintf(timeline, "\nThe history and the logs were saved. To check them again: starling lab check %s\n\n", words.ShellQuote(dir))
 			}
 			return errors.Join(err, a.printChaosResult(v))
 		},

@@ -108,7 +108,7 @@ func (a *app) listKeys(ctx context.Context, bucket string, o *client.KeysOptions
 		err = endErr
 	}
 	if err != nil && n > 0 {
-		err = fmt.Errorf("%w; %s listed, resume with --after %q", err, words.Count(n, "key")+words.Form(n, " was", " were"), last)
+		err = fmt.Errorf("%w; %s listed, resume with --after %q", err, words.Count(n, "key")+words.ChooseForm(n, " was", " were"), last)
 	}
 	return err
 }

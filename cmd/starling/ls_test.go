@@ -70,11 +70,11 @@ func TestLsFlags(t *testing.T) {
 	if got.code != 0 || len(q) != len(want) {
 		t.Errorf("%+v, query %v", got, q)
 	}
-	for line, says := range map[string]string{
+	for line, wantText := range map[string]string{
 		"ls": "BUCKET is missing", "ls a b": `unexpected argument "b"`, "ls carts --limit -1": "must be positive", "ls carts --r 0": "must be between 1 and",
 		"ls carts --consistency any": "valid levels are one, two, three, quorum, all\n", "ls a/b": "A-Z a-z 0-9",
 	} {
-		if got := c.run(strings.Fields(line)...); got.code != exitUsage || !strings.Contains(got.err, says) {
+		if got := c.run(strings.Fields(line)...); got.code != exitUsage || !strings.Contains(got.err, wantText) {
 			t.Errorf("%s: %+v", line, got)
 		}
 	}

@@ -10,9 +10,9 @@ import (
 )
 
 func TestProbe(t *testing.T) {
-	var asked atomic.Int32
+	var requests atomic.Int32
 	node := httptest.NewTLSServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
-		if asked.Add(1) <= 2 {
+		if requests.Add(1) <= 2 {
 			problem(w, http.StatusServiceUnavailable, "not-ready", "")
 			return
 		}

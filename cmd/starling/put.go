@@ -33,6 +33,11 @@ that the context covers, and anything written since is kept as a sibling. Take t
 context from "starling get -o json", or use --context none to replace nothing. With
 -o json, the output shows the result for each replica.
 
+In a map bucket, the value must be a JSON object, and replaces the whole document.
+Existing sets and counters keep their types. With --context, only the changes to the
+document that you read are applied. To edit some fields without reading the
+document, use "starling patch".
+
 In a linearizable bucket, --if-absent, --if-match and --context are preconditions.
 If one fails, nothing is written and the exit code is 5.`,
 		Example: `  starling put carts alice '2 apples'
@@ -131,6 +136,10 @@ func (a *app) printWritten(verb, bucket, key string, w *client.WriteResult, asJS
 	if !asJSON && a.output != outputJSON {
 		return a.printLine(plain, "%s %s/%s (%s, coordinator %s)", verb, bucket, key, w.Replicas, w.Coordinator)
 	}
+	return a.printJSON(newWrittenDoc(bucket, key, w))
+}
+
+func newWrittenDoc(bucket, key string, w *client.WriteResult) writtenDoc {
 	n := parseReplicaCounts(w.Replicas)
 	doc := writtenDoc{
 		Bucket: bucket, Key: key, Context: w.Context, ETag: w.ETag,
@@ -139,7 +148,7 @@ func (a *app) printWritten(verb, bucket, key string, w *client.WriteResult, asJS
 	if w.Receipt != nil {
 		doc.Dot, doc.Replicas = w.Receipt.Dot, w.Receipt.Replicas
 	}
-	return a.printJSON(doc)
+	return doc
 }
 
 // parseReplicaCounts parses a summary such as "acked=2 hinted=1 required=2".

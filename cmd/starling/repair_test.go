@@ -16,8 +16,8 @@ import (
 	"starling/client"
 )
 
-// repairOf is how far one member's repair is.
-func repairOf(node string, id, done, total int, unreachable ...string) map[string]any {
+// memberRepairDoc returns the progress of one member's repair.
+func memberRepairDoc(node string, id, done, total int, unreachable ...string) map[string]any {
 	doc := map[string]any{
 		"node": node, "id": id, "running": done < total, "pairs_done": done, "pairs_total": total,
 		"keys_shipped": done / 2, "bytes_shipped": 100 * done, "unreachable": unreachable,
@@ -28,15 +28,15 @@ func repairOf(node string, id, done, total int, unreachable ...string) map[strin
 	return doc
 }
 
-// gaveUp is the end of a repair that has given pairs up.
-func gaveUp(node string, id, done, total int) map[string]any {
-	doc := repairOf(node, id, done, total)
+// incompleteRepair returns the final status of a repair that abandoned some pairs.
+func incompleteRepair(node string, id, done, total int) map[string]any {
+	doc := memberRepairDoc(node, id, done, total)
 	doc["running"] = false
 	return doc
 }
 
-// repairs is the answer about those of some members.
-func repairs(silent []string, members ...map[string]any) map[string]any {
+// repairStatusDoc returns the repair status of the given members.
+func repairStatusDoc(unreachable []string, members ...map[string]any) map[string]any {
 	sum := map[string]int{}
 	running := false
 	for _, m := range members {
@@ -45,7 +45,7 @@ func repairs(silent []string, members ...map[string]any) map[string]any {
 			sum[name] += m[name].(int)
 		}
 	}
-	doc := map[string]any{"node": "n1", "running": running, "members": members, "unreachable": silent}
+	doc := map[string]any{"node": "n1", "running": running, "members": members, "unreachable": unreachable}
 	for name, n := range sum {
 		doc[name] = n
 	}
@@ -56,19 +56,19 @@ func TestRepairGolden(t *testing.T) {
 	f := newFakeNode(t)
 	c := newCLI(t, f.URL)
 	for name, tc := range map[string]struct {
-		doc  map[string]any
-		says string
+		doc      map[string]any
+		wantText string
 	}{
-		"repair":            {repairs([]string{}, repairOf("n1", 3, 20, 20), repairOf("n2", 1, 14, 14), repairOf("n3", 0, 0, 0)), ""},
-		"repair-ill":        {repairs([]string{"n4\x1b[2J"}, repairOf("n1", 3, 5, 20, "n4\x1b[2J"), repairOf("n2", 1, 14, 14)), ", which did not respond\n"},
-		"repair-incomplete": {repairs([]string{}, gaveUp("n1", 3, 18, 20), repairOf("n2", 1, 14, 14)), ""},
-		"repair-none":       {repairs([]string{}), ""},
+		"repair":            {repairStatusDoc([]string{}, memberRepairDoc("n1", 3, 20, 20), memberRepairDoc("n2", 1, 14, 14), memberRepairDoc("n3", 0, 0, 0)), ""},
+		"repair-ill":        {repairStatusDoc([]string{"n4\x1b[2J"}, memberRepairDoc("n1", 3, 5, 20, "n4\x1b[2J"), memberRepairDoc("n2", 1, 14, 14)), ", which did not respond\n"},
+		"repair-incomplete": {repairStatusDoc([]string{}, incompleteRepair("n1", 3, 18, 20), memberRepairDoc("n2", 1, 14, 14)), ""},
+		"repair-none":       {repairStatusDoc([]string{}), ""},
 	} {
 		f.docs["/v1/repair"] = tc.doc
 		for _, args := range [][]string{{"repair", "status"}, {"repair", "start"}} {
 			for _, format := range []string{outputTable, outputJSON} {
 				got := c.run(append(args, "-o", format)...)
-				if got.code != exitDone || !strings.HasSuffix(got.err, tc.says) || (got.err == "") != (tc.says == "") || strings.Contains(got.err, "\x1b") {
+				if got.code != exitDone || !strings.HasSuffix(got.err, tc.wantText) || (got.err == "") != (tc.wantText == "") || strings.Contains(got.err, "\x1b") {
 					t.Errorf("%s: %+v", name, got)
 				}
 				golden(t, name+"."+map[string]string{outputTable: "txt", outputJSON: "json"}[format], got.out)
@@ -83,7 +83,7 @@ func TestRepairGolden(t *testing.T) {
 // Flags reach the request.
 func TestRepairRequests(t *testing.T) {
 	f := newFakeNode(t)
-	f.docs["/v1/repair"] = repairs([]string{}, repairOf("n1", 1, 0, 0))
+	f.docs["/v1/repair"] = repairStatusDoc([]string{}, memberRepairDoc("n1", 1, 0, 0))
 	c := newCLI(t, f.URL)
 	for args, want := range map[string]struct {
 		method string
@@ -115,14 +115,14 @@ func TestRejectedRepairExitCode(t *testing.T) {
 	}
 }
 
-// await runs a wait against answers that follow each other; the last is
-// repeated. It tells what was printed as progress, too.
-func await(t *testing.T, timeout time.Duration, begun map[string]any, answers ...any) (last *client.RepairStatus, progress string, failed error) {
+// runAwaitRepair waits for a repair, while a fake node returns the responses in order and then
+// repeats the last. It also returns the progress output.
+func runAwaitRepair(t *testing.T, timeout time.Duration, begun map[string]any, responses ...any) (last *client.RepairStatus, progress string, failed error) {
 	t.Helper()
-	asked := 0
+	requests := 0
 	srv := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		doc := answers[min(asked, len(answers)-1)]
-		asked++
+		doc := responses[min(requests, len(responses)-1)]
+		requests++
 		if r.Method != http.MethodGet || doc == nil {
 			problem(w, http.StatusServiceUnavailable, "not-ready", "")
 			return
@@ -148,34 +148,34 @@ func await(t *testing.T, timeout time.Duration, begun map[string]any, answers ..
 
 func TestRepairWait(t *testing.T) {
 	none := []string{}
-	begun := repairs(none, repairOf("n1", 3, 0, 20), repairOf("n2", 1, 0, 14), repairOf("n3", 9, 0, 0))
-	half := repairs(none, repairOf("n1", 3, 20, 20), repairOf("n2", 1, 7, 14))
-	done := repairs(none, repairOf("n1", 3, 20, 20), repairOf("n2", 1, 14, 14))
+	begun := repairStatusDoc(none, memberRepairDoc("n1", 3, 0, 20), memberRepairDoc("n2", 1, 0, 14), memberRepairDoc("n3", 9, 0, 0))
+	half := repairStatusDoc(none, memberRepairDoc("n1", 3, 20, 20), memberRepairDoc("n2", 1, 7, 14))
+	done := repairStatusDoc(none, memberRepairDoc("n1", 3, 20, 20), memberRepairDoc("n2", 1, 14, 14))
 	for name, tc := range map[string]struct {
-		begun   map[string]any
-		answers []any
-		says    string // "": all was compared
-		pairs   int    // seen last
+		begun     map[string]any
+		responses []any
+		wantText  string // "": all was compared
+		pairs     int    // seen last
 	}{
-		"nothing to do":               {repairs(none, repairOf("n1", 1, 0, 0)), []any{nil}, "", 0},
+		"nothing to do":               {repairStatusDoc(none, memberRepairDoc("n1", 1, 0, 0)), []any{nil}, "", 0},
 		"to the end":                  {begun, []any{begun, half, done}, "", 34},
-		"through a silence":           {begun, []any{half, nil, repairs([]string{"n2"}), done}, "", 34},
-		"one did not begin":           {repairs([]string{"n4"}, repairOf("n1", 3, 0, 20)), []any{done}, "n4 did not start", 34},
-		"one could not reach another": {begun, []any{repairs(none, repairOf("n1", 3, 20, 20, "n4", "n5"), repairOf("n2", 1, 14, 14))}, "incomplete: n1 could not reach n4, n5", 34},
-		"one gave up":                 {begun, []any{repairs(none, gaveUp("n1", 3, 17, 20), repairOf("n2", 1, 14, 14))}, "n1 skipped 3 pairs", 31},
-		"one restarted":               {begun, []any{repairs(none, repairOf("n1", 3, 20, 20), repairOf("n2", 0, 0, 0))}, "n2: restarted or started another repair", 20},
-		"one is gone":                 {begun, []any{half, repairs([]string{"n2"}, repairOf("n1", 3, 20, 20))}, "n2: stopped responding", 20},
+		"through a silence":           {begun, []any{half, nil, repairStatusDoc([]string{"n2"}), done}, "", 34},
+		"one did not begin":           {repairStatusDoc([]string{"n4"}, memberRepairDoc("n1", 3, 0, 20)), []any{done}, "n4 did not start", 34},
+		"one could not reach another": {begun, []any{repairStatusDoc(none, memberRepairDoc("n1", 3, 20, 20, "n4", "n5"), memberRepairDoc("n2", 1, 14, 14))}, "incomplete: n1 could not reach n4, n5", 34},
+		"one gave up":                 {begun, []any{repairStatusDoc(none, incompleteRepair("n1", 3, 17, 20), memberRepairDoc("n2", 1, 14, 14))}, "n1 skipped 3 pairs", 31},
+		"one restarted":               {begun, []any{repairStatusDoc(none, memberRepairDoc("n1", 3, 20, 20), memberRepairDoc("n2", 0, 0, 0))}, "n2: restarted or started another repair", 20},
+		"one is gone":                 {begun, []any{half, repairStatusDoc([]string{"n2"}, memberRepairDoc("n1", 3, 20, 20))}, "n2: stopped responding", 20},
 		"all are gone":                {begun, []any{half, nil}, "n2: The detail. (HTTP 503)", 27},
 	} {
-		last, progress, err := await(t, 0, tc.begun, tc.answers...)
-		if (err == nil) != (tc.says == "") || err != nil && (!strings.Contains(err.Error(), tc.says) || exitCode(err) != exitFailed) {
+		last, progress, err := runAwaitRepair(t, 0, tc.begun, tc.responses...)
+		if (err == nil) != (tc.wantText == "") || err != nil && (!strings.Contains(err.Error(), tc.wantText) || exitCode(err) != exitFailed) {
 			t.Errorf("%s: %v", name, err)
 		}
 		if last.PairsDone != tc.pairs || progress != "" {
 			t.Errorf("%s: last %+v, printed %q where there is no terminal", name, last, progress)
 		}
 	}
-	if _, _, err := await(t, 30*time.Millisecond, begun, begun); err == nil || !strings.Contains(err.Error(), "the repair continues") || exitCode(err) != exitFailed {
+	if _, _, err := runAwaitRepair(t, 30*time.Millisecond, begun, begun); err == nil || !strings.Contains(err.Error(), "the repair continues") || exitCode(err) != exitFailed {
 		t.Errorf("a wait that is cut short: %v", err)
 	}
 }
@@ -206,18 +206,18 @@ func TestRepairWatchDropsUnresponsiveMember(t *testing.T) {
 // not compared.
 func TestRepairStartWaitFlag(t *testing.T) {
 	f := newFakeNode(t)
-	asked := 0
+	requests := 0
 	f.docs["/v1/repair"] = func(r *http.Request) any {
 		if r.Method == http.MethodPost {
-			return repairs([]string{}, repairOf("n1", 3, 0, 20))
+			return repairStatusDoc([]string{}, memberRepairDoc("n1", 3, 0, 20))
 		}
-		asked++
-		return repairs([]string{}, repairOf("n1", 3, 20, 20, "n4"))
+		requests++
+		return repairStatusDoc([]string{}, memberRepairDoc("n1", 3, 20, 20, "n4"))
 	}
 	got := newCLI(t, f.URL).run("repair", "start", "--wait", "-o", "json")
 	var doc client.RepairStatus
-	if err := json.Unmarshal([]byte(got.out), &doc); err != nil || doc.PairsDone != 20 || asked != 1 {
-		t.Errorf("%+v, %v, asked %d times", got, err, asked)
+	if err := json.Unmarshal([]byte(got.out), &doc); err != nil || doc.PairsDone != 20 || requests != 1 {
+		t.Errorf("%+v, %v, asked %d times", got, err, requests)
 	}
 	if got.code != exitFailed || got.err != "starling: repair incomplete: n1 could not reach n4\n" {
 		t.Errorf("%+v", got)

@@ -133,5 +133,9 @@ func restoredUsersLines(users client.RestoredUsers, dryRun bool) (l lines) {
 	add(users.Removed, "Users that were removed from this cluster, and stay removed: %s.")
 	add(users.RevokedUsers, "Users that the backup records as removed: %s.")
 	add(users.RevokedCertificates, "Certificates that are now revoked here too: %s.")
+	for _, name := range users.NotRevoked {
+		l.add(amber, "Warning: the backup records %[1]s as removed, but this cluster has that user, and its certificates work here. "+
+			"To remove it, sign in as another admin and run: starling user remove %[1]s", name)
+	}
 	return l
 }

@@ -24,7 +24,7 @@ var commandGroups = []struct {
 		newDemoCommand, newLabCommand,
 	}},
 	{"Read and write data:", []func(*app) *cobra.Command{
-		newGetCommand, newPutCommand, newDeleteCommand, newAddCommand, newLsCommand, newBucketCommand, newLockCommand, newLockGuardCommand, newLeaseCommand,
+		newGetCommand, newWatchCommand, newPutCommand, newPatchCommand, newDeleteCommand, newAddCommand, newLsCommand, newBucketCommand, newLockCommand, newLockGuardCommand, newLeaseCommand,
 	}},
 	{"Back up and migrate data:", []func(*app) *cobra.Command{
 		newBackupCommand, newRestoreCommand, newExportCommand, newImportCommand,
@@ -59,6 +59,7 @@ Exit codes:
   4  the cluster is unhealthy
   5  precondition failed (HTTP 409 or 412), get found siblings, or import left data out
   6  access denied (HTTP 401, 403 or 429)
+  7  the cursor of a change feed has expired (HTTP 410)
 {{end}}`
 
 const (

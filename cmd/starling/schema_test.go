@@ -10,20 +10,20 @@ import (
 	"testing"
 )
 
-// shape lists the members of a JSON document and their kinds, one a line.
+// collectJSONShape lists the members of a JSON document and their kinds, one a line.
 // Elements of an array share their lines.
-func shape(path string, doc any, lines map[string]bool) {
+func collectJSONShape(path string, doc any, lines map[string]bool) {
 	kind := "null"
 	switch v := doc.(type) {
 	case map[string]any:
 		kind = "object"
 		for name, member := range v {
-			shape(path+"."+name, member, lines)
+			collectJSONShape(path+"."+name, member, lines)
 		}
 	case []any:
 		kind = "array"
 		for _, element := range v {
-			shape(path+"[]", element, lines)
+			collectJSONShape(path+"[]", element, lines)
 		}
 	case string:
 		kind = "string"
@@ -60,7 +60,7 @@ func TestJSONShapes(t *testing.T) {
 		if err := json.Unmarshal([]byte(got.out), &doc); err != nil || got.code != exitDone {
 			t.Errorf("%s: %+v, %v", tc.name, got, err)
 		}
-		shape(tc.name, doc, text)
+		collectJSONShape(tc.name, doc, text)
 	}
 	golden(t, "shapes.txt", fmt.Sprintln(strings.Join(slices.Sorted(maps.Keys(text)), "\n")))
 }

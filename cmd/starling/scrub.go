@@ -137,7 +137,7 @@ func (w *scrubWatch) update(doc *client.ScrubStatus) {
 }
 
 // progress returns the text of the progress bar and reports whether the wait is over.
-func (w *scrubWatch) progress() (line string, over bool) {
+func (w *scrubWatch) progress() (line string, isDone bool) {
 	var done, total int64
 	damaged, activity := 0, "repairing"
 	for _, m := range w.Members {

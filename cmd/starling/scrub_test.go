@@ -8,14 +8,14 @@ import (
 	"starling/client"
 )
 
-func scrubOf(members ...client.MemberScrub) *client.ScrubStatus {
+func memberScrubDoc(members ...client.MemberScrub) *client.ScrubStatus {
 	return &client.ScrubStatus{Node: "n1", Members: members, Unreachable: []string{}}
 }
 
 func TestScrubCommand(t *testing.T) {
 	f := newFakeNode(t)
 	c := newCLI(t, f.URL)
-	doc := scrubOf(
+	doc := memberScrubDoc(
 		client.MemberScrub{Node: "n1", Pass: 2, BytesDone: 1 << 30, BytesTotal: 1 << 30, VerifiedSecondsAgo: new(17.0)},
 		client.MemberScrub{Node: "n2", Pass: 1, BytesDone: 1 << 30, BytesTotal: 1 << 30, DamagedFiles: 1, VerifiedSecondsAgo: new(18.0)},
 	)
@@ -53,14 +53,14 @@ func TestScrubWatch(t *testing.T) {
 		"repair stalls": {client.MemberScrub{Node: "n1", Pass: 2, Repairing: true}, maxRepairPolls, "has not repaired"},
 		"silent":        {client.MemberScrub{}, maxFailedPolls, "n1 stopped responding"},
 	} {
-		w := watchScrub(scrubOf(client.MemberScrub{Node: "n1", Pass: 2, Running: true, BytesDone: 1 << 20, BytesTotal: 4 << 20}))
+		w := watchScrub(memberScrubDoc(client.MemberScrub{Node: "n1", Pass: 2, Running: true, BytesDone: 1 << 20, BytesTotal: 4 << 20}))
 		if line, _ := w.progress(); !strings.Contains(line, " 25% scrubbing") {
 			t.Fatalf("the progress bar is %q", line)
 		}
 		polls := 0
-		for over := false; !over && polls <= maxRepairPolls; polls++ {
-			w.update(scrubOf(c.state))
-			_, over = w.progress()
+		for isDone := false; !isDone && polls <= maxRepairPolls; polls++ {
+			w.update(memberScrubDoc(c.state))
+			_, isDone = w.progress()
 		}
 		if err := w.result(); polls != c.polls || (err == nil) != (c.failure == "") || err != nil && !strings.Contains(err.Error(), c.failure) {
 			t.Errorf("%s: %v after %d polls, want %q after %d", name, err, polls, c.failure, c.polls)

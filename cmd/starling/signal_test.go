@@ -12,11 +12,11 @@ import (
 	"time"
 )
 
-// asCommand makes this test binary the command itself.
-const asCommand = "TEST_AS_STARLING"
+// runAsCommandEnv is the environment variable that makes the test binary run as starling.
+const runAsCommandEnv = "TEST_AS_STARLING"
 
 func TestMain(m *testing.M) {
-	if os.Getenv(asCommand) != "" {
+	if os.Getenv(runAsCommandEnv) != "" {
 		main()
 	}
 	os.Exit(m.Run())
@@ -35,7 +35,7 @@ func TestSignals(t *testing.T) {
 		defer cancel()
 		cmd := exec.CommandContext(ctx, os.Args[0], "serve", "--data-dir", t.TempDir(),
 			"--http", "127.0.0.1:0", "--rpc", "127.0.0.1:0", "--gossip", "127.0.0.1:0", "--drain-delay", tc.delay, "--shutdown-grace", "7s")
-		cmd.Env = append(os.Environ(), asCommand+"=1")
+		cmd.Env = append(os.Environ(), runAsCommandEnv+"=1")
 		stderr, err := cmd.StderrPipe()
 		if err != nil {
 			t.Fatal(err)

@@ -33,9 +33,9 @@ type statusDoc struct {
 	Healthy    bool             `json:"healthy"`
 	At         client.Time      `json:"at"`
 	Findings   []client.Finding `json:"findings"`
-	// Settled is true if no data is being transferred and the queried node can send requests to
+	// InSync is true if no data is being transferred and the queried node can send requests to
 	// every member.
-	Settled bool `json:"settled"`
+	InSync bool `json:"settled"`
 	// Convergence is the convergence summary, without the list of pairs. It is nil if the node
 	// could not provide one.
 	Convergence *client.Convergence `json:"convergence,omitempty"`
@@ -55,9 +55,9 @@ type statusMember struct {
 	Gossip    string           `json:"gossip"`
 	Zone      string           `json:"zone"`
 	Weight    int              `json:"weight"`
-	Settled   int              `json:"settled"`
+	InSync    int              `json:"settled"`
 	Pending   int              `json:"pending"`
-	Answered  bool             `json:"answered"`
+	Responded bool             `json:"answered"`
 	Hints     int64            `json:"hints"`
 	HintBytes int64            `json:"hint_bytes"`
 	Draining  bool             `json:"draining"`
@@ -72,7 +72,7 @@ type statusMember struct {
 func newStatusMember(m *client.Member) statusMember {
 	s := statusMember{
 		Name: m.Name, ID: m.ID, State: m.State, Alive: m.Alive, HTTP: m.HTTP, RPC: m.RPC, Gossip: m.Gossip, Zone: m.Zone, Weight: m.Weight,
-		Settled: m.InSync, Pending: m.Pending, Answered: m.Responded, Hints: m.Hints, Draining: m.Draining != nil && *m.Draining,
+		InSync: m.InSync, Pending: m.Pending, Responded: m.Responded, Hints: m.Hints, Draining: m.Draining != nil && *m.Draining,
 		Transfer: m.Transfer, Leaving: m.Leaving, Peer: m.Peer,
 	}
 	if m.HintBytes != nil {
@@ -181,7 +181,7 @@ func (a *app) printLeaving(s *statusDoc) error {
 		if m.State != stateLeaving {
 			continue
 		}
-		if err := a.printLine(amber, "%s is leaving: %s", m.Name, formatLeaving(m.Leaving, m.Settled)); err != nil {
+		if err := a.printLine(amber, "%s is leaving: %s", m.Name, formatLeaving(m.Leaving, m.InSync)); err != nil {
 			return err
 		}
 	}
@@ -223,7 +223,7 @@ func newStatusDoc(doc *client.Cluster, health *client.Health) statusDoc {
 	members := currentMembers(doc.Members)
 	s := statusDoc{
 		ClusterID: doc.ID, MapHash: doc.MapHash, Partitions: doc.Partitions, Replicas: doc.Replicas, SeenBy: doc.Node,
-		Healthy: health.Healthy, At: health.At, Findings: health.Findings, Settled: isSettled(doc),
+		Healthy: health.Healthy, At: health.At, Findings: health.Findings, InSync: isSettled(doc),
 		Members: make([]statusMember, len(members)), cluster: doc,
 	}
 	total, sum := 0, 0
@@ -238,7 +238,7 @@ func newStatusDoc(doc *client.Cluster, health *client.Health) statusDoc {
 			s.Members[i].OwnedPercent = float64(perMille(sum, total)-before) / 10
 		}
 		s.Members[i].Alive = health.IsUp(m.Name)
-		s.Settled = s.Settled && m.Alive && health.IsUp(m.Name) && breakerState(m.Peer) != breakerOpen
+		s.InSync = s.InSync && m.Alive && health.IsUp(m.Name) && breakerState(m.Peer) != breakerOpen
 	}
 	return s
 }
@@ -287,10 +287,10 @@ func (a *app) printStatus(s *statusDoc) error {
 		if m.Draining {
 			state += ",draining"
 		}
-		if m.Answered {
+		if m.Responded {
 			hints = strconv.FormatInt(m.Hints, 10)
 		}
-		t.add(color, m.Name, state, yesNo(m.Alive), requestsCell(breakerState(m.Peer)), strconv.Itoa(m.Settled), fmt.Sprintf("%.1f", m.OwnedPercent),
+		t.add(color, m.Name, state, yesNo(m.Alive), requestsCell(breakerState(m.Peer)), strconv.Itoa(m.InSync), fmt.Sprintf("%.1f", m.OwnedPercent),
 			strconv.Itoa(m.Pending), hints, orDash(m.Zone), m.HTTP)
 	}
 	if err := a.printTable(t); err != nil {

@@ -29,7 +29,7 @@ off. Your progress is saved in starling/tour in your user configuration director
 			if dir, err := os.UserConfigDir(); err == nil {
 				g.Bookmark = filepath.Join(dir, "starling", "tour")
 			}
-			from := tour.Bookmarked(g.Bookmark)
+			from := tour.ReadBookmark(g.Bookmark)
 			if list {
 				for _, l := range tour.Lessons() {
 					if l.Number == from.Lesson.Number {
@@ -44,7 +44,7 @@ off. Your progress is saved in starling/tour in your user configuration director
 				if !ok {
 					return usagef("unknown lesson %q: use --list to see the lessons", args[0])
 				}
-				from = tour.Place{Lesson: l}
+				from = tour.Position{Lesson: l}
 			}
 			return withConsole(cmd.Context(), func(ctx context.Context, console *demo.Console) error {
 				g.Console = console

@@ -60,13 +60,13 @@ func (a *app) notePending(s client.Propagation) {
 
 // revoke removes the user, token or certificate id by invoking call, and prints message on success.
 func (a *app) revoke(ctx context.Context, call func(*client.Client, context.Context, string) (*client.Propagation, error), id, message string) error {
-	spread, err := callNode(ctx, a, func(c *client.Client, ctx context.Context) (*client.Propagation, error) { return call(c, ctx, id) })
+	propagation, err := callNode(ctx, a, func(c *client.Client, ctx context.Context) (*client.Propagation, error) { return call(c, ctx, id) })
 	if err != nil {
 		return err
 	}
-	defer a.notePending(*spread)
+	defer a.notePending(*propagation)
 	if a.output == outputJSON {
-		return a.printJSON(spread)
+		return a.printJSON(propagation)
 	}
 	return a.printLine(plain, "%s", message)
 }

@@ -147,7 +147,7 @@ func (w *watch) recordChanges(s *statusDoc, timestamp string) (text lines) {
 		}
 	}
 	for _, m := range sortedByName(s.cluster.Members) {
-		if !slices.ContainsFunc(last.cluster.Members, func(was client.Member) bool { return was.ID == m.ID && was.State == m.State }) {
+		if !slices.ContainsFunc(last.cluster.Members, func(previous client.Member) bool { return previous.ID == m.ID && previous.State == m.State }) {
 			text.add(plain, "%s %s is now %s", timestamp, m.Name, m.State)
 		}
 	}

@@ -10,8 +10,8 @@ import (
 	"starling/client"
 )
 
-// filled is a member that is being filled.
-func filled(pending int, done, total int64) client.Member {
+// bootstrappingMember returns a member that is receiving partitions.
+func bootstrappingMember(pending int, done, total int64) client.Member {
 	m := client.Member{Name: "n6", ID: "06", State: stateJoining, Alive: true, Pending: pending}
 	if total > 0 {
 		m.Transfer = &client.Transfer{Pending: pending, BytesDone: done, BytesTotal: total}
@@ -22,29 +22,29 @@ func filled(pending int, done, total int64) client.Member {
 func TestWatchBootstrappingMember(t *testing.T) {
 	const mib = 1 << 20
 	w, now := newWatch(), time.Date(2026, 3, 1, 12, 0, 0, 0, time.UTC)
-	stopped := filled(10, 60*mib, 100*mib)
+	stopped := bootstrappingMember(10, 60*mib, 100*mib)
 	stopped.Alive = false
 	for _, step := range []struct {
 		member client.Member
 		want   string
 	}{
-		{filled(40, 0, 0), "[------------------------]   0% n6 is bootstrapping: 40 partitions to go"},
-		{filled(30, 0, 0), "[######------------------]  25% n6 is bootstrapping: 30 partitions to go"},
-		{filled(30, 20*mib, 100*mib), "[####--------------------]  20% n6 is bootstrapping: 20.0 MiB of 100.0 MiB, 30 partitions to go"},
-		{filled(20, 40*mib, 100*mib), "[#########---------------]  40% n6 is bootstrapping: 40.0 MiB of 100.0 MiB, 20 partitions to go, 20.0 MiB/s, about 3 s left"},
+		{bootstrappingMember(40, 0, 0), "[------------------------]   0% n6 is bootstrapping: 40 partitions to go"},
+		{bootstrappingMember(30, 0, 0), "[######------------------]  25% n6 is bootstrapping: 30 partitions to go"},
+		{bootstrappingMember(30, 20*mib, 100*mib), "[####--------------------]  20% n6 is bootstrapping: 20.0 MiB of 100.0 MiB, 30 partitions to go"},
+		{bootstrappingMember(20, 40*mib, 100*mib), "[#########---------------]  40% n6 is bootstrapping: 40.0 MiB of 100.0 MiB, 20 partitions to go, 20.0 MiB/s, about 3 s left"},
 		{stopped, "[##############----------]  60% n6 is bootstrapping: 60.0 MiB of 100.0 MiB, 10 partitions to go, 20.0 MiB/s, about 2 s left, not alive"},
 		// It was restarted, and counts anew.
-		{filled(9, 5*mib, 40*mib), "[###---------------------]  12% n6 is bootstrapping: 5.0 MiB of 40.0 MiB, 9 partitions to go"},
-		{filled(1, 50*mib, 40*mib), "[########################] 100% n6 is bootstrapping: 50.0 MiB of 40.0 MiB, 1 partition to go, 45.0 MiB/s"},
+		{bootstrappingMember(9, 5*mib, 40*mib), "[###---------------------]  12% n6 is bootstrapping: 5.0 MiB of 40.0 MiB, 9 partitions to go"},
+		{bootstrappingMember(1, 50*mib, 40*mib), "[########################] 100% n6 is bootstrapping: 50.0 MiB of 40.0 MiB, 1 partition to go, 45.0 MiB/s"},
 	} {
 		now = now.Add(time.Second)
 		if got := w.update([]client.Member{step.member}, now); len(got) != 1 || got[0] != step.want {
 			t.Errorf("%q, want %q", got, step.want)
 		}
 	}
-	done, gone := filled(0, 0, 0), filled(1, 0, 0)
-	done.State, gone.State = stateActive, stateRemoved
-	if got := w.update([]client.Member{done, gone}, now); len(got) != 0 || len(w.transfers) != 0 {
+	done, removed := bootstrappingMember(0, 0, 0), bootstrappingMember(1, 0, 0)
+	done.State, removed.State = stateActive, stateRemoved
+	if got := w.update([]client.Member{done, removed}, now); len(got) != 0 || len(w.transfers) != 0 {
 		t.Errorf("when all is done: %q, %d followed", got, len(w.transfers))
 	}
 }
@@ -102,20 +102,20 @@ func TestIsSettled(t *testing.T) {
 	}
 }
 
-// watched is a fake node whose third member has so many pending partitions
-// in one answer after the other; below 0 there is none.
-func watched(t *testing.T, pending ...int) *fakeNode {
+// newWatchedNode returns a fake node whose third member has the given numbers of pending partitions
+// in successive responses. A negative number means that the node does not respond.
+func newWatchedNode(t *testing.T, pending ...int) *fakeNode {
 	f := newFakeNode(t)
-	asked := 0
+	requests := 0
 	f.docs["/v1/health"] = func(*http.Request) any {
-		if pending[min(asked, len(pending)-1)] == 0 {
+		if pending[min(requests, len(pending)-1)] == 0 {
 			return client.Health{Healthy: true}
 		}
 		return client.Health{Findings: []client.Finding{{Name: "DataMoving", Severity: client.Planned, Summary: "Data moves."}}}
 	}
 	f.docs["/v1/cluster"] = func(*http.Request) any {
-		at := min(asked, len(pending)-1)
-		asked++
+		at := min(requests, len(pending)-1)
+		requests++
 		if pending[at] < 0 {
 			return "not a cluster"
 		}
@@ -127,7 +127,7 @@ func watched(t *testing.T, pending ...int) *fakeNode {
 
 func TestStatusWatch(t *testing.T) {
 	watch := []string{"status", "--watch", "--interval", "100ms", "--until-settled"}
-	got := newCLI(t, watched(t, 4, -1, 1, 0).URL).run(watch...)
+	got := newCLI(t, newWatchedNode(t, 4, -1, 1, 0).URL).run(watch...)
 	blocks := strings.Split(got.out, "\n\n")
 	if got.code != exitDone || len(blocks) != 3 || strings.Contains(got.out, "\x1b") || !strings.Contains(got.err, "response is not from a Starling node") {
 		t.Fatalf("%+v", got)
@@ -137,7 +137,7 @@ func TestStatusWatch(t *testing.T) {
 			t.Errorf("block %d: %q, want %q in it", i, blocks[i], want)
 		}
 	}
-	got = newCLI(t, watched(t, 4, 0).URL).run(append(watch, "-o", "json")...)
+	got = newCLI(t, newWatchedNode(t, 4, 0).URL).run(append(watch, "-o", "json")...)
 	docs := json.NewDecoder(strings.NewReader(got.out))
 	for _, healthy := range []bool{false, true} {
 		var doc statusDoc
@@ -151,11 +151,11 @@ func TestStatusWatch(t *testing.T) {
 }
 
 func TestStatusWatchExitConditions(t *testing.T) {
-	got := newCLI(t, watched(t, 0).URL).run("status", "--watch", "--interval", "100ms", "--timeout", "350ms")
+	got := newCLI(t, newWatchedNode(t, 0).URL).run("status", "--watch", "--interval", "100ms", "--timeout", "350ms")
 	if got.code != exitDone || got.err != "" || strings.Count(got.out, "healthy: 8 partitions") != 1 {
 		t.Errorf("a watch of what does not move: %+v", got)
 	}
-	if got := newCLI(t, watched(t, 4).URL).run("status", "--watch", "--until-settled", "--timeout", "30ms"); got.code != exitFailed || !strings.Contains(got.err, "data is still being transferred") {
+	if got := newCLI(t, newWatchedNode(t, 4).URL).run("status", "--watch", "--until-settled", "--timeout", "30ms"); got.code != exitFailed || !strings.Contains(got.err, "data is still being transferred") {
 		t.Errorf("a watch until all is settled: %+v", got)
 	}
 }
@@ -170,7 +170,7 @@ func TestStatusShowsLeavingMember(t *testing.T) {
 }
 
 func TestWatchReportsChanges(t *testing.T) {
-	look := func(state string, alive bool) *statusDoc {
+	statusWith := func(state string, alive bool) *statusDoc {
 		health := healthOf([]map[string]any{{"name": "n3", "http": "", "state": state, "alive": alive}})
 		return new(newStatusDoc(&client.Cluster{Members: []client.Member{{Name: "n3", ID: "03", State: state}}}, health))
 	}
@@ -179,10 +179,10 @@ func TestWatchReportsChanges(t *testing.T) {
 		status *statusDoc
 		want   string
 	}{
-		{look(stateActive, true), ""},
-		{look(stateActive, false), "T began: n3 is down.;"},
-		{look(stateActive, false), ""},
-		{look(stateRemoved, false), "T resolved: “n3 is down.”;T n3 is now removed;"},
+		{statusWith(stateActive, true), ""},
+		{statusWith(stateActive, false), "T began: n3 is down.;"},
+		{statusWith(stateActive, false), ""},
+		{statusWith(stateRemoved, false), "T resolved: “n3 is down.”;T n3 is now removed;"},
 	} {
 		got := ""
 		for _, line := range w.recordChanges(step.status, "T") {

@@ -57,7 +57,7 @@ func TestRequestsOfAnySizeAreAdmittedInOrder(t *testing.T) {
 	})
 }
 
-func TestTheWaitAndTheQueueAreBounded(t *testing.T) {
+func TestWaitAndTheQueueAreBounded(t *testing.T) {
 	inBubble(t, func(t *testing.T, c *Controller) {
 		defer mustAdmit(t, c, 8*mib).Release()
 		expectRejection := func(ctx context.Context, timeout, after time.Duration) {
@@ -165,7 +165,7 @@ func TestOverloadKeepsGoodputAndBoundsLatency(t *testing.T) {
 	})
 }
 
-func TestHoldsCloseTheWindowAndHaveALimit(t *testing.T) {
+func TestHoldsBlockAdmissionAndAreBounded(t *testing.T) {
 	inBubble(t, func(t *testing.T, c *Controller) {
 		h := c.Hold()
 		if !h.TryAdd(15*mib) || !h.TryAdd(4*mib) || h.TryAdd(mib) || !h.TryAdd(smallBytes) {
@@ -181,7 +181,7 @@ func TestHoldsCloseTheWindowAndHaveALimit(t *testing.T) {
 	})
 }
 
-func TestTheEstimateFollowsTheRows(t *testing.T) {
+func TestRowSizeEstimateTracksObservedRows(t *testing.T) {
 	inBubble(t, func(t *testing.T, c *Controller) {
 		see := func(n, size int) {
 			h := c.Hold()
@@ -199,7 +199,7 @@ func TestTheEstimateFollowsTheRows(t *testing.T) {
 	})
 }
 
-func TestASlowClientIsCutOffOnlyWhenOthersWait(t *testing.T) {
+func TestSlowClientIsAbortedOnlyUnderContention(t *testing.T) {
 	inBubble(t, func(t *testing.T, c *Controller) {
 		slow := mustAdmit(t, c, 8*mib)
 		slow.Transfer(func() { time.Sleep(time.Minute) }, func() { t.Error("a client was cut off although nobody waited") })
@@ -221,7 +221,7 @@ func TestASlowClientIsCutOffOnlyWhenOthersWait(t *testing.T) {
 	})
 }
 
-func TestANilControllerAdmitsEverything(t *testing.T) {
+func TestNilControllerAdmitsEverything(t *testing.T) {
 	var c *Controller
 	defer mustAdmit(t, c, 1<<40).Release()
 	h := c.Hold()

@@ -127,9 +127,9 @@ func (c *Controller) isStalled() bool {
 
 // adjustWindow grows or shrinks the admission window based on the latency of a finished request.
 // c.mu must be held.
-func (c *Controller) adjustWindow(bytes int64, admittedAt time.Time, took time.Duration) {
+func (c *Controller) adjustWindow(bytes int64, admittedAt time.Time, elapsed time.Duration) {
 	switch {
-	case took <= c.opts.TargetLatency:
+	case elapsed <= c.opts.TargetLatency:
 		// Completing a full window of fast requests grows the window by a quarter of minWindow.
 		share := min(float64(bytes)/float64(c.window), 1)
 		c.window = min(c.window+1+int64(share*float64(c.minWindow)/4), c.maxWindow)

@@ -50,7 +50,7 @@ func (t *Ticket) Wait(ctx context.Context, n int64, timeout time.Duration) bool 
 	}
 	n = min(t.bytes+n, c.opts.Bytes)
 	var w *waiter
-	var place *list.Element
+	var elem *list.Element
 	c.mu.Lock()
 	c.used -= t.bytes
 	t.bytes = 0
@@ -61,10 +61,10 @@ func (t *Ticket) Wait(ctx context.Context, n int64, timeout time.Duration) bool 
 		c.take(n)
 	case t.wasAdmitted:
 		w = &waiter{n, make(chan struct{})}
-		place = c.waiters.PushFront(w)
+		elem = c.waiters.PushFront(w)
 	case c.waiters.Len() < c.opts.MaxWaiters:
 		w = &waiter{n, make(chan struct{})}
-		place = c.waiters.PushBack(w)
+		elem = c.waiters.PushBack(w)
 	default:
 		c.mu.Unlock()
 		return false
@@ -74,7 +74,7 @@ func (t *Ticket) Wait(ctx context.Context, n int64, timeout time.Duration) bool 
 	}
 	c.admitWaiters()
 	c.mu.Unlock()
-	if w != nil && !t.await(ctx, w, place, min(c.opts.MaxWait, timeout/2-t.Waited)) {
+	if w != nil && !t.await(ctx, w, elem, min(c.opts.MaxWait, timeout/2-t.Waited)) {
 		return false
 	}
 	t.bytes, t.wasAdmitted, t.admittedAt, t.transfers = n, true, time.Now(), 0
@@ -82,7 +82,7 @@ func (t *Ticket) Wait(ctx context.Context, n int64, timeout time.Duration) bool 
 }
 
 // await reports whether w is admitted within limit. If not, it removes w from the queue.
-func (t *Ticket) await(ctx context.Context, w *waiter, place *list.Element, limit time.Duration) bool {
+func (t *Ticket) await(ctx context.Context, w *waiter, elem *list.Element, limit time.Duration) bool {
 	defer func(began time.Time) { t.Waited += time.Since(began) }(time.Now())
 	timer := time.NewTimer(limit)
 	defer timer.Stop()
@@ -98,7 +98,7 @@ func (t *Ticket) await(ctx context.Context, w *waiter, place *list.Element, limi
 	case <-w.admitted:
 		return true
 	default:
-		t.c.waiters.Remove(place)
+		t.c.waiters.Remove(elem)
 		return false
 	}
 }

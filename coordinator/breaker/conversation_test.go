@@ -38,7 +38,7 @@ func (k *talk) say(t *testing.T, now time.Time, words []string) string {
 		}
 		k.peer.End(now, Read, now.Sub(k.began[words[1]]), o)
 	case "probed":
-		k.peer.Probed(now, now.Sub(k.probed), has("ok"))
+		k.peer.RecordProbe(now, now.Sub(k.probed), has("ok"))
 	case "usable":
 		return choose(k.peer.Usable(now, !has("dead")), "yes", "no")
 	case "probe":

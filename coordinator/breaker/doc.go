@@ -9,7 +9,7 @@
 //   - [Peer] and [Budget] have no internal lock, so callers must serialize access.
 //   - Every [Peer.Begin] must be followed by one [Peer.End], with took set to the time between the
 //     two. Calls to an unusable peer are allowed, and are reported in the same way.
-//   - Every [Peer.ProbeDue] that returns true must be followed by one [Peer.Probed], within a
+//   - Every [Peer.ProbeDue] that returns true must be followed by one [Peer.RecordProbe], within a
 //     timeout that the caller chooses (about a second).
 //   - Time must not go backwards, apart from the jitter between goroutines that read the clock
 //     before acquiring the caller's lock.
@@ -39,13 +39,13 @@
 //     through a response to a real call. A peer that responds to nothing but pings therefore gets
 //     one trial at a time, with a backoff that grows to [Config.MaxBackoff].
 //  4. The backoff resets to [Config.FirstProbe] only after the breaker has been continuously closed
-//     for [Config.Steady].
+//     for [Config.BackoffResetAfter].
 //  5. At most one probe is in flight. An open breaker always has a probe in flight or due within
 //     MaxBackoff, so recovery is detected without client traffic.
 //  6. A call that the caller canceled or timed out never counts as a response. It can raise the
 //     latency estimates, but not lower them.
-//  7. An estimate that has had no sample for [Config.Stale] decays towards zero, so that a formerly
-//     slow peer is eventually tried again.
+//  7. An estimate that has had no sample for [Config.DecayAfter] decays towards zero, so that a
+//     formerly slow peer is eventually tried again.
 //  8. A [Budget] never allows more hedges than its share of the reads plus its burst.
 //
 // The circuit breaker follows Nygard, "Release It!" (2007). Ranking peers by latency times load is

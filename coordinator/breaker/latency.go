@@ -15,19 +15,19 @@ type latency struct {
 }
 
 // estimate returns the moving average in seconds. It decays once there has been no sample for
-// Config.Stale.
+// Config.DecayAfter.
 func (l *latency) estimate(now time.Time) float64 {
-	return l.mean * decayFactor(now.Sub(l.updatedAt)-l.cfg.Stale, l.cfg.HalfLife)
+	return l.mean * decayFactor(now.Sub(l.updatedAt)-l.cfg.DecayAfter, l.cfg.HalfLife)
 }
 
 // sample records the latency of a successful call.
-func (l *latency) sample(now time.Time, took time.Duration) {
-	l.average(now, took)
-	l.hist.add(now, took, l.cfg.SampleHalfLife)
+func (l *latency) sample(now time.Time, elapsed time.Duration) {
+	l.average(now, elapsed)
+	l.hist.add(now, elapsed, l.cfg.SampleHalfLife)
 }
 
 // average adds a sample to the moving average.
-func (l *latency) average(now time.Time, took time.Duration) {
+func (l *latency) average(now time.Time, elapsed time.Duration) {
 	old := l.estimate(now)
 	// Increase the weight of the sample by the amount that the old estimate has decayed, so that a
 	// single response restores the estimate for a peer that has been idle.
@@ -37,30 +37,30 @@ func (l *latency) average(now time.Time, took time.Duration) {
 	} else {
 		weight = 1
 	}
-	l.mean = old + weight*(took.Seconds()-old)
+	l.mean = old + weight*(elapsed.Seconds()-old)
 	l.updatedAt = now
 }
 
-// sampleLowerBound records a call that the caller abandoned after took. The real latency is at
+// sampleLowerBound records a call that the caller abandoned after elapsed. The real latency is at
 // least that long.
-func (l *latency) sampleLowerBound(now time.Time, took time.Duration) {
-	if took.Seconds() <= l.estimate(now) {
+func (l *latency) sampleLowerBound(now time.Time, elapsed time.Duration) {
+	if elapsed.Seconds() <= l.estimate(now) {
 		return
 	}
-	l.average(now, took)
+	l.average(now, elapsed)
 	// A hedged read is abandoned shortly after the 95th percentile. Omitting such reads would cut
 	// the tail off the histogram, so each hedge would make the next one fire sooner. Recording them
 	// in their own bucket would let the percentile fall by chance but never rise, so they go in the
 	// next bucket up.
-	l.hist.add(now, time.Duration(min(float64(took)*growth, float64(math.MaxInt64/2))), l.cfg.SampleHalfLife)
+	l.hist.add(now, time.Duration(min(float64(elapsed)*growth, float64(math.MaxInt64/2))), l.cfg.SampleHalfLife)
 }
 
 // sampleRejection records an overload rejection. A fast rejection does not indicate a fast peer, so
 // it does not lower the estimate.
-func (l *latency) sampleRejection(now time.Time, took time.Duration) {
+func (l *latency) sampleRejection(now time.Time, elapsed time.Duration) {
 	if l.mean == 0 {
 		// With an estimate of zero, the overloaded peer would remain the cheapest.
-		l.mean = took.Seconds()
+		l.mean = elapsed.Seconds()
 	}
 	l.updatedAt = now
 }
@@ -97,18 +97,18 @@ type histogram struct {
 // samples to rounding, and eventually overflow.
 const maxRise = 30
 
-func (h *histogram) add(now time.Time, took, halving time.Duration) {
-	if now.Sub(h.zero) > maxRise*halving {
-		h.rebase(now, halving)
+func (h *histogram) add(now time.Time, elapsed, halfLife time.Duration) {
+	if now.Sub(h.zero) > maxRise*halfLife {
+		h.rebase(now, halfLife)
 	}
-	w := 1 / decayFactor(now.Sub(h.zero), halving)
-	h.counts[bucketOf(took)] += w
+	w := 1 / decayFactor(now.Sub(h.zero), halfLife)
+	h.counts[bucketOf(elapsed)] += w
 	h.sum += w
 }
 
 // rebase rescales the counts so that a sample taken now has weight 1.
-func (h *histogram) rebase(now time.Time, halving time.Duration) {
-	f := decayFactor(now.Sub(h.zero), halving)
+func (h *histogram) rebase(now time.Time, halfLife time.Duration) {
+	f := decayFactor(now.Sub(h.zero), halfLife)
 	h.zero, h.sum = now, 0
 	for i := range h.counts {
 		h.counts[i] *= f
@@ -117,8 +117,8 @@ func (h *histogram) rebase(now time.Time, halving time.Duration) {
 }
 
 // total returns the number of samples, weighted by age.
-func (h *histogram) total(now time.Time, halving time.Duration) float64 {
-	return h.sum * decayFactor(now.Sub(h.zero), halving)
+func (h *histogram) total(now time.Time, halfLife time.Duration) float64 {
+	return h.sum * decayFactor(now.Sub(h.zero), halfLife)
 }
 
 // quantile returns the midpoint of the bucket that contains the q-quantile, or 0 if there are no
@@ -133,11 +133,11 @@ func (h *histogram) quantile(q float64) time.Duration {
 	return 0
 }
 
-func bucketOf(took time.Duration) int {
-	if took <= minLatency {
+func bucketOf(elapsed time.Duration) int {
+	if elapsed <= minLatency {
 		return 0
 	}
-	i := int(math.Ceil(math.Log(float64(took)/float64(minLatency)) / logGrowth))
+	i := int(math.Ceil(math.Log(float64(elapsed)/float64(minLatency)) / logGrowth))
 	return min(i, numBuckets-1)
 }
 

@@ -36,7 +36,7 @@ func (d *dumb) p95(now time.Time) (p time.Duration, total float64) {
 	return 0, total
 }
 
-func TestP95AgainstTheDefinition(t *testing.T) {
+func TestP95MatchesExactPercentile(t *testing.T) {
 	compared := 0
 	for seed := range uint64(40) {
 		r := rand.New(rand.NewPCG(seed, 3))
@@ -241,7 +241,7 @@ func TestHedgingDoesNotLowerPercentile(t *testing.T) {
 	}
 }
 
-func TestTimesThatRunBackwards(t *testing.T) {
+func TestNonMonotonicTimes(t *testing.T) {
 	p := New(Config{})
 	answer(p, epoch, Read, time.Millisecond)
 	answer(p, epoch.Add(-time.Millisecond), Read, time.Millisecond)

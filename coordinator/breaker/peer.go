@@ -48,23 +48,23 @@ func (p *Peer) Begin(now time.Time) {
 	p.breaker.begin()
 }
 
-// End records the outcome of a call that started took before now.
-func (p *Peer) End(now time.Time, c Class, took time.Duration, o Outcome) {
-	took = max(took, 0)
+// End records the outcome of a call that ran for elapsed and ended now.
+func (p *Peer) End(now time.Time, c Class, elapsed time.Duration, o Outcome) {
+	elapsed = max(elapsed, 0)
 	p.inFlight = max(p.inFlight-1, 0)
-	if !now.Add(-took).Before(p.burstAt) {
+	if !now.Add(-elapsed).Before(p.burstAt) {
 		p.burst = max(p.burst-1, 0)
 	}
-	p.breaker.end(now, now.Add(-took), o, p.inFlight)
+	p.breaker.end(now, now.Add(-elapsed), o, p.inFlight)
 	switch o {
 	case OK:
-		p.latency[c].sample(now, took)
+		p.latency[c].sample(now, elapsed)
 	case Busy:
-		p.latency[c].sampleRejection(now, took)
+		p.latency[c].sampleRejection(now, elapsed)
 		p.busy = min(p.penalty(now)+p.cfg.BusyPenalty, p.cfg.MaxBusy)
 		p.busyAt = now
 	case Expired:
-		p.latency[c].sampleLowerBound(now, took)
+		p.latency[c].sampleLowerBound(now, elapsed)
 	}
 }
 
@@ -73,20 +73,21 @@ func (p *Peer) Breaker() State { return p.breaker.state }
 
 // Usable reports whether to send the peer a call now. alive is the failure detector's result.
 //
-// A closed breaker allows calls if alive is true or the peer has responded within [Config.Fresh]. A
-// half-open breaker allows one call at a time, and an open breaker allows none.
+// A closed breaker allows calls if alive is true or the peer has responded within
+// [Config.ResponseTrustPeriod]. A half-open breaker allows one call at a time, and an open breaker
+// allows none.
 func (p *Peer) Usable(now time.Time, alive bool) bool { return p.breaker.usable(now, alive) }
 
 // ProbeDue reports whether to ping the peer now. With an open breaker, a ping is due when the
 // backoff has passed or the failure detector has just seen the peer return. With a closed breaker,
 // it is due if the peer is not usable. After returning true, ProbeDue returns false until
-// [Peer.Probed] is called.
+// [Peer.RecordProbe] is called.
 func (p *Peer) ProbeDue(now time.Time, alive bool) bool { return p.breaker.probeDue(now, alive) }
 
-// Probed records the result of a ping that was sent took before now. ok is true if the peer
+// RecordProbe records the result of a ping whose round trip took elapsed. ok is true if the peer
 // responded.
-func (p *Peer) Probed(now time.Time, took time.Duration, ok bool) {
-	p.breaker.probed(now, now.Add(-max(took, 0)), ok)
+func (p *Peer) RecordProbe(now time.Time, elapsed time.Duration, ok bool) {
+	p.breaker.recordProbe(now, now.Add(-max(elapsed, 0)), ok)
 }
 
 // Cost returns a value for ranking peers, where lower is better. It is the estimated latency of
@@ -181,15 +182,15 @@ const (
 
 // Config holds the thresholds of a [Peer]. Fields that are not positive take their default values.
 type Config struct {
-	// Fresh is how long a response from the peer overrides the failure detector. The default is 2
-	// s.
-	Fresh time.Duration
+	// ResponseTrustPeriod is how long a response from the peer overrides the failure detector. The
+	// default is 2 s.
+	ResponseTrustPeriod time.Duration
 	// FirstProbe is the delay from the opening of a breaker to its first probe (default 50 ms). The
 	// delay doubles up to MaxBackoff (default 1 s).
 	FirstProbe, MaxBackoff time.Duration
-	// Steady is how long a breaker must stay closed for its backoff to reset to FirstProbe. The
-	// default is 5 s.
-	Steady time.Duration
+	// BackoffResetAfter is how long a breaker must stay closed for its backoff to reset to
+	// FirstProbe. The default is 5 s.
+	BackoffResetAfter time.Duration
 	// ExpiredTrials is the number of consecutive expired trial calls that reopen a half-open
 	// breaker (default 3). A trial abandoned in less than MinTrialTime (default 100 ms) does not
 	// count, because the quorum may simply have been reached without it.
@@ -198,9 +199,9 @@ type Config struct {
 	// Weight is the weight of a new sample in the moving average of latency, in (0, 1]. The default
 	// is 0.2.
 	Weight float64
-	// After Stale without a sample (default 2 s), a latency estimate starts to decay with the
+	// After DecayAfter without a sample (default 2 s), a latency estimate starts to decay with the
 	// half-life HalfLife (default 1 s).
-	Stale, HalfLife time.Duration
+	DecayAfter, HalfLife time.Duration
 	// BusyPenalty is the load that one Busy response adds, in units of calls in flight (default 4).
 	// The total penalty is capped at MaxBusy (default 64), and decays with the half-life
 	// BusyHalfLife (default 1 s).
@@ -213,14 +214,14 @@ type Config struct {
 }
 
 func (c Config) withDefaults() Config {
-	setDefault(&c.Fresh, 2*time.Second)
+	setDefault(&c.ResponseTrustPeriod, 2*time.Second)
 	setDefault(&c.FirstProbe, 50*time.Millisecond)
 	setDefault(&c.MaxBackoff, time.Second)
-	setDefault(&c.Steady, 5*time.Second)
+	setDefault(&c.BackoffResetAfter, 5*time.Second)
 	setDefault(&c.ExpiredTrials, 3)
 	setDefault(&c.MinTrialTime, 100*time.Millisecond)
 	setDefault(&c.Weight, 0.2)
-	setDefault(&c.Stale, 2*time.Second)
+	setDefault(&c.DecayAfter, 2*time.Second)
 	setDefault(&c.HalfLife, time.Second)
 	setDefault(&c.BusyPenalty, 4)
 	setDefault(&c.MaxBusy, 64)
@@ -273,7 +274,7 @@ func (b *breaker) usable(now time.Time, alive bool) bool {
 }
 
 func (b *breaker) respondedRecently(now time.Time) bool {
-	return !b.respondedAt.IsZero() && now.Sub(b.respondedAt) <= b.cfg.Fresh
+	return !b.respondedAt.IsZero() && now.Sub(b.respondedAt) <= b.cfg.ResponseTrustPeriod
 }
 
 func (b *breaker) begin() {
@@ -282,16 +283,16 @@ func (b *breaker) begin() {
 	}
 }
 
-// end records the outcome of a call that started at began. others is the number of calls still in
+// end records the outcome of a call that started at began. inFlight is the number of calls still in
 // flight.
-func (b *breaker) end(now, began time.Time, o Outcome, others int) {
+func (b *breaker) end(now, began time.Time, o Outcome, inFlight int) {
 	isCurrent := !began.Before(b.halfOpened)
 	if b.state == HalfOpen && isCurrent && b.trials > 0 {
 		b.trials--
 	}
 	// If a caller reports a wrong duration, the trial still ends with the last call in flight. A
 	// half-open peer must never stay unusable forever.
-	b.trials = min(b.trials, others)
+	b.trials = min(b.trials, inFlight)
 	switch o {
 	case OK, Busy:
 		b.respondedAt = now
@@ -318,9 +319,9 @@ func (b *breaker) trialExpired(now time.Time) {
 // probeDue reports whether to send a probe, and if so records it as in flight. The backoff ends
 // early when the failure detector sees the peer return.
 func (b *breaker) probeDue(now time.Time, alive bool) bool {
-	back := alive && b.wasDown
+	recovered := alive && b.wasDown
 	b.wasDown = !alive
-	due := b.state == Open && (back || !now.Before(b.probeAt)) || b.state == Closed && !b.usable(now, alive)
+	due := b.state == Open && (recovered || !now.Before(b.probeAt)) || b.state == Closed && !b.usable(now, alive)
 	if b.probing || !due {
 		return false
 	}
@@ -328,8 +329,8 @@ func (b *breaker) probeDue(now time.Time, alive bool) bool {
 	return true
 }
 
-// probed records the result of a probe that was sent at the given time.
-func (b *breaker) probed(now, sent time.Time, ok bool) {
+// recordProbe records the result of a probe that was sent at the given time.
+func (b *breaker) recordProbe(now, sent time.Time, ok bool) {
 	b.probing = false
 	if ok {
 		b.respondedAt = now
@@ -347,7 +348,7 @@ func (b *breaker) probed(now, sent time.Time, ok bool) {
 }
 
 func (b *breaker) open(now time.Time) {
-	if b.state == Closed && now.Sub(b.since) >= b.cfg.Steady {
+	if b.state == Closed && now.Sub(b.since) >= b.cfg.BackoffResetAfter {
 		b.openings = 0
 	}
 	b.enter(now, Open)

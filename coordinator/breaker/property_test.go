@@ -104,7 +104,7 @@ func (l *life) askProbe(alive bool) {
 
 func (l *life) probed(ok bool) {
 	before := l.state()
-	l.peer.Probed(l.now, l.now.Sub(l.probe), ok)
+	l.peer.RecordProbe(l.now, l.now.Sub(l.probe), ok)
 	old := before == Open && l.probe.Before(l.opened)
 	l.probe = time.Time{}
 	want := before
@@ -206,7 +206,7 @@ func TestPeerThatRespondsOnlyToPings(t *testing.T) {
 	p, trials, late := New(Config{}), 0, 0
 	for now := epoch; now.Before(epoch.Add(time.Minute)); now = now.Add(time.Millisecond) {
 		if p.ProbeDue(now, true) {
-			p.Probed(now, 0, true)
+			p.RecordProbe(now, 0, true)
 		}
 		if !p.Usable(now, true) {
 			continue
@@ -225,13 +225,13 @@ func TestPeerThatRespondsOnlyToPings(t *testing.T) {
 
 // A caller that says a call took longer than it did must not leave a
 // half-open peer unusable.
-func TestWrongTimesDoNotJamATrial(t *testing.T) {
+func TestWrongDurationDoesNotBlockHalfOpenPeer(t *testing.T) {
 	p := New(Config{})
 	p.Begin(epoch)
 	p.End(epoch, Read, 0, Lost)
 	at := epoch.Add(time.Second)
 	p.ProbeDue(at, true)
-	p.Probed(at, 0, true)
+	p.RecordProbe(at, 0, true)
 	p.Begin(at)
 	p.End(at.Add(time.Millisecond), Read, time.Hour, Expired)
 	if s := p.Snapshot(at).Breaker; s != HalfOpen || !p.Usable(at, true) {

@@ -61,7 +61,7 @@ func (d *Drainer) Run(ctx context.Context) error {
 	for {
 		d.forgetRemoved()
 		for _, t := range d.takeDueTargets() {
-			passes.Go(func() { d.pass(ctx, t) })
+			passes.Go(func() { d.runPass(ctx, t) })
 		}
 		select {
 		case <-ctx.Done():
@@ -113,10 +113,10 @@ func (d *Drainer) forgetRemoved() {
 
 // canSend reports whether the hints for a target can be delivered or moved now.
 func (d *Drainer) canSend(id ring.NodeID) bool {
-	return d.opts.Deliverer.Usable(id) || d.leaving()
+	return d.opts.Deliverer.Usable(id) || d.isLeaving()
 }
 
-func (d *Drainer) leaving() bool { return d.opts.Mover != nil && d.opts.Mover.Leaving() }
+func (d *Drainer) isLeaving() bool { return d.opts.Mover != nil && d.opts.Mover.Leaving() }
 
 func (d *Drainer) target(id ring.NodeID) *target {
 	d.mu.Lock()
@@ -204,8 +204,8 @@ type pass struct {
 
 // result is the outcome of one delivery.
 type result struct {
-	took time.Duration
-	err  error
+	elapsed time.Duration
+	err     error
 	// dropped is true if the hint was deleted. It is false after a successful delivery if the hint
 	// changed in the meantime.
 	dropped bool
@@ -215,8 +215,8 @@ type result struct {
 	dropErr error
 }
 
-// pass delivers the hints of a target, and returns once all its deliveries have finished.
-func (d *Drainer) pass(ctx context.Context, t *target) {
+// runPass delivers the hints of a target, and returns once all its deliveries have finished.
+func (d *Drainer) runPass(ctx context.Context, t *target) {
 	p := &pass{d: d, t: t, results: make(chan result, d.opts.MaxWindow)}
 	for h, err := range d.opts.Store.Hints(t.id, object.Ref{}) {
 		if err != nil {
@@ -256,7 +256,7 @@ func (p *pass) maxInFlight() int {
 // sent. A failed delivery ends the wait, so that the target's backoff starts at the time of the
 // failure.
 func (p *pass) waitForRate(ctx context.Context, bytes int64) bool {
-	return p.err == nil && throttle.WaitHandling(ctx, p.d.limiter, int(bytes), p.results, func(r result) error {
+	return p.err == nil && throttle.WaitWithEvents(ctx, p.d.limiter, int(bytes), p.results, func(r result) error {
 		p.handleResult(r)
 		return p.err
 	}) == nil
@@ -273,12 +273,12 @@ func (d *Drainer) deliver(ctx context.Context, h object.Hint) result {
 	ctx, cancel := context.WithTimeout(ctx, d.opts.Timeout)
 	defer cancel()
 	start := time.Now()
-	send, move := d.opts.Deliverer.Deliver, !d.opts.Deliverer.Usable(h.Target) && d.leaving()
+	send, move := d.opts.Deliverer.Deliver, !d.opts.Deliverer.Usable(h.Target) && d.isLeaving()
 	if move {
 		send = d.opts.Mover.Move
 	}
 	err := send(ctx, h.Target, h.Ref, h.Object)
-	r := result{took: time.Since(start), err: err, moved: move}
+	r := result{elapsed: time.Since(start), err: err, moved: move}
 	if err == nil {
 		r.dropped, r.dropErr = d.opts.Store.DropHint(h.Target, h.Ref, h.Object.Hash(h.Ref.Bucket, h.Ref.Key))
 		d.metrics.bytes.Add(float64(sizeOf(h)))
@@ -298,7 +298,7 @@ func (p *pass) handleResult(r result) {
 		p.fail(fmt.Errorf("hint: delete delivered hint: %w", r.dropErr))
 	case r.err == nil:
 		p.done++
-		p.t.window.onSuccess(now, r.took)
+		p.t.window.onSuccess(now, r.elapsed)
 		p.t.recordSuccess(r.dropped)
 		switch {
 		case !r.dropped:
@@ -310,7 +310,7 @@ func (p *pass) handleResult(r result) {
 		}
 	case errors.Is(r.err, rpc.ErrOverloaded):
 		m[busy].Add(1)
-		if !p.t.window.onOverload(now, r.took) {
+		if !p.t.window.onOverload(now, r.elapsed) {
 			p.fail(r.err)
 		}
 	default:
@@ -356,5 +356,5 @@ func (p *pass) finish(ctx context.Context) {
 // windowUnderPressure returns the limit on concurrent deliveries, scaled down according to the
 // client load. The result is at least 1.
 func windowUnderPressure(pressure float64, limit int) int {
-	return max(int(float64(limit)*throttle.Yielding(pressure)), 1)
+	return max(int(float64(limit)*throttle.YieldFactor(pressure)), 1)
 }

@@ -31,7 +31,7 @@ func TestDrainsEverything(t *testing.T) {
 	})
 }
 
-func TestHintsOfATargetGoInOrder(t *testing.T) {
+func TestHintsAreDeliveredInOrder(t *testing.T) {
 	inWorld(t, func(w *world) {
 		w.opts.MaxWindow = 1
 		w.hints(nodeID(1), 30, 10)
@@ -109,7 +109,7 @@ func TestTargetThatGoesDownEndsThePass(t *testing.T) {
 }
 
 // The holder stops in the middle, and a new one starts on the same disk.
-func TestHolderRestarts(t *testing.T) {
+func TestDeliveryResumesAfterRestart(t *testing.T) {
 	inWorld(t, func(w *world) {
 		w.hints(nodeID(1), 200, 100)
 		w.cluster.took = func(int, int) time.Duration { return 20 * time.Millisecond }
@@ -179,7 +179,7 @@ func TestHintChangedDuringDeliveryIsKept(t *testing.T) {
 	})
 }
 
-func TestHintsBehindTheCursorGoInTheNextPass(t *testing.T) {
+func TestHintsBeforeCursorAreDeliveredInNextPass(t *testing.T) {
 	inWorld(t, func(w *world) {
 		for n := range 20 {
 			w.hint(nodeID(1), 100+7*n, valued(t, 1, 10))

@@ -141,7 +141,7 @@ func TestHintIsKeptUntilMoveSucceeds(t *testing.T) {
 }
 
 // A target that comes back while hints move gets the rest itself.
-func TestATargetThatComesBackIsDeliveredTo(t *testing.T) {
+func TestRecoveredTargetReceivesHints(t *testing.T) {
 	inLeavingWorld(t, func(w *world, m *mover) {
 		m.leaving = true
 		m.during = func(n int, _ name) {

@@ -114,21 +114,23 @@ const (
 	baselinePeriod = 30 * time.Second
 )
 
-// window is the congestion window that limits concurrent deliveries to one target. It does not read
-// the clock. It adjusts once per round, which is as many responses as the window size, because any
-// single response may be slow.
+// window is the congestion window that limits concurrent deliveries to one target. Its size is
+// adjusted once per round rather than after each response, because a single slow response does not
+// indicate congestion. A round ends when the number of responses reaches the window size. The
+// caller supplies the current time.
 type window struct {
 	size, max int
-	// shrunk is when the window was last halved. Responses to earlier deliveries reflect the old
+	// shrunkAt is when the window was last halved. Responses to earlier deliveries reflect the old
 	// size and are ignored.
-	shrunk time.Time
+	shrunkAt time.Time
 	// responses counts the responses in this round, and sum is their total latency.
 	responses int
 	sum       time.Duration
 	// filled is true if a delivery had to wait for the window in this round.
 	filled bool
-	// lowest holds the lowest mean latency of any round in the current and in the previous
-	// baselinePeriod, or 0 if there was none.
+	// lowest holds two latencies, one for the current baselinePeriod and one for the previous
+	// period. Each is the lowest mean latency of any round in that period, or 0 if no round has
+	// finished.
 	lowest      [2]time.Duration
 	periodBegan time.Time
 }
@@ -136,12 +138,12 @@ type window struct {
 func newWindow(limit int) window { return window{size: min(firstWindow, limit), max: limit} }
 
 // onSuccess records the latency of a successful delivery.
-func (w *window) onSuccess(now time.Time, took time.Duration) {
-	if now.Add(-took).Before(w.shrunk) {
+func (w *window) onSuccess(now time.Time, elapsed time.Duration) {
+	if now.Add(-elapsed).Before(w.shrunkAt) {
 		return
 	}
 	w.responses++
-	w.sum += took
+	w.sum += elapsed
 	if w.responses < w.size {
 		return
 	}
@@ -157,8 +159,8 @@ func (w *window) onSuccess(now time.Time, took time.Duration) {
 
 // onOverload halves the window after the target rejected a delivery as overloaded. It returns false
 // if the window is already at its minimum, in which case the caller must back off.
-func (w *window) onOverload(now time.Time, took time.Duration) bool {
-	if now.Add(-took).Before(w.shrunk) {
+func (w *window) onOverload(now time.Time, elapsed time.Duration) bool {
+	if now.Add(-elapsed).Before(w.shrunkAt) {
 		return true
 	}
 	if w.size == 1 {
@@ -169,7 +171,7 @@ func (w *window) onOverload(now time.Time, took time.Duration) bool {
 }
 
 func (w *window) halve(now time.Time) {
-	w.size, w.shrunk = max(w.size/2, 1), now
+	w.size, w.shrunkAt = max(w.size/2, 1), now
 	w.newRound()
 }
 

@@ -28,7 +28,7 @@ type Get struct {
 	merged             object.Object
 	next               int // position in Order of the next node to query
 	received, owners   int // votes from all nodes, and from owners
-	ownersOut          int // owners that failed
+	ownersFailed       int // owners that failed
 	outstanding, extra int
 }
 
@@ -46,7 +46,7 @@ func NewGet(cfg GetConfig) *Get {
 func (g *Get) Extend(nodes []int) {
 	g.cfg.Order = append(g.cfg.Order, nodes...)
 	for range nodes {
-		g.state = append(g.state, unasked)
+		g.state = append(g.state, notSent)
 		g.copies = append(g.copies, object.Object{})
 	}
 }
@@ -54,18 +54,18 @@ func (g *Get) Extend(nodes []int) {
 // Next returns the next node to query, or false if no further request is needed or possible now.
 // Call it until it returns false, at the start and after every report.
 func (g *Get) Next() (int, bool) {
-	if g.next == len(g.cfg.Order) || g.outstanding >= g.wanted() {
+	if g.next == len(g.cfg.Order) || g.outstanding >= g.wantedRequests() {
 		return 0, false
 	}
 	i := g.cfg.Order[g.next]
 	g.next++
 	g.outstanding++
-	g.state[i] = asked
+	g.state[i] = inFlight
 	return i, true
 }
 
-// wanted returns the number of requests that should be outstanding.
-func (g *Get) wanted() int {
+// wantedRequests returns the number of requests that should be outstanding.
+func (g *Get) wantedRequests() int {
 	missing := max(g.cfg.R-g.received, g.cfg.PR-g.owners)
 	if missing > 0 {
 		return missing + g.extra
@@ -80,7 +80,7 @@ func (g *Get) wanted() int {
 // response from a fallback is not a vote, because a fallback receives only some writes.
 func (g *Get) Reply(i int, o object.Object) {
 	switch {
-	case g.state[i] != asked:
+	case g.state[i] != inFlight:
 		return
 	case !g.isOwner(i) && o.Absent():
 		g.finishRequest(i, failed)
@@ -102,12 +102,12 @@ func (g *Get) Reply(i int, o object.Object) {
 
 // Fail records that the request to node i failed.
 func (g *Get) Fail(i int) {
-	if g.state[i] != asked {
+	if g.state[i] != inFlight {
 		return
 	}
 	g.finishRequest(i, failed)
 	if g.isOwner(i) {
-		g.ownersOut++
+		g.ownersFailed++
 	}
 }
 
@@ -133,15 +133,15 @@ func (g *Get) isOwner(i int) bool { return i < g.cfg.Owners }
 
 // Status returns Done, Impossible or NotVisible once the get is decided, and Waiting until then.
 func (g *Get) Status() Status {
-	left := g.outstanding + len(g.cfg.Order) - g.next
+	remaining := g.outstanding + len(g.cfg.Order) - g.next
 	switch {
-	case g.received+left < g.cfg.R, g.cfg.Owners-g.ownersOut < g.cfg.PR:
+	case g.received+remaining < g.cfg.R, g.cfg.Owners-g.ownersFailed < g.cfg.PR:
 		return Impossible
 	case g.received < g.cfg.R, g.owners < g.cfg.PR:
 		return Waiting
 	case g.coversSession():
 		return Done
-	case left == 0:
+	case remaining == 0:
 		return NotVisible
 	default:
 		return Waiting
@@ -180,6 +180,17 @@ func (g *Get) UpToDate() (n int) {
 		}
 	}
 	return n
+}
+
+// Responders returns the nodes whose responses were merged.
+func (g *Get) Responders() []int {
+	var nodes []int
+	for i, s := range g.state {
+		if s == acked {
+			nodes = append(nodes, i)
+		}
+	}
+	return nodes
 }
 
 // Stale returns the owners whose response lacked part of the merged object, in the order in which

@@ -23,33 +23,33 @@ type PutConfig struct {
 
 // Put decides when a put can be acknowledged. Create one with [NewPut].
 type Put struct {
-	cfg      PutConfig
-	state    []replicaState
-	hints    []hintState
-	acks     int // acknowledgements from all replicas
-	hinted   int // replicas that did not acknowledge and have a hint that counts
-	ownerOut int // owners that failed
-	ownerAck int
-	excused  []bool
-	status   Status
+	cfg          PutConfig
+	state        []replicaState
+	hints        []hintState
+	acks         int // acknowledgements from all replicas
+	hinted       int // replicas that did not acknowledge and have a hint that counts
+	ownersFailed int // owners that failed
+	ownersAcked  int
+	hintSkipped  []bool
+	status       Status
 }
 
 // hintState is the state of the hint for one replica.
 type hintState uint8
 
 const (
-	noHint   hintState = iota // no outcome has been reported
-	counted                   // stored on a node that holds no other copy of the put
-	kept                      // stored on a node that has already voted
-	hintless                  // no node accepted it
+	hintPending     hintState = iota // no outcome has been reported
+	hintCounted                      // stored on a node that holds no other copy of the put
+	hintWithoutVote                  // stored on a node that has already voted
+	hintFailed                       // no node accepted it
 )
 
 // NewPut returns the state machine for a put that is sent to all its replicas at once.
 func NewPut(cfg PutConfig) *Put {
 	n := cfg.Owners + cfg.Extra
-	p := &Put{cfg: cfg, state: make([]replicaState, n), hints: make([]hintState, n), excused: make([]bool, n)}
+	p := &Put{cfg: cfg, state: make([]replicaState, n), hints: make([]hintState, n), hintSkipped: make([]bool, n)}
 	for i := range p.state {
-		p.state[i] = asked
+		p.state[i] = inFlight
 	}
 	p.decide()
 	return p
@@ -70,8 +70,8 @@ func (p *Put) Received() int {
 // Shortfall returns the votes that an unfinished put required and received. If it has enough votes
 // but too few from owners, the counts refer to PW.
 func (p *Put) Shortfall() (required, received int) {
-	if p.Received() >= p.Required() && p.ownerAck < p.cfg.PW {
-		return p.cfg.PW, p.ownerAck
+	if p.Received() >= p.Required() && p.ownersAcked < p.cfg.PW {
+		return p.cfg.PW, p.ownersAcked
 	}
 	return p.Required(), p.Received()
 }
@@ -85,33 +85,33 @@ func (p *Put) Failed(i int) bool { return p.state[i] == failed }
 // Hinted reports whether a hint is kept for replica i, which has not
 // acknowledged.
 func (p *Put) Hinted(i int) bool {
-	return p.state[i] != acked && (p.hints[i] == counted || p.hints[i] == kept)
+	return p.state[i] != acked && (p.hints[i] == hintCounted || p.hints[i] == hintWithoutVote)
 }
 
 // Ack records that replica i has stored the write durably.
 func (p *Put) Ack(i int) {
-	if p.state[i] != asked {
+	if p.state[i] != inFlight {
 		return
 	}
 	p.state[i] = acked
 	p.acks++
-	if p.hints[i] == counted {
+	if p.hints[i] == hintCounted {
 		p.hinted--
 	}
 	if p.isOwner(i) {
-		p.ownerAck++
+		p.ownersAcked++
 	}
 	p.decide()
 }
 
 // Fail records that replica i will not acknowledge the write.
 func (p *Put) Fail(i int) {
-	if p.state[i] != asked {
+	if p.state[i] != inFlight {
 		return
 	}
 	p.state[i] = failed
 	if p.isOwner(i) {
-		p.ownerOut++
+		p.ownersFailed++
 	}
 	p.decide()
 }
@@ -119,17 +119,17 @@ func (p *Put) Fail(i int) {
 // SkipHint records that replica i failed because it uses a different ring, so no hint will be
 // stored for it and the put need not wait for one.
 func (p *Put) SkipHint(i int) {
-	p.excused[i] = true
+	p.hintSkipped[i] = true
 	p.decide()
 }
 
 // Hint records that a hint for replica i is durable on a node that holds no other copy of this put.
 // In a sloppy put it counts as a vote.
 func (p *Put) Hint(i int) {
-	if p.hints[i] != noHint {
+	if p.hints[i] != hintPending {
 		return
 	}
-	p.hints[i] = counted
+	p.hints[i] = hintCounted
 	if p.state[i] != acked {
 		p.hinted++
 	}
@@ -139,8 +139,8 @@ func (p *Put) Hint(i int) {
 // HintWithoutVote records that a hint for replica i is durable on a node that has already voted, as
 // a replica or with another hint.
 func (p *Put) HintWithoutVote(i int) {
-	if p.hints[i] == noHint {
-		p.hints[i] = kept
+	if p.hints[i] == hintPending {
+		p.hints[i] = hintWithoutVote
 	}
 	p.decide()
 }
@@ -148,8 +148,8 @@ func (p *Put) HintWithoutVote(i int) {
 // NoHint records that no node stored a hint for replica i. The put can still succeed if it has
 // enough other votes.
 func (p *Put) NoHint(i int) {
-	if p.hints[i] == noHint {
-		p.hints[i] = hintless
+	if p.hints[i] == hintPending {
+		p.hints[i] = hintFailed
 	}
 	p.decide()
 }
@@ -160,7 +160,7 @@ func (p *Put) Status() Status { return p.status }
 // HasOutstanding reports whether the outcome of any replica, or of the hint for a failed replica,
 // has yet to be reported.
 func (p *Put) HasOutstanding() bool {
-	return slices.Contains(p.state, asked) || p.awaitsHint()
+	return slices.Contains(p.state, inFlight) || p.awaitsHint()
 }
 
 // decide updates the status, unless the put is already decided. Later reports are recorded but do
@@ -168,19 +168,19 @@ func (p *Put) HasOutstanding() bool {
 func (p *Put) decide() {
 	switch {
 	case p.status != Waiting:
-	case p.selfFailed(), p.possible() < p.Required(), p.cfg.Owners-p.ownerOut < p.cfg.PW:
+	case p.selfFailed(), p.possibleVotes() < p.Required(), p.cfg.Owners-p.ownersFailed < p.cfg.PW:
 		p.status = Impossible
-	case p.selfDone() && p.Received() >= p.Required() && p.ownerAck >= p.cfg.PW && !p.awaitsHint():
+	case p.selfDone() && p.Received() >= p.Required() && p.ownersAcked >= p.cfg.PW && !p.awaitsHint():
 		p.status = Done
 	}
 }
 
-// possible returns the number of votes that have arrived or may still arrive.
-func (p *Put) possible() int {
+// possibleVotes returns the number of votes that have arrived or may still arrive.
+func (p *Put) possibleVotes() int {
 	n := 0
 	for i, s := range p.state {
-		mayHint := p.cfg.Hints && p.cfg.Sloppy && !p.excused[i] && p.hints[i] <= counted
-		if s == acked || s == asked || mayHint {
+		mayHint := p.cfg.Hints && p.cfg.Sloppy && !p.hintSkipped[i] && p.hints[i] <= hintCounted
+		if s == acked || s == inFlight || mayHint {
 			n++
 		}
 	}
@@ -193,7 +193,7 @@ func (p *Put) awaitsHint() bool {
 		return false
 	}
 	for i, s := range p.state {
-		if s == failed && p.hints[i] == noHint && !p.excused[i] {
+		if s == failed && p.hints[i] == hintPending && !p.hintSkipped[i] {
 			return true
 		}
 	}
@@ -202,14 +202,14 @@ func (p *Put) awaitsHint() bool {
 
 func (p *Put) selfDone() bool {
 	if p.cfg.Fallback {
-		return p.hints[p.cfg.Self] == counted
+		return p.hints[p.cfg.Self] == hintCounted
 	}
 	return p.state[p.cfg.Self] == acked
 }
 
 func (p *Put) selfFailed() bool {
 	if p.cfg.Fallback {
-		return p.hints[p.cfg.Self] == hintless
+		return p.hints[p.cfg.Self] == hintFailed
 	}
 	return p.state[p.cfg.Self] == failed
 }
@@ -238,8 +238,8 @@ func (v Status) String() string {
 type replicaState uint8
 
 const (
-	unasked replicaState = iota
-	asked
+	notSent replicaState = iota
+	inFlight
 	acked
 	failed
 )

@@ -174,7 +174,7 @@ func TestHintOnReplicaIsNotAVote(t *testing.T) {
 	wantPut(t, p, Impossible)
 }
 
-func TestAFallbackCoordinatesOnItsHint(t *testing.T) {
+func TestFallbackCoordinatorCountsItsOwnHint(t *testing.T) {
 	p := NewPut(PutConfig{Owners: 3, W: 1, Hints: true, Sloppy: true, Fallback: true})
 	for i := range 3 {
 		p.Fail(i)
@@ -196,7 +196,7 @@ func TestPutDoesNotWaitForSkippedHint(t *testing.T) {
 	wantPut(t, p, Done)
 }
 
-func TestALateAckReplacesTheHint(t *testing.T) {
+func TestLateAckReplacesTheHint(t *testing.T) {
 	p := NewPut(PutConfig{Owners: 3, W: 3, Hints: true, Sloppy: true})
 	p.Ack(0)
 	p.Hint(1)

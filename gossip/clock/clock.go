@@ -16,9 +16,9 @@ import (
 
 const (
 	// minInterval is the pause after a poll that left the wall clock unconfirmed. The pause doubles
-	// with every poll, up to intervalPerTen for each ten members.
-	minInterval    = 50 * time.Millisecond
-	intervalPerTen = 10 * time.Second
+	// with every poll, up to intervalPerTenPeers for each ten members.
+	minInterval         = 50 * time.Millisecond
+	intervalPerTenPeers = 10 * time.Second
 	// pollTimeout bounds a request. The error of a sample is at most half of its round trip.
 	pollTimeout = 2 * time.Second
 	// awaitTimeout is how long a request waits for the first poll of a node that has just started.
@@ -44,15 +44,15 @@ type Clock struct {
 	// polledWall is the origin of the wall clock at the last poll. It reveals jumps.
 	polledWall atomic.Int64
 	kick       chan struct{}
-	// everKnown is closed when the time is known for the first time.
-	everKnown chan struct{}
+	// timeKnown is closed when the time is known for the first time.
+	timeKnown chan struct{}
 	markKnown func()
 }
 
 // New returns a clock whose time is unknown until [Clock.Run] has polled the other members.
 func New(o Options) *Clock {
-	c := &Clock{opts: o, started: time.Now(), kick: make(chan struct{}, 1), everKnown: make(chan struct{})}
-	c.markKnown = sync.OnceFunc(func() { close(c.everKnown) })
+	c := &Clock{opts: o, started: time.Now(), kick: make(chan struct{}, 1), timeKnown: make(chan struct{})}
+	c.markKnown = sync.OnceFunc(func() { close(c.timeKnown) })
 	c.estimate.Store(&estimate{})
 	return c
 }
@@ -77,7 +77,7 @@ func (c *Clock) bounds() (earliest, latest time.Time) {
 		c.Kick()
 	}
 	e := *c.estimate.Load()
-	if e.basis == unknown || e.basis == alone || e.confirms(wall) {
+	if e.basis == unknown || e.basis == singleNode || e.confirms(wall) {
 		e.earliest, e.latest = wall, wall
 	}
 	return time.Unix(0, int64(e.earliest+uptime)), time.Unix(0, int64(e.latest+uptime))
@@ -92,7 +92,7 @@ func (e estimate) confirms(wall origin) bool {
 // Otherwise the error wraps [rpc.ErrNotReady], and says why the time is unknown.
 func (c *Clock) Check() error {
 	switch e := c.estimate.Load(); {
-	case e.known():
+	case e.isKnown():
 		return nil
 	case e.basis == disputed:
 		return fmt.Errorf("%w: the request depends on the time, and the reachable clocks differ by %v with no majority; synchronize the clocks",
@@ -105,11 +105,11 @@ func (c *Clock) Check() error {
 // Await is like [Clock.Check], but gives a node that has just started up to half a second to
 // complete its first poll.
 func (c *Clock) Await(ctx context.Context) error {
-	if c.estimate.Load().known() {
+	if c.estimate.Load().isKnown() {
 		return nil
 	}
 	c.Kick()
-	_ = sleep.OrWake(ctx, awaitTimeout, c.everKnown) // Check reports the outcome.
+	_ = sleep.OrWake(ctx, awaitTimeout, c.timeKnown) // Check reports the outcome.
 	return c.Check()
 }
 
@@ -123,10 +123,10 @@ func (c *Clock) TTLStart(ctx context.Context) (time.Time, error) {
 	return latest, nil
 }
 
-// Verified is like [Clock.Now], but returns the Unix epoch while the time is unknown. Background
+// VerifiedNow is like [Clock.Now], but returns the Unix epoch while the time is unknown. Background
 // work that deletes what is old enough then finds nothing to delete.
-func (c *Clock) Verified() time.Time {
-	if !c.estimate.Load().known() {
+func (c *Clock) VerifiedNow() time.Time {
+	if !c.estimate.Load().isKnown() {
 		return time.Unix(0, 0)
 	}
 	return c.Now()
@@ -153,10 +153,10 @@ func (c *Clock) Run(ctx context.Context) error {
 		if after != before {
 			c.logStatus(before, after)
 		}
-		longest := intervalPerTen * time.Duration(1+len(peers)/10)
-		pause := backoff.Exponential{First: 2 * minInterval, Max: longest}.Delay(polls)
+		maxInterval := intervalPerTenPeers * time.Duration(1+len(peers)/10)
+		pause := backoff.Exponential{First: 2 * minInterval, Max: maxInterval}.Delay(polls)
 		if after == usingWall && c.estimate.Load().basis == agreed || len(peers) == 0 {
-			pause = longest
+			pause = maxInterval
 		}
 		// The fixed part of the pause limits the rate of polls that requests can trigger.
 		if sleep.For(ctx, minInterval) != nil {
@@ -177,13 +177,13 @@ func (c *Clock) Run(ctx context.Context) error {
 func (c *Clock) poll(ctx context.Context, peers []ring.NodeID) {
 	ctx, cancel := context.WithTimeout(ctx, pollTimeout)
 	defer cancel()
-	own, _ := c.readWall()
-	c.polledWall.Store(int64(own))
+	local, _ := c.readWall()
+	c.polledWall.Store(int64(local))
 	responses := make(chan *sample, len(peers))
 	for _, id := range peers {
-		go func() { responses <- c.sample(ctx, id, own) }()
+		go func() { responses <- c.sample(ctx, id, local) }()
 	}
-	p := poll{members: len(peers) + 1, own: own}
+	p := poll{members: len(peers) + 1, local: local}
 	for range peers {
 		if s := <-responses; s != nil {
 			p.peers = append(p.peers, *s)
@@ -197,13 +197,13 @@ func (c *Clock) poll(ctx context.Context, peers []ring.NodeID) {
 func (c *Clock) update(p poll) {
 	e := c.estimate.Load().next(p)
 	c.estimate.Store(&e)
-	if e.known() {
+	if e.isKnown() {
 		c.markKnown()
 	}
 }
 
 // sample reads the clocks of one peer. It returns nil if the peer does not respond in time.
-func (c *Clock) sample(ctx context.Context, id ring.NodeID, own origin) *sample {
+func (c *Clock) sample(ctx context.Context, id ring.NodeID, local origin) *sample {
 	sent := time.Since(c.started)
 	r, err := timeMethod.Call(ctx, c.opts.Caller, id, struct{}{})
 	received := time.Since(c.started)
@@ -213,8 +213,8 @@ func (c *Clock) sample(ctx context.Context, id ring.NodeID, own origin) *sample 
 	// The peer read its clock at an unknown point of the round trip. If some point makes the two
 	// clocks equal, assume that they are. Otherwise assume the midpoint.
 	originOf := func(unixNanos int64) origin {
-		if at := origin(unixNanos) - own; sent <= at && at <= received {
-			return own
+		if at := origin(unixNanos) - local; sent <= at && at <= received {
+			return local
 		}
 		return origin(unixNanos) - (sent+received)/2
 	}
@@ -233,7 +233,7 @@ const (
 
 func (c *Clock) status() status {
 	switch e := c.estimate.Load(); {
-	case e.basis == alone, e.confirms(origin(c.polledWall.Load())):
+	case e.basis == singleNode, e.confirms(origin(c.polledWall.Load())):
 		return usingWall
 	case e.basis == agreed:
 		return corrected
@@ -252,7 +252,7 @@ func (c *Clock) logStatus(before, after status) {
 			"ahead_by", (origin(c.polledWall.Load()) - e.earliest).Round(time.Millisecond))
 	case after == inDispute:
 		c.opts.Logger.Warn("clock: the reachable clocks have no majority; synchronize them",
-			"range", (e.latest - e.earliest).Round(time.Millisecond), "rejecting_requests_that_depend_on_time", !e.known())
+			"range", (e.latest - e.earliest).Round(time.Millisecond), "rejecting_requests_that_depend_on_time", !e.isKnown())
 	case after == usingWall && before != unverified:
 		c.opts.Logger.Info("clock: the wall clock agrees with the other members again")
 	}

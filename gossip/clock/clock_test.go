@@ -93,7 +93,7 @@ func (c *cluster) expect(now, ttlStart time.Duration, indexes ...int) {
 		if err != nil {
 			c.t.Fatalf("member %d: %v", i, err)
 		}
-		gotNow, gotStart := time.Until(clock.Verified()), time.Until(start)
+		gotNow, gotStart := time.Until(clock.VerifiedNow()), time.Until(start)
 		if (gotNow-now).Abs() > 5*time.Millisecond || (gotStart-ttlStart).Abs() > 5*time.Millisecond {
 			c.t.Errorf("member %d: Now is off by %v and TTLStart by %v, want %v and %v", i, gotNow, gotStart, now, ttlStart)
 		}
@@ -104,8 +104,8 @@ func (c *cluster) expectUnknown(indexes ...int) {
 	c.t.Helper()
 	for _, i := range indexes {
 		clock := c.members[i].clock.Load()
-		if _, err := clock.TTLStart(c.t.Context()); !errors.Is(err, rpc.ErrNotReady) || clock.Verified().Unix() != 0 {
-			c.t.Errorf("member %d: got error %v and time %v, want an unknown time", i, err, clock.Verified())
+		if _, err := clock.TTLStart(c.t.Context()); !errors.Is(err, rpc.ErrNotReady) || clock.VerifiedNow().Unix() != 0 {
+			c.t.Errorf("member %d: got error %v and time %v, want an unknown time", i, err, clock.VerifiedNow())
 		}
 	}
 }
@@ -202,7 +202,7 @@ func TestClock(t *testing.T) {
 }
 
 // A small disagreement without a majority makes values live longer, and rejects nothing.
-func TestSmallDispute(t *testing.T) {
+func TestSmallClockDisagreementRejectsNothing(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, -5*time.Second, 10*time.Second, 0)
 		c.start(0, 1, 2)

@@ -30,9 +30,9 @@ type sample struct {
 type basis uint8
 
 const (
-	unknown  basis = iota // no other member has responded
-	alone                 // the cluster has no other member
-	disputed              // the reachable clocks have no majority
+	unknown    basis = iota // no other member has responded
+	singleNode              // the cluster has no other member
+	disputed                // the reachable clocks have no majority
 	agreed
 )
 
@@ -43,13 +43,13 @@ type estimate struct {
 	earliest, latest origin
 }
 
-// known reports whether the estimate is good enough to expire values and assign timestamps.
-func (e estimate) known() bool { return e.basis != unknown && e.latest-e.earliest <= maxRange }
+// isKnown reports whether the estimate is good enough to expire values and assign timestamps.
+func (e estimate) isKnown() bool { return e.basis != unknown && e.latest-e.earliest <= maxRange }
 
 // A poll holds the responses that one round of requests has received so far.
 type poll struct {
 	members int    // including this node
-	own     origin // this node's wall clock
+	local   origin // this node's wall clock
 	peers   []sample
 	// complete is set when no request is outstanding. Until then a majority of the responses says
 	// nothing about a majority of the reachable members.
@@ -59,28 +59,28 @@ type poll struct {
 // next returns the estimate that follows e after poll p, by the rules in the package comment.
 func (e estimate) next(p poll) estimate {
 	if p.members == 1 {
-		return estimate{alone, p.own, p.own}
+		return estimate{singleNode, p.local, p.local}
 	}
-	clocks := []origin{p.own}
+	clocks := []origin{p.local}
 	for _, s := range p.peers {
 		clocks = append(clocks, s.wall)
 	}
 	slices.Sort(clocks)
 	group := largestGroup(clocks)
 	if 2*len(group) > p.members {
-		return agreeOn(median(group, p.own))
+		return agreedEstimate(median(group, p.local))
 	}
 	if e.basis == agreed {
 		return e
 	}
 	if i := slices.IndexFunc(p.peers, func(s sample) bool { return s.hasAgreed }); i >= 0 {
-		return agreeOn(p.peers[i].agreed)
+		return agreedEstimate(p.peers[i].agreed)
 	}
 	if !p.complete || len(p.peers) == 0 {
 		return e
 	}
 	if 2*len(group) > len(clocks) {
-		return agreeOn(median(group, p.own))
+		return agreedEstimate(median(group, p.local))
 	}
 	next := estimate{disputed, clocks[0], clocks[len(clocks)-1]}
 	if e.basis == disputed {
@@ -90,7 +90,7 @@ func (e estimate) next(p poll) estimate {
 	return next
 }
 
-func agreeOn(o origin) estimate { return estimate{agreed, o, o} }
+func agreedEstimate(o origin) estimate { return estimate{agreed, o, o} }
 
 // largestGroup returns the longest run of sorted clocks that all agree with each other.
 func largestGroup(sorted []origin) (group []origin) {
@@ -107,7 +107,7 @@ func largestGroup(sorted []origin) (group []origin) {
 }
 
 // median returns the middle of the sorted clocks. Any value between the two middle clocks of an
-// even number is a median, and the one nearest to own is chosen.
-func median(sorted []origin, own origin) origin {
-	return min(max(own, sorted[(len(sorted)-1)/2]), sorted[len(sorted)/2])
+// even number is a median, and the one nearest to local is chosen.
+func median(sorted []origin, local origin) origin {
+	return min(max(local, sorted[(len(sorted)-1)/2]), sorted[len(sorted)/2])
 }

@@ -74,7 +74,7 @@ func TestGoldenBuckets(t *testing.T) {
 	}
 }
 
-func TestMergeLawsOfBuckets(t *testing.T) {
+func TestBucketMergeLaws(t *testing.T) {
 	seed := rand.Uint64()
 	r := rand.New(rand.NewPCG(seed, 0))
 	t.Logf("seed %d", seed)
@@ -166,8 +166,8 @@ func TestBucketsMoveNoData(t *testing.T) {
 	}
 }
 
-// TestMergeBoundsOfBuckets: sides that each are full still merge, up to a bound.
-func TestMergeBoundsOfBuckets(t *testing.T) {
+// TestBucketMergeBounds: sides that each are full still merge, up to a bound.
+func TestBucketMergeBounds(t *testing.T) {
 	side := func(n, size int) Map {
 		m := Map{Settings: settings()}
 		for i := range size {

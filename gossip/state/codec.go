@@ -226,7 +226,7 @@ func (m *Map) decodeField(f field) error {
 		return err
 	case mapRequired:
 		m.Required = Features(f.value)
-		return f.want(protowire.VarintType)
+		return f.checkKind(protowire.VarintType)
 	}
 	return errUnknown
 }
@@ -277,65 +277,65 @@ func (r *Member) decode(b []byte) error {
 		case memberState:
 			// Clamp to 255 so that a large value cannot wrap to a valid state. Validate rejects it.
 			r.State = Lifecycle(min(f.value, 255))
-			return f.want(protowire.VarintType)
+			return f.checkKind(protowire.VarintType)
 		case memberBoot:
 			r.Boot = f.value
-			return f.want(protowire.VarintType)
+			return f.checkKind(protowire.VarintType)
 		case memberVersion:
 			r.Version = f.value
-			return f.want(protowire.VarintType)
+			return f.checkKind(protowire.VarintType)
 		case memberInSync:
 			r.InSync = bytes.Clone(f.bytes)
-			return f.want(protowire.BytesType)
+			return f.checkKind(protowire.BytesType)
 		case memberEpoch:
 			r.Epoch = f.value
-			return f.want(protowire.VarintType)
+			return f.checkKind(protowire.VarintType)
 		case memberSuccessor:
 			return f.fixed(r.Successor[:])
 		case memberForced:
 			r.Forced = f.value != 0 // decode's canonical encoding check rejects values above 1
-			return f.want(protowire.VarintType)
+			return f.checkKind(protowire.VarintType)
 		case memberStarts:
 			var err error
 			r.Starts, err = decodeStarts(f.bytes)
 			return err
 		case memberSavedEpoch:
 			r.SavedEpoch = f.value
-			return f.want(protowire.VarintType)
+			return f.checkKind(protowire.VarintType)
 		case memberLost:
 			r.Losses.Lost = f.value
-			return f.want(protowire.VarintType)
+			return f.checkKind(protowire.VarintType)
 		case memberAccepted:
 			r.Losses.Accepted = f.value
-			return f.want(protowire.VarintType)
+			return f.checkKind(protowire.VarintType)
 		case memberInDoubtAt:
 			r.Losses.InDoubtAt = f.value
-			return f.want(protowire.VarintType)
+			return f.checkKind(protowire.VarintType)
 		case memberInDoubt:
 			r.Losses.InDoubt = bytes.Clone(f.bytes)
-			return f.want(protowire.BytesType)
+			return f.checkKind(protowire.BytesType)
 		case memberPrepared:
 			var err error
 			r.Prepared, err = bucket.Decode(f.bytes)
 			return err
 		case memberBehind:
 			r.Losses.Behind = bytes.Clone(f.bytes)
-			return f.want(protowire.BytesType)
+			return f.checkKind(protowire.BytesType)
 		case memberBehindAt:
 			r.Losses.BehindAt = f.value
-			return f.want(protowire.VarintType)
+			return f.checkKind(protowire.VarintType)
 		case memberBehindAccepted:
 			r.Losses.BehindAccepted = f.value
-			return f.want(protowire.VarintType)
+			return f.checkKind(protowire.VarintType)
 		case memberBootstrapping:
 			r.Bootstrapping = bytes.Clone(f.bytes)
-			return f.want(protowire.BytesType)
+			return f.checkKind(protowire.BytesType)
 		case memberBootstrapVersion:
 			r.BootstrapVersion = f.value
-			return f.want(protowire.VarintType)
+			return f.checkKind(protowire.VarintType)
 		case memberFeatures:
 			r.Features = Features(f.value)
-			return f.want(protowire.VarintType)
+			return f.checkKind(protowire.VarintType)
 		}
 		return errUnknown
 	})
@@ -357,7 +357,7 @@ type field struct {
 // errUnknown is returned by a field decoder for a field number that this build does not recognize.
 var errUnknown = errors.New("unknown field")
 
-func (f field) want(kind protowire.Type) error {
+func (f field) checkKind(kind protowire.Type) error {
 	if f.kind != kind {
 		return fmt.Errorf("field %d has wire type %d, want %d", f.number, f.kind, kind)
 	}
@@ -369,12 +369,12 @@ func (f field) fixed(dst []byte) error {
 		return fmt.Errorf("field %d has %d bytes, want %d", f.number, len(f.bytes), len(dst))
 	}
 	copy(dst, f.bytes)
-	return f.want(protowire.BytesType)
+	return f.checkKind(protowire.BytesType)
 }
 
 func (f field) text(dst *string) error {
 	*dst = string(f.bytes)
-	return f.want(protowire.BytesType)
+	return f.checkKind(protowire.BytesType)
 }
 
 func (f field) number32(dst *uint32) error {
@@ -382,7 +382,7 @@ func (f field) number32(dst *uint32) error {
 		return fmt.Errorf("field %d: value %d does not fit in 32 bits", f.number, f.value)
 	}
 	*dst = uint32(f.value)
-	return f.want(protowire.VarintType)
+	return f.checkKind(protowire.VarintType)
 }
 
 // eachField calls decode for each field in b. It returns the raw encoding of the fields for which
@@ -398,7 +398,7 @@ func eachField(b []byte, decode func(field) error) (extra string, err error) {
 		if size < 0 {
 			return "", protowire.ParseError(size)
 		}
-		whole := b[:n+size]
+		raw := b[:n+size]
 		f := field{number: number, kind: kind}
 		switch kind {
 		case protowire.VarintType:
@@ -406,10 +406,10 @@ func eachField(b []byte, decode func(field) error) (extra string, err error) {
 		case protowire.BytesType:
 			f.bytes, _ = protowire.ConsumeBytes(b[n:])
 		}
-		b = b[len(whole):]
+		b = b[len(raw):]
 		switch err := decode(f); {
 		case err == errUnknown:
-			unknown.Write(whole)
+			unknown.Write(raw)
 		case err != nil:
 			return "", err
 		}

@@ -51,17 +51,17 @@ func (m Map) Summarize() *Summarized {
 func (o *Summarized) HashOnly() Delta { return Delta{Hash: o.Hash} }
 
 // DeltaFor returns a delta that omits the parts listed in the receiver's summary.
-func (o *Summarized) DeltaFor(theirs Summary) Delta {
+func (o *Summarized) DeltaFor(remote Summary) Delta {
 	a := Delta{Hash: o.Hash, Summary: o.Summary, SavedEpochs: make([]uint64, len(o.Map.Members)), Rest: o.Map}
 	a.Rest.Members = nil
-	known := theirs.positions()
+	known := remote.positions()
 	for i, r := range o.Map.Members {
 		a.SavedEpochs[i] = r.SavedEpoch
 		if _, ok := known[o.Summary.Members[i]]; !ok {
 			a.Rest.Members = append(a.Rest.Members, r)
 		}
 	}
-	if theirs.Buckets == o.Summary.Buckets {
+	if remote.Buckets == o.Summary.Buckets {
 		a.Rest.Buckets = nil
 	}
 	return a
@@ -82,10 +82,10 @@ func (o *Summarized) Expand(a Delta) (Map, bool) {
 		m.Buckets = o.Map.Buckets
 	}
 	m.Members = make([]Member, 0, len(a.SavedEpochs))
-	own, sent := o.Summary.positions(), a.Rest.Summarize().Summary.positions()
+	local, sent := o.Summary.positions(), a.Rest.Summarize().Summary.positions()
 	for i, hash := range a.Summary.Members {
 		var r Member
-		if at, ok := own[hash]; ok {
+		if at, ok := local[hash]; ok {
 			r = o.Map.Members[at]
 		} else if at, ok := sent[hash]; ok {
 			r = a.Rest.Members[at]

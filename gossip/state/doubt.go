@@ -55,7 +55,7 @@ func (r *Member) MarkInSync(v *ring.View, partitions ...int) {
 	r.InSync, r.Losses.Behind = r.InSync.With(partitions...), r.Losses.Behind.Without(partitions...)
 	r.Bootstrapping = r.Bootstrapping.Without(partitions...)
 	for _, p := range partitions {
-		if _, doubted := slices.BinarySearch(v.PartitionsInDoubt(), p); doubted {
+		if _, inDoubt := slices.BinarySearch(v.PartitionsInDoubt(), p); inDoubt {
 			r.Losses.InDoubt, r.Losses.InDoubtAt = r.Losses.unacceptedInDoubt().With(p), r.Version+1
 		}
 	}
@@ -72,19 +72,19 @@ func (l Losses) unacceptedInDoubt() Bits {
 // map's view.
 func (m Map) partitionsInDoubt(v *ring.View) (partitions []int) {
 	lost := false
-	var doubted []Bits
+	var inDoubt []Bits
 	for i := range m.Members {
 		l := &m.Members[i].Losses
 		if lost = lost || l.Lost > l.Accepted; l.unacceptedInDoubt() != nil {
-			doubted = append(doubted, l.InDoubt)
+			inDoubt = append(inDoubt, l.InDoubt)
 		}
 	}
-	if !lost && doubted == nil {
+	if !lost && inDoubt == nil {
 		return nil
 	}
 	for p := range int(m.Settings.Partitions) {
 		tooFewOwners := len(v.Placement(p).Owners) < max(1, int(m.Settings.Replicas)-1)
-		if lost && tooFewOwners || slices.ContainsFunc(doubted, func(b Bits) bool { return b.Get(p) }) {
+		if lost && tooFewOwners || slices.ContainsFunc(inDoubt, func(b Bits) bool { return b.Get(p) }) {
 			partitions = append(partitions, p)
 		}
 	}

@@ -31,28 +31,37 @@ const (
 	RedisBuckets Features = 1 << iota
 	Backups
 	LinearizableBuckets
+	MapBuckets
+	ChangeFeeds
 
 	// Supported is the set of all features that this build supports.
 	Supported Features = 1<<iota - 1
 	// Permanent is the set of features that write data which a release without them would misread.
 	// [Map.Require] records their first use.
-	Permanent = RedisBuckets | LinearizableBuckets
+	Permanent = RedisBuckets | LinearizableBuckets | MapBuckets | ChangeFeeds
 )
 
 var featureNames = map[Features]string{
 	RedisBuckets:        "redis-buckets",
 	Backups:             "backups",
 	LinearizableBuckets: "linearizable-buckets",
+	MapBuckets:          "map-buckets",
+	ChangeFeeds:         "change-feeds",
 }
 
 // FeaturesOf returns the features that a node needs to serve these buckets. All are [Permanent].
 func FeaturesOf(buckets bucket.Registry) (f Features) {
 	for _, r := range buckets {
+		if r.Feed != 0 {
+			f |= ChangeFeeds
+		}
 		switch r.Properties.Mode {
 		case datatype.Redis:
 			f |= RedisBuckets
 		case datatype.Linearizable:
 			f |= LinearizableBuckets
+		case datatype.Map:
+			f |= MapBuckets
 		}
 	}
 	return f
@@ -64,8 +73,8 @@ func (f Features) Has(o Features) bool { return f&o == o }
 // All iterates over the individual features in the set, oldest first.
 func (f Features) All() iter.Seq[Features] {
 	return func(yield func(Features) bool) {
-		for one := Features(1); one != 0; one <<= 1 {
-			if f.Has(one) && !yield(one) {
+		for feature := Features(1); feature != 0; feature <<= 1 {
+			if f.Has(feature) && !yield(feature) {
 				return
 			}
 		}
@@ -76,10 +85,10 @@ func (f Features) All() iter.Seq[Features] {
 // counting from 1.
 func (f Features) String() string {
 	var names []string
-	for one := range f.All() {
-		name, ok := featureNames[one]
+	for feature := range f.All() {
+		name, ok := featureNames[feature]
 		if !ok {
-			name = fmt.Sprint("feature ", bits.Len64(uint64(one)))
+			name = fmt.Sprint("feature ", bits.Len64(uint64(feature)))
 		}
 		names = append(names, name)
 	}

@@ -20,7 +20,7 @@ func having(n byte, f Features) Member {
 	return r
 }
 
-func TestAFeatureIsOnWhileAllMembersHaveIt(t *testing.T) {
+func TestFeatureRequiresSupportFromAllMembers(t *testing.T) {
 	for s, want := range map[Lifecycle]error{Joining: ErrFeatureOff, Active: ErrFeatureOff, Leaving: ErrFeatureOff, Removed: nil} {
 		old := having(2, Backups)
 		old.State = s
@@ -60,7 +60,7 @@ func TestMapsOfLaterReleases(t *testing.T) {
 	}
 }
 
-func TestFeaturesAreFrozen(t *testing.T) {
+func TestFeatureBitsAreStable(t *testing.T) {
 	if names := Supported.String(); !strings.HasPrefix(names, "redis-buckets, backups, linearizable-buckets") || strings.Contains(names, "feature ") {
 		t.Errorf("a feature has moved, or has no name: %s", names)
 	}

@@ -193,8 +193,8 @@ func (r Member) Validate() error {
 
 func (r Member) check() error {
 	for _, f := range []struct {
-		what, text string
-		maxBytes   int
+		field, text string
+		maxBytes    int
 	}{
 		{"name", r.Name, MaxNameBytes},
 		{"zone", r.Zone, MaxNameBytes},
@@ -203,7 +203,7 @@ func (r Member) check() error {
 		{"gossip address", r.Gossip, MaxAddressBytes},
 	} {
 		if err := checkText(f.text, f.maxBytes); err != nil {
-			return fmt.Errorf("%s %w", f.what, err)
+			return fmt.Errorf("%s %w", f.field, err)
 		}
 	}
 	switch {
@@ -321,25 +321,25 @@ func (r Member) HasStart(token uint32) bool {
 	return slices.ContainsFunc(r.Starts, func(s Start) bool { return s.Token == token && s.Version>>32 == r.Boot })
 }
 
-// DetectRollback checks whether member id's data directory is stale. mine is the map from that
-// directory, and theirs is a map from another node. A member persists every change before
-// publishing it, so if theirs has information about the member that mine lacks, the directory is an
-// old copy or another copy has been in use. Restarting the stale directory does not hide this.
+// DetectRollback checks whether member id's data directory is stale. local is the map from that
+// directory, and remote is a map from another node. A member persists every change before
+// publishing it, so if remote has information about the member that local lacks, the directory is
+// an old copy or another copy has been in use. Restarting the stale directory does not hide this.
 //
 // DetectRollback returns a description of the missing information, or "" if there is none.
-func DetectRollback(mine, theirs Map, id ring.NodeID) string {
-	here, _ := mine.Member(id)
-	there, known := theirs.Member(id)
+func DetectRollback(local, remote Map, id ring.NodeID) string {
+	localRecord, _ := local.Member(id)
+	remoteRecord, known := remote.Member(id)
 	if !known {
 		return ""
 	}
-	for _, s := range there.Starts {
-		if !here.includesStart(s) {
-			return fmt.Sprintf("start %d, change %d", s.Version>>32, uint32(s.Version))
+	for _, s := range remoteRecord.Starts {
+		if !localRecord.includesStart(s) {
+			return fmt.Sprintf("other members have update %d from the node's start number %d, which this directory does not contain", uint32(s.Version), s.Version>>32)
 		}
 	}
-	if there.SavedEpoch > mine.Epoch() {
-		return fmt.Sprintf("epoch %d (this directory has %d, and keys may have been purged since)", there.SavedEpoch, mine.Epoch())
+	if remoteRecord.SavedEpoch > local.Epoch() {
+		return fmt.Sprintf("the node has saved cluster epoch %d, but this directory has only epoch %d, and deleted keys may have been purged in between", remoteRecord.SavedEpoch, local.Epoch())
 	}
 	return ""
 }

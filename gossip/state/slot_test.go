@@ -51,8 +51,8 @@ func TestSlots(t *testing.T) {
 	}
 }
 
-// TestSlotsAreDifferent: however records were replaced and merged, every map makes a ring.
-func TestSlotsAreDifferent(t *testing.T) {
+// TestSlotsAreUnique: however records were replaced and merged, every map makes a ring.
+func TestSlotsAreUnique(t *testing.T) {
 	r := rand.New(rand.NewPCG(3, 4))
 	shared := 0
 	for range 3000 {

@@ -274,7 +274,7 @@ func TestCheckName(t *testing.T) {
 	}
 }
 
-func TestWithReplaces(t *testing.T) {
+func TestWithReplacesMemberRecord(t *testing.T) {
 	m := Map{}.With(member(3)).With(member(1)).With(member(2))
 	changed := member(2)
 	changed.Zone = "z"

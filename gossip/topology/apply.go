@@ -71,13 +71,13 @@ func (e *edit) member(id ring.NodeID) (state.Member, error) {
 }
 
 // depart moves a member to the Leaving or Removed state.
-func (e *edit) depart(id ring.NodeID, to state.Lifecycle, how string) error {
+func (e *edit) depart(id ring.NodeID, to state.Lifecycle, action string) error {
 	r, err := e.member(id)
 	if err != nil {
 		return err
 	}
 	r.State = to
-	e.m, e.departures[id] = e.m.With(r), how
+	e.m, e.departures[id] = e.m.With(r), action
 	return nil
 }
 
@@ -188,7 +188,7 @@ func (e *edit) leave(c Change) error {
 func (e *edit) relabel(c Change) error {
 	ids := slices.Collect(maps.Keys(c.Weights))
 	for id := range c.Zones {
-		if _, both := c.Weights[id]; !both {
+		if _, hasWeight := c.Weights[id]; !hasWeight {
 			ids = append(ids, id)
 		}
 	}

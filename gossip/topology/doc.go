@@ -29,9 +29,9 @@
 //
 //  1. A [Plan] depends only on the two maps and the facts. Its lists and warnings have a
 //     deterministic order.
-//  2. Summed over all members, In equals Replicas and BytesIn equals Bytes. The sum of BytesSent is
-//     the size of the transfers that can be served from in-sync replicas while the members that are
-//     down stay down.
+//  2. Summed over all members, ReplicasIn equals Replicas and BytesIn equals Bytes. The sum of
+//     BytesSent is the size of the transfers that can be served from in-sync replicas while the
+//     members that are down stay down.
 //  3. A partition is in at most one of Lost, AtRisk and Unreachable, and only if the change removes
 //     one of its in-sync replicas.
 //  4. SafeToStop reports a live member as safe to stop only if all of its partitions have a quorum

@@ -30,7 +30,7 @@ func NewPlan(before, after state.Map, f Facts) (Plan, error) {
 	if err := p.computeFaultTolerance(); err != nil {
 		return Plan{}, err
 	}
-	v := removalImpact(before, after, p.alive)
+	v := removalImpact(before, after, p.isAlive)
 	p.plan.Lost, p.plan.AtRisk, p.plan.Unreachable = v.Lost, v.AtRisk, v.Unreachable
 	p.collect()
 	p.plan.Warnings = p.warnings()
@@ -55,11 +55,11 @@ type planner struct {
 	entries               map[ring.NodeID]*entry
 	plan                  Plan
 
-	during      FaultTolerance // fault tolerance immediately after the change, while data is moving
-	outstanding int            // transfers still outstanding from earlier changes
+	toleranceDuring FaultTolerance // fault tolerance immediately after the change, while data is moving
+	outstanding     int            // transfers still outstanding from earlier changes
 	// transfers that cannot start; blocked holds the down members that they wait for
-	stuck   int
-	blocked map[ring.NodeID]bool
+	numBlocked int
+	blocked    map[ring.NodeID]bool
 }
 
 // entry accumulates one member's part of the plan.
@@ -77,8 +77,8 @@ func (p *planner) buildViews() (err error) {
 	return err
 }
 
-// alive reports whether a member is alive. Members that the change adds are assumed to be alive.
-func (p *planner) alive(id ring.NodeID) bool {
+// isAlive reports whether a member is alive. Members that the change adds are assumed to be alive.
+func (p *planner) isAlive(id ring.NodeID) bool {
 	if _, known := p.before.Member(id); !known {
 		return true
 	}
@@ -89,11 +89,11 @@ func (p *planner) alive(id ring.NodeID) bool {
 // change.
 func (p *planner) initEntries() {
 	for _, r := range p.after.Members {
-		if was, ok := p.before.Member(r.ID); ok && was.State == state.Removed {
+		if old, ok := p.before.Member(r.ID); ok && old.State == state.Removed {
 			continue
 		}
 		p.entries[r.ID] = &entry{NodePlan: NodePlan{
-			ID: r.ID, Name: r.Name, State: r.State, Down: !p.alive(r.ID),
+			ID: r.ID, Name: r.Name, State: r.State, Down: !p.isAlive(r.ID),
 			PartitionsBefore: p.viewBefore.Ring().Load(r.ID),
 			PartitionsAfter:  p.viewAfter.Ring().Load(r.ID),
 		}}
@@ -118,10 +118,10 @@ func (p *planner) countTransfers(part int) {
 	p.plan.Bytes += size * int64(len(pl.Pending))
 	sources := slices.DeleteFunc(slices.Clone(pl.Owners), func(id ring.NodeID) bool { return p.entries[id].Down })
 	canStart := len(sources) >= majority(len(pl.Owners)) || p.canRebuild(pl)
-	made := 0
+	created := 0
 	for _, id := range pl.Pending {
 		e := p.entries[id]
-		e.In++
+		e.ReplicasIn++
 		e.BytesIn += size
 		if slices.Contains(p.viewBefore.Placement(part).Pending, id) {
 			p.outstanding++
@@ -131,12 +131,12 @@ func (p *planner) countTransfers(part int) {
 		case !canStart:
 			p.recordBlocked(pl)
 		default:
-			made++
+			created++
 			e.readyBytes += size
 			e.ready = append(e.ready, part)
 		}
 	}
-	p.addBytesSent(sources, size*int64(made))
+	p.addBytesSent(sources, size*int64(created))
 }
 
 // canRebuild reports whether a partition without owners can be rebuilt from the remaining data.
@@ -150,7 +150,7 @@ func (p *planner) canRebuild(pl ring.Placement) bool {
 // recordBlocked counts a transfer that cannot start, and records the down members that it waits
 // for. These are the partition's owners or, if it has none and is being rebuilt, its pending nodes.
 func (p *planner) recordBlocked(pl ring.Placement) {
-	p.stuck++
+	p.numBlocked++
 	if p.blocked == nil {
 		p.blocked = map[ring.NodeID]bool{}
 	}
@@ -168,8 +168,8 @@ func (p *planner) recordBlocked(pl ring.Placement) {
 // addBytesSent divides the bytes transferred for one partition evenly among its sources.
 func (p *planner) addBytesSent(sources []ring.NodeID, bytes int64) {
 	for i, id := range sources {
-		left := int64(len(sources) - i)
-		share := (bytes + left - 1) / left
+		remaining := int64(len(sources) - i)
+		share := (bytes + remaining - 1) / remaining
 		p.entries[id].BytesSent += share
 		bytes -= share
 	}
@@ -178,11 +178,11 @@ func (p *planner) addBytesSent(sources []ring.NodeID, bytes int64) {
 // countDroppedReplicas counts the in-sync replicas that each member will no longer hold.
 func (p *planner) countDroppedReplicas() {
 	r := p.viewAfter.Ring()
-	for _, was := range currentMembers(p.before) {
-		e := p.entries[was.ID]
+	for _, old := range currentMembers(p.before) {
+		e := p.entries[old.ID]
 		for part := range r.Config().Partitions {
-			if was.InSync.Get(part) && !slices.Contains(r.Targets(part), was.ID) {
-				e.Out++
+			if old.InSync.Get(part) && !slices.Contains(r.Targets(part), old.ID) {
+				e.ReplicasOut++
 				e.BytesOut += p.bytes(part)
 			}
 		}
@@ -192,8 +192,8 @@ func (p *planner) countDroppedReplicas() {
 // computeFaultTolerance computes the cluster's fault tolerance before the change, during the
 // transfers, and after all possible transfers have finished.
 func (p *planner) computeFaultTolerance() error {
-	p.plan.SurvivesBefore = faultTolerance(p.viewBefore, p.alive)
-	p.during = faultTolerance(p.viewAfter, p.alive)
+	p.plan.ToleranceBefore = faultTolerance(p.viewBefore, p.isAlive)
+	p.toleranceDuring = faultTolerance(p.viewAfter, p.isAlive)
 	m := p.after
 	for _, r := range p.after.Members {
 		if e := p.entries[r.ID]; e != nil && len(e.ready) > 0 {
@@ -201,15 +201,15 @@ func (p *planner) computeFaultTolerance() error {
 			m = m.With(r)
 		}
 	}
-	filled, err := m.ViewFrom(p.viewAfter)
+	finalView, err := m.ViewFrom(p.viewAfter)
 	if err != nil {
 		return err
 	}
-	final, err := p.releaseOutgoing(m, filled)
+	final, err := p.releaseOutgoing(m, finalView)
 	if err != nil {
 		return err
 	}
-	p.plan.SurvivesAfter = faultTolerance(final, p.alive)
+	p.plan.ToleranceAfter = faultTolerance(final, p.isAlive)
 	return nil
 }
 
@@ -285,8 +285,8 @@ func displayNameOf(m state.Map, id ring.NodeID) string {
 	return displayName(r)
 }
 
-// countOrNo is like [words.Count], but writes "no" instead of 0.
-func countOrNo(n int, noun string) string {
+// formatCount is like [words.Count], but writes "no" instead of 0.
+func formatCount(n int, noun string) string {
 	if n == 0 {
 		return "no " + noun
 	}
@@ -295,12 +295,12 @@ func countOrNo(n int, noun string) string {
 
 // listWithIs joins names and appends "is" or "are", as in "n4 is" or "n4 and n5 are".
 func listWithIs(names []string) string {
-	return words.List(names) + words.Form(len(names), " is", " are")
+	return words.List(names) + words.ChooseForm(len(names), " is", " are")
 }
 
 // listWithHas joins names and appends "has" or "have".
 func listWithHas(names []string) string {
-	return words.List(names) + words.Form(len(names), " has", " have")
+	return words.List(names) + words.ChooseForm(len(names), " has", " have")
 }
 
 // warnings returns the plan's warnings, most severe first.
@@ -310,26 +310,26 @@ func (p *planner) warnings() []string {
 
 // warnDataLoss returns warnings about data that may be lost.
 func (p *planner) warnDataLoss() (w []string) {
-	who := words.List(displayNames(removedMembers(p.before, p.after), func(state.Member) bool { return true }))
+	removedNames := words.List(displayNames(removedMembers(p.before, p.after), func(state.Member) bool { return true }))
 	if n := len(p.plan.Lost); n > 0 {
 		w = append(w, fmt.Sprintf("The last in-sync %s of %s %s removed with %s: the data is lost, except for anything in hints and partial replicas (partitions %s).",
-			words.Form(n, "replica", "replicas"), words.Count(n, "partition"), words.Form(n, "is", "are"), who, words.List(p.plan.Lost)))
+			words.ChooseForm(n, "replica", "replicas"), words.Count(n, "partition"), words.ChooseForm(n, "is", "are"), removedNames, words.List(p.plan.Lost)))
 	}
 	if n := len(p.plan.AtRisk); n > 0 {
 		need := words.Count(majority(p.config().Replicas), "in-sync replica")
 		w = append(w, fmt.Sprintf("%s %s fewer than %s until re-replicated: writes acknowledged only by %s are lost, and one more failure may lose the remaining data.",
-			words.Count(n, "partition"), words.Form(n, "keeps", "keep"), need, who))
+			words.Count(n, "partition"), words.ChooseForm(n, "keeps", "keep"), need, removedNames))
 	}
 	if n := len(p.plan.Unreachable); n > 0 {
 		down := p.downNames(func(r state.Member) bool {
 			return slices.ContainsFunc(p.plan.Unreachable, r.InSync.Get)
 		})
 		w = append(w, fmt.Sprintf("%s %s in-sync replicas only on members that are down (%s) and cannot be read until one of them is back.",
-			words.Count(n, "partition"), words.Form(n, "has", "have"), words.List(down)))
+			words.Count(n, "partition"), words.ChooseForm(n, "has", "have"), words.List(down)))
 	}
 	if n := len(ownerlessPartitions(p.viewBefore)); n > 0 {
 		w = append(w, fmt.Sprintf("%s %s no in-sync replica on any member, even before this change.",
-			words.Count(n, "partition"), words.Form(n, "has", "have")))
+			words.Count(n, "partition"), words.ChooseForm(n, "has", "have")))
 	}
 	return w
 }
@@ -337,14 +337,14 @@ func (p *planner) warnDataLoss() (w []string) {
 // warnDepartures warns about removing a member that is up, and about a leave by a member that is
 // down.
 func (p *planner) warnDepartures() (w []string) {
-	up := displayNames(removedMembers(p.before, p.after), func(r state.Member) bool { return p.alive(r.ID) })
+	up := displayNames(removedMembers(p.before, p.after), func(r state.Member) bool { return p.isAlive(r.ID) })
 	if len(up) > 0 {
 		w = append(w, fmt.Sprintf("%s up: let %s leave instead, so that %s can hand off data that no other member has.",
-			listWithIs(up), words.Form(len(up), "it", "them"), words.Form(len(up), "it", "they")))
+			listWithIs(up), words.ChooseForm(len(up), "it", "them"), words.ChooseForm(len(up), "it", "they")))
 	}
 	if down := p.downNames(func(r state.Member) bool { return r.State == state.Leaving }); len(down) > 0 {
 		w = append(w, fmt.Sprintf("%s down and cannot hand off data: the leave waits until %s back. Remove or replace a member that is permanently gone.",
-			listWithIs(down), words.Form(len(down), "it is", "they are")))
+			listWithIs(down), words.ChooseForm(len(down), "it is", "they are")))
 	}
 	return w
 }
@@ -352,20 +352,20 @@ func (p *planner) warnDepartures() (w []string) {
 // warnWaiting returns warnings about transfers that cannot start now.
 func (p *planner) warnWaiting() (w []string) {
 	for _, n := range p.plan.Nodes {
-		if n.Down && n.In > 0 {
+		if n.Down && n.ReplicasIn > 0 {
 			w = append(w, fmt.Sprintf("%s is down: %s to it %s until it is back.",
-				displayNameOf(p.after, n.ID), words.Count(n.In, "transfer"), words.Form(n.In, "waits", "wait")))
+				displayNameOf(p.after, n.ID), words.Count(n.ReplicasIn, "transfer"), words.ChooseForm(n.ReplicasIn, "waits", "wait")))
 		}
 	}
-	if p.stuck > 0 {
+	if p.numBlocked > 0 {
 		w = append(w, fmt.Sprintf("%s cannot start now, because too few members are available to confirm and send the data: %s.",
-			words.Count(p.stuck, "transfer"), p.whyStuck()))
+			words.Count(p.numBlocked, "transfer"), p.blockedReason()))
 	}
 	return w
 }
 
-// whyStuck explains why the blocked transfers cannot start.
-func (p *planner) whyStuck() string {
+// blockedReason explains why the blocked transfers cannot start.
+func (p *planner) blockedReason() string {
 	if len(p.blocked) == 0 {
 		return "there is no in-sync replica, and no forced removal has accepted the loss"
 	}
@@ -374,29 +374,29 @@ func (p *planner) whyStuck() string {
 
 // warnFailures returns warnings about reduced fault tolerance.
 func (p *planner) warnFailures() (w []string) {
-	was, will := p.plan.SurvivesBefore, p.plan.SurvivesAfter
+	before, after := p.plan.ToleranceBefore, p.plan.ToleranceAfter
 	if n := countPlaced(p.after); n < p.config().Replicas {
 		w = append(w, fmt.Sprintf("%s %s for a replication factor of %d: partitions have only %s until more members join.",
-			words.Count(n, "member"), words.Form(n, "remains", "remain"), p.config().Replicas, words.Count(n, "replica")))
+			words.Count(n, "member"), words.ChooseForm(n, "remains", "remain"), p.config().Replicas, words.Count(n, "replica")))
 	}
-	if idle := p.otherDownMembers(); len(idle) > 0 {
-		w = append(w, fmt.Sprintf("%s down and counted as failed when computing fault tolerance.", listWithIs(idle)))
+	if otherDown := p.otherDownMembers(); len(otherDown) > 0 {
+		w = append(w, fmt.Sprintf("%s down and counted as failed when computing fault tolerance.", listWithIs(otherDown)))
 	}
 	switch {
-	case p.during.Nodes < 0 && was.Nodes >= 0:
+	case p.toleranceDuring.Nodes < 0 && before.Nodes >= 0:
 		w = append(w, "During the transfers, some partitions cannot be read and written at quorum.")
-	case p.during.Nodes < min(was.Nodes, will.Nodes):
+	case p.toleranceDuring.Nodes < min(before.Nodes, after.Nodes):
 		w = append(w, fmt.Sprintf("During the transfers, the cluster tolerates the failure of %s; it currently tolerates %d.",
-			countOrNo(p.during.Nodes, "member"), was.Nodes))
+			formatCount(p.toleranceDuring.Nodes, "member"), before.Nodes))
 	}
 	switch {
-	case will.Nodes < 0:
+	case after.Nodes < 0:
 		w = append(w, "Afterwards some partitions still cannot be read and written at quorum: members that are down must come back, or be removed or replaced.")
-	case will.Nodes < was.Nodes:
-		w = append(w, fmt.Sprintf("Afterwards the cluster tolerates the failure of %s; it currently tolerates %d.", countOrNo(will.Nodes, "member"), was.Nodes))
+	case after.Nodes < before.Nodes:
+		w = append(w, fmt.Sprintf("Afterwards the cluster tolerates the failure of %s; it currently tolerates %d.", formatCount(after.Nodes, "member"), before.Nodes))
 	}
-	if will.Nodes >= 0 && will.Zones < was.Zones {
-		w = append(w, fmt.Sprintf("Afterwards the cluster tolerates the failure of %s; it currently tolerates %d.", countOrNo(will.Zones, "zone"), was.Zones))
+	if after.Nodes >= 0 && after.Zones < before.Zones {
+		w = append(w, fmt.Sprintf("Afterwards the cluster tolerates the failure of %s; it currently tolerates %d.", formatCount(after.Zones, "zone"), before.Zones))
 	}
 	return w
 }
@@ -405,7 +405,7 @@ func (p *planner) warnFailures() (w []string) {
 func (p *planner) otherDownMembers() []string {
 	return p.downNames(func(r state.Member) bool {
 		e := p.entries[r.ID]
-		return e != nil && e.In == 0 && r.State != state.Leaving && !p.blocked[r.ID]
+		return e != nil && e.ReplicasIn == 0 && r.State != state.Leaving && !p.blocked[r.ID]
 	})
 }
 
@@ -416,13 +416,13 @@ func (p *planner) warnMembers() (w []string) {
 		w = append(w, fmt.Sprintf("%s no zone, but other members do: members without a zone are assumed to fail together.", listWithHas(unzoned)))
 	}
 	for _, dead := range removedMembers(p.before, p.after) {
-		now, _ := p.after.Member(dead.ID)
-		successor, ok := p.after.Member(now.Successor)
+		current, _ := p.after.Member(dead.ID)
+		successor, ok := p.after.Member(current.Successor)
 		if ok && (successor.Zone != dead.Zone || successor.Weight != dead.Weight) {
 			w = append(w, fmt.Sprintf("%s (zone %q, weight %d) differs from %s (zone %q, weight %d): more data will move than %s held.",
 				displayName(successor), successor.Zone, successor.Weight, displayName(dead), dead.Zone, dead.Weight, displayName(dead)))
 		}
-		if e := p.entries[now.Successor]; e != nil && e.PartitionsBefore > 0 {
+		if e := p.entries[current.Successor]; e != nil && e.PartitionsBefore > 0 {
 			w = append(w, fmt.Sprintf("%s is already a target of %s: replacing %s moves those partitions to other members.",
 				displayName(successor), words.Count(e.PartitionsBefore, "partition"), displayName(dead)))
 		}
@@ -443,10 +443,10 @@ func (p *planner) warnNumbers() (w []string) {
 	unknown := displayNames(p.newMembers(), func(r state.Member) bool { return r.ID == PlaceholderID(r.Name) && !successors[r.ID] })
 	if n := len(unknown); n > 0 {
 		w = append(w, fmt.Sprintf("The numbers are an estimate: which partitions %s %s depends on %s that %s will generate.",
-			words.List(unknown), words.Form(n, "gets", "get"), words.Form(n, "the ID", "the IDs"), words.Form(n, "its store", "their stores")))
+			words.List(unknown), words.ChooseForm(n, "gets", "get"), words.ChooseForm(n, "the ID", "the IDs"), words.ChooseForm(n, "its store", "their stores")))
 	}
 	if p.outstanding > 0 {
-		w = append(w, fmt.Sprintf("%s still outstanding from earlier changes %s included.", words.Count(p.outstanding, "transfer"), words.Form(p.outstanding, "is", "are")))
+		w = append(w, fmt.Sprintf("%s still outstanding from earlier changes %s included.", words.Count(p.outstanding, "transfer"), words.ChooseForm(p.outstanding, "is", "are")))
 	}
 	return w
 }
@@ -464,7 +464,7 @@ func (p *planner) newMembers() []state.Member {
 // downNames returns the sorted names of the members that remain after the change, are down and
 // satisfy match.
 func (p *planner) downNames(match func(state.Member) bool) []string {
-	return displayNames(currentMembers(p.after), func(r state.Member) bool { return match(r) && !p.alive(r.ID) })
+	return displayNames(currentMembers(p.after), func(r state.Member) bool { return match(r) && !p.isAlive(r.ID) })
 }
 
 // displayNames returns the sorted display names of the members that satisfy match.

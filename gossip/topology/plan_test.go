@@ -27,10 +27,10 @@ func dumbNode(before, after *ring.View, was state.Member, n NodePlan) NodePlan {
 		}
 		switch has := was.InSync.Get(p); {
 		case target && !has:
-			want.In++
+			want.ReplicasIn++
 			want.BytesIn += size(p)
 		case !target && has:
-			want.Out++
+			want.ReplicasOut++
 			want.BytesOut += size(p)
 		}
 	}
@@ -46,8 +46,8 @@ func TestPlanShrinkInZones(t *testing.T) {
 	}
 	m := cluster(t, 5, members...)
 	p := planOf(t, m, apply(t, m, Change{Leave: []ring.NodeID{id(2), id(3)}}), Facts{})
-	if was, will := (FaultTolerance{2, 0}), (FaultTolerance{1, 1}); p.SurvivesBefore != was || p.SurvivesAfter != will {
-		t.Errorf("survives %+v, then %+v; want %+v, then %+v", p.SurvivesBefore, p.SurvivesAfter, was, will)
+	if was, will := (FaultTolerance{2, 0}), (FaultTolerance{1, 1}); p.ToleranceBefore != was || p.ToleranceAfter != will {
+		t.Errorf("survives %+v, then %+v; want %+v, then %+v", p.ToleranceBefore, p.ToleranceAfter, was, will)
 	}
 }
 
@@ -137,7 +137,7 @@ func checkPlan(t *testing.T, before, after state.Map, up func(ring.NodeID) bool,
 		if n.Down && n.BytesSent > 0 {
 			t.Errorf("%s is down and sends %d bytes", n.Name, n.BytesSent)
 		}
-		sum.Replicas += n.In
+		sum.Replicas += n.ReplicasIn
 		sum.Bytes += n.BytesIn
 		sent += n.BytesSent
 	}
@@ -151,12 +151,12 @@ func checkPlan(t *testing.T, before, after state.Map, up func(ring.NodeID) bool,
 	if want := dumbVerdict(before, after, up); !reflect.DeepEqual(v, want) {
 		t.Errorf("verdict %+v, want %+v", v, want)
 	}
-	if want := dumbSurvives(vb, up); want != plan.SurvivesBefore {
-		t.Errorf("survives %+v before, want %+v", plan.SurvivesBefore, want)
+	if want := dumbSurvives(vb, up); want != plan.ToleranceBefore {
+		t.Errorf("survives %+v before, want %+v", plan.ToleranceBefore, want)
 	}
 	isUp := newUp(before, up)
-	if want := dumbSurvives(view(t, played(t, after, isUp)), isUp); want != plan.SurvivesAfter {
-		t.Errorf("survives %+v after, want %+v", plan.SurvivesAfter, want)
+	if want := dumbSurvives(view(t, played(t, after, isUp)), isUp); want != plan.ToleranceAfter {
+		t.Errorf("survives %+v after, want %+v", plan.ToleranceAfter, want)
 	}
 }
 
@@ -300,8 +300,8 @@ func TestPlan(t *testing.T) {
 	} {
 		t.Run(tc.name, func(t *testing.T) {
 			p := planOf(t, tc.before, apply(t, tc.before, tc.change), facts(tc.down...))
-			if p.SurvivesBefore != tc.was || p.SurvivesAfter != tc.will {
-				t.Errorf("survives %+v, then %+v; want %+v, then %+v", p.SurvivesBefore, p.SurvivesAfter, tc.was, tc.will)
+			if p.ToleranceBefore != tc.was || p.ToleranceAfter != tc.will {
+				t.Errorf("survives %+v, then %+v; want %+v, then %+v", p.ToleranceBefore, p.ToleranceAfter, tc.was, tc.will)
 			}
 			if (len(p.Lost) > 0) != tc.lost || (len(p.AtRisk) > 0) != tc.atRisk {
 				t.Errorf("lost %v, at risk %v; want any: %v, %v", p.Lost, p.AtRisk, tc.lost, tc.atRisk)

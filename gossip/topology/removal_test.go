@@ -77,7 +77,7 @@ func TestReplaceMovesOnlyTheSlot(t *testing.T) {
 		case "n2":
 			want[1] = load
 		}
-		if got := [2]int{n.In, n.Out}; got != want {
+		if got := [2]int{n.ReplicasIn, n.ReplicasOut}; got != want {
 			t.Errorf("%s: in and out %v, want %v", n.Name, got, want)
 		}
 	}
@@ -88,7 +88,7 @@ func TestReplaceMovesOnlyTheSlot(t *testing.T) {
 }
 
 // What is read of a partition comes from the owners that are alive, in equal parts, and the busiest sets the time.
-func TestSecondsAndSources(t *testing.T) {
+func TestPlanEstimatesDurationFromLiveSources(t *testing.T) {
 	const mb = 1 << 20
 	m := healthy(t, 3, 3)
 	f := Facts{Bytes: func(int) int64 { return 6 * mb }, BytesPerSecond: 2 * mb, BusyBytesPerSecond: mb / 4}
@@ -110,7 +110,7 @@ func TestSecondsAndSources(t *testing.T) {
 	}
 	f.BytesPerSecond, f.BusyBytesPerSecond = 0, 0
 	if p := planOf(t, m, apply(t, m, Change{Join: []NewMember{{Name: "n4"}}}), f); p.Seconds != 0 || p.BusySeconds != 0 {
-		t.Errorf("%v s and %v s at an unknown pace, want 0", p.Seconds, p.BusySeconds)
+		t.Errorf("%v s and %v s at an unknown rate, want 0", p.Seconds, p.BusySeconds)
 	}
 }
 
@@ -118,7 +118,7 @@ func TestSecondsAndSources(t *testing.T) {
 func TestPlanIncludesOutstandingTransfers(t *testing.T) {
 	joining := apply(t, healthy(t, 3, 3), Change{Join: []NewMember{{Name: "n4"}}})
 	p := planOf(t, joining, joining, Facts{Bytes: size})
-	if n := node(t, p, "n4"); n.In == 0 || n.In != p.Replicas || n.PartitionsBefore != n.In || n.State != state.Joining {
+	if n := node(t, p, "n4"); n.ReplicasIn == 0 || n.ReplicasIn != p.Replicas || n.PartitionsBefore != n.ReplicasIn || n.State != state.Joining {
 		t.Errorf("n4 %+v of %d copies", n, p.Replicas)
 	}
 	wantText(t, p.Warnings, "transfers still outstanding from earlier changes are included.")

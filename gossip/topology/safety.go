@@ -16,13 +16,13 @@ func SafeToStop(m state.Map, id ring.NodeID, f Facts) Safety {
 	r, ok := m.Member(id)
 	switch {
 	case !ok:
-		return unsafeBecause(KindUnknown, 0, fmt.Sprintf("No member has the ID %v.", id))
+		return unsafeResult(KindUnknown, 0, fmt.Sprintf("No member has the ID %v.", id))
 	case r.State == state.Removed:
 		return Safety{Safe: true, Reasons: []Reason{{KindDown, 0, displayName(r) + " has been removed and no longer serves any partition."}}}
 	}
 	v, err := m.View()
 	if err != nil {
-		return unsafeBecause(KindUnknown, 0, fmt.Sprintf("Cannot compute the ring: %v.", err))
+		return unsafeResult(KindUnknown, 0, fmt.Sprintf("Cannot compute the ring: %v.", err))
 	}
 	s := stopCheck{m: m, r: r, v: v, f: f}
 	if !f.alive(id) {
@@ -32,7 +32,7 @@ func SafeToStop(m state.Map, id ring.NodeID, f Facts) Safety {
 	return Safety{Safe: len(reasons) == 0, Reasons: reasons}
 }
 
-func unsafeBecause(kind string, partitions int, detail string) Safety {
+func unsafeResult(kind string, partitions int, detail string) Safety {
 	return Safety{Reasons: []Reason{{kind, partitions, detail}}}
 }
 
@@ -70,7 +70,7 @@ func (s *stopCheck) alreadyDownReason() Reason {
 	})
 	detail := s.name() + " is down already: stopping it changes nothing."
 	if noQuorum > 0 {
-		detail += fmt.Sprintf(" %s that it serves currently %s no quorum.", words.Count(noQuorum, "partition"), words.Form(noQuorum, "has", "have"))
+		detail += fmt.Sprintf(" %s that it serves currently %s no quorum.", words.Count(noQuorum, "partition"), words.ChooseForm(noQuorum, "has", "have"))
 	}
 	return Reason{KindDown, noQuorum, detail}
 }
@@ -81,7 +81,7 @@ func (s *stopCheck) quorumReasons() []Reason {
 		q := s.v.Ring().Config().Partitions
 		return []Reason{{KindQuorum, q, s.name() + " is the only member: without it nothing can be read or written."}}
 	}
-	total, affected, already, noOtherOwner := 0, 0, 0, 0
+	total, affected, alreadyDegraded, noOtherOwner := 0, 0, 0, 0
 	missing := map[ring.NodeID]bool{}
 	s.eachPartition(func(pl ring.Placement) {
 		total++
@@ -90,7 +90,7 @@ func (s *stopCheck) quorumReasons() []Reason {
 		}
 		affected++
 		if spareWriters(pl, s.f.alive) < 0 {
-			already++
+			alreadyDegraded++
 		}
 		if !slices.ContainsFunc(pl.Owners, func(id ring.NodeID) bool { return id != s.r.ID && s.f.alive(id) }) {
 			noOtherOwner++
@@ -104,23 +104,23 @@ func (s *stopCheck) quorumReasons() []Reason {
 	if affected == 0 {
 		return nil
 	}
-	return []Reason{{KindQuorum, affected, s.quorumDetail(total, affected, already, noOtherOwner, missing)}}
+	return []Reason{{KindQuorum, affected, s.quorumDetail(total, affected, alreadyDegraded, noOtherOwner, missing)}}
 }
 
-func (s *stopCheck) quorumDetail(total, affected, already, noOtherOwner int, missing map[ring.NodeID]bool) string {
+func (s *stopCheck) quorumDetail(total, affected, alreadyDegraded, noOtherOwner int, missing map[ring.NodeID]bool) string {
 	detail := fmt.Sprintf("%d of the %s that need %s could not be read and written at quorum without it", affected, words.Count(total, "partition"), s.name())
-	switch copies := s.replicaCount(); {
+	switch replicas := s.replicaCount(); {
 	case slices.ContainsFunc(s.f.Impaired, func(id ring.NodeID) bool { return missing[id] }):
 		detail += fmt.Sprintf(", since %s cannot be relied on", words.List(s.sortedNames(missing)))
 	case len(missing) > 0:
 		detail += fmt.Sprintf(", since %s down", listWithIs(s.sortedNames(missing)))
-	case copies == 1:
+	case replicas == 1:
 		detail += ", since each has 1 replica"
-	case copies == 2:
+	case replicas == 2:
 		detail += ", since each has 2 replicas and a majority requires both"
 	}
-	if already > 0 {
-		detail += fmt.Sprintf("; %d already %s no quorum", already, words.Form(already, "has", "have"))
+	if alreadyDegraded > 0 {
+		detail += fmt.Sprintf("; %d already %s no quorum", alreadyDegraded, words.ChooseForm(alreadyDegraded, "has", "have"))
 	}
 	if noOtherOwner > 0 {
 		detail += fmt.Sprintf("; for %d, no other owner is available", noOtherOwner)
@@ -141,7 +141,7 @@ func (s *stopCheck) hintReasons() []Reason {
 		return s.hintsUnknown()
 	case n > 0:
 		return []Reason{{KindHints, 0, fmt.Sprintf("%s holds %s that %s not been delivered: those writes are unavailable while it is down.",
-			s.name(), words.Count(n, "hint"), words.Form(n, "has", "have"))}}
+			s.name(), words.Count(n, "hint"), words.ChooseForm(n, "has", "have"))}}
 	default:
 		return nil
 	}
@@ -175,7 +175,7 @@ func (s *stopCheck) transferReasons() (reasons []Reason) {
 		add(receiving, "%s has %s still to bootstrap.", s.name(), words.Count(receiving, "partition"))
 	}
 	if sending > 0 {
-		add(sending, "%s of %s %s being copied to %s.", words.Count(sending, "partition"), s.name(), words.Form(sending, "is", "are"), s.describeReceivers(receivers))
+		add(sending, "%s of %s %s being copied to %s.", words.Count(sending, "partition"), s.name(), words.ChooseForm(sending, "is", "are"), s.describeReceivers(receivers))
 	}
 	if outgoing > 0 {
 		add(outgoing, "%s is handing off %s and is waiting for all owners to confirm.", s.name(), words.Count(outgoing, "partition"))
@@ -200,7 +200,7 @@ func (s *stopCheck) describeReceivers(receivers map[ring.NodeID]bool) string {
 	}
 	if len(receivers) > 0 {
 		down := s.sortedNames(receivers)
-		text += fmt.Sprintf(" (%s down: bring %s back or remove %s)", listWithIs(down), words.Form(len(down), "it", "them"), words.Form(len(down), "it", "them"))
+		text += fmt.Sprintf(" (%s down: bring %s back or remove %s)", listWithIs(down), words.ChooseForm(len(down), "it", "them"), words.ChooseForm(len(down), "it", "them"))
 	}
 	return text
 }
@@ -306,28 +306,28 @@ func removalImpact(before, after state.Map, alive func(ring.NodeID) bool) (v Rem
 		}
 	}
 	need := majority(int(before.Settings.Replicas))
-	staying := currentMembers(after)
-	up := make([]bool, len(staying))
-	for i, r := range staying {
+	remaining := currentMembers(after)
+	up := make([]bool, len(remaining))
+	for i, r := range remaining {
 		up[i] = alive(r.ID)
 	}
 	for p := range q {
 		if !affected[p] {
 			continue
 		}
-		copies, reachable := 0, 0
-		for i, r := range staying {
+		replicas, reachable := 0, 0
+		for i, r := range remaining {
 			if r.InSync.Get(p) {
-				copies++
+				replicas++
 				if up[i] {
 					reachable++
 				}
 			}
 		}
 		switch {
-		case copies == 0:
+		case replicas == 0:
 			v.Lost = append(v.Lost, p)
-		case copies < need:
+		case replicas < need:
 			v.AtRisk = append(v.AtRisk, p)
 		case reachable == 0:
 			v.Unreachable = append(v.Unreachable, p)
@@ -339,8 +339,8 @@ func removalImpact(before, after state.Map, alive func(ring.NodeID) bool) (v Rem
 // removedMembers returns the old records of the members that the change removes.
 func removedMembers(before, after state.Map) []state.Member {
 	return slices.DeleteFunc(currentMembers(before), func(r state.Member) bool {
-		now, ok := after.Member(r.ID)
-		return ok && now.State != state.Removed
+		current, ok := after.Member(r.ID)
+		return ok && current.State != state.Removed
 	})
 }
 

@@ -77,9 +77,9 @@ type Plan struct {
 	// BusySeconds how long it needs at Facts.BusyBytesPerSecond. Transfers that wait for a down
 	// member are excluded. Each is 0 if its rate is unknown or no data moves.
 	Seconds, BusySeconds float64
-	// SurvivesBefore is the current fault tolerance. SurvivesAfter is the fault tolerance once all
-	// possible transfers have finished.
-	SurvivesBefore, SurvivesAfter FaultTolerance
+	// ToleranceBefore is the current fault tolerance. ToleranceAfter is the fault tolerance once
+	// all possible transfers have finished.
+	ToleranceBefore, ToleranceAfter FaultTolerance
 	// Lost, AtRisk and Unreachable are as in [RemovalImpact], for all members that the change
 	// removes.
 	Lost, AtRisk, Unreachable []int
@@ -99,10 +99,10 @@ type NodePlan struct {
 	// PartitionsBefore and PartitionsAfter are the number of partitions for which the member is a
 	// target, before and after the change.
 	PartitionsBefore, PartitionsAfter int
-	// In is the number of replicas that the member must receive. Out is the number of in-sync
-	// replicas that it will no longer hold.
-	In, Out int
-	// BytesIn and BytesOut are the total sizes of the In and Out replicas.
+	// ReplicasIn is the number of replicas that the member must receive. ReplicasOut is the number
+	// of in-sync replicas that it will no longer hold.
+	ReplicasIn, ReplicasOut int
+	// BytesIn and BytesOut are the total sizes of those two groups of replicas.
 	BytesIn, BytesOut int64
 	// BytesSent is the expected amount of data that the member sends. Each new replica is copied
 	// from one owner, and all live owners are assumed to be equally likely sources.

@@ -6,7 +6,7 @@ import (
 	"starling/internal/words"
 )
 
-func TestWords(t *testing.T) {
+func TestWordFormatting(t *testing.T) {
 	numbers := []int{1, 2, 3, 4, 5, 6, 7, 8, 9, 10}
 	for _, tc := range []struct{ got, want string }{
 		{words.List(numbers[:0]), ""},
@@ -17,8 +17,8 @@ func TestWords(t *testing.T) {
 		{listWithIs([]string{"n1"}), "n1 is"},
 		{listWithIs([]string{"n1", "n2"}), "n1 and n2 are"},
 		{listWithHas([]string{"n1", "n2"}), "n1 and n2 have"},
-		{countOrNo(0, "zone"), "no zone"},
-		{countOrNo(1, "zone"), "1 zone"},
+		{formatCount(0, "zone"), "no zone"},
+		{formatCount(1, "zone"), "1 zone"},
 	} {
 		if tc.got != tc.want {
 			t.Errorf("%q, want %q", tc.got, tc.want)

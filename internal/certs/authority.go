@@ -104,7 +104,7 @@ func (a *Authority) Rotate(lifetime time.Duration) error {
 // DropOld completes a rotation by removing the old CAs from every ca.crt. It fails if a
 // subdirectory still contains a certificate signed by an old CA.
 func (a *Authority) DropOld() error {
-	dirs, err := Issued(a.dir)
+	dirs, err := ListIssued(a.dir)
 	if err != nil {
 		return err
 	}
@@ -129,7 +129,7 @@ func (a *Authority) writeTrustBundles(cas []*x509.Certificate) error {
 	if err := writeCerts(filepath.Join(a.dir, CAFile), cas...); err != nil {
 		return err
 	}
-	dirs, err := Issued(a.dir)
+	dirs, err := ListIssued(a.dir)
 	for _, dir := range dirs {
 		err = errors.Join(err, a.writeTrustBundle(dir, cas))
 	}
@@ -148,8 +148,8 @@ func (a *Authority) writeTrustBundle(dir string, cas []*x509.Certificate) error 
 	return writeCerts(path, slices.Concat(cas, appended)...)
 }
 
-// Issued returns the paths of the subdirectories of dir that contain a certificate.
-func Issued(dir string) (dirs []string, err error) {
+// ListIssued returns the paths of the subdirectories of dir that contain a certificate.
+func ListIssued(dir string) (dirs []string, err error) {
 	entries, err := os.ReadDir(dir)
 	for _, e := range entries {
 		if _, err := os.Stat(filepath.Join(dir, e.Name(), CertFile)); err == nil && !strings.HasPrefix(e.Name(), ".") {
@@ -245,15 +245,15 @@ func archiveCertificate(dir string) error {
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil
 	}
-	earlier, earlierErr := Replaced(dir)
+	earlier, earlierErr := ListReplaced(dir)
 	if err := errors.Join(err, earlierErr); err != nil {
 		return err
 	}
 	return writeCerts(filepath.Join(dir, ReplacedFile), append(earlier, current[0])...)
 }
 
-// Replaced returns the unexpired certificates that [Authority.Issue] has replaced in dir.
-func Replaced(dir string) ([]*x509.Certificate, error) {
+// ListReplaced returns the unexpired certificates that [Authority.Issue] has replaced in dir.
+func ListReplaced(dir string) ([]*x509.Certificate, error) {
 	all, err := Read(filepath.Join(dir, ReplacedFile))
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil, nil

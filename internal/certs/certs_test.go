@@ -166,7 +166,7 @@ func TestExternalCA(t *testing.T) {
 	_, err = Load(Options{Dir: own})
 	wantError(t, err, "set node_names")
 	_, err = Load(Options{Dir: issue(both[:1], "db-1.example.com"), NodeNames: patterns})
-	wantError(t, err, "without clientAuth in public_certs_dir")
+	wantError(t, err, "lacks clientAuth can be used only in public_certs_dir")
 	_, err = Load(Options{Dir: issue(both, "*.example.com", "*.example.com"), NodeNames: []string{"*.example.com"}})
 	wantError(t, err, "wildcard name does not identify a node")
 	s := must(Load(Options{Dir: own, NodeNames: patterns}))

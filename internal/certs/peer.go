@@ -81,8 +81,8 @@ func (p *Peer) HasExternalCA() bool {
 	return len(p.source.opts.NodeNames) > 0 || RoleOf(p.chain[0]) == ""
 }
 
-// Issued returns the time at which the certificate was issued, with a precision of one second.
-func (p *Peer) Issued() time.Time {
+// IssuedAt returns the time at which the certificate was issued, with a precision of one second.
+func (p *Peer) IssuedAt() time.Time {
 	if RoleOf(p.chain[0]) == "" {
 		return p.chain[0].NotBefore
 	}

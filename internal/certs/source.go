@@ -185,7 +185,7 @@ func (b *bundle) verifyNode() error {
 		return fmt.Errorf("certificate %q is valid only from %s to %s: renew it, or correct this machine's clock",
 			invalid.Cert.Subject.CommonName, invalid.Cert.NotBefore.Format(time.RFC3339), invalid.Cert.NotAfter.Format(time.RFC3339))
 	case errors.As(err, &invalid) && invalid.Reason == x509.IncompatibleUsage:
-		return errors.New("a node certificate and its CAs must allow both serverAuth and clientAuth: put a certificate without clientAuth in public_certs_dir instead")
+		return errors.New("a node certificate and its CAs must allow both serverAuth and clientAuth: a certificate that lacks clientAuth can be used only in public_certs_dir")
 	}
 	return fmt.Errorf("certificate must be followed by any intermediates up to a valid CA in %s: %w", CAFile, err)
 }
@@ -290,9 +290,9 @@ func (s *Source) MutualHandshake(conn net.Conn, dialled bool) (_ *tls.Conn, peer
 	return secure, peer, err
 }
 
-// Sniffed is a connection whose first byte has been inspected. The first Read still returns that
-// byte.
-type Sniffed struct {
+// SniffedConn is a connection whose first byte has been inspected. The first Read still returns
+// that byte.
+type SniffedConn struct {
 	net.Conn
 	// TLS is true if the first byte starts a TLS handshake.
 	TLS   bool
@@ -301,17 +301,17 @@ type Sniffed struct {
 
 // Sniff waits for the first byte of a connection and detects whether it starts a TLS handshake.
 // This allows one port to serve both TLS and unencrypted traffic.
-func Sniff(conn net.Conn) (*Sniffed, error) {
+func Sniff(conn net.Conn) (*SniffedConn, error) {
 	const handshakeRecord = 22 // RFC 8446, section 5.1
 	first := make([]byte, 1)
 	if _, err := io.ReadFull(conn, first); err != nil {
 		return nil, err
 	}
-	return &Sniffed{Conn: conn, TLS: first[0] == handshakeRecord, first: first}, nil
+	return &SniffedConn{Conn: conn, TLS: first[0] == handshakeRecord, first: first}, nil
 }
 
 // Read implements [net.Conn].
-func (c *Sniffed) Read(b []byte) (int, error) {
+func (c *SniffedConn) Read(b []byte) (int, error) {
 	if len(c.first) == 0 {
 		return c.Conn.Read(b)
 	}

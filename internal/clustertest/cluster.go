@@ -60,7 +60,7 @@ type Cluster struct {
 	restarts map[ring.NodeID]uint64
 }
 
-// New builds a cluster in which every node has the [SettledView] of epoch 0. The cluster is shut
+// New builds a cluster in which every node has the [StableView] of epoch 0. The cluster is shut
 // down when the test ends.
 func New(t testing.TB, o Options) *Cluster {
 	t.Helper()
@@ -71,7 +71,7 @@ func New(t testing.TB, o Options) *Cluster {
 		c.IDs = append(c.IDs, id)
 		c.Nodes = append(c.Nodes, &Node{ID: id, Store: s, Replica: replica.New(id, s.Store), Peers: c.Net.Caller(id)})
 	}
-	c.SetView(SettledView(c.Ring, 0))
+	c.SetView(StableView(c.Ring, 0))
 	return c
 }
 
@@ -107,9 +107,9 @@ func NewRing(t testing.TB, config ring.Config, n int, leaving ...ring.NodeID) *r
 	return r
 }
 
-// SettledView returns a view with no transfers in progress, in which each partition is owned by
+// StableView returns a view with no transfers in progress, in which each partition is owned by
 // exactly its target nodes.
-func SettledView(r *ring.Ring, epoch uint64) *ring.View {
+func StableView(r *ring.Ring, epoch uint64) *ring.View {
 	return ring.NewViewAtEpoch(r, epoch, func(id ring.NodeID, p int) bool { return slices.Contains(r.Targets(p), id) })
 }
 

@@ -256,7 +256,7 @@ func TestCommandMayCleanUp(t *testing.T) {
 	s.expect("cleaned\nerror: lost")
 }
 
-func TestOnlyDaemonsAndStrangersOutliveTheCommand(t *testing.T) {
+func TestOnlyDaemonsAndUnrelatedProcessesOutliveTheCommand(t *testing.T) {
 	t.Parallel()
 	s := start(t, `sleep 600 >&- 2>&- & export stranger=$!; exec $HOLD sh -c "$JOB"`,
 		`JOB=trap "" TERM; sleep 600 >&- 2>&- & echo pids $stranger $! $(setsid sh -c 'echo $$; exec sleep 600 >&- 2>&-' &)`)
@@ -268,7 +268,7 @@ func TestOnlyDaemonsAndStrangersOutliveTheCommand(t *testing.T) {
 	}
 }
 
-func TestCommandRunsAsWithoutHolder(t *testing.T) {
+func TestGuardIsTransparentToCommand(t *testing.T) {
 	for script, want := range map[string]string{
 		`$HOLD sh -c 'exit 42'; echo $?`:                                       "42\n",
 		`$HOLD sh -c 'kill -9 $$'; echo $?`:                                    "137\n",

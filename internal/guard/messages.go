@@ -11,10 +11,11 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// An order is a message from the holder to the guard. It sets one of Deadline, Signal and End. The
-// first order sets Deadline.
-type order struct {
-	// Deadline is a reading of monotonicNow. A duration would be wrong if the message was delayed.
+// An instruction is a message from the holder to the guard. It sets one of Deadline, Signal and
+// End. The first instruction sets Deadline.
+type instruction struct {
+	// Deadline is a reading of monotonicNow. It is an absolute time, because a duration would
+	// extend the deadline if the message were delayed.
 	Deadline time.Duration
 	// Signal is a signal that the holder has received. SentToGroup is set if the other members of
 	// the holder's process group have received it too.

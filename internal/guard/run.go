@@ -29,8 +29,9 @@ func Run(lease Lease, o Options) (Exit, error) {
 	if err := adoptOrphans(); err != nil {
 		return Exit{}, err
 	}
-	// A shell can leave children to this process, as in "tail -f log & exec starling lock ...".
-	unrelated := family{}.members()
+	// This process may already have children that it inherited from a shell, as in "tail -f log &
+	// exec starling lock ...".
+	unrelated := processTree{}.members()
 	signals := catchSignals()
 	defer signal.Stop(signals)
 	w := startWitness()
@@ -42,7 +43,7 @@ func Run(lease Lease, o Options) (Exit, error) {
 	last, received := g.supervise(lease, o.Grace, signals, w)
 	w.stop()
 	if !last.Done {
-		family{command: last.PID, spared: unrelated}.end(monotonicNow(), func() { reapChildren(0) })
+		processTree{command: last.PID, excluded: unrelated}.end(monotonicNow(), func() { reapChildren(0) })
 	}
 	waitErr := g.wait()
 	switch {
@@ -85,8 +86,9 @@ func startGuard(o Options) (*guardProcess, error) {
 	if err != nil {
 		return nil, err
 	}
-	// The guard inherits its end of the socket under a number that is free here. Cmd.ExtraFiles
-	// would replace descriptor 3, which may be meant for the command.
+	// Let the guard inherit its end of the socket under the descriptor number that the socket
+	// already has. Cmd.ExtraFiles would overwrite descriptor 3, which the user may have opened for
+	// the command.
 	fds, err := syscall.Socketpair(syscall.AF_UNIX, syscall.SOCK_STREAM, 0)
 	if err != nil {
 		return nil, err
@@ -119,9 +121,9 @@ func (g *guardProcess) supervise(lease Lease, grace time.Duration, signals <-cha
 			if !slices.Contains(received, s) {
 				received = append(received, s)
 			}
-			g.send(order{Signal: s.(syscall.Signal), SentToGroup: w.hasReceived(s.(syscall.Signal))})
+			g.send(instruction{Signal: s.(syscall.Signal), SentToGroup: w.hasReceived(s.(syscall.Signal))})
 		case <-lost:
-			g.send(order{End: true})
+			g.send(instruction{End: true})
 			lost, overdue = nil, time.After(grace+grace/4)
 		case <-overdue: // the guard may have been stopped
 			_ = g.cmd.Process.Kill() // fails only if it has just exited
@@ -137,13 +139,14 @@ func (g *guardProcess) supervise(lease Lease, grace time.Duration, signals <-cha
 // sendDeadline sends the lease's deadline, and returns a channel that is closed when it changes.
 func (g *guardProcess) sendDeadline(lease Lease) <-chan struct{} {
 	deadline, extended := lease.Deadline()
-	// If this process is paused between the two clock readings, the result is early and not late.
+	// Read the clocks in this order, so that a pause between the two readings makes the deadline
+	// earlier rather than later.
 	now := monotonicNow()
-	g.send(order{Deadline: now + time.Until(deadline)})
+	g.send(instruction{Deadline: now + time.Until(deadline)})
 	return extended
 }
 
-func (g *guardProcess) send(o order) {
+func (g *guardProcess) send(o instruction) {
 	_ = json.NewEncoder(g.socket).Encode(o) // fails only if the guard has exited, which supervise detects
 }
 

@@ -32,8 +32,8 @@ func Serve(args []string) error {
 	syscall.CloseOnExec(fd)
 	socket := os.NewFile(uintptr(fd), "holder")
 	send := func(r report) { _ = json.NewEncoder(socket).Encode(r) } // fails only if the holder has died
-	g := &guard{orders: receive[order](socket), exits: make(chan os.Signal, 1), grace: grace}
-	if g.deadline = (<-g.orders).Deadline; g.deadline <= monotonicNow() {
+	g := &guard{instructions: receive[instruction](socket), exits: make(chan os.Signal, 1), grace: grace}
+	if g.deadline = (<-g.instructions).Deadline; g.deadline <= monotonicNow() {
 		send(report{Done: true, Expired: true})
 		return nil
 	}
@@ -49,10 +49,10 @@ func Serve(args []string) error {
 
 // guard holds the state of the guard process.
 type guard struct {
-	orders   <-chan order
-	exits    chan os.Signal // receives SIGCHLD
-	grace    time.Duration
-	deadline time.Duration // by monotonicNow
+	instructions <-chan instruction
+	exits        chan os.Signal // receives SIGCHLD
+	grace        time.Duration
+	deadline     time.Duration // by monotonicNow
 	// holderGroup and holderSession identify the process group and the session of the holder.
 	holderGroup, holderSession int
 	report                     report
@@ -78,25 +78,26 @@ func (g *guard) start(args []string) error {
 	if err != nil {
 		return fmt.Errorf("%s: %w", path, err)
 	}
-	// A new process group would not be enough. With a parent in another group of the same session,
-	// the command would change whether the kernel considers the holder's group orphaned, and so
-	// whether that group obeys Ctrl-Z and when it receives SIGHUP.
+	// The guard needs a new session, not just a new process group. The kernel does not consider a
+	// group orphaned while a member has a parent in another group of the same session. The guard is
+	// the command's parent, so it would affect how the holder's group responds to Ctrl-Z and when
+	// that group receives SIGHUP.
 	_, _ = syscall.Setsid() // fails only for the leader of a process group
 	return nil
 }
 
 // watch waits for the command to exit or the lease to end, and then ends the remaining processes.
 func (g *guard) watch() {
-	f := family{command: g.report.PID}
+	f := processTree{command: g.report.PID}
 	if g.waitForExit() {
-		f.sparesDaemons, f.session = true, g.holderSession
+		f.excludesDaemons, f.session = true, g.holderSession
 	}
 	f.end(min(monotonicNow(), g.deadline)+g.grace, g.reap)
 	g.report.Done = true
 }
 
-// waitForExit executes the holder's orders. It reports whether the command exited while the lease
-// was held.
+// waitForExit executes the holder's instructions. It reports whether the command exited while the
+// lease was held.
 func (g *guard) waitForExit() bool {
 	for !g.hasExited {
 		select {
@@ -105,7 +106,7 @@ func (g *guard) waitForExit() bool {
 		case <-time.After(g.deadline - monotonicNow()):
 			g.report.Expired = true
 			return false
-		case o, ok := <-g.orders:
+		case o, ok := <-g.instructions:
 			switch {
 			case !ok || o.End:
 				return false
@@ -121,7 +122,7 @@ func (g *guard) waitForExit() bool {
 
 // forward sends a signal to the command, unless the command has already received it as a member of
 // the holder's process group.
-func (g *guard) forward(o order) {
+func (g *guard) forward(o instruction) {
 	target := g.report.PID
 	group, _ := unix.Getpgid(target) // cannot fail, because the command has not been reaped
 	if o.SentToGroup && group == g.holderGroup {

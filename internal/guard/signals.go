@@ -14,8 +14,9 @@ import (
 
 const shell = "/bin/sh"
 
-// forwarded lists the signals that are passed on to the command. The signals of job control are not
-// among them: they stop and continue the holder like any other process.
+// forwarded lists the signals that the lease holder passes on to the command. Job control signals,
+// such as SIGTSTP and SIGCONT, are not forwarded. They stop and continue the holder as they would
+// any other process.
 var forwarded = []syscall.Signal{
 	syscall.SIGHUP, syscall.SIGINT, syscall.SIGQUIT, syscall.SIGTERM,
 	syscall.SIGUSR1, syscall.SIGUSR2, syscall.SIGALRM, syscall.SIGWINCH,
@@ -33,14 +34,14 @@ func catchSignals() chan os.Signal {
 	return signals
 }
 
-// A witness tells whether a signal was sent to the holder alone or to its whole process group, as
-// Ctrl-C is. In the second case the command has received the signal too, and many programs skip
-// their cleanup when they receive a second one.
+// A witness detects whether a signal was sent only to the lease holder or, like Ctrl-C, to its
+// whole process group. In the second case the command has received the signal too, and many
+// programs skip their cleanup when they receive a second one.
 //
 // The kernel does not tell a process which of the two happened. The witness is therefore another
 // member of the group: a shell that waits for the end of its input, and exits with 128 plus the
-// number of the first signal that it receives. On a system without a shell, every signal counts as
-// sent to the holder alone.
+// number of the first signal that it receives. On a system without a shell, every signal is assumed
+// to have been sent only to the holder.
 type witness struct {
 	cmd   *exec.Cmd // nil if the shell is not running
 	input io.Closer
@@ -73,7 +74,8 @@ func (w *witness) stop() syscall.Signal {
 	if w.cmd == nil {
 		return 0
 	}
-	// These calls fail only if the shell has received a signal, which its status shows.
+	// These calls fail only if a signal has killed the shell, in which case its exit status
+	// identifies the signal.
 	_ = w.input.Close()
 	_ = w.cmd.Process.Signal(syscall.SIGCONT) // it may have been stopped with the group
 	if _ = w.cmd.Wait(); w.cmd.ProcessState == nil {

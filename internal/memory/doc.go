@@ -7,4 +7,6 @@
 // collected before the process reaches the hard limit. It also reports when the live heap
 // approaches the soft limit. The node then rejects new requests until in-flight requests have
 // finished.
+//
+// An [IdleCollector] keeps the heap of a mostly idle process small, with or without a limit.
 package memory

@@ -18,12 +18,12 @@ const (
 	// before memory is considered low. Above it, the garbage collector would run almost
 	// continuously.
 	lowPercent = 75
-	// sampleEvery is how long a sample of the heap is reused.
-	sampleEvery = time.Millisecond
-	// collectEvery is the interval between forced garbage collections while memory is low. A node
-	// that rejects all requests allocates too little to trigger a collection, so it would otherwise
-	// never detect that memory has been freed.
-	collectEvery = 50 * time.Millisecond
+	// sampleInterval is how long a sample of the heap is reused.
+	sampleInterval = time.Millisecond
+	// collectInterval is the interval between forced garbage collections while memory is low. A
+	// node that rejects all requests allocates too little to trigger a collection, so it would
+	// otherwise never detect that memory has been freed.
+	collectInterval = 50 * time.Millisecond
 )
 
 // A Guard reports whether the process is short of memory. It is safe for concurrent use.
@@ -63,7 +63,7 @@ func newGuard(budget, soft int64) *Guard {
 // is cheap enough to call for every request.
 func (g *Guard) Low() bool {
 	now := time.Since(g.started)
-	if now-time.Duration(g.sampledAt.Load()) >= sampleEvery && g.mu.TryLock() {
+	if now-time.Duration(g.sampledAt.Load()) >= sampleInterval && g.mu.TryLock() {
 		defer g.mu.Unlock()
 		g.sampledAt.Store(int64(now))
 		g.sample()
@@ -75,7 +75,7 @@ func (g *Guard) sample() {
 	metrics.Read(g.samples)
 	low := g.samples[0].Value.Uint64()+g.samples[1].Value.Uint64() > g.threshold
 	g.low.Store(low)
-	if low && time.Since(g.collectedAt) >= collectEvery && g.collecting.CompareAndSwap(false, true) {
+	if low && time.Since(g.collectedAt) >= collectInterval && g.collecting.CompareAndSwap(false, true) {
 		g.collectedAt = time.Now()
 		// no need to wait for this goroutine: it holds no resources and exits after the collection
 		go func() {

@@ -10,6 +10,7 @@ import (
 
 	"google.golang.org/protobuf/encoding/protowire"
 
+	"starling/internal/rpc/internal/wire"
 	"starling/ring"
 	"starling/store/object"
 	"starling/store/version"
@@ -28,7 +29,7 @@ func Malformed(format string, args ...any) error {
 // fields in ascending order, with their limits:
 //
 //	func codeRoot(c *rpc.Codec, x *PartitionRoot) {
-//		c.Claim(&x.Claim)
+//		c.PartitionVersion(&x.Version)
 //		c.Fixed(3, &x.Sum)
 //		rpc.Number(c, 4, &x.Keys, math.MaxUint64)
 //	}
@@ -358,7 +359,7 @@ func (c *Codec) Object(num protowire.Number, x *object.Object) {
 // roughly doubles the capacity, because append grows large slices by only a quarter.
 func (c *Codec) grow(size int) {
 	if cap(c.b)-len(c.b) < size {
-		c.b = slices.Grow(c.b, max(size, cap(c.b)))
+		c.b = wire.Grow(c.b, max(size, cap(c.b)))
 	}
 }
 
@@ -591,9 +592,9 @@ func Array[T ~uint32 | ~uint64](c *Codec, num protowire.Number, xs []T) {
 
 // ArrayOrNone is like Array, but encodes an all-zero array as an empty field.
 func ArrayOrNone[T ~uint32 | ~uint64](c *Codec, num protowire.Number, xs []T) {
-	none := !slices.ContainsFunc(xs, func(x T) bool { return x != 0 })
+	zero := !slices.ContainsFunc(xs, func(x T) bool { return x != 0 })
 	switch {
-	case !c.reading && none:
+	case !c.reading && zero:
 		c.b = appendHead(c.b, num, 0)
 	case !c.reading:
 		Array(c, num, xs)
@@ -657,14 +658,16 @@ func (c *Codec) Ref(x *object.Ref) {
 	c.Text(3, &x.Key, MaxName)
 }
 
-// Claim encodes or decodes a partition number and its placement hash as fields 1 and 2.
-func (c *Codec) Claim(x *ring.PartitionVersion) {
+// PartitionVersion encodes or decodes a partition number and its placement hash as fields 1 and 2.
+func (c *Codec) PartitionVersion(x *ring.PartitionVersion) {
 	Number(c, 1, &x.Partition, MaxPartition)
 	c.Fixed(2, &x.PlacementHash)
 }
 
-// Claims encodes or decodes a list of claims as repeated field 1.
-func (c *Codec) Claims(x *[]ring.PartitionVersion) { List(c, 1, x, ring.MaxPartitions, (*Codec).Claim) }
+// PartitionVersions encodes or decodes a list of claims as repeated field 1.
+func (c *Codec) PartitionVersions(x *[]ring.PartitionVersion) {
+	List(c, 1, x, ring.MaxPartitions, (*Codec).PartitionVersion)
+}
 
 // Entries encodes or decodes a page of objects and their keys as a repeated field.
 func (c *Codec) Entries(num protowire.Number, xs *[]object.Entry) {

@@ -57,7 +57,7 @@ func codeSample(c *rpc.Codec, x *sample) {
 	rpc.Pointer(c, 16, &x.Settings, codeClaims)
 }
 
-func codeClaims(c *rpc.Codec, x *claims) { c.Claims(&x.All) }
+func codeClaims(c *rpc.Codec, x *claims) { c.PartitionVersions(&x.All) }
 
 func samples() []rpctest.Message {
 	vector := version.Vector{{Actor: 7, Seq: 300}}

@@ -11,7 +11,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 )
 
-func TestDelayed(t *testing.T) {
+func TestWithDelay(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const delay = 300 * time.Millisecond
 		var handled atomic.Int64 // when
@@ -22,7 +22,7 @@ func TestDelayed(t *testing.T) {
 			write: func(context.Context, writeRequest) error { now(); return ErrInvalid },
 		}
 		caller, node, _ := pipePair(t, n, func(_, node *Options) { node.Metrics = reg })
-		node.SetHandlers(Delayed(n.handlers(), delay)...)
+		node.SetHandlers(WithDelay(n.handlers(), delay)...)
 		for _, c := range []struct {
 			name string
 			call func(ctx context.Context) error

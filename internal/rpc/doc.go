@@ -13,8 +13,8 @@
 //
 //   - [Transport] keeps separate connections to each address for latency-sensitive requests and for
 //     bulk data, so that a page of objects never delays a quorum. See [Class].
-//   - Calls to a hung peer fail within BusyDeadAfter. Later calls fail immediately until a new
-//     connection is established. Only [Ping] waits for that connection.
+//   - Calls to a hung peer fail within BusyLivenessTimeout. Later calls fail immediately until a
+//     new connection is established. Only [Ping] waits for that connection.
 //   - [Transport.Serve] may be called before the node is ready. Methods that have no handler yet
 //     return [ErrNotReady].
 //

@@ -83,7 +83,7 @@ func TestHungPeer(t *testing.T) {
 		}
 		c := newCluster(t)
 		o := c.options(nodeA)
-		o.Dial, o.BusyPingEvery, o.BusyDeadAfter = ln.dial, 100*time.Millisecond, 400*time.Millisecond
+		o.Dial, o.BusyPingInterval, o.BusyLivenessTimeout = ln.dial, 100*time.Millisecond, 400*time.Millisecond
 		c.locate(nodeB, "pipe")
 		caller := c.transport(o)
 		defer caller.Close()
@@ -92,7 +92,7 @@ func TestHungPeer(t *testing.T) {
 		start := time.Now()
 		_, err := writeMethod.Call(t.Context(), caller, nodeB, testWrite())
 		wantErr(t, err, ErrUnknown)
-		if took := time.Since(start); took < o.BusyDeadAfter || took > o.BusyDeadAfter+o.BusyPingEvery {
+		if took := time.Since(start); took < o.BusyLivenessTimeout || took > o.BusyLivenessTimeout+o.BusyPingInterval {
 			t.Errorf("noticed after %v", took)
 		}
 		start = time.Now()

@@ -56,7 +56,7 @@ func TestOtherCluster(t *testing.T) {
 	wantErr(t, err, ErrWrongCluster, ErrUnreachable)
 	certain(t, err)
 	var wrong *WrongClusterError
-	if !errors.As(err, &wrong) || wrong.Ours != o.Cluster || wrong.Theirs != testCluster {
+	if !errors.As(err, &wrong) || wrong.Local != o.Cluster || wrong.Remote != testCluster {
 		t.Errorf("got %v", err)
 	}
 }

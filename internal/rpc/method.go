@@ -97,18 +97,18 @@ func NewMethod[Q, A any](number uint8, name string, class Class, request Encodin
 	return m
 }
 
-// Checked sets a function that validates each reply against its request, and returns m. A reply
-// that fails the check is treated as malformed.
-func (m *Method[Q, A]) Checked(check func(Q, A) error) *Method[Q, A] {
+// WithReplyCheck sets a function that validates each reply against its request, and returns m. A
+// reply that fails the check is treated as malformed.
+func (m *Method[Q, A]) WithReplyCheck(check func(Q, A) error) *Method[Q, A] {
 	m.check = check
 	return m
 }
 
-// SameLength returns [ErrMalformed] if a list in a reply has got elements but the request had want.
-// what names the elements in the error.
-func SameLength(what string, got, want int) error {
+// CheckLength returns [ErrMalformed] if a list in a reply has got elements but the request had
+// want. noun names the elements in the error.
+func CheckLength(noun string, got, want int) error {
 	if got != want {
-		return Malformed("reply has %d %s, want %d", got, what, want)
+		return Malformed("reply has %d %s, want %d", got, noun, want)
 	}
 	return nil
 }
@@ -150,8 +150,8 @@ func (m *Method[Q, A]) read(b []byte, q Q) (A, error) {
 		err = m.check(q, a)
 	}
 	if err != nil {
-		var none A
-		return none, err
+		var zero A
+		return zero, err
 	}
 	return a, nil
 }
@@ -233,15 +233,15 @@ func Dispatch(ctx context.Context, handlers []Handler, method *Endpoint, request
 	return notReady(method)
 }
 
-// Delayed wraps handlers so that every reply is delayed, for use in tests. If the request's context
-// is done first, the handler returns the context's error instead of the reply.
-func Delayed(handlers []Handler, delay time.Duration) []Handler {
+// WithDelay wraps handlers so that every reply is delayed, for use in tests. If the request's
+// context is done first, the handler returns the context's error instead of the reply.
+func WithDelay(handlers []Handler, delay time.Duration) []Handler {
 	if delay <= 0 {
 		return handlers
 	}
-	late := make([]Handler, len(handlers))
+	delayed := make([]Handler, len(handlers))
 	for i, h := range handlers {
-		late[i] = Handler{h.Endpoint, func(ctx context.Context, payload []byte, reply *wire.Buffer) error {
+		delayed[i] = Handler{h.Endpoint, func(ctx context.Context, payload []byte, reply *wire.Buffer) error {
 			err := h.serve(ctx, payload, reply)
 			timer := time.NewTimer(delay)
 			defer timer.Stop()
@@ -253,7 +253,7 @@ func Delayed(handlers []Handler, delay time.Duration) []Handler {
 			}
 		}, h.local}
 	}
-	return late
+	return delayed
 }
 
 func notReady(e *Endpoint) error {

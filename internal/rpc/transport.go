@@ -51,10 +51,10 @@ type Options struct {
 	// MaxServerInFlight and MaxServerInFlightBytes limit the number and size of running requests
 	// across all peers. They may be exceeded by a small share that is reserved for each connection.
 	MaxServerInFlight, MaxServerInFlightBytes int
-	// If nothing is received on a connection for PingEvery, a ping is sent. If nothing is received
-	// for DeadAfter, the connection is closed. BusyPingEvery and BusyDeadAfter apply instead while
-	// calls are pending.
-	PingEvery, DeadAfter, BusyPingEvery, BusyDeadAfter time.Duration
+	// If nothing is received on a connection for PingInterval, a ping is sent. If nothing is
+	// received for LivenessTimeout, the connection is closed. BusyPingInterval and
+	// BusyLivenessTimeout apply instead while calls are pending.
+	PingInterval, LivenessTimeout, BusyPingInterval, BusyLivenessTimeout time.Duration
 	// DialTimeout limits the time to connect and exchange prefaces. DrainTimeout limits how long
 	// Serve waits for running requests during shutdown.
 	DialTimeout, DrainTimeout time.Duration
@@ -124,8 +124,8 @@ func (t *Transport) wireOptions(metrics *wire.Metrics) wire.Options {
 		Certs: o.Certs, Admit: o.Admit, OnAuthFailure: o.OnAuthFailure, RequiresTLS: requiresTLS,
 		QueueBytes: o.QueueBytes, MaxPending: o.MaxPending, MaxInFlight: o.MaxInFlight,
 		MaxServerInFlight: o.MaxServerInFlight, MaxServerInFlightBytes: o.MaxServerInFlightBytes,
-		PingEvery: o.PingEvery, DeadAfter: o.DeadAfter,
-		BusyPingEvery: o.BusyPingEvery, BusyDeadAfter: o.BusyDeadAfter,
+		PingInterval: o.PingInterval, LivenessTimeout: o.LivenessTimeout,
+		BusyPingInterval: o.BusyPingInterval, BusyLivenessTimeout: o.BusyLivenessTimeout,
 		DialTimeout: o.DialTimeout, DrainTimeout: o.DrainTimeout,
 	}
 }
@@ -201,12 +201,12 @@ func (t *Transport) Call(ctx context.Context, to ring.NodeID, e *Endpoint, reque
 		func(b []byte) error { return e.read(b, request, reply) })
 }
 
-// call performs one call and records its result in the metrics. put encodes the request, and read
-// decodes the reply.
-func (t *Transport) call(ctx context.Context, to target, e *Endpoint, put func([]byte) []byte, read func([]byte) error) error {
+// call performs one call and records its result in the metrics. appendRequest encodes the request,
+// and read decodes the reply.
+func (t *Transport) call(ctx context.Context, to target, e *Endpoint, appendRequest func([]byte) []byte, read func([]byte) error) error {
 	to, err := t.resolve(to, e)
 	if err == nil {
-		err = t.roundTrip(ctx, to, e, put, read)
+		err = t.roundTrip(ctx, to, e, appendRequest, read)
 	}
 	t.clientRequests.count(e.Number, clientResult(err))
 	return err
@@ -228,18 +228,18 @@ func (t *Transport) resolve(to target, e *Endpoint) (target, error) {
 	return to, nil
 }
 
-func (t *Transport) roundTrip(ctx context.Context, to target, e *Endpoint, put func([]byte) []byte, read func([]byte) error) error {
+func (t *Transport) roundTrip(ctx context.Context, to target, e *Endpoint, appendRequest func([]byte) []byte, read func([]byte) error) error {
 	conn, err := t.connect(ctx, to, e)
 	if err != nil {
 		return err
 	}
-	payload, err := conn.Call(ctx, e.Number, t.encode(e, put))
+	payload, err := conn.Call(ctx, e.Number, t.encode(e, appendRequest))
 	return t.decode(ctx, to, e, payload, err, read)
 }
 
-func (t *Transport) encode(e *Endpoint, put func([]byte) []byte) *wire.Buffer {
+func (t *Transport) encode(e *Endpoint, appendRequest func([]byte) []byte) *wire.Buffer {
 	b := wire.NewBuffer(0)
-	b.B = put(b.B)
+	b.B = appendRequest(b.B)
 	t.bytes.sent(e.Number, len(b.B)-wire.HeaderBytes)
 	return b
 }
@@ -280,9 +280,9 @@ func translateError(ctx context.Context, to target, err error) error {
 	var remote *wire.RemoteError
 	switch {
 	case errors.As(err, &remote):
-		e, bad := errorMessage.Decode(remote.Payload)
-		if bad != nil {
-			return fmt.Errorf("%w: invalid error response from %s: %w", ErrUnknown, to.addr, bad)
+		e, decodeErr := errorMessage.Decode(remote.Payload)
+		if decodeErr != nil {
+			return fmt.Errorf("%w: invalid error response from %s: %w", ErrUnknown, to.addr, decodeErr)
 		}
 		return &e
 	case errors.Is(err, wire.ErrLost):

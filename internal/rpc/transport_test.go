@@ -86,12 +86,12 @@ func TestHandlerErrorReachesCaller(t *testing.T) {
 }
 
 var countMethod = NewMethod(7, "count", Interactive, Message(codeReadRequest), Message(codeReadReply)).
-	Checked(func(q readRequest, a readReply) error {
-		return SameLength("birds", len(a.Object.Siblings), int(q.Stamp))
+	WithReplyCheck(func(q readRequest, a readReply) error {
+		return CheckLength("birds", len(a.Object.Siblings), int(q.Stamp))
 	})
 
 // A reply that does not fit its request leaves the outcome open, and is not given.
-func TestCheckedReplies(t *testing.T) {
+func TestWithReplyCheck(t *testing.T) {
 	caller, node, _ := pair(t, nil)
 	node.SetHandlers(countMethod.Handle(func(context.Context, readRequest) (readReply, error) { return readReply{Object: testObject}, nil }))
 	for _, c := range []Caller{caller, wrapped{caller}} {

@@ -76,7 +76,7 @@ func TestLinksAreFollowed(t *testing.T) {
 	wantError(t, "missing/", "no such file")
 }
 
-func TestPipeIsWrittenTo(t *testing.T) {
+func TestWriteToPipe(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "pipe")
 	check(t, syscall.Mkfifo(path, 0o600))
 	reader, err := os.OpenFile(path, os.O_RDONLY|syscall.O_NONBLOCK, 0)

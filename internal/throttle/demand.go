@@ -29,8 +29,8 @@ type Demand struct {
 // Pressure returns instant, the current pressure from 0 to 1, raised to at least [MinBusyPressure]
 // while requests arrive at [BusyRate] or faster. requests is the cumulative number of requests.
 func (d *Demand) Pressure(now time.Time, requests uint64, instant float64) float64 {
-	if passed := now.Sub(d.began); passed >= demandWindow {
-		d.busy = float64(requests-d.count) >= BusyRate*passed.Seconds()
+	if elapsed := now.Sub(d.began); elapsed >= demandWindow {
+		d.busy = float64(requests-d.count) >= BusyRate*elapsed.Seconds()
 		d.count, d.began = requests, now
 	}
 	if d.busy {

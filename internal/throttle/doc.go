@@ -3,7 +3,7 @@
 // A node measures its load as a pressure from 0 (idle) to 1 (saturated); see [Demand]. Each kind of
 // background work has a [Class], which maps the pressure to the fraction of full speed at which the
 // work may run. That share is applied either to a rate in bytes per second, which a [Limiter]
-// enforces, or to running time, through [Class.Rest].
+// enforces, or to running time, through [Class.PauseAfter].
 //
 // # Invariants
 //

@@ -9,8 +9,8 @@ import (
 const (
 	// Burst is the maximum idle time for which a [Limiter] accumulates tokens.
 	Burst = 100 * time.Millisecond
-	// RecheckEvery is the interval at which a waiting caller rereads the limit and the pressure.
-	RecheckEvery = 250 * time.Millisecond
+	// RecheckInterval is the interval at which a waiting caller rereads the limit and the pressure.
+	RecheckInterval = 250 * time.Millisecond
 )
 
 // ErrPaused is returned while the limit is zero.
@@ -44,12 +44,12 @@ func (l *Limiter) Paused() bool { return l.limit() <= 0 }
 // Wait blocks until the rate allows one more message, and then charges its size in bytes. A message
 // of any size is admitted. Wait returns the error of ctx, or [ErrPaused] if the limit is or becomes zero.
 func (l *Limiter) Wait(ctx context.Context, bytes int) error {
-	return WaitHandling[struct{}](ctx, l, bytes, nil, nil)
+	return WaitWithEvents[struct{}](ctx, l, bytes, nil, nil)
 }
 
-// WaitHandling is like [Limiter.Wait] for a caller that must keep handling events. It passes each
+// WaitWithEvents is like [Limiter.Wait] for a caller that must keep handling events. It passes each
 // event to handle, and returns handle's error if there is one.
-func WaitHandling[E any](ctx context.Context, l *Limiter, bytes int, events <-chan E, handle func(E) error) error {
+func WaitWithEvents[E any](ctx context.Context, l *Limiter, bytes int, events <-chan E, handle func(E) error) error {
 	lock, due := l.lock, (<-chan time.Time)(nil)
 	defer func() {
 		if lock == nil {
@@ -77,7 +77,7 @@ func WaitHandling[E any](ctx context.Context, l *Limiter, bytes int, events <-ch
 		if wait == 0 {
 			return ctx.Err()
 		}
-		due = time.After(min(wait, RecheckEvery))
+		due = time.After(min(wait, RecheckInterval))
 	}
 }
 
@@ -91,8 +91,8 @@ type bucket struct {
 // take deducts bytes from the bucket and returns 0. If the balance is negative, it deducts nothing
 // and returns the time until the balance reaches zero.
 func (b *bucket) take(now time.Time, bytes int64, rate float64) time.Duration {
-	if passed := now.Sub(b.at); passed > 0 {
-		b.bytes = min(b.bytes+passed.Seconds()*rate, Burst.Seconds()*rate)
+	if elapsed := now.Sub(b.at); elapsed > 0 {
+		b.bytes = min(b.bytes+elapsed.Seconds()*rate, Burst.Seconds()*rate)
 		b.at = now
 	}
 	if b.bytes < 0 {

@@ -3,26 +3,28 @@ package throttle
 import "time"
 
 const (
-	// EasyPressure is the pressure above which the share of background work starts to decrease.
-	EasyPressure = 0.5
+	// PressureThreshold is the pressure above which the share of background work starts to
+	// decrease.
+	PressureThreshold = 0.5
 	// MinBytesPerSecond is the rate of [Repair] work on a saturated node.
 	MinBytesPerSecond = 64 << 10
-	// MaxRest is the longest pause that [Class.Rest] returns.
-	MaxRest = time.Second
+	// MaxPause is the longest pause that [Class.PauseAfter] returns.
+	MaxPause = time.Second
 )
 
-// Yielding maps a pressure to a factor that is 1 up to [EasyPressure], and then falls linearly to 0.
-func Yielding(pressure float64) float64 {
-	return min(max((1-pressure)/(1-EasyPressure), 0), 1)
+// YieldFactor maps a pressure to a factor that is 1 up to [PressureThreshold], and then falls
+// linearly to 0.
+func YieldFactor(pressure float64) float64 {
+	return min(max((1-pressure)/(1-PressureThreshold), 0), 1)
 }
 
 // A Class defines how much one kind of background work slows down under load. On an idle node,
 // every class runs at full speed.
 type Class struct {
-	// Busy is the fraction of full speed, from 0 to 1, that the work keeps while the node is
-	// serving requests. Above [EasyPressure] it is multiplied by the square of [Yielding], because
-	// request latency rises long before a node is saturated.
-	Busy float64
+	// BusyShare is the fraction of full speed, from 0 to 1, that the work keeps while the node is
+	// serving requests. Above [PressureThreshold] it is multiplied by the square of [YieldFactor],
+	// because request latency rises long before a node is saturated.
+	BusyShare float64
 	// Floor is the fraction of full speed below which the work is never slowed, however high the
 	// pressure.
 	Floor float64
@@ -32,9 +34,9 @@ type Class struct {
 
 var (
 	// Repair is the class of work that restores replicas. It slows down only under high pressure.
-	Repair = Class{Busy: 1, FloorBytes: MinBytesPerSecond}
+	Repair = Class{BusyShare: 1, FloorBytes: MinBytesPerSecond}
 	// Constant is the class of work that never slows down.
-	Constant = Class{Busy: 1, Floor: 1}
+	Constant = Class{BusyShare: 1, Floor: 1}
 )
 
 // Share returns the fraction of full speed, from 0 to 1, at which the work may run under the given
@@ -43,8 +45,8 @@ func (c Class) Share(pressure float64) float64 {
 	if pressure <= 0 {
 		return 1
 	}
-	f := Yielding(pressure)
-	return max(c.Busy*f*f, c.Floor)
+	f := YieldFactor(pressure)
+	return max(c.BusyShare*f*f, c.Floor)
 }
 
 // Rate returns limit reduced for the given pressure. The limit and the result are in bytes per
@@ -53,8 +55,9 @@ func (c Class) Rate(pressure float64, limit int64) float64 {
 	return max(float64(limit)*c.Share(pressure), float64(min(limit, c.FloorBytes)))
 }
 
-// Rest returns how long to pause after working for the given duration, so that the work uses only
-// its share of the time. The result is at most [MaxRest]. The class must have a non-zero Floor.
-func (c Class) Rest(worked time.Duration, pressure float64) time.Duration {
-	return min(time.Duration(float64(worked)*(1/c.Share(pressure)-1)), MaxRest)
+// PauseAfter returns how long to pause after working for the given duration, so that the work uses
+// only its share of the time. The result is at most [MaxPause]. The class must have a non-zero
+// Floor.
+func (c Class) PauseAfter(worked time.Duration, pressure float64) time.Duration {
+	return min(time.Duration(float64(worked)*(1/c.Share(pressure)-1)), MaxPause)
 }

@@ -11,7 +11,7 @@ import (
 func TestRateUnderPressure(t *testing.T) {
 	const most = 100 << 20
 	for _, c := range []struct{ pressure, want float64 }{
-		{-1, most}, {0, most}, {EasyPressure, most}, {0.75, most / 4}, {0.95, most / 100}, {1, MinBytesPerSecond}, {7, MinBytesPerSecond},
+		{-1, most}, {0, most}, {PressureThreshold, most}, {0.75, most / 4}, {0.95, most / 100}, {1, MinBytesPerSecond}, {7, MinBytesPerSecond},
 	} {
 		if got := Repair.Rate(c.pressure, most); got < c.want*0.999 || got > c.want*1.001 {
 			t.Errorf("pressure %v: %v bytes a second, want %v", c.pressure, got, c.want)
@@ -90,13 +90,13 @@ func TestLimiterEnforcesRate(t *testing.T) {
 }
 
 func TestWorkPausesOnlyUnderPressure(t *testing.T) {
-	c := Class{Busy: 0.125, Floor: 0.02}
+	c := Class{BusyShare: 0.125, Floor: 0.02}
 	for pressure, want := range map[float64]time.Duration{0: 0, 0.001: 70 * time.Millisecond, 1: 490 * time.Millisecond} {
-		if got := c.Rest(10*time.Millisecond, pressure); got != want {
+		if got := c.PauseAfter(10*time.Millisecond, pressure); got != want {
 			t.Errorf("at a pressure of %v, 10 ms of work are followed by a rest of %v, want %v", pressure, got, want)
 		}
 	}
-	if got := c.Rest(time.Hour, 1); got != MaxRest {
+	if got := c.PauseAfter(time.Hour, 1); got != MaxPause {
 		t.Errorf("an hour of work is followed by a rest of %v", got)
 	}
 }

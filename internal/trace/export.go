@@ -15,11 +15,11 @@ const (
 	maxBatch      = 512  // spans
 	maxReplyBytes = 64 << 10
 
-	batchDelay  = time.Second            // how long to wait for more spans to fill a batch
-	postTimeout = 5 * time.Second        // timeout for sending one batch
-	failPause   = 5 * time.Second        // pause after a failed batch
-	stopGrace   = 250 * time.Millisecond // time allowed for exporting the remaining spans at shutdown
-	warnEvery   = time.Hour
+	batchDelay   = time.Second            // how long to wait for more spans to fill a batch
+	postTimeout  = 5 * time.Second        // timeout for sending one batch
+	failPause    = 5 * time.Second        // pause after a failed batch
+	stopGrace    = 250 * time.Millisecond // time allowed for exporting the remaining spans at shutdown
+	warnInterval = time.Hour
 )
 
 // finishedSpan is an ended span that is queued for export.
@@ -43,20 +43,20 @@ func (t *Tracer) Run(ctx context.Context) error {
 	if !t.exports() {
 		return nil
 	}
-	posting, cancel := context.WithCancel(context.WithoutCancel(ctx))
+	postCtx, cancel := context.WithCancel(context.WithoutCancel(ctx))
 	defer cancel()
 	defer context.AfterFunc(ctx, func() { time.AfterFunc(stopGrace, cancel) })()
-	var warned time.Time
-	for posting.Err() == nil {
+	var warnedAt time.Time
+	for postCtx.Err() == nil {
 		batch := t.nextBatch(ctx)
 		if len(batch) == 0 {
 			break
 		}
-		accepted, err := t.post(posting, batch)
+		accepted, err := t.post(postCtx, batch)
 		t.exported.Add(float64(accepted))
 		t.failed.Add(float64(len(batch) - accepted))
-		if err != nil && time.Since(warned) >= warnEvery {
-			warned = time.Now()
+		if err != nil && time.Since(warnedAt) >= warnInterval {
+			warnedAt = time.Now()
 			t.opts.Logger.Warn("trace: failed to export spans; check trace_endpoint and the collector (logged at most once per hour)", "err", err)
 		}
 		if accepted == 0 {

@@ -10,7 +10,7 @@ import (
 // gatherTimeout limits how long Gather waits for spans from other nodes.
 const gatherTimeout = time.Second
 
-// Trace holds the spans recorded so far for a kept request. It has no spans if [Tracer.Catch] is
+// Trace holds the spans recorded so far for a kept request. It has no spans if [Tracer.Capture] is
 // still waiting for the request to arrive.
 type Trace struct {
 	ID ID
@@ -37,7 +37,7 @@ func (t *Tracer) Gather(ctx context.Context, name string) (Trace, bool) {
 	if s.req == nil {
 		return Trace{}, s.waiting()
 	}
-	own, calls := s.req.snapshot()
+	localSpans, calls := s.req.snapshot()
 	ctx, cancel := context.WithTimeout(ctx, gatherTimeout)
 	defer cancel()
 	parts := make([]Part, len(calls))
@@ -46,7 +46,7 @@ func (t *Tracer) Gather(ctx context.Context, name string) (Trace, bool) {
 		wg.Go(func() { parts[i], _ = spansMethod.Call(ctx, t.opts.Peers, call.peer, call.rec.ID) }) // failures are reported in Trace.Missing
 	}
 	wg.Wait()
-	trace := Trace{ID: s.req.trace, Part: own}
+	trace := Trace{ID: s.req.trace, Part: localSpans}
 	for i, call := range calls {
 		trace.join(call.rec, parts[i])
 	}
@@ -62,9 +62,9 @@ func (t *Trace) join(call Record, p Part) {
 		return
 	}
 	root := p.Spans[0]
-	shift := call.StartNS + int64(max(0, call.Duration-root.Duration)/2) - root.StartNS
+	clockOffset := call.StartNS + int64(max(0, call.Duration-root.Duration)/2) - root.StartNS
 	for _, rec := range p.Spans {
-		rec.StartNS += shift
+		rec.StartNS += clockOffset
 		t.Spans = append(t.Spans, rec)
 	}
 	t.Running = t.Running || p.Running

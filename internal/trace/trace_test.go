@@ -86,11 +86,11 @@ func TestSampling(t *testing.T) {
 	}
 }
 
-func TestCatch(t *testing.T) {
+func TestCapture(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		tr := newTracer(t, Options{})
-		tr.Catch("a", "put")
-		tr.Catch("b", "add")
+		tr.Capture("a", "put")
+		tr.Capture("b", "add")
 		get, first, second := tr.Begin("get", Parent{}, ""), tr.Begin("put", Parent{}, ""), tr.Begin("put", Parent{}, "")
 		if get != nil || first == nil || second != nil {
 			t.Fatalf("traced %v, %v, %v; want only the first put", get, first, second)
@@ -100,8 +100,8 @@ func TestCatch(t *testing.T) {
 		if got, _ := tr.Gather(t.Context(), "a"); !got.Running {
 			t.Error("complete despite a hold")
 		}
-		time.Sleep(CatchFor)
-		if _, ok := tr.Gather(t.Context(), "b"); ok || tr.Begin("add", Parent{}, "") != nil || tr.catching.Load() {
+		time.Sleep(CaptureTimeout)
+		if _, ok := tr.Gather(t.Context(), "b"); ok || tr.Begin("add", Parent{}, "") != nil || tr.capturing.Load() {
 			t.Error("still catching after its time")
 		}
 	})
@@ -118,7 +118,7 @@ func TestBounds(t *testing.T) {
 		t.Errorf("%d spans, %d omitted, root %+v", len(got.Spans), got.Omitted, got.Spans[0])
 	}
 	for i := range MaxKept {
-		tr.Catch(fmt.Sprint(i), "")
+		tr.Capture(fmt.Sprint(i), "")
 	}
 	if _, ok := tr.Gather(t.Context(), "first"); ok {
 		t.Error("the oldest trace did not make room")
@@ -174,7 +174,7 @@ func TestShutdownExportsQueuedSpans(t *testing.T) {
 	})
 }
 
-func TestBadCollectors(t *testing.T) {
+func TestExportToFailingCollector(t *testing.T) {
 	for name, tc := range map[string]struct {
 		collector
 		failed float64

@@ -20,8 +20,8 @@ const (
 	// MaxKept is the maximum number of requests that a node keeps or waits for. At the limit, the
 	// oldest is evicted.
 	MaxKept = 32
-	// CatchFor is how long [Tracer.Catch] waits for a request.
-	CatchFor = time.Minute
+	// CaptureTimeout is how long [Tracer.Capture] waits for a request.
+	CaptureTimeout = time.Minute
 )
 
 // Options configures a [Tracer].
@@ -51,13 +51,13 @@ type Tracer struct {
 
 	exported, failed, queueFull, overLimit prometheus.Counter
 
-	catching atomic.Bool // set if a slot may be waiting; lets requests skip mu otherwise
-	mu       sync.Mutex
-	slots    []slot // oldest first
+	capturing atomic.Bool // set if a slot may be waiting; lets requests skip mu otherwise
+	mu        sync.Mutex
+	slots     []slot // oldest first
 }
 
-// slot holds a request that is kept under a name, or a pending [Tracer.Catch] that is waiting for a
-// request.
+// slot holds a request that is kept under a name, or a pending [Tracer.Capture] that is waiting for
+// a request.
 type slot struct {
 	name  string
 	req   *request // nil until a request arrives
@@ -106,24 +106,24 @@ func (t *Tracer) Begin(op string, p Parent, keepAs string) *Span {
 	} else {
 		p.Sampled = t.exports() && p.Sampled
 	}
-	if keepAs == "" && !t.catching.Load() {
+	if keepAs == "" && !t.capturing.Load() {
 		return t.startRoot(op, p)
 	}
 
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	catches := func(s slot) bool { return s.waiting() && (s.op == "" || s.op == op) }
-	p.Keep = keepAs != "" || slices.ContainsFunc(t.slots, catches)
+	captures := func(s slot) bool { return s.waiting() && (s.op == "" || s.op == op) }
+	p.Keep = keepAs != "" || slices.ContainsFunc(t.slots, captures)
 	root := t.startRoot(op, p)
 	for i, s := range t.slots {
-		if p.Keep && catches(s) {
+		if p.Keep && captures(s) {
 			t.slots[i].req = root.req
 		}
 	}
 	if keepAs != "" {
 		t.add(slot{name: keepAs, req: root.req})
 	}
-	t.catching.Store(slices.ContainsFunc(t.slots, slot.waiting))
+	t.capturing.Store(slices.ContainsFunc(t.slots, slot.waiting))
 	return root
 }
 
@@ -153,13 +153,13 @@ func (t *Tracer) startRoot(name string, p Parent) *Span {
 	return r.start(name, "", p.Span)
 }
 
-// Catch traces the next request that begins within [CatchFor] and keeps the trace under name. If op
-// is not empty, only a request with that operation matches.
-func (t *Tracer) Catch(name, op string) {
+// Capture traces the next request that begins within [CaptureTimeout] and keeps the trace under
+// name. If op is not empty, only a request with that operation matches.
+func (t *Tracer) Capture(name, op string) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	t.add(slot{name: name, op: op, until: time.Now().Add(CatchFor)})
-	t.catching.Store(true)
+	t.add(slot{name: name, op: op, until: time.Now().Add(CaptureTimeout)})
+	t.capturing.Store(true)
 }
 
 // add adds a slot, replacing any slot with the same name. If there is no room, it evicts the oldest

@@ -28,12 +28,13 @@ func Every(interval time.Duration) Option { return func(o *options) { o.interval
 // Reason adds the result of describe to the failure message. It is called once, after the last check.
 func Reason(describe func() string) Option { return func(o *options) { o.reason = describe } }
 
-// Eventually polls holds until it returns true, and calls t.Fatal if the timeout expires first.
-// what describes the condition in the failure message. holds runs on the caller's goroutine.
-func Eventually(t testing.TB, what string, holds func() bool, opts ...Option) {
+// Eventually polls condition until it returns true, and calls t.Fatal if the timeout expires first.
+// description describes the condition in the failure message. condition runs on the caller's
+// goroutine.
+func Eventually(t testing.TB, description string, condition func() bool, opts ...Option) {
 	t.Helper()
-	NoError(t, what, func() error {
-		if !holds() {
+	NoError(t, description, func() error {
+		if !condition() {
 			return errFalse
 		}
 		return nil
@@ -44,7 +45,7 @@ var errFalse = errors.New("the condition is false")
 
 // NoError is like [Eventually], but polls check until it returns nil. The failure message includes
 // the last error.
-func NoError(t testing.TB, what string, check func() error, opts ...Option) {
+func NoError(t testing.TB, description string, check func() error, opts ...Option) {
 	t.Helper()
 	o := options{timeout: time.Minute}
 	for _, set := range opts {
@@ -57,7 +58,7 @@ func NoError(t testing.TB, what string, check func() error, opts ...Option) {
 			if o.reason != nil {
 				err = fmt.Errorf("%w\n%s", err, o.reason())
 			}
-			t.Fatalf("timed out after %v waiting for %q: %v", o.timeout, what, err)
+			t.Fatalf("timed out after %v waiting for %q: %v", o.timeout, description, err)
 		}
 		time.Sleep(min(o.pause(waited), o.timeout-waited))
 	}

@@ -14,23 +14,24 @@ type integer interface {
 }
 
 // Count returns n followed by the singular or plural of noun, such as "1 partition" or "2 copies".
-func Count[N integer](n N, noun string) string { return fmt.Sprintf("%d %s", n, Of(n, noun)) }
+func Count[N integer](n N, noun string) string { return fmt.Sprintf("%d %s", n, Pluralize(n, noun)) }
 
-// Of returns noun if n is 1, and its plural otherwise.
-func Of[N integer](n N, noun string) string {
+// Pluralize returns noun if n is 1, and its plural otherwise.
+func Pluralize[N integer](n N, noun string) string {
 	stem, y := strings.CutSuffix(noun, "y")
 	if y && !strings.HasSuffix(stem, "e") { // "copy" becomes "copies", but "key" becomes "keys"
-		return Form(n, noun, stem+"ies")
+		return ChooseForm(n, noun, stem+"ies")
 	}
-	return Form(n, noun, noun+"s")
+	return ChooseForm(n, noun, noun+"s")
 }
 
-// Form returns one if n is 1, and many otherwise. For example, it chooses between "is" and "are".
-func Form[N integer](n N, one, many string) string {
+// ChooseForm returns singular if n is 1, and plural otherwise. For example, it chooses between "is"
+// and "are".
+func ChooseForm[N integer](n N, singular, plural string) string {
 	if n == 1 {
-		return one
+		return singular
 	}
-	return many
+	return plural
 }
 
 // maxListed is the number of items that [List] prints before it summarizes the rest as a count.
@@ -85,8 +86,8 @@ func Duration(d time.Duration) string {
 	}
 }
 
-// Shell quotes text, if necessary, so that a shell parses it as a single word.
-func Shell(text string) string {
+// ShellQuote quotes text, if necessary, so that a shell parses it as a single word.
+func ShellQuote(text string) string {
 	special := func(r rune) bool {
 		return !unicode.IsLetter(r) && !unicode.IsDigit(r) && !strings.ContainsRune("._:/-", r)
 	}

@@ -15,7 +15,7 @@ func TestCount(t *testing.T) {
 			t.Errorf("%d of %q: %q, want %q", tc.n, tc.noun, got, tc.want)
 		}
 	}
-	if Form(uint64(1), "is", "are") != "is" || Form(0, "is", "are") != "are" {
+	if ChooseForm(uint64(1), "is", "are") != "is" || ChooseForm(0, "is", "are") != "are" {
 		t.Error("one is, none are")
 	}
 }

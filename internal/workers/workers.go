@@ -8,9 +8,9 @@ import (
 const (
 	// maxIdle is the maximum number of idle goroutines in a pool.
 	maxIdle = 64
-	// keepFor is the maximum time that a goroutine stays idle, so that goroutines started during a
-	// burst eventually exit.
-	keepFor = 30 * time.Second
+	// idleTimeout is the maximum time that a goroutine stays idle, so that goroutines started
+	// during a burst eventually exit.
+	idleTimeout = 30 * time.Second
 )
 
 // Task is a unit of work that a [Pool] runs.
@@ -102,7 +102,7 @@ func (p *Pool) markIdle(next chan Task) bool {
 	}
 	p.idle = append(p.idle, next)
 	if p.trim == nil {
-		p.trim = time.AfterFunc(keepFor, p.stopIdle)
+		p.trim = time.AfterFunc(idleTimeout, p.stopIdle)
 	}
 	return true
 }

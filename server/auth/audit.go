@@ -137,10 +137,10 @@ func (a *Audit) recordRejection(c *Caller, reason string) {
 	}
 }
 
-func (a *Audit) recordAction(c *Caller, subject, failure string, always bool) {
+func (a *Audit) recordAction(c *Caller, subject, failure string, force bool) {
 	switch {
 	case a == nil:
-	case !always && !a.bySource.take("action of "+cmp.Or(c.User, sourceKey(c.From))):
+	case !force && !a.bySource.take("action of "+cmp.Or(c.User, sourceKey(c.From))):
 		a.omitted.Add(1)
 	case failure == "":
 		a.write(c, Line{Outcome: "done", Subject: subject})

@@ -15,7 +15,7 @@ import (
 func (g *Guard) BackUpUsers(ctx context.Context) (users, credentials []byte) {
 	callAll(ctx, g.sampleMembers(), g.pull)
 	u, c := g.Registry().Backup()
-	return savedMessage.Append(nil, saved{Records: u}), savedMessage.Append(nil, saved{Records: c})
+	return savedMessage.Append(nil, savedRegistry{Records: u}), savedMessage.Append(nil, savedRegistry{Records: c})
 }
 
 // RestoreUsers applies [registry.Change.Restore] to the results of [Guard.BackUpUsers], of which

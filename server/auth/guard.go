@@ -240,7 +240,7 @@ func (g *Guard) checkCredential(reg *registry.Registry, c *Caller) *Rejection {
 		return badCredential(c.Method)
 	case c.certificate != nil:
 		return g.checkCertificate(reg, c)
-	case !stillValid(reg, c.credential):
+	case !isStillValid(reg, c.credential):
 		return unauthenticated("revoked", "The %s has been revoked or is no longer valid.", c.Method)
 	case c.credential.Expired(time.Now()):
 		return unauthenticated("expired", "The %s expired at %s.", c.Method, c.Expires().UTC().Format(time.RFC3339))
@@ -248,8 +248,8 @@ func (g *Guard) checkCredential(reg *registry.Registry, c *Caller) *Rejection {
 	return nil
 }
 
-// stillValid reports whether the record has not been revoked since snapshot was taken.
-func stillValid(reg *registry.Registry, snapshot *registry.Record) bool {
+// isStillValid reports whether the record has not been revoked since snapshot was taken.
+func isStillValid(reg *registry.Registry, snapshot *registry.Record) bool {
 	latest := reg.Get(snapshot.Key)
 	return reg.InForce(latest) && latest.CurrentGeneration() == snapshot.CurrentGeneration()
 }
@@ -267,9 +267,9 @@ func (g *Guard) checkCertificate(reg *registry.Registry, c *Caller) *Rejection {
 		// This user is created automatically, and a corporate CA may have issued certificates named
 		// "admin" to unrelated people.
 		return unauthenticated("foreign certificate for the first admin", "A certificate from an external CA cannot authenticate the user %s. Create another admin with starling user recover.", user.Name)
-	case c.User == "" || !stillValid(reg, user):
+	case c.User == "" || !isStillValid(reg, user):
 		return unauthenticated("no such user", "The certificate is valid, but there is no user %s. An admin can add it with starling user create.", cert)
-	case cert.Issued().Before(user.RevokedAt().Truncate(time.Second)):
+	case cert.IssuedAt().Before(user.RevokedAt().Truncate(time.Second)):
 		return unauthenticated("revoked", "The certificate of %s was issued before a user with that name was removed. Request a new certificate.", cert)
 	}
 	return nil
@@ -306,16 +306,17 @@ func (g *Guard) Grants(c *Caller) (registry.Grants, error) {
 // otherwise. For the operate, backup and admin rights, bucket and key must be empty.
 func (g *Guard) Check(c *Caller, right client.Right, bucket, key string) error {
 	grants, err := g.Grants(c)
-	if err != nil || grants.Allow(right, bucket, key) {
+	if err != nil || grants.Allows(right, bucket, key) {
 		return err
 	}
 	return g.forbid(c, right, bucket)
 }
 
-// Listable authorizes a listing of the keys that start with prefix. It returns the prefixes within
-// it that the caller may list and, if values is set, also read. On success the result is non-empty
-// and sorted, and its prefixes do not overlap.
-func (g *Guard) Listable(c *Caller, bucket, prefix string, values bool) ([]string, error) {
+// AuthorizeList authorizes a listing of the keys that start with prefix. The caller's grants may
+// cover only some of those keys, so AuthorizeList returns the prefixes of the keys that the caller
+// may list. If values is set, the caller must also be allowed to read them. On success the result
+// is non-empty and sorted, and its prefixes do not overlap.
+func (g *Guard) AuthorizeList(c *Caller, bucket, prefix string, values bool) ([]string, error) {
 	grants, err := g.Grants(c)
 	if err != nil {
 		return nil, err
@@ -336,7 +337,7 @@ func (g *Guard) Listable(c *Caller, bucket, prefix string, values bool) ([]strin
 // [*Rejection] otherwise.
 func (g *Guard) CheckBucket(c *Caller, bucket string) error {
 	grants, err := g.Grants(c)
-	if err != nil || grants.AllowAny(bucket) {
+	if err != nil || grants.AllowsAny(bucket) {
 		return err
 	}
 	return g.Reject(c, &Rejection{ErrForbidden, fmt.Sprintf("User %s has no rights on bucket %s. An admin can grant them with starling user grant.", c.User, bucket), "no rights in " + bucket})
@@ -376,6 +377,6 @@ func (g *Guard) RejectPeer(c Caller, peer *certs.Peer, cause error) {
 // AuditAction records an administrative action on subject in the audit log. failure is the reason
 // why the action failed, or empty if it succeeded.
 func (g *Guard) AuditAction(c *Caller, subject, failure string) {
-	trusted := g.Registry().Grants(c.User).Allow(client.RightOperate, "", "")
+	trusted := g.Registry().Grants(c.User).Allows(client.RightOperate, "", "")
 	g.opts.Audit.recordAction(c, subject, failure, trusted && failure == "")
 }

@@ -120,7 +120,7 @@ func (f *fixture) lines() (lines []Line) {
 }
 
 // A Caller that is kept, as for an open connection, ends with its credential.
-func TestKeptCallerLosesAccessWithCredential(t *testing.T) {
+func TestRetainedCallerLosesAccessWhenCredentialEnds(t *testing.T) {
 	recreate := func(f *fixture) func() {
 		return func() {
 			time.Sleep(time.Second)
@@ -210,7 +210,7 @@ func TestFailedAttemptsAreRateLimited(t *testing.T) {
 			f.want(ErrUnauthenticated, Credentials{User: "alice", Password: fmt.Sprint("guess ", i)})
 		}
 		f.want(ErrLimited, right) // although it is cached
-		time.Sleep(RetryLimited)
+		time.Sleep(RateLimitRetryDelay)
 		f.want(nil, right)
 
 		for range maxHashing { // from now on only the cache can answer
@@ -330,7 +330,7 @@ func messages() []rpctest.Message {
 	}}
 	return []rpctest.Message{
 		rpctest.Of("exchange", exchange{Digest: 1, Records: records, Hashes: []uint64{2}}, exchangeMethod.Request),
-		rpctest.Of("saved", saved{AsOfMS: 1, Records: records, Uses: []Use{{ByToken, "alice", "3f9c", "CN=root", 2, 3, 4}}}, savedMessage),
+		rpctest.Of("saved", savedRegistry{AsOfMS: 1, Records: records, Uses: []Use{{ByToken, "alice", "3f9c", "CN=root", 2, 3, 4}}}, savedMessage),
 	}
 }
 

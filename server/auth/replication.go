@@ -32,8 +32,8 @@ const (
 	// cleanupInterval is how often expired records are discarded and the last sync time is saved.
 	cleanupInterval = 10 * time.Minute
 
-	// Stale is the [Guard.Age] at which a node reports that it may have missed a revocation.
-	Stale = 15 * time.Second
+	// StaleAfter is the [Guard.Age] at which a node reports that it may have missed a revocation.
+	StaleAfter = 15 * time.Second
 	// SessionLifetime is how long a session remains valid after sign-in.
 	SessionLifetime = 12 * time.Hour
 )
@@ -73,14 +73,14 @@ func codeRecord(c *rpc.Codec, r *registry.Record) {
 	}
 }
 
-// saved is the on-disk form of the registry.
-type saved struct {
+// savedRegistry is the on-disk form of the registry.
+type savedRegistry struct {
 	AsOfMS  int64
 	Records []registry.Record
 	Uses    []Use
 }
 
-var savedMessage = rpc.Message(func(c *rpc.Codec, s *saved) {
+var savedMessage = rpc.Message(func(c *rpc.Codec, s *savedRegistry) {
 	c.Signed(1, &s.AsOfMS)
 	rpc.List(c, 2, &s.Records, registry.MaxMerged, codeRecord)
 	rpc.List(c, 3, &s.Uses, maxUses, codeUse)
@@ -106,7 +106,7 @@ func (g *Guard) load() error {
 
 // save writes a registry to disk. The caller holds commitMu.
 func (g *Guard) save(reg *registry.Registry) error {
-	err := g.opts.Save(savedMessage.Append(nil, saved{g.syncedAt.Load().UnixMilli(), reg.Except(nil), g.RecentUses()}))
+	err := g.opts.Save(savedMessage.Append(nil, savedRegistry{g.syncedAt.Load().UnixMilli(), reg.Except(nil), g.RecentUses()}))
 	g.unsaved = err != nil
 	return err
 }
@@ -134,40 +134,40 @@ func (g *Guard) merge(records []registry.Record) error {
 
 // Handler returns the RPC handler that serves registry exchanges from other members.
 func (g *Guard) Handler() rpc.Handler {
-	return exchangeMethod.Handle(func(_ context.Context, theirs exchange) (ours exchange, err error) {
+	return exchangeMethod.Handle(func(_ context.Context, remote exchange) (local exchange, err error) {
 		// The guard is never open while security is off, when peers are not authenticated.
 		if !g.open.Load() {
-			return ours, fmt.Errorf("%w: the user registry is not open yet", rpc.ErrNotReady)
+			return local, fmt.Errorf("%w: the user registry is not open yet", rpc.ErrNotReady)
 		}
-		if len(theirs.Records) > 0 {
-			err = g.merge(theirs.Records)
+		if len(remote.Records) > 0 {
+			err = g.merge(remote.Records)
 		}
 		known := g.Registry()
-		if ours.Digest = known.Digest(); len(theirs.Hashes) > 0 {
-			ours.Records = known.Except(theirs.Hashes)
+		if local.Digest = known.Digest(); len(remote.Hashes) > 0 {
+			local.Records = known.Except(remote.Hashes)
 		}
-		return ours, err
+		return local, err
 	})
 }
 
 // fetch requests the records that this node lacks from a member.
 func (g *Guard) fetch(ctx context.Context, from ring.NodeID) (exchange, error) {
-	theirs, err := exchangeMethod.Call(ctx, g.opts.Peers, from, exchange{})
-	if known := g.Registry(); err == nil && theirs.Digest != known.Digest() {
+	remote, err := exchangeMethod.Call(ctx, g.opts.Peers, from, exchange{})
+	if known := g.Registry(); err == nil && remote.Digest != known.Digest() {
 		return exchangeMethod.Call(ctx, g.opts.Peers, from, exchange{Hashes: known.Hashes()})
 	}
-	return theirs, err
+	return remote, err
 }
 
 // pull fetches a member's records and merges them into the local registry.
 func (g *Guard) pull(ctx context.Context, from ring.NodeID) error {
 	began := time.Now()
-	theirs, err := g.fetch(ctx, from)
+	remote, err := g.fetch(ctx, from)
 	if err != nil {
 		return err
 	}
-	if len(theirs.Records) > 0 {
-		if err := g.merge(theirs.Records); err != nil {
+	if len(remote.Records) > 0 {
+		if err := g.merge(remote.Records); err != nil {
 			g.opts.Logger.Error("failed to save changes to users and tokens; they are still in effect", "err", err)
 		}
 	}
@@ -239,8 +239,8 @@ func (g *Guard) FetchRevocations(ctx context.Context) {
 		return
 	}
 	callAll(ctx, g.sampleMembers(), func(ctx context.Context, id ring.NodeID) error {
-		theirs, err := g.fetch(ctx, id)
-		for _, r := range theirs.Records {
+		remote, err := g.fetch(ctx, id)
+		for _, r := range remote.Records {
 			if r.Kind == registry.Certificate {
 				g.reportedRevoked.Store(r.Name, nil)
 			}
@@ -329,16 +329,16 @@ func (g *Guard) Run(ctx context.Context) error {
 func (g *Guard) pullTargets(round int) (partners []ring.NodeID) {
 	members := g.opts.Members()
 	self, _ := slices.BinarySearchFunc(members, g.opts.Self, ring.NodeID.Compare)
-	var near, dead []ring.NodeID
+	var nearby, dead []ring.NodeID
 	var alive uint
 	for _, id := range slices.Concat(members[self:], members[:self]) {
 		if !g.opts.Alive(id) {
 			dead = append(dead, id)
 		} else if alive++; alive <= majoritySample || bits.OnesCount(alive) == 1 {
-			near = append(near, id)
+			nearby = append(nearby, id)
 		}
 	}
-	for _, group := range [][]ring.NodeID{near, dead} {
+	for _, group := range [][]ring.NodeID{nearby, dead} {
 		if len(group) > 0 {
 			partners = append(partners, group[round%len(group)])
 		}
@@ -417,7 +417,7 @@ func (g *Guard) RotateGossipKey(ctx context.Context) (pending []ring.NodeID, err
 
 func addGossipKey(c *registry.Change) registry.Key {
 	const aes256 = 32
-	return c.AddGossipKey(string(random(aes256)), hex.EncodeToString(random(4)))
+	return c.AddGossipKey(string(randomBytes(aes256)), hex.EncodeToString(randomBytes(4)))
 }
 
 // SignIn opens a session for a caller that authenticated with a password or token. It updates c to

@@ -42,7 +42,7 @@ func tokenID(token string) string {
 	return id
 }
 
-func random(n int) []byte {
+func randomBytes(n int) []byte {
 	b := make([]byte, n)
 	_, _ = rand.Read(b) // crypto/rand.Read never fails.
 	return b
@@ -52,8 +52,8 @@ func random(n int) []byte {
 // credential to store in the registry. The secret is too long to guess, so a fast hash is
 // sufficient.
 func NewSecret(lifetime time.Duration) (string, registry.Credential) {
-	id := hex.EncodeToString(random(idBytes))
-	secret := client.TokenPrefix + id + "_" + hex.EncodeToString(random(secretBytes))
+	id := hex.EncodeToString(randomBytes(idBytes))
+	secret := client.TokenPrefix + id + "_" + hex.EncodeToString(randomBytes(secretBytes))
 	sum := sha256.Sum256([]byte(secret))
 	return secret, registry.Credential{ID: id, Hash: string(sum[:]), Expires: time.Now().Add(lifetime)}
 }
@@ -90,11 +90,11 @@ func badCredential(m Method) *Rejection {
 	}
 }
 
-// RetryLimited is how long a caller should wait after [ErrLimited].
-const RetryLimited = 10 * time.Second
+// RateLimitRetryDelay is how long a caller should wait after [ErrLimited].
+const RateLimitRetryDelay = 10 * time.Second
 
 func rateLimited() *Rejection {
-	return &Rejection{ErrLimited, fmt.Sprintf("Too many failed authentication attempts. Try again in %v.", RetryLimited), "too many tries"}
+	return &Rejection{ErrLimited, fmt.Sprintf("Too many failed authentication attempts. Try again in %v.", RateLimitRetryDelay), "too many tries"}
 }
 
 // The minimum and maximum length of a password, in bytes.
@@ -137,15 +137,15 @@ type passwordVerifier struct {
 
 func newPasswordVerifier() *passwordVerifier {
 	return &passwordVerifier{
-		hashing: make(chan struct{}, maxHashing), cacheKey: random(sha256.Size), cache: map[string]time.Time{},
-		byPair: newLimiter(10, RetryLimited), bySource: newLimiter(50, time.Second), byUser: newLimiter(50, 2*time.Second),
+		hashing: make(chan struct{}, maxHashing), cacheKey: randomBytes(sha256.Size), cache: map[string]time.Time{},
+		byPair: newLimiter(10, RateLimitRetryDelay), bySource: newLimiter(50, time.Second), byUser: newLimiter(50, 2*time.Second),
 	}
 }
 
 // HashPassword returns the hash of a password to store in the registry. Any error is a
 // [*Rejection].
 func (g *Guard) HashPassword(ctx context.Context, password string) (string, error) {
-	hash, rejection := g.passwords.hash(ctx, password, string(random(saltBytes)))
+	hash, rejection := g.passwords.hash(ctx, password, string(randomBytes(saltBytes)))
 	if rejection != nil {
 		return "", rejection
 	}

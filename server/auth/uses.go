@@ -13,11 +13,11 @@ import (
 )
 
 const (
-	// useMemory is how long the use of a credential is remembered.
-	useMemory = 7 * 24 * time.Hour
+	// useRetention is how long the use of a credential is remembered.
+	useRetention = 7 * 24 * time.Hour
 	// useHorizon is the remaining validity below which uses are recorded. Health reports a
 	// credential 30 days before it expires, and must know about uses in the week before that.
-	useHorizon = 30*24*time.Hour + useMemory
+	useHorizon = 30*24*time.Hour + useRetention
 	// maxUses limits the number of remembered credentials.
 	maxUses = 2048
 )
@@ -139,7 +139,7 @@ func (g *Guard) RecentUses() (uses []Use) {
 func (u Use) isObsolete(reg *registry.Registry, now time.Time) bool {
 	idle := now.Sub(time.UnixMilli(u.UsedMS))
 	switch {
-	case idle > useMemory, now.UnixMilli() >= u.ExpiresMS && idle > u.Lifetime/10:
+	case idle > useRetention, now.UnixMilli() >= u.ExpiresMS && idle > u.Lifetime/10:
 		return true
 	case u.Method == ByToken:
 		return !reg.InForce(reg.Get(registry.Key{Kind: registry.Token, Name: u.Credential}))

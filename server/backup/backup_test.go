@@ -35,7 +35,7 @@ type world struct {
 	epoch   uint64
 
 	mu    sync.Mutex
-	fails map[ring.NodeID]error // what all but surveys fail with
+	fails map[ring.NodeID]error // the error for every request other than an inventory request
 	calls int                   // until the event
 	event func()
 }
@@ -90,7 +90,7 @@ func (w *world) intercept(ctx context.Context, call rpctest.Call, next rpctest.D
 	if w.calls--; w.calls == 0 {
 		w.event()
 	}
-	if err := w.fails[call.To]; err != nil && call.Method != surveyMethod.Endpoint {
+	if err := w.fails[call.To]; err != nil && call.Method != inventoryMethod.Endpoint {
 		return err
 	}
 	return next(ctx, call)
@@ -293,10 +293,10 @@ func TestRateLimit(t *testing.T) {
 	}
 }
 
-func TestWhichBackupIsRestored(t *testing.T) {
+func TestBackupSelectionForRestore(t *testing.T) {
 	at := func(s int64) client.Time { return client.Time{Time: time.Unix(s, 0)} }
 	backup := func(id string, state client.BackupState, finished int64, only ...string) client.Backup {
-		return client.Backup{ID: id, State: state, Cluster: "c", Updated: at(finished), Only: only, Buckets: []client.BackupBucket{{Name: "a"}, {Name: "b"}}}
+		return client.Backup{ID: id, State: state, Cluster: "c", Updated: at(finished), SelectedBuckets: only, Buckets: []client.BackupBucket{{Name: "a"}, {Name: "b"}}}
 	}
 	all := []client.Backup{backup("running", client.BackupUnfinished, 40), backup("of a", client.BackupComplete, 30, "a"),
 		backup("second", client.BackupComplete, 20), backup("first", client.BackupComplete, 10)}

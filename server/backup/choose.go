@@ -37,16 +37,16 @@ func selectForRestore(all []client.Backup, r client.BackupRequest) (b client.Bac
 // matchingBackups returns the backups that finished by r.At and whose scope includes the requested
 // buckets. If r names no buckets, backups of the whole cluster take precedence.
 func matchingBackups(all []client.Backup, r client.BackupRequest) []client.Backup {
-	partial := func(b client.Backup) bool { return len(b.Only) > 0 }
+	partial := func(b client.Backup) bool { return len(b.SelectedBuckets) > 0 }
 	all = slices.DeleteFunc(slices.Clone(all), func(b client.Backup) bool {
 		lacks := func(name string) bool {
 			from, _ := parseRename(name)
-			return partial(b) && !slices.Contains(b.Only, from)
+			return partial(b) && !slices.Contains(b.SelectedBuckets, from)
 		}
 		return b.State == client.BackupUnfinished || !r.At.IsZero() && b.Updated.After(r.At.Time) || slices.ContainsFunc(r.Buckets, lacks)
 	})
-	if whole := slices.DeleteFunc(slices.Clone(all), partial); len(r.Buckets) == 0 && len(whole) > 0 {
-		return whole
+	if complete := slices.DeleteFunc(slices.Clone(all), partial); len(r.Buckets) == 0 && len(complete) > 0 {
+		return complete
 	}
 	return all
 }
@@ -110,24 +110,24 @@ func (j *job) selectIntact(ctx context.Context, all []client.Backup) (client.Bac
 // every bucket.
 func (j *job) noteChoice(all []client.Backup, chosen client.Backup) {
 	if chosen.State == client.BackupDamaged {
-		j.note("Backup %s is damaged: %s.", chosen.ID, chosen.Error)
+		j.addNote("Backup %s is damaged: %s.", chosen.ID, chosen.Error)
 	}
 	if j.request.Backup != "" {
 		return
 	}
 	matching := matchingBackups(all, j.request)
-	for _, later := range matching[:indexOf(matching, chosen.ID)] {
-		j.note("The newer backup %s was skipped because %s. To restore its intact files, use --backup.", later.ID, later.Error)
+	for _, newer := range matching[:indexOf(matching, chosen.ID)] {
+		j.addNote("The newer backup %s was skipped because %s. To restore its intact files, use --backup.", newer.ID, newer.Error)
 	}
 	if len(j.request.Buckets) > 0 {
 		return
 	}
-	if len(chosen.Only) > 0 {
-		j.note("This backup contains only %s. The target has no backup of all buckets.", words.List(chosen.Only))
+	if len(chosen.SelectedBuckets) > 0 {
+		j.addNote("This backup contains only %s. The target has no backup of all buckets.", words.List(chosen.SelectedBuckets))
 	}
-	for _, later := range all[:indexOf(all, chosen.ID)] {
-		if later.State == client.BackupComplete && len(later.Only) > 0 && j.request.At.IsZero() {
-			j.note("A newer backup contains only %s. Use --bucket to restore from it.", words.List(later.Only))
+	for _, newer := range all[:indexOf(all, chosen.ID)] {
+		if newer.State == client.BackupComplete && len(newer.SelectedBuckets) > 0 && j.request.At.IsZero() {
+			j.addNote("A newer backup contains only %s. Use --bucket to restore from it.", words.List(newer.SelectedBuckets))
 		}
 	}
 }

@@ -34,11 +34,11 @@ const (
 type backupRun struct {
 	*cluster
 	runID string
-	// registry is the bucket registry at the start of the run. only holds the stored names of the
-	// requested buckets, and is empty for all buckets.
-	registry  bucket.Registry
-	only      []string
-	inventory *archive.Inventory
+	// registry is the bucket registry at the start of the run. onlyBuckets holds the stored names
+	// of the requested buckets, and is empty for all buckets.
+	registry    bucket.Registry
+	onlyBuckets []string
+	inventory   *archive.Inventory
 	// due holds the names of the inherited parts that this run verifies.
 	due       map[string]bool
 	copySlots chan struct{} // A semaphore that limits how many partitions copy objects concurrently.
@@ -68,15 +68,15 @@ func (t totals) count(it archive.Item) {
 func (j *job) create(ctx context.Context) (err error) {
 	now := j.opts.Now()
 	c := &backupRun{cluster: newCluster(j), runID: archive.NewID(now), totals: totals{}, dropped: map[string]bool{}, copySlots: make(chan struct{}, workers)}
-	if c.registry, err = j.changeBuckets(ctx, unchanged); err != nil {
+	if c.registry, err = j.changeBuckets(ctx, keepRegistry); err != nil {
 		return err
 	}
 	c.manifest = archive.Manifest{Registry: c.registry, Backup: client.Backup{
 		ID: c.runID, Cluster: j.opts.Cluster(), Node: j.selfName(), Scheduled: j.scheduled,
-		Began: client.Time{Time: now}, Only: slices.Sorted(slices.Values(j.request.Buckets)),
+		Began: client.Time{Time: now}, SelectedBuckets: slices.Sorted(slices.Values(j.request.Buckets)),
 	}}
-	for _, name := range c.manifest.Only {
-		c.only = append(c.only, c.registry.Find(name).StoredName())
+	for _, name := range c.manifest.SelectedBuckets {
+		c.onlyBuckets = append(c.onlyBuckets, c.registry.Find(name).StoredName())
 	}
 	if err := c.run(ctx); err != nil {
 		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), finalCheckpointTimeout)
@@ -91,9 +91,9 @@ func (j *job) create(ctx context.Context) (err error) {
 	if err := j.archive.Finish(ctx, c.snapshot()); err != nil {
 		return err
 	}
-	for i, stored := range c.only { // Report a misspelled bucket name instead of succeeding silently.
+	for i, stored := range c.onlyBuckets { // Report a misspelled bucket name instead of succeeding silently.
 		if _, ok := c.totals[stored]; !ok {
-			return fmt.Errorf("the backup completed, but bucket %s does not exist (it is not declared and has no keys); see starling bucket ls", c.manifest.Only[i])
+			return fmt.Errorf("the backup completed, but bucket %s does not exist (it is not declared and has no keys); see starling bucket ls", c.manifest.SelectedBuckets[i])
 		}
 	}
 	return nil
@@ -120,10 +120,10 @@ func (c *backupRun) run(ctx context.Context) error {
 	saved := make(chan struct{})
 	g.Go(func() error {
 		defer close(saved)
-		if err := c.eachUpTo(ctx, savers, len(base), func(ctx context.Context, p int) error { return c.save(ctx, uint32(p), base[p]) }); err != nil {
+		if err := c.runStepsLimited(ctx, maxActivePartitions, len(base), func(ctx context.Context, p int) error { return c.save(ctx, uint32(p), base[p]) }); err != nil {
 			return err
 		}
-		if err := c.markDoubts(ctx); err != nil {
+		if err := c.markInDoubt(ctx); err != nil {
 			return err
 		}
 		if err := c.recordSuspects(ctx); err != nil {
@@ -167,7 +167,7 @@ func (c *backupRun) snapshot() archive.Manifest {
 // includesBucket reports whether the bucket with this stored name belongs in the backup.
 func (c *backupRun) includesBucket(stored string) bool {
 	name, incarnation, _ := bucket.ParseStoredName(stored)
-	return incarnation == c.registry.Find(name).Incarnation && (len(c.only) == 0 || slices.Contains(c.only, stored))
+	return incarnation == c.registry.Find(name).Incarnation && (len(c.onlyBuckets) == 0 || slices.Contains(c.onlyBuckets, stored))
 }
 
 // finalizeManifest records the buckets and the missed members in the manifest. It is called after
@@ -187,7 +187,7 @@ func (c *backupRun) finalizeManifest() {
 	m.Registry = slices.SortedFunc(maps.Values(records), func(a, b bucket.Record) int { return cmp.Compare(a.Name, b.Name) })
 	for stored, b := range c.totals {
 		if b.Name, _, _ = bucket.ParseStoredName(stored); c.dropped[stored] {
-			c.note("Bucket %s was dropped during the backup and is not included.", b.Name)
+			c.addNote("Bucket %s was dropped during the backup and is not included.", b.Name)
 			continue
 		}
 		b.Conflicts = m.Registry.Find(b.Name).Properties.Mode.String()
@@ -195,8 +195,8 @@ func (c *backupRun) finalizeManifest() {
 	}
 	slices.SortFunc(m.Buckets, func(a, b client.BackupBucket) int { return cmp.Compare(a.Name, b.Name) })
 	m.Epoch = c.opts.Replica.View().Epoch()
-	m.Missed, m.MissedAtOnce = c.missedNames(), c.missedAtOnce
-	c.noteMissed(fmt.Sprintf("The backup contains every earlier write that was stored on more than %s.", words.Count(c.missedAtOnce, "node")))
+	m.Unavailable, m.MaxUnavailable = c.missedNames(), c.maxMissed
+	c.noteMissed(fmt.Sprintf("The backup contains every earlier write that was stored on more than %s.", words.Count(c.maxMissed, "node")))
 }
 
 // save backs up one partition, reusing the parts in base where possible.
@@ -206,7 +206,7 @@ func (c *backupRun) save(ctx context.Context, partition uint32, base []archive.P
 	if err != nil {
 		return err
 	}
-	keys, err := c.list(ctx, partition, known, c.only)
+	keys, err := c.list(ctx, partition, known, c.onlyBuckets)
 	if err != nil {
 		return err
 	}
@@ -214,7 +214,7 @@ func (c *backupRun) save(ctx context.Context, partition uint32, base []archive.P
 	if err := d.copyObjects(ctx, keys); err != nil {
 		return err
 	}
-	parts := append(d.stillNeeded(keys), d.written...)
+	parts := append(d.liveParts(keys), d.written...)
 
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -223,7 +223,7 @@ func (c *backupRun) save(ctx context.Context, partition uint32, base []archive.P
 		c.totals.add(stored, b.Keys, b.Bytes)
 	}
 	for stored := range c.totals {
-		c.dropped[stored] = c.dropped[stored] || c.opts.Replica.Gone(stored)
+		c.dropped[stored] = c.dropped[stored] || c.opts.Replica.IsDropped(stored)
 	}
 	return nil
 }
@@ -316,24 +316,24 @@ func (d *partitionBackup) copyObjects(ctx context.Context, keys map[object.Ref]u
 // copyChanged writes the keys that are new or have changed to new parts. It updates keys to hold
 // each key's hash in the backup, or 0 if the key no longer exists.
 func (d *partitionBackup) copyChanged(ctx context.Context, keys map[object.Ref]uint64) error {
-	var agreed, doubtful []object.Ref
+	var agreed, disputedRefs []object.Ref
 	for ref, hash := range keys {
 		if hash == disputed {
-			doubtful = append(doubtful, ref)
+			disputedRefs = append(disputedRefs, ref)
 		} else if hash != d.inherited[ref] {
 			agreed = append(agreed, ref)
 		}
 	}
 	err := d.fetch(ctx, agreed, d.singleOwner, func(ref object.Ref, hash uint64) bool {
 		if hash != keys[ref] {
-			doubtful = append(doubtful, ref)
+			disputedRefs = append(disputedRefs, ref)
 		}
 		return hash == keys[ref]
 	})
 	if err != nil {
 		return err
 	}
-	return d.fetch(ctx, doubtful, (*survey).locate, func(ref object.Ref, hash uint64) bool {
+	return d.fetch(ctx, disputedRefs, (*inventory).locate, func(ref object.Ref, hash uint64) bool {
 		keys[ref] = hash
 		return hash != 0 && hash != d.inherited[ref]
 	})
@@ -341,7 +341,7 @@ func (d *partitionBackup) copyChanged(ctx context.Context, keys map[object.Ref]u
 
 // singleOwner selects one owner to read from, preferring this node. One replica is enough for an
 // object whose hash all replicas agree on.
-func (c *backupRun) singleOwner(v *survey, partition uint32) (locations, error) {
+func (c *backupRun) singleOwner(v *inventory, partition uint32) (locations, error) {
 	at, err := v.locate(partition)
 	if err != nil {
 		return at, err
@@ -355,25 +355,25 @@ func (c *backupRun) singleOwner(v *survey, partition uint32) (locations, error) 
 
 // fetch reads refs from the members that from selects, and adds each object for which accept
 // returns true.
-func (d *partitionBackup) fetch(ctx context.Context, refs []object.Ref, from func(*survey, uint32) (locations, error), accept func(ref object.Ref, hash uint64) bool) error {
+func (d *partitionBackup) fetch(ctx context.Context, refs []object.Ref, from func(*inventory, uint32) (locations, error), accept func(ref object.Ref, hash uint64) bool) error {
 	slices.SortFunc(refs, compareRefs)
 	for len(refs) > 0 {
 		var r readResult
-		err := d.step(ctx, func(v *survey) (err error) {
+		err := d.step(ctx, func(v *inventory) (err error) {
 			r, err = d.read(ctx, v, refs[:min(len(refs), batchKeys)], func(p uint32) (locations, error) { return from(v, p) })
 			return err
 		})
 		if err != nil {
 			return err
 		}
-		taken := int64(0)
+		fetchedBytes := int64(0)
 		for i, o := range r.objects {
 			if ref := refs[i]; accept(ref, o.Hash(ref.Bucket, ref.Key)) {
 				d.totals.count(d.builder.Add(ref, o))
-				taken++
+				fetchedBytes++
 			}
 		}
-		d.update(func(s *client.BackupJob) { s.Keys += taken })
+		d.update(func(s *client.BackupJob) { s.Keys += fetchedBytes })
 		if err := cmp.Or(d.flush(ctx, archive.PartBytes), d.limiter.waitBulk(ctx, r.cost, r.bulk)); err != nil {
 			return err
 		}
@@ -393,9 +393,9 @@ func (d *partitionBackup) flush(ctx context.Context, minBytes int) error {
 	return err
 }
 
-// stillNeeded returns the old parts that still have live keys, after marking the keys that have
+// liveParts returns the old parts that still have live keys, after marking the keys that have
 // changed as dead.
-func (d *partitionBackup) stillNeeded(keys map[object.Ref]uint64) (parts []archive.Part) {
+func (d *partitionBackup) liveParts(keys map[object.Ref]uint64) (parts []archive.Part) {
 	for _, p := range d.old {
 		p.Dead = slices.Clone(p.Dead) // A concurrent checkpoint may be reading the original.
 		needed := false

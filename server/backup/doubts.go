@@ -15,20 +15,20 @@ import (
 	"starling/store/object"
 )
 
-// maxNamedDoubts is how many keys in doubt a restore names in its notes.
-const maxNamedDoubts = 20
+// maxNamedLosses is how many keys in doubt a restore names in its notes.
+const maxNamedLosses = 20
 
-// doubts accumulates the losses that the surveys of one job have shown.
-type doubts struct {
+// lossTracker accumulates the losses that the inventories of one job have shown.
+type lossTracker struct {
 	partitions, linearizable map[uint32]bool
 	keys                     map[object.Ref]bool
 }
 
-func newDoubts() doubts {
-	return doubts{partitions: map[uint32]bool{}, linearizable: map[uint32]bool{}, keys: map[object.Ref]bool{}}
+func newLossTracker() lossTracker {
+	return lossTracker{partitions: map[uint32]bool{}, linearizable: map[uint32]bool{}, keys: map[object.Ref]bool{}}
 }
 
-func (d doubts) add(v *survey) {
+func (d lossTracker) add(v *inventory) {
 	for p := range v.view.Ring().Config().Partitions {
 		// After a minority has lost its log, a write may survive on only one owner.
 		switch loss := v.view.LogLoss(p); {
@@ -59,17 +59,17 @@ func (s *Service) lostKeys() (named []object.Ref, partitions []uint32) {
 	return named, slices.Compact(partitions)
 }
 
-// markDoubts records in the manifest which keys were in doubt at any time during the run. It is
+// markInDoubt records in the manifest which keys were in doubt at any time during the run. It is
 // called after all partitions have been saved.
-func (c *backupRun) markDoubts(ctx context.Context) error {
-	// Survey once more, because the loss of a key does not invalidate the previous survey.
+func (c *backupRun) markInDoubt(ctx context.Context) error {
+	// Take another inventory, because the loss of a key does not invalidate the previous one.
 	c.latest = nil
-	if err := c.step(ctx, func(*survey) error { return nil }); err != nil {
+	if err := c.step(ctx, func(*inventory) error { return nil }); err != nil {
 		return err
 	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	d, m := c.doubts, &c.manifest
+	d, m := c.losses, &c.manifest
 	if !slices.ContainsFunc(c.opts.Replica.Buckets().Linearizable(), c.includesBucket) {
 		clear(d.linearizable)
 	}
@@ -77,35 +77,35 @@ func (c *backupRun) markDoubts(ctx context.Context) error {
 	m.Doubts = archive.Doubts{Partitions: slices.Sorted(maps.Keys(d.partitions)), Linearizable: slices.Sorted(maps.Keys(d.linearizable))}
 	for ref := range d.keys {
 		if c.includesBucket(ref.Bucket) {
-			m.Doubts.Keys = append(m.Doubts.Keys, archive.DoubtfulKey(ref.Bucket, ref.Key))
+			m.Doubts.Keys = append(m.Doubts.Keys, archive.InDoubtKey(ref.Bucket, ref.Key))
 		}
 	}
 	slices.SortFunc(m.Doubts.Keys, slices.Compare)
 	m.PartitionsInDoubt, m.KeysInDoubt = len(d.partitions)+len(d.linearizable), len(m.Doubts.Keys)
-	c.noteDoubts(m.Backup, "See starling doctor.")
+	c.noteInDoubt(m.Backup, "See starling doctor.")
 	return nil
 }
 
-// noteDoubts adds a note if the backup has keys in doubt, followed by advice.
-func (j *job) noteDoubts(b client.Backup, advice string) {
+// noteInDoubt adds a note if the backup has keys in doubt, followed by advice.
+func (j *job) noteInDoubt(b client.Backup, advice string) {
 	if b.HasKeysInDoubt() {
-		j.note("The backup has keys in doubt (%s and %s). The cluster may have lost their latest writes, so they may be outdated or missing. %s",
+		j.addNote("The backup has keys in doubt (%s and %s). The cluster may have lost their latest writes, so they may be outdated or missing. %s",
 			words.Count(b.PartitionsInDoubt, "partition"), words.Count(b.KeysInDoubt, "single key"), advice)
 	}
 }
 
-// countDoubts counts and names the keys that were restored although they are in doubt.
-func (r *restoreRun) countDoubts(keys []savedKey, outcomes []outcome) {
+// countInDoubt counts and names the keys that were restored although they are in doubt.
+func (r *restoreRun) countInDoubt(keys []savedKey, outcomes []outcome) {
 	for i, k := range keys {
-		if o := outcomes[i]; o != restored && o != merged || !r.manifest.IsInDoubt(k.into.saved, k.key) {
+		if o := outcomes[i]; o != restored && o != merged || !r.manifest.IsInDoubt(k.dest.saved, k.key) {
 			continue
 		}
 		var n int64
 		r.update(func(s *client.BackupJob) { s.InDoubt++; n = s.InDoubt })
-		if name, _, _ := bucket.ParseStoredName(k.into.saved); n <= maxNamedDoubts {
-			r.note("The key %.200q of bucket %s was in doubt when it was backed up.", k.key, name)
+		if name, _, _ := bucket.ParseStoredName(k.dest.saved); n <= maxNamedLosses {
+			r.addNote("The key %.200q of bucket %s was in doubt when it was backed up.", k.key, name)
 		} else {
-			r.note("Only the first %s in doubt are named.", words.Count(maxNamedDoubts, "key"))
+			r.addNote("Only the first %s in doubt are named.", words.Count(maxNamedLosses, "key"))
 		}
 	}
 }

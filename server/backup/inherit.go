@@ -20,6 +20,9 @@ const (
 	// minVerifyBytes is the least that one scheduled backup verifies, so that a small backup is
 	// verified completely each time.
 	minVerifyBytes = 64 << 20
+	// inheritedStallLimit is how long a backup waits for data from an inherited part before it uploads
+	// the part's keys again. [backupRun.recordSuspects] decides later whether the part is damaged.
+	inheritedStallLimit = 10 * time.Second
 )
 
 // selectDueParts returns the names of the parts that a scheduled backup verifies: one period's share
@@ -27,7 +30,7 @@ const (
 func selectDueParts(parts []archive.Part, now time.Time, period time.Duration) map[string]bool {
 	// A time in the future comes from a wrong clock, and must not postpone verification.
 	verified := func(p archive.Part) int64 {
-		if p.Verified > now.Add(maxAhead).Unix() {
+		if p.Verified > now.Add(maxClockAhead).Unix() {
 			return 0
 		}
 		return p.Verified
@@ -50,6 +53,7 @@ func selectDueParts(parts []archive.Part, now time.Time, period time.Duration) m
 // checkInherited returns the index of an inherited part, or an [archive.IsBadFile] error if the part
 // must not be reused. If the part is due, checkInherited verifies it and updates p.Verified.
 func (c *backupRun) checkInherited(ctx context.Context, p *archive.Part) (items []archive.Item, err error) {
+	ctx = archive.WithStallLimit(ctx, inheritedStallLimit)
 	if err = c.inventory.Check(ctx, *p); err == nil {
 		items, err = c.archive.Index(ctx, *p)
 	}
@@ -64,7 +68,7 @@ func (c *backupRun) checkInherited(ctx context.Context, p *archive.Part) (items 
 		p.Verified = c.opts.Now().Unix()
 	}
 	if archive.IsBadFile(err) {
-		c.note("Some parts of the previous backup are missing or damaged. Their keys were backed up again.")
+		c.addNote("Some parts of the previous backup are missing, damaged or too slow to read. Their keys were backed up again.")
 		if !c.inventory.IsMarked(*p) {
 			c.mu.Lock()
 			defer c.mu.Unlock()
@@ -103,7 +107,7 @@ func (c *backupRun) checkStored(ctx context.Context, parts []archive.Part) error
 		return fmt.Errorf("%w; take another backup, which will resume this one", err)
 	}
 	if n := inventory.Unlisted(); n > 0 {
-		c.note("The storage's listing omits %s that can be read by name. This backup is not affected.", words.Count(n, "part"))
+		c.addNote("The storage's listing omits %s that can be read by name. This backup is not affected.", words.Count(n, "part"))
 	}
 	return nil
 }

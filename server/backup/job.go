@@ -22,10 +22,10 @@ import (
 const (
 	// workers is the number of partitions or parts that a job processes concurrently.
 	workers = 4
-	// savers is how many partitions a backup has in progress. Listing a partition takes several round
-	// trips, which are slow on a busy cluster. At most workers of these partitions copy objects
-	// at a time, which bounds the memory in use.
-	savers = 3 * workers
+	// maxActivePartitions is how many partitions a backup has in progress. Listing a partition
+	// takes several round trips, which are slow on a busy cluster. At most workers of these
+	// partitions copy objects at a time, which bounds the memory in use.
+	maxActivePartitions = 3 * workers
 	// retryTimeout is how long a failing step is retried. The delay between attempts grows from
 	// minRetryDelay to maxRetryDelay.
 	retryTimeout                 = 5 * time.Minute
@@ -129,8 +129,8 @@ func (j *job) report() client.BackupJob {
 
 func (j *job) isRunning() bool { return j.report().State == client.JobRunning }
 
-// note adds a message for the operator to the job's status. Duplicates are dropped.
-func (j *job) note(format string, args ...any) {
+// addNote adds a message for the operator to the job's status. Duplicates are dropped.
+func (j *job) addNote(format string, args ...any) {
 	j.update(func(s *client.BackupJob) {
 		if text := fmt.Sprintf(format, args...); len(s.Notes) < maxNotes && !slices.Contains(s.Notes, text) {
 			s.Notes = append(s.Notes, text)
@@ -162,14 +162,14 @@ func (j *job) retry(ctx context.Context, call func() error) error {
 	}
 }
 
-// each runs n steps concurrently, and counts each completed step in the job's progress.
-func (j *job) each(ctx context.Context, n int, do func(ctx context.Context, i int) error) error {
-	return j.eachUpTo(ctx, workers, n, do)
+// runSteps runs n steps concurrently, and counts each completed step in the job's progress.
+func (j *job) runSteps(ctx context.Context, n int, do func(ctx context.Context, i int) error) error {
+	return j.runStepsLimited(ctx, workers, n, do)
 }
 
-// eachUpTo is like [job.each], but runs up to limit steps concurrently.
-func (j *job) eachUpTo(ctx context.Context, limit, n int, do func(ctx context.Context, i int) error) error {
-	return concurrentlyUpTo(ctx, limit, n, func(ctx context.Context, i int) error {
+// runStepsLimited is like [job.runSteps], but runs up to limit steps concurrently.
+func (j *job) runStepsLimited(ctx context.Context, limit, n int, do func(ctx context.Context, i int) error) error {
+	return runConcurrentlyLimited(ctx, limit, n, func(ctx context.Context, i int) error {
 		err := do(ctx, i)
 		if err == nil {
 			j.update(func(s *client.BackupJob) { s.Done++ })
@@ -178,13 +178,13 @@ func (j *job) eachUpTo(ctx context.Context, limit, n int, do func(ctx context.Co
 	})
 }
 
-// concurrently calls do for every index in [0, n), with up to workers calls at a time. It stops at
-// the first error.
-func concurrently(ctx context.Context, n int, do func(ctx context.Context, i int) error) error {
-	return concurrentlyUpTo(ctx, workers, n, do)
+// runConcurrently calls do for every index in [0, n), with up to workers calls at a time. It stops
+// at the first error.
+func runConcurrently(ctx context.Context, n int, do func(ctx context.Context, i int) error) error {
+	return runConcurrentlyLimited(ctx, workers, n, do)
 }
 
-func concurrentlyUpTo(parent context.Context, limit, n int, do func(ctx context.Context, i int) error) error {
+func runConcurrentlyLimited(parent context.Context, limit, n int, do func(ctx context.Context, i int) error) error {
 	g, ctx := errgroup.WithContext(parent)
 	g.SetLimit(limit)
 	for i := 0; i < n && ctx.Err() == nil; i++ {
@@ -202,4 +202,4 @@ func (j *job) changeBuckets(ctx context.Context, change func(bucket.Registry) (b
 	return g, err
 }
 
-func unchanged(g bucket.Registry) (bucket.Registry, error) { return g, nil }
+func keepRegistry(g bucket.Registry) (bucket.Registry, error) { return g, nil }

@@ -3,6 +3,7 @@ package backup
 // This file implements the RPCs that a member serves for the node that runs a job.
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -21,12 +22,12 @@ import (
 // Handlers returns the RPC handlers that serve the jobs of other members.
 func (s *Service) Handlers() []rpc.Handler {
 	return []rpc.Handler{
-		surveyMethod.Handle(s.handleSurvey), rootMethod.Handle(s.handleRoot), keysMethod.Handle(s.handleKeys), hintsMethod.Handle(s.handleHints),
+		inventoryMethod.Handle(s.handleInventory), rootMethod.Handle(s.handleRoot), keysMethod.Handle(s.handleKeys), hintsMethod.Handle(s.handleHints),
 		readMethod.Handle(s.handleRead), writeMethod.Handle(s.handleWrite), jobsMethod.Handle(s.handleJobs),
 	}
 }
 
-func (s *Service) handleSurvey(_ context.Context, epoch uint64) (h holdings, err error) {
+func (s *Service) handleInventory(_ context.Context, epoch uint64) (h holdings, err error) {
 	v := s.opts.Replica.View()
 	if v == nil {
 		return h, replica.ErrNoView
@@ -34,28 +35,28 @@ func (s *Service) handleSurvey(_ context.Context, epoch uint64) (h holdings, err
 	for p := range uint32(v.Ring().Config().Partitions) {
 		// Report a partition that cannot be read as present, so that the later request for its data
 		// fails.
-		if hinted, err := s.opts.Replica.HintsIn(p); hinted || err != nil {
+		if hinted, err := s.opts.Replica.HasHintsIn(p); hinted || err != nil {
 			h.Hints = append(h.Hints, p)
 		}
-		if s.holds(v.Placement(int(p))) {
+		if s.hasPartition(v.Placement(int(p))) {
 			h.Rows = append(h.Rows, p)
 		}
 	}
 	h.LostKeys, h.LostPartitions = s.lostKeys()
 	// Check the epoch last, because a member that started leaving during the scan may already have
 	// handed off its hints.
-	if own := s.opts.Replica.View().Epoch(); own != epoch {
-		return holdings{}, fmt.Errorf("%w: local epoch is %d, request has %d", replica.ErrStaleRing, own, epoch)
+	if localEpoch := s.opts.Replica.View().Epoch(); localEpoch != epoch {
+		return holdings{}, fmt.Errorf("%w: local epoch is %d, request has %d", replica.ErrStaleRing, localEpoch, epoch)
 	}
 	return h, nil
 }
 
-// holds reports whether this node is a replica of the partition or still stores rows for it.
-func (s *Service) holds(pl ring.Placement) bool {
+// hasPartition reports whether this node is a replica of the partition or still stores rows for it.
+func (s *Service) hasPartition(pl ring.Placement) bool {
 	if pl.IsWriter(s.opts.Replica.Self()) {
 		return true
 	}
-	held, err := s.opts.Replica.Holds(uint32(pl.Partition))
+	held, err := s.opts.Replica.HasPartition(uint32(pl.Partition))
 	return held || err != nil
 }
 
@@ -64,11 +65,11 @@ func (s *Service) holds(pl ring.Placement) bool {
 func canReadHints(pl ring.Placement, hash uint64) bool { return pl.Hash == hash }
 
 func (s *Service) canReadRows(pl ring.Placement, hash uint64) bool {
-	return pl.Hash == hash && s.holds(pl)
+	return pl.Hash == hash && s.hasPartition(pl)
 }
 
 func (s *Service) canReadHashes(pl ring.Placement, layout uint64) bool {
-	return pl.LayoutHash() == layout && s.holds(pl)
+	return pl.LayoutHash() == layout && s.hasPartition(pl)
 }
 
 // withPlacementCheck runs read. It returns [replica.ErrStaleRing] unless valid is true for every
@@ -79,7 +80,7 @@ func (s *Service) withPlacementCheck(valid func(ring.Placement, uint64) bool, ve
 			if pl, err := s.opts.Replica.Placement(c.Partition); err != nil {
 				return err
 			} else if !valid(pl, c.PlacementHash) {
-				return replica.StaleRing(c.Partition)
+				return replica.StaleRingError(c.Partition)
 			}
 		}
 		return nil
@@ -105,7 +106,7 @@ func (s *Service) handleKeys(ctx context.Context, q keysRequest) (keysPage, erro
 		for _, d := range l.Keys {
 			size += keyCost + len(d.Ref.Key)
 		}
-		l.Keys = slices.DeleteFunc(l.Keys, func(d store.KeyHash) bool { return len(q.Only) > 0 && !slices.Contains(q.Only, d.Ref.Bucket) })
+		l.Keys = slices.DeleteFunc(l.Keys, func(d store.KeyHash) bool { return len(q.Buckets) > 0 && !slices.Contains(q.Buckets, d.Ref.Bucket) })
 		if page.Leaves = append(page.Leaves, l); size >= s.pageBytes || ctx.Err() != nil {
 			page.Next = l.Leaf + 1
 			return false
@@ -113,16 +114,16 @@ func (s *Service) handleKeys(ctx context.Context, q keysRequest) (keysPage, erro
 		return true
 	}
 	err := s.withPlacementCheck(s.canReadHashes, []ring.PartitionVersion{q.Layout}, func() (err error) {
-		page.ReadBytes, err = s.opts.Replica.KeyHashes(q.Layout.Partition, &q.Known, q.First, add)
+		page.ReadBytes, err = s.opts.Replica.KeyHashes(q.Layout.Partition, &q.Known, q.FirstLeaf, add)
 		return err
 	})
 	return page, err
 }
 
 func (s *Service) handleHints(_ context.Context, q hintsRequest) (page hintsPage, err error) {
-	err = s.withPlacementCheck(canReadHints, []ring.PartitionVersion{q.Claim}, func() error {
+	err = s.withPlacementCheck(canReadHints, []ring.PartitionVersion{q.Partition}, func() error {
 		for _, t := range s.opts.Replica.HintTotals() {
-			after := object.Ref{Partition: q.Claim.Partition}
+			after := object.Ref{Partition: q.Partition.Partition}
 			if order := q.Target.Compare(t.Target); order > 0 || len(page.Refs) > 0 {
 				continue
 			} else if order == 0 {
@@ -132,7 +133,7 @@ func (s *Service) handleHints(_ context.Context, q hintsRequest) (page hintsPage
 				if err != nil {
 					return err
 				}
-				if h.Ref.Partition != q.Claim.Partition || len(page.Refs) == min(batchKeys, s.pageBytes/keyCost) {
+				if h.Ref.Partition != q.Partition.Partition || len(page.Refs) == min(batchKeys, s.pageBytes/keyCost) {
 					break
 				}
 				page.Target, page.Refs = t.Target, append(page.Refs, h.Ref)
@@ -146,10 +147,10 @@ func (s *Service) handleHints(_ context.Context, q hintsRequest) (page hintsPage
 func (s *Service) handleRead(_ context.Context, q readRequest) (readPage, error) {
 	valid, objects := s.canReadRows, s.opts.Replica.Objects(q.Refs)
 	if q.Hints {
-		valid, objects = canReadHints, s.hinted(q.Refs)
+		valid, objects = canReadHints, s.mergedHints(q.Refs)
 	}
 	page, size := readPage{Pressure: int(math.Ceil(min(s.opts.Pressure(), 1) * fullPressure))}, 0
-	err := s.withPlacementCheck(valid, q.Claims, func() error {
+	err := s.withPlacementCheck(valid, q.Partitions, func() error {
 		for o, err := range objects {
 			page.Objects = append(page.Objects, o)
 			if size += o.Size(); err != nil || size >= s.pageBytes {
@@ -161,12 +162,12 @@ func (s *Service) handleRead(_ context.Context, q readRequest) (readPage, error)
 	return page, err
 }
 
-// hinted returns an iterator that yields, for each key, the merge of all its hints.
-func (s *Service) hinted(refs []object.Ref) iter.Seq2[object.Object, error] {
+// mergedHints returns an iterator that yields, for each key, the merge of all its hints.
+func (s *Service) mergedHints(refs []object.Ref) iter.Seq2[object.Object, error] {
 	return func(yield func(object.Object, error) bool) {
 		for _, ref := range refs {
 			var o object.Object
-			hints, err := s.opts.Replica.Hinted(ref)
+			hints, err := s.opts.Replica.HintsForKey(ref)
 			for _, h := range hints {
 				o = object.Merge(o, h.Object)
 			}
@@ -178,20 +179,21 @@ func (s *Service) hinted(refs []object.Ref) iter.Seq2[object.Object, error] {
 }
 
 func (s *Service) handleWrite(_ context.Context, q writeRequest) (_ struct{}, err error) {
-	hashes := make(map[uint32]uint64, len(q.Claims))
-	for _, c := range q.Claims {
+	hashes := make(map[uint32]uint64, len(q.Partitions))
+	for _, c := range q.Partitions {
 		hashes[c.Partition] = c.PlacementHash
 	}
-	var waits []func() error // Wait only at the end, so that the writes share disk syncs.
-	for _, e := range q.Entries {
-		var w object.WriteResult
-		if w, err = s.opts.Replica.Merge(e.Ref, hashes[e.Ref.Partition], e.Object); err != nil {
-			break
-		}
-		waits = append(waits, w.Wait)
+	writes := make([]replica.Write, len(q.Entries))
+	for i, e := range q.Entries {
+		writes[i] = replica.Write{Write: store.Write{Ref: e.Ref, Object: e.Object}, PlacementHash: hashes[e.Ref.Partition]}
 	}
-	for _, wait := range waits {
-		err = errors.Join(err, wait())
+	s.opts.Replica.Apply(writes)
+	for i := range writes {
+		if w := &writes[i]; w.Err != nil {
+			err = cmp.Or(err, w.Err)
+		} else {
+			err = cmp.Or(err, w.Result.Wait())
+		}
 	}
 	return struct{}{}, err
 }

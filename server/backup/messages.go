@@ -11,12 +11,12 @@ import (
 )
 
 var (
-	surveyMethod = rpc.NewMethod(55, "backup_survey", rpc.Bulk, rpc.Message(codeNumber), rpc.Message(codeHoldings))
-	rootMethod   = rpc.NewMethod(56, "backup_root", rpc.Bulk, rpc.Message((*rpc.Codec).Claim), rpc.Message(codeNumber))
-	keysMethod   = rpc.NewMethod(57, "backup_keys", rpc.Bulk, rpc.Message(codeKeysRequest), rpc.Message(codeKeysPage)).Checked(checkKeys)
-	hintsMethod  = rpc.NewMethod(58, "backup_hints", rpc.Bulk, rpc.Message(codeHintsRequest), rpc.Message(codeHintsPage))
-	readMethod   = rpc.NewMethod(59, "backup_read", rpc.Bulk, rpc.Message(codeReadRequest), rpc.Message(codeReadPage)).Checked(checkRead)
-	writeMethod  = rpc.NewMethod(60, "backup_write", rpc.Bulk, rpc.Message(codeWriteRequest), rpc.None)
+	inventoryMethod = rpc.NewMethod(55, "backup_inventory", rpc.Bulk, rpc.Message(codeNumber), rpc.Message(codeHoldings))
+	rootMethod      = rpc.NewMethod(56, "backup_root", rpc.Bulk, rpc.Message((*rpc.Codec).PartitionVersion), rpc.Message(codeNumber))
+	keysMethod      = rpc.NewMethod(57, "backup_keys", rpc.Bulk, rpc.Message(codeKeysRequest), rpc.Message(codeKeysPage)).WithReplyCheck(checkKeys)
+	hintsMethod     = rpc.NewMethod(58, "backup_hints", rpc.Bulk, rpc.Message(codeHintsRequest), rpc.Message(codeHintsPage))
+	readMethod      = rpc.NewMethod(59, "backup_read", rpc.Bulk, rpc.Message(codeReadRequest), rpc.Message(codeReadPage)).WithReplyCheck(checkRead)
+	writeMethod     = rpc.NewMethod(60, "backup_write", rpc.Bulk, rpc.Message(codeWriteRequest), rpc.None)
 	// The request is the ID of a job to cancel, or empty. The response is the node's jobs in JSON.
 	jobsMethod = rpc.NewMethod(61, "backup_jobs", rpc.Interactive, rpc.Message(codeText), rpc.Message(codeText))
 )
@@ -33,7 +33,7 @@ const (
 	fullPressure = 1024
 )
 
-// holdings is the response to a survey request. It lists the partitions for which a member stores
+// holdings is the response to an inventory request. It lists the partitions for which a member stores
 // hints and rows, in ascending order.
 type holdings struct {
 	Hints, Rows []uint32
@@ -43,17 +43,17 @@ type holdings struct {
 	LostPartitions []uint32
 }
 
-// keysRequest requests the keys of the Merkle leaves, starting at First, whose sums differ from
+// keysRequest requests the keys of the Merkle leaves, starting at FirstLeaf, whose sums differ from
 // Known.
 type keysRequest struct {
 	// Layout carries [ring.Placement.LayoutHash] instead of the placement hash, as the request for
 	// a root does. That is safe because no objects are transferred, and it lets a long listing
 	// survive the epoch changes caused by purges.
-	Layout ring.PartitionVersion
-	Known  [merkle.Leaves]uint64
-	First  uint16
-	// Only holds the stored names of the buckets to list, or is empty for all buckets.
-	Only []string
+	Layout    ring.PartitionVersion
+	Known     [merkle.Leaves]uint64
+	FirstLeaf uint16
+	// Buckets holds the stored names of the buckets to list, or is empty for all buckets.
+	Buckets []string
 }
 
 type keysPage struct {
@@ -66,9 +66,9 @@ type keysPage struct {
 // hintsRequest requests the keys of a partition's hints, ordered by target node. The listing
 // resumes after the key After of the node Target.
 type hintsRequest struct {
-	Claim  ring.PartitionVersion
-	Target ring.NodeID
-	After  object.Ref
+	Partition ring.PartitionVersion
+	Target    ring.NodeID
+	After     object.Ref
 }
 
 // hintsPage holds hinted keys for a single target node. An empty page ends the listing.
@@ -77,12 +77,12 @@ type hintsPage struct {
 	Refs   []object.Ref
 }
 
-// readRequest requests the rows or the hints of some keys. Claims holds the versions of their
+// readRequest requests the rows or the hints of some keys. Partitions holds the versions of their
 // partitions.
 type readRequest struct {
-	Claims []ring.PartitionVersion
-	Refs   []object.Ref
-	Hints  bool
+	Partitions []ring.PartitionVersion
+	Refs       []object.Ref
+	Hints      bool
 }
 
 // readPage holds the objects for a prefix of the requested keys.
@@ -93,8 +93,8 @@ type readPage struct {
 
 // writeRequest makes a member durably merge objects into its store.
 type writeRequest struct {
-	Claims  []ring.PartitionVersion
-	Entries []object.Entry
+	Partitions []ring.PartitionVersion
+	Entries    []object.Entry
 }
 
 func codeNumber(c *rpc.Codec, n *uint64) { c.Fixed(1, n) }
@@ -108,12 +108,12 @@ func codeHoldings(c *rpc.Codec, h *holdings) {
 }
 
 func codeKeysRequest(c *rpc.Codec, q *keysRequest) {
-	c.Claim(&q.Layout)
+	c.PartitionVersion(&q.Layout)
 	if c.NonEmpty(3, q.Known != [merkle.Leaves]uint64{}) {
 		rpc.ArrayOrNone(c, 3, q.Known[:])
 	}
-	rpc.Number(c, 4, &q.First, merkle.Leaves-1)
-	c.Texts(5, &q.Only, maxBuckets)
+	rpc.Number(c, 4, &q.FirstLeaf, merkle.Leaves-1)
+	c.Texts(5, &q.Buckets, maxBuckets)
 }
 
 func codeKeysPage(c *rpc.Codec, p *keysPage) {
@@ -131,14 +131,14 @@ func codeKeysPage(c *rpc.Codec, p *keysPage) {
 }
 
 func checkKeys(q keysRequest, p keysPage) error {
-	if p.Next <= q.First {
-		return rpc.Malformed("keys cursor did not advance: first=%d, next=%d", q.First, p.Next)
+	if p.Next <= q.FirstLeaf {
+		return rpc.Malformed("keys cursor did not advance: first=%d, next=%d", q.FirstLeaf, p.Next)
 	}
 	return nil
 }
 
 func codeHintsRequest(c *rpc.Codec, q *hintsRequest) {
-	c.Claim(&q.Claim)
+	c.PartitionVersion(&q.Partition)
 	c.ID(3, &q.Target)
 	rpc.One(c, 4, &q.After, (*rpc.Codec).Ref)
 }
@@ -149,7 +149,7 @@ func codeHintsPage(c *rpc.Codec, p *hintsPage) {
 }
 
 func codeReadRequest(c *rpc.Codec, q *readRequest) {
-	c.Claims(&q.Claims)
+	c.PartitionVersions(&q.Partitions)
 	rpc.List(c, 2, &q.Refs, batchKeys, (*rpc.Codec).Ref)
 	c.Flag(3, &q.Hints)
 }
@@ -168,6 +168,6 @@ func checkRead(q readRequest, p readPage) error {
 }
 
 func codeWriteRequest(c *rpc.Codec, q *writeRequest) {
-	c.Claims(&q.Claims)
+	c.PartitionVersions(&q.Partitions)
 	c.Entries(2, &q.Entries)
 }

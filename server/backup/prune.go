@@ -20,7 +20,7 @@ const shortClusterID = 8
 // retention returns the policy that a prune request specifies for all, the backups in the target.
 func (j *job) retention(all []client.Backup) (archive.Retention, error) {
 	r := j.request
-	keep := archive.Retention{Cluster: j.opts.Cluster(), Keep: int(r.Keep), For: time.Duration(r.KeepSeconds) * time.Second, Scheduled: j.scheduled}
+	keep := archive.Retention{Cluster: j.opts.Cluster(), Keep: int(r.Keep), MaxAge: time.Duration(r.KeepSeconds) * time.Second, Scheduled: j.scheduled}
 	var matches, others []string
 	for _, b := range all {
 		if len(r.Cluster) >= shortClusterID && strings.HasPrefix(b.Cluster, r.Cluster) && !slices.Contains(matches, b.Cluster) {
@@ -35,8 +35,8 @@ func (j *job) retention(all []client.Backup) (archive.Retention, error) {
 		keep.Cluster = matches[0]
 	case r.Cluster != "":
 		return keep, reject(ErrNotFound, "%q does not identify one cluster with backups in the target; use the CLUSTER column of starling backup ls", r.Cluster)
-	case len(others) > 0 && (keep.Keep > 0 || keep.For > 0):
-		j.note("The backups of other clusters (%s) were not considered. Use --cluster to prune them.", words.List(others))
+	case len(others) > 0 && (keep.Keep > 0 || keep.MaxAge > 0):
+		j.addNote("The backups of other clusters (%s) were not considered. Use --cluster to prune them.", words.List(others))
 	}
 	return keep, nil
 }
@@ -52,7 +52,7 @@ func (j *job) prune(ctx context.Context, keep archive.Retention, all []client.Ba
 	// Nodes are often denied the right to delete so that an intruder cannot destroy the backups. That
 	// must not make every scheduled backup look like a failure.
 	if j.scheduled && errors.Is(err, fs.ErrPermission) {
-		j.note("Old backups were not removed, because this node may not delete them (%v). Prune the target with other credentials.", err)
+		j.addNote("Old backups were not removed, because this node may not delete them (%v). Prune the target with other credentials.", err)
 		return nil
 	}
 	return err
@@ -68,21 +68,24 @@ func (j *job) selectExpired(ctx context.Context, keep archive.Retention, all []c
 		all = slices.Delete(all, i, i+1)
 	}
 	now := j.opts.Now()
-	if len(keep.Expired(all, now)) == 0 {
-		return expired, nil
-	}
-	inventory, err := j.archive.Inventory(ctx)
-	if err != nil {
-		return nil, err
+	var inventory *archive.Inventory // It stays nil if no backup can be displaced.
+	if len(keep.Expired(all, now)) > 0 {
+		if inventory, err = j.archive.Inventory(ctx); err != nil {
+			return nil, err
+		}
 	}
 	for i := range all { // all is sorted newest first, so only the backups before i decide whether i expires.
-		if b := &all[i]; b.Cluster == keep.Cluster && indexOf(keep.Expired(all[:i+1], now), b.ID) < 0 {
+		b := &all[i]
+		if b.Cluster != keep.Cluster || indexOf(keep.Expired(all[:i+1], now), b.ID) >= 0 {
+			continue
+		}
+		if inventory != nil {
 			if err := j.checkFiles(ctx, inventory, b); err != nil {
 				return nil, err
 			}
-			if b.State == client.BackupDamaged {
-				j.note("Backup %s is damaged, so it does not count toward the backups to keep: %s.", b.ID, b.Error)
-			}
+		}
+		if b.State == client.BackupDamaged {
+			j.addNote("Backup %s is damaged, so it does not count toward the backups to keep: %s. To remove it now, prune it with --backup %[1]s.", b.ID, b.Error)
 		}
 	}
 	return append(expired, keep.Expired(all, now)...), nil
@@ -103,19 +106,19 @@ func (j *job) remove(ctx context.Context, expired []client.Backup) error {
 		return err
 	}
 	if garbage.Postponed != "" {
-		j.note("Space will be freed by a later prune, because %s.", garbage.Postponed)
+		j.addNote("Space will be freed by a later prune, because %s.", garbage.Postponed)
 	}
 	if j.request.DryRun {
 		garbage.Files = nil
 	}
 	j.update(func(s *client.BackupJob) { s.Total += len(garbage.Files) })
-	if err := j.each(ctx, len(garbage.Files), func(ctx context.Context, i int) error { return j.archive.Discard(ctx, garbage.Files[i]) }); err != nil {
+	if err := j.runSteps(ctx, len(garbage.Files), func(ctx context.Context, i int) error { return j.archive.Discard(ctx, garbage.Files[i]) }); err != nil {
 		return err
 	}
 	j.update(func(s *client.BackupJob) { s.FreedBytes = garbage.Bytes })
 	if garbage.Bytes > 0 && j.archive.KeepsVersions(ctx) {
 		j.update(func(s *client.BackupJob) { s.FreedBytes = 0 })
-		j.note("The bucket keeps old versions, so the %s of deleted files still use space. A lifecycle rule that expires noncurrent versions and delete markers frees it.", words.Bytes(garbage.Bytes))
+		j.addNote("The bucket keeps old versions, so the %s of deleted files still use space. A lifecycle rule that expires noncurrent versions and delete markers frees it.", words.Bytes(garbage.Bytes))
 	}
 	return nil
 }

@@ -144,7 +144,7 @@ func TestListingOfVersions(t *testing.T) {
 	}
 }
 
-func TestCredentialsThatMayNotDelete(t *testing.T) {
+func TestCredentialsWithoutDeletePermission(t *testing.T) {
 	withFakeS3(t, "", func(s *site) {
 		s.runner.opts.Cluster = func() string { return "0123456789abcdef" }
 		s.s3.fault = denyDeletes

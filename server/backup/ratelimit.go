@@ -20,15 +20,15 @@ const (
 	// indexCost is the multiplier for bytes of Merkle leaves and part indexes, which cost more CPU
 	// time because their rows are small.
 	indexCost = 4
-	// The bytes of an object beyond bulkFrom take far less CPU time than those of small objects, so
-	// only one in bulkDivisor counts while the job yields to clients. Even then the job stays
-	// below its full rate, because busyShare*bulkDivisor is below 1.
-	bulkFrom, bulkDivisor = 64 << 10, 4
+	// The bytes of an object beyond bulkThreshold take far less CPU time than those of small
+	// objects, so each of them counts as bulkCost bytes while the job yields to clients.
+	bulkThreshold, bulkCost = 64 << 10, 0.125
 )
 
 // rateLimiter limits the combined throughput of a node's jobs. It slows down when any member that
 // the jobs read from is busy serving clients.
 type rateLimiter struct {
+	class       throttle.Class
 	limiter     *throttle.Limiter
 	ownPressure func() float64
 
@@ -39,8 +39,8 @@ type rateLimiter struct {
 
 func newRateLimiter(bytesPerSecond int64, cores int, pressure func() float64) *rateLimiter {
 	p := &rateLimiter{ownPressure: pressure}
-	class := throttle.Class{Busy: min(sharePerCore*float64(cores), busyShare), Floor: minShare}
-	p.limiter = throttle.NewLimiter(class, throttle.Fixed(bytesPerSecond), p.pressure)
+	p.class = throttle.Class{BusyShare: min(sharePerCore*float64(cores), busyShare), Floor: minShare}
+	p.limiter = throttle.NewLimiter(p.class, throttle.Fixed(bytesPerSecond), p.pressure)
 	return p
 }
 
@@ -59,23 +59,23 @@ func (p *rateLimiter) recordPressure(pressure float64) {
 // wait blocks until the rate limit allows the given number of bytes.
 func (p *rateLimiter) wait(ctx context.Context, bytes int) error { return p.waitBulk(ctx, bytes, 0) }
 
-// waitBulk is like [rateLimiter.wait]. bulk is the part of bytes that lies after the first bulkFrom
-// bytes of each object. It is charged at a discount while clients are active.
+// waitBulk is like [rateLimiter.wait]. bulk is the part of bytes that lies after the first
+// bulkThreshold bytes of each object. It is charged at a discount while clients are active.
 func (p *rateLimiter) waitBulk(ctx context.Context, bytes, bulk int) error {
-	if p.pressure() > 0 {
-		bytes -= bulk - bulk/bulkDivisor
-	}
+	// A cost below the job's current share would let the job exceed its configured rate.
+	cost := max(bulkCost, p.class.Share(p.pressure()))
+	bytes -= int(float64(bulk) * (1 - cost))
 	err := p.limiter.Wait(ctx, bytes)
 	return cmp.Or(context.Cause(ctx), err)
 }
 
 // pressure returns the highest pressure of this node and the members.
 func (p *rateLimiter) pressure() float64 {
-	own := p.ownPressure()
+	local := p.ownPressure()
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if time.Since(p.peakAt) > peakTTL {
-		return own
+		return local
 	}
-	return max(own, p.peak)
+	return max(local, p.peak)
 }

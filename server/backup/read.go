@@ -37,10 +37,10 @@ func (l *listing) sums() (leaves [merkle.Leaves]uint64, root uint64) {
 const disputed = 0
 
 // list returns all keys of a partition. Each key maps to the hash that all members agree on, or to
-// disputed. Only the leaves that differ from known are transferred. If only is not empty, buckets
-// that are not in it may be omitted.
-func (c *cluster) list(ctx context.Context, partition uint32, known *listing, only []string) (keys map[object.Ref]uint64, err error) {
-	err = c.step(ctx, func(v *survey) error {
+// disputed. Only the leaves that differ from known are transferred. If onlyBuckets is not empty,
+// buckets that are not in it may be omitted.
+func (c *cluster) list(ctx context.Context, partition uint32, known *listing, onlyBuckets []string) (keys map[object.Ref]uint64, err error) {
+	err = c.step(ctx, func(v *inventory) error {
 		at, err := v.locate(partition)
 		if err != nil {
 			return err
@@ -52,15 +52,15 @@ func (c *cluster) list(ctx context.Context, partition uint32, known *listing, on
 				return err
 			}
 		}
-		q := keysRequest{Layout: ring.PartitionVersion{Partition: partition, PlacementHash: pl.LayoutHash()}, Only: only}
+		q := keysRequest{Layout: ring.PartitionVersion{Partition: partition, PlacementHash: pl.LayoutHash()}, Buckets: onlyBuckets}
 		return c.listRows(ctx, slices.Concat(at[replicaRows], at[formerRows]), q, *known, keys)
 	})
 	return keys, err
 }
 
 // listHints marks every key for which a member stores a hint as disputed.
-func (c *cluster) listHints(ctx context.Context, id ring.NodeID, claim ring.PartitionVersion, keys map[object.Ref]uint64) error {
-	for q := (hintsRequest{Claim: claim}); ; {
+func (c *cluster) listHints(ctx context.Context, id ring.NodeID, pv ring.PartitionVersion, keys map[object.Ref]uint64) error {
+	for q := (hintsRequest{Partition: pv}); ; {
 		page, err := callMember(ctx, c.Service, hintsMethod, id, q)
 		if err != nil || len(page.Refs) == 0 {
 			return err
@@ -122,12 +122,12 @@ func markDisputed(keys map[object.Ref]uint64, a, b []store.KeyHash) {
 
 // fetchDifferingLeaves fetches all pages of the response to q from one member.
 func (c *cluster) fetchDifferingLeaves(ctx context.Context, id ring.NodeID, q keysRequest) (leaves []store.LeafHashes, err error) {
-	for q.First < merkle.Leaves {
+	for q.FirstLeaf < merkle.Leaves {
 		page, err := callMember(ctx, c.Service, keysMethod, id, q)
 		if err != nil {
 			return nil, err
 		}
-		leaves, q.First = append(leaves, page.Leaves...), page.Next
+		leaves, q.FirstLeaf = append(leaves, page.Leaves...), page.Next
 		c.readBytes.Add(int64(page.ReadBytes))
 		if err := c.limiter.wait(ctx, indexCost*page.ReadBytes); err != nil {
 			return nil, err
@@ -144,35 +144,35 @@ type readResult struct {
 	divergent []bool
 	// cost is the amount to charge to the rate limiter. The caller must wait outside the step, or
 	// the placement hash could become stale. bulk is the part of cost that lies after the first
-	// bulkFrom bytes of each object.
+	// bulkThreshold bytes of each object.
 	cost, bulk int
 }
 
-// read reads refs from the members that placesOf selects, and merges the results. The keys may
+// read reads refs from the members that locate selects, and merges the results. The keys may
 // belong to different partitions.
-func (c *cluster) read(ctx context.Context, v *survey, refs []object.Ref, placesOf func(uint32) (locations, error)) (r readResult, err error) {
+func (c *cluster) read(ctx context.Context, v *inventory, refs []object.Ref, locate func(uint32) (locations, error)) (r readResult, err error) {
 	at := map[uint32]locations{}
 	for _, ref := range refs {
 		if _, ok := at[ref.Partition]; !ok {
-			if at[ref.Partition], err = placesOf(ref.Partition); err != nil {
+			if at[ref.Partition], err = locate(ref.Partition); err != nil {
 				return r, err
 			}
 		}
 	}
 	r = readResult{objects: make([]object.Object, len(refs)), divergent: make([]bool, len(refs))}
 	seen, n := make([]bool, len(refs)), len(refs)
-	for place := range len(locations{}) {
+	for location := range len(locations{}) {
 		requested := map[ring.NodeID][]int{} // For each member, the indexes in refs to request.
 		for i, ref := range refs[:n] {
-			for _, id := range at[ref.Partition][place] {
+			for _, id := range at[ref.Partition][location] {
 				requested[id] = append(requested[id], i)
 			}
 		}
 		ids := slices.Collect(maps.Keys(requested))
 		pages, errs := callMembers(ctx, c.Service, readMethod, ids, func(id ring.NodeID) readRequest {
-			q := readRequest{Hints: place < replicaRows}
+			q := readRequest{Hints: location < replicaRows}
 			for _, i := range requested[id] {
-				q.Refs, q.Claims = append(q.Refs, refs[i]), v.appendVersion(q.Claims, refs[i])
+				q.Refs, q.Partitions = append(q.Refs, refs[i]), v.appendVersion(q.Partitions, refs[i])
 			}
 			return q
 		})
@@ -186,13 +186,13 @@ func (c *cluster) read(ctx context.Context, v *survey, refs []object.Ref, places
 			}
 			for k, o := range page.Objects {
 				i := positions[k]
-				r.bulk += max(o.Size()-bulkFrom, 0)
-				if place == replicaRows {
+				r.bulk += max(o.Size()-bulkThreshold, 0)
+				if location == replicaRows {
 					r.divergent[i], seen[i] = r.divergent[i] || seen[i] && !o.Equal(r.objects[i]), true
 				}
 				r.objects[i] = object.Merge(r.objects[i], o)
 			}
-			r.cost += c.account(page)
+			r.cost += c.recordPage(page)
 		}
 	}
 	r.objects = r.objects[:n]
@@ -201,15 +201,15 @@ func (c *cluster) read(ctx context.Context, v *survey, refs []object.Ref, places
 
 // appendVersion appends the version of ref's partition to versions, unless the last entry is
 // already for that partition.
-func (v *survey) appendVersion(versions []ring.PartitionVersion, ref object.Ref) []ring.PartitionVersion {
+func (v *inventory) appendVersion(versions []ring.PartitionVersion, ref object.Ref) []ring.PartitionVersion {
 	if n := len(versions); n > 0 && versions[n-1].Partition == ref.Partition {
 		return versions
 	}
 	return append(versions, v.view.Placement(int(ref.Partition)).PartitionVersion())
 }
 
-// account records the size and pressure of a page, and returns its cost for the rate limiter.
-func (c *cluster) account(page readPage) int {
+// recordPage records the size and pressure of a page, and returns its cost for the rate limiter.
+func (c *cluster) recordPage(page readPage) int {
 	size := 0
 	for _, o := range page.Objects {
 		size += o.Size()

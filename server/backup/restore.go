@@ -9,6 +9,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 
 	"starling/client"
 	"starling/ring"
@@ -23,10 +24,12 @@ type restoreRun struct {
 	manifest *archive.Manifest
 	// restorer is the template for the restorers of the destinations.
 	restorer datatype.Restorer
-	// into maps the stored name of each bucket in the backup to its destination bucket.
-	into map[string]*destination
+	// destinations maps the stored name of each bucket in the backup to its destination bucket.
+	destinations map[string]*destination
 	// used is true for undeclared buckets that hold keys. The restore treats them as declared.
 	used map[string]bool
+	// overflows counts the keys with the outcome overflowed.
+	overflows atomic.Int64
 }
 
 func (j *job) restore(ctx context.Context, id string) (err error) {
@@ -48,11 +51,13 @@ func (j *job) restore(ctx context.Context, id string) (err error) {
 	if err := r.advanceEpoch(); err != nil {
 		return err
 	}
-	if _, err := j.changeBuckets(ctx, r.declare); err != nil { // This also propagates the new epoch.
+	known, err := j.changeBuckets(ctx, r.declare) // This also propagates the new epoch.
+	if err != nil {
 		return err
 	}
+	r.noteEarlyLeases(ctx, known)
 	r.beginSummary()
-	r.noteDoubts(m.Backup, "A rewind does not delete them. Restore an earlier backup to fill in the missing keys.")
+	r.noteInDoubt(m.Backup, "A rewind does not delete them. Restore an earlier backup to fill in the missing keys.")
 	// The users come last, so that the applications find their data when their tokens start to work.
 	// They are restored even if some keys are not.
 	defer func() { err = errors.Join(err, r.restoreUsers(ctx)) }()
@@ -66,10 +71,10 @@ func (j *job) restore(ctx context.Context, id string) (err error) {
 	})
 	// Restore all readable parts, even if others are damaged.
 	bad, err = j.eachPart(ctx, parts, r.restorePart)
-	if err = cmp.Or(err, j.reportBadFiles(ctx, bad)); err != nil || !j.request.Rewind {
+	if err = cmp.Or(err, j.reportBadFiles(ctx, bad), r.overflowError()); err != nil || !j.request.Rewind {
 		return err
 	}
-	return r.deleteOthers(ctx)
+	return r.deleteKeysNotInBackup(ctx)
 }
 
 // beginSummary sets the number of keys that the restore must account for. It includes the keys of
@@ -77,7 +82,7 @@ func (j *job) restore(ctx context.Context, id string) (err error) {
 func (r *restoreRun) beginSummary() {
 	r.update(func(s *client.BackupJob) {
 		for _, b := range r.manifest.Buckets {
-			if r.into[r.manifest.Registry.Find(b.Name).StoredName()] != nil {
+			if r.destinations[r.manifest.Registry.Find(b.Name).StoredName()] != nil {
 				s.TotalKeys += b.Keys
 			} else if len(r.request.Buckets) == 0 {
 				s.TotalKeys += b.Keys
@@ -104,11 +109,11 @@ func (r *restoreRun) selectBuckets(known bucket.Registry) (names, dropped []stri
 		return r.request.Buckets, nil
 	}
 	for _, b := range r.manifest.Buckets {
-		gone := known.IsDropped(r.manifest.Registry.Find(b.Name).StoredName())
-		if here := known.Find(b.Name); r.manifest.Cluster != r.opts.Cluster() { // Incarnations from another cluster are not comparable.
-			gone = here.Incarnation > 0 && !here.Declared
+		isDropped := known.IsDropped(r.manifest.Registry.Find(b.Name).StoredName())
+		if current := known.Find(b.Name); r.manifest.Cluster != r.opts.Cluster() { // Incarnations from another cluster are not comparable.
+			isDropped = current.Incarnation > 0 && !current.Declared
 		}
-		if gone && !r.undeletes() {
+		if isDropped && !r.shouldUndelete() {
 			dropped = append(dropped, b.Name)
 		} else {
 			names = append(names, b.Name)
@@ -118,9 +123,9 @@ func (r *restoreRun) selectBuckets(known bucket.Registry) (names, dropped []stri
 }
 
 // findUsed fills r.used by checking for keys in the undeclared buckets whose properties the restore
-// would change.
+// would change. It fails if this build does not support the mode of a selected bucket.
 func (r *restoreRun) findUsed(ctx context.Context) error {
-	known, err := r.changeBuckets(ctx, unchanged)
+	known, err := r.changeBuckets(ctx, keepRegistry)
 	if err != nil {
 		return err
 	}
@@ -128,6 +133,10 @@ func (r *restoreRun) findUsed(ctx context.Context) error {
 	names, _ := r.selectBuckets(known)
 	for _, name := range names {
 		from, to := parseRename(name)
+		if mode := r.manifest.Registry.Find(from).Properties.Mode; mode.IsRemoved() {
+			return fmt.Errorf("%w; restore it with the previous build and export it there, and select the other buckets with --bucket; nothing was changed",
+				&bucket.RemovedModeError{Bucket: from, Mode: mode})
+		}
 		if r.manifest.Registry.Find(from).Properties == (bucket.Properties{}) || known.Find(to).Declared {
 			continue
 		}
@@ -146,9 +155,9 @@ func (r *restoreRun) findUsed(ctx context.Context) error {
 func (r *restoreRun) declare(known bucket.Registry) (g bucket.Registry, err error) {
 	names, dropped := r.selectBuckets(known)
 	for _, name := range dropped {
-		r.note("Bucket %s was skipped because it was dropped after the backup. Name it explicitly to restore it.", name)
+		r.addNote("Bucket %s was skipped because it was dropped after the backup. Name it explicitly to restore it.", name)
 	}
-	g, r.into = known, map[string]*destination{}
+	g, r.destinations = known, map[string]*destination{}
 	for _, name := range names {
 		from, to := parseRename(name)
 		saved, present := r.manifest.Registry.Find(from), g.Find(to)
@@ -159,16 +168,16 @@ func (r *restoreRun) declare(known bucket.Registry) (g bucket.Registry, err erro
 				to, present.Properties.Mode, from, want.Mode)
 		case present.Properties == want && (present.Declared || !saved.Declared):
 		case inUse && !r.request.Rewind:
-			r.note("Bucket %s keeps its current properties, which differ from those in the backup.", to)
+			r.addNote("Bucket %s keeps its current properties, which differ from those in the backup.", to)
 		default:
 			if want != saved.Properties {
-				r.note("The quorums of bucket %s were lowered to this cluster's replication factor.", to)
+				r.addNote("The quorums of bucket %s were lowered to this cluster's replication factor.", to)
 			}
 			if g, err = g.With(g.Declare(to, want, r.opts.Replica.Self())); err != nil {
 				return nil, err
 			}
 		}
-		r.into[saved.StoredName()] = r.newDestination(saved, g.Find(to))
+		r.destinations[saved.StoredName()] = r.newDestination(saved, g.Find(to))
 	}
 	if r.request.DryRun {
 		return known, nil
@@ -185,25 +194,25 @@ func clampQuorums(p bucket.Properties, replicas int) bucket.Properties {
 	return p
 }
 
-func (r *restoreRun) undeletes() bool  { return r.request.Undelete || r.request.Rewind }
-func (r *restoreRun) overwrites() bool { return r.request.Overwrite || r.request.Rewind }
+func (r *restoreRun) shouldUndelete() bool  { return r.request.Undelete || r.request.Rewind }
+func (r *restoreRun) shouldOverwrite() bool { return r.request.Overwrite || r.request.Rewind }
 
 // storedName returns the current stored name of bucket b, or an error if b was dropped. The stored
 // name can also change without a drop, when the cluster purges the record of an earlier drop. That
 // happens only while the bucket is empty.
 func (r *restoreRun) storedName(b *destination) (string, error) {
-	now := r.opts.Replica.Buckets().Find(b.Name)
-	if now.Incarnation > b.Incarnation || b.Declared && !now.Declared && !r.request.DryRun {
+	current := r.opts.Replica.Buckets().Find(b.Name)
+	if current.Incarnation > b.Incarnation || b.Declared && !current.Declared && !r.request.DryRun {
 		return "", fmt.Errorf("bucket %s was dropped during the restore", b.Name)
 	}
-	return now.StoredName(), nil
+	return current.StoredName(), nil
 }
 
 func (r *restoreRun) restorePart(ctx context.Context, p archive.Part) error {
 	// Check the index first, to avoid downloading a part that has none of the selected buckets.
-	if len(r.into) < len(r.manifest.Buckets) {
+	if len(r.destinations) < len(r.manifest.Buckets) {
 		items, err := r.archive.Index(ctx, p)
-		if !slices.ContainsFunc(items, func(it archive.Item) bool { return r.into[it.Bucket] != nil }) {
+		if !slices.ContainsFunc(items, func(it archive.Item) bool { return r.destinations[it.Bucket] != nil }) {
 			return err
 		}
 	}
@@ -213,7 +222,7 @@ func (r *restoreRun) restorePart(ctx context.Context, p archive.Part) error {
 	}
 	var keys []savedKey
 	for _, e := range entries {
-		if b := r.into[e.Ref.Bucket]; b != nil {
+		if b := r.destinations[e.Ref.Bucket]; b != nil {
 			keys = append(keys, savedKey{b, e.Ref.Key, e.Object})
 		}
 	}
@@ -224,12 +233,12 @@ func (r *restoreRun) restorePart(ctx context.Context, p archive.Part) error {
 // memory at once.
 const maxNamesInMemory = 16 << 20
 
-// deleteOthers deletes the keys of the restored buckets that are not in the backup. It processes
-// the cluster's partitions in ranges. The backup may be partitioned differently, so all of its
-// indexes are read for each range.
-func (r *restoreRun) deleteOthers(ctx context.Context) error {
+// deleteKeysNotInBackup deletes the keys of the restored buckets that are not in the backup. It
+// processes the cluster's partitions in ranges. The backup may be partitioned differently, so all
+// of its indexes are read for each range.
+func (r *restoreRun) deleteKeysNotInBackup(ctx context.Context) error {
 	byStored, storedAs := map[string]*destination{}, map[string]string{}
-	for saved, b := range r.into {
+	for saved, b := range r.destinations {
 		stored, err := r.storedName(b)
 		if err != nil {
 			return err
@@ -242,7 +251,7 @@ func (r *restoreRun) deleteOthers(ctx context.Context) error {
 		if err != nil {
 			return err
 		}
-		err = r.each(ctx, min(width, r.partitions()-first), func(ctx context.Context, i int) error {
+		err = r.runSteps(ctx, min(width, r.partitions()-first), func(ctx context.Context, i int) error {
 			present, err := r.list(ctx, uint32(first+i), new(listing), nil)
 			if err != nil {
 				return err
@@ -250,7 +259,7 @@ func (r *restoreRun) deleteOthers(ctx context.Context) error {
 			var others []savedKey
 			for ref := range present {
 				if _, saved := slices.BinarySearch(names, ring.Hash(ref.Bucket, ref.Key)); !saved && byStored[ref.Bucket] != nil {
-					others = append(others, savedKey{into: byStored[ref.Bucket], key: ref.Key})
+					others = append(others, savedKey{dest: byStored[ref.Bucket], key: ref.Key})
 				}
 			}
 			return r.restoreKeys(ctx, others)
@@ -267,7 +276,7 @@ func (r *restoreRun) deleteOthers(ctx context.Context) error {
 func (r *restoreRun) savedNames(ctx context.Context, storedAs map[string]string, first, end int) (names []uint64, err error) {
 	var mu sync.Mutex
 	parts := r.manifest.Parts()
-	err = concurrently(ctx, len(parts), func(ctx context.Context, n int) error {
+	err = runConcurrently(ctx, len(parts), func(ctx context.Context, n int) error {
 		items, err := r.archive.Index(ctx, parts[n])
 		mu.Lock()
 		defer mu.Unlock()

@@ -10,6 +10,7 @@ import (
 	"slices"
 
 	"starling/client"
+	"starling/internal/words"
 	"starling/ring"
 	"starling/store/bucket"
 	"starling/store/datatype"
@@ -37,7 +38,7 @@ func (r *restoreRun) newDestination(saved, present bucket.Record) *destination {
 
 // savedKey is a key to restore. Its object is absent if the key is not in the backup.
 type savedKey struct {
-	into   *destination
+	dest   *destination
 	key    string
 	object object.Object
 }
@@ -49,7 +50,8 @@ const (
 	ignored outcome = iota // The backup has no live value for the key, and nothing is deleted.
 	equal
 	kept
-	leftDeleted
+	skippedDeleted
+	overflowed // The key keeps its value, and counts as failed.
 	merged
 	restored
 	deleted
@@ -59,18 +61,18 @@ const (
 // known reports whether the cluster has any record of the key.
 func (r *restoreRun) decide(k savedKey, want, have datatype.View, known bool) outcome {
 	switch {
-	case len(want.Live) == 0 && len(have.Live) > 0 && r.request.Rewind && !r.manifest.IsInDoubt(k.into.saved, k.key):
+	case len(want.Live) == 0 && len(have.Live) > 0 && r.request.Rewind && !r.manifest.IsInDoubt(k.dest.saved, k.key):
 		// A key in doubt may lack a value in the backup only because the cluster had lost it.
 		return deleted
 	case len(want.Live) == 0:
 		return ignored
 	case !known:
 		return restored
-	case have.Same(want):
+	case have.SameContent(want):
 		return equal
-	case len(have.Live) == 0 && !r.undeletes():
-		return leftDeleted
-	case len(have.Live) > 0 && !r.overwrites():
+	case len(have.Live) == 0 && !r.shouldUndelete():
+		return skippedDeleted
+	case len(have.Live) > 0 && !r.shouldOverwrite():
 		return kept
 	}
 	return restored
@@ -79,21 +81,23 @@ func (r *restoreRun) decide(k savedKey, want, have datatype.View, known bool) ou
 // resolve returns the outcome for a key whose object in the cluster is stored, and the object that
 // the key must have afterwards.
 func (r *restoreRun) resolve(k savedKey, stored object.Object) (outcome, object.Object, error) {
-	mode, restorer := k.into.Properties.Mode, k.into.restorer
+	mode, restorer := k.dest.Properties.Mode, k.dest.restorer
 	want, have := datatype.Read(mode, k.object, restorer.NowMS), datatype.Read(mode, stored, restorer.NowMS)
 	result := r.decide(k, want, have, !stored.Absent())
 	if len(want.Live) > 0 {
 		switch next, merge := restorer.Merge(mode, stored, k.object); {
 		case merge == datatype.AlreadyMerged && result == kept:
 			result = equal
-		case merge != datatype.Merged:
+		case merge != datatype.Merged && merge != datatype.Overflows:
 		case stored.Absent():
 			return restored, next, nil
-		case len(have.Live) > 0 && r.overwrites():
+		case len(have.Live) > 0 && r.shouldOverwrite():
 			// Write even an equal value. The write records the backup in the key, so that a later
 			// restore does not add it.
 			result = restored
-		case datatype.Read(mode, next, restorer.NowMS).Same(have):
+		case merge == datatype.Overflows:
+			result = overflowed
+		case datatype.Read(mode, next, restorer.NowMS).SameContent(have):
 			return equal, next, nil
 		default:
 			return merged, next, nil
@@ -112,7 +116,7 @@ func (r *restoreRun) restoreKeys(ctx context.Context, keys []savedKey) error {
 	outcomes := make([]outcome, len(keys))
 	for len(keys) > 0 {
 		var n, cost int
-		err := r.step(ctx, func(v *survey) (err error) {
+		err := r.step(ctx, func(v *inventory) (err error) {
 			n, cost, err = r.restoreBatch(ctx, v, keys[:min(len(keys), batchKeys)], outcomes)
 			return err
 		})
@@ -120,7 +124,8 @@ func (r *restoreRun) restoreKeys(ctx context.Context, keys []savedKey) error {
 			return err
 		}
 		r.count(keys[:n], outcomes)
-		r.countDoubts(keys[:n], outcomes)
+		r.countInDoubt(keys[:n], outcomes)
+		r.noteOverflows(keys[:n], outcomes)
 		if err := r.limiter.wait(ctx, cost); err != nil {
 			return err
 		}
@@ -132,10 +137,10 @@ func (r *restoreRun) restoreKeys(ctx context.Context, keys []savedKey) error {
 // count adds keys, whose writes have been acknowledged, to the job's summary.
 func (r *restoreRun) count(keys []savedKey, outcomes []outcome) {
 	r.update(func(s *client.BackupJob) {
-		counts := [...]*int64{equal: &s.Equal, kept: &s.Kept, leftDeleted: &s.LeftDeleted, merged: &s.Merged, restored: &s.Keys, deleted: &s.Deleted}
+		counts := [...]*int64{equal: &s.Equal, kept: &s.Kept, skippedDeleted: &s.LeftDeleted, merged: &s.Merged, restored: &s.Keys, deleted: &s.Deleted}
 		for i, k := range keys {
 			o := outcomes[i]
-			if o != ignored {
+			if counts[o] != nil {
 				*counts[o]++
 			}
 			// A backup counts every key that has more than tombstones, even if it cannot be read.
@@ -147,12 +152,33 @@ func (r *restoreRun) count(keys []savedKey, outcomes []outcome) {
 	})
 }
 
+// maxNamedOverflows is how many overflowing keys a restore names in its notes.
+const maxNamedOverflows = 20
+
+// noteOverflows counts and names the keys that could not be merged because of an overflow.
+func (r *restoreRun) noteOverflows(keys []savedKey, outcomes []outcome) {
+	for i, k := range keys {
+		if outcomes[i] == overflowed && r.overflows.Add(1) <= maxNamedOverflows {
+			r.addNote("The key %.200q of bucket %s keeps its value, because adding the number in the backup would overflow 64 bits.", k.key, k.dest.Name)
+		}
+	}
+}
+
+// overflowError returns an error if any key could not be merged because of an overflow.
+func (r *restoreRun) overflowError() error {
+	n := r.overflows.Load()
+	if n == 0 {
+		return nil
+	}
+	return fmt.Errorf("%s could not be merged without overflowing 64 bits; to read the saved values, restore them into a new bucket with --bucket NAME=NEW", words.Count(n, "key"))
+}
+
 // restoreBatch restores the first n of keys. All reads and writes use the placement hashes of the
-// survey v.
-func (r *restoreRun) restoreBatch(ctx context.Context, v *survey, keys []savedKey, outcomes []outcome) (n, cost int, err error) {
+// inventory v.
+func (r *restoreRun) restoreBatch(ctx context.Context, v *inventory, keys []savedKey, outcomes []outcome) (n, cost int, err error) {
 	refs := make([]object.Ref, len(keys))
 	for i, k := range keys {
-		stored, err := r.storedName(k.into)
+		stored, err := r.storedName(k.dest)
 		if err != nil {
 			return 0, 0, err
 		}
@@ -165,7 +191,7 @@ func (r *restoreRun) restoreBatch(ctx context.Context, v *survey, keys []savedKe
 	var writes []object.Entry
 	var registers []int
 	for i, stored := range present.objects {
-		if keys[i].into.Properties.Mode == datatype.Linearizable && !r.request.DryRun {
+		if keys[i].dest.Properties.Mode == datatype.Linearizable && !r.request.DryRun {
 			registers = append(registers, i)
 			continue
 		}
@@ -183,9 +209,9 @@ func (r *restoreRun) restoreBatch(ctx context.Context, v *survey, keys []savedKe
 	if cost, err = r.write(ctx, v, writes); err != nil {
 		return 0, 0, err
 	}
-	err = concurrently(ctx, len(registers), func(ctx context.Context, n int) error {
+	err = runConcurrently(ctx, len(registers), func(ctx context.Context, n int) error {
 		i := registers[n]
-		outcome, err := r.restoreRegister(ctx, refs[i], keys[i], register.Written(present.objects[i]))
+		outcome, err := r.restoreRegister(ctx, refs[i], keys[i], register.HasWrites(present.objects[i]))
 		outcomes[i] = max(outcomes[i], outcome)
 		return err
 	})
@@ -193,7 +219,7 @@ func (r *restoreRun) restoreBatch(ctx context.Context, v *survey, keys []savedKe
 }
 
 // write sends each entry to all of its available replicas. It fails unless they form a quorum.
-func (r *restoreRun) write(ctx context.Context, v *survey, entries []object.Entry) (cost int, err error) {
+func (r *restoreRun) write(ctx context.Context, v *inventory, entries []object.Entry) (cost int, err error) {
 	requests := map[ring.NodeID]writeRequest{}
 	for _, e := range entries {
 		pl := v.view.Placement(int(e.Ref.Partition))
@@ -203,7 +229,7 @@ func (r *restoreRun) write(ctx context.Context, v *survey, entries []object.Entr
 		}
 		for _, id := range replicas {
 			if q := requests[id]; v.missed[id] == nil {
-				requests[id] = writeRequest{v.appendVersion(q.Claims, e.Ref), append(q.Entries, e)}
+				requests[id] = writeRequest{v.appendVersion(q.Partitions, e.Ref), append(q.Entries, e)}
 				cost += keyCost + e.Object.Size()
 			}
 		}

@@ -40,14 +40,15 @@ const (
 	// A node polls the target pollsPerPeriod times per period, and at least every maxPollInterval.
 	pollsPerPeriod  = 10
 	maxPollInterval = time.Minute
-	// pollsPerTurn is the number of polls that a member has to start a due backup before the next
+	// pollsPerMember is the number of polls that a member has to start a due backup before the next
 	// member takes over.
-	pollsPerTurn = 2
+	pollsPerMember = 2
 	// runStaleAfter is how long a run may go without a checkpoint before it counts as dead, even if
 	// its node is up.
 	runStaleAfter = 6 * checkpointInterval
-	// maxAhead is how far in the future a backup's start time may be before the backup is ignored.
-	maxAhead = time.Minute
+	// maxClockAhead is how far in the future a backup's start time may be before the backup is
+	// ignored.
+	maxClockAhead = time.Minute
 	// syncDelay is how long the storage gets to write a new backup to its disks before the schedule
 	// removes the only other backup. Most S3 servers respond to an upload before they sync it.
 	syncDelay = 2 * time.Minute
@@ -67,8 +68,8 @@ type targetState struct {
 type scheduler struct {
 	*Service
 	seen targetState
-	// waited counts the polls at which a backup was due but not running.
-	waited int
+	// pollsWaited counts the polls at which a backup was due but not running.
+	pollsWaited int
 	// failure is the error of this node's last attempt. It is cleared when a backup that started
 	// after failedAt completes.
 	failure  error
@@ -88,30 +89,30 @@ func (s *Service) runSchedule(ctx context.Context) {
 // tick polls the target, and takes a backup if one is due and it is this node's turn. The returned
 // error describes a problem with the target.
 func (k *scheduler) tick(ctx context.Context) error {
-	now, err := k.poll(ctx)
+	current, err := k.poll(ctx)
 	if err != nil {
 		return err
 	}
 	// A member that has just started may not have written its marker yet, so report only members
 	// that were also unmarked at the previous poll.
-	notSharing := slices.DeleteFunc(slices.Clone(now.unmarked), func(name string) bool { return !slices.Contains(k.seen.unmarked, name) })
+	notSharing := slices.DeleteFunc(slices.Clone(current.unmarked), func(name string) bool { return !slices.Contains(k.seen.unmarked, name) })
 	if len(notSharing) > 0 {
 		err = fmt.Errorf("%s is not shared with %s", k.opts.Archive.Targets[0], words.List(notSharing))
 	}
-	if k.seen = now; now.last.After(k.failedAt) {
+	if k.seen = current; current.last.After(k.failedAt) {
 		k.failure = nil
 	}
 	switch {
-	case !now.last.Before(k.opts.Now().Truncate(k.opts.Schedule.Every)):
-		k.waited = 0
-	case now.running || 2*len(now.unmarked) >= len(now.live):
-	case k.waited < pollsPerTurn*slices.Index(now.live, k.opts.Replica.Self()):
-		k.waited++
+	case !current.last.Before(k.opts.Now().Truncate(k.opts.Schedule.Every)):
+		k.pollsWaited = 0
+	case current.running || 2*len(current.unmarked) >= len(current.live):
+	case k.pollsWaited < pollsPerMember*slices.Index(current.live, k.opts.Replica.Self()):
+		k.pollsWaited++
 	default:
-		k.health.Store(&Health{Last: now.last, Err: cmp.Or(err, k.failure)})
-		k.waited, k.failure = 0, k.backUp(ctx)
+		k.health.Store(&Health{Last: current.last, Err: cmp.Or(err, k.failure)})
+		k.pollsWaited, k.failure = 0, k.backUp(ctx)
 		if k.failedAt = k.opts.Now(); k.failure != nil {
-			k.waited = -2 * pollsPerTurn // Back off, so that other members get a turn.
+			k.pollsWaited = -2 * pollsPerMember // Back off, so that other members get a turn.
 		}
 	}
 	return err
@@ -143,7 +144,7 @@ func (k *scheduler) poll(ctx context.Context) (s targetState, err error) {
 		switch {
 		case err != nil:
 			return s, err
-		case b.Cluster != k.opts.Cluster() || len(b.Only) > 0 || b.Began.Sub(now) > maxAhead:
+		case b.Cluster != k.opts.Cluster() || len(b.SelectedBuckets) > 0 || b.Began.Sub(now) > maxClockAhead:
 		case b.State == client.BackupComplete:
 			s.last = b.Began.Time
 			return s, nil

@@ -254,7 +254,7 @@ func (r runningServer) testDeleteMarkers(s *site, bucket string) {
 	s.must(nil, r.EnableVersioning(ctx, bucket))
 	first := s.backUp(full)
 	for _, folder := range []string{"parts", "backups", "runs"} {
-		s.must(nil, concurrently(ctx, 1024, func(ctx context.Context, i int) error {
+		s.must(nil, runConcurrently(ctx, 1024, func(ctx context.Context, i int) error {
 			return r.RemoveObject(ctx, bucket, fmt.Sprintf("prefix/%s/20200101T000000.000-aaaaaaaa-%d", folder, i), minio.RemoveObjectOptions{})
 		}))
 	}

@@ -22,7 +22,7 @@ type Users interface {
 // saveUsers adds the users to the manifest. A backup of selected buckets has no users, because it
 // is often meant for someone who may see only those buckets.
 func (c *backupRun) saveUsers(ctx context.Context) {
-	if c.opts.Users != nil && len(c.only) == 0 {
+	if c.opts.Users != nil && len(c.onlyBuckets) == 0 {
 		c.manifest.Users, c.manifest.Credentials = c.opts.Users.BackUpUsers(ctx)
 	}
 }
@@ -43,7 +43,7 @@ func (r *restoreRun) checkUsers(ctx context.Context) error {
 	case r.request.Users && err != nil:
 		return fmt.Errorf("restore users: %w; nothing was changed", err)
 	case !r.request.Users && len(r.request.Buckets) == 0 && len(users.Added) > 0:
-		r.note("The backup has %s that this cluster lacks. Add --users to restore users.", words.Count(len(users.Added), "user"))
+		r.addNote("The backup has %s that this cluster lacks. Add --users to restore users.", words.Count(len(users.Added), "user"))
 	}
 	return nil
 }
@@ -59,10 +59,10 @@ func (r *restoreRun) restoreUsers(ctx context.Context) error {
 	}
 	r.update(func(s *client.BackupJob) { s.Users = &users })
 	if r.manifest.KeyID == "" && len(users.Added) > 0 {
-		r.note("The backup is not encrypted, so it has no tokens or passwords. Create new ones with starling token create and starling user password.")
+		r.addNote("The backup is not encrypted, so it has no tokens or passwords. Create new ones with starling token create and starling user password.")
 	}
 	for _, id := range pending {
-		r.note("%s has not confirmed the restored users. It receives them when it is reachable again.", r.opts.PeerName(id))
+		r.addNote("%s has not confirmed the restored users. It receives them when it is reachable again.", r.opts.PeerName(id))
 	}
 	return nil
 }

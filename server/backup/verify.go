@@ -18,9 +18,14 @@ import (
 	"starling/server/backup/archive"
 )
 
-// redeliveryDelays are the pauses before the further attempts to read the files that the storage
-// failed to deliver. A file counts as damaged only if all of them fail.
-var redeliveryDelays = []time.Duration{time.Second, 5 * time.Second}
+// deliveryRounds describes the attempts to read a file that the storage fails to deliver. The file
+// counts as damaged only if all of them fail. The first stall limit is short, so that a download that
+// hangs soon frees its worker. The last is long, so that a slow file is not taken for a damaged one.
+var deliveryRounds = []struct{ pauseBefore, stallLimit time.Duration }{
+	{0, 2 * time.Second},
+	{time.Second, 10 * time.Second},
+	{5 * time.Second, archive.MaxStall},
+}
 
 // badFiles maps the name of a part, or the ID of a backup for its manifest, to the reason why the
 // file cannot be used.
@@ -39,13 +44,13 @@ func eachFile(ctx context.Context, names []string, read func(ctx context.Context
 	}
 	for round := 0; ; round++ {
 		var undelivered []int
-		err := concurrently(ctx, len(pending), func(ctx context.Context, n int) error {
+		err := runConcurrently(ctx, len(pending), func(ctx context.Context, n int) error {
 			i := pending[n]
-			err := read(ctx, i)
+			err := read(archive.WithStallLimit(ctx, deliveryRounds[round].stallLimit), i)
 			mu.Lock()
 			defer mu.Unlock()
 			switch {
-			case errors.Is(err, archive.ErrUndeliverable) && round < len(redeliveryDelays):
+			case errors.Is(err, archive.ErrUndeliverable) && round+1 < len(deliveryRounds):
 				undelivered = append(undelivered, i)
 			case archive.IsBadFile(err):
 				bad[names[i]] = err
@@ -57,7 +62,7 @@ func eachFile(ctx context.Context, names []string, read func(ctx context.Context
 		if err != nil || len(undelivered) == 0 {
 			return bad, err
 		}
-		if sleep.For(ctx, redeliveryDelays[round]) != nil {
+		if sleep.For(ctx, deliveryRounds[round+1].pauseBefore) != nil {
 			return bad, context.Cause(ctx)
 		}
 		pending = undelivered
@@ -92,15 +97,15 @@ func (j *job) reportBadFiles(ctx context.Context, bad badFiles) error {
 	}
 	names := slices.Sorted(maps.Keys(bad))
 	if j.request.DryRun {
-		j.note("A dry run does not record damage. To record it, run: starling backup verify")
+		j.addNote("A dry run does not record damage. To record it, run: starling backup verify")
 	} else if err := j.markDamaged(ctx, names, bad); err != nil {
-		j.note("The damage could not be recorded in the target (%v). Take the next backup with --full, and remove the affected backups with prune --backup.", err)
+		j.addNote("The damage could not be recorded in the target (%v). Take the next backup with --full, and remove the affected backups with prune --backup.", err)
 	}
 	// Leave room for the notes that explain the outcome of the job.
 	for _, name := range names[:min(len(names), maxNotes/2)] {
-		j.note("%v.", bad[name])
+		j.addNote("%v.", bad[name])
 	}
-	return fmt.Errorf("%s missing, damaged or unreadable", words.Count(len(bad), "file")+words.Form(len(bad), " is", " are"))
+	return fmt.Errorf("%s missing, damaged or unreadable", words.Count(len(bad), "file")+words.ChooseForm(len(bad), " is", " are"))
 }
 
 func (j *job) markDamaged(ctx context.Context, names []string, bad badFiles) error {
@@ -108,7 +113,7 @@ func (j *job) markDamaged(ctx context.Context, names []string, bad badFiles) err
 	if err != nil {
 		return err
 	}
-	return concurrently(ctx, len(names), func(ctx context.Context, i int) error {
+	return runConcurrently(ctx, len(names), func(ctx context.Context, i int) error {
 		// A file that needs another key or a newer release is intact.
 		if name := names[i]; !marked[name] && !errors.Is(bad[name], archive.ErrUnreadable) {
 			return j.archive.MarkDamaged(ctx, name, bad[name])
@@ -208,7 +213,7 @@ func (j *job) verify(ctx context.Context, backups []client.Backup) error {
 	maps.DeleteFunc(marked, func(name string, _ bool) bool { return neededBy[name] == nil || bad[name] != nil })
 	err = j.markIntact(ctx, slices.Collect(maps.Keys(marked)))
 	if damage := j.reportBadFiles(ctx, bad); damage != nil {
-		j.note("Take a new backup to replace the damaged files. See which backups are intact with: starling backup ls")
+		j.addNote("Take a new backup to replace the damaged files. See which backups are intact with: starling backup ls")
 		return damage
 	}
 	return err
@@ -226,7 +231,7 @@ func (j *job) ignorePruned(ctx context.Context, bad badFiles, neededBy map[strin
 	}
 	for name := range bad {
 		if !slices.ContainsFunc(neededBy[name], func(id string) bool { return indexOf(remaining, id) >= 0 }) {
-			j.note("Backups that were removed during the verification: %s.", words.List(neededBy[name]))
+			j.addNote("Backups that were removed during the verification: %s.", words.List(neededBy[name]))
 			delete(bad, name)
 			delete(neededBy, name)
 		}
@@ -239,9 +244,9 @@ func (j *job) markIntact(ctx context.Context, names []string) error {
 	if len(names) == 0 {
 		return nil
 	}
-	if err := concurrently(ctx, len(names), func(ctx context.Context, i int) error { return j.archive.MarkIntact(ctx, names[i]) }); err != nil {
+	if err := runConcurrently(ctx, len(names), func(ctx context.Context, i int) error { return j.archive.MarkIntact(ctx, names[i]) }); err != nil {
 		return fmt.Errorf("record that files which were marked as damaged are intact: %w", err)
 	}
-	j.note("%s marked as damaged, but %s intact now.", words.Count(len(names), "file")+words.Form(len(names), " was", " were"), words.Form(len(names), "is", "are"))
+	j.addNote("%s marked as damaged, but %s intact now.", words.Count(len(names), "file")+words.ChooseForm(len(names), " was", " were"), words.ChooseForm(len(names), "is", "are"))
 	return nil
 }

@@ -13,7 +13,10 @@ import (
 	"time"
 
 	"starling/client"
+	"starling/internal/sleep"
 	"starling/server/backup/archive"
+	"starling/store/bucket"
+	"starling/store/object"
 )
 
 // failDownloads makes the server respond to every download of the keys with respond.
@@ -67,7 +70,7 @@ func TestAllJobsRespectVerification(t *testing.T) {
 				s.t.Errorf("verify took %v", took)
 			}
 			s.expectStates("complete damaged damaged") // The third backup was not verified, but shares the part.
-			s.succeeds(keepOne)
+			s.succeeds(keepOne, second+" is damaged, so it does not count")
 			s.expectStates("complete damaged damaged")
 			s.expectRestores(1, second+" was skipped")
 			if b, err := s.runner.Show(s.t.Context(), s.config.Targets[0], "latest"); err != nil || b.ID != first {
@@ -95,7 +98,10 @@ func TestDamagedManifest(t *testing.T) {
 			delete(s.s3.objects, "runs/index") // Another manifest must then show that the server works.
 			s.fails(verifyAll, manifestOf(second))
 			s.expectStates("complete damaged")
-			s.fails(keepOne, "prune it with --backup "+second)
+			s.succeeds(keepOne, "may need any of the parts", "prune it with --backup "+second)
+			if s.s3.objects[partOf(second)] == nil {
+				s.t.Error("the prune deleted a part that the damaged manifest refers to")
+			}
 			s.expectRestores(1, "was skipped")
 			s.succeeds(client.BackupRequest{Kind: client.JobPrune, Backup: second})
 			s.expectRestores(1)
@@ -212,19 +218,75 @@ func TestUndeliverablePartsDoNotDelayOthers(t *testing.T) {
 	})
 }
 
-func TestPartWhoseDownloadHangs(t *testing.T) {
+// slowBody is a response body that delivers at most step bytes after each pause.
+type slowBody struct {
+	io.ReadCloser
+	ctx   context.Context
+	pause time.Duration
+	step  int
+}
+
+func (b slowBody) Read(p []byte) (int, error) {
+	if err := sleep.For(b.ctx, b.pause); err != nil {
+		return 0, err
+	}
+	return b.ReadCloser.Read(p[:min(len(p), b.step)])
+}
+
+// slowDownload serves a key with a [slowBody].
+func (s *fakeS3) slowDownload(r *http.Request, key string, pause time.Duration, step int) *http.Response {
+	response := s.download(r, s.objects[key])
+	response.Body = slowBody{response.Body, r.Context(), pause, step}
+	return response
+}
+
+func TestHangingDownloadsDoNotDelayOthers(t *testing.T) {
 	withFakeS3(t, "", func(s *site) {
-		id := s.backUp(full)
+		var lost []string
+		for range workers {
+			lost = append(lost, partOf(s.backUp(incremental)))
+		}
+		intact := partOf(s.backUp(incremental))
+		began, reached := time.Now(), time.Duration(0)
 		s.s3.failDownloads(func(r *http.Request) *http.Response {
-			response := s3Response(http.StatusOK, "")
-			body, w := io.Pipe()
-			context.AfterFunc(r.Context(), func() { w.CloseWithError(r.Context().Err()) })
-			response.Body = body
-			return response
-		}, partOf(id))
-		s.fails(verifyAll, partOf(id)+" is damaged")
-		s.expectStates("damaged")
+			if strings.HasSuffix(r.URL.Path, intact) {
+				reached = time.Since(began)
+				return nil
+			}
+			return s.s3.slowDownload(r, intact, time.Hour, 1)
+		}, append(lost, intact)...)
+		if job := s.fails(s.restoreCopy(), lost[0]+" is damaged", "no data"); job.Keys != 1 || reached > 3*time.Second || time.Since(began) > 90*time.Second {
+			s.t.Errorf("the restore reached the intact part after %v, and ended after %v: %+v", reached, time.Since(began), job)
+		}
+		s.expectStates(strings.TrimSpace(strings.Repeat("damaged ", workers+1)))
 	})
+}
+
+func TestSlowDownloadsAreNotDamage(t *testing.T) {
+	for name, c := range map[string]struct {
+		prefix string
+		pause  time.Duration
+		step   int
+	}{
+		"all files start late": {"", 40 * time.Second, archive.PartBytes},
+		"parts start late":     {"parts/", 40 * time.Second, archive.PartBytes},
+		"parts take very long": {"parts/", 5 * time.Second, 1},
+	} {
+		withFakeS3(t, name, func(s *site) {
+			s.backUp(full)
+			isSlow := false // The delays begin with the first request for a part.
+			s.s3.fault = func(r *http.Request, key string) *http.Response {
+				isSlow = isSlow || strings.HasPrefix(key, "parts/")
+				if isSlow && r.Method == http.MethodGet && s.s3.objects[key] != nil && strings.HasPrefix(key, c.prefix) {
+					return s.s3.slowDownload(r, key, c.pause, c.step)
+				}
+				return nil
+			}
+			s.succeeds(verifyAll)
+			s.s3.fault = nil
+			s.expectStates("complete")
+		})
+	}
 }
 
 func TestTemporaryFailuresAreNotDamage(t *testing.T) {
@@ -304,5 +366,27 @@ func TestPruneDuringVerification(t *testing.T) {
 			return nil
 		}, partOf(first))
 		s.succeeds(verifyAll, "removed during the verification")
+	})
+}
+
+// A backup from a build that had the mode union is not damaged, and its other buckets are usable.
+func TestBackupWithARemovedMode(t *testing.T) {
+	withFakeS3(t, "union", func(s *site) {
+		ctx := s.t.Context()
+		s.hold(object.Ref{Bucket: "tags", Key: "k"}, written(1, "[1]"), 0, 1, 2)
+		id := s.backUp(client.BackupRequest{Kind: client.JobCreate})
+		a, err := archive.Open(*s.config, s.config.Targets[0])
+		s.must(a, err)
+		defer a.Close()
+		m, err := a.Manifest(ctx, id, client.BackupComplete)
+		s.must(m, err)
+		m.Registry = bucket.Registry{{Name: "tags", Declared: true, Version: 1, Properties: bucket.Properties{Mode: 4}}}
+		s.must(nil, a.Finish(ctx, *m))
+
+		s.succeeds(verifyAll)
+		s.succeeds(keepOne)
+		s.expectStates("complete")
+		s.fails(client.BackupRequest{Kind: client.JobRestore}, "bucket tags has conflicts=union", "previous build", "--bucket")
+		s.expectRestores(1)
 	})
 }

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"starling/server/health/traffic"
+	"starling/store/datatype"
 )
 
 // admission limits the number of concurrent key requests and the total size of their values.
@@ -16,7 +17,7 @@ import (
 type admission struct {
 	maxRequests, maxBytes int64
 	requests, bytes       atomic.Int64
-	entered               atomic.Uint64 // total number of requests admitted
+	admitted              atomic.Uint64 // total number of requests admitted
 }
 
 // enter acquires a request slot and reports whether it succeeded. If so, the caller must call
@@ -26,7 +27,7 @@ func (a *admission) enter() bool {
 		a.requests.Add(-1)
 		return false
 	}
-	a.entered.Add(1)
+	a.admitted.Add(1)
 	return true
 }
 
@@ -39,6 +40,9 @@ func (s *Server) enter(q *keyRequest) *problem {
 		s.metrics.countRejection(limitBytes)
 		return rejection(&kindOverloaded, q.op, "This node is close to its memory limit. Try another node, or try again later.")
 	}
+	if q.params.wait > 0 || q.op == opChanges {
+		return s.enterWaiter(q)
+	}
 	if q.admitted = s.admission.enter(); !q.admitted {
 		s.metrics.countRejection(limitRequests)
 		return rejection(&kindOverloaded, q.op, fmt.Sprintf("This node has reached its limit of %d concurrent requests.", s.opts.MaxInflight))
@@ -49,7 +53,10 @@ func (s *Server) enter(q *keyRequest) *problem {
 // awaitAdmission queues a request before its body is read. The cost of the request is estimated
 // from its headers.
 func (s *Server) awaitAdmission(q *keyRequest) *problem {
-	if s.opts.Admission == nil || q.op == opList { // A listing queues separately for each page.
+	if s.opts.Admission == nil || q.op == opList || q.op == opDeletePrefix { // These queue separately for each page.
+		return nil
+	}
+	if q.waiting { // The watcher and the feed service limit the reads of these requests.
 		return nil
 	}
 	limit := int64(s.bodyLimit(q, q.r.Header.Get("Content-Type")))
@@ -65,13 +72,28 @@ func (s *Server) awaitAdmission(q *keyRequest) *problem {
 	}
 	if q.op != opBatch {
 		q.ticket.ReadOnly = !q.op.isWrite()
-		return s.queue(q, body+s.opts.Admission.RowBytes(1))
+		return s.queue(q, q.withDecoded(body+s.opts.Admission.RowBytes(1)))
 	}
 	// A small batch is queued only after its body has been parsed, when its cost is known.
 	if body <= smallResponseBytes {
 		return nil
 	}
 	return s.queue(q, batchCopies*body)
+}
+
+// A decoded map takes up to about mapExpansion times its encoded size. The limits on the number of
+// its fields and values keep the difference near maxMapOverhead at most.
+const (
+	mapExpansion   = 16
+	maxMapOverhead = 4 << 20
+)
+
+// withDecoded returns the memory that a request needs for n bytes of the bucket's values.
+func (b *bucketInfo) withDecoded(n int64) int64 {
+	if b.record.Properties.Mode != datatype.Map {
+		return n
+	}
+	return min(mapExpansion*n, n+maxMapOverhead)
 }
 
 // queue blocks until the admission queue grants the request n more bytes of memory. A waiting
@@ -159,11 +181,13 @@ func (s *Server) Enter() bool {
 	return ok
 }
 
-// Leave releases the slot acquired by [Server.Enter] and records r in the node's traffic
-// statistics.
-func (s *Server) Leave(r traffic.Request) {
+// Leave releases the slot acquired by [Server.Enter] and records the requests that used it in the
+// node's traffic statistics.
+func (s *Server) Leave(requests ...traffic.Request) {
 	s.admission.leave(0)
-	s.metrics.count(r)
+	for _, r := range requests {
+		s.metrics.count(r)
+	}
 }
 
 // Hold reserves n bytes of MaxInflightBytes for a request of another protocol. It returns false if
@@ -190,7 +214,7 @@ func (s *Server) Pressure() float64 {
 }
 
 // Admitted returns the number of key requests admitted since the server was created.
-func (s *Server) Admitted() uint64 { return s.admission.entered.Load() }
+func (s *Server) Admitted() uint64 { return s.admission.admitted.Load() }
 
 // reserve reserves n bytes until q ends, and reports whether they were available.
 func (s *Server) reserve(q *keyRequest, n int64) bool {
@@ -208,7 +232,11 @@ const smallResponseBytes = 64 << 10
 // reserveResponse reserves n bytes for a large response until q ends. It returns false if
 // MaxInflightBytes has been reached.
 func (s *Server) reserveResponse(q *keyRequest, n int64) bool {
-	if n <= smallResponseBytes || q.op == opHead {
+	small := int64(smallResponseBytes)
+	if q.waiting {
+		small = smallWaitResponseBytes
+	}
+	if n <= small || q.op == opHead {
 		return true
 	}
 	if !s.admission.overdraw(n) {

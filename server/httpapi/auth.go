@@ -57,11 +57,12 @@ var (
 	forAuthenticatedAdmins = accessRule{right: client.RightAdmin, needsCredentials: true}
 )
 
-// opRights lists the permissions that each operation requires on its key. An increment also
-// requires read permission because it returns the counter's value.
+// opRights lists the permissions that each operation requires on its key. An increment or a
+// patch also requires read permission, because it returns the new value.
 var opRights = [numOps][]client.Right{
 	opGet: {client.RightRead}, opHead: {client.RightRead}, opPut: {client.RightWrite},
-	opDelete: {client.RightDelete}, opAdd: {client.RightWrite, client.RightRead},
+	opDelete: {client.RightDelete}, opAdd: {client.RightWrite, client.RightRead}, opPatch: {client.RightWrite, client.RightRead},
+	opDeletePrefix: {client.RightList, client.RightDelete}, opChanges: {client.RightList, client.RightRead},
 }
 
 // checkRights checks that the caller may perform o on key. It is used for both single requests and
@@ -93,11 +94,11 @@ func authProblem(err error) *problem {
 
 // deny rejects a caller for an HTTP-specific reason and records the rejection in the audit log.
 func (s *Server) deny(c *auth.Caller, k *problemKind, reason, detail string) *problem {
-	refusal := &auth.Rejection{Kind: auth.ErrForbidden, Detail: detail, Reason: reason}
+	rejection := &auth.Rejection{Kind: auth.ErrForbidden, Detail: detail, Reason: reason}
 	if k == &kindUnauthenticated {
-		refusal.Kind = auth.ErrUnauthenticated
+		rejection.Kind = auth.ErrUnauthenticated
 	}
-	p := authProblem(s.opts.Guard.Reject(c, refusal))
+	p := authProblem(s.opts.Guard.Reject(c, rejection))
 	p.kind = k
 	return p
 }
@@ -142,7 +143,7 @@ func (s *Server) identify(w http.ResponseWriter, r *http.Request, c *auth.Caller
 	if p := s.checkTransport(r, c); p != nil || guard.Certs() == nil {
 		return p
 	}
-	if age := guard.Age(); age >= auth.Stale {
+	if age := guard.Age(); age >= auth.StaleAfter {
 		w.Header().Set(hAccessAge, strconv.Itoa(int(age.Seconds())))
 	}
 	// A browser attaches cookies and client certificates to requests made by any web page. Even a
@@ -150,37 +151,37 @@ func (s *Server) identify(w http.ResponseWriter, r *http.Request, c *auth.Caller
 	if site := r.Header.Get("Sec-Fetch-Site"); site == "cross-site" || site == "same-site" || crossOrigin.Check(r) != nil {
 		return s.deny(c, &kindOrigin, "cross-origin request", "Cross-origin requests are not allowed.")
 	}
-	with, ok := credentials(r)
+	creds, ok := credentials(r)
 	if !ok {
 		return s.deny(c, &kindUnauthenticated, "malformed Authorization header",
 			`Send exactly one Authorization header, with either "Bearer" and a token, or "Basic" and a user name and password (RFC 7617).`)
 	}
-	err := guard.Identify(r.Context(), c, with)
+	err := guard.Identify(r.Context(), c, creds)
 	s.recordAuthResult(w, r, c.Method, err == nil)
 	return authProblem(err)
 }
 
 // credentials extracts the credentials from r. It ignores them if r did not use TLS. ok is false if
 // the Authorization header is malformed.
-func credentials(r *http.Request) (with auth.Credentials, ok bool) {
+func credentials(r *http.Request) (creds auth.Credentials, ok bool) {
 	if r.TLS == nil {
-		return with, true
+		return creds, true
 	}
 	if header := r.Header["Authorization"]; header != nil {
 		if scheme, token, _ := strings.Cut(header[0], " "); strings.EqualFold(scheme, "Bearer") {
-			with.Token = strings.TrimSpace(token)
+			creds.Token = strings.TrimSpace(token)
 		} else {
-			with.User, with.Password, _ = r.BasicAuth()
+			creds.User, creds.Password, _ = r.BasicAuth()
 		}
-		return with, len(header) == 1 && with != auth.Credentials{}
+		return creds, len(header) == 1 && creds != auth.Credentials{}
 	}
 	if cookie, err := r.Cookie(sessionCookie); err == nil {
-		with.Session = cookie.Value
+		creds.Session = cookie.Value
 	}
 	if conn, ok := r.Context().Value(connKey{}).(*servedConn); ok {
-		with.Certificate = conn.certificate
+		creds.Certificate = conn.certificate
 	}
-	return with, true
+	return creds, true
 }
 
 // adminRequest holds the state of a request to a route that has an [accessRule].
@@ -202,12 +203,12 @@ func adminRequestOf(r *http.Request) *adminRequest {
 }
 
 // authorize authenticates the caller and checks it against the route's access rule.
-func (s *Server) authorize(w http.ResponseWriter, r *http.Request, who accessRule) *problem {
+func (s *Server) authorize(w http.ResponseWriter, r *http.Request, rule accessRule) *problem {
 	guard, c := s.opts.Guard, &adminRequestOf(r).Caller
 	switch {
-	case who.public:
+	case rule.public:
 		return s.checkTransport(r, c)
-	case who.needsCredentials && guard.Certs() == nil:
+	case rule.needsCredentials && guard.Certs() == nil:
 		return securityOff()
 	case guard.Certs() == nil:
 		return nil
@@ -215,7 +216,7 @@ func (s *Server) authorize(w http.ResponseWriter, r *http.Request, who accessRul
 	if p := s.identify(w, r, c); p != nil {
 		return p
 	}
-	if who.needsCredentials && c.Method == "" {
+	if rule.needsCredentials && c.Method == "" {
 		return s.denyAnonymous(c)
 	}
 	// Read the body before checking permissions. Otherwise a client could pass the check, delay the
@@ -225,11 +226,11 @@ func (s *Server) authorize(w http.ResponseWriter, r *http.Request, who accessRul
 		return badBody("The request body was cut off or timed out.")
 	}
 	r.Body = io.NopCloser(io.MultiReader(bytes.NewReader(body), r.Body))
-	if who.right == "" {
+	if rule.right == "" {
 		_, err := guard.Grants(c)
 		return authProblem(err)
 	}
-	return authProblem(guard.Check(c, who.right, "", ""))
+	return authProblem(guard.Check(c, rule.right, "", ""))
 }
 
 // denyAnonymous rejects a caller without credentials for a request that requires them at every

@@ -166,9 +166,13 @@ func TestAccessRulesOfAllRoutes(t *testing.T) {
 				t.Fatalf("%s %s: x-access is %v; it must list some of: %s", method, path, needs, all)
 			}
 			administrative := method != "GET" && method != "HEAD" && !strings.HasPrefix(path, "/v1/buckets/{bucket}/")
+			target := fill.Replace(path)
+			if op.OperationID == "deleteKeys" {
+				target += "?prefix=k&confirm=b"
+			}
 			var row []string
 			for _, c := range callers {
-				status, lines := s.ask(method, fill.Replace(path), "", c.header).status, s.audited()
+				status, lines := s.ask(method, target, "", c.header).status, s.audited()
 				row = append(row, fmt.Sprint(c.name, " ", status))
 				want, got, wantLines := "allowed", "allowed", 1
 				switch {
@@ -343,7 +347,7 @@ func TestUsersAndSessions(t *testing.T) {
 	s.wantRefusal("unknown session")
 }
 
-func TestCredentialsInTheWrongPlace(t *testing.T) {
+func TestMisplacedCredentialsAreRejected(t *testing.T) {
 	s := secure(t, certs.Require)
 	root := s.user("root", time.Hour, "admin")
 	token := strings.Fields(root)[2]
@@ -387,7 +391,7 @@ func TestAccessWhileEnablingSecurity(t *testing.T) {
 }
 
 // A connection counts, and can be evicted, before its handshake. The server stops with all of these open.
-func TestIdleTLSConnectionsMakeRoom(t *testing.T) {
+func TestIdleTLSConnectionsAreEvicted(t *testing.T) {
 	var open []io.Closer
 	t.Cleanup(func() {
 		for _, c := range open {

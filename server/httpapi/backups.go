@@ -13,9 +13,9 @@ import (
 )
 
 var (
-	kindNoBackup       = problemKind{404, "backup-not-found", "Backup or job not found", false}
-	kindTargetRefused  = problemKind{409, "target-not-allowed", "The target is not listed in backup_targets", false}
-	kindTargetUnusable = problemKind{409, "target-unusable", "The target cannot be used", true}
+	kindNoBackup         = problemKind{404, "backup-not-found", "Backup or job not found", false}
+	kindTargetNotAllowed = problemKind{409, "target-not-allowed", "The target is not listed in backup_targets", false}
+	kindTargetUnusable   = problemKind{409, "target-unusable", "The target cannot be used", true}
 )
 
 // backupRoutes registers the backup routes. The backup right suffices to list backups and to
@@ -25,7 +25,7 @@ func (s *Server) backupRoutes() {
 	s.get("/v1/backups/{id}", s.admin(forBackupUsers, s.backups(s.showBackup), "target"))
 	s.get("/v1/backup-jobs", s.admin(forBackupUsers, s.backups(s.listJobs), "node"))
 	s.router.Post("/v1/backup-jobs", s.admin(forBackupUsers, s.backups(s.startJob)))
-	s.router.Delete("/v1/backup-jobs/{id}", s.admin(forBackupUsers, confirmed("id", s.backups(s.cancelJob)), "confirm"))
+	s.router.Delete("/v1/backup-jobs/{id}", s.admin(forBackupUsers, requireConfirm("id", s.backups(s.cancelJob)), "confirm"))
 }
 
 // backups wraps h with the checks that all backup routes share.
@@ -59,7 +59,7 @@ func (s *Server) respondBackup(w http.ResponseWriter, doc any, err error) *probl
 	case errors.Is(err, backup.ErrNotFound):
 		k = &kindNoBackup
 	case errors.Is(err, archive.ErrNotAllowed):
-		k = &kindTargetRefused
+		k = &kindTargetNotAllowed
 	case errors.Is(err, backup.ErrTarget):
 		k = &kindTargetUnusable
 	default:
@@ -89,7 +89,7 @@ func (s *Server) listJobs(w http.ResponseWriter, r *http.Request) *problem {
 // isAdmin reports whether the caller has the admin right, without recording a rejection if not.
 func (s *Server) isAdmin(r *http.Request) bool {
 	grants, err := s.opts.Guard.Grants(&adminRequestOf(r).Caller)
-	return err == nil && grants.Allow(client.RightAdmin, "", "")
+	return err == nil && grants.Allows(client.RightAdmin, "", "")
 }
 
 // requireAdmin rejects a caller that lacks the admin right.
@@ -125,7 +125,7 @@ func (s *Server) startJob(w http.ResponseWriter, r *http.Request) *problem {
 	}
 	// If the process was paused while the request sat in its socket, the client may have already
 	// retried the request on another node.
-	if _, err := s.opts.Awake(r.Context()); err != nil {
+	if _, err := s.opts.WaitAfterPause(r.Context()); err != nil {
 		return s.respondBackup(w, nil, err)
 	}
 	q.Keep, q.KeepSeconds = keep.value, keepSeconds.value

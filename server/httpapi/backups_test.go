@@ -14,7 +14,7 @@ func TestBackupDocuments(t *testing.T) {
 	for schema, doc := range map[string]any{
 		"Backups": client.Backups{Backups: []client.Backup{
 			{State: client.BackupUnreadable}, {State: client.BackupDamaged, Unlisted: true},
-			{State: client.BackupComplete, Error: "e", Began: at, Updated: at, Only: some, KeyID: "k", Missed: some, PartitionsInDoubt: 1, KeysInDoubt: 1, Buckets: []client.BackupBucket{{}}},
+			{State: client.BackupComplete, Error: "e", Began: at, Updated: at, SelectedBuckets: some, KeyID: "k", Unavailable: some, PartitionsInDoubt: 1, KeysInDoubt: 1, Buckets: []client.BackupBucket{{}}},
 		}},
 		"BackupJobs": client.BackupJobs{Unreachable: some, Jobs: []client.BackupJob{
 			{State: client.JobRunning, Request: client.BackupRequest{Kind: client.JobCreate}},

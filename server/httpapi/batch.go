@@ -86,11 +86,11 @@ func (s *Server) batch(q *keyRequest) *problem {
 		return p
 	}
 	b := batch{s: s, q: q, ops: make([]batchOp, len(raws))}
-	gone := func(o *batchOp) bool { return errors.Is(o.result.Err, replica.ErrGone) }
+	isDropped := func(o *batchOp) bool { return errors.Is(o.result.Err, replica.ErrGone) }
 	_, p = await(s, q, func(ctx context.Context) (none struct{}, err error) {
 		b.execute(ctx, raws, func(*batchOp) bool { return true })
-		if slices.ContainsFunc(b.ops, func(o batchOp) bool { return gone(&o) }) && s.resolveBucket(q) {
-			b.execute(ctx, raws, gone) // Retry in the bucket's new incarnation.
+		if slices.ContainsFunc(b.ops, func(o batchOp) bool { return isDropped(&o) }) && s.resolveBucket(q) {
+			b.execute(ctx, raws, isDropped) // Retry in the bucket's new incarnation.
 		}
 		return none, nil
 	})
@@ -128,6 +128,14 @@ func (s *Server) readBatch(q *keyRequest) ([]json.RawMessage, *problem) {
 	if !utf8.Valid(body) {
 		return nil, badBatch("The body is not valid UTF-8. Send binary keys and values as key_base64 and value_base64.")
 	}
+	if raws, ok := splitPlainBatch(body); ok {
+		return raws, nil
+	}
+	return splitBatch(body)
+}
+
+// splitBatch splits the body of a batch into unparsed operations.
+func splitBatch(body []byte) ([]json.RawMessage, *problem) {
 	var doc client.BatchDocument[json.RawMessage]
 	d := json.NewDecoder(bytes.NewReader(body))
 	d.DisallowUnknownFields()
@@ -145,9 +153,9 @@ func (s *Server) readBatch(q *keyRequest) ([]json.RawMessage, *problem) {
 
 // describeJSONError describes a JSON decoding error without mentioning Go types.
 func describeJSONError(err error) string {
-	var wrong *json.UnmarshalTypeError
-	if errors.As(err, &wrong) {
-		return fmt.Sprintf("%s is of type %s", cmp.Or(wrong.Field, "it"), wrong.Value)
+	var typeErr *json.UnmarshalTypeError
+	if errors.As(err, &typeErr) {
+		return fmt.Sprintf("%s is of type %s", cmp.Or(typeErr.Field, "it"), typeErr.Value)
 	}
 	return errorText(err)
 }
@@ -175,16 +183,16 @@ func (s *Server) readBatchBody(q *keyRequest) ([]byte, *problem) {
 	}
 	body, err := q.receive(&b)
 	if err == nil && !b.exact && !s.reserve(q, int64(len(body))) {
-		err = errNoRoom
+		err = errInflightLimit
 	}
-	var over *http.MaxBytesError
+	var sizeErr *http.MaxBytesError
 	switch {
 	case err == nil:
 		q.bodyRead = true
 		return body, nil
-	case errors.As(err, &over):
+	case errors.As(err, &sizeErr):
 		return nil, s.batchTooLarge()
-	case errors.Is(err, errNoRoom):
+	case errors.Is(err, errInflightLimit):
 		return nil, s.bytesOverloaded(q)
 	default:
 		return nil, badBatch(fmt.Sprintf("The request body was cut off or timed out after %s.", words.Count(len(body), "byte")))
@@ -193,9 +201,9 @@ func (s *Server) readBatchBody(q *keyRequest) ([]byte, *problem) {
 
 // batch holds the state of a batch request.
 type batch struct {
-	// timeUnknown caches the error from a failed attempt to determine the current time. Later
+	// clockProblem caches the error from a failed attempt to determine the current time. Later
 	// operations that have a TTL fail with it immediately.
-	timeUnknown *problem
+	clockProblem *problem
 
 	s   *Server
 	q   *keyRequest
@@ -227,7 +235,11 @@ func (b *batch) respond() *problem {
 		case o.op == opGet:
 			b.setGetResult(a, o, &o.result.Get)
 		case o.op == opAdd:
-			b.setAddResult(a, o, &o.result.Put)
+			b.setUpdatedValue(a, o, jsonType[0], fmt.Append(nil, o.result.Put.Count))
+		case o.op == opPatch && b.q.params.typed:
+			b.setUpdatedValue(a, o, datatype.TypedMapType, o.result.Put.Document)
+		case o.op == opPatch:
+			b.setUpdatedValue(a, o, jsonType[0], o.result.Put.Document)
 		default:
 			b.setPutResult(a, o, &o.result.Put)
 		}
@@ -252,8 +264,8 @@ func (b *batch) respond() *problem {
 // MaxInflightBytes. The batch's writes have already been executed.
 func (s *Server) batchResponseOverloaded(q *keyRequest) *problem {
 	p := s.bytesOverloaded(q)
-	maybe := true
-	p.maybeApplied = &maybe
+	maybeApplied := true
+	p.maybeApplied = &maybeApplied
 	p.detail = "This node does not have enough memory available to send the batch's response." + writeOutcomeText(true, true)
 	return p
 }
@@ -264,15 +276,15 @@ func setFailure(a *client.ResultDocument, p *problem) {
 
 // setGetResult fills in a with the equivalent of a GET response.
 func (b *batch) setGetResult(a *client.ResultDocument, o *batchOp, res *coordinator.GetResult) {
-	view := b.s.view(&b.q.bucketInfo, res.Object)
+	view := b.s.typedView(&b.q.bucketInfo, res.Object, b.q.params.typed)
 	live := view.Live
 	b.s.metrics.observeSiblings(len(live))
-	seen := res.Object.Vector
+	seen := view.Context
 	a.Context = b.seal(o, seen)
 	a.Replicas = replicaCounts(res.Received-res.Hinted, res.Hinted, res.Required)
 	switch len(live) {
 	case 0:
-		setFailure(a, keyNotFound())
+		setFailure(a, keyNotFound(""))
 	case 1:
 		a.Status, a.ETag = http.StatusOK, etagOf(seen, view.dots...)
 		a.SiblingDocument = &siblingDocs(live)[0]
@@ -293,14 +305,15 @@ func (b *batch) setPutResult(a *client.ResultDocument, o *batchOp, res *coordina
 	}
 }
 
-// setAddResult fills in a with the result of an increment. It encodes the counter's new value in
+// setUpdatedValue fills in a with the result of an increment or a patch. It encodes the new value in
 // the same way as the result of a get.
-func (b *batch) setAddResult(a *client.ResultDocument, o *batchOp, res *coordinator.PutResult) {
+func (b *batch) setUpdatedValue(a *client.ResultDocument, o *batchOp, contentType string, value []byte) {
+	res := &o.result.Put
 	b.setPutResult(a, o, res)
 	a.Status = http.StatusOK
 	a.SiblingDocument = &siblingDocs([]object.Sibling{{
 		Dot: res.Dot, ModifiedMS: res.ModifiedMS, ExpiresMS: o.request.Put.Sibling().ExpiresMS,
-		ContentType: jsonType[0], Value: fmt.Append(nil, res.Count),
+		ContentType: contentType, Value: value,
 	}})[0]
 }
 
@@ -319,24 +332,32 @@ func (m *metrics) countBatched(o op, status int) {
 }
 
 // batchOpNames maps the operation names that a batch accepts to ops.
-var batchOpNames = map[client.OpKind]op{"get": opGet, "put": opPut, "delete": opDelete, "add": opAdd}
+var batchOpNames = map[client.OpKind]op{"get": opGet, "put": opPut, "delete": opDelete, "add": opAdd, "patch": opPatch}
 
 // opDocument is the JSON form of a batch operation.
 type opDocument client.OpDocument
+
+func decodeOp(raw json.RawMessage) (doc opDocument, err error) {
+	d := json.NewDecoder(bytes.NewReader(raw))
+	d.DisallowUnknownFields()
+	err = d.Decode(&doc)
+	return doc, err
+}
 
 // parse decodes and validates one operation. Apart from JSON errors, it returns the same problems
 // as the equivalent single-key request.
 func (b *batch) parse(o *batchOp, raw json.RawMessage) (p *problem) {
 	o.op = opAdmin
-	var doc opDocument
-	d := json.NewDecoder(bytes.NewReader(raw))
-	d.DisallowUnknownFields()
-	if err := d.Decode(&doc); err != nil {
-		return badOperation("The operation must be a JSON object with only known fields: " + describeJSONError(err) + ".")
+	doc, ok := decodePlainOp(raw)
+	if !ok {
+		var err error
+		if doc, err = decodeOp(raw); err != nil {
+			return badOperation("The operation must be a JSON object with only known fields: " + describeJSONError(err) + ".")
+		}
 	}
 	known, ok := batchOpNames[doc.Op]
 	if !ok {
-		return withField("op", badOperation(fmt.Sprintf("Unknown op %q: must be get, put, delete or add.", truncate(string(doc.Op)))))
+		return withField("op", badOperation(fmt.Sprintf("Unknown op %q: must be get, put, delete, add or patch.", truncate(string(doc.Op)))))
 	}
 	if o.op = known; hasUnpairedSurrogate(raw, &doc) {
 		return badOperation("A string contains an unpaired surrogate, which is not valid UTF-8. Send the data in base64 instead.")
@@ -359,6 +380,8 @@ func (b *batch) parse(o *batchOp, raw json.RawMessage) (p *problem) {
 		return b.parseGet(o, c)
 	case opAdd:
 		return b.parseAdd(o, &doc)
+	case opPatch:
+		return b.parsePatch(o, &doc, c, given)
 	default:
 		return b.parseWrite(o, &doc, c, given)
 	}
@@ -387,7 +410,7 @@ func (b *batch) parseWrite(o *batchOp, doc *opDocument, c version.Vector, given 
 	switch {
 	case doc.Replace && given:
 		return withField("replace", badOperation("The fields replace and context cannot be used together."))
-	case given && len(c) == 0 && o.op == opDelete:
+	case given && o.op == opDelete && (*doc.Context == "" || *doc.Context == emptyContext):
 		return withField("context", badOperation("A delete with an empty context would delete nothing. Omit the context to delete the current values."))
 	case o.op == opDelete:
 		sib.Tombstone = true
@@ -401,11 +424,11 @@ func (b *batch) parseWrite(o *batchOp, doc *opDocument, c version.Vector, given 
 		put.Consistency.R = 1
 	}
 	if idempotency != "" {
-		if put.Run, put.Age, p = parseAttempt(b.q); p != nil {
+		if put.Kind, put.Age, p = parseAttempt(b.q); p != nil {
 			return p
 		}
 	}
-	put.Op, put.ID = datatype.Store(*sib), conditionalOpID(put.If, operationID(idempotency, b.q.bucket, o.key, c, sib, ttl))
+	put.Op, put.ID = datatype.Store(*sib), conditionalOpID(put.If, b.q.writeID(idempotency, operationID(idempotency, b.q.bucket, o.key, c, sib, ttl)))
 	o.request.Put = put
 	return nil
 }
@@ -443,6 +466,39 @@ func (b *batch) parseAdd(o *batchOp, doc *opDocument) *problem {
 	return nil
 }
 
+// parsePatch parses a patch of a map.
+func (b *batch) parsePatch(o *batchOp, doc *opDocument, c version.Vector, given bool) *problem {
+	if p := b.q.checkMapMode(); p != nil {
+		return withField("op", p)
+	}
+	switch limit := b.s.valueLimit(b.q); {
+	case doc.Patch == nil:
+		return withField("patch", badOperation("The field patch is required."))
+	case len(doc.Patch) > limit:
+		return tooLarge(limit)
+	}
+	if p := checkPatch(doc.Patch); p != nil {
+		return withField("patch", p)
+	}
+	idempotency, p := doc.idempotency()
+	if p != nil {
+		return p
+	}
+	ttl, p := doc.ttl()
+	if p != nil {
+		return p
+	}
+	expiresMS, p := b.expiresMS(ttl)
+	if p != nil {
+		return p
+	}
+	o.request.Put = &coordinator.Write{Bucket: o.stored, Key: o.key, Consistency: b.q.consistency(), Mutation: datatype.Mutation{
+		Op: &datatype.Patch{Body: doc.Patch, ExpiresMS: expiresMS, Typed: b.q.params.typed}, Context: c, Scope: scopeOf(opPatch, given),
+		Attempt: b.q.patchAttempt(idempotency, o.key, c, doc.Patch, ttl),
+	}}
+	return nil
+}
+
 // parseSibling parses the value, content type, metadata and TTL of a put into sib.
 func (b *batch) parseSibling(sib *object.Sibling, doc *opDocument) (ttl time.Duration, p *problem) {
 	if sib.Value, p = doc.value(); p != nil {
@@ -477,13 +533,13 @@ func (b *batch) parseSibling(sib *object.Sibling, doc *opDocument) (ttl time.Dur
 // expiresMS calls [Server.expiresMS] for one operation. If the node cannot determine the current
 // time, only the first operation waits for it, and later ones fail immediately.
 func (b *batch) expiresMS(ttl time.Duration) (int64, *problem) {
-	if b.timeUnknown != nil && cmp.Or(ttl, b.q.record.Properties.TTL) != 0 {
-		return 0, b.timeUnknown
+	if b.clockProblem != nil && cmp.Or(ttl, b.q.record.Properties.TTL) != 0 {
+		return 0, b.clockProblem
 	}
 	ms, err := b.s.expiresMS(b.q.r.Context(), b.q, ttl)
 	if err != nil {
-		b.timeUnknown = b.s.problemOf(err, true, b.q.cluster)
-		return 0, b.timeUnknown
+		b.clockProblem = b.s.problemOf(err, true, b.q.cluster)
+		return 0, b.clockProblem
 	}
 	return ms, nil
 }
@@ -524,6 +580,7 @@ func (d *opDocument) disallowedField(o op) string {
 		{"meta", d.Meta != nil, putOp},
 		{"ttl", d.TTL != nil, ttlOps},
 		{"delta", d.Delta != nil, addOp},
+		{"patch", d.Patch != nil, [numOps]bool{opPatch: true}},
 		{"context", d.Context != nil, contextOps},
 		{"replace", d.Replace, putOp},
 		{"idempotency_key", d.IdempotencyKey != nil, writeOps},

@@ -70,6 +70,13 @@ func wantStatuses(t *testing.T, results []fields, want ...int) {
 	}
 }
 
+// As in a single request, only a context that no read has returned is rejected as empty.
+func TestBatchDeletesWithTheContextOfAnAbsentKey(t *testing.T) {
+	f := serveBatches(t)
+	seen := f.batch("", fields{"op": "get", "key": "k"})[0]["context"]
+	wantStatuses(t, f.batch("", fields{"op": "delete", "key": "k", "context": seen}, fields{"op": "delete", "key": "k", "context": "none"}), 204, 400)
+}
+
 func TestBatchResultsMatchSingleRequests(t *testing.T) {
 	f := serveBatches(t)
 	results := f.batch("",

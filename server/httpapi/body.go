@@ -23,11 +23,16 @@ const maxFieldsBytes = 4 << 10
 // *[boundedField]. An empty body is treated as an empty object. Unknown, duplicate and null fields
 // are rejected, so that a mistake cannot cause an unintended change.
 func readFields(w http.ResponseWriter, r *http.Request, fields map[string]any) (given map[string]bool, p *problem) {
-	body, err := io.ReadAll(http.MaxBytesReader(w, r.Body, maxFieldsBytes))
-	var over *http.MaxBytesError
+	return readFieldsWithin(w, r, maxFieldsBytes, fields)
+}
+
+// readFieldsWithin is like readFields for a body of up to maxBytes.
+func readFieldsWithin(w http.ResponseWriter, r *http.Request, maxBytes int64, fields map[string]any) (given map[string]bool, p *problem) {
+	body, err := io.ReadAll(http.MaxBytesReader(w, r.Body, maxBytes))
+	var sizeErr *http.MaxBytesError
 	switch {
-	case errors.As(err, &over):
-		return nil, badBody(fmt.Sprintf("The request body exceeds the limit of %d bytes.", maxFieldsBytes))
+	case errors.As(err, &sizeErr):
+		return nil, badBody(fmt.Sprintf("The request body exceeds the limit of %d bytes.", maxBytes))
 	case err != nil:
 		return nil, badBody(fmt.Sprintf("The request body was cut off or timed out after %s.", words.Count(len(body), "byte")))
 	}
@@ -72,10 +77,10 @@ func readField(d *json.Decoder, fields map[string]any, given map[string]bool) *p
 		return notAnObject(fields)
 	}
 	name, _ := t.(string) // The decoder returns an error for a name that is not a string.
-	into, known := fields[name]
+	dst, known := fields[name]
 	switch {
 	case !known:
-		return badBody(fmt.Sprintf("Unknown field %q. Valid fields: %s.", truncate(name), names(fields)))
+		return badBody(fmt.Sprintf("Unknown field %q. Valid fields: %s.", truncate(name), fieldNames(fields)))
 	case given[name]:
 		return badBody(fmt.Sprintf("The field %q appears more than once.", name))
 	}
@@ -84,23 +89,23 @@ func readField(d *json.Decoder, fields map[string]any, given map[string]bool) *p
 	if err := d.Decode(&value); err != nil {
 		return notAnObject(fields)
 	}
-	if string(value) != "null" && json.Unmarshal(value, into) == nil {
+	if string(value) != "null" && json.Unmarshal(value, dst) == nil {
 		return nil
 	}
-	wanted := "a string"
-	switch field := into.(type) {
+	expected := "a string"
+	switch field := dst.(type) {
 	case *bool:
-		wanted = "true or false"
+		expected = "true or false"
 	case *[]string:
-		wanted = "a list of strings"
+		expected = "a list of strings"
 	case *client.Time:
-		wanted = "an RFC 3339 timestamp"
+		expected = "an RFC 3339 timestamp"
 	case *grantsField:
-		wanted = "a list of objects with the string fields right, bucket and prefix"
+		expected = `a list of objects with the string fields "right", "bucket" and "prefix"`
 	case *boundedField:
-		wanted = field.allowed
+		expected = field.allowed
 	}
-	return badBody(fmt.Sprintf("The field %q is %s, but must be %s.", name, truncate(string(value)), wanted))
+	return badBody(fmt.Sprintf("The field %q is %s, but must be %s.", name, truncate(string(value)), expected))
 }
 
 // boundedField is an integer field whose value must be within a range.
@@ -122,10 +127,10 @@ func (f *boundedField) UnmarshalJSON(b []byte) error {
 }
 
 func notAnObject(fields map[string]any) *problem {
-	return badBody("The body must be empty or a single JSON object. Valid fields: " + names(fields) + ".")
+	return badBody("The body must be empty or a single JSON object. Valid fields: " + fieldNames(fields) + ".")
 }
 
-func names(fields map[string]any) string {
+func fieldNames(fields map[string]any) string {
 	return strings.Join(slices.Sorted(maps.Keys(fields)), ", ")
 }
 

@@ -55,9 +55,9 @@ func (e *modeError) Error() string {
 	return fmt.Sprintf("cannot change conflicts=%s to %s", e.from, e.to)
 }
 
-// compatible reports whether data written in mode a can be read in mode b. The siblings and LWW
+// areCompatible reports whether data written in mode a can be read in mode b. The siblings and LWW
 // modes both store values unchanged. Every other mode has its own format.
-func compatible(a, b datatype.Mode) bool {
+func areCompatible(a, b datatype.Mode) bool {
 	plain := func(m datatype.Mode) bool { return m == datatype.Siblings || m == datatype.LWW }
 	return a == b || plain(a) && plain(b)
 }
@@ -66,7 +66,7 @@ func bucketDocument(r bucket.Record) client.Bucket {
 	p := r.Properties
 	b := client.Bucket{Name: r.Name, Declared: r.Declared, Incarnation: r.Incarnation, Properties: client.BucketProperties{
 		Conflicts: p.Mode.String(), Consistency: client.Level(p.Level), R: int(p.R), W: int(p.W), TTL: p.TTL,
-		MaxSiblings: int(p.MaxSiblings), MaxValueBytes: int64(p.MaxValueBytes), Sloppy: new(p.IsSloppy()),
+		MaxSiblings: int(p.MaxSiblings), MaxValueBytes: int64(p.MaxValueBytes), Sloppy: new(p.IsSloppy()), Changes: p.Changes,
 	}}
 	if p.Level == "" {
 		b.Properties.Consistency = client.Level(defaultLevel)
@@ -108,19 +108,19 @@ func (s *Server) putBucket(w http.ResponseWriter, r *http.Request) *problem {
 			return p
 		}
 	}
-	if was := s.opts.Cluster.Map().Buckets.Find(name); properties.Mode == datatype.Linearizable && !was.Declared {
-		if p := s.checkCanBecomeLinearizable(r.Context(), was); p != nil {
+	if old := s.opts.Cluster.Map().Buckets.Find(name); properties.Mode == datatype.Linearizable && !old.Declared {
+		if p := s.checkCanBecomeLinearizable(r.Context(), old); p != nil {
 			return p
 		}
 	}
 	changed := false
 	known, pending, p := s.changeBucket(r, name, func(g bucket.Registry) (bucket.Record, error) {
-		was := g.Find(name)
+		old := g.Find(name)
 		switch changed = false; {
-		case was.Declared && !compatible(was.Properties.Mode, properties.Mode):
-			return was, &modeError{was.Properties.Mode, properties.Mode}
-		case was.Declared && was.Properties == properties:
-			return was, nil
+		case old.Declared && !areCompatible(old.Properties.Mode, properties.Mode):
+			return old, &modeError{old.Properties.Mode, properties.Mode}
+		case old.Declared && old.Properties == properties:
+			return old, nil
 		}
 		changed = true
 		return g.Declare(name, properties, s.opts.Self), nil
@@ -141,20 +141,20 @@ func (s *Server) putBucket(w http.ResponseWriter, r *http.Request) *problem {
 // isHarmlessDeclaration reports whether a bucket already has the given properties, or is undeclared
 // and has no keys. It reports false if the keys cannot be listed.
 func (s *Server) isHarmlessDeclaration(ctx context.Context, name string, properties bucket.Properties) bool {
-	was := s.opts.Cluster.Map().Buckets.Find(name)
+	old := s.opts.Cluster.Map().Buckets.Find(name)
 	switch {
-	case was.Declared:
+	case old.Declared:
 		// A change between incompatible modes is rejected later, with a more helpful error.
-		return was.Properties == properties || !compatible(was.Properties.Mode, properties.Mode)
+		return old.Properties == properties || !areCompatible(old.Properties.Mode, properties.Mode)
 	case properties.Mode == datatype.Linearizable, s.opts.Lists == nil:
 		return true // checkCanBecomeLinearizable checks that the bucket is empty.
 	}
 	ctx, cancel := context.WithTimeout(ctx, changeTimeout)
 	defer cancel()
-	empty, err := coordinator.Empty(ctx, s.opts.Lists.List, was.StoredName(), coordinator.LevelQuorum)
+	empty, err := coordinator.IsBucketEmpty(ctx, s.opts.Lists.List, old.StoredName(), coordinator.LevelQuorum)
 	// Another client may have declared the same properties and written a key during the listing.
-	now := s.opts.Cluster.Map().Buckets.Find(name)
-	return err == nil && empty || now.Declared && now.Properties == properties
+	current := s.opts.Cluster.Map().Buckets.Find(name)
+	return err == nil && empty || current.Declared && current.Properties == properties
 }
 
 // dropBucket deletes all keys in a bucket and resets its properties. The response lists the members
@@ -206,7 +206,7 @@ func (s *Server) changeBucket(r *http.Request, name string, change func(g bucket
 		return known, nil, p
 	}
 	defer done()
-	if _, err := s.opts.Awake(r.Context()); err != nil {
+	if _, err := s.opts.WaitAfterPause(r.Context()); err != nil {
 		return known, nil, s.problemOf(err, true, state.Map{})
 	}
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(r.Context()), 2*changeTimeout) // one timeout each for the probe and prepare phases
@@ -254,6 +254,7 @@ var propertySpecs = []propertySpec{
 	{"ttl", setBucketTTL},
 	{"max_siblings", setCount(func(p *bucket.Properties) *uint32 { return &p.MaxSiblings }, func(*propertyScope) uint64 { return bucket.MaxSiblings })},
 	{"max_value_bytes", setMaxValueBytes},
+	{"changes", setBucketChanges},
 }
 
 // readProperties parses the body of a bucket declaration. An empty body is treated as an empty
@@ -261,9 +262,9 @@ var propertySpecs = []propertySpec{
 // contains at least one property.
 func readProperties(w http.ResponseWriter, r *http.Request, replicas int) (p bucket.Properties, hasProperties bool, _ *problem) {
 	body, err := io.ReadAll(http.MaxBytesReader(w, r.Body, maxFieldsBytes))
-	var over *http.MaxBytesError
+	var sizeErr *http.MaxBytesError
 	switch {
-	case errors.As(err, &over):
+	case errors.As(err, &sizeErr):
 		return p, false, badBody(fmt.Sprintf("The request body exceeds the limit of %d bytes.", maxFieldsBytes))
 	case err != nil:
 		return p, false, badBody(fmt.Sprintf("The request body was cut off or timed out after %s.", words.Count(len(body), "byte")))
@@ -323,8 +324,8 @@ func (c *propertyScope) read(d *json.Decoder, p *bucket.Properties, given []bool
 func unknownPropertyText(name string) string {
 	text, names := fmt.Sprintf("Unknown property %q.", name), propertyNames()
 	lower := strings.ToLower(name)
-	if likely := words.Nearest(lower, names); words.IsMisspelling(lower, likely) {
-		text += fmt.Sprintf(" Did you mean %q?", likely)
+	if suggestion := words.Nearest(lower, names); words.IsMisspelling(lower, suggestion) {
+		text += fmt.Sprintf(" Did you mean %q?", suggestion)
 	}
 	return text + " Valid properties: " + strings.Join(names, ", ") + "."
 }
@@ -350,6 +351,9 @@ func setMode(_ *propertyScope, p *bucket.Properties, value json.RawMessage) erro
 		return errNotString
 	}
 	mode, err := datatype.ParseMode(text)
+	if errors.Is(err, datatype.ErrRemovedMode) {
+		return fmt.Errorf("must not be %s, which has been removed: use map, whose values are JSON objects with sets, counters and plain fields", text)
+	}
 	if err != nil {
 		return errors.New("must be one of " + strings.Join(datatype.ModeNames(), ", "))
 	}
@@ -419,6 +423,17 @@ func setBucketTTL(_ *propertyScope, p *bucket.Properties, value json.RawMessage)
 	return nil
 }
 
+func setBucketChanges(_ *propertyScope, p *bucket.Properties, value json.RawMessage) error {
+	var text string
+	_ = json.Unmarshal(value, &text) // A value of another type, such as true, gets the error below.
+	d, err := words.ParseDuration(text)
+	if err != nil || d < bucket.MinChanges || d > bucket.MaxChanges {
+		return fmt.Errorf(`must be the time for which changes are kept, from %s to %s, such as "24h" or "7d", or null for no change feed`, formatLimit(bucket.MinChanges), formatLimit(bucket.MaxChanges))
+	}
+	p.Changes = d
+	return nil
+}
+
 // bucketInfo describes the bucket of a request. Clients refer to a bucket by name, but each
 // incarnation of the bucket stores its objects under a different stored name. This package
 // translates between the two.
@@ -460,11 +475,22 @@ type view struct {
 	dots []version.Dot
 }
 
+// typedView is like view, but returns a map in its typed form if typed is true. In the other modes,
+// typed has no effect.
+func (s *Server) typedView(b *bucketInfo, o object.Object, typed bool) view {
+	v := s.view(b, o)
+	if typed && b.record.Properties.Mode == datatype.Map {
+		v.View = datatype.ReadTypedMap(o, s.opts.Now().UnixMilli())
+		v.dots = append(v.dots, version.Dot{Seq: 1}) // The two forms need different ETags.
+	}
+	return v
+}
+
 // view returns the values of o to send to a client. It omits expired values and resolves siblings
 // according to the bucket's conflict mode.
 func (s *Server) view(b *bucketInfo, o object.Object) view {
-	if b.linearizable() { // The key's owners have already checked for expiry.
-		return view{datatype.View{Live: o.Siblings}, dotsOf(o.Siblings)}
+	if b.isLinearizable() { // The key's owners have already checked for expiry.
+		return view{datatype.View{Live: o.Siblings, Context: o.Vector}, dotsOf(o.Siblings)}
 	}
 	m, nowMS := b.record.Properties.Mode, s.opts.Now().UnixMilli()
 	v := view{View: datatype.Read(m, o, nowMS)}
@@ -483,8 +509,8 @@ func (b *bucketInfo) storesValuesVerbatim() bool {
 func (b *bucketInfo) checkValue(value []byte) *problem {
 	m := b.record.Properties.Mode
 	if err := m.Type().Check(value); err != nil {
-		why := strings.TrimPrefix(errorText(err), errorText(datatype.ErrUnfit)+": ") // The prefix only repeats the title.
-		return &problem{kind: &kindInvalidValue, detail: fmt.Sprintf("The value is not valid for a bucket with conflicts=%s: %s. Nothing was written.", m, why)}
+		reason := strings.TrimPrefix(errorText(err), errorText(datatype.ErrModeMismatch)+": ") // The prefix only repeats the title.
+		return &problem{kind: &kindInvalidValue, detail: fmt.Sprintf("The value is not valid for a bucket with conflicts=%s: %s. Nothing was written.", m, reason)}
 	}
 	return nil
 }
@@ -492,7 +518,7 @@ func (b *bucketInfo) checkValue(value []byte) *problem {
 // consistency returns the consistency settings of the request, using the bucket's defaults for
 // those that the request does not specify.
 func (q *keyRequest) consistency() coordinator.Consistency {
-	return q.params.consistency.In(q.record.Properties)
+	return q.params.consistency.WithBucketDefaults(q.record.Properties)
 }
 
 // expiresMS returns the expiry time of a value written now, in Unix milliseconds, or 0 if the value
@@ -513,8 +539,8 @@ func (s *Server) expiresMS(ctx context.Context, q *keyRequest, ttl time.Duration
 // the bucket's limit.
 func (s *Server) valueLimit(q *keyRequest) int {
 	limit := s.opts.MaxValueBytes
-	if own := q.record.Properties.MaxValueBytes; own > 0 && own < uint64(limit) {
-		limit = int(own)
+	if bucketLimit := q.record.Properties.MaxValueBytes; bucketLimit > 0 && bucketLimit < uint64(limit) {
+		limit = int(bucketLimit)
 	}
 	return limit
 }
@@ -522,9 +548,11 @@ func (s *Server) valueLimit(q *keyRequest) int {
 // bodyLimit returns the maximum body size of a put in bytes. This is valueLimit, except for a set
 // or hash in a bucket with conflicts=redis. Redis clients can grow those up to the object size
 // limit, and it must be possible to import them again after an export. Their limit includes room
-// for base64, and the key's owner enforces the exact limit on the stored object.
+// for base64, and the key's owner enforces the exact limit on the stored object. The same applies
+// to the typed form of a map.
 func (s *Server) bodyLimit(q *keyRequest, contentType string) int {
-	if q.record.Properties.Mode != datatype.Redis || !crdt.IsDocument(contentType) {
+	mode := q.record.Properties.Mode
+	if (mode != datatype.Redis || !crdt.IsDocument(contentType)) && (mode != datatype.Map || !datatype.IsTypedMap(contentType)) {
 		return s.valueLimit(q)
 	}
 	return int(min(int64(s.opts.MaxObjectBytes)*3/2, s.opts.MaxInflightBytes))
@@ -540,7 +568,7 @@ func (s *Server) checkValueSize(q *keyRequest, sib *object.Sibling) *problem {
 	if maxBody := s.bodyLimit(q, sib.ContentType); len(sib.Value) > maxBody {
 		return tooLarge(maxBody)
 	}
-	if crdt.Longest(sib.ContentType, sib.Value) > limit {
+	if crdt.MaxValueSize(sib.ContentType, sib.Value) > limit {
 		return tooLarge(limit)
 	}
 	return nil

@@ -111,7 +111,7 @@ func TestDeclareGetAndDropBucket(t *testing.T) {
 	f.do("POST", "/v1/buckets/b", "").wantHeader("Allow", "DELETE, GET, HEAD, OPTIONS, PUT").wantProblem(405, "method-not-allowed")
 }
 
-func TestSloppyComesFromTheBucketUnlessTheRequestChooses(t *testing.T) {
+func TestRequestOverridesBucketSloppySetting(t *testing.T) {
 	for _, test := range []struct {
 		properties, query string
 		strict            bool
@@ -181,9 +181,16 @@ func TestPropertiesAreChecked(t *testing.T) {
 	serve(t).do("PUT", "/v1/buckets/b?confirm=b", "{}").wantProblem(503, "not-ready")
 }
 
+func TestDeclaringARemovedModePointsToMap(t *testing.T) {
+	f, _ := serveBuckets(t)
+	for _, mode := range []string{"union", "json-merge"} {
+		f.do("PUT", "/v1/buckets/b", `{"conflicts":"`+mode+`"}`).wantProblem(400, "bad-body", mode, "use map")
+	}
+}
+
 // Values keep their form for as long as a bucket is not dropped.
 func TestChangeModeOfDeclaredBucket(t *testing.T) {
-	modes := []string{"siblings", "lww", "max", "min", "union", "json-merge", "counter", "redis"}
+	modes := []string{"siblings", "lww", "max", "min", "map", "counter", "redis"}
 	plain := map[string]bool{"siblings": true, "lww": true}
 	f, _ := serveBuckets(t)
 	for i, from := range modes {
@@ -208,7 +215,7 @@ func TestAbandonedDropIsNotAppliedAfterPause(t *testing.T) {
 	b := &fakeBuckets{t: t}
 	f := serve(t, func(o *Options) {
 		o.Buckets = b
-		o.Awake = func(context.Context) (time.Duration, error) { return 0, rpc.ErrNotReady }
+		o.WaitAfterPause = func(context.Context) (time.Duration, error) { return 0, rpc.ErrNotReady }
 	})
 	b.cluster = f.cluster
 	for _, method := range []string{"PUT", "DELETE"} {
@@ -324,7 +331,7 @@ func TestRequestIsRetriedAfterConcurrentDrop(t *testing.T) {
 
 // A client can hold a context of a bucket's next incarnation before this node
 // learns of the drop. The write must still replace what the client has seen.
-func TestAContextOfTheNextIncarnationSurvivesADrop(t *testing.T) {
+func TestContextOfTheNextIncarnationSurvivesADrop(t *testing.T) {
 	f, b := serveBuckets(t)
 	seen := version.Vector{}.With(version.Dot{Actor: 7, Seq: version.SeqStep})
 	secret := f.cluster.Map().Settings.Secret

@@ -56,10 +56,10 @@ func (s *Server) getBuckets(w http.ResponseWriter, r *http.Request) *problem {
 	}
 	for _, record := range known.Buckets() {
 		b := bucketDocument(record)
-		if listed[b.Name] || b.Name <= after || page.Next != "" && b.Name > page.Next || !grants.AllowAny(b.Name) {
+		if listed[b.Name] || b.Name <= after || page.Next != "" && b.Name > page.Next || !grants.AllowsAny(b.Name) {
 			continue
 		}
-		if counted && grants.Allow(client.RightList, b.Name, "") {
+		if counted && grants.Allows(client.RightList, b.Name, "") {
 			b.Usage = &client.BucketUsage{}
 		}
 		doc.Buckets = append(doc.Buckets, b)
@@ -71,11 +71,11 @@ func (s *Server) getBuckets(w http.ResponseWriter, r *http.Request) *problem {
 // count counts the keys in each bucket that the caller has permission to list completely.
 func (s *Server) count(r *http.Request, grants registry.Grants) (page coordinator.CensusPage, _ *problem) {
 	query := r.URL.Query()
-	how := query.Get("count")
-	req := coordinator.CensusRequest{Patterns: grants.WholeBuckets(client.RightList), After: query.Get("after"), Exact: how == "exact"}
+	countMode := query.Get("count")
+	req := coordinator.CensusRequest{Patterns: grants.WholeBuckets(client.RightList), After: query.Get("after"), Exact: countMode == "exact"}
 	switch {
-	case how != "estimate" && how != "exact":
-		return page, badParameter("count", fmt.Sprintf("Invalid count=%q: must be estimate or exact.", truncate(how)))
+	case countMode != "estimate" && countMode != "exact":
+		return page, badParameter("count", fmt.Sprintf("Invalid count=%q: must be estimate or exact.", truncate(countMode)))
 	case s.opts.Census == nil:
 		return page, notEnabled()
 	case len(req.Patterns) == 0:

@@ -149,11 +149,11 @@ func (s *Server) getCluster(w http.ResponseWriter, r *http.Request) *problem {
 	}
 	m := s.opts.Cluster.Map()
 	doc := client.Cluster{Node: s.opts.Name, Members: make([]client.Member, len(m.Members))}
-	owns, waits := make([]int, len(m.Members)), make([]int, len(m.Members))
+	owned, pending := make([]int, len(m.Members)), make([]int, len(m.Members))
 	if m.Settings.IsZero() {
 		doc.MapHash = hexHash(m.Hash())
 		if err := s.opts.Ready(); err != nil {
-			doc.WaitsFor = errorTextWithin(err, maxReasonBytes)
+			doc.WaitingFor = errorTextWithin(err, maxReasonBytes)
 		}
 	} else {
 		l, err := s.layouts.get(m)
@@ -162,22 +162,22 @@ func (s *Server) getCluster(w http.ResponseWriter, r *http.Request) *problem {
 		}
 		doc.ID, doc.MapHash = hex.EncodeToString(m.Settings.Cluster[:]), hexHash(l.hash)
 		doc.Partitions, doc.Replicas = int(m.Settings.Partitions), int(m.Settings.Replicas)
-		owns, waits = l.ownedCount, l.pendingCount
+		owned, pending = l.ownedCount, l.pendingCount
 		for f := range state.Supported.All() {
 			doc.Features = append(doc.Features, client.Feature{
-				Name: f.String(), Permanent: state.Permanent.Has(f), Required: m.Required.Has(f), Lacking: m.MembersLacking(f),
+				Name: f.String(), Permanent: state.Permanent.Has(f), Required: m.Required.Has(f), UnsupportedBy: m.MembersLacking(f),
 			})
 		}
 	}
 	for i, mem := range m.Members {
-		status, answered := statuses[mem.ID]
+		status, responded := statuses[mem.ID]
 		doc.Members[i] = client.Member{
 			Name: mem.Name, ID: mem.ID.String(), State: mem.State.String(), Alive: s.opts.Cluster.Alive(mem.ID),
 			HTTP: mem.HTTP, RPC: mem.RPC, Gossip: mem.Gossip, Zone: mem.Zone, Weight: int(mem.Weight),
 			Boot: mem.Boot, Version: fmt.Sprintf("%d.%d", mem.Version>>32, uint32(mem.Version)),
-			InSync: owns[i], Pending: waits[i], Responded: answered, Hints: status.Hints, Peer: peers[mem.ID],
+			InSync: owned[i], Pending: pending[i], Responded: responded, Hints: status.Hints, Peer: peers[mem.ID],
 		}
-		if answered {
+		if responded {
 			addMemberStatus(&doc.Members[i], &status, m)
 		}
 	}

@@ -170,7 +170,7 @@ func TestBeforeJoin(t *testing.T) {
 	f.do("GET", "/healthz", "").want(200)
 	var doc client.Cluster
 	f.do("GET", "/v1/cluster", "").want(200).decode(&doc)
-	if doc.ID != "" || len(doc.Members) != 0 || !strings.Contains(doc.WaitsFor, "3 join addresses asked") {
+	if doc.ID != "" || len(doc.Members) != 0 || !strings.Contains(doc.WaitingFor, "3 join addresses asked") {
 		t.Errorf("%+v", doc)
 	}
 	if n := f.kv.calls(); n != 0 {

@@ -30,9 +30,9 @@ var (
 
 // suffixedTag matches an ETag to which a proxy has appended the content coding, as Apache httpd and
 // Caddy do.
-var suffixedTag = regexp.MustCompile(`^"(\d{1,20})([-:;]+(?:gzip|br|zstd|deflate))"$`)
+var suffixedTag = regexp.MustCompile(`^"([\w-]{1,32}?)([-:;]+(?:gzip|br|zstd|deflate))"$`)
 
-func (b *bucketInfo) linearizable() bool { return b.record.Properties.Mode == datatype.Linearizable }
+func (b *bucketInfo) isLinearizable() bool { return b.record.Properties.Mode == datatype.Linearizable }
 
 // readCondition parses the If-Match and If-None-Match headers into q.condition. It skips
 // If-None-Match on a read, where that header requests a 304 response instead.
@@ -51,7 +51,7 @@ func (q *keyRequest) readMatch(name string) (m register.Match, _ *problem) {
 		return m, nil
 	case q.op == opBatch:
 		return m, badHeader(name, name+" applies to a single key and cannot be used with a batch. In a bucket with conflicts=linearizable, each operation's context acts as its condition.")
-	case !q.linearizable():
+	case !q.isLinearizable():
 		return m, badHeader(name, fmt.Sprintf("%s requires a bucket with conflicts=linearizable, but %s has conflicts=%s. Its replicas accept writes independently, so no node can check a condition. Create a bucket with \"starling bucket create NAME --conflicts linearizable\", or send the X-Starling-Context of your last read instead.", name, q.bucket, q.record.Properties.Mode))
 	case q.hasContext && q.op.isWrite():
 		return m, badHeader(name, hContext+" and "+name+" cannot be used together, because both are conditions in a linearizable bucket.")
@@ -83,7 +83,7 @@ func (q *keyRequest) readMatch(name string) (m register.Match, _ *problem) {
 // the key must not have changed since the context was read. A write that would create a sibling in
 // another bucket is therefore rejected.
 func (b *bucketInfo) contextCondition(seen version.Vector, given bool) register.Condition {
-	if !given || !b.linearizable() {
+	if !given || !b.isLinearizable() {
 		return register.Condition{}
 	}
 	return register.Unchanged(register.BallotsOf(seen).Accepted)
@@ -92,7 +92,7 @@ func (b *bucketInfo) contextCondition(seen version.Vector, given bool) register.
 // conditionalOpID mixes the condition c into an operation ID, so that writes that differ only in
 // their condition have different IDs.
 func conditionalOpID(c register.Condition, op object.OpID) object.OpID {
-	if !c.Given() {
+	if !c.IsSet() {
 		return op
 	}
 	b := append([]byte(nil), op[:]...)
@@ -126,21 +126,21 @@ func conditionFailed(found *coordinator.ConditionError) *problem {
 // checkCanBecomeLinearizable rejects a bucket that has keys, because they would be left behind in
 // its old incarnation. [Buckets.ChangeBuckets] repeats the check with writes suspended. Checking
 // here first avoids suspending writes to a bucket that is in use.
-func (s *Server) checkCanBecomeLinearizable(ctx context.Context, was bucket.Record) *problem {
+func (s *Server) checkCanBecomeLinearizable(ctx context.Context, old bucket.Record) *problem {
 	if s.opts.Lists == nil {
 		return notEnabled()
 	}
 	ctx, cancel := context.WithTimeout(ctx, changeTimeout)
 	defer cancel()
-	empty, err := coordinator.Empty(ctx, s.opts.Lists.List, was.StoredName(), coordinator.LevelQuorum)
-	switch now := s.opts.Cluster.Map(); {
-	case now.Buckets.Find(was.Name).Declared: // A concurrent request has declared the bucket.
+	empty, err := coordinator.IsBucketEmpty(ctx, s.opts.Lists.List, old.StoredName(), coordinator.LevelQuorum)
+	switch current := s.opts.Cluster.Map(); {
+	case current.Buckets.Find(old.Name).Declared: // A concurrent request has declared the bucket.
 		return nil
 	case err != nil:
-		return s.problemOf(err, false, now)
+		return s.problemOf(err, false, current)
 	case !empty:
 		return &problem{kind: &kindMode, detail: fmt.Sprintf(
-			"The bucket %s has keys, and only an empty bucket can become linearizable. Drop it first, or export it and import the data into another bucket. Nothing changed.", was.Name)}
+			"The bucket %s has keys, and only an empty bucket can become linearizable. Drop it first, or export it and import the data into another bucket. Nothing changed.", old.Name)}
 	}
 	return nil
 }

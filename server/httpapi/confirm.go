@@ -11,9 +11,9 @@ import (
 // arrive at any route. Destructive admin requests therefore require a "confirm" query parameter,
 // which key requests never have.
 
-// confirmed wraps h so that it runs only if the "confirm" query parameter equals the path parameter
-// pathName.
-func confirmed(pathName string, h adminHandler) adminHandler {
+// requireConfirm wraps h so that it runs only if the "confirm" query parameter equals the path
+// parameter pathName.
+func requireConfirm(pathName string, h adminHandler) adminHandler {
 	return func(w http.ResponseWriter, r *http.Request) *problem {
 		if p := checkConfirm(r, pathParam(r, pathName), "This request cannot be undone"); p != nil {
 			return p

@@ -15,7 +15,7 @@ import (
 )
 
 // A client that resolves dots in paths sends a request for a key to another route.
-func TestANormalizedKeyPathChangesNoBucket(t *testing.T) {
+func TestNormalizedKeyPathChangesNoBucket(t *testing.T) {
 	f, b := serveBuckets(t)
 	b.declare("b", bucket.Properties{TTL: time.Hour})
 	b.declare("other", bucket.Properties{Mode: datatype.LWW})

@@ -51,18 +51,18 @@ func (s *Server) getConvergence(w http.ResponseWriter, r *http.Request) *problem
 	ctx, cancel := context.WithTimeout(r.Context(), reportTimeout)
 	defer cancel()
 	reports, missing := s.opts.Convergence.Reports(ctx)
-	meter := newMeter(view)
+	table := newConvergenceTable(view)
 	for node, report := range reports {
-		meter.add(node, &report)
+		table.add(node, &report)
 	}
-	doc := newConvergenceDoc(meter, s.opts.Cluster.Map(), missing, pairFilter{none: !pairs, staleOnly: stale})
+	doc := newConvergenceDoc(table, s.opts.Cluster.Map(), missing, pairFilter{none: !pairs, staleOnly: stale})
 	doc.Node = s.opts.Name
 	return respondNoStore(w, doc)
 }
 
 // newConvergenceDoc builds the response from the merged reports in m, replacing node IDs with
 // names.
-func newConvergenceDoc(m *meter, members state.Map, missing []ring.NodeID, listed pairFilter) *client.Convergence {
+func newConvergenceDoc(m *convergenceTable, members state.Map, missing []ring.NodeID, listed pairFilter) *client.Convergence {
 	doc := &client.Convergence{
 		Partitions: len(m.first) - 1, PairsTotal: len(m.pairs), Unreachable: nodeNames(members, m.unresponsive(members, missing)),
 		Bootstrapping: m.bootstrapping, Hints: m.hints, Tombstones: m.tombstones, PurgeBlockers: []client.PurgeBlocker{},
@@ -87,7 +87,7 @@ func newConvergenceDoc(m *meter, members state.Map, missing []ring.NodeID, liste
 }
 
 // list returns the pairs with member names, sorted by partition and then by name.
-func (m *meter) list(members state.Map, staleOnly bool) []client.ConvergencePair {
+func (m *convergenceTable) list(members state.Map, staleOnly bool) []client.ConvergencePair {
 	list := []client.ConvergencePair{}
 	for p := range len(m.first) - 1 {
 		from := len(list)
@@ -95,7 +95,7 @@ func (m *meter) list(members state.Map, staleOnly bool) []client.ConvergencePair
 			if staleOnly && pair.hasValidProof() {
 				continue
 			}
-			d := client.ConvergencePair{Partition: p, A: nodeName(members, pair.a), B: nodeName(members, pair.b), Holds: pair.hasValidProof()}
+			d := client.ConvergencePair{Partition: p, A: nodeName(members, pair.a), B: nodeName(members, pair.b), Valid: pair.hasValidProof()}
 			if d.A > d.B {
 				d.A, d.B = d.B, d.A
 			}
@@ -129,17 +129,17 @@ func boolParameter(query map[string][]string, name string, defaultValue bool) (b
 	}
 }
 
-// meter merges the members' anti-entropy reports into one result for each pair of owners. A proof
-// is a comparison that found the two replicas equal. Both owners report on a pair, and the more
-// recent of their proofs is used. The proof is valid only if both owners confirm it, because either
-// may have seen a later change that the other has not.
+// convergenceTable merges the members' anti-entropy reports into one result for each pair of
+// owners. A proof is a comparison that found the two replicas equal. Both owners report on a pair,
+// and the more recent of their proofs is used. The proof is valid only if both owners confirm it,
+// because either may have seen a later change that the other has not.
 //
 // Merging is commutative and associative, so the order of the reports and of the pairs in a report
 // does not matter.
-type meter struct {
+type convergenceTable struct {
 	// pairs holds every pair of in-sync owners, sorted by partition, a and b. The pairs of
 	// partition p start at index first[p].
-	pairs []meterPair
+	pairs []replicaPair
 	first []int
 	// responded is the set of members that have sent a report.
 	responded map[ring.NodeID]bool
@@ -153,8 +153,8 @@ type meter struct {
 	neverScrubbed bool
 }
 
-// meterPair is the merged state of two owners of a partition. a sorts before b.
-type meterPair struct {
+// replicaPair is the merged state of two owners of a partition. a sorts before b.
+type replicaPair struct {
 	partition int
 	a, b      ring.NodeID
 	// reported[0] and reported[1] are true once a and b, respectively, have sent a report for this
@@ -169,19 +169,20 @@ type meterPair struct {
 }
 
 // hasValidProof reports whether both owners confirm that the replicas are equal.
-func (p *meterPair) hasValidProof() bool {
+func (p *replicaPair) hasValidProof() bool {
 	return p.proven && !p.invalidated && p.reported[0] && p.reported[1]
 }
 
-// newMeter returns a meter that contains every pair of owners in view, with no reports yet.
-func newMeter(view *ring.View) *meter {
+// newConvergenceTable returns a table that contains every pair of owners in view, with no reports
+// yet.
+func newConvergenceTable(view *ring.View) *convergenceTable {
 	partitions := view.Ring().Config().Partitions
-	m := &meter{first: make([]int, partitions+1), responded: make(map[ring.NodeID]bool)}
+	m := &convergenceTable{first: make([]int, partitions+1), responded: make(map[ring.NodeID]bool)}
 	for p := range partitions {
 		owners := slices.SortedFunc(slices.Values(view.Placement(p).Owners), ring.NodeID.Compare)
 		for i, a := range owners {
 			for _, b := range owners[i+1:] {
-				m.pairs = append(m.pairs, meterPair{partition: p, a: a, b: b})
+				m.pairs = append(m.pairs, replicaPair{partition: p, a: a, b: b})
 			}
 		}
 		m.first[p+1] = len(m.pairs)
@@ -192,7 +193,7 @@ func newMeter(view *ring.View) *meter {
 // add merges one member's report. It ignores pairs that do not exist in this node's view. A
 // disagreement about the ring is still detected, because the pairs that do exist in this view
 // remain unconfirmed.
-func (m *meter) add(node ring.NodeID, r *antientropy.Report) {
+func (m *convergenceTable) add(node ring.NodeID, r *antientropy.Report) {
 	m.responded[node] = true
 	for i := range r.Pairs {
 		reported := &r.Pairs[i]
@@ -209,7 +210,7 @@ func (m *meter) add(node ring.NodeID, r *antientropy.Report) {
 
 // find returns the pair of node and peer in a partition, or nil if there is no such pair. side is 0
 // if node is the pair's a, and 1 if it is b.
-func (m *meter) find(partition int, node, peer ring.NodeID) (p *meterPair, side int) {
+func (m *convergenceTable) find(partition int, node, peer ring.NodeID) (p *replicaPair, side int) {
 	a, b := node, peer
 	if node.Compare(peer) > 0 {
 		a, b, side = peer, node, 1
@@ -226,9 +227,9 @@ func (m *meter) find(partition int, node, peer ring.NodeID) (p *meterPair, side 
 }
 
 // merge adds one owner's report to p.
-func (p *meterPair) merge(side int, report *antientropy.Pair) {
+func (p *replicaPair) merge(side int, report *antientropy.Pair) {
 	p.reported[side] = true
-	p.invalidated = p.invalidated || !report.Proven || !report.Holds
+	p.invalidated = p.invalidated || !report.Proven || !report.StillEqual
 	if age := max(0, report.Age); report.Proven && (!p.proven || age < p.age) {
 		p.proven, p.age = true, age
 	}
@@ -236,23 +237,23 @@ func (p *meterPair) merge(side int, report *antientropy.Pair) {
 
 // unresponsive returns the members that have not sent a report, sorted by ID. It considers both the
 // nodes in missing and all members of the map, and excludes removed members.
-func (m *meter) unresponsive(members state.Map, missing []ring.NodeID) []ring.NodeID {
-	silent := slices.Clone(missing)
+func (m *convergenceTable) unresponsive(members state.Map, missing []ring.NodeID) []ring.NodeID {
+	unresponsive := slices.Clone(missing)
 	for _, mem := range members.Members {
-		silent = append(silent, mem.ID)
+		unresponsive = append(unresponsive, mem.ID)
 	}
-	silent = slices.DeleteFunc(silent, func(id ring.NodeID) bool {
+	unresponsive = slices.DeleteFunc(unresponsive, func(id ring.NodeID) bool {
 		mem, _ := members.Member(id)
 		return m.responded[id] || mem.State == state.Removed
 	})
-	slices.SortFunc(silent, ring.NodeID.Compare)
-	return slices.Compact(silent)
+	slices.SortFunc(unresponsive, ring.NodeID.Compare)
+	return slices.Compact(unresponsive)
 }
 
 // count returns the number of replica pairs that are not currently known to be equal (stale), the
 // number that have never been found equal (unproven), and the longest time since any pair was last
 // found equal.
-func (m *meter) count() (stale, unproven int, oldest time.Duration) {
+func (m *convergenceTable) count() (stale, unproven int, oldest time.Duration) {
 	for i := range m.pairs {
 		p := &m.pairs[i]
 		if !p.hasValidProof() {
@@ -268,7 +269,7 @@ func (m *meter) count() (stale, unproven int, oldest time.Duration) {
 
 // purgeBlockers returns the nodes that block tombstone purging, sorted by ID, with one reason per
 // node. It removes duplicates, because several members may report the same node.
-func (m *meter) purgeBlockers() []purge.Blocker {
+func (m *convergenceTable) purgeBlockers() []purge.Blocker {
 	sorted := slices.SortedFunc(slices.Values(m.blockers), func(a, b purge.Blocker) int {
 		return cmp.Or(a.Node.Compare(b.Node), cmp.Compare(a.Reason, b.Reason))
 	})

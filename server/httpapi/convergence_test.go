@@ -164,7 +164,7 @@ func TestConvergenceErrors(t *testing.T) {
 
 // said is what a member says of a pair: an age below zero is no proof.
 func said(partition uint32, peer byte, age time.Duration, holds bool) antientropy.Pair {
-	return antientropy.Pair{Partition: partition, Peer: nodeID(peer), Proven: age >= 0, Age: max(0, age), Holds: holds}
+	return antientropy.Pair{Partition: partition, Peer: nodeID(peer), Proven: age >= 0, Age: max(0, age), StillEqual: holds}
 }
 
 // trio is a cluster of three members that all own its one partition.
@@ -200,7 +200,7 @@ func pairText(pairs []client.ConvergencePair) (text []string) {
 		if p.ProvenSecondsAgo != nil {
 			s += " " + time.Duration(*p.ProvenSecondsAgo*float64(time.Second)).String()
 		}
-		if !p.Holds {
+		if !p.Valid {
 			s += " !"
 		}
 		text = append(text, s)
@@ -208,7 +208,7 @@ func pairText(pairs []client.ConvergencePair) (text []string) {
 	return text
 }
 
-func TestMeter(t *testing.T) {
+func TestConvergenceTable(t *testing.T) {
 	const second = time.Second
 	well := []string{"n1n2 4s", "n1n3 8s", "n2n3 6s"}
 	type reports = map[byte]*antientropy.Report
@@ -221,7 +221,7 @@ func TestMeter(t *testing.T) {
 		"all is well": {func(reports) {}, nil, well, client.Convergence{Converged: true}},
 		"the younger proof counts": {func(r reports) { r[1].Pairs[0].Age = time.Hour }, nil,
 			[]string{"n1n2 5s", "n1n3 8s", "n2n3 6s"}, client.Convergence{Converged: true}},
-		"one side does not vouch": {func(r reports) { r[1].Pairs[0].Holds = false }, nil,
+		"one side does not vouch": {func(r reports) { r[1].Pairs[0].StillEqual = false }, nil,
 			[]string{"n1n2 4s !", "n1n3 8s", "n2n3 6s"}, client.Convergence{Stale: 1}},
 		"one side has no proof": {func(r reports) { r[1].Pairs[0] = said(0, 2, -1, true) }, nil,
 			[]string{"n1n2 5s !", "n1n3 8s", "n2n3 6s"}, client.Convergence{Stale: 1}},
@@ -253,7 +253,7 @@ func TestMeter(t *testing.T) {
 		members, view := trio(t)
 		r := wellReports()
 		tc.change(r)
-		m := newMeter(view)
+		m := newConvergenceTable(view)
 		for n, report := range r {
 			m.add(nodeID(n), report)
 		}
@@ -285,7 +285,7 @@ func TestMeter(t *testing.T) {
 }
 
 // A member that has left for good is not asked for.
-func TestMeterIgnoresRemovedMembers(t *testing.T) {
+func TestConvergenceTableIgnoresRemovedMembers(t *testing.T) {
 	members := testMap()
 	gone, _ := members.Member(nodeID(5))
 	gone.State = state.Removed
@@ -294,14 +294,14 @@ func TestMeterIgnoresRemovedMembers(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	doc := newConvergenceDoc(newMeter(view), members, []ring.NodeID{nodeID(5)}, pairFilter{})
+	doc := newConvergenceDoc(newConvergenceTable(view), members, []ring.NodeID{nodeID(5)}, pairFilter{})
 	if want := []string{"n1", "n2", "n3", "n4"}; !slices.Equal(doc.Unreachable, want) {
 		t.Errorf("unreachable are %v, want %v", doc.Unreachable, want)
 	}
 }
 
-// TestMeterWithSingleNode: a node alone has no pairs, and nothing to differ from.
-func TestMeterWithSingleNode(t *testing.T) {
+// TestConvergenceTableWithSingleNode: a node alone has no pairs, and nothing to differ from.
+func TestConvergenceTableWithSingleNode(t *testing.T) {
 	m := state.Map{Settings: state.Settings{Cluster: [16]byte{0xc1}, Partitions: 4, Replicas: 3, HashVersion: state.HashVersion}}
 	mem, _ := testMap().Member(nodeID(1))
 	mem.InSync = state.FullBits(4)
@@ -310,7 +310,7 @@ func TestMeterWithSingleNode(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	meter := newMeter(view)
+	meter := newConvergenceTable(view)
 	meter.add(nodeID(1), &antientropy.Report{})
 	doc := newConvergenceDoc(meter, m, nil, pairFilter{})
 	if !doc.Converged || doc.OldestProofSeconds == nil || *doc.OldestProofSeconds != 0 || doc.Pairs == nil || len(doc.Pairs) != 0 || doc.Partitions != 4 {
@@ -352,7 +352,7 @@ func slowly(reports map[ring.NodeID]*antientropy.Report, partition int, a, b rin
 				continue
 			}
 			says++
-			holds = holds && p.Proven && p.Holds
+			holds = holds && p.Proven && p.StillEqual
 			if p.Proven && (!proven || p.Age < age) {
 				age, proven = p.Age, true
 			}
@@ -361,10 +361,10 @@ func slowly(reports map[ring.NodeID]*antientropy.Report, partition int, a, b rin
 	return holds && says == 2, age, proven
 }
 
-// TestMeterOrder: neither the order of the reports nor that of the pairs and
+// TestConvergenceTableOrder: neither the order of the reports nor that of the pairs and
 // reasons within them matters, and what comes out is what a look through
 // everything finds.
-func TestMeterOrder(t *testing.T) {
+func TestConvergenceTableOrder(t *testing.T) {
 	members := testMap()
 	view, err := members.View()
 	if err != nil {
@@ -383,7 +383,7 @@ func TestMeterOrder(t *testing.T) {
 		}, ring.NodeID.Compare)
 		var first *client.Convergence
 		for range 3 {
-			m := newMeter(view)
+			m := newConvergenceTable(view)
 			for _, id := range nodes {
 				m.add(id, reports[id])
 			}
@@ -407,7 +407,7 @@ func TestMeterOrder(t *testing.T) {
 			if holds {
 				held++
 			}
-			if p.Holds != holds || (p.ProvenSecondsAgo != nil) != proven || proven && *p.ProvenSecondsAgo != age.Seconds() {
+			if p.Valid != holds || (p.ProvenSecondsAgo != nil) != proven || proven && *p.ProvenSecondsAgo != age.Seconds() {
 				t.Fatalf("seed %d: %+v, want %v, %v, %v", seed, p, holds, age, proven)
 			}
 		}

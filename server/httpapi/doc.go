@@ -21,12 +21,12 @@
 //
 // # Requirements
 //
-//   - [Lists] must return when the context is done.
+//   - [Lists], [Feeds] and [FeedStream] must return when the context is done.
 //   - [KV] must respect the context's deadline and must not modify the key or the value. This
 //     package never accesses a value after passing it to the KV, because the store may retain the
 //     slice.
 //   - [Diagnostics], [Hints], [Convergence] and [Topology] must return by the context's deadline.
-//     Methods without a context, including all methods of [Pace], must not block.
+//     Methods without a context, including all methods of [TransferLimit], must not block.
 //   - The Map and View methods of [Cluster] must be cheap, because they are called for every
 //     request.
 //
@@ -44,6 +44,7 @@
 //     though the vector does not. A put has no ETag if its value is merged with others.
 //  5. A key request receives a response within 100 ms of its deadline, even if the KV has not
 //     returned. The request keeps its MaxInflight slot and its reserved bytes until the KV returns.
+//     For a request that waits for a change, the deadline applies to its first read.
 //  6. Each request has exactly one response, which is written by its handler.
 //  7. The values of in-flight requests, including large responses, use at most MaxInflightBytes
 //     plus the size of one response.
@@ -55,6 +56,12 @@
 //     name is translated using the cluster map when a request is admitted, and again if the KV
 //     reports that the bucket was dropped. A context token is bound to the stored name, so a token
 //     from a dropped bucket supersedes nothing in the next incarnation.
+//  11. A waiting request counts towards MaxWaiters instead of MaxInflight, and holds no value. It
+//     reports that the key is unchanged only after a read that began after the request arrived. Its
+//     permissions are checked again after the last read.
+//  12. A change feed counts towards MaxWaiters, and holds no share of MaxInflightBytes or of the
+//     admission queue. Its permissions are checked after each batch has been read and before any of
+//     it is sent. A checkpoint is written only after every event that it covers has been written.
 //
 // The interface follows section 4.1 of the Dynamo paper (DeCandia et al., 2007): get returns all
 // siblings and a context, and put takes that context.

@@ -33,25 +33,28 @@ var (
 	kindFeatureOff    = problemKind{409, "feature-off", "Not all members support this feature", false}
 	// kindPrecondition is retryable because the obstacle to a change, such as a running transfer,
 	// may be temporary.
-	kindPrecondition = problemKind{409, "precondition", "The cluster does not allow this change now", true}
-	kindBatchFull    = problemKind{413, "batch-answer-too-large", "The batch response is too large", false}
-	kindInvalidValue = problemKind{422, "value-does-not-fit", "The value is not valid for the bucket's mode", false}
-	kindCounterRange = problemKind{422, "counter-out-of-range", "The counter would overflow", false}
-	kindFuture       = problemKind{409, "stamp-in-future", "The key has a value with a future timestamp", false}
-	kindCounterBusy  = problemKind{503, "counter-busy", "The counter is tracking too many increments", true}
-	kindNotVisible   = problemKind{412, "context-not-visible", "No reachable replica has caught up with the context", true}
-	kindHintsFull    = problemKind{503, "hints-full", "Hint storage is full", true}
-	kindGone         = problemKind{503, "bucket-dropping", "The bucket is being dropped", true}
-	kindDiskFull     = problemKind{507, "disk-full", "A disk is full", true}
-	kindOverloaded   = problemKind{503, "overloaded", "The node is overloaded", true}
-	kindStaleRing    = problemKind{503, "ring-changing", "The placement of the key is changing", true}
-	kindNotReady     = problemKind{503, "not-ready", "The node is not ready to serve", true}
-	kindUnreachable  = problemKind{503, "unreachable", "The replicas cannot be reached", true}
-	kindUnknown      = problemKind{503, "outcome-unknown", "The outcome is unknown", true}
-	kindQuorum       = problemKind{503, "quorum-not-reached", "Too few replicas responded", true}
-	kindDeadline     = problemKind{504, "deadline-exceeded", "The request timed out", true}
-	kindCanceled     = problemKind{503, "canceled", "The request was cancelled", true}
-	kindCorrupt      = problemKind{500, "replica-corrupt", "A replica's data is corrupt", true}
+	kindPrecondition    = problemKind{409, "precondition", "The cluster does not allow this change now", true}
+	kindBatchFull       = problemKind{413, "batch-answer-too-large", "The batch response is too large", false}
+	kindInvalidValue    = problemKind{422, "value-does-not-fit", "The value is not valid for the bucket's mode", false}
+	kindCounterRange    = problemKind{422, "counter-out-of-range", "The counter would overflow", false}
+	kindMapChanged      = problemKind{412, "map-changed", "The map has changed since it was read", false}
+	kindMapFull         = problemKind{413, "map-too-large", "The map would be too large", false}
+	kindKeyReused       = problemKind{422, "idempotency-key-reused", "The idempotency key belongs to a different request", false}
+	kindFutureTimestamp = problemKind{409, "stamp-in-future", "The key has a value with a future timestamp", false}
+	kindCounterBusy     = problemKind{503, "counter-busy", "The counter is tracking too many increments", true}
+	kindNotVisible      = problemKind{412, "context-not-visible", "No reachable replica has caught up with the context", true}
+	kindHintsFull       = problemKind{503, "hints-full", "Hint storage is full", true}
+	kindGone            = problemKind{503, "bucket-dropping", "The bucket is being dropped", true}
+	kindDiskFull        = problemKind{507, "disk-full", "A disk is full", true}
+	kindOverloaded      = problemKind{503, "overloaded", "The node is overloaded", true}
+	kindStaleRing       = problemKind{503, "ring-changing", "The placement of the key is changing", true}
+	kindNotReady        = problemKind{503, "not-ready", "The node is not ready to serve", true}
+	kindUnreachable     = problemKind{503, "unreachable", "The replicas cannot be reached", true}
+	kindUnknown         = problemKind{503, "outcome-unknown", "The outcome is unknown", true}
+	kindQuorum          = problemKind{503, "quorum-not-reached", "Too few replicas responded", true}
+	kindDeadline        = problemKind{504, "deadline-exceeded", "The request timed out", true}
+	kindCanceled        = problemKind{503, "canceled", "The request was cancelled", true}
+	kindCorrupt         = problemKind{500, "replica-corrupt", "A replica's data is corrupt", true}
 )
 
 // errorMapping describes how an error is reported to the client.
@@ -68,7 +71,7 @@ type errorMapping struct {
 // errorTable maps errors to problems. If an error matches several entries, the first one is used.
 // Errors that match no entry are reported as kindInternal.
 var errorTable = []errorMapping{
-	{coordinator.ErrBatchFull, &kindBatchFull, "The batch exceeded its read limit. Read this key in another batch, or with a separate request.", false, false},
+	{coordinator.ErrBatchFull, &kindBatchFull, "The batch exceeded its read limit. This operation was not executed. Send it in another batch, or as a separate request.", false, false},
 	{rpc.ErrInvalid, &kindInvalid, "The request is not valid.", true, false},
 	{antientropy.ErrNoPartition, &kindInvalid, "The request is not valid.", true, false},
 	{antientropy.ErrRepairRunning, &kindRepairRunning, "This node is still running an earlier repair. Wait for it to finish; /v1/repair shows its progress.", false, false},
@@ -82,10 +85,13 @@ var errorTable = []errorMapping{
 		"The key has reached its limit of siblings (concurrent values), so nothing was written. To replace them all, read the key and write one value with the context from that read.", false, false},
 	{object.ErrTooLarge, &kindObjectSize,
 		"This value and the key's other siblings together exceed the size limit for a key, so nothing was written. Read the key and write one value with the context from that read.", false, false},
-	{datatype.ErrUnfit, &kindInvalidValue, "The value cannot be merged with others in this bucket, so nothing was written.", true, false},
+	{datatype.ErrModeMismatch, &kindInvalidValue, "The write does not fit the bucket's mode or the key's current value, so nothing was written.", true, false},
+	{datatype.ErrMapFull, &kindMapFull, "The map would exceed its size limit, so nothing was written. Remove some fields, or split the map over several keys.", true, false},
+	{datatype.ErrMapChanged, &kindMapChanged, "Another client has changed the map since you read it, and the map is too large for a PUT to be merged with that change. Nothing was written. Send your change as a PATCH, or read the map again.", false, false},
+	{datatype.ErrKeyReused, &kindKeyReused, "A different write of this key has been applied with the same Idempotency-Key, so nothing was written. Use a new Idempotency-Key for each write.", false, false},
 	{datatype.ErrRange, &kindCounterRange, "The counter would exceed the range of a 64-bit integer. Nothing was added.", true, false},
-	{datatype.ErrFuture, &kindFuture, "The key has a value whose timestamp is far in the future, so nothing was written. Read the key, write with the context from that read, and check the nodes' clocks.", true, false},
-	{datatype.ErrBusy, &kindCounterBusy, "The counter has reached its limit of increments that an unavailable node may have counted. Try again once all nodes are up or have been removed.", false, false},
+	{datatype.ErrFuture, &kindFutureTimestamp, "The key has a value whose timestamp is far in the future, so nothing was written. Read the key, write with the context from that read, and check the nodes' clocks.", true, false},
+	{datatype.ErrBusy, &kindCounterBusy, "A node failed while it was applying increments to this counter. The counter must track them until that node returns, and has no room to track more. Try again once all nodes are up or have been removed.", false, false},
 	{register.ErrForgotten, &kindForgotten, "An earlier attempt of this write may have been applied, but the key has been written too often since then to find out. This attempt changed nothing.", false, true},
 	{coordinator.ErrInDoubt, &kindInDoubt, `Too many owners of the key have lost data, and the latest write may be gone. Unless the other owners can restore it, such keys are unavailable until an administrator runs "starling cluster accept-loss".`, false, false},
 	{coordinator.ErrContended, &kindContended, "The request timed out while competing with other requests for the same key. Try again.", false, false},
@@ -128,9 +134,9 @@ func (s *Server) problemOf(err error, write bool, m state.Map) *problem {
 	if errors.As(err, &q) {
 		return quorumProblem(q, write, m)
 	}
-	var pre *PreconditionError
-	if errors.As(err, &pre) {
-		return preconditionProblem(pre, m)
+	var precondition *PreconditionError
+	if errors.As(err, &precondition) {
+		return preconditionProblem(precondition, m)
 	}
 	if found, ok := errors.AsType[*coordinator.ConditionError](err); ok {
 		return conditionFailed(found)
@@ -145,7 +151,8 @@ func (s *Server) problemOf(err error, write bool, m state.Map) *problem {
 	}
 	p := &problem{kind: row.kind, detail: row.detail}
 	if row.showCause {
-		p.detail += " Cause: " + replaceNodeIDs(m, errorText(err)) + "."
+		cause := strings.TrimPrefix(errorText(err), errorText(datatype.ErrModeMismatch)+": ") // The prefix only repeats the detail.
+		p.detail += " Cause: " + replaceNodeIDs(m, cause) + "."
 	}
 	if row.kind.status < 500 {
 		if row.ambiguous {
@@ -153,19 +160,19 @@ func (s *Server) problemOf(err error, write bool, m state.Map) *problem {
 		}
 		return p
 	}
-	maybe := write && (row.ambiguous || errors.Is(err, rpc.ErrUnknown))
-	p.maybeApplied = &maybe
-	p.detail += writeOutcomeText(write, maybe)
+	maybeApplied := write && (row.ambiguous || errors.Is(err, rpc.ErrUnknown))
+	p.maybeApplied = &maybeApplied
+	p.detail += writeOutcomeText(write, maybeApplied)
 	return p
 }
 
 // writeOutcomeText returns a sentence that tells the client whether a failed write may have been
 // applied, and what to do next. It returns "" for a read.
-func writeOutcomeText(write, maybe bool) string {
+func writeOutcomeText(write, maybeApplied bool) string {
 	switch {
 	case !write:
 		return ""
-	case maybe:
+	case maybeApplied:
 		return " The write may have been applied on some replicas, in which case it will reach the others. Read the key to check, or retry with the same Idempotency-Key."
 	default:
 		return " Nothing was written."
@@ -187,7 +194,7 @@ func quorumProblem(q *coordinator.QuorumError, write bool, m state.Map) *problem
 	case errors.Is(q, coordinator.ErrContended):
 		k = &kindContended
 	}
-	maybe := write && q.MaybeApplied
+	maybeApplied := write && q.MaybeApplied
 	report := &client.QuorumFailure{Required: q.Required, Received: q.Received, Replicas: []client.ReplicaError{}}
 	var b strings.Builder
 	verb, when := "responded to the read", ""
@@ -203,14 +210,14 @@ func quorumProblem(q *coordinator.QuorumError, write bool, m state.Map) *problem
 		report.Replicas = append(report.Replicas, r)
 		fmt.Fprintf(&b, " %s: %s.", r.Node, r.Error)
 	}
-	b.WriteString(writeOutcomeText(write, maybe))
+	b.WriteString(writeOutcomeText(write, maybeApplied))
 	switch {
 	case allFailedWith(q.Causes, store.ErrCorrupt):
 		b.WriteString(` If the error persists, run "starling doctor" to see whether the key was lost.`)
 	case !write:
 		b.WriteString(" Try again, or use a lower consistency level.")
 	}
-	return &problem{kind: k, detail: b.String(), maybeApplied: &maybe, quorum: report}
+	return &problem{kind: k, detail: b.String(), maybeApplied: &maybeApplied, quorum: report}
 }
 
 // allFailedWith reports whether there is at least one cause, and every cause wraps target.

@@ -67,8 +67,10 @@ func TestErrors(t *testing.T) {
 		{"too many siblings", object.ErrTooManySiblings, 0, 409, "too-many-siblings", none, none, false, []string{"nothing was written"}},
 		{"too large", fmt.Errorf("%w: 9 bytes", object.ErrTooLarge), 0, 409, "siblings-too-large", none, none, false, nil},
 		{"a stamp in the future", fmt.Errorf("%w: the newest value is stamped 48h0m0s ahead", datatype.ErrFuture), 0, 409, "stamp-in-future", none, none, false, []string{"nothing was written", "48h0m0s ahead", "clocks"}},
-		{"a value that does not fit", fmt.Errorf("%w: not JSON", datatype.ErrUnfit), 0, 422, "value-does-not-fit", none, none, false, []string{"nothing was written", "not JSON"}},
+		{"a value that does not fit", fmt.Errorf("%w: not JSON", datatype.ErrModeMismatch), 0, 422, "value-does-not-fit", none, none, false, []string{"nothing was written", "Cause: not JSON"}},
 		{"out of range", fmt.Errorf("%w: it would be 9223372036854775808", datatype.ErrRange), 0, 422, "counter-out-of-range", none, none, false, []string{"9223372036854775808", "Nothing was added"}},
+		{"a full map", fmt.Errorf("%w: 10001 fields", datatype.ErrMapFull), 0, 413, "map-too-large", none, none, false, []string{"nothing was written", "10001"}},
+		{"a reused idempotency key", datatype.ErrKeyReused, 0, 422, "idempotency-key-reused", none, none, false, []string{"nothing was written"}},
 		{"a busy counter", fmt.Errorf("%w: 8192, at most 8192", datatype.ErrBusy), 0, 503, "counter-busy", none, false, true, []string{"all nodes are up", "Nothing was written"}},
 		{"not visible", fmt.Errorf("%w: 3 owners", coordinator.ErrNotVisible), 412, 0, "context-not-visible", none, none, true, nil},
 		{"disk full", fmt.Errorf("coordinator: %w", store.ErrDiskFull), 0, 507, "disk-full", none, false, true, []string{"Nothing was written"}},
@@ -140,6 +142,9 @@ func TestErrors(t *testing.T) {
 			}
 			if tt.status != 0 {
 				check(f.do("PUT", testKey, "v"), tt.status, tt.maybe)
+				if tt.status == 413 { // Only a put or patch can make a map larger.
+					return
+				}
 				if tt.status != 422 { // which is about a value
 					check(f.do("DELETE", testKey, ""), tt.status, tt.maybe)
 				}

@@ -85,7 +85,7 @@ func (s *Server) getExplanation(w http.ResponseWriter, r *http.Request) *problem
 	}
 	doc := client.Explanation{
 		KeyName: keyName(bucket, key), Node: s.opts.Name, Partition: e.Partition, Agree: e.Agree,
-		Verdict: summarize(&e, record.Properties.Mode, m), Replicas: make([]client.ExplainedReplica, len(e.Replicas)),
+		Summary: summarize(&e, record.Properties.Mode, m), Replicas: make([]client.ExplainedReplica, len(e.Replicas)),
 	}
 	for i := range e.Replicas {
 		doc.Replicas[i] = explainNode(&e.Replicas[i], m)
@@ -102,9 +102,9 @@ func explainNode(r *coordinator.ExplainedReplica, m state.Map) client.ExplainedR
 		d.Error = replaceNodeIDs(m, causeText(r.Err))
 		return d
 	}
-	shown := r.Reply.Copy
+	shown := r.Reply.Object
 	if shown.Hash == 0 && len(r.Reply.Hints) > 0 {
-		shown, d.Hinted = r.Reply.Hints[0].Copy, true
+		shown, d.Hinted = r.Reply.Hints[0].Object, true
 	}
 	d.Hash = replicaHash(shown.Hash)
 	if b := register.BallotsOf(shown.Vector); b.Promised != 0 {
@@ -119,7 +119,7 @@ func explainNode(r *coordinator.ExplainedReplica, m state.Map) client.ExplainedR
 	}
 	d.Hints = len(r.Reply.Hints)
 	for _, h := range r.Reply.Hints {
-		d.HeldFor = append(d.HeldFor, client.HeldFor{Node: nodeName(m, h.For), Hash: replicaHash(h.Copy.Hash)})
+		d.HeldFor = append(d.HeldFor, client.HeldFor{Node: nodeName(m, h.Target), Hash: replicaHash(h.Object.Hash)})
 	}
 	if r.Role != coordinator.RoleFallback {
 		d.Leaf = &client.Leaf{Number: r.Reply.Leaf, Keys: r.Reply.LeafKeys, Sum: hexHash(r.Reply.LeafSum)}
@@ -164,7 +164,7 @@ type summaryBuilder struct {
 	clauses []string
 	// newest is the most recent version of the key found on any owner. It is nil if no owner
 	// responded.
-	newest *coordinator.Copy
+	newest *coordinator.ObjectInfo
 }
 
 func (v *summaryBuilder) addClause(format string, args ...any) {
@@ -174,7 +174,7 @@ func (v *summaryBuilder) addClause(format string, args ...any) {
 // compareOwners finds the newest version of the key among its owners, and adds a phrase to the
 // summary that states how many owners have that version.
 func (v *summaryBuilder) compareOwners() {
-	owners, answered, same := 0, 0, 0
+	owners, responded, same := 0, 0, 0
 	for i := range v.e.Replicas {
 		r := &v.e.Replicas[i]
 		if r.Role != coordinator.RoleOwner {
@@ -184,8 +184,8 @@ func (v *summaryBuilder) compareOwners() {
 		if r.Err != nil {
 			continue
 		}
-		answered++
-		switch c := &r.Reply.Copy; {
+		responded++
+		switch c := &r.Reply.Object; {
 		case v.newest == nil || c.Hash != v.newest.Hash && c.Vector.Descends(v.newest.Vector):
 			v.newest, same = c, 1
 		case c.Hash == v.newest.Hash:
@@ -193,14 +193,14 @@ func (v *summaryBuilder) compareOwners() {
 		}
 	}
 	switch {
-	case answered == 0:
+	case responded == 0:
 		v.addClause("none of %d owners responded", owners)
 	case v.newest.Hash == 0:
-		v.addClause("%d of %d owners %s no version", same, owners, words.Form(same, "holds", "hold"))
-	case same == answered:
-		v.addClause("%d of %d owners %s the same version%s", same, owners, words.Form(same, "holds", "hold"), describeVersion(v.newest.Siblings, v.mode))
+		v.addClause("%d of %d owners %s no version", same, owners, words.ChooseForm(same, "holds", "hold"))
+	case same == responded:
+		v.addClause("%d of %d owners %s the same version%s", same, owners, words.ChooseForm(same, "holds", "hold"), describeVersion(v.newest.Siblings, v.mode))
 	default:
-		v.addClause("%d of %d owners %s version %s%s", same, owners, words.Form(same, "holds", "hold"), replicaHash(v.newest.Hash), describeVersion(v.newest.Siblings, v.mode))
+		v.addClause("%d of %d owners %s version %s%s", same, owners, words.ChooseForm(same, "holds", "hold"), replicaHash(v.newest.Hash), describeVersion(v.newest.Siblings, v.mode))
 	}
 }
 
@@ -250,7 +250,7 @@ func (v *summaryBuilder) compareOthers() {
 		if r.Role != coordinator.RoleOwner {
 			name = r.Role.String() + " " + name
 		}
-		switch c := &r.Reply.Copy; {
+		switch c := &r.Reply.Object; {
 		case errors.Is(r.Err, store.ErrCorrupt):
 			v.addClause("%s cannot read its replica", name)
 		case r.Err != nil:
@@ -271,14 +271,14 @@ func (v *summaryBuilder) compareOthers() {
 func (v *summaryBuilder) describeBallot() {
 	var latest register.Ballot
 	for _, r := range v.e.Replicas {
-		latest = max(latest, register.BallotsOf(r.Reply.Copy.Vector).Accepted)
+		latest = max(latest, register.BallotsOf(r.Reply.Object.Vector).Accepted)
 	}
 	owners, others := 0, 0
 	for _, r := range v.e.Replicas {
 		if r.Role == coordinator.RoleOwner {
 			owners++
 		}
-		if r.Role != coordinator.RoleFallback && !register.BallotsOf(r.Reply.Copy.Vector).Backs(latest) {
+		if r.Role != coordinator.RoleFallback && !register.BallotsOf(r.Reply.Object.Vector).Backs(latest) {
 			others++
 		}
 	}
@@ -302,14 +302,14 @@ func (v *summaryBuilder) describeHints() {
 			continue
 		}
 		for _, h := range r.Reply.Hints {
-			if holders[h.For] == nil {
-				targets = append(targets, h.For)
+			if holders[h.Target] == nil {
+				targets = append(targets, h.Target)
 			}
-			holders[h.For] = append(holders[h.For], nodeName(v.m, r.Node))
+			holders[h.Target] = append(holders[h.Target], nodeName(v.m, r.Node))
 		}
 	}
 	for _, id := range targets {
 		names := holders[id]
-		v.addClause("%s %s a hint for %s", strings.Join(names, ", "), words.Form(len(names), "holds", "hold"), nodeName(v.m, id))
+		v.addClause("%s %s a hint for %s", strings.Join(names, ", "), words.ChooseForm(len(names), "holds", "hold"), nodeName(v.m, id))
 	}
 }

@@ -42,17 +42,17 @@ var (
 	versionB = copyOf(0xbb, version.Vector{{Actor: 0xbeef, Seq: 1}})
 )
 
-func copyOf(hash uint64, v version.Vector) coordinator.Copy {
-	return coordinator.Copy{Hash: hash, Vector: v, Siblings: []coordinator.SiblingInfo{{Dot: v[0], Bytes: 12, ModifiedMS: 1_800_000_000_125}}}
+func copyOf(hash uint64, v version.Vector) coordinator.ObjectInfo {
+	return coordinator.ObjectInfo{Hash: hash, Vector: v, Siblings: []coordinator.SiblingInfo{{Dot: v[0], Bytes: 12, ModifiedMS: 1_800_000_000_125}}}
 }
 
 // node is one part of an explanation, with hints in pairs of target and copy.
-func node(n byte, role coordinator.Role, c coordinator.Copy, hints ...coordinator.HintCopy) coordinator.ExplainedReplica {
-	return coordinator.ExplainedReplica{Node: nodeID(n), Role: role, Reply: coordinator.InspectReply{Copy: c, Hints: hints}}
+func node(n byte, role coordinator.Role, c coordinator.ObjectInfo, hints ...coordinator.HintInfo) coordinator.ExplainedReplica {
+	return coordinator.ExplainedReplica{Node: nodeID(n), Role: role, Reply: coordinator.InspectReply{Object: c, Hints: hints}}
 }
 
-func hintFor(n byte, c coordinator.Copy) coordinator.HintCopy {
-	return coordinator.HintCopy{For: nodeID(n), Copy: c}
+func hintFor(n byte, c coordinator.ObjectInfo) coordinator.HintInfo {
+	return coordinator.HintInfo{Target: nodeID(n), Object: c}
 }
 
 // silent is a node that did not answer.
@@ -77,8 +77,8 @@ func TestExplain(t *testing.T) {
 			t.Errorf("deadline %v", deadline)
 		}
 		return coordinator.Explanation{Partition: 9, Replicas: []coordinator.ExplainedReplica{
-			owner, silent(4, coordinator.RoleOwner), node(5, coordinator.RoleFallback, coordinator.Copy{}, hintFor(4, version1), hintFor(9, version2)),
-			node(3, coordinator.RoleFallback, coordinator.Copy{}),
+			owner, silent(4, coordinator.RoleOwner), node(5, coordinator.RoleFallback, coordinator.ObjectInfo{}, hintFor(4, version1), hintFor(9, version2)),
+			node(3, coordinator.RoleFallback, coordinator.ObjectInfo{}),
 		}}, nil
 	}}
 	f := serve(t, func(o *Options) { o.Diagnostics = d })
@@ -102,7 +102,7 @@ func TestExplain(t *testing.T) {
 		return client.Time{Time: time.Date(2027, 1, 15, 8, 0, 0, 0, time.UTC).Add(time.Duration(ms) * time.Millisecond)}
 	}
 	want := client.Explanation{
-		KeyName: client.KeyName{Bucket: "carts", Key: "a/b"}, Node: "n1", Partition: 9, Verdict: doc.Verdict,
+		KeyName: client.KeyName{Bucket: "carts", Key: "a/b"}, Node: "n1", Partition: 9, Summary: doc.Summary,
 		Replicas: []client.ExplainedReplica{
 			{Node: "n1", Role: "owner", Hash: "0000000000000022", Vector: map[string]uint64{"000000000000feed": 2},
 				Siblings: []client.ExplainedSibling{
@@ -129,7 +129,7 @@ func TestSummarize(t *testing.T) {
 	deleted.Siblings = []coordinator.SiblingInfo{{Dot: version.Dot{Actor: 1, Seq: 1}, Tombstone: true}}
 	expired.Siblings = []coordinator.SiblingInfo{{Dot: version.Dot{Actor: 1, Seq: 1}, Tombstone: true, ExpiresMS: 1}}
 	siblings.Siblings = append(siblings.Siblings, versionB.Siblings...)
-	nothing := coordinator.Copy{}
+	nothing := coordinator.ObjectInfo{}
 	for want, replicas := range map[string][]coordinator.ExplainedReplica{
 		"3 of 3 owners hold the same version":                                                         {node(1, owner, version2), node(2, owner, version2), node(3, owner, version2), node(4, fallback, nothing)},
 		"1 of 2 owners holds the same version; n2 cannot read its replica":                            {node(1, owner, version2), {Node: nodeID(2), Role: owner, Err: store.ErrCorrupt}},
@@ -167,13 +167,13 @@ func TestSummarizeByMode(t *testing.T) {
 		{datatype.LWW, []coordinator.SiblingInfo{{ModifiedMS: 2, Tombstone: true}, {ModifiedMS: 1}}, "version, a delete, with 1 earlier write that lost to the last"},
 	} {
 		d := &fakeDiagnostics{explain: func(context.Context, string, string) (coordinator.Explanation, error) {
-			owner := node(1, coordinator.RoleOwner, coordinator.Copy{Hash: 1, Siblings: tt.stored})
+			owner := node(1, coordinator.RoleOwner, coordinator.ObjectInfo{Hash: 1, Siblings: tt.stored})
 			return coordinator.Explanation{Replicas: []coordinator.ExplainedReplica{owner}}, nil
 		}}
 		var doc client.Explanation
 		serveMode(t, tt.mode, func(o *Options) { o.Diagnostics = d }).do("GET", "/v1/explain/b/k", "").want(200).decode(&doc)
-		if !strings.HasSuffix(doc.Verdict, tt.want) {
-			t.Errorf("%s: %q does not end in %q", tt.mode, doc.Verdict, tt.want)
+		if !strings.HasSuffix(doc.Summary, tt.want) {
+			t.Errorf("%s: %q does not end in %q", tt.mode, doc.Summary, tt.want)
 		}
 	}
 }

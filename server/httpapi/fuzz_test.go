@@ -65,13 +65,13 @@ func FuzzRequest(f *testing.F) {
 	f.Add("GET", "/v1/cluster/plan?join=n6:eu:7&weight=n1:2&zone=n1:&replace=n4:n6&leave=n3", "A", "b", "")
 	f.Add("GET", "/v1/cluster/safe-to-stop?node=n3", "A", "b", "")
 	f.Add("POST", "/v1/buckets/c/keys/k%2F/add/add?ttl=1h", "Idempotency-Key", "x", `{"delta":-9223372036854775808}`)
-	f.Add("PUT", "/v1/buckets/u/keys/k?conflicts=union", "A", "b", `[1,{"a":[1e9,null]}]`)
+	f.Add("PUT", "/v1/buckets/u/keys/k?conflicts=max", "A", "b", "1.5e9")
 	f.Add("PUT", "/v1/buckets/b", "A", "b", `{"conflicts":"lww","r":1,"ttl":"1h"}`)
 	f.Add("GET", "/v1/buckets/b/keys?prefix=key&after=key-00000&limit=2&values=true", "Accept", "application/x-ndjson", "")
 	f.Add("POST", "/v1/buckets/c/batch?timeout=1s", "A", "b", `{"operations":[{"op":"add","key":"k","delta":1},{"op":"put","key_base64":"/w==","value":"\u0000","replace":true}]}`)
 	f.Add("PUT", "/v1/node/pace", "A", "b", `{"bytes_per_second":65536,"seconds":86400}`)
 	m := testMap()
-	for name, mode := range map[string]datatype.Mode{"c": datatype.Counter, "u": datatype.Union} {
+	for name, mode := range map[string]datatype.Mode{"c": datatype.Counter, "u": datatype.Max} {
 		var err error
 		if m.Buckets, err = m.Buckets.With(bucket.Record{Name: name}.Declare(bucket.Properties{Mode: mode}, [16]byte{1})); err != nil {
 			f.Fatal(err)
@@ -85,8 +85,8 @@ func FuzzRequest(f *testing.F) {
 		modeOf := func(name string) datatype.Mode { return m.Buckets.Find(name).Properties.Mode }
 		kv := &memoryKV{objects: map[string]object.Object{}, now: time.Now, modeOf: modeOf}
 		cluster := &staticCluster{m: m, view: view, dead: map[ring.NodeID]bool{}}
-		top, pace := &fakeTopology{t: t, cluster: cluster}, &fakePace{}
-		s, err := New(Options{KV: kv, Cluster: cluster, Topology: top, Pace: pace, Self: nodeID(1),
+		top, limit := &fakeTopology{t: t, cluster: cluster}, &fakeTransferLimit{}
+		s, err := New(Options{KV: kv, Cluster: cluster, Topology: top, TransferLimit: limit, Self: nodeID(1),
 			Batches: kv, Buckets: &fakeBuckets{t: t, cluster: cluster}, Lists: &memoryLists{objects: manyKeys(3), pageSize: 2}, Logger: slog.New(slog.DiscardHandler)})
 		if err != nil {
 			t.Fatal(err)
@@ -112,8 +112,8 @@ func FuzzRequest(f *testing.F) {
 			if len(top.changed) != 0 {
 				t.Fatalf("%q was refused with %d after %+v", raw, w.Code, top.changed)
 			}
-			if pace.calls != nil {
-				t.Fatalf("%q was refused with %d after %v", raw, w.Code, pace.calls)
+			if limit.calls != nil {
+				t.Fatalf("%q was refused with %d after %v", raw, w.Code, limit.calls)
 			}
 		}
 	})

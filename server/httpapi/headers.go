@@ -83,7 +83,7 @@ func rejectUnsupportedHeaders(h http.Header, o op) *problem {
 	if _, ok := h["If-Unmodified-Since"]; ok {
 		return badHeader("If-Unmodified-Since", "If-Unmodified-Since is not supported, because writes are not ordered by time. Use If-Match in a bucket with conflicts=linearizable.")
 	}
-	if o != opPut {
+	if o != opPut && o != opPatch {
 		return nil
 	}
 	if _, ok := h["Content-Range"]; ok {
@@ -175,11 +175,11 @@ func idempotencyKey(h http.Header) (string, *problem) {
 	if p != nil {
 		return "", p
 	}
-	bad := v == "" || len(v) > maxIdempotencyKeyBytes
+	invalid := v == "" || len(v) > maxIdempotencyKeyBytes
 	for i := range len(v) {
-		bad = bad || v[i] < ' ' || v[i] > '~'
+		invalid = invalid || v[i] < ' ' || v[i] > '~'
 	}
-	if bad {
+	if invalid {
 		return "", badHeader(hIdempotencyKey, fmt.Sprintf("%s must be 1 to %d printable ASCII characters.", hIdempotencyKey, maxIdempotencyKeyBytes))
 	}
 	return v, nil
@@ -189,7 +189,7 @@ func idempotencyKey(h http.Header) (string, *problem) {
 // long ago its first attempt began. The age keeps a retried write without a context from
 // overwriting values that were written after its first attempt. If the header is absent, the write
 // is treated as a possible retry.
-func parseAttempt(q *keyRequest) (run object.Attempt, age time.Duration, _ *problem) {
+func parseAttempt(q *keyRequest) (kind object.Attempt, age time.Duration, _ *problem) {
 	h := q.r.Header
 	v, p := singleHeader(h, hIdempotencyAge)
 	if p != nil {

@@ -124,13 +124,13 @@ func TestInvalidRequests(t *testing.T) {
 		{"no key in the path", "GET", "/v1/buckets/b/key", "", nil, 404, "no-such-resource", nil},
 		{"no keys in the path", "GET", "/v1/buckets/b/", "", nil, 404, "no-such-resource", nil},
 		{"dot segments are not cleaned", "GET", "/v1/buckets/../cluster", "", nil, 404, "no-such-resource", nil},
-		{"post", "POST", key, "v", nil, 405, "method-not-allowed", []string{"DELETE, GET, HEAD, OPTIONS, PUT"}},
-		{"patch", "PATCH", key, "v", nil, 405, "method-not-allowed", nil},
+		{"post", "POST", key, "v", nil, 405, "method-not-allowed", []string{"DELETE, GET, HEAD, OPTIONS, PATCH, PUT"}},
+		{"patch outside a map bucket", "PATCH", key, "{}", nil, 422, "value-does-not-fit", []string{"conflicts=map"}},
 		{"unknown method", "BREW", key, "", nil, 405, "method-not-allowed", nil},
 		{"unknown method, unknown path", "BREW", "/tea", "", nil, 404, "no-such-resource", nil},
 		{"put to the ring", "PUT", "/v1/ring", "v", nil, 405, "method-not-allowed", []string{"GET, HEAD, OPTIONS"}},
 
-		{"unknown parameter", "GET", key + "?foo=1", "", nil, 400, "bad-parameter", []string{`"foo"`, "a GET accepts consistency, r, pr, sloppy, timeout, previous, conflicts"}},
+		{"unknown parameter", "GET", key + "?foo=1", "", nil, 400, "bad-parameter", []string{`"foo"`, "a GET accepts consistency, r, pr, sloppy, timeout, previous, wait, conflicts"}},
 		{"unknown parameter without value", "GET", key + "?foo", "", nil, 400, "bad-parameter", []string{`"foo"`}},
 		{"empty name", "GET", key + "?=1", "", nil, 400, "bad-parameter", nil},
 		{"case matters", "GET", key + "?R=1", "", nil, 400, "bad-parameter", []string{`"R"`}},
@@ -289,16 +289,16 @@ func TestOptionsRequests(t *testing.T) {
 	var ready error
 	f := serve(t, func(o *Options) { o.Ready = func() error { return ready } })
 	for target, allow := range map[string]string{
-		"*":                          "DELETE, GET, HEAD, OPTIONS, POST, PUT",
+		"*":                          "DELETE, GET, HEAD, OPTIONS, PATCH, POST, PUT",
 		"/":                          "GET, HEAD, OPTIONS",
 		"/healthz":                   "GET, HEAD, OPTIONS",
-		testKey:                      "DELETE, GET, HEAD, OPTIONS, PUT",
-		testKey + "?w=1&anything":    "DELETE, GET, HEAD, OPTIONS, PUT",
-		testKey + "/add":             "DELETE, GET, HEAD, OPTIONS, POST, PUT",
+		testKey:                      "DELETE, GET, HEAD, OPTIONS, PATCH, PUT",
+		testKey + "?w=1&anything":    "DELETE, GET, HEAD, OPTIONS, PATCH, PUT",
+		testKey + "/add":             "DELETE, GET, HEAD, OPTIONS, PATCH, POST, PUT",
 		"/v1/buckets/b":              "DELETE, GET, HEAD, OPTIONS, PUT",
 		"/v1/buckets/b/batch":        "OPTIONS, POST",
 		"/v1/cluster/leave":          "OPTIONS, POST",
-		"/v1/buckets/b/keys/a%2Fb/c": "DELETE, GET, HEAD, OPTIONS, PUT",
+		"/v1/buckets/b/keys/a%2Fb/c": "DELETE, GET, HEAD, OPTIONS, PATCH, PUT",
 	} {
 		a := f.do("OPTIONS", target, "").want(204).wantHeader("Allow", allow).wantBody("")
 		if a.header.Get("Access-Control-Allow-Origin") != "" {

@@ -47,6 +47,7 @@ type keyRequest struct {
 	// bytes that it counts towards MaxInflightBytes.
 	admitted bool
 	reserved int64
+	waiting  bool // the request counts towards MaxWaiters instead of MaxInflight
 	bodyRead bool // the body has been read completely
 	ticket   admit.Ticket
 }
@@ -65,6 +66,9 @@ func (s *Server) valueHandler(o op, admit, execute func(*keyRequest) *problem) h
 			q.ticket.Release()
 			if q.admitted {
 				s.admission.leave(q.reserved)
+			} else if q.waiting {
+				s.admission.bytes.Add(-q.reserved)
+				s.waiters.Add(-1)
 			}
 			s.metrics.observe(o, q.label, q.status, time.Since(q.start), r.Header)
 			q.endSpan()
@@ -114,8 +118,12 @@ func (s *Server) admitKey(q *keyRequest, u *url.URL) (p *problem) {
 	if s.opts.Cluster.View() == nil {
 		return s.notReady(q.op)
 	}
-	if p = s.enter(q); p != nil {
-		return p
+	// Which limit applies to a read is known only after its parameters have been parsed.
+	mayWait := getOps[q.op] && q.r.URL.RawQuery != ""
+	if !mayWait {
+		if p = s.enter(q); p != nil {
+			return p
+		}
 	}
 	s.resolveBucket(q)
 	if p = rejectUnsupportedHeaders(q.r.Header, q.op); p != nil {
@@ -127,25 +135,33 @@ func (s *Server) admitKey(q *keyRequest, u *url.URL) (p *problem) {
 	if p = q.readCondition(); p != nil {
 		return p
 	}
-	longest := s.opts.MaxTimeout
+	maxTimeout := s.opts.MaxTimeout
 	if q.op == opAdd {
-		longest = min(longest, maxAddTimeout)
+		maxTimeout = min(maxTimeout, maxAddTimeout)
 	}
-	q.params.timeout = min(s.opts.DefaultTimeout, longest)
+	q.params.timeout = min(s.opts.DefaultTimeout, maxTimeout)
 	if q.r.URL.RawQuery != "" {
 		scope := paramScope{
-			op: q.op, replicas: int(q.cluster.Settings.Replicas), maxTimeout: longest,
+			op: q.op, replicas: int(q.cluster.Settings.Replicas), maxTimeout: maxTimeout,
 			mode: q.record.Properties.Mode, readsFirst: q.op == opDelete && !q.hasContext,
 		}
 		if p = scope.parse(q.r.URL.RawQuery, &q.params); p != nil {
 			return p
 		}
 	}
-	if q.op != opPut && q.op != opAdd && q.hasBody() {
+	if q.op != opPut && q.op != opAdd && q.op != opPatch && q.hasBody() {
 		return &problem{kind: &kindBody, detail: fmt.Sprintf("The request must not have a body, because it is %s.", q.op.description())}
 	}
 	if q.params.previous && q.record.Properties.Mode != datatype.LWW {
 		return badParameter("previous", fmt.Sprintf("Invalid previous=%q: only buckets with conflicts=lww keep overwritten concurrent values, and this bucket has conflicts=%s.", "true", q.record.Properties.Mode))
+	}
+	if q.params.wait > 0 {
+		if p = s.checkWait(q); p != nil {
+			return p
+		}
+	}
+	if mayWait {
+		return s.enter(q)
 	}
 	return nil
 }
@@ -160,8 +176,8 @@ func (s *Server) notReady(o op) *problem {
 
 // rejection returns the problem for a request that was rejected before it had any effect.
 func rejection(k *problemKind, o op, detail string) *problem {
-	maybe := false
-	return &problem{kind: k, detail: detail + writeOutcomeText(o.isWrite(), maybe), maybeApplied: &maybe}
+	maybeApplied := false
+	return &problem{kind: k, detail: detail + writeOutcomeText(o.isWrite(), maybeApplied), maybeApplied: &maybeApplied}
 }
 
 // bytesOverloaded records a rejection due to MaxInflightBytes in the metrics, and returns the error
@@ -173,10 +189,14 @@ func (s *Server) bytesOverloaded(q *keyRequest) *problem {
 
 // execute serves a read or write of a single key.
 func (s *Server) execute(q *keyRequest) *problem {
-	if q.op.isWrite() {
+	switch {
+	case q.op.isWrite():
 		return s.write(q)
+	case q.waiting:
+		return s.wait(q)
+	default:
+		return s.read(q)
 	}
-	return s.read(q)
 }
 
 // openContext verifies and decodes the X-Starling-Context header, which holds a token from an
@@ -216,10 +236,10 @@ const overdueGrace = 50 * time.Millisecond
 // await returns a timeout problem. The request then keeps its MaxInflight slot and its reserved
 // bytes until work returns.
 func await[T any](s *Server, q *keyRequest, work func(context.Context) (T, error)) (T, *problem) {
-	var none T
+	var zero T
 	if q.bodyRead || q.ticket.Waited > 0 { // Permissions may have been revoked while the request was waiting.
 		if p := s.checkRights(q, q.op, q.key); p != nil {
-			return none, p
+			return zero, p
 		}
 	}
 	deadline := time.Now().Add(q.params.timeout - q.ticket.Waited)
@@ -262,7 +282,7 @@ func await[T any](s *Server, q *keyRequest, work func(context.Context) (T, error
 	q.ticket = admit.Ticket{}
 	s.metrics.overdue.Inc()
 	write := q.op.isWrite()
-	return none, &problem{kind: &kindDeadline, maybeApplied: &write, detail: "The request timed out before this node finished processing it." + writeOutcomeText(write, write)}
+	return zero, &problem{kind: &kindDeadline, maybeApplied: &write, detail: "The request timed out before this node finished processing it." + writeOutcomeText(write, write)}
 }
 
 // workResult is the outcome of the function run by await.

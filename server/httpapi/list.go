@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"net/http"
 	"net/url"
+	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -19,7 +20,7 @@ import (
 	"starling/store/object"
 )
 
-// listRoute is the route that lists a bucket's keys.
+// listRoute is the route that lists a bucket's keys, or deletes them by prefix.
 const listRoute = "/v1/buckets/{bucket}/keys"
 
 // Lists lists the keys of a bucket in pages. It is implemented by [coordinator.Lister].
@@ -66,7 +67,7 @@ func (s *Server) admitListing(q *listing) (p *problem) {
 	if q.bucket, p = parseBucketPath(q.r.URL, "/v1/buckets/", "/keys"); p != nil {
 		return p
 	}
-	if _, err := s.opts.Guard.Listable(&q.caller, q.bucket, "", false); err != nil {
+	if _, err := s.opts.Guard.AuthorizeList(&q.caller, q.bucket, "", false); err != nil {
 		return authProblem(err)
 	}
 	switch {
@@ -89,7 +90,7 @@ func (s *Server) admitListing(q *listing) (p *problem) {
 	}
 	scope := listScope{
 		paramScope: paramScope{op: opList, replicas: int(q.cluster.Settings.Replicas), maxTimeout: s.opts.MaxTimeout},
-		maxLimit:   maxLimit, common: &q.params,
+		specs:      listSpecs, maxLimit: maxLimit, common: &q.params,
 	}
 	if p = scope.parse(q.r.URL.RawQuery, &q.want); p != nil {
 		return p
@@ -116,7 +117,7 @@ func parseBucketPath(u *url.URL, prefix, suffix string) (string, *problem) {
 // to free the bytes reserved for the page.
 func (s *Server) fetchPage(q *listing, after string, limit int) (_ coordinator.ListPage, release func(), _ *problem) {
 	// Check permissions for every page, so that a revocation ends a running stream.
-	prefixes, err := s.opts.Guard.Listable(&q.caller, q.bucket, q.want.prefix, q.want.values)
+	prefixes, err := s.opts.Guard.AuthorizeList(&q.caller, q.bucket, q.want.prefix, q.want.values)
 	if err != nil {
 		return coordinator.ListPage{}, nil, authProblem(err)
 	}
@@ -179,12 +180,12 @@ func (s *Server) respondKeys(q *listing) *problem {
 		}
 	}
 	doc.Next, doc.NextBase64 = splitTextOrBase64(page.Next)
-	s.setListHeaders(q)
+	s.setListHeaders(q.keyRequest)
 	writeJSON(q, http.StatusOK, doc)
 	return nil
 }
 
-func (s *Server) setListHeaders(q *listing) {
+func (s *Server) setListHeaders(q *keyRequest) {
 	h := q.Header()
 	h["Cache-Control"] = noCache
 	h["Vary"] = varyAccept
@@ -197,12 +198,12 @@ func (s *Server) setListHeaders(q *listing) {
 // the limit. An error that occurs after the response has started is sent as the last line.
 func (s *Server) streamKeys(q *listing) *problem {
 	conn := http.NewResponseController(q.ResponseWriter)
-	after, left := q.want.after, q.want.limit
-	begun := false
+	after, remaining := q.want.after, q.want.limit
+	started := false
 	for {
 		limit := coordinator.MaxListLimit
 		if q.want.limit > 0 {
-			limit = min(limit, left)
+			limit = min(limit, remaining)
 		}
 		// A stream may run for longer than a normal request, so extend the deadlines for each page.
 		// These calls fail only if the writer has no connection.
@@ -210,25 +211,25 @@ func (s *Server) streamKeys(q *listing) *problem {
 		_, _ = conn.SetReadDeadline(until), conn.SetWriteDeadline(until)
 		page, release, p := s.fetchPage(q, after, limit)
 		switch {
-		case p != nil && !begun:
+		case p != nil && !started:
 			return p
 		case p != nil:
 			_, _ = q.Write(errorLine(p)) // The client may have disconnected.
 			return nil
-		case !begun:
-			s.setListHeaders(q)
+		case !started:
+			s.setListHeaders(q.keyRequest)
 			q.Header().Set("Content-Type", ndjsonType)
 			q.WriteHeader(http.StatusOK)
-			begun = true
+			started = true
 		}
 		err := s.sendLines(q, &page)
 		release()
 		if err = errors.Join(err, conn.Flush()); err != nil {
 			return nil // The client has disconnected.
 		}
-		after, left = page.Next, left-len(page.Entries)
+		after, remaining = page.Next, remaining-len(page.Entries)
 		switch {
-		case !page.More || q.want.limit > 0 && left <= 0:
+		case !page.More || q.want.limit > 0 && remaining <= 0:
 			return nil
 		case s.stopping.Load():
 			_, _ = q.Write(errorLine(s.stoppingProblem()))
@@ -280,35 +281,53 @@ const (
 	maxStreamLimit = 1_000_000_000
 )
 
-// listParams holds the query parameters that are specific to listings.
+// listParams holds the query parameters that are specific to listings, deletes by prefix and change feeds.
 type listParams struct {
 	prefix, after string
 	// limit is the maximum number of keys to return, or 0 for no limit.
-	limit  int
-	values bool
+	limit          int
+	values, dryRun bool
+	// since is the position from which a change feed starts.
+	since string
 }
 
 // listScope holds the state needed to parse the parameters of a listing.
 type listScope struct {
 	paramScope
+	specs    []listSpec
 	maxLimit int
 	// common holds the parsed parameters that are not specific to listings, such as the timeout.
 	common *params
 }
 
-// listSpecs lists the query parameters of a listing. It omits the read parameters that concern
-// fallbacks, because listings do not use fallbacks.
-var listSpecs = []struct {
+// listSpec describes a query parameter. set parses the value, or returns an error that describes
+// the valid values.
+type listSpec struct {
 	name string
 	set  func(c *listScope, p *listParams, value string) error
-}{
-	{"prefix", func(_ *listScope, p *listParams, value string) error { return setListKey(&p.prefix, value) }},
-	{"after", func(_ *listScope, p *listParams, value string) error { return setListKey(&p.after, value) }},
+}
+
+// listSpecs lists the query parameters of a listing. It omits the read parameters that concern
+// fallbacks, because listings do not use fallbacks.
+var listSpecs = []listSpec{
+	{"prefix", setPrefix},
+	{"after", setAfter},
 	{"limit", setLimit},
-	{"values", setValues},
+	{"values", func(_ *listScope, p *listParams, value string) error { return setBool(&p.values, value) }},
+	{"typed", setCommon(setTyped)},
 	{"consistency", setCommon(setConsistency)},
 	{"r", setCommon(setReplicas(func(p *params) *int { return &p.consistency.R }))},
 	{"timeout", setCommon(setTimeout)},
+}
+
+// commonSpecs returns the parameters that the single-key operation o accepts.
+func commonSpecs(o op) (specs []listSpec) {
+	for _, spec := range paramSpecs {
+		if spec.ops[o] {
+			specs = append(specs, listSpec{spec.name, setCommon(spec.set)})
+		}
+	}
+	return specs
 }
 
 // setCommon adapts the setter of a shared parameter for use in listSpecs.
@@ -327,37 +346,32 @@ func (c *listScope) parse(query string, p *listParams) *problem {
 		if problem != nil {
 			return problem
 		}
-		i := findListSpec(name)
+		i := slices.IndexFunc(c.specs, func(spec listSpec) bool { return spec.name == name })
 		if i < 0 {
-			return badParameter(name, fmt.Sprintf("Unknown parameter %q. A listing accepts %s.", name, listSpecNames()))
+			return badParameter(name, fmt.Sprintf("Unknown parameter %q: %s accepts %s.", name, c.op.description(), c.specNames()))
 		}
 		if seen&(1<<i) != 0 {
 			return badParameter(name, fmt.Sprintf("The parameter %q appears more than once.", name))
 		}
 		seen |= 1 << i
-		if err := listSpecs[i].set(c, p, value); err != nil {
+		if err := c.specs[i].set(c, p, value); err != nil {
 			return badParameter(name, fmt.Sprintf("Invalid %s=%q: %s.", name, truncate(value), err))
 		}
 	}
 	return nil
 }
 
-func findListSpec(name string) int {
-	for i := range listSpecs {
-		if listSpecs[i].name == name {
-			return i
-		}
-	}
-	return -1
-}
-
-func listSpecNames() string {
-	names := make([]string, len(listSpecs))
-	for i := range listSpecs {
-		names[i] = listSpecs[i].name
+func (c *listScope) specNames() string {
+	names := make([]string, len(c.specs))
+	for i := range c.specs {
+		names[i] = c.specs[i].name
 	}
 	return strings.Join(names, ", ")
 }
+
+func setPrefix(_ *listScope, p *listParams, value string) error { return setListKey(&p.prefix, value) }
+
+func setAfter(_ *listScope, p *listParams, value string) error { return setListKey(&p.after, value) }
 
 // setListKey sets a parameter that holds a key or a key prefix. Any bytes are valid, up to the
 // maximum key length.
@@ -378,11 +392,11 @@ func setLimit(c *listScope, p *listParams, value string) error {
 	return nil
 }
 
-func setValues(_ *listScope, p *listParams, value string) error {
+func setBool(field *bool, value string) error {
 	if value != "true" && value != "false" {
 		return fmt.Errorf("must be true or false")
 	}
-	p.values = value == "true"
+	*field = value == "true"
 	return nil
 }
 
@@ -392,22 +406,28 @@ const ndjsonType = "application/x-ndjson"
 // listedKey returns the JSON representation of a listed key. ok is false if the key's value has
 // expired since the page was fetched.
 func (s *Server) listedKey(q *listing, e *object.Entry) (doc client.KeyDocument, ok bool) {
-	doc.Key, doc.KeyBase64 = splitTextOrBase64(e.Ref.Key)
 	if !q.want.values {
+		doc.Key, doc.KeyBase64 = splitTextOrBase64(e.Ref.Key)
 		return doc, true
 	}
 	o := e.Object
-	if q.linearizable() {
+	if q.isLinearizable() {
 		o = register.VisibleValue(o)
 	}
-	doc.Context = q.sealToken(e.Ref.Key, o.Vector)
-	live := siblingDocs(s.view(&q.bucketInfo, o).Live)
-	if len(live) == 1 {
+	view := s.typedView(&q.bucketInfo, o, q.params.typed)
+	return q.keyDocument(e.Ref.Key, &view), len(view.Live) > 0
+}
+
+// keyDocument returns the JSON representation of a key with the context and the values of v.
+func (q *keyRequest) keyDocument(key string, v *view) (doc client.KeyDocument) {
+	doc.Key, doc.KeyBase64 = splitTextOrBase64(key)
+	doc.Context = q.sealToken(key, v.Context)
+	if live := siblingDocs(v.Live); len(live) == 1 {
 		doc.SiblingDocument = &live[0]
 	} else {
 		doc.Siblings = live
 	}
-	return doc, len(live) > 0
+	return doc
 }
 
 // splitTextOrBase64 returns s as text if it is valid UTF-8, and base64-encoded otherwise. The other

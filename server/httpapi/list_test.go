@@ -96,9 +96,15 @@ func manyKeys(n int) map[string]object.Object {
 // list asks for keys on a connection that stays open: a read ends with its caller.
 func (f *fixture) list(target, accept string) *answer {
 	f.t.Helper()
+	return f.doAndStay("GET", target, accept)
+}
+
+// doAndStay sends a request without a body, and keeps the connection open until the response.
+func (f *fixture) doAndStay(method, target, accept string) *answer {
+	f.t.Helper()
 	conn := f.dial()
 	defer conn.Close()
-	request := "GET " + target + " HTTP/1.1\r\nHost: starling\r\n"
+	request := method + " " + target + " HTTP/1.1\r\nHost: starling\r\n"
 	if accept != "" {
 		request += "Accept: " + accept + "\r\n"
 	}
@@ -152,7 +158,7 @@ func TestListKeysByPages(t *testing.T) {
 	}
 }
 
-func TestListNextThatIsNotUTF8(t *testing.T) {
+func TestListWithNonUTF8Cursor(t *testing.T) {
 	f, l := serveLists(t, map[string]object.Object{"a\xff": listedObject(1, "v"), "b": listedObject(1, "v")})
 	l.pageSize = 1
 	var doc client.KeysDocument
@@ -286,7 +292,7 @@ func TestListErrors(t *testing.T) {
 		"timeout=1h":                          {"timeout", "1ms to 1m,"},
 		"prefix=" + strings.Repeat("p", 1025): {"prefix", "1025 bytes"},
 		"after=" + strings.Repeat("p", 1025):  {"after", "1025 bytes"},
-		"sloppy=true":                         {"sloppy", "prefix, after, limit, values, consistency, r, timeout"},
+		"sloppy=true":                         {"sloppy", "prefix, after, limit, values, typed, consistency, r, timeout"},
 		"after=%zz":                           {"after", "percent-encoded"},
 	} {
 		doc := f.list("/v1/buckets/b/keys?"+query, "").wantProblem(400, "bad-parameter", want[1])
@@ -298,7 +304,7 @@ func TestListErrors(t *testing.T) {
 	f.list("/v1/buckets/b%2Fc/keys", "").wantProblem(400, "bad-bucket", "b%2Fc")
 	f.do("GET", "/v1/buckets/b/keys", "body").wantProblem(400, "bad-body")
 	f.do("GET", "/v1/buckets/b/keys", "", "Accept: text/html").wantProblem(406, "not-acceptable", "application/x-ndjson")
-	f.do("POST", "/v1/buckets/b/keys", "").wantHeader("Allow", "GET, OPTIONS").wantProblem(405, "method-not-allowed")
+	f.do("POST", "/v1/buckets/b/keys", "").wantHeader("Allow", "DELETE, GET, OPTIONS").wantProblem(405, "method-not-allowed")
 	if len(l.asked) != 0 {
 		t.Errorf("%d requests were passed on", len(l.asked))
 	}
@@ -362,7 +368,7 @@ func TestListMetrics(t *testing.T) {
 
 // A listing is of the bucket's present incarnation, also when that has changed
 // since the request was looked at, and goes by the bucket's own consistency.
-func TestListOfABucketThatWasDropped(t *testing.T) {
+func TestListAfterBucketDrop(t *testing.T) {
 	f, l := serveLists(t, manyKeys(1))
 	record := bucket.Record{Name: "b"}.Drop([16]byte{1}).Declare(bucket.Properties{Level: "all"}, [16]byte{1})
 	l.onList = func(_ context.Context, n int) error {

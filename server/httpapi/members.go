@@ -51,7 +51,7 @@ func (s *Server) changeMembers(kind ChangeKind) adminHandler {
 		if p != nil {
 			return p
 		}
-		s.opts.Logger.Info("changed cluster membership", "kind", kind, "node", req.Node, "by", req.By, "force", req.Force, "from", r.RemoteAddr)
+		s.opts.Logger.Info("changed cluster membership", "kind", kind, "node", req.Node, "by", req.Successor, "force", req.Force, "from", r.RemoteAddr)
 		s.recordAction(r, "%s", req.describe(m))
 		m = s.opts.Cluster.Map()
 		mem, _ := m.Member(req.Node) // Member records are never deleted.
@@ -69,7 +69,7 @@ func (req ChangeRequest) describe(m state.Map) (text string) {
 	case ChangeRemove:
 		text = "removed " + name
 	case ChangeReplace:
-		text = "replaced " + name + " with " + nodeName(m, req.By)
+		text = "replaced " + name + " with " + nodeName(m, req.Successor)
 	}
 	if req.Force {
 		text += " by force"
@@ -110,11 +110,11 @@ func (s *Server) changeRequest(w http.ResponseWriter, r *http.Request, kind Chan
 		}
 	}
 	if kind == ChangeReplace {
-		if req.By, p = memberField(m, "by", by); p != nil {
+		if req.Successor, p = memberField(m, "by", by); p != nil {
 			return req, p
 		}
-		if req.By == req.Node {
-			return req, badBody(fmt.Sprintf("\"node\" and \"by\" are both %s, but a member cannot replace itself.", nodeName(m, req.By)))
+		if req.Successor == req.Node {
+			return req, badBody(fmt.Sprintf("\"node\" and \"by\" are both %s, but a member cannot replace itself.", nodeName(m, req.Successor)))
 		}
 	}
 	return req, nil
@@ -152,7 +152,7 @@ func (s *Server) change(ctx context.Context, req ChangeRequest, m state.Map) (*c
 	if p != nil || alreadyApplied && !abandonsLostPartitions(req, m) {
 		return plan, p
 	}
-	if _, err := s.opts.Awake(ctx); err != nil {
+	if _, err := s.opts.WaitAfterPause(ctx); err != nil {
 		return nil, s.problemOf(err, true, state.Map{})
 	}
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), changeTimeout)
@@ -172,7 +172,7 @@ func isApplied(req ChangeRequest, m state.Map) bool {
 	case ChangeRemove:
 		return mem.State == state.Removed
 	default:
-		return mem.State == state.Removed && mem.Successor == req.By
+		return mem.State == state.Removed && mem.Successor == req.Successor
 	}
 }
 
@@ -191,7 +191,7 @@ func topologyChange(req ChangeRequest, m state.Map) topology.Change {
 	case ChangeRemove:
 		return topology.Change{Remove: []ring.NodeID{req.Node}}
 	default:
-		successor := topology.NewMember{Name: nodeName(m, req.By)}
+		successor := topology.NewMember{Name: nodeName(m, req.Successor)}
 		return topology.Change{Replace: []topology.Replacement{{Dead: req.Node, Successor: successor}}}
 	}
 }
@@ -204,9 +204,9 @@ func (s *Server) changeProblem(err error, advice string) *problem {
 		return p
 	}
 	row := findErrorMapping(err)
-	maybe := row == nil || row.ambiguous
-	p.maybeApplied = &maybe
-	if maybe {
+	maybeApplied := row == nil || row.ambiguous
+	p.maybeApplied = &maybeApplied
+	if maybeApplied {
 		p.detail += " The change may have been made: " + advice
 	} else {
 		p.detail += " Nothing changed."
@@ -219,19 +219,19 @@ const maxListed = 1000
 
 // preconditionProblem returns the problem for a membership change that the cluster's current state
 // does not allow.
-func preconditionProblem(pre *PreconditionError, m state.Map) *problem {
-	detail := replaceNodeIDs(m, pre.Reason) + "."
-	if n := len(pre.Lost); n > 0 {
+func preconditionProblem(precondition *PreconditionError, m state.Map) *problem {
+	detail := replaceNodeIDs(m, precondition.Reason) + "."
+	if n := len(precondition.Lost); n > 0 {
 		detail += fmt.Sprintf(" %s would be left without an in-sync replica.", words.Count(n, "partition"))
 	}
-	if n := len(pre.AtRisk); n > 0 {
+	if n := len(precondition.AtRisk); n > 0 {
 		detail += fmt.Sprintf(" %s would have fewer in-sync replicas than a quorum.", words.Count(n, "partition"))
 	}
-	if len(pre.Lost)+len(pre.AtRisk) > 0 {
+	if len(precondition.Lost)+len(precondition.AtRisk) > 0 {
 		detail += ` Set "force": true to proceed anyway; data that no other replica has will be lost permanently.`
 	}
 	return &problem{kind: &kindPrecondition, detail: detail + " Nothing changed.",
-		lost: pre.Lost[:min(len(pre.Lost), maxListed)], atRisk: pre.AtRisk[:min(len(pre.AtRisk), maxListed)]}
+		lost: precondition.Lost[:min(len(precondition.Lost), maxListed)], atRisk: precondition.AtRisk[:min(len(precondition.AtRisk), maxListed)]}
 }
 
 // planParams lists the query parameters of a plan request. Each may be repeated.
@@ -274,14 +274,14 @@ func (s *Server) plan(ctx context.Context, c topology.Change) (*client.Plan, *pr
 func newPlanDoc(p *topology.Plan, m state.Map) *client.Plan {
 	doc := &client.Plan{
 		Nodes: make([]client.NodePlan, len(p.Nodes)), Partitions: p.Partitions, Replicas: p.Replicas, Bytes: p.Bytes, Seconds: p.Seconds, BusySeconds: p.BusySeconds,
-		SurvivesBefore: client.FaultTolerance(p.SurvivesBefore), SurvivesAfter: client.FaultTolerance(p.SurvivesAfter),
+		SurvivesBefore: client.FaultTolerance(p.ToleranceBefore), SurvivesAfter: client.FaultTolerance(p.ToleranceAfter),
 		LostPartitions: nonNil(p.Lost), AtRiskPartitions: nonNil(p.AtRisk), UnreachablePartitions: nonNil(p.Unreachable), Warnings: make([]string, len(p.Warnings)),
 	}
 	for i := range p.Nodes {
 		n := &p.Nodes[i]
 		doc.Nodes[i] = client.NodePlan{
 			Node: n.Name, State: n.State.String(), Down: n.Down, PartitionsBefore: n.PartitionsBefore, PartitionsAfter: n.PartitionsAfter,
-			In: n.In, Out: n.Out, BytesIn: n.BytesIn, BytesOut: n.BytesOut, BytesSent: n.BytesSent,
+			In: n.ReplicasIn, Out: n.ReplicasOut, BytesIn: n.BytesIn, BytesOut: n.BytesOut, BytesSent: n.BytesSent,
 		}
 		if _, ok := m.Member(n.ID); ok {
 			doc.Nodes[i].ID = n.ID.String()
@@ -391,17 +391,17 @@ func memberParameter(m state.Map, param, value, name string) (ring.NodeID, *prob
 	return findMember(m, name)
 }
 
-// setOnce looks up the member with the given name and sets into[member] = to. It returns a problem
+// setOnce looks up the member with the given name and sets dst[member] = to. It returns a problem
 // if the member already has an entry.
-func setOnce[T any](m state.Map, into map[ring.NodeID]T, param, value, name string, to T) *problem {
+func setOnce[T any](m state.Map, dst map[ring.NodeID]T, param, value, name string, to T) *problem {
 	id, p := memberParameter(m, param, value, name)
 	if p != nil {
 		return p
 	}
-	if _, twice := into[id]; twice {
+	if _, twice := dst[id]; twice {
 		return badParameter(param, fmt.Sprintf("Invalid %s=%q: the parameter appears more than once for %s.", param, truncate(value), nodeName(m, id)))
 	}
-	into[id] = to
+	dst[id] = to
 	return nil
 }
 

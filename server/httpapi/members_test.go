@@ -56,7 +56,7 @@ func (f *fakeTopology) Change(ctx context.Context, req ChangeRequest) error {
 		return f.refuse
 	}
 	mem, _ := f.cluster.Map().Member(req.Node)
-	mem.State, mem.Successor = state.Removed, req.By
+	mem.State, mem.Successor = state.Removed, req.Successor
 	if req.Kind == ChangeLeave {
 		mem.State = state.Leaving
 	}
@@ -99,7 +99,7 @@ func TestChange(t *testing.T) {
 		{"leave oneself, without fields", "leave", `{}`, ChangeRequest{Kind: ChangeLeave, Node: nodeID(1)}, topology.Change{Leave: []ring.NodeID{nodeID(1)}}, "leaving"},
 		{"remove", "remove", `{"node":"n3"}`, ChangeRequest{Kind: ChangeRemove, Node: nodeID(3)}, topology.Change{Remove: []ring.NodeID{nodeID(3)}}, "removed"},
 		{"remove by force", "remove", `{"force":true,"node":"n3"}`, ChangeRequest{Kind: ChangeRemove, Node: nodeID(3), Force: true}, topology.Change{Remove: []ring.NodeID{nodeID(3)}}, "removed"},
-		{"replace", "replace", `{"node":"n3","by":"n5","force":false}`, ChangeRequest{Kind: ChangeReplace, Node: nodeID(3), By: nodeID(5)},
+		{"replace", "replace", `{"node":"n3","by":"n5","force":false}`, ChangeRequest{Kind: ChangeReplace, Node: nodeID(3), Successor: nodeID(5)},
 			topology.Change{Replace: []topology.Replacement{{Dead: nodeID(3), Successor: topology.NewMember{Name: "n5"}}}}, "removed"},
 	} {
 		t.Run(tc.name, func(t *testing.T) {
@@ -333,11 +333,11 @@ func TestPlan(t *testing.T) {
 	f, top := serveTopology(t)
 	top.plan = topology.Plan{
 		Nodes: []topology.NodePlan{
-			{ID: nodeID(2), Name: "n2", State: state.Leaving, Down: true, PartitionsBefore: 10, Out: 10, BytesOut: 1000, BytesSent: 40},
-			{ID: topology.PlaceholderID("n6"), Name: "n6", State: state.Joining, PartitionsAfter: 10, In: 10, BytesIn: 1000},
+			{ID: nodeID(2), Name: "n2", State: state.Leaving, Down: true, PartitionsBefore: 10, ReplicasOut: 10, BytesOut: 1000, BytesSent: 40},
+			{ID: topology.PlaceholderID("n6"), Name: "n6", State: state.Joining, PartitionsAfter: 10, ReplicasIn: 10, BytesIn: 1000},
 		},
 		Partitions: 9, Replicas: 10, Bytes: 1000, Seconds: 2.5, BusySeconds: 40.5,
-		SurvivesBefore: topology.FaultTolerance{Nodes: 1, Zones: -1}, SurvivesAfter: topology.FaultTolerance{Nodes: 2, Zones: 1},
+		ToleranceBefore: topology.FaultTolerance{Nodes: 1, Zones: -1}, ToleranceAfter: topology.FaultTolerance{Nodes: 2, Zones: 1},
 		Lost: []int{1}, AtRisk: []int{2, 3}, Unreachable: []int{4},
 		Warnings: []string{"think of " + nodeID(2).String()},
 	}

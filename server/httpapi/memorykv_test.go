@@ -90,7 +90,8 @@ func (kv *memoryKV) Put(ctx context.Context, req coordinator.Write) (coordinator
 	}
 	kv.objects[ref] = o
 	res.Dot, res.ModifiedMS = dot, u.Sibling.ModifiedMS
-	res.Context, res.Count = req.Result(o, dot, nowMS)
+	r := req.Result(o, dot, nowMS)
+	res.Context, res.Count, res.Document = r.Context, r.Count, r.Document
 	return res, nil
 }
 

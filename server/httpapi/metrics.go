@@ -23,19 +23,24 @@ const (
 	opPut
 	opDelete
 	opAdd
+	opPatch
 	opBatch
 	opList
+	opDeletePrefix
+	opChanges
 	opAdmin // any request that does not access keys
 	numOps
 )
 
-var opNames = [numOps]string{"get", "head", "put", "delete", "add", "batch", "list", "admin"}
+var opNames = [numOps]string{"get", "head", "put", "delete", "add", "patch", "batch", "list", "delete_prefix", "changes", "admin"}
 
 // String returns the op's metric label.
 func (o op) String() string { return opNames[o] }
 
 // isWrite reports whether the op can modify keys.
-func (o op) isWrite() bool { return o == opPut || o == opDelete || o == opAdd || o == opBatch }
+func (o op) isWrite() bool {
+	return o == opPut || o == opDelete || o == opAdd || o == opPatch || o == opBatch || o == opDeletePrefix
+}
 
 // Values of the "consistency" label, in addition to the consistency levels. labelNumbers is for
 // requests that specify explicit replica counts. labelNone is for requests that have no consistency
@@ -62,10 +67,11 @@ const (
 	limitRequests = iota
 	limitBytes
 	limitConnections
+	limitWaiters
 	numLimits
 )
 
-var limitNames = [numLimits]string{"requests", "bytes", "connections"}
+var limitNames = [numLimits]string{"requests", "bytes", "connections", "waiters"}
 
 // metrics holds the Prometheus metrics of the HTTP API. Request counters are cached in handles,
 // because looking up a counter by its labels costs more than incrementing it.
@@ -126,11 +132,11 @@ func newMetrics(reg prometheus.Registerer, s *Server) (*metrics, error) {
 		m.durations[o] = durations.WithLabelValues(o.String()).(histogram)
 	}
 	m.initFailureCounters()
-	refused := prometheus.NewCounterVec(prometheus.CounterOpts{
+	rejected := prometheus.NewCounterVec(prometheus.CounterOpts{
 		Name: "starling_http_refused_total", Help: "Key requests and connections rejected because a limit was reached.",
 	}, []string{"bound"})
 	for i, name := range limitNames {
-		m.rejected[i] = refused.WithLabelValues(name)
+		m.rejected[i] = rejected.WithLabelValues(name)
 	}
 	gauge := func(name, help string, v *atomic.Int64) prometheus.Collector {
 		return prometheus.NewGaugeFunc(prometheus.GaugeOpts{Name: name, Help: help}, func() float64 { return float64(v.Load()) })
@@ -139,9 +145,11 @@ func newMetrics(reg prometheus.Registerer, s *Server) (*metrics, error) {
 		return m, nil
 	}
 	for _, c := range []prometheus.Collector{
-		m.requests, durations, refused, m.idleClosed, m.overdue, m.panics, m.siblings, m.batched,
+		m.requests, durations, rejected, m.idleClosed, m.overdue, m.panics, m.siblings, m.batched,
 		gauge("starling_http_inflight_requests", "Key requests in progress.", &s.admission.requests),
 		gauge("starling_http_inflight_bytes", "Bytes of values held by requests in progress.", &s.admission.bytes),
+		gauge("starling_http_waiting_requests", "Requests that are waiting for a key to change or following a change feed.", &s.waiters),
+		limitGauge("starling_http_waiting_requests_limit", "Maximum number of requests that wait for a key to change or follow a change feed. Further requests are rejected.", int64(s.opts.MaxWaiters)),
 		gauge("starling_http_connections", "Open connections.", &s.open.count),
 		limitGauge("starling_http_inflight_requests_limit", "Maximum number of key requests in progress. Further requests are rejected.", int64(s.opts.MaxInflight)),
 		limitGauge("starling_http_inflight_limit_bytes", "Maximum bytes of values held by requests in progress. Further requests are rejected.", s.opts.MaxInflightBytes),
@@ -193,27 +201,27 @@ func (m *metrics) count(r traffic.Request) {
 		m.traffic[traffic.Failed].Add(1)
 	}
 	if !r.Bulk {
-		m.traffic[traffic.Bucket(r.Took)].Add(1)
+		m.traffic[traffic.Bucket(r.Duration)].Add(1)
 	}
 }
 
 // countRejection records that a request or connection was rejected because of the given limit.
 func (m *metrics) countRejection(bound int) {
 	m.rejected[bound].Inc()
-	m.traffic[traffic.Refused].Add(1)
+	m.traffic[traffic.Rejected].Add(1)
 }
 
 // observeSiblings records the number of live siblings that a read found.
 func (m *metrics) observeSiblings(siblings int) {
 	m.siblings.Observe(float64(siblings))
 	if siblings > traffic.ManySiblings {
-		m.traffic[traffic.Crowded].Add(1)
+		m.traffic[traffic.ManySiblingReads].Add(1)
 	}
 }
 
 // observe records a completed request. If the request headers h include a trace ID, it is attached
 // to the duration as an exemplar.
-func (m *metrics) observe(o op, label, status int, took time.Duration, h http.Header) {
+func (m *metrics) observe(o op, label, status int, elapsed time.Duration, h http.Header) {
 	if status < minStatus || status >= maxStatus {
 		status = 500
 	}
@@ -226,11 +234,11 @@ func (m *metrics) observe(o op, label, status int, took time.Duration, h http.He
 	}
 	(*c).Inc()
 	if o != opAdmin {
-		m.count(traffic.Request{Write: o.isWrite(), Bulk: o == opBatch || o == opList, Failed: status >= http.StatusInternalServerError, Took: took})
+		m.count(traffic.Request{Write: o.isWrite(), Bulk: o == opBatch || o == opList || o == opDeletePrefix || o == opChanges, Failed: status >= http.StatusInternalServerError, Duration: elapsed})
 	}
 	if p := trace.ParseParent(h["Traceparent"]); p.Span != 0 {
-		m.durations[o].ObserveWithExemplar(took.Seconds(), prometheus.Labels{"trace_id": p.Trace.String()})
+		m.durations[o].ObserveWithExemplar(elapsed.Seconds(), prometheus.Labels{"trace_id": p.Trace.String()})
 		return
 	}
-	m.durations[o].Observe(took.Seconds())
+	m.durations[o].Observe(elapsed.Seconds())
 }

@@ -65,8 +65,8 @@ func TestAdd(t *testing.T) {
 	f.do("GET", testKey, "").want(200).wantBody("2")
 }
 
-// TestAddOfAnyKey: what stands before /add is the key, decoded once.
-func TestAddOfAnyKey(t *testing.T) {
+// TestAddDecodesKeyOnce: what stands before /add is the key, decoded once.
+func TestAddDecodesKeyOnce(t *testing.T) {
 	f := serveMode(t, datatype.Counter)
 	for path, key := range map[string]string{
 		"a/b/add": "a/b", "a%2Fb/add": "a/b", "add/add": "add", "x/add/add": "x/add", "//add": "/", "a%252Fb/add": "a%2Fb",
@@ -79,10 +79,10 @@ func TestAddOfAnyKey(t *testing.T) {
 	}
 	calls := f.kv.calls()
 	for _, path := range []string{"k", "add", "k/Add", "k%2Fadd", "k/add/", "k/%61dd"} {
-		f.do("POST", "/v1/buckets/b/keys/"+path, delta(1)).wantHeader("Allow", "DELETE, GET, HEAD, OPTIONS, PUT").wantProblem(405, "method-not-allowed")
+		f.do("POST", "/v1/buckets/b/keys/"+path, delta(1)).wantHeader("Allow", "DELETE, GET, HEAD, OPTIONS, PATCH, PUT").wantProblem(405, "method-not-allowed")
 	}
 	f.do("POST", "/v1/buckets/b/keys//add", delta(1)).wantProblem(400, "bad-key")
-	f.do("PATCH", addPath, delta(1)).wantHeader("Allow", "DELETE, GET, HEAD, OPTIONS, POST, PUT").wantProblem(405, "method-not-allowed")
+	f.do("TRACE", addPath, delta(1)).wantHeader("Allow", "DELETE, GET, HEAD, OPTIONS, PATCH, POST, PUT").wantProblem(405, "method-not-allowed")
 	if f.kv.calls() != calls {
 		t.Error("one of them reached the KV")
 	}
@@ -94,6 +94,7 @@ func TestInvalidIncrements(t *testing.T) {
 	f := serveMode(t, datatype.Counter)
 	f.declare("plain", bucket.Properties{})
 	f.declare("max", bucket.Properties{Mode: datatype.Max})
+	f.declare("map", bucket.Properties{Mode: datatype.Map})
 	seen := f.do("GET", testKey, "").context()
 	calls := f.kv.calls()
 	for _, body := range []string{
@@ -118,7 +119,7 @@ func TestInvalidIncrements(t *testing.T) {
 	} {
 		f.do("POST", addPath+"?"+query, delta(1)).wantProblem(400, "bad-parameter", words)
 	}
-	for b, advice := range map[string]string{"plain": "drop this one", "max": "drop this one", "never-declared": "starling bucket create never-declared --conflicts counter"} {
+	for b, advice := range map[string]string{"plain": "drop this one", "max": "drop this one", "map": "starling patch", "never-declared": "starling bucket create never-declared --conflicts counter"} {
 		f.do("POST", "/v1/buckets/"+b+"/keys/k/add", delta(1)).wantProblem(422, "value-does-not-fit", "conflicts=counter", "Nothing was added", advice)
 	}
 	if f.kv.calls() != calls {
@@ -187,9 +188,9 @@ func TestIncrementSeesClientDisconnect(t *testing.T) {
 	}
 }
 
-// TestAddIntoABucketThatWasDropped: the increment goes to its next incarnation, if
+// TestAddAfterBucketDrop: the increment goes to its next incarnation, if
 // that counts.
-func TestAddIntoABucketThatWasDropped(t *testing.T) {
+func TestAddAfterBucketDrop(t *testing.T) {
 	for _, m := range []datatype.Mode{datatype.Counter, datatype.LWW} {
 		f, b := serveBuckets(t)
 		b.declare("b", bucket.Properties{Mode: datatype.Counter})
@@ -212,11 +213,9 @@ func TestAddIntoABucketThatWasDropped(t *testing.T) {
 // TestModeRejectsInvalidValues: a mode refuses what it cannot merge, and says why.
 func TestModeRejectsInvalidValues(t *testing.T) {
 	for m, values := range map[datatype.Mode]map[string]string{
-		datatype.Max:       {"x": "not JSON", `"1"`: "a JSON number", "": "not JSON", "1 2": "not JSON", "1e9999999999": "exponent"},
-		datatype.Min:       {"[1]": "a JSON number", "\xff": "UTF-8"},
-		datatype.Union:     {"1": "a JSON array", `{"a":1}`: "a JSON array", `["\ud800"]`: "surrogate"},
-		datatype.JSONMerge: {"[]": "a JSON object", `{"a":1,"a":2}`: "duplicate name", `{"a":` + strings.Repeat("[", 65) + strings.Repeat("]", 65) + `}`: "64"},
-		datatype.Counter:   {"1": "increments", "": "increments"},
+		datatype.Max:     {"x": "not JSON", `"1"`: "a JSON number", "": "not JSON", "1 2": "not JSON", "1e9999999999": "exponent"},
+		datatype.Min:     {"[1]": "a JSON number", "\xff": "not JSON"},
+		datatype.Counter: {"1": "increments", "": "increments"},
 	} {
 		f := serveMode(t, m)
 		for value, why := range values {
@@ -241,8 +240,6 @@ func TestMergedValues(t *testing.T) {
 	}{
 		{datatype.Max, "3", "7.5", "7.5", "1"},
 		{datatype.Min, "3", "7.5", "3", "9"},
-		{datatype.Union, `["b","a"]`, `["c",1]`, `[1,"a","b","c"]`, `[2]`},
-		{datatype.JSONMerge, `{"a":{"x":1}}`, `{"a":{"y":2},"b":3}`, `{"a":{"x":1,"y":2},"b":3}`, `{}`},
 	} {
 		f := serveMode(t, tt.mode)
 		f.do("PUT", testKey+"?conflicts="+tt.mode.String(), tt.a, "Content-Type: application/json").want(204).wantHeader("Etag", "")
@@ -350,8 +347,8 @@ func TestBatchOfCounters(t *testing.T) {
 	wantStatuses(t, f.batch("", add), 422)
 }
 
-// TestListsOfModes: a page has what a read of each key would have.
-func TestListsOfModes(t *testing.T) {
+// TestListMatchesGetInEveryMode: a page has what a read of each key would have.
+func TestListMatchesGetInEveryMode(t *testing.T) {
 	for m, want := range map[datatype.Mode]string{
 		datatype.Counter: `"value":"12"`, datatype.Max: `"value":"9"`, datatype.LWW: `"value":"9"`, datatype.Siblings: `"siblings":[`,
 	} {
@@ -378,9 +375,9 @@ func TestListsOfModes(t *testing.T) {
 	}
 }
 
-// TestTTLOfABucket: a value lives as long as its own time says, or else the
+// TestBucketTTL: a value lives as long as its own time says, or else the
 // bucket's, and a read says until when.
-func TestTTLOfABucket(t *testing.T) {
+func TestBucketTTL(t *testing.T) {
 	f := serve(t)
 	f.declare("b", bucket.Properties{TTL: time.Hour})
 	f.do("PUT", testKey, "v").want(204)

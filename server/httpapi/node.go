@@ -27,9 +27,9 @@ type Host interface {
 	// Report describes how this process was built and started. The caller fills in the node's
 	// identity and the current time.
 	Report() client.Node
-	// Reach probes every other member that has not been removed. It returns when all of them have
-	// responded or ctx is done.
-	Reach(ctx context.Context) []Reachability
+	// ProbeMembers probes every other member that has not been removed. It returns when all of them
+	// have responded or ctx is done.
+	ProbeMembers(ctx context.Context) []Reachability
 }
 
 // Reachability is the result of probing one member, both with a failure detector packet (UDP) and
@@ -40,11 +40,11 @@ type Reachability struct {
 	UDP, RPC ProbeResult
 }
 
-// ProbeResult is the result of one probe. Took is the round-trip time, and is valid only if Err is
+// ProbeResult is the result of one probe. RTT is the round-trip time, and is valid only if Err is
 // nil.
 type ProbeResult struct {
-	Took time.Duration
-	Err  error
+	RTT time.Duration
+	Err error
 }
 
 // clusterID returns the cluster's ID in hex, or "" if the node has not joined a cluster.
@@ -79,11 +79,11 @@ func (s *Server) getReach(w http.ResponseWriter, r *http.Request) *problem {
 	defer done()
 	ctx, cancel := context.WithTimeout(r.Context(), reachTimeout)
 	defer cancel()
-	results := s.opts.Host.Reach(ctx)
+	results := s.opts.Host.ProbeMembers(ctx)
 	m := s.opts.Cluster.Map()
-	doc := client.Reach{Node: s.opts.Name, Peers: make([]client.PeerReach, len(results))}
-	for i, way := range results {
-		doc.Peers[i] = client.PeerReach{Name: nodeName(m, way.Node), ID: way.Node.String(), Alive: way.Alive, UDP: probeDocument(way.UDP, m), RPC: probeDocument(way.RPC, m)}
+	doc := client.Connectivity{Node: s.opts.Name, Peers: make([]client.PeerConnectivity, len(results))}
+	for i, result := range results {
+		doc.Peers[i] = client.PeerConnectivity{Name: nodeName(m, result.Node), ID: result.Node.String(), Alive: result.Alive, UDP: probeDocument(result.UDP, m), RPC: probeDocument(result.RPC, m)}
 	}
 	return respondNoStore(w, doc)
 }
@@ -92,92 +92,92 @@ func probeDocument(probe ProbeResult, m state.Map) client.PingResult {
 	if probe.Err != nil {
 		return client.PingResult{Error: replaceNodeIDs(m, errorText(probe.Err))}
 	}
-	return client.PingResult{OK: true, RoundTripMS: milliseconds(probe.Took)}
+	return client.PingResult{OK: true, RoundTripMS: milliseconds(probe.RTT)}
 }
 
-// paceRoute is the route of the transfer rate limit.
-const paceRoute = "/v1/node/pace"
+// transferLimitRoute is the route of the transfer rate limit.
+const transferLimitRoute = "/v1/node/pace"
 
 // Default and maximum duration of a rate limit override. An override always expires, so that a
 // forgotten one does no lasting harm.
 const (
-	defaultPaceSeconds = 60 * 60
-	maxPaceSeconds     = int64(client.MaxPaceFor / time.Second)
+	defaultOverrideSeconds = 60 * 60
+	maxOverrideSeconds     = int64(client.MaxTransferLimitDuration / time.Second)
 )
 
-// Pace controls the rate limit of this node's transfers, in bytes per second. An operator can
+// TransferLimit controls the rate limit of this node's transfers, in bytes per second. An operator can
 // override the limit temporarily. It is implemented by [antientropy.Limit].
-type Pace interface {
+type TransferLimit interface {
 	// Setting returns the configured limit, which applies when there is no override.
 	Setting() int64
-	// Now returns the current limit and the time at which the override expires. until is zero if
-	// there is no override.
-	Now() (bytesPerSecond int64, until time.Time)
+	// Current returns the current limit and the time at which the override expires. until is zero
+	// if there is no override.
+	Current() (bytesPerSecond int64, until time.Time)
 	// Change overrides the limit until the given time. A limit of 0 pauses transfers.
 	Change(bytesPerSecond int64, until time.Time)
 	// Reset removes the override.
 	Reset()
 }
 
-func (s *Server) getPace(w http.ResponseWriter, _ *http.Request) *problem {
-	if s.opts.Pace == nil {
+func (s *Server) getTransferLimit(w http.ResponseWriter, _ *http.Request) *problem {
+	if s.opts.TransferLimit == nil {
 		return notEnabled()
 	}
-	return s.writePace(w)
+	return s.writeTransferLimit(w)
 }
 
-// putPace temporarily overrides the transfer rate limit.
-func (s *Server) putPace(w http.ResponseWriter, r *http.Request) *problem {
-	if p := s.checkPaceChange(r); p != nil {
+// putTransferLimit temporarily overrides the transfer rate limit.
+func (s *Server) putTransferLimit(w http.ResponseWriter, r *http.Request) *problem {
+	if p := s.checkTransferLimitChange(r); p != nil {
 		return p
 	}
-	rate, seconds, p := readPace(w, r)
+	rate, seconds, p := readTransferLimit(w, r)
 	if p != nil {
 		return p
 	}
 	until := s.opts.Now().Add(time.Duration(seconds) * time.Second)
-	s.opts.Pace.Change(rate, until)
+	s.opts.TransferLimit.Change(rate, until)
 	s.opts.Logger.Info("changed transfer rate limit", "bytes_per_second", rate, "until", until, "from", r.RemoteAddr)
 	s.recordAction(r, "limited the transfers of %s to %s/s for %s", s.opts.Name, words.Bytes(rate), words.Duration(time.Duration(seconds)*time.Second))
-	return s.writePace(w)
+	return s.writeTransferLimit(w)
 }
 
-// deletePace restores the configured transfer rate limit.
-func (s *Server) deletePace(w http.ResponseWriter, r *http.Request) *problem {
-	if p := s.checkPaceChange(r); p != nil {
+// deleteTransferLimit restores the configured transfer rate limit.
+func (s *Server) deleteTransferLimit(w http.ResponseWriter, r *http.Request) *problem {
+	if p := s.checkTransferLimitChange(r); p != nil {
 		return p
 	}
 	if r.ContentLength != 0 {
 		return badBody("A DELETE request must not have a body.")
 	}
-	s.opts.Pace.Reset()
+	s.opts.TransferLimit.Reset()
 	s.opts.Logger.Info("reset transfer rate limit to the configured value", "from", r.RemoteAddr)
 	s.recordAction(r, "reset the transfer rate limit of %s", s.opts.Name)
-	return s.writePace(w)
+	return s.writeTransferLimit(w)
 }
 
-// checkPaceChange returns a problem if the request cannot change the transfer rate limit.
-func (s *Server) checkPaceChange(r *http.Request) *problem {
+// checkTransferLimitChange returns a problem if the request cannot change the transfer rate limit.
+func (s *Server) checkTransferLimitChange(r *http.Request) *problem {
 	if crossOrigin.Check(r) != nil {
 		return &problem{kind: &kindOrigin, detail: "Cross-origin requests cannot change the transfer rate limit. Nothing changed."}
 	}
-	if s.opts.Pace == nil {
+	if s.opts.TransferLimit == nil {
 		return notEnabled()
 	}
 	return nil
 }
 
-// readPace parses the rate, in bytes per second, and the duration of an override from the request
+// readTransferLimit parses the rate, in bytes per second, and the duration of an override from the request
 // body.
-func readPace(w http.ResponseWriter, r *http.Request) (rate, seconds int64, _ *problem) {
+func readTransferLimit(w http.ResponseWriter, r *http.Request) (rate, seconds int64, _ *problem) {
 	rateField := boundedField{
-		allowed: fmt.Sprintf("0 to pause transfers, or an integer from %d to %d", client.MinPace, client.MaxPace),
-		within:  func(n int64) bool { return n == 0 || n >= client.MinPace && n <= client.MaxPace },
+		allowed: fmt.Sprintf("0 to pause transfers, or an integer from %d to %d", client.MinTransferRate, client.MaxTransferRate),
+		within:  func(n int64) bool { return n == 0 || n >= client.MinTransferRate && n <= client.MaxTransferRate },
 	}
 	secondsField := boundedField{
-		value:   defaultPaceSeconds,
-		allowed: fmt.Sprintf("an integer from 1 to %d", maxPaceSeconds),
-		within:  func(n int64) bool { return n >= 1 && n <= maxPaceSeconds },
+		value:   defaultOverrideSeconds,
+		allowed: fmt.Sprintf("an integer from 1 to %d", maxOverrideSeconds),
+		within:  func(n int64) bool { return n >= 1 && n <= maxOverrideSeconds },
 	}
 	given, p := readFields(w, r, map[string]any{"bytes_per_second": &rateField, "seconds": &secondsField})
 	if p != nil {
@@ -189,10 +189,10 @@ func readPace(w http.ResponseWriter, r *http.Request) (rate, seconds int64, _ *p
 	return rateField.value, secondsField.value, nil
 }
 
-// writePace responds with the current transfer rate limit.
-func (s *Server) writePace(w http.ResponseWriter) *problem {
-	rate, until := s.opts.Pace.Now()
-	return respondNoStore(w, client.Pace{Node: s.opts.Name, BytesPerSecond: rate, Setting: s.opts.Pace.Setting(), Held: rate == 0, Until: client.Time{Time: until}})
+// writeTransferLimit responds with the current transfer rate limit.
+func (s *Server) writeTransferLimit(w http.ResponseWriter) *problem {
+	rate, until := s.opts.TransferLimit.Current()
+	return respondNoStore(w, client.TransferLimit{Node: s.opts.Name, BytesPerSecond: rate, Setting: s.opts.TransferLimit.Setting(), Paused: rate == 0, Until: client.Time{Time: until}})
 }
 
 func (s *Server) getHints(w http.ResponseWriter, _ *http.Request) *problem {
@@ -279,7 +279,7 @@ func (s *Server) getReady(w http.ResponseWriter, _ *http.Request) *problem {
 
 func (s *Server) ready() error {
 	err := s.opts.Ready()
-	if err == nil && s.draining() {
+	if err == nil && s.isDraining() {
 		err = errors.New("the node is stopping")
 	}
 	return err

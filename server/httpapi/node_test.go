@@ -25,7 +25,7 @@ func (h *fakeHost) Report() client.Node {
 		Settings: []client.Setting{{Name: "zone", Value: "z", Source: "default"}}}
 }
 
-func (h *fakeHost) Reach(ctx context.Context) []Reachability {
+func (h *fakeHost) ProbeMembers(ctx context.Context) []Reachability {
 	if _, ok := ctx.Deadline(); !ok {
 		panic("no deadline")
 	}
@@ -51,10 +51,10 @@ func TestReach(t *testing.T) {
 	h := &fakeHost{}
 	f := serve(t, func(o *Options) { o.Host = h })
 	f.do("GET", "/v1/node/peers", "").want(200).wantBody(`{"node":"n1","peers":[]}`)
-	h.ways = []Reachability{{Node: nodeID(4), Alive: true, UDP: ProbeResult{Err: fmt.Errorf("gossip: %w", errors.New("no answer"))}, RPC: ProbeResult{Took: 420 * time.Microsecond}}}
-	var doc client.Reach
+	h.ways = []Reachability{{Node: nodeID(4), Alive: true, UDP: ProbeResult{Err: fmt.Errorf("gossip: %w", errors.New("no answer"))}, RPC: ProbeResult{RTT: 420 * time.Microsecond}}}
+	var doc client.Connectivity
 	f.do("GET", "/v1/node/peers", "").want(200).decode(&doc)
-	want := client.Reach{Node: "n1", Peers: []client.PeerReach{{Name: "n4", ID: nodeID(4).String(), Alive: true, UDP: client.PingResult{Error: doc.Peers[0].UDP.Error}, RPC: client.PingResult{OK: true, RoundTripMS: 0.42}}}}
+	want := client.Connectivity{Node: "n1", Peers: []client.PeerConnectivity{{Name: "n4", ID: nodeID(4).String(), Alive: true, UDP: client.PingResult{Error: doc.Peers[0].UDP.Error}, RPC: client.PingResult{OK: true, RoundTripMS: 0.42}}}}
 	if !reflect.DeepEqual(doc, want) || !strings.Contains(doc.Peers[0].UDP.Error, "no answer") {
 		t.Errorf("got\n%+v\nwant\n%+v", doc, want)
 	}
@@ -80,60 +80,60 @@ func TestProfiles(t *testing.T) {
 	serve(t).do("GET", "/debug/pprof/heap", "").want(503)
 }
 
-// fakePace does as it is told, and notes it.
-type fakePace struct {
+// fakeTransferLimit does as it is told, and notes it.
+type fakeTransferLimit struct {
 	rate, setting int64
 	until         time.Time
 	calls         []string
 }
 
-func (p *fakePace) Setting() int64          { return p.setting }
-func (p *fakePace) Now() (int64, time.Time) { return p.rate, p.until }
+func (p *fakeTransferLimit) Setting() int64              { return p.setting }
+func (p *fakeTransferLimit) Current() (int64, time.Time) { return p.rate, p.until }
 
-func (p *fakePace) Change(bytesPerSecond int64, until time.Time) {
+func (p *fakeTransferLimit) Change(bytesPerSecond int64, until time.Time) {
 	p.rate, p.until = bytesPerSecond, until
 	p.calls = append(p.calls, fmt.Sprint("change ", bytesPerSecond))
 }
 
-func (p *fakePace) Reset() {
+func (p *fakeTransferLimit) Reset() {
 	p.rate, p.until = p.setting, time.Time{}
 	p.calls = append(p.calls, "reset")
 }
 
-// servePace serves a node whose setting is 64 MiB a second.
-func servePace(t *testing.T, change ...func(*Options)) (*fixture, *fakePace) {
-	pace := &fakePace{rate: 64 << 20, setting: 64 << 20}
-	return serve(t, append(change, func(o *Options) { o.Pace = pace })...), pace
+// serveTransferLimit serves a node whose setting is 64 MiB a second.
+func serveTransferLimit(t *testing.T, change ...func(*Options)) (*fixture, *fakeTransferLimit) {
+	limit := &fakeTransferLimit{rate: 64 << 20, setting: 64 << 20}
+	return serve(t, append(change, func(o *Options) { o.TransferLimit = limit })...), limit
 }
 
-// atSetting is the pace of a node that nobody has changed.
+// atSetting is the response of a node whose limit has not been overridden.
 const atSetting = `{"node":"n1","bytes_per_second":67108864,"held":false,"setting":67108864}`
 
-// TestPace: the pace is shown, changed for a while, and the setting's again. The
+// TestTransferLimit: the limit can be read, overridden temporarily and reset. The
 // clock of the test stands at 10:00:00.125.
-func TestPace(t *testing.T) {
+func TestTransferLimit(t *testing.T) {
 	var log logBuffer
-	f, pace := servePace(t, func(o *Options) { o.Logger = slog.New(slog.NewTextHandler(&log, nil)) })
-	f.do("GET", paceRoute, "").want(200).wantHeader("Cache-Control", "no-store").wantBody(atSetting)
-	f.do("HEAD", paceRoute, "").want(200).wantBody("")
+	f, limit := serveTransferLimit(t, func(o *Options) { o.Logger = slog.New(slog.NewTextHandler(&log, nil)) })
+	f.do("GET", transferLimitRoute, "").want(200).wantHeader("Cache-Control", "no-store").wantBody(atSetting)
+	f.do("HEAD", transferLimitRoute, "").want(200).wantBody("")
 	for _, tc := range []struct{ body, want, until string }{
 		{`{"bytes_per_second":0}`, `"bytes_per_second":0,"held":true`, "11:00:00.125"},
 		{`{"seconds":1,"bytes_per_second":65536}`, `"bytes_per_second":65536,"held":false`, "10:00:01.125"},
 		{`{"bytes_per_second":68719476736,"seconds":7200}`, `"bytes_per_second":68719476736,"held":false`, "12:00:00.125"},
 	} {
 		want := fmt.Sprintf(`{"node":"n1",%s,"setting":67108864,"until":"2026-11-02T%sZ"}`, tc.want, tc.until)
-		f.do("PUT", paceRoute, tc.body, "Content-Type: application/json").want(200).wantHeader("Cache-Control", "no-store").wantBody(want)
-		f.do("GET", paceRoute, "").want(200).wantBody(want)
+		f.do("PUT", transferLimitRoute, tc.body, "Content-Type: application/json").want(200).wantHeader("Cache-Control", "no-store").wantBody(want)
+		f.do("GET", transferLimitRoute, "").want(200).wantBody(want)
 	}
-	f.do("PUT", paceRoute, `{"bytes_per_second":0,"seconds":86400}`, "Content-Type: application/json").want(200)
-	if day := f.now.Now().Add(24 * time.Hour); !pace.until.Equal(day) {
-		t.Errorf("until %v, want %v", pace.until, day)
+	f.do("PUT", transferLimitRoute, `{"bytes_per_second":0,"seconds":86400}`, "Content-Type: application/json").want(200)
+	if day := f.now.Now().Add(24 * time.Hour); !limit.until.Equal(day) {
+		t.Errorf("until %v, want %v", limit.until, day)
 	}
 	for range 2 { // again does no harm
-		f.do("DELETE", paceRoute, "").want(200).wantHeader("Cache-Control", "no-store").wantBody(atSetting)
+		f.do("DELETE", transferLimitRoute, "").want(200).wantHeader("Cache-Control", "no-store").wantBody(atSetting)
 	}
-	if want := []string{"change 0", "change 65536", "change 68719476736", "change 0", "reset", "reset"}; !slices.Equal(pace.calls, want) {
-		t.Errorf("called %v, want %v", pace.calls, want)
+	if want := []string{"change 0", "change 65536", "change 68719476736", "change 0", "reset", "reset"}; !slices.Equal(limit.calls, want) {
+		t.Errorf("called %v, want %v", limit.calls, want)
 	}
 	for _, says := range []string{"bytes_per_second=65536", "until=2026-11-02T10:00:01.125Z", "from=127.0.0.1:", "reset transfer rate limit"} {
 		if !strings.Contains(log.String(), says) {
@@ -142,10 +142,10 @@ func TestPace(t *testing.T) {
 	}
 }
 
-// TestInvalidPaceRequests: what is wrong and what is allowed is named, and nothing is
+// TestInvalidTransferLimitRequests: what is wrong and what is allowed is named, and nothing is
 // changed.
-func TestInvalidPaceRequests(t *testing.T) {
-	f, pace := servePace(t)
+func TestInvalidTransferLimitRequests(t *testing.T) {
+	f, limit := serveTransferLimit(t)
 	const rates, spans = "0 to pause transfers, or an integer from 65536 to 68719476736", "an integer from 1 to 86400"
 	for _, tc := range []struct {
 		body string
@@ -168,20 +168,20 @@ func TestInvalidPaceRequests(t *testing.T) {
 		{`{"bytes_per_second":0,"bytes_per_second":65536}`, []string{`"bytes_per_second" appears more than once`}},
 		{`[0]`, []string{"a single JSON object. Valid fields: bytes_per_second, seconds"}},
 	} {
-		f.do("PUT", paceRoute, tc.body, "Content-Type: application/json").wantProblem(400, "bad-body", append(tc.says, "Nothing changed")...)
+		f.do("PUT", transferLimitRoute, tc.body, "Content-Type: application/json").wantProblem(400, "bad-body", append(tc.says, "Nothing changed")...)
 	}
-	f.do("DELETE", paceRoute, `{}`).wantProblem(400, "bad-body", "must not have a body")
-	f.do("PUT", paceRoute+"?seconds=60", `{"bytes_per_second":0}`).wantProblem(400, "bad-parameter", "accepts no parameters")
-	f.do("POST", paceRoute, `{}`).wantProblem(405, "method-not-allowed", "DELETE, GET, HEAD, OPTIONS, PUT")
-	f.do("PUT", paceRoute, `{"bytes_per_second":0}`, "Sec-Fetch-Site: cross-site").wantProblem(403, "cross-origin", "Nothing changed")
-	f.do("DELETE", paceRoute, "", "Origin: http://elsewhere.example").wantProblem(403, "cross-origin", "Nothing changed")
-	if pace.calls != nil {
-		t.Errorf("called %v", pace.calls)
+	f.do("DELETE", transferLimitRoute, `{}`).wantProblem(400, "bad-body", "must not have a body")
+	f.do("PUT", transferLimitRoute+"?seconds=60", `{"bytes_per_second":0}`).wantProblem(400, "bad-parameter", "accepts no parameters")
+	f.do("POST", transferLimitRoute, `{}`).wantProblem(405, "method-not-allowed", "DELETE, GET, HEAD, OPTIONS, PUT")
+	f.do("PUT", transferLimitRoute, `{"bytes_per_second":0}`, "Sec-Fetch-Site: cross-site").wantProblem(403, "cross-origin", "Nothing changed")
+	f.do("DELETE", transferLimitRoute, "", "Origin: http://elsewhere.example").wantProblem(403, "cross-origin", "Nothing changed")
+	if limit.calls != nil {
+		t.Errorf("called %v", limit.calls)
 	}
 	f = serve(t)
-	f.do("GET", paceRoute, "").wantProblem(503, "not-ready", "is not enabled")
-	f.do("DELETE", paceRoute, "").wantProblem(503, "not-ready", "is not enabled")
-	f.do("PUT", paceRoute, `{"bytes_per_second":0}`, "Content-Type: application/json").wantProblem(503, "not-ready", "is not enabled")
+	f.do("GET", transferLimitRoute, "").wantProblem(503, "not-ready", "is not enabled")
+	f.do("DELETE", transferLimitRoute, "").wantProblem(503, "not-ready", "is not enabled")
+	f.do("PUT", transferLimitRoute, `{"bytes_per_second":0}`, "Content-Type: application/json").wantProblem(503, "not-ready", "is not enabled")
 }
 
 // fakeHints keeps numbers of hints.

@@ -9,7 +9,7 @@ info:
 
     **Buckets** can resolve concurrent writes in other ways, selected by the `conflicts`
     property: return the newest value (`lww`), the largest or smallest number (`max`, `min`),
-    the union of arrays (`union`), the merge of objects (`json-merge`), or the sum of increments
+    the merge of all edits to a JSON object (`map`), or the sum of increments
     (`counter`). A `redis` bucket holds the keys of the Redis protocol. In a `linearizable`
     bucket, a key's owners agree on every read and write regardless of the requested
     consistency, and writes may be conditional.
@@ -312,6 +312,7 @@ paths:
         - $ref: '#/components/parameters/listAfter'
         - $ref: '#/components/parameters/listLimit'
         - $ref: '#/components/parameters/listValues'
+        - $ref: '#/components/parameters/typed'
         - $ref: '#/components/parameters/readConsistency'
         - $ref: '#/components/parameters/r'
         - $ref: '#/components/parameters/timeout'
@@ -326,6 +327,63 @@ paths:
         '500': {$ref: '#/components/responses/Internal'}
         '503': {$ref: '#/components/responses/Unavailable'}
         '504': {$ref: '#/components/responses/Deadline'}
+    delete:
+      operationId: deleteKeys
+      tags: [keys]
+      x-access: [list, delete]
+      summary: Delete the keys that start with a prefix.
+      description: |
+        The node lists the keys in byte order, and deletes each key as a DELETE without a
+        context does, in every conflict mode. The caller needs `list` and `delete` on the whole
+        prefix. The deletion is not atomic, and a key that is written concurrently may survive.
+
+        The node works until `timeout` is nearly over or a delete fails. Until `complete` is
+        true, repeat the request with `next` as `after`. The cursor never passes a key whose
+        delete failed. If a request cannot advance the cursor, it returns the error instead. It
+        may still have deleted later keys. Repeating a request is always safe.
+
+        The audit log records each request with the bucket and the count, but not the prefix.
+      parameters:
+        - name: prefix
+          in: query
+          required: true
+          description: |
+            Delete the keys with this prefix, which has 1 to 1024 bytes after percent-decoding.
+            End it with your separator, because `user/42` also matches `user/420`.
+          schema: {type: string, minLength: 1, maxLength: 1024}
+          example: user/42/
+        - name: confirm
+          in: query
+          description: Must repeat the bucket's name, unless this is a dry run.
+          schema: {type: string}
+        - name: dry_run
+          in: query
+          description: Count the keys and return the first ten, without deleting any.
+          schema: {type: string, enum: ['true', 'false'], default: 'false'}
+        - name: after
+          in: query
+          description: Skip the keys up to and including this one. Pass the `next` field of a response.
+          schema: {type: string, maxLength: 1024}
+        - $ref: '#/components/parameters/writeConsistency'
+        - $ref: '#/components/parameters/r'
+        - $ref: '#/components/parameters/pr'
+        - $ref: '#/components/parameters/w'
+        - $ref: '#/components/parameters/pw'
+        - $ref: '#/components/parameters/sloppy'
+        - $ref: '#/components/parameters/timeout'
+        - $ref: '#/components/parameters/trace'
+        - $ref: '#/components/parameters/conflicts'
+      responses:
+        '200': {$ref: '#/components/responses/DeletedKeys'}
+        '400': {$ref: '#/components/responses/BadRequest'}
+        '401': {$ref: '#/components/responses/Unauthenticated'}
+        '403': {$ref: '#/components/responses/Forbidden'}
+        '409': {$ref: '#/components/responses/Conflict'}
+        '429': {$ref: '#/components/responses/TooManyTries'}
+        '500': {$ref: '#/components/responses/Internal'}
+        '503': {$ref: '#/components/responses/Unavailable'}
+        '504': {$ref: '#/components/responses/Deadline'}
+        '507': {$ref: '#/components/responses/DiskFull'}
 
   /v1/buckets/{bucket}/keys/{key}:
     parameters:
@@ -347,6 +405,12 @@ paths:
         siblings only if values written before it was declared cannot be merged. With
         `conflicts=lww`, the response is the newest value, and `previous=true` returns the
         values that lost instead.
+
+        With `conflicts=map`, the response is a JSON object, and never 300. If `Accept` lists
+        `application/vnd.starling.map+json`, the response is the map's typed form, which
+        also names the sets and counters. A put with that content type recreates them.
+
+        With `wait`, the node holds the request until the key changes, is deleted or expires.
       parameters:
         - $ref: '#/components/parameters/readConsistency'
         - $ref: '#/components/parameters/r'
@@ -356,6 +420,7 @@ paths:
         - $ref: '#/components/parameters/trace'
         - $ref: '#/components/parameters/conflicts'
         - $ref: '#/components/parameters/previous'
+        - $ref: '#/components/parameters/wait'
         - $ref: '#/components/parameters/sessionContext'
         - $ref: '#/components/parameters/ifMatch'
         - $ref: '#/components/parameters/ifNoneMatch'
@@ -387,6 +452,7 @@ paths:
         - $ref: '#/components/parameters/trace'
         - $ref: '#/components/parameters/conflicts'
         - $ref: '#/components/parameters/previous'
+        - $ref: '#/components/parameters/wait'
         - $ref: '#/components/parameters/sessionContext'
         - $ref: '#/components/parameters/ifMatch'
         - $ref: '#/components/parameters/ifNoneMatch'
@@ -417,7 +483,7 @@ paths:
         with the others. `Content-Type` (at most 256 bytes, default `application/octet-stream`)
         and `X-Starling-Meta-*` headers (at most 32, names of 1 to 64 bytes, 8 KiB in total,
         UTF-8; names are stored in lower case) are stored and returned with the value. A merged
-        value is always returned as `application/json`.
+        value is always returned as `application/json`. `patchKey` describes the puts of maps.
 
         With `conflicts=linearizable`, a context is a condition that the key has not changed,
         and `If-Match` and `If-None-Match` are supported. Other buckets reject these two
@@ -498,6 +564,97 @@ paths:
         '403': {$ref: '#/components/responses/Forbidden'}
         '409': {$ref: '#/components/responses/Conflict'}
         '412': {$ref: '#/components/responses/ConditionFailed'}
+        '422': {$ref: '#/components/responses/Unfit'}
+        '429': {$ref: '#/components/responses/TooManyTries'}
+        '500': {$ref: '#/components/responses/Internal'}
+        '503': {$ref: '#/components/responses/Unavailable'}
+        '504': {$ref: '#/components/responses/Deadline'}
+        '507': {$ref: '#/components/responses/DiskFull'}
+    patch:
+      operationId: patchKey
+      tags: [keys]
+      x-access: [read, write]
+      summary: Edit some fields of a map.
+      description: |
+        Requires a bucket with `conflicts=map`; other buckets return 422. A map is a JSON object
+        whose fields are plain values, sets, counters or objects. A patch creates the key and any
+        missing parents, is applied atomically, and returns the new map.
+
+        **Concurrency.** A patch, put or delete of a map removes what it has seen, and nothing
+        else. With a context, it has seen what the read that returned the context saw. Without
+        one, it has seen what a read quorum holds. Concurrent edits of different fields therefore
+        both survive, and an addition wins over a concurrent removal. Of concurrent values or
+        types for one field, the latest is shown. There is one exception: a counter that is
+        removed or overwritten while it is concurrently incremented keeps its whole count.
+
+        **Types.** A new array or number is a plain value until the first set operation or
+        increment converts it. Writing an array to a set changes its members, and writing an
+        integer to a counter restarts it at that number. A put replaces the document by the same
+        rules and leaves equal values alone, so writing back what was read changes nothing.
+
+        **Puts with a context.** Such a put applies only the differences between its document and
+        the document that came with the context, so it undoes nothing that others have changed or
+        removed since. In a map of more than 256 fields and array elements (a counter counts as
+        two), the put gets 412 instead if both its client and another have changed what it read.
+
+        **Retries.** A patch, put or delete with an `Idempotency-Key` counts once, provided that
+        the retry ends within 30 minutes of the start of the first request. It needs a majority of
+        the key's owners. A different request with the same idempotency key gets 422. Without an
+        `Idempotency-Key`, a write is attempted once, and needs only its consistency level. Writes
+        of maps never use sloppy quorums.
+
+        **Expiry.** If the request or the bucket has a `ttl`, the whole map expires after that
+        time. Otherwise a patch keeps the map's expiry.
+
+        **Limits.** A map has at most 10,000 fields and set members, 100,000 JSON values, 1 MiB of
+        JSON (or the bucket's `max_value_bytes`), and 32 levels. A path has at most 1,024 bytes,
+        and the paths of all sets and counters at most 1 MiB. If concurrent writes exceed a limit
+        together, the map accepts only writes that do not make it larger.
+      parameters:
+        - $ref: '#/components/parameters/trace'
+        - $ref: '#/components/parameters/writeConsistency'
+        - $ref: '#/components/parameters/r'
+        - $ref: '#/components/parameters/pr'
+        - $ref: '#/components/parameters/w'
+        - $ref: '#/components/parameters/pw'
+        - $ref: '#/components/parameters/sloppy'
+        - $ref: '#/components/parameters/timeout'
+        - $ref: '#/components/parameters/ttl'
+        - $ref: '#/components/parameters/conflicts'
+        - $ref: '#/components/parameters/writeContext'
+        - $ref: '#/components/parameters/idempotencyKey'
+      requestBody:
+        required: true
+        description: A JSON object is a JSON Merge Patch (RFC 7396), and a JSON array is a list of operations.
+        content:
+          application/merge-patch+json:
+            schema: {type: object}
+            example: {city: Berlin, fax: null}
+          application/json:
+            schema:
+              type: [array, object]
+              maxItems: 1000
+              items:
+                type: object
+                required: [op, path]
+                additionalProperties: false
+                properties:
+                  op: {type: string, enum: [set, remove, add-to-set, remove-from-set, increment]}
+                  path: {type: string, description: 'A JSON Pointer (RFC 6901) to a field. It cannot lead into an array.'}
+                  value: {description: 'The new value for `set`, or the member for `add-to-set` and `remove-from-set`.'}
+                  delta: {type: integer, minimum: -9223372036854775808, maximum: 9223372036854775807, description: The amount for `increment`.}
+            example: [{op: add-to-set, path: /tags, value: new}, {op: increment, path: /visits, delta: 1}]
+      responses:
+        '200': {$ref: '#/components/responses/Patched'}
+        '400': {$ref: '#/components/responses/BadRequest'}
+        '401': {$ref: '#/components/responses/Unauthenticated'}
+        '403': {$ref: '#/components/responses/Forbidden'}
+        '409': {$ref: '#/components/responses/Conflict'}
+        '411': {$ref: '#/components/responses/LengthRequired'}
+        '412': {$ref: '#/components/responses/ConditionFailed'}
+        '413': {$ref: '#/components/responses/TooLarge'}
+        '415': {$ref: '#/components/responses/PatchType'}
+        '422': {$ref: '#/components/responses/Unfit'}
         '429': {$ref: '#/components/responses/TooManyTries'}
         '500': {$ref: '#/components/responses/Internal'}
         '503': {$ref: '#/components/responses/Unavailable'}
@@ -589,7 +746,8 @@ paths:
         `w` and `pw` to writes, `r` and `pr` to reads. Contexts and idempotency keys are set per
         operation. If the batch has increments, `timeout` is limited to 10s.
 
-        One batch reads at most about 16 MiB. Further gets fail with 413,
+        One batch reads at most about 16 MiB. That includes the documents that its patches return.
+        Further gets and patches are not executed. They fail with 413,
         `batch-answer-too-large`, and can be repeated in another batch.
       parameters:
         - $ref: '#/components/parameters/writeConsistency'
@@ -601,6 +759,7 @@ paths:
         - $ref: '#/components/parameters/timeout'
         - $ref: '#/components/parameters/trace'
         - $ref: '#/components/parameters/conflicts'
+        - $ref: '#/components/parameters/typed'
         - $ref: '#/components/parameters/idempotencyAge'
       requestBody:
         required: true
@@ -618,6 +777,95 @@ paths:
         '401': {$ref: '#/components/responses/Unauthenticated'}
         '403': {$ref: '#/components/responses/Forbidden'}
         '413': {$ref: '#/components/responses/TooLarge'}
+        '429': {$ref: '#/components/responses/TooManyTries'}
+        '500': {$ref: '#/components/responses/Internal'}
+        '503': {$ref: '#/components/responses/Unavailable'}
+        '504': {$ref: '#/components/responses/Deadline'}
+
+  /v1/buckets/{bucket}/changes:
+    parameters:
+      - $ref: '#/components/parameters/bucket'
+      - name: prefix
+        in: query
+        description: |
+          Follow only keys with this prefix. At most 1024 bytes after percent-decoding. A cursor
+          is valid only with the prefix of the stream that it came from.
+        schema: {type: string, maxLength: 1024}
+        example: user/
+      - name: since
+        in: query
+        description: |
+          The cursor of a checkpoint, or `now` to skip the past. If it is omitted or empty, the
+          stream starts with a snapshot of the existing keys.
+        schema: {type: string}
+        example: now
+      - name: Last-Event-ID
+        in: header
+        description: A cursor, which overrides `since`. An `EventSource` sends it when it reconnects.
+        schema: {type: string}
+      - $ref: '#/components/parameters/typed'
+      - $ref: '#/components/parameters/trace'
+    get:
+      operationId: followChanges
+      tags: [keys]
+      x-access: [list, read]
+      summary: Follow the changes of a bucket as a stream of events.
+      description: |
+        The bucket must have the property `changes`. Every key that changes after the cursor is
+        delivered at least once, with its current state or as deleted, and a key never goes back
+        to an older state. If the cluster cannot keep that promise, the response is 410, and the
+        reader must start over without a cursor. Changes of one key in quick succession may be
+        combined, and different keys arrive in no particular order.
+
+        The response is newline-delimited JSON, with one `FeedEvent` per line. With
+        `Accept: text/event-stream`, each `FeedEvent` is the data of an unnamed server-sent
+        event, and a checkpoint has its cursor as the `id`. Ignore events of unknown types, and a
+        last line that is incomplete.
+
+        A checkpoint follows each group of changes, and at least every 5 seconds. Its cursor covers
+        all events before it, and any node can resume from it. The stream has no regular end.
+        When the node ends it, the last event is an `error` with a problem document, such as 410,
+        401 or 403 after a revocation, or 503 from a node that is stopping or cut off. The node
+        disconnects a client that has not accepted data for 30 seconds.
+
+        The caller needs `list` and `read` on the whole prefix for as long as the stream lasts.
+        docs/how-to/changes.md has examples.
+      responses:
+        '200': {$ref: '#/components/responses/Changes'}
+        '400': {$ref: '#/components/responses/BadRequest'}
+        '401': {$ref: '#/components/responses/Unauthenticated'}
+        '403': {$ref: '#/components/responses/Forbidden'}
+        '406': {$ref: '#/components/responses/ChangesNotAcceptable'}
+        '409': {$ref: '#/components/responses/NoChangeFeed'}
+        '410': {$ref: '#/components/responses/CursorExpired'}
+        '429': {$ref: '#/components/responses/TooManyTries'}
+        '500': {$ref: '#/components/responses/Internal'}
+        '503': {$ref: '#/components/responses/Unavailable'}
+        '504': {$ref: '#/components/responses/Deadline'}
+    post:
+      operationId: followChangesWithLongCursor
+      tags: [keys]
+      x-access: [list, read]
+      summary: The same stream as a GET, for a cursor that is too long for a URL.
+      description: The cursor is in the body, which is limited to 128 KiB. The request changes nothing.
+      requestBody:
+        required: false
+        content:
+          application/json:
+            schema:
+              type: object
+              additionalProperties: false
+              properties:
+                since: {type: string, description: Replaces the query parameter. The two cannot be used together.}
+            example: {since: now}
+      responses:
+        '200': {$ref: '#/components/responses/Changes'}
+        '400': {$ref: '#/components/responses/BadRequest'}
+        '401': {$ref: '#/components/responses/Unauthenticated'}
+        '403': {$ref: '#/components/responses/Forbidden'}
+        '406': {$ref: '#/components/responses/ChangesNotAcceptable'}
+        '409': {$ref: '#/components/responses/NoChangeFeed'}
+        '410': {$ref: '#/components/responses/CursorExpired'}
         '429': {$ref: '#/components/responses/TooManyTries'}
         '500': {$ref: '#/components/responses/Internal'}
         '503': {$ref: '#/components/responses/Unavailable'}
@@ -1033,12 +1281,12 @@ paths:
 
   /v1/node/pace:
     get:
-      operationId: getPace
+      operationId: getTransferLimit
       tags: [operations]
       x-access: [operate]
       summary: Get this node's rate limit for partition transfers.
       responses:
-        '200': {$ref: '#/components/responses/Pace'}
+        '200': {$ref: '#/components/responses/TransferLimit'}
         '400': {$ref: '#/components/responses/BadRequest'}
         '401': {$ref: '#/components/responses/Unauthenticated'}
         '403': {$ref: '#/components/responses/Forbidden'}
@@ -1046,12 +1294,12 @@ paths:
         '500': {$ref: '#/components/responses/Internal'}
         '503': {$ref: '#/components/responses/Unavailable'}
     head:
-      operationId: headPace
+      operationId: headTransferLimit
       tags: [operations]
       x-access: [operate]
       summary: The headers of a GET, without the body.
       responses:
-        '200': {$ref: '#/components/responses/Pace'}
+        '200': {$ref: '#/components/responses/TransferLimit'}
         '400': {$ref: '#/components/responses/BadRequest'}
         '401': {$ref: '#/components/responses/Unauthenticated'}
         '403': {$ref: '#/components/responses/Forbidden'}
@@ -1059,7 +1307,7 @@ paths:
         '500': {$ref: '#/components/responses/Internal'}
         '503': {$ref: '#/components/responses/Unavailable'}
     put:
-      operationId: putPace
+      operationId: putTransferLimit
       tags: [operations]
       x-access: [operate]
       summary: Temporarily change this node's transfer rate limit, or pause transfers.
@@ -1084,7 +1332,7 @@ paths:
                 seconds: {type: integer, minimum: 1, maximum: 86400, default: 3600, description: How long the override lasts.}
             example: {bytes_per_second: 0, seconds: 7200}
       responses:
-        '200': {$ref: '#/components/responses/Pace'}
+        '200': {$ref: '#/components/responses/TransferLimit'}
         '400': {$ref: '#/components/responses/BadRequest'}
         '401': {$ref: '#/components/responses/Unauthenticated'}
         '403': {$ref: '#/components/responses/Forbidden'}
@@ -1092,13 +1340,13 @@ paths:
         '500': {$ref: '#/components/responses/Internal'}
         '503': {$ref: '#/components/responses/Unavailable'}
     delete:
-      operationId: resetPace
+      operationId: resetTransferLimit
       tags: [operations]
       x-access: [operate]
       summary: Restore this node's configured transfer rate limit.
       description: Has no effect if there is no override.
       responses:
-        '200': {$ref: '#/components/responses/Pace'}
+        '200': {$ref: '#/components/responses/TransferLimit'}
         '400': {$ref: '#/components/responses/BadRequest'}
         '401': {$ref: '#/components/responses/Unauthenticated'}
         '403': {$ref: '#/components/responses/Forbidden'}
@@ -1312,7 +1560,7 @@ paths:
         - name: op
           in: query
           description: The kind of request to wait for; any by default.
-          schema: {type: string, enum: [get, head, put, delete, add, batch, list]}
+          schema: {type: string, enum: [get, head, put, delete, add, batch, list, delete_prefix, changes]}
           example: put
       responses:
         '204': {description: The node is waiting for a request.}
@@ -2306,6 +2554,13 @@ components:
       in: query
       description: Include the values. A page is then limited to about 4 MiB.
       schema: {type: string, enum: ['true', 'false'], default: 'false'}
+    typed:
+      name: typed
+      in: query
+      description: |
+        Return maps in their typed form, with the content type
+        `application/vnd.starling.map+json`. It has no effect in other conflict modes.
+      schema: {type: string, enum: ['true', 'false'], default: 'false'}
     readConsistency:
       name: consistency
       in: query
@@ -2370,6 +2625,23 @@ components:
         Return the values that lost to the last write, instead of the winning value. Up to three
         are kept, each for 10 minutes after it was superseded. Requires `conflicts=lww`.
       schema: {type: string, enum: ['true', 'false'], default: 'false'}
+    wait:
+      name: wait
+      in: query
+      description: |
+        How long to wait for a change, from 1ms to 55s. With `If-None-Match`, the node responds
+        as soon as the key has none of those ETags, and otherwise with 304 when the time is up.
+        A key without a value has an ETag too, which its 404 carries. `If-None-Match: *` waits
+        until the key has no value. Without the header, the request waits until the key has a
+        value, and ends in 404 when the time is up.
+
+        To follow a key, repeat the request at any node with the ETag of the last response. No
+        change is missed, but several changes may lead to one response. A node that is stopping
+        ends its waits early, and a wait of 10s or more can last up to 250ms longer.
+        `timeout` limits each read of the key, and not the wait. `wait` cannot be combined with
+        `previous` or `If-Match`.
+      schema: {$ref: '#/components/schemas/Duration'}
+      example: 30s
     ttl:
       name: ttl
       in: query
@@ -2391,7 +2663,7 @@ components:
       description: |
         The `conflicts` mode that the client expects the bucket to have. If the bucket has a
         different mode, the request fails with 400 and has no effect.
-      schema: {type: string, enum: [siblings, lww, max, min, union, json-merge, counter, redis, linearizable]}
+      schema: {type: string, enum: [siblings, lww, max, min, counter, redis, linearizable, map]}
     sessionContext:
       name: X-Starling-Context
       in: header
@@ -2411,7 +2683,7 @@ components:
     ifNoneMatch:
       name: If-None-Match
       in: header
-      description: Entity tags that the client already has, or `*`. Weak comparison is used.
+      description: Entity tags that the client already has, or `*`. Weak comparison is used, and a content coding that a proxy has appended to a tag, such as `-gzip`, is ignored.
       schema: {type: string}
       example: '"9a1c5b7de0442f13"'
     ifMatch:
@@ -2528,6 +2800,12 @@ components:
       description: A digest of the context and the returned values.
       required: true
       schema: {type: string, pattern: '^(W/)?"([0-9a-f]{16}|[0-9]+)"$'}
+    StateETag:
+      description: |
+        Identifies the key's values or, if it has none, its last write. A key that was created
+        and deleted therefore has a new ETag, until its tombstone is purged.
+      required: true
+      schema: {type: string, pattern: '^(W/)?"([0-9a-f]{16}|[0-9]+|absent-[0-9a-f]+)"$'}
     ValueETag:
       description: A digest of the context and the returned values. Omitted with `previous=true`.
       schema: {type: string, pattern: '^(W/)?"([0-9a-f]{16}|[0-9]+)"$'}
@@ -2590,6 +2868,16 @@ components:
       schema: {type: string, const: return=representation}
 
   responses:
+    DeletedKeys:
+      description: The number of keys that were deleted, and where to continue.
+      headers:
+        X-Starling-Coordinator: {$ref: '#/components/headers/Coordinator'}
+        Cache-Control: {$ref: '#/components/headers/CacheControl'}
+        X-Content-Type-Options: {$ref: '#/components/headers/NoSniff'}
+      content:
+        application/json:
+          schema: {$ref: '#/components/schemas/DeletedKeys'}
+          example: {bucket: people, count: 12000, next: user/42/photo/11999, complete: false}
     Keys:
       description: A page of keys, or a stream of lines.
       headers:
@@ -2658,13 +2946,15 @@ components:
               - {dot: '08090a0b0c0d0e0f:7', content_type: image/png, modified: '2026-11-02T10:00:00.125Z', encoding: base64, value: iVBORw==}
         multipart/mixed: {}
     KeyNotModified:
-      description: The client already has the current version.
+      description: The client already has the current version. With `wait`, the key did not change in that time.
       headers:
         X-Starling-Context: {$ref: '#/components/headers/Context'}
         X-Starling-Replicas: {$ref: '#/components/headers/Replicas'}
         X-Starling-Coordinator: {$ref: '#/components/headers/Coordinator'}
-        ETag: {$ref: '#/components/headers/ETag'}
-        Last-Modified: {$ref: '#/components/headers/LastModified'}
+        ETag: {$ref: '#/components/headers/StateETag'}
+        Last-Modified:
+          description: When the newest value was written. Omitted with `wait`.
+          schema: {type: string}
         Cache-Control: {$ref: '#/components/headers/CacheControl'}
         Vary:
           schema: {type: string, const: Accept}
@@ -2718,6 +3008,27 @@ components:
         application/json:
           schema: {$ref: '#/components/schemas/Count'}
           example: {bucket: visits, key: home, value: 42, dot: '000102030405060f:5', acked: 2, hinted: 0, required: 2, coordinator: n1}
+    Patched:
+      description: The patch is on disk at the required replicas. The body is the new map.
+      headers:
+        X-Starling-Context: {$ref: '#/components/headers/Context'}
+        X-Starling-Replicas: {$ref: '#/components/headers/Replicas'}
+        X-Starling-Coordinator: {$ref: '#/components/headers/Coordinator'}
+        Cache-Control: {$ref: '#/components/headers/CacheControl'}
+        X-Content-Type-Options: {$ref: '#/components/headers/NoSniff'}
+      content:
+        application/json:
+          schema: {type: object}
+          example: {city: Berlin, tags: [new], visits: 3}
+        application/vnd.starling.map+json:
+          schema:
+            type: object
+            required: [value, sets, counters]
+            properties:
+              value: {type: object, description: The map as plain JSON.}
+              sets: {type: array, items: {type: string}, description: The JSON Pointers of the sets.}
+              counters: {type: array, items: {type: string}, description: The JSON Pointers of the counters.}
+          example: {value: {city: Berlin, tags: [new], visits: 3}, sets: [/tags], counters: [/visits]}
     BatchResults:
       description: The result of each operation, in request order.
       headers:
@@ -2917,14 +3228,14 @@ components:
             node: n1
             peers:
               - {name: n2, id: 000102030405060708090a0b0c0d0e0f, alive: true, udp: {ok: false, round_trip_ms: 0, error: no answer to a packet}, rpc: {ok: true, round_trip_ms: 0.42, error: ''}}
-    Pace:
+    TransferLimit:
       description: The current transfer rate limit.
       headers:
         Cache-Control: {$ref: '#/components/headers/CacheControl'}
         X-Content-Type-Options: {$ref: '#/components/headers/NoSniff'}
       content:
         application/json:
-          schema: {$ref: '#/components/schemas/Pace'}
+          schema: {$ref: '#/components/schemas/TransferLimit'}
           examples:
             setting: {value: {node: n1, bytes_per_second: 67108864, held: false, setting: 67108864}}
             held: {value: {node: n1, bytes_per_second: 0, held: true, setting: 67108864, until: '2026-03-01T21:00:00.000Z'}}
@@ -3091,7 +3402,7 @@ components:
     BadRequest:
       description: |
         The request is invalid and had no effect: `bad-bucket`, `bad-key`, `bad-parameter`,
-        `bad-header`, `bad-context`, `bad-body` or `invalid-request`.
+        `bad-header`, `bad-context`, `bad-cursor`, `bad-body` or `invalid-request`.
       headers:
         Cache-Control: {$ref: '#/components/headers/CacheControl'}
         X-Content-Type-Options: {$ref: '#/components/headers/NoSniff'}
@@ -3108,8 +3419,10 @@ components:
     KeyNotFound:
       description: |
         `key-not-found`: the key has no value. The response still has a context for a later
-        write. If the key was deleted, the context covers the delete.
+        write. If the key was deleted, the context covers the delete. The ETag lets a request
+        with `wait` wait for the next change.
       headers:
+        ETag: {$ref: '#/components/headers/StateETag'}
         X-Starling-Context: {$ref: '#/components/headers/Context'}
         X-Starling-Replicas: {$ref: '#/components/headers/Replicas'}
         X-Starling-Coordinator: {$ref: '#/components/headers/Coordinator'}
@@ -3272,7 +3585,7 @@ components:
             incarnation: 1
             properties: {conflicts: lww, consistency: one, r: null, w: null, sloppy: true, ttl: 24h, max_siblings: null, max_value_bytes: null}
     BucketDropped:
-      description: The bucket is empty. Some members have not confirmed it.
+      description: The bucket has been dropped, but some members have not confirmed the drop yet.
       headers:
         Cache-Control: {$ref: '#/components/headers/CacheControl'}
         X-Content-Type-Options: {$ref: '#/components/headers/NoSniff'}
@@ -3444,6 +3757,48 @@ components:
       content:
         application/problem+json:
           schema: {$ref: '#/components/schemas/Problem'}
+    Changes:
+      description: An endless stream of events. The schema `FeedEvent` describes each of them.
+      headers:
+        X-Starling-Coordinator: {$ref: '#/components/headers/Coordinator'}
+        Vary: {$ref: '#/components/headers/Vary'}
+        Cache-Control: {$ref: '#/components/headers/CacheControl'}
+        X-Content-Type-Options: {$ref: '#/components/headers/NoSniff'}
+        Content-Security-Policy: {$ref: '#/components/headers/Sandbox'}
+        X-Accel-Buffering:
+          description: Makes nginx pass on each event at once.
+          required: true
+          schema: {type: string, const: 'no'}
+      content:
+        application/x-ndjson: {}
+        text/event-stream: {}
+    ChangesNotAcceptable:
+      description: '`not-acceptable`: `Accept` allows neither newline-delimited JSON nor server-sent events.'
+      headers:
+        Cache-Control: {$ref: '#/components/headers/CacheControl'}
+        X-Content-Type-Options: {$ref: '#/components/headers/NoSniff'}
+      content:
+        application/problem+json:
+          schema: {$ref: '#/components/schemas/Problem'}
+    NoChangeFeed:
+      description: '`no-change-feed`: the bucket does not have the property `changes`.'
+      headers:
+        Cache-Control: {$ref: '#/components/headers/CacheControl'}
+        X-Content-Type-Options: {$ref: '#/components/headers/NoSniff'}
+      content:
+        application/problem+json:
+          schema: {$ref: '#/components/schemas/Problem'}
+    CursorExpired:
+      description: |
+        `cursor-expired`: the feed cannot continue from this cursor without missing changes, for
+        example because the cursor is older than the bucket's `changes`, or the bucket was
+        dropped. Start over without a cursor.
+      headers:
+        Cache-Control: {$ref: '#/components/headers/CacheControl'}
+        X-Content-Type-Options: {$ref: '#/components/headers/NoSniff'}
+      content:
+        application/problem+json:
+          schema: {$ref: '#/components/schemas/Problem'}
     KeysNotAcceptable:
       description: '`not-acceptable`: `Accept` allows neither JSON nor newline-delimited JSON.'
       headers:
@@ -3472,7 +3827,8 @@ components:
         `value-does-not-fit`: the value is not valid for the bucket's `conflicts` mode, and
         `detail` explains why. This includes a put to a counter bucket and an increment in any
         other bucket. `counter-out-of-range`: the counter would exceed the range of a 64-bit
-        integer. Nothing was written.
+        integer. `idempotency-key-reused`: a different write of this map has been applied with
+        the same `Idempotency-Key`. Nothing was written.
       headers:
         Cache-Control: {$ref: '#/components/headers/CacheControl'}
         X-Content-Type-Options: {$ref: '#/components/headers/NoSniff'}
@@ -3498,6 +3854,7 @@ components:
         `context-not-visible`: no reachable replica has all the writes covered by the read's
         context. `condition-failed`: the key in a linearizable bucket does not meet the
         request's condition, and no attempt with this `Idempotency-Key` was applied.
+        `map-changed`: a put cannot be merged into a large map that has changed since the read.
       headers:
         ETag: {$ref: '#/components/headers/Version'}
         Starling-Fence: {$ref: '#/components/headers/Fence'}
@@ -3507,8 +3864,17 @@ components:
         application/problem+json:
           schema: {$ref: '#/components/schemas/Problem'}
     TooLarge:
-      description: '`value-too-large`: the value or the batch body exceeds the size limit. Nothing was written.'
+      description: '`value-too-large`: the value or the batch body exceeds the size limit. `map-too-large`: the map would exceed its limits. Nothing was written.'
       headers:
+        Cache-Control: {$ref: '#/components/headers/CacheControl'}
+        X-Content-Type-Options: {$ref: '#/components/headers/NoSniff'}
+      content:
+        application/problem+json:
+          schema: {$ref: '#/components/schemas/Problem'}
+    PatchType:
+      description: '`unsupported-patch-type`: JSON Patch (RFC 6902) is not supported. Nothing was written.'
+      headers:
+        Accept-Patch: {description: The supported media types., schema: {type: string}}
         Cache-Control: {$ref: '#/components/headers/CacheControl'}
         X-Content-Type-Options: {$ref: '#/components/headers/NoSniff'}
       content:
@@ -3529,8 +3895,16 @@ components:
         The node, or too many replicas, cannot serve the request at the moment:
         `quorum-not-reached`, `hints-full`, `overloaded`, `not-ready`, `ring-changing`,
         `unreachable`, `outcome-unknown`, `canceled`, `not-live`, `bucket-dropping`,
-        `counter-busy`, `contended`, `in-doubt`. `maybe_applied` indicates whether a write may
-        still have been applied.
+        `counter-busy`, `contended`, `in-doubt`, `too-many-waiters`, `too-many-streams`,
+        `feed-unavailable`. `maybe_applied` indicates whether a write may still have been applied.
+
+        `too-many-waiters`: the node has reached its limit of requests with `wait` and change
+        feeds together, which is three quarters of `max_connections`.
+
+        `too-many-streams`: the node has reached its limit of change feeds.
+
+        `feed-unavailable`: the node is cut off from the other members or behind them, or not
+        every member has enabled the bucket's change feed yet.
 
         `counter-busy`: nodes became unavailable while counting increments that were then
         retried. A counter tracks up to 8192 such increments, until all nodes are up or removed.
@@ -3726,7 +4100,7 @@ components:
             `keys`, `merged`, `equal`, `kept`, `left_deleted`, `expired` and `failed`.
         merged: {type: integer, description: Keys whose value was combined with the value in the backup.}
         expired: {type: integer, description: Keys that have no live value in the backup.}
-        failed: {type: integer, description: 'Keys that were in damaged files, or that the job did not reach.'}
+        failed: {type: integer, description: 'Keys that were in damaged files, that the job did not reach, or whose merged number would overflow 64 bits.'}
         equal: {type: integer, description: 'Keys that already had the value in the backup, or had been merged with it before.'}
         kept: {type: integer, description: Keys that had a different value and were not overwritten.}
         left_deleted: {type: integer, description: Keys that stayed deleted.}
@@ -3752,6 +4126,7 @@ components:
             removed: {type: array, items: {type: string}, description: Users that the cluster has removed. They were not restored.}
             revoked_users: {type: array, items: {type: string}, description: Users that had been removed from the backup's cluster.}
             revoked_certificates: {type: array, items: {type: string}, description: The fingerprints of certificates that the backup's cluster had revoked.}
+            not_revoked: {type: array, items: {type: string}, description: 'Users that had been removed from the backup''s cluster, but exist in this one and keep their access.'}
         pruned: {type: array, items: {type: string}, description: The IDs of the removed backups.}
         freed_bytes: {type: integer, description: The size of the deleted parts. It is 0 if the storage keeps them as old versions.}
         notes: {type: array, maxItems: 100, items: {type: string}, description: 'Sentences for the operator, such as which files are damaged.'}
@@ -3831,7 +4206,7 @@ components:
       properties:
         conflicts:
           type: [string, 'null']
-          enum: [siblings, lww, max, min, union, json-merge, counter, redis, linearizable, null]
+          enum: [siblings, lww, max, min, counter, redis, linearizable, map, null]
           default: siblings
           description: |
             How concurrent writes to a key are resolved: all are kept for the client to resolve,
@@ -3848,11 +4223,18 @@ components:
           description: |
             Whether fallback nodes may be used in place of owners that are down. Applies to
             requests without a `sloppy` parameter and to all Redis commands. The default is
-            false if `conflicts` is `redis` or `linearizable`, and true otherwise. Responses
-            contain the effective value.
+            false if `conflicts` is `map`, `redis` or `linearizable`, and true otherwise.
+            Responses contain the effective value.
         ttl: {type: [string, 'null'], description: 'The TTL of values that are written without one, from 1s to 3650d. If null, they never expire.', example: 24h}
         max_siblings: {type: [integer, 'null'], minimum: 1, maximum: 10000, description: The maximum number of siblings per key. The node's limit applies if it is lower.}
         max_value_bytes: {type: [integer, 'null'], minimum: 1, maximum: 1073741824, description: The maximum size of a value in bytes. The node's limit applies if it is lower.}
+        changes:
+          type: [string, 'null']
+          description: |
+            Enables the bucket's change feed, and sets how long its journal is kept, from 1s to
+            365d. Null disables the feed, which expires all its cursors. Responses omit the
+            property if the bucket has no feed. It requires the feature `change-feeds`.
+          example: 24h
     Context:
       type: string
       description: Opaque; letters, digits and `-`, `_`, `~`.
@@ -3886,6 +4268,22 @@ components:
         next: {type: string, description: Pass this as `after` to get the next page.}
         next_base64: {type: string, description: Replaces `next` if the key is not valid UTF-8.}
         complete: {type: boolean, description: True if there are no more keys. `next` is then omitted.}
+    DeletedKeys:
+      type: object
+      required: [bucket, count, complete]
+      additionalProperties: false
+      properties:
+        bucket: {type: string}
+        count: {type: integer, description: 'The number of keys that this request deleted or, in a dry run, found.'}
+        dry_run: {type: boolean}
+        keys:
+          type: array
+          description: The first keys that a dry run found.
+          maxItems: 10
+          items: {$ref: '#/components/schemas/ListedKey'}
+        next: {type: string, description: Pass this as `after` to continue.}
+        next_base64: {type: string, description: Replaces `next` if the key is not valid UTF-8.}
+        complete: {type: boolean, description: True if no keys remain. `next` is then omitted.}
     ListedKey:
       type: object
       additionalProperties: false
@@ -3908,6 +4306,51 @@ components:
           type: array
           minItems: 2
           items: {$ref: '#/components/schemas/Sibling'}
+    FeedEvent:
+      type: object
+      required: [type]
+      additionalProperties: false
+      description: |
+        An event of a change feed. `type` determines the other fields:
+
+        - `put`: the key has a value or siblings, in the fields from `key` to `siblings`.
+        - `delete`: the key was deleted or has expired. The event has the key, `context` and
+          `etag`. It may name a key that the reader has never seen.
+        - `snapshot_start`: the first event of a stream without a cursor. The existing keys follow
+          as puts, mixed with the changes that are made meanwhile.
+        - `snapshot_end`: all existing keys have been delivered.
+        - `checkpoint`: the fields from `cursor` to `blocked`.
+        - `error`: the stream ends because of `error`.
+      properties:
+        type: {type: string, enum: [put, delete, snapshot_start, snapshot_end, checkpoint, error]}
+        key: {type: string}
+        key_base64: {type: string, description: 'The key in base64, if it is not valid UTF-8.'}
+        context: {$ref: '#/components/schemas/Context'}
+        etag: {type: string, description: The `ETag` that a `GET` of the key returns in this state.}
+        fence: {type: string, pattern: '^[0-9]+$', description: 'With `conflicts=linearizable`, the `Starling-Fence` that a `GET` of the value returns.'}
+        dot: {$ref: '#/components/schemas/Dot'}
+        content_type: {type: string}
+        modified: {type: string, format: date-time}
+        expires_at: {type: string, format: date-time}
+        meta:
+          type: object
+          additionalProperties: {type: string}
+        encoding: {type: string, enum: [utf-8, base64]}
+        value: {type: string}
+        siblings:
+          type: array
+          minItems: 2
+          items: {$ref: '#/components/schemas/Sibling'}
+        cursor: {type: string, pattern: '^[A-Za-z0-9_-]+$', description: Opaque. Pass it as `since` to resume after this checkpoint.}
+        in_snapshot: {type: boolean, description: Present and true until all existing keys have been delivered.}
+        through: {type: string, format: date-time, description: Every write that was acknowledged by a strict quorum before this time has been delivered. Omitted until such a time is known.}
+        lag_seconds: {type: number, minimum: 0, description: 'The age of the oldest change that the node knows of and has not delivered, or 0.'}
+        unreachable:
+          type: array
+          description: The members whose journals cannot be read now. A change that only they hold is delayed.
+          items: {type: string}
+        blocked: {type: string, description: 'Present while a changed key cannot be read, which delays the changes after it. Says why.'}
+        error: {$ref: '#/components/schemas/Problem'}
     Siblings:
       type: object
       required: [context, siblings]
@@ -4311,7 +4754,7 @@ components:
               name: {type: string}
               value: {type: string}
               source: {type: string}
-    Pace:
+    TransferLimit:
       type: object
       required: [node, bytes_per_second, held, setting]
       additionalProperties: false
@@ -4648,7 +5091,7 @@ components:
       required: [op]
       additionalProperties: false
       properties:
-        op: {type: string, enum: [get, put, delete, add]}
+        op: {type: string, enum: [get, put, delete, add, patch]}
         key: {type: string, minLength: 1, maxLength: 1024}
         key_base64: {type: string, description: For a key that is not UTF-8.}
         value: {type: string}
@@ -4659,6 +5102,7 @@ components:
           additionalProperties: {type: string}
         ttl: {$ref: '#/components/schemas/Duration'}
         delta: {type: integer, minimum: -9223372036854775808, maximum: 9223372036854775807, description: The amount to add to the counter.}
+        patch: {description: 'For a patch: the body of a PATCH request, which is a merge patch or a list of operations.'}
         context: {type: string, pattern: '^[A-Za-z0-9_~-]*$', description: 'Same as the X-Starling-Context header: a token, or `none` for an empty context.'}
         idempotency_key: {type: string, pattern: '^[ -~]{1,255}$', description: Same as the Idempotency-Key header. The batch's `Idempotency-Age` header applies to all of its operations.}
         replace:
@@ -4681,7 +5125,8 @@ components:
       description: |
         The headers and body that the equivalent single request would return: the fields from
         `dot` to `value` for 200, `siblings` for 300, and `problem` for 400 and above. A
-        successful add has the same form as a get, with the count in `value`.
+        successful add has the same form as a get, with the count in `value`. So does a successful
+        patch, with the new document in `value`.
       required: [status]
       additionalProperties: false
       properties:
@@ -4742,10 +5187,20 @@ components:
             - /problems/stamp-in-future
             - /problems/value-does-not-fit
             - /problems/counter-out-of-range
+            - /problems/map-changed
+            - /problems/map-too-large
+            - /problems/idempotency-key-reused
+            - /problems/unsupported-patch-type
             - /problems/counter-busy
             - /problems/condition-failed
             - /problems/outcome-forgotten
             - /problems/contended
+            - /problems/too-many-waiters
+            - /problems/too-many-streams
+            - /problems/feed-unavailable
+            - /problems/no-change-feed
+            - /problems/bad-cursor
+            - /problems/cursor-expired
             - /problems/in-doubt
             - /problems/length-required
             - /problems/context-not-visible
@@ -4771,7 +5226,7 @@ components:
         retryable: {type: boolean, description: 'Whether the same request, unchanged, may succeed later.'}
         parameter: {type: string, description: 'The invalid query parameter, or the invalid field of a batch operation.'}
         header: {type: string, description: The invalid header.}
-        etag: {type: string, description: The ETag of the value that failed the condition.}
+        etag: {type: string, description: 'The ETag of the value that failed the condition, or of a key without a value.'}
         fence: {type: string, description: The fencing token of the value that failed the condition.}
         maybe_applied: {type: boolean, description: Whether the write may have been applied despite the error.}
         required: {type: integer, minimum: 0, description: The number of replicas that had to respond.}

@@ -122,9 +122,12 @@ func TestRoutesAreDocumented(t *testing.T) {
 // TestProblemsAreDocumented: the document lists exactly the problem types.
 func TestProblemsAreDocumented(t *testing.T) {
 	kinds := []*problemKind{&kindBucket, &kindKey, &kindParameter, &kindHeader, &kindContext, &kindBody, &kindLength, &kindValueSize,
-		&kindNoRoute, &kindMethod, &kindAbsent, &kindNoNode, &kindOrigin, &kindNotAcceptable, &kindNotLive, &kindInternal, &kindQuorum, &kindMode, &kindCondition,
-		&kindUnauthenticated, &kindForbidden, &kindTLSRequired, &kindAuthRateLimited, &kindNoBackup, &kindTargetRefused, &kindTargetUnusable}
+		&kindNoRoute, &kindMethod, &kindAbsent, &kindNoNode, &kindOrigin, &kindNotAcceptable, &kindNotLive, &kindInternal, &kindQuorum, &kindMode, &kindCondition, &kindPatchType, &kindWaiters,
+		&kindUnauthenticated, &kindForbidden, &kindTLSRequired, &kindAuthRateLimited, &kindNoBackup, &kindTargetNotAllowed, &kindTargetUnusable}
 	for _, row := range errorTable {
+		kinds = append(kinds, row.kind)
+	}
+	for _, row := range feedErrors {
 		kinds = append(kinds, row.kind)
 	}
 	var want []string

@@ -111,8 +111,8 @@ type ChangeRequest struct {
 	Kind ChangeKind
 	// Node is the member that leaves or is removed.
 	Node ring.NodeID
-	// By is the replacement for Node. It is set only for [ChangeReplace].
-	By ring.NodeID
+	// Successor is the replacement for Node. It is set only for [ChangeReplace].
+	Successor ring.NodeID
 	// Force removes the member even if data would be lost. It is never set for [ChangeLeave].
 	Force bool
 }
@@ -144,19 +144,21 @@ type Options struct {
 	// Batches and the following fields, up to and including Backups, are optional. If a field is
 	// nil, the routes that depend on it respond with 503. If Diagnostics is nil, /v1/cluster omits
 	// the members' statuses.
-	Batches     Batches
-	Lists       Lists
-	Census      Census
-	Buckets     Buckets
-	Diagnostics Diagnostics
-	Hints       Hints
-	Convergence Convergence
-	Scrubs      Scrubs
-	Topology    Topology
-	Host        Host
-	Observer    Observer
-	Pace        Pace
-	Backups     *backup.Service
+	Batches       Batches
+	Watcher       *coordinator.Watcher
+	Feeds         Feeds
+	Lists         Lists
+	Census        Census
+	Buckets       Buckets
+	Diagnostics   Diagnostics
+	Hints         Hints
+	Convergence   Convergence
+	Scrubs        Scrubs
+	Topology      Topology
+	Host          Host
+	Observer      Observer
+	TransferLimit TransferLimit
+	Backups       *backup.Service
 	// Guard authenticates and authorizes requests, and provides the TLS certificate. If it is nil,
 	// security is disabled.
 	Guard *auth.Guard
@@ -179,11 +181,12 @@ type Options struct {
 	// fails and every response closes its connection, so that clients move to other nodes. Requests
 	// are still served.
 	Draining func() bool
-	// Awake, if set, is called before an administrative change, to avoid applying a request whose
-	// client timed out while this process was paused (for example, by a VM migration). After a
-	// recent pause, Awake must block long enough for the server to notice a closed connection and
-	// cancel ctx. If Awake returns an error, the change is not made.
-	Awake func(ctx context.Context) (late time.Duration, err error)
+	// WaitAfterPause, if set, is called before an administrative change, to avoid applying a
+	// request whose client timed out while this process was paused (for example, by a VM
+	// migration). After a recent pause, WaitAfterPause must block long enough for the server to
+	// notice a closed connection and cancel ctx. If WaitAfterPause returns an error, the change is
+	// not made.
+	WaitAfterPause func(ctx context.Context) (delay time.Duration, err error)
 
 	// MaxValueBytes is the maximum size of a value. The default is 1 MiB.
 	MaxValueBytes int
@@ -193,6 +196,10 @@ type Options struct {
 	// MaxInflight limits the number of concurrent key requests, including those whose bodies are
 	// still being read. Further requests are rejected with 503. The default is 1024.
 	MaxInflight int
+	// MaxWaiters limits the number of requests that wait for a key to change or follow a change feed.
+	// They do not count towards MaxInflight. Further such requests are rejected with 503. The default
+	// is 1024.
+	MaxWaiters int
 	// MaxInflightBytes limits the total size of the values held by in-flight requests, counting
 	// request bodies and large responses. It must be at least MaxValueBytes. The default is 256 MiB
 	// or MaxValueBytes, whichever is larger.
@@ -245,15 +252,15 @@ func (o Options) withDefaults() (Options, error) {
 			return o, err
 		}
 	}
-	always := func() error { return nil }
+	alwaysOK := func() error { return nil }
 	if o.Ready == nil {
-		o.Ready = always
+		o.Ready = alwaysOK
 	}
 	if o.Live == nil {
-		o.Live = always
+		o.Live = alwaysOK
 	}
-	if o.Awake == nil {
-		o.Awake = func(context.Context) (time.Duration, error) { return 0, nil }
+	if o.WaitAfterPause == nil {
+		o.WaitAfterPause = func(context.Context) (time.Duration, error) { return 0, nil }
 	}
 	if o.Draining == nil {
 		o.Draining = func() bool { return false }
@@ -280,6 +287,7 @@ func (o Options) withDefaults() (Options, error) {
 	setDefault(&o.MaxValueBytes, 1<<20)
 	o.MaxObjectBytes = max(o.MaxObjectBytes, o.MaxValueBytes)
 	setDefault(&o.MaxInflight, 1024)
+	setDefault(&o.MaxWaiters, 1024)
 	setDefault(&o.MaxInflightBytes, max(256<<20, int64(o.MaxValueBytes)))
 	setDefault(&o.MaxConnections, 8192)
 	setDefault(&o.DefaultTimeout, 5*time.Second)

@@ -25,11 +25,14 @@ type params struct {
 	consistency coordinator.Consistency
 	timeout     time.Duration
 	ttl         time.Duration // 0: never expires
+	wait        time.Duration // how long a read waits for a change; 0 if it does not wait
 	// expiresMS is the absolute alternative to ttl, in Unix milliseconds; 0 if it was not given.
 	expiresMS int64
 	// previous is true if the client requested the concurrent values that last-write-wins
 	// resolution discarded, instead of the current value.
 	previous bool
+	// typed is true if a listing or batch returns maps in their typed form.
+	typed bool
 	// hasCounts is true if r, w, pr or pw was specified.
 	hasCounts bool
 }
@@ -69,15 +72,15 @@ type paramScope struct {
 }
 
 var (
-	everyOp  = [numOps]bool{opGet: true, opHead: true, opPut: true, opDelete: true, opAdd: true, opBatch: true}
-	readOps  = [numOps]bool{opGet: true, opHead: true, opDelete: true, opBatch: true}
-	writeOps = [numOps]bool{opPut: true, opDelete: true, opAdd: true, opBatch: true}
+	everyOp  = [numOps]bool{opGet: true, opHead: true, opPut: true, opDelete: true, opAdd: true, opPatch: true, opBatch: true}
+	readOps  = [numOps]bool{opGet: true, opHead: true, opDelete: true, opPatch: true, opBatch: true}
+	writeOps = [numOps]bool{opPut: true, opDelete: true, opAdd: true, opPatch: true, opBatch: true}
 	putOp    = [numOps]bool{opPut: true}
-	ttlOps   = [numOps]bool{opPut: true, opAdd: true}
+	ttlOps   = [numOps]bool{opPut: true, opAdd: true, opPatch: true}
 	getOps   = [numOps]bool{opGet: true, opHead: true}
 	addOp    = [numOps]bool{opAdd: true}
 	// contextOps is the set of batch operations that accept a context.
-	contextOps = [numOps]bool{opGet: true, opPut: true, opDelete: true}
+	contextOps = [numOps]bool{opGet: true, opPut: true, opDelete: true, opPatch: true}
 )
 
 var paramSpecs = []paramSpec{
@@ -91,6 +94,8 @@ var paramSpecs = []paramSpec{
 	{"ttl", ttlOps, setTTL},
 	{"expires_at", putOp, setExpiresAt},
 	{"previous", getOps, setPrevious},
+	{"wait", getOps, setWait},
+	{"typed", [numOps]bool{opBatch: true}, setTyped},
 	{"conflicts", everyOp, setConflicts},
 }
 
@@ -119,12 +124,18 @@ func (scope *paramScope) parse(query string, p *params) *problem {
 			return badParameter(name, fmt.Sprintf("Invalid %s=%q: %s.", name, truncate(value), err))
 		}
 	}
-	if scope.readsFirst && p.consistency.Level == coordinator.LevelAny && p.consistency.R == 0 {
-		// Consistency "any" does not apply to reads, so the read that finds the values to delete
-		// uses one replica.
-		p.consistency.R = 1
+	if scope.readsFirst {
+		p.allowReadBeforeWrite()
 	}
 	return nil
+}
+
+// allowReadBeforeWrite adjusts the consistency of a delete that first reads the values to delete.
+// The level "any" does not apply to reads, so that read uses one replica.
+func (p *params) allowReadBeforeWrite() {
+	if p.consistency.Level == coordinator.LevelAny && p.consistency.R == 0 {
+		p.consistency.R = 1
+	}
 }
 
 // splitPair splits name=value and percent-decodes both parts.
@@ -180,8 +191,15 @@ func (c *paramScope) allowed() string {
 
 // description returns the operation's name for use in messages, such as "a GET".
 func (o op) description() string {
-	if o == opAdd {
+	switch o {
+	case opAdd:
 		return "an increment"
+	case opList:
+		return "a listing"
+	case opDeletePrefix:
+		return "a delete by prefix"
+	case opChanges:
+		return "a change feed"
 	}
 	return "a " + strings.ToUpper(o.String())
 }
@@ -227,6 +245,8 @@ func setPrevious(_ *paramScope, p *params, value string) error {
 	p.previous = value == "true"
 	return nil
 }
+
+func setTyped(_ *paramScope, p *params, value string) error { return setBool(&p.typed, value) }
 
 func setTimeout(c *paramScope, p *params, value string) error {
 	d, err := words.ParseDuration(value)

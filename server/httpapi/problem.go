@@ -54,7 +54,7 @@ type problem struct {
 	// lost and atRisk list the partitions that a rejected membership change would have endangered.
 	lost, atRisk []int
 	// etag and fence are the key's current ETag and fencing token. They are set if a conditional
-	// request failed.
+	// request failed. etag is also set if a read found no value.
 	etag  string
 	fence register.Ballot
 	// audited is true if the rejection has already been written to the audit log.
@@ -91,7 +91,7 @@ func (p *problem) write(w http.ResponseWriter) {
 	case http.StatusServiceUnavailable:
 		h.Set("Retry-After", retryAfterSeconds)
 	case http.StatusTooManyRequests:
-		h.Set("Retry-After", strconv.Itoa(int(auth.RetryLimited.Seconds())))
+		h.Set("Retry-After", strconv.Itoa(int(auth.RateLimitRetryDelay.Seconds())))
 	case http.StatusUnauthorized:
 		// Basic is also accepted, but advertising it would make browsers show their login dialog on
 		// top of the console.

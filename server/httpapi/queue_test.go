@@ -8,6 +8,8 @@ import (
 
 	"starling/coordinator/admit"
 	"starling/internal/waittest"
+	"starling/store/bucket"
+	"starling/store/datatype"
 )
 
 func TestLargeRequestsQueueBeforeTheirBodiesAreRead(t *testing.T) {
@@ -36,4 +38,22 @@ func TestLargeRequestsQueueBeforeTheirBodiesAreRead(t *testing.T) {
 		(<-answers).want(204)
 	}
 	waittest.Eventually(t, "admission is released", func() bool { return queue.Stats().UsedBytes == 0 && f.server.admission.requests.Load() == 0 })
+}
+
+func TestRequestForAMapIsChargedForDecodingIt(t *testing.T) {
+	kv := newHeldKV(1)
+	queue := admit.New(admit.Options{Bytes: 1 << 20, MinWindowBytes: 1, MaxWaiters: 1, MaxWait: time.Minute, TargetLatency: time.Minute})
+	buckets := &fakeBuckets{t: t}
+	f := serve(t, func(o *Options) { o.KV, o.Admission, o.Buckets = kv, queue, buckets })
+	buckets.cluster = f.cluster
+	buckets.declare("b", bucket.Properties{Mode: datatype.Map})
+	doc := `{"a":[` + strings.Repeat("0,", 1000) + `0]}`
+	answers := make(chan *answer)
+	go func() { answers <- f.do("PUT", testKey, doc) }()
+	<-kv.entered
+	if got, want := queue.Stats().UsedBytes, int64(mapExpansion*len(doc)); got != want {
+		t.Errorf("the request is charged %d bytes, want %d", got, want)
+	}
+	close(kv.leave)
+	(<-answers).want(204)
 }

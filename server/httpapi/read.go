@@ -18,6 +18,7 @@ import (
 
 	"starling/client"
 	"starling/coordinator"
+	"starling/store/datatype"
 	"starling/store/datatype/register"
 	"starling/store/object"
 	"starling/store/version"
@@ -36,13 +37,13 @@ func (s *Server) read(q *keyRequest) *problem {
 
 // respondRead writes the response for the result of a read.
 func (s *Server) respondRead(q *keyRequest, res *coordinator.GetResult) *problem {
-	view := s.view(&q.bucketInfo, res.Object)
+	view := s.viewFor(q, res.Object)
 	live := view.Live
 	s.metrics.observeSiblings(len(live))
 	if !s.reserveResponse(q, responseBytes(live)+2*responseBytes(q.previous(view.Previous))) {
 		return s.bytesOverloaded(q)
 	}
-	seen := res.Object.Vector
+	seen := view.Context
 	token := q.seal(seen)
 	h := q.Header()
 	set := headerSetter(make([]string, 0, 8))
@@ -54,9 +55,9 @@ func (s *Server) respondRead(q *keyRequest, res *coordinator.GetResult) *problem
 		return nil
 	}
 	if len(live) == 0 {
-		return keyNotFound()
+		return keyNotFound(view.etag(res.LastWrite))
 	}
-	if q.linearizable() {
+	if q.isLinearizable() {
 		if found := register.BallotsOf(seen).Accepted; !q.condition.Holds(found) {
 			return conditionFailed(&coordinator.ConditionError{Version: found, Fence: res.Fence})
 		}
@@ -66,14 +67,35 @@ func (s *Server) respondRead(q *keyRequest, res *coordinator.GetResult) *problem
 	h["X-Content-Type-Options"] = noSniff
 	h["Content-Security-Policy"] = sandbox
 	if len(live) == 1 {
-		q.respondValue(&set, etagOf(seen, view.dots...), &live[0])
+		q.respondValue(&set, view.etag(res.LastWrite), &live[0])
 		return nil
 	}
-	return q.respondSiblings(&set, token, "W/"+etagOf(seen, view.dots...), live)
+	return q.respondSiblings(&set, token, view.etag(res.LastWrite), live)
 }
 
-func keyNotFound() *problem {
-	return &problem{kind: &kindAbsent, detail: "The key has no value. To write it, you can use the X-Starling-Context of this response."}
+// viewFor returns the values of o in the form that the request accepts.
+func (s *Server) viewFor(q *keyRequest, o object.Object) view {
+	isMap := q.record.Properties.Mode == datatype.Map
+	if isMap {
+		q.Header()["Vary"] = varyAccept
+	}
+	return s.typedView(&q.bucketInfo, o, isMap && acceptsTypedMap(q.r.Header))
+}
+
+// etag returns the ETag of a response with the values of v. lastWrite is from the result of the read.
+func (v *view) etag(lastWrite register.Ballot) string {
+	switch len(v.Live) {
+	case 0:
+		return absentTag(v.Context, lastWrite)
+	case 1:
+		return etagOf(v.Context, v.dots...)
+	default:
+		return "W/" + etagOf(v.Context, v.dots...)
+	}
+}
+
+func keyNotFound(etag string) *problem {
+	return &problem{kind: &kindAbsent, etag: etag, detail: "The key has no value. To write it, you can use the X-Starling-Context of this response."}
 }
 
 // responseBytes estimates the memory used by a response. Multiple values count twice, because they
@@ -190,7 +212,8 @@ func etagOf(seen version.Vector, shown ...version.Dot) string {
 }
 
 // matchesETag reports whether the If-None-Match header is "*" or contains etag. It uses weak
-// comparison (RFC 9110, section 13.1.2).
+// comparison (RFC 9110, section 13.1.2), and ignores a content coding that a proxy has appended to a
+// tag. Such a tag would otherwise never match, so a client's loop would spin instead of waiting.
 func matchesETag(header []string, etag string) bool {
 	etag = strings.TrimPrefix(etag, "W/")
 	for _, line := range header {
@@ -207,7 +230,8 @@ func matchesETag(header []string, etag string) bool {
 			if end < 0 {
 				break
 			}
-			if line[:end+2] == etag {
+			tag := line[:end+2]
+			if tag == etag || strings.HasPrefix(tag, strings.TrimSuffix(etag, `"`)) && suffixedTag.ReplaceAllString(tag, `"$1"`) == etag {
 				return true
 			}
 			line = line[end+2:]
@@ -301,18 +325,18 @@ func mustJSON(v any) []byte {
 }
 
 // previous returns its argument if the request has the parameter previous=true, and nil otherwise.
-func (q *keyRequest) previous(lost []object.Sibling) []object.Sibling {
+func (q *keyRequest) previous(discarded []object.Sibling) []object.Sibling {
 	if !q.params.previous {
 		return nil
 	}
-	return lost
+	return discarded
 }
 
 // respondPrevious responds with the concurrent values that last-write-wins resolution discarded,
 // newest first. The list may be empty.
-func (q *keyRequest) respondPrevious(token string, lost []object.Sibling) {
+func (q *keyRequest) respondPrevious(token string, discarded []object.Sibling) {
 	h := q.Header()
 	h["Cache-Control"] = noCache
 	h["Content-Security-Policy"] = sandbox
-	writeJSON(q, http.StatusOK, client.PreviousDocument{Context: token, Previous: siblingDocs(lost)})
+	writeJSON(q, http.StatusOK, client.PreviousDocument{Context: token, Previous: siblingDocs(discarded)})
 }

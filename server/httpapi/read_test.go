@@ -53,7 +53,10 @@ func TestValueRoundTrip(t *testing.T) {
 	f.now.advance(90 * time.Minute)
 	gone := f.do("GET", testKey, "")
 	gone.wantProblem(404, "key-not-found")
-	gone.wantHeader("X-Starling-Context", a.context()).wantHeader("Etag", "")
+	gone.wantHeader("X-Starling-Context", a.context())
+	if etag := gone.header.Get("Etag"); !strings.HasPrefix(etag, `"absent-`) {
+		t.Errorf("a deleted key has the ETag %s", etag)
+	}
 }
 
 // TestHintedReads: answers from hints are told from those of owners.
@@ -324,13 +327,13 @@ func TestIdempotencyAge(t *testing.T) {
 		"X-Unrelated: 1":        {object.AttemptRetry, 0},
 	} {
 		f.do("PUT", testKey, "v", "Idempotency-Key: "+header, header).want(204)
-		if put := f.kv.lastPut(); put.Run != want.run || put.Age < want.age || put.Age > want.age && want.age == 0 {
-			t.Errorf("%s: run %d of %v", header, put.Run, put.Age)
+		if put := f.kv.lastPut(); put.Kind != want.run || put.Age < want.age || put.Age > want.age && want.age == 0 {
+			t.Errorf("%s: run %d of %v", header, put.Kind, put.Age)
 		}
 	}
 	f.do("PUT", testKey, "v").want(204)
-	if put := f.kv.lastPut(); put.Run != object.AttemptOnly {
-		t.Errorf("without a key: run %d", put.Run)
+	if put := f.kv.lastPut(); put.Kind != object.AttemptOnly {
+		t.Errorf("without a key: run %d", put.Kind)
 	}
 	for _, method := range []string{"PUT", "DELETE"} {
 		f.do(method, testKey, "", "Idempotency-Age: 0").wantProblem(400, "bad-header", "Idempotency-Key", "requires an Idempotency-Key")

@@ -41,13 +41,13 @@ const (
 // Serve serves requests on ln until ctx is done, and then shuts down gracefully:
 //
 //  1. For DrainDelay, it keeps serving, but /readyz fails and every response has "Connection:
-//     close".
+//     close". Change feeds end with an error event, and new ones are rejected.
 //  2. For a short time, responses omit that header. Disconnected clients finish reconnecting, and
 //     no others have a reason to connect. This avoids resetting a connection that is being
 //     established when ln closes.
 //  3. It accepts the connections in ln's backlog and closes ln. Responses have "Connection: close"
 //     again. Connections that are silent for half a second are closed, but a request that has
-//     started to arrive is served.
+//     started to arrive is served. Requests that wait for a change end as if their time were up.
 //  4. After ShutdownGrace, it closes all remaining connections.
 //
 // Serve returns nil after a graceful shutdown, and otherwise the error that stopped it.
@@ -78,7 +78,9 @@ func (s *Server) Serve(ctx context.Context, ln net.Listener) error {
 	go func() { stopped <- s.stopAfter(ctx, serving, srv, limited) }()
 	ln = limited
 	if s.opts.Guard.Certs() != nil {
-		srv.HTTP2 = &http.HTTP2Config{MaxConcurrentStreams: maxStreams, MaxReadFrameSize: 16 << 10}
+		// A stream's write deadline takes effect by sending a frame, so only WriteByteTimeout ends
+		// a response to a client that has stopped reading from its connection.
+		srv.HTTP2 = &http.HTTP2Config{MaxConcurrentStreams: maxStreams, MaxReadFrameSize: 16 << 10, WriteByteTimeout: stallTimeout}
 		secure := newTLSListener(limited)
 		var accepting sync.WaitGroup
 		accepting.Go(secure.run)
@@ -107,6 +109,7 @@ func (s *Server) stopAfter(ctx, serving context.Context, srv *http.Server, limit
 	}
 	s.keepAlive.Store(s.opts.DrainDelay == 0)
 	s.stopping.Store(true)
+	s.endStreams()
 	for _, pause := range []time.Duration{s.opts.DrainDelay, reconnectTime} {
 		select {
 		case <-time.After(pause):
@@ -117,8 +120,10 @@ func (s *Server) stopAfter(ctx, serving context.Context, srv *http.Server, limit
 	}
 	err := limited.closeWithBacklog()
 	s.keepAlive.Store(false)
-	if cut := s.awaitConns(srv); cut != nil {
-		err = cut
+	// Ending the waits any earlier would only make their clients wait at this node again.
+	close(s.endWaits)
+	if closeErr := s.awaitConns(srv); closeErr != nil {
+		err = closeErr
 	}
 	if err != nil {
 		return fmt.Errorf("shut down HTTP server: %w", err)
@@ -144,13 +149,13 @@ func (s *Server) awaitConns(srv *http.Server) error {
 	return nil
 }
 
-// draining reports whether the node is about to stop, so that clients should use other nodes.
-func (s *Server) draining() bool { return s.stopping.Load() || s.opts.Draining() }
+// isDraining reports whether the node is about to stop, so that clients should use other nodes.
+func (s *Server) isDraining() bool { return s.stopping.Load() || s.opts.Draining() }
 
 // maybeCloseConnection sets "Connection: close" if the node is draining or the connection was
 // accepted while the server was already at MaxConnections.
 func (s *Server) maybeCloseConnection(w http.ResponseWriter, r *http.Request) {
-	if s.draining() && !s.keepAlive.Load() || isOverLimit(r) {
+	if s.isDraining() && !s.keepAlive.Load() || isOverLimit(r) {
 		w.Header()["Connection"] = closeConnection
 	}
 }
@@ -287,8 +292,8 @@ func (c *servedConn) Read(b []byte) (int, error) {
 // CloseWrite half-closes the connection. net/http calls it before closing a connection that may
 // have unread data.
 func (c *servedConn) CloseWrite() error {
-	if half, ok := c.Conn.(interface{ CloseWrite() error }); ok {
-		return half.CloseWrite()
+	if halfCloser, ok := c.Conn.(interface{ CloseWrite() error }); ok {
+		return halfCloser.CloseWrite()
 	}
 	return errors.ErrUnsupported
 }
@@ -296,22 +301,22 @@ func (c *servedConn) CloseWrite() error {
 // isQuiet reports whether the connection has been idle for at least quietTime. It detects activity
 // by comparing with the previous call, so it must be called periodically.
 func (c *servedConn) isQuiet(now time.Time) bool {
-	if moves := c.activity.Load(); moves != c.lastActivity || c.lastActivityTime.IsZero() {
-		c.lastActivity, c.lastActivityTime = moves, now
+	if activity := c.activity.Load(); activity != c.lastActivity || c.lastActivityTime.IsZero() {
+		c.lastActivity, c.lastActivityTime = activity, now
 		return false
 	}
 	return c.requestStart.Load() == 0 && now.Sub(c.lastActivityTime) >= quietTime && !hasInput(c.Conn)
 }
 
-// evictable reports whether an idle connection may be closed to make room for a new one. This is
+// isEvictable reports whether an idle connection may be closed to make room for a new one. This is
 // the case if no request has started to arrive, or if its header is still incomplete after
 // slowHeader.
-func (c *servedConn) evictable(now time.Time) bool {
-	begun := c.requestStart.Load()
-	if begun == 0 {
+func (c *servedConn) isEvictable(now time.Time) bool {
+	began := c.requestStart.Load()
+	if began == 0 {
 		return !hasInput(c.Conn)
 	}
-	return now.Sub(time.Unix(0, begun)) >= slowHeader
+	return now.Sub(time.Unix(0, began)) >= slowHeader
 }
 
 // openConns tracks a server's open connections.
@@ -350,7 +355,7 @@ func (o *openConns) longestIdle(now time.Time) *servedConn {
 		if c.overLimit {
 			continue // Closing this connection would not free a slot.
 		}
-		if c.evictable(now) {
+		if c.isEvictable(now) {
 			return c
 		}
 		scanned++

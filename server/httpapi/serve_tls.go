@@ -178,7 +178,7 @@ func unwrapConn(conn net.Conn) *servedConn {
 	if secure, ok := conn.(interface{ NetConn() net.Conn }); ok {
 		conn = secure.NetConn()
 	}
-	if sniffed, ok := conn.(*certs.Sniffed); ok {
+	if sniffed, ok := conn.(*certs.SniffedConn); ok {
 		conn = sniffed.Conn
 	}
 	return conn.(*servedConn)

@@ -1,6 +1,7 @@
 package httpapi
 
 import (
+	"context"
 	"fmt"
 	"net/http"
 	"runtime/debug"
@@ -11,6 +12,7 @@ import (
 
 	"github.com/go-chi/chi/v5"
 
+	"starling/internal/memory"
 	"starling/internal/workers"
 	"starling/server/console"
 	"starling/server/health/traffic"
@@ -31,8 +33,15 @@ type Server struct {
 	open           openConns
 	anonymousBytes atomic.Int64 // see limitAnonymous
 	counts         atomic.Int32 // number of key counts in progress
+	waiters        atomic.Int64 // number of requests that count towards MaxWaiters
 	stopping       atomic.Bool  // set once Serve's context is done
 	keepAlive      atomic.Bool  // omit "Connection: close" even though the node is stopping
+	// endWaits is closed when the server has closed its listener. It ends all waiting requests.
+	endWaits  chan struct{}
+	collector memory.IdleCollector // see manyWaiters
+	// streams is canceled by endStreams when the server starts to stop. It ends all change feeds.
+	streams    context.Context
+	endStreams context.CancelFunc
 }
 
 // New creates a server and registers its metrics.
@@ -41,7 +50,8 @@ func New(o Options) (*Server, error) {
 	if err != nil {
 		return nil, err
 	}
-	s := &Server{opts: o, router: chi.NewRouter(), fanOuts: make(chan struct{}, maxFanOuts), listings: make(chan struct{}, maxListings)}
+	s := &Server{opts: o, router: chi.NewRouter(), fanOuts: make(chan struct{}, maxFanOuts), listings: make(chan struct{}, maxListings), endWaits: make(chan struct{})}
+	s.streams, s.endStreams = context.WithCancel(context.Background())
 	s.admission.maxRequests, s.admission.maxBytes = int64(o.MaxInflight), o.MaxInflightBytes
 	s.metrics, err = newMetrics(o.Metrics, s)
 	if err != nil {
@@ -60,13 +70,17 @@ func (s *Server) routes() {
 	s.router.Method(http.MethodHead, keyRoute, s.keyHandler(opHead))
 	s.router.Method(http.MethodPut, keyRoute, s.keyHandler(opPut))
 	s.router.Method(http.MethodDelete, keyRoute, s.keyHandler(opDelete))
+	s.router.Method(http.MethodPatch, keyRoute, s.valueHandler(opPatch, s.admitPatch, s.patch))
 	s.router.Method(http.MethodPost, keyRoute, s.addHandler())
 	s.router.Method(http.MethodGet, listRoute, http.HandlerFunc(s.listKeys))
+	s.router.Method(http.MethodDelete, listRoute, http.HandlerFunc(s.deleteKeys))
 	s.router.Method(http.MethodPost, "/v1/buckets/{bucket}/batch", s.valueHandler(opBatch, s.admitBatch, s.batch))
+	s.router.Get(changesRoute, s.followChanges)
+	s.router.Post(changesRoute, s.followChanges)
 	s.get("/v1/buckets", s.admin(forUsers, s.getBuckets, "count", "after"))
 	s.get(bucketRoute, s.admin(forUsers, s.getBucket))
 	s.router.Put(bucketRoute, s.admin(forAdmins, s.putBucket, "confirm"))
-	s.router.Delete(bucketRoute, s.admin(forAdmins, confirmed("bucket", s.dropBucket), "confirm"))
+	s.router.Delete(bucketRoute, s.admin(forAdmins, requireConfirm("bucket", s.dropBucket), "confirm"))
 	s.get("/v1/ring", s.admin(forUsers, s.getRing))
 	s.get("/v1/ring/{bucket}/*", s.admin(forUsers, s.getKeyRing))
 	s.get("/v1/explain/{bucket}/*", s.admin(forUsers, s.getExplanation))
@@ -80,9 +94,9 @@ func (s *Server) routes() {
 	s.router.Post("/v1/cluster/accept-loss", s.admin(forAdmins, s.acceptLoss))
 	s.get("/v1/node", s.admin(forOperators, s.getHost))
 	s.get("/v1/node/peers", s.admin(forOperators, s.getReach))
-	s.get(paceRoute, s.admin(forOperators, s.getPace))
-	s.router.Put(paceRoute, s.admin(forOperators, s.putPace))
-	s.router.Delete(paceRoute, s.admin(forOperators, s.deletePace))
+	s.get(transferLimitRoute, s.admin(forOperators, s.getTransferLimit))
+	s.router.Put(transferLimitRoute, s.admin(forOperators, s.putTransferLimit))
+	s.router.Delete(transferLimitRoute, s.admin(forOperators, s.deleteTransferLimit))
 	s.get("/v1/hints", s.admin(forOperators, s.getHints))
 	s.router.Post("/v1/hints/replay", s.admin(forOperators, s.replayHints, "target"))
 	s.get("/v1/convergence", s.admin(forOperators, s.getConvergence, "pairs", "stale"))
@@ -127,18 +141,18 @@ type adminHandler func(w http.ResponseWriter, r *http.Request) *problem
 
 // admin returns the handler for an admin route. The route accepts only the query parameters in
 // params, each at most once.
-func (s *Server) admin(who accessRule, h adminHandler, params ...string) http.HandlerFunc {
-	return s.wrapAdmin(who, h, func(query string) *problem { return checkParams(query, params, false) })
+func (s *Server) admin(rule accessRule, h adminHandler, params ...string) http.HandlerFunc {
+	return s.wrapAdmin(rule, h, func(query string) *problem { return checkParams(query, params, false) })
 }
 
 // adminRepeated is like admin, but allows parameters to be repeated.
-func (s *Server) adminRepeated(who accessRule, h adminHandler, params ...string) http.HandlerFunc {
-	return s.wrapAdmin(who, h, func(query string) *problem { return checkParams(query, params, true) })
+func (s *Server) adminRepeated(rule accessRule, h adminHandler, params ...string) http.HandlerFunc {
+	return s.wrapAdmin(rule, h, func(query string) *problem { return checkParams(query, params, true) })
 }
 
 // wrapAdmin wraps h with the steps that all admin routes share: authorization, query validation,
 // audit logging, error responses, panic recovery and metrics.
-func (s *Server) wrapAdmin(who accessRule, h adminHandler, check func(query string) *problem) http.HandlerFunc {
+func (s *Server) wrapAdmin(rule accessRule, h adminHandler, check func(query string) *problem) http.HandlerFunc {
 	return func(w http.ResponseWriter, r *http.Request) {
 		start := time.Now()
 		rec := &recorder{ResponseWriter: w}
@@ -151,8 +165,8 @@ func (s *Server) wrapAdmin(who accessRule, h adminHandler, check func(query stri
 		}()
 		s.maybeCloseConnection(w, r)
 		r = withAdminRequest(r)
-		p := s.authorize(w, r, who)
-		if who.public || p != nil {
+		p := s.authorize(w, r, rule)
+		if rule.public || p != nil {
 			s.limitAnonymous(rec, r)
 		}
 		if p == nil {
@@ -161,7 +175,7 @@ func (s *Server) wrapAdmin(who accessRule, h adminHandler, check func(query stri
 		if p == nil {
 			p = h(rec, r)
 		}
-		if !who.public {
+		if !rule.public {
 			s.audit(r, p)
 		}
 		if p != nil {
@@ -268,10 +282,10 @@ func (s *Server) allowedMethods(r *http.Request) (methods []string) {
 	if r.URL.RawPath != "" {
 		path = r.URL.RawPath
 	}
-	whole := r.Method == http.MethodOptions && path == "*"
-	for _, m := range []string{http.MethodDelete, http.MethodGet, http.MethodHead, http.MethodPost, http.MethodPut} {
+	serverWide := r.Method == http.MethodOptions && path == "*"
+	for _, m := range []string{http.MethodDelete, http.MethodGet, http.MethodHead, http.MethodPatch, http.MethodPost, http.MethodPut} {
 		route := chi.NewRouteContext()
-		if whole || s.router.Match(route, m, path) && (m != http.MethodPost || route.RoutePattern() != keyRoute || isAdd(path)) {
+		if serverWide || s.router.Match(route, m, path) && (m != http.MethodPost || route.RoutePattern() != keyRoute || isAdd(path)) {
 			methods = append(methods, m)
 		}
 	}

@@ -4,6 +4,7 @@ import (
 	"strings"
 	"sync"
 
+	"starling/store/datatype"
 	"starling/store/version"
 )
 
@@ -31,7 +32,7 @@ func takeSealer(secret []byte) *sealer {
 // the token refers to no longer exist.
 func (q *keyRequest) openToken(key, token string) (version.Vector, error) {
 	stored := q.bucket
-	if incarnation, sealed, later := strings.Cut(token, incarnationMark); later {
+	if incarnation, sealed, hasIncarnation := strings.Cut(token, incarnationMark); hasIncarnation {
 		stored, token = q.bucket+incarnationMark+incarnation, sealed
 	}
 	s := takeSealer(q.cluster.Settings.Secret[:])
@@ -39,6 +40,9 @@ func (q *keyRequest) openToken(key, token string) (version.Vector, error) {
 	c, err := s.Open(stored, key, token)
 	if err != nil || stored != q.stored {
 		return nil, err
+	}
+	if q.record.Properties.Mode != datatype.Map { // The bucket may have had that mode when the token was issued.
+		c = c.WithDigests(nil)
 	}
 	return c, nil
 }
@@ -54,7 +58,7 @@ func sealToken(secret []byte, stored, key string, c version.Vector) string {
 	s := takeSealer(secret)
 	defer sealers.Put(s)
 	token := s.Seal(stored, key, c)
-	if _, incarnation, later := strings.Cut(stored, incarnationMark); later {
+	if _, incarnation, hasIncarnation := strings.Cut(stored, incarnationMark); hasIncarnation {
 		return incarnation + incarnationMark + token
 	}
 	return token

@@ -6,7 +6,7 @@ import (
 	"starling/store/version"
 )
 
-func TestASealerIsNotReusedForAnotherSecret(t *testing.T) {
+func TestSealerIsNotReusedForAnotherSecret(t *testing.T) {
 	for _, secret := range []string{"a", "a", "b", "a", "b"} {
 		token := sealToken([]byte(secret), "b", "k", nil)
 		if _, err := version.NewSealer([]byte(secret)).Open("b", "k", token); err != nil {

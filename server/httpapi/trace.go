@@ -80,7 +80,7 @@ func (s *Server) traceNextRequest(w http.ResponseWriter, r *http.Request) *probl
 	if query.Has("op") && !slices.Contains(traced, op) {
 		return badParameter("op", fmt.Sprintf("Invalid op=%q: must be one of %s.", truncate(op), strings.Join(traced, ", ")))
 	}
-	s.opts.Tracer.Catch(name, op)
+	s.opts.Tracer.Capture(name, op)
 	w.WriteHeader(http.StatusNoContent)
 	return nil
 }
@@ -97,7 +97,7 @@ func (s *Server) getTrace(w http.ResponseWriter, r *http.Request) *problem {
 	defer done()
 	t, ok := s.opts.Tracer.Gather(r.Context(), name)
 	if !ok {
-		return &problem{kind: &kindNoRoute, detail: fmt.Sprintf("This node has no trace %q. It keeps the last %d traces, and waits up to %.0f s for a request to trace. PUT this path to trace the next request, or send a request with the %s header.", name, trace.MaxKept, trace.CatchFor.Seconds(), hTrace)}
+		return &problem{kind: &kindNoRoute, detail: fmt.Sprintf("This node has no trace %q. It keeps the last %d traces, and waits up to %.0f s for a request to trace. PUT this path to trace the next request, or send a request with the %s header.", name, trace.MaxKept, trace.CaptureTimeout.Seconds(), hTrace)}
 	}
 	grants, err := s.opts.Guard.Grants(&adminRequestOf(r).Caller)
 	if err != nil {
@@ -105,7 +105,7 @@ func (s *Server) getTrace(w http.ResponseWriter, r *http.Request) *problem {
 	}
 	doc := traceDocument(t)
 	for _, span := range doc.Spans {
-		if !grants.AllowAny(span.Attributes["bucket"]) {
+		if !grants.AllowsAny(span.Attributes["bucket"]) {
 			delete(span.Attributes, "bucket")
 		}
 	}

@@ -35,16 +35,16 @@ func (s *Server) accessRoutes() {
 	s.router.Delete("/v1/session", s.admin(forAuthenticatedUsers, s.signOut))
 	s.get("/v1/users", s.admin(forAuthenticatedAdmins, s.getUsers))
 	s.router.Put("/v1/users/{user}", s.admin(forAuthenticatedAdmins, s.createUser))
-	s.router.Delete("/v1/users/{user}", s.admin(forAuthenticatedAdmins, confirmed("user", s.removeUser), "confirm"))
+	s.router.Delete("/v1/users/{user}", s.admin(forAuthenticatedAdmins, requireConfirm("user", s.removeUser), "confirm"))
 	s.router.Put("/v1/users/{user}/password", s.admin(forAuthenticatedUsers, s.setPassword))
-	s.router.Delete("/v1/users/{user}/password", s.admin(forAuthenticatedAdmins, confirmed("user", s.removePassword), "confirm"))
+	s.router.Delete("/v1/users/{user}/password", s.admin(forAuthenticatedAdmins, requireConfirm("user", s.removePassword), "confirm"))
 	s.router.Post("/v1/users/{user}/grant", s.admin(forAuthenticatedAdmins, s.changeGrants((*registry.Change).Grant)))
 	s.router.Post("/v1/users/{user}/revoke", s.admin(forAuthenticatedAdmins, s.changeGrants((*registry.Change).Revoke)))
 	s.get("/v1/tokens", s.admin(forAuthenticatedAdmins, s.getTokens))
 	s.router.Post("/v1/tokens", s.admin(forAuthenticatedAdmins, s.createToken))
-	s.router.Delete("/v1/tokens/{id}", s.admin(forAuthenticatedAdmins, confirmed("id", s.revokeToken), "confirm"))
+	s.router.Delete("/v1/tokens/{id}", s.admin(forAuthenticatedAdmins, requireConfirm("id", s.revokeToken), "confirm"))
 	s.get("/v1/revocations", s.admin(forAuthenticatedAdmins, s.getRevocations))
-	s.router.Put("/v1/revocations/{fingerprint}", s.admin(forAuthenticatedAdmins, confirmed("fingerprint", s.revokeCertificate), "confirm"))
+	s.router.Put("/v1/revocations/{fingerprint}", s.admin(forAuthenticatedAdmins, requireConfirm("fingerprint", s.revokeCertificate), "confirm"))
 	s.get("/v1/cluster/keys", s.admin(forOperators, s.getKeyring))
 	s.router.Post("/v1/cluster/keys", s.admin(forAuthenticatedAdmins, s.rotateKeyring))
 }
@@ -82,11 +82,11 @@ func (s *Server) changeResult(pending []ring.NodeID, err error) (client.Propagat
 // revoke applies edit to the access registry and responds with the members that have not confirmed
 // it yet.
 func (s *Server) revoke(w http.ResponseWriter, r *http.Request, edit func(*registry.Change)) *problem {
-	spread, p := s.changeResult(s.opts.Guard.Change(r.Context(), edit))
+	propagation, p := s.changeResult(s.opts.Guard.Change(r.Context(), edit))
 	if p != nil {
 		return p
 	}
-	return respondNoStore(w, spread)
+	return respondNoStore(w, propagation)
 }
 
 func (s *Server) getSession(w http.ResponseWriter, r *http.Request) *problem {
@@ -115,12 +115,12 @@ func (s *Server) signIn(w http.ResponseWriter, r *http.Request) *problem {
 func (s *Server) signOut(w http.ResponseWriter, r *http.Request) *problem {
 	v := adminRequestOf(r)
 	v.subject = "signed out"
-	spread, p := s.changeResult(s.opts.Guard.SignOut(r.Context(), &v.Caller))
+	propagation, p := s.changeResult(s.opts.Guard.SignOut(r.Context(), &v.Caller))
 	if p != nil {
 		return p
 	}
 	setSession(w, "", -time.Second)
-	return respondNoStore(w, spread)
+	return respondNoStore(w, propagation)
 }
 
 // setSession sets the session cookie. A negative lifetime deletes the cookie.
@@ -146,12 +146,12 @@ func (s *Server) getUsers(w http.ResponseWriter, _ *http.Request) *problem {
 // changeUser applies edit to the user named in the path and responds with the updated user.
 func (s *Server) changeUser(w http.ResponseWriter, r *http.Request, edit func(c *registry.Change, user string)) *problem {
 	name := pathParam(r, "user")
-	spread, p := s.changeResult(s.opts.Guard.Change(r.Context(), func(c *registry.Change) { edit(c, name) }))
+	propagation, p := s.changeResult(s.opts.Guard.Change(r.Context(), func(c *registry.Change) { edit(c, name) }))
 	if p != nil {
 		return p
 	}
 	doc := userDocument(s.opts.Guard.Registry(), name)
-	doc.Propagation = spread
+	doc.Propagation = propagation
 	return respondNoStore(w, doc)
 }
 
@@ -253,12 +253,12 @@ func (s *Server) createToken(w http.ResponseWriter, r *http.Request) *problem {
 	}
 	secret, token := auth.NewSecret(time.Duration(seconds.value) * time.Second)
 	adminRequestOf(r).subject = fmt.Sprintf("token %s for %s", token.ID, user)
-	spread, p := s.changeResult(s.opts.Guard.Change(r.Context(), func(c *registry.Change) { c.AddToken(user, token, note) }))
+	propagation, p := s.changeResult(s.opts.Guard.Change(r.Context(), func(c *registry.Change) { c.AddToken(user, token, note) }))
 	if p != nil {
 		return p
 	}
 	doc := tokenDocument(s.opts.Guard.Registry().Get(registry.Key{Kind: registry.Token, Name: token.ID}))
-	doc.Secret, doc.Propagation = secret, spread
+	doc.Secret, doc.Propagation = secret, propagation
 	return respondNoStore(w, doc)
 }
 
@@ -287,8 +287,8 @@ func (s *Server) revokeCertificate(w http.ResponseWriter, r *http.Request) *prob
 	return s.revoke(w, r, func(c *registry.Change) { c.RevokeCertificate(fingerprint) })
 }
 
-func (s *Server) keyring(spread client.Propagation) client.Keyring {
-	doc := client.Keyring{Keys: []client.GossipKey{}, Propagation: spread}
+func (s *Server) keyring(propagation client.Propagation) client.Keyring {
+	doc := client.Keyring{Keys: []client.GossipKey{}, Propagation: propagation}
 	for i, key := range s.opts.Guard.Registry().GossipKeys() {
 		doc.Keys = append(doc.Keys, client.GossipKey{ID: key.Name, Created: timeOf(key.SetMS), Primary: i == 0})
 	}
@@ -303,10 +303,10 @@ func (s *Server) getKeyring(w http.ResponseWriter, _ *http.Request) *problem {
 }
 
 func (s *Server) rotateKeyring(w http.ResponseWriter, r *http.Request) *problem {
-	spread, p := s.changeResult(s.opts.Guard.RotateGossipKey(r.Context()))
+	propagation, p := s.changeResult(s.opts.Guard.RotateGossipKey(r.Context()))
 	if p != nil {
 		return p
 	}
 	s.recordAction(r, "rotated the gossip key")
-	return respondNoStore(w, s.keyring(spread))
+	return respondNoStore(w, s.keyring(propagation))
 }

@@ -43,7 +43,7 @@ func (s *Server) write(q *keyRequest) *problem {
 	// At most one of ttl and expiresMS is set. Combine them into one value for the operation ID: a
 	// TTL is positive and an absolute expiry time is negative.
 	expiry := q.params.ttl - time.Duration(q.params.expiresMS)
-	sib.Op = operationID(idempotency, q.bucket, q.key, q.context, &sib, expiry)
+	sib.Op = q.writeID(idempotency, operationID(idempotency, q.bucket, q.key, q.context, &sib, expiry))
 	res, p := await(s, q, func(ctx context.Context) (coordinator.PutResult, error) {
 		return s.put(ctx, q, sib)
 	})
@@ -62,11 +62,11 @@ func (s *Server) put(ctx context.Context, q *keyRequest, sib object.Sibling) (co
 		}
 	}
 	condition := q.condition
-	if !condition.Given() {
+	if !condition.IsSet() {
 		condition = q.contextCondition(q.context, q.hasContext)
 	}
 	m := datatype.Mutation{
-		Attempt: datatype.Attempt{ID: conditionalOpID(condition, sib.Op), Run: sib.Attempt, Age: q.age},
+		Attempt: datatype.Attempt{ID: conditionalOpID(condition, sib.Op), Kind: sib.Attempt, Age: q.age},
 		Context: q.context, Scope: scopeOf(q.op, q.hasContext),
 	}
 	if q.op == opAdd {
@@ -128,14 +128,14 @@ func (s *Server) readBody(q *keyRequest, limit int) ([]byte, *problem) {
 		b.reserve = func(n int) bool { return s.reserve(q, int64(n)) }
 	}
 	value, err := q.receive(&b)
-	var over *http.MaxBytesError
+	var sizeErr *http.MaxBytesError
 	switch {
 	case err == nil:
 		q.bodyRead = true
 		return value, nil
-	case errors.As(err, &over):
+	case errors.As(err, &sizeErr):
 		return nil, tooLarge(limit)
-	case errors.Is(err, errNoRoom):
+	case errors.Is(err, errInflightLimit):
 		return nil, s.bytesOverloaded(q)
 	default:
 		return nil, &problem{kind: &kindBody, detail: fmt.Sprintf("The request body was cut off or timed out after %s. Nothing was written.", words.Count(len(value), "byte"))}
@@ -153,8 +153,9 @@ const (
 	firstUnknownBytes = 4 << 10
 )
 
-// errNoRoom is returned when a body of unknown length exceeds the available MaxInflightBytes.
-var errNoRoom = errors.New("in-flight byte limit reached while reading the body")
+// errInflightLimit is returned when a body of unknown length exceeds the available
+// MaxInflightBytes.
+var errInflightLimit = errors.New("in-flight byte limit reached while reading the body")
 
 // bodyReader reads a complete request body into memory.
 type bodyReader struct {
@@ -167,7 +168,7 @@ type bodyReader struct {
 	// be allocated in full.
 	admitted bool
 	// reserve, if set, is called before the buffer grows by n bytes. If it returns false, reading
-	// fails with errNoRoom.
+	// fails with errInflightLimit.
 	reserve func(n int) bool
 }
 
@@ -184,7 +185,7 @@ func (b *bodyReader) read() ([]byte, error) {
 			if b.exact && len(value) == b.size {
 				return value, nil
 			}
-			if value, err = b.extend(value, nextCapacity(cap(value), b.size)); err != nil {
+			if value, err = b.extend(value, b.nextCapacity(cap(value))); err != nil {
 				break
 			}
 		}
@@ -201,33 +202,37 @@ func (b *bodyReader) read() ([]byte, error) {
 	return value, err
 }
 
-// extend grows value to the given capacity. It returns errNoRoom if the additional bytes cannot be
-// reserved.
+// extend grows value to the given capacity. It returns errInflightLimit if the additional bytes
+// cannot be reserved.
 func (b *bodyReader) extend(value []byte, capacity int) ([]byte, error) {
 	if b.reserve != nil && !b.reserve(capacity-cap(value)) {
-		return value, errNoRoom
+		return value, errInflightLimit
 	}
 	return append(make([]byte, 0, capacity), value...), nil
 }
 
-// nextCapacity doubles capacity, up to size. Once the buffer has reached size, it adds one byte, so
-// that the next read can detect the end of the body.
-func nextCapacity(capacity, size int) int {
-	if capacity >= size {
+// nextCapacity returns the size to which a full buffer grows. If the length is known, an eighth of the
+// body is enough to allocate all of it, which saves copying a large value several times. A buffer that has
+// reached b.size grows by one byte, so that the next read can detect the end of the body.
+func (b *bodyReader) nextCapacity(capacity int) int {
+	switch {
+	case capacity >= b.size:
 		return capacity + 1
+	case b.exact && 8*capacity >= b.size:
+		return b.size
 	}
-	return max(1, min(2*capacity, size))
+	return max(1, min(2*capacity, b.size))
 }
 
 // respondWrite responds with 204, or with 200 and a receipt if the client requested one.
 func (q *keyRequest) respondWrite(res *coordinator.PutResult) {
 	token := q.seal(res.Context)
-	coordinatedBy := nodeName(q.cluster, res.Coordinator)
+	coordinatorName := nodeName(q.cluster, res.Coordinator)
 	h := q.Header()
 	set := headerSetter(make([]string, 0, 6))
 	set.add(h, hContext, token)
 	set.add(h, hReplicas, replicaCounts(res.Acked, res.Hinted, res.Required))
-	set.add(h, hCoordinator, coordinatedBy)
+	set.add(h, hCoordinator, coordinatorName)
 	h["Cache-Control"] = noStore
 	if q.op == opPut && q.storesValuesVerbatim() {
 		set.add(h, "Etag", etagOf(res.Context, res.Dot))
@@ -237,7 +242,7 @@ func (q *keyRequest) respondWrite(res *coordinator.PutResult) {
 		q.WriteHeader(http.StatusNoContent)
 		return
 	}
-	body := q.receipt(res, token, coordinatedBy)
+	body := q.receipt(res, token, coordinatorName)
 	h["Content-Type"] = jsonType
 	h.Set("Preference-Applied", "return=representation")
 	set.add(h, "Content-Length", strconv.Itoa(len(body)))
@@ -245,10 +250,10 @@ func (q *keyRequest) respondWrite(res *coordinator.PutResult) {
 	_, _ = q.Write(body)
 }
 
-func (q *keyRequest) receipt(res *coordinator.PutResult, token, coordinatedBy string) []byte {
+func (q *keyRequest) receipt(res *coordinator.PutResult, token, coordinatorName string) []byte {
 	doc := client.Receipt{
 		KeyName: keyName(q.bucket, q.key), Dot: dotText(res.Dot), Context: token, Modified: timeOf(res.ModifiedMS),
-		Acked: res.Acked, Hinted: res.Hinted, Required: res.Required, Coordinator: coordinatedBy,
+		Acked: res.Acked, Hinted: res.Hinted, Required: res.Required, Coordinator: coordinatorName,
 		Replicas: make([]client.ReplicaReceipt, len(res.Replicas)),
 	}
 	for i, r := range res.Replicas {
@@ -280,13 +285,13 @@ const (
 // addHandler returns the handler for POST requests to a key. It serves counter increments, whose
 // path ends in "/add", and rejects all other requests.
 func (s *Server) addHandler() http.HandlerFunc {
-	add, refuse := s.valueHandler(opAdd, s.admitAdd, s.add), s.admin(forAnyone, s.unrouted)
+	add, reject := s.valueHandler(opAdd, s.admitAdd, s.add), s.admin(forAnyone, s.unrouted)
 	return func(w http.ResponseWriter, r *http.Request) {
 		if isAdd(rawPath(r.URL)) {
 			add(w, r)
 			return
 		}
-		refuse(w, r)
+		reject(w, r)
 	}
 }
 
@@ -322,15 +327,24 @@ func (s *Server) admitAdd(q *keyRequest) *problem {
 
 // checkCounterMode rejects an increment unless the bucket has conflicts=counter.
 func (b *bucketInfo) checkCounterMode() *problem {
+	return b.requireMode(datatype.Counter, "Increments", "added")
+}
+
+// requireMode rejects a request unless the bucket has the mode want. requests names the kind of
+// request, and done is the participle for what it would have done.
+func (b *bucketInfo) requireMode(want datatype.Mode, requests, done string) *problem {
 	m := b.record.Properties.Mode
-	if m == datatype.Counter {
+	if m == want {
 		return nil
 	}
-	advice := fmt.Sprintf(`is not declared. Declare it with "starling bucket create %[1]s --conflicts counter", or PUT {"conflicts":"counter"} to /v1/buckets/%[1]s`, b.record.Name)
-	if b.record.Declared {
+	advice := fmt.Sprintf(`is not declared. Declare it with "starling bucket create %[1]s --conflicts %[2]s", or PUT {"conflicts":"%[2]s"} to /v1/buckets/%[1]s`, b.record.Name, want)
+	switch {
+	case m == datatype.Map && want == datatype.Counter:
+		advice = `has conflicts=map. To add to a field of a map, use "starling patch BUCKET KEY increment /FIELD 1", or PATCH the key with [{"op":"increment","path":"/FIELD","delta":1}]`
+	case b.record.Declared:
 		advice = fmt.Sprintf("has conflicts=%s. Use another bucket, or drop this one (which deletes all its keys) and declare it again", m)
 	}
-	return &problem{kind: &kindInvalidValue, detail: "Increments require a bucket with conflicts=counter, but this bucket " + advice + ". Nothing was added."}
+	return &problem{kind: &kindInvalidValue, detail: fmt.Sprintf("%s require a bucket with conflicts=%s, but this bucket %s. Nothing was %s.", requests, want, advice, done)}
 }
 
 // add handles an increment.
@@ -371,9 +385,9 @@ func addID(idempotencyKey, bucket, key string, delta int64, ttl time.Duration) o
 // readDelta reads the body of an increment.
 func (q *keyRequest) readDelta() (int64, *problem) {
 	body, err := io.ReadAll(http.MaxBytesReader(q.ResponseWriter, q.r.Body, maxAddBytes))
-	var over *http.MaxBytesError
+	var sizeErr *http.MaxBytesError
 	switch {
-	case errors.As(err, &over):
+	case errors.As(err, &sizeErr):
 		return 0, badAdd(fmt.Sprintf("This body exceeds the limit of %d bytes.", maxAddBytes))
 	case err != nil:
 		return 0, badAdd(fmt.Sprintf("This body was cut off or timed out after %s.", words.Count(len(body), "byte")))
@@ -411,15 +425,15 @@ func parseDelta(body []byte) (delta int64, ok bool) {
 }
 
 func (q *keyRequest) respondAdd(res *coordinator.PutResult) {
-	coordinatedBy := nodeName(q.cluster, res.Coordinator)
+	coordinatorName := nodeName(q.cluster, res.Coordinator)
 	h := q.Header()
 	set := headerSetter(make([]string, 0, 3))
 	set.add(h, hContext, q.seal(res.Context))
 	set.add(h, hReplicas, replicaCounts(res.Acked, res.Hinted, res.Required))
-	set.add(h, hCoordinator, coordinatedBy)
+	set.add(h, hCoordinator, coordinatorName)
 	h["Cache-Control"] = noStore
 	writeJSON(q, http.StatusOK, client.CountDocument{
 		KeyName: keyName(q.bucket, q.key), Value: res.Count, Dot: dotText(res.Dot),
-		Acked: res.Acked, Hinted: res.Hinted, Required: res.Required, Coordinator: coordinatedBy,
+		Acked: res.Acked, Hinted: res.Hinted, Required: res.Required, Coordinator: coordinatorName,
 	})
 }

@@ -73,7 +73,7 @@ func authCommand(c *conn, args [][]byte) error {
 	if len(args) == 2 {
 		user = args[0]
 	}
-	return c.okUnless(c.signIn(user, args[len(args)-1]))
+	return c.replyOK(c.signIn(user, args[len(args)-1]))
 }
 
 // signIn authenticates the connection with a password, or with a token and any user name. The
@@ -124,7 +124,7 @@ func (c *conn) isUnauthenticated() bool { return c.untrack != nil }
 // authorize rejects the current command unless the caller has all the rights that the command table
 // declares for it.
 func (c *conn) authorize(args [][]byte) error {
-	needs, selected := c.cmd.rightsFor(args), c.layouts[c.selected]
+	needed, selected := c.cmd.rightsFor(args), c.layouts[c.selected]
 	switch c.cmd.scope {
 	case listedKeys:
 		_, err := c.listableBuckets("")
@@ -133,7 +133,7 @@ func (c *conn) authorize(args [][]byte) error {
 		from, to := c.databases()
 		for _, l := range c.layouts[from:to] {
 			for _, bucket := range l.buckets {
-				if err := c.require(needs, bucket, ""); err != nil { // Only a grant on the whole bucket covers the empty key.
+				if err := c.require(needed, bucket, ""); err != nil { // Only a grant on the whole bucket covers the empty key.
 					return err
 				}
 			}
@@ -141,7 +141,7 @@ func (c *conn) authorize(args [][]byte) error {
 	}
 	for arg := range c.cmd.keys(args) {
 		key := string(arg)
-		if err := c.require(needs, selected.bucketOf(key), key); err != nil {
+		if err := c.require(needed, selected.bucketOf(key), key); err != nil {
 			return err
 		}
 	}
@@ -160,9 +160,9 @@ func (cmd *command) rightsFor(args [][]byte) rights {
 // rightByBit maps each bit position of [rights] to the corresponding right.
 var rightByBit = [...]client.Right{client.RightRead, client.RightWrite, client.RightDelete, client.RightList}
 
-func (c *conn) require(needs rights, bucket, key string) error {
+func (c *conn) require(needed rights, bucket, key string) error {
 	for bit, right := range rightByBit {
-		if needs&(1<<bit) == 0 {
+		if needed&(1<<bit) == 0 {
 			continue
 		}
 		if err := c.opts.Guard.Check(&c.caller, right, bucket, key); err != nil {
@@ -175,7 +175,7 @@ func (c *conn) require(needs rights, bucket, key string) error {
 // requireAny rejects a caller that has no rights on any of the buckets.
 func (c *conn) requireAny(buckets []string) error {
 	grants, err := c.opts.Guard.Grants(&c.caller)
-	if err == nil && !slices.ContainsFunc(buckets, grants.AllowAny) {
+	if err == nil && !slices.ContainsFunc(buckets, grants.AllowsAny) {
 		err = c.opts.Guard.CheckBucket(&c.caller, buckets[0]) // CheckBucket builds and audits the rejection.
 	}
 	return authErrorReply(err)
@@ -203,7 +203,7 @@ func (c *conn) listableBuckets(prefix string) (buckets []string, err error) {
 
 // listable returns the prefixes within prefix that the caller may currently list.
 func (c *conn) listable(bucket, prefix string) ([]string, error) {
-	parts, err := c.opts.Guard.Listable(&c.caller, bucket, prefix, false)
+	parts, err := c.opts.Guard.AuthorizeList(&c.caller, bucket, prefix, false)
 	return parts, authErrorReply(err)
 }
 

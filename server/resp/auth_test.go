@@ -205,14 +205,14 @@ func TestUnauthenticatedClientIsRejected(t *testing.T) {
 
 func TestMemoryBudgetRequiresGrants(t *testing.T) {
 	inSecured(t, certs.Require, func(s *secured) {
-		large := encode("ECHO", strings.Repeat("x", 2*freeBytes))
+		large := encode("ECHO", strings.Repeat("x", 2*unchargedBytes))
 		for _, bucket := range []string{"one", "zero"} {
 			u := s.as("of-"+bucket, "read "+bucket+"/k")
-			u.send(large[:freeBytes])
+			u.send(large[:unchargedBytes])
 			if held := s.bytes.Load(); (held > 0) != (bucket == "zero") {
 				s.t.Errorf("a user of bucket %s holds %d bytes", bucket, held)
 			}
-			u.send(large[freeBytes:])
+			u.send(large[unchargedBytes:])
 			u.expect(bucket, map[string]string{"one": "-NOPERM…", "zero": "xxx…"}[bucket])
 		}
 	})

@@ -171,9 +171,9 @@ var commands = func() map[string]*command {
 	for _, cmd := range commandTable {
 		add(cmd)
 	}
-	for why, names := range unsupportedCommands {
+	for reason, names := range unsupportedCommands {
 		for name := range strings.FieldsSeq(names) {
-			add(command{name: name, maxArgs: unlimited, run: unsupportedHandler(why)})
+			add(command{name: name, maxArgs: unlimited, run: unsupportedHandler(reason)})
 		}
 	}
 	return all
@@ -237,9 +237,16 @@ func (c *conn) databases() (from, to int) {
 // checkKeys rejects the current command if any of its keys is empty or too long.
 func (c *conn) checkKeys(args [][]byte) error {
 	for key := range c.cmd.keys(args) {
-		if len(key) == 0 || len(key) > client.MaxKeyBytes {
-			return reject("ERR the key is %d bytes long; must be 1 to %d", len(key), client.MaxKeyBytes)
+		if err := checkKey(key); err != nil {
+			return err
 		}
+	}
+	return nil
+}
+
+func checkKey(key []byte) error {
+	if len(key) == 0 || len(key) > client.MaxKeyBytes {
+		return reject("ERR the key is %d bytes long; must be 1 to %d", len(key), client.MaxKeyBytes)
 	}
 	return nil
 }
@@ -272,8 +279,8 @@ func (c *conn) edit(key []byte, e crdt.Edit) error {
 	return nil
 }
 
-// okUnless replies OK if err is nil, and returns err.
-func (c *conn) okUnless(err error) error {
+// replyOK replies OK if err is nil, and returns err.
+func (c *conn) replyOK(err error) error {
 	if err == nil {
 		c.out.ok()
 	}

@@ -21,8 +21,9 @@ const (
 	// maxCommandBytes and maxArgs limit the size of a command.
 	maxCommandBytes = 8 << 20
 	maxArgs         = crdt.MaxFields
-	// freeBytes is how much memory a command may use before it is charged to the node's budget.
-	freeBytes = 16 << 10
+	// unchargedBytes is how much memory a command may use before it is charged to the node's
+	// budget.
+	unchargedBytes = 16 << 10
 	// transferTimeout is how long a client may take to send a command or read a reply.
 	transferTimeout = time.Minute
 	// flushInterval is how long replies stay buffered while the rest of a pipeline is processed.
@@ -49,6 +50,8 @@ type conn struct {
 	selected int  // The selected database.
 	inMulti  bool // Set from a rejected MULTI until EXEC or DISCARD.
 	closing  bool
+	// maxWave limits the commands of the next wave of a pipeline; see adjustMaxWave.
+	maxWave int
 
 	// The remaining fields describe the current command.
 	cmd        *command
@@ -58,11 +61,11 @@ type conn struct {
 }
 
 func newConn(ctx context.Context, s *Server, nc net.Conn) *conn {
-	c := &conn{Server: s, ctx: ctx, id: s.lastID.Add(1), socket: &socket{Conn: nc}}
+	c := &conn{Server: s, ctx: ctx, id: s.lastID.Add(1), socket: &socket{Conn: nc}, maxWave: firstMaxWave}
 	c.disconnect = func() { _ = nc.Close() }
 	c.socket.abort = c.disconnect
 	c.in = reader{bufio.NewReaderSize(c.socket, bufferBytes), c.reserve}
-	c.out = writer{Writer: bufio.NewWriterSize(c.socket, bufferBytes)}
+	c.out = writer{replySink: bufio.NewWriterSize(c.socket, bufferBytes)}
 	c.socket.flush = c.out.Flush
 	return c
 }
@@ -85,7 +88,11 @@ func (c *conn) serve(accepting context.Context) {
 	defer context.AfterFunc(accepting, c.socket.stop)()
 	argBuf := make([][]byte, 8) // Large enough for the arguments of most commands.
 	for !c.closing && c.awaitCommand() {
-		c.serveCommand(argBuf[:0])
+		if p := c.readPipeline(argBuf[:0]); p != nil {
+			p.run()
+		} else {
+			c.serveCommand(argBuf[:0])
+		}
 		clear(argBuf)
 		if c.flushDue() && c.out.Flush() != nil {
 			return
@@ -104,26 +111,32 @@ func (c *conn) reportPanic(v any) {
 // rejected MULTI then finds the remaining replies already in its buffer, and does not mistake them
 // for replies to later commands.
 func (c *conn) flushDue() bool {
-	return c.in.Buffered() > 0 && !c.inMulti && time.Since(c.socket.wrote) > flushInterval
+	return c.in.Buffered() > 0 && !c.inMulti && time.Since(c.socket.lastWrite) > flushInterval
 }
 
 // awaitCommand waits for the first byte of the next command, and reports whether it arrived.
 func (c *conn) awaitCommand() bool {
-	c.socket.readBy = time.Time{}
+	c.socket.readDeadline = time.Time{}
 	c.socket.idle.Store(true)
 	_, err := c.in.Peek(1)
 	c.socket.idle.Store(false)
-	c.socket.readBy = time.Now().Add(transferTimeout)
+	c.socket.readDeadline = time.Now().Add(transferTimeout)
 	return err == nil
 }
 
 // serveCommand reads one command and replies to it.
 func (c *conn) serveCommand(argBuf [][]byte) {
-	c.socket.ticket = c.opts.Queue.Ticket()
 	defer c.release()
-	c.db = database{} // The database is set only after the command is authorized.
+	c.socket.ticket = c.opts.Queue.Ticket()
 	args, err := c.in.command(argBuf)
-	start, class, result := time.Now(), classOther, done
+	c.execute(args, err)
+}
+
+// execute runs the command whose name and arguments are args, and replies to it. If err is not nil, the
+// command could not be read.
+func (c *conn) execute(args [][]byte, err error) {
+	c.db = database{} // The database is set only after the command is authorized.
+	start, class, result := time.Now(), classOther, succeeded
 	if err == nil && len(args) > 0 {
 		c.cmd = lookupCommand(args[0])
 		class, err = c.cmd.class(), c.dispatch(args[1:])
@@ -175,7 +188,7 @@ func (c *conn) dispatch(args [][]byte) error {
 	if err := c.waitForRowMemory(args); err != nil {
 		return err
 	}
-	if c.cmd.isWrite() && c.abandoned() {
+	if c.cmd.isWrite() && c.isAbandoned() {
 		return io.EOF
 	}
 	if err := c.authorize(args); err != nil {
@@ -217,14 +230,19 @@ func (c *conn) queue(n int64) error {
 // requests.
 func (c *conn) runAdmitted(args [][]byte) (err error) {
 	if !c.opts.Admission.Enter() {
-		return tryAgain("this node has reached its limit of requests in progress")
+		return errNoSlot
 	}
-	defer func(start time.Time) {
-		c.opts.Admission.Leave(traffic.Request{
-			Write: c.cmd.isWrite(), Bulk: c.cmd.class() == classList,
-			Failed: outcomeOf(err) >= unavailable, Took: time.Since(start),
-		})
-	}(time.Now())
+	defer func(start time.Time) { c.opts.Admission.Leave(c.cmd.trafficRequest(err, time.Since(start))) }(time.Now())
+	return c.runInDatabase(args)
+}
+
+// trafficRequest describes a command that has returned err for the node's traffic statistics.
+func (cmd *command) trafficRequest(err error, elapsed time.Duration) traffic.Request {
+	return traffic.Request{Write: cmd.isWrite(), Bulk: cmd.class() == classList, Failed: outcomeOf(err) >= unavailable, Duration: elapsed}
+}
+
+// runInDatabase runs an authorized and admitted command in the selected database.
+func (c *conn) runInDatabase(args [][]byte) (err error) {
 	if c.db, err = c.database(c.selected); err != nil {
 		return err
 	}
@@ -241,16 +259,16 @@ func (c *conn) runAdmitted(args [][]byte) (err error) {
 	return c.cmd.run(c, args)
 }
 
-// abandoned reports whether the client may have disconnected during a process pause. The client may
-// since have written through another node, and executing its old command would overwrite that
+// isAbandoned reports whether the client may have disconnected during a process pause. The client
+// may since have written through another node, and executing its old command would overwrite that
 // write.
-func (c *conn) abandoned() bool {
-	if late, err := c.opts.KV.WaitAfterPause(c.ctx); late == 0 {
+func (c *conn) isAbandoned() bool {
+	if delay, err := c.opts.KV.WaitAfterPause(c.ctx); delay == 0 {
 		return err != nil
 	}
 	// Only a read timeout proves that the connection is still open, because an EOF may be queued
 	// behind a full buffer.
-	c.socket.readBy = time.Now().Add(probeTime)
+	c.socket.readDeadline = time.Now().Add(probeTime)
 	_, err := c.in.Peek(bufferBytes)
 	return !errors.Is(err, os.ErrDeadlineExceeded)
 }
@@ -262,7 +280,7 @@ func (c *conn) reserve(i, count, n int) error {
 		c.closing = true
 		return reject("NOAUTH Authenticate before sending a command of more than %d bytes.", maxUnauthBytes)
 	}
-	if used := c.used.Load(); used <= freeBytes && used+int64(n) > freeBytes { // Only callers with rights on the database may use the node's budget.
+	if used := c.used.Load(); used <= unchargedBytes && used+int64(n) > unchargedBytes { // Only callers with rights on the database may use the node's budget.
 		if err := c.requireAny(c.layouts[max(c.selected, 0)].buckets); err != nil {
 			return err
 		}
@@ -279,13 +297,14 @@ func (c *conn) reserve(i, count, n int) error {
 }
 
 var (
-	errNoBytes  = tryAgain("this node has reached its limit of bytes for requests in progress")
-	errNoMemory = tryAgain("this node has reached its memory limit")
+	errNoSlot   = tryAgainError("this node has reached its limit of requests in progress")
+	errNoBytes  = tryAgainError("this node has reached its limit of bytes for requests in progress")
+	errNoMemory = tryAgainError("this node has reached its memory limit")
 )
 
 // hold charges n bytes to the current command until it completes.
 func (c *conn) hold(n int) error {
-	if c.used.Add(int64(n)) <= freeBytes {
+	if c.used.Add(int64(n)) <= unchargedBytes {
 		return nil
 	}
 	if !c.opts.Admission.Hold(int64(n)) {
@@ -297,6 +316,11 @@ func (c *conn) hold(n int) error {
 
 func (c *conn) release() {
 	c.socket.ticket.Release()
+	c.releaseBytes()
+}
+
+// releaseBytes releases the bytes that hold has charged.
+func (c *conn) releaseBytes() {
 	c.used.Store(0)
 	if n := c.held.Swap(0); n > 0 {
 		c.opts.Admission.Hold(-n)
@@ -307,9 +331,9 @@ func (c *conn) release() {
 // pending replies before it blocks on a read.
 type socket struct {
 	net.Conn
-	flush         func() error
-	readBy, wrote time.Time
-	idle, stopped atomic.Bool // idle is set between commands.
+	flush                   func() error
+	readDeadline, lastWrite time.Time
+	idle, stopped           atomic.Bool // idle is set between commands.
 	// ticket belongs to the current command. It calls abort if the client is slow while other
 	// requests are waiting for admission.
 	ticket admit.Ticket
@@ -317,7 +341,7 @@ type socket struct {
 }
 
 func (s *socket) Read(b []byte) (n int, err error) {
-	if err := errors.Join(s.flush(), s.SetReadDeadline(s.readBy)); err != nil {
+	if err := errors.Join(s.flush(), s.SetReadDeadline(s.readDeadline)); err != nil {
 		return 0, err
 	}
 	// Check this last, because SetReadDeadline above may have overwritten the deadline set by stop.
@@ -329,8 +353,8 @@ func (s *socket) Read(b []byte) (n int, err error) {
 }
 
 func (s *socket) Write(b []byte) (n int, err error) {
-	s.wrote = time.Now()
-	if err := s.SetWriteDeadline(s.wrote.Add(transferTimeout)); err != nil {
+	s.lastWrite = time.Now()
+	if err := s.SetWriteDeadline(s.lastWrite.Add(transferTimeout)); err != nil {
 		return 0, err
 	}
 	s.ticket.Transfer(func() { n, err = s.Conn.Write(b) }, s.abort)

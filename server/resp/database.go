@@ -6,8 +6,6 @@ import (
 	"sync/atomic"
 	"time"
 
-	"golang.org/x/sync/errgroup"
-
 	"starling/coordinator"
 	"starling/internal/rpc"
 	"starling/store/bucket"
@@ -21,6 +19,7 @@ import (
 type database struct {
 	*layout
 	c          *conn
+	ctx        context.Context // c.ctx, or the context of a batch
 	registry   bucket.Registry
 	partitions int
 	deadline   time.Time
@@ -29,12 +28,20 @@ type database struct {
 func (c *conn) database(number int) (database, error) {
 	view := c.opts.Cluster.View()
 	if view == nil {
-		return database{}, tryAgain("this node has not joined its cluster yet")
+		return database{}, tryAgainError("this node has not joined its cluster yet")
 	}
 	return database{
-		layout: c.layouts[number], c: c, registry: c.opts.Cluster.Map().Buckets,
-		partitions: view.Ring().Config().Partitions, deadline: time.Now().Add(c.opts.Timeout - c.socket.ticket.Waited),
+		layout: c.layouts[number], c: c, ctx: c.ctx, registry: c.opts.Cluster.Map().Buckets,
+		partitions: view.Ring().Config().Partitions, deadline: c.commandDeadline(),
 	}, nil
+}
+
+// commandDeadline returns the deadline of a command that starts now.
+func (c *conn) commandDeadline() time.Time {
+	if deadline, ok := c.ctx.Deadline(); ok { // The commands of a wave share a deadline.
+		return deadline
+	}
+	return time.Now().Add(c.opts.Timeout - c.socket.ticket.Waited)
 }
 
 // checkBucketModes returns an error if any of the buckets has a conflict mode that Redis commands
@@ -61,7 +68,7 @@ func (db *database) requireLinearizable(command string, key []byte) error {
 // named bucket.
 func (db *database) resolveBucket(name string) (stored string, _ coordinator.Consistency) {
 	r := db.registry.Find(name)
-	return r.StoredName(), coordinator.Consistency{}.In(r.Properties)
+	return r.StoredName(), coordinator.Consistency{}.WithBucketDefaults(r.Properties)
 }
 
 func (db *database) properties(key []byte) bucket.Properties {
@@ -83,8 +90,8 @@ func (db *database) defaultExpiry(key []byte) int64 {
 // checkValueSize rejects a value that exceeds the size limit of the node or of the key's bucket.
 func (db *database) checkValueSize(key, value []byte) error {
 	limit := db.c.opts.MaxValueBytes
-	if own := int(db.properties(key).MaxValueBytes); own > 0 {
-		limit = min(limit, own)
+	if bucketLimit := int(db.properties(key).MaxValueBytes); bucketLimit > 0 {
+		limit = min(limit, bucketLimit)
 	}
 	if len(value) > limit {
 		return reject("ERR the value is %d bytes long; max_value_bytes allows %d", len(value), limit)
@@ -95,7 +102,7 @@ func (db *database) checkValueSize(key, value []byte) error {
 // peek reads a key without charging its size to the command. Use it only if the content is not
 // retained.
 func (db *database) peek(key []byte) (crdt.Value, error) {
-	ctx, cancel := context.WithDeadline(db.c.ctx, db.deadline)
+	ctx, cancel := context.WithDeadline(db.ctx, db.deadline)
 	defer cancel()
 	req := coordinator.GetRequest{Key: string(key)}
 	req.Bucket, req.Consistency = db.resolveBucket(db.bucketOf(req.Key))
@@ -139,19 +146,27 @@ func (db *database) edit(key []byte, e crdt.Edit) (crdt.Result, error) {
 	return db.put(key, datatype.Mutation{Op: (*datatype.Edit)(&e)})
 }
 
-// canceledCtx is an already canceled context for puts. A put runs until its deadline regardless of
-// cancellation, but with a canceled context it fails instead of waiting for recovery from a process
-// pause. This is intended, because nothing checks during that wait whether the client is still
-// connected. See [conn.abandoned].
-var canceledCtx = func() context.Context {
-	ctx, cancel := context.WithCancel(context.Background())
-	cancel()
-	return ctx
+// writeContext is the context of a put. It has the values of its parent and a deadline, but is already
+// canceled. A put runs until its deadline regardless of cancellation, but with a canceled context it
+// fails instead of waiting for recovery from a process pause. This is intended, because nothing checks
+// during that wait whether the client is still connected. See [conn.isAbandoned].
+type writeContext struct {
+	context.Context
+	deadline time.Time
+}
+
+var closedChan = func() chan struct{} {
+	c := make(chan struct{})
+	close(c)
+	return c
 }()
 
+func (c writeContext) Deadline() (time.Time, bool) { return c.deadline, true }
+func (writeContext) Done() <-chan struct{}         { return closedChan }
+func (writeContext) Err() error                    { return context.Canceled }
+
 func (db *database) put(key []byte, m datatype.Mutation) (crdt.Result, error) {
-	ctx, cancel := context.WithDeadline(canceledCtx, db.deadline)
-	defer cancel()
+	ctx := writeContext{db.ctx, db.deadline}
 	req := coordinator.Write{Key: string(key), Mutation: m}
 	req.Bucket, req.Consistency = db.resolveBucket(db.bucketOf(req.Key))
 	res, err := db.c.opts.KV.Put(ctx, req)
@@ -168,39 +183,52 @@ func (c *conn) coordinatorError(err error, write bool) error {
 }
 
 // fanOut is the maximum number of keys that one command processes concurrently.
-const fanOut = 32
+const fanOut = 64
 
-// each calls do concurrently for every index in [0, n), and stops at the first error.
-func (c *conn) each(n int, do func(i int) error) error {
+// each calls do for every index in [0, n) as one batch of the coordinator, and stops at the first
+// error. do must access keys through the database that it receives.
+func (db *database) each(n int, do func(db *database, i int) error) error {
 	if n == 1 {
-		return do(0)
+		return do(db, 0)
 	}
-	var next atomic.Int64
+	c := db.c
+	ctx, cancel := context.WithDeadline(db.ctx, db.deadline)
+	defer cancel()
+	var failure atomic.Pointer[error]
 	var wrote atomic.Bool
-	var workers errgroup.Group
-	for range min(n, c.opts.Queue.Parallelism(fanOut)) {
-		workers.Go(func() (err error) {
-			defer func() {
-				if v := recover(); v != nil {
-					c.reportPanic(v)
-					err = errorReplyFor(rpc.ErrUnknown, c.cmd.isWrite())
-				}
-			}()
-			for i := int(next.Add(1)) - 1; i < n; i = int(next.Add(1)) - 1 {
-				err := do(i)
-				if err == nil || outcomeOf(err) == uncertain {
-					wrote.Store(c.cmd.isWrite())
-				}
-				if err != nil {
-					next.Store(int64(n))
-					return err
-				}
-			}
-			return nil
-		})
+	c.opts.KV.RunBatch(ctx, n, fanOut, func(ctx context.Context, i int, startErr error) {
+		if i >= fanOut && failure.Load() != nil { // The first calls all start at once.
+			return
+		}
+		batched := *db
+		batched.ctx = ctx
+		err := c.runBatched(startErr, func() error { return do(&batched, i) })
+		if err == nil || outcomeOf(err) == uncertain {
+			wrote.Store(c.cmd.isWrite())
+		}
+		if err != nil {
+			failure.CompareAndSwap(nil, &err)
+		}
+	})
+	if err := failure.Load(); err != nil {
+		return partialWriteError(*err, wrote.Load())
 	}
-	err := workers.Wait()
-	return partialWriteError(err, wrote.Load())
+	return nil
+}
+
+// runBatched calls do as an operation of a batch, unless the batch could not start it because of
+// startErr. It converts a panic into an error reply, because do runs on a goroutine of the coordinator.
+func (c *conn) runBatched(startErr error, do func() error) (err error) {
+	if startErr != nil {
+		return c.coordinatorError(startErr, false)
+	}
+	defer func() {
+		if v := recover(); v != nil {
+			c.reportPanic(v)
+			err = errorReplyFor(rpc.ErrUnknown, c.cmd.isWrite())
+		}
+	}()
+	return do()
 }
 
 // partialWriteError converts err into an UNCERTAIN reply if other keys were written, so that the

@@ -8,7 +8,9 @@
 //   - A command accesses only the keys that its entry in the command table declares, and only in
 //     the declared ways. The guard authorizes all of these accesses before the command runs, and
 //     again for each page of a listing. Authorization decisions are never cached.
-//   - The commands of a connection run one at a time, in order, and each gets exactly one reply.
+//   - Each command gets exactly one reply, and the replies are those of running the connection's
+//     commands one at a time, in order. Only commands on different keys run concurrently; see
+//     pipeline.go.
 //   - A failed write that may have been applied returns UNCERTAIN, which no client retries. Any
 //     other error means that nothing was written.
 //   - No command runs between a rejected MULTI and its EXEC, and no key is accessed after a

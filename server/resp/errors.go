@@ -27,14 +27,14 @@ func outcomeOf(err error) outcome {
 	if f, ok := errors.AsType[*errorReply](err); ok {
 		return f.outcome
 	}
-	return done
+	return succeeded
 }
 
 func reject(format string, args ...any) *errorReply {
 	return &errorReply{rejected, fmt.Sprintf(format, args...)}
 }
 
-func tryAgain(reason string) *errorReply {
+func tryAgainError(reason string) *errorReply {
 	return &errorReply{unavailable, "TRYAGAIN nothing was written: " + reason}
 }
 
@@ -83,5 +83,5 @@ func errorReplyFor(err error, write bool) *errorReply {
 	if write && ambiguous {
 		return maybeApplied(reason)
 	}
-	return tryAgain(reason)
+	return tryAgainError(reason)
 }

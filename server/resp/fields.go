@@ -33,7 +33,7 @@ func hset(c *conn, args [][]byte) error {
 		return c.edit(args[0], e)
 	}
 	_, err := c.db.edit(args[0], e)
-	return c.okUnless(err)
+	return c.replyOK(err)
 }
 
 func hincrby(c *conn, args [][]byte) error {

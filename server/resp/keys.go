@@ -8,24 +8,24 @@ import (
 )
 
 func del(c *conn, keys [][]byte) error {
-	return c.count(keys, func(key []byte) (bool, error) {
-		res, err := c.db.edit(key, crdt.Edit{Verb: crdt.Delete})
+	return c.count(keys, func(db *database, key []byte) (bool, error) {
+		res, err := db.edit(key, crdt.Edit{Verb: crdt.Delete})
 		return res.Existed, err
 	})
 }
 
 func exists(c *conn, keys [][]byte) error {
-	return c.count(keys, func(key []byte) (bool, error) {
-		v, err := c.db.peek(key)
+	return c.count(keys, func(db *database, key []byte) (bool, error) {
+		v, err := db.peek(key)
 		return v.Kind != crdt.None, err
 	})
 }
 
 // count replies with the number of keys for which do returns true.
-func (c *conn) count(keys [][]byte, do func(key []byte) (bool, error)) error {
+func (c *conn) count(keys [][]byte, do func(db *database, key []byte) (bool, error)) error {
 	var n atomic.Int64
-	err := c.each(len(keys), func(i int) error {
-		counts, err := do(keys[i])
+	err := c.db.each(len(keys), func(db *database, i int) error {
+		counts, err := do(db, keys[i])
 		if counts {
 			n.Add(1)
 		}
@@ -65,9 +65,9 @@ func (f timeForm) originMS(nowMS int64) int64 {
 	return 0
 }
 
-// longAgoMS replaces every expiry time in the past, so that nodes with slower clocks also treat the
-// key as expired.
-const longAgoMS = 1
+// pastExpiryMS replaces every expiry time in the past, so that nodes with slower clocks also treat
+// the key as expired.
+const pastExpiryMS = 1
 
 // expiry parses an expiry argument in form f and converts it to Unix milliseconds. It rejects
 // arguments below minValue.
@@ -83,7 +83,7 @@ func (c *conn) expiry(f timeForm, arg []byte, minValue int64) (int64, error) {
 	if ms := originMS + n*f.unitMS; f.relative && n > 0 || !f.relative && ms > c.nowMS() {
 		return ms, nil
 	}
-	return longAgoMS, nil
+	return pastExpiryMS, nil
 }
 
 func (c *conn) positiveExpiry(f timeForm, arg []byte) (int64, error) { return c.expiry(f, arg, 1) }
@@ -118,7 +118,7 @@ func expire(f timeForm) handler {
 // deletes the key. That case must write a tombstone, because an expiry applies only to the value
 // that it finds. An earlier SET that has not reached the replica yet would otherwise survive.
 func (c *conn) setExpiry(key []byte, e crdt.Edit) error {
-	if e.ExpiresMS == longAgoMS {
+	if e.ExpiresMS == pastExpiryMS {
 		e.Verb = crdt.Delete
 	}
 	return c.edit(key, e)

@@ -22,8 +22,8 @@ type layout struct {
 	buckets []string
 }
 
-func newLayout(number int, own string, routes []Route) *layout {
-	l := &layout{number: number, buckets: []string{own}}
+func newLayout(number int, defaultBucket string, routes []Route) *layout {
+	l := &layout{number: number, buckets: []string{defaultBucket}}
 	for _, r := range routes {
 		if r.Database != number {
 			continue

@@ -15,7 +15,7 @@ func routed(o *Options) {
 	o.Routes = []Route{{Bucket: "one", Prefix: "s:"}, {Bucket: "zero", Prefix: "s:big:"}}
 }
 
-func TestAKeyHasThePropertiesOfItsBucket(t *testing.T) {
+func TestKeyUsesItsBucketProperties(t *testing.T) {
 	inWorld(t, routed, func(w *world) {
 		w.dial().talk(`
 			MSET k large s:a large => -ERR the value is 5 bytes long…
@@ -32,7 +32,7 @@ func TestAKeyHasThePropertiesOfItsBucket(t *testing.T) {
 	})
 }
 
-func TestADatabaseHasOnlyTheKeysThatItRoutes(t *testing.T) {
+func TestDatabaseListsOnlyRoutedKeys(t *testing.T) {
 	inWorld(t, routed, func(w *world) {
 		u, other := w.dial(), w.dial()
 		other.talk("SELECT 1 => +OK\nMSET k v s:big:b v => +OK")
@@ -49,7 +49,7 @@ func TestADatabaseHasOnlyTheKeysThatItRoutes(t *testing.T) {
 	})
 }
 
-func TestScanGoesThroughAllBuckets(t *testing.T) {
+func TestScanCoversAllBuckets(t *testing.T) {
 	inWorld(t, routed, func(w *world) {
 		u := w.dial()
 		var want, got []string
@@ -70,7 +70,7 @@ func TestScanGoesThroughAllBuckets(t *testing.T) {
 	})
 }
 
-func TestAnUndeclaredBucketFailsOnlyItsOwnKeys(t *testing.T) {
+func TestUndeclaredBucketFailsOnlyItsOwnKeys(t *testing.T) {
 	inWorld(t, func(o *Options) { o.Routes = []Route{{Bucket: "carts", Prefix: "c:"}} }, func(w *world) {
 		w.dial().talk(`
 			SET k old => +OK
@@ -98,7 +98,7 @@ func TestGrantsApplyToRoutedBucket(t *testing.T) {
 			GET s:a => v
 			SCAN 0 => *2 0 *1 s:a
 			DBSIZE => :1`)
-		u.send(encode("ECHO", strings.Repeat("x", 2*freeBytes)))
+		u.send(encode("ECHO", strings.Repeat("x", 2*unchargedBytes)))
 		u.expect("a large command", "xxx…")
 		if s.audited("lacks list zero") {
 			s.t.Error("a bucket that a listing leaves out was audited as a refusal")

@@ -12,7 +12,7 @@ import (
 type outcome uint8
 
 const (
-	done        outcome = iota
+	succeeded   outcome = iota
 	rejected            // a client error
 	unavailable         // TRYAGAIN
 	uncertain           // UNCERTAIN
@@ -65,7 +65,7 @@ func newMetrics(reg prometheus.Registerer, open *atomic.Int64) (*metrics, error)
 	return m, errors.Join(reg.Register(commands), reg.Register(durations), reg.Register(connections), reg.Register(m.rejectedConns))
 }
 
-func (m *metrics) observe(c class, o outcome, took time.Duration) {
+func (m *metrics) observe(c class, o outcome, elapsed time.Duration) {
 	m.commands[c][o].Inc()
-	m.durations[c].Observe(took.Seconds())
+	m.durations[c].Observe(elapsed.Seconds())
 }

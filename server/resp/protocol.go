@@ -141,9 +141,57 @@ func cutWord(line string) (word, rest string, ok bool) {
 	return word, line[len(word):], true
 }
 
-// writer writes replies. The buffer keeps the first error, and Flush returns it.
+// peekCommand parses the command at the start of buf without copying it, and appends its name and
+// arguments to args. size is the command's length in buf. If buf ends within the command, size is 0 and
+// isPartial is true. For anything but a well-formed array of strings, size is 0 and isPartial is false.
+func peekCommand(args [][]byte, buf []byte) (_ [][]byte, size int, isPartial bool) {
+	count, rest, isPartial := cutLength(buf, '*')
+	if count <= 0 {
+		return nil, 0, isPartial
+	}
+	for range count {
+		var n int
+		switch n, rest, isPartial = cutLength(rest, '$'); {
+		case n < 0:
+			return nil, 0, isPartial
+		case len(rest) < n+2:
+			return nil, 0, true
+		case string(rest[n:n+2]) != "\r\n":
+			return nil, 0, false
+		}
+		args, rest = append(args, rest[:n]), rest[n+2:]
+	}
+	return args, len(buf) - len(rest), false
+}
+
+// cutLength parses a line that consists of the byte kind and a length of up to bufferBytes. It returns
+// -1 if buf does not start with such a line.
+func cutLength(buf []byte, kind byte) (n int, rest []byte, isPartial bool) {
+	if len(buf) > 0 && buf[0] != kind {
+		return -1, nil, false
+	}
+	line, rest, found := bytes.Cut(buf, []byte("\r\n"))
+	if !found {
+		return -1, nil, true
+	}
+	if n, ok := crdt.ParseInt(line[1:]); ok && n >= 0 && n <= bufferBytes {
+		return int(n), rest, false
+	}
+	return -1, nil, false
+}
+
+// replySink is the part of [bufio.Writer] that replies are written to. It keeps the first error, and
+// Flush returns it.
+type replySink interface {
+	io.Writer
+	io.StringWriter
+	AvailableBuffer() []byte
+	Flush() error
+}
+
+// writer writes replies.
 type writer struct {
-	*bufio.Writer
+	replySink
 	resp3 bool
 }
 

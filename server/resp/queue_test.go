@@ -8,7 +8,7 @@ import (
 	"starling/coordinator/admit"
 )
 
-func TestLargeCommandsQueueAndSlowClientsAreCutOff(t *testing.T) {
+func TestLargeCommandsQueueAndSlowClientsAreDisconnected(t *testing.T) {
 	var queue *admit.Controller
 	inWorld(t, func(o *Options) {
 		queue = admit.New(admit.Options{Bytes: 100_000, MinWindowBytes: 1, MaxWaiters: 8, MaxWait: time.Second, TargetLatency: time.Second})

@@ -194,7 +194,7 @@ func flush(c *conn, args [][]byte) error {
 				return err
 			}
 			wrote = wrote || len(page.Entries) > 0
-			return c.each(len(page.Entries), func(i int) error {
+			return db.each(len(page.Entries), func(db *database, i int) error {
 				return db.replace([]byte(page.Entries[i].Ref.Key), &datatype.Delete{})
 			})
 		})
@@ -283,26 +283,32 @@ func (db *database) collect(buckets []string, req coordinator.ListRequest, f fil
 
 // appendMatching appends the keys in entries that match f to found.
 func (db *database) appendMatching(found []string, entries []object.Entry, f filter) ([]string, error) {
-	passes := make([]bool, len(entries))
-	err := db.c.each(len(entries), func(i int) error {
-		e := &entries[i]
-		if !f.pattern.matches(e.Ref.Key) {
-			return nil
-		}
-		// Listings do not include values, so the key must be read to find its type.
-		if f.kind != "" {
-			v, err := db.peek([]byte(e.Ref.Key))
-			if err != nil || v.Kind == crdt.None || f.kind != v.Kind.String() {
-				return err
-			}
-		}
-		passes[i] = true
-		return db.c.hold(len(e.Ref.Key) + argBytes)
-	})
+	var keys []string
 	for i := range entries {
-		if passes[i] {
-			found = append(found, entries[i].Ref.Key)
+		if key := entries[i].Ref.Key; f.pattern.matches(key) {
+			keys = append(keys, key)
 		}
 	}
-	return found, err
+	// Listings do not include values, so each key must be read to find its type.
+	hasOtherKind := make([]bool, len(keys))
+	if f.kind != "" {
+		err := db.each(len(keys), func(db *database, i int) error {
+			v, err := db.peek([]byte(keys[i]))
+			hasOtherKind[i] = v.Kind == crdt.None || f.kind != v.Kind.String()
+			return err
+		})
+		if err != nil {
+			return found, err
+		}
+	}
+	for i, key := range keys {
+		if hasOtherKind[i] {
+			continue
+		}
+		if err := db.c.hold(len(key) + argBytes); err != nil {
+			return found, err
+		}
+		found = append(found, key)
+	}
+	return found, nil
 }

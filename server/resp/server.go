@@ -27,7 +27,8 @@ import (
 type KV interface {
 	Get(ctx context.Context, req coordinator.GetRequest) (coordinator.GetResult, error)
 	Put(ctx context.Context, req coordinator.Write) (coordinator.PutResult, error)
-	WaitAfterPause(ctx context.Context) (late time.Duration, err error)
+	RunBatch(ctx context.Context, n, limit int, do func(ctx context.Context, i int, err error))
+	WaitAfterPause(ctx context.Context) (delay time.Duration, err error)
 }
 
 // Lists lists keys. It is implemented by [coordinator.Lister].
@@ -44,9 +45,9 @@ type Cluster interface {
 // Admission is the node's budget of requests and bytes, which all protocols share.
 type Admission interface {
 	// Enter admits a request and returns true, unless too many are in progress. Leave ends an
-	// admitted request and records its statistics.
+	// admitted request, and records the statistics of the commands that it consisted of.
 	Enter() bool
-	Leave(traffic.Request)
+	Leave(...traffic.Request)
 	// Hold reserves n bytes and returns true, unless the budget is exhausted. A negative n releases
 	// bytes.
 	Hold(n int64) bool
@@ -131,8 +132,8 @@ func New(o Options) (*Server, error) {
 		return nil, err
 	}
 	s := &Server{opts: o}
-	for number, own := range o.Databases {
-		s.layouts = append(s.layouts, newLayout(number, own, o.Routes))
+	for number, defaultBucket := range o.Databases {
+		s.layouts = append(s.layouts, newLayout(number, defaultBucket, o.Routes))
 	}
 	if source := o.Guard.Certs(); source != nil {
 		s.tls = source.ClientPort()

@@ -21,7 +21,7 @@ import (
 	"starling/store"
 )
 
-func TestConversations(t *testing.T) {
+func TestCommandScripts(t *testing.T) {
 	for _, name := range []string{"strings", "expiry", "fields", "refusals"} {
 		t.Run(name, func(t *testing.T) {
 			script, err := os.ReadFile("testdata/" + name + ".txt")
@@ -33,7 +33,7 @@ func TestConversations(t *testing.T) {
 	}
 }
 
-func TestTheRepliesToATransactionArriveTogether(t *testing.T) {
+func TestRepliesToATransactionArriveTogether(t *testing.T) {
 	inWorld(t, nil, func(w *world) {
 		u := w.dial()
 		if u.do("MULTI\r\nSET k v\r\nEXEC"); u.in.Buffered() == 0 {
@@ -64,7 +64,7 @@ func TestPatternsAreBounded(t *testing.T) {
 	})
 }
 
-func TestAPanicDoesNotEndTheProcess(t *testing.T) {
+func TestPanicDoesNotEndTheProcess(t *testing.T) {
 	inWorld(t, func(o *Options) { o.Logger = slog.New(slog.DiscardHandler) }, func(w *world) {
 		w.dial().talk(`
 			MGET k panic => -TRYAGAIN…
@@ -126,7 +126,7 @@ func TestScanReturnsEachKeyOnceThroughAnyConnection(t *testing.T) {
 
 func TestLimitsRejectCommandAndKeepConnection(t *testing.T) {
 	inWorld(t, func(o *Options) { o.MaxConnections = 1 }, func(w *world) {
-		u, large := w.dial(), strings.Repeat("x", 2*freeBytes)
+		u, large := w.dial(), strings.Repeat("x", 2*unchargedBytes)
 		w.dial().expect("a second connection", "-ERR max number of clients reached")
 		u.send(encode("SET", "k", strings.Repeat("x", maxCommandBytes)) + encode("SET", "k", large) + encode("GET", "k"))
 		for _, want := range []string{"-ERR a command may have at most…", "+OK", large} {
@@ -235,7 +235,7 @@ func TestGlob(t *testing.T) {
 	}
 }
 
-func TestAnExpiryInThePastWritesATombstone(t *testing.T) {
+func TestExpiryInThePastWritesATombstone(t *testing.T) {
 	for _, command := range []string{"EXPIRE k -1", "PEXPIREAT k 5", "GETEX k EXAT 1"} {
 		inWorld(t, nil, func(w *world) {
 			u := w.dial()

@@ -117,7 +117,7 @@ func clientCommand(c *conn, args [][]byte) error {
 	case sub == "GETNAME" && len(args) == 1:
 		c.out.bulkOrNull([]byte(c.name), c.name != "")
 	case sub == "SETNAME" && len(args) == 2:
-		return c.okUnless(c.setName(args[1]))
+		return c.replyOK(c.setName(args[1]))
 	case sub == "SETINFO" && len(args) == 3:
 		c.out.ok()
 	case sub == "TRACKING":

@@ -16,8 +16,8 @@ func strlen(out writer, v crdt.Value, _ [][]byte) { out.int(int64(len(v.Bytes)))
 
 func mget(c *conn, keys [][]byte) error {
 	values := make([]crdt.Value, len(keys))
-	err := c.each(len(keys), func(i int) (err error) {
-		if values[i], err = c.db.get(keys[i], crdt.String); errors.Is(err, errWrongType) {
+	err := c.db.each(len(keys), func(db *database, i int) (err error) {
+		if values[i], err = db.get(keys[i], crdt.String); errors.Is(err, errWrongType) {
 			return nil // MGET returns null for a key of another type.
 		}
 		return err
@@ -36,7 +36,7 @@ func mget(c *conn, keys [][]byte) error {
 func set(c *conn, args [][]byte) (err error) {
 	e := crdt.Edit{Verb: crdt.Assign, Value: args[1]}
 	for rest := args[2:]; len(rest) > 0; rest = rest[1:] {
-		option, timed := keyword(rest[0]), e.ExpiresMS != 0 || e.KeepExpiry
+		option, hasExpiry := keyword(rest[0]), e.ExpiresMS != 0 || e.KeepExpiry
 		switch form, isTime := timeOptions[option]; {
 		case option == "NX" && e.If != crdt.IfExists:
 			if err := c.db.requireLinearizable("SET NX", args[0]); err != nil {
@@ -47,9 +47,9 @@ func set(c *conn, args [][]byte) (err error) {
 			e.If = crdt.IfExists
 		case option == "GET":
 			e.Fetch, e.Kind = true, crdt.String
-		case option == "KEEPTTL" && !timed:
+		case option == "KEEPTTL" && !hasExpiry:
 			e.KeepExpiry = true
-		case isTime && !timed && len(rest) > 1:
+		case isTime && !hasExpiry && len(rest) > 1:
 			rest = rest[1:]
 			if e.ExpiresMS, err = c.positiveExpiry(form, rest[0]); err != nil {
 				return err
@@ -93,14 +93,14 @@ func (c *conn) assign(key []byte, e crdt.Edit) error {
 	case e.Fetch:
 		return c.edit(key, e)
 	case e.If == 0 && !e.KeepExpiry:
-		return c.okUnless(c.db.replace(key, &datatype.Put{Value: e.Value, ExpiresMS: e.ExpiresMS}))
+		return c.replyOK(c.db.replace(key, &datatype.Put{Value: e.Value, ExpiresMS: e.ExpiresMS}))
 	}
 	res, err := c.db.edit(key, e)
 	if err == nil && res.N == 0 {
 		c.out.null()
 		return nil
 	}
-	return c.okUnless(err)
+	return c.replyOK(err)
 }
 
 func mset(c *conn, args [][]byte) error {
@@ -112,8 +112,8 @@ func mset(c *conn, args [][]byte) error {
 		last[string(pair[0])] = pair
 	}
 	pairs := slices.Collect(maps.Values(last))
-	return c.okUnless(c.each(len(pairs), func(i int) error {
-		return c.db.replace(pairs[i][0], &datatype.Put{Value: pairs[i][1], ExpiresMS: c.db.defaultExpiry(pairs[i][0])})
+	return c.replyOK(c.db.each(len(pairs), func(db *database, i int) error {
+		return db.replace(pairs[i][0], &datatype.Put{Value: pairs[i][1], ExpiresMS: db.defaultExpiry(pairs[i][0])})
 	}))
 }
 

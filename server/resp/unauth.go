@@ -12,7 +12,7 @@ const (
 	authTimeout = 10 * time.Second
 	// maxUnauthBytes limits the size of an unauthenticated command, so that it never uses the
 	// node's memory budget.
-	maxUnauthBytes = freeBytes
+	maxUnauthBytes = unchargedBytes
 	// maxUnauthConns limits the number of unauthenticated connections. It is large enough for the
 	// connection pools that all reconnect when another node fails.
 	maxUnauthConns = 1024

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"io"
 	"maps"
+	"math/rand/v2"
 	"net"
 	"slices"
 	"strconv"
@@ -42,12 +43,15 @@ type world struct {
 	requests, bytes atomic.Int64
 	full            atomic.Bool // the budget is
 	stoodStill      atomic.Bool
+	largestBatch    atomic.Int64
+	maxBytes        int64 // of the budget, unless 0
 
 	mu      sync.Mutex
 	objects map[object.Ref]object.Object
 	seq     uint64
 	broken  map[string]error // by key
 	calls   int
+	written []string // the keys of all puts, in order
 }
 
 // inWorld runs a test in virtual time, and checks that the whole budget is given back.
@@ -87,14 +91,20 @@ func inWorld(t *testing.T, set func(*Options), test func(w *world)) {
 	})
 }
 
-func (w *world) Map() state.Map        { return state.Map{Buckets: w.buckets} }
-func (w *world) View() *ring.View      { return w.view }
-func (w *world) Enter() bool           { return !w.full.Load() && w.requests.Add(1) > 0 }
-func (w *world) Leave(traffic.Request) { w.requests.Add(-1) }
-func (w *world) Hold(n int64) bool     { return (n < 0 || !w.full.Load()) && w.bytes.Add(n) >= 0 }
-func (w *world) CountRejection()       {}
-func (w *world) Addr() net.Addr        { return nil }
-func (w *world) Close() error          { close(w.dialled); return nil }
+func (w *world) Map() state.Map           { return state.Map{Buckets: w.buckets} }
+func (w *world) View() *ring.View         { return w.view }
+func (w *world) Enter() bool              { return !w.full.Load() && w.requests.Add(1) > 0 }
+func (w *world) Leave(...traffic.Request) { w.requests.Add(-1) }
+func (w *world) CountRejection()          {}
+func (w *world) Addr() net.Addr           { return nil }
+func (w *world) Close() error             { close(w.dialled); return nil }
+
+func (w *world) Hold(n int64) bool {
+	if n >= 0 && (w.full.Load() || w.maxBytes > 0 && w.bytes.Load() >= w.maxBytes) {
+		return false
+	}
+	return w.bytes.Add(n) >= 0
+}
 
 func (w *world) Accept() (net.Conn, error) {
 	if c, ok := <-w.dialled; ok {
@@ -109,6 +119,16 @@ func (w *world) WaitAfterPause(context.Context) (late time.Duration, _ error) {
 		time.Sleep(late)
 	}
 	return late, nil
+}
+
+// RunBatch runs the operations in a random order, which is the least that a batch guarantees.
+func (w *world) RunBatch(ctx context.Context, n, _ int, do func(context.Context, int, error)) {
+	w.largestBatch.Store(max(w.largestBatch.Load(), int64(n)))
+	var wg sync.WaitGroup
+	for _, i := range rand.Perm(n) {
+		wg.Go(func() { do(ctx, i, nil) })
+	}
+	wg.Wait()
 }
 
 // call locks the replica for one request.
@@ -136,7 +156,7 @@ func (w *world) Put(_ context.Context, req coordinator.Write) (res coordinator.P
 	if err := w.broken[req.Key]; err != nil {
 		return res, err
 	}
-	w.seq++
+	w.seq, w.written = w.seq+1, append(w.written, req.Key)
 	ref, nowMS := object.Ref{Bucket: req.Bucket, Key: req.Key}, time.Now().UnixMilli()
 	o := w.objects[ref]
 	u, err := datatype.Redis.Type().Apply(req.Mutation, datatype.Target{Object: o, Dot: version.Dot{Actor: 1, Seq: w.seq}, NowMS: nowMS})

@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
 	"time"
 
@@ -40,7 +41,9 @@ const (
 	recordClosing       = 13 // 16 bytes
 	recordSloppy        = 14 // varint
 	recordEra           = 15 // varint
-	recordLast          = recordEra
+	recordChanges       = 16 // varint, nanoseconds
+	recordFeed          = 17 // varint
+	recordLast          = recordFeed
 )
 
 // Append appends the registry's encoding to dst. An empty registry encodes to zero bytes.
@@ -72,6 +75,8 @@ func (r Record) append(dst []byte) []byte {
 	}
 	dst = appendNumber(dst, recordSloppy, uint64(p.Sloppy))
 	dst = appendNumber(dst, recordEra, r.Era)
+	dst = appendNumber(dst, recordChanges, uint64(p.Changes))
+	dst = appendNumber(dst, recordFeed, r.Feed)
 	return append(dst, r.extra...)
 }
 
@@ -92,15 +97,24 @@ func appendNumber(dst []byte, field protowire.Number, n uint64) []byte {
 // Decode is the inverse of [Registry.Append]. It returns an error wrapping [ErrMalformed] if b is
 // not a canonical encoding or the registry exceeds a limit. The result does not alias b, and is nil
 // if b is empty.
-func Decode(b []byte) (Registry, error) {
-	g, err := decode(b)
-	if err != nil {
-		return nil, fmt.Errorf("%w: %w", ErrMalformed, err)
-	}
-	return g, nil
+func Decode(b []byte) (Registry, error) { return decode(b, Registry.Validate) }
+
+// DecodeBackup is like [Decode], but also accepts buckets whose mode has been removed, so that a
+// backup with such a bucket can still be verified and pruned, and its other buckets restored. The
+// caller must check [datatype.Mode.IsRemoved] before it uses a bucket's type.
+func DecodeBackup(b []byte) (Registry, error) {
+	return decode(b, func(g Registry) error {
+		g = slices.Clone(g)
+		for i := range g {
+			if p := &g[i].Properties; p.Mode.IsRemoved() {
+				p.Mode = datatype.Siblings
+			}
+		}
+		return g.Validate()
+	})
 }
 
-func decode(b []byte) (Registry, error) {
+func decode(b []byte, validate func(Registry) error) (Registry, error) {
 	var g Registry
 	_, err := eachField(b, registryRecord, func(f field) error {
 		var r Record
@@ -111,7 +125,7 @@ func decode(b []byte) (Registry, error) {
 		return nil
 	})
 	if err == nil {
-		err = g.Validate()
+		err = validate(g)
 	}
 	// Re-encode the registry to detect every non-canonical input: fields that are out of order,
 	// duplicated, zero, padded, of the wrong type or too large. This also rejects unknown top-level
@@ -119,7 +133,10 @@ func decode(b []byte) (Registry, error) {
 	if err == nil && !bytes.Equal(g.Append(make([]byte, 0, len(b))), b) {
 		err = fmt.Errorf("encoding is not canonical")
 	}
-	return g, err
+	if err != nil {
+		return nil, fmt.Errorf("%w: %w", ErrMalformed, err)
+	}
+	return g, nil
 }
 
 func (r *Record) decode(b []byte) (err error) {
@@ -153,9 +170,13 @@ func (r *Record) decode(b []byte) (err error) {
 		case recordClosing:
 			copy(r.ClosedBy[:], f.bytes)
 		case recordSloppy:
-			p.Sloppy = Sloppiness(f.value)
+			p.Sloppy = SloppySetting(f.value)
 		case recordEra:
 			r.Era = f.value
+		case recordChanges:
+			p.Changes = time.Duration(f.value)
+		case recordFeed:
+			r.Feed = f.value
 		}
 		return nil
 	})

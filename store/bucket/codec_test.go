@@ -125,7 +125,7 @@ func TestDecodeRejectsMalformedInput(t *testing.T) {
 		"version 0":           bad(func(r *Record) { r.Version = 0 }),
 		"nothing to say":      bad(func(r *Record) { *r = Record{Name: "b", Version: 1} }),
 		"undeclared":          bad(func(r *Record) { r.Declared = false }),
-		"mode":                bad(func(r *Record) { r.Properties.Mode = datatype.Mode(9) }),
+		"mode":                bad(func(r *Record) { r.Properties.Mode = datatype.Mode(99) }),
 		"level":               bad(func(r *Record) { r.Properties.Level = "any" }),
 		"R":                   bad(func(r *Record) { r.Properties.R = MaxReplicas + 1 }),
 		"W":                   bad(func(r *Record) { r.Properties.W = MaxReplicas + 1 }),

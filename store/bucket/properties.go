@@ -18,6 +18,8 @@ var ErrInvalid = errors.New("bucket: invalid")
 const (
 	MinTTL        = time.Second
 	MaxTTL        = 100 * 365 * 24 * time.Hour
+	MinChanges    = time.Second
+	MaxChanges    = 365 * 24 * time.Hour
 	MaxSiblings   = 10_000
 	MaxValueBytes = 1 << 30
 	// MaxReplicas is the upper limit of R and W in this package. The cluster's replication factor N
@@ -25,13 +27,13 @@ const (
 	MaxReplicas = 255
 )
 
-// Sloppiness says whether fallback nodes count towards a quorum in place of
+// SloppySetting says whether fallback nodes count towards a quorum in place of
 // owners that are down.
-type Sloppiness uint8
+type SloppySetting uint8
 
-// The values of [Sloppiness]. They are persisted, so they must not be renumbered.
+// The values of [SloppySetting]. They are persisted, so they must not be renumbered.
 const (
-	SloppyDefault Sloppiness = iota // depends on the mode; see [Properties.IsSloppy]
+	SloppyDefault SloppySetting = iota // depends on the mode; see [Properties.IsSloppy]
 	SloppyTrue
 	SloppyFalse
 )
@@ -51,19 +53,37 @@ type Properties struct {
 	MaxSiblings   uint32
 	MaxValueBytes uint64
 	// Sloppy is the default for requests that do not specify whether to use a sloppy quorum.
-	Sloppy Sloppiness
+	Sloppy SloppySetting
+	// Changes is how long the bucket's change feed keeps its journal. Zero means that the bucket has
+	// no feed.
+	Changes time.Duration
 }
 
 // IsSloppy reports whether requests use sloppy quorums unless they choose
 // otherwise. The default is false in mode Redis, because Redis clients expect to
 // read every acknowledged write and have no way to ask for a strict quorum.
-// Linearizable buckets never use fallbacks.
+// Map and linearizable buckets never write to fallbacks.
 func (p Properties) IsSloppy() bool {
 	if p.Sloppy == SloppyDefault {
-		return p.Mode != datatype.Redis && p.Mode != datatype.Linearizable
+		return p.Mode != datatype.Redis && p.Mode != datatype.Map && p.Mode != datatype.Linearizable
 	}
 	return p.Sloppy == SloppyTrue
 }
+
+// RemovedModeError is returned for a bucket whose mode only earlier builds support. It wraps
+// [ErrInvalid].
+type RemovedModeError struct {
+	Bucket string
+	Mode   datatype.Mode
+}
+
+// Error implements the error interface.
+func (e *RemovedModeError) Error() string {
+	return fmt.Sprintf("bucket %s has conflicts=%s, which this build no longer supports", e.Bucket, e.Mode)
+}
+
+// Unwrap returns [ErrInvalid].
+func (*RemovedModeError) Unwrap() error { return ErrInvalid }
 
 // Validate returns an error wrapping [ErrInvalid] if a property is out of range.
 func (p Properties) Validate() error {
@@ -78,6 +98,8 @@ func (p Properties) Validate() error {
 		return fmt.Errorf("%w: sloppy %d: must be true, false or unset", ErrInvalid, p.Sloppy)
 	case p.TTL != 0 && (p.TTL < MinTTL || p.TTL > MaxTTL):
 		return fmt.Errorf("%w: ttl %v: must be from %v to %v, or 0 for no expiry", ErrInvalid, p.TTL, MinTTL, MaxTTL)
+	case p.Changes != 0 && (p.Changes < MinChanges || p.Changes > MaxChanges):
+		return fmt.Errorf("%w: changes %v: must be from %v to %v, or 0 for no change feed", ErrInvalid, p.Changes, MinChanges, MaxChanges)
 	case p.MaxSiblings > MaxSiblings:
 		return fmt.Errorf("%w: max_siblings %d: must be at most %d", ErrInvalid, p.MaxSiblings, MaxSiblings)
 	case p.MaxValueBytes > MaxValueBytes:

@@ -15,12 +15,14 @@ func TestPropertiesValidate(t *testing.T) {
 		says string // "": valid
 	}{
 		{Properties{}, ""},
-		{Properties{datatype.Counter, "all", MaxReplicas, MaxReplicas, MaxTTL, MaxSiblings, MaxValueBytes, SloppyFalse}, ""},
+		{Properties{datatype.Counter, "all", MaxReplicas, MaxReplicas, MaxTTL, MaxSiblings, MaxValueBytes, SloppyFalse, MaxChanges}, ""},
+		{Properties{Changes: MinChanges - 1}, "changes"},
+		{Properties{Changes: MaxChanges + 1}, "changes"},
 		{Properties{Level: "one", TTL: MinTTL}, ""},
 		{Properties{Level: "two"}, ""},
 		{Properties{Level: "three"}, ""},
 		{Properties{Level: "quorum"}, ""},
-		{Properties{Mode: datatype.Mode(9)}, "conflicts mode(9)"},
+		{Properties{Mode: datatype.Mode(99)}, "conflicts mode(99)"},
 		{Properties{Level: "any"}, `consistency "any": must be one,`},
 		{Properties{R: MaxReplicas + 1}, "r 256, w 0: each must be at most 255"},
 		{Properties{W: MaxReplicas + 1}, "r 0, w 256: each must be at most 255"},

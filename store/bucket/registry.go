@@ -45,6 +45,9 @@ type Record struct {
 	Version    uint64
 	Writer     [16]byte
 	Properties Properties
+	// Feed identifies the bucket's change feed, and is 0 if it has none. It is the Version at which the
+	// feed last started. A cursor is valid only for the feed that issued it.
+	Feed uint64
 	// ClosedBy is the ID of the member that is purging this dropped bucket's record, or zero if no
 	// purge is in progress. A closed bucket accepts no writes.
 	ClosedBy [16]byte
@@ -74,8 +77,12 @@ func (r Record) Validate() error {
 		return fmt.Errorf("%w: bucket %s: record is neither declared nor dropped", ErrInvalid, r.Name)
 	case !r.Declared && r.Properties != Properties{}:
 		return fmt.Errorf("%w: bucket %s: record has properties but is not declared", ErrInvalid, r.Name)
+	case (r.Feed == 0) != (r.Properties.Changes == 0):
+		return fmt.Errorf("%w: bucket %s: record must have a feed ID if and only if it has the property changes", ErrInvalid, r.Name)
 	case r.isClosed() && r.Declared:
 		return fmt.Errorf("%w: bucket %s: record is both declared and closed for purging", ErrInvalid, r.Name)
+	case r.Properties.Mode.IsRemoved():
+		return &RemovedModeError{Bucket: r.Name, Mode: r.Properties.Mode}
 	case len(r.extra) > MaxExtraBytes:
 		return fmt.Errorf("%w: bucket %s: %d bytes of unknown fields exceed the limit of %d", ErrInvalid, r.Name, len(r.extra), MaxExtraBytes)
 	}
@@ -256,7 +263,15 @@ func Merge(a, b Registry) Registry {
 
 // Declare returns the record that results when writer sets the bucket's properties to p.
 func (r Record) Declare(p Properties, writer [16]byte) Record {
-	return Record{Name: r.Name, Incarnation: r.Incarnation, Era: r.Era, Declared: true, Version: r.Version + 1, Writer: writer, Properties: p, extra: r.extra}
+	next := Record{Name: r.Name, Incarnation: r.Incarnation, Era: r.Era, Declared: true, Version: r.Version + 1, Writer: writer, Properties: p, extra: r.extra}
+	switch {
+	case p.Changes == 0:
+	case r.Feed == 0 || p.Mode != r.Properties.Mode: // Another mode can change the value of every key.
+		next.Feed = next.Version
+	default:
+		next.Feed = r.Feed
+	}
+	return next
 }
 
 // Drop returns the record that results when writer drops the bucket. It starts the next
@@ -345,6 +360,19 @@ func (g Registry) Drop(name string, writer [16]byte) Record {
 	return r.Drop(writer)
 }
 
+// RestartFeeds returns a registry in which writer has restarted the change feeds of all buckets, so that
+// their readers must start over.
+func (g Registry) RestartFeeds(writer [16]byte) Registry {
+	g = slices.Clone(g)
+	next := g.LastChange() + 1
+	for i := range g {
+		if r := &g[i]; r.Feed != 0 {
+			r.Feed, r.Version, r.Writer = next, next, writer
+		}
+	}
+	return g
+}
+
 // IsClosed reports whether writes under a stored name must be rejected because the bucket is being
 // purged.
 func (g Registry) IsClosed(stored string) bool {
@@ -355,16 +383,16 @@ func (g Registry) IsClosed(stored string) bool {
 	return ok && g.Find(name).isClosed()
 }
 
-// Unused reports whether the bucket was dropped, has not been declared since, and is not being
+// IsUnused reports whether the bucket was dropped, has not been declared since, and is not being
 // purged.
-func (r Record) Unused() bool { return r.Name != "" && !r.Declared && !r.isClosed() }
+func (r Record) IsUnused() bool { return r.Name != "" && !r.Declared && !r.isClosed() }
 
 // Close returns a registry in which the named buckets are closed by the given member. It skips
-// buckets that are not [Record.Unused].
+// buckets that are not [Record.IsUnused].
 func (g Registry) Close(names map[string]bool, by [16]byte) Registry {
 	g = slices.Clone(g)
 	for i := range g {
-		if names[g[i].Name] && g[i].Unused() {
+		if names[g[i].Name] && g[i].IsUnused() {
 			g[i].ClosedBy = by
 		}
 	}

@@ -26,7 +26,7 @@ func randomRecord(r *rand.Rand, name string) Record {
 
 func randomProperties(r *rand.Rand) Properties {
 	return Properties{
-		Mode: datatype.Mode(r.IntN(len(datatype.ModeNames()))), Level: []string{"", "one", "all"}[r.IntN(3)], R: uint32(r.IntN(2)), W: uint32(r.IntN(2)),
+		Mode: randomMode(r), Level: []string{"", "one", "all"}[r.IntN(3)], R: uint32(r.IntN(2)), W: uint32(r.IntN(2)),
 		TTL: []time.Duration{0, MinTTL, MaxTTL}[r.IntN(3)], MaxSiblings: uint32(r.IntN(2) * MaxSiblings), MaxValueBytes: uint64(r.IntN(2) * MaxValueBytes),
 	}
 }
@@ -141,8 +141,9 @@ func checkForward(t *testing.T, before, after Registry) {
 	}
 }
 
-// TestDropWins over what was declared without knowing of it, and two drops of one incarnation are one.
-func TestDropWins(t *testing.T) {
+// TestDropWinsOverConcurrentDeclare over what was declared without knowing of it, and two drops of
+// one incarnation are one.
+func TestDropWinsOverConcurrentDeclare(t *testing.T) {
 	was := Record{Name: "b"}.Declare(Properties{Mode: datatype.LWW}, writer(1))
 	declared := was.Declare(Properties{Mode: datatype.Max}, writer(9)).Declare(Properties{Mode: datatype.Min}, writer(9))
 	dropped := was.Drop(writer(1))
@@ -210,8 +211,9 @@ func TestWith(t *testing.T) {
 	}
 }
 
-// TestGrowth: changes stop at MaxRecords; what came to more by merging may be changed.
-func TestGrowth(t *testing.T) {
+// TestRegistryGrowthIsLimited: changes stop at MaxRecords; what came to more by merging may be
+// changed.
+func TestRegistryGrowthIsLimited(t *testing.T) {
 	some := func(from, n int) (g Registry) {
 		for i := range n {
 			g = append(g, Record{Name: numbered(from + i)}.Declare(Properties{}, writer(1)))
@@ -270,4 +272,10 @@ func TestCheckTransition(t *testing.T) {
 	if err := CheckTransition(Registry{a.Drop(writer(1))}, Registry{a.Declare(Properties{}, writer(1))}); !errors.Is(err, ErrInvalid) {
 		t.Errorf("an incarnation back: %v", err)
 	}
+}
+
+func randomMode(r *rand.Rand) datatype.Mode {
+	names := datatype.ModeNames()
+	m, _ := datatype.ParseMode(names[r.IntN(len(names))]) // Every listed name is valid.
+	return m
 }

@@ -18,7 +18,7 @@ const (
 	minIncrementBytes = 8 + 2
 )
 
-var errTally = errors.New("datatype: malformed counter")
+var errTally = errors.New("datatype: malformed counter or map")
 
 // append appends the encoding of t to dst. It consists of tallyFormat, the number of shares, and
 // the shares. A share is its actor (8 bytes, big-endian), lane, since, seq - since, direct, folded,
@@ -54,7 +54,7 @@ func (s *share) append(dst []byte) []byte {
 
 // size returns an upper bound on the length of the encoding.
 func (t tally) size() int {
-	return len(tallyFormat) + binary.MaxVarintLen64 + len(t)*(8+7*binary.MaxVarintLen64) + t.remembered()*(8+2*binary.MaxVarintLen64)
+	return len(tallyFormat) + binary.MaxVarintLen64 + len(t)*(8+7*binary.MaxVarintLen64) + t.numTracked()*(8+2*binary.MaxVarintLen64)
 }
 
 // decodeTally decodes the output of append and rejects any other input. It allocates at most a
@@ -86,9 +86,9 @@ type decoder struct {
 	err  error
 }
 
-func (d *decoder) fail(what string) {
+func (d *decoder) fail(reason string) {
 	if d.err == nil {
-		d.err = fmt.Errorf("%w: %s", errTally, what)
+		d.err = fmt.Errorf("%w: %s", errTally, reason)
 	}
 	d.rest = nil
 }

@@ -18,7 +18,7 @@ const MaxRecent = 8192
 type counter struct{ Base }
 
 func (counter) Check([]byte) error {
-	return fmt.Errorf("%w: a counter takes increments, and deletes that reset it", ErrUnfit)
+	return fmt.Errorf("%w: a counter takes increments, and deletes that reset it", ErrModeMismatch)
 }
 
 func (c counter) Plan(m Mutation) (Plan, error) {
@@ -79,9 +79,9 @@ func (r *ClaimOutcome) Add(o object.Object, dot version.Dot, op object.OpID, del
 		// The increment was already applied. Do not apply it again, even after a reset.
 		inc = increment{}
 	}
-	if !ok || inc != (increment{}) && (op.IsZero() || !t.remembers(inc.op)) {
+	if !ok || inc != (increment{}) && (op.IsZero() || !t.tracks(inc.op)) {
 		var err error
-		if t, err = t.plus(dot, inc, r.Doubtful); err != nil {
+		if t, err = t.plus(dot, inc, r.InDoubt); err != nil {
 			return nil, object.Sibling{}, err
 		}
 	}
@@ -90,16 +90,16 @@ func (r *ClaimOutcome) Add(o object.Object, dot version.Dot, op object.OpID, del
 		kept = append(kept, others[i].Dot)
 	}
 	s := object.Sibling{Dot: dot, Op: op, ModifiedMS: nowMS, ContentType: jsonType, Value: t.append(make([]byte, 0, t.size()))}
-	return superseding(o, nil, kept), s, nil
+	return supersedingVector(o, nil, kept), s, nil
 }
 
 // plus returns t with an increment added by the actor of dot.
-func (t tally) plus(dot version.Dot, inc increment, doubtful bool) (tally, error) {
-	own, others := t.own(dot, doubtful)
+func (t tally) plus(dot version.Dot, inc increment, inDoubt bool) (tally, error) {
+	own, others := t.splitOwnShare(dot, inDoubt)
 	own.seq = dot.Seq
 	switch direct, ok := addInt64(own.direct, inc.delta); {
 	case inc.op != 0:
-		if n := t.remembered(); n >= MaxRecent {
+		if n := t.numTracked(); n >= MaxRecent {
 			return nil, fmt.Errorf("%w: %d, the limit is %d", ErrBusy, n, MaxRecent)
 		}
 		own.recent = append(own.recent[:len(own.recent):len(own.recent)], inc)
@@ -175,7 +175,20 @@ func byActor(a, b share) int {
 }
 
 // mergeTallies returns the merge of a and b, share by share.
-func mergeTallies(a, b tally) tally { return merge(a, b, byActor, mergeShares) }
+func mergeTallies(a, b tally) tally {
+	out := make(tally, 0, max(len(a), len(b)))
+	for len(a) > 0 && len(b) > 0 {
+		switch c := byActor(a[0], b[0]); {
+		case c < 0:
+			out, a = append(out, a[0]), a[1:]
+		case c > 0:
+			out, b = append(out, b[0]), b[1:]
+		default:
+			out, a, b = append(out, mergeShares(a[0], b[0])), a[1:], b[1:]
+		}
+	}
+	return append(append(out, a...), b...)
+}
 
 func mergeShares(a, b share) share {
 	if a.since != b.since {
@@ -188,8 +201,8 @@ func mergeShares(a, b share) share {
 		a, b = b, a
 	}
 	if b.first > a.first {
-		gone := min(b.first-a.first, uint64(len(a.recent)))
-		a.recent, a.first, a.folded = a.recent[gone:], b.first, b.folded
+		compacted := min(b.first-a.first, uint64(len(a.recent)))
+		a.recent, a.first, a.folded = a.recent[compacted:], b.first, b.folded
 	}
 	return a
 }
@@ -204,13 +217,13 @@ func tallyOf(o object.Object, nowMS int64) (t tally, newest object.Sibling, othe
 			t, newest = p.parsed, p.Sibling
 			continue
 		}
-		t, newest = mergeTallies(t, p.parsed), newer(newest, p.Sibling)
+		t, newest = mergeTallies(t, p.parsed), newerSibling(newest, p.Sibling)
 	}
 	return t, newest, others, len(parts) > 0
 }
 
-// remembers reports whether op is among the uncompacted increments of t.
-func (t tally) remembers(op Tag) bool {
+// tracks reports whether op is among the uncompacted increments of t.
+func (t tally) tracks(op Tag) bool {
 	for i := range t {
 		if slices.ContainsFunc(t[i].recent, func(inc increment) bool { return inc.op == op }) {
 			return true
@@ -219,8 +232,8 @@ func (t tally) remembers(op Tag) bool {
 	return false
 }
 
-// remembered returns the number of uncompacted increments in t, including duplicates.
-func (t tally) remembered() int {
+// numTracked returns the number of uncompacted increments in t, including duplicates.
+func (t tally) numTracked() int {
 	n := 0
 	for i := range t {
 		n += len(t[i].recent)
@@ -234,7 +247,7 @@ func (t tally) count() sum {
 	var n sum
 	var seen map[Tag]bool
 	if len(t) > 1 {
-		seen = make(map[Tag]bool, t.remembered())
+		seen = make(map[Tag]bool, t.numTracked())
 	}
 	for i := range t {
 		n = n.plus(t[i].direct).plus(t[i].folded)
@@ -254,11 +267,11 @@ func (t tally) count() sum {
 // share.
 const laneLength = 128
 
-// own returns the share to which dot's actor should append its next increment, and t without that
-// share. It creates the share if necessary.
-func (t tally) own(dot version.Dot, doubtful bool) (share, tally) {
+// splitOwnShare returns the share to which dot's actor should append its next increment. It also
+// returns the remaining shares of t. It creates the share if necessary.
+func (t tally) splitOwnShare(dot version.Dot, inDoubt bool) (share, tally) {
 	s := share{actor: dot.Actor, since: dot.Seq}
-	if !doubtful {
+	if !inDoubt {
 		s.lane = 1
 	}
 	for {
@@ -266,7 +279,7 @@ func (t tally) own(dot version.Dot, doubtful bool) (share, tally) {
 		switch {
 		case !ok:
 			return s, t
-		case doubtful || len(t[i].recent) < laneLength:
+		case inDoubt || len(t[i].recent) < laneLength:
 			return t[i], slices.Delete(slices.Clone(t), i, i+1)
 		}
 		s.lane++
@@ -277,9 +290,9 @@ const (
 	// ApplyWithinMS is the deadline for applying an increment, in milliseconds from the start of
 	// its [Claim].
 	ApplyWithinMS = 15_000
-	// KnownForMS is the deduplication window in milliseconds. A retried increment is recognized for
-	// at least this long.
-	KnownForMS = 30 * 60_000
+	// DedupWindowMS is the deduplication window in milliseconds. A retried increment is recognized
+	// for at least this long.
+	DedupWindowMS = 30 * 60_000
 	// CompactAt is the number of compactable increments that triggers a full compaction, which
 	// reads the counter from all members.
 	CompactAt = 16
@@ -291,30 +304,46 @@ const (
 type ClaimOutcome struct {
 	// Counted, if not nil, is an object from a replica that has already applied the increment.
 	Counted *object.Object
-	// Doubtful is true if another node may also have applied the increment.
-	Doubtful bool
-	// Sole lists increments that were applied exactly once and can never be applied again.
-	Sole []Tag
-	// Quiet lists increments that may have been applied by several nodes, but can never be applied
-	// again.
-	Quiet []Tag
-	// Copies holds every member's version of the counter, which is needed to compact the increments
-	// in Quiet. Each must be a local read on that member, including its hints, made after Quiet was
-	// determined. Owners must be read last, because the other members transfer their data to the
-	// owners.
-	Copies []object.Object
+	// InDoubt is true if another node may also have applied the increment.
+	InDoubt bool
+	// AppliedOnce lists increments that were applied exactly once and can never be applied again.
+	AppliedOnce []Tag
+	// Finished lists increments that may have been applied by several nodes, but can never be
+	// applied again.
+	Finished []Tag
+	// Replicas holds every member's version of the counter, which is needed to compact the
+	// increments in Finished. Each must be a local read on that member, including its hints, made
+	// after Finished was determined. Owners must be read last, because the other members transfer
+	// their data to the owners.
+	Replicas []object.Object
 }
 
-// Remembers returns a function that reports whether the counter in o still stores an operation ID.
-// It decodes the counter only once, because decoding costs far more than a lookup.
-func Remembers(o object.Object, nowMS int64) func(Tag) bool {
+// OperationLookup returns a function that reports whether the counter or map in o still stores an
+// operation ID. For a map, the function also returns the [RequestOf] the operation, or 0 if that is
+// unknown. OperationLookup decodes the value only once, because decoding costs far more than a
+// lookup.
+func OperationLookup(o object.Object, nowMS int64) func(Tag) (request uint64, ok bool) {
+	if holdsMap(o) {
+		s := readMap(o, nowMS)
+		tracked := s.trackedSet()
+		return func(op Tag) (uint64, bool) { return s.requestDigest(op), tracked[op] }
+	}
 	t, _, _, _ := tallyOf(o, nowMS)
-	return t.remembers
+	return func(op Tag) (uint64, bool) { return 0, t.tracks(op) }
 }
 
-// Remembered returns up to limit distinct operation IDs that are stored in a counter. The oldest
-// IDs of each share come first, because they must be compacted first.
-func Remembered(o object.Object, limit int, nowMS int64) (ops []Tag) {
+// TrackedOperations returns up to limit distinct operation IDs that are stored in a counter or map.
+// The oldest IDs of each share come first, because they must be compacted first.
+func TrackedOperations(o object.Object, limit int, nowMS int64) (ops []Tag) {
+	if holdsMap(o) {
+		s := readMap(o, nowMS)
+		// Include the newest operations, because the oldest may be in doubt for as long as a member
+		// is down.
+		if ops = s.trackedOperations(); len(ops) > limit {
+			ops = slices.Delete(ops, limit/2, len(ops)-(limit-limit/2))
+		}
+		return ops
+	}
 	t, _, _, _ := tallyOf(o, nowMS)
 	for at, more := 0, true; more && len(ops) < limit; at++ {
 		more = false
@@ -336,28 +365,30 @@ func (r *ClaimOutcome) forget(o object.Object, nowMS int64) object.Object {
 	if r.Counted != nil {
 		o = object.Merge(o, *r.Counted)
 	}
-	if len(r.Copies) > 0 {
+	if len(r.Replicas) > 0 {
 		o = r.compact(o, nowMS)
 	}
 	t, newest, _, _ := tallyOf(o, nowMS)
-	t, changed := t.forget(r.sole)
+	t, changed := t.forget(r.isAppliedOnce)
 	if !changed {
 		return o
 	}
 	return withTally(o, newest, t)
 }
 
-func (r *ClaimOutcome) sole(op Tag, runs int) bool { return runs == 1 && slices.Contains(r.Sole, op) }
+func (r *ClaimOutcome) isAppliedOnce(op Tag, occurrences int) bool {
+	return occurrences == 1 && slices.Contains(r.AppliedOnce, op)
+}
 
-// compact merges o with r.Copies and discards the operation IDs in r.Quiet and r.Sole where
-// possible, which does not change the merged counter's value. It returns o if no ID can be
+// compact merges o with r.Replicas and discards the operation IDs in r.Finished and r.AppliedOnce
+// where possible, which does not change the merged counter's value. It returns o if no ID can be
 // discarded. The result must be stored only as part of the same write as an increment. See the
 // package comment for the proof.
 func (r *ClaimOutcome) compact(o object.Object, nowMS int64) object.Object {
-	held, _, _, _ := tallyOf(o, nowMS)
-	tallies := []tally{held}
+	stored, _, _, _ := tallyOf(o, nowMS)
+	tallies := []tally{stored}
 	merged := o
-	for _, c := range r.Copies {
+	for _, c := range r.Replicas {
 		t, _, _, _ := tallyOf(c, nowMS)
 		tallies = append(tallies, t)
 		merged = object.Merge(merged, c)
@@ -366,7 +397,9 @@ func (r *ClaimOutcome) compact(o object.Object, nowMS int64) object.Object {
 	if slices.ContainsFunc(tallies, t.reset) {
 		return o
 	}
-	t, changed := t.forget(func(op Tag, runs int) bool { return r.sole(op, runs) || slices.Contains(r.Quiet, op) })
+	t, changed := t.forget(func(op Tag, occurrences int) bool {
+		return r.isAppliedOnce(op, occurrences) || slices.Contains(r.Finished, op)
+	})
 	if !changed {
 		return o
 	}
@@ -391,33 +424,33 @@ func (t tally) reset(old tally) bool {
 	})
 }
 
-// place is the position of an increment in a tally: t[share].recent[at].
-type place struct{ share, at int }
+// logPosition is the position of an increment in a tally: t[share].recent[at].
+type logPosition struct{ share, at int }
 
-// forget compacts the longest prefix of each share's log whose operations satisfy may. The second
-// argument of may is the number of shares that contain the operation. An operation is removed
-// either from all shares or from none. ok is false if nothing can be removed or a sum would
-// overflow.
-func (t tally) forget(may func(op Tag, runs int) bool) (next tally, ok bool) {
-	places := make(map[Tag][]place)
+// forget compacts the longest possible prefix of each share's log. The predicate canForget reports
+// whether an operation can be forgotten, given the number of shares that contain it. An operation
+// is removed either from all shares or from none. ok is false if nothing can be removed or a sum
+// would overflow.
+func (t tally) forget(canForget func(op Tag, occurrences int) bool) (next tally, ok bool) {
+	positions := make(map[Tag][]logPosition)
 	for i := range t {
 		for j, inc := range t[i].recent {
-			places[inc.op] = append(places[inc.op], place{i, j})
+			positions[inc.op] = append(positions[inc.op], logPosition{i, j})
 		}
 	}
 	ends := make([]int, len(t)) // number of operations to remove from each list
 	for i := range t {
-		for ends[i] < len(t[i].recent) && may(t[i].recent[ends[i]].op, len(places[t[i].recent[ends[i]].op])) {
+		for ends[i] < len(t[i].recent) && canForget(t[i].recent[ends[i]].op, len(positions[t[i].recent[ends[i]].op])) {
 			ends[i]++
 		}
 	}
-	for t.shorten(ends, places) {
+	for t.shorten(ends, positions) {
 	}
 	next = slices.Clone(t)
 	for i := range next {
 		s := &next[i]
 		for _, inc := range s.recent[:ends[i]] {
-			if places[inc.op][0].share != i {
+			if positions[inc.op][0].share != i {
 				continue // This is a duplicate of an increment in an earlier share.
 			}
 			var fits bool
@@ -434,12 +467,12 @@ func (t tally) forget(may func(op Tag, runs int) bool) (next tally, ok bool) {
 
 // shorten lowers each ends[i] so that the prefix to compact excludes every operation that remains
 // in another share. It reports whether it changed ends.
-func (t tally) shorten(ends []int, places map[Tag][]place) bool {
+func (t tally) shorten(ends []int, positions map[Tag][]logPosition) bool {
 	changed := false
 	for i := range t {
 		for j := range t[i].recent[:ends[i]] {
-			stays := func(p place) bool { return p.at >= ends[p.share] }
-			if slices.ContainsFunc(places[t[i].recent[j].op], stays) {
+			isKept := func(p logPosition) bool { return p.at >= ends[p.share] }
+			if slices.ContainsFunc(positions[t[i].recent[j].op], isKept) {
 				ends[i], changed = j, true
 				break
 			}

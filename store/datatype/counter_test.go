@@ -70,7 +70,7 @@ func TestCounterReset(t *testing.T) {
 	mustAdd(t, b, opOf(3), 10, 3)
 	wantCount(t, object.Merge(a.object, b.object), 11)
 	_, _, err := applyPut(Counter, a.object, nil, value("7"), 4)
-	wantErr(t, err, ErrUnfit)
+	wantErr(t, err, ErrModeMismatch)
 }
 
 func TestCounterExpires(t *testing.T) {
@@ -149,7 +149,7 @@ func TestCounterFull(t *testing.T) {
 	mustAdd(t, a, opOf(77), 1, 1)
 	mustAdd(t, a, object.OpID{}, 1, 1)
 	wantCount(t, a.object, MaxRecent+1)
-	c, s, err := (&ClaimOutcome{Sole: Remembered(a.object, MaxRecent, 1)}).Add(a.object, a.mint(), opOf(MaxRecent), 1, 1)
+	c, s, err := (&ClaimOutcome{AppliedOnce: TrackedOperations(a.object, MaxRecent, 1)}).Add(a.object, a.mint(), opOf(MaxRecent), 1, 1)
 	must(err)
 	must(a.update(c, s))
 	wantCount(t, a.object, MaxRecent+2)
@@ -171,7 +171,7 @@ func grow(t *testing.T, r *replica, operations int) {
 }
 
 // What one has counted alone goes, up to what may not, and only where it stands once.
-func TestForget(t *testing.T) {
+func TestTallyForgetsIncrementsAppliedOnce(t *testing.T) {
 	a, b := &replica{actor: 1}, &replica{actor: 2}
 	for i := range 4 {
 		mustAdd(t, a, opOf(i), 1<<i, 0)
@@ -190,7 +190,7 @@ func TestForget(t *testing.T) {
 	} {
 		run := ClaimOutcome{}
 		for _, op := range tc.sole {
-			run.Sole = append(run.Sole, TagOf(opOf(op)))
+			run.AppliedOnce = append(run.AppliedOnce, TagOf(opOf(op)))
 		}
 		var want []Tag
 		for _, op := range tc.want {
@@ -198,17 +198,17 @@ func TestForget(t *testing.T) {
 		}
 		o := run.forget(a.object, 1)
 		wantCount(t, o, 31)
-		if got := Remembered(o, 9, 1); !slices.Equal(got, want) {
+		if got := TrackedOperations(o, 9, 1); !slices.Equal(got, want) {
 			t.Errorf("without %d it remembers %x, want %x", tc.sole, got, want)
 		}
 	}
 	c := &replica{actor: 3}
 	mustAdd(t, c, opOf(0), 1, 0)
 	twice := object.Merge(a.object, c.object)
-	if o := (&ClaimOutcome{Sole: []Tag{TagOf(opOf(0))}}).forget(twice, 1); !o.Equal(twice) {
+	if o := (&ClaimOutcome{AppliedOnce: []Tag{TagOf(opOf(0))}}).forget(twice, 1); !o.Equal(twice) {
 		t.Errorf("an operation that stands twice went: %v", o)
 	}
-	if got := Remembered(twice, 9, 1); len(got) != 5 {
+	if got := TrackedOperations(twice, 9, 1); len(got) != 5 {
 		t.Errorf("of 5 operations, one of which stands twice, it remembers %x", got)
 	}
 }
@@ -217,21 +217,21 @@ func TestForget(t *testing.T) {
 func TestLanes(t *testing.T) {
 	a := &replica{actor: 1}
 	doubtful := func(op object.OpID) {
-		c, s, err := (&ClaimOutcome{Doubtful: true}).Add(a.object, a.mint(), op, 1, 0)
+		c, s, err := (&ClaimOutcome{InDoubt: true}).Add(a.object, a.mint(), op, 1, 0)
 		must(err)
 		must(a.update(c, s))
 	}
 	doubtful(opOf(0))
 	for i := range 5 * laneLength {
-		run := ClaimOutcome{Sole: Remembered(a.object, MaxRecent, 0)}
-		run.Sole = slices.DeleteFunc(run.Sole, func(op Tag) bool { return op == TagOf(opOf(0)) || op == TagOf(opOf(1)) })
+		run := ClaimOutcome{AppliedOnce: TrackedOperations(a.object, MaxRecent, 0)}
+		run.AppliedOnce = slices.DeleteFunc(run.AppliedOnce, func(op Tag) bool { return op == TagOf(opOf(0)) || op == TagOf(opOf(1)) })
 		c, s, err := run.Add(a.object, a.mint(), opOf(i+1), 1, 0)
 		must(err)
 		must(a.update(c, s))
 	}
 	doubtful(opOf(5000))
 	wantCount(t, a.object, 5*laneLength+2)
-	if n := len(Remembered(a.object, MaxRecent, 0)); n > laneLength+3 {
+	if n := len(TrackedOperations(a.object, MaxRecent, 0)); n > laneLength+3 {
 		t.Errorf("%d operations are remembered for the sake of two", n)
 	}
 	if state, _, _, _ := tallyOf(a.object, 0); len(state) != 3 || len(state[0].recent) != 2 {
@@ -240,7 +240,7 @@ func TestLanes(t *testing.T) {
 }
 
 // An operation that was counted elsewhere comes with the copy that says so.
-func TestCountedElsewhere(t *testing.T) {
+func TestIncrementAppliedElsewhereIsNotRepeated(t *testing.T) {
 	a, b := &replica{actor: 1}, &replica{actor: 2}
 	mustAdd(t, a, opOf(1), 5, 1)
 	mustAdd(t, b, opOf(2), 7, 1)
@@ -278,9 +278,9 @@ func TestCompact(t *testing.T) {
 		{[]int{3}, []int{4}},
 		{[]int{3, 4}, nil},
 	} {
-		run := ClaimOutcome{Quiet: quiet, Copies: []object.Object{a.object, b.object}}
+		run := ClaimOutcome{Finished: quiet, Replicas: []object.Object{a.object, b.object}}
 		for _, op := range tc.sole {
-			run.Sole = append(run.Sole, TagOf(opOf(op)))
+			run.AppliedOnce = append(run.AppliedOnce, TagOf(opOf(op)))
 		}
 		var want []Tag
 		for _, op := range tc.want {
@@ -288,7 +288,7 @@ func TestCompact(t *testing.T) {
 		}
 		o := run.compact(a.object, 1)
 		wantCount(t, o, 15)
-		if got := Remembered(o, 9, 1); !slices.Equal(got, want) {
+		if got := TrackedOperations(o, 9, 1); !slices.Equal(got, want) {
 			t.Errorf("with %d sole it remembers %x, want %x", tc.sole, got, want)
 		}
 	}
@@ -306,7 +306,7 @@ func TestCompactDuringReset(t *testing.T) {
 	unaware.object = object.Merge(unaware.object, great.object)
 	great.object = small.object
 	quiet := []Tag{TagOf(opOf(1))}
-	compacted := (&ClaimOutcome{Quiet: quiet, Copies: []object.Object{small.object, great.object, unaware.object}}).compact(great.object, 2)
+	compacted := (&ClaimOutcome{Finished: quiet, Replicas: []object.Object{small.object, great.object, unaware.object}}).compact(great.object, 2)
 	c, s, err := new(ClaimOutcome).Add(compacted, great.mint(), opOf(2), 10, 2)
 	must(err)
 	must(great.update(c, s))
@@ -314,8 +314,8 @@ func TestCompactDuringReset(t *testing.T) {
 	wantCount(t, object.Merge(great.object, unaware.object), 111)
 	// Once all know of it there is nothing in the way.
 	all := object.Merge(object.Merge(great.object, unaware.object), small.object)
-	compacted = (&ClaimOutcome{Quiet: Remembered(all, 9, 3), Copies: []object.Object{all, all, all}}).compact(all, 3)
-	if n := len(Remembered(compacted, 9, 3)); n != 0 {
+	compacted = (&ClaimOutcome{Finished: TrackedOperations(all, 9, 3), Replicas: []object.Object{all, all, all}}).compact(all, 3)
+	if n := len(TrackedOperations(compacted, 9, 3)); n != 0 {
 		t.Errorf("%d are remembered", n)
 	}
 }
@@ -324,7 +324,7 @@ func TestCompactDuringReset(t *testing.T) {
 func TestResetAfterCompact(t *testing.T) {
 	a := &replica{actor: 1}
 	mustAdd(t, a, opOf(1), 5, 0)
-	c, s, err := (&ClaimOutcome{Sole: []Tag{TagOf(opOf(1))}}).Add(a.object, a.mint(), opOf(2), 5, 1)
+	c, s, err := (&ClaimOutcome{AppliedOnce: []Tag{TagOf(opOf(1))}}).Add(a.object, a.mint(), opOf(2), 5, 1)
 	must(err)
 	must(a.update(c, s))
 	old, _, _, _ := tallyOf(a.object, 1)

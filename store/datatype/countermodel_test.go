@@ -84,7 +84,7 @@ func (r *countRun) start(n *countNode) {
 func (r *countRun) step() error {
 	r.nowMS += r.rand.Int64N(ApplyWithinMS / 200)
 	if r.rand.IntN(400) == 0 {
-		r.nowMS += r.rand.Int64N(3 * KnownForMS) // a night
+		r.nowMS += r.rand.Int64N(3 * DedupWindowMS) // a night
 	}
 	n := r.nodes[r.rand.IntN(len(r.nodes))]
 	switch i := r.rand.IntN(40); {
@@ -125,7 +125,7 @@ func (r *countRun) step() error {
 // try begins with a new operation, or with one that was tried before and may be known.
 func (r *countRun) try(n *countNode) {
 	op := len(r.deltas) - 1 - r.rand.IntN(4)
-	if op < 0 || r.nowMS-r.firstMS[op] >= KnownForMS || r.rand.IntN(2) == 0 {
+	if op < 0 || r.nowMS-r.firstMS[op] >= DedupWindowMS || r.rand.IntN(2) == 0 {
 		op = len(r.deltas)
 		r.deltas, r.firstMS = append(r.deltas, r.rand.Int64N(21)-10), append(r.firstMS, r.nowMS)
 		r.tags[TagOf(opOf(op))] = op
@@ -167,7 +167,7 @@ func (r *countRun) goOn(n *countNode, y *countTry) error {
 	if y.yielded {
 		r.stats.yielded++
 		n.last++
-		next.By.Try, y.yielded = n.last, false
+		next.By.Attempt, y.yielded = n.last, false
 	}
 	y.claim, y.answers, y.closed = next, nil, map[int][2]int{}
 	return nil
@@ -184,20 +184,21 @@ func (r *countRun) answer(m, n *countNode, y *countTry) {
 		}
 	}
 	rec := m.records[y.op]
-	known := rec.ClosedMS != 0 || Remembers(m.held.object, r.nowMS)(TagOf(opOf(y.op)))
+	_, known := OperationLookup(m.held.object, r.nowMS)(TagOf(opOf(y.op)))
+	known = known || rec.ClosedMS != 0
 	var others []Claimant
 	if !known {
 		m.records[y.op], others = rec.Claim(y.claim, r.nowMS)
 	}
 	closed := maps.Clone(y.closed)
-	here := Remembered(m.held.object, MaxRecent, r.nowMS)
-	for _, tag := range Remembered(n.held.object, MaxRecent, r.nowMS) {
+	here := TrackedOperations(m.held.object, MaxRecent, r.nowMS)
+	for _, tag := range TrackedOperations(n.held.object, MaxRecent, r.nowMS) {
 		if op := r.tags[tag]; op != y.op && slices.Contains(here, tag) {
 			next, c := m.records[op].Close(r.nowMS)
 			m.records[op] = next
 			votes := closed[op]
 			if c != Contested {
-				votes[c-Sole]++
+				votes[c-AppliedOnce]++
 			}
 			closed[op] = votes
 		}
@@ -214,22 +215,22 @@ func (r *countRun) answer(m, n *countNode, y *countTry) {
 
 // count has a node count what it has claimed, and forget what it may.
 func (r *countRun) count(n *countNode, y *countTry) error {
-	run, on := ClaimOutcome{Doubtful: len(y.claim.Doubtful) > 0}, heard{}
+	run, on := ClaimOutcome{InDoubt: len(y.claim.InDoubt) > 0}, heard{}
 	for op, votes := range y.closed {
 		switch tag := TagOf(opOf(op)); {
 		case votes[0] >= r.need:
-			run.Sole = append(run.Sole, tag)
+			run.AppliedOnce = append(run.AppliedOnce, tag)
 			r.stats.sole++
 		case votes[0]+votes[1] >= r.need:
-			run.Quiet = append(run.Quiet, tag)
+			run.Finished = append(run.Finished, tag)
 		}
 	}
-	if run.Doubtful {
+	if run.InDoubt {
 		r.stats.doubtful++
 	}
-	if len(run.Quiet) > 0 && !slices.ContainsFunc(r.nodes, func(n *countNode) bool { return n.away }) {
+	if len(run.Finished) > 0 && !slices.ContainsFunc(r.nodes, func(n *countNode) bool { return n.away }) {
 		for _, m := range r.nodes {
-			run.Copies = append(run.Copies, m.held.object)
+			run.Replicas = append(run.Replicas, m.held.object)
 			on = on.plus(m.held)
 		}
 		if run.compact(n.held.object, r.nowMS).Equal(n.held.object) {
@@ -257,7 +258,8 @@ func (r *countRun) write(n *countNode, run ClaimOutcome, op int, on heard) {
 // prune forgets records as an owner does.
 func (r *countRun) prune(n *countNode) {
 	maps.DeleteFunc(n.records, func(op int, rec Record) bool {
-		return rec.Stale(r.nowMS, Remembers(n.held.object, r.nowMS)(TagOf(opOf(op))))
+		_, remembered := OperationLookup(n.held.object, r.nowMS)(TagOf(opOf(op)))
+		return rec.IsStale(r.nowMS, remembered)
 	})
 }
 

@@ -53,10 +53,16 @@ func (counter) Contribute(r Restoration) []object.Sibling {
 	return append(others, newest)
 }
 
+func (counter) overflows(merged object.Object, nowMS int64) bool {
+	t, _, _, _ := tallyOf(merged, nowMS)
+	_, fits := t.count().int64()
+	return !fits
+}
+
 // restoredShares returns the backed-up counter with one share for each bucket in which increments
-// were counted. Shares that the backed-up bucket itself received from a backup are kept apart, so
-// that they count once if that backup is restored too. The result is nil if there is no counter, or
-// if the sum overflows.
+// were counted. If the backed-up bucket was itself restored from an earlier backup, the shares from
+// that backup stay separate, so that they count only once if both backups are restored. The result
+// is nil if there is no counter, or if the sum overflows.
 func restoredShares(r Restoration) tally {
 	saved, _, _, ok := tallyOf(r.Saved, r.Origin.BeganMS)
 	var own, inherited tally

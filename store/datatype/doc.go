@@ -16,12 +16,14 @@
 //   - siblings: a read returns all live values, and the client resolves them.
 //   - lww: the sibling with the latest timestamp wins, even if it is deleted or expired, and the
 //     greater dot breaks ties. A put is timestamped after everything that its replica holds. The
-//     values that it overwrites are kept for [PreviousFor], unless its context covers them.
-//   - max, min, union, json-merge: a read returns the join of all live values that fit the mode. A
+//     values that it overwrites are kept for [PreviousRetention], unless its context covers them.
+//   - max, min: a read returns the join of all live values that fit the mode. A
 //     put folds the values that its context does not cover into its own value and supersedes them.
 //     It replaces the values that its context covers, so a value can be corrected. A folded value
 //     lives as long as its longest-lived part.
 //   - counter: a read returns the sum of the increments; see below. A delete resets it.
+//   - map: a JSON object whose fields are plain values, sets, counters or objects. A write removes
+//     what it has seen, and nothing else. docs/design/maps.md describes the design.
 //   - redis: see package crdt, which has its own rules. A put is a SET.
 //
 // A merged value expires as a whole. An expired part stays visible while a live part overlaps it in
@@ -203,9 +205,9 @@
 // later operations in its log, until the log is so long that its actor starts a new lane.
 //
 // An owner keeps its [Record] of an operation as long as its replica remembers the operation or the
-// operation is in doubt, and otherwise for [KnownForMS]. A retry that arrives later counts as a new
-// operation. If an owner's clock is ahead by d, that period is shorter by d. The only other use of
-// time is ApplyWithinMS, which is measured on a single clock.
+// operation is in doubt, and otherwise for [DedupWindowMS]. A retry that arrives later counts as a
+// new operation. If an owner's clock is ahead by d, that period is shorter by d. The only other use
+// of time is ApplyWithinMS, which is measured on a single clock.
 //
 // While a member is down, a counter accepts up to [MaxRecent] operations in doubt. These are
 // retries of the operations that the member was about to apply when it went down, or that another

@@ -2,6 +2,7 @@ package datatype
 
 import (
 	"cmp"
+	"encoding/json"
 	"fmt"
 	"math/big"
 	"math/bits"
@@ -17,16 +18,12 @@ import (
 // types that the clients wrote.
 const jsonType = "application/json"
 
-// fold implements [Type] for the modes that merge JSON values: max, min, union and json-merge.
+// fold implements [Type] for the modes that merge JSON numbers: max and min.
 type fold struct {
 	Base
 	mode Mode
-	// kind is the kind of JSON value that the mode accepts. expected describes it for error
-	// messages.
-	kind     kind
-	expected string
 	// join must be idempotent, commutative and associative.
-	join func(a, b node) node
+	join func(a, b decimal) decimal
 }
 
 func (f fold) Check(value []byte) error {
@@ -55,89 +52,52 @@ func withoutTombstones(siblings []object.Sibling) []object.Sibling {
 	return slices.DeleteFunc(slices.Clone(siblings), func(s object.Sibling) bool { return s.Tombstone })
 }
 
-// parse parses a value. It returns an error that wraps [ErrUnfit] if the value does not fit the
-// mode.
-func (f fold) parse(value []byte) (node, error) {
-	n, err := parseJSON(value)
-	if err != nil {
-		return node{}, err
+// parse parses a value. It returns an error that wraps [ErrModeMismatch] if the value does not fit
+// the mode.
+func (f fold) parse(value []byte) (decimal, error) {
+	if !json.Valid(value) {
+		return decimal{}, fmt.Errorf("%w: not JSON", ErrModeMismatch)
 	}
-	if n.kind != f.kind {
-		return node{}, fmt.Errorf("%w: mode %s takes %s", ErrUnfit, f.mode, f.expected)
+	text := strings.TrimSpace(string(value))
+	if c := text[0]; c != '-' && (c < '0' || c > '9') {
+		return decimal{}, fmt.Errorf("%w: mode %s takes a JSON number", ErrModeMismatch, f.mode)
 	}
-	if f.mode == Union {
-		slices.SortFunc(n.items, compare)
-		n.items = slices.CompactFunc(n.items, func(a, b node) bool { return compare(a, b) == 0 })
-	}
-	return n, nil
+	return parseDecimal(text)
 }
 
-func greater(a, b node) node {
-	if compare(a, b) >= 0 {
+func greater(a, b decimal) decimal {
+	if a.compare(b) >= 0 {
 		return a
 	}
 	return b
 }
 
-func lesser(a, b node) node {
-	if compare(a, b) <= 0 {
+func lesser(a, b decimal) decimal {
+	if a.compare(b) <= 0 {
 		return a
 	}
 	return b
-}
-
-// union returns the union of two sorted arrays that have no duplicates.
-func union(a, b node) node {
-	return node{kind: isArray, items: merge(a.items, b.items, compare, func(x, _ node) node { return x })}
-}
-
-// mergeJSON merges two objects recursively, field by field. If either value is not an object, the
-// greater value wins.
-func mergeJSON(a, b node) node {
-	if a.kind != isObject || b.kind != isObject {
-		return greater(a, b)
-	}
-	return node{kind: isObject, fields: merge(a.fields, b.fields, byName, func(x, y member) member {
-		return member{x.name, mergeJSON(x.value, y.value)}
-	})}
-}
-
-// merge merges two sorted lists that have no duplicates. It calls join on the elements that occur
-// in both.
-func merge[E any](a, b []E, order func(x, y E) int, join func(x, y E) E) []E {
-	out := make([]E, 0, max(len(a), len(b)))
-	for len(a) > 0 && len(b) > 0 {
-		switch c := order(a[0], b[0]); {
-		case c < 0:
-			out, a = append(out, a[0]), a[1:]
-		case c > 0:
-			out, b = append(out, b[0]), b[1:]
-		default:
-			out, a, b = append(out, join(a[0], b[0])), a[1:], b[1:]
-		}
-	}
-	return append(append(out, a...), b...)
 }
 
 // Read merges all values that are valid for the mode. It does not deduplicate the retries of a put,
 // because each retry may have been merged with different concurrent values.
 func (f fold) Read(o object.Object, nowMS int64) View {
-	var value node
-	var shown object.Sibling
-	parts, unfit := partsOf(o, nowMS, f.parse)
-	unfit = distinct(unfit)
+	var value decimal
+	var visible object.Sibling
+	parts, mismatched := partsOf(o, nowMS, f.parse)
+	mismatched = distinct(mismatched)
 	if len(parts) == 0 {
-		return View{Live: unfit}
+		return View{Live: mismatched}
 	}
 	for i, p := range parts {
 		if i == 0 {
-			value, shown = p.parsed, p.Sibling
+			value, visible = p.parsed, p.Sibling
 			continue
 		}
-		value, shown = f.join(value, p.parsed), newer(shown, p.Sibling)
+		value, visible = f.join(value, p.parsed), newerSibling(visible, p.Sibling)
 	}
-	shown.Value, shown.ContentType = value.append(nil), jsonType
-	return View{Live: append([]object.Sibling{shown}, unfit...)}
+	visible.Value, visible.ContentType = value.append(nil), jsonType
+	return View{Live: append([]object.Sibling{visible}, mismatched...)}
 }
 
 // Apply merges a put with the concurrent values, that is, those that its context does not cover.
@@ -155,10 +115,10 @@ func (f fold) Apply(m Mutation, at Target) (Update, error) {
 		return Update{}, err
 	}
 	value := own
-	var parts []part[node]
-	var unfit []object.Sibling
+	var parts []part[decimal]
+	var mismatched []object.Sibling
 	if slices.ContainsFunc(o.Siblings, func(t object.Sibling) bool { return !c.Covers(t.Dot) }) { // Skip parsing if the context covers every sibling.
-		parts, unfit = partsOf(o, nowMS, f.parse)
+		parts, mismatched = partsOf(o, nowMS, f.parse)
 	}
 	for _, p := range parts {
 		if !c.Covers(p.Dot) {
@@ -167,20 +127,17 @@ func (f fold) Apply(m Mutation, at Target) (Update, error) {
 		}
 	}
 	var kept []version.Dot
-	for _, t := range unfit {
+	for _, t := range mismatched {
 		if !c.Covers(t.Dot) {
 			kept = append(kept, t.Dot)
 		}
 	}
-	if compare(value, own) != 0 {
-		if value.size() > MaxElements {
-			return Update{}, tooMany()
-		}
+	if value != own {
 		if s.Value = value.append(nil); len(s.Value) > len(u.Sibling.Value) {
 			err = at.CheckSize(s.Value)
 		}
 	}
-	return Update{Sibling: s, Supersedes: superseding(o, c, kept)}, err
+	return Update{Sibling: s, Supersedes: supersedingVector(o, c, kept)}, err
 }
 
 // Limits on JSON numbers.
@@ -218,7 +175,7 @@ func parseDecimal(text string) (decimal, error) {
 	if scaled {
 		power, err := strconv.ParseInt(exponent, 10, 64)
 		if err != nil || power < -MaxExponent || power > MaxExponent {
-			return decimal{}, fmt.Errorf("%w: number has an exponent beyond %d", ErrUnfit, MaxExponent)
+			return decimal{}, fmt.Errorf("%w: number has an exponent beyond %d", ErrModeMismatch, MaxExponent)
 		}
 		d.point += power
 	}
@@ -226,9 +183,9 @@ func parseDecimal(text string) (decimal, error) {
 	case d.digits == "":
 		return decimal{}, nil
 	case len(d.digits) > MaxDigits:
-		return decimal{}, fmt.Errorf("%w: number has %d digits, the limit is %d", ErrUnfit, len(d.digits), MaxDigits)
+		return decimal{}, fmt.Errorf("%w: number has %d digits, the limit is %d", ErrModeMismatch, len(d.digits), MaxDigits)
 	case d.point < -MaxExponent || d.point > MaxExponent:
-		return decimal{}, fmt.Errorf("%w: number beyond ten to the power of %d", ErrUnfit, MaxExponent)
+		return decimal{}, fmt.Errorf("%w: number beyond ten to the power of %d", ErrModeMismatch, MaxExponent)
 	}
 	return d, nil
 }

@@ -13,8 +13,8 @@ import (
 const (
 	// MaxPrevious is the maximum number of overwritten values that are kept.
 	MaxPrevious = 3
-	// PreviousFor is how long an overwritten value is kept.
-	PreviousFor = 10 * time.Minute
+	// PreviousRetention is how long an overwritten value is kept.
+	PreviousRetention = 10 * time.Minute
 	// MaxAheadMS is how far a timestamp may be ahead of the coordinator's clock, in milliseconds.
 	MaxAheadMS = 24 * 60 * 60 * 1000
 )
@@ -61,7 +61,7 @@ func (lastWriteWins) Read(o object.Object, nowMS int64) View {
 		order = newestFirst(slices.Clone(order))
 	}
 	view := View{Previous: previousValues(order, nowMS)}
-	if !dead(&order[0], nowMS) {
+	if !isDead(&order[0], nowMS) {
 		view.Live = order[:1:1]
 	}
 	return view
@@ -79,10 +79,10 @@ func previousValues(order []object.Sibling, nowMS int64) []object.Sibling {
 	var out []object.Sibling
 	for i := 1; i < len(order); i++ {
 		s := &order[i]
-		if len(out) == MaxPrevious || nowMS-order[i-1].ModifiedMS >= PreviousFor.Milliseconds() {
+		if len(out) == MaxPrevious || nowMS-order[i-1].ModifiedMS >= PreviousRetention.Milliseconds() {
 			break
 		}
-		if !dead(s, nowMS) && !isDuplicate(&order[0], s) && !duplicatesAny(out, s) {
+		if !isDead(s, nowMS) && !isDuplicate(&order[0], s) && !duplicatesAny(out, s) {
 			out = append(out, *s)
 		}
 	}
@@ -94,11 +94,11 @@ func previousValues(order []object.Sibling, nowMS int64) []object.Sibling {
 func (t lastWriteWins) Apply(m Mutation, at Target) (Update, error) {
 	u, _ := t.Base.Apply(m, at)
 	o, c, s, nowMS := at.Object, m.Context, u.Sibling, at.NowMS
-	stampMS, err := nextTimestamp(o, c, nowMS)
+	timestampMS, err := nextTimestamp(o, c, nowMS)
 	if err != nil {
 		return Update{}, err
 	}
-	s.ModifiedMS = stampMS
+	s.ModifiedMS = timestampMS
 	order := []object.Sibling{s}
 	for i := range o.Siblings {
 		if other := &o.Siblings[i]; !c.Covers(other.Dot) {
@@ -110,12 +110,12 @@ func (t lastWriteWins) Apply(m Mutation, at Target) (Update, error) {
 	for _, loser := range previousValues(order, nowMS) {
 		kept = append(kept, loser.Dot)
 	}
-	u = Update{Sibling: s, Supersedes: superseding(o, c, kept)}
+	u = Update{Sibling: s, Supersedes: supersedingVector(o, c, kept)}
 	// Discard previous values, oldest first, until the object fits the size limit. Otherwise a few
-	// large puts within PreviousFor would cause the next put to be rejected.
+	// large puts within PreviousRetention would cause the next put to be rejected.
 	for len(kept) > 0 && !fits(u, at) {
 		kept = kept[:len(kept)-1]
-		u.Supersedes = superseding(o, c, kept)
+		u.Supersedes = supersedingVector(o, c, kept)
 	}
 	return u, nil
 }

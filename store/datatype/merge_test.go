@@ -136,6 +136,10 @@ func TestMergeBackup(t *testing.T) {
 		{"back to the source after an undelete", counters, "a add 1000; a save 1; b del; b overwrite 1; b save 2; a restore 2; a is 1000"},
 		{"back to the source", counters, "a add 1000; a save 1; b restore 1; b add 20; b save 2; a restore 2; a is 1020; a purge; a restore 2; a is 1020"},
 
+		{"an overflow", counters, "a add 9223372036854775807; a save 1; b add 1; b overflows 1; b restore 1; b is 1; b add -1; b restore 1; b is 9223372036854775807"},
+		{"an underflow", counters, "a add -9223372036854775808; a save 1; b add -1; b overflows 1"},
+		{"an overflow of two sources", counters, "a add 9223372036854775807; a save 1; b add 1; b save 2; c restore 1; c overflows 2"},
+
 		{"a hash", redis, "a hset x 1; a hset y 2; a save 1; b hset z 3; b restore 1; b is {x:1,y:2,z:3}"},
 		{"a live field wins", redis, "b hset x new; b hset n 7; a hset x old; a hincr n 1000; a save 1; b restore 1; b is {n:7,x:new}"},
 		{"fields that count", redis, "a hincr n 1000; a hset m 10; a hset x text; a save 1; b hincr n 1; b hincr m 1; b hincr x 1; b restore 1; b is {m:11,n:1001,x:1}"},
@@ -144,6 +148,10 @@ func TestMergeBackup(t *testing.T) {
 		{"a field returns after an overwrite", redis, "a hincr n 1000; a save 1; b hset x 1; b overwrite 1; b is {n:1000}; b hincr n 20; b save 2; a restore 2; a is {n:1020}"},
 		{"a set", redis, "a sadd x; a save 1; b sadd y; b restore 1; b is [x,y]; b srem x; b restore 1; b is [y]"},
 		{"a set that became empty", redis, "a sadd x; a save 1; b sadd y; b srem y; b restore 1; b is [x]"},
+		{"an empty set whose state was dropped", redis, "a sadd x; a save 1; b sadd y; b srem y; b drop; b restore 1; b is [x]"},
+		{"an expired set whose state was dropped", redis, "a sadd x; a save 1; b sadd y; b expire 0; b drop; b rejects 1"},
+		{"a deleted set that became empty again", redis, "a sadd x; a save 1; b del; b sadd y; b srem y; b drop; b rejects 1"},
+		{"a field overflows", redis, "a hset n 9223372036854775807; a save 1; b hincr n 1; b overflows 1; b hset n 5; b restore 1; b is {n:5}"},
 		{"a number that was set", redis, "a put 1000; a save 1; b add 1; b restore 1; b is 1001"},
 		{"a SET wins", redis, "a add 1000; a save 1; b put 5; b add 1; b rejects 1; b restore 1; b is 6"},
 		{"text is not merged", redis, "a put text; a save 1; b add 1; b restore 1; b is 1"},
@@ -154,9 +162,8 @@ func TestMergeBackup(t *testing.T) {
 		{"a client sets an expiry", redis, "a add 1000; a save 1; b add 1; b expire 3; b restore 1; b is 1001; b is"},
 		{"a later backup keeps the client's expiry", redis, "a add 1000; a save 1; a add 9; a expire 6; a save 2; b restore 1; b expire 99; b restore 2; b has 2; b has 2; b is 1009"},
 
-		{"a union", []Mode{Union}, "a put [1,2]; a save 1; b put [3]; b restore 1; b is [1,2,3]; b replace [2,3]; b restore 1; b is [2,3]"},
-		{"a deleted union", []Mode{Union}, "a put [1]; a save 1; b del; b restore 1; b is"},
-		{"an object", []Mode{JSONMerge}, `a put {"x":1}; a save 1; b put {"y":2}; b restore 1; b is {x:1,y:2}`},
+		{"a folded value", []Mode{bitSet}, "a put 3; a save 1; b put 4; b restore 1; b is 7; b replace 6; b restore 1; b is 6"},
+		{"a deleted maximum", []Mode{Max}, "a put 1; a save 1; b del; b restore 1; b is"},
 		{"a maximum", []Mode{Max}, "a put 9; a save 1; b put 2; b restore 1; b is 9"},
 		{"plain values", []Mode{Siblings, LWW}, "a put old; a save 1; b put new; b restore 1; b is new"},
 	} {
@@ -180,11 +187,13 @@ func runMergeScript(t *testing.T, mode Mode, script string) {
 			backups[argument] = savedObject{k.bucket, nowMS, k.object}
 		case "restore", "overwrite":
 			k.object = k.restore(backups[argument], words[1] == "overwrite", nowMS)
-		case "has", "rejects":
-			want := map[string]MergeResult{"has": AlreadyMerged, "rejects": NotMergeable}[words[1]]
+		case "has", "rejects", "overflows":
+			want := map[string]MergeResult{"has": AlreadyMerged, "rejects": NotMergeable, "overflows": Overflows}[words[1]]
 			if _, got := k.restorer(backups[argument], nowMS).Merge(mode, k.object, backups[argument].object); got != want {
 				t.Fatalf("step %d (%s): got result %d", i+1, step, got)
 			}
+		case "drop":
+			k.object = k.object.DropExpired(nowMS)
 		case "purge":
 			k.object = object.Object{}
 		case "is":
@@ -226,7 +235,7 @@ func TestMergeCountsOnceInAnyOrder(t *testing.T) {
 					continue
 				}
 				id := object.OpID{byte(hits)}
-				claim := ClaimOutcome{Quiet: slices.Clone(counted), Copies: []object.Object{replicas[0].object, replicas[1].object, replicas[2].object}}
+				claim := ClaimOutcome{Finished: slices.Clone(counted), Replicas: []object.Object{replicas[0].object, replicas[1].object, replicas[2].object}}
 				k.write(Mutation{Op: &Add{Delta: 1}, Attempt: Attempt{ID: id}}, claim, nowMS)
 				counted = append(counted, TagOf(id))
 			case 2:
@@ -249,7 +258,7 @@ func TestMergeCountsOnceInAnyOrder(t *testing.T) {
 
 // Replicas compare dots and not values, so one dot must never stand for two different values.
 func TestContributionDependsOnlyOnTheBackup(t *testing.T) {
-	for mode, command := range map[Mode]string{Counter: "add 1", Redis: "hset x 1", Union: "put [1]"} {
+	for mode, command := range map[Mode]string{Counter: "add 1", Redis: "hset x 1", Max: "put 1"} {
 		source := &bucketKey{t: t, mode: mode, bucket: "old", dot: version.Dot{Actor: 1}}
 		empty, touched := &bucketKey{t: t, mode: mode, bucket: "new"}, &bucketKey{t: t, mode: mode, bucket: "new", dot: version.Dot{Actor: 2}}
 		source.apply(strings.Fields(command), 10)

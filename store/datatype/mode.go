@@ -1,9 +1,12 @@
 package datatype
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
+	"maps"
 	"math"
+	"slices"
 	"strings"
 
 	"starling/store/object"
@@ -19,27 +22,37 @@ const (
 	LWW
 	Max
 	Min
-	Union
-	JSONMerge
+	removedUnion
+	removedJSONMerge
 	Counter
 	Redis
 	Linearizable
+	Map
 )
 
 func init() {
 	Register(Siblings, "siblings", siblings{})
 	Register(LWW, "lww", lastWriteWins{})
-	Register(Max, "max", fold{mode: Max, kind: isNumber, expected: "a JSON number", join: greater})
-	Register(Min, "min", fold{mode: Min, kind: isNumber, expected: "a JSON number", join: lesser})
-	Register(Union, "union", fold{mode: Union, kind: isArray, expected: "a JSON array", join: union})
-	Register(JSONMerge, "json-merge", fold{mode: JSONMerge, kind: isObject, expected: "a JSON object", join: mergeJSON})
+	Register(Max, "max", fold{mode: Max, join: greater})
+	Register(Min, "min", fold{mode: Min, join: lesser})
 	Register(Counter, "counter", counter{})
 	Register(Redis, "redis", redis{})
 	Register(Linearizable, "linearizable", linearizable{})
+	Register(Map, "map", mapType{})
 }
 
 // ErrUnknownMode is returned for a name or number that no type is registered under.
 var ErrUnknownMode = errors.New("datatype: unknown mode")
+
+// ErrRemovedMode is returned for the name or number of a mode that only earlier builds support.
+var ErrRemovedMode = errors.New("conflicts=map has replaced this mode")
+
+// removedModes names the modes that could lose concurrent edits. Their numbers must not be reused,
+// because old data directories and backups contain them.
+var removedModes = map[Mode]string{removedUnion: "union", removedJSONMerge: "json-merge"}
+
+// IsRemoved reports whether m is a mode that only earlier builds support.
+func (m Mode) IsRemoved() bool { return removedModes[m] != "" }
 
 var registry [math.MaxUint8 + 1]struct {
 	name string
@@ -49,7 +62,7 @@ var registry [math.MaxUint8 + 1]struct {
 // Register makes a type available as a bucket mode. It must be called from an init function, and
 // panics if the number or the name is taken.
 func Register(m Mode, name string, t Type) {
-	if _, err := ParseMode(name); err == nil || m.Validate() == nil {
+	if _, err := ParseMode(name); err == nil || m.Validate() == nil || m.IsRemoved() {
 		panic(fmt.Sprintf("datatype: mode %d or its name %q is already registered", uint8(m), name))
 	}
 	registry[m].name, registry[m].typ = name, t
@@ -65,12 +78,16 @@ func ModeNames() (names []string) {
 	return names
 }
 
-// ParseMode returns the mode with the given name. The error wraps [ErrUnknownMode] and lists the names.
+// ParseMode returns the mode with the given name. The error is [ErrRemovedMode], or wraps
+// [ErrUnknownMode] and lists the names.
 func ParseMode(name string) (Mode, error) {
 	for m := range registry {
 		if registry[m].typ != nil && registry[m].name == name {
 			return Mode(m), nil
 		}
+	}
+	if slices.Contains(slices.Collect(maps.Values(removedModes)), name) {
+		return 0, ErrRemovedMode
 	}
 	return 0, unknownMode(fmt.Sprintf("%q", name))
 }
@@ -83,14 +100,14 @@ func (m Mode) Validate() error {
 	return nil
 }
 
-func unknownMode(given string) error {
-	return fmt.Errorf("%w: conflicts %s: must be one of %s", ErrUnknownMode, given, strings.Join(ModeNames(), ", "))
+func unknownMode(name string) error {
+	return fmt.Errorf("%w: conflicts %s: must be one of %s", ErrUnknownMode, name, strings.Join(ModeNames(), ", "))
 }
 
 // String returns the name of the mode in the API.
 func (m Mode) String() string {
 	if registry[m].typ == nil {
-		return fmt.Sprintf("mode(%d)", uint8(m))
+		return cmp.Or(removedModes[m], fmt.Sprintf("mode(%d)", uint8(m)))
 	}
 	return registry[m].name
 }
@@ -98,8 +115,14 @@ func (m Mode) String() string {
 // Type returns the type of the mode, or nil if the mode is not valid.
 func (m Mode) Type() Type { return registry[m].typ }
 
-// Read is shorthand for m.Type().Read(o, nowMS).
-func Read(m Mode, o object.Object, nowMS int64) View { return m.Type().Read(o, nowMS) }
+// Read returns m.Type().Read(o, nowMS), with [View.Context] set even if the type leaves it empty.
+func Read(m Mode, o object.Object, nowMS int64) View {
+	v := m.Type().Read(o, nowMS)
+	if v.Context == nil {
+		v.Context = o.Vector
+	}
+	return v
+}
 
 // TypeFor returns the type that applies op in a bucket of mode m. This is normally m.Type().
 // However, a replica that has not yet received a bucket's configuration uses the default mode

@@ -12,21 +12,28 @@ import (
 
 // The numbers of the modes are stored, so their order must never change.
 func TestModeNames(t *testing.T) {
-	names := strings.Fields("siblings lww max min union json-merge counter redis linearizable")
-	if got := ModeNames(); !slices.Equal(got, names) {
-		t.Errorf("the modes are %v, want %v", got, names)
+	names := strings.Fields("siblings lww max min union json-merge counter redis linearizable map")
+	removed := func(name string) bool { return name == "union" || name == "json-merge" }
+	if got, want := ModeNames(), append(slices.DeleteFunc(slices.Clone(names), removed), bitSet.String()); !slices.Equal(got, want) {
+		t.Errorf("the modes are %v, want %v", got, want)
 	}
 	for m, name := range names {
+		if removed(name) {
+			if _, err := ParseMode(name); !errors.Is(err, ErrRemovedMode) || !Mode(m).IsRemoved() || Mode(m).String() != name || Mode(m).Validate() == nil {
+				t.Errorf("ParseMode(%q) returned %v, and mode %d is %v; want a removed mode", name, err, m, Mode(m))
+			}
+			continue
+		}
 		if got, err := ParseMode(name); err != nil || got != Mode(m) || got.String() != name {
 			t.Errorf("ParseMode(%q) = %d, %v; want %d", name, got, err, m)
 		}
 	}
-	for _, bad := range []string{"", "LWW", "mode(9)"} {
+	for _, bad := range []string{"", "LWW", "mode(99)"} {
 		if m, err := ParseMode(bad); !errors.Is(err, ErrUnknownMode) {
 			t.Errorf("ParseMode(%q) = %v, %v; want an error", bad, m, err)
 		}
 	}
-	if unknown := Mode(9); unknown.String() != "mode(9)" || unknown.Validate() == nil {
+	if unknown := Mode(99); unknown.String() != "mode(99)" || unknown.Validate() == nil {
 		t.Errorf("the unknown mode is called %s, and Validate returns %v", unknown, unknown.Validate())
 	}
 }
@@ -34,12 +41,12 @@ func TestModeNames(t *testing.T) {
 func TestEachModeAcceptsItsOperations(t *testing.T) {
 	ops := map[string]Op{"put": &Put{}, "delete": &Delete{}, "add": &Add{}, "edit": &Edit{}}
 	for mode, want := range map[Mode]string{
-		Siblings: "put delete", LWW: "put delete", Union: "put delete",
+		Siblings: "put delete", LWW: "put delete", Max: "put delete",
 		Counter: "delete add", Redis: "put delete edit", Linearizable: "",
 	} {
 		for name, op := range ops {
 			_, err := mode.Type().Plan(Mutation{Op: op})
-			if accepts := strings.Contains(want, name); accepts != (err == nil) || !accepts && !errors.Is(err, ErrUnfit) {
+			if accepts := strings.Contains(want, name); accepts != (err == nil) || !accepts && !errors.Is(err, ErrModeMismatch) {
 				t.Errorf("planning %s in mode %v returned %v; the mode accepts: %s", name, mode, err, want)
 			}
 			// A replica that has not learned of the declaration yet must accept everything.
@@ -52,7 +59,7 @@ func TestEachModeAcceptsItsOperations(t *testing.T) {
 
 // applyPut applies a put or delete of s in mode m to o, for a writer that has seen c.
 func applyPut(m Mode, o object.Object, c version.Vector, s object.Sibling, nowMS int64) (version.Vector, object.Sibling, error) {
-	mutation := Mutation{Op: Store(s), Attempt: Attempt{ID: s.Op, Run: s.Attempt}, Context: c}
+	mutation := Mutation{Op: Store(s), Attempt: Attempt{ID: s.Op, Kind: s.Attempt}, Context: c}
 	if _, err := m.Type().Plan(mutation); err != nil {
 		return nil, object.Sibling{}, err
 	}
@@ -60,4 +67,4 @@ func applyPut(m Mode, o object.Object, c version.Vector, s object.Sibling, nowMS
 	return u.Supersedes, u.Sibling, err
 }
 
-func parse(m Mode, value []byte) (node, error) { return m.Type().(fold).parse(value) }
+func parse(m Mode, value []byte) (decimal, error) { return m.Type().(fold).parse(value) }

@@ -1,15 +1,12 @@
 package datatype
 
 import (
-	"encoding/json"
 	"errors"
 	"fmt"
-	"maps"
 	"math/big"
 	"math/rand/v2"
 	"reflect"
 	"slices"
-	"strings"
 	"testing"
 
 	"starling/store/object"
@@ -31,10 +28,8 @@ func randomValue(r *rand.Rand, m Mode) string {
 	switch m {
 	case Max, Min:
 		return []string{"1", "1.0", "-3", "1e2", "100", "99.5", "-0", "12345678901234567890123", "1E-30"}[r.IntN(9)]
-	case Union:
-		return []string{`["a"]`, `["b","a"]`, `[1,1.0,2]`, `[{"x":1,"y":2}]`, `[{"y":2,"x":1.0}]`, `[]`, `[[1],[2]]`, `["\u0061"]`}[r.IntN(8)]
-	case JSONMerge:
-		return []string{`{"a":1}`, `{"a":2,"b":{"c":1}}`, `{"b":{"c":[1],"d":null}}`, `{"b":7}`, `{"a":"x"}`, `{}`, `{"b":{"c":{"e":1}}}`, `{"a":[1,2]}`}[r.IntN(8)]
+	case bitSet:
+		return fmt.Sprint(r.IntN(8) << r.IntN(8))
 	}
 	return fmt.Sprint("v", r.IntN(1000))
 }
@@ -104,7 +99,7 @@ func (r *modeRun) bounded(p *replica, nowMS int64) error {
 	return nil
 }
 
-var allModes = []Mode{Siblings, LWW, Max, Min, Union, JSONMerge, Counter}
+var allModes = []Mode{Siblings, LWW, Max, Min, bitSet, Counter}
 
 func play(seed uint64, m Mode, blind bool, steps int) (*modeRun, error) {
 	r := &modeRun{cluster: newCluster(seed), mode: m, blind: blind}
@@ -178,10 +173,9 @@ func TestModesFollowTheirModels(t *testing.T) {
 		LWW: func(r *modeRun) string {
 			return string(slices.MaxFunc(r.stamps, func(a, b object.Sibling) int { return byAge(&a, &b) }).Value)
 		},
-		Max:       func(r *modeRun) string { return extreme(r.values, 1) },
-		Min:       func(r *modeRun) string { return extreme(r.values, -1) },
-		Union:     func(r *modeRun) string { return unionModel(r.values) },
-		JSONMerge: func(r *modeRun) string { return mergeModel(r.values) },
+		Max:    func(r *modeRun) string { return extreme(r.values, 1) },
+		Min:    func(r *modeRun) string { return extreme(r.values, -1) },
+		bitSet: func(r *modeRun) string { return fmt.Sprint(bitsOf(r.values...)) },
 	}
 	forSeeds(t, *runsFlag, func(seed uint64) error {
 		for m, model := range models {
@@ -205,9 +199,9 @@ func sameJSON(a, b string) bool {
 	if a == b {
 		return true
 	}
-	x, errX := parseJSON([]byte(a))
-	y, errY := parseJSON([]byte(b))
-	return errX == nil && errY == nil && compare(x, y) == 0
+	x, errX := parse(Max, []byte(a))
+	y, errY := parse(Max, []byte(b))
+	return errX == nil && errY == nil && x == y
 }
 
 // extreme is the greatest number times sign, by exact fractions.
@@ -223,73 +217,6 @@ func rational(text string) *big.Rat {
 	return x
 }
 
-// unionModel and mergeModel go by the standard library's values.
-func unionModel(values []string) string {
-	set := make(map[string]any)
-	for _, v := range values {
-		var items []any
-		must(json.Unmarshal([]byte(v), &items))
-		for _, item := range items {
-			set[string(marshal(item))] = item
-		}
-	}
-	return sorted(slices.Collect(maps.Values(set)))
-}
-
-// sorted is an array of items, in the order in which sets are answered.
-func sorted(items []any) string {
-	n, err := parse(Union, marshal(items))
-	must(err)
-	return string(n.append(nil))
-}
-
-func mergeModel(values []string) string {
-	merged := map[string]any{}
-	for _, v := range values {
-		var o map[string]any
-		must(json.Unmarshal([]byte(v), &o))
-		mergeMaps(merged, o)
-	}
-	return string(marshal(merged))
-}
-
-func mergeMaps(into, from map[string]any) {
-	for name, y := range from {
-		x, there := into[name]
-		inner, isMap := x.(map[string]any)
-		other, alsoMap := y.(map[string]any)
-		switch {
-		case isMap && alsoMap:
-			mergeMaps(inner, other)
-		case !there || rank(y) > rank(x) || rank(x) == rank(y) && string(marshal(y)) > string(marshal(x)):
-			into[name] = y
-		}
-	}
-}
-
-// rank orders kinds; the numbers and arrays of these tests sort as their texts do.
-func rank(v any) int {
-	switch v.(type) {
-	case nil:
-		return 0
-	case bool:
-		return 1
-	case float64:
-		return 2
-	case string:
-		return 3
-	case []any:
-		return 4
-	}
-	return 5
-}
-
-func marshal(v any) []byte {
-	b, err := json.Marshal(v)
-	must(err)
-	return b
-}
-
 func must(err error) {
 	if err != nil {
 		panic(err)
@@ -298,23 +225,22 @@ func must(err error) {
 
 // What a set loses, somebody saw: an element goes only by a put or delete of a
 // client that had been shown a value with it, or had written it.
-func TestUnionLosesOnlyWhatWasSeen(t *testing.T) {
+func TestFoldDiscardsOnlyObservedValues(t *testing.T) {
 	lost, kept := 0, 0
 	forSeeds(t, *runsFlag, func(seed uint64) error {
-		r := &unionRun{cluster: newCluster(seed), seen: make(map[string]bool)}
+		r := &foldRun{cluster: newCluster(seed)}
 		for range 40 {
 			if err := r.step(); err != nil {
 				return err
 			}
 		}
-		final := strings.Join(shown(Read(Union, r.all(), r.nowMS)), "")
+		final := bitsOf(shown(Read(bitSet, r.all(), r.nowMS))...)
 		for i := range r.puts {
-			element := fmt.Sprintf(`"e%d."`, i)
-			switch there := strings.Contains(final, element); {
-			case there:
+			switch element := uint64(1) << i; {
+			case final&element != 0:
 				kept++
-			case !r.seen[element]:
-				return fmt.Errorf("%s went unseen: %s", element, final)
+			case r.seen&element == 0:
+				return fmt.Errorf("%b went unseen: %b", element, final)
 			default:
 				lost++
 			}
@@ -326,21 +252,21 @@ func TestUnionLosesOnlyWhatWasSeen(t *testing.T) {
 	}
 }
 
-// unionRun is a schedule of puts of sets of one element each.
-type unionRun struct {
+// foldRun is a schedule of puts of sets of one element each.
+type foldRun struct {
 	*cluster
-	clients []unionClient
-	seen    map[string]bool // elements in what the writer of some put had seen
+	clients []foldClient
+	seen    uint64 // elements in what the writer of some put had seen
 	puts    int
 }
 
-// unionClient holds a context, and the text of what it was shown with it.
-type unionClient struct {
+// foldClient holds a context, and the elements that were read with it.
+type foldClient struct {
 	context version.Vector
-	shown   string
+	shown   uint64
 }
 
-func (r *unionRun) step() error {
+func (r *foldRun) step() error {
 	p := r.any()
 	switch r.rand.IntN(5) {
 	case 0, 1:
@@ -350,24 +276,20 @@ func (r *unionRun) step() error {
 	case 3:
 		r.deliver()
 	default:
-		r.clients = append(r.clients, unionClient{p.object.Vector, strings.Join(shown(Read(Union, p.object, r.nowMS)), "")})
+		r.clients = append(r.clients, foldClient{p.object.Vector, bitsOf(shown(Read(bitSet, p.object, r.nowMS))...)})
 	}
 	return nil
 }
 
-func (r *unionRun) put(p *replica) error {
-	var by unionClient
+func (r *foldRun) put(p *replica) error {
+	var by foldClient
 	if len(r.clients) > 0 && r.rand.IntN(3) > 0 {
 		by = r.clients[r.rand.IntN(len(r.clients))]
 	}
-	for i := range r.puts {
-		if element := fmt.Sprintf(`"e%d."`, i); strings.Contains(by.shown, element) {
-			r.seen[element] = true
-		}
-	}
-	wrote := fmt.Sprintf(`["e%d."]`, r.puts)
+	r.seen |= by.shown
+	wrote := fmt.Sprint(uint64(1) << r.puts)
 	r.puts++
-	c, s, err := applyPut(Union, p.object, by.context, object.Sibling{Value: []byte(wrote)}, r.nowMS)
+	c, s, err := applyPut(bitSet, p.object, by.context, object.Sibling{Value: []byte(wrote)}, r.nowMS)
 	if err != nil {
 		return err
 	}
@@ -375,13 +297,13 @@ func (r *unionRun) put(p *replica) error {
 	if err := p.update(c, s); err != nil {
 		return err
 	}
-	r.clients = append(r.clients, unionClient{Reply(p.object, by.context, s.Dot, []byte(wrote)), by.shown + wrote})
+	r.clients = append(r.clients, foldClient{Reply(p.object, by.context, s.Dot, []byte(wrote)), by.shown | bitsOf(wrote)})
 	return nil
 }
 
 // In mode lww a put is stamped later than all that its replica holds, and what a
 // client had seen never comes back over its put, whatever the clocks say.
-func TestNewestWinsOverWhatItSaw(t *testing.T) {
+func TestNewestWinsOverObservedValues(t *testing.T) {
 	forSeeds(t, *runsFlag, func(seed uint64) error {
 		c := newCluster(seed)
 		c.replicas[0].skewMS = -3_600_000

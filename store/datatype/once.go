@@ -11,14 +11,14 @@ import (
 // A Claimant identifies one attempt by a node to apply a counter increment.
 type Claimant struct {
 	Node [16]byte
-	// Generation identifies the node's process and changes on restart. Try numbers the attempts
+	// Generation identifies the node's process and changes on restart. Attempt numbers the attempts
 	// within that process.
-	Generation, Try uint64
+	Generation, Attempt uint64
 }
 
 // covers reports whether s is r or an earlier attempt by the same process.
 func (r Claimant) covers(s Claimant) bool {
-	return r.Node == s.Node && r.Generation == s.Generation && s.Try <= r.Try
+	return r.Node == s.Node && r.Generation == s.Generation && s.Attempt <= r.Attempt
 }
 
 // Before orders claimants by node ID. When two claimants conflict, the earlier one proceeds.
@@ -43,11 +43,13 @@ type Record struct {
 	ClosedMS int64
 	// ChangedMS is when the record was written.
 	ChangedMS int64
+	// Request is the [RequestOf] a closed operation on a map, and 0 otherwise.
+	Request uint64
 }
 
 // Equal reports whether two records are identical.
 func (r Record) Equal(s Record) bool {
-	return r.ClosedMS == s.ClosedMS && r.ChangedMS == s.ChangedMS && slices.Equal(r.Claimants, s.Claimants)
+	return r.ClosedMS == s.ClosedMS && r.ChangedMS == s.ChangedMS && r.Request == s.Request && slices.Equal(r.Claimants, s.Claimants)
 }
 
 // A Claim requests the exclusive right to apply a counter increment. A node sends it to the key's
@@ -55,62 +57,63 @@ func (r Record) Equal(s Record) bool {
 type Claim struct {
 	By Claimant
 	// Idle lists claimants that are known not to have applied the increment, in any attempt, and
-	// that never will. Doubtful lists claimants that may have applied it.
-	Idle, Doubtful []Claimant
+	// that never will. InDoubt lists claimants that may have applied it.
+	Idle, InDoubt []Claimant
 }
 
 // Claim processes c and returns the updated record and the conflicting claimants. The claim is
 // granted if there are no conflicts. The record must not be closed.
 func (r Record) Claim(c Claim, nowMS int64) (next Record, others []Claimant) {
-	idle, doubtful := coveredBy(append(slices.Clip(c.Idle), c.By)), coveredBy(c.Doubtful)
-	var stay []Claimant
+	idle, inDoubt := coveredBy(append(slices.Clip(c.Idle), c.By)), coveredBy(c.InDoubt)
+	var kept []Claimant
 	for _, s := range r.Claimants {
 		switch {
 		case idle(s):
 			continue
-		case !doubtful(s):
+		case !inDoubt(s):
 			others = append(others, s)
 		}
-		stay = append(stay, s)
+		kept = append(kept, s)
 	}
 	if len(others) > 0 {
 		return r, others
 	}
-	for _, s := range c.Doubtful {
-		if !slices.ContainsFunc(stay, s.covers) {
-			stay = append(stay, s)
+	for _, s := range c.InDoubt {
+		if !slices.ContainsFunc(kept, s.covers) {
+			kept = append(kept, s)
 		}
 	}
-	if len(stay) >= MaxClaimants {
-		return r, stay
+	if len(kept) >= MaxClaimants {
+		return r, kept
 	}
-	return Record{Claimants: append(stay, c.By), ChangedMS: nowMS}, nil
+	return Record{Claimants: append(kept, c.By), ChangedMS: nowMS}, nil
 }
 
-// Closing is the deduplication status of an increment that an owner's replica already contains.
-type Closing uint8
+// DedupStatus is the deduplication status of an increment that an owner's replica already contains.
+type DedupStatus uint8
 
 const (
 	// Contested means that another claimant may still be applying the increment.
-	Contested Closing = iota
-	// Sole means that exactly one claimant has applied the increment, and no other ever will.
-	Sole
-	// Quiet means that several claimants may have applied the increment, but all of them have
+	Contested DedupStatus = iota
+	// AppliedOnce means that exactly one claimant has applied the increment, and no other ever
+	// will.
+	AppliedOnce
+	// Finished means that several claimants may have applied the increment, but all of them have
 	// finished.
-	Quiet
+	Finished
 )
 
 // Close marks the record as closed, so that no further claims are granted. It returns the updated
 // record and its status.
-func (r Record) Close(nowMS int64) (next Record, c Closing) {
+func (r Record) Close(nowMS int64) (next Record, c DedupStatus) {
 	if r.ClosedMS == 0 {
 		r.ClosedMS, r.ChangedMS = nowMS, nowMS
 	}
 	switch {
 	case len(r.Claimants) <= 1:
-		return r, Sole
+		return r, AppliedOnce
 	case r.ClosedMS <= nowMS-ApplyWithinMS:
-		return r, Quiet
+		return r, Finished
 	}
 	return r, Contested
 }
@@ -118,36 +121,40 @@ func (r Record) Close(nowMS int64) (next Record, c Closing) {
 // Merge returns the union of two owners' records of an operation.
 func (r Record) Merge(s Record) Record {
 	r.Claimants = slices.Clone(r.Claimants)
-	for _, runner := range s.Claimants {
-		if !slices.Contains(r.Claimants, runner) && len(r.Claimants) < MaxClaimants {
-			r.Claimants = append(r.Claimants, runner)
+	for _, claimant := range s.Claimants {
+		if !slices.Contains(r.Claimants, claimant) && len(r.Claimants) < MaxClaimants {
+			r.Claimants = append(r.Claimants, claimant)
 		}
 	}
 	slices.SortFunc(r.Claimants, compareClaimants)
+	r.Request = max(r.Request, s.Request)
 	r.ClosedMS, r.ChangedMS = max(r.ClosedMS, s.ClosedMS), max(r.ChangedMS, s.ChangedMS)
 	return r
 }
 
 func compareClaimants(r, s Claimant) int {
-	return cmp.Or(slices.Compare(r.Node[:], s.Node[:]), cmp.Compare(r.Generation, s.Generation), cmp.Compare(r.Try, s.Try))
+	return cmp.Or(slices.Compare(r.Node[:], s.Node[:]), cmp.Compare(r.Generation, s.Generation), cmp.Compare(r.Attempt, s.Attempt))
 }
 
-// Stale reports whether the record has outlived the deduplication window ([KnownForMS]) and may be
-// deleted. A record is never stale while the local counter still stores the operation ID
-// (remembered is true), or while it is open and has several claimants.
-func (r Record) Stale(nowMS int64, remembered bool) bool {
-	return !remembered && r.ChangedMS <= nowMS-KnownForMS && (r.ClosedMS != 0 || len(r.Claimants) <= 1)
+// IsStale reports whether the record has outlived the deduplication window ([DedupWindowMS]) and
+// may be deleted. A record is never stale while the local counter still stores the operation ID
+// (tracked is true), or while it is open and has several claimants.
+func (r Record) IsStale(nowMS int64, tracked bool) bool {
+	return !tracked && r.ChangedMS <= nowMS-DedupWindowMS && (r.ClosedMS != 0 || len(r.Claimants) <= 1)
 }
 
 // Append appends the encoding of r to dst. The two times and the number of claimants are varints.
 // Each claimant is its node ID (16 bytes), its generation (8 bytes, big-endian) and its try (a
-// varint).
+// varint). Request follows as a varint, unless it is zero.
 func (r Record) Append(dst []byte) []byte {
 	dst = binary.AppendVarint(binary.AppendVarint(dst, r.ChangedMS), r.ClosedMS)
 	dst = binary.AppendUvarint(dst, uint64(len(r.Claimants)))
 	for _, s := range r.Claimants {
 		dst = binary.BigEndian.AppendUint64(append(dst, s.Node[:]...), s.Generation)
-		dst = binary.AppendUvarint(dst, s.Try)
+		dst = binary.AppendUvarint(dst, s.Attempt)
+	}
+	if r.Request != 0 {
+		dst = binary.AppendUvarint(dst, r.Request)
 	}
 	return dst
 }
@@ -167,7 +174,10 @@ func DecodeRecord(b []byte) (r Record, err error) {
 	for i := range r.Claimants {
 		s := &r.Claimants[i]
 		copy(s.Node[:], d.bytes(len(s.Node)))
-		s.Generation, s.Try = binary.BigEndian.Uint64(d.bytes(8)), d.uvarint()
+		s.Generation, s.Attempt = binary.BigEndian.Uint64(d.bytes(8)), d.uvarint()
+	}
+	if len(d.rest) > 0 && d.rest[0] != 0 {
+		r.Request = d.uvarint()
 	}
 	if len(d.rest) > 0 {
 		d.fail("trailing bytes")
@@ -196,17 +206,17 @@ const (
 	Wait Step = iota
 	// Retry means that the claim has been updated and should be sent again immediately.
 	Retry
-	// Proceed means that the claimant may apply the increment. If [Claim.Doubtful] is not empty,
+	// Proceed means that the claimant may apply the increment. If [Claim.InDoubt] is not empty,
 	// another node may have applied it too.
 	Proceed
 )
 
 // Next returns the updated claim and the next step, given the owners' replies. need is the number
 // of owners that must grant the claim. isDown reports whether a node is unreachable.
-func (c Claim) Next(answers []ClaimReply, need int, isDown func(node [16]byte) bool) (Claim, Step) {
+func (c Claim) Next(replies []ClaimReply, need int, isDown func(node [16]byte) bool) (Claim, Step) {
 	granted := 0
 	var others []Claimant
-	for _, a := range answers {
+	for _, a := range replies {
 		if len(a.Others) == 0 {
 			granted++
 		}
@@ -217,16 +227,16 @@ func (c Claim) Next(answers []ClaimReply, need int, isDown func(node [16]byte) b
 	}
 	step := Wait
 	for _, o := range others {
-		if coveredBy(c.Idle)(o) || coveredBy(c.Doubtful)(o) {
+		if coveredBy(c.Idle)(o) || coveredBy(c.InDoubt)(o) {
 			// The claim already lists this claimant, but not every owner has received it.
 			continue
 		}
-		i := slices.IndexFunc(answers, func(a ClaimReply) bool { return a.From == o.Node })
+		i := slices.IndexFunc(replies, func(a ClaimReply) bool { return a.From == o.Node })
 		switch {
-		case i >= 0 && answers[i].Idle.covers(o):
-			c.Idle, step = append(slices.Clip(c.Idle), answers[i].Idle), Retry
-		case i >= 0 && answers[i].Idle.Generation != o.Generation, i < 0 && isDown(o.Node):
-			c.Doubtful, step = append(slices.Clip(c.Doubtful), o), Retry
+		case i >= 0 && replies[i].Idle.covers(o):
+			c.Idle, step = append(slices.Clip(c.Idle), replies[i].Idle), Retry
+		case i >= 0 && replies[i].Idle.Generation != o.Generation, i < 0 && isDown(o.Node):
+			c.InDoubt, step = append(slices.Clip(c.InDoubt), o), Retry
 		default:
 			return c, Wait
 		}

@@ -27,9 +27,9 @@ func TestClaims(t *testing.T) {
 		{"taken", []Claimant{b1}, Claim{By: a1}, []Claimant{b1}, []Claimant{b1}},
 		{"given up", []Claimant{b1}, Claim{By: a1, Idle: []Claimant{runnerOf(2, 1, 7)}}, []Claimant{a1}, nil},
 		{"given up before", []Claimant{a2}, Claim{By: b1, Idle: []Claimant{a1}}, []Claimant{a2}, []Claimant{a2}},
-		{"in doubt", []Claimant{b1}, Claim{By: a1, Doubtful: []Claimant{b1}}, []Claimant{b1, a1}, nil},
-		{"in doubt, not heard of here", nil, Claim{By: a1, Doubtful: []Claimant{b1}}, []Claimant{b1, a1}, nil},
-		{"in doubt about one of two", []Claimant{b1, c1}, Claim{By: a1, Doubtful: []Claimant{b1}}, []Claimant{b1, c1}, []Claimant{c1}},
+		{"in doubt", []Claimant{b1}, Claim{By: a1, InDoubt: []Claimant{b1}}, []Claimant{b1, a1}, nil},
+		{"in doubt, not heard of here", nil, Claim{By: a1, InDoubt: []Claimant{b1}}, []Claimant{b1, a1}, nil},
+		{"in doubt about one of two", []Claimant{b1, c1}, Claim{By: a1, InDoubt: []Claimant{b1}}, []Claimant{b1, c1}, []Claimant{c1}},
 	} {
 		next, others := Record{Claimants: tc.before}.Claim(tc.claim, 5)
 		if !slices.Equal(next.Claimants, tc.after) || !slices.Equal(others, tc.others) {
@@ -40,23 +40,23 @@ func TestClaims(t *testing.T) {
 	for i := range uint64(MaxClaimants) {
 		full.Claimants = append(full.Claimants, runnerOf(9, i, 1))
 	}
-	if next, others := full.Claim(Claim{By: a1, Doubtful: full.Claimants}, 5); len(next.Claimants) > MaxClaimants || len(others) == 0 {
+	if next, others := full.Claim(Claim{By: a1, InDoubt: full.Claimants}, 5); len(next.Claimants) > MaxClaimants || len(others) == 0 {
 		t.Errorf("%d runners, %d others", len(next.Claimants), len(others))
 	}
 }
 
-func TestClosing(t *testing.T) {
+func TestRecordClose(t *testing.T) {
 	a, b := runnerOf(1, 1, 1), runnerOf(2, 1, 1)
 	for _, tc := range []struct {
 		record Record
 		nowMS  int64
-		want   Closing
+		want   DedupStatus
 	}{
-		{Record{}, 5, Sole},
-		{Record{Claimants: []Claimant{a}}, 5, Sole},
+		{Record{}, 5, AppliedOnce},
+		{Record{Claimants: []Claimant{a}}, 5, AppliedOnce},
 		{Record{Claimants: []Claimant{a, b}}, 5, Contested},
 		{Record{Claimants: []Claimant{a, b}, ClosedMS: 5}, 5 + ApplyWithinMS - 1, Contested}, // one may be at it yet
-		{Record{Claimants: []Claimant{a, b}, ClosedMS: 5}, 5 + ApplyWithinMS, Quiet},
+		{Record{Claimants: []Claimant{a, b}, ClosedMS: 5}, 5 + ApplyWithinMS, Finished},
 	} {
 		next, got := tc.record.Close(tc.nowMS)
 		if got != tc.want || next.ClosedMS != 5 {
@@ -69,20 +69,20 @@ func TestClosing(t *testing.T) {
 		remembered bool
 		want       bool
 	}{
-		{Record{Claimants: []Claimant{a}, ChangedMS: 1}, KnownForMS, false, false},
-		{Record{Claimants: []Claimant{a}, ChangedMS: 1}, 1 + KnownForMS, false, true},
-		{Record{Claimants: []Claimant{a}, ChangedMS: 1}, 1 + KnownForMS, true, false},
-		{Record{Claimants: []Claimant{a, b}, ChangedMS: 1}, 100 * KnownForMS, false, false},
-		{Record{Claimants: []Claimant{a, b}, ChangedMS: 1, ClosedMS: 1}, 1 + KnownForMS, false, true},
+		{Record{Claimants: []Claimant{a}, ChangedMS: 1}, DedupWindowMS, false, false},
+		{Record{Claimants: []Claimant{a}, ChangedMS: 1}, 1 + DedupWindowMS, false, true},
+		{Record{Claimants: []Claimant{a}, ChangedMS: 1}, 1 + DedupWindowMS, true, false},
+		{Record{Claimants: []Claimant{a, b}, ChangedMS: 1}, 100 * DedupWindowMS, false, false},
+		{Record{Claimants: []Claimant{a, b}, ChangedMS: 1, ClosedMS: 1}, 1 + DedupWindowMS, false, true},
 	} {
-		if got := tc.record.Stale(tc.nowMS, tc.remembered); got != tc.want {
+		if got := tc.record.IsStale(tc.nowMS, tc.remembered); got != tc.want {
 			t.Errorf("%+v at %d, remembered %v: stale %v", tc.record, tc.nowMS, tc.remembered, got)
 		}
 	}
 }
 
 // What a runner does next, by what three owners say, of which two must grant it.
-func TestNext(t *testing.T) {
+func TestClaimNext(t *testing.T) {
 	me, other := runnerOf(1, 1, 9), runnerOf(2, 1, 4)
 	answer := func(from byte, idle Claimant, others ...Claimant) ClaimReply {
 		return ClaimReply{[16]byte{from}, others, idle}
@@ -100,8 +100,8 @@ func TestNext(t *testing.T) {
 		{"the other is at it", []ClaimReply{answer(1, busy), answer(2, busy, other), answer(3, busy, other)}, false, Claim{By: me}, Wait},
 		{"the other gave it up", []ClaimReply{answer(1, busy), answer(2, runnerOf(2, 1, 5)), answer(3, busy, other)}, false, Claim{By: me}, Proceed},
 		{"the other gave it up, which not all know", []ClaimReply{answer(2, runnerOf(2, 1, 5), other), answer(3, busy, other)}, false, Claim{By: me, Idle: []Claimant{runnerOf(2, 1, 5)}}, Retry},
-		{"the other was started anew", []ClaimReply{answer(2, runnerOf(2, 7, 1), other), answer(3, busy, other)}, false, Claim{By: me, Doubtful: []Claimant{other}}, Retry},
-		{"the other is away", []ClaimReply{answer(1, busy), answer(3, busy, other)}, true, Claim{By: me, Doubtful: []Claimant{other}}, Retry},
+		{"the other was started anew", []ClaimReply{answer(2, runnerOf(2, 7, 1), other), answer(3, busy, other)}, false, Claim{By: me, InDoubt: []Claimant{other}}, Retry},
+		{"the other is away", []ClaimReply{answer(1, busy), answer(3, busy, other)}, true, Claim{By: me, InDoubt: []Claimant{other}}, Retry},
 		{"the other has not answered yet", []ClaimReply{answer(1, busy), answer(3, busy, other)}, false, Claim{By: me}, Wait},
 	} {
 		got, step := Claim{By: me}.Next(tc.answers, 2, func([16]byte) bool { return tc.away })

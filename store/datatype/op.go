@@ -10,8 +10,8 @@ import (
 	"starling/store/version"
 )
 
-// An Op is a write operation on a key: a [*Put], [*Delete], [*Add] or [*Edit]. It must not be
-// modified once it has been submitted.
+// An Op is a write operation on a key: a [*Put], [*Delete], [*Add], [*Edit] or [*Patch]. It must
+// not be modified once it has been submitted.
 type Op interface {
 	// sibling returns a sibling in which only the client-supplied fields are set.
 	sibling() object.Sibling
@@ -34,7 +34,7 @@ type Delete struct{}
 // Add increments a counter. Only mode [Counter] supports it.
 //
 // An Add with an [Attempt.ID] is applied exactly once, provided that all retries finish within
-// [KnownForMS] of the start of the first attempt. It requires a majority of the key's owners. An
+// [DedupWindowMS] of the start of the first attempt. It requires a majority of the key's owners. An
 // Add without an ID is not idempotent, so it is never retried.
 type Add struct {
 	Delta int64
@@ -46,6 +46,24 @@ type Add struct {
 // [Linearizable] support it.
 type Edit crdt.Edit
 
+// Patch edits some fields of a map. Only mode [Map] supports it.
+//
+// Like a put or delete of a map, a Patch is applied exactly once if it has an [Attempt.ID] and its
+// [Attempt.Kind] is not [object.AttemptOnly]. It then requires a majority of the key's owners.
+// Otherwise it is never retried.
+type Patch struct {
+	// Body is a JSON Merge Patch (RFC 7396), or a JSON array of operations that are applied
+	// atomically. The OpenAPI document defines the operations.
+	Body []byte
+	// ExpiresMS is when the map expires, in Unix milliseconds. Zero keeps the current expiry.
+	ExpiresMS int64
+	// Typed requests the typed form in [Result.Document].
+	Typed bool
+}
+
+func (p *Patch) sibling() object.Sibling {
+	return object.Sibling{Value: p.Body, ExpiresMS: p.ExpiresMS}
+}
 func (p *Put) sibling() object.Sibling {
 	return object.Sibling{Value: p.Value, ContentType: p.ContentType, Meta: p.Meta, ExpiresMS: p.ExpiresMS}
 }
@@ -53,6 +71,7 @@ func (*Delete) sibling() object.Sibling { return object.Sibling{Tombstone: true}
 func (a *Add) sibling() object.Sibling  { return object.Sibling{ExpiresMS: a.ExpiresMS} }
 func (*Edit) sibling() object.Sibling   { return object.Sibling{} }
 
+func (*Patch) defaultMode() Mode  { return Map }
 func (*Put) defaultMode() Mode    { return Siblings }
 func (*Delete) defaultMode() Mode { return Siblings }
 func (*Add) defaultMode() Mode    { return Counter }
@@ -68,7 +87,7 @@ func Store(s object.Sibling) Op {
 }
 
 func unsupported(op Op) error {
-	return fmt.Errorf("%w: the operation needs conflicts=%s", ErrUnfit, op.defaultMode())
+	return fmt.Errorf("%w: the operation needs conflicts=%s", ErrModeMismatch, op.defaultMode())
 }
 
 // Scope determines which of a key's existing values a put or delete replaces.
@@ -90,12 +109,15 @@ type Attempt struct {
 	// ID is the same in all attempts at one write, so that replicas apply the write once. A [*Put]
 	// or [*Delete] must have one.
 	ID object.OpID
-	// Run indicates whether this is the only attempt, the first of possibly several, or a retry.
-	Run object.Attempt
-	// Age is how long ago the first attempt began, if Run is [object.AttemptRetry]. Zero means
+	// Kind indicates whether this is the only attempt, the first of possibly several, or a retry.
+	Kind object.Attempt
+	// Age is how long ago the first attempt began, if Kind is [object.AttemptRetry]. Zero means
 	// unknown.
 	Age time.Duration
 }
+
+// mayBeRetried reports whether the write may have other attempts.
+func (a Attempt) mayBeRetried() bool { return !a.ID.IsZero() && a.Kind != object.AttemptOnly }
 
 // A Mutation is a write operation together with the client's causal context and retry information.
 type Mutation struct {
@@ -110,7 +132,7 @@ type Mutation struct {
 // Sibling returns the value or tombstone as the client gave it, without a dot or a timestamp.
 func (m Mutation) Sibling() object.Sibling {
 	s := m.Op.sibling()
-	s.Op, s.Attempt = m.ID, m.Run
+	s.Op, s.Attempt = m.ID, m.Kind
 	return s
 }
 
@@ -124,11 +146,11 @@ func (m Mutation) Deletes() bool {
 func (m Mutation) NeedsID() bool { return m.Op.defaultMode() == Siblings }
 
 // Change returns the mutation as a conditional change of a linearizable register. The error wraps
-// [ErrUnfit] if registers do not support the operation.
+// [ErrModeMismatch] if registers do not support the operation.
 func (m Mutation) Change(condition register.Condition) (register.Change, error) {
 	change := register.Change{Value: m.Sibling(), Age: m.Age, If: condition}
 	switch op := m.Op.(type) {
-	case *Add:
+	case *Add, *Patch:
 		return register.Change{}, unsupported(op)
 	case *Edit:
 		change.Edit = (*crdt.Edit)(op)
@@ -136,12 +158,25 @@ func (m Mutation) Change(condition register.Condition) (register.Change, error) 
 	return change, nil
 }
 
-// Result returns the causal context to send to the client after the mutation has been stored in o
-// with the given dot. For an [*Add], it also returns the counter's value at nowMS (Unix
-// milliseconds).
-func (m Mutation) Result(o object.Object, dot version.Dot, nowMS int64) (seen version.Vector, count int64) {
-	if _, ok := m.Op.(*Add); ok {
-		count, _ = Count(o, nowMS) // It was in range when it was written.
+// A Result is what a client learns from a successful write.
+type Result struct {
+	// Context is the client's new causal context.
+	Context version.Vector
+	// Count is the counter's value after an [*Add].
+	Count int64
+	// Document is the map after a [*Patch], as JSON.
+	Document []byte
+}
+
+// Result returns the result of the mutation at nowMS, in Unix milliseconds, after it has been
+// stored in o with the given dot.
+func (m Mutation) Result(o object.Object, dot version.Dot, nowMS int64) Result {
+	if holdsMap(o) {
+		return mapResult(m, o, dot, nowMS)
 	}
-	return Reply(o, m.Context, dot, m.Op.sibling().Value), count
+	r := Result{Context: Reply(o, m.Context, dot, m.Op.sibling().Value)}
+	if _, ok := m.Op.(*Add); ok {
+		r.Count, _ = Count(o, nowMS) // It was in range when it was written.
+	}
+	return r
 }

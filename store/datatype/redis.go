@@ -77,10 +77,10 @@ func (redis) Apply(m Mutation, at Target) (Update, error) {
 	}
 	s := at.Sibling(m)
 	if err := crdt.Check(s.ContentType, s.Value); err != nil {
-		return Update{}, fmt.Errorf("%w: %w", ErrUnfit, err)
+		return Update{}, fmt.Errorf("%w: %w", ErrModeMismatch, err)
 	}
 	s = crdt.Replace(at.Object, s, at.NowMS)
-	return Update{Sibling: s, Supersedes: superseding(at.Object, m.Context, nil)}, at.CheckSize(s.Value)
+	return Update{Sibling: s, Supersedes: supersedingVector(at.Object, m.Context, nil)}, at.CheckSize(s.Value)
 }
 
 func applyEdit(e *crdt.Edit, at Target) (Update, error) {
@@ -90,7 +90,7 @@ func applyEdit(e *crdt.Edit, at Target) (Update, error) {
 		// that was not read. Write a tombstone so that such a write cannot appear later.
 		s, err = crdt.Replace(at.Object, object.Sibling{Dot: at.Dot, Tombstone: true}, at.NowMS), nil
 	}
-	if err == nil && e.Grows() {
+	if err == nil && e.CanGrow() {
 		err = at.CheckSize(s.Value)
 	}
 	return Update{Sibling: s, Supersedes: at.Object.Vector, Edited: result}, err
@@ -102,12 +102,12 @@ func (t redis) Restore(r Restoration) []object.Sibling {
 	}
 	v := crdt.Read(r.Saved, r.NowMS)
 	atMS := max(v.ModifiedMS, r.EarliestMS)
-	// Record which bucket each entry came from, unless the contribution is only a part of the value.
-	// Otherwise a backup of this bucket would pass the entries off as its own, and they would count
-	// twice next to their source.
+	// Record the bucket that each entry came from, unless the contribution is only a part of the
+	// value. Otherwise a later backup would attribute the entries to this bucket, and restoring
+	// both that backup and the original one would count them twice.
 	if c, ok := crdt.Contribute(r.Saved, r.Origin.Dot, r.Origin.Destination, r.Origin.BeganMS); ok && r.Origin.isForeign() {
 		siblings := []object.Sibling{c.Replace(r.Stored, r.Dot, atMS)}
-		if t.Read(object.Object{Siblings: siblings}, r.NowMS).Same(View{Live: r.Live}) {
+		if t.Read(object.Object{Siblings: siblings}, r.NowMS).SameContent(View{Live: r.Live}) {
 			return siblings
 		}
 	}
@@ -125,3 +125,5 @@ func (redis) Contribute(r Restoration) []object.Sibling {
 func (redis) reconcile(merged object.Object, dot version.Dot, nowMS int64) (object.Sibling, bool) {
 	return crdt.AdoptExpiry(merged, dot, nowMS)
 }
+
+func (redis) overflows(merged object.Object, nowMS int64) bool { return crdt.Overflows(merged, nowMS) }

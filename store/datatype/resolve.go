@@ -6,6 +6,7 @@ import (
 	"errors"
 	"slices"
 
+	"starling/store/datatype/crdt"
 	"starling/store/object"
 	"starling/store/version"
 )
@@ -13,9 +14,9 @@ import (
 // Errors returned by this package, wrapped with details. The caller must not store anything after
 // an error.
 var (
-	// ErrUnfit means that a value has the wrong format for the bucket's mode, such as a string in a
-	// bucket that merges numbers.
-	ErrUnfit = errors.New("datatype: value does not fit the bucket's mode")
+	// ErrModeMismatch means that a value has the wrong format for the bucket's mode, such as a
+	// string in a bucket that merges numbers.
+	ErrModeMismatch = errors.New("datatype: value does not fit the bucket's mode")
 	// ErrFuture means that the key holds a value whose timestamp is more than [MaxAheadMS] ahead of
 	// the clock. A put whose context covers that value still succeeds.
 	ErrFuture = errors.New("datatype: timestamp too far in the future")
@@ -37,17 +38,19 @@ type View struct {
 	// newest sibling that was merged into it, and its expiry from the sibling that expires last.
 	Live []object.Sibling
 	// Previous holds the overwritten values in mode lww, newest first. Up to [MaxPrevious] values
-	// are kept, each for [PreviousFor] after it was overwritten. Previous may be set even if the
-	// key has been deleted or has expired.
+	// are kept, each for [PreviousRetention] after it was overwritten. Previous may be set even if
+	// the key has been deleted or has expired.
 	Previous []object.Sibling
+	// Context is the reader's causal context. A [Type] leaves it nil if it is the object's vector.
+	Context version.Vector
 }
 
 // Reply returns the causal context to send to a client after a put. o is the object after the put,
-// c is the context that the client sent, d is the put's dot, and wrote is the client's value.
+// c is the context that the client sent, d is the put's dot, and written is the client's value.
 //
 // Unlike [object.Object.ReplyContext], the result does not cover the put if other values were
 // merged into it. The client has not seen those values, so its next put must not replace them.
-func Reply(o object.Object, c version.Vector, d version.Dot, wrote []byte) version.Vector {
+func Reply(o object.Object, c version.Vector, d version.Dot, written []byte) version.Vector {
 	var op object.OpID
 	if i := slices.IndexFunc(o.Siblings, func(s object.Sibling) bool { return s.Dot == d }); i >= 0 {
 		op = o.Siblings[i].Op
@@ -55,16 +58,16 @@ func Reply(o object.Object, c version.Vector, d version.Dot, wrote []byte) versi
 	var unseen []version.Dot
 	for i := range o.Siblings {
 		s := &o.Siblings[i]
-		stamped := s.Dot == d || s.Op == op && !op.IsZero()
-		if !stamped || !s.Tombstone && !bytes.Equal(s.Value, wrote) {
+		isOwnWrite := s.Dot == d || s.Op == op && !op.IsZero()
+		if !isOwnWrite || !s.Tombstone && !bytes.Equal(s.Value, written) {
 			unseen = append(unseen, s.Dot)
 		}
 	}
-	return superseding(o, c, unseen)
+	return supersedingVector(o, c, unseen)
 }
 
-// dead reports whether a sibling is a tombstone or has expired.
-func dead(s *object.Sibling, nowMS int64) bool { return s.Tombstone || s.Expired(nowMS) }
+// isDead reports whether a sibling is a tombstone or has expired.
+func isDead(s *object.Sibling, nowMS int64) bool { return s.Tombstone || s.Expired(nowMS) }
 
 // isDuplicate reports whether two siblings come from retries of the same put and hold the same
 // value. The values must be compared because each retry may have been merged with different
@@ -73,9 +76,10 @@ func isDuplicate(s, t *object.Sibling) bool {
 	return s.Op == t.Op && !s.Op.IsZero() && bytes.Equal(s.Value, t.Value)
 }
 
-// living returns the siblings that are not dead. If none is dead, it returns the slice itself.
-func living(siblings []object.Sibling, nowMS int64) []object.Sibling {
-	return keep(siblings, func(i int) bool { return !dead(&siblings[i], nowMS) })
+// liveSiblings returns the siblings that are not dead. If none is dead, it returns the slice
+// itself.
+func liveSiblings(siblings []object.Sibling, nowMS int64) []object.Sibling {
+	return filterSiblings(siblings, func(i int) bool { return !isDead(&siblings[i], nowMS) })
 }
 
 // A part is a sibling that contributes to a merged value, together with its parsed form.
@@ -117,7 +121,7 @@ func partsOf[T any](o object.Object, nowMS int64, parse func(value []byte) (T, e
 
 // distinct removes siblings that duplicate an earlier one.
 func distinct(siblings []object.Sibling) []object.Sibling {
-	return keep(siblings, func(i int) bool { return !duplicatesAny(siblings[:i], &siblings[i]) })
+	return filterSiblings(siblings, func(i int) bool { return !duplicatesAny(siblings[:i], &siblings[i]) })
 }
 
 func duplicatesAny(earlier []object.Sibling, s *object.Sibling) bool {
@@ -127,9 +131,9 @@ func duplicatesAny(earlier []object.Sibling, s *object.Sibling) bool {
 	return slices.ContainsFunc(earlier, func(e object.Sibling) bool { return isDuplicate(&e, s) })
 }
 
-// keep filters siblings by the predicate wanted. It returns the original slice, without copying, if
-// every sibling matches.
-func keep(siblings []object.Sibling, wanted func(i int) bool) []object.Sibling {
+// filterSiblings filters siblings by the predicate wanted. It returns the original slice, without
+// copying, if every sibling matches.
+func filterSiblings(siblings []object.Sibling, wanted func(i int) bool) []object.Sibling {
 	for i := range siblings {
 		if wanted(i) {
 			continue
@@ -150,8 +154,8 @@ func byAge(s, t *object.Sibling) int {
 	return cmp.Or(cmp.Compare(s.ModifiedMS, t.ModifiedMS), s.Dot.Compare(t.Dot))
 }
 
-// newer returns the newer of two siblings, with the later of their expiry times.
-func newer(s, t object.Sibling) object.Sibling {
+// newerSibling returns the newer of two siblings, with the later of their expiry times.
+func newerSibling(s, t object.Sibling) object.Sibling {
 	expiresMS := laterExpiry(s.ExpiresMS, t.ExpiresMS)
 	if byAge(&t, &s) > 0 {
 		s = t
@@ -168,7 +172,28 @@ func laterExpiry(aMS, bMS int64) int64 {
 	return max(aMS, bMS)
 }
 
-// superseding returns a vector that covers c and every sibling of o except those in kept.
-func superseding(o object.Object, c version.Vector, kept []version.Dot) version.Vector {
+// supersedingVector returns a vector that covers c and every sibling of o except those in kept.
+func supersedingVector(o object.Object, c version.Vector, kept []version.Dot) version.Vector {
 	return version.Merge(c, o.Vector.Without(kept...))
+}
+
+// AppendExpiryTimes appends the distinct times at which the result of [Read] for o can change because
+// a value expires, in Unix milliseconds and in no particular order.
+func AppendExpiryTimes(dst []int64, m Mode, o object.Object) []int64 {
+	add := func(atMS int64) {
+		if atMS > 0 && !slices.Contains(dst, atMS) {
+			dst = append(dst, atMS)
+		}
+	}
+	for i := range o.Siblings {
+		if s := &o.Siblings[i]; !s.Tombstone {
+			add(s.ExpiresMS)
+		}
+	}
+	if m == Redis {
+		for _, atMS := range crdt.ExpiryTimes(o) {
+			add(atMS)
+		}
+	}
+	return dst
 }

@@ -10,9 +10,9 @@ import (
 	"starling/store/version"
 )
 
-// Same reports whether two views have the same values, content types, metadata and expiry times. It
-// ignores when and where the values were written.
-func (v View) Same(w View) bool {
+// SameContent reports whether two views have the same values, content types, metadata and expiry
+// times. It ignores when and where the values were written.
+func (v View) SameContent(w View) bool {
 	rest := slices.Clone(w.Live)
 	for _, s := range v.Live {
 		i := slices.IndexFunc(rest, func(t object.Sibling) bool {
@@ -26,12 +26,13 @@ func (v View) Same(w View) bool {
 	return len(rest) == 0
 }
 
-// An Origin identifies a backup of one bucket, and the bucket that it is restored into.
+// An Origin identifies the source of a restore, which is a backup of one bucket, and its
+// destination bucket.
 type Origin struct {
 	// Dot is the version of the backup. Its actor stands for the backed-up bucket, and later backups
 	// of that bucket have greater sequence numbers.
 	Dot version.Dot
-	// Destination is the actor that stands for the bucket that is restored into.
+	// Destination is the actor that represents the destination bucket of the restore.
 	Destination version.Actor
 	// BeganMS is when the backup began, in Unix milliseconds.
 	BeganMS int64
@@ -41,9 +42,9 @@ type Origin struct {
 // backup has a range of this many sequence numbers, which ends at [Origin.Dot].
 const maxContributed = 512
 
-// NewOrigin returns the origin for restoring the bucket source into the bucket destination. Each of
-// the two must be a name that no other bucket of any cluster ever has. backupID distinguishes
-// backups that began in the same millisecond.
+// NewOrigin returns the origin for restoring the bucket source into the bucket destination. Both
+// names must be unique across all clusters and for all time. backupID distinguishes backups that
+// began in the same millisecond.
 func NewOrigin(source, destination, backupID string, beganMS int64) Origin {
 	const idBits = 9
 	backup := uint64(beganMS)<<idBits | uint64(actorOf([]byte(backupID)))%(1<<idBits)
@@ -137,6 +138,8 @@ const (
 	AlreadyMerged
 	// Merged means that the returned object must be stored.
 	Merged
+	// Overflows means that the sum of a live and a backed-up number does not fit in 64 bits.
+	Overflows
 )
 
 // Merge adds the backed-up object saved, which must have a live value, to the object o of another
@@ -160,12 +163,22 @@ func (r Restorer) Merge(m Mode, o, saved object.Object) (object.Object, MergeRes
 		siblings[i] = asNewWrite(siblings[i], dot, subject)
 		dot.Seq -= version.SeqStep
 	}
-	// A contribution omits what the backed-up bucket once received from the destination. If the
-	// destination has lost the key since, it needs the whole value.
-	if o.Absent() && !t.Read(contribution, r.NowMS).Same(t.Read(saved, r.NowMS)) {
+	// A contribution normally omits the data that the backed-up bucket once received from the
+	// destination. If the destination has since lost the key, contribute the whole value instead.
+	if o.Absent() && !t.Read(contribution, r.NowMS).SameContent(t.Read(saved, r.NowMS)) {
 		return o, NotMergeable
 	}
-	return r.reconcile(t, object.Merge(o, contribution)), Merged
+	merged := object.Merge(o, contribution)
+	if a, ok := t.(adder); ok && !o.Absent() && a.overflows(merged, r.NowMS) {
+		return o, Overflows
+	}
+	return r.reconcile(t, merged), Merged
+}
+
+// An adder is a [Type] that merges a backup by adding its numbers to the stored numbers.
+type adder interface {
+	// overflows reports whether any sum in the merged object exceeds 64 bits.
+	overflows(merged object.Object, nowMS int64) bool
 }
 
 // A reconciler is a [Type] that may have to adjust a contribution to the stored value. The
@@ -206,7 +219,7 @@ func (r Restorer) contribute(t Type, o, saved object.Object) []object.Sibling {
 
 // isDeleted reports whether the key has been written, but has no live value.
 func (r Restoration) isDeleted() bool {
-	return !r.Stored.Absent() && len(living(r.Stored.Siblings, r.NowMS)) == 0
+	return !r.Stored.Absent() && len(liveSiblings(r.Stored.Siblings, r.NowMS)) == 0
 }
 
 func digest(parts ...[]byte) []byte {

@@ -13,10 +13,7 @@ import (
 func written(t *testing.T, m Mode, o object.Object, actor version.Actor, n int64) object.Object {
 	t.Helper()
 	s := object.Sibling{Dot: version.Dot{Actor: actor, Seq: o.Vector.Max(actor) + 1}, ModifiedMS: n, Value: fmt.Appendf(nil, "%d", n)}
-	switch m {
-	case Union:
-		s.Value = fmt.Appendf(nil, "[%d]", n)
-	case JSONMerge, Redis:
+	if m == Redis {
 		s.ContentType, s.Value = "application/vnd.starling.hash+json", fmt.Appendf(nil, `{"%d":"x"}`, n)
 	}
 	s.ExpiresMS, s.Meta = 1000, []object.Field{{Name: "by", Value: actor.String()}}
@@ -47,18 +44,18 @@ func restored(t *testing.T, salt byte, m Mode, o, saved object.Object) object.Ob
 
 func TestRestore(t *testing.T) {
 	var none object.Object
-	for m := range Redis + 1 {
+	for _, m := range []Mode{Siblings, LWW, Max, Min, bitSet, Counter, Redis} {
 		saved := object.Merge(written(t, m, none, 1, 10), written(t, m, none, 2, 20))
 		later := written(t, m, saved, 1, 30)
 		deleted, _ := later.Update(later.Vector, object.Sibling{Dot: version.Dot{Actor: 3, Seq: 1}, Tombstone: true, ModifiedMS: 40}, object.Limits{})
 		want := Read(m, saved, 100)
-		if want.Same(Read(m, later, 100)) || want.Same(View{}) || (View{}).Same(want) {
+		if want.SameContent(Read(m, later, 100)) || want.SameContent(View{}) || (View{}).SameContent(want) {
 			t.Errorf("%v: different views are the same", m)
 		}
 		for name, o := range map[string]object.Object{"nothing": none, "a later value": later, "a tombstone": deleted} {
 			next := restored(t, 1, m, o, saved)
 			for with, other := range map[string]object.Object{"what it replaced": o, "a tombstone from before": deleted, "its twin": restored(t, 2, m, o, saved)} {
-				if got := Read(m, object.Merge(next, other), 100); !got.Same(want) {
+				if got := Read(m, object.Merge(next, other), 100); !got.SameContent(want) {
 					t.Errorf("%v, over %s, merged with %s: got %v, want %v", m, name, with, got, want)
 				}
 			}

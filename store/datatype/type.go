@@ -28,12 +28,12 @@ type Type interface {
 	// MayExpire reports whether o may contain a value that expires, in which case the result of
 	// Read depends on the clock. It must also work if o was loaded without its siblings' values.
 	MayExpire(o object.Object) bool
-	// Check returns an error that wraps [ErrUnfit] if a [*Put] may not store the value.
+	// Check returns an error that wraps [ErrModeMismatch] if a [*Put] may not store the value.
 	Check(value []byte) error
 	// MergesValues reports whether a stored value can differ from the value that was put.
 	MergesValues() bool
-	// Plan returns the replication requirements of a mutation. The error wraps [ErrUnfit] if the
-	// type does not support the operation.
+	// Plan returns the replication requirements of a mutation. The error wraps [ErrModeMismatch] if
+	// the type does not support the operation.
 	Plan(m Mutation) (Plan, error)
 	// Apply computes the update for a mutation that Plan has accepted. It runs under the key's
 	// lock, on the replica that assigns the write's dot. If it returns an error, nothing is stored.
@@ -50,6 +50,13 @@ type Type interface {
 	Contribute(r Restoration) []object.Sibling
 }
 
+// A HistoryTracker is a [Type] whose values record which writes they have seen. Its contexts may
+// cover writes that are no longer in the object's vector.
+type HistoryTracker interface {
+	// Unseen returns the entries of a client's context that name writes that o has not seen.
+	Unseen(o object.Object, context version.Vector) version.Vector
+}
+
 // A Plan describes how the coordinator must execute a mutation.
 type Plan struct {
 	// Read selects the read to perform before the write. If FirstOwner is set, the result is merged
@@ -60,6 +67,11 @@ type Plan struct {
 	// FirstOwner routes the write to the first live owner, so that one lock serializes all writes
 	// to the key. The write replaces every version that this owner has read.
 	FirstOwner bool
+	// ObservedRemove means that the write has observed-remove semantics: it removes exactly the
+	// data that its client has seen. The preceding read must therefore include everything that the
+	// context covers, and [Type.Apply] must be able to tell an empty context ([SupersedeSeen]) from
+	// a missing one ([SupersedeRead]).
+	ObservedRemove bool
 	// Blind marks a write without a causal context. It also replaces the older values that other
 	// replicas report when they acknowledge it.
 	Blind bool
@@ -149,12 +161,12 @@ type Base struct{}
 
 // Read implements [Type].
 func (Base) Read(o object.Object, nowMS int64) View {
-	return View{Live: distinct(living(o.Siblings, nowMS))}
+	return View{Live: distinct(liveSiblings(o.Siblings, nowMS))}
 }
 
 // Visible implements [Type]. A key is visible if any of its siblings is live.
 func (Base) Visible(o object.Object, nowMS int64) (visible, certain bool) {
-	return slices.ContainsFunc(o.Siblings, func(s object.Sibling) bool { return !dead(&s, nowMS) }), true
+	return slices.ContainsFunc(o.Siblings, func(s object.Sibling) bool { return !isDead(&s, nowMS) }), true
 }
 
 // MayExpire implements [Type]. It reports whether a value has a TTL.
@@ -236,11 +248,11 @@ func (siblings) Apply(m Mutation, at Target) (Update, error) {
 type linearizable struct{ Base }
 
 func (linearizable) Read(o object.Object, nowMS int64) View {
-	return View{Live: living(register.VisibleValue(o).Siblings, nowMS)}
+	return View{Live: liveSiblings(register.VisibleValue(o).Siblings, nowMS)}
 }
 
 func (linearizable) MergesValues() bool { return false }
 
 func (linearizable) Plan(Mutation) (Plan, error) {
-	return Plan{}, fmt.Errorf("%w: a key of a linearizable bucket can only be written through consensus", ErrUnfit)
+	return Plan{}, fmt.Errorf("%w: a key of a linearizable bucket can only be written through consensus", ErrModeMismatch)
 }

@@ -103,10 +103,10 @@ func (t *Tree) InnerDigests(salt uint64) (digests [Fanout]Digest) {
 }
 
 // DiffInner returns a bitmask in which bit i is set if the digest of inner node i differs from
-// theirs[i].
-func (t *Tree) DiffInner(salt uint64, theirs *[Fanout]Digest) (inner uint32) {
-	for i := range theirs {
-		if t.inner[i].Digest(salt) != theirs[i] {
+// remote[i].
+func (t *Tree) DiffInner(salt uint64, remote *[Fanout]Digest) (inner uint32) {
+	for i := range remote {
+		if t.inner[i].Digest(salt) != remote[i] {
 			inner |= 1 << i
 		}
 	}
@@ -126,21 +126,21 @@ func (t *Tree) LeafDigests(salt uint64, inner uint32) []Digest {
 }
 
 // DiffLeaves returns, in ascending order, the indexes of the leaves under the selected inner nodes
-// whose digests differ from theirs. theirs must be the peer's result of [Tree.LeafDigests] for the
+// whose digests differ from remote. remote must be the peer's result of [Tree.LeafDigests] for the
 // same salt and bitmask. DiffLeaves returns [ErrShape] if it has the wrong length.
-func (t *Tree) DiffLeaves(salt uint64, inner uint32, theirs []Digest) ([]uint16, error) {
-	if want := bits.OnesCount32(inner) * Fanout; len(theirs) != want {
-		return nil, fmt.Errorf("%w: %d leaf digests, want %d", ErrShape, len(theirs), want)
+func (t *Tree) DiffLeaves(salt uint64, inner uint32, remote []Digest) ([]uint16, error) {
+	if want := bits.OnesCount32(inner) * Fanout; len(remote) != want {
+		return nil, fmt.Errorf("%w: %d leaf digests, want %d", ErrShape, len(remote), want)
 	}
-	var differ []uint16
+	var differing []uint16
 	for ; inner != 0; inner &= inner - 1 {
 		i := bits.TrailingZeros32(inner)
 		for j, leaf := range t.leavesOf(i) {
-			if leaf.Digest(salt) != theirs[j] {
-				differ = append(differ, uint16(i*Fanout+j))
+			if leaf.Digest(salt) != remote[j] {
+				differing = append(differing, uint16(i*Fanout+j))
 			}
 		}
-		theirs = theirs[Fanout:]
+		remote = remote[Fanout:]
 	}
-	return differ, nil
+	return differing, nil
 }

@@ -40,7 +40,7 @@ func (t *Tree) Sketch(salt uint64) (s Sketch) {
 func (s *Sketch) Diff(o *Sketch) (leaves []uint16, ok bool) {
 	var syndrome [len(s)]uint64
 	for k := range syndrome {
-		syndrome[k] = minus(uint64(s[k])%prime, uint64(o[k])%prime)
+		syndrome[k] = subMod(uint64(s[k])%prime, uint64(o[k])%prime)
 	}
 	locator, n := findLocator(&syndrome)
 	if n > SketchLeaves {
@@ -85,19 +85,19 @@ func findLocator(syndrome *[2 * SketchLeaves]uint64) (c polynomial, n int) {
 			gap++
 			continue
 		}
-		was := c
+		saved := c
 		factor := discrepancy * inverse(prevDiscrepancy) % prime
 		for j := gap; j < len(c); j++ {
-			c[j] = minus(c[j], factor*prev[j-gap]%prime)
+			c[j] = subMod(c[j], factor*prev[j-gap]%prime)
 		}
 		if gap++; 2*n <= k {
-			prev, n, gap, prevDiscrepancy = was, k+1-n, 1, discrepancy
+			prev, n, gap, prevDiscrepancy = saved, k+1-n, 1, discrepancy
 		}
 	}
 	return c, n
 }
 
-func minus(a, b uint64) uint64 { return (a + prime - b) % prime }
+func subMod(a, b uint64) uint64 { return (a + prime - b) % prime }
 
 // inverse returns the multiplicative inverse of a non-zero x, which is x^(prime-2) by Fermat's
 // little theorem.

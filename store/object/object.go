@@ -203,16 +203,28 @@ func (o Object) WithoutValues() Object {
 	return o
 }
 
+// MapStateType is the content type of a sibling that holds the state of a map (see package
+// datatype). It ends in the format version. Clients cannot store it, because their content types may
+// not contain control characters.
+const MapStateType = "\x00map1"
+
+// keepsExpired reports whether the expired values of o must be kept until the key is purged. A
+// register may only change through consensus. An expired map still records which fields it removed
+// and which requests it applied, and a late write or a retry would otherwise bring those back.
+func (o Object) keepsExpired() bool {
+	return o.IsRegister() || slices.ContainsFunc(o.Siblings, func(s Sibling) bool { return s.ContentType == MapStateType })
+}
+
 // minDropBytes is the smallest content size at which dropping an expired value is worthwhile.
 // Dropping rewrites the object, and the remaining tombstone and key take about this much space.
 const minDropBytes = 128
 
 // DropAtMS returns the time at which the expired values of o should be dropped, in Unix
 // milliseconds. It returns [math.MaxInt64] if no value is large enough to be worth dropping, if a
-// value never expires, or if o is a register, which may only change through consensus.
+// value never expires, or if o is a register or a map.
 func (o Object) DropAtMS() int64 {
 	for i := range o.Siblings {
-		if s := &o.Siblings[i]; !s.Tombstone && s.contentSize() >= minDropBytes && !o.IsRegister() {
+		if s := &o.Siblings[i]; !s.Tombstone && s.contentSize() >= minDropBytes && !o.keepsExpired() {
 			return o.DeadAtMS()
 		}
 	}
@@ -224,7 +236,7 @@ func (o Object) DropAtMS() int64 {
 // reads an expired value together with the live ones. The tombstones keep the dots and all other
 // fields that puts and merges depend on, so the result is Equal to o.
 func (o Object) DropExpired(beforeMS int64) Object {
-	if o.DeadAtMS() >= beforeMS || o.IsRegister() {
+	if o.DeadAtMS() >= beforeMS || o.keepsExpired() {
 		return o
 	}
 	o.Siblings = slices.Clone(o.Siblings)
@@ -302,16 +314,16 @@ type message struct {
 	zero protowire.Number
 }
 
-const unused protowire.Type = -1
+const unusedField protowire.Type = -1
 
 var (
 	objectFields = message{
-		types:    []protowire.Type{unused, objectVector: protowire.BytesType, objectSibling: protowire.BytesType, objectReplaced: protowire.BytesType},
+		types:    []protowire.Type{unusedField, objectVector: protowire.BytesType, objectSibling: protowire.BytesType, objectReplaced: protowire.BytesType},
 		repeated: []protowire.Number{objectSibling, objectReplaced},
 	}
 	siblingFields = message{
 		types: []protowire.Type{
-			unused,
+			unusedField,
 			siblingActor:       protowire.Fixed64Type,
 			siblingSeq:         protowire.VarintType,
 			siblingOp:          protowire.BytesType,
@@ -326,8 +338,8 @@ var (
 		repeated: []protowire.Number{siblingMeta},
 		zero:     siblingActor,
 	}
-	metaFields     = message{types: []protowire.Type{unused, metaName: protowire.BytesType, metaValue: protowire.BytesType}}
-	replacedFields = message{types: []protowire.Type{unused, replacedOp: protowire.BytesType, replacedModified: protowire.VarintType, replacedRetried: protowire.VarintType}}
+	metaFields     = message{types: []protowire.Type{unusedField, metaName: protowire.BytesType, metaValue: protowire.BytesType}}
+	replacedFields = message{types: []protowire.Type{unusedField, replacedOp: protowire.BytesType, replacedModified: protowire.VarintType, replacedRetried: protowire.VarintType}}
 )
 
 // next decodes the field at the start of b and returns the remaining bytes. last is the number of

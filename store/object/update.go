@@ -159,7 +159,7 @@ func Merge(a, b Object) Object {
 			keepIfUnseen(bs[0], a.Vector)
 			bs = bs[1:]
 		default:
-			m.Siblings = append(m.Siblings, pick(as[0], bs[0]))
+			m.Siblings = append(m.Siblings, chooseSibling(as[0], bs[0]))
 			as, bs = as[1:], bs[1:]
 		}
 	}
@@ -184,24 +184,24 @@ func compareHeads(as, bs []Sibling) int {
 	return as[0].Dot.Compare(bs[0].Dot)
 }
 
-// pick chooses between two siblings with the same dot. They come from the same write, so their
-// content should be identical, unless the value has expired and one replica has dropped it. In that
-// case the tombstone wins. If they differ in any other way, every replica picks the sibling whose
-// encoding sorts last.
-func pick(s, t Sibling) Sibling {
+// chooseSibling chooses between two siblings with the same dot. They come from the same write, so
+// their content should be identical, unless the value has expired and one replica has dropped it.
+// In that case the tombstone wins. If they differ in any other way, every replica picks the sibling
+// whose encoding sorts last.
+func chooseSibling(s, t Sibling) Sibling {
 	if s.Tombstone != t.Tombstone {
 		if s.Tombstone {
 			return s
 		}
 		return t
 	}
-	if same(&s, &t) || bytes.Compare(s.append(nil), t.append(nil)) > 0 {
+	if sameSibling(&s, &t) || bytes.Compare(s.append(nil), t.append(nil)) > 0 {
 		return s
 	}
 	return t
 }
 
-func same(s, t *Sibling) bool {
+func sameSibling(s, t *Sibling) bool {
 	return s.Dot == t.Dot && s.Op == t.Op && s.Attempt == t.Attempt && s.Tombstone == t.Tombstone &&
 		s.ModifiedMS == t.ModifiedMS && s.ExpiresMS == t.ExpiresMS && s.ContentType == t.ContentType &&
 		slices.Equal(s.Meta, t.Meta) && bytes.Equal(s.Value, t.Value)

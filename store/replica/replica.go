@@ -76,10 +76,18 @@ func (r *Replica) Buckets() bucket.Registry {
 	return nil
 }
 
-// SetBuckets installs a new bucket registry. See guarantee 2 in the package comment.
+// SetBuckets installs a new bucket registry, and starts and stops the journals of its change feeds.
+// See guarantee 2 in the package comment.
 func (r *Replica) SetBuckets(g bucket.Registry) {
 	r.gate.Lock()
 	defer r.gate.Unlock()
+	journals := map[string]store.JournalConfig{}
+	for _, b := range g {
+		if b.Feed != 0 {
+			journals[b.StoredName()] = store.JournalConfig{ID: b.Feed, Mode: b.Properties.Mode, Retention: b.Properties.Changes}
+		}
+	}
+	r.SetJournals(journals, g.IsDropped)
 	r.buckets.Store(&g)
 	r.changes.Add(1)
 }
@@ -99,30 +107,30 @@ func (r *Replica) SetPrepared(p bucket.Prepared) {
 // CheckSuspended returns [ErrStaleRing] while a later incarnation of the bucket is prepared but not
 // yet committed, and otherwise nil.
 func (r *Replica) CheckSuspended(stored string) error {
-	if p := r.prepared.Load(); p != nil && p.Suspends(stored) && !r.Gone(stored) {
+	if p := r.prepared.Load(); p != nil && p.Suspends(stored) && !r.IsDropped(stored) {
 		return fmt.Errorf("%w: bucket %q is suspended while a new incarnation is being committed", ErrStaleRing, stored)
 	}
 	return nil
 }
 
-// Changes returns a counter that increases whenever the view or the bucket state changes. There is
-// no point in retrying a rejected request until the counter has changed.
-func (r *Replica) Changes() uint64 { return r.changes.Load() }
+// ChangeCount returns a counter that increases whenever the view or the bucket state changes. There
+// is no point in retrying a rejected request until the counter has changed.
+func (r *Replica) ChangeCount() uint64 { return r.changes.Load() }
 
-// Gone reports whether the stored bucket name belongs to a dropped bucket, according to this node's
-// registry.
-func (r *Replica) Gone(stored string) bool { return r.Buckets().IsDropped(stored) }
+// IsDropped reports whether the stored bucket name belongs to a dropped bucket, according to this
+// node's registry.
+func (r *Replica) IsDropped(stored string) bool { return r.Buckets().IsDropped(stored) }
 
 // CheckBucket returns [ErrGone] if the stored bucket name belongs to a dropped bucket.
 func (r *Replica) CheckBucket(stored string) error {
-	if r.Gone(stored) {
+	if r.IsDropped(stored) {
 		return fmt.Errorf("%w: %q", ErrGone, stored)
 	}
 	return nil
 }
 
-// Leaving reports whether this node is leaving the cluster in the current view.
-func (r *Replica) Leaving() bool {
+// IsLeaving reports whether this node is leaving the cluster in the current view.
+func (r *Replica) IsLeaving() bool {
 	v := r.View()
 	return v != nil && v.IsDraining(r.self)
 }
@@ -156,7 +164,7 @@ func (r *Replica) Check(ref object.Ref, placementHash uint64) (ring.Placement, e
 	case ring.Partition(ref.Bucket, ref.Key, r.View().Ring().Config().Partitions) != int(ref.Partition):
 		return ring.Placement{}, fmt.Errorf("%w: key does not belong to partition %d", store.ErrInvalid, ref.Partition)
 	case pl.Hash != placementHash:
-		return pl, StaleRing(ref.Partition)
+		return pl, StaleRingError(ref.Partition)
 	}
 	return pl, r.CheckBucket(ref.Bucket)
 }
@@ -172,8 +180,8 @@ func (r *Replica) checkWrite(ref object.Ref, placementHash uint64) (ring.Placeme
 	return pl, err
 }
 
-// StaleRing returns an error that wraps [ErrStaleRing] and names the partition.
-func StaleRing(partition uint32) error {
+// StaleRingError returns an error that wraps [ErrStaleRing] and names the partition.
+func StaleRingError(partition uint32) error {
 	return fmt.Errorf("%w: partition %d", ErrStaleRing, partition)
 }
 
@@ -199,6 +207,37 @@ func (r *Replica) Merge(ref object.Ref, placementHash uint64, o object.Object) (
 // MergeOver is like [Replica.Merge] for an object that replaced base on another replica.
 func (r *Replica) MergeOver(ref object.Ref, placementHash uint64, o, base object.Object) (object.WriteResult, error) {
 	return r.write(ref, placementHash, r.self, func() (object.WriteResult, error) { return r.Store.MergeOver(ref, o, base) })
+}
+
+// A Write is one write of [Replica.Apply], with the placement hash that its sender used.
+type Write struct {
+	store.Write
+	PlacementHash uint64
+}
+
+// Apply performs many writes to the local replica; see [store.Store.Apply]. Each write is checked as by
+// [Replica.Update] or [Replica.Merge], and is committed before the gate is released.
+func (r *Replica) Apply(writes []Write) {
+	// Release the gate regularly. A new view waits for it, and all other writes wait for that view.
+	for group := range slices.Chunk(writes, store.MaxGroupWrites) {
+		r.applyGroup(group)
+	}
+}
+
+func (r *Replica) applyGroup(writes []Write) {
+	accepted := make([]*store.Write, 0, len(writes))
+	r.gate.RLock()
+	defer r.gate.RUnlock()
+	for i := range writes {
+		w := &writes[i]
+		if w.Err = r.checkTarget(w.Ref, w.PlacementHash, r.self); w.Err == nil && w.Update != nil {
+			w.Err = r.CheckSuspended(w.Ref.Bucket)
+		}
+		if w.Err == nil {
+			accepted = append(accepted, &w.Write)
+		}
+	}
+	r.Store.Apply(accepted)
 }
 
 // Update atomically replaces the local object with the result of calling update on it. It returns
@@ -234,16 +273,25 @@ func (r *Replica) PutHint(target ring.NodeID, ref object.Ref, placementHash uint
 func (r *Replica) write(ref object.Ref, placementHash uint64, target ring.NodeID, write func() (object.WriteResult, error)) (object.WriteResult, error) {
 	r.gate.RLock()
 	defer r.gate.RUnlock()
+	if err := r.checkTarget(ref, placementHash, target); err != nil {
+		return object.WriteResult{}, err
+	}
+	return write()
+}
+
+// checkTarget returns an error unless this node may store a write for the replica target. The gate
+// must be held.
+func (r *Replica) checkTarget(ref object.Ref, placementHash uint64, target ring.NodeID) error {
 	pl, err := r.checkWrite(ref, placementHash)
 	switch {
 	case err != nil:
-		return object.WriteResult{}, err
+		return err
 	case !pl.IsWriter(target):
-		return object.WriteResult{}, StaleRing(ref.Partition)
-	case target != r.self && !pl.IsWriter(r.self) && r.Leaving():
-		return object.WriteResult{}, ErrLeaving
+		return StaleRingError(ref.Partition)
+	case target != r.self && !pl.IsWriter(r.self) && r.IsLeaving():
+		return ErrLeaving
 	}
-	return write()
+	return nil
 }
 
 // Read returns the local object for a key. placementHash must identify a placement that assigns the
@@ -251,7 +299,7 @@ func (r *Replica) write(ref object.Ref, placementHash uint64, target ring.NodeID
 func (r *Replica) Read(ref object.Ref, placementHash uint64) (o object.Object, err error) {
 	stale := r.RetryIfDropped(func() error {
 		if r.PlacementHash(ref.Partition) != placementHash {
-			return StaleRing(ref.Partition)
+			return StaleRingError(ref.Partition)
 		}
 		o, err = r.Store.Get(ref)
 		return nil
@@ -302,7 +350,7 @@ func (r *Replica) DropPartition(partition uint32, placementHash uint64) error {
 		return err
 	}
 	if pl.Hash != placementHash || pl.IsWriter(r.self) {
-		return StaleRing(partition)
+		return StaleRingError(partition)
 	}
 	r.drops.Add(1) // must happen before the first row is deleted
 	return r.Store.DropPartition(partition)
@@ -311,7 +359,7 @@ func (r *Replica) DropPartition(partition uint32, placementHash uint64) error {
 // Get returns the local object for a key without checking the placement. Keys in dropped buckets
 // are reported as absent. For registers, see guarantee 5 in the package comment.
 func (r *Replica) Get(ref object.Ref) (object.Object, error) {
-	if r.Gone(ref.Bucket) {
+	if r.IsDropped(ref.Bucket) {
 		return object.Object{}, nil
 	}
 	o, err := r.Store.Get(ref)
@@ -356,11 +404,11 @@ func (r *Replica) Candidates(partition uint32, after object.Ref, dueBeforeMS int
 // skipDropped filters out the elements of all that belong to dropped buckets.
 func skipDropped[T any](r *Replica, all iter.Seq2[T, error], bucketOf func(T) string) iter.Seq2[T, error] {
 	return func(yield func(T, error) bool) {
-		for one, err := range all {
-			if err == nil && r.Gone(bucketOf(one)) {
+		for item, err := range all {
+			if err == nil && r.IsDropped(bucketOf(item)) {
 				continue
 			}
-			if !yield(one, err) {
+			if !yield(item, err) {
 				return
 			}
 		}

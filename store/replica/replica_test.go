@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"strconv"
 	"sync"
 	"testing"
 	"testing/synctest"
@@ -202,5 +203,35 @@ func TestRegisterIsDurableBeforeItIsReturned(t *testing.T) {
 			release()
 			<-done
 		})
+	}
+}
+
+// Apply checks each write against the placement, and holds the gate until it has committed them.
+func TestApplyChecksEachWriteUnderTheGate(t *testing.T) {
+	v := resting(ringOf(t, 3))
+	r := New(nodeID(0), storetest.Open(t).Store)
+	r.SetView(v)
+	update := func(object.Object, version.Dot) (version.Vector, object.Sibling, error) {
+		return nil, object.Sibling{Value: []byte("v")}, nil
+	}
+	r.OnChange(func(object.Ref) {
+		if r.gate.TryLock() {
+			r.gate.Unlock()
+			t.Error("a write was committed outside the gate")
+		}
+	})
+	writes := make([]Write, 3*store.MaxGroupWrites)
+	for i := range writes {
+		key := strconv.Itoa(i)
+		p := ring.Partition("b", key, partitions)
+		writes[i].Write = store.Write{Ref: object.Ref{Partition: uint32(p), Bucket: "b", Key: key}, Update: update}
+		writes[i].PlacementHash = v.Placement(p).Hash + uint64(i%2)
+	}
+	r.Apply(writes)
+	for i, w := range writes {
+		o, err := r.Get(w.Ref)
+		if isStale := i%2 == 1; err != nil || errors.Is(w.Err, ErrStaleRing) != isStale || o.Absent() != isStale {
+			t.Errorf("write %d returned %v, and the key holds %+v, %v", i, w.Err, o, err)
+		}
 	}
 }

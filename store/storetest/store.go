@@ -54,11 +54,11 @@ func Open(t testing.TB) *Store {
 // writing the same objects to several stores. The zero Image is an empty store.
 type Image struct{ files vfs.FS }
 
-// NewImage returns the image of a store to which fill has written.
-func NewImage(t testing.TB, fill func(*Store)) Image {
+// NewImage returns the image of a store to which populate has written.
+func NewImage(t testing.TB, populate func(*Store)) Image {
 	t.Helper()
 	s := Open(t)
-	fill(s)
+	populate(s)
 	if err := s.Close(); err != nil {
 		t.Fatal(err)
 	}

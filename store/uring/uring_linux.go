@@ -59,8 +59,8 @@ type completion struct {
 	_      uint32
 }
 
-// slowEvery is the interval at which a slow write is reported.
-const slowEvery = 5 * time.Second
+// slowReportInterval is the interval at which a slow write is reported.
+const slowReportInterval = 5 * time.Second
 
 // Writer writes to one file. It is not safe for concurrent use.
 type Writer struct {
@@ -81,8 +81,8 @@ type Writer struct {
 // NewWriter returns a writer for the open file fd, which must stay open until the writer is closed.
 // slow is called every five seconds while a write is pending. An error means that io_uring is
 // unavailable.
-func NewWriter(fd uintptr, slow func(took time.Duration)) (*Writer, error) {
-	w := &Writer{fd: int32(fd), slow: slow, slowInterval: slowEvery}
+func NewWriter(fd uintptr, slow func(elapsed time.Duration)) (*Writer, error) {
+	w := &Writer{fd: int32(fd), slow: slow, slowInterval: slowReportInterval}
 	ringFD, _, errno := unix.Syscall(unix.SYS_IO_URING_SETUP, 1, uintptr(unsafe.Pointer(&w.layout)), 0)
 	if errno != 0 {
 		return nil, os.NewSyscallError("io_uring_setup", errno)

@@ -42,12 +42,13 @@ type Sealer struct {
 func NewSealer(secret []byte) *Sealer { return &Sealer{hmac: hmac.New(sha256.New, secret)} }
 
 // Seal returns an opaque token that encodes a client's context for one key. The token is the
-// unpadded base64url encoding of a version byte, seen and a MAC. If seen has more than [MaxEntries]
-// dots, the token covers only a subset of it.
+// unpadded base64url encoding of a version byte, seen, its digests and a MAC. If seen has more than
+// [MaxEntries] dots, the token covers only a subset of it.
 func (s *Sealer) Seal(bucket, key string, seen Vector) string {
 	seen = seen.truncated()
 	raw := make([]byte, 0, 1+SizeVector(seen)+macBytes)
-	raw = AppendVector(append(raw, tokenVersion), seen)
+	raw = AppendVector(append(raw, tokenVersion), seen.WithDigests(nil))
+	raw = appendDigests(raw, seen.Digests())
 	raw = append(raw, s.mac(bucket, key, raw)...)
 	return tokenEncoding.EncodeToString(raw)
 }
@@ -80,10 +81,11 @@ func (s *Sealer) Open(bucket, key, token string) (Vector, error) {
 			ErrToken)
 	}
 	seen, rest, err := DecodeVector(signed[1:])
-	if err != nil || len(rest) != 0 {
+	digests, ok := decodeDigests(rest)
+	if err != nil || !ok {
 		return nil, malformed("invalid version vector")
 	}
-	return seen, nil
+	return seen.WithDigests(digests), nil
 }
 
 func malformed(reason string) error {

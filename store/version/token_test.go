@@ -34,6 +34,25 @@ func TestTokenRoundTrip(t *testing.T) {
 	})
 }
 
+func TestTokenCarriesDigests(t *testing.T) {
+	forSeeds(t, func(t *testing.T, r *rand.Rand) {
+		digests := make([]uint64, 256)
+		for i := range digests {
+			digests[i] = r.Uint64N(1<<48) + 1
+		}
+		slices.Sort(digests)
+		c := randomVector(r)
+		token := sealer.Seal("b", "k", c.WithDigests(digests))
+		got, err := sealer.Open("b", "k", token)
+		if err != nil || !slices.Equal(got.Digests(), digests) || !got.WithDigests(nil).Equal(c) {
+			t.Errorf("%v came back as %v, error %v", c, got, err)
+		}
+		if len(token) > 2560 {
+			t.Errorf("the token has %d bytes", len(token))
+		}
+	})
+}
+
 func TestEmptyContextHasAToken(t *testing.T) {
 	token := sealer.Seal("b", "k", nil)
 	if token == "" {

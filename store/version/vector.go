@@ -164,8 +164,8 @@ func Merge(a, b Vector) Vector {
 		}
 		// Exceptions are always listed. A covered dot is listed only if it is the last dot of its
 		// actor.
-		more := i < len(a) && a[i].Actor == d.Actor || j < len(b) && b[j].Actor == d.Actor
-		if !seen || !more {
+		hasMore := i < len(a) && a[i].Actor == d.Actor || j < len(b) && b[j].Actor == d.Actor
+		if !seen || !hasMore {
 			out = append(out, d)
 		}
 	}

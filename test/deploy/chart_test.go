@@ -18,7 +18,7 @@ type release struct {
 
 // helm is the command that installs or upgrades with some more values.
 func (r *release) helm(values string, flags ...string) []string {
-	return append([]string{"helm", "upgrade", "--install", "starling", r.chart, "--reset-then-reuse-values", "--wait", "--timeout", patience.String(), "--set", values}, flags...)
+	return append([]string{"helm", "upgrade", "--install", "starling", r.chart, "--reset-then-reuse-values", "--wait", "--timeout", waitTimeout.String(), "--set", values}, flags...)
 }
 
 // starling is a command of the admin in the first pod. As a runtime would, it lets the pod's user open the pipe.
@@ -34,8 +34,8 @@ func (r *release) uninstall() {
 	await(r.t, "^$", "kubectl", "get", "statefulsets,pods", "-o", "name")
 }
 
-// settle waits for a healthy cluster of so many pods.
-func (r *release) settle(pods int) {
+// awaitHealthy waits until the cluster is healthy and has the given number of pods.
+func (r *release) awaitHealthy(pods int) {
 	r.t.Helper()
 	await(r.t, fmt.Sprintf("^(true,){%d}$", pods), "kubectl", "get", "pods", "-o",
 		"jsonpath={range .items[*]}{.status.containerStatuses[0].ready}{.metadata.deletionTimestamp},{end}")
@@ -44,13 +44,13 @@ func (r *release) settle(pods int) {
 
 // step does something, and checks how many pods there are after it, how many of them are new, and
 // how many were down at once.
-func (r *release) step(what string, pods, wantCreated, maxDown int, do func()) {
+func (r *release) step(description string, pods, wantCreated, maxDown int, do func()) {
 	r.t.Helper()
-	r.t.Log(time.Now().Format(time.TimeOnly), what)
-	r.tally()
+	r.t.Log(time.Now().Format(time.TimeOnly), description)
+	r.takeCounts()
 	do()
-	r.settle(pods)
-	if created, down := r.tally(); created != wantCreated || down > maxDown {
+	r.awaitHealthy(pods)
+	if created, down := r.takeCounts(); created != wantCreated || down > maxDown {
 		r.t.Errorf("%d pods were created and %d down at once, want %d and at most %d", created, down, wantCreated, maxDown)
 	}
 	if r.t.Failed() {
@@ -68,33 +68,33 @@ func TestChart(t *testing.T) {
 		run(t, r.helm(values)...)
 		r.token = run(t, r.exec("starling-0", "starling", "user", "recover", "admin")...)
 	})
-	checklist, _ := try(r.starling("doctor", "--production")...)
+	checklist, _ := tryRun(r.starling("doctor", "--production")...)
 	wantMatch(t, `checklist\n(  ok .*\n)+  NO  backups .*\n.*(\n  ok .*)+$`, checklist)
 
 	ca := run(t, "kubectl", "get", "secret", "starling-tls", "-o", `go-template={{index .data "ca.crt" | base64decode}}`)
-	finish := load(t, newWeb(ca, "starling."+namespace+".svc", r.token), r.service)
+	finish := startLoad(t, newHTTPClient(ca, "starling."+namespace+".svc", r.token), r.service)
 	defer finish()
 
 	r.step("drain two machines at once", 3, 2, 1, func() {
 		machines := strings.Fields(run(t, "kubectl", "get", "pods", "starling-1", "starling-2", "-o", "jsonpath={..nodeName}"))
-		run(t, append([]string{"kubectl", "drain", "--timeout", patience.String()}, machines...)...)
+		run(t, append([]string{"kubectl", "drain", "--timeout", waitTimeout.String()}, machines...)...)
 		run(t, append([]string{"kubectl", "uncordon"}, machines...)...)
 	})
 	r.step("scale up", 5, 2, 2, func() { run(t, r.helm("replicas=5")...) })
 	wantMatch(t, "- starling-peers."+namespace, run(t, "kubectl", "get", "configmap", "starling", "-o", "yaml"))
 	r.step("upgrade", 5, 5, 1, func() { run(t, r.helm("image.tag=next")...) })
 	r.step("an upgrade that fails is rolled back", 5, 2, 1, func() {
-		refused(t, "UPGRADE FAILED", r.helm("config.no_such=setting", "--timeout", "15s")...)
+		wantFailure(t, "UPGRADE FAILED", r.helm("config.no_such=setting", "--timeout", "15s")...)
 		run(t, "helm", "rollback", "starling", "--wait")
 	})
 	r.step("scale down", 3, 0, 2, func() {
-		refused(t, "starling-3 has not left the cluster", r.helm("replicas=3")...)
+		wantFailure(t, "starling-3 has not left the cluster", r.helm("replicas=3")...)
 		run(t, r.starling("cluster", "leave", "starling-4", "--yes", "--wait")...)
 		run(t, r.starling("cluster", "leave", "starling-3", "--yes", "--wait")...)
 		await(t, "", r.helm("replicas=3")...)
 	})
 	r.step("scale up again", 4, 1, 1, func() {
-		refused(t, "data-starling-3 is left from an earlier pod", r.helm("replicas=4")...)
+		wantFailure(t, "data-starling-3 is left from an earlier pod", r.helm("replicas=4")...)
 		run(t, "kubectl", "delete", "pvc", "data-starling-3", "data-starling-4")
 		run(t, r.helm("replicas=4")...)
 	})
@@ -103,8 +103,8 @@ func TestChart(t *testing.T) {
 		await(t, "name taken|--replace", "kubectl", "get", "pod", "starling-1", "-o", "jsonpath={..message}")
 		await(t, "", r.starling("cluster", "remove", "starling-1", "--yes")...)
 	})
-	refused(t, "copies cannot be changed", r.helm("copies=4")...)
-	refused(t, "tls.enabled cannot be changed", r.helm("tls.enabled=false")...)
+	wantFailure(t, "copies cannot be changed", r.helm("copies=4")...)
+	wantFailure(t, "tls.enabled cannot be changed", r.helm("tls.enabled=false")...)
 	finish()
 
 	value := run(t, r.starling("get", "load", "0-0")...)
@@ -116,7 +116,7 @@ func TestChart(t *testing.T) {
 		}
 		run(t, secret...)
 		r.uninstall()
-		refused(t, "the cluster had more pods", r.helm(values)...)
+		wantFailure(t, "the cluster had more pods", r.helm(values)...)
 		run(t, r.helm(values+",replicas=4,tls.secretName=mine")...)
 	})
 	await(t, "^"+value+"$", r.starling("get", "load", "0-0", "--consistency", "all")...)
@@ -159,6 +159,6 @@ func (r *release) checkValues() {
 		"config.join=elsewhere":          "is set by the chart",
 		"monitoring.serviceMonitor=true": "Prometheus needs a token",
 	} {
-		refused(t, reason, render(values)...)
+		wantFailure(t, reason, render(values)...)
 	}
 }

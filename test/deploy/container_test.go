@@ -25,8 +25,8 @@ type network struct {
 
 const gateway = "10.99.0.1"
 
-// attached counts the containers so far. No address is used twice.
-var attached atomic.Int32
+// containerCount counts the containers so far. No address is used twice.
+var containerCount atomic.Int32
 
 func newNetwork(t *testing.T) *network {
 	if os.Getpid() != 1 {
@@ -58,9 +58,9 @@ func (n *network) resolve(addresses map[string]string) {
 
 // attach makes a network namespace, which is named by its address.
 func (n *network) attach() (ip string) {
-	id := attached.Add(1) + 1
+	id := containerCount.Add(1) + 1
 	ip = fmt.Sprint("10.99.0.", id)
-	must(try("sh", "-ec", `
+	must(tryRun("sh", "-ec", `
 		ip netns add $0
 		ip link add $1 type veth peer name eth0 netns $0
 		ip link set $1 master bridge0 up

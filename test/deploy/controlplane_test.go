@@ -51,5 +51,5 @@ current-context: test
 	var objects bytes.Buffer
 	check(template.Must(template.ParseFiles("testdata/cluster.yaml")).Execute(&objects, object{"Namespace": namespace, "Zones": []string{"a", "b", "c"}}))
 	run(t, "kubectl", "create", "-f", write(dir+"/cluster.yaml", objects.String()), "-f", root+"/bin/crds")
-	return &kubelet{t: t, api: newWeb(read(dir+"/apiserver.crt"), "", token), net: net, image: unpackImage(t), disks: t.TempDir()}
+	return &kubelet{t: t, api: newHTTPClient(read(dir+"/apiserver.crt"), "", token), net: net, image: unpackImage(t), disks: t.TempDir()}
 }

@@ -19,8 +19,8 @@ import (
 
 const (
 	root = "../.."
-	// patience bounds every wait.
-	patience = 3 * time.Minute
+	// waitTimeout bounds every wait.
+	waitTimeout = 3 * time.Minute
 )
 
 // must and check are for the rig's own chores, whose failure says nothing about Starling.
@@ -53,8 +53,8 @@ func artifact(t *testing.T, pattern string) string {
 	return must(filepath.Abs(paths[0]))
 }
 
-// try runs a command and returns its standard output, trimmed. The error has both outputs.
-func try(argv ...string) (string, error) {
+// tryRun runs a command and returns its standard output, trimmed. The error has both outputs.
+func tryRun(argv ...string) (string, error) {
 	var stderr bytes.Buffer
 	cmd := exec.Command(argv[0], argv[1:]...)
 	cmd.Stderr = &stderr
@@ -67,17 +67,17 @@ func try(argv ...string) (string, error) {
 
 func run(t *testing.T, argv ...string) string {
 	t.Helper()
-	out, err := try(argv...)
+	out, err := tryRun(argv...)
 	if err != nil {
 		t.Fatal(err)
 	}
 	return out
 }
 
-// refused runs a command that must fail for a reason.
-func refused(t *testing.T, reason string, argv ...string) {
+// wantFailure runs a command that must fail with the given reason.
+func wantFailure(t *testing.T, reason string, argv ...string) {
 	t.Helper()
-	if _, err := try(argv...); err == nil || !strings.Contains(err.Error(), reason) {
+	if _, err := tryRun(argv...); err == nil || !strings.Contains(err.Error(), reason) {
 		t.Fatalf("%s: got %v, want an error with %q", argv, err, reason)
 	}
 }
@@ -86,11 +86,11 @@ func refused(t *testing.T, reason string, argv ...string) {
 func await(t *testing.T, pattern string, argv ...string) {
 	t.Helper()
 	waittest.NoError(t, fmt.Sprintf("%s prints %s", argv, pattern), func() error {
-		if out, err := try(argv...); err != nil || !regexp.MustCompile(pattern).MatchString(out) {
+		if out, err := tryRun(argv...); err != nil || !regexp.MustCompile(pattern).MatchString(out) {
 			return fmt.Errorf("error: %v, output:\n%s", err, out)
 		}
 		return nil
-	}, waittest.Within(patience), waittest.Every(500*time.Millisecond))
+	}, waittest.Within(waitTimeout), waittest.Every(500*time.Millisecond))
 }
 
 func wantMatch(t *testing.T, pattern, text string) {

@@ -69,7 +69,7 @@ func TestImage(t *testing.T) {
 
 	up()
 	wantMatch(t, `(?s)Uid:\s65532\s.*CapEff:\s0+\n`, read(fmt.Sprintf("/proc/%d/status", nodes["n1"].Process.Pid)))
-	refused(t, "read-only file system", nodes["n1"].exec("starling", "diag", "/diag.tar.gz")...)
+	wantFailure(t, "read-only file system", nodes["n1"].exec("starling", "diag", "/diag.tar.gz")...)
 	run(t, "curl", "-sSf", "-X", "PUT", "-d", "red", "http://n1:4700/v1/buckets/fruit/keys/apple")
 	for name, c := range nodes {
 		if code := c.stop(must(time.ParseDuration(compose.Services[name].Grace))); code != 0 {

@@ -65,15 +65,15 @@ type probe struct {
 // each pod says, at a new address. It ignores resources, and does not update mounted files.
 type kubelet struct {
 	t      *testing.T
-	api    *web
+	api    *httpClient
 	net    *network
 	image  *image
 	disks  string
-	prober *web
+	prober *httpClient
 
 	mu        sync.Mutex
 	workers   map[string]*worker // by the pod's name
-	mostDown  int                // pods that were stopping or not ready at one time
+	maxDown   int                // pods that were stopping or not ready at one time
 	created   int
 	endpoints atomic.Pointer[[]string] // of the Service for clients
 }
@@ -95,7 +95,7 @@ const restartDelay = 3 * time.Second
 // run works until stop is called.
 func (k *kubelet) run() (stop func()) {
 	k.workers = map[string]*worker{}
-	k.prober = &web{Client: http.Client{Timeout: 5 * time.Second, Transport: &http.Transport{TLSClientConfig: &tls.Config{InsecureSkipVerify: true}}}}
+	k.prober = &httpClient{Client: http.Client{Timeout: 5 * time.Second, Transport: &http.Transport{TLSClientConfig: &tls.Config{InsecureSkipVerify: true}}}}
 	var stopped atomic.Bool
 	var loops sync.WaitGroup
 	for _, step := range []func(){k.syncPods, k.syncEndpoints} {
@@ -167,15 +167,16 @@ func (k *kubelet) syncPods() {
 			down++
 		}
 	}
-	k.mostDown = max(k.mostDown, down)
+	k.maxDown = max(k.maxDown, down)
 }
 
-// tally returns how many pods were created since its last call, and how many were down at once.
-func (k *kubelet) tally() (created, mostDown int) {
+// takeCounts returns how many pods were created since its last call, and how many were down at
+// once.
+func (k *kubelet) takeCounts() (created, maxDown int) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
-	created, mostDown, k.created, k.mostDown = k.created, k.mostDown, 0, 0
-	return created, mostDown
+	created, maxDown, k.created, k.maxDown = k.created, k.maxDown, 0, 0
+	return created, maxDown
 }
 
 // exec is kubectl exec.
@@ -206,7 +207,7 @@ func (k *kubelet) sync(p *pod) (ready bool) {
 		w.restarts++
 		w.start(k.net)
 	}
-	ready = k.passes(p, w, spec.StartupProbe) && k.passes(p, w, spec.LivenessProbe) && k.passes(p, w, spec.ReadinessProbe)
+	ready = k.passesProbe(p, w, spec.StartupProbe) && k.passesProbe(p, w, spec.LivenessProbe) && k.passesProbe(p, w, spec.ReadinessProbe)
 	if state := fmt.Sprint(ready, w.restarts); state != w.reported {
 		w.reported = state
 		status := must(json.Marshal(object{"status": object{
@@ -223,7 +224,7 @@ func (k *kubelet) terminate(p *pod, w *worker) {
 	switch name := p.Metadata.Name; {
 	case w == nil || w.exited():
 		if w != nil { // packets to its address get no answer from now on
-			must(try("ip", "netns", "delete", w.ip))
+			must(tryRun("ip", "netns", "delete", w.ip))
 		}
 		delete(k.workers, name)
 		// If this fails the pod is gone, or is listed again.
@@ -237,7 +238,7 @@ func (k *kubelet) terminate(p *pod, w *worker) {
 	}
 }
 
-func (k *kubelet) passes(p *pod, w *worker, probe probe) bool {
+func (k *kubelet) passesProbe(p *pod, w *worker, probe probe) bool {
 	for _, port := range p.Spec.Containers[0].Ports {
 		if get := probe.HTTPGet; port.Name == get.Port {
 			_, err := k.prober.do("GET", fmt.Sprintf("%s://%s:%d%s", get.Scheme, w.ip, port.ContainerPort, get.Path), "")
@@ -263,13 +264,13 @@ func (k *kubelet) create(p *pod) *container {
 	}
 	for _, m := range spec.VolumeMounts {
 		i := slices.IndexFunc(p.Spec.Volumes, func(v volume) bool { return v.Name == m.Name })
-		c.mounts[m.MountPath] = k.provide(p.Spec.Volumes[i], security.FSGroup)
+		c.mounts[m.MountPath] = k.prepareVolume(p.Spec.Volumes[i], security.FSGroup)
 	}
 	return c
 }
 
-// provide returns the directory of a volume. It belongs to root and the pod's fsGroup.
-func (k *kubelet) provide(v volume, group int) string {
+// prepareVolume returns the directory of a volume. It belongs to root and the pod's fsGroup.
+func (k *kubelet) prepareVolume(v volume, group int) string {
 	var source struct {
 		Spec struct{ VolumeName string }
 		Data map[string]string

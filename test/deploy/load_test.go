@@ -17,22 +17,22 @@ import (
 	"time"
 )
 
-// web is a plain HTTP client. Unlike that of package client, it hides no failure.
-type web struct {
+// httpClient is a plain HTTP client. Unlike package client, it does not hide failures by retrying.
+type httpClient struct {
 	http.Client
 	token string
 }
 
-// newWeb makes a client that trusts the certificates of a PEM text, if they are for a host.
-func newWeb(ca, host, token string) *web {
+// newHTTPClient makes a client that trusts the certificates of a PEM text, if they are for a host.
+func newHTTPClient(ca, host, token string) *httpClient {
 	roots := x509.NewCertPool()
 	roots.AppendCertsFromPEM([]byte(ca))
 	transport := &http.Transport{TLSClientConfig: &tls.Config{RootCAs: roots, ServerName: host}, MaxIdleConnsPerHost: writers}
-	return &web{http.Client{Transport: transport, Timeout: time.Minute}, token}
+	return &httpClient{http.Client{Transport: transport, Timeout: time.Minute}, token}
 }
 
 // do returns the body of an answer, and an error unless its status is 2xx.
-func (w *web) do(method, url, body string) (string, error) {
+func (w *httpClient) do(method, url, body string) (string, error) {
 	req := must(http.NewRequest(method, url, strings.NewReader(body)))
 	if w.token != "" {
 		req.Header.Set("Authorization", "Bearer "+w.token)
@@ -45,19 +45,19 @@ func (w *web) do(method, url, body string) (string, error) {
 		return "", err
 	}
 	defer resp.Body.Close()
-	answer, err := io.ReadAll(resp.Body)
+	response, err := io.ReadAll(resp.Body)
 	if resp.StatusCode/100 != 2 {
-		err = fmt.Errorf("%s %s: %s: %s", method, url, resp.Status, answer)
+		err = fmt.Errorf("%s %s: %s: %s", method, url, resp.Status, response)
 	}
-	return string(answer), err
+	return string(response), err
 }
 
 const writers, keysPerWriter = 4, 500
 
-// load has writers put their keys in turn, and read one at random after each put. Every request
-// that fails, and every read without the last value, fails the test. finish ends the load, and
-// reads all keys from all their owners.
-func load(t *testing.T, w *web, endpoint func() string) (finish func()) {
+// startLoad starts writers that put their keys in turn, and read a random one after each put. Any
+// failed request or stale read fails the test. finish stops the load, and reads all keys from all
+// their owners.
+func startLoad(t *testing.T, w *httpClient, endpoint func() string) (finish func()) {
 	var requests atomic.Int64
 	send := func(method, key, body, want string) {
 		requests.Add(1)
@@ -92,9 +92,9 @@ func load(t *testing.T, w *web, endpoint func() string) (finish func()) {
 	})
 }
 
-// balance runs HAProxy with the configuration of deploy/haproxy, and returns its URL. Each
+// startHAProxy runs HAProxy with the configuration of deploy/haproxy, and returns its URL. Each
 // server is an address, perhaps with options.
-func balance(t *testing.T, listen string, servers []string) string {
+func startHAProxy(t *testing.T, listen string, servers []string) string {
 	config, _, _ := strings.Cut(read(root+"/deploy/haproxy/haproxy.cfg"), "    server n1 ")
 	config = strings.Replace(config, "127.0.0.1:4600", listen, 1)
 	for i, server := range servers {

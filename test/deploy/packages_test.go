@@ -24,7 +24,7 @@ func boot(t *testing.T, net *network, hostname string, mounts map[string]string)
 	await(t, "active", c.sh("systemctl is-active multi-user.target")...)
 	t.Cleanup(func() {
 		if t.Failed() {
-			t.Log(try(c.sh("journalctl -n 20 -u starling")...))
+			t.Log(tryRun(c.sh("journalctl -n 20 -u starling")...))
 		}
 	})
 	return c
@@ -58,9 +58,9 @@ func TestPackages(t *testing.T) {
 		net.resolve(addresses)
 		servers = append(servers, m.name+":4700 ssl ca-file "+home+"/certs/ca.crt")
 		run(t, m.sh(m.install)...)
-		refused(t, "starling.service failed", m.sh("systemctl start starling")...)
+		wantFailure(t, "starling.service failed", m.sh("systemctl start starling")...)
 		if m.install == deb { // a node that keeps failing fails the installation too
-			refused(t, "post-installation script", m.sh(deb)...)
+			wantFailure(t, "post-installation script", m.sh(deb)...)
 		}
 		run(t, m.sh(`
 			install -D -m 0640 -g starling -t /etc/starling/certs /certs/*
@@ -81,8 +81,8 @@ func TestPackages(t *testing.T) {
 	await(t, "reopen audit_log", first.sh("cat /var/log/starling/audit.log")...)
 
 	t.Log("installing over a running node drains and restarts it")
-	balancer := balance(t, "127.0.0.1:4600", servers)
-	finish := load(t, newWeb("", "", token), func() string { return balancer })
+	balancer := startHAProxy(t, "127.0.0.1:4600", servers)
+	finish := startLoad(t, newHTTPClient("", "", token), func() string { return balancer })
 	defer finish()
 	pid := func(c *container) string { return run(t, c.sh("systemctl show -P MainPID starling")...) }
 	for _, m := range machines {
@@ -93,7 +93,7 @@ func TestPackages(t *testing.T) {
 		}
 	}
 	before := pid(first.container)
-	refused(t, "the old one keeps running", first.sh("echo 'no_such: setting' >>/etc/starling/starling.yaml; "+deb)...)
+	wantFailure(t, "the old release keeps running", first.sh("echo 'no_such: setting' >>/etc/starling/starling.yaml; "+deb)...)
 	if pid(first.container) != before {
 		t.Fatal("a node was stopped for a release that refuses its settings")
 	}

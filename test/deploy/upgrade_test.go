@@ -18,8 +18,8 @@ const (
 	previous = root + "/bin/previous/starling"
 )
 
-// fleet is five nodes on loopback.
-type fleet struct {
+// localCluster is five nodes on loopback.
+type localCluster struct {
 	t            *testing.T
 	dir, backups string
 	nodes        [5]*process
@@ -33,27 +33,27 @@ func address(node, port int) string {
 
 func name(node int) string { return fmt.Sprint("n", node+1) }
 
-func (f *fleet) serve(program string, i int) []string {
+func (f *localCluster) serve(program string, i int) []string {
 	return []string{program, "serve", "--name", name(i), "--data-dir", filepath.Join(f.dir, name(i)), "--partitions", "64", "--cache-bytes", "16MiB",
 		"--http", address(i, 0), "--rpc", address(i, 1), "--gossip", address(i, 2), "--join", address(0, 1) + "," + address(1, 1), "--drain-delay", "2500ms",
 		"--backup-targets", f.backups}
 }
 
-func (f *fleet) start(program string, i int) {
+func (f *localCluster) start(program string, i int) {
 	argv := f.serve(program, i)
 	f.nodes[i] = start(f.t, name(i), exec.Command(argv[0], argv[1:]...))
 }
 
-// roll restarts some nodes with a program, as docs/how-to/upgrades.md says.
-func (f *fleet) roll(program string, nodes ...int) {
+// rollingRestart restarts some nodes with a program, as docs/how-to/upgrades.md says.
+func (f *localCluster) rollingRestart(program string, nodes ...int) {
 	f.t.Helper()
 	for _, i := range nodes {
 		await(f.t, "may be stopped", cli("safe-to-stop", name(i))...)
-		if code := f.nodes[i].stop(patience); code != 0 {
+		if code := f.nodes[i].stop(waitTimeout); code != 0 {
 			f.t.Fatalf("%s exited with %d", name(i), code)
 		}
 		f.start(program, i)
-		run(f.t, current, "probe", "--http", address(i, 0), "--wait", patience.String())
+		run(f.t, current, "probe", "--http", address(i, 0), "--wait", waitTimeout.String())
 	}
 }
 
@@ -65,39 +65,39 @@ func cli(args ...string) []string {
 // The previous release has the same features as this one. When a release adds a feature, this test
 // must expect it to stay off until the last node has been upgraded.
 func TestUpgrade(t *testing.T) {
-	f := &fleet{t: t, dir: t.TempDir(), backups: t.TempDir()}
+	f := &localCluster{t: t, dir: t.TempDir(), backups: t.TempDir()}
 	var servers []string
 	for i := range f.nodes {
 		f.start(previous, i)
 		servers = append(servers, address(i, 0))
 	}
 	await(t, `(?s)(active.*){5}`, cli("status")...)
-	balancer := balance(t, address(len(f.nodes), 0), servers)
-	finish := load(t, newWeb("", "", ""), func() string { return balancer })
+	balancer := startHAProxy(t, address(len(f.nodes), 0), servers)
+	finish := startLoad(t, newHTTPClient("", "", ""), func() string { return balancer })
 	defer finish()
 	backup, declare := cli("backup", "create", f.backups), cli("bucket", "create", "cache", "--conflicts", "redis")
 
 	t.Log("upgrade")
-	f.roll(current, 0, 1, 2, 3)
+	f.rollingRestart(current, 0, 1, 2, 3)
 	await(t, "", backup...) // from nodes of both releases
-	f.roll(current, 4)
+	f.rollingRestart(current, 4)
 	await(t, `backups +on`, cli("cluster", "features")...)
 
 	t.Log("downgrade")
-	f.roll(previous, 4, 3, 2, 1, 0)
+	f.rollingRestart(previous, 4, 3, 2, 1, 0)
 	if testing.Short() {
 		await(t, "may be stopped", cli("safe-to-stop", "n2")...)
 		return
 	}
 
 	t.Log("second upgrade")
-	f.roll(current, 0, 1, 2, 3, 4)
+	f.rollingRestart(current, 0, 1, 2, 3, 4)
 	t.Log("rolling restart")
-	f.roll(current, 0, 1, 2, 3, 4)
+	f.rollingRestart(current, 0, 1, 2, 3, 4)
 
 	t.Log("the previous release reads a cluster map with a permanent feature that it has")
 	run(t, declare...)
-	f.roll(previous, 4)
+	f.rollingRestart(previous, 4)
 	await(t, "", cli("status")...)
 	finish()
 	await(t, "", cli("convergence")...)

@@ -27,7 +27,7 @@ type operator struct {
 	dir string
 }
 
-func operate(t *testing.T, c *sim.Cluster, nodes int, dir string) *operator {
+func newOperator(t *testing.T, c *sim.Cluster, nodes int, dir string) *operator {
 	o := client.Options{HTTPClient: c.Client(), DisableRing: true}
 	for i := range nodes {
 		o.Endpoints = append(o.Endpoints, c.URL(i+1))
@@ -40,7 +40,7 @@ func operate(t *testing.T, c *sim.Cluster, nodes int, dir string) *operator {
 	return &operator{cl, t, dir}
 }
 
-func (o *operator) ok(_ any, err error) {
+func (o *operator) mustSucceed(_ any, err error) {
 	o.t.Helper()
 	if err != nil {
 		o.t.Fatal(err)
@@ -59,12 +59,12 @@ func (o *operator) try(kind client.JobKind, r client.BackupRequest, progress fun
 func (o *operator) job(kind client.JobKind, r client.BackupRequest) client.BackupJob {
 	o.t.Helper()
 	job, err := o.try(kind, r, func(client.BackupJob) {})
-	o.ok(job, err)
+	o.mustSucceed(job, err)
 	return job
 }
 
-// fails wants some words in the error or the notes.
-func (o *operator) fails(kind client.JobKind, r client.BackupRequest, words string) {
+// wantFailure checks that the job fails, and that its error or notes contain the given words.
+func (o *operator) wantFailure(kind client.JobKind, r client.BackupRequest, words string) {
 	o.t.Helper()
 	if job, err := o.try(kind, r, func(client.BackupJob) {}); err == nil || !strings.Contains(fmt.Sprint(err, job.Notes), words) {
 		o.t.Errorf("%s %+v: got %v %v, want %q", kind, r, err, job.Notes, words)
@@ -74,7 +74,7 @@ func (o *operator) fails(kind client.JobKind, r client.BackupRequest, words stri
 func (o *operator) put(bucket, key, value, context string) string {
 	o.t.Helper()
 	w, err := o.Put(o.t.Context(), bucket, key, []byte(value), &client.PutOptions{Context: context})
-	o.ok(w, err)
+	o.mustSucceed(w, err)
 	return w.Context
 }
 
@@ -84,7 +84,7 @@ func (o *operator) fill(n int) {
 	for i := range ops {
 		ops[i] = client.Op{Kind: client.OpPut, Key: strconv.Itoa(i), Data: fmt.Appendf(nil, "%1000d", i)}
 	}
-	o.ok(o.Batch(o.t.Context(), "bulk", ops, nil))
+	o.mustSucceed(o.Batch(o.t.Context(), "bulk", ops, nil))
 }
 
 // contents are the siblings of each key, described and sorted.
@@ -92,7 +92,7 @@ func (o *operator) contents(bucket string, describe func(client.Sibling) string)
 	o.t.Helper()
 	all := map[string]string{}
 	for k, err := range o.Keys(o.t.Context(), bucket, &client.KeysOptions{Values: true}) {
-		o.ok(k, err)
+		o.mustSucceed(k, err)
 		siblings := k.Value.Siblings
 		if v := k.Value; len(siblings) == 0 {
 			siblings = []client.Sibling{{Data: v.Data, ContentType: v.ContentType, Meta: v.Meta, Modified: v.Modified, Expires: v.Expires}}
@@ -116,15 +116,15 @@ func (o *operator) wantContents(bucket, want string) {
 	}
 }
 
-func (o *operator) complete() []client.Backup {
+func (o *operator) completeBackups() []client.Backup {
 	list, err := o.Backups(o.t.Context(), o.dir)
-	o.ok(list, err)
+	o.mustSucceed(list, err)
 	return slices.DeleteFunc(list.Backups, func(b client.Backup) bool { return b.State != client.BackupComplete })
 }
 
-func (o *operator) finds(name string) bool {
+func (o *operator) hasFinding(name string) bool {
 	h, err := o.Health(o.t.Context())
-	o.ok(h, err)
+	o.mustSucceed(h, err)
 	return slices.ContainsFunc(h.Findings, func(f client.Finding) bool { return f.Name == name })
 }
 
@@ -139,28 +139,27 @@ func TestRestoreIntoDifferentClusterLayout(t *testing.T) {
 	}
 	settings := backupSettings(dir, "STARLING_BACKUP_KEY_FILE="+key)
 	simulate(t, 3, settings, func(t *testing.T, c *cluster) {
-		ctx, old, all := t.Context(), operate(t, c.sim.Cluster, 3, dir), client.BackupRequest{}
-		for _, mode := range []string{"lww", "union", "counter", "redis"} {
-			old.ok(old.CreateBucket(ctx, mode, client.BucketProperties{Conflicts: mode}))
+		ctx, old, all := t.Context(), newOperator(t, c.sim.Cluster, 3, dir), client.BackupRequest{}
+		for _, mode := range []string{"lww", "map", "counter", "redis"} {
+			old.mustSucceed(old.CreateBucket(ctx, mode, client.BucketProperties{Conflicts: mode}))
 		}
-		old.ok(old.CreateBucket(ctx, "empty", client.BucketProperties{Sloppy: new(false), W: 3, Consistency: "three", TTL: time.Hour}))
+		old.mustSucceed(old.CreateBucket(ctx, "empty", client.BucketProperties{Sloppy: new(false), W: 3, Consistency: "three", TTL: time.Hour}))
 		old.put("b", "of an earlier incarnation", "x", "")
-		old.ok(old.DropBucket(ctx, "b"))
+		old.mustSucceed(old.DropBucket(ctx, "b"))
 		seen := old.put("b", "siblings", "first", "")
 		old.put("b", "siblings", "left", seen)
 		old.put("b", "siblings", "right", seen)
-		old.ok(old.Put(ctx, "b", "\xff described", []byte("{}"), &client.PutOptions{ContentType: "a/b", Meta: map[string]string{"by": "me"}, TTL: time.Hour}))
+		old.mustSucceed(old.Put(ctx, "b", "\xff described", []byte("{}"), &client.PutOptions{ContentType: "a/b", Meta: map[string]string{"by": "me"}, TTL: time.Hour}))
 		old.put("lww", "k", "v", "")
-		old.put("union", "k", "[1]", "")
-		old.put("union", "k", "[2]", "")
-		old.ok(old.Put(ctx, "redis", "k", []byte(`["a","b"]`), &client.PutOptions{ContentType: "application/vnd.starling.set+json"}))
+		old.mustSucceed(old.Patch(ctx, "map", "k", []client.MapOp{client.AddToSet("/set", "a"), client.Increment("/count", 2), client.SetField("/array", []int{2, 1})}, nil))
+		old.mustSucceed(old.Put(ctx, "redis", "k", []byte(`["a","b"]`), &client.PutOptions{ContentType: "application/vnd.starling.set+json"}))
 		for range 3 {
-			old.ok(old.Add(ctx, "counter", "k", 7, nil))
+			old.mustSucceed(old.Add(ctx, "counter", "k", 7, nil))
 		}
 		old.fill(200)
 		first := old.job(client.JobCreate, all)
 		old.put("bulk", "7", "changed", "")
-		old.ok(old.Delete(ctx, "bulk", "8", nil))
+		old.mustSucceed(old.Delete(ctx, "bulk", "8", nil))
 		second := old.job(client.JobCreate, all)
 		if first.Keys != 206 || first.SentBytes > first.ReadBytes/4 || second.Keys != 2 || second.ReadBytes > first.ReadBytes/100 {
 			t.Errorf("want a full backup that is compressed, and one of two keys:\n%+v\n%+v", first, second)
@@ -170,10 +169,10 @@ func TestRestoreIntoDifferentClusterLayout(t *testing.T) {
 		}
 
 		other := sim.New(t, sim.Options{Nodes: 2, Settings: append(settings, "STARLING_PARTITIONS=4", "STARLING_REPLICAS=2")})
-		defer other.End()
-		fresh := operate(t, other, 2, dir)
+		defer other.StopAll()
+		fresh := newOperator(t, other, 2, dir)
 		fresh.job(client.JobCreate, all) // of nothing, as a schedule would take it
-		fresh.fails(client.JobRestore, all, "several clusters")
+		fresh.wantFailure(client.JobRestore, all, "several clusters")
 		if job := fresh.job(client.JobRestore, client.BackupRequest{Backup: second.Backup, DryRun: true}); job.Keys != 205 {
 			t.Errorf("dry run: %+v", job)
 		}
@@ -186,14 +185,15 @@ func TestRestoreIntoDifferentClusterLayout(t *testing.T) {
 			}
 		}
 		whole := func(s client.Sibling) string { s.Dot = ""; return fmt.Sprint(s) }
-		for _, bucket := range []string{"b", "bulk", "lww", "union", "counter", "redis"} {
+		for _, bucket := range []string{"b", "bulk", "lww", "map", "counter", "redis"} {
 			if got, want := fresh.contents(bucket, whole), old.contents(bucket, whole); !maps.Equal(got, want) {
 				t.Errorf("%s: got %v, want %v", bucket, got, want)
 			}
 		}
 		fresh.wantContents("b", "siblings:left|right \xff described:{}")
-		fresh.ok(fresh.Add(ctx, "counter", "k", 1, nil))
+		fresh.mustSucceed(fresh.Add(ctx, "counter", "k", 1, nil))
 		fresh.wantContents("counter", "k:22")
+		wantTyped(t, fresh.Client, "map", "k", `{"value":{"array":[2,1],"count":2,"set":["a"]},"sets":["/set"],"counters":["/count"]}`)
 		if b, err := fresh.ShowBucket(ctx, "empty"); err != nil || !reflect.DeepEqual(b.Properties, client.BucketProperties{Conflicts: "siblings", W: 2, Consistency: "all", Sloppy: new(false), TTL: time.Hour}) {
 			t.Errorf("properties: %+v, %v", b, err)
 		}
@@ -203,9 +203,9 @@ func TestRestoreIntoDifferentClusterLayout(t *testing.T) {
 		}
 
 		parts, _ := filepath.Glob(filepath.Join(dir, "parts", second.Backup+"*"))
-		old.ok(nil, os.Truncate(parts[0], 10))
-		old.fails(client.JobVerify, all, filepath.Base(parts[0])+" is damaged")
-		old.fails(client.JobRestore, client.BackupRequest{Backup: second.Backup}, filepath.Base(parts[0]))
+		old.mustSucceed(nil, os.Truncate(parts[0], 10))
+		old.wantFailure(client.JobVerify, all, filepath.Base(parts[0])+" is damaged")
+		old.wantFailure(client.JobRestore, client.BackupRequest{Backup: second.Backup}, filepath.Base(parts[0]))
 		old.job(client.JobVerify, client.BackupRequest{Backup: old.job(client.JobCreate, all).Backup})
 		if job := old.job(client.JobCreate, client.BackupRequest{Full: true}); job.Keys != first.Keys {
 			t.Errorf("a full backup: %+v", job)
@@ -213,29 +213,29 @@ func TestRestoreIntoDifferentClusterLayout(t *testing.T) {
 
 		// Damage behind a part's index is not inherited, if it changes the size or has been found.
 		damage := func(change func([]byte) []byte) {
-			backups := old.complete()
+			backups := old.completeBackups()
 			parts, _ := filepath.Glob(filepath.Join(dir, "parts", backups[len(backups)-1].ID+"*"))
 			content, err := os.ReadFile(parts[0])
-			old.ok(nil, err)
-			old.ok(nil, os.WriteFile(parts[0], change(content), 0o600))
+			old.mustSucceed(nil, err)
+			old.mustSucceed(nil, os.WriteFile(parts[0], change(content), 0o600))
 		}
 		damage(func(b []byte) []byte { return b[:len(b)-1] })
 		old.job(client.JobVerify, client.BackupRequest{Backup: old.job(client.JobCreate, all).Backup})
 		damage(func(b []byte) []byte { b[len(b)-1] ^= 1; return b })
-		old.fails(client.JobVerify, all, "Take a new backup")
+		old.wantFailure(client.JobVerify, all, "Take a new backup")
 		old.job(client.JobPrune, client.BackupRequest{Keep: 1})
 		old.job(client.JobVerify, client.BackupRequest{Backup: old.job(client.JobCreate, all).Backup})
 
-		old.fails(client.JobCreate, client.BackupRequest{Buckets: []string{"b", "typo"}}, "bucket typo does not exist")
+		old.wantFailure(client.JobCreate, client.BackupRequest{Buckets: []string{"b", "typo"}}, "bucket typo does not exist")
 		old.dir = filepath.Dir(key)
-		old.fails(client.JobCreate, all, "target is not allowed")
+		old.wantFailure(client.JobCreate, all, "target is not allowed")
 	})
 }
 
 func TestRestoreAlongsideExistingData(t *testing.T) {
 	dir := t.TempDir()
 	simulate(t, 3, backupSettings(dir, "STARLING_TOMBSTONES_MIN_AGE=20s", "STARLING_ANTIENTROPY_INTERVAL=2s"), func(t *testing.T, c *cluster) {
-		ctx, o := t.Context(), operate(t, c.sim.Cluster, 3, dir)
+		ctx, o := t.Context(), newOperator(t, c.sim.Cluster, 3, dir)
 		for _, key := range []string{"same", "changed", "deleted", "purged"} {
 			o.put("b", key, "old", "")
 		}
@@ -243,12 +243,12 @@ func TestRestoreAlongsideExistingData(t *testing.T) {
 		o.job(client.JobCreate, client.BackupRequest{})
 		then := client.Time{Time: time.Now()}
 		sawDelete, err := o.Delete(ctx, "b", "purged", nil)
-		o.ok(sawDelete, err)
+		o.mustSucceed(sawDelete, err)
 		c.awaitConvergence(1, func(v convergence) bool { return v.Tombstones == 0 })
 		sawChange := o.put("b", "changed", "new", "")
 		o.put("b", "later", "new", "")
-		o.ok(o.Delete(ctx, "b", "deleted", nil))
-		o.ok(o.DropBucket(ctx, "dropped"))
+		o.mustSucceed(o.Delete(ctx, "b", "deleted", nil))
+		o.mustSucceed(o.DropBucket(ctx, "dropped"))
 		o.put("dropped", "later", "new", "")
 		if job := o.job(client.JobCreate, client.BackupRequest{Buckets: []string{"b"}}); job.Keys != 4 {
 			t.Errorf("a backup of one bucket: %+v", job)
@@ -280,23 +280,23 @@ func TestRestoreAlongsideExistingData(t *testing.T) {
 		o.wantContents("copy", "changed:new later:new same:old")
 		o.wantContents("dropped", "k:old later:new")
 
-		o.ok(o.CreateBucket(ctx, "hits", client.BucketProperties{Conflicts: "counter"}))
-		o.fails(client.JobRestore, client.BackupRequest{Buckets: []string{"b=hits"}}, "conflicts=counter")
-		o.fails(client.JobRestore, client.BackupRequest{Buckets: []string{"typo"}}, "no bucket typo")
+		o.mustSucceed(o.CreateBucket(ctx, "hits", client.BucketProperties{Conflicts: "counter"}))
+		o.wantFailure(client.JobRestore, client.BackupRequest{Buckets: []string{"b=hits"}}, "conflicts=counter")
+		o.wantFailure(client.JobRestore, client.BackupRequest{Buckets: []string{"typo"}}, "no bucket typo")
 
 		// A bucket with keys counts as declared.
-		o.ok(o.CreateBucket(ctx, "brief", client.BucketProperties{TTL: time.Hour}))
+		o.mustSucceed(o.CreateBucket(ctx, "brief", client.BucketProperties{TTL: time.Hour}))
 		o.job(client.JobCreate, client.BackupRequest{})
-		o.fails(client.JobRestore, client.BackupRequest{Buckets: []string{"hits=copy"}}, "conflicts=siblings")
+		o.wantFailure(client.JobRestore, client.BackupRequest{Buckets: []string{"hits=copy"}}, "conflicts=siblings")
 		o.job(client.JobRestore, client.BackupRequest{Buckets: []string{"brief=copy"}})
 		if b, err := o.ShowBucket(ctx, "copy"); err != nil || b.Properties.TTL != 0 {
 			t.Errorf("a bucket in use has become %+v, %v", b, err)
 		}
 
 		other := sim.New(t, sim.Options{Nodes: 1, Settings: backupSettings(dir)})
-		defer other.End()
-		fresh := operate(t, other, 1, dir)
-		fresh.ok(fresh.DropBucket(ctx, "b"))
+		defer other.StopAll()
+		fresh := newOperator(t, other, 1, dir)
+		fresh.mustSucceed(fresh.DropBucket(ctx, "b"))
 		fresh.put("b", "own", "new", "")
 		fresh.job(client.JobRestore, client.BackupRequest{})
 		fresh.wantContents("b", "own:new")
@@ -308,7 +308,7 @@ func TestRestoreAlongsideExistingData(t *testing.T) {
 func TestBackupWhileNodesDie(t *testing.T) {
 	dir := t.TempDir()
 	simulate(t, 4, backupSettings(dir, "STARLING_BACKUP_BYTES_PER_SECOND=64KiB"), func(t *testing.T, c *cluster) {
-		o := operate(t, c.sim.Cluster, 4, dir)
+		o := newOperator(t, c.sim.Cluster, 4, dir)
 		o.fill(200)
 		var acknowledged [32]atomic.Int64
 		var stop atomic.Bool
@@ -346,7 +346,7 @@ func TestBackupWhileNodesDie(t *testing.T) {
 			faults++
 		})
 		stop.Store(true)
-		if b := o.complete(); err != nil || faults != 3 || len(b) != 1 || len(b[0].Missed) == 0 || b[0].Keys != 232 || job.Keys >= b[0].Keys {
+		if b := o.completeBackups(); err != nil || faults != 3 || len(b) != 1 || len(b[0].Unavailable) == 0 || b[0].Keys != 232 || job.Keys >= b[0].Keys {
 			t.Fatalf("want a backup that goes on where another ended: after %d faults %+v, %v: %+v", faults, job, err, b)
 		}
 		o.job(client.JobPrune, client.BackupRequest{})
@@ -359,8 +359,8 @@ func TestBackupWhileNodesDie(t *testing.T) {
 			}
 		}
 
-		job, _ = o.try(client.JobCreate, client.BackupRequest{Full: true}, func(j client.BackupJob) { o.ok(o.CancelBackupJob(t.Context(), j.ID)) })
-		if job.State != client.JobCanceled || len(o.complete()) != 1 {
+		job, _ = o.try(client.JobCreate, client.BackupRequest{Full: true}, func(j client.BackupJob) { o.mustSucceed(o.CancelBackupJob(t.Context(), j.ID)) })
+		if job.State != client.JobCanceled || len(o.completeBackups()) != 1 {
 			t.Errorf("want it canceled: %+v", job)
 		}
 	})
@@ -369,36 +369,36 @@ func TestBackupWhileNodesDie(t *testing.T) {
 func TestBackupSchedule(t *testing.T) {
 	dir, apart := t.TempDir(), t.TempDir()
 	simulate(t, 3, backupSettings(dir, "STARLING_BACKUP_EVERY=20s", "STARLING_BACKUP_KEEP=2"), func(t *testing.T, c *cluster) {
-		o := operate(t, c.sim.Cluster, 3, dir)
+		o := newOperator(t, c.sim.Cluster, 3, dir)
 		o.put("b", "k", "v", "")
-		byHand := o.job(client.JobCreate, client.BackupRequest{}).Backup
+		manual := o.job(client.JobCreate, client.BackupRequest{}).Backup
 		next := func() (b client.Backup) {
 			since := time.Now()
 			waittest.Eventually(t, "a scheduled backup", func() bool {
-				all := o.complete()
+				all := o.completeBackups()
 				b = all[len(all)-1]
 				return b.Scheduled && b.Began.After(since)
 			})
 			return b
 		}
 		runner := int(next().Node[1] - '0')
-		if o.finds("BackupFailing") || o.finds("BackupOverdue") {
+		if o.hasFinding("BackupFailing") || o.hasFinding("BackupOverdue") {
 			t.Error("a finding while all is well")
 		}
 		c.sim.Kill(runner)
 		next()
 		next()
 		waittest.Eventually(t, "two are kept, and the one made by hand", func() bool {
-			all := o.complete()
-			return len(all) == 3 && all[0].ID == byHand
+			all := o.completeBackups()
+			return len(all) == 3 && all[0].ID == manual
 		})
 
 		c.sim.Start(runner, "STARLING_BACKUP_TARGETS="+apart)
-		waittest.Eventually(t, "the directory is found not to be shared", func() bool { return o.finds("BackupFailing") })
-		o.ok(nil, os.Rename(dir, dir+".away"))
-		waittest.Eventually(t, "the backup is overdue", func() bool { return o.finds("BackupOverdue") })
-		o.ok(nil, os.Rename(dir+".away", dir))
-		waittest.Eventually(t, "another takes the turn of the node that is apart", func() bool { return !o.finds("BackupOverdue") })
+		waittest.Eventually(t, "the directory is found not to be shared", func() bool { return o.hasFinding("BackupFailing") })
+		o.mustSucceed(nil, os.Rename(dir, dir+".away"))
+		waittest.Eventually(t, "the backup is overdue", func() bool { return o.hasFinding("BackupOverdue") })
+		o.mustSucceed(nil, os.Rename(dir+".away", dir))
+		waittest.Eventually(t, "another takes the turn of the node that is apart", func() bool { return !o.hasFinding("BackupOverdue") })
 		if taken, _ := filepath.Glob(filepath.Join(apart, "backups", "*")); len(taken) > 0 {
 			t.Errorf("backups in a directory that is not shared: %v", taken)
 		}

@@ -29,9 +29,9 @@ func (c *cluster) batch(i int, query string, ops ...map[string]any) (results []m
 	return doc.Results
 }
 
-// wrongLines counts the lines that node i does not read as they were imported,
-// and gives the first of them.
-func (c *cluster) wrongLines(i, lines int, query string) (wrong int, first string) {
+// countWrongLines counts the imported lines for which node i returns a wrong value, and returns the
+// first of them.
+func (c *cluster) countWrongLines(i, lines int, query string) (wrong int, first string) {
 	c.t.Helper()
 	for from := 0; from < lines; from += 1000 {
 		var ops []map[string]any
@@ -58,7 +58,7 @@ func TestImportKilledAndResumed(t *testing.T) {
 	t.Parallel()
 	const lines = 3000
 	// Held back, so that there is a middle to be killed in.
-	c := up(t, 5, "STARLING_TEST_REPLICA_DELAY=30ms")
+	c := startCluster(t, 5, "STARLING_TEST_REPLICA_DELAY=30ms")
 	file := filepath.Join(t.TempDir(), "lines.ndjson")
 	var text strings.Builder
 	for n := range lines {
@@ -82,7 +82,7 @@ func TestImportKilledAndResumed(t *testing.T) {
 	if status := first.ProcessState.Sys().(syscall.WaitStatus); !status.Signaled() {
 		t.Fatalf("the import was over before it was killed: %v", first.ProcessState)
 	}
-	if wrong, _ := c.wrongLines(2, lines, ""); wrong == 0 {
+	if wrong, _ := c.countWrongLines(2, lines, ""); wrong == 0 {
 		t.Fatal("nothing was left to be imported")
 	}
 
@@ -99,13 +99,13 @@ func TestImportKilledAndResumed(t *testing.T) {
 	if _, err := os.Stat(file + ".import-state"); !os.IsNotExist(err) {
 		t.Errorf("the state of a complete import: %v", err)
 	}
-	if wrong, first := c.wrongLines(4, lines, ""); wrong > 0 {
+	if wrong, first := c.countWrongLines(4, lines, ""); wrong > 0 {
 		t.Errorf("with a node down %d lines are wrong, first %s", wrong, first)
 	}
 	c.run("start", fmt.Sprint(down))
 	var wrongAt string
 	waittest.Eventually(c.t, "every line at all replicas", func() bool {
-		wrong, first := c.wrongLines(down, lines, "?consistency=all&sloppy=false")
+		wrong, first := c.countWrongLines(down, lines, "?consistency=all&sloppy=false")
 		wrongAt = first
 		return wrong == 0
 	}, waittest.Reason(func() string { return wrongAt }))
@@ -119,9 +119,9 @@ func TestImportKilledAndResumed(t *testing.T) {
 }
 
 // What a batch answers is what single requests see, at every node.
-func TestBatchAndSinglesAgree(t *testing.T) {
+func TestBatchMatchesSingleRequests(t *testing.T) {
 	t.Parallel()
-	c := share(t)
+	c := sharedCluster(t)
 	put := c.batch(1, "",
 		map[string]any{"op": "put", "key": "a", "value": "apple", "content_type": "text/plain"},
 		map[string]any{"op": "put", "key": "b", "value": "bird"},
@@ -133,22 +133,22 @@ func TestBatchAndSinglesAgree(t *testing.T) {
 		}
 	}
 	for i := 1; i <= c.n; i++ {
-		if a := c.doAbout(200, "GET", i, "a", "", ""); string(a.body) != "apple" || a.Header.Get("Content-Type") != "text/plain" {
+		if a := c.doKey(200, "GET", i, "a", "", ""); string(a.body) != "apple" || a.Header.Get("Content-Type") != "text/plain" {
 			t.Errorf("a at n%d: %s", i, a.text())
 		}
 	}
-	seen := c.doAbout(200, "GET", 2, "b", "", "")
-	again := c.batch(3, "",
+	seen := c.doKey(200, "GET", 2, "b", "", "")
+	repeated := c.batch(3, "",
 		map[string]any{"op": "put", "key": "b", "value": "heron", "context": seen.context()},
 		map[string]any{"op": "delete", "key": "a"})
-	if again[0]["status"] != 204.0 || again[1]["status"] != 204.0 {
-		t.Errorf("with a context: %v", again)
+	if repeated[0]["status"] != 204.0 || repeated[1]["status"] != 204.0 {
+		t.Errorf("with a context: %v", repeated)
 	}
 	got := c.batch(4, "?consistency=all", map[string]any{"op": "get", "key": "b"}, map[string]any{"op": "get", "key": "a"})
 	if got[0]["value"] != "heron" || got[1]["status"] != 404.0 {
 		t.Errorf("in the end: %v", got)
 	}
-	c.doAbout(404, "GET", 5, "a", "", "")
+	c.doKey(404, "GET", 5, "a", "", "")
 }
 
 // A delete in a batch writes a tombstone in an lww bucket even if it finds nothing, so it

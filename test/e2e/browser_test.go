@@ -31,9 +31,9 @@ type browser struct {
 	ctx context.Context // identifies the page to chromedp
 
 	mu sync.Mutex
-	// complaints are what the page's console has shown as errors: exceptions,
+	// consoleErrors are what the page's console has shown as errors: exceptions,
 	// violations of its policy, requests that failed.
-	complaints []string
+	consoleErrors []string
 }
 
 // browserTimeout limits each call to the browser.
@@ -53,14 +53,14 @@ func chromium(t *testing.T) string {
 }
 
 //go:embed testdata/flaws.js
-var flawsScript string
+var layoutCheckScript string
 
-// browse starts a browser, which ends with the test.
-func browse(t *testing.T) *browser {
+// newBrowser starts a browser, which ends with the test.
+func newBrowser(t *testing.T) *browser {
 	t.Helper()
 	b := &browser{t: t}
 	// The context is not t.Context, which would kill the browser before the cleanup can close it.
-	ctx, kill := chromedp.NewContext(context.Background(), chromedp.WithListener(b.recordComplaint), chromedp.WithAllocatorOptions(
+	ctx, kill := chromedp.NewContext(context.Background(), chromedp.WithListener(b.recordConsoleError), chromedp.WithAllocatorOptions(
 		chromedp.ExecPath(chromium(t)), chromedp.DisableGPU, chromedp.Flag("disable-component-update", true), chromedp.Flag("disable-lcd-text", true)))
 	b.ctx = ctx
 	t.Cleanup(func() {
@@ -72,47 +72,48 @@ func browse(t *testing.T) *browser {
 	if err := chromedp.Do(ctx); err != nil {
 		t.Fatalf("start Chromium: %v", err)
 	}
-	call(b, page.AddScriptToEvaluateOnNewDocument, page.AddScriptToEvaluateOnNewDocumentParams{Source: flawsScript})
+	call(b, page.AddScriptToEvaluateOnNewDocument, page.AddScriptToEvaluateOnNewDocumentParams{Source: layoutCheckScript})
 	return b
 }
 
-// recordComplaint receives all events of the page, and keeps those that report an error.
-func (b *browser) recordComplaint(event any) {
+// recordConsoleError receives all events of the page, and keeps those that report an error.
+func (b *browser) recordConsoleError(event any) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	switch e := event.(type) {
 	case *runtime.EventExceptionThrown:
-		b.complaints = append(b.complaints, (&chromedp.ExceptionError{ExceptionDetails: e.ExceptionDetails}).Error())
+		b.consoleErrors = append(b.consoleErrors, (&chromedp.ExceptionError{ExceptionDetails: e.ExceptionDetails}).Error())
 	case *runtime.EventConsoleAPICalled:
 		if e.Type == "error" || e.Type == "assert" {
 			text := "console." + string(e.Type)
 			for _, arg := range e.Args {
 				text += " " + string(arg.Value) + arg.Description
 			}
-			b.complaints = append(b.complaints, text)
+			b.consoleErrors = append(b.consoleErrors, text)
 		}
 	case *cdplog.EventEntryAdded:
 		if e.Entry.Level == "error" || e.Entry.Source == "security" {
-			b.complaints = append(b.complaints, fmt.Sprintf("%s: %s %s", e.Entry.Source, e.Entry.Text, e.Entry.URL))
+			b.consoleErrors = append(b.consoleErrors, fmt.Sprintf("%s: %s %s", e.Entry.Source, e.Entry.Text, e.Entry.URL))
 		}
 	}
 }
 
-// taken are the complaints so far; from now on there are none.
-func (b *browser) taken() []string {
+// takeConsoleErrors returns the errors that were recorded so far, and clears them.
+func (b *browser) takeConsoleErrors() []string {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	list := b.complaints
-	b.complaints = nil
+	list := b.consoleErrors
+	b.consoleErrors = nil
 	return list
 }
 
-// wantQuiet wants no complaints but those that have one of the words.
-func (b *browser) wantQuiet(but ...string) {
+// wantNoConsoleErrors fails the test for each console error that contains none of the given
+// strings.
+func (b *browser) wantNoConsoleErrors(except ...string) {
 	b.t.Helper()
-	for _, text := range b.taken() {
+	for _, text := range b.takeConsoleErrors() {
 		expected := false
-		for _, words := range but {
+		for _, words := range except {
 			expected = expected || strings.Contains(text, words)
 		}
 		if !expected {
@@ -147,16 +148,16 @@ func (b *browser) eval(expression string, result any) {
 	}
 }
 
-// see waits until an expression, which may use await, is true.
-func (b *browser) see(what, expression string) {
+// waitFor waits until an expression, which may use await, is true.
+func (b *browser) waitFor(description, expression string) {
 	b.t.Helper()
-	waittest.Eventually(b.t, what, func() (holds bool) {
-		b.eval("(async () => Boolean("+expression+"))()", &holds)
-		return holds
+	waittest.Eventually(b.t, description, func() (matches bool) {
+		b.eval("(async () => Boolean("+expression+"))()", &matches)
+		return matches
 	}, waittest.Every(50*time.Millisecond), waittest.Reason(func() string {
 		var text string
 		b.eval("document.body.innerText", &text)
-		return fmt.Sprintf("The page shows:\n%s\nIts errors are %q.", text, b.taken())
+		return fmt.Sprintf("The page shows:\n%s\nIts errors are %q.", text, b.takeConsoleErrors())
 	}))
 }
 
@@ -166,9 +167,9 @@ func text(selector, words string) string {
 	return fmt.Sprintf("(e => (e?.innerText ?? e?.textContent ?? '').includes(%q))(document.querySelector(%q))", words, selector)
 }
 
-// reach is an expression that is true once f was called with an element that
-// is shown, enabled, and not covered by another.
-func reach(selector, f string) string {
+// whenClickable returns an expression that calls f with the selected element and is true, provided
+// that the element is visible, enabled and not covered.
+func whenClickable(selector, f string) string {
 	return fmt.Sprintf(`(() => {
 		const e = document.querySelector(%q);
 		if (!e || e.disabled || !e.checkVisibility()) return false;
@@ -183,13 +184,13 @@ func reach(selector, f string) string {
 // click clicks an element as soon as a person could.
 func (b *browser) click(selector string) {
 	b.t.Helper()
-	b.see(selector+", to be clicked", reach(selector, "e => e.click()"))
+	b.waitFor(selector+", to be clicked", whenClickable(selector, "e => e.click()"))
 }
 
 // fill types text into a field, in place of what is there.
 func (b *browser) fill(selector, text string) {
 	b.t.Helper()
-	b.see(selector+", to be filled", reach(selector, "e => { e.focus(); e.select(); }"))
+	b.waitFor(selector+", to be filled", whenClickable(selector, "e => { e.focus(); e.select(); }"))
 	call(b, input.InsertText, input.InsertTextParams{Text: text})
 }
 
@@ -211,7 +212,7 @@ type screen struct {
 	width, height int64
 }
 
-var desk, phone = screen{"desk", 1280, 800}, screen{"phone", 360, 780}
+var desktop, phone = screen{"desk", 1280, 800}, screen{"phone", 360, 780}
 
 // shotsDir is where pictures of the page are kept. If it is empty, none are taken.
 var shotsDir = os.Getenv("CONSOLE_SHOTS")
@@ -233,27 +234,27 @@ func (b *browser) inspect(name string) {
 	on := func(s screen, theme string) {
 		b.t.Helper()
 		b.emulate(s, theme)
-		var flaws []string
-		b.eval(fmt.Sprintf("flaws(%d)", s.width), &flaws)
-		for _, flaw := range flaws {
-			b.t.Errorf("%s, on a %s, %s: %s", name, s.name, theme, flaw)
+		var defects []string
+		b.eval(fmt.Sprintf("flaws(%d)", s.width), &defects)
+		for _, defect := range defects {
+			b.t.Errorf("%s, on a %s, %s: %s", name, s.name, theme, defect)
 		}
 		if shotsDir != "" {
-			b.keep(name+"-"+s.name, b.photograph())
+			b.saveScreenshot(name+"-"+s.name, b.screenshot())
 		}
 	}
-	on(desk, "light")
+	on(desktop, "light")
 	on(phone, "dark")
 }
 
-// photograph returns a PNG of the whole page.
-func (b *browser) photograph() []byte {
+// screenshot returns a PNG of the whole page.
+func (b *browser) screenshot() []byte {
 	b.t.Helper()
 	b.eval("scrollTo(0, 0), painted()", nil)
 	return call(b, page.CaptureScreenshot, page.CaptureScreenshotParams{CaptureBeyondViewport: new(true)}).Data
 }
 
-func (b *browser) keep(name string, picture []byte) {
+func (b *browser) saveScreenshot(name string, picture []byte) {
 	b.t.Helper()
 	if err := os.WriteFile(filepath.Join(shotsDir, name+".png"), picture, 0o644); err != nil {
 		b.t.Fatal(err)

@@ -20,83 +20,83 @@ var bucketSettings = []string{"STARLING_ANTIENTROPY_INTERVAL=1s", "STARLING_TOMB
 // the old keys are deleted the exchange has nothing to do.
 func TestABucketDroppedWhileANodeIsDown(t *testing.T) {
 	simulate(t, 5, bucketSettings, func(t *testing.T, c *cluster) {
-		const away = 2
-		live := c.others([]int{away})
+		const down = 2
+		live := c.others([]int{down})
 		var all []string
 		for k := range 120 {
 			all = append(all, fmt.Sprint("key-", k))
 		}
 		c.fill(c.others(nil), all, func(string) string { return "old" }) // keys of bucket b
 		c.awaitConvergence(1, nil)
-		c.run("kill", fmt.Sprint(away))
+		c.run("kill", fmt.Sprint(down))
 		// Some are written while it is down, so that there are hints of the bucket, and
 		// some deleted, which nobody may purge before it is back.
 		for n, key := range all[:60] {
-			c.patiently(204, "PUT", live[n%len(live)], key, "", "old and new")
+			c.doWithRetries(204, "PUT", live[n%len(live)], key, "", "old and new")
 		}
 		c.deleteAll(live, all[len(all)-20:])
-		waittest.Eventually(t, "somebody keeps hints", func() bool { return c.keptHints(live) > 0 })
+		waittest.Eventually(t, "somebody keeps hints", func() bool { return c.countHints(live) > 0 })
 		var pending struct{ Pending []string }
 		a := c.do(200, "DELETE", live[0], "/v1/buckets/b?confirm=b", "")
-		if err := json.Unmarshal(a.body, &pending); err != nil || !slices.Equal(pending.Pending, []string{fmt.Sprint("n", away)}) {
+		if err := json.Unmarshal(a.body, &pending); err != nil || !slices.Equal(pending.Pending, []string{fmt.Sprint("n", down)}) {
 			t.Fatalf("pending %s: %v", a.body, err)
 		}
 		for n, key := range all { // at those who were told
-			c.wantNothing(live[n%len(live)], key, "one", "quorum")
+			c.wantAbsent(live[n%len(live)], key, "one", "quorum")
 		}
 		// Used again before the node is back.
 		const used = 50
 		for n, key := range all[:used] {
-			c.patiently(204, "PUT", live[n%len(live)], key, "", "again")
+			c.doWithRetries(204, "PUT", live[n%len(live)], key, "", "again")
 		}
 
 		started := make(chan error, 1)
 		go func() {
-			_, err := c.script(nil, "start", fmt.Sprint(away))
+			_, err := c.script(nil, "start", fmt.Sprint(down))
 			started <- err
 		}()
-		for firsts := 0; firsts < 150; { // from the first answer on
-			key := all[used+firsts%(len(all)-used)]
-			a, err := c.try("GET", away, keys+key+"?consistency=one", "")
+		for responses := 0; responses < 150; { // from the first answer on
+			key := all[used+responses%(len(all)-used)]
+			a, err := c.try("GET", down, keys+key+"?consistency=one", "")
 			switch {
 			case err != nil || a.StatusCode == 503:
 				time.Sleep(time.Millisecond)
 			case a.StatusCode != 404:
-				t.Fatalf("%s at n%d, which has just come back: %s", key, away, a.text())
+				t.Fatalf("%s at n%d, which has just come back: %s", key, down, a.text())
 			default:
-				firsts++
+				responses++
 			}
 		}
 		if err := <-started; err != nil {
 			t.Fatal(err)
 		}
 		for n, key := range all[used:] {
-			c.wantNothing(1+n%c.n, key, "one", "quorum", "all")
-			c.wantNothing(away, key, "one", "quorum", "all")
+			c.wantAbsent(1+n%c.n, key, "one", "quorum", "all")
+			c.wantAbsent(down, key, "one", "quorum", "all")
 		}
 		c.awaitConvergence(1, func(v convergence) bool { return v.Hints == 0 })
 		for i := range c.n {
 			waittest.Eventually(t, "the old keys are deleted", func() bool { return c.metric(i+1, "starling_bucket_drop_partitions") == 0 })
 		}
-		if c.metric(away, "starling_bucket_rows_dropped_total") == 0 {
-			t.Errorf("n%d deleted nothing", away)
+		if c.metric(down, "starling_bucket_rows_dropped_total") == 0 {
+			t.Errorf("n%d deleted nothing", down)
 		}
 		c.awaitConvergence(1, func(v convergence) bool { return v.Tombstones == 0 && len(v.Blockers) == 0 })
 		for n, key := range all {
 			at := 1 + n%c.n
 			if n < used {
-				if a := c.patiently(200, "GET", at, key, "?consistency=all", ""); string(a.body) != "again" {
+				if a := c.doWithRetries(200, "GET", at, key, "?consistency=all", ""); string(a.body) != "again" {
 					t.Errorf("%s at n%d: %s", key, at, a.text())
 				}
 				continue
 			}
-			c.wantNothing(at, key, "one", "quorum", "all")
+			c.wantAbsent(at, key, "one", "quorum", "all")
 		}
 		if e := c.explain("b", all[used]); strings.Contains(e, `"dot"`) {
 			t.Errorf("%s left a trace: %s", all[used], e)
 		}
 		// Declared anew, at the node that was away, and asked of another.
-		c.do(200, "PUT", away, "/v1/buckets/b?confirm=b", `{"consistency":"all","ttl":"1h"}`)
+		c.do(200, "PUT", down, "/v1/buckets/b?confirm=b", `{"consistency":"all","ttl":"1h"}`)
 		a = c.do(200, "GET", live[0], "/v1/buckets/b", "")
 		var b struct {
 			Declared    bool
@@ -106,24 +106,24 @@ func TestABucketDroppedWhileANodeIsDown(t *testing.T) {
 		if err := json.Unmarshal(a.body, &b); err != nil || !b.Declared || b.Incarnation != 1 || b.Properties.Consistency != "all" || b.Properties.TTL != "1h" {
 			t.Errorf("the bucket is %s: %v", a.body, err)
 		}
-		if a := c.patiently(204, "PUT", live[1], "last", "", "v"); !strings.Contains(a.Header.Get("X-Starling-Replicas"), "required=3") {
+		if a := c.doWithRetries(204, "PUT", live[1], "last", "", "v"); !strings.Contains(a.Header.Get("X-Starling-Replicas"), "required=3") {
 			t.Errorf("a write was acknowledged by %s", a.Header.Get("X-Starling-Replicas"))
 		}
 
 		c.awaitConvergence(1, nil)
-		was, since := c.shipped(), time.Now()
+		previous, since := c.countRepairedKeys(), time.Now()
 		c.awaitConvergence(1, func(v convergence) bool { // everything was compared once more
 			return v.Oldest != nil && *v.Oldest < time.Since(since).Seconds()
 		})
-		if now := c.shipped(); now != was {
-			t.Errorf("%v objects were shipped with nothing to do", now-was)
+		if now := c.countRepairedKeys(); now != previous {
+			t.Errorf("%v objects were shipped with nothing to do", now-previous)
 		}
 	})
 }
 
-// patiently asks until the answer is not that nothing happened because the node
-// had no processor for a while, or an owner; then it wants the status.
-func (c *cluster) patiently(want int, method string, i int, key, query, body string) (a answer) {
+// doWithRetries sends a request and checks its status. It retries failures that had no effect and
+// were caused by a node that was briefly starved of CPU time.
+func (c *cluster) doWithRetries(want int, method string, i int, key, query, body string) (a response) {
 	c.t.Helper()
 	var err error
 	waittest.Eventually(c.t, method+" "+key+" to be answered", func() bool {
@@ -136,16 +136,16 @@ func (c *cluster) patiently(want int, method string, i int, key, query, body str
 	return a
 }
 
-// wantNothing wants a key of bucket b to be absent at some consistencies.
-func (c *cluster) wantNothing(at int, key string, levels ...string) {
+// wantAbsent checks that a key of bucket b is absent at each of the consistency levels.
+func (c *cluster) wantAbsent(at int, key string, levels ...string) {
 	c.t.Helper()
 	for _, level := range levels {
-		c.patiently(404, "GET", at, key, "?consistency="+level, "")
+		c.doWithRetries(404, "GET", at, key, "?consistency="+level, "")
 	}
 }
 
-// keptHints counts those that some nodes keep.
-func (c *cluster) keptHints(nodes []int) (n int64) {
+// countHints returns the total number of hints on the given nodes.
+func (c *cluster) countHints(nodes []int) (n int64) {
 	c.t.Helper()
 	for _, i := range nodes {
 		var doc struct{ Hints int64 }

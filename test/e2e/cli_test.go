@@ -41,7 +41,7 @@ type explanation struct {
 	}
 }
 
-func (c *cluster) explained(code, node int, key string) (e explanation) {
+func (c *cluster) runExplain(code, node int, key string) (e explanation) {
 	c.t.Helper()
 	out := c.starling(code, node, "explain", "b", key, "-o", "json")
 	if err := json.Unmarshal([]byte(out), &e); err != nil {
@@ -54,23 +54,23 @@ func (c *cluster) explained(code, node int, key string) (e explanation) {
 // kept for it, and of its return.
 func TestExplainHintsAndStatusOnTheCommandLine(t *testing.T) {
 	t.Parallel()
-	c := up(t, 5, handoffOnly...)
+	c := startCluster(t, 5, handoffOnly...)
 	const key = "told"
 	owners := c.owners(1, "b", key)
 	down, live := owners[0], c.others(owners[:1])
 	name := fmt.Sprint("n", down)
-	c.doAbout(204, "PUT", live[0], key, "?consistency=all", "before")
-	if e := c.explained(0, live[0], key); !e.Agree || len(e.Replicas) != c.n {
+	c.doKey(204, "PUT", live[0], key, "?consistency=all", "before")
+	if e := c.runExplain(0, live[0], key); !e.Agree || len(e.Replicas) != c.n {
 		t.Errorf("with all nodes up: %+v", e)
 	}
 	c.run("kill", fmt.Sprint(down))
-	seen := c.doAbout(200, "GET", live[0], key, "", "")
-	c.doAbout(204, "PUT", live[0], key, "", "hinted", "X-Starling-Context", seen.context())
+	seen := c.doKey(200, "GET", live[0], key, "", "")
+	c.doKey(204, "PUT", live[0], key, "", "hinted", "X-Starling-Context", seen.context())
 
 	var e explanation
 	holder := 0
 	waittest.Eventually(c.t, "explain shows who holds the hint", func() bool {
-		e = c.explained(0, live[0], key)
+		e = c.runExplain(0, live[0], key)
 		for _, r := range e.Replicas {
 			if r.Hints > 0 {
 				_, err := fmt.Sscanf(r.Node, "n%d", &holder)
@@ -116,7 +116,7 @@ func TestExplainHintsAndStatusOnTheCommandLine(t *testing.T) {
 	c.starling(0, holder, "hints", "replay", "--target", name)
 	c.wantAtOwners(key, "hinted", owners...)
 	c.awaitNoHints()
-	if e := c.explained(0, live[0], key); !e.Agree {
+	if e := c.runExplain(0, live[0], key); !e.Agree {
 		t.Errorf("when all is over: %+v", e)
 	}
 	waittest.Eventually(c.t, "status says that all is well", func() bool {

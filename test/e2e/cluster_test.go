@@ -42,12 +42,12 @@ func TestMain(m *testing.M) {
 		_ = p.Value.Set(strconv.Itoa(2 * runtime.GOMAXPROCS(0))) // a number is fine
 	}
 	code := m.Run()
-	if whole.cluster != nil {
-		if out, err := whole.script(nil, "wipe"); err != nil {
+	if shared.cluster != nil {
+		if out, err := shared.script(nil, "wipe"); err != nil {
 			fmt.Fprintln(os.Stderr, out, err)
 			code = 1
 		}
-		_ = os.RemoveAll(filepath.Dir(whole.home)) // which is in the directory for such things
+		_ = os.RemoveAll(filepath.Dir(shared.home)) // which is in the directory for such things
 	}
 	os.Exit(code)
 }
@@ -65,11 +65,11 @@ type cluster struct {
 	sim *simulated // in place of processes
 }
 
-// up starts n nodes; they end with the test. env has further STARLING_
+// startCluster starts n nodes; they end with the test. env has further STARLING_
 // settings for all of them.
-func up(t *testing.T, n int, env ...string) *cluster {
+func startCluster(t *testing.T, n int, env ...string) *cluster {
 	t.Helper()
-	c := processes(t, n, t.TempDir(), env...)
+	c := newProcessCluster(t, n, t.TempDir(), env...)
 	t.Cleanup(func() {
 		c.showLogs()
 		c.http.CloseIdleConnections()
@@ -79,44 +79,43 @@ func up(t *testing.T, n int, env ...string) *cluster {
 	return c
 }
 
-// processes is a cluster that has its ports, and does not run yet.
-func processes(t *testing.T, n int, home string, env ...string) *cluster {
+// newProcessCluster reserves ports for a cluster, but does not start it.
+func newProcessCluster(t *testing.T, n int, home string, env ...string) *cluster {
 	t.Helper()
 	c := &cluster{t: t, n: n, base: freeBase(t), home: filepath.Join(home, ".starling"), http: &http.Client{
 		Timeout:   30 * time.Second,
 		Transport: &http.Transport{MaxIdleConnsPerHost: 64, DisableCompression: true},
 	}}
-	c.env = slices.Concat(os.Environ(), modest, env, []string{"STARLING_HOME=" + home, fmt.Sprintf("STARLING_PORT_BASE=%d", c.base)})
+	c.env = slices.Concat(os.Environ(), smallClusterEnv, env, []string{"STARLING_HOME=" + home, fmt.Sprintf("STARLING_PORT_BASE=%d", c.base)})
 	return c
 }
 
-// modest settings are enough where little is stored, and many nodes share a machine: each
-// partition takes its time when nodes join, compare and leave, and each processor when
-// it looks for work.
-var modest = []string{"STARLING_PARTITIONS=64", "GOMAXPROCS=1"}
+// smallClusterEnv holds settings for tests that store little data and share a machine. Fewer
+// partitions speed up joins, repairs and leaves, and fewer processors reduce scheduler overhead.
+var smallClusterEnv = []string{"STARLING_PARTITIONS=64", "GOMAXPROCS=1"}
 
-// whole is the cluster that tests share.
-var whole struct {
+// shared is the cluster that sharedCluster returns.
+var shared struct {
 	sync.Mutex
 	*cluster
 }
 
-// share gives a test five nodes that others use as well. It must break nothing,
-// and have keys of its own.
-func share(t *testing.T) *cluster {
+// sharedCluster returns five nodes that other tests also use. The caller must not inject faults,
+// and must use its own keys.
+func sharedCluster(t *testing.T) *cluster {
 	t.Helper()
-	whole.Lock()
-	defer whole.Unlock()
-	if whole.cluster == nil {
+	shared.Lock()
+	defer shared.Unlock()
+	if shared.cluster == nil {
 		needsProcesses(t)
 		home, err := os.MkdirTemp("", "starling-e2e-")
 		if err != nil {
 			t.Fatal(err)
 		}
-		whole.cluster = processes(t, 5, home)
-		whole.run("up", "5")
+		shared.cluster = newProcessCluster(t, 5, home)
+		shared.run("up", "5")
 	}
-	c := *whole.cluster
+	c := *shared.cluster
 	c.t = t
 	t.Cleanup(c.showLogs)
 	return &c
@@ -141,9 +140,8 @@ func needsProcesses(t *testing.T) {
 	skiptest.InShortMode(t, "it starts real processes")
 }
 
-// basesTried counts the port bases that were tried: tests that run at the same
-// time never share one.
-var basesTried atomic.Int64
+// portBaseCount counts the port bases that were tried, so that concurrent tests never share one.
+var portBaseCount atomic.Int64
 
 // freeBase finds a port base whose ports for nine nodes are free now. It stays
 // below the ports that systems give to outgoing connections (32768 and up on
@@ -154,7 +152,7 @@ func freeBase(t *testing.T) int {
 	const first, last, step = 10_000, 32_000, 100
 	const bases = (last - first) / step
 	for range bases {
-		base := first + (os.Getpid()+int(basesTried.Add(1)))%bases*step
+		base := first + (os.Getpid()+int(portBaseCount.Add(1)))%bases*step
 		if portsFree(base) {
 			return base
 		}
@@ -211,13 +209,13 @@ func (c *cluster) url(i int, path string) string {
 	return fmt.Sprintf("http://127.0.0.1:%d%s", c.base+10*i, path)
 }
 
-// answer is a response with its body read.
-type answer struct {
+// response is an HTTP response whose body has been read.
+type response struct {
 	*http.Response
 	body []byte
 }
 
-func (a answer) context() string { return a.Header.Get("X-Starling-Context") }
+func (a response) context() string { return a.Header.Get("X-Starling-Context") }
 
 // problem is the body of an error.
 type problem struct {
@@ -227,7 +225,7 @@ type problem struct {
 	MaybeApplied        *bool `json:"maybe_applied"`
 }
 
-func (a answer) problem(t *testing.T) problem {
+func (a response) problem(t *testing.T) problem {
 	t.Helper()
 	var p problem
 	if err := json.Unmarshal(a.body, &p); err != nil {
@@ -237,10 +235,10 @@ func (a answer) problem(t *testing.T) problem {
 }
 
 // try sends one request; header has pairs of name and value.
-func (c *cluster) try(method string, i int, path, body string, header ...string) (answer, error) {
+func (c *cluster) try(method string, i int, path, body string, header ...string) (response, error) {
 	req, err := http.NewRequest(method, c.url(i, path), strings.NewReader(body))
 	if err != nil {
-		return answer{}, err
+		return response{}, err
 	}
 	for k := 0; k < len(header); k += 2 {
 		req.Header.Set(header[k], header[k+1])
@@ -248,18 +246,18 @@ func (c *cluster) try(method string, i int, path, body string, header ...string)
 	return c.send(req)
 }
 
-func (c *cluster) send(req *http.Request) (answer, error) {
+func (c *cluster) send(req *http.Request) (response, error) {
 	resp, err := c.http.Do(req)
 	if err != nil {
-		return answer{}, err
+		return response{}, err
 	}
 	defer resp.Body.Close()
 	b, err := io.ReadAll(resp.Body)
-	return answer{resp, b}, err
+	return response{resp, b}, err
 }
 
 // do sends one request and wants one of the statuses.
-func (c *cluster) do(want int, method string, i int, path, body string, header ...string) answer {
+func (c *cluster) do(want int, method string, i int, path, body string, header ...string) response {
 	c.t.Helper()
 	a, err := c.try(method, i, path, body, header...)
 	if err != nil {

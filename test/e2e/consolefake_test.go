@@ -21,8 +21,8 @@ type fakeNode struct {
 	down                []string
 	findings            []client.Finding
 	fails               atomic.Bool // /v1/health
-	// held has paths that are not answered until their channel is closed.
-	held map[string]chan struct{}
+	// blocked holds the paths whose responses are delayed until their channel is closed.
+	blocked map[string]chan struct{}
 }
 
 // fakeNow is the time at a fake node, which is far from the browser's.
@@ -30,8 +30,9 @@ var fakeNow = time.Date(2025, 3, 1, 12, 0, 0, 0, time.UTC)
 
 func fakeAgo(d time.Duration) client.Time { return client.Time{Time: fakeNow.Add(-d)} }
 
-// troubled is a large cluster with findings of every severity, and names that look like markup.
-func troubled() *fakeNode {
+// newUnhealthyNode returns a node of a large cluster that has findings of every severity, and names
+// that look like markup.
+func newUnhealthyNode() *fakeNode {
 	f := &fakeNode{members: 12, partitions: 4096, names: []string{"<img src=x onerror=alert(1)>", "a-node-with-a-name-that-is-far-too-long-", "n"}}
 	f.down = []string{"n2"}
 	f.findings = []client.Finding{
@@ -53,7 +54,7 @@ func (f *fakeNode) open(b *browser, view string) string {
 	s := httptest.NewServer(f)
 	b.t.Cleanup(func() {
 		b.visit("about:blank")
-		b.see("an empty page", `location.href === 'about:blank'`)
+		b.waitFor("an empty page", `location.href === 'about:blank'`)
 		s.CloseClientConnections()
 		s.Close()
 	})
@@ -65,11 +66,11 @@ func (f *fakeNode) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	if console.Serve(w, r) {
 		return
 	}
-	answer := func(doc any) {
+	respond := func(doc any) {
 		w.Header().Set("Content-Type", "application/json")
 		_ = json.NewEncoder(w).Encode(doc)
 	}
-	if release := f.held[r.URL.Path]; release != nil {
+	if release := f.blocked[r.URL.Path]; release != nil {
 		select {
 		case <-release:
 		case <-r.Context().Done():
@@ -82,28 +83,28 @@ func (f *fakeNode) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 			http.Error(w, "no node here", http.StatusBadGateway)
 			return
 		}
-		answer(f.health())
+		respond(f.health())
 	case "/v1/history":
-		answer(client.History{Start: fakeAgo(time.Hour), StepSeconds: 10, Cluster: fakeTraffic(12_000), Nodes: map[string]client.Traffic{"n5": fakeTraffic(700)}})
+		respond(client.History{Start: fakeAgo(time.Hour), StepSeconds: 10, Cluster: fakeTraffic(12_000), Nodes: map[string]client.Traffic{"n5": fakeTraffic(700)}})
 	case "/v1/session":
-		answer(client.Session{Security: "off", Grants: []client.Grant{{Right: client.RightAdmin}}})
+		respond(client.Session{Security: "off", Grants: []client.Grant{{Right: client.RightAdmin}}})
 	case "/v1/events":
-		answer(client.Events{Events: []client.Event{
+		respond(client.Events{Events: []client.Event{
 			{At: fakeAgo(time.Minute), Kind: client.EventMember, Text: f.name(0) + " started."},
 			{At: fakeAgo(40 * time.Minute), Kind: client.EventRepair, Text: "Over after 5 min: n5 is slow."},
 			{At: fakeAgo(45 * time.Minute), Kind: client.EventFault, Text: "n5 is slow."},
 			{At: fakeAgo(48 * time.Hour), Kind: client.EventOperator, Text: "Somebody began a repair."},
 		}})
 	case "/v1/cluster":
-		answer(f.cluster())
+		respond(f.cluster())
 	case "/v1/ring":
-		answer(f.ring())
+		respond(f.ring())
 	case "/v1/convergence":
-		answer(f.convergence(r.URL.Query().Get("pairs") == "true"))
+		respond(f.convergence(r.URL.Query().Get("pairs") == "true"))
 	case "/v1/hints":
-		answer(jsonObject{"targets": []jsonObject{{"target": "<i>", "hints": 1204, "bytes": 99999, "state": "waiting", "last_error": "<i>"}}})
+		respond(jsonObject{"targets": []jsonObject{{"target": "<i>", "hints": 1204, "bytes": 99999, "state": "waiting", "last_error": "<i>"}}})
 	case "/v1/buckets":
-		answer(jsonObject{"buckets": []jsonObject{}})
+		respond(jsonObject{"buckets": []jsonObject{}})
 	default:
 		http.Error(w, "not here", http.StatusNotFound)
 	}
@@ -190,8 +191,9 @@ func (f *fakeNode) convergence(listed bool) jsonObject {
 	return doc
 }
 
-// consoleLoadsStill lets the answers arrive one by one, and wants nothing on the page to move.
-func consoleLoadsStill(b *browser) {
+// testConsoleLayoutIsStable releases the responses one by one, and checks that nothing on the page
+// moves.
+func testConsoleLayoutIsStable(b *browser) {
 	arrivals := []struct{ path, shown string }{
 		{"/v1/health", text("#headline", "failing")},
 		{"/v1/cluster", text(".ring .heart", "nodes up")},
@@ -199,99 +201,100 @@ func consoleLoadsStill(b *browser) {
 		{"/v1/events", text(".event-list", "is slow")},
 		{"/v1/convergence", text(".figures", "to compare")},
 	}
-	for _, s := range []screen{desk, phone} {
+	for _, s := range []screen{desktop, phone} {
 		// Only shifts on the screen count, so the findings must leave room on it.
-		f := &fakeNode{members: 3, partitions: 16, names: []string{"n"}, findings: troubled().findings[:1], held: map[string]chan struct{}{}}
+		f := &fakeNode{members: 3, partitions: 16, names: []string{"n"}, findings: newUnhealthyNode().findings[:1], blocked: map[string]chan struct{}{}}
 		for _, a := range arrivals {
-			f.held[a.path] = make(chan struct{})
+			f.blocked[a.path] = make(chan struct{})
 		}
 		b.emulate(s, "light")
 		f.open(b, "")
-		b.see("that it waits", text("#live", "loading"))
+		b.waitFor("that it waits", text("#live", "loading"))
 		for _, a := range arrivals {
 			b.eval("painted()", nil)
-			close(f.held[a.path])
-			b.see(a.path, a.shown)
+			close(f.blocked[a.path])
+			b.waitFor(a.path, a.shown)
 		}
 		var shifts []string
 		if b.eval("painted().then(() => shifts)", &shifts); len(shifts) > 0 {
 			b.t.Errorf("the layout shifts on a %s: %q", s.name, shifts)
 		}
 	}
-	b.wantQuiet()
+	b.wantNoConsoleErrors()
 }
 
-// consoleShowsFindings goes through the views of a large cluster in trouble.
-func consoleShowsFindings(b *browser) {
-	f := troubled()
+// testConsoleShowsFindings goes through the views of a large cluster in trouble.
+func testConsoleShowsFindings(b *browser) {
+	f := newUnhealthyNode()
 	address := f.open(b, "")
-	b.see("the worst finding", text(".bad #headline", f.findings[0].Summary))
-	b.see("what it means", text(".finding", f.findings[0].Impact))
-	b.see("its age by the node's clock", text(".finding", "for 5 min"))
-	b.see("the rest, without the note", `[...document.querySelectorAll('#findings .tag')].map(e => e.innerText).join() === 'critical,warning,warning,planned'`)
-	b.see("that it is insecure", `document.querySelector("#insecure").checkVisibility()`)
-	b.see("a runbook", text("#findings", "docs/runbooks/NodeDown.md"))
-	b.see("an endpoint for clients only", fmt.Sprintf(`[...document.querySelectorAll('.command code')].map(e => e.innerText).join() === %q`,
+	b.waitFor("the worst finding", text(".bad #headline", f.findings[0].Summary))
+	b.waitFor("what it means", text(".finding", f.findings[0].Impact))
+	b.waitFor("its age by the node's clock", text(".finding", "for 5 min"))
+	b.waitFor("the rest, without the note", `[...document.querySelectorAll('#findings .tag')].map(e => e.innerText).join() === 'critical,warning,warning,planned'`)
+	b.waitFor("that it is insecure", `document.querySelector("#insecure").checkVisibility()`)
+	b.waitFor("a runbook", text("#findings", "docs/runbooks/NodeDown.md"))
+	b.waitFor("an endpoint for clients only", fmt.Sprintf(`[...document.querySelectorAll('.command code')].map(e => e.innerText).join() === %q`,
 		"starling status --watch --endpoint "+address+","+f.findings[1].Steps[1].Command))
-	b.see("who is up", text(".ring .heart", "11 of 12"))
-	b.see("who is down", text("[data-name=n2] .tag", "down")+` && document.querySelector('.piece.down')`)
-	b.see("the far end of a link", text("[data-name=n8] .tag", "peer unreachable"))
-	b.see("hints with separators", text(".figures", "14,448"))
-	b.see("the onsets of the last hour", `document.querySelector('.plot[aria-label*="n2 down since"]:not([aria-label*=unreachable])')`)
-	b.see("events", `document.querySelectorAll('.event-list li').length === 4`)
-	b.see("no markup", `document.querySelectorAll('main img').length === 0`)
-	b.see("all nodes", `document.querySelectorAll('.node-list li').length === 12`)
+	b.waitFor("who is up", text(".ring .heart", "11 of 12"))
+	b.waitFor("who is down", text("[data-name=n2] .tag", "down")+` && document.querySelector('.piece.down')`)
+	b.waitFor("the far end of a link", text("[data-name=n8] .tag", "peer unreachable"))
+	b.waitFor("hints with separators", text(".figures", "14,448"))
+	b.waitFor("the onsets of the last hour", `document.querySelector('.plot[aria-label*="n2 down since"]:not([aria-label*=unreachable])')`)
+	b.waitFor("events", `document.querySelectorAll('.event-list li').length === 4`)
+	b.waitFor("no markup", `document.querySelectorAll('main img').length === 0`)
+	b.waitFor("all nodes", `document.querySelectorAll('.node-list li').length === 12`)
 	b.inspect("bounds")
 	b.eval(`Object.assign(document.querySelector('.command code').style, {whiteSpace: 'nowrap', color: '#444'}), null`, nil)
-	b.see("that flaws would be noticed", `/cut off.*contrast/.test(flaws(360))`)
+	b.waitFor("that flaws would be noticed", `/cut off.*contrast/.test(flaws(360))`)
 	b.pick("#traffic-scope", "n5")
-	b.see("the reads of one node", text(".chart", "700"))
+	b.waitFor("the reads of one node", text(".chart", "700"))
 	b.pick("#event-kind", "fault")
-	b.see("faults alone", `document.querySelectorAll('.event-list li').length === 1`)
+	b.waitFor("faults alone", `document.querySelectorAll('.event-list li').length === 1`)
 	b.click(".switch [data-order=hash]")
-	b.see("the other order", `document.querySelector('.switch [data-order=hash]').getAttribute('aria-pressed') === 'true'`)
+	b.waitFor("the other order", `document.querySelector('.switch [data-order=hash]').getAttribute('aria-pressed') === 'true'`)
 	b.click(".node-list li:nth-child(3) button")
-	b.see("one node's pieces brought out", `document.querySelectorAll('.ring.chosen .piece.out').length > 0`)
+	b.waitFor("one node's pieces brought out", `document.querySelectorAll('.ring.chosen .piece.out').length > 0`)
 	b.click("nav [data-view=nodes]")
-	b.see("that there is more", text("#more", "and 3 more findings"))
+	b.waitFor("that there is more", text("#more", "and 3 more findings"))
 	for _, vital := range []string{"60 GiB of 100 GiB free", "5 min behind", "2 h", "v1.2.3"} {
-		b.see(vital, text("#nodes tbody tr", vital))
+		b.waitFor(vital, text("#nodes tbody tr", vital))
 	}
-	b.see("a link to another console", `document.querySelector('#nodes a[href="http://10.0.0.6:4700/"]')`)
-	b.see("for whom hints are kept", text("#kept tbody th", "<i>"))
+	b.waitFor("a link to another console", `document.querySelector('#nodes a[href="http://10.0.0.6:4700/"]')`)
+	b.waitFor("for whom hints are kept", text("#kept tbody th", "<i>"))
 	b.inspect("bounds-nodes")
 	b.click("nav [data-view=convergence]")
-	b.see("the pairs that are in trouble first", `/not verified/.test(document.querySelector('.pair .pair-note')?.innerText)`)
-	b.see("what blocks a purge, as text", text("#convergence", "<b>it is down</b>"))
+	b.waitFor("the pairs that are in trouble first", `/not verified/.test(document.querySelector('.pair .pair-note')?.innerText)`)
+	b.waitFor("what blocks a purge, as text", text("#convergence", "<b>it is down</b>"))
 	b.inspect("bounds-convergence")
 	b.click("nav [data-view=keys]")
 	b.fill("#bucket", "..")
 	b.fill("#key", "k")
 	b.click("#read")
-	b.see("what is wrong", text(".form-message", "Browsers cannot request"))
-	b.wantQuiet()
+	b.waitFor("what is wrong", text(".form-message", "Browsers cannot request"))
+	b.wantNoConsoleErrors()
 }
 
-// consoleWithoutAnswers says what it can while answers hang or fail, and how old that is.
-func consoleWithoutAnswers(b *browser) {
+// testConsoleWithoutResponses checks that the console shows its last data, and the age of that
+// data, while requests hang or fail.
+func testConsoleWithoutResponses(b *browser) {
 	never := make(chan struct{})
 	f := &fakeNode{members: 1, partitions: 16, names: []string{"n"},
 		findings: []client.Finding{{Name: "FewCopies", Severity: client.Note, Since: fakeAgo(time.Hour), Summary: "There is one copy."}},
-		held:     map[string]chan struct{}{"/v1/convergence": never, "/v1/history": never}}
+		blocked:  map[string]chan struct{}{"/v1/convergence": never, "/v1/history": never}}
 	f.open(b, "convergence")
-	b.see("that it waits", text("#convergence", "Querying all members"))
+	b.waitFor("that it waits", text("#convergence", "Querying all members"))
 	b.click("nav [data-view=overview]")
-	b.see("that a note is no fault", text(".ok #headline", "All is well."))
-	b.see("the note", text("#notes", "1 note: There is one copy."))
-	b.see("the node", text(".ring .heart", "1 of 1"))
+	b.waitFor("that a note is no fault", text(".ok #headline", "All is well."))
+	b.waitFor("the note", text("#notes", "1 note: There is one copy."))
+	b.waitFor("the node", text(".ring .heart", "1 of 1"))
 
 	f.fails.Store(true)
-	b.see("that the headline is old", text(".unknown #headline", "Last known: All is well."))
-	b.see("that the node does not answer", `!document.querySelector('#stale').hidden`)
-	b.see("how old it is", text("#live", "not reachable, updated"))
+	b.waitFor("that the headline is old", text(".unknown #headline", "Last known: All is well."))
+	b.waitFor("that the node does not answer", `!document.querySelector('#stale').hidden`)
+	b.waitFor("how old it is", text("#live", "not reachable, updated"))
 	b.inspect("stale")
 	f.fails.Store(false)
 	b.click("#stale button")
-	b.see("that it answers again", `document.querySelector('#stale').hidden`)
-	b.wantQuiet("502")
+	b.waitFor("that it answers again", `document.querySelector('#stale').hidden`)
+	b.wantNoConsoleErrors("502")
 }

@@ -16,26 +16,26 @@ import (
 	"starling/tools/monitoring"
 )
 
-// scene opens the console of the first of five nodes, which are under load.
-func scene(t *testing.T) (*browser, *cluster) {
+// openConsoleUnderLoad opens the console of the first of five nodes, which are under load.
+func openConsoleUnderLoad(t *testing.T) (*browser, *cluster) {
 	t.Helper()
-	b, c := browse(t), up(t, 5, "STARLING_ANTIENTROPY_INTERVAL=1s")
-	spared := *c
-	spared.n = 2 // clients use the nodes that no fault strikes
-	drive(t, spared.clients(load.ClientOptions{Clients: 8, KeysEach: 16, Rate: 60}))
+	b, c := newBrowser(t), startCluster(t, 5, "STARLING_ANTIENTROPY_INTERVAL=1s")
+	unaffected := *c
+	unaffected.n = 2 // clients use the nodes that no fault strikes
+	startClients(t, unaffected.clients(load.ClientOptions{Clients: 8, KeysPerClient: 16, Rate: 60}))
 	b.visit(c.url(1, "/"))
-	b.see("that all is well", text("#headline", "All is well."))
+	b.waitFor("that all is well", text("#headline", "All is well."))
 	return b, c
 }
 
-// seeSteps waits until the history has n steps.
-func (b *browser) seeSteps(n int) {
+// waitForSteps waits until the history has n steps.
+func (b *browser) waitForSteps(n int) {
 	b.t.Helper()
-	b.see(fmt.Sprint(n, " steps of history"), fmt.Sprintf(`(await (await fetch('v1/history')).json()).cluster.reads.filter(v => v !== null).length >= %d`, n))
+	b.waitFor(fmt.Sprint(n, " steps of history"), fmt.Sprintf(`(await (await fetch('v1/history')).json()).cluster.reads.filter(v => v !== null).length >= %d`, n))
 }
 
-// wantNamed wants the commands and the alerts to show a finding about a node.
-func (c *cluster) wantNamed(p *prometheus, finding string, node int) {
+// wantFinding checks that the commands and the alerts report a finding about a node.
+func (c *cluster) wantFinding(p *prometheus, finding string, node int) {
 	c.t.Helper()
 	for _, command := range []string{"status", "doctor"} {
 		if out := c.starling(4, 2, command); !strings.Contains(out, "("+finding+" since ") {
@@ -50,20 +50,20 @@ func (c *cluster) wantNamed(p *prometheus, finding string, node int) {
 
 // The console, the commands and the alerts name every real fault, alone and in pairs.
 func TestConsoleFaults(t *testing.T) {
-	scenes := []string{"full-crash", "ahead-slow", "restart-crash"}
+	cases := []string{"full-crash", "ahead-slow", "restart-crash"}
 	faults := map[string]lab.Experiment{}
 	for _, f := range lab.Experiments {
-		scenes, faults[string(f.Kind)] = append(scenes, string(f.Kind)), f
+		cases, faults[string(f.Kind)] = append(cases, string(f.Kind)), f
 	}
-	for _, name := range scenes {
+	for _, name := range cases {
 		t.Run(name, func(t *testing.T) {
-			b, c := scene(t)
+			b, c := openConsoleUnderLoad(t)
 			p := c.watch(monitoring.Timing{Scrape: time.Second, Evaluate: time.Second, For: time.Second}, 2)
-			b.seeSteps(1)
+			b.waitForSteps(1)
 			var shown []string
 			for i, fault := range strings.Split(name, "-") {
 				node := 3 + i
-				repair, err := faults[fault].Inject(t.Context(), c.site(), node)
+				repair, err := faults[fault].Inject(t.Context(), c.labCluster(), node)
 				if err != nil {
 					t.Fatal(err)
 				}
@@ -74,27 +74,27 @@ func TestConsoleFaults(t *testing.T) {
 				}()
 				shown = append(shown, text(fmt.Sprintf("#findings [data-key^='%s n%d']", faults[fault].Finding, node), "What to do"))
 			}
-			b.see("a finding for each fault", strings.Join(shown, " && "))
+			b.waitFor("a finding for each fault", strings.Join(shown, " && "))
 			for i, fault := range strings.Split(name, "-") {
-				c.wantNamed(p, faults[fault].Finding, 3+i)
+				c.wantFinding(p, faults[fault].Finding, 3+i)
 			}
 			b.inspect(name)
 			b.click("nav [data-view=nodes]")
-			b.see("that n3 is marked", `document.querySelector('#nodes tbody tr:nth-child(3) .tag:not(.ok)')`)
+			b.waitFor("that n3 is marked", `document.querySelector('#nodes tbody tr:nth-child(3) .tag:not(.ok)')`)
 			b.inspect(name + "-nodes")
-			b.wantQuiet()
+			b.wantNoConsoleErrors()
 		})
 	}
 	t.Run("return-join", func(t *testing.T) {
-		b, c := scene(t)
-		consoleShowsLoss(b, c, 3)
-		consoleShowsJoin(b, c)
-		b.wantQuiet()
+		b, c := openConsoleUnderLoad(t)
+		testConsoleShowsLoss(b, c, 3)
+		testConsoleShowsJoin(b, c)
+		b.wantNoConsoleErrors()
 	})
 }
 
-// site is the cluster as package lab knows it.
-func (c *cluster) site() *lab.Cluster {
+// labCluster returns the cluster as a [lab.Cluster].
+func (c *cluster) labCluster() *lab.Cluster {
 	site := &lab.Cluster{Script: filepath.Join(root, "deploy", "local", "cluster.sh"), Env: c.env}
 	for i := range c.n {
 		site.Endpoints = append(site.Endpoints, c.url(i+1, ""))
@@ -102,38 +102,38 @@ func (c *cluster) site() *lab.Cluster {
 	return site
 }
 
-// consoleShowsLoss kills node i, writes while it is down, and starts it again.
-func consoleShowsLoss(b *browser, c *cluster, i int) {
+// testConsoleShowsLoss kills node i, writes while it is down, and starts it again.
+func testConsoleShowsLoss(b *browser, c *cluster, i int) {
 	b.t.Helper()
 	name := fmt.Sprintf("n%d", i)
 	b.click("nav [data-view=overview]")
 	c.run("kill", fmt.Sprint(i))
-	b.see("that it is down", text("#headline", name+" is down"))
+	b.waitFor("that it is down", text("#headline", name+" is down"))
 	for k := range 60 {
 		c.do(204, "PUT", 1, fmt.Sprint(keys, "while-down-", k), strings.Repeat("x", 100))
 	}
-	b.see("hints", text("#findings", "as hints"))
-	b.see("what to do", text("#findings", "starling status --watch"))
-	b.see("its pieces", `document.querySelectorAll('.ring .piece.down').length > 0`)
-	b.see("its state", text(fmt.Sprintf(".node-list [data-name=%s] .tag", name), "down"))
+	b.waitFor("hints", text("#findings", "as hints"))
+	b.waitFor("what to do", text("#findings", "starling status --watch"))
+	b.waitFor("its pieces", `document.querySelectorAll('.ring .piece.down').length > 0`)
+	b.waitFor("its state", text(fmt.Sprintf(".node-list [data-name=%s] .tag", name), "down"))
 	b.click("nav [data-view=nodes]")
-	b.see("the hints that n1 keeps for it", fmt.Sprintf(`[...document.querySelectorAll('#kept tbody th')].some(e => e.innerText === %q)`, name))
+	b.waitFor("the hints that n1 keeps for it", fmt.Sprintf(`[...document.querySelectorAll('#kept tbody th')].some(e => e.innerText === %q)`, name))
 	k := 0
 	for !slices.Contains(c.owners(1, "b", fmt.Sprint("while-down-", k)), i) {
 		k++
 	}
 	b.eval(fmt.Sprintf("location.hash = '#/keys/b/while-down-%d'", k), nil)
-	b.see("that an owner is silent", text("#explanation .lead", name+" did not respond"))
-	b.see("that this is no difference", text("#explanation .tag", "not all responded"))
-	b.see("who holds a hint", text("#explanation .lead", "a hint for "+name))
+	b.waitFor("that an owner is silent", text("#explanation .lead", name+" did not respond"))
+	b.waitFor("that this is no difference", text("#explanation .tag", "not all responded"))
+	b.waitFor("who holds a hint", text("#explanation .lead", "a hint for "+name))
 	b.inspect("down-key")
 	b.click("nav [data-view=overview]")
 	c.run("start", fmt.Sprint(i))
-	b.see("that all is well again", text("#headline", "All is well."))
+	b.waitFor("that all is well again", text("#headline", "All is well."))
 }
 
-// consoleShowsJoin adds a node and sees it being filled.
-func consoleShowsJoin(b *browser, c *cluster) {
+// testConsoleShowsJoin adds a node and sees it being filled.
+func testConsoleShowsJoin(b *browser, c *cluster) {
 	b.t.Helper()
 	value := strings.Repeat("v", 50_000)
 	for k := range 60 {
@@ -144,14 +144,14 @@ func consoleShowsJoin(b *browser, c *cluster) {
 		_, err := c.script([]string{"STARLING_TRANSFER_BYTES_PER_SECOND=384KiB"}, "add")
 		added <- err
 	}()
-	b.see("that a node joins", text("#headline", "n6 is joining"))
-	b.see("how far it is", text("#headline", "still to be copied to n6"))
-	b.see("what settles, in the ring", `document.querySelector('.ring .piece.settling')`)
-	b.see("its state", text(".node-list [data-name=n6] .tag", "joining"))
+	b.waitFor("that a node joins", text("#headline", "n6 is joining"))
+	b.waitFor("how far it is", text("#headline", "still to be copied to n6"))
+	b.waitFor("what settles, in the ring", `document.querySelector('.ring .piece.settling')`)
+	b.waitFor("its state", text(".node-list [data-name=n6] .tag", "joining"))
 	b.inspect("join")
 	if err := <-added; err != nil {
 		b.t.Fatal(err)
 	}
-	b.see("a ring of six nodes", text(".ring .heart", "6 of 6"))
-	b.see("that all is well", text("#headline", "All is well."))
+	b.waitFor("a ring of six nodes", text(".ring .heart", "6 of 6"))
+	b.waitFor("that all is well", text("#headline", "All is well."))
 }

@@ -51,13 +51,13 @@ func (c *cluster) convergence(i int) (v convergence, err error) {
 }
 
 // awaitConvergence waits until node i says so, and more.
-func (c *cluster) awaitConvergence(i int, also func(convergence) bool) convergence {
+func (c *cluster) awaitConvergence(i int, condition func(convergence) bool) convergence {
 	c.t.Helper()
 	var v convergence
 	var err error
 	waittest.Eventually(c.t, "convergence", func() bool {
 		v, err = c.convergence(i)
-		return err == nil && v.Converged && (also == nil || also(v))
+		return err == nil && v.Converged && (condition == nil || condition(v))
 	}, waittest.Reason(func() string {
 		v.Pairs = slices.DeleteFunc(v.Pairs, func(p pair) bool { return p.Holds })
 		v.Pairs = v.Pairs[:min(len(v.Pairs), 5)]
@@ -74,12 +74,12 @@ func (c *cluster) fill(nodes []int, names []string, value func(key string) strin
 		for k := n; k < len(names); k += len(nodes) {
 			puts = append(puts, map[string]any{"op": "put", "key": names[k], "value": value(names[k])})
 		}
-		c.each(204, node, "", puts)
+		c.mustBatch(204, node, "", puts)
 	}
 }
 
-// each sends operations on keys of bucket b, and wants one status of all.
-func (c *cluster) each(want float64, node int, query string, ops []map[string]any) (results []map[string]any) {
+// mustBatch sends operations on keys of bucket b, and checks that each has the status want.
+func (c *cluster) mustBatch(want float64, node int, query string, ops []map[string]any) (results []map[string]any) {
 	c.t.Helper()
 	for some := range slices.Chunk(ops, 1000) {
 		for k, r := range c.batch(node, query, some...) {
@@ -92,15 +92,15 @@ func (c *cluster) each(want float64, node int, query string, ops []map[string]an
 	return results
 }
 
-// wantEach wants these values at each of the nodes.
-func (c *cluster) wantEach(names []string, query string, value func(key string) string, nodes ...int) {
+// wantValues checks that each of the nodes returns the expected value for every key.
+func (c *cluster) wantValues(names []string, query string, value func(key string) string, nodes ...int) {
 	c.t.Helper()
 	var gets []map[string]any
 	for _, key := range names {
 		gets = append(gets, map[string]any{"op": "get", "key": key})
 	}
 	for _, i := range nodes {
-		for k, r := range c.each(200, i, query, gets) {
+		for k, r := range c.mustBatch(200, i, query, gets) {
 			if r["value"] != value(names[k]) {
 				c.t.Errorf("%s at n%d: %v, want %s", names[k], i, r, value(names[k]))
 			}
@@ -130,7 +130,7 @@ func (c *cluster) metric(i int, name string, parts ...string) (sum float64) {
 // nobody asking; and after that nothing is shipped.
 func TestAntiEntropySendsOnlyMissingKeys(t *testing.T) {
 	simulate(t, 5, exchangeOnly, func(t *testing.T, c *cluster) {
-		const away, changed = 2, 200
+		const down, changed = 2, 200
 		var all []string
 		for k := range 1000 {
 			all = append(all, fmt.Sprint("key-", k))
@@ -139,42 +139,42 @@ func TestAntiEntropySendsOnlyMissingKeys(t *testing.T) {
 		c.awaitConvergence(1, nil)
 		var missed []string
 		for _, key := range all {
-			if len(missed) < changed && slices.Contains(c.owners(1, "b", key), away) {
+			if len(missed) < changed && slices.Contains(c.owners(1, "b", key), down) {
 				missed = append(missed, key)
 			}
 		}
-		c.run("kill", fmt.Sprint(away))
+		c.run("kill", fmt.Sprint(down))
 		for _, key := range missed {
-			at := c.others([]int{away})[len(key)%4]
-			seen := c.doAbout(200, "GET", at, key, "", "")
-			c.doAbout(204, "PUT", at, key, "", "new", "X-Starling-Context", seen.context())
+			at := c.others([]int{down})[len(key)%4]
+			seen := c.doKey(200, "GET", at, key, "", "")
+			c.doKey(204, "PUT", at, key, "", "new", "X-Starling-Context", seen.context())
 		}
 		waittest.Eventually(c.t, "status names who is away", func() bool {
 			v, err := c.convergence(1)
-			return err == nil && !v.Converged && slices.Contains(v.Unreachable, fmt.Sprint("n", away))
+			return err == nil && !v.Converged && slices.Contains(v.Unreachable, fmt.Sprint("n", down))
 		}, waittest.Reason(func() string { v, err := c.convergence(1); return fmt.Sprintf("%+v %v", v.Unreachable, err) }))
 		var before float64
-		for _, i := range c.others([]int{away}) {
+		for _, i := range c.others([]int{down}) {
 			before += c.metric(i, "starling_antientropy_shipped_keys_total")
 		}
-		c.run("start", fmt.Sprint(away))
-		c.awaitConvergence(away, nil)
+		c.run("start", fmt.Sprint(down))
+		c.awaitConvergence(down, nil)
 		for _, key := range missed {
-			if a := c.doAbout(200, "GET", away, key, "?consistency=one", ""); string(a.body) != "new" {
-				t.Errorf("%s at n%d: %s", key, away, a.text())
+			if a := c.doKey(200, "GET", down, key, "?consistency=one", ""); string(a.body) != "new" {
+				t.Errorf("%s at n%d: %s", key, down, a.text())
 			}
 		}
-		got := c.shipped() - before
+		got := c.countRepairedKeys() - before
 		// Each shipment is counted by the node that began it.
 		if got != changed {
 			t.Errorf("%v objects were shipped, want %d", got, changed)
 		}
-		was, since := c.shipped(), time.Now()
+		previous, since := c.countRepairedKeys(), time.Now()
 		c.awaitConvergence(1, func(v convergence) bool { // everything was compared once more
 			return v.Oldest != nil && *v.Oldest < time.Since(since).Seconds()
 		})
-		if now := c.shipped(); now != was {
-			t.Errorf("%v objects were shipped with nothing to do", now-was)
+		if now := c.countRepairedKeys(); now != previous {
+			t.Errorf("%v objects were shipped with nothing to do", now-previous)
 		}
 	})
 }
@@ -186,29 +186,29 @@ func TestDeletesStayDeleted(t *testing.T) {
 	for name, hints := range map[string]string{"with hints": "true", "by exchange": "false"} {
 		t.Run(name, func(t *testing.T) {
 			simulate(t, 5, append(slices.Clone(exchangeOnly), "STARLING_HINTS_ENABLED="+hints), func(t *testing.T, c *cluster) {
-				some, owners := c.ownedAlike(20)
-				away := owners[1]
-				live := c.others([]int{away})
+				some, owners := c.keysWithSameOwners(20)
+				down := owners[1]
+				live := c.others([]int{down})
 				c.fill(c.others(nil), some, func(string) string { return "doomed" })
 				c.awaitConvergence(live[0], nil)
-				c.run("kill", fmt.Sprint(away))
+				c.run("kill", fmt.Sprint(down))
 				for n, key := range some {
 					at := live[n%len(live)]
-					seen := c.doAbout(200, "GET", at, key, "", "")
-					c.doAbout(204, "DELETE", at, key, "", "", "X-Starling-Context", seen.context())
+					seen := c.doKey(200, "GET", at, key, "", "")
+					c.doKey(204, "DELETE", at, key, "", "", "X-Starling-Context", seen.context())
 				}
 				var v convergence
 				var err error
 				waittest.Eventually(c.t, "the purge is blocked, and by whom", func() bool {
 					v, err = c.convergence(live[0])
 					return err == nil && v.Tombstones > 0 && slices.ContainsFunc(v.Blockers, func(b blocker) bool {
-						return b.Node == fmt.Sprint("n", away) && b.Reason != ""
+						return b.Node == fmt.Sprint("n", down) && b.Reason != ""
 					})
 				}, waittest.Reason(func() string { return fmt.Sprintf("%+v %d tombstones, %v", v.Blockers, v.Tombstones, err) }))
-				c.run("start", fmt.Sprint(away))
+				c.run("start", fmt.Sprint(down))
 				c.awaitConvergence(live[0], func(v convergence) bool { return v.Tombstones == 0 })
 				for n, key := range some {
-					a := c.doAbout(404, "GET", 1+n%c.n, key, "?consistency=all", "")
+					a := c.doKey(404, "GET", 1+n%c.n, key, "?consistency=all", "")
 					e := c.explain("b", key)
 					if strings.Contains(e, `"deleted": true`) || strings.Contains(e, "doomed") {
 						t.Errorf("%s left a trace: %s\n%s", key, a.text(), e)
@@ -240,17 +240,17 @@ func TestConvergesWithClockSkew(t *testing.T) {
 		c.fill([]int{1, 2, 3}, all, func(key string) string { return "value of " + key })
 		for n, key := range all[:30] {
 			at := 1 + n%3
-			seen := c.doAbout(200, "GET", at, key, "", "")
-			c.doAbout(204, "DELETE", at, key, "", "", "X-Starling-Context", seen.context())
+			seen := c.doKey(200, "GET", at, key, "", "")
+			c.doKey(204, "DELETE", at, key, "", "", "X-Starling-Context", seen.context())
 			if n%2 == 0 { // a delete that has seen nothing of it loses to this
-				c.doAbout(204, "PUT", 1+(n+1)%3, key, "", "value of "+key)
+				c.doKey(204, "PUT", 1+(n+1)%3, key, "", "value of "+key)
 			}
 		}
 		// The two nodes have adopted the agreed time, so no tombstone lies in the future.
 		c.awaitConvergence(3, func(v convergence) bool { return v.Tombstones == 0 })
 		for n, key := range all {
 			if n < 30 && n%2 == 1 {
-				c.doAbout(404, "GET", 1+n%3, key, "?consistency=all", "")
+				c.doKey(404, "GET", 1+n%3, key, "?consistency=all", "")
 				continue
 			}
 			c.wantAtOwners(key, "value of "+key, 1, 2, 3)
@@ -261,7 +261,7 @@ func TestConvergesWithClockSkew(t *testing.T) {
 // A node recovers the keys of a damaged table from the other owners.
 func TestDamagedFileHeals(t *testing.T) {
 	t.Parallel()
-	c := up(t, 3, exchangeOnly...)
+	c := startCluster(t, 3, exchangeOnly...)
 	var all []string
 	for k := range 2000 {
 		all = append(all, fmt.Sprint("key-", k))
@@ -276,7 +276,7 @@ func TestDamagedFileHeals(t *testing.T) {
 	if err != nil || len(tables) == 0 {
 		t.Fatalf("no tables to damage: %v", err)
 	}
-	damage(t, tables)
+	corruptLargestFile(t, tables)
 	c.run("start", "2")
 	waittest.Eventually(c.t, "the damage is repaired", func() bool {
 		for _, key := range all[:50] {
@@ -285,5 +285,5 @@ func TestDamagedFileHeals(t *testing.T) {
 		return strings.Contains(c.logOf(2), "repaired damaged tables")
 	}, waittest.Reason(func() string { return tailOf(c.logOf(2)) }))
 	c.awaitConvergence(1, nil)
-	c.wantEach(all, "?consistency=one", func(key string) string { return strings.Repeat(key, 20) }, 1, 2, 3)
+	c.wantValues(all, "?consistency=one", func(key string) string { return strings.Repeat(key, 20) }, 1, 2, 3)
 }

@@ -5,8 +5,8 @@ import (
 	"testing"
 )
 
-// damage overwrites some bytes in the middle of the largest of the files.
-func damage(t *testing.T, files []string) {
+// corruptLargestFile overwrites some bytes in the middle of the largest of the files.
+func corruptLargestFile(t *testing.T, files []string) {
 	t.Helper()
 	largest, size := "", int64(0)
 	for _, f := range files {

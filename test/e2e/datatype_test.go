@@ -11,19 +11,20 @@ import (
 	"starling/store/object"
 )
 
-// longest is a bucket mode that only this test knows. Of concurrent values it shows the longest.
-type longest struct{ datatype.Base }
+// longestWinsMode is a bucket mode that only this test knows. Of concurrent values it shows the
+// longest.
+type longestWinsMode struct{ datatype.Base }
 
-func init() { datatype.Register(200, "longest", longest{}) }
+func init() { datatype.Register(200, "longest", longestWinsMode{}) }
 
-func (longest) Check(value []byte) error {
+func (longestWinsMode) Check(value []byte) error {
 	if len(value) == 0 {
-		return fmt.Errorf("%w: the value must not be empty", datatype.ErrUnfit)
+		return fmt.Errorf("%w: the value must not be empty", datatype.ErrModeMismatch)
 	}
 	return nil
 }
 
-func (t longest) Read(o object.Object, nowMS int64) datatype.View {
+func (t longestWinsMode) Read(o object.Object, nowMS int64) datatype.View {
 	view := t.Base.Read(o, nowMS)
 	if len(view.Live) > 1 {
 		byLength := func(a, b object.Sibling) int { return cmp.Compare(len(a.Value), len(b.Value)) }
@@ -38,8 +39,8 @@ func TestANewModeIsWrittenReadRepairedAndRestored(t *testing.T) {
 	// Only anti-entropy can repair a replica.
 	settings := backupSettings(dir, "STARLING_HINTS_ENABLED=false", "STARLING_READ_REPAIR_ENABLED=false")
 	simulate(t, 3, settings, func(t *testing.T, c *cluster) {
-		ctx, o := t.Context(), operate(t, c.sim.Cluster, 2, dir)
-		o.ok(o.CreateBucket(ctx, "b", client.BucketProperties{Conflicts: "longest"}))
+		ctx, o := t.Context(), newOperator(t, c.sim.Cluster, 2, dir)
+		o.mustSucceed(o.CreateBucket(ctx, "b", client.BucketProperties{Conflicts: "longest"}))
 		c.do(422, "PUT", 1, keys+"k", "")
 
 		c.run("kill", "3")
@@ -53,7 +54,7 @@ func TestANewModeIsWrittenReadRepairedAndRestored(t *testing.T) {
 		c.wantAtOwners("k", "starling", 3)
 
 		backup := o.job(client.JobCreate, client.BackupRequest{})
-		o.ok(o.DropBucket(ctx, "b"))
+		o.mustSucceed(o.DropBucket(ctx, "b"))
 		o.job(client.JobRestore, client.BackupRequest{Backup: backup.Backup, Buckets: []string{"b"}})
 		o.put("b", "k", "owl", "")
 		o.wantContents("b", "k:starling")

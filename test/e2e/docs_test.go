@@ -12,18 +12,16 @@ import (
 	"starling/internal/skiptest"
 )
 
-// shellBlock is a fenced block of commands that a page says can be run as
-// they are; what is only shown is fenced otherwise.
+// shellBlock matches a fenced "sh" block, whose commands must run as they are against any cluster.
 var shellBlock = regexp.MustCompile("(?s)```sh\n(.*?)```")
 
-// The commands in the pages run against a cluster, and none is answered with
-// an error.
+// The "sh" blocks in the documentation run against a cluster without errors.
 func TestDocumentedCommandsRun(t *testing.T) {
 	t.Parallel()
 	if out, err := exec.Command("curl", "--version").Output(); err != nil || !hasHeaderVariable(string(out)) {
 		skiptest.Missing(t, "curl 7.84 or later (Debian: apt-get install curl)")
 	}
-	c := share(t)
+	c := sharedCluster(t)
 	pages := []string{filepath.Join(root, "README.md")}
 	for _, dir := range []string{".", "how-to", "reference", "design"} {
 		more, err := filepath.Glob(filepath.Join(root, "docs", dir, "*.md"))
@@ -49,11 +47,11 @@ func TestDocumentedCommandsRun(t *testing.T) {
 		}
 	}
 	if blocks < 5 {
-		t.Fatalf("%d blocks of commands: the pages have lost their examples, or this test its pattern", blocks)
+		t.Fatalf("found only %d blocks of commands: check that shellBlock still matches the pages", blocks)
 	}
 }
 
-// hasHeaderVariable says whether this curl knows %header{name}.
+// hasHeaderVariable reports whether this version of curl supports %header{name}.
 func hasHeaderVariable(version string) bool {
 	var major, minor int
 	if _, err := fmt.Sscanf(version, "curl %d.%d", &major, &minor); err != nil {

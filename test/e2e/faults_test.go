@@ -52,8 +52,8 @@ func (c *cluster) others(nodes []int) []int {
 	return rest
 }
 
-// ownedAlike finds n keys of bucket b that the same nodes own, and these.
-func (c *cluster) ownedAlike(n int) (keys []string, owners []int) {
+// keysWithSameOwners returns n keys of bucket b that have the same owners, and those owners.
+func (c *cluster) keysWithSameOwners(n int) (keys []string, owners []int) {
 	c.t.Helper()
 	for k := 0; len(keys) < n; k++ {
 		key := fmt.Sprint("alike-", k)
@@ -132,7 +132,7 @@ func (c *cluster) wantAtOwners(key, value string, owners ...int) {
 }
 
 // text is the answer for a message.
-func (a answer) text() string {
+func (a response) text() string {
 	if a.Response == nil {
 		return "no answer"
 	}
@@ -160,8 +160,9 @@ func (c *cluster) explain(bucket, key string) string {
 	return "no node explains " + key + ": " + errors.Join(errs...).Error()
 }
 
-// doAbout is do for a key of bucket b: where it fails the key is explained.
-func (c *cluster) doAbout(want int, method string, i int, key, query, body string, header ...string) answer {
+// doKey is like do for a key of bucket b. On a failure, it also logs the state of the key's
+// replicas.
+func (c *cluster) doKey(want int, method string, i int, key, query, body string, header ...string) response {
 	c.t.Helper()
 	a, err := c.try(method, i, keys+key+query, body, header...)
 	if err != nil || a.StatusCode != want {
@@ -178,9 +179,9 @@ type receipt struct {
 	Replicas                []struct{ Node, Outcome, Holder string }
 }
 
-func (c *cluster) put(i int, key, query, value string, header ...string) (receipt, answer) {
+func (c *cluster) put(i int, key, query, value string, header ...string) (receipt, response) {
 	c.t.Helper()
-	a := c.doAbout(200, "PUT", i, key, query, value, append(header, "Prefer", "return=representation")...)
+	a := c.doKey(200, "PUT", i, key, query, value, append(header, "Prefer", "return=representation")...)
 	var r receipt
 	if err := json.Unmarshal(a.body, &r); err != nil {
 		c.t.Fatalf("receipt %s: %v", a.body, err)
@@ -188,9 +189,9 @@ func (c *cluster) put(i int, key, query, value string, header ...string) (receip
 	return r, a
 }
 
-// wantRefused checks a refusal: its kind, and that it says when to try again
-// and whether the write may have been applied.
-func (c *cluster) wantRefused(a answer, kinds ...string) {
+// wantRejected checks the type of an error response, and that it says when to retry and whether the
+// write may have been applied.
+func (c *cluster) wantRejected(a response, kinds ...string) {
 	c.t.Helper()
 	p := a.problem(c.t)
 	if a.StatusCode != 503 || a.Header.Get("Retry-After") == "" || p.MaybeApplied == nil || !slices.Contains(kinds, p.Type) {
@@ -218,8 +219,8 @@ func (c *cluster) clients(o load.ClientOptions) *load.Clients {
 	return clients
 }
 
-// drive runs clients until stop is called, at the latest by the test's end.
-func drive(t *testing.T, clients *load.Clients) (stop func()) {
+// startClients runs clients until stop is called, at the latest by the test's end.
+func startClients(t *testing.T, clients *load.Clients) (stop func()) {
 	ctx, cancel := context.WithCancel(context.Background())
 	ended := make(chan struct{})
 	go func() {
@@ -252,7 +253,7 @@ func (c *cluster) wantAllAcknowledged(clients *load.Clients) {
 		return err == nil && len(check.Findings) == 0
 	}, waittest.Reason(func() string {
 		var b strings.Builder
-		fmt.Fprintf(&b, "%d findings in %d copies of %d keys, %v\n", len(check.Findings), check.Copies, check.Keys, err)
+		fmt.Fprintf(&b, "%d findings in %d copies of %d keys, %v\n", len(check.Findings), check.Replicas, check.Keys, err)
 		for _, f := range check.Findings[:min(len(check.Findings), 3)] {
 			fmt.Fprintf(&b, "%s\n%s\n", f, c.explain("faults", f.Key))
 		}
@@ -261,7 +262,7 @@ func (c *cluster) wantAllAcknowledged(clients *load.Clients) {
 	if check.Keys == 0 {
 		c.t.Error("no write was acknowledged")
 	}
-	c.t.Logf("%d keys, %d copies, %d of them with siblings", check.Keys, check.Copies, check.Siblings)
+	c.t.Logf("%d keys, %d copies, %d of them with siblings", check.Keys, check.Replicas, check.Siblings)
 }
 
 // logOf is the log of a node.

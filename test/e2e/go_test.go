@@ -34,11 +34,16 @@ func TestClientExampleAsSeparateModule(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	c := up(t, 1)
+	c := startCluster(t, 1)
 	run := exec.Command("go", "run", ".", c.url(1, ""))
-	run.Dir, run.Env = dir, append(os.Environ(), "GOPROXY=off", "GOWORK=off", "GOFLAGS=")
+	run.Dir, run.Env = dir, append(os.Environ(), "GOPROXY=off", "GOWORK=off", "GOFLAGS=-trimpath")
 	out, err := run.CombinedOutput()
 	if err != nil || string(out) != blocks[2][1] {
 		t.Errorf("error %v; it prints\n%s\nwant\n%s", err, out, blocks[2][1])
+	}
+	doc := exec.Command("go", "doc", "./client")
+	doc.Dir, doc.Env = here, run.Env
+	if out, err := doc.CombinedOutput(); err != nil || !strings.Contains(string(out), "type Client") {
+		t.Errorf("go doc ./client: %v\n%s", err, out)
 	}
 }

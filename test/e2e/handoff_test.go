@@ -15,7 +15,7 @@ import (
 // everything when they are back.
 func TestTwoOwnersDown(t *testing.T) {
 	simulate(t, 5, handoffOnly, func(t *testing.T, c *cluster) {
-		some, owners := c.ownedAlike(6)
+		some, owners := c.keysWithSameOwners(6)
 		live := c.others(owners[:2])
 		c.onEach("kill", owners[:2]...)
 		values := make(map[string]string)
@@ -31,15 +31,15 @@ func TestTwoOwnersDown(t *testing.T) {
 		strict := some[3]
 		for _, i := range live {
 			for _, query := range []string{"?pw=2", "?sloppy=false", "?sloppy=false&consistency=two"} {
-				a := c.doAbout(503, "PUT", i, strict, query, "for owners alone")
-				c.wantRefused(a, "/problems/quorum-not-reached", "/problems/unreachable")
+				a := c.doKey(503, "PUT", i, strict, query, "for owners alone")
+				c.wantRejected(a, "/problems/quorum-not-reached", "/problems/unreachable")
 			}
 			for key, value := range values {
-				if a := c.doAbout(200, "GET", i, key, "?consistency=quorum", ""); string(a.body) != value {
+				if a := c.doKey(200, "GET", i, key, "?consistency=quorum", ""); string(a.body) != value {
 					t.Errorf("%s at n%d: %q, want %q", key, i, a.body, value)
 				}
-				c.doAbout(503, "GET", i, key, "?pr=2", "")
-				c.doAbout(503, "GET", i, key, "?sloppy=false", "")
+				c.doKey(503, "GET", i, key, "?pr=2", "")
+				c.doKey(503, "GET", i, key, "?sloppy=false", "")
 			}
 		}
 		c.run("kill", fmt.Sprint(owners[2]))
@@ -95,16 +95,16 @@ func (c *cluster) wantFallbacks(r receipt, down, live []int) {
 // Hints outlive their holder's kill -9, and arrive once.
 func TestHintHolderKilled(t *testing.T) {
 	simulate(t, 5, handoffOnly, func(t *testing.T, c *cluster) {
-		some, owners := c.ownedAlike(40)
+		some, owners := c.keysWithSameOwners(40)
 		live := c.others(owners[:2])
 		before := make(map[string]string) // contexts of versions that the hints supersede
 		for n, key := range some[:20] {
-			before[key] = c.doAbout(204, "PUT", n%5+1, key, "?consistency=all", "before").context()
+			before[key] = c.doKey(204, "PUT", n%5+1, key, "?consistency=all", "before").context()
 		}
 		c.onEach("kill", owners[:2]...)
 		value := func(key string) string { return "hinted " + key }
 		for n, key := range some {
-			c.doAbout(204, "PUT", live[n%len(live)], key, "", value(key), "X-Starling-Context", before[key])
+			c.doKey(204, "PUT", live[n%len(live)], key, "", value(key), "X-Starling-Context", before[key])
 		}
 		var holder int
 		var held hints
@@ -127,7 +127,7 @@ func TestHintHolderKilled(t *testing.T) {
 		}
 		c.awaitNoHints()
 		for _, key := range some[:3] {
-			if a := c.doAbout(200, "GET", holder, key, "?consistency=all", ""); string(a.body) != value(key) {
+			if a := c.doKey(200, "GET", holder, key, "?consistency=all", ""); string(a.body) != value(key) {
 				t.Errorf("%s: %s", key, a.text())
 			}
 		}
@@ -137,17 +137,17 @@ func TestHintHolderKilled(t *testing.T) {
 // When no more hints fit, writes that need one for their quorum are refused and reads
 // continue. Every acknowledged write reaches all owners, by a hint or by anti-entropy.
 func TestHintSpaceLimit(t *testing.T) {
-	const bound, most = 256 << 10, 2000
+	const bound, limit = 256 << 10, 2000
 	simulate(t, 5, []string{"STARLING_READ_REPAIR_ENABLED=false", fmt.Sprintf("STARLING_HINTS_MAX_BYTES=%d", bound)}, func(t *testing.T, c *cluster) {
-		some, owners := c.ownedAlike(3)
+		some, owners := c.keysWithSameOwners(3)
 		live := c.others(owners[:2])
 		c.onEach("kill", owners[:2]...)
 		value := func(key string) string { return strings.Repeat(key+" ", 4096/(len(key)+1)) }
 		acked := make(map[string]bool)
-		refusing := make(map[int]answer)
-		for n := 0; len(refusing) < len(live); n++ {
-			if n == most {
-				t.Fatalf("%d puts, and only %d of the nodes %v refuse", n, len(refusing), live)
+		rejecting := make(map[int]response)
+		for n := 0; len(rejecting) < len(live); n++ {
+			if n == limit {
+				t.Fatalf("%d puts, and only %d of the nodes %v refuse", n, len(rejecting), live)
 			}
 			key, i := fmt.Sprint("bound-", n), live[n%len(live)]
 			if own := c.owners(i, "b", key); !slices.Contains(own, owners[0]) || !slices.Contains(own, owners[1]) {
@@ -160,8 +160,8 @@ func TestHintSpaceLimit(t *testing.T) {
 			case a.StatusCode == 204:
 				acked[key] = true
 			default:
-				c.wantRefused(a, "/problems/hints-full")
-				refusing[i] = a
+				c.wantRejected(a, "/problems/hints-full")
+				rejecting[i] = a
 			}
 			if t.Failed() {
 				t.Fatalf("%s at n%d: %s\n%s", key, i, a.text(), c.explain("b", key))
@@ -175,7 +175,7 @@ func TestHintSpaceLimit(t *testing.T) {
 				t.Errorf("n%d holds %d bytes of hints, more than its bound", i, h.Bytes)
 			}
 			for key := range acked {
-				if a := c.doAbout(200, "GET", i, key, "", ""); string(a.body) != value(key) {
+				if a := c.doKey(200, "GET", i, key, "", ""); string(a.body) != value(key) {
 					t.Errorf("%s at n%d: another value\n%s", key, i, c.explain("b", key))
 				}
 			}

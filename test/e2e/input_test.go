@@ -11,7 +11,7 @@ import (
 )
 
 // raw sends a request whose path arrives exactly as it is written here.
-func (c *cluster) raw(method, target string, body io.Reader, header ...string) answer {
+func (c *cluster) raw(method, target string, body io.Reader, header ...string) response {
 	c.t.Helper()
 	req, err := http.NewRequest(method, c.url(1, "/"), body)
 	if err != nil {
@@ -31,16 +31,16 @@ func (c *cluster) raw(method, target string, body io.Reader, header ...string) a
 	if err != nil {
 		c.t.Fatalf("%s %.80s: %v", method, target, err)
 	}
-	return answer{resp, b}
+	return response{resp, b}
 }
 
-// unsized hides a body's length, so that it is sent in chunks.
-type unsized struct{ io.Reader }
+// chunkedBody hides a body's length, so that it is sent in chunks.
+type chunkedBody struct{ io.Reader }
 
 // Each bad input has its documented answer, and stores nothing.
 func TestInvalidInputIsRejectedAndNotStored(t *testing.T) {
 	t.Parallel()
-	c := share(t)
+	c := sharedCluster(t)
 	foreign := c.raw("GET", keys+"another", nil).context()
 	mebibyte := strings.Repeat("v", 1<<20)
 	for _, tt := range []struct {
@@ -48,7 +48,7 @@ func TestInvalidInputIsRejectedAndNotStored(t *testing.T) {
 		body                 io.Reader
 		header               []string
 		want                 int
-		says                 string
+		wantText             string
 	}{
 		{"forged context", "PUT", keys + "bad", nil, []string{"X-Starling-Context", strings.Repeat("A", 60)}, 400, "context"},
 		{"truncated context", "PUT", keys + "bad", nil, []string{"X-Starling-Context", foreign[:len(foreign)-5]}, 400, "context"},
@@ -58,7 +58,7 @@ func TestInvalidInputIsRejectedAndNotStored(t *testing.T) {
 		{"no key", "PUT", keys, nil, nil, 400, "key"},
 		{"bad bucket", "PUT", "/v1/buckets/b%20b/keys/bad", nil, nil, 400, "bucket"},
 		{"one byte too many", "PUT", keys + "bad", strings.NewReader(mebibyte + "v"), nil, 413, ""},
-		{"one byte too many, chunked", "PUT", keys + "bad", unsized{strings.NewReader(mebibyte + "v")}, nil, 413, ""},
+		{"one byte too many, chunked", "PUT", keys + "bad", chunkedBody{strings.NewReader(mebibyte + "v")}, nil, 413, ""},
 		{"unknown parameter", "PUT", keys + "bad?colour=red", nil, nil, 400, "colour"},
 		{"repeated parameter", "PUT", keys + "bad?w=1&w=2", nil, nil, 400, "w"},
 		{"w=9", "PUT", keys + "bad?w=9", nil, nil, 400, "w"},
@@ -73,8 +73,8 @@ func TestInvalidInputIsRejectedAndNotStored(t *testing.T) {
 			t.Errorf("%s: status %d, want %d: %.300s", tt.name, a.StatusCode, tt.want, a.body)
 			continue
 		}
-		if p := a.problem(t); p.Status != tt.want || !strings.HasPrefix(p.Type, "/problems/") || !strings.Contains(p.Detail, tt.says) {
-			t.Errorf("%s: problem %+v, want the status and %q in the detail", tt.name, p, tt.says)
+		if p := a.problem(t); p.Status != tt.want || !strings.HasPrefix(p.Type, "/problems/") || !strings.Contains(p.Detail, tt.wantText) {
+			t.Errorf("%s: problem %+v, want the status and %q in the detail", tt.name, p, tt.wantText)
 		}
 	}
 	// What is no HTTP at all never reaches a handler: net/http answers itself.
@@ -91,7 +91,7 @@ func TestInvalidInputIsRejectedAndNotStored(t *testing.T) {
 // Unusual keys and values arrive and come back exactly.
 func TestUnusualKeysAndValues(t *testing.T) {
 	t.Parallel()
-	c := share(t)
+	c := sharedCluster(t)
 	for i, tt := range []struct{ write, read string }{
 		{"a/b", "a%2Fb"},
 		{"a%252Fb", "a%252%46b"},
@@ -109,7 +109,7 @@ func TestUnusualKeysAndValues(t *testing.T) {
 		}
 	}
 	for name, value := range map[string][]byte{"empty": {}, "full": bytes.Repeat([]byte{0xff}, 1<<20)} {
-		for form, body := range map[string]io.Reader{"sized": bytes.NewReader(value), "chunked": unsized{bytes.NewReader(value)}} {
+		for form, body := range map[string]io.Reader{"sized": bytes.NewReader(value), "chunked": chunkedBody{bytes.NewReader(value)}} {
 			key := keys + name + form
 			if a := c.raw("PUT", key, body, "Content-Type", "application/x-odd"); a.StatusCode != 204 {
 				t.Errorf("PUT %s %s: %d %s", name, form, a.StatusCode, a.body)
@@ -125,7 +125,7 @@ func TestUnusualKeysAndValues(t *testing.T) {
 // make siblings. A put without a context replaces them all.
 func TestOnlyContextsMakeSiblings(t *testing.T) {
 	t.Parallel()
-	c := share(t)
+	c := sharedCluster(t)
 	stale := c.raw("PUT", keys+"k", strings.NewReader("1")).context()
 	c.raw("PUT", keys+"k", strings.NewReader("2"), "X-Starling-Context", stale)
 	if a := c.raw("PUT", keys+"k", strings.NewReader("3"), "X-Starling-Context", stale); a.StatusCode != 204 {

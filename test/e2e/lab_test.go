@@ -68,9 +68,9 @@ func (b *browser) visitDemo(t *testing.T, d *demo.Demo) {
 	}
 	t.Cleanup(func() { _ = console.Close() })
 	console.Attach(d)
-	b.emulate(desk, "light")
+	b.emulate(desktop, "light")
 	b.visit(console.URL)
-	b.see("the panel", text(".lab-map", "n1"))
+	b.waitFor("the panel", text(".lab-map", "n1"))
 }
 
 func TestLabLeavesNothingBehind(t *testing.T) {
@@ -85,12 +85,12 @@ func TestLabLeavesNothingBehind(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		var said string
-		for lines := bufio.NewScanner(out); !strings.Contains(said, "> pause n2\n  ") && lines.Scan(); {
-			said += lines.Text() + "\n"
+		var output string
+		for lines := bufio.NewScanner(out); !strings.Contains(output, "> pause n2\n  ") && lines.Scan(); {
+			output += lines.Text() + "\n"
 		}
-		if !strings.Contains(said, "a counter") || !strings.Contains(said, "n2 is frozen") {
-			t.Fatalf("the demo says:\n%s", said)
+		if !strings.Contains(output, "a counter") || !strings.Contains(output, "n2 is frozen") {
+			t.Fatalf("the demo says:\n%s", output)
 		}
 		if err := cmd.Process.Signal(signal); err != nil {
 			t.Fatal(err)
@@ -99,7 +99,7 @@ func TestLabLeavesNothingBehind(t *testing.T) {
 			t.Error(err)
 		}
 		waittest.Eventually(t, fmt.Sprint("no file and no listener after ", signal), func() bool {
-			for _, addr := range regexp.MustCompile(`127\.0\.0\.1:\d+`).FindAllString(said, -1) {
+			for _, addr := range regexp.MustCompile(`127\.0\.0\.1:\d+`).FindAllString(output, -1) {
 				if conn, err := net.Dial("tcp", addr); err == nil {
 					_ = conn.Close()
 					return false
@@ -132,8 +132,8 @@ func TestLabChaos(t *testing.T) {
 	wantOutput(t, labCommand(t, dir, "", "lab", "check", "kept"), "\nCLEAN")
 }
 
-func TestLabCutsTheLocalCluster(t *testing.T) {
-	c := up(t, 3)
+func TestLabPartitionsLocalCluster(t *testing.T) {
+	c := startCluster(t, 3)
 	reads := func(i, status int) {
 		t.Helper()
 		waittest.Eventually(t, fmt.Sprintf("n%d answers a read of all replicas with %d", i, status), func() bool {
@@ -141,8 +141,8 @@ func TestLabCutsTheLocalCluster(t *testing.T) {
 			return err == nil && a.StatusCode == status
 		})
 	}
-	c.wantRefusedVerb("two nodes must be different", "cut", "1", "n1")
-	c.wantRefusedVerb("ends all cuts", "heal", "1", "2")
+	c.wantCommandRejected("two nodes must be different", "cut", "1", "n1")
+	c.wantCommandRejected("ends all cuts", "heal", "1", "2")
 	if out, err := c.script([]string{"STARLING_MAX_INFLIGHT=77"}, "cut", "1", "2"); err == nil || !strings.Contains(out, "other settings") {
 		t.Errorf("a cut that would change a node's settings: %v, %q", err, out)
 	}
@@ -162,12 +162,12 @@ func TestLabCutsTheLocalCluster(t *testing.T) {
 
 func TestLabButtons(t *testing.T) {
 	d := startDemo(t, lab.Options{Nodes: 5})
-	b := browse(t)
+	b := newBrowser(t)
 	b.visitDemo(t, d)
 	press := func(command, selector, shows string) {
 		t.Helper()
 		b.click(fmt.Sprintf("#lab button[title=%q]", command))
-		b.see("what comes of "+command, text(selector, shows))
+		b.waitFor("what comes of "+command, text(selector, shows))
 	}
 	press("kill n1", "#headline", "n1 is down") // by the word of another node
 	press("pause n4", ".lab-map", "paused")
@@ -179,5 +179,5 @@ func TestLabButtons(t *testing.T) {
 	press("start n1", "#lab pre", "n1 is running")
 	press("load 20", "#lab pre", "20 requests")
 	press("follow", ".lab-way", "a client's")
-	b.wantQuiet("502", "503")
+	b.wantNoConsoleErrors("502", "503")
 }

@@ -21,10 +21,10 @@ func (c *cluster) lock(via *client.Client, owner string, after uint64) *client.L
 	return l
 }
 
-func wantError(t *testing.T, what string, got, want error) {
+func wantError(t *testing.T, description string, got, want error) {
 	t.Helper()
 	if !errors.Is(got, want) {
-		t.Errorf("%s: got %v, want %v", what, got, want)
+		t.Errorf("%s: got %v, want %v", description, got, want)
 	}
 }
 

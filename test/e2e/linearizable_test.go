@@ -16,9 +16,9 @@ import (
 
 const linearizable = `{"conflicts":"linearizable"}`
 
-func (a answer) etag() string { return a.Header.Get("ETag") }
+func (a response) etag() string { return a.Header.Get("ETag") }
 
-func (a answer) fence() uint64 {
+func (a response) fence() uint64 {
 	n, _ := strconv.ParseUint(a.Header.Get("Starling-Fence"), 10, 64)
 	return n
 }
@@ -35,7 +35,7 @@ func (c *cluster) dial(nodes ...int) *client.Client {
 	return cl
 }
 
-func wantIn(t *testing.T, a answer, text string) {
+func wantIn(t *testing.T, a response, text string) {
 	t.Helper()
 	if !strings.Contains(string(a.body), text) {
 		t.Errorf("%s lacks %s", a.body, text)
@@ -45,17 +45,17 @@ func wantIn(t *testing.T, a answer, text string) {
 func TestLinearizableBuckets(t *testing.T) {
 	dir := t.TempDir()
 	simulate(t, 4, []string{"STARLING_PARTITIONS=8", "STARLING_REDIS_DATABASES=b", "STARLING_BACKUP_TARGETS=" + dir}, func(t *testing.T, c *cluster) {
-		onlyAnEmptyBucketBecomesLinearizable(t, c)
-		conditionsOverHTTP(t, c)
-		registersInBatchesAndListings(t, c)
-		updateIsACompareAndSwap(t, c)
+		testLinearizableRequiresEmptyBucket(t, c)
+		testConditionsOverHTTP(t, c)
+		testRegistersInBatchesAndListings(t, c)
+		testUpdateIsCompareAndSwap(t, c)
 		wantIn(t, c.do(200, "GET", 1, "/v1/explain/b/tally", ""), "is chosen")
-		registersOverRedis(t, c)
-		registersAreRestored(t, c, operate(t, c.sim.Cluster, c.n, dir))
+		testRegistersOverRedis(t, c)
+		testRegistersAreRestored(t, c, newOperator(t, c.sim.Cluster, c.n, dir))
 	})
 }
 
-func onlyAnEmptyBucketBecomesLinearizable(t *testing.T, c *cluster) {
+func testLinearizableRequiresEmptyBucket(t *testing.T, c *cluster) {
 	const key = "/v1/buckets/b/keys/early"
 	wantIn(t, c.do(400, "PUT", 1, key, "v", "If-None-Match", "*"), "conflicts=linearizable")
 	c.do(204, "PUT", 1, key, "v")
@@ -69,13 +69,13 @@ func onlyAnEmptyBucketBecomesLinearizable(t *testing.T, c *cluster) {
 	c.do(200, "GET", 4, key, "")
 }
 
-func conditionsOverHTTP(t *testing.T, c *cluster) {
+func testConditionsOverHTTP(t *testing.T, c *cluster) {
 	const key = "/v1/buckets/b/keys/name"
 	c.do(412, "PUT", 1, key, "ada", "If-Match", "*")
 	created := c.do(204, "PUT", 1, key, "ada", "If-None-Match", "*", "Idempotency-Key", "once")
 	tag := created.etag()
 	for i := 1; i <= c.n; i++ {
-		for _, a := range []answer{c.do(412, "PUT", i, key, "bob", "If-None-Match", "*"), c.do(200, "GET", i, key, "", "If-Match", tag)} {
+		for _, a := range []response{c.do(412, "PUT", i, key, "bob", "If-None-Match", "*"), c.do(200, "GET", i, key, "", "If-Match", tag)} {
 			if a.etag() != tag || a.fence() != created.fence() || a.fence() == 0 {
 				t.Errorf("n%d shows %v, want the tag and fence of %v", i, a.Header, created.Header)
 			}
@@ -100,7 +100,7 @@ func conditionsOverHTTP(t *testing.T, c *cluster) {
 	c.do(404, "GET", 1, key, "")
 }
 
-func registersInBatchesAndListings(t *testing.T, c *cluster) {
+func testRegistersInBatchesAndListings(t *testing.T, c *cluster) {
 	cl := c.dial(1)
 	results, err := cl.Batch(t.Context(), "b", []client.Op{
 		{Kind: client.OpPut, Key: "early", Data: []byte("w"), Context: client.NoContext},
@@ -122,7 +122,7 @@ func registersInBatchesAndListings(t *testing.T, c *cluster) {
 	}
 }
 
-func updateIsACompareAndSwap(t *testing.T, c *cluster) {
+func testUpdateIsCompareAndSwap(t *testing.T, c *cluster) {
 	const clients = 20
 	var all sync.WaitGroup
 	for i := range clients {
@@ -142,7 +142,7 @@ func updateIsACompareAndSwap(t *testing.T, c *cluster) {
 	}
 }
 
-func registersOverRedis(t *testing.T, c *cluster) {
+func testRegistersOverRedis(t *testing.T, c *cluster) {
 	for i, step := range [][2]string{
 		{"SET k a XX", "<nil>"}, {"SET k a NX EX 100", "OK"}, {"SET k b NX", "<nil>"}, {"SETNX k b", "0"}, {"SET k 1 XX GET KEEPTTL", "a"},
 		{"INCR k", "2"}, {"TTL k", "100"}, {"PERSIST k", "1"}, {"GET k", "2"}, {"EXPIRE k -1", "1"}, {"SETNX k c", "1"}, {"SET k d", "OK"},
@@ -155,7 +155,7 @@ func registersOverRedis(t *testing.T, c *cluster) {
 	}
 }
 
-func registersAreRestored(t *testing.T, c *cluster, o *operator) {
+func testRegistersAreRestored(t *testing.T, c *cluster, o *operator) {
 	o.put("b", "changed", "old", "")
 	o.put("b", "deleted", "old", "")
 	o.job(client.JobCreate, client.BackupRequest{})
@@ -170,7 +170,7 @@ func registersAreRestored(t *testing.T, c *cluster, o *operator) {
 		t.Errorf("the fencing number went from %d to %d", later.fence(), restored.fence())
 	}
 	o.put("used", "k", "v", "")
-	o.fails(client.JobRestore, client.BackupRequest{Buckets: []string{"b=used"}}, "conflicts=siblings")
+	o.wantFailure(client.JobRestore, client.BackupRequest{Buckets: []string{"b=used"}}, "conflicts=siblings")
 	for _, dry := range []bool{true, false} {
 		if job := o.job(client.JobRestore, client.BackupRequest{Buckets: []string{"b=copy"}, DryRun: dry}); job.Keys != 2 {
 			t.Errorf("%+v", job)
@@ -183,7 +183,7 @@ func registersAreRestored(t *testing.T, c *cluster, o *operator) {
 func TestVersionsGrowAcrossARestoreIntoAnotherCluster(t *testing.T) {
 	dir := t.TempDir()
 	simulate(t, 1, backupSettings(dir), func(t *testing.T, c *cluster) {
-		ctx, old := t.Context(), operate(t, c.sim.Cluster, 1, dir)
+		ctx, old := t.Context(), newOperator(t, c.sim.Cluster, 1, dir)
 		c.do(200, "PUT", 1, "/v1/buckets/b", linearizable)
 		stale := c.do(204, "PUT", 1, keys+"k", "first").etag()
 		c.do(204, "PUT", 1, keys+"k", "second")
@@ -193,9 +193,9 @@ func TestVersionsGrowAcrossARestoreIntoAnotherCluster(t *testing.T) {
 
 		for range 2 { // the second restores a backup of the first
 			other := sim.New(t, sim.Options{Nodes: 2, Settings: backupSettings(dir, "STARLING_REPLICAS=2")})
-			defer other.End()
-			fresh := operate(t, other, 2, dir)
-			backups := fresh.complete()
+			defer other.StopAll()
+			fresh := newOperator(t, other, 2, dir)
+			backups := fresh.completeBackups()
 			fresh.job(client.JobRestore, client.BackupRequest{Backup: backups[len(backups)-1].ID})
 			if _, err := fresh.Put(ctx, "b", "k", []byte("third"), &client.PutOptions{IfMatch: stale}); err == nil {
 				t.Errorf("%s, the ETag of a value that was replaced, matches the restored one", stale)
@@ -231,7 +231,7 @@ func TestRegistersAreUnavailableAfterALoss(t *testing.T) {
 		wantIn(t, c.do(503, "PUT", 2, key, "v"), "in-doubt")
 		wantIn(t, c.do(503, "GET", 2, "/v1/buckets/b/keys", ""), "in-doubt")
 		c.do(204, "PUT", 2, "/v1/buckets/other/keys/k", "v")
-		o := operate(t, c.sim.Cluster, 2, dir)
+		o := newOperator(t, c.sim.Cluster, 2, dir)
 		inDoubt := o.job(client.JobCreate, client.BackupRequest{}).Backup
 
 		if accepted, err := c.dial(1).AcceptLoss(t.Context()); err != nil || accepted.Partitions != 4 {
@@ -243,7 +243,7 @@ func TestRegistersAreUnavailableAfterALoss(t *testing.T) {
 		}
 
 		o.job(client.JobCreate, client.BackupRequest{})
-		if all := o.complete(); all[0].PartitionsInDoubt != 4 || all[1].PartitionsInDoubt != 0 {
+		if all := o.completeBackups(); all[0].PartitionsInDoubt != 4 || all[1].PartitionsInDoubt != 0 {
 			t.Errorf("want only the first backup marked: %+v", all)
 		}
 		job := o.job(client.JobRestore, client.BackupRequest{Backup: inDoubt, Buckets: []string{"b=b2", "other=other2"}})

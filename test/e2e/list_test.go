@@ -1,12 +1,16 @@
 package e2e
 
 import (
+	"cmp"
 	"encoding/json"
 	"fmt"
 	"net/url"
 	"slices"
 	"strings"
 	"testing"
+
+	"starling/client"
+	"starling/store/datatype"
 )
 
 // listAll pages through the keys of bucket b at node i.
@@ -58,7 +62,7 @@ func lines(t *testing.T, body []byte) (keys []string, failed string) {
 // with one node dead.
 func TestListingWithANodeDown(t *testing.T) {
 	t.Parallel()
-	c := up(t, 5)
+	c := startCluster(t, 5)
 	const n = 2000
 	name := func(k int) string { return fmt.Sprintf("user/%04d", k) }
 	var all []string
@@ -71,7 +75,7 @@ func TestListingWithANodeDown(t *testing.T) {
 	}
 	c.fill(c.others(nil), all, func(key string) string { return key })
 	for i, ops := range deletes {
-		c.each(204, (i+1)%c.n+1, "", ops)
+		c.mustBatch(204, (i+1)%c.n+1, "", ops)
 	}
 	c.do(204, "PUT", 1, "/v1/buckets/other/keys/user", "of another bucket")
 	var want []string
@@ -99,7 +103,7 @@ func TestListingWithANodeDown(t *testing.T) {
 	if got, _ := c.listAll(1, "&prefix=user/19&consistency=one"); !slices.Equal(got, want[len(want)-75:]) {
 		t.Errorf("with a prefix: %d keys", len(got))
 	}
-	c.wantRefused(c.do(503, "GET", 1, "/v1/buckets/b/keys?consistency=all", ""), "/problems/quorum-not-reached")
+	c.wantRejected(c.do(503, "GET", 1, "/v1/buckets/b/keys?consistency=all", ""), "/problems/quorum-not-reached")
 	a := c.do(200, "GET", 2, "/v1/buckets/b/keys?values=true&after=user/1997&limit=5", "")
 	if text := string(a.body); !strings.Contains(text, `"value":"user/1998"`) || !strings.Contains(text, `"complete":true`) || strings.Contains(text, "1997") {
 		t.Errorf("with values: %s", a.body)
@@ -113,4 +117,41 @@ func TestListingWithANodeDown(t *testing.T) {
 	if err := json.Unmarshal([]byte(out), &doc); err != nil || len(doc.Keys) != len(want) {
 		t.Errorf("starling ls -o json: %d keys, %v", len(doc.Keys), err)
 	}
+}
+
+// One owner is down during the deletes. No key returns when that owner does.
+func TestDeleteByPrefixInEveryMode(t *testing.T) {
+	simulate(t, 3, nil, func(t *testing.T, c *cluster) {
+		ctx, o := t.Context(), newOperator(t, c.sim.Cluster, 2, "")
+		for _, mode := range datatype.ModeNames() {
+			o.mustSucceed(o.CreateBucket(ctx, mode, client.BucketProperties{Conflicts: mode}))
+			for _, key := range []string{"user/42/a", "user/42/\xff", "user/420/a"} {
+				if mode == "counter" {
+					o.mustSucceed(o.Add(ctx, mode, key, 1, nil))
+				} else {
+					o.put(mode, key, cmp.Or(map[string]string{"map": `{"a":1}`}[mode], "1"), "")
+				}
+			}
+		}
+		c.run("kill", "3")
+		for _, mode := range datatype.ModeNames() {
+			done, err := o.DeletePrefix(ctx, mode, "user/42/", &client.DeletePrefixOptions{DryRun: true})
+			if want := []string{"user/42/a", "user/42/\xff"}; err != nil || !slices.Equal(done.First, want) {
+				t.Errorf("%s: the dry run found %q, %v; want %q", mode, done.First, err, want)
+			}
+			if done, err = o.DeletePrefix(ctx, mode, "user/42/", nil); err != nil || done.Count != 2 {
+				t.Errorf("%s: deleted %d keys, %v; want 2", mode, done.Count, err)
+			}
+		}
+		if _, err := o.DeletePrefix(ctx, "lww", "user/", &client.DeletePrefixOptions{Consistency: client.Consistency{Level: client.All}}); err == nil {
+			t.Error("a delete at the level all succeeded while an owner was down")
+		}
+		c.run("start", "3")
+		c.awaitConvergence(1, nil)
+		for _, mode := range datatype.ModeNames() {
+			if left := o.contents(mode, dataOf); len(left) != 1 || left["user/420/a"] == "" {
+				t.Errorf("%s: the remaining keys are %q, want only user/420/a", mode, left)
+			}
+		}
+	})
 }

@@ -52,9 +52,9 @@ func names(prefix string, n int) (list []string) {
 	return list
 }
 
-// lostWith are the partitions that cannot be had any more without a member, for
-// which its removal is refused.
-func (c *cluster) lostWith(i int, node string) []int {
+// partitionsLostWith returns the partitions that would be lost with a member, as listed by the
+// rejection of its removal.
+func (c *cluster) partitionsLostWith(i int, node string) []int {
 	c.t.Helper()
 	waittest.Eventually(c.t, node+" is seen down", func() bool { return !c.membersAt(i)[node].Alive })
 	var doc struct {
@@ -71,29 +71,29 @@ func (c *cluster) lostWith(i int, node string) []int {
 // after it was removed by force, and take requests again.
 func TestPartitionsServeRequestsAfterForcedRemoval(t *testing.T) {
 	t.Parallel()
-	c := up(t, 3, "STARLING_REPLICAS=1", "STARLING_PARTITIONS=64")
-	c.settled(1)
+	c := startCluster(t, 3, "STARLING_REPLICAS=1", "STARLING_PARTITIONS=64")
+	c.awaitInSync(1)
 	all := names("key", 60)
 	c.putAll(1, all, "before ")
 	c.run("kill", "2")
-	lost := c.lostWith(1, "n2")
-	gone, kept := all[:0:0], all[:0:0]
+	lost := c.partitionsLostWith(1, "n2")
+	lostKeys, kept := all[:0:0], all[:0:0]
 	for _, key := range all {
 		if slices.Contains(lost, c.partitionOf(1, key)) {
-			gone = append(gone, key)
+			lostKeys = append(lostKeys, key)
 		} else {
 			kept = append(kept, key)
 		}
 	}
-	if len(gone) == 0 || len(kept) == 0 {
-		t.Fatalf("%d keys are lost, %d are kept: the test is empty", len(gone), len(kept))
+	if len(lostKeys) == 0 || len(kept) == 0 {
+		t.Fatalf("%d keys are lost, %d are kept: the test is empty", len(lostKeys), len(kept))
 	}
-	c.do(503, "PUT", 1, keys+gone[0]+"?sloppy=false", "refused")
+	c.do(503, "PUT", 1, keys+lostKeys[0]+"?sloppy=false", "refused")
 	c.starling(5, 1, "cluster", "remove", "n2", "--yes")
 	c.starling(0, 1, "cluster", "remove", "n2", "--force", "--yes")
 	for _, i := range []int{1, 3} {
-		c.settled(i)
-		for _, key := range gone {
+		c.awaitInSync(i)
+		for _, key := range lostKeys {
 			c.do(404, "GET", i, keys+key, "")
 		}
 	}
@@ -123,7 +123,7 @@ func TestWritesOnPendingNodesSurviveLossOfOnlyOwner(t *testing.T) {
 		c.putAll(1, small, "meanwhile ")
 		c.run("kill", "1")
 		c.run("kill", "3")
-		lost := c.lostWith(2, "n1")
+		lost := c.partitionsLostWith(2, "n1")
 		i := slices.IndexFunc(small, func(key string) bool { return slices.Contains(lost, c.partitionOf(2, key)) })
 		if i < 0 {
 			t.Fatalf("no key is in the partitions %v: the test is empty", lost)
@@ -134,8 +134,8 @@ func TestWritesOnPendingNodesSurviveLossOfOnlyOwner(t *testing.T) {
 			t.Errorf("n2 has settled partitions without n3: %d are pending, %d were lost", n, len(lost))
 		}
 		c.runWith([]string{"STARLING_TRANSFER_BYTES_PER_SECOND=64MiB"}, "start", "3")
-		c.settled(2)
-		c.settled(3)
+		c.awaitInSync(2)
+		c.awaitInSync(3)
 		c.wantAll(small, "meanwhile ", 2, 3)
 		all := append(small, big...)
 		c.putAll(3, all, "after ")

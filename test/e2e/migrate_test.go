@@ -55,7 +55,7 @@ func wantCopy(t *testing.T, from source.Source, o importer.Options, want string)
 	}
 }
 
-func wantHeld(t *testing.T, cl *client.Client, bucket, key string, want ...string) {
+func wantStored(t *testing.T, cl *client.Client, bucket, key string, want ...string) {
 	t.Helper()
 	v, err := cl.Get(t.Context(), bucket, key, &client.GetOptions{Resolve: client.LatestModified})
 	noError(t, err)
@@ -71,21 +71,36 @@ func wantHeld(t *testing.T, cl *client.Client, bucket, key string, want ...strin
 	}
 }
 
+// typedMap returns the record of a map in its typed form.
+func typedMap(key, typedForm string) source.Record {
+	r := record("map", key, typedForm)
+	r.Values[0].ContentType = client.TypedMapContentType
+	return r
+}
+
+func wantTyped(t *testing.T, cl *client.Client, bucket, key, want string) {
+	t.Helper()
+	v, err := cl.Get(t.Context(), bucket, key, &client.GetOptions{Typed: true})
+	if noError(t, err); string(v.Data) != want {
+		t.Errorf("%s/%s holds %s, want %s", bucket, key, v.Data, want)
+	}
+}
+
 func TestImportFromOtherStores(t *testing.T) {
 	simulate(t, 3, []string{"STARLING_MAX_VALUE_BYTES=20000"}, func(t *testing.T, c *cluster) {
 		o := importer.Options{Client: c.goClient(), Concurrency: 2, MaxValueBytes: 20000, MaxObjectBytes: 4 << 20}
 		defer o.Client.Close()
-		importsDoubleNothing(t, c, o)
-		importsRespectBuckets(t, c, o)
-		redisClientsFindTheirKeys(t, c, o)
-		importsAreRunAgain(t, c, o)
+		testImportIsIdempotent(t, c, o)
+		testImportRespectsBuckets(t, c, o)
+		testImportedKeysOverRedis(t, c, o)
+		testImportCanBeRerun(t, c, o)
 	})
 }
 
-func importsDoubleNothing(t *testing.T, c *cluster, o importer.Options) {
+func testImportIsIdempotent(t *testing.T, c *cluster, o importer.Options) {
 	from := records{
 		record("lww", "ends", "1"), record("lww", "ended", "1"), record("lww", "leased", "1"), record("lww", "meta", "1"),
-		record("siblings", "k", "1", "2", "3"), record("counter", "k", "-7"), record("counter", "zero", "0"), record("union", "k", `["b","a"]`),
+		record("siblings", "k", "1", "2", "3"), record("counter", "k", "-7"), record("counter", "zero", "0"), typedMap("k", `{"value":{"members":["b","a"]},"sets":["/members"],"counters":[]}`),
 		record("lww", "large", strings.Repeat("1", 20001)), record("lww", "huge", strings.Repeat("1", 8<<20)), record("lww", "", "1"), record("no name", "k", "1"),
 	}
 	from[0].Expires, from[1].Expires, from[2].TTL = time.Now().Add(time.Hour), time.Now(), time.Minute
@@ -99,32 +114,34 @@ func importsDoubleNothing(t *testing.T, c *cluster, o importer.Options) {
 	wantCopy(t, from, o, "equal:0 left out:4 skipped:1 written:7")
 	from = from[:8]
 	wantCopy(t, from, o, "equal:7 skipped:1 written:0")
-	wantHeld(t, o.Client, "siblings", "k", "1", "2", "3")
-	wantHeld(t, o.Client, "counter", "k", "-7")
+	wantStored(t, o.Client, "siblings", "k", "1", "2", "3")
+	wantStored(t, o.Client, "counter", "k", "-7")
 
 	from[0].Expires, from[2].TTL, from[3].Values[0].Meta = time.Now().Add(time.Minute), 0, nil
-	from[4], from[5], from[7] = record("siblings", "k", "2", "3"), record("counter", "k", "5"), record("union", "k", `["b"]`)
+	from[4], from[5], from[7] = record("siblings", "k", "2", "3"), record("counter", "k", "5"), typedMap("k", `{"value":{"members":["b"]},"sets":["/members"],"counters":[]}`)
 	c.do(204, "DELETE", 1, "/v1/buckets/counter/keys/zero", "")
 	wantCopy(t, from, o, "equal:0 replaced:6 skipped:1 written:7")
 	wantCopy(t, from, dry, "equal:7 skipped:1 written:0")
-	wantHeld(t, o.Client, "siblings", "k", "2", "3")
-	wantHeld(t, o.Client, "counter", "k", "5")
-	wantHeld(t, o.Client, "union", "k", `["b"]`)
+	wantStored(t, o.Client, "siblings", "k", "2", "3")
+	wantStored(t, o.Client, "counter", "k", "5")
+	wantTyped(t, o.Client, "map", "k", `{"value":{"members":["b"]},"sets":["/members"],"counters":[]}`)
 }
 
-func importsRespectBuckets(t *testing.T, c *cluster, o importer.Options) {
+func testImportRespectsBuckets(t *testing.T, c *cluster, o importer.Options) {
 	c.do(200, "PUT", 1, "/v1/buckets/brief", `{"conflicts":"lww","ttl":"1h"}`)
 	o.Rename = map[string]string{"counter": "siblings", "siblings": "brief", "lww": "brief"}
 	wantCopy(t, records{record("counter", "k", "1")}, o, "siblings is in use")
 	wantCopy(t, records{record("siblings", "a", "1"), record("lww", "b", "1")}, o, "both siblings and lww")
 	o.Rename = map[string]string{"siblings": "brief"}
 	wantCopy(t, records{record("siblings", "k", "old", "new")}, o, "changed:1 equal:0 left out:1 written:1")
-	wantHeld(t, o.Client, "brief", "k", "new")
+	wantStored(t, o.Client, "brief", "k", "new")
 	o.Rename = nil
-	wantCopy(t, records{record("union", "unfit", "{}")}, o, "equal:0 left out:1 written:0")
+	for _, o.DryRun = range []bool{true, false} {
+		wantCopy(t, records{record("map", "unfit", "[]")}, o, "equal:0 left out:1 written:0")
+	}
 }
 
-func redisClientsFindTheirKeys(t *testing.T, c *cluster, o importer.Options) {
+func testImportedKeysOverRedis(t *testing.T, c *cluster, o importer.Options) {
 	// It is the year 2000 here: five keys expire in more than ten years, and none has yet.
 	dump := source.Redis{Bucket: "redis", Path: filepath.Join(root, "tools/importer/source/testdata/redis/mixed.rdb")}
 	wantCopy(t, dump, o, "changed:13 equal:0 left out:4 written:35")
@@ -135,10 +152,10 @@ func redisClientsFindTheirKeys(t *testing.T, c *cluster, o importer.Options) {
 		}
 	}
 	wantCopy(t, dump, o, "changed:13 equal:32 left out:4 replaced:3 written:3")
-	wantHeld(t, o.Client, "redis", "number:8", "12")
+	wantStored(t, o.Client, "redis", "number:8", "12")
 }
 
-func importsAreRunAgain(t *testing.T, c *cluster, o importer.Options) {
+func testImportCanBeRerun(t *testing.T, c *cluster, o importer.Options) {
 	var from records
 	for i := range 600 {
 		from = append(from, record("counter", fmt.Sprint(i), "3"))
@@ -166,7 +183,7 @@ func TestDocumentedRedisDump(t *testing.T) {
 	commands := blocks[slices.IndexFunc(blocks, func(m []string) bool { return strings.Contains(m[3], "BGSAVE") })][3]
 	bin, err := filepath.Abs(filepath.Join(root, "bin"))
 	noError(t, err)
-	c, dir := share(t), t.TempDir()
+	c, dir := sharedCluster(t), t.TempDir()
 	server := exec.CommandContext(t.Context(), "redis-server", "--port", "0", "--unixsocket", "socket", "--save", "")
 	server.Dir = dir
 	noError(t, server.Start())

@@ -19,7 +19,7 @@ func (c *cluster) declare(bucket, properties string) {
 	c.t.Helper()
 	c.do(200, "PUT", 1, "/v1/buckets/"+bucket, properties, "Content-Type", "application/json")
 	for i := 1; i <= c.n; i++ {
-		var last answer
+		var last response
 		waittest.Eventually(c.t, fmt.Sprintf("n%d to know of %s", i, bucket), func() bool {
 			var doc struct{ Declared bool }
 			var err error
@@ -29,9 +29,9 @@ func (c *cluster) declare(bucket, properties string) {
 	}
 }
 
-// persist sends a request to nodes in turn until one of them carries it out,
-// always the same request for whoever knows its idempotency key.
-func (c *cluster) persist(rng *rand.Rand, nodes []int, method, path, body, once string) error {
+// doUntilApplied sends the same request, with the same idempotency key, to one node after another
+// until it succeeds.
+func (c *cluster) doUntilApplied(rng *rand.Rand, nodes []int, method, path, body, once string) error {
 	deadline := time.Now().Add(time.Minute)
 	for {
 		at := nodes[rng.IntN(len(nodes))]
@@ -52,7 +52,7 @@ func (c *cluster) persist(rng *rand.Rand, nodes []int, method, path, body, once 
 func (c *cluster) counts(nodes []int, query string) (counts []string) {
 	c.t.Helper()
 	for _, i := range nodes {
-		a := c.patiently(200, "GET", i, "counter", query, "")
+		a := c.doWithRetries(200, "GET", i, "counter", query, "")
 		counts = append(counts, string(a.body))
 	}
 	return counts
@@ -76,7 +76,7 @@ func (c *cluster) wantCount(nodes []int, query string, want int64) {
 func TestACounterIsExact(t *testing.T) {
 	t.Parallel()
 	const clients, adds, whileDown = 100, 100, 20
-	c := up(t, 5)
+	c := startCluster(t, 5)
 	c.declare("b", `{"conflicts":"counter"}`)
 	owners := c.owners(1, "b", "counter")
 	down := owners[0]
@@ -91,7 +91,7 @@ func TestACounterIsExact(t *testing.T) {
 				for n := from; n < to; n++ {
 					once := fmt.Sprint("client ", w, " add ", n)
 					for range 1 + rng.IntN(10)/9 {
-						if err := c.persist(rng, nodes, "POST", path, `{"delta":1}`, once); err != nil {
+						if err := c.doUntilApplied(rng, nodes, "POST", path, `{"delta":1}`, once); err != nil {
 							t.Error(err)
 							return
 						}
@@ -123,16 +123,16 @@ func TestACounterIsExact(t *testing.T) {
 		c.wantAtOwners("counter", fmt.Sprint(clients*adds), i)
 	}
 	// What is remembered to tell retries is bounded.
-	for _, h := range c.heldOf(1, "counter") {
-		if most := int64(8192 * 20); h.Role == "owner" && h.bytes() > most {
-			t.Errorf("%s holds %d bytes of a counter, at most %d", h.Node, h.bytes(), most)
+	for _, h := range c.replicaStates(1, "counter") {
+		if limit := int64(8192 * 20); h.Role == "owner" && h.bytes() > limit {
+			t.Errorf("%s holds %d bytes of a counter, at most %d", h.Node, h.bytes(), limit)
 		}
 	}
 	c.do(200, "POST", down, keys+"counter/add", `{"delta":-9999}`)
 	c.wantCount(all, "?consistency=quorum", 1)
 }
 
-func (h held) bytes() (n int64) {
+func (h replicaState) bytes() (n int64) {
 	for _, s := range h.Siblings {
 		n += s.Bytes
 	}
@@ -144,7 +144,7 @@ func (h held) bytes() (n int64) {
 // has read goes by the stamps, and what lost is found.
 func TestLastWriteWinsWithAClockBehind(t *testing.T) {
 	t.Parallel()
-	c := up(t, 5)
+	c := startCluster(t, 5)
 	const behind = 2
 	c.run("stop", fmt.Sprint(behind))
 	c.runWith([]string{"STARLING_TEST_CLOCK_OFFSET=-1h"}, "start", fmt.Sprint(behind))
@@ -161,9 +161,9 @@ func TestLastWriteWinsWithAClockBehind(t *testing.T) {
 			if want := map[bool]int{true: 404, false: 200}[n == 0]; err != nil || seen.StatusCode != want {
 				t.Fatalf("read %d of %s at n%d: %v, %s", n, key, reader, err, seen.text())
 			}
-			c.doAbout(204, "PUT", writer, key, "", value, "X-Starling-Context", seen.context())
+			c.doKey(204, "PUT", writer, key, "", value, "X-Starling-Context", seen.context())
 			for i := 1; i <= c.n; i++ {
-				if a := c.doAbout(200, "GET", i, key, "", ""); string(a.body) != value {
+				if a := c.doKey(200, "GET", i, key, "", ""); string(a.body) != value {
 					t.Fatalf("%s, written through n%d, reads %q at n%d\n%s", value, writer, a.body, i, c.explain("b", key))
 				}
 			}
@@ -176,7 +176,7 @@ func TestLastWriteWinsWithAClockBehind(t *testing.T) {
 	raced := 0
 	for k := range 30 {
 		key := fmt.Sprint("raced-", k)
-		values := []stamped{{Value: "through a node with the right time"}, {Value: "through the node that is behind"}}
+		values := []timestampedValue{{Value: "through a node with the right time"}, {Value: "through the node that is behind"}}
 		var writing sync.WaitGroup
 		for w, at := range []int{1 + (k*2)%c.n, behind} {
 			writing.Go(func() {
@@ -190,13 +190,13 @@ func TestLastWriteWinsWithAClockBehind(t *testing.T) {
 		if t.Failed() {
 			return
 		}
-		slices.SortFunc(values, func(a, b stamped) int { return strings.Compare(b.Modified, a.Modified) })
+		slices.SortFunc(values, func(a, b timestampedValue) int { return strings.Compare(b.Modified, a.Modified) })
 		if values[0].Modified == values[1].Modified || values[0].at(t).Before(time.Now().Add(-time.Minute)) {
 			continue // no winner by the stamp, or one whose loser is not kept any more by the right time
 		}
 		raced++
 		for i := 1; i <= c.n; i++ {
-			a := c.doAbout(200, "GET", i, key, "", "")
+			a := c.doKey(200, "GET", i, key, "", "")
 			if lost := c.previous(i, key); string(a.body) != values[0].Value || len(lost) != 1 || lost[0] != values[1] {
 				t.Errorf("n%d reads %s and of %v that it lost, of %v\n%s", i, a.body, lost, values, c.explain("b", key))
 			}
@@ -206,17 +206,17 @@ func TestLastWriteWinsWithAClockBehind(t *testing.T) {
 		t.Errorf("only %d keys had a race that tells anything", raced)
 	}
 	// The doctor sees it, and why.
-	for _, says := range []string{"is 1 h 00 min behind the others", "test_clock_offset is -1h "} {
-		if out := c.starling(4, 1, "doctor"); !strings.Contains(out, says) {
-			t.Errorf("starling doctor does not say %q:\n%s", says, out)
+	for _, wantText := range []string{"is 1 h 00 min behind the others", "test_clock_offset is -1h "} {
+		if out := c.starling(4, 1, "doctor"); !strings.Contains(out, wantText) {
+			t.Errorf("starling doctor does not say %q:\n%s", wantText, out)
 		}
 	}
 }
 
-// stamped is a value and when it was written, as the cluster tells it.
-type stamped struct{ Value, Modified string }
+// timestampedValue is a value and its modification time.
+type timestampedValue struct{ Value, Modified string }
 
-func (s stamped) at(t *testing.T) time.Time {
+func (s timestampedValue) at(t *testing.T) time.Time {
 	t.Helper()
 	at, err := time.Parse(time.RFC3339, s.Modified)
 	if err != nil {
@@ -226,10 +226,10 @@ func (s stamped) at(t *testing.T) time.Time {
 }
 
 // previous are the values of a key that lost.
-func (c *cluster) previous(i int, key string) []stamped {
+func (c *cluster) previous(i int, key string) []timestampedValue {
 	c.t.Helper()
-	a := c.doAbout(200, "GET", i, key, "?previous=true", "")
-	var doc struct{ Previous []stamped }
+	a := c.doKey(200, "GET", i, key, "?previous=true", "")
+	var doc struct{ Previous []timestampedValue }
 	if err := json.Unmarshal(a.body, &doc); err != nil {
 		c.t.Fatalf("%v in %s", err, a.body)
 	}
@@ -242,14 +242,6 @@ func (c *cluster) previous(i int, key string) []stamped {
 func TestMergesUnderConcurrency(t *testing.T) {
 	const writers, writes, keyCount, down = 10, 6, 3, 4
 	simulate(t, 5, []string{"STARLING_ANTIENTROPY_INTERVAL=1s"}, func(t *testing.T, c *cluster) {
-		var items, docs []string
-		for n := range writes {
-			items = append(items, fmt.Sprintf(`"n%d"`, n))
-		}
-		for w := range writers {
-			items = append(items, fmt.Sprintf(`"w%d"`, w))
-			docs = append(docs, fmt.Sprintf(`"w%d":%d`, w, writes-1))
-		}
 		number := func(w, n int) string { return fmt.Sprint((w*writes+n)*37%(writers*writes) - 20) }
 		modes := []struct {
 			name  string
@@ -258,8 +250,6 @@ func TestMergesUnderConcurrency(t *testing.T) {
 		}{
 			{"max", number, fmt.Sprint(writers*writes - 21)},
 			{"min", number, "-20"},
-			{"union", func(w, n int) string { return fmt.Sprintf(`["w%d", "n%d"]`, w, n) }, "[" + strings.Join(items, ",") + "]"},
-			{"json-merge", func(w, n int) string { return fmt.Sprintf(`{"all": {"w%d": %d}}`, w, n) }, `{"all":{` + strings.Join(docs, ",") + "}}"},
 		}
 		for _, m := range modes {
 			c.declare(m.name, fmt.Sprintf(`{"conflicts":%q}`, m.name))
@@ -272,7 +262,7 @@ func TestMergesUnderConcurrency(t *testing.T) {
 					rng := rand.New(rand.NewPCG(uint64(w), uint64(from)))
 					for i := range (to - from) * keyCount * len(modes) {
 						n, k, m := from+i/keyCount/len(modes), i/len(modes)%keyCount, modes[i%len(modes)]
-						if err := c.persist(rng, nodes, "PUT", path(m.name, k), m.value(w, n), fmt.Sprint(w, " ", n)); err != nil {
+						if err := c.doUntilApplied(rng, nodes, "PUT", path(m.name, k), m.value(w, n), fmt.Sprint(w, " ", n)); err != nil {
 							t.Error(err)
 							return
 						}

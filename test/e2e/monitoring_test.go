@@ -12,8 +12,8 @@ import (
 	"starling/tools/monitoring"
 )
 
-// window is what stands for Grafana's rate interval.
-const window = "10s"
+// rateWindow replaces Grafana's rate interval in queries.
+const rateWindow = "10s"
 
 // A cluster under load, a node that is killed and comes back: the panels show
 // it, the alert about it fires and clears, and every query has had data, whichever
@@ -22,21 +22,21 @@ func TestPrometheusObservesFault(t *testing.T) {
 	t.Parallel()
 	needsPrometheus(t)
 	const victim = 3
-	c := up(t, 4, "STARLING_ANTIENTROPY_INTERVAL=2s")
+	c := startCluster(t, 4, "STARLING_ANTIENTROPY_INTERVAL=2s")
 	begun := time.Now()
 	timing := monitoring.Timing{Scrape: time.Second, Evaluate: time.Second, For: time.Second}
 	p, native := c.watch(timing, c.n), c.watch(timing, 1, "--enable-feature=native-histograms")
-	c.keepBusy(victim)
+	c.startBackgroundLoad(victim)
 	hints, moving := p.panel("Overview", "Stored hints"), p.panel("Overview", "Nodes down")
 	waittest.Eventually(t, "all nodes to be scraped", func() bool {
-		down, there := p.sum(moving)
-		return there && down == 0
+		down, exists := p.sum(moving)
+		return exists && down == 0
 	})
 
 	c.run("kill", fmt.Sprint(victim))
 	waittest.Eventually(t, "hints in the panel", func() bool { n, _ := p.sum(hints); return n > 0 })
-	waittest.Eventually(t, "NodeDown to fire", func() bool { return p.fires("NodeDown", fmt.Sprint("n", victim)) })
-	if p.fires("NodeDown", "n1") {
+	waittest.Eventually(t, "NodeDown to fire", func() bool { return p.isFiring("NodeDown", fmt.Sprint("n", victim)) })
+	if p.isFiring("NodeDown", "n1") {
 		t.Error("NodeDown fires for n1, which runs")
 	}
 	waittest.Eventually(t, "partitions with an owner down in the panel", func() bool {
@@ -45,11 +45,11 @@ func TestPrometheusObservesFault(t *testing.T) {
 	})
 
 	c.run("start", fmt.Sprint(victim))
-	waittest.Eventually(t, "NodeDown to clear", func() bool { return !p.fires("NodeDown", fmt.Sprint("n", victim)) })
-	waittest.Eventually(t, "the hints in the panel to be gone", func() bool { n, there := p.sum(hints); return there && n == 0 })
+	waittest.Eventually(t, "NodeDown to clear", func() bool { return !p.isFiring("NodeDown", fmt.Sprint("n", victim)) })
+	waittest.Eventually(t, "the hints in the panel to be gone", func() bool { n, exists := p.sum(hints); return exists && n == 0 })
 	waittest.Eventually(t, "all partitions with all their owners", func() bool {
-		n, there := p.sum(`sum(cluster:starling_ring_partitions:max{owners!="all_alive"})`)
-		return there && n == 0
+		n, exists := p.sum(`sum(cluster:starling_ring_partitions:max{owners!="all_alive"})`)
+		return exists && n == 0
 	})
 	p.wantData(begun)
 	if _, classic := native.sum("starling_http_request_duration_seconds_bucket"); classic {
@@ -62,30 +62,30 @@ func TestPrometheusObservesFault(t *testing.T) {
 // the test.
 func (p *prometheus) wantData(begun time.Time) {
 	p.t.Helper()
-	now, asked := time.Now(), 0
-	check := func(who, query, rare string) {
-		asked++
+	now, queried := time.Now(), 0
+	check := func(source, query, rare string) {
+		queried++
 		if n := p.numbers(query, begun, now); n == 0 && rare == "" {
-			p.t.Errorf("%s: no data: %s", who, query)
+			p.t.Errorf("%s: no data: %s", source, query)
 		}
 	}
 	for _, r := range monitoring.Records() {
-		check(r.Name, r.Name, r.Rare)
+		check(r.Name, r.Name, r.EmptyReason)
 	}
 	for _, d := range monitoring.Dashboards() {
 		for _, panel := range d.Panels() {
 			for _, q := range panel.Queries {
-				check(d.Name+", "+panel.Title, d.Filled(q.Expr, window), q.Rare)
+				check(d.Name+", "+panel.Title, d.ExpandPlain(q.Expr, rateWindow), q.EmptyReason)
 			}
 		}
 	}
-	if asked < 80 {
-		p.t.Errorf("only %d queries were asked", asked)
+	if queried < 80 {
+		p.t.Errorf("only %d queries were asked", queried)
 	}
 }
 
-// keepBusy has clients read and write at all nodes but one until the test ends.
-func (c *cluster) keepBusy(but int) {
+// startBackgroundLoad has clients read and write at all nodes but one until the test ends.
+func (c *cluster) startBackgroundLoad(except int) {
 	stop := make(chan struct{})
 	var clients sync.WaitGroup
 	c.t.Cleanup(func() {
@@ -93,7 +93,7 @@ func (c *cluster) keepBusy(but int) {
 		clients.Wait()
 	})
 	for i := range c.n {
-		if i+1 == but {
+		if i+1 == except {
 			continue
 		}
 		clients.Go(func() {
@@ -122,7 +122,7 @@ func (c *cluster) keepBusy(but int) {
 func TestClusterWithMonitoring(t *testing.T) {
 	t.Parallel()
 	needsPrometheus(t)
-	c := up(t, 1)
+	c := startCluster(t, 1)
 	address := fmt.Sprintf("http://127.0.0.1:%d", c.base+99)
 	for range 2 { // every verb can be repeated
 		if out := c.runWith([]string{"MONITORING=1"}, "up", "1"); !strings.Contains(out, "prometheus "+address) {

@@ -84,25 +84,25 @@ func (c *cluster) watch(timing monitoring.Timing, n int, flags ...string) *prome
 	return p
 }
 
-// ask calls its API and wants an answer.
-func (p *prometheus) ask(path string, query url.Values, into any) {
+// get calls the Prometheus API, and fails the test on an error.
+func (p *prometheus) get(path string, query url.Values, into any) {
 	p.t.Helper()
 	resp, err := p.http.Get(p.url + path + "?" + query.Encode())
 	if err != nil {
 		p.t.Fatal(err)
 	}
 	defer resp.Body.Close()
-	var answer struct {
+	var body struct {
 		Status, Error string
 		Data          json.RawMessage
 	}
-	if err := json.NewDecoder(resp.Body).Decode(&answer); err != nil {
+	if err := json.NewDecoder(resp.Body).Decode(&body); err != nil {
 		p.t.Fatal(err)
 	}
-	if answer.Status != "success" {
-		p.t.Fatalf("%s of %v: %s", path, query, answer.Error)
+	if body.Status != "success" {
+		p.t.Fatalf("%s of %v: %s", path, query, body.Error)
 	}
-	if err := json.Unmarshal(answer.Data, into); err != nil {
+	if err := json.Unmarshal(body.Data, into); err != nil {
 		p.t.Fatal(err)
 	}
 }
@@ -123,8 +123,8 @@ func (s sample) value() float64 {
 func (p *prometheus) numbers(query string, from, to time.Time) (n int) {
 	p.t.Helper()
 	var data struct{ Result []struct{ Values []sample } }
-	stamp := func(t time.Time) string { return fmt.Sprintf("%.3f", float64(t.UnixMilli())/1e3) }
-	p.ask("/api/v1/query_range", url.Values{"query": {query}, "start": {stamp(from)}, "end": {stamp(to)}, "step": {"1"}}, &data)
+	timestamp := func(t time.Time) string { return fmt.Sprintf("%.3f", float64(t.UnixMilli())/1e3) }
+	p.get("/api/v1/query_range", url.Values{"query": {query}, "start": {timestamp(from)}, "end": {timestamp(to)}, "step": {"1"}}, &data)
 	for _, r := range data.Result {
 		for _, s := range r.Values {
 			if !math.IsNaN(s.value()) {
@@ -135,19 +135,19 @@ func (p *prometheus) numbers(query string, from, to time.Time) (n int) {
 	return n
 }
 
-// sum adds up what a query gives now; there: it gives something.
-func (p *prometheus) sum(query string) (sum float64, there bool) {
+// sum returns the sum of the current results of a query, and whether there are any.
+func (p *prometheus) sum(query string) (sum float64, exists bool) {
 	p.t.Helper()
 	var data struct{ Result []struct{ Value sample } }
-	p.ask("/api/v1/query", url.Values{"query": {query}}, &data)
+	p.get("/api/v1/query", url.Values{"query": {query}}, &data)
 	for _, r := range data.Result {
 		sum += r.Value.value()
 	}
 	return sum, len(data.Result) > 0
 }
 
-// fires reports whether an alert about a node fires.
-func (p *prometheus) fires(alert, subject string) bool {
+// isFiring reports whether an alert about a node fires.
+func (p *prometheus) isFiring(alert, subject string) bool {
 	p.t.Helper()
 	var data struct {
 		Alerts []struct {
@@ -155,7 +155,7 @@ func (p *prometheus) fires(alert, subject string) bool {
 			Labels, Annotations map[string]string
 		}
 	}
-	p.ask("/api/v1/alerts", nil, &data)
+	p.get("/api/v1/alerts", nil, &data)
 	for _, a := range data.Alerts {
 		if a.State == "firing" && a.Labels["alertname"] == alert && a.Labels["subject"] == subject {
 			return true
@@ -170,7 +170,7 @@ func (p *prometheus) panel(dashboard, title string) string {
 	for _, d := range monitoring.Dashboards() {
 		for _, panel := range d.Panels() {
 			if d.Name == dashboard && panel.Title == title {
-				return d.Filled(panel.Queries[0].Expr, window)
+				return d.ExpandPlain(panel.Queries[0].Expr, rateWindow)
 			}
 		}
 	}

@@ -14,35 +14,35 @@ import (
 	"starling/internal/waittest"
 )
 
-// purging are settings under which deleted keys are purged as soon as that is
-// safe, and a write comes to an owner that missed it by hints and exchanges.
-var purging = []string{
+// fastPurgeSettings make nodes purge deleted keys as soon as that is safe. An owner that missed a
+// write receives it only through hints and anti-entropy.
+var fastPurgeSettings = []string{
 	"STARLING_READ_REPAIR_ENABLED=false", "STARLING_ANTIENTROPY_INTERVAL=" + purgeInterval.String(), "STARLING_TOMBSTONES_MIN_AGE=0s",
 }
 
 const purgeInterval = 500 * time.Millisecond
 
-// held is what one node tells of a key.
-type held struct {
+// replicaState is the state of a key on one node.
+type replicaState struct {
 	Node, Role, Hash, Error string
 	Hinted                  bool // what is told is a hint, not a copy
 	Vector                  map[string]uint64
-	Siblings                []heldValue
+	Siblings                []replicaValue
 	Hints                   int
 	HeldFor                 []struct{ Node string } `json:"held_for"`
 }
 
-// heldValue is a value of a key that a node holds.
-type heldValue struct {
+// replicaValue is a value of a key that a node holds.
+type replicaValue struct {
 	Deleted bool
 	Bytes   int64
 }
 
-// heldOf is what all nodes hold of a key of bucket b, as node at is told.
-func (c *cluster) heldOf(at int, key string) []held {
+// replicaStates returns every node's state of a key of bucket b, as reported by node at.
+func (c *cluster) replicaStates(at int, key string) []replicaState {
 	c.t.Helper()
 	a := c.do(200, "GET", at, "/v1/explain/b/"+key, "")
-	var e struct{ Replicas []held }
+	var e struct{ Replicas []replicaState }
 	if err := json.Unmarshal(a.body, &e); err != nil {
 		c.t.Fatalf("explain: %v in %s", err, a.body)
 	}
@@ -51,24 +51,24 @@ func (c *cluster) heldOf(at int, key string) []held {
 
 // wantNoTrace wants a 404 from each of the nodes, and that no node but those
 // that are gone has a row or a hint of the key.
-func (c *cluster) wantNoTrace(key string, gone ...int) {
+func (c *cluster) wantNoTrace(key string, lost ...int) {
 	c.t.Helper()
-	live := c.others(gone)
+	live := c.others(lost)
 	for _, i := range live {
-		c.doAbout(404, "GET", i, key, "", "")
+		c.doKey(404, "GET", i, key, "", "")
 	}
-	asked := 0
-	for _, h := range c.heldOf(live[0], key) {
+	queried := 0
+	for _, h := range c.replicaStates(live[0], key) {
 		if h.Error != "" {
 			continue
 		}
-		asked++
+		queried++
 		if h.Hash != "" || len(h.Vector) > 0 || len(h.Siblings) > 0 || h.Hints > 0 {
 			c.t.Errorf("%s left a trace at %s: %+v", key, h.Node, h)
 		}
 	}
-	if asked != len(live) {
-		c.t.Errorf("%s: %d nodes told what they hold, want %d", key, asked, len(live))
+	if queried != len(live) {
+		c.t.Errorf("%s: %d nodes told what they hold, want %d", key, queried, len(live))
 	}
 }
 
@@ -77,8 +77,8 @@ func (c *cluster) deleteAll(nodes []int, names []string) {
 	c.t.Helper()
 	for n, key := range names {
 		at := nodes[n%len(nodes)]
-		seen := c.doAbout(200, "GET", at, key, "", "")
-		c.doAbout(204, "DELETE", at, key, "", "", "X-Starling-Context", seen.context())
+		seen := c.doKey(200, "GET", at, key, "", "")
+		c.doKey(204, "DELETE", at, key, "", "", "X-Starling-Context", seen.context())
 	}
 }
 
@@ -87,7 +87,7 @@ func (c *cluster) hintHolder(at int, names []string) (holder int, hinted []strin
 	c.t.Helper()
 	of := make(map[string][]string)
 	for _, key := range names {
-		for _, h := range c.heldOf(at, key) {
+		for _, h := range c.replicaStates(at, key) {
 			if h.Hints > 0 {
 				of[h.Node] = append(of[h.Node], key)
 			}
@@ -107,9 +107,9 @@ func (c *cluster) hintHolder(at int, names []string) (holder int, hinted []strin
 // awaitRounds waits until the failure detector has given a node up, and the
 // others have compared everything for two intervals since: were that node no
 // matter any more, a purge would have been tried.
-func (c *cluster) awaitRounds(at, gone int) {
+func (c *cluster) awaitRounds(at, lost int) {
 	c.t.Helper()
-	name := fmt.Sprint("n", gone)
+	name := fmt.Sprint("n", lost)
 	waittest.Eventually(c.t, name+" is given up", func() bool { return !c.membersAt(at)[name].Alive })
 	const rounds = 2 * purgeInterval
 	since := time.Now()
@@ -147,13 +147,13 @@ func (c *cluster) restart(i int) {
 // keeps it is down nothing is purged, though every owner has the tombstone by
 // then: that node might have anything.
 func TestPurgeWaitsForHintHolder(t *testing.T) {
-	simulate(t, 5, purging, func(t *testing.T, c *cluster) {
-		some, owners := c.ownedAlike(12)
-		away := owners[0]
+	simulate(t, 5, fastPurgeSettings, func(t *testing.T, c *cluster) {
+		some, owners := c.keysWithSameOwners(12)
+		down := owners[0]
 		c.fill(c.others(nil), some, func(string) string { return "doomed" })
-		live := c.others([]int{away})
+		live := c.others([]int{down})
 		c.awaitConvergence(live[0], nil)
-		c.run("kill", fmt.Sprint(away))
+		c.run("kill", fmt.Sprint(down))
 		c.deleteAll(c.others(owners), some)
 		holder, hinted := c.hintHolder(owners[1], some)
 		if holder == 0 || slices.Contains(owners, holder) {
@@ -168,17 +168,17 @@ func TestPurgeWaitsForHintHolder(t *testing.T) {
 		}
 		waittest.Eventually(c.t, "both nodes that are down are named", func() bool {
 			v, err = c.convergence(at)
-			return err == nil && names(away) && names(holder)
+			return err == nil && names(down) && names(holder)
 		}, waittest.Reason(func() string { return fmt.Sprintf("%+v, %v", v.Blockers, err) }))
 
-		c.run("start", fmt.Sprint(away))
+		c.run("start", fmt.Sprint(down))
 		c.awaitRounds(at, holder)
 		waittest.Eventually(c.t, "every owner has every tombstone, and the purge is blocked by who keeps hints", func() bool {
 			v, err = c.convergence(at)
-			return err == nil && v.Tombstones == copies && !slices.Contains(v.Unreachable, fmt.Sprint("n", away)) && names(holder)
+			return err == nil && v.Tombstones == copies && !slices.Contains(v.Unreachable, fmt.Sprint("n", down)) && names(holder)
 		}, waittest.Reason(func() string { return fmt.Sprintf("%+v %d tombstones, %v", v.Blockers, v.Tombstones, err) }))
 		for _, key := range some {
-			c.doAbout(404, "GET", at, key, "", "")
+			c.doKey(404, "GET", at, key, "", "")
 		}
 
 		c.run("start", fmt.Sprint(holder))
@@ -203,7 +203,7 @@ func TestPurgeWaitsForHintHolder(t *testing.T) {
 // new owners too, as long as the lost member is still one, and blocks all
 // purging; once it is replaced they are purged.
 func TestDeletedKeysStayDeletedAfterMemberLoss(t *testing.T) {
-	simulate(t, 5, purging, func(t *testing.T, c *cluster) {
+	simulate(t, 5, fastPurgeSettings, func(t *testing.T, c *cluster) {
 		var purged, late, kept []string
 		for k := range 20 {
 			purged = append(purged, fmt.Sprint("purged-", k))
@@ -234,16 +234,16 @@ func TestDeletedKeysStayDeletedAfterMemberLoss(t *testing.T) {
 		owning := 0
 		for _, key := range late {
 			for _, i := range c.others([]int{lost}) {
-				c.doAbout(404, "GET", i, key, "", "")
+				c.doKey(404, "GET", i, key, "", "")
 			}
-			for _, h := range c.heldOf(c.n, key) {
+			for _, h := range c.replicaStates(c.n, key) {
 				if h.Role != "owner" || h.Error != "" {
 					continue
 				}
 				if h.Node == fmt.Sprint("n", c.n) {
 					owning++
 				}
-				if h.Hash == "" || slices.ContainsFunc(h.Siblings, func(s heldValue) bool { return !s.Deleted }) {
+				if h.Hash == "" || slices.ContainsFunc(h.Siblings, func(s replicaValue) bool { return !s.Deleted }) {
 					t.Errorf("%s at its owner %s: %+v, want its tombstone", key, h.Node, h)
 				}
 			}
@@ -261,7 +261,7 @@ func TestDeletedKeysStayDeletedAfterMemberLoss(t *testing.T) {
 			t.Helper()
 			for _, key := range kept {
 				for _, i := range nodes {
-					if a := c.doAbout(200, "GET", i, key, "", ""); string(a.body) != "value of "+key {
+					if a := c.doKey(200, "GET", i, key, "", ""); string(a.body) != "value of "+key {
 						t.Errorf("%s at n%d: %s", key, i, a.text())
 					}
 				}
@@ -270,15 +270,15 @@ func TestDeletedKeysStayDeletedAfterMemberLoss(t *testing.T) {
 		wantKept(c.others([]int{lost}))
 
 		c.run("replace", fmt.Sprint(lost))
-		c.settled(c.n)
+		c.awaitInSync(c.n)
 		c.awaitConvergence(c.n, func(v convergence) bool { return v.Tombstones == 0 && v.Hints == 0 })
 		for _, key := range slices.Concat(purged, late) {
 			c.wantNoTrace(key)
 		}
 		wantKept(c.others(nil))
-		anew := late[:10]
-		c.fill(c.others(nil), anew, func(key string) string { return "again " + key })
-		for _, key := range anew {
+		recreated := late[:10]
+		c.fill(c.others(nil), recreated, func(key string) string { return "again " + key })
+		for _, key := range recreated {
 			c.wantAtOwners(key, "again "+key, c.owners(c.n, "b", key)...)
 		}
 	})
@@ -288,12 +288,12 @@ func TestDeletedKeysStayDeletedAfterMemberLoss(t *testing.T) {
 // of them does not carry them all for ever: once every member answers, its
 // vector loses those that mint no more, and the value stays.
 func TestRetiredActorsArePrunedFromVectors(t *testing.T) {
-	const key, away, restarts, pruneLimit = "old", 3, 10, 8
-	simulate(t, 3, append(slices.Clone(purging), "STARLING_HINTS_ENABLED=false"), func(t *testing.T, c *cluster) {
-		c.doAbout(204, "PUT", 1, key, "?consistency=all", "first")
+	const key, down, restarts, pruneLimit = "old", 3, 10, 8
+	simulate(t, 3, append(slices.Clone(fastPurgeSettings), "STARLING_HINTS_ENABLED=false"), func(t *testing.T, c *cluster) {
+		c.doKey(204, "PUT", 1, key, "?consistency=all", "first")
 		// One member is away, so that nothing is purged until it is back.
-		c.run("kill", fmt.Sprint(away))
-		var old answer
+		c.run("kill", fmt.Sprint(down))
+		var old response
 		value := ""
 		for n := range restarts {
 			at := 1 + n%2
@@ -309,7 +309,7 @@ func TestRetiredActorsArePrunedFromVectors(t *testing.T) {
 			}, waittest.Reason(func() string { return c.explain("b", key) }))
 		}
 		entries := func() (all []int) {
-			for _, h := range c.heldOf(1, key) {
+			for _, h := range c.replicaStates(1, key) {
 				if h.Error == "" {
 					all = append(all, len(h.Vector))
 				}
@@ -320,7 +320,7 @@ func TestRetiredActorsArePrunedFromVectors(t *testing.T) {
 			t.Fatalf("after %d restarts the vectors have %v entries", restarts, grown)
 		}
 
-		c.run("start", fmt.Sprint(away))
+		c.run("start", fmt.Sprint(down))
 		var now []int
 		writes := 0
 		waittest.Eventually(c.t, "all three have a vector without retired actors, though the key is written all the time", func() bool {
@@ -335,8 +335,8 @@ func TestRetiredActorsArePrunedFromVectors(t *testing.T) {
 		}, waittest.Reason(func() string { return fmt.Sprint(now, "\n", c.explain("b", key)) }))
 		c.wantAtOwners(key, value, 1, 2, 3)
 		// Contexts from before name actors that are gone, and work all the same.
-		c.doAbout(204, "PUT", away, key, "?consistency=all", "last", "X-Starling-Context", old.context())
-		seen := c.doAbout(300, "GET", 1, key, "?consistency=all", "", "Accept", "application/json")
+		c.doKey(204, "PUT", down, key, "?consistency=all", "last", "X-Starling-Context", old.context())
+		seen := c.doKey(300, "GET", 1, key, "?consistency=all", "", "Accept", "application/json")
 		if text := string(seen.body); !strings.Contains(text, value) || !strings.Contains(text, "last") {
 			t.Errorf("a put that had not seen %q: %s", value, text)
 		}
@@ -347,7 +347,7 @@ func TestRetiredActorsArePrunedFromVectors(t *testing.T) {
 // acknowledged since. It is not served, and the log says what to do.
 func TestStaleDataDirectoryIsRejected(t *testing.T) {
 	t.Parallel()
-	c := up(t, 3, purging...)
+	c := startCluster(t, 3, fastPurgeSettings...)
 	const node = 2
 	data := filepath.Join(c.home, fmt.Sprint("n", node), "data")
 	backup := filepath.Join(t.TempDir(), "backup")
@@ -356,7 +356,7 @@ func TestStaleDataDirectoryIsRejected(t *testing.T) {
 		t.Fatal(err)
 	}
 	c.run("start", fmt.Sprint(node))
-	c.doAbout(204, "PUT", node, "since", "?consistency=all", "acknowledged")
+	c.doKey(204, "PUT", node, "since", "?consistency=all", "acknowledged")
 	c.run("kill", fmt.Sprint(node))
 	if err := os.RemoveAll(data); err != nil {
 		t.Fatal(err)
@@ -369,15 +369,15 @@ func TestStaleDataDirectoryIsRejected(t *testing.T) {
 		if out, err := c.script(nil, "start", fmt.Sprint(node)); err == nil || !strings.Contains(out, "has exited") {
 			t.Errorf("the start of a restored directory: %v\n%s", err, out)
 		}
-		told := c.logOf(node)[before:]
+		reported := c.logOf(node)[before:]
 		for _, part := range []string{"stale data directory", "another copy has been in use", "start the node with an empty data directory"} {
-			if !strings.Contains(told, part) {
-				t.Errorf("the log lacks %q:\n%s", part, tailOf(told))
+			if !strings.Contains(reported, part) {
+				t.Errorf("the log lacks %q:\n%s", part, tailOf(reported))
 			}
 		}
 	}
 	if a, err := c.try("GET", node, keys+"since", ""); err == nil {
 		t.Errorf("it serves: %s", a.text())
 	}
-	c.doAbout(200, "GET", 1, "since", "", "")
+	c.doKey(200, "GET", 1, "since", "", "")
 }

@@ -23,17 +23,17 @@ import (
 
 // TestRecordTheTour writes docs/tour.md and its pictures.
 func TestRecordTheTour(t *testing.T) {
-	markdown, b := tour.Preface(), browse(t)
+	markdown, b := tour.Preface(), newBrowser(t)
 	for _, l := range tour.Lessons() {
 		recorded := t.Run(l.Name, func(t *testing.T) {
 			d := startDemo(t, l.Cluster)
 			b.t = t
 			b.visitDemo(t, d)
 			section, err := l.Record(t.Context(), d, func(name string) {
-				b.see("the latest request", `document.querySelector('.lab-way code')?.textContent === (await (await fetch('lab')).json()).journey.request`)
+				b.waitFor("the latest request", `document.querySelector('.lab-way code')?.textContent === (await (await fetch('lab')).json()).journey.request`)
 				var clip page.Viewport
 				b.eval(`painted().then(() => ({...document.querySelector('.lab-scene').getBoundingClientRect().toJSON(), scale: 1.5}))`, &clip)
-				b.keepSmall(name, call(b, page.CaptureScreenshot, page.CaptureScreenshotParams{Clip: &clip}).Data)
+				b.saveSmallScreenshot(name, call(b, page.CaptureScreenshot, page.CaptureScreenshotParams{Clip: &clip}).Data)
 			})
 			if markdown += section; err != nil {
 				t.Fatalf("%v\n%s", err, section)
@@ -50,18 +50,18 @@ func TestRecordTheTour(t *testing.T) {
 
 // TestConsolePicture takes the picture for the README.
 func TestConsolePicture(t *testing.T) {
-	b, c := scene(t)
-	b.seeSteps(4)
-	b.seeSteps(8)
+	b, c := openConsoleUnderLoad(t)
+	b.waitForSteps(4)
+	b.waitForSteps(8)
 	c.run("kill", "3")
-	b.seeSteps(12)
-	b.see("that n3 is down", text("#headline", "n3 is down"))
-	b.emulate(desk, "light")
-	b.keepSmall("console", b.photograph())
+	b.waitForSteps(12)
+	b.waitFor("that n3 is down", text("#headline", "n3 is down"))
+	b.emulate(desktop, "light")
+	b.saveSmallScreenshot("console", b.screenshot())
 }
 
-// keepSmall keeps a picture that is to be checked in.
-func (b *browser) keepSmall(name string, picture []byte) {
+// saveSmallScreenshot saves a picture in a compact form, for committing to the repository.
+func (b *browser) saveSmallScreenshot(name string, picture []byte) {
 	b.t.Helper()
 	if shotsDir == "" {
 		b.t.Fatal("CONSOLE_SHOTS is not set: run this test with make record")
@@ -74,7 +74,7 @@ func (b *browser) keepSmall(name string, picture []byte) {
 	if err := (&png.Encoder{CompressionLevel: png.BestCompression}).Encode(&small, paletted(full)); err != nil {
 		b.t.Fatal(err)
 	}
-	b.keep(name, small.Bytes())
+	b.saveScreenshot(name, small.Bytes())
 }
 
 // paletted reduces a picture to its 256 most frequent colours.

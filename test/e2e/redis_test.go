@@ -74,16 +74,16 @@ func TestRedisServesEveryKeyWithOneNodeDown(t *testing.T) {
 func TestRedis(t *testing.T) {
 	simulate(t, 5, nil, func(t *testing.T, c *cluster) {
 		c.declareRedis()
-		bothProtocolsShareKeys(t, c)
-		largeHashesFitBackIn(t, c)
-		scanMovesBetweenNodes(t, c)
-		incrWhileANodeDies(t, c, 200)
+		testProtocolsShareKeys(t, c)
+		testLargeHashRoundTrip(t, c)
+		testScanMovesBetweenNodes(t, c)
+		testIncrWhileANodeDies(t, c, 200)
 	})
 }
 
 func TestRedisWithTheCommandLine(t *testing.T) {
 	t.Parallel()
-	c := upWithRedis(t, 1, "STARLING_REDIS_DATABASES=undeclared,redis", "STARLING_REDIS_PREFIXES=redis/j")
+	c := startClusterWithRedis(t, 1, "STARLING_REDIS_DATABASES=undeclared,redis", "STARLING_REDIS_PREFIXES=redis/j")
 	l, err := load.New(load.Options{Target: load.Target{Redis: true, Endpoints: []string{c.redisAddress(1) + "/1"}}, Records: 5, ValueBytes: 7})
 	noError(t, err)
 	defer l.Close()
@@ -121,7 +121,7 @@ func TestRedisWithTheCommandLine(t *testing.T) {
 	c.do(422, "PUT", 1, "/v1/buckets/redis/keys/s", "[1]", "Content-Type", "application/vnd.starling.set+json")
 }
 
-func bothProtocolsShareKeys(t *testing.T, c *cluster) {
+func testProtocolsShareKeys(t *testing.T, c *cluster) {
 	const keys = "/v1/buckets/redis/keys/"
 	c.do(204, "PUT", 1, keys+"string", "41")
 	c.redis(2, "INCR", "string")
@@ -139,7 +139,7 @@ func bothProtocolsShareKeys(t *testing.T, c *cluster) {
 }
 
 // HTTP takes the hashes that Redis clients can make, and no larger ones.
-func largeHashesFitBackIn(t *testing.T, c *cluster) {
+func testLargeHashRoundTrip(t *testing.T, c *cluster) {
 	const key = "/v1/buckets/redis/keys/large"
 	half := strings.Repeat("\xff", 600<<10)
 	c.redis(1, "HSET", "large", "a", half, "b", half)
@@ -158,7 +158,7 @@ func largeHashesFitBackIn(t *testing.T, c *cluster) {
 	c.do(409, "PUT", 1, "/v1/buckets/small/keys/k", fmt.Sprintf(`{"a":"%90s","b":"%90s"%500s}`, "", "", ""), "Content-Type", hash)
 }
 
-func scanMovesBetweenNodes(t *testing.T, c *cluster) {
+func testScanMovesBetweenNodes(t *testing.T, c *cluster) {
 	const keys = 1010 // more than a page
 	mset := []string{"MSET"}
 	for i := range keys {
@@ -179,13 +179,14 @@ func scanMovesBetweenNodes(t *testing.T, c *cluster) {
 	}
 }
 
-// incrWhileANodeDies has 32 clients increment one key through all nodes, and kills the owner that
-// counts for them. So many calls are answered before that, while it is dead, and after its return.
-func incrWhileANodeDies(t *testing.T, c *cluster, calls int64) {
+// testIncrWhileANodeDies has 32 clients increment one key through all nodes, and kills the owner
+// that counts for them. So many calls are answered before that, while it is dead, and after its
+// return.
+func testIncrWhileANodeDies(t *testing.T, c *cluster, calls int64) {
 	const clients = 32
 	victim := c.owners(1, "redis", "hits")[0]
-	var answered, unknown, refused atomic.Int64
-	phase := func(dead int, meanwhile func()) {
+	var responded, unknown, rejected atomic.Int64
+	phase := func(dead int, concurrent func()) {
 		var running sync.WaitGroup
 		defer running.Wait()
 		var over atomic.Bool
@@ -203,9 +204,9 @@ func incrWhileANodeDies(t *testing.T, c *cluster, calls int64) {
 					_, err := conn.Do("INCR", "hits")
 					switch reply, replied := errors.AsType[load.RedisError](err); {
 					case err == nil:
-						answered.Add(1)
+						responded.Add(1)
 					case strings.HasPrefix(string(reply), "TRYAGAIN"):
-						refused.Add(1)
+						rejected.Add(1)
 					default:
 						if unknown.Add(1); !replied {
 							return
@@ -214,11 +215,11 @@ func incrWhileANodeDies(t *testing.T, c *cluster, calls int64) {
 				}
 			})
 		}
-		meanwhile()
+		concurrent()
 	}
 	progress := func() {
-		goal := answered.Load() + calls
-		waittest.Eventually(t, "increments are answered", func() bool { return answered.Load() >= goal })
+		goal := responded.Load() + calls
+		waittest.Eventually(t, "increments are answered", func() bool { return responded.Load() >= goal })
 	}
 	count := func(node int) int64 {
 		a := c.do(200, "GET", node, "/v1/buckets/redis/keys/hits?consistency=all&sloppy=false", "")
@@ -234,14 +235,14 @@ func incrWhileANodeDies(t *testing.T, c *cluster, calls int64) {
 	c.run("start", strconv.Itoa(victim))
 	phase(0, progress)
 	n := count(victim)
-	t.Logf("the count is %d: %d calls answered, %d with an unknown outcome, %d refused", n, answered.Load(), unknown.Load(), refused.Load())
-	if n < answered.Load() || n > answered.Load()+unknown.Load() {
+	t.Logf("the count is %d: %d calls answered, %d with an unknown outcome, %d refused", n, responded.Load(), unknown.Load(), rejected.Load())
+	if n < responded.Load() || n > responded.Load()+unknown.Load() {
 		t.Error("the count must include every answered call, and beyond those only unknown ones")
 	}
 }
 
-func upWithRedis(t *testing.T, n int, env ...string) *cluster {
-	c := up(t, n, append(env, "REDIS=1")...)
+func startClusterWithRedis(t *testing.T, n int, env ...string) *cluster {
+	c := startCluster(t, n, append(env, "REDIS=1")...)
 	c.declareRedis()
 	return c
 }

@@ -63,7 +63,7 @@ func TestRedisSuite(t *testing.T) {
 	notOffered := regexp.MustCompile(`n command '|does not support`) // the suite cuts off the start of "unknown"
 	for unit := range strings.FieldsSeq("protocol keyspace scan type/string type/incr type/set type/hash expire quit other info-command") {
 		t.Run(unit, func(t *testing.T) {
-			c := upWithRedis(t, 3, "STARLING_MAX_VALUE_BYTES=4MiB", "STARLING_DURABILITY=none")
+			c := startClusterWithRedis(t, 3, "STARLING_MAX_VALUE_BYTES=4MiB", "STARLING_DURABILITY=none")
 			cmd := exec.Command("tclsh", "tests/test_helper.tcl", "--single", "unit/"+unit,
 				"--host", "127.0.0.1", "--port", strconv.Itoa(c.redisPort(1)), "--baseport", strconv.Itoa(c.base+90),
 				"--singledb", "--ignore-encoding", "--ignore-digest", "--durable",
@@ -76,13 +76,13 @@ func TestRedisSuite(t *testing.T) {
 			}
 			skipped, documented := 0, 0
 			for _, m := range failure.FindAllStringSubmatch(string(out), -1) {
-				switch name, why := m[1], m[2]; {
-				case notOffered.MatchString(why):
+				switch name, reason := m[1], m[2]; {
+				case notOffered.MatchString(reason):
 					skipped++
 				case strings.Contains(page, `"`+name+`"`):
 					documented++
 				default:
-					t.Errorf("%s: %s", name, why)
+					t.Errorf("%s: %s", name, reason)
 				}
 			}
 			t.Logf("%d pass, %d need other commands, %d differ as documented", strings.Count(string(out), "\n[ok]"), skipped, documented)
@@ -91,7 +91,7 @@ func TestRedisSuite(t *testing.T) {
 }
 
 func TestRedisIncr(t *testing.T) {
-	incrWhileANodeDies(t, upWithRedis(t, 5), 3000)
+	testIncrWhileANodeDies(t, startClusterWithRedis(t, 5), 3000)
 }
 
 // Users of three real applications stay signed in, and keep what they saved, while one node
@@ -103,7 +103,7 @@ func TestRedisApps(t *testing.T) {
 	if out, err := exec.Command("npm", "install", "--prefix", dir, "--ignore-scripts", "--no-audit").CombinedOutput(); err != nil {
 		t.Fatalf("npm install: %v\n%s", err, out)
 	}
-	c := upWithRedis(t, 5)
+	c := startClusterWithRedis(t, 5)
 	proxy := c.startRedisProxy(dir)
 	var apps []*webApp
 	start := func(name string, command ...string) {
@@ -118,7 +118,7 @@ func TestRedisApps(t *testing.T) {
 	}
 	start("Express", "node", "app.mjs")
 	// Express has one connection. The kill is to hit the node at its other end.
-	victim := c.mostRedisConnections(0)
+	victim := c.maxRedisConnections(0)
 	start("PHP", "php")
 	start("Django", cmp.Or(os.Getenv("PYTHON"), "python3"), "app.py")
 
@@ -152,11 +152,12 @@ func TestRedisApps(t *testing.T) {
 		}
 	}
 	fault("kill", "start", victim)
-	fault("pause", "resume", c.mostRedisConnections(victim))
+	fault("pause", "resume", c.maxRedisConnections(victim))
 }
 
-// mostRedisConnections is the node, other than one, that has most of them.
-func (c *cluster) mostRedisConnections(except int) int {
+// maxRedisConnections returns the node that has the most Redis connections, ignoring the node
+// except.
+func (c *cluster) maxRedisConnections(except int) int {
 	gauge, counts := regexp.MustCompile(`\nstarling_redis_connections (\d+)`), make([]int, c.n+1)
 	for i := 1; i <= c.n; i++ {
 		counts[i], _ = strconv.Atoi(string(gauge.FindSubmatch(c.do(200, "GET", i, "/metrics", "").body)[1]))

@@ -24,7 +24,7 @@ func TestRemovedMembersLeaveNoSeries(t *testing.T) {
 		}
 		lose()
 		c.run("replace", "3")
-		c.settled(1)
+		c.awaitInSync(1)
 		waittest.Eventually(t, "fresh series for the successor", func() bool {
 			return exposes(`starling_peer_breaker{peer="n3"} 0`) && exposes(`starling_hints_pending{peer="n3"} 0`) &&
 				exposes(`starling_hint_deliveries_total{peer="n3",result="delivered"} 0`)

@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"maps"
 	"net/http"
 	"slices"
 	"testing"
@@ -32,13 +33,16 @@ func fillBucket(t *testing.T, c *cluster, cl *client.Client, mode string) {
 		for _, command := range [][]string{{"SADD", "set", "a", "\xff"}, {"HSET", "hash", "f", "v"}, {"EXPIRE", "hash", "86400"}, {"INCRBY", "count", "7"}} {
 			c.redis(1, command...)
 		}
+	case "map":
+		c.do(200, "PATCH", 1, path+"typed", `[{"op":"add-to-set","path":"/a~1b/set","value":"x"}, {"op":"increment","path":"/count","delta":-7},
+			{"op":"set","path":"/array","value":["b","a"]}, {"op":"add-to-set","path":"/empty","value":1}, {"op":"remove-from-set","path":"/empty","value":1}]`)
 	case "siblings":
 		for _, value := range []string{"z", "a", "m"} {
 			c.do(204, "PUT", 1, path+"many", value, "X-Starling-Context", client.NoContext)
 			time.Sleep(time.Second)
 		}
 	}
-	value := map[string]string{"union": `["b", 9007199254740993]`, "json-merge": `{"b": 1, "a": {}}`}[mode]
+	value := map[string]string{"map": `{"b": 9007199254740993, "a": {}}`}[mode]
 	if value == "" {
 		value = "1.50"
 	}
@@ -48,7 +52,7 @@ func fillBucket(t *testing.T, c *cluster, cl *client.Client, mode string) {
 
 // exportBucket returns the puts for all values of a bucket, and the contexts of its keys.
 func exportBucket(t *testing.T, cl *client.Client, bucket string) (puts []client.Op, contexts []string) {
-	for key, err := range cl.Keys(t.Context(), bucket, &client.KeysOptions{Values: true}) {
+	for key, err := range cl.Keys(t.Context(), bucket, &client.KeysOptions{Values: true, Typed: true}) {
 		noError(t, err)
 		v := key.Value
 		if contexts = append(contexts, v.Context); v.Siblings == nil {
@@ -75,11 +79,26 @@ func newImport(puts []client.Op) []client.Op {
 	return puts
 }
 
+// journal is an [importer.Journal] in memory.
+type journal map[string]importer.Increment
+
+func (j journal) Increment(putID string) importer.Increment { return j[putID] }
+
+func (j journal) Record(byPutID map[string]importer.Increment) error {
+	maps.Copy(j, byPutID)
+	return nil
+}
+
 func replace(ctx context.Context, cl *client.Client, bucket string, puts []client.Op, firstTry bool) error {
+	return replaceWith(ctx, cl, journal{}, bucket, puts, firstTry)
+}
+
+func replaceWith(ctx context.Context, cl *client.Client, j journal, bucket string, puts []client.Op, firstTry bool) error {
 	r, err := importer.NewReplacer(ctx, cl, bucket, client.BatchOptions{})
 	if err != nil {
 		return err
 	}
+	r.Journal = j
 	results, err := r.Replace(ctx, puts, firstTry)
 	for _, result := range results {
 		err = errors.Join(err, result.Err)
@@ -107,8 +126,7 @@ func (i *interruptedTransport) RoundTrip(r *http.Request) (*http.Response, error
 func TestEveryModeSurvivesExportAndImport(t *testing.T) {
 	simulate(t, 3, []string{"STARLING_PARTITIONS=4", "STARLING_REDIS_DATABASES=redis"}, func(t *testing.T, c *cluster) {
 		ctx, cl := t.Context(), c.dial(1, 2, 3)
-		for m := datatype.Siblings; m <= datatype.Linearizable; m++ {
-			mode := m.String()
+		for _, mode := range datatype.ModeNames() {
 			fillBucket(t, c, cl, mode)
 			puts, _ := exportBucket(t, cl, mode)
 			// The import is killed before each of its requests in turn, and resumed through another node.
@@ -144,19 +162,76 @@ func TestEveryModeSurvivesExportAndImport(t *testing.T) {
 	})
 }
 
+func TestImportDoesNotRenewTTL(t *testing.T) {
+	simulate(t, 1, []string{"STARLING_PARTITIONS=4"}, func(t *testing.T, c *cluster) {
+		ctx, cl := t.Context(), c.dial(1)
+		// importAll imports one key into a bucket of each mode, and returns the keys' contexts.
+		importAll := func(ttl time.Duration) (contexts []string) {
+			for _, mode := range []string{"siblings", "lww", "max", "counter", "redis", "linearizable"} {
+				_, err := cl.CreateBucket(ctx, mode, client.BucketProperties{Conflicts: mode})
+				noError(t, err)
+				noError(t, replace(ctx, cl, mode, newImport([]client.Op{{Kind: client.OpPut, Key: "k", Data: []byte("1"), TTL: ttl}}), true))
+				_, held := exportBucket(t, cl, mode)
+				contexts = append(contexts, held...)
+			}
+			return contexts
+		}
+		first := importAll(time.Minute)
+		time.Sleep(45 * time.Second) // of virtual time
+		second, longer := importAll(time.Minute), importAll(time.Hour)
+		for i := range first {
+			if second[i] != first[i] || longer[i] == first[i] {
+				t.Errorf("mode %d: want a write only for the longer TTL, got the contexts %s, %s and %s", i, first[i], second[i], longer[i])
+			}
+		}
+	})
+}
+
+// The import is killed before each of its requests in turn, and a client increments the counter
+// before it resumes.
+func TestResumedImportKeepsIncrements(t *testing.T) {
+	simulate(t, 3, []string{"STARLING_PARTITIONS=4"}, func(t *testing.T, c *cluster) {
+		ctx, cl := t.Context(), c.dial(2)
+		_, err := cl.CreateBucket(ctx, "hits", client.BucketProperties{Conflicts: "counter"})
+		noError(t, err)
+		for batches, isComplete := 1, false; !isComplete; batches++ {
+			key, j := fmt.Sprint(batches), journal{}
+			transport := &interruptedTransport{next: c.http.Transport, batches: batches}
+			killed, err := client.New(client.Options{Endpoints: []string{c.url(1, "")}, HTTPClient: &http.Client{Transport: transport}, DisableRing: true, Attempts: 1})
+			noError(t, err)
+			line := newImport([]client.Op{{Kind: client.OpPut, Key: key, Data: []byte("1000")}})
+			isComplete = replaceWith(ctx, killed, j, "hits", line, true) == nil
+			killed.Close()
+			_, err = cl.Add(ctx, "hits", key, 1, nil)
+			noError(t, err)
+			noError(t, replaceWith(ctx, cl, j, "hits", line, false))
+			wantStored(t, cl, "hits", key, "1001")
+		}
+
+		// A rejected increment is computed again, from the count that the resumed import finds.
+		line, j := newImport([]client.Op{{Kind: client.OpPut, Key: "1", Data: []byte("-9223372036854775808")}}), journal{}
+		if err := replaceWith(ctx, cl, j, "hits", line, true); err == nil {
+			t.Fatal("the difference fits in 64 bits")
+		}
+		c.do(204, "DELETE", 2, "/v1/buckets/hits/keys/1", "")
+		noError(t, replaceWith(ctx, cl, j, "hits", line, false))
+		wantStored(t, cl, "hits", "1", "-9223372036854775808")
+	})
+}
+
 func TestImportOverOtherValues(t *testing.T) {
 	simulate(t, 3, []string{"STARLING_PARTITIONS=4"}, func(t *testing.T, c *cluster) {
 		ctx, cl := t.Context(), c.dial(1, 2)
 		put := func(value string) []client.Op {
 			return newImport([]client.Op{{Kind: client.OpPut, Key: "k", Data: []byte(value)}})
 		}
-		for _, mode := range []string{"counter", "union"} {
+		for _, mode := range []string{"counter", "min"} {
 			_, err := cl.CreateBucket(ctx, mode, client.BucketProperties{Conflicts: mode})
 			noError(t, err)
 		}
 		for _, count := range []string{"5", "-2", "5"} {
 			noError(t, replace(ctx, cl, "counter", put(count), true))
-			wantHeld(t, cl, "counter", "k", count)
+			wantStored(t, cl, "counter", "k", count)
 		}
 
 		// A line that is sent again does not overwrite what a client has written since.
@@ -164,14 +239,14 @@ func TestImportOverOtherValues(t *testing.T) {
 		noError(t, replace(ctx, cl, "b", line, true))
 		c.do(204, "PUT", 1, keys+"k", "newer")
 		noError(t, replace(ctx, cl, "b", line, false))
-		wantHeld(t, cl, "b", "k", "newer")
+		wantStored(t, cl, "b", "k", "newer")
 
 		// With an owner down, a blind write that may be a retry leaves recent values in place.
-		noError(t, replace(ctx, cl, "union", put("[9007199254740992]"), true))
+		noError(t, replace(ctx, cl, "min", put("9007199254740992"), true))
 		c.run("kill", "3")
-		for _, bucket := range []string{"b", "union"} {
-			noError(t, replace(ctx, cl, bucket, put("[9007199254740993]"), false))
-			wantHeld(t, cl, bucket, "k", "[9007199254740993]")
+		for _, bucket := range []string{"b", "min"} {
+			noError(t, replace(ctx, cl, bucket, put("9007199254740993"), false))
+			wantStored(t, cl, bucket, "k", "9007199254740993")
 		}
 	})
 }

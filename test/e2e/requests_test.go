@@ -55,7 +55,7 @@ func TestDeadlines(t *testing.T) {
 // whichever node it comes, and also once another write has superseded it.
 func TestIdempotentRetryThroughAnotherNode(t *testing.T) {
 	t.Parallel()
-	c := share(t)
+	c := sharedCluster(t)
 	for _, level := range []string{"quorum", "all"} {
 		key, query := "again-"+level, "?consistency="+level
 		idempotency := []string{"Idempotency-Key", "key of " + level}
@@ -66,15 +66,15 @@ func TestIdempotentRetryThroughAnotherNode(t *testing.T) {
 			if level == "all" && retry.Dot != first.Dot {
 				t.Errorf("through n%d: %+v, and at first %+v\n%s", i, retry, first, c.explain("b", key))
 			}
-			if a := c.doAbout(200, "GET", i, key, "", ""); string(a.body) != "one" {
+			if a := c.doKey(200, "GET", i, key, "", ""); string(a.body) != "one" {
 				t.Errorf("%s at n%d: %s", key, i, a.text())
 			}
 		}
-		seen := c.doAbout(200, "GET", 3, key, "?consistency=all", "")
-		c.doAbout(204, "PUT", 3, key, "?consistency=all", "two", "X-Starling-Context", seen.context())
+		seen := c.doKey(200, "GET", 3, key, "?consistency=all", "")
+		c.doKey(204, "PUT", 3, key, "?consistency=all", "two", "X-Starling-Context", seen.context())
 		for i := 1; i <= c.n; i++ {
 			retry, _ := c.put(i, key, query, "one", idempotency...)
-			if a := c.doAbout(200, "GET", i, key, "?consistency=all", ""); string(a.body) != "two" {
+			if a := c.doKey(200, "GET", i, key, "?consistency=all", ""); string(a.body) != "two" {
 				t.Errorf("a retry of what was superseded, through n%d: %+v, then %s\n%s", i, retry, a.text(), c.explain("b", key))
 			}
 		}

@@ -2,6 +2,7 @@ package e2e
 
 import (
 	"fmt"
+	"math"
 	"os"
 	"path/filepath"
 	"strconv"
@@ -28,60 +29,73 @@ func TestRestoreMergesOnlyIntoOtherBuckets(t *testing.T) {
 	dir := t.TempDir()
 	settings := backupSettings(dir, "STARLING_TOMBSTONES_MIN_AGE=20s", "STARLING_ANTIENTROPY_INTERVAL=2s")
 	simulate(t, 1, settings, func(t *testing.T, c *cluster) {
-		ctx, old, all := t.Context(), operate(t, c.sim.Cluster, 1, dir), client.BackupRequest{}
+		ctx, old, all := t.Context(), newOperator(t, c.sim.Cluster, 1, dir), client.BackupRequest{}
 		declare := func(o *operator) {
-			for _, mode := range []string{"counter", "union", "linearizable"} {
-				o.ok(o.CreateBucket(ctx, mode, client.BucketProperties{Conflicts: mode}))
+			for _, mode := range []string{"counter", "map", "linearizable"} {
+				o.mustSucceed(o.CreateBucket(ctx, mode, client.BucketProperties{Conflicts: mode}))
 			}
 		}
 		declare(old)
 		for _, key := range []string{"hit", "reset", "untouched"} {
-			old.ok(old.Add(ctx, "counter", key, 1000, nil))
+			old.mustSucceed(old.Add(ctx, "counter", key, 1000, nil))
 		}
-		old.put("union", "k", "[1]", "")
+		old.mustSucceed(old.Patch(ctx, "map", "k", []client.MapOp{client.AddToSet("/set", 1), client.Increment("/count", 1000)}, nil))
 		old.put("linearizable", "k", "old", "")
-		old.ok(old.Put(ctx, "brief", "k", []byte("v"), &client.PutOptions{TTL: 2 * time.Second}))
+		old.mustSucceed(old.Put(ctx, "brief", "k", []byte("v"), &client.PutOptions{TTL: 2 * time.Second}))
 		old.job(client.JobCreate, all)
 		waittest.Eventually(t, "the value expires", func() bool { return len(old.contents("brief", dataOf)) == 0 })
 
-		old.ok(old.Add(ctx, "counter", "hit", 5, nil))
+		old.mustSucceed(old.Add(ctx, "counter", "hit", 5, nil))
 		wantSummary(t, old.job(client.JobRestore, all), "0 restored, 0 merged, 4 equal, 1 kept, 0 left deleted, 1 expired, 0 failed")
 		old.wantContents("counter", "hit:1005 reset:1000 untouched:1000")
 
 		other := sim.New(t, sim.Options{Nodes: 2, Settings: append(settings, "STARLING_REPLICAS=2")})
-		defer other.End()
-		fresh := operate(t, other, 2, dir)
+		defer other.StopAll()
+		fresh := newOperator(t, other, 2, dir)
 		declare(fresh)
-		fresh.ok(fresh.Add(ctx, "counter", "hit", 1, nil))
-		fresh.put("union", "k", "[2]", "")
+		fresh.mustSucceed(fresh.Add(ctx, "counter", "hit", 1, nil))
+		fresh.mustSucceed(fresh.Patch(ctx, "map", "k", []client.MapOp{client.AddToSet("/set", 2), client.Increment("/count", 1)}, nil))
 		fresh.put("linearizable", "k", "new", "")
 		for _, r := range []client.BackupRequest{{DryRun: true}, all} {
 			wantSummary(t, fresh.job(client.JobRestore, r), "2 restored, 2 merged, 0 equal, 1 kept, 0 left deleted, 1 expired, 0 failed")
 		}
-		fresh.ok(fresh.Delete(ctx, "counter", "reset", nil))
-		fresh.ok(fresh.Add(ctx, "counter", "reset", 1, nil))
+		fresh.mustSucceed(fresh.Delete(ctx, "counter", "reset", nil))
+		fresh.mustSucceed(fresh.Add(ctx, "counter", "reset", 1, nil))
 		wantSummary(t, fresh.job(client.JobRestore, all), "0 restored, 0 merged, 4 equal, 1 kept, 0 left deleted, 1 expired, 0 failed")
 		fresh.wantContents("counter", "hit:1001 reset:1 untouched:1000")
-		fresh.wantContents("union", "k:[1,2]")
+		wantTyped(t, fresh.Client, "map", "k", `{"value":{"count":1001,"set":[1,2]},"sets":["/set"],"counters":["/count"]}`)
 		fresh.wantContents("linearizable", "k:new")
+
+		fresh.mustSucceed(fresh.CreateBucket(ctx, "full", client.BucketProperties{Conflicts: "counter"}))
+		fresh.mustSucceed(fresh.Add(ctx, "full", "hit", math.MaxInt64, nil))
+		intoFull := client.BackupRequest{Buckets: []string{"counter=full"}}
+		job, err := fresh.try(client.JobRestore, intoFull, func(client.BackupJob) {})
+		if err == nil || !strings.Contains(fmt.Sprint(job.Notes), `"hit" of bucket full keeps its value`) {
+			t.Errorf("with an overflow: %+v, %v", job, err)
+		}
+		wantSummary(t, job, "2 restored, 0 merged, 0 equal, 0 kept, 0 left deleted, 0 expired, 1 failed")
+		fresh.wantContents("full", "hit:9223372036854775807 reset:1000 untouched:1000")
+		intoFull.Overwrite = true
+		fresh.job(client.JobRestore, intoFull)
+		fresh.wantContents("full", "hit:1000 reset:1000 untouched:1000")
 
 		// A dropped bucket is another bucket, also once the record of the drop is gone and the name
 		// has started over at incarnation 0.
 		for _, purged := range []bool{false, true} {
-			old.ok(old.DropBucket(ctx, "counter"))
+			old.mustSucceed(old.DropBucket(ctx, "counter"))
 			wantSummary(t, old.job(client.JobRestore, all), "0 restored, 0 merged, 2 equal, 0 kept, 3 left deleted, 1 expired, 0 failed")
 			waittest.Eventually(t, "the record of the drop is purged", func() bool {
 				b, err := old.ShowBucket(ctx, "counter")
 				return !purged || err == nil && b.Incarnation == 0
 			}, waittest.Within(time.Hour), waittest.Every(10*time.Second))
 			declare(old)
-			old.ok(old.Add(ctx, "counter", "hit", 1, nil))
+			old.mustSucceed(old.Add(ctx, "counter", "hit", 1, nil))
 			old.job(client.JobRestore, client.BackupRequest{Buckets: []string{"counter"}})
 			old.wantContents("counter", "hit:1001 reset:1000 untouched:1000")
 		}
 
 		parts, _ := filepath.Glob(filepath.Join(dir, "parts", "*.part"))
-		old.ok(nil, os.Truncate(parts[0], 10))
+		old.mustSucceed(nil, os.Truncate(parts[0], 10))
 		if job, err := fresh.try(client.JobRestore, all, func(client.BackupJob) {}); err == nil || job.Failed == 0 || job.Failed != job.Unrestored() {
 			t.Errorf("with a damaged file: %+v, %v", job, err)
 		}
@@ -94,12 +108,12 @@ func TestRestoreMergesOnceUnderTraffic(t *testing.T) {
 	const keys = 40
 	dir := t.TempDir()
 	simulate(t, 3, backupSettings(dir, "STARLING_BACKUP_BYTES_PER_SECOND=64KiB"), func(t *testing.T, c *cluster) {
-		ctx, o := t.Context(), operate(t, c.sim.Cluster, 3, dir)
+		ctx, o := t.Context(), newOperator(t, c.sim.Cluster, 3, dir)
 		for _, name := range []string{"old", "new"} {
-			o.ok(o.CreateBucket(ctx, name, client.BucketProperties{Conflicts: "counter"}))
+			o.mustSucceed(o.CreateBucket(ctx, name, client.BucketProperties{Conflicts: "counter"}))
 		}
 		for i := range keys {
-			o.ok(o.Add(ctx, "old", strconv.Itoa(i), 1000, nil))
+			o.mustSucceed(o.Add(ctx, "old", strconv.Itoa(i), 1000, nil))
 		}
 		o.job(client.JobCreate, client.BackupRequest{})
 
@@ -116,7 +130,7 @@ func TestRestoreMergesOnceUnderTraffic(t *testing.T) {
 		request := client.BackupRequest{Buckets: []string{"old=new"}}
 		job, _ := o.try(client.JobRestore, request, func(j client.BackupJob) {
 			if j.Keys+j.Merged > 0 {
-				o.ok(o.CancelBackupJob(ctx, j.ID))
+				o.mustSucceed(o.CancelBackupJob(ctx, j.ID))
 			}
 		})
 		if job.State != client.JobCanceled || job.Failed == 0 || job.Failed == keys {
@@ -140,11 +154,11 @@ func TestRestoreMergesOnceUnderTraffic(t *testing.T) {
 	})
 }
 
-// A lease that is taken before the restore is kept. The next holder must outrank the old cluster's.
+// A lease that is taken before the restore is kept and reported. The next holder must outrank the old cluster's.
 func TestFencingNumbersGrowIfTrafficCameFirst(t *testing.T) {
 	dir := t.TempDir()
 	simulate(t, 1, backupSettings(dir), func(t *testing.T, c *cluster) {
-		ctx, old := t.Context(), operate(t, c.sim.Cluster, 1, dir)
+		ctx, old := t.Context(), newOperator(t, c.sim.Cluster, 1, dir)
 		lockAndUnlock := func(o *operator, whileHeld func()) uint64 {
 			lease, err := o.Lock(ctx, "locks", "k", nil)
 			noError(t, err)
@@ -153,18 +167,27 @@ func TestFencingNumbersGrowIfTrafficCameFirst(t *testing.T) {
 			return lease.Fence
 		}
 		for _, name := range []string{"a", "b", "locks"} { // Each of them starts an epoch.
-			old.ok(old.CreateBucket(ctx, name, client.BucketProperties{Conflicts: "linearizable"}))
+			old.mustSucceed(old.CreateBucket(ctx, name, client.BucketProperties{Conflicts: "linearizable"}))
 		}
 		last := lockAndUnlock(old, func() { old.job(client.JobCreate, client.BackupRequest{}) })
 
 		other := sim.New(t, sim.Options{Nodes: 1, Settings: backupSettings(dir)})
-		defer other.End()
-		fresh := operate(t, other, 1, dir)
-		fresh.ok(fresh.CreateBucket(ctx, "locks", client.BucketProperties{Conflicts: "linearizable"}))
-		lockAndUnlock(fresh, func() {
-			wantSummary(t, fresh.job(client.JobRestore, client.BackupRequest{}), "0 restored, 0 merged, 0 equal, 1 kept, 0 left deleted, 0 expired, 0 failed")
-		})
-		if next := lockAndUnlock(fresh, func() {}); next <= last {
+		defer other.StopAll()
+		fresh := newOperator(t, other, 1, dir)
+		fresh.mustSucceed(fresh.CreateBucket(ctx, "locks", client.BucketProperties{Conflicts: "linearizable"}))
+		restoreAndWantLeases := func(want int) {
+			job := fresh.job(client.JobRestore, client.BackupRequest{})
+			wantSummary(t, job, "0 restored, 0 merged, 0 equal, 1 kept, 0 left deleted, 0 expired, 0 failed")
+			if notes := fmt.Sprint(job.Notes); strings.Count(notes, "was acquired before the restore") != want || strings.Contains(notes, "could not be checked") {
+				t.Errorf("want notes about %d leases, got %s", want, notes)
+			}
+		}
+		fresh.put("locks", "not a lease", "v", "")
+		unsaved, err := fresh.Lock(ctx, "locks", "not in the backup", nil)
+		noError(t, err)
+		lockAndUnlock(fresh, func() { restoreAndWantLeases(2) })
+		noError(t, unsaved.Unlock(ctx))
+		if next := lockAndUnlock(fresh, func() { restoreAndWantLeases(0) }); next <= last {
 			t.Errorf("the fencing number went from %d to %d", last, next)
 		}
 	})
@@ -174,9 +197,9 @@ func TestFencingNumbersGrowIfTrafficCameFirst(t *testing.T) {
 func TestFencingNumbersGrowIfTheBackupHasNoLeases(t *testing.T) {
 	dir := t.TempDir()
 	simulate(t, 1, backupSettings(dir), func(t *testing.T, c *cluster) {
-		ctx, old := t.Context(), operate(t, c.sim.Cluster, 1, dir)
+		ctx, old := t.Context(), newOperator(t, c.sim.Cluster, 1, dir)
 		firstFence := func(o *operator) uint64 {
-			o.ok(o.CreateBucket(ctx, "locks", client.BucketProperties{Conflicts: "linearizable"}))
+			o.mustSucceed(o.CreateBucket(ctx, "locks", client.BucketProperties{Conflicts: "linearizable"}))
 			lease, err := o.Lock(ctx, "locks", "k", nil)
 			noError(t, err)
 			noError(t, lease.Unlock(ctx))
@@ -187,8 +210,8 @@ func TestFencingNumbersGrowIfTheBackupHasNoLeases(t *testing.T) {
 		old.job(client.JobCreate, client.BackupRequest{Buckets: []string{"orders"}})
 
 		other := sim.New(t, sim.Options{Nodes: 1, Settings: backupSettings(dir)})
-		defer other.End()
-		fresh := operate(t, other, 1, dir)
+		defer other.StopAll()
+		fresh := newOperator(t, other, 1, dir)
 		fresh.job(client.JobRestore, client.BackupRequest{})
 		if next := firstFence(fresh); next <= last {
 			t.Errorf("the fencing number went from %d to %d", last, next)

@@ -117,7 +117,7 @@ func TestSecureNodeAdministration(t *testing.T) {
 	s.want(0, "starling --token-file token export carts dump; starling --token-file token import carts dump; test $(wc -l <dump) = 1; cat dump", "eu-1", "covers only the keys")
 	s.want(0, "starling --user alice diag diag.tgz; STARLING_TOKEN=$(cat token) starling config show >settings")
 
-	renewedClientGoesOn(s, addr)
+	testClientCertificateRenewal(s, addr)
 
 	s.want(0, "mv audit audit.1")
 	if err := node.Signal(syscall.SIGHUP); err != nil {
@@ -131,6 +131,7 @@ func TestSecureNodeAdministration(t *testing.T) {
 	s.want(0, "starling user recover bob --data-dir data --timeout 1m >recovered; starling --token-file recovered user ls", "bob")
 	stop()
 	s.want(0, "cat audit", `"DELETE /v1/tokens/{id}"`, `"user recover"`, `"reason":"revoked"`)
+	s.want(1, "starling serve --data-dir data", "belongs to client admin", "set by STARLING_CERTS_DIR")
 	s.want(1, "STARLING_CERTS_DIR= starling serve --data-dir data", "--security off")
 	s.want(1, "starling cert node n2; starling serve --certs-dir certs/n2 --data-dir data", "the certificate of n1")
 
@@ -163,8 +164,9 @@ func TestSecureNodeAdministration(t *testing.T) {
 	}
 }
 
-// renewedClientGoesOn has a Go client keep its connection while its certificate is renewed and the old one revoked.
-func renewedClientGoesOn(s *shell, addr string) {
+// testClientCertificateRenewal has a Go client keep its connection while its certificate is renewed
+// and the old one revoked.
+func testClientCertificateRenewal(s *shell, addr string) {
 	s.want(0, "starling cert client shop")
 	config, err := client.LoadTLS(filepath.Join(s.dir, "certs", "shop"))
 	c, newErr := client.New(client.Options{Endpoints: []string{addr}, TLS: config, DisableRing: true})
@@ -180,20 +182,21 @@ func renewedClientGoesOn(s *shell, addr string) {
 	}
 }
 
-// consoleSignsIn signs in with a password and with a token, and out by the button and by revocation.
-func consoleSignsIn(b *browser) {
+// testConsoleSignIn signs in with a password and with a token, and out by the button and by
+// revocation.
+func testConsoleSignIn(b *browser) {
 	s, addr, _, _ := secureNode(b.t)
 	call(b, security.SetIgnoreCertificateErrors, security.SetIgnoreCertificateErrorsParams{Ignore: true})
 	b.visit("https://" + addr)
 	b.fill("#user", "alice")
 	b.fill("#secret", "not her password")
 	b.click("#sign-in button")
-	b.see("that it is wrong", text(".refusal", "is incorrect"))
+	b.waitFor("that it is wrong", text(".refusal", "is incorrect"))
 	b.inspect("sign-in")
 	b.fill("#secret", password)
 	b.click("#sign-in button")
-	b.see("the cluster", text(".ring .heart", "1 of 1"))
-	b.see("who she is, and nothing that a script could steal", text("#account", "alice")+" && !document.cookie && !localStorage.length && !sessionStorage.length")
+	b.waitFor("the cluster", text(".ring .heart", "1 of 1"))
+	b.waitFor("who she is, and nothing that a script could steal", text("#account", "alice")+" && !document.cookie && !localStorage.length && !sessionStorage.length")
 	b.inspect("signed-in")
 	b.click("#sign-out")
 
@@ -202,15 +205,15 @@ func consoleSignsIn(b *browser) {
 	b.fill("#bucket", "carts")
 	b.fill("#key", "eu-1")
 	b.click("#read")
-	b.see("the value", `document.querySelector("#value")?.value === "apples"`)
-	b.see("the one key that it may list", `document.querySelectorAll('.key-list a').length === 1`)
-	b.see("its replicas", text("#explanation", "replicas agree"))
+	b.waitFor("the value", `document.querySelector("#value")?.value === "apples"`)
+	b.waitFor("the one key that it may list", `document.querySelectorAll('.key-list a').length === 1`)
+	b.waitFor("its replicas", text("#explanation", "replicas agree"))
 	b.inspect("keys-only")
 	s.want(0, "starling token revoke $(cat token)")
 	b.click("#read")
-	b.see("the form, and no value", text(".refusal", "has ended")+" && !document.querySelector('#value')")
+	b.waitFor("the form, and no value", text(".refusal", "has ended")+" && !document.querySelector('#value')")
 	b.visit("about:blank") // Other rejected requests may still be in flight, and must not reach the next test.
-	b.wantQuiet("401", "certificate")
+	b.wantNoConsoleErrors("401", "certificate")
 }
 
 // Health and the metrics report a CA and a token that expire soon, and a client that trusts only the

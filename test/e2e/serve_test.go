@@ -88,7 +88,7 @@ func TestQuorumErrorReportsRequiredAndReceived(t *testing.T) {
 
 func TestSiblingCreationAndResolution(t *testing.T) {
 	t.Parallel()
-	c := share(t)
+	c := sharedCluster(t)
 	path := keys + "cart"
 	first := c.do(200, "PUT", 1, path, "base", "Prefer", "return=representation")
 	token := first.context()
@@ -133,11 +133,11 @@ func TestSiblingCreationAndResolution(t *testing.T) {
 		t.Fatalf("after resolution: %q", a.body)
 	}
 	c.do(204, "DELETE", 3, path, "")
-	gone := c.do(404, "GET", 1, path, "")
-	if gone.context() == "" {
+	deleted := c.do(404, "GET", 1, path, "")
+	if deleted.context() == "" {
 		t.Fatal("the 404 of a deleted key bears no context")
 	}
-	c.do(204, "PUT", 2, path, "again", "X-Starling-Context", gone.context())
+	c.do(204, "PUT", 2, path, "again", "X-Starling-Context", deleted.context())
 	if a := c.do(200, "GET", 3, path, ""); string(a.body) != "again" {
 		t.Fatalf("written again: %q", a.body)
 	}
@@ -154,7 +154,7 @@ func wantBoth(t *testing.T, form string, values []string) {
 func TestKillOfAllNodesLosesNoAcknowledgedWrite(t *testing.T) {
 	t.Parallel()
 	const writes, together, connections = 4000, 50, 16
-	c := up(t, 5)
+	c := startCluster(t, 5)
 	value := func(k int) string {
 		sum := sha256.Sum256(fmt.Append(nil, k))
 		return strings.Repeat(fmt.Sprintf("%x", sum), 16) // 1 KiB
@@ -273,7 +273,7 @@ func TestAddedNodesReceiveTheirPartitions(t *testing.T) {
 
 func TestNodeLogsItsMemoryBudget(t *testing.T) {
 	t.Parallel()
-	c := up(t, 1, "STARLING_MEMORY_LIMIT=256MiB", "STARLING_MAX_VALUE_BYTES=1MiB")
+	c := startCluster(t, 1, "STARLING_MEMORY_LIMIT=256MiB", "STARLING_MAX_VALUE_BYTES=1MiB")
 	log, err := os.ReadFile(filepath.Join(c.home, "n1", "log"))
 	noError(t, err)
 	for _, want := range []string{"memory budget", "memory_limit_mib", "go_runtime_mib", "cache_mib"} {

@@ -26,9 +26,9 @@ type process struct {
 	ended chan error
 }
 
-// serveAlone starts a node that is a cluster by itself and waits until it is
+// startSingleNode starts a node that is a cluster by itself and waits until it is
 // ready.
-func serveAlone(t *testing.T) *process {
+func startSingleNode(t *testing.T) *process {
 	t.Helper()
 	p := &process{t: t, ports: freeBase(t) + 10, ended: make(chan error, 1)}
 	address := func(n int) string { return fmt.Sprint("127.0.0.1:", p.ports+n) }
@@ -69,13 +69,13 @@ func (p *process) begin() net.Conn {
 	}
 	p.t.Cleanup(func() { _ = conn.Close() })
 	_, err = fmt.Fprintf(conn, "PUT %sk HTTP/1.1\r\nHost: alone\r\nExpect: 100-continue\r\nContent-Length: 5\r\n\r\n", keys)
-	const goOn = "HTTP/1.1 100 Continue\r\n\r\n"
-	answer := make([]byte, len(goOn))
+	const proceed = "HTTP/1.1 100 Continue\r\n\r\n"
+	resp := make([]byte, len(proceed))
 	if err == nil {
-		_, err = io.ReadFull(conn, answer)
+		_, err = io.ReadFull(conn, resp)
 	}
-	if err != nil || string(answer) != goOn {
-		p.t.Fatalf("%q, %v: want to be told to go on", answer, err)
+	if err != nil || string(resp) != proceed {
+		p.t.Fatalf("%q, %v: want to be told to go on", resp, err)
 	}
 	if _, err := fmt.Fprint(conn, "val"); err != nil {
 		p.t.Fatal(err)
@@ -107,7 +107,7 @@ func (p *process) wait() error {
 // with code 0.
 func TestStopFinishesInFlightRequests(t *testing.T) {
 	t.Parallel()
-	p := serveAlone(t)
+	p := startSingleNode(t)
 	conn := p.begin()
 	p.signal()
 	waittest.Eventually(t, "the node is not ready", func() bool { return !p.ready() })
@@ -133,7 +133,7 @@ func TestStopFinishesInFlightRequests(t *testing.T) {
 // A second signal ends a node at once.
 func TestSecondSignalExitsImmediately(t *testing.T) {
 	t.Parallel()
-	p := serveAlone(t)
+	p := startSingleNode(t)
 	p.begin()
 	p.signal()
 	waittest.Eventually(t, "the node is not ready", func() bool { return !p.ready() })

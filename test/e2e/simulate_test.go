@@ -39,7 +39,7 @@ func (l *log) String() string {
 
 // simulate tells a story of n nodes whose point is what they do together: not their
 // processes, sockets and disks. env has further STARLING_ settings for all of them.
-func simulate(t *testing.T, n int, env []string, story func(t *testing.T, c *cluster)) {
+func simulate(t *testing.T, n int, env []string, test func(t *testing.T, c *cluster)) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		s := &simulated{logs: make(map[int]*log)}
@@ -54,8 +54,8 @@ func simulate(t *testing.T, n int, env []string, story func(t *testing.T, c *clu
 			}
 			return slog.New(slog.NewTextHandler(s.logs[node], nil))
 		}})
-		defer s.End()
-		story(t, &cluster{t: t, n: n, http: s.Client(), sim: s})
+		defer s.StopAll()
+		test(t, &cluster{t: t, n: n, http: s.Client(), sim: s})
 	})
 }
 

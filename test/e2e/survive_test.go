@@ -23,14 +23,14 @@ func TestSingleFaults(t *testing.T) {
 	for k := range 2 {
 		t.Run(fmt.Sprint(k), func(t *testing.T) {
 			t.Parallel()
-			c := up(t, 4, handoffOnly...)
+			c := startCluster(t, 4, handoffOnly...)
 			site := &lab.Cluster{Script: filepath.Join(root, "deploy", "local", "cluster.sh"), Env: c.env}
 			for i := range c.n {
 				site.Endpoints = append(site.Endpoints, c.url(i+1, ""))
 			}
 			for i := next.Add(1); int(i) <= len(lab.Experiments); i = next.Add(1) {
 				r, err := lab.Measure(t.Context(), site, lab.Experiments[i-1], lab.FaultOptions{
-					Node: 3, Requests: 30, Load: load.ClientOptions{Clients: 8, KeysEach: 4, Rate: 100, Timeout: 10 * time.Second},
+					Node: 3, Requests: 30, Load: load.ClientOptions{Clients: 8, KeysPerClient: 4, Rate: 100, Timeout: 10 * time.Second},
 				})
 				if errors.Is(err, exec.ErrNotFound) {
 					t.Logf("left out: %v", err)
@@ -42,7 +42,7 @@ func TestSingleFaults(t *testing.T) {
 				for _, w := range r.Windows {
 					t.Logf("%s, %s: %+v", r.Kind, w.Name, w.Summary)
 				}
-				for _, missed := range r.Missed {
+				for _, missed := range r.MissedGoals {
 					t.Errorf("%s\n%s", missed, strings.Join(r.Failures, "\n"))
 				}
 			}
@@ -53,19 +53,19 @@ func TestSingleFaults(t *testing.T) {
 // Nobody waits for a replica that is slow while others are not.
 func TestSlowNode(t *testing.T) {
 	const slow, delay = 3, 300 * time.Millisecond
-	c := up(t, 5, handoffOnly...)
+	c := startCluster(t, 5, handoffOnly...)
 	c.run("stop", fmt.Sprint(slow))
 	c.runWith([]string{"STARLING_TEST_REPLICA_DELAY=" + delay.String()}, "start", fmt.Sprint(slow))
-	clients := c.clients(load.ClientOptions{Clients: 10, KeysEach: 40})
-	stop := drive(t, clients)
+	clients := c.clients(load.ClientOptions{Clients: 10, KeysPerClient: 40})
+	stop := startClients(t, clients)
 	awaitRequests(t, clients, 200)
 	from := time.Now()
 	awaitRequests(t, clients, 2000)
-	till := time.Now()
+	until := time.Now()
 	stop()
 	waited := 0
 	var endpoints [5]int
-	requests := clients.Trace().In(load.Window{From: from, Till: till})
+	requests := clients.Trace().In(load.Window{From: from, Until: until})
 	for _, r := range requests {
 		endpoints[r.Endpoint]++
 		if r.Failed {
@@ -86,10 +86,10 @@ func TestSlowNode(t *testing.T) {
 	}
 }
 
-// fault is a time in which a node was struck.
+// fault is the period during which a fault affected a node.
 type fault struct {
-	what             string
-	struck, repaired time.Time
+	description        string
+	injected, repaired time.Time
 }
 
 // A node that is stopped, or leaves, finishes what it has begun. Clients who keep
@@ -97,16 +97,16 @@ type fault struct {
 // nodes notice nothing.
 func TestGracefulStopAndLeave(t *testing.T) {
 	t.Parallel()
-	c := up(t, 4, handoffOnly...)
-	clients := c.clients(load.ClientOptions{Clients: 16, KeysEach: 16, Timeout: 10 * time.Second})
-	stop := drive(t, clients)
+	c := startCluster(t, 4, handoffOnly...)
+	clients := c.clients(load.ClientOptions{Clients: 16, KeysPerClient: 16, Timeout: 10 * time.Second})
+	stop := startClients(t, clients)
 	var stops []fault
 	for i := 1; i <= c.n; i++ {
 		clients.ResetEndpoints()
-		clients.FreshKeys()
+		clients.RotateKeys()
 		awaitRequests(t, clients, 300)
 		before := strings.Count(c.logOf(i), "msg=stopped")
-		f := fault{what: fmt.Sprint("stop n", i), struck: time.Now()}
+		f := fault{description: fmt.Sprint("stop n", i), injected: time.Now()}
 		c.run("stop", fmt.Sprint(i))
 		if after := strings.Count(c.logOf(i), "msg=stopped"); after != before+1 {
 			t.Errorf("n%d ended without a word of having stopped", i)
@@ -121,7 +121,7 @@ func TestGracefulStopAndLeave(t *testing.T) {
 	c.awaitNoHints()
 	c.wantAllAcknowledged(clients)
 
-	stop = drive(t, clients)
+	stop = startClients(t, clients)
 	clients.ResetEndpoints()
 	awaitRequests(t, clients, 300)
 	c.run("leave", "4")
@@ -134,27 +134,27 @@ func TestGracefulStopAndLeave(t *testing.T) {
 			}
 		}
 	}
-	c.settled(1)
+	c.awaitInSync(1)
 	c.n = 3
 	trace := clients.Trace()
 	for i, f := range stops {
 		// What was under way when the node was told to stop, and what came later.
-		while := load.Window{From: f.struck.Add(-3 * time.Second), Till: f.repaired}
+		while := load.Window{From: f.injected.Add(-3 * time.Second), Until: f.repaired}
 		at := func(here bool) load.Summary {
-			while.Only = func(r load.Request) bool {
-				return !trace.Epoch.Add(r.Start+r.Took).Before(f.struck) && (int(r.Endpoint) == i) == here
+			while.Filter = func(r load.Request) bool {
+				return !trace.Epoch.Add(r.Start+r.Took).Before(f.injected) && (int(r.Endpoint) == i) == here
 			}
 			return trace.Summarize(while)
 		}
 		elsewhere, here := at(false), at(true)
-		t.Logf("%s: at other nodes %+v, at this one %d requests, %d failed", f.what, elsewhere, here.Requests, here.Failed)
+		t.Logf("%s: at other nodes %+v, at this one %d requests, %d failed", f.description, elsewhere, here.Requests, here.Failed)
 		if elsewhere.Failed > 0 || elsewhere.Requests < 300 {
-			t.Errorf("%s: %d of %d requests at other nodes failed", f.what, elsewhere.Failed, elsewhere.Requests)
+			t.Errorf("%s: %d of %d requests at other nodes failed", f.description, elsewhere.Failed, elsewhere.Requests)
 		}
 		// A connection that the node closes may carry a request that was on its
 		// way; the next one of that client goes elsewhere.
 		if here.Failed > 4 {
-			t.Errorf("%s: %d requests of its own 4 clients failed", f.what, here.Failed)
+			t.Errorf("%s: %d requests of its own 4 clients failed", f.description, here.Failed)
 		}
 	}
 	// Who was asked under the old ring refused, and is no replica to keep a hint for:

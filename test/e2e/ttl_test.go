@@ -109,12 +109,12 @@ func TestKeysExpire(t *testing.T) {
 			c.do(200, "GET", i, "/v1/buckets/mortal/keys/longer", "")
 		}
 
-		was, since := c.shipped(), time.Now()
+		previous, since := c.countRepairedKeys(), time.Now()
 		c.awaitConvergence(1, func(v convergence) bool { // everything was compared once more
 			return v.Oldest != nil && *v.Oldest < time.Since(since).Seconds()
 		})
-		if now := c.shipped(); now != was {
-			t.Errorf("%v objects were shipped with nothing to do", now-was)
+		if now := c.countRepairedKeys(); now != previous {
+			t.Errorf("%v objects were shipped with nothing to do", now-previous)
 		}
 	})
 }
@@ -127,15 +127,15 @@ func (c *cluster) wantExpired(n int, name func(int) string) {
 		for k := range n {
 			gets = append(gets, map[string]any{"op": "get", "key": name(k)})
 		}
-		c.each(404, i, "?consistency=one", gets)
+		c.mustBatch(404, i, "?consistency=one", gets)
 		if a := c.do(200, "GET", i, "/v1/buckets/b/keys?prefix=key-&limit=1", ""); strings.Contains(string(a.body), "key-0") {
 			c.t.Errorf("n%d lists %s", i, a.body)
 		}
 	}
 }
 
-// shipped counts the objects that exchanges have sent.
-func (c *cluster) shipped() (sum float64) {
+// countRepairedKeys counts the objects that exchanges have sent.
+func (c *cluster) countRepairedKeys() (sum float64) {
 	c.t.Helper()
 	for i := range c.n {
 		sum += c.metric(i+1, "starling_antientropy_shipped_keys_total")

@@ -2,6 +2,7 @@ package e2e
 
 import (
 	"fmt"
+	"io/fs"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -10,23 +11,25 @@ import (
 	"strconv"
 	"strings"
 	"testing"
+	"unicode"
 
 	"starling/internal/skiptest"
 )
 
-// These phrases mark a block that cannot run here. One must appear in the paragraph before the block.
-const (
-	otherMachines = "needs other machines"
-	otherPrograms = "needs other programs"
-)
-
 var (
+	// cannotRunHere matches the phrases that mark commands as impossible to run in a test. A phrase
+	// covers its own paragraph, and a code block, list or table that directly follows the paragraph.
+	cannotRunHere = regexp.MustCompile(`needs?\s+other\s+(machines|programs)`)
 	// fencedBlock matches a code block and captures the paragraph before it, its language and its text.
 	fencedBlock = regexp.MustCompile("(?m)((?:^[^`\n].*\n|^`[^`].*\n)*)\n```(.*)\n((?s:.*?))^```")
 	// port matches the ports of local nodes in the pages: 4710 and up.
 	port = regexp.MustCompile(`\b47([1-8])([0-3])\b`)
 	// volatile matches the words that differ between runs, such as IDs, node names and counts.
 	volatile = regexp.MustCompile(`\S*\d\S*`)
+	// notExecuted matches a line of shell script or Go code that is a comment or a test's message.
+	notExecuted = regexp.MustCompile(`^\s*(#|//|t\.(Log|Error|Fatal))`)
+	// lowercaseWord matches a subcommand, but not a placeholder or a path.
+	lowercaseWord = regexp.MustCompile(`^[a-z-]+$`)
 )
 
 // A step is a piece of shell script from a page, and the output lines that the page shows for it.
@@ -41,9 +44,9 @@ type step struct {
 func parseSteps(page string) []step {
 	var steps []step
 	for _, m := range fencedBlock.FindAllStringSubmatch(page, -1) {
-		intro, language, text := strings.Join(strings.Fields(m[1]), " "), m[2], m[3]
+		intro, language, text := m[1], m[2], m[3]
 		switch {
-		case strings.Contains(intro, otherMachines), strings.Contains(intro, otherPrograms):
+		case cannotRunHere.MatchString(intro):
 		case language == "sh path" || language == "bash":
 			steps = append(steps, step{script: text})
 		case language == "console":
@@ -70,19 +73,25 @@ func normalize(output string) string {
 	return strings.Join(strings.Fields(volatile.ReplaceAllString(output, "#")), " ")
 }
 
+// walkthroughs lists the pages whose commands are run, each with text that the commands must print.
+var walkthroughs = map[string][]string{
+	"README.md":                 {"Try next:"},
+	"docs/getting-started.md":   nil,
+	"docs/how-to/backup.md":     nil,
+	"docs/how-to/buckets.md":    nil,
+	"docs/how-to/changes.md":    {"exit code 7"},
+	"docs/how-to/maps.md":       nil,
+	"docs/how-to/watch.md":      {"304\n", "404\n"},
+	"docs/how-to/redis.md":      {"(integer) 42"},
+	"docs/how-to/tracing.md":    {`"sync"`},
+	"docs/how-to/security.md":   nil,
+	"docs/how-to/operations.md": {"red", "green", "no fault found", "converged", "n2 may be stopped", "starling-diag/"},
+}
+
 // Each page's commands run in order in one shell, on free ports, and print what the page shows.
 func TestWalkthroughs(t *testing.T) {
 	t.Parallel()
-	for page, prints := range map[string][]string{
-		"README.md":                 {"Try next:"},
-		"docs/getting-started.md":   nil,
-		"docs/how-to/backup.md":     nil,
-		"docs/how-to/buckets.md":    nil,
-		"docs/how-to/redis.md":      {"(integer) 42"},
-		"docs/how-to/tracing.md":    {`"sync"`},
-		"docs/how-to/security.md":   nil,
-		"docs/how-to/operations.md": {"red", "green", "no fault found", "converged", "n2 may be stopped", "starling-diag/"},
-	} {
+	for page, prints := range walkthroughs {
 		t.Run(filepath.Base(page), func(t *testing.T) {
 			t.Parallel()
 			if _, err := exec.LookPath("redis-cli"); err != nil && page == "docs/how-to/redis.md" {
@@ -137,7 +146,7 @@ make() { command make -o build "$@"; }
 	}
 	cmd := exec.CommandContext(t.Context(), "timeout", "300", "bash", "-euo", "pipefail", "-c", script)
 	cmd.Dir = dir
-	cmd.Env = append(append(os.Environ(), modest...), "STARLING_HOME="+dir, fmt.Sprintf("STARLING_PORT_BASE=%d", base),
+	cmd.Env = append(append(os.Environ(), smallClusterEnv...), "STARLING_HOME="+dir, fmt.Sprintf("STARLING_PORT_BASE=%d", base),
 		"PATH="+filepath.Join(repo, "bin")+string(os.PathListSeparator)+os.Getenv("PATH"))
 	out, err := cmd.CombinedOutput()
 	outputs := strings.Split(string(out), separator+"\n")[1:]
@@ -162,41 +171,158 @@ make() { command make -o build "$@"; }
 	return string(out)
 }
 
-// mention matches a starling command, or a flag on its own, in a page's text or code blocks.
-var mention = regexp.MustCompile("(?m)`(--[^`]*)`|(?:^|[`$&|] *| {2})starling ([a-z][^`#&|\n]*)")
+var (
+	// starlingCommand matches a starling command in a page's text or code blocks.
+	starlingCommand = regexp.MustCompile("(?m)(?:^|[`$&|] *| {2})(?:bin/)?(starling [a-z][^`#&|\n]*)")
+	// codeSpan matches inline code.
+	codeSpan = regexp.MustCompile("`([^`]+)`")
+	// commandLike matches inline code that looks like a command: a flag, or a word or path with
+	// arguments. It has no list of programs, so that a new program cannot be overlooked. Output and
+	// other text of this form belongs in quotation marks.
+	commandLike = regexp.MustCompile(`(?s)^(?:[A-Z_]+=\S* )*(?:bin/)?(--.*|[a-z.][\w./-]*\s.*)`)
+	// pageBlock matches a whole code block, or else a paragraph, list or table.
+	pageBlock = regexp.MustCompile("(?m)^```(?s:.*?)^```|(?:^.+\n)+")
+	// listOrTable matches the start of a list or table.
+	listOrTable = regexp.MustCompile(`^(- |1\. |\|)`)
+	// checkPrerequisites matches the prerequisites of a "make check" test in the Makefile.
+	checkPrerequisites = regexp.MustCompile(`(?m)^check\.[a-z-]+:(.*?)##`)
+)
 
-// Each command and flag that these pages mention, even in passing, is run by a walkthrough or a script.
+// Each command and flag that a task page mentions, even in passing, is run by a test or by .ci/run,
+// unless it is marked as needing other machines or programs.
 func TestMentionedCommandsAreRun(t *testing.T) {
 	t.Parallel()
-	read := func(path string) string {
-		text, err := os.ReadFile(filepath.Join(root, path))
-		noError(t, err)
-		return string(text)
-	}
-	run := read("test/e2e/testdata/script/moving-in.txtar")
-	for _, page := range []string{"buckets", "backup", "operations"} {
-		for _, s := range parseSteps(read("docs/how-to/" + page + ".md")) {
-			run += s.script
+	executed := executedLines(t)
+	for page, text := range readPages(t, "README.md", "docs/getting-started.md", "docs/how-to/*.md") {
+		if _, isRun := walkthroughs[page]; !isRun && len(parseSteps(text)) > 0 {
+			t.Errorf("%s has commands that can run here, but is not listed in walkthroughs", page)
 		}
-	}
-	for _, page := range []string{"buckets", "moving-in"} {
-		for _, m := range mention.FindAllStringSubmatch(read("docs/how-to/"+page+".md"), -1) {
-			words := essentialWords(m[1] + m[2])
-			isRun := slices.ContainsFunc(strings.Split(strings.ReplaceAll(run, ";", "\n"), "\n"), func(line string) bool {
-				return !slices.ContainsFunc(words, func(w string) bool { return !slices.Contains(strings.Fields(line), w) })
-			})
-			if !isRun && !slices.Contains(words, "riak") { // Riak needs other machines
-				t.Errorf("%s.md mentions %q, but no test runs it", page, m[1]+m[2])
+		if fences, blocks := strings.Count(text, "```"), len(fencedBlock.FindAllString(text, -1)); fences != 2*blocks {
+			t.Errorf("%s has a code block that no test can find: put a blank line before it, and do not indent it", page)
+		}
+		for _, command := range unmarkedCommands(text) {
+			want := essentialWords(command)
+			if !slices.ContainsFunc(executed, func(line string) bool { return containsWords(line, want) }) {
+				t.Errorf("%s mentions %q, but no test runs it", page, command)
 			}
 		}
 	}
 }
 
-// essentialWords returns the subcommands, the flags and the source format of a command line.
+func TestUnmarkedCommands(t *testing.T) {
+	t.Parallel()
+	page := strings.ReplaceAll(`Run ~make a~ or ~X=1 ./b.sh up~ with ~--c~, and set ~d: 1~ in ~e.yaml~.
+
+This needs
+other machines, like ~helm install~:
+
+~~~console
+$ starling marked
+
+$ starling marked too
+~~~
+
+The marker does not reach ~starling f~.
+
+These need other programs:
+
+- ~kubectl drain~
+
+~~~text
+starling g
+~~~
+`, "~", "`")
+	want := []string{"make a", "./b.sh up", "--c", "starling f", "starling g"}
+	if got := unmarkedCommands(page); !slices.Equal(got, want) {
+		t.Errorf("got %q, want %q", got, want)
+	}
+}
+
+// unmarkedCommands returns the commands that a page mentions outside the reach of cannotRunHere.
+// In code blocks it finds only starling commands, because other tests run the shell blocks whole.
+func unmarkedCommands(page string) (commands []string) {
+	previous := ""
+	for _, block := range pageBlock.FindAllString(page, -1) {
+		isCode := strings.HasPrefix(block, "```")
+		switch {
+		case cannotRunHere.MatchString(block):
+		case cannotRunHere.MatchString(previous) && (isCode || listOrTable.MatchString(block)):
+		case isCode:
+			for _, m := range starlingCommand.FindAllStringSubmatch(block, -1) {
+				commands = append(commands, m[1])
+			}
+		default:
+			for _, span := range codeSpan.FindAllStringSubmatch(block, -1) {
+				if m := commandLike.FindStringSubmatch(span[1]); m != nil {
+					commands = append(commands, m[1])
+				}
+			}
+		}
+		previous = block
+	}
+	return commands
+}
+
+// executedLines returns the lines of shell script and Go code with which the walkthroughs, the
+// tests on real processes and .ci/run execute commands.
+func executedLines(t *testing.T) (lines []string) {
+	t.Helper()
+	for page := range walkthroughs {
+		for _, s := range parseSteps(readPages(t, page)[page]) {
+			lines = append(lines, strings.FieldsFunc(s.script, func(r rune) bool { return r == ';' || r == '\n' })...)
+		}
+	}
+	// Spell out the programs that two helpers run: step in .ci/run, and cluster.run in this package.
+	expandHelpers := strings.NewReplacer("\nstep ", "\nmake ", "c.run(", " deploy/local/cluster.sh ")
+	for _, text := range readPages(t, ".ci/run", "test/e2e/testdata/script/*.txtar", "test/e2e/go_test.go", "test/e2e/lab_test.go",
+		"test/e2e/lost_test.go", "test/e2e/restore_test.go", "test/e2e/tour_test.go", "test/deploy/*_test.go") {
+		lines = slices.AppendSeq(lines, strings.Lines(expandHelpers.Replace(text)))
+	}
+	for _, m := range checkPrerequisites.FindAllStringSubmatch(readPages(t, "Makefile")["Makefile"], -1) {
+		lines = append(lines, "make "+m[1])
+	}
+	return slices.DeleteFunc(lines, notExecuted.MatchString)
+}
+
+// readPages returns the contents of the files that match the patterns, by their paths in the repository.
+func readPages(t *testing.T, patterns ...string) map[string]string {
+	t.Helper()
+	pages := map[string]string{}
+	for _, pattern := range patterns {
+		paths, err := fs.Glob(os.DirFS(root), pattern)
+		if err != nil || len(paths) == 0 {
+			t.Fatalf("no files match %s: %v", pattern, err)
+		}
+		for _, path := range paths {
+			text, err := os.ReadFile(filepath.Join(root, path))
+			noError(t, err)
+			pages[path] = string(text)
+		}
+	}
+	return pages
+}
+
+// containsWords reports whether a line of shell script or Go code contains all the given words.
+func containsWords(line string, words []string) bool {
+	fields := strings.FieldsFunc(line, func(r rune) bool { return unicode.IsSpace(r) || strings.ContainsRune(`"(),=`, r) })
+	return !slices.ContainsFunc(words, func(w string) bool { return !slices.Contains(fields, w) })
+}
+
+// essentialWords returns the words of a command line that a test must also use: the program, its
+// subcommands, its flags, its make variables and the source format of an import. It omits the
+// program starling, which tests run through helpers.
 func essentialWords(command string) (words []string) {
-	previous := "starling"
-	for word := range strings.FieldsSeq(command) {
-		if strings.HasPrefix(word, "--") || word != "…" && slices.Contains([]string{"starling", "bucket", "cluster", "--from"}, previous) {
+	takesWord := []string{"backup", "bucket", "cert", "cluster", "config", "hints", "lab", "lease", "repair", "scrub", "token", "user", "--from"}
+	fields := strings.Fields(command)
+	previous := ""
+	for i, field := range fields {
+		word, _, _ := strings.Cut(field, "=")
+		switch {
+		case i == 0 && word == "starling":
+		case fields[0] == "make":
+			words = append(words, strings.Split(field, "=")...)
+		case i == 0, strings.HasPrefix(word, "--"), strings.HasPrefix(word, "-") && fields[0] != "starling",
+			lowercaseWord.MatchString(word) && (slices.Contains(takesWord, previous) || i == 1 && !strings.HasPrefix(previous, "-")):
 			words = append(words, word)
 		}
 		previous = word

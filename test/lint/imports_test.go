@@ -16,7 +16,7 @@ var layers = []string{"test", "cmd", "tools", "server", "antientropy coordinator
 // other, the types of package client, and pureLibraries.
 var pure = strings.Fields(`
 	ring
-	store/bucket store/datatype store/datatype/crdt store/datatype/register store/merkle store/object store/version
+	store/bucket store/datatype store/datatype/crdt store/datatype/jsontree store/datatype/register store/merkle store/object store/version
 	internal/backoff internal/words
 	gossip/state gossip/topology
 	coordinator/breaker coordinator/quorum antientropy/purge

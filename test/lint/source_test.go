@@ -88,8 +88,8 @@ var parseAll = sync.OnceValues(func() ([]source, error) {
 // checkPure reports where a file starts a goroutine or reads the clock.
 func checkPure(s source) []string {
 	var bad []string
-	report := func(n ast.Node, what string) {
-		bad = append(bad, fmt.Sprintf("%s: pure code %s", s.set.Position(n.Pos()), what))
+	report := func(n ast.Node, description string) {
+		bad = append(bad, fmt.Sprintf("%s: pure code %s", s.set.Position(n.Pos()), description))
 	}
 	timeName := localName(s.file, "time")
 	ast.Inspect(s.file, func(n ast.Node) bool {

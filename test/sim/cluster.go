@@ -85,8 +85,8 @@ func (c *Cluster) size() int {
 	return len(c.members) - 1
 }
 
-// ended reports whether the node's Run has returned.
-func (m *member) ended() bool {
+// hasExited reports whether the node's Run has returned.
+func (m *member) hasExited() bool {
 	select {
 	case <-m.done:
 		return true
@@ -105,7 +105,7 @@ func ip(i int) string { return fmt.Sprintf("127.0.%d.%d", i/256, i%256) }
 const clientIP = "127.1.0.1"
 
 // New starts a cluster and waits until all nodes have joined it. New must be called inside a
-// [testing/synctest] bubble, and the caller must call End before the bubble ends.
+// [testing/synctest] bubble, and the caller must call StopAll before the bubble ends.
 func New(t *testing.T, o Options) *Cluster {
 	c := &Cluster{t: t, o: o, net: newNetwork(o.Seed), members: make([]*member, 1)}
 	c.clientHost = c.net.host(clientIP)
@@ -257,8 +257,8 @@ func (c *Cluster) Stop(i int) {
 	}
 }
 
-// End stops all nodes.
-func (c *Cluster) End() {
+// StopAll stops all nodes.
+func (c *Cluster) StopAll() {
 	c.http.CloseIdleConnections()
 	var stopping sync.WaitGroup
 	for i := range c.members[1:] {
@@ -273,15 +273,15 @@ func (c *Cluster) End() {
 const waitTimeout = 10 * time.Minute
 
 // await waits until a condition holds.
-func (c *Cluster) await(what string, holds func() error) {
+func (c *Cluster) await(description string, check func() error) {
 	c.t.Helper()
-	c.poll(100*time.Millisecond, what, holds)
+	c.poll(100*time.Millisecond, description, check)
 }
 
 // poll checks a condition at an interval until it holds.
-func (c *Cluster) poll(interval time.Duration, what string, holds func() error) {
+func (c *Cluster) poll(interval time.Duration, description string, check func() error) {
 	c.t.Helper()
-	waittest.NoError(c.t, what, holds, waittest.Within(waitTimeout), waittest.Every(interval))
+	waittest.NoError(c.t, description, check, waittest.Within(waitTimeout), waittest.Every(interval))
 }
 
 // checkInSync returns nil once every node is ready, lists all nodes as active members, and has no

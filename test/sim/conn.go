@@ -39,8 +39,8 @@ type stream struct {
 	sent    []segment // segments that were sent but not yet read, in order
 	bytes   int       // total size of sent
 	changed chan struct{}
-	// readBy and writeBy are the read deadline and the write deadline.
-	readBy, writeBy time.Time
+	// readDeadline and writeDeadline are zero if no deadline is set.
+	readDeadline, writeDeadline time.Time
 	// noReader and noWriter are set when the respective end is closed. reset is set when the
 	// connection is aborted, like a TCP RST.
 	noReader, noWriter, reset bool
@@ -48,8 +48,8 @@ type stream struct {
 
 // segment holds the data of one Write.
 type segment struct {
-	arrives time.Time
-	b       []byte
+	arrivesAt time.Time
+	b         []byte
 }
 
 // change calls f with the stream locked, and then wakes the reader and the writer.
@@ -69,10 +69,10 @@ func (s *stream) wake() {
 type route struct {
 	cut, senderDead, receiverDead bool
 	changed                       <-chan struct{} // closed when the conditions change
-	// delay is the latency of the next write, and breaks is set if that write resets the
+	// delay is the latency of the next write, and resets is set if that write resets the
 	// connection.
 	delay  time.Duration
-	breaks bool
+	resets bool
 }
 
 func (s *stream) route() route {
@@ -80,7 +80,7 @@ func (s *stream) route() route {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	t := n.links[link{s.from.ip, s.to.ip}]
-	return route{t.cut > 0, s.from.dead, s.to.dead, n.changed, n.delay(t), n.happens(t, resetEvery)}
+	return route{t.cut > 0, s.from.dead, s.to.dead, n.changed, n.delay(t), n.isLossTriggered(t, resetOneIn)}
 }
 
 // await blocks until the stream or the network changes, or until the earliest nonzero time in
@@ -131,14 +131,14 @@ func (s *stream) read(b []byte) (n int, wait func(), err error) {
 		return 0, nil, net.ErrClosed
 	case r.receiverDead:
 		return 0, nil, syscall.ECONNRESET
-	case hasExpired(s.readBy, now):
+	case hasExpired(s.readDeadline, now):
 		return 0, nil, os.ErrDeadlineExceeded
 	case r.cut:
 		if r.senderDead { // a dead sender cannot retransmit
 			s.sent, s.bytes = nil, 0
 		}
 	case len(s.sent) > 0:
-		if next = s.sent[0].arrives; !next.After(now) {
+		if next = s.sent[0].arrivesAt; !next.After(now) {
 			return s.take(b, now), nil, nil
 		}
 	case s.reset, r.senderDead:
@@ -146,14 +146,14 @@ func (s *stream) read(b []byte) (n int, wait func(), err error) {
 	case s.noWriter:
 		return 0, nil, io.EOF
 	}
-	changed, deadline := s.changed, s.readBy
+	changed, deadline := s.changed, s.readDeadline
 	return 0, func() { await(changed, r.changed, next, deadline) }, nil
 }
 
 // take moves the data that has arrived by now into b.
 func (s *stream) take(b []byte, now time.Time) (n int) {
 	full := s.bytes >= windowBytes
-	for n < len(b) && len(s.sent) > 0 && !s.sent[0].arrives.After(now) {
+	for n < len(b) && len(s.sent) > 0 && !s.sent[0].arrivesAt.After(now) {
 		first := &s.sent[0]
 		k := copy(b[n:], first.b)
 		n += k
@@ -189,21 +189,21 @@ func (s *stream) write(b []byte) (wait func(), err error) {
 	switch {
 	case s.noWriter:
 		return nil, net.ErrClosed
-	case r.breaks:
+	case r.resets:
 		s.reset = true
 		s.wake()
 		fallthrough
 	case s.reset, r.senderDead, !r.cut && (r.receiverDead || s.noReader):
 		return nil, syscall.ECONNRESET
-	case hasExpired(s.writeBy, now):
+	case hasExpired(s.writeDeadline, now):
 		return nil, os.ErrDeadlineExceeded
 	case s.bytes >= windowBytes:
-		changed, deadline := s.changed, s.writeBy
+		changed, deadline := s.changed, s.writeDeadline
 		return func() { await(changed, r.changed, deadline) }, nil
 	}
 	arrives := now.Add(r.delay)
-	if n := len(s.sent); n > 0 && s.sent[n-1].arrives.After(arrives) {
-		arrives = s.sent[n-1].arrives
+	if n := len(s.sent); n > 0 && s.sent[n-1].arrivesAt.After(arrives) {
+		arrives = s.sent[n-1].arrivesAt
 	}
 	s.sent = append(s.sent, segment{arrives, append([]byte(nil), b...)})
 	s.bytes += len(b)
@@ -258,12 +258,12 @@ func (c *conn) SetDeadline(t time.Time) error {
 
 // SetReadDeadline implements [net.Conn].
 func (c *conn) SetReadDeadline(t time.Time) error {
-	c.in.change(func() { c.in.readBy = t })
+	c.in.change(func() { c.in.readDeadline = t })
 	return nil
 }
 
 // SetWriteDeadline implements [net.Conn].
 func (c *conn) SetWriteDeadline(t time.Time) error {
-	c.out.change(func() { c.out.writeBy = t })
+	c.out.change(func() { c.out.writeDeadline = t })
 	return nil
 }

@@ -21,9 +21,9 @@ import (
 // dataDir is where a node keeps its store on its disk.
 const dataDir = "/data"
 
-// eachFile calls change for every file of a stopped node that has the suffix, and writes back
+// rewriteFiles calls change for every file of a stopped node that has the suffix, and writes back
 // the result. A nil result removes the file.
-func (r *run) eachFile(disk *vfs.MemFS, suffix string, change func(content []byte) []byte) {
+func (r *run) rewriteFiles(disk *vfs.MemFS, suffix string, change func(content []byte) []byte) {
 	names, err := disk.List(dataDir)
 	for _, name := range slices.Sorted(slices.Values(names)) {
 		if strings.HasSuffix(name, suffix) {
@@ -63,27 +63,27 @@ func (r *run) loseLog(i int, f scenario.Fault) {
 	// A node need not detect the loss of what it synced in its last seconds. So it is first cut
 	// off, and acknowledges nothing to a quorum, until it has had time to record its positions.
 	isolated := scenario.Fault{Kind: fault.Split, Nodes: []int{i}}
-	r.troubleLinks(isolated, +1)
+	r.applyLinkEffects(isolated, +1)
 	for stalled := true; stalled; {
 		since := r.now()
 		time.Sleep(3 * time.Second)
-		stalled = r.sites[i].stalledSince(since)
+		stalled = r.faultStates[i].stalledSince(since)
 	}
 	disk := r.powerOff(i)
-	r.troubleLinks(isolated, -1)
-	r.eachFile(disk, ".log", func(content []byte) []byte {
+	r.applyLinkEffects(isolated, -1)
+	r.rewriteFiles(disk, ".log", func(content []byte) []byte {
 		if f.Kind == fault.LoseLog {
 			return nil
 		}
 		return append([]byte{}, content[:rand.N(1+len(content)>>rand.N(6))]...)
 	})
 	time.Sleep(f.For)
-	r.falter(i, disk)
+	r.restartWithPowerLoss(i, disk)
 }
 
-// rotKeys returns the paths of the keys that the fault Rot damages. They are neighbours in one
-// partition, and node i damages key 2i-1, so that no two nodes damage the same block.
-func rotKeys(nodes int) (paths []string) {
+// corruptibleKeys returns the paths of the keys that the fault Rot damages. They are neighbours in
+// one partition, and node i damages key 2i-1, so that no two nodes damage the same block.
+func corruptibleKeys(nodes int) (paths []string) {
 	for n := 1000; len(paths) <= 2*nodes; n++ {
 		if key := fmt.Sprint(n); ring.Partition("rot", key, partitions) == 0 {
 			paths = append(paths, "/v1/buckets/rot/keys/"+key)
@@ -92,40 +92,41 @@ func rotKeys(nodes int) (paths []string) {
 	return paths
 }
 
-// rotValue returns the value of a key of rotKeys. It fills a block, and cannot be compressed.
-func rotValue(k int) []byte {
+// corruptibleValue returns the value of a key of corruptibleKeys. It fills a block, and cannot be
+// compressed.
+func corruptibleValue(k int) []byte {
 	value := make([]byte, 17<<10)
 	_, _ = rand.NewChaCha8([32]byte{byte(k)}).Read(value) // never fails
 	return value
 }
 
-// putRotKeys writes the keys of rotKeys to all their owners.
-func (r *run) putRotKeys(nodes int) {
-	for k, path := range rotKeys(nodes) {
-		r.eventually("a key that is to rot is written", r.succeeds("PUT", path+"?consistency=all&sloppy=false", string(rotValue(k))))
+// putCorruptibleKeys writes the keys of corruptibleKeys to all their owners.
+func (r *run) putCorruptibleKeys(nodes int) {
+	for k, path := range corruptibleKeys(nodes) {
+		r.eventually("a key that is to rot is written", r.adminRequest("PUT", path+"?consistency=all&sloppy=false", string(corruptibleValue(k))))
 	}
 }
 
-// rot stops a node and flips a bit in its own key of rotKeys, if it has that key.
-func (r *run) rot(i int) {
+// corruptKey stops a node and flips a bit in its own key of corruptibleKeys, if it has that key.
+func (r *run) corruptKey(i int) {
 	r.stop(i)
 	disk := r.member(i).disk
-	r.eachFile(disk, ".sst", func(content []byte) []byte {
-		if at := bytes.Index(content, rotValue(2*i - 1)[512:544]); at >= 0 {
+	r.rewriteFiles(disk, ".sst", func(content []byte) []byte {
+		if at := bytes.Index(content, corruptibleValue(2*i - 1)[512:544]); at >= 0 {
 			content[at] ^= 1
 		}
 		return content
 	})
-	r.revive(i, disk)
+	r.restart(i, disk)
 }
 
-// rotIsRepaired returns nil once every owner can read every key of rotKeys.
-func (r *run) rotIsRepaired() (err error) {
-	for k, path := range rotKeys(r.s.Nodes) {
+// checkCorruptKeysRepaired returns nil once every owner can read every key of corruptibleKeys.
+func (r *run) checkCorruptKeysRepaired() (err error) {
+	for k, path := range corruptibleKeys(r.s.Nodes) {
 		// Reading through each node in turn makes every owner read its own copy.
-		for _, i := range r.staying() {
-			a := r.requestWithin(scenario.Patience, i, "GET", path+"?consistency=all&sloppy=false", "")
-			if a.Status != http.StatusOK && a.Status != http.StatusMultipleChoices || a.Status == http.StatusOK && !bytes.Equal(a.Body, rotValue(k)) {
+		for _, i := range r.remainingNodes() {
+			a := r.requestWithin(scenario.RetryWindow, i, "GET", path+"?consistency=all&sloppy=false", "")
+			if a.Status != http.StatusOK && a.Status != http.StatusMultipleChoices || a.Status == http.StatusOK && !bytes.Equal(a.Body, corruptibleValue(k)) {
 				err = fmt.Errorf("n%d answers GET %s with status %d", i, path, a.Status)
 			}
 		}

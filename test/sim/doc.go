@@ -12,7 +12,7 @@
 // # The simulator
 //
 //   - Package scenario describes the events of a run, and package oracle checks the result.
-//   - play_test.go, faults_test.go and clients_test.go run a scenario on complete nodes. Package
+//   - run_test.go and faults_test.go run a scenario on complete nodes. Package
 //     cores runs it on only the packages that do no I/O. month_test.go runs one scenario for each
 //     simulated day.
 //   - Package search implements make sim. It builds these tests with a deterministic runtime, runs

@@ -24,15 +24,15 @@ type drive struct {
 	machine *machine
 	files   atomic.Int64 // number of open files
 	full    atomic.Bool
-	// flipIn is decremented by each read of an sstable. The read that brings it to 0 permanently
-	// flips a bit in the file.
-	flipIn atomic.Int64
+	// readsUntilFlip is decremented by each read of an sstable. The read that brings it to 0
+	// permanently flips a bit in the file.
+	readsUntilFlip atomic.Int64
 }
 
 // clearFaults ends the faults that would prevent a node from shutting down.
 func (d *drive) clearFaults() {
 	d.full.Store(false)
-	d.flipIn.Store(0)
+	d.readsUntilFlip.Store(0)
 }
 
 // GetDiskUsage implements [vfs.FS].
@@ -49,23 +49,25 @@ func (d *drive) Create(name string, c vfs.DiskWriteCategory) (vfs.File, error) {
 	if d.full.Load() {
 		return nil, syscall.ENOSPC
 	}
-	return d.opened(name)(d.MemFS.Create(name, c))
+	return d.wrapOpened(name)(d.MemFS.Create(name, c))
 }
 
 // Open implements [vfs.FS].
 func (d *drive) Open(name string, o ...vfs.OpenOption) (vfs.File, error) {
-	return d.opened(name)(d.MemFS.Open(name, o...))
+	return d.wrapOpened(name)(d.MemFS.Open(name, o...))
 }
 
 // OpenDir implements [vfs.FS].
-func (d *drive) OpenDir(name string) (vfs.File, error) { return d.opened(name)(d.MemFS.OpenDir(name)) }
+func (d *drive) OpenDir(name string) (vfs.File, error) {
+	return d.wrapOpened(name)(d.MemFS.OpenDir(name))
+}
 
 // ReuseForWrite implements [vfs.FS].
 func (d *drive) ReuseForWrite(old, name string, c vfs.DiskWriteCategory) (vfs.File, error) {
-	return d.opened(name)(d.MemFS.ReuseForWrite(old, name, c))
+	return d.wrapOpened(name)(d.MemFS.ReuseForWrite(old, name, c))
 }
 
-func (d *drive) opened(name string) func(vfs.File, error) (vfs.File, error) {
+func (d *drive) wrapOpened(name string) func(vfs.File, error) (vfs.File, error) {
 	return func(f vfs.File, err error) (vfs.File, error) {
 		if err != nil {
 			return nil, err
@@ -128,7 +130,7 @@ func (f *file) SyncData() error { return f.Sync() }
 // ReadAt implements [vfs.File].
 func (f *file) ReadAt(p []byte, offset int64) (int, error) {
 	n, err := f.File.ReadAt(p, offset)
-	if n == 0 || !strings.HasSuffix(f.name, ".sst") || f.drive.flipIn.Add(-1) != 0 {
+	if n == 0 || !strings.HasSuffix(f.name, ".sst") || f.drive.readsUntilFlip.Add(-1) != 0 {
 		return n, err
 	}
 	// Flip a bit near the start of the block. Pebble locates a flipped bit by trying each one in

@@ -20,7 +20,7 @@ func withCluster(t *testing.T, nodes int, test func(c *Cluster), settings ...str
 	cryptotest.SetGlobalRandom(t, 1)
 	synctest.Test(t, func(t *testing.T) {
 		c := New(t, Options{Nodes: nodes, Seed: 1, Settings: settings})
-		defer c.End()
+		defer c.StopAll()
 		test(c)
 	})
 }
@@ -73,7 +73,7 @@ func (c *Cluster) awaitStatus(want, i int, method, path, body string) {
 	})
 }
 
-func (c *Cluster) wantRefusal(a clients.Response) {
+func (c *Cluster) wantRejected(a clients.Response) {
 	c.t.Helper()
 	if a.Status != http.StatusServiceUnavailable || linear.MaybeApplied(a) {
 		c.t.Fatalf("got %d %s, want a 503 that says that nothing changed", a.Status, a.Body)
@@ -94,7 +94,7 @@ func TestDropBucketOnEachSideOfPartition(t *testing.T) {
 					time.Sleep(wait)
 					want := 200
 					if a := c.drop(at, bucket); replicas == 3 || at == 5 {
-						c.wantRefusal(a)
+						c.wantRejected(a)
 					} else if want = 404; a.Status != 200 || !strings.Contains(string(a.Body), `["n4","n5"]`) {
 						c.t.Fatalf("the majority's drop: %d %s", a.Status, a.Body)
 					} else if a := c.request(5, "PUT", key+strict, "late"); a.Status/100 == 2 {
@@ -171,7 +171,7 @@ func TestLinearizableModeRequiresAllMembers(t *testing.T) {
 	withCluster(t, 3, func(c *Cluster) {
 		const bucket, key = "/v1/buckets/b", "/v1/buckets/b/keys/k"
 		c.split(3)
-		c.wantRefusal(c.request(1, "PUT", bucket, declareLinearizable))
+		c.wantRejected(c.request(1, "PUT", bucket, declareLinearizable))
 		c.awaitStatus(204, 3, "PUT", key+"?w=1", "v")
 		c.net.heal()
 		c.awaitStatus(409, 1, "PUT", bucket, declareLinearizable)
@@ -182,17 +182,17 @@ func TestLinearizableModeRequiresAllMembers(t *testing.T) {
 
 // Only a fallback has the write, so no listing shows it.
 func TestLinearizableModeRejectedWhileHintsExist(t *testing.T) {
-	tell(t, func(s *story) {
+	withKeyFixture(t, func(s *keyFixture) {
 		holder := 1
 		for slices.Contains(s.owners, holder) {
 			holder++
 		}
 		s.split(holder)
-		s.awaitStatus(204, holder, "PUT", storyPath+"?consistency=any", "v")
+		s.awaitStatus(204, holder, "PUT", fixtureKeyPath+"?consistency=any", "v")
 		s.net.heal()
 		s.awaitStatus(409, holder, "PUT", "/v1/buckets/b", declareLinearizable)
 		s.await("the hint is delivered", func() error {
-			if a := s.request(holder, "GET", storyPath+strict, ""); a.Status != http.StatusOK {
+			if a := s.request(holder, "GET", fixtureKeyPath+strict, ""); a.Status != http.StatusOK {
 				return fmt.Errorf("%d %s", a.Status, a.Body)
 			}
 			return nil

@@ -23,28 +23,30 @@ import (
 	"starling/tools/fault"
 )
 
-// site is what the faults of a run know of a machine.
-type site struct {
-	// hands is held by the fault that stops and starts its node.
-	hands sync.Mutex
-	// gone: it is no member any more. hidden: clients are not to use it. flipped: its disk may have rotted.
-	gone, hidden, leaving, flipped atomic.Bool
+// faultState records the effects of a run's faults on one machine.
+type faultState struct {
+	// lifecycleMu is held by a fault while it stops and starts the node.
+	lifecycleMu sync.Mutex
+	// removed is set once the node is no longer a member, hidden while clients must not use it, and
+	// flipped if its disk may have a flipped bit.
+	removed, hidden, leaving, flipped atomic.Bool
 	// stalls counts what keeps the node from serving, and stalledUntil is when the last of that ended.
 	stalls, stalledUntil atomic.Int64
 }
 
-// strike makes a fault, and returns when it is over.
-func (r *run) strike(f scenario.Fault) {
+// injectFault injects f, and returns when the fault has ended.
+func (r *run) injectFault(f scenario.Fault) {
 	r.Notef("%v", f)
 	defer r.Notef("over: %v", f)
 	change := func() { r.changed.Store(int64(r.now())) }
 	change()
 	defer change()
+	began := r.now()
 	if len(f.Links()) > 0 {
-		r.Count(string(f.Kind), 1)
-		r.troubleLinks(f, +1)
+		defer r.recordIncident(f.Kind, began)
+		r.applyLinkEffects(f, +1)
 		time.Sleep(f.For)
-		r.troubleLinks(f, -1)
+		r.applyLinkEffects(f, -1)
 		return
 	}
 	if f.Kind == fault.Join {
@@ -53,10 +55,10 @@ func (r *run) strike(f scenario.Fault) {
 	var all sync.WaitGroup
 	for _, i := range f.Nodes {
 		all.Go(func() {
-			if i <= r.size() && !r.sites[i].gone.Load() && (r.disturb(i, f) || r.interrupt(i, f)) {
-				r.Count(string(f.Kind), 1)
+			if i <= r.size() && !r.faultStates[i].removed.Load() && (r.injectOnlineFault(i, f) || r.injectExclusiveFault(i, f)) {
+				r.recordIncident(f.Kind, began)
 			} else {
-				r.Notef("n%d is not there, or in the hands of another fault", i)
+				r.Notef("skipped: n%d is not running, or another fault controls it", i)
 			}
 		})
 	}
@@ -65,7 +67,7 @@ func (r *run) strike(f scenario.Fault) {
 
 // stall excuses a node from its deadlines until over is called.
 func (r *run) stall(i int) (over func()) {
-	s := &r.sites[i]
+	s := &r.faultStates[i]
 	s.stalls.Add(1)
 	return func() {
 		s.stalledUntil.Store(int64(r.now()))
@@ -73,101 +75,103 @@ func (r *run) stall(i int) (over func()) {
 	}
 }
 
-func (s *site) stalledSince(t time.Duration) bool {
+func (s *faultState) stalledSince(t time.Duration) bool {
 	return s.stalls.Load() > 0 || s.stalledUntil.Load() > int64(t)
 }
 
-// linkTroubles returns, for each fault of the network, what it adds to the links that it affects.
-var linkTroubles = map[fault.Kind]func(by int) linkFaults{
-	fault.Cut: cutBy, fault.Deaf: cutBy, fault.Mute: cutBy, fault.Split: cutBy,
+// linkEffects returns, for each fault of the network, what it adds to the links that it affects.
+var linkEffects = map[fault.Kind]func(by int) linkFaults{
+	fault.Cut: cutEffect, fault.Deaf: cutEffect, fault.Mute: cutEffect, fault.Split: cutEffect,
 	fault.Lossy: func(by int) linkFaults { return linkFaults{lossy: by} },
 	fault.Slow:  func(by int) linkFaults { return linkFaults{slow: by} },
 }
 
-func cutBy(by int) linkFaults { return linkFaults{cut: by} }
+func cutEffect(by int) linkFaults { return linkFaults{cut: by} }
 
-func (r *run) troubleLinks(f scenario.Fault, by int) {
+func (r *run) applyLinkEffects(f scenario.Fault, by int) {
 	var links []link
 	for _, l := range f.Links() {
 		links = append(links, link{ip(l[0]), ip(l[1])})
 	}
-	r.net.add(linkTroubles[f.Kind](by), links...)
+	r.net.add(linkEffects[f.Kind](by), links...)
 }
 
 // A faultFunc carries out a fault at node i, and returns when the fault is over.
 type faultFunc func(r *run, i int, f scenario.Fault)
 
-// disturbances are the faults during which the node continues to run.
-var disturbances = map[fault.Kind]faultFunc{
+// onlineFaults are the faults during which the node continues to run.
+var onlineFaults = map[fault.Kind]faultFunc{
 	fault.Pause:    (*run).pause,
 	fault.Starve:   (*run).starve,
-	fault.Ahead:    func(r *run, i int, f scenario.Fault) { raise(&r.member(i).clock, int64(r.s.Skew), f.For) },
-	fault.Behind:   func(r *run, i int, f scenario.Fault) { raise(&r.member(i).clock, -int64(r.s.Skew), f.For) },
-	fault.SlowDisk: func(r *run, i int, f scenario.Fault) { raise(&r.member(i).slowDisk, 1, f.For) },
+	fault.Ahead:    func(r *run, i int, f scenario.Fault) { addTemporarily(&r.member(i).clock, int64(r.s.Skew), f.For) },
+	fault.Behind:   func(r *run, i int, f scenario.Fault) { addTemporarily(&r.member(i).clock, -int64(r.s.Skew), f.For) },
+	fault.SlowDisk: func(r *run, i int, f scenario.Fault) { addTemporarily(&r.member(i).slowDisk, 1, f.For) },
 	fault.Drop:     func(r *run, i int, _ scenario.Fault) { r.dropScratch(i) },
 }
 
-// interruptions are the faults that need the node to themselves. They run with the node's hands locked.
-var interruptions = map[fault.Kind]faultFunc{
-	fault.Join:     func(r *run, i int, _ scenario.Fault) { r.falter(i, r.member(i).disk) },
+// exclusiveFaults are the faults that need exclusive control of the node. They run with the node's
+// lifecycleMu held.
+var exclusiveFaults = map[fault.Kind]faultFunc{
+	fault.Join:     func(r *run, i int, _ scenario.Fault) { r.restartWithPowerLoss(i, r.member(i).disk) },
 	fault.Full:     (*run).fillDisk,
 	fault.Leave:    func(r *run, i int, _ scenario.Fault) { r.leave(i) },
 	fault.Crash:    (*run).crashAndStart,
 	fault.Restart:  (*run).stopAndStart,
 	fault.Flip:     (*run).flipBit,
-	fault.Rot:      func(r *run, i int, _ scenario.Fault) { r.rot(i) },
+	fault.Rot:      func(r *run, i int, _ scenario.Fault) { r.corruptKey(i) },
 	fault.LoseLog:  (*run).loseLog,
 	fault.CutLog:   (*run).loseLog,
 	fault.Restore:  func(r *run, i int, f scenario.Fault) { r.restore(i, f.For) },
 	fault.Rollback: func(r *run, i int, f scenario.Fault) { r.rollBack(i, f.For) },
-	fault.Wipe:     (*run).lose,
-	fault.Replace:  (*run).lose,
-	fault.Remove:   (*run).lose,
+	fault.Wipe:     (*run).loseDisk,
+	fault.Replace:  (*run).loseDisk,
+	fault.Remove:   (*run).loseDisk,
 }
 
 func TestEveryFaultIsImplemented(t *testing.T) {
 	for _, kind := range scenario.Kinds() {
-		if linkTroubles[kind] == nil && disturbances[kind] == nil && interruptions[kind] == nil {
+		if linkEffects[kind] == nil && onlineFaults[kind] == nil && exclusiveFaults[kind] == nil {
 			t.Errorf("scenarios may contain the fault %s, but whole nodes do not implement it", kind)
 		}
 	}
 }
 
-// disturb carries out f if it is one of the disturbances, and reports whether it is.
-func (r *run) disturb(i int, f scenario.Fault) bool {
-	carryOut, ok := disturbances[f.Kind]
+// injectOnlineFault injects f if it is in onlineFaults, and reports whether it is.
+func (r *run) injectOnlineFault(i int, f scenario.Fault) bool {
+	inject, ok := onlineFaults[f.Kind]
 	if ok {
-		carryOut(r, i, f)
+		inject(r, i, f)
 	}
 	return ok
 }
 
-// interrupt makes a fault that needs the node to itself, and reports whether it had it.
-func (r *run) interrupt(i int, f scenario.Fault) bool {
-	s := &r.sites[i]
-	if !s.hands.TryLock() {
+// injectExclusiveFault injects a fault of exclusiveFaults, and reports whether it got control of
+// the node.
+func (r *run) injectExclusiveFault(i int, f scenario.Fault) bool {
+	s := &r.faultStates[i]
+	if !s.lifecycleMu.TryLock() {
 		return false
 	}
-	defer s.hands.Unlock()
+	defer s.lifecycleMu.Unlock()
 	m := r.member(i)
-	if s.leaving.Load() && f.Kind != fault.Crash && f.Kind != fault.Restart || m.ended() && f.Kind != fault.Join {
+	if s.leaving.Load() && f.Kind != fault.Crash && f.Kind != fault.Restart || m.hasExited() && f.Kind != fault.Join {
 		return false
 	}
-	interruptions[f.Kind](r, i, f)
+	exclusiveFaults[f.Kind](r, i, f)
 	return true
 }
 
-// unheld unlocks hands while wait runs, so that the node can crash meanwhile.
-func (s *site) unheld(wait func()) {
-	s.hands.Unlock()
+// withoutLock releases lifecycleMu while wait runs, so that the node can crash meanwhile.
+func (s *faultState) withoutLock(wait func()) {
+	s.lifecycleMu.Unlock()
 	wait()
-	for !s.hands.TryLock() { // on the ordinary runtime Lock would stop the clock
+	for !s.lifecycleMu.TryLock() { // on the ordinary runtime Lock would stop the clock
 		time.Sleep(100 * time.Millisecond)
 	}
 }
 
-// raise adds to x for the duration d.
-func raise(x *atomic.Int64, by int64, d time.Duration) {
+// addTemporarily adds to x for the duration d.
+func addTemporarily(x *atomic.Int64, by int64, d time.Duration) {
 	x.Add(by)
 	time.Sleep(d)
 	x.Add(-by)
@@ -195,46 +199,47 @@ func (r *run) starve(i int, f scenario.Fault) {
 func (r *run) fillDisk(i int, f scenario.Fault) {
 	m := r.member(i)
 	m.drive.full.Store(true)
-	r.sites[i].unheld(func() { time.Sleep(f.For) })
+	r.faultStates[i].withoutLock(func() { time.Sleep(f.For) })
 	m.drive.full.Store(false)
 }
 
 func (r *run) crashAndStart(i int, f scenario.Fault) {
 	// Half of the time the disk falls behind first, so that there is something to lose. The
 	// delay is the same for all nodes that crash together.
-	raise(&r.member(i).slowDisk, 1, f.At%(2*slowSyncTime)-slowSyncTime)
+	addTemporarily(&r.member(i).slowDisk, 1, f.At%(2*slowSyncTime)-slowSyncTime)
 	disk := r.powerOff(i)
 	r.checkReceipts(i, disk)
 	time.Sleep(f.For)
-	r.falter(i, disk)
+	r.restartWithPowerLoss(i, disk)
 }
 
 func (r *run) stopAndStart(i int, f scenario.Fault) {
 	m := r.member(i)
 	r.stop(i)
 	time.Sleep(f.For)
-	r.revive(i, m.disk)
+	r.restart(i, m.disk)
 }
 
 func (r *run) flipBit(i int, f scenario.Fault) {
 	m := r.member(i)
 	r.stop(i) // writes its tables, and empties its cache
-	r.revive(i, m.disk)
-	r.sites[i].flipped.Store(true)
-	r.member(i).drive.flipIn.Store(1 + rand.Int64N(4))
+	r.restart(i, m.disk)
+	r.faultStates[i].flipped.Store(true)
+	r.member(i).drive.readsUntilFlip.Store(1 + rand.Int64N(4))
 	time.Sleep(min(f.For, time.Second))
-	r.eachBallast(oracle.Get, oracle.One, func() int { return i })
+	r.callBallastKeys(oracle.Get, oracle.One, func() int { return i })
 }
 
-// powerLoss draws how much a disk keeps of what was not synced.
-func powerLoss() vfs.CrashCloneCfg {
+// randomCrashConfig chooses how much unsynced data a disk keeps after a power loss.
+func randomCrashConfig() vfs.CrashCloneCfg {
 	return vfs.CrashCloneCfg{UnsyncedDataPercent: []int{0, 0, 50, 100}[rand.N(4)], RNG: rand.New(rand.NewPCG(rand.Uint64(), 0))}
 }
 
-func (r *run) powerOff(i int) *vfs.MemFS { return r.crash(i, powerLoss()) }
+func (r *run) powerOff(i int) *vfs.MemFS { return r.crash(i, randomCrashConfig()) }
 
-// falter is revive, but where nodes crash it may first lose power while it opens its store.
-func (r *run) falter(i int, disk *vfs.MemFS) {
+// restartWithPowerLoss is like restart, but in a scenario with crashes, the node may first lose
+// power while it opens its store.
+func (r *run) restartWithPowerLoss(i int, disk *vfs.MemFS) {
 	if seeded && r.s.Count(fault.Crash) > 0 && rand.N(3) == 0 {
 		opening := &drive{MemFS: disk, machine: &machine{}}
 		go func() {
@@ -244,10 +249,10 @@ func (r *run) falter(i int, disk *vfs.MemFS) {
 			}
 		}()
 		time.Sleep(rand.N(12 * syncTime))
-		disk = disk.CrashClone(powerLoss())
+		disk = disk.CrashClone(randomCrashConfig())
 		r.Notef("n%d loses power while it starts", i)
 	}
-	r.revive(i, disk)
+	r.restart(i, disk)
 }
 
 // stop stops a node as an operator does.
@@ -257,7 +262,7 @@ func (r *run) stop(i int) {
 	m.stop()
 	select {
 	case <-m.done:
-		if m.err != nil && !r.sites[i].leaving.Load() {
+		if m.err != nil && !r.faultStates[i].leaving.Load() {
 			r.Violatef(oracle.Failed, "n%d ended with: %v", i, m.err)
 		}
 	case <-time.After(healTime):
@@ -265,12 +270,13 @@ func (r *run) stop(i int) {
 	}
 }
 
-// revive starts a node. If a flipped bit keeps it from starting, it is replaced, as its error says.
-func (r *run) revive(i int, disk *vfs.MemFS, settings ...string) {
+// restart starts a node. If a flipped bit prevents that, the node is replaced, as its error message
+// advises.
+func (r *run) restart(i int, disk *vfs.MemFS, settings ...string) {
 	opened := r.stall(i) // it listens while it opens its store
 	err := r.boot(i, disk, settings...)
 	switch opened(); {
-	case errors.Is(err, store.ErrCorrupt) && r.sites[i].flipped.Load():
+	case errors.Is(err, store.ErrCorrupt) && r.faultStates[i].flipped.Load():
 		r.Notef("n%d does not start: %v", i, err)
 		r.replace(i)
 	case err != nil:
@@ -280,12 +286,12 @@ func (r *run) revive(i int, disk *vfs.MemFS, settings ...string) {
 
 // replace starts a node on an empty disk, in the place of the last one on its machine.
 func (r *run) replace(i int) {
-	r.revive(i, vfs.NewCrashableMem(), "STARLING_REPLACE="+r.member(i).node.ID().String())
-	r.eventually("all know the successor", func() error { return r.known(i) })
+	r.restart(i, vfs.NewCrashableMem(), "STARLING_REPLACE="+r.member(i).node.ID().String())
+	r.eventually("all know the successor", func() error { return r.checkRestartPropagated(i) })
 }
 
-// lose takes a node's disk for good.
-func (r *run) lose(i int, f scenario.Fault) {
+// loseDisk destroys a node's disk permanently.
+func (r *run) loseDisk(i int, f scenario.Fault) {
 	lost := r.member(i).node.ID()
 	r.powerOff(i)
 	switch f.Kind {
@@ -293,51 +299,51 @@ func (r *run) lose(i int, f scenario.Fault) {
 		time.Sleep(f.For)
 		r.replace(i)
 	case fault.Remove:
-		r.sites[i].gone.Store(true)
+		r.faultStates[i].removed.Store(true)
 		time.Sleep(f.For)
 		r.remove(lost)
 	case fault.Wipe:
-		r.revive(i, vfs.NewCrashableMem())
+		r.restart(i, vfs.NewCrashableMem())
 		time.Sleep(f.For)
-		r.eventually("the wiped node has its old place", r.succeeds("POST", "/v1/cluster/replace", fmt.Sprintf(`{"node":"%v","by":"%v"}`, lost, r.member(i).node.ID())))
+		r.eventually("the wiped node has its old place", r.adminRequest("POST", "/v1/cluster/replace", fmt.Sprintf(`{"node":"%v","by":"%v"}`, lost, r.member(i).node.ID())))
 	}
 }
 
 func (r *run) remove(id ring.NodeID) {
-	r.eventually("a dead node is removed", r.succeeds("POST", "/v1/cluster/remove", fmt.Sprintf(`{"node":"%v"}`, id)))
+	r.eventually("a dead node is removed", r.adminRequest("POST", "/v1/cluster/remove", fmt.Sprintf(`{"node":"%v"}`, id)))
 }
 
 // leave has a node leave, and starts it again if it ends before it is through.
 func (r *run) leave(i int) {
-	s := &r.sites[i]
+	s := &r.faultStates[i]
 	s.leaving.Store(true)
 	r.eventually("a node has left", func() (err error) {
-		tell := r.succeeds("POST", "/v1/cluster/leave", fmt.Sprintf(`{"node":"%v"}`, r.member(i).node.ID()))
-		s.unheld(func() {
-			err = tell() // again and again, for the node that was told may lose its disk
+		report := r.adminRequest("POST", "/v1/cluster/leave", fmt.Sprintf(`{"node":"%v"}`, r.member(i).node.ID()))
+		s.withoutLock(func() {
+			err = report() // again and again, for the node that was told may lose its disk
 			time.Sleep(3 * time.Second)
 		})
 		switch m := r.member(i); {
-		case !m.ended():
+		case !m.hasExited():
 			return errors.Join(err, fmt.Errorf("n%d runs: %v", i, m.node.Ready()))
 		case m.err == nil || errors.Is(m.err, gossip.ErrRemoved):
-			s.gone.Store(true)
+			s.removed.Store(true)
 			return nil
 		default:
 			r.Notef("n%d ended with: %v", i, m.err)
-			r.revive(i, m.disk)
+			r.restart(i, m.disk)
 			return m.err
 		}
 	})
 }
 
-// known is nil once all nodes know of the present start of node i.
-func (r *run) known(i int) error {
+// checkRestartPropagated returns nil once all nodes have learned of the latest start of node i.
+func (r *run) checkRestartPropagated(i int) error {
 	m := r.member(i)
-	if m.ended() {
+	if m.hasExited() {
 		return fmt.Errorf("n%d has ended: %w", i, m.err)
 	}
-	for _, other := range r.staying() {
+	for _, other := range r.remainingNodes() {
 		var doc client.Cluster
 		if err := r.getJSON(other, "/v1/cluster", &doc); err != nil {
 			return err
@@ -355,13 +361,13 @@ func (r *run) restore(i int, age time.Duration) {
 	r.stop(i)
 	disk := r.member(i).disk
 	outdated := disk.CrashClone(vfs.CrashCloneCfg{})
-	r.revive(i, disk)
-	if time.Sleep(age); r.member(i).disk != disk || r.known(i) != nil || !r.restoring.TryLock() {
+	r.restart(i, disk)
+	if time.Sleep(age); r.member(i).disk != disk || r.checkRestartPropagated(i) != nil || !r.restoring.TryLock() {
 		return // somebody might take the copy for the latest, and rightly so
 	}
 	defer r.restoring.Unlock()
-	r.sites[i].hidden.Store(true)
-	defer r.sites[i].hidden.Store(false)
+	r.faultStates[i].hidden.Store(true)
+	defer r.faultStates[i].hidden.Store(false)
 	r.stop(i)
 	for start := 1; start <= 4 && r.boot(i, outdated) == nil; start++ {
 		select {
@@ -371,7 +377,7 @@ func (r *run) restore(i int, age time.Duration) {
 			return
 		}
 	}
-	r.revive(i, disk)
+	r.restart(i, disk)
 }
 
 // rollBack has a node go on from a snapshot of its disk. That is accepted unless the cluster
@@ -381,28 +387,28 @@ func (r *run) rollBack(i int, age time.Duration) {
 	time.Sleep(age)
 	r.rolledBack.Store(true)
 	r.powerOff(i)
-	r.sites[i].hidden.Store(true)
-	r.revive(i, snapshot)
+	r.faultStates[i].hidden.Store(true)
+	r.restart(i, snapshot)
 	m := r.member(i)
 	r.eventually("a snapshot is accepted or refused", func() error {
-		if m.ended() {
+		if m.hasExited() {
 			return nil
 		}
-		return r.known(i)
+		return r.checkRestartPropagated(i)
 	})
-	if time.Sleep(time.Second); m.ended() && errors.Is(m.err, gossip.ErrStaleDataDir) {
+	if time.Sleep(time.Second); m.hasExited() && errors.Is(m.err, gossip.ErrStaleDataDir) {
 		r.replace(i)
 	}
-	r.sites[i].hidden.Store(false)
+	r.faultStates[i].hidden.Store(false)
 }
 
 func (r *run) dropScratch(i int) {
-	if r.sites[i].hidden.Load() {
+	if r.faultStates[i].hidden.Load() {
 		return
 	}
 	c := r.ledger.Begin(oracle.Call{Client: "operator", Kind: oracle.Drop, Level: oracle.One, Bucket: scenario.Scratch})
 	a := r.request(i, "DELETE", "/v1/buckets/"+c.Bucket+"?confirm="+c.Bucket, "")
-	c.Tries = []oracle.Try{{Node: i, Answer: a.String()}}
+	c.Tries = []oracle.Try{{Node: i, Response: a.String()}}
 	outcome := oracle.Unknown
 	switch {
 	case a.Status == http.StatusNoContent:

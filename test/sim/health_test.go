@@ -17,9 +17,9 @@ import (
 	api "starling/client"
 )
 
-var ordinary = flag.Duration("ordinary", 3*time.Minute, "how long TestNormalOperationReportsNoFaults goes on, in virtual time")
+var normalOperationTime = flag.Duration("ordinary", 3*time.Minute, "how long TestNormalOperationReportsNoFaults goes on, in virtual time")
 
-func document[T any](c *Cluster, i int, path string) (doc T) {
+func getDocument[T any](c *Cluster, i int, path string) (doc T) {
 	c.t.Helper()
 	if err := c.getJSON(i, path, &doc); err != nil {
 		c.t.Fatal(err)
@@ -33,17 +33,17 @@ var findingSeries = regexp.MustCompile(`(?m)^starling_finding\{finding="(\w+)",s
 // worst first. Notes do not count.
 func (c *Cluster) wantFindings(i int, want ...string) {
 	c.t.Helper()
-	var exposed, answered []string
+	var exposed, responded []string
 	for _, m := range findingSeries.FindAllStringSubmatch(string(c.request(i, "GET", "/metrics", "").Body), -1) {
 		exposed = append(exposed, strings.TrimSpace(m[1]+" "+m[2]))
 	}
-	for _, f := range document[api.Health](c, i, "/v1/health").Findings {
+	for _, f := range getDocument[api.Health](c, i, "/v1/health").Findings {
 		if f.Severity != api.Note {
-			answered = append(answered, strings.TrimSpace(f.Name+" "+f.Subject))
+			responded = append(responded, strings.TrimSpace(f.Name+" "+f.Subject))
 		}
 	}
-	if !slices.Equal(answered, want) || !slices.Equal(exposed, slices.Sorted(slices.Values(want))) {
-		c.t.Errorf("n%d answers %q and exposes %q, want %q", i, answered, exposed, want)
+	if !slices.Equal(responded, want) || !slices.Equal(exposed, slices.Sorted(slices.Values(want))) {
+		c.t.Errorf("n%d answers %q and exposes %q, want %q", i, responded, exposed, want)
 	}
 }
 
@@ -51,7 +51,7 @@ func (c *Cluster) wantFindings(i int, want ...string) {
 func TestFaultsAreDiagnosed(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := New(t, Options{Nodes: 4})
-		defer c.End()
+		defer c.StopAll()
 		cut := func(others ...int) {
 			for _, i := range others {
 				c.net.cut(link{ip(3), ip(i)}, link{ip(i), ip(3)})
@@ -63,7 +63,7 @@ func TestFaultsAreDiagnosed(t *testing.T) {
 		older := c.members[3].disk.CrashClone(vfs.CrashCloneCfg{})
 		for _, f := range []struct {
 			want           []string
-			strike, repair func()
+			inject, repair func()
 			safe           bool // to stop n2
 		}{
 			{[]string{"NodeDown n3"}, func() { c.Kill(3) }, start, false},
@@ -74,7 +74,7 @@ func TestFaultsAreDiagnosed(t *testing.T) {
 			{[]string{"PeerUnreachable n1,n3", "ClockSkew n3"}, func() { cut(1) }, func() { c.net.heal(); restart() }, false},
 			{[]string{"NodeDown n3"}, func() { cut(1, 2, 4) }, func() {
 				c.wantFindings(3, "NodeIsolated n3")
-				if s := document[api.Safety](c, 3, "/v1/cluster/safe-to-stop?node=n2"); s.Safe {
+				if s := getDocument[api.Safety](c, 3, "/v1/cluster/safe-to-stop?node=n2"); s.Safe {
 					t.Errorf("n3 takes n2, which serves, for down: %+v", s)
 				}
 				c.net.heal()
@@ -84,11 +84,11 @@ func TestFaultsAreDiagnosed(t *testing.T) {
 			{[]string{"DataDirectoryLost n3"}, func() { c.start(3, vfs.NewCrashableMem(), "STARLING_JOIN=") }, func() { c.Stop(3); c.start(3, own) }, false},
 			{nil, func() {}, func() {}, true},
 		} {
-			f.strike()
+			f.inject()
 			time.Sleep(15 * time.Second)
 			c.wantFindings(1, f.want...)
 			c.wantFindings(2, f.want...)
-			if s := document[api.Safety](c, 1, "/v1/cluster/safe-to-stop?node=n2"); s.Safe != f.safe || len(s.Findings) < len(f.want) {
+			if s := getDocument[api.Safety](c, 1, "/v1/cluster/safe-to-stop?node=n2"); s.Safe != f.safe || len(s.Findings) < len(f.want) {
 				t.Errorf("%q: %+v", f.want, s)
 			}
 			f.repair()
@@ -124,13 +124,13 @@ func (m *messages) take() (times map[string]int) {
 func TestNormalOperationReportsNoFaults(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const nodes = 3
-		day := min(*ordinary, 24*time.Hour)
+		day := min(*normalOperationTime, 24*time.Hour)
 		log := &messages{times: map[string]int{}}
 		c := New(t, Options{Nodes: nodes, Settings: []string{fmt.Sprint("STARLING_TOMBSTONES_MIN_AGE=", day/24)},
 			Log: func(i int) *slog.Logger { return slog.New(slog.NewTextHandler(log, nil)).With("node", i) }})
-		defer c.End()
+		defer c.StopAll()
 		key := 0
-		work := func(d time.Duration, look func()) {
+		work := func(d time.Duration, check func()) {
 			for end := time.Now().Add(d); time.Now().Before(end); key++ {
 				for _, r := range [][3]string{{"PUT", "jobs/keys/%d", "x"}, {"DELETE", "jobs/keys/%d"}, {"PUT", "sessions/keys/%d?ttl=10s", "x"}} {
 					if a := c.request(1+key%nodes, r[0], "/v1/buckets/"+fmt.Sprintf(r[1], key), r[2]); a.Status != 204 {
@@ -138,13 +138,13 @@ func TestNormalOperationReportsNoFaults(t *testing.T) {
 					}
 				}
 				time.Sleep(max(day/2880, time.Second))
-				look()
+				check()
 			}
 		}
-		for range *ordinary / day {
+		for range *normalOperationTime / day {
 			for i := 1; i <= nodes; i++ {
 				c.await("it is safe to stop the node", func() error {
-					if s := document[api.Safety](c, i, "/v1/cluster/safe-to-stop"); !s.Safe {
+					if s := getDocument[api.Safety](c, i, "/v1/cluster/safe-to-stop"); !s.Safe {
 						return fmt.Errorf("%+v", s)
 					}
 					return nil
@@ -163,7 +163,7 @@ func TestNormalOperationReportsNoFaults(t *testing.T) {
 			<-c.members[extra].done
 			log.take()
 			work(day/2, func() {
-				if doc := document[api.Convergence](c, 1, "/v1/convergence?pairs=false"); !doc.Converged {
+				if doc := getDocument[api.Convergence](c, 1, "/v1/convergence?pairs=false"); !doc.Converged {
 					t.Fatalf("not converged while keys are purged: %+v", doc)
 				}
 			})
@@ -173,21 +173,21 @@ func TestNormalOperationReportsNoFaults(t *testing.T) {
 				}
 			}
 			for i := 1; i <= nodes; i++ {
-				c.wantSilence(i, fmt.Sprint("n", extra))
+				c.wantNoFaultEvents(i, fmt.Sprint("n", extra))
 			}
 		}
 	})
 }
 
-// wantSilence wants a node to remember the day without a fault, and to have forgotten the
-// member that left.
-func (c *Cluster) wantSilence(i int, left string) {
+// wantNoFaultEvents checks that node i has recorded no fault, and no longer reports the member that
+// left.
+func (c *Cluster) wantNoFaultEvents(i int, left string) {
 	c.t.Helper()
 	c.wantFindings(i)
-	if notes := fmt.Sprint(document[api.Health](c, i, "/v1/health").Findings); strings.Contains(notes, "SettingsDiffer") {
+	if notes := fmt.Sprint(getDocument[api.Health](c, i, "/v1/health").Findings); strings.Contains(notes, "SettingsDiffer") {
 		c.t.Errorf("the nodes differ only in their addresses, but n%d finds %s", i, notes)
 	}
-	events := fmt.Sprint(document[api.Events](c, i, "/v1/events"))
+	events := fmt.Sprint(getDocument[api.Events](c, i, "/v1/events"))
 	for text, want := range map[string]bool{" fault ": false, "n1 was stopped": true, left + " has joined": true, "told " + left + " to leave": true, left + " is no longer": true} {
 		if strings.Contains(events, text) != want {
 			c.t.Errorf("the events of n%d should have %q: %v, but are %s", i, text, want, events)
@@ -204,7 +204,7 @@ func (c *Cluster) wantSilence(i int, left string) {
 			c.t.Errorf("the metrics of n%d should have %q: %v", i, text, want)
 		}
 	}
-	if writes := document[api.History](c, i, "/v1/history").Cluster.Writes; !slices.ContainsFunc(writes, func(w *float64) bool { return w != nil && *w > 0 }) {
+	if writes := getDocument[api.History](c, i, "/v1/history").Cluster.Writes; !slices.ContainsFunc(writes, func(w *float64) bool { return w != nil && *w > 0 }) {
 		c.t.Errorf("the history of n%d has no writes", i)
 	}
 }
@@ -214,7 +214,7 @@ func (c *Cluster) wantSilence(i int, left string) {
 func TestHintSpaceWarnsBeforeHintsAreDropped(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := New(t, Options{Nodes: 3, Settings: []string{"STARLING_HINTS_MAX_BYTES=200KiB"}})
-		defer c.End()
+		defer c.StopAll()
 		c.Kill(3)
 		for key := range 8 {
 			if a := c.request(1, "PUT", fmt.Sprint("/v1/buckets/b/keys/", key), strings.Repeat("v", 10<<10)); a.Status != 204 {
@@ -231,7 +231,7 @@ func TestHintSpaceWarnsBeforeHintsAreDropped(t *testing.T) {
 func TestPutsSucceedWhileHintsAreDropped(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := New(t, Options{Nodes: 3, Settings: []string{"STARLING_HINTS_MAX_BYTES=200KiB"}})
-		defer c.End()
+		defer c.StopAll()
 		c.Kill(3)
 		const keys = 40
 		for key := range keys {

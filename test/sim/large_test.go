@@ -29,10 +29,10 @@ func TestLargeCluster(t *testing.T) {
 		n := *large
 		partitions := max(gossip.DefaultPartitions, ring.PartitionsFor(n))
 		c := New(t, Options{Settings: []string{fmt.Sprint("STARLING_PARTITIONS=", partitions), "STARLING_JOIN=" + ip(1) + ":4701"}})
-		defer c.End()
+		defer c.StopAll()
 		t.Logf("%d whole nodes, %d partitions; all costs are those of one node", n, partitions)
 		c.measure("all start at once", func() {
-			c.startGrown(n, partitions)
+			c.startPreassigned(n, partitions)
 			time.Sleep(40 * time.Second)
 		})
 		if rate := c.measure("idle", func() { time.Sleep(time.Minute) }); rate > 20e3 {
@@ -47,28 +47,28 @@ func TestLargeCluster(t *testing.T) {
 
 		c.measure("a death is a finding", func() {
 			c.Kill(n)
-			c.poll(time.Second, "n1 exposes the death", func() error { return c.exposes(1, `finding="NodeDown"`) })
+			c.poll(time.Second, "n1 exposes the death", func() error { return c.checkMetricsContain(1, `finding="NodeDown"`) })
 		})
 		c.measure("the node is back", func() {
 			c.Start(n)
-			c.poll(time.Second, "n1 finds no fault", func() error { return c.exposes(1, `starling_findings{severity="warning"} 0`) })
+			c.poll(time.Second, "n1 finds no fault", func() error { return c.checkMetricsContain(1, `starling_findings{severity="warning"} 0`) })
 		})
 		c.measure("a join, until settled", func() {
 			c.Add()
-			c.poll(time.Second, "nothing moves", func() error { return c.exposes(1, "\nstarling_ring_moving_partitions 0\n") })
+			c.poll(time.Second, "nothing moves", func() error { return c.checkMetricsContain(1, "\nstarling_ring_moving_partitions 0\n") })
 		})
-		if events := fmt.Sprint(document[api.Events](c, 2, "/v1/events")); strings.Contains(events, "do not get through") {
+		if events := fmt.Sprint(getDocument[api.Events](c, 2, "/v1/events")); strings.Contains(events, "do not get through") {
 			t.Errorf("a link was taken for broken: %s", events)
 		}
-		if reads := document[api.History](c, 1, "/v1/history").Nodes["n2"].Reads; len(reads) == 0 || slices.Contains(reads[len(reads)-8:][:4], nil) {
+		if reads := getDocument[api.History](c, 1, "/v1/history").Nodes["n2"].Reads; len(reads) == 0 || slices.Contains(reads[len(reads)-8:][:4], nil) {
 			t.Error("the history has gaps")
 		}
 	})
 }
 
-// startGrown starts the n members of a cluster in which every partition is in its place
+// startPreassigned starts the n members of a cluster in which every partition is in its place
 // already. Joining them one by one would take far longer than the measurement.
-func (c *Cluster) startGrown(n, partitions int) {
+func (c *Cluster) startPreassigned(n, partitions int) {
 	must := func(err error) {
 		if err != nil {
 			c.t.Fatal(err)
@@ -94,8 +94,8 @@ func (c *Cluster) startGrown(n, partitions int) {
 	}
 }
 
-// exposes is nil if the metrics of node i contain the text.
-func (c *Cluster) exposes(i int, text string) error {
+// checkMetricsContain returns nil if the metrics of node i contain the text.
+func (c *Cluster) checkMetricsContain(i int, text string) error {
 	if !strings.Contains(string(c.request(i, "GET", "/metrics", "").Body), text) {
 		return fmt.Errorf("the metrics of n%d lack %q", i, text)
 	}
@@ -103,13 +103,13 @@ func (c *Cluster) exposes(i int, text string) error {
 }
 
 // measure logs what the mean node spends during do, and returns the bytes it sent a second.
-func (c *Cluster) measure(what string, do func()) (rate float64) {
+func (c *Cluster) measure(description string, do func()) (rate float64) {
 	start, cpu, sent, writes := time.Now(), cpuTime(), c.net.sent.Load(), c.net.writes.Load()
 	do()
 	took := time.Since(start).Seconds()
 	nodeSeconds := took * float64(c.size())
 	rate = float64(c.net.sent.Load()-sent) / nodeSeconds
-	c.t.Logf("%-22s %5.1f s %8.1f kB/s %6.0f writes/s %6.2f %% of a core", what, took,
+	c.t.Logf("%-22s %5.1f s %8.1f kB/s %6.0f writes/s %6.2f %% of a core", description, took,
 		rate/1e3, float64(c.net.writes.Load()-writes)/nodeSeconds, 100*(cpuTime()-cpu).Seconds()/nodeSeconds)
 	return rate
 }

@@ -12,7 +12,7 @@ import (
 func TestALostLogAndALostDiskAreReported(t *testing.T) {
 	withCluster(t, 3, func(c *Cluster) {
 		c.Kill(3)
-		c.awaitStatus(204, 1, "PUT", storyPath+strict, "v")
+		c.awaitStatus(204, 1, "PUT", fixtureKeyPath+strict, "v")
 		c.Kill(1)
 		c.Kill(2)
 		c.Wipe(1)
@@ -27,7 +27,7 @@ func TestALostLogAndALostDiskAreReported(t *testing.T) {
 		c.start(2, disk)
 		c.start(1, c.members[1].disk, "STARLING_REPLACE=n1")
 		c.await("health reports the loss", func() error {
-			if a := c.request(3, "GET", storyPath+strict, ""); a.Status == http.StatusNotFound {
+			if a := c.request(3, "GET", fixtureKeyPath+strict, ""); a.Status == http.StatusNotFound {
 				t.Fatal("an acknowledged key is not found, and nobody has accepted its loss")
 			}
 			if a := c.request(3, "GET", "/v1/health", ""); !strings.Contains(string(a.Body), "WritesLost") {
@@ -39,7 +39,7 @@ func TestALostLogAndALostDiskAreReported(t *testing.T) {
 			t.Fatalf("%d %s", a.Status, a.Body)
 		}
 		c.await("no partition moves", c.checkNoTransfers)
-		c.awaitStatus(404, 3, "GET", storyPath+strict, "")
+		c.awaitStatus(404, 3, "GET", fixtureKeyPath+strict, "")
 	})
 }
 
@@ -47,7 +47,7 @@ func TestALostLogAndALostDiskAreReported(t *testing.T) {
 // them, and a bucket that seems empty can become linearizable, which discards its keys.
 func TestListKeepsExpiredKeysWithoutClockMajority(t *testing.T) {
 	withCluster(t, 3, func(c *Cluster) {
-		c.awaitStatus(204, 1, "PUT", storyPath+"?ttl=720h&consistency=all", "v")
+		c.awaitStatus(204, 1, "PUT", fixtureKeyPath+"?ttl=720h&consistency=all", "v")
 		for i := 1; i <= 3; i++ {
 			c.Stop(i)
 			c.SetClock(i, time.Duration(i)*40*24*time.Hour)
@@ -56,11 +56,11 @@ func TestListKeepsExpiredKeysWithoutClockMajority(t *testing.T) {
 			c.start(i, c.members[i].disk)
 		}
 		c.rejoin()
-		c.wantRefusal(c.request(1, "GET", "/v1/buckets/b/keys", ""))
-		c.wantRefusal(c.request(1, "PUT", "/v1/buckets/b", declareLinearizable))
+		c.wantRejected(c.request(1, "GET", "/v1/buckets/b/keys", ""))
+		c.wantRejected(c.request(1, "PUT", "/v1/buckets/b", declareLinearizable))
 		for i := 1; i <= 3; i++ {
 			c.SetClock(i, 0)
 		}
-		c.awaitStatus(200, 1, "GET", storyPath+strict, "")
+		c.awaitStatus(200, 1, "GET", fixtureKeyPath+strict, "")
 	})
 }

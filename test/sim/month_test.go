@@ -23,8 +23,8 @@ var (
 	days  = flag.Int("days", 30, "how long a month is")
 )
 
-// workday is played on each day of a busy month, with faults of its own.
-const workday = `
+// dailyScenario runs on each day of a busy month, with different faults each day.
+const dailyScenario = `
 	nodes 3
 	for 23h
 	keys 10m
@@ -39,8 +39,9 @@ const workday = `
 	client count strict counters every 60s
 	client audit strict a every 60s`
 
-// noise is by how much a resource may differ from day to day without meaning anything.
-var noise = map[string]int64{"heap KiB": 1024, "goroutines": 5, "descriptors": 5, "disk KiB": 256}
+// resourceTolerance is how much the use of each resource may vary between days without counting as
+// growth.
+var resourceTolerance = map[string]int64{"heap KiB": 1024, "goroutines": 5, "descriptors": 5, "disk KiB": 256}
 
 // Three nodes run for a month, n1 without a restart. In a busy one every day is judged as any
 // scenario is, and its keys are deleted at night. What the nodes hold at midnight must level off.
@@ -48,18 +49,18 @@ func TestMonth(t *testing.T) {
 	if *month != "idle" && *month != "busy" || *days < 1 {
 		t.Fatal("a month is idle or busy, and has a day or more")
 	}
-	s, err := scenario.Parse(workday)
+	s, err := scenario.Parse(dailyScenario)
 	if err != nil {
 		t.Fatal(err)
 	}
 	simulate(t, s, io.Discard, func(r *run) {
 		samples := map[string][]int64{}
 		for day := 1; day <= *days && len(r.Result().Violations) == 0; day++ {
-			if s.Seed, s.Faults = uint64(day), daysFaults(s); *month == "busy" {
-				r.play(s)
+			if s.Seed, s.Faults = uint64(day), dailyFaults(s); *month == "busy" {
+				r.runScenario(s)
 				r.deleteAll()
 			} else if day == 1 {
-				r.play(scenario.Scenario{}) // the ballast alone
+				r.runScenario(scenario.Scenario{}) // the ballast alone
 			}
 			time.Sleep(time.Duration(day)*24*time.Hour - r.now())
 			held := r.resources()
@@ -70,7 +71,7 @@ func TestMonth(t *testing.T) {
 		}
 		for _, name := range slices.Sorted(maps.Keys(samples)) {
 			if len(samples[name]) >= 3 {
-				r.Report(oracle.Growth(name, samples[name], noise[name])...)
+				r.Report(oracle.CheckGrowth(name, samples[name], resourceTolerance[name])...)
 			}
 		}
 		r.end()
@@ -81,7 +82,7 @@ func TestMonth(t *testing.T) {
 	})
 }
 
-func daysFaults(s scenario.Scenario) (faults []scenario.Fault) {
+func dailyFaults(s scenario.Scenario) (faults []scenario.Fault) {
 	for _, kind := range []fault.Kind{fault.Split, fault.Deaf, fault.Lossy, fault.Slow, fault.Crash, fault.Restart,
 		fault.Pause, fault.Starve, fault.Ahead, fault.SlowDisk, fault.Full, fault.Drop} {
 		faults = append(faults, scenario.Fault{Kind: kind, At: rand.N(s.For), For: rand.N(3 * time.Minute), Nodes: []int{2 + rand.N(2)}})
@@ -92,7 +93,7 @@ func daysFaults(s scenario.Scenario) (faults []scenario.Fault) {
 // deleteAll deletes the keys of the last scenario, and forgets its history.
 func (r *run) deleteAll() {
 	for _, key := range r.ledger.Keys() {
-		r.eventually("a key is deleted", r.succeeds("DELETE", fmt.Sprintf("/v1/buckets/%s/keys/%s?consistency=all", key[0], key[1]), ""))
+		r.eventually("a key is deleted", r.adminRequest("DELETE", fmt.Sprintf("/v1/buckets/%s/keys/%s?consistency=all", key[0], key[1]), ""))
 	}
 	r.ledger, r.receipts = nil, nil
 }
@@ -104,7 +105,7 @@ func (r *run) resources() map[string]int64 {
 	var stats runtime.MemStats
 	runtime.ReadMemStats(&stats)
 	held := map[string]int64{"heap KiB": int64(stats.HeapAlloc >> 10), "goroutines": int64(runtime.NumGoroutine())}
-	for _, i := range r.staying() {
+	for _, i := range r.remainingNodes() {
 		m := r.member(i)
 		held["descriptors"] += int64(m.descriptors())
 		names, err := m.disk.List("/data")

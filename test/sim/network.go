@@ -23,12 +23,12 @@ const (
 	maxDelay = 2 * time.Millisecond
 	// slowDelay is the maximum latency of a slow link, and of a duplicated packet on a lossy link.
 	slowDelay = 500 * time.Millisecond
-	// These constants describe a lossy link. One in lossEvery packets is lost, and the same
-	// fraction is duplicated. Lost TCP data is resent after the retransmit delay. One in resetEvery
+	// These constants describe a lossy link. One in lossOneIn packets is lost, and the same
+	// fraction is duplicated. Lost TCP data is resent after the retransmit delay. One in resetOneIn
 	// writes resets its connection.
-	lossEvery  = 6
+	lossOneIn  = 6
 	retransmit = 200 * time.Millisecond
-	resetEvery = 60
+	resetOneIn = 60
 )
 
 // network connects simulated hosts. TCP data sent over a cut link arrives after the link heals, as
@@ -105,20 +105,20 @@ func (h *host) crash() {
 
 // delay returns a random latency for the next write on a link. The caller must hold mu.
 func (n *network) delay(t linkFaults) time.Duration {
-	d := scenario.Between(n.rng, maxDelay/4, maxDelay)
+	d := scenario.RandomDuration(n.rng, maxDelay/4, maxDelay)
 	if t.slow > 0 {
-		d = scenario.Between(n.rng, d, slowDelay)
+		d = scenario.RandomDuration(n.rng, d, slowDelay)
 	}
-	for wait := retransmit; n.happens(t, lossEvery); wait *= 2 {
+	for wait := retransmit; n.isLossTriggered(t, lossOneIn); wait *= 2 {
 		d += wait
 	}
 	return d
 }
 
-// happens returns true with probability 1/onceIn on a lossy link, and false on other links. The
-// caller must hold mu.
-func (n *network) happens(t linkFaults, onceIn int) bool {
-	return t.lossy > 0 && n.rng.IntN(onceIn) == 0
+// isLossTriggered returns true with probability 1/oneIn on a lossy link, and false on other links.
+// The caller must hold mu.
+func (n *network) isLossTriggered(t linkFaults, oneIn int) bool {
+	return t.lossy > 0 && n.rng.IntN(oneIn) == 0
 }
 
 func (n *network) count(b []byte) {
@@ -139,8 +139,8 @@ type port struct {
 
 // The sizes of a port's accept backlog and packet queue.
 const (
-	waitingConns   = 1024
-	waitingPackets = 1024
+	acceptBacklog = 1024
+	packetBacklog = 1024
 )
 
 func (h *host) open(addr string) (*port, error) {
@@ -149,7 +149,7 @@ func (h *host) open(addr string) (*port, error) {
 	if h.net.ports[addr] != nil {
 		return nil, &net.OpError{Op: "listen", Net: "tcp", Addr: address(addr), Err: syscall.EADDRINUSE}
 	}
-	p := &port{host: h, addr: addr, conns: make(chan net.Conn, waitingConns), packets: make(chan *gossip.Packet, waitingPackets), closed: make(chan struct{})}
+	p := &port{host: h, addr: addr, conns: make(chan net.Conn, acceptBacklog), packets: make(chan *gossip.Packet, packetBacklog), closed: make(chan struct{})}
 	h.net.ports[addr] = p
 	return p, nil
 }
@@ -236,32 +236,32 @@ func (h *host) connect(addr string) (net.Conn, error) {
 	h.net.mu.Lock()
 	defer h.net.mu.Unlock()
 	p := h.net.ports[addr]
-	if p != nil && !h.dead && len(p.conns) < waitingConns {
-		mine, theirs := connect(h, p)
-		p.conns <- theirs
-		return mine, nil
+	if p != nil && !h.dead && len(p.conns) < acceptBacklog {
+		local, remote := connect(h, p)
+		p.conns <- remote
+		return local, nil
 	}
 	return nil, &net.OpError{Op: "dial", Net: "tcp", Addr: address(addr), Err: syscall.ECONNREFUSED}
 }
 
-// gossiper adapts a port to memberlist's transport interface.
-type gossiper struct {
+// gossipTransport adapts a port to memberlist's transport interface.
+type gossipTransport struct {
 	*port
 	from *net.UDPAddr
 }
 
 func (h *host) gossip(addr string) (gossip.Transport, error) {
 	p, err := h.open(addr)
-	return gossiper{p, net.UDPAddrFromAddrPort(netip.MustParseAddrPort(addr))}, err
+	return gossipTransport{p, net.UDPAddrFromAddrPort(netip.MustParseAddrPort(addr))}, err
 }
 
 // FinalAdvertiseAddr implements [gossip.Transport].
-func (g gossiper) FinalAdvertiseAddr(ip string, port int) (net.IP, int, error) {
+func (g gossipTransport) FinalAdvertiseAddr(ip string, port int) (net.IP, int, error) {
 	return net.ParseIP(ip), port, nil
 }
 
 // WriteTo implements [gossip.Transport].
-func (g gossiper) WriteTo(b []byte, addr string) (time.Time, error) {
+func (g gossipTransport) WriteTo(b []byte, addr string) (time.Time, error) {
 	now := time.Now()
 	ip, _, err := net.SplitHostPort(addr)
 	if err != nil {
@@ -271,7 +271,7 @@ func (g gossiper) WriteTo(b []byte, addr string) (time.Time, error) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	t := n.links[link{g.host.ip, ip}]
-	if g.host.dead || t.cut > 0 || n.happens(t, lossEvery) {
+	if g.host.dead || t.cut > 0 || n.isLossTriggered(t, lossOneIn) {
 		return now, nil
 	}
 	n.count(b)
@@ -287,24 +287,24 @@ func (g gossiper) WriteTo(b []byte, addr string) (time.Time, error) {
 		}
 	}
 	time.AfterFunc(n.delay(t), arrive)
-	if n.happens(t, lossEvery) {
-		time.AfterFunc(scenario.Between(n.rng, 0, slowDelay), arrive)
+	if n.isLossTriggered(t, lossOneIn) {
+		time.AfterFunc(scenario.RandomDuration(n.rng, 0, slowDelay), arrive)
 	}
 	return now, nil
 }
 
 // PacketCh implements [gossip.Transport].
-func (g gossiper) PacketCh() <-chan *gossip.Packet { return g.packets }
+func (g gossipTransport) PacketCh() <-chan *gossip.Packet { return g.packets }
 
 // StreamCh implements [gossip.Transport].
-func (g gossiper) StreamCh() <-chan net.Conn { return g.conns }
+func (g gossipTransport) StreamCh() <-chan net.Conn { return g.conns }
 
 // DialTimeout implements [gossip.Transport].
-func (g gossiper) DialTimeout(addr string, timeout time.Duration) (net.Conn, error) {
+func (g gossipTransport) DialTimeout(addr string, timeout time.Duration) (net.Conn, error) {
 	ctx, cancel := context.WithTimeoutCause(context.Background(), timeout, os.ErrDeadlineExceeded)
 	defer cancel()
 	return g.host.dial(ctx, addr)
 }
 
 // Shutdown implements [gossip.Transport].
-func (g gossiper) Shutdown() error { return g.Close() }
+func (g gossipTransport) Shutdown() error { return g.Close() }

@@ -22,10 +22,10 @@ func TestScrubRepairsColdDamage(t *testing.T) {
 		const nodes, interval = 3, 140 * time.Second
 		began := time.Now()
 		c := New(t, Options{Nodes: nodes, Settings: []string{fmt.Sprint("STARLING_SCRUB_INTERVAL=", interval)}})
-		defer c.End()
-		paths := rotKeys(nodes)
+		defer c.StopAll()
+		paths := corruptibleKeys(nodes)
 		for k, path := range paths {
-			if a := c.request(1, "PUT", path+"?consistency=all&sloppy=false", string(rotValue(k))); a.Status != 204 {
+			if a := c.request(1, "PUT", path+"?consistency=all&sloppy=false", string(corruptibleValue(k))); a.Status != 204 {
 				t.Fatalf("PUT %s: %d %s", path, a.Status, a.Body)
 			}
 		}
@@ -36,7 +36,7 @@ func TestScrubRepairsColdDamage(t *testing.T) {
 		}
 		time.Sleep(15 * time.Second) // for compactions, which would read the damage
 		for i := 1; i <= nodes; i++ {
-			flipInPlace(t, c.member(i).disk, rotValue(2*i - 1)[512:544])
+			flipInPlace(t, c.member(i).disk, corruptibleValue(2*i - 1)[512:544])
 		}
 		time.Sleep(time.Until(began.Add(interval * 5 / 7)))
 		for i := 1; i <= nodes; i++ {
@@ -44,28 +44,28 @@ func TestScrubRepairsColdDamage(t *testing.T) {
 				t.Fatalf("n%d has met the damage %s times before its scrub", i, n)
 			}
 		}
-		if doc := document[api.Convergence](c, 1, "/v1/convergence"); doc.VerifiedSecondsAgo != nil {
+		if doc := getDocument[api.Convergence](c, 1, "/v1/convergence"); doc.VerifiedSecondsAgo != nil {
 			t.Errorf("a new cluster was verified %v s ago", *doc.VerifiedSecondsAgo)
 		}
 		time.Sleep(time.Until(began.Add(interval)))
 
-		for i, m := range document[api.ScrubStatus](c, 1, "/v1/scrub").Members {
+		for i, m := range getDocument[api.ScrubStatus](c, 1, "/v1/scrub").Members {
 			if healed := c.counter(i+1, "starling_store_damage_healed_total"); healed != "1" || m.Repairing || m.KeysLost {
 				t.Errorf("%s has repaired damage %s times: %+v", m.Node, healed, m)
 			}
 		}
-		if age := document[api.Convergence](c, 1, "/v1/convergence").VerifiedSecondsAgo; age == nil || *age > interval.Seconds() {
+		if age := getDocument[api.Convergence](c, 1, "/v1/convergence").VerifiedSecondsAgo; age == nil || *age > interval.Seconds() {
 			t.Errorf("the data was not verified within the interval: %v", age)
 		}
 		c.request(2, "POST", "/v1/scrub", "")
 		time.Sleep(time.Second)
-		for _, m := range document[api.ScrubStatus](c, 3, "/v1/scrub").Members {
+		for _, m := range getDocument[api.ScrubStatus](c, 3, "/v1/scrub").Members {
 			if m.Running || m.DamagedFiles > 0 || m.VerifiedSecondsAgo == nil || *m.VerifiedSecondsAgo > 2 {
 				t.Errorf("after a requested scrub: %+v", m)
 			}
 		}
 		for k, path := range paths {
-			if a := c.request(1+k%nodes, "GET", path+"?consistency=all&sloppy=false", ""); !bytes.Equal(a.Body, rotValue(k)) {
+			if a := c.request(1+k%nodes, "GET", path+"?consistency=all&sloppy=false", ""); !bytes.Equal(a.Body, corruptibleValue(k)) {
 				t.Errorf("GET %s: status %d", path, a.Status)
 			}
 		}

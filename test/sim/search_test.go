@@ -32,11 +32,11 @@ func TestPlay(t *testing.T) {
 	report := func(r scenario.Result) { _ = json.NewEncoder(os.Stdout).Encode(r) } // the reader tells if it is missing
 	for _, s := range scenarios {
 		if *layer == "cores" {
-			report(cores.Play(s, out))
+			report(cores.Run(s, out))
 			continue
 		}
 		simulate(t, s, out, func(r *run) {
-			r.play(s)
+			r.runScenario(s)
 			r.end()
 			report(r.Result())
 		})

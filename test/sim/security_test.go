@@ -27,8 +27,8 @@ import (
 	"starling/ring"
 )
 
-// closed is a cluster of three nodes with a CA.
-type closed struct {
+// secureCluster is a cluster of three nodes with a CA.
+type secureCluster struct {
 	*Cluster
 	ca    *certstest.CA
 	audit string // the file that all nodes append to
@@ -41,31 +41,31 @@ func must[T any](v T, err error) T {
 	return v
 }
 
-func withCA(t *testing.T, level certs.Level, story func(*testing.T, *closed)) {
+func withCA(t *testing.T, level certs.Level, test func(*testing.T, *secureCluster)) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		c := &closed{ca: certstest.New(t), audit: filepath.Join(t.TempDir(), "audit")}
+		c := &secureCluster{ca: certstest.New(t), audit: filepath.Join(t.TempDir(), "audit")}
 		c.Cluster = New(t, Options{Settings: []string{"STARLING_AUDIT_LOG=" + c.audit, "STARLING_PARTITIONS=16"}})
-		defer c.End()
+		defer c.StopAll()
 		c.ca.Make(certs.Client, api.FirstAdmin)
 		for i := 1; i <= 3; i++ {
 			c.renew(i)
-			c.Add(c.at(i, level)...)
+			c.Add(c.settingsAt(i, level)...)
 		}
-		story(t, c)
+		test(t, c)
 	})
 }
 
-func (c *closed) dir(name any) string { return filepath.Join(c.ca.Dir, fmt.Sprint(name)) }
-func (c *closed) renew(i int)         { c.ca.Make(certs.Node, fmt.Sprint("n", i), ip(i)) }
+func (c *secureCluster) dir(name any) string { return filepath.Join(c.ca.Dir, fmt.Sprint(name)) }
+func (c *secureCluster) renew(i int)         { c.ca.Make(certs.Node, fmt.Sprint("n", i), ip(i)) }
 
-// at are the settings of node i at a level.
-func (c *closed) at(i int, level certs.Level) []string {
+// settingsAt returns the settings of node i for a security level.
+func (c *secureCluster) settingsAt(i int, level certs.Level) []string {
 	return []string{"STARLING_CERTS_DIR=" + c.dir(fmt.Sprint("n", i)), "STARLING_SECURITY=" + level.String()}
 }
 
 // client asks some nodes in turn, each at most once for a call. Without a directory it uses plain HTTP.
-func (c *closed) client(dir, token string, nodes ...int) *api.Client {
+func (c *secureCluster) client(dir, token string, nodes ...int) *api.Client {
 	transport, scheme := c.http.Transport.(*http.Transport).Clone(), "http"
 	if dir != "" {
 		transport.TLSClientConfig, transport.ForceAttemptHTTP2, scheme = must(api.LoadTLS(dir)), true, "https"
@@ -77,10 +77,10 @@ func (c *closed) client(dir, token string, nodes ...int) *api.Client {
 	return must(api.New(o))
 }
 
-func (c *closed) admin(i int) *api.Client { return c.client(c.dir(api.FirstAdmin), "", i) }
+func (c *secureCluster) admin(i int) *api.Client { return c.client(c.dir(api.FirstAdmin), "", i) }
 
 // token is one for the user app, who may write the bucket b.
-func (c *closed) token(i int) *api.Token {
+func (c *secureCluster) token(i int) *api.Token {
 	admin, ctx := c.admin(i), c.t.Context()
 	must(admin.CreateUser(ctx, "app"))
 	must(admin.Grant(ctx, "app", api.ParseGrant("write b")))
@@ -88,7 +88,7 @@ func (c *closed) token(i int) *api.Token {
 }
 
 // load has clients write until stop is called, and fails the test for any error.
-func (c *closed) load(consistency api.Consistency, clients ...*api.Client) (stop func()) {
+func (c *secureCluster) load(consistency api.Consistency, clients ...*api.Client) (stop func()) {
 	var stopped atomic.Bool
 	var writers sync.WaitGroup
 	for i, cl := range clients {
@@ -105,9 +105,9 @@ func (c *closed) load(consistency api.Consistency, clients ...*api.Client) (stop
 	return func() { stopped.Store(true); writers.Wait() }
 }
 
-// connected is nil if a node reaches both others, by requests and by gossip packets.
-func (c *closed) connected(cl *api.Client, i int) error {
-	reach, err := cl.Reach(c.t.Context(), net.JoinHostPort(ip(i), "4700"))
+// checkConnected returns nil if node i reaches both other nodes, by RPC and by gossip.
+func (c *secureCluster) checkConnected(cl *api.Client, i int) error {
+	reach, err := cl.CheckConnectivity(c.t.Context(), net.JoinHostPort(ip(i), "4700"))
 	if err != nil {
 		return err
 	}
@@ -119,7 +119,7 @@ func (c *closed) connected(cl *api.Client, i int) error {
 	return nil
 }
 
-func (c *closed) wantAudited(words string) {
+func (c *secureCluster) wantAudited(words string) {
 	c.t.Helper()
 	time.Sleep(100 * time.Millisecond) // of virtual time, in which the other end hears of it
 	if text := string(must(os.ReadFile(c.audit))); !strings.Contains(text, words) {
@@ -136,16 +136,16 @@ func status(_ any, err error) int {
 }
 
 func TestSecuringRunningCluster(t *testing.T) {
-	withCA(t, certs.Off, func(t *testing.T, c *closed) {
+	withCA(t, certs.Off, func(t *testing.T, c *secureCluster) {
 		quorum := api.Consistency{Strict: true}
 		stop := c.load(quorum, c.client("", "", 1, 2, 3))
 		defer func() { stop() }()
 		for level := certs.Accept; level <= certs.Require; level++ {
 			for i := 1; i <= 3; i++ {
 				c.Stop(i)
-				c.Start(i, c.at(i, level)...)
+				c.Start(i, c.settingsAt(i, level)...)
 				admin := c.admin(i)
-				c.await("neighbouring levels work together", func() error { return c.connected(admin, i) })
+				c.await("neighbouring levels work together", func() error { return c.checkConnected(admin, i) })
 				c.await("the next node may stop", func() error {
 					if safety := must(admin.SafeToStop(t.Context(), fmt.Sprint("n", i%3+1))); !safety.Safe {
 						return fmt.Errorf("%+v", safety)
@@ -167,7 +167,7 @@ func TestSecuringRunningCluster(t *testing.T) {
 
 // No write may fail, though each needs all three owners and is sent only once.
 func TestRotationsUnderLoad(t *testing.T) {
-	withCA(t, certs.Require, func(t *testing.T, c *closed) {
+	withCA(t, certs.Require, func(t *testing.T, c *secureCluster) {
 		ctx, token := t.Context(), c.token(1)
 		apps := []*api.Client{c.client(c.ca.Dir, token.Secret, 1), c.client(c.ca.Dir, token.Secret, 2), c.client(c.ca.Dir, token.Secret, 3)}
 		time.Sleep(time.Second)
@@ -176,7 +176,7 @@ func TestRotationsUnderLoad(t *testing.T) {
 			t.Helper()
 			do()
 			time.Sleep(3 * time.Second)
-			if err := c.connected(c.admin(1), 1); err != nil {
+			if err := c.checkConnected(c.admin(1), 1); err != nil {
 				t.Error(err)
 			}
 		}
@@ -210,7 +210,7 @@ func TestRotationsUnderLoad(t *testing.T) {
 }
 
 func TestOfflineMembersCatchUp(t *testing.T) {
-	withCA(t, certs.Require, func(t *testing.T, c *closed) {
+	withCA(t, certs.Require, func(t *testing.T, c *secureCluster) {
 		ctx, admin, third := t.Context(), c.admin(1), c.admin(3)
 		token := c.token(1)
 		c.Kill(3)
@@ -219,11 +219,11 @@ func TestOfflineMembersCatchUp(t *testing.T) {
 		if spread := must(admin.RevokeToken(ctx, token.ID)); !slices.Equal(spread.Pending, []string{"n3"}) {
 			t.Errorf("pending: %q", spread.Pending)
 		}
-		c.Start(3, c.at(3, certs.Require)...)
+		c.Start(3, c.settingsAt(3, certs.Require)...)
 		if got := status(c.client(c.ca.Dir, token.Secret, 3).Session(ctx)); got != 401 {
 			t.Errorf("a token that was revoked while n3 was down gets %d there", got)
 		}
-		c.await("n3 gossips again", func() error { return c.connected(third, 3) })
+		c.await("n3 gossips again", func() error { return c.checkConnected(third, 3) })
 
 		c.net.cut(link{ip(3), ip(1)}, link{ip(1), ip(3)}, link{ip(3), ip(2)}, link{ip(2), ip(3)})
 		must(admin.RotateGossipKey(ctx))
@@ -248,29 +248,29 @@ func TestOfflineMembersCatchUp(t *testing.T) {
 				t.Errorf("a token made concurrently with its user's removal gets %d at n%d", got, i)
 			}
 		}
-		c.await("n3 gossips again", func() error { return c.connected(third, 3) })
+		c.await("n3 gossips again", func() error { return c.checkConnected(third, 3) })
 
 		c.Kill(3)
 		c.Wipe(3)
-		c.start(3, c.members[3].disk, c.at(3, certs.Require)...)
+		c.start(3, c.members[3].disk, c.settingsAt(3, certs.Require)...)
 		if <-c.members[3].done; !strings.Contains(fmt.Sprint(c.members[3].err), "--replace n3") {
 			t.Errorf("n3 without its disk: %v", c.members[3].err)
 		}
 		c.Kill(3)
-		c.Start(3, append(c.at(3, certs.Require), "STARLING_REPLACE=n3")...)
-		c.await("the new n3 gossips", func() error { return c.connected(third, 3) })
+		c.Start(3, append(c.settingsAt(3, certs.Require), "STARLING_REPLACE=n3")...)
+		c.await("the new n3 gossips", func() error { return c.checkConnected(third, 3) })
 	})
 }
 
 func TestRevokedNodeIsRejected(t *testing.T) {
-	withCA(t, certs.Require, func(t *testing.T, c *closed) {
+	withCA(t, certs.Require, func(t *testing.T, c *secureCluster) {
 		ctx, admin := t.Context(), c.admin(1)
 		c.Stop(2)
 		must(admin.RevokeCertificate(ctx, certs.Fingerprint(must(certs.Read(filepath.Join(c.dir("n3"), certs.CertFile)))[0])))
-		planted := c.token(3).Secret
-		c.Start(2, c.at(2, certs.Require)...) // which has not heard of the revocation
+		injected := c.token(3).Secret
+		c.Start(2, c.settingsAt(2, certs.Require)...) // which has not heard of the revocation
 		time.Sleep(10 * time.Second)
-		if got := status(c.client(c.ca.Dir, planted, 1).Session(ctx)); got != 401 {
+		if got := status(c.client(c.ca.Dir, injected, 1).Session(ctx)); got != 401 {
 			t.Errorf("a token that the revoked node has made gets %d at another", got)
 		}
 		for _, i := range []int{1, 3} {
@@ -287,33 +287,33 @@ func TestRevokedNodeIsRejected(t *testing.T) {
 }
 
 func TestUntrustedPeersOnRPCPort(t *testing.T) {
-	withCA(t, certs.Require, func(t *testing.T, c *closed) {
-		ctx, stranger, port := t.Context(), c.net.host("127.0.2.1"), net.JoinHostPort(ip(1), "4701")
+	withCA(t, certs.Require, func(t *testing.T, c *secureCluster) {
+		ctx, untrusted, port := t.Context(), c.net.host("127.0.2.1"), net.JoinHostPort(ip(1), "4701")
 		as := func(source *certs.Source, id ring.NodeID) gossip.RPCExchanger {
 			transport := must(rpc.New(rpc.Options{
-				Node: id, Certs: source, Dial: stranger.dial, Logger: slog.New(slog.DiscardHandler), Resolve: func(ring.NodeID) (string, bool) { return "", false },
+				Node: id, Certs: source, Dial: untrusted.dial, Logger: slog.New(slog.DiscardHandler), Resolve: func(ring.NodeID) (string, bool) { return "", false },
 				Admit: func(*certs.Peer, [16]byte) error { return nil }, OnAuthFailure: func(net.Addr, *certs.Peer, error) {},
 			}))
 			t.Cleanup(transport.Close)
 			return gossip.RPCExchanger{Transport: transport}
 		}
-		refused := func(w gossip.RPCExchanger, m state.Map, words string) {
+		rejected := func(w gossip.RPCExchanger, m state.Map, words string) {
 			t.Helper()
 			if _, err := w.Exchange(ctx, port, m); !strings.Contains(fmt.Sprint(err), words) {
 				t.Errorf("got %v, want %q", err, words)
 			}
 		}
-		refused(as(nil, ring.NodeID{9}), state.Map{}, "requires TLS")
+		rejected(as(nil, ring.NodeID{9}), state.Map{}, "requires TLS")
 		c.wantAudited("does not use TLS")
 		other := certstest.New(t)
-		refused(as(other.Node("n2", certs.Require), ring.NodeID{9}), state.Map{}, "unknown authority")
+		rejected(as(other.Node("n2", certs.Require), ring.NodeID{9}), state.Map{}, "unknown authority")
 		c.wantAudited("bad certificate")
 
 		// These trust the cluster, so it is the node that has to refuse.
 		foreign := must(api.LoadTLS(other.Make(certs.Node, "n2")))
 		foreign.RootCAs, foreign.ServerName = c.ca.Client("").RootCAs, "localhost"
 		for words, config := range map[string]*tls.Config{"unknown authority": foreign, "is not a node certificate": c.ca.Client("alice"), "didn't provide a certificate": c.ca.Client("")} {
-			conn := tls.Client(must(stranger.dial(ctx, port)), config)
+			conn := tls.Client(must(untrusted.dial(ctx, port)), config)
 			if _, err := io.ReadAll(conn); err == nil {
 				t.Errorf("%s: the handshake is not refused", words)
 			}
@@ -325,13 +325,13 @@ func TestUntrustedPeersOnRPCPort(t *testing.T) {
 		newcomer := as(n9, ring.NodeID{9})
 		m := must(newcomer.Exchange(ctx, port, state.Map{}))
 		victim := must(m.Find("n2"))
-		refused(as(n9, victim.ID), state.Map{}, "this node's certificate is revoked")
+		rejected(as(n9, victim.ID), state.Map{}, "this node's certificate is revoked")
 		c.wantAudited("is not valid for member n2")
 		victim.Name, victim.Version = "n9", victim.Version+1
-		refused(newcomer, m.With(victim), "names cannot change")
+		rejected(newcomer, m.With(victim), "names cannot change")
 
 		must(c.admin(2).RevokeCertificate(ctx, certs.Fingerprint(n9.Certificate())))
 		c.wantAudited("was revoked") // on the connection that was open
-		refused(newcomer, state.Map{}, "this node's certificate is revoked")
+		rejected(newcomer, state.Map{}, "this node's certificate is revoked")
 	})
 }

@@ -46,7 +46,7 @@ func receive(t *testing.T, c net.Conn, want string) {
 	}
 }
 
-func fails(t *testing.T, c net.Conn, want error) {
+func wantReadError(t *testing.T, c net.Conn, want error) {
 	t.Helper()
 	if n, err := c.Read(make([]byte, 1)); n != 0 || !errors.Is(err, want) {
 		t.Fatalf("read %d bytes, %v; want %v", n, err, want)
@@ -68,8 +68,8 @@ func TestBytesArriveInOrderAfterDelay(t *testing.T) {
 		send(t, near, "last")
 		_ = near.Close()
 		receive(t, far, "last")
-		fails(t, far, io.EOF)
-		fails(t, near, net.ErrClosed)
+		wantReadError(t, far, io.EOF)
+		wantReadError(t, near, net.ErrClosed)
 	})
 }
 
@@ -81,7 +81,7 @@ func TestCutLinkBuffersData(t *testing.T) {
 		send(t, far, "the other way is whole")
 		receive(t, near, "the other way is whole")
 		_ = far.SetReadDeadline(time.Now().Add(time.Hour))
-		fails(t, far, os.ErrDeadlineExceeded)
+		wantReadError(t, far, os.ErrDeadlineExceeded)
 		_ = far.SetReadDeadline(time.Time{})
 		ctx, cancel := context.WithTimeout(t.Context(), time.Hour)
 		defer cancel()
@@ -101,7 +101,7 @@ func TestResetDiscardsUnreadData(t *testing.T) {
 		_ = near.(*conn).SetLinger(0)
 		_ = near.Close()
 		n.heal()
-		fails(t, far, syscall.ECONNRESET)
+		wantReadError(t, far, syscall.ECONNRESET)
 	})
 }
 
@@ -109,7 +109,7 @@ func TestCrashResetsConnections(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n, near, far := pair(t)
 		time.AfterFunc(time.Second, far.(*conn).in.to.crash)
-		fails(t, near, syscall.ECONNRESET)
+		wantReadError(t, near, syscall.ECONNRESET)
 		if _, err := n.host(ip(1)).dial(t.Context(), "127.0.0.2:1"); !errors.Is(err, syscall.ECONNREFUSED) {
 			t.Errorf("dialling a dead host: %v", err)
 		}

@@ -24,7 +24,7 @@ import (
 // different node, replica and partition counts.
 func backup(b *bench, f *flag.FlagSet) func(context.Context) error {
 	keys := f.Int("keys", 1_000_000, "keys of 1 KB")
-	length := f.Duration("turn", 2*time.Second, "length of one trial of updates or gets; 0 skips the backups under load")
+	length := durationVar(f, new(time.Duration), "turn", 2*time.Second, "length of one trial of updates or gets; 0 skips the backups under load")
 	pairs := f.Int("pairs", 21, "number of trial pairs with and without a running backup")
 	restore := f.Bool("restore", true, "restore the last backup and compare it with the source")
 	return func(ctx context.Context) error {
@@ -68,7 +68,7 @@ func (r *backupRun) prepare(ctx context.Context, keys int) (err error) {
 		return err
 	}
 	r.settings = append(r.settings, durability("sync"), "STARLING_BACKUP_TARGETS="+r.target, "STARLING_BACKUP_KEY_FILE="+file)
-	if err := r.up(ctx, 5, r.settings...); err != nil {
+	if err := r.startNodes(ctx, 5, r.settings...); err != nil {
 		return err
 	}
 	r.access.AttemptTimeout, r.access.Attempts = time.Minute, 20 // a slow batch must not end the run
@@ -79,7 +79,7 @@ func (r *backupRun) prepare(ctx context.Context, keys int) (err error) {
 	if _, err := r.client.CreateBucket(ctx, "counters", client.BucketProperties{Conflicts: "counter"}); err != nil {
 		return err
 	}
-	err = load.Each(ctx, specialKeys, 16, func(ctx context.Context, i int) error {
+	err = load.ForEach(ctx, specialKeys, 16, func(ctx context.Context, i int) error {
 		key := strconv.Itoa(i)
 		first, err := r.client.Put(ctx, "siblings", key, nil, nil)
 		for side := 0; side < 2 && err == nil; side++ {
@@ -89,7 +89,7 @@ func (r *backupRun) prepare(ctx context.Context, keys int) (err error) {
 		}
 		return err
 	})
-	all := standard(opUpdate)
+	all := standardTraffic(opUpdate)
 	all.keys = keys
 	return errors.Join(err, r.fill(ctx, all))
 }
@@ -107,19 +107,19 @@ func (r *backupRun) runJob(ctx context.Context, c *client.Client, q client.Backu
 
 // rounds alternates trials of updates and gets for as long as more returns true.
 func (r *backupRun) rounds(ctx context.Context, more func(round int) bool) (map[operation][]trialResult, error) {
-	turns := map[operation][]trialResult{}
+	trials := map[operation][]trialResult{}
 	for round := 0; more(round); round++ {
 		for _, op := range []operation{opUpdate, opGet} {
-			t := standard(op)
+			t := standardTraffic(op)
 			t.keys = r.hot
 			one, err := r.drive(ctx, t, r.length)
 			if err != nil {
 				return nil, err
 			}
-			turns[op] = append(turns[op], one)
+			trials[op] = append(trials[op], one)
 		}
 	}
-	return turns, nil
+	return trials, nil
 }
 
 // interleave measures the effect of a backup on throughput. It alternates between trials that run
@@ -131,7 +131,7 @@ func (r *backupRun) interleave(ctx context.Context) error {
 	once := func(round int) bool { return round < 1 }
 	with, without := map[operation][]trialResult{}, map[operation][]trialResult{}
 	for range r.pairs {
-		calm, err := r.rounds(ctx, once)
+		baseline, err := r.rounds(ctx, once)
 		if err != nil {
 			return err
 		}
@@ -150,7 +150,7 @@ func (r *backupRun) interleave(ctx context.Context) error {
 			return fmt.Errorf("the backup did not run for the whole trial (%d keys): increase -keys", job.Keys)
 		}
 		for op := range busy {
-			with[op], without[op] = append(with[op], busy[op]...), append(without[op], calm[op]...)
+			with[op], without[op] = append(with[op], busy[op]...), append(without[op], baseline[op]...)
 		}
 	}
 	for _, op := range slices.Sorted(maps.Keys(with)) {
@@ -161,7 +161,7 @@ func (r *backupRun) interleave(ctx context.Context) error {
 }
 
 // createUnderLoad takes a backup while clients send requests at the maximum rate.
-func (r *backupRun) createUnderLoad(ctx context.Context, what string, full bool) (job client.BackupJob, turns map[operation][]trialResult, err error) {
+func (r *backupRun) createUnderLoad(ctx context.Context, description string, full bool) (job client.BackupJob, trials map[operation][]trialResult, err error) {
 	ended, began := make(chan error, 1), time.Now()
 	var took time.Duration
 	go func() {
@@ -170,11 +170,11 @@ func (r *backupRun) createUnderLoad(ctx context.Context, what string, full bool)
 		took = time.Since(began)
 		ended <- err
 	}()
-	turns, err = r.rounds(ctx, func(int) bool { return len(ended) == 0 })
+	trials, err = r.rounds(ctx, func(int) bool { return len(ended) == 0 })
 	err = errors.Join(err, <-ended)
-	r.figure(what, "%d keys in %.0f s: read %.1f MB, sent %.1f MB, fetched %.1f MB", job.Keys, took.Seconds(),
+	r.addMeasurement(description, "%d keys in %.0f s: read %.1f MB, sent %.1f MB, fetched %.1f MB", job.Keys, took.Seconds(),
 		float64(job.ReadBytes)/1e6, float64(job.SentBytes)/1e6, float64(job.FetchedBytes)/1e6)
-	return job, turns, err
+	return job, trials, err
 }
 
 func (r *backupRun) measure(ctx context.Context) error {
@@ -184,7 +184,7 @@ func (r *backupRun) measure(ctx context.Context) error {
 	// Wait for the compactions caused by the initial load. They would lower the baseline throughput
 	// and so hide the cost of the backup.
 	for busy := true; busy; {
-		s, err := r.during(ctx, 3*time.Second)
+		s, err := r.measureSpan(ctx, 3*time.Second)
 		if err != nil {
 			return err
 		}
@@ -210,8 +210,8 @@ func (r *backupRun) measure(ctx context.Context) error {
 		return err
 	}
 	for _, op := range slices.Sorted(maps.Keys(before)) {
-		was, is := medianOf(before[op]).perSecond, medianOf(during[op]).perSecond
-		r.checkGoal(is >= 0.8*was, string(op)+"s per second during the backup", "0.8 of before", "%.2f: %.0f; before %.0f, after %.0f", is/was, is, was, medianOf(after[op]).perSecond)
+		rateBefore, rateDuring := medianOf(before[op]).perSecond, medianOf(during[op]).perSecond
+		r.checkGoal(rateDuring >= 0.8*rateBefore, string(op)+"s per second during the backup", "0.8 of before", "%.2f: %.0f; before %.0f, after %.0f", rateDuring/rateBefore, rateDuring, rateBefore, medianOf(after[op]).perSecond)
 	}
 	next, _, err := r.createUnderLoad(ctx, "incremental backup with 1 % changed", false)
 	if err != nil {
@@ -227,7 +227,7 @@ func (r *backupRun) measure(ctx context.Context) error {
 func (r *backupRun) restoreElsewhere(ctx context.Context) error {
 	r.newSideCluster() // skip the first port range, which nodes 4 to 6 use
 	other := r.newSideCluster()
-	if err := other.up(ctx, 3, append(r.settings, "STARLING_PARTITIONS=256", "STARLING_REPLICAS=2", "STARLING_BACKUP_BYTES_PER_SECOND=1GiB")...); err != nil {
+	if err := other.startNodes(ctx, 3, append(r.settings, "STARLING_PARTITIONS=256", "STARLING_REPLICAS=2", "STARLING_BACKUP_BYTES_PER_SECOND=1GiB")...); err != nil {
 		return err
 	}
 	c, err := other.dial()
@@ -240,8 +240,8 @@ func (r *backupRun) restoreElsewhere(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	r.figure("restore into 3 nodes, N=2, Q=256", "%d keys in %.0f s", job.Keys, time.Since(began).Seconds())
-	bulk := standard(opGet).bucket()
+	r.addMeasurement("restore into 3 nodes, N=2, Q=256", "%d keys in %.0f s", job.Keys, time.Since(began).Seconds())
+	bulk := standardTraffic(opGet).bucket()
 	for _, bucket := range []string{bulk, "siblings", "counters"} {
 		lab.Logf("comparing %s", bucket)
 		n := max(len(r.contexts[bucket]), specialKeys)
@@ -268,7 +268,7 @@ func (r *backupRun) restoreElsewhere(ctx context.Context) error {
 // exclude versions.
 func fingerprints(ctx context.Context, c *client.Client, bucket string, n int) ([][sha256.Size]byte, error) {
 	sums := make([][sha256.Size]byte, n)
-	return sums, load.Each(ctx, (n+client.MaxBatch-1)/client.MaxBatch, 4, func(ctx context.Context, batch int) error {
+	return sums, load.ForEach(ctx, (n+client.MaxBatch-1)/client.MaxBatch, 4, func(ctx context.Context, batch int) error {
 		first := batch * client.MaxBatch
 		ops := make([]client.Op, min(client.MaxBatch, n-first))
 		for i := range ops {

@@ -78,7 +78,7 @@ func (r *faultyRun) starling(ctx context.Context, job *client.BackupJob, args ..
 // backupWithKill runs a full backup on n1 under load and kills the node victim halfway through. If
 // victim is 0, it kills the S3 server.
 func (r *faultyRun) backupWithKill(ctx context.Context, victim int) error {
-	what, bucket := map[int]string{0: "the storage server", 1: "the node running the backup", 3: "an owner"}[victim], fmt.Sprint("load", victim)
+	description, bucket := map[int]string{0: "the storage server", 1: "the node running the backup", 3: "an owner"}[victim], fmt.Sprint("load", victim)
 	var job client.BackupJob
 	var createErr error
 	acknowledged := map[string]time.Time{}
@@ -101,7 +101,7 @@ func (r *faultyRun) backupWithKill(ctx context.Context, victim int) error {
 		createErr = errors.Join(sleep.For(ctx, 3*time.Second), r.starling(ctx, &job, "backup", "create", r.target, "--full"))
 	})
 	err := r.awaitHalfDone(running)
-	if lab.Logf("kill -9 of %s", what); victim == 0 {
+	if lab.Logf("kill -9 of %s", description); victim == 0 {
 		r.s3.kill()
 		err = errors.Join(err, sleep.For(ctx, 10*time.Second), r.s3.start(ctx))
 		working.Wait()
@@ -128,8 +128,8 @@ func (r *faultyRun) backupWithKill(ctx context.Context, victim int) error {
 		}
 		delete(acknowledged, key.Name)
 	}
-	r.checkGoal(due > 0 && len(acknowledged) == 0, "kill -9 of "+what, "none missing", "%s sent %d of %d keys, without %v; verified; missing %d of %d earlier puts",
-		job.Node, job.Keys, backup.Keys, backup.Missed, len(acknowledged), due)
+	r.checkGoal(due > 0 && len(acknowledged) == 0, "kill -9 of "+description, "none missing", "%s sent %d of %d keys, without %v; verified; missing %d of %d earlier puts",
+		job.Node, job.Keys, backup.Keys, backup.Unavailable, len(acknowledged), due)
 	return nil
 }
 

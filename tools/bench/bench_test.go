@@ -2,6 +2,7 @@ package main
 
 import (
 	"errors"
+	"flag"
 	"os"
 	"path/filepath"
 	"regexp"
@@ -14,7 +15,7 @@ import (
 
 func TestReport(t *testing.T) {
 	var r report
-	r.figure("keys", "%d", 3)
+	r.addMeasurement("keys", "%d", 3)
 	r.checkGoal(true, "reached", "< 3", "%d", 2)
 	var b strings.Builder
 	if err := r.print(&b, true); err != nil || strings.Contains(b.String(), "MISS") || strings.Count(b.String(), "PASS") != 1 || !strings.Contains(b.String(), "no goal") {
@@ -35,21 +36,21 @@ func TestReport(t *testing.T) {
 func TestCounterIncrease(t *testing.T) {
 	const sent, received = `starling_rpc_bytes_total{direction="out"}`, `starling_rpc_bytes_total{direction="in"}`
 	s := span{before: snapshot{{sent: 100, received: 1}, nil}, after: snapshot{{sent: 150, received: 5}, {sent: 10}}}
-	if got := s.increase(sentBytes, out); got != 60 {
+	if got := s.increase(sentBytes, outgoingLabel); got != 60 {
 		t.Errorf("%v, want 60", got)
 	}
 }
 
 func TestRequestsAboveIdleBaseline(t *testing.T) {
-	asked := func(keys, ping float64) snapshot {
+	requested := func(keys, ping float64) snapshot {
 		return snapshot{{
 			`starling_rpc_requests_total{method="keys",result="ok",side="client"}`: keys,
 			`starling_rpc_requests_total{method="keys",result="ok",side="server"}`: 80,
 			`starling_rpc_requests_total{method="ping",result="ok",side="client"}`: ping,
 		}}
 	}
-	busy, idle := span{asked(0, 0), asked(12, 20), 10 * time.Second}, span{asked(12, 20), asked(12, 30), 5 * time.Second}
-	if got := requestsBeyond(busy, idle); got != "keys 12" {
+	busy, idle := span{requested(0, 0), requested(12, 20), 10 * time.Second}, span{requested(12, 20), requested(12, 30), 5 * time.Second}
+	if got := formatExtraRequests(busy, idle); got != "keys 12" {
 		t.Errorf("%q", got)
 	}
 }
@@ -90,5 +91,20 @@ func TestMetricsThatAreReadExist(t *testing.T) {
 	}
 	if found < 15 {
 		t.Errorf("only %d metrics were found", found)
+	}
+}
+
+func TestDurationFlagsAcceptDays(t *testing.T) {
+	for _, s := range scenarios {
+		flags := flag.NewFlagSet(s.name, flag.ContinueOnError)
+		s.define(&bench{}, flags)
+		flags.VisitAll(func(f *flag.Flag) {
+			if kind, _ := flag.UnquoteUsage(f); kind != "duration" {
+				return
+			}
+			if err := f.Value.Set("1d12h"); err != nil || f.Value.String() != "36h" {
+				t.Errorf("%s -%s 1d12h: got %v, %v; want 36h", s.name, f.Name, f.Value, err)
+			}
+		})
 	}
 }

@@ -38,8 +38,8 @@ func (b *bench) newSideCluster() *bench {
 	return other
 }
 
-// up starts n nodes. The settings override those in the environment.
-func (b *bench) up(ctx context.Context, n int, settings ...string) error {
+// startNodes starts n nodes. The settings override those in the environment.
+func (b *bench) startNodes(ctx context.Context, n int, settings ...string) error {
 	b.Env = append(b.Env, settings...)
 	lab.Logf("starting %d nodes %s", n, strings.Join(settings, " "))
 	return b.Up(ctx, n)
@@ -72,7 +72,7 @@ const maxNodes = 9
 // an empty key.
 func inBatches(ctx context.Context, c *client.Client, bucket string, n int, op func(i int) client.Op) error {
 	const size = 500
-	return load.Each(ctx, (n+size-1)/size, 4, func(ctx context.Context, k int) error {
+	return load.ForEach(ctx, (n+size-1)/size, 4, func(ctx context.Context, k int) error {
 		var ops []client.Op
 		for i := k * size; i < min(n, (k+1)*size); i++ {
 			if o := op(i); o.Key != "" {
@@ -124,8 +124,8 @@ func (r snapshot) sum(name string, labels ...string) (sum float64) {
 	return sum
 }
 
-// out is the metric label that selects outgoing traffic.
-const out = `direction="out"`
+// outgoingLabel is the metric label that selects outgoing traffic.
+const outgoingLabel = `direction="out"`
 
 // span is the interval between two snapshots.
 type span struct {
@@ -133,8 +133,8 @@ type span struct {
 	took          time.Duration
 }
 
-// during takes one snapshot now and another after d.
-func (b *bench) during(ctx context.Context, d time.Duration) (span, error) {
+// measureSpan takes one snapshot now and another after d.
+func (b *bench) measureSpan(ctx context.Context, d time.Duration) (span, error) {
 	before, err := b.read(ctx, 0)
 	if err != nil {
 		return span{}, err

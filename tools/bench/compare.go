@@ -20,9 +20,9 @@ import (
 func compare(b *bench, f *flag.FlagSet) func(context.Context) error {
 	more := f.String("flags", "", "flags for starling bench compare, as one string: \"--rounds 3 --records 1000\"")
 	r := defineRounds(f, 5)
-	longTurn := f.Duration("long-turn", 15*time.Second, "length of a trial at half load; a shorter trial may not include a memtable flush")
+	longTrial := durationVar(f, new(time.Duration), "long-turn", 15*time.Second, "length of a trial at half load; a shorter trial may not include a memtable flush")
 	return func(ctx context.Context) error {
-		if err := r.prepare(ctx, standard(opUpdate), b); err != nil {
+		if err := r.prepare(ctx, standardTraffic(opUpdate), b); err != nil {
 			return err
 		}
 		const binary, valueBytes = "bin/starling", "1024"
@@ -47,7 +47,7 @@ func compare(b *bench, f *flag.FlagSet) func(context.Context) error {
 		measure := exec.CommandContext(ctx, binary, append(args, strings.Fields(*more)...)...)
 		measure.Stdout, measure.Stderr = os.Stdout, os.Stderr
 		measure.Cancel = func() error { return measure.Process.Signal(syscall.SIGTERM) }
-		return errors.Join(measure.Run(), b.costs(ctx, r, *longTurn))
+		return errors.Join(measure.Run(), b.costs(ctx, r, *longTrial))
 	}
 }
 
@@ -55,25 +55,25 @@ func compare(b *bench, f *flag.FlagSet) func(context.Context) error {
 const tailGoal = 5
 
 // costs measures each operation at full load, and at fixed fractions of that rate.
-func (b *bench) costs(ctx context.Context, r *rounds, longTurn time.Duration) error {
+func (b *bench) costs(ctx context.Context, r *rounds, longTrial time.Duration) error {
 	b.row("\tLOAD\t%s", trialHeadings)
 	for _, op := range operations {
 		var full float64
 		for _, percent := range []float64{100, 75, 50, 25} {
-			t, r := standard(op), *r
+			t, r := standardTraffic(op), *r
 			if percent == 50 {
-				r.length = longTurn
+				r.length = longTrial
 			}
 			t.rate = full * percent / 100
-			turns, err := r.driveAlternately(ctx, contender{b, t})
+			trials, err := r.driveAlternately(ctx, contender{b, t})
 			if err != nil {
 				return err
 			}
-			m := medianOf(turns[0])
+			m := medianOf(trials[0])
 			full = cmp.Or(full, m.perSecond)
 			b.row("%s\t%.0f %%\t%v", op, percent, m)
 			if percent == 50 && m.p99 >= tailGoal*m.p50 {
-				b.miss("%s at half load: p99 is %.1f times p50, wanted less than %d", op, m.p99/m.p50, tailGoal)
+				b.recordMiss("%s at half load: p99 is %.1f times p50, wanted less than %d", op, m.p99/m.p50, tailGoal)
 			}
 		}
 	}

@@ -33,7 +33,7 @@ const (
 const (
 	convergeBucket  = "converge"
 	convergeTimeout = 5 * time.Minute // maximum wait for convergence
-	windowsEach     = 3               // number of intervals measured for each baseline
+	baselineWindows = 3               // number of intervals measured for each baseline
 	firstRounds     = 10
 )
 
@@ -48,13 +48,13 @@ const (
 	rpcRequests  = "starling_rpc_requests_total"
 )
 
-// converger measures the cost of anti-entropy, both during a repair and while replicas are equal.
-// It has three modes: a node is down while some of its keys change; one key among a million
+// convergeBench measures the cost of anti-entropy, both during a repair and while replicas are
+// equal. It has three modes: a node is down while some of its keys change; one key among a million
 // differs; or throughput is compared with and without exchanges.
 //
 // The byte counts include all traffic between nodes: comparisons, objects, cluster maps and pings.
 // Each mode therefore also measures an idle period and subtracts it.
-type converger struct {
+type convergeBench struct {
 	*bench
 	keys, valueBytes, changed int
 	quiet, idle               time.Duration
@@ -67,15 +67,15 @@ type converger struct {
 }
 
 func converge(b *bench, f *flag.FlagSet) func(context.Context) error {
-	c := converger{bench: b}
+	c := convergeBench{bench: b}
 	f.IntVar(&c.keys, "keys", 200_000, "total number of keys")
 	f.IntVar(&c.valueBytes, "value-bytes", 100, "size of a value in bytes")
 	f.IntVar(&c.changed, "changed", 1000, "number of the stopped node's keys that change while it is down")
-	f.DurationVar(&c.quiet, "quiet", 30*time.Second, "time without client requests after the node returns")
-	f.DurationVar(&c.idle, "idle", time.Minute, "length of the idle period measured after convergence")
+	durationVar(f, &c.quiet, "quiet", 30*time.Second, "time without client requests after the node returns")
+	durationVar(f, &c.idle, "idle", time.Minute, "length of the idle period measured after convergence")
 	f.BoolVar(&c.million, "million", false, "measure the repair of one key among many instead")
 	f.IntVar(&c.millionKeys, "million-keys", 1_000_000, "with -million: number of keys")
-	f.DurationVar(&c.interval, "interval", 10*time.Second, "with -million: length of each measurement window")
+	durationVar(f, &c.interval, "interval", 10*time.Second, "with -million: length of each measurement window")
 	f.IntVar(&c.pairs, "pairs", 0, "instead, measure this many pairs of windows with and without exchanges (at least 20)")
 	return func(ctx context.Context) error {
 		switch {
@@ -84,7 +84,7 @@ func converge(b *bench, f *flag.FlagSet) func(context.Context) error {
 		case c.million:
 			return c.measureMillion(ctx)
 		default:
-			return c.measureAway(ctx)
+			return c.measureOutage(ctx)
 		}
 	}
 }
@@ -92,9 +92,9 @@ func converge(b *bench, f *flag.FlagSet) func(context.Context) error {
 // begin starts the nodes and writes the keys. Hints and read repair are disabled so that only
 // anti-entropy can repair differences. Writes are not synced individually by default, because that
 // would only slow down the initial load.
-func (c *converger) begin(ctx context.Context, nodes, keys int, settings ...string) (err error) {
+func (c *convergeBench) begin(ctx context.Context, nodes, keys int, settings ...string) (err error) {
 	settings = append(settings, durability("interval"), "STARLING_REPLICAS=3", "STARLING_HINTS_ENABLED=false", "STARLING_READ_REPAIR_ENABLED=false")
-	if err := c.up(ctx, nodes, settings...); err != nil {
+	if err := c.startNodes(ctx, nodes, settings...); err != nil {
 		return err
 	}
 	if c.client, err = client.New(client.Options{Endpoints: c.Endpoints, Timeout: time.Minute}); err != nil {
@@ -109,19 +109,19 @@ func (c *converger) begin(ctx context.Context, nodes, keys int, settings ...stri
 func keyName(i int) string { return fmt.Sprintf("key%08d", i) }
 
 // value returns a value that is unique to key and text.
-func (c *converger) value(key, text string) []byte {
+func (c *convergeBench) value(key, text string) []byte {
 	text = fmt.Sprintf("%s of %s ", text, key)
 	return []byte((text + strings.Repeat(".", max(0, c.valueBytes-len(text))))[:c.valueBytes])
 }
 
 // overwrite replaces the value of key with its "new" value.
-func (c *converger) overwrite(ctx context.Context, key string) error {
+func (c *convergeBench) overwrite(ctx context.Context, key string) error {
 	_, err := c.client.Update(ctx, convergeBucket, key, func(*client.Value) ([]byte, error) { return c.value(key, "new"), nil })
 	return err
 }
 
-// measureAway kills a node, changes some of its keys, and starts it again.
-func (c *converger) measureAway(ctx context.Context) error {
+// measureOutage kills a node, changes some of its keys, and starts it again.
+func (c *convergeBench) measureOutage(ctx context.Context) error {
 	const node = 2
 	if err := c.begin(ctx, 5, c.keys); err != nil {
 		return err
@@ -138,11 +138,11 @@ func (c *converger) measureAway(ctx context.Context) error {
 	if err := c.Node(ctx, "kill", node); err != nil {
 		return err
 	}
-	err = load.Each(ctx, len(changed), 32, func(ctx context.Context, i int) error { return c.overwrite(ctx, changed[i]) })
+	err = load.ForEach(ctx, len(changed), 32, func(ctx context.Context, i int) error { return c.overwrite(ctx, changed[i]) })
 	if err != nil {
 		return err
 	}
-	before, err := c.awaitNoticed(ctx, node)
+	before, err := c.awaitDetectedDown(ctx, node)
 	if err != nil {
 		return err
 	}
@@ -174,7 +174,7 @@ func (c *converger) measureAway(ctx context.Context) error {
 		return err
 	}
 	lab.Logf("replicas are equal; measuring an idle period of %v", c.idle)
-	idle, err := c.during(ctx, c.idle)
+	idle, err := c.measureSpan(ctx, c.idle)
 	if err != nil {
 		return err
 	}
@@ -182,7 +182,7 @@ func (c *converger) measureAway(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	c.figure("keys, bytes of a value, changed", "%d, %d, %d", c.keys, c.valueBytes, len(changed))
+	c.addMeasurement("keys, bytes of a value, changed", "%d, %d, %d", c.keys, c.valueBytes, len(changed))
 	c.checkGoal(meter.Converged, "all pairs proven", "all", "%d of %d", meter.PairsTotal-meter.Stale, meter.PairsTotal)
 	took := equal.Sub(back).Seconds()
 	c.checkGoal(took <= goalSeconds, "seconds from node start to convergence", fmt.Sprintf("<= %.0f", goalSeconds), "%.1f", took)
@@ -193,26 +193,26 @@ func (c *converger) measureAway(ctx context.Context) error {
 }
 
 // reportCost compares the bytes sent during a repair with the size of the repaired objects.
-func (c *converger) reportCost(repair, idle span) {
-	objects, sent := repair.increase(shippedBytes), repair.increase(sentBytes, out)
-	idleRate := idle.increase(sentBytes, out) / idle.took.Seconds()
-	beyond := sent - idleRate*repair.took.Seconds()
-	ratio := beyond / max(objects, 1)
-	c.figure("size of shipped objects, with keys and vectors", "%s", kib(objects))
-	c.figure("bytes sent by all nodes during the repair", "%s in %.1f s", kib(sent), repair.took.Seconds())
-	c.figure("bytes above the idle baseline", "%s", kib(beyond))
+func (c *convergeBench) reportCost(repair, idle span) {
+	objects, sent := repair.increase(shippedBytes), repair.increase(sentBytes, outgoingLabel)
+	idleRate := idle.increase(sentBytes, outgoingLabel) / idle.took.Seconds()
+	extra := sent - idleRate*repair.took.Seconds()
+	ratio := extra / max(objects, 1)
+	c.addMeasurement("size of shipped objects, with keys and vectors", "%s", kib(objects))
+	c.addMeasurement("bytes sent by all nodes during the repair", "%s in %.1f s", kib(sent), repair.took.Seconds())
+	c.addMeasurement("bytes above the idle baseline", "%s", kib(extra))
 	c.checkGoal(ratio < goalRatio, "ratio of those bytes to the object size", fmt.Sprintf("< %.0f", goalRatio), "%.2f", ratio)
-	c.figure("RPCs above the idle baseline", "%s", requestsBeyond(repair, idle))
-	c.figure("idle: bytes per second sent by all nodes", "%s", kib(idleRate))
+	c.addMeasurement("RPCs above the idle baseline", "%s", formatExtraRequests(repair, idle))
+	c.addMeasurement("idle: bytes per second sent by all nodes", "%s", kib(idleRate))
 	c.checkGoal(idle.increase(shippedKeys) == 0, "idle: objects shipped", "0", "%.0f in %v", idle.increase(shippedKeys), c.idle)
 	for i := range idle.after {
 		alone := span{idle.before[i : i+1], idle.after[i : i+1], idle.took}
-		c.figure(fmt.Sprintf("idle: CPU of n%d", i+1), "%.2f %% of a core", 100*alone.increase(cpuSeconds)/idle.took.Seconds())
+		c.addMeasurement(fmt.Sprintf("idle: CPU of n%d", i+1), "%.2f %% of a core", 100*alone.increase(cpuSeconds)/idle.took.Seconds())
 	}
 }
 
 // ownedBy returns c.changed keys that node owns.
-func (c *converger) ownedBy(ctx context.Context, node int) (keys []string, err error) {
+func (c *convergeBench) ownedBy(ctx context.Context, node int) (keys []string, err error) {
 	for i := 0; i < c.keys && len(keys) < c.changed; i++ {
 		var placement struct{ Owners []string }
 		if err := lab.GetJSON(ctx, c.endpoint(node)+"/v1/ring/"+convergeBucket+"/"+keyName(i), &placement); err != nil {
@@ -230,7 +230,7 @@ func (c *converger) ownedBy(ctx context.Context, node int) (keys []string, err e
 
 // awaitProven waits until anti-entropy has compared every pair of replicas and found them equal.
 // Comparisons made before the call do not count.
-func (c *converger) awaitProven(ctx context.Context) error {
+func (c *convergeBench) awaitProven(ctx context.Context) error {
 	lab.Logf("waiting until all owners are proven equal")
 	ctx, cancel := context.WithTimeout(ctx, convergeTimeout)
 	defer cancel()
@@ -250,9 +250,9 @@ func (c *converger) awaitProven(ctx context.Context) error {
 	})
 }
 
-// awaitNoticed waits until the other nodes have detected that the given node is down. Until then,
-// they still report its replicas as equal to their own, based on earlier comparisons.
-func (c *converger) awaitNoticed(ctx context.Context, down int) (live snapshot, err error) {
+// awaitDetectedDown waits until the other nodes have detected that the given node is down. Until
+// then, they still report its replicas as equal to their own, based on earlier comparisons.
+func (c *convergeBench) awaitDetectedDown(ctx context.Context, down int) (live snapshot, err error) {
 	ctx, cancel := context.WithTimeout(ctx, convergeTimeout)
 	defer cancel()
 	err = lab.Until(ctx, time.Second, func(ctx context.Context) error {
@@ -270,9 +270,9 @@ func (c *converger) awaitNoticed(ctx context.Context, down int) (live snapshot, 
 }
 
 // countWrong returns the number of keys whose new value is missing from the node's local replica.
-func (c *converger) countWrong(ctx context.Context, node int, keys []string) (int64, error) {
+func (c *convergeBench) countWrong(ctx context.Context, node int, keys []string) (int64, error) {
 	var wrong atomic.Int64
-	err := load.Each(ctx, len(keys), 32, func(ctx context.Context, i int) error {
+	err := load.ForEach(ctx, len(keys), 32, func(ctx context.Context, i int) error {
 		got, err := lab.Do(ctx, http.MethodGet, c.endpoint(node)+"/v1/buckets/"+convergeBucket+"/keys/"+keys[i]+"?consistency=one", "")
 		if errors.Is(err, context.Canceled) {
 			return err
@@ -288,19 +288,19 @@ func (c *converger) countWrong(ctx context.Context, node int, keys []string) (in
 // measureMillion measures the repair of a single differing key. Exchanges run only on request,
 // which keeps the cost of a process start out of the result. Each window compares every pair once,
 // as one interval of automatic anti-entropy would.
-func (c *converger) measureMillion(ctx context.Context) error {
+func (c *convergeBench) measureMillion(ctx context.Context) error {
 	const node = 3
 	if err := c.begin(ctx, 3, c.millionKeys, "STARLING_ANTIENTROPY_ENABLED=false"); err != nil {
 		return err
 	}
 	defer c.client.Close()
 	for round := 1; ; round++ {
-		did, err := c.window(ctx, true)
+		measured, err := c.window(ctx, true)
 		if err != nil {
 			return err
 		}
-		lab.Logf("initial round: %.0f objects shipped", did.increase(shippedKeys))
-		if did.increase(shippedKeys) == 0 {
+		lab.Logf("initial round: %.0f objects shipped", measured.increase(shippedKeys))
+		if measured.increase(shippedKeys) == 0 {
 			break
 		}
 		if round == firstRounds {
@@ -331,7 +331,7 @@ func (c *converger) measureMillion(ctx context.Context) error {
 	return c.measureWindows(ctx)
 }
 
-func (c *converger) measureWindows(ctx context.Context) error {
+func (c *convergeBench) measureWindows(ctx context.Context) error {
 	lab.Logf("measuring windows of %v: without comparisons, with one difference, and with no difference", c.interval)
 	if err := sleep.For(ctx, c.interval); err != nil { // let the restarted node settle
 		return err
@@ -349,17 +349,17 @@ func (c *converger) measureWindows(ctx context.Context) error {
 		return err
 	}
 	repair := costOf(one)
-	c.figure("keys, bytes of a value", "%d, %d", c.millionKeys, c.valueBytes)
+	c.addMeasurement("keys, bytes of a value", "%d, %d", c.millionKeys, c.valueBytes)
 	c.checkGoal(repair.shipped == 1 && idle.shipped == 0, "objects shipped during and after the repair", "1, 0", "%.0f, %.0f", repair.shipped, idle.shipped)
-	within := func(what string, beyond cost) {
-		sent, cpu := repair.sent-beyond.sent, repair.cpu-beyond.cpu
-		c.checkGoal(sent < goalBytes, "bytes of "+what, "< "+kib(goalBytes), "%s", kib(sent))
-		c.checkGoal(cpu < goalCPU, "CPU seconds of "+what, fmt.Sprintf("< %.0f", goalCPU), "%.2f", cpu)
+	within := func(description string, extra cost) {
+		sent, cpu := repair.sent-extra.sent, repair.cpu-extra.cpu
+		c.checkGoal(sent < goalBytes, "bytes of "+description, "< "+kib(goalBytes), "%s", kib(sent))
+		c.checkGoal(cpu < goalCPU, "CPU seconds of "+description, fmt.Sprintf("< %.0f", goalCPU), "%.2f", cpu)
 	}
 	within("the repair, relative to comparing equal replicas", idle)
 	within("comparison and repair, relative to no comparison", quiet)
-	c.figure("interval with all compared and equal", "%s, %.2f CPU seconds", kib(idle.sent), idle.cpu)
-	c.figure("interval with nothing compared", "%s, %.2f CPU seconds", kib(quiet.sent), quiet.cpu)
+	c.addMeasurement("interval with all compared and equal", "%s, %.2f CPU seconds", kib(idle.sent), idle.cpu)
+	c.addMeasurement("interval with nothing compared", "%s, %.2f CPU seconds", kib(quiet.sent), quiet.cpu)
 	return nil
 }
 
@@ -367,29 +367,29 @@ func (c *converger) measureWindows(ctx context.Context) error {
 type cost struct{ shipped, sent, cpu float64 }
 
 func costOf(s span) cost {
-	return cost{s.increase(shippedKeys), s.increase(sentBytes, out), s.increase(cpuSeconds)}
+	return cost{s.increase(shippedKeys), s.increase(sentBytes, outgoingLabel), s.increase(cpuSeconds)}
 }
 
 // baseline measures several windows. It returns the median bytes and CPU time, and the total number
 // of shipped objects.
-func (c *converger) baseline(ctx context.Context, compare bool) (cost, error) {
+func (c *convergeBench) baseline(ctx context.Context, compare bool) (cost, error) {
 	shipped, sent, cpu := 0.0, []float64(nil), []float64(nil)
-	for range windowsEach {
+	for range baselineWindows {
 		w, err := c.window(ctx, compare)
 		if err != nil {
 			return cost{}, err
 		}
-		did := costOf(w)
-		shipped, sent, cpu = shipped+did.shipped, append(sent, did.sent), append(cpu, did.cpu)
+		measured := costOf(w)
+		shipped, sent, cpu = shipped+measured.shipped, append(sent, measured.sent), append(cpu, measured.cpu)
 	}
 	return cost{shipped, median(sent), median(cpu)}, nil
 }
 
 // window measures one interval. If compare is set, it first requests a comparison of every replica
 // pair.
-func (c *converger) window(ctx context.Context, compare bool) (span, error) {
+func (c *convergeBench) window(ctx context.Context, compare bool) (span, error) {
 	if !compare {
-		return c.during(ctx, c.interval)
+		return c.measureSpan(ctx, c.interval)
 	}
 	before, err := c.read(ctx, 0)
 	if err != nil {
@@ -404,7 +404,7 @@ func (c *converger) window(ctx context.Context, compare bool) (span, error) {
 // measurePairs runs BenchmarkExchangeCost, which alternates windows with and without exchanges on
 // three nodes in one process. Measuring two clusters in sequence would be less accurate, because
 // other activity on the machine varies by more than exchanges cost.
-func (c *converger) measurePairs(ctx context.Context) error {
+func (c *convergeBench) measurePairs(ctx context.Context) error {
 	const name = "BenchmarkExchangeCost"
 	cmd := exec.CommandContext(ctx, "go", "test", "-run", "^$", "-bench", "^"+name+"$", "-timeout", "1h",
 		"-benchtime", strconv.Itoa(max(c.pairs, 20))+"x", "./tools/bench")
@@ -420,9 +420,9 @@ func (c *converger) measurePairs(ctx context.Context) error {
 		return fmt.Errorf("benchmark output has no throughput-ratio: %s", text)
 	}
 	c.checkGoal(ratio >= goalThroughput, "median throughput ratio with/without exchanges", fmt.Sprintf(">= %.2f", goalThroughput), "%.4f", ratio)
-	c.figure("interquartile range of the ratios", "%.4f to %.4f", found["ratio-p25"], found["ratio-p75"])
-	c.figure("requests per second without exchanges", "%.0f", found["req/s"])
-	c.figure("comparisons per second with exchanges", "%.0f", found["comparisons/s"])
+	c.addMeasurement("interquartile range of the ratios", "%.4f to %.4f", found["ratio-p25"], found["ratio-p75"])
+	c.addMeasurement("requests per second without exchanges", "%.0f", found["req/s"])
+	c.addMeasurement("comparisons per second with exchanges", "%.0f", found["comparisons/s"])
 	return nil
 }
 
@@ -444,9 +444,9 @@ func benchmarkMetrics(text, name string) map[string]float64 {
 	return found
 }
 
-// requestsBeyond returns the number of extra RPCs, by method, that the nodes sent during the busy
-// interval compared with the idle interval.
-func requestsBeyond(busy, idle span) string {
+// formatExtraRequests returns the number of extra RPCs, by method, that the nodes sent during the
+// busy interval compared with the idle interval.
+func formatExtraRequests(busy, idle span) string {
 	methods := make(map[string]bool)
 	for _, m := range busy.after {
 		for series := range m {

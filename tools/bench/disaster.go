@@ -292,7 +292,7 @@ func (d *drill) checkRecovery(ctx context.Context, app *recordingApp, damaged cl
 	d.checkGoal(len(c.problems) == 0 && c.found == job.Keys && c.writes > c.found, "the application's record", "no key differs",
 		"%d keys found, %d differ, after %d acknowledged writes", c.found, len(c.problems), c.writes)
 	if err := app.writeAll(ctx); err != nil {
-		return fmt.Errorf("with the old token: %w", err)
+		return fmt.Errorf("write with the old token: %w", err)
 	}
 	d.checkGoal(true, "writes with the old token", "all succeed", "%d succeeded", len(app.keys))
 	return nil

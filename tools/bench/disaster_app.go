@@ -24,32 +24,35 @@ type applicationBucket struct {
 }
 
 var applicationBuckets = []applicationBucket{
-	{"orders", "siblings", putOrDelete, textAfter},
-	{"sessions", "lww", putOrDelete, textAfter},
-	{"names", "linearizable", putOrDelete, textAfter},
+	{"orders", "siblings", putOrDelete, valueAfterWrites},
+	{"sessions", "lww", putOrDelete, valueAfterWrites},
+	{"names", "linearizable", putOrDelete, valueAfterWrites},
 	{"hits", "counter",
 		func(ctx context.Context, c *client.Client, bucket, key string, _ int) error {
 			_, err := c.Add(ctx, bucket, key, 1, nil)
 			return err
 		},
 		func(_ string, n int) string { return strconv.Itoa(n) }},
-	{"carts", "union",
+	{"carts", "map",
 		func(ctx context.Context, c *client.Client, bucket, key string, n int) error {
-			_, err := c.Put(ctx, bucket, key, fmt.Appendf(nil, "[%d]", n), nil)
+			_, err := c.Patch(ctx, bucket, key, []client.MapOp{client.AddToSet("/items", cartItem(n))}, nil)
 			return err
 		},
 		func(_ string, n int) string {
-			items := make([]int, n)
+			items := make([]string, n)
 			for i := range items {
-				items[i] = i + 1
+				items[i] = cartItem(i + 1)
 			}
-			text, _ := json.Marshal(items) // Encoding integers cannot fail.
+			text, _ := json.Marshal(map[string]any{"items": items}) // Encoding strings cannot fail.
 			return string(text)
 		}},
 }
 
-// textAfter returns the value of a key of which every third write is a delete.
-func textAfter(key string, n int) string {
+// cartItem returns the item that write n adds to a cart. Items sort in the order of their writes.
+func cartItem(n int) string { return fmt.Sprintf("%06d", n) }
+
+// valueAfterWrites returns the value of a key of which every third write is a delete.
+func valueAfterWrites(key string, n int) string {
 	if n%3 == 0 {
 		return ""
 	}
@@ -57,7 +60,7 @@ func textAfter(key string, n int) string {
 }
 
 func putOrDelete(ctx context.Context, c *client.Client, bucket, key string, n int) (err error) {
-	if text := textAfter(key, n); text != "" {
+	if text := valueAfterWrites(key, n); text != "" {
 		_, err = c.Put(ctx, bucket, key, []byte(text), nil)
 	} else {
 		_, err = c.Delete(ctx, bucket, key, nil)
@@ -103,7 +106,7 @@ func (a *recordingApp) write(ctx context.Context, h *keyHistory) error {
 
 // writeAll writes every key once.
 func (a *recordingApp) writeAll(ctx context.Context) error {
-	return load.Each(ctx, len(a.keys), applicationWorkers, func(ctx context.Context, i int) error { return a.write(ctx, a.keys[i]) })
+	return load.ForEach(ctx, len(a.keys), applicationWorkers, func(ctx context.Context, i int) error { return a.write(ctx, a.keys[i]) })
 }
 
 // writeRandomly writes random keys until ctx ends. A key whose write has failed is not written
@@ -149,15 +152,15 @@ func (a *recordingApp) compare(ctx context.Context, began, ended time.Time) (c c
 	for _, h := range a.keys {
 		name := h.bucket.name + "/" + h.key
 		// The times of a backup are truncated to milliseconds.
-		fewest, most := countBefore(h.acknowledged, began), countBefore(h.sent, ended.Add(time.Millisecond))
+		lower, upper := countBefore(h.acknowledged, began), countBefore(h.sent, ended.Add(time.Millisecond))
 		var allowed []string
-		for n := fewest; n <= most; n++ {
+		for n := lower; n <= upper; n++ {
 			allowed = append(allowed, h.bucket.want(h.key, n))
 		}
 		if !slices.Contains(allowed, values[name]) {
 			c.problems = append(c.problems, fmt.Sprintf("%s is %q, want one of %q", name, values[name], allowed))
 		}
-		c.writes += int64(fewest)
+		c.writes += int64(lower)
 		delete(values, name)
 	}
 	for name := range values {

@@ -7,7 +7,9 @@ import (
 	"context"
 	crand "crypto/rand"
 	"crypto/tls"
+	"encoding/base64"
 	"fmt"
+	"io"
 	"math/rand/v2"
 	"net"
 	"slices"
@@ -28,7 +30,13 @@ const (
 	opGet    operation = "get"
 	opUpdate operation = "update" // a put with the context of the previous put
 	opInsert operation = "new key"
+	opBatch  operation = "batch" // batchPuts puts without contexts, which are counted as separate requests
+
+	opSetField  operation = "set a field" // a patch of one plain field of a map
+	opIncrement operation = "increment"   // a patch of a counter in a map
 )
+
+const batchPuts = 64
 
 // operations lists the operations in measurement order. Inserts come last because they grow the
 // store.
@@ -42,17 +50,28 @@ type traffic struct {
 	// mode is the bucket's conflict mode, and query is the query string of each request. Empty
 	// values select the defaults.
 	mode, query string
+	keyed       bool // each write has a new idempotency key
+	hasFeed     bool // selects a separate bucket, which the scenario gives a change feed
+	pipeline    int  // the number of Redis commands that are sent together
 }
 
-// standard returns the traffic for which the performance goals are defined.
-func standard(op operation) traffic {
+// standardTraffic returns the traffic for which the performance goals are defined.
+func standardTraffic(op operation) traffic {
 	return traffic{op: op, keys: 10_000, connections: 32, valueBytes: 1024}
 }
 
-func (t traffic) bucket() string { return "bytes-" + strconv.Itoa(t.valueBytes) + t.mode }
+func (t traffic) bucket() string {
+	if t.hasFeed {
+		return "feed-" + strconv.Itoa(t.valueBytes) + t.mode
+	}
+	return "bytes-" + strconv.Itoa(t.valueBytes) + t.mode
+}
 
 // values returns a source of values that do not compress.
 func (t traffic) values() func() []byte {
+	if t.mode == "map" {
+		return t.mapValue
+	}
 	const spare = 4 << 20
 	pool := make([]byte, t.valueBytes+spare)
 	_, _ = crand.Read(pool) // it never fails
@@ -72,7 +91,7 @@ func (b *bench) fill(ctx context.Context, t traffic) error {
 	from := copy(contexts, b.contexts[t.bucket()])
 	b.contexts[t.bucket()] = contexts
 	value, size := t.values(), min(500, 1+1<<20/t.valueBytes)
-	return load.Each(ctx, (t.keys-from+size-1)/size, 4, func(ctx context.Context, batch int) error {
+	return load.ForEach(ctx, (t.keys-from+size-1)/size, 4, func(ctx context.Context, batch int) error {
 		first := from + batch*size
 		ops := make([]client.Op, min(size, t.keys-first))
 		for i := range ops {
@@ -104,10 +123,10 @@ type trialResult struct {
 }
 
 // medianOf returns the median of each field.
-func medianOf(turns []trialResult) trialResult {
+func medianOf(trials []trialResult) trialResult {
 	of := func(figure func(trialResult) float64) float64 {
-		values := make([]float64, len(turns))
-		for i, t := range turns {
+		values := make([]float64, len(trials))
+		for i, t := range trials {
 			values[i] = figure(t)
 		}
 		return median(values)
@@ -131,7 +150,7 @@ func (b *bench) drive(ctx context.Context, t traffic, d time.Duration) (trialRes
 	if d <= 0 {
 		return trialResult{}, fmt.Errorf("%s: the duration must be positive, not %v", t.op, d)
 	}
-	callers, value := make([]*caller, t.connections), t.values()
+	callers, value := make([]*rawClient, t.connections), t.values()
 	dial, head := new(net.Dialer).DialContext, t.query+" HTTP/1.1\r\nHost: bench\r\n"
 	if b.access.TLS != nil {
 		dial, head = (&tls.Dialer{Config: b.access.TLS}).DialContext, head+"Authorization: "+b.access.Authorization()+"\r\n"
@@ -144,7 +163,7 @@ func (b *bench) drive(ctx context.Context, t traffic, d time.Duration) (trialRes
 		}
 		defer conn.Close()
 		first, end := i*t.keys/t.connections, (i+1)*t.keys/t.connections
-		callers[i] = &caller{
+		callers[i] = &rawClient{
 			traffic: t, conn: conn, in: bufio.NewReader(conn), value: value, path: "/v1/buckets/" + t.bucket() + "/keys/",
 			head: head, first: first, contexts: b.contexts[t.bucket()][first:end],
 		}
@@ -180,6 +199,9 @@ func (b *bench) drive(ctx context.Context, t traffic, d time.Duration) (trialRes
 	s, err := b.finishSpan(ctx, before, 0)
 	slices.Sort(all)
 	n := float64(len(all))
+	if t.op == opBatch {
+		n *= batchPuts
+	}
 	return trialResult{
 		perSecond: n / took.Seconds(), cpuMicros: s.increase("process_cpu_seconds_total") * 1e6 / n,
 		allocations: s.increase("go_memstats_mallocs_total") / n, syncs: s.increase("starling_store_wal_fsyncs_total") / n,
@@ -187,13 +209,14 @@ func (b *bench) drive(ctx context.Context, t traffic, d time.Duration) (trialRes
 	}, err
 }
 
-// caller is a minimal HTTP client. The load generator shares its CPUs with the nodes, and
+// rawClient is a minimal HTTP client. The load generator shares its CPUs with the nodes, and
 // net/http's client would use so much CPU time that it would mask differences between them.
-type caller struct {
+type rawClient struct {
 	traffic
 	conn  net.Conn
 	in    *bufio.Reader
 	out   []byte
+	body  []byte // of the last batch, and then of its response
 	path  string
 	head  string // the part of every HTTP request that follows the key
 	value func() []byte
@@ -204,7 +227,10 @@ type caller struct {
 	latencies []time.Duration
 }
 
-func (c *caller) call() error {
+func (c *rawClient) call() error {
+	if c.op == opBatch {
+		return c.callBatch()
+	}
 	var seen *[]byte
 	switch i := rand.IntN(len(c.contexts)); c.op {
 	case opGet:
@@ -214,8 +240,17 @@ func (c *caller) call() error {
 		c.out = fmt.Appendf(c.out[:0], "PUT %s%d%sX-Starling-Context: %s\r\n", c.path, c.first+i, c.head, *seen)
 	case opInsert:
 		c.out = fmt.Appendf(c.out[:0], "PUT %s%d%s", c.path, rand.Uint64(), c.head)
+	case opSetField, opIncrement:
+		c.out = fmt.Appendf(c.out[:0], "PATCH %s%d%s", c.path, c.first+i, c.head)
 	}
-	if c.op != opGet {
+	if c.keyed {
+		c.out = fmt.Appendf(c.out, "Idempotency-Key: %x\r\nIdempotency-Age: 0\r\n", rand.Uint64())
+	}
+	switch c.op {
+	case opSetField, opIncrement:
+		body := c.patch()
+		c.out = append(fmt.Appendf(c.out, "Content-Length: %d\r\n\r\n", len(body)), body...)
+	case opUpdate, opInsert:
 		c.out = append(fmt.Appendf(c.out, "Content-Length: %d\r\n\r\n", c.valueBytes), c.value()...)
 	}
 	if _, err := c.conn.Write(c.out); err != nil {
@@ -224,10 +259,31 @@ func (c *caller) call() error {
 	return c.readResponse(seen)
 }
 
+// callBatch writes batchPuts consecutive keys in one request.
+func (c *rawClient) callBatch() error {
+	c.body = append(c.body[:0], `{"operations":[`...)
+	for i, from := 0, rand.IntN(len(c.contexts)); i < batchPuts; i++ {
+		c.body = fmt.Appendf(c.body, `{"op":"put","key":"%d","value_base64":"`, c.first+(from+i)%len(c.contexts))
+		c.body = append(base64.StdEncoding.AppendEncode(c.body, c.value()), `"},`...)
+	}
+	c.body = append(c.body[:len(c.body)-1], "]}"...)
+	c.out = fmt.Appendf(c.out[:0], "POST /v1/buckets/%s/batch%sContent-Length: %d\r\n\r\n%s", c.bucket(), c.head, len(c.body), c.body)
+	if _, err := c.conn.Write(c.out); err != nil {
+		return err
+	}
+	if err := c.readResponse(nil); err != nil {
+		return err
+	}
+	if n := bytes.Count(c.body, []byte(`"status":204`)); n != batchPuts {
+		return fmt.Errorf("only %d of %d puts succeeded: %.300s", n, batchPuts, c.body)
+	}
+	return nil
+}
+
 // readResponse reads a response and, if seen is not nil, stores the response's causal context in
 // it. It returns an error if the key has siblings, because siblings enlarge objects and would skew
 // a comparison between builds.
-func (c *caller) readResponse(seen *[]byte) error {
+func (c *rawClient) readResponse(seen *[]byte) error {
 	line, err := c.in.ReadSlice('\n')
 	if err == nil && !bytes.HasPrefix(line, []byte("HTTP/1.1 2")) {
 		return fmt.Errorf("unexpected response %q", bytes.TrimSpace(line))
@@ -242,7 +298,12 @@ func (c *caller) readResponse(seen *[]byte) error {
 			length, err = strconv.Atoi(string(bytes.TrimSpace(number)))
 		}
 	}
-	if err == nil {
+	switch {
+	case err != nil:
+	case c.op == opBatch:
+		c.body = slices.Grow(c.body[:0], length)[:length]
+		_, err = io.ReadFull(c.in, c.body)
+	default:
 		_, err = c.in.Discard(length)
 	}
 	return err

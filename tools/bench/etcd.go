@@ -27,12 +27,12 @@ func compareEtcd(b *bench, f *flag.FlagSet) func(context.Context) error {
 	r := defineRounds(f, 9)
 	program := f.String("etcd", "etcd", "path of the etcd `executable`")
 	return func(ctx context.Context) error {
-		members, stop, err := b.upEtcd(ctx, *program)
+		members, stop, err := b.startEtcd(ctx, *program)
 		defer stop()
 		if err != nil {
 			return err
 		}
-		strict, agreed := standard(opUpdate), standard(opUpdate)
+		strict, agreed := standardTraffic(opUpdate), standardTraffic(opUpdate)
 		strict.query, agreed.mode = "?sloppy=false", "linearizable"
 		if err := r.prepare(ctx, strict, b); err != nil {
 			return err
@@ -48,15 +48,15 @@ func compareEtcd(b *bench, f *flag.FlagSet) func(context.Context) error {
 		for _, op := range operations {
 			lab.Logf("measuring: %s", op)
 			strict.op, agreed.op = op, op
-			turns, err := r.driveAlternately(ctx, contender{b, agreed}, contender{b, strict})
+			trials, err := r.driveAlternately(ctx, contender{b, agreed}, contender{b, strict})
 			if err != nil {
 				return err
 			}
-			ratio, text := speedup(turns[0], turns[1])
-			b.row("%s\tstrict\t%v\t", op, medianOf(turns[1]))
-			b.row("%s\tlinearizable\t%v%s\t", op, medianOf(turns[0]), text)
+			ratio, text := speedup(trials[0], trials[1])
+			b.row("%s\tstrict\t%v\t", op, medianOf(trials[1]))
+			b.row("%s\tlinearizable\t%v%s\t", op, medianOf(trials[0]), text)
 			if ratio < 0.5 && op != opGet {
-				b.miss("%s: %.2f of the strict throughput, wanted 0.5", op, ratio)
+				b.recordMiss("%s: %.2f of the strict throughput, wanted 0.5", op, ratio)
 			}
 		}
 		return errors.Join(b.measureAgainstEtcd(ctx, r, members, agreed, opUpdate), b.measureAgainstEtcd(ctx, r, members, agreed, opInsert))
@@ -72,7 +72,7 @@ func (b *bench) measureAgainstEtcd(ctx context.Context, r *rounds, members []str
 	h2c.SetUnencryptedHTTP2(true)
 	http1, grpc := &http.Transport{MaxIdleConnsPerHost: t.connections}, &http.Transport{Protocols: &h2c, MaxConnsPerHost: 1}
 	value, share := t.values(), t.keys/t.connections
-	ways := []func(ctx context.Context, client int, key string) error{
+	transports := []func(ctx context.Context, client int, key string) error{
 		func(ctx context.Context, i int, key string) error {
 			_, err := roundTrip(ctx, http1, http.MethodPut, b.Endpoints[i%len(b.Endpoints)]+"/v1/buckets/"+t.bucket()+"/keys/"+key, value())
 			return err
@@ -84,26 +84,26 @@ func (b *bench) measureAgainstEtcd(ctx context.Context, r *rounds, members []str
 			return putEtcd(ctx, grpc, members[0], key, value())
 		},
 	}
-	turns, err := r.alternate(len(ways), func(way int) (trialResult, error) {
+	trials, err := r.alternate(len(transports), func(transport int) (trialResult, error) {
 		engine, began := load.Engine{Workers: t.connections, Duration: r.length}, time.Now()
 		err := engine.Run(ctx, func(s load.Slot) (load.Outcome, error) {
 			key := fmt.Sprint(s.Worker*t.keys/t.connections + rand.N(share))
 			if op == opInsert {
 				key = fmt.Sprint(rand.Uint64())
 			}
-			return load.Succeeded, ways[way](ctx, s.Worker, key)
+			return load.Succeeded, transports[transport](ctx, s.Worker, key)
 		})
 		return trialResult{perSecond: float64(engine.Counts().Operations) / time.Since(began).Seconds()}, cmp.Or(context.Cause(ctx), err)
 	})
 	if err != nil {
 		return err
 	}
-	ratio, text := speedup(turns[0], turns[1])
-	leaderRatio, overLeader := speedup(turns[0], turns[2])
+	ratio, text := speedup(trials[0], trials[1])
+	leaderRatio, overLeader := speedup(trials[0], trials[2])
 	b.note("%s via net/http: %.0f per second; etcd %.0f, ratio %s; etcd leader only %.0f, ratio %s", op,
-		medianOf(turns[0]).perSecond, medianOf(turns[1]).perSecond, text, medianOf(turns[2]).perSecond, overLeader)
+		medianOf(trials[0]).perSecond, medianOf(trials[1]).perSecond, text, medianOf(trials[2]).perSecond, overLeader)
 	if ratio = min(ratio, leaderRatio); ratio <= 1 {
-		b.miss("%s: %.2f of etcd's throughput, wanted more than 1", op, ratio)
+		b.recordMiss("%s: %.2f of etcd's throughput, wanted more than 1", op, ratio)
 	}
 	return nil
 }
@@ -142,9 +142,9 @@ func putEtcd(ctx context.Context, via *http.Transport, endpoint, key string, val
 	return err
 }
 
-// upEtcd starts three etcd members with default settings and returns their URLs, leader first. The
-// caller must call stop, even after an error.
-func (b *bench) upEtcd(ctx context.Context, program string) (urls []string, stop func(), err error) {
+// startEtcd starts three etcd members with default settings and returns their URLs, leader first.
+// The caller must call stop, even after an error.
+func (b *bench) startEtcd(ctx context.Context, program string) (urls []string, stop func(), err error) {
 	var members []*exec.Cmd
 	stop = func() {
 		for _, m := range members {

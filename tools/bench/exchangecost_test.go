@@ -46,7 +46,7 @@ const (
 // with them. The interval is so long that these have as many comparisons a second
 // as there are by default; comparisons/s tells.
 func BenchmarkExchangeCost(b *testing.B) {
-	c := startCosted(b)
+	c := startCostCluster(b)
 	l := c.load()
 	c.awaitEqual()
 	first, _ := c.window(l, true)
@@ -79,16 +79,16 @@ func BenchmarkExchangeCost(b *testing.B) {
 	b.ReportMetric(compared/(float64(len(with))*costWindow.Seconds()), "comparisons/s")
 }
 
-// costed is a cluster whose exchanges can be held.
-type costed struct {
+// costCluster is a cluster whose anti-entropy exchanges can be paused.
+type costCluster struct {
 	b     *testing.B
 	nodes []*server.Node
 	all   []uint32 // partitions
 }
 
-// startCosted runs three nodes in this process, on loopback, until the end.
-func startCosted(b *testing.B) *costed {
-	c := &costed{b: b}
+// startCostCluster runs three nodes in this process, on loopback, until the end.
+func startCostCluster(b *testing.B) *costCluster {
+	c := &costCluster{b: b}
 	dir := b.TempDir() // before what is cleaned up first: the nodes' end
 	ctx, stop := context.WithCancel(context.Background())
 	var running sync.WaitGroup
@@ -132,7 +132,7 @@ func startCosted(b *testing.B) *costed {
 }
 
 // load makes the clients, and the records.
-func (c *costed) load() *load.Load {
+func (c *costCluster) load() *load.Load {
 	o := load.Options{Connections: costClients, Records: costRecords, Seed: 1}
 	for _, n := range c.nodes {
 		o.Target.Endpoints = append(o.Target.Endpoints, n.HTTPAddr())
@@ -150,7 +150,7 @@ func (c *costed) load() *load.Load {
 
 // awaitEqual waits until every pair was proven equal after the records were
 // written.
-func (c *costed) awaitEqual() {
+func (c *costCluster) awaitEqual() {
 	c.b.Helper()
 	since := time.Now()
 	for _, n := range c.nodes {
@@ -166,10 +166,10 @@ func (c *costed) awaitEqual() {
 
 // window measures the requests a second of a time in which exchanges run, or
 // are held at all nodes, and counts the comparisons in it.
-func (c *costed) window(l *load.Load, hold bool) (perSecond, compared float64) {
+func (c *costCluster) window(l *load.Load, hold bool) (perSecond, compared float64) {
 	c.b.Helper()
 	if hold {
-		defer c.hold()()
+		defer c.pauseExchanges()()
 	}
 	c.drive(l, costWarmUp)
 	before := c.comparisons()
@@ -177,7 +177,7 @@ func (c *costed) window(l *load.Load, hold bool) (perSecond, compared float64) {
 	return perSecond, c.comparisons() - before
 }
 
-func (c *costed) drive(l *load.Load, d time.Duration) (perSecond float64) {
+func (c *costCluster) drive(l *load.Load, d time.Duration) (perSecond float64) {
 	c.b.Helper()
 	w, err := load.ParseWorkload("a") // half reads, half updates
 	if err != nil {
@@ -190,9 +190,9 @@ func (c *costed) drive(l *load.Load, d time.Duration) (perSecond float64) {
 	return r.OpsPerSecond
 }
 
-// hold has no exchanges begin in a window, until release is called and for the
-// warm-up of the next one at most.
-func (c *costed) hold() (release func()) {
+// pauseExchanges prevents exchanges from starting until release is called, or at most until the
+// warm-up of the next window ends.
+func (c *costCluster) pauseExchanges() (release func()) {
 	keep := func(d time.Duration) {
 		for _, n := range c.nodes {
 			n.Exchanger().Hold(c.all, d)
@@ -203,12 +203,12 @@ func (c *costed) hold() (release func()) {
 	ended := make(chan struct{})
 	go func() {
 		defer close(ended)
-		again := time.NewTicker(costWarmUp / 8)
-		defer again.Stop()
+		repeat := time.NewTicker(costWarmUp / 8)
+		defer repeat.Stop()
 		for ctx.Err() == nil {
 			keep(costWarmUp) // for a window that lasts longer
 			select {
-			case <-again.C:
+			case <-repeat.C:
 			case <-ctx.Done():
 			}
 		}
@@ -222,13 +222,13 @@ func (c *costed) hold() (release func()) {
 // comparisons counts those that all nodes have begun, but for those that were
 // given up because the partition is held: a turn that was begun before goes
 // through its list.
-func (c *costed) comparisons() float64 {
+func (c *costCluster) comparisons() float64 {
 	return c.metric("starling_antientropy_exchanges_total", "busy")
 }
 
 // metric adds up a counter or gauge of all nodes, but for what has one of the
 // labels.
-func (c *costed) metric(name string, without ...string) (sum float64) {
+func (c *costCluster) metric(name string, without ...string) (sum float64) {
 	c.b.Helper()
 	for _, n := range c.nodes {
 		families, err := n.Metrics().Gather()

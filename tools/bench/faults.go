@@ -21,19 +21,19 @@ func faults(b *bench, f *flag.FlagSet) func(context.Context) error {
 	help := "the faults to inject, in this order:\n"
 	for _, e := range lab.Experiments {
 		names = append(names, string(e.Kind))
-		help += fmt.Sprintf("  %-12s %s\n", e.Kind, e.Kind.Spec().About)
+		help += fmt.Sprintf("  %-12s %s\n", e.Kind, e.Kind.Spec().Description)
 	}
 	only := f.String("faults", strings.Join(names, ","), help)
-	capacity := f.Duration("capacity", 10*time.Second, "how long the cluster's capacity is measured")
+	capacity := durationVar(f, new(time.Duration), "capacity", 10*time.Second, "how long the cluster's capacity is measured")
 	f.IntVar(&o.Node, "node", 3, "the node that fails")
 	f.Float64Var(&o.Load.Rate, "rate", 0, "requests per second; 0 uses a third of the measured capacity")
 	f.IntVar(&o.Load.Clients, "connections", 64, "maximum number of concurrent requests")
-	f.IntVar(&o.Load.KeysEach, "keys", 16, "keys for each connection")
+	f.IntVar(&o.Load.KeysPerClient, "keys", 16, "keys for each connection")
 	f.IntVar(&o.Load.ValueBytes, "value-bytes", 1024, "size of a value in bytes")
-	f.DurationVar(&o.Onset, "onset", 2*time.Second, "time after each fault in which requests may fail")
-	f.DurationVar(&o.Healthy, "healthy", 10*time.Second, "time measured before each fault")
-	f.DurationVar(&o.During, "during", 15*time.Second, "time measured during each fault, after the onset")
-	f.DurationVar(&o.After, "after", 5*time.Second, "time measured after each fault has ended")
+	durationVar(f, &o.Onset, "onset", 2*time.Second, "time after each fault in which requests may fail")
+	durationVar(f, &o.Healthy, "healthy", 10*time.Second, "time measured before each fault")
+	durationVar(f, &o.During, "during", 15*time.Second, "time measured during each fault, after the onset")
+	durationVar(f, &o.After, "after", 5*time.Second, "time measured after each fault has ended")
 	return func(ctx context.Context) error {
 		var chosen []lab.Experiment
 		for name := range strings.SplitSeq(*only, ",") {
@@ -48,7 +48,7 @@ func faults(b *bench, f *flag.FlagSet) func(context.Context) error {
 			return fmt.Errorf("node %d is out of range: the cluster has %d nodes", o.Node, nodes)
 		}
 		// Disable the other repair mechanisms, so that the final check tests only hinted handoff.
-		err := b.up(ctx, nodes, durability("sync"), "STARLING_REPLICAS=3", "STARLING_READ_REPAIR_ENABLED=false", "STARLING_ANTIENTROPY_ENABLED=false")
+		err := b.startNodes(ctx, nodes, durability("sync"), "STARLING_REPLICAS=3", "STARLING_READ_REPAIR_ENABLED=false", "STARLING_ANTIENTROPY_ENABLED=false")
 		if err != nil {
 			return err
 		}
@@ -70,7 +70,7 @@ func faults(b *bench, f *flag.FlagSet) func(context.Context) error {
 func (b *bench) runExperiments(ctx context.Context, chosen []lab.Experiment, o lab.FaultOptions) (failed error) {
 	b.row("FAULT\tWINDOW\tSECONDS\tREQ/S\tOK %%\tFAILED\tSTALE\tP50 MS\tP99 MS\tMAX MS\t")
 	for _, e := range chosen {
-		lab.Logf("%s: n%d %s", e.Kind, o.Node, e.How)
+		lab.Logf("%s: n%d %s", e.Kind, o.Node, e.Description)
 		r, err := lab.Measure(ctx, b.Cluster, e, o)
 		if ctx.Err() != nil {
 			return context.Cause(ctx)
@@ -81,17 +81,17 @@ func (b *bench) runExperiments(ctx context.Context, chosen []lab.Experiment, o l
 			continue
 		}
 		for _, s := range r.Windows {
-			b.row("%s\t%s\t%.1f\t%.0f\t%.3f\t%d\t%d\t%s\t%s\t%s\t", e.Kind, s.Name, s.Till.Sub(s.From).Seconds(),
+			b.row("%s\t%s\t%.1f\t%.0f\t%.3f\t%d\t%d\t%s\t%s\t%s\t", e.Kind, s.Name, s.Until.Sub(s.From).Seconds(),
 				s.PerSecond, s.SuccessPercent(), s.Failed, s.Stale, ms(s.P50), ms(s.P99), ms(s.Max))
 		}
 		b.note("%s: %d keys with acknowledged puts, %d replicas read, %d with siblings, %d incorrect, %.1f s after the load",
-			e.Kind, r.Check.Keys, r.Check.Copies, r.Check.Siblings, len(r.Check.Findings), r.Settled.Seconds())
+			e.Kind, r.Check.Keys, r.Check.Replicas, r.Check.Siblings, len(r.Check.Findings), r.VerifyTime.Seconds())
 		b.note("%s: all other nodes reported %s after %.1f s", e.Kind, e.Finding, r.Detected.Seconds())
 		if r.Detected > 15*time.Second {
-			b.miss("%s: detected after %v, wanted 15 s", e.Kind, r.Detected)
+			b.recordMiss("%s: detected after %v, wanted 15 s", e.Kind, r.Detected)
 		}
-		b.missed = append(b.missed, r.Missed...)
-		if len(r.Missed) > 0 {
+		b.missed = append(b.missed, r.MissedGoals...)
+		if len(r.MissedGoals) > 0 {
 			b.noteFailures(r.Failures)
 		}
 	}
@@ -99,7 +99,7 @@ func (b *bench) runExperiments(ctx context.Context, chosen []lab.Experiment, o l
 }
 
 // measureCapacity returns the throughput of a closed-loop load, in requests per second.
-func measureCapacity(ctx context.Context, endpoints []string, lasts time.Duration, o load.ClientOptions) (float64, error) {
+func measureCapacity(ctx context.Context, endpoints []string, duration time.Duration, o load.ClientOptions) (float64, error) {
 	o.Endpoints, o.Bucket = endpoints, "capacity"
 	clients, err := load.NewClients(o)
 	if err != nil {
@@ -110,13 +110,13 @@ func measureCapacity(ctx context.Context, endpoints []string, lasts time.Duratio
 		return 0, err
 	}
 	from := time.Now()
-	run, stop := context.WithDeadline(ctx, from.Add(lasts))
+	run, stop := context.WithDeadline(ctx, from.Add(duration))
 	defer stop()
 	clients.Run(run)
 	if ctx.Err() != nil {
 		return 0, context.Cause(ctx)
 	}
-	sum := clients.Trace().Summarize(load.Window{From: from, Till: from.Add(lasts)})
+	sum := clients.Trace().Summarize(load.Window{From: from, Until: from.Add(duration)})
 	if sum.Failed > 0 {
 		return 0, fmt.Errorf("%d of %d requests failed without a fault: %q", sum.Failed, sum.Requests, clients.Failures()[0])
 	}

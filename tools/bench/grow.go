@@ -20,24 +20,24 @@ import (
 
 // The goals that this scenario checks.
 const (
-	goalRefused      = 0.1 // maximum percentage of 503 responses
+	goalRejected     = 0.1 // maximum percentage of 503 responses
 	goalTransferring = 0.7 // minimum throughput during transfers, relative to the baseline
 	minShare         = 0.7 // the ring's balance bounds, relative to an even share
 	maxShare         = 1.1
-	checkWithin      = 30 * time.Second
+	checkTimeout     = 30 * time.Second
 )
 
-// grower changes a cluster's membership under a constant load of gets and puts, and reports the
+// growBench changes a cluster's membership under a constant load of gets and puts, and reports the
 // effect on clients.
 //
 // Every value is unique, every key has a single writer, and all requests use a quorum of owners
 // (sloppy=false). Each get can therefore be checked against the writes that were acknowledged
 // before it began. At the end, every acknowledged write is checked at its owners.
-type grower struct {
+type growBench struct {
 	*bench
 	phases                        string
 	steadyTime, changeTimeout     time.Duration
-	turnsWanted                   int
+	trialCount                    int
 	connections, keys, valueBytes int
 
 	clients *load.Clients
@@ -52,29 +52,29 @@ type window struct {
 	// hasKills is set if processes were killed during the window, so requests may fail with errors
 	// other than 503.
 	hasKills bool
-	// turn is set if the window is one of several repeated trials. Only the median of these trials
-	// is checked against the goal.
-	turn bool
+	// isTrial is set if the window is one of several repeated trials. Only the median of these
+	// trials is checked against the goal.
+	isTrial bool
 	// paired, if not nil, holds measurements taken during this window with transfers alternately
 	// running and paused.
 	paired *pairs
 }
 
 func grow(b *bench, f *flag.FlagSet) func(context.Context) error {
-	g := grower{bench: b}
+	g := growBench{bench: b}
 	f.StringVar(&g.phases, "phases", "grow,turns,shrink,replace,three", "comma-separated phases to run, in order")
-	f.DurationVar(&g.steadyTime, "steady", 10*time.Second, "time measured while nothing changes")
-	f.DurationVar(&g.changeTimeout, "patience", 10*time.Minute, "timeout for each membership change")
-	f.IntVar(&g.turnsWanted, "turns", 5, "number of trials, or pairs of windows, with and without a transfer; 0 skips them")
+	durationVar(f, &g.steadyTime, "steady", 10*time.Second, "time measured while nothing changes")
+	durationVar(f, &g.changeTimeout, "patience", 10*time.Minute, "timeout for each membership change")
+	f.IntVar(&g.trialCount, "turns", 5, "number of trials, or pairs of windows, with and without a transfer; 0 skips them")
 	f.IntVar(&g.connections, "connections", 16, "number of concurrent requests")
 	f.IntVar(&g.keys, "keys", 100_000, "total number of keys")
 	f.IntVar(&g.valueBytes, "value-bytes", 1024, "size of a value in bytes")
 	return g.run
 }
 
-func (g *grower) run(ctx context.Context) error {
+func (g *growBench) run(ctx context.Context) error {
 	known := map[string]func(context.Context) error{
-		"grow": g.grow, "turns": g.turns, "shrink": g.shrink, "replace": g.replace, "three": g.joinThree,
+		"grow": g.grow, "turns": g.runTrials, "shrink": g.shrink, "replace": g.replace, "three": g.joinThree,
 	}
 	names := strings.Split(g.phases, ",")
 	for _, name := range names {
@@ -83,7 +83,7 @@ func (g *grower) run(ctx context.Context) error {
 		}
 	}
 	g.nodes = 3
-	if err := g.up(ctx, g.nodes, durability("sync"), "STARLING_REPLICAS=3"); err != nil {
+	if err := g.startNodes(ctx, g.nodes, durability("sync"), "STARLING_REPLICAS=3"); err != nil {
 		return err
 	}
 	// clients skip nodes that do not exist yet, because those refuse connections
@@ -93,7 +93,7 @@ func (g *grower) run(ctx context.Context) error {
 	}
 	var err error
 	g.clients, err = load.NewClients(load.ClientOptions{
-		Endpoints: all, Bucket: "grow", Clients: g.connections, KeysEach: max(1, g.keys/g.connections), ValueBytes: g.valueBytes,
+		Endpoints: all, Bucket: "grow", Clients: g.connections, KeysPerClient: max(1, g.keys/g.connections), ValueBytes: g.valueBytes,
 		Strict: true, Seed: 1, Timeout: 5 * time.Second,
 	})
 	if err != nil {
@@ -106,7 +106,7 @@ func (g *grower) run(ctx context.Context) error {
 	}
 	defer g.evaluate()
 	for _, name := range names {
-		if err := g.clients.While(ctx, func() error { return known[name](ctx) }); err != nil {
+		if err := g.clients.RunDuring(ctx, func() error { return known[name](ctx) }); err != nil {
 			return fmt.Errorf("%s: %w", name, err)
 		}
 		if err := g.check(ctx, name); err != nil {
@@ -117,7 +117,7 @@ func (g *grower) run(ctx context.Context) error {
 }
 
 // steady measures a window without membership changes.
-func (g *grower) steady(ctx context.Context, name string) error {
+func (g *growBench) steady(ctx context.Context, name string) error {
 	g.clients.ResetEndpoints()
 	if err := sleep.For(ctx, 2*time.Second); err != nil {
 		return err
@@ -127,18 +127,18 @@ func (g *grower) steady(ctx context.Context, name string) error {
 	if err := sleep.For(ctx, g.steadyTime); err != nil {
 		return err
 	}
-	g.windows = append(g.windows, window{Window: load.Window{Name: name, From: from, Till: time.Now()}, steady: true})
+	g.windows = append(g.windows, window{Window: load.Window{Name: name, From: from, Until: time.Now()}, steady: true})
 	return nil
 }
 
 // change runs the membership change f and records its duration as a window.
-func (g *grower) change(ctx context.Context, name string, hasKills bool, f func(context.Context) error) error {
+func (g *growBench) change(ctx context.Context, name string, hasKills bool, f func(context.Context) error) error {
 	lab.Logf("%s", name)
 	from := time.Now()
 	ctx, cancel := context.WithTimeout(ctx, g.changeTimeout)
 	defer cancel()
 	err := f(ctx)
-	g.windows = append(g.windows, window{Window: load.Window{Name: name, From: from, Till: time.Now()}, hasKills: hasKills})
+	g.windows = append(g.windows, window{Window: load.Window{Name: name, From: from, Until: time.Now()}, hasKills: hasKills})
 	if err != nil {
 		return err
 	}
@@ -147,22 +147,22 @@ func (g *grower) change(ctx context.Context, name string, hasKills bool, f func(
 }
 
 // check verifies that all owners have every acknowledged write.
-func (g *grower) check(ctx context.Context, when string) error {
+func (g *growBench) check(ctx context.Context, when string) error {
 	lab.Logf("checking every acknowledged write at all its owners")
-	found, err := lab.AwaitWrites(ctx, g.clients, checkWithin, time.Second)
+	found, err := lab.AwaitWrites(ctx, g.clients, checkTimeout, time.Second)
 	if err != nil {
 		return err
 	}
 	g.note("after %s: %d keys with acknowledged writes, %d replicas read, %d incorrect",
-		when, found.Keys, found.Copies, len(found.Findings))
+		when, found.Keys, found.Replicas, len(found.Findings))
 	for _, f := range found.Findings[:min(len(found.Findings), maxShown)] {
-		g.miss("after %s: %s", when, f)
+		g.recordMiss("after %s: %s", when, f)
 	}
 	return nil
 }
 
 // grow adds two nodes to a three-node cluster at the same time.
-func (g *grower) grow(ctx context.Context) error {
+func (g *growBench) grow(ctx context.Context) error {
 	if err := g.steady(ctx, "three nodes"); err != nil {
 		return err
 	}
@@ -175,7 +175,7 @@ func (g *grower) grow(ctx context.Context) error {
 		measuring.Go(func() {
 			var err error
 			if paired, err = g.measurePairs(joined, name, 5); err != nil && joined.Err() == nil {
-				g.miss("%s: measuring with and without transfers: %v", name, err)
+				g.recordMiss("%s: measuring with and without transfers: %v", name, err)
 			}
 		})
 		defer measuring.Wait()
@@ -201,7 +201,7 @@ func (g *grower) grow(ctx context.Context) error {
 }
 
 // checkBalance checks each member's share of the partitions against the ring's balance bounds.
-func (g *grower) checkBalance(ctx context.Context) error {
+func (g *growBench) checkBalance(ctx context.Context) error {
 	doc, err := lab.View(ctx, g.endpoint(1))
 	if err != nil {
 		return err
@@ -219,17 +219,17 @@ func (g *grower) checkBalance(ctx context.Context) error {
 	}
 	slices.Sort(shares)
 	even := float64(sum) / float64(len(shares))
-	least, most := float64(shares[0])/even, float64(shares[len(shares)-1])/even
-	g.note("balance of %d nodes: %.2f to %.2f of an even share of the partitions", len(shares), least, most)
-	if least < minShare || most > maxShare {
-		g.miss("shares of %.2f to %.2f, wanted %.2f to %.2f", least, most, minShare, maxShare)
+	smallest, largest := float64(shares[0])/even, float64(shares[len(shares)-1])/even
+	g.note("balance of %d nodes: %.2f to %.2f of an even share of the partitions", len(shares), smallest, largest)
+	if smallest < minShare || largest > maxShare {
+		g.recordMiss("shares of %.2f to %.2f, wanted %.2f to %.2f", smallest, largest, minShare, maxShare)
 	}
 	return nil
 }
 
 // shrink makes two of five nodes leave at the same time. One of them is killed halfway, and resumes
 // leaving after a restart.
-func (g *grower) shrink(ctx context.Context) error {
+func (g *growBench) shrink(ctx context.Context) error {
 	g.nodes = 3
 	return g.change(ctx, "n4 and n5 leave, n4 is killed half-way", true, func(ctx context.Context) error {
 		errs := make(chan error, 2)
@@ -252,11 +252,11 @@ func (g *grower) shrink(ctx context.Context) error {
 	})
 }
 
-// turns repeatedly replaces the last node, and measures throughput before and during each
+// runTrials repeatedly replaces the last node, and measures throughput before and during each
 // bootstrap. The numbers of processes and replicas stay the same, so any difference is due to the
 // transfer.
-func (g *grower) turns(ctx context.Context) error {
-	for range g.turnsWanted {
+func (g *growBench) runTrials(ctx context.Context) error {
+	for range g.trialCount {
 		if err := g.steady(ctx, fmt.Sprintf("%d nodes", g.nodes)); err != nil {
 			return err
 		}
@@ -275,14 +275,14 @@ func (g *grower) turns(ctx context.Context) error {
 		if err != nil {
 			return err
 		}
-		g.windows[len(g.windows)-1].turn = true
+		g.windows[len(g.windows)-1].isTrial = true
 	}
 	return nil
 }
 
 // replace kills a node permanently and replaces it with an empty one. It then checks that the old
 // node's data directory can no longer be used.
-func (g *grower) replace(ctx context.Context) error {
+func (g *growBench) replace(ctx context.Context) error {
 	data := filepath.Join(g.Dir(3), "data")
 	old := data + ".old"
 	err := g.change(ctx, "n3 dies and is replaced", true, func(ctx context.Context) error {
@@ -307,7 +307,7 @@ func (g *grower) replace(ctx context.Context) error {
 		}
 		err := g.Node(ctx, "start", 3)
 		if err == nil {
-			g.miss("a node that was replaced started from its old disk")
+			g.recordMiss("a node that was replaced started from its old disk")
 		} else {
 			lines := strings.Split(err.Error(), "\n")
 			g.note("the old disk: %s", lines[len(lines)-1])
@@ -318,7 +318,7 @@ func (g *grower) replace(ctx context.Context) error {
 }
 
 // joinThree adds three nodes at the same time. One of them is killed halfway and then removed.
-func (g *grower) joinThree(ctx context.Context) error {
+func (g *growBench) joinThree(ctx context.Context) error {
 	return g.change(ctx, "three join, one dies and is removed", true, func(ctx context.Context) error {
 		up, stop := context.WithCancel(ctx)
 		defer stop()
@@ -346,8 +346,8 @@ func (g *grower) joinThree(ctx context.Context) error {
 
 // awaitInSync waits until the nodes first to last are active, have no pending partitions, and share
 // a cluster map without other members.
-func (g *grower) awaitInSync(ctx context.Context, first, last int) error {
-	return g.until(ctx, func() error {
+func (g *growBench) awaitInSync(ctx context.Context, first, last int) error {
+	return g.retryUntilOK(ctx, func() error {
 		var hash string
 		for i := first; i <= last; i++ {
 			doc, err := lab.View(ctx, g.endpoint(i))
@@ -358,17 +358,17 @@ func (g *grower) awaitInSync(ctx context.Context, first, last int) error {
 				return fmt.Errorf("n%d has a different cluster map", i)
 			}
 			hash = doc.MapHash
-			there := 0
+			present := 0
 			for _, m := range doc.Members {
 				if m.State == "removed" {
 					continue
 				}
-				if there++; m.State != "active" || m.Pending > 0 || !m.Alive {
+				if present++; m.State != "active" || m.Pending > 0 || !m.Alive {
 					return fmt.Errorf("%s is %s, %d partitions pending", m.Name, m.State, m.Pending)
 				}
 			}
-			if there != last-first+1 {
-				return fmt.Errorf("%d members", there)
+			if present != last-first+1 {
+				return fmt.Errorf("%d members", present)
 			}
 		}
 		return nil
@@ -377,20 +377,20 @@ func (g *grower) awaitInSync(ctx context.Context, first, last int) error {
 
 // awaitMoved waits until a joining node holds at least the fraction part of its partitions, or a
 // leaving node holds at most that fraction of its original partitions.
-func (g *grower) awaitMoved(ctx context.Context, name string, part float64) error {
-	most := 0
-	return g.until(ctx, func() error {
+func (g *growBench) awaitMoved(ctx context.Context, name string, part float64) error {
+	maxInSync := 0
+	return g.retryUntilOK(ctx, func() error {
 		doc, err := lab.View(ctx, g.endpoint(1))
 		if err != nil {
 			return err
 		}
 		for _, m := range doc.Members {
-			most = max(most, m.InSync)
+			maxInSync = max(maxInSync, m.InSync)
 			switch {
 			case m.Name != name:
 			case m.State == "joining" && m.InSync > 0 && float64(m.InSync) >= part*float64(m.InSync+m.Pending):
 				return nil
-			case m.State == "leaving" && float64(m.InSync) <= part*float64(most):
+			case m.State == "leaving" && float64(m.InSync) <= part*float64(maxInSync):
 				return nil
 			case m.State == "removed", m.State == "active":
 				return nil // the change has already finished
@@ -400,8 +400,8 @@ func (g *grower) awaitMoved(ctx context.Context, name string, part float64) erro
 	})
 }
 
-func (g *grower) awaitDead(ctx context.Context, name string) error {
-	return g.until(ctx, func() error {
+func (g *growBench) awaitDead(ctx context.Context, name string) error {
+	return g.retryUntilOK(ctx, func() error {
 		doc, err := lab.View(ctx, g.endpoint(2))
 		for _, m := range doc.Members {
 			if m.Name == name && m.Alive {
@@ -413,8 +413,8 @@ func (g *grower) awaitDead(ctx context.Context, name string) error {
 }
 
 // awaitNoOldReplicas waits until no node stores data for partitions that it does not own.
-func (g *grower) awaitNoOldReplicas(ctx context.Context) error {
-	return g.until(ctx, func() error {
+func (g *growBench) awaitNoOldReplicas(ctx context.Context) error {
+	return g.retryUntilOK(ctx, func() error {
 		for i := 1; i <= g.nodes; i++ {
 			m, err := lab.Scrape(ctx, g.endpoint(i))
 			if err != nil {
@@ -428,48 +428,48 @@ func (g *grower) awaitNoOldReplicas(ctx context.Context) error {
 	})
 }
 
-// until retries f until it succeeds.
-func (g *grower) until(ctx context.Context, f func() error) error {
+// retryUntilOK retries f until it succeeds.
+func (g *growBench) retryUntilOK(ctx context.Context, f func() error) error {
 	return lab.Until(ctx, 250*time.Millisecond, func(context.Context) error { return f() })
 }
 
 const (
-	pairWindow = 4 * time.Second
-	pairLead   = 500 * time.Millisecond // lets transfers in progress finish before a window starts
-	// pairHold is the maximum time for which transfers stay paused, so that they resume even if
+	pairWindow     = 4 * time.Second
+	pairSettleTime = 500 * time.Millisecond // lets transfers in progress finish before a window starts
+	// maxPauseTime is the maximum time for which transfers stay paused, so that they resume even if
 	// this program crashes.
-	pairHold = time.Minute
+	maxPauseTime = time.Minute
 )
 
 // pairs holds alternating windows of one membership change, with transfers running (moving) and
-// paused (held). Members, processes and replica counts are the same in both. Each moving window
-// lies between two held windows.
+// paused. Members, processes and replica counts are the same in both. Each moving window
+// lies between two paused windows.
 type pairs struct {
-	name         string
-	moving, held []load.Window
+	name           string
+	moving, paused []load.Window
 }
 
 // measurePairs measures throughput with transfers alternately paused and running. It stops when it
 // has enough measurements, no partition is pending, or ctx is done. It resumes transfers before it
 // returns.
-func (g *grower) measurePairs(ctx context.Context, name string, nodes int) (p pairs, err error) {
-	if p.name = name; g.turnsWanted == 0 {
+func (g *growBench) measurePairs(ctx context.Context, name string, nodes int) (p pairs, err error) {
+	if p.name = name; g.trialCount == 0 {
 		return p, nil
 	}
 	defer func() {
-		release, cancel := context.WithTimeout(context.WithoutCancel(ctx), checkWithin)
+		release, cancel := context.WithTimeout(context.WithoutCancel(ctx), checkTimeout)
 		defer cancel()
 		err = errors.Join(err, g.setPaused(release, nodes, false))
 	}()
-	if err := g.until(ctx, func() error { return g.checkTransferring(ctx, nodes) }); err != nil {
+	if err := g.retryUntilOK(ctx, func() error { return g.checkTransferring(ctx, nodes) }); err != nil {
 		return p, err
 	}
-	for len(p.moving) < g.turnsWanted {
+	for len(p.moving) < g.trialCount {
 		held, err := g.measureWindow(ctx, nodes, true)
 		if err != nil {
 			return p, err
 		}
-		p.held = append(p.held, held)
+		p.paused = append(p.paused, held)
 		moving, err := g.measureWindow(ctx, nodes, false)
 		if err != nil || g.checkTransferring(ctx, nodes) != nil {
 			return p, err
@@ -478,14 +478,14 @@ func (g *grower) measurePairs(ctx context.Context, name string, nodes int) (p pa
 	}
 	held, err := g.measureWindow(ctx, nodes, true)
 	if err == nil {
-		p.held = append(p.held, held)
+		p.paused = append(p.paused, held)
 	}
 	return p, err
 }
 
 // checkTransferring returns nil if the given number of nodes are alive and some partitions are
 // pending.
-func (g *grower) checkTransferring(ctx context.Context, nodes int) error {
+func (g *growBench) checkTransferring(ctx context.Context, nodes int) error {
 	doc, err := lab.View(ctx, g.endpoint(1))
 	if err != nil {
 		return err
@@ -504,24 +504,24 @@ func (g *grower) checkTransferring(ctx context.Context, nodes int) error {
 }
 
 // measureWindow measures one window, with transfers paused if held is set.
-func (g *grower) measureWindow(ctx context.Context, nodes int, held bool) (w load.Window, err error) {
+func (g *growBench) measureWindow(ctx context.Context, nodes int, held bool) (w load.Window, err error) {
 	if err := g.setPaused(ctx, nodes, held); err != nil {
 		return w, err
 	}
-	if err := sleep.For(ctx, pairLead); err != nil {
+	if err := sleep.For(ctx, pairSettleTime); err != nil {
 		return w, err
 	}
 	w.From = time.Now()
 	err = sleep.For(ctx, pairWindow)
-	w.Till = time.Now()
+	w.Until = time.Now()
 	return w, err
 }
 
 // setPaused pauses or resumes transfers on all nodes.
-func (g *grower) setPaused(ctx context.Context, nodes int, held bool) error {
+func (g *growBench) setPaused(ctx context.Context, nodes int, held bool) error {
 	method, doc := http.MethodDelete, ""
 	if held {
-		method, doc = http.MethodPut, fmt.Sprintf(`{"bytes_per_second":0,"seconds":%d}`, int(pairHold.Seconds()))
+		method, doc = http.MethodPut, fmt.Sprintf(`{"bytes_per_second":0,"seconds":%d}`, int(maxPauseTime.Seconds()))
 	}
 	errs := make([]error, nodes)
 	var calls sync.WaitGroup
@@ -534,17 +534,17 @@ func (g *grower) setPaused(ctx context.Context, nodes int, held bool) error {
 
 // evaluatePairs compares the throughput in each window with transfers to that in the adjacent
 // windows without.
-func (g *grower) evaluatePairs(trace load.Trace, p pairs, steady float64) {
-	p.moving = p.moving[:min(len(p.moving), max(len(p.held)-1, 0))]
+func (g *growBench) evaluatePairs(trace load.Trace, p pairs, steady float64) {
+	p.moving = p.moving[:min(len(p.moving), max(len(p.paused)-1, 0))]
 	switch {
-	case g.turnsWanted == 0:
+	case g.trialCount == 0:
 		return
 	case len(p.moving) == 0:
 		g.note("%s: finished too quickly to measure windows with and without transfers", p.name)
 		return
 	}
-	held := make([]float64, len(p.held))
-	for i, w := range p.held {
+	held := make([]float64, len(p.paused))
+	for i, w := range p.paused {
 		held[i] = trace.Summarize(w).PerSecond
 	}
 	ratios := make([]float64, len(p.moving))
@@ -556,65 +556,65 @@ func (g *grower) evaluatePairs(trace load.Trace, p pairs, steady float64) {
 	g.note("%s: throughput with transfers running: median %.2f of that with transfers paused (%.2f to %.2f, %d pairs); with transfers paused: %.2f of the steady baseline",
 		p.name, middle, ratios[0], ratios[len(ratios)-1], len(ratios), median(held)/max(steady, 1))
 	if middle < goalTransferring {
-		g.miss("%s: %.2f of the throughput while partitions are transferred, wanted %.1f", p.name, middle, goalTransferring)
+		g.recordMiss("%s: %.2f of the throughput while partitions are transferred, wanted %.1f", p.name, middle, goalTransferring)
 	}
 }
 
 // evaluate checks every window against the goals and adds a table row for each.
-func (g *grower) evaluate() {
+func (g *growBench) evaluate() {
 	trace := g.clients.Trace()
 	g.row("WINDOW\tSECONDS\tREQ/S\tOF STEADY\t503\tOTHERWISE FAILED\tSTALE\tP50 MS\tP99 MS\tMAX MS\t")
 	steady := 0.0
-	var turns []float64
+	var ratios []float64
 	for _, w := range g.windows {
 		all := trace.Summarize(w.Window)
-		w.Only = func(q load.Request) bool { return q.Failed && q.Status == http.StatusServiceUnavailable }
-		refused := trace.Summarize(w.Window).Requests
+		w.Filter = func(q load.Request) bool { return q.Failed && q.Status == http.StatusServiceUnavailable }
+		rejected := trace.Summarize(w.Window).Requests
 		if w.steady {
 			steady = all.PerSecond
 		}
 		ratio := all.PerSecond / max(steady, 1)
-		g.row("%s\t%.1f\t%.0f\t%.2f\t%d\t%d\t%d\t%s\t%s\t%s\t", w.Name, w.Till.Sub(w.From).Seconds(), all.PerSecond, ratio,
-			refused, all.Failed-refused, all.Stale, ms(all.P50), ms(all.P99), ms(all.Max))
-		g.evaluateWindow(w, all, refused)
+		g.row("%s\t%.1f\t%.0f\t%.2f\t%d\t%d\t%d\t%s\t%s\t%s\t", w.Name, w.Until.Sub(w.From).Seconds(), all.PerSecond, ratio,
+			rejected, all.Failed-rejected, all.Stale, ms(all.P50), ms(all.P99), ms(all.Max))
+		g.evaluateWindow(w, all, rejected)
 		if w.paired != nil {
 			g.evaluatePairs(trace, *w.paired, steady)
 		}
-		if w.turn {
-			turns = append(turns, ratio)
+		if w.isTrial {
+			ratios = append(ratios, ratio)
 		}
 	}
-	g.evaluateTrials(turns)
+	g.evaluateTrials(ratios)
 	g.noteFailures(g.clients.Failures())
 }
 
 // evaluateTrials compares the throughput during each bootstrap of a replacement node with the
 // throughput just before it. This comparison would be unfair for a join, which adds processes to
 // the machine and replicas to each write, so joins use [pairs] instead.
-func (g *grower) evaluateTrials(turns []float64) {
-	if len(turns) == 0 {
+func (g *growBench) evaluateTrials(ratios []float64) {
+	if len(ratios) == 0 {
 		return
 	}
-	slices.Sort(turns)
-	middle := median(turns)
-	g.note("throughput during a bootstrap: median %.2f of the baseline (%.2f to %.2f, %d trials)", middle, turns[0], turns[len(turns)-1], len(turns))
+	slices.Sort(ratios)
+	middle := median(ratios)
+	g.note("throughput during a bootstrap: median %.2f of the baseline (%.2f to %.2f, %d trials)", middle, ratios[0], ratios[len(ratios)-1], len(ratios))
 	if middle < goalTransferring {
-		g.miss("throughput during a bootstrap is %.2f of the baseline, wanted %.1f", middle, goalTransferring)
+		g.recordMiss("throughput during a bootstrap is %.2f of the baseline, wanted %.1f", middle, goalTransferring)
 	}
 }
 
 // evaluateWindow checks one window against the goals.
-func (g *grower) evaluateWindow(w window, all load.Summary, refused int) {
+func (g *growBench) evaluateWindow(w window, all load.Summary, rejected int) {
 	if all.Stale > 0 {
-		g.miss("%s: %d gets missed a previously acknowledged write", w.Name, all.Stale)
+		g.recordMiss("%s: %d gets missed a previously acknowledged write", w.Name, all.Stale)
 	}
 	if w.hasKills {
 		return
 	}
-	if failed := all.Failed - refused; failed > 0 {
-		g.miss("%s: %d requests failed with an error other than 503", w.Name, failed)
+	if failed := all.Failed - rejected; failed > 0 {
+		g.recordMiss("%s: %d requests failed with an error other than 503", w.Name, failed)
 	}
-	if part := 100 * float64(refused) / float64(max(all.Requests, 1)); part > goalRefused {
-		g.miss("%s: %.3f %% of requests got status 503, wanted at most %.1f", w.Name, part, goalRefused)
+	if part := 100 * float64(rejected) / float64(max(all.Requests, 1)); part > goalRejected {
+		g.recordMiss("%s: %.3f %% of requests got status 503, wanted at most %.1f", w.Name, part, goalRejected)
 	}
 }

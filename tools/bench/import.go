@@ -19,18 +19,18 @@ import (
 	"starling/tools/load"
 )
 
-// importer compares "starling import" with individual puts at the same concurrency. Each round
+// importBench compares "starling import" with individual puts at the same concurrency. Each round
 // writes the same lines both ways, into separate buckets, so that other activity on the machine
 // affects both equally. It then reads both buckets back to check that every line is present.
-type importer struct {
+type importBench struct {
 	*bench
 	lines, rounds, concurrency, singleConcurrency, valueBytes int
 	goal                                                      float64
 	file                                                      string
 }
 
-func importing(b *bench, f *flag.FlagSet) func(context.Context) error {
-	m := importer{bench: b}
+func importScenario(b *bench, f *flag.FlagSet) func(context.Context) error {
+	m := importBench{bench: b}
 	f.IntVar(&m.lines, "lines", 200_000, "number of lines to import")
 	f.IntVar(&m.rounds, "rounds", 3, "number of rounds; the median is compared with the goal")
 	f.IntVar(&m.concurrency, "at-once", 8, "number of concurrent requests, for both batches and single puts")
@@ -40,14 +40,14 @@ func importing(b *bench, f *flag.FlagSet) func(context.Context) error {
 	return m.run
 }
 
-func (m *importer) run(ctx context.Context) error {
+func (m *importBench) run(ctx context.Context) error {
 	if m.singleConcurrency == 0 {
 		m.singleConcurrency = m.concurrency
 	}
 	if m.lines < 1 || m.rounds < 1 || m.concurrency < 1 || m.singleConcurrency < 1 || m.valueBytes < 1 {
 		return errors.New("lines, rounds, at-once, single-at-once and value-bytes must be 1 or more")
 	}
-	if err := m.up(ctx, 5, durability("sync")); err != nil {
+	if err := m.startNodes(ctx, 5, durability("sync")); err != nil {
 		return err
 	}
 	if err := m.write(filepath.Join(m.home, "lines.ndjson")); err != nil {
@@ -66,20 +66,20 @@ func (m *importer) run(ctx context.Context) error {
 	}
 	m.note("median ratio %.2f, goal %.2f", median(ratios), m.goal)
 	if median(ratios) < m.goal {
-		m.miss("import is %.2f times as fast as single puts, wanted %.2f", median(ratios), m.goal)
+		m.recordMiss("import is %.2f times as fast as single puts, wanted %.2f", median(ratios), m.goal)
 	}
 	return nil
 }
 
-func (m *importer) key(i int) string { return fmt.Sprintf("user/%08d", i) }
+func (m *importBench) key(i int) string { return fmt.Sprintf("user/%08d", i) }
 
-func (m *importer) value(i int) string {
+func (m *importBench) value(i int) string {
 	text := fmt.Sprintf(`{"name":"user %d","note":"`, i)
 	return text + strings.Repeat("x", max(0, m.valueBytes-len(text)-2)) + `"}`
 }
 
 // write creates the file to import.
-func (m *importer) write(file string) error {
+func (m *importBench) write(file string) error {
 	m.file = file
 	var text bytes.Buffer
 	e := json.NewEncoder(&text)
@@ -93,7 +93,7 @@ func (m *importer) write(file string) error {
 
 // round measures both methods once and returns their throughput ratio. The order alternates between
 // rounds.
-func (m *importer) round(ctx context.Context, round int) (float64, error) {
+func (m *importBench) round(ctx context.Context, round int) (float64, error) {
 	var rates [2]float64
 	for k := range rates {
 		part := (k + round) % 2
@@ -112,7 +112,7 @@ func (m *importer) round(ctx context.Context, round int) (float64, error) {
 	return rates[0] / rates[1], nil
 }
 
-func (m *importer) importAll(ctx context.Context, bucket string) error {
+func (m *importBench) importAll(ctx context.Context, bucket string) error {
 	cmd := exec.CommandContext(ctx, "bin/starling", "import", bucket, m.file, "--concurrency", strconv.Itoa(m.concurrency), "--endpoint", strings.Join(m.Endpoints, ","))
 	if out, err := cmd.CombinedOutput(); err != nil {
 		return fmt.Errorf("%w\n%s", err, out)
@@ -121,16 +121,16 @@ func (m *importer) importAll(ctx context.Context, bucket string) error {
 }
 
 // putAll writes each line with a separate request, over keep-alive connections.
-func (m *importer) putAll(ctx context.Context, bucket string) error {
-	return load.Each(ctx, m.lines, m.singleConcurrency, func(ctx context.Context, i int) error {
+func (m *importBench) putAll(ctx context.Context, bucket string) error {
+	return load.ForEach(ctx, m.lines, m.singleConcurrency, func(ctx context.Context, i int) error {
 		_, err := lab.Do(ctx, http.MethodPut, m.target(bucket, i), m.value(i))
 		return err
 	})
 }
 
 // check reads every line back.
-func (m *importer) check(ctx context.Context, bucket string) error {
-	return load.Each(ctx, m.lines, 16, func(ctx context.Context, i int) error {
+func (m *importBench) check(ctx context.Context, bucket string) error {
+	return load.ForEach(ctx, m.lines, 16, func(ctx context.Context, i int) error {
 		got, err := lab.Do(ctx, http.MethodGet, m.target(bucket, i), "")
 		if err == nil && string(got) != m.value(i) {
 			err = fmt.Errorf("%s is %.100q", m.key(i), got)
@@ -139,6 +139,6 @@ func (m *importer) check(ctx context.Context, bucket string) error {
 	})
 }
 
-func (m *importer) target(bucket string, i int) string {
+func (m *importBench) target(bucket string, i int) string {
 	return m.Endpoints[i%len(m.Endpoints)] + "/v1/buckets/" + bucket + "/keys/" + m.key(i)
 }

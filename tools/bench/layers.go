@@ -40,11 +40,11 @@ var layerRules = []struct{ prefix, layer string }{
 // metrics, and the proportions from the nodes' profiles.
 func layers(b *bench, f *flag.FlagSet) func(context.Context) error {
 	r := rounds{}
-	f.DurationVar(&r.warmUp, "warm-up", 20*time.Second, "how long to write to the cluster before measuring")
+	durationVar(f, &r.warmUp, "warm-up", 20*time.Second, "how long to write to the cluster before measuring")
 	set := f.Bool("set", false, "also profile the SET of redis-benchmark, which must be installed")
 	return func(ctx context.Context) error {
 		b.Env = append(b.Env, "REDIS=1")
-		if err := r.prepare(ctx, standard(opUpdate), b); err != nil {
+		if err := r.prepare(ctx, standardTraffic(opUpdate), b); err != nil {
 			return err
 		}
 		b.row("\t\t%s\tALL\t", strings.ToUpper(strings.Join(layerNames, "\t")))
@@ -54,7 +54,7 @@ func layers(b *bench, f *flag.FlagSet) func(context.Context) error {
 			}
 		}
 		for _, op := range operations {
-			send := func(d time.Duration) (trialResult, error) { return b.drive(ctx, standard(op), d) }
+			send := func(d time.Duration) (trialResult, error) { return b.drive(ctx, standardTraffic(op), d) }
 			if err := b.profile(ctx, string(op), send); err != nil {
 				return err
 			}
@@ -64,13 +64,13 @@ func layers(b *bench, f *flag.FlagSet) func(context.Context) error {
 }
 
 func (b *bench) profileSet(ctx context.Context) error {
-	t := standard(opUpdate)
-	filling, err := b.fillRedis(ctx, t)
+	t := standardTraffic(opUpdate)
+	fillResult, err := b.fillRedis(ctx, t)
 	if err != nil {
 		return err
 	}
 	return b.profile(ctx, "SET", func(d time.Duration) (trialResult, error) {
-		return b.redisBenchmark(ctx, "set", t, int(filling.perSecond*d.Seconds()))
+		return b.redisBenchmark(ctx, "set", t, int(fillResult.perSecond*d.Seconds()))
 	})
 }
 
@@ -102,8 +102,8 @@ func (b *bench) profile(ctx context.Context, name string, send sender) error {
 	for layer, n := range before {
 		allocations[layer] -= n
 	}
-	b.row("%s\tCPU µs\t%s", name, divide(cost.cpuMicros, cpu))
-	b.row("%s\tallocations\t%s", name, divide(cost.allocations, allocations))
+	b.row("%s\tCPU µs\t%s", name, formatShares(cost.cpuMicros, cpu))
+	b.row("%s\tallocations\t%s", name, formatShares(cost.allocations, allocations))
 	return nil
 }
 
@@ -129,7 +129,7 @@ func (b *bench) allocated(ctx context.Context, send sender) (map[string]float64,
 // sample fetches a profile from every node and sums the values of the sample type kind by layer.
 func (b *bench) sample(ctx context.Context, profile, kind string) (map[string]float64, error) {
 	files := make([]string, len(b.Endpoints))
-	err := load.Each(ctx, len(files), len(files), func(ctx context.Context, i int) error {
+	err := load.ForEach(ctx, len(files), len(files), func(ctx context.Context, i int) error {
 		data, err := lab.Do(ctx, "GET", b.Endpoints[i]+"/debug/pprof/"+profile, "")
 		if err != nil {
 			return err
@@ -174,8 +174,8 @@ func layerOf(stack []string) string {
 	return "runtime"
 }
 
-// divide formats table cells with each layer's share of total, followed by total.
-func divide(total float64, shares map[string]float64) (cells string) {
+// formatShares formats table cells with each layer's share of total, followed by total.
+func formatShares(total float64, shares map[string]float64) (cells string) {
 	sum := 0.0
 	for _, share := range shares {
 		sum += share

@@ -96,7 +96,7 @@ func (t *trial) history(ctx context.Context, r *report) error {
 	r.row("%d\t%.0f\t%d\t%d\t%d\t%d\t%d\t%d\t%d\t", t.seed, time.Since(began).Seconds(), faults,
 		n["calls done"], n["calls refused"], n["calls settled by a retry"], n["calls unknown"], n["calls failed"], len(result.Violations))
 	for _, v := range result.Violations {
-		r.miss("run %d: %v", t.seed, v)
+		r.recordMiss("run %d: %v", t.seed, v)
 	}
 	return nil
 }
@@ -111,7 +111,9 @@ func (t *trial) injectFaults(ctx context.Context) (faults int, _ error) {
 		return t.changeMembers(ctx)
 	})
 	rng := rand.New(rand.NewPCG(t.seed, 0))
-	awhile := func() time.Duration { return simulated.Between(rng, 300*time.Millisecond, 1500*time.Millisecond) }
+	randomPause := func() time.Duration {
+		return simulated.RandomDuration(rng, 300*time.Millisecond, 1500*time.Millisecond)
+	}
 	firstOrLast := func() []int { return []int{1 + 3*rng.IntN(2)} } // changeMembers controls n2 and n3
 	anyNode := func() []int { return []int{1 + rng.IntN(4)} }
 	kinds := []func() lab.Fault{
@@ -119,12 +121,12 @@ func (t *trial) injectFaults(ctx context.Context) (faults int, _ error) {
 		func() lab.Fault { return lab.Fault{Kind: fault.Pause, Nodes: firstOrLast()} },
 		func() lab.Fault { return lab.Fault{Kind: fault.Split, Nodes: anyNode()} },
 		func() lab.Fault {
-			return lab.Fault{Kind: fault.Ahead, Nodes: anyNode(), By: simulated.Between(rng, -time.Minute, time.Minute)}
+			return lab.Fault{Kind: fault.Ahead, Nodes: anyNode(), By: simulated.RandomDuration(rng, -time.Minute, time.Minute)}
 		},
 	}
 	both.Go(func() (err error) {
 		for order := rng.Perm(len(kinds)); err == nil && (faults < len(kinds) || !changed.Load()); faults++ {
-			err = errors.Join(t.Hold(ctx, kinds[order[faults%len(kinds)]](), awhile()), sleep.For(ctx, awhile()))
+			err = errors.Join(t.Hold(ctx, kinds[order[faults%len(kinds)]](), randomPause()), sleep.For(ctx, randomPause()))
 		}
 		return err
 	})
@@ -169,7 +171,7 @@ func (t *trial) races(ctx context.Context, names int, r *report) error {
 		}
 		path := fmt.Sprint("/v1/buckets/", linear.Bucket, "/keys/name-", name)
 		winners := make(chan string, racingClients)
-		err := load.Each(ctx, len(victims)+racingClients, len(victims)+racingClients, func(ctx context.Context, i int) error {
+		err := load.ForEach(ctx, len(victims)+racingClients, len(victims)+racingClients, func(ctx context.Context, i int) error {
 			if i < len(victims) {
 				return errors.Join(t.Node(ctx, "kill", victims[i]+1), t.Lift(slow[2*i:][:2]...), t.Node(ctx, "start", victims[i]+1))
 			}
@@ -187,7 +189,7 @@ func (t *trial) races(ctx context.Context, names int, r *report) error {
 		if n := len(winners); n == 1 && <-winners == string(value) {
 			single++
 		} else {
-			r.miss("%s has %d winners, and the value %q (%v)", path, n, value, err)
+			r.recordMiss("%s has %d winners, and the value %q (%v)", path, n, value, err)
 		}
 	}
 	r.note("%d of %d keys had exactly one winner among %d clients and held its value; retries resolved %d unknown outcomes", single, names, racingClients, unknown.Load())

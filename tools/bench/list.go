@@ -14,31 +14,31 @@ import (
 	"starling/tools/lab"
 )
 
-// lister measures paginated key listing. It writes keys, deletes most of them, and lists the bucket
-// twice: with all nodes up, and with one node killed. Each listing must return exactly the
+// listBench measures paginated key listing. It writes keys, deletes most of them, and lists the
+// bucket twice: with all nodes up, and with one node killed. Each listing must return exactly the
 // remaining keys, in order. coordinator/list.go limits how many deleted keys a page reads.
-type lister struct {
+type listBench struct {
 	*bench
-	keys, every, limit int
-	maxRowsPerPage     float64
+	keys, keepOneIn, limit int
+	maxRowsPerPage         float64
 }
 
 const listBucket = "listing"
 
 func list(b *bench, f *flag.FlagSet) func(context.Context) error {
-	l := lister{bench: b}
+	l := listBench{bench: b}
 	f.IntVar(&l.keys, "keys", 100_000, "number of keys to write")
-	f.IntVar(&l.every, "every", 10, "keep one in this many keys and delete the rest")
+	f.IntVar(&l.keepOneIn, "every", 10, "keep one in this many keys and delete the rest")
 	f.IntVar(&l.limit, "limit", 100, "number of keys per page")
 	f.Float64Var(&l.maxRowsPerPage, "most-rows", 4*2*8192, "goal for the mean number of rows read per page; the default is 4 rounds x 2 replicas x 8192 rows")
 	return l.run
 }
 
-func (l *lister) run(ctx context.Context) error {
-	if l.keys < 1 || l.every < 1 || l.limit < 1 {
+func (l *listBench) run(ctx context.Context) error {
+	if l.keys < 1 || l.keepOneIn < 1 || l.limit < 1 {
 		return errors.New("keys, every and limit must be 1 or more")
 	}
-	if err := l.up(ctx, 5); err != nil {
+	if err := l.startNodes(ctx, 5); err != nil {
 		return err
 	}
 	c, err := client.New(client.Options{Endpoints: l.Endpoints, Timeout: time.Minute})
@@ -46,7 +46,7 @@ func (l *lister) run(ctx context.Context) error {
 		return err
 	}
 	defer c.Close()
-	lab.Logf("writing %d keys and deleting all but one in %d", l.keys, l.every)
+	lab.Logf("writing %d keys and deleting all but one in %d", l.keys, l.keepOneIn)
 	key := func(i int) string { return fmt.Sprintf("user/%08d", i) }
 	err = inBatches(ctx, c, listBucket, l.keys, func(i int) client.Op {
 		return client.Op{Kind: client.OpPut, Key: key(i), Data: fmt.Append(nil, "value of ", i)}
@@ -55,11 +55,11 @@ func (l *lister) run(ctx context.Context) error {
 		return err
 	}
 	var left []string
-	for i := 0; i < l.keys; i += l.every {
+	for i := 0; i < l.keys; i += l.keepOneIn {
 		left = append(left, key(i))
 	}
 	err = inBatches(ctx, c, listBucket, l.keys, func(i int) client.Op {
-		if i%l.every == 0 {
+		if i%l.keepOneIn == 0 {
 			return client.Op{}
 		}
 		return client.Op{Kind: client.OpDelete, Key: key(i)}
@@ -80,7 +80,7 @@ func (l *lister) run(ctx context.Context) error {
 }
 
 // list lists the whole bucket, requesting each page from the next node in rotation.
-func (l *lister) list(ctx context.Context, when string, want []string) error {
+func (l *listBench) list(ctx context.Context, when string, want []string) error {
 	before, err := l.read(ctx, 0)
 	if err != nil {
 		return err
@@ -118,7 +118,7 @@ func (l *lister) list(ctx context.Context, when string, want []string) error {
 	mean := span{before: before, after: now}.increase("starling_list_rows_read_total") / float64(len(took))
 	l.row("%s\t%d\t%d\t%.0f\t%s\t%s\t%s\t", when, len(took), len(keys), mean, ms(took[len(took)/2]), ms(took[len(took)*99/100]), ms(took[len(took)-1]))
 	if mean > l.maxRowsPerPage {
-		l.miss("%s: a page reads %.0f rows, wanted at most %.0f", when, mean, l.maxRowsPerPage)
+		l.recordMiss("%s: a page reads %.0f rows, wanted at most %.0f", when, mean, l.maxRowsPerPage)
 	}
 	return nil
 }

@@ -19,12 +19,14 @@ import (
 	"slices"
 	"strconv"
 	"syscall"
+	"time"
 
+	"starling/config"
 	"starling/tools/lab"
 )
 
 type scenario struct {
-	name, about string
+	name, description string
 	// define registers the scenario's flags and returns the function that runs it. That function is
 	// called after the cluster's directory has been created.
 	define func(*bench, *flag.FlagSet) func(context.Context) error
@@ -36,6 +38,12 @@ var scenarios = []scenario{
 	{"layers", "CPU time and allocations of a request, layer by layer", layers},
 	{"scale", "more keys, more connections, larger values", scale},
 	{"redis", "redis-benchmark against HTTP, and against three stores without a network", redis},
+	{"bulk", "batches, pipelines and single requests against another commit, in alternating trials", bulk},
+	{"join", "the CPU time of an unthrottled join against another commit, in alternating trials", join},
+	{"maps", "patches of maps against plain puts of the same size, in alternating trials", mapCost},
+	{"wait", "the CPU time and memory of 5,000 waiting requests, and how soon a change ends them", wait},
+	{"changes", "puts with a change feed against puts without one, and the delay until a change is delivered", feedCost},
+	{"mirror", "a mirror behind nginx stays exact while nodes are killed, join, leave and restart", mirrorScenario},
 	{"tls", "a secure cluster against an insecure one, in alternating trials", tlsCost},
 	{"etcd", "a linearizable bucket against strict quorums and etcd, in alternating trials", compareEtcd},
 	{"linearizable", "histories of a linearizable bucket under faults and membership changes", linearizable},
@@ -43,7 +51,7 @@ var scenarios = []scenario{
 	{"grow", "members join, leave, are replaced and removed under a load that is checked", grow},
 	{"converge", "the time and cost of anti-entropy after a node was down", converge},
 	{"scrub", "how long a requested scrub takes under full load, and what it costs the clients", scrub},
-	{"import", "starling import against individual puts", importing},
+	{"import", "starling import against individual puts", importScenario},
 	{"list", "listing a bucket in which most keys were deleted", list},
 	{"backup", "a full and an incremental backup under load, and a restore into a different cluster layout", backup},
 	{"backup-faults", "backups to SeaweedFS while their node, an owner or the storage is killed", backupFaults},
@@ -62,7 +70,7 @@ func main() {
 	if i < 0 {
 		fmt.Fprintln(os.Stderr, "usage: bench SCENARIO [FLAG...]; bench SCENARIO -help lists its flags")
 		for _, s := range scenarios {
-			fmt.Fprintf(os.Stderr, "  %-13s %s\n", s.name, s.about)
+			fmt.Fprintf(os.Stderr, "  %-13s %s\n", s.name, s.description)
 		}
 		os.Exit(2)
 	}
@@ -80,6 +88,13 @@ func main() {
 		fmt.Fprintf(os.Stderr, "bench %s: %v\n", name, err)
 		os.Exit(1)
 	}
+}
+
+// durationVar is like [flag.FlagSet.DurationVar], but the flag also accepts days. It returns p.
+func durationVar(f *flag.FlagSet, p *time.Duration, name string, value time.Duration, usage string) *time.Duration {
+	*p = value
+	f.Var((*config.DurationFlag)(p), name, usage+" (a `duration`, such as 90s or 2d)")
+	return p
 }
 
 // run calls measure and prints the report. It always stops and removes the clusters.

@@ -34,7 +34,7 @@ func memory(b *bench, f *flag.FlagSet) func(context.Context) error {
 	f.IntVar(&r.valueMiB, "value", 1, "largest value, in MiB")
 	clients := f.Int("clients", 600, "clients; half of them use HTTP and half Redis")
 	keys := f.Int("keys", 600, "keys, at least one for each client")
-	length := f.Duration("duration", 5*time.Minute, "length of the overload")
+	length := durationVar(f, new(time.Duration), "duration", 5*time.Minute, "length of the overload")
 	return func(ctx context.Context) (err error) {
 		r.keys = make([]load.Ledger, max(*keys, *clients))
 		defer func() { err = errors.Join(err, r.removeGroups(context.WithoutCancel(ctx))) }()
@@ -210,7 +210,7 @@ func (r *memoryRun) maintain(ctx context.Context, after time.Duration) error {
 	if err := r.startNode(ctx, "add"); err != nil {
 		return err
 	}
-	r.figure("join", "%v", time.Since(began).Round(time.Second))
+	r.addMeasurement("join", "%v", time.Since(began).Round(time.Second))
 	c, err := client.New(client.Options{Endpoints: []string{r.endpoint(1)}, DisableRing: true, Attempts: 20, AttemptTimeout: time.Minute, Timeout: time.Hour})
 	if err != nil {
 		return err
@@ -221,7 +221,7 @@ func (r *memoryRun) maintain(ctx context.Context, after time.Duration) error {
 	if err == nil && job.State != client.JobDone {
 		err = fmt.Errorf("the backup is %s", job.State)
 	}
-	r.figure("backup", "%v", time.Since(began).Round(time.Second))
+	r.addMeasurement("backup", "%v", time.Since(began).Round(time.Second))
 	return err
 }
 
@@ -242,7 +242,7 @@ func (r *memoryRun) verify(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, 5*time.Minute)
 	defer cancel()
 	var lost, written atomic.Int64
-	err := load.Each(ctx, len(r.keys), 4, func(ctx context.Context, key int) error {
+	err := load.ForEach(ctx, len(r.keys), 4, func(ctx context.Context, key int) error {
 		k := &r.keys[key]
 		if k.Acked() == 0 {
 			return nil

@@ -27,14 +27,14 @@ import (
 // Since nothing fails, there must be no alert, no fault finding, and no repeated log message
 // between maintenance operations.
 type quietDay struct {
-	soaker
+	soakBench
 	polls, converged int
 }
 
 func quiet(b *bench, f *flag.FlagSet) func(context.Context) error {
-	q := quietDay{soaker: soaker{bench: b, counts: map[string]int{}}}
-	f.DurationVar(&q.lasts, "for", 2*time.Hour, "duration of the load")
-	f.DurationVar(&q.every, "every", 10*time.Minute, "pause between maintenance operations")
+	q := quietDay{soakBench: soakBench{bench: b, counts: map[string]int{}}}
+	durationVar(f, &q.duration, "for", 2*time.Hour, "duration of the load")
+	durationVar(f, &q.interval, "every", 10*time.Minute, "pause between maintenance operations")
 	f.IntVar(&q.rate, "rate", 50, "approximate number of operations per second")
 	return q.run
 }
@@ -47,12 +47,12 @@ func (q *quietDay) run(ctx context.Context) error {
 		return err
 	}
 	defer q.client.Close()
-	loaded, stop := context.WithTimeout(ctx, q.lasts)
+	loaded, stop := context.WithTimeout(ctx, q.duration)
 	defer stop()
 	var running sync.WaitGroup
 	err := q.startApplications(ctx, loaded, &running)
-	for turn := 0; err == nil && q.observeIdle(loaded); turn++ {
-		err = q.operate(ctx, turn)
+	for step := 0; err == nil && q.observeIdle(loaded); step++ {
+		err = q.operate(ctx, step)
 	}
 	stop()
 	running.Wait()
@@ -62,12 +62,12 @@ func (q *quietDay) run(ctx context.Context) error {
 }
 
 // operate performs the next maintenance operation: a rolling restart, a join or a leave.
-func (q *quietDay) operate(ctx context.Context, turn int) error {
+func (q *quietDay) operate(ctx context.Context, step int) error {
 	const extra = 6
-	switch turn % 3 {
+	switch step % 3 {
 	case 0:
 		lab.Logf("a rolling restart")
-		return load.Each(ctx, len(q.Endpoints), 1, q.restart)
+		return load.ForEach(ctx, len(q.Endpoints), 1, q.restart)
 	case 1:
 		lab.Logf("n%d joins", extra)
 		_, err := q.Call(ctx, nil, "add")
@@ -91,7 +91,7 @@ func (q *quietDay) restart(ctx context.Context, i int) error {
 	if err != nil {
 		return err
 	}
-	return q.Hold(ctx, lab.Fault{Kind: fault.Restart, Nodes: []int{i + 1}}, deadFor)
+	return q.Hold(ctx, lab.Fault{Kind: fault.Restart, Nodes: []int{i + 1}}, downtime)
 }
 
 var logMessage = regexp.MustCompile(`msg=("[^"]*"|\S+)`)
@@ -103,15 +103,15 @@ func (q *quietDay) observeIdle(ctx context.Context) bool {
 		text, _ := os.ReadFile(filepath.Join(q.Dir(i+1), "log")) // every running node has a log
 		return text
 	}
-	calm, cancel := context.WithTimeout(ctx, q.every)
+	idleCtx, cancel := context.WithTimeout(ctx, q.interval)
 	defer cancel()
-	_ = sleep.For(calm, q.every/4) // let the effects of the last operation subside
+	_ = sleep.For(idleCtx, q.interval/4) // let the effects of the last operation subside
 	read := make([]int, len(q.Endpoints))
 	for i := range read {
 		read[i] = len(log(i))
 	}
-	for sleep.For(calm, 7*time.Second) == nil {
-		if doc, err := q.client.Convergence(calm, client.NoPairs); err == nil {
+	for sleep.For(idleCtx, 7*time.Second) == nil {
+		if doc, err := q.client.Convergence(idleCtx, client.NoPairs); err == nil {
 			if q.polls++; doc.Converged {
 				q.converged++
 			}
@@ -135,8 +135,8 @@ func (q *quietDay) observeIdle(ctx context.Context) bool {
 // nodes' events for faults that began and ended between two scrapes.
 func (q *quietDay) checkAlarms(ctx context.Context) error {
 	for _, c := range []struct {
-		what, series string
-		wanted       bool
+		description, series string
+		wanted              bool
 	}{
 		{"scrapes of healthy nodes", `starling_findings{severity="warning"}`, true},
 		{"alerts that fired", `ALERTS{alertstate="firing"}`, false},
@@ -147,7 +147,7 @@ func (q *quietDay) checkAlarms(ctx context.Context) error {
 		if err := lab.GetJSON(ctx, fmt.Sprintf("http://127.0.0.1:%d/api/v1/query?query=%s", q.base+99, url.QueryEscape(query)), &doc); err != nil {
 			return err
 		}
-		q.checkGoal(len(doc.Data.Result) > 0 == c.wanted, c.what, map[bool]string{true: "some", false: "none"}[c.wanted], "%v", doc.Data.Result)
+		q.checkGoal(len(doc.Data.Result) > 0 == c.wanted, c.description, map[bool]string{true: "some", false: "none"}[c.wanted], "%v", doc.Data.Result)
 	}
 	doc, err := q.client.Events(ctx)
 	if err != nil {

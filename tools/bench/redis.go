@@ -33,7 +33,7 @@ func redis(b *bench, f *flag.FlagSet) func(context.Context) error {
 			return fmt.Errorf("building %s: %w", *with, err)
 		}
 		b.Env = append(b.Env, "REDIS=1")
-		puts, gets := standard(opUpdate), standard(opGet)
+		puts, gets := standardTraffic(opUpdate), standardTraffic(opGet)
 		if err := r.prepare(ctx, puts, b, other); err != nil {
 			return err
 		}
@@ -82,20 +82,20 @@ type variant struct {
 
 // compareVariants measures the variants in alternating trials, and reports the throughput of the
 // first relative to each of the others.
-func (b *bench) compareVariants(r *rounds, ways []variant) error {
-	turns, err := r.alternate(len(ways), func(i int) (trialResult, error) { return ways[i].measure() })
+func (b *bench) compareVariants(r *rounds, variants []variant) error {
+	trials, err := r.alternate(len(variants), func(i int) (trialResult, error) { return variants[i].measure() })
 	if err != nil {
 		return err
 	}
-	for i, w := range ways {
-		m, cpu, ratio := medianOf(turns[i]), "", ""
+	for i, v := range variants {
+		m, cpu, ratio := medianOf(trials[i]), "", ""
 		if m.cpuMicros > 0 {
 			cpu = fmt.Sprintf("%.0f", m.cpuMicros)
 		}
 		if i > 0 {
-			_, ratio = speedup(turns[0], turns[i])
+			_, ratio = speedup(trials[0], trials[i])
 		}
-		b.row("%s\t%.0f\t%s\t%s\t", w.name, m.perSecond, cpu, ratio)
+		b.row("%s\t%.0f\t%s\t%s\t", v.name, m.perSecond, cpu, ratio)
 	}
 	return nil
 }
@@ -107,11 +107,12 @@ func (b *bench) redisBenchmark(ctx context.Context, command string, t traffic, n
 	if err != nil {
 		return result, err
 	}
-	args := fmt.Sprintf("--csv -p %d -t %s -n %d -c %d -d %d -r %d", b.base+13, command, n, t.connections, t.valueBytes, t.keys)
+	args := fmt.Sprintf("--csv -p %d -t %s -n %d -c %d -d %d -r %d -P %d", b.base+13, command, n, t.connections, t.valueBytes, t.keys, max(t.pipeline, 1))
 	csv, err := exec.CommandContext(ctx, "redis-benchmark", strings.Fields(args)...).Output()
 	if err == nil {
 		_, figures, _ := strings.Cut(string(csv), strings.ToUpper(command)+`","`)
-		_, err = fmt.Sscanf(figures, "%f", &result.perSecond)
+		var unused float64 // The columns are the rate, and the mean, minimum, p50, p95 and p99 of the latency.
+		_, err = fmt.Sscanf(strings.ReplaceAll(figures, `","`, " "), "%f %f %f %f %f %f", &result.perSecond, &unused, &unused, &result.p50, &unused, &result.p99)
 	}
 	if err != nil {
 		return result, fmt.Errorf("redis-benchmark %s: %w", args, err)
@@ -131,7 +132,7 @@ func writeStores(ctx context.Context, stores []*store.Store, t traffic, n int) (
 		return o.Vector, object.Sibling{Value: value}, nil
 	}
 	start := time.Now()
-	err := load.Each(ctx, n, t.connections, func(context.Context, int) (err error) {
+	err := load.ForEach(ctx, n, t.connections, func(context.Context, int) (err error) {
 		ref := object.Ref{Bucket: "b", Key: strconv.Itoa(rand.IntN(t.keys))}
 		ref.Partition = uint32(ring.Partition(ref.Bucket, ref.Key, partitions))
 		written := make([]object.WriteResult, len(stores))

@@ -13,10 +13,10 @@ var errGoals = errors.New("not every goal was reached")
 
 // report collects the output of a scenario: a table, additional notes, and the missed goals.
 type report struct {
-	rows   []string // tab-terminated cells; the first row holds the headings
-	left   bool     // align columns to the left, for text
-	facts  []string
-	missed []string
+	rows      []string // tab-terminated cells; the first row holds the headings
+	alignLeft bool     // align columns to the left, for text
+	notes     []string
+	missed    []string
 }
 
 func (r *report) row(format string, args ...any) {
@@ -24,7 +24,7 @@ func (r *report) row(format string, args ...any) {
 }
 
 func (r *report) note(format string, args ...any) {
-	r.facts = append(r.facts, fmt.Sprintf(format, args...))
+	r.notes = append(r.notes, fmt.Sprintf(format, args...))
 }
 
 // noteFailures adds the first few failed requests to the report.
@@ -39,41 +39,41 @@ func (r *report) noteFailures(notes []string) {
 
 const maxShown = 10 // maximum number of failures or findings to print
 
-func (r *report) miss(format string, args ...any) {
+func (r *report) recordMiss(format string, args ...any) {
 	r.missed = append(r.missed, fmt.Sprintf(format, args...))
 }
 
-// figure adds a table row for a measurement that has no goal.
-func (r *report) figure(what, format string, args ...any) {
-	r.checkGoal(true, what, "", format, args...)
+// addMeasurement adds a table row for a measurement that has no goal.
+func (r *report) addMeasurement(description, format string, args ...any) {
+	r.checkGoal(true, description, "", format, args...)
 }
 
 // checkGoal adds a table row for a measurement and its goal, and records a miss unless reached is
 // true.
-func (r *report) checkGoal(reached bool, what, goal, format string, args ...any) {
+func (r *report) checkGoal(reached bool, description, goal, format string, args ...any) {
 	if len(r.rows) == 0 {
-		r.left = true
+		r.alignLeft = true
 		r.row("WHAT\tMEASURED\tGOAL\t")
 	}
-	measured, verdict := fmt.Sprintf(format, args...), ""
+	measured, result := fmt.Sprintf(format, args...), ""
 	switch {
 	case !reached:
-		verdict = "MISS"
-		r.miss("%s: %s, wanted %s", what, measured, goal)
+		result = "MISS"
+		r.recordMiss("%s: %s, wanted %s", description, measured, goal)
 	case goal != "":
-		verdict = "PASS"
+		result = "PASS"
 	}
-	r.row("%s\t%s\t%s\t%s", what, measured, goal, verdict)
+	r.row("%s\t%s\t%s\t%s", description, measured, goal, result)
 }
 
 // print writes the report to w and returns errGoals if a goal was missed. It reports success only
 // if the scenario ran to its end.
 func (r *report) print(w io.Writer, ended bool) error {
-	if len(r.rows)+len(r.facts)+len(r.missed) == 0 {
+	if len(r.rows)+len(r.notes)+len(r.missed) == 0 {
 		return nil
 	}
 	var align uint = tabwriter.AlignRight
-	if r.left {
+	if r.alignLeft {
 		align = 0
 	}
 	t := tabwriter.NewWriter(w, 0, 0, 2, ' ', align)
@@ -84,7 +84,7 @@ func (r *report) print(w io.Writer, ended bool) error {
 	if len(r.rows) > 0 {
 		fmt.Fprintln(w)
 	}
-	for _, f := range r.facts {
+	for _, f := range r.notes {
 		fmt.Fprintln(w, f)
 	}
 	for _, m := range r.missed {

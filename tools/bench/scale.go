@@ -24,7 +24,7 @@ func scale(b *bench, f *flag.FlagSet) func(context.Context) error {
 		if *valueBytes < 1 {
 			return errors.New("-value-bytes must be at least 1")
 		}
-		t := standard(opUpdate)
+		t := standardTraffic(opUpdate)
 		t.valueBytes = *valueBytes
 		b.row("\t\t%sOF 10,000 KEYS (QUARTILES)\t", trialHeadings)
 		if err := b.scaleKeys(ctx, r, t, *keys); err != nil {
@@ -37,10 +37,10 @@ func scale(b *bench, f *flag.FlagSet) func(context.Context) error {
 		for _, n := range []int{16, 1 << 10, 32 << 10, 1 << 20} {
 			bySize = append(bySize, traffic{keys: min(t.keys, 128<<20/n), connections: t.connections, valueBytes: n})
 		}
-		if err := b.vary(ctx, r, byConnections, func(t traffic) string { return fmt.Sprint("connections: ", t.connections) }); err != nil {
+		if err := b.measureEach(ctx, r, byConnections, func(t traffic) string { return fmt.Sprint("connections: ", t.connections) }); err != nil {
 			return err
 		}
-		return b.vary(ctx, r, bySize, func(t traffic) string { return fmt.Sprint("bytes: ", t.valueBytes) })
+		return b.measureEach(ctx, r, bySize, func(t traffic) string { return fmt.Sprint("bytes: ", t.valueBytes) })
 	}
 }
 
@@ -66,15 +66,15 @@ func (b *bench) scaleKeys(ctx context.Context, r *rounds, few traffic, maxKeys i
 				continue // inserts would grow the small cluster
 			}
 			few.op, many.op = op, op
-			turns, err := r.driveAlternately(ctx, contender{b, few}, contender{large, many})
+			trials, err := r.driveAlternately(ctx, contender{b, few}, contender{large, many})
 			if err != nil {
 				return err
 			}
-			ratio, text := speedup(turns[1], turns[0])
-			b.row("%s\tkeys: %d\t%v\t", op, few.keys, medianOf(turns[0]))
-			b.row("%s\tkeys: %d\t%v%s\t", op, many.keys, medianOf(turns[1]), text)
+			ratio, text := speedup(trials[1], trials[0])
+			b.row("%s\tkeys: %d\t%v\t", op, few.keys, medianOf(trials[0]))
+			b.row("%s\tkeys: %d\t%v%s\t", op, many.keys, medianOf(trials[1]), text)
 			if ratio < manyKeysGoal {
-				b.miss("%s with %d keys: %s, wanted %.1f", op, many.keys, text, manyKeysGoal)
+				b.recordMiss("%s with %d keys: %s, wanted %.1f", op, many.keys, text, manyKeysGoal)
 			}
 		}
 	}
@@ -102,20 +102,20 @@ func (b *bench) awaitCompactions(ctx context.Context) error {
 	return nil
 }
 
-// vary measures gets and updates for each kind of traffic. The kinds do not alternate, because
-// compactions caused by large values would slow down the trials with small values.
-func (b *bench) vary(ctx context.Context, r *rounds, kinds []traffic, name func(traffic) string) error {
+// measureEach measures gets and updates for each kind of traffic. The kinds do not alternate,
+// because compactions caused by large values would slow down the trials with small values.
+func (b *bench) measureEach(ctx context.Context, r *rounds, kinds []traffic, name func(traffic) string) error {
 	for _, t := range kinds {
 		lab.Logf("measuring %s", name(t))
 		if err := b.fill(ctx, t); err != nil {
 			return err
 		}
 		for _, t.op = range []operation{opGet, opUpdate} {
-			turns, err := r.driveAlternately(ctx, contender{b, t})
+			trials, err := r.driveAlternately(ctx, contender{b, t})
 			if err != nil {
 				return err
 			}
-			b.row("%s\t%s\t%v\t", t.op, name(t), medianOf(turns[0]))
+			b.row("%s\t%s\t%v\t", t.op, name(t), medianOf(trials[0]))
 		}
 	}
 	return nil

@@ -13,40 +13,40 @@ import (
 const (
 	goalScrubTime       = 5 * time.Minute
 	goalScrubThroughput = 0.8
-	// scrubTurn is the length of one throughput trial.
-	scrubTurn = 5 * time.Second
+	// scrubTrialTime is the length of one throughput trial.
+	scrubTrialTime = 5 * time.Second
 )
 
-// scrubber measures "starling scrub --wait" while clients send as many requests as the cluster can
-// serve. The throughput during each scrub is compared with that just before and after it.
-type scrubber struct {
+// scrubBench measures "starling scrub --wait" while clients send as many requests as the cluster
+// can serve. The throughput during each scrub is compared with that just before and after it.
+type scrubBench struct {
 	*bench
-	megabytes int
-	rest      time.Duration
+	megabytes    int
+	baselineTime time.Duration
 }
 
 func scrub(b *bench, f *flag.FlagSet) func(context.Context) error {
-	s := scrubber{bench: b}
+	s := scrubBench{bench: b}
 	f.IntVar(&s.megabytes, "megabytes", 1000, "data that the scrub has to read on each node, in MB")
-	f.DurationVar(&s.rest, "rest", 30*time.Second, "time under load before and after each scrub")
+	durationVar(f, &s.baselineTime, "rest", 30*time.Second, "time under load before and after each scrub")
 	return s.run
 }
 
-func (s *scrubber) run(ctx context.Context) error {
-	if err := s.up(ctx, 3, durability("sync")); err != nil {
+func (s *scrubBench) run(ctx context.Context) error {
+	if err := s.startNodes(ctx, 3, durability("sync")); err != nil {
 		return err
 	}
 	// Write 25% extra, because the scrub skips data that is in memtables or is compacted while it
 	// runs.
 	cold := traffic{keys: s.megabytes * 1e6 / 4096 * 5 / 4, valueBytes: 4096}
 	lab.Logf("putting %d keys of %d bytes", cold.keys, cold.valueBytes)
-	for _, t := range []traffic{cold, standard(opGet)} {
+	for _, t := range []traffic{cold, standardTraffic(opGet)} {
 		if err := s.fill(ctx, t); err != nil {
 			return err
 		}
 	}
 	for _, op := range []operation{opGet, opUpdate} {
-		if err := s.measure(ctx, standard(op)); err != nil {
+		if err := s.measure(ctx, standardTraffic(op)); err != nil {
 			return err
 		}
 	}
@@ -54,12 +54,12 @@ func (s *scrubber) run(ctx context.Context) error {
 }
 
 // measure runs one scrub under one kind of traffic.
-func (s *scrubber) measure(ctx context.Context, t traffic) error {
-	lab.Logf("%s: warming up, then %v without a scrub, a scrub, and %v without", t.op, s.rest, s.rest)
-	if _, err := s.drive(ctx, t, s.rest); err != nil {
+func (s *scrubBench) measure(ctx context.Context, t traffic) error {
+	lab.Logf("%s: warming up, then %v without a scrub, a scrub, and %v without", t.op, s.baselineTime, s.baselineTime)
+	if _, err := s.drive(ctx, t, s.baselineTime); err != nil {
 		return err
 	}
-	before, err := s.drive(ctx, t, s.rest)
+	before, err := s.drive(ctx, t, s.baselineTime)
 	if err != nil {
 		return err
 	}
@@ -75,7 +75,7 @@ func (s *scrubber) measure(ctx context.Context, t traffic) error {
 	if err != nil {
 		return err
 	}
-	after, err := s.drive(ctx, t, s.rest)
+	after, err := s.drive(ctx, t, s.baselineTime)
 	if err != nil {
 		return err
 	}
@@ -84,7 +84,7 @@ func (s *scrubber) measure(ctx context.Context, t traffic) error {
 		s.checkGoal(read >= float64(s.megabytes), fmt.Sprintf("%s: MB verified on n%d", t.op, i+1), fmt.Sprint(">= ", s.megabytes), "%.0f", read)
 	}
 	s.checkGoal(took <= goalScrubTime, fmt.Sprintf("%s: seconds for starling scrub --wait", t.op), fmt.Sprint("<= ", goalScrubTime.Seconds()), "%.0f", took.Seconds())
-	s.figure(fmt.Sprintf("%s: requests a second before, during, after", t.op), "%.0f, %.0f, %.0f", before.perSecond, during, after.perSecond)
+	s.addMeasurement(fmt.Sprintf("%s: requests a second before, during, after", t.op), "%.0f, %.0f, %.0f", before.perSecond, during, after.perSecond)
 	ratio := during / ((before.perSecond + after.perSecond) / 2)
 	s.checkGoal(ratio >= goalScrubThroughput, fmt.Sprintf("%s: throughput with the scrub to without", t.op), fmt.Sprint(">= ", goalScrubThroughput), "%.2f", ratio)
 	return nil
@@ -92,7 +92,7 @@ func (s *scrubber) measure(ctx context.Context, t traffic) error {
 
 // driveDuringScrub sends traffic until "starling scrub --wait" exits, and returns the mean
 // throughput of the trials that ran entirely during the scrub.
-func (s *scrubber) driveDuringScrub(ctx context.Context, t traffic) (perSecond float64, took time.Duration, err error) {
+func (s *scrubBench) driveDuringScrub(ctx context.Context, t traffic) (perSecond float64, took time.Duration, err error) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	type result struct {
@@ -108,17 +108,17 @@ func (s *scrubber) driveDuringScrub(ctx context.Context, t traffic) (perSecond f
 		}
 		ended <- result{time.Since(began), err}
 	}()
-	for sum, turns := 0.0, 0.0; ; turns++ {
-		one, err := s.drive(ctx, t, scrubTurn)
+	for sum, trials := 0.0, 0.0; ; trials++ {
+		one, err := s.drive(ctx, t, scrubTrialTime)
 		if err != nil {
 			return 0, 0, err
 		}
 		select {
 		case r := <-ended:
-			if turns == 0 {
+			if trials == 0 {
 				return one.perSecond, r.took, r.err
 			}
-			return sum / turns, r.took, r.err
+			return sum / trials, r.took, r.err
 		default:
 			sum += one.perSecond
 		}

@@ -26,22 +26,22 @@ const (
 	operationTimeout = 15 * time.Second // client timeout for one operation
 	attempts         = 10
 	maxWrong         = 20 // maximum number of violations to record
-	deadFor          = 15 * time.Second
-	workerEach       = 25 // operations per second that one worker can sustain
+	downtime         = 15 * time.Second
+	opsPerWorker     = 25 // operations per second that one worker can sustain
 	settleTime       = 20 * time.Second
-	sampleEvery      = 20 * time.Second
+	sampleInterval   = 20 * time.Second
 	maxRows          = 30 // maximum number of table rows
 )
 
-// soaker runs a cluster for a long time under typical application workloads: expiring sessions,
+// soakBench runs a cluster for a long time under typical application workloads: expiring sessions,
 // shopping carts, counters, a queue, and short-lived buckets. During the run, nodes are restarted,
-// killed, paused and replaced. At the end all data is deleted. The soaker samples the nodes'
+// killed, paused and replaced. At the end all data is deleted. The benchmark samples the nodes'
 // resource use throughout. A goal is missed if a resource grows without bound or is not released,
 // or if a client reads an incorrect value.
-type soaker struct {
+type soakBench struct {
 	*bench
-	lasts, every, rest time.Duration
-	rate               int
+	duration, interval, idleTime time.Duration
+	rate                         int
 
 	client *client.Client
 	began  time.Time
@@ -54,17 +54,17 @@ type soaker struct {
 }
 
 func soak(b *bench, f *flag.FlagSet) func(context.Context) error {
-	s := soaker{bench: b, counts: map[string]int{}}
-	f.DurationVar(&s.lasts, "for", time.Hour, "duration of the load")
-	f.DurationVar(&s.every, "every", 3*time.Minute, "pause between node faults")
-	f.DurationVar(&s.rest, "rest", 15*time.Minute, "how long to wait for resources to be released after all data is deleted")
+	s := soakBench{bench: b, counts: map[string]int{}}
+	durationVar(f, &s.duration, "for", time.Hour, "duration of the load")
+	durationVar(f, &s.interval, "every", 3*time.Minute, "pause between node faults")
+	durationVar(f, &s.idleTime, "rest", 15*time.Minute, "how long to wait for resources to be released after all data is deleted")
 	f.IntVar(&s.rate, "rate", 200, "approximate number of operations per second")
 	return s.run
 }
 
 // run samples the cluster while it is empty, under load, and after all data is deleted. The last
 // phase ends when resource use is back at its initial level or the time is up.
-func (s *soaker) run(ctx context.Context) error {
+func (s *soakBench) run(ctx context.Context) error {
 	if err := s.begin(ctx); err != nil {
 		return err
 	}
@@ -77,7 +77,7 @@ func (s *soaker) run(ctx context.Context) error {
 	if err := s.sample(ctx, "empty"); err != nil {
 		return err
 	}
-	lab.Logf("load for %v", s.lasts)
+	lab.Logf("load for %v", s.duration)
 	if err := s.underLoad(ctx); err != nil {
 		return err
 	}
@@ -85,8 +85,8 @@ func (s *soaker) run(ctx context.Context) error {
 	if err := s.deleteAll(ctx); err != nil {
 		return err
 	}
-	for end := time.Now().Add(s.rest); ; {
-		if err := sleep.For(ctx, sampleEvery); err != nil {
+	for end := time.Now().Add(s.idleTime); ; {
+		if err := sleep.For(ctx, sampleInterval); err != nil {
 			return err
 		}
 		if err := s.sample(ctx, "deleted"); err != nil {
@@ -100,9 +100,9 @@ func (s *soaker) run(ctx context.Context) error {
 }
 
 // begin starts the cluster and its client.
-func (s *soaker) begin(ctx context.Context, settings ...string) error {
+func (s *soakBench) begin(ctx context.Context, settings ...string) error {
 	// Use a small cache, so that it fills early and neither looks like a leak nor hides one.
-	err := s.up(ctx, 5, append(settings, "STARLING_TOMBSTONES_MIN_AGE=1m", "STARLING_CACHE_BYTES=8MiB")...)
+	err := s.startNodes(ctx, 5, append(settings, "STARLING_TOMBSTONES_MIN_AGE=1m", "STARLING_CACHE_BYTES=8MiB")...)
 	if err != nil {
 		return err
 	}
@@ -111,32 +111,32 @@ func (s *soaker) begin(ctx context.Context, settings ...string) error {
 	return err
 }
 
-func (s *soaker) noteCounts() {
+func (s *soakBench) noteCounts() {
 	for _, name := range slices.Sorted(maps.Keys(s.counts)) {
 		s.note("%s: %d", name, s.counts[name])
 	}
 }
 
 // count adds n to the report's counter with the given name.
-func (s *soaker) count(what string, n int) {
+func (s *soakBench) count(description string, n int) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.counts[what] += n
+	s.counts[description] += n
 	s.done += n
 }
 
 // recordViolation records incorrect behavior as a missed goal.
-func (s *soaker) recordViolation(format string, args ...any) {
+func (s *soakBench) recordViolation(format string, args ...any) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if len(s.missed) < maxWrong {
-		s.miss("after %v: %s", time.Since(s.began).Round(time.Second), fmt.Sprintf(format, args...))
+		s.recordMiss("after %v: %s", time.Since(s.began).Round(time.Second), fmt.Sprintf(format, args...))
 	}
 }
 
 // underLoad runs the applications while it injects node faults and takes samples.
-func (s *soaker) underLoad(ctx context.Context) error {
-	loaded, stop := context.WithTimeout(ctx, s.lasts)
+func (s *soakBench) underLoad(ctx context.Context) error {
+	loaded, stop := context.WithTimeout(ctx, s.duration)
 	defer stop()
 	var running sync.WaitGroup
 	err := s.startApplications(ctx, loaded, &running)
@@ -145,7 +145,7 @@ func (s *soaker) underLoad(ctx context.Context) error {
 	}
 	running.Go(func() { s.churnBuckets(ctx, loaded) })
 	running.Go(func() { err = s.injectFaults(ctx, loaded) })
-	for sleep.For(loaded, sampleEvery) == nil {
+	for sleep.For(loaded, sampleInterval) == nil {
 		if err := s.sample(ctx, "load"); err != nil {
 			s.recordViolation("%v", err)
 		}
@@ -155,12 +155,12 @@ func (s *soaker) underLoad(ctx context.Context) error {
 }
 
 // startApplications starts workers that issue operations until loaded is done.
-func (s *soaker) startApplications(ctx, loaded context.Context, running *sync.WaitGroup) error {
+func (s *soakBench) startApplications(ctx, loaded context.Context, running *sync.WaitGroup) error {
 	apps, err := s.applications(ctx)
 	if err != nil {
 		return err
 	}
-	workers := max(len(apps), s.rate/workerEach)
+	workers := max(len(apps), s.rate/opsPerWorker)
 	pause := time.Second * time.Duration(workers) / time.Duration(s.rate)
 	rngs := make([]*rand.Rand, workers)
 	for i := range rngs {
@@ -186,24 +186,24 @@ func (s *soaker) startApplications(ctx, loaded context.Context, running *sync.Wa
 }
 
 // injectFaults injects one node fault at a time. Each fault ends when the node is back.
-func (s *soaker) injectFaults(ctx, loaded context.Context) error {
+func (s *soakBench) injectFaults(ctx, loaded context.Context) error {
 	steps := []struct {
-		what string
-		kind fault.Kind
-		away time.Duration
+		description string
+		kind        fault.Kind
+		down        time.Duration
 	}{
 		{"restarted", fault.Restart, 0},
-		{"killed for a while", fault.Crash, deadFor},
-		{"paused for a while", fault.Pause, deadFor},
+		{"killed for a while", fault.Crash, downtime},
+		{"paused for a while", fault.Pause, downtime},
 		{"left, and a new one joined", fault.Leave, 0},
 	}
-	for turn := 0; sleep.For(loaded, s.every) == nil; turn++ {
-		step, node := steps[turn%len(steps)], 1+turn%len(s.Endpoints)
+	for round := 0; sleep.For(loaded, s.interval) == nil; round++ {
+		step, node := steps[round%len(steps)], 1+round%len(s.Endpoints)
 		began := time.Now()
-		if err := s.Hold(ctx, lab.Fault{Kind: step.kind, Nodes: []int{node}}, step.away); err != nil {
+		if err := s.Hold(ctx, lab.Fault{Kind: step.kind, Nodes: []int{node}}, step.down); err != nil {
 			return err
 		}
-		note := fmt.Sprintf("after %v: n%d %s, in %v", began.Sub(s.began).Round(time.Second), node, step.what, time.Since(began).Round(time.Second))
+		note := fmt.Sprintf("after %v: n%d %s, in %v", began.Sub(s.began).Round(time.Second), node, step.description, time.Since(began).Round(time.Second))
 		lab.Logf("%s", note)
 		s.mu.Lock()
 		s.note("%s", note)
@@ -213,7 +213,7 @@ func (s *soaker) injectFaults(ctx, loaded context.Context) error {
 }
 
 // churnBuckets repeatedly creates a bucket, fills it and drops it.
-func (s *soaker) churnBuckets(ctx, loaded context.Context) {
+func (s *soakBench) churnBuckets(ctx, loaded context.Context) {
 	const every, keys = 20 * time.Second, 300
 	for n := 0; ; n++ {
 		name := "batch-" + strconv.Itoa(n)
@@ -225,21 +225,21 @@ func (s *soaker) churnBuckets(ctx, loaded context.Context) {
 		if err == nil {
 			_, err = s.client.Batch(ctx, name, ops, nil)
 		}
-		lasted := sleep.For(loaded, every)
+		elapsed := sleep.For(loaded, every)
 		if _, derr := s.client.DropBucket(ctx, name); err != nil || derr != nil {
 			s.count("buckets, failed", 1)
 			lab.Logf("bucket %s: %v, %v", name, err, derr)
 		} else {
 			s.count("buckets", 1)
 		}
-		if lasted != nil {
+		if elapsed != nil {
 			return
 		}
 	}
 }
 
 // deleteAll deletes every key individually, and drops the counter bucket.
-func (s *soaker) deleteAll(ctx context.Context) error {
+func (s *soakBench) deleteAll(ctx context.Context) error {
 	for _, bucket := range []string{sessionBucket, cartBucket, hitBucket, queueBucket} {
 		names, err := s.names(ctx, bucket)
 		if err == nil {
@@ -262,7 +262,7 @@ func (s *soaker) deleteAll(ctx context.Context) error {
 	return err
 }
 
-func (s *soaker) names(ctx context.Context, bucket string) (names []string, err error) {
+func (s *soakBench) names(ctx context.Context, bucket string) (names []string, err error) {
 	for key, err := range s.client.Keys(ctx, bucket, nil) {
 		if err != nil {
 			return nil, err
@@ -314,7 +314,7 @@ type sample struct {
 }
 
 // sample scrapes all nodes and records their mean resource use. It skips nodes that are down.
-func (s *soaker) sample(ctx context.Context, phase string) error {
+func (s *soakBench) sample(ctx context.Context, phase string) error {
 	now := sample{phase: phase, at: time.Since(s.began), values: make([]float64, len(resources))}
 	logs := 0.0
 	for i, endpoint := range s.Endpoints {
@@ -366,8 +366,9 @@ func usage(dir string) (size, files float64) {
 	return size, files
 }
 
-// during returns the samples of resource m between the fractions from and till of the load phase.
-func (s *soaker) during(m int, from, till float64) []float64 {
+// samplesBetween returns the samples of resource m between the fractions from and until of the load
+// phase.
+func (s *soakBench) samplesBetween(m int, from, until float64) []float64 {
 	var loaded []float64
 	for _, x := range s.samples {
 		if x.phase == "load" {
@@ -375,26 +376,26 @@ func (s *soaker) during(m int, from, till float64) []float64 {
 		}
 	}
 	n := float64(len(loaded))
-	return loaded[int(from*n):int(till*n)]
+	return loaded[int(from*n):int(until*n)]
 }
 
 // findGrowth describes each resource whose use kept growing under constant load.
-func (s *soaker) findGrowth() (missed []string) {
-	for m, what := range resources {
-		early, late := median(s.during(m, 0.25, 0.5)), median(s.during(m, 0.75, 1))
-		if late > early*what.growth+what.slack/2 {
-			missed = append(missed, fmt.Sprintf("%s grew from %.0f to %.0f under the same load", what.name, early/what.unit, late/what.unit))
+func (s *soakBench) findGrowth() (missed []string) {
+	for m, resource := range resources {
+		early, late := median(s.samplesBetween(m, 0.25, 0.5)), median(s.samplesBetween(m, 0.75, 1))
+		if late > early*resource.growth+resource.slack/2 {
+			missed = append(missed, fmt.Sprintf("%s grew from %.0f to %.0f under the same load", resource.name, early/resource.unit, late/resource.unit))
 		}
 	}
 	return missed
 }
 
 // findLeaks describes each resource that was not released after all data was deleted.
-func (s *soaker) findLeaks() (missed []string) {
+func (s *soakBench) findLeaks() (missed []string) {
 	first, last := s.samples[0], s.samples[len(s.samples)-1]
-	for m, what := range resources {
-		if last.values[m] > first.values[m]+what.slack {
-			missed = append(missed, fmt.Sprintf("%s is %.0f at the end, and was %.0f at first", what.name, last.values[m]/what.unit, first.values[m]/what.unit))
+	for m, description := range resources {
+		if last.values[m] > first.values[m]+description.slack {
+			missed = append(missed, fmt.Sprintf("%s is %.0f at the end, and was %.0f at first", description.name, last.values[m]/description.unit, first.values[m]/description.unit))
 		}
 	}
 	if last.log > logIdle {
@@ -404,7 +405,7 @@ func (s *soaker) findLeaks() (missed []string) {
 }
 
 // evaluate builds the table and checks the samples against the goals.
-func (s *soaker) evaluate() {
+func (s *soakBench) evaluate() {
 	row := func(cells []string) { s.row("%s\t", strings.Join(cells, "\t")) }
 	heads := []string{"AFTER", "PHASE", "NODES", "OPS/S"}
 	for _, m := range resources {

@@ -37,37 +37,37 @@ type application struct {
 	step func(context.Context, *rand.Rand) error
 }
 
-func (s *soaker) applications(ctx context.Context) ([]application, error) {
+func (s *soakBench) applications(ctx context.Context) ([]application, error) {
 	if _, err := s.client.CreateBucket(ctx, hitBucket, client.BucketProperties{Conflicts: "counter"}); err != nil {
 		return nil, err
 	}
 	return []application{
-		{"sessions", (&sessionApp{soaker: s, known: map[string]session{}}).step},
-		{"sessions", (&sessionApp{soaker: s, known: map[string]session{}}).step},
-		{"carts", (&cartApp{soaker: s, items: map[string][]string{}}).step},
-		{"counters", (&counterApp{soaker: s}).step},
-		{"queue", (&queueApp{soaker: s, waiting: map[string]bool{}, dequeued: map[string]bool{}}).step},
+		{"sessions", (&sessionApp{soakBench: s, known: map[string]session{}}).step},
+		{"sessions", (&sessionApp{soakBench: s, known: map[string]session{}}).step},
+		{"carts", (&cartApp{soakBench: s, items: map[string][]string{}}).step},
+		{"counters", (&counterApp{soakBench: s}).step},
+		{"queue", (&queueApp{soakBench: s, pending: map[string]bool{}, dequeued: map[string]bool{}}).step},
 	}, nil
 }
 
 // sessionApp creates, renews and reads expiring sessions. It uses blind writes.
 type sessionApp struct {
-	*soaker
+	*soakBench
 	mu    sync.Mutex
 	next  int
 	known map[string]session // excludes sessions that a worker is using
 }
 
 type session struct {
-	puts load.Ledger
-	till time.Time
+	puts    load.Ledger
+	expires time.Time
 }
 
 func (a *sessionApp) step(ctx context.Context, rng *rand.Rand) error {
 	a.mu.Lock()
-	id, was := "", session{}
+	id, previous := "", session{}
 	if len(a.known) > rng.IntN(sessions) {
-		for id, was = range a.known { // pick an arbitrary session
+		for id, previous = range a.known { // pick an arbitrary session
 			break
 		}
 		delete(a.known, id)
@@ -76,10 +76,10 @@ func (a *sessionApp) step(ctx context.Context, rng *rand.Rand) error {
 		id = fmt.Sprintf("%p/%d", a, a.next)
 	}
 	a.mu.Unlock()
-	now := was
-	if was.puts.Acked() > 0 && rng.IntN(2) == 0 {
+	updated := previous
+	if previous.puts.Acked() > 0 && rng.IntN(2) == 0 {
 		v, err := a.client.Get(ctx, sessionBucket, id, &client.GetOptions{Consistency: strict})
-		expires := time.Until(was.till) < sessionTTL/4 // clock skew or a slow request may have let it expire
+		expires := time.Until(previous.expires) < sessionTTL/4 // clock skew or a slow request may have let it expire
 		switch {
 		case errors.Is(err, client.ErrNotFound) && expires:
 			return nil
@@ -90,28 +90,28 @@ func (a *sessionApp) step(ctx context.Context, rng *rand.Rand) error {
 			return err
 		}
 		number, _ := strconv.Atoi(strings.TrimRight(string(v.Data), ".")) // a damaged value gives 0, which Check rejects
-		if err := was.puts.Check([]int{number}); err != nil {
+		if err := previous.puts.Check([]int{number}); err != nil {
 			a.recordViolation("session %s is %.20s: it %v", id, v.Data, err)
 		}
 	} else {
-		number := now.puts.Begin()
-		now.till = time.Now().Add(sessionTTL)
+		number := updated.puts.Begin()
+		updated.expires = time.Now().Add(sessionTTL)
 		value := strconv.Itoa(number) + strings.Repeat(".", 200)
 		if _, err := a.client.Put(ctx, sessionBucket, id, []byte(value), &client.PutOptions{Consistency: strict, TTL: sessionTTL}); err != nil {
 			return err // the outcome is unknown, so stop tracking the session
 		}
-		now.puts.Ack(number, "")
+		updated.puts.Ack(number, "")
 	}
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	a.known[id] = now
+	a.known[id] = updated
 	return nil
 }
 
 // cartApp adds items to carts that all workers share. Each update reads the cart first, and
 // siblings are merged by union.
 type cartApp struct {
-	*soaker
+	*soakBench
 	mu    sync.Mutex
 	next  int
 	carts [carts]int          // current cart number for each slot
@@ -174,7 +174,7 @@ func union(siblings []client.Sibling) (client.Sibling, error) {
 // counterApp increments counters, and occasionally checks that a counter is within its expected
 // bounds.
 type counterApp struct {
-	*soaker
+	*soakBench
 	mu         sync.Mutex
 	lowerBound [counters]int64
 	upperBound [counters]int64
@@ -185,10 +185,10 @@ func (a *counterApp) step(ctx context.Context, rng *rand.Rand) error {
 	key := strconv.Itoa(i)
 	if rng.IntN(10) == 0 {
 		a.mu.Lock()
-		least := a.lowerBound[i]
+		lower := a.lowerBound[i]
 		a.mu.Unlock()
 		v, err := a.client.Get(ctx, hitBucket, key, &client.GetOptions{Consistency: strict})
-		if errors.Is(err, client.ErrNotFound) && least == 0 {
+		if errors.Is(err, client.ErrNotFound) && lower == 0 {
 			return nil
 		}
 		if err != nil {
@@ -196,10 +196,10 @@ func (a *counterApp) step(ctx context.Context, rng *rand.Rand) error {
 		}
 		n, err := strconv.ParseInt(string(v.Data), 10, 64)
 		a.mu.Lock()
-		most := a.upperBound[i]
+		upper := a.upperBound[i]
 		a.mu.Unlock()
-		if err != nil || n < least || n > most {
-			a.recordViolation("counter %s is %q, want %d to %d", key, v.Data, least, most)
+		if err != nil || n < lower || n > upper {
+			a.recordViolation("counter %s is %q, want %d to %d", key, v.Data, lower, upper)
 		}
 		return nil
 	}
@@ -220,10 +220,10 @@ func (a *counterApp) step(ctx context.Context, rng *rand.Rand) error {
 
 // queueApp enqueues jobs and dequeues the oldest ones.
 type queueApp struct {
-	*soaker
+	*soakBench
 	mu       sync.Mutex
 	next     int
-	waiting  map[string]bool // jobs that were enqueued and not yet dequeued
+	pending  map[string]bool // jobs that were enqueued and not yet dequeued
 	dequeued map[string]bool // recently dequeued jobs
 }
 
@@ -239,7 +239,7 @@ func (a *queueApp) step(ctx context.Context, rng *rand.Rand) error {
 	if err == nil {
 		a.mu.Lock()
 		defer a.mu.Unlock()
-		a.waiting[job] = true
+		a.pending[job] = true
 	}
 	return err
 }
@@ -259,7 +259,7 @@ func (a *queueApp) take(ctx context.Context) error {
 			return err
 		}
 		a.mu.Lock()
-		delete(a.waiting, key.Name)
+		delete(a.pending, key.Name)
 		if len(a.dequeued) >= 100*jobs {
 			clear(a.dequeued)
 		}

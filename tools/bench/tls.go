@@ -20,13 +20,13 @@ import (
 func tlsCost(b *bench, f *flag.FlagSet) func(context.Context) error {
 	r := defineRounds(f, 21)
 	return func(ctx context.Context) error {
-		secure, warm := b.newSideCluster(), standard(opUpdate)
-		stop, err := secure.upSecure(ctx)
+		secure, warm := b.newSideCluster(), standardTraffic(opUpdate)
+		stop, err := secure.startSecureNodes(ctx)
 		defer stop()
 		if err != nil {
 			return err
 		}
-		if err := errors.Join(b.up(ctx, 3, "STARLING_DURABILITY=sync"), b.fill(ctx, warm), secure.fill(ctx, warm)); err != nil {
+		if err := errors.Join(b.startNodes(ctx, 3, "STARLING_DURABILITY=sync"), b.fill(ctx, warm), secure.fill(ctx, warm)); err != nil {
 			return err
 		}
 		warmUp := rounds{count: 1 + int(r.warmUp/time.Second), length: time.Second}
@@ -36,24 +36,24 @@ func tlsCost(b *bench, f *flag.FlagSet) func(context.Context) error {
 		b.row("\tCLUSTER\t%sSECURE OVER PLAIN (QUARTILES)\t", trialHeadings)
 		for _, op := range operations {
 			lab.Logf("measuring: %s", op)
-			turns, err := r.driveAlternately(ctx, contender{secure, standard(op)}, contender{b, standard(op)})
+			trials, err := r.driveAlternately(ctx, contender{secure, standardTraffic(op)}, contender{b, standardTraffic(op)})
 			if err != nil {
 				return err
 			}
-			ratio, text := speedup(turns[0], turns[1])
-			b.row("%s\tplain\t%v\t", op, medianOf(turns[1]))
-			b.row("%s\tsecure\t%v%s\t", op, medianOf(turns[0]), text)
+			ratio, text := speedup(trials[0], trials[1])
+			b.row("%s\tplain\t%v\t", op, medianOf(trials[1]))
+			b.row("%s\tsecure\t%v%s\t", op, medianOf(trials[0]), text)
 			if ratio < 0.85 {
-				b.miss("%s: %.2f of the plain throughput, wanted 0.85", op, ratio)
+				b.recordMiss("%s: %.2f of the plain throughput, wanted 0.85", op, ratio)
 			}
 		}
 		return nil
 	}
 }
 
-// upSecure starts three nodes with certificates and stores a token for them in b. The caller must
-// call stop, even after an error.
-func (b *bench) upSecure(ctx context.Context) (stop func(), err error) {
+// startSecureNodes starts three nodes with certificates and stores a token for them in b. The
+// caller must call stop, even after an error.
+func (b *bench) startSecureNodes(ctx context.Context) (stop func(), err error) {
 	var nodes []*exec.Cmd
 	stop = func() {
 		for _, n := range nodes {

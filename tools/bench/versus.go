@@ -24,8 +24,8 @@ type rounds struct {
 func defineRounds(f *flag.FlagSet, count int) *rounds {
 	var r rounds
 	f.IntVar(&r.count, "rounds", count, "number of trials of each kind; the medians are printed")
-	f.DurationVar(&r.length, "turn", time.Second, "length of a trial")
-	f.DurationVar(&r.warmUp, "warm-up", 30*time.Second, "how long to write to a new cluster before measuring, so that its memtables and logs reach full size")
+	durationVar(f, &r.length, "turn", time.Second, "length of a trial")
+	durationVar(f, &r.warmUp, "warm-up", 30*time.Second, "how long to write to a new cluster before measuring, so that its memtables and logs reach full size")
 	return &r
 }
 
@@ -35,7 +35,7 @@ func (r *rounds) prepare(ctx context.Context, t traffic, clusters ...*bench) err
 	t.op = opUpdate
 	var all []contender
 	for _, b := range clusters {
-		if err := b.up(ctx, 3, "STARLING_DURABILITY=sync"); err != nil {
+		if err := b.startNodes(ctx, 3, "STARLING_DURABILITY=sync"); err != nil {
 			return err
 		}
 		if err := b.fill(ctx, t); err != nil {
@@ -65,7 +65,7 @@ func (r *rounds) alternate(n int, measure func(i int) (trialResult, error)) ([][
 	if r.count < 1 {
 		return nil, errors.New("-rounds must be at least 1")
 	}
-	turns := make([][]trialResult, n)
+	trials := make([][]trialResult, n)
 	for round := range r.count {
 		for k := range n {
 			i := (round + k) % n
@@ -73,10 +73,10 @@ func (r *rounds) alternate(n int, measure func(i int) (trialResult, error)) ([][
 			if err != nil {
 				return nil, err
 			}
-			turns[i] = append(turns[i], t)
+			trials[i] = append(trials[i], t)
 		}
 	}
-	return turns, nil
+	return trials, nil
 }
 
 // speedup divides the throughput of each trial in the first slice by the throughput of the
@@ -106,28 +106,28 @@ func versus(b *bench, f *flag.FlagSet) func(context.Context) error {
 			}
 			clusters = append(clusters, other)
 		}
-		if err := r.prepare(ctx, standard(opUpdate), clusters...); err != nil {
+		if err := r.prepare(ctx, standardTraffic(opUpdate), clusters...); err != nil {
 			return err
 		}
 		b.row("\tBUILD\t%sTHIS TREE OVER IT (QUARTILES)\t", trialHeadings)
 		for _, op := range operations {
 			lab.Logf("measuring: %s", op)
-			t := standard(op)
+			t := standardTraffic(op)
 			t.rate = *rate
 			var all []contender
 			for _, c := range clusters {
 				all = append(all, contender{c, t})
 			}
-			turns, err := r.driveAlternately(ctx, all...)
+			trials, err := r.driveAlternately(ctx, all...)
 			if err != nil {
 				return err
 			}
 			for i, name := range names {
 				ratio := ""
 				if i > 0 {
-					_, ratio = speedup(turns[0], turns[i])
+					_, ratio = speedup(trials[0], trials[i])
 				}
-				b.row("%s\t%s\t%v%s\t", op, name, medianOf(turns[i]), ratio)
+				b.row("%s\t%s\t%v%s\t", op, name, medianOf(trials[i]), ratio)
 			}
 		}
 		return nil

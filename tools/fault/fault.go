@@ -18,49 +18,49 @@ type Kind string
 
 // These ranges must be declared before the faults. Go initializes a variable after its
 // dependencies, so the faults might otherwise be registered out of source order.
-var one, two, some = Range{1, 1}, Range{2, 2}, Range{1, MaxNodes}
+var oneNode, twoNodes, anyNodes = Range{1, 1}, Range{2, 2}, Range{1, MaxNodes}
 
 // The faults. Clients can always reach every running node.
 //
 // The simulator selects faults by their position in this list, so reordering the list or adding a
 // simulated fault changes the scenario of every seed.
 var (
-	Cut      = declare("cut", "nothing gets through between two nodes", Spec{Nodes: two, links: among})
-	Deaf     = declare("deaf", "the nodes can send to the others, but receive nothing", Spec{Nodes: some, links: inbound})
-	Mute     = declare("mute", "nothing gets from the first node to the second", Spec{Nodes: two, links: fromFirst})
-	Split    = declare("split", "the nodes are partitioned from the others", Spec{Nodes: some, links: across})
-	Lossy    = declare("lossy", "the links of the nodes lose packets", Spec{Nodes: some, links: touching, Amount: Percent})
-	Slow     = declare("slow", "messages to and from the nodes are delayed", Spec{Nodes: some, links: touching, Amount: Duration})
-	Restart  = declare("restart", "the node is stopped gracefully, and started again", Spec{Nodes: one})
-	Pause    = declare("pause", "the process is suspended, and its connections stay open", Spec{Nodes: one})
-	Starve   = declare("starve", "the process is suspended briefly, again and again", Spec{Nodes: one})
-	Ahead    = declare("ahead", "the clock jumps forward, and back at the end", Spec{Nodes: one, Amount: Duration})
-	Behind   = declare("behind", "the clock jumps back, and forward at the end", Spec{Nodes: one, Amount: Duration})
-	SlowDisk = declare("slowdisk", "every sync of the disks takes longer", Spec{Nodes: some, Amount: Duration})
+	Cut      = declare("cut", "nothing gets through between two nodes", Spec{Nodes: twoNodes, links: isAmong})
+	Deaf     = declare("deaf", "the nodes can send to the others, but receive nothing", Spec{Nodes: anyNodes, links: isInbound})
+	Mute     = declare("mute", "nothing gets from the first node to the second", Spec{Nodes: twoNodes, links: isFromFirst})
+	Split    = declare("split", "the nodes are partitioned from the others", Spec{Nodes: anyNodes, links: crossesPartition})
+	Lossy    = declare("lossy", "the links of the nodes lose packets", Spec{Nodes: anyNodes, links: touchesNodes, Amount: Percent})
+	Slow     = declare("slow", "messages to and from the nodes are delayed", Spec{Nodes: anyNodes, links: touchesNodes, Amount: Duration})
+	Restart  = declare("restart", "the node is stopped gracefully, and started again", Spec{Nodes: oneNode})
+	Pause    = declare("pause", "the process is suspended, and its connections stay open", Spec{Nodes: oneNode})
+	Starve   = declare("starve", "the process is suspended briefly, again and again", Spec{Nodes: oneNode})
+	Ahead    = declare("ahead", "the clock jumps forward, and back at the end", Spec{Nodes: oneNode, Amount: Duration})
+	Behind   = declare("behind", "the clock jumps back, and forward at the end", Spec{Nodes: oneNode, Amount: Duration})
+	SlowDisk = declare("slowdisk", "every sync of the disks takes longer", Spec{Nodes: anyNodes, Amount: Duration})
 	Join     = declare("join", "a new node joins the cluster", Spec{})
-	Leave    = declare("leave", "the node leaves the cluster", Spec{Nodes: one})
-	Drop     = declare("drop", "a bucket is dropped through the node", Spec{Nodes: one})
+	Leave    = declare("leave", "the node leaves the cluster", Spec{Nodes: oneNode})
+	Drop     = declare("drop", "a bucket is dropped through the node", Spec{Nodes: oneNode})
 
-	Crash   = declare("crash", "the nodes end without warning, and are started again", Spec{Nodes: some, Loses: Memory})
-	Full    = declare("full", "the disk has no space left", Spec{Nodes: one, Loses: Memory})
-	Restore = declare("restore", "the node is started on an outdated copy of its disk, then on the right disk", Spec{Nodes: one, Loses: Memory})
+	Crash   = declare("crash", "the nodes end without warning, and are started again", Spec{Nodes: anyNodes, Loses: Memory})
+	Full    = declare("full", "the disk has no space left", Spec{Nodes: oneNode, Loses: Memory})
+	Restore = declare("restore", "the node is started on an outdated copy of its disk, then on the right disk", Spec{Nodes: oneNode, Loses: Memory})
 
-	Flip     = declare("flip", "a block of a table is corrupted", Spec{Nodes: one, Loses: Disk})
-	Rot      = declare("rot", "the nodes restart, each with a different key of one partition corrupted", Spec{Nodes: some, Loses: Disk})
-	LoseLog  = declare("loselog", "the node loses power, and its write-ahead logs are removed", Spec{Nodes: one, Loses: Disk})
-	CutLog   = declare("cutlog", "the node loses power, and its write-ahead logs are truncated", Spec{Nodes: one, Loses: Disk})
-	Rollback = declare("rollback", "the node continues from a snapshot that was taken while it ran", Spec{Nodes: one, Loses: Disk})
-	Wipe     = declare("wipe", "the node returns with an empty disk, and later takes its old place", Spec{Nodes: one, Loses: Disk})
-	Replace  = declare("replace", "the node dies, and a new node replaces it", Spec{Nodes: one, Loses: Disk})
-	Remove   = declare("remove", "the node dies, and is removed from the cluster", Spec{Nodes: one, Loses: Disk})
+	Flip     = declare("flip", "a block of a table is corrupted", Spec{Nodes: oneNode, Loses: Disk})
+	Rot      = declare("rot", "the nodes restart, each with a different key of one partition corrupted", Spec{Nodes: anyNodes, Loses: Disk})
+	LoseLog  = declare("loselog", "the node loses power, and its write-ahead logs are removed", Spec{Nodes: oneNode, Loses: Disk})
+	CutLog   = declare("cutlog", "the node loses power, and its write-ahead logs are truncated", Spec{Nodes: oneNode, Loses: Disk})
+	Rollback = declare("rollback", "the node continues from a snapshot that was taken while it ran", Spec{Nodes: oneNode, Loses: Disk})
+	Wipe     = declare("wipe", "the node returns with an empty disk, and later takes its old place", Spec{Nodes: oneNode, Loses: Disk})
+	Replace  = declare("replace", "the node dies, and a new node replaces it", Spec{Nodes: oneNode, Loses: Disk})
+	Remove   = declare("remove", "the node dies, and is removed from the cluster", Spec{Nodes: oneNode, Loses: Disk})
 
-	Descriptors = declare("descriptors", "the process cannot open another file or connection", Spec{Nodes: one})
+	Descriptors = declare("descriptors", "the process cannot open another file or connection", Spec{Nodes: oneNode})
 )
 
 // A Spec describes a fault and its arguments.
 type Spec struct {
-	// About describes the fault, as a clause without a capital letter or a period.
-	About string
+	// Description describes the fault, as a clause without a capital letter or a period.
+	Description string
 	// Nodes is the number of nodes that the fault takes as arguments.
 	Nodes Range
 	// Amount is the type of the argument that sets the fault's severity.
@@ -106,8 +106,8 @@ var (
 	specs = map[Kind]Spec{}
 )
 
-func declare(kind Kind, about string, spec Spec) Kind {
-	spec.About = about
+func declare(kind Kind, description string, spec Spec) Kind {
+	spec.Description = description
 	all, specs[kind] = append(all, kind), spec
 	return kind
 }
@@ -138,22 +138,22 @@ func (k Kind) Links(nodes []int) (links [][2]int) {
 	return links
 }
 
-func among(nodes []int, from, to int) bool {
+func isAmong(nodes []int, from, to int) bool {
 	return slices.Contains(nodes, from) && slices.Contains(nodes, to)
 }
 
-func inbound(nodes []int, from, to int) bool {
+func isInbound(nodes []int, from, to int) bool {
 	return !slices.Contains(nodes, from) && slices.Contains(nodes, to)
 }
 
-func fromFirst(nodes []int, from, to int) bool {
+func isFromFirst(nodes []int, from, to int) bool {
 	return slices.Index(nodes, from) == 0 && slices.Contains(nodes, to)
 }
 
-func across(nodes []int, from, to int) bool {
+func crossesPartition(nodes []int, from, to int) bool {
 	return slices.Contains(nodes, from) != slices.Contains(nodes, to)
 }
 
-func touching(nodes []int, from, to int) bool {
+func touchesNodes(nodes []int, from, to int) bool {
 	return slices.Contains(nodes, from) || slices.Contains(nodes, to)
 }

@@ -11,7 +11,7 @@ func TestEveryFaultIsDeclaredOnce(t *testing.T) {
 		if slices.Index(All(), kind) != i {
 			t.Errorf("%s is declared twice", kind)
 		}
-		if kind.Spec().About == "" {
+		if kind.Spec().Description == "" {
 			t.Errorf("%s has no description", kind)
 		}
 	}

@@ -205,7 +205,7 @@ func (c *copier) target(ctx context.Context, want source.Bucket) (*target, error
 		}
 	}
 	mode := b.Properties.Conflicts
-	if mode != want.Mode && (!keepsValues(mode) || want.Mode == "counter" || want.Mode == "redis") {
+	if mode != want.Mode && (!preservesValues(mode) || want.Mode == "counter" || want.Mode == "redis") {
 		return nil, fmt.Errorf("bucket %s is in use with conflicts=%s, but %s needs %s: import into another bucket (see --rename), or drop this one", b.Name, mode, want.Origin, want.Mode)
 	}
 	t := &target{BucketReport{Name: b.Name, Origin: want.Origin, Mode: mode}, b.Properties}
@@ -228,7 +228,7 @@ func (c *copier) declare(ctx context.Context, b *client.Bucket, mode string) err
 	return err
 }
 
-// keepsValues reports whether a conflict mode accepts any value and returns it unchanged.
-func keepsValues(mode string) bool {
+// preservesValues reports whether a conflict mode accepts any value and returns it unchanged.
+func preservesValues(mode string) bool {
 	return mode == "siblings" || mode == "lww" || mode == "linearizable"
 }

@@ -3,12 +3,9 @@ package importer
 import (
 	"cmp"
 	"context"
-	"crypto/sha256"
 	"errors"
-	"fmt"
 	"net/http"
 	"slices"
-	"strconv"
 	"sync/atomic"
 	"time"
 
@@ -23,6 +20,10 @@ const maxAddTimeout = 10 * time.Second
 // [Copy], it neither declares the bucket nor adapts values to it. It is safe for concurrent use on
 // different keys.
 type Replacer struct {
+	// Journal, if not nil, lets an import of counters resume without undoing the increments that
+	// clients have made in between. Set it before the first call to Replace.
+	Journal Journal
+
 	client *client.Client
 	bucket target
 	// reads and writes are the options of the two kinds of batches.
@@ -55,9 +56,16 @@ func NewReplacer(ctx context.Context, c *client.Client, bucket string, o client.
 
 // replacement is the state of one key during a call to Replace.
 type replacement struct {
-	puts   []client.Op    // the values to store, newest last
-	result *client.Result // of the key's first put
-	held   *client.Value  // as last read; nil if the caller may not read the key
+	puts   []client.Op   // the values to store, newest last
+	result Result        // applies to all puts of the key
+	stored *client.Value // as last read; nil if the caller may not read the key
+}
+
+// A Result is the outcome of one put in a call to [Replacer.Replace].
+type Result struct {
+	// Written is true if the call wrote the key, and false if it left the key unchanged.
+	Written bool
+	Err     error
 }
 
 // Replace makes each key hold exactly the values that puts lists for it, and does not write a key
@@ -66,49 +74,53 @@ type replacement struct {
 //
 // Each put must have an idempotency key, and firstTry is true if none of these has been used before.
 // If an earlier call has stored a put, and a client has overwritten it since, Replace keeps the
-// client's value. It cannot do so for a counter, which is always set to the given count.
+// client's value. For a counter, this requires a [Journal].
 //
-// The results correspond to puts, and only their Err is set. If the error is not nil, the results
-// are nil and any of the keys may have been written.
-func (r *Replacer) Replace(ctx context.Context, puts []client.Op, firstTry bool) ([]client.Result, error) {
-	results := make([]client.Result, len(puts))
+// The results correspond to puts. If the error is not nil, the results are nil and any of the keys
+// may have been written.
+func (r *Replacer) Replace(ctx context.Context, puts []client.Op, firstTry bool) ([]Result, error) {
 	var keys []*replacement
+	keyOfPut := make([]*replacement, len(puts))
 	for i, put := range puts {
 		if i == 0 || put.Key != puts[i-1].Key {
-			keys = append(keys, &replacement{result: &results[i]})
+			keys = append(keys, &replacement{})
 		}
 		k := keys[len(keys)-1]
 		if r.bucket.Mode != "siblings" {
 			k.puts = nil
 		}
-		k.puts = append(k.puts, put)
+		k.puts, keyOfPut[i] = append(k.puts, put), k
 	}
 	err := r.read(ctx, keys)
-	switch keys = slices.DeleteFunc(keys, r.isFinished); {
+	switch {
 	case err != nil:
 	case r.bucket.Mode == "counter":
 		err = r.setCounters(ctx, keys)
 	default:
-		err = r.setValues(ctx, keys, firstTry)
+		err = r.setValues(ctx, slices.DeleteFunc(keys, r.isFinished), firstTry)
 	}
 	if err != nil {
 		return nil, err
+	}
+	results := make([]Result, len(puts))
+	for i, k := range keyOfPut {
+		results[i] = k.result
 	}
 	return results, nil
 }
 
 // isFinished reports whether k has failed, or held the right values when it was last read.
 func (r *Replacer) isFinished(k *replacement) bool {
-	return k.result.Err != nil || k.held != nil && len(k.held.Siblings) == len(k.puts) && len(r.missingPuts(k)) == 0
+	return k.result.Err != nil || k.stored != nil && len(k.stored.Siblings) == len(k.puts) && len(r.missingPuts(k)) == 0
 }
 
 // missingPuts returns the puts whose values the key did not hold when it was last read.
 func (r *Replacer) missingPuts(k *replacement) (missing []client.Op) {
-	rest := slices.Clone(k.held.Siblings)
+	rest := slices.Clone(k.stored.Siblings)
 	for _, put := range k.puts {
 		value := source.Value{Data: put.Data, ContentType: put.ContentType, Meta: put.Meta}
 		lifetime := source.Record{TTL: cmp.Or(put.TTL, r.bucket.properties.TTL)}
-		i := slices.IndexFunc(rest, func(s client.Sibling) bool { return r.bucket.sameValue(value, s) && sameExpiry(&lifetime, s.Expires) })
+		i := slices.IndexFunc(rest, func(s client.Sibling) bool { return r.bucket.sameValue(value, s) && sameExpiry(&lifetime, s) })
 		if i < 0 {
 			missing = append(missing, put)
 		} else {
@@ -134,7 +146,7 @@ func (r *Replacer) setValues(ctx context.Context, keys []*replacement, firstTry 
 		return err
 	}
 	keys = slices.DeleteFunc(keys, func(k *replacement) bool {
-		return k.result.Err != nil || k.held == nil || len(k.held.Siblings) == 0 && len(k.puts) == 1
+		return k.result.Err != nil || k.stored == nil || len(k.stored.Siblings) == 0 && len(k.puts) == 1
 	})
 	unchanged, err := r.reread(ctx, keys)
 	if err != nil {
@@ -142,7 +154,9 @@ func (r *Replacer) setValues(ctx context.Context, keys []*replacement, firstTry 
 	}
 	pending := map[*replacement][]client.Op{}
 	for _, k := range keys {
-		if k.held != nil && !r.isFinished(k) {
+		k.result.Written = !unchanged[k]
+		// A blind write to a map replaces every acknowledged value, so any difference is a client's edit.
+		if k.stored != nil && !r.isFinished(k) && r.bucket.Mode != "map" {
 			pending[k] = r.planCompletion(k, unchanged[k])
 		}
 	}
@@ -158,7 +172,7 @@ func (r *Replacer) setValues(ctx context.Context, keys []*replacement, firstTry 
 // if that write had no effect, because an earlier call had already stored it.
 func (r *Replacer) planCompletion(k *replacement, isUnchanged bool) []client.Op {
 	puts := r.missingPuts(k)
-	held := len(k.held.Siblings)
+	held := len(k.stored.Siblings)
 	hasOnlyOwnValues := held > 0 && held == len(k.puts)-len(puts)
 	switch {
 	case hasOnlyOwnValues:
@@ -173,40 +187,9 @@ func (r *Replacer) planCompletion(k *replacement, isUnchanged bool) []client.Op 
 		puts[i].Context = client.NoContext
 	}
 	if !hasOnlyOwnValues {
-		puts[0].Context = cmp.Or(k.held.Context, client.NoContext)
+		puts[0].Context = cmp.Or(k.stored.Context, client.NoContext)
 	}
 	return puts
-}
-
-// setCounters adds to each counter the difference between the count to store and the count read.
-//
-// The increment's idempotency key is derived from the state that was read. Two imports that read the
-// same state therefore add the difference once, even if one is a killed process whose request is
-// still under way.
-func (r *Replacer) setCounters(ctx context.Context, keys []*replacement) error {
-	keys = slices.DeleteFunc(keys, func(k *replacement) bool {
-		if _, err := strconv.ParseInt(string(k.puts[0].Data), 10, 64); err != nil {
-			k.result.Err = fmt.Errorf("bucket %s holds counters, but the value %.40q is not a 64-bit integer", r.bucket.Name, k.puts[0].Data)
-		}
-		return k.result.Err != nil
-	})
-	increment := func(k *replacement) client.Op { return counterOp(k.puts[0], k.held.Siblings) }
-	err := r.write(ctx, keys, false, func(k *replacement) client.Op {
-		add := increment(k)
-		add.IdempotencyKey = fmt.Sprintf("import-%.16x", sha256.Sum256([]byte(k.held.Context)))
-		return add
-	})
-	if err != nil {
-		return err
-	}
-	// A counter that has expired or was purged returns to a state that it had before. The nodes may
-	// then mistake the increment for the one that an earlier import sent.
-	unchanged, err := r.reread(ctx, keys)
-	if err != nil {
-		return err
-	}
-	keys = slices.DeleteFunc(keys, func(k *replacement) bool { return k.result.Err != nil || !unchanged[k] })
-	return r.write(ctx, keys, false, increment)
 }
 
 // read updates the field held of each key. The permission to read is needed only for counters and
@@ -214,7 +197,7 @@ func (r *Replacer) setCounters(ctx context.Context, keys []*replacement) error {
 func (r *Replacer) read(ctx context.Context, keys []*replacement) error {
 	needsRead := func(k *replacement) bool { return len(k.puts) > 1 || r.bucket.Mode == "counter" }
 	if r.isWriteOnly.Load() {
-		keys = slices.DeleteFunc(slices.Clone(keys), func(k *replacement) bool { return k.held == nil && !needsRead(k) })
+		keys = slices.DeleteFunc(slices.Clone(keys), func(k *replacement) bool { return k.stored == nil && !needsRead(k) })
 	}
 	names := make([]string, len(keys))
 	for i, k := range keys {
@@ -225,10 +208,10 @@ func (r *Replacer) read(ctx context.Context, keys []*replacement) error {
 	for i := range held {
 		k := keys[i]
 		if p, ok := errors.AsType[*client.Problem](errs[i]); ok && p.Status == http.StatusForbidden && !needsRead(k) {
-			k.held = nil
+			k.stored = nil
 			denied++
 		} else {
-			k.held, k.result.Err = &held[i], cmp.Or(k.result.Err, errs[i])
+			k.stored, k.result.Err = &held[i], cmp.Or(k.result.Err, errs[i])
 		}
 	}
 	if denied > 0 && denied == len(keys) {
@@ -241,17 +224,17 @@ func (r *Replacer) read(ctx context.Context, keys []*replacement) error {
 func (r *Replacer) reread(ctx context.Context, keys []*replacement) (unchanged map[*replacement]bool, err error) {
 	before := make([]string, len(keys))
 	for i, k := range keys {
-		before[i] = k.held.Context
+		before[i] = k.stored.Context
 	}
 	err = r.read(ctx, keys)
 	unchanged = map[*replacement]bool{}
 	for i, k := range keys {
-		unchanged[k] = k.held != nil && k.held.Context == before[i]
+		unchanged[k] = k.stored != nil && k.stored.Context == before[i]
 	}
 	return unchanged, err
 }
 
-// write sends one operation for each key, and records the failures in the keys' results.
+// write sends one operation for each key, and records the outcomes in the keys' results.
 func (r *Replacer) write(ctx context.Context, keys []*replacement, firstTry bool, opFor func(*replacement) client.Op) error {
 	ops := make([]client.Op, len(keys))
 	for i, k := range keys {
@@ -266,7 +249,7 @@ func (r *Replacer) write(ctx context.Context, keys []*replacement, firstTry bool
 			return err
 		}
 		for i, result := range results {
-			keys[i].result.Err = result.Err
+			keys[i].result = Result{Written: result.Err == nil, Err: result.Err}
 		}
 		ops, keys = ops[n:], keys[n:]
 	}

@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"cmp"
 	"context"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"maps"
@@ -90,7 +91,7 @@ func (t *target) read(ctx context.Context, c *client.Client, keys []string, o cl
 	for i, key := range keys {
 		gets[i] = client.Op{Kind: client.OpGet, Key: key}
 	}
-	o.Resolve = client.LatestModified
+	o.Resolve, o.Typed = client.LatestModified, t.Mode == "map"
 	results, err := c.Batch(ctx, t.Name, gets, &o)
 	held, errs = make([]client.Value, len(results)), make([]error, len(results))
 	for i, r := range results {
@@ -103,7 +104,7 @@ func (t *target) read(ctx context.Context, c *client.Client, keys []string, o cl
 		case r.Err != nil:
 			errs[i] = r.Err
 		case v.Siblings == nil:
-			held[i] = client.Value{Context: v.Context, Siblings: []client.Sibling{{Data: v.Data, ContentType: v.ContentType, Meta: v.Meta, Expires: v.Expires}}}
+			held[i] = client.Value{Context: v.Context, Siblings: []client.Sibling{{Data: v.Data, ContentType: v.ContentType, Meta: v.Meta, Modified: v.Modified, Expires: v.Expires}}}
 		default:
 			held[i] = *v
 		}
@@ -132,7 +133,7 @@ func (t *target) adapt(r *source.Record, now time.Time) {
 // plan returns the writes that change a key's current value into the value of r.
 func (t *target) plan(r *source.Record, held client.Value, now time.Time) (ops []client.Op) {
 	missing := func(v source.Value) bool {
-		return !slices.ContainsFunc(held.Siblings, func(s client.Sibling) bool { return t.sameValue(v, s) && sameExpiry(r, s.Expires) })
+		return !slices.ContainsFunc(held.Siblings, func(s client.Sibling) bool { return t.sameValue(v, s) && sameExpiry(r, s) })
 	}
 	if len(held.Siblings) == len(r.Values) && !slices.ContainsFunc(r.Values, missing) {
 		return nil
@@ -174,12 +175,20 @@ func (t *target) sameValue(v source.Value, s client.Sibling) bool {
 		n, err := strconv.ParseInt(string(v.Data), 10, 64)
 		return err == nil && string(s.Data) == strconv.FormatInt(n, 10)
 	}
+	if t.Mode == "map" && v.ContentType != client.TypedMapContentType {
+		// A plain document keeps the types of the existing fields, so only the values are compared.
+		var held client.TypedMap
+		if json.Unmarshal(s.Data, &held) != nil {
+			return false
+		}
+		s.Data, s.ContentType = held.Value, "application/json"
+	}
 	v = t.normalize(v)
 	return bytes.Equal(v.Data, s.Data) && v.ContentType == s.ContentType && maps.Equal(v.Meta, s.Meta)
 }
 
-// normalize returns v in the form in which a read returns it. For example, the mode union sorts and
-// reformats the elements of an array.
+// normalize returns v in the form in which a read returns it. For example, a bucket in "map" mode
+// sorts the fields of a JSON object. If v is a map in its typed form, the result is typed too.
 func (t *target) normalize(v source.Value) source.Value {
 	put := &datatype.Put{Value: v.Data, ContentType: cmp.Or(v.ContentType, "application/octet-stream")}
 	for name, value := range v.Meta {
@@ -192,8 +201,13 @@ func (t *target) normalize(v source.Value) source.Value {
 		if err != nil {
 			return source.Value{} // no read returns a value without a content type
 		}
-		if live := datatype.Read(mode, object.Object{Siblings: []object.Sibling{u.Sibling}}, 0).Live; len(live) == 1 {
-			s = live[0]
+		stored := object.Object{Siblings: []object.Sibling{u.Sibling}}
+		view := datatype.Read(mode, stored, 0)
+		if mode == datatype.Map && v.ContentType == client.TypedMapContentType {
+			view = datatype.ReadTypedMap(stored, 0)
+		}
+		if len(view.Live) == 1 {
+			s = view.Live[0]
 		}
 	}
 	v = source.Value{Data: s.Value, ContentType: s.ContentType, Meta: map[string]string{}}
@@ -203,13 +217,14 @@ func (t *target) normalize(v source.Value) source.Value {
 	return v
 }
 
-func sameExpiry(r *source.Record, expires time.Time) bool {
-	// the TTL has been running since an earlier import, and is renewed once half of it has elapsed
+// sameExpiry reports whether s was written with the expiry of r. A TTL is compared with the whole
+// lifetime of s and not with the time left, so that a repeated import does not renew it.
+func sameExpiry(r *source.Record, s client.Sibling) bool {
+	want := r.Expires
 	if r.TTL > 0 {
-		left := time.Until(expires)
-		return left > r.TTL/2 && left <= r.TTL+expirySlack
+		want = s.Modified.Add(r.TTL)
 	}
-	return r.Expires.Sub(expires).Abs() <= expirySlack
+	return want.Sub(s.Expires).Abs() <= expirySlack
 }
 
 // send executes ops. For each op it returns a Note with the reason why the cluster rejected it, or
@@ -272,16 +287,19 @@ func rejectionNote(op client.Op, err error) source.Note {
 	return source.Note{}
 }
 
-// predictRejection returns the note for a value that the cluster would reject as too large, or else
-// the zero Note.
+// predictRejection returns the note for a value that the cluster would reject as too large or as an
+// invalid map, or else the zero Note.
 func (c *copier) predictRejection(t *target, op client.Op) source.Note {
 	own := cmp.Or(int(t.properties.MaxValueBytes), c.MaxObjectBytes)
 	longest := len(op.Data)
 	if t.Mode == "redis" && crdt.IsDocument(op.ContentType) && longest > c.MaxValueBytes {
-		longest = crdt.Longest(op.ContentType, op.Data)
+		longest = crdt.MaxValueSize(op.ContentType, op.Data)
 	}
 	if longest > c.MaxValueBytes || len(op.Data) > min(own, c.MaxObjectBytes) {
 		return tooLarge(op)
+	}
+	if t.Mode == "map" && t.normalize(source.Value{Data: op.Data, ContentType: op.ContentType}).ContentType == "" {
+		return source.Note{Outcome: source.LeftOut, Reason: "the cluster rejected the value", Detail: "it is not a JSON object, or exceeds the limits of a map"}
 	}
 	return source.Note{}
 }

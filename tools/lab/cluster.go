@@ -93,12 +93,12 @@ func Do(ctx context.Context, method, target, body string) ([]byte, error) {
 	if err != nil {
 		return nil, err
 	}
-	answer, err := io.ReadAll(io.LimitReader(resp.Body, 16<<20))
+	response, err := io.ReadAll(io.LimitReader(resp.Body, 16<<20))
 	err = errors.Join(err, resp.Body.Close())
 	if err == nil && resp.StatusCode >= 300 {
-		err = fmt.Errorf("%s %s: status %d: %.300s", method, target, resp.StatusCode, answer)
+		err = fmt.Errorf("%s %s: status %d: %.300s", method, target, resp.StatusCode, response)
 	}
-	return answer, err
+	return response, err
 }
 
 // GetJSON fetches a URL and decodes the JSON response into doc.

@@ -21,8 +21,8 @@ import (
 // works on any local cluster, because it restarts nodes under package rig if it needs to.
 type Experiment struct {
 	Kind fault.Kind
-	// How describes the fault. Reports print it after the name of the node.
-	How string
+	// Description describes the fault. Reports print it after the name of the node.
+	Description string
 	// Finding is the name of the health finding that the other nodes are expected to report.
 	Finding string
 	steps   func(victim) steps
@@ -43,7 +43,7 @@ var Experiments = []Experiment{
 	{fault.Ahead, "has its clock an hour ahead", "ClockSkew", byRestart("STARLING_TEST_CLOCK_OFFSET=1h")},
 	{fault.Full, "has less free disk space than its configured minimum", "DiskFull", fillDisk},
 	{fault.Descriptors, "has its limit of open files lowered", "FileDescriptorsLow", exhaustDescriptors},
-	{fault.Cut, "is cut off from one other node", "PeerUnreachable", cutOff},
+	{fault.Cut, "is cut off from one other node", "PeerUnreachable", cutLink},
 	{fault.Restore, "is started on an earlier copy of its data directory", "DataDirectoryOutdated", restoreOldCopy},
 	{fault.Flip, "has bytes of its tables overwritten", "CorruptionDetected", corruptData},
 }
@@ -179,7 +179,7 @@ func corruptData(v victim) steps {
 	const bucket, clients, keys = "damaged", 16, 128
 	return steps{
 		prepare: func(ctx context.Context) error {
-			rows, err := load.NewClients(load.ClientOptions{Endpoints: v.Endpoints, Bucket: bucket, Clients: clients, KeysEach: keys, ValueBytes: 1024})
+			rows, err := load.NewClients(load.ClientOptions{Endpoints: v.Endpoints, Bucket: bucket, Clients: clients, KeysPerClient: keys, ValueBytes: 1024})
 			if err != nil {
 				return err
 			}
@@ -254,11 +254,11 @@ func exhaustDescriptors(v victim) steps {
 	}
 }
 
-// cutOff cuts the link between the victim and the next node.
-func cutOff(v victim) steps {
+// cutLink cuts the link between the victim and the next node.
+func cutLink(v victim) steps {
 	other := victim{v.Cluster, v.node%len(v.Endpoints) + 1}
 	s := v.beginAndEnd(Fault{Kind: fault.Cut, Nodes: []int{v.node, other.node}})
-	s.prepare = concurrently(v.restart(Rigged), other.restart(Rigged))
+	s.prepare = concurrently(v.restart(RigEnv), other.restart(RigEnv))
 	s.cleanup = sequentially(s.repair, concurrently(v.restart(), other.restart()))
 	return s
 }

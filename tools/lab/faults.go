@@ -53,7 +53,7 @@ func Supports(kind fault.Kind) bool {
 }
 
 // StopsProcess reports whether f ends or suspends the processes of its nodes. Every other supported
-// fault affects only nodes that were started with [Rigged].
+// fault affects only nodes that were started with [RigEnv].
 func (f Fault) StopsProcess() bool { return methods[f.Kind].begin != nil }
 
 // Begin injects a fault, and returns once the fault is active.

@@ -7,9 +7,9 @@ import (
 	"starling/tools/lab/rig"
 )
 
-// Rigged is the environment setting that makes nodes run on a [rig.Machine]. Pass it in
+// RigEnv is the environment setting that makes nodes run on a [rig.Machine]. Pass it in
 // [Cluster.Env] or when starting one node. [Cluster.Inject] affects only such nodes.
-const Rigged = "LAB=1"
+const RigEnv = "LAB=1"
 
 func (c *Cluster) faultFile() string { return filepath.Join(filepath.Dir(c.Dir(1)), "faults") }
 

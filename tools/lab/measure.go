@@ -41,10 +41,10 @@ type FaultOptions struct {
 type FaultResult struct {
 	Kind    fault.Kind
 	Windows []Window
-	// Check is the result of verifying every acknowledged put on all its owners. Settled is how
+	// Check is the result of verifying every acknowledged put on all its owners. VerifyTime is how
 	// long after the end of the load the verification finished.
-	Check   load.Check
-	Settled time.Duration
+	Check      load.Check
+	VerifyTime time.Duration
 	// Detected is the time from when the fault took effect until all other nodes reported its
 	// health finding.
 	Detected time.Duration
@@ -53,8 +53,8 @@ type FaultResult struct {
 	Pauses int
 	// Failures describes the first few failed requests.
 	Failures []string
-	// Missed lists the goals that were not met.
-	Missed []string
+	// MissedGoals lists the goals that were not met.
+	MissedGoals []string
 }
 
 // Window holds the measurements for one time interval.
@@ -75,10 +75,10 @@ func Measure(ctx context.Context, c *Cluster, e Experiment, o FaultOptions) (Fau
 		if err != nil {
 			return r, fmt.Errorf("%s: %w", e.Kind, err)
 		}
-		if len(r.Missed) == 0 || len(r.Check.Findings) > 0 || r.Pauses == 0 || run == maxRuns {
+		if len(r.MissedGoals) == 0 || len(r.Check.Findings) > 0 || r.Pauses == 0 || run == maxRuns {
 			return r, nil
 		}
-		Logf("%s: repeating the run, because other nodes paused %d times during it: %q", e.Kind, r.Pauses, r.Missed)
+		Logf("%s: repeating the run, because other nodes paused %d times during it: %q", e.Kind, r.Pauses, r.MissedGoals)
 	}
 }
 
@@ -113,10 +113,10 @@ func measure(ctx context.Context, c *Cluster, e Experiment, o FaultOptions) (r F
 	var windows []Window
 	var detected time.Duration
 	s.inject = sequentially(s.inject, func(ctx context.Context) error {
-		defer func(acts time.Time) { detected = time.Since(acts) }(time.Now())
+		defer func(actions time.Time) { detected = time.Since(actions) }(time.Now())
 		return awaitFinding(ctx, others, e.Finding, fmt.Sprint("n", o.Node))
 	})
-	err = clients.While(ctx, func() error {
+	err = clients.RunDuring(ctx, func() error {
 		windows, err = injectAndRepair(ctx, clients, s, o)
 		return err
 	})
@@ -137,8 +137,8 @@ func measure(ctx context.Context, c *Cluster, e Experiment, o FaultOptions) (r F
 	verifying, cancel := context.WithTimeout(ctx, recoveryTimeout)
 	defer cancel()
 	r.Check, err = AwaitWrites(verifying, clients, recoveryTimeout, 50*time.Millisecond)
-	r.Settled = time.Since(ended)
-	r.Missed = r.missedGoals()
+	r.VerifyTime = time.Since(ended)
+	r.MissedGoals = r.missedGoals()
 	return r, err
 }
 
@@ -147,7 +147,7 @@ func measure(ctx context.Context, c *Cluster, e Experiment, o FaultOptions) (r F
 // ctx does. AwaitWrites returns the last complete check. Missing puts are reported in the check,
 // not as an error.
 func AwaitWrites(ctx context.Context, clients *load.Clients, limit, pause time.Duration) (last load.Check, err error) {
-	errLacking := errors.New("an owner lacks acknowledged puts")
+	errMissing := errors.New("an owner lacks acknowledged puts")
 	retrying, cancel := context.WithTimeoutCause(ctx, limit, fmt.Errorf("timed out after %v", limit))
 	defer cancel()
 	err = Until(retrying, pause, func(context.Context) error {
@@ -156,11 +156,11 @@ func AwaitWrites(ctx context.Context, clients *load.Clients, limit, pause time.D
 			return err
 		}
 		if last = check; len(check.Findings) > 0 {
-			return errLacking
+			return errMissing
 		}
 		return nil
 	})
-	if errors.Is(err, errLacking) {
+	if errors.Is(err, errMissing) {
 		return last, nil
 	}
 	return last, err
@@ -192,7 +192,7 @@ func injectAndRepair(ctx context.Context, clients *load.Clients, s steps, o Faul
 		return nil, err
 	}
 	// Switch to new keys, so that later puts do not hide the loss of writes made during the fault.
-	clients.FreshKeys()
+	clients.RotateKeys()
 	repaired := time.Now()
 	if err := s.repair(ctx); err != nil {
 		return nil, err
@@ -201,10 +201,10 @@ func injectAndRepair(ctx context.Context, clients *load.Clients, s steps, o Faul
 		return nil, err
 	}
 	return []Window{
-		{Window: load.Window{Name: "healthy", From: begun, Till: injected}},
-		{Window: load.Window{Name: "onset", From: injected, Till: injected.Add(o.Onset)}, MayFail: true},
-		{Window: load.Window{Name: "then", From: injected.Add(o.Onset), Till: repaired}},
-		{Window: load.Window{Name: "repaired", From: repaired, Till: time.Now()}},
+		{Window: load.Window{Name: "healthy", From: begun, Until: injected}},
+		{Window: load.Window{Name: "onset", From: injected, Until: injected.Add(o.Onset)}, MayFail: true},
+		{Window: load.Window{Name: "then", From: injected.Add(o.Onset), Until: repaired}},
+		{Window: load.Window{Name: "repaired", From: repaired, Until: time.Now()}},
 	}, nil
 }
 

@@ -33,7 +33,7 @@ type Options struct {
 // scratchSettings are node settings for running many small nodes on one machine.
 var scratchSettings = []string{"partitions=32", "cache_bytes=16MiB", "huge_pages=false", "antientropy_interval=2s"}
 
-// Start starts a scratch cluster of [Rigged] nodes on free loopback ports, in a temporary
+// Start starts a scratch cluster of [RigEnv] nodes on free loopback ports, in a temporary
 // directory. The cluster is removed by [Cluster.Close], or when this process exits for any reason.
 //
 // STARLING_PORT_BASE sets the first port to try. No other STARLING_ variable is passed to the
@@ -59,7 +59,7 @@ func Start(ctx context.Context, o Options) (_ *Cluster, err error) {
 		return nil, err
 	}
 	c.Script = filepath.Join(dir, "deploy", "local", "cluster.sh")
-	c.Env = []string{Rigged, "REDIS=", "MONITORING=", "STARLING_HOME=" + dir, fmt.Sprint("STARLING_PORT_BASE=", base)}
+	c.Env = []string{RigEnv, "REDIS=", "MONITORING=", "STARLING_HOME=" + dir, fmt.Sprint("STARLING_PORT_BASE=", base)}
 	for _, setting := range slices.Concat(scratchSettings, o.Settings) {
 		name, value, _ := strings.Cut(setting, "=")
 		c.Env = append(c.Env, "STARLING_"+strings.ToUpper(name)+"="+value)
@@ -123,14 +123,14 @@ func (c *Cluster) startJanitor(dir string) error {
 		for node in "$1"/.starling/n?; do bash "$0" kill "${node##*/}" & done; wait
 		rm -rf "$1" || { sleep 2; rm -rf "$1"; }`
 	cmd := c.bash(context.Background(), "-c", script, c.Script, dir)
-	lifeline, err := cmd.StdinPipe()
+	stdin, err := cmd.StdinPipe()
 	if err != nil {
 		return err
 	}
 	if err := cmd.Start(); err != nil {
 		return err
 	}
-	c.janitor, c.janitorStdin = cmd, lifeline
+	c.janitor, c.janitorStdin = cmd, stdin
 	return nil
 }
 

@@ -35,9 +35,9 @@ type ClientOptions struct {
 	// Rate is the total number of requests scheduled per second. If it is 0, each client sends its
 	// next request as soon as the previous one completes.
 	Rate float64
-	// KeysEach is the number of keys that each client uses at a time. Clients do not share keys.
-	// The default is 32.
-	KeysEach int
+	// KeysPerClient is the number of keys that each client uses at a time. Clients do not share
+	// keys. The default is 32.
+	KeysPerClient int
 	// ValueBytes is the size of each value. Default 256, at least 64.
 	ValueBytes int
 	// Timeout is the timeout sent with each request. A client waits slightly longer than this for
@@ -52,21 +52,21 @@ type ClientOptions struct {
 }
 
 const (
-	maxClients      = 1024
-	maxKeysEach     = 100_000
-	maxRate         = 1_000_000
-	minClientBytes  = 64
-	timeoutGrace    = 200 * time.Millisecond // how long a client waits beyond the request's timeout
-	maxFailureNotes = 200
-	maxGenerations  = 1000 // limit on calls to FreshKeys
-	maxEndpoints    = 255
-	fillTries       = 5
+	maxClients       = 1024
+	maxKeysPerClient = 100_000
+	maxRate          = 1_000_000
+	minClientBytes   = 64
+	timeoutGrace     = 200 * time.Millisecond // how long a client waits beyond the request's timeout
+	maxFailureNotes  = 200
+	maxGenerations   = 1000 // limit on calls to RotateKeys
+	maxEndpoints     = 255
+	fillTries        = 5
 )
 
 func (o ClientOptions) withDefaults() (ClientOptions, error) {
 	err := applyDefaults(
 		intOption{"clients", &o.Clients, 32, 1, maxClients},
-		intOption{"keys for each client", &o.KeysEach, 32, 1, maxKeysEach},
+		intOption{"keys for each client", &o.KeysPerClient, 32, 1, maxKeysPerClient},
 		intOption{"value bytes", &o.ValueBytes, 256, minClientBytes, maxValueBytes},
 	)
 	if err != nil {
@@ -101,7 +101,7 @@ type Clients struct {
 	query     string
 	epoch     time.Time
 	clients   []*client
-	// homeResets counts the calls to ResetEndpoints, and generation counts the calls to FreshKeys.
+	// homeResets counts the calls to ResetEndpoints, and generation counts the calls to RotateKeys.
 	homeResets, generation atomic.Int64
 	engine                 Engine
 
@@ -133,7 +133,7 @@ func NewClients(o ClientOptions) (*Clients, error) {
 	}
 	for i := range o.Clients {
 		c.clients = append(c.clients, &client{
-			all: c, index: i, home: i % len(c.endpoints), at: i % len(c.endpoints),
+			all: c, index: i, home: i % len(c.endpoints), current: i % len(c.endpoints),
 			rng: rand.New(rand.NewPCG(o.Seed, uint64(i))),
 			transport: &http.Transport{
 				DialContext:         (&net.Dialer{Timeout: o.Timeout}).DialContext,
@@ -161,8 +161,8 @@ func clientBackoff(failures int) time.Duration {
 	return retryBackoff.Delay(failures - 1)
 }
 
-// While runs the clients until f returns, and returns the error from f.
-func (c *Clients) While(ctx context.Context, f func() error) error {
+// RunDuring runs the clients until f returns, and returns the error from f.
+func (c *Clients) RunDuring(ctx context.Context, f func() error) error {
 	run, stop := context.WithCancel(ctx)
 	var running sync.WaitGroup
 	running.Go(func() { c.Run(run) })
@@ -174,7 +174,7 @@ func (c *Clients) While(ctx context.Context, f func() error) error {
 // Fill writes every key that has no acknowledged put yet, without adding the requests to the trace.
 // It returns an error if a put fails [fillTries] times in a row.
 func (c *Clients) Fill(ctx context.Context) error {
-	return Each(ctx, len(c.clients), len(c.clients), func(ctx context.Context, i int) error { return c.clients[i].fill(ctx) })
+	return ForEach(ctx, len(c.clients), len(c.clients), func(ctx context.Context, i int) error { return c.clients[i].fill(ctx) })
 }
 
 // Close closes idle connections.
@@ -188,12 +188,12 @@ func (c *Clients) Close() {
 // be called during a Run.
 func (c *Clients) ResetEndpoints() { c.homeResets.Add(1) }
 
-// FreshKeys switches every client to a new set of unwritten keys. The old keys are no longer
-// written, so later writes cannot hide a write that was lost during a fault. FreshKeys may be
+// RotateKeys switches every client to a new set of unwritten keys. The old keys are no longer
+// written, so later writes cannot hide a write that was lost during a fault. RotateKeys may be
 // called during a Run. It panics on the 1,000th call.
-func (c *Clients) FreshKeys() {
+func (c *Clients) RotateKeys() {
 	if c.generation.Add(1) >= maxGenerations {
-		panic("load: too many calls to FreshKeys")
+		panic("load: too many calls to RotateKeys")
 	}
 }
 
@@ -233,28 +233,28 @@ func (c *Clients) keyURL(endpoint, key string) string {
 
 // client is a single client of [Clients]. During a Run, only its own goroutine accesses it.
 type client struct {
-	all        *Clients
-	transport  *http.Transport
-	rng        *rand.Rand
-	index      int // index in Clients.clients
-	home, at   int // indexes of the home endpoint and the current endpoint
-	homeResets int64
-	keys       []Ledger // keys of all generations; the last KeysEach are in use
-	requests   []Request
+	all           *Clients
+	transport     *http.Transport
+	rng           *rand.Rand
+	index         int // index in Clients.clients
+	home, current int // indexes of the home endpoint and the current endpoint
+	homeResets    int64
+	keys          []Ledger // keys of all generations; the last KeysPerClient are in use
+	requests      []Request
 }
 
-// maxRequestsEach limits the number of requests that one client records over all Runs.
-const maxRequestsEach = 1 << 20
+// maxRequestsPerClient limits the number of requests that one client records over all Runs.
+const maxRequestsPerClient = 1 << 20
 
 var errTraceFull = errors.New("load: a client has recorded the maximum number of requests")
 
 // step sends one request for a random key.
 func (c *client) step(due time.Time) (Outcome, error) {
-	if len(c.requests) == maxRequestsEach {
+	if len(c.requests) == maxRequestsPerClient {
 		return Skipped, errTraceFull
 	}
 	c.applyResets()
-	k := len(c.keys) - 1 - c.rng.IntN(c.all.opts.KeysEach)
+	k := len(c.keys) - 1 - c.rng.IntN(c.all.opts.KeysPerClient)
 	return c.sendAndRecord(k, c.rng.IntN(2) == 0, due), nil
 }
 
@@ -279,12 +279,12 @@ func (c *client) fill(ctx context.Context) error {
 	return nil
 }
 
-// applyResets applies any calls to ResetEndpoints and FreshKeys since the client's last request.
+// applyResets applies any calls to ResetEndpoints and RotateKeys since the client's last request.
 func (c *client) applyResets() {
 	if n := c.all.homeResets.Load(); n != c.homeResets {
-		c.homeResets, c.at = n, c.home
+		c.homeResets, c.current = n, c.home
 	}
-	if wanted := int(c.all.generation.Load()+1) * c.all.opts.KeysEach; len(c.keys) < wanted {
+	if wanted := int(c.all.generation.Load()+1) * c.all.opts.KeysPerClient; len(c.keys) < wanted {
 		c.keys = append(c.keys, make([]Ledger, wanted-len(c.keys))...)
 	}
 }
@@ -307,7 +307,7 @@ func (c *client) sendAndRecord(k int, put bool, due time.Time) Outcome {
 	case err != nil:
 		outcome = Failed
 		c.all.note("%v after %v: %v", c.all.endpoints[r.Endpoint], r.Took.Round(time.Millisecond), err)
-		c.at = (int(r.Endpoint) + 1) % len(c.all.endpoints)
+		c.current = (int(r.Endpoint) + 1) % len(c.all.endpoints)
 	case c.all.opts.Rate > 0 && r.Took > c.all.opts.Timeout+timeoutGrace:
 		outcome = Rejected
 		c.all.note("%v: response arrived %v after the request was due", c.all.endpoints[r.Endpoint], r.Took.Round(time.Millisecond))
@@ -407,11 +407,11 @@ func (c *client) send(method, key string, value []byte, token string, r *Request
 	ctx, cancel := context.WithTimeout(context.Background(), c.all.opts.Timeout+timeoutGrace)
 	defer cancel()
 	for refused := 0; ; refused++ {
-		r.Endpoint = uint8(c.at)
-		a, err := c.sendTo(ctx, method, c.all.keyURL(c.all.endpoints[c.at], key), value, token)
+		r.Endpoint = uint8(c.current)
+		a, err := c.sendTo(ctx, method, c.all.keyURL(c.all.endpoints[c.current], key), value, token)
 		if errors.Is(err, syscall.ECONNREFUSED) && refused+1 < len(c.all.endpoints) {
-			c.at = (c.at + 1) % len(c.all.endpoints)
-			r.Moved = true
+			c.current = (c.current + 1) % len(c.all.endpoints)
+			r.FailedOver = true
 			continue
 		}
 		r.Status = uint16(a.status)

@@ -15,18 +15,18 @@ import (
 	"time"
 )
 
-// cell is one node of a pretended cluster: all share the values of one
-// recorder, and each may be told to lose or spoil its copies.
-type cell struct {
+// fakeNode is one node of a fake cluster. All nodes share the values of one recorder, and each can
+// be made to lose or corrupt its replicas.
+type fakeNode struct {
 	all   *recorder
 	names []string // of all nodes
 	urls  []string
 	self  int
-	// copyOf changes what a read at consistency one is answered.
-	copyOf func(key string, value []byte) []byte
+	// replicaValue alters the result of a read at consistency one.
+	replicaValue func(key string, value []byte) []byte
 }
 
-func (n *cell) ServeHTTP(w http.ResponseWriter, r *http.Request) {
+func (n *fakeNode) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	switch {
 	case r.URL.Path == "/v1/cluster":
 		type member struct {
@@ -42,9 +42,9 @@ func (n *cell) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		_ = json.NewEncoder(w).Encode(doc)
 	case strings.HasPrefix(r.URL.Path, "/v1/ring/"):
 		_ = json.NewEncoder(w).Encode(map[string][]string{"owners": n.names})
-	case r.URL.RawQuery == "consistency=one" && n.copyOf != nil:
+	case r.URL.RawQuery == "consistency=one" && n.replicaValue != nil:
 		n.all.mu.Lock()
-		value := n.copyOf(r.URL.Path, n.all.values[r.URL.Path])
+		value := n.replicaValue(r.URL.Path, n.all.values[r.URL.Path])
 		n.all.mu.Unlock()
 		if value == nil {
 			w.WriteHeader(http.StatusNotFound)
@@ -56,20 +56,20 @@ func (n *cell) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	}
 }
 
-// pretendCluster starts n cells.
-func pretendCluster(t *testing.T, n int) (*recorder, []*cell) {
+// newFakeCluster starts n fake nodes.
+func newFakeCluster(t *testing.T, n int) (*recorder, []*fakeNode) {
 	t.Helper()
 	all := newRecorder()
-	cells := make([]*cell, n)
+	nodes := make([]*fakeNode, n)
 	var names, urls []string
-	for i := range cells {
-		cells[i] = &cell{all: all, self: i}
-		names, urls = append(names, fmt.Sprint("c", i)), append(urls, serve(t, cells[i]))
+	for i := range nodes {
+		nodes[i] = &fakeNode{all: all, self: i}
+		names, urls = append(names, fmt.Sprint("c", i)), append(urls, serve(t, nodes[i]))
 	}
-	for _, c := range cells {
+	for _, c := range nodes {
 		c.names, c.urls = names, urls
 	}
-	return all, cells
+	return all, nodes
 }
 
 func newClients(t *testing.T, o ClientOptions) *Clients {
@@ -91,10 +91,10 @@ func (c *Clients) runFor(t *testing.T, enough func() bool) Trace {
 	for !enough() && ctx.Err() == nil {
 		time.Sleep(time.Millisecond) // what the clients do can only be asked
 	}
-	gaveUp := ctx.Err() != nil
+	timedOut := ctx.Err() != nil
 	cancel()
 	wg.Wait()
-	if gaveUp {
+	if timedOut {
 		t.Fatalf("the clients did too little in 20 s; failures: %q", c.Failures())
 	}
 	return c.Trace()
@@ -109,8 +109,8 @@ func (s *recorder) handled(n int) func() bool {
 }
 
 func TestClientsWriteTheirOwnKeysWithContexts(t *testing.T) {
-	all, cells := pretendCluster(t, 3)
-	c := newClients(t, ClientOptions{Endpoints: cells[0].urls, Clients: 6, KeysEach: 5, ValueBytes: 100})
+	all, nodes := newFakeCluster(t, 3)
+	c := newClients(t, ClientOptions{Endpoints: nodes[0].urls, Clients: 6, KeysPerClient: 5, ValueBytes: 100})
 	trace := c.runFor(t, all.handled(1000))
 	if n := c.Done(); n != int64(len(trace.Requests)) || n < 1000 {
 		t.Errorf("%d requests done, %d recorded", n, len(trace.Requests))
@@ -123,7 +123,7 @@ func TestClientsWriteTheirOwnKeysWithContexts(t *testing.T) {
 		}
 		kind[r.Endpoint]++
 		at[r.Endpoint]++
-		if r.Failed || r.Stale || r.Moved || r.Took <= 0 {
+		if r.Failed || r.Stale || r.FailedOver || r.Took <= 0 {
 			t.Fatalf("%+v", r)
 		}
 	}
@@ -136,7 +136,7 @@ func TestClientsWriteTheirOwnKeysWithContexts(t *testing.T) {
 		t.Errorf("%d stale puts, %d keys, queries %v", all.stale, len(all.values), all.queries)
 	}
 	check, err := c.Verify(t.Context())
-	if err != nil || len(check.Findings) > 0 || check.Keys != len(all.values) || check.Copies != 3*30 {
+	if err != nil || len(check.Findings) > 0 || check.Keys != len(all.values) || check.Replicas != 3*30 {
 		t.Errorf("%+v, %v", check, err)
 	}
 	for path, value := range all.values {
@@ -146,16 +146,16 @@ func TestClientsWriteTheirOwnKeysWithContexts(t *testing.T) {
 	}
 }
 
-func TestFreshKeysStopsWritingOldKeys(t *testing.T) {
-	all, cells := pretendCluster(t, 1)
-	c := newClients(t, ClientOptions{Endpoints: cells[0].urls, Clients: 2, KeysEach: 3})
+func TestRotateKeysStopsWritingOldKeys(t *testing.T) {
+	all, nodes := newFakeCluster(t, 1)
+	c := newClients(t, ClientOptions{Endpoints: nodes[0].urls, Clients: 2, KeysPerClient: 3})
 	c.runFor(t, all.handled(100))
 	before := maps.Clone(all.writes)
-	c.FreshKeys()
+	c.RotateKeys()
 	c.runFor(t, all.handled(200))
 	for path, n := range before {
 		if all.writes[path] != n {
-			t.Errorf("%s was written again after FreshKeys", path)
+			t.Errorf("%s was written again after RotateKeys", path)
 		}
 	}
 	if check, err := c.Verify(t.Context()); err != nil || check.Keys != len(all.values) || check.Keys <= len(before) {
@@ -166,12 +166,12 @@ func TestFreshKeysStopsWritingOldKeys(t *testing.T) {
 // An endpoint that refuses connections costs nothing; one that hangs costs
 // each client one request.
 func TestClientsFailOver(t *testing.T) {
-	all, cells := pretendCluster(t, 2)
+	all, nodes := newFakeCluster(t, 2)
 	closed, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)
 	}
-	refusing := "http://" + closed.Addr().String()
+	rejecting := "http://" + closed.Addr().String()
 	_ = closed.Close()
 	release := make(chan struct{})
 	var hung atomic.Int64
@@ -180,9 +180,9 @@ func TestClientsFailOver(t *testing.T) {
 		<-release
 	}))
 	t.Cleanup(func() { close(release) })
-	endpoints := []string{refusing, cells[0].urls[0], hanging, cells[1].urls[1]}
+	endpoints := []string{rejecting, nodes[0].urls[0], hanging, nodes[1].urls[1]}
 	const timeout = 300 * time.Millisecond
-	c := newClients(t, ClientOptions{Endpoints: endpoints, Clients: 8, KeysEach: 4, Timeout: timeout})
+	c := newClients(t, ClientOptions{Endpoints: endpoints, Clients: 8, KeysPerClient: 4, Timeout: timeout})
 	enough := all.handled(500)
 	trace := c.runFor(t, func() bool { return enough() && hung.Load() >= 2 })
 	failed, moved := 0, 0
@@ -193,7 +193,7 @@ func TestClientsFailOver(t *testing.T) {
 				t.Errorf("failed: %+v", r)
 			}
 		}
-		if r.Moved {
+		if r.FailedOver {
 			moved++
 		}
 	}
@@ -225,7 +225,7 @@ func TestRateIsMaintainedDuringStall(t *testing.T) {
 		defer mu.RUnlock()
 		all.ServeHTTP(w, r)
 	}))
-	c := newClients(t, ClientOptions{Endpoints: []string{endpoint}, Clients: 4, KeysEach: 4, Rate: rate, Timeout: time.Minute})
+	c := newClients(t, ClientOptions{Endpoints: []string{endpoint}, Clients: 4, KeysPerClient: 4, Rate: rate, Timeout: time.Minute})
 	trace := c.runFor(t, all.handled(rate))
 	first, last := trace.Requests[0].Start, time.Duration(0)
 	late := 0
@@ -242,36 +242,36 @@ func TestRateIsMaintainedDuringStall(t *testing.T) {
 		t.Errorf("%d requests in %v, want %d", len(trace.Requests), last-first, want)
 	}
 	// With four clients alone in a closed loop it would be four.
-	if least := int(stall.Seconds() / 2 * rate); late < least*9/10 {
-		t.Errorf("%d requests took more than half the stall, want about %d", late, least)
+	if lower := int(stall.Seconds() / 2 * rate); late < lower*9/10 {
+		t.Errorf("%d requests took more than half the stall, want about %d", late, lower)
 	}
 }
 
 // Without an endpoint that answers every request fails, slowly.
 func TestClientsBackOff(t *testing.T) {
-	var asked atomic.Int64
-	refuse := serve(t, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		asked.Add(1)
+	var requests atomic.Int64
+	reject := serve(t, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		requests.Add(1)
 		w.WriteHeader(http.StatusServiceUnavailable)
 	}))
-	c := newClients(t, ClientOptions{Endpoints: []string{refuse}, Clients: 1})
+	c := newClients(t, ClientOptions{Endpoints: []string{reject}, Clients: 1})
 	ctx, cancel := context.WithTimeout(t.Context(), 300*time.Millisecond)
 	defer cancel()
 	c.Run(ctx)
-	s := c.Trace().Summarize(Window{From: time.Now().Add(-time.Minute), Till: time.Now()})
-	if s.Requests == 0 || s.Failed != s.Requests || s.SuccessPercent() != 0 || asked.Load() > 12 {
-		t.Errorf("%d asked, %+v", asked.Load(), s)
+	s := c.Trace().Summarize(Window{From: time.Now().Add(-time.Minute), Until: time.Now()})
+	if s.Requests == 0 || s.Failed != s.Requests || s.SuccessPercent() != 0 || requests.Load() > 12 {
+		t.Errorf("%d asked, %+v", requests.Load(), s)
 	}
 }
 
 func TestVerifyFindsIncorrectReplicas(t *testing.T) {
-	all, cells := pretendCluster(t, 3)
-	c := newClients(t, ClientOptions{Endpoints: cells[0].urls, Clients: 1, KeysEach: 1})
+	all, nodes := newFakeCluster(t, 3)
+	c := newClients(t, ClientOptions{Endpoints: nodes[0].urls, Clients: 1, KeysPerClient: 1})
 	c.runFor(t, all.handled(20))
 	for _, tt := range []struct {
-		name   string
-		copyOf func(string, []byte) []byte
-		want   string
+		name         string
+		replicaValue func(string, []byte) []byte
+		want         string
 	}{
 		{"lost", func(string, []byte) []byte { return nil }, "has no value, but put"},
 		{"older", func(string, []byte) []byte { return valueOf(KeyName(0, 0), 1, 256) }, "is missing acknowledged put"},
@@ -280,7 +280,7 @@ func TestVerifyFindsIncorrectReplicas(t *testing.T) {
 		{"garbled", func(_ string, v []byte) []byte { return append(v[:len(v)-1:len(v)-1], 'x') }, "never written"},
 		{"not yet written", func(string, []byte) []byte { return valueOf(KeyName(0, 0), 1<<20, 256) }, "is missing acknowledged put"},
 	} {
-		cells[1].copyOf = tt.copyOf
+		nodes[1].replicaValue = tt.replicaValue
 		check, err := c.Verify(t.Context())
 		if err != nil {
 			t.Fatal(err)
@@ -300,7 +300,7 @@ func TestClientOptions(t *testing.T) {
 		"endpoints":   {},
 		"use http":    {Endpoints: []string{"http://"}},
 		"clients":     {Endpoints: good.Endpoints, Clients: -1},
-		"keys":        {Endpoints: good.Endpoints, KeysEach: -1},
+		"keys":        {Endpoints: good.Endpoints, KeysPerClient: -1},
 		"value bytes": {Endpoints: good.Endpoints, ValueBytes: 10},
 		"timeout":     {Endpoints: good.Endpoints, Timeout: -1},
 		"per second":  {Endpoints: good.Endpoints, Rate: -1},
@@ -311,13 +311,13 @@ func TestClientOptions(t *testing.T) {
 	}
 }
 
-// told makes a ledger: a is a put that was acknowledged, r one that was
-// refused, ? one of unknown outcome.
-func told(story string) *Ledger {
+// parseLedger builds a ledger from one character per put: a for acknowledged, r for rejected, and ?
+// for an unknown outcome.
+func parseLedger(outcomes string) *Ledger {
 	h := &Ledger{}
-	for _, what := range story {
+	for _, description := range outcomes {
 		n := h.Begin()
-		switch what {
+		switch description {
 		case 'a':
 			h.Ack(n, "token "+string(rune('0'+n)))
 		case 'r':
@@ -329,9 +329,9 @@ func told(story string) *Ledger {
 
 func TestLedgerCheck(t *testing.T) {
 	for _, tt := range []struct {
-		story  string
-		copy   []int
-		accept bool
+		outcomes string
+		copy     []int
+		accept   bool
 	}{
 		{"", nil, true},
 		{"?", nil, true},
@@ -354,18 +354,18 @@ func TestLedgerCheck(t *testing.T) {
 		{"aa", []int{2, 3}, false},
 		{"a", []int{0, 1}, false},
 	} {
-		if err := told(tt.story).Check(tt.copy); (err == nil) != tt.accept {
-			t.Errorf("puts %q, copy %v: %v", tt.story, tt.copy, err)
+		if err := parseLedger(tt.outcomes).Check(tt.copy); (err == nil) != tt.accept {
+			t.Errorf("puts %q, copy %v: %v", tt.outcomes, tt.copy, err)
 		}
 	}
 }
 
 func TestLedgerRecordRead(t *testing.T) {
 	for _, tt := range []struct {
-		story string
-		seen  []int
-		stale bool
-		token string // of the next put
+		outcomes string
+		seen     []int
+		stale    bool
+		token    string // of the next put
 	}{
 		{"a", []int{1}, false, "token 1"},
 		{"a", nil, true, "token 1"},
@@ -376,15 +376,15 @@ func TestLedgerRecordRead(t *testing.T) {
 		{"a?a", []int{2, 3}, false, "read"},
 		{"a?a", []int{2}, true, "token 3"},
 	} {
-		h := told(tt.story)
+		h := parseLedger(tt.outcomes)
 		if stale := h.recordRead(tt.seen, "read"); stale != tt.stale || h.token != tt.token {
-			t.Errorf("puts %q, read %v: stale %v, token %q", tt.story, tt.seen, stale, h.token)
+			t.Errorf("puts %q, read %v: stale %v, token %q", tt.outcomes, tt.seen, stale, h.token)
 		}
 	}
 }
 
 func TestRejectedPutsAreBounded(t *testing.T) {
-	h := told(strings.Repeat("r", maxRejected+10))
+	h := parseLedger(strings.Repeat("r", maxRejected+10))
 	if len(h.rejected) != maxRejected || h.rejected[0] != 11 || h.rejected[maxRejected-1] != maxRejected+10 {
 		t.Errorf("%d kept, %v", len(h.rejected), h.rejected)
 	}
@@ -415,21 +415,21 @@ func TestWindows(t *testing.T) {
 	for _, tt := range []struct {
 		w                       Window
 		requests, failed, stale int
-		p50, p99, most          int
+		p50, p99, upper         int
 	}{
-		{Window{From: epoch, Till: at(1000)}, 100, 2, 1, 50, 99, 100},
-		{Window{From: at(30), Till: at(40)}, 1, 0, 1, 4, 4, 4},
-		{Window{From: epoch, Till: at(1000), Only: func(r Request) bool { return r.Put }}, 50, 2, 0, 49, 99, 99},
-		{Window{From: at(2000), Till: at(3000)}, 0, 0, 0, 0, 0, 0},
+		{Window{From: epoch, Until: at(1000)}, 100, 2, 1, 50, 99, 100},
+		{Window{From: at(30), Until: at(40)}, 1, 0, 1, 4, 4, 4},
+		{Window{From: epoch, Until: at(1000), Filter: func(r Request) bool { return r.Put }}, 50, 2, 0, 49, 99, 99},
+		{Window{From: at(2000), Until: at(3000)}, 0, 0, 0, 0, 0, 0},
 	} {
 		s := trace.Summarize(tt.w)
 		ms := func(d time.Duration) int { return int(d / time.Millisecond) }
 		if s.Requests != tt.requests || s.Failed != tt.failed || s.Stale != tt.stale ||
-			ms(s.P50) != tt.p50 || ms(s.P99) != tt.p99 || ms(s.Max) != tt.most {
+			ms(s.P50) != tt.p50 || ms(s.P99) != tt.p99 || ms(s.Max) != tt.upper {
 			t.Errorf("%+v: %+v, want %v", tt.w, s, tt)
 		}
 	}
-	if s := trace.Summarize(Window{From: epoch, Till: at(1000)}); s.PerSecond != 100 || s.SuccessPercent() != 98 {
+	if s := trace.Summarize(Window{From: epoch, Until: at(1000)}); s.PerSecond != 100 || s.SuccessPercent() != 98 {
 		t.Errorf("%+v", s)
 	}
 }

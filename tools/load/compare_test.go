@@ -42,9 +42,9 @@ func TestCompare(t *testing.T) {
 	if len(c.Rounds) != 2 || c.Errors != 0 || len(c.Store) != 4 || !c.PutPass || c.GetPass || c.Pass {
 		t.Errorf("%+v", c)
 	}
-	most := 2 / delay.Seconds() // two connections, each answered after the delay
+	upper := 2 / delay.Seconds() // two connections, each answered after the delay
 	for _, r := range c.Rounds {
-		if r.StorePut > most || r.StoreGet > most || r.StorePut == 0 || r.StoreGet == 0 {
+		if r.StorePut > upper || r.StoreGet > upper || r.StorePut == 0 || r.StoreGet == 0 {
 			t.Errorf("round %+v", r)
 		}
 		if r.PutRatio != r.StorePut/r.EchoPut || r.GetRatio != r.StoreGet/r.EchoGet {

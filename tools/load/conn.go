@@ -38,16 +38,17 @@ type conn struct {
 	redis     *redisLink // if not nil, used instead of transport
 	endpoints []url.URL
 	header    http.Header // sent with every request
-	at        int         // index of the endpoint in use
+	current   int         // index of the endpoint in use
 	records   int
-	// prefix is the key prefix of the records that Fill creates. fresh is the prefix of inserted
-	// records. It is unique to this Load, so an insert never hits a record from an earlier run.
-	prefix, fresh string
-	name          []byte
-	ctx           context.Context // context of the current Fill or Run
-	url           *url.URL
-	get, put      *http.Request
-	body          *bodyReader
+	// prefix is the key prefix of the records that Fill creates. insertPrefix is the prefix of
+	// inserted records. It is unique to this Load, so an insert never hits a record from an earlier
+	// run.
+	prefix, insertPrefix string
+	name                 []byte
+	ctx                  context.Context // context of the current Fill or Run
+	url                  *url.URL
+	get, put             *http.Request
+	body                 *bodyReader
 }
 
 // bodyReader is a request body that can be reused after the transport has closed it.
@@ -82,7 +83,7 @@ func newConn(o *Options, first int, id string) (*conn, error) {
 			DisableCompression:    true,
 			ResponseHeaderTimeout: o.Timeout,
 		},
-		redis: redis, records: o.Records, prefix: prefix, fresh: prefix + "-" + id + "-",
+		redis: redis, records: o.Records, prefix: prefix, insertPrefix: prefix + "-" + id + "-",
 	}
 	c.header = http.Header{}
 	if value := o.Target.Access.Authorization(); value != "" {
@@ -96,7 +97,7 @@ func newConn(o *Options, first int, id string) (*conn, error) {
 		u.RawQuery = o.Target.Query
 		c.endpoints = append(c.endpoints, *u)
 	}
-	c.at = first % len(c.endpoints)
+	c.current = first % len(c.endpoints)
 	return c, nil
 }
 
@@ -126,13 +127,13 @@ func (c *conn) renew() {
 func (c *conn) setRecord(record int) {
 	prefix := c.prefix
 	if record >= c.records {
-		prefix = c.fresh
+		prefix = c.insertPrefix
 	}
 	c.name = append(c.name[:0], prefix...)
 	for div := 100_000_000_000; div > 0; div /= 10 {
 		c.name = append(c.name, byte('0'+record/div%10))
 	}
-	*c.url = c.endpoints[c.at]
+	*c.url = c.endpoints[c.current]
 	c.url.Path += string(c.name) // the endpoint may have a path prefix
 }
 
@@ -183,6 +184,6 @@ func (c *conn) do(r *http.Request) (reply, error) {
 
 // failOver switches to the next endpoint.
 func (c *conn) failOver() {
-	c.at = (c.at + 1) % len(c.endpoints)
+	c.current = (c.current + 1) % len(c.endpoints)
 	c.renew()
 }

@@ -205,10 +205,10 @@ func (r *engineRun) next(ctx context.Context, worker int) (Slot, bool) {
 	return slot, r.Rate > 0 && slot.Due.Before(*r.stopped.Load())
 }
 
-// Each calls do once for every i from 0 to n-1, with at most the given number of calls in progress. The
-// first error cancels the context of the other calls, and no further call begins. Each returns that
-// error, or the cause of ctx if ctx has ended.
-func Each(ctx context.Context, n, workers int, do func(ctx context.Context, i int) error) error {
+// ForEach calls do once for every i from 0 to n-1, with at most the given number of calls in
+// progress. The first error cancels the context of the other calls, and no further call begins.
+// ForEach returns that error, or the cause of ctx if ctx has ended.
+func ForEach(ctx context.Context, n, workers int, do func(ctx context.Context, i int) error) error {
 	if n <= 0 {
 		return context.Cause(ctx)
 	}

@@ -99,10 +99,10 @@ func TestTheClosedLoopDoesNotAllocate(t *testing.T) {
 	}
 }
 
-func TestEach(t *testing.T) {
+func TestForEach(t *testing.T) {
 	for _, n := range []int{0, 1, 100} {
 		calls := make([]atomic.Int64, n)
-		if err := Each(t.Context(), n, 4, func(_ context.Context, i int) error { calls[i].Add(1); return nil }); err != nil {
+		if err := ForEach(t.Context(), n, 4, func(_ context.Context, i int) error { calls[i].Add(1); return nil }); err != nil {
 			t.Error(err)
 		}
 		for i := range calls {
@@ -112,7 +112,7 @@ func TestEach(t *testing.T) {
 		}
 	}
 	broken := errors.New("broken")
-	err := Each(t.Context(), 100, 4, func(ctx context.Context, i int) error {
+	err := ForEach(t.Context(), 100, 4, func(ctx context.Context, i int) error {
 		if i == 3 {
 			return broken
 		}

@@ -92,9 +92,9 @@ func (l *Ledger) Check(numbers []int) error {
 
 // Check is the outcome of [Clients.Verify].
 type Check struct {
-	// Keys is the number of keys with at least one acknowledged put. Copies is the number of
+	// Keys is the number of keys with at least one acknowledged put. Replicas is the number of
 	// replicas that were read.
-	Keys, Copies int
+	Keys, Replicas int
 	// Siblings is the number of replicas with more than one value. Puts with an unknown outcome can
 	// leave siblings.
 	Siblings int
@@ -119,7 +119,7 @@ func (c *Clients) Verify(ctx context.Context) (Check, error) {
 	if err := v.fetchAddresses(); err != nil {
 		return Check{}, err
 	}
-	err := Each(ctx, len(c.clients), len(c.clients), func(_ context.Context, i int) error { return v.verifyClient(c.clients[i]) })
+	err := ForEach(ctx, len(c.clients), len(c.clients), func(_ context.Context, i int) error { return v.verifyClient(c.clients[i]) })
 	return v.check, err
 }
 
@@ -219,7 +219,7 @@ func (v *verifier) checkReplica(h *Ledger, key, owner string, values []string) {
 	}
 	v.mu.Lock()
 	defer v.mu.Unlock()
-	v.check.Copies++
+	v.check.Replicas++
 	if len(values) > 1 {
 		v.check.Siblings++
 	}

@@ -155,7 +155,7 @@ func (l *Load) Fill(ctx context.Context, progress func(Progress)) error {
 	rngs := make([]*rand.Rand, len(l.conns))
 	for i, c := range l.conns {
 		c.begin(ctx)
-		defer func(at int) { c.at = at }(c.at) // restore the even spread of connections for the next Run
+		defer func(at int) { c.current = at }(c.current) // restore the even spread of connections for the next Run
 		rngs[i] = rand.New(rand.NewPCG(l.opts.Seed, ^uint64(i)))
 	}
 	engine := Engine{Workers: len(l.conns), Limit: l.opts.Records}
@@ -255,13 +255,13 @@ type Phase struct {
 
 // run is the state of one call to Run.
 type run struct {
-	load       *Load
-	workload   *Workload
-	from, till time.Time // operations that start in this period are measured
-	rate       float64
-	unsent     atomic.Int64
-	firstError sync.Once
-	errText    string
+	load        *Load
+	workload    *Workload
+	from, until time.Time // operations that start in this period are measured
+	rate        float64
+	unsent      atomic.Int64
+	firstError  sync.Once
+	errText     string
 }
 
 // worker is the state of one connection during a run.
@@ -293,7 +293,7 @@ func (l *Load) Run(ctx context.Context, p Phase) (Result, error) {
 		}
 	}
 	start := time.Now()
-	r.from, r.till = start.Add(p.WarmUp), start.Add(p.WarmUp+p.Duration)
+	r.from, r.until = start.Add(p.WarmUp), start.Add(p.WarmUp+p.Duration)
 	engine := Engine{Workers: len(workers), Rate: p.Rate, Duration: p.WarmUp + p.Duration, Backoff: retryBackoff.Delay}
 	if p.Progress != nil {
 		engine.Progress = func(n Counts) {
@@ -311,7 +311,7 @@ func (l *Load) zipfian(d Distribution) zipfian {
 	case Zipfian:
 		return newZipfian(scrambledItems, scrambledZeta)
 	case Latest:
-		n := l.inserted.known()
+		n := l.inserted.readableCount()
 		return newZipfian(n, zetaSum(n))
 	default:
 		return zipfian{}
@@ -347,7 +347,7 @@ func (w *worker) step(ctx context.Context, s Slot) (Outcome, error) {
 // An operation is dropped if it is still waiting for a connection when the run has been over for
 // longer than the request timeout. This limits the time spent draining the backlog.
 func (r *run) dropOverdue(s Slot) bool {
-	if r.rate == 0 || time.Since(r.till) < r.load.opts.Timeout {
+	if r.rate == 0 || time.Since(r.until) < r.load.opts.Timeout {
 		return false
 	}
 	if !s.Due.Before(r.from) {
@@ -357,15 +357,15 @@ func (r *run) dropOverdue(s Slot) bool {
 }
 
 // count records a completed or failed operation, unless it began during the warm-up.
-func (w *worker) count(op Op, r reply, err error, begun, answered time.Time) {
+func (w *worker) count(op Op, r reply, err error, begun, completed time.Time) {
 	if begun.Before(w.run.from) {
 		return
 	}
 	if w.tallies[op] == nil {
 		w.tallies[op] = newTally()
 	}
-	w.tallies[op].add(r, err, answered.Sub(begun))
-	w.last = answered
+	w.tallies[op].add(r, err, completed.Sub(begun))
+	w.last = completed
 }
 
 // operate performs one operation of the kind op.

@@ -49,8 +49,8 @@ func TestFill(t *testing.T) {
 }
 
 func TestFillFailsAfterRetries(t *testing.T) {
-	refuse := func(w http.ResponseWriter, r *http.Request) { w.WriteHeader(http.StatusServiceUnavailable) }
-	l := newLoad(t, Options{Target: Target{Name: "store", Endpoints: []string{serve(t, http.HandlerFunc(refuse))}}, Connections: 2, Records: 5, Timeout: time.Second})
+	reject := func(w http.ResponseWriter, r *http.Request) { w.WriteHeader(http.StatusServiceUnavailable) }
+	l := newLoad(t, Options{Target: Target{Name: "store", Endpoints: []string{serve(t, http.HandlerFunc(reject))}}, Connections: 2, Records: 5, Timeout: time.Second})
 	if err := l.Fill(context.Background(), nil); err == nil || !strings.Contains(err.Error(), "filling store") || !strings.Contains(err.Error(), "503") {
 		t.Errorf("%v", err)
 	}
@@ -58,9 +58,9 @@ func TestFillFailsAfterRetries(t *testing.T) {
 
 func TestFillRetriesTemporaryErrors(t *testing.T) {
 	s := newRecorder()
-	var refusals atomic.Int64
+	var rejections atomic.Int64
 	s.before = func(w http.ResponseWriter, r *http.Request) bool {
-		if r.Method == http.MethodPut && refusals.Add(1) <= fillAttempts+1 {
+		if r.Method == http.MethodPut && rejections.Add(1) <= fillAttempts+1 {
 			w.WriteHeader(http.StatusServiceUnavailable)
 			return true
 		}
@@ -74,12 +74,12 @@ func TestFillRetriesTemporaryErrors(t *testing.T) {
 
 func TestFillAvoidsFailingNode(t *testing.T) {
 	s := newRecorder()
-	refuse := func(w http.ResponseWriter, r *http.Request) { w.WriteHeader(http.StatusServiceUnavailable) }
-	l := newLoad(t, Options{Target: Target{Endpoints: []string{serve(t, http.HandlerFunc(refuse)), serve(t, s)}}, Connections: 1, Records: 3})
+	reject := func(w http.ResponseWriter, r *http.Request) { w.WriteHeader(http.StatusServiceUnavailable) }
+	l := newLoad(t, Options{Target: Target{Endpoints: []string{serve(t, http.HandlerFunc(reject)), serve(t, s)}}, Connections: 1, Records: 3})
 	if err := l.Fill(t.Context(), nil); err != nil || len(s.values) != 3 {
 		t.Errorf("%d values, %v", len(s.values), err)
 	}
-	if l.conns[0].at != 0 {
+	if l.conns[0].current != 0 {
 		t.Error("the connection did not return to its own endpoint")
 	}
 }
@@ -124,8 +124,8 @@ func TestRunCounts(t *testing.T) {
 			t.Errorf("workload %s: %v ops/s for %v s and %d ops", w.Name, r.OpsPerSecond, r.DurationSeconds, r.Ops)
 		}
 	}
-	if s.most > 4 {
-		t.Errorf("%d requests at once on 4 connections", s.most)
+	if s.maxInFlight > 4 {
+		t.Errorf("%d requests at once on 4 connections", s.maxInFlight)
 	}
 }
 
@@ -181,7 +181,7 @@ func TestInsertsAreNewAndReadable(t *testing.T) {
 			t.Errorf("%s was written %d times", key, n)
 		}
 	}
-	if again := newLoad(t, l.opts); again.conns[0].fresh == l.conns[0].fresh {
+	if second := newLoad(t, l.opts); second.conns[0].insertPrefix == l.conns[0].insertPrefix {
 		t.Error("two loads insert the same names")
 	}
 }
@@ -387,14 +387,14 @@ func TestResultJSON(t *testing.T) {
 // recorder is a server that keeps values, and each key's count of writes as
 // its context.
 type recorder struct {
-	mu      sync.Mutex
-	values  map[string][]byte
-	writes  map[string]int
-	methods map[string]int
-	queries map[string]bool
-	stale   int // puts whose context is not the last one
-	busy    int
-	most    int // requests under way at once
+	mu          sync.Mutex
+	values      map[string][]byte
+	writes      map[string]int
+	methods     map[string]int
+	queries     map[string]bool
+	stale       int // puts whose context is not the last one
+	busy        int
+	maxInFlight int // requests under way at once
 	// before, if it answers true, has answered the request.
 	before func(w http.ResponseWriter, r *http.Request) bool
 }
@@ -406,7 +406,7 @@ func newRecorder() *recorder {
 func (s *recorder) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	s.mu.Lock()
 	s.busy++
-	s.most = max(s.most, s.busy)
+	s.maxInFlight = max(s.maxInFlight, s.busy)
 	s.methods[r.Method]++
 	s.queries[r.URL.RawQuery] = true
 	s.mu.Unlock()

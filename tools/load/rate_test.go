@@ -10,8 +10,8 @@ import (
 // answers at once except for one stall. It counts the operations, and those that seemed slow.
 func drive(t *testing.T, stall time.Duration) (sent, slow, unsent int64) {
 	now := time.Now()
-	r := &run{load: &Load{opts: Options{Timeout: time.Second}}, from: now, till: now.Add(10 * time.Second), rate: 100}
-	engine := Engine{Workers: 1, Rate: r.rate, Duration: r.till.Sub(now)}
+	r := &run{load: &Load{opts: Options{Timeout: time.Second}}, from: now, until: now.Add(10 * time.Second), rate: 100}
+	engine := Engine{Workers: 1, Rate: r.rate, Duration: r.until.Sub(now)}
 	err := engine.Run(t.Context(), func(s Slot) (Outcome, error) {
 		if r.dropOverdue(s) {
 			return Skipped, nil

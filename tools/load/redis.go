@@ -147,17 +147,17 @@ func (l *redisLink) send(ctx context.Context, args ...string) (any, error) {
 	if err := conn.SetDeadline(time.Now().Add(l.opts.Timeout)); err != nil {
 		return nil, err
 	}
-	answer, err := conn.Do(args...)
+	response, err := conn.Do(args...)
 	if slices.Contains([]string{"NOAUTH", "WRONGPASS", "NOPERM"}, firstWord(err)) {
 		err = &starling.Problem{Status: http.StatusForbidden, Detail: err.Error()}
 	}
-	return answer, err
+	return response, err
 }
 
 // firstWord returns the first word of a Redis error reply, or "" for any other error.
 func firstWord(err error) string {
-	refusal, _ := errors.AsType[RedisError](err)
-	word, _, _ := strings.Cut(string(refusal), " ")
+	rejection, _ := errors.AsType[RedisError](err)
+	word, _, _ := strings.Cut(string(rejection), " ")
 	return word
 }
 
@@ -168,8 +168,8 @@ func (l *redisLink) do(ctx context.Context, to *url.URL, args ...string) (reply,
 			return reply{}, err
 		}
 	}
-	answer, err := l.send(ctx, args...)
-	value, found := answer.(string)
+	response, err := l.send(ctx, args...)
+	value, found := response.(string)
 	switch word := firstWord(err); {
 	case word == "TRYAGAIN" || word == "UNCERTAIN":
 		return reply{status: http.StatusServiceUnavailable}, nil
@@ -191,7 +191,7 @@ func (l *redisLink) close() {
 
 // doRedis sends a command to the current endpoint, and switches to the next endpoint on an error.
 func (c *conn) doRedis(args ...string) (reply, error) {
-	r, err := c.redis.do(c.ctx, &c.endpoints[c.at], args...)
+	r, err := c.redis.do(c.ctx, &c.endpoints[c.current], args...)
 	if err != nil {
 		c.failOver()
 	}

@@ -139,8 +139,8 @@ type Request struct {
 	Put bool
 	// Failed is set if the response was missing, late or unsuccessful.
 	Failed bool
-	// Moved is set if an endpoint refused the connection and the next endpoint was tried.
-	Moved bool
+	// FailedOver is set if an endpoint refused the connection and the next endpoint was tried.
+	FailedOver bool
 	// Stale is set for a get that missed a put acknowledged before the get began.
 	Stale bool
 }
@@ -151,12 +151,12 @@ type Trace struct {
 	Requests []Request
 }
 
-// Window selects the requests of a trace that began in the interval [From, Till).
+// Window selects the requests of a trace that began in the interval [From, Until).
 type Window struct {
-	Name       string
-	From, Till time.Time
-	// Only, if not nil, restricts the window to the requests for which it returns true.
-	Only func(Request) bool
+	Name        string
+	From, Until time.Time
+	// Filter, if not nil, restricts the window to the requests for which it returns true.
+	Filter func(Request) bool
 }
 
 // Summary holds statistics about the requests in a window.
@@ -178,10 +178,10 @@ func (s Summary) SuccessPercent() float64 {
 
 // In returns the requests that w selects.
 func (t Trace) In(w Window) []Request {
-	from, till := w.From.Sub(t.Epoch), w.Till.Sub(t.Epoch)
+	from, until := w.From.Sub(t.Epoch), w.Until.Sub(t.Epoch)
 	var in []Request
 	for _, r := range t.Requests {
-		if r.Start >= from && r.Start < till && (w.Only == nil || w.Only(r)) {
+		if r.Start >= from && r.Start < until && (w.Filter == nil || w.Filter(r)) {
 			in = append(in, r)
 		}
 	}
@@ -191,7 +191,7 @@ func (t Trace) In(w Window) []Request {
 // Summarize computes statistics for the requests that w selects.
 func (t Trace) Summarize(w Window) Summary {
 	in := t.In(w)
-	s := Summary{Requests: len(in), PerSecond: perSecond(int64(len(in)), w.Till.Sub(w.From))}
+	s := Summary{Requests: len(in), PerSecond: perSecond(int64(len(in)), w.Until.Sub(w.From))}
 	took := make([]time.Duration, len(in))
 	for i, r := range in {
 		took[i] = r.Took

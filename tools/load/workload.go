@@ -158,7 +158,7 @@ type chooser struct {
 
 // record returns the number of a random existing record.
 func (c *chooser) record() int {
-	n := c.inserted.known()
+	n := c.inserted.readableCount()
 	switch c.distribution {
 	case Zipfian:
 		return int(scatter(c.zipf.rank(c.rng.Float64())) % uint64(n))
@@ -199,8 +199,8 @@ func (c *insertCounter) end(n int) {
 	}
 }
 
-// known returns the number of records that may be read.
-func (c *insertCounter) known() int {
+// readableCount returns the number of records that may be read.
+func (c *insertCounter) readableCount() int {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	return c.completed

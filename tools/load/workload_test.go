@@ -93,7 +93,7 @@ func TestInsertCounterWaitsForTheFirst(t *testing.T) {
 	a, b, d := c.begin(), c.begin(), c.begin()
 	for _, step := range []struct{ end, known int }{{d, 10}, {b, 10}, {a, 13}} {
 		c.end(step.end)
-		if got := c.known(); got != step.known {
+		if got := c.readableCount(); got != step.known {
 			t.Errorf("after the answer of %d: %d known, want %d", step.end, got, step.known)
 		}
 	}

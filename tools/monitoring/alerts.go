@@ -68,14 +68,14 @@ func findingAlert(k *diagnosis.Kind) Alert {
 		return nodeSeries("starling_finding", node, `finding="`+name+`"`, `subject="n3"`, `severity="`+string(k.Severity)+`"`)
 	}
 	at := k.For + time.Minute
-	lasting := fmt.Sprintf("1x%d", at/time.Minute)
+	duration := fmt.Sprintf("1x%d", at/time.Minute)
 	a := Alert{
 		Name: k.Name, Severity: Warning, For: k.For,
 		Expr:    `max by (cluster, subject) (starling_finding{finding="` + k.Name + `",severity!="note"})`,
 		Summary: strings.ReplaceAll(k.Alert, "SUBJECT", "{{ $labels.subject }}"),
-		Fires:   Case{At: at, Labels: inCluster("subject", "n3"), Series: []string{finding(n1, k.Name), lasting, finding(n2, k.Name), lasting}},
-		Silent: Case{At: at, Series: []string{finding(n1, k.Name), "1 stale", finding(n1, "Another"), lasting,
-			nodeSeries("starling_finding", n2, `finding="`+k.Name+`"`, `severity="note"`), lasting}},
+		Fires:   Case{At: at, Labels: inCluster("subject", "n3"), Series: []string{finding(n1, k.Name), duration, finding(n2, k.Name), duration}},
+		Silent: Case{At: at, Series: []string{finding(n1, k.Name), "1 stale", finding(n1, "Another"), duration,
+			nodeSeries("starling_finding", n2, `finding="`+k.Name+`"`, `severity="note"`), duration}},
 	}
 	if k.Severity == client.Critical {
 		a.Severity = Critical

@@ -39,9 +39,9 @@ type Panel struct {
 // variables, and $r expands to $__rate_interval.
 type Query struct {
 	Expr, Legend string
-	// Rare explains why the query may return no data in a healthy cluster. If it is empty, the
-	// query must return data under load.
-	Rare string
+	// EmptyReason explains why the query may return no data in a healthy cluster. If it is empty,
+	// the query must return data under load.
+	EmptyReason string
 }
 
 // Step is a colour threshold.
@@ -58,8 +58,8 @@ func (d Dashboard) Panels() (all []Panel) {
 	return all
 }
 
-// Full expands the placeholders in expr to the query that appears in the dashboard.
-func (d Dashboard) Full(expr string) string {
+// Expand expands the placeholders in expr to the query that appears in the dashboard.
+func (d Dashboard) Expand(expr string) string {
 	matchers := `cluster=~"$cluster"`
 	if d.ByNode {
 		matchers += `,instance=~"$node"`
@@ -67,10 +67,10 @@ func (d Dashboard) Full(expr string) string {
 	return strings.NewReplacer("@", matchers, "$r", "$__rate_interval").Replace(expr)
 }
 
-// Filled expands expr to plain PromQL without Grafana variables. The result selects all nodes and
-// uses the given range window.
-func (d Dashboard) Filled(expr, window string) string {
-	return strings.NewReplacer("$cluster", ".*", "$node", ".*", "$__rate_interval", window, "$__range", window).Replace(d.Full(expr))
+// ExpandPlain expands expr to plain PromQL without Grafana variables. The result selects all nodes
+// and uses the given range window.
+func (d Dashboard) ExpandPlain(expr, window string) string {
+	return strings.NewReplacer("$cluster", ".*", "$node", ".*", "$__rate_interval", window, "$__range", window).Replace(d.Expand(expr))
 }
 
 type object = map[string]any
@@ -104,7 +104,7 @@ func (d Dashboard) JSON() ([]byte, error) {
 	e.SetEscapeHTML(false)
 	e.SetIndent("", "  ")
 	err := e.Encode(object{
-		"uid": d.UID, "title": "Starling: " + d.Name, "description": d.Description + " " + rendered, "tags": []string{"starling"},
+		"uid": d.UID, "title": "Starling: " + d.Name, "description": d.Description + " " + generatedNotice, "tags": []string{"starling"},
 		"schemaVersion": 38, "version": 1, "editable": false, "refresh": "10s", "timezone": "browser", "graphTooltip": 1,
 		"time": object{"from": "now-1h", "to": "now"}, "panels": panels, "templating": object{"list": d.variables()},
 		"annotations": object{"list": []any{}},
@@ -147,7 +147,7 @@ func (d Dashboard) panel(p Panel, id int, at object) object {
 	}
 	var targets []object
 	for i, q := range p.Queries {
-		t := object{"refId": string(rune('A' + i)), "expr": d.Full(q.Expr), "legendFormat": q.Legend, "datasource": source}
+		t := object{"refId": string(rune('A' + i)), "expr": d.Expand(q.Expr), "legendFormat": q.Legend, "datasource": source}
 		if p.Kind == "table" || p.Kind == "stat" {
 			t["instant"], t["range"] = true, false
 		}
@@ -192,8 +192,8 @@ func stat(title, unit, description string, steps []Step, q Query) Panel {
 	return Panel{Title: title, Unit: unit, Description: description, Kind: "stat", Width: 4, Steps: steps, Queries: []Query{q}}
 }
 
-// quarter returns p resized to a quarter of the dashboard's width.
-func (p Panel) quarter() Panel {
+// quarterWidth returns p resized to a quarter of the dashboard's width.
+func (p Panel) quarterWidth() Panel {
 	p.Width = 6
 	return p
 }
@@ -225,9 +225,9 @@ func overview() Dashboard {
 				stat("Time since last sync", "s", "Longest time since any pair of replicas was verified as in sync. Seconds are normal; an hour indicates a problem.", []Step{{300, "orange"}, {3600, "red"}},
 					Query{Expr: `cluster:starling_antientropy_oldest_proof_seconds:max{@}`, Legend: "{{cluster}}"}),
 				{Title: "Firing alerts", Kind: "table", Unit: "none", Width: 24, Description: "Currently firing alerts, critical first. Each has a runbook in docs/runbooks.",
-					Queries: []Query{{Expr: `count by (alertname, severity, cluster, instance, subject) (ALERTS{alertstate="firing",@})`, Rare: "nothing is wrong"}}},
+					Queries: []Query{{Expr: `count by (alertname, severity, cluster, instance, subject) (ALERTS{alertstate="firing",@})`, EmptyReason: "nothing is wrong"}}},
 				{Title: "Findings", Kind: "timeseries", Unit: "short", Width: 24, Stack: true, Description: "Health findings over time. Run starling doctor for explanations and next steps.",
-					Queries: []Query{{Expr: `max by (finding, subject) (starling_finding{severity!="note",@})`, Legend: "{{finding}} {{subject}}", Rare: "nothing is wrong"}}},
+					Queries: []Query{{Expr: `max by (finding, subject) (starling_finding{severity!="note",@})`, Legend: "{{finding}} {{subject}}", EmptyReason: "nothing is wrong"}}},
 			}},
 			{"Client impact", []Panel{
 				graph("Requests", "reqps", "Key requests per second, by operation.",
@@ -240,7 +240,7 @@ func overview() Dashboard {
 				graph("Failed quorums by reason", "reqps", "Requests that received too few replica responses, by reason. unreachable: owners are down; timeout: owners are slow.",
 					Query{Expr: `sum by (op, reason) (cluster:starling_quorum_failures:rate5m{@})`, Legend: "{{op}} {{reason}}"}),
 				graph("Rejected requests", "reqps", "Requests rejected by an overloaded node, by the limit that was reached. Rejected requests have no effect.",
-					Query{Expr: `sum by (instance, bound) (rate(starling_http_refused_total{@}[$r])) > 0`, Legend: "{{instance}} {{bound}}", Rare: "nothing is refused"}),
+					Query{Expr: `sum by (instance, bound) (rate(starling_http_refused_total{@}[$r])) > 0`, Legend: "{{instance}} {{bound}}", EmptyReason: "nothing is refused"}),
 				graph("Siblings per read", "short", "99th percentile of siblings returned per read. Values above 20 suggest that clients write without a context.",
 					Query{Expr: quantile(0.99, "cluster", "starling_http_siblings_per_read", `{@}[$r]`), Legend: "{{cluster}}"}),
 			}},
@@ -275,14 +275,15 @@ func node() Dashboard {
 			}},
 			{"Load", []Panel{
 				graph("Requests", "reqps", "Key requests per second served by the node.",
-					Query{Expr: `instance:starling_http_requests:rate5m{@}`, Legend: "{{instance}}"}).quarter(),
+					Query{Expr: `instance:starling_http_requests:rate5m{@}`, Legend: "{{instance}}"}).quarterWidth(),
 				graph("Error rate", "percentunit", "Share of the node's key requests that return a 5xx status. If only one node has errors, remove it from the load balancer.",
-					Query{Expr: `instance:starling_http_errors:ratio_rate5m{@}`, Legend: "{{instance}}"}).quarter(),
-				graph("Requests in flight", "percentunit", "In-flight requests and their value bytes, as a share of the node's limits. At 100 % the node rejects new requests.",
+					Query{Expr: `instance:starling_http_errors:ratio_rate5m{@}`, Legend: "{{instance}}"}).quarterWidth(),
+				graph("Requests in flight", "percentunit", "In-flight requests, their value bytes, and requests that wait for a change, as a share of the node's limits. At 100 % the node rejects new requests.",
 					Query{Expr: `starling_http_inflight_requests{@} / starling_http_inflight_requests_limit{@}`, Legend: "{{instance}} requests"},
-					Query{Expr: `starling_http_inflight_bytes{@} / starling_http_inflight_limit_bytes{@}`, Legend: "{{instance}} bytes"}).quarter(),
+					Query{Expr: `starling_http_inflight_bytes{@} / starling_http_inflight_limit_bytes{@}`, Legend: "{{instance}} bytes"},
+					Query{Expr: `starling_http_waiting_requests{@} / starling_http_waiting_requests_limit{@}`, Legend: "{{instance}} waiting"}).quarterWidth(),
 				graph("Connections", "short", "Open client and peer connections.",
-					Query{Expr: `starling_http_connections{@}`, Legend: "{{instance}} clients"}, Query{Expr: `sum by (instance) (starling_rpc_connections{@})`, Legend: "{{instance}} peers"}).quarter(),
+					Query{Expr: `starling_http_connections{@}`, Legend: "{{instance}} clients"}, Query{Expr: `sum by (instance) (starling_rpc_connections{@})`, Legend: "{{instance}} peers"}).quarterWidth(),
 			}},
 			{"Peers", []Panel{
 				graph("Replica latency by peer", "s", "99th percentile latency of replica reads and writes sent to each peer, across all nodes.",
@@ -343,7 +344,7 @@ func convergence() Dashboard {
 				graph("Hints stored and delivered", "ops", "Rates at which hints are stored, and delivered or handed off. The backlog shrinks while delivered exceeds stored.",
 					Query{Expr: `sum(rate(starling_store_hints_stored_total{@}[$r]))`, Legend: "stored"}, Query{Expr: `sum(rate(starling_store_hints_deleted_total{@}[$r]))`, Legend: "delivered"}),
 				graph("Deliveries by result", "ops", "Hint delivery attempts. busy: the target requested a delay; failed: the target was unreachable or rejected the hints.",
-					Query{Expr: `sum by (peer, result) (rate(starling_hint_deliveries_total{@}[$r])) > 0`, Legend: "to {{peer}} {{result}}", Rare: "no node was down"}),
+					Query{Expr: `sum by (peer, result) (rate(starling_hint_deliveries_total{@}[$r])) > 0`, Legend: "to {{peer}} {{result}}", EmptyReason: "no node was down"}),
 				graph("Delivery rate limit", "Bps", "Current rate limit for hint delivery. It is reduced while the node is busy with client requests.",
 					Query{Expr: `starling_hint_rate_bytes_per_second{@}`, Legend: "{{instance}}"}),
 			}},
@@ -351,7 +352,7 @@ func convergence() Dashboard {
 				graph("Pending partitions", "short", "Partitions assigned to the node that it has not received yet. A flat line above 0 means a stalled transfer.",
 					Query{Expr: `starling_pending_partitions{@}`, Legend: "{{instance}}"}).stacked(),
 				graph("Bootstrap progress", "percentunit", "Share of the bytes of the current bootstrap that the node has received.",
-					Query{Expr: `starling_transfer_done_bytes{@} / (starling_transfer_bytes{@} > 0)`, Legend: "{{instance}}", Rare: "no transfer is running"}),
+					Query{Expr: `starling_transfer_done_bytes{@} / (starling_transfer_bytes{@} > 0)`, Legend: "{{instance}}", EmptyReason: "no transfer is running"}),
 				graph("Received", "Bps", "Bytes that each node receives while bootstrapping partitions.",
 					Query{Expr: `sum by (instance) (rate(starling_transfer_received_total{unit="bytes",@}[$r]))`, Legend: "{{instance}}"}),
 				graph("Obsolete replicas", "short", "Replicas that the node no longer owns. Each is deleted once all owners are verified to have its data.",
@@ -414,7 +415,7 @@ func storage() Dashboard {
 			}},
 			{"Reads", []Panel{
 				graph("Block cache hit rate", "percentunit", "Block cache hit rate. If it is low and the disk is busy, raise cache_bytes.",
-					Query{Expr: `instance:starling_store_block_cache_hits:ratio_rate5m{@}`, Legend: "{{instance}}", Rare: "no block was read, as all is in memtables"}),
+					Query{Expr: `instance:starling_store_block_cache_hits:ratio_rate5m{@}`, Legend: "{{instance}}", EmptyReason: "no block was read, as all is in memtables"}),
 				graph("Store memory", "bytes", "Cached blocks, hashes and memtables, which share cache_bytes.",
 					Query{Expr: `starling_store_block_cache_bytes{@}`, Legend: "{{instance}} blocks"}, Query{Expr: `starling_store_memtable_bytes{@}`, Legend: "{{instance}} memtables"},
 					Query{Expr: `starling_store_hash_cache_bytes{@}`, Legend: "{{instance}} hashes"}),

@@ -28,12 +28,12 @@ func Files() (map[string][]byte, error) {
 	return files, nil
 }
 
-const rendered = "Rendered by \"make monitoring\" from tools/monitoring: change it there."
+const generatedNotice = "Rendered by \"make monitoring\" from tools/monitoring: change it there."
 
 // runbookIndex renders docs/runbooks/README.md.
 func runbookIndex() []byte {
 	var b bytes.Buffer
-	fmt.Fprintf(&b, "<!-- %s -->\n# What to do when an alert fires\n\n", rendered)
+	fmt.Fprintf(&b, "<!-- %s -->\n# What to do when an alert fires\n\n", generatedNotice)
 	b.WriteString("A critical alert means that clients are affected or that data may be lost, and should page the on-call engineer. A warning can wait for\nworking hours. " +
 		"When several fire at once, start with the first finding of `starling doctor`.\n\n| alert | severity | what it says |\n|---|---|---|\n")
 	for _, a := range Alerts() {
@@ -51,7 +51,7 @@ func withoutLabels(summary string) string { return labelValue.ReplaceAllString(s
 func reference() []byte {
 	used := usage()
 	var b bytes.Buffer
-	fmt.Fprintf(&b, "<!-- %s -->\n# Metrics\n\n", rendered)
+	fmt.Fprintf(&b, "<!-- %s -->\n# Metrics\n\n", generatedNotice)
 	b.WriteString(`Every node serves these at ` + "`GET /metrics`" + `, in the Prometheus text format or as OpenMetrics, whichever the scraper asks
 for. Names of keys and buckets are never labels. Histograms have classic buckets, and native ones for scrapers that ask
 for them; ` + "`starling_store_wal_fsync_seconds`" + ` has only classic buckets. The duration of a request that carries a W3C

@@ -42,7 +42,7 @@ func TestFilesAreRendered(t *testing.T) {
 			}
 			text, err := os.ReadFile(path)
 			rel, relErr := filepath.Rel(root, path)
-			if files[filepath.ToSlash(rel)] == nil && bytes.Contains(text, []byte(rendered)) {
+			if files[filepath.ToSlash(rel)] == nil && bytes.Contains(text, []byte(generatedNotice)) {
 				t.Errorf("%s is rendered no more: remove it", rel)
 			}
 			return errors.Join(err, relErr)
@@ -182,19 +182,19 @@ func TestAlertsAndPanelsHaveDescriptions(t *testing.T) {
 
 // What nobody asks for is not recorded.
 func TestEveryRecordIsUsed(t *testing.T) {
-	var asked []string
+	var queries []string
 	for _, a := range Alerts() {
-		asked = append(asked, a.Expr)
+		queries = append(queries, a.Expr)
 	}
 	for _, d := range Dashboards() {
 		for _, p := range d.Panels() {
 			for _, q := range p.Queries {
-				asked = append(asked, q.Expr)
+				queries = append(queries, q.Expr)
 			}
 		}
 	}
 	for _, r := range Records() {
-		if !strings.Contains(strings.Join(asked, "\n"), r.Name) {
+		if !strings.Contains(strings.Join(queries, "\n"), r.Name) {
 			t.Errorf("no alert or panel uses %s", r.Name)
 		}
 	}

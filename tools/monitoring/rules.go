@@ -12,9 +12,9 @@ import (
 // Record is a recording rule.
 type Record struct {
 	Name, Expr string
-	// Rare explains why the rule may produce no data in a healthy cluster. If it is empty, the rule
-	// must produce data under load.
-	Rare string
+	// EmptyReason explains why the rule may produce no data in a healthy cluster. If it is empty,
+	// the rule must produce data under load.
+	EmptyReason string
 }
 
 // Records returns the recording rules, named level:metric:operation. The dashboards use them, and
@@ -57,7 +57,7 @@ func Records() []Record {
 		{Name: "instance:starling_store_block_cache_hits:ratio_rate5m",
 			Expr: `sum by (cluster, instance) (rate(starling_store_block_cache_hits_total[5m]))
 / (sum by (cluster, instance) (rate(starling_store_block_cache_hits_total[5m])) + sum by (cluster, instance) (rate(starling_store_block_cache_misses_total[5m])))`,
-			Rare: "no block was read, as all is in memtables"},
+			EmptyReason: "no block was read, as all is in memtables"},
 		{Name: "instance:starling_store_disk_free:ratio",
 			Expr: `(starling_store_disk_free_bytes - starling_store_disk_floor_bytes) / (starling_store_disk_total_bytes > 0)`},
 		{Name: "instance:starling_process_cpu:rate5m",
@@ -86,7 +86,7 @@ func DefaultTiming() Timing { return Timing{Scrape: 15 * time.Second, Evaluate: 
 // Rules renders the file of recording and alerting rules.
 func Rules(t Timing) []byte {
 	var b bytes.Buffer
-	fmt.Fprintf(&b, "# %s\ngroups:\n", rendered)
+	fmt.Fprintf(&b, "# %s\ngroups:\n", generatedNotice)
 	fmt.Fprintf(&b, "  - name: starling-records\n    interval: %s\n    rules:\n", seconds(t.Evaluate))
 	for _, r := range Records() {
 		fmt.Fprintf(&b, "      - record: %s\n        expr: %s\n", r.Name, block(r.Expr, 10))
@@ -108,15 +108,15 @@ func Rules(t Timing) []byte {
 // the path of the rules file, relative to the test file.
 func RuleTests(rules string, alerts []Alert) []byte {
 	var b bytes.Buffer
-	fmt.Fprintf(&b, "# %s\nrule_files:\n  - %s\nevaluation_interval: 1m\ntests:\n", rendered, rules)
+	fmt.Fprintf(&b, "# %s\nrule_files:\n  - %s\nevaluation_interval: 1m\ntests:\n", generatedNotice, rules)
 	for _, a := range alerts {
-		for what, c := range [...]Case{a.Fires, a.Silent} {
-			fmt.Fprintf(&b, "  - name: %s %s\n    interval: 1m\n    input_series:\n", a.Name, [...]string{"fires", "is silent"}[what])
+		for subject, c := range [...]Case{a.Fires, a.Silent} {
+			fmt.Fprintf(&b, "  - name: %s %s\n    interval: 1m\n    input_series:\n", a.Name, [...]string{"fires", "is silent"}[subject])
 			for i := 0; i < len(c.Series); i += 2 {
 				fmt.Fprintf(&b, "      - series: %s\n        values: %s\n", singleQuote(c.Series[i]), singleQuote(c.Series[i+1]))
 			}
 			fmt.Fprintf(&b, "    alert_rule_test:\n      - eval_time: %s\n        alertname: %s\n", seconds(c.At), a.Name)
-			if what == 1 {
+			if subject == 1 {
 				fmt.Fprintf(&b, "        exp_alerts: []\n")
 				continue
 			}

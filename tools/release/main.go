@@ -83,13 +83,13 @@ var validVersion = regexp.MustCompile(`^\d+\.\d+\.\d+(-[0-9A-Za-z.]+)?$`)
 // identify sets the commit, time and version of r. If version is empty, it is derived from git.
 func (r *release) identify(version string) error {
 	commit, err1 := output("git", "rev-parse", "HEAD")
-	stamp, err2 := output("git", "show", "--no-patch", "--no-show-signature", "--format=%ct")
+	timestamp, err2 := output("git", "show", "--no-patch", "--no-show-signature", "--format=%ct")
 	tags, err3 := output("git", "-c", "versionsort.suffix=-", "tag", "--points-at=HEAD", "--sort=-version:refname", "--list", "v*")
 	changes, err4 := output("git", "status", "--porcelain")
 	if err := cmp.Or(err1, err2, err3, err4); err != nil {
 		return err
 	}
-	seconds, err := strconv.ParseInt(stamp, 10, 64)
+	seconds, err := strconv.ParseInt(timestamp, 10, 64)
 	if err != nil {
 		return err
 	}

@@ -38,9 +38,9 @@ type Message struct {
 	Decode func(b []byte) (any, error)
 
 	empty any
-	// Earlier marks an example that omits fields added in later versions, as an older node would
-	// send it.
-	Earlier bool
+	// OlderVersion marks an example that omits fields added in later versions, as an older node
+	// would send it.
+	OlderVersion bool
 	// NeverEmpty marks a message type whose zero value is never sent.
 	NeverEmpty bool
 }
@@ -55,10 +55,10 @@ func Of[T any](name string, full T, e rpc.Encoding[T]) Message {
 	}
 }
 
-// Before sets Earlier on each of the examples and returns them.
-func Before(all ...Message) []Message {
+// FromOlderVersion sets OlderVersion on each of the examples and returns them.
+func FromOlderVersion(all ...Message) []Message {
 	for i := range all {
-		all[i].Earlier = true
+		all[i].OlderVersion = true
 	}
 	return all
 }
@@ -75,7 +75,7 @@ func Check(t *testing.T, all []Message) {
 			if !bytes.Equal(m.Append([]byte("before"), m.Full), append([]byte("before"), b...)) {
 				t.Error("Append does not preserve the existing contents of dst")
 			}
-			if m.Earlier {
+			if m.OlderVersion {
 				return
 			}
 			m.checkDecodesTo(t, withUnknownFields(b), m.Full)
@@ -180,8 +180,8 @@ func Fuzz(f *testing.F, all []Message) {
 		f.Add(uint8(i), m.Append(nil, m.empty))
 		f.Add(uint8(i), []byte{})
 	}
-	f.Fuzz(func(t *testing.T, which uint8, b []byte) {
-		m := all[int(which)%len(all)]
+	f.Fuzz(func(t *testing.T, index uint8, b []byte) {
+		m := all[int(index)%len(all)]
 		before := slices.Clone(b)
 		got, err := m.Decode(b)
 		if !bytes.Equal(b, before) {
@@ -193,13 +193,13 @@ func Fuzz(f *testing.F, all []Message) {
 			}
 			return
 		}
-		again := m.Append(nil, got)
-		if len(again) > len(b) || len(again) == len(b) && !bytes.Equal(again, b) {
-			t.Fatalf("%s: %x was re-encoded as %x", m.Name, b, again)
+		reencoded := m.Append(nil, got)
+		if len(reencoded) > len(b) || len(reencoded) == len(b) && !bytes.Equal(reencoded, b) {
+			t.Fatalf("%s: %x was re-encoded as %x", m.Name, b, reencoded)
 		}
-		twice, err := m.Decode(again)
-		if err != nil || !reflect.DeepEqual(twice, got) {
-			t.Fatalf("%s: round trip changed %+v to %+v, error: %v", m.Name, got, twice, err)
+		redecoded, err := m.Decode(reencoded)
+		if err != nil || !reflect.DeepEqual(redecoded, got) {
+			t.Fatalf("%s: round trip changed %+v to %+v, error: %v", m.Name, got, redecoded, err)
 		}
 	})
 }
@@ -266,9 +266,9 @@ func ErrorPayload(err error) []byte {
 
 // Remote returns err as a remote caller would receive it.
 func Remote(err error) *rpc.RemoteError {
-	far, bad := errorField.Decode(errorField.Append(nil, err))
-	if bad != nil {
-		panic(bad)
+	remote, decodeErr := errorField.Decode(errorField.Append(nil, err))
+	if decodeErr != nil {
+		panic(decodeErr)
 	}
-	return far.(*rpc.RemoteError)
+	return remote.(*rpc.RemoteError)
 }

@@ -31,7 +31,7 @@ type changeError struct {
 func (e *changeError) Error() string { return e.text }
 func (e *changeError) Unwrap() error { return e.kind }
 
-func fail(kind error, format string, args ...any) error {
+func newChangeError(kind error, format string, args ...any) error {
 	return &changeError{kind, fmt.Sprintf(format, args...)}
 }
 
@@ -66,15 +66,15 @@ func (c *Change) Done() (*Registry, []Record, error) {
 	}
 	after := c.before.Merge(c.records, c.now)
 	if c.before.hasAdmin() && !after.hasAdmin() {
-		return nil, nil, fail(ErrConflict, "this change would leave the cluster without an admin; grant admin to another user first")
+		return nil, nil, newChangeError(ErrConflict, "this change would leave the cluster without an admin; grant admin to another user first")
 	}
 	for _, r := range c.records {
 		switch {
 		case r.Kind == Grant && r.IsSet() && len(after.Grants(r.Parent.Name)) > maxGrants:
-			return nil, nil, fail(ErrConflict, "a user can have at most %d grants; combine some by using a shorter prefix or a bucket pattern", maxGrants)
+			return nil, nil, newChangeError(ErrConflict, "a user can have at most %d grants; combine some by using a shorter prefix or a bucket pattern", maxGrants)
 		case c.before.Has(r.Key):
 		case r.IsSet() && r.Kind != GossipKey && after.Len() > MaxRecords, !after.Has(r.Key):
-			return nil, nil, fail(ErrConflict, "the limit of %d users, grants, tokens and sessions has been reached; remove unneeded users, which also frees their grants, tokens and sessions", MaxRecords)
+			return nil, nil, newChangeError(ErrConflict, "the limit of %d users, grants, tokens and sessions has been reached; remove unneeded users, which also frees their grants, tokens and sessions", MaxRecords)
 		}
 	}
 	return after, c.records, nil
@@ -82,7 +82,7 @@ func (c *Change) Done() (*Registry, []Record, error) {
 
 func (r *Registry) hasAdmin() bool {
 	for user := range r.grants {
-		if r.Grants(user).Allow(client.RightAdmin, "", "") {
+		if r.Grants(user).Allows(client.RightAdmin, "", "") {
 			return true
 		}
 	}
@@ -90,7 +90,7 @@ func (r *Registry) hasAdmin() bool {
 }
 
 func (c *Change) reject(kind error, format string, args ...any) {
-	c.err = cmp.Or(c.err, fail(kind, format, args...))
+	c.err = cmp.Or(c.err, newChangeError(kind, format, args...))
 }
 
 // get returns a record, including the effect of the edits made so far.

@@ -17,14 +17,14 @@ type Grants []client.Grant
 // Grants returns the grants of a user, sorted by scope. The caller must not modify the result.
 func (r *Registry) Grants(user string) Grants { return r.grants[user] }
 
-// Allow reports whether a right is granted on a key. For operate, backup and admin, bucket and key
+// Allows reports whether a right is granted on a key. For operate, backup and admin, bucket and key
 // are empty.
-func (gs Grants) Allow(right client.Right, bucket, key string) bool {
+func (gs Grants) Allows(right client.Right, bucket, key string) bool {
 	return slices.ContainsFunc(gs, func(g client.Grant) bool { return covers(g, right, bucket) && strings.HasPrefix(key, g.Prefix) })
 }
 
-// AllowAny reports whether any right is granted on any key of a bucket.
-func (gs Grants) AllowAny(bucket string) bool {
+// AllowsAny reports whether any right is granted on any key of a bucket.
+func (gs Grants) AllowsAny(bucket string) bool {
 	return slices.ContainsFunc(gs, func(g client.Grant) bool { return covers(g, g.Right, bucket) })
 }
 
@@ -67,8 +67,8 @@ func covers(g client.Grant, right client.Right, bucket string) bool {
 	if g.Right != right || right == client.RightAdmin {
 		return g.Right == client.RightAdmin
 	}
-	start, wild := strings.CutSuffix(g.Bucket, "*")
-	return g.Bucket == bucket || wild && strings.HasPrefix(bucket, start)
+	start, isPrefix := strings.CutSuffix(g.Bucket, "*")
+	return g.Bucket == bucket || isPrefix && strings.HasPrefix(bucket, start)
 }
 
 // maxPrefixBytes limits the key prefix of a grant, which in turn bounds the size of a registry.
@@ -80,17 +80,17 @@ func checkGrant(g client.Grant) error {
 	global := g.Right == client.RightOperate || g.Right == client.RightBackup || g.Right == client.RightAdmin
 	switch {
 	case !slices.Contains(rights, g.Right):
-		return fail(ErrInvalid, "unknown right %.20q; must be read, write, delete, list, operate, backup or admin", g.Right)
+		return newChangeError(ErrInvalid, "unknown right %.20q; must be read, write, delete, list, operate, backup or admin", g.Right)
 	case global && g.Scope() != "":
-		return fail(ErrInvalid, "%s applies to the whole cluster, so it takes no bucket or prefix", g.Right)
+		return newChangeError(ErrInvalid, "%s applies to the whole cluster, so it takes no bucket or prefix", g.Right)
 	case !global && g.Bucket == "":
-		return fail(ErrInvalid, "the %s right requires a bucket: a name, a name prefix followed by *, or * for all buckets", g.Right)
+		return newChangeError(ErrInvalid, "the %s right requires a bucket: a name, a name prefix followed by *, or * for all buckets", g.Right)
 	case !validBuckets.MatchString(g.Bucket):
-		return fail(ErrInvalid, "invalid bucket %.80q; use up to %d characters from A-Z a-z 0-9 . _ - with an optional * at the end", g.Bucket, client.MaxBucketBytes)
+		return newChangeError(ErrInvalid, "invalid bucket %.80q; use up to %d characters from A-Z a-z 0-9 . _ - with an optional * at the end", g.Bucket, client.MaxBucketBytes)
 	case len(g.Prefix) > maxPrefixBytes:
-		return fail(ErrInvalid, "the prefix is %d bytes long; the limit is %d", len(g.Prefix), maxPrefixBytes)
+		return newChangeError(ErrInvalid, "the prefix is %d bytes long; the limit is %d", len(g.Prefix), maxPrefixBytes)
 	case strings.HasSuffix(g.Prefix, "*"):
-		return fail(ErrInvalid, "the prefix must not end in *, because a prefix already covers every key that starts with it")
+		return newChangeError(ErrInvalid, "the prefix must not end in *, because a prefix already covers every key that starts with it")
 	}
 	return nil
 }

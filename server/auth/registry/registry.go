@@ -161,7 +161,7 @@ func (r *Registry) Merge(records []Record, now time.Time) *Registry {
 	// iteration order.
 	var obsolete []Key
 	for key, e := range next.records {
-		if e.Expired(now.Add(-keepExpired)) || next.orphaned(e.Record) {
+		if e.Expired(now.Add(-keepExpired)) || next.isOrphaned(e.Record) {
 			obsolete = append(obsolete, key)
 		}
 	}
@@ -185,8 +185,8 @@ func (r *Registry) Merge(records []Record, now time.Time) *Registry {
 	return next
 }
 
-// orphaned reports whether a record belongs to a generation of its parent that has ended.
-func (r *Registry) orphaned(record Record) bool {
+// isOrphaned reports whether a record belongs to a generation of its parent that has ended.
+func (r *Registry) isOrphaned(record Record) bool {
 	return record.Generation < r.Get(record.Parent).CurrentGeneration()
 }
 

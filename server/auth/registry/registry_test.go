@@ -208,7 +208,7 @@ func TestGrants(t *testing.T) {
 		"read b/p/1": true, "read b/p": false, "read bb/p/1": false, "write b/p/1": false, "write logs-1/k": true, "write logs/k": false,
 		"read logs-1/k": false, "operate": true, "admin": false,
 	} {
-		if g := client.ParseGrant(ask); gs.Allow(g.Right, g.Bucket, g.Prefix) != want {
+		if g := client.ParseGrant(ask); gs.Allows(g.Right, g.Bucket, g.Prefix) != want {
 			t.Errorf("%s: want %v", ask, want)
 		}
 	}
@@ -217,7 +217,7 @@ func TestGrants(t *testing.T) {
 			t.Errorf("of %q it may list %q, want %q", prefix, got, want)
 		}
 	}
-	if !gs[:2].AllowAny("logs-1") || gs[:2].AllowAny("c") || gs[5:].AllowAny("b") {
+	if !gs[:2].AllowsAny("logs-1") || gs[:2].AllowsAny("c") || gs[5:].AllowsAny("b") {
 		t.Error("the wrong buckets are revealed")
 	}
 }

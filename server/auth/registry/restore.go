@@ -38,6 +38,9 @@ func (c *Change) Restore(users, credentials []Record) (result client.RestoredUse
 			} else {
 				result.RevokedCertificates = append(result.RevokedCertificates, r.Name)
 			}
+		case !r.IsSet() && c.before.Get(r.Key).IsSet():
+			// Removing the user could lock out the operator, who is usually signed in as the first admin.
+			result.NotRevoked = append(result.NotRevoked, r.Name)
 		case !r.IsSet():
 		case c.before.Get(r.Key).IsSet():
 			result.Existing = append(result.Existing, r.Name)

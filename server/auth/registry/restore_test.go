@@ -62,6 +62,16 @@ func TestRestoreAddsOnlyUnknownUsers(t *testing.T) {
 	}
 }
 
+// Every cluster starts with the first admin, so its old certificate works again after a disaster.
+func TestRestoreReportsRemovedUserThatExists(t *testing.T) {
+	old := change(t, backedUp(t, "ada"), 1, func(c *Change) { c.Grant("ada", client.Grant{Right: client.RightAdmin}) })
+	users, credentials := change(t, old, 1, func(c *Change) { c.RemoveUser(client.FirstAdmin) }).Backup()
+	after, result := restore(t, New(), users, credentials)
+	if !reflect.DeepEqual(result.NotRevoked, []string{client.FirstAdmin}) || !after.Get(Key{User, client.FirstAdmin}).IsSet() {
+		t.Errorf("want the first admin reported and kept: %+v", result)
+	}
+}
+
 // Two nodes restore at once, and one of them has already revoked a restored token.
 func TestRestoreLosesToConcurrentRevocation(t *testing.T) {
 	users, credentials := backedUp(t, "shop", "blog").Backup()

@@ -20,8 +20,8 @@ var (
 	// ErrDamaged indicates that a file differs from what was written, and ErrMissing that it does
 	// not exist. Both are formatted after the file name.
 	ErrDamaged, ErrMissing = errors.New("is damaged"), errors.New("is missing")
-	// ErrUndeliverable wraps ErrDamaged. It indicates that several attempts in quick succession failed
-	// to read a file while other files could be read. The fault may still be temporary.
+	// ErrUndeliverable wraps ErrDamaged. It indicates that the download of a file stalled, or failed
+	// several times in quick succession, while other files could be read. The fault may be temporary.
 	ErrUndeliverable = fmt.Errorf("%w: the storage fails to deliver it, although it delivers other files", ErrDamaged)
 	// ErrUnreadable indicates that a file is intact but requires another encryption key or a newer
 	// release. It is formatted after the file name.
@@ -64,7 +64,7 @@ type Config struct {
 }
 
 const (
-	// callTimeout limits the duration of one storage call.
+	// callTimeout limits the duration of one storage call other than a download.
 	callTimeout = 2 * time.Minute
 	// maxSectionBytes limits the decompressed size of a section.
 	maxSectionBytes = 1 << 30

@@ -300,14 +300,14 @@ func TestRetention(t *testing.T) {
 		case 'r', 'x':
 			b.State = client.BackupUnfinished
 		case 'p':
-			b.Only = []string{"bucket"}
+			b.SelectedBuckets = []string{"bucket"}
 		case 'O':
 			b.Cluster = "other"
 		}
 		all = append(all, b)
 	}
 	for r, want := range map[Retention]string{
-		{}: "x", {Keep: 1}: "xbcd", {Keep: 3}: "xd", {For: time.Minute}: "xbcd", {Keep: 1, For: 4 * time.Hour}: "xcd", {Keep: 1, Scheduled: true}: "xd",
+		{}: "x", {Keep: 1}: "xbcd", {Keep: 3}: "xd", {MaxAge: time.Minute}: "xbcd", {Keep: 1, MaxAge: 4 * time.Hour}: "xcd", {Keep: 1, Scheduled: true}: "xd",
 	} {
 		got := ""
 		r.Cluster = "c"
@@ -320,7 +320,7 @@ func TestRetention(t *testing.T) {
 	}
 }
 
-func TestBackupInDoubtDisplacesNoOther(t *testing.T) {
+func TestInDoubtBackupDoesNotExpireOthers(t *testing.T) {
 	backup := func(keysInDoubt int) client.Backup {
 		return client.Backup{State: client.BackupComplete, Began: client.Time{Time: epoch}, KeysInDoubt: keysInDoubt}
 	}

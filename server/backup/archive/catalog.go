@@ -28,7 +28,7 @@ const maxIndexBytes = 3 << 20
 // The limits on how many IDs from indexFile may turn out not to exist before [Archive.catalog] stops
 // looking them up. After an interrupted prune there can be thousands, which would make a request to
 // list the backups time out. Jobs that change the target have no such deadline.
-const fewLookups, allLookups = 16, math.MaxInt
+const limitedLookups, unlimitedLookups = 16, math.MaxInt
 
 // idPrefix matches the run ID at the start of a file name. Files without it are never deleted.
 var idPrefix = regexp.MustCompile(`^\d{8}T\d{6}\.\d{3}-[a-z2-7]{8}`)
@@ -208,7 +208,7 @@ func (c catalog) ids() []string {
 // updateIndex lists the target and records its backups in indexFile. The IDs in written are looked
 // up even if the index lacks them. updateIndex fails if the listings are incomplete.
 func (a *Archive) updateIndex(ctx context.Context, written ...string) (catalog, error) {
-	c, err := a.catalog(ctx, allLookups, written...)
+	c, err := a.catalog(ctx, unlimitedLookups, written...)
 	if err != nil {
 		return c, err
 	}

@@ -20,7 +20,7 @@ func (a *Archive) unsealCredentials(name string, sealed []byte) ([]byte, error) 
 		return nil, nil
 	}
 	if len(sealed) < headerBytes || [keyIDBytes]byte(sealed[lengthBytes+1:]) == (key{}).id {
-		return nil, damaged(name, "it has credentials that are not encrypted")
+		return nil, damagedError(name, "it has credentials that are not encrypted")
 	}
 	return a.unseal(sealed, name, credentialsSection)
 }

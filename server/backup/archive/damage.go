@@ -22,7 +22,7 @@ import (
 
 const (
 	// A file is undeliverable after maxDeliveryFailures failed downloads in a row, or after one that
-	// took longer than slowFailure, provided that another file could be read after each of them.
+	// stalled or took longer than slowFailure, provided that another file could be read after each.
 	maxDeliveryFailures = 3
 	slowFailure         = 30 * time.Second
 	// maxControlManifests is how many manifests [Archive.canReadOtherFile] tries.
@@ -35,22 +35,23 @@ const (
 func (a *Archive) get(ctx context.Context, name string, limit int) (content []byte, err error) {
 	failures := 0
 	err = a.Retry(ctx, func() error {
+		if ctx.Err() != nil {
+			return fmt.Errorf("reading %s: %w", name, context.Cause(ctx))
+		}
 		began := time.Now()
-		err := attempt(ctx, func(ctx context.Context) (err error) {
-			content, err = a.storage.get(ctx, name, limit)
-			a.fetched.Add(int64(len(content)))
-			return err
-		})
+		content, err = a.storage.get(ctx, name, limit)
+		a.fetched.Add(int64(len(content)))
 		switch {
 		case err == nil:
 			return nil
 		case errors.Is(err, fs.ErrNotExist):
 			return fmt.Errorf("%s %w", name, ErrMissing)
 		case errors.Is(err, errArchived):
-			return damaged(name, err)
+			return damagedError(name, err)
 		case errors.Is(err, errThrottled) || !a.canReadOtherFile(ctx, name):
-			failures = 0
-		case !errors.Is(err, ErrUnavailable) || failures+1 == maxDeliveryFailures || time.Since(began) > slowFailure:
+			// The whole storage is slow or down, so setting this file aside would gain nothing.
+			failures, ctx = 0, WithStallLimit(ctx, MaxStall)
+		case !errors.Is(err, ErrUnavailable) || errors.Is(err, errStalled) || failures+1 == maxDeliveryFailures || time.Since(began) > slowFailure:
 			return fmt.Errorf("%s %w (%w)", name, ErrUndeliverable, rootCause(err))
 		default:
 			failures++
@@ -74,7 +75,7 @@ func rootCause(err error) error {
 // canReadOtherFile reports whether the storage currently delivers some file other than name. It
 // does not retry.
 func (a *Archive) canReadOtherFile(ctx context.Context, name string) (ok bool) {
-	ctx, cancel := context.WithTimeout(ctx, slowFailure)
+	ctx, cancel := context.WithTimeout(ctx, min(stallLimit(ctx), slowFailure))
 	defer cancel()
 	canRead := func(other string) bool {
 		if other == name || ctx.Err() != nil {
@@ -106,7 +107,7 @@ func (a *Archive) MarkIntact(ctx context.Context, name string) error {
 
 // Damaged returns the set of part names and backup IDs that are marked as damaged.
 func (a *Archive) Damaged(ctx context.Context) (map[string]bool, error) {
-	c, err := a.catalog(ctx, fewLookups)
+	c, err := a.catalog(ctx, limitedLookups)
 	maps.DeleteFunc(c.damaged, func(_ string, isMarked bool) bool { return !isMarked })
 	return c.damaged, err
 }
@@ -138,7 +139,7 @@ func (a *Archive) findMarkedFiles(ctx context.Context, c catalog, id string) (st
 
 // DescribeDamage returns the Error of a backup in which bad out of total parts cannot be restored.
 func DescribeDamage(bad, total int) string {
-	return fmt.Sprintf("%d of its %s %s missing or damaged", bad, words.Count(total, "part"), words.Form(bad, "is", "are"))
+	return fmt.Sprintf("%d of its %s %s missing or damaged", bad, words.Count(total, "part"), words.ChooseForm(bad, "is", "are"))
 }
 
 // Inventory checks parts without downloading them. It is safe for concurrent use.
@@ -171,9 +172,9 @@ func (in *Inventory) Check(ctx context.Context, p Part) error {
 	size, listed := in.sizes[p.Name+parts.suffix]
 	switch {
 	case in.IsMarked(p):
-		return damaged(name, "it failed an earlier verification")
+		return damagedError(name, "it failed an earlier verification")
 	case listed && size != int64(p.FileBytes):
-		return damaged(name, fmt.Sprintf("size is %d bytes, expected %d", size, p.FileBytes))
+		return damagedError(name, fmt.Sprintf("size is %d bytes, expected %d", size, p.FileBytes))
 	case listed:
 		return nil
 	}

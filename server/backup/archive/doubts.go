@@ -16,12 +16,12 @@ type Doubts struct {
 	// Linearizable, only the keys of linearizable buckets are. Both are sorted.
 	Partitions   []uint32 `json:"partitions,omitempty"`
 	Linearizable []uint32 `json:"linearizable,omitempty"`
-	// Keys lists further keys, each as the result of [DoubtfulKey], in ascending order.
+	// Keys lists further keys, each as the result of [InDoubtKey], in ascending order.
 	Keys [][]byte `json:"keys,omitempty"`
 }
 
-// DoubtfulKey returns the entry of [Doubts.Keys] for a key of the bucket with this stored name.
-func DoubtfulKey(stored, key string) []byte { return []byte(stored + "/" + key) }
+// InDoubtKey returns the entry of [Doubts.Keys] for a key of the bucket with this stored name.
+func InDoubtKey(stored, key string) []byte { return []byte(stored + "/" + key) }
 
 // IsInDoubt reports whether a key of the bucket with this stored name is marked in m.Doubts. The key
 // need not be in the backup.
@@ -31,7 +31,7 @@ func (m *Manifest) IsInDoubt(stored, key string) bool {
 	}
 	partition := uint32(ring.Partition(stored, key, len(m.Partitions)))
 	name, _, _ := bucket.ParseStoredName(stored)
-	_, named := slices.BinarySearchFunc(m.Doubts.Keys, DoubtfulKey(stored, key), slices.Compare)
+	_, named := slices.BinarySearchFunc(m.Doubts.Keys, InDoubtKey(stored, key), slices.Compare)
 	_, all := slices.BinarySearch(m.Doubts.Partitions, partition)
 	_, linearizable := slices.BinarySearch(m.Doubts.Linearizable, partition)
 	return named || all || linearizable && m.Registry.Find(name).Properties.Mode == datatype.Linearizable

@@ -70,7 +70,7 @@ func fileOf(id string, state client.BackupState) string {
 // ID and state. Any other error stops the iteration.
 func (a *Archive) Backups(ctx context.Context) iter.Seq2[client.Backup, error] {
 	return func(yield func(client.Backup, error) bool) {
-		c, err := a.catalog(ctx, fewLookups)
+		c, err := a.catalog(ctx, limitedLookups)
 		if err != nil {
 			yield(client.Backup{}, err)
 			return
@@ -132,7 +132,7 @@ func (a *Archive) describe(ctx context.Context, id string, state client.BackupSt
 		return b, err
 	}
 	if json.Unmarshal(text, &b) != nil || b.ID != id || b.State != state {
-		return b, damaged(name, "malformed head section")
+		return b, damagedError(name, "malformed head section")
 	}
 	return b, nil
 }
@@ -148,16 +148,16 @@ func (a *Archive) Manifest(ctx context.Context, id string, state client.BackupSt
 	var content manifestBody
 	if err = errors.Join(json.Unmarshal(first, &m.Backup), json.Unmarshal(second, &content)); err == nil {
 		m.Partitions, m.Epoch, m.Doubts, m.Users = content.Partitions, content.Epoch, content.Doubts, content.Users
-		m.Registry, err = bucket.Decode(content.Registry)
+		m.Registry, err = bucket.DecodeBackup(content.Registry)
 	}
 	if err != nil {
-		return nil, damaged(name, err)
+		return nil, damagedError(name, err)
 	}
 	if m.Credentials, err = a.unsealCredentials(name, content.Credentials); err != nil {
 		return nil, err
 	}
 	if slices.ContainsFunc(m.Parts(), func(p Part) bool { return strings.ContainsAny(p.Name, `/\`) }) {
-		return nil, damaged(name, "it references a file outside the target")
+		return nil, damagedError(name, "it references a file outside the target")
 	}
 	return &m, nil
 }
@@ -208,7 +208,7 @@ func (a *Archive) Begin(ctx context.Context, run client.Backup, canReuse func(id
 }
 
 // seriesKey returns a key that is equal for backups of the same cluster and set of buckets.
-func seriesKey(b client.Backup) string { return fmt.Sprint(b.Cluster, b.Only) }
+func seriesKey(b client.Backup) string { return fmt.Sprint(b.Cluster, b.SelectedBuckets) }
 
 // Checkpoint saves the progress of a run, so that a later run can reuse it. If m.Error is set, it
 // also records that the run has ended.

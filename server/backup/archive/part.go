@@ -125,7 +125,7 @@ func (a *Archive) Index(ctx context.Context, p Part) ([]Item, error) {
 	}
 	items, err := decodeIndex(index)
 	if err != nil {
-		return nil, damaged(name, err)
+		return nil, damagedError(name, err)
 	}
 	return items, nil
 }
@@ -140,16 +140,16 @@ func (a *Archive) Objects(ctx context.Context, p Part) ([]object.Entry, error) {
 	}
 	items, err := decodeIndex(index)
 	if err != nil {
-		return nil, damaged(name, err)
+		return nil, damagedError(name, err)
 	}
 	entries := make([]object.Entry, 0, len(items))
 	for i, it := range items {
 		if it.Bytes > len(objects) {
-			return nil, damaged(name, errIndex)
+			return nil, damagedError(name, errIndex)
 		}
 		o, err := object.Decode(objects[:it.Bytes:it.Bytes])
 		if err != nil || o.Hash(it.Bucket, it.Key) != it.Hash {
-			return nil, damaged(name, fmt.Sprintf("object %d does not match its index entry", i))
+			return nil, damagedError(name, fmt.Sprintf("object %d does not match its index entry", i))
 		}
 		if objects = objects[it.Bytes:]; p.IsLive(i) {
 			entries = append(entries, object.Entry{Ref: object.Ref{Bucket: it.Bucket, Key: it.Key}, Object: o})

@@ -32,14 +32,14 @@ func shouldAbandon(run client.Backup, now time.Time) bool {
 }
 
 // Retention is the retention policy for one cluster's backups. For each set of buckets, it keeps
-// the latest Keep backups (at least one) and all backups younger than For. If both are 0, it keeps
-// every backup. A damaged backup does not count toward Keep, so it never displaces an intact backup,
-// and it is kept until Keep newer backups are intact. The same applies to a backup with keys in doubt,
-// because an earlier one may hold the only copy of those keys.
+// the latest Keep backups (at least one) and all backups younger than MaxAge. If both are 0, it
+// keeps every backup. A damaged backup does not count toward Keep, so it never displaces an intact
+// backup, and it is kept until Keep newer backups are intact. The same applies to a backup with
+// keys in doubt, because an earlier one may hold the only copy of those keys.
 type Retention struct {
 	Cluster string
 	Keep    int
-	For     time.Duration
+	MaxAge  time.Duration
 	// Scheduled restricts the policy to scheduled backups. Manual backups are neither counted nor
 	// removed.
 	Scheduled bool
@@ -55,10 +55,10 @@ func (r Retention) Expired(all []client.Backup, now time.Time) (expired []client
 			if shouldAbandon(b, now) {
 				expired = append(expired, b)
 			}
-		case b.Cluster != r.Cluster || r.Scheduled && !b.Scheduled || r.Keep == 0 && r.For == 0:
+		case b.Cluster != r.Cluster || r.Scheduled && !b.Scheduled || r.Keep == 0 && r.MaxAge == 0:
 		// The backup was taken with a wrong clock, and must not displace the latest one.
 		case b.Began.After(now):
-		case kept[seriesKey(b)] >= max(r.Keep, 1) && now.Sub(b.Began.Time) >= r.For:
+		case kept[seriesKey(b)] >= max(r.Keep, 1) && now.Sub(b.Began.Time) >= r.MaxAge:
 			expired = append(expired, b)
 		case b.State == client.BackupComplete && !b.HasKeysInDoubt():
 			kept[seriesKey(b)]++
@@ -74,7 +74,7 @@ func (a *Archive) Remove(ctx context.Context, backups []client.Backup, removed f
 	if len(backups) == 0 {
 		return nil
 	}
-	c, err := a.catalog(ctx, allLookups)
+	c, err := a.catalog(ctx, unlimitedLookups)
 	if err != nil {
 		return err
 	}
@@ -118,7 +118,7 @@ func (a *Archive) FindGarbage(ctx context.Context, dryRun bool, removed []client
 		return Garbage{}, err
 	}
 	maps.DeleteFunc(sizes, func(name string, _ int64) bool { return !idPrefix.MatchString(name) })
-	before, err := a.catalog(ctx, allLookups)
+	before, err := a.catalog(ctx, unlimitedLookups)
 	if err = cmp.Or(err, before.checkListing()); err != nil {
 		return Garbage{}, err
 	}
@@ -135,6 +135,9 @@ func (a *Archive) FindGarbage(ctx context.Context, dryRun bool, removed []client
 		switch {
 		case errors.Is(err, ErrMissing):
 			return Garbage{Postponed: "another job is pruning the target"}, nil
+		case errors.Is(err, ErrDamaged):
+			// The manifest may refer to any part, and may yet be repaired.
+			return Garbage{Postponed: fmt.Sprintf("backup %s may need any of the parts, and %v; if that backup is lost, prune it with --backup %[1]s", id, err)}, nil
 		case IsBadFile(err):
 			return Garbage{}, fmt.Errorf("no space was freed because %w; if that backup is lost, prune it with --backup %s", err, id)
 		case err != nil:
@@ -151,12 +154,12 @@ func (a *Archive) FindGarbage(ctx context.Context, dryRun bool, removed []client
 	if omitsParts && a.switchToVersionListing(ctx) {
 		return a.FindGarbage(ctx, dryRun, removed)
 	}
-	if err := a.checkWritersAreGone(ctx, before, unused); err != nil {
+	if err := a.checkNoActiveWriters(ctx, before, unused); err != nil {
 		return Garbage{}, err
 	}
 	// List the backups again. A new run may be reusing the parts of a manifest that another prune
 	// removed before the first listing.
-	if after, err := a.catalog(ctx, allLookups); err != nil || !maps.Equal(before.states, after.states) {
+	if after, err := a.catalog(ctx, unlimitedLookups); err != nil || !maps.Equal(before.states, after.states) {
 		return Garbage{Postponed: "another job is changing the target"}, err
 	}
 	if len(before.states) == 0 && len(removed) == 0 && len(sizes) > 0 {
@@ -173,9 +176,9 @@ func (a *Archive) FindGarbage(ctx context.Context, dryRun bool, removed []client
 	return g, nil
 }
 
-// checkWritersAreGone looks up each run that wrote one of the given parts and is not in c. It fails
-// if such a run exists, which protects the run's parts even if the index has lost its ID.
-func (a *Archive) checkWritersAreGone(ctx context.Context, c catalog, partSizes map[string]int64) error {
+// checkNoActiveWriters looks up each run that wrote one of the given parts and is not in c. It
+// fails if such a run exists, which protects the run's parts even if the index has lost its ID.
+func (a *Archive) checkNoActiveWriters(ctx context.Context, c catalog, partSizes map[string]int64) error {
 	writers := map[string]bool{}
 	for name := range partSizes {
 		if id := idPrefix.FindString(name); c.states[id] == "" && !writers[id] {

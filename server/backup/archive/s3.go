@@ -118,14 +118,13 @@ func (s *s3) get(ctx context.Context, name string, limit int) ([]byte, error) {
 	if limit != noLimit {
 		o.Set("Range", fmt.Sprintf("bytes=0-%d", limit-1))
 	}
-	body, _, _, err := minio.Core{Client: s.client}.GetObject(ctx, s.bucket, path.Join(s.prefix, name), o)
+	content, err := download(ctx, limit, func(ctx context.Context) (io.ReadCloser, error) {
+		body, _, _, err := minio.Core{Client: s.client}.GetObject(ctx, s.bucket, path.Join(s.prefix, name), o)
+		return body, err
+	})
 	if minio.ToErrorResponse(err).StatusCode == http.StatusRequestedRangeNotSatisfiable {
 		return nil, nil // The file is empty.
-	} else if err != nil {
-		return nil, classify(err)
 	}
-	defer func() { _ = body.Close() }() // The read below reports any errors.
-	content, err := io.ReadAll(io.LimitReader(body, int64(limit)))
 	return content, classify(err)
 }
 

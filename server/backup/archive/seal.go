@@ -125,7 +125,7 @@ func cutSection(b []byte) (section, rest []byte, ok bool) {
 func (a *Archive) unseal(b []byte, name, section string) (content []byte, err error) {
 	end := len(b) - sha256.Size
 	if end < headerBytes || !bytes.Equal(b[end:], checksum(name+section, b[:end])) {
-		return nil, damaged(name, "checksum mismatch")
+		return nil, damagedError(name, "checksum mismatch")
 	}
 	if b[lengthBytes] != format {
 		return nil, fmt.Errorf("%s %w: format %d requires a newer release", name, ErrUnreadable, b[lengthBytes])
@@ -138,17 +138,19 @@ func (a *Archive) unseal(b []byte, name, section string) (content []byte, err er
 		return nil, fmt.Errorf("%s %w: its key %x is not in backup_key_file", name, ErrUnreadable, id)
 	case a.keys[i].aead != nil:
 		if len(payload) < nonceBytes {
-			return nil, damaged(name, "authentication failed, so it may have been tampered with")
+			return nil, damagedError(name, "authentication failed, so it may have been tampered with")
 		}
 		nonce, sealed := payload[:nonceBytes], payload[nonceBytes:]
 		if payload, err = a.keys[i].aead.Open(sealed[:0], nonce, sealed, []byte(name+section)); err != nil {
-			return nil, damaged(name, "authentication failed, so it may have been tampered with")
+			return nil, damagedError(name, "authentication failed, so it may have been tampered with")
 		}
 	}
 	if content, err = a.decoder.DecodeAll(payload, nil); err != nil {
-		return nil, damaged(name, err)
+		return nil, damagedError(name, err)
 	}
 	return content, nil
 }
 
-func damaged(name string, reason any) error { return fmt.Errorf("%s %w: %v", name, ErrDamaged, reason) }
+func damagedError(name string, reason any) error {
+	return fmt.Errorf("%s %w: %v", name, ErrDamaged, reason)
+}

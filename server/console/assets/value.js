@@ -4,9 +4,11 @@
 import { sendRequest, parseJSON, Problem, toProblem } from './api.js';
 import { isEditable, fromBase64, fromText, percentEncode, toBase64, toText } from './bytes.js';
 import { h } from './dom.js';
+import { diffMap, indentJSON, parseTypedMap, typedMapType } from './map.js';
 import { formatBytes, truncate, formatCount, formatList, formatTime } from './text.js';
 
 const maxShownBytes = 256 * 1024; // bytes; more would make the page slow
+const editorRows = 5;
 const waitMS = 15_000; // longer than the node's own request deadline
 
 // ValueCard shows one key at a time. level returns the selected consistency level. onChange is
@@ -20,9 +22,11 @@ export class ValueCard {
     this.inFlight = { read: null, write: null };
     this.failed = { fingerprint: '', id: '' };
     this.context = '';
+    // loadedMap is the map that the editor's content is based on, or null for other values.
+    this.loadedMap = null;
     this.found = h('div', { id: 'found' });
     this.result = h('div', { id: 'result', role: 'status' });
-    this.text = h('textarea', { id: 'value', rows: 5, spellcheck: 'false', autocapitalize: 'off' });
+    this.text = h('textarea', { id: 'value', rows: editorRows, spellcheck: 'false', autocapitalize: 'off' });
     this.encoding = h('select', { id: 'value-form' }, h('option', { value: 'text' }, 'text'), h('option', { value: 'base64' }, 'base64'));
     this.type = h('input', { id: 'type', value: 'text/plain; charset=utf-8', spellcheck: 'false', autocapitalize: 'off' });
     this.replace = h('input', { type: 'checkbox', id: 'replace' });
@@ -58,6 +62,9 @@ export class ValueCard {
     Object.assign(this, { bucket, key, name });
     if (isOtherKey) {
       this.inFlight.write = null;
+      this.isMap = false;
+      this.loadedMap = null;
+      this.text.rows = editorRows;
       this.text.value = '';
       this.setEncoding('text');
       this.type.value = 'text/plain; charset=utf-8';
@@ -97,7 +104,7 @@ export class ValueCard {
   read() {
     if (!this.found.hasChildNodes()) this.found.replaceChildren(h('p', { class: 'empty' }, 'Reading …'));
     const typed = this.text.value;
-    this.sendLatest('read', { headers: { Accept: 'application/json' } }, this.found, (response) => this.show(response, typed));
+    this.sendLatest('read', { headers: { Accept: `${typedMapType}, application/json` } }, this.found, (response) => this.show(response, typed));
   }
 
   // show renders the result of a read. typed is the editor's content before the read. If the user
@@ -111,6 +118,7 @@ export class ValueCard {
         if (!token) throw toProblem(response);
         this.found.replaceChildren(h('p', { class: 'empty' }, 'The key has no value.'), renderReadReplicas(response));
         this.title.textContent = 'Write a value';
+        this.loadedMap = null;
         break;
       default: throw toProblem(response);
     }
@@ -122,14 +130,34 @@ export class ValueCard {
     const modified = response.headers.get('Last-Modified');
     const expires = response.headers.get('Starling-Expires-At');
     const facts = [formatBytes(response.bytes.length), type, modified ? `written ${formatTime(modified)}` : '', expires ? `expires ${formatTime(expires)}` : ''];
+    this.isMap = type === typedMapType;
     if (response.bytes.length > maxShownBytes) {
       this.found.replaceChildren(h('p', null, `The value is ${formatBytes(response.bytes.length)}, which is too large to show here.`), h('p', { class: 'quiet' }, facts.filter(Boolean).join(' · ')), renderReadReplicas(response));
       this.title.textContent = 'Write another value';
+      this.loadedMap = null;
       return;
     }
     this.found.replaceChildren(h('p', { class: 'quiet' }, facts.filter(Boolean).join(' · ')), renderReadReplicas(response));
+    if (this.isMap) {
+      this.showMap(response, facts, isUnedited);
+      return;
+    }
     this.title.textContent = 'Current value';
     if (isUnedited) this.loadIntoEditor(response.bytes, type);
+  }
+
+  // showMap shows the typed form of a map, and loads the plain document into the editor.
+  showMap(response, facts, isUnedited) {
+    const map = parseTypedMap(toText(response.bytes));
+    const paths = (label, list) => list.length === 0 ? '' : h('p', { class: 'quiet' }, `${label}: `, formatList(list, 12));
+    this.found.replaceChildren(
+      h('p', { class: 'quiet' }, [formatBytes(fromText(map.text).length), 'map', ...facts.slice(2)].filter(Boolean).join(' · ')),
+      paths('Sets', map.sets), paths('Counters', map.counters), renderReadReplicas(response));
+    this.title.textContent = 'Current document';
+    if (!isUnedited) return;
+    this.loadIntoEditor(fromText(indentJSON(map.text)), 'application/json');
+    this.loadedMap = map;
+    this.text.rows = Math.min(Math.max(this.text.value.split('\n').length, editorRows), 4 * editorRows);
   }
 
   showSiblings(siblings, response, isUnedited) {
@@ -199,13 +227,21 @@ export class ValueCard {
   }
 
   updateReplaceNote() {
-    this.replaceNote.textContent = this.replace.checked ? '' : 'The write will be stored as a sibling of any existing value. A linearizable bucket rejects it if the key has a value.';
+    const note = this.isMap
+      ? 'The fields will be merged into the document, and nothing will be removed.'
+      : 'The write will be stored as a sibling of any existing value. A linearizable bucket rejects it if the key has a value.';
+    this.replaceNote.textContent = this.replace.checked ? '' : note;
   }
 
   write() {
     const body = this.decodeEditor(this.encoding.value);
     if (body === null) {
       this.result.replaceChildren(renderError(new Problem('The value is not base64. Nothing was sent.')));
+      return;
+    }
+    const patch = this.loadedMap && this.replace.checked ? diffMap(this.loadedMap, toText(body)) : null;
+    if (patch) {
+      this.send('PATCH', { 'Content-Type': 'application/json' }, fromText(patch), 'Written');
       return;
     }
     const headers = { Prefer: 'return=representation', 'Content-Type': this.type.value.trim() || 'application/octet-stream' };
@@ -284,7 +320,7 @@ function renderWriteResult(successLabel, response) {
   const parts = [];
   if (c) parts.push(`${formatCount(c.acked, 'owner has', 'owners have')} it on disk${c.hinted ? `, ${formatCount(c.hinted, 'hint is', 'hints are')} stored for unreachable owners` : ''}; ${c.required} ${c.required === 1 ? 'was' : 'were'} required.`);
   if (coordinator) parts.push(`Coordinated by ${coordinator}.`);
-  const doc = response.status === 200 ? parseJSON(response) : null;
+  const doc = response.headers.has('Preference-Applied') ? parseJSON(response) : null;
   return h('div', { class: 'outcome ok' },
     h('p', null, h('b', null, `${successLabel}.`), ` ${parts.join(' ')}`),
     Array.isArray(doc?.replicas) ? h('p', { class: 'quiet' }, formatList(doc.replicas.map((r) => `${r.node} ${r.outcome}${r.holder ? ` at ${r.holder}` : ''}`), 12)) : null);

@@ -12,8 +12,9 @@ import (
 	"starling/internal/words"
 )
 
-// unsafe lists the settings that weaken the store's guarantees unless they have their safe value.
-var unsafe = []struct{ name, safe, impact string }{
+// safetySettings lists the settings that weaken the store's guarantees unless they have their safe
+// value.
+var safetySettings = []struct{ name, safe, impact string }{
 	{"durability", "sync", "Acknowledged writes are lost if their owners lose power together."},
 	{"hints_enabled", "true", "Writes fail sooner while owners are down."},
 	{"antientropy_enabled", "true", "Replicas may stay different, and deleted keys are never purged."},
@@ -52,7 +53,7 @@ func groupByValue(reporters []*node, value func(*Report) string) (texts []string
 
 func (j *evaluation) checkConfiguration() {
 	if have, want := len(j.nodes), j.View.Ring().Config().Replicas; have < want {
-		j.addFinding(fewCopies, "", "With %s, every value has %s instead of %d.", words.Count(have, "node"), words.Count(have, "copy"), want).
+		j.addFinding(fewReplicas, "", "With %s, every value has %s instead of %d.", words.Count(have, "node"), words.Count(have, "copy"), want).
 			withImpact("The cluster tolerates fewer failures than it was configured for.").
 			withStep("Add nodes before you store important data.", "")
 	}
@@ -70,25 +71,27 @@ func (j *evaluation) checkConfiguration() {
 				withStep("Raise its limit (ulimit -n, LimitNOFILE), or lower max_connections.", "")
 		}
 	}
-	paced := slices.DeleteFunc(slices.Clone(j.reporters), func(n *node) bool { return n.report.PacedFor <= 0 })
-	if len(paced) > 0 {
-		longest := slices.MaxFunc(paced, func(a, b *node) int { return cmp.Compare(a.report.PacedFor, b.report.PacedFor) })
-		paces := groupByValue(paced, func(r *Report) string {
-			if r.Pace == 0 {
+	throttled := slices.DeleteFunc(slices.Clone(j.reporters), func(n *node) bool { return n.report.TransferLimitRemaining <= 0 })
+	if len(throttled) > 0 {
+		longest := slices.MaxFunc(throttled, func(a, b *node) int {
+			return cmp.Compare(a.report.TransferLimitRemaining, b.report.TransferLimitRemaining)
+		})
+		limits := groupByValue(throttled, func(r *Report) string {
+			if r.TransferLimit == 0 {
 				return "paused"
 			}
-			return "limited to " + words.Bytes(r.Pace) + "/s"
+			return "limited to " + words.Bytes(r.TransferLimit) + "/s"
 		})
-		j.addFinding(transfersPaced, "", "Transfers are %s, for another %s.", strings.Join(paces, "; "), words.Duration(longest.report.PacedFor)).
+		j.addFinding(transfersThrottled, "", "Transfers are %s, for another %s.", strings.Join(limits, "; "), words.Duration(longest.report.TransferLimitRemaining)).
 			withImpact("This determines how long joins, leaves and replacements take.").
-			withStep("The limit expires automatically. To remove it now:", "starling cluster pace default")
+			withStep("The limit expires automatically. To remove it now:", "starling cluster throttle default")
 	}
 }
 
 // checkUnsafeSettings reports settings that have unsafe values, and returns their names.
 func (j *evaluation) checkUnsafeSettings() (named []string) {
 	var facts, impacts, fixes []string
-	for _, u := range unsafe {
+	for _, u := range safetySettings {
 		value := func(r *Report) string { return cmp.Or(r.setting(u.name), u.safe) }
 		if at := slices.DeleteFunc(slices.Clone(j.reporters), func(n *node) bool { return value(n.report) == u.safe }); len(at) > 0 {
 			named, impacts = append(named, u.name), append(impacts, u.impact)

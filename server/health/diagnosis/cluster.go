@@ -24,15 +24,15 @@ func (j *evaluation) reportNotJoined(name string) {
 // An isolated node cannot determine whether the others are down, so it does not report them as
 // down.
 func (j *evaluation) checkIsolation() bool {
-	if by := names(j.nodes, func(n *node) bool { return n.link == Rejecting }); len(by) > 0 && len(names(j.nodes, (*node).up)) == 1 {
+	if by := names(j.nodes, func(n *node) bool { return n.link == Rejecting }); len(by) > 0 && len(names(j.nodes, (*node).isUp)) == 1 {
 		j.addFinding(nodeIsolated, j.selfName(), "%s reaches no other member: its certificate is rejected by %s.", j.selfName(), words.List(by)).
 			withImpact("Quorum requests sent to it fail, and it does not receive revocations.").
-			withStep("Their audit logs give the reason. If the certificate is revoked or has expired, issue a new one:", "starling cert node --renew "+words.Shell(j.selfName()))
+			withStep("Their audit logs give the reason. If the certificate is revoked or has expired, issue a new one:", "starling cert node --renew "+words.ShellQuote(j.selfName()))
 		return true
 	}
-	silent := names(j.nodes, func(n *node) bool { return n.link == Silent })
+	unresponsive := names(j.nodes, func(n *node) bool { return n.link == Unresponsive })
 	self := j.byID[j.self]
-	if self == nil || len(silent) < 2 || len(names(j.nodes, (*node).up)) > 1 {
+	if self == nil || len(unresponsive) < 2 || len(names(j.nodes, (*node).isUp)) > 1 {
 		return false
 	}
 	j.addFinding(nodeIsolated, self.Name, "%s reaches no other member: either it is cut off, or they are all down.", self.Name).
@@ -44,25 +44,25 @@ func (j *evaluation) checkIsolation() bool {
 
 // checkQuorums reports partitions that lack a read or write quorum.
 func (j *evaluation) checkQuorums() {
-	writable := len(names(j.nodes, (*node).writable))
+	writable := len(names(j.nodes, (*node).isWritable))
 	if writable == len(j.nodes) && len(j.Map.LostPartitions()) <= j.View.CountLogLosses(ring.MajorityLost) { // checkDataLoss reports lost logs
 		return
 	}
 	all := j.View.Ring().Config().Partitions
-	down := names(j.nodes, func(n *node) bool { return !n.up() })
-	full := names(j.nodes, func(n *node) bool { return n.up() && !n.writable() })
+	down := names(j.nodes, func(n *node) bool { return !n.isUp() })
+	full := names(j.nodes, func(n *node) bool { return n.isUp() && !n.isWritable() })
 	receivers := len(names(j.nodes, func(n *node) bool { return n.pending > 0 }))
 	fallbacks := writable-min(receivers, 1) > min(len(j.nodes), j.View.Ring().Config().Replicas)/2 &&
 		!slices.ContainsFunc(j.reporters, func(n *node) bool { return n.report.setting("hints_enabled") == "false" })
 
-	minority, none := j.countUnavailable((*node).up)
+	minority, ownerless := j.countUnavailable((*node).isUp)
 	if minority > 0 {
 		impact := "Quorum writes of these keys fail, and quorum reads may fail. Reads with consistency=one succeed if an owner is up."
 		if fallbacks {
 			impact = "Reads of these keys may fail or miss recent writes. Fallback nodes accept most writes, but increments and writes with sloppy=false fail."
 		}
-		if none > 0 {
-			impact += fmt.Sprintf(" %s of the keys have no owner up, and cannot be read at all.", percent(none, all))
+		if ownerless > 0 {
+			impact += fmt.Sprintf(" For %s of the keys, all owners are down, so those keys cannot be read at all.", percent(ownerless, all))
 		}
 		f := j.addFinding(partitionsWithoutQuorum, "", "For %s of the keys, too few owners are up for a quorum.", percent(minority, all)).withImpact(impact, j.failureSummary())
 		if len(down) > 0 {
@@ -71,12 +71,12 @@ func (j *evaluation) checkQuorums() {
 			f.withStep("Their owners were removed. To see which replicas remain:", "starling cluster plan")
 		}
 	}
-	if unwritable, _ := j.countUnavailable((*node).writable); unwritable > minority {
+	if unwritable, _ := j.countUnavailable((*node).isWritable); unwritable > minority {
 		impact := "Quorum writes of these keys fail."
 		if fallbacks {
 			impact = "Fallback nodes store most writes of these keys as hints, which reads may miss until space is freed. Writes with sloppy=false fail."
 		}
-		f := j.addFinding(writesRefused, "", "For %s of the keys, most owners are full or down.", percent(unwritable, all)).
+		f := j.addFinding(writesRejected, "", "For %s of the keys, most owners are down or have a full disk.", percent(unwritable, all)).
 			withImpact(impact, j.failureSummary()).
 			withStep(fmt.Sprintf("Free disk space on %s.", words.List(full)), "")
 		if len(down) > 0 {
@@ -125,8 +125,8 @@ func (j *evaluation) countUnavailable(usable func(*node) bool) (noQuorum, noOwne
 	return noQuorum, noOwner
 }
 
-// isSignificant reports whether part is more than 1% of whole, and large enough not to be noise.
-func isSignificant(part, whole uint64) bool { return part >= 5 && 100*part > whole }
+// isSignificant reports whether part is more than 1% of total, and large enough not to be noise.
+func isSignificant(part, total uint64) bool { return part >= 5 && 100*part > total }
 
 // failureSummary returns a sentence about failed requests, or "" if their number is insignificant.
 func (j *evaluation) failureSummary() string {
@@ -137,16 +137,16 @@ func (j *evaluation) failureSummary() string {
 	return fmt.Sprintf("In the last %s, %d of %d requests failed (%s).", words.Duration(window), failed, all, percent(failed, all))
 }
 
-// sustained is the delay for findings that a single brief spike must not trigger. A spike leaves
-// the measurement window in less time than this.
-const sustained = window + 10*time.Second
+// sustainedDelay is the delay for findings that a single brief spike must not trigger. A spike
+// leaves the measurement window in less time than this.
+const sustainedDelay = window + 10*time.Second
 
 // checkRequests reports rejected, failed and slow client requests, and reads with many siblings.
 func (j *evaluation) checkRequests() {
 	for _, n := range j.reporters {
 		r := n.report
-		if refused := r.Recent.Traffic[traffic.Refused]; refused > uint64(window/time.Second) {
-			j.addFinding(requestsRefused, n.Name, "%s is overloaded: it rejected %d requests in the last %s.", n.Name, refused, words.Duration(r.Span)).
+		if rejected := r.Recent.Traffic[traffic.Rejected]; rejected > uint64(window/time.Second) {
+			j.addFinding(requestsRejected, n.Name, "%s is overloaded: it rejected %d requests in the last %s.", n.Name, rejected, words.Duration(r.Span)).
 				withImpact("Rejected requests return 503 and have no effect, so clients can retry them on another node.").
 				withStep("Spread clients over more nodes. If the machine has spare capacity, raise max_inflight, max_inflight_bytes or max_connections.", "")
 		}
@@ -158,12 +158,12 @@ func (j *evaluation) checkRequests() {
 			withStep("Resolve the other findings first. If one was just resolved, this one will clear shortly. Otherwise read the body of an error response, which lists the replicas that failed and why.", "")
 	}
 	if isSignificant(j.traffic.Slow(), j.traffic.Requests()) {
-		j.addFinding(requestsSlow, "", "%s of the requests take over half a second.", percent(j.traffic.Slow(), j.traffic.Requests())).after(sustained).
+		j.addFinding(requestsSlow, "", "%s of the requests take over half a second.", percent(j.traffic.Slow(), j.traffic.Requests())).withDelay(sustainedDelay).
 			withImpact("Clients see high latency, and those with short timeouts get errors.").
 			withStep("Resolve the other findings first. If there are none, the nodes lack the CPU or disk capacity for this load: add nodes.", "")
 	}
-	if crowded := j.traffic[traffic.Crowded]; isSignificant(crowded, j.traffic[traffic.Reads]) {
-		j.addFinding(siblingsMany, "", "%s of the reads find more than %d siblings.", percent(crowded, j.traffic[traffic.Reads]), traffic.ManySiblings).after(sustained).
+	if manySiblingReads := j.traffic[traffic.ManySiblingReads]; isSignificant(manySiblingReads, j.traffic[traffic.Reads]) {
+		j.addFinding(manySiblings, "", "%s of the reads find more than %d siblings.", percent(manySiblingReads, j.traffic[traffic.Reads]), traffic.ManySiblings).withDelay(sustainedDelay).
 			withImpact("These keys become slower, and writes to them are rejected once they reach max_siblings.").
 			withStep("Make the application write with the context from its last read, or give the bucket a mode that resolves conflicts.", "")
 	}
@@ -174,7 +174,7 @@ func (j *evaluation) checkTransfers() {
 	var parts []string
 	for _, s := range []state.Lifecycle{state.Joining, state.Leaving} {
 		if members := names(j.nodes, func(n *node) bool { return n.State == s }); len(members) > 0 {
-			parts = append(parts, fmt.Sprintf("%s %s %v", words.List(members), words.Form(len(members), "is", "are"), s))
+			parts = append(parts, fmt.Sprintf("%s %s %v", words.List(members), words.ChooseForm(len(members), "is", "are"), s))
 		}
 	}
 	var receivers []string
@@ -185,7 +185,7 @@ func (j *evaluation) checkTransfers() {
 		}
 	}
 	if pending > 0 {
-		parts = append(parts, fmt.Sprintf("%s %s still to be copied to %s", words.Count(pending, "partition"), words.Form(pending, "is", "are"), words.List(receivers)))
+		parts = append(parts, fmt.Sprintf("%s %s still to be copied to %s", words.Count(pending, "partition"), words.ChooseForm(pending, "is", "are"), words.List(receivers)))
 	}
 	if len(parts) > 0 {
 		j.addFinding(dataMoving, "", "%s.", strings.Join(parts, "; ")).
@@ -198,7 +198,7 @@ func (j *evaluation) checkTransfers() {
 // disagreement about the ring.
 func (j *evaluation) checkBackgroundWork() {
 	if slices.ContainsFunc(j.reporters, func(n *node) bool { return n.report.PurgeBlocked }) {
-		j.addFinding(purgeBlocked, "", "Deleted keys are not being purged.").after(2*time.Hour).
+		j.addFinding(purgeBlocked, "", "Deleted keys are not being purged.").withDelay(2*time.Hour).
 			withImpact("They stay deleted, but their tombstones take disk space and slow down listings.").
 			withStep("To see which node blocks the purge:", "starling convergence")
 	}
@@ -211,22 +211,22 @@ func (j *evaluation) checkBackgroundWork() {
 	}
 	// The remaining work is expected to stall while a node is down, full or unreachable, and that
 	// cause is already reported.
-	if slices.ContainsFunc(j.nodes, func(n *node) bool { return !n.writable() }) ||
+	if slices.ContainsFunc(j.nodes, func(n *node) bool { return !n.isWritable() }) ||
 		slices.ContainsFunc(j.findings, func(f *finding) bool { return f.kind == peerUnreachable }) {
 		return
 	}
-	paused := slices.ContainsFunc(j.reporters, func(n *node) bool { return n.report.Pace == 0 })
+	paused := slices.ContainsFunc(j.reporters, func(n *node) bool { return n.report.TransferLimit == 0 })
 	oldest := time.Duration(0)
 	for _, n := range j.reporters {
 		r := n.report
-		oldest = max(oldest, r.OldestProof)
+		oldest = max(oldest, r.ComparisonOverdue)
 		if r.Hints > 0 && r.Recent.HintsDelivered == 0 {
-			j.addFinding(hintsNotDelivered, n.Name, "%s holds %s but is not delivering any, although all nodes are up.", n.Name, words.Count(r.Hints, "hint")).after(5*time.Minute).
+			j.addFinding(hintsNotDelivered, n.Name, "%s holds %s but is not delivering any, although all nodes are up.", n.Name, words.Count(r.Hints, "hint")).withDelay(5*time.Minute).
 				withImpact("Reads with consistency=one may miss these writes until anti-entropy has copied them.").
 				withStep("To see why the last delivery failed:", "starling hints ls")
 		}
 		if n.pending > 0 && r.Recent.Transferred == 0 && !paused {
-			j.addFinding(transferStalled, n.Name, "%s is waiting for %s but is not receiving any data.", n.Name, words.Count(n.pending, "partition")).after(10*time.Minute).
+			j.addFinding(transferStalled, n.Name, "%s is waiting for %s but is not receiving any data.", n.Name, words.Count(n.pending, "partition")).withDelay(10*time.Minute).
 				withImpact("Writes of these keys wait for one more node, and deleted keys are not purged.").
 				withStep("Check its log, and see which nodes the transfer depends on:", "starling cluster plan")
 		}
@@ -234,7 +234,7 @@ func (j *evaluation) checkBackgroundWork() {
 	// The delay allows for replica pairs that a join has just created, which have never been
 	// compared.
 	if oldest > time.Hour {
-		j.addFinding(convergenceStale, "", "Some replicas have not been verified as in sync for %s.", words.Duration(oldest)).after(10*time.Minute).
+		j.addFinding(convergenceStale, "", "Some replicas have not been verified as in sync for %s.", words.Duration(oldest)).withDelay(10*time.Minute).
 			withImpact("Reads with consistency=one may return old values.").
 			withStep("To see which replicas, and why:", "starling convergence").
 			withStep("Compare them now:", "starling repair start --wait")

@@ -17,7 +17,7 @@ import (
 	"starling/store/datatype"
 )
 
-var update = flag.Bool("update", false, "write the golden file anew")
+var update = flag.Bool("update", false, "rewrite the golden file")
 
 // world is five trackers that exchange reports as observers do. Nodes are numbered from 1.
 type world struct {
@@ -68,7 +68,7 @@ func (w *world) start(i int, boot uint64) {
 	w.nodes[i] = &machine{tracker: NewTracker(id(i), w.now), Sample: Sample{
 		Boot: boot, Version: "v1", Settings: "durability=sync\nmax_connections=8192\n",
 		DiskUsed: 10 << 30, DiskFree: 50 << 30, DiskTotal: 64 << 30, DiskFloor: 256 << 20,
-		Descriptors: 8300, Connections: 8192, DescriptorLimit: 65536, ConnectionLimit: 8192, HintLimitBytes: 1 << 30, Pace: 64 << 20,
+		Descriptors: 8300, Connections: 8192, DescriptorLimit: 65536, ConnectionLimit: 8192, HintLimitBytes: 1 << 30, TransferLimit: 64 << 20,
 	}}
 }
 
@@ -93,7 +93,7 @@ func (w *world) pass(d time.Duration, before func(*world, *machine)) {
 		}
 		view := w.view()
 		for i := 1; i <= 5; i++ {
-			if w.nodes[i].away == Reached {
+			if w.nodes[i].away == Reachable {
 				w.round(i, view)
 			}
 		}
@@ -106,14 +106,14 @@ func (w *world) hear(i, from int) {
 
 func (w *world) probe(i, to int) bool {
 	p := w.probes[[2]int{i, to}]
-	if p.State = max(p.State, w.nodes[to].away); p.State == Reached {
-		p.Ahead = new(w.nodes[to].ahead - w.nodes[i].ahead)
+	if p.State = max(p.State, w.nodes[to].away); p.State == Reachable {
+		p.ClockOffset = new(w.nodes[to].ahead - w.nodes[i].ahead)
 		w.nodes[i].tracker.RecordPing(id(to), i != w.noGossip && to != w.noGossip)
 		w.nodes[to].tracker.RecordRequest(w.now, id(i), w.nodes[i].Boot)
 		defer w.hear(i, to)
 	}
 	w.nodes[i].tracker.RecordProbe(id(to), p)
-	return p.State == Reached
+	return p.State == Reachable
 }
 
 func (w *world) round(i int, view *ring.View) {
@@ -165,7 +165,7 @@ var situations = []struct {
 	{"all is well", 3 * time.Hour, "", nil},
 	{"dead", soon, "NodeDown n3", func(w *world, n *machine) { n.away, w.nodes[1].Hints = Refused, 12 }},
 	{"dead for hours", 3 * time.Hour, "NodeDown n3; PurgeBlocked", func(w *world, n *machine) {
-		n.away, w.nodes[1].Hints, w.nodes[1].OldestProof, w.nodes[2].PurgeBlocked = Silent, 1, n.Uptime, true
+		n.away, w.nodes[1].Hints, w.nodes[1].ComparisonOverdue, w.nodes[2].PurgeBlocked = Unresponsive, 1, n.Uptime, true
 	}},
 	{"stopped, which one node heard", soon, "NodeStopped n3", stopped},
 	{"stopped and forgotten", 6 * time.Minute, "NodeStopped n3", stopped},
@@ -188,18 +188,18 @@ var situations = []struct {
 	}},
 	{"all others silent", soon, "NodeIsolated n1", func(w *world, _ *machine) {
 		for _, n := range w.nodes[2:] {
-			n.away = Silent
+			n.away = Unresponsive
 		}
 	}},
-	{"slow network", soon, "NodeSlow n3", func(w *world, _ *machine) { w.link(Probe{Took: 300 * time.Millisecond}, 1, 2, 4, 5) }},
+	{"slow network", soon, "NodeSlow n3", func(w *world, _ *machine) { w.link(Probe{RTT: 300 * time.Millisecond}, 1, 2, 4, 5) }},
 	{"freezing, and so slow", soon, "ProcessStandstill n3", func(w *world, n *machine) {
-		n.Total.Freezes, n.Total.Frozen, n.Total.DiskHangs = n.Total.Freezes+3, n.Total.Frozen+2600*time.Millisecond, 1
-		w.link(Probe{Took: 400 * time.Millisecond}, 1, 2, 4, 5)
+		n.Total.Pauses, n.Total.PauseTime, n.Total.DiskHangs = n.Total.Pauses+3, n.Total.PauseTime+2600*time.Millisecond, 1
+		w.link(Probe{RTT: 400 * time.Millisecond}, 1, 2, 4, 5)
 	}},
 	{"freezing and full, and frozen just now", soon, "DiskFull n3; ProcessStandstill n3", func(_ *world, n *machine) {
-		n.DiskFull, n.DiskFree, n.Total.Freezes, n.Total.Frozen = true, 0, 2, 6*time.Second
+		n.DiskFull, n.DiskFree, n.Total.Pauses, n.Total.PauseTime = true, 0, 2, 6*time.Second
 		if n.Uptime > 12*time.Second {
-			n.away = Silent
+			n.away = Unresponsive
 		}
 	}},
 	{"advertises a wrong address", soon, "PeerUnreachable n3", func(w *world, _ *machine) {
@@ -224,13 +224,13 @@ var situations = []struct {
 	{"two clocks", soon, "PartitionsWithoutQuorum; NodeDown n2; NodeDown n4; NodeDown n5; ClockSkew n1,n3", func(w *world, n *machine) {
 		n.ahead, w.nodes[2].away, w.nodes[4].away, w.nodes[5].away = time.Minute, Refused, Refused, Refused
 	}},
-	{"paused once", soon, "", func(_ *world, n *machine) { n.Total.Freezes, n.Total.Frozen = 1, 10*time.Second }},
+	{"paused once", soon, "", func(_ *world, n *machine) { n.Total.Pauses, n.Total.PauseTime = 1, 10*time.Second }},
 	{"cut from one, and full", soon, "DiskFull n3; PeerUnreachable n1,n3", func(w *world, n *machine) {
 		n.DiskFull, n.DiskFree = true, 200<<20
-		w.link(Probe{State: Silent}, 1)
+		w.link(Probe{State: Unresponsive}, 1)
 	}},
 	{"cut one way", soon, "PeerUnreachable n1,n3", func(w *world, _ *machine) { w.probes[[2]int{3, 1}] = Probe{State: Refused} }},
-	{"cut from two", soon, "PeerUnreachable n3", func(w *world, _ *machine) { w.link(Probe{State: Silent}, 1, 5) }},
+	{"cut from two", soon, "PeerUnreachable n3", func(w *world, _ *machine) { w.link(Probe{State: Unresponsive}, 1, 5) }},
 	{"no UDP", time.Minute, "GossipBlocked n3", func(w *world, _ *machine) { w.noGossip = 3 }},
 	{"clock", soon, "ClockSkew n3", func(_ *world, n *machine) { n.ahead = -5 * time.Minute }},
 	{"clock a little off", soon, "", func(_ *world, n *machine) { n.ahead = maxSkew }},
@@ -255,7 +255,7 @@ var situations = []struct {
 		w.edit(4, loseLog)
 	}},
 	{"lost keys", soon, "KeysLost n3; CorruptionDetected n3", func(_ *world, n *machine) {
-		n.Total.Corruptions, n.LostKeys, n.UnnamedLosses, n.LostKeyNames = 1, 2, 1, ` "carts/ada" "carts/bob"`
+		n.Total.Corruptions, n.LostKeys, n.UnknownKeyPartitions, n.LostKeyNames = 1, 2, 1, ` "carts/ada" "carts/bob"`
 	}},
 	{"healed", 10 * time.Minute, "CorruptionDetected n3", func(_ *world, n *machine) { n.Total.Corruptions = 1 }},
 	{"healed long ago", 2 * time.Hour, "", func(_ *world, n *machine) { n.Total.Corruptions = 1 }},
@@ -263,18 +263,18 @@ var situations = []struct {
 	{"scrub fails", time.Hour, "ScrubOverdue n3", func(_ *world, n *machine) { n.ScrubOverdue, n.ScrubError = 48*time.Hour, "permission denied" }},
 	{"scrub catches up", 5 * time.Minute, "", func(_ *world, n *machine) { n.ScrubOverdue = 48 * time.Hour }},
 	{"descriptors", soon, "FileDescriptorsLow n3", func(_ *world, n *machine) { n.Descriptors = 60000 }},
-	{"certificate about to expire", soon, "CertificateExpiring n3", expiring(Expiry{Left: 20 * oneDay, Lifetime: 365 * oneDay})},
-	{"short-lived certificate", soon, "", expiring(Expiry{Left: 8 * time.Hour, Lifetime: oneDay})},
-	{"CA expires first", soon, "CertificateExpiring n3", expiring(Expiry{Left: 7 * oneDay, Lifetime: 7 * oneDay}, Expiry{CA: "CN=root", Left: 2 * oneDay, Lifetime: 2 * oneDay})},
+	{"certificate about to expire", soon, "CertificateExpiring n3", expiring(Expiry{Remaining: 20 * oneDay, Lifetime: 365 * oneDay})},
+	{"short-lived certificate", soon, "", expiring(Expiry{Remaining: 8 * time.Hour, Lifetime: oneDay})},
+	{"CA expires first", soon, "CertificateExpiring n3", expiring(Expiry{Remaining: 7 * oneDay, Lifetime: 7 * oneDay}, Expiry{CA: "CN=root", Remaining: 2 * oneDay, Lifetime: 2 * oneDay})},
 	{"public certificate expired", soon, "CertificateExpiring n3", expiring(Expiry{Kind: PublicCertificate, Lifetime: 90 * oneDay})},
-	{"token of a weekly job", soon, "CredentialExpiring shop", expiring(Expiry{Kind: Token, User: "shop", ID: "3f9c", Left: 5 * oneDay, Lifetime: 30 * oneDay, Idle: 6 * oneDay})},
-	{"token used for one task", soon, "CredentialExpiring alice", expiring(Expiry{Kind: Token, User: "alice", ID: "3f9c", Left: time.Hour, Lifetime: oneDay, Idle: 23 * time.Hour})},
+	{"token of a weekly job", soon, "CredentialExpiring shop", expiring(Expiry{Kind: Token, User: "shop", ID: "3f9c", Remaining: 5 * oneDay, Lifetime: 30 * oneDay, Idle: 6 * oneDay})},
+	{"token used for one task", soon, "CredentialExpiring alice", expiring(Expiry{Kind: Token, User: "alice", ID: "3f9c", Remaining: time.Hour, Lifetime: oneDay, Idle: 23 * time.Hour})},
 	{"client certificate renewed in time", soon, "CredentialExpiring shop", expiring(
-		Expiry{Kind: ClientCertificate, User: "shop", ID: "old", Left: 5 * oneDay, Lifetime: 30 * oneDay, Idle: 5 * oneDay},
-		Expiry{Kind: ClientCertificate, User: "shop", ID: "new", Left: 25 * oneDay, Lifetime: 30 * oneDay})},
+		Expiry{Kind: ClientCertificate, User: "shop", ID: "old", Remaining: 5 * oneDay, Lifetime: 30 * oneDay, Idle: 5 * oneDay},
+		Expiry{Kind: ClientCertificate, User: "shop", ID: "new", Remaining: 25 * oneDay, Lifetime: 30 * oneDay})},
 	{"one of two clients not renewed", soon, "CredentialExpiring shop", expiring(
-		Expiry{Kind: ClientCertificate, User: "shop", ID: "old", Left: 5 * oneDay, Lifetime: 30 * oneDay, Idle: time.Minute},
-		Expiry{Kind: ClientCertificate, User: "shop", ID: "new", Left: 25 * oneDay, Lifetime: 30 * oneDay})},
+		Expiry{Kind: ClientCertificate, User: "shop", ID: "old", Remaining: 5 * oneDay, Lifetime: 30 * oneDay, Idle: time.Minute},
+		Expiry{Kind: ClientCertificate, User: "shop", ID: "new", Remaining: 25 * oneDay, Lifetime: 30 * oneDay})},
 	{"certificate of another machine", soon, "CertificateMismatch n3", func(_ *world, n *machine) { n.UncertifiedHost = "10.0.0.4" }},
 	{"bad certificate files", soon, "CertificateUnusable n3", func(_ *world, n *machine) { n.CertificateError = "tls.key is not the key of tls.crt" }},
 	{"revoked", soon, "CertificateRefused n3", func(_ *world, n *machine) { n.away = Untrusted }},
@@ -285,20 +285,20 @@ var situations = []struct {
 	{"stale revocations", soon, "AccessStale n3", func(_ *world, n *machine) { n.AccessAge = time.Minute }},
 	{"insecure", soon, "Insecure", func(_ *world, n *machine) { n.Settings += "insecure=true\n" }},
 	{"panic", soon, "HandlerPanic n3", func(_ *world, n *machine) { n.Total.Traffic[traffic.Panics] = 1 }},
-	{"overload", soon, "RequestsRefused n3", func(_ *world, n *machine) { n.Total.Traffic[traffic.Refused] += 10 }},
+	{"overload", soon, "RequestsRefused n3", func(_ *world, n *machine) { n.Total.Traffic[traffic.Rejected] += 10 }},
 	{"slow requests", time.Minute, "RequestsSlow", func(_ *world, n *machine) { n.Total.Traffic[traffic.Bucket(time.Second)] += 60 }},
 	{"one hiccup", soon, "", func(_ *world, n *machine) { n.Total.Traffic[traffic.Bucket(time.Second)] = 1000 }},
-	{"siblings", time.Minute, "SiblingsMany", func(_ *world, n *machine) { n.Total.Traffic[traffic.Crowded] += 60 }},
+	{"siblings", time.Minute, "SiblingsMany", func(_ *world, n *machine) { n.Total.Traffic[traffic.ManySiblingReads] += 60 }},
 	{"many hints", soon, "HintSpaceLow n3", func(_ *world, n *machine) { n.HintBytes = 800 << 20 }},
 	{"too many hints", soon, "HintsDropped n3", func(_ *world, n *machine) { n.HintBytes = 1 << 30; n.DroppedHints = 12 }},
 	{"hints stay", 6 * time.Minute, "HintsNotDelivered n3", func(_ *world, n *machine) { n.Hints = 7 }},
 	{"hints go", 6 * time.Minute, "", func(_ *world, n *machine) { n.Hints = 7; n.Total.HintsDelivered++ }},
 	{"maps differ", 2 * time.Minute, "RingDisagreement", func(_ *world, n *machine) { n.Layout = 7 }},
 	{"maps change", 2 * time.Minute, "", func(_ *world, n *machine) { n.Layout++ }},
-	{"no proof", time.Hour, "ConvergenceStale", func(_ *world, n *machine) { n.OldestProof = 2 * time.Hour }},
+	{"no proof", time.Hour, "ConvergenceStale", func(_ *world, n *machine) { n.ComparisonOverdue = 2 * time.Hour }},
 	{"a long join", 3 * time.Hour, "DataMoving", func(w *world, n *machine) { joining(w, n); n.Total.Transferred++ }},
 	{"a stalled join", time.Hour, "TransferStalled n3; DataMoving", joining},
-	{"a paused join", time.Hour, "DataMoving; TransfersPaced", func(w *world, n *machine) { joining(w, n); n.Pace, n.PacedFor = 0, time.Hour }},
+	{"a paused join", time.Hour, "DataMoving; TransfersThrottled", func(w *world, n *machine) { joining(w, n); n.TransferLimit, n.TransferLimitRemaining = 0, time.Hour }},
 	{"advice", soon, "UnsafeSettings; VersionsDiffer; SettingsDiffer; ConnectionsLimited n3", func(_ *world, n *machine) {
 		n.Version, n.Settings = "v2", "durability=none\nmax_connections=90000\n"
 	}},
@@ -320,13 +320,13 @@ func joining(w *world, _ *machine) {
 }
 
 // The golden file has every text that an operator can be shown.
-func TestSituations(t *testing.T) {
+func TestGoldenFindings(t *testing.T) {
 	var text strings.Builder
 	for _, s := range situations {
 		w := newWorld(t)
 		w.pass(s.lasts, s.each)
 		for _, n := range w.nodes[1:] {
-			if got := brief(n.health); n.away == Reached && got != s.want {
+			if got := brief(n.health); n.away == Reachable && got != s.want {
 				t.Errorf("%s: %s finds %q, want %q", s.what, n.health.Node, got, s.want)
 			}
 		}

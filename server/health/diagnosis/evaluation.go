@@ -43,13 +43,13 @@ func (f *finding) withStep(text, command string) *finding {
 	return f
 }
 
-// after hides the finding until it has lasted for d.
-func (f *finding) after(d time.Duration) *finding {
+// withDelay hides the finding until it has lasted for d.
+func (f *finding) withDelay(d time.Duration) *finding {
 	f.hold = d
 	return f
 }
 
-func worstFirst(a, b *finding) int {
+func compareSeverity(a, b *finding) int {
 	return cmp.Or(
 		slices.Index(Severities, a.Severity)-slices.Index(Severities, b.Severity),
 		slices.Index(Kinds, a.kind)-slices.Index(Kinds, b.kind),
@@ -60,21 +60,21 @@ func worstFirst(a, b *finding) int {
 // node combines a member's record with what all members report about it.
 type node struct {
 	state.Member
-	// link is Reached if any member reaches the node, and otherwise the most specific state that
+	// link is Reachable if any member reaches the node, and otherwise the most specific state that
 	// any member reports.
 	link LinkState
 	// report is nil if there is no recent report.
 	report  *Report
 	pending int
-	// complaints are the degraded links to this node that other members report.
-	complaints []Link
+	// degradedLinks are the degraded links to this node that other members report.
+	degradedLinks []Link
 }
 
-func (n *node) up() bool       { return n.link == Reached }
-func (n *node) writable() bool { return n.up() && (n.report == nil || !n.report.DiskFull) }
+func (n *node) isUp() bool       { return n.link == Reachable }
+func (n *node) isWritable() bool { return n.isUp() && (n.report == nil || !n.report.DiskFull) }
 
 func (n *node) health() client.NodeHealth {
-	h := client.NodeHealth{Name: n.Name, HTTP: n.HTTP, Up: n.up()}
+	h := client.NodeHealth{Name: n.Name, HTTP: n.HTTP, Up: n.isUp()}
 	if r := n.report; r != nil {
 		h.Vitals = &client.Vitals{
 			Version: r.Version, UptimeSeconds: r.Uptime.Round(time.Second).Seconds(), ClockOffsetSeconds: r.ClockOffset.Round(time.Millisecond).Seconds(),
@@ -115,9 +115,9 @@ func newEvaluation(t *Tracker, now time.Time, c Cluster) *evaluation {
 		n.link = p.link(now, t.freshFor).State
 		// A slow or pausing node misses some rounds. Keep its last report so that its findings do
 		// not flap.
-		missed := now.Sub(p.receivedAt) < t.freshFor && (n.link == Reached || !n.link.Ended() && p.report.isFreezing())
+		missed := now.Sub(p.receivedAt) < t.freshFor && (n.link == Reachable || !n.link.Ended() && p.report.pausesRepeatedly())
 		if p.current || missed {
-			n.link, n.report = Reached, p.report
+			n.link, n.report = Reachable, p.report
 			j.reporters = append(j.reporters, n)
 			j.traffic.Add(&p.report.Recent.Traffic)
 		}
@@ -126,8 +126,8 @@ func newEvaluation(t *Tracker, now time.Time, c Cluster) *evaluation {
 		for _, l := range witness.report.Links {
 			switch n := j.byID[l.Peer]; {
 			case n == nil || n == witness:
-			case n.up():
-				n.complaints = append(n.complaints, l)
+			case n.isUp():
+				n.degradedLinks = append(n.degradedLinks, l)
 			default:
 				n.link = max(n.link, l.State)
 			}
@@ -153,9 +153,9 @@ func (j *evaluation) runChecks() {
 	j.checkRequests()
 	for _, n := range j.nodes {
 		switch {
-		case n.report != nil && n.report.isFreezing():
+		case n.report != nil && n.report.pausesRepeatedly():
 			j.reportPauses(n, n.report)
-		case n.up():
+		case n.isUp():
 			j.checkPeerReports(n)
 		case !isolated:
 			j.reportUnreachable(n)
@@ -214,10 +214,10 @@ func names(nodes []*node, match func(*node) bool) (list []string) {
 	return list
 }
 
-// percent formats part/whole as a percentage. It never rounds a partial share to 0% or 100%.
-func percent[N ~int | ~int64 | ~uint64](part, whole N) string {
-	p := min(100, 100*float64(part)/float64(max(whole, 1)))
-	if part > 0 && part < whole {
+// percent formats part/total as a percentage. It never rounds a partial share to 0% or 100%.
+func percent[N ~int | ~int64 | ~uint64](part, total N) string {
+	p := min(100, 100*float64(part)/float64(max(total, 1)))
+	if part > 0 && part < total {
 		p = min(max(p, 1), 99)
 	}
 	return fmt.Sprintf("%.0f %%", p)
@@ -230,22 +230,22 @@ func (j *evaluation) replaceCommand(n *node) string {
 	if j.localSetting("insecure") == "true" {
 		security = " --insecure"
 	}
-	if j.secure() {
+	if j.isSecure() {
 		security += " --certs-dir CERTS_DIR --security " + j.localSetting("security")
 	}
 	return fmt.Sprintf("starling serve --name %[1]s --replace %[1]s --data-dir EMPTY_DIR --http %s --rpc %s --gossip %s --join %s",
-		words.Shell(n.Name), words.Shell(n.HTTP), words.Shell(n.RPC), words.Shell(n.Gossip), words.Shell(self.RPC)) + security
+		words.ShellQuote(n.Name), words.ShellQuote(n.HTTP), words.ShellQuote(n.RPC), words.ShellQuote(n.Gossip), words.ShellQuote(self.RPC)) + security
 }
 
-// impairing lists the kinds of findings that make a running node too unreliable for a quorum to
-// depend on.
-var impairing = []*Kind{diskFull, corruptionDetected, fileDescriptorsLow, processStandstill, diskSlow, writeStalls, nodeSlow, nodeRestarting, peerUnreachable}
+// impairingKinds lists the kinds of findings that make a running node too unreliable for a quorum
+// to depend on.
+var impairingKinds = []*Kind{diskFull, corruptionDetected, fileDescriptorsLow, processPauses, diskSlow, writeStalls, nodeSlow, nodeRestarting, peerUnreachable}
 
 // Impaired reports whether the node called name is too unreliable for a quorum to depend on while
 // the node called stopped is down. Faults that also involve the stopped node are ignored.
 func Impaired(findings []client.Finding, name, stopped string) bool {
 	return slices.ContainsFunc(findings, func(f client.Finding) bool {
 		return f.IsFault() && f.Concerns(name) && !f.Concerns(stopped) &&
-			slices.ContainsFunc(impairing, func(k *Kind) bool { return k.Name == f.Name })
+			slices.ContainsFunc(impairingKinds, func(k *Kind) bool { return k.Name == f.Name })
 	})
 }

@@ -68,11 +68,11 @@ func (t *Tracker) recentActions(now time.Time) (list []Action) {
 // addReportEvents adds events for the changes between two consecutive reports of a node.
 func (t *Tracker) addReportEvents(now time.Time, name string, before, r *Report) {
 	if before == nil || before.Boot != r.Boot {
-		how := "started"
+		verb := "started"
 		if r.Crashed {
-			how = "started after an unclean stop"
+			verb = "started after an unclean stop"
 		}
-		t.addEventOnce(now.Add(-r.Uptime), client.EventMember, fmt.Sprintf("%s %s, with version %s.", name, how, r.Version))
+		t.addEventOnce(now.Add(-r.Uptime), client.EventMember, fmt.Sprintf("%s %s, with version %s.", name, verb, r.Version))
 		for _, a := range r.Actions {
 			t.addEventOnce(now.Add(-a.Age), client.EventOperator, a.Text)
 		}
@@ -107,9 +107,9 @@ func (t *Tracker) addMemberEvents(now time.Time, members []state.Member) {
 		return
 	}
 	for _, m := range members {
-		was, known := before.Member(m.ID)
+		old, known := before.Member(m.ID)
 		switch {
-		case known && was.State == m.State:
+		case known && old.State == m.State:
 		case m.State == state.Active:
 			t.addEvent(now, client.EventMember, "%s has joined, and holds all its partitions.", m.Name)
 		case m.State != state.Removed:
@@ -132,7 +132,7 @@ func (t *Tracker) addFindingEvents(now time.Time, shown []*finding) {
 		// is still full after its node goes down.
 		superseded := slices.ContainsFunc(shown, func(o *finding) bool {
 			return o.kind == nodeIsolated || f.Severity == client.Critical && o.Severity == client.Critical && o.kind != requestErrors ||
-				o.Subject == f.Subject && slices.Contains(absences, o.kind)
+				o.Subject == f.Subject && slices.Contains(downKinds, o.kind)
 		})
 		if f.IsFault() && !among(shown, f) && !superseded {
 			t.addEvent(now, client.EventRepair, "Resolved after %s: “%s”", words.Duration(now.Sub(f.onset)), f.Summary)
@@ -153,8 +153,8 @@ func (t *Tracker) addFindingEvents(now time.Time, shown []*finding) {
 	t.shown = shown
 }
 
-// absences are the kinds of findings that mean a node is not running.
-var absences = []*Kind{nodeDown, nodeStopped, dataDirectoryOutdated, dataDirectoryLost}
+// downKinds are the kinds of findings that mean a node is not running.
+var downKinds = []*Kind{nodeDown, nodeStopped, dataDirectoryOutdated, dataDirectoryLost}
 
 // Events returns the latest events, newest first. wall is the wall clock time that corresponds to
 // now.
@@ -185,7 +185,7 @@ func (t *Tracker) Past(now time.Time) Past {
 func (t *Tracker) OldestPeer() (oldest ring.NodeID, ok bool) {
 	longest := t.last.Uptime
 	for id, p := range t.peers {
-		if id != t.self && p.current && p.state == Reached && p.report.Uptime > longest {
+		if id != t.self && p.current && p.state == Reachable && p.report.Uptime > longest {
 			oldest, longest, ok = id, p.report.Uptime, true
 		}
 	}

@@ -39,20 +39,21 @@ type Expiry struct {
 	User, ID string
 	// CA is the subject of the expiring CA, or empty if the credential itself expires.
 	CA string
-	// Left is the remaining validity, which is 0 after the expiry. Lifetime is the whole validity.
-	Left, Lifetime time.Duration
+	// Remaining is the remaining validity, which is 0 after the expiry. Lifetime is the whole
+	// validity.
+	Remaining, Lifetime time.Duration
 	// Idle is the time since a client last presented the credential.
 	Idle time.Duration
 }
 
 // IsNear reports whether the credential expires within 30 days.
-func (e Expiry) IsNear() bool { return e.Left < renewWithin }
+func (e Expiry) IsNear() bool { return e.Remaining < renewWithin }
 
 // isDue reports whether the credential should have been renewed by now. A short-lived credential is
 // due when a fifth of its lifetime remains, because renewal tools act when a third remains. That
 // does not apply to a CA, which those tools do not replace.
 func (e Expiry) isDue() bool {
-	return e.IsNear() && (e.CA != "" || e.Left <= e.Lifetime/5)
+	return e.IsNear() && (e.CA != "" || e.Remaining <= e.Lifetime/5)
 }
 
 // isIdle reports whether clients may have stopped using the credential. The threshold is less than
@@ -67,7 +68,7 @@ func compareUrgency(a, b Expiry) int {
 		return 1
 	}
 	// On a tie the CA comes first, because renewing a certificate does not outlast its CA.
-	return cmp.Or(cmp.Compare(a.Left.Round(time.Second), b.Left.Round(time.Second)), cmp.Compare(b.CA, a.CA))
+	return cmp.Or(cmp.Compare(a.Remaining.Round(time.Second), b.Remaining.Round(time.Second)), cmp.Compare(b.CA, a.CA))
 }
 
 // MostUrgent returns the entries of all that a node should report: those that expire within 30
@@ -107,10 +108,10 @@ func (e Expiry) describe(name string) string {
 	if e.CA != "" {
 		name = fmt.Sprintf("CA %q, which the %s depends on,", e.CA, name)
 	}
-	if e.Left == 0 {
+	if e.Remaining == 0 {
 		return fmt.Sprintf("The %s has expired.", name)
 	}
-	return fmt.Sprintf("The %s expires in %s.", name, words.Duration(e.Left))
+	return fmt.Sprintf("The %s expires in %s.", name, words.Duration(e.Remaining))
 }
 
 const rotateCA = `Renewing certificates does not help. Replace the CA as described under "Rotating certificates and secrets" in docs/how-to/security.md.`
@@ -128,20 +129,23 @@ func (j *evaluation) reportNodeExpiry(n *node, e Expiry) {
 		f.withStep(rotateCA, "")
 		return
 	}
-	f.withStep("Renew it on the machine that holds the CA, and copy the files to the node's certs_dir. No restart is needed.", "starling cert node --renew "+words.Shell(n.Name))
+	f.withStep("Renew it on the machine that holds the CA, and copy the files to the node's certs_dir. No restart is needed.", "starling cert node --renew "+words.ShellQuote(n.Name))
 }
 
 // reportUserExpiry reports the most urgent of a user's credentials, given the entries of all nodes.
 // The finding is only a note until the credential is due, or if it was short-lived and is idle.
 func (j *evaluation) reportUserExpiry(all []Expiry) {
-	// A node that a client no longer contacts reports its credential as idle.
+	// Several nodes may report the same credential. Keep the report with the most recent use,
+	// because the credential looks idle to a node that the client no longer contacts.
 	slices.SortStableFunc(all, func(a, b Expiry) int {
 		return cmp.Or(cmp.Compare(a.ID, b.ID), cmp.Compare(a.CA, b.CA), cmp.Compare(a.Idle, b.Idle))
 	})
 	all = slices.CompactFunc(all, func(a, b Expiry) bool { return a.ID == b.ID && a.CA == b.CA })
 	var warnings, notes []Expiry
 	for _, e := range all {
-		replaced := slices.ContainsFunc(all, func(o Expiry) bool { return o.Kind == e.Kind && o.CA == "" && o.Left > e.Left && o.Idle < e.Idle })
+		replaced := slices.ContainsFunc(all, func(o Expiry) bool {
+			return o.Kind == e.Kind && o.CA == "" && o.Remaining > e.Remaining && o.Idle < e.Idle
+		})
 		switch {
 		case e.isIdle() && replaced:
 		case e.isDue() && (!e.isIdle() || e.Lifetime > shortLived):
@@ -166,10 +170,10 @@ func (j *evaluation) reportUserExpiry(all []Expiry) {
 	case e.CA != "":
 		f.withStep(rotateCA, "")
 	case e.Kind == Token:
-		f.withStep("Create a new token and give it to the client.", "starling token create "+words.Shell(e.User)).
+		f.withStep("Create a new token and give it to the client.", "starling token create "+words.ShellQuote(e.User)).
 			withStep("Then revoke the old token, which clears this finding.", "starling token revoke "+e.ID)
 	default:
-		f.withStep("Renew the certificate on the machine that holds the CA, and give it to the client.", "starling cert client --renew "+words.Shell(e.User)).
+		f.withStep("Renew the certificate on the machine that holds the CA, and give it to the client.", "starling cert client --renew "+words.ShellQuote(e.User)).
 			withStep("Then revoke the old certificate, which clears this finding. Skip this step if the new certificate has the same key, because it would be revoked too.", "starling cert revoke "+e.ID)
 	}
 }

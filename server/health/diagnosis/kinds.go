@@ -30,14 +30,14 @@ func (k *Kind) Runbook() string {
 // Kinds lists all kinds of findings, with causes before their symptoms. Findings of equal severity
 // are sorted in this order.
 var Kinds = []*Kind{
-	nodeIsolated, partitionsWithoutQuorum, keysInDoubt, writesLost, keysLost, writesRefused, requestErrors,
-	certificateRefused, dataDirectoryOutdated, dataDirectoryLost, nodeDown, nodeStopped, nodeRestarting, nodeNotReady,
-	diskFull, corruptionDetected, fileDescriptorsLow, processStandstill, diskSlow, writeStalls, nodeSlow,
+	nodeIsolated, partitionsWithoutQuorum, keysInDoubt, writesLost, keysLost, writesRejected, requestErrors,
+	certificateRejected, dataDirectoryOutdated, dataDirectoryLost, nodeDown, nodeStopped, nodeRestarting, nodeNotReady,
+	diskFull, corruptionDetected, fileDescriptorsLow, processPauses, diskSlow, writeStalls, nodeSlow,
 	peerUnreachable, gossipBlocked, clockSkew, diskSpaceLow, hintsDropped, hintSpaceLow,
-	requestsRefused, requestsSlow, siblingsMany, handlerPanic,
+	requestsRejected, requestsSlow, manySiblings, handlerPanic,
 	ringDisagreement, transferStalled, hintsNotDelivered, convergenceStale, scrubOverdue, purgeBlocked, backupFailing, backupOverdue,
 	certificateExpiring, credentialExpiring, certificateMismatch, certificateUnusable, auditFailing, insecure, accessStale,
-	dataMoving, fewCopies, unsafeSettings, versionsDiffer, settingsDiffer, connectionsLimited, transfersPaced,
+	dataMoving, fewReplicas, unsafeSettings, versionsDiffer, settingsDiffer, connectionsLimited, transfersThrottled,
 }
 
 // Findings that affect clients.
@@ -47,11 +47,11 @@ var (
 	writesLost              = &Kind{"WritesLost", client.Critical, "Acknowledged writes may be lost because most owners lost their log", 0}
 	keysLost                = &Kind{"KeysLost", client.Critical, "SUBJECT has damaged keys that no replica could restore", 0}
 	keysInDoubt             = &Kind{"KeysInDoubt", client.Critical, "Linearizable keys are unavailable because their owners were lost", time.Minute}
-	writesRefused           = &Kind{"WritesRefused", client.Critical, "Full disks leave partitions without a majority that can write", time.Minute}
+	writesRejected          = &Kind{"WritesRefused", client.Critical, "Full disks leave partitions without a majority that can write", time.Minute}
 	requestErrors           = &Kind{"RequestErrors", client.Critical, "More than 1 % of the requests fail", 2 * time.Minute}
-	requestsRefused         = &Kind{"RequestsRefused", client.Warning, "SUBJECT is overloaded and rejects requests", 5 * time.Minute}
+	requestsRejected        = &Kind{"RequestsRefused", client.Warning, "SUBJECT is overloaded and rejects requests", 5 * time.Minute}
 	requestsSlow            = &Kind{"RequestsSlow", client.Warning, "More than 1 % of the requests take over half a second", 5 * time.Minute}
-	siblingsMany            = &Kind{"SiblingsMany", client.Warning, "More than 1 % of the reads find over 20 siblings", 15 * time.Minute}
+	manySiblings            = &Kind{"SiblingsMany", client.Warning, "More than 1 % of the reads find over 20 siblings", 15 * time.Minute}
 )
 
 // Findings about nodes and the links between them.
@@ -63,7 +63,7 @@ var (
 	nodeRestarting        = &Kind{"NodeRestarting", client.Warning, "SUBJECT keeps crashing", 0}
 	nodeNotReady          = &Kind{"NodeNotReady", client.Planned, "SUBJECT is running but has not joined its cluster", 5 * time.Minute}
 	nodeSlow              = &Kind{"NodeSlow", client.Warning, "SUBJECT responds slowly", 2 * time.Minute}
-	processStandstill     = &Kind{"ProcessStandstill", client.Warning, "The process of SUBJECT keeps freezing", time.Minute}
+	processPauses         = &Kind{"ProcessStandstill", client.Warning, "The process of SUBJECT keeps freezing", time.Minute}
 	fileDescriptorsLow    = &Kind{"FileDescriptorsLow", client.Warning, "SUBJECT is running out of file descriptors", time.Minute}
 	handlerPanic          = &Kind{"HandlerPanic", client.Warning, "SUBJECT had an internal error while serving a request", 0}
 	peerUnreachable       = &Kind{"PeerUnreachable", client.Warning, "Requests between running nodes are failing: SUBJECT", time.Minute}
@@ -100,7 +100,7 @@ var (
 	certificateExpiring = &Kind{"CertificateExpiring", client.Warning, "The certificate of SUBJECT is about to expire", time.Minute}
 	credentialExpiring  = &Kind{"CredentialExpiring", client.Warning, "A token or client certificate that SUBJECT uses is about to expire", time.Minute}
 	certificateMismatch = &Kind{"CertificateMismatch", client.Warning, "The certificate of SUBJECT is not valid for its address", 5 * time.Minute}
-	certificateRefused  = &Kind{"CertificateRefused", client.Warning, "SUBJECT is excluded from the cluster because a certificate was rejected", time.Minute}
+	certificateRejected = &Kind{"CertificateRefused", client.Warning, "SUBJECT is excluded from the cluster because a certificate was rejected", time.Minute}
 	certificateUnusable = &Kind{"CertificateUnusable", client.Warning, "SUBJECT cannot use its new certificate files", 5 * time.Minute}
 	auditFailing        = &Kind{"AuditFailing", client.Warning, "SUBJECT cannot write its audit log", time.Minute}
 	insecure            = &Kind{Name: "Insecure", Severity: client.Note}
@@ -109,10 +109,10 @@ var (
 
 // Configuration advice.
 var (
-	fewCopies          = &Kind{Name: "FewCopies", Severity: client.Note}
+	fewReplicas        = &Kind{Name: "FewCopies", Severity: client.Note}
 	unsafeSettings     = &Kind{Name: "UnsafeSettings", Severity: client.Note}
 	versionsDiffer     = &Kind{Name: "VersionsDiffer", Severity: client.Note}
 	settingsDiffer     = &Kind{Name: "SettingsDiffer", Severity: client.Note}
 	connectionsLimited = &Kind{Name: "ConnectionsLimited", Severity: client.Note}
-	transfersPaced     = &Kind{Name: "TransfersPaced", Severity: client.Note}
+	transfersThrottled = &Kind{Name: "TransfersThrottled", Severity: client.Note}
 )

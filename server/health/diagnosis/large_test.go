@@ -49,7 +49,7 @@ func (c *crowd) round(after time.Duration, links ...Link) (found []string) {
 	return found
 }
 
-func TestHistoryBridgesRareRounds(t *testing.T) {
+func TestHistorySpansInfrequentRounds(t *testing.T) {
 	const members = 301
 	c, interval := newCrowd(t, members), Interval(members-1)
 	for range 4 {

@@ -25,7 +25,7 @@ const (
 func (j *evaluation) reportUnreachable(n *node) {
 	var f *finding
 	switch n.link {
-	case Calling:
+	case InboundOnly:
 		f = j.addFinding(peerUnreachable, n.Name, "%s is running, but no member reaches it at %s.", n.Name, n.RPC).
 			withStep("Check its advertise_rpc setting and the firewall rules for that address.", "")
 	case Starting:
@@ -41,17 +41,17 @@ func (j *evaluation) reportUnreachable(n *node) {
 	case WrongNode:
 		f = j.addFinding(dataDirectoryLost, n.Name, "%s is gone: a node without its data is running at %s.", n.Name, n.RPC).
 			withStep("If its disk is just not mounted, stop that node, mount the disk and restart it.", "")
-		if successors := names(j.nodes, func(o *node) bool { return o != n && o.RPC == n.RPC && o.up() }); len(successors) > 0 {
-			f.withStep("If the disk is lost, let the new member take over:", fmt.Sprintf("starling cluster replace %s --by %s", words.Shell(n.Name), words.Shell(successors[0])))
+		if successors := names(j.nodes, func(o *node) bool { return o != n && o.RPC == n.RPC && o.isUp() }); len(successors) > 0 {
+			f.withStep("If the disk is lost, let the new member take over:", fmt.Sprintf("starling cluster replace %s --by %s", words.ShellQuote(n.Name), words.ShellQuote(successors[0])))
 		} else {
 			f.withStep("If the disk is lost, restart that node as its replacement. Add its other settings to this command:", j.replaceCommand(n))
 		}
 	case Untrusted:
-		f = j.addFinding(certificateRefused, n.Name, "%s is running, but its certificate is rejected: it is revoked, has expired, or is from another CA.", n.Name).
-			withStep("If you still trust the machine, issue a new certificate. No restart is needed.", "starling cert node --renew "+words.Shell(n.Name)).
-			withStep("If not, shut it down and remove it, and then rotate the gossip key:", "starling cluster remove "+words.Shell(n.Name))
+		f = j.addFinding(certificateRejected, n.Name, "%s is running, but its certificate is rejected: it is revoked, has expired, or is from another CA.", n.Name).
+			withStep("If you still trust the machine, issue a new certificate. No restart is needed.", "starling cert node --renew "+words.ShellQuote(n.Name)).
+			withStep("If not, shut it down and remove it, and then rotate the gossip key:", "starling cluster remove "+words.ShellQuote(n.Name))
 	case Rejecting:
-		f = j.addFinding(certificateRefused, n.Name, "%s is running, but does not accept the certificate of %s.", n.Name, j.selfName()).
+		f = j.addFinding(certificateRejected, n.Name, "%s is running, but does not accept the certificate of %s.", n.Name, j.selfName()).
 			withStep(fmt.Sprintf("The audit log of %s gives the reason. Compare ca.crt, the clocks, and the security and node_names settings of the two nodes.", n.Name), "")
 	case Refused:
 		f = j.addFinding(nodeDown, n.Name, "%s is down: its process is not running.", n.Name).
@@ -63,7 +63,7 @@ func (j *evaluation) reportUnreachable(n *node) {
 	switch {
 	case f.kind != nodeDown:
 	case n.State == state.Joining:
-		f.withStep("If it will not come back, remove it:", "starling cluster remove "+words.Shell(n.Name))
+		f.withStep("If it will not come back, remove it:", "starling cluster remove "+words.ShellQuote(n.Name))
 	default:
 		f.withStep("Only if its disk is permanently lost, start a replacement node. Add its other settings to this command:", j.replaceCommand(n))
 	}
@@ -84,14 +84,17 @@ func (j *evaluation) hintSummary() string {
 	return fmt.Sprintf("Other nodes store missed writes as hints, %d so far.", count)
 }
 
-// isFreezing reports whether the process pauses repeatedly. A single past pause is not a fault.
-func (r *Report) isFreezing() bool { return r.Recent.Freezes >= 2 && r.Recent.Frozen >= window/5 }
+// pausesRepeatedly reports whether the process pauses repeatedly. A single past pause is not a
+// fault.
+func (r *Report) pausesRepeatedly() bool {
+	return r.Recent.Pauses >= 2 && r.Recent.PauseTime >= window/5
+}
 
 func (j *evaluation) reportPauses(n *node, r *Report) {
-	j.addFinding(processStandstill, n.Name, "%s keeps freezing: its process was paused for %s of the last %s.", n.Name, words.Duration(r.Recent.Frozen), words.Duration(r.Span)).
+	j.addFinding(processPauses, n.Name, "%s keeps freezing: its process was paused for %s of the last %s.", n.Name, words.Duration(r.Recent.PauseTime), words.Duration(r.Span)).
 		withImpact("Requests that are sent to it or depend on it are slow or time out.").
 		withStep("Check its machine for CPU throttling, swapping, or anything else that suspends the process.", "").
-		withStep("A stopped node does less harm than a freezing one. To check whether you can stop it:", "starling safe-to-stop "+words.Shell(n.Name))
+		withStep("A stopped node does less harm than a freezing one. To check whether you can stop it:", "starling safe-to-stop "+words.ShellQuote(n.Name))
 }
 
 // checkPeerReports reports faults of a running node that only its peers can observe: slow responses
@@ -102,8 +105,8 @@ func (j *evaluation) checkPeerReports(n *node) {
 	if n.report != nil {
 		witnesses--
 	}
-	for _, l := range n.complaints {
-		if l.State != Reached {
+	for _, l := range n.degradedLinks {
+		if l.State != Reachable {
 			witnesses--
 			continue
 		}
@@ -114,10 +117,10 @@ func (j *evaluation) checkPeerReports(n *node) {
 	}
 	// Require a majority, because all peers look slow to a node whose own network is slow.
 	if len(delays) > witnesses/2 {
-		j.addFinding(nodeSlow, n.Name, "%s is slow: it takes %s or more to respond to other nodes.", n.Name, words.Duration(min(slices.Min(delays), time.Second))).after(2*time.Second).
+		j.addFinding(nodeSlow, n.Name, "%s is slow: it takes %s or more to respond to other nodes.", n.Name, words.Duration(min(slices.Min(delays), time.Second))).withDelay(2*time.Second).
 			withImpact(j.unlessCritical("Most quorum requests do not wait for it."), "Requests with consistency=all wait for it.").
 			withStep("Check the CPU load and the network of its machine.", "").
-			withStep("Before you restart it, check whether that is safe:", "starling safe-to-stop "+words.Shell(n.Name))
+			withStep("Before you restart it, check whether that is safe:", "starling safe-to-stop "+words.ShellQuote(n.Name))
 	}
 	if r := n.report; crashes > 0 && r != nil && r.Crashed && r.Uptime < minVisible {
 		j.addFinding(nodeRestarting, n.Name, "%s keeps crashing: at least %d times within half an hour.", n.Name, crashes).
@@ -127,23 +130,23 @@ func (j *evaluation) checkPeerReports(n *node) {
 }
 
 func (j *evaluation) checkDisk(n *node, r *Report) {
-	const makeRoom = "Free space on its disk, enlarge the disk, or delete keys."
+	const freeSpaceAdvice = "Free space on its disk, enlarge the disk, or delete keys."
 	// Compactions and transfers need free space in proportion to the stored data.
-	room, needed := r.DiskFree-r.DiskFloor, max(r.DiskUsed/4, min(1<<30, r.DiskTotal/10))
+	available, needed := r.DiskFree-r.DiskFloor, max(r.DiskUsed/4, min(1<<30, r.DiskTotal/10))
 	switch {
 	case r.DiskFull:
 		j.addFinding(diskFull, n.Name, "The disk of %s is full: its free space, %s, is below the floor of %s.", n.Name, words.Bytes(max(r.DiskFree, 0)), words.Bytes(r.DiskFloor)).
 			withImpact("It rejects new values.", j.unlessCritical("Quorum writes continue on the other nodes."), j.hintSummary()).
-			withStep(makeRoom+" Writes then resume automatically. The floor is set by free_floor_bytes.", "")
+			withStep(freeSpaceAdvice+" Writes then resume automatically. The floor is set by free_floor_bytes.", "")
 		return
-	case r.DiskFree >= 0 && room < needed:
-		j.addFinding(diskSpaceLow, n.Name, "The disk of %s is nearly full: it has room for %s more.", n.Name, words.Bytes(max(room, 0))).
+	case r.DiskFree >= 0 && available < needed:
+		j.addFinding(diskSpaceLow, n.Name, "The disk of %s is nearly full: it has room for %s more.", n.Name, words.Bytes(max(available, 0))).
 			withImpact("Once the disk is full, the node rejects new values.").
-			withStep(makeRoom+" Or add a node to take over part of the data.", "")
+			withStep(freeSpaceAdvice+" Or add a node to take over part of the data.", "")
 	}
 	if r.DroppedHints > 0 {
 		j.addFinding(hintsDropped, n.Name, "%s dropped %s that no node could store.", n.Name, words.Count(int(r.DroppedHints), "hint")).
-			withImpact("The owners that missed these writes lack them until anti-entropy has repaired them, and reads with consistency=one may miss them.",
+			withImpact("Some owners lack these writes until anti-entropy repairs their replicas. Until then, reads with consistency=one may miss the writes.",
 				"Writes that need a fallback for their quorum may fail.").
 			withStep("Bring back or replace the nodes that are down, or raise hints_max_bytes and hints_max_target_bytes:", "starling hints ls")
 	} else if r.HintBytes > r.HintLimitBytes/10*7 {
@@ -154,14 +157,14 @@ func (j *evaluation) checkDisk(n *node, r *Report) {
 	const slowWrites = "Writes that it coordinates, or that need its replica, are slow."
 	const inspectDevice = "Check whether the device is failing, throttled or busy with other work, or the machine is short of CPU:"
 	switch c := &r.Recent; {
-	case c.Frozen >= time.Second: // a process pause makes disk operations look slow too
+	case c.PauseTime >= time.Second: // a process pause makes disk operations look slow too
 	case c.DiskHangs > 0:
 		j.addFinding(diskSlow, n.Name, "The disk of %s is slow: operations hang for seconds.", n.Name).withImpact(slowWrites).withStep(inspectDevice, "iostat -x 1")
 	case c.SlowSyncs >= 5 && c.SlowSyncs > c.Syncs/10:
-		j.addFinding(diskSlow, n.Name, "The disk of %s is slow: %s of its writes wait over 100 ms for it.", n.Name, percent(c.SlowSyncs, c.Syncs)).after(sustained).
+		j.addFinding(diskSlow, n.Name, "The disk of %s is slow: %s of its writes wait over 100 ms for it.", n.Name, percent(c.SlowSyncs, c.Syncs)).withDelay(sustainedDelay).
 			withImpact(slowWrites).withStep(inspectDevice, "iostat -x 1")
 	case c.Stalled > window/20:
-		j.addFinding(writeStalls, n.Name, "The store of %s stalls writes %s of the time: compactions are falling behind.", n.Name, percent(c.Stalled, r.Span)).after(sustained).
+		j.addFinding(writeStalls, n.Name, "The store of %s stalls writes %s of the time: compactions are falling behind.", n.Name, percent(c.Stalled, r.Span)).withDelay(sustainedDelay).
 			withImpact(slowWrites).withStep("Reduce the write load, use a faster disk, or add nodes.", "")
 	}
 }
@@ -173,7 +176,7 @@ func (n *node) isRecovering() bool {
 }
 
 func (j *evaluation) checkCorruption(n *node, r *Report) {
-	lost := r.LostKeys+r.UnnamedLosses > 0
+	lost := r.LostKeys+r.UnknownKeyPartitions > 0
 	if lost {
 		j.reportLostKeys(n, r)
 	}
@@ -197,23 +200,23 @@ func (j *evaluation) checkCorruption(n *node, r *Report) {
 	default:
 		return
 	}
-	f.withStep("Check its disk with smartctl and in the kernel log. If the disk is failing, add a node and then retire this one:", "starling cluster leave "+words.Shell(n.Name))
+	f.withStep("Check its disk with smartctl and in the kernel log. If the disk is failing, add a node and then retire this one:", "starling cluster leave "+words.ShellQuote(n.Name))
 }
 
 // reportLostKeys reports the damage that a node could not repair from any replica.
 func (j *evaluation) reportLostKeys(n *node, r *Report) {
-	var what []string
+	var losses []string
 	if r.LostKeys > 0 {
-		what = append(what, words.Count(r.LostKeys, "key"))
+		losses = append(losses, words.Count(r.LostKeys, "key"))
 	}
-	if r.UnnamedLosses > 0 {
-		what = append(what, "unknown keys of "+words.Count(r.UnnamedLosses, "partition"))
+	if r.UnknownKeyPartitions > 0 {
+		losses = append(losses, "unknown keys of "+words.Count(r.UnknownKeyPartitions, "partition"))
 	}
 	names := fmt.Sprintf("The log of %s lists all known lost keys.", n.Name)
 	if r.LostKeyNames != "" {
 		names = "They include" + r.LostKeyNames + ". " + names
 	}
-	j.addFinding(keysLost, n.Name, "%s lost %s to disk damage, and no replica has a copy that is known to be current.", n.Name, words.List(what)).
+	j.addFinding(keysLost, n.Name, "%s lost %s to disk damage, and no replica has a copy that is known to be current.", n.Name, words.List(losses)).
 		withImpact("Reads of these keys fail, or return an older value if one is left. All other keys are served.", names).
 		withStep("Accept the loss, and then write the keys again or restore them from a backup:", "starling cluster accept-loss")
 }
@@ -228,7 +231,7 @@ func (j *evaluation) checkScrub(n *node, r *Report) {
 	if r.ScrubAge > 0 {
 		last = fmt.Sprintf("The last complete one began %s ago.", words.Duration(r.ScrubAge))
 	}
-	f := j.addFinding(scrubOverdue, n.Name, "The scrub of %s is overdue by %s. %s", n.Name, words.Duration(r.ScrubOverdue), last).after(10 * time.Minute).
+	f := j.addFinding(scrubOverdue, n.Name, "The scrub of %s is overdue by %s. %s", n.Name, words.Duration(r.ScrubOverdue), last).withDelay(10 * time.Minute).
 		withImpact("Clients are not affected now, but damage to rarely read data goes undetected and unrepaired.")
 	if r.ScrubError != "" {
 		f.withStep(fmt.Sprintf("Remove the cause of this error: %s. Then scrub again:", r.ScrubError), "starling scrub --wait")
@@ -241,13 +244,13 @@ func (j *evaluation) checkProcess(n *node, r *Report) {
 	// Client connections have their own limit. The store and peer connections need the remaining
 	// descriptors.
 	if used, rest := r.Descriptors-r.Connections, r.DescriptorLimit-r.ConnectionLimit; r.Descriptors > 0 && (used > rest/5*4 || r.Descriptors >= r.DescriptorLimit) {
-		how := "is running"
+		state := "is running"
 		if r.Descriptors >= r.DescriptorLimit {
-			how = "has run"
+			state = "has run"
 		}
-		j.addFinding(fileDescriptorsLow, n.Name, "%s %s out of file descriptors: %d are open, and its limit is %d.", n.Name, how, r.Descriptors, r.DescriptorLimit).
+		j.addFinding(fileDescriptorsLow, n.Name, "%s %s out of file descriptors: %d are open, and its limit is %d.", n.Name, state, r.Descriptors, r.DescriptorLimit).
 			withImpact("Without free descriptors, the node accepts no new connections and its store may stop.").
-			withStep("Raise the limit (ulimit -n, LimitNOFILE) to 65536 and restart the node. First check whether that is safe:", "starling safe-to-stop "+words.Shell(n.Name))
+			withStep("Raise the limit (ulimit -n, LimitNOFILE) to 65536 and restart the node. First check whether that is safe:", "starling safe-to-stop "+words.ShellQuote(n.Name))
 	}
 	if r.Total.Traffic[traffic.Panics] > 0 && r.PanicAge < minVisible {
 		j.addFinding(handlerPanic, n.Name, "%s had an internal error while serving a request.", n.Name).
@@ -258,16 +261,16 @@ func (j *evaluation) checkProcess(n *node, r *Report) {
 
 func (j *evaluation) checkClock(n *node, r *Report) {
 	var f *finding
-	switch off := words.Duration(r.ClockOffset.Abs()); {
+	switch offset := words.Duration(r.ClockOffset.Abs()); {
 	case r.ClockOffset.Abs() <= maxSkew, len(j.reporters) == 2 && n == j.reporters[1]:
 		return
 	case len(j.reporters) == 2: // there is no third clock to decide which is right
 		other := j.reporters[1].Name
-		f = j.addFinding(clockSkew, n.Name+","+other, "The clocks of %s and %s differ by %s.", n.Name, other, off)
+		f = j.addFinding(clockSkew, n.Name+","+other, "The clocks of %s and %s differ by %s.", n.Name, other, offset)
 	case r.ClockOffset > 0:
-		f = j.addFinding(clockSkew, n.Name, "The clock of %s is %s ahead of the others.", n.Name, off)
+		f = j.addFinding(clockSkew, n.Name, "The clock of %s is %s ahead of the others.", n.Name, offset)
 	default:
-		f = j.addFinding(clockSkew, n.Name, "The clock of %s is %s behind the others.", n.Name, off)
+		f = j.addFinding(clockSkew, n.Name, "The clock of %s is %s behind the others.", n.Name, offset)
 	}
 	f.withImpact("Values expire early or late, and in last-write-wins buckets the wrong one of two concurrent writes may win.").
 		withStep("Synchronize the machine's clock with NTP or chrony. To check, run this on the machine:", "timedatectl")
@@ -285,13 +288,13 @@ func linkHold(members int) time.Duration {
 
 // checkLinks reports broken links between nodes that are both up.
 func (j *evaluation) checkLinks() {
-	j.forEachBrokenLink(func(l Link) bool { return l.State != Reached }, func(at *node, subject, ends string) {
-		j.addFinding(peerUnreachable, subject, "Requests between %s do not get through, although the nodes are up.", ends).after(linkHold(len(j.nodes))).
+	j.forEachBrokenLink(func(l Link) bool { return l.State != Reachable }, func(at *node, subject, endpoints string) {
+		j.addFinding(peerUnreachable, subject, "Requests between %s do not get through, although the nodes are up.", endpoints).withDelay(linkHold(len(j.nodes))).
 			withImpact(j.unlessCritical("Quorum requests continue through the other nodes."), "Requests with consistency=all and sloppy=false can fail.").
 			withStep("Check the routes and firewalls between their RPC addresses, in both directions. To test the connections of one node:", j.curl(at, "/v1/node/peers"))
 	})
-	j.forEachBrokenLink(func(l Link) bool { return l.NoGossip }, func(_ *node, subject, ends string) {
-		j.addFinding(gossipBlocked, subject, "Gossip between %s does not get through, although requests do.", ends).after(sustained).
+	j.forEachBrokenLink(func(l Link) bool { return l.NoGossip }, func(_ *node, subject, endpoints string) {
+		j.addFinding(gossipBlocked, subject, "Gossip between %s does not get through, although requests do.", endpoints).withDelay(sustainedDelay).
 			withImpact("Failures are detected late, and live nodes may be marked as dead.").
 			withStep("Open the gossip port for UDP and TCP, in both directions.", "")
 	})
@@ -299,19 +302,19 @@ func (j *evaluation) checkLinks() {
 
 // forEachBrokenLink calls report for the links that satisfy broken. It reports both directions of a
 // link once, and groups all broken links of one node into a single call.
-func (j *evaluation) forEachBrokenLink(broken func(Link) bool, report func(at *node, subject, ends string)) {
-	healthy := func(n *node) bool { return n != nil && n.up() && !j.has(n, processStandstill, fileDescriptorsLow) }
-	cut := map[*node][]*node{}
+func (j *evaluation) forEachBrokenLink(broken func(Link) bool, report func(at *node, subject, endpoints string)) {
+	healthy := func(n *node) bool { return n != nil && n.isUp() && !j.has(n, processPauses, fileDescriptorsLow) }
+	brokenLinks := map[*node][]*node{}
 	for _, a := range j.reporters {
 		for _, l := range a.report.Links {
-			if b := j.byID[l.Peer]; broken(l) && healthy(b) && healthy(a) && !slices.Contains(cut[a], b) {
-				cut[a], cut[b] = append(cut[a], b), append(cut[b], a)
+			if b := j.byID[l.Peer]; broken(l) && healthy(b) && healthy(a) && !slices.Contains(brokenLinks[a], b) {
+				brokenLinks[a], brokenLinks[b] = append(brokenLinks[a], b), append(brokenLinks[b], a)
 			}
 		}
 	}
-	for len(cut) > 0 {
-		worst := slices.MaxFunc(j.nodes, func(a, b *node) int { return len(cut[a]) - len(cut[b]) })
-		switch others := names(j.nodes, func(n *node) bool { return slices.Contains(cut[worst], n) }); len(others) {
+	for len(brokenLinks) > 0 {
+		worst := slices.MaxFunc(j.nodes, func(a, b *node) int { return len(brokenLinks[a]) - len(brokenLinks[b]) })
+		switch others := names(j.nodes, func(n *node) bool { return slices.Contains(brokenLinks[worst], n) }); len(others) {
 		case 0:
 			return
 		case 1:
@@ -319,9 +322,9 @@ func (j *evaluation) forEachBrokenLink(broken func(Link) bool, report func(at *n
 		default:
 			report(worst, worst.Name, worst.Name+" and each of "+words.List(others))
 		}
-		for _, n := range cut[worst] {
-			cut[n] = slices.DeleteFunc(cut[n], func(o *node) bool { return o == worst })
+		for _, n := range brokenLinks[worst] {
+			brokenLinks[n] = slices.DeleteFunc(brokenLinks[n], func(o *node) bool { return o == worst })
 		}
-		delete(cut, worst)
+		delete(brokenLinks, worst)
 	}
 }

@@ -25,11 +25,11 @@ type Sample struct {
 	DiskFull                                 bool
 	// Damaged is the number of partitions that lost rows and have not been repaired yet.
 	Damaged int
-	// LostKeys counts the damaged keys that no replica could restore, and UnnamedLosses the partitions
-	// that may have lost keys whose names are unknown. LostKeyNames has the first names, each
-	// quoted and after a space, or is empty if they are confidential.
-	LostKeys, UnnamedLosses int
-	LostKeyNames            string
+	// LostKeys counts the damaged keys that no replica could restore, and UnknownKeyPartitions the
+	// partitions that may have lost keys whose names are unknown. LostKeyNames has the first names,
+	// each quoted and after a space, or is empty if they are confidential.
+	LostKeys, UnknownKeyPartitions int
+	LostKeyNames                   string
 	// ScrubAge is the time since the last complete scrub began, or 0 if there was none.
 	// ScrubOverdue is how late the next scrub is, or 0 if the delay is still tolerated. ScrubError
 	// is the error that kept the latest scrub from verifying a file.
@@ -47,13 +47,13 @@ type Sample struct {
 	// DroppedHints counts the writes coordinated by this node that an owner missed and no node
 	// stored as a hint. They are counted until anti-entropy has repaired that owner.
 	DroppedHints int64
-	// OldestProof is how long the most delayed comparison with another replica is overdue.
-	OldestProof  time.Duration
-	PurgeBlocked bool
-	// Pace is the transfer rate limit in bytes per second. If an operator has overridden it,
-	// PacedFor is the time until the override expires.
-	Pace     int64
-	PacedFor time.Duration
+	// ComparisonOverdue is how long the most delayed comparison with another replica is overdue.
+	ComparisonOverdue time.Duration
+	PurgeBlocked      bool
+	// TransferLimit is the transfer rate limit in bytes per second. If an operator has overridden it,
+	// TransferLimitRemaining is the time until the override expires.
+	TransferLimit          int64
+	TransferLimitRemaining time.Duration
 	// Repair is the ID of the last requested repair that has finished, and RepairedKeys is the
 	// number of keys it sent.
 	Repair, RepairedKeys uint64
@@ -88,9 +88,9 @@ type Counters struct {
 	// Stalled is the total duration of write stalls in the store.
 	Stalled     time.Duration
 	Corruptions uint64
-	// Freezes is the number of process pauses, and Frozen is their total duration.
-	Freezes uint64
-	Frozen  time.Duration
+	// Pauses is the number of process pauses, and PauseTime is their total duration.
+	Pauses    uint64
+	PauseTime time.Duration
 
 	HintsDelivered uint64
 	// Transferred changes whenever a transfer to the node makes progress.
@@ -102,7 +102,7 @@ func (c *Counters) since(o *Counters) Counters {
 		Traffic: c.Traffic.Since(&o.Traffic),
 		Syncs:   c.Syncs - o.Syncs, SlowSyncs: c.SlowSyncs - o.SlowSyncs, DiskHangs: c.DiskHangs - o.DiskHangs,
 		Stalled: c.Stalled - o.Stalled, Corruptions: c.Corruptions - o.Corruptions,
-		Freezes: c.Freezes - o.Freezes, Frozen: c.Frozen - o.Frozen,
+		Pauses: c.Pauses - o.Pauses, PauseTime: c.PauseTime - o.PauseTime,
 		HintsDelivered: c.HintsDelivered - o.HintsDelivered,
 		Transferred:    c.Transferred - o.Transferred,
 	}
@@ -147,16 +147,16 @@ type LinkState uint8
 
 // The states of a link.
 const (
-	Reached   LinkState = iota
-	Silent              // the peer does not respond
-	Refused             // the connection is refused
-	Calling             // the peer is unreachable, but its own requests still arrive
-	Starting            // the peer responds that it is not ready
-	Stopped             // the peer announced its shutdown
-	Outdated            // the peer announced that its data directory is stale
-	WrongNode           // a different node responds at the peer's address
-	Rejecting           // the peer rejects this node's certificate
-	Untrusted           // this node rejects the peer's certificate
+	Reachable    LinkState = iota
+	Unresponsive           // the peer does not respond
+	Refused                // the connection is refused
+	InboundOnly            // the peer is unreachable, but its own requests still arrive
+	Starting               // the peer responds that it is not ready
+	Stopped                // the peer announced its shutdown
+	Outdated               // the peer announced that its data directory is stale
+	WrongNode              // a different node responds at the peer's address
+	Rejecting              // the peer rejects this node's certificate
+	Untrusted              // this node rejects the peer's certificate
 )
 
 // Ended reports whether the peer's process is known to have exited.

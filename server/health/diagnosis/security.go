@@ -12,7 +12,7 @@ func (j *evaluation) checkSecurity() {
 		return n.report.setting("insecure") == "true" || level == "accept" || level == "prefer"
 	})
 	if len(open) > 0 {
-		j.addFinding(insecure, "", "Insecure: %s %s neither TLS nor credentials.", words.List(open), words.Form(len(open), "requires", "require")).
+		j.addFinding(insecure, "", "Insecure: %s %s neither TLS nor credentials.", words.List(open), words.ChooseForm(len(open), "requires", "require")).
 			withImpact("Anyone who can reach these ports can read and change all data.").
 			withStep(`To fix this without downtime, see "Enabling TLS on a running cluster" in docs/how-to/security.md.`, "")
 	}
@@ -43,7 +43,7 @@ func (j *evaluation) checkCertificate(n *node, r *Report) {
 		j.addFinding(certificateMismatch, n.Name, "The certificate of %s is not valid for its address %s.", n.Name, r.UncertifiedHost).
 			withImpact("Clients cannot connect to the node at that address, and send their requests through other nodes.").
 			withStep("Renew the certificate for this machine, and copy the files to the node's certs_dir. If clients reach the node at another address, set advertise_http instead.",
-				"starling cert node --renew "+words.Shell(n.Name+"="+r.UncertifiedHost))
+				"starling cert node --renew "+words.ShellQuote(n.Name+"="+r.UncertifiedHost))
 	}
 }
 
@@ -60,12 +60,12 @@ func (j *evaluation) localSetting(setting string) string {
 	return ""
 }
 
-func (j *evaluation) secure() bool { return cmp.Or(j.localSetting("security"), "off") != "off" }
+func (j *evaluation) isSecure() bool { return cmp.Or(j.localSetting("security"), "off") != "off" }
 
 // curl returns a curl command line that requests path from node n.
 func (j *evaluation) curl(n *node, path string) string {
-	if j.secure() {
-		return `curl --cacert "$STARLING_CERTS_DIR/ca.crt" -H "Authorization: Bearer $STARLING_TOKEN" ` + words.Shell("https://"+n.HTTP+path)
+	if j.isSecure() {
+		return `curl --cacert "$STARLING_CERTS_DIR/ca.crt" -H "Authorization: Bearer $STARLING_TOKEN" ` + words.ShellQuote("https://"+n.HTTP+path)
 	}
-	return "curl " + words.Shell("http://"+n.HTTP+path)
+	return "curl " + words.ShellQuote("http://"+n.HTTP+path)
 }

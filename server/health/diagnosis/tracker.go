@@ -66,10 +66,10 @@ type Tracker struct {
 // peer holds a tracker's state for one member.
 type peer struct {
 	state    LinkState
-	trips    [3]time.Duration
+	rtts     [3]time.Duration
 	noGossip bool
-	// ahead is how far the peer's clock is ahead of this node's, or nil if unknown.
-	ahead *time.Duration
+	// clockOffset is how far the peer's clock is ahead of this node's, or nil if unknown.
+	clockOffset *time.Duration
 
 	// report is the peer's latest report, received at receivedAt. current is true if it arrived in
 	// this round.
@@ -159,8 +159,8 @@ func (t *Tracker) addSample(s Sample) Sample {
 func (t *Tracker) clockOffset() time.Duration {
 	var clocks []time.Duration
 	for _, p := range t.peers {
-		if p.ahead != nil {
-			clocks = append(clocks, *p.ahead)
+		if p.clockOffset != nil {
+			clocks = append(clocks, *p.clockOffset)
 		}
 	}
 	if len(clocks)%2 == 0 {
@@ -176,17 +176,17 @@ func median(all []time.Duration) time.Duration {
 }
 
 func (p *peer) link(now time.Time, freshFor time.Duration) (l Link) {
-	if l.State = p.state; l.State != Reached {
+	if l.State = p.state; l.State != Reachable {
 		if p.lastCall.Sub(p.firstCall) > 2*redialWithin && now.Sub(p.lastCall) < freshFor {
-			l.State = max(l.State, Calling)
+			l.State = max(l.State, InboundOnly)
 		}
 		if p.returnedAt.IsZero() || now.Sub(p.returnedAt) < redialWithin {
 			l.State = max(l.State, p.exitState)
 		}
 		return l
 	}
-	if trips := p.trips; median(trips[:]) >= slowAfter {
-		l.Delay = trips[1]
+	if rtts := p.rtts; median(rtts[:]) >= slowAfter {
+		l.Delay = rtts[1]
 	}
 	if len(p.crashes) == manyCrashes && now.Sub(p.crashes[0]) < crashWindow {
 		l.Crashes = manyCrashes
@@ -205,21 +205,21 @@ func (t *Tracker) Begin() {
 // Probe is the outcome of requesting a peer's report.
 type Probe struct {
 	State LinkState
-	Took  time.Duration
-	// Ahead is how far the peer's clock is ahead of this node's; nil if unknown.
-	Ahead *time.Duration
+	RTT   time.Duration
+	// ClockOffset is how far the peer's clock is ahead of this node's; nil if unknown.
+	ClockOffset *time.Duration
 }
 
 // RecordProbe records the outcome of a request to a peer. If a report was received, pass it to
 // [Tracker.RecordReport] next.
 func (t *Tracker) RecordProbe(id ring.NodeID, probe Probe) {
 	p := t.peer(id)
-	p.state, p.ahead = probe.State, probe.Ahead
-	if probe.State == Reached {
-		p.trips = [3]time.Duration{p.trips[1], p.trips[2], probe.Took}
+	p.state, p.clockOffset = probe.State, probe.ClockOffset
+	if probe.State == Reachable {
+		p.rtts = [3]time.Duration{p.rtts[1], p.rtts[2], probe.RTT}
 		p.firstCall, p.lastCall = time.Time{}, time.Time{}
 	} else {
-		p.trips, p.noGossip = [3]time.Duration{}, false
+		p.rtts, p.noGossip = [3]time.Duration{}, false
 	}
 }
 
@@ -249,18 +249,18 @@ func (t *Tracker) RecordReport(now time.Time, name string, r *Report) {
 	t.addReportEvents(now, name, before, r)
 }
 
-// RecordExit records that a peer announced the shutdown of the given boot. why is [Stopped] or
+// RecordExit records that a peer announced the shutdown of the given boot. reason is [Stopped] or
 // [Outdated].
-func (t *Tracker) RecordExit(id ring.NodeID, boot uint64, why LinkState) {
+func (t *Tracker) RecordExit(id ring.NodeID, boot uint64, reason LinkState) {
 	p := t.peer(id)
-	p.exitState, p.exitBoot, p.returnedAt = why, boot, time.Time{}
+	p.exitState, p.exitBoot, p.returnedAt = reason, boot, time.Time{}
 }
 
 // RecordRequest records a request from the given boot of a peer. It reports whether this is the
 // first sign of life from a peer that was unreachable.
 func (t *Tracker) RecordRequest(now time.Time, id ring.NodeID, boot uint64) (first bool) {
 	p := t.peer(id)
-	if p.markRunning(now, boot); p.state == Reached {
+	if p.markRunning(now, boot); p.state == Reachable {
 		return false
 	}
 	if first = now.Sub(p.lastCall) >= t.freshFor; first {
@@ -284,30 +284,30 @@ func (p *peer) markRunning(now time.Time, boot uint64) {
 // node that has just stopped or returned. Each member is listed for at most 16 peers, to avoid a
 // quadratic number of probes.
 func (t *Tracker) Disputes() map[ring.NodeID][]ring.NodeID {
-	var unreached []ring.NodeID
+	var unreachable []ring.NodeID
 	for id, p := range t.peers {
-		if p.state != Reached {
-			unreached = append(unreached, id)
+		if p.state != Reachable {
+			unreachable = append(unreachable, id)
 		}
 	}
 	disputes, witnesses := map[ring.NodeID][]ring.NodeID{}, map[ring.NodeID]int{}
-	for with, witness := range t.peers {
-		if with == t.self || witness.state != Reached || !witness.current {
+	for witnessID, witness := range t.peers {
+		if witnessID == t.self || witness.state != Reachable || !witness.current {
 			continue
 		}
 		disputed := map[ring.NodeID]bool{}
-		for _, id := range unreached {
+		for _, id := range unreachable {
 			disputed[id] = true
 		}
 		for _, l := range witness.report.Links {
-			if p := t.peers[l.Peer]; p != nil && l.State != Reached {
-				disputed[l.Peer] = p.state == Reached
+			if p := t.peers[l.Peer]; p != nil && l.State != Reachable {
+				disputed[l.Peer] = p.state == Reachable
 			}
 		}
 		for id, is := range disputed {
 			if is && witnesses[id] < maxWitnesses {
 				witnesses[id]++
-				disputes[with] = append(disputes[with], id)
+				disputes[witnessID] = append(disputes[witnessID], id)
 			}
 		}
 	}
@@ -319,7 +319,7 @@ func (t *Tracker) Disputes() map[ring.NodeID][]ring.NodeID {
 // recently to be sure.
 func (t *Tracker) NeedsRecheck(now time.Time, alive func(ring.NodeID) bool) bool {
 	for id, p := range t.peers {
-		if id != t.self && alive(id) != (p.state == Reached) {
+		if id != t.self && alive(id) != (p.state == Reachable) {
 			return true
 		}
 	}
@@ -386,9 +386,9 @@ func (t *Tracker) assignOnsets(now time.Time, found []*finding) (shown []*findin
 		}
 		for _, o := range p.report.Onsets {
 			// The margin prevents clock drift between nodes from moving an onset ever earlier.
-			key, theirs := identity{o.Name, o.Subject}, p.receivedAt.Add(-o.Age)
-			if ours, ok := onsets[key]; ok && ours.Sub(theirs) > o.Age/1000 {
-				onsets[key] = theirs
+			key, remote := identity{o.Name, o.Subject}, p.receivedAt.Add(-o.Age)
+			if local, ok := onsets[key]; ok && local.Sub(remote) > o.Age/1000 {
+				onsets[key] = remote
 			}
 		}
 	}
@@ -403,7 +403,7 @@ func (t *Tracker) assignOnsets(now time.Time, found []*finding) (shown []*findin
 			shown = append(shown, f)
 		}
 	}
-	slices.SortFunc(shown, worstFirst)
+	slices.SortFunc(shown, compareSeverity)
 	// Two nodes that join at once may have the same name for a moment.
 	return slices.CompactFunc(shown, func(a, b *finding) bool { return a.Matches(b.Finding) })
 }

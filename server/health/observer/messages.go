@@ -11,9 +11,9 @@ import (
 )
 
 var (
-	healthMethod   = rpc.NewMethod(27, "health", rpc.Interactive, rpc.Message(codeHealthRequest), rpc.Message(codeHealthResponse))
-	farewellMethod = rpc.NewMethod(28, "farewell", rpc.Interactive, rpc.Message(codeExitNotice), rpc.None)
-	pastMethod     = rpc.NewMethod(29, "past", rpc.Bulk, rpc.None, rpc.Message(codePast))
+	healthMethod     = rpc.NewMethod(27, "health", rpc.Interactive, rpc.Message(codeHealthRequest), rpc.Message(codeHealthResponse))
+	exitNoticeMethod = rpc.NewMethod(28, "farewell", rpc.Interactive, rpc.Message(codeExitNotice), rpc.None)
+	pastMethod       = rpc.NewMethod(29, "past", rpc.Bulk, rpc.None, rpc.Message(codePast))
 )
 
 // healthRequest requests a node's report.
@@ -30,22 +30,22 @@ type healthRequest struct {
 type healthResponse struct {
 	// ClockMicros is the node's wall clock, in Unix microseconds.
 	ClockMicros int64
-	Own         diagnosis.Report
+	Report      diagnosis.Report
 	// Checked holds the reports of the members in Check that responded.
 	Checked []diagnosis.Report
 }
 
 // exitNotice announces that a node is shutting down.
 type exitNotice struct {
-	Why diagnosis.LinkState
+	Reason diagnosis.LinkState
 	// Last is the node's final report, which covers the time since it was last polled.
 	Last diagnosis.Report
 }
 
 // Limits on message fields.
 const (
-	anyCount    = math.MaxInt64
-	anyNumber   = math.MaxUint64
+	maxCount    = math.MaxInt64
+	maxNumber   = math.MaxUint64
 	maxSettings = 64 << 10
 	maxOnsets   = 32 * ring.MaxMembers
 	maxPast     = 32 << 20
@@ -53,7 +53,7 @@ const (
 
 func codeHealthRequest(c *rpc.Codec, q *healthRequest) {
 	c.ID(1, &q.From)
-	rpc.Number(c, 2, &q.Boot, anyNumber)
+	rpc.Number(c, 2, &q.Boot, maxNumber)
 	rpc.List(c, 3, &q.Check, ring.MaxMembers, codeID)
 	c.Fixed(4, &q.Settings)
 }
@@ -67,12 +67,12 @@ func codeID(c *rpc.Codec, id *ring.NodeID) {
 
 func codeHealthResponse(c *rpc.Codec, a *healthResponse) {
 	c.Signed(1, &a.ClockMicros)
-	rpc.One(c, 2, &a.Own, codeReport)
+	rpc.One(c, 2, &a.Report, codeReport)
 	rpc.List(c, 3, &a.Checked, ring.MaxMembers, codeReport)
 }
 
 func codeExitNotice(c *rpc.Codec, f *exitNotice) {
-	rpc.Number(c, 1, &f.Why, math.MaxUint8)
+	rpc.Number(c, 1, &f.Reason, math.MaxUint8)
 	rpc.One(c, 2, &f.Last, codeReport)
 }
 
@@ -80,10 +80,10 @@ func codeReport(c *rpc.Codec, r *diagnosis.Report) {
 	codeID(c, &r.ID)
 	rpc.One(c, 2, &r.Sample, codeSample)
 	rpc.One(c, 3, &r.Recent, codeCounters)
-	rpc.Count(c, 4, &r.Span, anyCount)
-	rpc.Count(c, 5, &r.DamageAge, anyCount)
-	rpc.Count(c, 6, &r.PanicAge, anyCount)
-	rpc.Count(c, 7, &r.LayoutAge, anyCount)
+	rpc.Count(c, 4, &r.Span, maxCount)
+	rpc.Count(c, 5, &r.DamageAge, maxCount)
+	rpc.Count(c, 6, &r.PanicAge, maxCount)
+	rpc.Count(c, 7, &r.LayoutAge, maxCount)
 	c.Signed(8, (*int64)(&r.ClockOffset))
 	rpc.List(c, 9, &r.Links, 2*ring.MaxMembers, codeLink)
 	rpc.List(c, 10, &r.Onsets, maxOnsets, codeOnset)
@@ -91,44 +91,44 @@ func codeReport(c *rpc.Codec, r *diagnosis.Report) {
 }
 
 func codeSample(c *rpc.Codec, s *diagnosis.Sample) {
-	rpc.Number(c, 1, &s.Boot, anyNumber)
+	rpc.Number(c, 1, &s.Boot, maxNumber)
 	c.Flag(2, &s.Crashed)
-	rpc.Count(c, 3, &s.Uptime, anyCount)
+	rpc.Count(c, 3, &s.Uptime, maxCount)
 	c.Short(4, &s.Version)
 	c.Text(5, &s.Settings, maxSettings)
 	c.Fixed(6, &s.Layout)
-	rpc.Count(c, 7, &s.DiskUsed, anyCount)
+	rpc.Count(c, 7, &s.DiskUsed, maxCount)
 	c.Signed(8, &s.DiskFree)
 	c.Signed(9, &s.DiskTotal)
-	rpc.Count(c, 10, &s.DiskFloor, anyCount)
+	rpc.Count(c, 10, &s.DiskFloor, maxCount)
 	c.Flag(11, &s.DiskFull)
 	rpc.Count(c, 12, &s.Damaged, math.MaxInt32)
 	rpc.Count(c, 13, &s.Descriptors, math.MaxInt32)
 	rpc.Count(c, 14, &s.DescriptorLimit, math.MaxInt32)
 	rpc.Count(c, 15, &s.Connections, math.MaxInt32)
 	rpc.Count(c, 16, &s.ConnectionLimit, math.MaxInt32)
-	rpc.Count(c, 17, &s.Hints, anyCount)
-	rpc.Count(c, 18, &s.HintBytes, anyCount)
-	rpc.Count(c, 19, &s.HintLimitBytes, anyCount)
-	rpc.Count(c, 20, &s.OldestProof, anyCount)
+	rpc.Count(c, 17, &s.Hints, maxCount)
+	rpc.Count(c, 18, &s.HintBytes, maxCount)
+	rpc.Count(c, 19, &s.HintLimitBytes, maxCount)
+	rpc.Count(c, 20, &s.ComparisonOverdue, maxCount)
 	c.Flag(21, &s.PurgeBlocked)
-	rpc.Count(c, 22, &s.Pace, anyCount)
-	rpc.Count(c, 23, &s.PacedFor, anyCount)
-	rpc.Number(c, 24, &s.Repair, anyNumber)
-	rpc.Number(c, 25, &s.RepairedKeys, anyNumber)
+	rpc.Count(c, 22, &s.TransferLimit, maxCount)
+	rpc.Count(c, 23, &s.TransferLimitRemaining, maxCount)
+	rpc.Number(c, 24, &s.Repair, maxNumber)
+	rpc.Number(c, 25, &s.RepairedKeys, maxNumber)
 	rpc.One(c, 26, &s.Total, codeCounters)
 	c.Short(29, &s.CertificateError)
 	c.Short(30, &s.AuditError)
-	rpc.Count(c, 31, &s.AccessAge, anyCount)
-	rpc.Count(c, 32, &s.BackupAge, anyCount)
-	rpc.Count(c, 33, &s.BackupMaxAge, anyCount)
+	rpc.Count(c, 31, &s.AccessAge, maxCount)
+	rpc.Count(c, 32, &s.BackupAge, maxCount)
+	rpc.Count(c, 33, &s.BackupMaxAge, maxCount)
 	c.Short(34, &s.BackupError)
-	rpc.Count(c, 45, &s.DroppedHints, anyCount)
+	rpc.Count(c, 45, &s.DroppedHints, maxCount)
 	rpc.Count(c, 50, &s.LostKeys, math.MaxInt32)
-	rpc.Count(c, 51, &s.UnnamedLosses, math.MaxInt32)
+	rpc.Count(c, 51, &s.UnknownKeyPartitions, math.MaxInt32)
 	c.Text(52, &s.LostKeyNames, diagnosis.MaxLostKeyNamesBytes)
-	rpc.Count(c, 53, &s.ScrubAge, anyCount)
-	rpc.Count(c, 54, &s.ScrubOverdue, anyCount)
+	rpc.Count(c, 53, &s.ScrubAge, maxCount)
+	rpc.Count(c, 54, &s.ScrubOverdue, maxCount)
 	c.Short(55, &s.ScrubError)
 	rpc.List(c, 60, &s.Expiries, diagnosis.MaxExpiries, codeExpiry)
 	c.Short(61, &s.UncertifiedHost)
@@ -139,30 +139,30 @@ func codeExpiry(c *rpc.Codec, e *diagnosis.Expiry) {
 	c.Short(2, &e.User)
 	c.Short(3, &e.ID)
 	c.Short(4, &e.CA)
-	rpc.Count(c, 5, &e.Left, anyCount)
-	rpc.Count(c, 6, &e.Lifetime, anyCount)
-	rpc.Count(c, 7, &e.Idle, anyCount)
+	rpc.Count(c, 5, &e.Remaining, maxCount)
+	rpc.Count(c, 6, &e.Lifetime, maxCount)
+	rpc.Count(c, 7, &e.Idle, maxCount)
 }
 
 func codeCounters(c *rpc.Codec, x *diagnosis.Counters) {
 	if c.NonEmpty(1, x.Traffic != traffic.Counts{}) {
 		rpc.ArrayOrNone(c, 1, x.Traffic[:])
 	}
-	rpc.Number(c, 2, &x.Syncs, anyNumber)
-	rpc.Number(c, 3, &x.SlowSyncs, anyNumber)
-	rpc.Number(c, 4, &x.DiskHangs, anyNumber)
-	rpc.Count(c, 5, &x.Stalled, anyCount)
-	rpc.Number(c, 6, &x.Corruptions, anyNumber)
-	rpc.Number(c, 7, &x.Freezes, anyNumber)
-	rpc.Count(c, 8, &x.Frozen, anyCount)
-	rpc.Number(c, 9, &x.HintsDelivered, anyNumber)
-	rpc.Number(c, 11, &x.Transferred, anyNumber)
+	rpc.Number(c, 2, &x.Syncs, maxNumber)
+	rpc.Number(c, 3, &x.SlowSyncs, maxNumber)
+	rpc.Number(c, 4, &x.DiskHangs, maxNumber)
+	rpc.Count(c, 5, &x.Stalled, maxCount)
+	rpc.Number(c, 6, &x.Corruptions, maxNumber)
+	rpc.Number(c, 7, &x.Pauses, maxNumber)
+	rpc.Count(c, 8, &x.PauseTime, maxCount)
+	rpc.Number(c, 9, &x.HintsDelivered, maxNumber)
+	rpc.Number(c, 11, &x.Transferred, maxNumber)
 }
 
 func codeLink(c *rpc.Codec, l *diagnosis.Link) {
 	codeID(c, &l.Peer)
 	rpc.Number(c, 2, &l.State, math.MaxUint8)
-	rpc.Count(c, 3, &l.Delay, anyCount)
+	rpc.Count(c, 3, &l.Delay, maxCount)
 	c.Flag(4, &l.NoGossip)
 	rpc.Count(c, 5, &l.Crashes, math.MaxInt32)
 }
@@ -170,12 +170,12 @@ func codeLink(c *rpc.Codec, l *diagnosis.Link) {
 func codeOnset(c *rpc.Codec, o *diagnosis.Onset) {
 	c.Short(1, &o.Name)
 	c.Short(2, &o.Subject)
-	rpc.Count(c, 3, &o.Age, anyCount)
+	rpc.Count(c, 3, &o.Age, maxCount)
 }
 
 func codeAction(c *rpc.Codec, a *diagnosis.Action) {
-	rpc.Number(c, 1, &a.Number, anyNumber)
-	rpc.Count(c, 2, &a.Age, anyCount)
+	rpc.Number(c, 1, &a.Number, maxNumber)
+	rpc.Count(c, 2, &a.Age, maxCount)
 	c.Short(3, &a.Text)
 }
 

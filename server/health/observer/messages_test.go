@@ -9,7 +9,7 @@ import (
 )
 
 func messages() []rpctest.Message {
-	counters := diagnosis.Counters{Syncs: 1, SlowSyncs: 2, DiskHangs: 3, Stalled: 4, Corruptions: 5, Freezes: 6, Frozen: 7, HintsDelivered: 8, Transferred: 10}
+	counters := diagnosis.Counters{Syncs: 1, SlowSyncs: 2, DiskHangs: 3, Stalled: 4, Corruptions: 5, Pauses: 6, PauseTime: 7, HintsDelivered: 8, Transferred: 10}
 	for i := range counters.Traffic {
 		counters.Traffic[i] = uint64(i + 1)
 	}
@@ -19,8 +19,8 @@ func messages() []rpctest.Message {
 			Boot: 1, Crashed: true, Uptime: 2, Version: "v1", Settings: "durability=sync\n", Layout: 3,
 			DiskUsed: 4, DiskFree: -1, DiskTotal: 5, DiskFloor: 6, DiskFull: true, Damaged: 7,
 			Descriptors: 8, DescriptorLimit: 9, Connections: 10, ConnectionLimit: 11, Hints: 12, HintBytes: 13, HintLimitBytes: 14,
-			DroppedHints: 9, LostKeys: 2, UnnamedLosses: 3, LostKeyNames: "b/k", OldestProof: 15, PurgeBlocked: true, Pace: 16, PacedFor: 17, Repair: 18, RepairedKeys: 19, Total: counters,
-			Expiries:        []diagnosis.Expiry{{Kind: diagnosis.Token, User: "shop", ID: "3f9c", CA: "CN=root", Left: 29, Lifetime: 30, Idle: 31}},
+			DroppedHints: 9, LostKeys: 2, UnknownKeyPartitions: 3, LostKeyNames: "b/k", ComparisonOverdue: 15, PurgeBlocked: true, TransferLimit: 16, TransferLimitRemaining: 17, Repair: 18, RepairedKeys: 19, Total: counters,
+			Expiries:        []diagnosis.Expiry{{Kind: diagnosis.Token, User: "shop", ID: "3f9c", CA: "CN=root", Remaining: 29, Lifetime: 30, Idle: 31}},
 			UncertifiedHost: "10.0.0.4", CertificateError: "no key", AuditError: "disk full", AccessAge: 32,
 			BackupAge: 33, BackupMaxAge: 34, BackupError: "not shared", ScrubAge: 35, ScrubOverdue: 36, ScrubError: "no such file",
 		},
@@ -29,8 +29,8 @@ func messages() []rpctest.Message {
 		Onsets:  []diagnosis.Onset{{Name: "DiskFull", Subject: "n1", Age: 26}},
 		Actions: []diagnosis.Action{{Number: 27, Age: 28, Text: "Somebody did it."}},
 	}
-	reply := rpctest.Of("answer", healthResponse{ClockMicros: 1, Own: report, Checked: []diagnosis.Report{report}}, healthMethod.Reply)
-	last := rpctest.Of("farewell", exitNotice{Why: diagnosis.Stopped, Last: report}, farewellMethod.Request)
+	reply := rpctest.Of("answer", healthResponse{ClockMicros: 1, Report: report, Checked: []diagnosis.Report{report}}, healthMethod.Reply)
+	last := rpctest.Of("farewell", exitNotice{Reason: diagnosis.Stopped, Last: report}, exitNoticeMethod.Request)
 	reply.NeverEmpty, last.NeverEmpty = true, true
 	return []rpctest.Message{
 		rpctest.Of("question", healthRequest{From: ring.NodeID{1}, Boot: 2, Check: []ring.NodeID{{3}}, Settings: 4}, healthMethod.Request),

@@ -149,7 +149,7 @@ func (o *Observer) runRound(ctx context.Context, c diagnosis.Cluster, peers []st
 		}
 	})
 	o.resolveDisputes(ctx, c.Map, peers)
-	own := o.report()
+	local := o.report()
 	o.inherit(ctx)
 	if ctx.Err() != nil {
 		return // the calls were canceled, so their failures mean nothing
@@ -160,7 +160,7 @@ func (o *Observer) runRound(ctx context.Context, c diagnosis.Cluster, peers []st
 	}
 	var before, after client.Health
 	o.withTracker(func(t *diagnosis.Tracker, now time.Time) {
-		t.RecordReport(now, name, &own)
+		t.RecordReport(now, name, &local)
 		before, after = o.health, t.Evaluate(now, o.opts.Now(), name, c)
 		o.health = after
 	})
@@ -184,13 +184,13 @@ func (o *Observer) report() (r diagnosis.Report) {
 // probe requests a peer's report and records the outcome. It returns nil if no report was received.
 func (o *Observer) probe(ctx context.Context, m state.Member) *diagnosis.Report {
 	p, r := o.requestReport(ctx, m)
-	if p.State == diagnosis.Silent && o.Link(m.ID).State == diagnosis.Reached {
+	if p.State == diagnosis.Unresponsive && o.Link(m.ID).State == diagnosis.Reachable {
 		// The peer may be fine and only the connection lost, for example after this process was
 		// paused. Retry once.
 		dial, cancel := context.WithTimeout(ctx, briefTimeout)
 		_ = rpc.Ping(dial, o.opts.Transport, m.ID) // waits for a new connection; the retry below determines the outcome
 		cancel()
-		if retry, report := o.requestReport(ctx, m); retry.Took < requestTimeout {
+		if retry, report := o.requestReport(ctx, m); retry.RTT < requestTimeout {
 			p, r = retry, report
 		}
 	}
@@ -211,23 +211,23 @@ func (o *Observer) requestReport(ctx context.Context, m state.Member) (diagnosis
 	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
 	a, err := o.call(ctx, m, nil)
-	p := diagnosis.Probe{State: stateOf(err), Took: time.Since(start)}
+	p := diagnosis.Probe{State: stateOf(err), RTT: time.Since(start)}
 	if err != nil {
 		return p, nil
 	}
 	// The peer read its clock at an unknown point during the round trip. Assume the point that
 	// minimizes the difference between the clocks.
-	ahead := time.UnixMicro(a.ClockMicros).Sub(wall)
-	p.Ahead = new(ahead - min(max(ahead, 0), p.Took))
-	return p, &a.Own
+	offset := time.UnixMicro(a.ClockMicros).Sub(wall)
+	p.ClockOffset = new(offset - min(max(offset, 0), p.RTT))
+	return p, &a.Report
 }
 
 // call sends a health request by address, which is allowed even before the data directory is
 // verified.
 func (o *Observer) call(ctx context.Context, m state.Member, check []ring.NodeID) (healthResponse, error) {
 	a, err := healthMethod.CallAt(ctx, o.opts.Transport, m.RPC, m.ID, healthRequest{From: o.opts.Self, Boot: o.opts.Boot, Check: check, Settings: o.settings})
-	if a.Own.Settings == "" {
-		a.Own.Settings = o.opts.Settings
+	if a.Report.Settings == "" {
+		a.Report.Settings = o.opts.Settings
 	}
 	return a, err
 }
@@ -245,13 +245,13 @@ func stateOf(err error) diagnosis.LinkState {
 	case errors.Is(err, syscall.ECONNREFUSED):
 		return diagnosis.Refused
 	case errors.Is(err, rpc.ErrUnreachable):
-		return diagnosis.Silent
+		return diagnosis.Unresponsive
 	case errors.Is(err, rpc.ErrNotReady):
 		return diagnosis.Starting
 	case err == nil, errors.As(err, &remote), errors.Is(err, rpc.ErrOverloaded), errors.Is(err, context.DeadlineExceeded):
-		return diagnosis.Reached
+		return diagnosis.Reachable
 	default:
-		return diagnosis.Silent
+		return diagnosis.Unresponsive
 	}
 }
 
@@ -276,7 +276,7 @@ func (o *Observer) resolveDisputes(ctx context.Context, m state.Map, peers []sta
 			return // keep the peer's first report
 		}
 		o.withTracker(func(t *diagnosis.Tracker, now time.Time) {
-			for _, r := range append(a.Checked, a.Own) {
+			for _, r := range append(a.Checked, a.Report) {
 				if member, ok := m.Member(r.ID); ok {
 					t.RecordReport(now, member.Name, &r)
 				}
@@ -359,22 +359,22 @@ func (o *Observer) RecordAction(text string) {
 	o.withTracker(func(t *diagnosis.Tracker, now time.Time) { t.RecordAction(now, text) })
 }
 
-// AnnounceExit notifies the members of m that this node is shutting down. why is
+// AnnounceExit notifies the members of m that this node is shutting down. reason is
 // [diagnosis.Stopped] or [diagnosis.Outdated]. It is enough for one member to receive the notice.
 // If none does, the node is reported as down.
-func (o *Observer) AnnounceExit(ctx context.Context, m state.Map, why diagnosis.LinkState) {
+func (o *Observer) AnnounceExit(ctx context.Context, m state.Map, reason diagnosis.LinkState) {
 	ctx, cancel := context.WithTimeout(ctx, briefTimeout)
 	defer cancel()
-	f := exitNotice{Why: why, Last: o.report()}
+	f := exitNotice{Reason: reason, Last: o.report()}
 	forEachMember(o.peers(m), func(_ int, m state.Member) {
 		_ = rpc.Ping(ctx, o.opts.Transport, m.ID) // waits for a connection if there is none
-		_, _ = farewellMethod.CallAt(ctx, o.opts.Transport, m.RPC, m.ID, f)
+		_, _ = exitNoticeMethod.CallAt(ctx, o.opts.Transport, m.RPC, m.ID, f)
 	})
 }
 
 // Handlers returns the RPC handlers for requests from other nodes' observers.
 func (o *Observer) Handlers() []rpc.Handler {
-	return []rpc.Handler{healthMethod.Handle(o.handleHealth), farewellMethod.Handle(o.handleExitNotice), pastMethod.Handle(o.handlePast)}
+	return []rpc.Handler{healthMethod.Handle(o.handleHealth), exitNoticeMethod.Handle(o.handleExitNotice), pastMethod.Handle(o.handlePast)}
 }
 
 func (o *Observer) handleHealth(ctx context.Context, q healthRequest) (a healthResponse, _ error) {
@@ -395,9 +395,9 @@ func (o *Observer) handleHealth(ctx context.Context, q healthRequest) (a healthR
 			}
 		}
 	}
-	a.Own, a.ClockMicros = o.report(), o.opts.Now().UnixMicro()
+	a.Report, a.ClockMicros = o.report(), o.opts.Now().UnixMicro()
 	if q.Settings == o.settings {
-		a.Own.Settings = ""
+		a.Report.Settings = ""
 	}
 	return a, nil
 }
@@ -405,10 +405,10 @@ func (o *Observer) handleHealth(ctx context.Context, q healthRequest) (a healthR
 func (o *Observer) handleExitNotice(_ context.Context, f exitNotice) (struct{}, error) {
 	m, member := o.opts.Cluster().Map.Member(f.Last.ID)
 	o.withTracker(func(t *diagnosis.Tracker, now time.Time) {
-		if member && f.Why == diagnosis.Stopped { // a report from a stale data directory does not describe the real member
+		if member && f.Reason == diagnosis.Stopped { // a report from a stale data directory does not describe the real member
 			t.RecordReport(now, m.Name, &f.Last)
 		}
-		t.RecordExit(f.Last.ID, f.Last.Boot, f.Why)
+		t.RecordExit(f.Last.ID, f.Last.Boot, f.Reason)
 	})
 	return struct{}{}, nil
 }

@@ -21,7 +21,7 @@ func TestRoundIntervalInLargeCluster(t *testing.T) {
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			o, start := New(Options{Alive: func(ring.NodeID) bool { return !tc.dead }}), time.Now()
-			o.tracker.RecordProbe(ring.NodeID{2}, diagnosis.Probe{State: diagnosis.Reached})
+			o.tracker.RecordProbe(ring.NodeID{2}, diagnosis.Probe{State: diagnosis.Reachable})
 			if tc.kick {
 				o.Kick()
 			}

@@ -12,29 +12,29 @@ type Counts [firstBucket + buckets]uint64
 
 // Indexes into [Counts]. Their order is part of the wire format.
 const (
-	Reads   = iota // gets, heads and listings
-	Writes         // puts, deletes, increments and batches
-	Failed         // reads and writes that returned a 5xx status
-	Refused        // requests and connections rejected by a limit
-	Crowded        // reads that returned more than ManySiblings siblings
-	Panics         // handlers that panicked
+	Reads            = iota // gets, heads and listings
+	Writes                  // puts, deletes, increments and batches
+	Failed                  // reads and writes that returned a 5xx status
+	Rejected                // requests and connections rejected by a limit
+	ManySiblingReads        // reads that returned more than ManySiblings siblings
+	Panics                  // handlers that panicked
 	firstBucket
 )
 
 const (
-	// ManySiblings is how many siblings a read may find before it counts as [Crowded].
+	// ManySiblings is how many siblings a read may find before it counts as [ManySiblingReads].
 	ManySiblings = 20
 	// SlowAfter is how long a request may take before it counts as slow.
 	SlowAfter = 500 * time.Millisecond
 
-	// Latency buckets grow by √2, from 61 µs to 45 s. Bucket lastQuick ends at SlowAfter.
-	buckets   = 40
-	lastQuick = 26
+	// Latency buckets grow by √2, from 61 µs to 45 s. Bucket lastFastBucket ends at SlowAfter.
+	buckets        = 40
+	lastFastBucket = 26
 )
 
 // Bucket returns the index of the latency bucket for a single-key request that took the given time.
-func Bucket(took time.Duration) int {
-	b := lastQuick + int(math.Ceil(2*math.Log2(float64(max(took, 1))/float64(SlowAfter))))
+func Bucket(elapsed time.Duration) int {
+	b := lastFastBucket + int(math.Ceil(2*math.Log2(float64(max(elapsed, 1))/float64(SlowAfter))))
 	return firstBucket + min(max(b, 0), buckets-1)
 }
 
@@ -57,7 +57,7 @@ func (c *Counts) Since(earlier *Counts) (d Counts) {
 func (c *Counts) Requests() uint64 { return c[Reads] + c[Writes] }
 
 // Slow counts the single-key requests that took longer than [SlowAfter].
-func (c *Counts) Slow() uint64 { return sum(c[firstBucket+lastQuick+1:]) }
+func (c *Counts) Slow() uint64 { return sum(c[firstBucket+lastFastBucket+1:]) }
 
 // Quantile estimates the q-quantile of single-key request latency, for 0 < q <= 1. The error is
 // less than a factor of √2. It returns 0 if there were no requests.
@@ -65,7 +65,7 @@ func (c *Counts) Quantile(q float64) time.Duration {
 	rank := q * float64(sum(c[firstBucket:]))
 	for b, n := range c[firstBucket:] {
 		if n > 0 && rank <= float64(n) {
-			position := float64(b-1-lastQuick) + rank/float64(n)
+			position := float64(b-1-lastFastBucket) + rank/float64(n)
 			return time.Duration(float64(SlowAfter) * math.Exp2(position/2))
 		}
 		rank -= float64(n)
@@ -86,6 +86,6 @@ type Request struct {
 	// Bulk is true for a multi-key request, whose latency is not recorded.
 	Bulk bool
 	// Failed is true if the request failed with a server error.
-	Failed bool
-	Took   time.Duration
+	Failed   bool
+	Duration time.Duration
 }

@@ -9,7 +9,7 @@ import (
 )
 
 // The twin keeps every duration and sorts them.
-func TestQuantileAgainstSorting(t *testing.T) {
+func TestQuantileMatchesSortedSamples(t *testing.T) {
 	rng := rand.New(rand.NewPCG(1, 2))
 	for range 100 {
 		var c Counts

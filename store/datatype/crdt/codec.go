@@ -19,18 +19,18 @@ const encodedType = "\x00cell1"
 //	timestamp   ms, dot
 //	dot         actor (8 bytes, big-endian), sequence
 func (c state) encode() []byte {
-	b := appendInt(appendStamp(nil, c.floor), len(c.generations))
+	b := appendInt(appendTimestamp(nil, c.floor), len(c.generations))
 	for _, l := range c.generations {
-		b = appendInt(appendStamp(b, l.created), l.kind)
-		b = appendStamp(appendInt(b, l.expiresMS), l.expirySet)
+		b = appendInt(appendTimestamp(b, l.created), l.kind)
+		b = appendTimestamp(appendInt(b, l.expiresMS), l.expirySet)
 		b = appendInt(b, len(l.seen))
 		for _, d := range l.seen {
 			b = appendDot(b, d)
 		}
 		b = appendInt(b, len(l.entries))
 		for _, e := range l.entries {
-			b = appendStamp(appendBytes(b, e.name), e.written)
-			if e.counts {
+			b = appendTimestamp(appendBytes(b, e.name), e.written)
+			if e.isCounter {
 				b = appendInt(appendInt(b, 1), e.sum)
 			} else {
 				b = appendBytes(appendInt(b, 0), e.value)
@@ -46,7 +46,7 @@ func appendInt[T int | int64 | uint64 | Kind](b []byte, n T) []byte {
 
 func appendBytes[T string | []byte](b []byte, s T) []byte { return append(appendInt(b, len(s)), s...) }
 
-func appendStamp(b []byte, s timestamp) []byte { return appendDot(appendInt(b, s.ms), s.dot) }
+func appendTimestamp(b []byte, s timestamp) []byte { return appendDot(appendInt(b, s.ms), s.dot) }
 
 func appendDot(b []byte, d version.Dot) []byte {
 	return appendInt(binary.BigEndian.AppendUint64(b, uint64(d.Actor)), d.Seq)
@@ -55,16 +55,16 @@ func appendDot(b []byte, d version.Dot) []byte {
 // The minimum encoded sizes. They limit how much memory a length prefix can make the decoder
 // allocate.
 const (
-	minDotBytes   = 8 + 1
-	minEntryBytes = minDotBytes + 4
-	minLifeBytes  = 2*minDotBytes + 6
+	minDotBytes        = 8 + 1
+	minEntryBytes      = minDotBytes + 4
+	minGenerationBytes = 2*minDotBytes + 6
 )
 
 // decode is the inverse of encode. Values share their memory with b.
 func decode(b []byte) (c state, ok bool) {
 	d := decoder{rest: b}
-	c.floor = d.stamp()
-	c.generations = list(&d, minLifeBytes, d.life, byCreation)
+	c.floor = d.timestamp()
+	c.generations = decodeList(&d, minGenerationBytes, d.generation, byCreation)
 	return c, !d.failed && len(d.rest) == 0
 }
 
@@ -81,8 +81,8 @@ func (d *decoder) require(ok bool) bool {
 	return ok
 }
 
-// list reads items that must be in strictly ascending order.
-func list[T any](d *decoder, minBytes int, item func() T, compare func(a, b T) int) []T {
+// decodeList reads items that must be in strictly ascending order.
+func decodeList[T any](d *decoder, minBytes int, item func() T, compare func(a, b T) int) []T {
 	items := make([]T, d.length(minBytes))
 	for i := range items {
 		items[i] = item()
@@ -91,17 +91,17 @@ func list[T any](d *decoder, minBytes int, item func() T, compare func(a, b T) i
 	return items
 }
 
-func (d *decoder) life() generation {
-	l := generation{created: d.stamp(), kind: Kind(d.int()), expiresMS: d.int(), expirySet: d.stamp()}
+func (d *decoder) generation() generation {
+	l := generation{created: d.timestamp(), kind: Kind(d.int()), expiresMS: d.int(), expirySet: d.timestamp()}
 	d.require(String <= l.kind && l.kind <= Hash)
-	l.seen = list(d, minDotBytes, d.dot, version.Dot.Compare)
-	l.entries = list(d, minEntryBytes, d.entry, byField)
+	l.seen = decodeList(d, minDotBytes, d.dot, version.Dot.Compare)
+	l.entries = decodeList(d, minEntryBytes, d.entry, byField)
 	return l
 }
 
 func (d *decoder) entry() entry {
-	e := entry{name: string(d.bytes()), written: d.stamp(), counts: d.int() != 0}
-	if e.counts {
+	e := entry{name: string(d.bytes()), written: d.timestamp(), isCounter: d.int() != 0}
+	if e.isCounter {
 		e.sum = d.int()
 	} else {
 		e.value = d.bytes()
@@ -109,7 +109,7 @@ func (d *decoder) entry() entry {
 	return e
 }
 
-func (d *decoder) stamp() timestamp { return timestamp{d.int(), d.dot()} }
+func (d *decoder) timestamp() timestamp { return timestamp{d.int(), d.dot()} }
 
 func (d *decoder) dot() version.Dot {
 	if !d.require(len(d.rest) >= minDotBytes) {

@@ -17,9 +17,9 @@ const (
 	documentPrefix = "application/vnd.starling."
 	setType        = documentPrefix + "set+json"
 	hashType       = documentPrefix + "hash+json"
-	// inBase64 is appended to the content type if all strings are base64-encoded, which is
+	// base64Suffix is appended to the content type if all strings are base64-encoded, which is
 	// necessary when any is not valid UTF-8.
-	inBase64 = "; strings=base64"
+	base64Suffix = "; strings=base64"
 )
 
 // Document returns the HTTP representation of v, which must not be absent.
@@ -29,7 +29,7 @@ func (v Value) Document() (contentType string, body []byte) {
 	}
 	suffix, text := "", func(b []byte) string { return string(b) }
 	if slices.ContainsFunc(v.Fields, func(f Field) bool { return !utf8.ValidString(f.Name) || !utf8.Valid(f.Value) }) {
-		suffix, text = inBase64, base64.StdEncoding.EncodeToString
+		suffix, text = base64Suffix, base64.StdEncoding.EncodeToString
 	}
 	if v.Kind == Set {
 		members := make([]string, len(v.Fields))
@@ -62,7 +62,7 @@ func Check(contentType string, body []byte) error {
 	}
 	if _, _, ok := parseDocument(contentType, body); !ok {
 		return fmt.Errorf("%s takes a JSON array of strings and %s a JSON object of strings, in UTF-8 and with 1 to %d members; only %q may follow the type",
-			setType, hashType, MaxFields, inBase64)
+			setType, hashType, MaxFields, base64Suffix)
 	}
 	return nil
 }
@@ -70,9 +70,9 @@ func Check(contentType string, body []byte) error {
 // IsDocument reports whether a content type denotes a set or a hash.
 func IsDocument(contentType string) bool { return strings.HasPrefix(contentType, documentPrefix) }
 
-// Longest returns the size in bytes of the longest value in a hash document. It returns 0 for a
-// set.
-func Longest(contentType string, body []byte) (size int) {
+// MaxValueSize returns the size in bytes of the longest value in a hash document. It returns 0 for
+// a set.
+func MaxValueSize(contentType string, body []byte) (size int) {
 	_, fields, _ := parseDocument(contentType, body)
 	for _, value := range fields {
 		size = max(size, len(value))
@@ -82,16 +82,16 @@ func Longest(contentType string, body []byte) (size int) {
 
 // parseDocument is the inverse of [Value.Document] for sets and hashes.
 func parseDocument(contentType string, body []byte) (kind Kind, fields map[string][]byte, ok bool) {
-	contentType, encoded := strings.CutSuffix(contentType, inBase64)
-	kind, opens := Set, json.Delim('[')
+	contentType, encoded := strings.CutSuffix(contentType, base64Suffix)
+	kind, opening := Set, json.Delim('[')
 	if contentType == hashType {
-		kind, opens = Hash, '{'
+		kind, opening = Hash, '{'
 	} else if contentType != setType {
 		return None, nil, false
 	}
 	d := json.NewDecoder(bytes.NewReader(body))
 	first, _ := d.Token()
-	ok = first == opens && utf8.Valid(body) && json.Valid(body)
+	ok = first == opening && utf8.Valid(body) && json.Valid(body)
 	next := func() []byte {
 		token, _ := d.Token() // The body has been validated.
 		text, isString := token.(string)

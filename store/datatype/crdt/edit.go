@@ -93,10 +93,10 @@ func (e *Edit) Repeatable() bool {
 func (e *Edit) AlwaysDeletes() bool { return e.Verb == Delete && e.If == 0 }
 
 // ChangesFields reports whether the edit adds, increments or removes fields of a set or hash.
-func (e *Edit) ChangesFields() bool { return e.Verb == Remove || e.Grows() }
+func (e *Edit) ChangesFields() bool { return e.Verb == Remove || e.CanGrow() }
 
-// Grows reports whether the edit can increase the size of a set or hash.
-func (e *Edit) Grows() bool { return e.Verb == Add || e.Verb == Increment && e.Kind == Hash }
+// CanGrow reports whether the edit can increase the size of a set or hash.
+func (e *Edit) CanGrow() bool { return e.Verb == Add || e.Verb == Increment && e.Kind == Hash }
 
 // Apply returns the sibling that replaces all siblings of o, with the given new dot and the time
 // nowMS in Unix milliseconds. Neither the sibling nor the result shares memory with o.
@@ -133,9 +133,9 @@ func (e *Edit) Apply(o object.Object, dot version.Dot, nowMS int64) (s object.Si
 		if res.N, err = e.count(old); err != nil {
 			return s, res, err
 		}
-		c.open(e, at, nowMS).increment(e.Name, e.Delta, at)
+		c.openGeneration(e, at, nowMS).increment(e.Name, e.Delta, at)
 	case Add:
-		l, fields := c.open(e, at, nowMS), e.byName()
+		l, fields := c.openGeneration(e, at, nowMS), e.byName()
 		res.N = int64(len(fields) - c.remove(fields))
 		l.add(fields, at)
 	case Remove:
@@ -155,17 +155,17 @@ func (e *Edit) applies(old Value) bool {
 	if old.Kind == None {
 		return e.If&^IfAbsent == 0 && (e.Verb == Assign || e.Verb == Increment || e.Verb == Add)
 	}
-	holds := IfExists | IfExpiring
+	satisfied := IfExists | IfExpiring
 	if old.ExpiresMS == 0 {
-		holds = IfExists | IfPersistent
+		satisfied = IfExists | IfPersistent
 	}
 	switch cmp.Compare(cmp.Or(e.ExpiresMS, math.MaxInt64), cmp.Or(old.ExpiresMS, math.MaxInt64)) {
 	case +1:
-		holds |= IfLater
+		satisfied |= IfLater
 	case -1:
-		holds |= IfEarlier
+		satisfied |= IfEarlier
 	}
-	return e.If&^holds == 0
+	return e.If&^satisfied == 0
 }
 
 // count returns the value of the field after the increment.
@@ -204,9 +204,9 @@ func (c *state) keepOnly(kind Kind, nowMS int64) {
 	}
 }
 
-// open returns the generation to which e should add its entries. It starts a new generation if the
-// key is absent.
-func (c *state) open(e *Edit, at timestamp, nowMS int64) *generation {
+// openGeneration returns the generation to which e should add its entries. It starts a new
+// generation if the key is absent.
+func (c *state) openGeneration(e *Edit, at timestamp, nowMS int64) *generation {
 	for i, l := range slices.Backward(c.generations) {
 		if len(l.entries) > 0 {
 			return &c.generations[i]
@@ -257,12 +257,12 @@ func (l *generation) add(fields map[string][]byte, at timestamp) {
 
 // increment adds delta to the actor's own sum, which no other actor modifies.
 func (l *generation) increment(name string, delta int64, at timestamp) {
-	own := func(e entry) bool { return e.counts && e.name == name && e.written.dot.Actor == at.dot.Actor }
-	if i := slices.IndexFunc(l.entries, own); i >= 0 {
+	isOwn := func(e entry) bool { return e.isCounter && e.name == name && e.written.dot.Actor == at.dot.Actor }
+	if i := slices.IndexFunc(l.entries, isOwn); i >= 0 {
 		l.entries[i].written = at
 		l.entries[i].sum += delta
 	} else {
-		l.entries = append(l.entries, entry{name: name, written: at, counts: true, sum: delta})
+		l.entries = append(l.entries, entry{name: name, written: at, isCounter: true, sum: delta})
 	}
 	l.recordWrite(at)
 }

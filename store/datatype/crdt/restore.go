@@ -1,6 +1,7 @@
 package crdt
 
 import (
+	"math/big"
 	"slices"
 
 	"starling/store/object"
@@ -41,11 +42,7 @@ func Contribute(saved object.Object, dot version.Dot, destination version.Actor,
 		return Contribution{}, false
 	}
 	c.keepOnly(v.Kind, atMS)
-	var entries []entry
-	for _, l := range c.generations {
-		entries = append(entries, l.entries...)
-	}
-	slices.SortFunc(entries, byField)
+	entries := c.sortedEntries()
 
 	at := timestamp{v.ModifiedMS - restoredOffsetMS, dot}
 	l := generation{created: restoredGeneration(v.Kind), kind: v.Kind, expiresMS: v.ExpiresMS, expirySet: timestamp{-restoredOffsetMS, dot}}
@@ -69,9 +66,9 @@ func Contribute(saved object.Object, dot version.Dot, destination version.Actor,
 
 // combine returns a single entry with the same effect as the given entries of one field.
 func combine(entries []entry, at timestamp) entry {
-	combined := entry{name: entries[0].name, written: at, counts: true}
+	combined := entry{name: entries[0].name, written: at, isCounter: true}
 	for _, e := range entries {
-		if !e.counts {
+		if !e.isCounter {
 			return entry{name: e.name, written: at, value: valueOf(entries)}
 		}
 		combined.sum += e.sum
@@ -92,8 +89,52 @@ func (c Contribution) CanJoin(o object.Object, nowMS int64) bool {
 	}
 	// A set or hash from which all fields were removed has no value either, but the client removed
 	// only the fields that it saw.
-	return !slices.ContainsFunc(o.Siblings, func(s object.Sibling) bool { return s.Tombstone }) &&
+	return !slices.ContainsFunc(o.Siblings, func(s object.Sibling) bool { return s.Tombstone && !isDroppedEmptyState(&s) }) &&
 		!slices.ContainsFunc(stored.generations, func(l generation) bool { return len(l.entries) > 0 })
+}
+
+// Overflows reports whether o has a number whose restored part and clients' increments add up to
+// more than 64 bits at nowMS, in Unix milliseconds. A read would return the wrapped sum.
+func Overflows(o object.Object, nowMS int64) bool {
+	c := stateOf(o)
+	c.keepOnly(c.read(nowMS).Kind, nowMS)
+	for field := range groupByField(c.sortedEntries()) {
+		if fieldOverflows(field) {
+			return true
+		}
+	}
+	return false
+}
+
+// fieldOverflows repeats the addition of [valueOf] without wrapping the restored terms.
+func fieldOverflows(entries []entry) bool {
+	var restored big.Int
+	var increments int64 // This sum must wrap, because one actor's part of it may have wrapped.
+	for _, e := range entries {
+		switch {
+		case !e.written.isRestored() && !e.isCounter: // A client's value replaces the restored number.
+			return false
+		case !e.written.isRestored():
+			increments += e.sum
+		case e.isCounter:
+			restored.Add(&restored, big.NewInt(e.sum))
+		default:
+			n, isNumber := ParseInt(e.value)
+			if restored.SetInt64(0); isNumber {
+				restored.SetInt64(n)
+			}
+		}
+	}
+	return !restored.Add(&restored, big.NewInt(increments)).IsInt64()
+}
+
+// sortedEntries returns the entries of all generations, sorted by byField.
+func (c state) sortedEntries() (entries []entry) {
+	for _, l := range c.generations {
+		entries = append(entries, l.entries...)
+	}
+	slices.SortFunc(entries, byField)
+	return entries
 }
 
 // Sibling returns the contribution as a sibling without a dot. atMS is the time given to

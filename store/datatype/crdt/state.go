@@ -45,11 +45,11 @@ type generation struct {
 
 // An entry is either a value of a field, or the sum of one actor's increments of that field.
 type entry struct {
-	name    string
-	written timestamp
-	value   []byte
-	counts  bool // true if sum is valid, false if value is
-	sum     int64
+	name      string
+	written   timestamp
+	value     []byte
+	isCounter bool // true if sum is valid, false if value is
+	sum       int64
 }
 
 func byField(a, b entry) int {
@@ -71,14 +71,25 @@ func (c state) newest() timestamp {
 // stateOf returns the join of an object's siblings. Only the bytes of values share memory with o.
 func stateOf(o object.Object) (c state) {
 	for i := range o.Siblings {
-		c = join(c, ofSibling(&o.Siblings[i]))
+		c = join(c, siblingState(&o.Siblings[i]))
 	}
 	return c
 }
 
-func ofSibling(s *object.Sibling) state {
+// emptiedMS is the modification time of a sibling whose key was never replaced or deleted, and has
+// had all its fields removed. The store replaces such a sibling with a tombstone, just like an
+// expired value. A restore must tell the two apart, because it keeps only an expired key deleted.
+const emptiedMS = 1
+
+func isDroppedEmptyState(s *object.Sibling) bool {
+	return s.Tombstone && s.ExpiresMS != 0 && s.ModifiedMS == emptiedMS
+}
+
+func siblingState(s *object.Sibling) state {
 	at := timestamp{s.ModifiedMS, s.Dot}
 	switch {
+	case isDroppedEmptyState(s):
+		return state{}
 	case s.Tombstone && s.ExpiresMS != 0:
 		// This tombstone replaces an expired value. It still supersedes older generations, but not
 		// the value's own generation, whose expiry another replica may have extended.
@@ -96,21 +107,25 @@ func ofSibling(s *object.Sibling) state {
 	}}}
 }
 
-// sibling is the inverse of ofSibling.
+// sibling is the inverse of siblingState.
 func (c state) sibling(dot version.Dot, nowMS int64) object.Sibling {
 	// Use the floor as the modification time, because only that time remains when the store drops
 	// the value. An empty state expires immediately, so that its key is purged.
 	s := object.Sibling{Dot: dot, ModifiedMS: c.floor.ms, ExpiresMS: nowMS, ContentType: encodedType, Value: c.encode()}
+	isEmpty := true
 	for _, l := range c.generations {
 		if len(l.entries) > 0 {
-			s.ExpiresMS = later(s.ExpiresMS, l.expiresMS)
+			s.ExpiresMS, isEmpty = laterExpiry(s.ExpiresMS, l.expiresMS), false
 		}
+	}
+	if isEmpty && c.floor == (timestamp{}) {
+		s.ModifiedMS = emptiedMS
 	}
 	return s
 }
 
-// later returns the later of two expiry times, where 0 means never.
-func later(aMS, bMS int64) int64 {
+// laterExpiry returns the later of two expiry times, where 0 means never.
+func laterExpiry(aMS, bMS int64) int64 {
 	if aMS == 0 || bMS == 0 {
 		return 0
 	}
@@ -124,7 +139,7 @@ func join(a, b state) state {
 		c.floor = b.floor
 	}
 	for _, l := range slices.Concat(a.generations, b.generations) {
-		if i, both := slices.BinarySearchFunc(c.generations, l, byCreation); both {
+		if i, found := slices.BinarySearchFunc(c.generations, l, byCreation); found {
 			c.generations[i] = joinGenerations(c.generations[i], l)
 		} else if l.created.compare(c.floor) >= 0 {
 			c.generations = slices.Insert(c.generations, i, l)
@@ -140,24 +155,15 @@ func joinGenerations(a, b generation) generation {
 	if b.expirySet.compare(a.expirySet) > 0 {
 		l = b
 	}
-	l.seen, l.entries = version.Merge(a.seen, b.seen), nil
-	for _, e := range a.entries {
-		if _, both := slices.BinarySearchFunc(b.entries, e, byField); both || !b.seen.Covers(e.written.dot) {
-			l.entries = append(l.entries, e)
-		}
-	}
-	for _, e := range b.entries {
-		if !a.seen.Covers(e.written.dot) {
-			l.entries = append(l.entries, e)
-		}
-	}
-	slices.SortFunc(l.entries, byField)
+	l.seen = version.Merge(a.seen, b.seen)
+	l.entries = JoinObserved(Observed[entry]{a.entries, a.seen}, Observed[entry]{b.entries, b.seen},
+		byField, func(e entry) version.Dot { return e.written.dot }, func(e, _ entry) entry { return e })
 	return l
 }
 
-// plain returns the only sibling of o if it is the value of a single SET, which is the common case.
-// Otherwise it returns nil.
-func plain(o object.Object) *object.Sibling {
+// singleSetSibling returns the only sibling of o if it is the value of a single SET, which is the
+// common case. Otherwise it returns nil.
+func singleSetSibling(o object.Object) *object.Sibling {
 	if len(o.Siblings) == 1 {
 		if s := &o.Siblings[0]; !s.Tombstone && s.ContentType != encodedType {
 			return s
@@ -167,7 +173,7 @@ func plain(o object.Object) *object.Sibling {
 }
 
 func newest(o object.Object) timestamp {
-	if s := plain(o); s != nil {
+	if s := singleSetSibling(o); s != nil {
 		return timestamp{s.ModifiedMS, s.Dot}
 	}
 	return stateOf(o).newest()

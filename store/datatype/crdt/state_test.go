@@ -242,7 +242,7 @@ func TestEveryIncrementCountsOnce(t *testing.T) {
 	}
 }
 
-func TestDroppingAStaleCopyDestroysNothing(t *testing.T) {
+func TestDroppingStaleReplicaLosesNoData(t *testing.T) {
 	rs := replicas(100, 110)
 	a, b := rs[0], rs[1]
 	a.do(t, set("session"))
@@ -256,7 +256,7 @@ func TestDroppingAStaleCopyDestroysNothing(t *testing.T) {
 	}
 }
 
-func TestAPurgedKeyThatComesBackDestroysNothing(t *testing.T) {
+func TestResurrectedPurgedKeyLosesNoData(t *testing.T) {
 	for _, end := range []Edit{del(), expire(200)} {
 		rs := replicas(100, 500)
 		slow, purged := rs[0], rs[1]
@@ -287,7 +287,7 @@ func sample(t testing.TB) []byte {
 	return stateOf(rs[0].Object).encode()
 }
 
-func TestFormatIsFrozen(t *testing.T) {
+func TestGoldenEncoding(t *testing.T) {
 	want, err := os.ReadFile("testdata/cell.golden")
 	if got := hex.EncodeToString(sample(t)); err != nil || got != strings.TrimSpace(string(want)) {
 		t.Errorf("encoded as %s (%v)", got, err)

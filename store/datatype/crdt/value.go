@@ -52,10 +52,21 @@ func (v Value) Field(name string) (value []byte, ok bool) {
 
 // Read returns the value of o at nowMS, in Unix milliseconds. The result shares memory with o.
 func Read(o object.Object, nowMS int64) Value {
-	if s := plain(o); s != nil && !s.Expired(nowMS) {
+	if s := singleSetSibling(o); s != nil && !s.Expired(nowMS) {
 		return Value{Kind: String, Bytes: s.Value, ModifiedMS: s.ModifiedMS, ExpiresMS: s.ExpiresMS}
 	}
 	return stateOf(o).read(nowMS)
+}
+
+// ExpiryTimes returns the expiry times that are encoded in the values of o, in Unix milliseconds. They
+// can be earlier than the expiry times of the siblings. The result may contain 0 and duplicates.
+func ExpiryTimes(o object.Object) (times []int64) {
+	if singleSetSibling(o) == nil {
+		for _, l := range stateOf(o).generations {
+			times = append(times, l.expiresMS)
+		}
+	}
+	return times
 }
 
 func (c state) read(nowMS int64) (v Value) {
@@ -66,7 +77,7 @@ func (c state) read(nowMS int64) (v Value) {
 		case v.Kind == None:
 			v.Kind, v.ExpiresMS, entries = l.kind, l.expiresMS, l.entries
 		case v.Kind == l.kind:
-			v.ExpiresMS, entries = later(v.ExpiresMS, l.expiresMS), slices.Concat(entries, l.entries)
+			v.ExpiresMS, entries = laterExpiry(v.ExpiresMS, l.expiresMS), slices.Concat(entries, l.entries)
 			slices.SortFunc(entries, byField)
 		}
 	}
@@ -111,7 +122,7 @@ func valueOf(entries []entry) []byte {
 	var sum, restoredSum int64
 	for _, e := range entries {
 		switch {
-		case !e.counts:
+		case !e.isCounter:
 			value, valueIsRestored, restoredSum = e.value, e.written.isRestored(), 0
 			continue
 		case e.written.isRestored():

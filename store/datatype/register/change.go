@@ -25,7 +25,7 @@ type Match struct {
 	Versions []Ballot
 }
 
-func (m Match) given() bool { return m.Any || len(m.Versions) > 0 }
+func (m Match) isSet() bool { return m.Any || len(m.Versions) > 0 }
 
 func (m Match) has(version Ballot) bool {
 	return version != 0 && (m.Any || slices.Contains(m.Versions, version))
@@ -44,13 +44,13 @@ func Unchanged(version Ballot) Condition {
 	return Condition{Match: Match{Versions: []Ballot{version}}}
 }
 
-// Given reports whether c imposes any condition.
-func (c Condition) Given() bool { return c.Match.given() || c.NoneMatch.given() }
+// IsSet reports whether c imposes any condition.
+func (c Condition) IsSet() bool { return c.Match.isSet() || c.NoneMatch.isSet() }
 
 // Holds reports whether a key with the given version satisfies c. Version 0 denotes a key without a
 // value.
 func (c Condition) Holds(version Ballot) bool {
-	return (!c.Match.given() || c.Match.has(version)) && !c.NoneMatch.has(version)
+	return (!c.Match.isSet() || c.Match.has(version)) && !c.NoneMatch.has(version)
 }
 
 // A Change is a client's operation on a register. The zero Change is a read.
@@ -81,6 +81,9 @@ type Outcome struct {
 	// version.
 	Value  object.Object
 	Edited crdt.Result
+	// LastWrite is set by a read. It is the version of the key's last write, even if that write was a
+	// delete or has expired, and 0 if the key was never written or has been purged.
+	LastWrite Ballot
 }
 
 func (w write) outcome() Outcome {
@@ -90,9 +93,9 @@ func (w write) outcome() Outcome {
 // A Proposal is the result of applying a change to a base state.
 type Proposal struct {
 	Ballot Ballot
-	// Differs is true if the proposal changes the register's state. If it is false, a [Confirm]
-	// round can replace the [Accept] round.
-	Differs bool
+	// ChangesState is true if the proposal changes the register's state. If it is false, a
+	// [Confirm] round can replace the [Accept] round.
+	ChangesState bool
 	// Outcome is the result to return once the proposal is chosen, unless Err is set.
 	Outcome Outcome
 	Err     error
@@ -135,24 +138,29 @@ func (p *Proposer) Propose(base object.Object, b Ballot, nowMS int64) (Proposal,
 	if s.value.Expired(nowMS) {
 		// Treat expiry as a delete that goes through consensus, so that a slower clock cannot bring
 		// the value back.
-		next.state.value, next.Differs = object.Sibling{Tombstone: true}, true
+		next.state.value, next.ChangesState = object.Sibling{Tombstone: true}, true
 	}
 	next.Outcome = next.state.current().outcome()
 	if p.Reads() {
 		next.Outcome.Value = next.state.visible()
-	} else if !p.recall(&next) {
+		if n := len(s.writes); n > 0 {
+			next.Outcome.LastWrite = s.writes[n-1].version
+		}
+	} else if !p.findEarlierAttempt(&next) {
 		p.apply(&next, nowMS)
 	}
-	if next.Differs && next.state.value.Tombstone {
-		// A fresh timestamp delays the purge of the tombstone, which holds the write history.
+	if next.ChangesState && next.state.value.Tombstone {
+		// Give the tombstone a new timestamp. This delays its purge, which would discard the write
+		// history.
 		next.state.value.ModifiedMS = nowMS
 	}
 	return next, nil
 }
 
-// recall looks for an earlier attempt at this write in the register's history. If it finds one, or
-// the history is too short to rule one out, it sets the result in next and returns true.
-func (p *Proposer) recall(next *Proposal) bool {
+// findEarlierAttempt looks for an earlier attempt at this write in the register's history. If it
+// finds one, or the history is too short to rule one out, it sets the result in next and returns
+// true.
+func (p *Proposer) findEarlierAttempt(next *Proposal) bool {
 	s, op := &next.state, tag(p.Value.Op)
 	switch i := slices.IndexFunc(s.writes, func(w write) bool { return w.op == op }); {
 	case i >= 0:
@@ -164,7 +172,7 @@ func (p *Proposer) recall(next *Proposal) bool {
 		}
 	case slices.Contains(s.rejections, op):
 		next.Outcome.Rejected = true
-	case len(s.writes) == Remembered && p.mayPrecede(s.writes[0]):
+	case len(s.writes) == MaxHistory && p.mayPrecede(s.writes[0]):
 		next.Err = ErrForgotten
 	default:
 		return false
@@ -175,7 +183,8 @@ func (p *Proposer) recall(next *Proposal) bool {
 // clockSlackMS is a safety margin for clock skew between proposers and for delayed retries.
 const clockSlackMS = 1000
 
-// mayPrecede reports whether an attempt at the change may have taken effect before w.
+// mayPrecede reports whether an earlier attempt at this change may have taken effect before the
+// recorded write w.
 func (p *Proposer) mayPrecede(w write) bool {
 	switch versions := p.If.Match.Versions; {
 	case len(p.sent) > 0 && p.sent[0].Ballot < w.version:
@@ -197,7 +206,7 @@ func (p *Proposer) apply(next *Proposal, nowMS int64) {
 		// Record the rejection, so that the first attempt cannot succeed later if the condition
 		// holds again.
 		if isRetry {
-			s.rejections, next.Differs = remember(s.rejections, tag(p.Value.Op)), true
+			s.rejections, next.ChangesState = appendHistory(s.rejections, tag(p.Value.Op)), true
 		}
 		return
 	}
@@ -217,8 +226,8 @@ func (p *Proposer) apply(next *Proposal, nowMS int64) {
 	if value.Expired(nowMS) {
 		value = object.Sibling{Tombstone: true}
 	}
-	s.value, s.writes = value, remember(s.writes, w)
-	next.Outcome, next.Differs, next.wrote = w.outcome(), true, true
+	s.value, s.writes = value, appendHistory(s.writes, w)
+	next.Outcome, next.ChangesState, next.wrote = w.outcome(), true, true
 	next.Outcome.Edited = edited
 }
 
@@ -242,7 +251,7 @@ func (p *Proposer) newValue(old object.Object, b Ballot, nowMS int64) (object.Si
 		s = object.Sibling{}
 		s.ContentType, s.Value = v.Document()
 	}
-	if s.ExpiresMS = v.ExpiresMS; p.MaxBytes > 0 && len(s.Value) > p.MaxBytes && p.Edit.Grows() {
+	if s.ExpiresMS = v.ExpiresMS; p.MaxBytes > 0 && len(s.Value) > p.MaxBytes && p.Edit.CanGrow() {
 		err = fmt.Errorf("%w: %d bytes including the existing fields, the limit is %d", object.ErrTooLarge, len(s.Value), p.MaxBytes)
 	}
 	return s, result, err

@@ -4,6 +4,13 @@
 // goroutine, clock, randomness or I/O. docs/design/linearizable.md covers ring changes, purges and
 // data loss.
 //
+// # Terms
+//
+// A proposer is the node that executes a request. A proposal is a complete new state of the
+// register, and its base is the earlier state from which the proposer computed it. Proposals are
+// ordered by their [Ballot], which consists of an epoch, a term and a step. A proposer that wins
+// the Prepare round of a term may make one proposal for each step of that term.
+//
 // # Acceptor state
 //
 // A replica stores a register as an ordinary object. Its vector has two entries, the promised and
@@ -32,8 +39,9 @@
 //     elsewhere or used as a base.
 //   - The proposer's own replica merges a request before any other replica receives it. A replica
 //     that has lost votes can therefore recover every ballot that is still in use from the others.
-//   - Quorums intersect. Of any two successful rounds, one has a voter that, when it voted, already
-//     held the state that the other round left at one of its own voters.
+//   - Quorums intersect, even across ring changes. Take any two successful rounds. Some replica
+//     that voted in one round must already have held the state that the other round produced,
+//     either because it voted in both rounds or because it had copied that state from a voter.
 //   - A proposer proposes only once under each ballot. Its base is either the result of winning
 //     that ballot's Prepare, or its own chosen proposal of the previous step.
 //
@@ -43,18 +51,18 @@
 //     accepted ballot.
 //  2. A ballot has at most one proposal, because a replica promises it at most
 //     once and quorums intersect. So ballots need not identify their proposers.
-//  3. If c is chosen, every proposal b > c descends from it. The proof is by
-//     induction. A later step of a term is based on the previous step. A first
-//     step is based on the latest proposal in a quorum. That quorum shares a
-//     replica with c's quorum, and the replica voted for c first, because its
-//     promise of b would have prevented that vote. So the base is at least c and
-//     below b. It does not matter how the voter obtained the base.
-//  4. Every result, even of a read or a rejected write, comes from a proposal
-//     that won a round during the request. By 3, that proposal contains every
-//     write that completed before the request began.
+//  3. If the proposal with ballot c is chosen, every proposal with a ballot b > c descends from it.
+//     The proof is by induction on b. If b is not the first step of its term, its base is the
+//     proposal of the previous step. Otherwise its base is the latest proposal in the quorum that
+//     promised b. That quorum shares a replica with the quorum that chose c. The replica voted for
+//     c before it promised b, because the promise would have prevented the vote. The ballot of the
+//     base is therefore at least c and less than b. It does not matter how the replica obtained the
+//     base.
+//  4. Every result, even of a read or a rejected write, comes from a proposal that won a round
+//     during the request. By invariant 3, that proposal contains every write that completed before
+//     the request began.
 //  5. A write's version is the ballot under which it was proposed, so versions
 //     only increase.
-//  6. A state lists its last [Remembered] writes. A retried write is either found
-//     in that list, is known not to have been applied, or fails with
-//     [ErrForgotten].
+//  6. A register lists its last [MaxHistory] writes. A retried write is either found in that list,
+//     is known not to have been applied, or fails with [ErrForgotten].
 package register

@@ -57,7 +57,7 @@ func (k *key) propose(p *Proposer) Proposal {
 	if err != nil {
 		k.t.Fatal(err)
 	}
-	if next.Differs {
+	if next.ChangesState {
 		p.Sent(next)
 		k.o = Accept(next).Request.Merge
 	}
@@ -100,7 +100,7 @@ func TestConditions(t *testing.T) {
 	k.want(put(10, "c", Unchanged(3)), "0/0 refused")
 }
 
-func TestALease(t *testing.T) {
+func TestLease(t *testing.T) {
 	k := key{t: t}
 	k.want(expiring(put(1, "ada", absent), 10), "1/1")
 	k.want(expiring(put(2, "ada", Unchanged(1)), 20), "2/1")
@@ -113,7 +113,7 @@ func TestALease(t *testing.T) {
 	k.want(put(5, "ada", absent), "4/4")
 }
 
-func TestARetryLearnsTheOutcome(t *testing.T) {
+func TestRetryReturnsOriginalOutcome(t *testing.T) {
 	k := key{t: t}
 	won, late := put(1, "a", absent), put(2, "b", absent)
 	k.want(won, "1/1")
@@ -131,13 +131,13 @@ func TestARetryLearnsTheOutcome(t *testing.T) {
 func TestForgottenWriteIsNotReapplied(t *testing.T) {
 	k := key{t: t}
 	first := &Proposer{Change: put(1, "a", always)}
-	for i := range Remembered {
+	for i := range MaxHistory {
 		if next := k.propose(first); next.Err != nil || next.Outcome.Version != 1 {
 			t.Fatalf("after %d other writes: %+v", i, next)
 		}
 		k.propose(&Proposer{Change: put(100+i, "x", always)})
 	}
-	if next := k.propose(first); !errors.Is(next.Err, ErrForgotten) || next.Differs {
+	if next := k.propose(first); !errors.Is(next.Err, ErrForgotten) || next.ChangesState {
 		t.Errorf("its proposer gets %+v", next)
 	}
 	k.nowMS = 5000
@@ -147,7 +147,7 @@ func TestForgottenWriteIsNotReapplied(t *testing.T) {
 	k.want(again(put(4, "c", always), time.Second), "67/67")
 }
 
-func TestAnEditThatIsProposedAgainCountsOnce(t *testing.T) {
+func TestReproposedEditIsAppliedOnce(t *testing.T) {
 	k := key{t: t}
 	increment := func(op int) *Proposer {
 		c := put(op, "", always)
@@ -225,7 +225,7 @@ func (n *network) deliver() {
 }
 
 // Each proposal appends to its base, so the chosen ones must be prefixes of each other.
-func TestChosenProposalsFormALine(t *testing.T) {
+func TestChosenProposalsAreTotallyOrdered(t *testing.T) {
 	answers := 0
 	for seed := range uint64(600) {
 		n := &network{rng: rand.New(rand.NewPCG(seed, 0)), proposals: map[Ballot]string{}, t: t}

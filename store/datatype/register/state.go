@@ -12,9 +12,9 @@ import (
 // ErrMalformed means that an object is not a register that this release can read.
 var ErrMalformed = errors.New("register: malformed state")
 
-// Remembered is the number of recent writes that a register records in order to detect retries. The
+// MaxHistory is the number of recent writes that a register records in order to detect retries. The
 // same limit applies separately to rejected writes.
-const Remembered = 64
+const MaxHistory = 64
 
 // state is the content of a proposal.
 type state struct {
@@ -36,8 +36,8 @@ func tag(op object.OpID) uint64 {
 	return binary.BigEndian.Uint64(op[:]) ^ binary.BigEndian.Uint64(op[8:])
 }
 
-// remember appends to a list, and drops its oldest entry if it is full.
-func remember[T any](list []T, x T) []T { return append(list[max(0, len(list)+1-Remembered):], x) }
+// appendHistory appends to a list, and drops its oldest entry if it is full.
+func appendHistory[T any](list []T, x T) []T { return append(list[max(0, len(list)+1-MaxHistory):], x) }
 
 // current returns the write that produced the value, or zero if there is no value.
 func (s *state) current() write {
@@ -72,9 +72,9 @@ func VisibleValue(o object.Object) object.Object {
 	return s.visible()
 }
 
-// Written reports whether a stored register has any write in its history. A register may exist
+// HasWrites reports whether a stored register has any write in its history. A register may exist
 // without one if every attempt to write it failed.
-func Written(o object.Object) bool {
+func HasWrites(o object.Object) bool {
 	s, _ := stateOf(o)
 	return len(s.writes) > 0
 }
@@ -118,7 +118,7 @@ func stateOf(o object.Object) (state, error) {
 	}
 	s := state{value: o.Siblings[0]}
 	b := s.value.Value
-	if len(b) < 3 || b[0] != format || max(b[1], b[2]) > Remembered || b[1] == 0 && !s.value.Tombstone {
+	if len(b) < 3 || b[0] != format || max(b[1], b[2]) > MaxHistory || b[1] == 0 && !s.value.Tombstone {
 		return state{}, ErrMalformed
 	}
 	s.writes, s.rejections = make([]write, b[1], b[1]+1), make([]uint64, b[2])

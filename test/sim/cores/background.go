@@ -13,10 +13,10 @@ import (
 
 // tick runs the node's background work about twice a second.
 func (n *node) tick() {
-	n.after(n.w.upTo(time.Second), func() {
+	n.after(n.w.randomDuration(time.Second), func() {
 		n.tick()
 		members := n.memberIDs()
-		n.gossip(members[n.w.rng.IntN(len(members))], ignore)
+		n.gossip(members[n.w.rng.IntN(len(members))], ignoreResult)
 		n.deliverHints()
 		n.announceBootstrap()
 		for p := range partitions {
@@ -28,7 +28,7 @@ func (n *node) tick() {
 		if !n.purging && n.w.oneIn(4) {
 			n.purge()
 		}
-		n.depart()
+		n.finishLeaving()
 	})
 }
 
@@ -49,16 +49,16 @@ func (n *node) announceBootstrap() {
 
 func (n *node) deliverHints() {
 	for _, h := range n.hints {
-		if h.row.Absent() || h.sentIn == n.boot {
+		if h.row.Absent() || h.deliveringRun == n.boot {
 			continue
 		}
-		h.sentIn = n.boot
+		h.deliveringRun = n.boot
 		pl, sent, to := n.view.Placement(int(h.key.ref.Partition)), h.row, []ring.NodeID{h.target}
 		if !pl.IsWriter(h.target) {
 			to = pl.AppendWriters(nil)
 		}
 		fanOut(to, func(id ring.NodeID, done func(bool)) { n.push(id, id, pl, []entry{{h.key, sent}}, done) }, func(delivered int) {
-			if h.sentIn = 0; delivered == len(to) && h.row.Equal(sent) {
+			if h.deliveringRun = 0; delivered == len(to) && h.row.Equal(sent) {
 				n.write(&h.row, object.Object{})
 				n.w.Count("hints delivered", 1)
 			}
@@ -150,21 +150,22 @@ func (n *node) clearInSync(p int) {
 // owner's replica, because otherwise it could resurrect a purged key.
 func (n *node) handOver(pl ring.Placement, done func(bool)) {
 	fanOut(pl.Owners, func(id ring.NodeID, done func(bool)) {
-		n.fetch(id, pl, func(theirs []entry, ok bool) {
+		n.fetch(id, pl, func(remote []entry, ok bool) {
 			if !ok {
 				done(false)
 				return
 			}
-			lacking := slices.DeleteFunc(n.partitionEntries(pl.Partition), func(mine entry) bool {
-				return slices.ContainsFunc(theirs, func(e entry) bool { return e.key == mine.key && e.Vector.Descends(mine.Vector) })
+			missing := slices.DeleteFunc(n.partitionEntries(pl.Partition), func(local entry) bool {
+				return slices.ContainsFunc(remote, func(e entry) bool { return e.key == local.key && e.Vector.Descends(local.Vector) })
 			})
-			n.push(id, id, pl, lacking, done)
+			n.push(id, id, pl, missing, done)
 		})
 	}, func(given int) { done(given == len(pl.Owners)) })
 }
 
-// depart removes a leaving node once it holds no data, and notifies one of the remaining members.
-func (n *node) depart() {
+// finishLeaving removes a leaving node once it holds no data, and notifies one of the remaining
+// members.
+func (n *node) finishLeaving() {
 	if !n.view.IsDraining(n.id) || n.hasHints() {
 		return
 	}
@@ -174,14 +175,14 @@ func (n *node) depart() {
 		}
 	}
 	n.w.Notef("%v has left", n)
-	n.up, n.gone = false, true
+	n.up, n.removed = false, true
 	n.advance(n.id, state.Removed)
 	other := n.w.stableNode()
 	other.adopt(must(state.Merge(other.cluster, n.cluster)))
 }
 
-// longVector is the length at which a version vector is pruned.
-const longVector = 4
+// pruneVectorLength is the length at which a version vector is pruned.
+const pruneVectorLength = 4
 
 // isPurgeable reports whether all siblings of o have been deleted or expired for long enough to
 // purge o.
@@ -207,7 +208,7 @@ func (n *node) purge() {
 			switch o := k.rows[n.number]; {
 			case !o.Absent() && n.isPurgeable(o):
 				keys = append(keys, purge.Key{Ref: k.ref, Hash: hash(k, o), Action: purge.Delete, Vector: o.Vector})
-			case len(o.Vector) >= longVector:
+			case len(o.Vector) >= pruneVectorLength:
 				keys = append(keys, purge.Key{Ref: k.ref, Action: purge.Prune, Vector: o.Vector})
 			}
 		}
@@ -226,12 +227,12 @@ func (n *node) runPurgeRound(r *purge.Round) {
 		return
 	}
 	for _, a := range r.Calls() {
-		report := func(ok bool, answer func()) {
+		report := func(ok bool, onSuccess func()) {
 			switch {
 			case ok:
-				answer()
+				onSuccess()
 			case a.Step == purge.Bumping:
-				r.NotBumped(nil)
+				r.BumpFailed(nil)
 			default:
 				r.Failed(a.Step, a.To, "no response")
 			}
@@ -243,20 +244,20 @@ func (n *node) runPurgeRound(r *purge.Round) {
 		case purge.Bumping:
 			n.change(n.id, func(self *state.Member) { self.Epoch = max(a.Epoch, n.cluster.Epoch()) + 1 })
 			members := n.memberIDs()
-			fanOut(members, n.gossip, func(told int) { report(told == len(members), func() { r.Bumped(n.purgeView()) }) })
+			fanOut(members, n.gossip, func(notified int) { report(notified == len(members), func() { r.Bumped(n.purgeView()) }) })
 		case purge.Clearing, purge.Purging:
-			call(n, a.To, durably((*node).applyPurge, a.Request), func(done int, ok bool) { report(ok, func() { r.Purged(a.Step, a.To, done) }) })
+			call(n, a.To, withSync((*node).applyPurge, a.Request), func(done int, ok bool) { report(ok, func() { r.Purged(a.Step, a.To, done) }) })
 		default:
-			call(n, a.To, durably((*node).verify, a.Request), func(v purge.Verification, ok bool) { report(ok, func() { r.Verified(a.Step, a.To, v) }) })
+			call(n, a.To, withSync((*node).verify, a.Request), func(v purge.Verification, ok bool) { report(ok, func() { r.Verified(a.Step, a.To, v) }) })
 		}
 	}
 }
 
-// durably wraps a purge handler so that it replies only after the node's writes are synced.
-func durably[T any](handle func(*node, purge.Request) T, q purge.Request) func(*node, func(T, bool)) {
+// withSync wraps a purge handler so that it replies only after the node's writes are synced.
+func withSync[T any](handle func(*node, purge.Request) T, q purge.Request) func(*node, func(T, bool)) {
 	return func(n *node, reply func(T, bool)) {
-		answer := handle(n, q)
-		n.sync(func() { reply(answer, true) })
+		response := handle(n, q)
+		n.sync(func() { reply(response, true) })
 	}
 }
 
@@ -271,23 +272,23 @@ func (n *node) matchesLayout(q purge.Request, p uint32) bool {
 func (n *node) verify(q purge.Request) purge.Verification {
 	v := purge.Verification{Epoch: n.view.Epoch(), Boot: n.boot, Actors: slices.Clone(n.actors[:])}
 	for _, part := range q.Partitions {
-		p, has := int(part.Number), purge.Nothing
+		p, has := int(part.Number), purge.NoData
 		switch {
 		case !n.matchesLayout(q, part.Number):
 			has = purge.Unknown
-		case n.owns(p), slices.ContainsFunc(n.w.keys[p], func(k *key) bool { return !k.rows[n.number].Absent() || !n.hinted(k).Absent() }):
-			has = purge.Something
+		case n.owns(p), slices.ContainsFunc(n.w.keys[p], func(k *key) bool { return !k.rows[n.number].Absent() || !n.mergedHints(k).Absent() }):
+			has = purge.HasData
 		}
-		v.Holdings, v.HintWrites = append(v.Holdings, has), append(v.HintWrites, n.hintWrites[p])
+		v.Presence, v.HintWrites = append(v.Presence, has), append(v.HintWrites, n.hintWrites[p])
 	}
-	for _, asked := range q.Keys {
-		k, is := n.w.key(asked.Ref.Bucket, asked.Ref.Key), purge.Differs
+	for _, requested := range q.Keys {
+		k, is := n.w.key(requested.Ref.Bucket, requested.Ref.Key), purge.Differs
 		switch o, owner := k.rows[n.number], n.owns(int(k.ref.Partition)); {
-		case !n.hinted(k).Absent():
+		case !n.mergedHints(k).Absent():
 			is = purge.Hinted
-		case !owner && asked.Vector.Descends(o.Vector), owner && asked.Action == purge.Delete && hash(k, o) == asked.Hash && n.isPurgeable(o):
+		case !owner && requested.Vector.Descends(o.Vector), owner && requested.Action == purge.Delete && hash(k, o) == requested.Hash && n.isPurgeable(o):
 			is = purge.Agreed
-		case owner && asked.Action == purge.Prune && o.Vector.Descends(asked.Vector):
+		case owner && requested.Action == purge.Prune && o.Vector.Descends(requested.Vector):
 			is = purge.Agreed
 			for _, s := range o.Siblings {
 				v.Actors = append(v.Actors, s.Dot.Actor)
@@ -299,14 +300,14 @@ func (n *node) verify(q purge.Request) purge.Verification {
 }
 
 func (n *node) applyPurge(q purge.Request) (done int) {
-	for _, asked := range q.Keys {
-		k := n.w.key(asked.Ref.Bucket, asked.Ref.Key)
+	for _, requested := range q.Keys {
+		k := n.w.key(requested.Ref.Bucket, requested.Ref.Key)
 		switch row, owner := &k.rows[n.number], n.owns(int(k.ref.Partition)); {
 		case !n.matchesLayout(q, k.ref.Partition):
 			continue
-		case owner && asked.Action == purge.Prune:
-			n.write(row, row.PruneVector(asked.Vector))
-		case row.Absent(), owner && hash(k, *row) == asked.Hash, !owner && asked.Vector.Descends(row.Vector):
+		case owner && requested.Action == purge.Prune:
+			n.write(row, row.PruneVector(requested.Vector))
+		case row.Absent(), owner && hash(k, *row) == requested.Hash, !owner && requested.Vector.Descends(row.Vector):
 			n.write(row, object.Object{})
 		default:
 			continue

@@ -13,17 +13,17 @@ import (
 func TestSomeSeeds(t *testing.T) {
 	counts := map[string]int{}
 	for seed := range uint64(30) {
-		r := Play(scenario.Draw(seed), io.Discard)
+		r := Run(scenario.Generate(seed), io.Discard)
 		for _, v := range r.Violations {
 			t.Errorf("seed %d: %v", seed, v)
 		}
-		for what, n := range r.Counts {
-			counts[what] += n
+		for name, n := range r.Counts {
+			counts[name] += n
 		}
 	}
-	for _, what := range []string{"calls answered", "calls failed", "hints delivered", "partitions moved", "keys purged", "vectors pruned"} {
-		if counts[what] == 0 {
-			t.Errorf("no %s", what)
+	for _, name := range []string{"calls answered", "calls failed", "hints delivered", "partitions moved", "keys purged", "vectors pruned"} {
+		if counts[name] == 0 {
+			t.Errorf("no %s", name)
 		}
 	}
 }
@@ -31,8 +31,8 @@ func TestSomeSeeds(t *testing.T) {
 func TestSeedIsReproducibleOnStandardRuntime(t *testing.T) {
 	for seed := range uint64(3) {
 		var first, second strings.Builder
-		Play(scenario.Draw(seed), &first)
-		Play(scenario.Draw(seed), &second)
+		Run(scenario.Generate(seed), &first)
+		Run(scenario.Generate(seed), &second)
 		if first.Len() == 0 || first.String() != second.String() {
 			t.Errorf("seed %d has two timelines, of %d and %d bytes", seed, first.Len(), second.Len())
 		}
@@ -44,7 +44,7 @@ func TestEveryFaultIsImplemented(t *testing.T) {
 	for _, kind := range scenario.Kinds() {
 		s := scenario.Scenario{Nodes: 4, For: time.Second, Keys: time.Second, Skew: time.Second}
 		s.Faults = []scenario.Fault{{Kind: kind, For: time.Second, Nodes: []int{1, 2}[:kind.Spec().Nodes.Min]}}
-		for _, v := range Play(s, io.Discard).Violations {
+		for _, v := range Run(s, io.Discard).Violations {
 			t.Errorf("%s: %v", kind, v)
 		}
 	}

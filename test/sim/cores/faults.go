@@ -16,11 +16,11 @@ func (w *world) injectFault(f scenario.Fault) {
 	for _, l := range f.Links() {
 		switch link := &w.links[l[0]][l[1]]; f.Kind {
 		case fault.Lossy:
-			addFor(w, &link.lossy, 1, f.For)
+			addTemporarily(w, &link.lossy, 1, f.For)
 		case fault.Slow:
-			addFor(w, &link.slow, 1, f.For)
+			addTemporarily(w, &link.slow, 1, f.For)
 		case fault.Cut, fault.Deaf, fault.Mute, fault.Split:
-			addFor(w, &link.cut, 1, f.For)
+			addTemporarily(w, &link.cut, 1, f.For)
 		default:
 			panic("cores: no implementation of the network fault " + f.Kind)
 		}
@@ -42,8 +42,8 @@ func (w *world) injectFault(f scenario.Fault) {
 	})
 }
 
-// addFor increases *x for the duration d.
-func addFor[T ~int | ~int64](w *world, x *T, by T, d time.Duration) {
+// addTemporarily increases *x for the duration d.
+func addTemporarily[T ~int | ~int64](w *world, x *T, by T, d time.Duration) {
 	*x += by
 	w.after(d, func() { *x -= by })
 }
@@ -59,13 +59,13 @@ func (n *node) applyFault(f scenario.Fault) {
 	case fault.Pause:
 		n.pausedUntil = w.now + f.For
 	case fault.Ahead:
-		addFor(w, &n.clock, w.s.CorrectedSkew(), f.For)
+		addTemporarily(w, &n.clock, w.s.CorrectedSkew(), f.For)
 	case fault.Behind:
-		addFor(w, &n.clock, -w.s.CorrectedSkew(), f.For)
+		addTemporarily(w, &n.clock, -w.s.CorrectedSkew(), f.For)
 	case fault.SlowDisk:
-		addFor(w, &n.slow, 1, f.For)
+		addTemporarily(w, &n.slow, 1, f.For)
 	case fault.Full:
-		addFor(w, &n.full, 1, f.For)
+		addTemporarily(w, &n.full, 1, f.For)
 	case fault.Leave:
 		n.advance(n.id, state.Leaving)
 	case fault.Flip, fault.LoseLog, fault.CutLog:
@@ -76,10 +76,10 @@ func (n *node) applyFault(f scenario.Fault) {
 			}
 		}
 	case fault.Remove:
-		n.up, n.gone = false, true
+		n.up, n.removed = false, true
 		w.after(f.For, func() { w.stableNode().advance(n.id, state.Removed) })
 	case fault.Wipe, fault.Replace:
-		n.up, n.gone = false, true
+		n.up, n.removed = false, true
 		w.after(f.For, func() {
 			member := w.stableNode()
 			successor := w.install(n.number)

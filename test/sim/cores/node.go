@@ -18,7 +18,7 @@ type node struct {
 	number int
 	id     ring.NodeID
 
-	up, gone    bool
+	up, removed bool
 	boot        uint64
 	pausedUntil time.Duration
 	clock       time.Duration // offset from the true time
@@ -45,15 +45,15 @@ type memory struct {
 // hint is an object stored on behalf of another node. The object is cleared once it has been
 // delivered.
 type hint struct {
-	key    *key
-	target ring.NodeID
-	row    object.Object
-	sentIn uint64 // ID of the process run that is delivering the hint, or 0
+	key           *key
+	target        ring.NodeID
+	row           object.Object
+	deliveringRun uint64 // ID of the process run that is delivering the hint, or 0
 }
 
 type undo struct {
-	row *object.Object
-	was object.Object
+	row      *object.Object
+	previous object.Object
 }
 
 // install creates the node with the given number, with a new ID and an empty disk.
@@ -85,7 +85,7 @@ func (n *node) after(d time.Duration, do func()) {
 		switch {
 		case !n.up || n.boot != boot:
 		case n.pausedUntil > n.w.now:
-			n.after(n.pausedUntil-n.w.now+n.w.upTo(ms), do)
+			n.after(n.pausedUntil-n.w.now+n.w.randomDuration(ms), do)
 		default:
 			do()
 		}
@@ -93,7 +93,7 @@ func (n *node) after(d time.Duration, do func()) {
 }
 
 func (n *node) start() {
-	n.up, n.memory = !n.gone, memory{}
+	n.up, n.memory = !n.removed, memory{}
 	n.boot++
 	n.tick()
 }
@@ -101,7 +101,7 @@ func (n *node) start() {
 // crash stops the process and undoes a random number of the latest unsynced writes.
 func (n *node) crash() {
 	for _, u := range slices.Backward(n.unsynced[n.w.rng.IntN(len(n.unsynced)+1):]) {
-		*u.row = u.was
+		*u.row = u.previous
 	}
 	n.up, n.unsynced = false, nil
 }
@@ -119,11 +119,11 @@ func (n *node) merge(row *object.Object, o object.Object) {
 }
 
 func (n *node) sync(done func()) {
-	upTo, takes := n.synced+len(n.unsynced), 2*ms
+	upTo, duration := n.synced+len(n.unsynced), 2*ms
 	if n.slow > 0 {
-		takes = 300 * ms
+		duration = 300 * ms
 	}
-	n.after(n.w.upTo(takes), func() {
+	n.after(n.w.randomDuration(duration), func() {
 		if upTo > n.synced {
 			n.unsynced, n.synced = n.unsynced[upTo-n.synced:], upTo
 		}
@@ -158,7 +158,7 @@ func (n *node) rowFor(target ring.NodeID, k *key) *object.Object {
 	return &n.hints[i].row
 }
 
-func (n *node) hinted(k *key) (o object.Object) {
+func (n *node) mergedHints(k *key) (o object.Object) {
 	for _, h := range n.hints {
 		if h.key == k {
 			o = object.Merge(o, h.row)
@@ -203,19 +203,19 @@ func (n *node) advance(id ring.NodeID, to state.Lifecycle) {
 
 // gossip exchanges cluster maps with member id.
 func (n *node) gossip(id ring.NodeID, done func(bool)) {
-	mine := n.cluster
+	local := n.cluster
 	call(n, id, func(peer *node, reply func(state.Map, bool)) {
-		peer.adopt(must(state.Merge(peer.cluster, mine)))
+		peer.adopt(must(state.Merge(peer.cluster, local)))
 		reply(peer.cluster, true)
-	}, func(theirs state.Map, ok bool) {
+	}, func(remote state.Map, ok bool) {
 		if ok {
-			n.adopt(must(state.Merge(n.cluster, theirs)))
+			n.adopt(must(state.Merge(n.cluster, remote)))
 		}
 		done(ok)
 	})
 }
 
-func ignore(bool) {}
+func ignoreResult(bool) {}
 
 // callWithPlacement is like call, but the receiver rejects the request unless it uses the placement
 // pl. After a rejection the receiver sometimes exchanges cluster maps with the caller.
@@ -227,7 +227,7 @@ func callWithPlacement[T any](from *node, id ring.NodeID, pl ring.Placement, ser
 		}
 		reply(*new(T), false)
 		if n.w.oneIn(4) {
-			n.gossip(from.id, ignore)
+			n.gossip(from.id, ignoreResult)
 		}
 	}, done)
 }

@@ -43,39 +43,39 @@ func (w *world) runUser(u *scenario.User) {
 		}
 		c := u.Next(w.history, w.now)
 		c.Blind = false
-		w.try(c, oracle.Rejected, func() { w.runUser(u) })
+		w.attemptCall(c, oracle.Rejected, func() { w.runUser(u) })
 	})
 }
 
-// try sends one request for c, and retries if needed. prior is the combined outcome of the earlier
-// attempts.
-func (w *world) try(c *oracle.Call, prior oracle.Outcome, done func()) {
+// attemptCall sends one request for c, and retries if needed. prior is the combined outcome of the
+// earlier attempts.
+func (w *world) attemptCall(c *oracle.Call, prior oracle.Outcome, done func()) {
 	k, n := w.key(c.Bucket, c.Key), w.nodes[1+w.rng.IntN(w.size)]
 	// Writes are usually forwarded to an owner. Otherwise the node behaves as if all owners were
 	// down.
 	if owners := n.view.Placement(int(k.ref.Partition)).Owners; c.Kind != oracle.Get && len(owners) > 0 && !w.oneIn(8) {
 		n = w.nodes[numberOf(owners[w.rng.IntN(len(owners))])]
 	}
-	answered := false
+	responded := false
 	reply := func(a response) {
-		if answered {
+		if responded {
 			return
 		}
-		answered = true
-		c.Tries = append(c.Tries, oracle.Try{Node: n.number, Answer: a.text})
+		responded = true
+		c.Tries = append(c.Tries, oracle.Try{Node: n.number, Response: a.text})
 		if a.outcome != oracle.Rejected {
 			prior = a.outcome
 		}
-		if prior != oracle.Acknowledged && len(c.Tries) < scenario.Tries && w.now < c.Began+scenario.Patience {
+		if prior != oracle.Acknowledged && len(c.Tries) < scenario.Tries && w.now < c.Began+scenario.RetryWindow {
 			c.Retried = prior == oracle.Unknown
-			w.try(c, prior, done)
+			w.attemptCall(c, prior, done)
 			return
 		}
 		c.Values, w.contexts[c.ID] = a.values, a.context
 		w.End(c, prior)
 		done()
 	}
-	w.after(w.upTo(2*ms), func() {
+	w.after(w.randomDuration(2*ms), func() {
 		switch {
 		case !n.up || n.pausedUntil > w.now:
 			reply(response{outcome: oracle.Rejected, text: "down"})
@@ -88,7 +88,7 @@ func (w *world) try(c *oracle.Call, prior oracle.Outcome, done func()) {
 	w.after(scenario.Timeout, func() { reply(response{text: "no answer"}) })
 }
 
-func required(level oracle.Level, pl ring.Placement) int {
+func requiredReplies(level oracle.Level, pl ring.Placement) int {
 	if level == oracle.One {
 		return 1
 	}
@@ -134,7 +134,7 @@ func valueOf(c *oracle.Call) []byte { return strconv.AppendInt(nil, int64(c.ID),
 func (n *node) put(c *oracle.Call, k *key, reply func(response)) {
 	pl := n.view.Placement(int(k.ref.Partition))
 	self := slices.Index(pl.Owners, n.id)
-	cfg := quorum.PutConfig{Owners: len(pl.Owners), Extra: pl.ExtraAcks(), W: required(c.Level, pl),
+	cfg := quorum.PutConfig{Owners: len(pl.Owners), Extra: pl.ExtraAcks(), W: requiredReplies(c.Level, pl),
 		Hints: true, Sloppy: c.Level != oracle.Strict, Self: max(self, 0), Fallback: self < 0}
 	if n.full > 0 || cfg.Fallback && (!cfg.Sloppy || cfg.Owners == 0 || pl.IsWriter(n.id) || n.view.IsDraining(n.id)) {
 		reply(response{outcome: oracle.Rejected, text: "refused"})
@@ -186,12 +186,12 @@ func (n *node) get(c *oracle.Call, k *key, reply func(response)) {
 	if c.Level != oracle.Strict {
 		nodes = slices.Concat(nodes, n.fallbacks(pl))
 	}
-	core := quorum.NewGet(quorum.GetConfig{Owners: len(pl.Owners), Order: n.w.rng.Perm(len(nodes)), R: required(c.Level, pl), Session: n.w.contexts[c.Context]})
+	core := quorum.NewGet(quorum.GetConfig{Owners: len(pl.Owners), Order: n.w.rng.Perm(len(nodes)), R: requiredReplies(c.Level, pl), Session: n.w.contexts[c.Context]})
 	read := func(peer *node, reply func(object.Object, bool)) {
 		if pl.IsWriter(peer.id) {
 			reply(k.rows[peer.number], true)
 		} else {
-			reply(peer.hinted(k), true)
+			reply(peer.mergedHints(k), true)
 		}
 	}
 	var proceed func()
@@ -211,7 +211,7 @@ func (n *node) get(c *oracle.Call, k *key, reply func(response)) {
 		case quorum.Done:
 			reply(response{outcome: oracle.Acknowledged, text: "read", context: o.Vector, values: n.values(o)})
 			for _, i := range core.Stale() {
-				n.push(nodes[i], nodes[i], pl, []entry{{k, o}}, ignore)
+				n.push(nodes[i], nodes[i], pl, []entry{{k, o}}, ignoreResult)
 			}
 		default:
 			reply(response{outcome: oracle.Rejected, text: core.Status().String()})

@@ -36,7 +36,7 @@ type world struct {
 	rng    *rand.Rand
 	now    time.Duration
 	events events
-	serial uint64 // source of sequence numbers for events, dots and versions
+	seq    uint64 // source of sequence numbers for events, dots and versions
 
 	nodes [scenario.MaxNodes + 1]*node // indexed by node number
 	size  int
@@ -54,15 +54,17 @@ type key struct {
 	rows [scenario.MaxNodes + 1]object.Object
 }
 
-// Play runs the scenario s, which must be valid, and writes its events to timeline.
-func Play(s scenario.Scenario, timeline io.Writer) scenario.Result {
+// Run runs the scenario s, which must be valid, and writes its events to timeline.
+func Run(s scenario.Scenario, timeline io.Writer) scenario.Result {
 	w := &world{s: s, rng: rand.New(rand.NewPCG(s.Seed, 1)), history: s.History(), contexts: map[int]version.Vector{}}
 	w.Recorder = scenario.NewRecorder(timeline, func() time.Duration { return w.now })
 	w.history.HintsOnly = false
 	w.createCluster()
 	for _, u := range s.Users() {
-		w.busy++
-		w.runUser(u)
+		if u.Bucket != scenario.Maps {
+			w.busy++
+			w.runUser(u)
+		}
 	}
 	for _, f := range s.Faults {
 		w.busy++
@@ -72,7 +74,7 @@ func Play(s scenario.Scenario, timeline io.Writer) scenario.Result {
 		w.run(time.Second)
 	}
 	w.heal()
-	w.Notef("%d events", w.serial)
+	w.Notef("%d events", w.seq)
 	w.Report(w.history.Check()...)
 	return w.Result()
 }
@@ -97,7 +99,7 @@ func (w *world) createCluster() {
 
 // members returns the nodes that have not been permanently removed.
 func (w *world) members() []*node {
-	return slices.DeleteFunc(slices.Clone(w.nodes[1:w.size+1]), func(n *node) bool { return n.gone })
+	return slices.DeleteFunc(slices.Clone(w.nodes[1:w.size+1]), func(n *node) bool { return n.removed })
 }
 
 // heal waits for the cluster to converge, and then records a final read of every owner's replica.
@@ -153,9 +155,9 @@ func (w *world) pendingWork() string {
 }
 
 type event struct {
-	at     time.Duration
-	serial uint64
-	do     func()
+	at  time.Duration
+	seq uint64
+	do  func()
 }
 
 // events implements [heap.Interface].
@@ -164,7 +166,7 @@ type events []*event
 func (e events) Len() int      { return len(e) }
 func (e events) Swap(i, j int) { e[i], e[j] = e[j], e[i] }
 func (e events) Less(i, j int) bool {
-	return e[i].at < e[j].at || e[i].at == e[j].at && e[i].serial < e[j].serial
+	return e[i].at < e[j].at || e[i].at == e[j].at && e[i].seq < e[j].seq
 }
 func (e *events) Push(x any) { *e = append(*e, x.(*event)) }
 func (e *events) Pop() (x any) {
@@ -173,8 +175,8 @@ func (e *events) Pop() (x any) {
 }
 
 func (w *world) next() uint64 {
-	w.serial++
-	return w.serial
+	w.seq++
+	return w.seq
 }
 
 func (w *world) after(d time.Duration, do func()) {
@@ -192,8 +194,10 @@ func (w *world) run(d time.Duration) {
 	w.now = end
 }
 
-func (w *world) upTo(d time.Duration) time.Duration { return scenario.Between(w.rng, d/10, d) }
-func (w *world) oneIn(n int) bool                   { return w.rng.IntN(n) == 0 }
+func (w *world) randomDuration(d time.Duration) time.Duration {
+	return scenario.RandomDuration(w.rng, d/10, d)
+}
+func (w *world) oneIn(n int) bool { return w.rng.IntN(n) == 0 }
 
 // maxMessageDelay is the longest delay of a message. It is long enough for a message to arrive
 // after its key was purged.
@@ -202,12 +206,12 @@ const maxMessageDelay = 2 * scenario.TombstoneAge
 // send simulates a message by scheduling the callback arrive on the destination node. On a faulty
 // link the message may be lost, delayed or duplicated.
 func (w *world) send(from, to *node, arrive func()) {
-	link, delay := w.links[from.number][to.number], w.upTo(2*ms)
+	link, delay := w.links[from.number][to.number], w.randomDuration(2*ms)
 	if link.slow > 0 {
-		delay = w.upTo(500 * ms)
+		delay = w.randomDuration(500 * ms)
 	}
 	if link.cut+link.lossy > 0 && w.oneIn(10) {
-		w.after(w.upTo(maxMessageDelay), func() { to.after(0, arrive) })
+		w.after(w.randomDuration(maxMessageDelay), func() { to.after(0, arrive) })
 	}
 	if link.cut == 0 && (link.lossy == 0 || !w.oneIn(4)) {
 		to.after(delay, arrive)
@@ -217,17 +221,17 @@ func (w *world) send(from, to *node, arrive func()) {
 // call sends a request to member id. It calls done once, with false if the request was rejected or
 // timed out. If the caller crashes, done is not called.
 func call[T any](from *node, id ring.NodeID, serve func(n *node, reply func(T, bool)), done func(T, bool)) {
-	w, boot, answered := from.w, from.boot, false
-	answer := func(value T, ok bool) {
-		if !answered && from.boot == boot {
-			answered = true
+	w, boot, responded := from.w, from.boot, false
+	finish := func(value T, ok bool) {
+		if !responded && from.boot == boot {
+			responded = true
 			done(value, ok)
 		}
 	}
-	from.after(callTimeout, func() { answer(*new(T), false) })
+	from.after(callTimeout, func() { finish(*new(T), false) })
 	if to := w.nodes[numberOf(id)]; to.id == id {
 		w.send(from, to, func() {
-			serve(to, func(value T, ok bool) { w.send(to, from, func() { answer(value, ok) }) })
+			serve(to, func(value T, ok bool) { w.send(to, from, func() { finish(value, ok) }) })
 		})
 	}
 }

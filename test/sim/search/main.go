@@ -34,18 +34,18 @@ const (
 )
 
 var (
-	from          = flag.Uint64("from", 1, "the first `seed` of a search")
-	coreSeeds     = flag.Uint("cores", 5000, "number of `seeds` for the cores layer")
-	nodeSeeds     = flag.Uint("nodes", 100, "number of `seeds` for the nodes layer")
-	keptSeeds     = flag.Uint("kept", 2, "number of `seeds` for each scenario in "+regressionDir)
-	registerSeeds = flag.Uint("registers", 0, "test only linearizable buckets and their mutants, with this number of `seeds`")
-	hunted        = flag.String("canaries", ".", "check the mutants whose names match this `pattern`; empty checks none")
-	shrinks       = flag.Bool("shrink", true, "shrink the first failing scenario of a search")
+	firstSeed       = flag.Uint64("from", 1, "the first `seed` of a search")
+	coreSeeds       = flag.Uint("cores", 5000, "number of `seeds` for the cores layer")
+	nodeSeeds       = flag.Uint("nodes", 100, "number of `seeds` for the nodes layer")
+	regressionSeeds = flag.Uint("kept", 2, "number of `seeds` for each scenario in "+regressionDir)
+	registerSeeds   = flag.Uint("registers", 0, "test only linearizable buckets and their mutants, with this number of `seeds`")
+	mutantPattern   = flag.String("mutants", ".", "check the mutants whose names match this `pattern`; empty checks none")
+	shouldShrink    = flag.Bool("shrink", true, "shrink the first failing scenario of a search")
 
-	seed   = flag.String("seed", "", "instead of searching, run this seed `number` or scenario file and print its timeline")
-	layer  = flag.String("layer", nodes, "with -seed: cores, nodes or registers")
-	mutant = flag.String("canary", "", "with -seed: `name` of the mutant to enable")
-	seeds  = flag.Uint("seeds", 0, "with -seed: run the scenario with this number of `seeds` instead of printing a timeline")
+	seed       = flag.String("seed", "", "instead of searching, run this seed `number` or scenario file and print its timeline")
+	layer      = flag.String("layer", nodes, "with -seed: cores, nodes or registers")
+	mutantName = flag.String("mutant", "", "with -seed: `name` of the mutant to enable")
+	seeds      = flag.Uint("seeds", 0, "with -seed: run the scenario with this number of `seeds` instead of printing a timeline")
 
 	product = flag.String("product", "", "instead of searching, build starling with the mutants and write it to this `file`")
 
@@ -61,9 +61,9 @@ func main() {
 		do = buildProduct
 	case *seed != "":
 		do = replay
-	case *seeds > 0 || *mutant != "":
+	case *seeds > 0 || *mutantName != "":
 		do = func(context.Context) error {
-			return errors.New("SEEDS and CANARY require SEED; to configure a search, use SIMFLAGS='-cores N -nodes N -canaries PATTERN'")
+			return errors.New("SEEDS and MUTANT require SEED; to configure a search, use SIMFLAGS='-cores N -nodes N -mutants PATTERN'")
 		}
 	case *month != "":
 		do = runMonth
@@ -80,8 +80,8 @@ func build(ctx context.Context, withMutants bool) (binary string, err error) {
 	if err != nil {
 		return "", err
 	}
-	if binary = filepath.Join(outDir, "player"); withMutants {
-		binary = filepath.Join(outDir, "player-with-canaries")
+	if binary = filepath.Join(outDir, "runner"); withMutants {
+		binary = filepath.Join(outDir, "runner-with-mutants")
 		if err := o.injectMutants("."); err != nil {
 			return "", err
 		}
@@ -93,24 +93,27 @@ func build(ctx context.Context, withMutants bool) (binary string, err error) {
 // buildProduct builds the starling binary with the mutants, for use by the lab.
 func buildProduct(ctx context.Context) error {
 	o := overlay{}
-	if err := errors.Join(checkCanary(), o.injectMutants(".")); err != nil {
+	if err := errors.Join(checkMutantName(), o.injectMutants(".")); err != nil {
 		return err
 	}
 	return o.build(ctx, *product, "build", "-buildvcs=false", "./cmd/starling")
 }
 
-func checkCanary() error {
-	if *mutant != "" && !slices.ContainsFunc(canaries(), func(c canary) bool { return c.name == *mutant }) {
-		return fmt.Errorf("mutant %q is not defined in %s/search/testdata/canaries.edits", *mutant, simDir)
+func checkMutantName() error {
+	if *mutantName != "" && !slices.ContainsFunc(allMutants(), func(m mutant) bool { return m.name == *mutantName }) {
+		return fmt.Errorf("mutant %q is not defined in %s/search/testdata/mutants.edits", *mutantName, simDir)
 	}
 	return nil
 }
 
-// load generates the scenario for a seed if name is a number, and otherwise reads the scenario
-// file.
-func load(name string) (scenario.Scenario, error) {
+// loadScenario generates the scenario for a seed if name is a number, and otherwise reads the
+// scenario file.
+func loadScenario(name string) (scenario.Scenario, error) {
 	if n, err := strconv.ParseUint(name, 10, 64); err == nil {
-		return draw(*layer, n), nil
+		if *mutantName != "" {
+			return mutant{name: *mutantName}.adapt(generate(*layer, n)), nil
+		}
+		return generate(*layer, n), nil
 	}
 	text, err := os.ReadFile(name)
 	if err != nil {
@@ -138,16 +141,16 @@ func checkSettings(settings []string) error {
 	return err
 }
 
-func draw(layer string, seed uint64) scenario.Scenario {
+func generate(layer string, seed uint64) scenario.Scenario {
 	if layer == registers {
-		return scenario.DrawRegisters(seed)
+		return scenario.GenerateRegisters(seed)
 	}
-	return scenario.Draw(seed)
+	return scenario.Generate(seed)
 }
 
-func drawn(layer string, n uint) (list []scenario.Scenario) {
+func generateAll(layer string, n uint) (list []scenario.Scenario) {
 	for i := range uint64(n) {
-		list = append(list, draw(layer, *from+i))
+		list = append(list, generate(layer, *firstSeed+i))
 	}
 	return list
 }
@@ -156,26 +159,26 @@ func drawn(layer string, n uint) (list []scenario.Scenario) {
 func regressionScenarios() (list []scenario.Scenario, err error) {
 	files, _ := filepath.Glob(regressionDir + "/*.scenario") // the pattern is well formed
 	for _, file := range files {
-		s, err := load(file)
+		s, err := loadScenario(file)
 		if err != nil {
 			return nil, err
 		}
-		list = append(list, reseeded(s, int(*keptSeeds))...)
+		list = append(list, withConsecutiveSeeds(s, int(*regressionSeeds))...)
 	}
 	return list, nil
 }
 
 func searchAll(ctx context.Context) error {
 	began := time.Now()
-	pattern, err := regexp.Compile(cmp.Or(*hunted, "^$"))
+	pattern, err := regexp.Compile(cmp.Or(*mutantPattern, "^$"))
 	if err != nil {
-		return fmt.Errorf("-canaries: %w", err)
+		return fmt.Errorf("-mutants: %w", err)
 	}
-	mutants := slices.DeleteFunc(canaries(), func(c canary) bool {
-		return !pattern.MatchString(c.name) || (c.layer == registers) != (*registerSeeds > 0)
+	mutants := slices.DeleteFunc(allMutants(), func(m mutant) bool {
+		return !pattern.MatchString(m.name) || (m.layer == registers) != (*registerSeeds > 0)
 	})
-	if len(mutants) == 0 && *hunted != "" {
-		return fmt.Errorf("no mutant in %s/search/testdata/canaries.edits matches %q", simDir, *hunted)
+	if len(mutants) == 0 && *mutantPattern != "" {
+		return fmt.Errorf("no mutant in %s/search/testdata/mutants.edits matches %q", simDir, *mutantPattern)
 	}
 	old, err := regressionScenarios()
 	if err != nil {
@@ -186,12 +189,12 @@ func searchAll(ctx context.Context) error {
 		return err
 	}
 	if *registerSeeds > 0 {
-		err = search(ctx, registers, player{binary: binary, layer: registers}, drawn(registers, *registerSeeds))
+		err = search(ctx, registers, runner{binary: binary, layer: registers}, generateAll(registers, *registerSeeds))
 	} else {
 		err = errors.Join(
-			search(ctx, "cores", player{binary: binary, layer: cores}, slices.Concat(drawn(cores, *coreSeeds), old)),
-			search(ctx, "whole nodes", player{binary: binary, layer: nodes}, drawn(nodes, *nodeSeeds)),
-			search(ctx, "kept scenarios", player{binary: binary, layer: nodes}, old),
+			search(ctx, "cores", runner{binary: binary, layer: cores}, slices.Concat(generateAll(cores, *coreSeeds), old)),
+			search(ctx, "whole nodes", runner{binary: binary, layer: nodes}, generateAll(nodes, *nodeSeeds)),
+			search(ctx, "kept scenarios", runner{binary: binary, layer: nodes}, old),
 		)
 	}
 	if err == nil && len(mutants) > 0 {
@@ -204,7 +207,7 @@ func searchAll(ctx context.Context) error {
 }
 
 // search runs scenarios and prints their event counts and violations.
-func search(ctx context.Context, title string, p player, scenarios []scenario.Scenario) error {
+func search(ctx context.Context, title string, p runner, scenarios []scenario.Scenario) error {
 	if len(scenarios) == 0 {
 		return nil
 	}
@@ -212,31 +215,31 @@ func search(ctx context.Context, title string, p player, scenarios []scenario.Sc
 	counts := map[string]int{}
 	var results []scenario.Result
 	var errs []error
-	for some := range slices.Chunk(scenarios, 25*p.batch()*cap(processes)) {
+	for chunk := range slices.Chunk(scenarios, 25*p.batchSize()*cap(processSlots)) {
 		if len(results) > 0 {
 			fmt.Fprintf(os.Stderr, "%s: %d of %d seeds\n", title, len(results), len(scenarios))
 		}
-		for i, r := range p.play(ctx, some...) {
-			for what, n := range r.Counts {
-				counts[what] += n
+		for i, r := range p.runAll(ctx, chunk...) {
+			for event, n := range r.Counts {
+				counts[event] += n
 			}
 			if results = append(results, r); len(r.Violations) > 0 {
-				errs = append(errs, report(ctx, p, some[i], r, len(errs) == 0 && *shrinks))
+				errs = append(errs, report(ctx, p, chunk[i], r, len(errs) == 0 && *shouldShrink))
 			}
 		}
 	}
 	failed := len(errs)
 	// The padding shifts memory addresses, as running on another machine would.
-	again := player{binary: p.binary, layer: p.layer, env: append(slices.Clip(p.env), "PADDING="+strings.Repeat("x", 99))}
-	replays := again.play(ctx, scenarios[:1+(len(scenarios)-1)/replayEvery]...)
+	padded := runner{binary: p.binary, layer: p.layer, env: append(slices.Clip(p.env), "PADDING="+strings.Repeat("x", 99))}
+	replays := padded.runAll(ctx, scenarios[:1+(len(scenarios)-1)/replayEvery]...)
 	for i, r := range replays {
 		if r.Digest != results[i].Digest {
 			errs = append(errs, fmt.Errorf("%s: seed %d is not reproducible: the run depends on the real machine", title, scenarios[i].Seed))
 		}
 	}
 	var tally []string
-	for _, what := range slices.Sorted(maps.Keys(counts)) {
-		tally = append(tally, fmt.Sprint(what, " ", counts[what]))
+	for _, event := range slices.Sorted(maps.Keys(counts)) {
+		tally = append(tally, fmt.Sprint(event, " ", counts[event]))
 	}
 	fmt.Printf("\n%s: %d seeds, %d failed, %d played twice, %v\n  %s\n", title, len(results), failed, len(replays), time.Since(began).Round(time.Second), strings.Join(tally, ", "))
 	return errors.Join(errs...)
@@ -244,7 +247,7 @@ func search(ctx context.Context, title string, p player, scenarios []scenario.Sc
 
 // report prints a failure and saves its scenario. The returned error includes the command that
 // reproduces it.
-func report(ctx context.Context, p player, s scenario.Scenario, r scenario.Result, shrink bool) error {
+func report(ctx context.Context, p runner, s scenario.Scenario, r scenario.Result, shrink bool) error {
 	v, first := r.Violations[0], s.Seed
 	fmt.Printf("\n%s, seed %d: %v\n", p.layer, first, v)
 	if shrink {
@@ -260,26 +263,26 @@ func report(ctx context.Context, p player, s scenario.Scenario, r scenario.Resul
 }
 
 func replay(ctx context.Context) error {
-	s, err := load(*seed)
-	switch err := errors.Join(err, checkCanary()); {
+	s, err := loadScenario(*seed)
+	switch err := errors.Join(err, checkMutantName()); {
 	case err != nil:
 		return err
 	case seedLimits[*layer] == 0:
 		return fmt.Errorf("layer must be %s, %s or %s, not %q", cores, nodes, registers, *layer)
 	}
-	p := player{layer: *layer}
-	if p.binary, err = build(ctx, *mutant != ""); err != nil {
+	p := runner{layer: *layer}
+	if p.binary, err = build(ctx, *mutantName != ""); err != nil {
 		return err
 	}
-	if *mutant != "" {
-		p.env = []string{"CANARY=" + *mutant}
+	if *mutantName != "" {
+		p.env = []string{"MUTANT=" + *mutantName}
 	}
 	if *seeds > 0 {
-		return search(ctx, *seed, p, reseeded(s, int(*seeds)))
+		return search(ctx, *seed, p, withConsecutiveSeeds(s, int(*seeds)))
 	}
 	fmt.Println(s)
 	p.timeline = os.Stdout
-	r := p.play(ctx, s)[0]
+	r := p.runAll(ctx, s)[0]
 	fmt.Printf("\n%d calls succeeded, %d failed", r.Counts["calls answered"], r.Counts["calls failed"])
 	if fmt.Printf("\n%d violations, digest %016x\n", len(r.Violations), r.Digest); len(r.Violations) > 0 {
 		return errors.New(r.Violations[0].String())

@@ -15,7 +15,7 @@ import (
 //go:embed testdata
 var testdata embed.FS
 
-func embedded(name string) string {
+func readEmbedded(name string) string {
 	b, err := testdata.ReadFile("testdata/" + name)
 	if err != nil {
 		panic(err)
@@ -91,8 +91,8 @@ func seededRuntime(ctx context.Context) (overlay, error) {
 	if strings.HasPrefix(root, modules+string(filepath.Separator)) {
 		return nil, fmt.Errorf("the go command cannot apply an overlay to a downloaded toolchain: install Go 1.26, or copy %s elsewhere and put its bin directory first in PATH", root)
 	}
-	o := overlay{filepath.Join(root, "src", "runtime", "seeded.go"): embedded("seeded.go.txt")}
-	if err := o.apply(filepath.Join(root, "src"), parseEdits(embedded("runtime.edits"))); err != nil {
+	o := overlay{filepath.Join(root, "src", "runtime", "seeded.go"): readEmbedded("seeded.go.txt")}
+	if err := o.apply(filepath.Join(root, "src"), parseEdits(readEmbedded("runtime.edits"))); err != nil {
 		return nil, fmt.Errorf("%w: use Go 1.26, or adapt testdata/runtime.edits to this release", err)
 	}
 	return o, nil

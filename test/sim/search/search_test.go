@@ -7,7 +7,7 @@ import (
 	"testing"
 )
 
-// So whoever changes a line that a canary hangs on hears of it from make test.
+// A change to a line that a mutant edits therefore fails make test.
 func TestMutantEditsApply(t *testing.T) {
 	o := overlay{}
 	if err := o.injectMutants("../../.."); err != nil {
@@ -18,10 +18,10 @@ func TestMutantEditsApply(t *testing.T) {
 			t.Error(err)
 		}
 		if strings.Contains(path, simDir) || strings.HasSuffix(path, "_test.go") {
-			t.Errorf("a canary is planted in %s, which is not the product", path)
+			t.Errorf("a mutant edits %s, which is not production code", path)
 		}
 	}
-	for _, c := range canaries() {
+	for _, c := range allMutants() {
 		if seedLimits[c.layer] == 0 || len(c.edits) == 0 || len(c.scenarios(1)) == 0 {
 			t.Errorf("%s needs a layer, an edit, and patterns that some seed matches", c.name)
 		}

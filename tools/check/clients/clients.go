@@ -46,11 +46,11 @@ type Options struct {
 	HTTP     *http.Client
 	// URL returns the base URL of a node.
 	URL func(node int) string
-	// Stalled reports whether a fault suspended the node at any point since the given time.
-	Stalled func(node int, since time.Duration) bool
-	// Changed reports whether a fault has begun or ended since the given time. Either event can
-	// make a node retry a write.
-	Changed func(since time.Duration) bool
+	// StalledSince reports whether a fault suspended the node at any point since the given time.
+	StalledSince func(node int, since time.Duration) bool
+	// FaultsChangedSince reports whether a fault has begun or ended since the given time. Either
+	// event can make a node retry a write.
+	FaultsChangedSince func(since time.Duration) bool
 	// RolledBack reports whether a node has silently lost writes, in which case strict reads may
 	// miss them.
 	RolledBack func() bool
@@ -63,15 +63,18 @@ type Options struct {
 type Ledger struct {
 	Options
 
-	mu       sync.Mutex
-	keys     [][2]string
-	contexts map[int]string   // the causal context of each response, by call ID
-	adds     map[string][]int // the IDs of the increment calls, by key
+	mu        sync.Mutex
+	keys      [][2]string
+	contexts  map[int]string   // the causal context of each response, by call ID
+	adds      map[string][]int // the IDs of the increment calls, by key
+	edits     map[string][]int // the IDs of the edits, by the key of their map
+	documents map[int]string   // the map in each response, by call ID
+	aliases   map[string]int   // the IDs of the puts that were added with BeginExternal, by their values
 }
 
 // New returns a Ledger with no calls.
 func New(o Options) *Ledger {
-	return &Ledger{Options: o, contexts: map[int]string{}, adds: map[string][]int{}}
+	return &Ledger{Options: o, contexts: map[int]string{}, adds: map[string][]int{}, edits: map[string][]int{}, documents: map[int]string{}, aliases: map[string]int{}}
 }
 
 // Keys returns the bucket and key of every key that was written.
@@ -87,6 +90,35 @@ func (l *Ledger) Begin(c oracle.Call) *oracle.Call {
 	defer l.mu.Unlock()
 	return l.History.Begin(c, l.Recorder.Now())
 }
+
+// BeginExternal records a call on the bucket [scenario.Registers]. The caller must execute the call
+// and record its outcome. If the call is a put, its value must be unique, and [Ledger.WriterOf] will
+// map it to the call's ID.
+func (l *Ledger) BeginExternal(c oracle.Call, value string) *oracle.Call {
+	call := l.Begin(c)
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if c.Kind == oracle.Put {
+		l.aliases[value] = call.ID
+	}
+	return call
+}
+
+// WriterOf returns the ID of the external put that wrote a value, or 0.
+func (l *Ledger) WriterOf(value string) int {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return l.aliases[value]
+}
+
+// AddIncident adds a fault that has ended to the history.
+func (l *Ledger) AddIncident(x oracle.Incident) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.History.Incidents = append(l.History.Incidents, x)
+}
+
+func (l *Ledger) hasRolledBack() bool { return l.RolledBack != nil && l.RolledBack() }
 
 // value returns the value that the put with the given ID writes.
 func value(bucket string, id int) string {
@@ -105,21 +137,28 @@ func (l *Ledger) encode(c *oracle.Call) (method, path, body string, header []str
 		c.Kind = oracle.Get
 	}
 	method, path = strings.ToUpper(string(c.Kind)), "/v1/buckets/"+c.Bucket+"/keys/"+c.Key
-	switch c.Kind {
-	case oracle.Add:
+	query := queries[c.Level]
+	switch {
+	case c.Map != nil:
+		if body = l.encodeMapCall(c); c.Kind != oracle.Get && c.Level == oracle.Strict {
+			query = queries[oracle.Sloppy] // A write of a map must be strict by default.
+		}
+	case c.Kind == oracle.Add:
 		method, path, body = "POST", path+"/add", fmt.Sprintf(`{"delta":%d}`, int64(1)<<(2*len(l.adds[c.Key])))
 		l.adds[c.Key] = append(l.adds[c.Key], c.ID)
-	case oracle.Put:
+	case c.Kind == oracle.Put:
 		body = value(c.Bucket, c.ID)
 	}
-	if path += "?" + queries[c.Level] + "&timeout=" + scenario.Timeout.String(); c.TTL > 0 {
+	if path += "?" + query + "&timeout=" + scenario.Timeout.String(); c.TTL > 0 {
 		path += "&ttl=" + c.TTL.String()
 	}
 	if c.Context > 0 || c.Kind == oracle.Put && !c.Blind {
 		header = append(header, "X-Starling-Context", l.contexts[c.Context])
 	}
 	if c.Kind != oracle.Get {
-		header = append(header, "Idempotency-Key", fmt.Sprint(c.ID, "-", c.Began.Milliseconds()), "Prefer", "return=representation")
+		if header = append(header, "Prefer", "return=representation"); mayRetry(c) {
+			header = append(header, "Idempotency-Key", fmt.Sprint(c.ID, "-", c.Began.Milliseconds()))
+		}
 		if key := [2]string{c.Bucket, c.Key}; !slices.Contains(l.keys, key) {
 			l.keys = append(l.keys, key)
 		}
@@ -140,7 +179,11 @@ func (l *Ledger) decode(c *oracle.Call, a Response) {
 		c.Values = append(c.Values, id)
 	}
 	switch {
+	case c.Map != nil:
+		l.decodeMap(c, a)
 	case c.Kind != oracle.Get || a.Status == http.StatusNotFound:
+	case c.Bucket == scenario.Registers && a.Status == http.StatusOK:
+		c.Values = []int{l.aliases[string(a.Body)]}
 	case c.Bucket == scenario.Counters:
 		sum, err := strconv.ParseUint(strings.TrimSpace(string(a.Body)), 10, 64)
 		for _, id := range l.adds[c.Key] {
@@ -168,13 +211,14 @@ func (l *Ledger) RunUser(ctx context.Context, u *scenario.User, until time.Durat
 	}
 }
 
-// Call executes c, retrying on the nodes that the node function selects, and records the outcome.
-func (l *Ledger) Call(ctx context.Context, c *oracle.Call, node func() int) {
+// callWith implements Call. route selects the node for each attempt, and the way to send it.
+func (l *Ledger) callWith(ctx context.Context, c *oracle.Call, route func() (node int, send sender)) {
 	method, path, body, header := l.encode(c)
 	outcome := oracle.Rejected
-	for outcome != oracle.Acknowledged && len(c.Tries) < scenario.Tries && l.Recorder.Now() < c.Began+scenario.Patience {
-		at, began, header := node(), l.Recorder.Now(), slices.Clip(header)
-		if c.Kind != oracle.Get {
+	for (outcome == oracle.Rejected || outcome == oracle.Unknown && mayRetry(c)) && len(c.Tries) < scenario.Tries && l.Recorder.Now() < c.Began+scenario.RetryWindow {
+		at, send := route()
+		began, header := l.Recorder.Now(), slices.Clip(header)
+		if c.Kind != oracle.Get && mayRetry(c) {
 			// The age must be 0 on the first attempt, or the server treats it as a retry.
 			var age int64
 			if len(c.Tries) > 0 {
@@ -182,11 +226,14 @@ func (l *Ledger) Call(ctx context.Context, c *oracle.Call, node func() int) {
 			}
 			header = append(header, "Idempotency-Age", fmt.Sprint(age))
 		}
-		try, cancel := context.WithTimeout(ctx, scenario.Patience)
-		a := Send(try, l.HTTP, Request{method, l.URL(at) + path, body, header})
+		try, cancel := context.WithTimeout(ctx, scenario.RetryWindow)
+		a := send(try, Request{method, l.URL(at) + path, body, header})
 		cancel()
-		c.Tries = append(c.Tries, oracle.Try{Node: at, Took: l.Recorder.Now() - began, Answer: a.String(), Stalled: l.Stalled(at, began)})
+		c.Tries = append(c.Tries, oracle.Try{Node: at, Took: l.Recorder.Now() - began, Response: a.String(), Stalled: l.StalledSince(at, began)})
 		switch {
+		case a.Status/100 == 2 && c.Map != nil && c.Kind != oracle.Get && mayRetry(c) && len(c.Tries) == 1 && c.ID%repeatOneIn == 0:
+			outcome = oracle.Unknown
+			_ = sleep.For(ctx, repeatDelay) // If ctx has ended, the next attempt fails.
 		case a.Status/100 == 2, c.Kind == oracle.Get && (a.Status == http.StatusMultipleChoices || a.Status == http.StatusNotFound):
 			outcome = oracle.Acknowledged
 			l.decode(c, a)
@@ -199,8 +246,8 @@ func (l *Ledger) Call(ctx context.Context, c *oracle.Call, node func() int) {
 			l.Recorder.Violatef(oracle.Failed, "n%d responded to #%d with status %d: %s", at, c.ID, a.Status, a.Body)
 		}
 	}
-	c.Retried = len(c.Tries) > 1 || l.Recorder.Now()-c.Began > maxSingleAttempt || l.Changed(c.Began)
-	if c.Level == oracle.Strict && l.RolledBack != nil && l.RolledBack() {
+	c.Retried = len(c.Tries) > 1 || l.Recorder.Now()-c.Began > maxSingleAttempt || l.FaultsChangedSince(c.Began)
+	if c.Level == oracle.Strict && l.hasRolledBack() {
 		c.Level = oracle.Sloppy
 	}
 	l.Recorder.End(c, outcome)
@@ -215,7 +262,7 @@ func (l *Ledger) ReadOwners(ctx context.Context, key [2]string, via, want int) e
 		return fmt.Errorf("explain request to n%d for %s/%s failed: %v", via, key[0], key[1], a)
 	}
 	if !doc.Agree && !l.History.HintsOnly {
-		return fmt.Errorf("%s/%s: %s", key[0], key[1], doc.Verdict)
+		return fmt.Errorf("%s/%s: %s", key[0], key[1], doc.Summary)
 	}
 	owners := slices.DeleteFunc(doc.Replicas, func(x client.ExplainedReplica) bool { return x.Role != "owner" })
 	if len(owners) < want {
@@ -223,6 +270,9 @@ func (l *Ledger) ReadOwners(ctx context.Context, key [2]string, via, want int) e
 	}
 	for _, owner := range owners {
 		c := l.Begin(oracle.Call{Client: "inspector", Kind: oracle.Get, Level: oracle.Final, Bucket: key[0], Key: key[1]})
+		if c.Bucket == scenario.Maps {
+			c.Map = &oracle.MapCall{}
+		}
 		if l.Call(ctx, c, func() int { return int(owner.Node[1] - '0') }); c.Outcome != oracle.Acknowledged {
 			return errors.New(c.String())
 		}

@@ -11,23 +11,23 @@ import (
 	"starling/tools/check/scenario"
 )
 
-// refusing is a cluster that turns every request away, and notes its age.
-type refusing struct{ ages []string }
+// rejectingTransport rejects every request, and records its age.
+type rejectingTransport struct{ ages []string }
 
-func (c *refusing) RoundTrip(r *http.Request) (*http.Response, error) {
+func (c *rejectingTransport) RoundTrip(r *http.Request) (*http.Response, error) {
 	c.ages = append(c.ages, r.Header.Get("Idempotency-Age"))
 	return &http.Response{StatusCode: http.StatusServiceUnavailable, Body: http.NoBody}, nil
 }
 
 func TestDelayedFirstAttemptHasZeroAge(t *testing.T) {
-	var cluster refusing
+	var cluster rejectingTransport
 	var now time.Duration
 	l := New(Options{
 		History: &oracle.History{}, Recorder: scenario.NewRecorder(io.Discard, func() time.Duration { return now }),
-		HTTP:    &http.Client{Transport: &cluster},
-		URL:     func(int) string { return "http://n1" },
-		Stalled: func(int, time.Duration) bool { return false },
-		Changed: func(time.Duration) bool { return false },
+		HTTP:               &http.Client{Transport: &cluster},
+		URL:                func(int) string { return "http://n1" },
+		StalledSince:       func(int, time.Duration) bool { return false },
+		FaultsChangedSince: func(time.Duration) bool { return false },
 	})
 	l.Call(t.Context(), l.Begin(oracle.Call{Kind: oracle.Put, Blind: true}), func() int {
 		now += 5 * time.Millisecond

@@ -27,17 +27,18 @@ const (
 )
 
 // Values are represented by the ID of the call that wrote them. These are special IDs: absent means
-// that the key has no value, and anything means that a call has no precondition.
-const absent, anything = 0, -1
+// that the key has no value, and anyVersion means that a call has no precondition.
+const absent, anyVersion = 0, -1
 
 // call is one operation. Its times come from a logical clock that ticks whenever a call begins or
 // ends. The start time also serves as the call's ID.
 type call struct {
-	began, ended int64
-	method       string
-	key          int
-	expects      int64
-	expires      bool
+	began, ended    int64
+	method          string
+	key             int
+	expectedVersion int64
+	expires         bool
+	isFinal         bool // the first read after the cluster has healed
 
 	outcome outcome
 	found   int64 // the value that a GET read or a PUT wrote
@@ -46,8 +47,8 @@ type call struct {
 
 func (c *call) String() string {
 	text := fmt.Sprintf("#%d until %d: %s k%d", c.began, c.ended, c.method, c.key)
-	if c.expects != anything {
-		text += fmt.Sprint(" if #", c.expects)
+	if c.expectedVersion != anyVersion {
+		text += fmt.Sprint(" if #", c.expectedVersion)
 	}
 	if c.expires {
 		text += " with a TTL"
@@ -68,12 +69,12 @@ type register struct {
 // step applies c to the register. It reports whether the result is consistent with c's response,
 // and returns the new state.
 func (r register) step(c *call) (bool, register) {
-	switch holds := c.expects == anything || c.expects == r.value; {
-	case c.method == "GET" && c.found == r.value, c.outcome == rejected && !holds:
+	switch matches := c.expectedVersion == anyVersion || c.expectedVersion == r.value; {
+	case c.method == "GET" && c.found == r.value, c.outcome == rejected && !matches:
 		return true, r
-	case c.method == "PUT" && holds && c.outcome != rejected:
+	case c.method == "PUT" && matches && c.outcome != rejected:
 		return c.outcome == unknown || c.version > r.version, register{c.began, c.expires, max(c.version, r.version)}
-	case c.method == "DELETE" && holds && c.outcome != rejected:
+	case c.method == "DELETE" && matches && c.outcome != rejected:
 		return true, register{version: r.version}
 	case r.expires:
 		return register{version: r.version}.step(c)

@@ -8,14 +8,14 @@ import (
 
 func TestCheck(t *testing.T) {
 	put := func(at, expects int64, o outcome, version uint64) *call {
-		return &call{began: at, ended: at + 5, method: "PUT", expects: expects, outcome: o, version: version}
+		return &call{began: at, ended: at + 5, method: "PUT", expectedVersion: expects, outcome: o, version: version}
 	}
 	get := func(at, found int64) *call {
-		return &call{began: at, ended: at + 5, method: "GET", expects: anything, outcome: done, found: found}
+		return &call{began: at, ended: at + 5, method: "GET", expectedVersion: anyVersion, outcome: done, found: found}
 	}
 	first, lease := put(10, absent, done, 5), put(10, absent, done, 5)
 	lease.expires = true
-	for what, c := range map[string]struct {
+	for name, c := range map[string]struct {
 		calls []*call
 		want  oracle.Rule
 	}{
@@ -30,7 +30,7 @@ func TestCheck(t *testing.T) {
 		"expiry, undone":           {[]*call{lease, get(20, absent), get(30, 10)}, Unordered},
 	} {
 		if got := check(c.calls, maxSteps); got != c.want {
-			t.Errorf("%s: got %q, want %q", what, got, c.want)
+			t.Errorf("%s: got %q, want %q", name, got, c.want)
 		}
 	}
 	if got := check([]*call{first, get(20, 10)}, 1); got != Undecided {

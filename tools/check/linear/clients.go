@@ -22,15 +22,16 @@ import (
 
 // Bucket is the bucket that the clients use. It must have been declared with
 // conflicts=linearizable.
-const Bucket = "registers"
+const Bucket = scenario.Registers
 
 const (
 	// timeout is short, so that many writes are retried while their first attempt is still in
 	// flight.
-	timeout   = 400 * time.Millisecond
-	meanPause = 100 * time.Millisecond
-	racers    = 3
-	raceEvery = 200 * time.Millisecond
+	timeout      = 400 * time.Millisecond
+	meanPause    = 100 * time.Millisecond
+	racers       = 3
+	raceInterval = 200 * time.Millisecond
+	ttl          = 250 * time.Millisecond
 )
 
 // Options connects clients to a cluster.
@@ -41,6 +42,9 @@ type Options struct {
 	AnyNode func() string
 	// Keys is how long the clients use one key before they move to the next.
 	Keys time.Duration
+	// Ledger, unless it is nil, also records the calls, so that package oracle can check the bucket's
+	// change feed against them.
+	Ledger *clients.Ledger
 }
 
 // A History executes calls and records them. It is safe for concurrent use.
@@ -73,18 +77,18 @@ func (h *History) RunClients(ctx context.Context, n int, seed uint64) {
 // lost writes that frequent overwrites would mask.
 func (h *History) runClient(ctx context.Context, rng *rand.Rand) {
 	seen := map[int]*call{} // the last call that returned a value, by key
-	for ; ctx.Err() == nil; time.Sleep(scenario.Between(rng, 0, 2*meanPause)) {
-		c := &call{key: int(h.Recorder.Now() / h.Keys), expects: anything, method: []string{"GET", "GET", "GET", "PUT", "PUT", "PUT", "PUT", "DELETE"}[rng.IntN(8)]}
+	for ; ctx.Err() == nil; time.Sleep(scenario.RandomDuration(rng, 0, 2*meanPause)) {
+		c := &call{key: int(h.Recorder.Now() / h.Keys), expectedVersion: anyVersion, method: []string{"GET", "GET", "GET", "PUT", "PUT", "PUT", "PUT", "DELETE"}[rng.IntN(8)]}
 		if rng.IntN(4) == 0 {
 			c.key = rng.IntN(c.key + 1)
 		}
 		var condition []string
-		switch last, dice := seen[c.key], rng.IntN(4); {
-		case c.method == "GET" || dice == 0:
-		case last != nil && dice > 1:
-			c.expects, condition = last.found, []string{"If-Match", fmt.Sprintf(`"%d"`, last.version)}
+		switch last, roll := seen[c.key], rng.IntN(4); {
+		case c.method == "GET" || roll == 0:
+		case last != nil && roll > 1:
+			c.expectedVersion, condition = last.found, []string{"If-Match", fmt.Sprintf(`"%d"`, last.version)}
 		case c.method == "PUT":
-			c.expects, condition = absent, []string{"If-None-Match", "*"}
+			c.expectedVersion, condition = absent, []string{"If-None-Match", "*"}
 		}
 		c.expires = c.method == "PUT" && rng.IntN(5) == 0
 		if h.call(context.WithoutCancel(ctx), c, condition); c.found != absent {
@@ -98,11 +102,11 @@ func (h *History) runClient(ctx context.Context, rng *rand.Rand) {
 // a recent key.
 func (h *History) runRacer(ctx context.Context, rng *rand.Rand) {
 	for ctx.Err() == nil {
-		tick := h.Recorder.Now()/raceEvery + 1
-		time.Sleep(tick*raceEvery - h.Recorder.Now())
+		tick := h.Recorder.Now()/raceInterval + 1
+		time.Sleep(tick*raceInterval - h.Recorder.Now())
 		key := -int(tick)
-		h.call(context.WithoutCancel(ctx), &call{key: key, method: "PUT", expects: absent}, []string{"If-None-Match", "*"})
-		h.call(context.WithoutCancel(ctx), &call{key: min(key+rng.IntN(4), -1), method: "GET", expects: anything}, nil)
+		h.call(context.WithoutCancel(ctx), &call{key: key, method: "PUT", expectedVersion: absent}, []string{"If-None-Match", "*"})
+		h.call(context.WithoutCancel(ctx), &call{key: min(key+rng.IntN(4), -1), method: "GET", expectedVersion: anyVersion}, nil)
 	}
 }
 
@@ -111,7 +115,7 @@ func (h *History) runRacer(ctx context.Context, rng *rand.Rand) {
 func (h *History) Finish(ctx context.Context) {
 	for _, key := range slices.Sorted(maps.Keys(h.calls)) {
 		for _, method := range []string{"GET", "PUT"} {
-			c := &call{key: key, method: method, expects: anything}
+			c := &call{key: key, method: method, expectedVersion: anyVersion, isFinal: method == "GET"}
 			if h.call(ctx, c, nil); c.outcome != done {
 				h.Recorder.Violatef(oracle.Stuck, "after all faults: %v", c)
 			}
@@ -119,11 +123,14 @@ func (h *History) Finish(ctx context.Context) {
 	}
 }
 
-// call retries c on random nodes until its outcome is known or scenario.Patience has elapsed.
+// call retries c on random nodes until its outcome is known or scenario.RetryWindow has elapsed.
 func (h *History) call(ctx context.Context, c *call, condition []string) {
 	c.began, c.outcome = h.clock.Add(1), failed
-	var answers []string
-	for began := time.Now(); time.Since(began) < scenario.Patience; time.Sleep(meanPause / 2) {
+	if h.Ledger != nil {
+		defer h.addToLedger(c)()
+	}
+	var responses []string
+	for began := time.Now(); time.Since(began) < scenario.RetryWindow; time.Sleep(meanPause / 2) {
 		r := clients.Request{Method: c.method, URL: fmt.Sprintf("%s/v1/buckets/%s/keys/k%d?conflicts=linearizable&timeout=%v", h.AnyNode(), Bucket, c.key, timeout)}
 		if c.method != "GET" {
 			r.Header = append(slices.Clip(condition), "Idempotency-Key", fmt.Sprint(c.began), "Idempotency-Age", fmt.Sprint(time.Since(began).Milliseconds()))
@@ -132,22 +139,44 @@ func (h *History) call(ctx context.Context, c *call, condition []string) {
 			r.Body = fmt.Sprint(c.began)
 		}
 		if c.expires {
-			r.URL += "&ttl=250ms"
+			r.URL += "&ttl=" + ttl.String()
 		}
 		ctx, cancel := context.WithTimeout(ctx, 2*timeout)
 		a := clients.Send(ctx, h.HTTP, r)
 		cancel()
-		if answers = append(answers, a.String()); h.handleResponse(c, a) {
+		if responses = append(responses, a.String()); h.handleResponse(c, a) {
 			break
 		}
 	}
 	c.ended = h.clock.Add(1)
-	h.Recorder.Notef("%v; %s", c, strings.Join(answers, "; "))
+	h.Recorder.Notef("%v; %s", c, strings.Join(responses, "; "))
 	h.Recorder.Count("calls "+string(c.outcome), 1)
 	if c.outcome != failed {
 		h.mu.Lock()
 		defer h.mu.Unlock()
 		h.calls[c.key] = append(h.calls[c.key], c)
+	}
+}
+
+// addToLedger adds a call that is about to begin to the ledger. It returns a function that records the
+// call's outcome. To the oracle, every write is a blind write that is applied at most once.
+func (h *History) addToLedger(c *call) (end func()) {
+	x := h.Ledger.BeginExternal(oracle.Call{
+		Client: fmt.Sprint("register call ", c.began), Kind: oracle.Kind(strings.ToLower(c.method)), Level: oracle.Strict,
+		Bucket: Bucket, Key: fmt.Sprint("k", c.key), Blind: c.method != "GET",
+	}, fmt.Sprint(c.began))
+	if c.expires {
+		x.TTL = ttl
+	}
+	if c.isFinal {
+		x.Level = oracle.Final
+	}
+	return func() {
+		x.Ended = h.Recorder.Now()
+		x.Outcome = map[outcome]oracle.Outcome{done: oracle.Acknowledged, unknown: oracle.Unknown, rejected: oracle.Rejected, failed: oracle.Rejected}[c.outcome]
+		if c.method == "GET" && c.found != absent {
+			x.Values = []int{h.Ledger.WriterOf(fmt.Sprint(c.found))}
+		}
 	}
 }
 

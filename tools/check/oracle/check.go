@@ -19,8 +19,8 @@ const (
 
 // Check returns the first violation for each key in the history. All calls must have ended.
 func (h *History) Check() (found []Violation) {
-	var keys []*key
-	byName := map[[2]string]*key{}
+	var names [][2]string
+	byName := map[[2]string][]*Call{}
 	drops := map[string][]*Call{}
 	for _, c := range h.Calls {
 		if c.Kind == Drop {
@@ -31,18 +31,22 @@ func (h *History) Check() (found []Violation) {
 		}
 		name := [2]string{c.Bucket, c.Key}
 		if byName[name] == nil {
-			byName[name] = &key{History: h, byID: map[int]*call{}}
-			keys = append(keys, byName[name])
+			names = append(names, name)
 		}
-		byName[name].add(c)
+		byName[name] = append(byName[name], c)
 	}
-	for _, k := range keys {
-		k.drops = drops[k.calls[0].Bucket]
-		if v := k.check(); v != nil {
+	for _, name := range names {
+		var v *Violation
+		if calls := byName[name]; calls[0].Map != nil {
+			v = h.checkMap(calls)
+		} else {
+			v = h.checkKey(calls, drops[name[0]])
+		}
+		if v != nil {
 			found = append(found, *v)
 		}
 	}
-	return found
+	return append(found, h.checkCursors()...)
 }
 
 // key holds the calls for one key, ordered by start time.
@@ -52,6 +56,8 @@ type key struct {
 	byID          map[int]*call
 	drops         []*Call
 	final         *call // the first final read
+	// excused caches the writes that each read may lack, because every mirror needs them.
+	excused map[*Call]set
 }
 
 // call extends Call with the sets of writes that the checker derives for it. The sets hold indexes
@@ -59,9 +65,9 @@ type key struct {
 type call struct {
 	*Call
 	index int
-	// covers is the set of writes that the causal context in the response definitely includes. saw
-	// is the set of writes that it may include.
-	covers, saw set
+	// covers is the set of writes that the causal context in the response definitely includes.
+	// mayCover is the set of writes that it may include.
+	covers, mayCover set
 	// session is the set of writes that the client has made or read in the session that leads up to
 	// this call.
 	session set
@@ -78,7 +84,15 @@ func (k *key) add(c *Call) {
 	}
 }
 
-func (k *key) check() *Violation {
+// checkKey returns the first violation among the calls for one key. drops holds the drops of its
+// bucket.
+func (h *History) checkKey(calls, drops []*Call) *Violation {
+	k := &key{History: h, byID: map[int]*call{}, drops: drops, excused: map[*Call]set{}}
+	for _, c := range calls {
+		if c.Mirror == nil {
+			k.add(c)
+		}
+	}
 	// Process calls in dependency order. A write depends on a call that ended before the write
 	// began, and a read depends on writes that began before the read ended.
 	when := func(c *call) time.Duration {
@@ -89,7 +103,7 @@ func (k *key) check() *Violation {
 	}
 	slices.SortStableFunc(k.calls, func(a, b *call) int { return cmp.Compare(when(a), when(b)) })
 	for _, c := range k.calls {
-		if v := k.checkDeadline(c); v != nil {
+		if v := k.checkDeadline(c.Call); v != nil {
 			return v
 		}
 		if c.Kind != Get {
@@ -106,7 +120,7 @@ func (k *key) check() *Violation {
 		}
 		k.recordRead(c)
 	}
-	return nil
+	return h.checkMirrors(k, calls)
 }
 
 // context returns the earlier call from which c took its causal context, or an empty call if c
@@ -117,11 +131,11 @@ func (k *key) context(c *call) *call { return cmp.Or(k.byID[c.Context], &call{})
 func (k *key) recordWrite(w *call) {
 	from := k.context(w)
 	w.replaces = from.covers
-	w.covers, w.saw, w.session = from.covers.with(w.index), from.saw.with(w.index), from.session.with(w.index)
+	w.covers, w.mayCover, w.session = from.covers.with(w.index), from.mayCover.with(w.index), from.session.with(w.index)
 	if w.Outcome == Rejected {
 		return
 	}
-	w.mayReplace = from.saw
+	w.mayReplace = from.mayCover
 	for _, v := range k.writes {
 		if w.Blind && v.Began <= k.lastEffect(w.Call) {
 			w.mayReplace = w.mayReplace.with(v.index)
@@ -129,11 +143,11 @@ func (k *key) recordWrite(w *call) {
 	}
 }
 
-// explained returns the writes that are consistent with the result of read r, and so do not count
-// as lost. A write qualifies if r returned its value, if it leaves no value (a delete, for
+// accountedWrites returns the writes that are consistent with the result of read r, and so do not
+// count as lost. A write qualifies if r returned its value, if it leaves no value (a delete, for
 // example), or if another qualifying write may have overwritten it. If lenient is true, any write
 // that may have overwritten it is enough, even one that is itself missing from r.
-func (k *key) explained(r *call, lenient bool) (all set) {
+func (k *key) accountedWrites(r *call, lenient bool) (all set) {
 	followed := make([]bool, len(k.writes))
 	for more := true; more; {
 		more = false
@@ -141,7 +155,7 @@ func (k *key) explained(r *call, lenient bool) (all set) {
 			if followed[i] || w.Began > r.Ended {
 				continue
 			}
-			if slices.Contains(r.Values, w.ID) || k.leavesNothing(w, r) {
+			if slices.Contains(r.Values, w.ID) || k.mayLeaveNoValue(w, r) {
 				all = all.with(i)
 			}
 			if all.has(i) || lenient {
@@ -160,21 +174,21 @@ func (k *key) mayMissSuccessor(r *call) bool {
 	return r.Level == Strict && slices.ContainsFunc(k.writes, func(w *call) bool { return w.Level != Strict })
 }
 
-// leavesNothing reports whether r may return no value for w even though w was not superseded,
+// mayLeaveNoValue reports whether r may return no value for w even though w was not superseded,
 // because w is a delete, has expired or may have been dropped.
-func (k *key) leavesNothing(w, r *call) bool {
+func (k *key) mayLeaveNoValue(w, r *call) bool {
 	return w.Kind == Delete || w.TTL > 0 && w.Began+w.TTL-k.Skew-time.Millisecond <= r.Ended || k.mayBeDropped(w, r)
 }
 
 // recordRead computes the derived sets of a read.
 func (k *key) recordRead(r *call) {
 	for _, v := range k.returnedWrites(r) {
-		r.saw, r.covers = r.saw.with(v.index), r.covers.union(v.replaces)
+		r.mayCover, r.covers = r.mayCover.with(v.index), r.covers.union(v.replaces)
 		if !mayBeRewritten(v, r) {
 			r.covers = r.covers.with(v.index)
 		}
 	}
-	r.session = k.context(r).session.union(r.saw)
+	r.session = k.context(r).session.union(r.mayCover)
 }
 
 func (k *key) returnedWrites(r *call) (values []*call) {
@@ -186,29 +200,29 @@ func (k *key) returnedWrites(r *call) (values []*call) {
 
 // precedes reports whether w was acknowledged before c began and both used strict quorums, so that
 // c must observe w.
-func precedes(w, c *call) bool {
+func precedes(w, c *Call) bool {
 	return w.Level == Strict && c.Level == Strict && w.Outcome == Acknowledged && w.Ended < c.Began
 }
 
 // lastEffect returns the time after which a write can no longer be applied.
-func (k *key) lastEffect(w *Call) time.Duration {
+func (h *History) lastEffect(w *Call) time.Duration {
 	if w.Outcome == Acknowledged && !w.Retried {
 		return w.Ended
 	}
-	return w.Ended + 2*k.Timeout
+	return w.Ended + 2*h.Timeout
 }
 
-// mayMiss reports whether c may have been served only by nodes that were unaware of the bucket
+// mayMissDrop reports whether c may have been served only by nodes that were unaware of the bucket
 // drop. That is impossible for a strict call, because a drop needs a majority of the owners of
 // every partition.
-func mayMiss(c, drop *Call) bool {
+func mayMissDrop(c, drop *Call) bool {
 	return c.Level != Strict && c.Level != Final && drop.Level != Strict
 }
 
 // mayBeDropped reports whether a write may have gone into a bucket that was dropped before r ended.
 func (k *key) mayBeDropped(w, r *call) bool {
 	return slices.ContainsFunc(k.drops, func(d *Call) bool {
-		return d.Began <= r.Ended && (w.Began <= k.lastEffect(d) || mayMiss(w.Call, d))
+		return d.Began <= r.Ended && (w.Began <= k.lastEffect(d) || mayMissDrop(w.Call, d))
 	})
 }
 
@@ -216,7 +230,7 @@ func (k *key) mayBeDropped(w, r *call) bool {
 // returned it. The coordinator reissues a blind write if it finds another value to replace. Any
 // other write may be retried, and the attempt that r returned may be lost in a crash.
 func mayBeRewritten(v, r *call) bool {
-	return v.Blind && !precedes(v, r) || v.Retried && v.Ended >= r.Began
+	return v.Blind && !precedes(v.Call, r.Call) || v.Retried && v.Ended >= r.Began
 }
 
 // mayReappear reports whether r may legitimately return v although v was overwritten, because a
@@ -239,16 +253,16 @@ func (k *key) mayReappear(v, r *call) bool {
 // weaken this guarantee: they depend on synchronized clocks, and a retried put overwrites nothing
 // if it cannot read the key.
 func (k *key) replacesUnseen(w, v *call) bool {
-	return w.Blind && precedes(v, w) && (!w.Retried || w.Kind == Delete && k.Skew == 0)
+	return w.Blind && precedes(v.Call, w.Call) && (!w.Retried || w.Kind == Delete && k.Skew == 0)
 }
 
 // violation builds a Violation from the given calls. It also includes the earlier calls that
 // supplied their causal contexts.
-func (k *key) violation(rule Rule, text string, calls ...*call) *Violation {
+func (h *History) violation(rule Rule, text string, calls ...*Call) *Violation {
 	v := &Violation{Rule: rule, Text: text}
 	for _, c := range calls {
-		if v.Calls = append(v.Calls, c.Call); c.Context > 0 {
-			v.Calls = append(v.Calls, k.context(c).Call)
+		if v.Calls = append(v.Calls, c); c.Context > 0 {
+			v.Calls = append(v.Calls, h.Calls[c.Context-1])
 		}
 	}
 	slices.SortFunc(v.Calls, func(a, b *Call) int { return a.ID - b.ID })
@@ -256,10 +270,18 @@ func (k *key) violation(rule Rule, text string, calls ...*call) *Violation {
 	return v
 }
 
-func (k *key) checkDeadline(c *call) *Violation {
+func (k *key) violation(rule Rule, text string, calls ...*call) *Violation {
+	var list []*Call
+	for _, c := range calls {
+		list = append(list, c.Call)
+	}
+	return k.History.violation(rule, text, list...)
+}
+
+func (h *History) checkDeadline(c *Call) *Violation {
 	for _, t := range c.Tries {
-		if t.Took > k.Timeout+grace && !t.Stalled {
-			return k.violation(Deadline, fmt.Sprintf("n%d took %v for #%d, but the timeout was %v", t.Node, t.Took, c.ID, k.Timeout), c)
+		if t.Took > h.Timeout+grace && !t.Stalled {
+			return h.violation(Deadline, fmt.Sprintf("n%d took %v for #%d, but the timeout was %v", t.Node, t.Took, c.ID, h.Timeout), c)
 		}
 	}
 	return nil
@@ -306,7 +328,7 @@ func (k *key) checkExpiry(r *call) *Violation {
 func (k *key) checkDrops(r *call) *Violation {
 	for _, v := range k.returnedWrites(r) {
 		for _, d := range k.drops {
-			if d.Outcome == Acknowledged && k.lastEffect(v.Call) < d.Began && k.lastEffect(d) < r.Began && !mayMiss(r.Call, d) {
+			if d.Outcome == Acknowledged && k.lastEffect(v.Call) < d.Began && k.lastEffect(d) < r.Began && !mayMissDrop(r.Call, d) {
 				return k.violation(Resurrected, fmt.Sprintf("#%d returned #%d, whose bucket was dropped", r.ID, v.ID), v, &call{Call: d}, r)
 			}
 		}
@@ -317,10 +339,10 @@ func (k *key) checkDrops(r *call) *Violation {
 // checkFreshness verifies that r reflects every write that its consistency level and session
 // require.
 func (k *key) checkFreshness(r *call) *Violation {
-	shown, explained, session := k.returnedWrites(r), k.explained(r, false), k.context(r).session
+	shown, explained, session := k.returnedWrites(r), k.accountedWrites(r, false), k.context(r).session
 	excused := explained
 	if k.mayMissSuccessor(r) {
-		excused = k.explained(r, true)
+		excused = k.accountedWrites(r, true)
 	}
 	for _, w := range k.writes {
 		var missing, back Rule
@@ -329,7 +351,7 @@ func (k *key) checkFreshness(r *call) *Violation {
 			continue
 		case r.Level == Final:
 			missing, back = Lost, Resurrected
-		case precedes(w, r):
+		case precedes(w.Call, r.Call):
 			missing, back = Stale, Stale
 		case session.has(w.index):
 			missing, back = Session, Session

@@ -149,7 +149,7 @@ func TestCheck(t *testing.T) {
 	}
 }
 
-func TestGrowth(t *testing.T) {
+func TestCheckGrowth(t *testing.T) {
 	for _, tc := range []struct {
 		samples []int64
 		leaks   bool
@@ -158,7 +158,7 @@ func TestGrowth(t *testing.T) {
 		{[]int64{10, 10, 10, 10, 10, 10, 10, 90, 12}, false},       // a busy moment
 		{[]int64{10, 11, 12, 13, 14, 15, 16, 17, 18}, true},
 	} {
-		if found := Growth("things", tc.samples, 2); len(found) > 0 != tc.leaks {
+		if found := CheckGrowth("things", tc.samples, 2); len(found) > 0 != tc.leaks {
 			t.Errorf("%v: %v", tc.samples, found)
 		}
 	}

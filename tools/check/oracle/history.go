@@ -17,6 +17,12 @@ type History struct {
 	// HintsOnly is true if anti-entropy was disabled. Owners must then eventually have every
 	// acknowledged write, but may disagree about failed writes.
 	HintsOnly bool
+
+	// Mirrors holds what the readers of change feeds received. Nodes is the initial size of the cluster,
+	// and Incidents lists its faults. They determine whether a cursor may expire.
+	Mirrors   []*Mirror  `json:"-"`
+	Nodes     int        `json:"-"`
+	Incidents []Incident `json:"-"`
 }
 
 // Begin adds a call and assigns its ID. The caller fills in the remaining fields as the call
@@ -38,6 +44,8 @@ const (
 	// Add increments a counter. The oracle treats it as a put that replaces nothing, so the deltas
 	// must be chosen such that the sum reveals how many times each was applied.
 	Add Kind = "add"
+	// Patch changes a map, and returns the new document. See [MapCall].
+	Patch Kind = "patch"
 	// Drop drops a bucket. Its level is Strict if every member confirmed the drop, and One
 	// otherwise.
 	Drop Kind = "drop"
@@ -86,13 +94,17 @@ type Call struct {
 	// Values holds the IDs of the writes that a get returned. An unrecognized value is recorded as
 	// 0.
 	Values []int
+	// Map is set in all calls for a key that holds a map, and replaces Values.
+	Map *MapCall `json:",omitempty"`
+	// Mirror is set if the call is an event of a change feed.
+	Mirror *Mirror `json:"-"`
 }
 
 // A Try is a single request made for a call.
 type Try struct {
-	Node   int
-	Took   time.Duration
-	Answer string // a human-readable summary of the response
+	Node     int
+	Took     time.Duration
+	Response string `json:"Answer"` // a human-readable summary of the response
 	// Stalled is true if a fault suspended the node during the request.
 	Stalled bool
 }
@@ -110,11 +122,17 @@ func (c *Call) String() string {
 	if c.TTL > 0 {
 		fmt.Fprint(&b, " for ", c.TTL)
 	}
-	for _, t := range c.Tries {
-		fmt.Fprintf(&b, "; n%d: %s", t.Node, t.Answer)
+	shows := fmt.Sprint(c.Values)
+	if c.Map != nil {
+		var changes string
+		changes, shows = c.Map.describe()
+		b.WriteString(changes)
 	}
-	if c.Kind == Get && c.Outcome == Acknowledged {
-		fmt.Fprint(&b, "; shows ", c.Values)
+	for _, t := range c.Tries {
+		fmt.Fprintf(&b, "; n%d: %s", t.Node, t.Response)
+	}
+	if (c.Kind == Get || c.Kind == Patch) && c.Outcome == Acknowledged {
+		fmt.Fprint(&b, "; shows ", shows)
 	}
 	return b.String()
 }
@@ -133,6 +151,11 @@ const (
 	Expiry      Rule = "expiry"      // a value outlives its TTL
 	Diverged    Rule = "diverged"    // owners disagree at the end of the run
 	Deadline    Rule = "deadline"    // a node responds late or not at all
+
+	Missed    Rule = "missed"    // a mirror differs from its bucket at the end of the run
+	Regressed Rule = "regressed" // a state that a change feed has delivered is undone
+	Premature Rule = "premature" // a checkpoint covers a write that has not been delivered
+	Expired   Rule = "expired"   // a cursor expires without a documented cause
 )
 
 // The rules that the harness running the cluster applies.
@@ -141,7 +164,7 @@ const (
 	Failed   Rule = "failed"   // a node exits unexpectedly, or rejects a valid request
 	Unsynced Rule = "unsynced" // a replica loses an acknowledged write in a crash
 	Copy     Rule = "copy"     // an outdated copy of a data directory is accepted
-	Leak     Rule = "leak"     // a resource grows or is not released; see [Growth]
+	Leak     Rule = "leak"     // a resource grows or is not released; see [CheckGrowth]
 )
 
 // A Violation describes a violated rule.

@@ -8,14 +8,18 @@
 //	keys 2s                            # how often they move to a new key
 //	skew 5s                            # the offset of a faulty clock
 //	set hints_max_bytes=64KiB          # a setting for all nodes
-//	client careful strict a every 50ms # habit, level, bucket, mean pause
+//	client careful strict a every 50ms # workload, level, bucket, mean pause
+//	batch own strict d every 250ms     # like a client, with six operations in each HTTP batch
+//	pipelines 2                        # clients that send pipelines to the Redis port
+//	reader absent a from 2s            # habit, bucket, start; optionally since=now and prefix=k1
 //	at 1s for 3s split n1 n2
 //	at 2.5s for 200ms crash n3
 //
 // The nodes, for and keys lines are required. "registers 10" adds ten clients of a linearizable
 // bucket, and three that race to create keys in it. Buckets may have any name, except that the
-// count habit requires [Counters] and the drop fault always drops [Scratch]. Every fault has a
-// duration, even if it does not use it.
+// count workload requires [Counters], the edit and trim workloads require [Maps], and the drop fault always
+// drops [Scratch]. Every fault has a duration, even if it does not use it. A bucket that has a
+// [Reader] gets a change feed.
 //
 // Package fault lists the faults. They may overlap. A fault does nothing if its node is gone or is
 // controlled by another fault.

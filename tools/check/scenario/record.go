@@ -49,10 +49,10 @@ func (r *Recorder) Notef(format string, args ...any) {
 }
 
 // Count adds n to the named entry of [Result.Counts].
-func (r *Recorder) Count(what string, n int) {
+func (r *Recorder) Count(name string, n int) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	r.result.Counts[what] += n
+	r.result.Counts[name] += n
 }
 
 // End records the outcome and end time of a call.

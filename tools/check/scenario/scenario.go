@@ -29,6 +29,12 @@ type Scenario struct {
 	// Registers is the number of additional clients that use a linearizable bucket. The simulator
 	// in test/sim/cores does not run these clients.
 	Registers int
+	// Readers follow change feeds. The simulator in test/sim/cores does not run them either.
+	Readers []Reader
+	// Batches are clients that send HTTP batches, and Pipelines is the number of clients that send Redis
+	// pipelines. The simulator in test/sim/cores runs neither.
+	Batches   []Client
+	Pipelines int
 	Faults    []Fault
 }
 
@@ -44,8 +50,8 @@ var notSimulated = []fault.Kind{fault.Descriptors}
 
 var (
 	kinds = slices.DeleteFunc(fault.All(), func(k fault.Kind) bool { return slices.Contains(notSimulated, k) })
-	// harmless lists the faults that lose no data, not even data in memory.
-	harmless = kindsThatLose(fault.Nothing)
+	// losslessKinds lists the faults that lose no data, not even data in memory.
+	losslessKinds = kindsThatLose(fault.Nothing)
 	// losses lists the faults that destroy data on disk.
 	losses = kindsThatLose(fault.Disk)
 )
@@ -110,7 +116,7 @@ func (s Scenario) CorrectedSkew() time.Duration {
 // History returns an empty history configured for this scenario.
 func (s Scenario) History() *oracle.History {
 	skew := s.CorrectedSkew() * time.Duration(s.Count(fault.Ahead, fault.Behind))
-	return &oracle.History{Timeout: Timeout, Skew: skew, HintsOnly: slices.Contains(s.Settings, hintsOnly)}
+	return &oracle.History{Timeout: Timeout, Skew: skew, HintsOnly: slices.Contains(s.Settings, hintsOnly), Nodes: s.Nodes}
 }
 
 // levels returns the consistency levels at which Starling guarantees that a write survives the
@@ -146,22 +152,36 @@ func (s Scenario) Validate() error {
 		return errors.New("the skew must be a minute or less, unless only one node has a wrong clock and three nodes remain")
 	case slices.ContainsFunc(s.Settings, func(x string) bool { return strings.HasPrefix(x, "replicas=") }):
 		return errors.New("replicas cannot be set: the oracle assumes three")
-	case slices.Contains(s.Settings, hintsOnly) && s.Count(harmless...) < len(s.Faults) && s.Count(fault.Flip) < len(s.Faults):
-		return fmt.Errorf("without anti-entropy, the only faults allowed are %v, or only flips", harmless)
+	case slices.Contains(s.Settings, hintsOnly) && s.Count(losslessKinds...) < len(s.Faults) && s.Count(fault.Flip) < len(s.Faults):
+		return fmt.Errorf("without anti-entropy, the only faults allowed are %v, or only flips", losslessKinds)
 	}
 	for _, f := range s.Faults {
 		if err := s.validateFault(f); err != nil {
 			return fmt.Errorf("%v: %w", f, err)
 		}
 	}
-	for _, c := range s.Clients {
+	for _, r := range s.Readers {
+		if err := s.validateReader(r); err != nil {
+			return fmt.Errorf("%v: %w", r, err)
+		}
+	}
+	for _, c := range s.Batches {
+		if c.Workload == Session || c.Bucket == Maps || c.Bucket == Scratch {
+			return fmt.Errorf("%v: a batch cannot use the workload %s, or the buckets %s and %s", c, Session, Maps, Scratch)
+		}
+	}
+	for _, c := range slices.Concat(s.Clients, s.Batches) {
 		switch {
-		case !slices.Contains(habits, c.Habit):
-			return fmt.Errorf("%v: the habit must be one of %v", c, habits)
+		case !slices.Contains(workloads, c.Workload):
+			return fmt.Errorf("%v: the workload must be one of %v", c, workloads)
 		case !slices.Contains(s.levels(), c.Level):
 			return fmt.Errorf("%v: with these faults the level must be one of %v", c, s.levels())
-		case c.Habit != Audit && (c.Habit == Count) != (c.Bucket == Counters):
-			return fmt.Errorf("%v: the habit %s and the bucket %s must be used together", c, Count, Counters)
+		case c.Workload != Audit && (c.Workload == Count) != (c.Bucket == Counters):
+			return fmt.Errorf("%v: the workload %s and the bucket %s must be used together", c, Count, Counters)
+		case c.Bucket == Maps && !slices.Contains(mapWorkloads, c.Workload):
+			return fmt.Errorf("%v: in the bucket %s the workload must be one of %v", c, Maps, mapWorkloads)
+		case c.Bucket != Maps && (c.Workload == Edit || c.Workload == Trim):
+			return fmt.Errorf("%v: the workload %s requires the bucket %s", c, c.Workload, Maps)
 		case strings.Trim(c.Bucket, "abcdefghijklmnopqrstuvwxyz0123456789") != "":
 			return fmt.Errorf("%v: the bucket name must consist of lower-case letters and digits", c)
 		case c.Every <= 0:
@@ -216,8 +236,17 @@ func (s Scenario) String() string {
 	for _, c := range s.Clients {
 		fmt.Fprintln(&b, c)
 	}
+	for _, c := range s.Batches {
+		fmt.Fprintln(&b, "batch"+strings.TrimPrefix(c.String(), "client"))
+	}
+	if s.Pipelines > 0 {
+		fmt.Fprintln(&b, "pipelines", s.Pipelines)
+	}
 	if s.Registers > 0 {
 		fmt.Fprintln(&b, "registers", s.Registers)
+	}
+	for _, r := range s.Readers {
+		fmt.Fprintln(&b, r)
 	}
 	for _, f := range s.Faults {
 		fmt.Fprintln(&b, f)
@@ -267,7 +296,15 @@ func (s *Scenario) parseLine(w []string) (err error) {
 	case w[0] == "set" && n == 2 && strings.Contains(w[1], "="):
 		s.Settings = append(s.Settings, w[1])
 	case w[0] == "client" && n == 6 && w[4] == "every":
-		s.Clients = append(s.Clients, Client{Habit(w[1]), oracle.Level(w[2]), w[3], duration(w[5])})
+		s.Clients = append(s.Clients, Client{Workload(w[1]), oracle.Level(w[2]), w[3], duration(w[5])})
+	case w[0] == "batch" && n == 6 && w[4] == "every":
+		s.Batches = append(s.Batches, Client{Workload(w[1]), oracle.Level(w[2]), w[3], duration(w[5])})
+	case w[0] == "pipelines" && n == 2:
+		s.Pipelines = number(w[1])
+	case w[0] == "reader" && n >= 5 && w[3] == "from":
+		r := Reader{Habit: Habit(w[1]), Bucket: w[2], From: duration(w[4])}
+		err = errors.Join(err, r.parseOptions(w[5:]))
+		s.Readers = append(s.Readers, r)
 	case w[0] == "at" && n >= 5 && w[2] == "for":
 		f := Fault{At: duration(w[1]), For: duration(w[3]), Kind: fault.Kind(w[4])}
 		for _, name := range w[5:] {
@@ -275,8 +312,9 @@ func (s *Scenario) parseLine(w []string) (err error) {
 		}
 		s.Faults = append(s.Faults, f)
 	default:
-		return errors.New(`want "seed N", "nodes N", "registers N", "for TIME", "keys TIME", "skew TIME", "set NAME=VALUE", ` +
-			`"client HABIT LEVEL BUCKET every TIME" or "at TIME for TIME FAULT NODE…"`)
+		return errors.New(`want "seed N", "nodes N", "registers N", "pipelines N", "for TIME", "keys TIME", "skew TIME", "set NAME=VALUE", ` +
+			`"client WORKLOAD LEVEL BUCKET every TIME", "batch WORKLOAD LEVEL BUCKET every TIME", ` +
+			`"reader HABIT BUCKET from TIME" or "at TIME for TIME FAULT NODE…"`)
 	}
 	return err
 }

@@ -14,14 +14,14 @@ import (
 func TestGeneratedScenariosAreValidAndCoverAllFeatures(t *testing.T) {
 	var all strings.Builder
 	for seed := uint64(1); seed <= 100; seed++ {
-		text := Draw(seed).String()
+		text := Generate(seed).String()
 		if s, err := Parse(text); err != nil || s.String() != text {
 			t.Fatalf("%s\nreads as\n%v%v", text, s, err)
 		}
 		all.WriteString(text)
 	}
 	words := strings.Fields(all.String())
-	for word := range strings.FieldsSeq(strings.NewReplacer("[", " ", "]", " ").Replace(fmt.Sprint(kinds, habits))) {
+	for word := range strings.FieldsSeq(strings.NewReplacer("[", " ", "]", " ").Replace(fmt.Sprint(kinds, workloads, habits))) {
 		if !slices.Contains(words, word) {
 			t.Errorf("none of the first 100 seeds has %q", word)
 		}
@@ -42,8 +42,13 @@ func TestParseErrors(t *testing.T) {
 		"at 1s for 1s crash n4":                           "range n1 to n3",
 		"at 1s for 1s ahead n1":                           "skew",
 		"at 1s for 1s remove n1":                          "three nodes remain",
-		"client lazy one a every 1s":                      "the habit must be",
+		"client lazy one a every 1s":                      "the workload must be",
+		"client own one maps every 1s":                    "in the bucket maps the workload",
+		"client edit one a every 1s":                      "requires the bucket maps",
 		"client count one a every 1s":                     "must be used together",
+		"reader absent a from 1s":                         "one that clients use",
+		"reader lazy a from 1s":                           "the habit must be",
+		"reader absent a from 1s now":                     `neither "since=now"`,
 		"at 1s for 1s wipe n1\nclient own one a every 1s": "the level must be one of [strict sloppy]",
 	} {
 		if _, err := Parse("nodes 3\nfor 1s\nkeys 1s\n" + lines); !strings.Contains(fmt.Sprint(err), want) {
@@ -66,14 +71,14 @@ func TestEveryFaultIsDocumented(t *testing.T) {
 
 func TestShrinkRemovesIrrelevantParts(t *testing.T) {
 	fails := func(s Scenario) (Scenario, bool) {
-		return s, s.Count(fault.Split) > 0 && slices.ContainsFunc(s.Clients, func(c Client) bool { return c.Habit == Own })
+		return s, s.Count(fault.Split) > 0 && slices.ContainsFunc(s.Clients, func(c Client) bool { return c.Workload == Own })
 	}
-	var drawn Scenario
+	var generated Scenario
 	for seed, failing := uint64(1), false; !failing; seed++ {
-		drawn, failing = fails(Draw(seed))
+		generated, failing = fails(Generate(seed))
 	}
-	s := Shrink(drawn, fails)
-	if _, ok := fails(s); !ok || len(s.Faults) != 1 || len(s.Clients) != 1 || len(s.Settings) > 0 || s.For >= drawn.For {
+	s := Shrink(generated, fails)
+	if _, ok := fails(s); !ok || len(s.Faults) != 1 || len(s.Clients) != 1 || len(s.Settings) > 0 || s.For >= generated.For {
 		t.Errorf("shrunk to\n%v", s)
 	}
 }

@@ -27,10 +27,10 @@ var errMalformed = errors.New("malformed encoding")
 type rdbReader struct {
 	r   io.Reader
 	err error
-	// held and items count the bytes and strings of the current key. Once the key is too large, its
-	// strings are returned as nil.
-	held, items int
-	scratch     [8]byte
+	// keyBytes and items count the bytes and strings of the current key. Once the key is too large,
+	// its strings are returned as nil.
+	keyBytes, items int
+	scratch         [8]byte
 }
 
 func newRDBReader(r io.Reader) *rdbReader { return &rdbReader{r: bufio.NewReaderSize(r, 64<<10)} }
@@ -44,12 +44,12 @@ func (d *rdbReader) fail(err error) {
 	}
 }
 
-func (d *rdbReader) tooLarge() bool { return d.held > maxRedisBytes || d.items > maxRedisItems }
+func (d *rdbReader) tooLarge() bool { return d.keyBytes > maxRedisBytes || d.items > maxRedisItems }
 
 // reserve counts a string against the limits of the current key, and reports whether it fits.
 func (d *rdbReader) reserve(size uint64) bool {
 	if !d.tooLarge() {
-		d.held += int(min(size, maxRedisBytes+1))
+		d.keyBytes += int(min(size, maxRedisBytes+1))
 		d.items++
 	}
 	return !d.tooLarge() && d.err == nil
@@ -183,8 +183,8 @@ func unLZF(in []byte, size int) (out []byte, ok bool) {
 	return out, len(in) == 0 && len(out) == size
 }
 
-// keep appends more to list. It returns nil if the current key is too large.
-func (d *rdbReader) keep(list [][]byte, more ...[]byte) [][]byte {
+// appendWithinLimit appends more to list. It returns nil if the current key is too large.
+func (d *rdbReader) appendWithinLimit(list [][]byte, more ...[]byte) [][]byte {
 	if d.tooLarge() {
 		return nil
 	}
@@ -193,12 +193,12 @@ func (d *rdbReader) keep(list [][]byte, more ...[]byte) [][]byte {
 
 // packed reads a string that contains a packed list, and decodes the list with unpack.
 func (d *rdbReader) packed(unpack func(*rdbReader) [][]byte) [][]byte {
-	inner := rdbReader{held: d.held, items: d.items}
+	inner := rdbReader{keyBytes: d.keyBytes, items: d.items}
 	if inner.r = bytes.NewReader(d.string()); d.tooLarge() {
 		return nil
 	}
 	list := unpack(&inner)
-	d.held, d.items = inner.held, inner.items
+	d.keyBytes, d.items = inner.keyBytes, inner.items
 	d.fail(inner.err)
 	return list
 }
@@ -218,7 +218,7 @@ func intset(d *rdbReader) (list [][]byte) {
 		d.fail(errMalformed)
 	}
 	for range d.times(uint64(d.int(4))) {
-		list = d.keep(list, d.decimal(d.int(size)))
+		list = d.appendWithinLimit(list, d.decimal(d.int(size)))
 	}
 	return list
 }
@@ -235,11 +235,11 @@ func ziplist(d *rdbReader) (list [][]byte) {
 		}
 		switch first := d.byte(); {
 		case first <= 0x80:
-			list = d.keep(list, d.bytes(d.lengthFrom(first)))
+			list = d.appendWithinLimit(list, d.bytes(d.lengthFrom(first)))
 		case ziplistInts[first] > 0:
-			list = d.keep(list, d.decimal(d.int(ziplistInts[first])))
+			list = d.appendWithinLimit(list, d.decimal(d.int(ziplistInts[first])))
 		case first > 0xf0 && first < 0xfe:
-			list = d.keep(list, d.decimal(int64(first-0xf1)))
+			list = d.appendWithinLimit(list, d.decimal(int64(first-0xf1)))
 		default:
 			d.fail(errMalformed)
 		}
@@ -258,7 +258,7 @@ func listpack(d *rdbReader) (list [][]byte) {
 	d.skip(6) // total size, and a count that may have overflowed
 	for first := d.byte(); first != packedEnd && d.err == nil; first = d.byte() {
 		entry, size := listpackEntry(d, first)
-		if list = d.keep(list, entry); d.tooLarge() {
+		if list = d.appendWithinLimit(list, entry); d.tooLarge() {
 			break
 		}
 		// Skip the entry's size, which is encoded with seven bits per byte. Some Redis versions

@@ -52,7 +52,7 @@ type Value struct {
 // Outcome is the kind of a [Note].
 type Outcome string
 
-// The outcomes.
+// The possible outcomes of importing a key.
 const (
 	LeftOut  Outcome = "left out" // could not be imported
 	Changed  Outcome = "changed"  // imported in another form, or without some of its behavior

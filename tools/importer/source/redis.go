@@ -58,10 +58,10 @@ func (s Redis) Read(ctx context.Context, emit func(Record) error) error {
 // rdbChecksum is CRC-64 with the Jones polynomial, without the inversions of package crc64.
 type rdbChecksum uint64
 
-var jones = crc64.MakeTable(0x95ac9329ac4bc9b5)
+var crcTable = crc64.MakeTable(0x95ac9329ac4bc9b5)
 
 func (c *rdbChecksum) Write(b []byte) (int, error) {
-	*c = rdbChecksum(^crc64.Update(^uint64(*c), jones, b))
+	*c = rdbChecksum(^crc64.Update(^uint64(*c), crcTable, b))
 	return len(b), nil
 }
 
@@ -106,7 +106,7 @@ const (
 func (d *rdbFile) records(bucket string, emit func(Record) error) error {
 	r := Record{Bucket: database(bucket, 0)}
 	for {
-		d.held, d.items = 0, 0
+		d.keyBytes, d.items = 0, 0
 		switch mark := d.byte(); {
 		case d.err != nil:
 		case mark == rdbEnd:

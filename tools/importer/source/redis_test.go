@@ -28,11 +28,11 @@ func matchesRedis(want expectation, r Record) bool {
 	case want.LeftOut == "ended": // the writer skips these
 		return !r.Expires.IsZero() && r.Expires.Before(time.Date(2027, 1, 1, 0, 0, 0, 0, time.UTC))
 	case want.LeftOut != "":
-		return r.Values == nil && noted(r, LeftOut) && r.Notes[0].Detail == want.Type
+		return r.Values == nil && hasNote(r, LeftOut) && r.Notes[0].Detail == want.Type
 	case len(r.Values) != 1 || max(0, r.Expires.UnixMilli()) != want.ExpiresMS:
 		return false
 	case want.Type == "string":
-		return holds(r, want.value()) && r.Notes == nil
+		return hasValue(r, want.value()) && r.Notes == nil
 	case want.Type == "set" || want.Type == "hash":
 		v := crdt.Value{Kind: crdt.Set}
 		for _, f := range want.Value.([]any) {
@@ -46,7 +46,7 @@ func matchesRedis(want expectation, r Record) bool {
 			}
 		}
 		contentType, body := v.Document()
-		return holds(r, string(body)) && r.Values[0].ContentType == contentType && r.Notes == nil
+		return hasValue(r, string(body)) && r.Values[0].ContentType == contentType && r.Notes == nil
 	}
 	got := decode[[]any](r.Values[0].Data)
 	if want.Type == "zset" { // a score has several spellings
@@ -54,7 +54,7 @@ func matchesRedis(want expectation, r Record) bool {
 			pair.([]any)[1] = must(strconv.ParseFloat(pair.([]any)[1].(string), 64))
 		}
 	}
-	return reflect.DeepEqual(got, want.Value) && noted(r, Changed)
+	return reflect.DeepEqual(got, want.Value) && hasNote(r, Changed)
 }
 
 var redisVersions = []string{"redis-6.2", "redis-8.8", "valkey-9.1"}
@@ -70,8 +70,8 @@ func TestRedisVersions(t *testing.T) {
 	})
 }
 
-// unchecked is a dump without a checksum.
-func unchecked(t *testing.T, content string) Redis {
+// dumpWithoutChecksum is a dump without a checksum.
+func dumpWithoutChecksum(t *testing.T, content string) Redis {
 	return Redis{temp(t, []byte(content+"\xff\x00\x00\x00\x00\x00\x00\x00\x00")), "b"}
 }
 
@@ -79,14 +79,14 @@ func TestRedisRejectsInvalidFiles(t *testing.T) {
 	wantError(t, Redis{Path: "testdata/redis/aof-base.rdb"}, "append-only")
 	wantError(t, Redis{Path: "testdata/redis"}, "append-only")
 	wantError(t, Redis{Path: "testdata/redis/commands.txt"}, "not an RDB file")
-	wantError(t, unchecked(t, "REDIS0099\x63\x03new"), `key "new" of database 0: type 99`)
-	wantError(t, unchecked(t, "REDIS0012\x16\x01k\x00"), "type 22")
-	wantError(t, unchecked(t, "VALKEY080\x18\x01k"), "type 24")
-	wantError(t, unchecked(t, "REDIS0014\xf3"), "type 243")
-	wantError(t, unchecked(t, "VALKEY080\xf3\x01j\x01\x02\x01"), "slot range 2-1")
-	wantError(t, unchecked(t, importTask("a:b:c:import:connecting:0-16384")), "slot range 0-16384")
-	wantError(t, unchecked(t, importTask("a:b:c:import:connecting:1-2,4-5")), "slot range")
-	wantError(t, unchecked(t, importTask("new format")), "which slots")
+	wantError(t, dumpWithoutChecksum(t, "REDIS0099\x63\x03new"), `key "new" of database 0: type 99`)
+	wantError(t, dumpWithoutChecksum(t, "REDIS0012\x16\x01k\x00"), "type 22")
+	wantError(t, dumpWithoutChecksum(t, "VALKEY080\x18\x01k"), "type 24")
+	wantError(t, dumpWithoutChecksum(t, "REDIS0014\xf3"), "type 243")
+	wantError(t, dumpWithoutChecksum(t, "VALKEY080\xf3\x01j\x01\x02\x01"), "slot range 2-1")
+	wantError(t, dumpWithoutChecksum(t, importTask("a:b:c:import:connecting:0-16384")), "slot range 0-16384")
+	wantError(t, dumpWithoutChecksum(t, importTask("a:b:c:import:connecting:1-2,4-5")), "slot range")
+	wantError(t, dumpWithoutChecksum(t, importTask("new format")), "which slots")
 	wantError(t, Redis{Path: "testdata/redis/commands.txt"}, "BGSAVE")
 }
 
@@ -103,15 +103,15 @@ func TestRedisSkipsIncomingSlots(t *testing.T) {
 	}{
 		{Redis{"testdata/redis/redis-8.8-receiving.rdb", "b"}, "own:2709", "{cart}:3 {cart}:4"},
 		{Redis{"testdata/redis/valkey-9.1-receiving.rdb", "b"}, "k2", "foo {cart}:3 {cart}:4"},
-		{unchecked(t, importTask("a:b:c:import:takeover:0-5060 5062-12182")+fooAndBar), "bar", "foo"},
-		{unchecked(t, importTask("a:b:c:import:completed:0-16383")+fooAndBar), "bar foo", ""},
-		{unchecked(t, importTask("")+fooAndBar), "bar foo", ""},
+		{dumpWithoutChecksum(t, importTask("a:b:c:import:takeover:0-5060 5062-12182")+fooAndBar), "bar", "foo"},
+		{dumpWithoutChecksum(t, importTask("a:b:c:import:completed:0-16383")+fooAndBar), "bar foo", ""},
+		{dumpWithoutChecksum(t, importTask("")+fooAndBar), "bar foo", ""},
 	} {
 		var imported, skipped []string
 		for _, r := range readAll(t, tc.dump) {
 			if r.Values != nil {
 				imported = append(imported, r.Key)
-			} else if noted(r, Skipped) {
+			} else if hasNote(r, Skipped) {
 				skipped = append(skipped, r.Key)
 			}
 		}
@@ -147,8 +147,8 @@ func TestRedisNumbersKeepTheirText(t *testing.T) {
 
 // These are written by hand: a slot of a cluster, and encodings from before Redis 4.
 func TestRedisRareEncodings(t *testing.T) {
-	got := readAll(t, unchecked(t, "REDIS0006\xf4\x01\x02\x00\xfd\x01\x00\x00\x70\x01\x01l\x02\x01a\xc0\xff\x03\x01z\x02\x01a\xfe\x01b\x031.5"))
-	if !holds(got["b/l"], `["a","-1"]`) || got["b/l"].Expires.Unix() != 0x70000001 || !holds(got["b/z"], `[["b","1.5"],["a","inf"]]`) {
+	got := readAll(t, dumpWithoutChecksum(t, "REDIS0006\xf4\x01\x02\x00\xfd\x01\x00\x00\x70\x01\x01l\x02\x01a\xc0\xff\x03\x01z\x02\x01a\xfe\x01b\x031.5"))
+	if !hasValue(got["b/l"], `["a","-1"]`) || got["b/l"].Expires.Unix() != 0x70000001 || !hasValue(got["b/z"], `[["b","1.5"],["a","inf"]]`) {
 		t.Error(describe(got))
 	}
 }
@@ -166,7 +166,7 @@ func TestRedisSkipsHugeKeys(t *testing.T) {
 	runtime.ReadMemStats(&before)
 	must(0, d.records("b", func(r Record) error { got = append(got, r); return nil }))
 	runtime.ReadMemStats(&after)
-	if len(got) != 2 || got[0].Values != nil || got[0].Notes[0].Reason != TooLarge || !holds(got[1], "v") {
+	if len(got) != 2 || got[0].Values != nil || got[0].Notes[0].Reason != TooLarge || !hasValue(got[1], "v") {
 		t.Errorf("%.20v", got)
 	}
 	if n := after.TotalAlloc - before.TotalAlloc; n > 2*maxRedisBytes {

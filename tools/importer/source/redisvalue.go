@@ -49,9 +49,9 @@ func (d *rdbFile) value(typ byte, r *Record) {
 		d.unknown(typ)
 		return
 	}
-	document := func(what string, v any) {
+	document := func(kind string, v any) {
 		r.Values = []Value{{Data: jsonValue(v)[0].Data}}
-		r.Note(Changed, what+" became a string of JSON", "")
+		r.Note(Changed, kind+" became a string of JSON", "")
 	}
 	switch typ {
 	case rdbString:
@@ -97,7 +97,7 @@ func (d *rdbFile) strings(typ byte) (list [][]byte) {
 		return d.packed(listpack)
 	}
 	for range d.times(d.length()) {
-		list = d.keep(list, d.element(typ, earliest)...)
+		list = d.appendWithinLimit(list, d.element(typ, earliest)...)
 	}
 	return list
 }

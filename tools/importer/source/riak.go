@@ -86,15 +86,15 @@ func (s Riak) readBucket(ctx context.Context, b *riakBucket, emit func(Record) e
 		const bucket, timeout, bucketType = 1, 2, 3
 		req := request{}.text(bucket, b.name).uint(timeout, uint64(riakListTimeout.Milliseconds())).text(bucketType, b.typ)
 		notes, err := s.list(ctx, riakListKeys, req, keys)
-		about := Record{Bucket: b.destination(b.Props.Datatype), Notes: notes}
+		bucketRecord := Record{Bucket: b.destination(b.Props.Datatype), Notes: notes}
 		if len(b.Props.Precommit)+len(b.Props.Postcommit) > 0 {
-			about.Note(Changed, "the bucket's commit hooks no longer run", "")
+			bucketRecord.Note(Changed, "the bucket's commit hooks no longer run", "")
 		}
 		if b.Props.Consistent {
-			about.Note(Changed, "the bucket is no longer strongly consistent", "")
+			bucketRecord.Note(Changed, "the bucket is no longer strongly consistent", "")
 		}
-		if err == nil && about.Notes != nil {
-			err = emit(about)
+		if err == nil && bucketRecord.Notes != nil {
+			err = emit(bucketRecord)
 		}
 		if err != nil {
 			return err
@@ -175,14 +175,14 @@ func (s Riak) properties(ctx context.Context, b *riakBucket) error {
 		return err
 	}
 	req.Close = true
-	answer, err := http.DefaultClient.Do(req)
+	response, err := http.DefaultClient.Do(req)
 	if err != nil {
 		return fmt.Errorf("%w (set --riak-http to Riak's HTTP address)", err)
 	}
-	defer func() { _ = answer.Body.Close() }() // the body is only read
-	body, err := io.ReadAll(io.LimitReader(answer.Body, 1<<20))
+	defer func() { _ = response.Body.Close() }() // the body is only read
+	body, err := io.ReadAll(io.LimitReader(response.Body, 1<<20))
 	if err == nil && (json.Unmarshal(body, b) != nil || b.Props.Replicas == 0) {
-		err = fmt.Errorf("%s returned %s: %.100q", where, answer.Status, body)
+		err = fmt.Errorf("%s returned %s: %.100q", where, response.Status, body)
 	}
 	return err
 }
@@ -208,6 +208,5 @@ func (b *riakBucket) destination(datatype string) Bucket {
 	return home
 }
 
-// riakModes maps each Riak datatype to a conflict mode. Maps do not use json-merge, which would
-// silently keep only one of two concurrent changes to a nested counter or set.
-var riakModes = map[string]string{"counter": "counter", "set": "union", "gset": "union", "map": "siblings", "hll": "max"}
+// riakModes maps each Riak datatype to a conflict mode.
+var riakModes = map[string]string{"counter": "counter", "set": "map", "gset": "map", "map": "map", "hll": "max"}

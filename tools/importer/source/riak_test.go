@@ -20,8 +20,8 @@ import (
 func replayRiak(t *testing.T, instead func(code byte, req message) []byte, buckets ...string) Riak {
 	recording := map[string]string{}
 	for line := range strings.Lines(string(sample("riak/recording.txt"))) {
-		req, answer, _ := strings.Cut(strings.TrimSpace(line), " ")
-		recording[req] = answer
+		req, response, _ := strings.Cut(strings.TrimSpace(line), " ")
+		recording[req] = response
 	}
 	web := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) { _, _ = io.WriteString(w, recording[r.RequestURI]) }))
 	l := must(net.Listen("tcp", "127.0.0.1:0"))
@@ -35,12 +35,12 @@ func replayRiak(t *testing.T, instead func(code byte, req message) []byte, bucke
 				return
 			}
 			mu.Lock()
-			answer := instead(req[0], must(parseMessage(req[1:])))
+			response := instead(req[0], must(parseMessage(req[1:])))
 			mu.Unlock()
-			if answer == nil {
-				answer = must(hex.DecodeString(recording[fmt.Sprintf("%08x%x", size, req)]))
+			if response == nil {
+				response = must(hex.DecodeString(recording[fmt.Sprintf("%08x%x", size, req)]))
 			}
-			if _, err := conn.Write(answer); err != nil || len(answer) == 0 {
+			if _, err := conn.Write(response); err != nil || len(response) == 0 {
 				return
 			}
 		}
@@ -57,7 +57,7 @@ func replayRiak(t *testing.T, instead func(code byte, req message) []byte, bucke
 
 func asRecorded(byte, message) []byte { return nil }
 
-func riakRefusal(text string) []byte { return frame(riakError, request{}.text(1, text)) }
+func riakErrorFrame(text string) []byte { return frame(riakError, request{}.text(1, text)) }
 
 func TestRiak(t *testing.T) {
 	s := replayRiak(t, asRecorded, "default", "plain", "counters", "sets", "gsets", "maps", "hlls", "counters", "counters/visits")
@@ -83,40 +83,40 @@ func TestRiakListingsDiffer(t *testing.T) {
 		}, "counters/visits"))
 	}
 	got := listings(func(n int) string { return []string{"up", "up", "down", "up", "up"}[n] })
-	if len(got) != 2 || !holds(got["counters.visits/down"], "-3") {
+	if len(got) != 2 || !hasValue(got["counters.visits/down"], "-3") {
 		t.Errorf("a key that one listing has: %s", describe(got))
 	}
-	if got = listings(func(n int) string { return fmt.Sprint("new", n) }); !noted(got["counters.visits"], LeftOut) {
+	if got = listings(func(n int) string { return fmt.Sprint("new", n) }); !hasNote(got["counters.visits"], LeftOut) {
 		t.Errorf("listings that never settle: %s", describe(got))
 	}
 }
 
 func TestRiakFails(t *testing.T) {
-	failing := func(t *testing.T, at byte, times int, answer []byte) Riak {
+	failing := func(t *testing.T, at byte, times int, response []byte) Riak {
 		t.Parallel() // a read pauses before its last attempt
 		return replayRiak(t, func(code byte, _ message) []byte {
 			if code != at || times == 0 {
 				return nil
 			}
 			times--
-			return answer
+			return response
 		}, "hlls/uniques")
 	}
 	t.Run("connection", func(t *testing.T) {
-		if got := readAll(t, failing(t, riakGet, 1, []byte{})); !holds(got["hlls.uniques/k"], "3") {
+		if got := readAll(t, failing(t, riakGet, 1, []byte{})); !hasValue(got["hlls.uniques/k"], "3") {
 			t.Error(describe(got))
 		}
 	})
 	t.Run("key", func(t *testing.T) {
-		if got := readAll(t, failing(t, riakGet, riakAttempts, riakRefusal("bad_crc"))); !noted(got["hlls.uniques/k"], LeftOut) {
+		if got := readAll(t, failing(t, riakGet, riakAttempts, riakErrorFrame("bad_crc"))); !hasNote(got["hlls.uniques/k"], LeftOut) {
 			t.Error(describe(got))
 		}
 	})
 	t.Run("node", func(t *testing.T) {
-		wantError(t, failing(t, riakGet, riakAttempts, riakRefusal("{pr_val_unsatisfied,3,2}")), "must be up")
+		wantError(t, failing(t, riakGet, riakAttempts, riakErrorFrame("{pr_val_unsatisfied,3,2}")), "must be up")
 	})
 	t.Run("listing", func(t *testing.T) {
-		wantError(t, failing(t, riakListKeys, 1, append(frame(riakListKeys+1, request{}.text(1, "k")), riakRefusal("timeout")...)), "timeout")
+		wantError(t, failing(t, riakListKeys, 1, append(frame(riakListKeys+1, request{}.text(1, "k")), riakErrorFrame("timeout")...)), "timeout")
 	})
 	t.Run("port", func(t *testing.T) { wantError(t, failing(t, riakPing, 1, []byte("HTTP/1.1 400")), "8087") })
 }

@@ -58,14 +58,14 @@ func (c *riakConn) close() {
 }
 
 // read sends a request that has a single response, and retries on failure.
-func (c *riakConn) read(ctx context.Context, code byte, req request) (answer message, err error) {
+func (c *riakConn) read(ctx context.Context, code byte, req request) (response message, err error) {
 	for attempt := 1; ; attempt++ {
 		err = c.exchange(ctx, frame(code, req), riakReadTimeout, func(m message) (bool, error) {
-			answer = m
+			response = m
 			return true, nil
 		})
 		if err == nil || attempt == riakAttempts || errors.Is(err, errOverflow) || errors.Is(err, errFrameSize) {
-			return answer, err
+			return response, err
 		}
 		// The first retry is immediate, because an idle connection may just have been closed.
 		if sleep.For(ctx, time.Duration(attempt-1)*time.Second) != nil {

@@ -74,11 +74,11 @@ var riakClusterError = regexp.MustCompile(`^\W*(error\W+)?(pr_val_unsatisfied|in
 // would return a plain value as empty.
 func (b *riakBucket) fetch(ctx context.Context, c *riakConn, key string) (records []Record, _ error) {
 	const r, pr, bucketType = 3, 4, 13
-	answer, err := c.read(ctx, riakGet, b.keyRequest(key).uint(r, riakAll).uint(pr, riakAll).text(bucketType, b.typ))
+	response, err := c.read(ctx, riakGet, b.keyRequest(key).uint(r, riakAll).uint(pr, riakAll).text(bucketType, b.typ))
 	if err != nil {
 		return nil, err
 	}
-	siblings, err := answer.messages(1)
+	siblings, err := response.messages(1)
 	if err != nil {
 		return nil, err
 	}
@@ -110,42 +110,54 @@ func (b *riakBucket) keyRequest(key string) request { return request{}.text(1, b
 func (b *riakBucket) fetchDatatype(ctx context.Context, c *riakConn, record *Record) error {
 	if b.Props.Datatype == "" {
 		const r, pr, count = 3, 4, 1
-		answer, err := c.read(ctx, riakGetCounter, b.keyRequest(record.Key).uint(r, riakAll).uint(pr, riakAll))
-		if answer[count] != nil {
-			record.Values = jsonValue(answer.sint(count))
+		response, err := c.read(ctx, riakGetCounter, b.keyRequest(record.Key).uint(r, riakAll).uint(pr, riakAll))
+		if response[count] != nil {
+			record.Values = jsonValue(response.sint(count))
 		}
 		return err
 	}
 	const bucketType, r, pr, value = 3, 4, 5, 3
-	answer, err := c.read(ctx, riakGetDatatype, b.keyRequest(record.Key).text(bucketType, b.typ).uint(r, riakAll).uint(pr, riakAll))
-	if err != nil || answer[value] == nil {
+	response, err := c.read(ctx, riakGetDatatype, b.keyRequest(record.Key).text(bucketType, b.typ).uint(r, riakAll).uint(pr, riakAll))
+	if err != nil || response[value] == nil {
 		return err
 	}
 	const counter, set, entries, estimate, growOnlySet = 1, 2, 3, 4, 5
 	var doc any
-	v, err := parseMessage(answer.bytes(value))
+	types := client.TypedMap{Sets: []string{}, Counters: []string{}}
+	v, err := parseMessage(response.bytes(value))
 	switch b.Props.Datatype {
 	case "counter":
 		doc = v.sint(counter)
 	case "set", "gset":
-		doc = jsonTexts(slices.Concat(v[set], v[growOnlySet]))
+		doc = map[string]any{riakSetField: jsonTexts(slices.Concat(v[set], v[growOnlySet]))}
+		types.Sets = append(types.Sets, client.FieldPath(riakSetField))
 	case "hll":
 		doc = v.uint(estimate)
 		record.Note(Changed, "only the estimate of a HyperLogLog is kept", "")
 	case "map":
 		if err == nil {
-			doc, err = riakMap(v[entries])
+			doc, err = riakMap(v[entries], "", &types)
 		}
-		record.Note(Changed, "a map became a JSON object, whose fields no longer merge", "")
 	default:
 		err = serverError("an unknown datatype")
 	}
 	record.Values = jsonValue(doc)
+	if record.Bucket.Mode == "map" {
+		slices.Sort(types.Sets)
+		slices.Sort(types.Counters)
+		types.Value = record.Values[0].Data
+		record.Values = jsonValue(types)
+		record.Values[0].ContentType = client.TypedMapContentType
+	}
 	return err
 }
 
-// riakMap converts a Riak map to the JSON form that Riak's HTTP API uses.
-func riakMap(entries [][]byte) (map[string]any, error) {
+// riakSetField is the only field of the map that a Riak set becomes.
+const riakSetField = "members"
+
+// riakMap converts a Riak map to the JSON form that Riak's HTTP API uses. path is the JSON Pointer
+// of the map. riakMap adds the paths of its sets and counters to types.
+func riakMap(entries [][]byte, path string, types *client.TypedMap) (map[string]any, error) {
 	// The field types. In an entry, protobuf field 1 describes the map field, and protobuf field
 	// type+1 holds its value.
 	const counter, set, register, flag, nested = 1, 2, 3, 4, 5
@@ -162,15 +174,18 @@ func riakMap(entries [][]byte) (map[string]any, error) {
 		}
 		switch field.uint(2) {
 		case counter:
-			object[name+"_counter"+suffix] = entry.sint(counter + 1)
+			name += "_counter" + suffix
+			object[name], types.Counters = entry.sint(counter+1), append(types.Counters, path+client.FieldPath(name))
 		case set:
-			object[name+"_set"+suffix] = jsonTexts(entry[set+1])
+			name += "_set" + suffix
+			object[name], types.Sets = jsonTexts(entry[set+1]), append(types.Sets, path+client.FieldPath(name))
 		case register:
 			object[name+"_register"+suffix] = jsonText(entry.bytes(register + 1))
 		case flag:
 			object[name+"_flag"+suffix] = entry.uint(flag+1) != 0
 		case nested:
-			object[name+"_map"+suffix], err = riakMap(entry[nested+1])
+			name += "_map" + suffix
+			object[name], err = riakMap(entry[nested+1], path+client.FieldPath(name), types)
 		default:
 			err = cmp.Or(err, error(serverError("an unknown kind of field")))
 		}

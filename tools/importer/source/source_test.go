@@ -140,7 +140,7 @@ func compare(t *testing.T, s Source, file string, matches func(expectation, Reco
 		delete(records, name)
 	}
 	for _, name := range others {
-		if !noted(records[name], LeftOut) {
+		if !hasNote(records[name], LeftOut) {
 			t.Errorf("%v: %q is not said to be left out", s, name)
 		}
 		delete(records, name)
@@ -150,11 +150,11 @@ func compare(t *testing.T, s Source, file string, matches func(expectation, Reco
 	}
 }
 
-func holds(r Record, value string) bool {
+func hasValue(r Record, value string) bool {
 	return len(r.Values) == 1 && string(r.Values[0].Data) == value
 }
 
-func noted(r Record, o Outcome) bool {
+func hasNote(r Record, o Outcome) bool {
 	return slices.ContainsFunc(r.Notes, func(n Note) bool { return n.Outcome == o })
 }
 
@@ -162,23 +162,23 @@ func TestEtcd(t *testing.T) {
 	for _, s := range []Etcd{{"testdata/etcd/v3.4.snap", "b", false}, {"testdata/etcd/v3.7.snap", "b", false}, {"testdata/etcd/v3.7.snap", "b", true}} {
 		compare(t, s, "etcd/expected.ndjson", func(want expectation, r Record) bool {
 			if s.SkipLeased && want.Lease > 0 {
-				return r.Values == nil && noted(r, Skipped)
+				return r.Values == nil && hasNote(r, Skipped)
 			}
-			return holds(r, want.value()) && r.TTL == time.Duration(want.Lease)*time.Second && noted(r, Changed) == (want.Lease > 0)
+			return hasValue(r, want.value()) && r.TTL == time.Duration(want.Lease)*time.Second && hasNote(r, Changed) == (want.Lease > 0)
 		})
 	}
 }
 
 func TestConsul(t *testing.T) {
 	same := func(want expectation, r Record) bool {
-		return holds(r, want.value()) && r.Values[0].Meta["consul-flags"] == string(want.Flags)
+		return hasValue(r, want.value()) && r.Values[0].Meta["consul-flags"] == string(want.Flags)
 	}
 	for _, skip := range []bool{false, true} {
 		compare(t, Consul{"testdata/consul/state.snap", "b", skip}, "consul/expected.ndjson", func(want expectation, r Record) bool {
 			if skip && want.Locked {
-				return r.Values == nil && noted(r, Skipped)
+				return r.Values == nil && hasNote(r, Skipped)
 			}
-			return same(want, r) && noted(r, Changed) == want.Locked
+			return same(want, r) && hasNote(r, Changed) == want.Locked
 		})
 	}
 	compare(t, Consul{"testdata/consul/export.json", "b", false}, "consul/expected.ndjson", func(want expectation, r Record) bool {
@@ -189,7 +189,7 @@ func TestConsul(t *testing.T) {
 		wantError(t, Consul{Path: temp(t, []byte(export))}, text)
 	}
 	spaces := readAll(t, Consul{Bucket: "b", Path: temp(t, []byte(`[{"key":"a","namespace":"default"},{"key":"a","namespace":"team"}]`))})
-	if !holds(spaces["b/a"], "") || !holds(spaces["b.team/a"], "") {
+	if !hasValue(spaces["b/a"], "") || !hasValue(spaces["b.team/a"], "") {
 		t.Errorf("two namespaces: %s", describe(spaces))
 	}
 }
@@ -223,7 +223,7 @@ func TestDynamoDB(t *testing.T) {
 			if r.Key == "sets/1" {
 				slices.Reverse(got["bytes"].([]any)) // the file sorts by base64
 			}
-			return reflect.DeepEqual(got, want.Value) && noted(r, Changed) == (r.Key == "sets/1") && (r.Expires.Unix() == 4102444800) == (r.Key == "ends/1")
+			return reflect.DeepEqual(got, want.Value) && hasNote(r, Changed) == (r.Key == "sets/1") && (r.Expires.Unix() == 4102444800) == (r.Key == "ends/1")
 		})
 	}
 	if r := readAll(t, DynamoDB{export, "b", key, "hundred"})["b/numbers/1"]; !r.Expires.IsZero() {

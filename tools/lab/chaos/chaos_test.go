@@ -14,19 +14,19 @@ import (
 
 func TestPlan(t *testing.T) {
 	for seed := range uint64(14) {
-		asked := Faults()[seed%6:]
-		o := Options{Seed: seed, Nodes: 3 + int(seed%7), Duration: 2 * time.Minute, Rate: 100, Faults: asked}
+		requested := Faults()[seed%6:]
+		o := Options{Seed: seed, Nodes: 3 + int(seed%7), Duration: 2 * time.Minute, Rate: 100, Faults: requested}
 		s, err := Plan(o)
 		if err != nil {
 			t.Fatal(err)
 		}
-		slices.Reverse(asked)
-		if again, _ := Plan(o); again.String() != s.String() {
+		slices.Reverse(requested)
+		if repeated, _ := Plan(o); repeated.String() != s.String() {
 			t.Errorf("seed %d: the order of the faults changes the plan", seed)
 		}
 		for name, kinds := range families {
-			if n := s.Count(kinds...); n > 0 != slices.Contains(asked, name) {
-				t.Errorf("seed %d: asked for %v, got %d of %s", seed, asked, n, name)
+			if n := s.Count(kinds...); n > 0 != slices.Contains(requested, name) {
+				t.Errorf("seed %d: asked for %v, got %d of %s", seed, requested, n, name)
 			}
 		}
 		var busyUntil [scenario.MaxNodes + 1]time.Duration

@@ -64,9 +64,9 @@ func Plan(o Options) (scenario.Scenario, error) {
 		return scenario.Scenario{}, err
 	}
 	s := scenario.Scenario{Seed: o.Seed, Nodes: o.Nodes, For: o.Duration, Keys: 2 * time.Second, Skew: skew}
-	add := func(bucket string, level oracle.Level, habits ...scenario.Habit) {
-		for _, h := range habits {
-			s.Clients = append(s.Clients, scenario.Client{Habit: h, Level: level, Bucket: bucket})
+	add := func(bucket string, level oracle.Level, workloads ...scenario.Workload) {
+		for _, h := range workloads {
+			s.Clients = append(s.Clients, scenario.Client{Workload: h, Level: level, Bucket: bucket})
 		}
 	}
 	add("a", oracle.Strict, scenario.Own, scenario.Own, scenario.Careful, scenario.Audit)
@@ -78,8 +78,8 @@ func Plan(o Options) (scenario.Scenario, error) {
 	}
 
 	rng := rand.New(rand.NewPCG(o.Seed, 0))
-	upTo := func(most time.Duration) time.Duration {
-		return scenario.Between(rng, time.Second, most).Round(100 * time.Millisecond)
+	upTo := func(limit time.Duration) time.Duration {
+		return scenario.RandomDuration(rng, time.Second, limit).Round(100 * time.Millisecond)
 	}
 	requested := slices.Sorted(slices.Values(o.Faults)) // the order of the names must not change the plan for a seed
 	var remaining []int

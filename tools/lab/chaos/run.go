@@ -58,12 +58,12 @@ func Run(ctx context.Context, s scenario.Scenario, timeline io.Writer) (_ *Repor
 	report.History.Skew = min(report.History.Skew, 2*skew) // clock faults on one node never overlap, so their offsets do not add up
 	r := &run{cluster: c, timeline: timeline, Recorder: scenario.NewRecorder(io.Discard, func() time.Duration { return time.Since(report.Began) })}
 	r.ledger = clients.New(clients.Options{
-		History: report.History, Recorder: r.Recorder, Stalled: r.stalled, Changed: r.changing.activeSince,
+		History: report.History, Recorder: r.Recorder, StalledSince: r.stalled, FaultsChangedSince: r.changing.activeSince,
 		HTTP: &http.Client{Transport: &http.Transport{MaxIdleConnsPerHost: len(s.Clients)}},
 		URL:  func(node int) string { return c.Endpoints[node-1] },
 	})
 	defer r.ledger.HTTP.CloseIdleConnections()
-	err = r.play(ctx, s)
+	err = r.runScenario(ctx, s)
 	report.Observed = r.Result().Violations
 	for i := range s.Nodes {
 		log, unread := os.ReadFile(filepath.Join(c.Dir(i+1), "log"))
@@ -72,7 +72,7 @@ func Run(ctx context.Context, s scenario.Scenario, timeline io.Writer) (_ *Repor
 	return report, err
 }
 
-func (r *run) play(ctx context.Context, s scenario.Scenario) error {
+func (r *run) runScenario(ctx context.Context, s scenario.Scenario) error {
 	var background sync.WaitGroup
 	defer background.Wait()
 	ctx, stop := context.WithCancel(ctx)
@@ -97,7 +97,7 @@ func (r *run) play(ctx context.Context, s scenario.Scenario) error {
 	}
 	r.logf("all faults are over; waiting for hints, repairs and purges")
 	// First wait for the nodes to finish the requests whose clients have timed out.
-	if sleep.For(ctx, 2*scenario.Timeout) == nil && r.eventually(ctx, "the cluster has healed", r.healed) {
+	if sleep.For(ctx, 2*scenario.Timeout) == nil && r.eventually(ctx, "the cluster has healed", r.checkHealed) {
 		r.logf("healed; reading %d keys from each of their owners", len(r.ledger.Keys()))
 		for _, key := range r.ledger.Keys() {
 			read := func(ctx context.Context) error { return r.ledger.ReadOwners(ctx, key, anyNode(), 3) }
@@ -118,17 +118,17 @@ func (r *run) logf(format string, args ...any) {
 }
 
 // eventually waits for a condition, and reports a violation if it does not hold within healTime.
-func (r *run) eventually(ctx context.Context, what string, holds func(context.Context) error) bool {
-	waiting, cancel := context.WithTimeoutCause(ctx, healTime, fmt.Errorf("timed out after %v waiting until %s", healTime, what))
+func (r *run) eventually(ctx context.Context, description string, check func(context.Context) error) bool {
+	waiting, cancel := context.WithTimeoutCause(ctx, healTime, fmt.Errorf("timed out after %v waiting until %s", healTime, description))
 	defer cancel()
-	err := lab.Until(waiting, 500*time.Millisecond, holds)
+	err := lab.Until(waiting, 500*time.Millisecond, check)
 	if err != nil && ctx.Err() == nil {
 		r.Violatef(oracle.Stuck, "%v", err)
 	}
 	return err == nil
 }
 
-func (r *run) healed(ctx context.Context) error {
+func (r *run) checkHealed(ctx context.Context) error {
 	if err := lab.Healthy(ctx, r.cluster.Endpoints); err != nil {
 		return err
 	}

@@ -89,8 +89,8 @@ func reply(w http.ResponseWriter, status int, doc any) {
 	_ = json.NewEncoder(w).Encode(doc) // fails only if the client has disconnected
 }
 
-func replyError(w http.ResponseWriter, status int, why string) {
-	reply(w, status, client.Problem{Type: "about:blank", Title: http.StatusText(status), Status: status, Detail: why})
+func replyError(w http.ResponseWriter, status int, reason string) {
+	reply(w, status, client.Problem{Type: "about:blank", Title: http.StatusText(status), Status: status, Detail: reason})
 }
 
 func (d *Demo) forward(w http.ResponseWriter, r *http.Request) {

@@ -22,10 +22,10 @@ const commandTimeout = time.Minute
 
 // The states of a node's process.
 const (
-	running = "running"
-	paused  = "paused"
-	killed  = "killed"
-	gone    = "gone" // no longer a member
+	running   = "running"
+	paused    = "paused"
+	killed    = "killed"
+	stateGone = "gone" // no longer a member
 )
 
 type node struct {
@@ -122,7 +122,8 @@ var commands = [][]command{{
 	{"get", "BUCKET/KEY", "read a value", (*call).get},
 	{"delete", "BUCKET/KEY", "delete a value", (*call).delete},
 	{"add", "BUCKET/KEY NUMBER", "add to a counter", (*call).add},
-	{"bucket", "BUCKET MODE", "set the conflict mode: counter, union, lww, …", (*call).bucket},
+	{"patch", "BUCKET/KEY EDIT", "edit a map, say with add-to-set /tags red", (*call).patch},
+	{"bucket", "BUCKET MODE", "set the conflict mode: map, counter, lww, …", (*call).bucket},
 	{"sample", "", "write some sample data", (*call).sample},
 	{"fill", "BUCKET COUNT", "write the keys 1 to COUNT", (*call).fill},
 	{"load", "RATE", "send RATE requests per second; 0 stops", (*call).setLoad},
@@ -139,12 +140,12 @@ var commands = [][]command{{
 	{"clock", "NODE TIME", "shift its clock, say by -1h", (*call).clock},
 	{"heal", "[NODE] [NODE]", "restore links, disks and clocks: all, or those named", (*call).heal},
 	{"join", "", "add a node", (*call).join},
-	{"leave", "NODE", "transfer its data and leave the cluster", scriptCommand(gone, "has left the cluster")},
+	{"leave", "NODE", "transfer its data and leave the cluster", scriptCommand(stateGone, "has left the cluster")},
 	{"remove", "NODE", "remove a dead node permanently", (*call).remove},
 	{"repair", "", "compare all replicas now", (*call).repair},
 	{"wait", "", "wait until the cluster is healthy", (*call).wait},
 }, {
-	{"copies", "BUCKET/KEY", "show each node's replica of a key", (*call).copies},
+	{"copies", "BUCKET/KEY", "show each node's replica of a key", (*call).showReplicas},
 	{"leaf", "BUCKET/KEY", "show its leaf in each owner's Merkle tree", (*call).leaf},
 	{"ls", "BUCKET", "list the keys of a bucket", (*call).list},
 	{"nodes", "", "list the members, as one node sees them", (*call).showNodes},
@@ -201,7 +202,7 @@ func (c *call) parse() (cmd command, err error) {
 	if len(words) == 0 || words[0] == "help" {
 		return command{run: (*call).help}, nil
 	}
-	if cmd, err = lookUp(words[0]); err != nil {
+	if cmd, err = findCommand(words[0]); err != nil {
 		return cmd, err
 	}
 	c.name = cmd.name
@@ -216,7 +217,7 @@ func (c *call) parse() (cmd command, err error) {
 		}
 	}
 	maxArgs := len(strings.Fields(cmd.args))
-	if strings.HasSuffix(cmd.args, "VALUE") && len(c.args) > maxArgs { // a value may contain spaces
+	if (strings.HasSuffix(cmd.args, "VALUE") || strings.HasSuffix(cmd.args, "EDIT")) && len(c.args) > maxArgs { // the last argument may contain spaces
 		c.args = append(c.args[:maxArgs-1], strings.Join(c.args[maxArgs-1:], " "))
 	}
 	if n := len(c.args); n > maxArgs || n < maxArgs-strings.Count(cmd.args, "[") {
@@ -233,7 +234,7 @@ func (c *call) parse() (cmd command, err error) {
 	return cmd, err
 }
 
-func lookUp(name string) (command, error) {
+func findCommand(name string) (command, error) {
 	var names []string
 	for _, cmd := range slices.Concat(commands...) {
 		if cmd.name == name {

@@ -10,10 +10,10 @@ import (
 	"starling/tools/lab"
 )
 
-// idle has nodes, but no processes.
-func idle() *Demo {
+// newIdleDemo has nodes, but no processes.
+func newIdleDemo() *Demo {
 	d := newDemo(&lab.Cluster{})
-	d.nodes = []node{{Number: 1, State: running}, {Number: 2, State: killed}, {Number: 3, State: gone}}
+	d.nodes = []node{{Number: 1, State: running}, {Number: 2, State: killed}, {Number: 3, State: stateGone}}
 	return d
 }
 
@@ -34,7 +34,7 @@ func TestInvalidCommandErrors(t *testing.T) {
 		"resume n2":       "use start n2",
 		"remove n1":       "not dead",
 	} {
-		if out, err := idle().Run(t.Context(), line); err == nil || !strings.Contains(err.Error(), want) {
+		if out, err := newIdleDemo().Run(t.Context(), line); err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("%s: %q, %v; want %q", line, out, err, want)
 		}
 	}
@@ -42,7 +42,7 @@ func TestInvalidCommandErrors(t *testing.T) {
 
 // The prompt indents what it prints by two columns.
 func TestHelpFitsATerminal(t *testing.T) {
-	out, err := idle().Run(t.Context(), "help")
+	out, err := newIdleDemo().Run(t.Context(), "help")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -65,7 +65,7 @@ func TestConsoleRejectsCrossSiteCommands(t *testing.T) {
 		"a rebound name": func(r *http.Request) { r.Host = "evil.example:8000" },
 		"a similar name": func(r *http.Request) { r.Host = "127.0.0.1.evil.example:8000" },
 	} {
-		c, d, w := &Console{}, idle(), httptest.NewRecorder()
+		c, d, w := &Console{}, newIdleDemo(), httptest.NewRecorder()
 		t.Cleanup(d.stopLoad)
 		c.Attach(d)
 		r := httptest.NewRequest(http.MethodPost, "http://127.0.0.1:8000/lab", strings.NewReader(`{"command":"load 7"}`))

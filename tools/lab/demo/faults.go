@@ -75,9 +75,9 @@ func (c *call) start(ctx context.Context) error {
 		return err
 	}
 	defer release()
-	briefly, cancel := context.WithTimeout(ctx, 10*time.Second)
+	shortCtx, cancel := context.WithTimeout(ctx, 10*time.Second)
 	defer cancel()
-	if err := c.cluster.Node(briefly, "start", n.Number); err == nil {
+	if err := c.cluster.Node(shortCtx, "start", n.Number); err == nil {
 		c.printf("%v is running.", n)
 	} else if _, healthErr := lab.Do(ctx, http.MethodGet, n.URL+"/healthz", ""); healthErr == nil {
 		c.printf("%v is running, but is not ready yet.", n)
@@ -134,7 +134,7 @@ func (c *call) remove(ctx context.Context) error {
 	if _, err := lab.Do(ctx, http.MethodPost, c.via.URL+"/v1/cluster/remove", fmt.Sprintf(`{"node":"%v"}`, n)); err != nil {
 		return err
 	}
-	c.setState(n, gone)
+	c.setState(n, stateGone)
 	c.printf("%v is no longer a member.", n)
 	return nil
 }

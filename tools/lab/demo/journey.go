@@ -19,21 +19,21 @@ import (
 // A journey is the path of a request through the nodes. Both the terminal and the console display
 // it.
 type journey struct {
-	Request string `json:"request"`
-	Answer  string `json:"answer"`
-	Hops    []hop  `json:"hops"` // the first hop is the client's request
+	Request  string `json:"request"`
+	Response string `json:"answer"`
+	Hops     []hop  `json:"hops"` // the first hop is the client's request
 }
 
 // A hop is a call from one node to another, including the response. If To is empty, it is local
 // work on a node.
 type hop struct {
-	From    string  `json:"from"`
-	To      string  `json:"to"`
-	What    string  `json:"what"`
-	StartMS float64 `json:"start_ms"`
-	TookMS  float64 `json:"took_ms"`
-	Note    string  `json:"note"`
-	Failed  bool    `json:"failed"`
+	From        string  `json:"from"`
+	To          string  `json:"to"`
+	Description string  `json:"what"`
+	StartMS     float64 `json:"start_ms"`
+	TookMS      float64 `json:"took_ms"`
+	Note        string  `json:"note"`
+	Failed      bool    `json:"failed"`
 }
 
 // awaitTrace polls a trace until it is complete or six seconds have passed, and returns the latest
@@ -54,22 +54,22 @@ func (c *call) awaitTrace(ctx context.Context, name string) (t client.Trace) {
 
 var notes = map[string]string{"": "still waiting", "down": "down, not tried", "unknown": "no response", "canceled": "no longer needed"}
 
-func hopsOf(t client.Trace, who string) []hop {
+func traceHops(t client.Trace, caller string) []hop {
 	if len(t.Spans) == 0 {
 		return nil
 	}
 	request := t.Spans[0]
-	hops := []hop{{From: who, To: request.Node, What: request.Name, TookMS: request.DurationMS, Failed: request.Failed}}
+	hops := []hop{{From: caller, To: request.Node, Description: request.Name, TookMS: request.DurationMS, Failed: request.Failed}}
 	for _, s := range t.Spans[1:] {
-		h := hop{From: s.Node, To: s.Peer, What: s.Name, StartMS: s.StartMS, TookMS: s.DurationMS, Failed: s.Failed}
+		h := hop{From: s.Node, To: s.Peer, Description: s.Name, StartMS: s.StartMS, TookMS: s.DurationMS, Failed: s.Failed}
 		if h.To == h.From { // a call to the coordinator's own replica
 			h.To = ""
 		}
 		switch absent := s.Attributes["hint_for"]; {
 		case absent != "":
-			h.What = "hint for " + absent
+			h.Description = "hint for " + absent
 		case s.Name == "sync":
-			h.What = "write to disk"
+			h.Description = "write to disk"
 		case s.Name == "coordinate", s.Name == "write" && !s.Failed:
 			continue
 		}
@@ -89,7 +89,7 @@ func (c *call) show(j *journey) {
 	c.mu.Lock()
 	c.last = j
 	c.mu.Unlock()
-	c.printf("%s", j.Answer)
+	c.printf("%s", j.Response)
 	total := 0.001
 	for _, h := range j.Hops {
 		total = max(total, h.StartMS+h.TookMS)
@@ -101,7 +101,7 @@ func (c *call) show(j *journey) {
 			way += " → " + h.To
 		}
 		bar := strings.Repeat(" ", max(0, int(width*h.StartMS/total))) + strings.Repeat("━", max(1, int(width*h.TookMS/total)))
-		c.printf("  %s\t%s\t%s\t%6.1f ms\t%s", way, h.What, bar, h.TookMS, h.Note)
+		c.printf("  %s\t%s\t%s\t%6.1f ms\t%s", way, h.Description, bar, h.TookMS, h.Note)
 	}
 }
 
@@ -116,8 +116,8 @@ func (c *call) follow(ctx context.Context) error {
 	}
 	request := t.Spans[0]
 	c.show(&journey{
-		Request: fmt.Sprintf("a client's %s in %s", request.Name, request.Attributes["bucket"]),
-		Answer:  fmt.Sprintf("Caught a %s, with the answer %s.", request.Name, cmp.Or(request.Outcome, "still to come")), Hops: hopsOf(t, "client"),
+		Request:  fmt.Sprintf("a client's %s in %s", request.Name, request.Attributes["bucket"]),
+		Response: fmt.Sprintf("Caught a %s, with the answer %s.", request.Name, cmp.Or(request.Outcome, "still to come")), Hops: traceHops(t, "client"),
 	})
 	return nil
 }

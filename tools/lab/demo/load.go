@@ -186,12 +186,13 @@ func (c *call) sample(ctx context.Context) error {
 		return client.Op{Kind: client.OpPut, Key: key, Data: []byte(value), ContentType: "text/plain", Context: seen}
 	}
 	for _, b := range []struct {
-		name, mode, about string
-		ops               []client.Op
+		name, mode, description string
+		ops                     []client.Op
 	}{
 		{"carts", "siblings", "carts/alice, carts/bob\tplain values\ncarts/family\ttwo siblings", []client.Op{
 			put("alice", "tea, lemons", ""), put("bob", "coffee", ""), put("family", "milk, eggs", ""), put("family", "milk, bread", client.NoContext)}},
-		{"tags", "union", "tags/starling\ta set", []client.Op{put("starling", `["bird","glossy","noisy"]`, "")}},
+		{"tags", "map", "tags/starling\ta map with a set", []client.Op{{Kind: client.OpPut, Key: "starling",
+			ContentType: client.TypedMapContentType, Data: []byte(`{"value":{"tags":["bird","glossy","noisy"]},"sets":["/tags"],"counters":[]}`)}}},
 		{"likes", "counter", "likes/starling\ta counter", []client.Op{{Kind: client.OpAdd, Key: "starling", Delta: 42}}},
 	} {
 		if err := lab.Declare(ctx, c.via.URL, b.name, b.mode); err != nil {
@@ -202,7 +203,7 @@ func (c *call) sample(ctx context.Context) error {
 				return err
 			}
 		}
-		c.printf("%s", b.about)
+		c.printf("%s", b.description)
 	}
 	return nil
 }

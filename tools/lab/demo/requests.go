@@ -14,6 +14,7 @@ import (
 	"strings"
 
 	"starling/client"
+	"starling/internal/patchtext"
 	"starling/store/object"
 	"starling/store/version"
 	"starling/tools/check/clients"
@@ -47,6 +48,14 @@ func (c *call) add(ctx context.Context) error {
 	return c.request(ctx, http.MethodPost, "/add", fmt.Sprintf(`{"delta":%d}`, delta))
 }
 
+func (c *call) patch(ctx context.Context) error {
+	body, err := patchtext.Parse(strings.Fields(c.args[1]))
+	if err != nil {
+		return err
+	}
+	return c.request(ctx, http.MethodPatch, "", string(body))
+}
+
 func (c *call) bucket(ctx context.Context) error {
 	if err := lab.Declare(ctx, c.via.URL, c.args[0], c.args[1]); err != nil {
 		return err
@@ -58,8 +67,8 @@ func (c *call) bucket(ctx context.Context) error {
 // request sends a request for a key without retrying, and prints the response and the request's
 // path through the nodes.
 func (c *call) request(ctx context.Context, method, suffix, body string) error {
-	trace, who := rand.Text(), c.takeOption("as")
-	header, memory := []string{"X-Starling-Trace", trace}, [2]string{who, c.args[0]}
+	trace, caller := rand.Text(), c.takeOption("as")
+	header, memory := []string{"X-Starling-Trace", trace}, [2]string{caller, c.args[0]}
 	if id := c.takeOption("id"); id != "" {
 		header = append(header, "Idempotency-Key", id)
 	}
@@ -76,11 +85,11 @@ func (c *call) request(ctx context.Context, method, suffix, body string) error {
 	c.mu.Lock()
 	seen := c.contexts[memory]
 	c.mu.Unlock()
-	if who != "" && (method == http.MethodPut || method == http.MethodDelete) {
+	if caller != "" && (method == http.MethodPut || method == http.MethodPatch || method == http.MethodDelete) {
 		header = append(header, "X-Starling-Context", cmp.Or(seen, client.NoContext))
 	}
 	a := clients.Send(ctx, c.http, clients.Request{Method: method, URL: c.via.keyURL(c.args[0]) + suffix + "?" + c.options.Encode(), Body: body, Header: header})
-	if seen := a.Header.Get("X-Starling-Context"); who != "" && seen != "" {
+	if seen := a.Header.Get("X-Starling-Context"); caller != "" && seen != "" {
 		c.mu.Lock()
 		if len(c.contexts) >= maxContexts {
 			clear(c.contexts)
@@ -88,9 +97,9 @@ func (c *call) request(ctx context.Context, method, suffix, body string) error {
 		c.contexts[memory] = seen
 		c.mu.Unlock()
 	}
-	j := &journey{Request: c.line, Answer: c.describe(method, a)}
+	j := &journey{Request: c.line, Response: c.describe(method, a)}
 	if a.Status != 0 {
-		j.Hops = hopsOf(c.awaitTrace(ctx, trace), cmp.Or(who, "client"))
+		j.Hops = traceHops(c.awaitTrace(ctx, trace), cmp.Or(caller, "client"))
 	}
 	c.show(j)
 	return nil
@@ -109,7 +118,7 @@ func (c *call) describe(method string, a clients.Response) string {
 		return describeProblem(method, problem)
 	case a.Status == http.StatusMultipleChoices:
 		return "300 Siblings: " + formatValues(a)
-	case method == http.MethodGet:
+	case method == http.MethodGet || method == http.MethodPatch:
 		return "200 OK: " + formatValues(a)
 	case json.Unmarshal(a.Body, &receipt) == nil && receipt.Dot != "":
 		actor, event, _ := strings.Cut(receipt.Dot, ":")

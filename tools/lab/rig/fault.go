@@ -26,9 +26,9 @@ type Fault struct {
 func (f Fault) Between(node int, others ...int) (faults []Fault) {
 	for _, other := range others {
 		if other != node {
-			there, back := f, f
-			there.Node, there.Peer, back.Node, back.Peer = node, other, other, node
-			faults = append(faults, there, back)
+			outbound, back := f, f
+			outbound.Node, outbound.Peer, back.Node, back.Peer = node, other, other, node
+			faults = append(faults, outbound, back)
 		}
 	}
 	return faults

@@ -93,8 +93,8 @@ func (l link) relay(ctx context.Context, dst, src net.Conn) {
 // deliver buffered data after Close, for up to ten seconds.
 func (m *Machine) Dial(ctx context.Context, addr string) (net.Conn, error) {
 	peer := m.NodeAt(addr)
-	there, back := link{m, m.Node, peer}, link{m, peer, m.Node}
-	for _, l := range []link{there, back} { // the handshake
+	outbound, back := link{m, m.Node, peer}, link{m, peer, m.Node}
+	for _, l := range []link{outbound, back} { // the handshake
 		if err := l.awaitDelivery(ctx, time.Now()); err != nil {
 			return nil, &net.OpError{Op: "dial", Net: "tcp", Err: err}
 		}
@@ -105,7 +105,7 @@ func (m *Machine) Dial(ctx context.Context, addr string) (net.Conn, error) {
 	}
 	own, near := net.Pipe()
 	relayCtx, cancel := context.WithCancel(context.Background())
-	go there.relay(relayCtx, far, near)
+	go outbound.relay(relayCtx, far, near)
 	go back.relay(relayCtx, near, far)
 	return proxied{own, far, sync.OnceFunc(func() {
 		time.AfterFunc(linger, func() {
@@ -118,12 +118,12 @@ func (m *Machine) Dial(ctx context.Context, addr string) (net.Conn, error) {
 // proxied is the node's end of a connection through a proxy.
 type proxied struct {
 	net.Conn
-	far    net.Conn
+	remote net.Conn
 	closed func()
 }
 
 // RemoteAddr implements [net.Conn].
-func (c proxied) RemoteAddr() net.Addr { return c.far.RemoteAddr() }
+func (c proxied) RemoteAddr() net.Addr { return c.remote.RemoteAddr() }
 
 // Close implements [net.Conn].
 func (c proxied) Close() error {

@@ -28,9 +28,9 @@ func onRig(t *testing.T, test func(t *testing.T, m *Machine, set func(...Fault))
 			NodeAt:    func(addr string) int { return int(addr[1] - '0') },
 			Abandoned: func(err error) { t.Error(err) },
 			Connect: func(context.Context, string) (net.Conn, error) {
-				here, there := net.Pipe()
-				go func() { _, _ = io.Copy(there, there) }()
-				return here, nil
+				near, far := net.Pipe()
+				go func() { _, _ = io.Copy(far, far) }()
+				return near, nil
 			},
 		}
 		set := func(faults ...Fault) { must(t, Write(m.File, faults)) }
@@ -50,8 +50,8 @@ func must(t *testing.T, err error) {
 func TestStreams(t *testing.T) {
 	const text, heals = "the quick brown fox jumps over the lazy dog", time.Minute
 	for name, tt := range map[string]struct {
-		faults      []Fault
-		least, most time.Duration
+		faults       []Fault
+		lower, limit time.Duration
 	}{
 		"another link": {Fault{Kind: fault.Cut}.Between(3, 1, 2), 0, 0},
 		"delay":        {Fault{Kind: fault.Slow, By: time.Second}.Between(1, 2), 2 * time.Second, 2 * time.Second},
@@ -71,8 +71,8 @@ func TestStreams(t *testing.T) {
 				must(t, err)
 			}
 			_, err = io.ReadFull(c, echo)
-			if took := time.Since(began); string(echo) != text || took < tt.least || took > tt.most {
-				t.Errorf("%s: %q, %v after %v, want %v to %v", name, echo, err, took, tt.least, tt.most)
+			if took := time.Since(began); string(echo) != text || took < tt.lower || took > tt.limit {
+				t.Errorf("%s: %q, %v after %v, want %v to %v", name, echo, err, took, tt.lower, tt.limit)
 			}
 		})
 	}
@@ -106,8 +106,8 @@ func (c *counting) WriteTo([]byte, string) (time.Time, error) {
 
 func TestPackets(t *testing.T) {
 	for _, tt := range []struct {
-		fault       Fault
-		least, most int64 // of 1000, within a second
+		fault        Fault
+		lower, limit int64 // of 1000, within a second
 	}{
 		{Fault{Kind: fault.Cut, Node: 1, Peer: 2}, 0, 0},
 		{Fault{Kind: fault.Cut, Node: 2, Peer: 1}, 1000, 1000},
@@ -123,8 +123,8 @@ func TestPackets(t *testing.T) {
 				must(t, err)
 			}
 			time.Sleep(time.Second)
-			if n := wire.packets.Load(); n < tt.least || n > tt.most {
-				t.Errorf("%v: %d packets arrived, want %d to %d", tt.fault, n, tt.least, tt.most)
+			if n := wire.packets.Load(); n < tt.lower || n > tt.limit {
+				t.Errorf("%v: %d packets arrived, want %d to %d", tt.fault, n, tt.lower, tt.limit)
 			}
 		})
 	}

@@ -29,27 +29,27 @@ type Guide struct {
 	demo *demo.Demo
 }
 
-// A Place is a position in the tour: a lesson and the number of completed steps.
-type Place struct {
+// Position is a position in the tour: a lesson and the number of completed steps.
+type Position struct {
 	Lesson Lesson
 	step   int
 }
 
-// Bookmarked returns the place saved in a bookmark file, or the start of the tour if there is no
+// ReadBookmark returns the place saved in a bookmark file, or the start of the tour if there is no
 // valid bookmark.
-func Bookmarked(file string) Place {
+func ReadBookmark(file string) Position {
 	text, _ := os.ReadFile(file) // the file does not exist on the first visit
 	var name string
 	var step int
 	if _, err := fmt.Sscan(string(text), &name, &step); err == nil {
 		if l, ok := Find(name); ok && step >= 0 && step <= len(l.steps) {
-			return Place{l, step}
+			return Position{l, step}
 		}
 	}
-	return Place{Lesson: Lessons()[0]}
+	return Position{Lesson: Lessons()[0]}
 }
 
-func (g *Guide) saveBookmark(p Place) {
+func (g *Guide) saveBookmark(p Position) {
 	if g.Bookmark == "" {
 		return
 	}
@@ -59,39 +59,39 @@ func (g *Guide) saveBookmark(p Place) {
 	}
 	if err != nil {
 		g.Bookmark = ""
-		g.say(fmt.Sprintf("Your place cannot be saved (%v). To come back to a lesson, give its number: `starling lab tour 3`.", err))
+		g.printParagraph(fmt.Sprintf("Your place cannot be saved (%v). To come back to a lesson, give its number: `starling lab tour 3`.", err))
 	}
 }
 
 // These errors indicate why the user left a lesson.
 var (
-	errQuit  = errors.New("quit")
-	errAgain = errors.New("again")
-	errNext  = errors.New("next")
+	errQuit          = errors.New("quit")
+	errRestartLesson = errors.New("again")
+	errSkipLesson    = errors.New("next")
 )
 
-const directions = "`again` starts the lesson over, `next` skips to the next one, and `quit` or Ctrl-C saves your place and leaves."
+const navigationHelp = "`again` starts the lesson over, `next` skips to the next one, and `quit` or Ctrl-C saves your place and leaves."
 
 // Run presents the lessons starting at from, until the tour ends or the reader quits.
-func (g *Guide) Run(ctx context.Context, from Place) error {
-	g.say("Welcome! Each lesson starts a real cluster on this machine, and cleans it up afterwards. " +
-		"All you have to do is press Enter. Whenever you are curious, type a command of your own instead; `help` lists them. " + directions)
-	g.say("To watch the requests travel, open " + g.Console.URL + " beside this terminal.")
+func (g *Guide) Run(ctx context.Context, from Position) error {
+	g.printParagraph("Welcome! Each lesson starts a real cluster on this machine, and cleans it up afterwards. " +
+		"All you have to do is press Enter. Whenever you are curious, type a command of your own instead; `help` lists them. " + navigationHelp)
+	g.printParagraph("To watch the requests travel, open " + g.Console.URL + " beside this terminal.")
 	for all := Lessons(); ; {
 		g.saveBookmark(from)
 		switch err := g.runLesson(ctx, from); {
 		case errors.Is(err, errQuit), errors.Is(err, io.EOF), ctx.Err() != nil:
-			g.say("See you soon. `starling lab tour` picks up where you left off.")
+			g.printParagraph("See you soon. `starling lab tour` picks up where you left off.")
 			return nil
-		case errors.Is(err, errAgain):
+		case errors.Is(err, errRestartLesson):
 			from.step = 0
-		case err != nil && !errors.Is(err, errNext):
+		case err != nil && !errors.Is(err, errSkipLesson):
 			return err
 		case from.Lesson.Number < len(all):
-			from = Place{Lesson: all[from.Lesson.Number]}
+			from = Position{Lesson: all[from.Lesson.Number]}
 		default:
-			g.saveBookmark(Place{Lesson: all[0]})
-			g.say("That is the end of the tour. Thank you for coming along! `starling demo` gives you a cluster " +
+			g.saveBookmark(Position{Lesson: all[0]})
+			g.printParagraph("That is the end of the tour. Thank you for coming along! `starling demo` gives you a cluster " +
 				"to play with, and `starling lab chaos` does the breaking for you.")
 			return nil
 		}
@@ -99,10 +99,10 @@ func (g *Guide) Run(ctx context.Context, from Place) error {
 }
 
 // runLesson presents one lesson on a new cluster.
-func (g *Guide) runLesson(ctx context.Context, from Place) (err error) {
+func (g *Guide) runLesson(ctx context.Context, from Position) (err error) {
 	l := from.Lesson
-	g.say(fmt.Sprintf("### Lesson %d of %d: %s", l.Number, len(Lessons()), l.Title))
-	g.say(fmt.Sprintf("Starting %d nodes …", l.Cluster.Nodes))
+	g.printParagraph(fmt.Sprintf("### Lesson %d of %d: %s", l.Number, len(Lessons()), l.Title))
+	g.printParagraph(fmt.Sprintf("Starting %d nodes …", l.Cluster.Nodes))
 	if g.demo, err = demo.Start(ctx, l.Cluster); err != nil {
 		return err
 	}
@@ -117,22 +117,22 @@ func (g *Guide) runLesson(ctx context.Context, from Place) (err error) {
 
 // runSteps presents the steps of a lesson. It first replays the completed steps without pausing,
 // which restores the cluster's state and reminds the reader of the context.
-func (g *Guide) runSteps(ctx context.Context, from Place) error {
+func (g *Guide) runSteps(ctx context.Context, from Position) error {
 	steps, err := from.Lesson.stepsFor(ctx, g.demo)
 	if err != nil {
 		return err
 	}
 	if from.step > 0 {
-		g.say("First, a replay up to where you left off.")
+		g.printParagraph("First, a replay up to where you left off.")
 	}
 	var feedback string
 	for i, s := range steps {
 		switch replay := i < from.step; {
 		case s.prose != "":
-			g.say(feedback + s.prose)
+			g.printParagraph(feedback + s.prose)
 			feedback = ""
 		case s.question != "" && !replay:
-			feedback, err = g.ask(ctx, s)
+			feedback, err = g.askQuestion(ctx, s)
 		case s.command != "":
 			if !replay && feedback == "" {
 				if _, err := g.readChoice(ctx, "[Enter: "+s.command+"] ", 0); err != nil {
@@ -140,7 +140,7 @@ func (g *Guide) runSteps(ctx context.Context, from Place) error {
 				}
 			}
 			if err = g.perform(ctx, s); err == nil && !replay {
-				g.saveBookmark(Place{from.Lesson, i + 1})
+				g.saveBookmark(Position{from.Lesson, i + 1})
 			}
 		}
 		if err != nil {
@@ -151,18 +151,18 @@ func (g *Guide) runSteps(ctx context.Context, from Place) error {
 	return err
 }
 
-// ask asks the reader a question, and returns the feedback to print after the next command.
-func (g *Guide) ask(ctx context.Context, s step) (feedback string, err error) {
-	g.say("**Guess first.** " + s.question)
+// askQuestion asks the reader a question, and returns the feedback to print after the next command.
+func (g *Guide) askQuestion(ctx context.Context, s step) (feedback string, err error) {
+	g.printParagraph("**Guess first.** " + s.question)
 	for i, choice := range s.choices {
 		fmt.Fprintf(g.Prompt.Out, "  %s) %s\n", letter(i), choice)
 	}
 	fmt.Fprintln(g.Prompt.Out)
 	guess, err := g.readChoice(ctx, "[Type a letter, then Enter] ", len(s.choices))
-	if guess == s.right {
+	if guess == s.correct {
 		return "**You guessed it.** ", err
 	}
-	return fmt.Sprintf("**The answer is (%s).** ", letter(s.right)), err
+	return fmt.Sprintf("**The answer is (%s).** ", letter(s.correct)), err
 }
 
 // readChoice prompts for a multiple-choice answer and returns its index (0 for "a"), or -1 for an
@@ -181,16 +181,16 @@ func (g *Guide) readChoice(ctx context.Context, prompt string, letters int) (int
 			}
 		}
 		if letters > 0 && len(line) == 1 {
-			g.say(fmt.Sprintf("Choose a letter from a to %s, or just press Enter to see the answer.", letter(letters-1)))
+			g.printParagraph(fmt.Sprintf("Choose a letter from a to %s, or just press Enter to see the answer.", letter(letters-1)))
 			continue
 		}
-		for _, leave := range []error{errQuit, errAgain, errNext} {
+		for _, leave := range []error{errQuit, errRestartLesson, errSkipLesson} {
 			if line == leave.Error() {
 				return -1, leave
 			}
 		}
 		if g.Prompt.Show(g.demo.Run(ctx, line)); line == "help" {
-			g.say(directions)
+			g.printParagraph(navigationHelp)
 		}
 	}
 }
@@ -222,7 +222,7 @@ func (g *Guide) perform(ctx context.Context, s step) error {
 		g.Prompt.Show(output, err)
 	}
 	if err != nil {
-		g.say("**That is not what the lesson expected,** so the text may not fit from here on. An experiment of yours " +
+		g.printParagraph("**That is not what the lesson expected,** so the text may not fit from here on. An experiment of yours " +
 			"can cause that, and so can a very busy machine. `again` starts over with a fresh cluster.")
 	}
 	return nil
@@ -231,7 +231,7 @@ func (g *Guide) perform(ctx context.Context, s step) error {
 var (
 	codeLink = regexp.MustCompile("\\[`([^`]+)`\\]\\(\\.\\./([^)]+)\\)")
 	pageLink = regexp.MustCompile(`\[[^]]+\]\(([^)]+)\)`)
-	strong   = regexp.MustCompile(`\*\*([^*]+)\*\*|^### (.+)`)
+	boldText = regexp.MustCompile(`\*\*([^*]+)\*\*|^### (.+)`)
 	// word matches text that is never wrapped: a word, or a quoted command that the reader may want
 	// to copy.
 	word = regexp.MustCompile("(`[^`]+`|\\S)+")
@@ -244,8 +244,8 @@ func (g *Guide) bold(text string) string {
 	return text
 }
 
-// say prints a paragraph of Markdown for a terminal of 80 columns.
-func (g *Guide) say(text string) {
+// printParagraph prints a paragraph of Markdown for a terminal of 80 columns.
+func (g *Guide) printParagraph(text string) {
 	text = pageLink.ReplaceAllString(codeLink.ReplaceAllString(text, "$1 ($2)"), "docs/$1")
 	var wrapped strings.Builder
 	column := 0
@@ -260,5 +260,5 @@ func (g *Guide) say(text string) {
 		wrapped.WriteString(w)
 		column += width + 1
 	}
-	fmt.Fprint(g.Prompt.Out, strong.ReplaceAllString(wrapped.String(), g.bold("${1}${2}")), "\n\n")
+	fmt.Fprint(g.Prompt.Out, boldText.ReplaceAllString(wrapped.String(), g.bold("${1}${2}")), "\n\n")
 }

@@ -31,7 +31,7 @@ type step struct {
 
 	question string
 	choices  []string
-	right    int // the index of the correct choice
+	correct  int // the index of the correct choice
 
 	command    string
 	assertions []assertion
@@ -115,9 +115,9 @@ func (l *Lesson) parseLine(prefix, text string) (err error) {
 func (s *step) parseLine(prefix, text string) error {
 	switch prefix {
 	case "?":
-		s.question, s.right = text, -1
+		s.question, s.correct = text, -1
 	case "+":
-		s.right = len(s.choices)
+		s.correct = len(s.choices)
 		fallthrough
 	case "-":
 		s.choices = append(s.choices, text)

@@ -50,15 +50,15 @@ func (s step) run(ctx context.Context, d *demo.Demo) (output string, err error) 
 
 // Record runs the lesson on d, which must be a new cluster started with [Lesson.Cluster], and
 // returns the lesson's section of docs/tour.md. It stops at the first failed assertion. It calls
-// photograph when the console shows the state to capture in docs/tour/NAME.png.
-func (l Lesson) Record(ctx context.Context, d *demo.Demo, photograph func(name string)) (string, error) {
+// screenshot when the console shows the state to capture in docs/tour/NAME.png.
+func (l Lesson) Record(ctx context.Context, d *demo.Demo, screenshot func(name string)) (string, error) {
 	steps, err := l.stepsFor(ctx, d)
 	if err != nil {
 		return "", err
 	}
 	var page strings.Builder
 	fmt.Fprintf(&page, "## %d. %s\n\n", l.Number, l.Title)
-	var answer string
+	var response string
 	pictures := 0
 	for _, s := range steps {
 		switch {
@@ -68,7 +68,7 @@ func (l Lesson) Record(ctx context.Context, d *demo.Demo, photograph func(name s
 				fmt.Fprintf(&page, "> - (%s) %s\n", letter(i), choice)
 			}
 			page.WriteString("\n")
-			answer = fmt.Sprintf("The answer is (%s). ", letter(s.right))
+			response = fmt.Sprintf("The answer is (%s). ", letter(s.correct))
 		case s.command != "":
 			output, err := s.run(ctx, d)
 			if fmt.Fprintf(&page, "```text\n> %s\n%s\n```\n\n", s.command, output); err != nil {
@@ -77,12 +77,12 @@ func (l Lesson) Record(ctx context.Context, d *demo.Demo, photograph func(name s
 			if s.picture != "" {
 				pictures++
 				name := fmt.Sprint(l.Name, "-", pictures)
-				photograph(name)
+				screenshot(name)
 				fmt.Fprintf(&page, "![%s](tour/%s.png)\n\n", s.picture, name)
 			}
 		default:
-			page.WriteString(answer + s.prose + "\n\n")
-			answer = ""
+			page.WriteString(response + s.prose + "\n\n")
+			response = ""
 		}
 	}
 	return strings.ReplaceAll(page.String(), "```\n\n```text\n", "\n"), nil

@@ -12,7 +12,7 @@ import (
 
 func TestEveryLessonIsComplete(t *testing.T) {
 	for _, l := range Lessons() {
-		for what, is := range map[string]func(step) bool{
+		for description, is := range map[string]func(step) bool{
 			"question":   func(s step) bool { return s.question != "" },
 			"picture":    func(s step) bool { return s.picture != "" },
 			"experiment": func(s step) bool { return s.prose == "### Your turn" },
@@ -22,15 +22,15 @@ func TestEveryLessonIsComplete(t *testing.T) {
 			},
 		} {
 			if !slices.ContainsFunc(l.steps, is) {
-				t.Errorf("%s has no %s", l.Name, what)
+				t.Errorf("%s has no %s", l.Name, description)
 			}
 		}
 		for i, s := range l.steps {
-			if s.question != "" && (s.right < 0 || len(l.steps[i+1].assertions) == 0) {
+			if s.question != "" && (s.correct < 0 || len(l.steps[i+1].assertions) == 0) {
 				t.Errorf("%s: nothing checks the answer to %q", l.Name, s.question)
 			}
 			// A request that fails is no error of its command.
-			if verb, _, _ := strings.Cut(s.command, " "); slices.Contains([]string{"get", "put", "add", "delete"}, verb) && len(s.assertions) == 0 {
+			if verb, _, _ := strings.Cut(s.command, " "); slices.Contains([]string{"get", "put", "patch", "add", "delete"}, verb) && len(s.assertions) == 0 {
 				t.Errorf("%s: nothing checks %q", l.Name, s.command)
 			}
 		}
@@ -62,8 +62,8 @@ func TestAssertions(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	for output, holds := range map[string]bool{"NODE\nn1   milk\nn2": true, "n1 milk, tea": false, "n1 milk\nn2 eggs": false} {
-		if err := l.steps[0].check(output); (err == nil) != holds {
+	for output, check := range map[string]bool{"NODE\nn1   milk\nn2": true, "n1 milk, tea": false, "n1 milk\nn2 eggs": false} {
+		if err := l.steps[0].check(output); (err == nil) != check {
 			t.Errorf("%q: %v", output, err)
 		}
 	}
@@ -75,7 +75,7 @@ func TestBookmarks(t *testing.T) {
 		if err := os.WriteFile(file, []byte(text), 0o600); err != nil {
 			t.Fatal(err)
 		}
-		if p := Bookmarked(file); [2]int{p.Lesson.Number, p.step} != want {
+		if p := ReadBookmark(file); [2]int{p.Lesson.Number, p.step} != want {
 			t.Errorf("%q is lesson %d, step %d", text, p.Lesson.Number, p.step)
 		}
 	}

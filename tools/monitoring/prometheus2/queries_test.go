@@ -22,10 +22,10 @@ var ranges = []string{"rate", "increase", "irate", "changes", "resets"}
 // Every query is one, and goes by what the catalogue has.
 func TestQueriesGoByTheCatalogue(t *testing.T) {
 	n := 0
-	check := func(who, expr string) {
+	check := func(owner, expr string) {
 		n++
 		for _, bad := range checkQuery(expr) {
-			t.Errorf("%s: %s", who, bad)
+			t.Errorf("%s: %s", owner, bad)
 		}
 	}
 	for _, r := range monitoring.Records() {
@@ -37,8 +37,8 @@ func TestQueriesGoByTheCatalogue(t *testing.T) {
 	for _, d := range monitoring.Dashboards() {
 		for _, p := range d.Panels() {
 			for _, q := range p.Queries {
-				check(d.Name+", "+p.Title, d.Filled(q.Expr, "5m"))
-				for _, bad := range checkLegend(q.Legend, d.Filled(q.Expr, "5m")) {
+				check(d.Name+", "+p.Title, d.ExpandPlain(q.Expr, "5m"))
+				for _, bad := range checkLegend(q.Legend, d.ExpandPlain(q.Expr, "5m")) {
 					t.Errorf("%s, %s: %s", d.Name, p.Title, bad)
 				}
 			}

@@ -109,7 +109,7 @@ func TestHistogramsOfEitherKind(t *testing.T) {
 	for _, d := range monitoring.Dashboards() {
 		for _, p := range d.Panels() {
 			for _, q := range p.Queries {
-				queries = append(queries, d.Filled(q.Expr, "5m"))
+				queries = append(queries, d.ExpandPlain(q.Expr, "5m"))
 			}
 		}
 	}

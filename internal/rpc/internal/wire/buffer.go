@@ -1,12 +1,18 @@
 package wire
 
 import (
+	"slices"
 	"sync"
 	"time"
 )
 
-// maxPooledBytes is the capacity of the largest buffer that is kept for reuse.
-const maxPooledBytes = 64 << 10
+const (
+	// maxPooledBytes is the capacity of the largest buffer that is reused for any message. Larger
+	// buffers, up to maxLargeBytes, are reused only for messages that fill at least half of them.
+	// Queues count the length of a message, so a small message must not hold on to a large buffer.
+	maxPooledBytes = 64 << 10
+	maxLargeBytes  = 4 << 20
+)
 
 // Buffer holds an outgoing message. The first HeaderBytes of B are reserved for the frame header,
 // and the payload is appended after them. Passing a Buffer to a call or a reply transfers ownership
@@ -24,6 +30,21 @@ type Buffer struct {
 
 var buffers = sync.Pool{New: func() any { return new(Buffer) }}
 
+// largeBuffers holds values of type *[]byte whose capacity exceeds maxPooledBytes.
+var largeBuffers sync.Pool
+
+// Grow is like [slices.Grow], but reuses the memory of a released [Buffer] if the result is large.
+func Grow(b []byte, n int) []byte {
+	need := len(b) + n
+	if need <= cap(b) || need <= maxPooledBytes {
+		return slices.Grow(b, n)
+	}
+	if large, _ := largeBuffers.Get().(*[]byte); large != nil && need <= cap(*large) && cap(*large) <= 2*need {
+		return append((*large)[:0], b...)
+	}
+	return slices.Grow(b, n)
+}
+
 // NewBuffer returns an empty message. size is a hint for the payload size in bytes.
 func NewBuffer(size int) *Buffer {
 	b := buffers.Get().(*Buffer)
@@ -36,7 +57,10 @@ func NewBuffer(size int) *Buffer {
 
 // Release returns b to the pool. It must only be called by the owner of b.
 func (b *Buffer) Release() {
-	if cap(b.B) > maxPooledBytes {
+	if large := b.B; cap(large) > maxPooledBytes {
+		if cap(large) <= maxLargeBytes {
+			largeBuffers.Put(new(large))
+		}
 		b.B = nil
 	}
 	buffers.Put(b)

@@ -5,8 +5,8 @@ import (
 	"time"
 )
 
-// maxDrift bounds the rate difference between two monotonic clocks that a caller allows for, as one
-// part in maxDrift. NTP slews a clock by at most half of that.
+// A caller assumes that the rates of two monotonic clocks differ by at most 1/maxDrift. NTP slews a
+// clock by at most half of that.
 const maxDrift = 1000
 
 // A clock is the time base of one connection. It lets the server determine how long a request was

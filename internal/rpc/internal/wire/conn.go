@@ -35,10 +35,10 @@ type Receiver interface {
 // call is a pending request. The goroutine that removes it from Conn.pending owns it and must
 // finish it.
 type call struct {
-	id, seq uint64 // request ID, and the frame's sequence number in the writer
-	to      Receiver
-	timer   *time.Timer // stops the call at its deadline; created on first use
-	timed   bool
+	id, seq  uint64 // request ID, and the frame's sequence number in the writer
+	to       Receiver
+	timer    *time.Timer // stops the call at its deadline; created on first use
+	hasTimer bool
 }
 
 // waiter is the Receiver used by [Conn.Call].
@@ -112,8 +112,8 @@ func (c *Conn) start(method uint8, req *Buffer, to Receiver, timeout time.Durati
 		return 0
 	}
 	defer c.mu.Unlock()
-	switch w.to, w.timed = to, timeout > 0; {
-	case !w.timed:
+	switch w.to, w.hasTimer = to, timeout > 0; {
+	case !w.hasTimer:
 	case w.timer == nil:
 		w.timer = time.AfterFunc(timeout, func() { c.Stop(w.id, context.DeadlineExceeded) })
 	default:
@@ -184,7 +184,7 @@ func (c *Conn) take(id uint64) *call {
 // finish delivers the result of a call that has been removed from c.pending.
 func (c *Conn) finish(w *call, payload []byte, err error) {
 	to := w.to
-	if !w.timed || w.timer.Stop() { // if the timer has fired, it could stop the next call that reuses w
+	if !w.hasTimer || w.timer.Stop() { // if the timer has fired, it could stop the next call that reuses w
 		w.to = nil
 		c.calls.Put(w)
 	}

@@ -14,7 +14,7 @@ type requestContext struct {
 	sentAt   time.Time
 
 	mu       sync.Mutex
-	real     context.Context // created lazily by materialize
+	delegate context.Context // created lazily by materialize
 	stop     context.CancelFunc
 	canceled bool
 }
@@ -50,8 +50,8 @@ func (c *requestContext) Err() error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	switch {
-	case c.real != nil:
-		return c.real.Err()
+	case c.delegate != nil:
+		return c.delegate.Err()
 	case c.canceled:
 		return context.Canceled
 	case c.expired():
@@ -68,17 +68,17 @@ func (c *requestContext) expired() bool {
 func (c *requestContext) materialize() context.Context {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if c.real == nil {
+	if c.delegate == nil {
 		if c.deadline.IsZero() {
-			c.real, c.stop = context.WithCancel(context.Background())
+			c.delegate, c.stop = context.WithCancel(context.Background())
 		} else {
-			c.real, c.stop = context.WithDeadline(context.Background(), c.deadline)
+			c.delegate, c.stop = context.WithDeadline(context.Background(), c.deadline)
 		}
 		if c.canceled {
 			c.stop()
 		}
 	}
-	return c.real
+	return c.delegate
 }
 
 // cancel cancels the context.

@@ -45,18 +45,19 @@
 //
 // # Liveness
 //
-// Each side sends a ping after reading nothing for PingEvery. It closes the connection after
-// reading nothing for DeadAfter, or when a write has made no progress for that long. Any received
-// bytes reset the timer, so a large frame on a slow link is not mistaken for a dead peer. Above 128
-// connections both intervals grow in proportion to the number of connections, to limit the cost of
-// pings in a large cluster.
+// Each side sends a ping after reading nothing for PingInterval. It closes the connection after
+// reading nothing for LivenessTimeout, or when a write has made no progress for that long. Any
+// received bytes reset the timer, so a large frame on a slow link is not mistaken for a dead peer.
+// Above 128 connections both intervals grow in proportion to the number of connections, to limit
+// the cost of pings in a large cluster.
 //
-// While calls are pending, the client is in busy mode and uses the shorter intervals BusyPingEvery
-// and BusyDeadAfter. A peer with a slow handler is not declared dead, because its reader goroutine
-// responds to pings immediately. A peer that is stopped, swapped out or disconnected without a TCP
-// reset is detected within BusyDeadAfter. A cancelled call keeps the connection in busy mode until
-// data arrives from the peer. After a peer has been declared dead, [Pool.Get] fails immediately
-// until a new dial succeeds. Only [Pool.Probe] waits for that dial.
+// While calls are pending, the client is in busy mode and uses the shorter intervals
+// BusyPingInterval and BusyLivenessTimeout. A peer with a slow handler is not declared dead,
+// because its reader goroutine responds to pings immediately. A peer that is stopped, swapped out
+// or disconnected without a TCP reset is detected within BusyLivenessTimeout. A cancelled call
+// keeps the connection in busy mode until data arrives from the peer. After a peer has been
+// declared dead, [Pool.Get] fails immediately until a new dial succeeds. Only [Pool.Probe] waits
+// for that dial.
 //
 // Only time during which this process was running counts, so a process that was paused does not
 // declare its peers dead when it resumes (see livenessMonitor).

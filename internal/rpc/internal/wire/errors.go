@@ -33,8 +33,8 @@ var (
 var (
 	// ErrClosed means that this node closed the connection.
 	ErrClosed = errors.New("wire: connection closed locally")
-	// ErrDead means that nothing was received from the peer for DeadAfter, or for BusyDeadAfter
-	// while calls were pending.
+	// ErrDead means that nothing was received from the peer for LivenessTimeout, or for
+	// BusyLivenessTimeout while calls were pending.
 	ErrDead = errors.New("wire: peer is not responding")
 	// ErrCorrupt means that a frame or preface had a checksum mismatch or exceeded a limit.
 	ErrCorrupt = errors.New("wire: corrupt frame")
@@ -52,12 +52,12 @@ var (
 )
 
 // WrongClusterError reports that two nodes belong to different clusters.
-type WrongClusterError struct{ Ours, Theirs [16]byte }
+type WrongClusterError struct{ Local, Remote [16]byte }
 
 // Error implements error.
 func (e *WrongClusterError) Error() string {
 	return fmt.Sprintf("%v: local cluster is %s, peer's cluster is %s", ErrWrongCluster,
-		hex.EncodeToString(e.Ours[:]), hex.EncodeToString(e.Theirs[:]))
+		hex.EncodeToString(e.Local[:]), hex.EncodeToString(e.Remote[:]))
 }
 
 // Is makes every WrongClusterError match [ErrWrongCluster].

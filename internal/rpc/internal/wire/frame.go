@@ -150,7 +150,12 @@ func (r *frameReader) readPayload(n int) ([]byte, error) {
 	if n == 0 {
 		return nil, nil
 	}
-	p := make([]byte, min(n, firstChunkBytes))
+	// Choose the first size so that the last step is a full one, which wastes the least memory.
+	first := n
+	for first > firstChunkBytes {
+		first = (first + 7) / 8
+	}
+	p := make([]byte, first)
 	have := 0
 	for {
 		got, err := io.ReadFull(r.br, p[have:])

@@ -18,21 +18,21 @@ import (
 type link struct {
 	opts *Options
 	// the raw socket; closing it never blocks, unlike closing a TLS connection
-	nc         net.Conn
-	stream     net.Conn          // used for reads and writes; either nc or a TLS connection over nc
-	cert       *certs.Peer       // the peer's certificate; nil without TLS
-	presented  *x509.Certificate // the certificate that this node presented in the handshake
-	ours, peer Preface
-	version    uint16
-	count      *countingReader
-	in         *frameReader
-	out        writer
-	wg         sync.WaitGroup // tracks the keepalive and flusher goroutines
-	wake       chan struct{}  // see wakeKeepalive
-	done       chan struct{}
-	once       sync.Once
-	err        error // set before done is closed
-	afterFail  func(error)
+	nc          net.Conn
+	stream      net.Conn          // used for reads and writes; either nc or a TLS connection over nc
+	cert        *certs.Peer       // the peer's certificate; nil without TLS
+	presented   *x509.Certificate // the certificate that this node presented in the handshake
+	local, peer Preface
+	version     uint16
+	count       *countingReader
+	in          *frameReader
+	out         writer
+	wg          sync.WaitGroup // tracks the keepalive and flusher goroutines
+	wake        chan struct{}  // see wakeKeepalive
+	done        chan struct{}
+	once        sync.Once
+	err         error // set before done is closed
+	afterFail   func(error)
 }
 
 // init initializes a link for the socket nc. afterFail is called once, when the link is closed.
@@ -91,7 +91,7 @@ func (l *link) keepalive(awaitingPeer func(received bool) bool) {
 		}
 		// Stay in busy mode for at least one interval after a wakeup, even if the call has already
 		// finished. Otherwise a stream of short calls would wake this goroutine for every call.
-		w.busy = woken || w.busy && awaitingPeer(w.busySilent == 0)
+		w.busy = woken || w.busy && awaitingPeer(w.busySilence == 0)
 		w.conns = l.opts.Metrics.connsClient.Load() + l.opts.Metrics.connsServer.Load()
 		timer.Reset(w.interval())
 	}
@@ -115,14 +115,14 @@ func (l *link) wakeKeepalive() {
 // link. callee is the node that the client expects to reach. The exchange is aborted when ctx is
 // done.
 func (l *link) dial(ctx context.Context, callee [16]byte, class Class) error {
-	l.ours = l.opts.preface()
-	l.ours.Callee = callee
+	l.local = l.opts.preface()
+	l.local.Callee = callee
 	return l.establish(ctx, true, func() error { return l.startTLS(class) })
 }
 
 // accept performs the server side of the preface exchange.
 func (l *link) accept(ctx context.Context) error {
-	l.ours = l.opts.preface()
+	l.local = l.opts.preface()
 	return l.establish(ctx, false, l.acceptTLS)
 }
 
@@ -148,7 +148,7 @@ func (l *link) exchangePrefaces(dialled bool, secure func() error) error {
 		return err
 	}
 	if dialled {
-		if _, err := l.stream.Write(AppendPreface(nil, l.ours)); err != nil {
+		if _, err := l.stream.Write(AppendPreface(nil, l.local)); err != nil {
 			return err
 		}
 	}
@@ -172,15 +172,15 @@ func (l *link) exchangePrefaces(dialled bool, secure func() error) error {
 	if !dialled {
 		// Send our preface even if we are about to reject the peer, so that the peer can report the
 		// mismatch to its operator.
-		if _, err := l.stream.Write(AppendPreface(nil, l.ours)); err != nil {
+		if _, err := l.stream.Write(AppendPreface(nil, l.local)); err != nil {
 			return err
 		}
-		if l.peer.isMisdirected(l.ours) {
+		if l.peer.isMisdirected(l.local) {
 			l.opts.OnMisdirected(l.peer, l.nc.RemoteAddr())
 			return fmt.Errorf("%w: node %x of cluster %x", ErrMisdirected, l.peer.Callee, l.peer.Cluster)
 		}
 	}
-	if l.version, err = negotiate(l.ours, l.peer); err != nil {
+	if l.version, err = negotiate(l.local, l.peer); err != nil {
 		return err
 	}
 	return l.nc.SetDeadline(time.Time{})

@@ -39,7 +39,7 @@ func TestDetectsHungPeer(t *testing.T) {
 				_, err := r.call(t.Context(), "")
 				wantErr(t, err, ErrLost)
 				wantErr(t, err, ErrDead)
-				if took := time.Since(start); took < DefaultBusyDeadAfter || took > DefaultBusyDeadAfter+DefaultBusyPingEvery/2 {
+				if took := time.Since(start); took < DefaultBusyLivenessTimeout || took > DefaultBusyLivenessTimeout+DefaultBusyPingInterval/2 {
 					t.Fatalf("noticed after %v", took)
 				}
 				if got := pings.Load(); c.reads && got != 3 {
@@ -74,7 +74,7 @@ func TestLaterCallGetsFullLivenessTimeout(t *testing.T) {
 		start := time.Now()
 		_, err := callConn(t.Context(), conn, "")
 		wantErr(t, err, ErrDead)
-		if took := time.Since(start); took < DefaultBusyDeadAfter || took > DefaultBusyDeadAfter+DefaultBusyPingEvery/2 {
+		if took := time.Since(start); took < DefaultBusyLivenessTimeout || took > DefaultBusyLivenessTimeout+DefaultBusyPingInterval/2 {
 			t.Fatalf("noticed after %v", took)
 		}
 	})
@@ -98,7 +98,7 @@ func TestDetectsHungPeerDespiteShortTimeouts(t *testing.T) {
 				wantErr(t, err, context.DeadlineExceeded)
 			}
 			<-conn.done
-			if took := time.Since(start); took < DefaultBusyDeadAfter || took > DefaultBusyDeadAfter+DefaultBusyPingEvery/2 {
+			if took := time.Since(start); took < DefaultBusyLivenessTimeout || took > DefaultBusyLivenessTimeout+DefaultBusyPingInterval/2 {
 				t.Fatalf("%d calls: noticed after %v", calls, took)
 			}
 		})
@@ -152,7 +152,7 @@ func TestIdleConnectionLeavesBusyMode(t *testing.T) {
 				}
 			}
 			wg.Wait()
-			time.Sleep(DefaultBusyPingEvery)
+			time.Sleep(DefaultBusyPingInterval)
 		}
 	})
 }
@@ -164,7 +164,7 @@ func TestDetectsDeadPeerWithoutCalls(t *testing.T) {
 		fakePeer(r, func(nc net.Conn) { frames(nc, nil) })
 		start := time.Now()
 		<-r.get(t.Context()).done
-		if took := time.Since(start); took != DefaultDeadAfter {
+		if took := time.Since(start); took != DefaultLivenessTimeout {
 			t.Fatalf("noticed after %v", took)
 		}
 	})
@@ -224,7 +224,7 @@ func TestDetectsStalledWrite(t *testing.T) {
 				if _, err := nc.Write(frame(header{kind: kindPong}, "")); err != nil {
 					return
 				}
-				time.Sleep(DefaultBusyDeadAfter / 2)
+				time.Sleep(DefaultBusyLivenessTimeout / 2)
 			}
 		})
 		ctx, cancel := within(time.Minute)
@@ -232,7 +232,7 @@ func TestDetectsStalledWrite(t *testing.T) {
 		start := time.Now()
 		_, err := r.call(ctx, "")
 		wantErr(t, err, ErrDead)
-		if took := time.Since(start); took < DefaultDeadAfter || took > DefaultDeadAfter+DefaultPingEvery/4 {
+		if took := time.Since(start); took < DefaultLivenessTimeout || took > DefaultLivenessTimeout+DefaultPingInterval/4 {
 			t.Fatalf("noticed after %v", took)
 		}
 	})
@@ -258,7 +258,7 @@ func TestDetectsDeadClient(t *testing.T) {
 		nc.Write(frame(header{id: 1, kind: kindRequest, method: 1}, ""))
 		start := time.Now()
 		<-ended
-		if took := time.Since(start); took > DefaultDeadAfter+DefaultPingEvery {
+		if took := time.Since(start); took > DefaultLivenessTimeout+DefaultPingInterval {
 			t.Fatalf("noticed after %v", took)
 		}
 		nc.Close()
@@ -289,7 +289,7 @@ func TestSlowFrameIsNotDead(t *testing.T) {
 			h, _, _ := in.next()
 			go frames(nc, nil)
 			for _, b := range frame(header{id: h.id, kind: kindResponse}, "slow answer") {
-				time.Sleep(DefaultBusyDeadAfter * 3 / 4)
+				time.Sleep(DefaultBusyLivenessTimeout * 3 / 4)
 				nc.Write([]byte{b})
 			}
 		})

@@ -7,9 +7,9 @@ import (
 
 // shares determines the capacity reserved for each connection: 1/shares of the server's limits,
 // which is 64 requests and 2 MiB by default. The reservation prevents one connection from starving
-// the others, so latency-sensitive requests are admitted regardless of other load. With up to this
-// many connections (64 peers with two each), the reservations add up to at most the limits, so the
-// server never runs more than twice its limits.
+// the others, so latency-sensitive requests are admitted regardless of other load. As long as the
+// number of connections does not exceed shares (64 peers with two connections each), the
+// reservations add up to no more than the limits. The server then never exceeds twice its limits.
 const shares = 128
 
 // load tracks the number and size of the requests running on a server, across all connections.

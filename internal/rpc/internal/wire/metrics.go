@@ -27,10 +27,10 @@ func NewMetrics(reg prometheus.Registerer) (*Metrics, error) {
 	m := &Metrics{}
 	frames := counterVec("frames_total", "Frames sent to and received from other nodes.", "direction")
 	bytes := counterVec("bytes_total", "Bytes sent to and received from other nodes.", "direction")
-	refused := counterVec("refused_total", "Requests rejected because a bounded queue or table was full.", "side")
+	rejected := counterVec("refused_total", "Requests rejected because a bounded queue or table was full.", "side")
 	m.framesIn, m.framesOut = frames.WithLabelValues("in"), frames.WithLabelValues("out")
 	m.bytesIn, m.bytesOut = bytes.WithLabelValues("in"), bytes.WithLabelValues("out")
-	m.rejectedClient, m.rejectedServer = refused.WithLabelValues("client"), refused.WithLabelValues("server")
+	m.rejectedClient, m.rejectedServer = rejected.WithLabelValues("client"), rejected.WithLabelValues("server")
 	m.perWrite = prometheus.NewHistogram(prometheus.HistogramOpts{
 		Namespace: "starling", Subsystem: "rpc", Name: "frames_per_write",
 		Help:                        "Number of frames per socket write, averaged over each flush.",
@@ -45,7 +45,7 @@ func NewMetrics(reg prometheus.Registerer) (*Metrics, error) {
 		return m, nil
 	}
 	collectors := []prometheus.Collector{
-		frames, bytes, refused, m.perWrite, m.dialFailures,
+		frames, bytes, rejected, m.perWrite, m.dialFailures,
 		gauge("connections", "Open connections to other nodes.", "client", &m.connsClient),
 		gauge("connections", "Open connections to other nodes.", "server", &m.connsServer),
 		gauge("in_flight_requests", "Requests waiting for a reply (client) or running (server).", "client", &m.pendingClient),

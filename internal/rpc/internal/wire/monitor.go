@@ -11,8 +11,8 @@ import "time"
 // As a result, a peer is never declared dead unless it was pinged and this process was running to
 // receive the response.
 type livenessMonitor struct {
-	pingEvery, deadAfter         time.Duration
-	busyPingEvery, busyDeadAfter time.Duration
+	pingInterval, livenessTimeout         time.Duration
+	busyPingInterval, busyLivenessTimeout time.Duration
 
 	busy bool // whether a call is pending or got no reply
 	// conns is the total number of connections on this node.
@@ -20,9 +20,9 @@ type livenessMonitor struct {
 	lastCheck  time.Time
 	lastSample activity
 
-	silent     time.Duration // time since data was last received
-	busySilent time.Duration // the part of silent that was spent in busy mode
-	stalled    time.Duration // time since the current write last made progress
+	silence     time.Duration // time since data was last received
+	busySilence time.Duration // the part of silence that was spent in busy mode
+	stalled     time.Duration // time since the current write last made progress
 }
 
 // activity is a sample of a connection's cumulative I/O counters.
@@ -43,8 +43,8 @@ const (
 
 func newLivenessMonitor(o *Options, now time.Time) livenessMonitor {
 	return livenessMonitor{
-		pingEvery: o.PingEvery, deadAfter: o.DeadAfter,
-		busyPingEvery: o.BusyPingEvery, busyDeadAfter: o.BusyDeadAfter, lastCheck: now,
+		pingInterval: o.PingInterval, livenessTimeout: o.LivenessTimeout,
+		busyPingInterval: o.BusyPingInterval, busyLivenessTimeout: o.BusyLivenessTimeout, lastCheck: now,
 	}
 }
 
@@ -64,25 +64,25 @@ func (w *livenessMonitor) interval() time.Duration {
 // step returns the maximum time that one check adds to the timers.
 func (w *livenessMonitor) step() time.Duration {
 	if w.busy {
-		return w.busyPingEvery / 2
+		return w.busyPingInterval / 2
 	}
-	return w.pingEvery / 4
+	return w.pingInterval / 4
 }
 
 // check records a new sample and returns the action to take.
 func (w *livenessMonitor) check(now time.Time, s activity) action {
-	took, last := now.Sub(w.lastCheck), w.lastSample
+	elapsed, last := now.Sub(w.lastCheck), w.lastSample
 	w.lastCheck, w.lastSample = now, s
-	if took > w.interval()+w.busyDeadAfter/2 {
-		w.silent, w.busySilent, w.stalled = 0, 0, 0
+	if elapsed > w.interval()+w.busyLivenessTimeout/2 {
+		w.silence, w.busySilence, w.stalled = 0, 0, 0
 		return actionNone
 	}
-	step := min(took, w.step())
+	step := min(elapsed, w.step())
 	w.advance(step, last)
 	switch {
-	case w.silent >= w.deadAfter, w.stalled >= w.deadAfter, w.busySilent >= w.busyDeadAfter:
+	case w.silence >= w.livenessTimeout, w.stalled >= w.livenessTimeout, w.busySilence >= w.busyLivenessTimeout:
 		return actionClose
-	case crossedMultiple(w.silent, step, w.pingEvery), crossedMultiple(w.busySilent, step, w.busyPingEvery):
+	case crossedMultiple(w.silence, step, w.pingInterval), crossedMultiple(w.busySilence, step, w.busyPingInterval):
 		return actionPing
 	default:
 		return actionNone
@@ -93,12 +93,12 @@ func (w *livenessMonitor) check(now time.Time, s activity) action {
 // progress.
 func (w *livenessMonitor) advance(step time.Duration, last activity) {
 	s := w.lastSample
-	w.silent += step
+	w.silence += step
 	if w.busy {
-		w.busySilent += step
+		w.busySilence += step
 	}
 	if s.reads != last.reads {
-		w.silent, w.busySilent = 0, 0
+		w.silence, w.busySilence = 0, 0
 	}
 	w.stalled += step
 	if !s.flushing || s.writes != last.writes {
@@ -108,11 +108,12 @@ func (w *livenessMonitor) advance(step time.Duration, last activity) {
 		// The same flusher has been running since the previous check and is making progress, so a
 		// large batch is being sent over a slow link. Our ping may be queued behind that batch, so
 		// the peer cannot be expected to respond.
-		w.busySilent = 0
+		w.busySilence = 0
 	}
 }
 
-// crossedMultiple reports whether adding step made sum reach or pass a multiple of every.
-func crossedMultiple(sum, step, every time.Duration) bool {
-	return sum >= every && sum/every != (sum-step)/every
+// crossedMultiple reports whether a timer reached or passed a multiple of the given period when
+// step was added to it.
+func crossedMultiple(sum, step, period time.Duration) bool {
+	return sum >= period && sum/period != (sum-step)/period
 }

@@ -43,10 +43,10 @@ func testWatch(t *testing.T, busy bool) livenessMonitor {
 	return w
 }
 
-// often and seldom are the intervals of the two paces.
+// often and seldom are the intervals of the fast and the slow checks.
 const (
-	often  = DefaultBusyPingEvery / 2
-	seldom = DefaultPingEvery / 4
+	often  = DefaultBusyPingInterval / 2
+	seldom = DefaultPingInterval / 4
 )
 
 // repeat is n times the same glance.
@@ -137,12 +137,12 @@ func TestMonitorToleratesLongWrite(t *testing.T) {
 func TestMonitorDetectsStalledWrite(t *testing.T) {
 	s := activity{flushing: true, flushers: 1}
 	for _, c := range []struct {
-		busy  bool
-		pace  time.Duration
-		looks int
+		busy     bool
+		interval time.Duration
+		looks    int
 	}{{false, seldom, 8}, {true, often, 80}} {
-		heard := repeat(c.looks-1, glance{after: c.pace, reads: true})
-		tell(t, testWatch(t, c.busy), s, join(heard, []glance{{after: c.pace, reads: true, want: actionClose}}))
+		heard := repeat(c.looks-1, glance{after: c.interval, reads: true})
+		tell(t, testWatch(t, c.busy), s, join(heard, []glance{{after: c.interval, reads: true, want: actionClose}}))
 	}
 }
 

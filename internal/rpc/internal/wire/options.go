@@ -20,10 +20,10 @@ const (
 	DefaultMaxServerInFlight      = 8192
 	DefaultMaxServerInFlightBytes = 256 << 20
 	DefaultMaxConns               = 4096
-	DefaultPingEvery              = 5 * time.Second
-	DefaultDeadAfter              = 10 * time.Second
-	DefaultBusyPingEvery          = 250 * time.Millisecond
-	DefaultBusyDeadAfter          = time.Second
+	DefaultPingInterval           = 5 * time.Second
+	DefaultLivenessTimeout        = 10 * time.Second
+	DefaultBusyPingInterval       = 250 * time.Millisecond
+	DefaultBusyLivenessTimeout    = time.Second
 	DefaultPrefaceTimeout         = time.Second
 	DefaultDialTimeout            = time.Second
 	DefaultDrainTimeout           = 10 * time.Second
@@ -72,13 +72,15 @@ type Options struct {
 	// MaxConns limits the number of connections to a server and the number of peers in a pool.
 	MaxConns int
 
-	// If nothing is received for PingEvery, a ping is sent. If nothing is received for DeadAfter,
-	// the connection is closed. DeadAfter must be at least twice PingEvery.
-	PingEvery, DeadAfter time.Duration
-	// BusyPingEvery and BusyDeadAfter replace PingEvery and DeadAfter on the client while calls are
-	// pending. BusyDeadAfter must be at least twice BusyPingEvery. It must also be long enough for
-	// the socket's send buffer to drain, so it has to be raised on links slower than 4 MB/s.
-	BusyPingEvery, BusyDeadAfter time.Duration
+	// If nothing is received for PingInterval, a ping is sent. If nothing is received for
+	// LivenessTimeout, the connection is closed. LivenessTimeout must be at least twice
+	// PingInterval.
+	PingInterval, LivenessTimeout time.Duration
+	// BusyPingInterval and BusyLivenessTimeout replace PingInterval and LivenessTimeout on the
+	// client while calls are pending. BusyLivenessTimeout must be at least twice BusyPingInterval.
+	// It must also be long enough for the socket's send buffer to drain, so it has to be raised on
+	// links slower than 4 MB/s.
+	BusyPingInterval, BusyLivenessTimeout time.Duration
 	// PrefaceTimeout limits the preface exchange. DialTimeout limits connecting and the preface
 	// exchange together.
 	PrefaceTimeout, DialTimeout time.Duration
@@ -114,10 +116,10 @@ func (o Options) withDefaults() (*Options, error) {
 	orDefault(&o.MaxServerInFlight, DefaultMaxServerInFlight)
 	orDefault(&o.MaxServerInFlightBytes, DefaultMaxServerInFlightBytes)
 	orDefault(&o.MaxConns, DefaultMaxConns)
-	orDefault(&o.PingEvery, DefaultPingEvery)
-	orDefault(&o.DeadAfter, max(DefaultDeadAfter, 2*o.PingEvery))
-	orDefault(&o.BusyPingEvery, DefaultBusyPingEvery)
-	orDefault(&o.BusyDeadAfter, max(DefaultBusyDeadAfter, 2*o.BusyPingEvery))
+	orDefault(&o.PingInterval, DefaultPingInterval)
+	orDefault(&o.LivenessTimeout, max(DefaultLivenessTimeout, 2*o.PingInterval))
+	orDefault(&o.BusyPingInterval, DefaultBusyPingInterval)
+	orDefault(&o.BusyLivenessTimeout, max(DefaultBusyLivenessTimeout, 2*o.BusyPingInterval))
 	orDefault(&o.PrefaceTimeout, DefaultPrefaceTimeout)
 	orDefault(&o.DialTimeout, DefaultDialTimeout)
 	orDefault(&o.DrainTimeout, DefaultDrainTimeout)
@@ -137,18 +139,18 @@ func (o *Options) check() error {
 		"QueueBytes": int64(o.QueueBytes), "MaxPending": int64(o.MaxPending),
 		"MaxInFlight": int64(o.MaxInFlight), "MaxInFlightBytes": int64(o.MaxInFlightBytes),
 		"MaxServerInFlight": int64(o.MaxServerInFlight), "MaxServerInFlightBytes": int64(o.MaxServerInFlightBytes),
-		"MaxConns": int64(o.MaxConns), "PingEvery": int64(o.PingEvery), "BusyPingEvery": int64(o.BusyPingEvery),
+		"MaxConns": int64(o.MaxConns), "PingInterval": int64(o.PingInterval), "BusyPingInterval": int64(o.BusyPingInterval),
 		"PrefaceTimeout": int64(o.PrefaceTimeout), "DialTimeout": int64(o.DialTimeout), "DrainTimeout": int64(o.DrainTimeout),
 	} {
 		if v < 0 {
 			return fmt.Errorf("wire: %s is negative", name)
 		}
 	}
-	if o.DeadAfter < 2*o.PingEvery {
-		return fmt.Errorf("wire: DeadAfter (%v) must be at least twice PingEvery (%v)", o.DeadAfter, o.PingEvery)
+	if o.LivenessTimeout < 2*o.PingInterval {
+		return fmt.Errorf("wire: LivenessTimeout (%v) must be at least twice PingInterval (%v)", o.LivenessTimeout, o.PingInterval)
 	}
-	if o.BusyDeadAfter < 2*o.BusyPingEvery {
-		return fmt.Errorf("wire: BusyDeadAfter (%v) must be at least twice BusyPingEvery (%v)", o.BusyDeadAfter, o.BusyPingEvery)
+	if o.BusyLivenessTimeout < 2*o.BusyPingInterval {
+		return fmt.Errorf("wire: BusyLivenessTimeout (%v) must be at least twice BusyPingInterval (%v)", o.BusyLivenessTimeout, o.BusyPingInterval)
 	}
 	return nil
 }

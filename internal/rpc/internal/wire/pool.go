@@ -184,7 +184,7 @@ func (p *Pool) dialAndRun(key peerKey, pr *peer, d *dial) {
 	case err != nil:
 	case p.closed:
 		err = ErrClosed
-	case conn.ours.Cluster != p.opts.Cluster():
+	case conn.local.Cluster != p.opts.Cluster():
 		// this node joined during the dial, so the preface that it sent is out of date
 		err = ErrNotJoined
 	}
@@ -225,11 +225,11 @@ func (pr *peer) isDifferentNode(node [16]byte) bool {
 	return node != [16]byte{} && pr.failedNode != [16]byte{} && node != pr.failedNode
 }
 
-// recordFailure starts the backoff after a failed dial. took is the duration of the dial. The
+// recordFailure starts the backoff after a failed dial. elapsed is the duration of the dial. The
 // pool's mutex must be held.
-func (pr *peer) recordFailure(err error, took time.Duration) {
+func (pr *peer) recordFailure(err error, elapsed time.Duration) {
 	pr.lastErr = err
-	pr.failFast = took > slowDial
+	pr.failFast = elapsed > slowDial
 	pr.failures++
 	pr.retryAt = time.Now().Add(backoff.Exponential{First: minBackoff, Max: maxBackoff}.Delay(pr.failures))
 }
@@ -270,7 +270,7 @@ func (p *Pool) drop(addr string, pr *peer, conn *Conn, reason error) {
 func (p *Pool) Rejoin() {
 	cluster := p.opts.Cluster()
 	for _, c := range p.openConns() {
-		if c.ours.Cluster != cluster {
+		if c.local.Cluster != cluster {
 			c.retire(ErrNotJoined)
 		}
 	}

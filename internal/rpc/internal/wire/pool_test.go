@@ -51,7 +51,7 @@ func TestClassesHaveTheirOwnConnections(t *testing.T) {
 }
 
 // The next version talks to this one, and this one to the one before.
-func TestNeighbouringVersions(t *testing.T) {
+func TestAdjacentProtocolVersions(t *testing.T) {
 	for _, c := range []struct {
 		client, server Versions
 		want           uint16

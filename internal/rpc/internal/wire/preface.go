@@ -127,23 +127,23 @@ func parsePrefaceBody(b []byte) (Preface, error) {
 // negotiate returns the highest protocol version that both sides support. It returns an error if
 // there is no common version or the nodes belong to different clusters. A node without a cluster
 // may connect to any node; the methods that it may call are checked per request.
-func negotiate(ours, theirs Preface) (version uint16, err error) {
-	version = min(ours.Versions.Max, theirs.Versions.Max)
-	if version < max(ours.Versions.Min, theirs.Versions.Min) {
+func negotiate(local, remote Preface) (version uint16, err error) {
+	version = min(local.Versions.Max, remote.Versions.Max)
+	if version < max(local.Versions.Min, remote.Versions.Min) {
 		return 0, fmt.Errorf("%w: this node supports %d to %d, the peer supports %d to %d", ErrVersion,
-			ours.Versions.Min, ours.Versions.Max, theirs.Versions.Min, theirs.Versions.Max)
+			local.Versions.Min, local.Versions.Max, remote.Versions.Min, remote.Versions.Max)
 	}
-	if err := checkSameCluster(ours.Cluster, theirs.Cluster); err != nil {
+	if err := checkSameCluster(local.Cluster, remote.Cluster); err != nil {
 		return 0, err
 	}
 	return version, nil
 }
 
 // checkSameCluster returns an error if both cluster IDs are non-zero and they differ.
-func checkSameCluster(ours, theirs [16]byte) error {
-	var none [16]byte
-	if ours != none && theirs != none && ours != theirs {
-		return &WrongClusterError{Ours: ours, Theirs: theirs}
+func checkSameCluster(local, remote [16]byte) error {
+	var zero [16]byte
+	if local != zero && remote != zero && local != remote {
+		return &WrongClusterError{Local: local, Remote: remote}
 	}
 	return nil
 }
@@ -153,6 +153,6 @@ func checkSameCluster(ours, theirs [16]byte) error {
 // callee has taken over that member's address. A caller that dials its own node ID is checking for
 // a duplicate of itself, which does not count.
 func (p Preface) isMisdirected(callee Preface) bool {
-	var none [16]byte
-	return p.Cluster != none && p.Cluster != callee.Cluster && p.Callee != none && p.Callee != callee.Node && p.Callee != p.Node
+	var zero [16]byte
+	return p.Cluster != zero && p.Cluster != callee.Cluster && p.Callee != zero && p.Callee != callee.Node && p.Callee != p.Node
 }

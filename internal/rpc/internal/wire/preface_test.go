@@ -85,7 +85,7 @@ func TestNegotiate(t *testing.T) {
 	}
 	_, err := negotiate(Preface{Cluster: a}, Preface{Cluster: b})
 	var wrong *WrongClusterError
-	if !errors.As(err, &wrong) || wrong.Ours != a || wrong.Theirs != b {
+	if !errors.As(err, &wrong) || wrong.Local != a || wrong.Remote != b {
 		t.Fatalf("got %v", err)
 	}
 	for _, id := range []string{"01000000000000000000000000000000", "02000000000000000000000000000000"} {

@@ -16,9 +16,9 @@ var ErrUntrustedPeer = errors.New("wire: peer is not authenticated")
 // ErrRejectedByPeer means that the peer rejected this node because it failed to authenticate.
 var ErrRejectedByPeer = errors.New("wire: the peer rejected this node")
 
-// phaseOutTime is how long a connection keeps accepting calls after it is removed from the pool. A
-// caller may have obtained it just before the removal.
-const phaseOutTime = time.Second
+// retireGracePeriod is how long a connection keeps accepting calls after it is removed from the
+// pool. A caller may have obtained it just before the removal.
+const retireGracePeriod = time.Second
 
 // startTLS performs the client side of the mutual TLS handshake, if the security level or the
 // connection class requires it.
@@ -93,9 +93,9 @@ func (l *link) verifyPeer() error {
 func (s *Server) Reverify() {
 	for _, c := range s.openConns() {
 		c.mu.Lock()
-		begun := c.established
+		established := c.established
 		c.mu.Unlock()
-		if !begun {
+		if !established {
 			continue
 		}
 		if err := c.verifyPeer(); err != nil {
@@ -113,7 +113,7 @@ func (p *Pool) Reverify() {
 	for _, c := range p.openConns() {
 		if c.cert != nil && (c.presented != p.opts.Certs.Certificate() || c.verifyPeer() != nil) {
 			c.onRetire(ErrClosed)
-			time.AfterFunc(phaseOutTime, func() { c.retire(ErrClosed) })
+			time.AfterFunc(retireGracePeriod, func() { c.retire(ErrClosed) })
 		}
 	}
 }

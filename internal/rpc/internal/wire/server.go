@@ -133,20 +133,20 @@ func (s *Server) drain() {
 	for _, c := range conns {
 		c.goAway()
 	}
-	gone := make(chan struct{})
+	done := make(chan struct{})
 	go func() {
 		s.connWG.Wait()
-		close(gone)
+		close(done)
 	}()
 	timeout := time.NewTimer(s.opts.DrainTimeout)
 	defer timeout.Stop()
 	select {
-	case <-gone:
+	case <-done:
 	case <-timeout.C:
 		for _, c := range conns {
 			c.fail(ErrClosed)
 		}
-		<-gone
+		<-done
 	}
 }
 
@@ -164,12 +164,12 @@ func (s *Server) openConns() []*serverConn {
 // joined a cluster since the prefaces were exchanged. admit uses this node's current cluster ID,
 // but only has the peer's ID from its preface.
 func (s *Server) admit(peer [16]byte, method uint8) error {
-	ours := s.opts.Cluster()
-	if err := checkSameCluster(ours, peer); err != nil {
+	local := s.opts.Cluster()
+	if err := checkSameCluster(local, peer); err != nil {
 		return err
 	}
-	var none [16]byte
-	if (ours == none || peer == none) && !s.opts.AllowUnjoined(method) {
+	var zero [16]byte
+	if (local == zero || peer == zero) && !s.opts.AllowUnjoined(method) {
 		return ErrNotJoined
 	}
 	return nil

@@ -38,7 +38,8 @@ type writer struct {
 	fail    func(error) // closes the connection
 	metrics *Metrics
 	wg      *sync.WaitGroup // the connection's WaitGroup; tracks the flusher
-	// reuses flusher goroutines, because a new one would have to grow its stack for TLS
+	// workers reuses flusher goroutines, because each new goroutine would have to grow its stack
+	// before it could run the TLS code.
 	workers workers.Pool
 	clock   clock
 
@@ -47,14 +48,14 @@ type writer struct {
 	mu       sync.Mutex
 	queue    []*Buffer // withdrawn frames are nil
 	spare    []*Buffer
-	taken    uint64 // total number of frames dequeued by flushers
+	dequeued uint64 // total number of frames dequeued by flushers
 	bytes    int    // size of the frames that are queued or being written
 	flushing bool
 	flushers uint64 // total number of flushers started
 	closed   error
 }
 
-var scratches = sync.Pool{New: func() any {
+var scratchPool = sync.Pool{New: func() any {
 	b := make([]byte, 0, scratchBytes)
 	return &b
 }}
@@ -100,7 +101,7 @@ func (w *writer) push(b *Buffer, bound int) (seq uint64, startFlusher bool, err 
 	default:
 		w.queue = append(w.queue, b)
 		w.bytes += n
-		seq = w.taken + uint64(len(w.queue))
+		seq = w.dequeued + uint64(len(w.queue))
 		if !w.flushing {
 			w.flushing, startFlusher = true, true
 			w.flushers++
@@ -119,10 +120,10 @@ func (w *writer) push(b *Buffer, bound int) (seq uint64, startFlusher bool, err 
 func (w *writer) withdraw(seq uint64) bool {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	if seq <= w.taken {
+	if seq <= w.dequeued {
 		return false
 	}
-	i := int(seq - w.taken - 1)
+	i := int(seq - w.dequeued - 1)
 	w.bytes -= len(w.queue[i].B)
 	w.queue[i].Release()
 	w.queue[i] = nil
@@ -134,7 +135,7 @@ func (w *writer) withdraw(seq uint64) bool {
 func (w *writer) wasDequeued(seq uint64) bool {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	return seq <= w.taken
+	return seq <= w.dequeued
 }
 
 // close rejects further frames and abandons the queued ones. It does not advance w.taken, so
@@ -196,15 +197,15 @@ func (w *writer) nextBatch(done []*Buffer, doneBytes int) []*Buffer {
 	}
 	batch := w.queue
 	w.queue, w.spare = w.spare, nil
-	w.taken += uint64(len(batch))
+	w.dequeued += uint64(len(batch))
 	return batch
 }
 
 // write seals and writes a batch of frames and releases their buffers. It returns the total size of
 // the batch.
 func (w *writer) write(batch []*Buffer) (n int, err error) {
-	scratch := scratches.Get().(*[]byte)
-	defer scratches.Put(scratch)
+	scratch := scratchPool.Get().(*[]byte)
+	defer scratchPool.Put(scratch)
 	pending, frames, writes := (*scratch)[:0], 0, 0
 	out := func(p []byte) {
 		if err == nil && len(p) > 0 {

@@ -1,0 +1,154 @@
+package client
+
+import (
+	"context"
+	"encoding/json"
+	"fmt"
+	"net/http"
+	"strings"
+	"time"
+)
+
+// TypedMapContentType is the content type of a [TypedMap]. A put with this content type gives the
+// fields of a map exactly the listed types.
+const TypedMapContentType = "application/vnd.starling.map+json"
+
+// TypedMap is the form of a map that keeps the types of its fields. See [GetOptions.Typed].
+type TypedMap struct {
+	// Value is the map as plain JSON.
+	Value json.RawMessage `json:"value"`
+	// Sets and Counters hold the paths of the fields that have these types.
+	Sets     []string `json:"sets,omitempty"`
+	Counters []string `json:"counters,omitempty"`
+}
+
+// A MapOp is one operation of [Client.Patch]. Create it with [SetField], [RemoveField], [AddToSet],
+// [RemoveFromSet] or [Increment].
+type MapOp struct {
+	Op string
+	// Path is a JSON Pointer (RFC 6901), such as "/address/city". See [FieldPath].
+	Path string
+	// Value is encoded with [json.Marshal].
+	Value any
+	Delta int64
+}
+
+// SetField writes a field, and creates its parents if necessary.
+func SetField(path string, value any) MapOp { return MapOp{Op: "set", Path: path, Value: value} }
+
+// RemoveField removes a field and everything in it. It does nothing if the field is absent.
+func RemoveField(path string) MapOp { return MapOp{Op: "remove", Path: path} }
+
+// AddToSet adds a member to a set. It creates the set, or converts a plain array, if necessary.
+func AddToSet(path string, member any) MapOp {
+	return MapOp{Op: "add-to-set", Path: path, Value: member}
+}
+
+// RemoveFromSet removes a member from a set. It does nothing if the member is absent.
+func RemoveFromSet(path string, member any) MapOp {
+	return MapOp{Op: "remove-from-set", Path: path, Value: member}
+}
+
+// Increment adds delta to a counter. It creates the counter, or converts a plain integer, if
+// necessary.
+func Increment(path string, delta int64) MapOp {
+	return MapOp{Op: "increment", Path: path, Delta: delta}
+}
+
+var escapeFieldName = strings.NewReplacer("~", "~0", "/", "~1")
+
+// FieldPath returns the path of a nested field. The names may contain any characters.
+func FieldPath(names ...string) string {
+	var path strings.Builder
+	for _, name := range names {
+		path.WriteString("/" + escapeFieldName.Replace(name))
+	}
+	return path.String()
+}
+
+// MarshalJSON implements [json.Marshaler].
+func (op MapOp) MarshalJSON() ([]byte, error) {
+	fields := map[string]any{"op": op.Op, "path": op.Path}
+	switch op.Op {
+	case "remove":
+	case "increment":
+		fields["delta"] = op.Delta
+	default:
+		fields["value"] = op.Value
+	}
+	return json.Marshal(fields)
+}
+
+// PatchOptions configures [Client.Patch]. Nil or the zero value selects a quorum write.
+type PatchOptions struct {
+	// Consistency is the consistency of the write and of the read that precedes it. Strict and
+	// Sloppy are ignored.
+	Consistency Consistency
+	// Timeout is the server-side timeout. Zero selects Options.AttemptTimeout, capped at 10 s.
+	Timeout time.Duration
+	// Context, if set, limits removals to what the read that returned it has seen. Otherwise they
+	// apply to what a read quorum holds.
+	Context string
+	// TTL, if not zero, makes the map expire this long after the patch. Otherwise the bucket's
+	// default applies, and without a default the map keeps its expiry.
+	TTL time.Duration
+	// IdempotencyKey identifies the patch. Patches with the same key count once within 30 minutes,
+	// and must be identical. If it is empty, the client generates a key for this call.
+	IdempotencyKey string
+	// SingleAttempt sends no idempotency key, and does not retry a patch that may have been applied.
+	// A patch with a key needs a majority of the owners, and one without needs only Consistency.
+	SingleAttempt bool
+	// Typed requests the typed form in [PatchResult.Data]; see [TypedMap].
+	Typed bool
+}
+
+// PatchResult is the result of a successful [Client.Patch].
+type PatchResult struct {
+	WriteResult
+	// Data is the map after the patch, as JSON.
+	Data []byte
+}
+
+// Patch applies operations to a key in a bucket whose conflict mode is "map", in order and
+// atomically. It creates the key if necessary. Like [Client.Add], it retries at other nodes, and
+// takes effect once. If [MaybeApplied] is true for the returned error, the outcome is unknown.
+func (c *Client) Patch(ctx context.Context, bucket, key string, ops []MapOp, o *PatchOptions) (*PatchResult, error) {
+	body, err := json.Marshal(append([]MapOp{}, ops...))
+	if err != nil {
+		return nil, fmt.Errorf("%w: encode the operations: %w", ErrInvalid, err)
+	}
+	return c.PatchJSON(ctx, bucket, key, body, o)
+}
+
+// PatchJSON is like [Client.Patch], but takes JSON text: either a JSON Merge Patch (RFC 7396), or
+// an array of operations.
+func (c *Client) PatchJSON(ctx context.Context, bucket, key string, body []byte, o *PatchOptions) (*PatchResult, error) {
+	if o == nil {
+		o = &PatchOptions{}
+	}
+	if o.SingleAttempt && o.IdempotencyKey != "" {
+		return nil, fmt.Errorf("%w: SingleAttempt and IdempotencyKey are both set; set at most one", ErrInvalid)
+	}
+	k, err := newCall("patch", http.MethodPatch, bucket, key)
+	if err != nil {
+		return nil, err
+	}
+	timeout, until := c.addTimeouts(o.Timeout)
+	if err := k.setParams(Consistency{Level: o.Consistency.Level, R: o.Consistency.R, PR: o.Consistency.PR, W: o.Consistency.W, PW: o.Consistency.PW}, timeout, o.TTL); err != nil {
+		return nil, err
+	}
+	k.body, k.retryUntil, k.atMostOnce = body, until, o.SingleAttempt
+	k.header.Set("Content-Type", "application/json")
+	k.setHeader(headerContext, o.Context)
+	if o.Typed {
+		k.header.Set("Accept", TypedMapContentType)
+	}
+	if !o.SingleAttempt {
+		k.setIdempotencyKey(o.IdempotencyKey)
+	}
+	a, err := c.do(ctx, k)
+	if err != nil {
+		return nil, err
+	}
+	return &PatchResult{WriteResult: *a.writeResult(), Data: a.body}, nil
+}

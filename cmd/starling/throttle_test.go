@@ -1,0 +1,188 @@
+package main
+
+import (
+	"encoding/json"
+	"net/http"
+	"strings"
+	"testing"
+	"time"
+
+	"starling/client"
+)
+
+const transferLimitPath = "/v1/node/pace"
+
+// throttledCluster is three fake nodes that do as they are told, of which the second
+// holds its transfers and the third slows them down.
+func throttledCluster(t *testing.T) []*fakeNode {
+	const setting = 64 << 20
+	expiry := time.Date(2026, 3, 1, 21, 0, 0, 0, time.UTC)
+	var nodes []*fakeNode
+	for _, doc := range []client.TransferLimit{
+		{BytesPerSecond: setting, Setting: setting},
+		{Paused: true, Setting: setting, Until: client.Time{Time: expiry}},
+		{BytesPerSecond: 1 << 20, Setting: setting, Until: client.Time{Time: expiry.Add(250 * time.Millisecond)}},
+	} {
+		f := newFakeNode(t)
+		f.docs[transferLimitPath] = func(r *http.Request) any {
+			switch r.Method {
+			case http.MethodPut:
+				var requested struct {
+					Rate    int64 `json:"bytes_per_second"`
+					Seconds int64 `json:"seconds"`
+				}
+				if err := json.Unmarshal(f.body, &requested); err != nil || r.Header.Get("Content-Type") != "application/json" {
+					t.Errorf("%q as %s: %v", f.body, r.Header.Get("Content-Type"), err)
+				}
+				doc.BytesPerSecond, doc.Paused = requested.Rate, requested.Rate == 0
+				doc.Until = client.Time{Time: expiry.Add(time.Duration(requested.Seconds) * time.Second)}
+			case http.MethodDelete:
+				doc = client.TransferLimit{BytesPerSecond: setting, Setting: setting}
+			}
+			return doc
+		}
+		nodes = append(nodes, f)
+	}
+	setMemberAddresses(nodes, func([]map[string]any) {})
+	return nodes
+}
+
+func TestThrottleGolden(t *testing.T) {
+	nodes := throttledCluster(t)
+	c := newCLI(t, nodes[0].URL)
+	wantGolden(t, c, "throttle", exitDone, "cluster", "throttle")
+	wantGolden(t, c, "throttle-one", exitDone, "cluster", "throttle", "1536KiB", "--for", "90m", "--node", "n3")
+	wantGolden(t, c, "throttle-hold", exitDone, "cluster", "throttle", "hold")
+	wantGolden(t, c, "throttle-default", exitDone, "cluster", "throttle", "default")
+	// The second is of a release without it.
+	delete(nodes[1].docs, transferLimitPath)
+	at := strings.TrimPrefix(nodes[1].URL, "http://")
+	for format, suffix := range map[string]string{outputTable: "txt", outputJSON: "json"} {
+		got := c.run("cluster", "throttle", "hold", "-o", format)
+		if got.code != exitFailed || !strings.Contains(got.err, "failed to change the rate limit on n2: ") || !strings.Contains(got.err, "The detail.") {
+			t.Errorf("%+v", got)
+		}
+		golden(t, "throttle-ill."+suffix, strings.ReplaceAll(got.out, at, "ADDRESS"))
+	}
+}
+
+// What is asked reaches the members that are meant, and no other.
+func TestThrottleRequests(t *testing.T) {
+	nodes := throttledCluster(t)
+	c := newCLI(t, nodes[0].URL)
+	for _, tc := range []struct {
+		args      string
+		method    string
+		body      string
+		requested []bool
+	}{
+		{"", "GET", "", []bool{true, true, true}},
+		{"--node n2", "GET", "", []bool{false, true, false}},
+		{"hold", "PUT", `{"bytes_per_second":0,"seconds":3600}`, []bool{true, true, true}},
+		{"hold --for 1s --node n3 --node n1", "PUT", `{"bytes_per_second":0,"seconds":1}`, []bool{true, false, true}},
+		{"hold --for 1500ms --node n2 --node n2", "PUT", `{"bytes_per_second":0,"seconds":2}`, []bool{false, true, false}},
+		{"64KiB --for 24h", "PUT", `{"bytes_per_second":65536,"seconds":86400}`, []bool{true, true, true}},
+		{"68719476736 --node " + strings.Repeat("3", 32), "PUT", `{"bytes_per_second":68719476736,"seconds":3600}`, []bool{false, false, true}},
+		{"default --node n1", "DELETE", "", []bool{true, false, false}},
+	} {
+		for _, f := range nodes {
+			f.last = nil
+		}
+		if got := c.run(append([]string{"cluster", "throttle"}, strings.Fields(tc.args)...)...); got.code != exitDone || got.err != "" {
+			t.Errorf("throttle %s: %+v", tc.args, got)
+		}
+		for i, f := range nodes {
+			requested := f.last != nil && f.last.URL.Path == transferLimitPath
+			if requested != tc.requested[i] {
+				t.Errorf("throttle %s: n%d was asked: %v", tc.args, i+1, requested)
+			}
+			if requested && (f.last.Method != tc.method || string(f.body) != tc.body) {
+				t.Errorf("throttle %s: n%d was asked %s %q", tc.args, i+1, f.last.Method, f.body)
+			}
+		}
+	}
+}
+
+// Who only asks passes over the dead; who changes something learns that it was
+// not done.
+func TestThrottleWithUnresponsiveMembers(t *testing.T) {
+	nodes := throttledCluster(t)
+	c := newCLI(t, nodes[0].URL)
+	dead := closedAddress(t)
+	one := func(alive bool) func(m []map[string]any) {
+		return func(m []map[string]any) { m[1]["http"], m[1]["alive"] = dead, alive }
+	}
+	all := func(m []map[string]any) {
+		for i := range m {
+			m[i]["http"] = dead
+		}
+	}
+	removed := func(m []map[string]any) { m[1]["http"], m[1]["alive"], m[1]["state"] = dead, false, "removed" }
+	for name, tc := range map[string]struct {
+		change   func(m []map[string]any)
+		args     string
+		code     int
+		wantText string
+	}{
+		"shown, one dead":     {one(false), "", exitDone, "skipped n2, which is down"},
+		"shown, one silent":   {one(true), "", exitFailed, "n2 did not respond: "},
+		"shown, all silent":   {all, "", exitUnreachable, "refused"},
+		"held, one dead":      {one(false), "hold", exitFailed, "failed to change the rate limit on n2: "},
+		"held, one silent":    {one(true), "hold", exitFailed, "failed to change the rate limit on n2: "},
+		"held, all silent":    {all, "hold", exitUnreachable, "n3: "},
+		"held, another named": {one(false), "hold --node n1", exitDone, ""},
+		"held, dead named":    {one(false), "hold --node n2", exitUnreachable, "n2: "},
+		"held, one gone":      {removed, "hold", exitDone, ""},
+		"held, gone named":    {removed, "hold --node n2", exitUsage, "no such member"},
+	} {
+		setMemberAddresses(nodes, tc.change)
+		got := c.run(append([]string{"cluster", "throttle"}, strings.Fields(tc.args)...)...)
+		if got.code != tc.code || !strings.Contains(got.err, tc.wantText) || tc.wantText == "" && got.err != "" {
+			t.Errorf("%s: exit code %d, want %d; %q, want %q in it", name, got.code, tc.code, got.err, tc.wantText)
+		}
+	}
+	nodes[0].docs["/v1/cluster"] = map[string]any{"cluster_id": "", "members": []any{}}
+	if got := c.run("cluster", "throttle", "hold"); got.code != exitFailed || !strings.Contains(got.err, "not joined") {
+		t.Errorf("before it has joined: %+v", got)
+	}
+	setMemberAddresses(nodes, func([]map[string]any) {})
+	nodes[2].docs[transferLimitPath] = "hold"
+	if got := c.run("cluster", "throttle", "hold"); got.code != exitFailed || !strings.Contains(got.err, "response is not from a Starling node") {
+		t.Errorf("an answer of something else: %+v", got)
+	}
+}
+
+// Names are labels: two members may have one.
+func TestSelectMembers(t *testing.T) {
+	members := []client.Member{{Name: "n1", ID: "a"}, {Name: "n1", ID: "b"}, {Name: "b", ID: "c"}}
+	for names, want := range map[string]string{"": "abc", "a": "a", "b": "b", "b,a": "ab", "c,c": "c", "n1": "matches a and b", "n1,a": "matches a and b", "x": "no such member"} {
+		var list []string
+		if names != "" {
+			list = strings.Split(names, ",")
+		}
+		got, err := selectMembers(append([]client.Member{}, members...), list)
+		var text string
+		for _, m := range got {
+			text += m.ID
+		}
+		if err != nil {
+			text = err.Error()
+		}
+		if !strings.Contains(text, want) || (err != nil) != (len(want) > 3) {
+			t.Errorf("%q: %s, want %s", names, text, want)
+		}
+	}
+}
+
+func TestParseRate(t *testing.T) {
+	for text, want := range map[string]int64{
+		"65536": 64 << 10, "64KiB": 64 << 10, "8MiB": 8 << 20, "64GiB": 64 << 30, "65536MiB": 64 << 30, "68719476736": 64 << 30,
+		"": 0, "0": 0, "-1": 0, "-8MiB": 0, "65535": 0, "63KiB": 0, "65GiB": 0, "68719476737": 0, "9223372036854775807GiB": 0,
+		"8": 0, "8M": 0, "1.5MiB": 0, "8MiB/s": 0, "MiB": 0,
+	} {
+		got, err := parseRate(text)
+		if (err == nil) != (want != 0) || err == nil && got != want {
+			t.Errorf("%q: %d, %v; want %d", text, got, err, want)
+		}
+	}
+}

@@ -1,0 +1,196 @@
+package main
+
+import (
+	"cmp"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"os"
+	"strings"
+	"time"
+
+	"starling/client"
+	"starling/internal/safefile"
+)
+
+// cursorSaveInterval is the shortest time between two writes of a cursor file. A busy feed has hundreds
+// of checkpoints per second, and each write waits for the disk.
+const cursorSaveInterval = time.Second
+
+// feedOptions holds the flags of "watch" without a key.
+type feedOptions struct {
+	client.ChangesOptions
+	cursorFile string
+	count      int // 0 for no limit
+}
+
+// watchFeed prints the change feed of a bucket.
+func (a *app) watchFeed(ctx context.Context, bucket string, o feedOptions) error {
+	file := cursorFile{path: o.cursorFile, output: a.out}
+	if err := file.load(); err != nil {
+		return err
+	}
+	o.Since, o.OnRetry = cmp.Or(file.saved, o.Since), a.retryNoter("the change feed")
+	c, err := a.newClient(client.Options{Endpoints: a.endpoints()}) // uses the ring, so it survives a failure of the endpoint
+	if err != nil {
+		return err
+	}
+	defer c.Close()
+	ctx, cancel := a.waitContext(ctx)
+	defer cancel()
+	err = a.printFeed(ctx, c, bucket, &o, &file)
+	var problemType string
+	if p, ok := errors.AsType[*client.Problem](err); ok {
+		problemType = p.Type
+	}
+	switch saveErr := file.save(); {
+	case problemType == "/problems/no-change-feed":
+		return fmt.Errorf("%w\nTo enable the feed, run \"starling bucket create %s --changes 24h\", and repeat any other properties that \"starling bucket show %[2]s\" lists", err, bucket)
+	case problemType == "/problems/bad-cursor" && file.saved != "":
+		return fmt.Errorf("%w\nThe cursor was read from %s. To start over, discard what you have built from this feed, and delete that file", err, file.path)
+	case errors.Is(err, client.ErrCursorExpired) && file.saved != "":
+		return fmt.Errorf("%w\nTo start over, discard what you have built from this feed, delete %s, and run the command without --since", err, file.path)
+	case errors.Is(err, client.ErrCursorExpired):
+		return fmt.Errorf("%w\nTo start over, discard what you have built from this feed, and run the command without --since", err)
+	default:
+		return cmp.Or(err, saveErr)
+	}
+}
+
+// printFeed prints events until ctx ends or o.count is reached. It passes a cursor to file only after
+// every earlier event has been written.
+func (a *app) printFeed(ctx context.Context, c *client.Client, bucket string, o *feedOptions, file *cursorFile) error {
+	var last client.Checkpoint
+	changes := 0
+	for event, err := range c.Changes(ctx, bucket, &o.ChangesOptions) {
+		if err != nil && ctx.Err() != nil {
+			break
+		}
+		if err == nil {
+			err = a.printFeedEvent(&event)
+		}
+		if err != nil {
+			return err
+		}
+		switch event.Type {
+		case client.FeedPut, client.FeedDelete:
+			changes++
+		case client.FeedCheckpoint:
+			a.noteFeedState(&last, event.Checkpoint)
+			last = *event.Checkpoint
+			// Stopping between two checkpoints would make the next run print the same changes again.
+			if err := file.advance(last.Cursor); err != nil || o.count > 0 && changes >= o.count {
+				return err
+			}
+		}
+	}
+	if o.count > 0 {
+		return fmt.Errorf("stopped waiting after %d of %d changes: %v", changes, o.count, context.Cause(ctx)) // %v, so the cause does not set the exit code
+	}
+	return nil
+}
+
+// feedEventDoc is one line of the JSON output of a change feed.
+type feedEventDoc struct {
+	Type client.FeedEventType `json:"type"`
+	listedDoc
+	ETag  string `json:"etag,omitempty"`
+	Fence uint64 `json:"fence,omitempty,string"`
+	*client.Checkpoint
+}
+
+func (a *app) printFeedEvent(e *client.FeedEvent) error {
+	switch {
+	case a.output == outputJSON:
+		doc := feedEventDoc{e.Type, newListedDoc(&client.Key{Name: e.Key, Value: e.Value}), e.ETag, 0, e.Checkpoint}
+		if doc.Context = e.Context; e.Value != nil {
+			doc.Fence = e.Value.Fence
+		}
+		out := json.NewEncoder(a.out)
+		out.SetEscapeHTML(false)
+		return out.Encode(doc)
+	case e.Type == client.FeedDelete:
+		return a.printLine(plain, "delete %s", e.Key)
+	case e.Type == client.FeedPut && len(e.Value.Siblings) > 0:
+		return a.printLine(amber, "put %s (%d concurrent values)", e.Key, len(e.Value.Siblings))
+	case e.Type == client.FeedPut:
+		return a.printLine(plain, "put %s %s", e.Key, preview(e.Value.Data))
+	case e.Type == client.FeedSnapshotEnd:
+		a.note("All existing keys have been printed.")
+	}
+	return nil
+}
+
+// noteFeedState tells the user when a reason for delayed changes begins or ends.
+func (a *app) noteFeedState(was, is *client.Checkpoint) {
+	switch names := strings.Join(is.Unreachable, ", "); names {
+	case strings.Join(was.Unreachable, ", "):
+	case "":
+		a.note("All members are reachable again.")
+	default:
+		a.note("Warning: cannot reach %s. Changes that no other member holds are delayed.", names)
+	}
+	switch {
+	case was.Blocked == "" && is.Blocked != "":
+		a.note("Warning: the feed is blocked until a changed key can be read: %s.", is.Blocked)
+	case was.Blocked != "" && is.Blocked == "":
+		a.note("The feed is no longer blocked.")
+	}
+}
+
+// cursorFile keeps the cursor of a feed between runs. If path is empty, it does nothing.
+type cursorFile struct {
+	path string
+	// output has received the events that latest covers.
+	output        io.Writer
+	saved, latest string
+	savedAt       time.Time
+}
+
+// load reads the cursor. A file that is missing or empty holds none.
+func (f *cursorFile) load() error {
+	if f.path == "" {
+		return nil
+	}
+	text, err := os.ReadFile(f.path)
+	if err != nil && !errors.Is(err, fs.ErrNotExist) {
+		return fmt.Errorf("read cursor file: %w", err)
+	}
+	f.saved = strings.TrimSpace(string(text))
+	if f.latest = f.saved; strings.ContainsAny(f.saved, " \n{") {
+		return usagef("%s does not contain a cursor; choose another --cursor-file", f.path)
+	}
+	return nil
+}
+
+// advance records a new cursor, and saves it unless the file has just been written.
+func (f *cursorFile) advance(cursor string) error {
+	if f.latest = cursor; time.Since(f.savedAt) < cursorSaveInterval {
+		return nil
+	}
+	return f.save()
+}
+
+// save replaces the file atomically with the latest cursor.
+func (f *cursorFile) save() error {
+	if f.path == "" || f.latest == f.saved {
+		return nil
+	}
+	// After a power failure, the cursor must not be ahead of output that was redirected to a file.
+	if out, ok := f.output.(*os.File); ok {
+		if info, err := out.Stat(); err == nil && info.Mode().IsRegular() {
+			if err := out.Sync(); err != nil {
+				f.latest = f.saved // A second sync may succeed even though the data was lost.
+				return err
+			}
+		}
+	}
+	if err := safefile.WriteFile(f.path, []byte(f.latest+"\n"), 0o644); err != nil {
+		return fmt.Errorf("save cursor: %w", err)
+	}
+	f.saved, f.savedAt = f.latest, time.Now()
+	return nil
+}

@@ -1,0 +1,113 @@
+package coordinator
+
+import (
+	"context"
+	"fmt"
+	"slices"
+
+	"starling/internal/rpc"
+	"starling/ring"
+	"starling/store"
+	"starling/store/object"
+)
+
+// GetStable returns a state of a key that no later strict quorum read can undo, even after crashes, ring
+// changes and the loss of one replica. It reads a majority of the owners, counts only objects that are on
+// disk, and writes the result back to the replicas that lack it. This is the read of Attiya, Bar-Noy and
+// Dolev, "Sharing Memory Robustly in Message-Passing Systems" (1995). In a linearizable bucket, an
+// ordinary read already has this property.
+//
+// If the node via is a replica of the key, the result includes its object, and GetStable fails if that
+// node does not respond. via may be zero.
+//
+// bucket is the stored name of a bucket with a change feed, because other buckets may acknowledge writes
+// that are not on disk. ctx must have a deadline. GetStable returns the same errors as [Coordinator.Get].
+func (c *Coordinator) GetStable(ctx context.Context, bucket, key string, via ring.NodeID) (GetResult, error) {
+	consistency := Consistency{Level: LevelQuorum, Strict: true}.WithBucketDefaults(c.properties(bucket))
+	return c.Get(ctx, GetRequest{Bucket: bucket, Key: key, Consistency: consistency, stable: true, via: via})
+}
+
+// stabilize completes a get that has reached its quorum, and whose result res must not be undone by a
+// later read. It adds the object of the replica via to res if that replica has not responded, sets
+// res.sources, and writes the result back.
+func (g *get) stabilize(ctx context.Context, res *GetResult, via ring.NodeID) error {
+	var upToDate []ring.NodeID
+	stale := g.core.Stale()
+	for _, i := range g.core.Responders() {
+		if res.sources = append(res.sources, g.nodes[i]); !slices.Contains(stale, i) {
+			upToDate = append(upToDate, g.nodes[i])
+		}
+	}
+	if g.pl.IsWriter(via) && !slices.Contains(res.sources, via) {
+		o, err := g.readDurable(ctx, via)
+		if err != nil {
+			return &QuorumError{Op: "get", Required: res.Received + 1, Received: res.Received, Timeout: isExpired(ctx), Causes: []ReplicaError{{via, err}}}
+		}
+		if merged := object.Merge(res.Object, o); !merged.Equal(res.Object) {
+			res.Object, upToDate = merged, nil
+		}
+		if o.Equal(res.Object) {
+			upToDate = append(upToDate, via)
+		}
+	}
+	return g.writeBack(ctx, res.Object, upToDate)
+}
+
+// waitStable waits until the object that this replica has just read may count towards a stable read. After
+// disk damage, the replica may hold an older object than a change feed has already delivered. It then
+// returns [store.ErrCorrupt] until an operator accepts the loss, which restarts the feed.
+func (c *Coordinator) waitStable(ref object.Ref) error {
+	if c.replica.IsLost(ref) {
+		return fmt.Errorf("%w: this replica may have lost the key's latest write", store.ErrCorrupt)
+	}
+	return c.replica.WaitDurable(ref)
+}
+
+// readDurable returns the object that one replica has on disk.
+func (g *get) readDurable(ctx context.Context, id ring.NodeID) (object.Object, error) {
+	req := ReadRequest{Ref: g.ref, PlacementHash: g.pl.Hash, Durable: true}
+	if id == g.c.self {
+		reply, err := g.c.HandleRead(ctx, req)
+		return reply.Object, err
+	}
+	reply, err := g.c.readAt(ctx, id, req)
+	return reply.Object, err
+}
+
+// writeBack is the synchronous form of read repair. It returns nil once o is on as many replicas as a
+// write at the same consistency requires, so that a later read cannot return anything older. Like a
+// write, it requires an additional acknowledgement for each pending or outgoing node. upToDate lists
+// the nodes that are known to have o.
+func (g *get) writeBack(ctx context.Context, o object.Object, upToDate []ring.NodeID) error {
+	fail := &QuorumError{Op: "get", Required: g.needed + g.pl.ExtraAcks(), Received: len(upToDate)}
+	if fail.Received >= fail.Required || o.Absent() {
+		return nil
+	}
+	// Any replica counts, because the disk of the stale owner may be slow or full.
+	targets := slices.DeleteFunc(g.pl.AppendWriters(nil), func(id ring.NodeID) bool { return slices.Contains(upToDate, id) })
+	if !g.c.tasks.start(len(targets)) {
+		return rpc.ErrNotReady
+	}
+	req := ReplicateRequest{Ref: g.ref, PlacementHash: g.pl.Hash, Object: o}
+	results := make(chan ReplicaError, len(targets))
+	for _, id := range targets {
+		g.c.tasks.spawn(func() {
+			defer g.c.tasks.done(1)
+			results <- ReplicaError{id, g.c.replicateTo(ctx, id, req)}
+		})
+	}
+	for range targets {
+		select {
+		case r := <-results:
+			if r.Err != nil {
+				fail.Causes = append(fail.Causes, r)
+			} else if fail.Received++; fail.Received == fail.Required {
+				return nil
+			}
+		case <-ctx.Done():
+			fail.Timeout = true
+			return fail
+		}
+	}
+	return fail
+}

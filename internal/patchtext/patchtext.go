@@ -1,0 +1,76 @@
+// Package patchtext converts the words that a user types to edit a map, such as
+// "increment /items/milk 2", to the body of a PATCH request.
+package patchtext
+
+import (
+	"encoding/json"
+	"fmt"
+	"strconv"
+	"strings"
+)
+
+// operands lists the words that follow the name of each operation.
+var operands = map[string][]string{
+	"set":             {"PATH", "VALUE"},
+	"remove":          {"PATH"},
+	"add-to-set":      {"PATH", "VALUE"},
+	"remove-from-set": {"PATH", "VALUE"},
+	"increment":       {"PATH", "DELTA"},
+}
+
+// operation is the JSON form of one operation. Value is raw, so that numbers keep their digits.
+type operation struct {
+	Op    string          `json:"op"`
+	Path  string          `json:"path"`
+	Value json.RawMessage `json:"value,omitempty"`
+	Delta *int64          `json:"delta,omitempty"`
+}
+
+// IsOperation reports whether word is the name of an operation.
+func IsOperation(word string) bool { return operands[word] != nil }
+
+// Parse returns the JSON list of the operations that words describe. Each operation is a name that
+// is followed by a path and, except for "remove", by a value or an integer. A value is parsed as
+// JSON if possible, and is otherwise a string. The error describes the first invalid operation.
+func Parse(words []string) ([]byte, error) {
+	var ops []operation
+	for len(words) > 0 {
+		name, want := words[0], operands[words[0]]
+		switch {
+		case want == nil:
+			return nil, fmt.Errorf("unknown operation %q: must be set, remove, add-to-set, remove-from-set or increment", name)
+		case len(words) <= len(want):
+			return nil, fmt.Errorf("the operation %s must be followed by %s", name, strings.Join(want, " "))
+		case !strings.HasPrefix(words[1], "/"):
+			return nil, fmt.Errorf("invalid path %q after %s: must start with a slash, as in /items/milk", words[1], name)
+		}
+		op := operation{Op: name, Path: words[1]}
+		var err error
+		switch last := words[len(want)]; want[len(want)-1] {
+		case "VALUE":
+			op.Value, err = parseValue(last)
+		case "DELTA":
+			op.Delta = new(int64)
+			if *op.Delta, err = strconv.ParseInt(last, 10, 64); err != nil {
+				err = fmt.Errorf("invalid DELTA %q: must be an integer that fits in 64 bits", last)
+			}
+		}
+		if err != nil {
+			return nil, err
+		}
+		ops, words = append(ops, op), words[1+len(want):]
+	}
+	return json.Marshal(ops)
+}
+
+// parseValue returns word if it is JSON, and otherwise quotes it. It rejects a word that only starts
+// like JSON, because a typing error would otherwise store an object as a string.
+func parseValue(word string) (json.RawMessage, error) {
+	switch {
+	case json.Valid([]byte(word)):
+		return json.RawMessage(word), nil
+	case strings.IndexAny(word, `{["`) == 0:
+		return nil, fmt.Errorf("invalid VALUE %q: it starts like JSON, but is not valid JSON", word)
+	}
+	return json.Marshal(word)
+}

@@ -1,0 +1,25 @@
+package patchtext
+
+import (
+	"strings"
+	"testing"
+)
+
+func TestParse(t *testing.T) {
+	for text, want := range map[string]string{
+		`set /city Berlin remove /old`:     `[{"op":"set","path":"/city","value":"Berlin"},{"op":"remove","path":"/old"}]`,
+		`add-to-set /ids 9007199254740993`: `[{"op":"add-to-set","path":"/ids","value":9007199254740993}]`,
+		`remove-from-set /zips "10115"`:    `[{"op":"remove-from-set","path":"/zips","value":"10115"}]`,
+		`set /a null increment /n 0`:       `[{"op":"set","path":"/a","value":null},{"op":"increment","path":"/n","delta":0}]`,
+		`set /a {"b":1`:                    "not valid JSON",
+		`set city Berlin`:                  "must start with a slash",
+		`set /city New York`:               `unknown operation "York"`,
+		`increment /n`:                     "followed by PATH DELTA",
+		`increment /n 9223372036854775808`: "fits in 64 bits",
+	} {
+		got, err := Parse(strings.Fields(text))
+		if err == nil && string(got) != want || err != nil && !strings.Contains(err.Error(), want) {
+			t.Errorf("%s: got %s, %v; want %s", text, got, err, want)
+		}
+	}
+}

@@ -1,0 +1,263 @@
+package httpapi
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"net/http"
+	"time"
+
+	"starling/client"
+	"starling/coordinator"
+	"starling/coordinator/feed"
+	"starling/gossip/state"
+	"starling/internal/trace"
+	"starling/store/bucket"
+	"starling/store/datatype"
+)
+
+const (
+	// changesRoute is the route of a bucket's change feed.
+	changesRoute = "/v1/buckets/{bucket}/changes"
+	// hLastEventID is the header in which an EventSource sends its cursor when it reconnects.
+	hLastEventID = "Last-Event-Id"
+)
+
+// Problem kinds of change feeds.
+var (
+	kindCursor          = problemKind{400, "bad-cursor", "The cursor is not valid", false}
+	kindNoFeed          = problemKind{409, "no-change-feed", "The bucket has no change feed", false}
+	kindCursorExpired   = problemKind{410, "cursor-expired", "The cursor has expired", false}
+	kindFeedUnavailable = problemKind{503, "feed-unavailable", "The node cannot serve the change feed", true}
+	kindStreams         = problemKind{503, "too-many-streams", "Too many change feeds are open", true}
+)
+
+// feedErrors maps the errors of package feed to problems. Unlike the errors in errorTable, they explain
+// themselves and are safe to show, so their text becomes the detail.
+var feedErrors = []struct {
+	err    error
+	kind   *problemKind
+	advice string
+}{
+	{feed.ErrBadCursor, &kindCursor, ""},
+	{feed.ErrDisabled, &kindNoFeed, ""},
+	{feed.ErrExpired, &kindCursorExpired, " Start over without a cursor."},
+	{feed.ErrUnavailable, &kindFeedUnavailable, ""},
+	{feed.ErrTooManyStreams, &kindStreams, ""},
+}
+
+// Feeds opens change feeds. See [feed.Service.Open].
+type Feeds interface {
+	Open(ctx context.Context, req feed.Request) (FeedStream, error)
+}
+
+// FeedStream is an open change feed. It is implemented by [feed.Stream].
+type FeedStream interface {
+	// Next returns the next batch. It must return at least every few seconds, because permissions are
+	// checked and proxies are kept alive only then.
+	Next(ctx context.Context) (feed.Batch, error)
+	// Record returns the bucket's record at the time when the stream was opened.
+	Record() bucket.Record
+	Close()
+}
+
+// changesSpecs lists the query parameters of a change feed.
+var changesSpecs = []listSpec{
+	{"prefix", setPrefix},
+	{"since", func(_ *listScope, p *listParams, value string) error { p.since = value; return nil }},
+	{"typed", setCommon(setTyped)},
+}
+
+var eventStreamMedia = weightedType{typ: "text", subtype: "event-stream"}
+
+// feedRequest holds the state of a request that follows a change feed.
+type feedRequest struct {
+	*keyRequest
+	want listParams
+	sse  bool // the response is in the format of server-sent events
+}
+
+// followChanges handles a GET or POST request for a bucket's change feed.
+func (s *Server) followChanges(w http.ResponseWriter, r *http.Request) {
+	var f feedRequest
+	admit := func(q *keyRequest) *problem {
+		f.keyRequest = q
+		return s.admitChanges(&f)
+	}
+	s.valueHandler(opChanges, admit, func(*keyRequest) *problem { return s.streamChanges(&f) })(w, r)
+}
+
+// admitChanges authorizes and validates a request for a change feed, and applies MaxWaiters.
+func (s *Server) admitChanges(q *feedRequest) (p *problem) {
+	if q.bucket, p = parseBucketPath(q.r.URL, "/v1/buckets/", "/changes"); p != nil {
+		return p
+	}
+	scope := listScope{paramScope: paramScope{op: opChanges}, specs: changesSpecs, common: &q.params}
+	if p = scope.parse(q.r.URL.RawQuery, &q.want); p != nil {
+		return p
+	}
+	if p = s.checkRights(q.keyRequest, opChanges, q.want.prefix); p != nil {
+		return p
+	}
+	switch {
+	case s.opts.Cluster.View() == nil:
+		return s.notReady(q.op)
+	case s.opts.Feeds == nil:
+		return notEnabled()
+	case s.isDraining():
+		return feedStopping()
+	}
+	if p = s.enter(q.keyRequest); p != nil {
+		return p
+	}
+	s.resolveBucket(q.keyRequest)
+	if accept := q.r.Header["Accept"]; len(accept) > 0 {
+		lines, events := ndjsonMedia, eventStreamMedia
+		if applyAccept(accept, &lines, &events); lines.q == 0 && events.q == 0 {
+			return &problem{kind: &kindNotAcceptable, detail: "The Accept header must allow application/x-ndjson or text/event-stream."}
+		}
+		q.sse = events.q > lines.q || events.q == lines.q && events.precision > lines.precision
+	}
+	return q.readCursor()
+}
+
+// readCursor sets q.want.since from the body of a POST or from Last-Event-ID. The header takes
+// precedence, because an EventSource reconnects to the URL with which it started.
+func (q *feedRequest) readCursor() *problem {
+	if q.r.Method == http.MethodPost {
+		var since string
+		if _, p := readFieldsWithin(q.ResponseWriter, q.r, maxHeaderBytes, map[string]any{"since": &since}); p != nil {
+			return p
+		}
+		if q.bodyRead = true; since != "" && q.want.since != "" {
+			return badParameter("since", "since is in both the query and the body. Send it only once.")
+		}
+		q.want.since = cmp.Or(since, q.want.since)
+	} else if q.hasBody() {
+		return &problem{kind: &kindBody, detail: "A GET request must not have a body. Use POST to send the cursor in the body."}
+	}
+	id, p := singleHeader(q.r.Header, hLastEventID)
+	q.want.since = cmp.Or(id, q.want.since)
+	return p
+}
+
+func feedStopping() *problem {
+	return rejection(&kindNotReady, opChanges, "This node is stopping. Resume from the last checkpoint on another node.")
+}
+
+// streamChanges sends a change feed until the client disconnects or an error occurs. An error after
+// the response has started is sent as the last event.
+func (s *Server) streamChanges(q *feedRequest) *problem {
+	ctx, cancel := context.WithCancel(q.r.Context())
+	defer cancel()
+	defer context.AfterFunc(s.streams, cancel)()
+	stream, err := s.opts.Feeds.Open(ctx, feed.Request{Bucket: q.bucket, Prefix: q.want.prefix, Since: q.want.since})
+	if err != nil {
+		return s.feedProblem(err)
+	}
+	defer stream.Close()
+	q.record = stream.Record()
+	q.stored = q.record.StoredName()
+
+	s.setListHeaders(q.keyRequest)
+	w := newEventWriter(q.keyRequest, q.sse)
+	defer w.close()
+	defer context.AfterFunc(s.streams, w.shortenDeadline)()
+	// The request's trace and its latency end here, because the stream may last for days.
+	q.endSpan()
+	q.r, ctx = q.r.WithContext(trace.With(q.r.Context(), nil)), trace.With(ctx, nil)
+	defer func(began time.Time) { q.start = q.start.Add(time.Since(began)) }(time.Now())
+
+	if q.want.since == "" {
+		w.send(&client.FeedEventDocument{Type: client.FeedSnapshotStart})
+	}
+	for {
+		p := s.sendBatch(ctx, q, stream, w)
+		if p != nil {
+			w.send(&client.FeedEventDocument{Type: client.FeedError, Error: p.doc()})
+		}
+		if err := w.flush(); err != nil || p != nil {
+			return nil
+		}
+	}
+}
+
+// sendBatch waits for the next batch and writes its events, or returns the problem that ends the stream.
+func (s *Server) sendBatch(ctx context.Context, q *feedRequest, stream FeedStream, w *eventWriter) *problem {
+	batch, err := stream.Next(ctx)
+	// This check follows the read, so it covers every value that the batch can contain.
+	if p := s.checkRights(q.keyRequest, opChanges, q.want.prefix); p != nil {
+		return p
+	}
+	if err != nil || s.isDraining() {
+		return s.feedProblem(err)
+	}
+	for i := range batch.Changes {
+		w.send(s.changeEvent(q, &batch.Changes[i]))
+	}
+	if batch.SnapshotEnd {
+		w.send(&client.FeedEventDocument{Type: client.FeedSnapshotEnd})
+	}
+	w.send(s.checkpointEvent(&batch.Checkpoint))
+	return nil
+}
+
+// feedProblem returns the problem for a feed that has failed with err, or whose node is stopping.
+func (s *Server) feedProblem(err error) *problem {
+	if s.isDraining() {
+		return feedStopping()
+	}
+	for _, row := range feedErrors {
+		if errors.Is(err, row.err) {
+			return &problem{kind: row.kind, detail: errorSentence(err) + row.advice}
+		}
+	}
+	return s.problemOf(err, false, s.opts.Cluster.Map())
+}
+
+func (s *Server) changeEvent(q *feedRequest, c *feed.Change) *client.FeedEventDocument {
+	v := view{c.View, dotsOf(c.View.Live)}
+	if q.params.typed && q.record.Properties.Mode == datatype.Map && len(v.Live) > 0 {
+		v = s.typedView(&q.bucketInfo, c.Result.Object, true)
+	}
+	doc := &client.FeedEventDocument{
+		Type: client.FeedPut, KeyDocument: q.keyDocument(c.Key, &v), ETag: v.etag(c.Result.LastWrite), Fence: uint64(c.Result.Fence),
+	}
+	if len(v.Live) == 0 {
+		doc.Type = client.FeedDelete
+	}
+	return doc
+}
+
+func (s *Server) checkpointEvent(c *feed.Checkpoint) *client.FeedEventDocument {
+	doc := &client.Checkpoint{
+		Cursor: c.Cursor, InSnapshot: c.InSnapshot, Through: client.Time{Time: c.Through},
+		LagSeconds: float64(c.Lag.Milliseconds()) / 1000, Unreachable: c.Unreachable,
+	}
+	if c.Blocked != nil {
+		doc.Blocked = blockedText(c.Blocked, s.opts.Cluster.Map())
+	}
+	return &client.FeedEventDocument{Type: client.FeedCheckpoint, Checkpoint: doc}
+}
+
+// blockedText describes why a feed cannot read a key or list the bucket, without the details that are
+// hidden from clients.
+func blockedText(err error, m state.Map) string {
+	text := "cannot list the existing keys: "
+	if e, ok := errors.AsType[*feed.KeyError](err); ok {
+		text, err = fmt.Sprintf("cannot read key %q: ", e.Key), e.Err
+	}
+	q, isQuorumError := errors.AsType[*coordinator.QuorumError](err)
+	switch {
+	case errors.Is(err, feed.ErrExpiryUnknown):
+		return text + err.Error()
+	case !isQuorumError:
+		return text + replaceNodeIDs(m, causeText(err))
+	}
+	text += fmt.Sprintf("%d of %d required replicas responded", q.Received, q.Required)
+	for _, c := range q.Causes {
+		text += fmt.Sprintf("; %s: %s", nodeName(m, c.Node), replaceNodeIDs(m, causeText(c.Err)))
+	}
+	return text
+}

@@ -1,0 +1,222 @@
+package httpapi
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"net/http"
+	"strings"
+	"time"
+
+	"starling/client"
+	"starling/coordinator"
+	"starling/internal/words"
+)
+
+// A delete by prefix alternates between listing a page of keys and deleting those keys in a batch.
+// Its cursor has one invariant: for every listed key up to the cursor, a delete has been
+// acknowledged. A response has the status 200 only if the cursor advanced or the listing ended. A
+// client that repeats the request therefore either finishes, or receives the error of the first key
+// that cannot be deleted.
+
+// prefixDelete holds the state of a request that deletes the keys with a prefix.
+type prefixDelete struct {
+	listing
+	deadline time.Time
+	cursor   string
+	result   client.DeletedKeysDocument
+}
+
+// deletePrefixSpecs lists the query parameters of a delete by prefix.
+var deletePrefixSpecs = append([]listSpec{
+	{"prefix", setPrefix},
+	{"after", setAfter},
+	{"confirm", func(*listScope, *listParams, string) error { return nil }}, // See checkConfirm.
+	{"dry_run", func(_ *listScope, p *listParams, value string) error { return setBool(&p.dryRun, value) }},
+}, commonSpecs(opDelete)...)
+
+// deleteKeys handles a DELETE request for a bucket's keys.
+func (s *Server) deleteKeys(w http.ResponseWriter, r *http.Request) {
+	var d prefixDelete
+	admit := func(q *keyRequest) *problem {
+		d.keyRequest = q
+		return s.admitPrefixDelete(&d)
+	}
+	execute := func(*keyRequest) *problem {
+		p := s.deletePages(&d)
+		s.auditPrefixDelete(&d, p)
+		if p != nil && d.cursor == d.want.after {
+			return p
+		}
+		if !d.result.Complete {
+			d.result.Next, d.result.NextBase64 = splitTextOrBase64(d.cursor)
+		}
+		d.Header().Set(hCoordinator, s.opts.Name)
+		return respondNoStore(&d, d.result)
+	}
+	s.valueHandler(opDeletePrefix, admit, execute)(w, r)
+}
+
+// admitPrefixDelete authorizes and validates a delete by prefix, and applies the concurrency limit.
+func (s *Server) admitPrefixDelete(d *prefixDelete) (p *problem) {
+	if d.bucket, p = parseBucketPath(d.r.URL, "/v1/buckets/", "/keys"); p != nil {
+		return p
+	}
+	if p = authProblem(s.opts.Guard.CheckBucket(&d.caller, d.bucket)); p != nil {
+		return p
+	}
+	if s.opts.Cluster.View() == nil {
+		return s.notReady(d.op)
+	}
+	s.resolveBucket(d.keyRequest)
+	d.params.timeout = s.opts.DefaultTimeout
+	scope := listScope{specs: deletePrefixSpecs, common: &d.params, paramScope: paramScope{
+		op: d.op, replicas: int(d.cluster.Settings.Replicas), maxTimeout: s.opts.MaxTimeout, mode: d.record.Properties.Mode,
+	}}
+	if p = scope.parse(d.r.URL.RawQuery, &d.want); p != nil {
+		return p
+	}
+	d.params.allowReadBeforeWrite()
+	if !d.want.dryRun {
+		if p = checkConfirm(d.r, d.bucket, "Deleting keys by prefix cannot be undone"); p != nil {
+			return p
+		}
+	}
+	if d.want.prefix == "" {
+		return badParameter("prefix", fmt.Sprintf("The parameter prefix is required and must not be empty. To delete all keys, drop the bucket with DELETE /v1/buckets/%[1]s?confirm=%[1]s. Nothing was deleted.", d.bucket))
+	}
+	// Unlike a listing, the request is not narrowed to the caller's grants. Otherwise it would
+	// report that it is complete while keys with the prefix remain.
+	d.key = d.want.prefix
+	if p = cmp.Or(s.checkRights(d.keyRequest, d.op, d.key), rejectUnsupportedHeaders(d.r.Header, d.op)); p != nil {
+		return p
+	}
+	for _, name := range [...]string{hContext, hIdempotencyKey, hIfMatch, hIfNoneMatch} {
+		if _, ok := d.r.Header[name]; ok {
+			return badHeader(name, name+" applies to a single key and cannot be used to delete keys by prefix. Nothing was deleted.")
+		}
+	}
+	switch {
+	case d.hasBody():
+		return &problem{kind: &kindBody, detail: "A DELETE request must not have a body."}
+	case s.opts.Lists == nil || s.opts.Batches == nil:
+		return notEnabled()
+	}
+	return s.enter(d.keyRequest)
+}
+
+// deletePages deletes pages of keys until the listing ends, an error occurs, the node is stopping
+// or the deadline is near.
+func (s *Server) deletePages(d *prefixDelete) *problem {
+	d.deadline, d.cursor = time.Now().Add(d.params.timeout), d.want.after
+	d.result = client.DeletedKeysDocument{Bucket: d.bucket, DryRun: d.want.dryRun}
+	for slowest := time.Duration(0); ; {
+		start := time.Now()
+		if p := s.deletePage(d); p != nil {
+			return p
+		}
+		// If the deadline interrupted a page, the outcome of its deletes would be unknown. Start
+		// the next page only if it is very likely to finish in time.
+		slowest = max(slowest, time.Since(start))
+		if d.result.Complete || s.stopping.Load() || time.Until(d.deadline) < 2*slowest {
+			return nil
+		}
+	}
+}
+
+// deletePage lists the next page of keys, deletes them unless this is a dry run, and advances the
+// cursor.
+func (s *Server) deletePage(d *prefixDelete) *problem {
+	d.useRemainingTime()
+	page, release, p := s.fetchPage(&d.listing, d.cursor, coordinator.MaxListLimit)
+	if p != nil {
+		return p
+	}
+	keys := make([]string, len(page.Entries))
+	for i := range page.Entries {
+		keys[i] = page.Entries[i].Ref.Key
+	}
+	release()
+	// A permission may have been revoked since the request began. The page may then be incomplete.
+	if p := s.checkRights(d.keyRequest, d.op, d.key); p != nil {
+		return p
+	}
+	if d.want.dryRun {
+		d.result.Count += len(keys)
+		for _, key := range keys[:min(len(keys), client.MaxDryRunKeys-len(d.result.Keys))] {
+			var doc client.KeyDocument
+			doc.Key, doc.KeyBase64 = splitTextOrBase64(key)
+			d.result.Keys = append(d.result.Keys, doc)
+		}
+	} else if p := s.deleteListed(d, keys); p != nil {
+		return p
+	}
+	d.cursor, d.result.Complete = page.Next, !page.More
+	return nil
+}
+
+// deleteListed deletes the given keys, which are sorted, in one batch. It advances the cursor up to
+// the first key whose delete failed, and returns that failure.
+func (s *Server) deleteListed(d *prefixDelete, keys []string) (failure *problem) {
+	if len(keys) == 0 {
+		return nil
+	}
+	b, requests := batch{s: s, q: d.keyRequest}, make([]coordinator.BatchOp, len(keys))
+	for i, key := range keys {
+		o := batchOp{op: opDelete, key: key, stored: d.stored}
+		if p := b.parseWrite(&o, &opDocument{}, nil, false); p != nil {
+			return p
+		}
+		requests[i] = o.request
+	}
+	d.useRemainingTime()
+	if p := s.queue(d.keyRequest, min(s.opts.Admission.RowBytes(len(keys)), s.opts.BatchReadBytes)); p != nil {
+		return p
+	}
+	defer d.ticket.Release()
+	results, p := await(s, d.keyRequest, func(ctx context.Context) ([]coordinator.BatchResult, error) {
+		return s.opts.Batches.Batch(ctx, requests), nil
+	})
+	if p != nil {
+		return p
+	}
+	for i, r := range results {
+		switch {
+		case r.Err == nil && failure == nil:
+			d.result.Count, d.cursor = d.result.Count+1, keys[i]
+		case r.Err == nil:
+			d.result.Count++
+		case failure == nil:
+			failure = s.prefixDeleteFailure(d, keys[i], r.Err)
+		}
+	}
+	return failure
+}
+
+// prefixDeleteFailure returns the problem for a delete by prefix that failed with err at key.
+func (s *Server) prefixDeleteFailure(d *prefixDelete, key string, err error) *problem {
+	p, maybeApplied := s.problemOf(err, true, d.cluster), true
+	p.detail = strings.TrimSuffix(strings.TrimSuffix(p.detail, writeOutcomeText(true, true)), writeOutcomeText(true, false))
+	p.detail = fmt.Sprintf("Failed to delete the key %q. %s Some keys may have been deleted. Repeat the request to delete the rest.", truncate(key), p.detail)
+	p.maybeApplied = &maybeApplied
+	return p
+}
+
+// useRemainingTime sets the request's timeout so that its next step ends at the deadline. It adds
+// the time already spent in the admission queue, because each step subtracts that time again.
+func (d *prefixDelete) useRemainingTime() {
+	d.params.timeout = time.Until(d.deadline) + d.ticket.Waited
+}
+
+// auditPrefixDelete records the outcome in the audit log. It omits the prefix, because the log must
+// not contain keys: the prefix often identifies the person whose data is being erased.
+func (s *Server) auditPrefixDelete(d *prefixDelete, p *problem) {
+	if d.want.dryRun {
+		return
+	}
+	failure := ""
+	if p != nil {
+		failure = p.kind.slug
+	}
+	s.opts.Guard.AuditAction(&d.caller, fmt.Sprintf("%s in bucket %s", words.Count(d.result.Count, "key"), d.bucket), failure)
+}

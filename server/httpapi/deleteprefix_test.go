@@ -1,0 +1,136 @@
+package httpapi
+
+import (
+	"context"
+	"fmt"
+	"net/http/httptest"
+	"slices"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"starling/client"
+	"starling/coordinator"
+	"starling/internal/certs"
+	"starling/internal/rpc"
+)
+
+// deletableKeys lists two keys per page, and removes the keys that a batch deletes.
+type deletableKeys struct {
+	sortedKeys
+	failing string // the key whose delete fails
+}
+
+func newDeletableKeys(keys string) *deletableKeys {
+	return &deletableKeys{sortedKeys: sortedKeys{strings.Fields(keys), func() {}}}
+}
+
+func (l *deletableKeys) install(o *Options) { o.Lists, o.Batches = l, l }
+
+func (l *deletableKeys) Batch(ctx context.Context, ops []coordinator.BatchOp) []coordinator.BatchResult {
+	results := make([]coordinator.BatchResult, len(ops))
+	for i, op := range ops {
+		if results[i].Err = ctx.Err(); op.Put.Key == l.failing {
+			results[i].Err = rpc.ErrOverloaded
+		}
+		if results[i].Err == nil && op.Put.Deletes() {
+			l.keys = slices.DeleteFunc(l.keys, func(key string) bool { return key == op.Put.Key })
+		}
+	}
+	return results
+}
+
+func (l *deletableKeys) want(t *testing.T, keys string) {
+	t.Helper()
+	if got := strings.Join(l.keys, " "); got != keys {
+		t.Errorf("the remaining keys are %q, want %q", got, keys)
+	}
+}
+
+func wantDeleted(t *testing.T, a *answer, count int, next string) (doc client.DeletedKeysDocument) {
+	t.Helper()
+	if a.want(200).decode(&doc); doc.Count != count || doc.Next != next || doc.Complete != (next == "") {
+		t.Errorf("got %s, want the count %d and the cursor %q", a.body, count, next)
+	}
+	return doc
+}
+
+func TestDeletePrefixRejectsUnsafeRequests(t *testing.T) {
+	store := newDeletableKeys("k1")
+	f := serve(t, store.install)
+	for query, want := range map[string]string{
+		"prefix=k": "?confirm=b", "prefix=k&confirm=other": "?confirm=b", "prefix=k&dry_run=false": "?confirm=b",
+		"confirm=b": "must not be empty", "prefix=&confirm=b": "must not be empty",
+		"prefix=k&confirm=b&dryrun=true": "dry_run", "prefix=k&confirm=b&dry_run=1": "true or false",
+		"prefix=x&prefix=k&confirm=b": "more than once", "prefix=k&confirm=b&conflicts=lww": "conflicts=siblings",
+	} {
+		f.do("DELETE", "/v1/buckets/b/keys?"+query, "").wantProblem(400, "bad-parameter", want)
+	}
+	f.do("DELETE", "/v1/buckets/b/keys?prefix=k&confirm=b", "", `If-Match: "1"`).wantProblem(400, "bad-header", "single key")
+	store.want(t, "k1")
+}
+
+func TestDeletePrefixDryRun(t *testing.T) {
+	const keys = "j ka kb kc kd ke kf kg kh ki kj kk l"
+	store := newDeletableKeys(keys)
+	doc := wantDeleted(t, serve(t, store.install).doAndStay("DELETE", "/v1/buckets/b/keys?prefix=k&dry_run=true&confirm=b", ""), 11, "")
+	if len(doc.Keys) != client.MaxDryRunKeys || doc.Keys[0].Key != "ka" || doc.Keys[9].Key != "kj" {
+		t.Errorf("the first keys are %+v", doc.Keys)
+	}
+	store.want(t, keys)
+}
+
+func TestDeletePrefixCursorStopsAtAFailedKey(t *testing.T) {
+	store := newDeletableKeys("j k1 k2 k3 k4 k5 k6 l")
+	store.failing = "k3"
+	f := serve(t, store.install)
+	const target = "/v1/buckets/b/keys?prefix=k&confirm=b"
+	wantDeleted(t, f.doAndStay("DELETE", target, ""), 3, "k2")
+	store.want(t, "j k3 k5 k6 l")
+	if p := f.doAndStay("DELETE", target+"&after=k2", "").wantProblem(503, "overloaded", `"k3"`); p["maybe_applied"] != true || strings.Contains(fmt.Sprint(p), "Nothing was") {
+		t.Errorf("the request deleted k5, but reports %v", p)
+	}
+	store.failing = ""
+	wantDeleted(t, f.doAndStay("DELETE", target+"&after=k2", ""), 2, "")
+	store.want(t, "j l")
+}
+
+func TestDeletePrefixStopsBeforeItsDeadline(t *testing.T) {
+	store := newDeletableKeys("ka kb kc kd ke kf kg kh ki kj kk")
+	store.listed = func() { time.Sleep(300 * time.Millisecond) } // The time is virtual.
+	opts := serve(t, store.install).server.opts
+	opts.Metrics = nil
+	synctest.Test(t, func(t *testing.T) {
+		s, err := New(opts)
+		if err != nil {
+			t.Fatal(err)
+		}
+		w := httptest.NewRecorder()
+		s.Handler().ServeHTTP(w, httptest.NewRequest("DELETE", "/v1/buckets/b/keys?prefix=k&confirm=b&timeout=1s", nil))
+		if want := `"count":4,"next":"kd","complete":false`; !strings.Contains(w.Body.String(), want) {
+			t.Errorf("got %d %s, want %s", w.Code, w.Body, want)
+		}
+		time.Sleep(time.Hour) // The idle workers exit.
+	})
+}
+
+func TestDeletePrefixNeedsRightsOnTheWholePrefix(t *testing.T) {
+	store := newDeletableKeys("u/1/a u/1/b u/1/c u/2/a u/2/b u/2/c")
+	s := secure(t, certs.Require, store.install)
+	const target = "/v1/buckets/b/keys?confirm=b&prefix="
+	alice := s.user("alice", time.Hour, "list b/u/", "delete b/u/1/")
+	bob := s.user("bob", time.Hour, "list b/u/2/", "delete b/u/")
+	s.ask("DELETE", target+"u/", "", alice).wantProblem(403, "forbidden", "delete")
+	s.ask("DELETE", target+"u/", "", bob).wantProblem(403, "forbidden", "list")
+	s.audited()
+
+	wantDeleted(t, s.ask("DELETE", target+"u/1/", "", alice), 3, "")
+	if lines := s.audited(); len(lines) != 1 || lines[0].User != "alice" || lines[0].Outcome != "done" || lines[0].Action != "delete_prefix" || lines[0].Subject != "3 keys in bucket b" {
+		t.Errorf("the audit log has %+v", lines)
+	}
+
+	store.listed = func() { s.revoke(bob) }
+	s.ask("DELETE", target+"u/2/", "", bob).want(401)
+	store.want(t, "u/2/a u/2/b u/2/c")
+}

@@ -1,0 +1,116 @@
+package httpapi
+
+import (
+	"bytes"
+	"net/http"
+	"sync"
+	"time"
+
+	"starling/client"
+)
+
+const (
+	// stallTimeout is how long a client may take to accept eventChunkBytes of a change feed before it
+	// is disconnected.
+	stallTimeout    = 30 * time.Second
+	eventChunkBytes = 16 << 10
+	// lastEventsTimeout is how long a client has to accept the rest of its feed once the node is stopping.
+	lastEventsTimeout = time.Second
+)
+
+// eventWriter writes the events of a change feed as NDJSON or as server-sent events. After a write has
+// failed, it writes nothing more, so a checkpoint can never follow an event that was lost.
+type eventWriter struct {
+	q    *keyRequest
+	conn *http.ResponseController
+	sse  bool
+	buf  bytes.Buffer
+	err  error
+
+	mu sync.Mutex
+	// deadlineFixed is true once the write deadline must not be changed any more.
+	deadlineFixed bool
+}
+
+// newEventWriter starts a response with status 200. The caller must call close before its handler returns.
+func newEventWriter(q *keyRequest, sse bool) *eventWriter {
+	w := &eventWriter{q: q, conn: http.NewResponseController(q.ResponseWriter), sse: sse}
+	h := q.Header()
+	h["Cache-Control"] = noStore
+	h.Set("X-Accel-Buffering", "no") // Otherwise nginx holds events back until its buffer is full.
+	h.Set("Content-Type", ndjsonType)
+	if sse {
+		h.Set("Content-Type", "text/event-stream")
+	}
+	q.WriteHeader(http.StatusOK)
+	_ = w.conn.SetReadDeadline(time.Time{}) // This fails only if the writer has no connection.
+	return w
+}
+
+// send writes an event, or buffers it until the next flush.
+func (w *eventWriter) send(doc *client.FeedEventDocument) {
+	if w.err != nil {
+		return
+	}
+	// Server-sent events have no name here. An EventSource could not tell an event named "error" from a
+	// lost connection, and would skip every type for which it has no listener.
+	if w.sse {
+		if doc.Checkpoint != nil {
+			w.buf.WriteString("id: " + doc.Cursor + "\n")
+		}
+		w.buf.WriteString("data: ")
+	}
+	w.buf.Write(mustJSON(doc))
+	if w.buf.WriteByte('\n'); w.sse {
+		w.buf.WriteByte('\n')
+	}
+	if w.buf.Len() >= eventChunkBytes {
+		w.writeBuffer()
+	}
+}
+
+// writeBuffer writes the buffer in chunks that each have their own deadline, so that a slow client is
+// not disconnected in the middle of a large value.
+func (w *eventWriter) writeBuffer() {
+	for w.err == nil && w.buf.Len() > 0 {
+		w.setDeadline(time.Now().Add(stallTimeout), false)
+		_, w.err = w.q.Write(w.buf.Next(eventChunkBytes))
+	}
+}
+
+// flush sends all events to the client. It returns an error if any write has failed.
+func (w *eventWriter) flush() error {
+	if w.writeBuffer(); w.err == nil {
+		w.err = w.conn.Flush()
+	}
+	if w.err == nil {
+		w.setDeadline(time.Time{}, false) // HTTP/2 resets a stream at its deadline even if it is idle.
+	}
+	if w.buf.Cap() > 4*eventChunkBytes {
+		w.buf = bytes.Buffer{} // An idle stream must not retain the memory of a large value.
+	}
+	return w.err
+}
+
+// shortenDeadline limits the time for all remaining writes, including one that is blocked. It may be called
+// concurrently with the other methods.
+func (w *eventWriter) shortenDeadline() { w.setDeadline(time.Now().Add(lastEventsTimeout), true) }
+
+// close limits the time in which net/http ends the response. Afterwards, shortenDeadline no longer touches the
+// ResponseWriter, which is invalid once the handler has returned.
+func (w *eventWriter) close() {
+	timeout := stallTimeout
+	if w.err != nil {
+		timeout = 0
+	}
+	w.setDeadline(time.Now().Add(timeout), true)
+}
+
+func (w *eventWriter) setDeadline(t time.Time, fix bool) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	if !w.deadlineFixed {
+		_ = w.conn.SetWriteDeadline(t) // This fails only if the writer has no connection.
+		w.deadlineFixed = fix
+	}
+}

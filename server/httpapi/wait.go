@@ -1,0 +1,204 @@
+package httpapi
+
+import (
+	"context"
+	"fmt"
+	"net/http"
+	"regexp"
+	"strconv"
+	"time"
+
+	"github.com/cespare/xxhash/v2"
+
+	"starling/client"
+	"starling/coordinator"
+	"starling/internal/words"
+	"starling/store/datatype/register"
+	"starling/store/version"
+)
+
+var kindWaiters = problemKind{503, "too-many-waiters", "Too many requests are waiting", true}
+
+const (
+	// smallWaitResponseBytes replaces smallResponseBytes for a request that has waited. It is lower
+	// because one change can end thousands of waits, and MaxInflight does not limit them.
+	smallWaitResponseBytes = 4 << 10
+	// A wait of at least longWait is extended to the next multiple of waitTick. Waking up an idle
+	// process costs more than serving a request, so it is cheaper to end many waits together.
+	longWait, waitTick = 10 * time.Second, 250 * time.Millisecond
+	// While more than manyWaiters requests are waiting, the server collects garbage at least every
+	// waitersCollectInterval. The heap would otherwise grow to twice the size that their
+	// connections need.
+	manyWaiters, waitersCollectInterval = 1000, 10 * time.Second
+)
+
+// entityTags matches the value of an If-None-Match header.
+var entityTags = regexp.MustCompile(`^(\*|(W/)?"[^"]*"([ \t]*,[ \t]*(W/)?"[^"]*")*)$`)
+
+func setWait(_ *paramScope, p *params, value string) error {
+	d, err := words.ParseDuration(value)
+	if err != nil || d < minTimeout || d > client.MaxWait {
+		return fmt.Errorf("must be a duration from %s to %s, such as 30s; to wait longer, repeat the request", formatLimit(minTimeout), formatLimit(client.MaxWait))
+	}
+	p.wait = d
+	return nil
+}
+
+// checkWait validates a request that has the wait parameter.
+func (s *Server) checkWait(q *keyRequest) *problem {
+	switch {
+	case s.opts.Watcher == nil:
+		return notEnabled()
+	case q.params.previous:
+		return badParameter("wait", "wait and previous cannot be used together. Wait for the key to change, and then read its previous values.")
+	case q.condition.IsSet():
+		return badHeader(hIfMatch, "If-Match cannot be used with wait. To wait for a change, send the ETag in If-None-Match.")
+	}
+	for _, line := range q.r.Header[hIfNoneMatch] {
+		// A malformed tag never matches, so a client's loop would spin instead of waiting.
+		if !entityTags.MatchString(line) {
+			return badHeader(hIfNoneMatch, fmt.Sprintf("Invalid If-None-Match %q: must be * or the ETag of an earlier response, including its quotes.", truncate(line)))
+		}
+	}
+	return nil
+}
+
+// enterWaiter acquires one of the MaxWaiters slots, which q holds until it ends.
+func (s *Server) enterWaiter(q *keyRequest) *problem {
+	if s.waiters.Add(1) > int64(s.opts.MaxWaiters) {
+		s.waiters.Add(-1)
+		s.metrics.countRejection(limitWaiters)
+		return rejection(&kindWaiters, q.op, fmt.Sprintf("This node has reached its limit of %d waiting requests, which is three quarters of max_connections. Try another node, or try again later.", s.opts.MaxWaiters))
+	}
+	q.waiting = true
+	return nil
+}
+
+// unchangedResult describes a reading that does not end a wait. It holds no values, which may be
+// large.
+type unchangedResult struct {
+	etag, token, replicas string
+	absent                bool
+}
+
+// wait handles a GET or HEAD request that has the wait parameter.
+func (s *Server) wait(q *keyRequest) *problem {
+	until := time.Now().Add(q.params.wait)
+	if q.params.wait >= longWait {
+		until = until.Add(until.Add(waitTick - 1).Truncate(waitTick).Sub(until)) // Add keeps the monotonic clock.
+	}
+	if s.waiters.Load() > manyWaiters {
+		s.collector.CollectAfter(waitersCollectInterval)
+	}
+	for {
+		watch, err := s.opts.Watcher.Watch(coordinator.GetRequest{Bucket: q.stored, Key: q.key, Consistency: q.consistency(), Session: q.context}, q.params.timeout)
+		if err != nil {
+			return s.problemOf(err, false, q.cluster)
+		}
+		changed, last := s.awaitChange(q, watch, until)
+		watch.Close()
+		// The grant may have been revoked during the wait. This check follows the read, so it covers
+		// every value that the read can have seen.
+		if p := s.checkRights(q, q.op, q.key); p != nil {
+			return p
+		}
+		s.maybeCloseConnection(q, q.r)
+		switch {
+		case changed == nil:
+			return q.respondUnchanged(last, s.opts.Name)
+		case changed.Err == nil:
+			return s.respondRead(q, &changed.GetResult)
+		case !s.retryAfterDrop(q, changed.Err):
+			return s.problemOf(changed.Err, false, q.cluster)
+		}
+	}
+}
+
+// awaitChange returns the first reading that is a change or an error. If the time is up or the server
+// is stopping, it describes the last reading instead. It always waits for one reading, because only a
+// read can show that the key has not changed since the client's previous request.
+func (s *Server) awaitChange(q *keyRequest, watch *coordinator.Watch, until time.Time) (changed *coordinator.WatchResult, last unchangedResult) {
+	timer := time.NewTimer(q.params.timeout + overdueGrace)
+	defer timer.Stop()
+	var stopping <-chan struct{} // nil until the first reading
+	var idleSince time.Time
+	for {
+		var r *coordinator.WatchResult
+		select {
+		case r = <-watch.C:
+		case <-stopping:
+		case <-timer.C:
+			if stopping == nil {
+				r = &coordinator.WatchResult{Err: context.DeadlineExceeded}
+			}
+		case <-q.r.Context().Done():
+			if stopping == nil { // After the first reading, a disconnect does not count as a failure.
+				r = &coordinator.WatchResult{Err: context.Canceled}
+			}
+		}
+		if stopping != nil {
+			q.start = q.start.Add(time.Since(idleSince)) // The latency metrics exclude the wait.
+		}
+		if r == nil {
+			return nil, last
+		}
+		var same bool
+		if last, same = s.compare(q, r); !same {
+			return r, last
+		}
+		timer.Reset(time.Until(until))
+		stopping, idleSince = s.endWaits, time.Now()
+	}
+}
+
+// compare reports whether the request should keep waiting after a reading.
+func (s *Server) compare(q *keyRequest, r *coordinator.WatchResult) (_ unchangedResult, same bool) {
+	if r.Err != nil {
+		return unchangedResult{}, false
+	}
+	if m := s.opts.Cluster.Map().Buckets.Find(q.bucket); m.StoredName() == q.stored {
+		q.record = m // The bucket may have been declared during the wait, with another mode.
+	}
+	view := s.viewFor(q, r.Object)
+	u := unchangedResult{etag: view.etag(r.LastWrite), absent: len(view.Live) == 0}
+	switch known := q.r.Header[hIfNoneMatch]; {
+	case len(known) == 0:
+		same = u.absent
+	case u.absent && known[0] == "*": // "*" matches any value, but not the lack of one.
+	default:
+		same = matchesETag(known, u.etag)
+	}
+	if same {
+		u.token, u.replicas = q.seal(view.Context), replicaCounts(r.Received-r.Hinted, r.Hinted, r.Required)
+	}
+	return u, same
+}
+
+// respondUnchanged ends a wait that has seen no change. The status is 304, or 404 if the request has no
+// If-None-Match and so was waiting for the key to get a value.
+func (q *keyRequest) respondUnchanged(u unchangedResult, node string) *problem {
+	h := q.Header()
+	set := headerSetter(make([]string, 0, 4))
+	set.add(h, hContext, u.token)
+	set.add(h, hReplicas, u.replicas)
+	set.add(h, hCoordinator, node)
+	if u.absent && len(q.r.Header[hIfNoneMatch]) == 0 {
+		return keyNotFound(u.etag)
+	}
+	set.add(h, "Etag", u.etag)
+	h["Cache-Control"] = noCache
+	h["X-Content-Type-Options"] = noSniff
+	h["Content-Security-Policy"] = sandbox
+	q.WriteHeader(http.StatusNotModified)
+	return nil
+}
+
+// absentTag returns the ETag of a key that has no value. It depends on the key's last write, so a
+// client can tell that the key was created and deleted since its previous request.
+func absentTag(seen version.Vector, lastWrite register.Ballot) string {
+	n := uint64(lastWrite)
+	if len(seen) > 0 {
+		n = xxhash.Sum64(version.AppendVector(make([]byte, 0, 128), seen))
+	}
+	return `"absent-` + strconv.FormatUint(n, 16) + `"`
+}

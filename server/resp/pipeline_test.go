@@ -1,0 +1,215 @@
+package resp
+
+import (
+	"bufio"
+	"bytes"
+	"fmt"
+	"log/slog"
+	"math/rand/v2"
+	"slices"
+	"strconv"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"starling/internal/certs"
+	"starling/store"
+	"starling/store/bucket"
+	"starling/store/datatype"
+)
+
+// pipelineTemplates are commands in which K stands for a key, and V for a value.
+var pipelineTemplates = strings.Split("SET K V,SET K V,SET K 7,GET K,GET K,GET K,INCR K,INCRBY K 5,DEL K,EXISTS K,TYPE K,STRLEN K,"+
+	"SET K V XX,SET K V EX 1000,PERSIST K,EXPIRE K 1000,EXPIRE K -1,SADD K m,SREM K m,SMEMBERS K,HSET K f V,HMGET K f f f,HGETALL K,"+
+	"HINCRBY K n 1,MGET K,MSET K V,SET K V BOGUS", ",")
+
+var barrierTemplates = strings.Split("MGET K K,MSET K V,DEL K K,GETSET K V,GETDEL K,SET K V GET,PING,DBSIZE,FLUSHDB,SELECT 0,SELECT 0,SELECT 0,"+
+	"SELECT 1,SELECT 9,MULTI,DISCARD,DISCARD,DISCARD,HELLO 3,HELLO 2,GET,GET ,NONSENSE K", ",")
+
+// randomCommand returns a command in its encoded form.
+func randomCommand(rng *rand.Rand, keys int) string {
+	templates := pipelineTemplates
+	if rng.IntN(25) == 0 {
+		templates = barrierTemplates
+	}
+	args := strings.Split(templates[rng.IntN(len(templates))], " ")
+	for i, arg := range args {
+		switch arg {
+		case "K":
+			args[i] = strconv.Itoa(rng.IntN(keys))
+		case "V":
+			args[i] = strings.Repeat(strconv.Itoa(rng.IntN(10)), []int{1, 1, 3, 1000, 15_000, 60_000}[rng.IntN(4+2*rng.IntN(2))])
+		}
+	}
+	return encode(args...)
+}
+
+// replyWithoutID is like reply, but omits the details of a reply to HELLO, which names the connection.
+func (u *user) replyWithoutID() string {
+	reply, _, _ := strings.Cut(u.reply(), " server ")
+	return reply
+}
+
+func TestPipelineMatchesSequentialCommands(t *testing.T) {
+	for seed := range uint64(12) {
+		rng := rand.New(rand.NewPCG(seed, 1))
+		commands := make([]string, 400)
+		for i := range commands {
+			commands[i] = randomCommand(rng, []int{2, 10, 100}[seed%3])
+		}
+		var want []string
+		inWorld(t, nil, func(w *world) {
+			w.broken["1"] = store.ErrDiskFull
+			u := w.dial()
+			for _, command := range commands {
+				u.send(command)
+				want = append(want, u.replyWithoutID())
+			}
+		})
+		inWorld(t, nil, func(w *world) {
+			w.broken["1"] = store.ErrDiskFull
+			u := w.dial()
+			go func() {
+				// Send the commands in pieces that end anywhere, some of them late.
+				for raw := strings.Join(commands, ""); raw != ""; {
+					n := min(len(raw), 1+rng.IntN(40_000))
+					_, _ = u.Write([]byte(raw[:n]))
+					raw = raw[n:]
+					time.Sleep(time.Duration(rng.IntN(2)) * 2 * gatherTime)
+				}
+			}()
+			for i, command := range commands {
+				if got := u.replyWithoutID(); got != want[i] {
+					w.t.Fatalf("seed %d, command %d, %.60q: got %.60q, want %.60q", seed, i, command, got, want[i])
+				}
+			}
+			if time.Sleep(time.Second); seed%3 == 2 && w.largestBatch.Load() < 5 {
+				w.t.Errorf("seed %d: the largest batch had %d commands", seed, w.largestBatch.Load())
+			}
+		})
+	}
+}
+
+// repeatCommand encodes n commands, in whose arguments %d stands for the command's index.
+func repeatCommand(n int, command string) (raw string) {
+	for i := range n {
+		raw += encode(strings.Fields(strings.ReplaceAll(command, "%d", strconv.Itoa(i)))...)
+	}
+	return raw
+}
+
+func TestPipelineSpansSeveralReads(t *testing.T) {
+	inWorld(t, nil, func(w *world) {
+		u := w.dial()
+		for range 3 {
+			u.send(repeatCommand(100, "SET %d "+strings.Repeat("v", 1024)))
+			for range 100 {
+				u.expect("SET", "+OK")
+			}
+		}
+		if n := w.largestBatch.Load(); n != 100 {
+			t.Errorf("the largest batch had %d commands, want 100", n)
+		}
+	})
+}
+
+func TestPipelineDoesNotWaitForAnIncompleteCommand(t *testing.T) {
+	inWorld(t, nil, func(w *world) {
+		u, last := w.dial(), encode("GET", "0")
+		u.send(repeatCommand(2, "SET %d v") + last[:10])
+		u.expect("the first SET", "+OK")
+		u.expect("the second SET", "+OK")
+		time.Sleep(time.Second)
+		u.send(last[10:])
+		u.expect("GET", "v")
+	})
+}
+
+func TestLinearizableKeyIsABarrier(t *testing.T) {
+	inWorld(t, func(o *Options) { o.Routes = []Route{{Prefix: "lock", Bucket: "locks"}} }, func(w *world) {
+		w.buckets = slices.Insert(w.buckets, 0, bucket.Record{Name: "locks", Properties: bucket.Properties{Mode: datatype.Linearizable}})
+		u := w.dial()
+		u.send(repeatCommand(7, "SET a%d v") + encode("DEL", "lock") + repeatCommand(7, "SET b%d v"))
+		for range 15 {
+			u.reply()
+		}
+		for i, key := range w.written {
+			if key[0] != "aaaaaaalbbbbbbb"[i] || w.largestBatch.Load() != 7 {
+				t.Fatalf("the keys were written in the order %q, in batches of up to %d", w.written, w.largestBatch.Load())
+			}
+		}
+	})
+}
+
+// A client that does not read its replies holds a bounded amount of memory, and no command fails because
+// it was pipelined, even if the node's budget is small.
+func TestPipelineMemoryIsBounded(t *testing.T) {
+	for _, budget := range []int64{0, 20 * pipelinedBytes} {
+		inWorld(t, nil, func(w *world) {
+			u, value := w.dial(), strings.Repeat("v", 10_000)
+			for i := range 100 {
+				u.send(encode("HSET", strconv.Itoa(i), "f", value))
+				u.expect("HSET", ":1")
+			}
+			w.maxBytes = budget
+			u.send(repeatCommand(100, "HMGET %d"+strings.Repeat(" f", 20)))
+			for range 100 {
+				if synctest.Wait(); w.bytes.Load() > 2*maxPipelineBytes {
+					t.Fatalf("the connection holds %d bytes", w.bytes.Load())
+				}
+				u.expect("HMGET", "*20"+strings.Repeat(" "+value, 20))
+			}
+		})
+	}
+}
+
+func TestPipelinedCommandsAreAuthorized(t *testing.T) {
+	inSecured(t, certs.Require, func(s *secured) {
+		u := s.as("alice", "read zero", "write zero/mine")
+		u.send(encode("SET", "mine", "v") + encode("SET", "theirs", "v") + encode("GET", "other") + encode("GET", "theirs") + encode("GET", "mine"))
+		for _, want := range []string{"+OK", "-NOPERM…", "$-1", "$-1", "v"} {
+			u.expect("a pipeline", want)
+		}
+		if s.largestBatch.Load() != 2 {
+			t.Errorf("the largest batch had %d commands, want 2", s.largestBatch.Load())
+		}
+	})
+}
+
+func TestPipelineAbandonedDuringProcessPauseIsDropped(t *testing.T) {
+	inWorld(t, nil, func(w *world) {
+		w.stoodStill.Store(true)
+		gone := w.dial()
+		gone.send(repeatCommand(3, "SET %d old"))
+		_ = gone.Close()
+		w.dial().talk("1m\nMGET 0 1 2 => *3 $-1 $-1 $-1")
+	})
+}
+
+func TestPanicInAPipelineFailsOneCommand(t *testing.T) {
+	inWorld(t, func(o *Options) { o.Logger = slog.New(slog.DiscardHandler) }, func(w *world) {
+		u := w.dial()
+		u.send(encode("SET", "panic", "v") + encode("SET", "k", "v"))
+		u.expect("the panic", "-UNCERTAIN…")
+		u.expect("the other command", "+OK")
+	})
+}
+
+// Whatever peekCommand accepts, the reader parses in the same way.
+func FuzzPeekCommand(f *testing.F) {
+	for _, seed := range []string{encode("GET", "k") + "*", encode("SET", "k", "a\r\nb"), "*1\r\n$1\r\nab\r\n", "*1\n$1\na\n", "*0\r\n", "\r\n", "*-1\r\n"} {
+		f.Add([]byte(seed))
+	}
+	f.Fuzz(func(t *testing.T, raw []byte) {
+		args, size, _ := peekCommand(nil, raw)
+		if size == 0 {
+			return
+		}
+		r := reader{bufio.NewReaderSize(bytes.NewReader(raw), len(raw)), func(int, int, int) error { return nil }}
+		want, err := r.command(nil)
+		if err != nil || fmt.Sprintf("%q", args) != fmt.Sprintf("%q", want) || r.Buffered() != len(raw)-size {
+			t.Errorf("peeked %q in %d bytes, but read %q, %v", args, size, want, err)
+		}
+	})
+}

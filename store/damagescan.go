@@ -1,0 +1,319 @@
+package store
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"sync"
+	"sync/atomic"
+
+	"github.com/cockroachdb/pebble/v2"
+	"github.com/cockroachdb/pebble/v2/sstable"
+
+	"starling/store/object"
+)
+
+// A damaged partition is repaired in place, key by key. The store first scans it to find the keys
+// that cannot be read. The caller fetches those keys from other replicas, and Repair (repair.go) rewrites
+// the damaged parts of the tables. All other keys can be read and written in the meantime.
+
+// damageScan records which keys of a damaged partition exist and which are unreadable.
+type damageScan struct {
+	// keys holds every key that may have a row. The value is true if the row is unreadable. Reads
+	// and writes of an unreadable key fail until the repair, so an object fetched from another
+	// replica cannot become stale in the meantime.
+	keys map[object.Ref]bool
+	// listed is true once the keys from the sstables have been added to keys. complete is true if
+	// that listing did not miss any keys because of damage.
+	listed, complete bool
+}
+
+// damageScans holds the scans of the partitions that are awaiting repair.
+type damageScans struct {
+	any         atomic.Bool
+	mu          sync.Mutex
+	byPartition map[uint32]*damageScan
+}
+
+// with passes the scan of a partition to the callback while holding the lock. It reports whether
+// the partition has a scan.
+func (v *damageScans) with(partition uint32, use func(*damageScan)) bool {
+	if !v.any.Load() {
+		return false
+	}
+	v.mu.Lock()
+	defer v.mu.Unlock()
+	scan := v.byPartition[partition]
+	if scan != nil {
+		use(scan)
+	}
+	return scan != nil
+}
+
+// set starts the scan of a partition, or ends it if the scan is nil. The caller must hold all
+// stripe locks.
+func (v *damageScans) set(partition uint32, scan *damageScan) {
+	v.mu.Lock()
+	defer v.mu.Unlock()
+	if v.byPartition == nil {
+		v.byPartition = make(map[uint32]*damageScan)
+	}
+	if v.byPartition[partition] = scan; scan == nil {
+		delete(v.byPartition, partition)
+	}
+	v.any.Store(len(v.byPartition) > 0)
+}
+
+// check returns ErrCorrupt for a key that is known to be unreadable. If the caller may write the
+// key, check adds it to the scan of its partition, so that the repair keeps it.
+func (v *damageScans) check(ref object.Ref, writes bool) (err error) {
+	v.with(ref.Partition, func(scan *damageScan) {
+		if scan.keys[ref] {
+			err = fmt.Errorf("%w: the key is in a damaged block, which has not been repaired yet", ErrCorrupt)
+		} else if writes {
+			scan.keys[ref] = false
+		}
+	})
+	return err
+}
+
+// CompareRefs orders the keys of a partition as the store does: by bucket, then by key.
+func CompareRefs(a, b object.Ref) int {
+	return cmp.Or(cmp.Compare(a.Bucket, b.Bucket), cmp.Compare(a.Key, b.Key))
+}
+
+// ScanDamage returns the unreadable keys of a damaged partition. It checks the keys that the store can
+// list itself, plus the keys in others. complete reports whether the store could list all its keys.
+// If not, the caller should call ScanDamage again with the keys that other replicas hold. Each
+// unreadable key is tried only once, because Pebble takes up to 100 ms to fail a read.
+func (s *Store) ScanDamage(ctx context.Context, partition uint32, others []object.Ref) (unreadable []object.Ref, complete bool, err error) {
+	if !s.gate.enter() {
+		return nil, false, ErrClosed
+	}
+	defer s.gate.leave()
+	listed := false
+	if !s.damageScans.with(partition, func(scan *damageScan) { listed = scan.listed }) {
+		unlock := s.lockAll()
+		s.damageScans.set(partition, &damageScan{keys: make(map[object.Ref]bool)})
+		unlock()
+	}
+	if !listed {
+		var localRefs []object.Ref
+		if localRefs, complete, err = s.ListKeys(ctx, partition); err != nil {
+			return nil, false, err
+		}
+		others = slices.Concat(localRefs, others)
+	}
+	for _, ref := range others {
+		if err := errors.Join(ctx.Err(), s.probe(partition, ref)); err != nil {
+			return nil, false, err
+		}
+	}
+	found := s.damageScans.with(partition, func(scan *damageScan) {
+		if !listed {
+			scan.listed, scan.complete = true, complete
+		}
+		complete = scan.complete
+		for ref, bad := range scan.keys {
+			if bad {
+				unreadable = append(unreadable, ref)
+			}
+		}
+	})
+	if !found {
+		return nil, false, fmt.Errorf("store: partition %d was dropped during its scan", partition)
+	}
+	slices.SortFunc(unreadable, CompareRefs)
+	return unreadable, complete, nil
+}
+
+// probe adds a key to the scan of its partition, and records whether it is readable.
+func (s *Store) probe(partition uint32, ref object.Ref) error {
+	hash := nameHash(appendDataKey(nil, ref))
+	if ref.Partition != partition || s.checkRef(ref, hash) != nil {
+		return nil // the store cannot contain this key
+	}
+	stripe := &s.stripes[hash%stripeCount]
+	stripe.mu.Lock()
+	defer stripe.mu.Unlock()
+	_, err := s.readForRepair(ref)
+	return ignoreCorrupt(err)
+}
+
+// readForRepair reads a key of a scanned partition, and records in the scan whether it is
+// readable. The caller must hold the key's lock.
+func (s *Store) readForRepair(ref object.Ref) (object.Object, error) {
+	if err := s.damageScans.check(ref, true); err != nil {
+		return object.Object{}, err
+	}
+	o, err := s.readNewest(ref)
+	if errors.Is(err, ErrCorrupt) {
+		s.damageScans.with(ref.Partition, func(scan *damageScan) { scan.keys[ref] = true })
+	}
+	return o, err
+}
+
+// readNewest reads an object from the newest level that has its key. Unlike load, it succeeds if
+// only an older version of the key is damaged.
+func (s *Store) readNewest(ref object.Ref) (object.Object, error) {
+	value, closer, err := s.db.Get(appendDataKey(nil, ref))
+	if errors.Is(err, pebble.ErrNotFound) {
+		return object.Object{}, nil
+	}
+	if err != nil {
+		return object.Object{}, wrap("reading an object", err)
+	}
+	value = bytes.Clone(value)
+	if err := closer.Close(); err != nil {
+		return object.Object{}, wrap("reading an object", err)
+	}
+	return decode(value)
+}
+
+// Salvage reads a key on behalf of a replica that is being repaired, and returns once the object is
+// durable in this store. In a damaged partition, it can read some keys for which [Store.Get] fails.
+// It returns [ErrCorrupt] if the key is unreadable or [Store.IsLost] returns true for it.
+func (s *Store) Salvage(ref object.Ref) (object.Object, error) {
+	if !s.gate.enter() {
+		return object.Object{}, ErrClosed
+	}
+	defer s.gate.leave()
+	hash := nameHash(appendDataKey(nil, ref))
+	if err := errors.Join(s.checkRef(ref, hash), s.damageScans.check(ref, false)); err != nil {
+		return object.Object{}, err
+	}
+	stripe := &s.stripes[hash%stripeCount]
+	stripe.mu.Lock()
+	o, err := s.readNewest(ref)
+	wait := s.waitFor(stripe.last)
+	stripe.mu.Unlock()
+	if err != nil {
+		return o, s.reportIfCorrupt(ref.Partition, err)
+	}
+	if s.lostKeys.Load().covers(ref, o.Absent()) {
+		return object.Object{}, errLostKey
+	}
+	return o, wait()
+}
+
+// ListKeys lists the keys that the store may hold in a partition, in the order of [CompareRefs]. It
+// works on a damaged partition, and may then include keys that are gone. complete is false if
+// damage hides some keys. The list is built in memory.
+func (s *Store) ListKeys(ctx context.Context, partition uint32) (refs []object.Ref, complete bool, err error) {
+	if err := checkPartitionNumber(partition); err != nil {
+		return nil, false, err
+	}
+	if !s.gate.enter() {
+		return nil, false, ErrClosed
+	}
+	defer s.gate.leave()
+	names := make(map[object.Ref]bool)
+	lost, unnamed := s.LostKeys()
+	for _, ref := range lost {
+		if ref.Partition == partition {
+			names[ref] = true
+		}
+	}
+	add := func(key, _ []byte) error {
+		parse := parseDataKey
+		if key[0] == kindIndex {
+			parse = parseIndexKey
+		}
+		if ref, err := parse(key); err == nil {
+			names[ref] = true
+		}
+		return nil
+	}
+	// Every key has an index row and a data row, so either kind gives a complete list.
+	for _, kind := range []byte{kindIndex, kindData} {
+		start, end := partitionRange(kind, partition)
+		if complete, err = s.visitReadable(ctx, gap{start, end}, add); err != nil {
+			return nil, false, err
+		}
+		if complete {
+			break
+		}
+	}
+	return slices.SortedFunc(maps.Keys(names), CompareRefs), complete && !slices.Contains(unnamed, partition), nil
+}
+
+// visitReadable visits the readable keys in a range, and reports whether the whole range was
+// readable. If the range is damaged, keys may be visited out of order, more than once and without
+// their values, and deleted keys may be included. Newer sstables are visited before older ones.
+func (s *Store) visitReadable(ctx context.Context, g gap, visit func(key, _ []byte) error) (complete bool, err error) {
+	if !s.losses.insideGap(g.start, g.end) {
+		if err := s.visitRange(g.start, g.end, visit); !errors.Is(err, ErrCorrupt) {
+			return err == nil, err
+		}
+	}
+	// A Pebble iterator stops at the first damaged sstable, so read each sstable separately.
+	if err := s.flushWithTimeout(ctx); err != nil {
+		return false, err
+	}
+	levels, err := s.db.SSTables(pebble.WithKeyRangeFilter(g.start, g.end))
+	if err != nil {
+		return false, wrap("listing tables", err)
+	}
+	complete = true
+	slices.Reverse(levels[0]) // Pebble lists the oldest sstable of level 0 first.
+	for _, t := range slices.Concat(levels...) {
+		start, end := intersect(g, gap{t.Smallest.UserKey, append(bytes.Clone(t.Largest.UserKey), 0)})
+		err := s.visitTable(s.tablePath(t), gap{start, end}, visit)
+		if complete = complete && err == nil; ignoreCorrupt(err) != nil {
+			return false, err
+		}
+	}
+	return complete, nil
+}
+
+// visitTable visits the keys of an sstable within the range g. If the range has damaged blocks, it
+// visits the keys before the first and after the last of them, and returns ErrCorrupt.
+func (s *Store) visitTable(path string, g gap, visit func(key, _ []byte) error) error {
+	r, err := s.openTable(path)
+	if err != nil {
+		return wrap("opening "+path, err)
+	}
+	defer func() { _ = r.Close() }() // opened read-only
+	it, err := r.NewIter(sstable.NoTransforms, g.start, g.end, sstable.AssertNoBlobHandles)
+	if err != nil {
+		return wrap("reading "+path, err)
+	}
+	defer func() { _ = it.Close() }() // Close only repeats read errors
+	for kv := it.SeekGE(g.start, 0); kv != nil; kv = it.Next() {
+		if err := visit(kv.K.UserKey, nil); err != nil {
+			return err
+		}
+	}
+	damage := it.Error()
+	if damage == nil {
+		return nil
+	}
+	for kv := it.SeekLT(g.end, 0); kv != nil; kv = it.Prev() {
+		if err := visit(kv.K.UserKey, nil); err != nil {
+			return err
+		}
+	}
+	return wrap("reading "+path, damage)
+}
+
+// flushWithTimeout flushes the memtables, waiting at most diskFullTimeout.
+func (s *Store) flushWithTimeout(ctx context.Context) error {
+	ctx, cancel := context.WithTimeout(ctx, diskFullTimeout)
+	defer cancel()
+	return s.flushUntil(ctx)
+}
+
+// HasLostOperations reports whether damage may hide operation records of a partition.
+func (s *Store) HasLostOperations(partition uint32) bool {
+	s.losses.mu.Lock()
+	defer s.losses.mu.Unlock()
+	return slices.ContainsFunc(s.losses.list, func(n loss) bool { return n.covers(kindOperation, partition) })
+}
+
+func (n loss) covers(kind byte, partition uint32) bool {
+	return slices.ContainsFunc(n.gaps, func(g gap) bool { return g.covers(kind, partition) })
+}

@@ -1,0 +1,323 @@
+// Package jsontree parses JSON for the map data type, and formats it canonically. Unlike package
+// encoding/json, it keeps the text of numbers, and rejects input that two programs could read
+// differently. It is pure: it uses no goroutine, clock, randomness or I/O.
+package jsontree
+
+import (
+	"bytes"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"iter"
+	"slices"
+	"strconv"
+	"strings"
+	"unicode/utf8"
+)
+
+// Kind is the kind of a JSON value.
+type Kind uint8
+
+// The kinds of value. A Literal is a number, true, false or null.
+const (
+	Literal Kind = iota
+	String
+	Array
+	Object
+)
+
+// A Value is a parsed JSON value.
+type Value struct {
+	Kind Kind
+	// Name is the value's name in its parent, if the parent is an object.
+	Name string
+	// Text is the decoded content of a String, or the text of a Literal as it was written.
+	Text string
+	// Items holds the elements of an Array, or the fields of an Object sorted by name.
+	Items []Value
+}
+
+// MaxValues is the maximum number of values in one input, including nested values. It limits the
+// memory that [Parse] allocates.
+const MaxValues = 100_000
+
+// Parse parses one JSON value whose arrays and objects are nested at most maxDepth levels deep. It
+// rejects invalid UTF-8, unpaired surrogates, duplicate names and more than [MaxValues] values. The
+// error for a duplicate name includes the JSON Pointer of that name. The result does not share
+// memory with text.
+func Parse(text []byte, maxDepth int) (Value, error) {
+	if !utf8.Valid(text) || !json.Valid(text) {
+		return Value{}, errors.New("the text is not valid JSON in UTF-8")
+	}
+	p := parser{rest: string(text), maxDepth: maxDepth}
+	return p.value(0)
+}
+
+// outsideStrings iterates over the positions and bytes of valid JSON text, and skips its strings.
+func outsideStrings[T string | []byte](text T) iter.Seq2[int, byte] {
+	return func(yield func(int, byte) bool) {
+		inString := false
+		for i := 0; i < len(text); i++ {
+			switch c := text[i]; {
+			case c == '\\':
+				i++
+			case c == '"':
+				inString = !inString
+			case !inString && !yield(i, c):
+				return
+			}
+		}
+	}
+}
+
+// CountValues returns the number of values in text, including nested values. text must be valid
+// JSON without whitespace between its tokens, such as the output of [Value.Append].
+func CountValues(text []byte) int {
+	n := 1
+	for i, c := range outsideStrings(text) {
+		if c == ',' || c == '[' && text[i+1] != ']' || c == '{' && text[i+1] != '}' {
+			n++
+		}
+	}
+	return n
+}
+
+// Elements returns the texts of the elements of an array, and nothing for any other value. text
+// must be the output of [Value.Append]. Unlike [Parse], which needs 64 bytes for each element, it
+// does not allocate.
+func Elements(text string) iter.Seq[string] {
+	return func(yield func(string) bool) {
+		if text[0] != '[' || text == "[]" {
+			return
+		}
+		start, depth := 1, 0
+		for i, c := range outsideStrings(text) {
+			switch {
+			case depth == 1 && (c == ',' || c == ']'):
+				if !yield(text[start:i]) {
+					return
+				}
+				start = i + 1
+			case c == '[' || c == '{':
+				depth++
+			case c == ']' || c == '}':
+				depth--
+			}
+		}
+	}
+}
+
+// A duplicateError reports a name that appears twice in one object.
+type duplicateError struct {
+	name string
+	// parent is the JSON Pointer of the object. It is built while the error is returned through the
+	// enclosing containers, so that the parser does not have to track paths for valid input.
+	parent string
+}
+
+func (e *duplicateError) Error() string {
+	return fmt.Sprintf("the name %.64q appears twice in one object, at %.128q in the JSON text", e.name, ChildPointer(e.parent, e.name))
+}
+
+// A parser consumes text that is known to be valid JSON.
+type parser struct {
+	rest     string
+	maxDepth int
+	values   int
+}
+
+// peek skips whitespace and separators, and returns the first byte of the next token.
+func (p *parser) peek() byte {
+	p.rest = strings.TrimLeft(p.rest, " \t\r\n,:")
+	return p.rest[0]
+}
+
+func (p *parser) value(depth int) (Value, error) {
+	if p.values++; p.values > MaxValues {
+		return Value{}, fmt.Errorf("the text has more than %d values", MaxValues)
+	}
+	switch p.peek() {
+	case '"':
+		text, err := p.string()
+		return Value{Kind: String, Text: text}, err
+	case '[':
+		return p.container(Array, depth+1)
+	case '{':
+		return p.container(Object, depth+1)
+	}
+	end := strings.IndexAny(p.rest, " \t\r\n,]}")
+	if end < 0 {
+		end = len(p.rest)
+	}
+	v := Value{Text: p.rest[:end]}
+	p.rest = p.rest[end:]
+	return v, nil
+}
+
+func (p *parser) container(kind Kind, depth int) (v Value, err error) {
+	if depth > p.maxDepth {
+		return v, fmt.Errorf("the text is nested more than %d levels deep", p.maxDepth)
+	}
+	v.Kind, p.rest = kind, p.rest[1:]
+	for p.peek() != ']' && p.peek() != '}' {
+		var name string
+		if kind == Object {
+			if name, err = p.string(); err != nil {
+				return v, err
+			}
+		}
+		item, err := p.value(depth)
+		if err != nil {
+			if duplicate, ok := errors.AsType[*duplicateError](err); ok {
+				if kind == Array {
+					name = strconv.Itoa(len(v.Items))
+				}
+				duplicate.parent = ChildPointer("", name) + duplicate.parent
+			}
+			return v, err
+		}
+		item.Name = name
+		v.Items = append(v.Items, item)
+	}
+	p.rest = p.rest[1:]
+	if kind == Array {
+		return v, nil
+	}
+	slices.SortFunc(v.Items, func(a, b Value) int { return strings.Compare(a.Name, b.Name) })
+	for i := 1; i < len(v.Items); i++ {
+		if v.Items[i-1].Name == v.Items[i].Name {
+			return v, &duplicateError{name: v.Items[i].Name}
+		}
+	}
+	return v, nil
+}
+
+func (p *parser) string() (text string, err error) {
+	end, escaped := 1, false
+	for ; p.rest[end] != '"'; end++ {
+		if p.rest[end] != '\\' {
+			continue
+		}
+		// The decoder would turn every unpaired surrogate into the same replacement character.
+		switch unit := escapedUnit(p.rest[end:]); {
+		case 0xd800 <= unit && unit < 0xdc00 && escapedUnit(p.rest[end+6:])&0xfc00 == 0xdc00:
+			end += len(`\ud800\udc00`) - 1
+		case 0xd800 <= unit && unit < 0xe000:
+			return "", errors.New("a string contains half of a surrogate pair")
+		default:
+			end++
+		}
+		escaped = true
+	}
+	quoted := p.rest[:end+1]
+	p.rest = p.rest[end+1:]
+	if !escaped {
+		return quoted[1:end], nil
+	}
+	err = json.Unmarshal([]byte(quoted), &text)
+	return text, err
+}
+
+// escapedUnit returns the UTF-16 code unit of the \u escape at the start of s, or 0 if there is none.
+func escapedUnit(s string) uint64 {
+	if !strings.HasPrefix(s, `\u`) {
+		return 0
+	}
+	unit, _ := strconv.ParseUint(s[2:6], 16, 16) // Valid JSON has four hex digits here.
+	return unit
+}
+
+// Field returns the field of an object with the given name.
+func (v Value) Field(name string) (Value, bool) {
+	i, ok := slices.BinarySearchFunc(v.Items, name, func(f Value, name string) int { return strings.Compare(f.Name, name) })
+	if !ok || v.Kind != Object {
+		return Value{}, false
+	}
+	return v.Items[i], true
+}
+
+// IsNull reports whether v is null.
+func (v Value) IsNull() bool { return v.Kind == Literal && v.Text == "null" }
+
+// Int returns the value of a 64-bit integer that is written without a fraction or an exponent.
+func (v Value) Int() (n int64, ok bool) {
+	n, err := strconv.ParseInt(v.Text, 10, 64)
+	return n, err == nil && v.Kind == Literal
+}
+
+// Depth returns how many levels of arrays and objects v has.
+func (v Value) Depth() (depth int) {
+	if v.Kind != Array && v.Kind != Object {
+		return 0
+	}
+	for _, item := range v.Items {
+		depth = max(depth, item.Depth())
+	}
+	return depth + 1
+}
+
+// Append appends the canonical text of v, which has no whitespace, sorted names and minimal escapes.
+func (v Value) Append(dst []byte) []byte {
+	brackets := "[]"
+	switch v.Kind {
+	case Literal:
+		return append(dst, v.Text...)
+	case String:
+		return AppendString(dst, v.Text)
+	case Object:
+		brackets = "{}"
+	}
+	dst = append(dst, brackets[0])
+	for i, item := range v.Items {
+		if i > 0 {
+			dst = append(dst, ',')
+		}
+		if v.Kind == Object {
+			dst = append(AppendString(dst, item.Name), ':')
+		}
+		dst = item.Append(dst)
+	}
+	return append(dst, brackets[1])
+}
+
+// AppendString appends s as a JSON string with minimal escapes.
+func AppendString(dst []byte, s string) []byte {
+	dst = append(dst, '"')
+	for i := range len(s) {
+		c := s[i]
+		if c >= ' ' && c != '"' && c != '\\' {
+			dst = append(dst, c)
+		} else if short := bytes.IndexByte([]byte("\"\\\b\f\n\r\t"), c); short >= 0 {
+			dst = append(dst, '\\', `"\bfnrt`[short])
+		} else {
+			dst = fmt.Appendf(dst, `\u%04x`, c)
+		}
+	}
+	return append(dst, '"')
+}
+
+var (
+	escapeName   = strings.NewReplacer("~", "~0", "/", "~1")
+	unescapeName = strings.NewReplacer("~0", "~", "~1", "/")
+)
+
+// ParsePointer returns the names in a JSON Pointer (RFC 6901). ok is false if the pointer is
+// malformed, or is the empty pointer, which refers to the whole document.
+func ParsePointer(pointer string) (names []string, ok bool) {
+	rest, ok := strings.CutPrefix(pointer, "/")
+	if !ok || strings.Count(rest, "~") != strings.Count(rest, "~0")+strings.Count(rest, "~1") {
+		return nil, false
+	}
+	for name := range strings.SplitSeq(rest, "/") {
+		names = append(names, unescapeName.Replace(name))
+	}
+	return names, true
+}
+
+// ChildPointer returns the JSON Pointer to the field name of the object at parent.
+func ChildPointer(parent, name string) string { return parent + "/" + escapeName.Replace(name) }
+
+// SegmentBytes returns the number of bytes that [ChildPointer] appends for the field name.
+func SegmentBytes(name string) int {
+	return 1 + len(name) + strings.Count(name, "~") + strings.Count(name, "/")
+}

@@ -1,0 +1,190 @@
+package datatype
+
+import (
+	"fmt"
+	"strings"
+
+	"starling/store/datatype/jsontree"
+)
+
+// modeMismatchf returns an error that wraps [ErrModeMismatch].
+func modeMismatchf(format string, args ...any) error {
+	return fmt.Errorf("%w: "+format, append([]any{ErrModeMismatch}, args...)...)
+}
+
+// A mapDocument is the parsed body of a put.
+type mapDocument struct {
+	value jsontree.Value
+	// types maps the JSON Pointers of the sets and counters to their kinds. It is nil unless the
+	// body was in the typed form.
+	types map[string]entryKind
+}
+
+func parseMapDocument(contentType string, body []byte) (mapDocument, error) {
+	if IsTypedMap(contentType) {
+		return parseTypedMap(body)
+	}
+	v, err := jsontree.Parse(body, MaxMapDepth)
+	if err != nil {
+		return mapDocument{}, modeMismatchf("%w", err)
+	}
+	if v.Kind != jsontree.Object {
+		return mapDocument{}, modeMismatchf("a map must be a JSON object")
+	}
+	return mapDocument{value: v}, checkPaths("", v)
+}
+
+// checkPaths rejects a value that would have a path longer than [MaxPathBytes] if it were written at
+// pointer.
+func checkPaths(pointer string, v jsontree.Value) error {
+	if len(pointer) > MaxPathBytes {
+		return modeMismatchf("the path that starts with %.64q has %d bytes, but the limit is %d", pointer, len(pointer), MaxPathBytes)
+	}
+	if v.Kind != jsontree.Object {
+		return nil
+	}
+	for _, field := range v.Items {
+		if err := checkPaths(jsontree.ChildPointer(pointer, field.Name), field); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+func parseTypedMap(body []byte) (mapDocument, error) {
+	v, err := jsontree.Parse(body, MaxMapDepth+1)
+	if err != nil {
+		return mapDocument{}, modeMismatchf("%w", err)
+	}
+	errForm := modeMismatchf(`a typed map must have the form {"value": {...}, "sets": [paths], "counters": [paths]}`)
+	doc := mapDocument{types: map[string]entryKind{}}
+	if doc.value, _ = v.Field("value"); doc.value.Kind != jsontree.Object {
+		return doc, errForm
+	}
+	for _, list := range v.Items {
+		if list.Name == "value" {
+			continue
+		}
+		kind := map[string]entryKind{"sets": entrySet, "counters": entryCounter}[list.Name]
+		if kind == entryNone || list.Kind != jsontree.Array {
+			return doc, errForm
+		}
+		for _, pointer := range list.Items {
+			if !canHaveKind(lookUp(doc.value, pointer.Text), kind) {
+				return doc, modeMismatchf("%.80q is listed in %s, but a set must be an array and a counter must be a 64-bit integer", pointer.Text, list.Name)
+			}
+			doc.types[pointer.Text] = kind
+		}
+	}
+	return doc, checkPaths("", doc.value)
+}
+
+// lookUp returns the value at a JSON Pointer, or the zero Value if there is none.
+func lookUp(v jsontree.Value, pointer string) jsontree.Value {
+	names, _ := jsontree.ParsePointer(pointer)
+	for _, name := range names {
+		v, _ = v.Field(name)
+	}
+	return v
+}
+
+// canHaveKind reports whether v can be stored in a field of the given kind. A set requires an
+// array, and a counter requires a 64-bit integer.
+func canHaveKind(v jsontree.Value, kind entryKind) bool {
+	_, isInt := v.Int()
+	return kind == entrySet && v.Kind == jsontree.Array || kind == entryCounter && isInt
+}
+
+// The operations in a patch.
+const (
+	opSet           = "set"
+	opRemove        = "remove"
+	opAddToSet      = "add-to-set"
+	opRemoveFromSet = "remove-from-set"
+	opIncrement     = "increment"
+)
+
+// operands maps each operation to the name of the field that it needs besides "op" and "path".
+var operands = map[string]string{opSet: "value", opRemove: "", opAddToSet: "value", opRemoveFromSet: "value", opIncrement: "delta"}
+
+// A mapOp is one operation in a patch.
+type mapOp struct {
+	verb    string
+	path    []string // not empty
+	operand jsontree.Value
+}
+
+// A mapPatch is the parsed body of a [Patch]: either a merge patch or a list of operations.
+type mapPatch struct {
+	merge *jsontree.Value
+	ops   []mapOp
+}
+
+// CheckPatch returns an error that wraps [ErrModeMismatch] if body is a malformed [Patch.Body]. A
+// patch that passes may still fail on a particular map.
+func CheckPatch(body []byte) error {
+	_, err := parsePatch(body)
+	return err
+}
+
+func parsePatch(body []byte) (p mapPatch, err error) {
+	v, err := jsontree.Parse(body, MaxMapDepth+1)
+	switch {
+	case err != nil:
+		return p, modeMismatchf("%w", err)
+	case v.Kind == jsontree.Object && v.Depth() > MaxMapDepth:
+		return p, modeMismatchf("the text is nested more than %d levels deep", MaxMapDepth)
+	case v.Kind == jsontree.Object:
+		return mapPatch{merge: &v}, checkPaths("", v)
+	case v.Kind != jsontree.Array:
+		return p, modeMismatchf("a patch must be a JSON object (a merge patch) or a JSON array of operations")
+	case len(v.Items) > MaxPatchOps:
+		return p, modeMismatchf("the patch has %d operations, but the limit is %d", len(v.Items), MaxPatchOps)
+	}
+	p.ops = make([]mapOp, len(v.Items))
+	for i, item := range v.Items {
+		if p.ops[i], err = parseMapOp(item); err != nil {
+			return p, modeMismatchf("operation %d: %w", i+1, err)
+		}
+		var written jsontree.Value // The members of a set have no paths.
+		if p.ops[i].verb == opSet {
+			written = p.ops[i].operand
+		}
+		pointer, _ := item.Field("path")
+		if err := checkPaths(pointer.Text, written); err != nil {
+			return p, err
+		}
+	}
+	return p, nil
+}
+
+func parseMapOp(v jsontree.Value) (op mapOp, err error) {
+	verb, _ := v.Field("op")
+	pointer, _ := v.Field("path")
+	operand, known := operands[verb.Text]
+	if !known {
+		return op, fmt.Errorf(`"op" for %.64q must be one of %s`, pointer.Text, strings.Join([]string{opSet, opRemove, opAddToSet, opRemoveFromSet, opIncrement}, ", "))
+	}
+	var ok bool
+	if op.path, ok = jsontree.ParsePointer(pointer.Text); !ok {
+		return op, fmt.Errorf(`the path %.64q must be a JSON Pointer to a field, such as "/address/city"`, pointer.Text)
+	}
+	op.verb = verb.Text
+	op.operand, ok = v.Field(operand)
+	depth := len(op.path) + op.operand.Depth()
+	if op.verb == opAddToSet {
+		depth++
+	}
+	_, isInt := op.operand.Int()
+	switch {
+	case operand == "" && len(v.Items) != 2:
+		return op, fmt.Errorf(`%s of %.64q must have only the fields "op" and "path"`, op.verb, pointer.Text)
+	case operand != "" && (!ok || len(v.Items) != 3):
+		return op, fmt.Errorf(`%s of %.64q must have exactly the fields "op", "path" and %q`, op.verb, pointer.Text, operand)
+	case op.verb == opIncrement && !isInt:
+		return op, fmt.Errorf(`"delta" for %.64q must be a 64-bit integer`, pointer.Text)
+	case depth > MaxMapDepth:
+		return op, fmt.Errorf("%.64q would be nested more than %d levels deep", pointer.Text, MaxMapDepth)
+	}
+	return op, nil
+}

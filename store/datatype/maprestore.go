@@ -1,0 +1,137 @@
+package datatype
+
+import (
+	"slices"
+
+	"starling/store/datatype/jsontree"
+	"starling/store/object"
+	"starling/store/version"
+)
+
+// restoredOffsetMS is subtracted from the timestamps of entries that come from another bucket's
+// backup. They become negative, and so lose to every write that a client made in this bucket.
+const restoredOffsetMS = 1 << 48
+
+// Restore removes every stored entry, and writes the backed-up fields with their types.
+func (t mapType) Restore(r Restoration) []object.Sibling {
+	saved, s := readMap(r.Saved, r.NowMS), readMap(r.Stored, r.NowMS)
+	if len(r.Live) > 0 && !saved.exists() {
+		return t.Base.Restore(r)
+	}
+	s.seen = version.Merge(s.seen, r.Stored.Vector)
+	editor := newMapEditor(&s.mapState, mapWrite{dot: r.Dot, ms: r.NowMS}, s.seen)
+	editor.remove(editor.root())
+	editor.finish()
+	if saved.exists() {
+		c := mapCopier{write: editor.write, origin: r.Origin}
+		if r.Origin.isForeign() {
+			c.write.ms = r.Origin.BeganMS - restoredOffsetMS
+		}
+		s.root = *c.copy(&saved.root)
+		s.root.prune()
+	}
+	sib := saved.newest
+	sib.ModifiedMS = max(sib.ModifiedMS, r.EarliestMS)
+	if !saved.exists() {
+		sib.ModifiedMS = r.NowMS
+	}
+	return []object.Sibling{s.store(sib)}
+}
+
+// Contribute returns the backed-up fields as a single write with the backup's dot. That write has
+// seen only the earlier backups of the same bucket, so it does not remove any field that a client
+// wrote.
+func (mapType) Contribute(r Restoration) []object.Sibling {
+	saved := readMap(r.Saved, r.Origin.BeganMS)
+	if r.isDeleted() || !saved.exists() {
+		return nil
+	}
+	c := mapCopier{write: mapWrite{dot: r.Origin.Dot, ms: r.Origin.BeganMS - restoredOffsetMS}, origin: r.Origin, omitted: r.Origin.Destination}
+	s := mapState{seen: version.Vector{r.Origin.Dot}, root: *c.copy(&saved.root)}
+	if s.root.prune(); s.root.isEmpty() {
+		return nil
+	}
+	return []object.Sibling{s.store(saved.newest)}
+}
+
+// A mapCopier turns the visible fields of a backed-up map into the entries of one write.
+type mapCopier struct {
+	write  mapWrite
+	origin Origin
+	// omitted, if not zero, is the actor that represents a bucket. Entries and shares that were
+	// once restored from that bucket are not copied.
+	omitted version.Actor
+}
+
+func (c *mapCopier) copy(f *mapField) *mapField {
+	copied := &mapField{name: f.name}
+	add := func(e mapEntry) {
+		if e.dot.Actor != c.omitted || c.omitted == 0 {
+			copied.entries = insertEntry(copied.entries, mapEntry{mapWrite: c.write, kind: e.kind, text: e.text, counter: e.counter})
+		}
+	}
+	switch kind := f.kind(); kind {
+	case entryPlain:
+		add(f.newest())
+	case entryCounter:
+		add(mapEntry{kind: kind, counter: c.copyCounter(f.counter())})
+	case entrySet:
+		add(mapEntry{kind: kind})
+		for _, e := range f.entries {
+			if e.kind == entryMember {
+				add(e)
+			}
+		}
+	case entryObject:
+		add(mapEntry{kind: kind})
+		for _, child := range f.children {
+			copied.children = append(copied.children, c.copy(child))
+		}
+	}
+	return copied
+}
+
+// copyCounter returns the restored form of a counter. If the backup is restored into its original
+// bucket, the counter restarts at the saved count. Otherwise the counter gets one share for each
+// bucket in which it was incremented, so that the increments of each bucket count only once. See
+// [restoredShares].
+func (c *mapCopier) copyCounter(saved mapCounter) *mapCounter {
+	source := c.origin.Dot
+	own, inherited := saved, tally(nil)
+	own.increments = slices.DeleteFunc(slices.Clone(saved.increments), func(s share) bool {
+		isInherited := c.origin.isForeign() && s.lane == restoredLane && s.actor != source.Actor
+		if isInherited && s.actor != c.omitted {
+			inherited = append(inherited, s)
+		}
+		return isInherited
+	})
+	n, fits := own.count().int64()
+	switch {
+	case !fits:
+		return &saved
+	case !c.origin.isForeign():
+		return &mapCounter{base: n, baseMS: c.write.ms}
+	}
+	return &mapCounter{increments: mergeTallies(inherited, tally{{actor: source.Actor, lane: restoredLane, since: 1, seq: source.Seq, direct: n}})}
+}
+
+// adoptRestored converts a restored plain array or integer if a client has since used the field as
+// a set or counter. The client would have converted the value if the restore had come first.
+func (f *mapField) adoptRestored() {
+	kind := f.kind()
+	for _, e := range f.entries {
+		if e.kind != entryPlain || e.ms >= 0 {
+			continue
+		}
+		if kind == entrySet && e.isArray() {
+			f.entries = convertArray(f.entries, e)
+		}
+		base, isInt := jsontree.Value{Text: e.text}.Int()
+		for i, other := range f.entries {
+			if isInt && other.counter != nil {
+				counter := other.counter.merge(mapCounter{base: base, baseMS: e.ms})
+				f.entries[i].counter = &counter
+			}
+		}
+	}
+}

@@ -1,0 +1,481 @@
+package store
+
+import (
+	"bytes"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"maps"
+	"math"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/cockroachdb/pebble/v2"
+
+	"starling/store/datatype"
+)
+
+const (
+	// journalsRecord is the name under which the state of all journals is saved.
+	journalsRecord = "journals"
+	// journalInterval is the time between two rounds of trimming journals and firing their timers.
+	journalInterval = time.Second
+	// journalBatchRows limits the entries and timers that background work commits in one batch.
+	journalBatchRows = 256
+	// maxTrimDelay limits how long entries outlive their retention time. They are deleted in groups,
+	// because every range deletion causes a flush.
+	maxTrimDelay = 10 * time.Minute
+	// maxSalvagedEntries limits the entries of each journal that a repair keeps in memory, and so
+	// the entries that survive damage to the journal.
+	maxSalvagedEntries = 4096
+)
+
+// JournalConfig describes the journal of a bucket.
+type JournalConfig struct {
+	// ID identifies the journal, and must not be 0. Mode is the mode of the bucket. A change of either
+	// discards the bucket's entries and starts another journal.
+	ID   uint64
+	Mode datatype.Mode
+	// Retention is how long entries are kept. Time during which the store is closed does not count.
+	Retention time.Duration
+}
+
+// journalState is the part of a journal that is saved in the journalsRecord.
+type journalState struct {
+	JournalConfig
+	// Trimmed is the position up to which entries have been deleted. None of them was written after
+	// TrimmedMS, in Unix milliseconds.
+	Trimmed   Position
+	TrimmedMS int64
+	// Confirmed is set by [Store.ConfirmJournal].
+	Confirmed bool
+	// NeedsTimers is true until the bucket has been scanned for values that expire after
+	// TimersAfterMS, and that may have no timer.
+	NeedsTimers   bool
+	TimersAfterMS int64
+}
+
+// savedJournals is the content of the journalsRecord.
+type savedJournals struct {
+	Uptime, LogLossBoot uint64
+	Journals            map[string]journalState
+}
+
+// journalSet holds the journals of a store.
+type journalSet struct {
+	// These fields do not change after Open.
+	boot, logLossBoot uint64
+	opened            time.Time
+	uptimeAtOpen      uint64
+	kick              chan struct{} // wakes up maintainJournals
+
+	// active holds the journals that have not been stopped, by bucket. The map is never modified.
+	active atomic.Pointer[map[string]*journal]
+	// firedMS is the time up to which timers have fired or are about to. firedAllMS is set to firedMS once
+	// all of those timers have fired. Both are in Unix milliseconds.
+	firedMS, firedAllMS atomic.Int64
+	// hasEarlyTimers is true if a timer has been set for a time before firedMS.
+	hasEarlyTimers atomic.Bool
+
+	// mu serializes all changes to journals other than the writes of keys. It is acquired before the
+	// stripe locks and metaMu.
+	mu sync.Mutex
+	// all holds the journals by bucket. It includes the stopped ones, so that a new journal of the same
+	// bucket can report a gap to the readers of the old one.
+	all         map[string]*journal
+	savedUptime uint64
+}
+
+// journalOf returns the journal of a bucket, or nil if it has none.
+func (s *Store) journalOf(bucket string) *journal {
+	if active := s.journals.active.Load(); active != nil {
+		return (*active)[bucket]
+	}
+	return nil
+}
+
+// activeJournals returns the journals that have not been stopped, sorted by bucket.
+func (s *Store) activeJournals() (journals []*journal) {
+	if active := s.journals.active.Load(); active != nil {
+		for _, bucket := range slices.Sorted(maps.Keys(*active)) {
+			journals = append(journals, (*active)[bucket])
+		}
+	}
+	return journals
+}
+
+// HasJournals reports whether any bucket has a journal.
+func (s *Store) HasJournals() bool { return s.journals.active.Load() != nil }
+
+// nowMS returns the time in Unix milliseconds, or 0 if it is not known.
+func (s *Store) nowMS() int64 { return max(0, s.opts.Now().UnixMilli()) }
+
+// uptime returns the number of seconds for which the store has been open, summed over its boots. It
+// may leave out up to maxTrimDelay of each boot, and the time in which there was no journal.
+func (s *Store) uptime() uint64 {
+	return s.journals.uptimeAtOpen + uint64(time.Since(s.journals.opened)/time.Second)
+}
+
+// loadJournals restores the journals when the store is opened.
+func (s *Store) loadJournals() error {
+	set := &s.journals
+	set.boot, set.opened, set.kick, set.all = s.identity.Boot, time.Now(), make(chan struct{}, 1), map[string]*journal{}
+	record := s.records[journalsRecord]
+	if record == nil {
+		return nil
+	}
+	var saved savedJournals
+	if err := json.Unmarshal(record, &saved); err != nil {
+		return fmt.Errorf("%w: reading the state of the journals: %w", ErrCorrupt, err)
+	}
+	set.uptimeAtOpen, set.savedUptime, set.logLossBoot = saved.Uptime, saved.Uptime, saved.LogLossBoot
+	hasLostLog := s.LogLoss() != ""
+	for bucket, state := range saved.Journals {
+		j := &journal{bucket: bucket, id: state.ID, mode: state.Mode, state: state, end: state.Trimmed.Offset}
+		// An unreadable row only makes the journal appear smaller and younger. The new boot orders the
+		// next entries after it in any case.
+		if last, _ := s.readLastEntries(j, 1); len(last) > 0 {
+			if e, err := decodeEntry(last[0].key, last[0].value); err == nil {
+				j.end, set.uptimeAtOpen = max(j.end, e.End.Offset), max(set.uptimeAtOpen, e.uptime)
+				// This lets fireTimers notice a clock that was set back while the store was closed.
+				set.firedMS.Store(max(set.firedMS.Load(), e.TimeMS-timerMargin.Milliseconds()))
+			}
+		}
+		if hasLostLog {
+			j.requestTimerScan(0)
+		}
+		set.all[bucket] = j
+	}
+	set.updateActive()
+	if hasLostLog {
+		set.logLossBoot = set.boot
+		s.saveJournals(s.db.NewBatch())
+	}
+	return nil
+}
+
+// readLastEntries returns up to limit rows from the end of a journal, newest first. It stops at the
+// first row that it cannot read. complete is true if the journal has no other rows.
+func (s *Store) readLastEntries(j *journal, limit int) (rows []keyValue, complete bool) {
+	it, err := s.db.NewIter(&pebble.IterOptions{LowerBound: j.keyAfter(j.state.Trimmed), UpperBound: j.rows(kindJournal).end})
+	if err != nil {
+		return nil, false
+	}
+	for ok := it.Last(); ok && len(rows) < limit; ok = it.Prev() {
+		rows = append(rows, keyValue{bytes.Clone(it.Key()), bytes.Clone(it.Value())})
+	}
+	return rows, it.Close() == nil && len(rows) < limit
+}
+
+// updateActive derives set.active from set.all. The caller must hold set.mu.
+func (set *journalSet) updateActive() {
+	active := maps.Clone(set.all)
+	if maps.DeleteFunc(active, func(_ string, j *journal) bool { return j.id == 0 }); len(active) == 0 {
+		set.active.Store(nil)
+		return
+	}
+	set.active.Store(&active)
+	select {
+	case set.kick <- struct{}{}:
+	default:
+	}
+}
+
+// saveJournals adds the state of all journals to the batch, and commits it durably. The caller must
+// hold journalSet.mu.
+func (s *Store) saveJournals(b *pebble.Batch) {
+	s.metaMu.Lock()
+	defer s.metaMu.Unlock()
+	s.saveJournalsLocked(b)
+}
+
+// saveJournalsLocked is like saveJournals, for a caller that also holds metaMu.
+func (s *Store) saveJournalsLocked(b *pebble.Batch) {
+	set := &s.journals
+	set.savedUptime = s.uptime()
+	saved := savedJournals{Uptime: set.savedUptime, LogLossBoot: set.logLossBoot, Journals: map[string]journalState{}}
+	for bucket, j := range set.all {
+		saved.Journals[bucket] = j.state
+	}
+	record, _ := json.Marshal(saved)                           // cannot fail for these types
+	_ = b.Set(metaKey(scopeUser, journalsRecord), record, nil) // can fail only for an indexed batch
+	s.saveRows(b)
+	s.records[journalsRecord] = record
+	if err := s.copyRecords(); err != nil {
+		// The copy is used only after the write-ahead log is lost, and that loss is reported to readers.
+		s.log.Warn("failed to copy the state of the journals", "err", err)
+	}
+}
+
+// updateState changes the saved state of a journal in memory. The caller must hold journalSet.mu.
+func (j *journal) updateState(change func(*journalState)) {
+	j.mu.Lock()
+	defer j.mu.Unlock()
+	change(&j.state)
+}
+
+// SetJournals starts and stops journals, so that exactly the buckets in configs have one. Buckets are
+// identified by their stored names. Stopping a journal deletes its entries. The change is durable, and
+// applies to all writes that begin after SetJournals returns. No write may be in progress.
+//
+// isDropped reports whether a bucket will never be used again, so that the store can forget that it
+// once had a journal.
+func (s *Store) SetJournals(configs map[string]JournalConfig, isDropped func(bucket string) bool) {
+	if !s.gate.enter() {
+		return
+	}
+	defer s.gate.leave()
+	set := &s.journals
+	set.mu.Lock()
+	defer set.mu.Unlock()
+	b, changed := s.db.NewBatch(), false
+	var replaced []*journal
+	for _, bucket := range slices.Concat(slices.Sorted(maps.Keys(set.all)), slices.Sorted(maps.Keys(configs))) {
+		old, config := set.all[bucket], configs[bucket]
+		switch {
+		case old == nil && config.ID == 0, old != nil && old.state.JournalConfig == config && !isDropped(bucket):
+			continue
+		case old != nil && old.id == config.ID && old.mode == config.Mode && config.ID != 0:
+			old.updateState(func(state *journalState) { state.Retention = config.Retention })
+		case old == nil:
+			set.all[bucket] = s.newJournal(bucket, config)
+		default:
+			replaced = append(replaced, old)
+			if set.all[bucket] = s.replaceJournal(b, old, config); isDropped(bucket) {
+				delete(set.all, bucket)
+			}
+		}
+		changed = true
+	}
+	if !changed {
+		_ = b.Close() // only releases memory
+		return
+	}
+	s.saveJournals(b)
+	set.updateActive()
+	for _, j := range replaced {
+		j.mu.Lock()
+		j.wakeReaders()
+		j.mu.Unlock()
+	}
+}
+
+func (s *Store) newJournal(bucket string, config JournalConfig) *journal {
+	j := &journal{bucket: bucket, id: config.ID, mode: config.Mode, state: journalState{JournalConfig: config}}
+	j.requestTimerScan(max(0, s.nowMS()-timerMargin.Milliseconds()))
+	return j
+}
+
+// replaceJournal returns the successor of the journal old, and adds the deletion of the old rows to
+// the batch. Every position in the old journal is before the Trimmed position of the new one.
+func (s *Store) replaceJournal(b *pebble.Batch, old *journal, config JournalConfig) *journal {
+	j := s.newJournal(old.bucket, config)
+	old.mu.Lock()
+	defer old.mu.Unlock()
+	j.end = old.end + 1
+	j.state.Trimmed, j.state.TrimmedMS = Position{s.journals.boot, j.end}, s.latestTimeOf(s.uptime())
+	for _, rows := range []gap{old.rows(kindJournal), old.rows(kindTimer)} {
+		_ = b.DeleteRange(rows.start, rows.end, nil) // can fail only for an indexed batch
+	}
+	// A reader of the old journal may be between reading its rows and reading its trim position.
+	old.state.Trimmed, old.state.TrimmedMS = j.state.Trimmed, j.state.TrimmedMS
+	return j
+}
+
+// latestTimeOf returns the latest time, in Unix milliseconds, at which the store's uptime can have
+// had the given value.
+func (s *Store) latestTimeOf(uptime uint64) int64 {
+	nowMS := s.nowMS()
+	if nowMS == 0 {
+		return math.MaxInt64
+	}
+	return nowMS - max(0, int64(s.uptime()-uptime)-1)*1000
+}
+
+// ConfirmJournal durably sets [JournalPage.Confirmed] for the journal with the given ID, if it exists.
+// The store only saves the flag. Package feed uses it to record that all members keep the journal. It
+// can fail with [ErrDiskFull] or [ErrClosed].
+func (s *Store) ConfirmJournal(bucket string, id uint64) error {
+	return s.withJournalsLocked(func() error {
+		if j := s.journalOf(bucket); j != nil && j.id == id && !j.state.Confirmed {
+			j.updateState(func(state *journalState) { state.Confirmed = true })
+			s.saveJournals(s.db.NewBatch())
+		}
+		return nil
+	})
+}
+
+// withJournalsLocked calls fn while holding journalSet.mu, provided that the store is open and has room
+// for small writes.
+func (s *Store) withJournalsLocked(fn func() error) error {
+	if !s.gate.enter() {
+		return ErrClosed
+	}
+	defer s.gate.leave()
+	if err := s.admitDelete(); err != nil {
+		return err
+	}
+	s.journals.mu.Lock()
+	defer s.journals.mu.Unlock()
+	return fn()
+}
+
+// maintainJournals trims the journals and fires their timers until ctx is done.
+func (s *Store) maintainJournals(ctx context.Context) {
+	var lastErr string
+	for ctx.Err() == nil {
+		if !s.HasJournals() {
+			select {
+			case <-ctx.Done():
+			case <-s.journals.kick:
+			}
+			continue
+		}
+		err := errors.Join(s.fireTimers(ctx), s.trimJournals(ctx), s.scanForTimers(ctx))
+		switch {
+		case err == nil:
+			lastErr = ""
+		case err.Error() != lastErr && ctx.Err() == nil && !errors.Is(err, ErrClosed):
+			lastErr = err.Error()
+			s.log.Warn("failed to maintain the journals of change feeds; will retry", "err", err)
+		}
+		sleep(ctx, journalInterval)
+	}
+}
+
+// size returns the total size of the journal's entries in bytes.
+func (j *journal) size() uint64 {
+	j.mu.Lock()
+	defer j.mu.Unlock()
+	return j.end - min(j.end, j.state.Trimmed.Offset)
+}
+
+// trimJournals deletes the entries that exceed the retention time or the size limit of their journal.
+func (s *Store) trimJournals(ctx context.Context) (err error) {
+	if !s.gate.enter() {
+		return ErrClosed
+	}
+	defer s.gate.leave()
+	lastEntries, hasEntries := map[*journal]JournalEntry{}, false
+	for _, j := range s.activeJournals() {
+		last, findErr := s.findTrimPoint(ctx, j)
+		if err = errors.Join(err, findErr); last.End != (Position{}) {
+			lastEntries[j] = last
+		}
+		hasEntries = hasEntries || j.size() > 0
+	}
+	return errors.Join(err, s.withJournalsLocked(func() error {
+		// The uptime must be saved periodically, or the entries of an idle store that restarts often would
+		// never age.
+		isUptimeDue := hasEntries && s.uptime() >= s.journals.savedUptime+uint64(maxTrimDelay/time.Second)
+		if changed := s.limitTrimTimes(); !changed && !isUptimeDue && len(lastEntries) == 0 {
+			return nil
+		}
+		b := s.db.NewBatch()
+		for _, j := range s.activeJournals() {
+			if last, ok := lastEntries[j]; ok {
+				s.trim(b, j, last.End, last.uptime)
+			}
+		}
+		s.saveJournals(b)
+		return nil
+	}))
+}
+
+// limitTrimTimes lowers every TrimmedMS that is in the future, and reports whether there was one. Such a
+// journal was trimmed while the time was unknown, and would report a gap to every query with a NotBeforeMS.
+// The caller must hold journalSet.mu, and must save the journals.
+func (s *Store) limitTrimTimes() (changed bool) {
+	nowMS := s.nowMS()
+	for _, j := range s.activeJournals() {
+		if nowMS > 0 && j.state.TrimmedMS > nowMS {
+			j.updateState(func(state *journalState) { state.TrimmedMS = nowMS })
+			changed = true
+		}
+	}
+	return changed
+}
+
+// trim adds the deletion of a journal's entries up to the position p to the batch. None of them may
+// have been written after the given uptime. The caller must hold journalSet.mu, and must pass the batch
+// to saveJournals.
+func (s *Store) trim(b *pebble.Batch, j *journal, p Position, uptime uint64) {
+	if p.Compare(j.state.Trimmed) > 0 {
+		j.updateState(func(state *journalState) { state.Trimmed, state.TrimmedMS = p, s.latestTimeOf(uptime) })
+		_ = b.DeleteRange(j.rows(kindJournal).start, j.keyAfter(p), nil) // can fail only for an indexed batch
+	}
+}
+
+// findTrimPoint returns the last entry of a journal that should be deleted now, or the zero entry. It
+// returns the zero entry until a limit has been exceeded by enough to make a range deletion
+// worthwhile.
+func (s *Store) findTrimPoint(ctx context.Context, j *journal) (last JournalEntry, err error) {
+	j.mu.Lock()
+	state, tail := j.state, Position{s.journals.boot, j.readableEnd()}
+	j.mu.Unlock()
+	now, maxBytes := s.uptime(), uint64(s.opts.JournalMaxBytes)
+	// Old entries are kept while the time is unknown, as it is just after a start. Trimming them now could
+	// not record an accurate TrimmedMS, so a reader that began while this node was down would see a gap
+	// after its NotBeforeMS.
+	isTimeKnown := s.nowMS() > 0
+	isOlder := func(e JournalEntry, age time.Duration) bool {
+		return isTimeKnown && now > e.uptime+uint64(age/time.Second)
+	}
+	isTooLarge := j.size() > maxBytes
+	err = s.visitRange(j.keyAfter(state.Trimmed), j.keyAfter(tail), func(key, value []byte) error {
+		e, err := decodeEntry(key, value)
+		switch {
+		case err != nil || ctx.Err() != nil:
+			return errors.Join(err, ctx.Err())
+		case isTooLarge && e.End.Offset+maxBytes-maxBytes/8 < tail.Offset:
+		case last.End == Position{} && !isOlder(e, state.Retention+min(state.Retention/8, maxTrimDelay)), !isOlder(e, state.Retention):
+			return errStop
+		}
+		last = e
+		return nil
+	})
+	return last, ignoreStop(err)
+}
+
+// salvageJournals prepares the journals for the excision of gaps by [Store.Repair], and returns the
+// rows that must be written back. Each damaged journal keeps its newest readable entries, so that
+// readers near its tail can continue, and is trimmed before them. Lost timers are recreated in the
+// background. The caller must hold journalSet.mu, all stripe locks and metaMu.
+func (s *Store) salvageJournals(gaps []gap) (rows []keyValue) {
+	isDamaged := func(rows gap) bool {
+		return slices.ContainsFunc(gaps, func(g gap) bool {
+			start, end := intersect(g, rows)
+			return bytes.Compare(start, end) < 0
+		})
+	}
+	changed := false
+	for _, j := range s.activeJournals() {
+		if isDamaged(j.rows(kindTimer)) {
+			j.requestTimerScan(s.journals.firedAllMS.Load())
+			changed = true
+		}
+		if !isDamaged(j.rows(kindJournal)) {
+			continue
+		}
+		kept, complete := s.readLastEntries(j, maxSalvagedEntries)
+		if rows = append(rows, kept...); complete {
+			continue
+		}
+		trimmed := Position{s.journals.boot, j.end}
+		if len(kept) > 0 {
+			oldest := kept[len(kept)-1]
+			if e, err := decodeEntry(oldest.key, oldest.value); err == nil {
+				trimmed = Position{e.End.Boot, e.End.Offset - uint64(len(oldest.key)+len(oldest.value))}
+			}
+		}
+		j.updateState(func(state *journalState) { state.Trimmed, state.TrimmedMS = trimmed, s.latestTimeOf(s.uptime()) })
+		changed = true
+	}
+	if changed {
+		s.saveJournalsLocked(s.db.NewBatch())
+	}
+	return rows
+}

@@ -1,0 +1,231 @@
+package store
+
+import (
+	"bytes"
+	"context"
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/cockroachdb/pebble/v2"
+
+	"starling/store/datatype"
+	"starling/store/object"
+)
+
+// A value expires without a write, so its expiry would not appear in the journal. In a bucket with a
+// journal, the store therefore keeps a timer row for each time at which a value of a key expires. When
+// that time has passed, the timer fires: the store replaces it with a journal entry.
+//
+// A timer only names a key. It fires even if the key has since been purged or has moved to another
+// node, and a timer that fires needlessly only makes readers see a key again.
+
+const (
+	// timerMargin is how long after its time a timer fires. It allows for the residual clock skew
+	// between members, so that the reader of the entry also finds the value expired.
+	timerMargin = 2 * time.Second
+	// timerScanTime is how long scanForTimers works in each journalInterval.
+	timerScanTime = journalInterval / 5
+)
+
+// appendTimerPrefix appends the prefix of the journal's timers for the time atMS.
+func (j *journal) appendTimerPrefix(dst []byte, atMS int64) []byte {
+	return binary.BigEndian.AppendUint64(appendBucketPrefix(dst, kindTimer, j.bucket), uint64(atMS))
+}
+
+func (j *journal) timerKey(atMS int64, key string) []byte {
+	return append(j.appendTimerPrefix(nil, atMS), key...)
+}
+
+// updateTimers adds to the batch the changes to a row's timers for its new object next. It sets no
+// timer for a time whose timers have already fired, because a reader that processes the entry for this
+// write will find the value expired.
+func (s *Store) updateTimers(b *pebble.Batch, r *row, next object.Object) {
+	j, firedMS := r.journal, s.journals.firedMS.Load()
+	var oldBuf, nextBuf [4]int64
+	before := datatype.AppendExpiryTimes(oldBuf[:0], j.mode, r.old.Object)
+	after := datatype.AppendExpiryTimes(nextBuf[:0], j.mode, next)
+	// The batch is not indexed, so its operations cannot fail.
+	for _, atMS := range before {
+		if atMS > firedMS && !slices.Contains(after, atMS) {
+			_ = b.Delete(j.timerKey(atMS, r.ref.Key), nil)
+		}
+	}
+	for _, atMS := range after {
+		if slices.Contains(before, atMS) || atMS <= firedMS && atMS <= s.nowMS() {
+			continue
+		}
+		if atMS <= firedMS { // The clock has gone back, or the time has become unknown.
+			s.journals.hasEarlyTimers.Store(true)
+		}
+		_ = b.Set(j.timerKey(atMS, r.ref.Key), nil, nil)
+	}
+}
+
+// TimersFiredThrough reports whether the journals have an entry for every value that expired up to the
+// given time, in Unix milliseconds.
+func (s *Store) TimersFiredThrough(ms int64) bool {
+	return s.journals.firedAllMS.Load() >= ms && !slices.ContainsFunc(s.activeJournals(), (*journal).needsTimers)
+}
+
+// fireTimers fires all timers that are due.
+func (s *Store) fireTimers(ctx context.Context) error {
+	set := &s.journals
+	nowMS := s.nowMS()
+	dueMS := nowMS - timerMargin.Milliseconds()
+	if nowMS > 0 && nowMS < set.firedMS.Load() {
+		if err := s.rewindTimers(dueMS); err != nil {
+			return fmt.Errorf("restoring timers after the clock went back: %w", err)
+		}
+	}
+	if set.hasEarlyTimers.Swap(false) {
+		set.firedAllMS.Store(0)
+	}
+	if dueMS <= set.firedAllMS.Load() {
+		return nil
+	}
+	// Wait for the writes that have read the previous value of firedMS. No timer up to dueMS can be
+	// added after that without setting hasEarlyTimers, so later calls need not look at these times again.
+	set.firedMS.Store(max(dueMS, set.firedMS.Load()))
+	for i := range s.stripes {
+		s.stripes[i].lastCommit()
+	}
+	for _, j := range s.activeJournals() {
+		start, end := j.appendTimerPrefix(nil, set.firedAllMS.Load()+1), j.appendTimerPrefix(nil, dueMS+1)
+		for start != nil {
+			err := s.withJournalsLocked(func() (err error) {
+				start, err = s.fireTimerBatch(j, start, end)
+				return err
+			})
+			if err = errors.Join(err, ctx.Err()); err != nil {
+				return fmt.Errorf("firing the timers of bucket %q: %w", j.bucket, err)
+			}
+		}
+	}
+	set.firedAllMS.Store(dueMS)
+	return nil
+}
+
+// rewindTimers restores the timers after dueMS, which have fired while the clock was ahead. Their values
+// are live again, so a reader may receive them, and must then learn that they expire a second time.
+func (s *Store) rewindTimers(dueMS int64) error {
+	return s.withJournalsLocked(func() error {
+		s.journals.firedMS.Store(dueMS)
+		s.journals.firedAllMS.Store(0)
+		for _, j := range s.activeJournals() {
+			j.requestTimerScan(dueMS)
+		}
+		s.saveJournals(s.db.NewBatch())
+		return nil
+	})
+}
+
+// fireTimerBatch fires the first timers in [start, end). It returns the key at which to continue, or
+// nil if no timer is left. The caller must hold journalSet.mu.
+func (s *Store) fireTimerBatch(j *journal, start, end []byte) (next []byte, err error) {
+	if s.journalOf(j.bucket) != j {
+		return nil, nil
+	}
+	b := s.newJournalBatch(s.db.NewBatch())
+	defer b.commit()
+	prefix, fired := len(j.rows(kindTimer).start), 0
+	err = s.visitRange(start, end, func(key, _ []byte) error {
+		if fired++; fired > journalBatchRows {
+			next = bytes.Clone(key)
+			return errStop
+		}
+		b.add(j, JournalEntry{Key: string(key[prefix+8:]), ExpiredMS: int64(binary.BigEndian.Uint64(key[prefix:]))})
+		return b.batch.Delete(key, nil)
+	})
+	return next, ignoreStop(err)
+}
+
+// timerScan is the progress of a scan for values without timers. It is not saved, so the scan starts
+// over after a restart.
+type timerScan struct {
+	// partitions lists the partitions that remain, once begun is true. next is the key at which the
+	// scan of the first partition continues, or nil.
+	begun      bool
+	partitions []uint32
+	next       []byte
+}
+
+// requestTimerScan schedules a scan that recreates the timers for all times after afterMS. The caller
+// must hold journalSet.mu, and must save the journals.
+func (j *journal) requestTimerScan(afterMS int64) {
+	j.scan = timerScan{}
+	j.updateState(func(state *journalState) {
+		if state.NeedsTimers {
+			afterMS = min(afterMS, state.TimersAfterMS)
+		}
+		state.NeedsTimers, state.TimersAfterMS = true, afterMS
+	})
+}
+
+func (j *journal) needsTimers() bool {
+	j.mu.Lock()
+	defer j.mu.Unlock()
+	return j.state.NeedsTimers
+}
+
+// scanForTimers creates the timers of values that were written before their bucket had a journal, or
+// whose timers were lost. It returns after timerScanTime, and continues in the next call.
+func (s *Store) scanForTimers(ctx context.Context) error {
+	deadline := time.Now().Add(timerScanTime)
+	for _, j := range s.activeJournals() {
+		for j.needsTimers() && s.journalOf(j.bucket) == j && time.Now().Before(deadline) {
+			if err := errors.Join(ctx.Err(), s.withJournalsLocked(func() error { return s.scanTimerBatch(j) })); err != nil {
+				return fmt.Errorf("scanning bucket %q for values that expire: %w", j.bucket, err)
+			}
+		}
+	}
+	return nil
+}
+
+// scanTimerBatch performs one step of scanForTimers. The caller must hold journalSet.mu.
+func (s *Store) scanTimerBatch(j *journal) (err error) {
+	scan := &j.scan
+	switch {
+	case s.journalOf(j.bucket) != j:
+		return nil
+	case !scan.begun:
+		scan.partitions, err = s.heldPartitions()
+		scan.begun = err == nil
+		return err
+	case len(scan.partitions) == 0:
+		j.updateState(func(state *journalState) { state.NeedsTimers, state.TimersAfterMS = false, 0 })
+		s.saveJournals(s.db.NewBatch())
+		return nil
+	}
+	b := s.newJournalBatch(s.db.NewBatch())
+	defer b.commit()
+	start, end := bucketRange(scan.partitions[0], j.bucket)
+	prefix, rows, size := len(start), 0, 0
+	if scan.next != nil {
+		start = scan.next
+	}
+	err = s.visitRange(start, end, func(key, value []byte) error {
+		if rows, size = rows+1, size+len(value); rows > journalBatchRows || rows > 1 && size > dropBytes {
+			scan.next = bytes.Clone(key)
+			return errStop
+		}
+		o, err := decode(value)
+		for _, atMS := range datatype.AppendExpiryTimes(nil, j.mode, o) {
+			switch name := string(key[prefix:]); {
+			case atMS <= j.state.TimersAfterMS:
+			case atMS <= s.journals.firedMS.Load():
+				b.add(j, JournalEntry{Key: name, ExpiredMS: atMS})
+			default:
+				_ = b.batch.Set(j.timerKey(atMS, name), nil, nil) // can fail only for an indexed batch
+			}
+		}
+		return err
+	})
+	if err == nil {
+		scan.partitions, scan.next = scan.partitions[1:], nil
+		return nil
+	}
+	return s.reportIfCorrupt(scan.partitions[0], ignoreStop(err))
+}

@@ -1,0 +1,708 @@
+package sim
+
+import (
+	"context"
+	"encoding/json"
+	"fmt"
+	"io"
+	"maps"
+	"net/http"
+	"slices"
+	"strings"
+	"sync"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"starling/client"
+	"starling/internal/waittest"
+)
+
+// These tests play the sequences of events that break simpler designs of a change feed. The tests in
+// store/journal_test.go cover entries that commit out of order or are lost in a crash, and those in
+// server/httpapi cover grants and proxies.
+
+// withoutRepair disables everything that could deliver a change by copying it to another replica.
+var withoutRepair = []string{"STARLING_HINTS_ENABLED=false", "STARLING_ANTIENTROPY_ENABLED=false", "STARLING_READ_REPAIR_ENABLED=false"}
+
+const fewPartitions = "STARLING_PARTITIONS=16"
+
+// withFeed runs a test on a cluster whose bucket b has a change feed.
+func withFeed(t *testing.T, nodes int, test func(c *Cluster), settings ...string) {
+	withCluster(t, nodes, func(c *Cluster) {
+		c.declare("b", `{"changes":"1h"}`)
+		test(c)
+	}, append([]string{fewPartitions}, settings...)...)
+}
+
+func (c *Cluster) declare(bucket, properties string) {
+	c.t.Helper()
+	c.awaitStatus(200, 1, "PUT", "/v1/buckets/"+bucket+"?confirm="+bucket, properties)
+}
+
+func (c *Cluster) putKey(i int, key, query, value string) {
+	c.t.Helper()
+	c.awaitStatus(204, i, "PUT", "/v1/buckets/b/keys/"+key+query, value)
+}
+
+// putKeys writes the keys key-0 to key-(n-1) of bucket b to all of their replicas.
+func (c *Cluster) putKeys(n int, value string) (want map[string]string) {
+	c.t.Helper()
+	want = map[string]string{}
+	var ops []map[string]string
+	for i := range n {
+		want[fmt.Sprint("key-", i)] = value
+		ops = append(ops, map[string]string{"op": "put", "key": fmt.Sprint("key-", i), "value": value})
+	}
+	for ops := range slices.Chunk(ops, max(1, min(100, 1<<20/len(value)))) {
+		body, _ := json.Marshal(map[string]any{"operations": ops})
+		if a := c.request(1, "POST", "/v1/buckets/b/batch?consistency=all", string(body), "Content-Type", "application/json"); a.Status != http.StatusOK {
+			c.t.Fatalf("batch: %d %s", a.Status, a.Body)
+		}
+	}
+	return want
+}
+
+// healAfterDeadlines ends a network partition once the requests that it holds up can no longer take effect.
+func (c *Cluster) healAfterDeadlines() {
+	time.Sleep(10 * time.Second)
+	c.net.heal()
+}
+
+// reconnect is like rejoin for a cluster of three nodes, but also waits until each can read from the others.
+func (c *Cluster) reconnect() {
+	c.t.Helper()
+	c.rejoin()
+	for i := 1; i <= 3; i++ {
+		c.awaitStatus(404, i, "GET", "/v1/buckets/probe/keys/k?consistency=all&sloppy=false", "")
+	}
+}
+
+// changeMember asks node i to remove a member or to make it leave.
+func (c *Cluster) changeMember(i int, action string, member int) {
+	c.t.Helper()
+	c.await(fmt.Sprintf("n%d to %s", member, action), func() error {
+		if a := c.request(i, "POST", "/v1/cluster/"+action, fmt.Sprintf(`{"node":"%v"}`, c.member(member).node.ID())); a.Status != http.StatusAccepted {
+			return fmt.Errorf("%d %s", a.Status, a.Body)
+		}
+		return nil
+	})
+}
+
+// awaitTransfers waits until node i reports that no partition is moving.
+func (c *Cluster) awaitTransfers(i int) {
+	c.t.Helper()
+	c.await("the transfers to finish", func() error {
+		var doc client.Cluster
+		if err := c.getJSON(i, "/v1/cluster", &doc); err != nil || !hasTransfers(doc) {
+			return err
+		}
+		return fmt.Errorf("n%d reports transfers", i)
+	})
+}
+
+// loseNode destroys a node, and waits until the others have restored its replicas. Node i makes the change.
+func (c *Cluster) loseNode(i, lost int) {
+	c.t.Helper()
+	c.Kill(lost)
+	c.changeMember(i, "remove", lost)
+	c.awaitTransfers(i)
+}
+
+// keyOwnedBy returns a key of bucket b for which isWanted accepts the numbers of the owners.
+func (c *Cluster) keyOwnedBy(isWanted func(owners []int) bool) string {
+	c.t.Helper()
+	for n := 0; ; n++ {
+		var doc client.Explanation
+		if err := c.getJSON(1, fmt.Sprint("/v1/explain/b/k", n), &doc); err != nil || n == 1000 {
+			c.t.Fatalf("no suitable key: %v", err)
+		}
+		var owners []int
+		for _, r := range doc.Replicas {
+			if r.Role == "owner" {
+				owners = append(owners, int(r.Node[1]-'0'))
+			}
+		}
+		if isWanted(owners) {
+			return fmt.Sprint("k", n)
+		}
+	}
+}
+
+// feedState is what a feedReader has received.
+type feedState struct {
+	// values mirrors the bucket, and events lists the puts as "key=value" and the deletes as "key".
+	values map[string]string
+	events []string
+	// checkpoint is the last checkpoint, and batch is the largest number of events before one.
+	checkpoint client.Checkpoint
+	batch      int
+	// status is 0 while the stream is open. It is then the status of the error that ended the stream, or 200.
+	status int
+	detail string
+}
+
+// feedReader reads a change feed from one node at a time, without the retries of the Go client.
+type feedReader struct {
+	c    *Cluster
+	path string
+	stop func()
+	// stopAfter, unless 0, ends the stream at the first checkpoint after this many events.
+	stopAfter int
+
+	mu    sync.Mutex
+	state feedState
+}
+
+// follow starts a reader at node i. query may hold since and prefix.
+func (c *Cluster) follow(i int, bucket, query string) *feedReader {
+	r := c.newFeedReader(bucket, query)
+	r.connect(i)
+	return r
+}
+
+func (c *Cluster) newFeedReader(bucket, query string) *feedReader {
+	r := &feedReader{c: c, path: "/v1/buckets/" + bucket + "/changes?" + query, stop: func() {}, state: feedState{values: map[string]string{}}}
+	c.t.Cleanup(func() { r.stop() })
+	return r
+}
+
+func (r *feedReader) read() feedState {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	s := r.state
+	s.values, s.events = maps.Clone(s.values), slices.Clone(s.events)
+	return s
+}
+
+// connect resumes the reader at node i, and waits for the first checkpoint or an error.
+func (r *feedReader) connect(i int) {
+	r.stop()
+	path := r.path
+	if cursor := r.state.checkpoint.Cursor; cursor != "" {
+		path = strings.Replace(path, "since=now", "", 1) + "&since=" + cursor
+	}
+	r.state.status, r.state.checkpoint.Through = 0, client.Time{}
+	ctx, cancel := context.WithCancel(context.Background())
+	started, done := make(chan struct{}), make(chan struct{})
+	r.stop = func() { cancel(); <-done }
+	go func() {
+		defer close(done)
+		markStarted := sync.OnceFunc(func() { close(started) })
+		defer markStarted()
+		status, detail := r.receive(ctx, r.c.URL(i)+strings.Replace(path, "?&", "?", 1), markStarted)
+		r.mu.Lock()
+		defer r.mu.Unlock()
+		r.state.status, r.state.detail = status, detail
+	}()
+	<-started
+}
+
+// receive applies the events of one response, and returns the status with which it ended.
+func (r *feedReader) receive(ctx context.Context, url string, onCheckpoint func()) (status int, detail string) {
+	req, _ := http.NewRequestWithContext(ctx, "GET", url, nil)
+	resp, err := r.c.Client().Do(req)
+	if err != nil {
+		return http.StatusBadGateway, err.Error()
+	}
+	defer func() { _ = resp.Body.Close() }()
+	if resp.StatusCode != http.StatusOK {
+		body, _ := io.ReadAll(resp.Body)
+		return resp.StatusCode, string(body)
+	}
+	for events, batch := json.NewDecoder(resp.Body), 0; ; {
+		var e client.FeedEventDocument
+		if err := events.Decode(&e); err != nil {
+			return http.StatusOK, err.Error()
+		}
+		if e.Type == client.FeedError {
+			return e.Error.Status, e.Error.Detail
+		}
+		r.mu.Lock()
+		switch s := &r.state; e.Type {
+		case client.FeedPut:
+			var values []string
+			for _, sibling := range e.Siblings {
+				values = append(values, sibling.Value)
+			}
+			if slices.Sort(values); e.SiblingDocument != nil {
+				values = []string{e.Value}
+			}
+			s.values[e.Key] = strings.Join(values, "+")
+			s.events, batch = append(s.events, e.Key+"="+s.values[e.Key]), batch+1
+		case client.FeedDelete:
+			delete(s.values, e.Key)
+			s.events, batch = append(s.events, e.Key), batch+1
+		case client.FeedCheckpoint:
+			s.checkpoint, s.batch, batch = *e.Checkpoint, max(s.batch, batch), 0
+			onCheckpoint()
+		}
+		isDone := r.stopAfter > 0 && len(r.state.events) >= r.stopAfter && e.Type == client.FeedCheckpoint
+		r.mu.Unlock()
+		if isDone {
+			return http.StatusOK, "stopped"
+		}
+	}
+}
+
+// await waits until the reader's state satisfies a condition. The stream must stay open until then.
+func (r *feedReader) await(description string, isMet func(feedState) bool) (s feedState) {
+	r.c.t.Helper()
+	waittest.NoError(r.c.t, description, func() error {
+		switch s = r.read(); {
+		case isMet(s):
+			return nil
+		case s.status != 0:
+			r.c.t.Fatalf("waiting for %s, the stream ended with %d: %s", description, s.status, s.detail)
+		}
+		return fmt.Errorf("the reader has %.300s and %+v", fmt.Sprint(s.events), s.checkpoint)
+	}, waittest.Within(2*time.Minute), waittest.Every(100*time.Millisecond))
+	return s
+}
+
+// catchUp waits for a checkpoint that covers all writes so far.
+func (r *feedReader) catchUp() feedState {
+	r.c.t.Helper()
+	now := time.Now()
+	return r.await("the reader to catch up", func(s feedState) bool { return s.checkpoint.Through.After(now) })
+}
+
+// wantEvents catches up, and checks all events that the reader has received.
+func (r *feedReader) wantEvents(want ...string) {
+	r.c.t.Helper()
+	if s := r.catchUp(); !slices.Equal(s.events, want) {
+		r.c.t.Fatalf("the reader has %d events, %.300s, want %q", len(s.events), fmt.Sprint(s.events), want)
+	}
+}
+
+func (r *feedReader) awaitValues(want map[string]string) feedState {
+	r.c.t.Helper()
+	return r.await(fmt.Sprintf("the mirror to be %.200s", fmt.Sprint(want)), func(s feedState) bool { return maps.Equal(s.values, want) })
+}
+
+// wantEnd waits until the stream has ended, and checks the error.
+func (r *feedReader) wantEnd(status int, detail string) {
+	r.c.t.Helper()
+	if s := r.await("the stream to end", func(s feedState) bool { return s.status != 0 }); s.status != status || !strings.Contains(s.detail, detail) {
+		r.c.t.Fatalf("the stream ended with %d: %s; want %d: %s", s.status, s.detail, status, detail)
+	}
+}
+
+// takeCursor returns a reader that has started at the end of bucket b's feed and is now away.
+func (c *Cluster) takeCursor() *feedReader {
+	c.t.Helper()
+	r := c.follow(1, "b", "since=now")
+	r.catchUp()
+	r.stop()
+	return r
+}
+
+func TestFeedDeliversAWriteWhoseCoordinatorIsLost(t *testing.T) {
+	withFeed(t, 3, func(c *Cluster) {
+		r := c.takeCursor()
+		c.split(3)
+		c.putKey(1, "k", strict, "v")
+		c.Kill(1)
+		c.healAfterDeadlines()
+		c.changeMember(3, "remove", 1)
+		c.awaitStatus(404, 3, "GET", "/v1/buckets/b/keys/other"+strict, "") // n3 reaches n2 again.
+		r.connect(3)
+		r.wantEvents("k=v")
+	}, withoutRepair...)
+}
+
+// A quorum of the other two owners does not show a write that only n3 has. Once it has been delivered, the
+// write must survive the loss of n3.
+func TestFeedReadsTheReplicaThatHasTheEntryAndWritesItBack(t *testing.T) {
+	withFeed(t, 3, func(c *Cluster) {
+		var keys []string
+		for i := range 8 { // With several keys, some quorums leave out n3.
+			keys = append(keys, fmt.Sprint("key-", i))
+		}
+		c.putKeys(len(keys), "v1")
+		r := c.takeCursor()
+		c.split(3)
+		want := map[string]string{}
+		for _, key := range keys {
+			c.putKey(3, key, "?consistency=one", "v2")
+			want[key] = "v2"
+		}
+		c.healAfterDeadlines()
+		c.reconnect()
+		r.connect(1)
+		r.awaitValues(want)
+		c.loseNode(1, 3)
+		for _, key := range keys {
+			if a := c.request(2, "GET", "/v1/buckets/b/keys/"+key+strict, ""); string(a.Body) != "v2" {
+				c.t.Errorf("%s was delivered as v2, and now reads %d %s", key, a.Status, a.Body)
+			}
+		}
+		if s := r.catchUp(); !maps.Equal(s.values, want) {
+			c.t.Errorf("the reader has %v", s.events)
+		}
+	}, withoutRepair...)
+}
+
+// A node is away for longer than the journal is kept. It holds a write in its own replica and another in a
+// hint, and the clocks are an hour apart when it returns.
+func TestFeedDeliversLateWritesWhateverTheClocks(t *testing.T) {
+	withFeed(t, 5, func(c *Cluster) {
+		c.declare("b", `{"changes":"20s"}`)
+		owned := c.keyOwnedBy(func(owners []int) bool { return slices.Contains(owners, 5) })
+		hinted := c.keyOwnedBy(func(owners []int) bool { return !slices.Contains(owners, 5) })
+		r := c.follow(1, "b", "since=now")
+		c.SetClock(5, -time.Hour)
+		c.SetClock(2, time.Hour)
+		c.split(5)
+		c.putKey(5, owned, "?consistency=one", "owned")
+		c.putKey(5, hinted, "?consistency=any", "hinted")
+		c.Stop(5)
+		c.healAfterDeadlines()
+		for i := range 6 {
+			c.putKey(1, "busy", strict, fmt.Sprint(i))
+			time.Sleep(10 * time.Second)
+		}
+		if s := r.catchUp(); !slices.Equal(s.checkpoint.Unreachable, []string{"n5"}) {
+			c.t.Errorf("the checkpoint is %+v, want n5 to be unreachable", s.checkpoint)
+		}
+		c.Start(5)
+		r.awaitValues(map[string]string{owned: "owned", hinted: "hinted", "busy": "5"})
+	}, "STARLING_ANTIENTROPY_ENABLED=false")
+}
+
+func TestFeedDoesNotReplayKeysThatMove(t *testing.T) {
+	withFeed(t, 4, func(c *Cluster) {
+		c.putKeys(1000, "idle")
+		r := c.follow(1, "b", "since=now")
+		// The new node receives writes before its transfer starts, so it compares its keys instead of
+		// copying whole partitions.
+		c.Join("STARLING_TRANSFER_BYTES_PER_SECOND=64KiB")
+		c.awaitStatus(200, 5, "PUT", "/v1/node/pace", `{"bytes_per_second":0,"seconds":5}`)
+		for i := range 100 {
+			c.awaitStatus(204, 1, "PUT", fmt.Sprint("/v1/buckets/other/keys/", i), "v")
+		}
+		c.await("n5 to be ready", c.member(5).node.Ready)
+		c.awaitTransfers(1)
+		r.wantEvents()
+
+		c.Kill(4)
+		c.Wipe(4)
+		c.Start(4, "STARLING_REPLACE=n4")
+		c.awaitTransfers(1)
+		r.wantEvents()
+
+		c.changeMember(1, "leave", 2)
+		c.changeMember(1, "leave", 3)
+		<-c.member(2).done
+		<-c.member(3).done
+		r.wantEvents()
+		c.putKey(1, "new", strict, "v")
+		r.wantEvents("new=v")
+	})
+}
+
+// A new node must journal the versions that it copies unless all owners have them. Here either only n3 has the
+// keys, or only n2 lacks them and is down during the transfer.
+func TestFeedJournalsTransferredKeysThatAnOwnerLacks(t *testing.T) {
+	for _, isOwnerDown := range []bool{false, true} {
+		withFeed(t, 3, func(c *Cluster) {
+			isolated, query := 3, "?consistency=one"
+			if isOwnerDown {
+				isolated, query = 2, strict
+			}
+			c.split(isolated)
+			for i := range 40 {
+				c.putKey(3, fmt.Sprint("old-", i), query, "v")
+			}
+			c.healAfterDeadlines()
+			c.reconnect()
+			r := c.takeCursor()
+			if isOwnerDown {
+				c.Stop(2)
+			}
+			c.Add()
+			r.connect(1)
+			var copied []string
+			for i := range 40 {
+				var doc client.Explanation
+				if err := c.getJSON(1, fmt.Sprint("/v1/explain/b/old-", i), &doc); err != nil {
+					c.t.Fatal(err)
+				}
+				if slices.ContainsFunc(doc.Replicas, func(r client.ExplainedReplica) bool { return r.Node == "n4" && r.Hash != "" }) {
+					copied = append(copied, fmt.Sprint("old-", i))
+				}
+			}
+			r.await(fmt.Sprint("the copied keys ", copied), func(s feedState) bool {
+				return len(copied) > 0 && !slices.ContainsFunc(copied, func(key string) bool { return s.values[key] == "" })
+			})
+		}, withoutRepair...)
+	}
+}
+
+func TestFeedReportsPurgedKeysOrExpires(t *testing.T) {
+	withFeed(t, 5, func(c *Cluster) {
+		c.putKey(1, "k", "?consistency=all", "v")
+		first, second := c.takeCursor(), c.takeCursor()
+		c.awaitStatus(204, 1, "DELETE", "/v1/buckets/b/keys/k?consistency=all", "")
+		c.await("the tombstone to be purged", func() error {
+			var doc client.Explanation
+			if err := c.getJSON(1, "/v1/explain/b/k", &doc); err != nil || !slices.ContainsFunc(doc.Replicas, func(r client.ExplainedReplica) bool { return r.Hash != "" }) {
+				return err
+			}
+			return fmt.Errorf("%+v", doc)
+		})
+		c.loseNode(1, 5)
+		first.connect(2)
+		first.wantEvents("k")
+		first.stop()
+		c.loseNode(1, 4)
+		second.connect(2)
+		second.wantEnd(410, "was removed before its journal had been read")
+
+		// The cursor has never seen the members that are lost next.
+		first.connect(2)
+		first.catchUp()
+		first.catchUp()
+		first.stop()
+		for lost := 6; lost <= 7; lost++ {
+			c.Add()
+			c.loseNode(1, lost)
+		}
+		first.connect(3)
+		first.wantEnd(410, "joined and been removed")
+	}, "STARLING_TOMBSTONES_MIN_AGE=0")
+}
+
+// A reader has no backlog, but a write that it has received may have been only on the two lost nodes.
+func TestFeedExpiresIfASecondNodeIsLostBeforeTheFirstIsReplaced(t *testing.T) {
+	withFeed(t, 5, func(c *Cluster) {
+		c.putKeys(100, "v")
+		r := c.follow(1, "b", "since=now")
+		for i := 1; i <= 5; i++ {
+			c.awaitStatus(200, i, "PUT", "/v1/node/pace", `{"bytes_per_second":0}`)
+		}
+		c.Kill(5)
+		c.changeMember(1, "remove", 5)
+		r.catchUp()
+		r.catchUp()
+		c.Kill(4)
+		c.changeMember(1, "remove", 4)
+		r.wantEnd(410, "n4 was removed")
+	})
+}
+
+func TestFeedCountsALostLogAsALostJournal(t *testing.T) {
+	withFeed(t, 3, func(c *Cluster) {
+		connected, away := c.follow(1, "b", "since=now"), c.takeCursor()
+		for i := 2; i <= 3; i++ {
+			c.putKey(1, "k", "?consistency=all", fmt.Sprint(i))
+			connected.catchUp()
+			c.Kill(i)
+			disk := c.member(i).disk
+			names, _ := disk.List(dataDir)
+			for _, name := range slices.DeleteFunc(names, func(name string) bool { return !strings.HasSuffix(name, ".log") }) {
+				_ = disk.Remove(disk.PathJoin(dataDir, name))
+			}
+			c.Start(i)
+			c.reconnect()
+			c.awaitTransfers(1)
+			connected.catchUp()
+		}
+		connected.catchUp()
+		away.connect(1)
+		away.wantEnd(410, "lost its write-ahead log")
+	})
+}
+
+func TestFeedReportsExpiry(t *testing.T) {
+	for _, mode := range []string{"siblings", "linearizable", "redis", "map"} {
+		withCluster(t, 3, func(c *Cluster) {
+			const value = `{"a":1}`
+			c.declare("b", fmt.Sprintf(`{"conflicts":%q}`, mode))
+			want := c.putKeys(200, value)
+			c.putKey(1, "older", "?ttl=20s", value)
+			c.declare("b", fmt.Sprintf(`{"conflicts":%q,"changes":"1h"}`, mode))
+			r := c.follow(2, "b", "")
+			c.putKey(1, "lease", "?ttl=20s", value)
+			c.putKey(1, "renewed", "?ttl=20s", value)
+			expiry := time.Now().Add(20 * time.Second)
+			if s := r.catchUp(); s.values["older"] == "" || s.values["lease"] == "" {
+				c.t.Fatalf("%s: the reader has %d keys", mode, len(s.values))
+			}
+			c.putKey(1, "renewed", "?ttl=1h", value)
+			want["renewed"] = value
+			if s := r.awaitValues(want); time.Since(expiry) > 5*time.Second || time.Since(expiry) < 0 || slices.Contains(s.events, "renewed") {
+				c.t.Errorf("%s: %v after the expiry, the last events are %q", mode, time.Since(expiry), s.events[200:])
+			}
+		}, fewPartitions, "STARLING_TOMBSTONES_MIN_AGE=0")
+	}
+}
+
+func TestFeedCursorExpiresWithItsFeed(t *testing.T) {
+	var foreign string
+	synctest.Test(t, func(t *testing.T) { // Unlike withCluster, this gives the cluster a random ID.
+		c := New(t, Options{Nodes: 1})
+		defer c.StopAll()
+		c.declare("b", `{"changes":"1h"}`)
+		foreign = c.takeCursor().read().checkpoint.Cursor
+	})
+	withFeed(t, 3, func(c *Cluster) {
+		c.follow(1, "b", "since="+foreign).wantEnd(410, "another cluster")
+		for _, changes := range [][]string{{"", `{"changes":"1h"}`}, {`{}`, `{"changes":"1h"}`}, {`{"changes":"1h","conflicts":"lww"}`}} {
+			connected, away := c.follow(2, "b", "since=now"), c.takeCursor()
+			for _, properties := range changes {
+				if properties == "" {
+					c.drop(1, "b")
+				} else {
+					c.declare("b", properties)
+				}
+			}
+			connected.wantEnd(410, "bucket b")
+			away.connect(3)
+			away.wantEnd(410, "has restarted")
+		}
+
+		r := c.takeCursor()
+		c.declare("b", `{"changes":"5s","conflicts":"lww"}`)
+		time.Sleep(20 * time.Second)
+		r.connect(2)
+		r.wantEvents() // Neither another retention time nor a quiet bucket expires a cursor.
+		r.stop()
+		c.putKey(1, "k", strict, "v")
+		time.Sleep(10 * time.Second)
+		r.connect(2)
+		r.wantEnd(410, "no longer reaches back")
+	})
+}
+
+func TestFeedReportsPrefixDeleteAndRestoreToANarrowerReader(t *testing.T) {
+	dir := t.TempDir()
+	withFeed(t, 3, func(c *Cluster) {
+		cl, err := client.New(client.Options{Endpoints: []string{c.URL(1)}, HTTPClient: c.Client(), DisableRing: true})
+		if err != nil {
+			c.t.Fatal(err)
+		}
+		defer cl.Close()
+		runJob := func(req client.BackupRequest) {
+			c.t.Helper()
+			job, err := cl.StartBackupJob(c.t.Context(), req)
+			if err == nil {
+				*job, err = cl.AwaitBackupJob(c.t.Context(), *job, func(client.BackupJob) {})
+			}
+			if err != nil || job.State != client.JobDone {
+				c.t.Fatalf("%+v, %v", job, err)
+			}
+		}
+		c.putKeys(20, "v")
+		r := c.follow(2, "b", "prefix=key-19")
+		runJob(client.BackupRequest{Kind: client.JobCreate, Target: dir})
+		r.wantEvents("key-19=v")
+		if _, err := cl.DeletePrefix(c.t.Context(), "b", "key-", nil); err != nil {
+			c.t.Fatal(err)
+		}
+		r.wantEvents("key-19=v", "key-19")
+		runJob(client.BackupRequest{Kind: client.JobRestore, Target: dir, Undelete: true})
+		r.wantEvents("key-19=v", "key-19", "key-19=v")
+	}, "STARLING_BACKUP_TARGETS="+dir)
+}
+
+func TestFeedStartsOnlyOnceAllMembersKnowAboutIt(t *testing.T) {
+	withCluster(t, 3, func(c *Cluster) {
+		c.split(3)
+		c.declare("b", `{"changes":"1h"}`)
+		c.follow(1, "b", "since=now").wantEnd(503, "cannot reach n3")
+		c.reconnect()
+		c.putKey(3, "past", "?consistency=all", "v")
+		time.Sleep(15 * time.Second)
+
+		// From now on, a reader can start while one member is unreachable.
+		c.split(3)
+		r := c.follow(1, "b", "since=now")
+		c.putKey(3, "k", "?consistency=one", "v")
+		r.wantEvents()
+		c.healAfterDeadlines()
+		c.reconnect()
+		r.awaitValues(map[string]string{"k": "v"})
+		r.wantEvents("k=v")
+	}, append([]string{fewPartitions}, withoutRepair...)...)
+}
+
+func TestFeedEndsAtANodeThatIsCutOff(t *testing.T) {
+	withFeed(t, 3, func(c *Cluster) {
+		r := c.follow(3, "b", "since=now")
+		c.split(3)
+		cutAt := time.Now()
+		c.putKey(1, "k", strict, "v")
+		r.wantEnd(503, "cannot reach 2 of the 3 members")
+		if s := r.read(); len(s.checkpoint.Unreachable) != 2 || s.checkpoint.Through.After(cutAt) {
+			c.t.Errorf("the last checkpoint is %+v", s.checkpoint)
+		}
+		r.connect(3)
+		r.wantEnd(503, "try another node")
+		r.connect(1)
+		r.wantEvents("k=v")
+	})
+}
+
+func TestFeedWaitsForAKeyWithoutAQuorum(t *testing.T) {
+	withFeed(t, 5, func(c *Cluster) {
+		key := c.keyOwnedBy(func(owners []int) bool { return slices.Contains(owners, 4) && slices.Contains(owners, 5) })
+		r := c.takeCursor()
+		c.putKey(1, key, "?consistency=all", "v")
+		c.Stop(4)
+		c.Stop(5)
+		r.connect(1)
+		r.await("the key to be reported", func(s feedState) bool {
+			return strings.Contains(s.checkpoint.Blocked, key) && s.checkpoint.LagSeconds > 10
+		})
+		r.connect(2) // The cursor has not passed the key.
+		c.Start(4)
+		r.wantEvents(key + "=v")
+	}, withoutRepair...)
+}
+
+func TestFeedSnapshotResumesInTheMiddle(t *testing.T) {
+	withFeed(t, 3, func(c *Cluster) {
+		want := c.putKeys(1200, "v")
+		// Only n1 has this delete. If the reader omits the key, the delete must survive the loss of n1.
+		c.split(1)
+		c.awaitStatus(204, 1, "DELETE", "/v1/buckets/b/keys/key-7?consistency=one", "")
+		delete(want, "key-7")
+		c.healAfterDeadlines()
+		c.reconnect()
+
+		r := c.newFeedReader("b", "")
+		r.stopAfter = 100
+		r.connect(1)
+		if s := r.await("the first part", func(s feedState) bool { return s.status != 0 }); !s.checkpoint.InSnapshot || !s.checkpoint.Through.IsZero() {
+			c.t.Fatalf("the reader stopped at %+v with %d: %s", s.checkpoint, s.status, s.detail)
+		}
+		c.putKey(1, "key-0", strict, "changed")
+		c.awaitStatus(204, 1, "DELETE", "/v1/buckets/b/keys/key-1"+strict, "")
+		want["key-0"] = "changed"
+		delete(want, "key-1")
+		r.stop()
+		r.stopAfter = 0
+		r.connect(1)
+		if s := r.catchUp(); !maps.Equal(s.values, want) || len(s.events) > len(want)+10 {
+			c.t.Errorf("the reader has %d keys from %d events, want %d with few duplicates", len(s.values), len(s.events), len(want))
+		}
+		c.loseNode(2, 1)
+		c.awaitStatus(404, 2, "GET", "/v1/buckets/b/keys/key-7"+strict, "")
+	}, withoutRepair...)
+}
+
+func TestFeedBoundsBatchesAndStreams(t *testing.T) {
+	withFeed(t, 1, func(c *Cluster) {
+		r := c.takeCursor()
+		want := c.putKeys(20, strings.Repeat("v", 100<<10))
+		r.connect(1)
+		if s := r.awaitValues(want); s.batch > 2 {
+			c.t.Errorf("a batch had %d values of 100 KiB", s.batch)
+		}
+		for range 63 {
+			c.follow(1, "b", "since=now")
+		}
+		c.follow(1, "b", "since=now").wantEnd(503, "limit of 64")
+	})
+}

@@ -1,0 +1,169 @@
+package sim
+
+import (
+	"errors"
+	"fmt"
+	"net/http"
+	"slices"
+	"strings"
+	"sync"
+	"testing"
+	"testing/cryptotest"
+	"testing/synctest"
+
+	"starling/tools/check/clients"
+)
+
+// Stories that a search has once found, told by themselves.
+
+// keyFixture is a cluster and the owners of one key.
+type keyFixture struct {
+	*Cluster
+	owners []int
+}
+
+const (
+	fixtureKeyPath = "/v1/buckets/b/keys/k"
+	// strict has every read meet every write that was acknowledged before it.
+	strict = "?consistency=quorum&sloppy=false&timeout=3s"
+	// emptyContext is the context of a client that has not read the key.
+	emptyContext = ""
+)
+
+func withKeyFixture(t *testing.T, steps func(s *keyFixture)) {
+	cryptotest.SetGlobalRandom(t, 1)
+	synctest.Test(t, func(t *testing.T) {
+		s := &keyFixture{Cluster: New(t, Options{Nodes: 5, Seed: 1})}
+		defer s.StopAll()
+		var ring struct{ Owners []string }
+		if err := s.getJSON(1, "/v1/ring/b/k", &ring); err != nil {
+			t.Fatal(err)
+		}
+		for _, name := range ring.Owners {
+			s.owners = append(s.owners, int(name[1]-'0'))
+		}
+		steps(s)
+	})
+}
+
+// isolateExcept cuts node a off from all nodes except others.
+func (s *keyFixture) isolateExcept(a int, others ...int) {
+	for b := range s.members {
+		if !slices.Contains(others, b) {
+			s.net.cut(link{ip(a), ip(b)}, link{ip(b), ip(a)})
+		}
+	}
+}
+
+// do asks node i with a context, and gives the one of the answer.
+func (s *keyFixture) do(i int, method, value, context string, want int, header ...string) string {
+	s.t.Helper()
+	a := s.request(i, method, fixtureKeyPath+strict, value, append(header, "X-Starling-Context", context)...)
+	if a.Status != want {
+		s.t.Fatalf("n%d answers a %s of %q with %d %s, want %d", i, method, value, a.Status, a.Body, want)
+	}
+	return a.Header.Get("X-Starling-Context")
+}
+
+// wantFinalValue waits until the cluster is healthy and the replicas are equal, and checks that
+// every node returns want. An empty string means that the key is absent.
+func (s *keyFixture) wantFinalValue(want string) {
+	s.t.Helper()
+	s.net.heal()
+	s.await("all nodes hold what they own", s.checkInSync)
+	s.await("the replicas are equal", func() error { return s.checkReplicasEqual("k") })
+	for i := range s.members[1:] {
+		var a clients.Response
+		s.await("every node reads", func() error {
+			if a = s.request(i+1, "GET", fixtureKeyPath+strict, ""); a.Status == 0 || a.Status >= 500 {
+				return fmt.Errorf("n%d answers with %d: %s", i+1, a.Status, a.Body)
+			}
+			return nil
+		})
+		if a.Status == http.StatusNotFound {
+			a.Body = nil
+		}
+		if string(a.Body) != want {
+			s.t.Errorf("n%d shows %s, want %q", i+1, a.Body, want)
+		}
+	}
+}
+
+// reroutedRequests returns the number of requests that node i routed again after a ring change.
+func (s *keyFixture) reroutedRequests(i int) string {
+	const name = "\nstarling_requests_placed_anew_total "
+	_, rest, found := strings.Cut(string(s.request(i, "GET", "/metrics", "").Body), name)
+	if !found {
+		s.t.Fatalf("n%d has no metric%s", i, name)
+	}
+	number, _, _ := strings.Cut(rest, "\n")
+	return number
+}
+
+// A client deletes its own value through a replica that has heard neither of that
+// value nor of the one beside it, which the client has not seen.
+func TestDeleteThroughStaleReplica(t *testing.T) {
+	withKeyFixture(t, func(s *keyFixture) {
+		first, second, behind := s.owners[0], s.owners[1], s.owners[2]
+		s.isolateExcept(behind, second)
+		s.do(first, "PUT", "theirs", emptyContext, 204)
+		putContext := s.do(first, "PUT", "mine", emptyContext, 204)
+		s.do(behind, "DELETE", "", putContext, 204)
+		s.wantFinalValue("theirs")
+	})
+}
+
+// A put reaches one owner, which cannot pass it on. The client repeats it at
+// another, and who reads it there deletes it.
+func TestRetriedPutStaysDeleted(t *testing.T) {
+	withKeyFixture(t, func(s *keyFixture) {
+		isolated, other, third := s.owners[0], s.owners[1], s.owners[2]
+		s.isolateExcept(isolated)
+		key := []string{"Idempotency-Key", "one"}
+		s.do(isolated, "PUT", "v", emptyContext, http.StatusServiceUnavailable, key...)
+		s.do(other, "PUT", "v", emptyContext, 204, key...)
+		seen := s.do(third, "GET", "", "", 200)
+		s.do(third, "DELETE", "", seen, 204)
+		s.do(other, "GET", "", "", 404)
+		s.wantFinalValue("")
+	})
+}
+
+// Writes are on their way when the ring changes, and reach their owners after that.
+// These refuse what was placed by the old ring; the node that sent it learns the
+// present one from them, and places the writes anew.
+func TestWritesInFlightDuringRingChange(t *testing.T) {
+	withKeyFixture(t, func(s *keyFixture) {
+		const far, witness, keys = 2, 3, 100
+		before := s.reroutedRequests(far)
+		s.isolateExcept(far) // what it sends arrives when the links are healed
+		var writes sync.WaitGroup
+		for k := range keys {
+			writes.Go(func() {
+				s.await("a write is acknowledged", func() error {
+					if a := s.request(far, "PUT", fmt.Sprintf("/v1/buckets/b/keys/%d%s", k, strict), "v"); a.Status != 204 {
+						return fmt.Errorf("%d: %s", a.Status, a.Body)
+					}
+					return nil
+				})
+			})
+		}
+		s.Join()
+		s.await("others know who joins", func() error {
+			ring, err := s.ring(witness)
+			if err == nil && len(ring.Members) < len(s.members)-1 {
+				err = errors.New("it does not")
+			}
+			return err
+		})
+		s.net.heal()
+		writes.Wait()
+		if s.reroutedRequests(far) == before {
+			t.Error("no write was placed anew")
+		}
+		s.await("all nodes hold what they own", s.checkInSync)
+		for k := range keys {
+			s.await("the replicas of a key are equal", func() error { return s.checkReplicasEqual(fmt.Sprint(k)) })
+		}
+	})
+}

@@ -1,0 +1,317 @@
+package sim
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"log/slog"
+	"math/rand/v2"
+	"slices"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"testing/cryptotest"
+	"testing/synctest"
+	"time"
+
+	"starling/client"
+	"starling/internal/backoff"
+	"starling/tools/check/clients"
+	"starling/tools/check/linear"
+	"starling/tools/check/oracle"
+	"starling/tools/check/scenario"
+	"starling/tools/fault"
+)
+
+// make sim builds without the race detector, so one scenario is played here.
+func TestScenarioOnStandardRuntime(t *testing.T) {
+	s, err := scenario.Parse(`
+		nodes 3
+		for 5s
+		keys 1s
+		client own strict a every 60ms
+		client careful strict a every 60ms
+		client session sloppy b every 60ms
+		client edit strict maps every 120ms
+		client trim strict maps every 120ms
+		batch careful strict d every 250ms
+		pipelines 1
+		registers 2
+		reader intermittent a from 1s
+		at 500ms for 2s split n1
+		at 1s for 0s join
+		at 3s for 500ms crash n2`)
+	if err != nil {
+		t.Fatal(err)
+	}
+	simulate(t, s, io.Discard, func(r *run) {
+		r.runScenario(s)
+		r.end()
+		if result := r.Result(); len(result.Violations) > 0 || result.Counts["calls answered"] < 100 {
+			t.Errorf("%+v", result)
+		}
+	})
+}
+
+// run is whole nodes that play scenarios.
+type run struct {
+	*Cluster
+	*scenario.Recorder
+	began       time.Time
+	faultStates [scenario.MaxNodes + 1]faultState // by number
+	// restoring is held while an outdated copy runs: two of them might believe each other.
+	restoring sync.Mutex
+	// changed is when a fault last began or ended.
+	changed atomic.Int64
+	// rolledBack says that a node has silently forgotten writes: strict reads may miss them.
+	rolledBack atomic.Bool
+
+	s        scenario.Scenario
+	ledger   *clients.Ledger
+	receipts *receipts
+}
+
+// simulate starts the nodes of a scenario in virtual time.
+func simulate(t *testing.T, s scenario.Scenario, timeline io.Writer, use func(*run)) {
+	cryptotest.SetGlobalRandom(t, s.Seed)
+	synctest.Test(t, func(t *testing.T) {
+		seedRuntime(s.Seed)
+		r := &run{began: time.Now()}
+		r.Recorder = scenario.NewRecorder(timeline, r.now)
+		o := Options{Nodes: s.Nodes, Seed: s.Seed, Log: func(i int) *slog.Logger {
+			return slog.New(slog.NewTextHandler(nodeLog{r, i}, nil))
+		}}
+		for _, setting := range slices.Concat([]string{fmt.Sprint("tombstones_min_age=", scenario.TombstoneAge)}, s.Settings, []string{fmt.Sprint("partitions=", partitions)}) {
+			name, value, _ := strings.Cut(setting, "=")
+			o.Settings = append(o.Settings, "STARLING_"+strings.ToUpper(name)+"="+value)
+		}
+		// The timeline is to agree with the scenario, so the cluster is made before time 0.
+		r.began = r.began.Add(setUpTime)
+		r.Cluster = New(t, o)
+		r.declareBuckets(s)
+		if s.Count(fault.Rot) > 0 {
+			r.putCorruptibleKeys(s.Nodes)
+		}
+		time.Sleep(time.Until(r.began))
+		use(r)
+	})
+}
+
+const (
+	partitions = 8
+	setUpTime  = 10 * time.Second
+)
+
+func (r *run) now() time.Duration { return time.Since(r.began) }
+
+// nodeLog writes a node's log into the timeline.
+type nodeLog struct {
+	r    *run
+	node int
+}
+
+func (l nodeLog) Write(line []byte) (int, error) {
+	_, rest, _ := bytes.Cut(bytes.TrimSpace(line), []byte(" level="))
+	l.r.Notef("n%d %s", l.node, rest)
+	return len(line), nil
+}
+
+// runScenario runs the clients while it injects the faults, lets the cluster heal, and checks the
+// history.
+func (r *run) runScenario(s scenario.Scenario) {
+	r.s, r.receipts = s, &receipts{}
+	r.ledger = clients.New(clients.Options{
+		History: s.History(), Recorder: r.Recorder, HTTP: r.http, URL: r.URL, RolledBack: r.rolledBack.Load, Acknowledged: r.receipts.keep,
+		StalledSince:       func(i int, since time.Duration) bool { return r.faultStates[i].stalledSince(since) },
+		FaultsChangedSince: func(since time.Duration) bool { return r.changed.Load() >= int64(since) },
+	})
+	var all sync.WaitGroup
+	end := r.now() + s.For
+	if s.HasBallast() {
+		all.Go(func() { r.callBallastKeys(oracle.Put, oracle.Strict, r.anyNode) })
+	}
+	registers := linear.New(linear.Options{Recorder: r.Recorder, HTTP: r.http, Keys: s.Keys, AnyNode: func() string { return r.URL(r.anyNode()) }})
+	if s.HasFeed(linear.Bucket) {
+		registers.Ledger = r.ledger
+	}
+	finishReaders := r.startReaders()
+	working, stop := context.WithTimeout(r.t.Context(), s.For)
+	defer stop()
+	if s.Registers > 0 {
+		all.Go(func() { registers.RunClients(working, s.Registers, s.Seed) })
+	}
+	for _, u := range s.Users() {
+		all.Go(func() { r.ledger.RunUser(r.t.Context(), u, end, r.anyNode) })
+	}
+	finishBulkClients := r.startBulkClients(&all, end)
+	for _, f := range s.Faults {
+		all.Go(func() {
+			time.Sleep(f.At)
+			r.injectFault(f)
+		})
+	}
+	all.Wait()
+	r.Notef("all faults are over")
+	time.Sleep(2 * scenario.Timeout) // and so are all requests
+	if s.Count(fault.Rot) > 0 {
+		r.eventually("every damaged key is repaired", r.checkCorruptKeysRepaired)
+	}
+	isHealed := r.eventually("the cluster has healed", r.checkHealed)
+	if finishReaders(isHealed); isHealed {
+		registers.Finish(r.t.Context())
+		finishBulkClients()
+		for _, key := range r.ledger.Keys() {
+			if !r.eventually("the owners of a key agree and answer", func() error {
+				ctx, cancel := context.WithTimeout(r.t.Context(), healTime)
+				defer cancel()
+				return r.ledger.ReadOwners(ctx, key, r.anyNode(), min(3, len(r.remainingNodes())))
+			}) {
+				break
+			}
+		}
+		r.countMapWrites()
+		if s.HasMaps() && !r.ledger.History.HintsOnly { // Nothing is purged without anti-entropy.
+			r.Count("maps purged and reused", r.ledger.ReusePurgedMaps(r.t.Context(), r.anyNode))
+		}
+	}
+	r.Report(r.ledger.History.Check()...)
+	r.Report(registers.Check()...)
+}
+
+// countMapWrites counts the acknowledged writes of maps by the faults that they were exposed to.
+func (r *run) countMapWrites() {
+	for _, c := range r.ledger.History.Calls {
+		if c.Map == nil || c.Kind == oracle.Get || c.Outcome != oracle.Acknowledged {
+			continue
+		}
+		exposed := map[string]bool{"map writes": true, "map writes retried": len(c.Tries) > 1}
+		for _, f := range r.s.Faults {
+			switch {
+			case slices.Contains([]fault.Kind{fault.Cut, fault.Mute, fault.Split, fault.Deaf}, f.Kind) && f.At <= c.Ended && c.Began <= f.At+f.For:
+				exposed["map writes during a partition"] = true
+			case slices.Contains([]fault.Kind{fault.Join, fault.Leave}, f.Kind) && c.Ended <= f.At:
+				exposed["map writes before a ring change"] = true
+			case slices.Contains([]fault.Kind{fault.Wipe, fault.Replace, fault.Remove}, f.Kind) && c.Ended <= f.At:
+				exposed["map writes before a lost disk"] = true
+			}
+		}
+		for counter, occurred := range exposed {
+			if occurred {
+				r.Count(counter, 1)
+			}
+		}
+	}
+}
+
+// anyNode picks a node that clients know of. It may be down.
+func (r *run) anyNode() int {
+	nodes := slices.DeleteFunc(r.remainingNodes(), func(i int) bool { return r.faultStates[i].hidden.Load() })
+	if len(nodes) == 0 {
+		return 0 // nobody
+	}
+	return nodes[rand.N(len(nodes))]
+}
+
+// callBallastKeys makes a call for every key of the ballast.
+func (r *run) callBallastKeys(kind oracle.Kind, level oracle.Level, node func() int) {
+	for k := range 16 {
+		c := r.ledger.Begin(oracle.Call{Client: clients.Ballast, Kind: kind, Level: level, Bucket: clients.Ballast, Key: fmt.Sprint(r.s.Seed, "-", k)})
+		r.ledger.Call(r.t.Context(), c, node)
+	}
+}
+
+// healTime is how long anything may take once the faults are over.
+const healTime = 5 * time.Minute
+
+// eventually waits for a condition, and reports a violation if it does not come.
+func (r *run) eventually(description string, check func() error) bool {
+	deadline := time.Now().Add(healTime)
+	for failures := 1; ; failures++ {
+		err := check()
+		if err == nil {
+			return true
+		}
+		if time.Now().After(deadline) {
+			r.Violatef(oracle.Stuck, "waited %v until %s: %v", healTime, description, err)
+			return false
+		}
+		time.Sleep(backoff.Exponential{First: 100 * time.Millisecond, Max: 3 * time.Second}.Delay(failures))
+	}
+}
+
+// adminRequest returns a function that sends an operator's request to any node.
+func (r *run) adminRequest(method, path, body string) func() error {
+	return func() error {
+		at := r.anyNode()
+		if a := r.requestWithin(scenario.RetryWindow, at, method, path, body); a.Status/100 != 2 {
+			return fmt.Errorf("n%d answers %s %s with %v", at, method, path, a)
+		}
+		return nil
+	}
+}
+
+// remainingNodes lists the nodes that should still be members.
+func (r *run) remainingNodes() (nodes []int) {
+	for i := 1; i <= r.size(); i++ {
+		if !r.faultStates[i].removed.Load() {
+			nodes = append(nodes, i)
+		}
+	}
+	return nodes
+}
+
+// checkHealed returns nil once every node sees all others, no transfers or hints remain, and all
+// deleted keys are purged.
+func (r *run) checkHealed() error {
+	nodes := r.remainingNodes()
+	for _, i := range nodes {
+		if m := r.member(i); m.hasExited() {
+			return fmt.Errorf("n%d has ended: %v", i, m.err)
+		}
+		var doc client.Cluster
+		if err := errors.Join(r.member(i).node.Ready(), r.getJSON(i, "/v1/cluster", &doc)); err != nil {
+			return fmt.Errorf("n%d: %w", i, err)
+		}
+		doc.Members = slices.DeleteFunc(doc.Members, func(m client.Member) bool { return m.State == "removed" })
+		for _, m := range doc.Members {
+			if m.State != "active" || !m.Alive || !m.Responded || m.Hints > 0 {
+				return fmt.Errorf("for n%d, %s is %s, alive %v, answering %v, and has %d hints", i, m.Name, m.State, m.Alive, m.Responded, m.Hints)
+			}
+		}
+		if len(doc.Members) != len(nodes) || hasTransfers(doc) {
+			return fmt.Errorf("n%d knows %d of %d members, partitions move: %v", i, len(doc.Members), len(nodes), hasTransfers(doc))
+		}
+	}
+	if r.ledger.History.HintsOnly {
+		return nil
+	}
+	var doc client.Convergence
+	if err := r.getJSON(nodes[0], "/v1/convergence?pairs=false", &doc); err != nil {
+		return err
+	}
+	if !doc.Converged || doc.Tombstones > 0 {
+		return fmt.Errorf("converged %v, %d tombstones, the purge waits for %v", doc.Converged, doc.Tombstones, doc.PurgeBlockers)
+	}
+	return nil
+}
+
+// end stops the nodes, each of which must give back all that it took.
+func (r *run) end() {
+	r.http.CloseIdleConnections()
+	for _, i := range r.remainingNodes() {
+		r.member(i).stop()
+	}
+	for _, i := range r.remainingNodes() {
+		r.stop(i)
+	}
+	time.Sleep(15 * time.Second) // memberlist's last goroutines
+	for i := 1; i <= r.size(); i++ {
+		if m := r.member(i); m.descriptors()+m.process.Goroutines() > 0 {
+			r.Violatef(oracle.Leak, "n%d has ended, and left %d goroutines, %d files and %d connections", i, m.process.Goroutines(), m.drive.files.Load(), m.host.conns.Load())
+		}
+	}
+	r.Notef("%d bytes were sent, with the digest %016x", r.net.sent.Load(), r.net.digest.Load())
+}

@@ -1,0 +1,121 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"strings"
+	"sync"
+	"text/tabwriter"
+
+	"starling/tools/check/linear"
+	"starling/tools/check/oracle"
+	"starling/tools/check/scenario"
+)
+
+// seedLimits holds, for each layer, the number of seeds within which a mutant must be detected.
+var seedLimits = map[string]int{cores: 5000, nodes: 100, registers: 50}
+
+// A mutant is a bug that is deliberately injected into the production code to check that
+// the simulator detects it. See testdata/mutants.edits.
+type mutant struct {
+	name, layer, description string
+	// needs lists regular expressions that select the scenarios able to trigger the bug. A scenario
+	// is skipped unless it matches all of them.
+	needs []*regexp.Regexp
+	edits []*edit
+}
+
+func allMutants() (list []mutant) {
+	for _, text := range strings.Split(readEmbedded("mutants.edits"), "\n= ")[1:] {
+		lines := strings.SplitN(text, "\n", 3)
+		words := strings.Fields(lines[0])
+		m := mutant{name: words[0], layer: words[1], description: lines[1]}
+		for _, pattern := range words[2:] {
+			m.needs = append(m.needs, regexp.MustCompile(`\b(`+pattern+`)\b`))
+		}
+		m.edits = parseEdits(strings.ReplaceAll(lines[2], "PLANTED", fmt.Sprintf("(activeMutant == %q)", m.name)))
+		list = append(list, m)
+	}
+	return list
+}
+
+// injectMutants adds all mutants to the overlay, so that one build covers them all. A mutant is
+// active only in a process whose MUTANT environment variable names it.
+func (o overlay) injectMutants(root string) error {
+	for _, m := range allMutants() {
+		if err := o.apply(root, m.edits); err != nil {
+			return fmt.Errorf("mutant %s: %w: update it in %s/search/testdata/mutants.edits", m.name, err, simDir)
+		}
+		for _, e := range m.edits {
+			dir := filepath.Join(root, filepath.Dir(e.file))
+			o[filepath.Join(dir, "mutant.go")] = "package " + filepath.Base(dir) + `; import "os"; var activeMutant = os.Getenv("MUTANT")`
+		}
+	}
+	return nil
+}
+
+// adapt removes the readers from a generated scenario, unless m is a mutant of the change feed. Readers
+// repair the keys that they receive, which would hide other bugs. Batches and pipelines likewise remain
+// only for mutants of the bulk path.
+func (m mutant) adapt(s scenario.Scenario) scenario.Scenario {
+	if !strings.HasPrefix(m.name, "feed-") {
+		s.Readers = nil
+	}
+	if !strings.HasPrefix(m.name, "bulk-") {
+		s.Batches, s.Pipelines = nil, 0
+	}
+	return s
+}
+
+// scenarios returns the first n scenarios that can trigger the mutant.
+func (m mutant) scenarios(n int) (list []scenario.Scenario) {
+	if s, err := loadScenario(filepath.Join(regressionDir, m.name+".scenario")); err == nil {
+		return withConsecutiveSeeds(s, n)
+	}
+	for seed := uint64(1); len(list) < n && seed < 1e5; seed++ {
+		s := m.adapt(generate(m.layer, seed))
+		if text := s.String(); !slices.ContainsFunc(m.needs, func(p *regexp.Regexp) bool { return !p.MatchString(text) }) {
+			list = append(list, s)
+		}
+	}
+	return list
+}
+
+// detect runs scenarios until one fails with the mutant and passes without it.
+func (m mutant) detect(ctx context.Context, binary string) (tried int, seed uint64, by oracle.Rule) {
+	clean := runner{binary: binary, layer: m.layer}
+	mutated := runner{binary: binary, layer: m.layer, env: []string{"MUTANT=" + m.name}}
+	for batch := range slices.Chunk(m.scenarios(seedLimits[m.layer]), max(1, mutated.batchSize()/5)) {
+		for i, r := range mutated.runAll(ctx, batch...) {
+			tried++
+			if len(r.Violations) > 0 && r.Violations[0].Rule != crashed && r.Violations[0].Rule != linear.Undecided && len(clean.runAll(ctx, batch[i])[0].Violations) == 0 {
+				return tried, batch[i].Seed, r.Violations[0].Rule
+			}
+		}
+	}
+	return tried, 0, ""
+}
+
+// detectAll prints how many seeds it takes to detect each mutant in list.
+func detectAll(ctx context.Context, binary string, list []mutant) error {
+	rows, escaped := make([]string, len(list)), make([]error, len(list))
+	var all sync.WaitGroup
+	for i, m := range list {
+		all.Go(func() {
+			tried, seed, by := m.detect(ctx, binary)
+			if by == "" {
+				by, escaped[i] = "ESCAPED", fmt.Errorf("mutant %s was not detected within %d seeds", m.name, tried)
+			}
+			rows[i] = fmt.Sprintf("%s\t%s\t%d\t%d\t%s\t%s\n", m.name, m.layer, tried, seed, by, m.description)
+		})
+	}
+	all.Wait()
+	table := tabwriter.NewWriter(os.Stdout, 0, 0, 2, ' ', 0)
+	fmt.Fprint(table, "\nmutant\tlayer\ttried\tseed\tcaught as\tbug\n", strings.Join(rows, ""))
+	return errors.Join(append(escaped, table.Flush())...)
+}

@@ -1,0 +1,138 @@
+package main
+
+import (
+	"bytes"
+	"context"
+	"encoding/json"
+	"fmt"
+	"io"
+	"os/exec"
+	"runtime"
+	"slices"
+	"strings"
+	"sync"
+	"syscall"
+	"time"
+
+	"starling/tools/check/oracle"
+	"starling/tools/check/scenario"
+)
+
+// The layers at which a scenario can run.
+const (
+	cores = "cores"
+	nodes = "nodes"
+	// The registers layer runs complete nodes with scenarios that use a linearizable bucket.
+	registers = "registers"
+)
+
+const (
+	// coresBatchSize is the number of scenarios that one process runs in the cores layer. The other
+	// layers need a process for each scenario, because libraries keep global state between runs.
+	coresBatchSize = 100
+	// watchdog is the real-time limit for a process. It catches a busy loop that keeps virtual time
+	// from advancing.
+	watchdog = 10 * time.Minute
+	// crashed is the violation reported when a process exits without a result.
+	crashed oracle.Rule = "crashed"
+)
+
+// processSlots is a semaphore that limits the number of concurrent child processes.
+var processSlots = make(chan struct{}, runtime.GOMAXPROCS(0))
+
+// runner runs scenarios at one layer, in child processes.
+type runner struct {
+	binary, layer string
+	env           []string
+	timeline      io.Writer // may be nil
+}
+
+// runAll returns the result of each scenario.
+func (p runner) runAll(ctx context.Context, scenarios ...scenario.Scenario) []scenario.Result {
+	batches := slices.Collect(slices.Chunk(scenarios, p.batchSize()))
+	results := make([][]scenario.Result, len(batches))
+	var all sync.WaitGroup
+	for i, batch := range batches {
+		processSlots <- struct{}{}
+		all.Go(func() {
+			defer func() { <-processSlots }()
+			for len(results[i]) < len(batch) {
+				results[i] = append(results[i], p.runProcess(ctx, batch[len(results[i]):])...)
+			}
+		})
+	}
+	all.Wait()
+	return slices.Concat(results...)
+}
+
+func (p runner) batchSize() int {
+	if p.layer == cores {
+		return coresBatchSize
+	}
+	return 1
+}
+
+// runProcess runs scenarios in one process. If a scenario crashes the process, the remaining
+// scenarios get no result.
+func (p runner) runProcess(ctx context.Context, scenarios []scenario.Scenario) (results []scenario.Result) {
+	ctx, cancel := context.WithTimeout(ctx, watchdog)
+	defer cancel()
+	cmd := exec.CommandContext(ctx, p.binary, "-test.run=^TestPlay$", "-layer="+p.layer, fmt.Sprint("-timeline=", p.timeline != nil))
+	cmd.Cancel = func() error { return cmd.Process.Signal(syscall.SIGQUIT) } // SIGQUIT makes the process dump its goroutines
+	cmd.Env = append([]string{"GOMAXPROCS=1", "TZ=UTC", "GOGC=off", "GOMEMLIMIT=4GiB"}, p.env...)
+	if p.layer == cores {
+		cmd.Env = append(cmd.Env, "GOGC=800")
+	}
+	in, _ := json.Marshal(scenarios) // marshaling numbers and strings cannot fail
+	var stdout, stderr bytes.Buffer
+	cmd.Stdin, cmd.Stdout, cmd.Stderr = bytes.NewReader(in), &stdout, &stderr
+	if p.timeline != nil {
+		cmd.Stderr = p.timeline
+	}
+	err := cmd.Run()
+	for line := range bytes.Lines(stdout.Bytes()) {
+		var r scenario.Result
+		if json.Unmarshal(line, &r) == nil {
+			results = append(results, r)
+		} else {
+			stderr.Write(line)
+		}
+	}
+	if len(results) < len(scenarios) {
+		results = append(results, scenario.Result{})
+	} else if err == nil {
+		return results
+	}
+	if last := &results[len(results)-1]; len(last.Violations) == 0 {
+		lines := strings.Split(stderr.String(), "\n")
+		last.Violations = []oracle.Violation{{Rule: crashed, Text: fmt.Sprintf("%v\n%s", err, strings.Join(lines[:min(len(lines), 40)], "\n"))}}
+	}
+	return results
+}
+
+// shrinkSeeds is the number of seeds tried for each simplified scenario. Any change to a scenario
+// reorders all later events, so with a single seed many irrelevant steps would appear necessary.
+const shrinkSeeds = 4
+
+// shrink returns a simplified version of s that still violates rule.
+func (p runner) shrink(ctx context.Context, s scenario.Scenario, rule oracle.Rule) scenario.Scenario {
+	return scenario.Shrink(s, func(s scenario.Scenario) (scenario.Scenario, bool) {
+		for tries := range slices.Chunk(withConsecutiveSeeds(s, shrinkSeeds), cap(processSlots)) {
+			for i, r := range p.runAll(ctx, tries...) {
+				if slices.ContainsFunc(r.Violations, func(v oracle.Violation) bool { return v.Rule == rule }) {
+					return tries[i], true
+				}
+			}
+		}
+		return s, false
+	})
+}
+
+// withConsecutiveSeeds returns n copies of s with consecutive seeds, starting with s.Seed.
+func withConsecutiveSeeds(s scenario.Scenario, n int) (list []scenario.Scenario) {
+	for range n {
+		list = append(list, s)
+		s.Seed++
+	}
+	return list
+}

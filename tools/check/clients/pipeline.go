@@ -1,0 +1,210 @@
+package clients
+
+import (
+	"bufio"
+	"context"
+	"fmt"
+	"io"
+	"math/rand/v2"
+	"net"
+	"strconv"
+	"strings"
+	"sync"
+	"time"
+
+	"starling/internal/sleep"
+	"starling/tools/check/oracle"
+	"starling/tools/check/scenario"
+)
+
+// Misordered is the rule that the reply to a Redis command violates if it lacks a write that precedes the
+// command, includes one that follows it or was rejected, or counts one twice.
+const Misordered oracle.Rule = "misordered"
+
+const (
+	// pipelineKeys is the number of counters that are in use at a time, and maxCommands limits the length
+	// of a pipeline.
+	pipelineKeys, maxCommands = 4, 12
+	// pipelinePause is the mean time between two pipelines of a client.
+	pipelinePause = 200 * time.Millisecond
+	// pipelineTimeout is how long a client waits for each reply. It exceeds the timeout of a command.
+	pipelineTimeout = 5 * time.Second
+)
+
+// Pipelines is a group of clients that send pipelines to the Redis port, and check each reply at once.
+//
+// The i-th write of a key adds 4^i, so the base-4 digits of a value show how many times each write was
+// applied. A key is either a counter that all clients increment, or is set once to 1. Neither kind of key
+// is subject to the anomalies of concurrent SET commands. No command is retried.
+type Pipelines struct {
+	Recorder *scenario.Recorder
+	// Dial connects to any node.
+	Dial func() (net.Conn, error)
+	// RolledBack reports whether a node has silently lost writes, in which case replies may miss them.
+	RolledBack func() bool
+	// Keys is how long a counter is in use.
+	Keys time.Duration
+
+	mu     sync.Mutex
+	writes map[string][]*command // by key
+	keys   []string              // in the order of their first writes
+	sent   int                   // the number of pipelines so far
+}
+
+// command is one command of a pipeline. Pipelines are numbered from 1 when they are sent.
+type command struct {
+	args            []string
+	pipeline, index int
+	outcome         oracle.Outcome
+	// lastSent is the number of the last pipeline that had been sent when the command was acknowledged.
+	lastSent int
+}
+
+func (c *command) String() string {
+	return fmt.Sprintf("#%d.%d %s", c.pipeline, c.index, strings.Join(c.args, " "))
+}
+
+// Run sends pipelines until the given time or until ctx is done.
+func (p *Pipelines) Run(ctx context.Context, rng *rand.Rand, until time.Duration) {
+	for sleep.For(ctx, scenario.RandomDuration(rng, time.Microsecond, 2*pipelinePause)) == nil && p.Recorder.Now() < until {
+		if conn, err := p.Dial(); err == nil {
+			p.send(conn, p.randomPipeline(rng))
+		}
+	}
+}
+
+// ReadAll reads every key that was written. It returns an error if a read fails.
+func (p *Pipelines) ReadAll() error {
+	conn, err := p.Dial()
+	if err != nil {
+		return err
+	}
+	p.sent++
+	var commands []*command
+	for i, key := range p.keys {
+		commands = append(commands, &command{args: []string{"GET", key}, pipeline: p.sent, index: i})
+	}
+	p.send(conn, commands)
+	for _, c := range commands {
+		if c.outcome != oracle.Acknowledged {
+			return fmt.Errorf("%v failed", c)
+		}
+	}
+	return nil
+}
+
+func (p *Pipelines) randomPipeline(rng *rand.Rand) []*command {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if p.sent++; p.writes == nil {
+		p.writes = map[string][]*command{}
+	}
+	commands := make([]*command, 1+rng.IntN(maxCommands))
+	for i := range commands {
+		key := fmt.Sprintf("k%d-%d", p.Recorder.Now()/p.Keys, rng.IntN(pipelineKeys))
+		c := &command{args: []string{"GET", key}, pipeline: p.sent, index: i}
+		switch choice := rng.IntN(6); {
+		case choice < 3 && len(p.writes[key]) < maxAdds:
+			c.args = []string{"INCRBY", key, strconv.Itoa(1 << (2 * len(p.writes[key])))}
+		case choice == 3:
+			c.args = []string{"SET", fmt.Sprintf("s%d-%d", p.sent, i), "1"}
+		case choice == 4 && len(p.keys) > 0:
+			c.args[1] = p.keys[max(0, len(p.keys)-1-int(3*rng.ExpFloat64()))]
+		}
+		if key = c.args[1]; c.args[0] != "GET" {
+			if p.writes[key] = append(p.writes[key], c); len(p.writes[key]) == 1 {
+				p.keys = append(p.keys, key)
+			}
+		}
+		commands[i] = c
+	}
+	return commands
+}
+
+// send sends a pipeline, checks its replies, and closes conn. Commands without a reply have an unknown
+// outcome.
+func (p *Pipelines) send(conn net.Conn, commands []*command) {
+	defer conn.Close()
+	var raw []byte
+	for _, c := range commands {
+		raw = fmt.Appendf(raw, "*%d\r\n", len(c.args))
+		for _, arg := range c.args {
+			raw = fmt.Appendf(raw, "$%d\r\n%s\r\n", len(arg), arg)
+		}
+	}
+	_ = conn.SetDeadline(time.Now().Add(pipelineTimeout)) // If this or the write fails, so does the first read.
+	_, _ = conn.Write(raw)
+	in := bufio.NewReader(conn)
+	for _, c := range commands {
+		reply, err := readReply(in)
+		if err != nil {
+			p.Recorder.Notef("%v: %v", c, err)
+			return
+		}
+		p.Recorder.Notef("%v: %s", c, reply)
+		p.record(c, reply)
+		_ = conn.SetDeadline(time.Now().Add(pipelineTimeout)) // If this fails, so does the next read.
+	}
+}
+
+// readReply returns a status or an error with its prefix, or a number. An absent key is 0.
+func readReply(in *bufio.Reader) (string, error) {
+	line, err := in.ReadString('\n')
+	switch line = strings.TrimSpace(line); {
+	case err != nil || line == "":
+		return "", io.ErrUnexpectedEOF
+	case line == "$-1":
+		return "0", nil
+	case line[0] == '$':
+		return readReply(in)
+	}
+	return strings.TrimPrefix(line, ":"), nil
+}
+
+// record sets the outcome of a command, and checks the value in its reply.
+func (p *Pipelines) record(c *command, reply string) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	value, err := strconv.ParseUint(reply, 10, 64)
+	switch {
+	case strings.HasPrefix(reply, "-UNCERTAIN"):
+		return
+	// A node that has just joined may not know the bucket yet.
+	case strings.HasPrefix(reply, "-TRYAGAIN"), strings.HasPrefix(reply, "-NODB"):
+		c.outcome = oracle.Rejected
+		return
+	case err != nil && reply != "+OK":
+		p.Recorder.Violatef(oracle.Failed, "%v returned %s", c, reply)
+		return
+	}
+	c.outcome, c.lastSent = oracle.Acknowledged, p.sent
+	if p.Recorder.Count("pipelined commands", 1); err != nil {
+		return
+	}
+	for _, w := range p.writes[c.args[1]] {
+		if problem := p.checkWrite(c, w, value%4); problem != "" {
+			p.Recorder.Violatef(Misordered, "%v returned %s, which %s %v", c, reply, problem, w)
+		}
+		value /= 4
+	}
+	if value > 0 {
+		p.Recorder.Violatef(Misordered, "%v returned %s, which no client has written", c, reply)
+	}
+}
+
+// checkWrite describes why the reply to c must not include the write w that many times, or returns "".
+func (p *Pipelines) checkWrite(c, w *command, times uint64) string {
+	isSamePipeline := w.pipeline == c.pipeline
+	precedes := w.outcome == oracle.Acknowledged && (w.lastSent < c.pipeline || isSamePipeline && w.index <= c.index)
+	switch {
+	case times > 1:
+		return "counts more than once"
+	case times == 1 && w.outcome == oracle.Rejected:
+		return "includes the rejected"
+	case times == 1 && isSamePipeline && w.index > c.index:
+		return "includes the later"
+	case times == 0 && precedes && !p.RolledBack():
+		return "lacks the acknowledged"
+	}
+	return ""
+}

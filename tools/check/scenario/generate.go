@@ -1,0 +1,207 @@
+package scenario
+
+import (
+	"cmp"
+	"math/rand/v2"
+	"slices"
+	"time"
+
+	"starling/tools/fault"
+)
+
+const ms = time.Millisecond
+
+// Generate generates the scenario for a seed. It picks a few kinds of faults and uses only those,
+// because using all kinds at once would let them mask each other (Groce et al., "Swarm Testing",
+// 2012).
+func Generate(seed uint64) Scenario {
+	rng := rand.New(rand.NewPCG(seed, 0))
+	s := Scenario{
+		Seed: seed, Nodes: pick(rng, 1, 2, 3, 3, 3, 3, 4, 4, 4, 4, 5, 5, 5, 6), For: 15 * time.Second,
+		Keys: pick(rng, 300*ms, 300*ms, 1000*ms, 5000*ms), Skew: pick(rng, 300*ms, 3*time.Second, time.Minute),
+	}
+	if rng.IntN(6) == 0 {
+		s.Settings = []string{hintsOnly, "read_repair_enabled=false"}
+	} else {
+		s.Settings = []string{pick(rng, "antientropy_interval=1s", "antientropy_interval=2s", "antientropy_interval=10s")}
+		for _, setting := range []string{"read_repair_enabled=false", "hints_enabled=false", "hints_max_bytes=16KiB", "transfer_bytes_per_second=64KiB"} {
+			if rng.IntN(6) == 0 {
+				s.Settings = append(s.Settings, setting)
+			}
+		}
+	}
+	// Sometimes use a larger cache, which enables the row cache. The smaller default exercises
+	// frequent memtable flushes.
+	if rng.IntN(3) == 0 {
+		s.Settings = append(s.Settings, "cache_bytes=16MiB")
+	}
+	for want := 4 + rng.IntN(9); len(s.Faults) < want; {
+		var swarm []fault.Kind
+		for range 2 + rng.IntN(5) {
+			swarm = append(swarm, pick(rng, append(slices.Clip(kinds), fault.Crash, fault.Crash, fault.Split, fault.Join, fault.Leave, fault.Flip, fault.Flip, fault.Full)...))
+		}
+		for try := 0; try < 2*want && len(s.Faults) < want; try++ {
+			if s.Faults = append(s.Faults, s.generateFault(rng, pick(rng, swarm...))); s.Validate() != nil || s.History().HintsOnly && s.LosesDiskData() {
+				s.Faults = s.Faults[:len(s.Faults)-1]
+			}
+		}
+	}
+	slices.SortStableFunc(s.Faults, func(a, b Fault) int { return cmp.Compare(a.At, b.At) })
+	s.generateClients(rng)
+	s.generateLongSkew(rng)
+	s.generateMapClients(rng)
+	s.generateReaders(rng)
+	s.generateBulk(rng)
+	return s
+}
+
+// GenerateRegisters generates the scenario for a seed, with ten clients of a linearizable bucket.
+// These clients only detect problems that occur while they run, so the faults are shorter and more
+// varied than in [Generate]. Rollbacks are excluded, because linearizability survives them only
+// while the other owners are reachable.
+func GenerateRegisters(seed uint64) Scenario {
+	rng := rand.New(rand.NewPCG(seed, 1))
+	s := Scenario{
+		Seed: seed, Nodes: pick(rng, 2, 3, 3, 3, 4, 4, 4, 5), For: 10 * time.Second, Registers: 10,
+		Keys: pick(rng, 200*ms, 500*ms, 1000*ms), Skew: pick(rng, 300*ms, 3*time.Second, time.Minute),
+		Settings: []string{pick(rng, "antientropy_interval=1s", "antientropy_interval=2s", "antientropy_interval=10s")},
+	}
+	choices := slices.Concat(kinds, []fault.Kind{fault.Crash, fault.Crash, fault.Split, fault.Split, fault.Join, fault.Join, fault.Leave, fault.Replace})
+	for want := 6 + rng.IntN(7); len(s.Faults) < want; {
+		f := s.generateFault(rng, pick(rng, choices...))
+		f.For = min(f.For, 4*time.Second)
+		if s.Faults = append(s.Faults, f); s.Validate() != nil || f.Kind == fault.Drop || f.Kind == fault.Rollback {
+			s.Faults = s.Faults[:len(s.Faults)-1]
+		}
+	}
+	if rng.IntN(2) == 0 && !s.HasBallast() {
+		s.Settings = append(s.Settings, "durability=interval")
+	}
+	slices.SortStableFunc(s.Faults, func(a, b Fault) int { return cmp.Compare(a.At, b.At) })
+	s.generateLongSkew(rng)
+	s.generateReaders(rng)
+	return s
+}
+
+// generateLongSkew makes the wrong clock jump by weeks, in most of the scenarios that allow it.
+func (s *Scenario) generateLongSkew(rng *rand.Rand) {
+	if s.Count(fault.Ahead, fault.Behind) > 0 && s.outvotesWrongClock() && rng.IntN(3) > 0 {
+		s.Skew = time.Duration(2+rng.IntN(7)) * 7 * 24 * time.Hour
+	}
+}
+
+// HasBallast reports whether the run writes large filler values in addition to the clients' data. A
+// run with a linearizable bucket needs them only if it injects bit flips.
+func (s Scenario) HasBallast() bool { return s.Registers == 0 || s.Count(fault.Flip) > 0 }
+
+func (s *Scenario) generateFault(rng *rand.Rand, kind fault.Kind) Fault {
+	longest := pick(rng, 300*ms, 2*time.Second, 2*time.Second, 5*time.Second, 5*time.Second, 12*time.Second, 90*time.Second)
+	f := Fault{Kind: kind, At: RandomDuration(rng, 0, s.For-time.Second), For: RandomDuration(rng, longest/4, longest)}
+	if len(s.Faults) > 0 && rng.IntN(3) == 0 { // Overlap this fault with the start or end of another one.
+		other := pick(rng, s.Faults...)
+		f.At = other.At + pick(rng, 0, min(other.For, s.For)) + RandomDuration(rng, 0, pick(rng, 10*ms, 500*ms))
+	}
+	f.At, f.For = f.At.Round(ms), f.For.Round(ms)
+	nodes := rng.Perm(s.Nodes + s.Count(fault.Join))
+	n := kind.Spec().Nodes.Min
+	if kind.Spec().Nodes.Max > n {
+		n = pick(rng, 1, 1, 2, 1+rng.IntN(len(nodes)))
+	}
+	if kind == fault.Rot {
+		nodes, n = rng.Perm(s.Nodes), s.Nodes
+	}
+	for _, i := range nodes[:min(n, len(nodes))] {
+		f.Nodes = append(f.Nodes, i+1)
+	}
+	if i := slices.IndexFunc(s.Faults, func(o Fault) bool { return o.Kind == fault.Split }); kind == fault.Drop && i >= 0 {
+		// Dropping a bucket is most likely to expose bugs during a network partition.
+		split := s.Faults[i]
+		f.At = (split.At + min(split.For, max(0, s.For-split.At))/4).Round(ms)
+		if nodes[0]%2 == 0 {
+			f.Nodes = split.Nodes[:1:1]
+		}
+	}
+	return f
+}
+
+func (s *Scenario) generateClients(rng *rand.Rand) {
+	levels := s.levels()
+	add := func(bucket string, workloads ...Workload) {
+		level := pick(rng, append(levels, levels[0])...)
+		for _, h := range workloads {
+			s.Clients = append(s.Clients, Client{h, level, bucket, pick(rng, 60*ms, 120*ms, 250*ms)})
+		}
+	}
+	some := func() Workload { return pick(rng, Own, Careful, Careful, Session, Expire, Sweep, Plain) }
+	add("a", Own, Own, pick(rng, Session, Careful), Audit)
+	add("b", pick(rng, Own, Plain), some(), some(), Audit)
+	switch {
+	case s.Count(fault.Drop) > 0:
+		add(Scratch, Own, some(), Audit)
+	case rng.IntN(3) == 0:
+		add(Counters, Count, Count, Audit)
+	default:
+		add("c", Own, Sweep, Audit)
+	}
+}
+
+func pick[T any](rng *rand.Rand, choices ...T) T { return choices[rng.IntN(len(choices))] }
+
+// Shrink simplifies a failing scenario for as long as it keeps failing. The fails function may try
+// other seeds, and returns the scenario with the seed that failed.
+func Shrink(s Scenario, fails func(Scenario) (Scenario, bool)) Scenario {
+	// No candidate is tried twice: after a successful simplification, the search continues from the
+	// same position in the list.
+	for next := 0; ; {
+		candidates := s.simplifications()
+		if next >= len(candidates) {
+			return s
+		}
+		if c := candidates[next]; c.Validate() == nil {
+			if failing, ok := fails(c); ok {
+				s = failing
+				continue
+			}
+		}
+		next++
+	}
+}
+
+// simplifications returns variants of s, each with one part removed or reduced.
+func (s Scenario) simplifications() (list []Scenario) {
+	with := func(change func(*Scenario)) {
+		c := s
+		c.Settings, c.Clients, c.Faults = slices.Clone(s.Settings), slices.Clone(s.Clients), slices.Clone(s.Faults)
+		change(&c)
+		c.Readers = slices.DeleteFunc(slices.Clone(c.Readers), func(r Reader) bool { return !slices.Contains(c.followableBuckets(), r.Bucket) })
+		list = append(list, c)
+	}
+	for i, first := range s.Clients {
+		if i == 0 || s.Clients[i-1].Bucket != first.Bucket {
+			with(func(c *Scenario) {
+				c.Clients = slices.DeleteFunc(c.Clients, func(x Client) bool { return x.Bucket == first.Bucket })
+			})
+		}
+	}
+	for i := range s.Faults {
+		with(func(c *Scenario) { c.Faults = slices.Delete(c.Faults, i, i+1) })
+	}
+	for i := range s.Clients {
+		with(func(c *Scenario) { c.Clients = slices.Delete(c.Clients, i, i+1) })
+	}
+	for i := range s.Readers {
+		with(func(c *Scenario) { c.Readers = slices.Concat(c.Readers[:i], c.Readers[i+1:]) })
+	}
+	for i := range s.Batches {
+		with(func(c *Scenario) { c.Batches = slices.Concat(c.Batches[:i], c.Batches[i+1:]) })
+	}
+	if s.Pipelines > 0 {
+		with(func(c *Scenario) { c.Pipelines = 0 })
+	}
+	for i := range s.Settings {
+		with(func(c *Scenario) { c.Settings = slices.Delete(c.Settings, i, i+1) })
+	}
+	with(func(c *Scenario) { c.For = (c.For * 2 / 3).Truncate(time.Second) })
+	with(func(c *Scenario) { c.Nodes-- })
+	return list
+}
