@@ -243,6 +243,9 @@ func TestTimersJournalEveryExpiry(t *testing.T) {
 		mustMerge(t, s, testRef(0, "long expired"), expiringAfter(1, -time.Minute))
 		mustMerge(t, s, testRef(1, "older than the journal"), expiringAfter(1, 10*time.Second))
 		setJournal(s, 1, time.Hour)
+		// Let the scan of existing values finish. If it overlapped the renewal below, it could recreate the
+		// replaced timer, which repeats a key as the feed is allowed to.
+		synctest.Wait()
 		mustMerge(t, s, testRef(0, "renewed"), expiringAfter(1, 10*time.Second))
 		mustMerge(t, s, testRef(0, "renewed"), expiringAfter(2, time.Hour))
 		mustMerge(t, s, testRef(0, "sibling"), object.Merge(expiringAfter(1, 20*time.Second), foreign(2, 1, "lasting")))
