@@ -312,7 +312,7 @@ type BootstrapperOptions struct {
 	// objects and their names. A busy node receives less, but at least a tenth of the limit. A
 	// limit of 0 pauses transfers. The default is [DefaultTransferBytesPerSecond].
 	RateLimit *Limit
-	// Pressure returns the node's client load, from 0 (idle) to 1 (saturated). If it is nil, the
+	// Pressure returns the pressure from clients, from 0 to 1; see package throttle. If it is nil, the
 	// node counts as idle.
 	Pressure func() float64
 	// RetryInterval is the delay before the next round if some partitions are still pending. The

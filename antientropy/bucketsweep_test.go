@@ -94,9 +94,10 @@ func (s *Sweeper) running(t *testing.T) {
 
 func TestSweeperDeletesDroppedBuckets(t *testing.T) {
 	for pressure, rest := range map[float64]time.Duration{
-		0:   0,
-		0.1: 30 * time.Millisecond,  // at work a quarter of the time
-		1:   490 * time.Millisecond, // one part in fifty
+		0:    0,
+		0.25: 10 * time.Millisecond,
+		0.5:  30 * time.Millisecond,  // at work a quarter of the time
+		1:    490 * time.Millisecond, // one part in fifty
 	} {
 		t.Run(fmt.Sprint(pressure), func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {

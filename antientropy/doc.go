@@ -25,7 +25,7 @@
 //     pending node, with a quorum of W + pending.
 //  2. One of these owners streams a snapshot of whole objects, page by page.
 //     Each request allows one page, so a stream has at most one page in flight.
-//     An owner with client load delays and shrinks its pages to stay within a
+//     An owner under pressure delays and shrinks its pages to stay within a
 //     fraction of its rate limit.
 //  3. The node compares its keys with every confirming owner and fetches the
 //     versions that it lacks.

@@ -324,7 +324,7 @@ type ExchangerOptions struct {
 	// BytesPerSecond limits the total rate at which exchanges fetch and push data, counting encoded
 	// objects and their names.
 	BytesPerSecond int64
-	// Pressure returns the node's client load, from 0 (idle) to 1 (saturated). If it is nil, the
+	// Pressure returns the pressure from clients, from 0 to 1; see package throttle. If it is nil, the
 	// node counts as idle.
 	Pressure func() float64
 	// PageBytes is the page size of a fetch or push, from [MinPageBytes] to [MaxPageBytes].

@@ -74,13 +74,13 @@ const (
 	// a tenth of the rate limit. Transfers must keep making progress, because a cluster is often
 	// expanded precisely when it is overloaded.
 	fullPressure = 0.8418
-	// transferShare is the fraction of total CPU time that transfers may use while the node is
-	// serving clients. It falls to minTransferShare at maximum load.
+	// transferShare is the fraction of total CPU time that transfers may use while clients are
+	// delayed. It falls to minTransferShare at maximum load.
 	transferShare, minTransferShare = 0.12, 0.024
 	// reclaimShare and minReclaimShare are the equivalent CPU limits for the [Reclaimer].
 	reclaimShare, minReclaimShare = 0.03, 0.006
-	// sendShare is the fraction of the rate limit that a node uses to send partitions while it is
-	// serving clients. It falls to minSendShare at maximum load.
+	// sendShare is the fraction of the rate limit that a node uses to send partitions while clients
+	// are delayed. It falls to minSendShare at maximum load.
 	sendShare, minSendShare = 0.125, 0.1
 	// objectCost is the per-object overhead, in bytes, that is charged against the rate limit. It
 	// is divided by the number of CPUs. It accounts for index and log writes, which dominate the
@@ -94,8 +94,8 @@ const (
 	maxSendWait = 2 * time.Second
 )
 
-// BusyRate estimates the bytes per second that an owner sends under client load, given the rate
-// limit and the average object size; see [ServerOptions]. A bootstrapping node under client load
+// BusyRate estimates the bytes per second that an owner sends while clients are delayed, given the rate
+// limit and the average object size; see [ServerOptions]. A bootstrapping node then
 // receives at about the same rate.
 func BusyRate(bytesPerSecond int64, objectBytes float64) int64 {
 	cost := objectBytes + float64(objectCost)/float64(runtime.GOMAXPROCS(0))
@@ -118,7 +118,7 @@ func streamShare(part float64, streams int) float64 {
 }
 
 // transferPause returns how long a stream must sleep after working for the given duration. It is
-// zero on an idle node.
+// zero without pressure.
 func transferPause(worked time.Duration, pressure float64, streams int) time.Duration {
 	return throttle.Class{BusyShare: streamShare(transferShare, streams), Floor: streamShare(minTransferShare, streams)}.PauseAfter(worked, pressure)
 }
@@ -136,7 +136,7 @@ var sendClass = throttle.Class{BusyShare: sendShare, Floor: minSendShare}
 // pageCost returns the number of bytes to charge against the sender's rate limit for a page.
 func pageCost(bytes, objects int) int { return bytes + objects*objectCost/runtime.GOMAXPROCS(0) }
 
-// maxPageCost returns the maximum pageCost of the next page. There is no limit if the node is idle.
+// maxPageCost returns the maximum pageCost of the next page. There is no limit without pressure.
 // While transfers are paused it returns 0, which limits the page to one object.
 func (s *Server) maxPageCost() int {
 	if !s.limiter.Paused() && s.pressure() <= 0 {
@@ -146,7 +146,7 @@ func (s *Server) maxPageCost() int {
 }
 
 // delayPage blocks until the rate limiter admits a page of the given cost, or for at most
-// maxSendWait. It does not block if the node is idle, unless transfers are paused. It returns an
+// maxSendWait. It does not block without pressure, unless transfers are paused. It returns an
 // error only if ctx is done.
 func (s *Server) delayPage(ctx context.Context, cost int) error {
 	if s.limiter.Paused() {

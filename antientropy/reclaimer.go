@@ -368,7 +368,7 @@ type ReclaimerOptions struct {
 	// names. A busy node pushes less, but at least a tenth of the limit. At 0, no replica is
 	// compared or dropped. The default is [DefaultTransferBytesPerSecond].
 	RateLimit *Limit
-	// Pressure returns the node's client load, from 0 (idle) to 1 (saturated). If it is nil, the
+	// Pressure returns the pressure from clients, from 0 to 1; see package throttle. If it is nil, the
 	// node counts as idle.
 	Pressure func() float64
 	// PageBytes is the page size of a push, from [MinPageBytes] to [MaxPageBytes].

@@ -21,11 +21,11 @@ const (
 type ServerOptions struct {
 	// Replica holds this node's data.
 	Replica *replica.Replica
-	// Pressure returns the node's client load, from 0 (idle) to 1 (saturated). If it is nil, the
+	// Pressure returns the pressure from clients, from 0 to 1; see package throttle. If it is nil, the
 	// node counts as idle.
 	Pressure func() float64
-	// RateLimit throttles pages while this node has client load. The node then sends at an eighth
-	// of the limit, falling to a tenth as load rises, and each object is charged a few KiB on top
+	// RateLimit throttles pages while clients are delayed. The node then slows down to an eighth
+	// of the limit, or a tenth if it is overloaded, and each object is charged a few KiB on top
 	// of its size. At 0, each stream receives one object every two seconds. The default is
 	// [DefaultTransferBytesPerSecond].
 	RateLimit *Limit
@@ -67,7 +67,7 @@ func (s *Server) HandleConfirm(_ context.Context, versions []ring.PartitionVersi
 // It returns [replica.ErrStaleRing] if the first requested partition has a different placement hash
 // here, or if this node does not own it and so may lack recent writes. Any node may serve a
 // partition that has no owner. If a later partition fails these checks, the page ends before it.
-// Under client load the reply is delayed to enforce the rate limit.
+// Under pressure the reply is delayed to enforce the rate limit.
 func (s *Server) HandlePull(ctx context.Context, req PullRequest) (PullPage, error) {
 	page, cost, err := s.pull(ctx, req)
 	if err != nil {

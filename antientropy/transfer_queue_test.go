@@ -92,7 +92,7 @@ func TestTransferPause(t *testing.T) {
 		want     time.Duration
 	}{
 		{0, procs, 0}, {-1, procs, 0},
-		{0.1, procs, 7333 * time.Microsecond}, {0.1, 2 * procs, 15667 * time.Microsecond}, // 88 parts of 100, 94
+		{0.5, procs, 7333 * time.Microsecond}, {0.5, 2 * procs, 15667 * time.Microsecond}, // 88 parts of 100, 94
 		{1, procs, 40667 * time.Microsecond},
 	} {
 		if got := transferPause(time.Millisecond, c.pressure, c.streams); got.Round(time.Microsecond) != c.want {

@@ -32,7 +32,7 @@ func TestBusyOwnerThrottlesPages(t *testing.T) {
 		if took := time.Since(began); took > 0 {
 			t.Errorf("an owner without clients let wait for %v", took)
 		}
-		pressure = 0.1
+		pressure = throttle.PressureThreshold
 		paid, began := 0, time.Now()
 		for time.Since(began) < 10*time.Second {
 			if err := s.delayPage(t.Context(), s.maxPageCost()); err != nil {
@@ -80,7 +80,7 @@ func TestPageCostIncludesPerObjectCharge(t *testing.T) {
 
 func TestBusyRateMatchesTheSendLimiter(t *testing.T) {
 	const rate, objects, size = 64 << 20, 100, 1000
-	s := sender(rate, func() float64 { return 0.001 })
+	s := sender(rate, func() float64 { return throttle.PressureThreshold })
 	seconds := float64(pageCost(objects*size, objects)) / s.limiter.Rate()
 	got, want := float64(BusyRate(rate, size)), objects*size/seconds
 	if got < want*0.99 || got > want*1.01 || got > rate/8 {

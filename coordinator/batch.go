@@ -276,7 +276,6 @@ func (c *Coordinator) HandleReadBatch(ctx context.Context, reqs []ReadRequest) (
 // HandleReplicateBatch merges each object as HandleReplicate does. It returns when all successful
 // merges are durable.
 func (c *Coordinator) HandleReplicateBatch(_ context.Context, reqs []ReplicateRequest) ([]EntryResult[ReplicateReply], error) {
-	c.replicaRequests.Add(uint64(len(reqs)))
 	merges := make([]replica.Write, 0, len(reqs))
 	written := make([]EntryResult[object.WriteResult], len(reqs))
 	for i, req := range reqs {

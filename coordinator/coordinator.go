@@ -137,18 +137,17 @@ type Coordinator struct {
 
 	peers sync.Map // ring.NodeID → *peer
 	// IDs of peers that may be down and are checked on every tick; see pingSuspects
-	suspects        sync.Map
-	rotation        atomic.Uint32 // rotates among equally good peers
-	hedges          hedges
-	draining        atomic.Bool
-	replicaRequests atomic.Uint64 // see ReplicaRequests
-	pauses          pauseDetector
-	repairs         chan repair
-	batches         batches
-	compactions     compactions
-	increments      attemptTracker
-	proposalLocks   *proposalLocks
-	tasks           tasks
+	suspects      sync.Map
+	rotation      atomic.Uint32 // rotates among equally good peers
+	hedges        hedges
+	draining      atomic.Bool
+	pauses        pauseDetector
+	repairs       chan repair
+	batches       batches
+	compactions   compactions
+	increments    attemptTracker
+	proposalLocks *proposalLocks
+	tasks         tasks
 }
 
 // New creates a Coordinator. Requests fail with [rpc.ErrNotReady] until its replica has a view.

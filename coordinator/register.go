@@ -201,7 +201,6 @@ func (c *Coordinator) handlePropose(ctx context.Context, req proposeRequest) (De
 }
 
 func (c *Coordinator) handleVote(_ context.Context, req voteRequest) (register.Reply, rpc.Hold, error) {
-	c.replicaRequests.Add(1)
 	reply, w, err := c.castVote(req)
 	if err != nil {
 		return register.Reply{}, nil, err

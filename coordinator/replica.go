@@ -22,7 +22,6 @@ func (c *Coordinator) HandleRead(_ context.Context, req ReadRequest) (ReadReply,
 
 // readReplica is like HandleRead, but ignores req.Durable.
 func (c *Coordinator) readReplica(req ReadRequest) (ReadReply, error) {
-	c.replicaRequests.Add(1)
 	pl, err := c.replica.Check(req.Ref, req.PlacementHash)
 	if err != nil {
 		return ReadReply{}, err
@@ -42,10 +41,6 @@ func (c *Coordinator) readReplica(req ReadRequest) (ReadReply, error) {
 	}
 	return ReadReply{Object: o}, nil
 }
-
-// ReplicaRequests returns the number of reads and writes that this node has served as a replica
-// since it started. Most are on behalf of clients, and the rest are repairs and hint deliveries.
-func (c *Coordinator) ReplicaRequests() uint64 { return c.replicaRequests.Load() }
 
 // read returns this node's replica of a key, if it has one. If hints is true or the node is not a
 // replica, the node's hints for the key are merged in.
@@ -89,7 +84,6 @@ func (c *Coordinator) replyTo(req ReplicateRequest, w object.WriteResult) (reply
 
 // receive is like HandleReplicate, but does not wait for the sync.
 func (c *Coordinator) receive(req ReplicateRequest) (object.WriteResult, error) {
-	c.replicaRequests.Add(1)
 	if c.isHint(&req) {
 		return c.acceptHint(req)
 	}

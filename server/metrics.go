@@ -62,6 +62,8 @@ var (
 		"1 for this node's current state in the cluster map, 0 for the other states.", []string{"state"}, nil)
 	clockDesc = prometheus.NewDesc("starling_clock_seconds",
 		"This node's uncorrected wall clock, in seconds since the Unix epoch.", nil, nil)
+	pressureDesc = prometheus.NewDesc("starling_background_pressure_ratio",
+		"How far background work yields to clients. At 0 it runs at its configured rate. Delayed requests raise the value up to 0.5, and a shortage of request slots up to 1.", nil, nil)
 	partitionsDesc = prometheus.NewDesc("starling_ring_partitions",
 		"Partitions of the whole ring as this node sees them, by the state of their owners: all_alive, some_down (or missing), no_quorum (no majority is alive).",
 		[]string{"owners"}, nil)
@@ -77,7 +79,7 @@ type collector struct{ n *Node }
 
 // Describe implements prometheus.Collector.
 func (collector) Describe(ch chan<- *prometheus.Desc) {
-	for _, d := range []*prometheus.Desc{infoDesc, readyDesc, stateDesc, clockDesc, partitionsDesc, movingDesc, ownedDesc} {
+	for _, d := range []*prometheus.Desc{infoDesc, readyDesc, stateDesc, clockDesc, pressureDesc, partitionsDesc, movingDesc, ownedDesc} {
 		ch <- d
 	}
 }
@@ -91,6 +93,7 @@ func (c collector) Collect(ch chan<- prometheus.Metric) {
 	gauge(infoDesc, 1, n.cfg.Name, n.id.String(), n.cfg.Zone)
 	gauge(readyDesc, boolToFloat(n.Ready() == nil))
 	gauge(clockDesc, float64(n.wallTime().UnixMicro())/1e6)
+	gauge(pressureDesc, n.pressure())
 	g, view := n.gossip.Load(), n.local.View()
 	if g == nil || view == nil {
 		return

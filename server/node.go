@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"log/slog"
 	"net"
+	"runtime"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -131,8 +132,7 @@ type Node struct {
 	placed        chan struct{}
 	participating atomic.Bool // whether node-to-node requests are enabled; see updateHandlers
 	draining      atomic.Bool
-	demandMu      sync.Mutex // guards demand
-	demand        throttle.Demand
+	congestion    *throttle.Congestion
 	// waitReason explains why the node has no cluster yet. committed is set once the node has a
 	// cluster or is about to create one. created is when this process created the cluster, if it
 	// did. clusterAbandoned is set once the node has stopped serving that cluster. See create.go.
@@ -216,6 +216,7 @@ func (n *Node) open() error {
 
 // assemble creates the components that serve requests.
 func (n *Node) assemble() (err error) {
+	n.congestion = throttle.NewCongestion(runtime.GOMAXPROCS(0))
 	if n.transport, err = rpc.New(n.rpcOptions()); err != nil {
 		return err
 	}
@@ -280,7 +281,7 @@ func (n *Node) assemble() (err error) {
 		Self: n.id, Name: n.cfg.Name, Version: n.version, Ready: n.Ready, Draining: n.draining.Load, WaitAfterPause: n.coord.WaitAfterPause,
 		MaxValueBytes: int(n.cfg.MaxValueBytes), MaxObjectBytes: n.cfg.MaxObjectBytes(), MaxInflight: n.cfg.MaxInflight,
 		MaxInflightBytes: max(n.cfg.MaxInflightBytes, n.cfg.MaxValueBytes), MaxConnections: connections, LowMemory: n.machine.LowMemory,
-		Admission: admission, BatchReadBytes: n.batchReadBytes(),
+		Admission: admission, BatchReadBytes: n.batchReadBytes(), Congestion: n.congestion,
 		DefaultTimeout: n.cfg.DefaultTimeout, MaxTimeout: n.cfg.MaxTimeout,
 		ShutdownGrace: n.cfg.ShutdownGrace, DrainDelay: n.cfg.DrainDelay,
 		Backups: n.backups, Guard: n.guard, Now: n.clock.Now, TTLStart: n.clock.TTLStart, Wall: n.wallTime,
@@ -289,13 +290,9 @@ func (n *Node) assemble() (err error) {
 	return errors.Join(err, n.assembleRedis(connections, admission), n.registry.Register(collector{n}))
 }
 
-// pressure returns the load from client and peer requests, from 0 (idle) to 1 (saturated). It must
+// pressure returns how far background work must yield to clients, from 0 (not at all) to 1. It must
 // not be called before Run.
-func (n *Node) pressure() float64 {
-	n.demandMu.Lock()
-	defer n.demandMu.Unlock()
-	return n.demand.Pressure(time.Now(), n.api.Admitted()+n.coord.ReplicaRequests(), n.api.Pressure())
-}
+func (n *Node) pressure() float64 { return n.congestion.Pressure(n.api.SlotsUsed()) }
 
 // ID returns the node ID, which is stored in the data directory.
 func (n *Node) ID() ring.NodeID { return n.id }

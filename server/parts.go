@@ -97,7 +97,7 @@ const maxQueueBytes = 16 << 20
 
 func (n *Node) rpcOptions() rpc.Options {
 	return rpc.Options{
-		Node: n.id, Resolve: n.rpcAddress, Dial: n.machine.Dial, Logger: n.log, Metrics: n.registry,
+		Node: n.id, Resolve: n.rpcAddress, Dial: n.machine.Dial, Logger: n.log, Metrics: n.registry, Congestion: n.congestion,
 		OnMisdirected: n.onMisdirectedCall, Ready: n.participating.Load, Certs: n.certs, Admit: n.admitPeer, OnAuthFailure: n.onPeerAuthFailure,
 		MaxServerInFlightBytes: int(n.cfg.PeerBytes), QueueBytes: int(min(n.cfg.PeerBytes/2, maxQueueBytes)),
 	}

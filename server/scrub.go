@@ -41,12 +41,15 @@ const (
 	scrubClockSlack = time.Minute
 
 	// Read rate limits, in bytes per second. A scheduled pass runs between minScrubRate and
-	// maxScrubRate. A manually started or late pass runs at maxScrubRate, or at busyScrubRate while
-	// the node is serving requests.
+	// maxScrubRate. A manually started or late pass runs at maxScrubRate, and slows down to
+	// busyScrubRate while clients are delayed.
 	minScrubRate  = 1 << 20
 	busyScrubRate = 16 << 20
 	maxScrubRate  = 64 << 20
 )
+
+// scrubClass throttles a manually started or late pass.
+var scrubClass = throttle.Class{BusyShare: float64(busyScrubRate) / maxScrubRate, FloorBytes: busyScrubRate}
 
 var errScrubRestarts = errors.New("a new scrub was requested")
 
@@ -298,9 +301,7 @@ func (s *scrubber) verifyFile(ctx context.Context, f store.TableFile) bool {
 func (s *scrubber) rate() int64 {
 	floor := int64(minScrubRate)
 	if !s.state.Running || s.state.Requested || time.Since(s.state.Since) > s.interval {
-		if floor = maxScrubRate; s.pressure() > 0 {
-			floor = busyScrubRate
-		}
+		floor = int64(scrubClass.Rate(s.pressure(), maxScrubRate))
 	}
 	return min(max(int64(float64(s.state.BytesTotal)/(s.window()/2).Seconds()), floor), maxScrubRate)
 }

@@ -80,7 +80,7 @@ func formatTransfers(p *client.Plan) string {
 		text += ", in about " + formatDuration(p.Seconds)
 	}
 	if p.BusySeconds > 0 {
-		text += ", or " + formatDuration(p.BusySeconds) + " under client load"
+		text += ", or " + formatDuration(p.BusySeconds) + " under heavy load"
 	}
 	return text
 }

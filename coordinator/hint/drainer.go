@@ -15,6 +15,9 @@ import (
 	"starling/store/object"
 )
 
+// deliveryClass slows deliveries to a quarter of their rate while clients are delayed.
+var deliveryClass = throttle.Class{BusyShare: 0.25, FloorBytes: throttle.MinBytesPerSecond}
+
 // Drainer delivers hints. Create one with [New] and keep [Drainer.Run] running. Its methods are
 // safe for concurrent use.
 type Drainer struct {
@@ -38,7 +41,7 @@ func New(o Options) (*Drainer, error) {
 		return nil, err
 	}
 	d := &Drainer{
-		opts: o, kick: make(chan struct{}, 1), limiter: throttle.NewLimiter(throttle.Repair, throttle.Fixed(o.BytesPerSecond), o.Pressure),
+		opts: o, kick: make(chan struct{}, 1), limiter: throttle.NewLimiter(deliveryClass, throttle.Fixed(o.BytesPerSecond), o.Pressure),
 		targets: make(map[ring.NodeID]*target),
 	}
 	if d.metrics, err = newMetrics(d); err != nil {

@@ -36,7 +36,7 @@ type Options struct {
 	Deliverer Deliverer
 	// Mover may be nil, in which case hints always wait for their targets.
 	Mover Mover
-	// Pressure returns this node's client load, from 0 (idle) to 1 (saturated). If it is nil, the
+	// Pressure returns the pressure from clients, from 0 to 1; see package throttle. If it is nil, the
 	// node is considered idle.
 	Pressure func() float64
 	// BytesPerSecond limits the combined rate of deliveries to all targets. It counts encoded

@@ -105,12 +105,12 @@ func TestRateFollowsPressure(t *testing.T) {
 		if n := sentIn(2 * time.Second); n < 10 || n > 20 {
 			t.Errorf("%d at the highest pressure, want about 16", n)
 		}
-		w.cluster.setPressure(0.75)
+		w.cluster.setPressure(throttle.PressureThreshold)
 		time.Sleep(throttle.RecheckInterval)
 		if n := sentIn(time.Second); n < 200 || n > 300 {
-			t.Errorf("%d at three quarters, want about 256", n)
+			t.Errorf("%d while clients are delayed, want about 256", n)
 		}
-		w.cluster.setPressure(0.2)
+		w.cluster.setPressure(0)
 		time.Sleep(throttle.RecheckInterval)
 		if n := sentIn(time.Second); n < 900 || n > 1150 {
 			t.Errorf("%d without pressure, want about 1024", n)
@@ -223,15 +223,15 @@ func TestRateAndWindowUnderPressure(t *testing.T) {
 		rate     float64
 		width    int
 	}{
-		{-1, most, 32}, {0, most, 32}, {0.5, most, 32}, {0.75, most / 4, 16},
-		{0.95, most / 100, 3}, {0.99, throttle.MinBytesPerSecond, 1}, {1, throttle.MinBytesPerSecond, 1}, {7, throttle.MinBytesPerSecond, 1},
+		{-1, most, 32}, {0, most, 32}, {0.5, most / 4, 32}, {0.75, most / 16, 16},
+		{0.95, throttle.MinBytesPerSecond, 3}, {0.99, throttle.MinBytesPerSecond, 1}, {1, throttle.MinBytesPerSecond, 1}, {7, throttle.MinBytesPerSecond, 1},
 	} {
-		rate, width := throttle.Repair.Rate(c.pressure, most), windowUnderPressure(c.pressure, 32)
+		rate, width := deliveryClass.Rate(c.pressure, most), windowUnderPressure(c.pressure, 32)
 		if rate < 0.99*c.rate || rate > 1.01*c.rate || width != c.width {
 			t.Errorf("pressure %v: %.0f bytes/s and %d at once, want %.0f and %d", c.pressure, rate, width, c.rate, c.width)
 		}
 	}
-	if got := throttle.Repair.Rate(1, 1000); got != 1000 {
+	if got := deliveryClass.Rate(1, 1000); got != 1000 {
 		t.Errorf("a rate of 1000 bytes/s is raised to %v", got)
 	}
 }

@@ -54,7 +54,7 @@ type Facts struct {
 	// Impaired lists members that are alive but that [SafeToStop] does not count towards a quorum.
 	Impaired []ring.NodeID
 	// BytesPerSecond is the transfer rate of an idle member, and BusyBytesPerSecond is the rate of
-	// a member that is also serving clients. Zero means unknown.
+	// a member whose clients leave no capacity free. Zero means unknown.
 	BytesPerSecond, BusyBytesPerSecond int64
 	// Hints returns the number of hints that a member holds, or false if the member did not report
 	// it. If Hints is nil, the count is unknown for all members.

@@ -13,6 +13,7 @@ import (
 
 	"starling/internal/certs"
 	"starling/internal/rpc/internal/wire"
+	"starling/internal/throttle"
 	"starling/ring"
 )
 
@@ -33,6 +34,9 @@ type Options struct {
 	// expecting one of its own members. It is called about once per second for as long as that node
 	// keeps trying.
 	OnMisdirected func(MisdirectedCall)
+	// Congestion supplies the level that is sent with each request, and records the levels that peers
+	// send. It may be nil.
+	Congestion *throttle.Congestion
 	// Dial opens a connection. The default uses TCP.
 	Dial func(ctx context.Context, addr string) (net.Conn, error)
 
@@ -120,7 +124,7 @@ func (t *Transport) wireOptions(metrics *wire.Metrics) wire.Options {
 	}
 	return wire.Options{
 		Node: o.Node, Cluster: func() [16]byte { return *t.cluster.Load() }, AllowUnjoined: allowUnjoined, OnMisdirected: onMisdirected,
-		Metrics: metrics, Logger: o.Logger, Dial: o.Dial,
+		Metrics: metrics, Logger: o.Logger, Dial: o.Dial, Congestion: o.Congestion,
 		Certs: o.Certs, Admit: o.Admit, OnAuthFailure: o.OnAuthFailure, RequiresTLS: requiresTLS,
 		QueueBytes: o.QueueBytes, MaxPending: o.MaxPending, MaxInFlight: o.MaxInFlight,
 		MaxServerInFlight: o.MaxServerInFlight, MaxServerInFlightBytes: o.MaxServerInFlightBytes,

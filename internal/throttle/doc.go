@@ -1,6 +1,7 @@
-// Package throttle slows down background work when a node is serving client requests.
+// Package throttle lets background work use the capacity that clients leave free, and slows the
+// work down when their latency rises.
 //
-// A node measures its load as a pressure from 0 (idle) to 1 (saturated); see [Demand]. Each kind of
+// A node measures a pressure from 0 (no delay) to 1 (saturated); see [Congestion]. Each kind of
 // background work has a [Class], which maps the pressure to the fraction of full speed at which the
 // work may run. That share is applied either to a rate in bytes per second, which a [Limiter]
 // enforces, or to running time, through [Class.PauseAfter].

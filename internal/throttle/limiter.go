@@ -26,7 +26,7 @@ type Limiter struct {
 	bucket bucket
 }
 
-// NewLimiter returns a limiter for work of the given class. limit returns the rate on an idle node
+// NewLimiter returns a limiter for work of the given class. limit returns the rate without pressure
 // in bytes per second, or 0 to pause the work. limit and pressure are called on every use.
 func NewLimiter(class Class, limit func() int64, pressure func() float64) *Limiter {
 	return &Limiter{class: class, limit: limit, pressure: pressure, lock: make(chan struct{}, 1)}

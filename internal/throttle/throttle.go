@@ -1,10 +1,13 @@
 package throttle
 
-import "time"
+import (
+	"math"
+	"time"
+)
 
 const (
-	// PressureThreshold is the pressure above which the share of background work starts to
-	// decrease.
+	// PressureThreshold is the highest pressure that client latency can cause. A higher pressure
+	// means that the node is running out of request slots.
 	PressureThreshold = 0.5
 	// MinBytesPerSecond is the rate of [Repair] work on a saturated node.
 	MinBytesPerSecond = 64 << 10
@@ -18,12 +21,12 @@ func YieldFactor(pressure float64) float64 {
 	return min(max((1-pressure)/(1-PressureThreshold), 0), 1)
 }
 
-// A Class defines how much one kind of background work slows down under load. On an idle node,
+// A Class defines how much one kind of background work slows down under pressure. Without pressure,
 // every class runs at full speed.
 type Class struct {
-	// BusyShare is the fraction of full speed, from 0 to 1, that the work keeps while the node is
-	// serving requests. Above [PressureThreshold] it is multiplied by the square of [YieldFactor],
-	// because request latency rises long before a node is saturated.
+	// BusyShare is the fraction of full speed, from 0 to 1, that the work keeps at
+	// [PressureThreshold]. The share falls exponentially from 1 to BusyShare as the pressure rises to
+	// that point. Beyond it, the share is multiplied by the square of [YieldFactor].
 	BusyShare float64
 	// Floor is the fraction of full speed below which the work is never slowed, however high the
 	// pressure.
@@ -33,7 +36,8 @@ type Class struct {
 }
 
 var (
-	// Repair is the class of work that restores replicas. It slows down only under high pressure.
+	// Repair is the class of work that restores replicas. It slows down only above
+	// [PressureThreshold], so the work needs a second mechanism to yield to delayed clients.
 	Repair = Class{BusyShare: 1, FloorBytes: MinBytesPerSecond}
 	// Constant is the class of work that never slows down.
 	Constant = Class{BusyShare: 1, Floor: 1}
@@ -46,7 +50,7 @@ func (c Class) Share(pressure float64) float64 {
 		return 1
 	}
 	f := YieldFactor(pressure)
-	return max(c.BusyShare*f*f, c.Floor)
+	return max(math.Pow(c.BusyShare, min(pressure/PressureThreshold, 1))*f*f, c.Floor)
 }
 
 // Rate returns limit reduced for the given pressure. The limit and the result are in bytes per

@@ -91,7 +91,7 @@ func TestLimiterEnforcesRate(t *testing.T) {
 
 func TestWorkPausesOnlyUnderPressure(t *testing.T) {
 	c := Class{BusyShare: 0.125, Floor: 0.02}
-	for pressure, want := range map[float64]time.Duration{0: 0, 0.001: 70 * time.Millisecond, 1: 490 * time.Millisecond} {
+	for pressure, want := range map[float64]time.Duration{0: 0, PressureThreshold: 70 * time.Millisecond, 1: 490 * time.Millisecond} {
 		if got := c.PauseAfter(10*time.Millisecond, pressure); got != want {
 			t.Errorf("at a pressure of %v, 10 ms of work are followed by a rest of %v, want %v", pressure, got, want)
 		}

@@ -279,7 +279,7 @@ func TestSelectReusable(t *testing.T) {
 }
 
 func TestRateLimit(t *testing.T) {
-	for _, c := range []struct{ cores, own, heard, seconds float64 }{{2, 0, 0, 10}, {2, 0.1, 0, 166}, {64, 0.1, 0, 50}, {4, 0, 0.1, 83}, {4, 0.1, 1, 200}} {
+	for _, c := range []struct{ cores, own, heard, seconds float64 }{{2, 0, 0, 10}, {2, 0.5, 0, 166}, {64, 0.5, 0, 50}, {4, 0, 0.5, 83}, {4, 0.1, 1, 200}} {
 		synctest.Test(t, func(t *testing.T) {
 			p, began := newRateLimiter(1000, int(c.cores), func() float64 { return c.own }), time.Now()
 			for range 1000 {

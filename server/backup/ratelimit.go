@@ -11,7 +11,7 @@ import (
 
 // Run "make bench NAME=backup" to measure how these constants affect clients.
 const (
-	// While clients are active, a job runs at a fraction of its configured rate, because it
+	// While clients are delayed, a job runs at a fraction of its configured rate, because it
 	// competes with them mainly for CPU time. The fraction is sharePerCore for each core of the
 	// node, at most busyShare and at least minShare.
 	sharePerCore, busyShare, minShare = 0.03, 0.2, 0.05
@@ -26,7 +26,7 @@ const (
 )
 
 // rateLimiter limits the combined throughput of a node's jobs. It slows down when any member that
-// the jobs read from is busy serving clients.
+// the jobs read from has delayed clients.
 type rateLimiter struct {
 	class       throttle.Class
 	limiter     *throttle.Limiter
@@ -60,7 +60,7 @@ func (p *rateLimiter) recordPressure(pressure float64) {
 func (p *rateLimiter) wait(ctx context.Context, bytes int) error { return p.waitBulk(ctx, bytes, 0) }
 
 // waitBulk is like [rateLimiter.wait]. bulk is the part of bytes that lies after the first
-// bulkThreshold bytes of each object. It is charged at a discount while clients are active.
+// bulkThreshold bytes of each object. It is charged at a discount while clients are delayed.
 func (p *rateLimiter) waitBulk(ctx context.Context, bytes, bulk int) error {
 	// A cost below the job's current share would let the job exceed its configured rate.
 	cost := max(bulkCost, p.class.Share(p.pressure()))

@@ -39,8 +39,8 @@ type Buckets interface {
 type Options struct {
 	Archive  archive.Config
 	Schedule Schedule
-	// BytesPerSecond limits the combined rate of all jobs while no clients are active. Pressure
-	// returns this node's client load, from 0 to 1.
+	// BytesPerSecond limits the combined rate of all jobs while no clients are delayed. Pressure
+	// returns the pressure from clients, from 0 to 1; see package throttle.
 	BytesPerSecond int64
 	Pressure       func() float64
 

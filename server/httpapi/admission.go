@@ -17,7 +17,6 @@ import (
 type admission struct {
 	maxRequests, maxBytes int64
 	requests, bytes       atomic.Int64
-	admitted              atomic.Uint64 // total number of requests admitted
 }
 
 // enter acquires a request slot and reports whether it succeeded. If so, the caller must call
@@ -27,7 +26,6 @@ func (a *admission) enter() bool {
 		a.requests.Add(-1)
 		return false
 	}
-	a.admitted.Add(1)
 	return true
 }
 
@@ -207,14 +205,10 @@ func (s *Server) Hold(n int64) bool {
 // CountRejection records that the admission queue rejected a request of another protocol.
 func (s *Server) CountRejection() { s.metrics.countRejection(limitBytes) }
 
-// Pressure returns the fraction of request slots in use, from 0 (idle) to 1 (at MaxInflight).
-// Background work slows down as the pressure rises.
-func (s *Server) Pressure() float64 {
+// SlotsUsed returns the fraction of request slots in use, from 0 (idle) to 1 (at MaxInflight).
+func (s *Server) SlotsUsed() float64 {
 	return min(1, float64(s.admission.requests.Load())/float64(s.admission.maxRequests))
 }
-
-// Admitted returns the number of key requests admitted since the server was created.
-func (s *Server) Admitted() uint64 { return s.admission.admitted.Load() }
 
 // reserve reserves n bytes until q ends, and reports whether they were available.
 func (s *Server) reserve(q *keyRequest, n int64) bool {

@@ -142,8 +142,8 @@ func TestBytesInFlight(t *testing.T) {
 	if got := f.server.admission.bytes.Load(); got < 90_000 || got > 100_000 {
 		t.Errorf("%d bytes are counted", got)
 	}
-	if got := f.server.Pressure(); got != 0.5 {
-		t.Errorf("2 of 4 requests are a pressure of %v", got)
+	if got := f.server.SlotsUsed(); got != 0.5 {
+		t.Errorf("2 of 4 requests use %v of the slots", got)
 	}
 	f.do("PUT", testKey, strings.Repeat("z", 20_000)).wantProblem(503, "overloaded", "100000 bytes", "Nothing was written")
 	f.do("PUT", testKey, chunked(strings.Repeat("z", 20_000)), "Transfer-Encoding: chunked").wantProblem(503, "overloaded")
@@ -158,8 +158,8 @@ func TestBytesInFlight(t *testing.T) {
 	if got := f.server.admission.bytes.Load(); got != 0 {
 		t.Errorf("%d bytes are still counted", got)
 	}
-	if got := f.server.Pressure(); got != 0 {
-		t.Errorf("a pressure of %v without requests", got)
+	if got := f.server.SlotsUsed(); got != 0 {
+		t.Errorf("%v of the slots are used without requests", got)
 	}
 }
 

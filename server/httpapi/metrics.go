@@ -10,6 +10,7 @@ import (
 
 	"starling/client"
 	"starling/coordinator"
+	"starling/internal/throttle"
 	"starling/internal/trace"
 	"starling/server/health/traffic"
 )
@@ -88,7 +89,8 @@ type metrics struct {
 	// batched counts the operations of batches; see countBatched.
 	batched *prometheus.CounterVec
 	// traffic holds the counters that this node reports to other members.
-	traffic [len(traffic.Counts{})]atomic.Uint64
+	traffic    [len(traffic.Counts{})]atomic.Uint64
+	congestion *throttle.Congestion
 }
 
 // histogram is a Prometheus histogram that supports exemplars.
@@ -102,6 +104,7 @@ const minStatus, maxStatus = 200, 512
 
 func newMetrics(reg prometheus.Registerer, s *Server) (*metrics, error) {
 	m := &metrics{
+		congestion: s.opts.Congestion,
 		requests: prometheus.NewCounterVec(prometheus.CounterOpts{
 			Name: "starling_http_requests_total", Help: "HTTP requests served, by operation, requested consistency and status code.",
 		}, []string{"op", "consistency", "code"}),
@@ -190,9 +193,11 @@ func (m *metrics) initFailureCounters() {
 	}
 }
 
-// count records a request in the traffic counters.
+// count records a request in the traffic counters and the congestion estimate.
 func (m *metrics) count(r traffic.Request) {
+	kind := throttle.Read
 	if r.Write {
+		kind = throttle.Write
 		m.traffic[traffic.Writes].Add(1)
 	} else {
 		m.traffic[traffic.Reads].Add(1)
@@ -200,9 +205,12 @@ func (m *metrics) count(r traffic.Request) {
 	if r.Failed {
 		m.traffic[traffic.Failed].Add(1)
 	}
-	if !r.Bulk {
+	if r.Bulk {
+		kind = throttle.Bulk
+	} else {
 		m.traffic[traffic.Bucket(r.Duration)].Add(1)
 	}
+	m.congestion.Observe(kind, r.Duration)
 }
 
 // countRejection records that a request or connection was rejected because of the given limit.

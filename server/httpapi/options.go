@@ -15,6 +15,7 @@ import (
 	"starling/coordinator/hint"
 	"starling/gossip/state"
 	"starling/gossip/topology"
+	"starling/internal/throttle"
 	"starling/internal/trace"
 	"starling/ring"
 	"starling/server/auth"
@@ -213,6 +214,8 @@ type Options struct {
 	// LowMemory, if set, reports whether the process is short of memory. While it returns true, all
 	// key requests are rejected.
 	LowMemory func() bool
+	// Congestion, if set, receives the latency of every key request.
+	Congestion *throttle.Congestion
 	// MaxConnections limits the number of connections that [Server.Serve] keeps open. At the limit,
 	// a new connection replaces the one that has been idle longest. If none is idle, key requests
 	// on the new connection are rejected with 503. The default is 8192.

@@ -129,7 +129,7 @@ func (c *Conn) send(method uint8, req *Buffer) (*call, error) {
 		return nil, err
 	}
 	c.lastID++
-	req.h = header{id: c.lastID, kind: kindRequest, method: method}
+	req.h = header{id: c.lastID, kind: kindRequest, method: method, congestion: uint16(c.opts.Congestion.Level())}
 	seq, err := c.out.send(req)
 	if err != nil {
 		return nil, c.notSentError(err)

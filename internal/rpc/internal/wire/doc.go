@@ -14,7 +14,7 @@
 //	        8  id        uint64  request ID; 0 for ping, pong and goaway
 //	       16  kind      uint8   request, response, error, cancel, ping, pong, goaway
 //	       17  method    uint8   method number of a request
-//	       18  flags     uint16  reserved: sent as 0 and ignored
+//	       18  level     uint16  congestion level of a request's sender (see package throttle)
 //	       20  budget    uint32  microseconds until a request's deadline; 0 = no deadline
 //	       24  clock     uint64  microseconds on the connection's clock (see clock.go)
 //	       32  payload

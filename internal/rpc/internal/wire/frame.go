@@ -37,13 +37,13 @@ const (
 
 // header holds the fields of a frame header, except for the checksum.
 type header struct {
-	length uint32 // payload bytes
-	id     uint64
-	kind   kind
-	method uint8
-	flags  uint16
-	budget uint32 // microseconds; 0 = no deadline
-	clock  uint64 // microseconds on the connection's clock; see [clock]
+	length     uint32 // payload bytes
+	id         uint64
+	kind       kind
+	method     uint8
+	congestion uint16 // the congestion level of a request's sender
+	budget     uint32 // microseconds; 0 = no deadline
+	clock      uint64 // microseconds on the connection's clock; see [clock]
 }
 
 var castagnoli = crc32.MakeTable(crc32.Castagnoli)
@@ -56,7 +56,7 @@ func (h header) seal(frame []byte) {
 	le.PutUint64(frame[8:], h.id)
 	frame[16] = byte(h.kind)
 	frame[17] = h.method
-	le.PutUint16(frame[18:], h.flags)
+	le.PutUint16(frame[18:], h.congestion)
 	le.PutUint32(frame[20:], h.budget)
 	le.PutUint64(frame[24:], h.clock)
 	le.PutUint32(frame, crc32.Checksum(frame[4:], castagnoli))
@@ -65,13 +65,13 @@ func (h header) seal(frame []byte) {
 func parseHeader(b []byte) header {
 	le := binary.LittleEndian
 	return header{
-		length: le.Uint32(b[4:]),
-		id:     le.Uint64(b[8:]),
-		kind:   kind(b[16]),
-		method: b[17],
-		flags:  le.Uint16(b[18:]),
-		budget: le.Uint32(b[20:]),
-		clock:  le.Uint64(b[24:]),
+		length:     le.Uint32(b[4:]),
+		id:         le.Uint64(b[8:]),
+		kind:       kind(b[16]),
+		method:     b[17],
+		congestion: le.Uint16(b[18:]),
+		budget:     le.Uint32(b[20:]),
+		clock:      le.Uint64(b[24:]),
 	}
 }
 

@@ -19,7 +19,7 @@ var update = flag.Bool("update", false, "write the golden files")
 func TestFrameRoundTrip(t *testing.T) {
 	for _, size := range []int{0, 1, 1 << 10, readBufferBytes + 1, firstChunkBytes, firstChunkBytes + 1, 5*firstChunkBytes + 3} {
 		body := strings.Repeat("x", size)
-		want := header{length: uint32(size), id: 1<<40 | 7, kind: kindRequest, method: 3, flags: 1, budget: 12, clock: 1 << 50}
+		want := header{length: uint32(size), id: 1<<40 | 7, kind: kindRequest, method: 3, congestion: 1, budget: 12, clock: 1 << 50}
 		in := newFrameReader(bytes.NewReader(append(frame(want, body), frame(header{kind: kindPing}, "")...)), MaxPayload)
 		h, payload, err := in.next()
 		if err != nil || h != want || string(payload) != body {
@@ -137,7 +137,7 @@ func TestGolden(t *testing.T) {
 func FuzzFrames(f *testing.F) {
 	f.Add(frame(header{id: 1, kind: kindRequest, method: 1, budget: 5}, "body"))
 	f.Add(append(frame(header{kind: kindPing}, ""), frame(header{id: 2, kind: kindError}, "x")...))
-	f.Add(frame(header{kind: 200, flags: 7}, "unknown"))
+	f.Add(frame(header{kind: 200, congestion: 7}, "unknown"))
 	f.Add([]byte("GET / HTTP/1.1\r\nHost: example\r\n\r\n"))
 	f.Fuzz(func(t *testing.T, stream []byte) {
 		in := newFrameReader(bytes.NewReader(stream), 1<<20)

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"starling/internal/certs"
+	"starling/internal/throttle"
 )
 
 // Default values for [Options].
@@ -43,6 +44,9 @@ type Options struct {
 	OnMisdirected func(caller Preface, from net.Addr)
 	Metrics       *Metrics
 	Logger        *slog.Logger
+	// Congestion supplies the level that is sent with each request, and records the levels that peers
+	// send. It may be nil.
+	Congestion *throttle.Congestion
 
 	// Certs secures connections according to its security level. If it is nil, connections are
 	// unencrypted. Otherwise Admit, OnAuthFailure and RequiresTLS must also be set.

@@ -69,6 +69,7 @@ func (c *serverConn) read() error {
 		c.opts.Metrics.framesIn.Inc()
 		switch h.kind {
 		case kindRequest:
+			c.opts.Congestion.ObservePeer(int(h.congestion))
 			err = c.handleRequest(h, payload)
 		case kindCancel:
 			c.cancel(h.id)

@@ -1,0 +1,34 @@
+package sim
+
+import (
+	"testing"
+	"testing/synctest"
+	"time"
+)
+
+// Only n1 has a client. Its requests must not throttle any node while they are fast, and must also
+// throttle the other replicas once they are slow.
+func TestBackgroundWorkYieldsOnlyToDelayedClients(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := New(t, Options{Nodes: 3})
+		defer c.StopAll()
+		writeAndExpect := func(d time.Duration, pressure string) {
+			t.Helper()
+			for end := time.Now().Add(d); time.Now().Before(end); time.Sleep(30 * time.Millisecond) {
+				if r := c.request(1, "PUT", "/v1/buckets/b/keys/k?consistency=all", "v"); r.Status != 204 {
+					t.Fatalf("PUT: %d %s", r.Status, r.Body)
+				}
+			}
+			for i := 1; i <= 3; i++ {
+				if got := c.counter(i, "starling_background_pressure_ratio"); (got == "0") != (pressure == "zero") {
+					t.Errorf("the pressure of n%d is %s, want it to be %s", i, got, pressure)
+				}
+			}
+		}
+		writeAndExpect(time.Second, "zero")
+		c.net.add(linkFaults{slow: 1}, link{ip(2), ip(1)})
+		writeAndExpect(3*time.Second, "positive")
+		c.net.heal()
+		writeAndExpect(6*time.Second, "zero")
+	})
+}
