@@ -69,7 +69,11 @@ RACE   := -race -toolexec "'$(CURDIR)/test/pebble-without-assertions.sh'" \
 
 # By default the race detector sleeps for a second at the end of each package. It also makes garbage
 # collection expensive, hence GOGC.
-RACETEST = GORACE=atexit_sleep_ms=50 GOGC=300 CGO_ENABLED=1 $(GOTEST) $(RACE)
+#
+# In Go 1.26.8, the race detector occasionally crashes in tests that use testing/synctest on several
+# threads (compare go.dev/issue/78156), hence -cpu 1. The detector reports accesses that are not ordered
+# by synchronization, so it does not need them to run simultaneously.
+RACETEST = GORACE=atexit_sleep_ms=50 GOGC=300 CGO_ENABLED=1 $(GOTEST) -cpu 1 $(RACE)
 
 # Unit and end-to-end tests run concurrently, because the latter spend much of their time waiting.
 # Package internal/skiptest appends to the file SKIPPED_TESTS.
