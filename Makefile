@@ -276,7 +276,7 @@ bench.layers: ## CPU time and allocations of a put and a get, layer by layer
 bench.scale: ## up to 5 million keys, 1,024 connections, 1 MiB values; needs 25 GB
 bench.redis: ## redis-benchmark against HTTP and the bare stores
 bench.bulk: ## HTTP batches and Redis pipelines against another commit
-bench.join: ## the CPU time of a join with 500,000 keys against another commit
+bench.join: ## the duration and cost of a join, idle and under load, against another commit
 bench.maps: ## patches of maps against plain puts of the same size
 bench.wait: ## the cost of 5,000 requests that wait for one key, and for 5,000 keys
 bench.changes: ## the cost of a change feed's journal and reader, and the delay of its events
@@ -323,5 +323,7 @@ $(filter-out $(GO_BENCHMARKS),$(filter bench.%,$(NAMED))): build bin/bench
 
 record.tour: ## docs/tour.md and its pictures; needs Chromium
 	export CONSOLE_SHOTS=$(abspath docs/tour); $(E2ETEST) -tags record -run '^TestRecordTheTour$$' -v
+record.performance: build bin/bench ## the table and chart of docs/design/performance.md; needs Linux and redis-benchmark
+	bin/bench overview -page docs/design/performance.md $(BENCHFLAGS)
 record.console: ## docs/console.png, the picture in the README; needs Chromium
 	export CONSOLE_SHOTS=$(abspath docs); $(E2ETEST) -tags record -run '^TestConsolePicture$$' -v

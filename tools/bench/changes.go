@@ -43,7 +43,7 @@ func feedCost(b *bench, f *flag.FlagSet) func(context.Context) error {
 			return err
 		}
 		var maxLag float64
-		trials, err := r.alternate(3, func(i int) (trialResult, error) {
+		trials, err := alternate(r, 3, func(i int) (trialResult, error) {
 			if i == 2 {
 				stop, err := followFromNow(ctx, c, journaled.bucket(), func(e client.FeedEvent) {
 					if e.Type == client.FeedCheckpoint {

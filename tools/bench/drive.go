@@ -30,6 +30,7 @@ const (
 	opGet    operation = "get"
 	opUpdate operation = "update" // a put with the context of the previous put
 	opInsert operation = "new key"
+	opMixed  operation = "mixed" // gets and updates in equal parts
 	opBatch  operation = "batch" // batchPuts puts without contexts, which are counted as separate requests
 
 	opSetField  operation = "set a field" // a patch of one plain field of a map
@@ -120,6 +121,7 @@ func (b *bench) fill(ctx context.Context, t traffic) error {
 type trialResult struct {
 	perSecond, cpuMicros, allocations, syncs float64
 	p50, p99                                 float64 // milliseconds
+	operations                               float64 // the number of requests in the trial
 }
 
 // medianOf returns the median of each field.
@@ -135,6 +137,7 @@ func medianOf(trials []trialResult) trialResult {
 		of(func(t trialResult) float64 { return t.perSecond }), of(func(t trialResult) float64 { return t.cpuMicros }),
 		of(func(t trialResult) float64 { return t.allocations }), of(func(t trialResult) float64 { return t.syncs }),
 		of(func(t trialResult) float64 { return t.p50 }), of(func(t trialResult) float64 { return t.p99 }),
+		of(func(t trialResult) float64 { return t.operations }),
 	}
 }
 
@@ -147,6 +150,11 @@ func (t trialResult) String() string {
 
 // drive sends the traffic t for the duration d. It returns an error if any request fails.
 func (b *bench) drive(ctx context.Context, t traffic, d time.Duration) (trialResult, error) {
+	return b.driveWhile(ctx, ctx, t, d)
+}
+
+// driveWhile is like drive, but ends the trial early and without an error when running is done.
+func (b *bench) driveWhile(ctx, running context.Context, t traffic, d time.Duration) (trialResult, error) {
 	if d <= 0 {
 		return trialResult{}, fmt.Errorf("%s: the duration must be positive, not %v", t.op, d)
 	}
@@ -179,7 +187,7 @@ func (b *bench) drive(ctx context.Context, t traffic, d time.Duration) (trialRes
 		}
 	}
 	engine := load.Engine{Workers: len(callers), Rate: t.rate, Duration: d}
-	err = engine.Run(ctx, func(s load.Slot) (load.Outcome, error) {
+	err = engine.Run(running, func(s load.Slot) (load.Outcome, error) {
 		c := callers[s.Worker]
 		err := c.call()
 		c.latencies = append(c.latencies, time.Since(s.Start))
@@ -203,7 +211,7 @@ func (b *bench) drive(ctx context.Context, t traffic, d time.Duration) (trialRes
 		n *= batchPuts
 	}
 	return trialResult{
-		perSecond: n / took.Seconds(), cpuMicros: s.increase("process_cpu_seconds_total") * 1e6 / n,
+		operations: n, perSecond: n / took.Seconds(), cpuMicros: s.increase("process_cpu_seconds_total") * 1e6 / n,
 		allocations: s.increase("go_memstats_mallocs_total") / n, syncs: s.increase("starling_store_wal_fsyncs_total") / n,
 		p50: all[len(all)/2].Seconds() * 1e3, p99: all[len(all)*99/100].Seconds() * 1e3,
 	}, err
@@ -231,8 +239,12 @@ func (c *rawClient) call() error {
 	if c.op == opBatch {
 		return c.callBatch()
 	}
+	op := c.op
+	if op == opMixed {
+		op = []operation{opGet, opUpdate}[rand.IntN(2)]
+	}
 	var seen *[]byte
-	switch i := rand.IntN(len(c.contexts)); c.op {
+	switch i := rand.IntN(len(c.contexts)); op {
 	case opGet:
 		c.out = fmt.Appendf(c.out[:0], "GET %s%d%s\r\n", c.path, c.first+i, c.head)
 	case opUpdate:
@@ -246,7 +258,7 @@ func (c *rawClient) call() error {
 	if c.keyed {
 		c.out = fmt.Appendf(c.out, "Idempotency-Key: %x\r\nIdempotency-Age: 0\r\n", rand.Uint64())
 	}
-	switch c.op {
+	switch op {
 	case opSetField, opIncrement:
 		body := c.patch()
 		c.out = append(fmt.Appendf(c.out, "Content-Length: %d\r\n\r\n", len(body)), body...)

@@ -84,7 +84,7 @@ func (b *bench) measureAgainstEtcd(ctx context.Context, r *rounds, members []str
 			return putEtcd(ctx, grpc, members[0], key, value())
 		},
 	}
-	trials, err := r.alternate(len(transports), func(transport int) (trialResult, error) {
+	trials, err := alternate(r, len(transports), func(transport int) (trialResult, error) {
 		engine, began := load.Engine{Workers: t.connections, Duration: r.length}, time.Now()
 		err := engine.Run(ctx, func(s load.Slot) (load.Outcome, error) {
 			key := fmt.Sprint(s.Worker*t.keys/t.connections + rand.N(share))

@@ -33,13 +33,14 @@ type scenario struct {
 }
 
 var scenarios = []scenario{
+	{"overview", "throughput, latency, memory and disk writes, with and without io_uring; needs Linux", overview},
 	{"compare", "three nodes against a bare echo server; cost per request, and latency at fixed rates", compare},
 	{"versus", "this tree against other commits, in alternating trials", versus},
 	{"layers", "CPU time and allocations of a request, layer by layer", layers},
 	{"scale", "more keys, more connections, larger values", scale},
 	{"redis", "redis-benchmark against HTTP, and against three stores without a network", redis},
 	{"bulk", "batches, pipelines and single requests against another commit, in alternating trials", bulk},
-	{"join", "the CPU time of an unthrottled join against another commit, in alternating trials", join},
+	{"join", "the duration and cost of a join, idle and under load, against another commit, in alternating trials", join},
 	{"maps", "patches of maps against plain puts of the same size, in alternating trials", mapCost},
 	{"wait", "the CPU time and memory of 5,000 waiting requests, and how soon a change ends them", wait},
 	{"changes", "puts with a change feed against puts without one, and the delay until a change is delivered", feedCost},

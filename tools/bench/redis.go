@@ -83,7 +83,7 @@ type variant struct {
 // compareVariants measures the variants in alternating trials, and reports the throughput of the
 // first relative to each of the others.
 func (b *bench) compareVariants(r *rounds, variants []variant) error {
-	trials, err := r.alternate(len(variants), func(i int) (trialResult, error) { return variants[i].measure() })
+	trials, err := alternate(r, len(variants), func(i int) (trialResult, error) { return variants[i].measure() })
 	if err != nil {
 		return err
 	}
@@ -118,6 +118,7 @@ func (b *bench) redisBenchmark(ctx context.Context, command string, t traffic, n
 		return result, fmt.Errorf("redis-benchmark %s: %w", args, err)
 	}
 	s, err := b.finishSpan(ctx, before, 0)
+	result.operations = float64(n)
 	result.cpuMicros = s.increase("process_cpu_seconds_total") * 1e6 / float64(n)
 	result.allocations = s.increase("go_memstats_mallocs_total") / float64(n)
 	return result, err

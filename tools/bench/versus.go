@@ -29,15 +29,22 @@ func defineRounds(f *flag.FlagSet, count int) *rounds {
 	return &r
 }
 
-// prepare starts three-node clusters that sync every write, and loads the keys of t. It warms the
-// clusters up alternately, because an idle node releases its log files.
+// prepare starts three-node clusters that sync every write, and calls loadAndWarmUp.
 func (r *rounds) prepare(ctx context.Context, t traffic, clusters ...*bench) error {
-	t.op = opUpdate
-	var all []contender
 	for _, b := range clusters {
 		if err := b.startNodes(ctx, 3, "STARLING_DURABILITY=sync"); err != nil {
 			return err
 		}
+	}
+	return r.loadAndWarmUp(ctx, t, clusters...)
+}
+
+// loadAndWarmUp writes the keys of t. It then warms the clusters up alternately, because an idle node
+// releases its log files.
+func (r *rounds) loadAndWarmUp(ctx context.Context, t traffic, clusters ...*bench) error {
+	t.op = opUpdate
+	var all []contender
+	for _, b := range clusters {
 		if err := b.fill(ctx, t); err != nil {
 			return err
 		}
@@ -56,16 +63,16 @@ type contender struct {
 
 // driveAlternately drives the contenders alternately, and returns the trial results of each.
 func (r *rounds) driveAlternately(ctx context.Context, all ...contender) ([][]trialResult, error) {
-	return r.alternate(len(all), func(i int) (trialResult, error) { return all[i].drive(ctx, all[i].traffic, r.length) })
+	return alternate(r, len(all), func(i int) (trialResult, error) { return all[i].drive(ctx, all[i].traffic, r.length) })
 }
 
 // alternate runs n measurements in rotation for r.count rounds, so that other activity on the
 // machine affects them equally.
-func (r *rounds) alternate(n int, measure func(i int) (trialResult, error)) ([][]trialResult, error) {
+func alternate[T any](r *rounds, n int, measure func(i int) (T, error)) ([][]T, error) {
 	if r.count < 1 {
 		return nil, errors.New("-rounds must be at least 1")
 	}
-	trials := make([][]trialResult, n)
+	trials := make([][]T, n)
 	for round := range r.count {
 		for k := range n {
 			i := (round + k) % n
@@ -87,9 +94,14 @@ func speedup(of, over []trialResult) (ratio float64, text string) {
 	for i := range of {
 		ratios[i] = of[i].perSecond / over[i].perSecond
 	}
-	slices.Sort(ratios)
-	quarter := len(ratios) / 4
-	return median(ratios), fmt.Sprintf("%.2f (%.2f to %.2f)", median(ratios), ratios[quarter], ratios[len(ratios)-1-quarter])
+	return median(ratios), formatQuartiles(ratios, 2)
+}
+
+// formatQuartiles formats the median of values, followed by the quartiles in parentheses.
+func formatQuartiles(values []float64, decimals int) string {
+	values = slices.Sorted(slices.Values(values))
+	quarter := len(values) / 4
+	return fmt.Sprintf("%.*f (%.*f to %.*f)", decimals, median(values), decimals, values[quarter], decimals, values[len(values)-1-quarter])
 }
 
 // versus compares the performance of the current checkout with other builds, in alternating trials.

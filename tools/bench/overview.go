@@ -1,0 +1,215 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"flag"
+	"fmt"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+
+	"starling/tools/lab"
+)
+
+// overviewVariants names the two clusters of the overview scenario.
+var overviewVariants = [2]string{"with io_uring", "without io_uring"}
+
+// An overviewRow holds the results of one workload, in the order of overviewVariants.
+type overviewRow struct {
+	name    string
+	results [2]overviewResult
+}
+
+type overviewResult struct {
+	trialResult         // the medians of the trials
+	throughput  string  // the median and quartiles of perSecond
+	memoryMiB   float64 // mean resident memory of a node after the last trial
+	diskKiB     float64 // written by all nodes for each operation
+}
+
+// overview measures the table and the chart at the top of docs/design/performance.md.
+func overview(b *bench, f *flag.FlagSet) func(context.Context) error {
+	page := f.String("page", "", "Markdown file whose generated table is replaced; the chart is saved beside it")
+	r := defineRounds(f, 9)
+	return func(ctx context.Context) error {
+		clusters := []*bench{b, b.newSideCluster()}
+		start := func(c *bench) error { return c.startNodes(ctx, 3, "STARLING_DURABILITY=sync", "REDIS=1") }
+		if err := errors.Join(start(b), withoutUring(func() error { return start(clusters[1]) })); err != nil {
+			return err
+		}
+		if err := r.loadAndWarmUp(ctx, standardTraffic(opUpdate), clusters...); err != nil {
+			return err
+		}
+		for i, c := range clusters {
+			if _, err := c.fillRedis(ctx, standardTraffic(opUpdate)); err != nil {
+				return err
+			}
+			if c.usesUring() != (i == 0) {
+				return fmt.Errorf("this machine cannot run a node %s", overviewVariants[i])
+			}
+		}
+		var rows []overviewRow
+		for _, w := range []workload{
+			{name: "HTTP get", measure: overHTTP(ctx, r.length, opGet, 32, 0)},
+			{name: "Redis GET, pipelines of 16", measure: overRedis(ctx, r.length, "get", 32, 16)},
+			{name: "HTTP update", measure: overHTTP(ctx, r.length, opUpdate, 32, 0)},
+			{name: "HTTP batches of 64 puts", measure: overHTTP(ctx, r.length, opBatch, 8, 0)},
+			{name: "Redis SET, pipelines of 16", measure: overRedis(ctx, r.length, "set", 32, 16)},
+			{name: "HTTP put of a new key", measure: overHTTP(ctx, r.length, opInsert, 32, 0)},
+		} {
+			row, err := measureOverviewRow(ctx, r, w, clusters)
+			if err != nil {
+				return fmt.Errorf("%s: %w", w.name, err)
+			}
+			rows = append(rows, row)
+		}
+		fmt.Print(overviewTable(rows))
+		if *page == "" {
+			return nil
+		}
+		return writeOverview(*page, rows)
+	}
+}
+
+func measureOverviewRow(ctx context.Context, r *rounds, w workload, clusters []*bench) (row overviewRow, err error) {
+	lab.Logf("measuring: %s", w.name)
+	// Disk writes are counted across all trials, because flushes and compactions outlast a trial.
+	var before [2]float64
+	for i, c := range clusters {
+		if before[i], err = c.bytesWritten(); err != nil {
+			return row, err
+		}
+	}
+	trials, err := alternate(r, len(clusters), func(i int) (trialResult, error) { return w.measure(clusters[i]) })
+	if err != nil {
+		return row, err
+	}
+	row.name = w.name
+	for i, c := range clusters {
+		metrics, readErr := c.read(ctx, 0)
+		waitErr := c.awaitCompactions(ctx)
+		after, err := c.bytesWritten()
+		if err = errors.Join(readErr, waitErr, err); err != nil {
+			return row, err
+		}
+		var rates []float64
+		var count float64
+		for _, t := range trials[i] {
+			rates, count = append(rates, t.perSecond), count+t.operations
+		}
+		row.results[i] = overviewResult{
+			trialResult: medianOf(trials[i]), throughput: formatQuartiles(rates, 0),
+			memoryMiB: metrics.sum("process_resident_memory_bytes") / float64(len(metrics)) / (1 << 20),
+			diskKiB:   (after - before[i]) / count / (1 << 10),
+		}
+	}
+	return row, nil
+}
+
+// procDir returns the directory of node i under /proc.
+func (b *bench) procDir(i int) string {
+	pid, _ := os.ReadFile(filepath.Join(b.Dir(i), "pid")) // The caller fails to find its file.
+	return "/proc/" + strings.TrimSpace(string(pid))
+}
+
+// usesUring reports whether the first node has an io_uring instance open.
+func (b *bench) usesUring() bool {
+	descriptors, _ := filepath.Glob(b.procDir(1) + "/fd/*") // The pattern is valid.
+	return slices.ContainsFunc(descriptors, func(path string) bool {
+		target, err := os.Readlink(path)
+		return err == nil && target == "anon_inode:[io_uring]"
+	})
+}
+
+// bytesWritten returns the bytes that all nodes have written to disk, as counted by the kernel.
+func (b *bench) bytesWritten() (sum float64, err error) {
+	for i := range b.Endpoints {
+		text, err := os.ReadFile(b.procDir(i+1) + "/io")
+		if err != nil {
+			return 0, err
+		}
+		var n float64
+		_, value, _ := strings.Cut(string(text), "\nwrite_bytes:")
+		if _, err := fmt.Sscan(value, &n); err != nil {
+			return 0, fmt.Errorf("parse write_bytes of node %d: %w", i+1, err)
+		}
+		sum += n
+	}
+	return sum, nil
+}
+
+// writeOverview replaces the generated table of a Markdown page, and saves the chart under the page's
+// name with the extension .svg.
+func writeOverview(page string, rows []overviewRow) error {
+	const begin, end = "<!-- begin generated table -->\n", "<!-- end generated table -->\n"
+	text, err := os.ReadFile(page)
+	if err != nil {
+		return err
+	}
+	head, rest, _ := strings.Cut(string(text), begin)
+	_, tail, found := strings.Cut(rest, end)
+	if !found {
+		return fmt.Errorf("%s must contain the lines %q and %q", page, begin, end)
+	}
+	return errors.Join(
+		os.WriteFile(page, []byte(head+begin+"\n"+overviewTable(rows)+"\n"+end+tail), 0o644),
+		os.WriteFile(strings.TrimSuffix(page, ".md")+".svg", []byte(overviewChart(rows)), 0o644))
+}
+
+func overviewTable(rows []overviewRow) string {
+	var t strings.Builder
+	t.WriteString("| workload | log | operations/s (quartiles) | median ms | p99 ms | memory per node, MiB | disk writes per operation, KiB |\n|---|---|---|---|---|---|---|\n")
+	for _, row := range rows {
+		for i, r := range row.results {
+			fmt.Fprintf(&t, "| %s | %s | %s | %.1f | %.1f | %.0f | %.1f |\n", row.name, overviewVariants[i], r.throughput, r.p50, r.p99, r.memoryMiB, r.diskKiB)
+		}
+	}
+	return t.String()
+}
+
+// overviewChart returns an SVG image with one panel of horizontal bars for each measured quantity.
+func overviewChart(rows []overviewRow) string {
+	const left, top, panelWidth, barWidth, rowHeight, barHeight = 185, 62, 185, 125, 42, 15
+	panels := []struct {
+		title    string
+		decimals int
+		value    func(overviewResult) float64
+	}{
+		{"Operations per second", 0, func(r overviewResult) float64 { return r.perSecond }},
+		{"p99 latency, ms", 1, func(r overviewResult) float64 { return r.p99 }},
+		{"Memory per node, MiB", 0, func(r overviewResult) float64 { return r.memoryMiB }},
+		{"Disk KiB per operation", 1, func(r overviewResult) float64 { return r.diskKiB }},
+	}
+	var svg strings.Builder
+	text := func(x, y int, weight, s string) {
+		fmt.Fprintf(&svg, "<text x=\"%d\" y=\"%d\" font-weight=%q>%s</text>\n", x, y, weight, s)
+	}
+	bar := func(x, y, width, variant int, label string) {
+		fmt.Fprintf(&svg, "<rect x=\"%d\" y=\"%d\" width=\"%d\" height=\"%d\" fill=%q/>\n", x, y, width, barHeight-1, []string{"#1f4e8c", "#e8a33d"}[variant])
+		text(x+width+5, y+barHeight-4, "normal", label)
+	}
+	fmt.Fprintf(&svg, `<svg xmlns="http://www.w3.org/2000/svg" viewBox="0 0 %d %d" font-family="sans-serif" font-size="12">`+"\n", left+len(panels)*panelWidth, top+len(rows)*rowHeight)
+	svg.WriteString(`<rect width="100%" height="100%" fill="white"/>` + "\n")
+	for v, name := range overviewVariants {
+		bar(left+v*panelWidth, 10, barHeight, v, name)
+	}
+	for i, row := range rows {
+		text(8, top+i*rowHeight+barHeight+4, "normal", row.name)
+	}
+	for p, panel := range panels {
+		x, largest := left+p*panelWidth, 1.0
+		text(x, top-12, "bold", panel.title)
+		for _, row := range rows {
+			largest = max(largest, panel.value(row.results[0]), panel.value(row.results[1]))
+		}
+		for i, row := range rows {
+			for v, r := range row.results {
+				value := panel.value(r)
+				bar(x, top+i*rowHeight+v*barHeight, max(int(barWidth*value/largest), 1), v, fmt.Sprintf("%.*f", panel.decimals, value))
+			}
+		}
+	}
+	return svg.String() + "</svg>\n"
+}
