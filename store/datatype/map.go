@@ -265,7 +265,11 @@ func (mapType) Apply(m Mutation, at Target) (Update, error) {
 			return Update{}, err
 		}
 	}
-	return Update{Sibling: s.store(sib), Supersedes: o.Vector}, nil
+	sib = s.store(sib)
+	if _, isPatch := m.Op.(*Patch); isPatch && sib.Tombstone && isNeverCreated(o) {
+		sib.Meta = []object.Field{neverCreated}
+	}
+	return Update{Sibling: sib, Supersedes: o.Vector}, nil
 }
 
 // edit applies the operation of m, and sets the expiry and metadata of sib.

@@ -130,6 +130,7 @@ func TestMapSequentialWrites(t *testing.T) {
 		{`increment /n 2; remove /n; increment /n 3`, `{"n":3}`},
 		{`increment /n 2; set /n 2; increment /n 1`, `{"n":3}`},
 		{`increment /n 2; set /n 0`, `{"n":0}`},
+		{`increment /n 2; set /n {}`, `{"n":{}}`},
 		{`increment /o/n 2; set /o 1`, `{"o":1}`},
 		{`set /n 4; increment /n 1|increment /n 1|set /n "x"`, `{"n":"x"}`},
 		{`set /a~1b/~0 1|remove /a~1b/~0/x`, `{"a/b":{"~":1}}`},
@@ -576,6 +577,42 @@ func TestMapRestore(t *testing.T) {
 		if err := errors.Join(errA, errB); err != nil || restored.typed() != source.typed() {
 			t.Errorf("restored %s into %s, want %s: %v", restored.typed(), destination, source.typed(), err)
 		}
+	}
+}
+
+// mergeMapBackup applies writes to an empty bucket, and then merges a backup from another bucket into it.
+func mergeMapBackup(t *testing.T, saved string, writes ...string) (*mapReplica, MergeResult) {
+	source := newMapReplica(t)
+	r := source.fork(1).do(writes...)
+	source.do(saved)
+	restorer := Restorer{Origin: NewOrigin("source", "other", "id", *source.nowMS), NowMS: *source.nowMS}
+	var result MergeResult
+	r.object, result = restorer.Merge(Map, r.object, source.object)
+	return r, result
+}
+
+func TestMapRestoreReportsOverflow(t *testing.T) {
+	for _, saved := range []string{`increment /o/n 9223372036854775807`, `set /o/n 9223372036854775807`} {
+		r, result := mergeMapBackup(t, saved, `increment /o/n 1`)
+		if r.want(`{"o":{"n":1}}`); result != Overflows {
+			t.Errorf("%s: the result is %d, want Overflows", saved, result)
+		}
+	}
+}
+
+// A client removes an item from its cart before the restore has reached the cart.
+func TestMapRestoreAfterAPatchThatFoundNothingToRemove(t *testing.T) {
+	const saved = `{"milk":1,"tea":2}`
+	for _, tc := range []struct{ writes, want string }{
+		{`remove /milk`, saved},
+		{`{"milk":null}|remove-from-set /s 1`, saved},
+		{`remove /milk|DELETE`, ``},
+		{`PUT {}|DELETE|remove /milk`, ``},
+	} {
+		t.Run(tc.writes, func(t *testing.T) {
+			r, _ := mergeMapBackup(t, saved, strings.Split(tc.writes, "|")...)
+			r.want(tc.want)
+		})
 	}
 }
 

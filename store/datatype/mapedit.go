@@ -92,6 +92,7 @@ func (m *mapEditor) mark(c *mapCursor, kind entryKind) {
 	if _, done := slices.BinarySearchFunc(c.entries, mapEntry{mapWrite: m.write, kind: kind}, compareEntries); done {
 		return
 	}
+	delete(m.deltas, c.mapField) // The same patch may have incremented the field.
 	m.removeIf(c, func(e mapEntry) bool { return kind != entrySet || e.kind != entryMember })
 	if kind != entryObject {
 		m.removeChildren(c)

@@ -43,7 +43,7 @@ func (t mapType) Restore(r Restoration) []object.Sibling {
 // wrote.
 func (mapType) Contribute(r Restoration) []object.Sibling {
 	saved := readMap(r.Saved, r.Origin.BeganMS)
-	if r.isDeleted() || !saved.exists() {
+	if r.isDeleted() && !isNeverCreated(r.Stored) || !saved.exists() {
 		return nil
 	}
 	c := mapCopier{write: mapWrite{dot: r.Origin.Dot, ms: r.Origin.BeganMS - restoredOffsetMS}, origin: r.Origin, omitted: r.Origin.Destination}
@@ -52,6 +52,26 @@ func (mapType) Contribute(r Restoration) []object.Sibling {
 		return nil
 	}
 	return []object.Sibling{s.store(saved.newest)}
+}
+
+// neverCreated marks the tombstone of a patch that only removed fields from a map that did not exist.
+// The patch needs the tombstone to recognize its retries, but a restore must not take it for a delete
+// of the whole map.
+var neverCreated = object.Field{Name: "never-created", Value: "true"}
+
+// isNeverCreated reports whether o has no record of a value or of a delete.
+func isNeverCreated(o object.Object) bool {
+	return !slices.ContainsFunc(o.Siblings, func(s object.Sibling) bool { return !s.Tombstone || !slices.Contains(s.Meta, neverCreated) })
+}
+
+func (mapType) overflows(merged object.Object, nowMS int64) (found bool) {
+	s := readMap(merged, nowMS)
+	s.root.walk(func(f *mapField) {
+		if _, fits := f.counter().count().int64(); !fits && f.kind() == entryCounter {
+			found = true
+		}
+	})
+	return found
 }
 
 // A mapCopier turns the visible fields of a backed-up map into the entries of one write.

@@ -1,0 +1,73 @@
+package datatype
+
+import (
+	"math/rand/v2"
+	"strings"
+	"testing"
+
+	"starling/store/version"
+)
+
+// randomMapOps returns operations that often change the type of a field.
+func randomMapOps(rng *rand.Rand) []string {
+	paths := []string{"/a", "/a", "/a/b", "/a/b/c"}
+	templates := []string{
+		"increment P 1", "increment P 2", "remove P", "add-to-set P 1", "remove-from-set P 1",
+		"set P 5", `set P "x"`, "set P []", "set P [2,1]", "set P {}", `set P {"b":5}`, `set P {"b":{}}`,
+	}
+	ops := make([]string, 1+rng.IntN(4))
+	for i := range ops {
+		ops[i] = strings.Replace(templates[rng.IntN(len(templates))], "P", paths[rng.IntN(len(paths))], 1)
+	}
+	return ops
+}
+
+func typedDocument(r *mapReplica) string {
+	return strings.Join(shown(ReadTypedMap(r.object, *r.nowMS)), "")
+}
+
+func TestMapPatchMatchesItsSeparateOperations(t *testing.T) {
+	for seed := range uint64(2000) {
+		rng, r := rand.New(rand.NewPCG(seed, 1)), newMapReplica(t)
+		for n := range 4 {
+			ops, before, separate := randomMapOps(rng), typedDocument(r), r.fork(1)
+			isValid := true
+			for _, op := range ops {
+				isValid = isValid && separate.try(mutationOf(op), ClaimOutcome{}) == nil
+			}
+			m := mutationOf(strings.Join(ops, "; "))
+			if seed%2 == 0 {
+				m = keyed(n, strings.Join(ops, "; "))
+			}
+			if err := r.try(m, ClaimOutcome{}); (err == nil) != isValid || isValid && typedDocument(r) != typedDocument(separate) {
+				t.Fatalf("%q on %s gives %s, %v; want %s", ops, before, typedDocument(r), err, typedDocument(separate))
+			}
+		}
+	}
+}
+
+// Concurrent patches and old contexts leave entries of several types in one field. The map must remain
+// decodable, and writing back what was read must change nothing.
+func TestMapCanBeWrittenBackAfterConflictingPatches(t *testing.T) {
+	for seed := range uint64(1000) {
+		rng, first := rand.New(rand.NewPCG(seed, 2)), newMapReplica(t).do(`PUT {}`)
+		replicas, contexts := []*mapReplica{first, first.fork(1)}, [2][]version.Vector{}
+		for n := range 8 {
+			i := rng.IntN(2)
+			r, m := replicas[i], keyed(n, strings.Join(randomMapOps(rng), "; "))
+			if contexts[i] = append(contexts[i], r.read().Context); rng.IntN(2) == 0 {
+				m.Scope, m.Context = SupersedeSeen, contexts[i][rng.IntN(len(contexts[i]))]
+			}
+			_ = r.try(m, ClaimOutcome{}) // Many of the patches are invalid.
+			if rng.IntN(2) == 0 {
+				r.merge(replicas[1-i])
+			}
+			want, put := r.typed(), "PUT "+shown(r.read())[0]
+			for _, m := range []Mutation{mutationOf(put), withContext(r.read().Context, put), mutationOf("TYPED " + want)} {
+				if got := r.fork(2).apply(m, ClaimOutcome{}).typed(); got != want {
+					t.Fatalf("seed %d: writing back %s gives %s", seed, want, got)
+				}
+			}
+		}
+	}
+}
