@@ -4,6 +4,8 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"fmt"
+	"runtime/debug"
 
 	"starling/ring"
 	"starling/store/datatype"
@@ -136,8 +138,18 @@ func (p *put) isQuorumRead(t datatype.Type, r reservation) bool {
 	return len(p.req.Context) == 0 || ok && len(h.Unseen(r.local, p.req.Context)) == 0
 }
 
+var errUpdatePanicked = errors.New("coordinator: internal error while computing the write; see the node's log")
+
 // update computes the new sibling from o, this node's replica. It runs under the key's lock.
-func (p *put) update(t datatype.Type, o object.Object, dot version.Dot) (version.Vector, object.Sibling, error) {
+func (p *put) update(t datatype.Type, o object.Object, dot version.Dot) (_ version.Vector, _ object.Sibling, err error) {
+	// In a batch, this function runs on a goroutine that commits the writes of many operations. The
+	// request's handler cannot recover a panic there, so one bad write would end the process.
+	defer func() {
+		if v := recover(); v != nil {
+			p.c.opts.Logger.Error("coordinator: panic while computing a write", "bucket", p.ref.Bucket, "panic", fmt.Sprint(v), "stack", string(debug.Stack()))
+			err = errUpdatePanicked
+		}
+	}()
 	if !p.prior.Object.Absent() {
 		o = object.Merge(o, p.prior.Object)
 	}

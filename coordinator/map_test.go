@@ -1,8 +1,10 @@
 package coordinator
 
 import (
+	"context"
 	"errors"
 	"fmt"
+	"log/slog"
 	"sync"
 	"testing"
 	"testing/synctest"
@@ -167,5 +169,31 @@ func TestRemovalWithoutAContextAtAnOwnerThatLags(t *testing.T) {
 		c.refuseOnly()
 		c.mustPut(owners[0], patchReq(`{"a":null}`))
 		c.wantMap(owners[1], atAll, `{"b":2}`)
+	})
+}
+
+// panickingType is a data type with a bug.
+type panickingType struct{ datatype.Type }
+
+func (panickingType) Apply(datatype.Mutation, datatype.Target) (datatype.Update, error) {
+	panic("a bug")
+}
+
+func TestPanicOfADataTypeFailsOnlyItsOwnWrite(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := newCluster(t, 3, func(o *Options) { o.Logger = slog.New(slog.DiscardHandler) }).inMode(mapping)
+		node := c.nodes[c.IDs[0]]
+		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
+		defer cancel()
+		types := []datatype.Type{panickingType{datatype.Map.Type()}, datatype.Map.Type()}
+		node.RunBatch(ctx, len(types), len(types), func(ctx context.Context, i int, _ error) {
+			ref, pl, _ := node.place("b", "k")
+			p := node.newPut(ref, pl, patchReq(`{"a":1}`), ownerIndex(pl, node.self), false)
+			_, err := p.run(ctx, func() (object.WriteResult, error) { return p.apply(ctx, types[i], datatype.Plan{}) })
+			if (err != nil) != (i == 0) {
+				t.Errorf("write %d returned %v", i, err)
+			}
+		})
+		c.wantMap(c.IDs[0], Consistency{}, `{"a":1}`)
 	})
 }
