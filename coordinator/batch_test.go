@@ -495,3 +495,34 @@ func TestCanceledBatchEntryIsNotSent(t *testing.T) {
 		}
 	})
 }
+
+// A small edit replicates its whole object, so one batch can have more to send than a connection's send
+// queue holds. The network of this test rejects messages as such a queue does.
+func TestBatchDoesNotOverflowTheSendQueue(t *testing.T) {
+	const queueMessages = 10
+	synctest.Test(t, func(t *testing.T) {
+		c := newCluster(t, 2, nil)
+		var queued atomic.Int64
+		c.Net.Intercept(func(ctx context.Context, call rpctest.Call, next rpctest.Deliver) error {
+			defer queued.Add(-1)
+			if queued.Add(1) > queueMessages {
+				return rpc.ErrOverloaded
+			}
+			time.Sleep(10 * time.Millisecond)
+			return next(ctx, call)
+		})
+		var ops []BatchOp
+		for i := range 2 * queueMessages {
+			ops = append(ops, putOp(fmt.Sprint("k", i), string(make([]byte, maxMessageBytes)), all))
+		}
+		wantDone(t, c.batch(c.IDs[0], ops...))
+
+		// The requests that are held back end at their deadline, like those that were sent.
+		c.setFault(c.IDs[1], hung)
+		for i, r := range c.batch(c.IDs[0], ops...) {
+			if r.Err == nil {
+				t.Errorf("put %d succeeded without its second replica", i)
+			}
+		}
+	})
+}

@@ -26,6 +26,8 @@ import (
 //     sent sooner, so a wrong count costs time but cannot block or fail an operation. That is why an
 //     operation may also wait for something that the batch does not know of, such as a consensus round.
 //  3. A forwarded write is never sent with a later deadline than its own.
+//  4. As an exception to 2, a request waits for as long as its queue's window is full. Each message in
+//     flight ends by its deadline, and then flushes the queue.
 
 // Limits of a batched message. It uses the same connections as single requests, so a larger message
 // would delay the requests queued after it.
@@ -34,6 +36,10 @@ const (
 	maxMessageBytes   = 256 << 10 // A larger entry is sent in a message of its own.
 	// batchLinger is the longest time that a request waits to be combined with others.
 	batchLinger = time.Millisecond
+	// writeWindowBytes limits the replica writes that a batch has in flight to one node. An edit of a few
+	// bytes replicates its whole object, so a small batch could otherwise overflow the connection's send
+	// queue. Its writes would then fail after this node had applied them.
+	writeWindowBytes = 2 << 20
 )
 
 // batch holds the queues of operations that run together.
@@ -162,6 +168,8 @@ type requestKind[Q, A any] struct {
 	send func(ctx context.Context, c *Coordinator, to ring.NodeID, reqs []Q) ([]EntryResult[A], error)
 	// useFirstDeadline gives a message the earliest of its entries' deadlines instead of the latest.
 	useFirstDeadline bool
+	// windowBytes, unless 0, is the size of the messages in flight at which a queue stops sending.
+	windowBytes int
 }
 
 var (
@@ -172,6 +180,8 @@ var (
 	remoteWrites = &requestKind[ReplicateRequest, ReplicateReply]{
 		size: func(q *ReplicateRequest) int { return refBytes(q.Ref) + q.Object.Size() + q.Base.Size() },
 		send: sendMessage(opReplicate, replicateMethod, opReplicateBatch, replicateBatchMethod),
+
+		windowBytes: writeWindowBytes,
 	}
 	forwards = &requestKind[ForwardRequest, PutResult]{
 		size: forwardBytes,
@@ -271,9 +281,10 @@ type queue[Q, A any] struct {
 	kind  *requestKind[Q, A]
 	to    ring.NodeID
 
-	waiting  []*entry[Q, A]
-	bytes    int // total size of waiting
-	inFlight int // number of messages
+	waiting       []*entry[Q, A]
+	bytes         int // total size of waiting
+	inFlight      int // number of messages
+	inFlightBytes int // total size of those messages
 }
 
 // entry is one queued request.
@@ -362,23 +373,28 @@ func (q *queue[Q, A]) withdraw(e *entry[Q, A]) bool {
 func (q *queue[Q, A]) flush(force bool) (waiting, inFlight int) {
 	b := q.batch
 	force = force || b.running <= 0 && q.inFlight == 0
-	for len(q.waiting) > 0 && (force || q.bytes >= maxMessageBytes || len(q.waiting) >= maxMessageEntries) {
-		m := q.nextMessage()
+	for q.canSend() && (force || q.bytes >= maxMessageBytes || len(q.waiting) >= maxMessageEntries) {
+		m, bytes := q.nextMessage()
 		if !b.c.tasks.start(1) {
 			failEntries(m, rpc.ErrNotReady)
 			continue
 		}
-		q.inFlight++
-		b.c.tasks.spawn(func() { q.send(m) })
+		q.inFlight, q.inFlightBytes = q.inFlight+1, q.inFlightBytes+bytes
+		b.c.tasks.spawn(func() { q.send(m, bytes) })
 	}
-	if len(q.waiting) > 0 && b.linger == nil {
+	if q.canSend() && b.linger == nil {
 		b.linger = time.AfterFunc(batchLinger, b.onLingerExpired)
 	}
 	return len(q.waiting), q.inFlight
 }
 
-// nextMessage dequeues the entries of the next message. batch.mu must be held.
-func (q *queue[Q, A]) nextMessage() []*entry[Q, A] {
+// canSend reports whether a request is waiting and the window has room. batch.mu must be held.
+func (q *queue[Q, A]) canSend() bool {
+	return len(q.waiting) > 0 && (q.kind.windowBytes == 0 || q.inFlightBytes < q.kind.windowBytes)
+}
+
+// nextMessage dequeues the entries of the next message, and also returns their size. batch.mu must be held.
+func (q *queue[Q, A]) nextMessage() ([]*entry[Q, A], int) {
 	n, bytes := 0, 0
 	for n < min(len(q.waiting), maxMessageEntries) && (n == 0 || bytes+q.waiting[n].bytes <= maxMessageBytes) {
 		bytes += q.waiting[n].bytes
@@ -386,7 +402,7 @@ func (q *queue[Q, A]) nextMessage() []*entry[Q, A] {
 	}
 	m := q.waiting[:n:n]
 	q.waiting, q.bytes = q.waiting[n:], q.bytes-bytes
-	return m
+	return m, bytes
 }
 
 func failEntries[Q, A any](entries []*entry[Q, A], err error) {
@@ -398,7 +414,7 @@ func failEntries[Q, A any](entries []*entry[Q, A], err error) {
 
 // send sends the entries m and distributes their results. If the node handles only some of them, send
 // sends the others again.
-func (q *queue[Q, A]) send(m []*entry[Q, A]) {
+func (q *queue[Q, A]) send(m []*entry[Q, A], bytes int) {
 	b := q.batch
 	defer b.c.tasks.done(1)
 	for m = dropExpired(m); len(m) > 0; m = dropExpired(m) {
@@ -422,7 +438,7 @@ func (q *queue[Q, A]) send(m []*entry[Q, A]) {
 	}
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	q.inFlight--
+	q.inFlight, q.inFlightBytes = q.inFlight-1, q.inFlightBytes-bytes
 	b.flush(false)
 }
 
