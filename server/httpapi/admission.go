@@ -202,6 +202,13 @@ func (s *Server) Hold(n int64) bool {
 	return ok
 }
 
+// HoldSpare is like [Server.Hold] for memory that a request can do without, such as the buffers of a
+// Redis pipeline. It succeeds only while less than a quarter of MaxInflightBytes is in use, so that this
+// memory does not make other requests fail. A failure does not count as a rejection.
+func (s *Server) HoldSpare(n int64) bool {
+	return s.admission.bytes.Load() < s.admission.maxBytes/4 && s.admission.reserve(n)
+}
+
 // CountRejection records that the admission queue rejected a request of another protocol.
 func (s *Server) CountRejection() { s.metrics.countRejection(limitBytes) }
 

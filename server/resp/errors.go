@@ -18,6 +18,8 @@ import (
 type errorReply struct {
 	outcome outcome
 	text    string
+	// isOverload is true if a node lacked the resources for the command, and nothing was written.
+	isOverload bool
 }
 
 func (f *errorReply) Error() string { return f.text }
@@ -31,15 +33,15 @@ func outcomeOf(err error) outcome {
 }
 
 func reject(format string, args ...any) *errorReply {
-	return &errorReply{rejected, fmt.Sprintf(format, args...)}
+	return &errorReply{outcome: rejected, text: fmt.Sprintf(format, args...)}
 }
 
 func tryAgainError(reason string) *errorReply {
-	return &errorReply{unavailable, "TRYAGAIN nothing was written: " + reason}
+	return &errorReply{outcome: unavailable, text: "TRYAGAIN nothing was written: " + reason}
 }
 
 func maybeApplied(reason string) *errorReply {
-	return &errorReply{uncertain, "UNCERTAIN the write may or may not have been applied: " + reason}
+	return &errorReply{outcome: uncertain, text: "UNCERTAIN the write may or may not have been applied: " + reason}
 }
 
 // Clients match these replies by their exact text, so it must not change.
@@ -83,5 +85,14 @@ func errorReplyFor(err error, write bool) *errorReply {
 	if write && ambiguous {
 		return maybeApplied(reason)
 	}
-	return tryAgainError(reason)
+	reply := tryAgainError(reason)
+	reply.isOverload = errors.Is(err, rpc.ErrOverloaded)
+	return reply
+}
+
+// isOverload reports whether a command that has returned err had no effect, and may succeed if fewer
+// commands run at the same time.
+func isOverload(err error) bool {
+	reply, ok := errors.AsType[*errorReply](err)
+	return ok && (reply.isOverload || reply == errNoBytes)
 }

@@ -3,7 +3,6 @@ package resp
 import (
 	"bytes"
 	"context"
-	"errors"
 	"slices"
 	"sync/atomic"
 	"time"
@@ -25,6 +24,7 @@ import (
 //  4. The commands and the replies that wait for their turn are charged to the node's budget, and are
 //     limited to maxPipelineBytes each. Reaching a limit never fails a command. The pipeline ends early,
 //     or a read is repeated alone when its reply can be written directly to the connection.
+//  5. A command that a node rejects as overloaded is repeated alone, because its wave may be the cause.
 
 const (
 	// maxPipeline and maxPipelineBytes limit the size of a pipeline. Further commands form the next one.
@@ -57,7 +57,7 @@ type pipelined struct {
 	key      string
 
 	// isDone is true once the command has its reply, which is err if that is not nil. mustRunAlone is
-	// true if the command is a read whose reply did not fit in memory.
+	// true if the command had no effect, because its value or its reply did not fit in memory.
 	isDone, mustRunAlone bool
 	err                  error
 	reply                []byte
@@ -123,7 +123,7 @@ func (p *pipeline) add(args [][]byte, size int) bool {
 	key, ok := cmd.soleKey(args[1:])
 	cost := int64(size + len(args)*argBytes + pipelinedBytes)
 	if !ok || cmd.returnsOldValue(args[1:]) || c.isLinearizable(key) ||
-		len(p.commands) == maxPipeline || p.commandBytes+cost > maxPipelineBytes || !c.opts.Admission.Hold(cost) {
+		len(p.commands) == maxPipeline || p.commandBytes+cost > maxPipelineBytes || !c.opts.Admission.HoldSpare(cost) {
 		return false
 	}
 	p.commandBytes += cost
@@ -274,7 +274,7 @@ func (q *pipelined) run(ctx context.Context, startErr error) {
 	defer c.releaseBytes()
 	err := c.runBatched(startErr, func() error { return c.runInDatabase(q.args[1:]) })
 	q.valueBytes, q.elapsed = c.used.Load(), time.Since(start)
-	if q.mustRunAlone = !q.cmd.isWrite() && (q.mustRunAlone || errors.Is(err, errNoBytes)); q.mustRunAlone {
+	if q.mustRunAlone = q.mustRunAlone || isOverload(err); q.mustRunAlone {
 		q.discardReply()
 	} else {
 		q.finish(err)
@@ -317,7 +317,7 @@ func (q *pipelined) grow(n int) bool {
 	size := max(need+len("\r\n"), 2*cap(q.reply), 32)
 	if more := int64(size-smallReplyBytes) - q.replyBytes; more > 0 && !q.cmd.isWrite() {
 		p := q.pipeline
-		if p.replyBytes.Add(more) > maxPipelineBytes || !p.c.opts.Admission.Hold(more) {
+		if p.replyBytes.Add(more) > maxPipelineBytes || !p.c.opts.Admission.HoldSpare(more) {
 			p.replyBytes.Add(-more)
 			q.mustRunAlone = true
 			return false

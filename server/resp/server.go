@@ -51,6 +51,9 @@ type Admission interface {
 	// Hold reserves n bytes and returns true, unless the budget is exhausted. A negative n releases
 	// bytes.
 	Hold(n int64) bool
+	// HoldSpare is like Hold for memory that only makes commands faster. It returns false long before the
+	// budget is exhausted. Hold releases the bytes.
+	HoldSpare(n int64) bool
 	// CountRejection counts a command that Options.Queue has rejected.
 	CountRejection()
 }

@@ -106,6 +106,8 @@ func (w *world) Hold(n int64) bool {
 	return w.bytes.Add(n) >= 0
 }
 
+func (w *world) HoldSpare(n int64) bool { return w.Hold(n) }
+
 func (w *world) Accept() (net.Conn, error) {
 	if c, ok := <-w.dialled; ok {
 		return c, nil
