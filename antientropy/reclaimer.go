@@ -286,6 +286,10 @@ var errOwnerIncomplete = errors.New("owner still lacks objects that were pushed 
 // syncOwner compares keys with an owner and pushes the objects that it lacks, until consecutive
 // passes under different salts find nothing missing.
 func (p *Reclaimer) syncOwner(ctx context.Context, s *session, version ring.PartitionVersion) error {
+	// If the partition has not changed since it moved, equal roots save the owner from reading its tree.
+	if same, err := s.equal(ctx, []ring.PartitionVersion{version}); err != nil || same[version.Partition] {
+		return err
+	}
 	clean := 0
 	for range maxPasses {
 		changed := 0

@@ -96,6 +96,9 @@ func (s *Server) pull(ctx context.Context, req PullRequest) (page PullPage, cost
 			if n := len(page.Entries); n > 0 && (bytes+size > limit || pageCost(bytes+size, n+1) > maxCost) {
 				return page, pageCost(bytes, n), nil
 			}
+			if page.Entries == nil { // Assume that the other objects have a similar size.
+				page.Entries = make([]object.Entry, 0, min(limit/size+1, MaxRefs))
+			}
 			bytes += size
 			page.Entries = append(page.Entries, e)
 		}
