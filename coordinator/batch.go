@@ -137,7 +137,7 @@ func (c *Coordinator) Batch(ctx context.Context, ops []BatchOp) []BatchResult {
 type batchReader struct {
 	c     *Coordinator
 	slots chan struct{} // semaphore for running operations
-	bytes atomic.Int64  // read so far
+	bytes atomic.Int64  // total size of the results that have been read so far
 	rows  admit.Hold    // accounts for the memory of the results until the batch ends
 	// withheld is the number of slots that beginSlowStart still holds, if it is positive.
 	withheld atomic.Int64

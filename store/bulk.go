@@ -16,13 +16,13 @@ const (
 	maxGroupBytes = 512 << 10
 )
 
-// A Write is one write of [Store.Apply].
+// A Write describes an update or a merge of one key, for use with [Store.Apply].
 type Write struct {
 	Ref object.Ref
-	// If Update is not nil, the write is a call of [Store.Update] with Op and Update.
+	// If Update is not nil, the write is equivalent to calling [Store.Update] with Op and Update.
 	Op     object.OpID
 	Update UpdateFunc
-	// Otherwise the write is a call of [Store.MergeOver] with Object and Base.
+	// If Update is nil, the write is equivalent to calling [Store.MergeOver] with Object and Base.
 	Object, Base object.Object
 	// Transferred is true if Object belongs to a partition that is moving to this store. The merge then
 	// adds no journal entry, because the key has not changed. See [Store.JournalKeys].

@@ -37,6 +37,7 @@ type promiseTracker struct {
 	taken [promiseSlots]bool
 }
 
+// isBarePromise reports whether o holds a Paxos promise and no value.
 func isBarePromise(o object.Object) bool { return len(o.Siblings) == 0 && o.IsRegister() }
 
 // add assigns the lowest free slot to a key, because Pebble is fastest at rewriting recently
@@ -146,8 +147,9 @@ func (s *Store) loadPromises() error {
 	return ignoreCorrupt(wrap("reading promise slots", err))
 }
 
-// isUnlisted reports whether a data row holds a bare promise that has no candidate row. If the key
-// has no slot, it looks up the candidate row, because the slot may have been lost to corruption.
+// isUnlisted reports whether r's key holds only a Paxos promise and has not been added to the purge
+// candidates. Such a key is normally in a promise slot. Corruption can destroy a slot, so for a key
+// without a slot, isUnlisted checks the purge candidates on disk.
 func (s *Store) isUnlisted(r *row) (bool, error) {
 	if bare := isBarePromise(r.old.Object); !bare || s.promises.has(r.ref) {
 		return bare, nil

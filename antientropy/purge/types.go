@@ -103,9 +103,12 @@ type Verification struct {
 	HintWrites []uint64
 	// States has one entry per key.
 	States []State
-	// Actors lists the actors that must not be pruned from version vectors. It includes the actors
-	// that may still write to a partition for which [Partition.Actors] was set. An owner also lists
-	// the actors that wrote the current siblings of the keys to prune.
+	// Actors lists the actors that must not be pruned from version vectors. There are two kinds:
+	//
+	//   - Actors that may still write. The member reports them for each partition whose
+	//     [Partition.Actors] flag is set in the request.
+	//   - Actors that wrote a current sibling of a key that is being pruned. Only the key's owners
+	//     report them.
 	Actors []version.Actor
 }
 

@@ -23,14 +23,14 @@ type checklistItem struct {
 // checklist is the production checklist. A test checks that docs/how-to/deploy.md lists the same items.
 var checklist = []checklistItem{
 	{"health", "All members are up, and there is no fault.", (*clusterState).checkHealth, nil},
-	{"copies", "Every value has at least three copies.", (*clusterState).checkReplicas, []string{"FewCopies"}},
+	{"copies", "Every value has at least three replicas.", (*clusterState).checkReplicas, []string{"FewCopies"}},
 	{"zones", "The members are spread over at least three zones.", (*clusterState).checkZones, nil},
-	{"durability", "Writes are synced to disk, and all repair is on.", nil, []string{"UnsafeSettings"}},
+	{"durability", "Writes are synced to disk, and all repair mechanisms are enabled.", nil, []string{"UnsafeSettings"}},
 	{"security", "TLS and credentials are required, and no audit log reports an error.", settingIsNot("security", "off"), []string{"Insecure", "AuditFailing"}},
 	{"certificates", "No certificate is unusable or about to expire.", nil, []string{"CertificateExpiring", "CertificateMismatch", "CertificateUnusable", "CertificateRefused"}},
 	{"backups", "Backups are scheduled, and neither failing nor overdue.", settingIsNot("backup_every", "0s"), []string{"BackupFailing", "BackupOverdue"}},
-	{"draining", "A delay is set for load balancers to notice a stop.", settingIsNot("drain_delay", "0s"), nil},
-	{"disks", "Every disk has room, and keeps up.", nil, []string{"DiskFull", "DiskSpaceLow", "DiskSlow"}},
+	{"draining", "A stopping node gives load balancers time to redirect traffic.", settingIsNot("drain_delay", "0s"), nil},
+	{"disks", "No disk is slow or low on space.", nil, []string{"DiskFull", "DiskSpaceLow", "DiskSlow"}},
 	{"clocks", "The clocks agree.", nil, []string{"ClockSkew"}},
 	{"descriptors", "There are file descriptors for all connections.", nil, []string{"ConnectionsLimited", "FileDescriptorsLow"}},
 	{"uniformity", "All members have the same release and settings.", nil, []string{"VersionsDiffer", "SettingsDiffer"}},

@@ -31,7 +31,7 @@ type Options struct {
 	Wall func() time.Time
 	// Peers returns the other members of the cluster, whether they are up or not.
 	Peers func() []ring.NodeID
-	// Caller sends requests to those members.
+	// Caller sends requests to the members that Peers returns.
 	Caller rpc.Caller
 	Logger *slog.Logger
 }

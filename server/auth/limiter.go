@@ -42,7 +42,7 @@ func (l *limiter) take(key string) bool {
 	return true
 }
 
-// refund undoes a take.
+// refund removes one event that take recorded for key.
 func (l *limiter) refund(key string) {
 	replenishedAt := l.slot(key)
 	l.mu.Lock()
@@ -50,7 +50,7 @@ func (l *limiter) refund(key string) {
 	*replenishedAt -= l.interval
 }
 
-// exhausted reports whether a take would fail.
+// exhausted reports whether key has reached its limit. It does not record an event.
 func (l *limiter) exhausted(key string) bool {
 	replenishedAt, now := l.slot(key), time.Since(l.start)
 	l.mu.Lock()

@@ -69,7 +69,7 @@ type Ledger struct {
 	adds      map[string][]int // the IDs of the increment calls, by key
 	edits     map[string][]int // the IDs of the edits, by the key of their map
 	documents map[int]string   // the map in each response, by call ID
-	aliases   map[string]int   // the IDs of the puts that were added with BeginExternal, by their values
+	aliases   map[string]int   // maps the value of each put recorded with BeginExternal to its call ID
 }
 
 // New returns a Ledger with no calls.
