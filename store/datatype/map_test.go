@@ -148,6 +148,8 @@ func TestMapRejectsInvalidWrites(t *testing.T) {
 		want            error
 	}{
 		{`remove /f; increment /o/s 1`, "/o/s", ErrModeMismatch},
+		{`set /list [1]; remove /list/0`, "/list", ErrModeMismatch},
+		{`add-to-set /tags 1; remove /tags/0`, "/tags", ErrModeMismatch},
 		{`increment /f 1`, "/f", ErrModeMismatch},
 		{`increment /x 1.5`, "/x", ErrModeMismatch},
 		{`add-to-set /o 1`, "/o", ErrModeMismatch},

@@ -258,6 +258,10 @@ func (m *mapEditor) applyOp(op mapOp) error {
 	c := m.root()
 	for _, name := range op.path {
 		if kind := c.kind(); kind != entryObject && kind != entryNone {
+			// The client probably means an element that exists, so a removal must not report success.
+			if kind == entrySet || c.newest().isArray() {
+				return modeMismatchf("a path cannot lead into the array at %.80q; use add-to-set or remove-from-set, or set the whole array", c.pointer())
+			}
 			if op.verb == opRemove || op.verb == opRemoveFromSet {
 				return nil
 			}
