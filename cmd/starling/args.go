@@ -65,11 +65,14 @@ func flagTakesValue(cmd *cobra.Command, flag string) bool {
 }
 
 // addFlagErrorHint adds advice to an "unknown flag" error.
-func addFlagErrorHint(_ *cobra.Command, err error) error {
+func addFlagErrorHint(cmd *cobra.Command, err error) error {
 	var unknown *pflag.NotExistError
 	if errors.As(err, &unknown) {
 		if name := unknown.GetSpecifiedName(); name == "token" || name == "password" {
 			return fmt.Errorf("%w; other users can see arguments, so use --token-file, $%s or $%s", err, tokenEnv, passwordEnv)
+		}
+		if args := cmd.Flags().Args(); cmd.HasSubCommands() && len(args) > 0 && !isSubcommand(cmd, args[0]) {
+			return runGroup(cmd, args) // The flag is unknown because the subcommand is unknown.
 		}
 		return fmt.Errorf("%w; if this is not a flag, put the arguments after \" -- \"", err)
 	}

@@ -108,7 +108,8 @@ cluster can never be downgraded to a release that lacks that feature. See
 		Example: `  starling bucket create sessions --conflicts lww --ttl 24h
   starling bucket create carts --conflicts map --consistency quorum
   starling bucket create products --changes 7d`,
-		Args: exactArgs("BUCKET"),
+		SuggestFor: []string{"update", "set", "edit"},
+		Args:       exactArgs("BUCKET"),
 	}
 	f := cmd.Flags()
 	f.StringVar(&p.Conflicts, "conflicts", "", "conflict resolution `mode`: "+strings.Join(conflictModes, ", ")+" (default siblings)")
@@ -141,8 +142,12 @@ cluster can never be downgraded to a release that lacks that feature. See
 		if cmd.Flags().Changed("sloppy") {
 			p.Sloppy = &sloppy
 		}
+		old, err := a.fetchBucket(cmd.Context(), args[0])
+		if err != nil {
+			return err
+		}
 		if !yes {
-			if err := a.confirmFeedChange(cmd.Context(), args[0], &p); err != nil {
+			if err := a.confirmFeedChange(old, &p); err != nil {
 				return err
 			}
 		}
@@ -152,17 +157,49 @@ cluster can never be downgraded to a release that lacks that feature. See
 		if err != nil {
 			return err
 		}
+		if old.Declared {
+			a.warnOfResetProperties(cmd, old.Properties, b.Properties)
+		}
 		return a.printBucket(b)
 	}
 	return cmd
 }
 
+// warnOfResetProperties names the properties that have changed only because cmd omitted their flags.
+func (a *app) warnOfResetProperties(cmd *cobra.Command, before, after client.BucketProperties) {
+	reset := slices.DeleteFunc(propertyFlags(before), func(flag string) bool {
+		name, _, _ := strings.Cut(strings.TrimPrefix(flag, "--"), "=")
+		return cmd.Flags().Changed(name) || slices.Contains(propertyFlags(after), flag)
+	})
+	if len(reset) > 0 {
+		a.note("Warning: omitted properties were reset to their defaults. To restore them, repeat the command with %s", strings.Join(reset, " "))
+	}
+}
+
+// propertyFlags returns the flags of "bucket create" that declare p, in the form --name=value. It
+// omits --changes, which the callers handle separately.
+func propertyFlags(p client.BucketProperties) (flags []string) {
+	add := func(isSet bool, name string, value any) {
+		if isSet {
+			flags = append(flags, fmt.Sprintf("--%s=%v", name, value))
+		}
+	}
+	add(p.Conflicts != "", "conflicts", p.Conflicts)
+	add(p.Consistency != "" && p.Consistency != client.Quorum, "consistency", p.Consistency)
+	add(p.R > 0, "r", p.R)
+	add(p.W > 0, "w", p.W)
+	add(p.Sloppy != nil, "sloppy", p.Sloppy != nil && *p.Sloppy)
+	add(p.TTL > 0, "ttl", client.FormatDuration(p.TTL))
+	add(p.MaxSiblings > 0, "max-siblings", p.MaxSiblings)
+	add(p.MaxValueBytes > 0, "max-value-bytes", p.MaxValueBytes)
+	return flags
+}
+
 // confirmFeedChange prompts for confirmation if replacing a bucket's properties with p would expire
 // the cursors of its change feed. Declaring the old properties again would not undo that.
-func (a *app) confirmFeedChange(ctx context.Context, name string, p *client.BucketProperties) error {
-	b, err := a.fetchBucket(ctx, name)
-	if err != nil || b.Properties.Changes == 0 {
-		return err
+func (a *app) confirmFeedChange(b *client.Bucket, p *client.BucketProperties) error {
+	if b.Properties.Changes == 0 {
+		return nil
 	}
 	old, siblings := &b.Properties, datatype.Siblings.String()
 	effect := "restarted"
@@ -171,7 +208,7 @@ func (a *app) confirmFeedChange(ctx context.Context, name string, p *client.Buck
 	} else if cmp.Or(p.Conflicts, siblings) == cmp.Or(old.Conflicts, siblings) {
 		return nil
 	}
-	question := fmt.Sprintf("the change feed of bucket %s will be %s, and its readers must start over", name, effect)
+	question := fmt.Sprintf("the change feed of bucket %s will be %s, and its readers must start over", b.Name, effect)
 	if !isTerminal(a.in) || !isTerminal(a.err) {
 		return usagef("--yes is required: %s (to keep the feed, pass --conflicts %s --changes %s)", question, cmp.Or(old.Conflicts, siblings), client.FormatDuration(old.Changes))
 	}

@@ -109,3 +109,18 @@ func TestBucketUsage(t *testing.T) {
 		t.Errorf("code %d: %s", out.code, out.err)
 	}
 }
+
+func TestBucketCreateReportsResetProperties(t *testing.T) {
+	f := newFakeNode(t)
+	f.docs["/v1/buckets/b"] = func(r *http.Request) any {
+		p := client.BucketProperties{Conflicts: "lww", Consistency: "quorum", TTL: time.Hour, W: 1}
+		if r.Method == http.MethodPut {
+			p = client.BucketProperties{Conflicts: "siblings", Consistency: "quorum", W: 2}
+		}
+		return client.Bucket{Name: "b", Declared: true, Properties: p}
+	}
+	out := newCLI(t, f.URL).run("bucket", "create", "b", "--w", "2")
+	if out.code != exitDone || !strings.HasSuffix(out.err, "with --conflicts=lww --ttl=1h\n") {
+		t.Errorf("got %+v, want a warning about the mode and the TTL", out)
+	}
+}

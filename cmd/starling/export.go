@@ -86,7 +86,10 @@ may not be included.`,
 		}
 		o.Level, o.Timeout, o.Values, o.Typed = client.Level(level), a.timeout, true, true
 		if len(args) == 1 || args[1] == "-" {
-			_, err := a.exportTo(cmd.Context(), args[0], &o, a.out)
+			keys, err := a.exportTo(cmd.Context(), args[0], &o, a.out)
+			if err == nil && keys == 0 {
+				a.note("found no keys to export in bucket %s", args[0])
+			}
 			return err
 		}
 		return a.exportFile(cmd.Context(), args[0], &o, args[1])

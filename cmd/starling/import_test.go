@@ -534,3 +534,16 @@ func TestExportKeepsExistingFiles(t *testing.T) {
 	}
 	c.run("export", "b", path+".new", "--prefix", "none").want(t, 0, "0 keys exported")
 }
+
+func TestParseRecordExplainsWrongFormats(t *testing.T) {
+	for line, want := range map[string]string{
+		`key,value`:                 "each line must be one JSON object",
+		`[{"key":"k","value":"v"}]`: "each line must be one JSON object",
+		`{"key":"k","value":{}}`:    `expected a string in "value", but found an object`,
+		"\x1f\x8b\x08\x00":          "compressed with gzip",
+	} {
+		if _, _, err := parseRecord([]byte(line)); err == nil || !strings.Contains(err.Error(), want) {
+			t.Errorf("parseRecord(%q) = %v, want %q", line, err, want)
+		}
+	}
+}

@@ -43,6 +43,9 @@ var byteOrderMark = []byte("\ufeff")
 
 // parseRecord parses one input line into a put operation, and returns its field "siblings".
 func parseRecord(line []byte) (op client.Op, siblings int, err error) {
+	if bytes.HasPrefix(line, []byte("\x1f\x8b")) {
+		return op, 0, errors.New("input is compressed with gzip: decompress it first")
+	}
 	if bytes.IndexByte(line, 0) >= 0 { // never valid in JSON
 		return op, 0, errors.New("input contains zero bytes and may be UTF-16 or UTF-32: convert it to UTF-8, for example with iconv -f UTF-16 -t UTF-8; to import a dump of another store, use --from")
 	}
@@ -53,7 +56,7 @@ func parseRecord(line []byte) (op client.Op, siblings int, err error) {
 	d := json.NewDecoder(bytes.NewReader(line))
 	d.DisallowUnknownFields()
 	if err := d.Decode(&doc); err != nil {
-		return op, doc.Siblings, err
+		return op, doc.Siblings, fmt.Errorf(`%s; each line must be one JSON object, such as {"key":"k","value":"text"}`, words.JSONError(err))
 	}
 	if _, err := d.Token(); err != io.EOF {
 		return op, 0, errors.New("unexpected data after the JSON object")

@@ -2,6 +2,7 @@ package main
 
 import (
 	"cmp"
+	"errors"
 	"fmt"
 	"strings"
 	"time"
@@ -47,7 +48,12 @@ If a restore is interrupted, run it again to resume. See docs/how-to/backup.md.`
 	}
 	f := cmd.Flags()
 	f.StringVar(&r.Backup, "backup", "", "restore the backup with this `ID`")
-	f.TimeVar(&r.At.Time, "at", time.Time{}, []string{time.RFC3339}, "restore the latest backup completed by this `time` (RFC 3339)")
+	f.Func("at", "restore the latest backup completed by this `time`, such as 2026-03-01T12:00:00Z", func(text string) (err error) {
+		if r.At.Time, err = time.Parse(time.RFC3339, text); err != nil {
+			return errors.New("must be a date and time such as 2026-03-01T12:00:00Z (or +02:00 in place of Z)")
+		}
+		return nil
+	})
 	f.StringSliceVar(&r.Buckets, "bucket", nil, "restore only this `bucket`; use NAME=NEW to rename it; repeatable")
 	f.BoolVar(&r.Undelete, "undelete", false, "also restore keys that were deleted")
 	f.BoolVar(&r.Overwrite, "overwrite", false, "also replace values that differ")

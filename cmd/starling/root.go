@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"slices"
 	"strings"
 	"time"
 
@@ -187,8 +188,15 @@ func runGroup(cmd *cobra.Command, args []string) error {
 	}
 	if s := cmd.SuggestionsFor(args[0]); len(s) > 0 {
 		text += "; did you mean " + strings.Join(s, " or ") + "?"
+	} else if isSubcommand(cmd.Root(), args[0]) {
+		text += fmt.Sprintf(`; did you mean "starling %s"?`, args[0])
 	}
 	return usagef("%s", text)
+}
+
+// isSubcommand reports whether parent has a subcommand with the given name.
+func isSubcommand(parent *cobra.Command, name string) bool {
+	return slices.ContainsFunc(parent.Commands(), func(c *cobra.Command) bool { return c.Name() == name })
 }
 
 func (a *app) checkGlobalFlags() error {

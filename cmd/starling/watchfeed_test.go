@@ -131,3 +131,11 @@ func TestWatchFeedErrorsSayWhatToDo(t *testing.T) {
 		}
 	}
 }
+
+func TestAdviceToEnableFeedKeepsProperties(t *testing.T) {
+	f := newFakeNode(t)
+	f.withBuckets()
+	f.respond = func(w http.ResponseWriter) { problem(w, http.StatusConflict, "no-change-feed", "") }
+	newCLI(t, f.URL).run("watch", "sessions").want(t, exitPrecondition,
+		"starling bucket create sessions --changes=24h --conflicts=lww --consistency=one --w=2 --sloppy=false --ttl=24h --max-siblings=7 --max-value-bytes=65536\n")
+}

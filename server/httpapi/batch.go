@@ -153,11 +153,10 @@ func splitBatch(body []byte) ([]json.RawMessage, *problem) {
 
 // describeJSONError describes a JSON decoding error without mentioning Go types.
 func describeJSONError(err error) string {
-	var typeErr *json.UnmarshalTypeError
-	if errors.As(err, &typeErr) {
-		return fmt.Sprintf("%s is of type %s", cmp.Or(typeErr.Field, "it"), typeErr.Value)
+	if _, ok := errors.AsType[*json.UnmarshalTypeError](err); ok {
+		return words.JSONError(err)
 	}
-	return errorText(err)
+	return strings.TrimPrefix(errorText(err), "json: ")
 }
 
 func badBatch(detail string) *problem {
@@ -352,7 +351,7 @@ func (b *batch) parse(o *batchOp, raw json.RawMessage) (p *problem) {
 	if !ok {
 		var err error
 		if doc, err = decodeOp(raw); err != nil {
-			return badOperation("The operation must be a JSON object with only known fields: " + describeJSONError(err) + ".")
+			return badOperation("The operation is not valid: " + describeJSONError(err) + ".")
 		}
 	}
 	known, ok := batchOpNames[doc.Op]

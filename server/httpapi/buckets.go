@@ -222,7 +222,8 @@ func (s *Server) changeBucket(r *http.Request, name string, change func(g bucket
 	switch {
 	case errors.As(err, &mode):
 		return known, nil, &problem{kind: &kindMode, detail: fmt.Sprintf(
-			"The bucket %s has conflicts=%s, and its data cannot be read as %s. Drop the bucket first, or use another bucket. Nothing changed.",
+			"The bucket %s has conflicts=%s, and its data cannot be read as %s. To change other properties, specify conflicts=%[2]s as well. "+
+				"Drop the bucket only if you need a different mode and can discard its keys. Nothing changed.",
 			name, mode.from, mode.to)}
 	case err != nil:
 		return known, nil, s.changeProblem(err, "GET the bucket to check.")
