@@ -10,6 +10,7 @@ import (
 	"starling/internal/rpc"
 	"starling/ring"
 	"starling/store"
+	"starling/store/datatype"
 	"starling/store/object"
 	"starling/store/replica"
 	"starling/store/version"
@@ -206,6 +207,9 @@ func forwardBytes(q *ForwardRequest) int {
 		for _, f := range e.Fields {
 			bytes += len(f.Name) + len(f.Value)
 		}
+	}
+	if q.Patch { // The reply contains the whole map, so a message must not hold too many patches.
+		return max(bytes, maxMessageBytes/(MaxBatchReadBytes/datatype.MaxMapBytes))
 	}
 	return bytes
 }

@@ -197,3 +197,12 @@ func TestPanicOfADataTypeFailsOnlyItsOwnWrite(t *testing.T) {
 		c.wantMap(c.IDs[0], Consistency{}, `{"a":1}`)
 	})
 }
+
+// The reply to a forwarded patch contains the whole map. If a reply exceeded the maximum size of a message,
+// all its patches would fail although they had been applied.
+func TestForwardedPatchesLeaveRoomForTheirReplies(t *testing.T) {
+	perMessage := min(maxMessageBytes/forwardBytes(&ForwardRequest{Bucket: "b", Key: "k", Patch: true}), maxMessageEntries)
+	if replyBytes := perMessage * datatype.MaxMapBytes; replyBytes > MaxBatchReadBytes {
+		t.Errorf("a message holds %d patches, whose reply can have %d bytes", perMessage, replyBytes)
+	}
+}
