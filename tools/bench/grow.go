@@ -310,7 +310,7 @@ func (g *growBench) replace(ctx context.Context) error {
 			g.recordMiss("a node that was replaced started from its old disk")
 		} else {
 			lines := strings.Split(err.Error(), "\n")
-			g.note("the old disk: %s", lines[len(lines)-1])
+			g.note("starting n3 from its old disk failed as expected: %s", lines[len(lines)-1])
 		}
 		_ = g.Node(ctx, "kill", 3)
 		return errors.Join(os.Rename(data, old), os.Rename(fresh, data), g.Node(ctx, "start", 3), g.awaitInSync(ctx, 1, 3))

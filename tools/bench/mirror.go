@@ -97,7 +97,7 @@ func (m *mirrorBench) run(ctx context.Context) error {
 	tasks.Go(func() { fail(m.follow(ctx)) })
 	tasks.Go(func() { fail(m.write(ctx, direct)) })
 
-	m.row("STEP\tSECONDS\tKEYS\tDIFFERENT\tEVENTS\tOF IDLE KEYS\tRECONNECTS\t")
+	m.row("STEP\tSECONDS\tKEYS\tMISMATCHES\tEVENTS\tSPURIOUS EVENTS\tRECONNECTS\t")
 	err = m.check(ctx, direct, "snapshot", time.Now())
 	for _, step := range mirrorSteps {
 		began := time.Now()
