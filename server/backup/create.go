@@ -78,6 +78,10 @@ func (j *job) create(ctx context.Context) (err error) {
 	for _, name := range c.manifest.SelectedBuckets {
 		c.onlyBuckets = append(c.onlyBuckets, c.registry.Find(name).StoredName())
 	}
+	// If only some of the buckets are missing, the others are still saved and the error is reported afterwards.
+	if names := c.manifest.SelectedBuckets; len(names) > 0 && !slices.ContainsFunc(names, func(name string) bool { return c.bucketMayExist(ctx, name) }) {
+		return fmt.Errorf("bucket %s does not exist (it is not declared and has no keys), so no backup was created; see starling bucket ls", names[0])
+	}
 	if err := c.run(ctx); err != nil {
 		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), finalCheckpointTimeout)
 		defer cancel()
@@ -97,6 +101,19 @@ func (j *job) create(ctx context.Context) (err error) {
 		}
 	}
 	return nil
+}
+
+// bucketMayExist reports whether a bucket is declared or has keys. It also returns true if the keys
+// cannot be listed, because a failed check must not prevent a backup.
+func (c *backupRun) bucketMayExist(ctx context.Context, name string) bool {
+	b := c.registry.Find(name)
+	if b.Declared {
+		return true
+	}
+	ctx, cancel := context.WithTimeout(ctx, callTimeout)
+	defer cancel()
+	empty, err := c.opts.Registers.Empty(ctx, b.StoredName())
+	return err != nil || !empty
 }
 
 // run saves all partitions, and records its progress in the target.

@@ -226,6 +226,11 @@ func TestRestoreIntoDifferentClusterLayout(t *testing.T) {
 		old.job(client.JobPrune, client.BackupRequest{Keep: 1})
 		old.job(client.JobVerify, client.BackupRequest{Backup: old.job(client.JobCreate, all).Backup})
 
+		before, _ := filepath.Glob(filepath.Join(dir, "*", "*"))
+		old.wantFailure(client.JobCreate, client.BackupRequest{Buckets: []string{"typo"}}, "bucket typo does not exist")
+		if after, _ := filepath.Glob(filepath.Join(dir, "*", "*")); len(after) != len(before) {
+			t.Errorf("the rejected backup changed the number of files from %d to %d", len(before), len(after))
+		}
 		old.wantFailure(client.JobCreate, client.BackupRequest{Buckets: []string{"b", "typo"}}, "bucket typo does not exist")
 		old.dir = filepath.Dir(key)
 		old.wantFailure(client.JobCreate, all, "target is not allowed")
