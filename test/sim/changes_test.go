@@ -8,6 +8,7 @@ import (
 	"maps"
 	"net/http"
 	"slices"
+	"strconv"
 	"strings"
 	"sync"
 	"testing"
@@ -343,6 +344,59 @@ func TestFeedReadsTheReplicaThatHasTheEntryAndWritesItBack(t *testing.T) {
 	}, withoutRepair...)
 }
 
+// The reader passes the entry of n3 while only n3 has the write. Then n2 acknowledges the write and is lost
+// before its journal is read, so no further entry needs to name the key.
+func TestFeedDeliversAWriteThatIsAcknowledgedAfterItsEntryWasRead(t *testing.T) {
+	withFeed(t, 4, func(c *Cluster) {
+		key := c.keyOwnedBy(func(owners []int) bool { return !slices.Contains(owners, 4) })
+		c.putKey(3, key, "?consistency=all", "v1")
+		r := c.follow(4, "b", "since=now")
+		r.catchUp()
+		c.net.cut(link{ip(3), ip(1)}, link{ip(3), ip(2)})
+		status := make(chan int, 1)
+		go func() { status <- c.request(3, "PUT", "/v1/buckets/b/keys/"+key+strict, "v2").Status }()
+		r.awaitValues(map[string]string{key: "v2"})
+		if r.stop(); len(status) > 0 {
+			c.t.Fatalf("the write returned %d before it could reach n2", <-status)
+		}
+		c.net.add(linkFaults{cut: -1}, link{ip(3), ip(2)})
+		if got := <-status; got != http.StatusNoContent {
+			c.t.Fatalf("the write returned %d", got)
+		}
+		c.Kill(2)
+		c.healAfterDeadlines()
+		c.changeMember(4, "remove", 2)
+		c.awaitTransfers(4)
+		r.connect(4)
+		if s := r.catchUp(); s.values[key] != "v2" {
+			c.t.Errorf("the reader has %q", s.events)
+		}
+	}, withoutRepair...)
+}
+
+func TestFeedDoesNotGoBackAfterTheSourceOfAWriteIsWiped(t *testing.T) {
+	withFeed(t, 3, func(c *Cluster) {
+		c.putKey(3, "k", "?consistency=all", "v1")
+		r := c.takeCursor()
+		c.split(3)
+		c.putKey(3, "k", "?consistency=one", "v2")
+		c.healAfterDeadlines()
+		c.reconnect()
+		r.connect(1)
+		r.awaitValues(map[string]string{"k": "v2"})
+		c.Kill(3)
+		c.Wipe(3)
+		c.Start(3, "STARLING_REPLACE=n3")
+		c.awaitTransfers(1)
+		if a := c.request(2, "GET", "/v1/buckets/b/keys/k"+strict, ""); string(a.Body) != "v2" {
+			c.t.Errorf("the key was delivered as v2, and now reads %d %s", a.Status, a.Body)
+		}
+		if s := r.catchUp(); !slices.Equal(slices.Compact(s.events), []string{"k=v2"}) {
+			c.t.Errorf("the reader has %q", r.read().events)
+		}
+	}, withoutRepair...)
+}
+
 // A node is away for longer than the journal is kept. It holds a write in its own replica and another in a
 // hint, and the clocks are an hour apart when it returns.
 func TestFeedDeliversLateWritesWhateverTheClocks(t *testing.T) {
@@ -439,18 +493,45 @@ func TestFeedJournalsTransferredKeysThatAnOwnerLacks(t *testing.T) {
 	}
 }
 
+// awaitKeyPurged waits until no replica stores a key of bucket b.
+func (c *Cluster) awaitKeyPurged(key string) {
+	c.t.Helper()
+	c.await("the tombstone to be purged", func() error {
+		var doc client.Explanation
+		if err := c.getJSON(1, "/v1/explain/b/"+key, &doc); err != nil || !slices.ContainsFunc(doc.Replicas, func(r client.ExplainedReplica) bool { return r.Hash != "" }) {
+			return err
+		}
+		return fmt.Errorf("%+v", doc)
+	})
+}
+
+// No remaining journal or replica records the delete, so the cursor must expire.
+func TestFeedExpiresIfAllOwnersOfAPurgedKeyAreReplaced(t *testing.T) {
+	withFeed(t, 3, func(c *Cluster) {
+		replace := func(i int) {
+			c.Kill(i)
+			c.Wipe(i)
+			c.Start(i, fmt.Sprint("STARLING_REPLACE=n", i))
+			c.awaitTransfers(i)
+		}
+		c.putKey(1, "k", "?consistency=all", "v")
+		r := c.takeCursor()
+		c.awaitStatus(204, 1, "DELETE", "/v1/buckets/b/keys/k?consistency=all", "")
+		c.awaitKeyPurged("k")
+		for i := 3; i >= 1; i-- {
+			replace(i)
+		}
+		r.connect(2)
+		r.wantEnd(410, "was removed")
+	}, "STARLING_TOMBSTONES_MIN_AGE=0")
+}
+
 func TestFeedReportsPurgedKeysOrExpires(t *testing.T) {
 	withFeed(t, 5, func(c *Cluster) {
 		c.putKey(1, "k", "?consistency=all", "v")
 		first, second := c.takeCursor(), c.takeCursor()
 		c.awaitStatus(204, 1, "DELETE", "/v1/buckets/b/keys/k?consistency=all", "")
-		c.await("the tombstone to be purged", func() error {
-			var doc client.Explanation
-			if err := c.getJSON(1, "/v1/explain/b/k", &doc); err != nil || !slices.ContainsFunc(doc.Replicas, func(r client.ExplainedReplica) bool { return r.Hash != "" }) {
-				return err
-			}
-			return fmt.Errorf("%+v", doc)
-		})
+		c.awaitKeyPurged("k")
 		c.loseNode(1, 5)
 		first.connect(2)
 		first.wantEvents("k")
@@ -644,6 +725,26 @@ func TestFeedEndsAtANodeThatIsCutOff(t *testing.T) {
 	})
 }
 
+// wantGauge checks that a metric of node i is between low and high, inclusive.
+func (c *Cluster) wantGauge(i int, name string, low, high float64) {
+	c.t.Helper()
+	if got, err := strconv.ParseFloat(c.counter(i, name), 64); err != nil || got < low || got > high {
+		c.t.Errorf("%s of n%d is %v (error: %v), want %v to %v", name, i, got, err, low, high)
+	}
+}
+
+func TestFeedReportsTheSizeOfItsJournal(t *testing.T) {
+	withFeed(t, 1, func(c *Cluster) {
+		const size = `starling_store_journal_bytes{bucket="b"}`
+		c.wantGauge(1, size, 0, 0)
+		c.putKeys(100, "v")
+		c.wantGauge(1, size, 100*30+690, 100*40+690) // The bucket names and keys of the entries take 690 bytes.
+		c.declare("b", `{"changes":"5s"}`)
+		time.Sleep(20 * time.Second)
+		c.wantGauge(1, size, 0, 0)
+	})
+}
+
 func TestFeedWaitsForAKeyWithoutAQuorum(t *testing.T) {
 	withFeed(t, 5, func(c *Cluster) {
 		key := c.keyOwnedBy(func(owners []int) bool { return slices.Contains(owners, 4) && slices.Contains(owners, 5) })
@@ -655,9 +756,12 @@ func TestFeedWaitsForAKeyWithoutAQuorum(t *testing.T) {
 		r.await("the key to be reported", func(s feedState) bool {
 			return strings.Contains(s.checkpoint.Blocked, key) && s.checkpoint.LagSeconds > 10
 		})
+		lag := float64(r.read().checkpoint.LagSeconds)
+		c.wantGauge(1, "starling_changes_lag_seconds", lag-1, lag+1)
 		r.connect(2) // The cursor has not passed the key.
 		c.Start(4)
 		r.wantEvents(key + "=v")
+		c.wantGauge(2, "starling_changes_lag_seconds", 0, 0)
 	}, withoutRepair...)
 }
 
