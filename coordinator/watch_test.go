@@ -84,6 +84,7 @@ func (c *watchCluster) watch(cons Consistency, want string) *Watch {
 	w := c.open("k", cons)
 	c.wantNext(w, promptly, want)
 	time.Sleep(promptly)
+	synctest.Wait()
 	return w
 }
 
@@ -119,6 +120,7 @@ func (c *watchCluster) reads() int { return int(testutil.ToFloat64(c.watchers[c.
 func (c *watchCluster) wantIdle() {
 	c.t.Helper()
 	time.Sleep(promptly)
+	synctest.Wait() // A read that is due at this instant must be counted first.
 	before := c.reads()
 	if time.Sleep(sessionExpiry + time.Second); c.reads() != before {
 		c.t.Fatalf("%d reads while nothing changed", c.reads()-before)

@@ -300,6 +300,7 @@ func TestTimersFireAfterTheClockWentBack(t *testing.T) {
 			o.Now = func() time.Time { return time.Now().Add(time.Duration(offset.Load())) }
 			s := openFor(t, o)
 			setJournal(s, 1, time.Hour)
+			synctest.Wait() // The scan of existing values must not overlap the write and the jump of the clock.
 			mustMerge(t, s, testRef(0, "revived"), expiringAfter(1, 10*time.Second))
 			offset.Store(int64(time.Minute))
 			advanceTime(2 * journalInterval)
@@ -367,6 +368,7 @@ func TestJournalDatesItsGapOnceTheTimeIsKnown(t *testing.T) {
 		s := mustOpen(t, o)
 		setJournal(s, 2, time.Hour)
 		setJournal(s, 1, time.Hour) // As at a restart after the feed was turned off and on.
+		synctest.Wait()
 		isTimeKnown.Store(true)
 		advanceTime(time.Minute)
 		mustClose(t, s)
