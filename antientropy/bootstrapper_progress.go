@@ -149,7 +149,7 @@ func newBootstrapMetrics(f *Bootstrapper) (*bootstrapMetrics, error) {
 		prometheus.NewGaugeFunc(prometheus.GaugeOpts{Name: "starling_pending_partitions",
 			Help: "Partitions that this node has yet to bootstrap."}, func() float64 { return float64(len(f.pending())) }),
 		prometheus.NewGaugeFunc(prometheus.GaugeOpts{Name: "starling_transfer_pace_bytes_per_second",
-			Help: "Rate limit for receiving partitions, before throttling for client load; 0 while transfers are paused."},
+			Help: "Rate limit for receiving partitions, before throttling for delayed clients; 0 while transfers are paused."},
 			func() float64 { return float64(f.opts.RateLimit.Rate()) }),
 		gauge("starling_transfer_bytes", "Estimated bytes of the transfer in progress; 0 if there is none.",
 			func(p Progress) float64 { return float64(p.BytesTotal) }),

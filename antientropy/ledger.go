@@ -359,8 +359,9 @@ type RepairStatus struct {
 	// KeysShipped and BytesShipped count the objects fetched and pushed for
 	// these pairs.
 	KeysShipped, BytesShipped uint64
-	// Unreachable lists the peers whose pairs were skipped because the peer was down, or repeatedly
-	// failed or rejected requests. Skipped pairs count in PairsTotal but not in PairsDone.
+	// Unreachable lists the peers with which the repair could not compare some partition, because the
+	// peer was down or its exchanges kept failing. Each such pair of a partition and a peer counts in
+	// PairsTotal but not in PairsDone, so a repair can end with PairsDone below PairsTotal.
 	Unreachable []ring.NodeID
 }
 

@@ -286,7 +286,8 @@ var errOwnerIncomplete = errors.New("owner still lacks objects that were pushed 
 // syncOwner compares keys with an owner and pushes the objects that it lacks, until consecutive
 // passes under different salts find nothing missing.
 func (p *Reclaimer) syncOwner(ctx context.Context, s *session, version ring.PartitionVersion) error {
-	// If the partition has not changed since it moved, equal roots save the owner from reading its tree.
+	// Equal Merkle roots prove that the owner has every object, and are much cheaper to compare than
+	// keys. The roots are normally equal unless the partition has been written to since it moved.
 	if same, err := s.equal(ctx, []ring.PartitionVersion{version}); err != nil || same[version.Partition] {
 		return err
 	}
@@ -365,8 +366,8 @@ type ReclaimerOptions struct {
 	// Streams is the number of partitions that are compared concurrently, from 1 to [MaxStreams]. A
 	// stream spends most of its time waiting for owners.
 	Streams int
-	// DropPause is the minimum delay between two drops on an idle node. Under load it grows up to
-	// tenfold.
+	// DropPause is the minimum delay between two drops on a node. It grows up to tenfold while the
+	// node is overloaded.
 	DropPause time.Duration
 	// RateLimit limits the bytes per second pushed to owners, counting encoded objects and their
 	// names. A busy node pushes less, but at least a tenth of the limit. At 0, no replica is

@@ -39,7 +39,7 @@ type Plan struct {
 	Replicas   int   `json:"replicas"`
 	Bytes      int64 `json:"bytes"`
 	// Seconds is the estimated transfer time of the busiest node at the configured rate limit, with
-	// no client traffic. BusySeconds is the estimate while all nodes serve clients. Both are 0 if
+	// no client traffic. BusySeconds is the estimate under heavy client load. Both are 0 if
 	// nothing moves or no estimate is available.
 	Seconds     float64 `json:"seconds"`
 	BusySeconds float64 `json:"busy_seconds"`

@@ -249,7 +249,9 @@ func (q *poll) corroborate(ctx context.Context, r *register.Round, fail *QuorumE
 			}
 			fail.Causes = append(fail.Causes, ReplicaError{v.from, cmp.Or(v.err, ErrContended)})
 		case <-recheck.C:
-		case <-ctx.Done(): // a short client timeout must not weaken the quorum
+		case <-ctx.Done():
+			// The deadline has passed while a replica may still vote, so the round fails. If it succeeded
+			// without that vote, a client could skip the check for restored snapshots with a short timeout.
 			fail.Timeout = true
 			return fail
 		}

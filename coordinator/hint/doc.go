@@ -34,7 +34,7 @@
 //  3. In any interval T, all deliveries together send at most rate × (T + 100 ms) bytes plus one
 //     hint, where rate is at most [Options.BytesPerSecond].
 //  4. While a target is usable and its hints are readable, a delivery to it starts within a bounded
-//     time. Client load can lower the rate only to [throttle.MinBytesPerSecond] (or BytesPerSecond,
+//     time. Throttling can lower the rate only to [throttle.MinBytesPerSecond] (or BytesPerSecond,
 //     if that is less), and the window only to 1.
 //  5. No goroutine of the drainer remains after Run returns.
 //  6. At most one delivery or move of a hint is in flight, and the call returns before the hint is

@@ -357,7 +357,7 @@ func (p *pass) finish(ctx context.Context) {
 }
 
 // windowUnderPressure returns the limit on concurrent deliveries, scaled down according to the
-// client load. The result is at least 1.
+// pressure from clients. The result is at least 1.
 func windowUnderPressure(pressure float64, limit int) int {
 	return max(int(float64(limit)*throttle.YieldFactor(pressure)), 1)
 }

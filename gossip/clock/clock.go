@@ -31,7 +31,7 @@ type Options struct {
 	Wall func() time.Time
 	// Peers returns the other members of the cluster, whether they are up or not.
 	Peers func() []ring.NodeID
-	// Caller sends requests to the members that Peers returns.
+	// Caller sends the requests that read the clocks of the other cluster members.
 	Caller rpc.Caller
 	Logger *slog.Logger
 }

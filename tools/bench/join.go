@@ -17,7 +17,7 @@ import (
 // joinRates are the client loads of the join scenario, in requests per second.
 var joinRates = []float64{0, 50, 500}
 
-// join compares the joins of a fourth node with those of another build, in alternating trials.
+// join measures how a fourth node joins a cluster. Its trials alternate between this build and another.
 func join(b *bench, f *flag.FlagSet) func(context.Context) error {
 	with := f.String("with", bulkBaseline, "commit, or absolute path of a built checkout, to compare with; the goals are relative to the default")
 	keys := f.Int("keys", 200_000, "number of keys of 1 KiB")

@@ -29,7 +29,7 @@ type overviewResult struct {
 	diskKiB     float64 // written by all nodes for each operation
 }
 
-// overview measures the table and the chart at the top of docs/design/performance.md.
+// overview runs the workloads for the table and the chart at the top of docs/design/performance.md.
 func overview(b *bench, f *flag.FlagSet) func(context.Context) error {
 	page := f.String("page", "", "Markdown file whose generated table is replaced; the chart is saved beside it")
 	r := defineRounds(f, 9)
@@ -110,7 +110,7 @@ func measureOverviewRow(ctx context.Context, r *rounds, w workload, clusters []*
 
 // procDir returns the directory of node i under /proc.
 func (b *bench) procDir(i int) string {
-	pid, _ := os.ReadFile(filepath.Join(b.Dir(i), "pid")) // The caller fails to find its file.
+	pid, _ := os.ReadFile(filepath.Join(b.Dir(i), "pid")) // If this fails, the caller cannot open its file either.
 	return "/proc/" + strings.TrimSpace(string(pid))
 }
 
