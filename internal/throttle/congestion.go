@@ -84,6 +84,18 @@ func (c *Congestion) Observe(kind RequestKind, elapsed time.Duration) {
 	c.kinds[kind].sum += elapsed
 }
 
+// ObserveOverload records that the node has rejected a request for lack of resources, and raises the
+// level to [MaxLevel]. Latency does not reveal such an overload, because rejections are fast.
+func (c *Congestion) ObserveOverload() {
+	if c == nil {
+		return
+	}
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.advance()
+	c.level.Store(MaxLevel)
+}
+
 // ObservePeer records the [Congestion.Level] of a peer that has sent a request.
 func (c *Congestion) ObservePeer(level int) {
 	if c == nil || level <= 0 {

@@ -21,6 +21,7 @@ import (
 
 	"starling/coordinator"
 	"starling/internal/rpc"
+	"starling/internal/throttle"
 	"starling/internal/waittest"
 	"starling/store/object"
 	"starling/store/version"
@@ -462,4 +463,20 @@ func TestRequestsAreRejectedWhileMemoryIsLow(t *testing.T) {
 	if a := f.do("PUT", testKey, "v"); a.status != 204 {
 		t.Errorf("a put returned %d after memory was freed", a.status)
 	}
+}
+
+func TestRejectionsForLackOfMemoryThrottleBackgroundWork(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		congestion := throttle.NewCongestion(2)
+		m, err := newMetrics(nil, &Server{opts: Options{Congestion: congestion}})
+		if err != nil {
+			t.Fatal(err)
+		}
+		if m.countRejection(limitWaiters); congestion.Level() != 0 {
+			t.Error("the limit on waiting requests counts as overload")
+		}
+		if m.countRejection(limitBytes); congestion.Level() != throttle.MaxLevel {
+			t.Errorf("the congestion level is %d, want %d", congestion.Level(), throttle.MaxLevel)
+		}
+	})
 }

@@ -217,6 +217,9 @@ func (m *metrics) count(r traffic.Request) {
 func (m *metrics) countRejection(bound int) {
 	m.rejected[bound].Inc()
 	m.traffic[traffic.Rejected].Add(1)
+	if bound == limitRequests || bound == limitBytes {
+		m.congestion.ObserveOverload()
+	}
 }
 
 // observeSiblings records the number of live siblings that a read found.
