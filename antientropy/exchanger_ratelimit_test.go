@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"starling/antientropy/purge"
+	"starling/internal/throttle"
 	"starling/ring"
 	"starling/store"
 	"starling/store/object"
@@ -38,9 +39,9 @@ func TestRepairYieldsToRequests(t *testing.T) {
 		})
 		return d
 	}
-	idle, some, much, full := took(0), took(0.01), took(0.9), took(1)
+	idle, some, much, full := took(0), took(throttle.PressureThreshold), took(0.9), took(1)
 	if idle > 2*time.Second || some < 2*idle || much < 3*idle || full < 2*much {
-		t.Errorf("it took %v on an idle node, %v with some requests, %v with many, %v on a full one", idle, some, much, full)
+		t.Errorf("it took %v on an idle node, %v with delayed clients, %v near saturation, %v at saturation", idle, some, much, full)
 	}
 }
 
