@@ -26,8 +26,8 @@ func (c *exCluster) differing(keys, bytes int) (size int) {
 	return size
 }
 
-// A peer that lacks everything is filled at full speed when this node is idle,
-// and ever slower the more requests of clients it has; but always.
+// An empty peer is repaired at full speed without pressure. Repair slows down as the pressure
+// rises, but always finishes.
 func TestRepairYieldsToRequests(t *testing.T) {
 	took := func(pressure float64) (d time.Duration) {
 		opts := ExchangerOptions{Enabled: true, Pressure: func() float64 { return pressure }, BytesPerSecond: 8 << 20}

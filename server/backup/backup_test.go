@@ -108,6 +108,9 @@ type noRegisters struct{ Registers }
 
 func (noRegisters) EpochAbove(uint64) error { return nil }
 
+// Empty reports that every bucket has keys.
+func (noRegisters) Empty(context.Context, string) (bool, error) { return false, nil }
+
 func (w *world) run(kind client.JobKind) client.BackupJob {
 	j, err := w.runner.start(w.t.Context(), client.BackupRequest{Kind: kind, Target: w.runner.opts.Archive.Targets[0]}, false)
 	w.must(j, err)
