@@ -1,0 +1,49 @@
+package coordinator
+
+import (
+	"context"
+	"errors"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+
+	"starling/internal/rpc/rpctest"
+	"starling/store"
+	"starling/store/bucket"
+	"starling/store/datatype"
+	"starling/store/datatype/crdt"
+	"starling/store/replica"
+)
+
+// An owner can apply a forwarded write and then miss its quorum, because another replica has a different
+// ring. Its error wraps ErrStaleRing, but must not be mistaken for a rejection of the forwarded request.
+func TestForwardedWriteMissesItsQuorumDuringRingChange(t *testing.T) {
+	increment := Write{Bucket: "b", Key: "k", Mutation: datatype.Mutation{Op: &datatype.Edit{Verb: crdt.Increment, Kind: crdt.String, Delta: 1}}}
+	for _, tt := range []struct {
+		name       string
+		properties bucket.Properties
+		write      Write
+		wantSent   int32
+	}{
+		{"an increment is not sent again", bucket.Properties{Mode: datatype.Redis}, increment, 1},
+		{"a put stays uncertain if its retry is rejected", bucket.Properties{}, putReq("k", "v", Consistency{}), 2},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			c := newCluster(t, 5, nil).inMode(tt.properties)
+			var sent atomic.Int32
+			c.Net.Intercept(func(ctx context.Context, call rpctest.Call, next rpctest.Deliver) error {
+				if _, ok := call.Request.(*ForwardRequest); !ok {
+					return next(ctx, call)
+				}
+				if sent.Add(1) > 1 {
+					return store.ErrDiskFull
+				}
+				return &QuorumError{Op: "put", MaybeApplied: true, Causes: []ReplicaError{{Err: replica.ErrStaleRing}}}
+			})
+			_, err := c.put(c.others("k")[0], tt.write)
+			if q, ok := errors.AsType[*QuorumError](err); !ok || !q.MaybeApplied || sent.Load() != tt.wantSent {
+				t.Errorf("%s: sent %d times with error %v; want %d times and an unknown outcome", tt.name, sent.Load(), err, tt.wantSent)
+			}
+		})
+	}
+}
