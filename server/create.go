@@ -263,6 +263,7 @@ func (n *Node) create(self state.Member) (state.Map, error) {
 	// crypto/rand.Read never returns an error. It crashes the process instead.
 	_, _ = rand.Read(s.Cluster[:])
 	_, _ = rand.Read(s.Secret[:])
+	self.Epoch = state.FirstEpoch(time.Now())
 	m, err := state.NewCluster(s, self)
 	if err == nil {
 		n.created = time.Now()

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/cespare/xxhash/v2"
 
@@ -185,6 +186,18 @@ func NewCluster(s Settings, self Member) (Map, error) {
 		return Map{}, err
 	}
 	return Map{Settings: s}.With(self), nil
+}
+
+// MaxFirstEpoch is the highest result of [FirstEpoch]. It keeps a wrong clock from using up the 32 bits
+// that a Paxos ballot has for the epoch.
+const MaxFirstEpoch = 1 << 30
+
+// FirstEpoch returns the epoch of a cluster that is created at the given time, which is the number of
+// seconds since the start of 2026. A running cluster uses less than one epoch per second. A cluster that
+// replaces a lost cluster therefore issues higher fencing numbers, even before it has read a backup.
+func FirstEpoch(created time.Time) uint64 {
+	origin := time.Date(2026, time.January, 1, 0, 0, 0, 0, time.UTC)
+	return uint64(min(max(created.Unix()-origin.Unix(), 0), MaxFirstEpoch))
 }
 
 // FirstVersion returns the first Version that a member uses after starting with the given boot

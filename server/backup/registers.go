@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"sync/atomic"
 
+	"starling/gossip/state"
 	"starling/store/bucket"
 	"starling/store/datatype"
 	"starling/store/datatype/register"
@@ -33,13 +34,16 @@ const (
 	spareEpochs = 10_000
 	// maxRestoreEpoch caps the epoch that a restore can set, so that no manifest can use up most of
 	// a ballot's epoch range.
-	maxRestoreEpoch = 1 << 30
+	maxRestoreEpoch = state.MaxFirstEpoch * 3 / 2
 )
 
 // advanceEpoch raises the epoch so that new versions and fencing tokens exceed those of the cluster
 // that the backup came from. Clients may still hold that cluster's ETags, and resources protected
 // by its leases remember its fencing tokens. That is so even if the backup has no linearizable
 // bucket, because the bucket may have been left out or declared later.
+//
+// A new cluster normally has a higher epoch already (see [state.FirstEpoch]), but this cluster may be
+// the older of the two, or may have been created with a wrong clock.
 func (r *restoreRun) advanceEpoch() error {
 	if !r.advancesEpoch() {
 		return nil

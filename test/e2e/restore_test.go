@@ -9,6 +9,7 @@ import (
 	"strings"
 	"sync"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"starling/client"
@@ -154,7 +155,36 @@ func TestRestoreMergesOnceUnderTraffic(t *testing.T) {
 	})
 }
 
-// A lease that is taken before the restore is kept and reported. The next holder must outrank the old cluster's.
+// A cluster that replaces a lost cluster must issue higher fencing numbers before any restore, because
+// applications may reach it first.
+func TestFencingNumbersGrowInANewerCluster(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		time.Sleep(time.Until(time.Date(2027, time.January, 1, 0, 0, 0, 0, time.UTC)))
+		// lastFence runs a new cluster with the given linearizable buckets, each of which starts an epoch.
+		lastFence := func(buckets ...string) uint64 {
+			c := sim.New(t, sim.Options{Nodes: 3, Settings: []string{"STARLING_PARTITIONS=16"}})
+			defer c.StopAll()
+			o := newOperator(t, c, 1, "")
+			for _, name := range buckets {
+				o.mustSucceed(o.CreateBucket(t.Context(), name, client.BucketProperties{Conflicts: "linearizable"}))
+			}
+			lease, err := o.Lock(t.Context(), "locks", "k", nil)
+			noError(t, err)
+			noError(t, lease.Unlock(t.Context()))
+			return lease.Fence
+		}
+		old := lastFence("a", "b", "locks")
+		time.Sleep(time.Minute)
+		if next := lastFence("locks"); next <= old {
+			t.Errorf("the fencing number went from %d to %d", old, next)
+		}
+	})
+}
+
+// Virtual time starts in the year 2000, so both clusters start at epoch 0, like a cluster that is created with
+// a wrong clock. A lease that is taken before the restore is then kept and reported, and the next holder must
+// outrank the old cluster's.
 func TestFencingNumbersGrowIfTrafficCameFirst(t *testing.T) {
 	dir := t.TempDir()
 	simulate(t, 1, backupSettings(dir), func(t *testing.T, c *cluster) {
