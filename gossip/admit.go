@@ -56,10 +56,11 @@ func (g *Gossip) recordAdmission(peer ring.NodeID, remote state.Map) {
 	}
 }
 
-// requestAdmission exchanges maps with established members until this node is admitted.
+// requestAdmission exchanges maps with established members until this node is admitted, and one of
+// them has saved its current start.
 func (g *Gossip) requestAdmission(ctx context.Context) {
-	for !g.Admitted() {
-		peers := slices.DeleteFunc(slices.Clone(g.Map().Members), func(r state.Member) bool { return !isEstablished(r) })
+	for !g.Admitted() || !g.StartSaved() {
+		peers := slices.DeleteFunc(slices.Clone(g.Map().Members), func(r state.Member) bool { return r.ID == g.self.ID || !isEstablished(r) })
 		rand.Shuffle(len(peers), func(i, j int) { peers[i], peers[j] = peers[j], peers[i] })
 		for _, r := range peers[:min(len(peers), admissionPeers)] {
 			_, _ = g.sync.request(r.ID) // The syncer calls recordAdmission.

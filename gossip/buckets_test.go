@@ -187,10 +187,6 @@ func TestReturningNodeLearnsOfBuckets(t *testing.T) {
 		}
 		waittest.Eventually(t, "one map", agree(nodes, 3), waittest.Within(time.Second))
 		back := nodes[2]
-		// A joining node would begin an exchange of its own, to be admitted.
-		if err := back.g.Update(func(r *state.Member) { r.State = state.Active }); err != nil {
-			t.Fatal(err)
-		}
 		back.crash()
 		if err := errors.Join(nodes[1].drop("b"), nodes[1].declare("new", datatype.Max)); err != nil {
 			t.Fatal(err)
@@ -198,21 +194,19 @@ func TestReturningNodeLearnsOfBuckets(t *testing.T) {
 		waittest.Eventually(t, "the others agree and hold it for dead", func() bool {
 			return agree(nodes[:2], 3)() && !nodes[0].g.Alive(back.self.ID) && !nodes[1].g.Alive(back.self.ID)
 		}, waittest.Within(30*time.Second))
-		net.setMute(true) // nobody tells it, so the exchange below is its first
-		exchanges := 0
+		net.setMute(true) // nobody tells it, so it learns only from its own exchanges
+		begin := make(chan struct{})
 		net.mu.Lock()
-		net.hold = map[string]func(){back.ip: func() { exchanges++ }}
+		net.hold = map[string]func(){back.ip: func() { <-begin }}
 		net.mu.Unlock()
 		back.start()
 		synctest.Wait() // for its Run to have begun
 		if g := back.g.Map().Buckets; !g.Find("b").Declared || g.IsDropped("b") {
 			t.Fatalf("it starts with %+v, want what was on its disk", g)
 		}
+		close(begin)
 		if err := back.g.Refresh(context.Background(), nodes[1].self.ID); err != nil {
 			t.Fatal(err)
-		}
-		if exchanges != 1 {
-			t.Errorf("%d exchanges", exchanges)
 		}
 		net.mu.Lock()
 		net.hold = nil

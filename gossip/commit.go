@@ -237,6 +237,7 @@ func (g *Gossip) merge(remote state.Map) (m state.Map, changed bool, err error) 
 	}
 	cur := g.current.Load()
 	if cur.isSame(remote) && g.isStartPublished() {
+		g.recordStartSaved(remote)
 		return cur.Map, false, nil
 	}
 	merged, err := state.Merge(cur.Map, remote)
@@ -251,6 +252,7 @@ func (g *Gossip) merge(remote state.Map) (m state.Map, changed bool, err error) 
 			return state.Map{}, false, err
 		}
 	}
+	g.recordStartSaved(remote)
 	began := g.isStartPublished()
 	if merged, err = g.recordStart(merged, len(remote.Members) > 0); err != nil {
 		return state.Map{}, false, g.fail(err)
@@ -262,6 +264,14 @@ func (g *Gossip) merge(remote state.Map) (m state.Map, changed bool, err error) 
 		return state.Map{}, false, err
 	}
 	return merged, true, nil
+}
+
+// recordStartSaved records whether a peer's map contains the current start. A node saves a map before
+// it sends that map.
+func (g *Gossip) recordStartSaved(remote state.Map) {
+	if self, _ := remote.Member(g.self.ID); self.HasStart(g.token) && !g.startSaved.Swap(true) {
+		wake(g.changes)
+	}
 }
 
 // recordConfirmation counts a peer as confirming this node's identity if the peer's map contains

@@ -43,11 +43,12 @@ type Gossip struct {
 	// the other members at startup; true once a member has confirmed this node's identity
 	initialPeers map[ring.NodeID]bool
 
-	admitted atomic.Bool // see Admitted
-	quitting atomic.Bool // set once Quit has been called
-	failOnce sync.Once
-	failed   chan struct{} // closed after failure is set
-	failure  error
+	startSaved atomic.Bool // see StartSaved
+	admitted   atomic.Bool // see Admitted
+	quitting   atomic.Bool // set once Quit has been called
+	failOnce   sync.Once
+	failed     chan struct{} // closed after failure is set
+	failure    error
 
 	table     *peerTable
 	sync      *syncer
@@ -113,6 +114,14 @@ func (g *Gossip) Changes() <-chan struct{} { return g.changes }
 // rely on its data. A new member or a cluster's only member needs no check.
 func (g *Gossip) DataDirVerified() bool {
 	return g.isStartPublished() || isOnlyMember(g.Map(), g.self.ID)
+}
+
+// StartSaved reports whether another member has saved this node's current start, or no other member
+// exists. It implies [Gossip.DataDirVerified]. The node must not count towards a quorum any earlier: if it
+// crashed, nothing would reveal that a copy of its directory from before the start lacks acknowledged writes.
+// [Gossip.Changes] is signalled when the result becomes true.
+func (g *Gossip) StartSaved() bool {
+	return g.startSaved.Load() || isOnlyMember(g.Map(), g.self.ID)
 }
 
 // isStartPublished reports whether the current start is recorded in this node's Starts.

@@ -108,6 +108,34 @@ func wantLostTime(t *testing.T, err error) {
 	}
 }
 
+// A node that has received a peer's map is verified, but no peer knows of its start yet. As soon as
+// StartSaved is true, a copy of the directory from before that start must be rejected.
+func TestCopyIsStaleOnceTheStartIsSaved(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		net := newNetwork(t)
+		nodes := cluster(t, net, 2)
+		waittest.Eventually(t, "one map", agree(nodes, 2), waittest.Within(2*time.Second))
+		d := nodes[1]
+		d.crash()
+		d.backUp()
+		net.split(d.ip)
+		d.start()
+		if _, err := d.g.Merge(nodes[0].g.Map()); err != nil {
+			t.Fatal(err)
+		}
+		if !d.g.DataDirVerified() || d.g.StartSaved() {
+			t.Fatalf("after receiving a map: verified %v, start saved %v; want true, false", d.g.DataDirVerified(), d.g.StartSaved())
+		}
+		net.split()
+		waittest.Eventually(t, "the start is saved", d.g.StartSaved, waittest.Within(10*time.Second))
+		d.crash()
+		d.restore()
+		d.start()
+		wantLostTime(t, d.wait())
+		leaveAll(nodes[:1])
+	})
+}
+
 func TestOwnMapRevealsStaleDataDir(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		d := newNode(t, newNetwork(t), 1)

@@ -237,5 +237,9 @@ func (g *Gossip) exchange(ctx context.Context, addr string) (remote state.Map, e
 	default:
 		g.metrics.exchangeSame.Inc()
 	}
+	if fetchOnly && g.isStartPublished() {
+		// The node serves no requests until a peer has saved its start, so send the start at once.
+		return g.exchange(ctx, addr)
+	}
 	return remote, nil
 }

@@ -83,7 +83,7 @@ func (n *Node) enterCluster(ctx context.Context) (*gossip.Gossip, error) {
 	return g, nil
 }
 
-// updateHandlers enables all node-to-node requests once a peer has verified the data directory.
+// updateHandlers enables all node-to-node requests once a peer has saved this node's start.
 // Until then, only the handlers of initialHandlers are installed, because the directory may be a
 // stale copy that must not count towards a quorum. The caller must hold applyMu.
 func (n *Node) updateHandlers(verified bool) {
@@ -380,7 +380,7 @@ func (n *Node) apply() error {
 	n.applyMu.Lock()
 	defer n.applyMu.Unlock()
 	g := n.gossip.Load()
-	verified := g.DataDirVerified() && g.Admitted() // must be checked before the map is read
+	verified := g.StartSaved() && g.Admitted() // must be checked before the map is read
 	if verified {
 		// The saved cluster map now records that this node must not vote, so the store's log loss
 		// marker can be cleared.

@@ -2,6 +2,7 @@ package server
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"io"
 	"log/slog"
@@ -17,6 +18,7 @@ import (
 	"starling/antientropy"
 	"starling/config"
 	"starling/gossip/state"
+	"starling/internal/rpc"
 	"starling/internal/waittest"
 	"starling/ring"
 )
@@ -382,6 +384,23 @@ func testCopyAlone(t *testing.T, stops bool) {
 	wantAll(t, alone.ended(), "stale data directory")
 	if code, body := first.request("GET", "/v1/buckets/b/keys/k?consistency=quorum", ""); code != 200 || body != "v" {
 		t.Errorf("what the copy took: %d %s", code, body)
+	}
+}
+
+// A join list that is shared by all nodes has each node's own address, often under a host name. If a node
+// exchanged maps with itself, any stale copy of its data directory would pass verification.
+func TestNodeDoesNotVerifyItself(t *testing.T) {
+	t.Parallel()
+	nodes := form(t, 2, "STARLING_PARTITIONS=16")
+	for _, n := range nodes {
+		n.shut()
+	}
+	alone := nodes[1].again(nodes[1].cfg.DataDir)
+	waittest.Eventually(t, "the node to serve", alone.ready)
+	g := alone.gossip.Load()
+	_, err := alone.maps.Exchange(t.Context(), strings.Replace(alone.RPCAddr(), "127.0.0.1", "localhost", 1), g.Map())
+	if !errors.Is(err, rpc.ErrWrongNode) || g.DataDirVerified() {
+		t.Errorf("the exchange returned %v, and verified is %v; want ErrWrongNode and false", err, g.DataDirVerified())
 	}
 }
 

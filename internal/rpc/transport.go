@@ -272,7 +272,13 @@ func (t *Transport) connect(ctx context.Context, to target, e *Endpoint) (*wire.
 	if err != nil {
 		return nil, translateError(ctx, to, err)
 	}
-	if actual := ring.NodeID(conn.Peer().Node); to.node != (ring.NodeID{}) && actual != to.node {
+	actual := ring.NodeID(conn.Peer().Node)
+	if to.node.IsZero() && actual == t.opts.Node && *t.cluster.Load() != [16]byte{} {
+		// A join list often has this node's own address under another name. A member must not mistake
+		// its own cluster map for a peer's, because that map would verify a stale data directory.
+		return nil, fmt.Errorf("%w: address %s belongs to this node", ErrWrongNode, to.addr)
+	}
+	if !to.node.IsZero() && actual != to.node {
 		return nil, fmt.Errorf("%w: address %s now belongs to node %s, not to %s",
 			ErrWrongNode, to.addr, actual, to.node)
 	}

@@ -66,7 +66,6 @@ type member struct {
 	Name, State string
 	Alive       bool
 	Pending     int
-	Boot        uint64
 }
 
 // membersAt are the members as node i sees them, by name; of a removed and a

@@ -357,10 +357,6 @@ func TestStaleDataDirectoryIsRejected(t *testing.T) {
 	}
 	c.run("start", fmt.Sprint(node))
 	c.doKey(204, "PUT", node, "since", "?consistency=all", "acknowledged")
-	// A start that no other member has saved leaves no trace, so the copy would look like a crashed node.
-	waittest.Eventually(t, "the other members have saved the second start", func() bool {
-		return c.membersAt(1)["n2"].Boot == 2 && c.membersAt(3)["n2"].Boot == 2
-	})
 	c.run("kill", fmt.Sprint(node))
 	if err := os.RemoveAll(data); err != nil {
 		t.Fatal(err)
