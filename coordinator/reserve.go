@@ -393,15 +393,15 @@ func (c *Coordinator) runReserveRound(ctx context.Context, pl ring.Placement, re
 	}
 	events := make(chan event, len(replicas))
 	for _, id := range replicas {
-		trace.From(ctx).Hold()
-		go func() {
+		span := trace.From(ctx).Call("claim", id)
+		d := &dispatch[ReserveRequest, ReserveReply]{method: reserveMethod, ref: req.Ref, placementHash: req.PlacementHash}
+		d.req, d.deadline = req, deadline
+		d.onDone = func(reply ReserveReply, err error) {
 			defer c.tasks.done(1)
-			defer trace.From(ctx).Release()
-			ctx, cancel := context.WithDeadline(context.WithoutCancel(ctx), deadline)
-			defer cancel()
-			reply, err := c.reserveAt(ctx, id, req)
+			endSpan(span, err)
 			events <- event{id, reply, err}
-		}()
+		}
+		d.start(c, id, opReserve)
 	}
 	for range replicas {
 		if r.counted != nil || r.granted >= need {
@@ -433,15 +433,4 @@ func (r *reserveRound) add(from ring.NodeID, reply ReserveReply) {
 			r.closed[op][i]++
 		}
 	}
-}
-
-// reserveAt sends a reservation request to another owner.
-func (c *Coordinator) reserveAt(ctx context.Context, id ring.NodeID, req ReserveRequest) (reply ReserveReply, err error) {
-	span := trace.From(ctx).Call("claim", id)
-	defer func() { endSpan(span, err) }()
-	err = c.callReplica(withBatch(ctx, nil), id, opReserve, req.Ref, req.PlacementHash, func() (err error) {
-		reply, err = reserveMethod.Call(ctx, c.opts.Peers, id, req)
-		return err
-	})
-	return reply, err
 }
