@@ -47,10 +47,35 @@ func NewReclaimer(o ReclaimerOptions) (*Reclaimer, error) {
 
 // Run periodically reclaims old replicas until ctx is done.
 func (p *Reclaimer) Run(ctx context.Context) error {
+	var lastRound time.Time
 	for sleep.For(ctx, p.interval()) == nil {
+		if time.Since(lastRound) < transferInterval && p.expectsMoreOldReplicas() {
+			continue
+		}
 		p.runRound(ctx)
+		lastRound = time.Now()
 	}
 	return nil
+}
+
+// transferInterval is the time between rounds while partitions are moving away from a node that stays in
+// the cluster. Many partitions share an sstable, so dropping them as they move would rewrite the same
+// sstables again and again, in competition with the transfer.
+const transferInterval = time.Minute
+
+// expectsMoreOldReplicas reports whether this node owns a partition that another node is still receiving.
+// It returns false on a leaving node, which drops nothing and must not delay its handover.
+func (p *Reclaimer) expectsMoreOldReplicas() bool {
+	v, self := p.opts.Replica.View(), p.opts.Replica.Self()
+	if v == nil || isLeaving(v, self) {
+		return false
+	}
+	for n := range v.Ring().Config().Partitions {
+		if pl := v.Placement(n); len(pl.Pending) > 0 && contains(pl.Owners, self) {
+			return true
+		}
+	}
+	return false
 }
 
 // Remaining returns the number of partitions that have moved to other nodes but still have data on

@@ -157,6 +157,25 @@ func TestNoDropDuringTransfer(t *testing.T) {
 	}
 }
 
+// Old replicas are dropped together while a transfer continues, but a stalled transfer does not keep them forever.
+func TestDropsAreBatchedWhileOtherPartitionsMove(t *testing.T) {
+	inParted(t, nil, func(t *testing.T, w *parted) {
+		defer w.Run(w.p.Run)()
+		time.Sleep(3 * time.Second) // The first round finds nothing.
+		w.scatter(rand.New(rand.NewPCG(1, 3)), 200)
+		r := w.ringOf(5)
+		w.everybody(ring.NewView(r, func(id ring.NodeID, p int) bool {
+			return slices.Contains(r.Targets(p), id) && (slices.Contains(w.away, p) || id == w.old.id)
+		}))
+		if time.Sleep(transferInterval / 2); len(w.left()) != len(w.away) {
+			t.Errorf("only %v of %v are left, want no drops yet", w.left(), w.away)
+		}
+		if time.Sleep(transferInterval); len(w.left()) > 0 {
+			t.Errorf("%v are left, want none", w.left())
+		}
+	})
+}
+
 // The placement changes after the last owner was compared: nothing is dropped,
 // whether or not it is the old one again when it comes to that.
 func TestPlacementChangePreventsDrop(t *testing.T) {

@@ -9,8 +9,10 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"slices"
 	"time"
 
+	"starling/internal/sleep"
 	"starling/tools/lab"
 )
 
@@ -41,7 +43,10 @@ func join(b *bench, f *flag.FlagSet) func(context.Context) error {
 				return err
 			}
 		}
-		trials, err := alternate(&r, 2*len(rates), func(i int) (joinResult, error) { return builds[i%2].measure(ctx, rates[i/2]) })
+		// The other build runs only at the highest rate, because no goal compares with it at the others.
+		rates = append(slices.Clone(rates), rates[len(rates)-1])
+		buildOf := func(i int) int { return (i + 1) / len(rates) }
+		trials, err := alternate(&r, len(rates), func(i int) (joinResult, error) { return builds[buildOf(i)].measure(ctx, rates[i], *unthrottled) })
 		if err != nil {
 			return err
 		}
@@ -53,7 +58,7 @@ func join(b *bench, f *flag.FlagSet) func(context.Context) error {
 				seconds, cpu, p99 = append(seconds, j.seconds), append(cpu, j.cpuSeconds), append(p99, j.p99)
 			}
 			medians[i] = joinResult{median(seconds), median(cpu), median(p99)}
-			b.row("%.0f\t%s\t%s\t%s\t%s\t", rates[i/2], []string{"this tree", *with}[i%2], formatQuartiles(seconds, 1), formatQuartiles(cpu, 1), formatQuartiles(p99, 0))
+			b.row("%.0f\t%s\t%s\t%s\t%s\t", rates[i], []string{"this tree", *with}[buildOf(i)], formatQuartiles(seconds, 1), formatQuartiles(cpu, 1), formatQuartiles(p99, 0))
 		}
 		atMost := func(what string, measured, goal float64) {
 			if measured > goal {
@@ -64,7 +69,7 @@ func join(b *bench, f *flag.FlagSet) func(context.Context) error {
 			atMost("CPU time relative to the baseline", medians[0].cpuSeconds/medians[1].cpuSeconds, 0.7)
 			return nil
 		}
-		idle, light, heavy, heavyBaseline := medians[0], medians[2], medians[4], medians[5]
+		idle, light, heavy, heavyBaseline := medians[0], medians[1], medians[2], medians[3]
 		atMost("time at 50 requests/s relative to an idle join", light.seconds/idle.seconds, 2)
 		atMost("time at 500 requests/s relative to the baseline", heavy.seconds/heavyBaseline.seconds, 1)
 		atMost("p99 in ms at 500 requests/s", heavy.p99, 100)
@@ -122,8 +127,8 @@ func (j *joinTemplate) startCopy(ctx context.Context) error {
 }
 
 // measure adds a fourth node to a copy of the template, while clients send rate requests per second to
-// the other three.
-func (j *joinTemplate) measure(ctx context.Context, rate float64) (joinResult, error) {
+// the other three. If withCleanup is true, it also logs the CPU time until the old replicas are gone.
+func (j *joinTemplate) measure(ctx context.Context, rate float64, withCleanup bool) (joinResult, error) {
 	if err := j.startCopy(ctx); err != nil {
 		return joinResult{}, err
 	}
@@ -156,6 +161,17 @@ func (j *joinTemplate) measure(ctx context.Context, rate float64) (joinResult, e
 	}
 	const cpu = "process_cpu_seconds_total"
 	lab.Logf("at %.0f requests/s, the join took %.1f s and %.1f CPU seconds (%.1f on the new node); p99 was %.0f ms", rate, took.Seconds(), s.increase(cpu), s.after[3].Sum(cpu), clients.p99)
+	if withCleanup {
+		// A node drops its old replicas within ten seconds, and starts to compact them within ten more.
+		if err := errors.Join(sleep.For(ctx, 20*time.Second), j.awaitCompactions(ctx)); err != nil {
+			return joinResult{}, err
+		}
+		total, err := j.finishSpan(ctx, before, 0)
+		if err != nil {
+			return joinResult{}, err
+		}
+		lab.Logf("including the removal of old replicas, it took %.1f CPU seconds", total.increase(cpu))
+	}
 	if _, err := j.Call(ctx, nil, "down"); err != nil {
 		return joinResult{}, err
 	}
