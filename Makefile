@@ -215,6 +215,8 @@ check.object-stores: ## backups on real S3 servers; needs minio, weed, garage an
 check.month: ## nothing grows in a simulated month, idle or busy; takes two hours
 	@$(SEARCH) -month idle
 	@$(SEARCH) -month busy
+check.full-size: ## feeds with a million keys and a day's outage, and a map with 100 restarts
+	$(GOTEST) ./test/sim -run '^Test(Feed|MapGrows)' -timeout 1h -v -full-size $(TESTFLAGS)
 check.quiet-week: ## no node reports a fault in a simulated week of ordinary load
 	$(GOTEST) ./test/sim -run '^TestNormalOperationReportsNoFaults$$' -timeout 0 -v -ordinary 168h $(TESTFLAGS)
 

@@ -33,12 +33,13 @@ const (
 )
 
 // mirrorSteps lists the changes to the cluster, as arguments of cluster.sh. The mirror is checked after each step.
+// READER stands for the node that serves the feed before the first step.
 var mirrorSteps = []struct {
 	name     string
 	commands []string
 }{
-	{"n2 is killed", []string{"kill 2"}},
-	{"n2 returns", []string{"start 2"}},
+	{"the reader's node is killed", []string{"kill READER"}},
+	{"that node returns", []string{"start READER"}},
 	{"n6 joins", []string{"add"}},
 	{"n3 leaves", []string{"leave 3"}},
 	{"n4 is lost and replaced", []string{"kill 4", "wipe 4", "replace 4"}},
@@ -98,13 +99,16 @@ func (m *mirrorBench) run(ctx context.Context) error {
 	tasks.Go(func() { fail(m.write(ctx, direct)) })
 
 	m.row("STEP\tSECONDS\tKEYS\tMISMATCHES\tEVENTS\tSPURIOUS EVENTS\tRECONNECTS\t")
-	err = m.check(ctx, direct, "snapshot", time.Now())
+	var reader string
+	if err = m.check(ctx, direct, "snapshot", time.Now()); err == nil {
+		reader, err = m.findStream(ctx)
+	}
 	for _, step := range mirrorSteps {
 		began := time.Now()
 		lab.Logf("%s", step.name)
 		for _, command := range step.commands {
 			if err == nil {
-				_, err = m.Call(ctx, nil, strings.Fields(command)...)
+				_, err = m.Call(ctx, nil, strings.Fields(strings.Replace(command, "READER", reader, 1))...)
 			}
 		}
 		if err = cmp.Or(err, sleep.For(ctx, 5*time.Second)); err == nil {
@@ -112,6 +116,17 @@ func (m *mirrorBench) run(ctx context.Context) error {
 		}
 	}
 	return cmp.Or(context.Cause(ctx), err)
+}
+
+// findStream returns the number of the node to which nginx has connected the reader.
+func (m *mirrorBench) findStream(ctx context.Context) (string, error) {
+	for i, endpoint := range m.Endpoints {
+		metrics, err := m.scrape(ctx, endpoint)
+		if err != nil || metrics.Sum("starling_changes_streams") > 0 {
+			return strconv.Itoa(i + 1), err
+		}
+	}
+	return "", errors.New("no node serves the feed")
 }
 
 // runNginx runs nginx in front of all nodes until ctx ends. The configuration only says where to listen and
