@@ -113,6 +113,7 @@ func (s *Server) queue(q *keyRequest, n int64) *problem {
 // receive reads a request's body. It disconnects a slow client if other requests are waiting.
 func (q *keyRequest) receive(b *bodyReader) (body []byte, err error) {
 	b.admitted = q.ticket.Bytes() >= int64(b.size)
+	defer func(began time.Time) { q.receiving += time.Since(began) }(time.Now())
 	q.ticket.Transfer(func() { body, err = b.read() }, func() {
 		_ = http.NewResponseController(q.ResponseWriter).SetReadDeadline(time.Now()) // This fails only if the connection is already closed.
 	})

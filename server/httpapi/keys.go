@@ -42,7 +42,10 @@ type keyRequest struct {
 	age   time.Duration // time since the first attempt, if the write may be a retry
 
 	start time.Time
-	label int // consistency label for metrics
+	// receiving is the time spent reading the body. It depends on the client's network, so it is not
+	// part of the latency by which the node judges its health and throttles background work.
+	receiving time.Duration
+	label     int // consistency label for metrics
 	// admitted is true while the request counts towards MaxInflight. reserved is the number of
 	// bytes that it counts towards MaxInflightBytes.
 	admitted bool
@@ -70,7 +73,7 @@ func (s *Server) valueHandler(o op, admit, execute func(*keyRequest) *problem) h
 				s.admission.bytes.Add(-q.reserved)
 				s.waiters.Add(-1)
 			}
-			s.metrics.observe(o, q.label, q.status, time.Since(q.start), r.Header)
+			s.metrics.observe(o, q.label, q.status, time.Since(q.start)-q.receiving, r.Header)
 			q.endSpan()
 		}()
 		defer func() {

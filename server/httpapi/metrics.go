@@ -127,7 +127,7 @@ func newMetrics(reg prometheus.Registerer, s *Server) (*metrics, error) {
 		Name: "starling_http_batch_operations_total", Help: "Operations in batch requests, by operation and status code.",
 	}, []string{"op", "code"})
 	durations := prometheus.NewHistogramVec(prometheus.HistogramOpts{
-		Name: "starling_http_request_duration_seconds", Help: "Time from reading the request header to writing the response.",
+		Name: "starling_http_request_duration_seconds", Help: "Time from reading the request header to writing the response, excluding the time spent receiving a value or waiting for a change.",
 		Buckets:                     []float64{.0001, .00025, .0005, .001, .0025, .005, .01, .025, .05, .1, .25, .5, 1, 2.5, 5, 10},
 		NativeHistogramBucketFactor: 1.1, NativeHistogramMaxBucketNumber: 100, NativeHistogramMinResetDuration: time.Hour,
 	}, []string{"op"})

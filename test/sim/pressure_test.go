@@ -1,6 +1,8 @@
 package sim
 
 import (
+	"io"
+	"net/http"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -30,5 +32,29 @@ func TestBackgroundWorkYieldsOnlyToDelayedClients(t *testing.T) {
 		writeAndExpect(3*time.Second, "positive")
 		c.net.heal()
 		writeAndExpect(6*time.Second, "zero")
+	})
+}
+
+// A client on a slow link says nothing about the load of the node.
+func TestSlowUploadDoesNotThrottleBackgroundWork(t *testing.T) {
+	withCluster(t, 1, func(c *Cluster) {
+		body, upload := io.Pipe()
+		go func() {
+			defer func() { _ = upload.Close() }()
+			for range 3 {
+				_, _ = upload.Write([]byte("v"))
+				time.Sleep(time.Second)
+			}
+		}()
+		req, _ := http.NewRequest("PUT", c.URL(1)+"/v1/buckets/b/keys/k", body)
+		resp, err := c.Client().Do(req)
+		if err != nil || resp.StatusCode != http.StatusNoContent {
+			c.t.Fatalf("PUT: %v, %v", resp, err)
+		}
+		_ = resp.Body.Close()
+		time.Sleep(300 * time.Millisecond) // The node evaluates latency in windows of 250 ms.
+		if got := c.counter(1, "starling_background_pressure_ratio"); got != "0" {
+			c.t.Errorf("the pressure is %s, want 0", got)
+		}
 	})
 }
