@@ -57,6 +57,8 @@ type Config struct {
 	PublicCertsDir string
 	// NodeNames holds the name patterns that identify node certificates issued by an external CA.
 	NodeNames []string
+	// CORSOrigins lists the origins whose pages may call the HTTP API, spelled as browsers send them.
+	CORSOrigins []string
 	// Insecure allows the node to listen on non-loopback addresses when Security is lower than
 	// [certs.Require].
 	Insecure bool

@@ -116,6 +116,8 @@ var fields = []field{
 		"Security level. Raise it one step at a time to secure a running cluster. accept: the node accepts encrypted traffic. prefer: it also encrypts the traffic that it sends. require: it rejects unencrypted traffic and clients without credentials."), "require with certs_dir, else off"),
 	repeatable(bind("node_names", "", namePatterns(), func(c *Config) *[]string { return &c.NodeNames },
 		"Patterns for the common names or DNS names that identify node certificates. Required unless the CA was created by starling cert. Anyone who can obtain a matching certificate can join the cluster.")),
+	repeatable(bind("cors_origins", "", origins(), func(c *Config) *[]string { return &c.CORSOrigins },
+		"Origins whose web pages may call the HTTP API. Pages authenticate only with tokens, and have full access unless security is require. Use the same list on all nodes.")),
 	bind("insecure", "false", boolean(), func(c *Config) *bool { return &c.Insecure },
 		"Whether the node may listen on non-loopback addresses when security is not require. Anyone who can connect to it can then read and modify all data."),
 	withDerivedDefault(bind("audit_log", "", optional(path()), func(c *Config) *string { return &c.AuditLog },

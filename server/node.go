@@ -284,7 +284,7 @@ func (n *Node) assemble() (err error) {
 		Admission: admission, BatchReadBytes: n.batchReadBytes(), Congestion: n.congestion,
 		DefaultTimeout: n.cfg.DefaultTimeout, MaxTimeout: n.cfg.MaxTimeout,
 		ShutdownGrace: n.cfg.ShutdownGrace, DrainDelay: n.cfg.DrainDelay,
-		Backups: n.backups, Guard: n.guard, Now: n.clock.Now, TTLStart: n.clock.TTLStart, Wall: n.wallTime,
+		Backups: n.backups, Guard: n.guard, CORSOrigins: n.cfg.CORSOrigins, Now: n.clock.Now, TTLStart: n.clock.TTLStart, Wall: n.wallTime,
 		Tracer: n.tracer, Logger: n.log, Metrics: n.registry, Gatherer: n.registry,
 	})
 	return errors.Join(err, n.assembleRedis(connections, admission), n.registry.Register(collector{n}))

@@ -140,21 +140,25 @@ func secretInURL(u *url.URL) (id string, found bool) {
 // identify authenticates the request and stores the caller's identity in c.
 func (s *Server) identify(w http.ResponseWriter, r *http.Request, c *auth.Caller) *problem {
 	guard := s.opts.Guard
-	if p := s.checkTransport(r, c); p != nil || guard.Certs() == nil {
+	if p := s.checkTransport(r, c); p != nil {
+		return p
+	}
+	if p := s.checkOrigin(r, c); p != nil || guard.Certs() == nil {
 		return p
 	}
 	if age := guard.Age(); age >= auth.StaleAfter {
 		w.Header().Set(hAccessAge, strconv.Itoa(int(age.Seconds())))
 	}
-	// A browser attaches cookies and client certificates to requests made by any web page. Even a
-	// GET must be rejected, because a page could embed a value as a script or an image.
-	if site := r.Header.Get("Sec-Fetch-Site"); site == "cross-site" || site == "same-site" || crossOrigin.Check(r) != nil {
-		return s.deny(c, &kindOrigin, "cross-origin request", "Cross-origin requests are not allowed.")
-	}
 	creds, ok := credentials(r)
 	if !ok {
 		return s.deny(c, &kindUnauthenticated, "malformed Authorization header",
 			`Send exactly one Authorization header, with either "Bearer" and a token, or "Basic" and a user name and password (RFC 7617).`)
+	}
+	if s.isFromAllowedPage(r) {
+		if creds.User != "" || creds.Password != "" {
+			return s.deny(c, &kindOrigin, "cross-origin password", "A page of another origin cannot use a password. Send a token instead.")
+		}
+		creds = auth.Credentials{Token: creds.Token}
 	}
 	err := guard.Identify(r.Context(), c, creds)
 	s.recordAuthResult(w, r, c.Method, err == nil)
@@ -211,7 +215,7 @@ func (s *Server) authorize(w http.ResponseWriter, r *http.Request, rule accessRu
 	case rule.needsCredentials && guard.Certs() == nil:
 		return securityOff()
 	case guard.Certs() == nil:
-		return nil
+		return s.checkOrigin(r, c)
 	}
 	if p := s.identify(w, r, c); p != nil {
 		return p

@@ -32,8 +32,6 @@ func (s *Server) backupRoutes() {
 func (s *Server) backups(h adminHandler) adminHandler {
 	return func(w http.ResponseWriter, r *http.Request) *problem {
 		switch {
-		case crossOrigin.Check(r) != nil:
-			return &problem{kind: &kindOrigin, detail: "Cross-origin requests cannot start or cancel backup jobs. Nothing changed."}
 		case s.opts.Cluster.View() == nil:
 			return s.notReady(opAdmin)
 		case s.opts.Backups == nil:

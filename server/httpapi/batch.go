@@ -48,8 +48,6 @@ func (s *Server) admitBatch(q *keyRequest) (p *problem) {
 		return p
 	}
 	switch {
-	case crossOrigin.Check(q.r) != nil:
-		return &problem{kind: &kindOrigin, detail: "Cross-origin writes are not allowed. Nothing was written."}
 	case s.opts.Cluster.View() == nil:
 		return s.notReady(q.op)
 	case s.opts.Batches == nil:

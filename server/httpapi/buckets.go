@@ -188,8 +188,6 @@ func (s *Server) bucketToChange(r *http.Request) (string, *problem) {
 	switch {
 	case p != nil:
 		return "", p
-	case crossOrigin.Check(r) != nil:
-		return "", &problem{kind: &kindOrigin, detail: "Cross-origin requests cannot change buckets. Nothing changed."}
 	case s.opts.Cluster.View() == nil:
 		return "", s.notReady(opAdmin)
 	case s.opts.Buckets == nil:

@@ -147,8 +147,6 @@ func (s *Server) checkCanBecomeLinearizable(ctx context.Context, old bucket.Reco
 
 func (s *Server) acceptLoss(w http.ResponseWriter, r *http.Request) *problem {
 	switch {
-	case crossOrigin.Check(r) != nil:
-		return &problem{kind: &kindOrigin, detail: "Cross-origin requests cannot accept data loss. Nothing changed."}
 	case s.opts.Cluster.View() == nil:
 		return s.notReady(opAdmin)
 	case s.opts.Buckets == nil:

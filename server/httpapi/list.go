@@ -188,7 +188,7 @@ func (s *Server) respondKeys(q *listing) *problem {
 func (s *Server) setListHeaders(q *keyRequest) {
 	h := q.Header()
 	h["Cache-Control"] = noCache
-	h["Vary"] = varyAccept
+	addVaryAccept(h)
 	h["X-Content-Type-Options"] = noSniff
 	h["Content-Security-Policy"] = sandbox
 	h.Set(hCoordinator, s.opts.Name)

@@ -23,16 +23,9 @@ const (
 	changeTimeout = 2 * time.Second
 )
 
-// crossOrigin detects requests that a browser sends on behalf of another site. For example, any web
-// page can submit a form to this node, and such a request must not change the membership.
-var crossOrigin http.CrossOriginProtection
-
 // changeMembers returns the handler for a leave, remove or replace request.
 func (s *Server) changeMembers(kind ChangeKind) adminHandler {
 	return func(w http.ResponseWriter, r *http.Request) *problem {
-		if crossOrigin.Check(r) != nil {
-			return &problem{kind: &kindOrigin, detail: "Cross-origin requests cannot change the cluster membership. Nothing changed."}
-		}
 		if p := s.checkTopologyAvailable(); p != nil {
 			return p
 		}

@@ -158,9 +158,6 @@ func (s *Server) deleteTransferLimit(w http.ResponseWriter, r *http.Request) *pr
 
 // checkTransferLimitChange returns a problem if the request cannot change the transfer rate limit.
 func (s *Server) checkTransferLimitChange(r *http.Request) *problem {
-	if crossOrigin.Check(r) != nil {
-		return &problem{kind: &kindOrigin, detail: "Cross-origin requests cannot change the transfer rate limit. Nothing changed."}
-	}
 	if s.opts.TransferLimit == nil {
 		return notEnabled()
 	}

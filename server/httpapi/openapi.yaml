@@ -45,6 +45,11 @@ info:
     credentials. If a node has not synchronized revocations with a majority of the members for
     15 seconds, it adds `X-Starling-Access-Age`, in seconds, to every response that depends on
     them.
+
+    **Browsers.** A page of another origin may call the API if the node's `cors_origins` setting
+    lists that origin. Its preflights return 204, and every other response to it has
+    `Access-Control-Allow-Origin` and exposes all headers. Such a page authenticates only with a
+    token. While the setting is not empty, all responses have `Vary: Origin`.
   license:
     name: Apache-2.0
     identifier: Apache-2.0
@@ -2858,7 +2863,7 @@ components:
       schema: {type: string, pattern: '^"([0-9a-f]{16}|[0-9]+)"$'}
     Vary:
       required: true
-      schema: {type: string, const: Accept}
+      schema: {type: string, enum: [Accept, 'Origin, Accept']}
     RetryAfter:
       description: The number of seconds to wait before retrying.
       required: true
@@ -2957,7 +2962,7 @@ components:
           schema: {type: string}
         Cache-Control: {$ref: '#/components/headers/CacheControl'}
         Vary:
-          schema: {type: string, const: Accept}
+          schema: {type: string, enum: [Accept, Origin, 'Origin, Accept']}
         X-Content-Type-Options: {$ref: '#/components/headers/NoSniff'}
         Content-Security-Policy: {$ref: '#/components/headers/Sandbox'}
     Written:
@@ -3646,7 +3651,8 @@ components:
       description: |
         `forbidden`: the caller's grants do not allow the request, whether or not the key
         exists. `tls-required`: the request used plain HTTP. `cross-origin`: a browser sent the
-        request on behalf of another site. Nothing has changed.
+        request for a page whose origin is not in `cors_origins`, or a page of another origin
+        sent a password or tried to start a session. Nothing has changed.
       headers:
         Cache-Control: {$ref: '#/components/headers/CacheControl'}
         X-Content-Type-Options: {$ref: '#/components/headers/NoSniff'}

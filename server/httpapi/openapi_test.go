@@ -203,7 +203,7 @@ func pathParams(pattern string, u *url.URL) (map[string]string, bool) {
 // those that stand for any number of names.
 func isGenericHeader(name string) bool {
 	return slices.Contains([]string{"Connection", "Content-Length", "Content-Type", "Date", hAccessAge}, name) ||
-		strings.HasPrefix(name, hMetaPrefix)
+		strings.HasPrefix(name, hMetaPrefix) || strings.HasPrefix(name, "Access-Control-")
 }
 
 // checkExchange holds a request and its answer against the document: a
@@ -239,7 +239,7 @@ func checkExchange(t *testing.T, req *http.Request, a *answer) {
 		}
 	}
 	for name := range a.header {
-		documented := isGenericHeader(name)
+		documented := isGenericHeader(name) || name == "Vary" && a.header.Get(name) == "Origin"
 		for known := range response.Value.Headers {
 			documented = documented || http.CanonicalHeaderKey(known) == name
 		}
@@ -273,6 +273,8 @@ func checkUnrouted(t *testing.T, req *http.Request, a *answer, pathKnown bool) {
 	t.Helper()
 	want := http.StatusNotFound
 	switch {
+	case isPreflight(req) && a.header.Get(allowOrigin) != "":
+		want, pathKnown = http.StatusNoContent, false
 	case req.Method == http.MethodOptions && (pathKnown || req.RequestURI == "*"):
 		want, pathKnown = http.StatusNoContent, true
 		if a.status == http.StatusServiceUnavailable { // it is not ready

@@ -163,6 +163,9 @@ type Options struct {
 	// Guard authenticates and authorizes requests, and provides the TLS certificate. If it is nil,
 	// security is disabled.
 	Guard *auth.Guard
+	// CORSOrigins lists the origins whose pages may call the API, spelled exactly as in an Origin
+	// header.
+	CORSOrigins []string
 	// Tracer records request traces. If it is nil, tracing is disabled.
 	Tracer *trace.Tracer
 	// Profiles enables the profiling routes under /debug/pprof/.

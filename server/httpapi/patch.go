@@ -26,9 +26,6 @@ var kindPatchType = problemKind{415, "unsupported-patch-type", "The patch format
 
 // admitPatch performs the checks on a PATCH that do not need its body.
 func (s *Server) admitPatch(q *keyRequest) *problem {
-	if crossOrigin.Check(q.r) != nil {
-		return &problem{kind: &kindOrigin, detail: "Cross-origin writes are not allowed. Nothing was written."}
-	}
 	if p := s.admit(q); p != nil {
 		return p
 	}

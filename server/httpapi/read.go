@@ -77,7 +77,7 @@ func (s *Server) respondRead(q *keyRequest, res *coordinator.GetResult) *problem
 func (s *Server) viewFor(q *keyRequest, o object.Object) view {
 	isMap := q.record.Properties.Mode == datatype.Map
 	if isMap {
-		q.Header()["Vary"] = varyAccept
+		addVaryAccept(q.Header())
 	}
 	return s.typedView(&q.bucketInfo, o, isMap && acceptsTypedMap(q.r.Header))
 }
@@ -139,7 +139,7 @@ func (q *keyRequest) respondValue(set *headerSetter, etag string, sib *object.Si
 // the same values again.
 func (q *keyRequest) respondSiblings(set *headerSetter, token, etag string, live []object.Sibling) *problem {
 	h := q.Header()
-	h["Vary"] = varyAccept
+	addVaryAccept(h)
 	form := negotiate(q.r.Header["Accept"], multipartMedia)
 	if form == formatNone {
 		return &problem{kind: &kindNotAcceptable,

@@ -133,7 +133,7 @@ func (s *Server) get(path string, h http.HandlerFunc) {
 
 // Handler returns the handler for all routes. It must not be wrapped in anything that cleans paths,
 // such as [http.ServeMux], because that would change keys.
-func (s *Server) Handler() http.Handler { return s.router }
+func (s *Server) Handler() http.Handler { return s.withCORS(s.router) }
 
 // adminHandler handles a request that does not access values. It either writes a response or
 // returns a problem, which is then sent as the response.
@@ -253,6 +253,11 @@ func noSuchRoute(http.ResponseWriter, *http.Request) *problem {
 // unrouted handles requests that match no route: OPTIONS requests, unknown paths and unsupported
 // methods.
 func (s *Server) unrouted(w http.ResponseWriter, r *http.Request) *problem {
+	if isPreflight(r) && s.allowsOrigin(r) {
+		// Succeed for unknown paths too, so that the page receives the 404 of the actual request.
+		w.WriteHeader(http.StatusNoContent)
+		return nil
+	}
 	allowed := s.allowedMethods(r)
 	if len(allowed) == 0 {
 		return noSuchRoute(w, r)

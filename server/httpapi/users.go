@@ -103,6 +103,9 @@ func (s *Server) getSession(w http.ResponseWriter, r *http.Request) *problem {
 
 func (s *Server) signIn(w http.ResponseWriter, r *http.Request) *problem {
 	v := adminRequestOf(r)
+	if s.isFromAllowedPage(r) {
+		return s.deny(&v.Caller, &kindOrigin, "cross-origin sign-in", "A page of another origin cannot start a session. Send the token with every request instead.")
+	}
 	v.subject = "signed in by " + string(v.Method)
 	secret, err := s.opts.Guard.SignIn(r.Context(), &v.Caller)
 	if _, p := s.changeResult(nil, err); p != nil {

@@ -311,9 +311,6 @@ func rawPath(u *url.URL) string {
 
 // admitAdd performs the checks on an increment that do not need its body.
 func (s *Server) admitAdd(q *keyRequest) *problem {
-	if crossOrigin.Check(q.r) != nil {
-		return &problem{kind: &kindOrigin, detail: "Cross-origin writes are not allowed. Nothing was added."}
-	}
 	u := *q.r.URL
 	u.RawPath = strings.TrimSuffix(rawPath(&u), addSuffix)
 	if p := s.admitKey(q, &u); p != nil {

@@ -1,0 +1,30 @@
+package config
+
+import (
+	"strings"
+	"testing"
+)
+
+func TestOriginsAreSpelledAsBrowsersSendThem(t *testing.T) {
+	for text, want := range map[string]string{
+		"https://app.test, http://localhost:5173": "https://app.test http://localhost:5173",
+		"HTTPS://App.Test:443/":                   "https://app.test",
+		"http://app.test:80,http://app.test:443":  "http://app.test http://app.test:443",
+		"http://[0:0::1]:8080":                    "http://[::1]:8080",
+	} {
+		c, err := Load(nil, []string{"STARLING_CORS_ORIGINS=" + text})
+		if got := strings.Join(c.CORSOrigins, " "); err != nil || got != want {
+			t.Errorf("%s: got %q, %v; want %q", text, got, err, want)
+		}
+	}
+}
+
+func TestBadOriginsAreRejected(t *testing.T) {
+	for text := range strings.FieldsSeq(`* null app.test https://*.app.test https://app.test/shop https://app.test?a https://u@app.test
+		file:// http://app.test:0 http://app.test:65536 http://[:] https://bücher.test https://app.test,*`) {
+		_, err := Load(nil, []string{"STARLING_CORS_ORIGINS=" + text})
+		if err == nil || !strings.Contains(err.Error(), "without paths or wildcards") {
+			t.Errorf("%s: %v", text, err)
+		}
+	}
+}

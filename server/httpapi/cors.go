@@ -1,0 +1,90 @@
+package httpapi
+
+import (
+	"net/http"
+	"slices"
+
+	"starling/server/auth"
+)
+
+// This file decides what a web page of another origin may do. It maintains three invariants:
+//
+//  1. A page whose origin is not in Options.CORSOrigins can neither read a response nor change data.
+//  2. A page of an allowed origin is authenticated only by a token. A browser attaches cookies and
+//     client certificates by itself, so they identify the browser's owner and not the page.
+//  3. Every response to an allowed origin has the CORS headers. Without them, the page could not
+//     distinguish a rejected write from a lost response.
+
+// Constant CORS header values. Names cannot be listed, because metadata headers have arbitrary names.
+// Browsers honor the wildcard only for requests without cookies, and never apply it to Authorization.
+var (
+	corsExposed = []string{"*"}
+	corsHeaders = []string{"Authorization, *"}
+	corsMethods = []string{"DELETE, GET, HEAD, PATCH, POST, PUT"}
+	corsMaxAge  = []string{"600"} // seconds
+	varyOrigin  = []string{"Origin"}
+)
+
+// withCORS returns a handler that sets the CORS headers and then calls next.
+func (s *Server) withCORS(next http.Handler) http.Handler {
+	if len(s.opts.CORSOrigins) == 0 {
+		return next
+	}
+	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		h := w.Header()
+		h["Vary"] = varyOrigin // A cached response without the CORS headers must not be given to a page.
+		if s.allowsOrigin(r) {
+			h["Access-Control-Allow-Origin"] = r.Header["Origin"]
+			if isPreflight(r) {
+				h["Access-Control-Allow-Methods"] = corsMethods
+				h["Access-Control-Allow-Headers"] = corsHeaders
+				h["Access-Control-Max-Age"] = corsMaxAge
+			} else {
+				h["Access-Control-Expose-Headers"] = corsExposed
+			}
+		}
+		next.ServeHTTP(w, r)
+	})
+}
+
+// addVaryAccept marks a response as depending on the Accept header, and keeps what withCORS has set.
+func addVaryAccept(h http.Header) {
+	if h["Vary"] == nil {
+		h["Vary"] = varyAccept
+	} else {
+		h.Set("Vary", "Origin, Accept")
+	}
+}
+
+// allowsOrigin reports whether r comes from a page whose origin is in Options.CORSOrigins.
+func (s *Server) allowsOrigin(r *http.Request) bool {
+	origin := r.Header["Origin"]
+	return len(origin) == 1 && slices.Contains(s.opts.CORSOrigins, origin[0])
+}
+
+func isPreflight(r *http.Request) bool {
+	return r.Method == http.MethodOptions && r.Header["Access-Control-Request-Method"] != nil
+}
+
+// originProtection recognizes cross-origin writes, including those of browsers that do not send
+// Sec-Fetch-Site.
+var originProtection http.CrossOriginProtection
+
+// checkOrigin rejects a request that a browser sent for a page whose origin is not allowed. Writes
+// are rejected even without security, because any page can submit a form without a preflight. With
+// security, reads are rejected too: the browser attaches its cookie and certificate, and the page
+// could embed a value as a script or an image.
+func (s *Server) checkOrigin(r *http.Request, c *auth.Caller) *problem {
+	site := r.Header.Get("Sec-Fetch-Site")
+	protected := s.opts.Guard.Certs() != nil && (site == "cross-site" || site == "same-site")
+	if !protected && originProtection.Check(r) == nil || s.allowsOrigin(r) {
+		return nil
+	}
+	return s.deny(c, &kindOrigin, "cross-origin request", "The page's origin is not listed in this node's cors_origins setting. Nothing changed.")
+}
+
+// isFromAllowedPage reports whether r comes from a page of another origin that is allowed. The
+// console is not such a page, even if the node's own origin is listed.
+func (s *Server) isFromAllowedPage(r *http.Request) bool {
+	return s.allowsOrigin(r) && r.Header.Get("Sec-Fetch-Site") != "same-origin"
+}
