@@ -32,6 +32,7 @@ type response struct {
 	header     http.Header
 	body       []byte
 	connClosed bool // The server closed the connection after this response.
+	repeated   bool // An earlier attempt of the same request may have been applied.
 	// generation is the generation of the credential files with which the request was sent.
 	generation uint64
 }
@@ -90,6 +91,7 @@ func (c *Client) do(ctx context.Context, k *call) (*response, error) {
 		// A failed condition proves that the earlier attempts were not applied either.
 		fail.MaybeApplied = (fail.MaybeApplied || out.maybeApplied) && !errors.Is(out.err, ErrConditionFailed)
 		if out.err == nil {
+			out.resp.repeated = fail.MaybeApplied
 			return out.resp, nil
 		}
 		if errors.Is(out.err, ErrNotFound) {
@@ -157,8 +159,7 @@ func (c *Client) waitToRetry(ctx context.Context, k *call, rotation uint64, trie
 	if ctx.Err() != nil {
 		return false
 	}
-	longest := min(c.opts.Backoff<<min(len(tried)-1, 10), maxBackoff)
-	wait := longest/2 + rand.N(longest/2+1)
+	wait := c.backoff(len(tried))
 	if out.failover {
 		if _, fresh := c.routesFor(k).pick(keyHash(k.bucket, k.key), rotation, false, tried, c.now()); fresh {
 			return true
@@ -169,6 +170,12 @@ func (c *Client) waitToRetry(ctx context.Context, k *call, rotation uint64, trie
 		return false
 	}
 	return sleep(ctx, wait)
+}
+
+// backoff returns a random delay that grows with the number of failures, which must be at least 1.
+func (c *Client) backoff(failures int) time.Duration {
+	longest := min(c.opts.Backoff<<min(failures-1, 10), maxBackoff)
+	return longest/2 + rand.N(longest/2+1)
 }
 
 // sleep waits for d. It returns false if ctx ends first.

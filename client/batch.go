@@ -95,7 +95,7 @@ type BatchOptions struct {
 //
 // A non-nil error applies to the whole batch, and the results are then nil. If it wraps
 // [ErrInvalid], the arguments were invalid and nothing was sent. Otherwise a request failed, and
-// writes that had no result yet may have been applied (see [MaybeApplied]).
+// [MaybeApplied] reports whether any write of the batch may have been applied.
 func (c *Client) Batch(ctx context.Context, bucket string, ops []Op, o *BatchOptions) ([]Result, error) {
 	if o == nil {
 		o = &BatchOptions{}
@@ -246,6 +246,9 @@ func (b *batch) send(ctx context.Context, round int) error {
 		var e *Error
 		if errors.As(err, &e) {
 			e.Bucket = b.bucket
+			// The caller receives no results, so the error must account for the earlier rounds too.
+			e.MaybeApplied = e.MaybeApplied || slices.Contains(b.maybeApplied, true) ||
+				slices.ContainsFunc(b.results, func(r Result) bool { return r.Written != nil })
 		}
 		return err
 	}
@@ -282,7 +285,7 @@ func (b *batch) recordResult(i int, r *ResultDocument, a *response, round int) b
 		res.Err = &NotFoundError{Bucket: b.bucket, Key: op.Key, Context: r.Context}
 	case r.Status >= 400:
 		p := r.problem()
-		b.maybeApplied[i] = b.maybeApplied[i] || op.Kind != OpGet && *p.MaybeApplied
+		b.maybeApplied[i] = b.maybeApplied[i] || op.Kind != OpGet && (*p.MaybeApplied || a.repeated)
 		res.Err = &Error{Op: string(op.Kind), Bucket: b.bucket, Key: op.Key, Attempts: round, MaybeApplied: b.maybeApplied[i], Err: p}
 		return r.Status == http.StatusTooManyRequests || r.Status == http.StatusServiceUnavailable ||
 			r.Status == http.StatusGatewayTimeout || r.tooLarge()

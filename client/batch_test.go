@@ -237,3 +237,29 @@ func TestBatchFailsAsAWhole(t *testing.T) {
 		t.Errorf("nothing: %v, %v, %d requests", rs, err, len(s.requests)-sent)
 	}
 }
+
+func TestBatchReportsWritesOfEarlierRequests(t *testing.T) {
+	const rejected = `{"status":503,"problem":{"maybe_applied":false}}`
+	results := func(list string) func() *http.Response {
+		return func() *http.Response { return reply(200, "application/json", `{"results":[`+list+`]}`) }
+	}
+	for name, tc := range map[string]struct {
+		outcomes []any
+		want     bool
+	}{
+		"nothing is applied":                   {[]any{results(rejected + "," + rejected), errDial}, false},
+		"one write succeeds before an outage":  {[]any{results(`{"status":204},` + rejected), errDial}, true},
+		"one write times out before an outage": {[]any{results(`{"status":504},` + rejected), errDial}, true},
+		"the first response is lost":           {[]any{errReset, results(rejected + "," + rejected)}, true},
+	} {
+		s := &scriptedTransport{outcomes: tc.outcomes}
+		c := s.client(t, Options{Endpoints: []string{"a:1"}, Attempts: 2, Backoff: time.Microsecond})
+		rs, err := c.Batch(t.Context(), "b", []Op{{Kind: OpAdd, Key: "x", Delta: 1}, {Kind: OpAdd, Key: "y", Delta: 1}}, nil)
+		if err == nil {
+			err = rs[0].Err
+		}
+		if err == nil || MaybeApplied(err) != tc.want {
+			t.Errorf("%s: MaybeApplied is not %t for the error %v", name, tc.want, err)
+		}
+	}
+}

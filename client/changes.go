@@ -288,11 +288,9 @@ func (f *feedReader) deliver(line []byte) (_ outcome, more bool) {
 
 // keyChange decodes a put or a delete. It merges siblings if resolve is not nil.
 func (d *FeedEventDocument) keyChange(resolve Resolver) (KeyChange, error) {
-	key, err := d.key(d.Type == FeedPut)
+	key, err := d.key(d.Type == FeedPut, resolve)
 	if v := key.Value; err == nil && v != nil {
-		if v.ETag, v.Fence = d.ETag, d.Fence; len(v.Siblings) > 0 && resolve != nil {
-			err = v.resolve(resolve)
-		}
+		v.ETag, v.Fence = d.ETag, d.Fence
 	}
 	return KeyChange{Key: key.Name, Value: key.Value, ETag: d.ETag, Context: d.Context}, err
 }

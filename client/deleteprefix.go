@@ -91,7 +91,7 @@ func (c *Client) DeletePrefix(ctx context.Context, bucket, prefix string, o *Del
 func (d *DeletedKeys) add(doc *DeletedKeysDocument) error {
 	d.Count += doc.Count
 	for _, listed := range doc.Keys[:min(len(doc.Keys), MaxDryRunKeys-len(d.First))] {
-		key, err := listed.key(false)
+		key, err := listed.key(false, nil)
 		if err != nil {
 			return err
 		}

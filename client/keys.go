@@ -40,8 +40,8 @@ type KeysOptions struct {
 // Key is one entry of a key listing.
 type Key struct {
 	Name string
-	// Value is nil unless [KeysOptions.Values] is set. Siblings are not resolved: if there are
-	// several, Value.Siblings holds them and Value.Data is empty.
+	// Value is nil unless [KeysOptions.Values] is set. Siblings are merged with [Options.Resolve].
+	// Without a resolver, Value.Siblings holds them and Value.Data is empty.
 	Value *Value
 }
 
@@ -49,8 +49,8 @@ type Key struct {
 // iteration proceeds, so keys that are written or deleted concurrently may or may not appear. A key
 // that exists throughout appears exactly once.
 //
-// Iteration stops at the first error, which is an [*Error] or wraps [ErrInvalid]. To resume, call
-// Keys again with [KeysOptions.After] set to the last key.
+// Iteration stops at the first error, which is an [*Error], or wraps [ErrInvalid] or the resolver's
+// error. To resume, call Keys again with [KeysOptions.After] set to the last key.
 func (c *Client) Keys(ctx context.Context, bucket string, o *KeysOptions) iter.Seq2[Key, error] {
 	return func(yield func(Key, error) bool) {
 		want := KeysOptions{}
@@ -64,7 +64,7 @@ func (c *Client) Keys(ctx context.Context, bucket string, o *KeysOptions) iter.S
 				return
 			}
 			for i := range page.Keys {
-				key, err := page.Keys[i].key(want.Values)
+				key, err := page.Keys[i].key(want.Values, c.opts.Resolve)
 				if err != nil {
 					yield(Key{}, fmt.Errorf("client: list keys of %s: %w", bucket, err))
 					return
@@ -151,13 +151,17 @@ func newKeysCall(bucket string, o *KeysOptions, limit int) (*call, error) {
 	return k, nil
 }
 
-func (d *KeyDocument) key(values bool) (k Key, err error) {
+// key decodes a key and, if values is set, its value. It merges siblings if resolve is not nil.
+func (d *KeyDocument) key(values bool, resolve Resolver) (k Key, err error) {
 	if k.Name, err = decodeTextOrBase64(d.Key, d.KeyBase64); err != nil || !values {
 		return k, err
 	}
 	k.Value = &Value{Context: d.Context}
 	if len(d.Siblings) > 0 {
-		return k, k.Value.setSiblings(d.Siblings)
+		if err := k.Value.setSiblings(d.Siblings); err != nil || resolve == nil {
+			return k, err
+		}
+		return k, k.Value.resolve(resolve)
 	}
 	s, err := d.sibling()
 	if err != nil {

@@ -202,3 +202,18 @@ func TestKeysRejectsInvalidArguments(t *testing.T) {
 		}
 	}
 }
+
+func TestKeysResolvesSiblings(t *testing.T) {
+	const page = `{"complete":true,"keys":[{"key":"k","siblings":[{"encoding":"utf-8","value":"a"},{"encoding":"utf-8","value":"b"}]}]}`
+	s := &scriptedTransport{outcomes: []any{func() *http.Response { return reply(200, "application/json", page) }}}
+	got := ""
+	for key, err := range s.client(t, Options{Endpoints: []string{"a:1"}, Resolve: join}).Keys(t.Context(), "b", &KeysOptions{Values: true}) {
+		if err != nil {
+			t.Fatal(err)
+		}
+		got += string(key.Value.Data)
+	}
+	if got != "a+b" {
+		t.Errorf("the listed value is %q, want the merged siblings", got)
+	}
+}

@@ -1,6 +1,7 @@
 package client
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -9,8 +10,23 @@ import (
 	"time"
 )
 
-// updateRounds limits how many read-modify-write rounds Update makes after status 409 or 412.
+// updateRounds limits how many read-modify-write rounds Update makes after a status 409 or 412 that
+// is not caused by contention.
 const updateRounds = 4
+
+const problemTooManySiblings = "/problems/too-many-siblings"
+
+// UpdateOptions configures [Client.UpdateWith]. Nil or the zero value behaves like [Client.Update].
+type UpdateOptions struct {
+	// Consistency is the consistency of the read and of the write.
+	Consistency Consistency
+	// Resolve overrides [Options.Resolve] for this call.
+	Resolve Resolver
+	// ContentType, if set, replaces the content type of the current value.
+	ContentType string
+	// TTL, if not zero, makes the value expire this long after the update.
+	TTL time.Duration
+}
 
 // Update performs a read-modify-write. It reads a key, passes the value to fn, and writes the
 // result of fn with the context of the read, so that the write supersedes everything that was read.
@@ -36,31 +52,44 @@ const updateRounds = 4
 // In other buckets, Update is not atomic. Two concurrent updates both succeed and create two
 // siblings, which the next read merges. The server may reject the write because the key has too
 // many siblings (409), or the read because the requested version is not yet visible (412). Neither
-// rejection has any effect, and Update starts over up to a few times.
+// rejection has any effect, and Update starts over: with backoff until ctx ends in the first case,
+// and up to a few times in the second.
 func (c *Client) Update(ctx context.Context, bucket, key string, fn func(current *Value) ([]byte, error)) (*WriteResult, error) {
+	return c.UpdateWith(ctx, bucket, key, nil, fn)
+}
+
+// UpdateWith is like [Client.Update], but takes options.
+func (c *Client) UpdateWith(ctx context.Context, bucket, key string, o *UpdateOptions, fn func(current *Value) ([]byte, error)) (*WriteResult, error) {
+	if o == nil {
+		o = &UpdateOptions{}
+	}
 	if _, ok := ctx.Deadline(); !ok {
 		var cancel context.CancelFunc
 		ctx, cancel = context.WithTimeout(ctx, c.opts.Timeout)
 		defer cancel()
 	}
 	for round := 1; ; round++ {
-		w, err := c.updateOnce(ctx, bucket, key, fn)
+		w, err := c.updateOnce(ctx, bucket, key, o, fn)
 		if errors.Is(err, ErrConditionFailed) && sleep(ctx, rand.N(c.opts.Backoff)) {
 			continue
 		}
 		var p *Problem
-		if err == nil || round >= updateRounds || MaybeApplied(err) || !errors.As(err, &p) {
+		switch {
+		case MaybeApplied(err) || !errors.As(err, &p):
 			return w, err
-		}
-		if p.Status != http.StatusConflict && p.Status != http.StatusPreconditionFailed {
+		case p.Type == problemTooManySiblings:
+			if !sleep(ctx, c.backoff(round)) {
+				return w, err
+			}
+		case round >= updateRounds, p.Status != http.StatusConflict && p.Status != http.StatusPreconditionFailed:
 			return w, err
 		}
 	}
 }
 
-func (c *Client) updateOnce(ctx context.Context, bucket, key string, fn func(*Value) ([]byte, error)) (*WriteResult, error) {
-	put := &PutOptions{}
-	current, err := c.Get(ctx, bucket, key, nil)
+func (c *Client) updateOnce(ctx context.Context, bucket, key string, o *UpdateOptions, fn func(*Value) ([]byte, error)) (*WriteResult, error) {
+	put := &PutOptions{Consistency: o.Consistency, ContentType: o.ContentType, TTL: o.TTL}
+	current, err := c.Get(ctx, bucket, key, &GetOptions{Consistency: o.Consistency, Resolve: o.Resolve})
 	var absent *NotFoundError
 	switch {
 	case errors.As(err, &absent):
@@ -68,8 +97,10 @@ func (c *Client) updateOnce(ctx context.Context, bucket, key string, fn func(*Va
 	case err != nil:
 		return nil, err
 	default:
-		put.Context, put.ContentType, put.Meta = current.Context, current.ContentType, current.Meta
-		put.Expires = expiryOf(current)
+		put.Context, put.ContentType, put.Meta = current.Context, cmp.Or(o.ContentType, current.ContentType), current.Meta
+		if o.TTL == 0 {
+			put.Expires = expiryOf(current)
+		}
 	}
 	data, err := fn(current)
 	if err != nil {
