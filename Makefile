@@ -22,8 +22,9 @@ export GOFLAGS     := $(filter-out -trimpath,$(shell $(GO) env GOFLAGS)) -trimpa
 # Some systems set NAME in the environment. Only the command line may set it here.
 NAME :=
 
-# Tests and tools with heavy dependencies have modules of their own. test/lint checks this list.
-SUBMODULES := test/e2e tools/monitoring/prometheus2 tools/monitoring/prometheus3 tools/release
+# The client is a module of its own because it has no dependencies, and some tests and tools because
+# they have heavy ones. test/lint checks this list.
+SUBMODULES := client test/e2e tools/monitoring/prometheus2 tools/monitoring/prometheus3 tools/release
 
 # These build tags select the tests that `make test` does not run. test/lint checks this list.
 TAGS := console,dashboards,deployment,lab,measure,network,record,redis,s3,search
@@ -50,9 +51,12 @@ SEQUENTIAL := ring store/version store/object store/bucket store/datatype/crdt s
 
 PLAIN := $(addprefix $(MODULE)/,$(SEQUENTIAL))
 
-# All other packages of this module, the slowest first.
+# The packages of this module and of the client, which go.mod replaces with its directory.
+PACKAGES := ./... $(MODULE)/client/...
+
+# The packages that are tested with the race detector, the slowest first.
 WATCHED = $(addprefix $(MODULE)/,store coordinator antientropy server test/sim server/httpapi) \
-	$(filter-out $(PLAIN),$(shell $(GO) list -e ./...))
+	$(filter-out $(PLAIN),$(shell $(GO) list -e $(PACKAGES)))
 
 # Results are never taken from the cache, because the go command does not know that a test depends
 # on bin/starling, on a script or on an installed tool. `make lint` runs vet.
@@ -89,7 +93,7 @@ test: ## test all modules, and list the tests that were skipped
 # those with the detector.
 test-plain:
 	@status=0; \
-	for module in $(SUBMODULES); do (cd $$module && $(GOTEST) $(TESTFLAGS) ./...) || status=1; done; \
+	for module in $(filter-out client,$(SUBMODULES)); do (cd $$module && $(GOTEST) $(TESTFLAGS) ./...) || status=1; done; \
 	$(GOTEST) -p 1 $(TESTFLAGS) $(PLAIN) && exit $$status
 
 # The race detector needs cgo, and with it a C compiler.
@@ -105,7 +109,8 @@ test-watched:
 # The tag "seeded" is left out: its one file compiles only with the patched runtime of `make sim`.
 .PHONY: lint
 lint: ## run gofmt, go vet, staticcheck and shellcheck on all modules
-	@unformatted=$$(gofmt -l .); if [ -n "$$unformatted" ]; then echo "gofmt -w these:"; echo "$$unformatted"; exit 1; fi
+	@unformatted=$$(find . \( -name node_modules -o -name '.?*' \) -prune -o -name '*.go' -exec gofmt -l {} +); \
+	if [ -n "$$unformatted" ]; then echo "gofmt -w these:"; echo "$$unformatted"; exit 1; fi
 	@for module in . $(SUBMODULES); do \
 		echo "go vet and staticcheck in $$module"; \
 		(cd $$module && $(GO) vet -tags $(TAGS) ./... && $(GO) run $(STATICCHECK) -tags $(TAGS) ./...) || exit 1; \
@@ -137,7 +142,7 @@ chaos: build ## inject random faults into real nodes; takes CHAOSFLAGS
 
 .PHONY: fuzz
 fuzz: ## run every fuzz target for FUZZTIME (30s)
-	@grep -rE '^func Fuzz[A-Za-z0-9_]*\(' --include='*_test.go' . \
+	@grep -rE '^func Fuzz[A-Za-z0-9_]*\(' --include='*_test.go' --exclude-dir=node_modules . \
 		| sed -E 's|^(.*)/[^/]*:func (Fuzz[A-Za-z0-9_]*).*|\1 \2|' | sort -u \
 		| while read -r package target; do \
 			echo "fuzzing $$target in $$package for $(FUZZTIME)"; \
@@ -148,7 +153,7 @@ COVER = -coverpkg=$(MODULE)/... $(TESTFLAGS)
 .PHONY: cover
 cover: ## measure test coverage, and write coverage.out
 	mkdir -p bin
-	$(GOTEST) $(COVER) -coverprofile=coverage.out ./...
+	$(GOTEST) $(COVER) -coverprofile=coverage.out $(PACKAGES)
 	$(E2ETEST) $(COVER) -coverprofile=../../bin/e2e-coverage.out
 	sed 1d bin/e2e-coverage.out >>coverage.out
 	$(GO) tool cover -func=coverage.out | tail -n 1

@@ -1,11 +1,15 @@
 package client
 
 import (
+	"crypto/ed25519"
+	"crypto/rand"
 	"crypto/tls"
 	"crypto/x509"
-	"errors"
+	"crypto/x509/pkix"
+	"encoding/pem"
 	"io"
 	"log"
+	"net"
 	"net/http"
 	"net/http/httptest"
 	"os"
@@ -15,8 +19,6 @@ import (
 	"testing"
 	"testing/synctest"
 	"time"
-
-	"starling/internal/certs/certstest"
 )
 
 func writeTestFile(t *testing.T, path, text string) {
@@ -85,24 +87,48 @@ func TestTokenFileIsReloaded(t *testing.T) {
 	})
 }
 
+// selfSigned returns a certificate for the loopback address that is its own CA.
+func selfSigned(t *testing.T) tls.Certificate {
+	t.Helper()
+	public, private, err := ed25519.GenerateKey(nil)
+	if err != nil {
+		t.Fatal(err)
+	}
+	template := &x509.Certificate{
+		Subject: pkix.Name{CommonName: rand.Text()}, IPAddresses: []net.IP{net.IPv4(127, 0, 0, 1)},
+		NotBefore: time.Now().Add(-time.Hour), NotAfter: time.Now().Add(time.Hour), IsCA: true, BasicConstraintsValid: true,
+	}
+	der, err := x509.CreateCertificate(rand.Reader, template, template, public, private)
+	if err != nil {
+		t.Fatal(err)
+	}
+	leaf, err := x509.ParseCertificate(der)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return tls.Certificate{Certificate: [][]byte{der}, PrivateKey: private, Leaf: leaf}
+}
+
 // The node and the client both move to a new CA while the client runs.
 func TestCertsDirIsReloaded(t *testing.T) {
 	var config atomic.Pointer[tls.Config]
 	dir := t.TempDir()
 	rotate := func() {
-		ca := certstest.New(t)
-		node, user := ca.Make("starling node", "n1"), ca.Make("starling client", "app")
-		pair, err := tls.LoadX509KeyPair(filepath.Join(node, "tls.crt"), filepath.Join(node, "tls.key"))
-		pool := x509.NewCertPool()
-		for _, name := range []string{"ca.crt", "tls.crt", "tls.key"} {
-			text, readErr := os.ReadFile(filepath.Join(user, name))
-			if err = errors.Join(err, readErr); err != nil {
-				t.Fatal(err)
-			}
-			pool.AppendCertsFromPEM(text)
-			writeTestFile(t, filepath.Join(dir, name), string(text))
+		node, user := selfSigned(t), selfSigned(t)
+		key, err := x509.MarshalPKCS8PrivateKey(user.PrivateKey)
+		if err != nil {
+			t.Fatal(err)
 		}
-		config.Store(&tls.Config{Certificates: []tls.Certificate{pair}, ClientCAs: pool, ClientAuth: tls.RequireAndVerifyClientCert})
+		for name, block := range map[string]*pem.Block{
+			"ca.crt":  {Type: "CERTIFICATE", Bytes: node.Leaf.Raw},
+			"tls.crt": {Type: "CERTIFICATE", Bytes: user.Leaf.Raw},
+			"tls.key": {Type: "PRIVATE KEY", Bytes: key},
+		} {
+			writeTestFile(t, filepath.Join(dir, name), string(pem.EncodeToMemory(block)))
+		}
+		pool := x509.NewCertPool()
+		pool.AddCert(user.Leaf)
+		config.Store(&tls.Config{Certificates: []tls.Certificate{node}, ClientCAs: pool, ClientAuth: tls.RequireAndVerifyClientCert})
 	}
 	rotate()
 	srv := httptest.NewUnstartedServer(newFakeStore())

@@ -1,28 +1,35 @@
 package client
 
 import (
-	"math/rand/v2"
+	"crypto/sha256"
+	"fmt"
 	"testing"
-
-	"github.com/cespare/xxhash/v2"
 )
 
+// The expected values in this file were computed with libxxhash 0.8.1, the reference implementation.
+
 func TestXXH64EqualsReference(t *testing.T) {
-	r := rand.New(rand.NewPCG(1, 2))
-	for n := range 300 {
-		b := make([]byte, n)
-		for i := range b {
-			b[i] = byte(r.Uint32())
-		}
-		if got, want := xxh64(b), xxhash.Sum64(b); got != want {
-			t.Fatalf("%d bytes: %x, want %x", n, got, want)
-		}
+	var input []byte
+	hashes := sha256.New()
+	for range 300 { // Every length up to 299 bytes is covered.
+		h := xxh64(input)
+		fmt.Fprintf(hashes, "%016x", h)
+		input = append(input, byte(h))
+	}
+	const want = "39f3f684fd8ec12ef17254e53ab445a09212fdd41566f92fe29e744a69aace66"
+	if got := fmt.Sprintf("%x", hashes.Sum(nil)); got != want {
+		t.Errorf("the digest of all hashes is %s, want %s", got, want)
 	}
 }
 
 func TestKeyHash(t *testing.T) {
-	for _, k := range [][2]string{{"b", "k"}, {"carts", "alice"}, {"b", "\x00"}, {"b", string(make([]byte, 1024))}} {
-		if got, want := keyHash(k[0], k[1]), xxhash.Sum64String(k[0]+"\x00"+k[1]); got != want {
+	for k, want := range map[[2]string]uint64{
+		{"b", "k"}:                        0x41cd9702e90c3104,
+		{"carts", "alice"}:                0xeefd962c0fdd79b4,
+		{"b", "\x00"}:                     0x118f4c7577052cdb,
+		{"b", string(make([]byte, 1024))}: 0x7e9444153bc5c17a,
+	} {
+		if got := keyHash(k[0], k[1]); got != want {
 			t.Errorf("%q: %x, want %x", k, got, want)
 		}
 	}

@@ -7,6 +7,7 @@ require (
 	github.com/chromedp/chromedp v0.24.8
 	github.com/rogpeppe/go-internal v1.16.0
 	starling v0.0.0
+	starling/client v0.0.0
 )
 
 require (
@@ -87,3 +88,5 @@ require (
 )
 
 replace starling => ../..
+
+replace starling/client => ../../client

@@ -9,7 +9,7 @@ import (
 	"testing"
 )
 
-// The program of docs/how-to/go.md is a module of its own, which needs nothing but this one,
+// The program of docs/how-to/go.md is a module of its own, which needs nothing but the client,
 // and prints what the page says.
 func TestClientExampleAsSeparateModule(t *testing.T) {
 	t.Parallel()
@@ -41,9 +41,14 @@ func TestClientExampleAsSeparateModule(t *testing.T) {
 	if err != nil || string(out) != blocks[2][1] {
 		t.Errorf("error %v; it prints\n%s\nwant\n%s", err, out, blocks[2][1])
 	}
-	doc := exec.Command("go", "doc", "./client")
+	list := exec.Command("go", "list", "-m", "-f", "{{.Path}}", "all")
+	list.Dir, list.Env = dir, run.Env
+	if out, err := list.CombinedOutput(); err != nil || string(out) != "example.com/shop\nstarling/client\n" {
+		t.Errorf("the client must add exactly one module to the program's graph; error %v, modules:\n%s", err, out)
+	}
+	doc := exec.Command("go", "doc", "starling/client")
 	doc.Dir, doc.Env = here, run.Env
 	if out, err := doc.CombinedOutput(); err != nil || !strings.Contains(string(out), "type Client") {
-		t.Errorf("go doc ./client: %v\n%s", err, out)
+		t.Errorf("go doc starling/client: %v\n%s", err, out)
 	}
 }

@@ -198,8 +198,8 @@ func TestMentionedPagesExist(t *testing.T) {
 			return err
 		}
 		if d.IsDir() {
-			generated := slices.Contains([]string{"bin", "dist", "starling-data"}, name)
-			if generated || d.Name() == "testdata" || name != "." && name != ".ci" && strings.HasPrefix(name, ".") {
+			generated := slices.Contains([]string{"bin", "dist", "starling-data", "node_modules"}, d.Name())
+			if generated || d.Name() == "testdata" || name != "." && name != ".ci" && strings.HasPrefix(d.Name(), ".") {
 				return fs.SkipDir
 			}
 			return nil

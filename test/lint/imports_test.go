@@ -65,6 +65,8 @@ func checkImport(pkg string, inTest bool, path string) string {
 	isPure := !inTest && slices.Contains(pure, pkg)
 	inTest = inTest || strings.HasSuffix(pkg, "test") || under(pkg, "test")
 	switch {
+	case pkg == "client" && !isStandard && !under(own, "client"):
+		return "the client and its tests depend only on the standard library"
 	case isOwn && strings.HasSuffix(own, "test"):
 		if !inTest {
 			return "it is only for tests"
@@ -75,8 +77,6 @@ func checkImport(pkg string, inTest bool, path string) string {
 		isStandard && isPure && under(path, impure...),
 		!isOwn && !isStandard && isPure && !slices.Contains(pureLibraries, path):
 		return "it is not pure"
-	case pkg == "client" && !inTest && !isStandard:
-		return "the client depends only on the standard library"
 	}
 	for library, owner := range owners {
 		if under(path, library) && !under(path, fileSystem) && pkg != owner && !inTest {

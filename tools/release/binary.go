@@ -9,6 +9,7 @@ import (
 	"os"
 	"path/filepath"
 	"regexp"
+	"runtime/debug"
 	"slices"
 	"strings"
 	"time"
@@ -57,6 +58,8 @@ func components(path string) (all []component, err error) {
 	if err != nil {
 		return nil, err
 	}
+	// The client is a separate module, but it is part of Starling and has the same license.
+	info.Deps = slices.DeleteFunc(info.Deps, func(m *debug.Module) bool { return m.Path == info.Main.Path+"/client" })
 	args := []string{"list", "-m", "-f", "{{.Dir}}"}
 	for _, m := range info.Deps {
 		args = append(args, m.Path)

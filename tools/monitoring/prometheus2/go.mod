@@ -29,6 +29,9 @@ require (
 	golang.org/x/exp v0.0.0-20230626212559-97b1e661b5df // indirect
 	golang.org/x/sys v0.49.0 // indirect
 	google.golang.org/protobuf v1.36.12 // indirect
+	starling/client v0.0.0 // indirect
 )
 
 replace starling => ../../..
+
+replace starling/client => ../../../client

@@ -31,6 +31,9 @@ require (
 	golang.org/x/sys v0.49.0 // indirect
 	golang.org/x/text v0.43.0 // indirect
 	google.golang.org/protobuf v1.36.12 // indirect
+	starling/client v0.0.0 // indirect
 )
 
 replace starling => ../../..
+
+replace starling/client => ../../../client

@@ -1,0 +1,10 @@
+module starling/client
+
+go 1.26.0
+
+// The clients for other languages are not Go packages, even if their dependencies contain Go files.
+ignore (
+	./python
+	./typescript
+	node_modules
+)
