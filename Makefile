@@ -27,7 +27,7 @@ NAME :=
 SUBMODULES := client test/e2e tools/monitoring/prometheus2 tools/monitoring/prometheus3 tools/release
 
 # These build tags select the tests that `make test` does not run. test/lint checks this list.
-TAGS := console,dashboards,deployment,lab,measure,network,record,redis,s3,search
+TAGS := console,dashboards,deployment,generators,lab,measure,network,record,redis,s3,search
 
 .PHONY: help
 help:
@@ -206,6 +206,8 @@ check.tour: ## every lesson of the tour, with its assertions
 check.console: ## status, doctor, alerts and console under each fault; pictures go to SHOTS
 	mkdir -p $(SHOTS)
 	export CONSOLE_SHOTS=$(abspath $(SHOTS)); $(E2ETEST) -tags console -run '^TestConsole(Faults)?$$' -timeout 30m -v $(TESTFLAGS)
+check.generators: ## Go and TypeScript clients generated from /openapi.yaml work; needs npm
+	$(E2ETEST) -tags generators -run '^TestGeneratedClients$$' -v $(TESTFLAGS)
 check.network: ## tcpdump sees no key or value of a secure cluster; needs root
 	$(E2ETEST) -tags network -run '^TestNothingCanBeReadOnTheNetwork$$' -v $(TESTFLAGS)
 check.redis-suite: ## Redis's own tests; REDIS_SOURCE is the unpacked source of Redis 7.0

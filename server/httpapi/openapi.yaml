@@ -103,19 +103,15 @@ paths:
       security: []
       summary: The headers of a GET, without the body.
       responses:
-        '200': {$ref: '#/components/responses/Console'}
-        '304': {$ref: '#/components/responses/ConsoleUnchanged'}
-        '400': {$ref: '#/components/responses/BadRequest'}
-        '401': {$ref: '#/components/responses/Unauthenticated'}
-        '403': {$ref: '#/components/responses/Forbidden'}
-        '500': {$ref: '#/components/responses/Internal'}
+        '200': {$ref: '#/components/responses/HeadersOnly'}
+        default: {$ref: '#/components/responses/HeadersOnly'}
 
   /console/{key}:
     parameters:
       - name: key
         in: path
         required: true
-        description: The name of a file.
+        description: The name of a file, or the path of a page such as `docs/runbooks/NodeDown.md`.
         schema: {type: string}
         example: console.css
     get:
@@ -139,13 +135,8 @@ paths:
       security: []
       summary: The headers of a GET, without the body.
       responses:
-        '200': {$ref: '#/components/responses/Console'}
-        '304': {$ref: '#/components/responses/ConsoleUnchanged'}
-        '400': {$ref: '#/components/responses/BadRequest'}
-        '401': {$ref: '#/components/responses/Unauthenticated'}
-        '403': {$ref: '#/components/responses/Forbidden'}
-        '404': {$ref: '#/components/responses/NoSuchFile'}
-        '500': {$ref: '#/components/responses/Internal'}
+        '200': {$ref: '#/components/responses/HeadersOnly'}
+        default: {$ref: '#/components/responses/HeadersOnly'}
 
   /v1/buckets:
     parameters:
@@ -184,18 +175,12 @@ paths:
       x-access: [user]
       summary: The headers of a GET, without the body.
       responses:
-        '200': {$ref: '#/components/responses/Buckets'}
-        '400': {$ref: '#/components/responses/BadRequest'}
-        '401': {$ref: '#/components/responses/Unauthenticated'}
-        '403': {$ref: '#/components/responses/Forbidden'}
-        '429': {$ref: '#/components/responses/TooManyTries'}
-        '500': {$ref: '#/components/responses/Internal'}
-        '503': {$ref: '#/components/responses/Unavailable'}
-        '504': {$ref: '#/components/responses/Deadline'}
+        '200': {$ref: '#/components/responses/HeadersOnly'}
+        default: {$ref: '#/components/responses/HeadersOnly'}
 
   /v1/buckets/{bucket}:
     parameters:
-      - $ref: '#/components/parameters/bucket'
+      - $ref: '#/components/parameters/bucketParam'
     get:
       operationId: getBucket
       tags: [buckets]
@@ -203,7 +188,7 @@ paths:
       summary: Get a bucket's properties.
       description: A bucket that has never been declared has the default properties.
       responses:
-        '200': {$ref: '#/components/responses/Bucket'}
+        '200': {$ref: '#/components/responses/BucketReply'}
         '400': {$ref: '#/components/responses/BadRequest'}
         '401': {$ref: '#/components/responses/Unauthenticated'}
         '403': {$ref: '#/components/responses/Forbidden'}
@@ -216,13 +201,8 @@ paths:
       x-access: [bucket]
       summary: The headers of a GET, without the body.
       responses:
-        '200': {$ref: '#/components/responses/Bucket'}
-        '400': {$ref: '#/components/responses/BadRequest'}
-        '401': {$ref: '#/components/responses/Unauthenticated'}
-        '403': {$ref: '#/components/responses/Forbidden'}
-        '429': {$ref: '#/components/responses/TooManyTries'}
-        '500': {$ref: '#/components/responses/Internal'}
-        '503': {$ref: '#/components/responses/Unavailable'}
+        '200': {$ref: '#/components/responses/HeadersOnly'}
+        default: {$ref: '#/components/responses/HeadersOnly'}
     put:
       operationId: putBucket
       tags: [buckets]
@@ -248,7 +228,7 @@ paths:
             schema: {$ref: '#/components/schemas/BucketProperties'}
             example: {conflicts: lww, consistency: one, ttl: 24h}
       responses:
-        '200': {$ref: '#/components/responses/Bucket'}
+        '200': {$ref: '#/components/responses/BucketReply'}
         '400': {$ref: '#/components/responses/BadRequest'}
         '401': {$ref: '#/components/responses/Unauthenticated'}
         '403': {$ref: '#/components/responses/Forbidden'}
@@ -290,7 +270,7 @@ paths:
 
   /v1/buckets/{bucket}/keys:
     parameters:
-      - $ref: '#/components/parameters/bucket'
+      - $ref: '#/components/parameters/bucketParam'
     get:
       operationId: listKeys
       tags: [keys]
@@ -321,9 +301,9 @@ paths:
         - $ref: '#/components/parameters/readConsistency'
         - $ref: '#/components/parameters/r'
         - $ref: '#/components/parameters/timeout'
-        - $ref: '#/components/parameters/trace'
+        - $ref: '#/components/parameters/traceParam'
       responses:
-        '200': {$ref: '#/components/responses/Keys'}
+        '200': {$ref: '#/components/responses/KeysReply'}
         '400': {$ref: '#/components/responses/BadRequest'}
         '401': {$ref: '#/components/responses/Unauthenticated'}
         '403': {$ref: '#/components/responses/Forbidden'}
@@ -364,7 +344,7 @@ paths:
         - name: dry_run
           in: query
           description: Count the keys and return the first ten, without deleting any.
-          schema: {type: string, enum: ['true', 'false'], default: 'false'}
+          schema: {type: boolean, default: false}
         - name: after
           in: query
           description: Skip the keys up to and including this one. Pass the `next` field of a response.
@@ -376,10 +356,10 @@ paths:
         - $ref: '#/components/parameters/pw'
         - $ref: '#/components/parameters/sloppy'
         - $ref: '#/components/parameters/timeout'
-        - $ref: '#/components/parameters/trace'
+        - $ref: '#/components/parameters/traceParam'
         - $ref: '#/components/parameters/conflicts'
       responses:
-        '200': {$ref: '#/components/responses/DeletedKeys'}
+        '200': {$ref: '#/components/responses/DeletedKeysReply'}
         '400': {$ref: '#/components/responses/BadRequest'}
         '401': {$ref: '#/components/responses/Unauthenticated'}
         '403': {$ref: '#/components/responses/Forbidden'}
@@ -392,7 +372,7 @@ paths:
 
   /v1/buckets/{bucket}/keys/{key}:
     parameters:
-      - $ref: '#/components/parameters/bucket'
+      - $ref: '#/components/parameters/bucketParam'
       - $ref: '#/components/parameters/key'
     get:
       operationId: getKey
@@ -422,7 +402,7 @@ paths:
         - $ref: '#/components/parameters/pr'
         - $ref: '#/components/parameters/sloppy'
         - $ref: '#/components/parameters/timeout'
-        - $ref: '#/components/parameters/trace'
+        - $ref: '#/components/parameters/traceParam'
         - $ref: '#/components/parameters/conflicts'
         - $ref: '#/components/parameters/previous'
         - $ref: '#/components/parameters/wait'
@@ -431,7 +411,7 @@ paths:
         - $ref: '#/components/parameters/ifNoneMatch'
       responses:
         '200': {$ref: '#/components/responses/Value'}
-        '300': {$ref: '#/components/responses/Siblings'}
+        '300': {$ref: '#/components/responses/SiblingsReply'}
         '304': {$ref: '#/components/responses/KeyNotModified'}
         '400': {$ref: '#/components/responses/BadRequest'}
         '401': {$ref: '#/components/responses/Unauthenticated'}
@@ -454,7 +434,7 @@ paths:
         - $ref: '#/components/parameters/pr'
         - $ref: '#/components/parameters/sloppy'
         - $ref: '#/components/parameters/timeout'
-        - $ref: '#/components/parameters/trace'
+        - $ref: '#/components/parameters/traceParam'
         - $ref: '#/components/parameters/conflicts'
         - $ref: '#/components/parameters/previous'
         - $ref: '#/components/parameters/wait'
@@ -462,19 +442,8 @@ paths:
         - $ref: '#/components/parameters/ifMatch'
         - $ref: '#/components/parameters/ifNoneMatch'
       responses:
-        '200': {$ref: '#/components/responses/Value'}
-        '300': {$ref: '#/components/responses/Siblings'}
-        '304': {$ref: '#/components/responses/KeyNotModified'}
-        '400': {$ref: '#/components/responses/BadRequest'}
-        '401': {$ref: '#/components/responses/Unauthenticated'}
-        '403': {$ref: '#/components/responses/Forbidden'}
-        '404': {$ref: '#/components/responses/KeyNotFound'}
-        '406': {$ref: '#/components/responses/NotAcceptable'}
-        '412': {$ref: '#/components/responses/ConditionFailed'}
-        '429': {$ref: '#/components/responses/TooManyTries'}
-        '500': {$ref: '#/components/responses/Internal'}
-        '503': {$ref: '#/components/responses/Unavailable'}
-        '504': {$ref: '#/components/responses/Deadline'}
+        '200': {$ref: '#/components/responses/HeadersOnly'}
+        default: {$ref: '#/components/responses/HeadersOnly'}
     put:
       operationId: putKey
       tags: [keys]
@@ -500,7 +469,7 @@ paths:
         - $ref: '#/components/parameters/pw'
         - $ref: '#/components/parameters/sloppy'
         - $ref: '#/components/parameters/timeout'
-        - $ref: '#/components/parameters/trace'
+        - $ref: '#/components/parameters/traceParam'
         - $ref: '#/components/parameters/ttl'
         - $ref: '#/components/parameters/expiresAt'
         - $ref: '#/components/parameters/conflicts'
@@ -517,9 +486,12 @@ paths:
           is rejected before the body is read.
         required: false
         content:
-          '*/*': {}
+          application/octet-stream:
+            schema: {type: string, format: binary}
+          '*/*':
+            schema: {type: string, format: binary}
       responses:
-        '200': {$ref: '#/components/responses/Receipt'}
+        '200': {$ref: '#/components/responses/ReceiptReply'}
         '204': {$ref: '#/components/responses/Written'}
         '400': {$ref: '#/components/responses/BadRequest'}
         '401': {$ref: '#/components/responses/Unauthenticated'}
@@ -555,7 +527,7 @@ paths:
         - $ref: '#/components/parameters/pw'
         - $ref: '#/components/parameters/sloppy'
         - $ref: '#/components/parameters/timeout'
-        - $ref: '#/components/parameters/trace'
+        - $ref: '#/components/parameters/traceParam'
         - $ref: '#/components/parameters/conflicts'
         - $ref: '#/components/parameters/writeContext'
         - $ref: '#/components/parameters/ifMatch'
@@ -616,7 +588,7 @@ paths:
         and the paths of all sets and counters at most 1 MiB. If concurrent writes exceed a limit
         together, the map accepts only writes that do not make it larger.
       parameters:
-        - $ref: '#/components/parameters/trace'
+        - $ref: '#/components/parameters/traceParam'
         - $ref: '#/components/parameters/writeConsistency'
         - $ref: '#/components/parameters/r'
         - $ref: '#/components/parameters/pr'
@@ -632,23 +604,12 @@ paths:
         required: true
         description: A JSON object is a JSON Merge Patch (RFC 7396), and a JSON array is a list of operations.
         content:
-          application/merge-patch+json:
-            schema: {type: object}
-            example: {city: Berlin, fax: null}
           application/json:
-            schema:
-              type: [array, object]
-              maxItems: 1000
-              items:
-                type: object
-                required: [op, path]
-                additionalProperties: false
-                properties:
-                  op: {type: string, enum: [set, remove, add-to-set, remove-from-set, increment]}
-                  path: {type: string, description: 'A JSON Pointer (RFC 6901) to a field. It cannot lead into an array.'}
-                  value: {description: 'The new value for `set`, or the member for `add-to-set` and `remove-from-set`.'}
-                  delta: {type: integer, minimum: -9223372036854775808, maximum: 9223372036854775807, description: The amount for `increment`.}
+            schema: {$ref: '#/components/schemas/Patch'}
             example: [{op: add-to-set, path: /tags, value: new}, {op: increment, path: /visits, delta: 1}]
+          application/merge-patch+json:
+            schema: {$ref: '#/components/schemas/MergePatch'}
+            example: {city: Berlin, fax: null}
       responses:
         '200': {$ref: '#/components/responses/Patched'}
         '400': {$ref: '#/components/responses/BadRequest'}
@@ -668,7 +629,7 @@ paths:
 
   /v1/buckets/{bucket}/keys/{key}/add:
     parameters:
-      - $ref: '#/components/parameters/bucket'
+      - $ref: '#/components/parameters/bucketParam'
       - $ref: '#/components/parameters/key'
     post:
       operationId: addKey
@@ -695,7 +656,7 @@ paths:
         If the request or the bucket has a `ttl`, the whole counter expires with its latest
         increment.
       parameters:
-        - $ref: '#/components/parameters/trace'
+        - $ref: '#/components/parameters/traceParam'
         - $ref: '#/components/parameters/writeConsistency'
         - $ref: '#/components/parameters/w'
         - $ref: '#/components/parameters/pw'
@@ -714,7 +675,7 @@ paths:
               required: [delta]
               additionalProperties: false
               properties:
-                delta: {type: integer, minimum: -9223372036854775808, maximum: 9223372036854775807, description: The amount to add. It may be negative.}
+                delta: {type: integer, format: int64, description: The amount to add. It may be negative.}
             example: {delta: 1}
       responses:
         '200': {$ref: '#/components/responses/Counted'}
@@ -731,7 +692,7 @@ paths:
 
   /v1/buckets/{bucket}/batch:
     parameters:
-      - $ref: '#/components/parameters/bucket'
+      - $ref: '#/components/parameters/bucketParam'
     post:
       operationId: batch
       tags: [keys]
@@ -762,7 +723,7 @@ paths:
         - $ref: '#/components/parameters/pw'
         - $ref: '#/components/parameters/sloppy'
         - $ref: '#/components/parameters/timeout'
-        - $ref: '#/components/parameters/trace'
+        - $ref: '#/components/parameters/traceParam'
         - $ref: '#/components/parameters/conflicts'
         - $ref: '#/components/parameters/typed'
         - $ref: '#/components/parameters/idempotencyAge'
@@ -777,7 +738,7 @@ paths:
                 - {op: get, key: user/43}
                 - {op: delete, key: user/44}
       responses:
-        '200': {$ref: '#/components/responses/BatchResults'}
+        '200': {$ref: '#/components/responses/BatchResultsReply'}
         '400': {$ref: '#/components/responses/BadRequest'}
         '401': {$ref: '#/components/responses/Unauthenticated'}
         '403': {$ref: '#/components/responses/Forbidden'}
@@ -789,7 +750,7 @@ paths:
 
   /v1/buckets/{bucket}/changes:
     parameters:
-      - $ref: '#/components/parameters/bucket'
+      - $ref: '#/components/parameters/bucketParam'
       - name: prefix
         in: query
         description: |
@@ -809,7 +770,7 @@ paths:
         description: A cursor, which overrides `since`. An `EventSource` sends it when it reconnects.
         schema: {type: string}
       - $ref: '#/components/parameters/typed'
-      - $ref: '#/components/parameters/trace'
+      - $ref: '#/components/parameters/traceParam'
     get:
       operationId: followChanges
       tags: [keys]
@@ -891,7 +852,7 @@ paths:
       parameters:
         - $ref: '#/components/parameters/ifNoneMatch'
       responses:
-        '200': {$ref: '#/components/responses/Ring'}
+        '200': {$ref: '#/components/responses/RingReply'}
         '304': {$ref: '#/components/responses/RingNotModified'}
         '400': {$ref: '#/components/responses/BadRequest'}
         '401': {$ref: '#/components/responses/Unauthenticated'}
@@ -907,18 +868,12 @@ paths:
       parameters:
         - $ref: '#/components/parameters/ifNoneMatch'
       responses:
-        '200': {$ref: '#/components/responses/Ring'}
-        '304': {$ref: '#/components/responses/RingNotModified'}
-        '400': {$ref: '#/components/responses/BadRequest'}
-        '401': {$ref: '#/components/responses/Unauthenticated'}
-        '403': {$ref: '#/components/responses/Forbidden'}
-        '429': {$ref: '#/components/responses/TooManyTries'}
-        '500': {$ref: '#/components/responses/Internal'}
-        '503': {$ref: '#/components/responses/Unavailable'}
+        '200': {$ref: '#/components/responses/HeadersOnly'}
+        default: {$ref: '#/components/responses/HeadersOnly'}
 
   /v1/ring/{bucket}/{key}:
     parameters:
-      - $ref: '#/components/parameters/bucket'
+      - $ref: '#/components/parameters/bucketParam'
       - $ref: '#/components/parameters/key'
     get:
       operationId: getKeyRing
@@ -926,7 +881,7 @@ paths:
       x-access: [user]
       summary: Get the nodes that store a key, whether or not the key exists.
       responses:
-        '200': {$ref: '#/components/responses/KeyRing'}
+        '200': {$ref: '#/components/responses/KeyRingReply'}
         '400': {$ref: '#/components/responses/BadRequest'}
         '401': {$ref: '#/components/responses/Unauthenticated'}
         '403': {$ref: '#/components/responses/Forbidden'}
@@ -939,13 +894,8 @@ paths:
       x-access: [user]
       summary: The headers of a GET, without the body.
       responses:
-        '200': {$ref: '#/components/responses/KeyRing'}
-        '400': {$ref: '#/components/responses/BadRequest'}
-        '401': {$ref: '#/components/responses/Unauthenticated'}
-        '403': {$ref: '#/components/responses/Forbidden'}
-        '429': {$ref: '#/components/responses/TooManyTries'}
-        '500': {$ref: '#/components/responses/Internal'}
-        '503': {$ref: '#/components/responses/Unavailable'}
+        '200': {$ref: '#/components/responses/HeadersOnly'}
+        default: {$ref: '#/components/responses/HeadersOnly'}
 
   /v1/cluster:
     get:
@@ -957,7 +907,7 @@ paths:
         A node that has not joined yet returns an empty `cluster_id`. Each member is polled for
         its status and has a fraction of a second to respond.
       responses:
-        '200': {$ref: '#/components/responses/Cluster'}
+        '200': {$ref: '#/components/responses/ClusterReply'}
         '400': {$ref: '#/components/responses/BadRequest'}
         '401': {$ref: '#/components/responses/Unauthenticated'}
         '403': {$ref: '#/components/responses/Forbidden'}
@@ -970,13 +920,8 @@ paths:
       x-access: [operate]
       summary: The headers of a GET, without the body.
       responses:
-        '200': {$ref: '#/components/responses/Cluster'}
-        '400': {$ref: '#/components/responses/BadRequest'}
-        '401': {$ref: '#/components/responses/Unauthenticated'}
-        '403': {$ref: '#/components/responses/Forbidden'}
-        '429': {$ref: '#/components/responses/TooManyTries'}
-        '500': {$ref: '#/components/responses/Internal'}
-        '503': {$ref: '#/components/responses/Unavailable'}
+        '200': {$ref: '#/components/responses/HeadersOnly'}
+        default: {$ref: '#/components/responses/HeadersOnly'}
 
   /v1/cluster/plan:
     get:
@@ -997,7 +942,7 @@ paths:
         - $ref: '#/components/parameters/planWeight'
         - $ref: '#/components/parameters/planZone'
       responses:
-        '200': {$ref: '#/components/responses/Plan'}
+        '200': {$ref: '#/components/responses/PlanReply'}
         '400': {$ref: '#/components/responses/BadRequest'}
         '401': {$ref: '#/components/responses/Unauthenticated'}
         '403': {$ref: '#/components/responses/Forbidden'}
@@ -1020,16 +965,8 @@ paths:
         - $ref: '#/components/parameters/planWeight'
         - $ref: '#/components/parameters/planZone'
       responses:
-        '200': {$ref: '#/components/responses/Plan'}
-        '400': {$ref: '#/components/responses/BadRequest'}
-        '401': {$ref: '#/components/responses/Unauthenticated'}
-        '403': {$ref: '#/components/responses/Forbidden'}
-        '404': {$ref: '#/components/responses/NoSuchNode'}
-        '409': {$ref: '#/components/responses/Precondition'}
-        '429': {$ref: '#/components/responses/TooManyTries'}
-        '500': {$ref: '#/components/responses/Internal'}
-        '503': {$ref: '#/components/responses/Unavailable'}
-        '504': {$ref: '#/components/responses/Deadline'}
+        '200': {$ref: '#/components/responses/HeadersOnly'}
+        default: {$ref: '#/components/responses/HeadersOnly'}
 
   /v1/cluster/safe-to-stop:
     get:
@@ -1040,7 +977,7 @@ paths:
       parameters:
         - $ref: '#/components/parameters/stopNode'
       responses:
-        '200': {$ref: '#/components/responses/Safety'}
+        '200': {$ref: '#/components/responses/SafetyReply'}
         '400': {$ref: '#/components/responses/BadRequest'}
         '401': {$ref: '#/components/responses/Unauthenticated'}
         '403': {$ref: '#/components/responses/Forbidden'}
@@ -1057,15 +994,8 @@ paths:
       parameters:
         - $ref: '#/components/parameters/stopNode'
       responses:
-        '200': {$ref: '#/components/responses/Safety'}
-        '400': {$ref: '#/components/responses/BadRequest'}
-        '401': {$ref: '#/components/responses/Unauthenticated'}
-        '403': {$ref: '#/components/responses/Forbidden'}
-        '404': {$ref: '#/components/responses/NoSuchNode'}
-        '429': {$ref: '#/components/responses/TooManyTries'}
-        '500': {$ref: '#/components/responses/Internal'}
-        '503': {$ref: '#/components/responses/Unavailable'}
-        '504': {$ref: '#/components/responses/Deadline'}
+        '200': {$ref: '#/components/responses/HeadersOnly'}
+        default: {$ref: '#/components/responses/HeadersOnly'}
 
   /v1/cluster/leave:
     post:
@@ -1088,7 +1018,7 @@ paths:
                 node: {type: string, minLength: 1, description: 'The member''s name or ID. The default is the node that receives the request, so always set it if the request may be retried on another node.'}
             example: {node: n3}
       responses:
-        '202': {$ref: '#/components/responses/Changed'}
+        '202': {$ref: '#/components/responses/ChangedReply'}
         '400': {$ref: '#/components/responses/BadRequest'}
         '401': {$ref: '#/components/responses/Unauthenticated'}
         '403': {$ref: '#/components/responses/Forbidden'}
@@ -1123,7 +1053,7 @@ paths:
                 force: {type: boolean, default: false, description: Remove the member even if data would be lost.}
             example: {node: n4}
       responses:
-        '202': {$ref: '#/components/responses/Changed'}
+        '202': {$ref: '#/components/responses/ChangedReply'}
         '400': {$ref: '#/components/responses/BadRequest'}
         '401': {$ref: '#/components/responses/Unauthenticated'}
         '403': {$ref: '#/components/responses/Forbidden'}
@@ -1158,7 +1088,7 @@ paths:
                 force: {type: boolean, default: false, description: Replace the member even if data would be lost.}
             example: {node: n4, by: n6}
       responses:
-        '202': {$ref: '#/components/responses/Changed'}
+        '202': {$ref: '#/components/responses/ChangedReply'}
         '400': {$ref: '#/components/responses/BadRequest'}
         '401': {$ref: '#/components/responses/Unauthenticated'}
         '403': {$ref: '#/components/responses/Forbidden'}
@@ -1193,7 +1123,7 @@ paths:
 
   /v1/explain/{bucket}/{key}:
     parameters:
-      - $ref: '#/components/parameters/bucket'
+      - $ref: '#/components/parameters/bucketParam'
       - $ref: '#/components/parameters/key'
     get:
       operationId: explainKey
@@ -1204,7 +1134,7 @@ paths:
         Queries every owner, pending, outgoing and fallback node of the key. Nodes that do not
         respond are listed with an error. Values are not included.
       responses:
-        '200': {$ref: '#/components/responses/Explanation'}
+        '200': {$ref: '#/components/responses/ExplanationReply'}
         '400': {$ref: '#/components/responses/BadRequest'}
         '401': {$ref: '#/components/responses/Unauthenticated'}
         '403': {$ref: '#/components/responses/Forbidden'}
@@ -1218,14 +1148,8 @@ paths:
       x-access: [list]
       summary: The headers of a GET, without the body.
       responses:
-        '200': {$ref: '#/components/responses/Explanation'}
-        '400': {$ref: '#/components/responses/BadRequest'}
-        '401': {$ref: '#/components/responses/Unauthenticated'}
-        '403': {$ref: '#/components/responses/Forbidden'}
-        '429': {$ref: '#/components/responses/TooManyTries'}
-        '500': {$ref: '#/components/responses/Internal'}
-        '503': {$ref: '#/components/responses/Unavailable'}
-        '504': {$ref: '#/components/responses/Deadline'}
+        '200': {$ref: '#/components/responses/HeadersOnly'}
+        default: {$ref: '#/components/responses/HeadersOnly'}
 
   /v1/node:
     get:
@@ -1234,7 +1158,7 @@ paths:
       x-access: [operate]
       summary: Get this node's build information, settings and clock.
       responses:
-        '200': {$ref: '#/components/responses/Host'}
+        '200': {$ref: '#/components/responses/HostReply'}
         '400': {$ref: '#/components/responses/BadRequest'}
         '401': {$ref: '#/components/responses/Unauthenticated'}
         '403': {$ref: '#/components/responses/Forbidden'}
@@ -1247,13 +1171,8 @@ paths:
       x-access: [operate]
       summary: The headers of a GET, without the body.
       responses:
-        '200': {$ref: '#/components/responses/Host'}
-        '400': {$ref: '#/components/responses/BadRequest'}
-        '401': {$ref: '#/components/responses/Unauthenticated'}
-        '403': {$ref: '#/components/responses/Forbidden'}
-        '429': {$ref: '#/components/responses/TooManyTries'}
-        '500': {$ref: '#/components/responses/Internal'}
-        '503': {$ref: '#/components/responses/Unavailable'}
+        '200': {$ref: '#/components/responses/HeadersOnly'}
+        default: {$ref: '#/components/responses/HeadersOnly'}
 
   /v1/node/peers:
     get:
@@ -1263,7 +1182,7 @@ paths:
       summary: Test this node's connectivity to every other member.
       description: Each member is probed with a failure detector packet (UDP) and with an RPC.
       responses:
-        '200': {$ref: '#/components/responses/Reach'}
+        '200': {$ref: '#/components/responses/ReachReply'}
         '400': {$ref: '#/components/responses/BadRequest'}
         '401': {$ref: '#/components/responses/Unauthenticated'}
         '403': {$ref: '#/components/responses/Forbidden'}
@@ -1276,13 +1195,8 @@ paths:
       x-access: [operate]
       summary: The headers of a GET, without the body.
       responses:
-        '200': {$ref: '#/components/responses/Reach'}
-        '400': {$ref: '#/components/responses/BadRequest'}
-        '401': {$ref: '#/components/responses/Unauthenticated'}
-        '403': {$ref: '#/components/responses/Forbidden'}
-        '429': {$ref: '#/components/responses/TooManyTries'}
-        '500': {$ref: '#/components/responses/Internal'}
-        '503': {$ref: '#/components/responses/Unavailable'}
+        '200': {$ref: '#/components/responses/HeadersOnly'}
+        default: {$ref: '#/components/responses/HeadersOnly'}
 
   /v1/node/pace:
     get:
@@ -1291,7 +1205,7 @@ paths:
       x-access: [operate]
       summary: Get this node's rate limit for partition transfers.
       responses:
-        '200': {$ref: '#/components/responses/TransferLimit'}
+        '200': {$ref: '#/components/responses/TransferLimitReply'}
         '400': {$ref: '#/components/responses/BadRequest'}
         '401': {$ref: '#/components/responses/Unauthenticated'}
         '403': {$ref: '#/components/responses/Forbidden'}
@@ -1304,13 +1218,8 @@ paths:
       x-access: [operate]
       summary: The headers of a GET, without the body.
       responses:
-        '200': {$ref: '#/components/responses/TransferLimit'}
-        '400': {$ref: '#/components/responses/BadRequest'}
-        '401': {$ref: '#/components/responses/Unauthenticated'}
-        '403': {$ref: '#/components/responses/Forbidden'}
-        '429': {$ref: '#/components/responses/TooManyTries'}
-        '500': {$ref: '#/components/responses/Internal'}
-        '503': {$ref: '#/components/responses/Unavailable'}
+        '200': {$ref: '#/components/responses/HeadersOnly'}
+        default: {$ref: '#/components/responses/HeadersOnly'}
     put:
       operationId: putTransferLimit
       tags: [operations]
@@ -1330,14 +1239,16 @@ paths:
               additionalProperties: false
               properties:
                 bytes_per_second:
-                  description: 0 pauses transfers.
-                  oneOf:
-                    - {type: integer, const: 0}
-                    - {type: integer, minimum: 65536, maximum: 68719476736}
+                  description: At least 65536, or 0 to pause transfers.
+                  type: integer
+                  format: int64
+                  minimum: 0
+                  maximum: 68719476736
+                  not: {minimum: 1, maximum: 65535}
                 seconds: {type: integer, minimum: 1, maximum: 86400, default: 3600, description: How long the override lasts.}
             example: {bytes_per_second: 0, seconds: 7200}
       responses:
-        '200': {$ref: '#/components/responses/TransferLimit'}
+        '200': {$ref: '#/components/responses/TransferLimitReply'}
         '400': {$ref: '#/components/responses/BadRequest'}
         '401': {$ref: '#/components/responses/Unauthenticated'}
         '403': {$ref: '#/components/responses/Forbidden'}
@@ -1351,7 +1262,7 @@ paths:
       summary: Restore this node's configured transfer rate limit.
       description: Has no effect if there is no override.
       responses:
-        '200': {$ref: '#/components/responses/TransferLimit'}
+        '200': {$ref: '#/components/responses/TransferLimitReply'}
         '400': {$ref: '#/components/responses/BadRequest'}
         '401': {$ref: '#/components/responses/Unauthenticated'}
         '403': {$ref: '#/components/responses/Forbidden'}
@@ -1416,14 +1327,8 @@ paths:
             `profile`.
           schema: {type: integer, minimum: 0, maximum: 2, default: 0}
       responses:
-        '200': {$ref: '#/components/responses/Profile'}
-        '400': {$ref: '#/components/responses/BadRequest'}
-        '401': {$ref: '#/components/responses/Unauthenticated'}
-        '403': {$ref: '#/components/responses/Forbidden'}
-        '404': {$ref: '#/components/responses/NoRoute'}
-        '429': {$ref: '#/components/responses/TooManyTries'}
-        '500': {$ref: '#/components/responses/Internal'}
-        '503': {$ref: '#/components/responses/Unavailable'}
+        '200': {$ref: '#/components/responses/HeadersOnly'}
+        default: {$ref: '#/components/responses/HeadersOnly'}
 
   /v1/health:
     get:
@@ -1436,7 +1341,7 @@ paths:
         milliseconds, or a few seconds if a member has just stopped responding. The status is
         200 even if the cluster is unhealthy, so load balancers should use /readyz.
       responses:
-        '200': {$ref: '#/components/responses/Health'}
+        '200': {$ref: '#/components/responses/HealthReply'}
         '400': {$ref: '#/components/responses/BadRequest'}
         '401': {$ref: '#/components/responses/Unauthenticated'}
         '403': {$ref: '#/components/responses/Forbidden'}
@@ -1449,13 +1354,8 @@ paths:
       x-access: [operate]
       summary: The headers of a GET, without the body.
       responses:
-        '200': {$ref: '#/components/responses/Health'}
-        '400': {$ref: '#/components/responses/BadRequest'}
-        '401': {$ref: '#/components/responses/Unauthenticated'}
-        '403': {$ref: '#/components/responses/Forbidden'}
-        '429': {$ref: '#/components/responses/TooManyTries'}
-        '500': {$ref: '#/components/responses/Internal'}
-        '503': {$ref: '#/components/responses/Unavailable'}
+        '200': {$ref: '#/components/responses/HeadersOnly'}
+        default: {$ref: '#/components/responses/HeadersOnly'}
 
   /v1/history:
     get:
@@ -1467,7 +1367,7 @@ paths:
         Every node keeps the history of all members in memory. A starting node copies it from
         another member.
       responses:
-        '200': {$ref: '#/components/responses/History'}
+        '200': {$ref: '#/components/responses/HistoryReply'}
         '400': {$ref: '#/components/responses/BadRequest'}
         '401': {$ref: '#/components/responses/Unauthenticated'}
         '403': {$ref: '#/components/responses/Forbidden'}
@@ -1480,13 +1380,8 @@ paths:
       x-access: [operate]
       summary: The headers of a GET, without the body.
       responses:
-        '200': {$ref: '#/components/responses/History'}
-        '400': {$ref: '#/components/responses/BadRequest'}
-        '401': {$ref: '#/components/responses/Unauthenticated'}
-        '403': {$ref: '#/components/responses/Forbidden'}
-        '429': {$ref: '#/components/responses/TooManyTries'}
-        '500': {$ref: '#/components/responses/Internal'}
-        '503': {$ref: '#/components/responses/Unavailable'}
+        '200': {$ref: '#/components/responses/HeadersOnly'}
+        default: {$ref: '#/components/responses/HeadersOnly'}
 
   /v1/events:
     get:
@@ -1499,7 +1394,7 @@ paths:
         copies them from another member. This is not an audit log: a partitioned node misses
         events, and all events are lost if all nodes are down at once.
       responses:
-        '200': {$ref: '#/components/responses/Events'}
+        '200': {$ref: '#/components/responses/EventsReply'}
         '400': {$ref: '#/components/responses/BadRequest'}
         '401': {$ref: '#/components/responses/Unauthenticated'}
         '403': {$ref: '#/components/responses/Forbidden'}
@@ -1512,13 +1407,8 @@ paths:
       x-access: [operate]
       summary: The headers of a GET, without the body.
       responses:
-        '200': {$ref: '#/components/responses/Events'}
-        '400': {$ref: '#/components/responses/BadRequest'}
-        '401': {$ref: '#/components/responses/Unauthenticated'}
-        '403': {$ref: '#/components/responses/Forbidden'}
-        '429': {$ref: '#/components/responses/TooManyTries'}
-        '500': {$ref: '#/components/responses/Internal'}
-        '503': {$ref: '#/components/responses/Unavailable'}
+        '200': {$ref: '#/components/responses/HeadersOnly'}
+        default: {$ref: '#/components/responses/HeadersOnly'}
 
   /v1/hints:
     get:
@@ -1527,7 +1417,7 @@ paths:
       x-access: [operate]
       summary: List the hints that this node stores for other nodes.
       responses:
-        '200': {$ref: '#/components/responses/Hints'}
+        '200': {$ref: '#/components/responses/HintsReply'}
         '400': {$ref: '#/components/responses/BadRequest'}
         '401': {$ref: '#/components/responses/Unauthenticated'}
         '403': {$ref: '#/components/responses/Forbidden'}
@@ -1540,13 +1430,8 @@ paths:
       x-access: [operate]
       summary: The headers of a GET, without the body.
       responses:
-        '200': {$ref: '#/components/responses/Hints'}
-        '400': {$ref: '#/components/responses/BadRequest'}
-        '401': {$ref: '#/components/responses/Unauthenticated'}
-        '403': {$ref: '#/components/responses/Forbidden'}
-        '429': {$ref: '#/components/responses/TooManyTries'}
-        '500': {$ref: '#/components/responses/Internal'}
-        '503': {$ref: '#/components/responses/Unavailable'}
+        '200': {$ref: '#/components/responses/HeadersOnly'}
+        default: {$ref: '#/components/responses/HeadersOnly'}
 
   /v1/trace/{name}:
     parameters:
@@ -1585,7 +1470,7 @@ paths:
         the name in `X-Starling-Trace`. A node keeps its last 32 traces. Traces contain no keys
         or values.
       responses:
-        '200': {$ref: '#/components/responses/Trace'}
+        '200': {$ref: '#/components/responses/TraceReply'}
         '400': {$ref: '#/components/responses/BadRequest'}
         '401': {$ref: '#/components/responses/Unauthenticated'}
         '403': {$ref: '#/components/responses/Forbidden'}
@@ -1599,14 +1484,8 @@ paths:
       x-access: [operate]
       summary: The headers of a GET, without the body.
       responses:
-        '200': {$ref: '#/components/responses/Trace'}
-        '400': {$ref: '#/components/responses/BadRequest'}
-        '401': {$ref: '#/components/responses/Unauthenticated'}
-        '403': {$ref: '#/components/responses/Forbidden'}
-        '404': {$ref: '#/components/responses/NoSuchTrace'}
-        '429': {$ref: '#/components/responses/TooManyTries'}
-        '500': {$ref: '#/components/responses/Internal'}
-        '503': {$ref: '#/components/responses/Unavailable'}
+        '200': {$ref: '#/components/responses/HeadersOnly'}
+        default: {$ref: '#/components/responses/HeadersOnly'}
 
   /v1/hints/replay:
     post:
@@ -1624,7 +1503,7 @@ paths:
           schema: {type: string}
           example: n3
       responses:
-        '202': {$ref: '#/components/responses/Replay'}
+        '202': {$ref: '#/components/responses/ReplayReply'}
         '400': {$ref: '#/components/responses/BadRequest'}
         '401': {$ref: '#/components/responses/Unauthenticated'}
         '403': {$ref: '#/components/responses/Forbidden'}
@@ -1650,7 +1529,7 @@ paths:
         - $ref: '#/components/parameters/pairs'
         - $ref: '#/components/parameters/stale'
       responses:
-        '200': {$ref: '#/components/responses/Convergence'}
+        '200': {$ref: '#/components/responses/ConvergenceReply'}
         '400': {$ref: '#/components/responses/BadRequest'}
         '401': {$ref: '#/components/responses/Unauthenticated'}
         '403': {$ref: '#/components/responses/Forbidden'}
@@ -1666,13 +1545,8 @@ paths:
         - $ref: '#/components/parameters/pairs'
         - $ref: '#/components/parameters/stale'
       responses:
-        '200': {$ref: '#/components/responses/Convergence'}
-        '400': {$ref: '#/components/responses/BadRequest'}
-        '401': {$ref: '#/components/responses/Unauthenticated'}
-        '403': {$ref: '#/components/responses/Forbidden'}
-        '429': {$ref: '#/components/responses/TooManyTries'}
-        '500': {$ref: '#/components/responses/Internal'}
-        '503': {$ref: '#/components/responses/Unavailable'}
+        '200': {$ref: '#/components/responses/HeadersOnly'}
+        default: {$ref: '#/components/responses/HeadersOnly'}
 
   /v1/repair:
     get:
@@ -1681,7 +1555,7 @@ paths:
       x-access: [operate]
       summary: Get the progress of every member's latest repair.
       responses:
-        '200': {$ref: '#/components/responses/Repair'}
+        '200': {$ref: '#/components/responses/RepairReply'}
         '400': {$ref: '#/components/responses/BadRequest'}
         '401': {$ref: '#/components/responses/Unauthenticated'}
         '403': {$ref: '#/components/responses/Forbidden'}
@@ -1694,13 +1568,8 @@ paths:
       x-access: [operate]
       summary: The headers of a GET, without the body.
       responses:
-        '200': {$ref: '#/components/responses/Repair'}
-        '400': {$ref: '#/components/responses/BadRequest'}
-        '401': {$ref: '#/components/responses/Unauthenticated'}
-        '403': {$ref: '#/components/responses/Forbidden'}
-        '429': {$ref: '#/components/responses/TooManyTries'}
-        '500': {$ref: '#/components/responses/Internal'}
-        '503': {$ref: '#/components/responses/Unavailable'}
+        '200': {$ref: '#/components/responses/HeadersOnly'}
+        default: {$ref: '#/components/responses/HeadersOnly'}
     post:
       operationId: startRepair
       tags: [operations]
@@ -1731,7 +1600,7 @@ paths:
         - name: local
           in: query
           description: Start the repair only on this node, instead of on every member.
-          schema: {type: string, enum: ['true', 'false'], default: 'false'}
+          schema: {type: boolean, default: false}
       responses:
         '202': {$ref: '#/components/responses/RepairBegun'}
         '400': {$ref: '#/components/responses/BadRequest'}
@@ -1751,7 +1620,7 @@ paths:
       x-access: [operate]
       summary: The progress or the result of every member's latest scrub.
       responses:
-        '200': {$ref: '#/components/responses/Scrub'}
+        '200': {$ref: '#/components/responses/ScrubReply'}
         '400': {$ref: '#/components/responses/BadRequest'}
         '401': {$ref: '#/components/responses/Unauthenticated'}
         '403': {$ref: '#/components/responses/Forbidden'}
@@ -1764,13 +1633,8 @@ paths:
       x-access: [operate]
       summary: The headers of a GET, without the body.
       responses:
-        '200': {$ref: '#/components/responses/Scrub'}
-        '400': {$ref: '#/components/responses/BadRequest'}
-        '401': {$ref: '#/components/responses/Unauthenticated'}
-        '403': {$ref: '#/components/responses/Forbidden'}
-        '429': {$ref: '#/components/responses/TooManyTries'}
-        '500': {$ref: '#/components/responses/Internal'}
-        '503': {$ref: '#/components/responses/Unavailable'}
+        '200': {$ref: '#/components/responses/HeadersOnly'}
+        default: {$ref: '#/components/responses/HeadersOnly'}
     post:
       operationId: startScrub
       tags: [operations]
@@ -1783,7 +1647,7 @@ paths:
         that is still running a requested pass continues with it. The response
         does not wait for the end.
       responses:
-        '202': {$ref: '#/components/responses/Scrub'}
+        '202': {$ref: '#/components/responses/ScrubReply'}
         '400': {$ref: '#/components/responses/BadRequest'}
         '401': {$ref: '#/components/responses/Unauthenticated'}
         '403': {$ref: '#/components/responses/Forbidden'}
@@ -1798,7 +1662,7 @@ paths:
       x-access: [user]
       summary: Get the caller's identity and rights.
       responses:
-        '200': {$ref: '#/components/responses/Session'}
+        '200': {$ref: '#/components/responses/SessionReply'}
         '400': {$ref: '#/components/responses/BadRequest'}
         '401': {$ref: '#/components/responses/Unauthenticated'}
         '403': {$ref: '#/components/responses/Forbidden'}
@@ -1811,13 +1675,8 @@ paths:
       x-access: [user]
       summary: The headers of a GET, without the body.
       responses:
-        '200': {$ref: '#/components/responses/Session'}
-        '400': {$ref: '#/components/responses/BadRequest'}
-        '401': {$ref: '#/components/responses/Unauthenticated'}
-        '403': {$ref: '#/components/responses/Forbidden'}
-        '429': {$ref: '#/components/responses/TooManyTries'}
-        '500': {$ref: '#/components/responses/Internal'}
-        '503': {$ref: '#/components/responses/Unavailable'}
+        '200': {$ref: '#/components/responses/HeadersOnly'}
+        default: {$ref: '#/components/responses/HeadersOnly'}
     post:
       operationId: signIn
       tags: [access]
@@ -1828,7 +1687,7 @@ paths:
         node accepts it. Sessions are intended for browsers, so one password or token can open
         at most 256 per week.
       responses:
-        '200': {$ref: '#/components/responses/Session'}
+        '200': {$ref: '#/components/responses/SessionReply'}
         '400': {$ref: '#/components/responses/BadRequest'}
         '401': {$ref: '#/components/responses/Unauthenticated'}
         '403': {$ref: '#/components/responses/Forbidden'}
@@ -1843,7 +1702,7 @@ paths:
       x-access: [user]
       summary: End the caller's session on every node.
       responses:
-        '200': {$ref: '#/components/responses/Spread'}
+        '200': {$ref: '#/components/responses/SpreadReply'}
         '400': {$ref: '#/components/responses/BadRequest'}
         '401': {$ref: '#/components/responses/Unauthenticated'}
         '403': {$ref: '#/components/responses/Forbidden'}
@@ -1860,7 +1719,7 @@ paths:
       x-access: [admin]
       summary: All users and their grants.
       responses:
-        '200': {$ref: '#/components/responses/Users'}
+        '200': {$ref: '#/components/responses/UsersReply'}
         '400': {$ref: '#/components/responses/BadRequest'}
         '401': {$ref: '#/components/responses/Unauthenticated'}
         '403': {$ref: '#/components/responses/Forbidden'}
@@ -1874,25 +1733,19 @@ paths:
       x-access: [admin]
       summary: The headers of a GET, without the body.
       responses:
-        '200': {$ref: '#/components/responses/Users'}
-        '400': {$ref: '#/components/responses/BadRequest'}
-        '401': {$ref: '#/components/responses/Unauthenticated'}
-        '403': {$ref: '#/components/responses/Forbidden'}
-        '409': {$ref: '#/components/responses/Precondition'}
-        '429': {$ref: '#/components/responses/TooManyTries'}
-        '500': {$ref: '#/components/responses/Internal'}
-        '503': {$ref: '#/components/responses/Unavailable'}
+        '200': {$ref: '#/components/responses/HeadersOnly'}
+        default: {$ref: '#/components/responses/HeadersOnly'}
 
   /v1/users/{user}:
     parameters:
-      - $ref: '#/components/parameters/user'
+      - $ref: '#/components/parameters/userParam'
     put:
       operationId: createUser
       tags: [access]
       x-access: [admin]
       summary: Create a user with no rights. An existing user is not changed.
       responses:
-        '200': {$ref: '#/components/responses/User'}
+        '200': {$ref: '#/components/responses/UserReply'}
         '400': {$ref: '#/components/responses/BadRequest'}
         '401': {$ref: '#/components/responses/Unauthenticated'}
         '403': {$ref: '#/components/responses/Forbidden'}
@@ -1910,7 +1763,7 @@ paths:
       parameters:
         - $ref: '#/components/parameters/confirm'
       responses:
-        '200': {$ref: '#/components/responses/Spread'}
+        '200': {$ref: '#/components/responses/SpreadReply'}
         '400': {$ref: '#/components/responses/BadRequest'}
         '401': {$ref: '#/components/responses/Unauthenticated'}
         '403': {$ref: '#/components/responses/Forbidden'}
@@ -1923,7 +1776,7 @@ paths:
 
   /v1/users/{user}/password:
     parameters:
-      - $ref: '#/components/parameters/user'
+      - $ref: '#/components/parameters/userParam'
     put:
       operationId: setPassword
       tags: [access]
@@ -1944,7 +1797,7 @@ paths:
                 password: {type: string, format: password, description: 12 to 256 bytes.}
             example: {password: correct horse battery}
       responses:
-        '200': {$ref: '#/components/responses/User'}
+        '200': {$ref: '#/components/responses/UserReply'}
         '400': {$ref: '#/components/responses/BadRequest'}
         '401': {$ref: '#/components/responses/Unauthenticated'}
         '403': {$ref: '#/components/responses/Forbidden'}
@@ -1962,7 +1815,7 @@ paths:
       parameters:
         - $ref: '#/components/parameters/confirm'
       responses:
-        '200': {$ref: '#/components/responses/User'}
+        '200': {$ref: '#/components/responses/UserReply'}
         '400': {$ref: '#/components/responses/BadRequest'}
         '401': {$ref: '#/components/responses/Unauthenticated'}
         '403': {$ref: '#/components/responses/Forbidden'}
@@ -1975,7 +1828,7 @@ paths:
 
   /v1/users/{user}/grant:
     parameters:
-      - $ref: '#/components/parameters/user'
+      - $ref: '#/components/parameters/userParam'
     post:
       operationId: grant
       tags: [access]
@@ -1988,7 +1841,7 @@ paths:
             schema: {$ref: '#/components/schemas/Grants'}
             example: {grants: [{right: read, bucket: photos, prefix: 2026/}]}
       responses:
-        '200': {$ref: '#/components/responses/User'}
+        '200': {$ref: '#/components/responses/UserReply'}
         '400': {$ref: '#/components/responses/BadRequest'}
         '401': {$ref: '#/components/responses/Unauthenticated'}
         '403': {$ref: '#/components/responses/Forbidden'}
@@ -2001,7 +1854,7 @@ paths:
 
   /v1/users/{user}/revoke:
     parameters:
-      - $ref: '#/components/parameters/user'
+      - $ref: '#/components/parameters/userParam'
     post:
       operationId: revoke
       tags: [access]
@@ -2015,7 +1868,7 @@ paths:
             schema: {$ref: '#/components/schemas/Grants'}
             example: {grants: [{right: read, bucket: photos, prefix: 2026/}]}
       responses:
-        '200': {$ref: '#/components/responses/User'}
+        '200': {$ref: '#/components/responses/UserReply'}
         '400': {$ref: '#/components/responses/BadRequest'}
         '401': {$ref: '#/components/responses/Unauthenticated'}
         '403': {$ref: '#/components/responses/Forbidden'}
@@ -2035,7 +1888,7 @@ paths:
       x-access: [backup]
       summary: List the backups in a target, as seen by this node.
       responses:
-        '200': {$ref: '#/components/responses/Backups'}
+        '200': {$ref: '#/components/responses/BackupsReply'}
         '400': {$ref: '#/components/responses/BadRequest'}
         '401': {$ref: '#/components/responses/Unauthenticated'}
         '403': {$ref: '#/components/responses/Forbidden'}
@@ -2049,14 +1902,8 @@ paths:
       x-access: [backup]
       summary: The headers of a GET, without the body.
       responses:
-        '200': {$ref: '#/components/responses/Backups'}
-        '400': {$ref: '#/components/responses/BadRequest'}
-        '401': {$ref: '#/components/responses/Unauthenticated'}
-        '403': {$ref: '#/components/responses/Forbidden'}
-        '409': {$ref: '#/components/responses/TargetRefused'}
-        '429': {$ref: '#/components/responses/TooManyTries'}
-        '500': {$ref: '#/components/responses/Internal'}
-        '503': {$ref: '#/components/responses/Unavailable'}
+        '200': {$ref: '#/components/responses/HeadersOnly'}
+        default: {$ref: '#/components/responses/HeadersOnly'}
 
   /v1/backups/{id}:
     parameters:
@@ -2073,7 +1920,7 @@ paths:
       x-access: [backup]
       summary: Get a backup and its buckets.
       responses:
-        '200': {$ref: '#/components/responses/Backup'}
+        '200': {$ref: '#/components/responses/BackupReply'}
         '400': {$ref: '#/components/responses/BadRequest'}
         '401': {$ref: '#/components/responses/Unauthenticated'}
         '403': {$ref: '#/components/responses/Forbidden'}
@@ -2088,15 +1935,8 @@ paths:
       x-access: [backup]
       summary: The headers of a GET, without the body.
       responses:
-        '200': {$ref: '#/components/responses/Backup'}
-        '400': {$ref: '#/components/responses/BadRequest'}
-        '401': {$ref: '#/components/responses/Unauthenticated'}
-        '403': {$ref: '#/components/responses/Forbidden'}
-        '404': {$ref: '#/components/responses/NoSuchBackup'}
-        '409': {$ref: '#/components/responses/TargetRefused'}
-        '429': {$ref: '#/components/responses/TooManyTries'}
-        '500': {$ref: '#/components/responses/Internal'}
-        '503': {$ref: '#/components/responses/Unavailable'}
+        '200': {$ref: '#/components/responses/HeadersOnly'}
+        default: {$ref: '#/components/responses/HeadersOnly'}
 
   /v1/backup-jobs:
     get:
@@ -2108,7 +1948,7 @@ paths:
       parameters:
         - {name: node, in: query, description: Query only the member with this name., schema: {type: string}, example: n1}
       responses:
-        '200': {$ref: '#/components/responses/BackupJobs'}
+        '200': {$ref: '#/components/responses/BackupJobsReply'}
         '400': {$ref: '#/components/responses/BadRequest'}
         '401': {$ref: '#/components/responses/Unauthenticated'}
         '403': {$ref: '#/components/responses/Forbidden'}
@@ -2123,13 +1963,8 @@ paths:
       parameters:
         - {name: node, in: query, description: Query only the member with this name., schema: {type: string}, example: n1}
       responses:
-        '200': {$ref: '#/components/responses/BackupJobs'}
-        '400': {$ref: '#/components/responses/BadRequest'}
-        '401': {$ref: '#/components/responses/Unauthenticated'}
-        '403': {$ref: '#/components/responses/Forbidden'}
-        '429': {$ref: '#/components/responses/TooManyTries'}
-        '500': {$ref: '#/components/responses/Internal'}
-        '503': {$ref: '#/components/responses/Unavailable'}
+        '200': {$ref: '#/components/responses/HeadersOnly'}
+        default: {$ref: '#/components/responses/HeadersOnly'}
     post:
       operationId: startBackupJob
       tags: [backups]
@@ -2146,7 +1981,7 @@ paths:
             schema: {$ref: '#/components/schemas/BackupRequest'}
             example: {kind: create, target: /mnt/backups}
       responses:
-        '200': {$ref: '#/components/responses/BackupJob'}
+        '200': {$ref: '#/components/responses/BackupJobReply'}
         '400': {$ref: '#/components/responses/BadRequest'}
         '401': {$ref: '#/components/responses/Unauthenticated'}
         '403': {$ref: '#/components/responses/Forbidden'}
@@ -2173,7 +2008,7 @@ paths:
       parameters:
         - $ref: '#/components/parameters/confirm'
       responses:
-        '200': {$ref: '#/components/responses/BackupJob'}
+        '200': {$ref: '#/components/responses/BackupJobReply'}
         '400': {$ref: '#/components/responses/BadRequest'}
         '401': {$ref: '#/components/responses/Unauthenticated'}
         '403': {$ref: '#/components/responses/Forbidden'}
@@ -2189,7 +2024,7 @@ paths:
       x-access: [admin]
       summary: List the tokens that have not been revoked, without their secrets.
       responses:
-        '200': {$ref: '#/components/responses/Tokens'}
+        '200': {$ref: '#/components/responses/TokensReply'}
         '400': {$ref: '#/components/responses/BadRequest'}
         '401': {$ref: '#/components/responses/Unauthenticated'}
         '403': {$ref: '#/components/responses/Forbidden'}
@@ -2203,14 +2038,8 @@ paths:
       x-access: [admin]
       summary: The headers of a GET, without the body.
       responses:
-        '200': {$ref: '#/components/responses/Tokens'}
-        '400': {$ref: '#/components/responses/BadRequest'}
-        '401': {$ref: '#/components/responses/Unauthenticated'}
-        '403': {$ref: '#/components/responses/Forbidden'}
-        '409': {$ref: '#/components/responses/Precondition'}
-        '429': {$ref: '#/components/responses/TooManyTries'}
-        '500': {$ref: '#/components/responses/Internal'}
-        '503': {$ref: '#/components/responses/Unavailable'}
+        '200': {$ref: '#/components/responses/HeadersOnly'}
+        default: {$ref: '#/components/responses/HeadersOnly'}
     post:
       operationId: createToken
       tags: [access]
@@ -2230,7 +2059,7 @@ paths:
                 note: {type: string, maxLength: 128}
             example: {user: alice, seconds: 3600, note: nightly export}
       responses:
-        '200': {$ref: '#/components/responses/Token'}
+        '200': {$ref: '#/components/responses/TokenReply'}
         '400': {$ref: '#/components/responses/BadRequest'}
         '401': {$ref: '#/components/responses/Unauthenticated'}
         '403': {$ref: '#/components/responses/Forbidden'}
@@ -2257,7 +2086,7 @@ paths:
       parameters:
         - $ref: '#/components/parameters/confirm'
       responses:
-        '200': {$ref: '#/components/responses/Spread'}
+        '200': {$ref: '#/components/responses/SpreadReply'}
         '400': {$ref: '#/components/responses/BadRequest'}
         '401': {$ref: '#/components/responses/Unauthenticated'}
         '403': {$ref: '#/components/responses/Forbidden'}
@@ -2275,7 +2104,7 @@ paths:
       x-access: [admin]
       summary: List revoked certificates.
       responses:
-        '200': {$ref: '#/components/responses/Revocations'}
+        '200': {$ref: '#/components/responses/RevocationsReply'}
         '400': {$ref: '#/components/responses/BadRequest'}
         '401': {$ref: '#/components/responses/Unauthenticated'}
         '403': {$ref: '#/components/responses/Forbidden'}
@@ -2289,14 +2118,8 @@ paths:
       x-access: [admin]
       summary: The headers of a GET, without the body.
       responses:
-        '200': {$ref: '#/components/responses/Revocations'}
-        '400': {$ref: '#/components/responses/BadRequest'}
-        '401': {$ref: '#/components/responses/Unauthenticated'}
-        '403': {$ref: '#/components/responses/Forbidden'}
-        '409': {$ref: '#/components/responses/Precondition'}
-        '429': {$ref: '#/components/responses/TooManyTries'}
-        '500': {$ref: '#/components/responses/Internal'}
-        '503': {$ref: '#/components/responses/Unavailable'}
+        '200': {$ref: '#/components/responses/HeadersOnly'}
+        default: {$ref: '#/components/responses/HeadersOnly'}
 
   /v1/revocations/{fingerprint}:
     parameters:
@@ -2314,7 +2137,7 @@ paths:
       parameters:
         - $ref: '#/components/parameters/confirm'
       responses:
-        '200': {$ref: '#/components/responses/Spread'}
+        '200': {$ref: '#/components/responses/SpreadReply'}
         '400': {$ref: '#/components/responses/BadRequest'}
         '401': {$ref: '#/components/responses/Unauthenticated'}
         '403': {$ref: '#/components/responses/Forbidden'}
@@ -2331,7 +2154,7 @@ paths:
       x-access: [operate]
       summary: List the gossip encryption keys, without their secrets.
       responses:
-        '200': {$ref: '#/components/responses/Keyring'}
+        '200': {$ref: '#/components/responses/KeyringReply'}
         '400': {$ref: '#/components/responses/BadRequest'}
         '401': {$ref: '#/components/responses/Unauthenticated'}
         '403': {$ref: '#/components/responses/Forbidden'}
@@ -2345,21 +2168,15 @@ paths:
       x-access: [operate]
       summary: The headers of a GET, without the body.
       responses:
-        '200': {$ref: '#/components/responses/Keyring'}
-        '400': {$ref: '#/components/responses/BadRequest'}
-        '401': {$ref: '#/components/responses/Unauthenticated'}
-        '403': {$ref: '#/components/responses/Forbidden'}
-        '409': {$ref: '#/components/responses/Precondition'}
-        '429': {$ref: '#/components/responses/TooManyTries'}
-        '500': {$ref: '#/components/responses/Internal'}
-        '503': {$ref: '#/components/responses/Unavailable'}
+        '200': {$ref: '#/components/responses/HeadersOnly'}
+        default: {$ref: '#/components/responses/HeadersOnly'}
     post:
       operationId: rotateKeyring
       tags: [access]
       x-access: [admin]
       summary: Rotate the gossip key without downtime.
       responses:
-        '200': {$ref: '#/components/responses/Keyring'}
+        '200': {$ref: '#/components/responses/KeyringReply'}
         '400': {$ref: '#/components/responses/BadRequest'}
         '401': {$ref: '#/components/responses/Unauthenticated'}
         '403': {$ref: '#/components/responses/Forbidden'}
@@ -2377,7 +2194,7 @@ paths:
       security: []
       summary: Check that the process is making progress.
       responses:
-        '200': {$ref: '#/components/responses/Probe'}
+        '200': {$ref: '#/components/responses/ProbeReply'}
         '400': {$ref: '#/components/responses/BadRequest'}
         '401': {$ref: '#/components/responses/Unauthenticated'}
         '403': {$ref: '#/components/responses/Forbidden'}
@@ -2390,12 +2207,8 @@ paths:
       security: []
       summary: The headers of a GET, without the body.
       responses:
-        '200': {$ref: '#/components/responses/Probe'}
-        '400': {$ref: '#/components/responses/BadRequest'}
-        '401': {$ref: '#/components/responses/Unauthenticated'}
-        '403': {$ref: '#/components/responses/Forbidden'}
-        '500': {$ref: '#/components/responses/Internal'}
-        '503': {$ref: '#/components/responses/Unavailable'}
+        '200': {$ref: '#/components/responses/HeadersOnly'}
+        default: {$ref: '#/components/responses/HeadersOnly'}
 
   /readyz:
     get:
@@ -2409,7 +2222,7 @@ paths:
         requests, with `Connection: close`. The `readiness` setting determines whether a node is
         ready while it is leaving, or before it has contacted another member.
       responses:
-        '200': {$ref: '#/components/responses/Probe'}
+        '200': {$ref: '#/components/responses/ProbeReply'}
         '400': {$ref: '#/components/responses/BadRequest'}
         '401': {$ref: '#/components/responses/Unauthenticated'}
         '403': {$ref: '#/components/responses/Forbidden'}
@@ -2422,12 +2235,8 @@ paths:
       security: []
       summary: The headers of a GET, without the body.
       responses:
-        '200': {$ref: '#/components/responses/Probe'}
-        '400': {$ref: '#/components/responses/BadRequest'}
-        '401': {$ref: '#/components/responses/Unauthenticated'}
-        '403': {$ref: '#/components/responses/Forbidden'}
-        '500': {$ref: '#/components/responses/Internal'}
-        '503': {$ref: '#/components/responses/Unavailable'}
+        '200': {$ref: '#/components/responses/HeadersOnly'}
+        default: {$ref: '#/components/responses/HeadersOnly'}
 
   /metrics:
     get:
@@ -2450,13 +2259,8 @@ paths:
       x-access: [operate]
       summary: The headers of a GET, without the body.
       responses:
-        '200': {$ref: '#/components/responses/Metrics'}
-        '400': {$ref: '#/components/responses/BadRequest'}
-        '401': {$ref: '#/components/responses/Unauthenticated'}
-        '403': {$ref: '#/components/responses/Forbidden'}
-        '429': {$ref: '#/components/responses/TooManyTries'}
-        '500': {$ref: '#/components/responses/Internal'}
-        '503': {$ref: '#/components/responses/Unavailable'}
+        '200': {$ref: '#/components/responses/HeadersOnly'}
+        default: {$ref: '#/components/responses/HeadersOnly'}
 
   /openapi.yaml:
     get:
@@ -2478,12 +2282,11 @@ paths:
       security: []
       summary: The headers of a GET, without the body.
       responses:
-        '200': {$ref: '#/components/responses/Document'}
-        '400': {$ref: '#/components/responses/BadRequest'}
-        '401': {$ref: '#/components/responses/Unauthenticated'}
-        '403': {$ref: '#/components/responses/Forbidden'}
-        '500': {$ref: '#/components/responses/Internal'}
+        '200': {$ref: '#/components/responses/HeadersOnly'}
+        default: {$ref: '#/components/responses/HeadersOnly'}
 
+# Generators turn parameters, responses and schemas into types of one namespace. Where a name is
+# taken by a schema, a response ends in Reply and a parameter in Param.
 components:
   securitySchemes:
     token: {type: http, scheme: bearer, description: From `POST /v1/tokens`.}
@@ -2507,19 +2310,19 @@ components:
         `backup_targets`. The default is the first of them.
       schema: {type: string}
       example: /mnt/backups
-    user:
+    userParam:
       name: user
       in: path
       required: true
       description: 1 to 64 of `A-Z a-z 0-9 . _ @ -`, beginning with a letter or digit.
       schema: {type: string}
       example: alice
-    trace:
+    traceParam:
       name: X-Starling-Trace
       in: header
       description: Trace this request. The trace is available from this node at `/v1/trace/{name}`.
       schema: {$ref: '#/components/schemas/TraceName'}
-    bucket:
+    bucketParam:
       name: bucket
       in: path
       required: true
@@ -2558,14 +2361,14 @@ components:
       name: values
       in: query
       description: Include the values. A page is then limited to about 4 MiB.
-      schema: {type: string, enum: ['true', 'false'], default: 'false'}
+      schema: {type: boolean, default: false}
     typed:
       name: typed
       in: query
       description: |
         Return maps in their typed form, with the content type
         `application/vnd.starling.map+json`. It has no effect in other conflict modes.
-      schema: {type: string, enum: ['true', 'false'], default: 'false'}
+      schema: {type: boolean, default: false}
     readConsistency:
       name: consistency
       in: query
@@ -2606,7 +2409,7 @@ components:
       description: |
         Whether fallback nodes may be used in place of owners that are down. The default is the
         bucket's `sloppy` property, or true with `consistency=any`.
-      schema: {type: string, enum: ['true', 'false']}
+      schema: {type: boolean}
     timeout:
       name: timeout
       in: query
@@ -2629,7 +2432,7 @@ components:
       description: |
         Return the values that lost to the last write, instead of the winning value. Up to three
         are kept, each for 10 minutes after it was superseded. Requires `conflicts=lww`.
-      schema: {type: string, enum: ['true', 'false'], default: 'false'}
+      schema: {type: boolean, default: false}
     wait:
       name: wait
       in: query
@@ -2734,12 +2537,12 @@ components:
       name: pairs
       in: query
       description: Whether the pairs are listed.
-      schema: {type: string, enum: ['true', 'false'], default: 'true'}
+      schema: {type: boolean, default: true}
     stale:
       name: stale
       in: query
       description: List only the pairs that have no valid proof.
-      schema: {type: string, enum: ['true', 'false'], default: 'false'}
+      schema: {type: boolean, default: false}
     planLeave:
       name: leave
       in: query
@@ -2873,7 +2676,9 @@ components:
       schema: {type: string, const: return=representation}
 
   responses:
-    DeletedKeys:
+    HeadersOnly:
+      description: The status and headers that a GET would return, without a body.
+    DeletedKeysReply:
       description: The number of keys that were deleted, and where to continue.
       headers:
         X-Starling-Coordinator: {$ref: '#/components/headers/Coordinator'}
@@ -2883,7 +2688,7 @@ components:
         application/json:
           schema: {$ref: '#/components/schemas/DeletedKeys'}
           example: {bucket: people, count: 12000, next: user/42/photo/11999, complete: false}
-    Keys:
+    KeysReply:
       description: A page of keys, or a stream of lines.
       headers:
         X-Starling-Coordinator: {$ref: '#/components/headers/Coordinator'}
@@ -2925,7 +2730,7 @@ components:
                 context: AQMAAQIDBAUGBwgFCQoLDA0ODxAHAA
                 previous:
                   - {dot: '08090a0b0c0d0e0f:7', content_type: text/plain, modified: '2026-11-02T10:00:00.125Z', encoding: utf-8, value: blue}
-    Siblings:
+    SiblingsReply:
       description: |
         Several values. A write with this context resolves them. As
         `multipart/mixed` each part has the headers `Content-Type`,
@@ -2974,7 +2779,7 @@ components:
         ETag: {$ref: '#/components/headers/PutETag'}
         Starling-Fence: {$ref: '#/components/headers/Fence'}
         Cache-Control: {$ref: '#/components/headers/CacheControl'}
-    Receipt:
+    ReceiptReply:
       description: The value is on disk at the required replicas.
       headers:
         X-Starling-Context: {$ref: '#/components/headers/Context'}
@@ -3034,7 +2839,7 @@ components:
               sets: {type: array, items: {type: string}, description: The JSON Pointers of the sets.}
               counters: {type: array, items: {type: string}, description: The JSON Pointers of the counters.}
           example: {value: {city: Berlin, tags: [new], visits: 3}, sets: [/tags], counters: [/visits]}
-    BatchResults:
+    BatchResultsReply:
       description: The result of each operation, in request order.
       headers:
         X-Starling-Coordinator: {$ref: '#/components/headers/Coordinator'}
@@ -3050,7 +2855,7 @@ components:
         X-Starling-Replicas: {$ref: '#/components/headers/Replicas'}
         X-Starling-Coordinator: {$ref: '#/components/headers/Coordinator'}
         Cache-Control: {$ref: '#/components/headers/CacheControl'}
-    Ring:
+    RingReply:
       description: Members, and the indices of those that own each partition.
       headers:
         ETag: {$ref: '#/components/headers/ETag'}
@@ -3073,7 +2878,7 @@ components:
       headers:
         ETag: {$ref: '#/components/headers/ETag'}
         Cache-Control: {$ref: '#/components/headers/CacheControl'}
-    KeyRing:
+    KeyRingReply:
       description: The nodes that store the key.
       headers:
         Cache-Control: {$ref: '#/components/headers/CacheControl'}
@@ -3082,7 +2887,7 @@ components:
         application/json:
           schema: {$ref: '#/components/schemas/KeyRing'}
           example: {partition: 417, owners: [n1, n3, n4], pending: [], fallbacks: [n2, n5]}
-    Cluster:
+    ClusterReply:
       description: The members.
       headers:
         Cache-Control: {$ref: '#/components/headers/CacheControl'}
@@ -3090,7 +2895,7 @@ components:
       content:
         application/json:
           schema: {$ref: '#/components/schemas/Cluster'}
-    Plan:
+    PlanReply:
       description: The data that the change would move.
       headers:
         Cache-Control: {$ref: '#/components/headers/CacheControl'}
@@ -3113,7 +2918,7 @@ components:
             at_risk_partitions: []
             unreachable_partitions: []
             warnings: []
-    Safety:
+    SafetyReply:
       description: Whether the member can be stopped and, if not, why.
       headers:
         Cache-Control: {$ref: '#/components/headers/CacheControl'}
@@ -3127,7 +2932,7 @@ components:
             findings: []
             reasons:
               - {kind: quorum, partitions: 12, detail: '12 partitions would have fewer than 2 of their 3 owners: n4 is down.'}
-    Changed:
+    ChangedReply:
       description: |
         The change has been applied and is propagating to all members. /v1/cluster shows the
         progress of the transfers. The plan is the data movement at the time of the change or,
@@ -3138,7 +2943,7 @@ components:
       content:
         application/json:
           schema: {$ref: '#/components/schemas/Changed'}
-    Explanation:
+    ExplanationReply:
       description: The state of the key on each of its replicas and fallbacks.
       headers:
         Cache-Control: {$ref: '#/components/headers/CacheControl'}
@@ -3184,7 +2989,7 @@ components:
                 hints: 1
                 held_for: [{node: n4, hash: 3b5d5c3712955042}]
                 error: ''
-    Hints:
+    HintsReply:
       description: The hints stored on this node, grouped by target.
       headers:
         Cache-Control: {$ref: '#/components/headers/CacheControl'}
@@ -3198,7 +3003,7 @@ components:
             bytes: 61440
             targets:
               - {target: n4, id: 000102030405060708090a0b0c0d0e0f, hints: 120, bytes: 61440, state: waiting, delivered: 0, last_error: peer unreachable}
-    Host:
+    HostReply:
       description: Information about this process.
       headers:
         Cache-Control: {$ref: '#/components/headers/CacheControl'}
@@ -3221,7 +3026,7 @@ components:
             settings:
               - {name: durability, value: sync, source: default}
               - {name: zone, value: rack-1, source: env STARLING_ZONE}
-    Reach:
+    ReachReply:
       description: The result of probing each other member.
       headers:
         Cache-Control: {$ref: '#/components/headers/CacheControl'}
@@ -3233,7 +3038,7 @@ components:
             node: n1
             peers:
               - {name: n2, id: 000102030405060708090a0b0c0d0e0f, alive: true, udp: {ok: false, round_trip_ms: 0, error: no answer to a packet}, rpc: {ok: true, round_trip_ms: 0.42, error: ''}}
-    TransferLimit:
+    TransferLimitReply:
       description: The current transfer rate limit.
       headers:
         Cache-Control: {$ref: '#/components/headers/CacheControl'}
@@ -3252,7 +3057,7 @@ components:
       content:
         application/octet-stream: {}
         text/plain: {}
-    Replay:
+    ReplayReply:
       description: The delivery has begun.
       headers:
         Cache-Control: {$ref: '#/components/headers/CacheControl'}
@@ -3261,7 +3066,7 @@ components:
         application/json:
           schema: {$ref: '#/components/schemas/Replay'}
           example: {pending: 120}
-    Convergence:
+    ConvergenceReply:
       description: The comparison status of every pair of owners.
       headers:
         Cache-Control: {$ref: '#/components/headers/CacheControl'}
@@ -3288,7 +3093,7 @@ components:
             verified_seconds_ago: 86400.5
             purge_blockers:
               - {node: n4, reason: peer unreachable}
-    Repair:
+    RepairReply:
       description: The last repair of every member.
       headers:
         Cache-Control: {$ref: '#/components/headers/CacheControl'}
@@ -3317,7 +3122,7 @@ components:
       content:
         application/json:
           schema: {$ref: '#/components/schemas/Repair'}
-    Scrub:
+    ScrubReply:
       description: The latest scrub of every member.
       headers:
         Cache-Control: {$ref: '#/components/headers/CacheControl'}
@@ -3331,7 +3136,7 @@ components:
               - {node: n1, pass: 4, running: true, bytes_done: 268435456, bytes_total: 1073741824, damaged_files: 0, repairing: false, keys_lost: false, verified_seconds_ago: 86400.5}
               - {node: n2, pass: 1, running: false, bytes_done: 1073741824, bytes_total: 1073741824, damaged_files: 1, repairing: true, keys_lost: false, verified_seconds_ago: 17.25}
             unreachable: [n3]
-    Health:
+    HealthReply:
       description: Get the cluster's current problems, with their start times and remedies.
       headers:
         Cache-Control: {$ref: '#/components/headers/CacheControl'}
@@ -3339,7 +3144,7 @@ components:
       content:
         application/json:
           schema: {$ref: '#/components/schemas/Health'}
-    History:
+    HistoryReply:
       description: Get the last hour of client traffic, for the cluster and for each node.
       headers:
         Cache-Control: {$ref: '#/components/headers/CacheControl'}
@@ -3347,7 +3152,7 @@ components:
       content:
         application/json:
           schema: {$ref: '#/components/schemas/History'}
-    Events:
+    EventsReply:
       description: List recent events, newest first.
       headers:
         Cache-Control: {$ref: '#/components/headers/CacheControl'}
@@ -3355,7 +3160,7 @@ components:
       content:
         application/json:
           schema: {$ref: '#/components/schemas/Events'}
-    Probe:
+    ProbeReply:
       description: The probe succeeded.
       headers:
         Cache-Control: {$ref: '#/components/headers/CacheControl'}
@@ -3393,6 +3198,7 @@ components:
       content:
         text/html: {}
         text/css: {}
+        text/plain: {}
         text/javascript: {}
         image/svg+xml: {}
     ConsoleUnchanged:
@@ -3472,7 +3278,7 @@ components:
       content:
         application/problem+json:
           schema: {$ref: '#/components/schemas/Problem'}
-    Trace:
+    TraceReply:
       description: The spans so far.
       headers:
         Cache-Control: {$ref: '#/components/headers/CacheControl'}
@@ -3481,7 +3287,7 @@ components:
         application/json:
           schema: {$ref: '#/components/schemas/Trace'}
           example: {state: waiting, spans: []}
-    Backups:
+    BackupsReply:
       description: |
         The backups, oldest first and without their buckets.
       headers:
@@ -3490,7 +3296,7 @@ components:
       content:
         application/json:
           schema: {$ref: '#/components/schemas/Backups'}
-    Backup:
+    BackupReply:
       description: |
         The backup.
       headers:
@@ -3499,7 +3305,7 @@ components:
       content:
         application/json:
           schema: {$ref: '#/components/schemas/Backup'}
-    BackupJobs:
+    BackupJobsReply:
       description: The jobs, oldest first. A node's list is cleared when it restarts.
       headers:
         Cache-Control: {$ref: '#/components/headers/CacheControl'}
@@ -3507,7 +3313,7 @@ components:
       content:
         application/json:
           schema: {$ref: '#/components/schemas/BackupJobs'}
-    BackupJob:
+    BackupJobReply:
       description: The job's current state.
       headers:
         Cache-Control: {$ref: '#/components/headers/CacheControl'}
@@ -3576,7 +3382,7 @@ components:
                 type: array
                 items: {$ref: '#/components/schemas/Bucket'}
               next: {type: string, description: 'Pass this as `after` to get the next page. Omitted on the last page. A page counts up to 10,000 buckets.'}
-    Bucket:
+    BucketReply:
       description: A bucket.
       headers:
         Cache-Control: {$ref: '#/components/headers/CacheControl'}
@@ -3678,7 +3484,7 @@ components:
       content:
         application/problem+json:
           schema: {$ref: '#/components/schemas/Problem'}
-    Session:
+    SessionReply:
       description: The caller's identity and rights.
       headers:
         Set-Cookie: {description: Set when signing in or out., schema: {type: string}}
@@ -3687,7 +3493,7 @@ components:
       content:
         application/json:
           schema: {$ref: '#/components/schemas/Session'}
-    Spread:
+    SpreadReply:
       description: The change is in effect on all members except those in `pending`.
       headers:
         Set-Cookie: {description: Set when signing in or out., schema: {type: string}}
@@ -3696,7 +3502,7 @@ components:
       content:
         application/json:
           schema: {$ref: '#/components/schemas/Spread'}
-    User:
+    UserReply:
       description: The updated user.
       headers:
         Cache-Control: {$ref: '#/components/headers/CacheControl'}
@@ -3704,7 +3510,7 @@ components:
       content:
         application/json:
           schema: {$ref: '#/components/schemas/User'}
-    Users:
+    UsersReply:
       description: |
         The users, by name.
       headers:
@@ -3713,7 +3519,7 @@ components:
       content:
         application/json:
           schema: {$ref: '#/components/schemas/Users'}
-    Token:
+    TokenReply:
       description: |
         The new token.
       headers:
@@ -3722,7 +3528,7 @@ components:
       content:
         application/json:
           schema: {$ref: '#/components/schemas/Token'}
-    Tokens:
+    TokensReply:
       description: The tokens, oldest first. Expired tokens are listed for a week.
       headers:
         Cache-Control: {$ref: '#/components/headers/CacheControl'}
@@ -3730,7 +3536,7 @@ components:
       content:
         application/json:
           schema: {$ref: '#/components/schemas/Tokens'}
-    Revocations:
+    RevocationsReply:
       description: |
         The revoked certificates.
       headers:
@@ -3739,7 +3545,7 @@ components:
       content:
         application/json:
           schema: {$ref: '#/components/schemas/Revocations'}
-    Keyring:
+    KeyringReply:
       description: |
         The gossip keys, the primary first.
       headers:
@@ -3764,7 +3570,9 @@ components:
         application/problem+json:
           schema: {$ref: '#/components/schemas/Problem'}
     Changes:
-      description: An endless stream of events. The schema `FeedEvent` describes each of them.
+      description: |
+        An endless stream of events. The schema `FeedEvent` describes each of them. The stream
+        has one event per line unless the request has `Accept: text/event-stream`.
       headers:
         X-Starling-Coordinator: {$ref: '#/components/headers/Coordinator'}
         Vary: {$ref: '#/components/headers/Vary'}
@@ -3776,8 +3584,9 @@ components:
           required: true
           schema: {type: string, const: 'no'}
       content:
+        text/event-stream:
+          schema: {$ref: '#/components/schemas/FeedEvent'}
         application/x-ndjson: {}
-        text/event-stream: {}
     ChangesNotAcceptable:
       description: '`not-acceptable`: `Accept` allows neither newline-delimited JSON nor server-sent events.'
       headers:
@@ -5076,6 +4885,27 @@ components:
         status: {type: string, enum: [ok, ready]}
         node: {type: string}
         version: {type: string}
+    Patch:
+      description: A list of operations, or a merge patch.
+      oneOf:
+        - $ref: '#/components/schemas/MapOperations'
+        - $ref: '#/components/schemas/MergePatch'
+    MergePatch:
+      type: object
+      description: A JSON Merge Patch (RFC 7396).
+    MapOperations:
+      type: array
+      maxItems: 1000
+      items: {$ref: '#/components/schemas/MapOperation'}
+    MapOperation:
+      type: object
+      required: [op, path]
+      additionalProperties: false
+      properties:
+        op: {type: string, enum: [set, remove, add-to-set, remove-from-set, increment]}
+        path: {type: string, description: 'A JSON Pointer (RFC 6901) to a field. It cannot lead into an array.'}
+        value: {description: 'The new value for `set`, or the member for `add-to-set` and `remove-from-set`.'}
+        delta: {type: integer, format: int64, description: The amount for `increment`.}
     Batch:
       type: object
       required: [operations]
@@ -5107,7 +4937,7 @@ components:
           type: object
           additionalProperties: {type: string}
         ttl: {$ref: '#/components/schemas/Duration'}
-        delta: {type: integer, minimum: -9223372036854775808, maximum: 9223372036854775807, description: The amount to add to the counter.}
+        delta: {type: integer, format: int64, description: The amount to add to the counter.}
         patch: {description: 'For a patch: the body of a PATCH request, which is a merge patch or a list of operations.'}
         context: {type: string, pattern: '^[A-Za-z0-9_~-]*$', description: 'Same as the X-Starling-Context header: a token, or `none` for an empty context.'}
         idempotency_key: {type: string, pattern: '^[ -~]{1,255}$', description: Same as the Idempotency-Key header. The batch's `Idempotency-Age` header applies to all of its operations.}

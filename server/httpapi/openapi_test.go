@@ -228,6 +228,9 @@ func checkExchange(t *testing.T, req *http.Request, a *answer) {
 			t.Errorf("%s %s was answered %d, but the document forbids it: %v", req.Method, req.URL, a.status, err)
 		}
 	}
+	if req.Method == http.MethodHead { // The document defines the responses to HEAD as those to GET.
+		route.Operation = route.PathItem.Get
+	}
 	response := route.Operation.Responses.Status(a.status)
 	if response == nil {
 		t.Errorf("%s %s: the document has no answer %d", req.Method, req.URL, a.status)
@@ -255,7 +258,9 @@ func checkExchange(t *testing.T, req *http.Request, a *answer) {
 			t.Errorf("HEAD %s has a body: %q", req.URL, a.body)
 		}
 	} else if m := response.Value.Content[a.header.Get("Content-Type")]; m != nil && m.Schema != nil && m.Schema.Ref != "" {
-		checkBody(t, req, a, m.Schema.Ref)
+		for _, body := range jsonDocuments(a) {
+			checkBody(t, req, &answer{status: a.status, body: body}, m.Schema.Ref)
+		}
 		options.ExcludeResponseBody = true
 	}
 	err := openapi3filter.ValidateResponse(context.Background(), &openapi3filter.ResponseValidationInput{
@@ -265,6 +270,19 @@ func checkExchange(t *testing.T, req *http.Request, a *answer) {
 	if err != nil {
 		t.Errorf("%s %s: answer %d: %v", req.Method, req.URL, a.status, err)
 	}
+}
+
+// jsonDocuments returns the body of a response or, for server-sent events, the data of each event.
+func jsonDocuments(a *answer) (documents [][]byte) {
+	if a.header.Get("Content-Type") != "text/event-stream" {
+		return [][]byte{a.body}
+	}
+	for line := range bytes.Lines(a.body) {
+		if data, ok := bytes.CutPrefix(line, []byte("data:")); ok {
+			documents = append(documents, data)
+		}
+	}
+	return documents
 }
 
 // checkUnrouted checks the answer to a request that the document does not
