@@ -12,6 +12,8 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+
+	"starling/docs"
 )
 
 //go:embed assets
@@ -108,7 +110,7 @@ func (s Site) Serve(w http.ResponseWriter, r *http.Request) bool {
 			return false
 		}
 	}
-	f, ok := s[name]
+	f, ok := s.find(name)
 	if !ok {
 		return false
 	}
@@ -129,6 +131,17 @@ func (s Site) Serve(w http.ResponseWriter, r *http.Request) bool {
 		_, _ = w.Write(f.body) // fails only if the client has disconnected
 	}
 	return true
+}
+
+// find returns the named file. Pages of the documentation are rarely requested, so they are read on
+// demand instead of being kept on the heap.
+func (s Site) find(name string) (file, bool) {
+	if doc, ok := strings.CutPrefix(name, "docs/"); ok {
+		body, err := docs.Pages.ReadFile(doc)
+		return newFile(body, mediaTypes[".txt"]), err == nil
+	}
+	f, ok := s[name]
+	return f, ok
 }
 
 // matchesETag reports whether an If-None-Match header lists etag or "*". Splitting at commas is

@@ -1,6 +1,8 @@
 package console
 
 import (
+	"io"
+	"io/fs"
 	"net/http"
 	"net/http/httptest"
 	"path"
@@ -9,6 +11,8 @@ import (
 	"strings"
 	"testing"
 	"testing/fstest"
+
+	"starling/docs"
 )
 
 func get(t *testing.T, target string, header ...string) *http.Response {
@@ -112,7 +116,8 @@ func TestHead(t *testing.T) {
 
 // TestNotServed: what is no file of the console is left to others, untouched.
 func TestNotServed(t *testing.T) {
-	for _, target := range []string{"/console", "/console/", "/console/index.html", "/console/none.js", "/console/../app.js", "/app.js", "/x/console/app.js", "/console//app.js"} {
+	for _, target := range []string{"/console", "/console/", "/console/index.html", "/console/none.js", "/console/../app.js", "/app.js", "/x/console/app.js", "/console//app.js",
+		"/console/docs/", "/console/docs/runbooks", "/console/docs/docs.go", "/console/docs/../app.js"} {
 		r := httptest.NewRequest(http.MethodGet, "/", nil)
 		r.URL.Path = target
 		w := httptest.NewRecorder()
@@ -217,4 +222,21 @@ func TestUnknownType(t *testing.T) {
 		}
 	}()
 	mustLoad(fstest.MapFS{"assets/x.wasm": {Data: []byte("x")}})
+}
+
+func TestRunbooksAndTheirLinksAreServed(t *testing.T) {
+	runbooks, err := fs.Glob(docs.Pages, "runbooks/*.md")
+	if err != nil || len(runbooks) == 0 {
+		t.Fatalf("found no runbooks: %v", err)
+	}
+	link := regexp.MustCompile(`\]\(([^):#]+)[#)]`)
+	for _, name := range runbooks {
+		text, err := io.ReadAll(get(t, Prefix+"docs/"+name).Body)
+		if err != nil {
+			t.Fatal(err)
+		}
+		for _, m := range link.FindAllStringSubmatch(string(text), -1) {
+			get(t, path.Join(Prefix, "docs/runbooks", m[1]))
+		}
+	}
 }

@@ -3,6 +3,9 @@
 // dependencies, and need no build step. It does not evaluate health itself, but displays the
 // findings and node states from /v1/health.
 //
+// The console also serves the pages of package docs under /console/docs/, and renders them in the
+// browser.
+//
 // The directory assets/uplot-VERSION contains two unmodified files from the npm package uplot, and
 // their MIT licence.
 //

@@ -174,7 +174,7 @@ func whenClickable(selector, f string) string {
 		const e = document.querySelector(%q);
 		if (!e || e.disabled || !e.checkVisibility()) return false;
 		e.scrollIntoView({block: 'center', behavior: 'instant'});
-		const box = e.getBoundingClientRect();
+		const box = e.getClientRects()[0]; // A link that wraps has one box for each line.
 		if (!e.contains(document.elementFromPoint(box.x + box.width / 2, box.y + box.height / 2))) return false;
 		(%s)(e);
 		return true;

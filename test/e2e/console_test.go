@@ -20,6 +20,8 @@ func TestConsole(t *testing.T) {
 	part("loading", testConsoleLayoutIsStable)
 	part("findings", testConsoleShowsFindings)
 	part("unanswered", testConsoleWithoutResponses)
+	part("empty-pages", testConsoleSkipsEmptyPages)
+	part("runbooks", testConsoleOpensRunbooks)
 	part("sign-in", testConsoleSignIn)
 	part("cluster", testConsoleOverview)
 }
@@ -43,6 +45,7 @@ func testConsoleOverview(b *browser) {
 
 	testConsoleResolvesSiblings(b, c)
 	testConsoleEditsMap(b, c)
+	testConsoleBrowsesBuckets(b, c)
 	testConsoleConvergenceMap(b)
 	testConsoleTraces(b)
 	b.wantNoConsoleErrors()
@@ -72,7 +75,7 @@ func testConsoleResolvesSiblings(b *browser, c *cluster) {
 		b.t.Errorf("under the key %q there is %q", odd, a.body)
 	}
 	testConsoleBinaryData(b, c)
-	b.waitFor("the keys of the bucket", `document.querySelectorAll('.key-list a').length === 3`)
+	b.waitFor("the keys of the bucket", `document.querySelectorAll('.key-list li a').length === 3`)
 	b.wantNoConsoleErrors("404") // of keys that had no value
 	b.fill("#key", "cart/17")
 

@@ -104,7 +104,13 @@ func (f *fakeNode) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	case "/v1/hints":
 		respond(jsonObject{"targets": []jsonObject{{"target": "<i>", "hints": 1204, "bytes": 99999, "state": "waiting", "last_error": "<i>"}}})
 	case "/v1/buckets":
-		respond(jsonObject{"buckets": []jsonObject{}})
+		if r.URL.Query().Has("count") {
+			http.Error(w, "too few owners", http.StatusServiceUnavailable)
+			return
+		}
+		respond(client.BucketsDocument{Buckets: []client.Bucket{{Name: "sparse", Declared: true}}})
+	case "/v1/buckets/sparse/keys":
+		respond(sparsePage(r.URL.Query().Get("after")))
 	default:
 		http.Error(w, "not here", http.StatusNotFound)
 	}
@@ -232,7 +238,7 @@ func testConsoleShowsFindings(b *browser) {
 	b.waitFor("its age by the node's clock", text(".finding", "for 5 min"))
 	b.waitFor("the rest, without the note", `[...document.querySelectorAll('#findings .tag')].map(e => e.innerText).join() === 'critical,warning,warning,planned'`)
 	b.waitFor("that it is insecure", `document.querySelector("#insecure").checkVisibility()`)
-	b.waitFor("a runbook", text("#findings", "docs/runbooks/NodeDown.md"))
+	b.waitFor("a runbook", text("#findings", "Open the NodeDown runbook"))
 	b.waitFor("an endpoint for clients only", fmt.Sprintf(`[...document.querySelectorAll('.command code')].map(e => e.innerText).join() === %q`,
 		"starling status --watch --endpoint "+address+","+f.findings[1].Steps[1].Command))
 	b.waitFor("who is up", text(".ring .heart", "11 of 12"))

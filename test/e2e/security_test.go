@@ -94,14 +94,15 @@ const password = "correct hörse battery"
 
 // secureNode starts a node with the users alice, an operator with a password, and shop, whose
 // token is in the file "token". The shell's commands are those of the admin.
-func secureNode(t *testing.T) (s *shell, addr string, node *os.Process, stop func()) {
+func secureNode(t *testing.T, env ...string) (s *shell, addr string, node *os.Process, stop func()) {
 	base := freeBase(t) + 10
 	s, addr = newShell(t), fmt.Sprint("127.0.0.1:", base)
 	s.env = append(s.env, "STARLING_ENDPOINT="+addr, "STARLING_HTTP="+addr, "STARLING_RPC=127.0.0.1:0", "STARLING_GOSSIP=127.0.0.1:0",
 		"STARLING_PARTITIONS=16", "STARLING_REPLICAS=1", "STARLING_PASSWORD="+password, "STARLING_CERTS_DIR=certs/admin")
+	s.env = append(s.env, env...)
 	s.want(0, "starling cert ca; starling cert node n1; mkdir data; touch data/older", "in 365 days")
 	node, stop = s.start("log", "starling serve --certs-dir certs/n1 --data-dir data --audit-log audit --log-level debug")
-	s.until("starling bucket create carts")
+	s.until("starling bucket create carts --changes 1h")
 	s.want(0, `starling user create alice; starling user grant alice operate; echo "$STARLING_PASSWORD" | starling user password alice
 		starling user create shop; starling user grant shop read,write,list carts/eu-; starling token create shop >token
 		starling put carts eu-1 apples; starling put carts us-1 pears`, "read,write,list carts/eu-", "shown only once")
@@ -185,7 +186,8 @@ func testClientCertificateRenewal(s *shell, addr string) {
 // testConsoleSignIn signs in with a password and with a token, and out by the button and by
 // revocation.
 func testConsoleSignIn(b *browser) {
-	s, addr, _, _ := secureNode(b.t)
+	origin := newBlankOrigin(b)
+	s, addr, _, _ := secureNode(b.t, "STARLING_CORS_ORIGINS="+origin)
 	call(b, security.SetIgnoreCertificateErrors, security.SetIgnoreCertificateErrorsParams{Ignore: true})
 	b.visit("https://" + addr)
 	b.fill("#user", "alice")
@@ -198,15 +200,23 @@ func testConsoleSignIn(b *browser) {
 	b.waitFor("the cluster", text(".ring .heart", "1 of 1"))
 	b.waitFor("who she is, and nothing that a script could steal", text("#account", "alice")+" && !document.cookie && !localStorage.length && !sessionStorage.length")
 	b.inspect("signed-in")
+	b.wantNoConsoleErrors("401", "certificate")
+	testPageOfAnotherOrigin(b, origin, addr, strings.TrimSpace(s.read("token")))
+	b.visit("https://" + addr + "/#/buckets/carts")
+	b.waitFor("that an operator cannot list keys", text("#key-page .refusal", "permission"))
+	b.click("nav [data-view=buckets]")
+	b.waitFor("why there are no buckets", text("#buckets", "Your permissions cover no"))
+	b.wantNoConsoleErrors("403", "certificate")
 	b.click("#sign-out")
 
 	b.fill("#secret", strings.TrimSpace(s.read("token")))
 	b.click("#sign-in button")
-	b.fill("#bucket", "carts")
-	b.fill("#key", "eu-1")
-	b.click("#read")
+	b.click(`#buckets [href$="carts"]`)
+	b.waitFor("a listing that is marked as partial", listedKeys(1, "eu-1")+" && "+text("#buckets .note", "start with eu-"))
+	b.inspect("bucket-partial")
+	b.click("#key-page a")
 	b.waitFor("the value", `document.querySelector("#value")?.value === "apples"`)
-	b.waitFor("the one key that it may list", `document.querySelectorAll('.key-list a').length === 1`)
+	b.waitFor("the one key that it may list", `document.querySelectorAll('.key-list li a').length === 1`)
 	b.waitFor("its replicas", text("#explanation", "replicas agree"))
 	b.inspect("keys-only")
 	s.want(0, "starling token revoke $(cat token)")

@@ -10,7 +10,7 @@ import (
 
 // layers lists the top-level folders from the top down. A package may import from its own layer and
 // from those below it. docs/architecture.md has the same list.
-var layers = []string{"test", "cmd", "tools", "server", "antientropy coordinator", "gossip", "config", "internal", "store", "ring client deploy"}
+var layers = []string{"test", "cmd", "tools", "server", "antientropy coordinator", "gossip", "config", "internal", "store", "ring client deploy docs"}
 
 // pure packages take events and the time as arguments, and return decisions. They import only each
 // other, the types of package client, and pureLibraries.
@@ -132,7 +132,7 @@ func TestForbiddenImportsAreReported(t *testing.T) {
 }
 
 func TestTopLevel(t *testing.T) {
-	want := strings.Fields(strings.Join(layers, " ") + " docs findings go.mod go.sum Makefile README.md LICENSE CHANGELOG.md CONTRIBUTING.md")
+	want := strings.Fields(strings.Join(layers, " ") + " findings go.mod go.sum Makefile README.md LICENSE CHANGELOG.md CONTRIBUTING.md")
 	generated := []string{"bin", "dist", "coverage.out", "starling-data"}
 	entries, err := os.ReadDir(root)
 	if err != nil {

@@ -15,6 +15,8 @@ import * as findings from './findings.js';
 import * as overview from './overview.js';
 import * as nodes from './nodes.js';
 import * as convergence from './convergence.js';
+import * as buckets from './buckets.js';
+import * as docs from './docs.js';
 import * as keys from './keys.js';
 import * as session from './session.js';
 import * as trace from './trace.js';
@@ -24,12 +26,15 @@ const staleSeconds = 8; // older data is marked as out of date
 const minConvergenceIntervalMS = 4000;
 
 // operator is null if no user is signed in, and false for a user who may only access keys.
-const app = { operator: null, view: 'overview', ring: null, hints: null, renderTimer: null, activeSince: Date.now() };
+const app = { operator: null, grants: [], navigation: null, view: 'overview', ring: null, hints: null, renderTimer: null, activeSince: Date.now() };
 const renderers = {
   overview: overview.mount(element('overview')),
   nodes: nodes.mount(element('nodes')),
   convergence: convergence.mount(element('convergence')),
 };
+const pages = { buckets, docs }; // These views load their data once per navigation.
+const userViews = ['buckets', 'keys', 'docs'];
+const allViews = [...Object.keys(renderers), 'trace', ...userViews];
 const keyView = keys.mount(element('keys'));
 trace.mount(element('trace'));
 
@@ -133,19 +138,23 @@ function renderStatus() {
 // route shows the view selected by the URL.
 function route() {
   if (app.operator === null) return;
-  const [, view = '', bucket = '', ...rest] = location.hash.split('/');
+  const [, view = '', ...path] = location.hash.split('/');
   const previousView = app.view;
-  app.view = view === 'keys' || view === 'trace' || renderers[view] ? view : 'overview';
-  if (!app.operator) app.view = 'keys';
-  for (const name of ['overview', 'nodes', 'convergence', 'keys', 'trace']) element(name).hidden = name !== app.view;
+  const views = app.operator ? allViews : userViews;
+  app.view = views.includes(view) ? view : views[0];
+  for (const name of allViews) element(name).hidden = name !== app.view;
   for (const link of document.querySelectorAll('nav a')) {
     if (link.dataset.view === app.view) link.setAttribute('aria-current', 'page');
     else link.removeAttribute('aria-current');
   }
   if (app.view === 'keys') {
     keyView.loadBuckets();
-    keyView.open(bucket, rest.join('/'));
+    keyView.open(path[0], path.slice(1).join('/'));
   }
+  app.navigation?.abort();
+  app.navigation = new AbortController();
+  pages[app.view]?.show(element(app.view), path, { grants: app.grants, signal: app.navigation.signal });
+  if (app.view !== previousView || pages[app.view]) scrollTo(0, 0);
   if (app.view === 'convergence' && previousView !== 'convergence') convergencePoller.pollNow();
   updatePollers();
   render();
@@ -170,10 +179,11 @@ function updateActivity() {
 
 addEventListener('hashchange', route);
 document.addEventListener('visibilitychange', updateActivity);
-app.operator = await session.loadSession(() => {
+app.grants = await session.loadSession(() => {
   app.operator = null;
   updateActivity();
 });
+app.operator = app.grants?.some((g) => g.right === 'admin' || g.right === 'operate') ?? null;
 if (app.operator === false) {
   document.body.classList.add('keys-only');
   element('main').classList.remove('loading');

@@ -23,7 +23,8 @@ export function mount(root) {
     redraw(headline, [level, summary], () => h('h1', { class: 'headline' }, icon(level), summary));
     redraw(more, [brief, urgent.length], () => [
       urgent.length > 1 && h('span', null, `and ${formatCount(urgent.length - 1, 'more finding', 'more findings')}`),
-      brief && mostSevere && h('a', { href: '#/' }, 'What to do')]);
+      brief && mostSevere && h('a', { href: '#/' }, 'What to do'),
+      !brief && h('a', { href: '#/docs' }, 'Runbooks')]);
     list.hidden = brief || !mostSevere;
     renderFindings(list, urgent, health.at, mostSevere);
     notes.hidden = brief || noteFindings.length === 0;
@@ -51,7 +52,7 @@ function renderFinding(f, showTitle) {
     h('div', { class: 'meaning' },
       h('p', { class: 'when' }, h('span', { class: `tag ${findingLevel(f)}` }, f.severity), h('span', { class: 'since' })),
       h('p', { class: 'impact' }),
-      f.runbook && h('p', { class: 'runbook' }, 'Runbook: ', h('code', null, f.runbook))),
+      f.runbook && h('p', { class: 'runbook' }, h('a', { href: `#/${f.runbook}` }, `Open the ${f.name} runbook`))),
     f.steps?.length > 0 && h('div', { class: 'remedy' },
       h('p', { class: 'caption' }, 'What to do'),
       h('ol', null, f.steps.map((s) => h('li', null, s.text, s.command && renderCommand(addEndpointFlag(s.command)))))));

@@ -5,7 +5,8 @@ import { fetchJSON, Problem } from './api.js';
 import { isEditable, fromBase64, fromText, isDotSegment, percentDecode, percentEncode, toBase64, toText } from './bytes.js';
 import { h, redraw } from './dom.js';
 import { renderExplanation } from './explain.js';
-import { truncate, formatNumber } from './text.js';
+import { fetchKeys, isBrowsable, renderKeyLink } from './listing.js';
+import { formatNumber } from './text.js';
 import { ValueCard } from './value.js';
 
 const levels = [
@@ -15,17 +16,17 @@ const levels = [
   ['all', 'all'],
   ['any', 'any (writes only)'],
 ];
-const keysPerPage = 50;
+const maxListedKeys = 1000;
 const maxKeyBytes = 1024;
 
 // mount builds the view. Its open function selects the key named in the URL.
 export function mount(root) {
-  const bucket = h('input', { id: 'bucket', name: 'bucket', list: 'buckets', required: true, autocomplete: 'off', spellcheck: 'false', autocapitalize: 'off', pattern: '[A-Za-z0-9._\\-]{1,64}', title: '1 to 64 of A-Z a-z 0-9 . _ -', placeholder: 'carts' });
+  const bucket = h('input', { id: 'bucket', name: 'bucket', list: 'bucket-names', required: true, autocomplete: 'off', spellcheck: 'false', autocapitalize: 'off', pattern: '[A-Za-z0-9._\\-]{1,64}', title: '1 to 64 of A-Z a-z 0-9 . _ -', placeholder: 'carts' });
   const key = h('input', { id: 'key', name: 'key', required: true, autocomplete: 'off', spellcheck: 'false', autocapitalize: 'off', placeholder: 'user/17' });
   const form = h('select', { id: 'key-form', 'aria-label': 'Key encoding' }, h('option', { value: 'text' }, 'text'), h('option', { value: 'base64' }, 'base64'));
   const level = h('select', { id: 'level' }, levels.map(([value, name]) => h('option', { value }, name)));
   const message = h('p', { class: 'form-message', role: 'alert' });
-  const bucketOptions = h('datalist', { id: 'buckets' });
+  const bucketOptions = h('datalist', { id: 'bucket-names' });
   const keyList = h('div', { class: 'key-list' });
   const explanationCard = h('div', { class: 'card', id: 'explanation' });
   const value = new ValueCard({ level: () => level.value, onChange: () => loadExplanation() });
@@ -47,7 +48,7 @@ export function mount(root) {
   updateKeyListLayout();
   bucket.addEventListener('change', () => loadKeys());
   showExplanation(null);
-  showKeys(null, []);
+  loadKeys();
 
   // parseKeyForm returns the key entered in the form, or throws a Problem if the input is invalid.
   function parseKeyForm() {
@@ -77,7 +78,13 @@ export function mount(root) {
     const bytes = percentDecode(encodedKey ?? '');
     bucket.value = bucketName;
     loadKeys();
-    if (bytes === null || bytes.length === 0) return;
+    // The editor of the previous key must not appear to belong to this bucket.
+    root.querySelector('.keys-main').hidden = state.key !== null && !bytes?.length;
+    if (!bytes?.length) {
+      key.value = '';
+      key.focus();
+      return;
+    }
     const text = toText(bytes);
     form.value = isEditable(text) && !text.includes('\n') ? 'text' : 'base64';
     key.value = form.value === 'text' ? text : toBase64(bytes);
@@ -114,39 +121,27 @@ export function mount(root) {
   }
 
   // loadKeys shows the first keys of the bucket, or those after the last shown.
-  async function loadKeys(after = null, loadedKeys = []) {
+  async function loadKeys(after = [], loadedKeys = []) {
     const name = bucket.value.trim();
-    state.listedBucket = name;
+    const note = (...content) => h('p', { class: 'empty' }, content);
     state.listRequest?.abort();
-    if (!/^[A-Za-z0-9._-]{1,64}$/.test(name) || isDotSegment(fromText(name))) return showKeys(null, []);
     const controller = new AbortController();
     state.listRequest = controller;
-    const from = after === null ? '' : `&after=${percentEncode(after)}`;
+    if (!isBrowsable(name)) {
+      keyList.replaceChildren(note(h('a', { href: '#/buckets' }, 'Choose a bucket')));
+      return;
+    }
     try {
-      const doc = await fetchJSON(`v1/buckets/${name}/keys?limit=${keysPerPage}${from}`, { signal: controller.signal });
-      if (state.listRequest === controller) showKeys(doc, [...loadedKeys, ...(Array.isArray(doc.keys) ? doc.keys : [])]);
+      const page = await fetchKeys(name, { after, signal: controller.signal });
+      if (state.listRequest !== controller) return;
+      const keys = [...loadedKeys, ...page.keys];
+      keyList.replaceChildren(
+        note(keys.length > 0 || page.next ? h('a', { href: `#/buckets/${name}` }, 'Browse by prefix') : 'There are no keys to list.'),
+        h('ul', null, keys.map((k) => h('li', null, renderKeyLink(name, k)))),
+        page.next && keys.length < maxListedKeys ? h('button', { type: 'button', onclick: () => loadKeys(page.next, keys) }, 'More') : '');
     } catch (error) {
-      if (state.listRequest === controller) keyList.replaceChildren(h('p', { class: 'empty' }, `Unknown: ${error.message}`));
+      if (state.listRequest === controller) keyList.replaceChildren(note(`Unknown: ${error.message}`));
     }
-  }
-
-  function showKeys(doc, keys) {
-    if (!doc) {
-      keyList.replaceChildren(h('p', { class: 'empty' }, 'Choose a bucket.'));
-      return;
-    }
-    if (keys.length === 0) {
-      keyList.replaceChildren(h('p', { class: 'empty' }, 'The bucket is empty.'));
-      return;
-    }
-    const next = doc.next_base64 !== undefined ? fromBase64(doc.next_base64) : doc.next !== undefined ? fromText(doc.next) : null;
-    keyList.replaceChildren(
-      h('ul', null, keys.map((k) => {
-        const bytes = k.key_base64 !== undefined ? fromBase64(k.key_base64) : fromText(k.key ?? '');
-        const name = k.key_base64 !== undefined ? `base64:${k.key_base64}` : k.key;
-        return h('li', null, h('a', { href: `#/keys/${state.listedBucket}/${percentEncode(bytes)}`, title: name }, truncate(name, 48)));
-      })),
-      next && !doc.complete && keys.length < 1000 ? h('button', { type: 'button', onclick: () => loadKeys(next, keys) }, 'More') : '');
   }
 
   value.onWrite = () => { if (bucket.value.trim()) loadKeys(); };

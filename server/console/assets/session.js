@@ -4,9 +4,8 @@
 import { fetchJSON, onSignedOut } from './api.js';
 import { h } from './dom.js';
 
-// loadSession identifies the current user. It resolves to whether that user may see the cluster
-// state, or to null if it has shown the sign-in form. onSessionEnd is called if the session ends
-// while the page is open.
+// loadSession identifies the current user. It resolves to that user's grants, or to null if it has
+// shown the sign-in form. onSessionEnd is called if the session ends while the page is open.
 export async function loadSession(onSessionEnd) {
   let session = null;
   try {
@@ -23,7 +22,7 @@ export async function loadSession(onSessionEnd) {
     showForm(problem.message);
   });
   if (session?.user) showAccount(session);
-  return session?.grants?.some((g) => g.right === 'admin' || g.right === 'operate') ?? true;
+  return session?.grants ?? [{ right: 'admin' }]; // If the grants are unknown, offer every view.
 }
 
 function showAccount(session) {

@@ -1,0 +1,179 @@
+// The Buckets view. It lists the buckets at #/buckets, and one page of a bucket's keys at
+// #/buckets/BUCKET/PREFIX/AFTER. The URL holds the position, so that links and the Back button work.
+
+import { fetchJSON } from './api.js';
+import { fromText, percentDecode, percentEncode, toText } from './bytes.js';
+import { h } from './dom.js';
+import { fetchKeys, isBrowsable, renderKeyLink } from './listing.js';
+import { formatBytes, formatCount, formatNumber } from './text.js';
+
+const maxRows = 200;
+
+// show renders the view for the URL segments in path. grants are the user's permissions. signal
+// aborts the view's requests when the user navigates away.
+export function show(root, path, { grants, signal }) {
+  const [bucket, ...position] = path;
+  const [prefix = [], after = []] = position.map(percentDecode);
+  if (!bucket) showBuckets(root, grants, signal);
+  else if (isBrowsable(bucket) && prefix && after) showKeys(root, { bucket, prefix, after }, grants, signal);
+  else root.replaceChildren(h('div', { class: 'card' }, renderHead(bucket), renderEmpty('This address is not valid, or it names the bucket "." or "..", which only the command line can list.')));
+}
+
+function showBuckets(root, grants, signal) {
+  const filter = h('input', { id: 'bucket-filter', type: 'search', placeholder: 'Filter by name', 'aria-label': 'Filter by name', autocapitalize: 'off', spellcheck: 'false', oninput: render });
+  const table = h('div', { class: 'bucket-table' });
+  const footer = h('div', { role: 'status' });
+  root.replaceChildren(h('div', { class: 'card' }, h('div', { class: 'card-head' }, h('h2', null, 'Buckets'), filter), table, footer));
+
+  // A node does not list an undeclared bucket to a user who may see only some of its keys.
+  const granted = new Set(grants.map((g) => g.bucket ?? '').filter(isBrowsable));
+  const buckets = new Map([...granted].map((name) => [name, { name }]));
+  let isComplete = false;
+  load();
+
+  // load shows the declared buckets first, because counting is slower and fails while a partition
+  // has no reachable owner.
+  async function load(after = '') {
+    footer.replaceChildren(h('p', { class: 'note' }, 'Counting keys …'));
+    try {
+      if (!after) add(await fetchJSON('v1/buckets', { signal }));
+      const doc = await fetchJSON(`v1/buckets?count=estimate${after && `&after=${after}`}`, { signal, waitMS: 60_000 });
+      isComplete = !doc.next;
+      add(doc);
+      footer.replaceChildren(isComplete ? '' : h('div', { class: 'pager' },
+        h('p', null, `Buckets after ${doc.next} have not been counted.`), h('button', { type: 'button', onclick: () => load(doc.next) }, 'Count more')));
+    } catch (error) {
+      footer.replaceChildren(renderFailure('Keys could not be counted, so buckets may be missing', error, () => load(after)));
+    }
+  }
+
+  function add(doc) {
+    // The node also lists dropped buckets, which are neither declared nor have keys.
+    for (const b of doc.buckets) if (b.declared || b.usage?.keys > 0 || granted.has(b.name)) buckets.set(b.name, b);
+    render();
+  }
+
+  function render() {
+    const wanted = filter.value.trim();
+    const names = [...buckets.keys()].filter((name) => name.toLowerCase().includes(wanted.toLowerCase())).sort();
+    if (names.length > 0) {
+      table.replaceChildren(renderTable(names.slice(0, maxRows).map((name) => buckets.get(name))),
+        names.length > maxRows ? h('p', { class: 'note' }, `Showing ${maxRows} of ${formatNumber(names.length)} buckets. Use the filter to find the others.`) : '');
+    } else if (wanted) {
+      table.replaceChildren(renderEmpty('No listed bucket matches. ', isBrowsable(wanted) && h('a', { href: `#/buckets/${wanted}` }, `Open ${wanted} anyway`)));
+    } else if (!isComplete) {
+      table.replaceChildren();
+    } else {
+      table.replaceChildren(isAdmin(grants)
+        ? renderEmpty('There are no buckets yet. A bucket appears when you ', h('a', { href: '#/keys' }, 'write its first key'), '.')
+        : renderEmpty('Your permissions cover no listed bucket. An admin can add some with ', h('code', null, 'starling user grant'), '.'));
+    }
+  }
+}
+
+const approximate = (usage, text) => (usage?.estimated ? `about ${text}` : text);
+const trimDuration = (text) => text?.replace(/(?<=[hm])(0m)?0s$/, '');
+
+// Each column has a heading, a function from a bucket to its text, and an optional class.
+const columns = [
+  ['Keys', ({ usage }) => approximate(usage, formatNumber(usage?.keys)), 'num'],
+  ['Size', ({ usage }) => approximate(usage, formatBytes(usage?.bytes)), 'num'],
+  ['Conflicts', ({ properties: p }) => p?.conflicts],
+  ['Consistency', ({ properties: p }) => p && [p.consistency, p.r && `r=${p.r}`, p.w && `w=${p.w}`, !p.sloppy && 'strict'].filter(Boolean).join(', ')],
+  ['Default TTL', ({ properties: p }) => p && (trimDuration(p.ttl) ?? 'none')],
+  ['Change feed', ({ properties: p }) => p && (trimDuration(p.changes) ?? 'off')],
+];
+
+function renderTable(buckets) {
+  return h('table', { class: 'stacks' },
+    h('thead', null, h('tr', null, h('th', { scope: 'col' }, 'Bucket'), columns.map(([name, , style]) => h('th', { scope: 'col', class: style }, name)))),
+    h('tbody', null, buckets.map((b) => h('tr', null,
+      h('th', { scope: 'row' }, h('a', { href: `#/buckets/${b.name}` }, b.name),
+        b.declared === false && h('span', { class: 'tag', title: 'The bucket has the default properties.' }, 'undeclared')),
+      columns.map(([name, text, style]) => h('td', { class: style, 'data-label': name }, text(b) ?? '–'))))));
+}
+
+// previousPages maps the URL of a page to the URL of the page before it. Listings only run forwards.
+const previousPages = new Map();
+
+function showKeys(root, { bucket, prefix, after }, grants, signal) {
+  const pageURL = (start, cursor = []) => `#/buckets/${bucket}/${percentEncode(start)}/${percentEncode(cursor)}`;
+  const focusedID = root.contains(document.activeElement) ? document.activeElement.id : '';
+  const restoreFocus = () => { if (focusedID && document.activeElement === document.body) document.getElementById(focusedID)?.focus({ preventScroll: true }); };
+  const input = h('input', { id: 'prefix', value: toText(Uint8Array.from(prefix)), placeholder: 'All keys', autocomplete: 'off', autocapitalize: 'off', spellcheck: 'false' });
+  const results = h('div', { id: 'key-page' });
+  const allowed = listablePrefixes(grants, bucket);
+  root.replaceChildren(h('div', { class: 'card' },
+    renderHead(bucket, h('a', { href: `#/keys/${bucket}` }, 'Read or write a key')),
+    h('form', { class: 'card-body', onsubmit: submit },
+      h('div', { class: 'row' },
+        h('div', { class: 'field grow' }, h('label', { for: 'prefix' }, 'Keys that start with'), input),
+        h('button', { type: 'submit', id: 'list', class: 'primary' }, 'List')),
+      allowed.length > 0 && !allowed.includes('') && h('p', { class: 'note' }, 'You may list only the keys that start with ',
+        allowed.map((p, i) => [i > 0 && ' or ', h('a', { href: pageURL(fromText(p)) }, h('code', null, p))]), '.')),
+    results));
+  restoreFocus();
+  load();
+
+  function submit(event) {
+    event.preventDefault();
+    const url = pageURL(fromText(input.value));
+    if (location.hash === url) load();
+    else location.hash = url;
+  }
+
+  async function load() {
+    results.replaceChildren(renderEmpty('Listing keys …'));
+    try {
+      const { keys, next } = await fetchKeys(bucket, { prefix, after, signal });
+      results.replaceChildren(h('ul', null, keys.map((key) => h('li', null, renderKeyLink(bucket, key)))), renderPager(keys.length, next));
+      restoreFocus();
+    } catch (error) {
+      results.replaceChildren(renderFailure('The keys could not be listed', error, load));
+    }
+  }
+
+  function renderPager(count, next) {
+    const here = pageURL(prefix, after);
+    if (next) previousPages.set(pageURL(prefix, next), here);
+    const button = (id, name, url) => h('button', { type: 'button', id, disabled: !url, onclick: () => { location.hash = url; } }, name);
+    return h('div', { class: 'pager' }, h('p', { role: 'status' }, describePage(count, next)),
+      (next !== null || after.length > 0) && [
+        button('first-page', 'First', after.length > 0 && pageURL(prefix)),
+        button('previous-page', 'Previous', previousPages.get(here)),
+        button('next-page', 'Next', next && pageURL(prefix, next))]);
+  }
+
+  function describePage(count, next) {
+    if (count > 0) return `${formatCount(count, 'key', 'keys')}${next ? ' on this page' : after.length > 0 ? ' on this last page' : ''}`;
+    if (next) return 'This range has only deleted or expired keys. More keys may follow.';
+    if (after.length > 0) return 'There are no more keys.';
+    if (!allowed.includes('')) return 'There are no keys here that you may list.';
+    return prefix.length > 0 ? 'No key starts with this prefix.' : 'The bucket is empty.';
+  }
+}
+
+function isAdmin(grants) {
+  return grants.some((g) => g.right === 'admin');
+}
+
+// listablePrefixes returns the prefixes that the user may list in a bucket. The node silently omits
+// all other keys, so the view uses them to explain an incomplete listing.
+function listablePrefixes(grants, bucket) {
+  if (isAdmin(grants)) return [''];
+  const matches = (pattern) => (pattern.endsWith('*') ? bucket.startsWith(pattern.slice(0, -1)) : bucket === pattern);
+  return grants.filter((g) => g.right === 'list' && matches(g.bucket)).map((g) => g.prefix ?? '');
+}
+
+function renderHead(bucket, action) {
+  return h('div', { class: 'card-head' }, h('h2', null, h('a', { href: '#/buckets' }, 'Buckets'), h('span', { class: 'quiet' }, ' / '), bucket), action);
+}
+
+function renderEmpty(...content) {
+  return h('p', { class: 'empty' }, content);
+}
+
+function renderFailure(summary, error, retry) {
+  return h('div', { class: 'pager' }, h('p', { class: 'refusal', role: 'alert' }, `${summary}: ${error.message}`),
+    error.status !== 400 && error.status !== 403 && h('button', { type: 'button', class: 'retry', onclick: retry }, 'Try again'));
+}

@@ -1,0 +1,51 @@
+// Listing the keys of a bucket, for the Buckets and Keys views.
+
+import { fetchJSON } from './api.js';
+import { fromBase64, fromText, isDotSegment, percentEncode, toBase64, toText } from './bytes.js';
+import { h } from './dom.js';
+
+const keysPerPage = 50;
+const maxRequestsPerPage = 20;
+
+// isBrowsable reports whether name is a valid bucket name that a browser can put in a path.
+export function isBrowsable(name) {
+  return /^[A-Za-z0-9._-]{1,64}$/.test(name) && !isDotSegment(fromText(name));
+}
+
+// fetchKeys returns the next page of keys, and the cursor of the following page or null at the end.
+// Keys, cursors and the prefix are bytes.
+//
+// A node returns short or empty pages where many keys were deleted, so fetchKeys continues until
+// its page is full. It limits the number of requests, and can therefore return a cursor but no keys.
+export async function fetchKeys(bucket, { prefix = [], after = [], signal }) {
+  const keys = [];
+  let next = after;
+  for (let i = 0; next && keys.length < keysPerPage && i < maxRequestsPerPage; i++) {
+    const range = Object.entries({ prefix, after: next }).map(([name, bytes]) => (bytes.length > 0 ? `&${name}=${percentEncode(bytes)}` : '')).join('');
+    const doc = await fetchJSON(`v1/buckets/${bucket}/keys?limit=${keysPerPage - keys.length}${range}`, { signal });
+    keys.push(...doc.keys.map((k) => decode(k.key, k.key_base64)));
+    next = doc.complete ? null : decode(doc.next, doc.next_base64);
+  }
+  return { keys, next };
+}
+
+function decode(text, base64) {
+  return base64 === undefined ? fromText(text) : fromBase64(base64);
+}
+
+// renderKeyLink renders a key as a link to its page in the Keys view.
+export function renderKeyLink(bucket, key) {
+  if (isDotSegment(key)) {
+    return h('span', { class: 'key-name' }, toText(key), h('span', { class: 'tag', title: 'Browsers cannot request "." or "..".' }, 'command line only'));
+  }
+  return h('a', { class: 'key-name', href: `#/keys/${bucket}/${percentEncode(key)}`, title: toText(key) }, renderKey(key));
+}
+
+// renderKey shows invisible characters and outer spaces as code points. Otherwise, different keys
+// would look alike, and a key could reverse the direction of its own text.
+function renderKey(key) {
+  const text = toText(key);
+  if (text === null) return [toBase64(key), h('span', { class: 'tag' }, 'base64')];
+  return text.split(/([\p{Cc}\p{Cf}]|[^\S ]|^ | $)/u).map((part, i) => (
+    i % 2 === 0 ? part : h('span', { class: 'code-point' }, `U+${part.codePointAt(0).toString(16).toUpperCase().padStart(4, '0')}`)));
+}
