@@ -50,6 +50,7 @@ func (p *Reclaimer) Run(ctx context.Context) error {
 	var lastRound time.Time
 	for sleep.For(ctx, p.interval()) == nil {
 		if time.Since(lastRound) < transferInterval && p.expectsMoreOldReplicas() {
+			p.metrics.due.Set(float64(p.Remaining()))
 			continue
 		}
 		p.runRound(ctx)

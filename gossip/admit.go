@@ -70,3 +70,16 @@ func (g *Gossip) requestAdmission(ctx context.Context) {
 		}
 	}
 }
+
+// PublishStart exchanges maps with the nodes at the given RPC addresses, one at a time, until
+// [Gossip.StartSaved] is true. It may be called before Run, which keeps trying if all exchanges fail.
+func (g *Gossip) PublishStart(ctx context.Context, addrs []string) {
+	for _, addr := range addrs {
+		if g.StartSaved() {
+			return
+		}
+		if _, err := g.exchange(ctx, addr); err != nil {
+			g.logger.Debug("failed to publish this start", "error", err)
+		}
+	}
+}

@@ -75,6 +75,10 @@ func (n *Node) enterCluster(ctx context.Context) (*gossip.Gossip, error) {
 		_, err = g.Merge(n.peerMap)
 	}
 	if err == nil {
+		// Without this step, the node would report that it is ready just before it can reach a quorum.
+		publishing, cancel := context.WithTimeout(ctx, peerCheckTimeout)
+		defer cancel()
+		g.PublishStart(publishing, n.responders)
 		err = n.apply()
 	}
 	if err != nil {
@@ -253,6 +257,7 @@ func (n *Node) checkPeers(ctx context.Context, saved state.Map) error {
 		}
 	}
 	type response struct {
+		addr   string
 		remote state.Map
 		err    error
 	}
@@ -260,21 +265,22 @@ func (n *Node) checkPeers(ctx context.Context, saved state.Map) error {
 	for _, addr := range addrs {
 		go func() {
 			remote, err := n.checkPeer(ctx, addr, known)
-			responses <- response{remote, err}
+			responses <- response{addr, remote, err}
 		}()
 	}
 	errs := []error{n.checkDuplicate(ctx, saved)}
-	all := true
 	for range addrs {
 		a := <-responses
-		all = all && len(a.remote.Members) > 0
+		if len(a.remote.Members) > 0 {
+			n.responders = append(n.responders, a.addr)
+		}
 		merged, err := state.Merge(n.peerMap, a.remote)
 		if err == nil {
 			n.peerMap = merged
 		}
 		errs = append(errs, a.err, err)
 	}
-	n.allResponded = all && len(addrs) > 0
+	n.allResponded = len(n.responders) == len(addrs) && len(addrs) > 0
 	return errors.Join(errs...)
 }
 

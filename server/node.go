@@ -147,6 +147,7 @@ type Node struct {
 	// whether every peer responded. actorsConfirmed is set once the store may reuse its actors; see
 	// confirmActors.
 	peerMap         state.Map
+	responders      []string // the RPC addresses of those peers, the fastest first
 	allResponded    bool
 	actorsConfirmed atomic.Bool
 }

@@ -377,13 +377,25 @@ func testCopyAlone(t *testing.T, stops bool) {
 	first, third := nodes[0].again(nodes[0].cfg.DataDir), nodes[2].again(nodes[2].cfg.DataDir)
 	if stops {
 		waittest.Eventually(t, "the others to serve each other", func() bool {
-			return first.ready() && third.ready() && first.gossip.Load().DataDirVerified() && third.gossip.Load().DataDirVerified()
+			return first.ready() && third.ready() && first.participating.Load() && third.participating.Load()
 		})
 		alone = alone.again(copied)
 	}
 	wantAll(t, alone.ended(), "stale data directory")
 	if code, body := first.request("GET", "/v1/buckets/b/keys/k?consistency=quorum", ""); code != 200 || body != "v" {
 		t.Errorf("what the copy took: %d %s", code, body)
+	}
+}
+
+func TestRestartedNodeIsKnownToAPeerBeforeItServes(t *testing.T) {
+	t.Parallel()
+	nodes := form(t, 2, "STARLING_PARTITIONS=16")
+	nodes[1].shut()
+	back := nodes[1].again(nodes[1].cfg.DataDir)
+	<-back.placed
+	participating := back.participating.Load()
+	if saved, _ := nodes[0].gossip.Load().Map().Member(back.id); saved.Boot != 2 || !participating {
+		t.Errorf("the peer knows start %d, and participating is %v; want 2 and true", saved.Boot, participating)
 	}
 }
 

@@ -198,7 +198,7 @@ func newLeaseBreakCommand(a *app) *cobra.Command {
 		Long: `Release a lease that another client holds. The next holder gets a higher fencing
 number and may start before the previous holder notices the loss. Noticing takes up
 to a quarter of the TTL, or three quarters if the holder cannot reach the cluster.`,
-		Example:           `  starling lease break locks nightly-report --fence 4294967552`,
+		Example:           `  starling lease break locks nightly-report --fence 134278298020675840`,
 		Args:              exactArgs("BUCKET", "KEY"),
 		ValidArgsFunction: a.completeBucket,
 	}

@@ -2628,7 +2628,8 @@ components:
     Fence:
       description: |
         With `conflicts=linearizable`, the version since which the key has continuously had this
-        value. It can be used as the fencing token of a lease. It has up to 64 bits.
+        value. It can be used as the fencing token of a lease. It has up to 64 bits, so a
+        floating-point number cannot hold it.
       schema: {type: string, pattern: '^[0-9]+$'}
     ValueModified:
       description: |
