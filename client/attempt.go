@@ -244,7 +244,8 @@ func (c *Client) classifyTransportError(ctx context.Context, k *call, e *endpoin
 // retry.
 func (c *Client) classifyResponse(k *call, e *endpoint, a *response) outcome {
 	e.recordResponse()
-	if a.status < 400 && (a.status != http.StatusNotModified || k.wait > 0) {
+	// Nodes never redirect. A redirect comes from a proxy, for example to its sign-in page.
+	if a.status <= http.StatusMultipleChoices || a.status == http.StatusNotModified && k.wait > 0 {
 		return outcome{resp: a}
 	}
 	p := a.problem(time.Now())

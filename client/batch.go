@@ -93,9 +93,10 @@ type BatchOptions struct {
 // Options.Attempts attempts. A batch that contains increments or patches is also subject to the time limit of
 // [Client.Add].
 //
-// A non-nil error applies to the whole batch, and the results are then nil. If it wraps
-// [ErrInvalid], the arguments were invalid and nothing was sent. Otherwise a request failed, and
-// [MaybeApplied] reports whether any write of the batch may have been applied.
+// If the error wraps [ErrInvalid], the arguments were invalid and nothing was sent. Any other error
+// means that a request failed, and [MaybeApplied] reports whether any write of the batch may have been
+// applied. The results are then nil, unless an earlier request had a response. In that case they show
+// which operations have succeeded and must not be repeated.
 func (c *Client) Batch(ctx context.Context, bucket string, ops []Op, o *BatchOptions) ([]Result, error) {
 	if o == nil {
 		o = &BatchOptions{}
@@ -110,8 +111,11 @@ func (c *Client) Batch(ctx context.Context, bucket string, ops []Op, o *BatchOpt
 		defer cancel()
 	}
 	for round := 1; len(b.pending) > 0; round++ {
-		if err := b.send(ctx, round); err != nil {
+		if err := b.send(ctx, round); err != nil && round == 1 {
 			return nil, err
+		} else if err != nil {
+			b.failPending(err, round)
+			return b.results, err
 		}
 		if len(b.pending) > 0 && !b.waitForNextRound(ctx, round) {
 			break
@@ -246,9 +250,6 @@ func (b *batch) send(ctx context.Context, round int) error {
 		var e *Error
 		if errors.As(err, &e) {
 			e.Bucket = b.bucket
-			// The caller receives no results, so the error must account for the earlier rounds too.
-			e.MaybeApplied = e.MaybeApplied || slices.Contains(b.maybeApplied, true) ||
-				slices.ContainsFunc(b.results, func(r Result) bool { return r.Written != nil })
 		}
 		return err
 	}
@@ -271,6 +272,21 @@ func (b *batch) send(ctx context.Context, round int) error {
 	}
 	b.pending = retry
 	return nil
+}
+
+// failPending records that the request for the pending operations failed with err. It then updates err
+// to account for the writes of the earlier rounds.
+func (b *batch) failPending(err error, round int) {
+	e, ok := errors.AsType[*Error](err)
+	if !ok {
+		return // Nothing was sent, so the results of the previous round still hold.
+	}
+	for _, i := range b.pending {
+		op := &b.ops[i]
+		b.maybeApplied[i] = b.maybeApplied[i] || op.Kind != OpGet && e.MaybeApplied
+		b.results[i].Err = &Error{Op: string(op.Kind), Bucket: b.bucket, Key: op.Key, Attempts: round, MaybeApplied: b.maybeApplied[i], Err: e.Err}
+	}
+	e.MaybeApplied = slices.Contains(b.maybeApplied, true) || slices.ContainsFunc(b.results, func(r Result) bool { return r.Written != nil })
 }
 
 var errMalformedResponse = errors.New("malformed response")

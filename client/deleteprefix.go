@@ -2,6 +2,7 @@ package client
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"net/http"
 	"net/url"
@@ -73,6 +74,9 @@ func (c *Client) DeletePrefix(ctx context.Context, bucket, prefix string, o *Del
 		}
 		doc, err := callJSON[DeletedKeysDocument](ctx, c, k)
 		if err != nil {
+			if e, ok := errors.AsType[*Error](err); ok && k.write && done.Next != o.After {
+				e.MaybeApplied = true // An earlier request has done part of the work.
+			}
 			return done, err
 		}
 		if err := done.add(doc); err != nil {

@@ -359,3 +359,13 @@ func TestForeign404IsNotKeyNotFound(t *testing.T) {
 		t.Errorf("%v", err)
 	}
 }
+
+func TestRedirectIsNotSuccess(t *testing.T) {
+	proxy := httptest.NewServer(http.RedirectHandler("/sign-in", http.StatusFound))
+	defer proxy.Close()
+	c := newClient(t, Options{Endpoints: []string{proxy.URL}, DisableRing: true})
+	_, err := c.Put(t.Context(), "b", "k", nil, nil)
+	if p, ok := errors.AsType[*Problem](err); !ok || p.Status != http.StatusFound {
+		t.Errorf("a put that was redirected returned the error %v, want status 302", err)
+	}
+}
