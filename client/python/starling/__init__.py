@@ -1,0 +1,84 @@
+"""A client for the Starling key-value store.
+
+    with starling.Client("127.0.0.1:4710") as db:
+        cart = db.bucket("carts").patch("ada", [starling.increment(["items", "milk"], 2)])
+
+`AsyncClient` has the same methods for asyncio. Both clients guarantee the following:
+
+1. All attempts of a write carry the same idempotency key, so the write is applied once.
+2. `StarlingError.maybe_applied` is false only if no attempt can have been applied.
+3. Siblings are merged by the bucket's resolver, or raise `SiblingsError`.
+4. Keys reach the server byte for byte.
+"""
+
+from ._bucket import AsyncBucket
+from ._client import AsyncClient, Bucket, Client, Lease
+from ._errors import (
+    AccessError,
+    BatchError,
+    ConditionFailedError,
+    CursorExpiredError,
+    LeaseLostError,
+    LockedError,
+    SiblingsError,
+    StarlingError,
+    UnavailableError,
+)
+from ._feed import Change, Checkpoint, Event, SnapshotEnd, SnapshotStart
+from ._lease import AsyncLease
+from ._operations import (
+    Add,
+    Delete,
+    Edit,
+    Get,
+    Operation,
+    Patch,
+    Put,
+    add_to_set,
+    increment,
+    remove_field,
+    remove_from_set,
+    set_field,
+)
+from ._values import NO_CONTEXT, Data, Resolver, Value, Written, latest
+
+__all__ = [
+    "NO_CONTEXT",
+    "AccessError",
+    "Add",
+    "AsyncBucket",
+    "AsyncClient",
+    "AsyncLease",
+    "BatchError",
+    "Bucket",
+    "Change",
+    "Checkpoint",
+    "Client",
+    "ConditionFailedError",
+    "CursorExpiredError",
+    "Data",
+    "Delete",
+    "Edit",
+    "Event",
+    "Get",
+    "Lease",
+    "LeaseLostError",
+    "LockedError",
+    "Operation",
+    "Patch",
+    "Put",
+    "Resolver",
+    "SiblingsError",
+    "SnapshotEnd",
+    "SnapshotStart",
+    "StarlingError",
+    "UnavailableError",
+    "Value",
+    "Written",
+    "add_to_set",
+    "increment",
+    "latest",
+    "remove_field",
+    "remove_from_set",
+    "set_field",
+]

@@ -1,0 +1,68 @@
+"""Running a batch, whose operations succeed, fail and are retried separately."""
+
+from __future__ import annotations
+
+import copy
+import json
+from collections.abc import Mapping, Sequence
+from typing import Any
+
+from ._call import Call, Request
+from ._errors import ConditionFailedError, StarlingError, UnavailableError, decoding, error_for
+from ._operations import Add, Delete, Get, Operation, Put, operation_document
+from ._values import Written, encode, value_from_document
+
+
+async def run_batch(call: Call, request: Request, ops: Sequence[Operation]) -> list[Any]:
+    """Return the result or the StarlingError of each operation. Siblings are not resolved."""
+    docs = [operation_document(op) for op in ops]
+    request.write = not all(isinstance(op, Get) for op in ops)
+    request.fresh_keys = request.write and all(isinstance(op, Get) or not op.idempotency_key for op in ops)
+    results: list[Any] = [None] * len(ops)
+    unknown: set[int] = set()  # The writes that may have been applied.
+    pending = list(range(len(ops)))
+    while pending:
+        request.body = encode({"operations": [docs[i] for i in pending]})[0]
+        try:
+            response = await call.send(request)
+            with decoding(write=request.write):
+                for i, doc in zip(pending, json.loads(response.body)["results"], strict=True):
+                    results[i] = _decode_result(ops[i], doc)
+            retry = [
+                i for i in pending if isinstance(results[i], UnavailableError) or _was_omitted(results[i])
+            ]
+        except StarlingError as error:
+            for i in pending:
+                results[i] = copy.copy(error)
+            retry = []
+        for i in pending:
+            if isinstance(result := results[i], StarlingError):
+                if not isinstance(ops[i], Get) and (result.maybe_applied or call.maybe_applied):
+                    unknown.add(i)
+                result.maybe_applied = i in unknown and not isinstance(result, ConditionFailedError)
+        if unknown:
+            call.record_unknown_outcome()
+        if unavailable := [i for i in retry if not _was_omitted(results[i])]:
+            if not await call.wait_to_retry(results[unavailable[0]]):
+                break
+        elif retry == pending:
+            break  # Not even one result fits in a response.
+        pending = retry
+    return results
+
+
+def _was_omitted(result: Any) -> bool:
+    """Report whether an operation was not executed because the response had reached its size limit."""
+    return (
+        isinstance(result, StarlingError) and result.problem.get("type") == "/problems/batch-answer-too-large"
+    )
+
+
+def _decode_result(op: Operation, doc: Mapping[str, Any]) -> Any:
+    if doc["status"] == 404 and isinstance(op, Get):
+        return None
+    if doc["status"] >= 400:
+        return error_for(doc["status"], doc["problem"], write=not isinstance(op, Get))
+    if isinstance(op, (Put, Delete)):
+        return Written(doc["context"], doc.get("etag", ""))
+    return int(doc["value"]) if isinstance(op, Add) else value_from_document(op.key, doc)

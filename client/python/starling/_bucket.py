@@ -1,0 +1,349 @@
+"""The operations on a bucket. The blocking `Bucket` takes its methods from here too."""
+
+from __future__ import annotations
+
+import json
+import math
+import os
+import re
+import socket
+from collections.abc import AsyncGenerator, AsyncIterator, Callable, Iterable, Mapping
+from contextlib import asynccontextmanager
+from typing import Any, Literal, TypeAlias, TypeVar
+
+from ._batch import run_batch
+from ._call import Call, Cluster, Request
+from ._errors import BatchError, ConditionFailedError, StarlingError, decoding
+from ._feed import Event, follow
+from ._lease import AsyncLease
+from ._operations import Edits, Get, Operation, patch_document
+from ._routes import Routes, State, written
+from ._values import (
+    Data,
+    Duration,
+    Resolver,
+    Value,
+    Written,
+    decode_key,
+    encode_key,
+    resolved,
+    seconds,
+    siblings_error,
+    value_from_document,
+    value_from_response,
+)
+
+T = TypeVar("T")
+Consistency: TypeAlias = Literal["one", "two", "three", "quorum", "all"]
+
+
+class AsyncBucket:
+    """The keys of one bucket. `AsyncClient.bucket` creates it.
+
+    A key has 1 to 1,024 bytes of UTF-8. Other bytes are written as in file names, with the
+    "surrogateescape" error handler. A duration is a number of seconds or a timedelta. Every method can
+    raise StarlingError. A write that is canceled or interrupted may have been applied.
+    """
+
+    def __init__(
+        self,
+        cluster: Cluster,
+        name: str,
+        resolve: Resolver | None,
+        consistency: Consistency | None,
+        sloppy: bool | None,
+    ) -> None:
+        if not re.fullmatch(r"[A-Za-z0-9._-]{1,64}", name) or name in (".", ".."):
+            raise ValueError(
+                f"bucket name {name!r} must have 1 to 64 of A-Z a-z 0-9 . _ - and not be . or .."
+            )
+        self._cluster, self._resolve = cluster, resolve
+        params = {"consistency": consistency, "sloppy": None if sloppy is None else json.dumps(sloppy)}
+        self._routes = Routes("/v1/buckets/" + name, params)
+
+    async def get(self, key: str, *, context: str | None = None) -> Value | None:
+        """Return the value of a key, or None if it has none.
+
+        With `context`, the result is at least as recent as the read or write that returned the context.
+        Raises SiblingsError if the key has siblings and there is no resolver.
+        """
+        state = await self._routes.read(Call(self._cluster), key, context=context)
+        return self._single(state.value)
+
+    async def put(
+        self,
+        key: str,
+        value: Data,
+        *,
+        ttl: Duration | None = None,
+        context: str | None = None,
+        if_match: str | None = None,
+        if_absent: bool = False,
+        content_type: str | None = None,
+        meta: Mapping[str, str] | None = None,
+        idempotency_key: str | None = None,
+    ) -> Written:
+        """Write bytes, text, or anything else as JSON. Nodes accept up to 1 MiB by default.
+
+        Args:
+            ttl: The time until the value expires. The default is the bucket's.
+            context: Replace only the values that this context covers, instead of all values.
+            if_match: Write only if the key has this ETag, or any value for "*".
+            if_absent: Write only if the key has no value.
+            content_type: Stored with the value. The default follows from the type of `value`.
+            meta: Up to 32 entries and 8 KiB that are stored with the value. Names are HTTP header names.
+            idempotency_key: Identifies the write across calls. Retries within a call need none.
+
+        Conditions need a linearizable bucket, where `context` is also a condition. Raises
+        ConditionFailedError if one is not met.
+        """
+        response = await self._routes.write(
+            Call(self._cluster),
+            "PUT",
+            key,
+            value,
+            ttl=ttl,
+            context=context,
+            if_match=if_match,
+            if_absent=if_absent,
+            content_type=content_type,
+            meta=meta,
+            idempotency_key=idempotency_key,
+        )
+        return written(response)
+
+    async def delete(
+        self,
+        key: str,
+        *,
+        context: str | None = None,
+        if_match: str | None = None,
+        idempotency_key: str | None = None,
+    ) -> Written:
+        """Delete a key, which need not exist. The options are those of `put`."""
+        response = await self._routes.write(
+            Call(self._cluster),
+            "DELETE",
+            key,
+            context=context,
+            if_match=if_match,
+            idempotency_key=idempotency_key,
+        )
+        return written(response)
+
+    async def update(
+        self, key: str, change: Callable[[Value | None], Data], *, ttl: Duration | None = None
+    ) -> Written:
+        """Read a key, and replace what was read with the result of `change`, which may run several times.
+
+        The value keeps its content type, metadata and, without `ttl`, its expiry time. In a linearizable
+        bucket, this is an atomic compare-and-swap. In a map bucket, only the changed fields are written. In
+        the default mode, concurrent updates become siblings, which the next read passes to the resolver.
+        """
+        call = Call(self._cluster)
+        while True:
+            state = await self._routes.read(call, key)
+            old = self._single(state.value)
+            kept: dict[str, Any] = (
+                {"content_type": old.content_type, "meta": old.meta, "expires": old.expires} if old else {}
+            )
+            if ttl is not None:
+                kept.update(ttl=ttl, expires=None)
+            new = change(old)
+            try:
+                return written(await self._routes.write(call, "PUT", key, new, context=state.context, **kept))
+            except StarlingError as error:
+                if isinstance(error, ConditionFailedError):
+                    call.reset_backoff()  # Longer pauses would let newer callers starve this one.
+                if error.maybe_applied or error.status not in (409, 412) or not await call.pause():
+                    raise
+
+    async def add(
+        self, key: str, delta: int = 1, *, ttl: Duration | None = None, idempotency_key: str | None = None
+    ) -> int:
+        """Add a 64-bit integer to a key in a counter bucket, and return the count.
+
+        The count may not yet include increments at other nodes. Calls with the same `idempotency_key`
+        count once within 30 minutes.
+        """
+        response = await self._routes.write(
+            Call(self._cluster), "POST", key, {"delta": delta}, ttl=ttl, idempotency_key=idempotency_key
+        )
+        with decoding(write=True):
+            return int(json.loads(response.body)["value"])
+
+    async def patch(
+        self,
+        key: str,
+        edits: Edits,
+        *,
+        ttl: Duration | None = None,
+        context: str | None = None,
+        idempotency_key: str | None = None,
+    ) -> Value:
+        """Edit a key in a map bucket atomically, creating it if necessary, and return the new map.
+
+        `edits` is an `Edit`, a list of them, or a dict of the fields to change, in which None removes a
+        field. With `context`, removals apply only to what that context covers. Calls with the same
+        `idempotency_key` count once within 30 minutes.
+        """
+        response = await self._routes.write(
+            Call(self._cluster),
+            "PATCH",
+            key,
+            patch_document(edits),
+            ttl=ttl,
+            context=context,
+            idempotency_key=idempotency_key,
+        )
+        with decoding(write=True):
+            return value_from_response(key, *response)
+
+    async def batch(self, operations: Iterable[Operation]) -> list[Any]:
+        """Run up to 1,000 operations with 6 MB of data, and return what each single call would return.
+
+        A batch is not atomic, and its operations run in no particular order. If any of them fails after
+        its retries, BatchError is raised with the outcomes of all.
+        """
+        ops = list(operations)
+        if len(ops) > 1000:
+            raise ValueError(f"the batch has {len(ops)} operations; the limit is 1000")
+        request = Request(
+            "POST",
+            self._routes.path + "/batch",
+            dict(self._routes.params),
+            {"content-type": "application/json"},
+        )
+        results = await run_batch(Call(self._cluster), request, ops)
+        for i, result in enumerate(results):
+            if isinstance(result, Value) and result.siblings:
+                results[i] = resolved(result, self._resolve) if self._resolve else siblings_error(result)
+        if errors := [r for r in results if isinstance(r, StarlingError)]:
+            writes = [r for op, r in zip(ops, results) if not isinstance(op, Get)]
+            raise BatchError(
+                f"{len(errors)} of {len(ops)} operations failed; the first: {errors[0].args[0]}",
+                results,
+                maybe_applied=any(not isinstance(r, StarlingError) or r.maybe_applied for r in writes),
+            )
+        return results
+
+    async def keys(self, prefix: str = "", *, after: str = "") -> AsyncGenerator[str, None]:
+        """Yield the keys that start with `prefix` and sort after `after`, in byte order.
+
+        A key that exists throughout appears exactly once. The client's timeout applies to each page.
+        """
+        request = self._listing(prefix, after, limit="1000")
+        async for keys in self._pages(request, lambda page: [decode_key(doc) for doc in page["keys"]]):
+            for key in keys:
+                yield key
+
+    async def values(self, prefix: str = "", *, after: str = "") -> AsyncGenerator[Value, None]:
+        """Like `keys`, but yield the values, each of which has its `key`."""
+        request = self._listing(prefix, after, limit="100", values="true")
+        async for values in self._pages(
+            request, lambda page: [value_from_document(decode_key(doc), doc) for doc in page["keys"]]
+        ):
+            for value in values:
+                yield resolved(value, self._resolve)
+
+    async def delete_prefix(self, prefix: str) -> int:
+        """Delete the keys that start with `prefix`, and return their number, which a retry can make too low.
+
+        End the prefix with your separator, because "user/42" also matches "user/420". The deletion is not
+        atomic, and is safe to repeat. It needs the list and delete permissions.
+        """
+        encode_key(prefix)
+        params = dict(self._routes.params, prefix=prefix, confirm=self._routes.path.rpartition("/")[2])
+        request = Request("DELETE", self._routes.path + "/keys", params, write=True)
+        total = 0
+        try:
+            async for count in self._pages(request, lambda page: int(page["count"])):
+                total += count
+        except StarlingError as error:
+            error.maybe_applied |= "after" in request.params  # An earlier page is done.
+            raise
+        return total
+
+    async def watch(self, key: str, *, wait: Duration = 30) -> AsyncGenerator[Value | None, None]:
+        """Yield the value of a key, or None, and then again after each change.
+
+        Quick changes may be combined, but the latest state is always delivered. The watch keeps retrying
+        while the cluster is unavailable, and logs warnings. A node holds each request for `wait`, which
+        must be at most 55 seconds and below the timeout of any proxy.
+        """
+        if not 0 < seconds(wait) <= 55:
+            raise ValueError(f"wait is {seconds(wait)} seconds; must be above 0 and at most 55")
+        call = Call(self._cluster, math.inf)
+        # Unlike an ordinary read, a wait returns only a state that later waits cannot go back from. So
+        # the first request is a wait too, with an ETag that matches nothing.
+        seen, hold = State(None, "", '"0"'), 0.0
+        while True:
+            state = await self._routes.read(call, key, after=seen, wait=hold)
+            call.reset_backoff()
+            if state is seen:
+                continue
+            if state.etag in ("", seen.etag):  # Waiting again would return at once, and spin.
+                raise StarlingError("the response has no new ETag; a proxy may remove ETag or If-None-Match")
+            seen, hold = state, seconds(wait)
+            yield resolved(state.value, self._resolve) if state.value else None
+
+    def changes(self, prefix: str = "", *, since: str | None = None) -> AsyncGenerator[Event, None]:
+        """Follow the change feed of a bucket that has one.
+
+        `since` is the cursor of a `Checkpoint`, or "now". Without it, the feed starts with the existing
+        keys. Every key that changes is yielded at least once, and never goes back to an older state. After
+        a failure, the feed logs a warning and resumes from its last checkpoint. Raises CursorExpiredError
+        if changes may have been missed.
+        """
+        call = Call(self._cluster, math.inf)
+        return follow(call, self._routes.path + "/changes", prefix, since, self._resolve)
+
+    @asynccontextmanager
+    async def lock(
+        self, key: str, *, ttl: Duration = 20, wait: Duration = math.inf, owner: str | None = None
+    ) -> AsyncIterator[AsyncLease]:
+        """Hold a lock on a key of a linearizable bucket for the duration of a `with` block.
+
+        Args:
+            ttl: How long others must wait after the holder disappears, at least 1 second. The lease is
+                renewed after a quarter of it, and counts as lost after three quarters.
+            wait: How long to wait for the lock before raising LockedError. With 0, try once.
+            owner: A label for the holder. The default is HOST:PID.
+
+        The block is not interrupted if the lease is lost, so it must check `held` or call `wait_lost`.
+        Leaving the block then raises LeaseLostError.
+        """
+        lease = AsyncLease(
+            self._cluster, self._routes, key, seconds(ttl), owner or f"{socket.gethostname()}:{os.getpid()}"
+        )
+        await lease._acquire(seconds(wait))
+        try:
+            yield lease
+        finally:
+            lost = await lease._release()
+        if lost:
+            raise lost
+
+    def _single(self, value: Value | None) -> Value | None:
+        if value and value.siblings and not self._resolve:
+            raise siblings_error(value)
+        return resolved(value, self._resolve) if value else None
+
+    def _listing(self, prefix: str, after: str, **params: str | None) -> Request:
+        params.update(
+            prefix=prefix or None, after=after or None, consistency=self._routes.params["consistency"]
+        )
+        return Request("GET", self._routes.path + "/keys", params)
+
+    async def _pages(self, request: Request, decode: Callable[[Any], T]) -> AsyncIterator[T]:
+        complete = False
+        while not complete:  # A page can be empty without being the last.
+            response = await Call(self._cluster).send(request)
+            with decoding(write=request.write):
+                page = json.loads(response.body)
+                content, complete = decode(page), page["complete"]
+                if not complete:
+                    if (after := decode_key(page, "next")) == request.params.get("after"):
+                        raise ValueError("the cursor did not advance")
+                    request.params["after"] = after
+            yield content

@@ -1,0 +1,213 @@
+"""The two clients, and the blocking forms of a bucket and a lease."""
+
+from __future__ import annotations
+
+import functools
+import math
+import re
+import ssl
+from collections.abc import AsyncGenerator, Awaitable, Callable, Generator, Iterator, Sequence
+from contextlib import AbstractAsyncContextManager, AbstractContextManager, ExitStack, contextmanager
+from typing import Any, Concatenate, ParamSpec, TypeVar
+
+import httpx
+
+from ._bucket import AsyncBucket, Consistency
+from ._call import MAX_TIMEOUT, Cluster, Endpoint
+from ._io import IO, AsyncIO, BlockingIO, run
+from ._lease import AsyncLease
+from ._values import Resolver
+
+P = ParamSpec("P")
+T = TypeVar("T")
+
+
+class _BaseClient:
+    _io: type[IO]
+
+    def __init__(
+        self,
+        endpoints: str | Sequence[str],
+        *,
+        token: str | Callable[[], str] | None = None,
+        tls: ssl.SSLContext | None = None,
+        timeout: float = 10,
+        attempt_timeout: float = 3,
+    ) -> None:
+        """Create a client, without connecting yet.
+
+        Args:
+            endpoints: The nodes or proxies to fail over between, as a list or separated by commas. Each
+                is a URL or "host:port". The latter uses HTTPS if `token` or `tls` is set.
+            token: An access token, or a function that returns the current one before each attempt.
+            tls: The trusted CAs and an optional client certificate. The default trusts public CAs.
+            timeout: The seconds for which a call keeps retrying, at most 1,740.
+            attempt_timeout: The seconds that one node has for one attempt, at most 10.
+        """
+        if not 0 < timeout <= MAX_TIMEOUT:
+            raise ValueError(f"timeout is {timeout}; must be above 0 and at most {MAX_TIMEOUT} seconds")
+        if not 0.001 <= attempt_timeout <= 10:
+            raise ValueError(f"attempt_timeout is {attempt_timeout}; must be from 0.001 to 10 seconds")
+        if not endpoints:
+            raise ValueError("no endpoints given")
+        addresses = endpoints.split(",") if isinstance(endpoints, str) else endpoints
+        parsed = [_parse_endpoint(address.strip(), secure=bool(token or tls)) for address in addresses]
+        if all(endpoint.url.startswith("http:") for endpoint in parsed):
+            tls = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)  # Loading the public CAs would only slow the start.
+        # Each watch occupies a connection, so a limit would let watches block other calls.
+        io = self._io(verify=tls or True, limits=httpx.Limits(max_connections=None))
+        self._cluster = Cluster(io, parsed, token, timeout, attempt_timeout)
+
+
+def _parse_endpoint(address: str, *, secure: bool) -> Endpoint:
+    url = address if "://" in address else ("https://" if secure else "http://") + address
+    if not re.fullmatch(r"https?://([\w.-]+|\[[\w:.]+\])(:\d+)?(/[^@?#\s]*)?", url):
+        # The message does not quote the address, which may contain a password.
+        raise ValueError("an endpoint must have the form [http[s]://]host[:port][/path]")
+    if secure and url.startswith("http:"):
+        raise ValueError(f"endpoint {url} is plain HTTP, but token or tls is set; use https")
+    return Endpoint(url.rstrip("/"))
+
+
+class AsyncClient(_BaseClient):
+    """A client for one cluster, for the tasks of one asyncio event loop."""
+
+    _io = AsyncIO
+
+    def bucket(
+        self,
+        name: str,
+        *,
+        resolve: Resolver | None = None,
+        consistency: Consistency | None = None,
+        sloppy: bool | None = None,
+    ) -> AsyncBucket:
+        """Return a handle for a bucket. See `Client.bucket`."""
+        return AsyncBucket(self._cluster, name, resolve, consistency, sloppy)
+
+    async def aclose(self) -> None:
+        """Close the connections. Later calls raise RuntimeError."""
+        await self._cluster.io.close()
+
+    async def __aenter__(self) -> AsyncClient:
+        return self
+
+    async def __aexit__(self, *exception: object) -> None:
+        await self.aclose()
+
+
+class Client(_BaseClient):
+    """A blocking client for one cluster. Threads can share it, but a forked process needs its own."""
+
+    _io = BlockingIO
+
+    def bucket(
+        self,
+        name: str,
+        *,
+        resolve: Resolver | None = None,
+        consistency: Consistency | None = None,
+        sloppy: bool | None = None,
+    ) -> Bucket:
+        """Return a handle for a bucket, without sending a request.
+
+        Args:
+            resolve: Merges the siblings of every key that is read through the handle.
+            consistency: How many replicas must respond. The default is the bucket's property.
+            sloppy: Whether other nodes may stand in for owners that are down. The default is the bucket's.
+        """
+        return Bucket(AsyncBucket(self._cluster, name, resolve, consistency, sloppy))
+
+    def close(self) -> None:
+        """Close the connections. Later calls raise RuntimeError."""
+        run(self._cluster.io.close())
+
+    def __enter__(self) -> Client:
+        return self
+
+    def __exit__(self, *exception: object) -> None:
+        self.close()
+
+
+def _blocking(
+    method: Callable[Concatenate[AsyncBucket, P], Awaitable[T]],
+) -> Callable[Concatenate[Bucket, P], T]:
+    @functools.wraps(method)
+    def call(self: Bucket, /, *args: Any, **kwargs: Any) -> T:
+        return run(method(self._bucket, *args, **kwargs))
+
+    return call
+
+
+def _blocking_generator(
+    method: Callable[Concatenate[AsyncBucket, P], AsyncGenerator[T, None]],
+) -> Callable[Concatenate[Bucket, P], Generator[T, None, None]]:
+    @functools.wraps(method)
+    def generate(self: Bucket, /, *args: Any, **kwargs: Any) -> Generator[T, None, None]:
+        items = method(self._bucket, *args, **kwargs)
+
+        async def advance() -> T:  # The generator must start inside `run`, hidden from any event loop.
+            return await anext(items)
+
+        try:
+            while True:
+                yield run(advance())
+        except StopAsyncIteration:
+            return
+        finally:
+            run(items.aclose())
+
+    return generate
+
+
+def _blocking_lock(
+    method: Callable[Concatenate[AsyncBucket, P], AbstractAsyncContextManager[AsyncLease]],
+) -> Callable[Concatenate[Bucket, P], AbstractContextManager[Lease]]:
+    @functools.wraps(method)
+    @contextmanager
+    def hold(self: Bucket, /, *args: Any, **kwargs: Any) -> Iterator[Lease]:
+        manager = method(self._bucket, *args, **kwargs)
+        with ExitStack() as stack:
+            lease = run(manager.__aenter__())
+            stack.push(lambda *exception: run(manager.__aexit__(*exception)))
+            yield Lease(lease)
+
+    return hold
+
+
+class Bucket:
+    """The keys of one bucket. `Client.bucket` creates it. It is the blocking form of `AsyncBucket`."""
+
+    def __init__(self, bucket: AsyncBucket) -> None:
+        self._bucket = bucket
+
+    get = _blocking(AsyncBucket.get)
+    put = _blocking(AsyncBucket.put)
+    delete = _blocking(AsyncBucket.delete)
+    update = _blocking(AsyncBucket.update)
+    add = _blocking(AsyncBucket.add)
+    patch = _blocking(AsyncBucket.patch)
+    batch = _blocking(AsyncBucket.batch)
+    delete_prefix = _blocking(AsyncBucket.delete_prefix)
+    keys = _blocking_generator(AsyncBucket.keys)
+    values = _blocking_generator(AsyncBucket.values)
+    watch = _blocking_generator(AsyncBucket.watch)
+    changes = _blocking_generator(AsyncBucket.changes)
+    lock = _blocking_lock(AsyncBucket.lock)
+
+
+class Lease:
+    """A lock that a background thread renews. It is the blocking form of `AsyncLease`."""
+
+    def __init__(self, lease: AsyncLease) -> None:
+        self._lease = lease
+        self.fence = lease.fence
+
+    @property
+    def held(self) -> bool:
+        """Whether the holder may still rely on the lease. Once false, it stays false."""
+        return self._lease.held
+
+    def wait_lost(self, timeout: float = math.inf) -> bool:
+        """Wait for up to `timeout` seconds, and return True as soon as the lease is no longer held."""
+        return run(self._lease.wait_lost(timeout))

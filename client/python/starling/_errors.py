@@ -1,0 +1,111 @@
+"""The exceptions, and how a response is mapped to one."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping, Sequence
+from contextlib import contextmanager
+from typing import TYPE_CHECKING, Any
+
+if TYPE_CHECKING:
+    from ._values import Value
+
+
+class StarlingError(Exception):
+    """A call failed. Invalid arguments raise ValueError or TypeError instead, and send nothing.
+
+    Attributes:
+        maybe_applied: Whether the write may have taken effect, or may still do so.
+        status: The HTTP status of the last error response, or 0 if there was none.
+        problem: The server's problem document, or an empty mapping. Its "type" is a stable
+            identifier, such as "/problems/value-too-large".
+    """
+
+    def __init__(
+        self,
+        message: str,
+        *,
+        maybe_applied: bool = False,
+        status: int = 0,
+        problem: Mapping[str, Any] | None = None,
+    ) -> None:
+        super().__init__(message)
+        self.maybe_applied = maybe_applied
+        self.status = status
+        self.problem = problem or {}
+
+    def __str__(self) -> str:
+        return super().__str__() + (" (an attempt may have been applied)" if self.maybe_applied else "")
+
+
+class UnavailableError(StarlingError):
+    """No node completed the call before its timeout."""
+
+
+class AccessError(StarlingError):
+    """The credentials could not be obtained, were rejected (401), or lack a permission (403)."""
+
+
+class ConditionFailedError(StarlingError):
+    """The condition of a write was not met, and no attempt was applied."""
+
+
+class CursorExpiredError(StarlingError):
+    """A change feed cannot continue without missing changes. Start over without a cursor."""
+
+
+class LockedError(StarlingError):
+    """Another client held the lock for as long as the caller was willing to wait."""
+
+
+class LeaseLostError(StarlingError):
+    """A lease expired, was broken, or could not be renewed in time."""
+
+
+class SiblingsError(StarlingError):
+    """A key has concurrent values, and the bucket handle has no resolver.
+
+    A put with `context` replaces all of `siblings`.
+    """
+
+    def __init__(self, message: str, siblings: Sequence[Value] = (), context: str = "") -> None:
+        super().__init__(message)
+        self.siblings = siblings
+        self.context = context
+
+
+class BatchError(StarlingError):
+    """Some operations of a batch failed. `results` has each operation's result or StarlingError."""
+
+    def __init__(self, message: str, results: Sequence[Any] = (), *, maybe_applied: bool = False) -> None:
+        super().__init__(message, maybe_applied=maybe_applied)
+        self.results = results
+
+
+def error_for(status: int, problem: Mapping[str, Any], *, write: bool = False) -> StarlingError:
+    """Return the error for a response. `problem` is empty if the response came from a proxy."""
+    kind = StarlingError
+    if status in (429, 502, 503, 504):
+        kind = UnavailableError
+    elif status in (401, 403):
+        kind = AccessError
+    elif problem.get("type") == "/problems/condition-failed":
+        kind = ConditionFailedError
+    elif problem.get("type") == "/problems/cursor-expired":
+        kind = CursorExpiredError
+    # A node says so if its 503 or 507 leaves the outcome unknown. A proxy cannot know.
+    unknown = status in (500, 502, 504) if problem else status >= 500
+    return kind(
+        f"{problem.get('detail', 'The response is not from a Starling node.')} (HTTP {status})",
+        maybe_applied=write and problem.get("maybe_applied", unknown),
+        status=status,
+        problem=problem,
+    )
+
+
+@contextmanager
+def decoding(*, write: bool = False) -> Iterator[None]:
+    """Report a malformed response as a StarlingError. A ValueError would mean that nothing was sent."""
+    try:
+        yield
+    except (ValueError, LookupError, TypeError, AttributeError) as cause:
+        raise StarlingError(f"malformed response: {cause!r}", maybe_applied=write) from cause

@@ -1,0 +1,164 @@
+"""Locks. They use the same protocol as the Go client and `starling lock`, so they exclude each other."""
+
+from __future__ import annotations
+
+import math
+import random
+import secrets
+import time
+from collections.abc import Awaitable, Callable
+
+from ._call import Call, Cluster, log
+from ._errors import (
+    AccessError,
+    ConditionFailedError,
+    LeaseLostError,
+    LockedError,
+    StarlingError,
+    UnavailableError,
+)
+from ._routes import Routes, State, written
+from ._values import encode
+
+
+class AsyncLease:
+    """A lock that is renewed in the background. `AsyncBucket.lock` creates it.
+
+    Attributes:
+        fence: A token that is higher than that of every earlier holder. A paused holder can resume
+            after its lease has expired, so the protected resource must reject lower tokens.
+    """
+
+    def __init__(self, cluster: Cluster, routes: Routes, key: str, ttl: float, owner: str) -> None:
+        if ttl < 1:
+            raise ValueError(f"the ttl of a lock is {ttl} seconds; must be at least 1")
+        self.fence = 0
+        self._cluster, self._routes, self._key, self._ttl = cluster, routes, key, ttl
+        self._document = {"owner": owner, "id": secrets.token_hex(16)}
+        self._etag = ""
+        self._validity = ttl * 3 / 4  # The last quarter lets the holder stop, and allows for clock skew.
+        self._deadline = -math.inf
+        self._ended = cluster.io.Event()
+        self._cause: Exception | None = None
+
+    @property
+    def held(self) -> bool:
+        """Whether the holder may still rely on the lease. Once false, it stays false."""
+        # The clock decides, because the renewal may be stuck, or the process may have been paused.
+        if time.monotonic() >= self._deadline:
+            self._ended.set()
+        return not self._ended.is_set()
+
+    async def wait_lost(self, timeout: float = math.inf) -> bool:
+        """Wait for up to `timeout` seconds, and return True as soon as the lease is no longer held."""
+        until = time.monotonic() + timeout
+        while self.held and time.monotonic() < until:
+            await self._ended.wait_for(min(until, self._deadline) - time.monotonic())
+        return not self.held
+
+    def _call(self, timeout: float) -> Call:
+        # Short attempts leave time for other nodes if one hangs.
+        return Call(self._cluster, timeout, min(self._ttl / 8, 2))
+
+    async def _pause(self) -> None:
+        await self._cluster.io.sleep(random.uniform(0, min(self._ttl / 8, 1)))
+
+    async def _acquire(self, wait: float) -> None:
+        until = time.monotonic() + wait
+        seen: State | None = None
+        while True:
+            error: StarlingError = LockedError(f"lock {self._key!r} is held by another client")
+            try:
+                hold = max(0, min(self._ttl / 2, 30, until - time.monotonic()))
+                call = self._call(hold + min(self._validity, self._cluster.timeout))
+                state = await self._routes.read(call, self._key, after=seen, wait=hold)
+                # The key holds this lease's own document if the response to an earlier write was lost.
+                if not state.value or state.value.data == encode(self._document)[0]:
+                    await self._write(state.etag if state.value else None, self._validity)
+                    self._cluster.io.spawn(self._renew())
+                    return
+                if not state.value.fence or not state.value.expires:
+                    raise StarlingError(
+                        f"key {self._key!r} is not a lease, or its bucket is not linearizable"
+                    )
+                if seen and state is not seen and state.etag == seen.etag:
+                    await self._pause()  # A proxy keeps the request from waiting, so poll.
+                seen = state
+            except ConditionFailedError:
+                seen = None
+            except StarlingError as failure:
+                if not _is_transient(failure):
+                    raise
+                log.warning("could not acquire lock %r: %s", self._key, failure)
+                seen, error = None, failure
+                await self._pause()
+            if time.monotonic() >= until:
+                raise error
+
+    async def _write(self, etag: str | None, timeout: float) -> None:
+        start = time.monotonic()  # A node cannot start the TTL any earlier.
+        response = await self._routes.write(
+            self._call(timeout),
+            "PUT",
+            self._key,
+            self._document,
+            ttl=self._ttl,
+            if_match=etag,
+            if_absent=etag is None,
+        )
+        result = written(response)
+        self.fence, self._etag, self._deadline = result.fence, result.etag, start + self._validity
+
+    async def _renew(self) -> None:
+        try:
+            while not await self.wait_lost(self._deadline - self._ttl / 2 - time.monotonic()):
+                try:
+                    await self._if_fence_matches(
+                        lambda etag: self._write(etag, self._deadline - time.monotonic())
+                    )
+                    self._cause = None
+                except StarlingError as error:
+                    # New credentials may still arrive in time.
+                    if not _is_transient(error) and not isinstance(error, AccessError):
+                        raise
+                    self._cause = error
+                    await self._pause()
+        except Exception as error:
+            self._cause = error
+        finally:
+            self._ended.set()
+
+    async def _if_fence_matches(self, write: Callable[[str], Awaitable[object]]) -> None:
+        """Make a conditional write. The ETag may be stale, because even an unacknowledged renewal changes it."""
+        etag = self._etag
+        while True:
+            try:
+                await write(etag)
+                return
+            except ConditionFailedError as error:
+                if error.problem.get("fence") != str(self.fence):
+                    raise
+                etag = error.problem["etag"]
+
+    async def _release(self) -> LeaseLostError | None:
+        """End the lease, and return an error if it had been lost. A late renewal fails its condition."""
+        held, cause = self.held, self._cause
+        self._ended.set()
+        call = self._call(min(self._validity, self._cluster.timeout))
+        try:
+            await self._if_fence_matches(
+                lambda etag: self._routes.write(call, "DELETE", self._key, if_match=etag)
+            )
+        except ConditionFailedError:
+            held = False
+        except StarlingError as error:
+            log.warning("could not release lock %r, which will expire instead: %s", self._key, error)
+        if held:
+            return None
+        lost = LeaseLostError(f"the lease on {self._key!r} was broken, or could not be renewed in time")
+        lost.__cause__ = cause
+        return lost
+
+
+def _is_transient(error: StarlingError) -> bool:
+    return isinstance(error, UnavailableError) or error.status >= 500 or error.maybe_applied

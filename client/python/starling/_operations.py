@@ -1,0 +1,138 @@
+"""The edits of a map, and the operations of a batch."""
+
+from __future__ import annotations
+
+import secrets
+from base64 import b64encode
+from collections.abc import Mapping, Sequence
+from dataclasses import KW_ONLY, dataclass
+from typing import Any, TypeAlias
+
+from ._values import Data, Duration, encode, encode_key, format_duration
+
+Path: TypeAlias = str | Sequence[str]
+
+
+@dataclass(frozen=True)
+class Edit:
+    """One edit of a map, for `Bucket.patch`.
+
+    The functions that return one take a path, which is the name of a field or a list of nested names.
+    Names may contain any characters.
+    """
+
+    document: Mapping[str, Any]
+
+
+Edits: TypeAlias = Edit | Sequence[Edit] | Mapping[str, Any]
+
+
+def _edit(op: str, path: Path, **fields: Any) -> Edit:
+    names = [path] if isinstance(path, str) else path
+    pointer = "".join("/" + name.replace("~", "~0").replace("/", "~1") for name in names)
+    return Edit({"op": op, "path": pointer, **fields})
+
+
+def set_field(path: Path, value: Any) -> Edit:
+    """Write a field, and create its parents if necessary."""
+    return _edit("set", path, value=value)
+
+
+def remove_field(path: Path) -> Edit:
+    """Remove a field and everything in it. The field need not exist."""
+    return _edit("remove", path)
+
+
+def add_to_set(path: Path, member: Any) -> Edit:
+    """Add a member to a set, and create the set if necessary."""
+    return _edit("add-to-set", path, value=member)
+
+
+def remove_from_set(path: Path, member: Any) -> Edit:
+    """Remove a member from a set. The member need not exist."""
+    return _edit("remove-from-set", path, value=member)
+
+
+def increment(path: Path, delta: int = 1) -> Edit:
+    """Add a 64-bit integer to a counter, which starts at 0."""
+    return _edit("increment", path, delta=delta)
+
+
+def patch_document(edits: Edits) -> Data:
+    if isinstance(edits, Edit):
+        return [edits.document]
+    return dict(edits) if isinstance(edits, Mapping) else [edit.document for edit in edits]
+
+
+@dataclass(frozen=True)
+class Get:
+    """`Bucket.get` in a batch."""
+
+    key: str
+    _: KW_ONLY
+    context: str | None = None
+
+
+@dataclass(frozen=True)
+class Put:
+    """`Bucket.put` in a batch."""
+
+    key: str
+    value: Data
+    _: KW_ONLY
+    ttl: Duration | None = None
+    context: str | None = None
+    content_type: str | None = None
+    meta: Mapping[str, str] | None = None
+    idempotency_key: str | None = None
+
+
+@dataclass(frozen=True)
+class Delete:
+    """`Bucket.delete` in a batch."""
+
+    key: str
+    _: KW_ONLY
+    context: str | None = None
+    idempotency_key: str | None = None
+
+
+@dataclass(frozen=True)
+class Add:
+    """`Bucket.add` in a batch."""
+
+    key: str
+    delta: int = 1
+    _: KW_ONLY
+    ttl: Duration | None = None
+    idempotency_key: str | None = None
+
+
+@dataclass(frozen=True)
+class Patch:
+    """`Bucket.patch` in a batch."""
+
+    key: str
+    edits: Edits
+    _: KW_ONLY
+    ttl: Duration | None = None
+    context: str | None = None
+    idempotency_key: str | None = None
+
+
+Operation: TypeAlias = Get | Put | Delete | Add | Patch
+
+
+def operation_document(op: Operation) -> dict[str, Any]:
+    """Return the wire form of `op`, and give a write an idempotency key if it has none."""
+    doc: dict[str, Any] = {**vars(op), "op": type(op).__name__.lower()}
+    doc["key_base64"] = b64encode(encode_key(doc.pop("key"))).decode()
+    doc["ttl"] = format_duration(doc.get("ttl"))
+    if not isinstance(op, Get):
+        doc["idempotency_key"] = op.idempotency_key or secrets.token_hex(16)
+    if isinstance(op, Put):
+        data, content_type = encode(doc.pop("value"))
+        doc.update(value_base64=b64encode(data).decode(), content_type=op.content_type or content_type)
+    if isinstance(op, Patch):
+        doc["patch"] = patch_document(doc.pop("edits"))
+    return {name: value for name, value in doc.items() if value is not None}

@@ -1,0 +1,110 @@
+"""The requests for the keys of one bucket."""
+
+from __future__ import annotations
+
+import secrets
+from collections.abc import Mapping
+from dataclasses import dataclass
+from datetime import datetime
+from typing import NamedTuple
+from urllib.parse import quote
+
+from ._call import Call, Request, Response
+from ._errors import decoding
+from ._values import (
+    META_HEADER,
+    NO_CONTEXT,
+    Data,
+    Duration,
+    Value,
+    Written,
+    encode,
+    encode_key,
+    format_duration,
+    value_from_response,
+    written_from_headers,
+)
+
+
+class State(NamedTuple):
+    """The result of a read. Even an absent key has a context and an ETag."""
+
+    value: Value | None
+    context: str
+    etag: str
+
+
+@dataclass(frozen=True)
+class Routes:
+    path: str
+    params: Mapping[str, str | None]
+
+    def key_path(self, key: str) -> str:
+        # httpx and proxies would resolve "." and ".." as directory names.
+        parts = encode_key(key).split(b"/")
+        return f"{self.path}/keys/" + "%2F".join(
+            "%2E" * len(p) if p in (b".", b"..") else quote(p) for p in parts
+        )
+
+    async def read(
+        self, call: Call, key: str, *, context: str | None = None, after: State | None = None, wait: float = 0
+    ) -> State:
+        """Read a key. Given `after`, wait for another state, and return `after` itself if none comes."""
+        request = Request("GET", self.key_path(key), dict(self.params), {"x-starling-context": context})
+        if after:
+            request.wait = max(wait, 0.001)
+            request.params["wait"] = format_duration(request.wait)
+            request.headers["if-none-match"] = after.etag
+        response = await call.send(request)
+        if after and response.status == 304:
+            return after
+        with decoding():
+            version = written_from_headers(response.headers)
+            value = None if response.status == 404 else value_from_response(key, *response)
+            return State(value, version.context or NO_CONTEXT, version.etag)
+
+    async def write(
+        self,
+        call: Call,
+        method: str,
+        key: str,
+        data: Data = b"",
+        *,
+        ttl: Duration | None = None,
+        expires: datetime | None = None,
+        context: str | None = None,
+        if_match: str | None = None,
+        if_absent: bool = False,
+        content_type: str | None = None,
+        meta: Mapping[str, str] | None = None,
+        idempotency_key: str | None = None,
+    ) -> Response:
+        """Send a PUT, DELETE or PATCH, or the POST of an increment."""
+        if if_match == "":
+            raise ValueError("if_match is empty; pass the etag of a get or a put")
+        body, default_type = encode(data)
+        headers = {
+            "content-type": content_type or default_type,
+            "x-starling-context": context,
+            "if-match": if_match,
+            "if-none-match": "*" if if_absent else None,
+            "idempotency-key": idempotency_key or secrets.token_hex(16),
+        }
+        headers.update((META_HEADER + name, value) for name, value in (meta or {}).items())
+        params = {
+            **self.params,
+            "ttl": format_duration(ttl),
+            "expires_at": expires.isoformat() if expires else None,
+        }
+        path = self.key_path(key) + ("/add" if method == "POST" else "")
+        try:
+            return await call.send(
+                Request(method, path, params, headers, body, write=True, fresh_keys=not idempotency_key)
+            )
+        finally:
+            call.forget_write()
+
+
+def written(response: Response) -> Written:
+    with decoding(write=True):
+        return written_from_headers(response.headers)

@@ -1,0 +1,179 @@
+"""Keys and values, and their forms on the wire."""
+
+from __future__ import annotations
+
+import json
+from base64 import b64decode
+from collections.abc import Callable, Mapping, Sequence
+from dataclasses import dataclass, field, replace
+from datetime import datetime, timedelta
+from email.utils import parsedate_to_datetime
+from typing import Any, TypeAlias
+
+import httpx
+
+from ._errors import SiblingsError
+
+NO_CONTEXT = "none"
+"""The context that covers no writes. A put with it becomes a sibling of any existing value."""
+
+Data: TypeAlias = bytes | str | int | float | Mapping[str, Any] | Sequence[Any]
+"""What can be stored. Bytes are stored as they are, a string as UTF-8 text, and the rest as JSON."""
+
+Duration: TypeAlias = float | timedelta
+META_HEADER = "x-starling-meta-"
+
+
+@dataclass(frozen=True)
+class Value:
+    """The result of reading a key.
+
+    Attributes:
+        context: Identifies the writes that the read has seen. A write with it replaces exactly those.
+        meta: The metadata, with names in lower case.
+        modified: The time of the write by a node's clock, to within a second.
+        expires: The expiry time, or None for a value without a TTL.
+        etag: The version, for use as `if_match`. It is empty in a listing, and after a delete or a patch.
+        fence: The fencing token in a linearizable bucket. It is 0 elsewhere, and in listings and batches.
+        siblings: The concurrent values, oldest first, if there are several.
+    """
+
+    key: str
+    _data: bytes | None
+    context: str
+    content_type: str = ""
+    meta: Mapping[str, str] = field(default_factory=dict)
+    modified: datetime | None = None
+    expires: datetime | None = None
+    etag: str = ""
+    fence: int = 0
+    siblings: Sequence[Value] = ()
+
+    @property
+    def data(self) -> bytes:
+        """The content. Raises SiblingsError if the key has siblings that no resolver has merged."""
+        if self._data is None:
+            raise siblings_error(self)
+        return self._data
+
+    @property
+    def text(self) -> str:
+        """The content, decoded as UTF-8."""
+        return self.data.decode()
+
+    def json(self) -> Any:
+        """Return the content, parsed as JSON."""
+        return json.loads(self.data)
+
+
+@dataclass(frozen=True)
+class Written:
+    """The result of a put or a delete. The attributes are those of `Value`, after the write."""
+
+    context: str
+    etag: str = ""
+    fence: int = 0
+
+
+Resolver: TypeAlias = Callable[[Sequence[Value]], Value | Data]
+"""Merges siblings, which it receives oldest first. It returns one of them, or new content."""
+
+
+def latest(siblings: Sequence[Value]) -> Value:
+    """A resolver that keeps the sibling written last by the nodes' clocks, and loses the others."""
+    return siblings[-1]
+
+
+def siblings_error(value: Value) -> SiblingsError:
+    message = f"key {value.key!r} has {len(value.siblings)} siblings; pass resolve= to bucket() to merge them"
+    return SiblingsError(message, value.siblings, value.context)
+
+
+def resolved(value: Value, resolve: Resolver | None) -> Value:
+    """Merge the siblings of `value`, if it has any and there is a resolver."""
+    if not value.siblings or not resolve:
+        return value
+    merged = resolve(value.siblings)
+    if not isinstance(merged, Value):
+        merged = replace(value.siblings[-1], _data=encode(merged)[0], expires=None)
+    # The merge must not expire before any of its parts would have.
+    times = [s.expires for s in value.siblings if s.expires]
+    expires = merged.expires or (max(times) if len(times) == len(value.siblings) else None)
+    return replace(merged, expires=expires, etag=value.etag, siblings=value.siblings)
+
+
+def encode(data: Data) -> tuple[bytes, str]:
+    """Return the bytes and the default content type of `data`."""
+    if data is None:
+        raise TypeError("the value is None; return the new value from the callback, or use delete()")
+    if isinstance(data, (bytes, bytearray, memoryview)):
+        return bytes(data), "application/octet-stream"
+    if isinstance(data, str):
+        return data.encode(), "text/plain; charset=utf-8"
+    text = json.dumps(data, separators=(",", ":"), ensure_ascii=False, allow_nan=False)
+    return text.encode(), "application/json"
+
+
+def seconds(duration: Duration) -> float:
+    return duration.total_seconds() if isinstance(duration, timedelta) else duration
+
+
+def format_duration(duration: Duration | None) -> str | None:
+    return None if duration is None else f"{round(seconds(duration) * 1000)}ms"
+
+
+def encode_key(key: str) -> bytes:
+    raw = key.encode(errors="surrogateescape")
+    if not 1 <= len(raw) <= 1024:
+        raise ValueError(f"the key or prefix is {len(raw)} bytes long; must be 1 to 1024")
+    return raw
+
+
+def decode_key(doc: Mapping[str, Any], name: str = "key") -> str:
+    return doc.get(name) or b64decode(doc[name + "_base64"]).decode(errors="surrogateescape")
+
+
+def parse_time(text: str | None) -> datetime | None:
+    return datetime.fromisoformat(text.replace("Z", "+00:00")) if text else None
+
+
+def value_from_document(key: str, doc: Mapping[str, Any]) -> Value:
+    """Decode the JSON form that siblings, listings, batches and feeds share."""
+    context, etag = doc["context"], doc.get("etag", "")
+    if "siblings" in doc:
+        ordered = sorted(doc["siblings"], key=lambda s: (s["modified"], s["dot"]))
+        siblings = tuple(value_from_document(key, {**s, "context": context}) for s in ordered)
+        return Value(key, None, context, etag=etag, siblings=siblings)
+    return Value(
+        key,
+        b64decode(doc["value"]) if doc["encoding"] == "base64" else doc["value"].encode(),
+        context,
+        content_type=doc["content_type"],
+        meta=doc.get("meta", {}),
+        modified=parse_time(doc.get("modified")),
+        expires=parse_time(doc.get("expires_at")),
+        etag=etag,
+        fence=int(doc.get("fence", 0)),
+    )
+
+
+def written_from_headers(headers: httpx.Headers) -> Written:
+    fence = int(headers.get("starling-fence", 0))
+    return Written(headers["x-starling-context"], headers.get("etag", ""), fence)
+
+
+def value_from_response(key: str, status: int, headers: httpx.Headers, body: bytes) -> Value:
+    version = written_from_headers(headers)
+    if status == 300:
+        return value_from_document(key, {**json.loads(body), "etag": version.etag})
+    return Value(
+        key,
+        body,
+        version.context,
+        content_type=headers.get("content-type", ""),
+        meta={k.removeprefix(META_HEADER): v for k, v in headers.items() if k.startswith(META_HEADER)},
+        modified=parsedate_to_datetime(headers["last-modified"]) if "last-modified" in headers else None,
+        expires=parse_time(headers.get("starling-expires-at")),
+        etag=version.etag,
+        fence=version.fence,
+    )

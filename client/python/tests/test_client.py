@@ -1,0 +1,126 @@
+"""Tests of what is specific to Python. The conformance suite covers the protocol."""
+
+import asyncio
+import inspect
+import itertools
+import pickle
+import time
+import unittest
+from unittest import mock
+
+import httpx
+
+import starling
+
+VERSION = {"x-starling-context": "c", "etag": '"1"', "starling-fence": "1"}
+
+
+class ClientTest(unittest.TestCase):
+    def bucket(self, respond, **options):
+        """Return a bucket whose requests go to `respond`, and are recorded in `self.requests`."""
+        self.requests = []
+
+        def send(_, request, stream):
+            self.requests.append(request)
+            return respond(request)
+
+        patch = mock.patch.object(httpx.Client, "send", send)
+        patch.start()
+        self.addCleanup(patch.stop)
+        return starling.Client("node", **options).bucket("b")
+
+    def test_both_buckets_have_the_same_methods(self):
+        def methods(kind):
+            return {name: inspect.signature(f).parameters for name, f in vars(kind).items() if name[0] != "_"}
+
+        self.assertEqual(methods(starling.Bucket), methods(starling.AsyncBucket))
+
+    def test_values_are_encoded_by_type(self):
+        bucket = self.bucket(lambda _: httpx.Response(204, headers=VERSION))
+        for value in (None, {1}, float("nan")):
+            self.assertRaises((TypeError, ValueError), bucket.put, "k", value)
+        for value in (b"\xff", "1", {"a": [1]}):
+            bucket.put("k", value)
+        self.assertEqual(
+            [(r.content, r.headers["content-type"]) for r in self.requests],
+            [
+                (b"\xff", "application/octet-stream"),
+                (b"1", "text/plain; charset=utf-8"),
+                (b'{"a":[1]}', "application/json"),
+            ],
+        )
+
+    def test_a_401_is_retried_once_with_a_new_token(self):
+        tokens = map(str, itertools.count())
+        bucket = self.bucket(lambda _: httpx.Response(401), token=lambda: next(tokens), timeout=1)
+        self.assertRaises(starling.AccessError, bucket.get, "k")
+        self.assertEqual(len({r.headers["authorization"] for r in self.requests}), 2)
+
+    def test_a_failing_token_function_does_not_hide_an_earlier_attempt(self):
+        bucket = self.bucket(lambda _: httpx.Response(502), token=mock.Mock(side_effect=["t", ValueError()]))
+        with self.assertRaises(starling.AccessError) as raised:
+            bucket.add("k")
+        self.assertTrue(raised.exception.maybe_applied)
+
+    def test_an_increment_is_not_retried_after_the_machine_slept(self):
+        bucket = self.bucket(lambda _: httpx.Response(502), timeout=1)
+        with mock.patch("time.time", lambda: 3600 * len(self.requests)):
+            self.assertRaises(starling.UnavailableError, bucket.add, "k")
+        self.assertEqual(len(self.requests), 1)
+
+    def test_errors_survive_pickling(self):
+        with self.assertRaises(starling.BatchError) as raised:
+            self.bucket(lambda _: httpx.Response(200, text="<html>")).batch([starling.Add("k")])
+        error = pickle.loads(pickle.dumps(raised.exception))
+        self.assertTrue(error.maybe_applied and error.results[0].maybe_applied)
+
+    def test_an_iterator_outlives_the_event_loop_in_which_it_started(self):
+        page = {"keys": [{"key": "a"}, {"key": "b"}], "complete": True}
+        keys = self.bucket(lambda _: httpx.Response(200, json=page)).keys()
+
+        async def first():
+            return next(keys)
+
+        self.assertEqual([asyncio.run(first()), *keys], ["a", "b"])
+
+    def test_leaving_a_feed_closes_its_connection(self):
+        lines = itertools.repeat(b'{"type":"snapshot_start"}\n')
+        response = httpx.Response(200, headers={"content-type": "application/x-ndjson"}, content=lines)
+        for _ in self.bucket(lambda _: response).changes():
+            break
+        self.assertTrue(response.is_closed)
+
+    def test_a_watch_does_not_spin_on_an_unchanged_etag(self):
+        watch = self.bucket(lambda _: httpx.Response(200, headers=VERSION)).watch("k")
+        next(watch)
+        self.assertRaises(starling.StarlingError, next, watch)
+
+    def test_a_lock_is_released_after_an_exception_and_lost_after_a_pause(self):
+        bucket = self.bucket(lambda r: httpx.Response(404 if r.method == "GET" else 204, headers=VERSION))
+        with self.assertRaises(KeyError), bucket.lock("k"):
+            raise KeyError
+        self.assertEqual(self.requests[-1].method, "DELETE")
+        with self.assertRaises(starling.LeaseLostError), bucket.lock("k", ttl=20) as lease:
+            with mock.patch("time.monotonic", return_value=time.monotonic() + 15):
+                self.assertFalse(lease.held)
+
+    def test_canceling_a_task_releases_its_lock(self):
+        methods = []
+
+        async def send(_, request, stream):
+            await asyncio.sleep(0)
+            methods.append(request.method)
+            return httpx.Response(404 if request.method == "GET" else 204, headers=VERSION)
+
+        async def hold():
+            async with starling.AsyncClient("node") as db, db.bucket("b").lock("k") as lease:
+                asyncio.current_task().cancel()
+                await lease.wait_lost()
+
+        with mock.patch.object(httpx.AsyncClient, "send", send):
+            self.assertRaises(asyncio.CancelledError, asyncio.run, hold())
+        self.assertEqual(methods, ["GET", "PUT", "DELETE"])
+
+
+if __name__ == "__main__":
+    unittest.main()
