@@ -1,0 +1,86 @@
+import type { Call, Request } from "./call.js";
+import { encodeKey, formatDuration, fromUtf8, randomId, toByteString, toJson, toUtf8 } from "./encoding.js";
+import { ConditionFailedError, decoding, errorFor, type Problem, StarlingError, UnavailableError } from "./errors.js";
+import { type Command, type Outcome, patchDocument } from "./operations.js";
+import { encode, type ValueDocument, valueFromDocument } from "./values.js";
+
+type ResultDocument = ValueDocument & { status: number; problem?: Problem };
+
+/** Runs a batch, whose operations succeed, fail and are retried separately. Siblings are not resolved. */
+export async function runBatch(
+  call: Call,
+  bucket: Pick<Request, "path" | "params">,
+  ops: readonly Command[],
+): Promise<(Outcome | StarlingError)[]> {
+  const docs = ops.map(encodeOperation);
+  const write = ops.some(({ op }) => op !== "get");
+  const request: Request = {
+    method: "POST",
+    path: bucket.path + "/batch",
+    params: { ...bucket.params },
+    headers: { "content-type": "application/json" },
+    write,
+    freshKeys: write && !ops.some((op) => op.idempotencyKey),
+  };
+  const results: (Outcome | StarlingError)[] = [];
+  const unknown = new Set<number>(); // The writes that may have been applied.
+  for (let pending = [...ops.keys()]; pending.length;) {
+    let retry: number[] = [];
+    request.body = toUtf8(`{"operations":[${pending.map((i) => docs[i]).join(",")}]}`);
+    try {
+      const { body } = await call.send(request);
+      decoding(() => {
+        const received: ResultDocument[] = JSON.parse(fromUtf8(body)).results;
+        pending.forEach((i, position) => (results[i] = decodeResult(ops[i], received[position])));
+      }, write);
+      retry = pending.filter((i) => results[i] instanceof UnavailableError || wasOmitted(results[i]));
+    } catch (error) {
+      if (!(error instanceof StarlingError) || call.signal?.aborted) throw error;
+      for (const i of pending) results[i] = new (error.constructor as typeof StarlingError)(error.message, error);
+    }
+    for (const i of pending) {
+      const result = results[i];
+      if (!(result instanceof StarlingError)) continue;
+      if (ops[i].op !== "get" && (result.maybeApplied || call.maybeApplied)) unknown.add(i);
+      result.maybeApplied = unknown.has(i) && !(result instanceof ConditionFailedError);
+    }
+    if (unknown.size) call.recordUnknownOutcome();
+    const unavailable = retry.map((i) => results[i]).find((result) => result instanceof UnavailableError);
+    // Omitted operations are sent again at once, provided that at least one result fits in a response.
+    const proceed = unavailable ? await call.waitToRetry(unavailable) : retry.length < pending.length;
+    pending = proceed ? retry : [];
+  }
+  return results;
+}
+
+/** Reports whether an operation was not executed because the response had reached its size limit. */
+function wasOmitted(result: unknown): boolean {
+  return result instanceof StarlingError && result.problem?.type === "/problems/batch-answer-too-large";
+}
+
+function encodeOperation(op: Command): string {
+  if (op.ifMatch !== undefined || op.ifAbsent) {
+    throw new TypeError('ifMatch and ifAbsent do not work in a batch, or for the keys "." and ".."; use a context');
+  }
+  const value = op.op === "put" ? encode(op.value) : undefined;
+  return toJson({
+    op: op.op,
+    key_base64: btoa(encodeKey(op.key)),
+    value_base64: value && btoa(toByteString(value.body)),
+    content_type: op.contentType || value?.type,
+    meta: op.meta,
+    delta: op.op === "add" ? op.delta : undefined,
+    patch: op.op === "patch" ? patchDocument(op.edits) : undefined,
+    ttl: formatDuration(op.expires ? Math.max(1, op.expires.getTime() - Date.now()) : op.ttlMs),
+    context: op.context,
+    idempotency_key: op.op === "get" ? undefined : op.idempotencyKey || randomId(),
+  });
+}
+
+function decodeResult({ op, key }: Command, doc: ResultDocument): Outcome | StarlingError {
+  const version = { context: doc.context ?? "", etag: doc.etag ?? "", fence: 0n };
+  if (doc.status === 404 && op === "get") return { ...version, result: undefined };
+  if (doc.status >= 400) return errorFor(doc.status, doc.problem, op !== "get");
+  if (op === "put" || op === "delete") return { ...version, result: version };
+  return { ...version, result: op === "add" ? Number(doc.value) : valueFromDocument(key, doc) };
+}

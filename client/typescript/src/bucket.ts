@@ -1,0 +1,276 @@
+import { runBatch } from "./batch.js";
+import { Call, type Cluster, type Request } from "./call.js";
+import { decodeKey, encodeKey, fromUtf8 } from "./encoding.js";
+import { BatchError, ConditionFailedError, decoding, SiblingsError, StarlingError } from "./errors.js";
+import { type FeedEvent, follow } from "./feed.js";
+import { type Lease, Lock, type LockOptions } from "./lease.js";
+import type { Command, Conditions, Edits, Operation, PutOptions, Results, WriteOptions } from "./operations.js";
+import { Routes, UNKNOWN_ETAG } from "./routes.js";
+import {
+  type Data,
+  NO_CONTEXT,
+  resolved,
+  type Resolver,
+  Value,
+  type ValueDocument,
+  valueFromDocument,
+  type Written,
+} from "./values.js";
+
+export interface BucketOptions {
+  /** Merges the siblings of every key that is read through the handle. */
+  resolve?: Resolver;
+  /** How many replicas must respond. The default is the bucket's property. */
+  consistency?: "one" | "two" | "three" | "quorum" | "all";
+  /** Whether other nodes may stand in for owners that are down. The default is the bucket's property. */
+  sloppy?: boolean;
+}
+
+export interface CallOptions {
+  /** Ends the call with the signal's reason. An aborted write may have been applied. */
+  signal?: AbortSignal;
+}
+
+export interface ListOptions extends CallOptions {
+  prefix?: string;
+  /** Skip the keys up to and including this one. */
+  after?: string;
+}
+
+export interface WatchOptions extends CallOptions {
+  /** How long a node holds each request: 30 s by default, at most 55 s, and below any proxy's timeout. */
+  waitMs?: number;
+}
+
+export interface ChangesOptions extends CallOptions {
+  prefix?: string;
+  /** The cursor of a checkpoint, or "now". Without it, the feed starts with the existing keys. */
+  since?: string;
+}
+
+interface Page {
+  keys: ValueDocument[];
+  count: number;
+  complete: boolean;
+  next?: string;
+  next_base64?: string;
+}
+
+/** The keys of one bucket. A key has 1 to 1,024 bytes of UTF-8. Every method can fail with a StarlingError. */
+export class Bucket {
+  readonly name: string;
+  readonly #cluster: Cluster;
+  readonly #routes: Routes;
+  readonly #resolve?: Resolver;
+
+  /** @internal */
+  constructor(cluster: Cluster, name: string, { resolve, consistency, sloppy }: BucketOptions) {
+    if (!/^(?!\.\.?$)[\w.-]{1,64}$/.test(name ?? "")) {
+      throw new RangeError(`bucket name "${name}" must have 1 to 64 of A-Z a-z 0-9 . _ - and not be . or ..`);
+    }
+    this.name = name;
+    this.#cluster = cluster;
+    this.#routes = new Routes(`/v1/buckets/${name}`, { consistency, sloppy: sloppy?.toString() });
+    this.#resolve = resolve;
+  }
+
+  /**
+   * Returns the value of a key, or undefined if it has none. With a context, the result is at least as
+   * recent as the call that returned the context. Siblings without a resolver cause a SiblingsError.
+   */
+  async get(key: string, options?: CallOptions & { context?: string }): Promise<Value | undefined> {
+    return this.#single(await this.#run({ ...options, op: "get", key }));
+  }
+
+  /** Writes bytes, text, or anything else as JSON. Nodes accept up to 1 MiB by default. */
+  put(key: string, value: Data, options?: CallOptions & PutOptions & Conditions): Promise<Written> {
+    return this.#run({ ...options, op: "put", key, value });
+  }
+
+  /** Deletes a key, which need not exist. */
+  delete(
+    key: string,
+    options?: CallOptions & Omit<WriteOptions, "ttlMs"> & Pick<Conditions, "ifMatch">,
+  ): Promise<Written> {
+    return this.#run({ ...options, op: "delete", key });
+  }
+
+  /**
+   * Adds an integer to a key in a counter bucket. The returned count may not yet include increments at other
+   * nodes, and is rounded beyond 2^53.
+   */
+  add(key: string, delta = 1, options?: CallOptions & Omit<WriteOptions, "context">): Promise<number> {
+    return this.#run({ ...options, op: "add", key, delta });
+  }
+
+  /** Edits a key in a map bucket atomically, creating it if necessary, and returns the new map. */
+  patch(key: string, edits: Edits, options?: CallOptions & WriteOptions): Promise<Value> {
+    return this.#run({ ...options, op: "patch", key, edits });
+  }
+
+  /**
+   * Reads a key, and replaces what was read with the result of `change`, which may run several times.
+   *
+   * The value keeps its content type, metadata and, without `ttlMs`, its expiry time. In a linearizable bucket,
+   * this is an atomic compare-and-swap. In a map bucket, only the changed fields are written. In the default
+   * mode, concurrent updates become siblings, which the next read passes to the resolver.
+   */
+  async update(
+    key: string,
+    change: (current: Value | undefined) => Data | Promise<Data>,
+    { ttlMs, signal }: CallOptions & Pick<WriteOptions, "ttlMs"> = {},
+  ): Promise<Written> {
+    const call = new Call(this.#cluster, signal);
+    for (;;) {
+      const read = await this.#routes.run(call, { op: "get", key });
+      const old = this.#single(read.result);
+      const kept = { contentType: old?.contentType, meta: old?.meta, ttlMs, expires: ttlMs ? undefined : old?.expires };
+      const put = { ...kept, op: "put", key, value: await change(old), context: read.context || NO_CONTEXT } as const;
+      try {
+        return (await this.#routes.run(call, put)).result;
+      } catch (error) {
+        // Longer pauses would let newer callers starve this one.
+        if (error instanceof ConditionFailedError) call.resetBackoff();
+        const isConflict = error instanceof StarlingError && !error.maybeApplied && [409, 412].includes(error.status);
+        if (!isConflict || !(await call.pause())) throw error;
+      }
+    }
+  }
+
+  /**
+   * Runs up to 1,000 operations with 6 MB of data, and returns what each single call would return.
+   *
+   * A batch is not atomic, and its operations run in no particular order. If any of them fails after its
+   * retries, the error is a BatchError with the outcomes of all.
+   */
+  async batch<const Ops extends readonly Operation[]>(
+    operations: Ops,
+    { signal }: CallOptions = {},
+  ): Promise<BatchResults<Ops>> {
+    const ops = [...operations];
+    if (ops.length > 1000) throw new RangeError(`the batch has ${ops.length} operations; the limit is 1000`);
+    const outcomes = await runBatch(new Call(this.#cluster, signal), this.#routes, ops);
+    const results = outcomes.map((outcome) => {
+      const result = outcome instanceof StarlingError ? outcome : outcome.result;
+      if (!(result instanceof Value && result.siblings.length)) return result;
+      return this.#resolve ? resolved(result, this.#resolve) : new SiblingsError(result);
+    });
+    if (!results.some((result) => result instanceof StarlingError)) return results as BatchResults<Ops>;
+    const writes = results.filter((_, i) => ops[i].op !== "get");
+    const maybeApplied = writes.some((result) => !(result instanceof StarlingError) || result.maybeApplied);
+    throw new BatchError(results, maybeApplied);
+  }
+
+  /** Yields keys in byte order. A key that exists throughout appears once. The timeout applies to each page. */
+  keys(options: ListOptions = {}): AsyncGenerator<string, void> {
+    return this.#list(options, { limit: "1000" }, (key) => key);
+  }
+
+  /** Like `keys`, but yields the values, each of which has its `key`. */
+  async *values(options: ListOptions = {}): AsyncGenerator<Value, void> {
+    for await (const value of this.#list(options, { limit: "100", values: "true" }, valueFromDocument)) {
+      yield resolved(value, this.#resolve);
+    }
+  }
+
+  /**
+   * Deletes the keys that start with a prefix, and returns their number, which a retry can make too low.
+   *
+   * End the prefix with your separator, because "user/42" also matches "user/420". The deletion is not
+   * atomic, and is safe to repeat. It needs the list and delete permissions.
+   */
+  async deletePrefix(prefix: string, { signal }: CallOptions = {}): Promise<number> {
+    encodeKey(prefix);
+    const params = { ...this.#routes.params, prefix, confirm: this.name };
+    let total = 0;
+    try {
+      for await (const page of this.#pages("DELETE", params, signal)) total += page.count;
+    } catch (error) {
+      if (error instanceof StarlingError && "after" in params) error.maybeApplied = true; // An earlier page is done.
+      throw error;
+    }
+    return total;
+  }
+
+  /**
+   * Yields the value of a key, or undefined, and then again after each change. Quick changes may be combined,
+   * but the latest state is always delivered. The watch keeps retrying while the cluster is unavailable.
+   */
+  async *watch(key: string, { waitMs = 30_000, signal }: WatchOptions = {}): AsyncGenerator<Value | undefined, void> {
+    if (!(waitMs >= 1 && waitMs <= 55_000)) throw new RangeError(`waitMs is ${waitMs}; must be 1 to 55000`);
+    const call = new Call(this.#cluster, signal, Infinity);
+    for (let etag = UNKNOWN_ETAG; ; call.resetBackoff()) {
+      const state = await this.#routes.wait(call, key, etag, waitMs);
+      if (!state) continue;
+      // Waiting again with the same ETag would return at once, and spin.
+      if (!state.etag || state.etag === etag)
+        throw new StarlingError("the response has no new ETag; a proxy may remove ETag or If-None-Match");
+      etag = state.etag;
+      yield state.result && resolved(state.result, this.#resolve);
+    }
+  }
+
+  /**
+   * Follows the change feed of a bucket that has one. Every key that changes is yielded at least once, and
+   * never goes back to an older state. After a failure, the feed resumes from its last checkpoint. It ends
+   * with a CursorExpiredError if changes may have been missed.
+   */
+  async *changes({ prefix, since, signal }: ChangesOptions = {}): AsyncGenerator<FeedEvent, void> {
+    const call = new Call(this.#cluster, signal, Infinity);
+    for await (const event of follow(call, this.#routes.path + "/changes", prefix, since)) {
+      yield event.type === "put" ? { ...event, value: resolved(event.value, this.#resolve) } : event;
+    }
+  }
+
+  /**
+   * Holds a lock on a key of a linearizable bucket while `work` runs. It is not available in browsers.
+   *
+   * `work` must stop when `lease.signal` aborts. If the lease was lost, the call fails with a LeaseLostError,
+   * however `work` ended.
+   */
+  async lock<T>(key: string, work: (lease: Lease) => T | Promise<T>, options: LockOptions = {}): Promise<T> {
+    const lock = new Lock(this.#cluster, this.#routes, key, options);
+    await lock.acquire(options);
+    try {
+      return await work(lock);
+    } finally {
+      await lock.release();
+    }
+  }
+
+  async #run<C extends Command & CallOptions>(op: C): Promise<Results[C["op"]]> {
+    return (await this.#routes.run(new Call(this.#cluster, op.signal), op)).result;
+  }
+
+  #single(value?: Value): Value | undefined {
+    if (value?.siblings.length && !this.#resolve) throw new SiblingsError(value);
+    return value && resolved(value, this.#resolve);
+  }
+
+  async *#list<T>(
+    { prefix, after, signal }: ListOptions,
+    params: Request["params"],
+    decode: (key: string, doc: ValueDocument) => T,
+  ): AsyncGenerator<T, void> {
+    const { consistency } = this.#routes.params;
+    for await (const page of this.#pages("GET", { ...params, prefix, after, consistency }, signal)) {
+      yield* decoding(() => page.keys.map((doc) => decode(decodeKey(doc.key, doc.key_base64), doc)));
+    }
+  }
+
+  /** Yields all pages, and advances params.after. A page can be empty without being the last. */
+  async *#pages(method: string, params: Request["params"], signal?: AbortSignal): AsyncGenerator<Page> {
+    const request = { method, path: this.#routes.path + "/keys", params, write: method === "DELETE" };
+    for (;;) {
+      const { body } = await new Call(this.#cluster, signal).send(request);
+      const page: Page = decoding(() => JSON.parse(fromUtf8(body)), request.write);
+      yield page;
+      if (page.complete) return;
+      const after = decoding(() => decodeKey(page.next, page.next_base64), request.write);
+      if (after === params.after) throw new StarlingError("malformed response: the cursor did not advance");
+      params.after = after;
+    }
+  }
+}
+
+type BatchResults<Ops extends readonly Operation[]> = { -readonly [I in keyof Ops]: Results[Ops[I]["op"]] };

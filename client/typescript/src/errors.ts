@@ -1,0 +1,119 @@
+import type { Value } from "./values.js";
+
+/** An error response from a node, in the format of RFC 9457. */
+export interface Problem {
+  /** A stable identifier, such as "/problems/value-too-large". */
+  type: string;
+  status: number;
+  detail: string;
+  maybe_applied?: boolean;
+  /** The number of replicas that had to respond, if a quorum was not reached. */
+  required?: number;
+  /** The ETag and the fencing token of the value that failed a condition. */
+  etag?: string;
+  fence?: string;
+}
+
+interface Details {
+  maybeApplied?: boolean;
+  status?: number;
+  problem?: Problem;
+  cause?: unknown;
+}
+
+/** A call failed. Invalid arguments cause a TypeError or a RangeError instead, and send nothing. */
+export class StarlingError extends Error {
+  override name = "StarlingError";
+  /** Whether the write may have taken effect, or may still do so. */
+  maybeApplied: boolean;
+  /** The HTTP status of the last error response, or 0 if there was none. */
+  readonly status: number;
+  readonly problem?: Problem;
+
+  constructor(message: string, details: Details = {}) {
+    super(message, details);
+    this.maybeApplied = details.maybeApplied ?? false;
+    this.status = details.status ?? 0;
+    this.problem = details.problem;
+  }
+}
+
+/** No node completed the call before its timeout. */
+export class UnavailableError extends StarlingError {
+  override name = "UnavailableError" as const;
+}
+
+/** The credentials could not be obtained, were rejected (401), or lack a permission (403). */
+export class AccessError extends StarlingError {
+  override name = "AccessError" as const;
+}
+
+/** The condition of a write was not met, and no attempt was applied. */
+export class ConditionFailedError extends StarlingError {
+  override name = "ConditionFailedError" as const;
+}
+
+/** A change feed cannot continue without missing changes. Start over without a cursor. */
+export class CursorExpiredError extends StarlingError {
+  override name = "CursorExpiredError" as const;
+}
+
+/** Another client held the lock for as long as the caller was willing to wait. */
+export class LockedError extends StarlingError {
+  override name = "LockedError" as const;
+}
+
+/** A lease expired, was broken, or could not be renewed in time. */
+export class LeaseLostError extends StarlingError {
+  override name = "LeaseLostError" as const;
+}
+
+/** A key has concurrent values, and the bucket handle has no resolver. */
+export class SiblingsError extends StarlingError {
+  override name = "SiblingsError" as const;
+  readonly siblings: readonly Value[];
+  /** A put with this context replaces all of the siblings. */
+  readonly context: string;
+
+  constructor({ key, siblings, context }: Value) {
+    super(`key ${JSON.stringify(key)} has ${siblings.length} siblings; pass resolve to bucket() to merge them`);
+    this.siblings = siblings;
+    this.context = context;
+  }
+}
+
+/** Some operations of a batch failed. */
+export class BatchError extends StarlingError {
+  override name = "BatchError" as const;
+  /** The result or the StarlingError of each operation. */
+  readonly results: readonly unknown[];
+
+  constructor(results: readonly unknown[], maybeApplied: boolean) {
+    const errors = results.filter((result) => result instanceof StarlingError);
+    super(`${errors.length} of ${results.length} operations failed; the first: ${errors[0].message}`, { maybeApplied });
+    this.results = results;
+  }
+}
+
+/** Returns the error for a response. There is no problem if the response came from a proxy. */
+export function errorFor(status: number, problem?: Problem, write = false): StarlingError {
+  let Kind = StarlingError;
+  if ([429, 502, 503, 504].includes(status)) Kind = UnavailableError;
+  else if (status === 401 || status === 403) Kind = AccessError;
+  else if (problem?.type === "/problems/condition-failed") Kind = ConditionFailedError;
+  else if (problem?.type === "/problems/cursor-expired") Kind = CursorExpiredError;
+  // A node says so if its 503 or 507 leaves the outcome unknown. A proxy cannot know.
+  const unknown = problem ? (problem.maybe_applied ?? [500, 502, 504].includes(status)) : status >= 500;
+  const detail = problem?.detail ?? "The response is not from a Starling node.";
+  return new Kind(`${detail} (HTTP ${status})`, { status, problem, maybeApplied: write && unknown });
+}
+
+/** Reports a malformed response as a StarlingError. A TypeError would mean that nothing was sent. */
+export function decoding<T>(decode: () => T, write = false): T {
+  try {
+    return decode();
+  } catch (cause) {
+    if (cause instanceof StarlingError) throw cause;
+    throw new StarlingError(`malformed response: ${cause}`, { cause, maybeApplied: write });
+  }
+}

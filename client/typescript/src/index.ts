@@ -1,0 +1,30 @@
+/**
+ * A client for the Starling key-value store, for Node.js and browsers. It guarantees the following:
+ *
+ * 1. All attempts of a write carry the same idempotency key, so the write is applied once.
+ * 2. `StarlingError.maybeApplied` is false only if no attempt can have been applied.
+ * 3. Siblings are merged by the bucket's resolver, or cause a `SiblingsError`.
+ * 4. Keys reach the server byte for byte.
+ *
+ * @module
+ */
+
+export type { Bucket, BucketOptions, CallOptions, ChangesOptions, ListOptions, WatchOptions } from "./bucket.js";
+export { Client, type ClientOptions } from "./client.js";
+export {
+  AccessError,
+  BatchError,
+  ConditionFailedError,
+  CursorExpiredError,
+  LeaseLostError,
+  LockedError,
+  type Problem,
+  SiblingsError,
+  StarlingError,
+  UnavailableError,
+} from "./errors.js";
+export type { Checkpoint, FeedEvent } from "./feed.js";
+export type { Lease, LockOptions } from "./lease.js";
+export { addToSet, increment, removeField, removeFromSet, setField } from "./operations.js";
+export type { Conditions, Edit, Edits, Operation, Path, PutOptions, Results, WriteOptions } from "./operations.js";
+export { type Data, latest, NO_CONTEXT, type Resolver, Value, type Written } from "./values.js";

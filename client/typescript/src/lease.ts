@@ -1,0 +1,191 @@
+// Locks. They use the same protocol as the Go client and `starling lock`, so they exclude each other.
+
+import { Call, type Cluster, now, sleep } from "./call.js";
+import { randomId, toJson } from "./encoding.js";
+import {
+  AccessError,
+  ConditionFailedError,
+  LeaseLostError,
+  LockedError,
+  StarlingError,
+  UnavailableError,
+} from "./errors.js";
+import type { Routes } from "./routes.js";
+
+declare const process: { pid?: number } | undefined;
+
+const MAX_TTL = 2 ** 31 - 1; // A timer with a longer delay fires at once.
+
+export interface LockOptions {
+  /**
+   * How long others must wait after the holder disappears, from 1 second to 24 days. The default is 20
+   * seconds. The lease is renewed after a quarter of it, and counts as lost after three quarters.
+   */
+  ttlMs?: number;
+  /** How long to wait for the lock before a LockedError. The default is forever, and 0 tries once. */
+  waitMs?: number;
+  /** A label for the holder. The default is the process ID. */
+  owner?: string;
+  /** Stops the wait for the lock. It has no effect once the lock is held. */
+  signal?: AbortSignal;
+}
+
+/** A lock that is renewed in the background. */
+export interface Lease {
+  /**
+   * A token that is higher than that of every earlier holder. A paused holder can resume after its lease
+   * has expired, so the protected resource must reject lower tokens.
+   */
+  readonly fence: bigint;
+  /** Whether the holder may still rely on the lease. Unlike `signal`, it is right after blocking code too. */
+  readonly held: boolean;
+  /** Aborts when the lease is lost or released. */
+  readonly signal: AbortSignal;
+}
+
+export class Lock implements Lease {
+  fence = 0n;
+  readonly #ended = new AbortController();
+  readonly signal = this.#ended.signal;
+  readonly #cluster: Cluster;
+  readonly #routes: Routes;
+  readonly #key: string;
+  readonly #ttl: number;
+  readonly #validity: number;
+  readonly #document: object;
+  #etag = "";
+  #deadline = -Infinity;
+  #timer?: ReturnType<typeof setTimeout>;
+  #cause: unknown;
+
+  constructor(cluster: Cluster, routes: Routes, key: string, { ttlMs = 20_000, owner }: LockOptions) {
+    if (typeof process === "undefined" || !process.pid) {
+      throw new TypeError("locks do not work in a browser, which can suspend the timers that renew them");
+    }
+    if (!(ttlMs >= 1000 && ttlMs <= MAX_TTL)) throw new RangeError(`ttlMs is ${ttlMs}; must be 1000 to ${MAX_TTL}`);
+    // Short attempts leave time for other nodes if one hangs.
+    this.#cluster = { ...cluster, attemptTimeoutMs: Math.min(ttlMs / 8, 2000) };
+    this.#routes = routes;
+    this.#key = key;
+    this.#ttl = ttlMs;
+    this.#validity = (ttlMs * 3) / 4; // The last quarter lets the holder stop, and allows for clock skew.
+    this.#document = { owner: owner ?? `pid:${process.pid}`, id: randomId() };
+  }
+
+  get held(): boolean {
+    if (now() >= this.#deadline) this.#end();
+    return !this.signal.aborted;
+  }
+
+  async acquire({ waitMs = Infinity, signal }: LockOptions): Promise<void> {
+    const [key, until] = [this.#key, now() + waitMs];
+    for (let seen: string | undefined; ;) {
+      let error: StarlingError = new LockedError(`lock "${key}" is held by another client`);
+      try {
+        const hold = Math.max(0, Math.min(this.#ttl / 2, 30_000, until - now()));
+        const call = new Call(this.#cluster, signal, hold + Math.min(this.#validity, this.#cluster.timeoutMs));
+        const state = await (seen
+          ? this.#routes.wait(call, key, seen, hold)
+          : this.#routes.run(call, { op: "get", key }));
+        if (state) {
+          const value = state.result;
+          // The key holds this lease's own document if the response to an earlier write was lost.
+          if (!value || value.text() === toJson(this.#document)) {
+            await this.#write(value?.etag, this.#validity, signal);
+            void this.#renew();
+            return;
+          }
+          if (!value.fence || !value.expires)
+            throw new StarlingError(`key "${key}" is not a lease, or its bucket is not linearizable`);
+          if (!value.etag || value.etag === seen) await this.#pause(signal); // A proxy prevents waiting, so poll.
+          seen = value.etag;
+        }
+      } catch (failure) {
+        seen = undefined;
+        if (!(failure instanceof ConditionFailedError)) {
+          if (!isTransient(failure)) throw failure;
+          error = failure as StarlingError;
+          await this.#pause(signal);
+        }
+      }
+      signal?.throwIfAborted();
+      if (now() >= until) throw error;
+    }
+  }
+
+  /** Ends the lease, and throws if it had been lost. A renewal that arrives later fails its condition. */
+  async release(): Promise<void> {
+    let held = this.held;
+    this.#end();
+    const call = new Call(this.#cluster, undefined, Math.min(this.#validity, this.#cluster.timeoutMs));
+    try {
+      await this.#ifFenceMatches((ifMatch) => this.#routes.run(call, { op: "delete", key: this.#key, ifMatch }));
+    } catch (error) {
+      if (error instanceof ConditionFailedError) held = false; // After any other error, the lease expires.
+    }
+    if (!held) throw this.signal.reason;
+  }
+
+  #end(): void {
+    clearTimeout(this.#timer);
+    this.#ended.abort(new LeaseLostError(`the lease on "${this.#key}" is no longer held`, { cause: this.#cause }));
+  }
+
+  #pause(signal?: AbortSignal): Promise<void> {
+    return sleep(Math.random() * Math.min(this.#ttl / 8, 1000), signal);
+  }
+
+  async #write(ifMatch: string | undefined, timeout: number, signal?: AbortSignal): Promise<void> {
+    const start = now(); // A node cannot start the TTL any earlier.
+    const put = {
+      op: "put",
+      key: this.#key,
+      value: this.#document,
+      ttlMs: this.#ttl,
+      ifMatch,
+      ifAbsent: ifMatch === undefined,
+    } as const;
+    const written = await this.#routes.run(new Call(this.#cluster, signal, timeout), put);
+    this.fence = written.fence;
+    this.#etag = written.etag;
+    this.#deadline = start + this.#validity;
+  }
+
+  async #renew(): Promise<void> {
+    while (this.held) {
+      clearTimeout(this.#timer);
+      this.#timer = setTimeout(() => this.#end(), this.#deadline - now());
+      await sleep(this.#deadline - this.#ttl / 2 - now(), this.signal);
+      if (!this.held) return;
+      try {
+        await this.#ifFenceMatches((etag) => this.#write(etag, this.#deadline - now(), this.signal));
+        this.#cause = undefined;
+      } catch (error) {
+        this.#cause = error;
+        // New credentials may still arrive in time.
+        if (isTransient(error) || error instanceof AccessError) await this.#pause(this.signal);
+        else this.#end();
+      }
+    }
+  }
+
+  /** Makes a conditional write. The ETag may be stale, because even an unacknowledged renewal changes it. */
+  async #ifFenceMatches(write: (etag: string) => Promise<unknown>): Promise<void> {
+    for (let etag = this.#etag; ;) {
+      try {
+        await write(etag);
+        return;
+      } catch (error) {
+        const current = error instanceof ConditionFailedError ? error.problem : undefined;
+        if (!current?.etag || current.fence !== String(this.fence)) throw error;
+        etag = current.etag;
+      }
+    }
+  }
+}
+
+function isTransient(error: unknown): boolean {
+  return (
+    error instanceof StarlingError && (error instanceof UnavailableError || error.status >= 500 || error.maybeApplied)
+  );
+}

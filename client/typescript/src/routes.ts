@@ -1,0 +1,77 @@
+import { runBatch } from "./batch.js";
+import type { Call, Request } from "./call.js";
+import { formatDuration, fromUtf8, percentEncode, randomId } from "./encoding.js";
+import { decoding, StarlingError } from "./errors.js";
+import { type Command, type Outcome, patchDocument, type Results } from "./operations.js";
+import { encode, META_HEADER, valueFromResponse, writtenFromHeaders } from "./values.js";
+
+/** No state of any key has this ETag, so a wait for another state returns at once. */
+export const UNKNOWN_ETAG = '"0"';
+
+/** fetch resolves these keys as directory names, even if the dots are escaped. */
+const isDotSegment = (key: string) => key === "." || key === "..";
+
+/** The requests for single keys of one bucket. */
+export class Routes {
+  constructor(
+    readonly path: string,
+    readonly params: Request["params"],
+  ) {}
+
+  async run<C extends Command>(call: Call, op: C): Promise<Outcome<Results[C["op"]]>> {
+    try {
+      const [outcome] = isDotSegment(op.key)
+        ? await runBatch(call, this, [op])
+        : [decode(op, await call.send(this.#request(op)))];
+      if (outcome instanceof StarlingError) throw outcome;
+      return outcome as Outcome<Results[C["op"]]>;
+    } finally {
+      call.forgetWrite();
+    }
+  }
+
+  /** Waits until a key has another ETag. Returns undefined if the time is up first. */
+  async wait(call: Call, key: string, etag: string, waitMs: number): Promise<Outcome<Results["get"]> | undefined> {
+    if (isDotSegment(key))
+      throw new RangeError(`the key "${key}" cannot be watched or locked, because fetch rewrites its URL`);
+    const op = { op: "get", key } as const;
+    const wait = etag === UNKNOWN_ETAG ? 1 : Math.max(waitMs, 1);
+    const params = { ...this.params, wait: formatDuration(wait) };
+    const response = await call.send({ ...this.#request(op), params, headers: { "if-none-match": etag }, wait });
+    return response.status === 304 ? undefined : (decode(op, response) as Outcome<Results["get"]>);
+  }
+
+  #request(op: Command): Request {
+    if (op.ifMatch === "") throw new RangeError("ifMatch is empty; pass the etag of a get or a put");
+    const write = op.op !== "get";
+    let content;
+    if (op.op === "put") content = encode(op.value);
+    if (op.op === "patch") content = encode(patchDocument(op.edits));
+    if (op.op === "add") content = encode({ delta: op.delta });
+    return {
+      method: op.op === "add" ? "POST" : op.op.toUpperCase(),
+      path: `${this.path}/keys/${percentEncode(op.key)}${op.op === "add" ? "/add" : ""}`,
+      params: { ...this.params, ttl: formatDuration(op.ttlMs), expires_at: op.expires?.toISOString() },
+      headers: {
+        "content-type": op.contentType || content?.type,
+        "x-starling-context": op.context,
+        "if-match": op.ifMatch,
+        "if-none-match": op.ifAbsent ? "*" : undefined,
+        "idempotency-key": write ? op.idempotencyKey || randomId() : undefined,
+        ...Object.fromEntries(Object.entries(op.meta ?? {}).map(([name, value]) => [META_HEADER + name, value])),
+      },
+      body: content?.body,
+      write,
+      freshKeys: write && !op.idempotencyKey,
+    };
+  }
+}
+
+function decode({ op, key }: Command, { status, headers, body }: Awaited<ReturnType<Call["send"]>>): Outcome {
+  return decoding(() => {
+    const version = writtenFromHeaders(headers);
+    if (op === "put" || op === "delete") return { ...version, result: version };
+    if (op === "add") return { ...version, result: JSON.parse(fromUtf8(body)).value };
+    return { ...version, result: status === 404 ? undefined : valueFromResponse(key, status, headers, body) };
+  }, op !== "get");
+}

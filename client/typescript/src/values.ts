@@ -1,0 +1,145 @@
+import { fromByteString, fromUtf8, toJson, toUtf8 } from "./encoding.js";
+import { SiblingsError } from "./errors.js";
+
+/** The context that covers no writes. A put with it becomes a sibling of any existing value. */
+export const NO_CONTEXT = "none";
+export const META_HEADER = "x-starling-meta-";
+
+/** What can be stored. Bytes are stored as they are, a string as UTF-8 text, and the rest as JSON. */
+export type Data = Uint8Array | string | number | boolean | object;
+
+/** The version of a key after a put or a delete. */
+export interface Written {
+  /** Identifies the writes that the call has seen. A write with it replaces exactly those. */
+  readonly context: string;
+  /** The version, for use as `ifMatch`. It is empty in a listing, and after a delete or a patch. */
+  readonly etag: string;
+  /** The fencing token in a linearizable bucket. It is 0 elsewhere, and in listings and batches. */
+  readonly fence: bigint;
+}
+
+/** The result of reading a key. */
+export class Value implements Written {
+  readonly key: string = "";
+  readonly context: string = "";
+  readonly etag: string = "";
+  readonly fence: bigint = 0n;
+  readonly contentType: string = "";
+  /** The metadata, with names in lower case. */
+  readonly meta: Readonly<Record<string, string>> = {};
+  /** The time of the write by a node's clock, to within a second. */
+  readonly modified?: Date;
+  /** The expiry time, if the value has a TTL. */
+  readonly expires?: Date;
+  /** The concurrent values, oldest first, if there are several. */
+  readonly siblings: readonly Value[] = [];
+  readonly #data?: Uint8Array;
+
+  constructor(data: Uint8Array | undefined, fields: Partial<Omit<Value, "bytes" | "text" | "json">>) {
+    this.#data = data;
+    Object.assign(this, fields);
+  }
+
+  /** Returns the content. Throws a SiblingsError if the key has siblings that no resolver has merged. */
+  bytes(): Uint8Array {
+    if (!this.#data) throw new SiblingsError(this);
+    return this.#data;
+  }
+
+  /** Returns the content, decoded as UTF-8. */
+  text(): string {
+    return fromUtf8(this.bytes());
+  }
+
+  /** Returns the content, parsed as JSON. The type is not checked. */
+  json<T = unknown>(): T {
+    return JSON.parse(this.text());
+  }
+}
+
+/** Merges siblings, which it receives oldest first. It returns one of them, or new content. */
+export type Resolver = (siblings: readonly Value[]) => Value | Data;
+
+/** A resolver that keeps the sibling written last by the nodes' clocks, and loses the others. */
+export const latest = (siblings: readonly Value[]): Value => siblings[siblings.length - 1];
+
+/** Merges the siblings of a value, if it has any and there is a resolver. */
+export function resolved(value: Value, resolve?: Resolver): Value {
+  const { siblings, etag } = value;
+  if (!siblings.length || !resolve) return value;
+  const merged = resolve(siblings);
+  const chosen = merged instanceof Value ? merged : undefined;
+  // The merge must not expire before any of its parts would have.
+  const last = Math.max(...siblings.map((sibling) => sibling.expires?.getTime() ?? Infinity));
+  const expires = chosen?.expires ?? (last < Infinity ? new Date(last) : undefined);
+  return new Value(encode(merged).body, { ...(chosen ?? latest(siblings)), expires, etag, siblings });
+}
+
+/** Returns the bytes and the default content type of data. */
+export function encode(data: Data): { body: Uint8Array; type: string } {
+  if (data == null)
+    throw new TypeError(`the value is ${data}; return the new value from the callback, or use delete()`);
+  if (data instanceof Value) return { body: data.bytes(), type: data.contentType };
+  // The bytes are copied, because all attempts must be equal even if the caller reuses its buffer.
+  if (data instanceof Uint8Array) return { body: new Uint8Array(data), type: "application/octet-stream" };
+  if (typeof data === "string") return { body: toUtf8(data), type: "text/plain; charset=utf-8" };
+  return { body: toUtf8(toJson(data)), type: "application/json" };
+}
+
+/** The JSON form that siblings, listings, batches and feeds share. */
+export interface ValueDocument {
+  key?: string;
+  key_base64?: string;
+  context: string;
+  etag?: string;
+  fence?: string;
+  siblings?: ValueDocument[];
+  dot: string;
+  value: string;
+  encoding: string;
+  content_type: string;
+  meta?: Record<string, string>;
+  modified: string;
+  expires_at?: string;
+}
+
+export const parseTime = (text?: string | null): Date | undefined => (text ? new Date(text) : undefined);
+
+export function valueFromDocument(key: string, doc: ValueDocument): Value {
+  const version = { key, context: doc.context, etag: doc.etag ?? "", fence: BigInt(doc.fence ?? 0) };
+  if (doc.siblings) {
+    doc.siblings.sort((a, b) => (a.modified + a.dot < b.modified + b.dot ? -1 : 1));
+    const siblings = doc.siblings.map((sibling) => valueFromDocument(key, { ...sibling, context: doc.context }));
+    return new Value(undefined, { ...version, siblings });
+  }
+  if (doc.value === undefined) throw new TypeError("the value is missing");
+  return new Value(doc.encoding === "base64" ? fromByteString(atob(doc.value)) : toUtf8(doc.value), {
+    ...version,
+    contentType: doc.content_type,
+    meta: doc.meta ?? {},
+    modified: parseTime(doc.modified),
+    expires: parseTime(doc.expires_at),
+  });
+}
+
+export function writtenFromHeaders(headers: Headers): Written {
+  const context = headers.get("x-starling-context");
+  if (context === null) throw new TypeError("the header X-Starling-Context is missing");
+  return { context, etag: headers.get("etag") ?? "", fence: BigInt(headers.get("starling-fence") ?? 0) };
+}
+
+export function valueFromResponse(key: string, status: number, headers: Headers, body: Uint8Array): Value {
+  const version = writtenFromHeaders(headers);
+  if (status === 300) return valueFromDocument(key, { ...JSON.parse(fromUtf8(body)), etag: version.etag });
+  const meta = [...headers]
+    .filter(([name]) => name.startsWith(META_HEADER))
+    .map(([name, value]) => [name.slice(META_HEADER.length), fromUtf8(fromByteString(value))]);
+  return new Value(body, {
+    ...version,
+    key,
+    contentType: headers.get("content-type") ?? "",
+    meta: Object.fromEntries(meta),
+    modified: parseTime(headers.get("last-modified")),
+    expires: parseTime(headers.get("starling-expires-at")),
+  });
+}
