@@ -4,6 +4,7 @@
 # `make TARGET NAME=NAME`, and is listed by `make TARGET`.
 
 GO          ?= go
+PYTHON      ?= python3
 MODULE      := starling
 FUZZTIME    ?= 30s
 SEEDS       ?= 0
@@ -12,7 +13,8 @@ NODES       ?= 100
 SHOTS       ?= bin/shots
 TESTFLAGS   ?=
 STATICCHECK := honnef.co/go/tools/cmd/staticcheck@v0.8.2
-SCRIPTS     := deploy/local/*.sh deploy/packages/*.sh test/*.sh test/deploy/testdata/*.sh findings/*.sh .ci/run
+SCRIPTS     := deploy/local/*.sh deploy/packages/*.sh test/*.sh test/deploy/testdata/*.sh findings/*.sh .ci/run \
+	client/recipes/*.sh client/recipes/*/*.sh
 
 # The go command keeps a separate cache entry for each combination of these two settings. Using the
 # settings of bin/starling for tests, linters and tools avoids compiling every package twice.
@@ -27,11 +29,11 @@ NAME :=
 SUBMODULES := client test/e2e tools/monitoring/prometheus2 tools/monitoring/prometheus3 tools/release
 
 # These build tags select the tests that `make test` does not run. test/lint checks this list.
-TAGS := console,dashboards,deployment,generators,lab,measure,network,record,redis,s3,search
+TAGS := clients,console,dashboards,deployment,generators,lab,measure,network,record,redis,s3,search
 
 .PHONY: help
 help:
-	@awk -F ':.*## ' '/^[a-z0-9-]+:.*## / { printf "make %-14s %s\n", $$1, $$2 }' Makefile
+	@awk -F ':.*## ' '/^[a-z0-9-]+:.*## / { printf "make %-15s %s\n", $$1, $$2 }' Makefile
 	@echo
 	@echo "Without a NAME, check, bench and record list the names that they accept."
 	@echo "TESTFLAGS go to go test, BENCHFLAGS to a benchmark, SIMFLAGS to the simulator."
@@ -106,9 +108,20 @@ test-watched:
 	fi; \
 	"$$@" $(TESTFLAGS) $(WATCHED)
 
+# The tests use the packages as a user would, installed from dist/clients into fresh environments.
+# The Python environment takes httpx, mypy and pip from the installation of PYTHON.
+.PHONY: test-clients install-clients
+test-clients: install-clients ## test the Python, TypeScript and Go clients and the recipes
+	$(E2ETEST) -tags clients -run '^TestClients' $(TESTFLAGS)
+install-clients: release-clients
+	$(PYTHON) -m venv --system-site-packages --without-pip $(CLIENTS)/venv
+	$(CLIENTS)/venv/bin/python -m pip install --quiet --no-index dist/clients/*.whl
+	mkdir $(CLIENTS)/app && echo '{"type": "module"}' >$(CLIENTS)/app/package.json
+	cd $(CLIENTS)/app && $(NPM) install --offline '$(CURDIR)'/dist/clients/*.tgz
+
 # The tag "seeded" is left out: its one file compiles only with the patched runtime of `make sim`.
 .PHONY: lint
-lint: ## run gofmt, go vet, staticcheck and shellcheck on all modules
+lint: ## run gofmt, go vet, staticcheck and shellcheck everywhere
 	@unformatted=$$(find . \( -name node_modules -o -name '.?*' \) -prune -o -name '*.go' -exec gofmt -l {} +); \
 	if [ -n "$$unformatted" ]; then echo "gofmt -w these:"; echo "$$unformatted"; exit 1; fi
 	@for module in . $(SUBMODULES); do \
@@ -185,6 +198,16 @@ release: ## build dist/; PLATFORMS=linux/amd64 builds for one platform
 	rm -rf dist
 	bin/$(RELEASE)
 
+# The packages are built in a copy, so that no node_modules ends up inside the Go client's module.
+CLIENTS := bin/.clients
+NPM     := npm --loglevel=error --no-audit --no-fund --no-update-notifier
+.PHONY: release-clients
+release-clients: ## build the wheel and the npm tarball in dist/clients
+	rm -rf $(CLIENTS) dist/clients && mkdir -p $(CLIENTS) dist/clients
+	for name in python typescript; do cp -R client/$$name $(CLIENTS) && cp LICENSE $(CLIENTS)/$$name || exit 1; done
+	cd $(CLIENTS)/python && $(PYTHON) -m flit_core.wheel --outdir '$(CURDIR)/dist/clients'
+	cd $(CLIENTS)/typescript && $(NPM) ci --prefer-offline --ignore-scripts && $(NPM) pack --pack-destination '$(CURDIR)/dist/clients'
+
 .PHONY: tidy
 tidy: ## run go mod tidy in all modules
 	for module in . $(SUBMODULES); do $(GO) mod tidy -C $$module || exit 1; done
@@ -215,6 +238,8 @@ check.redis-suite: ## Redis's own tests; REDIS_SOURCE is the unpacked source of 
 		-redis-source $(abspath $(or $(REDIS_SOURCE),$(error set REDIS_SOURCE to the unpacked source of Redis 7.0)))
 check.redis-faults: ## INCR, Express, PHP and Django while nodes are killed and paused
 	$(E2ETEST) -tags redis -run '^TestRedis(Incr|Apps)$$' -v $(TESTFLAGS)
+check.client-faults: install-clients ## every client edits carts and counters for two minutes while nodes are killed
+	$(E2ETEST) -tags clients -run '^TestEditsCountOnceWhileNodesAreKilled$$' -v $(TESTFLAGS)
 check.disaster: build bin/bench ## a lost cluster is recovered by the commands of the backup how-to; needs Linux and SeaweedFS
 	bin/bench disaster $(BENCHFLAGS)
 check.object-stores: ## backups on real S3 servers; needs minio, weed, garage and rclone

@@ -1,0 +1,11 @@
+#!/usr/bin/env bash
+set -euo pipefail
+
+starling bucket create carts --conflicts map --ttl 30d
+starling bucket create users --conflicts map
+starling bucket create sessions --conflicts linearizable
+starling bucket create names --conflicts linearizable
+starling bucket create locks --conflicts linearizable
+starling bucket create views --conflicts counter
+starling bucket create config --conflicts map
+starling bucket create prices --conflicts lww --changes 7d

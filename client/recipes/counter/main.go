@@ -1,0 +1,29 @@
+// This program counts events, even if one is delivered twice.
+package main
+
+import (
+	"context"
+	"fmt"
+	"log"
+	"os"
+
+	"starling/client"
+)
+
+func main() {
+	ctx := context.Background()
+	db := must(client.New(client.Options{Endpoints: []string{os.Getenv("STARLING_ENDPOINT")}}))
+	defer db.Close()
+
+	for _, event := range []string{"view-1", "view-2", "view-1"} {
+		must(db.Add(ctx, "views", "home", 1, &client.AddOptions{IdempotencyKey: event}))
+	}
+	fmt.Printf("%s views\n", must(db.Get(ctx, "views", "home", nil)).Data)
+}
+
+func must[T any](result T, err error) T {
+	if err != nil {
+		log.Fatal(err)
+	}
+	return result
+}

@@ -1,0 +1,10 @@
+#!/usr/bin/env bash
+set -euo pipefail
+buckets=http://$STARLING_ENDPOINT/v1/buckets
+counter=$buckets/views/keys/home
+
+for event in view-1 view-2 view-1; do
+  curl -fsS --retry 3 -H "Idempotency-Key: $event" --json '{"delta":1}' "$counter/add" >/dev/null
+done
+count=$(curl -fsS "$counter")
+echo "$count views"

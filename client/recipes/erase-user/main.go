@@ -1,0 +1,29 @@
+// This program deletes the keys of one user.
+package main
+
+import (
+	"context"
+	"fmt"
+	"log"
+	"os"
+
+	"starling/client"
+)
+
+func main() {
+	ctx := context.Background()
+	db := must(client.New(client.Options{Endpoints: []string{os.Getenv("STARLING_ENDPOINT")}}))
+	defer db.Close()
+	user := "42"
+
+	must(db.Delete(ctx, "carts", user, nil))
+	deleted := must(db.DeletePrefix(ctx, "users", user+"/", nil))
+	fmt.Printf("erased the cart and %d other keys\n", deleted.Count)
+}
+
+func must[T any](result T, err error) T {
+	if err != nil {
+		log.Fatal(err)
+	}
+	return result
+}

@@ -1,0 +1,37 @@
+// This program gives a user name to the first user who claims it.
+package main
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"log"
+	"os"
+
+	"starling/client"
+)
+
+func main() {
+	ctx := context.Background()
+	db := must(client.New(client.Options{Endpoints: []string{os.Getenv("STARLING_ENDPOINT")}}))
+	defer db.Close()
+
+	for _, user := range []string{"user-1", "user-2"} {
+		_, err := db.Put(ctx, "names", "ada", []byte(user), &client.PutOptions{IfNoneMatch: "*"})
+		switch {
+		case err == nil:
+			fmt.Println(user, "has the name")
+		case errors.Is(err, client.ErrConditionFailed):
+			fmt.Println(user, "must choose another")
+		default:
+			log.Fatal(err)
+		}
+	}
+}
+
+func must[T any](result T, err error) T {
+	if err != nil {
+		log.Fatal(err)
+	}
+	return result
+}

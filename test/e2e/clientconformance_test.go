@@ -1,0 +1,183 @@
+//go:build clients
+
+package e2e
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"maps"
+	"net/http"
+	"net/http/httptest"
+	"os"
+	"slices"
+	"strconv"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+
+	"go.yaml.in/yaml/v3"
+)
+
+// conformanceCase is a case of testdata/clients/conformance.yaml, which describes the fields.
+type conformanceCase struct {
+	Name, Mode string
+	Scripted   bool
+	Steps      []conformanceStep
+}
+
+type conformanceStep struct {
+	Want, Until, Never fields
+	As, Handle, Token  string
+	Times              int
+	Faults, Endpoints  []string
+	Meanwhile          *conformanceStep
+	TimeoutMS          int    `yaml:"timeout_ms"`
+	Call               fields `yaml:",inline"`
+}
+
+func TestClientsConform(t *testing.T) {
+	text, err := os.ReadFile("testdata/clients/conformance.yaml")
+	noError(t, err)
+	var cases []conformanceCase
+	noError(t, yaml.Unmarshal(text, &cases))
+	drivers, c := startDrivers(t), startCluster(t, 3)
+	// The cases mostly wait for timeouts, so more of them run at once than t.Parallel would allow.
+	slots := make(chan struct{}, 64)
+	var running sync.WaitGroup
+	defer running.Wait()
+	created := map[string]bool{}
+	for _, test := range cases {
+		for _, network := range []string{"pass", "lose", "delay", "repeat"} {
+			if test.Scripted && network != "pass" {
+				continue
+			}
+			for language, d := range drivers {
+				bucket := language + "-" + network + "-" + test.Mode
+				if !created[bucket] {
+					created[bucket] = true
+					properties := fmt.Sprintf(`"conflicts": %q, "sloppy": false`, test.Mode)
+					if test.Mode == "map" {
+						properties += `, "changes": "1h"`
+					}
+					c.do(http.StatusOK, "PUT", 1, "/v1/buckets/"+bucket, "{"+properties+"}")
+				}
+				slots <- struct{}{}
+				running.Go(func() {
+					defer func() { <-slots }()
+					t.Run(language+"/"+network+"/"+test.Name, func(t *testing.T) {
+						proxy := &faultProxy{t: t, cluster: c, network: network, unanswered: map[string]int{}}
+						(&conformanceRun{t: t, driver: d, bucket: bucket, proxy: proxy}).run(test.Steps)
+					})
+				})
+			}
+		}
+	}
+}
+
+// conformanceRun runs one case with one client.
+type conformanceRun struct {
+	t           *testing.T
+	driver      driver
+	bucket, url string
+	proxy       *faultProxy
+	saved       sync.Map // The fields of named results, by "$name.field".
+}
+
+func (r *conformanceRun) run(steps []conformanceStep) {
+	server := httptest.NewServer(r.proxy)
+	defer server.Close()
+	defer server.Config.Close() // Close would wait for the feeds.
+	r.url = server.URL
+	for i, step := range steps {
+		r.proxy.setScript(step.Faults, func() { r.check(*step.Meanwhile) })
+		var calls sync.WaitGroup
+		for range max(step.Times, 1) {
+			calls.Go(func() { r.check(step) })
+		}
+		calls.Wait()
+		if unused := r.proxy.setScript(nil, nil); len(unused) > 0 && !strings.HasSuffix(unused[0], "...") {
+			r.t.Errorf("no request met the faults %v", unused)
+		}
+		if r.t.Failed() {
+			r.t.Fatalf("step %d failed", i+1)
+		}
+	}
+}
+
+// check makes the call of a step, and compares its result.
+func (r *conformanceRun) check(step conformanceStep) {
+	call := fields{"client": r.clientOptions(step), "bucket": r.bucket, "handle": r.t.Name() + step.Handle}
+	maps.Copy(call, r.substitute(step.Call))
+	want := r.substitute(step.Want)
+	maps.Copy(want, r.substitute(step.Until))
+	ctx, cancel := context.WithTimeout(r.t.Context(), 40*time.Second)
+	defer cancel()
+	got := r.driver.do(ctx, call)
+	for ; !matchesResult(got, want); got = r.driver.do(ctx, call) {
+		if step.Until == nil || got["error"] != nil || step.Never != nil && matchesResult(got, step.Never) {
+			r.t.Errorf("%v\n got %v\nwant %v", step.Call, got, want)
+			return
+		}
+	}
+	for name, value := range got {
+		r.saved.Store("$"+step.As+"."+name, value)
+	}
+}
+
+func (r *conformanceRun) clientOptions(step conformanceStep) fields {
+	if step.Endpoints == nil {
+		step.Endpoints = []string{"n1", "n2", "n3"}
+	}
+	var endpoints []string
+	for _, name := range step.Endpoints {
+		if name == "dead" {
+			endpoints = append(endpoints, r.proxy.cluster.url(9, ""))
+		} else {
+			endpoints = append(endpoints, r.url+"/"+name)
+		}
+	}
+	options := fields{"endpoints": endpoints, "token": step.Token, "timeout_ms": cmp.Or(step.TimeoutMS, 30_000)}
+	if r.proxy.network == "delay" {
+		options["attempt_timeout_ms"] = 1000
+	}
+	return options
+}
+
+// substitute replaces the references to earlier results.
+func (r *conformanceRun) substitute(f fields) fields {
+	return mapStrings("", f, func(_, s string) any {
+		reference := strings.TrimPrefix(s, ">")
+		if value, ok := r.saved.Load(reference); ok {
+			return strings.Replace(s, reference, fmt.Sprint(value), 1)
+		}
+		return s
+	}).(fields)
+}
+
+// matchesResult reports whether got has all fields of want, and no error that want lacks.
+func matchesResult(got, want any) bool {
+	switch want := want.(type) {
+	case fields:
+		got, ok := got.(fields)
+		for name := range want {
+			ok = ok && matchesResult(got[name], want[name])
+		}
+		results, _ := got["results"].([]any)
+		for _, result := range results {
+			ok = ok && (want["results"] != nil || matchesResult(result, fields{}))
+		}
+		return ok && got["error"] == want["error"]
+	case []any:
+		got, _ := got.([]any)
+		return slices.EqualFunc(got, want, matchesResult)
+	case string:
+		if bound, ok := strings.CutPrefix(want, ">"); ok {
+			floor, err := strconv.ParseUint(bound, 10, 64)
+			n, _ := strconv.ParseUint(fmt.Sprint(got), 10, 64)
+			return err == nil && n > floor
+		}
+	}
+	return fmt.Sprint(got) == fmt.Sprint(want)
+}

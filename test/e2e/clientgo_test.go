@@ -1,0 +1,284 @@
+//go:build clients
+
+package e2e
+
+import (
+	"bytes"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"iter"
+	"path/filepath"
+	"slices"
+	"sync"
+	"testing"
+	"time"
+
+	"starling/client"
+)
+
+// goCall is a call of testdata/clients/conformance.yaml.
+type goCall struct {
+	Client struct {
+		Endpoints        []string
+		Token, CA        string
+		Ring             bool
+		TimeoutMS        int `json:"timeout_ms"`
+		AttemptTimeoutMS int `json:"attempt_timeout_ms"`
+	}
+	Op, Bucket, Handle, Context, Since string
+	Key, Value, Prefix, After          []byte
+
+	Resolve        bool
+	Delta          int64
+	Meta           map[string]string
+	Edits          [][]any
+	Merge          json.RawMessage
+	Ops            []goCall
+	ContentType    string `json:"content_type"`
+	IdempotencyKey string `json:"idempotency_key"`
+	IfMatch        string `json:"if_match"`
+	IfAbsent       bool   `json:"if_absent"`
+	TTLMS          int    `json:"ttl_ms"`
+	WaitMS         int    `json:"wait_ms"`
+}
+
+func milliseconds(n int) time.Duration { return time.Duration(n) * time.Millisecond }
+
+// goDriver passes calls to the Go client.
+type goDriver struct {
+	t                *testing.T
+	clients, handles sync.Map
+}
+
+func newGoDriver(t *testing.T) driver {
+	d := &goDriver{t: t}
+	return func(ctx context.Context, call fields) []byte {
+		var k goCall
+		text, _ := json.Marshal(call)
+		if err := json.Unmarshal(text, &k); err != nil {
+			t.Error(err)
+		}
+		result := fields{"error": "invalid"}
+		if c, err := d.client(&k); err == nil {
+			result = d.perform(ctx, c, &k)
+		}
+		text, _ = json.Marshal(result)
+		return text
+	}
+}
+
+func (d *goDriver) client(k *goCall) (*client.Client, error) {
+	open, _ := d.clients.LoadOrStore(fmt.Sprint(k.Client, k.Resolve), sync.OnceValues(func() (*client.Client, error) {
+		o := client.Options{Endpoints: k.Client.Endpoints, Token: k.Client.Token, DisableRing: !k.Client.Ring,
+			Timeout: milliseconds(k.Client.TimeoutMS), AttemptTimeout: milliseconds(k.Client.AttemptTimeoutMS)}
+		if k.Client.CA != "" {
+			o.CertsDir = filepath.Dir(k.Client.CA)
+		}
+		if k.Resolve {
+			o.Resolve = func(s []client.Sibling) (client.Sibling, error) {
+				return client.Sibling{Data: bytes.Join(sortedData(s), []byte("+"))}, nil
+			}
+		}
+		c, err := client.New(o)
+		if err == nil {
+			d.t.Cleanup(c.Close)
+		}
+		return c, err
+	}))
+	return open.(func() (*client.Client, error))()
+}
+
+// perform makes a call. It stops waiting for a stream or a lease when limit ends.
+func (d *goDriver) perform(limit context.Context, c *client.Client, k *goCall) fields {
+	ctx, key, ttl := d.t.Context(), string(k.Key), milliseconds(k.TTLMS)
+	defer context.AfterFunc(limit, c.Close)()
+	handle, _ := d.handles.Load(k.Handle)
+	switch k.Op {
+	case "get":
+		return describeResult(c.Get(ctx, k.Bucket, key, &client.GetOptions{Context: k.Context}))
+	case "put":
+		o := &client.PutOptions{Context: k.Context, IfMatch: k.IfMatch, ContentType: k.ContentType, Meta: k.Meta, TTL: ttl}
+		if k.IfAbsent {
+			o.IfNoneMatch = "*"
+		}
+		return describeResult(c.Put(ctx, k.Bucket, key, k.Value, o))
+	case "delete":
+		return describeResult(c.Delete(ctx, k.Bucket, key, &client.DeleteOptions{Context: k.Context, IfMatch: k.IfMatch}))
+	case "add":
+		return describeResult(c.Add(ctx, k.Bucket, key, k.Delta, &client.AddOptions{IdempotencyKey: k.IdempotencyKey}))
+	case "patch":
+		return describeResult(c.PatchJSON(ctx, k.Bucket, key, k.body(), nil))
+	case "update":
+		return describeResult(c.UpdateWith(ctx, k.Bucket, key, &client.UpdateOptions{TTL: ttl}, func(old *client.Value) ([]byte, error) {
+			if old == nil {
+				return k.Value, nil
+			}
+			return slices.Concat(old.Data, k.Value), nil
+		}))
+	case "batch":
+		var ops []client.Op
+		for _, op := range k.Ops {
+			ops = append(ops, client.Op{Kind: client.OpKind(op.Op), Key: string(op.Key), Data: op.body(), Delta: op.Delta})
+		}
+		results, err := c.Batch(ctx, k.Bucket, ops, nil)
+		if results == nil {
+			return describeError(err)
+		}
+		return describeResult(results, nil)
+	case "delete_prefix":
+		return describeResult(c.DeletePrefix(ctx, k.Bucket, string(k.Prefix), nil))
+	case "keys", "values":
+		return describeListing(c.Keys(ctx, k.Bucket, &client.KeysOptions{Prefix: string(k.Prefix), After: string(k.After), Values: k.Op == "values"}))
+	case "watch":
+		return nextEvent(d, k.Handle, c.Watch(ctx, k.Bucket, key, &client.WatchOptions{Wait: milliseconds(k.WaitMS)}))
+	case "changes":
+		return nextEvent(d, k.Handle, c.Changes(ctx, k.Bucket, &client.ChangesOptions{Prefix: string(k.Prefix), Since: k.Since}))
+	case "lock":
+		if k.WaitMS > 0 {
+			var cancel context.CancelFunc
+			ctx, cancel = context.WithTimeout(ctx, milliseconds(k.WaitMS))
+			defer cancel()
+		}
+		lease, err := c.Lock(ctx, k.Bucket, key, &client.LockOptions{TTL: ttl, NoWait: k.WaitMS == 0})
+		if err == nil {
+			d.handles.Store(k.Handle, lease)
+		}
+		return describeResult(lease, err)
+	case "wait_lost":
+		<-handle.(*client.Lease).Context().Done()
+		return describeResult(nil, limit.Err())
+	case "unlock":
+		return describeResult(nil, handle.(*client.Lease).Unlock(ctx))
+	}
+	return fields{"error": "unknown op"}
+}
+
+// body returns the value of a put, or the document of a patch.
+func (k *goCall) body() []byte {
+	if k.Edits == nil {
+		return append(k.Value, k.Merge...)
+	}
+	var ops []client.MapOp
+	for _, edit := range k.Edits {
+		op := client.MapOp{Op: edit[0].(string), Value: edit[len(edit)-1]}
+		for _, name := range edit[1].([]any) {
+			op.Path += client.FieldPath(name.(string))
+		}
+		delta, _ := op.Value.(float64)
+		op.Delta = int64(delta)
+		ops = append(ops, op)
+	}
+	text, _ := json.Marshal(ops)
+	return text
+}
+
+// nextEvent returns the next event of the handle's stream, and opens events if there is no such stream.
+func nextEvent[T any](d *goDriver, handle string, events iter.Seq2[T, error]) fields {
+	next, ok := d.handles.Load(handle)
+	if !ok {
+		var stop func()
+		next, stop = iter.Pull2(events)
+		d.t.Cleanup(stop)
+		d.handles.Store(handle, next)
+	}
+	event, err, _ := next.(func() (T, error, bool))()
+	return describeResult(event, err)
+}
+
+func describeListing(listing iter.Seq2[client.Key, error]) fields {
+	var keys, values [][]byte
+	for key, err := range listing {
+		if err != nil {
+			return describeError(err)
+		}
+		if keys = append(keys, []byte(key.Name)); key.Value == nil {
+			continue
+		}
+		if key.Value.Siblings != nil { // In a listing, the Go client reports siblings in this field.
+			return describeError(&client.SiblingsError{Value: key.Value})
+		}
+		values = append(values, key.Value.Data)
+	}
+	return fields{"keys": keys, "values": values}
+}
+
+func describeResult(result any, err error) fields {
+	if err != nil {
+		return describeError(err)
+	}
+	switch r := result.(type) {
+	case *client.Value:
+		if r == nil {
+			return fields{"absent": true}
+		}
+		return fields{"value": append([]byte{}, r.Data...), "content_type": r.ContentType, "meta": r.Meta,
+			"expires": max(r.Expires.UnixMilli(), 0), "context": r.Context, "etag": r.ETag, "fence": r.Fence}
+	case *client.WriteResult:
+		return fields{"context": r.Context, "etag": r.ETag, "fence": r.Fence}
+	case *client.AddResult:
+		return fields{"count": r.Value}
+	case *client.PatchResult:
+		return fields{"value": r.Data, "context": r.Context}
+	case client.DeletedKeys:
+		return fields{"count": r.Count}
+	case *client.Lease:
+		return fields{"fence": r.Fence}
+	case client.KeyChange:
+		return describeResult(r.Value, nil)
+	case client.FeedEvent:
+		event := describeResult(r.Value, nil)
+		if event["type"], event["key"] = r.Type, []byte(r.Key); r.Checkpoint != nil {
+			event["cursor"] = r.Checkpoint.Cursor
+		}
+		return event
+	case []client.Result:
+		results := make([]fields, len(r))
+		for i, op := range r {
+			if results[i] = describeResult(op.Value, op.Err); op.Written != nil {
+				results[i] = fields{"count": op.Count}
+			}
+		}
+		return fields{"results": results}
+	}
+	return fields{}
+}
+
+func describeError(err error) fields {
+	if errors.Is(err, client.ErrNotFound) {
+		return fields{"absent": true}
+	}
+	if v, ok := client.Siblings(err); ok {
+		return fields{"error": "siblings", "siblings": sortedData(v.Siblings)}
+	}
+	kind, status := "other", 0
+	if p, ok := errors.AsType[*client.Problem](err); ok {
+		status = p.Status
+	}
+	switch {
+	case errors.Is(err, client.ErrInvalid):
+		kind = "invalid"
+	case errors.Is(err, client.ErrLocked):
+		kind = "locked"
+	case errors.Is(err, client.ErrLeaseLost):
+		kind = "lease-lost"
+	case errors.Is(err, client.ErrConditionFailed):
+		kind = "condition-failed"
+	case errors.Is(err, client.ErrCursorExpired):
+		kind = "cursor-expired"
+	case status == 401, status == 403:
+		kind = "access"
+	case status > 501, errors.Is(err, client.ErrUnreachable), errors.Is(err, context.DeadlineExceeded):
+		kind = "unavailable"
+	}
+	return fields{"error": kind, "status": status, "maybe_applied": client.MaybeApplied(err), "message": err.Error()}
+}
+
+func sortedData(siblings []client.Sibling) (data [][]byte) {
+	for _, s := range siblings {
+		data = append(data, s.Data)
+	}
+	slices.SortFunc(data, bytes.Compare)
+	return data
+}

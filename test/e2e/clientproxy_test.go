@@ -1,0 +1,212 @@
+//go:build clients
+
+package e2e
+
+import (
+	"bufio"
+	"bytes"
+	"encoding/json"
+	"fmt"
+	"io"
+	"maps"
+	"net/http"
+	"strings"
+	"sync"
+	"testing"
+)
+
+// faultProxy serves node I of a cluster under the path /nI, and applies a fault to each request.
+//
+// These faults let the request reach a node:
+//
+//	pass          changes nothing
+//	lose          closes the connection instead of responding, or within a feed's first change
+//	delay         withholds the response until the client stops waiting
+//	repeat        sends the request to two nodes, and returns the second response
+//	gateway       replaces the response by a proxy's 503
+//	interleave    first runs another step
+//	short-page    limits a page to one key
+//	reject-first, forbid-first, omit-first
+//	              fail the first operation of a batch, and forward the others
+//
+// The faults in forgedProblems and [faultProxy.forge] do not.
+type faultProxy struct {
+	t       *testing.T
+	cluster *cluster
+	network string // The fault for requests without a scripted fault.
+
+	mu        sync.Mutex
+	script    []string
+	meanwhile func()
+	// unanswered holds the requests whose last response was withheld. Their retries get a response.
+	unanswered map[string]int
+}
+
+// forgedProblems are the errors that the proxy sends in a node's name.
+var forgedProblems = map[string]fields{
+	"reject":   {"status": 503, "type": "/problems/overloaded", "retryable": true},
+	"forbid":   {"status": 403, "type": "/problems/forbidden"},
+	"internal": {"status": 500, "type": "/problems/internal", "retryable": true},
+	"omit":     {"status": 413, "type": "/problems/batch-answer-too-large"},
+	"expired":  {"status": 410, "type": "/problems/cursor-expired"},
+	"stopping": {"status": 503, "type": "/problems/feed-unavailable", "retryable": true},
+}
+
+// setScript sets the faults of the next requests, and returns the faults that no request has used.
+func (p *faultProxy) setScript(script []string, meanwhile func()) (unused []string) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	unused, p.script, p.meanwhile = p.script, script, meanwhile
+	return unused
+}
+
+func (p *faultProxy) nextFault(r *http.Request, body []byte) (fault string, meanwhile func()) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if len(p.script) > 0 {
+		fault, lasts := strings.CutSuffix(p.script[0], "...")
+		if !lasts {
+			p.script = p.script[1:]
+		}
+		return fault, p.meanwhile
+	}
+	key := r.Header.Get("Idempotency-Key")
+	isWrite := key != "" || bytes.Contains(body, []byte("idempotency_key"))
+	id := r.Method + r.URL.Path[len("/n1"):]
+	if isWrite {
+		id += key + string(body)
+	}
+	switch {
+	case p.network == "pass", p.network == "repeat":
+		return p.network, nil
+	case p.network == "delay" && !isWrite: // A watch would wait for half a minute.
+		return "pass", nil
+	case p.unanswered[id] == 0:
+		p.unanswered[id] = 1
+		if !isWrite {
+			p.unanswered[id] = 3 // Concurrent reads look alike, so one of them could otherwise lose every time.
+		}
+		return p.network, nil
+	}
+	if !isWrite {
+		p.unanswered[id]--
+		return "pass", nil
+	}
+	// A client cannot know the age of a key that its caller has chosen.
+	if age := r.Header.Get("Idempotency-Age"); age == "0" || (age == "") != strings.HasPrefix(key, "order-") {
+		p.t.Errorf("the retry of %s has Idempotency-Age %q", id, age)
+	}
+	return "pass", nil
+}
+
+// ServeHTTP implements [http.Handler].
+func (p *faultProxy) ServeHTTP(w http.ResponseWriter, r *http.Request) {
+	body, err := io.ReadAll(r.Body)
+	abortOn(err)
+	fault, meanwhile := p.nextFault(r, body)
+	if p.forge(w, r, fault) {
+		return
+	}
+	node := int(r.URL.Path[len("/n")] - '0')
+	switch fault {
+	case "pass", "lose", "delay", "gateway":
+	case "interleave":
+		meanwhile()
+	case "repeat":
+		_ = p.forward(r, node%p.cluster.n+1, body).Body.Close()
+	case "short-page":
+		query := r.URL.Query()
+		query.Set("limit", "1")
+		r.URL.RawQuery = query.Encode()
+	case "reject-first", "forbid-first", "omit-first":
+		p.failFirstOperation(w, r, node, body, forgedProblems[strings.TrimSuffix(fault, "-first")])
+		return
+	default:
+		p.t.Errorf("unknown fault %q", fault)
+	}
+	resp := p.forward(r, node, body)
+	defer resp.Body.Close()
+	switch isFeed := strings.Contains(resp.Header.Get("Content-Type"), "ndjson"); {
+	case fault == "gateway":
+		http.Error(w, "no healthy upstream", http.StatusServiceUnavailable)
+	case fault == "delay":
+		<-r.Context().Done()
+		fallthrough
+	case fault == "lose" && !isFeed:
+		panic(http.ErrAbortHandler)
+	default:
+		relayLines(w, resp, fault == "lose")
+	}
+}
+
+// forge responds without contacting a node, and reports whether the fault is of that kind.
+func (p *faultProxy) forge(w http.ResponseWriter, r *http.Request, fault string) bool {
+	out := json.NewEncoder(w)
+	switch fault {
+	case "hang":
+		<-r.Context().Done()
+		panic(http.ErrAbortHandler)
+	case "not-found":
+		http.NotFound(w, r)
+	case "redirect":
+		http.Redirect(w, r, "/n1/healthz", http.StatusFound)
+	case "empty-page":
+		abortOn(out.Encode(fields{"keys": []any{}, "count": 0, "complete": false, "next": r.URL.Query().Get("prefix")}))
+	case "feed-expired", "feed-stopping":
+		w.Header().Set("Content-Type", "application/x-ndjson")
+		abortOn(out.Encode(fields{"type": "of-a-later-release"}))
+		abortOn(out.Encode(fields{"type": "error", "error": forgedProblems[strings.TrimPrefix(fault, "feed-")]}))
+	case "reject-for-long":
+		w.Header().Set("Retry-After", "600")
+		return p.forge(w, r, "reject")
+	case "reject", "forbid", "internal":
+		w.Header().Set("Content-Type", "application/problem+json")
+		w.WriteHeader(forgedProblems[fault]["status"].(int))
+		abortOn(out.Encode(forgedProblems[fault]))
+	default:
+		return false
+	}
+	return true
+}
+
+func (p *faultProxy) forward(r *http.Request, node int, body []byte) *http.Response {
+	req, err := http.NewRequestWithContext(r.Context(), r.Method, p.cluster.url(node, r.URL.RequestURI()[len("/n1"):]), bytes.NewReader(body))
+	abortOn(err)
+	req.Header = r.Header
+	resp, err := p.cluster.http.Transport.RoundTrip(req)
+	abortOn(err)
+	return resp
+}
+
+func (p *faultProxy) failFirstOperation(w http.ResponseWriter, r *http.Request, node int, body []byte, problem fields) {
+	var doc struct{ Operations, Results []any }
+	abortOn(json.Unmarshal(body, &doc))
+	body, _ = json.Marshal(fields{"operations": doc.Operations[1:]})
+	resp := p.forward(r, node, body)
+	defer resp.Body.Close()
+	abortOn(json.NewDecoder(resp.Body).Decode(&doc))
+	first := fields{"status": problem["status"], "problem": problem}
+	abortOn(json.NewEncoder(w).Encode(fields{"results": append([]any{first}, doc.Results...)}))
+}
+
+// relayLines copies a response as it arrives. With cut, it ends in the middle of the first line that has a key.
+func relayLines(w http.ResponseWriter, resp *http.Response, cut bool) {
+	maps.Copy(w.Header(), resp.Header)
+	w.WriteHeader(resp.StatusCode)
+	for lines := bufio.NewReader(resp.Body); ; w.(http.Flusher).Flush() {
+		line, err := lines.ReadString('\n')
+		if cut && strings.Contains(line, `"key"`) {
+			line, err = line[:len(line)/2], io.EOF
+		}
+		if fmt.Fprint(w, line); err != nil {
+			return
+		}
+	}
+}
+
+// abortOn closes the client's connection after an error, which is normal if the client has stopped waiting.
+func abortOn(err error) {
+	if err != nil {
+		panic(http.ErrAbortHandler)
+	}
+}

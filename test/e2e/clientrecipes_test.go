@@ -1,0 +1,178 @@
+//go:build clients
+
+package e2e
+
+import (
+	"errors"
+	"fmt"
+	"net/http"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"regexp"
+	"strings"
+	"testing"
+
+	"starling/client"
+	"starling/internal/waittest"
+)
+
+// mustSucceed runs a command, and shows its output if it fails.
+func mustSucceed(t *testing.T, cmd *exec.Cmd) {
+	t.Helper()
+	if out, err := cmd.CombinedOutput(); err != nil {
+		t.Fatalf("%s: %v\n%s", cmd.Path, err, out)
+	}
+}
+
+// codeBlocks returns the concatenated code blocks of a page that have the given language.
+func codeBlocks(t *testing.T, page, language string) (code string) {
+	for _, m := range regexp.MustCompile("(?s)```"+language+"\n(.*?)```").FindAllStringSubmatch(readPages(t, page)[page], -1) {
+		code += m[1]
+	}
+	return code
+}
+
+// copyRecipes copies the recipes that have an extension to dir, as NAME.EXTENSION, and returns their
+// paths. It adds the code of a how-to page as the recipe "guide".
+func copyRecipes(t *testing.T, dir, extension, guide string) (files []string) {
+	recipes := readPages(t, "client/recipes/*/main"+extension)
+	recipes["guide/"] = guide
+	for path, code := range recipes {
+		file := filepath.Join(dir, filepath.Base(filepath.Dir(path))+extension)
+		noError(t, os.WriteFile(file, []byte(code), 0o600))
+		files = append(files, file)
+	}
+	return files
+}
+
+// recipeBuilders check and compile the recipes of each language in an empty directory. They return the
+// command that runs a recipe, in which NAME stands for the recipe's name.
+var recipeBuilders = map[string]func(t *testing.T, source, dir string) string{
+	"curl": func(_ *testing.T, source, _ string) string { return "bash '" + source + "/NAME/main.sh'" },
+	"go": func(t *testing.T, source, dir string) string {
+		mustSucceed(t, exec.Command("go", "build", "-C", source, "-buildvcs=false", "-ldflags=-s", "-o", dir, "./..."))
+		return "'" + dir + "/NAME'"
+	},
+	"python": func(t *testing.T, _, dir string) string {
+		copyRecipes(t, dir, ".py", codeBlocks(t, "docs/how-to/python.md", "python"))
+		// mypy reports no errors in an installed package, so it also receives the package's source.
+		mypy := pythonCommand(t, "-m", "mypy", "--strict", "--cache-dir", os.DevNull, ".")
+		mypy.Dir = dir
+		noError(t, os.CopyFS(filepath.Join(dir, "source"), os.DirFS(installed(t, "python/starling"))))
+		mustSucceed(t, mypy)
+		return "'" + mypy.Path + "' -u '" + dir + "/NAME.py'"
+	},
+	"typescript": func(t *testing.T, _, dir string) string {
+		files := copyRecipes(t, dir, ".ts", codeBlocks(t, "docs/how-to/typescript.md", "ts"))
+		noError(t, os.CopyFS(dir, os.DirFS(installed(t, "app"))))
+		tools := installed(t, "typescript/node_modules")
+		mustSucceed(t, exec.Command(tools+"/.bin/tsc", append(files, "--strict", "--module", "nodenext", "--lib", "es2022",
+			"--skipDefaultLibCheck", "--typeRoots", tools+"/@types", "--types", "node")...))
+		return "node '" + dir + "/NAME.js'"
+	},
+}
+
+func TestClientsRunTheRecipes(t *testing.T) {
+	t.Parallel()
+	source, err := filepath.Abs(filepath.Join(root, "client", "recipes"))
+	noError(t, err)
+	for language, build := range recipeBuilders {
+		t.Run(language, func(t *testing.T) {
+			t.Parallel()
+			command, c := build(t, source, t.TempDir()), startCluster(t, 1)
+			newRun := func(t *testing.T, name string) recipeRun {
+				s := newShell(t)
+				s.env = append(s.env, "STARLING_ENDPOINT="+strings.TrimPrefix(c.url(1, ""), "http://"))
+				return recipeRun{s, c.url(1, ""), name, strings.Replace(command, "/NAME", "/"+name, 1)}
+			}
+			newRun(t, "").want(0, "bash '"+source+"/buckets.sh'")
+			programs, _ := filepath.Glob(filepath.Join(source, "*", "main.go"))
+			for _, program := range programs {
+				if name := filepath.Base(filepath.Dir(program)); name != "overview" || language != "curl" {
+					t.Run(name, func(t *testing.T) { newRun(t, name).check() })
+				}
+			}
+			if language == "python" || language == "typescript" {
+				guide := newRun(t, "guide")
+				guide.want(0, guide.program, codeBlocks(t, "docs/how-to/"+language+".md", "text"))
+				c.do(http.StatusNotFound, "GET", 1, "/v1/buckets/locks/keys/report", "")
+			}
+		})
+	}
+}
+
+// recipeRun runs one recipe in one language, in a directory of its own.
+type recipeRun struct {
+	*shell
+	endpoint, name, program string
+}
+
+func (r recipeRun) check() {
+	output := codeBlocks(r.t, "docs/recipes/"+r.name+".md", "text")
+	switch r.name {
+	case "overview":
+		r.start("out", r.program)
+		r.waitForOutput(output)
+		r.want(0, `starling patch config theme '{"dark":true}'`)
+		r.waitForOutput(output + `{"dark":true}`)
+	case "live-configuration":
+		r.start("out", r.program)
+		r.waitForOutput("\n")
+		r.want(0, `starling patch config shop '{"page_size":50}'`)
+		r.waitForOutput(output)
+	case "erase-user":
+		r.want(0, `for key in 'carts 42' 'users 42/photo' 'users 42/profile' 'users 420/photo'; do starling patch $key '{"a":1}'; done`)
+		r.want(0, r.program, output)
+		r.want(0, "starling get users 420/photo && ! starling get users 42/photo && ! starling get carts 42")
+	case "leader-election":
+		r.checkElection()
+	case "mirror":
+		r.checkMirror()
+	default:
+		r.want(0, r.program, output)
+	}
+}
+
+func (r recipeRun) waitForOutput(want string) {
+	r.t.Helper()
+	waittest.Eventually(r.t, "the output "+want, func() bool {
+		out, _ := os.ReadFile(filepath.Join(r.dir, "out")) // The program may not have started yet.
+		return strings.Contains(string(out), want)
+	})
+}
+
+// checkElection verifies that the leader excludes the Go client, and campaigns again after losing its lease.
+func (r recipeRun) checkElection() {
+	c, err := client.New(client.Options{Endpoints: []string{r.endpoint}})
+	noError(r.t, err)
+	defer c.Close()
+	r.start("out", r.program)
+	for range 2 {
+		var leader *client.Holder
+		waittest.NoError(r.t, "a leader", func() (err error) {
+			leader, err = c.Holder(r.t.Context(), "locks", "scheduler")
+			return err
+		})
+		r.waitForOutput(fmt.Sprintln("leading with fence", leader.Fence))
+		if _, err := c.Lock(r.t.Context(), "locks", "scheduler", &client.LockOptions{NoWait: true}); !errors.Is(err, client.ErrLocked) {
+			r.t.Fatalf("a second candidate: %v, want ErrLocked", err)
+		}
+		noError(r.t, c.BreakLease(r.t.Context(), "locks", "scheduler", leader.Fence))
+	}
+}
+
+// checkMirror verifies a snapshot, a restart and an expired cursor. Only a snapshot removes the file "marker".
+func (r recipeRun) checkMirror() {
+	r.want(0, "starling put prices fruit/apple 3; starling put prices tea 5")
+	_, stop := r.start("out", r.program)
+	r.until("grep -x 3 mirror/fruit%2Fapple.value && grep -x 5 mirror/tea.value && cp cursor saved && test -s saved")
+	stop()
+	r.want(0, "cp saved cursor; touch mirror/marker; starling delete prices tea; starling put prices milk 2")
+	_, stop = r.start("out", r.program)
+	r.until("grep -x 2 mirror/milk.value && test ! -e mirror/tea.value && test -e mirror/marker")
+	stop()
+	r.want(0, "cp saved cursor; starling bucket create prices --conflicts lww --yes; starling bucket create prices --conflicts lww --changes 7d")
+	r.start("out", r.program)
+	r.until("test ! -e mirror/marker && grep -x 2 mirror/milk.value")
+}

@@ -1,0 +1,332 @@
+# The behavior that every client must have. `make test-clients` runs each case with each client, against three
+# real nodes behind a proxy.
+#
+# A case runs on four networks: a clean one, and ones that lose responses, delay responses and repeat requests.
+# A case that is `scripted` injects its own faults, and runs only on the clean network. Cases with the same
+# `mode` share a bucket, so each uses its own keys.
+#
+# A step is a call with its arguments, which a driver passes to its client. These fields are for the runner:
+#
+#   want       Fields that the result must have. Without `error`, the call must succeed.
+#   until      Like want, but the call is repeated until it matches. No result may match `never`.
+#   as         Names the result. In later steps, "$name.field" is one of its fields, and ">$name.field" matches
+#              a higher number.
+#   times      Makes this many calls at once.
+#   faults     What the proxy does to the next requests, in order; see faultProxy. A fault that ends in "..."
+#              lasts until the end of the step.
+#   meanwhile  The step that the fault "interleave" runs before it forwards its request.
+#
+# `update` appends `value` to the current value. With `resolve`, siblings are sorted and joined by "+".
+
+# Values
+
+- name: a value keeps its bytes, content type and metadata
+  mode: siblings
+  steps:
+    - {op: get, key: plain, want: {absent: true}}
+    - {op: put, key: plain, value: !!binary AP/+gA==, content_type: image/png, meta: {Author: Zoë}, as: put}
+    - op: get
+      key: plain
+      context: $put.context
+      want: {value: !!binary AP/+gA==, content_type: image/png, meta: {author: Zoë}, expires: 0}
+    - {op: put, key: plain, value: ""}
+    - {op: get, key: plain, want: {value: ""}}
+    - {op: delete, key: plain}
+    - {op: get, key: plain, want: {absent: true}}
+
+- name: keys arrive byte for byte
+  mode: lww
+  steps:
+    - {op: put, key: odd/a/../b//, value: "1"}
+    - {op: put, key: "odd/%2F ?#&+\\é😀\0\n", value: "2"}
+    - {op: put, key: !!binary b2RkL/8=, value: "3"}
+    - {op: keys, prefix: odd/, want: {keys: ["odd/%2F ?#&+\\é😀\0\n", odd/a/../b//, !!binary b2RkL/8=]}}
+    - {op: values, prefix: "odd/%2F ?#&+", want: {values: ["2"]}}
+    - {op: values, prefix: odd/, after: odd/a/../b//, want: {values: ["3"]}}
+    - {op: get, key: !!binary b2RkL/8=, want: {value: "3"}}
+
+- name: dots are keys and not directories
+  mode: siblings
+  steps:
+    - {op: get, key: ., want: {absent: true}}
+    - {op: put, key: .., value: a}
+    - {op: update, key: .., value: b}
+    - {op: update, key: ., value: c}
+    - {op: get, key: .., want: {value: ab}}
+    - {op: delete, key: ..}
+    - {op: batch, ops: [{op: get, key: ..}, {op: get, key: .}], want: {results: [{absent: true}, {value: c}]}}
+
+- name: siblings are never mistaken for a value
+  mode: siblings
+  steps:
+    - {op: put, key: sib, value: a, context: none}
+    - {op: put, key: sib, value: !!binary /w==, context: none}
+    - {op: get, key: sib, want: {error: siblings, siblings: [a, !!binary /w==]}}
+    - {op: update, key: sib, value: x, want: {error: siblings}}
+    - {op: batch, ops: [{op: get, key: sib}], want: {results: [{error: siblings}]}}
+    - {op: values, prefix: sib, want: {error: siblings}}
+    - {op: watch, key: sib, want: {error: siblings}}
+    - {op: get, key: sib, resolve: true, want: {value: !!binary YSv/}}
+    - {op: update, key: sib, value: x, resolve: true}
+    - {op: get, key: sib, want: {value: !!binary YSv/eA==}}
+
+- name: an update keeps the expiry time, content type and metadata
+  mode: siblings
+  steps:
+    - {op: put, key: kept, value: a, ttl_ms: 600000, content_type: text/csv, meta: {by: me}}
+    - {op: get, key: kept, as: before, want: {expires: ">0"}}
+    - {op: update, key: kept, value: b}
+    - {op: get, key: kept, want: {value: ab, expires: $before.expires, content_type: text/csv, meta: {by: me}}}
+    - {op: put, key: kept, value: c, ttl_ms: 300000, context: none}
+    - {op: update, key: kept, value: d, resolve: true}
+    - {op: get, key: kept, want: {value: ab+cd, expires: $before.expires}}
+    - {op: update, key: kept, value: e, ttl_ms: 900000}
+    - {op: get, key: kept, want: {expires: ">$before.expires"}}
+
+- name: an update of an absent key keeps a concurrent write
+  mode: siblings
+  scripted: true
+  steps:
+    - {op: update, key: race, value: a, faults: [pass, interleave], meanwhile: {op: put, key: race, value: b}}
+    - {op: get, key: race, want: {error: siblings, siblings: [a, b]}}
+
+- name: a retried put does not undo a later write
+  mode: siblings
+  scripted: true
+  steps:
+    - {op: put, key: late, value: a, faults: [lose, interleave], meanwhile: {op: update, key: late, value: b}}
+    - {op: get, key: late, want: {value: ab}}
+
+# Counters and maps
+
+- name: increments count once
+  mode: counter
+  steps:
+    - {op: add, key: n/add, delta: -3, want: {count: -3}}
+    - {op: add, key: n/add, delta: 2, times: 8}
+    - {op: add, key: n/add, delta: 100, idempotency_key: order-1}
+    - {op: add, key: n/add, delta: 100, idempotency_key: order-1}
+    - {op: batch, ops: [{op: add, key: n/add, delta: 1000}, {op: add, key: .., delta: 5}], want: {results: [{}, {count: 5}]}}
+    - {op: get, key: n/add, want: {value: "1113"}}
+
+- name: edits of a map apply once
+  mode: map
+  steps:
+    - op: patch
+      key: doc
+      edits: [[set, [a/b, "~"], 1], [set, [old], 2], [add-to-set, [tags], sea], [add-to-set, [tags], sun]]
+      want: {value: '{"a/b":{"~":1},"old":2,"tags":["sea","sun"]}'}
+    - {op: patch, key: doc, edits: [[increment, [n], 1]], times: 8}
+    - {op: patch, key: doc, merge: {a/b: null, city: Bern}}
+    - {op: batch, ops: [{op: patch, key: doc, edits: [[remove, [old]], [remove-from-set, [tags], sun], [increment, [n], 1]]}]}
+    - {op: get, key: doc, want: {value: '{"city":"Bern","n":9,"tags":["sea"]}'}}
+
+- name: a delete with a context removes only what was seen
+  mode: map
+  steps:
+    - {op: patch, key: cart, edits: [[increment, [milk], 1]], as: seen}
+    - {op: patch, key: cart, edits: [[increment, [tea], 1]]}
+    - {op: delete, key: cart, context: $seen.context}
+    - {op: get, key: cart, want: {value: '{"tea":1}'}}
+
+# Conditions and locks
+
+- name: a conditional write reports its own success
+  mode: linearizable
+  steps:
+    - {op: put, key: cas, value: a, if_absent: true, as: first}
+    - {op: put, key: cas, value: b, if_absent: true, want: {error: condition-failed, maybe_applied: false}}
+    - {op: put, key: cas, value: c, if_match: $first.etag, as: second, want: {fence: ">$first.fence"}}
+    - {op: delete, key: cas, if_match: $first.etag, want: {error: condition-failed, maybe_applied: false}}
+    - {op: get, key: cas, want: {value: c, etag: $second.etag, fence: $second.fence}}
+    - {op: delete, key: cas, if_match: $second.etag}
+
+- name: updates of a linearizable key are atomic
+  mode: linearizable
+  steps:
+    - {op: update, key: atomic, value: x, times: 4}
+    - {op: get, key: atomic, want: {value: xxxx}}
+
+- name: a lock has one holder, and each has a higher fence
+  mode: linearizable
+  steps:
+    - {op: lock, key: lock, handle: first, ttl_ms: 16000, wait_ms: 20000, as: first}
+    - {op: lock, key: lock, handle: second, ttl_ms: 16000, wait_ms: 0, want: {error: locked}}
+    - {op: unlock, handle: first}
+    - {op: lock, key: lock, handle: second, ttl_ms: 16000, wait_ms: 0, want: {fence: ">$first.fence"}}
+    - {op: unlock, handle: second}
+
+- name: a lease outlasts its TTL, and a waiter gets it next
+  mode: linearizable
+  scripted: true
+  steps:
+    - {op: lock, key: renewed, handle: first, ttl_ms: 8000, wait_ms: 20000, as: first}
+    - {op: lock, key: renewed, handle: second, ttl_ms: 8000, wait_ms: 8500, want: {error: locked}}
+    - op: lock
+      key: renewed
+      handle: second
+      ttl_ms: 8000
+      wait_ms: 20000
+      faults: [pass, interleave]
+      meanwhile: {op: unlock, handle: first}
+      want: {fence: ">$first.fence"}
+    - {op: unlock, handle: second}
+
+- name: a lease survives a renewal that it does not know of
+  mode: linearizable
+  scripted: true
+  steps:
+    - {op: lock, key: stale, ttl_ms: 60000, wait_ms: 20000}
+    - {op: update, key: stale, value: ""}
+    - {op: unlock}
+    - {op: get, key: stale, want: {absent: true}}
+
+- name: the holder of a broken lease learns of it, and leaves the key alone
+  mode: linearizable
+  scripted: true
+  steps:
+    - {op: lock, key: broken, ttl_ms: 8000, wait_ms: 20000}
+    - {op: put, key: broken, value: other}
+    - {op: wait_lost}
+    - {op: unlock, want: {error: lease-lost}}
+    - {op: get, key: broken, want: {value: other}}
+    - {op: lock, key: broken, ttl_ms: 8000, wait_ms: 20000, want: {error: other}}
+
+- name: a holder that is cut off stops before its lease expires
+  mode: linearizable
+  scripted: true
+  steps:
+    - {op: lock, key: cut, ttl_ms: 10000, wait_ms: 20000, as: lease}
+    - {op: wait_lost, faults: [hang...]}
+    - {op: get, key: cut, want: {fence: $lease.fence}}
+
+# Batches and listings
+
+- name: each operation of a batch has its own outcome
+  mode: lww
+  steps:
+    - op: batch
+      ops: [{op: put, key: b/1, value: !!binary /w==}, {op: add, key: b/2, delta: 1}, {op: get, key: b/3}, {op: delete, key: b/4}]
+      want: {results: [{}, {error: other, status: 422}, {absent: true}, {}]}
+    - {op: batch, ops: [{op: get, key: b/1}], want: {results: [{value: !!binary /w==}]}}
+
+- name: a batch retries the operations that failed or did not fit
+  mode: counter
+  scripted: true
+  steps:
+    - {op: batch, ops: &two [{op: add, key: r/1, delta: 1}, {op: add, key: r/2, delta: 2}], faults: [reject-first, lose]}
+    - op: batch
+      ops: [{op: get, key: r/1}, {op: get, key: r/2}]
+      faults: [omit-first]
+      want: {results: [{value: "1"}, {value: "2"}]}
+    - {op: batch, ops: *two, faults: [forbid-first], want: {results: [{error: access, maybe_applied: false}, {}]}}
+    - {op: batch, ops: *two, faults: [lose, forbid-first], want: {results: [{error: access, maybe_applied: true}, {}]}}
+    - {op: batch, ops: *two, faults: [reject-first, forbid], want: {results: [{error: access, maybe_applied: false}, {}]}}
+    - {op: batch, ops: *two, faults: [reject-first, lose, forbid], want: {results: [{error: access, maybe_applied: true}, {}]}}
+
+- name: a listing continues after short and empty pages
+  mode: lww
+  scripted: true
+  steps:
+    - {op: batch, ops: [{op: put, key: p/1, value: a}, {op: put, key: !!binary cC/+, value: b}, {op: put, key: !!binary cC//, value: c}]}
+    - {op: values, prefix: p/, faults: [empty-page, short-page, lose, short-page], want: {values: [a, b, c]}}
+    - {op: keys, prefix: p/, faults: [empty-page...], want: {error: other}}
+    - {op: delete_prefix, prefix: p/, faults: [empty-page, forbid], want: {error: access, maybe_applied: true}}
+    - {op: delete_prefix, prefix: p/, faults: [empty-page], want: {count: 3}}
+
+- name: deleting a prefix leaves other keys
+  mode: siblings
+  steps:
+    - {op: batch, ops: [{op: put, key: u/42/a, value: x}, {op: put, key: u/42/b, value: x}, {op: put, key: u/420, value: x}]}
+    - {op: delete_prefix, prefix: "", want: {error: invalid}}
+    - {op: delete_prefix, prefix: u/42/}
+    - {op: keys, prefix: u/, want: {keys: [u/420]}}
+
+# Watches and feeds. The first step with a handle opens the stream, and each step returns its next event.
+
+- name: a watch sees a key appear, change and disappear
+  mode: lww
+  steps:
+    - {op: watch, key: w, want: {absent: true}}
+    - {op: put, key: w, value: a}
+    - {op: watch, want: {value: a}}
+    - {op: put, key: w, value: b}
+    - {op: watch, until: {value: b}, never: {absent: true}}
+    - {op: delete, key: w}
+    - {op: watch, until: {absent: true}, never: {value: a}}
+
+- name: a watch outlasts an outage and the client's timeout, but not a denial
+  mode: lww
+  scripted: true
+  steps:
+    - {op: watch, key: outage, wait_ms: 50, timeout_ms: 500, want: {absent: true}}
+    - op: watch
+      faults: [pass, gateway, reject, lose, internal, reject, reject, interleave]
+      meanwhile: {op: put, key: outage, value: a}
+      want: {value: a}
+    - {op: watch, faults: [forbid], want: {error: access}}
+
+- name: a feed delivers a snapshot and then changes, and resumes from a cursor
+  mode: map
+  steps:
+    - {op: patch, key: f/1, merge: {a: "é\u0085"}}
+    - {op: changes, prefix: f/, want: {type: snapshot_start}}
+    - {op: changes, until: {type: put, key: f/1, value: "{\"a\":\"é\u0085\"}"}, never: {type: snapshot_end}}
+    - {op: changes, until: {type: snapshot_end}}
+    - {op: changes, until: {type: checkpoint}, as: saved}
+    - {op: delete, key: f/1}
+    - {op: changes, until: {type: delete, key: f/1}, never: {type: snapshot_start}}
+    - {op: changes, handle: resumed, prefix: f/, since: $saved.cursor, until: {type: delete, key: f/1}, never: {type: snapshot_start}}
+
+- name: a feed that is cut off within an event misses nothing
+  mode: map
+  scripted: true
+  steps:
+    - {op: changes, prefix: g/, since: now, faults: [lose], want: {type: checkpoint}}
+    - {op: patch, key: g/1, merge: {a: 1}}
+    - {op: changes, faults: [reject, feed-stopping, internal], until: {type: put, key: g/1}, never: {type: snapshot_start}}
+    - {op: changes, handle: expired, faults: [feed-expired], want: {error: cursor-expired}}
+
+# Errors
+
+- name: an error says whether the write may have been applied
+  mode: lww
+  scripted: true
+  steps:
+    - {op: put, key: e, value: a, faults: [reject, forbid], want: {error: access, status: 403, maybe_applied: false}}
+    - {op: put, key: e, value: a, faults: [lose, forbid], want: {error: access, maybe_applied: true}}
+    - {op: put, key: e, value: a, faults: [gateway, forbid], want: {error: access, maybe_applied: true}}
+    - {op: put, key: e, value: a, faults: [internal], want: {error: other, status: 500, maybe_applied: true}}
+    - {op: put, key: e, value: a, faults: [hang...], timeout_ms: 2000, want: {error: unavailable, maybe_applied: true}}
+    - {op: put, key: e, value: a, faults: [reject-for-long...], want: {error: unavailable, status: 503, maybe_applied: false}}
+    - {op: put, key: e, value: a, endpoints: [dead], timeout_ms: 3000, want: {error: unavailable, maybe_applied: false}}
+    - {op: get, key: e, faults: [lose, forbid], want: {error: access, maybe_applied: false}}
+
+- name: a proxy's own response is neither a value nor an absent key
+  mode: lww
+  scripted: true
+  steps:
+    - {op: get, key: proxy, faults: [not-found], want: {error: other, status: 404}}
+    - {op: get, key: proxy, faults: [redirect], want: {error: other, status: 302}}
+    - {op: put, key: proxy, value: a, faults: [redirect], want: {error: other, status: 302}}
+
+- name: calls move on from endpoints that are dead, hang or reject them
+  mode: counter
+  scripted: true
+  steps:
+    - {op: add, key: moved, delta: 1, endpoints: [dead, dead, n2], times: 4}
+    - {op: add, key: moved, delta: 1, faults: [reject-for-long, hang, gateway]}
+    - {op: get, key: moved, want: {value: "5"}}
+
+- name: invalid arguments are rejected
+  mode: lww
+  scripted: true
+  steps:
+    - {op: delete, key: "", want: {error: invalid}}
+    - {op: get, bucket: a/b, key: k, want: {error: invalid}}
+    - {op: put, key: k, value: a, meta: {a: "1\r\nb: 2"}, want: {error: invalid}}
+    - {op: put, key: k, value: a, meta: {a b: c}, want: {error: invalid}}
+    - {op: get, key: k, token: not-without-tls, want: {error: invalid}}
+    - {op: lock, key: k, ttl_ms: 10, wait_ms: 0, want: {error: invalid}}
+    - {op: put, key: k, value: a, if_absent: true, want: {error: other, status: 400, maybe_applied: false}}
+    - {op: changes, want: {error: other, status: 409}}

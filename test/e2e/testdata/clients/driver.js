@@ -1,0 +1,128 @@
+// Passes the calls of conformance.yaml to the TypeScript client.
+
+import { isUtf8 } from "node:buffer";
+import { once } from "node:events";
+import { createInterface } from "node:readline";
+import * as starling from "starling-client";
+
+const errors = {
+  AccessError: "access",
+  ConditionFailedError: "condition-failed",
+  CursorExpiredError: "cursor-expired",
+  LeaseLostError: "lease-lost",
+  LockedError: "locked",
+  RangeError: "invalid",
+  SiblingsError: "siblings",
+  StarlingError: "other",
+  TypeError: "invalid",
+  UnavailableError: "unavailable",
+};
+const edits = {
+  set: starling.setField,
+  remove: starling.removeField,
+  "add-to-set": starling.addToSet,
+  "remove-from-set": starling.removeFromSet,
+  increment: starling.increment,
+};
+const clients = {};
+const handles = {};
+
+const base64 = (data) => Buffer.from(data).toString("base64");
+const sorted = (siblings) => siblings.map((sibling) => sibling.bytes()).sort(Buffer.compare);
+const join = (siblings) => sorted(siblings).reduce((a, b) => Buffer.concat([a, Buffer.from("+"), b]));
+const toKey = (bytes) =>
+  isUtf8(bytes) ? bytes.toString() : String.fromCharCode(...[...bytes].map((b) => (b < 128 ? b : 0xdc00 + b)));
+const fromKey = (key) => Buffer.from(key, key.isWellFormed() ? "utf8" : "latin1");
+
+function toArguments(step) {
+  const args = {};
+  for (const [name, value] of Object.entries(step)) {
+    if (["key", "prefix", "after"].includes(name)) args[name] = toKey(Buffer.from(value, "base64"));
+    else if (name === "value") args.value = Buffer.from(value, "base64");
+    else if (name === "edits") args.edits = value.map(([op, ...rest]) => edits[op](...rest));
+    else if (name === "merge") args.edits = value;
+    else args[name.replace(/_(.)/g, (_, letter) => letter.toUpperCase())] = value;
+  }
+  return args;
+}
+
+function describe(result) {
+  if (result === undefined) return { absent: true };
+  if (typeof result === "number") return { count: result };
+  if (Array.isArray(result) || result.results) return { results: (result.results ?? result).map(describe) };
+  if (result instanceof Error) {
+    const siblings = sorted(result.siblings ?? []).map(base64);
+    return {
+      error: errors[result.name] ?? "crash",
+      status: result.status,
+      maybe_applied: result.maybeApplied,
+      siblings,
+      message: result.stack,
+    };
+  }
+  if (result.type) return { ...result, key: base64(result.key ?? ""), ...describe(result.value) };
+  const fields = { context: result.context, etag: result.etag, fence: String(result.fence) };
+  if (!(result instanceof starling.Value)) return fields;
+  return {
+    ...fields,
+    value: base64(result.bytes()),
+    content_type: result.contentType,
+    meta: result.meta,
+    expires: +(result.expires ?? 0),
+  };
+}
+
+async function perform({ client, bucket: name, resolve, op, handle, ...step }) {
+  const db = (clients[JSON.stringify(client)] ??= new starling.Client(client.endpoints, toArguments(client)));
+  const bucket = db.bucket(name, { resolve: resolve && join });
+  const { key, value, delta, edits, ...options } = toArguments(step);
+  switch (op) {
+    case "get":
+    case "delete":
+      return describe(await bucket[op](key, options));
+    case "put":
+    case "add":
+    case "patch":
+      return describe(await bucket[op](key, value ?? delta ?? edits, options));
+    case "update":
+      return describe(await bucket.update(key, (old) => (old ? Buffer.concat([old.bytes(), value]) : value), options));
+    case "batch":
+      return describe(await bucket.batch(step.ops.map(toArguments)));
+    case "delete_prefix":
+      return describe(await bucket.deletePrefix(options.prefix));
+    case "keys":
+    case "values": {
+      const items = [];
+      for await (const item of bucket[op](options)) items.push(base64(op === "keys" ? fromKey(item) : item.bytes()));
+      return { [op]: items };
+    }
+    case "watch":
+    case "changes":
+      handles[handle] ??= op === "watch" ? bucket.watch(key, options) : bucket.changes(options);
+      return describe((await handles[handle].next()).value);
+    case "lock":
+      return new Promise((acquired, failed) => {
+        const hold = (lease) => {
+          acquired({ fence: String(lease.fence) });
+          return new Promise((release) => (handles[handle] = { lease, release, done }));
+        };
+        const done = bucket.lock(key, hold, options);
+        done.catch(failed);
+      });
+    case "wait_lost":
+      if (handles[handle].lease.held) await once(handles[handle].lease.signal, "abort");
+      return {};
+    case "unlock":
+      handles[handle].release();
+      return handles[handle].done;
+  }
+  throw new Error(`unknown op ${op}`);
+}
+
+for await (const line of createInterface(process.stdin)) {
+  const { id, ...step } = JSON.parse(line);
+  perform(step)
+    .catch(describe)
+    .then((result) => console.log(JSON.stringify({ id, ...result })));
+}
+process.exit(); // The test has ended, and streams may still wait for events.

@@ -1,0 +1,162 @@
+"""Passes the calls of conformance.yaml to the Python client. The argument is "blocking" or "asyncio"."""
+
+import asyncio
+import json
+import os
+import ssl
+import sys
+import traceback
+from base64 import b64decode, b64encode
+from concurrent.futures import ThreadPoolExecutor
+
+import starling
+
+BLOCKING = sys.argv[1] == "blocking"
+ERRORS = {
+    starling.AccessError: "access",
+    starling.ConditionFailedError: "condition-failed",
+    starling.CursorExpiredError: "cursor-expired",
+    starling.LeaseLostError: "lease-lost",
+    starling.LockedError: "locked",
+    starling.UnavailableError: "unavailable",
+}
+EDITS = {
+    "set": starling.set_field,
+    "remove": starling.remove_field,
+    "add-to-set": starling.add_to_set,
+    "remove-from-set": starling.remove_from_set,
+    "increment": starling.increment,
+}
+clients, handles = {}, {}
+
+
+async def call(function, /, *args, **kwargs):
+    return await (asyncio.to_thread(function, *args, **kwargs) if BLOCKING else function(*args, **kwargs))
+
+
+def open_bucket(step):
+    options = step["client"]
+    name = json.dumps(options)
+    if name not in clients:
+        clients[name] = (starling.Client if BLOCKING else starling.AsyncClient)(
+            options["endpoints"],
+            token=options.get("token"),
+            tls=ssl.create_default_context(cafile=options["ca"]) if options.get("ca") else None,
+            **{k: options[k + "_ms"] / 1000 for k in ("timeout", "attempt_timeout") if k + "_ms" in options},
+        )
+    return clients[name].bucket(step["bucket"], resolve=join if step.get("resolve") else None)
+
+
+def join(siblings):
+    return b"+".join(sorted(sibling.data for sibling in siblings))
+
+
+def arguments(step):
+    args = {}
+    for name, value in step.items():
+        if name in ("key", "prefix", "after"):
+            args[name] = b64decode(value).decode(errors="surrogateescape")
+        elif name == "value":
+            args[name] = b64decode(value)
+        elif name in ("ttl_ms", "wait_ms"):
+            args[name.removesuffix("_ms")] = value / 1000
+        elif name == "edits":
+            args[name] = [EDITS[op](*rest) for op, *rest in value]
+        elif name == "merge":
+            args["edits"] = value
+        elif name not in ("id", "client", "bucket", "op", "handle", "resolve"):
+            args[name] = value
+    return args
+
+
+def describe(result):
+    match result:
+        case None:
+            return {"absent": True}
+        case int():
+            return {"count": result}
+        case starling.Written() | starling.Value():
+            fields = {"context": result.context, "etag": result.etag, "fence": str(result.fence)}
+            if isinstance(result, starling.Value):
+                expires = round(result.expires.timestamp() * 1000) if result.expires else 0
+                fields.update(
+                    value=result.data, content_type=result.content_type, meta=result.meta, expires=expires
+                )
+            return fields
+        case list(results) | starling.BatchError(results=results):
+            return {"results": [describe(r) for r in results]}
+        case starling.Change(key, value):
+            return {"type": "put" if value else "delete", "key": key.encode(), **describe(value)}
+        case starling.Checkpoint(cursor):
+            return {"type": "checkpoint", "cursor": cursor}
+        case starling.SnapshotStart():
+            return {"type": "snapshot_start"}
+        case starling.SnapshotEnd():
+            return {"type": "snapshot_end"}
+        case starling.SiblingsError():
+            return {"error": "siblings", "siblings": sorted(s.data for s in result.siblings)}
+        case starling.StarlingError(status=status, maybe_applied=maybe_applied):
+            kind = ERRORS.get(type(result), "other")
+            return {"error": kind, "status": status, "maybe_applied": maybe_applied, "message": str(result)}
+    return {
+        "error": "invalid" if isinstance(result, ValueError) else "crash",
+        "message": traceback.format_exc(),
+    }
+
+
+async def perform(step):
+    bucket, args, handle = open_bucket(step), arguments(step), step.get("handle")
+    match op := step["op"]:
+        case "update":
+            result = await call(
+                bucket.update,
+                args["key"],
+                lambda old: (old.data if old else b"") + args["value"],
+                ttl=args.get("ttl"),
+            )
+        case "batch":
+            result = await call(
+                bucket.batch, [getattr(starling, o["op"].title())(**arguments(o)) for o in step["ops"]]
+            )
+        case "keys" | "values":
+            items = getattr(bucket, op)(**args)
+            items = await call(list, items) if BLOCKING else [item async for item in items]
+            return {op: [i.encode(errors="surrogateescape") if op == "keys" else i.data for i in items]}
+        case "watch" | "changes":
+            if handle not in handles:
+                handles[handle] = getattr(bucket, op)(**args)
+            result = await call(next if BLOCKING else anext, handles[handle])
+        case "lock":
+            manager = bucket.lock(**args)
+            lease = await call(manager.__enter__ if BLOCKING else manager.__aenter__)
+            handles[handle] = lease, manager.__exit__ if BLOCKING else manager.__aexit__
+            return {"fence": str(lease.fence)}
+        case "wait_lost":
+            assert await call(handles[handle][0].wait_lost)
+            return {}
+        case "unlock":
+            await call(handles[handle][1], None, None, None)
+            return {}
+        case _:
+            result = await call(getattr(bucket, op), **args)
+    return describe(result)
+
+
+async def respond(step):
+    try:
+        result = await perform(step)
+    except Exception as error:
+        result = describe(error)
+    print(json.dumps({"id": step["id"], **result}, default=lambda data: b64encode(data).decode()), flush=True)
+
+
+async def main():
+    asyncio.get_running_loop().set_default_executor(ThreadPoolExecutor(500))
+    tasks = set()
+    while line := await asyncio.to_thread(sys.stdin.readline):
+        tasks.add(task := asyncio.create_task(respond(json.loads(line))))
+        task.add_done_callback(tasks.discard)
+    os._exit(0)  # The test has ended, and threads may still wait for events.
+
+
+asyncio.run(main())

@@ -1,0 +1,42 @@
+package lint
+
+import (
+	"io/fs"
+	"os"
+	"path"
+	"regexp"
+	"strings"
+	"testing"
+)
+
+// shownFile matches a link to a recipe's file, and the code block that follows it.
+var shownFile = regexp.MustCompile("(?s)\\]\\(\\.\\./\\.\\./(client/recipes/[^)]+)\\):\n\n```\\w+\n(.*?)```")
+
+// `make test-clients` runs the files, so the pages must show exactly those files.
+func TestPagesShowTheRecipes(t *testing.T) {
+	shown := map[string]bool{}
+	for _, page := range pages(t) {
+		for _, m := range shownFile.FindAllStringSubmatch(read(t, page), -1) {
+			if shown[m[1]] = true; m[2] != read(t, m[1]) {
+				t.Errorf("%s differs from %s: copy the file into the page", page, m[1])
+			}
+		}
+	}
+	files, _ := fs.Glob(os.DirFS(root), "client/recipes/*/*.*")
+	for _, name := range append(files, "client/recipes/buckets.sh") {
+		if !shown[name] {
+			t.Errorf("no page shows %s", name)
+		}
+	}
+}
+
+// The overview measures how much code the clients save. Blank lines and Go's imports do not count.
+func TestFiveFeaturesFitIn25Lines(t *testing.T) {
+	for _, name := range []string{"main.py", "main.ts", "main.go"} {
+		text := read(t, path.Join("client/recipes/overview", name))
+		text = text[max(0, strings.Index(text, "func main")):]
+		if lines := strings.FieldsFunc(text, func(r rune) bool { return r == '\n' }); len(lines) > 25 {
+			t.Errorf("%s has %d lines", name, len(lines))
+		}
+	}
+}
