@@ -38,6 +38,7 @@ var owners = map[string]string{
 	"github.com/spf13/viper":          "config",
 	"github.com/spf13/cobra":          "cmd/starling",
 	"github.com/go-chi/chi":           "server/httpapi",
+	"github.com/yuin/gopher-lua":      "server/resp/script",
 }
 
 // fileSystem is the part of Pebble that anyone may use, to give a store another disk.
