@@ -240,6 +240,10 @@ check.redis-faults: ## INCR, Express, PHP and Django while nodes are killed and 
 	$(E2ETEST) -tags redis -run '^TestRedis(Incr|Apps)$$' -v $(TESTFLAGS)
 check.client-faults: install-clients ## every client edits carts and counters for two minutes while nodes are killed
 	$(E2ETEST) -tags clients -run '^TestEditsCountOnceWhileNodesAreKilled$$' -v $(TESTFLAGS)
+check.redis-libraries: ## lock, rate-limit and cache libraries, and scripts compared with a real Redis
+	$(E2ETEST) -tags redis -run '^TestRedis(Differential|Libraries)$$' -v $(TESTFLAGS)
+check.redis-locks: ## lock and rate-limit libraries while nodes are killed, paused and partitioned
+	$(E2ETEST) -tags redis -run '^TestRedisLocksDuringFaults$$' -v $(TESTFLAGS)
 check.disaster: build bin/bench ## a lost cluster is recovered by the commands of the backup how-to; needs Linux and SeaweedFS
 	bin/bench disaster $(BENCHFLAGS)
 check.object-stores: ## backups on real S3 servers; needs minio, weed, garage and rclone
@@ -309,6 +313,7 @@ bench.versus: ## this tree against another commit: BENCHFLAGS='-with COMMIT'
 bench.layers: ## CPU time and allocations of a put and a get, layer by layer
 bench.scale: ## up to 5 million keys, 1,024 connections, 1 MiB values; needs 25 GB
 bench.redis: ## redis-benchmark against HTTP and the bare stores
+bench.scripts: ## a Redis rate-limit script against INCR in a linearizable bucket
 bench.bulk: ## HTTP batches and Redis pipelines against another commit
 bench.join: ## the duration and cost of a join, idle and under load, against another commit
 bench.maps: ## patches of maps against plain puts of the same size

@@ -63,12 +63,14 @@ func (c *Client) SetToken(token string) {
 // Right is a permission that can be granted to a user.
 type Right string
 
-// The rights that can be granted. The first four apply to keys, and none of them implies another.
+// The rights that can be granted. The first five apply to keys, and none of them implies another.
 const (
 	RightRead   Right = "read"
 	RightWrite  Right = "write"
 	RightDelete Right = "delete"
 	RightList   Right = "list"
+	// RightScript allows Redis scripts on a key. Each command in a script also needs its own rights.
+	RightScript Right = "script"
 	// RightOperate gives access to status, metrics, hints and repair, but not to keys or values.
 	RightOperate Right = "operate"
 	// RightBackup allows taking and listing backups, but not verifying, pruning or restoring them.

@@ -62,6 +62,9 @@ type BucketProperties struct {
 	// Changes is how long the nodes keep the journal of the bucket's change feed, from 1 s to 365
 	// days. Zero means that the bucket has no feed. See [Client.Changes].
 	Changes time.Duration
+	// Multi is "batch" to let Redis clients run MULTI over several keys, as a batch that is atomic only
+	// for each key. If it is empty, such transactions are refused.
+	Multi string
 }
 
 // bucketDocument is the JSON representation of a bucket in the HTTP API.
@@ -85,8 +88,9 @@ type propertiesDocument struct {
 	TTL           *string `json:"ttl"`
 	MaxSiblings   *int    `json:"max_siblings"`
 	MaxValueBytes *int64  `json:"max_value_bytes"`
-	// Changes is omitted if it is null, because nodes of earlier releases reject the property.
+	// Changes and Multi are omitted if they are unset, because nodes of earlier releases reject them.
 	Changes *string `json:"changes,omitempty"`
+	Multi   string  `json:"multi,omitempty"`
 }
 
 // UnmarshalJSON decodes a bucket from its representation in the HTTP API.
@@ -98,7 +102,7 @@ func (b *Bucket) UnmarshalJSON(text []byte) (err error) {
 	d := &doc.Properties
 	*b = Bucket{Name: doc.Name, Declared: doc.Declared, Incarnation: doc.Incarnation, Pending: doc.Pending, Usage: doc.Usage, Properties: BucketProperties{
 		Conflicts: d.Conflicts, Consistency: d.Consistency, R: orZero(d.R), W: orZero(d.W), Sloppy: d.Sloppy,
-		MaxSiblings: orZero(d.MaxSiblings), MaxValueBytes: orZero(d.MaxValueBytes),
+		MaxSiblings: orZero(d.MaxSiblings), MaxValueBytes: orZero(d.MaxValueBytes), Multi: d.Multi,
 	}}
 	if d.TTL != nil {
 		if b.Properties.TTL, err = time.ParseDuration(*d.TTL); err != nil {
@@ -121,7 +125,7 @@ func (b Bucket) MarshalJSON() ([]byte, error) {
 
 func (p *BucketProperties) document() propertiesDocument {
 	d := propertiesDocument{Conflicts: p.Conflicts, Consistency: p.Consistency, R: orNull(p.R), W: orNull(p.W), Sloppy: p.Sloppy,
-		MaxSiblings: orNull(p.MaxSiblings), MaxValueBytes: orNull(p.MaxValueBytes)}
+		MaxSiblings: orNull(p.MaxSiblings), MaxValueBytes: orNull(p.MaxValueBytes), Multi: p.Multi}
 	if p.TTL != 0 {
 		d.TTL = orNull(FormatDuration(p.TTL))
 	}

@@ -16,7 +16,8 @@ const (
 	plannedPercent = 90
 	// baseBytes is the memory that a node needs regardless of its settings: the runtime, the
 	// cluster map, metrics, and the pages of objects used by anti-entropy, transfers and backups.
-	baseBytes = 24 * mib
+	// It includes 4 MiB for the scripts of Redis clients.
+	baseBytes = 28 * mib
 	// backgroundObjects is the number of maximum-size objects that background work can hold in
 	// memory at once.
 	backgroundObjects = 4

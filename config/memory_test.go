@@ -20,7 +20,7 @@ func budgetOf(c Config) string {
 
 func TestMemoryBudget(t *testing.T) {
 	const defaults = "cache 256MiB, requests 256MiB, peers 256MiB, 1024 in flight, 8192 connections"
-	const small = "cache 32MiB, requests 18MiB, peers 18MiB, 189 in flight, 457 connections"
+	const small = "cache 31MiB, requests 17MiB, peers 18MiB, 184 in flight, 444 connections"
 	for name, tt := range map[string]struct {
 		group   int64
 		environ []string
@@ -32,7 +32,7 @@ func TestMemoryBudget(t *testing.T) {
 		"the setting overrides the group": {group: 64 * gib, environ: []string{"STARLING_MEMORY_LIMIT=256MiB"}, want: small},
 		"zero ignores the group":          {group: 256 * mib, environ: []string{"STARLING_MEMORY_LIMIT=0"}, want: defaults},
 		"a given value is kept": {group: 256 * mib, environ: []string{"STARLING_CACHE_BYTES=64MiB"},
-			want: "cache 64MiB, requests 13MiB, peers 6MiB, 59 in flight, 133 connections"},
+			want: "cache 64MiB, requests 12MiB, peers 5MiB, 51 in flight, 112 connections"},
 	} {
 		if c, err := loadInGroup(tt.group, tt.environ...); err != nil || budgetOf(c) != tt.want {
 			t.Errorf("%s: got %s and error %v, want %s", name, budgetOf(c), err, tt.want)
@@ -42,7 +42,7 @@ func TestMemoryBudget(t *testing.T) {
 
 func TestLowMemoryLimitErrorReportsMinimum(t *testing.T) {
 	for hint, environ := range map[string][]string{
-		"at least 117MiB":       nil,
+		"at least 122MiB":       nil,
 		"unset cache_bytes":     {"STARLING_CACHE_BYTES=256MiB"},
 		"unset max_value_bytes": {"STARLING_MAX_VALUE_BYTES=4MiB"},
 		"unset max_connections": {"STARLING_MAX_CONNECTIONS=8192"},

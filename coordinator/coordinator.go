@@ -16,6 +16,7 @@ import (
 	"starling/internal/trace"
 	"starling/internal/workers"
 	"starling/ring"
+	"starling/store/datatype/register"
 	"starling/store/object"
 	"starling/store/replica"
 )
@@ -60,6 +61,9 @@ type Options struct {
 	// NextEpoch raises the epoch of the cluster map above the given value. It is called when a
 	// register has run out of ballots. The default returns an error.
 	NextEpoch func(above uint64) error
+	// Interpret evaluates a [datatype.Program]; see [register.Interpreter]. If it is nil, programs are
+	// rejected as invalid.
+	Interpret func(ctx context.Context, program []byte, d *register.Draft) (reply []byte, commit bool)
 	// IsVerified reports whether this node has checked that its replica of a partition was not
 	// rolled back, for example by restoring a disk snapshot. Until it has, the node's consensus
 	// votes for the partition are marked as provisional. The default always returns true.

@@ -32,6 +32,9 @@ var (
 	proposeMethod    = rpc.NewMethod(70, "propose", rpc.Interactive, rpc.Message(codeProposeRequest), rpc.Message(codeDecision))
 	voteMethod       = rpc.NewMethod(71, "vote", rpc.Interactive, rpc.Message(codeVoteRequest), rpc.Message(codeVoteReply))
 
+	// Programs have their own method, because an older node would ignore the program and store an empty value.
+	proposeProgramMethod = rpc.NewMethod(72, "propose_program", rpc.Interactive, proposeMethod.Request, proposeMethod.Reply)
+
 	subscribeMethod = rpc.NewMethod(75, "subscribe", rpc.Interactive,
 		rpc.Message(codeSubscribeRequest), rpc.Message(codeSubscribeReply)).WithReplyCheck(checkAccepted)
 	notificationsMethod = rpc.NewMethod(76, "notifications", rpc.Interactive, rpc.Message(codeSessionID), rpc.Message(codeNotifications))
@@ -51,7 +54,7 @@ func (c *Coordinator) Handlers() []rpc.Handler {
 	return []rpc.Handler{
 		readMethod.Handle(c.HandleRead), replicateMethod.HandleHeld(c.handleReplicateAsync), forwardMethod.Handle(c.HandleForward),
 		reserveMethod.Handle(c.HandleReserve), operationsMethod.Handle(c.HandleOperations),
-		proposeMethod.Handle(c.handlePropose), voteMethod.HandleHeld(c.handleVote),
+		proposeMethod.Handle(c.handlePropose), proposeProgramMethod.Handle(c.handlePropose), voteMethod.HandleHeld(c.handleVote),
 		readBatchMethod.Handle(c.HandleReadBatch), replicateBatchMethod.Handle(c.HandleReplicateBatch), forwardBatchMethod.Handle(c.HandleForwardBatch),
 	}
 }
@@ -229,6 +232,7 @@ func codeProposeRequest(c *rpc.Codec, q *proposeRequest) {
 	rpc.Number(c, 16, &q.Change.Value.Attempt, uint64(object.AttemptRetry))
 	rpc.Number(c, 17, &q.Change.Age, math.MaxInt64) // nanoseconds
 	rpc.Optional(c, 18, &q.Trace, trace.CodeParent)
+	c.Bytes(19, &q.Change.Program, math.MaxInt)
 }
 
 func codeMatch(c *rpc.Codec, m *register.Match) {
@@ -248,6 +252,7 @@ func codeDecision(c *rpc.Codec, d *Decision) {
 	c.Flag(9, &d.Edited.Existed)
 	c.Bytes(10, &d.Edited.Old, math.MaxInt)
 	rpc.Number(c, 11, &d.LastWrite, math.MaxUint64)
+	c.Bytes(12, &d.Reply, math.MaxInt)
 }
 
 func codeVoteRequest(c *rpc.Codec, q *voteRequest) {

@@ -171,9 +171,16 @@ func testScanned() ScanReply {
 	}
 }
 
-func testDecision(lastWrite register.Ballot) Decision {
+func testDecision(lastWrite register.Ballot, reply []byte) Decision {
 	return Decision{Proposer: nodeA, Voters: []ring.NodeID{nodeA, nodeB}, Outcome: register.Outcome{
-		Rejected: true, Version: math.MaxUint64, Fence: 256, ModifiedMS: 5, Value: testObject, Edited: editResult().Edited, LastWrite: lastWrite,
+		Rejected: true, Version: math.MaxUint64, Fence: 256, ModifiedMS: 5, Value: testObject, Edited: editResult().Edited, LastWrite: lastWrite, Reply: reply,
+	}}
+}
+
+func testProposal(program []byte) proposeRequest {
+	match := register.Match{Any: true, Versions: []register.Ballot{256, math.MaxUint64}}
+	return proposeRequest{Ref: testRef, PlacementHash: 1, Trace: tracedForward().Trace, Change: register.Change{
+		Value: testForward().Sibling, Age: 7, Edit: editForward().Edit, If: register.Condition{Match: match, NoneMatch: match}, Program: program,
 	}}
 }
 
@@ -181,17 +188,14 @@ func testDecision(lastWrite register.Ballot) Decision {
 func messages() []rpctest.Message {
 	based := ReplicateRequest{Ref: testRef, PlacementHash: 1, Object: testObject, Base: testObject.WithoutValues(), HintFor: nodeB, WantConcurrent: true}
 	refused := rpctest.Remote(replica.ErrStaleRing)
-	match := register.Match{Any: true, Versions: []register.Ballot{256, math.MaxUint64}}
 	return []rpctest.Message{
 		rpctest.Of("read-request-durable", ReadRequest{Ref: testRef, PlacementHash: 1, KnownHash: 1 << 60, Hints: true, Durable: true}, readMethod.Request),
 		rpctest.Of("read-reply", ReadReply{Object: testObject, Unchanged: true}, readMethod.Reply),
 		rpctest.Of("replicate-request-base", based, replicateMethod.Request),
 		rpctest.Of("forward-request-edit", editForward(), forwardMethod.Request),
 		rpctest.Of("forward-reply-edit", editResult(), forwardMethod.Reply),
-		rpctest.Of("propose-request", proposeRequest{Ref: testRef, PlacementHash: 1, Trace: tracedForward().Trace, Change: register.Change{
-			Value: testForward().Sibling, Age: 7, Edit: editForward().Edit, If: register.Condition{Match: match, NoneMatch: match},
-		}}, proposeMethod.Request),
-		rpctest.Of("propose-reply-last-write", testDecision(512), proposeMethod.Reply),
+		rpctest.Of("propose-program-request", testProposal([]byte("program")), proposeProgramMethod.Request),
+		rpctest.Of("propose-program-reply", testDecision(512, []byte("reply")), proposeProgramMethod.Reply),
 		rpctest.Of("subscribe-request", subscribeRequest{nodeA, 1 << 60, []object.Ref{testRef}, []object.Ref{testRef, testRef}}, subscribeMethod.Request),
 		rpctest.Of("subscribe-reply", subscribeReply{1 << 60, maxWatchBatch}, subscribeMethod.Reply),
 		rpctest.Of("notifications-request", 1<<60, notificationsMethod.Request),
@@ -230,7 +234,9 @@ func earlier() []rpctest.Message {
 		rpctest.Of("read-request-hints", ReadRequest{Ref: testRef, PlacementHash: 1, KnownHash: 1 << 60, Hints: true}, readMethod.Request),
 		rpctest.Of("read-batch", []ReadRequest{{Ref: testRef, PlacementHash: 1, KnownHash: 1 << 60, Hints: true}, {Ref: testRef, PlacementHash: 2, KnownHash: 3, Hints: true}},
 			readBatchMethod.Request),
-		rpctest.Of("propose-reply", testDecision(0), proposeMethod.Reply),
+		rpctest.Of("propose-reply", testDecision(0, nil), proposeMethod.Reply),
+		rpctest.Of("propose-reply-last-write", testDecision(512, nil), proposeMethod.Reply),
+		rpctest.Of("propose-request", testProposal(nil), proposeMethod.Request),
 		rpctest.Of("replicate-request-hint", hint, replicateMethod.Request),
 		rpctest.Of("replicate-batch", []ReplicateRequest{hint, hint}, replicateBatchMethod.Request),
 		rpctest.Of("forward-request-traced", tracedForward(), forwardMethod.Request),

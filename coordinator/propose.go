@@ -60,6 +60,12 @@ func (c *Coordinator) propose(ctx context.Context, ref object.Ref, change regist
 	if bucketLimit := int(c.properties(ref.Bucket).MaxValueBytes); bucketLimit > 0 {
 		p.MaxBytes = min(bucketLimit, cmp.Or(p.MaxBytes, bucketLimit))
 	}
+	if change.Program != nil {
+		if c.opts.Interpret == nil {
+			return Decision{}, fmt.Errorf("%w: this node cannot evaluate programs", rpc.ErrInvalid)
+		}
+		p.Interpret = func(program []byte, d *register.Draft) ([]byte, bool) { return c.opts.Interpret(ctx, program, d) }
+	}
 	chosen, err := p.run(ctx)
 	if err == nil {
 		return Decision{Outcome: chosen.Outcome, Proposer: c.self, Voters: p.voters}, chosen.Err

@@ -79,7 +79,7 @@ func (c *Coordinator) putRegister(ctx context.Context, req Write) (PutResult, er
 	case d.Rejected:
 		return PutResult{}, &ConditionError{Version: d.Version, Fence: d.Fence}
 	}
-	res := PutResult{ModifiedMS: d.ModifiedMS, Acked: len(d.Voters), Required: len(d.Voters), Coordinator: d.Proposer, Edited: d.Edited}
+	res := PutResult{ModifiedMS: d.ModifiedMS, Acked: len(d.Voters), Required: len(d.Voters), Coordinator: d.Proposer, Edited: d.Edited, Reply: d.Reply}
 	if !req.Deletes() && d.Version != 0 {
 		res.Dot, res.Context, res.Fence = d.Version.Dot(), version.Vector{d.Version.Dot()}, d.Fence
 	}
@@ -174,10 +174,14 @@ func (c *Coordinator) proposeAt(ctx context.Context, to ring.NodeID, req propose
 		ctx, cancel = shareOfDeadline(ctx, ownersLeft)
 		defer cancel()
 	}
+	method := proposeMethod
+	if req.Change.Program != nil {
+		method = proposeProgramMethod
+	}
 	span := trace.From(ctx).Call("forward", to)
 	req.Trace = span.Propagate()
 	err = c.callReplica(ctx, to, opForward, req.Ref, req.PlacementHash, func() (err error) {
-		d, err = proposeMethod.Call(ctx, c.opts.Peers, to, req)
+		d, err = method.Call(ctx, c.opts.Peers, to, req)
 		return err
 	})
 	endSpan(span, err)

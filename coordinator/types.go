@@ -163,6 +163,8 @@ type PutResult struct {
 	Edited crdt.Result
 	// Fence is the fencing token of a value in a linearizable bucket; see [register.Outcome].
 	Fence register.Ballot `rpc:"-"`
+	// Reply is the result of a [datatype.Program].
+	Reply []byte `rpc:"-"`
 }
 
 // Receipt is the outcome of a write at one replica.

@@ -82,6 +82,7 @@ func (n *Node) sample(s diagnosis.Sample) diagnosis.Sample {
 	s.ScrubAge, s.ScrubOverdue, s.ScrubError = scrub.Age, n.scrubber.overdue(), scrub.Error
 	n.sampleSecurity(&s)
 	n.sampleBackups(&s)
+	s.Refusals = n.redis.Refusals()
 	s.Total.Traffic = n.api.Traffic()
 	s.Total.Pauses, s.Total.PauseTime = n.coord.Pauses()
 	s.Connections, s.ConnectionLimit = n.api.Connections()

@@ -239,7 +239,7 @@ func (n *Node) assemble() (err error) {
 	co := coordinator.Options{
 		Replica: n.local, Hints: n.cfg.HintsEnabled, Peers: n.transport, Membership: members{n},
 		Transfer: n.transferProgress, LeaveBlocker: n.leaveReason, ReadRepair: n.cfg.ReadRepairEnabled, Now: n.clock.Now, Clock: n.clock,
-		NextEpoch: n.nextEpoch, MaxObjectBytes: n.cfg.MaxObjectBytes(), Admission: admission, BatchReadBytes: n.batchReadBytes(),
+		NextEpoch: n.nextEpoch, Interpret: n.interpret, MaxObjectBytes: n.cfg.MaxObjectBytes(), Admission: admission, BatchReadBytes: n.batchReadBytes(),
 		IsVerified:  func(partition uint32) bool { return n.exchanger.Verified(partition) },
 		HintDropped: func(target ring.NodeID, partition uint32) { n.exchanger.HintDropped(target, partition) },
 		Tracer:      n.tracer, Logger: n.log, Metrics: n.registry, PeerName: n.peerName,

@@ -6,10 +6,11 @@ import (
 
 	"starling/coordinator/admit"
 	"starling/server/resp"
+	"starling/store/datatype/register"
 )
 
 // assembleRedis creates the Redis protocol server. It does so even if the Redis port is disabled,
-// so that all nodes expose the same metrics.
+// because every owner of a key must be able to evaluate scripts.
 func (n *Node) assembleRedis(connections int, queue *admit.Controller) (err error) {
 	var routes []resp.Route
 	for _, p := range n.cfg.RedisPrefixes {
@@ -17,12 +18,18 @@ func (n *Node) assembleRedis(connections int, queue *admit.Controller) (err erro
 	}
 	n.redis, err = resp.New(resp.Options{
 		KV: n.coord, Lists: n.lister, Cluster: cluster{n}, Admission: n.api, Queue: queue, Guard: n.guard,
+		Records: n.store, Peers: n.transport, OtherMembers: n.otherMembers,
 		Databases: n.cfg.RedisDatabases, Routes: routes, Version: n.version,
 		MaxValueBytes: int(n.cfg.MaxValueBytes), MaxConnections: connections, Timeout: n.cfg.DefaultTimeout,
 		DrainDelay: n.cfg.DrainDelay, ShutdownGrace: n.cfg.ShutdownGrace,
 		Now: n.clock.Now, TTLStart: n.clock.TTLStart, Logger: n.log, Metrics: n.registry,
 	})
 	return err
+}
+
+// interpret evaluates a program for the coordinator, which is created before the Redis server.
+func (n *Node) interpret(ctx context.Context, program []byte, d *register.Draft) (reply []byte, commit bool) {
+	return n.redis.Interpret(ctx, program, d)
 }
 
 // serveClients serves HTTP and Redis clients until ctx is done and all in-flight requests have

@@ -12,6 +12,7 @@ import (
 	"starling/gossip/state"
 	"starling/internal/rpc"
 	"starling/internal/rpc/rpctest"
+	"starling/server/resp"
 	"starling/store"
 	"starling/store/datatype"
 	"starling/store/datatype/register"
@@ -38,11 +39,13 @@ func TestMethods(t *testing.T) {
 		{Number: 58, Name: "backup_hints", Class: bulk}, {Number: 59, Name: "backup_read", Class: bulk}, {Number: 60, Name: "backup_write", Class: bulk},
 		{Number: 61, Name: "backup_jobs"},
 		{Number: 65, Name: "count", Class: bulk},
-		{Number: 70, Name: "propose"}, {Number: 71, Name: "vote"}, {Number: 75, Name: "subscribe"}, {Number: 76, Name: "notifications"},
+		{Number: 70, Name: "propose"}, {Number: 71, Name: "vote"}, {Number: 72, Name: "propose_program"},
+		{Number: 75, Name: "subscribe"}, {Number: 76, Name: "notifications"},
 		{Number: 77, Name: "journal"},
 		{Number: 80, Name: "salvage", Class: bulk}, {Number: 81, Name: "names", Class: bulk}, {Number: 82, Name: "lost_keys", Class: bulk},
 		{Number: 83, Name: "scrub"}, {Number: 84, Name: "lost_names", Class: bulk}, {Number: 85, Name: "hinted_buckets", Class: bulk},
 		{Number: 90, Name: "time"},
+		{Number: 95, Name: "find_script"}, {Number: 96, Name: "load_script"}, {Number: 97, Name: "flush_scripts"},
 	}
 	got := rpc.Endpoints()
 	if len(got) != len(want) {
@@ -58,7 +61,7 @@ func TestMethods(t *testing.T) {
 // Each method but the ping, which the transport answers, has one handler.
 func TestEveryMethodHasHandler(t *testing.T) {
 	answered := map[*rpc.Endpoint]int{}
-	for _, h := range (&Node{}).handlers() {
+	for _, h := range (&Node{redis: &resp.Server{}}).handlers() {
 		answered[h.Endpoint]++
 	}
 	for _, e := range rpc.Endpoints()[1:] {

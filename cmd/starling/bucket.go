@@ -102,6 +102,9 @@ A reader can resume after a pause of up to that time. Omitting --changes disable
 the feed, and changing --conflicts restarts it. Its readers must then start over,
 so the command asks for confirmation first.
 
+--multi batch lets Redis clients run MULTI over several keys, as cache libraries
+do. Such a transaction is atomic for each key, but not as a whole.
+
 Once a map, redis or linearizable bucket or a change feed has been created, the
 cluster can never be downgraded to a release that lacks that feature. See
 "starling cluster features".`,
@@ -121,7 +124,9 @@ cluster can never be downgraded to a release that lacks that feature. See
 	f.IntVar(&p.MaxSiblings, "max-siblings", 0, "maximum number of siblings that a put may leave on a key (default: the node's setting)")
 	f.Int64Var(&p.MaxValueBytes, "max-value-bytes", 0, "maximum size of a value in bytes (default: the node's setting)")
 	durationVar(f, &p.Changes, "changes", 0, "enable the change feed, and keep its journal for this long, from 1s to 365d (default: no feed)")
+	f.StringVar(&p.Multi, "multi", "", "`mode` of Redis transactions over several keys: batch (default: refuse them)")
 	f.BoolVar(&yes, "yes", false, "do not prompt before disabling or restarting a change feed")
+	completeFlag(cmd, "multi", "batch")
 	completeFlag(cmd, "conflicts", conflictModes...)
 	completeFlag(cmd, "consistency", consistencyLevels[:len(consistencyLevels)-1]...)
 	cmd.ValidArgsFunction = a.completeBucket
@@ -192,6 +197,7 @@ func propertyFlags(p client.BucketProperties) (flags []string) {
 	add(p.TTL > 0, "ttl", client.FormatDuration(p.TTL))
 	add(p.MaxSiblings > 0, "max-siblings", p.MaxSiblings)
 	add(p.MaxValueBytes > 0, "max-value-bytes", p.MaxValueBytes)
+	add(p.Multi != "", "multi", p.Multi)
 	return flags
 }
 
@@ -336,12 +342,13 @@ type propertiesDoc struct {
 	MaxSiblings   int          `json:"max_siblings,omitempty"`
 	MaxValueBytes int64        `json:"max_value_bytes,omitempty"`
 	Changes       string       `json:"changes,omitempty"`
+	Multi         string       `json:"multi,omitempty"`
 }
 
 func newBucketDoc(b *client.Bucket) bucketDoc {
 	p := &b.Properties
 	d := bucketDoc{Name: b.Name, Declared: b.Declared, Incarnation: b.Incarnation, Pending: b.Pending, Usage: b.Usage, Properties: propertiesDoc{
-		Conflicts: p.Conflicts, Consistency: p.Consistency, R: p.R, W: p.W, Sloppy: p.Sloppy, MaxSiblings: p.MaxSiblings, MaxValueBytes: p.MaxValueBytes}}
+		Conflicts: p.Conflicts, Consistency: p.Consistency, R: p.R, W: p.W, Sloppy: p.Sloppy, MaxSiblings: p.MaxSiblings, MaxValueBytes: p.MaxValueBytes, Multi: p.Multi}}
 	if p.TTL != 0 {
 		d.Properties.TTL = p.TTL.String()
 	}
@@ -371,6 +378,10 @@ func (a *app) printBuckets(list ...client.Bucket) error {
 	if hasFeeds {
 		header = append(header, "CHANGES")
 	}
+	hasMulti := slices.ContainsFunc(list, func(b client.Bucket) bool { return b.Properties.Multi != "" })
+	if hasMulti {
+		header = append(header, "MULTI")
+	}
 	t := newTable(header...)
 	for _, b := range list {
 		p, formatBool := b.Properties, map[bool]string{true: "yes", false: "no"}
@@ -381,6 +392,9 @@ func (a *app) printBuckets(list ...client.Bucket) error {
 		}
 		if hasFeeds {
 			row = append(row, formatDurationOrDash(p.Changes))
+		}
+		if hasMulti {
+			row = append(row, cmp.Or(p.Multi, "-"))
 		}
 		t.add(plain, row...)
 	}

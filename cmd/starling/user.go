@@ -34,6 +34,8 @@ another.
 
   read, write, delete, list  apply to the keys in BUCKET that start with PREFIX.
                              BUCKET may end in *, and * matches every bucket.
+  script                     run Redis scripts on those keys; each command in a
+                             script also needs its own rights
   operate                    status, metrics, hints and repair; no keys or values
   backup                     take and list backups; no restoring or pruning
   admin                      everything, including users, buckets and members`,

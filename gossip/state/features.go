@@ -33,6 +33,7 @@ const (
 	LinearizableBuckets
 	MapBuckets
 	ChangeFeeds
+	RedisScripts
 
 	// Supported is the set of all features that this build supports.
 	Supported Features = 1<<iota - 1
@@ -47,6 +48,7 @@ var featureNames = map[Features]string{
 	LinearizableBuckets: "linearizable-buckets",
 	MapBuckets:          "map-buckets",
 	ChangeFeeds:         "change-feeds",
+	RedisScripts:        "redis-scripts",
 }
 
 // FeaturesOf returns the features that a node needs to serve these buckets. All are [Permanent].

@@ -68,6 +68,9 @@ func bucketDocument(r bucket.Record) client.Bucket {
 		Conflicts: p.Mode.String(), Consistency: client.Level(p.Level), R: int(p.R), W: int(p.W), TTL: p.TTL,
 		MaxSiblings: int(p.MaxSiblings), MaxValueBytes: int64(p.MaxValueBytes), Sloppy: new(p.IsSloppy()), Changes: p.Changes,
 	}}
+	if p.MultiBatch {
+		b.Properties.Multi = multiBatch
+	}
 	if p.Level == "" {
 		b.Properties.Consistency = client.Level(defaultLevel)
 	}
@@ -254,6 +257,7 @@ var propertySpecs = []propertySpec{
 	{"max_siblings", setCount(func(p *bucket.Properties) *uint32 { return &p.MaxSiblings }, func(*propertyScope) uint64 { return bucket.MaxSiblings })},
 	{"max_value_bytes", setMaxValueBytes},
 	{"changes", setBucketChanges},
+	{"multi", setBucketMulti},
 }
 
 // readProperties parses the body of a bucket declaration. An empty body is treated as an empty
@@ -288,6 +292,9 @@ func readProperties(w http.ResponseWriter, r *http.Request, replicas int) (p buc
 	}
 	if p.Mode == datatype.Linearizable && (p.Level != "" && p.Level != defaultLevel || p.R != 0 || p.W != 0 || p.MaxSiblings != 0 || p.IsSloppy()) {
 		return p, false, badBody("A linearizable bucket always uses a majority and stores one value per key. Omit consistency, r, w, sloppy and max_siblings.")
+	}
+	if p.MultiBatch && p.Mode != datatype.Linearizable && p.Mode != datatype.Redis {
+		return p, false, badBody("The property multi applies only to Redis clients. Omit it, or set conflicts to linearizable or redis.")
 	}
 	return p, slices.Contains(given, true), nil
 }
@@ -419,6 +426,18 @@ func setBucketTTL(_ *propertyScope, p *bucket.Properties, value json.RawMessage)
 		return fmt.Errorf("must be a duration from %s to %s, such as 1h or 30d, or null for no expiry", formatLimit(bucket.MinTTL), formatLimit(maxTTL))
 	}
 	p.TTL = d
+	return nil
+}
+
+// multiBatch is the only value of the property multi.
+const multiBatch = "batch"
+
+func setBucketMulti(_ *propertyScope, p *bucket.Properties, value json.RawMessage) error {
+	var mode string
+	if json.Unmarshal(value, &mode) != nil || mode != multiBatch {
+		return errors.New(`must be "batch", or null to refuse Redis transactions over several keys`)
+	}
+	p.MultiBatch = true
 	return nil
 }
 

@@ -188,6 +188,19 @@ func TestDeclaringARemovedModePointsToMap(t *testing.T) {
 	}
 }
 
+func TestMultiProperty(t *testing.T) {
+	f, b := serveBuckets(t)
+	f.do("PUT", "/v1/buckets/b", `{"conflicts":"redis","multi":"atomic"}`).wantProblem(400, "bad-body", "batch")
+	f.do("PUT", "/v1/buckets/b", `{"multi":"batch"}`).wantProblem(400, "bad-body", "linearizable or redis")
+	for value, want := range map[string]string{`"batch"`: "batch", "null": ""} {
+		f.do("PUT", "/v1/buckets/b?confirm=b", `{"conflicts":"redis","multi":`+value+`}`).want(200)
+		saved, err := bucket.Decode(b.cluster.Map().Buckets.Append(nil))
+		if got := bucketDocument(saved.Find("b")).Properties.Multi; err != nil || got != want {
+			t.Errorf("multi=%s was saved as %q, with the error %v", value, got, err)
+		}
+	}
+}
+
 // Values keep their form for as long as a bucket is not dropped.
 func TestChangeModeOfDeclaredBucket(t *testing.T) {
 	modes := []string{"siblings", "lww", "max", "min", "map", "counter", "redis"}

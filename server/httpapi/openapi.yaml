@@ -3790,7 +3790,7 @@ components:
       required: [right]
       additionalProperties: false
       properties:
-        right: {type: string, enum: [read, write, delete, list, operate, backup, admin]}
+        right: {type: string, enum: [read, write, delete, list, script, operate, backup, admin]}
         bucket: {type: string, description: 'A bucket name, or a name prefix followed by `*`. Not allowed with operate, backup and admin.'}
         prefix: {type: string, maxLength: 256, description: Limits the right to keys with this prefix.}
     Grants:
@@ -4051,6 +4051,13 @@ components:
             365d. Null disables the feed, which expires all its cursors. Responses omit the
             property if the bucket has no feed. It requires the feature `change-feeds`.
           example: 24h
+        multi:
+          type: [string, 'null']
+          enum: [batch, null]
+          description: |
+            With `batch`, Redis clients may run `MULTI` over several keys. Such a transaction is
+            atomic for each key, but not as a whole. If null, it is refused, and responses omit
+            the property. `conflicts` must be `linearizable` or `redis`.
     Context:
       type: string
       description: Opaque; letters, digits and `-`, `_`, `~`.

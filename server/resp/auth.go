@@ -4,8 +4,10 @@ import (
 	"crypto/tls"
 	"errors"
 	"io"
+	"math/bits"
 	"net"
 	"slices"
+	"strings"
 
 	"starling/client"
 	"starling/internal/certs"
@@ -129,6 +131,10 @@ func (c *conn) authorize(args [][]byte) error {
 	case listedKeys:
 		_, err := c.listableBuckets("")
 		return err
+	case scriptKeys:
+		if keys, _, _ := splitScriptArgs(args); len(keys) == 0 {
+			return c.requireScriptRight()
+		}
 	case oneDatabase, allDatabases:
 		from, to := c.databases()
 		for _, l := range c.layouts[from:to] {
@@ -158,14 +164,20 @@ func (cmd *command) rightsFor(args [][]byte) rights {
 }
 
 // rightByBit maps each bit position of [rights] to the corresponding right.
-var rightByBit = [...]client.Right{client.RightRead, client.RightWrite, client.RightDelete, client.RightList}
+var rightByBit = [...]client.Right{client.RightRead, client.RightWrite, client.RightDelete, client.RightList, client.RightScript}
+
+// first returns one of the rights in a non-empty set.
+func (r rights) first() client.Right { return rightByBit[bits.TrailingZeros8(uint8(r))] }
 
 func (c *conn) require(needed rights, bucket, key string) error {
 	for bit, right := range rightByBit {
 		if needed&(1<<bit) == 0 {
 			continue
 		}
-		if err := c.opts.Guard.Check(&c.caller, right, bucket, key); err != nil {
+		switch err := c.opts.Guard.Check(&c.caller, right, bucket, key); {
+		case right == client.RightScript && errors.Is(err, auth.ErrForbidden):
+			return reject("NOPERM %v", err).refusing(strings.ToUpper(c.cmd.name), "Grant the right script on bucket "+bucket+" to the user that the audit log names.")
+		case err != nil:
 			return authErrorReply(err)
 		}
 	}

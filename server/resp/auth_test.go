@@ -103,14 +103,15 @@ func (s *secured) audited(text string) bool {
 
 // examples says, independently of the table, which rights each command needs.
 var examples = map[string]string{
-	"read": "GET k,STRLEN k,MGET k k,EXISTS k k,TOUCH k k,TYPE k,TTL k,PTTL k,EXPIRETIME k,PEXPIRETIME k,SMEMBERS k,SISMEMBER k m," +
+	"read": "GET k,STRLEN k,GETRANGE k 0 1,MGET k k,EXISTS k k,TOUCH k k,TYPE k,TTL k,PTTL k,EXPIRETIME k,PEXPIRETIME k,SMEMBERS k,SISMEMBER k m," +
 		"SMISMEMBER k m,SCARD k,SSCAN k 0,HGET k f,HMGET k f,HGETALL k,HKEYS k,HVALS k,HEXISTS k f,HLEN k,HSTRLEN k f,HSCAN k 0",
-	"write": "SET k get,SETEX k 1 v,SETNX k v,PSETEX k 1 v,MSET k v k v,HMSET k f v,EXPIRE k 1,PEXPIRE k 1,EXPIREAT k 1,PEXPIREAT k 1,PERSIST k",
+	"write": "SET k get,SETEX k 1 v,SETNX k v,MSETNX k v,PSETEX k 1 v,MSET k v k v,HMSET k f v,EXPIRE k 1,PEXPIRE k 1,EXPIREAT k 1,PEXPIREAT k 1,PERSIST k",
 	"read write": "SET k v EX 1 get,GETSET k v,GETEX k,INCR k,DECR k,INCRBY k 0,DECRBY k 0," +
 		"SADD k m,SREM k m,HSET k f v,HDEL k f,HINCRBY k f 0",
 	"delete":      "DEL k k,UNLINK k k",
 	"read delete": "GETDEL k",
 	"list":        "SCAN 0 MATCH k,KEYS k,DBSIZE",
+	"script":      "EVAL return 1 k,EVAL_RO return 1 k,EVALSHA 0 1 k,EVALSHA_RO 0 1 k",
 	"list delete": "FLUSHDB,FLUSHALL",
 }
 
@@ -127,7 +128,7 @@ func TestEveryCommandNeedsExactlyItsRights(t *testing.T) {
 		expect := func(u *user, command string, allowed bool) {
 			before := s.calls
 			reply := u.do(command)
-			ran := s.calls > before || strings.HasPrefix(reply, "-ERR Starling does not support SETNX") // in a bucket of this mode
+			ran := s.calls > before || strings.HasSuffix(reply, "to a bucket with conflicts=linearizable") // in a bucket of this mode
 			if allowed == strings.HasPrefix(reply, "-NOPERM") || allowed != ran {
 				s.t.Errorf("%s: %q after %d calls; allowed: %v", command, reply, s.calls-before, allowed)
 			}

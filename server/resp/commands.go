@@ -22,8 +22,14 @@ type command struct {
 	rights rights
 	scope  scope
 	run    handler
-	// inMulti allows the command to run after a rejected MULTI.
+	// mayWrite marks a command whose writes are authorized separately, such as EVAL.
+	mayWrite bool
+	// inMulti makes the command run immediately after MULTI, instead of being queued.
 	inMulti bool
+	// isStateless allows a command without keys in scripts and transactions.
+	isStateless bool
+	// isUnsupported marks a command that is always refused.
+	isUnsupported bool
 	// public allows the command to run without authentication.
 	public bool
 	// action is the command's name in the audit log.
@@ -34,7 +40,7 @@ type command struct {
 const unlimited = math.MaxInt
 
 // rights is a bit set of the operations that a command performs on keys. A write whose reply
-// reveals stored content also counts as a read.
+// reveals stored content also counts as a read. The values are part of the wire format.
 type rights uint8
 
 const (
@@ -42,6 +48,7 @@ const (
 	writes
 	deletes
 	lists
+	scripts
 )
 
 // scope identifies the keys that a command accesses.
@@ -52,6 +59,7 @@ const (
 	firstKey          // the first argument
 	everyKey          // every argument
 	pairedKeys        // every other argument
+	scriptKeys        // the keys that EVAL declares
 	listedKeys        // the keys of the selected database that the caller may list
 	oneDatabase       // all keys of the selected database
 	allDatabases
@@ -60,12 +68,14 @@ const (
 var commandTable = []command{
 	{name: "get", minArgs: 1, maxArgs: 1, rights: reads, scope: firstKey, run: readHandler(crdt.String, get)},
 	{name: "strlen", minArgs: 1, maxArgs: 1, rights: reads, scope: firstKey, run: readHandler(crdt.String, strlen)},
+	{name: "getrange", minArgs: 3, maxArgs: 3, rights: reads, scope: firstKey, run: getrange},
 	{name: "mget", minArgs: 1, maxArgs: unlimited, rights: reads, scope: everyKey, run: mget},
 	{name: "set", minArgs: 2, maxArgs: unlimited, rights: writes, scope: firstKey, run: set}, // see rightsFor
 	{name: "setnx", minArgs: 2, maxArgs: 2, rights: writes, scope: firstKey, run: setnx},
 	{name: "setex", minArgs: 3, maxArgs: 3, rights: writes, scope: firstKey, run: setex(inSeconds)},
 	{name: "psetex", minArgs: 3, maxArgs: 3, rights: writes, scope: firstKey, run: setex(inMillis)},
 	{name: "mset", minArgs: 2, maxArgs: unlimited, rights: writes, scope: pairedKeys, run: mset},
+	{name: "msetnx", minArgs: 2, maxArgs: unlimited, rights: writes, scope: pairedKeys, run: setnx},
 	{name: "getset", minArgs: 2, maxArgs: 2, rights: reads | writes, scope: firstKey, run: getset},
 	{name: "getex", minArgs: 1, maxArgs: unlimited, rights: reads | writes, scope: firstKey, run: getex},
 	{name: "getdel", minArgs: 1, maxArgs: 1, rights: reads | deletes, scope: firstKey, run: getdel},
@@ -117,37 +127,50 @@ var commandTable = []command{
 	{name: "flushdb", maxArgs: 1, rights: lists | deletes, scope: oneDatabase, run: flush},
 	{name: "flushall", maxArgs: 1, rights: lists | deletes, scope: allDatabases, run: flush},
 
+	{name: "eval", minArgs: 2, maxArgs: unlimited, rights: scripts, mayWrite: true, scope: scriptKeys, run: eval},
+	{name: "evalsha", minArgs: 2, maxArgs: unlimited, rights: scripts, mayWrite: true, scope: scriptKeys, run: eval},
+	{name: "eval_ro", minArgs: 2, maxArgs: unlimited, rights: scripts, scope: scriptKeys, run: eval},
+	{name: "evalsha_ro", minArgs: 2, maxArgs: unlimited, rights: scripts, scope: scriptKeys, run: eval},
+	{name: "script", minArgs: 1, maxArgs: unlimited, run: scriptCommand},
+
 	{name: "hello", maxArgs: unlimited, public: true, run: hello},
 	{name: "auth", minArgs: 1, maxArgs: 2, public: true, run: authCommand},
 	{name: "select", minArgs: 1, maxArgs: 1, run: selectDatabase},
-	{name: "ping", maxArgs: 1, run: ping},
-	{name: "echo", minArgs: 1, maxArgs: 1, run: ping},
-	{name: "time", run: serverTime},
+	{name: "ping", maxArgs: 1, isStateless: true, run: ping},
+	{name: "echo", minArgs: 1, maxArgs: 1, isStateless: true, run: ping},
+	{name: "time", isStateless: true, run: serverTime},
 	{name: "info", maxArgs: unlimited, run: info},
 	{name: "client", minArgs: 1, maxArgs: unlimited, run: clientCommand},
 	{name: "quit", maxArgs: unlimited, inMulti: true, public: true, run: quit},
-	{name: "multi", inMulti: true, run: unsupportedHandler(noTransactions)},
-	{name: "exec", inMulti: true, run: endMulti},
-	{name: "discard", inMulti: true, run: endMulti},
+	{name: "multi", inMulti: true, run: multi},
+	{name: "exec", inMulti: true, run: exec},
+	{name: "discard", inMulti: true, run: discard},
+	{name: "unwatch", run: unwatch},
 	{name: "cluster", maxArgs: unlimited, run: noCluster},
 }
 
 // Reasons why commands are unsupported, for use in error replies.
 const (
-	noTransactions = "keys are stored on different nodes, so commands cannot run atomically; send them individually or in a pipeline"
-	noLocks        = "it guarantees a single winner, but two clients could both succeed during a network partition"
+	noTwoKeys        = "keys are stored on different nodes, so two keys cannot change atomically"
+	noAtomicity      = "its commands must run atomically, but replicas accept writes independently"
+	noAdministration = "nodes, settings and users are managed with the starling command"
+	noLocks          = "it guarantees a single winner, but two clients could both succeed during a network partition"
 )
 
-// unsupportedCommands maps a reason to the space-separated commands that an eventually consistent
-// store cannot support for that reason.
+// unsupportedCommands maps a reason to the space-separated commands that are refused for that reason.
+// Listing a command here lets the operator see its name; see [refusal].
 var unsupportedCommands = map[string]string{
-	noTransactions: "watch unwatch",
-	noLocks:        "msetnx hsetnx spop",
-	"a script must run atomically, and replicas accept writes independently":   "eval evalsha eval_ro evalsha_ro script function fcall fcall_ro",
-	"keys are stored on different nodes, so two keys cannot change atomically": "rename renamenx copy move swapdb smove sinterstore sunionstore sdiffstore",
-	"concurrent changes of this kind cannot be merged; use SET or INCRBY":      "append setrange setbit bitfield incrbyfloat hincrbyfloat",
-	"nodes do not pass messages between clients":                               "publish spublish subscribe psubscribe ssubscribe",
-	"settings and users are managed with the starling command":                 "config acl",
+	"a transaction cannot depend on earlier reads; use a script": "watch",
+	noLocks: "hsetnx spop",
+	"functions are not implemented; use EVAL": "function fcall fcall_ro",
+	noTwoKeys: "rename renamenx copy move swapdb smove sinterstore sunionstore sdiffstore",
+	"concurrent changes of this kind cannot be merged; use SET or INCRBY": "append setrange setbit bitfield incrbyfloat hincrbyfloat",
+	"nodes do not pass messages between clients":                          "publish spublish subscribe psubscribe ssubscribe",
+	noAdministration: "config acl command debug monitor slowlog latency memory save bgsave shutdown replicaof",
+	"sorted sets are not implemented": "zadd zrem zcard zcount zscore zmscore zincrby zrank zrevrank zrange zrevrange zrangebyscore zrevrangebyscore " +
+		"zrangebylex zremrangebyscore zremrangebyrank zremrangebylex zscan zunionstore zinterstore geoadd geosearch",
+	"it is not implemented": "getbit bitcount bitpos bitop pfadd pfcount pfmerge sinter sunion sdiff srandmember hrandfield " +
+		"hexpire hpexpire httl hgetex hsetex hgetdel delex delifeq msetex increx dump restore object sort randomkey wait reset",
 	"lists, streams and queues require a total order of changes, and replicas accept writes independently": "lpush rpush lpushx rpushx " +
 		"lpop rpop lmpop llen lrange lindex linsert lpos lrem lset ltrim lmove rpoplpush blpop brpop blmpop blmove brpoplpush " +
 		"xadd xread xreadgroup xgroup zpopmin zpopmax bzpopmin bzpopmax",
@@ -157,27 +180,32 @@ func unsupportedHandler(reason string) handler {
 	return func(c *conn, _ [][]byte) error { return unsupported(strings.ToUpper(c.cmd.name), reason) }
 }
 
-func unsupported(name, reason string) error {
-	return reject("ERR Starling does not support %s: %s", name, reason)
+func unsupported(name, reason string) *errorReply {
+	remedy := "No setting allows this, because " + reason + "."
+	if reason == noAdministration { // Tools such as redis-cli try these commands, and work without them.
+		remedy = ""
+	}
+	return reject("ERR Starling does not support %s: %s", name, reason).refusing(name, remedy)
 }
 
-// commands indexes every command by its lower-case and upper-case names.
-var commands = func() map[string]*command {
-	all := map[string]*command{}
+// commands indexes every command by its lower-case and upper-case names. It is filled by init, because
+// the handler of EVAL refers to it.
+var commands = map[string]*command{}
+
+func init() {
 	add := func(cmd command) {
 		cmd.action = "redis " + cmd.name
-		all[cmd.name], all[strings.ToUpper(cmd.name)] = &cmd, &cmd
+		commands[cmd.name], commands[strings.ToUpper(cmd.name)] = &cmd, &cmd
 	}
 	for _, cmd := range commandTable {
 		add(cmd)
 	}
 	for reason, names := range unsupportedCommands {
 		for name := range strings.FieldsSeq(names) {
-			add(command{name: name, maxArgs: unlimited, run: unsupportedHandler(reason)})
+			add(command{name: name, maxArgs: unlimited, isUnsupported: true, run: unsupportedHandler(reason)})
 		}
 	}
-	return all
-}()
+}
 
 // lookupCommand returns the named command. For an unknown name, it returns a command that replies
 // with an error.
@@ -188,8 +216,9 @@ func lookupCommand(name []byte) *command {
 	if cmd, ok := commands[keyword(name)]; ok {
 		return cmd
 	}
-	return &command{action: "redis unknown command", maxArgs: unlimited, run: func(*conn, [][]byte) error {
-		return reject("ERR unknown command '%.64s'", name)
+	return &command{action: "redis unknown command", maxArgs: unlimited, isUnsupported: true, run: func(*conn, [][]byte) error {
+		return reject("ERR unknown command '%.64s'", name).
+			refusing(unknownCommand, "Compare the commands that the application sends with those in docs/how-to/redis.md.")
 	}}
 }
 
@@ -200,7 +229,7 @@ func (cmd *command) acceptsArgCount(args int) bool {
 	return cmd.minArgs <= args && args <= cmd.maxArgs && (cmd.scope != pairedKeys || args%2 == 0)
 }
 
-func (cmd *command) isWrite() bool { return cmd.rights&(writes|deletes) != 0 }
+func (cmd *command) isWrite() bool { return cmd.mayWrite || cmd.rights&(writes|deletes) != 0 }
 
 func (cmd *command) class() class {
 	switch {
@@ -217,8 +246,12 @@ func (cmd *command) class() class {
 // keys yields the arguments that are keys.
 func (cmd *command) keys(args [][]byte) iter.Seq[[]byte] {
 	return func(yield func([]byte) bool) {
+		args := args
+		if cmd.scope == scriptKeys {
+			args, _, _ = splitScriptArgs(args) // The handler reports the error.
+		}
 		for i, arg := range args {
-			isKey := cmd.scope == everyKey || cmd.scope == firstKey && i == 0 || cmd.scope == pairedKeys && i%2 == 0
+			isKey := cmd.scope == everyKey || cmd.scope == scriptKeys || cmd.scope == firstKey && i == 0 || cmd.scope == pairedKeys && i%2 == 0
 			if isKey && !yield(arg) {
 				return
 			}

@@ -2,6 +2,7 @@ package resp
 
 import (
 	"bufio"
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -45,11 +46,12 @@ type conn struct {
 	out        writer
 
 	identity
-	id       int64
-	name     string
-	selected int  // The selected database.
-	inMulti  bool // Set from a rejected MULTI until EXEC or DISCARD.
-	closing  bool
+	id        int64
+	name      string
+	selected  int          // The selected database.
+	tx        *transaction // Set from MULTI, even if it was rejected, until EXEC or DISCARD.
+	sentWatch bool         // Set from a rejected WATCH until the next transaction ends, or UNWATCH.
+	closing   bool
 	// maxWave limits the commands of the next wave of a pipeline; see adjustMaxWave.
 	maxWave int
 
@@ -73,6 +75,7 @@ func newConn(ctx context.Context, s *Server, nc net.Conn) *conn {
 // serve handles commands until the client disconnects or accepting is canceled.
 func (c *conn) serve(accepting context.Context) {
 	defer c.disconnect()
+	defer c.endTransaction()
 	defer c.setAuthenticated(true) // Remove the connection from the set of unauthenticated connections.
 	defer context.AfterFunc(c.ctx, c.disconnect)()
 	defer func() {
@@ -107,16 +110,19 @@ func (c *conn) reportPanic(v any) {
 // flushDue reports whether buffered replies should be sent before the rest of the pipeline is
 // processed.
 //
-// The replies to a transaction are always sent together. A client that stops reading at the
-// rejected MULTI then finds the remaining replies already in its buffer, and does not mistake them
+// The replies to a transaction are always sent together. A client that stops reading at a
+// rejected command then finds the remaining replies already in its buffer, and does not mistake them
 // for replies to later commands.
 func (c *conn) flushDue() bool {
-	return c.in.Buffered() > 0 && !c.inMulti && time.Since(c.socket.lastWrite) > flushInterval
+	return c.in.Buffered() > 0 && c.tx == nil && time.Since(c.socket.lastWrite) > flushInterval
 }
 
 // awaitCommand waits for the first byte of the next command, and reports whether it arrived.
 func (c *conn) awaitCommand() bool {
 	c.socket.readDeadline = time.Time{}
+	if c.tx != nil && c.tx.heldBytes > 0 { // An idle client must not keep a part of the node's budget.
+		c.socket.readDeadline = time.Now().Add(transferTimeout)
+	}
 	c.socket.idle.Store(true)
 	_, err := c.in.Peek(1)
 	c.socket.idle.Store(false)
@@ -139,13 +145,17 @@ func (c *conn) execute(args [][]byte, err error) {
 	start, class, result := time.Now(), classOther, succeeded
 	if err == nil && len(args) > 0 {
 		c.cmd = lookupCommand(args[0])
-		class, err = c.cmd.class(), c.dispatch(args[1:])
+		if err = c.dispatch(args[1:]); c.tx == nil { // Queuing a command is neither a read nor a write.
+			class = c.cmd.class()
+		}
 	}
 	switch err := err.(type) {
 	case nil:
 	case *errorReply:
 		c.out.error(err)
 		result = err.outcome
+		c.refusals.count(err.refusal)
+		c.failTransaction(err)
 	case protocolError:
 		c.out.error(err)
 		result, c.closing = rejected, true
@@ -158,10 +168,14 @@ func (c *conn) execute(args [][]byte, err error) {
 
 // dispatch checks the current command and runs it.
 func (c *conn) dispatch(args [][]byte) error {
-	// MULTI and SELECT change the connection's state even if they are rejected, for any reason.
+	// These commands change the connection's state even if they are rejected, for any reason.
 	switch c.cmd.name {
 	case "multi":
-		c.inMulti = true
+		c.tx = cmp.Or(c.tx, &transaction{})
+	case "exec", "discard":
+		defer c.endTransaction()
+	case "watch":
+		c.sentWatch = true
 	case "select":
 		c.selected = noDatabase
 	}
@@ -172,14 +186,24 @@ func (c *conn) dispatch(args [][]byte) error {
 		}
 	}
 	switch {
-	case c.inMulti && !c.cmd.inMulti:
+	case c.tx != nil && !c.tx.isAccepted && !c.cmd.inMulti:
 		return reject("EXECABORT command not executed because it follows a rejected MULTI; send EXEC or DISCARD to continue")
 	case !c.cmd.acceptsArgCount(len(args)):
 		return wrongArity(c.cmd.name)
+	case c.tx != nil && !c.cmd.inMulti:
+		return c.enqueue(args)
 	case c.cmd.scope == noKeys:
 		return c.cmd.run(c, args)
-	case c.selected == noDatabase:
-		return reject("NODB no database is selected because the last SELECT was rejected")
+	}
+	return c.runOnKeys(args)
+}
+
+var errNoDatabase = reject("NODB no database is selected because the last SELECT was rejected")
+
+// runOnKeys admits, authorizes and runs the current command, which accesses keys.
+func (c *conn) runOnKeys(args [][]byte) error {
+	if c.selected == noDatabase {
+		return errNoDatabase
 	}
 	if err := c.checkKeys(args); err != nil {
 		return err

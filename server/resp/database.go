@@ -3,6 +3,7 @@ package resp
 import (
 	"context"
 	"crypto/rand"
+	"strings"
 	"sync/atomic"
 	"time"
 
@@ -23,6 +24,9 @@ type database struct {
 	registry   bucket.Registry
 	partitions int
 	deadline   time.Time
+	// evaluation is set for a command in a program. The database then consists only of the draft of one
+	// key, and has no layout or registry.
+	evaluation *evaluation
 }
 
 func (c *conn) database(number int) (database, error) {
@@ -49,19 +53,21 @@ func (c *conn) commandDeadline() time.Time {
 func (db *database) checkBucketModes(buckets ...string) error {
 	for _, name := range buckets {
 		if m := db.registry.Find(name).Properties.Mode; m != datatype.Redis && m != datatype.Linearizable {
-			return reject("NODB database %d uses bucket %s, which must have conflicts=redis; run starling bucket create %[2]s --conflicts redis, or use --conflicts linearizable if you need SET NX", db.number, name)
+			return reject("NODB database %d uses bucket %s, which must have conflicts=redis; run starling bucket create %[2]s --conflicts redis, or use --conflicts linearizable if you need locks or scripts", db.number, name).
+				refusing(strings.ToUpper(db.c.cmd.name), "Create bucket "+name+" with --conflicts redis or --conflicts linearizable.")
 		}
 	}
 	return nil
 }
 
-// requireLinearizable rejects a command that guarantees a single winner, unless the key is in a
-// linearizable bucket.
-func (db *database) requireLinearizable(command string, key []byte) error {
+// requireLinearizable rejects a command for the given reason, unless the key is in a linearizable
+// bucket.
+func (db *database) requireLinearizable(command, reason string, key []byte) error {
 	if db.properties(key).Mode == datatype.Linearizable {
 		return nil
 	}
-	return unsupported(command, noLocks+", unless redis_prefixes routes the key to a bucket with conflicts=linearizable")
+	return unsupported(command, reason+", unless redis_prefixes routes the key to a bucket with conflicts=linearizable").
+		refusing(command, "The keys are in bucket "+db.bucketOf(string(key))+". Map them to a bucket with conflicts=linearizable, with redis_databases or redis_prefixes.")
 }
 
 // resolveBucket returns the stored name and the consistency to use in coordinator requests for the
@@ -72,10 +78,21 @@ func (db *database) resolveBucket(name string) (stored string, _ coordinator.Con
 }
 
 func (db *database) properties(key []byte) bucket.Properties {
+	if db.evaluation != nil {
+		return db.evaluation.properties()
+	}
 	return db.registry.Find(db.bucketOf(string(key))).Properties
 }
 
-func (c *conn) nowMS() int64 { return c.opts.Now().UnixMilli() }
+// now returns the current time, which is constant during the evaluation of a program.
+func (c *conn) now() time.Time {
+	if e := c.db.evaluation; e != nil {
+		return time.UnixMilli(e.draft.NowMS)
+	}
+	return c.opts.Now()
+}
+
+func (c *conn) nowMS() int64 { return c.now().UnixMilli() }
 
 // defaultExpiry returns the expiry time in Unix milliseconds for a key that is written without one,
 // or 0 if its bucket has no default TTL.
@@ -94,7 +111,7 @@ func (db *database) checkValueSize(key, value []byte) error {
 		limit = min(limit, bucketLimit)
 	}
 	if len(value) > limit {
-		return reject("ERR the value is %d bytes long; max_value_bytes allows %d", len(value), limit)
+		return reject("ERR the value is %d bytes long; max_value_bytes allows %d", len(value), limit).aborting()
 	}
 	return nil
 }
@@ -102,6 +119,9 @@ func (db *database) checkValueSize(key, value []byte) error {
 // peek reads a key without charging its size to the command. Use it only if the content is not
 // retained.
 func (db *database) peek(key []byte) (crdt.Value, error) {
+	if db.evaluation != nil {
+		return db.evaluation.read()
+	}
 	ctx, cancel := context.WithDeadline(db.ctx, db.deadline)
 	defer cancel()
 	req := coordinator.GetRequest{Key: string(key)}
@@ -166,6 +186,9 @@ func (writeContext) Done() <-chan struct{}         { return closedChan }
 func (writeContext) Err() error                    { return context.Canceled }
 
 func (db *database) put(key []byte, m datatype.Mutation) (crdt.Result, error) {
+	if db.evaluation != nil {
+		return db.evaluation.write(m)
+	}
 	ctx := writeContext{db.ctx, db.deadline}
 	req := coordinator.Write{Key: string(key), Mutation: m}
 	req.Bucket, req.Consistency = db.resolveBucket(db.bucketOf(req.Key))
@@ -188,8 +211,13 @@ const fanOut = 64
 // each calls do for every index in [0, n) as one batch of the coordinator, and stops at the first
 // error. do must access keys through the database that it receives.
 func (db *database) each(n int, do func(db *database, i int) error) error {
-	if n == 1 {
-		return do(db, 0)
+	if n <= 1 || db.evaluation != nil {
+		for i := range n {
+			if err := do(db, i); err != nil {
+				return err
+			}
+		}
+		return nil
 	}
 	c := db.c
 	ctx, cancel := context.WithDeadline(db.ctx, db.deadline)

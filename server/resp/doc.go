@@ -12,9 +12,12 @@
 //     commands one at a time, in order. Only commands on different keys run concurrently; see
 //     pipeline.go.
 //   - A failed write that may have been applied returns UNCERTAIN, which no client retries. Any
-//     other error means that nothing was written.
-//   - No command runs between a rejected MULTI and its EXEC, and no key is accessed after a
-//     rejected SELECT. Clients pipeline the following commands without waiting for the rejection.
+//     other error means that nothing was written, except for an error that a script raises.
+//   - A transaction runs only if MULTI and all its commands were accepted, and no WATCH preceded
+//     it. No key is accessed after a rejected SELECT. Clients pipeline the following commands
+//     without waiting for the rejection.
+//   - Scripts and transactions use the same handlers as other commands. docs/design/scripts.md
+//     lists their invariants.
 //   - Memory is checked against the per-command and node-wide limits before it is allocated.
 //
 // The last invariant is why this package has its own protocol parser. tidwall/redcon buffers a

@@ -20,6 +20,21 @@ type errorReply struct {
 	text    string
 	// isOverload is true if a node lacked the resources for the command, and nothing was written.
 	isOverload bool
+	// abortsProgram is true if a script or transaction must stop and write nothing to the key.
+	abortsProgram bool
+	refusal       refusal
+}
+
+// refusing marks a new reply as a [refusal], and returns it.
+func (f *errorReply) refusing(command, remedy string) *errorReply {
+	f.refusal = refusal{command, remedy}
+	return f
+}
+
+// aborting sets abortsProgram in a new reply, and returns it.
+func (f *errorReply) aborting() *errorReply {
+	f.abortsProgram = true
+	return f
 }
 
 func (f *errorReply) Error() string { return f.text }
@@ -80,7 +95,7 @@ func errorReplyFor(err error, write bool) *errorReply {
 	case errors.Is(err, crdt.ErrOverflow):
 		return errOverflow
 	case errors.Is(err, object.ErrTooLarge):
-		return reject("ERR the key would exceed its size limit: spread the fields over several keys")
+		return reject("ERR the key would exceed its size limit: spread the fields over several keys").aborting()
 	}
 	if write && ambiguous {
 		return maybeApplied(reason)

@@ -36,6 +36,7 @@ type metrics struct {
 	commands      [len(classNames)][len(outcomeNames)]prometheus.Counter
 	durations     [len(classNames)]prometheus.Observer
 	rejectedConns prometheus.Counter
+	refusals      *prometheus.CounterVec
 }
 
 func newMetrics(reg prometheus.Registerer, open *atomic.Int64) (*metrics, error) {
@@ -53,6 +54,10 @@ func newMetrics(reg prometheus.Registerer, open *atomic.Int64) (*metrics, error)
 	m := &metrics{rejectedConns: prometheus.NewCounter(prometheus.CounterOpts{
 		Name: "starling_redis_refused_connections_total", Help: "Redis connections rejected because the connection limit was reached.",
 	})}
+	m.refusals = prometheus.NewCounterVec(prometheus.CounterOpts{
+		Name: "starling_redis_refused_commands_total", Help: "Redis commands refused because Starling or its configuration does not allow them, by name.",
+	}, []string{"command"})
+	m.refusals.WithLabelValues(unknownCommand)
 	for i, op := range classNames {
 		m.durations[i] = durations.WithLabelValues(op)
 		for j, result := range outcomeNames {
@@ -62,7 +67,7 @@ func newMetrics(reg prometheus.Registerer, open *atomic.Int64) (*metrics, error)
 	if reg == nil {
 		return m, nil
 	}
-	return m, errors.Join(reg.Register(commands), reg.Register(durations), reg.Register(connections), reg.Register(m.rejectedConns))
+	return m, errors.Join(reg.Register(commands), reg.Register(durations), reg.Register(connections), reg.Register(m.rejectedConns), reg.Register(m.refusals))
 }
 
 func (m *metrics) observe(c class, o outcome, elapsed time.Duration) {

@@ -109,7 +109,7 @@ func (c *conn) awaitBufferedCommand(argBuf [][]byte) (args [][]byte, size int) {
 // mayPipeline reports whether the state of the connection allows a pipeline. Only callers with rights on
 // the database may use the node's budget.
 func (c *conn) mayPipeline() bool {
-	if c.inMulti || c.selected == noDatabase || c.isUnauthenticated() {
+	if c.tx != nil || c.selected == noDatabase || c.isUnauthenticated() {
 		return false
 	}
 	grants, err := c.opts.Guard.Grants(&c.caller)
@@ -290,6 +290,7 @@ func (p *pipeline) writeReplies() {
 		q := p.commands[0]
 		if q.err != nil {
 			c.out.error(q.err)
+			c.refusals.count(refusalOf(q.err))
 		} else {
 			_, _ = c.out.Write(q.reply) // Flush returns the error.
 		}

@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"log/slog"
 	"math/rand/v2"
-	"slices"
 	"strconv"
 	"strings"
 	"testing"
@@ -15,8 +14,6 @@ import (
 
 	"starling/internal/certs"
 	"starling/store"
-	"starling/store/bucket"
-	"starling/store/datatype"
 )
 
 // pipelineTemplates are commands in which K stands for a key, and V for a value.
@@ -127,8 +124,7 @@ func TestPipelineDoesNotWaitForAnIncompleteCommand(t *testing.T) {
 }
 
 func TestLinearizableKeyIsABarrier(t *testing.T) {
-	inWorld(t, func(o *Options) { o.Routes = []Route{{Prefix: "lock", Bucket: "locks"}} }, func(w *world) {
-		w.buckets = slices.Insert(w.buckets, 0, bucket.Record{Name: "locks", Properties: bucket.Properties{Mode: datatype.Linearizable}})
+	inWorld(t, func(o *Options) { o.Routes = []Route{{Prefix: "lock", Bucket: "batch"}} }, func(w *world) {
 		u := w.dial()
 		u.send(repeatCommand(7, "SET a%d v") + encode("DEL", "lock") + repeatCommand(7, "SET b%d v"))
 		for range 15 {

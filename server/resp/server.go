@@ -18,6 +18,7 @@ import (
 	"starling/coordinator"
 	"starling/coordinator/admit"
 	"starling/gossip/state"
+	"starling/internal/rpc"
 	"starling/ring"
 	"starling/server/auth"
 	"starling/server/health/traffic"
@@ -40,6 +41,13 @@ type Lists interface {
 type Cluster interface {
 	Map() state.Map
 	View() *ring.View
+	Alive(ring.NodeID) bool
+}
+
+// Records keeps named records on this node's disk. It is implemented by [store.Store].
+type Records interface {
+	LoadMeta(name string) ([]byte, error)
+	SaveMeta(name string, b []byte) error
 }
 
 // Admission is the node's budget of requests and bytes, which all protocols share.
@@ -58,13 +66,17 @@ type Admission interface {
 	CountRejection()
 }
 
-// Options configures a [Server]. The interfaces, Guard and Databases must be set.
+// Options configures a [Server]. The interfaces, Guard, OtherMembers and Databases must be set.
 type Options struct {
 	KV        KV
 	Lists     Lists
 	Cluster   Cluster
 	Admission Admission
 	Guard     *auth.Guard
+	// Records saves loaded scripts, and Peers shares them with the members that OtherMembers returns.
+	Records      Records
+	Peers        rpc.Caller
+	OtherMembers func() []ring.NodeID
 	// Queue delays large commands until there is memory to read their values. It may be nil.
 	Queue *admit.Controller
 	// Databases holds the default bucket of each database, indexed by database number. Routes
@@ -100,8 +112,9 @@ type Options struct {
 const maxTimeout = 4 * time.Second
 
 func (o Options) withDefaults() (Options, error) {
-	if o.KV == nil || o.Lists == nil || o.Cluster == nil || o.Admission == nil || o.Guard == nil || len(o.Databases) == 0 {
-		return o, errors.New("resp: KV, Lists, Cluster, Admission, Guard and Databases must be set")
+	if o.KV == nil || o.Lists == nil || o.Cluster == nil || o.Admission == nil || o.Guard == nil ||
+		o.Records == nil || o.Peers == nil || o.OtherMembers == nil || len(o.Databases) == 0 {
+		return o, errors.New("resp: KV, Lists, Cluster, Admission, Guard, Records, Peers, OtherMembers and Databases must be set")
 	}
 	o.MaxValueBytes = cmp.Or(o.MaxValueBytes, 1<<20)
 	o.MaxConnections = cmp.Or(o.MaxConnections, 8192)
@@ -119,13 +132,15 @@ func (o Options) withDefaults() (Options, error) {
 
 // Server serves the Redis protocol on one node. Create it with [New].
 type Server struct {
-	opts    Options
-	layouts []*layout   // Indexed by database number.
-	tls     *tls.Config // nil while security is off
-	metrics *metrics
-	unauth  unauthSet
-	open    atomic.Int64 // The number of open connections.
-	lastID  atomic.Int64 // The most recently assigned connection ID.
+	opts     Options
+	layouts  []*layout   // Indexed by database number.
+	tls      *tls.Config // nil while security is off
+	metrics  *metrics
+	scripts  *scriptStore
+	refusals refusalLog
+	unauth   unauthSet
+	open     atomic.Int64 // The number of open connections.
+	lastID   atomic.Int64 // The most recently assigned connection ID.
 }
 
 // New creates a server and registers its metrics.
@@ -143,6 +158,10 @@ func New(o Options) (*Server, error) {
 	}
 	if s.metrics, err = newMetrics(o.Metrics, &s.open); err != nil {
 		return nil, fmt.Errorf("resp: register metrics: %w", err)
+	}
+	s.refusals.total = s.metrics.refusals
+	if s.scripts, err = openScriptStore(&s.opts); err != nil {
+		return nil, fmt.Errorf("resp: read the saved scripts: %w", err)
 	}
 	return s, nil
 }

@@ -37,7 +37,7 @@ func TestRepliesToATransactionArriveTogether(t *testing.T) {
 	inWorld(t, nil, func(w *world) {
 		u := w.dial()
 		if u.do("MULTI\r\nSET k v\r\nEXEC"); u.in.Buffered() == 0 {
-			w.t.Error("the refusal of MULTI came alone")
+			w.t.Error("the reply to MULTI came alone")
 		}
 	})
 }

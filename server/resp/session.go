@@ -84,7 +84,7 @@ func quit(c *conn, _ [][]byte) error {
 }
 
 func serverTime(c *conn, _ [][]byte) error {
-	now := c.opts.Now()
+	now := c.now()
 	c.out.texts([]string{strconv.FormatInt(now.Unix(), 10), strconv.Itoa(now.Nanosecond() / 1000)})
 	return nil
 }
@@ -135,19 +135,6 @@ func (c *conn) setName(name []byte) error {
 		return reject("ERR a client name must be at most %d printable ASCII characters, without spaces", maxNameBytes)
 	}
 	c.name = string(name)
-	return nil
-}
-
-// endMulti implements EXEC and DISCARD.
-func endMulti(c *conn, _ [][]byte) error {
-	if !c.inMulti {
-		return reject("ERR %s without MULTI", strings.ToUpper(c.cmd.name))
-	}
-	c.inMulti = false
-	if c.cmd.name == "exec" {
-		return reject("EXECABORT no command since MULTI was executed: %s", noTransactions)
-	}
-	c.out.ok()
 	return nil
 }
 

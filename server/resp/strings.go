@@ -6,6 +6,7 @@ import (
 	"maps"
 	"math"
 	"slices"
+	"strings"
 
 	"starling/store/datatype"
 	"starling/store/datatype/crdt"
@@ -13,6 +14,32 @@ import (
 
 func get(out writer, v crdt.Value, _ [][]byte)    { out.bulkOrNull(v.Bytes, v.Kind == crdt.String) }
 func strlen(out writer, v crdt.Value, _ [][]byte) { out.int(int64(len(v.Bytes))) }
+
+// getrange implements GETRANGE key first last. Negative offsets count from the end.
+func getrange(c *conn, args [][]byte) error {
+	first, isFirstValid := crdt.ParseInt(args[1])
+	last, isLastValid := crdt.ParseInt(args[2])
+	if !isFirstValid || !isLastValid {
+		return errNotInteger
+	}
+	v, err := c.db.get(args[0], crdt.String)
+	if err != nil {
+		return err
+	}
+	length := int64(len(v.Bytes))
+	fromStart := func(offset int64) int64 {
+		if offset < 0 {
+			return max(0, length+offset)
+		}
+		return offset
+	}
+	if from, to := fromStart(first), min(fromStart(last), length-1); from > to || last < first && first < 0 {
+		c.out.bulk(nil)
+	} else {
+		c.out.bulk(v.Bytes[from : to+1])
+	}
+	return nil
+}
 
 func mget(c *conn, keys [][]byte) error {
 	values := make([]crdt.Value, len(keys))
@@ -39,7 +66,7 @@ func set(c *conn, args [][]byte) (err error) {
 		option, hasExpiry := keyword(rest[0]), e.ExpiresMS != 0 || e.KeepExpiry
 		switch form, isTime := timeOptions[option]; {
 		case option == "NX" && e.If != crdt.IfExists:
-			if err := c.db.requireLinearizable("SET NX", args[0]); err != nil {
+			if err := c.db.requireLinearizable("SET NX", noLocks, args[0]); err != nil {
 				return err
 			}
 			e.If = crdt.IfAbsent
@@ -61,8 +88,14 @@ func set(c *conn, args [][]byte) (err error) {
 	return c.assign(args[0], e)
 }
 
+var errMSetNX = unsupported("MSETNX with several keys", noTwoKeys).refusing("MSETNX", "No setting allows MSETNX with several keys.")
+
+// setnx implements SETNX, and MSETNX with one key.
 func setnx(c *conn, args [][]byte) error {
-	if err := cmp.Or(c.db.requireLinearizable("SETNX", args[0]), c.db.checkValueSize(args[0], args[1])); err != nil {
+	if len(args) > 2 {
+		return errMSetNX
+	}
+	if err := cmp.Or(c.db.requireLinearizable(strings.ToUpper(c.cmd.name), noLocks, args[0]), c.db.checkValueSize(args[0], args[1])); err != nil {
 		return err
 	}
 	return c.edit(args[0], crdt.Edit{Verb: crdt.Assign, If: crdt.IfAbsent, Value: args[1], ExpiresMS: c.db.defaultExpiry(args[0])})

@@ -2,7 +2,9 @@ package resp
 
 import (
 	"bufio"
+	"cmp"
 	"context"
+	"encoding/binary"
 	"fmt"
 	"io"
 	"maps"
@@ -19,12 +21,14 @@ import (
 
 	"starling/coordinator"
 	"starling/gossip/state"
+	"starling/internal/rpc"
 	"starling/ring"
 	"starling/server/auth"
 	"starling/server/health/traffic"
 	"starling/store/bucket"
 	"starling/store/datatype"
 	"starling/store/datatype/crdt"
+	"starling/store/datatype/register"
 	"starling/store/object"
 	"starling/store/version"
 )
@@ -36,6 +40,8 @@ const testPartitions = 4
 type world struct {
 	t       *testing.T
 	view    *ring.View
+	server  *Server
+	members []state.Member
 	buckets bucket.Registry
 	dialled chan net.Conn
 	stop    context.CancelFunc
@@ -51,6 +57,7 @@ type world struct {
 	seq     uint64
 	broken  map[string]error // by key
 	calls   int
+	record  []byte
 	written []string // the keys of all puts, in order
 }
 
@@ -66,6 +73,9 @@ func inWorld(t *testing.T, set func(*Options), test func(w *world)) {
 			t: t, view: ring.NewView(r, func(ring.NodeID, int) bool { return true }), dialled: make(chan net.Conn), stop: stop,
 			objects: map[object.Ref]object.Object{}, broken: map[string]error{},
 			buckets: bucket.Registry{
+				{Name: "atomic", Properties: bucket.Properties{Mode: datatype.Linearizable, TTL: time.Minute, MaxValueBytes: 16}},
+				{Name: "batch", Properties: bucket.Properties{Mode: datatype.Linearizable, MultiBatch: true}},
+				{Name: "cache", Properties: bucket.Properties{Mode: datatype.Redis, MultiBatch: true}},
 				{Name: "one", Properties: bucket.Properties{Mode: datatype.Redis, TTL: time.Minute, MaxValueBytes: 4}},
 				{Name: "zero", Properties: bucket.Properties{Mode: datatype.Redis}},
 			},
@@ -73,6 +83,7 @@ func inWorld(t *testing.T, set func(*Options), test func(w *world)) {
 		guard, err := auth.New(auth.Options{})
 		must(t, err)
 		o := Options{Guard: guard, KV: w, Lists: w, Cluster: w, Admission: w, Databases: []string{"zero", "one"}}
+		o.Records, o.Peers, o.OtherMembers = w, struct{ rpc.Caller }{}, func() []ring.NodeID { return nil }
 		if set != nil {
 			set(&o)
 		}
@@ -80,6 +91,7 @@ func inWorld(t *testing.T, set func(*Options), test func(w *world)) {
 		if err != nil {
 			t.Fatal(err)
 		}
+		w.server = s
 		var serving sync.WaitGroup
 		serving.Go(func() { s.Serve(ctx, w) })
 		t.Cleanup(func() {
@@ -91,13 +103,36 @@ func inWorld(t *testing.T, set func(*Options), test func(w *world)) {
 	})
 }
 
-func (w *world) Map() state.Map           { return state.Map{Buckets: w.buckets} }
+func (w *world) Map() state.Map           { return state.Map{Buckets: w.buckets, Members: w.members} }
 func (w *world) View() *ring.View         { return w.view }
 func (w *world) Enter() bool              { return !w.full.Load() && w.requests.Add(1) > 0 }
 func (w *world) Leave(...traffic.Request) { w.requests.Add(-1) }
 func (w *world) CountRejection()          {}
 func (w *world) Addr() net.Addr           { return nil }
 func (w *world) Close() error             { close(w.dialled); return nil }
+
+func (w *world) Alive(ring.NodeID) bool          { return true }
+func (w *world) LoadMeta(string) ([]byte, error) { return w.record, nil }
+
+func (w *world) SaveMeta(name string, b []byte) error {
+	if w.broken[name] == nil {
+		w.record = b
+	}
+	return w.broken[name]
+}
+
+// decide applies a change to a linearizable key. Like a proposer that is outvoted once, it evaluates
+// the change twice.
+func (w *world) decide(ref object.Ref, change register.Change) (register.Outcome, error) {
+	w.seq++
+	p := register.Proposer{Change: change, Interpret: func(code []byte, d *register.Draft) ([]byte, bool) {
+		return w.server.Interpret(w.t.Context(), code, d)
+	}}
+	_, _ = p.Propose(w.objects[ref], register.Ballot(w.seq), time.Now().UnixMilli())
+	next, err := p.Propose(w.objects[ref], register.Ballot(w.seq), time.Now().UnixMilli())
+	w.objects[ref] = register.Accept(next).Request.Merge
+	return next.Outcome, cmp.Or(err, next.Err)
+}
 
 func (w *world) Hold(n int64) bool {
 	if n >= 0 && (w.full.Load() || w.maxBytes > 0 && w.bytes.Load() >= w.maxBytes) {
@@ -149,6 +184,10 @@ func (w *world) mayPanic(key string) {
 func (w *world) Get(_ context.Context, req coordinator.GetRequest) (coordinator.GetResult, error) {
 	defer w.call()()
 	w.mayPanic(req.Key)
+	if w.buckets.Find(req.Bucket).Properties.Mode == datatype.Linearizable {
+		outcome, err := w.decide(object.Ref{Bucket: req.Bucket, Key: req.Key}, register.Change{})
+		return coordinator.GetResult{Object: outcome.Value, Fence: outcome.Fence}, err
+	}
 	return coordinator.GetResult{Object: w.objects[object.Ref{Bucket: req.Bucket, Key: req.Key}]}, w.broken[req.Key]
 }
 
@@ -160,6 +199,12 @@ func (w *world) Put(_ context.Context, req coordinator.Write) (res coordinator.P
 	}
 	w.seq, w.written = w.seq+1, append(w.written, req.Key)
 	ref, nowMS := object.Ref{Bucket: req.Bucket, Key: req.Key}, time.Now().UnixMilli()
+	if w.buckets.Find(req.Bucket).Properties.Mode == datatype.Linearizable {
+		binary.BigEndian.PutUint64(req.ID[:], w.seq)
+		change, _ := req.Change(req.If)
+		outcome, err := w.decide(ref, change)
+		return coordinator.PutResult{Edited: outcome.Edited, Reply: outcome.Reply}, err
+	}
 	o := w.objects[ref]
 	u, err := datatype.Redis.Type().Apply(req.Mutation, datatype.Target{Object: o, Dot: version.Dot{Actor: 1, Seq: w.seq}, NowMS: nowMS})
 	switch res.Edited = u.Edited; err {
@@ -224,7 +269,7 @@ func (u *user) reply() string {
 	}
 	line = strings.TrimSuffix(line, "\r\n")
 	n, _ := strconv.Atoi(line[1:])
-	if line[0] == '$' && n >= 0 {
+	if (line[0] == '$' || line[0] == '=') && n >= 0 {
 		b := make([]byte, n+2)
 		_, _ = io.ReadFull(u.in, b)
 		return string(b[:n])

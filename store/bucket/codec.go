@@ -43,7 +43,8 @@ const (
 	recordEra           = 15 // varint
 	recordChanges       = 16 // varint, nanoseconds
 	recordFeed          = 17 // varint
-	recordLast          = recordFeed
+	recordMultiBatch    = 18 // varint, 1
+	recordLast          = recordMultiBatch
 )
 
 // Append appends the registry's encoding to dst. An empty registry encodes to zero bytes.
@@ -77,6 +78,7 @@ func (r Record) append(dst []byte) []byte {
 	dst = appendNumber(dst, recordEra, r.Era)
 	dst = appendNumber(dst, recordChanges, uint64(p.Changes))
 	dst = appendNumber(dst, recordFeed, r.Feed)
+	dst = appendNumber(dst, recordMultiBatch, protowire.EncodeBool(p.MultiBatch))
 	return append(dst, r.extra...)
 }
 
@@ -177,6 +179,8 @@ func (r *Record) decode(b []byte) (err error) {
 			p.Changes = time.Duration(f.value)
 		case recordFeed:
 			r.Feed = f.value
+		case recordMultiBatch:
+			p.MultiBatch = f.value != 0
 		}
 		return nil
 	})

@@ -57,6 +57,8 @@ type Properties struct {
 	// Changes is how long the bucket's change feed keeps its journal. Zero means that the bucket has
 	// no feed.
 	Changes time.Duration
+	// MultiBatch allows a Redis transaction over several keys, which is then atomic only for each key.
+	MultiBatch bool
 }
 
 // IsSloppy reports whether requests use sloppy quorums unless they choose

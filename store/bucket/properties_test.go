@@ -15,7 +15,7 @@ func TestPropertiesValidate(t *testing.T) {
 		says string // "": valid
 	}{
 		{Properties{}, ""},
-		{Properties{datatype.Counter, "all", MaxReplicas, MaxReplicas, MaxTTL, MaxSiblings, MaxValueBytes, SloppyFalse, MaxChanges}, ""},
+		{Properties{datatype.Counter, "all", MaxReplicas, MaxReplicas, MaxTTL, MaxSiblings, MaxValueBytes, SloppyFalse, MaxChanges, true}, ""},
 		{Properties{Changes: MinChanges - 1}, "changes"},
 		{Properties{Changes: MaxChanges + 1}, "changes"},
 		{Properties{Level: "one", TTL: MinTTL}, ""},

@@ -10,8 +10,8 @@ import (
 	"starling/store/version"
 )
 
-// An Op is a write operation on a key: a [*Put], [*Delete], [*Add], [*Edit] or [*Patch]. It must
-// not be modified once it has been submitted.
+// An Op is a write operation on a key: a [*Put], [*Delete], [*Add], [*Edit], [*Program] or
+// [*Patch]. It must not be modified once it has been submitted.
 type Op interface {
 	// sibling returns a sibling in which only the client-supplied fields are set.
 	sibling() object.Sibling
@@ -46,6 +46,12 @@ type Add struct {
 // [Linearizable] support it.
 type Edit crdt.Edit
 
+// Program is a Redis script or transaction. Only mode [Linearizable] supports it.
+type Program struct {
+	// Code is the input of a [register.Interpreter]. It must not be empty.
+	Code []byte
+}
+
 // Patch edits some fields of a map. Only mode [Map] supports it.
 //
 // Like a put or delete of a map, a Patch is applied exactly once if it has an [Attempt.ID] and its
@@ -67,15 +73,17 @@ func (p *Patch) sibling() object.Sibling {
 func (p *Put) sibling() object.Sibling {
 	return object.Sibling{Value: p.Value, ContentType: p.ContentType, Meta: p.Meta, ExpiresMS: p.ExpiresMS}
 }
-func (*Delete) sibling() object.Sibling { return object.Sibling{Tombstone: true} }
-func (a *Add) sibling() object.Sibling  { return object.Sibling{ExpiresMS: a.ExpiresMS} }
-func (*Edit) sibling() object.Sibling   { return object.Sibling{} }
+func (*Delete) sibling() object.Sibling  { return object.Sibling{Tombstone: true} }
+func (a *Add) sibling() object.Sibling   { return object.Sibling{ExpiresMS: a.ExpiresMS} }
+func (*Program) sibling() object.Sibling { return object.Sibling{} }
+func (*Edit) sibling() object.Sibling    { return object.Sibling{} }
 
-func (*Patch) defaultMode() Mode  { return Map }
-func (*Put) defaultMode() Mode    { return Siblings }
-func (*Delete) defaultMode() Mode { return Siblings }
-func (*Add) defaultMode() Mode    { return Counter }
-func (*Edit) defaultMode() Mode   { return Redis }
+func (*Patch) defaultMode() Mode   { return Map }
+func (*Put) defaultMode() Mode     { return Siblings }
+func (*Delete) defaultMode() Mode  { return Siblings }
+func (*Add) defaultMode() Mode     { return Counter }
+func (*Program) defaultMode() Mode { return Linearizable }
+func (*Edit) defaultMode() Mode    { return Redis }
 
 // Store returns the operation that stores a copy of s: a [*Delete] if s is a tombstone, and a
 // [*Put] otherwise.
@@ -154,6 +162,8 @@ func (m Mutation) Change(condition register.Condition) (register.Change, error) 
 		return register.Change{}, unsupported(op)
 	case *Edit:
 		change.Edit = (*crdt.Edit)(op)
+	case *Program:
+		change.Program = op.Code
 	}
 	return change, nil
 }

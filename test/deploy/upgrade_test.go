@@ -62,7 +62,7 @@ func cli(args ...string) []string {
 	return append([]string{current, "--endpoint", address(0, 0), "--timeout", "1m"}, args...)
 }
 
-// The previous release has the same features as this one. When a release adds a feature, this test
+// The previous release lacks the feature redis-scripts. When a release adds a feature, this test
 // must expect it to stay off until the last node has been upgraded.
 func TestUpgrade(t *testing.T) {
 	f := &localCluster{t: t, dir: t.TempDir(), backups: t.TempDir()}
@@ -80,8 +80,9 @@ func TestUpgrade(t *testing.T) {
 	t.Log("upgrade")
 	f.rollingRestart(current, 0, 1, 2, 3)
 	await(t, "", backup...) // from nodes of both releases
+	await(t, `redis-scripts +off`, cli("cluster", "features")...)
 	f.rollingRestart(current, 4)
-	await(t, `backups +on`, cli("cluster", "features")...)
+	await(t, `redis-scripts +on`, cli("cluster", "features")...)
 
 	t.Log("downgrade")
 	f.rollingRestart(previous, 4, 3, 2, 1, 0)

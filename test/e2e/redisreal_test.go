@@ -180,8 +180,8 @@ func (c *cluster) startRedisProxy(dir string) string {
 	return address
 }
 
-// daemon runs a program, with all that it forks, until the test ends.
-func daemon(t *testing.T, dir string, env []string, command ...string) {
+// daemon runs a program, with all that it forks, until the test ends. It returns the program's output.
+func daemon(t *testing.T, dir string, env []string, command ...string) *log {
 	var output log
 	cmd := exec.Command(command[0], command[1:]...)
 	cmd.Dir, cmd.Env, cmd.Stdout, cmd.Stderr = dir, append(os.Environ(), env...), &output, &output
@@ -193,6 +193,7 @@ func daemon(t *testing.T, dir string, env []string, command ...string) {
 			t.Logf("%s:\n%s", command[0], tailOf(output.String()))
 		}
 	})
+	return &output
 }
 
 const usersPerApp = 8

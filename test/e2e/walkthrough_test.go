@@ -82,7 +82,7 @@ var walkthroughs = map[string][]string{
 	"docs/how-to/changes.md":    {"exit code 7"},
 	"docs/how-to/maps.md":       nil,
 	"docs/how-to/watch.md":      {"304\n", "404\n"},
-	"docs/how-to/redis.md":      {"(integer) 42"},
+	"docs/how-to/redis.md":      {"(integer) 42", "(integer) 1", "(integer) 99"},
 	"docs/how-to/tracing.md":    {`"sync"`},
 	"docs/how-to/security.md":   nil,
 	"docs/how-to/operations.md": {"red", "green", "no fault found", "converged", "n2 may be stopped", "starling-diag/"},

@@ -7,7 +7,6 @@ import (
 	"time"
 
 	"starling/tools/check/clients"
-	"starling/tools/check/scenario"
 )
 
 // startBulkClients starts the scenario's clients that send batches and pipelines until the time end. The
@@ -16,15 +15,23 @@ func (r *run) startBulkClients(all *sync.WaitGroup, end time.Duration) (finish f
 	for _, users := range r.s.BatchUsers() {
 		all.Go(func() { r.ledger.RunBatches(r.t.Context(), users, end, r.anyNode) })
 	}
-	if r.s.Pipelines == 0 {
+	finishPlain, finishScripts := r.startPipelines(all, end, r.s.Pipelines, false), r.startPipelines(all, end, r.s.Scripts, true)
+	return func() {
+		finishPlain()
+		finishScripts()
+	}
+}
+
+func (r *run) startPipelines(all *sync.WaitGroup, end time.Duration, count int, useScripts bool) (finish func()) {
+	if count == 0 {
 		return func() {}
 	}
 	p := &clients.Pipelines{
-		Recorder: r.Recorder, RolledBack: r.rolledBack.Load, Keys: r.s.Keys,
+		Recorder: r.Recorder, RolledBack: r.rolledBack.Load, Keys: r.s.Keys, UseScripts: useScripts,
 		Dial: func() (net.Conn, error) { return r.DialRedis(r.anyNode()) },
 	}
-	for i := range r.s.Pipelines {
+	for i := range count {
 		all.Go(func() { p.Run(r.t.Context(), rand.New(rand.NewPCG(r.s.Seed, uint64(2000+i))), end) })
 	}
-	return func() { r.eventually("the keys of bucket "+scenario.Redis+" are read", p.ReadAll) }
+	return func() { r.eventually("the keys of the Redis clients are read", p.ReadAll) }
 }

@@ -46,13 +46,16 @@ func TestReaderOfALeavingNodeKeepsItsCursor(t *testing.T) {
 
 // declareBuckets sets the properties of the buckets that a scenario uses.
 func (r *run) declareBuckets(s scenario.Scenario) {
-	modes := map[string]string{scenario.Counters: "counter", scenario.Maps: "map", scenario.Registers: "linearizable", scenario.Redis: "redis"}
+	modes := map[string]string{scenario.Counters: "counter", scenario.Maps: "map", scenario.Registers: "linearizable", scenario.Redis: "redis", scenario.Scripts: "linearizable"}
 	buckets := []string{scenario.Counters}
 	if s.HasMaps() {
 		buckets = append(buckets, scenario.Maps)
 	}
 	if s.Pipelines > 0 {
 		buckets = append(buckets, scenario.Redis)
+	}
+	if s.Scripts > 0 {
+		buckets = append(buckets, scenario.Scripts)
 	}
 	if s.Registers > 0 {
 		buckets = append(buckets, scenario.Registers)

@@ -88,6 +88,9 @@ func simulate(t *testing.T, s scenario.Scenario, timeline io.Writer, use func(*r
 			name, value, _ := strings.Cut(setting, "=")
 			o.Settings = append(o.Settings, "STARLING_"+strings.ToUpper(name)+"="+value)
 		}
+		if s.Scripts > 0 {
+			o.Settings = append(o.Settings, "STARLING_REDIS_PREFIXES="+scenario.Scripts+"/"+scenario.Scripts)
+		}
 		// The timeline is to agree with the scenario, so the cluster is made before time 0.
 		r.began = r.began.Add(setUpTime)
 		r.Cluster = New(t, o)

@@ -53,6 +53,7 @@ var scenarios = []scenario{
 	{"converge", "the time and cost of anti-entropy after a node was down", converge},
 	{"scrub", "how long a requested scrub takes under full load, and what it costs the clients", scrub},
 	{"import", "starling import against individual puts", importScenario},
+	{"scripts", "a rate-limit script against INCR in a linearizable bucket", scripts},
 	{"list", "listing a bucket in which most keys were deleted", list},
 	{"backup", "a full and an incremental backup under load, and a restore into a different cluster layout", backup},
 	{"backup-faults", "backups to SeaweedFS while their node, an owner or the storage is killed", backupFaults},

@@ -9,7 +9,7 @@ import (
 	"starling/client"
 )
 
-var rights = []client.Right{client.RightRead, client.RightWrite, client.RightDelete, client.RightList, client.RightOperate, client.RightBackup, client.RightAdmin}
+var rights = []client.Right{client.RightRead, client.RightWrite, client.RightDelete, client.RightList, client.RightScript, client.RightOperate, client.RightBackup, client.RightAdmin}
 
 // Grants is the set of one user's grants. Any operation that no grant covers is denied.
 type Grants []client.Grant
@@ -80,7 +80,7 @@ func checkGrant(g client.Grant) error {
 	global := g.Right == client.RightOperate || g.Right == client.RightBackup || g.Right == client.RightAdmin
 	switch {
 	case !slices.Contains(rights, g.Right):
-		return newChangeError(ErrInvalid, "unknown right %.20q; must be read, write, delete, list, operate, backup or admin", g.Right)
+		return newChangeError(ErrInvalid, "unknown right %.20q; must be read, write, delete, list, script, operate, backup or admin", g.Right)
 	case global && g.Scope() != "":
 		return newChangeError(ErrInvalid, "%s applies to the whole cluster, so it takes no bucket or prefix", g.Right)
 	case !global && g.Bucket == "":

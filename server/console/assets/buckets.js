@@ -79,7 +79,7 @@ const columns = [
   ['Keys', ({ usage }) => approximate(usage, formatNumber(usage?.keys)), 'num'],
   ['Size', ({ usage }) => approximate(usage, formatBytes(usage?.bytes)), 'num'],
   ['Conflicts', ({ properties: p }) => p?.conflicts],
-  ['Consistency', ({ properties: p }) => p && [p.consistency, p.r && `r=${p.r}`, p.w && `w=${p.w}`, !p.sloppy && 'strict'].filter(Boolean).join(', ')],
+  ['Consistency', ({ properties: p }) => p && [p.consistency, p.r && `r=${p.r}`, p.w && `w=${p.w}`, !p.sloppy && 'strict', p.multi && `multi=${p.multi}`].filter(Boolean).join(', ')],
   ['Default TTL', ({ properties: p }) => p && (trimDuration(p.ttl) ?? 'none')],
   ['Change feed', ({ properties: p }) => p && (trimDuration(p.changes) ?? 'off')],
 ];

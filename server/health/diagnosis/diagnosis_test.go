@@ -283,6 +283,9 @@ var situations = []struct {
 	{"backups not shared", soon, "BackupFailing n3", func(_ *world, n *machine) { n.BackupError = "/mnt/backups is not shared with n1" }},
 	{"old backup", soon, "BackupOverdue", func(_ *world, n *machine) { n.BackupAge, n.BackupMaxAge = 13*time.Hour, 12*time.Hour }},
 	{"stale revocations", soon, "AccessStale n3", func(_ *world, n *machine) { n.AccessAge = time.Minute }},
+	{"refused Redis commands", soon, "RedisCommandsRefused", func(_ *world, n *machine) {
+		n.Refusals = []Refusal{{"MULTI", "Use --multi batch.", 3, time.Minute}, {"MULTI", "Map the keys.", 4, time.Hour}, {"EVAL", "Map the keys.", 1, time.Hour}}
+	}},
 	{"insecure", soon, "Insecure", func(_ *world, n *machine) { n.Settings += "insecure=true\n" }},
 	{"panic", soon, "HandlerPanic n3", func(_ *world, n *machine) { n.Total.Traffic[traffic.Panics] = 1 }},
 	{"overload", soon, "RequestsRefused n3", func(_ *world, n *machine) { n.Total.Traffic[traffic.Rejected] += 10 }},

@@ -174,6 +174,7 @@ func (j *evaluation) runChecks() {
 	j.checkSecurity()
 	j.checkBackups()
 	j.checkConfiguration()
+	j.checkRefusals()
 }
 
 // addFinding adds a finding whose summary is formatted from format and args.

@@ -37,7 +37,7 @@ var Kinds = []*Kind{
 	requestsRejected, requestsSlow, manySiblings, handlerPanic,
 	ringDisagreement, transferStalled, hintsNotDelivered, convergenceStale, scrubOverdue, purgeBlocked, backupFailing, backupOverdue,
 	certificateExpiring, credentialExpiring, certificateMismatch, certificateUnusable, auditFailing, insecure, accessStale,
-	dataMoving, fewReplicas, unsafeSettings, versionsDiffer, settingsDiffer, connectionsLimited, transfersThrottled,
+	dataMoving, redisCommandsRefused, fewReplicas, unsafeSettings, versionsDiffer, settingsDiffer, connectionsLimited, transfersThrottled,
 }
 
 // Findings that affect clients.
@@ -109,10 +109,11 @@ var (
 
 // Configuration advice.
 var (
-	fewReplicas        = &Kind{Name: "FewCopies", Severity: client.Note}
-	unsafeSettings     = &Kind{Name: "UnsafeSettings", Severity: client.Note}
-	versionsDiffer     = &Kind{Name: "VersionsDiffer", Severity: client.Note}
-	settingsDiffer     = &Kind{Name: "SettingsDiffer", Severity: client.Note}
-	connectionsLimited = &Kind{Name: "ConnectionsLimited", Severity: client.Note}
-	transfersThrottled = &Kind{Name: "TransfersThrottled", Severity: client.Note}
+	redisCommandsRefused = &Kind{Name: "RedisCommandsRefused", Severity: client.Note}
+	fewReplicas          = &Kind{Name: "FewCopies", Severity: client.Note}
+	unsafeSettings       = &Kind{Name: "UnsafeSettings", Severity: client.Note}
+	versionsDiffer       = &Kind{Name: "VersionsDiffer", Severity: client.Note}
+	settingsDiffer       = &Kind{Name: "SettingsDiffer", Severity: client.Note}
+	connectionsLimited   = &Kind{Name: "ConnectionsLimited", Severity: client.Note}
+	transfersThrottled   = &Kind{Name: "TransfersThrottled", Severity: client.Note}
 )

@@ -75,6 +75,9 @@ type Sample struct {
 	BackupAge, BackupMaxAge time.Duration
 	BackupError             string
 
+	// Refusals lists the Redis commands that were refused recently.
+	Refusals []Refusal
+
 	// Total holds the counters accumulated since the node started.
 	Total Counters
 }

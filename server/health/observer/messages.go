@@ -132,6 +132,14 @@ func codeSample(c *rpc.Codec, s *diagnosis.Sample) {
 	c.Short(55, &s.ScrubError)
 	rpc.List(c, 60, &s.Expiries, diagnosis.MaxExpiries, codeExpiry)
 	c.Short(61, &s.UncertifiedHost)
+	rpc.List(c, 65, &s.Refusals, diagnosis.MaxRefusals, codeRefusal)
+}
+
+func codeRefusal(c *rpc.Codec, r *diagnosis.Refusal) {
+	c.Short(1, &r.Command)
+	c.Short(2, &r.Remedy)
+	rpc.Number(c, 3, &r.Count, maxNumber)
+	rpc.Count(c, 4, &r.Age, maxCount)
 }
 
 func codeExpiry(c *rpc.Codec, e *diagnosis.Expiry) {

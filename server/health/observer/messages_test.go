@@ -23,6 +23,7 @@ func messages() []rpctest.Message {
 			Expiries:        []diagnosis.Expiry{{Kind: diagnosis.Token, User: "shop", ID: "3f9c", CA: "CN=root", Remaining: 29, Lifetime: 30, Idle: 31}},
 			UncertifiedHost: "10.0.0.4", CertificateError: "no key", AuditError: "disk full", AccessAge: 32,
 			BackupAge: 33, BackupMaxAge: 34, BackupError: "not shared", ScrubAge: 35, ScrubOverdue: 36, ScrubError: "no such file",
+			Refusals: []diagnosis.Refusal{{Command: "MULTI", Remedy: "Allow it.", Count: 37, Age: 38}},
 		},
 		Recent: counters, Span: 20, DamageAge: 21, PanicAge: 22, LayoutAge: 23, ClockOffset: -24,
 		Links:   []diagnosis.Link{{Peer: ring.NodeID{2}, State: diagnosis.Outdated, Delay: 25, NoGossip: true, Crashes: 3}},

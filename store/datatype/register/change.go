@@ -63,6 +63,9 @@ type Change struct {
 	If    Condition
 	// Edit, if not nil, computes the new value from the old one. It must not be retried.
 	Edit *crdt.Edit
+	// Program, if not nil, is passed to the proposer's [Interpreter], which computes the new value. It
+	// must not be retried.
+	Program []byte
 }
 
 // Reads reports whether c is a read.
@@ -81,6 +84,8 @@ type Outcome struct {
 	// version.
 	Value  object.Object
 	Edited crdt.Result
+	// Reply is the result of a program.
+	Reply []byte
 	// LastWrite is set by a read. It is the version of the key's last write, even if that write was a
 	// delete or has expired, and 0 if the key was never written or has been purged.
 	LastWrite Ballot
@@ -111,6 +116,8 @@ type Proposer struct {
 	BeganMS int64
 	// MaxBytes is the maximum size to which an edit may grow a value. Zero means no limit.
 	MaxBytes int
+	// Interpret must be set if the change has a program.
+	Interpret Interpreter
 
 	sent []Proposal // proposals that contain the write and may have reached a replica
 }
@@ -167,8 +174,12 @@ func (p *Proposer) findEarlierAttempt(next *Proposal) bool {
 		next.Outcome = s.writes[i].outcome()
 		for _, sent := range p.sent {
 			if sent.Ballot == next.Outcome.Version {
-				next.Outcome.Edited = sent.Outcome.Edited // The register's history does not store edit results.
+				next.Outcome = sent.Outcome // The register's history does not store the results of edits and programs.
+				return true
 			}
+		}
+		if p.Program != nil {
+			next.Err = ErrForgotten
 		}
 	case slices.Contains(s.rejections, op):
 		next.Outcome.Rejected = true
@@ -210,8 +221,8 @@ func (p *Proposer) apply(next *Proposal, nowMS int64) {
 		}
 		return
 	}
-	value, edited, err := p.newValue(s.visible(), next.Ballot, nowMS)
-	switch next.Outcome.Edited = edited; {
+	value, err := p.evaluate(next, nowMS)
+	switch {
 	case errors.Is(err, crdt.ErrUnchanged), err == nil && value.Tombstone && s.value.Tombstone && !isRetry:
 		return
 	case err != nil:
@@ -227,8 +238,8 @@ func (p *Proposer) apply(next *Proposal, nowMS int64) {
 		value = object.Sibling{Tombstone: true}
 	}
 	s.value, s.writes = value, appendHistory(s.writes, w)
-	next.Outcome, next.ChangesState, next.wrote = w.outcome(), true, true
-	next.Outcome.Edited = edited
+	next.Outcome.Version, next.Outcome.Fence, next.Outcome.ModifiedMS = w.version, w.fence, w.ms
+	next.ChangesState, next.wrote = true, true
 }
 
 // newValue returns the value that the change writes in place of old. Sets and hashes are stored as

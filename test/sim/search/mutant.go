@@ -61,13 +61,16 @@ func (o overlay) injectMutants(root string) error {
 
 // adapt removes the readers from a generated scenario, unless m is a mutant of the change feed. Readers
 // repair the keys that they receive, which would hide other bugs. Batches and pipelines likewise remain
-// only for mutants of the bulk path.
+// only for mutants of the bulk path, and scripts for mutants of scripts.
 func (m mutant) adapt(s scenario.Scenario) scenario.Scenario {
 	if !strings.HasPrefix(m.name, "feed-") {
 		s.Readers = nil
 	}
 	if !strings.HasPrefix(m.name, "bulk-") {
 		s.Batches, s.Pipelines = nil, 0
+	}
+	if !strings.HasPrefix(m.name, "script-") {
+		s.Scripts = 0
 	}
 	return s
 }

@@ -44,6 +44,8 @@ type Pipelines struct {
 	RolledBack func() bool
 	// Keys is how long a counter is in use.
 	Keys time.Duration
+	// UseScripts makes the clients increment with scripts and transactions, in [scenario.Scripts].
+	UseScripts bool
 
 	mu     sync.Mutex
 	writes map[string][]*command // by key
@@ -127,16 +129,18 @@ func (p *Pipelines) send(conn net.Conn, commands []*command) {
 	defer conn.Close()
 	var raw []byte
 	for _, c := range commands {
-		raw = fmt.Appendf(raw, "*%d\r\n", len(c.args))
-		for _, arg := range c.args {
-			raw = fmt.Appendf(raw, "$%d\r\n%s\r\n", len(arg), arg)
+		for _, args := range p.expand(c) {
+			raw = fmt.Appendf(raw, "*%d\r\n", len(args))
+			for _, arg := range args {
+				raw = fmt.Appendf(raw, "$%d\r\n%s\r\n", len(arg), arg)
+			}
 		}
 	}
 	_ = conn.SetDeadline(time.Now().Add(pipelineTimeout)) // If this or the write fails, so does the first read.
 	_, _ = conn.Write(raw)
 	in := bufio.NewReader(conn)
 	for _, c := range commands {
-		reply, err := readReply(in)
+		reply, err := readLastReply(in, len(p.expand(c)))
 		if err != nil {
 			p.Recorder.Notef("%v: %v", c, err)
 			return
@@ -147,7 +151,34 @@ func (p *Pipelines) send(conn net.Conn, commands []*command) {
 	}
 }
 
-// readReply returns a status or an error with its prefix, or a number. An absent key is 0.
+// expand returns the commands that are sent for c. A script or transaction adds twice the amount and then
+// subtracts it, so that a partial effect appears as a write that counts more than once.
+func (p *Pipelines) expand(c *command) [][]string {
+	if !p.UseScripts {
+		return [][]string{c.args}
+	}
+	key := scenario.Scripts + c.args[1]
+	if c.args[0] != "INCRBY" {
+		return [][]string{append([]string{c.args[0], key}, c.args[2:]...)}
+	}
+	amount := c.args[2]
+	if c.index%2 == 0 {
+		return [][]string{{"MULTI"}, {"INCRBY", key, amount}, {"INCRBY", key, amount}, {"DECRBY", key, amount}, {"EXEC"}}
+	}
+	const script = "redis.call('INCRBY', KEYS[1], 2 * ARGV[1]) redis.call('DECRBY', KEYS[1], ARGV[1]) return redis.call('GET', KEYS[1])"
+	return [][]string{{"EVAL", script, "1", key, amount}}
+}
+
+// readLastReply reads n replies, and returns the last.
+func readLastReply(in *bufio.Reader, n int) (reply string, err error) {
+	for ; n > 0 && err == nil; n-- {
+		reply, err = readReply(in)
+	}
+	return reply, err
+}
+
+// readReply returns a status or an error with its prefix, or a number. An absent key is 0. For an array,
+// it returns the last element.
 func readReply(in *bufio.Reader) (string, error) {
 	line, err := in.ReadString('\n')
 	switch line = strings.TrimSpace(line); {
@@ -155,6 +186,9 @@ func readReply(in *bufio.Reader) (string, error) {
 		return "", io.ErrUnexpectedEOF
 	case line == "$-1":
 		return "0", nil
+	case line[0] == '*':
+		n, _ := strconv.Atoi(line[1:]) // An invalid length gives an empty reply, which record reports.
+		return readLastReply(in, n)
 	case line[0] == '$':
 		return readReply(in)
 	}

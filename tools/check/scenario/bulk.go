@@ -13,6 +13,8 @@ const (
 	Batched = "batched"
 	// Redis is the bucket of Redis database 0, which the clients of [Scenario.Pipelines] use.
 	Redis = "redis"
+	// Scripts is the linearizable bucket of the clients of [Scenario.Scripts], and the prefix of their keys.
+	Scripts = "scripts"
 )
 
 // batchUsers is the number of operations in a batch, and batchKeys is the number of their keys. Some

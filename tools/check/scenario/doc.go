@@ -11,6 +11,7 @@
 //	client careful strict a every 50ms # workload, level, bucket, mean pause
 //	batch own strict d every 250ms     # like a client, with six operations in each HTTP batch
 //	pipelines 2                        # clients that send pipelines to the Redis port
+//	scripts 3                          # clients that send Redis scripts and transactions
 //	reader absent a from 2s            # habit, bucket, start; optionally since=now and prefix=k1
 //	at 1s for 3s split n1 n2
 //	at 2.5s for 200ms crash n3

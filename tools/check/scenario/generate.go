@@ -62,7 +62,7 @@ func Generate(seed uint64) Scenario {
 func GenerateRegisters(seed uint64) Scenario {
 	rng := rand.New(rand.NewPCG(seed, 1))
 	s := Scenario{
-		Seed: seed, Nodes: pick(rng, 2, 3, 3, 3, 4, 4, 4, 5), For: 10 * time.Second, Registers: 10,
+		Seed: seed, Nodes: pick(rng, 2, 3, 3, 3, 4, 4, 4, 5), For: 10 * time.Second, Registers: 10, Scripts: 3,
 		Keys: pick(rng, 200*ms, 500*ms, 1000*ms), Skew: pick(rng, 300*ms, 3*time.Second, time.Minute),
 		Settings: []string{pick(rng, "antientropy_interval=1s", "antientropy_interval=2s", "antientropy_interval=10s")},
 	}
@@ -194,6 +194,9 @@ func (s Scenario) simplifications() (list []Scenario) {
 	}
 	for i := range s.Batches {
 		with(func(c *Scenario) { c.Batches = slices.Concat(c.Batches[:i], c.Batches[i+1:]) })
+	}
+	if s.Scripts > 0 {
+		with(func(c *Scenario) { c.Scripts = 0 })
 	}
 	if s.Pipelines > 0 {
 		with(func(c *Scenario) { c.Pipelines = 0 })

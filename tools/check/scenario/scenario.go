@@ -35,7 +35,9 @@ type Scenario struct {
 	// pipelines. The simulator in test/sim/cores runs neither.
 	Batches   []Client
 	Pipelines int
-	Faults    []Fault
+	// Scripts is the number of clients that send Redis scripts and transactions.
+	Scripts int
+	Faults  []Fault
 }
 
 // A Fault affects some nodes, numbered from 1, for a period of time.
@@ -242,6 +244,9 @@ func (s Scenario) String() string {
 	if s.Pipelines > 0 {
 		fmt.Fprintln(&b, "pipelines", s.Pipelines)
 	}
+	if s.Scripts > 0 {
+		fmt.Fprintln(&b, "scripts", s.Scripts)
+	}
 	if s.Registers > 0 {
 		fmt.Fprintln(&b, "registers", s.Registers)
 	}
@@ -301,6 +306,8 @@ func (s *Scenario) parseLine(w []string) (err error) {
 		s.Batches = append(s.Batches, Client{Workload(w[1]), oracle.Level(w[2]), w[3], duration(w[5])})
 	case w[0] == "pipelines" && n == 2:
 		s.Pipelines = number(w[1])
+	case w[0] == "scripts" && n == 2:
+		s.Scripts = number(w[1])
 	case w[0] == "reader" && n >= 5 && w[3] == "from":
 		r := Reader{Habit: Habit(w[1]), Bucket: w[2], From: duration(w[4])}
 		err = errors.Join(err, r.parseOptions(w[5:]))

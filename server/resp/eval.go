@@ -1,0 +1,196 @@
+package resp
+
+import (
+	"bytes"
+	"cmp"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+
+	"starling/client"
+	"starling/server/resp/script"
+	"starling/store/datatype/crdt"
+)
+
+var (
+	errNoScript    = reject("NOSCRIPT No matching script. Please use EVAL.")
+	errNotInScript = reject("ERR This Redis command is not allowed from script")
+)
+
+const oneKeyRemedy = "No setting allows a script to use several keys or an undeclared key. Choose a library or an algorithm that uses one key."
+
+// splitScriptArgs parses the arguments of EVAL, which are script numkeys [key ...] [arg ...].
+func splitScriptArgs(args [][]byte) (keys, rest [][]byte, _ error) {
+	switch n, ok := crdt.ParseInt(args[1]); {
+	case !ok:
+		return nil, nil, errNotInteger
+	case n < 0:
+		return nil, nil, reject("ERR Number of keys can't be negative")
+	case n > int64(len(args)-2):
+		return nil, nil, reject("ERR Number of keys can't be greater than number of args")
+	default:
+		return args[2 : 2+n], args[2+n:], nil
+	}
+}
+
+// eval implements EVAL, EVALSHA and their read-only forms. The node that receives the command submits it
+// as a program, whose evaluation calls eval again.
+func eval(c *conn, args [][]byte) error {
+	if e := c.db.evaluation; e != nil {
+		return e.runScript(c, args)
+	}
+	key, resolved, err := c.resolveScript(c.cmd, args)
+	if err != nil {
+		return err
+	}
+	p, err := c.newProgram(key)
+	if err != nil {
+		return err
+	}
+	p.Commands = append(p.Commands, resolved)
+	replies, err := c.db.runProgram(p)
+	if err != nil {
+		return err
+	}
+	if text, isError := bytes.CutPrefix(replies[0], []byte("-")); isError {
+		return reject("%s", bytes.TrimSuffix(text, []byte("\r\n")))
+	}
+	_, _ = c.out.Write(replies[0]) // Flush returns the error.
+	return nil
+}
+
+// resolveScript checks a command of the EVAL family. It returns the script's key or nil, and an
+// equivalent EVAL or EVAL_RO command.
+func (c *conn) resolveScript(cmd *command, args [][]byte) (key []byte, resolved [][]byte, _ error) {
+	keys, _, err := splitScriptArgs(args)
+	if err != nil {
+		return nil, nil, err
+	}
+	if name := strings.ToUpper(cmd.name); len(keys) > 0 {
+		if key = keys[0]; slices.ContainsFunc(keys, func(other []byte) bool { return !bytes.Equal(other, key) }) {
+			return nil, nil, unsupported(name+" with several keys", noTwoKeys).refusing(name, oneKeyRemedy)
+		}
+		if err := cmp.Or(c.db.requireLinearizable(name, noAtomicity, key), c.checkProgramsEnabled(name)); err != nil {
+			return nil, nil, err
+		}
+	}
+	name := strings.Replace(cmd.name, "sha", "", 1)
+	if resolved = withName(name, args...); name == cmd.name {
+		_, err = c.compile(args[0]) // This also makes the script available to EVALSHA.
+		return key, resolved, err
+	}
+	source, ok := c.scripts.find(c.ctx, args[0])
+	if !ok {
+		return nil, nil, errNoScript
+	}
+	resolved[1] = []byte(source)
+	return key, resolved, c.hold(len(source))
+}
+
+// compile returns a compiled script. The compiler's memory is charged only until it returns.
+func (s *Server) compile(source []byte) (*script.Script, error) {
+	account := conn{Server: s}
+	defer account.releaseBytes()
+	compiled, err := s.scripts.compile(string(source), account.hold)
+	if err != nil && err != errNoBytes {
+		return nil, reject("ERR Error compiling script (new function): %.512s", strings.TrimSpace(err.Error()))
+	}
+	return compiled, err
+}
+
+// runScript runs an EVAL or EVAL_RO command on the draft.
+func (e *evaluation) runScript(c *conn, args [][]byte) error {
+	compiled, err := c.compile(args[0])
+	if err != nil {
+		return err
+	}
+	env := script.Env{RESP3: c.out.resp3, Seed: e.Seed + uint64(len(e.result.Replies)), Deadline: e.deadline, Hold: c.hold}
+	if env.Keys, env.Args, err = splitScriptArgs(args); err != nil {
+		return err
+	}
+	env.Call = func(args [][]byte, resp3 bool) ([]byte, error) {
+		switch cmd := lookupCommand(args[0]); {
+		case cmd.scope == scriptKeys:
+			return encodeError(errNotInScript), nil
+		case cmd.isWrite() && !c.cmd.isWrite():
+			return encodeError(reject("ERR Write commands are not allowed from read-only scripts.")), nil
+		default:
+			return e.call(c, cmd, args[1:], resp3)
+		}
+	}
+	reply, err := compiled.Run(env)
+	switch err := err.(type) {
+	case nil:
+		_, _ = c.out.Write(reply) // Flush returns the error.
+		return nil
+	case *errorReply:
+		return err
+	case script.Failure:
+		failure := reject("%v", err)
+		failure.abortsProgram = e.result.Denied != 0 || e.result.Refusal.Command != ""
+		return failure
+	default:
+		return reject("ERR %v; nothing was written", err).aborting().refusing("EVAL", fmt.Sprintf("No setting allows this: %s.", abortReason(err)))
+	}
+}
+
+// abortReason describes why a script was aborted, without quoting any of its data.
+func abortReason(err error) string {
+	if errors.As(err, new(script.LimitError)) || errors.As(err, new(script.MissingError)) {
+		return err.Error()
+	}
+	return "the Lua interpreter failed"
+}
+
+// scriptCommand implements SCRIPT LOAD, SCRIPT EXISTS and SCRIPT FLUSH.
+func scriptCommand(c *conn, args [][]byte) error {
+	switch sub := keyword(args[0]); {
+	case sub == "LOAD" && len(args) == 2:
+		return c.loadScript(args[1])
+	case sub == "EXISTS" && len(args) > 1:
+		if err := c.requireScriptRight(); err != nil {
+			return err
+		}
+		if len(args)-1 > maxScriptsPerQuery {
+			return reject("ERR SCRIPT EXISTS takes at most %d scripts", maxScriptsPerQuery)
+		}
+		c.out.array(len(args) - 1)
+		for _, exists := range c.scripts.exist(c.ctx, args[1:]) {
+			c.out.bool(exists)
+		}
+		return nil
+	case sub == "FLUSH" && (len(args) == 1 || len(args) == 2 && slices.Contains([]string{"SYNC", "ASYNC"}, keyword(args[1]))):
+		if err := c.opts.Guard.Check(&c.caller, client.RightAdmin, "", ""); err != nil {
+			return authErrorReply(err)
+		}
+		return c.replyOK(c.scripts.flush(c.ctx))
+	default:
+		return reject("ERR unknown subcommand or wrong number of arguments for '%s': SCRIPT supports LOAD, EXISTS and FLUSH", sub)
+	}
+}
+
+func (c *conn) loadScript(source []byte) error {
+	if err := c.requireScriptRight(); err != nil {
+		return err
+	}
+	compiled, err := c.compile(source)
+	if err != nil {
+		return err
+	}
+	if err := c.scripts.load(c.ctx, compiled.Source); err != nil {
+		return c.coordinatorError(err, false)
+	}
+	c.out.text(compiled.SHA)
+	return nil
+}
+
+// requireScriptRight rejects a caller that may not run scripts on any key of the selected database.
+func (c *conn) requireScriptRight() error {
+	buckets := c.layouts[max(c.selected, 0)].buckets
+	grants, err := c.opts.Guard.Grants(&c.caller)
+	if err != nil || slices.ContainsFunc(buckets, func(b string) bool { return len(grants.Narrow(client.RightScript, b, []string{""})) > 0 }) {
+		return authErrorReply(err)
+	}
+	return c.require(scripts, buckets[0], "") // require builds and audits the rejection.
+}

@@ -1,0 +1,63 @@
+package resp
+
+import (
+	"math"
+
+	"starling/internal/rpc"
+	"starling/server/resp/script"
+)
+
+// The RPC methods of the script store. Each is idempotent.
+var (
+	findScriptMethod   = rpc.NewMethod(95, "find_script", rpc.Interactive, rpc.Message(codeDigest), rpc.Message(codeFoundScript))
+	loadScriptMethod   = rpc.NewMethod(96, "load_script", rpc.Interactive, rpc.Message(codeSource), rpc.None)
+	flushScriptsMethod = rpc.NewMethod(97, "flush_scripts", rpc.Interactive, rpc.None, rpc.None)
+)
+
+var (
+	// Programs and their results are sent inside the coordinator's messages.
+	programEncoding = rpc.Message(codeProgram)
+	resultEncoding  = rpc.Message(codeProgramResult)
+	// savedScriptsEncoding is the format of the loaded scripts on disk.
+	savedScriptsEncoding = rpc.Message(func(c *rpc.Codec, sources *[]string) { rpc.List(c, 1, sources, maxArgs, codeSource) })
+)
+
+// Handlers returns the RPC handlers that serve the script stores of other nodes.
+func (s *Server) Handlers() []rpc.Handler {
+	return []rpc.Handler{
+		findScriptMethod.Handle(s.scripts.handleFind), loadScriptMethod.Handle(s.scripts.handleLoad), flushScriptsMethod.Handle(s.scripts.handleFlush),
+	}
+}
+
+func codeDigest(c *rpc.Codec, sha *string)    { c.Text(1, sha, digestBytes) }
+func codeSource(c *rpc.Codec, source *string) { c.Text(1, source, script.MaxSourceBytes) }
+func codeBytes(c *rpc.Codec, b *[]byte)       { c.Bytes(1, b, math.MaxInt) }
+
+func codeFoundScript(c *rpc.Codec, f *foundScript) {
+	codeSource(c, &f.Source)
+	c.Flag(2, &f.Exists)
+	c.Flag(3, &f.IsLoaded)
+}
+
+func codeProgram(c *rpc.Codec, p *program) {
+	c.Text(1, &p.Key, rpc.MaxName)
+	rpc.List(c, 2, &p.Commands, maxArgs, func(c *rpc.Codec, args *[][]byte) {
+		if rpc.List(c, 1, args, maxArgs, codeBytes); len(*args) == 0 {
+			c.FailMessage("command without a name")
+		}
+	})
+	rpc.Number(c, 3, &p.Rights, math.MaxUint8)
+	c.Flag(4, &p.RESP3)
+	c.Fixed(5, &p.Seed)
+	rpc.Count(c, 6, &p.TTL, math.MaxInt64)
+	rpc.Number(c, 7, &p.MaxValueBytes, math.MaxInt32)
+}
+
+func codeProgramResult(c *rpc.Codec, r *programResult) {
+	rpc.List(c, 1, &r.Replies, maxArgs, codeBytes)
+	c.Text(2, &r.Failure, math.MaxInt)
+	c.Flag(3, &r.IsTemporary)
+	rpc.Number(c, 4, &r.Denied, math.MaxUint8)
+	c.Short(5, &r.Refusal.Command)
+	c.Short(6, &r.Refusal.Remedy)
+}

@@ -1,0 +1,217 @@
+package resp
+
+import (
+	"context"
+	"fmt"
+	"os"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"starling/client"
+	"starling/gossip/state"
+	"starling/internal/certs"
+	"starling/internal/rpc/rpctest"
+	"starling/server/auth/registry"
+	"starling/server/resp/script"
+	"starling/store"
+	"starling/store/datatype/register"
+)
+
+// withPrograms makes database 0 linearizable with multi=batch. Keys that start with the name of another
+// bucket are stored there.
+func withPrograms(o *Options) {
+	o.Databases, o.Routes = []string{"batch"}, []Route{{0, "atomic", "atomic"}, {0, "cache", "cache"}, {0, "zero", "zero"}}
+}
+
+// transact queues the comma-separated commands, and checks the reply to EXEC.
+func (u *user) transact(commands, want string) {
+	u.t.Helper()
+	u.talk("MULTI => +OK\n" + strings.ReplaceAll(commands+",", ",", " => +QUEUED\n") + "EXEC => " + want)
+}
+
+func TestProgramConversations(t *testing.T) {
+	for _, name := range []string{"lua", "scripts", "transactions", "differences"} {
+		t.Run(name, func(t *testing.T) {
+			text, err := os.ReadFile("testdata/" + name + ".txt")
+			must(t, err)
+			inWorld(t, withPrograms, func(w *world) { w.dial().talk(string(text)) })
+		})
+	}
+}
+
+func TestAbortedProgramWritesNothing(t *testing.T) {
+	inWorld(t, withPrograms, func(w *world) {
+		u := w.dial()
+		for rest, want := range map[string]string{
+			"pcall(string.rep, 'x', 33 * 2^20)":                "-ERR the script exceeded its limit…",
+			"return string.rep('x', 8 * 2^20)":                 "-ERR the script exceeded its limit…",
+			"redis.pcall('SET', KEYS[1], string.rep('x', 17))": "-ERR the value is 17 bytes long…",
+			"redis.call('ZADD', KEYS[1], 1, 'm')":              "-ERR Starling does not support ZADD…",
+			"redis.call('SET', 'other', 1)":                    "-ERR a script can access only…",
+		} {
+			command := `EVAL "redis.call('INCR', KEYS[1]) ` + rest + `" 1 atomic`
+			u.talk(command + " => " + want)
+			u.talk("MULTI => +OK\nINCR atomic => +QUEUED\n" + command + " => +QUEUED\nEXEC => " + want + "\nEXISTS atomic other => :0")
+		}
+		u.talk(`EVAL "return redis.call('HSET', KEYS[1], 'f', string.rep('x', 2^15))" 1 h => :1`)
+		u.transact("HSET h g 1,HMGET h"+strings.Repeat(" f", 257), "-ERR the reply to a command…")
+		w.maxBytes = 1 << 20
+		u.talk(`EVAL "redis.call('DEL', KEYS[1]) for i = 1, 3 do string.rep('x', 2^20) end" 1 h => -TRYAGAIN…` + "\nHLEN h => :1")
+	})
+}
+
+func TestTimeIsConstantInProgram(t *testing.T) {
+	var ticks, uncertainty time.Duration
+	inWorld(t, func(o *Options) {
+		withPrograms(o)
+		o.Now = func() time.Time { ticks += time.Millisecond; return time.Now().Add(ticks) }
+		o.TTLStart = func(context.Context) (time.Time, error) { return o.Now().Add(uncertainty), nil }
+	}, func(w *world) {
+		u := w.dial()
+		u.talk(`EVAL "return redis.call('TIME')[2] - redis.call('TIME')[2]" 1 k => :0`)
+		u.transact("SET k v PX 500,PTTL k,PTTL k", "*3 +OK :500 :500")
+		u.transact("INCR atomic,PTTL atomic", "*2 :1 :60000")
+		time.Sleep(time.Second)
+		uncertainty = 2 * time.Second
+		u.transact("SET k v NX EX 5,TTL k", "*2 +OK :7")
+	})
+}
+
+func TestTransactionNeedsSuitableBuckets(t *testing.T) {
+	inWorld(t, withPrograms, func(w *world) {
+		u := w.dial()
+		const needsBatch = "-EXECABORT a transaction over several keys cannot be atomic; to run it as a batch that is atomic for each key, give bucket %s the property multi=batch"
+		u.transact("SET k 1,SET atomic 1", fmt.Sprintf(needsBatch, "atomic"))
+		u.transact("MSET k 1 zero 1", fmt.Sprintf(needsBatch, "zero"))
+		u.transact("SET k 1,INCR cache,INCR cache", "-ERR Starling does not support MULTI…")
+		u.transact("SET k 1,MSETNX a 1 b 1", "-ERR Starling does not support MSETNX…")
+		u.talk("WATCH k => -ERR Starling does not support WATCH…")
+		u.transact("SET k 1", "-EXECABORT…")
+		u.talk("MULTI => +OK\nSET k 1 => +QUEUED\nFLUSHDB => -ERR…\nEXEC => -EXECABORT…")
+		w.members = []state.Member{{Name: "old"}}
+		u.transact("SET k 1", "-ERR MULTI is not available yet…")
+		u.talk("EVAL return 1 k => -ERR EVAL is not available yet…")
+		if w.members = nil; len(w.written) > 0 {
+			w.t.Errorf("refused transactions wrote %q", w.written)
+		}
+		if u.transact("INCR k,INCR k,MSET cache1 a cache2 b", "*3 :1 :2 +OK"); len(w.written) != 3 {
+			w.t.Errorf("wrote %q, want each key once", w.written)
+		}
+	})
+}
+
+func TestProgramErrorsIndicateOutcome(t *testing.T) {
+	inWorld(t, withPrograms, func(w *world) {
+		w.broken["full"], w.broken["busy"] = store.ErrDiskFull, register.ErrForgotten
+		u := w.dial()
+		u.talk("EVAL return 1 full => -TRYAGAIN…\nEVAL return 1 busy => -UNCERTAIN…\nEVAL_RO return 1 busy => -TRYAGAIN…")
+		u.transact("PING,INCR full", "-TRYAGAIN…")
+		u.transact("INCR k,INCR full", "-UNCERTAIN…")
+		u.transact("GET k,GET busy", "-TRYAGAIN…")
+	})
+}
+
+func TestQueuedCommandsAreCharged(t *testing.T) {
+	inWorld(t, withPrograms, func(w *world) {
+		u, large := w.dial(), encode("ECHO", strings.Repeat("x", maxCommandBytes/2))
+		u.send("MULTI\r\n" + large + large)
+		for _, want := range []string{"+OK", "+QUEUED", "-ERR a transaction may use at most…"} {
+			u.expect("a large transaction", want)
+		}
+		if synctest.Wait(); w.bytes.Load() < maxCommandBytes/2 {
+			w.t.Errorf("%d bytes are charged, want the queued command", w.bytes.Load())
+		}
+		u.expect("an idle transaction", "closed")
+	})
+}
+
+func TestGrantsApplyToEachCommandOfAProgram(t *testing.T) {
+	inSecured(t, certs.Require, func(s *secured) {
+		s.as("plain", "read batch", "write batch").talk("EVAL return 0 => -NOPERM…\nSCRIPT LOAD return => -NOPERM…\nSCRIPT EXISTS 0 => -NOPERM…")
+		u := s.as("app", "script batch/k", "write batch", "read batch/other")
+		u.talk(`
+			EVAL "return redis.call('SET', KEYS[1], 1)" 1 k => +OK
+			EVAL "return redis.call('SET', KEYS[1], 2, 'GET')" 1 k => -NOPERM SET requires the read right…
+			EVAL "redis.call('SET', KEYS[1], 3) redis.call('DEL', KEYS[1])" 1 k => -NOPERM DEL requires the delete right…
+			EVAL return 1 other => -NOPERM…
+			SCRIPT EXISTS 0 => *1 :0
+			SCRIPT FLUSH => -NOPERM…
+			MULTI => +OK
+			GET k => -NOPERM…
+			EXEC => -EXECABORT…
+			MULTI => +OK
+			SET k 4 => +QUEUED`)
+		s.change(func(c *registry.Change) { c.Revoke("app", client.Grant{Right: client.RightWrite, Bucket: "batch"}) })
+		u.talk("EXEC => -NOPERM…")
+		s.as("boss", "admin").talk("GET k => 1\nSCRIPT FLUSH => +OK")
+		if !s.audited(`"action":"redis eval","reason":"lacks delete batch"`) {
+			s.t.Error("the audit log lacks the command that was denied in a script")
+		}
+	}, withPrograms)
+}
+
+func TestScriptStoreIsBounded(t *testing.T) {
+	inWorld(t, withPrograms, func(w *world) {
+		u := w.dial()
+		fill := func(count int, command func(source string) string) (firstSHA string) {
+			source := func(i int) string { return fmt.Sprintf("return %d, %60000d", count, i) }
+			for i := range count {
+				u.send(command(source(i)))
+				u.reply()
+			}
+			return script.Digest(source(0))
+		}
+		w.broken[scriptsRecord] = store.ErrDiskFull
+		u.talk("SCRIPT LOAD return => -TRYAGAIN…")
+		clear(w.broken)
+		loaded := u.do("SCRIPT LOAD return")
+		if !strings.Contains(string(w.record), "return") {
+			w.t.Error("repeating a failed SCRIPT LOAD did not save the script")
+		}
+		evaluated := fill(30, func(source string) string { return encode("EVAL", source, "0") })
+		u.talk("SCRIPT EXISTS " + evaluated + " " + loaded + " => *2 :0 :1")
+		fill(10, func(source string) string { return encode("SCRIPT", "LOAD", source) })
+		if u.talk("EVALSHA " + loaded + " 0 => -NOSCRIPT…"); len(w.record) > maxLoadedBytes {
+			w.t.Errorf("%d bytes are saved", len(w.record))
+		}
+	})
+}
+
+func TestRefusalsAreReported(t *testing.T) {
+	inWorld(t, withPrograms, func(w *world) {
+		u := w.dial()
+		u.talk(`
+			secret => -ERR…
+			COMMAND DOCS => -ERR…
+			GET => -ERR…
+			EVAL return 1 zero => -ERR…
+			EVAL "redis.pcall('ZADD', KEYS[1], 1, 'm')" 1 k => $-1`)
+		u.transact("DEL atomic1 atomic2", "-EXECABORT…")
+		u.send(encode("SETNX", "zero1", "v") + encode("SETNX", "zero2", "v"))
+		u.reply()
+		u.reply()
+		got := w.server.Refusals()
+		want := [][2]string{{"SETNX 2", "linearizable"}, {"MULTI 1", "--multi batch"}, {"ZADD 1", "No setting"}, {"EVAL 1", "bucket zero"}, {"unknown 1", "redis.md"}}
+		for i, r := range want {
+			if len(got) != len(want) || fmt.Sprint(got[i].Command, " ", got[i].Count) != r[0] || !strings.Contains(got[i].Remedy, r[1]) {
+				w.t.Fatalf("got %v, want %v", got, want)
+			}
+		}
+		if time.Sleep(refusalRetention + time.Second); len(w.server.Refusals()) > 0 {
+			w.t.Error("old refusals are still reported")
+		}
+	})
+}
+
+func TestMessages(t *testing.T) {
+	rpctest.Check(t, []rpctest.Message{
+		rpctest.Of("program", program{"k", [][][]byte{withName("get", []byte("k"))}, reads | scripts, true, 7, time.Minute, 16}, programEncoding),
+		rpctest.Of("program-result", programResult{[][]byte{[]byte(":1\r\n")}, "ERR", true, writes, refusal{"ZADD", "None."}}, resultEncoding),
+		rpctest.Of("find-script-request", script.Digest("return"), findScriptMethod.Request),
+		rpctest.Of("find-script-reply", foundScript{"return", true, true}, findScriptMethod.Reply),
+		rpctest.Of("load-script-request", "return", loadScriptMethod.Request),
+		rpctest.Of("saved-scripts", []string{"return 1", "return 2"}, savedScriptsEncoding),
+	})
+}

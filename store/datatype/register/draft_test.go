@@ -1,0 +1,45 @@
+package register
+
+import (
+	"errors"
+	"fmt"
+	"testing"
+
+	"starling/store/datatype/crdt"
+)
+
+// incrementTwice returns a proposer whose program increments the key twice, and replies with the count.
+func incrementTwice(op int, commit bool) *Proposer {
+	p := &Proposer{Change: put(op, "", Condition{})}
+	p.Program = []byte("program")
+	p.Interpret = func(_ []byte, d *Draft) ([]byte, bool) {
+		for range 2 {
+			_, _ = d.Apply(Change{Edit: &crdt.Edit{Verb: crdt.Increment, Kind: crdt.String, Delta: 1}})
+		}
+		return []byte(text(d.Value())), commit
+	}
+	return p
+}
+
+func TestProgramTakesEffectAtMostOnce(t *testing.T) {
+	k := &key{t: t}
+	want := func(p *Proposer, replyAndValue string, wantErr error) {
+		t.Helper()
+		next := k.propose(p)
+		if got := fmt.Sprintf("%s/%s", next.Outcome.Reply, text(VisibleValue(k.o))); got != replyAndValue || !errors.Is(next.Err, wantErr) {
+			t.Errorf("got %s and %v, want %s and %v", got, next.Err, replyAndValue, wantErr)
+		}
+	}
+	p := incrementTwice(1, true)
+	(&key{t: t}).propose(p) // This proposal is sent, but loses to the next one.
+	want(incrementTwice(2, true), "2/2", nil)
+	want(p, "4/4", nil)
+	want(incrementTwice(3, true), "6/6", nil)
+	want(p, "4/6", nil)
+	want(incrementTwice(4, false), "8/6", nil)
+	want(incrementTwice(1, true), "/6", ErrForgotten) // Another proposer does not have the reply.
+	for i := range MaxHistory {
+		k.propose(&Proposer{Change: put(10+i, "0", Condition{})})
+	}
+	want(p, "/0", ErrForgotten)
+}

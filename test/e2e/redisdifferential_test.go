@@ -1,0 +1,98 @@
+//go:build redis
+
+package e2e
+
+import (
+	"bufio"
+	"fmt"
+	"io"
+	"net"
+	"os"
+	"path/filepath"
+	"slices"
+	"strconv"
+	"strings"
+	"testing"
+)
+
+// rawRedis is a client that preserves the types of replies.
+type rawRedis struct {
+	t    *testing.T
+	conn net.Conn
+	in   *bufio.Reader
+}
+
+func dialRawRedis(t *testing.T, address, protocol string) *rawRedis {
+	conn := dialEmptyRedis(t, address)
+	r := &rawRedis{t, conn, bufio.NewReader(conn)}
+	r.do("HELLO " + protocol)
+	return r
+}
+
+func (r *rawRedis) do(command string) string {
+	_, err := io.WriteString(r.conn, command+"\r\n")
+	noError(r.t, err)
+	return r.reply()
+}
+
+// reply returns the next reply on one line. It keeps only the first word of an error, because the rest
+// differs even between releases of Redis.
+func (r *rawRedis) reply() string {
+	line, err := r.in.ReadString('\n')
+	noError(r.t, err)
+	line = strings.TrimSuffix(line, "\r\n")
+	n, _ := strconv.Atoi(line[1:])
+	switch {
+	case line[0] == '-':
+		return strings.Fields(line)[0]
+	case (line[0] == '$' || line[0] == '=') && n >= 0:
+		text := make([]byte, n+2)
+		_, err := io.ReadFull(r.in, text)
+		noError(r.t, err)
+		return fmt.Sprintf("%c%q", line[0], text[:n])
+	}
+	for range n * map[byte]int{'*': 1, '~': 1, '%': 2}[line[0]] {
+		line += " " + r.reply()
+	}
+	return line
+}
+
+// state returns the content and the expiry of every key.
+func (r *rawRedis) state() (lines []string) {
+	for _, key := range slices.Sorted(slices.Values(strings.Fields(r.do("KEYS *"))[1:])) {
+		for _, command := range []string{"GET ", "HGETALL ", "SMEMBERS ", "PEXPIRETIME "} {
+			lines = append(lines, command+key[1:]+": "+r.do(command+key[1:]))
+		}
+	}
+	return lines
+}
+
+// The conversations of package resp give the same replies and final state on a real Redis, except for those
+// in differences.txt, which must differ and be documented.
+func TestRedisDifferential(t *testing.T) {
+	c, proxy := startLinearizableRedis(t)
+	reference := c.startRealRedis()
+	for _, name := range []string{"lua", "scripts", "transactions", "differences"} {
+		text, err := os.ReadFile(filepath.Join(root, "server", "resp", "testdata", name+".txt"))
+		noError(t, err)
+		for _, protocol := range []string{"2", "3"} {
+			t.Run(name+"/RESP"+protocol, func(t *testing.T) {
+				redis, starling := dialRawRedis(t, reference, protocol), dialRawRedis(t, proxy, protocol)
+				mustDiffer := name == "differences"
+				for _, line := range strings.Split(string(text), "\n")[1:] {
+					if phrase, ok := strings.CutPrefix(line, "# "); ok && mustDiffer && !strings.Contains(redisPage(t), phrase) {
+						t.Errorf("docs/how-to/redis.md does not mention %q", phrase)
+					}
+					if command, _, ok := strings.Cut(line, " => "); ok {
+						if want, got := redis.do(command), starling.do(command); (got != want) != mustDiffer {
+							t.Errorf("%s\nRedis:    %s\nStarling: %s", command, want, got)
+						}
+					}
+				}
+				if want, got := redis.state(), starling.state(); !mustDiffer && !slices.Equal(got, want) {
+					t.Errorf("the final states differ\nRedis:    %q\nStarling: %q", want, got)
+				}
+			})
+		}
+	}
+}
