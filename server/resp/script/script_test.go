@@ -34,6 +34,7 @@ func TestLimitsCannotBeCaught(t *testing.T) {
 		"instructions": {
 			"for i = 1, 1100000 do end",
 			"string.find(string.rep('x', 600000), '%d')",
+			"string.find(string.rep('x', 600000), string.rep('x', 1024) .. 'y')",
 		},
 		"allocated memory": {
 			"string.rep('x', 33 * 2^20)",
@@ -118,6 +119,13 @@ func TestRunsShareNoState(t *testing.T) {
 		if _, err := runSource("return "+name, nil); !strings.Contains(fmt.Sprint(err), "nonexistent global") {
 			t.Errorf("%s: got %v, want no such global", name, err)
 		}
+	}
+}
+
+func TestFindLongString(t *testing.T) {
+	got, err := runSource("local s = string.rep('x', 40) .. 'y' return {('-xx' .. s):find(s)}", nil)
+	if want := "*2\r\n:4\r\n:44\r\n"; got != want {
+		t.Errorf("got %q and error %v, want %q", got, err, want)
 	}
 }
 

@@ -150,13 +150,31 @@ func (c call) searchStart() int {
 func find(c call) int {
 	from := c.searchStart()
 	if wanted := c.text(2); c.ToBool(4) || !strings.ContainsAny(wanted, "^$*+?.([%-") {
-		if i := strings.Index(c.text(1)[from:], wanted); i >= 0 {
+		if i := c.index(c.text(1)[from:], wanted); i >= 0 {
 			return c.results(lua.LNumber(from+i+1), lua.LNumber(from+i+len(wanted)))
 		}
 	} else if m := newMatcher(c); m.search(from) {
 		return c.results(lua.LNumber(m.start+1), lua.LNumber(m.end)) + c.results(m.values()[:len(m.captures)]...)
 	}
 	return c.results(lua.LNil)
+}
+
+// index is like strings.Index, but charges for each candidate. A search for a long string can take
+// quadratic time, so it must be possible to abort it.
+func (r *run) index(s, wanted string) int {
+	const prefixBytes, bytesPerStep = 32, 1024
+	prefix := wanted[:min(len(wanted), prefixBytes)]
+	for from := 0; from+len(wanted) <= len(s); from++ {
+		skipped := strings.Index(s[from:], prefix)
+		if skipped < 0 {
+			break
+		}
+		r.step(1 + len(wanted)/bytesPerStep)
+		if from += skipped; strings.HasPrefix(s[from:], wanted) {
+			return from
+		}
+	}
+	return -1
 }
 
 func match(c call) int {
