@@ -20,6 +20,9 @@ const (
 	maxNesting = 400
 	// maxFields limits the fields of all table constructors, because compiling them takes quadratic time.
 	maxFields = 4096
+	// maxFolds limits the sum of the nesting depths of all arithmetic operators, because the compiler
+	// folds the constants in an operand again for each operator that encloses it.
+	maxFolds = 16 << 10
 	// maxFunctions limits the functions of a script, because the compiler allocates
 	// compilerBytesPerFunction for even the smallest one.
 	maxFunctions             = 200
@@ -85,7 +88,10 @@ func shrink(p *lua.FunctionProto) int {
 }
 
 // rewriter replaces the operations that allocate with calls of the functions in operators.go.
-type rewriter struct{ depth, functions, fields, breaks int }
+type rewriter struct {
+	depth, functions, fields, breaks int
+	arithmeticDepth, folds           int
+}
 
 func (w *rewriter) descend() (ascend func()) {
 	if w.depth++; w.depth > maxNesting {
@@ -235,15 +241,27 @@ func (w *rewriter) expression(e ast.Expr) ast.Expr {
 	case *ast.RelationalOpExpr:
 		e.Lhs, e.Rhs = w.expression(e.Lhs), w.expression(e.Rhs)
 	case *ast.ArithmeticOpExpr:
-		e.Lhs, e.Rhs = w.expression(e.Lhs), w.expression(e.Rhs)
+		w.arithmetic(&e.Lhs, &e.Rhs)
 	case *ast.UnaryMinusOpExpr:
-		e.Expr = w.expression(e.Expr)
+		w.arithmetic(&e.Expr)
 	case *ast.UnaryNotOpExpr:
 		e.Expr = w.expression(e.Expr)
 	case *ast.UnaryLenOpExpr:
 		e.Expr = w.expression(e.Expr)
 	}
 	return e
+}
+
+// arithmetic rewrites the operands of an arithmetic operator in place.
+func (w *rewriter) arithmetic(operands ...*ast.Expr) {
+	w.arithmeticDepth++
+	if w.folds += w.arithmeticDepth; w.folds > maxFolds {
+		panic("the script's arithmetic expressions are too long; split them with local variables")
+	}
+	for _, operand := range operands {
+		*operand = w.expression(*operand)
+	}
+	w.arithmeticDepth--
 }
 
 // table rewrites a table constructor. The compiler stores list items in groups of lua.FieldsPerFlush, and

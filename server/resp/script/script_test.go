@@ -76,6 +76,7 @@ func TestSourceAndReplyLimits(t *testing.T) {
 		"return " + strings.Repeat("not ", maxNesting) + "1":               "nested more than",
 		"local f " + strings.Repeat("f = function() end ", maxFunctions+1): "more than 200 functions",
 		"return {" + strings.Repeat("1,", maxFields+1) + "}":               "more than 4096 fields",
+		"return 1" + strings.Repeat(" + 1", 181):                           "expressions are too long",
 		"return string.rep('x', 8 * 2^20)":                                 "bytes in a reply",
 		"local t = {} for i = 1, 110 do t = {t} end return t":              "nested tables",
 	} {
