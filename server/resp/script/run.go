@@ -27,8 +27,10 @@ const (
 )
 
 const (
-	// stepsPerClockCheck is the number of steps after which the deadline is checked.
+	// stepsPerClockCheck is the number of steps after which the deadline is checked. Once a run has
+	// allocated slowStepBytes, a single comparison or lookup can be slow, so every step checks it.
 	stepsPerClockCheck = 64
+	slowStepBytes      = 1 << 20
 	// These are estimates of what gopher-lua allocates. A table reserves room for 32 entries.
 	slotBytes, entryBytes, tableBytes, upvalueBytes = 32, 256, 3 << 10, 64
 	stateBytes                                      = 32<<10 + 16*maxStackSlots
@@ -180,7 +182,7 @@ func (r *run) step(n int) {
 		r.abort(r.aborted)
 	case r.steps > maxSteps:
 		r.exceed("%d instructions", maxSteps)
-	case r.steps >= r.nextClockCheck:
+	case r.steps >= r.nextClockCheck || r.bytes >= slowStepBytes:
 		if r.nextClockCheck = r.steps + stepsPerClockCheck; time.Until(r.Env.Deadline) < 0 {
 			r.exceed("%v", MaxTime)
 		}

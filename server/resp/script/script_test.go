@@ -6,6 +6,7 @@ import (
 	"strings"
 	"sync"
 	"testing"
+	"testing/synctest"
 	"time"
 )
 
@@ -100,6 +101,20 @@ func TestEnvAbortsRun(t *testing.T) {
 			t.Errorf("got %v, want %v", err, tc.want)
 		}
 	}
+}
+
+func TestDeadlineIsCheckedAfterEachSlowStep(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		_, err := runSource("local s = string.rep('x', 2^20) redis.call('PING') return s < s", func(env *Env) {
+			env.Call = func([][]byte, bool) ([]byte, error) {
+				time.Sleep(time.Until(env.Deadline) + 1)
+				return []byte("+PONG\r\n"), nil
+			}
+		})
+		if err != LimitError("1s") {
+			t.Errorf("got %v, want the time limit", err)
+		}
+	})
 }
 
 func TestRunsShareNoState(t *testing.T) {

@@ -68,6 +68,7 @@ func stringBytes(c call) int {
 func stringChars(c call) int {
 	b := make([]byte, c.GetTop())
 	for i := range b {
+		c.step(1)
 		code := c.integer(i + 1)
 		if b[i] = byte(code); int(b[i]) != code {
 			return c.failf("bad argument #%d to 'char' (invalid value)", i+1)
