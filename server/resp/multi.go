@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+	"time"
 
 	"starling/store/datatype"
 	"starling/store/datatype/crdt"
@@ -186,6 +187,9 @@ func (c *conn) planTransaction(hasSeveralKeys bool) (plans []*keyPlan, _ error) 
 			return nil, err
 		}
 		parts, err := c.splitByKey(q.args)
+		if time.Until(c.db.deadline) <= 0 { // Each script may have to be compiled, or requested from all members.
+			return nil, tryAgainError("the transaction timed out before it could start")
+		}
 		if reply, ok := errors.AsType[*errorReply](err); ok && reply.outcome == rejected && reply.refusal.Command == "" {
 			q.replies = [][]byte{encodeError(err)} // As in Redis, an error such as NOSCRIPT stops no other command.
 			continue

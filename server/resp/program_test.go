@@ -13,6 +13,7 @@ import (
 	"starling/gossip/state"
 	"starling/internal/certs"
 	"starling/internal/rpc/rpctest"
+	"starling/ring"
 	"starling/server/auth/registry"
 	"starling/server/resp/script"
 	"starling/store"
@@ -110,6 +111,17 @@ func TestProgramErrorsIndicateOutcome(t *testing.T) {
 		u.transact("PING,INCR full", "-TRYAGAIN…")
 		u.transact("INCR k,INCR full", "-UNCERTAIN…")
 		u.transact("GET k,GET busy", "-TRYAGAIN…")
+	})
+}
+
+func TestSearchForScriptsCountsTowardsTimeoutOfExec(t *testing.T) {
+	inWorld(t, func(o *Options) {
+		withPrograms(o)
+		o.OtherMembers = func() []ring.NodeID { time.Sleep(peerTimeout); return nil }
+	}, func(w *world) {
+		u := w.dial()
+		u.transact("SET k 1"+strings.Repeat(",EVALSHA "+script.Digest("unknown")+" 1 k", 6), "-TRYAGAIN nothing was written: the transaction timed out…")
+		u.talk("EXISTS k => :0")
 	})
 }
 
