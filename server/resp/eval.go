@@ -93,10 +93,14 @@ func (s *Server) compile(source []byte) (*script.Script, error) {
 	account := conn{Server: s}
 	defer account.releaseBytes()
 	compiled, err := s.scripts.compile(string(source), account.hold)
-	if err != nil && err != errNoBytes {
-		return nil, reject("ERR Error compiling script (new function): %.512s", strings.TrimSpace(err.Error()))
+	if err == nil || err == errNoBytes {
+		return compiled, err
 	}
-	return compiled, err
+	reply := reject("ERR Error compiling script (new function): %.512s", strings.TrimSpace(err.Error()))
+	if errors.Is(err, script.ErrFlags) {
+		return nil, reply.refusing("EVAL", "No setting allows script flags. Remove the #! line from the script.")
+	}
+	return nil, reply
 }
 
 // runScript runs an EVAL or EVAL_RO command on the draft.

@@ -216,6 +216,8 @@ func (e *evaluation) check(cmd *command, args [][]byte) error {
 	switch {
 	case !cmd.acceptsArgCount(len(args)):
 		return wrongArity(cmd.name)
+	case cmd.name == "select" || cmd.name == "info": // Redis allows these in scripts.
+		return reject("%v", errNotInScript).refusing(strings.ToUpper(cmd.name), "Send the command outside the script.")
 	case cmd.scope == noKeys && !cmd.isStateless && !cmd.isUnsupported:
 		return errNotInScript
 	case cmd.rights&lists != 0:

@@ -50,6 +50,7 @@ func TestAbortedProgramWritesNothing(t *testing.T) {
 			"return string.rep('x', 8 * 2^20)":                 "-ERR the script exceeded its limit…",
 			"redis.pcall('SET', KEYS[1], string.rep('x', 17))": "-ERR the value is 17 bytes long…",
 			"redis.call('ZADD', KEYS[1], 1, 'm')":              "-ERR Starling does not support ZADD…",
+			"redis.call('SELECT', 0)":                          "-ERR This Redis command is not allowed from script…",
 			"redis.call('SET', 'other', 1)":                    "-ERR a script can access only…",
 		} {
 			command := `EVAL "redis.call('INCR', KEYS[1]) ` + rest + `" 1 atomic`
@@ -195,6 +196,7 @@ func TestRefusalsAreReported(t *testing.T) {
 	inWorld(t, withPrograms, func(w *world) {
 		u := w.dial()
 		u.talk(`
+			EVAL "#!lua" 0 => -ERR…
 			secret => -ERR…
 			COMMAND DOCS => -ERR…
 			GET => -ERR…
@@ -205,7 +207,7 @@ func TestRefusalsAreReported(t *testing.T) {
 		u.reply()
 		u.reply()
 		got := w.server.Refusals()
-		want := [][2]string{{"SETNX 2", "linearizable"}, {"MULTI 1", "--multi batch"}, {"ZADD 1", "No setting"}, {"EVAL 1", "bucket zero"}, {"unknown 1", "redis.md"}}
+		want := [][2]string{{"SETNX 2", "linearizable"}, {"MULTI 1", "--multi batch"}, {"ZADD 1", "No setting"}, {"EVAL 1", "bucket zero"}, {"unknown 1", "redis.md"}, {"EVAL 1", "#!"}}
 		for i, r := range want {
 			if len(got) != len(want) || fmt.Sprint(got[i].Command, " ", got[i].Count) != r[0] || !strings.Contains(got[i].Remedy, r[1]) {
 				w.t.Fatalf("got %v, want %v", got, want)

@@ -3,6 +3,7 @@ package script
 import (
 	"crypto/sha1"
 	"encoding/hex"
+	"errors"
 	"fmt"
 	"slices"
 	"strconv"
@@ -33,6 +34,9 @@ const (
 	chunkName = "user_script"
 )
 
+// ErrFlags is the error of [Compile] for a script that starts with "#!".
+var ErrFlags = errors.New("script flags are not supported; remove the #! line, and use EVAL_RO instead of no-writes")
+
 // A Script is a compiled script. It is immutable, and may be run concurrently.
 type Script struct {
 	// Source is the script's text, and SHA is its [Digest].
@@ -55,7 +59,7 @@ func Compile(source string, hold func(bytes int) error) (_ *Script, err error) {
 	case len(source) > MaxSourceBytes:
 		return nil, fmt.Errorf("the script is %d bytes long; the limit is %d", len(source), MaxSourceBytes)
 	case strings.HasPrefix(source, "#!"):
-		return nil, fmt.Errorf("script flags are not supported; remove the #! line, and use EVAL_RO instead of no-writes")
+		return nil, ErrFlags
 	}
 	functions := 1 + min(strings.Count(source, "function"), maxFunctions)
 	if err := hold(len(source)*compilerBytesPerByte + functions*compilerBytesPerFunction); err != nil {
