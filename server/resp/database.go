@@ -54,7 +54,7 @@ func (db *database) checkBucketModes(buckets ...string) error {
 	for _, name := range buckets {
 		if m := db.registry.Find(name).Properties.Mode; m != datatype.Redis && m != datatype.Linearizable {
 			return reject("NODB database %d uses bucket %s, which must have conflicts=redis; run starling bucket create %[2]s --conflicts redis, or use --conflicts linearizable if you need locks or scripts", db.number, name).
-				refusing(strings.ToUpper(db.c.cmd.name), "Create bucket "+name+" with --conflicts redis or --conflicts linearizable.")
+				refusing(strings.ToUpper(db.c.cmd.name), "Create bucket "+name+" with --conflicts redis, or with --conflicts linearizable for locks, scripts and transactions.")
 		}
 	}
 	return nil
