@@ -106,9 +106,11 @@ func (s *Script) Run(env Env) (reply []byte, err error) {
 	r := &run{Context: context.Background(), Env: env}
 	r.random.Seed(env.Seed, 0)
 	defer func() {
-		if r.aborted != nil {
-			_ = recover() // See abort.
+		switch v := recover(); {
+		case r.aborted != nil: // See abort.
 			reply, err = nil, r.aborted
+		case v != nil: // A protected call does not recover from a panic in its own error handling.
+			reply, err = nil, fmt.Errorf("the Lua interpreter failed: %.256v", v)
 		}
 	}()
 	r.keys, r.args = r.newList(env.Keys), r.newList(env.Args)

@@ -117,6 +117,13 @@ func TestDeadlineIsCheckedAfterEachSlowStep(t *testing.T) {
 	})
 }
 
+func TestPanicAbortsRun(t *testing.T) {
+	_, err := runSource("return", func(env *Env) { env.Hold = func(int) error { panic("stop") } })
+	if want := "the Lua interpreter failed: stop"; fmt.Sprint(err) != want {
+		t.Errorf("got %v, want %q", err, want)
+	}
+}
+
 func TestRunsShareNoState(t *testing.T) {
 	var runs sync.WaitGroup
 	for _, source := range []string{
