@@ -13,7 +13,7 @@ from typing import Any, Literal, TypeAlias, TypeVar
 
 from ._batch import run_batch
 from ._call import Call, Cluster, Request
-from ._errors import BatchError, ConditionFailedError, StarlingError, decoding
+from ._errors import BatchError, ConditionFailedError, SiblingsError, StarlingError, decoding
 from ._feed import Event, follow
 from ._lease import AsyncLease
 from ._operations import Edits, Get, Operation, patch_document
@@ -217,7 +217,13 @@ class AsyncBucket:
         results = await run_batch(Call(self._cluster), request, ops)
         for i, result in enumerate(results):
             if isinstance(result, Value) and result.siblings:
-                results[i] = resolved(result, self._resolve) if self._resolve else siblings_error(result)
+                try:
+                    results[i] = self._single(result)
+                except SiblingsError as error:
+                    results[i] = error
+                except Exception as cause:  # Raising it would hide which writes were applied.
+                    results[i] = StarlingError(f"the resolver failed for key {result.key!r}: {cause!r}")
+                    results[i].__cause__ = cause
         if errors := [r for r in results if isinstance(r, StarlingError)]:
             writes = [r for op, r in zip(ops, results) if not isinstance(op, Get)]
             raise BatchError(

@@ -37,7 +37,7 @@ class AsyncLease:
         self._document = {"owner": owner, "id": secrets.token_hex(16)}
         self._etag = ""
         self._validity = ttl * 3 / 4  # The last quarter lets the holder stop, and allows for clock skew.
-        self._deadline = -math.inf
+        self._deadline = self._wall_deadline = -math.inf
         self._ended = cluster.io.Event()
         self._cause: Exception | None = None
 
@@ -45,7 +45,8 @@ class AsyncLease:
     def held(self) -> bool:
         """Whether the holder may still rely on the lease. Once false, it stays false."""
         # The clock decides, because the renewal may be stuck, or the process may have been paused.
-        if time.monotonic() >= self._deadline:
+        # The monotonic clock stops while the machine sleeps, so the wall clock is checked too.
+        if time.monotonic() >= self._deadline or time.time() >= self._wall_deadline:
             self._ended.set()
         return not self._ended.is_set()
 
@@ -96,7 +97,7 @@ class AsyncLease:
                 raise error
 
     async def _write(self, etag: str | None, timeout: float) -> None:
-        start = time.monotonic()  # A node cannot start the TTL any earlier.
+        start, wall_start = time.monotonic(), time.time()  # A node cannot start the TTL any earlier.
         response = await self._routes.write(
             self._call(timeout),
             "PUT",
@@ -108,6 +109,7 @@ class AsyncLease:
         )
         result = written(response)
         self.fence, self._etag, self._deadline = result.fence, result.etag, start + self._validity
+        self._wall_deadline = wall_start + self._validity
 
     async def _renew(self) -> None:
         try:

@@ -16,7 +16,7 @@ VERSION = {"x-starling-context": "c", "etag": '"1"', "starling-fence": "1"}
 
 
 class ClientTest(unittest.TestCase):
-    def bucket(self, respond, **options):
+    def bucket(self, respond, resolve=None, **options):
         """Return a bucket whose requests go to `respond`, and are recorded in `self.requests`."""
         self.requests = []
 
@@ -27,7 +27,7 @@ class ClientTest(unittest.TestCase):
         patch = mock.patch.object(httpx.Client, "send", send)
         patch.start()
         self.addCleanup(patch.stop)
-        return starling.Client("node", **options).bucket("b")
+        return starling.Client("node", **options).bucket("b", resolve=resolve)
 
     def test_both_buckets_have_the_same_methods(self):
         def methods(kind):
@@ -103,6 +103,21 @@ class ClientTest(unittest.TestCase):
         with self.assertRaises(starling.LeaseLostError), bucket.lock("k", ttl=20) as lease:
             with mock.patch("time.monotonic", return_value=time.monotonic() + 15):
                 self.assertFalse(lease.held)
+
+    def test_a_lock_is_lost_after_the_machine_slept(self):
+        bucket = self.bucket(lambda r: httpx.Response(404 if r.method == "GET" else 204, headers=VERSION))
+        with self.assertRaises(starling.LeaseLostError), bucket.lock("k") as lease:
+            with mock.patch("time.time", return_value=time.time() + 3600):
+                self.assertFalse(lease.held)
+
+    def test_a_failing_resolver_does_not_hide_the_writes_of_a_batch(self):
+        sibling = {"value": "not JSON", "encoding": "utf-8", "content_type": "", "modified": "", "dot": ""}
+        results = [{"status": 300, "context": "c", "siblings": [sibling] * 2}, {"status": 204, "context": "c"}]
+        bucket = self.bucket(lambda _: httpx.Response(200, json={"results": results}), lambda s: s[0].json())
+        with self.assertRaises(starling.BatchError) as raised:
+            bucket.batch([starling.Get("a"), starling.Put("b", "1")])
+        self.assertTrue(raised.exception.maybe_applied)
+        self.assertIsInstance(raised.exception.results[0].__cause__, ValueError)
 
     def test_canceling_a_task_releases_its_lock(self):
         methods = []

@@ -1,7 +1,7 @@
 import type { Call, Request } from "./call.js";
 import { encodeKey, formatDuration, fromUtf8, randomId, toByteString, toJson, toUtf8 } from "./encoding.js";
 import { ConditionFailedError, decoding, errorFor, type Problem, StarlingError, UnavailableError } from "./errors.js";
-import { type Command, type Outcome, patchDocument } from "./operations.js";
+import { checkDelta, type Command, type Outcome, patchDocument } from "./operations.js";
 import { encode, type ValueDocument, valueFromDocument } from "./values.js";
 
 type ResultDocument = ValueDocument & { status: number; problem?: Problem };
@@ -69,7 +69,7 @@ function encodeOperation(op: Command): string {
     value_base64: value && btoa(toByteString(value.body)),
     content_type: op.contentType || value?.type,
     meta: op.meta,
-    delta: op.op === "add" ? op.delta : undefined,
+    delta: op.op === "add" ? checkDelta(op.delta) : undefined,
     patch: op.op === "patch" ? patchDocument(op.edits) : undefined,
     ttl: formatDuration(op.expires ? Math.max(1, op.expires.getTime() - Date.now()) : op.ttlMs),
     context: op.context,

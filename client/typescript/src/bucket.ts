@@ -96,7 +96,7 @@ export class Bucket {
   }
 
   /**
-   * Adds an integer to a key in a counter bucket. The returned count may not yet include increments at other
+   * Adds a safe integer to a key in a counter bucket. The returned count may not yet include increments at other
    * nodes, and is rounded beyond 2^53.
    */
   add(key: string, delta = 1, options?: CallOptions & Omit<WriteOptions, "context">): Promise<number> {
@@ -153,7 +153,12 @@ export class Bucket {
     const results = outcomes.map((outcome) => {
       const result = outcome instanceof StarlingError ? outcome : outcome.result;
       if (!(result instanceof Value && result.siblings.length)) return result;
-      return this.#resolve ? resolved(result, this.#resolve) : new SiblingsError(result);
+      try {
+        return this.#resolve ? resolved(result, this.#resolve) : new SiblingsError(result);
+      } catch (cause) {
+        // Throwing the resolver's error would hide which writes were applied.
+        return new StarlingError(`the resolver failed for key ${JSON.stringify(result.key)}: ${cause}`, { cause });
+      }
     });
     if (!results.some((result) => result instanceof StarlingError)) return results as BatchResults<Ops>;
     const writes = results.filter((_, i) => ops[i].op !== "get");

@@ -144,7 +144,7 @@ export class Call {
     this.#attemptStart = now();
     this.#retryAfter = 0;
     const [endpoint] = this.#endpoints.sort((a, b) => this.#rank(a) - this.#rank(b));
-    const stream = await this.#fetch(endpoint, request, headers, limit);
+    const stream = await this.#fetch(endpoint, request, headers, Math.min(limit, this.#deadline - now()));
     if (endpoint.failures) endpoint.failures = endpoint.suspendedUntil = 0;
     if (isSuccess(request, stream)) return stream;
     const body = await readAll(stream, this.#attemptStart + limit, request.write);
@@ -238,10 +238,22 @@ export class Call {
 
   async #authorization(): Promise<string | undefined> {
     const { token } = this.#cluster;
+    if (typeof token !== "function") return token ? `Bearer ${token}`.trim() : undefined;
+    // The function may wait for another service, so the call's timeout and signal apply to it too.
+    this.signal?.throwIfAborted();
+    const waiting = new AbortController();
+    const stop = () => waiting.abort();
+    this.signal?.addEventListener("abort", stop);
     try {
-      return token ? `Bearer ${typeof token === "function" ? await token() : token}`.trim() : undefined;
+      const limit = Math.min(this.#deadline - now(), this.#cluster.timeoutMs);
+      const timeOut = () => Promise.reject(new Error("timed out"));
+      return `Bearer ${await Promise.race([token(), sleep(limit, waiting.signal).then(timeOut)])}`.trim();
     } catch (cause) {
+      this.signal?.throwIfAborted();
       throw new AccessError(`the token function failed: ${cause}`, { cause });
+    } finally {
+      this.signal?.removeEventListener("abort", stop);
+      stop();
     }
   }
 

@@ -55,6 +55,7 @@ export class Lock implements Lease {
   readonly #document: object;
   #etag = "";
   #deadline = -Infinity;
+  #wallDeadline = -Infinity;
   #timer?: ReturnType<typeof setTimeout>;
   #cause: unknown;
 
@@ -73,7 +74,8 @@ export class Lock implements Lease {
   }
 
   get held(): boolean {
-    if (now() >= this.#deadline) this.#end();
+    // The monotonic clock can stop while the machine sleeps, so the wall clock is checked too.
+    if (now() >= this.#deadline || Date.now() >= this.#wallDeadline) this.#end();
     return !this.signal.aborted;
   }
 
@@ -136,7 +138,7 @@ export class Lock implements Lease {
   }
 
   async #write(ifMatch: string | undefined, timeout: number, signal?: AbortSignal): Promise<void> {
-    const start = now(); // A node cannot start the TTL any earlier.
+    const [start, wallStart] = [now(), Date.now()]; // A node cannot start the TTL any earlier.
     const put = {
       op: "put",
       key: this.#key,
@@ -149,6 +151,7 @@ export class Lock implements Lease {
     this.fence = written.fence;
     this.#etag = written.etag;
     this.#deadline = start + this.#validity;
+    this.#wallDeadline = wallStart + this.#validity;
   }
 
   async #renew(): Promise<void> {

@@ -29,8 +29,14 @@ export const addToSet = (path: Path, member: unknown): Edit => new Edit("add-to-
 /** Removes a member from a set. The member need not exist. */
 export const removeFromSet = (path: Path, member: unknown): Edit =>
   new Edit("remove-from-set", path, { value: member });
-/** Adds an integer to a counter, which starts at 0. */
-export const increment = (path: Path, delta = 1): Edit => new Edit("increment", path, { delta });
+/** Adds a safe integer to a counter, which starts at 0. */
+export const increment = (path: Path, delta = 1): Edit => new Edit("increment", path, { delta: checkDelta(delta) });
+
+/** Returns delta, unless JavaScript may have rounded it or would round it in JSON. */
+export function checkDelta(delta: number): number {
+  if (!Number.isSafeInteger(delta)) throw new RangeError(`delta is ${delta}; must be a whole number within ±(2^53 - 1)`);
+  return delta;
+}
 
 /** A single edit needs its list, or a node would store it as fields named "op" and "path". */
 export const patchDocument = (edits: Edits): object => (edits instanceof Edit ? [edits] : edits);

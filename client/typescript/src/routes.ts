@@ -2,7 +2,7 @@ import { runBatch } from "./batch.js";
 import type { Call, Request } from "./call.js";
 import { formatDuration, fromUtf8, percentEncode, randomId } from "./encoding.js";
 import { decoding, StarlingError } from "./errors.js";
-import { type Command, type Outcome, patchDocument, type Results } from "./operations.js";
+import { checkDelta, type Command, type Outcome, patchDocument, type Results } from "./operations.js";
 import { encode, META_HEADER, valueFromResponse, writtenFromHeaders } from "./values.js";
 
 /** No state of any key has this ETag, so a wait for another state returns at once. */
@@ -47,7 +47,7 @@ export class Routes {
     let content;
     if (op.op === "put") content = encode(op.value);
     if (op.op === "patch") content = encode(patchDocument(op.edits));
-    if (op.op === "add") content = encode({ delta: op.delta });
+    if (op.op === "add") content = encode({ delta: checkDelta(op.delta) });
     return {
       method: op.op === "add" ? "POST" : op.op.toUpperCase(),
       path: `${this.path}/keys/${percentEncode(op.key)}${op.op === "add" ? "/add" : ""}`,

@@ -3,19 +3,21 @@
 import assert from "node:assert/strict";
 import { getEventListeners, once } from "node:events";
 import { test } from "node:test";
-import { AccessError, Client, LeaseLostError, StarlingError, UnavailableError } from "starling-client";
+import { AccessError, Client, increment, LeaseLostError, StarlingError, UnavailableError } from "starling-client";
 
 const version = { "x-starling-context": "c", etag: '"1"', "starling-fence": "1" };
+const sibling = { value: "not JSON", encoding: "utf-8" };
+const conflict = { status: 300, context: "c", siblings: [sibling, sibling] };
 const reply = (status) => new Response(null, { status, headers: version });
 
 /** Returns a bucket whose requests go to `respond`, and the list of those requests. */
-function open(respond, options) {
+function open(respond, { resolve, ...options } = {}) {
   const requests = [];
   const fetch = async (_, request) => {
     requests.push(request);
     return respond(request);
   };
-  return [new Client("node", { timeoutMs: 1000, ...options, fetch }).bucket("b"), requests];
+  return [new Client("node", { timeoutMs: 1000, ...options, fetch }).bucket("b", { resolve }), requests];
 }
 
 test("values are encoded by type, and never stored as {}", async () => {
@@ -96,4 +98,41 @@ test("a lock is released after an exception, and lost after blocking code", asyn
     t.mock.method(performance, "now", () => later);
   };
   await assert.rejects(bucket.lock("k", block), LeaseLostError);
+});
+
+test("a lock is lost after the machine slept", async (t) => {
+  const [bucket] = open(({ method }) => reply(method === "GET" ? 404 : 204));
+  const later = Date.now() + 3_600_000;
+  const suspend = () => t.mock.method(Date, "now", () => later);
+  await assert.rejects(bucket.lock("k", suspend), LeaseLostError);
+});
+
+test("a failing resolver does not hide the writes of a batch", async () => {
+  const [bucket] = open(() => Response.json({ results: [conflict, { status: 204 }] }), { resolve: ([s]) => s.json() });
+  const batch = bucket.batch([
+    { op: "get", key: "a" },
+    { op: "put", key: "b", value: "1" },
+  ]);
+  await assert.rejects(batch, { name: "BatchError", maybeApplied: true });
+});
+
+test("a list of siblings is not taken for their content", async () => {
+  const respond = () => Response.json(conflict, { status: 300, headers: version });
+  await assert.rejects(open(respond, { resolve: (siblings) => siblings.slice(-1) })[0].get("k"), TypeError);
+});
+
+test("a delta that JSON would round is rejected", async () => {
+  const [bucket] = open(() => reply(204));
+  await assert.rejects(bucket.add("k", 2 ** 60), RangeError);
+  await assert.rejects(bucket.batch([{ op: "add", key: "k", delta: 2 ** 60 }]), RangeError);
+  assert.throws(() => increment("n", 2 ** 60), RangeError);
+});
+
+test("the timeout and the signal end the wait for a token", async () => {
+  const token = () => new Promise(() => {});
+  await assert.rejects(open(reply, { token, timeoutMs: 100 })[0].get("k"), AccessError);
+  const stop = new AbortController();
+  setImmediate(() => stop.abort(new Error("stopped")));
+  await assert.rejects(open(reply, { token, timeoutMs: 600_000 })[0].watch("k", stop).next(), /stopped/);
+  assert.deepEqual(getEventListeners(stop.signal, "abort"), []);
 });
