@@ -90,8 +90,7 @@ type ChangesOptions struct {
 	// Since is the [Checkpoint.Cursor] to resume from, or [SinceNow]. If it is empty, the feed starts
 	// with a snapshot of the existing keys.
 	Since string
-	// Resolve overrides [Options.Resolve]. If there is no resolver, a key with siblings is not an
-	// error: Value.Siblings holds them, and Value.Data is empty.
+	// Resolve overrides [Options.Resolve]. Use [KeepSiblings] to receive siblings without merging them.
 	Resolve Resolver
 	// Typed returns the values of a "map" bucket in their typed form; see [TypedMap].
 	Typed bool
@@ -113,6 +112,9 @@ type ChangesOptions struct {
 // retrying while the cluster is unavailable. It ends by yielding an error: the cause of ctx,
 // [ErrClosed], or an error that a retry cannot fix. If that error is [ErrCursorExpired], changes may
 // have been missed, and the caller must start over without a cursor.
+//
+// A key that has siblings and no resolver is yielded as a [FeedPut] without a Value, together with a
+// [*SiblingsError]. The caller may continue to iterate after that error.
 func (c *Client) Changes(ctx context.Context, bucket string, o *ChangesOptions) iter.Seq2[FeedEvent, error] {
 	o = cmp.Or(o, &ChangesOptions{})
 	return func(yield func(FeedEvent, error) bool) {
@@ -264,7 +266,12 @@ func (f *feedReader) deliver(line []byte) (_ outcome, more bool) {
 	switch doc.Type {
 	case FeedPut, FeedDelete:
 		var err error
-		if event.KeyChange, err = doc.keyChange(f.opts.Resolve); err != nil {
+		event.KeyChange, err = doc.keyChange(f.opts.Resolve)
+		if _, ok := Siblings(err); ok {
+			event.Value = nil
+			return outcome{}, f.yield(event, fmt.Errorf("client: changes %s/%q: %w", f.bucket, event.Key, err))
+		}
+		if err != nil {
 			return outcome{err: fmt.Errorf("key %q: %w", event.Key, err)}, false
 		}
 	case FeedCheckpoint:
@@ -286,10 +293,10 @@ func (f *feedReader) deliver(line []byte) (_ outcome, more bool) {
 	return outcome{}, f.yield(event, nil)
 }
 
-// keyChange decodes a put or a delete. It merges siblings if resolve is not nil.
+// keyChange decodes a put or a delete. Siblings cause a *SiblingsError if resolve is nil.
 func (d *FeedEventDocument) keyChange(resolve Resolver) (KeyChange, error) {
 	key, err := d.key(d.Type == FeedPut, resolve)
-	if v := key.Value; err == nil && v != nil {
+	if v := key.Value; v != nil {
 		v.ETag, v.Fence = d.ETag, d.Fence
 	}
 	return KeyChange{Key: key.Name, Value: key.Value, ETag: d.ETag, Context: d.Context}, err

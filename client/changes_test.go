@@ -193,10 +193,24 @@ func TestChangesWithSiblings(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		siblings := fakeSiblings("c", []fakeSibling{{dot: 1, data: []byte("old")}, {dot: 2, data: []byte("new")}})
 		_, c := newFeedNodes(t, []any{`{"type":"put","key":"k",` + string(siblings[1:]) + "\n", errorEventLine(403, "forbidden")})
-		unresolved, _ := describeFeed(t.Context(), c, nil)
+		unresolved, _ := describeFeed(t.Context(), c, &ChangesOptions{Resolve: KeepSiblings})
 		resolved, _ := describeFeed(t.Context(), c, &ChangesOptions{Resolve: LatestModified})
 		if got := fmt.Sprint(unresolved, resolved); got != "[put k=/2] [put k=new/2]" {
 			t.Error(got)
 		}
 	})
+}
+
+func TestChangesReportsSiblingsAndContinues(t *testing.T) {
+	const conflict = `{"type":"put","key":"k","siblings":[{"encoding":"utf-8","value":"a"},{"encoding":"utf-8","value":"b"}]}` + "\n"
+	_, c := newFeedNodes(t, []any{conflict, putLine("z", "1"), errorEventLine(410, "cursor-expired")})
+	var got []string
+	for e, err := range c.Changes(t.Context(), "b", nil) {
+		if _, siblings := Siblings(err); e.Type == FeedPut {
+			got = append(got, fmt.Sprintf("%s value=%t siblings=%t", e.Key, e.Value != nil, siblings))
+		}
+	}
+	if want := []string{"k value=false siblings=true", "z value=true siblings=false"}; !slices.Equal(got, want) {
+		t.Errorf("got %q, want %q", got, want)
+	}
 }

@@ -3,6 +3,7 @@ package client
 import (
 	"context"
 	"encoding/base64"
+	"errors"
 	"fmt"
 	"iter"
 	"net/http"
@@ -32,6 +33,8 @@ type KeysOptions struct {
 	Limit int
 	// Values requests that [Key.Value] be set.
 	Values bool
+	// Resolve overrides [Options.Resolve]. Use [KeepSiblings] to receive siblings without merging them.
+	Resolve Resolver
 	// Typed returns the values of a "map" bucket in their typed form; see [TypedMap]. It has no effect
 	// in other buckets.
 	Typed bool
@@ -40,8 +43,7 @@ type KeysOptions struct {
 // Key is one entry of a key listing.
 type Key struct {
 	Name string
-	// Value is nil unless [KeysOptions.Values] is set. Siblings are merged with [Options.Resolve].
-	// Without a resolver, Value.Siblings holds them and Value.Data is empty.
+	// Value is nil unless [KeysOptions.Values] is set.
 	Value *Value
 }
 
@@ -50,12 +52,17 @@ type Key struct {
 // that exists throughout appears exactly once.
 //
 // Iteration stops at the first error, which is an [*Error], or wraps [ErrInvalid] or the resolver's
-// error. To resume, call Keys again with [KeysOptions.After] set to the last key.
+// error. To resume, call Keys again with [KeysOptions.After] set to the last key. The exception is a
+// [*SiblingsError] for a key that has siblings and no resolver. It is yielded together with the key's
+// name, and the caller may continue to iterate.
 func (c *Client) Keys(ctx context.Context, bucket string, o *KeysOptions) iter.Seq2[Key, error] {
 	return func(yield func(Key, error) bool) {
 		want := KeysOptions{}
 		if o != nil {
 			want = *o
+		}
+		if want.Resolve == nil {
+			want.Resolve = c.opts.Resolve
 		}
 		for left := want.Limit; ; {
 			page, err := c.fetchKeysPage(ctx, bucket, &want, left)
@@ -64,12 +71,11 @@ func (c *Client) Keys(ctx context.Context, bucket string, o *KeysOptions) iter.S
 				return
 			}
 			for i := range page.Keys {
-				key, err := page.Keys[i].key(want.Values, c.opts.Resolve)
+				key, err := page.Keys[i].key(want.Values, want.Resolve)
 				if err != nil {
-					yield(Key{}, fmt.Errorf("client: list keys of %s: %w", bucket, err))
-					return
+					key.Value, err = nil, fmt.Errorf("client: list keys of %s: key %q: %w", bucket, key.Name, err)
 				}
-				if !yield(key, nil) {
+				if !yield(key, err) || err != nil && !errors.As(err, new(*SiblingsError)) {
 					return
 				}
 			}
@@ -151,14 +157,14 @@ func newKeysCall(bucket string, o *KeysOptions, limit int) (*call, error) {
 	return k, nil
 }
 
-// key decodes a key and, if values is set, its value. It merges siblings if resolve is not nil.
+// key decodes a key and, if values is set, its value. Siblings cause a *SiblingsError if resolve is nil.
 func (d *KeyDocument) key(values bool, resolve Resolver) (k Key, err error) {
 	if k.Name, err = decodeTextOrBase64(d.Key, d.KeyBase64); err != nil || !values {
 		return k, err
 	}
 	k.Value = &Value{Context: d.Context}
 	if len(d.Siblings) > 0 {
-		if err := k.Value.setSiblings(d.Siblings); err != nil || resolve == nil {
+		if err := k.Value.setSiblings(d.Siblings); err != nil {
 			return k, err
 		}
 		return k, k.Value.resolve(resolve)

@@ -120,7 +120,7 @@ func TestKeys(t *testing.T) {
 
 func TestKeysWithValues(t *testing.T) {
 	c := keysClient(t, &fakeKeys{names: []string{"k", "siblings"}, page: 9})
-	keys, _ := collect(t, c, &KeysOptions{Values: true})
+	keys, _ := collect(t, c, &KeysOptions{Values: true, Resolve: KeepSiblings})
 	if v := keys[0].Value; string(v.Data) != "of k" || v.Context != "seen" || v.ContentType != "text/plain" || v.Modified.IsZero() || v.Siblings != nil {
 		t.Errorf("%+v", v)
 	}
@@ -215,5 +215,17 @@ func TestKeysResolvesSiblings(t *testing.T) {
 	}
 	if got != "a+b" {
 		t.Errorf("the listed value is %q, want the merged siblings", got)
+	}
+}
+
+func TestKeysReportsSiblingsAndContinues(t *testing.T) {
+	c := keysClient(t, &fakeKeys{names: []string{"siblings", "z"}, page: 9})
+	var got []string
+	for key, err := range c.Keys(t.Context(), "b", &KeysOptions{Values: true}) {
+		_, siblings := Siblings(err)
+		got = append(got, fmt.Sprintf("%s value=%t siblings=%t", key.Name, key.Value != nil, siblings))
+	}
+	if want := []string{"siblings value=false siblings=true", "z value=true siblings=false"}; !slices.Equal(got, want) {
+		t.Errorf("got %q, want %q", got, want)
 	}
 }

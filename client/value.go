@@ -152,6 +152,10 @@ func LatestModified(siblings []Sibling) (Sibling, error) {
 	}), nil
 }
 
+// KeepSiblings is a [Resolver] for callers that handle siblings themselves, such as an export. A key
+// with siblings is then not an error: [Value.Siblings] holds them, and [Value.Data] is empty.
+func KeepSiblings([]Sibling) (Sibling, error) { return Sibling{}, nil }
+
 // value decodes a response with status 200 or 300.
 func (a *response) value(resolve Resolver) (*Value, error) {
 	v := &Value{

@@ -185,7 +185,7 @@ func resumeExport(f *os.File) (after string, err error) {
 
 // exportTo writes the selected keys of bucket to out, and returns their number.
 func (a *app) exportTo(ctx context.Context, bucket string, o *exportOptions, out io.Writer) (int, error) {
-	c, err := a.newClient(client.Options{Endpoints: a.endpoints()})
+	c, err := a.newClient(client.Options{Endpoints: a.endpoints(), Resolve: client.KeepSiblings})
 	if err != nil {
 		return 0, err
 	}

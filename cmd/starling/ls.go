@@ -72,7 +72,7 @@ type keysPrinter interface {
 }
 
 func (a *app) listKeys(ctx context.Context, bucket string, o *client.KeysOptions) error {
-	c, err := a.dial(client.Options{})
+	c, err := a.dial(client.Options{Resolve: client.KeepSiblings})
 	if err != nil {
 		return err
 	}

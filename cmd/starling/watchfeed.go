@@ -34,7 +34,7 @@ func (a *app) watchFeed(ctx context.Context, bucket string, o feedOptions) error
 		return err
 	}
 	o.Since, o.OnRetry = cmp.Or(file.saved, o.Since), a.retryNoter("the change feed")
-	c, err := a.newClient(client.Options{Endpoints: a.endpoints()}) // uses the ring, so it survives a failure of the endpoint
+	c, err := a.newClient(client.Options{Endpoints: a.endpoints(), Resolve: client.KeepSiblings}) // uses the ring, so it survives a failure of the endpoint
 	if err != nil {
 		return err
 	}

@@ -91,7 +91,7 @@ func (o *operator) fill(n int) {
 func (o *operator) contents(bucket string, describe func(client.Sibling) string) map[string]string {
 	o.t.Helper()
 	all := map[string]string{}
-	for k, err := range o.Keys(o.t.Context(), bucket, &client.KeysOptions{Values: true}) {
+	for k, err := range o.Keys(o.t.Context(), bucket, &client.KeysOptions{Values: true, Resolve: client.KeepSiblings}) {
 		o.mustSucceed(k, err)
 		siblings := k.Value.Siblings
 		if v := k.Value; len(siblings) == 0 {

@@ -196,9 +196,6 @@ func describeListing(listing iter.Seq2[client.Key, error]) fields {
 		if keys = append(keys, []byte(key.Name)); key.Value == nil {
 			continue
 		}
-		if key.Value.Siblings != nil { // In a listing, the Go client reports siblings in this field.
-			return describeError(&client.SiblingsError{Value: key.Value})
-		}
 		values = append(values, key.Value.Data)
 	}
 	return fields{"keys": keys, "values": values}

@@ -52,7 +52,7 @@ func fillBucket(t *testing.T, c *cluster, cl *client.Client, mode string) {
 
 // exportBucket returns the puts for all values of a bucket, and the contexts of its keys.
 func exportBucket(t *testing.T, cl *client.Client, bucket string) (puts []client.Op, contexts []string) {
-	for key, err := range cl.Keys(t.Context(), bucket, &client.KeysOptions{Values: true, Typed: true}) {
+	for key, err := range cl.Keys(t.Context(), bucket, &client.KeysOptions{Values: true, Resolve: client.KeepSiblings, Typed: true}) {
 		noError(t, err)
 		v := key.Value
 		if contexts = append(contexts, v.Context); v.Siblings == nil {

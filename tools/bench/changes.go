@@ -82,7 +82,7 @@ func followFromNow(ctx context.Context, c *client.Client, bucket string, handle 
 	go func() {
 		defer close(done)
 		markStarted := sync.OnceFunc(func() { close(started) })
-		for e, err := range c.Changes(ctx, bucket, &client.ChangesOptions{Since: client.SinceNow}) {
+		for e, err := range c.Changes(ctx, bucket, &client.ChangesOptions{Since: client.SinceNow, Resolve: client.KeepSiblings}) {
 			if err != nil {
 				cancel(err)
 				return

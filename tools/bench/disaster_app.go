@@ -138,7 +138,7 @@ type comparison struct {
 func (a *recordingApp) compare(ctx context.Context, began, ended time.Time) (c comparison, err error) {
 	values := map[string]string{}
 	for _, b := range applicationBuckets {
-		for k, err := range a.client.Keys(ctx, b.name, &client.KeysOptions{Values: true}) {
+		for k, err := range a.client.Keys(ctx, b.name, &client.KeysOptions{Values: true, Resolve: client.KeepSiblings}) {
 			if err != nil {
 				return c, err
 			}

@@ -165,7 +165,7 @@ func (m *mirrorBench) follow(ctx context.Context) error {
 		defer m.mu.Unlock()
 		m.reconnects++
 	}
-	for e, err := range c.Changes(ctx, mirrorBucket, &client.ChangesOptions{OnRetry: onRetry}) {
+	for e, err := range c.Changes(ctx, mirrorBucket, &client.ChangesOptions{OnRetry: onRetry, Resolve: client.KeepSiblings}) {
 		if err == nil {
 			err = m.apply(e)
 		}
@@ -250,7 +250,7 @@ func (m *mirrorBench) check(ctx context.Context, c *client.Client, step string, 
 	m.events, m.idleEvents, m.reconnects = 0, 0, 0
 	m.mu.Unlock()
 	keys, different := 0, 0
-	for key, err := range c.Keys(ctx, mirrorBucket, &client.KeysOptions{Values: true}) {
+	for key, err := range c.Keys(ctx, mirrorBucket, &client.KeysOptions{Values: true, Resolve: client.KeepSiblings}) {
 		if err != nil {
 			return err
 		}
