@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"math"
 	"math/rand/v2"
 	"net"
 	"net/http"
@@ -65,7 +66,7 @@ func (c *Client) do(ctx context.Context, k *call) (*response, error) {
 	}
 	if _, ok := ctx.Deadline(); !ok {
 		var cancel context.CancelFunc
-		ctx, cancel = context.WithTimeout(ctx, max(c.opts.Timeout, k.timeout+deadlineSlack)+time.Duration(c.opts.Attempts)*k.wait)
+		ctx, cancel = context.WithTimeout(ctx, max(c.opts.Timeout, k.timeout+deadlineSlack)+time.Duration(c.maxAttempts(k))*k.wait)
 		defer cancel()
 	}
 	c.maybeRefreshRing()
@@ -106,7 +107,7 @@ func (c *Client) do(ctx context.Context, k *call) (*response, error) {
 		gotResponse = gotResponse || !out.noResponse
 		membersMayBeUnreachable = e.advertised && isTimeout(out.err)
 		tried = append(tried, e)
-		if !out.retryable || k.atMostOnce && fail.MaybeApplied || fail.Attempts >= c.opts.Attempts || !c.waitToRetry(ctx, k, rotation, tried, out) || c.pastRetryDeadline(k) {
+		if !out.retryable || k.atMostOnce && fail.MaybeApplied || fail.Attempts >= c.maxAttempts(k) || !c.waitToRetry(ctx, k, rotation, tried, out) || c.pastRetryDeadline(k) {
 			break
 		}
 	}
@@ -114,6 +115,18 @@ func (c *Client) do(ctx context.Context, k *call) (*response, error) {
 		fail.Err = fmt.Errorf("%w; last error: %w", cause, fail.Err)
 	}
 	return nil, fail
+}
+
+// maxAttempts returns how many times k may be sent.
+func (c *Client) maxAttempts(k *call) int {
+	switch {
+	case c.opts.Attempts > 0:
+		return c.opts.Attempts
+	case k.accessesKeys && k.wait == 0: // A watch reports its failures, and retries by itself.
+		// A few attempts end within a second, before a proxy or the cluster has noticed a dead node.
+		return math.MaxInt
+	}
+	return DefaultAttempts
 }
 
 // pickEndpoint chooses the endpoint for the next attempt of k. If preferConfigured is set, it tries

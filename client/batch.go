@@ -89,9 +89,8 @@ type BatchOptions struct {
 // returns their results in the order of ops. A batch is not atomic. The operations run concurrently
 // in no particular order, and each succeeds or fails on its own.
 //
-// Operations that fail with a transient error are retried like single calls, for up to
-// Options.Attempts attempts. A batch that contains increments or patches is also subject to the time limit of
-// [Client.Add].
+// Operations that fail with a transient error are retried like single calls. A batch that contains
+// increments or patches is also subject to the time limit of [Client.Add].
 //
 // If the error wraps [ErrInvalid], the arguments were invalid and nothing was sent. Any other error
 // means that a request failed, and [MaybeApplied] reports whether any write of the batch may have been
@@ -151,7 +150,7 @@ func (c *Client) newBatch(bucket string, ops []Op, o *BatchOptions) (*batch, err
 	path := "/v1/buckets/" + bucket + "/batch"
 	b := &batch{c: c, bucket: bucket, resolve: o.Resolve, ops: ops, docs: make([]OpDocument, len(ops)),
 		results: make([]Result, len(ops)), maybeApplied: make([]bool, len(ops)), pending: make([]int, len(ops)),
-		call: &call{op: "batch", method: http.MethodPost, path: path, rawPath: path, header: make(http.Header, 1)},
+		call: &call{op: "batch", accessesKeys: true, method: http.MethodPost, path: path, rawPath: path, header: make(http.Header, 1)},
 	}
 	if b.resolve == nil {
 		b.resolve = c.opts.Resolve
@@ -329,7 +328,7 @@ func (b *batch) waitForNextRound(ctx context.Context, round int) bool {
 	if b.truncated {
 		return ctx.Err() == nil // Every such round completes at least one operation, so the loop ends.
 	}
-	if round >= b.c.opts.Attempts {
+	if round >= b.c.maxAttempts(b.call) {
 		return false
 	}
 	tried := make([]*endpoint, round)

@@ -123,18 +123,20 @@ const (
 
 // call describes one request. Every attempt is built from the same call.
 type call struct {
-	op        string
-	method    string
-	bucket    string // Empty unless the request is for a single key.
-	key       string
-	path      string // The unescaped path.
-	rawPath   string // The escaped path, as sent.
-	query     string
-	pinned    *endpoint // The node to send to, or nil for any node.
-	header    http.Header
-	body      []byte
-	write     bool
-	freshKeys bool // The request's idempotency keys have never been sent before.
+	op      string
+	method  string
+	bucket  string // Empty unless the request is for a single key.
+	key     string
+	path    string // The unescaped path.
+	rawPath string // The escaped path, as sent.
+	query   string
+	pinned  *endpoint // The node to send to, or nil for any node.
+	// accessesKeys is set if the request reads or writes keys, as opposed to managing the cluster.
+	accessesKeys bool
+	header       http.Header
+	body         []byte
+	write        bool
+	freshKeys    bool // The request's idempotency keys have never been sent before.
 	// Start of the first attempt that may have been applied, by [Client.now], or 0.
 	began   time.Duration
 	timeout time.Duration // The server-side timeout, or 0 for the server's default.
@@ -157,7 +159,7 @@ func newCall(op, method, bucket, key string) (*call, error) {
 	}
 	prefix := "/v1/buckets/" + bucket + "/keys/"
 	return &call{
-		op: op, method: method, bucket: bucket, key: key,
+		op: op, accessesKeys: true, method: method, bucket: bucket, key: key,
 		path: prefix + key, rawPath: prefix + EscapeKey(key),
 		header: make(http.Header, 4),
 		write:  method != http.MethodGet,

@@ -117,7 +117,7 @@ func newDeletePrefixCall(bucket, prefix, after string, o *DeletePrefixOptions) (
 			ErrInvalid, len(prefix), len(after), MaxKeyBytes)
 	}
 	path := "/v1/buckets/" + bucket + "/keys"
-	k := &call{op: "delete by prefix", method: http.MethodDelete, path: path, rawPath: path, write: !o.DryRun}
+	k := &call{op: "delete by prefix", accessesKeys: true, method: http.MethodDelete, path: path, rawPath: path, write: !o.DryRun}
 	if err := k.setParams(o.Consistency, o.Timeout, 0); err != nil {
 		return nil, err
 	}

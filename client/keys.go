@@ -133,7 +133,7 @@ func newKeysCall(bucket string, o *KeysOptions, limit int) (*call, error) {
 			ErrInvalid, o.Limit, len(o.Prefix), len(o.After), MaxKeyBytes)
 	}
 	path := "/v1/buckets/" + bucket + "/keys"
-	k := &call{op: "keys", method: http.MethodGet, path: path, rawPath: path}
+	k := &call{op: "keys", accessesKeys: true, method: http.MethodGet, path: path, rawPath: path}
 	if err := k.setParams(Consistency{Level: o.Level, R: o.R}, o.Timeout, 0); err != nil {
 		return nil, err
 	}

@@ -56,7 +56,8 @@ type Options struct {
 	// AttemptTimeout limits a single attempt, so that an unresponsive node does not use up the time
 	// of the whole call. The default is 3 s.
 	AttemptTimeout time.Duration
-	// Attempts is the maximum number of times that a request is sent. The default is 5.
+	// Attempts is the maximum number of times that a request is sent. By default, reads and writes of
+	// keys are retried until the call's deadline, and other requests are sent up to [DefaultAttempts] times.
 	Attempts int
 	// Backoff is the maximum delay before the second attempt. It doubles with each further attempt,
 	// up to 2 s. The actual delay is chosen at random between half of the maximum and the maximum.
@@ -110,9 +111,6 @@ func (o Options) withDefaults() (Options, error) {
 	}
 	if o.Attempts < 0 || o.MaxResponseBytes < 0 {
 		return o, errors.New("client: Options.Attempts and Options.MaxResponseBytes must not be negative")
-	}
-	if o.Attempts == 0 {
-		o.Attempts = DefaultAttempts
 	}
 	if o.MaxResponseBytes == 0 {
 		o.MaxResponseBytes = DefaultMaxResponseBytes

@@ -369,3 +369,25 @@ func TestRedirectIsNotSuccess(t *testing.T) {
 		t.Errorf("a put that was redirected returned the error %v, want status 302", err)
 	}
 }
+
+// A load balancer keeps sending requests to a dead node until its health checks have failed.
+func TestKeyCallsRetryUntilTheirDeadline(t *testing.T) {
+	for name, call := range map[string]func(context.Context, *Client){
+		"get":           func(ctx context.Context, c *Client) { _, _ = c.Get(ctx, "b", "k", nil) },
+		"add":           func(ctx context.Context, c *Client) { _, _ = c.Add(ctx, "b", "k", 1, nil) },
+		"batch":         func(ctx context.Context, c *Client) { _, _ = c.Batch(ctx, "b", []Op{{Kind: OpGet, Key: "k"}}, nil) },
+		"delete prefix": func(ctx context.Context, c *Client) { _, _ = c.DeletePrefix(ctx, "b", "k", nil) },
+		"keys":          func(ctx context.Context, c *Client) { c.Keys(ctx, "b", nil)(func(Key, error) bool { return false }) },
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			const timeout = 30 * time.Second
+			ctx, cancel := context.WithTimeout(t.Context(), timeout)
+			defer cancel()
+			s := &scriptedTransport{outcomes: []any{func() *http.Response { return reply(502, "text/html", "") }}}
+			call(ctx, s.client(t, Options{Endpoints: []string{"a:1"}}))
+			if last := s.sent[len(s.sent)-1].at; last < timeout-maxBackoff {
+				t.Errorf("%s: the last of %d attempts was sent after %v of %v", name, len(s.sent), last, timeout)
+			}
+		})
+	}
+}

@@ -102,6 +102,9 @@ func (a *app) newClient(o client.Options) (*client.Client, error) {
 	if err != nil {
 		return nil, err
 	}
+	if o.Attempts == 0 {
+		o.Attempts = client.DefaultAttempts // A command must report a wrong endpoint promptly.
+	}
 	return client.New(o)
 }
 

@@ -141,7 +141,7 @@ func (c *call) flood(ctx context.Context) error {
 }
 
 func (c *call) client() (*client.Client, error) {
-	return client.New(client.Options{Endpoints: []string{c.via.URL}, DisableRing: true})
+	return client.New(client.Options{Endpoints: []string{c.via.URL}, DisableRing: true, Attempts: client.DefaultAttempts})
 }
 
 // write executes ops and waits for all replicas to acknowledge them.
