@@ -215,7 +215,8 @@ func newSyncWaits() prometheus.Histogram {
 		NativeHistogramBucketFactor: 1.1, NativeHistogramMaxBucketNumber: 100, NativeHistogramMinResetDuration: time.Hour})
 }
 
-var journalBytesDesc = describe("journal_bytes", "Uncompressed size of this node's journal for a bucket with a change feed. The setting changes_max_bytes limits it.", "bucket")
+// journalBytesDesc has no label for the bucket, because the right to read metrics does not reveal bucket names.
+var journalBytesDesc = describe("journal_bytes", "Uncompressed size of the change feed journals on this node: all of them, and the largest. The setting changes_max_bytes limits each journal.", "of")
 
 // collector exports the metrics of one store.
 type collector struct{ s *Store }
@@ -265,9 +266,13 @@ func (c collector) Collect(out chan<- prometheus.Metric) {
 		out <- prometheus.MustNewConstMetric(levelFilesDesc, prometheus.GaugeValue, float64(l.TablesCount), level)
 		out <- prometheus.MustNewConstMetric(levelBytesDesc, prometheus.GaugeValue, float64(l.TablesSize), level)
 	}
+	var all, largest float64
 	for _, j := range s.activeJournals() {
-		out <- prometheus.MustNewConstMetric(journalBytesDesc, prometheus.GaugeValue, float64(j.size()), j.bucket)
+		size := float64(j.size())
+		all, largest = all+size, max(largest, size)
 	}
+	out <- prometheus.MustNewConstMetric(journalBytesDesc, prometheus.GaugeValue, all, "all")
+	out <- prometheus.MustNewConstMetric(journalBytesDesc, prometheus.GaugeValue, largest, "largest")
 	for _, m := range metricList {
 		out <- prometheus.MustNewConstMetric(m.desc, m.kind, m.get(v))
 	}

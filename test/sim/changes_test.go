@@ -476,7 +476,7 @@ func (c *Cluster) wantGauge(i int, name string, low, high float64) {
 
 func TestFeedReportsTheSizeOfItsJournal(t *testing.T) {
 	withFeed(t, 1, func(c *Cluster) {
-		const size = `starling_store_journal_bytes{bucket="b"}`
+		const size = `starling_store_journal_bytes{of="largest"}`
 		c.wantGauge(1, size, 0, 0)
 		c.putKeys(100, "v")
 		c.wantGauge(1, size, 100*30+690, 100*40+690) // The bucket names and keys of the entries take 690 bytes.
