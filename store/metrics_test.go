@@ -107,7 +107,7 @@ func TestMetrics(t *testing.T) {
 			t.Errorf("metric %s is %v", name, v)
 		}
 	}
-	if others := 4; len(now) != len(metricList)+others { // histograms, and those of the levels
+	if others := 5; len(now) != len(metricList)+others { // the histograms, and the metrics of levels and journals
 		t.Errorf("%d metrics, want %d", len(now), len(metricList)+others)
 	}
 	// Two stores in one registry need labels to tell them apart.
