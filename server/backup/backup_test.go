@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"reflect"
 	"slices"
 	"strings"
 	"sync"
@@ -184,6 +185,38 @@ func TestBackupIncludesWritesThatMove(t *testing.T) {
 				purge(0, 1, 2, 3)
 				unhint(3)
 				unhint(4)
+			}
+		}
+	})
+}
+
+// Three owners and a former owner hold every combination of an old, a new and a concurrent large value.
+func TestLargeValuesAreReadOnce(t *testing.T) {
+	const size = 2 * bulkThreshold
+	concurrent := written(1, strings.Repeat("c", size))
+	concurrent.Vector[0].Actor, concurrent.Siblings[0].Dot.Actor = 2, 2
+	versions := [...]object.Object{written(1, strings.Repeat("o", size)), written(2, strings.Repeat("n", size)), concurrent}
+	versions[1].Siblings[0].Attempt = object.AttemptFirst // A merge now prefers a copy without the value to the original.
+	inWorld(t, func(w *world) {
+		const n = len(versions)
+		for combination := range n * n * n * n {
+			ref, held := object.Ref{Bucket: "b", Key: fmt.Sprint(combination)}, [...]int{combination % n, combination / n % n, combination / n / n % n, combination / n / n / n}
+			var want object.Object
+			for member, i := range held {
+				w.hold(ref, versions[i], member)
+				want = object.Merge(want, versions[i])
+			}
+			c := newCluster(&job{Service: w.runner})
+			var got readResult
+			w.must(nil, c.step(w.t.Context(), func(v *inventory) (err error) {
+				got, err = c.read(w.t.Context(), v, []object.Ref{ref}, v.locate)
+				return err
+			}))
+			if !reflect.DeepEqual(got.objects[0], want) {
+				t.Errorf("versions %v: the result is not the merge of the replicas", held)
+			}
+			if isFirstComplete := want.Equal(versions[held[0]]); isFirstComplete && c.readBytes.Load() >= 2*size {
+				t.Errorf("versions %v: read %d bytes for a value of %d", held, c.readBytes.Load(), size)
 			}
 		}
 	})

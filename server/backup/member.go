@@ -159,6 +159,11 @@ func (s *Service) handleRead(_ context.Context, q readRequest) (readPage, error)
 		}
 		return nil
 	})
+	for _, k := range q.Known {
+		if k.Index < len(page.Objects) {
+			page.Objects[k.Index] = withoutKnownValues(page.Objects[k.Index], k.Vector)
+		}
+	}
 	return page, err
 }
 

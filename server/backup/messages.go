@@ -8,6 +8,7 @@ import (
 	"starling/store"
 	"starling/store/merkle"
 	"starling/store/object"
+	"starling/store/version"
 )
 
 var (
@@ -83,6 +84,15 @@ type readRequest struct {
 	Partitions []ring.PartitionVersion
 	Refs       []object.Ref
 	Hints      bool
+	// Known lists the versions of some keys that the sender has already read. The response may
+	// omit their values.
+	Known []knownVersions
+}
+
+// knownVersions holds the version vector of the key at Index in a request's Refs.
+type knownVersions struct {
+	Index  int
+	Vector version.Vector
 }
 
 // readPage holds the objects for a prefix of the requested keys.
@@ -152,6 +162,10 @@ func codeReadRequest(c *rpc.Codec, q *readRequest) {
 	c.PartitionVersions(&q.Partitions)
 	rpc.List(c, 2, &q.Refs, batchKeys, (*rpc.Codec).Ref)
 	c.Flag(3, &q.Hints)
+	rpc.List(c, 4, &q.Known, batchKeys, func(c *rpc.Codec, k *knownVersions) {
+		rpc.Count(c, 1, &k.Index, batchKeys-1)
+		c.Vector(2, &k.Vector)
+	})
 }
 
 func codeReadPage(c *rpc.Codec, p *readPage) {

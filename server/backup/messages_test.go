@@ -22,7 +22,7 @@ func messages() []rpctest.Message {
 		rpctest.Of("keys-reply", keysPage{Leaves: []store.LeafHashes{{Leaf: 9, Keys: []store.KeyHash{{Ref: ref, Hash: 5}}}}, Next: 10, ReadBytes: 99}, keysMethod.Reply),
 		rpctest.Of("hints-request", hintsRequest{Partition: claim, Target: ring.NodeID{1}, After: ref}, hintsMethod.Request),
 		rpctest.Of("hints-reply", hintsPage{Target: ring.NodeID{1}, Refs: []object.Ref{ref}}, hintsMethod.Reply),
-		rpctest.Of("read-request", readRequest{Partitions: []ring.PartitionVersion{claim}, Refs: []object.Ref{ref}, Hints: true}, readMethod.Request),
+		rpctest.Of("read-request", readRequest{Partitions: []ring.PartitionVersion{claim}, Refs: []object.Ref{ref}, Hints: true, Known: []knownVersions{{Index: 1, Vector: o.Vector}}}, readMethod.Request),
 		rpctest.Of("read-reply", readPage{Objects: []object.Object{o, {}}, Pressure: 4}, readMethod.Reply),
 		rpctest.Of("write-request", writeRequest{Partitions: []ring.PartitionVersion{claim}, Entries: []object.Entry{{Ref: ref, Object: o}}}, writeMethod.Request),
 		rpctest.Of("jobs", "[]", jobsMethod.Reply),

@@ -12,6 +12,7 @@ import (
 	"starling/store"
 	"starling/store/merkle"
 	"starling/store/object"
+	"starling/store/version"
 )
 
 // listing holds the keys of a partition and their hashes, grouped by Merkle leaf.
@@ -161,17 +162,20 @@ func (c *cluster) read(ctx context.Context, v *inventory, refs []object.Ref, loc
 	}
 	r = readResult{objects: make([]object.Object, len(refs)), divergent: make([]bool, len(refs))}
 	seen, n := make([]bool, len(refs)), len(refs)
-	for location := range len(locations{}) {
+	for _, round := range readRounds {
 		requested := map[ring.NodeID][]int{} // For each member, the indexes in refs to request.
 		for i, ref := range refs[:n] {
-			for _, id := range at[ref.Partition][location] {
+			for _, id := range round.members(at[ref.Partition], c.opts.Replica.Self()) {
 				requested[id] = append(requested[id], i)
 			}
 		}
 		ids := slices.Collect(maps.Keys(requested))
 		pages, errs := callMembers(ctx, c.Service, readMethod, ids, func(id ring.NodeID) readRequest {
-			q := readRequest{Hints: location < replicaRows}
+			q := readRequest{Hints: round.location < replicaRows}
 			for _, i := range requested[id] {
+				if r.objects[i].Size() > bulkThreshold {
+					q.Known = append(q.Known, knownVersions{Index: len(q.Refs), Vector: r.objects[i].Vector})
+				}
 				q.Refs, q.Partitions = append(q.Refs, refs[i]), v.appendVersion(q.Partitions, refs[i])
 			}
 			return q
@@ -187,16 +191,68 @@ func (c *cluster) read(ctx context.Context, v *inventory, refs []object.Ref, loc
 			for k, o := range page.Objects {
 				i := positions[k]
 				r.bulk += max(o.Size()-bulkThreshold, 0)
-				if location == replicaRows {
+				if round.location == replicaRows {
 					r.divergent[i], seen[i] = r.divergent[i] || seen[i] && !o.Equal(r.objects[i]), true
 				}
-				r.objects[i] = object.Merge(r.objects[i], o)
+				r.objects[i] = object.Merge(r.objects[i], withOmittedValues(o, r.objects[i]))
 			}
 			r.cost += c.recordPage(page)
 		}
 	}
 	r.objects = r.objects[:n]
 	return r, nil
+}
+
+// A readRound is one step of [cluster.read], in which the members of one location are read concurrently.
+type readRound struct {
+	location int
+	// isFirstReplica selects only one member of replicaRows, and is false in the round for the others.
+	isFirstReplica bool
+}
+
+// readRounds follows the order of the locations. One replica is read before the others, so that they need
+// not send the large values that it has supplied.
+var readRounds = []readRound{{location: leavingHints}, {location: otherHints}, {replicaRows, true}, {location: replicaRows}, {location: formerRows}}
+
+// members returns the members to read in this round.
+func (r readRound) members(at locations, self ring.NodeID) []ring.NodeID {
+	ids := at[r.location]
+	if r.location != replicaRows || len(ids) == 0 {
+		return ids
+	}
+	first := max(slices.Index(ids, self), 0) // Reading this node's own replica takes no round trip.
+	if r.isFirstReplica {
+		return ids[first : first+1]
+	}
+	return slices.Concat(ids[:first], ids[first+1:])
+}
+
+// withoutKnownValues returns a copy of o without the values of the siblings that known covers.
+func withoutKnownValues(o object.Object, known version.Vector) object.Object {
+	o.Siblings = slices.Clone(o.Siblings)
+	for i := range o.Siblings {
+		if known.Covers(o.Siblings[i].Dot) {
+			o.Siblings[i].Value = nil
+		}
+	}
+	return o
+}
+
+// withOmittedValues fills in the values that [withoutKnownValues] has removed from o. merged must cover
+// the vector that was passed to it. A sibling that merged covers but lacks has been superseded. That
+// sibling stays empty, and is discarded when o is merged with merged.
+func withOmittedValues(o, merged object.Object) object.Object {
+	if len(merged.Siblings) == 0 {
+		return o
+	}
+	o.Siblings = slices.Clone(o.Siblings)
+	for i := range o.Siblings {
+		s := &o.Siblings[i]
+		if k := slices.IndexFunc(merged.Siblings, func(t object.Sibling) bool { return t.Dot == s.Dot }); k >= 0 && !s.Tombstone {
+			s.Value = merged.Siblings[k].Value
+		}
+	}
+	return o
 }
 
 // appendVersion appends the version of ref's partition to versions, unless the last entry is

@@ -221,7 +221,7 @@ func (r *memoryRun) maintain(ctx context.Context, after time.Duration) error {
 	if err == nil && job.State != client.JobDone {
 		err = fmt.Errorf("the backup is %s", job.State)
 	}
-	r.addMeasurement("backup", "%v", time.Since(began).Round(time.Second))
+	r.addMeasurement("backup", "%v, %d MiB read for %d MiB saved", time.Since(began).Round(time.Second), job.ReadBytes>>20, job.SentBytes>>20)
 	return err
 }
 
