@@ -33,6 +33,10 @@ func sized[T any](quick, full T) T {
 	return quick
 }
 
+// cacheForManyKeys returns the cache setting for a test that writes many keys under -full-size. The usual
+// cache of a simulated node has memtables of 128 KiB, and with those, a million keys take hours of compactions.
+func cacheForManyKeys() string { return "STARLING_CACHE_BYTES=" + sized("1MiB", "256MiB") }
+
 // withFeed runs a test on a cluster whose bucket b has a change feed.
 func withFeed(t *testing.T, nodes int, test func(c *Cluster), settings ...string) {
 	withCluster(t, nodes, func(c *Cluster) {

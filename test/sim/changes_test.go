@@ -172,7 +172,7 @@ func TestFeedDoesNotReplayKeysThatMove(t *testing.T) {
 		r.wantEvents()
 		c.putKey(1, "new", strict, "v")
 		r.wantEvents("new=v")
-	})
+	}, cacheForManyKeys())
 }
 
 // A new node must journal the versions that it copies unless all owners have them. Here either only n3 has the
@@ -356,7 +356,7 @@ func TestFeedReportsExpiry(t *testing.T) {
 			if s := r.awaitValues(want); time.Since(expiry) > 5*time.Second || time.Since(expiry) < 0 || slices.Contains(s.events, "renewed") {
 				c.t.Errorf("%s: %v after the expiry, the last events are %q", mode, time.Since(expiry), s.events[lasting:])
 			}
-		}, fewPartitions, "STARLING_TOMBSTONES_MIN_AGE=0")
+		}, fewPartitions, cacheForManyKeys(), "STARLING_TOMBSTONES_MIN_AGE=0")
 	}
 }
 
