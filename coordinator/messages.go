@@ -165,6 +165,7 @@ func codeForwardRequest(c *rpc.Codec, q *ForwardRequest) {
 	c.Flag(23, &q.MayBeRetried)
 	c.Flag(24, &q.Patch)
 	c.Flag(25, &q.Typed)
+	c.Flag(26, &s.IsExpiryDefault)
 }
 
 func newForwardRequest(w Write, placementHash uint64) ForwardRequest {
@@ -233,6 +234,7 @@ func codeProposeRequest(c *rpc.Codec, q *proposeRequest) {
 	rpc.Number(c, 17, &q.Change.Age, math.MaxInt64) // nanoseconds
 	rpc.Optional(c, 18, &q.Trace, trace.CodeParent)
 	c.Bytes(19, &q.Change.Program, math.MaxInt)
+	c.Flag(20, &q.Change.Value.IsExpiryDefault)
 }
 
 func codeMatch(c *rpc.Codec, m *register.Match) {
@@ -314,6 +316,7 @@ func codeEdit(c *rpc.Codec, e *crdt.Edit) {
 		c.Text(1, &f.Name, math.MaxInt)
 		c.Bytes(2, &f.Value, math.MaxInt)
 	})
+	c.Flag(11, &e.IsExpiryDefault)
 }
 
 func codeConsistency(c *rpc.Codec, x *Consistency) {

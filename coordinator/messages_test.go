@@ -70,8 +70,9 @@ func tracedForward() ForwardRequest {
 
 func editForward() ForwardRequest {
 	q := tracedForward()
+	q.Sibling.IsExpiryDefault = true
 	q.Edit = &crdt.Edit{
-		Verb: crdt.Remove, Kind: crdt.Hash, If: crdt.IfEarlier, ExpiresMS: 5, KeepExpiry: true, Fetch: true,
+		Verb: crdt.Remove, Kind: crdt.Hash, If: crdt.IfEarlier, ExpiresMS: 5, KeepExpiry: true, IsExpiryDefault: true, Fetch: true,
 		Value: []byte("v"), Name: "n", Delta: -1, Fields: []crdt.Field{{Name: "f", Value: []byte("w")}},
 	}
 	q.MayBeRetried, q.Patch, q.Typed = true, true, true
@@ -179,9 +180,12 @@ func testDecision(lastWrite register.Ballot, reply []byte) Decision {
 
 func testProposal(program []byte) proposeRequest {
 	match := register.Match{Any: true, Versions: []register.Ballot{256, math.MaxUint64}}
-	return proposeRequest{Ref: testRef, PlacementHash: 1, Trace: tracedForward().Trace, Change: register.Change{
+	q := proposeRequest{Ref: testRef, PlacementHash: 1, Trace: tracedForward().Trace, Change: register.Change{
 		Value: testForward().Sibling, Age: 7, Edit: editForward().Edit, If: register.Condition{Match: match, NoneMatch: match}, Program: program,
 	}}
+	// Releases without programs also lack these fields.
+	q.Change.Value.IsExpiryDefault, q.Change.Edit.IsExpiryDefault = program != nil, program != nil
+	return q
 }
 
 // messages are one of each kind, every field set.

@@ -94,14 +94,12 @@ func (c *conn) now() time.Time {
 
 func (c *conn) nowMS() int64 { return c.now().UnixMilli() }
 
-// defaultExpiry returns the expiry time in Unix milliseconds for a key that is written without one,
-// or 0 if its bucket has no default TTL.
-func (db *database) defaultExpiry(key []byte) int64 {
-	ttl := db.properties(key).TTL
-	if ttl == 0 {
-		return 0
+// withDefaultExpiry gives an edit that has no expiry the default TTL of the key's bucket, if there is one.
+func (db *database) withDefaultExpiry(key []byte, e crdt.Edit) crdt.Edit {
+	if ttl := db.properties(key).TTL; ttl != 0 && e.ExpiresMS == 0 {
+		e.ExpiresMS, e.IsExpiryDefault = db.c.ttlStartMS+ttl.Milliseconds(), true
 	}
-	return db.c.ttlStartMS + ttl.Milliseconds()
+	return e
 }
 
 // checkValueSize rejects a value that exceeds the size limit of the node or of the key's bucket.
@@ -152,6 +150,11 @@ func (db *database) get(key []byte, kind crdt.Kind) (crdt.Value, error) {
 		size += len(f.Name) + len(f.Value) + argBytes
 	}
 	return v, db.c.hold(size)
+}
+
+// overwrite applies an unconditional edit with the verb Assign as a blind write.
+func (db *database) overwrite(key []byte, e crdt.Edit) error {
+	return db.replace(key, &datatype.Put{Value: e.Value, ExpiresMS: e.ExpiresMS, IsExpiryDefault: e.IsExpiryDefault})
 }
 
 // replace applies a put or delete, regardless of the key's current value.

@@ -9,7 +9,7 @@ import (
 // editFields returns the handler for SADD, SREM and HDEL, whose arguments are field names.
 func editFields(verb crdt.Verb, kind crdt.Kind) handler {
 	return func(c *conn, args [][]byte) error {
-		e := crdt.Edit{Verb: verb, Kind: kind, ExpiresMS: c.db.defaultExpiry(args[0])}
+		e := c.db.withDefaultExpiry(args[0], crdt.Edit{Verb: verb, Kind: kind})
 		for _, name := range args[1:] {
 			e.Fields = append(e.Fields, crdt.Field{Name: string(name)})
 		}
@@ -22,7 +22,7 @@ func hset(c *conn, args [][]byte) error {
 	if len(args)%2 == 0 {
 		return wrongArity(c.cmd.name)
 	}
-	e := crdt.Edit{Verb: crdt.Add, Kind: crdt.Hash, ExpiresMS: c.db.defaultExpiry(args[0])}
+	e := c.db.withDefaultExpiry(args[0], crdt.Edit{Verb: crdt.Add, Kind: crdt.Hash})
 	for pair := range slices.Chunk(args[1:], 2) {
 		if err := c.db.checkValueSize(args[0], pair[1]); err != nil {
 			return err
@@ -41,7 +41,7 @@ func hincrby(c *conn, args [][]byte) error {
 	if !ok {
 		return errNotInteger
 	}
-	return c.edit(args[0], crdt.Edit{Verb: crdt.Increment, Kind: crdt.Hash, Name: string(args[1]), Delta: by, ExpiresMS: c.db.defaultExpiry(args[0])})
+	return c.edit(args[0], c.db.withDefaultExpiry(args[0], crdt.Edit{Verb: crdt.Increment, Kind: crdt.Hash, Name: string(args[1]), Delta: by}))
 }
 
 // forEach returns a view that applies show to each requested field and replies with an array.

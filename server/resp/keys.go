@@ -136,7 +136,7 @@ func ttl(f timeForm) handler {
 			return err
 		case v.Kind == crdt.None:
 			c.out.int(-2)
-		case v.ExpiresMS == 0:
+		case v.RequestedExpiryMS() == 0:
 			c.out.int(-1)
 		default:
 			ms := max(0, v.ExpiresMS-f.originMS(c.nowMS()))

@@ -23,12 +23,12 @@ func TestKeyUsesItsBucketProperties(t *testing.T) {
 			HSET s:h f large => -ERR the value is 5 bytes long…
 			MSET k large s:a v s:big:a large => +OK
 			MGET k s:a s:big:a => *3 large v large
-			TTL k => :-1
-			TTL s:a => :60
 			INCR s:n => :1
-			TTL s:n => :60
 			SELECT 1 => +OK
-			MGET k s:a s:big:a => *3 $-1 v $-1`)
+			MGET k s:a s:big:a => *3 $-1 v $-1
+			1m
+			SELECT 0 => +OK
+			MGET k s:a s:n => *3 large $-1 $-1`)
 	})
 }
 

@@ -74,10 +74,35 @@ func TestTimeIsConstantInProgram(t *testing.T) {
 		u := w.dial()
 		u.talk(`EVAL "return redis.call('TIME')[2] - redis.call('TIME')[2]" 1 k => :0`)
 		u.transact("SET k v PX 500,PTTL k,PTTL k", "*3 +OK :500 :500")
-		u.transact("INCR atomic,PTTL atomic", "*2 :1 :60000")
+		u.transact("INCR atomic,PEXPIRE atomic 700,PTTL atomic", "*3 :1 :1 :700")
 		time.Sleep(time.Second)
 		uncertainty = 2 * time.Second
 		u.transact("SET k v NX EX 5,TTL k", "*2 +OK :7")
+	})
+}
+
+func TestDefaultTTLIsInvisibleToCommands(t *testing.T) {
+	for _, bucket := range []string{"atomic", "one"} { // Both have a TTL of a minute.
+		for _, create := range []string{"INCR k", "SET k 1", "MSET k 1", "SET k 1 KEEPTTL", "GETSET k 1", "SADD k m", "HSET k f v", "HINCRBY k f 1"} {
+			inWorld(t, func(o *Options) { o.Databases = []string{bucket} }, func(w *world) {
+				u := w.dial()
+				for _, conversation := range []string{
+					"PTTL k => :-1\nEXPIRETIME k => :-1\nEXPIRE k 5 XX => :0\nEXPIRE k 99 GT => :0\n59s\nEXISTS k => :1\n1s",
+					"EXPIRE k 5 NX => :1\n1s\nEXPIRE k 5 NX => :0\nTTL k => :4\n4s",
+					"EXPIRE k 90 LT => :1\n89s\nTTL k => :1\n1s",
+					"SET k 2 KEEPTTL => +OK\n30s\nINCR k => :3\nTTL k => :-1\n30s",
+					"PERSIST k => :1\n2m\nDEL k => :1",
+				} {
+					u.do(create)
+					u.talk(conversation + "\nEXISTS k => :0")
+				}
+			})
+		}
+	}
+	inWorld(t, withPrograms, func(w *world) {
+		u := w.dial()
+		u.transact("INCR atomic1,EXPIRE atomic1 5 NX,TTL atomic1", "*3 :1 :1 :5")
+		u.talk(`EVAL "redis.call('INCR', KEYS[1]) return redis.call('PTTL', KEYS[1])" 1 atomic2 => :-1` + "\n1m\nEXISTS atomic2 => :0")
 	})
 }
 

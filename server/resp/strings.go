@@ -8,7 +8,6 @@ import (
 	"slices"
 	"strings"
 
-	"starling/store/datatype"
 	"starling/store/datatype/crdt"
 )
 
@@ -98,7 +97,7 @@ func setnx(c *conn, args [][]byte) error {
 	if err := cmp.Or(c.db.requireLinearizable(strings.ToUpper(c.cmd.name), noLocks, args[0]), c.db.checkValueSize(args[0], args[1])); err != nil {
 		return err
 	}
-	return c.edit(args[0], crdt.Edit{Verb: crdt.Assign, If: crdt.IfAbsent, Value: args[1], ExpiresMS: c.db.defaultExpiry(args[0])})
+	return c.edit(args[0], c.db.withDefaultExpiry(args[0], crdt.Edit{Verb: crdt.Assign, If: crdt.IfAbsent, Value: args[1]}))
 }
 
 func setex(form timeForm) handler {
@@ -121,12 +120,12 @@ func (c *conn) assign(key []byte, e crdt.Edit) error {
 	if err := c.db.checkValueSize(key, e.Value); err != nil {
 		return err
 	}
-	e.ExpiresMS = cmp.Or(e.ExpiresMS, c.db.defaultExpiry(key))
+	e = c.db.withDefaultExpiry(key, e)
 	switch {
 	case e.Fetch:
 		return c.edit(key, e)
 	case e.If == 0 && !e.KeepExpiry:
-		return c.replyOK(c.db.replace(key, &datatype.Put{Value: e.Value, ExpiresMS: e.ExpiresMS}))
+		return c.replyOK(c.db.overwrite(key, e))
 	}
 	res, err := c.db.edit(key, e)
 	if err == nil && res.N == 0 {
@@ -146,7 +145,7 @@ func mset(c *conn, args [][]byte) error {
 	}
 	pairs := slices.Collect(maps.Values(last))
 	return c.replyOK(c.db.each(len(pairs), func(db *database, i int) error {
-		return db.replace(pairs[i][0], &datatype.Put{Value: pairs[i][1], ExpiresMS: db.defaultExpiry(pairs[i][0])})
+		return db.overwrite(pairs[i][0], db.withDefaultExpiry(pairs[i][0], crdt.Edit{Value: pairs[i][1]}))
 	}))
 }
 
@@ -188,6 +187,6 @@ func incr(sign int64) handler {
 		case sign < 0 && by == math.MinInt64:
 			return errOverflow
 		}
-		return c.edit(args[0], crdt.Edit{Verb: crdt.Increment, Kind: crdt.String, Delta: sign * by, ExpiresMS: c.db.defaultExpiry(args[0])})
+		return c.edit(args[0], c.db.withDefaultExpiry(args[0], crdt.Edit{Verb: crdt.Increment, Kind: crdt.String, Delta: sign * by}))
 	}
 }

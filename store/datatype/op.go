@@ -26,6 +26,8 @@ type Put struct {
 	Meta        []object.Field
 	// ExpiresMS is when the value expires, in Unix milliseconds. Zero means never.
 	ExpiresMS int64
+	// IsExpiryDefault sets [object.Sibling.IsExpiryDefault].
+	IsExpiryDefault bool
 }
 
 // Delete deletes a key.
@@ -71,7 +73,7 @@ func (p *Patch) sibling() object.Sibling {
 	return object.Sibling{Value: p.Body, ExpiresMS: p.ExpiresMS}
 }
 func (p *Put) sibling() object.Sibling {
-	return object.Sibling{Value: p.Value, ContentType: p.ContentType, Meta: p.Meta, ExpiresMS: p.ExpiresMS}
+	return object.Sibling{Value: p.Value, ContentType: p.ContentType, Meta: p.Meta, ExpiresMS: p.ExpiresMS, IsExpiryDefault: p.IsExpiryDefault}
 }
 func (*Delete) sibling() object.Sibling  { return object.Sibling{Tombstone: true} }
 func (a *Add) sibling() object.Sibling   { return object.Sibling{ExpiresMS: a.ExpiresMS} }
@@ -91,7 +93,7 @@ func Store(s object.Sibling) Op {
 	if s.Tombstone {
 		return &Delete{}
 	}
-	return &Put{Value: s.Value, ContentType: s.ContentType, Meta: s.Meta, ExpiresMS: s.ExpiresMS}
+	return &Put{Value: s.Value, ContentType: s.ContentType, Meta: s.Meta, ExpiresMS: s.ExpiresMS, IsExpiryDefault: s.IsExpiryDefault}
 }
 
 func unsupported(op Op) error {

@@ -30,6 +30,7 @@ const (
 	siblingExpires     protowire.Number = 8
 	siblingValue       protowire.Number = 9
 	siblingAttempt     protowire.Number = 10
+	siblingDefaultTTL  protowire.Number = 11
 
 	metaName  protowire.Number = 1
 	metaValue protowire.Number = 2
@@ -99,6 +100,9 @@ func (s *Sibling) size() int {
 	if s.Attempt != AttemptOnly {
 		n += sizeInt(uint64(s.Attempt))
 	}
+	if s.IsExpiryDefault {
+		n += sizeInt(1)
+	}
 	return n + sizeNonEmpty(len(s.Value))
 }
 
@@ -129,6 +133,9 @@ func (s *Sibling) append(dst []byte) []byte {
 	}
 	if s.Attempt != AttemptOnly {
 		dst = appendInt(dst, siblingAttempt, uint64(s.Attempt))
+	}
+	if s.IsExpiryDefault {
+		dst = appendInt(dst, siblingDefaultTTL, 1)
 	}
 	return dst
 }
@@ -333,6 +340,11 @@ func decodeSibling(b []byte) (Sibling, error) {
 				return Sibling{}, malformed("invalid attempt type %d", f.int)
 			}
 			s.Attempt = Attempt(f.int)
+		case siblingDefaultTTL:
+			if f.int != 1 {
+				return Sibling{}, malformed("invalid default TTL flag %d", f.int)
+			}
+			s.IsExpiryDefault = true
 		}
 	}
 	if !hasActor || s.Dot.Seq == 0 {

@@ -48,6 +48,9 @@ type Sibling struct {
 	Attempt Attempt
 	// Tombstone marks a delete or, if ExpiresMS is set, an expired value whose content was dropped.
 	Tombstone bool
+	// IsExpiryDefault is true if a Redis command took ExpiresMS from the bucket's default TTL. Redis
+	// commands treat such a key as having no expiry.
+	IsExpiryDefault bool
 	// ContentType and Meta are stored on behalf of the client. Meta is sorted by name and has at
 	// most [MaxFields] items.
 	ContentType string
@@ -334,6 +337,7 @@ var (
 			siblingExpires:     protowire.VarintType,
 			siblingValue:       protowire.BytesType,
 			siblingAttempt:     protowire.VarintType,
+			siblingDefaultTTL:  protowire.VarintType,
 		},
 		repeated: []protowire.Number{siblingMeta},
 		zero:     siblingActor,

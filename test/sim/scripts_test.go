@@ -55,3 +55,21 @@ func TestRefusalIsReportedByOtherNodes(t *testing.T) {
 		}
 	})
 }
+
+// With four nodes, one of them forwards each command to an owner.
+func TestDefaultTTLDoesNotLengthenWindows(t *testing.T) {
+	for _, mode := range []string{"redis", "linearizable"} {
+		withCluster(t, 4, func(c *Cluster) {
+			c.declare("redis", `{"conflicts":"`+mode+`","ttl":"1h"}`)
+			for i := 1; i <= 4; i++ {
+				for _, create := range []string{"INCR k", "SET k 1"} {
+					c.redis(i, create)
+					c.wantRedis(i%4+1, "PTTL k", "-1")
+					c.wantRedis(i, "EXPIRE k 60 NX", "1")
+					c.wantRedis(i, "EXPIRE k 60 NX", "0")
+					c.wantRedis(i, "DEL k", "1")
+				}
+			}
+		})
+	}
+}

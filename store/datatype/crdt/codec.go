@@ -10,6 +10,9 @@ import (
 // version. Clients cannot store it, because their content types may not contain control characters.
 const encodedType = "\x00cell1"
 
+// defaultExpiryBit is set in the encoded kind of a generation whose expiry is the bucket's default.
+const defaultExpiryBit Kind = 1 << 4
+
 // encode returns the encoding of c. Numbers are zigzag varints, and lists and byte strings are
 // prefixed with their length:
 //
@@ -21,7 +24,11 @@ const encodedType = "\x00cell1"
 func (c state) encode() []byte {
 	b := appendInt(appendTimestamp(nil, c.floor), len(c.generations))
 	for _, l := range c.generations {
-		b = appendInt(appendTimestamp(b, l.created), l.kind)
+		kind := l.kind
+		if l.isExpiryDefault {
+			kind |= defaultExpiryBit
+		}
+		b = appendInt(appendTimestamp(b, l.created), kind)
 		b = appendTimestamp(appendInt(b, l.expiresMS), l.expirySet)
 		b = appendInt(b, len(l.seen))
 		for _, d := range l.seen {
@@ -93,6 +100,7 @@ func decodeList[T any](d *decoder, minBytes int, item func() T, compare func(a, 
 
 func (d *decoder) generation() generation {
 	l := generation{created: d.timestamp(), kind: Kind(d.int()), expiresMS: d.int(), expirySet: d.timestamp()}
+	l.kind, l.isExpiryDefault = l.kind&^defaultExpiryBit, l.kind&defaultExpiryBit != 0
 	d.require(String <= l.kind && l.kind <= Hash)
 	l.seen = decodeList(d, minDotBytes, d.dot, version.Dot.Compare)
 	l.entries = decodeList(d, minEntryBytes, d.entry, byField)

@@ -38,7 +38,7 @@ const (
 // Condition is a set of preconditions. If any is not met, the edit does nothing and returns 0.
 type Condition uint8
 
-// The conditions. The numbers are part of the wire format.
+// The conditions. They refer to [Value.RequestedExpiryMS]. The numbers are part of the wire format.
 const (
 	IfExists     Condition = 1 << iota
 	IfExpiring             // the key has an expiry
@@ -61,9 +61,10 @@ type Edit struct {
 	If   Condition
 	// ExpiresMS is the expiry for Assign, for Expire, and for a key that the edit creates, in Unix
 	// milliseconds. Zero means never. If KeepExpiry is set, Assign preserves the expiry of an
-	// existing key.
-	ExpiresMS  int64
-	KeepExpiry bool
+	// existing key. IsExpiryDefault is true if ExpiresMS comes from the bucket's default TTL.
+	ExpiresMS       int64
+	KeepExpiry      bool
+	IsExpiryDefault bool
 	// Fetch requests the previous value in [Result.Old].
 	Fetch bool
 
@@ -118,16 +119,16 @@ func (e *Edit) Apply(o object.Object, dot version.Dot, nowMS int64) (s object.Si
 	c.keepOnly(old.Kind, nowMS)
 	switch e.Verb {
 	case Assign:
-		s = object.Sibling{Dot: dot, ModifiedMS: at.ms, ExpiresMS: e.ExpiresMS, Value: e.Value}
+		s = object.Sibling{Dot: dot, ModifiedMS: at.ms, ExpiresMS: e.ExpiresMS, IsExpiryDefault: e.IsExpiryDefault, Value: e.Value}
 		if e.KeepExpiry && res.Existed {
-			s.ExpiresMS = old.ExpiresMS
+			s.ExpiresMS, s.IsExpiryDefault = old.ExpiresMS, old.IsExpiryDefault
 		}
 		return s, res, nil
 	case Delete:
 		return object.Sibling{Dot: dot, ModifiedMS: at.ms, Tombstone: true}, res, nil
 	case Expire:
 		for i := range c.generations {
-			c.generations[i].expire(e.ExpiresMS, at)
+			c.generations[i].expire(e, at)
 		}
 	case Increment:
 		if res.N, err = e.count(old); err != nil {
@@ -155,11 +156,15 @@ func (e *Edit) applies(old Value) bool {
 	if old.Kind == None {
 		return e.If&^IfAbsent == 0 && (e.Verb == Assign || e.Verb == Increment || e.Verb == Add)
 	}
+	oldMS := old.RequestedExpiryMS()
+	if e.Verb == Expire && e.ExpiresMS == 0 { // PERSIST also removes a default expiry.
+		oldMS = old.ExpiresMS
+	}
 	satisfied := IfExists | IfExpiring
-	if old.ExpiresMS == 0 {
+	if oldMS == 0 {
 		satisfied = IfExists | IfPersistent
 	}
-	switch cmp.Compare(cmp.Or(e.ExpiresMS, math.MaxInt64), cmp.Or(old.ExpiresMS, math.MaxInt64)) {
+	switch cmp.Compare(cmp.Or(e.ExpiresMS, math.MaxInt64), cmp.Or(oldMS, math.MaxInt64)) {
 	case +1:
 		satisfied |= IfLater
 	case -1:
@@ -217,7 +222,7 @@ func (c *state) openGeneration(e *Edit, at timestamp, nowMS int64) *generation {
 		if last.kind == e.Kind && !last.expired(nowMS) {
 			// The key is empty only because all its fields were removed. Reuse the generation,
 			// because replacing it would discard concurrent additions.
-			last.expire(e.ExpiresMS, at)
+			last.expire(e, at)
 			return last
 		}
 		// Set the floor just above the old generations, so that it stays below any generation that
@@ -225,7 +230,7 @@ func (c *state) openGeneration(e *Edit, at timestamp, nowMS int64) *generation {
 		c.floor = last.created
 		c.floor.dot.Seq++
 	}
-	c.generations = []generation{{created: at, kind: e.Kind, expiresMS: e.ExpiresMS, expirySet: at}}
+	c.generations = []generation{{created: at, kind: e.Kind, expiresMS: e.ExpiresMS, isExpiryDefault: e.IsExpiryDefault, expirySet: at}}
 	return &c.generations[0]
 }
 
@@ -244,8 +249,8 @@ func (c *state) remove(fields map[string][]byte) int {
 	return len(found)
 }
 
-func (l *generation) expire(expiresMS int64, at timestamp) {
-	l.expiresMS, l.expirySet = expiresMS, l.expirySet.next(at.dot, at.ms)
+func (l *generation) expire(e *Edit, at timestamp) {
+	l.expiresMS, l.isExpiryDefault, l.expirySet = e.ExpiresMS, e.IsExpiryDefault, l.expirySet.next(at.dot, at.ms)
 }
 
 func (l *generation) add(fields map[string][]byte, at timestamp) {

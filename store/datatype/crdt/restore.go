@@ -45,7 +45,7 @@ func Contribute(saved object.Object, dot version.Dot, destination version.Actor,
 	entries := c.sortedEntries()
 
 	at := timestamp{v.ModifiedMS - restoredOffsetMS, dot}
-	l := generation{created: restoredGeneration(v.Kind), kind: v.Kind, expiresMS: v.ExpiresMS, expirySet: timestamp{-restoredOffsetMS, dot}}
+	l := generation{created: restoredGeneration(v.Kind), kind: v.Kind, expiresMS: v.ExpiresMS, isExpiryDefault: v.IsExpiryDefault, expirySet: timestamp{-restoredOffsetMS, dot}}
 	// Entries that the backed-up bucket itself received from a backup keep their dots, so that they
 	// are recognized if that backup is restored here too.
 	for _, e := range entries {
@@ -168,7 +168,7 @@ func AdoptExpiry(o object.Object, dot version.Dot, nowMS int64) (_ object.Siblin
 	for _, l := range c.generations {
 		isSetByClient := !l.expirySet.isRestored() && (l.expiresMS != 0 || l.expirySet != l.created)
 		if l.kind == kind && !l.expired(nowMS) && isSetByClient && l.expirySet.compare(target.expirySet) >= 0 {
-			target.expiresMS, target.expirySet, ok = l.expiresMS, l.expirySet, true
+			target.expiresMS, target.isExpiryDefault, target.expirySet, ok = l.expiresMS, l.isExpiryDefault, l.expirySet, true
 		}
 	}
 	if !ok {

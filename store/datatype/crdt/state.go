@@ -41,6 +41,8 @@ type generation struct {
 	expirySet timestamp
 	seen      version.Vector // covers the dots of all entries, including removed ones
 	entries   []entry        // sorted by byField
+	// isExpiryDefault changes only together with expiresMS and expirySet.
+	isExpiryDefault bool
 }
 
 // An entry is either a value of a field, or the sum of one actor's increments of that field.
@@ -102,7 +104,7 @@ func siblingState(s *object.Sibling) state {
 		}
 	}
 	return state{floor: at, generations: []generation{{
-		created: at, kind: String, expiresMS: s.ExpiresMS, expirySet: at,
+		created: at, kind: String, expiresMS: s.ExpiresMS, isExpiryDefault: s.IsExpiryDefault, expirySet: at,
 		seen: version.Vector{s.Dot}, entries: []entry{{written: at, value: s.Value}},
 	}}}
 }
@@ -193,7 +195,7 @@ func Replace(o object.Object, s object.Sibling, nowMS int64) object.Sibling {
 
 // Replace returns a sibling that overwrites o with the value v, which must not be absent.
 func (v Value) Replace(o object.Object, dot version.Dot, nowMS int64) object.Sibling {
-	s := Replace(o, object.Sibling{Dot: dot, ExpiresMS: v.ExpiresMS, Value: v.Bytes}, nowMS)
+	s := Replace(o, object.Sibling{Dot: dot, ExpiresMS: v.ExpiresMS, IsExpiryDefault: v.IsExpiryDefault, Value: v.Bytes}, nowMS)
 	if v.Kind == String {
 		return s
 	}
@@ -203,7 +205,7 @@ func (v Value) Replace(o object.Object, dot version.Dot, nowMS int64) object.Sib
 // withFields turns a timestamped sibling into a new set or hash with the given fields.
 func withFields(s object.Sibling, kind Kind, fields map[string][]byte) object.Sibling {
 	at := timestamp{s.ModifiedMS, s.Dot}
-	l := generation{created: at, kind: kind, expiresMS: s.ExpiresMS, expirySet: at}
+	l := generation{created: at, kind: kind, expiresMS: s.ExpiresMS, isExpiryDefault: s.IsExpiryDefault, expirySet: at}
 	l.add(fields, at)
 	s.ContentType, s.Value = encodedType, state{floor: at, generations: []generation{l}}.encode()
 	return s

@@ -39,6 +39,18 @@ type Value struct {
 	// ModifiedMS is the time of the latest write to the value. ExpiresMS is when the key expires,
 	// or 0 for never. Both are in Unix milliseconds.
 	ModifiedMS, ExpiresMS int64
+	// IsExpiryDefault is true if ExpiresMS comes from the bucket's default TTL.
+	IsExpiryDefault bool
+}
+
+// RequestedExpiryMS returns the expiry time that a client has set, or 0 if there is none. Clients see
+// only this time. A rate limiter that starts its window with EXPIRE NX, or after TTL has returned -1,
+// would otherwise have a window as long as the bucket's default TTL.
+func (v Value) RequestedExpiryMS() int64 {
+	if v.IsExpiryDefault {
+		return 0
+	}
+	return v.ExpiresMS
 }
 
 // Field looks up a field of a hash or a member of a set.
@@ -53,7 +65,7 @@ func (v Value) Field(name string) (value []byte, ok bool) {
 // Read returns the value of o at nowMS, in Unix milliseconds. The result shares memory with o.
 func Read(o object.Object, nowMS int64) Value {
 	if s := singleSetSibling(o); s != nil && !s.Expired(nowMS) {
-		return Value{Kind: String, Bytes: s.Value, ModifiedMS: s.ModifiedMS, ExpiresMS: s.ExpiresMS}
+		return Value{Kind: String, Bytes: s.Value, ModifiedMS: s.ModifiedMS, ExpiresMS: s.ExpiresMS, IsExpiryDefault: s.IsExpiryDefault}
 	}
 	return stateOf(o).read(nowMS)
 }
@@ -75,9 +87,12 @@ func (c state) read(nowMS int64) (v Value) {
 		switch {
 		case len(l.entries) == 0 || l.expired(nowMS):
 		case v.Kind == None:
-			v.Kind, v.ExpiresMS, entries = l.kind, l.expiresMS, l.entries
+			v.Kind, v.ExpiresMS, v.IsExpiryDefault, entries = l.kind, l.expiresMS, l.isExpiryDefault, l.entries
 		case v.Kind == l.kind:
-			v.ExpiresMS, entries = laterExpiry(v.ExpiresMS, l.expiresMS), slices.Concat(entries, l.entries)
+			if laterExpiry(v.ExpiresMS, l.expiresMS) != v.ExpiresMS {
+				v.ExpiresMS, v.IsExpiryDefault = l.expiresMS, l.isExpiryDefault
+			}
+			entries = slices.Concat(entries, l.entries)
 			slices.SortFunc(entries, byField)
 		}
 	}

@@ -262,7 +262,8 @@ func (p *Proposer) newValue(old object.Object, b Ballot, nowMS int64) (object.Si
 		s = object.Sibling{}
 		s.ContentType, s.Value = v.Document()
 	}
-	if s.ExpiresMS = v.ExpiresMS; p.MaxBytes > 0 && len(s.Value) > p.MaxBytes && p.Edit.CanGrow() {
+	s.ExpiresMS, s.IsExpiryDefault = v.ExpiresMS, v.IsExpiryDefault
+	if p.MaxBytes > 0 && len(s.Value) > p.MaxBytes && p.Edit.CanGrow() {
 		err = fmt.Errorf("%w: %d bytes including the existing fields, the limit is %d", object.ErrTooLarge, len(s.Value), p.MaxBytes)
 	}
 	return s, result, err
