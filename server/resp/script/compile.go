@@ -19,8 +19,9 @@ const (
 	MaxSourceBytes = 64 << 10
 	// maxNesting limits the depth of the syntax tree, because the compiler is recursive.
 	maxNesting = 400
-	// maxFields limits the fields of all table constructors, because compiling them takes quadratic time.
-	maxFields = 4096
+	// maxSearches limits the comparisons with which the compiler looks up variables and constants; see
+	// [rewriter.search].
+	maxSearches = 8 << 20
 	// maxFolds limits the sum of the nesting depths of all arithmetic operators, because the compiler
 	// folds the constants in an operand again for each operator that encloses it.
 	maxFolds = 16 << 10
@@ -53,11 +54,15 @@ func Digest(source string) string {
 }
 
 // Compile compiles a script. It first calls hold with the number of bytes that compilation needs, and
-// returns any error from hold unchanged. Other errors describe a syntax error or an exceeded limit.
+// returns any error from hold unchanged. Any other error is a [LimitError], [ErrFlags] or a syntax error.
+//
+// The compiler cannot be interrupted, so its work is bounded in advance. Parsing and rewriting are linear
+// in the size of the source. Code generation is linear too, except that it searches lists of variables and
+// constants, and folds constants repeatedly. The rewriter counts both, and rejects an expensive script.
 func Compile(source string, hold func(bytes int) error) (_ *Script, err error) {
 	switch {
 	case len(source) > MaxSourceBytes:
-		return nil, fmt.Errorf("the script is %d bytes long; the limit is %d", len(source), MaxSourceBytes)
+		return nil, limitError("%d bytes of source", MaxSourceBytes)
 	case strings.HasPrefix(source, "#!"):
 		return nil, ErrFlags
 	}
@@ -66,7 +71,11 @@ func Compile(source string, hold func(bytes int) error) (_ *Script, err error) {
 		return nil, err
 	}
 	defer func() { // The rewriter reports errors by panicking, as parts of the compiler do.
-		if v := recover(); v != nil {
+		switch v := recover().(type) {
+		case nil:
+		case LimitError:
+			err = v
+		default:
 			err = fmt.Errorf("%s: %v", chunkName, v)
 		}
 	}()
@@ -74,7 +83,7 @@ func Compile(source string, hold func(bytes int) error) (_ *Script, err error) {
 	if err != nil {
 		return nil, err
 	}
-	proto, err := lua.Compile(new(rewriter).block(tree), chunkName)
+	proto, err := lua.Compile((&rewriter{names: map[string]bool{}}).block(tree), chunkName)
 	if err != nil {
 		return nil, err
 	}
@@ -93,20 +102,53 @@ func shrink(p *lua.FunctionProto) int {
 
 // rewriter replaces the operations that allocate with calls of the functions in operators.go.
 type rewriter struct {
-	depth, functions, fields, breaks int
-	arithmeticDepth, folds           int
+	depth, functions, breaks int
+	arithmeticDepth, folds   int
+	// locals is the number of variables in scope, including those of enclosing functions. constants is at
+	// least the number of constants of any one function. names holds the literals and identifiers among them.
+	locals, constants, searches int
+	names                       map[string]bool
+}
+
+// search counts the worst case of n lookups, each of which visits all enclosing blocks, all variables in
+// scope and all constants. Each node of the syntax tree causes only a few lookups.
+func (w *rewriter) search(n int) {
+	if w.searches += n * (w.depth + w.locals + w.constants); w.searches > maxSearches {
+		panic(limitError("%d steps of compilation; use fewer variables and constants", maxSearches))
+	}
+}
+
+// addConstant counts a literal or an identifier, which is a constant if it names a global variable.
+func (w *rewriter) addConstant(name string) {
+	if !w.names[name] {
+		w.names[name] = true
+		w.constants++
+	}
+}
+
+// declare adds n variables to the scope, and returns a function that restores the previous scope.
+func (w *rewriter) declare(n int) (restore func()) {
+	before := w.locals
+	w.locals += n
+	return func() { w.locals = before }
 }
 
 func (w *rewriter) descend() (ascend func()) {
 	if w.depth++; w.depth > maxNesting {
-		panic(fmt.Sprintf("blocks and expressions are nested more than %d deep", maxNesting))
+		panic(limitError("%d nested blocks and expressions", maxNesting))
 	}
+	w.search(1)
 	return func() { w.depth-- }
 }
 
 func (w *rewriter) block(stmts []ast.Stmt) (rewritten []ast.Stmt) {
 	defer w.descend()()
+	defer w.declare(0)()
 	for _, s := range stmts {
+		w.search(1)
+		if local, ok := s.(*ast.LocalAssignStmt); ok {
+			w.locals += len(local.Names)
+		}
 		// A "local function" can refer to itself. The parser sets the last line only for that form.
 		if local, ok := s.(*ast.LocalAssignStmt); ok && local.LastLine() != 0 {
 			rewritten = append(rewritten, at(s, &ast.LocalAssignStmt{Names: local.Names}))
@@ -140,6 +182,11 @@ func (w *rewriter) statement(s ast.Stmt) ast.Stmt {
 		body := at(s, &ast.IfStmt{Condition: s.Condition, Then: s.Stmts, Else: []ast.Stmt{&ast.BreakStmt{}}})
 		s.Condition, s.Stmts = &ast.TrueExpr{}, w.loopBody(s, []ast.Stmt{body})
 	case *ast.RepeatStmt:
+		for _, inner := range s.Stmts { // The variables of the body are in scope in the condition.
+			if local, ok := inner.(*ast.LocalAssignStmt); ok {
+				defer w.declare(len(local.Names))()
+			}
+		}
 		s.Condition, s.Stmts = w.expression(s.Condition), w.loopBody(s, s.Stmts)
 	case *ast.IfStmt:
 		s.Condition, s.Then, s.Else = w.expression(s.Condition), w.block(s.Then), w.block(s.Else)
@@ -151,6 +198,7 @@ func (w *rewriter) statement(s ast.Stmt) ast.Stmt {
 		}
 		s.Stmts = w.loopBody(s, s.Stmts)
 	case *ast.GenericForStmt:
+		defer w.declare(len(s.Names))()
 		// The compiler leaves stale values in the loop's state if it gets fewer than three expressions.
 		names := []string{"(iterator)", "(state)", "(control)"}
 		first := at(s, &ast.LocalAssignStmt{Names: names, Exprs: w.list(s.Exprs)})
@@ -164,10 +212,14 @@ func (w *rewriter) statement(s ast.Stmt) ast.Stmt {
 	return s
 }
 
+// loopVariables is the most variables that the rewriter and the compiler add to a loop.
+const loopVariables = 8
+
 // loopBody rewrites the body of a loop, and starts it with a new variable. The compiler would misdirect
 // the jump back to the start if the first instruction were also a jump. In addition, a break closes the
 // upvalues of inner blocks only if the body itself has a captured variable.
 func (w *rewriter) loopBody(loop ast.Stmt, body []ast.Stmt) []ast.Stmt {
+	defer w.declare(loopVariables)()
 	before, names := *w, []string{"(loop)"}
 	start := []ast.Stmt{&ast.LocalAssignStmt{Names: names, Exprs: []ast.Expr{&ast.TrueExpr{}}}}
 	if body = w.block(body); w.functions > before.functions && w.breaks > before.breaks {
@@ -190,6 +242,8 @@ func (w *rewriter) assignment(s ast.Stmt, targets, values []ast.Expr) ast.Stmt {
 		if field, ok := target.(*ast.AttrGetExpr); ok {
 			operands.Exprs = append(operands.Exprs, field.Object, field.Key)
 			field.Object, field.Key = newLocal(), newLocal()
+		} else {
+			w.expression(target)
 		}
 	}
 	operands.Exprs = w.list(append(operands.Exprs, values...))
@@ -216,12 +270,17 @@ func (w *rewriter) list(exprs []ast.Expr) []ast.Expr {
 func (w *rewriter) expression(e ast.Expr) ast.Expr {
 	defer w.descend()()
 	switch e := e.(type) {
+	case *ast.IdentExpr:
+		w.addConstant(e.Value)
+	case *ast.StringExpr:
+		w.addConstant(e.Value)
 	case *ast.NumberExpr: // The compiler would read 010 as an octal number.
 		n, ok := parseNumber(e.Value)
 		if !ok {
 			panic(fmt.Sprintf("line %d: malformed number %.32s", e.Line(), e.Value))
 		}
 		e.Value = strconv.FormatFloat(n, 'e', -1, 64)
+		w.addConstant("#" + e.Value)
 	case *ast.StringConcatOpExpr:
 		operands := []ast.Expr{e.Lhs, e.Rhs}
 		for rest, ok := e.Rhs.(*ast.StringConcatOpExpr); ok; rest, ok = rest.Rhs.(*ast.StringConcatOpExpr) {
@@ -232,11 +291,14 @@ func (w *rewriter) expression(e ast.Expr) ast.Expr {
 		return w.table(e)
 	case *ast.FunctionExpr:
 		if w.functions++; w.functions > maxFunctions {
-			panic(fmt.Sprintf("the script defines more than %d functions", maxFunctions))
+			panic(limitError("%d functions", maxFunctions))
 		}
+		w.search(w.locals) // The function may capture each variable in scope.
+		defer w.declare(len(e.ParList.Names))()
 		e.Stmts = w.block(e.Stmts)
 		return callOperator(e, opClosure, e)
 	case *ast.FuncCallExpr:
+		w.addConstant(e.Method)
 		e.Func, e.Receiver, e.Args = w.expression(e.Func), w.expression(e.Receiver), w.list(e.Args)
 	case *ast.AttrGetExpr:
 		e.Object, e.Key = w.expression(e.Object), w.expression(e.Key)
@@ -259,8 +321,9 @@ func (w *rewriter) expression(e ast.Expr) ast.Expr {
 // arithmetic rewrites the operands of an arithmetic operator in place.
 func (w *rewriter) arithmetic(operands ...*ast.Expr) {
 	w.arithmeticDepth++
+	w.constants++ // The result may be folded into a new constant.
 	if w.folds += w.arithmeticDepth; w.folds > maxFolds {
-		panic("the script's arithmetic expressions are too long; split them with local variables")
+		panic(LimitError("nested arithmetic operators; split long expressions with local variables"))
 	}
 	for _, operand := range operands {
 		*operand = w.expression(*operand)
@@ -272,15 +335,12 @@ func (w *rewriter) arithmetic(operands ...*ast.Expr) {
 // overwrites a full group if a named field or a call follows it. Later items therefore get explicit
 // keys, and opTable appends the last item, which may expand to any number of values.
 func (w *rewriter) table(e *ast.TableExpr) ast.Expr {
-	if w.fields += len(e.Fields); w.fields > maxFields {
-		panic(fmt.Sprintf("the script's table constructors have more than %d fields", maxFields))
-	}
 	var last []ast.Expr
 	if n := len(e.Fields); n > 0 && e.Fields[n-1].Key == nil {
 		e.Fields, last = e.Fields[:n-1], []ast.Expr{w.expression(e.Fields[n-1].Value)}
 	}
 	items := 0
-	itemCount := func() ast.Expr { return at(e, &ast.NumberExpr{Value: strconv.Itoa(items)}) }
+	itemCount := func() ast.Expr { return w.expression(at(e, &ast.NumberExpr{Value: strconv.Itoa(items)})) }
 	for _, f := range e.Fields {
 		if f.Value = firstValue(w.expression(f.Value)); f.Key != nil {
 			f.Key = callOperator(e, opKey, w.expression(f.Key))

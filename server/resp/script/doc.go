@@ -14,4 +14,5 @@
 //  3. Every string, table, table entry and closure is charged. Allocations that can be much larger than
 //     their inputs are charged first. Charges are never refunded, so they also bound the garbage.
 //  4. Once a run is aborted, it executes no further instruction or command, even inside pcall.
+//  5. The work of compiling a script is bounded before code generation starts; see [Compile].
 package script

@@ -34,13 +34,19 @@ func init() {
 	mathLibrary.RawSetString("huge", lua.LNumber(math.Inf(1)))
 	jsonLibrary := newLibrary(jsonFunctions)
 	jsonLibrary.RawSetString("null", jsonNull)
+	tableLibrary := newLibrary(tableFunctions)
+	reportMissing(redisLibrary, "redis", "set_repl", "acl_check_cmd", "breakpoint", "debug")
+	reportMissing(stringLibrary, "string", "gfind", "dump")
+	reportMissing(tableLibrary, "table", "foreach", "foreachi")
+	reportMissing(jsonLibrary, "cjson", "new", "encode_sparse_array", "encode_max_depth", "decode_max_depth",
+		"encode_number_precision", "encode_keep_buffer", "encode_invalid_numbers", "decode_invalid_numbers")
 	for name, value := range redisConstants {
 		redisLibrary.RawSetString(name, value)
 	}
 	for name, value := range map[string]lua.LValue{
 		"_G": globals, "_VERSION": lua.LString("Lua 5.1"), "redis": readOnly(redisLibrary), "server": readOnly(redisLibrary),
 		"math": readOnly(mathLibrary), "string": readOnly(stringLibrary), "cjson": readOnly(jsonLibrary),
-		"table": readOnly(newLibrary(tableFunctions)), "bit": readOnly(newLibrary(bitFunctions)),
+		"table": readOnly(tableLibrary), "bit": readOnly(newLibrary(bitFunctions)),
 	} {
 		all.RawSetString(name, value)
 	}
@@ -58,6 +64,16 @@ func newLibrary(groups ...map[string]function) *lua.LTable {
 	return t
 }
 
+// reportMissing adds functions that Redis has to a library. Calling one aborts the run with a [MissingError].
+func reportMissing(library *lua.LTable, libraryName string, names ...string) {
+	for _, name := range names {
+		library.RawSetString(name, function(func(c call) int {
+			c.abort(MissingError(libraryName + "." + name))
+			return 0
+		}).value())
+	}
+}
+
 // readOnly returns a proxy for t. The proxy is not a table, so functions such as rawset reject it.
 func readOnly(t *lua.LTable) *lua.LUserData {
 	meta := newLibrary(map[string]function{"__newindex": func(c call) int { return c.failf("Attempt to modify a readonly table") }})
@@ -72,7 +88,7 @@ func runGlobal(c call) int {
 		return c.results(c.keys)
 	case "ARGV":
 		return c.results(c.args)
-	case "cmsgpack", "struct", "coroutine", "loadstring":
+	case "cmsgpack", "struct", "coroutine", "loadstring", "load", "getfenv", "setfenv", "collectgarbage", "gcinfo":
 		c.abort(MissingError(name))
 	}
 	return c.failf("Script attempted to access nonexistent global variable '%.64s'", c.text(2))

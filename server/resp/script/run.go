@@ -46,11 +46,13 @@ func init() {
 	lua.CompatVarArg = false
 }
 
-// A LimitError names the limit that a run has exceeded.
+// A LimitError names the limit that a compilation or a run has exceeded.
 type LimitError string
 
 // Error implements error.
 func (e LimitError) Error() string { return "the script exceeded its limit of " + string(e) }
+
+func limitError(format string, value any) LimitError { return LimitError(fmt.Sprintf(format, value)) }
 
 // A MissingError names a library or function of Redis that a script has used, but this package lacks.
 type MissingError string
@@ -175,7 +177,7 @@ func (r *run) abort(err error) {
 	panic(err)
 }
 
-func (r *run) exceed(limit string, value any) { r.abort(LimitError(fmt.Sprintf(limit, value))) }
+func (r *run) exceed(limit string, value any) { r.abort(limitError(limit, value)) }
 
 // step charges n steps.
 func (r *run) step(n int) {

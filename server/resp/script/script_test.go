@@ -73,16 +73,50 @@ func TestLimitsCannotBeCaught(t *testing.T) {
 
 func TestSourceAndReplyLimits(t *testing.T) {
 	for source, want := range map[string]string{
-		strings.Repeat(" ", MaxSourceBytes+1):                              "the limit is 65536",
-		"return " + strings.Repeat("not ", maxNesting) + "1":               "nested more than",
-		"local f " + strings.Repeat("f = function() end ", maxFunctions+1): "more than 200 functions",
-		"return {" + strings.Repeat("1,", maxFields+1) + "}":               "more than 4096 fields",
-		"return 1" + strings.Repeat(" + 1", 181):                           "expressions are too long",
+		strings.Repeat(" ", MaxSourceBytes+1):                              "65536 bytes of source",
+		"return " + strings.Repeat("not ", maxNesting) + "1":               "400 nested blocks",
+		"local f " + strings.Repeat("f = function() end ", maxFunctions+1): "200 functions",
+		"return {" + strings.Repeat("1,", 3000) + "}":                      "steps of compilation",
+		"return 1" + strings.Repeat(" + 1", 181):                           "nested arithmetic operators",
 		"return string.rep('x', 8 * 2^20)":                                 "bytes in a reply",
 		"local t = {} for i = 1, 110 do t = {t} end return t":              "nested tables",
 	} {
-		if _, err := runSource(source, nil); err == nil || !strings.Contains(err.Error(), want) {
+		if _, err := runSource(source, nil); !errors.As(err, new(LimitError)) || !strings.Contains(err.Error(), want) {
 			t.Errorf("%.60s: got %v, want %q", source, err, want)
+		}
+	}
+}
+
+// Each script is small enough to compile quickly, but is near the limit.
+func TestCompilationIsBounded(t *testing.T) {
+	repeat := func(format string, n int) (text string) {
+		for i := range n {
+			text += fmt.Sprintf(format, i)
+		}
+		return text
+	}
+	locals := "local a" + strings.Repeat(",a", 99) + " "
+	for name, source := range map[string]func(n int) string{
+		"constants": func(n int) string { return repeat("f(%d)", 200*n) },
+		"globals":   func(n int) string { return repeat("g%d=1 ", 200*n) },
+		"methods":   func(n int) string { return repeat("s:m%d()", 200*n) },
+		"variables": func(n int) string {
+			return strings.Repeat(locals+"return function() ", n) + strings.Repeat("f(g)", 1000) + strings.Repeat(" end", n)
+		},
+	} {
+		if _, err := Compile(source(4), holdAnything); err != nil {
+			t.Errorf("few %s: %v", name, err)
+		}
+		if _, err := Compile(source(16), holdAnything); !strings.Contains(fmt.Sprint(err), "steps of compilation") {
+			t.Errorf("many %s: got %v, want the limit", name, err)
+		}
+	}
+}
+
+func TestMissingFunctionsAbortRun(t *testing.T) {
+	for name := range strings.FieldsSeq("cmsgpack load getfenv setfenv collectgarbage redis.set_repl string.gfind table.foreach cjson.new") {
+		if _, err := runSource("pcall(function() "+name+"() end)", nil); err != MissingError(name) {
+			t.Errorf("%s: got %v, want a MissingError", name, err)
 		}
 	}
 }
@@ -138,7 +172,7 @@ func TestRunsShareNoState(t *testing.T) {
 		})
 	}
 	runs.Wait()
-	for name := range strings.FieldsSeq("x io os debug package require module dofile loadfile load print getfenv setfenv collectgarbage newproxy") {
+	for name := range strings.FieldsSeq("x io os debug package require module dofile loadfile print newproxy") {
 		if _, err := runSource("return "+name, nil); !strings.Contains(fmt.Sprint(err), "nonexistent global") {
 			t.Errorf("%s: got %v, want no such global", name, err)
 		}
