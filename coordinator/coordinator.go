@@ -61,9 +61,9 @@ type Options struct {
 	// NextEpoch raises the epoch of the cluster map above the given value. It is called when a
 	// register has run out of ballots. The default returns an error.
 	NextEpoch func(above uint64) error
-	// Interpret evaluates a [datatype.Program]; see [register.Interpreter]. If it is nil, programs are
-	// rejected as invalid.
-	Interpret func(ctx context.Context, program []byte, d *register.Draft) (reply []byte, commit bool)
+	// NewInterpreter returns the interpreter for all evaluations of one [datatype.Program]. The proposer
+	// keeps their replies until it calls release. If NewInterpreter is nil, programs are rejected.
+	NewInterpreter func(ctx context.Context) (_ register.Interpreter, release func())
 	// IsVerified reports whether this node has checked that its replica of a partition was not
 	// rolled back, for example by restoring a disk snapshot. Until it has, the node's consensus
 	// votes for the partition are marked as provisional. The default always returns true.

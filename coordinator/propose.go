@@ -61,10 +61,12 @@ func (c *Coordinator) propose(ctx context.Context, ref object.Ref, change regist
 		p.MaxBytes = min(bucketLimit, cmp.Or(p.MaxBytes, bucketLimit))
 	}
 	if change.Program != nil {
-		if c.opts.Interpret == nil {
+		if c.opts.NewInterpreter == nil {
 			return Decision{}, fmt.Errorf("%w: this node cannot evaluate programs", rpc.ErrInvalid)
 		}
-		p.Interpret = func(program []byte, d *register.Draft) ([]byte, bool) { return c.opts.Interpret(ctx, program, d) }
+		var release func()
+		p.Interpret, release = c.opts.NewInterpreter(ctx)
+		defer release()
 	}
 	chosen, err := p.run(ctx)
 	if err == nil {

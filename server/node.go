@@ -239,7 +239,7 @@ func (n *Node) assemble() (err error) {
 	co := coordinator.Options{
 		Replica: n.local, Hints: n.cfg.HintsEnabled, Peers: n.transport, Membership: members{n},
 		Transfer: n.transferProgress, LeaveBlocker: n.leaveReason, ReadRepair: n.cfg.ReadRepairEnabled, Now: n.clock.Now, Clock: n.clock,
-		NextEpoch: n.nextEpoch, Interpret: n.interpret, MaxObjectBytes: n.cfg.MaxObjectBytes(), Admission: admission, BatchReadBytes: n.batchReadBytes(),
+		NextEpoch: n.nextEpoch, NewInterpreter: n.newInterpreter, MaxObjectBytes: n.cfg.MaxObjectBytes(), Admission: admission, BatchReadBytes: n.batchReadBytes(),
 		IsVerified:  func(partition uint32) bool { return n.exchanger.Verified(partition) },
 		HintDropped: func(target ring.NodeID, partition uint32) { n.exchanger.HintDropped(target, partition) },
 		Tracer:      n.tracer, Logger: n.log, Metrics: n.registry, PeerName: n.peerName,
@@ -281,7 +281,7 @@ func (n *Node) assemble() (err error) {
 		Scrubs: allMembers{n}, Topology: membership{n}, Buckets: bucketChanges{n}, Host: host{n}, Observer: n.observer, TransferLimit: n.transferLimit, Profiles: n.cfg.ProfilesEnabled,
 		Self: n.id, Name: n.cfg.Name, Version: n.version, Ready: n.Ready, Draining: n.draining.Load, WaitAfterPause: n.coord.WaitAfterPause,
 		MaxValueBytes: int(n.cfg.MaxValueBytes), MaxObjectBytes: n.cfg.MaxObjectBytes(), MaxInflight: n.cfg.MaxInflight,
-		MaxInflightBytes: max(n.cfg.MaxInflightBytes, n.cfg.MaxValueBytes), MaxConnections: connections, LowMemory: n.machine.LowMemory,
+		MaxInflightBytes: n.maxInflightBytes(), MaxConnections: connections, LowMemory: n.machine.LowMemory,
 		Admission: admission, BatchReadBytes: n.batchReadBytes(), Congestion: n.congestion,
 		DefaultTimeout: n.cfg.DefaultTimeout, MaxTimeout: n.cfg.MaxTimeout,
 		ShutdownGrace: n.cfg.ShutdownGrace, DrainDelay: n.cfg.DrainDelay,

@@ -131,3 +131,6 @@ func (n *Node) verifiedTime() time.Time {
 	}
 	return n.clock.VerifiedNow()
 }
+
+// maxInflightBytes returns the budget that the requests of HTTP and Redis clients share.
+func (n *Node) maxInflightBytes() int64 { return max(n.cfg.MaxInflightBytes, n.cfg.MaxValueBytes) }

@@ -20,16 +20,16 @@ func (n *Node) assembleRedis(connections int, queue *admit.Controller) (err erro
 		KV: n.coord, Lists: n.lister, Cluster: cluster{n}, Admission: n.api, Queue: queue, Guard: n.guard,
 		Records: n.store, Peers: n.transport, OtherMembers: n.otherMembers,
 		Databases: n.cfg.RedisDatabases, Routes: routes, Version: n.version,
-		MaxValueBytes: int(n.cfg.MaxValueBytes), MaxConnections: connections, Timeout: n.cfg.DefaultTimeout,
+		MaxValueBytes: int(n.cfg.MaxValueBytes), MaxInflightBytes: n.maxInflightBytes(), MaxConnections: connections, Timeout: n.cfg.DefaultTimeout,
 		DrainDelay: n.cfg.DrainDelay, ShutdownGrace: n.cfg.ShutdownGrace,
 		Now: n.clock.Now, TTLStart: n.clock.TTLStart, Logger: n.log, Metrics: n.registry,
 	})
 	return err
 }
 
-// interpret evaluates a program for the coordinator, which is created before the Redis server.
-func (n *Node) interpret(ctx context.Context, program []byte, d *register.Draft) (reply []byte, commit bool) {
-	return n.redis.Interpret(ctx, program, d)
+// newInterpreter lets the coordinator evaluate programs, although it is created before the Redis server.
+func (n *Node) newInterpreter(ctx context.Context) (_ register.Interpreter, release func()) {
+	return n.redis.NewInterpreter(ctx)
 }
 
 // serveClients serves HTTP and Redis clients until ctx is done and all in-flight requests have

@@ -7,7 +7,6 @@ import (
 	"math/bits"
 	"net"
 	"slices"
-	"strings"
 
 	"starling/client"
 	"starling/internal/certs"
@@ -175,13 +174,19 @@ func (c *conn) require(needed rights, bucket, key string) error {
 			continue
 		}
 		switch err := c.opts.Guard.Check(&c.caller, right, bucket, key); {
-		case right == client.RightScript && errors.Is(err, auth.ErrForbidden):
-			return reject("NOPERM %v", err).refusing(strings.ToUpper(c.cmd.name), "Grant the right script on bucket "+bucket+" to the user that the audit log names.")
+		case errors.Is(err, auth.ErrForbidden):
+			return reject("NOPERM %v", err).remediedBy(grantRemedy(right, bucket))
 		case err != nil:
 			return authErrorReply(err)
 		}
 	}
 	return nil
+}
+
+const anyGrantRemedy = "The audit log names the user, and the right that must be granted."
+
+func grantRemedy(right client.Right, bucket string) string {
+	return "Grant the right " + string(right) + " on bucket " + bucket + " to the user that the audit log names."
 }
 
 // requireAny rejects a caller that has no rights on any of the buckets.
@@ -226,7 +231,7 @@ func authErrorReply(err error) error {
 	case err == nil:
 		return nil
 	case errors.Is(err, auth.ErrForbidden):
-		return reject("NOPERM %v", err)
+		return reject("NOPERM %v", err).remediedBy(anyGrantRemedy)
 	case errors.Is(err, auth.ErrUnauthenticated):
 		return reject("NOAUTH %v", err)
 	}

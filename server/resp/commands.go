@@ -154,6 +154,7 @@ const (
 	noTwoKeys        = "keys are stored on different nodes, so two keys cannot change atomically"
 	noAtomicity      = "its commands must run atomically, but replicas accept writes independently"
 	noAdministration = "nodes, settings and users are managed with the starling command"
+	notImplemented   = "it is not implemented"
 	noLocks          = "it guarantees a single winner, but two clients could both succeed during a network partition"
 )
 
@@ -169,7 +170,7 @@ var unsupportedCommands = map[string]string{
 	noAdministration: "config acl command debug monitor slowlog latency memory save bgsave shutdown replicaof",
 	"sorted sets are not implemented": "zadd zrem zcard zcount zscore zmscore zincrby zrank zrevrank zrange zrevrange zrangebyscore zrevrangebyscore " +
 		"zrangebylex zremrangebyscore zremrangebyrank zremrangebylex zscan zunionstore zinterstore geoadd geosearch",
-	"it is not implemented": "getbit bitcount bitpos bitop pfadd pfcount pfmerge sinter sunion sdiff srandmember hrandfield " +
+	notImplemented: "getbit bitcount bitpos bitop pfadd pfcount pfmerge sinter sunion sdiff srandmember hrandfield " +
 		"hexpire hpexpire httl hgetex hsetex hgetdel delex delifeq msetex increx dump restore object sort randomkey wait reset",
 	"lists, streams and queues require a total order of changes, and replicas accept writes independently": "lpush rpush lpushx rpushx " +
 		"lpop rpop lmpop llen lrange lindex linsert lpos lrem lset ltrim lmove rpoplpush blpop brpop blmpop blmove brpoplpush " +
@@ -279,7 +280,8 @@ func (c *conn) checkKeys(args [][]byte) error {
 
 func checkKey(key []byte) error {
 	if len(key) == 0 || len(key) > client.MaxKeyBytes {
-		return reject("ERR the key is %d bytes long; must be 1 to %d", len(key), client.MaxKeyBytes)
+		return reject("ERR the key is %d bytes long; must be 1 to %d", len(key), client.MaxKeyBytes).
+			remediedBy("No setting allows a key that is empty or longer than 1,024 bytes.")
 	}
 	return nil
 }

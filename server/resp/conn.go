@@ -60,6 +60,10 @@ type conn struct {
 	db         database
 	ttlStartMS int64        // the Unix time from which relative expiries are counted
 	used, held atomic.Int64 // Total bytes in use, and the part charged to the node's budget.
+	// origin is set in a conn that runs a part of another conn's command. The origin's charged field is
+	// the sum that the command, its parts and its transaction have charged to the node's budget.
+	origin  *conn
+	charged atomic.Int64
 }
 
 func newConn(ctx context.Context, s *Server, nc net.Conn) *conn {
@@ -143,8 +147,10 @@ func (c *conn) serveCommand(argBuf [][]byte) {
 func (c *conn) execute(args [][]byte, err error) {
 	c.db = database{} // The database is set only after the command is authorized.
 	start, class, result := time.Now(), classOther, succeeded
-	if err == nil && len(args) > 0 {
+	if c.cmd = nil; len(args) > 0 {
 		c.cmd = lookupCommand(args[0])
+	}
+	if err == nil && len(args) > 0 {
 		if err = c.dispatch(args[1:]); c.tx == nil { // Queuing a command is neither a read nor a write.
 			class = c.cmd.class()
 		}
@@ -154,7 +160,7 @@ func (c *conn) execute(args [][]byte, err error) {
 	case *errorReply:
 		c.out.error(err)
 		result = err.outcome
-		c.refusals.count(err.refusal)
+		c.refusals.count(refusalOf(c.cmd, err))
 		c.failTransaction(err)
 	case protocolError:
 		c.out.error(err)
@@ -315,7 +321,8 @@ func (c *conn) reserve(i, count, n int) error {
 		}
 	}
 	if i >= maxArgs || c.used.Load()+int64(n) > maxCommandBytes {
-		return reject("ERR a command may have at most %d arguments and %d bytes", maxArgs, maxCommandBytes)
+		return reject("ERR a command may have at most %d arguments and %d bytes", maxArgs, maxCommandBytes).
+			remediedBy("No setting allows a command of this size. Split it into smaller ones.")
 	}
 	return c.hold(n)
 }
@@ -331,11 +338,36 @@ func (c *conn) hold(n int) error {
 	if c.used.Add(int64(n)) <= unchargedBytes {
 		return nil
 	}
-	if !c.opts.Admission.Hold(int64(n)) {
-		return errNoBytes
+	if err := c.charge(int64(n)); err != nil {
+		return err
 	}
 	c.held.Add(int64(n))
 	return nil
+}
+
+// root returns the conn on whose behalf c runs, which may be c itself.
+func (c *conn) root() *conn { return cmp.Or(c.origin, c) }
+
+// charge takes n bytes from the node's budget. If the command has exhausted the budget by itself, a retry
+// would fail too, so the error is permanent. Its prefix is not ERR, because it may be the reply to a read.
+func (c *conn) charge(n int64) error {
+	switch charged := &c.root().charged; {
+	case c.opts.Admission.Hold(n):
+		charged.Add(n)
+		return nil
+	case charged.Load() >= c.opts.MaxInflightBytes:
+		return reject("OOM the command needs more memory than max_inflight_bytes allows (%d bytes); nothing was written", c.opts.MaxInflightBytes).
+			aborting().remediedBy("Raise max_inflight_bytes, and memory_limit if it is set.")
+	}
+	return errNoBytes
+}
+
+// refund returns n charged bytes to the node's budget.
+func (c *conn) refund(n int64) {
+	if n > 0 {
+		c.root().charged.Add(-n)
+		c.opts.Admission.Hold(-n)
+	}
 }
 
 func (c *conn) release() {
@@ -346,9 +378,7 @@ func (c *conn) release() {
 // releaseBytes releases the bytes that hold has charged.
 func (c *conn) releaseBytes() {
 	c.used.Store(0)
-	if n := c.held.Swap(0); n > 0 {
-		c.opts.Admission.Hold(-n)
-	}
+	c.refund(c.held.Swap(0))
 }
 
 // socket wraps the network connection beneath a conn's buffers. It applies deadlines, and flushes

@@ -3,6 +3,7 @@ package resp
 import (
 	"context"
 	"crypto/rand"
+	"errors"
 	"strings"
 	"sync/atomic"
 	"time"
@@ -109,7 +110,7 @@ func (db *database) checkValueSize(key, value []byte) error {
 		limit = min(limit, bucketLimit)
 	}
 	if len(value) > limit {
-		return reject("ERR the value is %d bytes long; max_value_bytes allows %d", len(value), limit).aborting()
+		return reject("ERR the value is %d bytes long; max_value_bytes allows %d", len(value), limit).aborting().remediedBy(largeValueRemedy)
 	}
 	return nil
 }
@@ -268,5 +269,9 @@ func partialWriteError(err error, wrote bool) error {
 	if err == nil || !wrote || outcomeOf(err) == uncertain {
 		return err
 	}
-	return maybeApplied("the command failed for some keys (" + err.Error() + ")")
+	reply := maybeApplied("the command failed for some keys (" + err.Error() + ")")
+	if cause, ok := errors.AsType[*errorReply](err); ok {
+		reply.refusal = cause.refusal
+	}
+	return reply
 }

@@ -31,6 +31,9 @@ func (f *errorReply) refusing(command, remedy string) *errorReply {
 	return f
 }
 
+// remediedBy is like refusing for code that serves several commands. [refusalOf] adds the name.
+func (f *errorReply) remediedBy(remedy string) *errorReply { return f.refusing("", remedy) }
+
 // aborting sets abortsProgram in a new reply, and returns it.
 func (f *errorReply) aborting() *errorReply {
 	f.abortsProgram = true
@@ -68,6 +71,8 @@ var (
 	errCursor     = reject("ERR invalid cursor")
 )
 
+const largeValueRemedy = "Store smaller values, or raise max_value_bytes of the nodes and of the bucket."
+
 func wrongArity(name string) *errorReply {
 	return reject("ERR wrong number of arguments for '%s' command", name)
 }
@@ -95,7 +100,7 @@ func errorReplyFor(err error, write bool) *errorReply {
 	case errors.Is(err, crdt.ErrOverflow):
 		return errOverflow
 	case errors.Is(err, object.ErrTooLarge):
-		return reject("ERR the key would exceed its size limit: spread the fields over several keys").aborting()
+		return reject("ERR the key would exceed its size limit: spread the fields over several keys").aborting().remediedBy(largeValueRemedy)
 	}
 	if write && ambiguous {
 		return maybeApplied(reason)

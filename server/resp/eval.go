@@ -77,7 +77,7 @@ func (c *conn) resolveScript(cmd *command, args [][]byte) (key []byte, resolved 
 	}
 	name := strings.Replace(cmd.name, "sha", "", 1)
 	if resolved = withName(name, args...); name == cmd.name {
-		_, err = c.compile(args[0]) // This also makes the script available to EVALSHA.
+		_, err = c.compile(args[0], publish)
 		return key, resolved, err
 	}
 	source, ok := c.scripts.find(c.ctx, args[0])
@@ -89,23 +89,26 @@ func (c *conn) resolveScript(cmd *command, args [][]byte) (key []byte, resolved 
 }
 
 // compile returns a compiled script. The compiler's memory is charged only until it returns.
-func (s *Server) compile(source []byte) (*script.Script, error) {
-	account := conn{Server: s}
+func (c *conn) compile(source []byte, v visibility) (*script.Script, error) {
+	account := conn{Server: c.Server, origin: c.root()}
 	defer account.releaseBytes()
-	compiled, err := s.scripts.compile(string(source), account.hold)
-	if err == nil || err == errNoBytes {
+	compiled, err := c.scripts.compile(string(source), v, account.hold)
+	if err == nil || errors.As(err, new(*errorReply)) {
 		return compiled, err
 	}
 	reply := reject("ERR Error compiling script (new function): %.512s", strings.TrimSpace(err.Error()))
 	if errors.Is(err, script.ErrFlags) {
 		return nil, reply.refusing("EVAL", "No setting allows script flags. Remove the #! line from the script.")
 	}
+	if limit, ok := errors.AsType[script.LimitError](err); ok {
+		return nil, reply.refusing("EVAL", fmt.Sprintf("No setting allows this: %v.", limit))
+	}
 	return nil, reply
 }
 
 // runScript runs an EVAL or EVAL_RO command on the draft.
 func (e *evaluation) runScript(c *conn, args [][]byte) error {
-	compiled, err := c.compile(args[0])
+	compiled, err := c.compile(args[0], keepPrivate)
 	if err != nil {
 		return err
 	}
@@ -132,7 +135,7 @@ func (e *evaluation) runScript(c *conn, args [][]byte) error {
 		return err
 	case script.Failure:
 		failure := reject("%v", err)
-		failure.abortsProgram = e.result.Denied != 0 || e.result.Refusal.Command != ""
+		failure.abortsProgram = len(e.result.Refusals) > 0
 		return failure
 	default:
 		return reject("ERR %v; nothing was written", err).aborting().refusing("EVAL", fmt.Sprintf("No setting allows this: %s.", abortReason(err)))
@@ -157,7 +160,8 @@ func scriptCommand(c *conn, args [][]byte) error {
 			return err
 		}
 		if len(args)-1 > maxScriptsPerQuery {
-			return reject("ERR SCRIPT EXISTS takes at most %d scripts", maxScriptsPerQuery)
+			return reject("ERR SCRIPT EXISTS takes at most %d scripts", maxScriptsPerQuery).
+				remediedBy("No setting allows SCRIPT EXISTS with this many scripts.")
 		}
 		c.out.array(len(args) - 1)
 		for _, exists := range c.scripts.exist(c.ctx, args[1:]) {
@@ -169,6 +173,8 @@ func scriptCommand(c *conn, args [][]byte) error {
 			return authErrorReply(err)
 		}
 		return c.replyOK(c.scripts.flush(c.ctx))
+	case sub == "KILL" || sub == "DEBUG":
+		return unsupported("SCRIPT "+sub, notImplemented)
 	default:
 		return reject("ERR unknown subcommand or wrong number of arguments for '%s': SCRIPT supports LOAD, EXISTS and FLUSH", sub)
 	}
@@ -178,7 +184,7 @@ func (c *conn) loadScript(source []byte) error {
 	if err := c.requireScriptRight(); err != nil {
 		return err
 	}
-	compiled, err := c.compile(source)
+	compiled, err := c.compile(source, publish)
 	if err != nil {
 		return err
 	}

@@ -105,6 +105,9 @@ const maxMatchSteps = 64 << 20
 // a single page.
 func scanFields(kind crdt.Kind) handler {
 	return func(c *conn, args [][]byte) error {
+		if kind == crdt.Hash && len(args)%2 == 1 && keyword(args[len(args)-1]) == "NOVALUES" {
+			return unsupported("HSCAN NOVALUES", notImplemented)
+		}
 		_, f, err := parseScan(args[1:])
 		if err != nil {
 			return err
@@ -121,7 +124,7 @@ func scanFields(kind crdt.Kind) handler {
 		for _, field := range v.Fields {
 			switch steps += len(f.pattern) * len(field.Name); {
 			case steps > maxMatchSteps:
-				return reject("ERR the pattern is too long for a key of this size; use a shorter pattern")
+				return reject("ERR the pattern is too long for a key of this size; use a shorter pattern").remediedBy(longPatternRemedy)
 			case !f.pattern.matches(field.Name):
 			case kind == crdt.Hash:
 				found = append(found, field.Name, string(field.Value))

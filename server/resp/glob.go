@@ -12,7 +12,7 @@ type glob string
 
 func parseGlob(arg []byte) (glob, error) {
 	if len(arg) > client.MaxKeyBytes {
-		return "", reject("ERR the pattern is %d bytes long; the limit is %d", len(arg), client.MaxKeyBytes)
+		return "", reject("ERR the pattern is %d bytes long; the limit is %d", len(arg), client.MaxKeyBytes).remediedBy(longPatternRemedy)
 	}
 	return glob(arg), nil
 }
@@ -83,3 +83,5 @@ func (g glob) literal() (byte, glob) {
 	}
 	return g[0], g[1:]
 }
+
+const longPatternRemedy = "No setting allows a pattern of this length. Use a shorter one."

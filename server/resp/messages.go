@@ -58,6 +58,8 @@ func codeProgramResult(c *rpc.Codec, r *programResult) {
 	c.Text(2, &r.Failure, math.MaxInt)
 	c.Flag(3, &r.IsTemporary)
 	rpc.Number(c, 4, &r.Denied, math.MaxUint8)
-	c.Short(5, &r.Refusal.Command)
-	c.Short(6, &r.Refusal.Remedy)
+	rpc.List(c, 5, &r.Refusals, maxProgramRefusals, func(c *rpc.Codec, r *refusal) {
+		c.Short(1, &r.Command)
+		c.Short(2, &r.Remedy)
+	})
 }

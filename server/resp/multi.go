@@ -35,6 +35,8 @@ type queued struct {
 // smallReplyBytes for the reply.
 const queuedBytes = 384
 
+const largeTransactionRemedy = "No setting allows a transaction of this size. Split it into smaller ones."
+
 var errNestedMulti = reject("ERR MULTI calls can not be nested")
 
 // multi implements MULTI. dispatch has already created the transaction.
@@ -73,9 +75,7 @@ func (c *conn) endTransaction() {
 	if c.tx == nil {
 		return
 	}
-	if c.tx.heldBytes > 0 {
-		c.opts.Admission.Hold(-c.tx.heldBytes)
-	}
+	c.refund(c.tx.heldBytes)
 	c.tx, c.sentWatch = nil, false
 }
 
@@ -111,15 +111,16 @@ func (c *conn) enqueue(args [][]byte) error {
 func (c *conn) holdQueued(n int64) error {
 	switch c.tx.bytes += n; {
 	case c.tx.bytes > maxCommandBytes:
-		return reject("ERR a transaction may use at most %d bytes; split it into smaller ones", maxCommandBytes)
+		return reject("ERR a transaction may use at most %d bytes; split it into smaller ones", maxCommandBytes).refusing("MULTI", largeTransactionRemedy)
 	case c.tx.bytes <= unchargedBytes:
 		return nil
 	}
 	if err := c.requireAny(c.layouts[c.selected].buckets); err != nil {
 		return err
 	}
-	if c.releaseBytes(); !c.opts.Admission.Hold(n) { // The command's bytes move to the transaction.
-		return errNoBytes
+	c.releaseBytes() // The command's bytes move to the transaction.
+	if err := c.charge(n); err != nil {
+		return err
 	}
 	c.tx.heldBytes += n
 	return nil
@@ -190,7 +191,7 @@ func (c *conn) planTransaction(hasSeveralKeys bool) (plans []*keyPlan, _ error) 
 		if time.Until(c.db.deadline) <= 0 { // Each script may have to be compiled, or requested from all members.
 			return nil, tryAgainError("the transaction timed out before it could start")
 		}
-		if reply, ok := errors.AsType[*errorReply](err); ok && reply.outcome == rejected && reply.refusal.Command == "" {
+		if reply, ok := errors.AsType[*errorReply](err); ok && reply.outcome == rejected && reply.refusal == (refusal{}) {
 			q.replies = [][]byte{encodeError(err)} // As in Redis, an error such as NOSCRIPT stops no other command.
 			continue
 		} else if err != nil {
@@ -209,7 +210,7 @@ func (c *conn) planTransaction(hasSeveralKeys bool) (plans []*keyPlan, _ error) 
 			plan.Commands, plan.replies = append(plan.Commands, part.command), append(plan.replies, &q.replies[i])
 		}
 		if c.used.Load() > maxCommandBytes {
-			return nil, reject("ERR the scripts of a transaction may have at most %d bytes in total; split it into smaller ones", maxCommandBytes)
+			return nil, reject("ERR the scripts of a transaction may have at most %d bytes in total; split it into smaller ones", maxCommandBytes).refusing("MULTI", largeTransactionRemedy)
 		}
 	}
 	for _, plan := range plans {
@@ -296,13 +297,15 @@ func (p *keyPlan) run(db *database) (err error) {
 		return err
 	}
 	cmd, args := lookupCommand(p.Commands[0][0]), p.Commands[0][1:] // check allows only one command.
+	var refused refusal
 	*p.replies[0], err = db.capture(db.c, cmd, p.RESP3, func(c *conn) error {
 		err := cmd.run(c, args)
-		c.refusals.count(refusalOf(err))
+		refused = refusalOf(cmd, err)
 		return err
 	})
-	if err != nil {
+	if err != nil { // The refusal, if there is one, is counted with the reply to EXEC.
 		return err
 	}
+	db.c.refusals.count(refused)
 	return db.c.holdReplies(*p.replies[0])
 }

@@ -290,7 +290,7 @@ func (p *pipeline) writeReplies() {
 		q := p.commands[0]
 		if q.err != nil {
 			c.out.error(q.err)
-			c.refusals.count(refusalOf(q.err))
+			c.refusals.count(refusalOf(q.cmd, q.err))
 		} else {
 			_, _ = c.out.Write(q.reply) // Flush returns the error.
 		}

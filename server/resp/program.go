@@ -1,7 +1,6 @@
 package resp
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"math/rand/v2"
@@ -41,9 +40,19 @@ type programResult struct {
 	Replies     [][]byte
 	Failure     string
 	IsTemporary bool
-	// Denied and Refusal report the rights that commands lacked and the last command that was refused.
-	Denied  rights
-	Refusal refusal
+	// Denied and Refusals report the rights that commands lacked, and the distinct refusals.
+	Denied   rights
+	Refusals []refusal
+}
+
+// maxProgramRefusals limits the refusals that one evaluation reports.
+const maxProgramRefusals = 32
+
+// addRefusal records the refusal in an error of cmd, if there is one.
+func (r *programResult) addRefusal(cmd *command, err error) {
+	if refused := refusalOf(cmd, err); refused.Command != "" && len(r.Refusals) < maxProgramRefusals && !slices.Contains(r.Refusals, refused) {
+		r.Refusals = append(r.Refusals, refused)
+	}
 }
 
 // checkProgramsEnabled rejects the named command while a member runs a release without programs.
@@ -78,7 +87,9 @@ func (db *database) runProgram(p *program) ([][]byte, error) {
 	if err != nil {
 		return nil, c.coordinatorError(err, c.cmd.isWrite())
 	}
-	c.refusals.count(result.Refusal)
+	for _, refused := range result.Refusals {
+		c.refusals.count(refused)
+	}
 	if result.Denied != 0 {
 		auditor := conn{Server: c.Server, identity: c.identity, cmd: c.cmd}
 		_ = auditor.require(result.Denied, db.bucketOf(p.Key), p.Key) // The script has already received the error.
@@ -94,11 +105,13 @@ func (db *database) runProgram(p *program) ([][]byte, error) {
 
 func (db *database) submit(p *program) (programResult, error) {
 	if p.Key == "" {
-		return db.c.evaluate(db.ctx, p, &register.Draft{NowMS: db.c.nowMS()}), nil
+		c := &conn{Server: db.c.Server, ctx: db.ctx, origin: db.c.root()}
+		defer c.releaseBytes()
+		return c.evaluate(p, &register.Draft{NowMS: db.c.nowMS()}), nil
 	}
 	req := coordinator.Write{Key: p.Key, Mutation: datatype.Mutation{Op: &datatype.Program{Code: programEncoding.Append(nil, *p)}}}
 	req.Bucket, req.Consistency = db.resolveBucket(db.bucketOf(p.Key))
-	res, err := db.c.opts.KV.Put(writeContext{db.ctx, db.deadline}, req)
+	res, err := db.c.opts.KV.Put(writeContext{context.WithValue(db.ctx, originKey{}, db.c.root()), db.deadline}, req)
 	if err != nil {
 		return programResult{}, err
 	}
@@ -108,24 +121,35 @@ func (db *database) submit(p *program) (programResult, error) {
 // holdReplies charges the large replies of commands that have already run to the current command.
 func (c *conn) holdReplies(replies ...[]byte) error {
 	for _, reply := range replies {
-		switch {
-		case len(reply) <= smallReplyBytes || c.hold(len(reply)) == nil:
-		case c.cmd.isWrite():
+		if len(reply) <= smallReplyBytes {
+			continue
+		}
+		if err := c.hold(len(reply)); err != nil && c.cmd.isWrite() {
 			return maybeApplied("this node has no memory for the reply")
-		default:
-			return errNoBytes
+		} else if err != nil {
+			return err
 		}
 	}
 	return nil
 }
 
-// Interpret evaluates a program that any node has submitted; see [register.Interpreter].
-func (s *Server) Interpret(ctx context.Context, code []byte, d *register.Draft) (reply []byte, commit bool) {
-	result := programResult{Failure: "ERR the key's owner cannot decode the commands"}
-	if p, err := programEncoding.Decode(code); err == nil {
-		result = s.evaluate(ctx, &p, d)
-	}
-	return resultEncoding.Append(nil, result), result.Failure == ""
+// originKey is the context key of the conn that has submitted a program. The value is present only if the
+// same node evaluates the program.
+type originKey struct{}
+
+// NewInterpreter returns an interpreter for the evaluations of one program, which any node may have
+// submitted. The proposer keeps each reply until it knows which proposal was chosen, so the replies stay
+// charged to the node's budget until release is called.
+func (s *Server) NewInterpreter(ctx context.Context) (_ register.Interpreter, release func()) {
+	c := &conn{Server: s, ctx: ctx}
+	c.origin, _ = ctx.Value(originKey{}).(*conn)
+	return func(code []byte, d *register.Draft) ([]byte, bool) {
+		result := programResult{Failure: "ERR the key's owner cannot decode the commands"}
+		if p, err := programEncoding.Decode(code); err == nil {
+			result = c.evaluate(&p, d)
+		}
+		return resultEncoding.Append(nil, result), result.Failure == ""
+	}, c.releaseBytes
 }
 
 // evaluation is the state of one evaluation of a program.
@@ -141,7 +165,8 @@ func (e *evaluation) properties() bucket.Properties {
 }
 
 // errSlowProgram is checked for on each access, because one command can name its key many times.
-var errSlowProgram = reject("ERR the commands for one key exceeded their limit of %v; nothing was written", script.MaxTime).aborting()
+var errSlowProgram = reject("ERR the commands for one key exceeded their limit of %v; nothing was written", script.MaxTime).
+	aborting().remediedBy("No setting gives the commands for one key more time. Send fewer commands at once.")
 
 func (e *evaluation) read() (crdt.Value, error) {
 	if time.Until(e.deadline) < 0 {
@@ -164,11 +189,13 @@ func (e *evaluation) write(m datatype.Mutation) (result crdt.Result, _ error) {
 	return result, nil
 }
 
-func (s *Server) evaluate(ctx context.Context, p *program, d *register.Draft) programResult {
+// evaluate runs p on d, and charges the replies to c. c must not belong to a client.
+func (c *conn) evaluate(p *program, d *register.Draft) programResult {
 	e := &evaluation{program: p, draft: d, deadline: time.Now().Add(script.MaxTime)}
-	c := &conn{Server: s, ctx: ctx, cmd: &command{}, db: database{evaluation: e}}
-	defer c.releaseBytes()
+	c.cmd, c.db = &command{}, database{evaluation: e}
+	defer func() { c.db = database{} }() // Only the replies may outlive the evaluation.
 	if err := c.runBatched(nil, func() error { return e.runCommands(c) }); err != nil {
+		e.result.addRefusal(c.cmd, err)
 		e.result.Replies, e.result.Failure, e.result.IsTemporary = nil, err.Error(), outcomeOf(err) == unavailable
 	}
 	return e.result
@@ -184,12 +211,13 @@ func (e *evaluation) runCommands(c *conn) error {
 	c.ttlStartMS = e.draft.NowMS + max(0, ttlStart.Sub(c.opts.Now()).Milliseconds())
 	replyBytes := 0
 	for _, args := range e.Commands {
-		reply, err := e.call(c, lookupCommand(args[0]), args[1:], e.RESP3)
+		c.cmd = lookupCommand(args[0])
+		reply, err := e.call(c, c.cmd, args[1:], e.RESP3)
 		if err != nil {
 			return err
 		}
 		if replyBytes += len(reply); replyBytes > script.MaxReplyBytes {
-			return reject("ERR the replies for one key exceed %d bytes; nothing was written", script.MaxReplyBytes)
+			return reject("ERR the replies for one key exceed %d bytes; nothing was written", script.MaxReplyBytes).remediedBy(largeReplyRemedy)
 		}
 		if err := c.hold(len(reply)); err != nil {
 			return err
@@ -206,7 +234,9 @@ func (e *evaluation) call(c *conn, cmd *command, args [][]byte, resp3 bool) ([]b
 		if err == nil {
 			err = cmd.run(c, args)
 		}
-		e.result.Refusal = cmp.Or(refusalOf(err), e.result.Refusal)
+		if reply, ok := errors.AsType[*errorReply](err); ok && !reply.abortsProgram { // Otherwise evaluate records the refusal.
+			e.result.addRefusal(cmd, err)
+		}
 		return err
 	})
 }
@@ -229,7 +259,7 @@ func (e *evaluation) check(cmd *command, args [][]byte) error {
 		}
 		if lacking := cmd.rightsFor(args) &^ e.Rights; lacking != 0 {
 			e.result.Denied |= lacking
-			return reject("NOPERM %s requires the %s right on the key", strings.ToUpper(cmd.name), lacking.first())
+			return reject("NOPERM %s requires the %s right on the key", strings.ToUpper(cmd.name), lacking.first()).remediedBy(anyGrantRemedy)
 		}
 	}
 	return nil
@@ -239,7 +269,7 @@ func (e *evaluation) check(cmd *command, args [][]byte) error {
 // instead of sending it. An ordinary error is returned as a reply. capture returns an error only if the
 // command was unavailable, is uncertain, or has exceeded a limit.
 func (db *database) capture(parent *conn, cmd *command, resp3 bool, run func(*conn) error) ([]byte, error) {
-	c := &conn{Server: parent.Server, ctx: parent.ctx, cmd: cmd, db: *db, ttlStartMS: parent.ttlStartMS}
+	c := &conn{Server: parent.Server, ctx: parent.ctx, cmd: cmd, db: *db, ttlStartMS: parent.ttlStartMS, origin: parent.root()}
 	defer c.releaseBytes()
 	out := &limitedReply{hold: c.hold}
 	c.db.c, c.out = c, writer{out, resp3}
@@ -253,6 +283,8 @@ func (db *database) capture(parent *conn, cmd *command, resp3 bool, run func(*co
 	return out.bytes, err
 }
 
+const largeReplyRemedy = "No setting allows replies of this size in a script or transaction."
+
 // limitedReply collects a reply in memory. It has a limit because a command such as HMGET can repeat a
 // large value many times.
 type limitedReply struct {
@@ -264,7 +296,7 @@ type limitedReply struct {
 // Write implements replySink.
 func (r *limitedReply) Write(b []byte) (int, error) {
 	if r.err == nil && len(r.bytes)+len(b) > script.MaxReplyBytes {
-		r.err = reject("ERR the reply to a command in a script or transaction exceeds %d bytes", script.MaxReplyBytes).aborting()
+		r.err = reject("ERR the reply to a command in a script or transaction exceeds %d bytes", script.MaxReplyBytes).aborting().remediedBy(largeReplyRemedy)
 	}
 	if r.err == nil {
 		r.err = r.hold(len(b))

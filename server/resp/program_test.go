@@ -59,7 +59,7 @@ func TestAbortedProgramWritesNothing(t *testing.T) {
 		}
 		u.talk(`EVAL "return redis.call('HSET', KEYS[1], 'f', string.rep('x', 2^15))" 1 h => :1`)
 		u.transact("HSET h g 1,HMGET h"+strings.Repeat(" f", 257), "-ERR the reply to a command…")
-		w.maxBytes = 1 << 20
+		w.maxBytes = 1 << 20 // Other requests hold the rest of MaxInflightBytes.
 		u.talk(`EVAL "redis.call('DEL', KEYS[1]) for i = 1, 3 do string.rep('x', 2^20) end" 1 h => -TRYAGAIN…` + "\nHLEN h => :1")
 	})
 }
@@ -165,6 +165,40 @@ func TestQueuedCommandsAreCharged(t *testing.T) {
 	})
 }
 
+func TestRepliesAreChargedDuringConsensus(t *testing.T) {
+	inWorld(t, withPrograms, func(w *world) {
+		w.dial().talk(`EVAL "redis.call('INCR', KEYS[1]) return string.rep('x', 2^20)" 1 k => xxx…`)
+		if w.bytesInConsensus < 2<<20 {
+			w.t.Errorf("%d bytes were charged, want the replies of both evaluations", w.bytesInConsensus)
+		}
+	})
+}
+
+func TestCommandLargerThanBudgetFailsPermanently(t *testing.T) {
+	const budget, tooLarge = 1 << 20, "-OOM the command needs more memory than max_inflight_bytes allows…"
+	inWorld(t, func(o *Options) { withPrograms(o); o.MaxInflightBytes = budget }, func(w *world) {
+		w.maxBytes = budget
+		u := w.dial()
+		allocate := func(n int) string {
+			return fmt.Sprintf("redis.call('INCR', KEYS[1]) for i = 1, %d do pcall(string.rep, 'x', 2^15) end", n)
+		}
+		u.send(encode("EVAL", allocate(32), "1", "k"))
+		u.expect("a large script", tooLarge)
+		u.send(encode("EVAL", allocate(8), "1", "k", strings.Repeat("x", budget/4)))
+		u.expect("a script that fits only without its argument", tooLarge)
+		echo := encode("ECHO", strings.Repeat("x", budget))
+		u.send("MULTI\r\n" + echo + echo + "EXEC\r\n")
+		for _, want := range []string{"+OK", "+QUEUED", tooLarge, "-EXECABORT…"} {
+			u.expect("a large transaction", want)
+		}
+		u.send(encode("EVAL", allocate(8), "1", "k"))
+		u.expect("a small script", "$-1")
+		if u.talk("GET k => 1"); !strings.Contains(fmt.Sprint(w.server.Refusals()), "EVAL Raise max_inflight_bytes") {
+			w.t.Errorf("the refusals are %v", w.server.Refusals())
+		}
+	})
+}
+
 func TestGrantsApplyToEachCommandOfAProgram(t *testing.T) {
 	inSecured(t, certs.Require, func(s *secured) {
 		s.as("plain", "read batch", "write batch").talk("EVAL return 0 => -NOPERM…\nSCRIPT LOAD return => -NOPERM…\nSCRIPT EXISTS 0 => -NOPERM…")
@@ -244,10 +278,61 @@ func TestRefusalsAreReported(t *testing.T) {
 	})
 }
 
+func TestEachRefusalIsCountedOnce(t *testing.T) {
+	large := strings.Repeat("x", 17)
+	for commands, want := range map[string]string{
+		`EVAL "redis.pcall('ZADD', KEYS[1]) redis.pcall('LPUSH', KEYS[1])" 1 k`: "LPUSH ZADD",
+		`EVAL "redis.call('SET', KEYS[1], ARGV[1])" 1 atomic ` + large:          "EVAL",
+		`EVAL "redis.set_repl(0)" 0`:                                            "EVAL",
+		`EVAL "return ` + strings.Repeat("not ", 400) + `1" 0`:                  "EVAL",
+		"SET atomic " + large:                                                   "SET",
+		"MULTI;SET atomic " + large + ";EXEC":                                   "SET",
+		"MULTI;SETNX zero v;EXEC":                                               "SETNX",
+		"GET " + strings.Repeat("k", 1025):                                      "GET",
+		"SET k v IFEQ old":                                                      "SET IFEQ",
+		"HSCAN k 0 NOVALUES":                                                    "HSCAN NOVALUES",
+		"SELECT 1":                                                              "SELECT",
+		"SCRIPT KILL":                                                           "SCRIPT KILL",
+		"CLIENT REPLY OFF":                                                      "CLIENT REPLY",
+		"EVAL syntax 0;SET k v what;INCRBY k x;CLIENT MAINT_NOTIFICATIONS":      "", // Redis rejects these too.
+	} {
+		inWorld(t, withPrograms, func(w *world) {
+			u := w.dial()
+			for command := range strings.SplitSeq(commands, ";") {
+				u.do(command)
+			}
+			if got := refusedCommands(w.server); got != want {
+				w.t.Errorf("%.60s: counted %q, want %q", commands, got, want)
+			}
+		})
+	}
+	inWorld(t, withPrograms, func(w *world) {
+		u := w.dial()
+		u.send(encode("SET", "k", strings.Repeat("x", maxCommandBytes)))
+		if u.reply(); refusedCommands(w.server) != "SET" {
+			w.t.Errorf("a command that is too large to read: counted %q", refusedCommands(w.server))
+		}
+	})
+	inSecured(t, certs.Require, func(s *secured) {
+		s.as("app", "script batch").talk(`GET k => -NOPERM…` + "\n" + `EVAL "redis.pcall('DEL', KEYS[1])" 1 k => $-1`)
+		if got := refusedCommands(s.server); got != "DEL GET" {
+			s.t.Errorf("commands without a grant: counted %q", got)
+		}
+	}, withPrograms)
+}
+
+// refusedCommands returns one name for each refusal that s has counted, latest first.
+func refusedCommands(s *Server) (names string) {
+	for _, r := range s.Refusals() {
+		names += strings.Repeat(r.Command+" ", int(r.Count))
+	}
+	return strings.TrimSpace(names)
+}
+
 func TestMessages(t *testing.T) {
 	rpctest.Check(t, []rpctest.Message{
 		rpctest.Of("program", program{"k", [][][]byte{withName("get", []byte("k"))}, reads | scripts, true, 7, time.Minute, 16}, programEncoding),
-		rpctest.Of("program-result", programResult{[][]byte{[]byte(":1\r\n")}, "ERR", true, writes, refusal{"ZADD", "None."}}, resultEncoding),
+		rpctest.Of("program-result", programResult{[][]byte{[]byte(":1\r\n")}, "ERR", true, writes, []refusal{{"ZADD", "None."}}}, resultEncoding),
 		rpctest.Of("find-script-request", script.Digest("return"), findScriptMethod.Request),
 		rpctest.Of("find-script-reply", foundScript{"return", true, true}, findScriptMethod.Reply),
 		rpctest.Of("load-script-request", "return", loadScriptMethod.Request),

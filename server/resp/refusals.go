@@ -3,6 +3,7 @@ package resp
 import (
 	"errors"
 	"slices"
+	"strings"
 	"sync"
 	"time"
 
@@ -11,8 +12,9 @@ import (
 	"starling/server/health/diagnosis"
 )
 
-// A refusal describes a command that Redis would have run. Many libraries hide the error, so refusals are
-// reported to the operator. Neither field contains text from a client, which could be confidential.
+// A refusal describes a command that Redis would have run, or that lacks a grant. Many libraries hide the
+// error, so refusals are reported to the operator. Neither field contains text from a client, which
+// could be confidential.
 type refusal struct {
 	// Command is an upper-case name, and is empty if nothing was refused.
 	Command string
@@ -27,11 +29,19 @@ const (
 	refusalRetention = time.Hour
 )
 
-func refusalOf(err error) refusal {
-	if reply, ok := errors.AsType[*errorReply](err); ok {
+// refusalOf returns the refusal in an error of cmd, or zero if there is none. cmd is nil if the name of
+// the command could not be read.
+func refusalOf(cmd *command, err error) refusal {
+	reply, ok := errors.AsType[*errorReply](err)
+	switch {
+	case !ok:
+		return refusal{}
+	case reply.refusal.Command != "" || reply.refusal.Remedy == "":
 		return reply.refusal
+	case cmd == nil || cmd.name == "":
+		return refusal{unknownCommand, reply.refusal.Remedy}
 	}
-	return refusal{}
+	return refusal{strings.ToUpper(cmd.name), reply.refusal.Remedy}
 }
 
 // refusalLog counts refusals. It is safe for concurrent use.

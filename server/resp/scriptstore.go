@@ -29,6 +29,8 @@ const (
 	// peerTimeout limits a request to another node's script store. A member that appears to be down gets
 	// only downPeerTimeout, because clients wait for NOSCRIPT before they send a script.
 	peerTimeout, downPeerTimeout = time.Second, 100 * time.Millisecond
+	// maxFlushTime limits a successful SCRIPT FLUSH; see [scriptStore.keepFetchedFrom].
+	maxFlushTime = 3 * peerTimeout
 	// scriptsRecord is the name under which the loaded scripts are saved.
 	scriptsRecord = "redis-scripts"
 )
@@ -44,7 +46,16 @@ type scriptStore struct {
 
 	mu             sync.Mutex
 	loaded, cached scriptCache
+	// keepFetchedFrom is maxFlushTime after the last flush or the start of this node. A lookup that begins
+	// earlier may reach a member that the same flush has not reached yet, so its result is not stored.
+	keepFetchedFrom time.Time
 }
+
+// visibility determines whether EVALSHA can find a compiled script. Only a script that a client has sent is
+// published. Otherwise an EVALSHA that runs during a flush would bring its script back.
+type visibility bool
+
+const publish, keepPrivate visibility = true, false
 
 // foundScript is the result of looking for a script at one node.
 type foundScript struct {
@@ -59,7 +70,7 @@ func openScriptStore(o *Options) (*scriptStore, error) {
 		return nil, err
 	}
 	sources, err := savedScriptsEncoding.Decode(saved)
-	s := &scriptStore{opts: o}
+	s := &scriptStore{opts: o, keepFetchedFrom: time.Now().Add(maxFlushTime)}
 	for _, source := range sources {
 		s.loaded.add(storedScript{sha: script.Digest(source), source: source}, maxLoadedBytes)
 	}
@@ -67,25 +78,26 @@ func openScriptStore(o *Options) (*scriptStore, error) {
 }
 
 // compile is like [script.Compile], but caches the result.
-func (s *scriptStore) compile(source string, hold func(int) error) (*script.Script, error) {
+func (s *scriptStore) compile(source string, v visibility, hold func(int) error) (*script.Script, error) {
 	sha := script.Digest(source)
 	s.mu.Lock()
 	stored, _ := s.cached.get(sha)
 	s.mu.Unlock()
-	if stored.compiled != nil && stored.source == source { // SHA-1 has collisions.
-		return stored.compiled, nil
+	compiled := stored.compiled
+	if compiled == nil || stored.source != source { // SHA-1 has collisions.
+		var err error
+		if compiled, err = script.Compile(source, hold); err != nil {
+			return nil, err
+		}
+	} else if v == keepPrivate || !stored.isPrivate {
+		return compiled, nil
 	}
-	compiled, err := script.Compile(source, hold)
-	if err == nil {
-		s.cache(storedScript{sha, source, compiled})
-	}
-	return compiled, err
-}
-
-func (s *scriptStore) cache(stored storedScript) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.cached.add(stored, maxCachedBytes)
+	stored, exists := s.cached.get(sha) // A flush may have run in the meantime.
+	isPublished := v == publish || exists && !stored.isPrivate && stored.source == source
+	s.cached.add(storedScript{sha: sha, source: source, compiled: compiled, isPrivate: !isPublished}, maxCachedBytes)
+	return compiled, nil
 }
 
 // find returns the source of a script that this node or any reachable member has.
@@ -97,6 +109,7 @@ func (s *scriptStore) find(ctx context.Context, name []byte) (source string, ok 
 	if local, _ := s.handleFind(ctx, sha); local.Exists {
 		return local.Source, true
 	}
+	began := time.Now()
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	var remote atomic.Pointer[foundScript]
@@ -109,14 +122,20 @@ func (s *scriptStore) find(ctx context.Context, name []byte) (source string, ok 
 		return err
 	})
 	found := remote.Load()
-	switch {
-	case found == nil:
+	if found == nil {
 		return "", false
-	case found.IsLoaded:
-		_, _ = s.handleLoad(ctx, found.Source) // If the save fails, the peer still has its copy.
-	default:
-		s.cache(storedScript{sha: sha, source: found.Source})
 	}
+	_ = s.changeAndSave(func() bool { // If the save fails, the peer still has its copy.
+		switch fetched := (storedScript{sha: sha, source: found.Source}); {
+		case began.Before(s.keepFetchedFrom):
+		case found.IsLoaded:
+			s.loaded.add(fetched, maxLoadedBytes)
+			return true
+		default:
+			s.cached.add(fetched, maxCachedBytes)
+		}
+		return false
+	})
 	return found.Source, true
 }
 
@@ -147,11 +166,12 @@ func (s *scriptStore) load(ctx context.Context, source string) error {
 
 // flush removes all scripts from all members. It returns an error reply unless all have confirmed that.
 func (s *scriptStore) flush(ctx context.Context) error {
+	began := time.Now()
 	failed := s.callPeers(ctx, func(ctx context.Context, id ring.NodeID) error {
 		_, err := flushScriptsMethod.Call(ctx, s.opts.Peers, id, struct{}{})
 		return err
 	})
-	if _, err := s.handleFlush(ctx, struct{}{}); err != nil {
+	if _, err := s.handleFlush(ctx, struct{}{}); err != nil || time.Since(began) > maxFlushTime {
 		failed++
 	}
 	if failed > 0 {
@@ -181,8 +201,10 @@ func (s *scriptStore) handleFind(_ context.Context, sha string) (foundScript, er
 	if stored, ok := s.loaded.get(sha); ok {
 		return foundScript{Source: stored.source, Exists: true, IsLoaded: true}, nil
 	}
-	stored, ok := s.cached.get(sha)
-	return foundScript{Source: stored.source, Exists: ok}, nil
+	if stored, ok := s.cached.get(sha); ok && !stored.isPrivate {
+		return foundScript{Source: stored.source, Exists: true}, nil
+	}
+	return foundScript{}, nil
 }
 
 func (s *scriptStore) handleLoad(_ context.Context, source string) (struct{}, error) {
@@ -198,7 +220,7 @@ func (s *scriptStore) handleLoad(_ context.Context, source string) (struct{}, er
 
 func (s *scriptStore) handleFlush(context.Context, struct{}) (struct{}, error) {
 	return struct{}{}, s.changeAndSave(func() bool {
-		s.loaded, s.cached = scriptCache{}, scriptCache{}
+		s.loaded, s.cached, s.keepFetchedFrom = scriptCache{}, scriptCache{}, time.Now().Add(maxFlushTime)
 		return true
 	})
 }
@@ -223,6 +245,7 @@ func (s *scriptStore) changeAndSave(change func() bool) error {
 type storedScript struct {
 	sha, source string
 	compiled    *script.Script // may be nil
+	isPrivate   bool           // see visibility
 }
 
 func (s storedScript) size() int {

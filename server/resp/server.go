@@ -88,6 +88,9 @@ type Options struct {
 
 	// MaxValueBytes limits the size of a string or of one field's value. The default is 1 MiB.
 	MaxValueBytes int
+	// MaxInflightBytes is the size of the budget behind Admission. A command that exhausts it alone gets a
+	// permanent error. The default is 256 MiB.
+	MaxInflightBytes int64
 	// MaxConnections limits the number of open connections. The default is 8192.
 	MaxConnections int
 	// Timeout bounds a command, or one page of a command that walks a database. The default
@@ -117,6 +120,7 @@ func (o Options) withDefaults() (Options, error) {
 		return o, errors.New("resp: KV, Lists, Cluster, Admission, Guard, Records, Peers, OtherMembers and Databases must be set")
 	}
 	o.MaxValueBytes = cmp.Or(o.MaxValueBytes, 1<<20)
+	o.MaxInflightBytes = cmp.Or(o.MaxInflightBytes, 256<<20)
 	o.MaxConnections = cmp.Or(o.MaxConnections, 8192)
 	o.Timeout = min(cmp.Or(o.Timeout, maxTimeout), maxTimeout)
 	o.ShutdownGrace = cmp.Or(o.ShutdownGrace, 10*time.Second)

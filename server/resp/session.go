@@ -60,7 +60,8 @@ func hello(c *conn, args [][]byte) (err error) {
 func selectDatabase(c *conn, args [][]byte) error {
 	n, ok := crdt.ParseInt(args[0])
 	if count := len(c.opts.Databases); !ok || n < 0 || n >= int64(count) {
-		return reject("ERR DB index is out of range: the redis_databases setting defines databases 0 to %d", count-1)
+		return reject("ERR DB index is out of range: the redis_databases setting defines databases 0 to %d", count-1).
+			remediedBy("Add the database to redis_databases, or configure the application to use another one.")
 	}
 	c.selected = int(n)
 	c.out.ok()
@@ -122,6 +123,10 @@ func clientCommand(c *conn, args [][]byte) error {
 		c.out.ok()
 	case sub == "TRACKING":
 		return unsupported("CLIENT TRACKING", "a node does not see all writes, so it cannot invalidate a client's cache; turn client-side caching off")
+	case slices.Contains([]string{"LIST", "INFO", "KILL", "PAUSE", "UNPAUSE", "UNBLOCK"}, sub):
+		return unsupported("CLIENT "+sub, noAdministration)
+	case slices.Contains([]string{"REPLY", "CACHING", "GETREDIR", "TRACKINGINFO", "NO-EVICT", "NO-TOUCH"}, sub):
+		return unsupported("CLIENT "+sub, notImplemented)
 	default:
 		return reject("ERR unknown subcommand or wrong number of arguments for '%s': CLIENT supports ID, GETNAME, SETNAME and SETINFO", sub)
 	}

@@ -80,6 +80,8 @@ func set(c *conn, args [][]byte) (err error) {
 			if e.ExpiresMS, err = c.positiveExpiry(form, rest[0]); err != nil {
 				return err
 			}
+		case slices.Contains([]string{"IFEQ", "IFNE", "IFDEQ", "IFDNE"}, option):
+			return unsupported("SET "+option, notImplemented)
 		default:
 			return errSyntax
 		}

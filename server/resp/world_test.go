@@ -51,6 +51,7 @@ type world struct {
 	stoodStill      atomic.Bool
 	largestBatch    atomic.Int64
 	maxBytes        int64 // of the budget, unless 0
+	beforePut       func()
 
 	mu      sync.Mutex
 	objects map[object.Ref]object.Object
@@ -59,6 +60,8 @@ type world struct {
 	calls   int
 	record  []byte
 	written []string // the keys of all puts, in order
+	// bytesInConsensus is the charge after the evaluations of the last linearizable request.
+	bytesInConsensus int64
 }
 
 // inWorld runs a test in virtual time, and checks that the whole budget is given back.
@@ -123,13 +126,14 @@ func (w *world) SaveMeta(name string, b []byte) error {
 
 // decide applies a change to a linearizable key. Like a proposer that is outvoted once, it evaluates
 // the change twice.
-func (w *world) decide(ref object.Ref, change register.Change) (register.Outcome, error) {
+func (w *world) decide(ctx context.Context, ref object.Ref, change register.Change) (register.Outcome, error) {
 	w.seq++
-	p := register.Proposer{Change: change, Interpret: func(code []byte, d *register.Draft) ([]byte, bool) {
-		return w.server.Interpret(w.t.Context(), code, d)
-	}}
+	interpret, release := w.server.NewInterpreter(ctx)
+	defer release()
+	p := register.Proposer{Change: change, Interpret: interpret}
 	_, _ = p.Propose(w.objects[ref], register.Ballot(w.seq), time.Now().UnixMilli())
 	next, err := p.Propose(w.objects[ref], register.Ballot(w.seq), time.Now().UnixMilli())
+	w.bytesInConsensus = w.bytes.Load()
 	w.objects[ref] = register.Accept(next).Request.Merge
 	return next.Outcome, cmp.Or(err, next.Err)
 }
@@ -181,17 +185,20 @@ func (w *world) mayPanic(key string) {
 	}
 }
 
-func (w *world) Get(_ context.Context, req coordinator.GetRequest) (coordinator.GetResult, error) {
+func (w *world) Get(ctx context.Context, req coordinator.GetRequest) (coordinator.GetResult, error) {
 	defer w.call()()
 	w.mayPanic(req.Key)
 	if w.buckets.Find(req.Bucket).Properties.Mode == datatype.Linearizable {
-		outcome, err := w.decide(object.Ref{Bucket: req.Bucket, Key: req.Key}, register.Change{})
+		outcome, err := w.decide(ctx, object.Ref{Bucket: req.Bucket, Key: req.Key}, register.Change{})
 		return coordinator.GetResult{Object: outcome.Value, Fence: outcome.Fence}, err
 	}
 	return coordinator.GetResult{Object: w.objects[object.Ref{Bucket: req.Bucket, Key: req.Key}]}, w.broken[req.Key]
 }
 
-func (w *world) Put(_ context.Context, req coordinator.Write) (res coordinator.PutResult, err error) {
+func (w *world) Put(ctx context.Context, req coordinator.Write) (res coordinator.PutResult, err error) {
+	if w.beforePut != nil {
+		w.beforePut()
+	}
 	defer w.call()()
 	w.mayPanic(req.Key)
 	if err := w.broken[req.Key]; err != nil {
@@ -202,7 +209,7 @@ func (w *world) Put(_ context.Context, req coordinator.Write) (res coordinator.P
 	if w.buckets.Find(req.Bucket).Properties.Mode == datatype.Linearizable {
 		binary.BigEndian.PutUint64(req.ID[:], w.seq)
 		change, _ := req.Change(req.If)
-		outcome, err := w.decide(ref, change)
+		outcome, err := w.decide(ctx, ref, change)
 		return coordinator.PutResult{Edited: outcome.Edited, Reply: outcome.Reply}, err
 	}
 	o := w.objects[ref]

@@ -52,7 +52,8 @@ func TestRedisSuite(t *testing.T) {
 	if *redisSource == "" {
 		t.Fatal("set -redis-source to the unpacked source of Redis 7.0")
 	}
-	dir, page := t.TempDir(), redisPage(t)
+	const pageName = "docs/design/redis.md"
+	dir, page := t.TempDir(), readPages(t, pageName)[pageName]
 	noError(t, os.CopyFS(filepath.Join(dir, "tests"), os.DirFS(filepath.Join(*redisSource, "tests"))))
 	client := filepath.Join(dir, "tests", "support", "redis.tcl")
 	text, err := os.ReadFile(client)
