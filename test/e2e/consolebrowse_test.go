@@ -35,7 +35,7 @@ func testConsoleBrowsesBuckets(b *browser, c *cluster) {
 	b.inspect("buckets")
 	b.click(`#buckets [href$="console-shop"]`)
 	b.waitFor("the first page", listedKeys(50, "U+0020a"))
-	for _, shown := range []string{"command line only", "<img src=x>", "lineU+000AbreakU+202E"} {
+	for _, shown := range []string{"<img src=x>", "lineU+000AbreakU+202E"} {
 		b.waitFor(shown, text("#key-page", shown))
 	}
 	b.inspect("bucket-keys")
@@ -54,8 +54,38 @@ func testConsoleBrowsesBuckets(b *browser, c *cluster) {
 	b.waitFor("the one match", listedKeys(1, keys[3]))
 	b.click("#key-page a")
 	b.waitFor("its value", fmt.Sprintf(`document.querySelector('#value').value === '%x'`, keys[3]))
+	testConsoleEditsDotKeys(b, c)
 	b.eval(`location.hash = '#/keys/console-sessions'`, nil)
 	b.waitFor("no editor for the other bucket's key", `!document.querySelector('#write').checkVisibility()`)
+}
+
+// A browser would resolve the keys "." and ".." to the listing of their bucket, and to the bucket itself.
+func testConsoleEditsDotKeys(b *browser, c *cluster) {
+	wantStored := func(path, want string) {
+		if got := c.do(200, "GET", 1, path, "").body; string(got) != want {
+			c.t.Errorf("%s holds %s, want %s", path, got, want)
+		}
+	}
+	b.eval(`location.hash = '#/buckets/console-shop'`, nil)
+	b.click(`#key-page a[title=".."]`)
+	b.waitFor("the value of ..", `document.querySelector('#value').value === '2e2e'`)
+	b.fill("#value", "edited")
+	b.click("#write")
+	b.waitFor("the write", text("#result", "Written"))
+	wantStored("/v1/buckets/console-shop/keys/%2E%2E", "edited")
+	b.click("#delete")
+	b.click("#delete")
+	b.waitFor("the delete", text("#found", "The key has no value"))
+	wantStored("/v1/buckets/console-shop/keys/user%2F00", fmt.Sprintf("%x", "user/00"))
+
+	c.do(200, "PUT", 1, "/v1/buckets/console-dots", `{"conflicts":"map"}`)
+	c.do(200, "PATCH", 1, "/v1/buckets/console-dots/keys/%2E", `{"a":1}`, "Content-Type", "application/json")
+	b.eval(`location.hash = '#/keys/console-dots/.'`, nil)
+	b.waitFor("the map in .", `document.querySelector('#value').value.includes('"a": 1')`)
+	b.fill("#value", `{"b":9007199254740993}`)
+	b.click("#write")
+	b.waitFor("the patch", text("#result", "Written"))
+	wantStored("/v1/buckets/console-dots/keys/%2E", `{"b":9007199254740993}`)
 }
 
 // sparsePage is a page of a bucket whose only key follows 25 empty pages.

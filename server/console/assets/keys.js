@@ -57,7 +57,7 @@ export function mount(root) {
     const bytes = form.value === 'base64' ? fromBase64(key.value) : fromText(key.value);
     if (bytes === null) throw new Problem('The key is not base64.');
     if (bytes.length === 0 || bytes.length > maxKeyBytes) throw new Problem(`A key has 1 to ${maxKeyBytes} bytes; this one has ${formatNumber(bytes.length)}.`);
-    if (isDotSegment(bytes) || isDotSegment(fromText(name))) throw new Problem('Browsers cannot request "." or "..". Use the command line instead.');
+    if (isDotSegment(fromText(name))) throw new Problem('Browsers cannot request the buckets "." and "..". Use the command line instead.');
     return { bucket: name, key: bytes };
   }
 
@@ -106,6 +106,7 @@ export function mount(root) {
     const controller = new AbortController();
     state.explainRequest = controller;
     try {
+      if (isDotSegment(state.key)) throw new Problem(`browsers cannot request the replicas of this key. Run starling explain ${state.bucket} ${toText(state.key)}`);
       const doc = await fetchJSON(`v1/explain/${state.bucket}/${percentEncode(state.key)}`, { signal: controller.signal });
       if (state.explainRequest === controller) showExplanation(doc, null);
     } catch (error) {

@@ -35,9 +35,6 @@ function decode(text, base64) {
 
 // renderKeyLink renders a key as a link to its page in the Keys view.
 export function renderKeyLink(bucket, key) {
-  if (isDotSegment(key)) {
-    return h('span', { class: 'key-name' }, toText(key), h('span', { class: 'tag', title: 'Browsers cannot request "." or "..".' }, 'command line only'));
-  }
   return h('a', { class: 'key-name', href: `#/keys/${bucket}/${percentEncode(key)}`, title: toText(key) }, renderKey(key));
 }
 

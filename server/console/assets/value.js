@@ -2,7 +2,8 @@
 // replaces the values that were read.
 
 import { sendRequest, parseJSON, Problem, toProblem } from './api.js';
-import { isEditable, fromBase64, fromText, percentEncode, toBase64, toText } from './bytes.js';
+import { sendInBatch } from './batch.js';
+import { isEditable, fromBase64, fromText, isDotSegment, percentEncode, toBase64, toText } from './bytes.js';
 import { h } from './dom.js';
 import { diffMap, indentJSON, parseTypedMap, typedMapType } from './map.js';
 import { formatBytes, truncate, formatCount, formatList, formatTime } from './text.js';
@@ -77,9 +78,13 @@ export class ValueCard {
     this.read();
   }
 
-  path(parameters = {}) {
+  parameters() {
     const level = this.level();
-    const query = new URLSearchParams({ ...(level ? { consistency: level } : {}), ...parameters }).toString();
+    return level ? { consistency: level } : {};
+  }
+
+  path() {
+    const query = new URLSearchParams(this.parameters()).toString();
     return `v1/buckets/${this.bucket}/keys/${percentEncode(this.key)}${query ? `?${query}` : ''}`;
   }
 
@@ -91,7 +96,9 @@ export class ValueCard {
     this.inFlight[kind] = requestToken;
     let failed = null;
     try {
-      const response = await sendRequest(this.path(), { waitMS, ...options });
+      const response = await (isDotSegment(this.key)
+        ? sendInBatch(this.bucket, this.key, this.parameters(), { waitMS, ...options })
+        : sendRequest(this.path(), { waitMS, ...options }));
       if (this.inFlight[kind] === requestToken) onResponse(response);
     } catch (error) {
       failed = error;
