@@ -21,7 +21,8 @@ type Client struct {
 	// connection and so may have been sent.
 	traced     bool
 	start      time.Time
-	ctx        context.Context // Canceled by Close.
+	wallNow    func() time.Time // Tests replace it.
+	ctx        context.Context  // Canceled by Close.
 	cancel     context.CancelFunc
 	configured []*endpoint
 	routes     atomic.Pointer[routes]
@@ -36,7 +37,7 @@ func New(o Options) (*Client, error) {
 	if err != nil {
 		return nil, err
 	}
-	c := &Client{opts: o, start: time.Now()}
+	c := &Client{opts: o, start: time.Now(), wallNow: func() time.Time { return time.Now().Round(0) }}
 	var all []*endpoint
 	for _, s := range slices.Concat(o.Endpoints, o.Fallbacks) {
 		u, err := o.Endpoint(s)
@@ -64,9 +65,19 @@ func New(o Options) (*Client, error) {
 	return c, nil
 }
 
+// FromEnv returns a client with the options of [OptionsFromEnv].
+func FromEnv() (*Client, error) {
+	o, err := OptionsFromEnv()
+	if err != nil {
+		return nil, err
+	}
+	return New(o)
+}
+
 // Close stops the background ring refresh and waits for it to finish. It also closes idle
 // connections, unless the caller supplied Options.HTTPClient. Calls in progress continue, and later
-// calls fail with [ErrClosed]. Close may be called more than once.
+// calls fail with [ErrClosed]. Close may be called more than once. A client that is used until the
+// process exits need not be closed.
 func (c *Client) Close() {
 	c.ring.mu.Lock()
 	c.ring.closed = true

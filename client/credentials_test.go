@@ -151,3 +151,17 @@ func TestCertsDirIsReloaded(t *testing.T) {
 	c.reloadCredentials()
 	put(t, c, "without a certificate file")
 }
+
+func TestOptionsFromEnv(t *testing.T) {
+	t.Setenv("STARLING_ENDPOINT", " ")
+	if _, err := FromEnv(); err == nil {
+		t.Error("FromEnv succeeded without an endpoint")
+	}
+	for name, value := range map[string]string{"ENDPOINT": "a:1, b:1,", "CERTS_DIR": "certs", "TOKEN": "token\n", "USER": "ada", "PASSWORD": "secret"} {
+		t.Setenv("STARLING_"+name, value)
+	}
+	o, err := OptionsFromEnv()
+	if err != nil || len(o.Endpoints) != 2 || o.Endpoints[1] != "b:1" || o.CertsDir != "certs" || o.Token != "token" || o.User != "ada" || o.Password != "secret" {
+		t.Errorf("got %+v and %v", o, err)
+	}
+}

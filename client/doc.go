@@ -26,6 +26,7 @@
 // [Client.Keys] iterates over the keys of a bucket in byte order, and [Client.DeletePrefix] deletes
 // the keys with a prefix. [Client.Batch] executes many operations in one request.
 // [Client.Watch] iterates over the changes of a key, and [Client.Changes] over the changes of a bucket.
+// [WatchJSON] follows a setting that has a default.
 //
 // # Cluster administration
 //

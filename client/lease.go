@@ -10,6 +10,7 @@ import (
 	"math/rand/v2"
 	"net/http"
 	"os"
+	"sync"
 	"sync/atomic"
 	"time"
 )
@@ -70,18 +71,23 @@ type Lease struct {
 	ttl         time.Duration
 	ctx         context.Context
 	cancel      context.CancelCauseFunc
-	// Closed when renewLoop exits. Until then, renewLoop owns etag.
-	renewDone chan struct{}
-	etag      string
+	// background runs renewLoop, which owns etag until it exits, and watchWallClock.
+	background sync.WaitGroup
+	etag       string
 	// term is replaced by each successful write.
 	term atomic.Pointer[leaseTerm]
 }
 
 // leaseTerm is the period that follows one successful write of a lease.
 type leaseTerm struct {
-	written  time.Time     // The time just before the write was sent.
-	extended chan struct{} // Closed when the next term begins.
+	written     time.Time     // The time just before the write was sent.
+	wallWritten time.Time     // The same time by the wall clock.
+	extended    chan struct{} // Closed when the next term begins.
 }
+
+// wallCheckInterval is how often a lease reads the wall clock. Timers and the monotonic clock stop while
+// the machine sleeps, but the lease expires regardless.
+const wallCheckInterval = 100 * time.Millisecond
 
 // Lock acquires the lease on a key in a linearizable bucket. It keeps retrying, even while the
 // cluster is unavailable, until it succeeds or ctx ends. While the lease is held, Lock watches the key,
@@ -91,7 +97,7 @@ type leaseTerm struct {
 // If Lock returns an error, the lease may still have been acquired. It then expires unused.
 func (c *Client) Lock(ctx context.Context, bucket, key string, o *LockOptions) (*Lease, error) {
 	o = cmp.Or(o, &LockOptions{})
-	l := &Lease{c: c, bucket: bucket, key: key, ttl: cmp.Or(o.TTL, DefaultLeaseTTL), renewDone: make(chan struct{})}
+	l := &Lease{c: c, bucket: bucket, key: key, ttl: cmp.Or(o.TTL, DefaultLeaseTTL)}
 	if l.ttl < time.Second {
 		return nil, fmt.Errorf("%w: lease TTL is %v; must be at least 1s", ErrInvalid, l.ttl)
 	}
@@ -101,7 +107,8 @@ func (c *Client) Lock(ctx context.Context, bucket, key string, o *LockOptions) (
 		return nil, err
 	}
 	l.ctx, l.cancel = context.WithCancelCause(c.ctx)
-	go l.renewLoop()
+	l.background.Go(l.renewLoop)
+	l.background.Go(l.watchWallClock)
 	return l, nil
 }
 
@@ -205,11 +212,11 @@ func (l *Lease) acquireFrom(ctx context.Context, v *Value) (held string, _ error
 
 func (l *Lease) write(ctx context.Context, o PutOptions) (*WriteResult, error) {
 	o.TTL, o.Timeout, o.ContentType = l.ttl, l.timeout(), "application/json"
-	began := time.Now()
+	began, wallBegan := time.Now(), l.c.wallNow()
 	w, err := l.c.Put(ctx, l.bucket, l.key, l.value, &o)
 	if err == nil {
 		l.etag = w.ETag
-		if previous := l.term.Swap(&leaseTerm{began, make(chan struct{})}); previous != nil {
+		if previous := l.term.Swap(&leaseTerm{began, wallBegan, make(chan struct{})}); previous != nil {
 			close(previous.extended)
 		}
 	}
@@ -217,19 +224,44 @@ func (l *Lease) write(ctx context.Context, o PutOptions) (*WriteResult, error) {
 }
 
 func (l *Lease) renewLoop() {
-	defer close(l.renewDone)
 	for sleep(l.ctx, time.Until(l.term.Load().written.Add(l.ttl/4))) {
 		l.renew()
 	}
 }
 
+// watchWallClock ends the lease soon after the machine wakes up too late to renew it, even if a renewal is
+// in progress.
+func (l *Lease) watchWallClock() {
+	for sleep(l.ctx, wallCheckInterval) {
+		if l.sleptFor(l.term.Load()) > 0 && !l.isValid() {
+			l.cancel(errPaused)
+		}
+	}
+}
+
+// sleptFor returns how much further the wall clock has advanced than the monotonic clock since t began. It
+// ignores the small differences that come from reading the clocks one after the other.
+func (l *Lease) sleptFor(t *leaseTerm) time.Duration {
+	if d := l.c.wallNow().Sub(t.wallWritten) - time.Since(t.written); d > 10*time.Millisecond {
+		return d
+	}
+	return 0
+}
+
+func (l *Lease) isValid() bool {
+	deadline, _ := l.Deadline()
+	return !time.Now().After(deadline)
+}
+
+var errPaused = fmt.Errorf("%w: this process was paused until it was too late to renew it", ErrLeaseLost)
+
 // renew extends the lease. If that fails, it cancels the lease's context with ErrLeaseLost.
 func (l *Lease) renew() {
-	deadline, _ := l.Deadline()
-	if time.Now().After(deadline) {
-		l.cancel(fmt.Errorf("%w: this process was paused until it was too late to renew it", ErrLeaseLost))
+	if !l.isValid() {
+		l.cancel(errPaused)
 		return
 	}
+	deadline, _ := l.Deadline()
 	ctx, cancel := context.WithDeadline(l.ctx, deadline)
 	defer cancel()
 	for {
@@ -265,7 +297,8 @@ func writeIfFenceMatches(fence uint64, etag string, write func(etag string) (*Wr
 }
 
 // Context returns a context that is canceled when the lease is lost, the lease is unlocked, or the
-// client is closed. If the lease was lost, the cause is [ErrLeaseLost].
+// client is closed. If the lease was lost, the cause is [ErrLeaseLost]. If the machine sleeps past the
+// lease's deadline, or its wall clock is set past it, the context is canceled within 100 ms afterwards.
 func (l *Lease) Context() context.Context { return l.ctx }
 
 // Deadline returns the time at which the lease counts as lost unless it is renewed, and a channel
@@ -273,14 +306,14 @@ func (l *Lease) Context() context.Context { return l.ctx }
 // Use Deadline to tell another process when to stop, in case this process is paused or killed.
 func (l *Lease) Deadline() (deadline time.Time, extended <-chan struct{}) {
 	t := l.term.Load()
-	return t.written.Add(l.validity()), t.extended
+	return t.written.Add(l.validity() - l.sleptFor(t)), t.extended
 }
 
 // Unlock releases the lease. It returns [ErrLeaseLost] if the lease was no longer held. After any
 // other error, the lease expires at the end of its TTL.
 func (l *Lease) Unlock(ctx context.Context) error {
 	l.cancel(nil)
-	<-l.renewDone
+	l.background.Wait()
 	return l.c.deleteLease(ctx, l.bucket, l.key, l.Fence, l.etag)
 }
 

@@ -9,6 +9,7 @@ import (
 	"net"
 	"net/http"
 	"net/url"
+	"os"
 	"strings"
 	"time"
 )
@@ -79,6 +80,21 @@ type Options struct {
 	// Logger receives debug messages about unreachable nodes and failed ring refreshes. If it is
 	// nil, nothing is logged.
 	Logger *slog.Logger
+}
+
+// OptionsFromEnv returns the endpoints and credentials in the environment variables that the starling
+// command also reads. STARLING_ENDPOINT is required, and holds addresses that are separated by commas.
+// STARLING_CERTS_DIR, STARLING_TOKEN, STARLING_USER and STARLING_PASSWORD are optional.
+func OptionsFromEnv() (Options, error) {
+	o := Options{
+		Endpoints: strings.Fields(strings.ReplaceAll(os.Getenv("STARLING_ENDPOINT"), ",", " ")),
+		CertsDir:  os.Getenv("STARLING_CERTS_DIR"), Token: strings.TrimSpace(os.Getenv("STARLING_TOKEN")),
+		User: os.Getenv("STARLING_USER"), Password: os.Getenv("STARLING_PASSWORD"),
+	}
+	if len(o.Endpoints) == 0 {
+		return Options{}, errors.New("client: STARLING_ENDPOINT is not set; set it to the address of a node, such as 127.0.0.1:4700")
+	}
+	return o, nil
 }
 
 // withDefaults validates the options and fills in the defaults.

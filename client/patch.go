@@ -79,7 +79,7 @@ func (op MapOp) MarshalJSON() ([]byte, error) {
 	return json.Marshal(fields)
 }
 
-// PatchOptions configures [Client.Patch]. Nil or the zero value selects a quorum write.
+// PatchOptions configures [Client.PatchWith] and [Client.PatchJSON]. Nil or the zero value selects a quorum write.
 type PatchOptions struct {
 	// Consistency is the consistency of the write and of the read that precedes it. Strict and
 	// Sloppy are ignored.
@@ -109,10 +109,18 @@ type PatchResult struct {
 	Data []byte
 }
 
+// String returns the map after the patch, as JSON.
+func (r *PatchResult) String() string { return string(r.Data) }
+
 // Patch applies operations to a key in a bucket whose conflict mode is "map", in order and
 // atomically. It creates the key if necessary. Like [Client.Add], it retries at other nodes, and
 // takes effect once. If [MaybeApplied] is true for the returned error, the outcome is unknown.
-func (c *Client) Patch(ctx context.Context, bucket, key string, ops []MapOp, o *PatchOptions) (*PatchResult, error) {
+func (c *Client) Patch(ctx context.Context, bucket, key string, ops ...MapOp) (*PatchResult, error) {
+	return c.PatchWith(ctx, bucket, key, nil, ops...)
+}
+
+// PatchWith is like [Client.Patch], but takes options.
+func (c *Client) PatchWith(ctx context.Context, bucket, key string, o *PatchOptions, ops ...MapOp) (*PatchResult, error) {
 	body, err := json.Marshal(append([]MapOp{}, ops...))
 	if err != nil {
 		return nil, fmt.Errorf("%w: encode the operations: %w", ErrInvalid, err)
@@ -120,7 +128,7 @@ func (c *Client) Patch(ctx context.Context, bucket, key string, ops []MapOp, o *
 	return c.PatchJSON(ctx, bucket, key, body, o)
 }
 
-// PatchJSON is like [Client.Patch], but takes JSON text: either a JSON Merge Patch (RFC 7396), or
+// PatchJSON is like [Client.PatchWith], but takes JSON text: either a JSON Merge Patch (RFC 7396), or
 // an array of operations.
 func (c *Client) PatchJSON(ctx context.Context, bucket, key string, body []byte, o *PatchOptions) (*PatchResult, error) {
 	if o == nil {

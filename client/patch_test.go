@@ -25,7 +25,7 @@ func TestPatchIsRetriedOnlyWithAnIdempotencyKey(t *testing.T) {
 	c := newClient(t, Options{Endpoints: []string{srv.URL}, DisableRing: true, Attempts: 2, Backoff: time.Microsecond})
 	patch := func(o *PatchOptions) (sent []string) {
 		ops := []MapOp{SetField(FieldPath("a/b", "~"), nil), RemoveField("/b"), Increment("/n", 0)}
-		if _, err := c.Patch(t.Context(), "b", "k", ops, o); !MaybeApplied(err) {
+		if _, err := c.PatchWith(t.Context(), "b", "k", o, ops...); !MaybeApplied(err) {
 			t.Errorf("got %v, want an unknown outcome", err)
 		}
 		for len(keys) > 0 {

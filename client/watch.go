@@ -3,6 +3,7 @@ package client
 import (
 	"cmp"
 	"context"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"iter"
@@ -18,6 +19,9 @@ const (
 	// nginx and many load balancers close a silent connection.
 	MaxWait = 55 * time.Second
 )
+
+// ErrDecode indicates that [WatchJSON] has read a value that is not JSON of the expected form.
+var ErrDecode = errors.New("client: cannot decode the value")
 
 // unknownETag matches no state of any key.
 const unknownETag = `"0"`
@@ -94,6 +98,42 @@ func (c *Client) Watch(ctx context.Context, bucket, key string, o *WatchOptions)
 			}
 		}
 	}
+}
+
+// WatchJSON is like [Client.Watch], but yields each state of the key as a new T. It decodes the JSON form of
+// defaults, and then the key's value if there is one. Fields that the value lacks therefore have their
+// defaults, and a deleted key yields the defaults again.
+//
+// If the value cannot be decoded, WatchJSON yields an error that wraps [ErrDecode]. The caller may continue
+// to iterate, as after a [*SiblingsError]. Any other error ends the watch.
+func WatchJSON[T any](ctx context.Context, c *Client, bucket, key string, defaults T, o *WatchOptions) iter.Seq2[T, error] {
+	return func(yield func(T, error) bool) {
+		var zero T
+		base, err := json.Marshal(defaults)
+		if err != nil {
+			yield(zero, fmt.Errorf("%w: encode the defaults: %w", ErrInvalid, err))
+			return
+		}
+		for change, err := range c.Watch(ctx, bucket, key, o) {
+			var state T
+			if err == nil {
+				if err = decodeOver(base, change.Value, &state); err != nil {
+					state, err = zero, fmt.Errorf("%w: %s/%q: %w", ErrDecode, bucket, key, err)
+				}
+			}
+			if !yield(state, err) {
+				return
+			}
+		}
+	}
+}
+
+// decodeOver decodes base into target, and then v unless it is nil.
+func decodeOver(base []byte, v *Value, target any) error {
+	if err := json.Unmarshal(base, target); err != nil || v == nil {
+		return err
+	}
+	return json.Unmarshal(v.Data, target)
 }
 
 // keyWatch sends the successive requests that wait for one key.

@@ -7,6 +7,7 @@ import (
 	"net/http"
 	"net/http/httptest"
 	"slices"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -135,4 +136,45 @@ func TestLockPollsIfWaitsDoNotWork(t *testing.T) {
 			t.Errorf("Lock sent %q without a pause", nodes.requests)
 		}
 	})
+}
+
+func TestWatchJSONFillsInDefaults(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		nodes := &scriptedNodes{handlers: []http.HandlerFunc{
+			respondState(200, `"1"`, `{"a":5,"c":6}`), respondState(200, `"2"`, `{"a":"text"}`), respondState(404, `"3"`, ""),
+			func(w http.ResponseWriter, _ *http.Request) { fakeProblem(w, 403, "forbidden", nil) },
+		}}
+		var got []string
+		for state, err := range WatchJSON(t.Context(), nodes.client(t), "b", "k", map[string]int{"a": 1, "b": 2}, nil) {
+			got = append(got, fmt.Sprint(state, err != nil, errors.Is(err, ErrDecode)))
+		}
+		if want := []string{"map[a:5 b:2 c:6] false false", "map[] true true", "map[a:1 b:2] false false", "map[] true false"}; !slices.Equal(got, want) {
+			t.Errorf("the watch yielded %q, want %q", got, want)
+		}
+	})
+}
+
+func TestLeaseEndsSoonAfterMachineSlept(t *testing.T) {
+	for name, awake := range map[string]time.Duration{"between renewals": time.Second, "during a renewal": DefaultLeaseTTL/4 + time.Second} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				c := (&scriptedNodes{handlers: []http.HandlerFunc{respondState(404, `"1"`, ""), respondState(204, `"2"`, ""), nil}}).client(t)
+				var slept atomic.Int64
+				c.wallNow = func() time.Time { return time.Now().Add(time.Duration(slept.Load())) }
+				l, err := c.Lock(t.Context(), "b", "k", nil)
+				if err != nil {
+					t.Fatal(err)
+				}
+				time.Sleep(awake)
+				for _, d := range []time.Duration{-time.Hour, time.Second, DefaultLeaseTTL} {
+					slept.Store(int64(d))
+					time.Sleep(wallCheckInterval)
+					synctest.Wait()
+					if cause := context.Cause(l.Context()); errors.Is(cause, ErrLeaseLost) != (d == DefaultLeaseTTL) {
+						t.Errorf("after the wall clock has jumped by %v, the cause is %v", d, cause)
+					}
+				}
+			})
+		})
+	}
 }

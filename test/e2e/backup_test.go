@@ -151,7 +151,7 @@ func TestRestoreIntoDifferentClusterLayout(t *testing.T) {
 		old.put("b", "siblings", "right", seen)
 		old.mustSucceed(old.Put(ctx, "b", "\xff described", []byte("{}"), &client.PutOptions{ContentType: "a/b", Meta: map[string]string{"by": "me"}, TTL: time.Hour}))
 		old.put("lww", "k", "v", "")
-		old.mustSucceed(old.Patch(ctx, "map", "k", []client.MapOp{client.AddToSet("/set", "a"), client.Increment("/count", 2), client.SetField("/array", []int{2, 1})}, nil))
+		old.mustSucceed(old.Patch(ctx, "map", "k", client.AddToSet("/set", "a"), client.Increment("/count", 2), client.SetField("/array", []int{2, 1})))
 		old.mustSucceed(old.Put(ctx, "redis", "k", []byte(`["a","b"]`), &client.PutOptions{ContentType: "application/vnd.starling.set+json"}))
 		for range 3 {
 			old.mustSucceed(old.Add(ctx, "counter", "k", 7, nil))

@@ -114,8 +114,8 @@ func (r recipeRun) check() {
 	case "overview":
 		r.start("out", r.program)
 		r.waitForOutput(output)
-		r.want(0, `starling patch config theme '{"dark":true}'`)
-		r.waitForOutput(output + `{"dark":true}`)
+		r.want(0, `starling patch config theme '{"color":"blue"}'`)
+		r.waitForOutput(output + "color blue")
 	case "live-configuration":
 		r.start("out", r.program)
 		r.waitForOutput("\n")

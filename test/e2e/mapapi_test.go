@@ -56,7 +56,7 @@ func TestMapsOverHTTP(t *testing.T) {
 
 		// A delete removes only what its context has seen.
 		read := want(do(200, "GET", ""), `{"city":"Berlin","n":11,"tags":["a","b"]}`)
-		res, err := o.Patch(t.Context(), "b", "k", []client.MapOp{client.AddToSet("/tags", "d")}, nil)
+		res, err := o.Patch(t.Context(), "b", "k", client.AddToSet("/tags", "d"))
 		if err != nil || !strings.Contains(string(res.Data), `["a","b","d"]`) {
 			t.Fatalf("Patch returned %+v, %v", res, err)
 		}

@@ -48,7 +48,7 @@ func TestMapsInBatchesAndListings(t *testing.T) {
 			}
 		}
 		// Writing a listed document back with its context does not undo a later edit.
-		o.mustSucceed(o.Patch(ctx, "m", "k", []client.MapOp{client.RemoveFromSet("/s", "x"), client.SetField("/later", true)}, nil))
+		o.mustSucceed(o.Patch(ctx, "m", "k", client.RemoveFromSet("/s", "x"), client.SetField("/later", true)))
 		o.put("m", "k", plain, listed.Context)
 		o.wantContents("m", `k:{"later":true,"n":2,"s":[]}`)
 		// A patch with a context removes only what that context has seen.

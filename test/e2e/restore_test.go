@@ -40,7 +40,7 @@ func TestRestoreMergesOnlyIntoOtherBuckets(t *testing.T) {
 		for _, key := range []string{"hit", "reset", "untouched"} {
 			old.mustSucceed(old.Add(ctx, "counter", key, 1000, nil))
 		}
-		old.mustSucceed(old.Patch(ctx, "map", "k", []client.MapOp{client.AddToSet("/set", 1), client.Increment("/count", 1000)}, nil))
+		old.mustSucceed(old.Patch(ctx, "map", "k", client.AddToSet("/set", 1), client.Increment("/count", 1000)))
 		old.put("linearizable", "k", "old", "")
 		old.mustSucceed(old.Put(ctx, "brief", "k", []byte("v"), &client.PutOptions{TTL: 2 * time.Second}))
 		old.job(client.JobCreate, all)
@@ -55,7 +55,7 @@ func TestRestoreMergesOnlyIntoOtherBuckets(t *testing.T) {
 		fresh := newOperator(t, other, 2, dir)
 		declare(fresh)
 		fresh.mustSucceed(fresh.Add(ctx, "counter", "hit", 1, nil))
-		fresh.mustSucceed(fresh.Patch(ctx, "map", "k", []client.MapOp{client.AddToSet("/set", 2), client.Increment("/count", 1)}, nil))
+		fresh.mustSucceed(fresh.Patch(ctx, "map", "k", client.AddToSet("/set", 2), client.Increment("/count", 1)))
 		fresh.put("linearizable", "k", "new", "")
 		for _, r := range []client.BackupRequest{{DryRun: true}, all} {
 			wantSummary(t, fresh.job(client.JobRestore, r), "2 restored, 2 merged, 0 equal, 1 kept, 0 left deleted, 1 expired, 0 failed")

@@ -30,11 +30,10 @@ func TestPagesShowTheRecipes(t *testing.T) {
 	}
 }
 
-// The overview measures how much code the clients save. Blank lines and Go's imports do not count.
+// The overview measures how much code the clients save. Every line counts unless it is blank.
 func TestFiveFeaturesFitIn25Lines(t *testing.T) {
 	for _, name := range []string{"main.py", "main.ts", "main.go"} {
 		text := read(t, path.Join("client/recipes/overview", name))
-		text = text[max(0, strings.Index(text, "func main")):]
 		if lines := strings.FieldsFunc(text, func(r rune) bool { return r == '\n' }); len(lines) > 25 {
 			t.Errorf("%s has %d lines", name, len(lines))
 		}

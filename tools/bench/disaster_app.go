@@ -35,7 +35,7 @@ var applicationBuckets = []applicationBucket{
 		func(_ string, n int) string { return strconv.Itoa(n) }},
 	{"carts", "map",
 		func(ctx context.Context, c *client.Client, bucket, key string, n int) error {
-			_, err := c.Patch(ctx, bucket, key, []client.MapOp{client.AddToSet("/items", cartItem(n))}, nil)
+			_, err := c.Patch(ctx, bucket, key, client.AddToSet("/items", cartItem(n)))
 			return err
 		},
 		func(_ string, n int) string {

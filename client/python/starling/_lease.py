@@ -20,6 +20,9 @@ from ._errors import (
 from ._routes import Routes, State, written
 from ._values import encode
 
+# Timers stop while the machine sleeps, so a lease reads the wall clock at this interval, in seconds.
+_WALL_CHECK = 0.1
+
 
 class AsyncLease:
     """A lock that is renewed in the background. `AsyncBucket.lock` creates it.
@@ -54,7 +57,7 @@ class AsyncLease:
         """Wait for up to `timeout` seconds, and return True as soon as the lease is no longer held."""
         until = time.monotonic() + timeout
         while self.held and time.monotonic() < until:
-            await self._ended.wait_for(min(until, self._deadline) - time.monotonic())
+            await self._ended.wait_for(min(min(until, self._deadline) - time.monotonic(), _WALL_CHECK))
         return not self.held
 
     def _call(self, timeout: float) -> Call:

@@ -4,6 +4,7 @@ import asyncio
 import inspect
 import itertools
 import pickle
+import threading
 import time
 import unittest
 from unittest import mock
@@ -109,6 +110,20 @@ class ClientTest(unittest.TestCase):
         with self.assertRaises(starling.LeaseLostError), bucket.lock("k") as lease:
             with mock.patch("time.time", return_value=time.time() + 3600):
                 self.assertFalse(lease.held)
+
+    def test_a_wait_ends_after_the_machine_slept(self):
+        bucket = self.bucket(lambda r: httpx.Response(404 if r.method == "GET" else 204, headers=VERSION))
+        waits, real_wait, real_time = [], threading.Event.wait, time.time
+
+        def wait(event, seconds):  # The machine sleeps during the first wait.
+            waits.append(seconds)
+            return real_wait(event, 0)
+
+        with self.assertRaises(starling.LeaseLostError), bucket.lock("k", ttl=600) as lease:
+            with mock.patch("time.time", lambda: real_time() + 3600 * len(waits)):
+                with mock.patch.object(threading.Event, "wait", wait):
+                    self.assertTrue(lease.wait_lost())
+        self.assertLessEqual(max(waits), 0.1)
 
     def test_a_failing_resolver_does_not_hide_the_writes_of_a_batch(self):
         sibling = {"value": "not JSON", "encoding": "utf-8", "content_type": "", "modified": "", "dot": ""}

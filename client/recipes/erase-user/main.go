@@ -5,14 +5,13 @@ import (
 	"context"
 	"fmt"
 	"log"
-	"os"
 
 	"starling/client"
 )
 
 func main() {
 	ctx := context.Background()
-	db := must(client.New(client.Options{Endpoints: []string{os.Getenv("STARLING_ENDPOINT")}}))
+	db := must(client.FromEnv())
 	defer db.Close()
 	user := "42"
 

@@ -5,7 +5,6 @@ import (
 	"context"
 	"fmt"
 	"log"
-	"os"
 	"time"
 
 	"starling/client"
@@ -13,7 +12,7 @@ import (
 
 func main() {
 	ctx := context.Background()
-	db := must(client.New(client.Options{Endpoints: []string{os.Getenv("STARLING_ENDPOINT")}}))
+	db := must(client.FromEnv())
 	defer db.Close()
 
 	log.Fatal(db.Elect(ctx, "locks", "scheduler", &client.LockOptions{TTL: 10 * time.Second}, lead))

@@ -3,31 +3,29 @@ package main
 
 import (
 	"context"
-	"encoding/json"
+	"errors"
 	"fmt"
 	"log"
-	"os"
 
 	"starling/client"
 )
 
 func main() {
 	ctx := context.Background()
-	db := must(client.New(client.Options{Endpoints: []string{os.Getenv("STARLING_ENDPOINT")}}))
+	db := must(client.FromEnv())
 	defer db.Close()
 
-	for change, err := range db.Watch(ctx, "config", "shop", nil) {
-		config := struct {
-			PageSize int `json:"page_size"`
-		}{PageSize: 20}
-		if value := must(change.Value, err); value != nil {
-			if err := json.Unmarshal(value.Data, &config); err != nil {
-				log.Printf("keeping the previous configuration: %v", err)
-				continue
-			}
+	for config, err := range client.WatchJSON(ctx, db, "config", "shop", shopConfig{PageSize: 20}, nil) {
+		if errors.Is(err, client.ErrDecode) {
+			log.Printf("keeping the previous configuration: %v", err)
+			continue
 		}
-		fmt.Println("page size", config.PageSize)
+		fmt.Println("page size", must(config, err).PageSize)
 	}
+}
+
+type shopConfig struct {
+	PageSize int `json:"page_size"`
 }
 
 func must[T any](result T, err error) T {

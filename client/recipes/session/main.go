@@ -7,7 +7,6 @@ import (
 	"errors"
 	"fmt"
 	"log"
-	"os"
 	"time"
 
 	"starling/client"
@@ -15,7 +14,7 @@ import (
 
 func main() {
 	ctx := context.Background()
-	db := must(client.New(client.Options{Endpoints: []string{os.Getenv("STARLING_ENDPOINT")}}))
+	db := must(client.FromEnv())
 	defer db.Close()
 
 	id := rand.Text()

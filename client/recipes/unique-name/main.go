@@ -6,14 +6,13 @@ import (
 	"errors"
 	"fmt"
 	"log"
-	"os"
 
 	"starling/client"
 )
 
 func main() {
 	ctx := context.Background()
-	db := must(client.New(client.Options{Endpoints: []string{os.Getenv("STARLING_ENDPOINT")}}))
+	db := must(client.FromEnv())
 	defer db.Close()
 
 	for _, user := range []string{"user-1", "user-2"} {

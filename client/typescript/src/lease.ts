@@ -15,6 +15,7 @@ import type { Routes } from "./routes.js";
 declare const process: { pid?: number } | undefined;
 
 const MAX_TTL = 2 ** 31 - 1; // A timer with a longer delay fires at once.
+const WALL_CHECK_MS = 100; // Timers can stop while the machine sleeps, so a lease reads the wall clock this often.
 
 export interface LockOptions {
   /**
@@ -39,7 +40,7 @@ export interface Lease {
   readonly fence: bigint;
   /** Whether the holder may still rely on the lease. Unlike `signal`, it is right after blocking code too. */
   readonly held: boolean;
-  /** Aborts when the lease is lost or released. */
+  /** Aborts when the lease is lost or released, and within 100 ms if the machine wakes up too late to renew it. */
   readonly signal: AbortSignal;
 }
 
@@ -94,6 +95,7 @@ export class Lock implements Lease {
           // The key holds this lease's own document if the response to an earlier write was lost.
           if (!value || value.text() === toJson(this.#document)) {
             await this.#write(value?.etag, this.#validity, signal);
+            this.#watchClocks();
             void this.#renew();
             return;
           }
@@ -154,10 +156,13 @@ export class Lock implements Lease {
     this.#wallDeadline = wallStart + this.#validity;
   }
 
+  /** Ends the lease when either clock passes its deadline, even if a renewal is in progress. */
+  #watchClocks(): void {
+    if (this.held) this.#timer = setTimeout(() => this.#watchClocks(), Math.min(this.#deadline - now(), WALL_CHECK_MS));
+  }
+
   async #renew(): Promise<void> {
     while (this.held) {
-      clearTimeout(this.#timer);
-      this.#timer = setTimeout(() => this.#end(), this.#deadline - now());
       await sleep(this.#deadline - this.#ttl / 2 - now(), this.signal);
       if (!this.held) return;
       try {

@@ -107,6 +107,16 @@ test("a lock is lost after the machine slept", async (t) => {
   await assert.rejects(bucket.lock("k", suspend), LeaseLostError);
 });
 
+test("a lock's signal aborts after the machine slept, long before the next renewal", { timeout: 30_000 }, async (t) => {
+  const [bucket] = open(({ method }) => reply(method === "GET" ? 404 : 204));
+  const later = Date.now() + 3_600_000;
+  const suspend = ({ signal }) => {
+    t.mock.method(Date, "now", () => later);
+    return once(signal, "abort");
+  };
+  await assert.rejects(bucket.lock("k", suspend, { ttlMs: 600_000 }), LeaseLostError);
+});
+
 test("a failing resolver does not hide the writes of a batch", async () => {
   const [bucket] = open(() => Response.json({ results: [conflict, { status: 204 }] }), { resolve: ([s]) => s.json() });
   const batch = bucket.batch([
