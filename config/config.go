@@ -266,20 +266,17 @@ func advertiseAddress(listen string, m machine) (string, bool) {
 	if !ok || !isUnspecified(host) {
 		return listen, ok
 	}
-	addr, ok := firstAddress(m)
-	if !ok {
+	all, err := m.addrs()
+	addr, ok := FirstAddress(all)
+	if err != nil || !ok {
 		return "", false
 	}
 	return net.JoinHostPort(addr.String(), strconv.Itoa(int(port))), true
 }
 
-// firstAddress returns the machine's first address that is neither loopback nor link-local. It
-// prefers IPv4.
-func firstAddress(m machine) (netip.Addr, bool) {
-	all, err := m.addrs()
-	if err != nil {
-		return netip.Addr{}, false
-	}
+// FirstAddress returns the first of a machine's interface addresses that is neither loopback nor
+// link-local. It prefers IPv4.
+func FirstAddress(all []net.Addr) (netip.Addr, bool) {
 	var found netip.Addr
 	for _, a := range all {
 		prefix, err := netip.ParsePrefix(a.String())

@@ -1,11 +1,14 @@
 package gossip
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"math/rand/v2"
 	"slices"
+	"strings"
 	"sync"
 	"testing"
 	"testing/synctest"
@@ -25,6 +28,9 @@ type nursery struct {
 	mu       sync.Mutex
 	machines map[string]*machine
 	founded  int
+	// names is what host names resolve to, and aliases maps a further address of a machine to its first.
+	names   map[string][]string
+	aliases map[string]string
 }
 
 // machine is a directory and the node that runs on it, guarded by the nursery's mutex.
@@ -48,6 +54,24 @@ func newNursery(t *testing.T, seed uint64, n int) *nursery {
 	}
 	return w
 }
+
+// nameMachines gives each machine a second address, and a name that resolves to both.
+func (w *nursery) nameMachines() {
+	w.names, w.aliases = map[string][]string{}, map[string]string{}
+	for i, addr := range w.list {
+		second := fmt.Sprint("10.0.1.", i+1)
+		w.names[fmt.Sprint("n", i+1)], w.aliases[second+":4701"] = []string{strings.TrimSuffix(addr, ":4701"), second}, addr
+	}
+}
+
+func (w *nursery) joinList() []string {
+	if w.names == nil {
+		return w.list
+	}
+	return slices.Sorted(maps.Keys(w.names))
+}
+
+func (w *nursery) lookup(_ context.Context, host string) ([]string, error) { return w.names[host], nil }
 
 func (w *nursery) newID() ring.NodeID {
 	return ring.NodeID{0: byte(w.rng.IntN(256)), 1: byte(w.rng.IntN(256)), 15: 1}
@@ -78,7 +102,7 @@ func (w *nursery) Exchange(ctx context.Context, addr string, _ state.Map) (state
 func (w *nursery) answer(addr string) (state.Map, error) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	switch m := w.machines[addr]; {
+	switch m := w.machines[cmp.Or(w.aliases[addr], addr)]; {
 	case m == nil || !m.up:
 		return state.Map{}, errUnreachable
 	case !m.disk.Settings.IsZero():
@@ -111,7 +135,7 @@ func (w *nursery) start(addr string) {
 			defer w.mu.Unlock()
 			m.committed = yes
 		}
-		got, err := Join(ctx, JoinOptions{Addrs: w.list, Fetch: w, ID: id, Name: id.String(), RPC: addr,
+		got, err := Join(ctx, JoinOptions{Addrs: w.joinList(), Lookup: w.lookup, Fetch: w, ID: id, Name: id.String(), RPC: addr,
 			CreateCluster: func(ctx context.Context, alone func(context.Context) error) (state.Map, error) {
 				commit(true)
 				if err := alone(ctx); err != nil {
@@ -171,11 +195,15 @@ func (w *nursery) clusters() (ids [][16]byte, without int) {
 }
 
 // TestSharedJoinListFormsOneCluster starts nodes at random moments, and ends some of them half-way,
-// to start them anew, some without their disks.
+// to start them anew, some without their disks. In half of the runs, the list has names with two
+// addresses each.
 func TestSharedJoinListFormsOneCluster(t *testing.T) {
 	for seed := range uint64(800) {
 		synctest.Test(t, func(t *testing.T) {
 			w := newNursery(t, seed, 1+int(seed%5))
+			if seed%2 == 0 && len(w.list) > 1 {
+				w.nameMachines()
+			}
 			var starts sync.WaitGroup
 			for _, addr := range w.list {
 				starts.Go(func() {
@@ -273,4 +301,51 @@ func TestJoinHostNameWithMultipleAddresses(t *testing.T) {
 			t.Fatalf("got %+v, %v", m, err)
 		}
 	})
+}
+
+// TestCreationRules runs one round of Join at the node 10.0.0.1, which has the lowest ID unless the
+// list includes 10.0.0.9. Nothing responds at 10.0.2.x.
+func TestCreationRules(t *testing.T) {
+	names := map[string][]string{
+		"n1": {"10.0.0.1", "10.0.1.1"}, "n2": {"10.0.0.2", "10.0.1.2"}, "all": {"10.0.0.1", "10.0.0.2"}, "others": {"10.0.0.2", "10.0.0.3"},
+		"firewalled": {"10.0.2.2", "10.0.0.2"}, "half-down": {"10.0.0.2", "10.0.2.3"},
+	}
+	for list, want := range map[string]string{
+		"n1 n2":          "",
+		"n1 firewalled":  "",
+		"n1 half-down":   "start the missing nodes, or correct the join list (half-down at 10.0.2.3:4701: ",
+		"n1 unknown":     "unknown: the name has 0 addresses",
+		"all":            "all leads to several nodes (at 10.0.0.1:4701 and 10.0.0.2:4701)",
+		"n1 others":      "others leads to several nodes",
+		"n1 n2 all":      "all leads to several nodes",
+		"n2 10.0.0.3":    "it is not among them",
+		"n1":             "replace --join n1 with --bootstrap",
+		"n1 n2 10.0.0.9": "the lowest ID, 10.0.0.9, creates the cluster",
+		"n1 a b c d e":   "; and 2 more)",
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			w := newNursery(t, 1, 3)
+			w.nameMachines()
+			w.names, w.machines["10.0.0.9:4701"] = names, &machine{id: ring.NodeID{1}, up: true}
+			for i, addr := range w.list {
+				w.machines[addr] = &machine{id: ring.NodeID{byte(i + 2)}, up: true}
+			}
+			ctx, cancel := context.WithCancel(t.Context())
+			defer cancel()
+			var reason string
+			_, err := Join(ctx, JoinOptions{
+				Addrs: strings.Fields(list), Lookup: w.lookup, Fetch: w, ID: ring.NodeID{2}, RPC: w.list[0],
+				Identify: func(context.Context, string) (Identity, error) {
+					return Identity{ring.NodeID{3}, []string{"10.0.0.2", "10.0.2.2"}}, nil
+				},
+				CreateCluster: func(ctx context.Context, check func(context.Context) error) (state.Map, error) {
+					return state.Map{}, check(ctx)
+				},
+				OnWait: func(err error) { reason = err.Error(); cancel() },
+			})
+			if (err == nil) != (want == "") || !strings.Contains(reason, want) || strings.Contains(reason, "\n") {
+				t.Errorf("%s: waits because %q, want %q", list, reason, want)
+			}
+		})
+	}
 }

@@ -31,6 +31,9 @@ const (
 	joinLogInterval = 10 * time.Second
 )
 
+// LookupFunc returns the IP addresses of a host name, like [net.Resolver.LookupHost].
+type LookupFunc func(ctx context.Context, host string) ([]string, error)
+
 // JoinOptions configures [Join]: where a new node looks for its cluster, and which settings it
 // requires.
 type JoinOptions struct {
@@ -52,7 +55,10 @@ type JoinOptions struct {
 	Partitions, Replicas int
 	// Lookup resolves a host name, which may refer to several nodes. If it is nil, each name is
 	// treated as one node.
-	Lookup func(ctx context.Context, host string) ([]string, error)
+	Lookup LookupFunc
+	// Identify requests the identity of the node at an address. If it is nil, a cluster is created
+	// only if every address of every name responds.
+	Identify func(ctx context.Context, addr string) (Identity, error)
 	// CreateCluster creates a new cluster. If it is nil, this node never creates one. Join calls it
 	// when all join addresses belong to new nodes and this node has the lowest ID (see create.go).
 	//
@@ -61,7 +67,7 @@ type JoinOptions struct {
 	// respond as a newcomer again, and Join keeps trying.
 	CreateCluster func(ctx context.Context, checkStillNew func(context.Context) error) (state.Map, error)
 	// OnWait, if non-nil, is called after each unsuccessful round with the reason that this node
-	// has no cluster yet.
+	// has no cluster yet, and what to change.
 	OnWait func(error)
 	// Logger may be nil.
 	Logger *slog.Logger
@@ -94,7 +100,7 @@ func Join(ctx context.Context, o JoinOptions) (state.Map, error) {
 	}
 	started, lastLogged := time.Now(), time.Time{}
 	for failures := 1; ; failures++ {
-		targets := o.targets(ctx)
+		targets := resolveTargets(ctx, o.Lookup, o.Addrs)
 		m, results := fetchAny(ctx, o.Fetch, targets)
 		if !m.Settings.IsZero() {
 			if err := o.checkMap(m); err != nil {
@@ -107,11 +113,8 @@ func Join(ctx context.Context, o JoinOptions) (state.Map, error) {
 		if errors.Is(err, state.ErrNewerRelease) {
 			return state.Map{}, err
 		}
-		if o.CreateCluster != nil && o.shouldCreate(targets, results) {
-			m, err = o.CreateCluster(ctx, func(ctx context.Context) error { return o.checkStillNew(ctx, targets, results) })
-			if err == nil {
-				return m, nil
-			}
+		if m, err = o.tryCreate(ctx, targets, results); err == nil {
+			return m, nil
 		}
 		if o.OnWait != nil {
 			o.OnWait(err)
@@ -125,6 +128,20 @@ func Join(ctx context.Context, o JoinOptions) (state.Map, error) {
 			return state.Map{}, fmt.Errorf("gossip: join: %w", errors.Join(context.Cause(ctx), err))
 		}
 	}
+}
+
+// tryCreate creates the cluster if the results of a round allow this node to. Otherwise the error
+// says why the node has to wait.
+func (o JoinOptions) tryCreate(ctx context.Context, targets []target, results []error) (state.Map, error) {
+	if o.CreateCluster == nil {
+		return state.Map{}, fmt.Errorf("a node that replaces a member or has belonged to a cluster never creates one, and no member has responded; "+
+			"start a member, or correct the join list (%s)", summarize(results))
+	}
+	o.excuseAliases(ctx, targets, results)
+	if err := o.checkMayCreate(targets, results); err != nil {
+		return state.Map{}, err
+	}
+	return o.CreateCluster(ctx, func(ctx context.Context) error { return o.checkStillNew(ctx, targets, results) })
 }
 
 // checkMap returns an error if this node cannot join the cluster described by m.
@@ -159,44 +176,52 @@ func (o JoinOptions) checkMap(m state.Map) error {
 	return err
 }
 
-// target is an address to query. shared is true if it is one of several addresses that a host name
-// resolved to.
+// target is an address to query.
 type target struct {
-	addr   string
-	shared bool
-	err    error // set if the address could not be resolved
+	join string // the entry of the join list that led to it
+	addr string
+	err  error // set if the entry could not be resolved
 }
 
-// targets expands the join addresses to all addresses that their host names resolve to. Each must
-// be queried, because one node behind a name may belong to a cluster while another does not.
-func (o JoinOptions) targets(ctx context.Context) []target {
-	targets := make([]target, 0, len(o.Addrs))
-	for _, join := range o.Addrs {
-		host, port, _ := splitJoin(join) // Join has already validated the address
-		if _, notIP := netip.ParseAddr(host); notIP == nil || o.Lookup == nil {
-			targets = append(targets, target{addr: join})
+// resolveTargets expands addresses to all addresses that their host names resolve to. Each must be
+// queried, because one node behind a name may belong to a cluster while another does not.
+func resolveTargets(ctx context.Context, lookup LookupFunc, addrs []string) []target {
+	targets := make([]target, 0, len(addrs))
+	for _, join := range addrs {
+		host, port, err := splitJoin(join)
+		if _, notIP := netip.ParseAddr(host); err != nil || notIP == nil || lookup == nil {
+			targets = append(targets, target{join, net.JoinHostPort(host, port), err})
 			continue
 		}
 		ctx, cancel := context.WithTimeout(ctx, resolveTimeout)
-		ips, err := o.Lookup(ctx, host)
+		ips, err := lookup(ctx, host)
 		cancel()
-		ips = preferIPv4(ips)
-		switch {
-		case err != nil:
-			targets = append(targets, target{addr: join, err: fmt.Errorf("%s: %w", join, err)})
-		case len(ips) == 1:
-			targets = append(targets, target{addr: join})
-		default:
-			for _, ip := range ips[:min(len(ips), maxJoinAddrs)] {
-				targets = append(targets, target{addr: net.JoinHostPort(ip, port), shared: true})
-			}
+		if ips = preferIPv4(ips); err == nil && (len(ips) == 0 || len(ips) > maxJoinAddrs) {
+			err = fmt.Errorf("the name has %d addresses, but must have 1 to %d", len(ips), maxJoinAddrs)
+		}
+		for _, ip := range ips[:min(len(ips), maxJoinAddrs)] {
+			targets = append(targets, target{join: join, addr: net.JoinHostPort(ip, port)})
+		}
+		if err != nil {
+			targets = append(targets, target{join, join, fmt.Errorf("%s: %w", join, err)})
 		}
 	}
 	return targets
 }
 
-// preferIPv4 returns only the IPv4 addresses if there are any, so that a dual-stack node is not
-// counted twice.
+// Resolve returns the distinct addresses that the entries of addrs lead to, in order. The entries
+// have the format of JoinOptions.Addrs, and those that cannot be resolved are skipped.
+func Resolve(ctx context.Context, lookup LookupFunc, addrs []string) (resolved []string) {
+	for _, t := range resolveTargets(ctx, lookup, addrs) {
+		if t.err == nil && !slices.Contains(resolved, t.addr) {
+			resolved = append(resolved, t.addr)
+		}
+	}
+	return resolved
+}
+
+// preferIPv4 returns only the IPv4 addresses if there are any, because a node with a dual-stack name
+// often listens only on IPv4.
 func preferIPv4(ips []string) []string {
 	isIPv6 := func(ip string) bool { return strings.Contains(ip, ":") }
 	if v4 := slices.DeleteFunc(slices.Clone(ips), isIPv6); len(v4) > 0 {
@@ -223,6 +248,9 @@ func fetchAny(ctx context.Context, fetch Exchanger, targets []target) (state.Map
 			a := response{from: i, err: t.err}
 			if a.err == nil {
 				a.m, a.err = fetchNearbyPorts(ctx, fetch, t.addr)
+				if a.err != nil && !strings.HasPrefix(t.addr, t.join) {
+					a.err = fmt.Errorf("%s at %w", t.join, a.err)
+				}
 			}
 			responses <- a
 		})

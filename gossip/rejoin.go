@@ -128,18 +128,25 @@ func (g *Gossip) exchangeWithSeed(ctx context.Context, missing []state.Member, r
 	if len(known) == 0 {
 		return
 	}
-	addrs, err := candidates(known[round%len(known)])
-	if err != nil {
-		return // the member has no RPC address; seeds were validated by New
-	}
+	// Try the addresses of a name concurrently, so that one on an unreachable network does not use
+	// up the time of the others.
+	resolved := Resolve(ctx, g.opt.Lookup, known[round%len(known):][:1])
 	ctx, cancel := context.WithTimeout(ctx, joinTimeout)
 	defer cancel()
-	for _, addr := range addrs {
-		if addr == g.self.RPC {
-			continue
-		}
-		if _, err := g.exchange(ctx, addr); err == nil {
-			return
-		}
+	var wg sync.WaitGroup
+	defer wg.Wait()
+	for _, seed := range resolved {
+		wg.Go(func() {
+			addrs, _ := candidates(seed) // An invalid address has no candidates.
+			for _, addr := range addrs {
+				if addr == g.self.RPC {
+					continue
+				}
+				if _, err := g.exchange(ctx, addr); err == nil {
+					cancel()
+					return
+				}
+			}
+		})
 	}
 }

@@ -10,8 +10,8 @@ import (
 	"starling/ring"
 )
 
-// exchangeMethod sends a map to another node and returns the merged map. It is the only RPC that a
-// node may call or serve before it has joined a cluster.
+// exchangeMethod sends a map to another node and returns the merged map. A node may call and serve
+// it before it has joined a cluster.
 var exchangeMethod = rpc.NewMethod(2, "exchange", rpc.Greeting, rpc.Message(codeMap), rpc.Message(codeMap))
 
 func codeMap(c *rpc.Codec, m *state.Map) {
@@ -52,6 +52,35 @@ func (w RPCExchanger) Exchange(ctx context.Context, addr string, local state.Map
 func (w RPCExchanger) ExchangeWith(ctx context.Context, node ring.NodeID, addr string, local state.Map) (state.Map, error) {
 	remote, err := exchangeMethod.CallAt(ctx, w.Transport, addr, node, local)
 	return remote, markForeignCluster(err)
+}
+
+// Identity describes the node at an RPC address.
+type Identity struct {
+	ID ring.NodeID
+	// IPs lists the addresses of the node's machine if the node listens on all of them, and is
+	// otherwise empty. It has at most [MaxIdentityIPs] entries.
+	IPs []string
+}
+
+// MaxIdentityIPs is the maximum length of Identity.IPs.
+const MaxIdentityIPs = 256
+
+// identifyMethod returns a node's identity, whether or not the node has joined a cluster.
+var identifyMethod = rpc.NewMethod(51, "identify", rpc.Greeting, rpc.None, rpc.Message(codeIdentity))
+
+func codeIdentity(c *rpc.Codec, i *Identity) {
+	c.ID(1, &i.ID)
+	rpc.List(c, 2, &i.IPs, MaxIdentityIPs, func(c *rpc.Codec, ip *string) { c.Short(1, ip) })
+}
+
+// HandleIdentify returns an RPC handler that responds with the result of identity.
+func HandleIdentify(identity func() Identity) rpc.Handler {
+	return identifyMethod.Handle(func(context.Context, struct{}) (Identity, error) { return identity(), nil })
+}
+
+// Identify returns the identity of whichever node is listening at addr.
+func (w RPCExchanger) Identify(ctx context.Context, addr string) (Identity, error) {
+	return identifyMethod.CallAt(ctx, w.Transport, addr, ring.NodeID{}, struct{}{})
 }
 
 // markForeignCluster wraps rpc.ErrWrongCluster errors so that they also match

@@ -1,58 +1,168 @@
 package server
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"net"
 	"net/netip"
 	"slices"
 	"strings"
+	"sync"
 	"time"
 
+	"starling/config"
+	"starling/gossip"
 	"starling/gossip/state"
 	"starling/internal/certs"
+	"starling/ring"
 )
 
-// lookupTimeout bounds the DNS lookups that determine whether peers are on this machine.
-const lookupTimeout = 2 * time.Second
+const (
+	// lookupTimeout bounds the DNS lookups that determine whether peers are on this machine.
+	lookupTimeout = 2 * time.Second
+	// identifyTimeout bounds the requests that determine on which networks peers respond.
+	identifyTimeout = time.Second
+	// maxSampledMembers is the number of members whose routes decide the advertised address.
+	maxSampledMembers = 16
+)
+
+// advertisedAddr is one of the addresses in a node's record.
+type advertisedAddr struct {
+	setting string // rpc, gossip or http
+	addr    *string
+	// automatic is true if the node chooses the host, because it listens on all interfaces and has
+	// no advertise setting.
+	automatic bool
+}
+
+func (n *Node) advertisedAddrs(self *state.Member) []advertisedAddr {
+	describe := func(setting, listen string, addr *string) advertisedAddr {
+		return advertisedAddr{setting, addr, isWildcard(listen) && !n.cfg.IsSet("advertise_"+setting)}
+	}
+	return []advertisedAddr{describe("rpc", n.cfg.RPC, &self.RPC), describe("gossip", n.cfg.Gossip, &self.Gossip), describe("http", n.cfg.HTTP, &self.HTTP)}
+}
+
+// peerAddrs returns the RPC addresses of some other members of m, followed by the join list.
+func (n *Node) peerAddrs(m state.Map) (addrs []string) {
+	for _, r := range m.Members {
+		if r.ID != n.id && r.State != state.Removed && len(addrs) < maxSampledMembers {
+			addrs = append(addrs, r.RPC)
+		}
+	}
+	return append(addrs, n.cfg.Join...)
+}
 
 // resolveAdvertised returns self with addresses that the given peers can reach. If a peer is on
 // another machine, a loopback RPC or gossip address is an error, because the node would be an
-// unreachable member. A node that listens on all interfaces and has no advertise setting advertises
-// the source address of its connections to that peer.
+// unreachable member.
 func (n *Node) resolveAdvertised(ctx context.Context, self state.Member, peers []string) (state.Member, error) {
-	peer, localIP := firstRemote(ctx, peers)
-	if peer == "" {
-		return self, nil
+	routes := n.machine.routesTo(ctx, peers)
+	if n.choosesAddress() {
+		self = n.withIP(ctx, self, n.chooseIP(ctx, routes, netip.Addr{}))
 	}
-	for _, a := range []struct {
-		setting, listen string
-		addr            *string
-	}{
-		{"rpc", n.cfg.RPC, &self.RPC},
-		{"gossip", n.cfg.Gossip, &self.Gossip},
-		{"http", n.cfg.HTTP, &self.HTTP},
-	} {
-		_, port, _ := net.SplitHostPort(*a.addr)
+	for _, a := range n.advertisedAddrs(&self) {
 		switch {
-		case a.setting == "http" && n.certs != nil && !n.certs.Covers(localIP):
-			// Keep the configured address, because the node's certificate is not valid for localIP.
-		case localIP != "" && isWildcard(a.listen) && !n.cfg.IsSet("advertise_"+a.setting):
-			*a.addr = net.JoinHostPort(localIP, port)
-		case !isLoopback(*a.addr):
+		case len(routes) == 0 || !isLoopback(*a.addr):
 		case a.setting == "http":
 			n.log.Warn("advertising a loopback HTTP address that clients on other machines cannot reach; set http or advertise_http, unless every client runs next to a node",
 				"http", *a.addr)
 		default:
-			example := localIP
-			if example == "" {
-				example = "0.0.0.0"
-			}
+			_, port, _ := net.SplitHostPort(*a.addr)
+			example := cmp.Or(routes[0].source, netip.IPv4Unspecified())
 			return self, fmt.Errorf("%s is on another machine and cannot reach this node at %s: start it with --%s %s, or another address that the other nodes can reach (likewise for --rpc, --gossip and --http)",
-				peer, *a.addr, a.setting, net.JoinHostPort(example, port))
+				routes[0].peer, *a.addr, a.setting, net.JoinHostPort(example.String(), port))
 		}
 	}
 	return self, nil
+}
+
+// choosesAddress reports whether the node chooses any of its advertised addresses.
+func (n *Node) choosesAddress() bool {
+	return slices.ContainsFunc(n.advertisedAddrs(new(state.Member)), func(a advertisedAddr) bool { return a.automatic })
+}
+
+// chooseIP returns the local address from which the most peers respond. A tie goes to preferred,
+// which may be zero, and then to the earlier route. Without any route, the result is preferred or
+// the machine's first address, and zero if the machine has none.
+func (n *Node) chooseIP(ctx context.Context, routes []route, preferred netip.Addr) netip.Addr {
+	var sources []netip.Addr
+	for _, r := range slices.Concat([]route{{source: preferred}}, routes) {
+		if r.source.IsValid() && !slices.Contains(sources, r.source) {
+			sources = append(sources, r.source)
+		}
+	}
+	switch len(sources) {
+	case 0:
+		all, _ := n.machine.Addresses() // After an error there is no address to choose.
+		first, _ := config.FirstAddress(all)
+		return first
+	case 1:
+		return sources[0]
+	}
+	peers := n.countPeers(ctx, routes)
+	return slices.MaxFunc(sources, func(a, b netip.Addr) int { return peers[a] - peers[b] })
+}
+
+// countPeers returns the number of distinct other nodes that respond from each local address.
+func (n *Node) countPeers(ctx context.Context, routes []route) map[netip.Addr]int {
+	ctx, cancel := context.WithTimeout(ctx, identifyTimeout)
+	defer cancel()
+	type response struct {
+		source netip.Addr
+		id     ring.NodeID
+	}
+	responses := make([]response, len(routes))
+	var calls sync.WaitGroup
+	for i, r := range routes {
+		calls.Go(func() {
+			if peer, err := n.maps.Identify(ctx, r.peer); err == nil && peer.ID != n.id {
+				responses[i] = response{r.source, peer.ID}
+			}
+		})
+	}
+	calls.Wait()
+	counts := map[netip.Addr]int{}
+	for i, r := range responses {
+		if r.source.IsValid() && slices.Index(responses, r) == i {
+			counts[r.source]++
+		}
+	}
+	return counts
+}
+
+// withIP returns self with ip as the host of the addresses that the node chooses. It changes
+// nothing if ip is zero.
+func (n *Node) withIP(ctx context.Context, self state.Member, ip netip.Addr) state.Member {
+	for _, a := range n.advertisedAddrs(&self) {
+		if !a.automatic || !ip.IsValid() {
+			continue
+		}
+		old, port, _ := net.SplitHostPort(*a.addr)
+		host := ip.String()
+		if a.setting == "http" && n.certs != nil && !n.certs.Covers(host) {
+			// Clients verify the host that they connect to, so prefer one from the certificate.
+			if oldIP, notIP := netip.ParseAddr(old); n.certs.Covers(old) && (notIP != nil || n.machine.owns(oldIP)) {
+				continue
+			}
+			host = cmp.Or(n.findCertifiedHost(ctx), host)
+		}
+		*a.addr = net.JoinHostPort(host, port)
+	}
+	return self
+}
+
+// identity describes this node to peers that query one of its addresses.
+func (n *Node) identity() gossip.Identity {
+	identity := gossip.Identity{ID: n.id}
+	// A node that listens on one address claims no other, because another node may listen there.
+	if isWildcard(n.cfg.RPC) {
+		ips, _ := n.machine.ips() // After an error the node claims no address.
+		for _, ip := range ips[:min(len(ips), gossip.MaxIdentityIPs)] {
+			identity.IPs = append(identity.IPs, ip.String())
+		}
+	}
+	return identity
 }
 
 // certifiedHosts returns the hosts in the node's certificates, starting with its own certificate.
@@ -76,47 +186,52 @@ func (n *Node) advertiseCertifiedHost() error {
 	if n.certs.Covers(host) {
 		return nil
 	}
-	hosts := slices.DeleteFunc(n.certifiedHosts(), func(h string) bool { return strings.HasPrefix(h, "*") || isLoopback(net.JoinHostPort(h, port)) })
-	if cfg.IsSet("advertise_http") || len(hosts) == 0 {
+	if cfg.IsSet("advertise_http") || len(n.advertisableHosts()) == 0 {
 		return fmt.Errorf("the advertised host %s is not among the certificate's subject alternative names, %q: issue a certificate that includes it, or set advertise_http to one of those names",
 			host, n.certifiedHosts())
 	}
-	ctx, cancel := context.WithTimeout(context.Background(), lookupTimeout)
-	defer cancel()
-	i := slices.IndexFunc(hosts, func(h string) bool { return resolvesToListener(ctx, h, cfg.HTTP) })
-	if i < 0 {
-		n.log.Warn("no host in the certificate leads to this node; renew the certificate for this machine, or set advertise_http", "http", cfg.AdvertiseHTTP, "hosts", hosts)
+	certified := n.findCertifiedHost(context.Background())
+	if certified == "" {
+		n.log.Warn("no host in the certificate leads to this node; renew the certificate for this machine, or set advertise_http", "http", cfg.AdvertiseHTTP, "hosts", n.advertisableHosts())
 		return nil
 	}
-	cfg.AdvertiseHTTP = net.JoinHostPort(hosts[i], port)
+	cfg.AdvertiseHTTP = net.JoinHostPort(certified, port)
 	n.log.Info("advertising a host name from the certificate to clients", "http", cfg.AdvertiseHTTP, "not_covered", host)
 	return nil
+}
+
+// advertisableHosts returns the hosts in the node's certificates that are neither wildcards nor
+// loopback addresses.
+func (n *Node) advertisableHosts() []string {
+	return slices.DeleteFunc(n.certifiedHosts(), func(h string) bool { return strings.HasPrefix(h, "*") || isLoopback(net.JoinHostPort(h, "0")) })
+}
+
+// findCertifiedHost returns the first advertisable host that leads to this node, or "" if none does.
+func (n *Node) findCertifiedHost(ctx context.Context) string {
+	ctx, cancel := context.WithTimeout(ctx, lookupTimeout)
+	defer cancel()
+	for _, host := range n.advertisableHosts() {
+		if n.machine.resolvesToListener(ctx, host, n.cfg.HTTP) {
+			return host
+		}
+	}
+	return ""
 }
 
 // resolvesToListener reports whether host resolves only to this machine, and to an address that the
 // listen address includes. A name that resolves to loopback counts as the machine's own name,
 // because many systems list their host name that way in /etc/hosts.
-func resolvesToListener(ctx context.Context, host, listen string) bool {
-	ips, err := net.DefaultResolver.LookupIP(ctx, "ip", host)
-	if err != nil || slices.ContainsFunc(ips, func(ip net.IP) bool { return !isOwnIP(ip) }) {
+func (m Machine) resolvesToListener(ctx context.Context, host, listen string) bool {
+	ips := m.resolve(ctx, host)
+	if len(ips) == 0 || slices.ContainsFunc(ips, func(ip netip.Addr) bool { return !m.owns(ip) }) {
 		return false
 	}
 	if isWildcard(listen) {
 		return true
 	}
 	listenHost, _, _ := net.SplitHostPort(listen)
-	bound, _ := net.DefaultResolver.LookupIP(ctx, "ip", listenHost) // If this fails, the node cannot listen either.
-	return slices.ContainsFunc(ips, func(ip net.IP) bool { return ip.IsLoopback() || slices.ContainsFunc(bound, ip.Equal) })
-}
-
-// isOwnIP reports whether ip belongs to this machine. It also reports true if the machine's
-// addresses cannot be listed.
-func isOwnIP(ip net.IP) bool {
-	localAddrs, err := net.InterfaceAddrs()
-	return err != nil || ip.IsLoopback() || slices.ContainsFunc(localAddrs, func(a net.Addr) bool {
-		n, ok := a.(*net.IPNet)
-		return ok && n.IP.Equal(ip)
-	})
+	bound := m.resolve(ctx, listenHost)
+	return slices.ContainsFunc(ips, func(ip netip.Addr) bool { return ip.IsLoopback() || slices.Contains(bound, ip) })
 }
 
 // isWildcard reports whether a listen address binds all interfaces.
@@ -124,34 +239,4 @@ func isWildcard(listen string) bool {
 	host, _, _ := net.SplitHostPort(listen)
 	ip, err := netip.ParseAddr(host)
 	return host == "" || err == nil && ip.IsUnspecified()
-}
-
-// firstRemote returns the first of addrs that is on another machine, and the local IP address used
-// to reach it, which is "" if there is no route. Names that cannot be resolved are skipped.
-func firstRemote(ctx context.Context, addrs []string) (peer, localIP string) {
-	ctx, cancel := context.WithTimeout(ctx, lookupTimeout)
-	defer cancel()
-	for _, addr := range addrs {
-		host, _, err := net.SplitHostPort(addr)
-		if err != nil || host == "" {
-			continue
-		}
-		ips, err := net.DefaultResolver.LookupIP(ctx, "ip", host) // an IP address resolves to itself
-		if err != nil || len(ips) == 0 || slices.ContainsFunc(ips, isOwnIP) {
-			continue
-		}
-		return addr, sourceAddr(ips[0])
-	}
-	return "", ""
-}
-
-// sourceAddr returns the local IP address that a connection to ip would use. It sends no packets.
-func sourceAddr(ip net.IP) string {
-	conn, err := net.DialUDP("udp", nil, &net.UDPAddr{IP: ip, Port: 9})
-	if err != nil {
-		return ""
-	}
-	defer conn.Close()
-	host, _, _ := net.SplitHostPort(conn.LocalAddr().String())
-	return host
 }

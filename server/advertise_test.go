@@ -2,7 +2,7 @@ package server
 
 import (
 	"log/slog"
-	"net"
+	"net/netip"
 	"testing"
 
 	"starling/config"
@@ -13,11 +13,11 @@ import (
 // 192.0.2.0/24 is reserved for documentation (RFC 5737), so it belongs to another machine.
 func TestAddressOfAnotherMachineIsNotAdvertised(t *testing.T) {
 	cfg := config.Config{Security: certs.Require, CertsDir: certstest.New(t).Make(certs.Node, "n1", "192.0.2.3"), HTTP: ":4700", AdvertiseHTTP: "192.0.2.4:4700"}
-	n := &Node{cfg: cfg, log: slog.New(slog.DiscardHandler)}
+	n := &Node{cfg: cfg, machine: Machine{}.withDefaults(), log: slog.New(slog.DiscardHandler)}
 	if err := n.loadCerts(); err != nil || n.cfg.AdvertiseHTTP != cfg.AdvertiseHTTP {
 		t.Errorf("the node advertises %s: %v", n.cfg.AdvertiseHTTP, err)
 	}
-	if own := sourceAddr(net.IPv4(127, 0, 0, 1)); !resolvesToListener(t.Context(), own, ":4700") {
+	if own := sourceAddr(netip.MustParseAddr("127.0.0.1")).String(); !n.machine.resolvesToListener(t.Context(), own, ":4700") {
 		t.Errorf("%s does not count as this machine's address", own)
 	}
 }

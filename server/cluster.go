@@ -37,13 +37,7 @@ func (n *Node) enterCluster(ctx context.Context) (*gossip.Gossip, error) {
 	if err != nil {
 		return nil, err
 	}
-	var others []string
-	for _, r := range m.Members {
-		if r.ID != n.id && r.State != state.Removed {
-			others = append(others, r.RPC)
-		}
-	}
-	if self, err = n.resolveAdvertised(ctx, self, others); err != nil {
+	if self, err = n.resolveAdvertised(ctx, self, n.peerAddrs(m)); err != nil {
 		return nil, err
 	}
 	if err := n.checkName(m); err != nil {
@@ -61,7 +55,7 @@ func (n *Node) enterCluster(ctx context.Context) (*gossip.Gossip, error) {
 		return nil, err
 	}
 	g, err := gossip.New(gossip.Options{
-		Self: self, Replace: n.replaces, LostLog: n.store.LogLoss() != "", Map: m, Save: n.saveMap, Exchanger: n.maps, Offer: n.maps.Offer, Seeds: n.cfg.Join, Bind: n.cfg.Gossip,
+		Self: self, Replace: n.replaces, LostLog: n.store.LogLoss() != "", Map: m, Save: n.saveMap, Exchanger: n.maps, Offer: n.maps.Offer, Seeds: n.cfg.Join, Lookup: n.machine.Lookup, Bind: n.cfg.Gossip,
 		Security: n.cfg.Security, Keys: &n.keyring, Transport: n.machine.Gossip, Logger: n.log, Metrics: n.registry,
 	})
 	if err != nil {
@@ -105,7 +99,7 @@ func (n *Node) updateHandlers(verified bool) {
 // initialHandlers returns the RPC handlers that are safe to serve before the data directory is
 // verified.
 func (n *Node) initialHandlers() []rpc.Handler {
-	return []rpc.Handler{gossip.HandleExchange(n.exchange), n.gossip.Load().HandleOffer(n.exchange), n.guard.Handler(), n.clock.Handler()}
+	return []rpc.Handler{gossip.HandleIdentify(n.identity), gossip.HandleExchange(n.exchange), n.gossip.Load().HandleOffer(n.exchange), n.guard.Handler(), n.clock.Handler()}
 }
 
 // handlers returns all RPC handlers of a full member.
@@ -141,7 +135,7 @@ func withPort(advertised, bound string) string {
 func (n *Node) initialMap(ctx context.Context, self state.Member) (state.Map, error) {
 	saved, err := n.loadMap()
 	if err == nil && saved.Settings.IsZero() && n.isNew() {
-		n.transport.SetHandlers(gossip.HandleExchange(n.exchangeAsNewcomer))
+		n.transport.SetHandlers(gossip.HandleIdentify(n.identity), gossip.HandleExchange(n.exchangeAsNewcomer))
 	}
 	switch {
 	case err != nil:
@@ -169,7 +163,7 @@ func (n *Node) initialMap(ctx context.Context, self state.Member) (state.Map, er
 
 func (n *Node) join(ctx context.Context, self state.Member) (state.Map, error) {
 	o := gossip.JoinOptions{Addrs: n.cfg.Join, Fetch: n.maps, ID: n.id, Name: n.cfg.Name, RPC: self.RPC, Replace: n.cfg.Replace,
-		Cluster: n.store.Identity().Cluster, Lookup: net.DefaultResolver.LookupHost, OnWait: n.onJoinWait, Logger: n.log}
+		Cluster: n.store.Identity().Cluster, Lookup: n.machine.Lookup, Identify: n.maps.Identify, OnWait: n.setWaitReason, Logger: n.log}
 	if n.isNew() {
 		o.CreateCluster = n.createForJoinList(self)
 	}

@@ -74,7 +74,7 @@ func (m *misdirectedCalls) record(call rpc.MisdirectedCall) (shouldLog bool) {
 func (n *Node) checkJoined() error {
 	if g := n.gossip.Load(); g != nil && !n.clusterAbandoned.Load() {
 		if !g.Admitted() {
-			return errors.New("the node is joining, but has not reached any active member at its RPC address yet")
+			return errors.New("the node is joining, but has not reached any active member at its RPC address yet; if this lasts, check that it shares a network with the advertised addresses of the members")
 		}
 		return nil
 	}
@@ -178,11 +178,6 @@ func (n *Node) checkQuiet(period time.Duration) error {
 		return fmt.Errorf("waiting another %v for calls from an existing cluster before serving a new one", remaining.Round(time.Second))
 	}
 	return nil
-}
-
-// onJoinWait records why [gossip.Join] is still waiting.
-func (n *Node) onJoinWait(reason error) {
-	n.setWaitReason(fmt.Errorf("no cluster found at the join addresses yet: %w", reason))
 }
 
 // resumeAbandoned checks whether a previous run abandoned this node's cluster. If so, it blocks

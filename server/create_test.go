@@ -198,9 +198,9 @@ func TestLoopbackIsNotAdvertisedToRemotePeers(t *testing.T) {
 	n := launch(t, t.TempDir(), "n1", "STARLING_JOIN=192.0.2.7:4701")
 	wantAll(t, n.ended(), "192.0.2.7:4701 is on another machine", "127.0.0.1", "--rpc", "--gossip")
 
-	ctx := t.Context()
-	if peer, _ := firstRemote(ctx, []string{"127.0.0.1:1", "localhost:1", "[::1]:1", "nonsense"}); peer != "" {
-		t.Errorf("%s is taken for another machine", peer)
+	ctx, machine := t.Context(), Machine{}.withDefaults()
+	if routes := machine.routesTo(ctx, []string{"127.0.0.1:1", "localhost:1", "[::1]:1", "non:sense:"}); routes != nil {
+		t.Errorf("%v is taken for another machine", routes)
 	}
 	own, err := net.InterfaceAddrs()
 	if err != nil {
@@ -208,8 +208,8 @@ func TestLoopbackIsNotAdvertisedToRemotePeers(t *testing.T) {
 	}
 	for _, a := range own {
 		addr := net.JoinHostPort(a.(*net.IPNet).IP.String(), "4701")
-		if peer, _ := firstRemote(ctx, []string{addr}); peer != "" {
-			t.Errorf("this machine's own %s is taken for another machine", peer)
+		if machine.routesTo(ctx, []string{addr}) != nil {
+			t.Errorf("this machine's own %s is taken for another machine", addr)
 		}
 	}
 }

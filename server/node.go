@@ -12,7 +12,6 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/cockroachdb/pebble/v2/vfs"
 	"github.com/prometheus/client_golang/prometheus"
 
 	"starling/antientropy"
@@ -49,21 +48,6 @@ type Options struct {
 	Logger *slog.Logger
 	// Machine overrides the network, disk and clock, for example in tests.
 	Machine Machine
-}
-
-// Machine provides a node's network, disk and clock. Nil fields default to the real ones.
-type Machine struct {
-	Listen func(addr string) (net.Listener, error)
-	Dial   func(ctx context.Context, addr string) (net.Conn, error)
-	Gossip gossip.Transport
-	FS     vfs.FS
-	// Now is the wall clock, which may jump.
-	Now func() time.Time
-	// Descriptors returns the number of open file descriptors and their limit.
-	Descriptors func() (open, limit int)
-	// LowMemory reports whether the process is close to its memory limit. It is nil if there is no
-	// limit.
-	LowMemory func() bool
 }
 
 // Node is a member of a cluster. Create it with [New] and start it with [Node.Run].
@@ -158,16 +142,7 @@ func New(o Options) (*Node, error) {
 	if o.Logger == nil {
 		o.Logger = slog.New(slog.DiscardHandler)
 	}
-	if o.Machine.Listen == nil {
-		o.Machine.Listen = func(addr string) (net.Listener, error) { return net.Listen("tcp", addr) }
-	}
-	if o.Machine.Now == nil {
-		o.Machine.Now = time.Now
-	}
-	if o.Machine.Descriptors == nil {
-		o.Machine.Descriptors = descriptors
-	}
-	n := &Node{cfg: o.Config, machine: o.Machine, version: o.Version, started: time.Now(), log: o.Logger, listeners: map[string]net.Listener{},
+	n := &Node{cfg: o.Config, machine: o.Machine.withDefaults(), version: o.Version, started: time.Now(), log: o.Logger, listeners: map[string]net.Listener{},
 		quietTime: quietTime, placed: make(chan struct{})}
 	n.damage, n.abandoned, n.preparing = make(chan struct{}, 1), make(chan struct{}, 1), make(chan struct{}, 1)
 	if err := n.open(); err != nil {

@@ -10,7 +10,6 @@ import (
 	"net"
 	"os"
 	"path/filepath"
-	"strings"
 	"time"
 
 	"starling/client"
@@ -36,7 +35,7 @@ const (
 // CheckSecurity returns the error that would prevent a node from starting because of insecure
 // listen addresses or invalid certificate files.
 func CheckSecurity(cfg config.Config) error {
-	return (&Node{cfg: cfg, log: slog.New(slog.DiscardHandler)}).loadCerts()
+	return (&Node{cfg: cfg, machine: Machine{}.withDefaults(), log: slog.New(slog.DiscardHandler)}).loadCerts()
 }
 
 // loadCerts loads the node's certificate. The certificate determines the node's name unless the
@@ -182,7 +181,7 @@ func (n *Node) sampleSecurity(s *diagnosis.Sample) {
 		}
 	}
 	if err := n.certsErr.Load(); err != nil {
-		s.CertificateError = strings.ReplaceAll((*err).Error(), "\n", "; ")
+		s.CertificateError = (*err).Error()
 	}
 	if age := n.guard.Age(); age >= auth.StaleAfter {
 		s.AccessAge = age

@@ -35,6 +35,11 @@ type Options struct {
 	Nodes int
 	// Settings are additional STARLING_ environment variables for all nodes.
 	Settings []string
+	// Networks is the number of networks on which each machine has an address. If it is not zero,
+	// the nodes listen on all addresses, and share a join list of host names from which at least two
+	// initial nodes create the cluster. Firewalled blocks all traffic on the first network.
+	Networks   int
+	Firewalled bool
 	// Seed seeds the random network delays.
 	Seed uint64
 	// Log returns the logger for a node. If Log is nil, the nodes do not log.
@@ -108,6 +113,7 @@ const clientIP = "127.1.0.1"
 // [testing/synctest] bubble, and the caller must call StopAll before the bubble ends.
 func New(t *testing.T, o Options) *Cluster {
 	c := &Cluster{t: t, o: o, net: newNetwork(o.Seed), members: make([]*member, 1)}
+	c.net.networks, c.net.firewalled = o.Networks, o.Firewalled
 	c.clientHost = c.net.host(clientIP)
 	c.http = &http.Client{Transport: &http.Transport{
 		MaxIdleConnsPerHost: 64,
@@ -169,6 +175,9 @@ func (c *Cluster) addMachine() int {
 	i := len(c.members)
 	m := &member{machine: &machine{}, host: c.net.host(ip(i)), disk: vfs.NewCrashableMem(), drive: &drive{}, stop: func() {}, done: make(chan struct{})}
 	close(m.done)
+	if c.o.Networks > 0 {
+		c.net.attach(i, 0)
+	}
 	c.members = append(c.members, m)
 	return i
 }
@@ -187,19 +196,17 @@ func (c *Cluster) boot(i int, disk *vfs.MemFS, settings ...string) error {
 	m := &member{machine: last.machine, host: c.net.host(ip(i)), disk: disk, done: make(chan struct{})}
 	m.drive = &drive{MemFS: disk, machine: m.machine}
 	addr := func(port string) string { return net.JoinHostPort(ip(i), port) }
-	var others []string
-	for other := range c.size() {
-		if other+1 != i {
-			others = append(others, net.JoinHostPort(ip(other+1), "4701"))
-		}
-	}
 	cfg, err := config.Load(nil, slices.Concat(commonSettings, []string{
 		fmt.Sprintf("STARLING_NAME=n%d", i), "STARLING_HTTP=" + addr("4700"), "STARLING_RPC=" + addr("4701"), "STARLING_GOSSIP=" + addr("4702"),
 		"STARLING_MEMORY_LIMIT=0", // results must not depend on the memory of the real machine
-		"STARLING_REDIS=" + addr("6379"), "STARLING_JOIN=" + strings.Join(others, ","),
+		"STARLING_REDIS=" + addr("6379"), "STARLING_JOIN=" + strings.Join(c.joinList(i), ","),
 	}, c.o.Settings, settings))
 	if err != nil {
 		return err
+	}
+	if c.o.Networks > 0 {
+		// These are set after loading, which would derive the advertised addresses from the real machine.
+		cfg.HTTP, cfg.RPC, cfg.Gossip, cfg.Insecure = ":4700", ":4701", ":4702", cfg.CertsDir == ""
 	}
 	gossip, err := m.host.gossip(cfg.Gossip)
 	if err != nil {
@@ -207,6 +214,7 @@ func (c *Cluster) boot(i int, disk *vfs.MemFS, settings ...string) error {
 	}
 	o := server.Options{Config: cfg, Version: "sim", Machine: server.Machine{
 		Listen: m.host.listen, Dial: m.host.dial, Gossip: gossip, FS: m.drive,
+		Lookup: c.net.lookup, Addresses: m.host.addresses, Source: m.host.source,
 		Now:         func() time.Time { return time.Now().Add(time.Duration(m.clock.Load())) },
 		Descriptors: func() (open, limit int) { return m.descriptors(), 1 << 20 },
 	}}
@@ -231,6 +239,22 @@ func (c *Cluster) boot(i int, disk *vfs.MemFS, settings ...string) error {
 	defer c.mu.Unlock()
 	c.members[i] = m
 	return nil
+}
+
+// joinList returns the join addresses of node i.
+func (c *Cluster) joinList(i int) (list []string) {
+	if c.o.Networks > 0 {
+		for k := range max(c.size(), c.o.Nodes) {
+			list = append(list, hostName(k+1)+":4701")
+		}
+		return list
+	}
+	for k := range c.size() {
+		if k+1 != i {
+			list = append(list, ip(k+1)+":4701")
+		}
+	}
+	return list
 }
 
 // crash stops node i abruptly and returns a copy of its disk. The copy contains all synced data.

@@ -19,13 +19,13 @@ type conn struct {
 	local, remote address
 }
 
-// connect creates a connection and returns its two ends.
-func connect(from *host, to *port) (near, far *conn) {
-	there := &stream{net: from.net, from: from, to: to.host, changed: make(chan struct{})}
-	back := &stream{net: from.net, from: to.host, to: from, changed: make(chan struct{})}
+// connect creates a connection between the addresses in via, and returns its two ends.
+func connect(from *host, to *port, via link) (near, far *conn) {
+	there := &stream{net: from.net, from: from, to: to.host, via: via, changed: make(chan struct{})}
+	back := &stream{net: from.net, from: to.host, to: from, via: link{via.to, via.from}, changed: make(chan struct{})}
 	from.conns.Add(1)
 	to.host.conns.Add(1)
-	caller := address(net.JoinHostPort(from.ip, "0"))
+	caller := address(net.JoinHostPort(via.from, "0"))
 	return &conn{in: back, out: there, local: caller, remote: address(to.addr)},
 		&conn{in: there, out: back, local: address(to.addr), remote: caller}
 }
@@ -34,6 +34,7 @@ func connect(from *host, to *port) (near, far *conn) {
 type stream struct {
 	net      *network
 	from, to *host
+	via      link // the addresses of the two ends; the stream is cut while a host lacks its address
 
 	mu      sync.Mutex
 	sent    []segment // segments that were sent but not yet read, in order
@@ -80,7 +81,8 @@ func (s *stream) route() route {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	t := n.links[link{s.from.ip, s.to.ip}]
-	return route{t.cut > 0, s.from.dead, s.to.dead, n.changed, n.delay(t), n.isLossTriggered(t, resetOneIn)}
+	moved := n.machineAt(s.via.from) != s.from.ip || n.machineAt(s.via.to) != s.to.ip
+	return route{t.cut > 0 || moved, s.from.dead, s.to.dead, n.changed, n.delay(t), n.isLossTriggered(t, resetOneIn)}
 }
 
 // await blocks until the stream or the network changes, or until the earliest nonzero time in

@@ -7,6 +7,7 @@ import (
 	"net/netip"
 	"os"
 	"slices"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"syscall"
@@ -38,6 +39,7 @@ type network struct {
 	rng   *rand.Rand
 	ports map[string]*port // by host:port
 	links map[link]linkFaults
+	leases
 	// changed is closed and replaced whenever a link or a host changes.
 	changed chan struct{}
 	// sent is the total number of bytes sent by all hosts. writes is the number of packets and
@@ -54,7 +56,8 @@ type link struct{ from, to string }
 type linkFaults struct{ cut, lossy, slow int }
 
 func newNetwork(seed uint64) *network {
-	return &network{rng: rand.New(rand.NewPCG(seed, 1)), ports: map[string]*port{}, links: map[link]linkFaults{}, changed: make(chan struct{})}
+	return &network{rng: rand.New(rand.NewPCG(seed, 1)), ports: map[string]*port{}, links: map[link]linkFaults{}, changed: make(chan struct{}),
+		leases: leases{machineOf: map[int]string{}, leaseOf: map[string]int{}, names: map[string]string{}}}
 }
 
 // host is the network endpoint of a machine from boot until it crashes.
@@ -143,7 +146,11 @@ const (
 	packetBacklog = 1024
 )
 
+// open listens on addr. A port without a host receives traffic for all addresses of the machine.
 func (h *host) open(addr string) (*port, error) {
+	if strings.HasPrefix(addr, ":") {
+		addr = h.ip + addr
+	}
 	h.net.mu.Lock()
 	defer h.net.mu.Unlock()
 	if h.net.ports[addr] != nil {
@@ -206,17 +213,22 @@ func (address) Network() string { return "tcp" }
 // String implements [net.Addr].
 func (a address) String() string { return string(a) }
 
-// dial connects to addr after one round trip. It blocks while the link is cut in either direction.
+// dial connects to addr after one round trip. It blocks while the link is cut in either direction, or
+// no machine has the address. For a name, it tries only the first address.
 func (h *host) dial(ctx context.Context, addr string) (net.Conn, error) {
-	ip, _, err := net.SplitHostPort(addr)
+	ip, port, err := net.SplitHostPort(addr)
 	if err != nil {
 		return nil, err
 	}
 	n := h.net
+	if ips, err := n.lookup(ctx, ip); err == nil {
+		ip = ips[0]
+	}
 	for {
 		n.mu.Lock()
-		there, back := n.links[link{h.ip, ip}], n.links[link{ip, h.ip}]
-		cut, changed, roundTrip := there.cut+back.cut > 0, n.changed, n.delay(there)+n.delay(back)
+		source, machine := n.source(h.ip, ip), n.machineAt(ip)
+		there, back := n.links[link{h.ip, machine}], n.links[link{machine, h.ip}]
+		cut, changed, roundTrip := there.cut+back.cut > 0 || source == "" || machine == "", n.changed, n.delay(there)+n.delay(back)
 		n.mu.Unlock()
 		var arrived <-chan time.Time
 		if !cut {
@@ -224,7 +236,7 @@ func (h *host) dial(ctx context.Context, addr string) (net.Conn, error) {
 		}
 		select {
 		case <-arrived:
-			return h.connect(addr)
+			return h.connect(net.JoinHostPort(machine, port), link{source, ip})
 		case <-changed:
 		case <-ctx.Done():
 			return nil, context.Cause(ctx)
@@ -232,12 +244,13 @@ func (h *host) dial(ctx context.Context, addr string) (net.Conn, error) {
 	}
 }
 
-func (h *host) connect(addr string) (net.Conn, error) {
+// connect connects to the port at addr. via holds the addresses that the two ends use.
+func (h *host) connect(addr string, via link) (net.Conn, error) {
 	h.net.mu.Lock()
 	defer h.net.mu.Unlock()
 	p := h.net.ports[addr]
 	if p != nil && !h.dead && len(p.conns) < acceptBacklog {
-		local, remote := connect(h, p)
+		local, remote := connect(h, p, via)
 		p.conns <- remote
 		return local, nil
 	}
@@ -245,14 +258,11 @@ func (h *host) connect(addr string) (net.Conn, error) {
 }
 
 // gossipTransport adapts a port to memberlist's transport interface.
-type gossipTransport struct {
-	*port
-	from *net.UDPAddr
-}
+type gossipTransport struct{ *port }
 
 func (h *host) gossip(addr string) (gossip.Transport, error) {
 	p, err := h.open(addr)
-	return gossipTransport{p, net.UDPAddrFromAddrPort(netip.MustParseAddrPort(addr))}, err
+	return gossipTransport{p}, err
 }
 
 // FinalAdvertiseAddr implements [gossip.Transport].
@@ -263,25 +273,27 @@ func (g gossipTransport) FinalAdvertiseAddr(ip string, port int) (net.IP, int, e
 // WriteTo implements [gossip.Transport].
 func (g gossipTransport) WriteTo(b []byte, addr string) (time.Time, error) {
 	now := time.Now()
-	ip, _, err := net.SplitHostPort(addr)
+	ip, port, err := net.SplitHostPort(addr)
 	if err != nil {
 		return now, err
 	}
 	n := g.host.net
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	t := n.links[link{g.host.ip, ip}]
-	if g.host.dead || t.cut > 0 || n.isLossTriggered(t, lossOneIn) {
+	source, machine := n.source(g.host.ip, ip), n.machineAt(ip)
+	t := n.links[link{g.host.ip, machine}]
+	if g.host.dead || source == "" || t.cut > 0 || n.isLossTriggered(t, lossOneIn) {
 		return now, nil
 	}
+	from := net.UDPAddrFromAddrPort(netip.AddrPortFrom(netip.MustParseAddr(source), netip.MustParseAddrPort(g.addr).Port()))
 	n.count(b)
 	b = slices.Clone(b)
 	arrive := func() {
 		n.mu.Lock()
 		defer n.mu.Unlock()
-		if to := n.ports[addr]; to != nil {
+		if to := n.ports[net.JoinHostPort(machine, port)]; to != nil {
 			select {
-			case to.packets <- &gossip.Packet{Buf: slices.Clone(b), From: g.from, Timestamp: time.Now()}:
+			case to.packets <- &gossip.Packet{Buf: slices.Clone(b), From: from, Timestamp: time.Now()}:
 			default: // the queue is full, so drop the packet
 			}
 		}

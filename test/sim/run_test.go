@@ -81,7 +81,7 @@ func simulate(t *testing.T, s scenario.Scenario, timeline io.Writer, use func(*r
 		seedRuntime(s.Seed)
 		r := &run{began: time.Now()}
 		r.Recorder = scenario.NewRecorder(timeline, r.now)
-		o := Options{Nodes: s.Nodes, Seed: s.Seed, Log: func(i int) *slog.Logger {
+		o := Options{Nodes: s.Nodes, Networks: s.Networks, Seed: s.Seed, Log: func(i int) *slog.Logger {
 			return slog.New(slog.NewTextHandler(nodeLog{r, i}, nil))
 		}}
 		for _, setting := range slices.Concat([]string{fmt.Sprint("tombstones_min_age=", scenario.TombstoneAge)}, s.Settings, []string{fmt.Sprint("partitions=", partitions)}) {
@@ -92,7 +92,9 @@ func simulate(t *testing.T, s scenario.Scenario, timeline io.Writer, use func(*r
 			o.Settings = append(o.Settings, "STARLING_REDIS_PREFIXES="+scenario.Scripts+"/"+scenario.Scripts)
 		}
 		// The timeline is to agree with the scenario, so the cluster is made before time 0.
-		r.began = r.began.Add(setUpTime)
+		if r.began = r.began.Add(setUpTime); s.Networks > 0 {
+			r.began = r.began.Add(2 * setUpTime) // Nodes that are not on loopback wait before they create a cluster.
+		}
 		r.Cluster = New(t, o)
 		r.declareBuckets(s)
 		if s.Count(fault.Rot) > 0 {

@@ -177,10 +177,12 @@ func (j *evaluation) runChecks() {
 	j.checkRefusals()
 }
 
-// addFinding adds a finding whose summary is formatted from format and args.
+// addFinding adds a finding whose summary is formatted from format and args. The summary is one line,
+// even if it quotes joined errors.
 func (j *evaluation) addFinding(k *Kind, subject, format string, args ...any) *finding {
+	summary := strings.ReplaceAll(fmt.Sprintf(format, args...), "\n", "; ")
 	f := &finding{kind: k, Finding: client.Finding{
-		Name: k.Name, Severity: k.Severity, Subject: subject, Summary: fmt.Sprintf(format, args...), Runbook: k.Runbook(),
+		Name: k.Name, Severity: k.Severity, Subject: subject, Summary: summary, Runbook: k.Runbook(),
 	}}
 	j.findings = append(j.findings, f)
 	return f

@@ -4,6 +4,7 @@
 //
 //	seed 7                             # determines everything not specified below
 //	nodes 4
+//	networks 2                         # the addresses of each node, which then joins by name
 //	for 15s                            # how long the clients run
 //	keys 2s                            # how often they move to a new key
 //	skew 5s                            # the offset of a faulty clock

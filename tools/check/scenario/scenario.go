@@ -37,7 +37,10 @@ type Scenario struct {
 	Pipelines int
 	// Scripts is the number of clients that send Redis scripts and transactions.
 	Scripts int
-	Faults  []Fault
+	// Networks is the number of addresses of each machine, all of which its name resolves to. If it is
+	// 0, the nodes use fixed addresses instead of names. The simulator in test/sim/cores ignores it.
+	Networks int
+	Faults   []Fault
 }
 
 // A Fault affects some nodes, numbered from 1, for a period of time.
@@ -91,6 +94,8 @@ const (
 	// longSkew is the largest clock skew allowed in a scenario in which correct clocks are not in
 	// the majority.
 	longSkew = time.Minute
+	// maxNetworks is the largest value of Scenario.Networks.
+	maxNetworks = 8
 )
 
 // outvotesWrongClock reports whether at most one node ever has a wrong clock, and at least two
@@ -144,6 +149,8 @@ func (s Scenario) Validate() error {
 		return errors.New(`"for" and "keys" must be positive`)
 	case staying < 1 || s.Nodes+s.Count(fault.Join) > MaxNodes:
 		return fmt.Errorf("there must be 1 to %d nodes at all times", MaxNodes)
+	case s.Networks > maxNetworks || s.Networks > 0 && s.Nodes < 2:
+		return fmt.Errorf(`"networks" must be at most %d, and requires two nodes`, maxNetworks)
 	case s.Count(losses...) > 1 || s.LosesDiskData() && staying < 3:
 		return fmt.Errorf("a quorum survives at most one of the faults %v, and only if three nodes remain", losses)
 	case s.Count(fault.Restore) > 0 && staying < 2:
@@ -229,6 +236,9 @@ func (f Fault) String() string {
 func (s Scenario) String() string {
 	var b strings.Builder
 	fmt.Fprintf(&b, "seed %d\nnodes %d\nfor %v\nkeys %v\n", s.Seed, s.Nodes, s.For, s.Keys)
+	if s.Networks > 0 {
+		fmt.Fprintln(&b, "networks", s.Networks)
+	}
 	if s.Count(fault.Ahead, fault.Behind) > 0 {
 		fmt.Fprintln(&b, "skew", s.Skew)
 	}
@@ -290,6 +300,8 @@ func (s *Scenario) parseLine(w []string) (err error) {
 		s.Seed, err = strconv.ParseUint(w[1], 10, 64)
 	case w[0] == "nodes" && n == 2:
 		s.Nodes = number(w[1])
+	case w[0] == "networks" && n == 2:
+		s.Networks = number(w[1])
 	case w[0] == "registers" && n == 2:
 		s.Registers = number(w[1])
 	case w[0] == "for" && n == 2:
@@ -319,7 +331,7 @@ func (s *Scenario) parseLine(w []string) (err error) {
 		}
 		s.Faults = append(s.Faults, f)
 	default:
-		return errors.New(`want "seed N", "nodes N", "registers N", "pipelines N", "for TIME", "keys TIME", "skew TIME", "set NAME=VALUE", ` +
+		return errors.New(`want "seed N", "nodes N", "networks N", "registers N", "pipelines N", "for TIME", "keys TIME", "skew TIME", "set NAME=VALUE", ` +
 			`"client WORKLOAD LEVEL BUCKET every TIME", "batch WORKLOAD LEVEL BUCKET every TIME", ` +
 			`"reader HABIT BUCKET from TIME" or "at TIME for TIME FAULT NODE…"`)
 	}
