@@ -30,6 +30,12 @@
 // create the cluster (see create.go). Any other node waits until one of its join addresses belongs
 // to a cluster.
 //
+// # Changing addresses
+//
+// [Gossip.SetAddresses] changes the addresses of a running node. The node publishes them in its
+// record, and restarts memberlist under a new name (see session.go). It then dials the other
+// members, which cannot find it by themselves.
+//
 // # Names of new members
 //
 // A member's identity is its data directory. A node with an empty directory is a new member,

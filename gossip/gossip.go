@@ -11,8 +11,6 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/hashicorp/memberlist"
-
 	"starling/gossip/state"
 	"starling/ring"
 )
@@ -21,7 +19,7 @@ import (
 // concurrent use.
 type Gossip struct {
 	opt     Options
-	self    state.Member // this node's identity and labels for the current start
+	self    state.Member // this node's identity and labels at startup; see addresses
 	token   uint32       // identifies the current start; see state.Start
 	logger  *slog.Logger
 	metrics *metrics
@@ -50,10 +48,15 @@ type Gossip struct {
 	failed     chan struct{} // closed after failure is set
 	failure    error
 
+	addresses atomic.Pointer[Addresses] // written under commitMu
+	moved     chan struct{}             // capacity 1; signals that memberlist must announce another address
+	// startedElsewhere is true if this node's previous start had a different gossip address.
+	startedElsewhere bool
+
 	table     *peerTable
 	sync      *syncer
 	transport *transport
-	list      atomic.Pointer[memberlist.Memberlist] // non-nil while Run is active
+	session   atomic.Pointer[session] // non-nil while memberlist runs
 	started   atomic.Bool
 	// set once the initial attempt to contact the members is complete; see Down
 	dialed atomic.Bool
@@ -155,9 +158,6 @@ func (g *Gossip) Down(id ring.NodeID) bool { return g.dialed.Load() && !g.Alive(
 // map yet.
 func (g *Gossip) Peers() []Peer { return g.table.all() }
 
-// Addr returns the host:port that this node advertises for gossip.
-func (g *Gossip) Addr() string { return g.self.Gossip }
-
 // Refresh exchanges maps with a member and returns once the member's map has been merged. It always
 // waits for an exchange that starts after the call, not one that is already in flight. Concurrent
 // calls may share an exchange.
@@ -197,45 +197,22 @@ func (g *Gossip) Run(ctx context.Context) error {
 	if !g.started.CompareAndSwap(false, true) {
 		return fmt.Errorf("%w: Run may only be called once", ErrStopped)
 	}
-	ml, err := memberlist.Create(g.memberlistConfig(ctx))
+	s, err := g.startSession(ctx, 0)
 	if err != nil {
-		return errors.Join(fmt.Errorf("gossip: start memberlist: %w", err), g.transport.close())
+		return errors.Join(err, g.transport.close())
 	}
-	g.list.Store(ml)
 	loops, stop := context.WithCancel(ctx)
 	var wg sync.WaitGroup
 	g.sync.start(loops)
-	for _, loop := range []func(context.Context){
-		g.watchPeers,
-		g.spread,
-		func(ctx context.Context) { g.announce(ctx, ml) },
-		func(ctx context.Context) { g.rejoin(ctx, ml) },
-		g.exchangeAtRandom,
-		g.renewLoop,
-		g.requestAdmission,
-	} {
+	for _, loop := range []func(context.Context){g.watchPeers, g.spread, g.exchangeAtRandom, g.renewLoop, g.requestAdmission} {
 		wg.Go(func() { loop(loops) })
 	}
-
-	select {
-	case <-ctx.Done():
-	case <-g.failed:
-		err = g.failure
-	}
-	if errors.Is(err, ErrRemoved) {
-		g.announceRemoval(ctx)
-	}
+	err = g.runSessions(ctx, s)
 	stop()
-	g.list.Store(nil)
-	if err := ml.Leave(g.opt.LeaveTimeout); err != nil {
-		g.logger.Debug("failed to notify peers of shutdown", "error", err)
-	}
-	// Abort pending dials and streams, including those started by the rejoin loop.
-	g.transport.cancel()
 	wg.Wait()
 	g.sync.stop()
-	if err := ml.Shutdown(); err != nil {
-		g.logger.Debug("failed to shut down memberlist", "error", err)
+	if err := g.transport.close(); err != nil {
+		g.logger.Debug("failed to close the gossip address", "error", err)
 	}
 	return err
 }

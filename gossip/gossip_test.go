@@ -113,7 +113,7 @@ func TestSavedBeforePublished(t *testing.T) {
 		done := make(chan error)
 		go func() { done <- d.g.Update(func(m *state.Member) { m.Zone = "z" }) }()
 		<-saving
-		meta, err := decodeMeta(delegate{d.g}.NodeMeta(512))
+		meta, err := decodeMeta(delegate{d.g, Peer{ID: d.g.self.ID, Boot: 1}}.NodeMeta(512))
 		if err != nil || d.g.MapHash() != before || meta.MapHash != before {
 			t.Errorf("published before it was saved: %v", err)
 		}

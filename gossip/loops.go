@@ -74,7 +74,7 @@ func (g *Gossip) watchPeers(ctx context.Context) {
 // logLiveness logs and counts the peers that came up or went down.
 func (g *Gossip) logLiveness(before, current map[ring.NodeID]Peer) {
 	for id, p := range current {
-		if old, ok := before[id]; !ok || old.Boot != p.Boot {
+		if old, ok := before[id]; !ok || p.isAfter(old) || old.isAfter(p) {
 			g.metrics.cameAlive.Inc()
 			g.logger.Info("peer is alive", "peer", g.name(id), "id", id, "boot", p.Boot, "rpc", p.RPC)
 		}

@@ -27,13 +27,13 @@ const (
 )
 
 // memberlistConfig returns a configuration based on memberlist's LAN defaults, which detects a dead
-// node in 6 to 8 seconds. DeadNodeReclaimTime stays 0 because each start of a node has a unique
-// memberlist name.
-func (g *Gossip) memberlistConfig(ctx context.Context) *memberlist.Config {
+// node in 6 to 8 seconds. DeadNodeReclaimTime stays 0 because each session has a unique
+// memberlist name. addr is the gossip address to announce, and its IP address is stored in s.
+func (g *Gossip) memberlistConfig(ctx context.Context, s *session, addr string) *memberlist.Config {
 	c := memberlist.DefaultLANConfig()
-	c.Name = nodeName(g.self.ID, g.self.Boot)
+	c.Name = s.self.nodeName()
 	c.Label = clusterLabel(g.opt.Map.Settings.Cluster)
-	c.Transport = g.transport
+	c.Transport = s.transport
 	c.TCPTimeout = streamTimeout
 	c.GossipInterval = gossipInterval
 	// Messages are few and small, so compression is not worth the CPU time.
@@ -41,11 +41,11 @@ func (g *Gossip) memberlistConfig(ctx context.Context) *memberlist.Config {
 	if level := g.opt.Security; level != certs.Off {
 		c.Keyring, c.GossipVerifyOutgoing, c.GossipVerifyIncoming = &g.opt.Keys.ring, level >= certs.Prefer, level == certs.Require
 	}
-	c.Delegate = delegate{g}
-	c.Events = g.table
+	c.Delegate = delegate{g, s.self}
+	c.Events = s
 	c.Logger = log.New(&logWriter{logger: g.logger}, "", 0)
-	if ip, port, err := resolve(ctx, g.self.Gossip); err == nil {
-		c.AdvertiseAddr = ip.String()
+	if ips, port, err := g.opt.Lookup.resolve(ctx, addr); err == nil {
+		s.ip, c.AdvertiseAddr = ips[0], ips[0].String()
 		c.AdvertisePort, _ = strconv.Atoi(port) // bind has already validated the port
 	} else {
 		g.logger.Warn("failed to resolve the advertised gossip address; advertising the bound address instead", "error", err)
@@ -55,12 +55,15 @@ func (g *Gossip) memberlistConfig(ctx context.Context) *memberlist.Config {
 
 // delegate supplies this node's metadata to memberlist. It does not use memberlist's user messages
 // or state transfer.
-type delegate struct{ g *Gossip }
+type delegate struct {
+	g    *Gossip
+	self Peer
+}
 
 // NodeMeta implements memberlist.Delegate.
 func (d delegate) NodeMeta(int) []byte {
-	self := d.g.self
-	return Peer{ID: self.ID, Boot: self.Boot, RPC: self.RPC, HTTP: self.HTTP, MapHash: d.g.MapHash()}.encode(rand.IntN(maxPad + 1))
+	d.self.MapHash = d.g.MapHash()
+	return d.self.encode(rand.IntN(maxPad + 1))
 }
 
 // NotifyMsg implements memberlist.Delegate.
@@ -76,7 +79,7 @@ func (delegate) LocalState(bool) []byte { return nil }
 func (delegate) MergeRemoteState([]byte, bool) {}
 
 // transport wraps memberlist's network transport, or Options.Transport, so that dials are cancelled
-// when this node stops.
+// when a session ends, and the sockets outlive the session.
 type transport struct {
 	memberlist.Transport
 	advertised string // host:port
@@ -137,11 +140,11 @@ func bindAddr(bind string) (ip string, port int, err error) {
 	if host == "" {
 		return "0.0.0.0", int(number), nil
 	}
-	resolved, _, err := resolve(context.Background(), bind)
+	resolved, _, err := LookupFunc(nil).resolve(context.Background(), bind)
 	if err != nil {
 		return "", 0, fmt.Errorf("%w: Bind: %w", ErrOptions, err)
 	}
-	return resolved.String(), int(number), nil
+	return resolved[0].String(), int(number), nil
 }
 
 // advertise returns the address to advertise. It fills in a missing host or port in want from the
@@ -197,15 +200,25 @@ func (t *transport) close() error {
 			}
 		}
 	})
-	return t.Shutdown()
+	return t.Transport.Shutdown()
 }
+
+// borrow returns a transport for one session, which uses the sockets of t.
+func (t *transport) borrow() *transport {
+	borrowed := *t
+	borrowed.ctx, borrowed.cancel = context.WithCancel(t.ctx)
+	return &borrowed
+}
+
+// Shutdown implements memberlist.Transport. It leaves the sockets open for the next session; see close.
+func (t *transport) Shutdown() error { return nil }
 
 // WriteToAddress implements memberlist.NodeAwareTransport.
 func (t *transport) WriteToAddress(b []byte, a memberlist.Address) (time.Time, error) {
 	return t.WriteTo(b, a.Addr)
 }
 
-// DialAddressTimeout implements memberlist.NodeAwareTransport. The connection is closed when this node stops.
+// DialAddressTimeout implements memberlist.NodeAwareTransport. The connection is closed when the session ends.
 func (t *transport) DialAddressTimeout(a memberlist.Address, timeout time.Duration) (net.Conn, error) {
 	return t.DialTimeout(a.Addr, timeout)
 }

@@ -17,6 +17,8 @@ type Peer struct {
 	// Boot is the boot counter of the node's live start. If several starts appear to be alive, it
 	// is the highest.
 	Boot uint64
+	// Moves is the number of times that this start has changed its address.
+	Moves uint32
 	// RPC and HTTP are the node's current host:port addresses.
 	RPC, HTTP string
 	// MapHash is the most recently received hash of the node's cluster map.
@@ -29,12 +31,13 @@ type Peer struct {
 const (
 	metaV1 = 1
 
-	metaID   = 1 // 16 bytes
-	metaBoot = 2 // varint
-	metaRPC  = 3 // string
-	metaHTTP = 4 // string
-	metaHash = 5 // fixed64
-	metaPad  = 6 // zero bytes; omitted if empty
+	metaID    = 1 // 16 bytes
+	metaBoot  = 2 // varint
+	metaRPC   = 3 // string
+	metaHTTP  = 4 // string
+	metaHash  = 5 // fixed64
+	metaPad   = 6 // zero bytes; omitted if empty
+	metaMoves = 7 // varint; omitted if 0
 
 	// maxPad is the maximum length of the random padding, which works around a bug in memberlist
 	// 0.7.0. memberlist keys its broadcast queue by (transmit count, length, ID) and can restart
@@ -42,7 +45,7 @@ const (
 	// The same node's later announcements are then lost too, so peers with addresses of equal
 	// length missed its updates until the next full state exchange. Randomizing the length prevents
 	// repeated collisions.
-	maxPad = 29
+	maxPad = 24
 )
 
 var errMeta = errors.New("gossip: malformed node metadata")
@@ -55,6 +58,9 @@ func (p Peer) encode(pad int) []byte {
 	b = protowire.AppendString(protowire.AppendTag(b, metaRPC, protowire.BytesType), p.RPC)
 	b = protowire.AppendString(protowire.AppendTag(b, metaHTTP, protowire.BytesType), p.HTTP)
 	b = protowire.AppendFixed64(protowire.AppendTag(b, metaHash, protowire.Fixed64Type), p.MapHash)
+	if p.Moves > 0 {
+		b = protowire.AppendVarint(protowire.AppendTag(b, metaMoves, protowire.VarintType), uint64(p.Moves))
+	}
 	if pad > 0 {
 		b = protowire.AppendBytes(protowire.AppendTag(b, metaPad, protowire.BytesType), make([]byte, pad))
 	}
@@ -94,6 +100,9 @@ func (p *Peer) setField(number protowire.Number, kind protowire.Type, value []by
 		}
 	case number == metaBoot && kind == protowire.VarintType:
 		p.Boot, _ = protowire.ConsumeVarint(value)
+	case number == metaMoves && kind == protowire.VarintType:
+		moves, _ := protowire.ConsumeVarint(value)
+		p.Moves = uint32(moves)
 	case number == metaRPC && kind == protowire.BytesType:
 		p.RPC, _ = protowire.ConsumeString(value)
 	case number == metaHTTP && kind == protowire.BytesType:
@@ -103,17 +112,22 @@ func (p *Peer) setField(number protowire.Number, kind protowire.Type, value []by
 	}
 }
 
-// nodeName returns the memberlist name for one start of a node. Each start uses a new name. If a
+// nodeName returns the memberlist name for one session of a node. Each one uses a new name. If a
 // name came back at a different address, or at the same address within a second, memberlist would
 // treat it as conflicting with its previous entry for a minute.
-func nodeName(id ring.NodeID, boot uint64) string {
-	return id.String() + "-" + strconv.FormatUint(boot, 10)
+func (p Peer) nodeName() string {
+	name := p.ID.String() + "-" + strconv.FormatUint(p.Boot, 10)
+	if p.Moves > 0 {
+		name += "-" + strconv.FormatUint(uint64(p.Moves), 10)
+	}
+	return name
+}
+
+// isAfter reports whether p is a later session of a node than other.
+func (p Peer) isAfter(other Peer) bool {
+	return p.Boot > other.Boot || p.Boot == other.Boot && p.Moves > other.Moves
 }
 
 // clusterLabel returns the memberlist label that isolates clusters on a shared network. memberlist
 // discards traffic that has a different label.
 func clusterLabel(cluster [16]byte) string { return "starling/" + hex.EncodeToString(cluster[:]) }
-
-// nameMatches reports whether a memberlist name matches the ID and boot counter in the node's
-// metadata.
-func nameMatches(name string, p Peer) bool { return name == nodeName(p.ID, p.Boot) }

@@ -91,8 +91,8 @@ func (m *metrics) Collect(ch chan<- prometheus.Metric) {
 	}
 	// Keep only the top 53 bits of the hash, so that a float64 represents it exactly.
 	ch <- prometheus.MustNewConstMetric(mapHashDesc, prometheus.GaugeValue, float64(m.g.LayoutHash()>>11))
-	if ml := m.g.list.Load(); ml != nil {
-		ch <- prometheus.MustNewConstMetric(healthDesc, prometheus.GaugeValue, float64(ml.GetHealthScore()))
+	if s := m.g.session.Load(); s != nil {
+		ch <- prometheus.MustNewConstMetric(healthDesc, prometheus.GaugeValue, float64(s.list.GetHealthScore()))
 	}
 	type group struct {
 		state state.Lifecycle

@@ -81,7 +81,8 @@ type Options struct {
 	// They are contacted while no peer is alive, so that a cluster can reconnect after all of its
 	// members have changed addresses.
 	Seeds []string
-	// Lookup resolves the host names of seeds. If it is nil, the Exchanger receives the names.
+	// Lookup resolves host names. If it is nil, gossip addresses are resolved by the system, and the
+	// Exchanger receives the names of seeds.
 	Lookup LookupFunc
 
 	// Bind is the host:port to listen on for TCP and UDP. Port 0 selects a free port. Bind is

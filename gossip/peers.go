@@ -54,7 +54,7 @@ func (t *peerTable) NotifyLeave(n *memberlist.Node) {
 	delete(t.byName, n.Name)
 	var latest Peer
 	for _, p := range t.byName {
-		if p.ID == departed.ID && p.Boot > latest.Boot {
+		if p.ID == departed.ID && p.isAfter(latest) {
 			latest = p
 		}
 	}
@@ -68,7 +68,7 @@ func (t *peerTable) NotifyLeave(n *memberlist.Node) {
 
 func (t *peerTable) update(name string, meta []byte) {
 	p, err := decodeMeta(meta)
-	if err != nil || !nameMatches(name, p) {
+	if err != nil || name != p.nodeName() {
 		t.dropped.Inc()
 		t.logger.Debug("ignored gossip node with invalid metadata", "name", name, "error", err)
 		return
@@ -88,6 +88,15 @@ func (t *peerTable) update(name string, meta []byte) {
 	t.publish(p)
 }
 
+// clear forgets all peers.
+func (t *peerTable) clear() {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	clear(t.byName)
+	t.live.Clear()
+	wake(t.dirty)
+}
+
 // setMapHash records a map hash obtained over RPC, which is more recent than the hash in the peer's
 // memberlist metadata.
 func (t *peerTable) setMapHash(id ring.NodeID, hash uint64) {
@@ -98,14 +107,14 @@ func (t *peerTable) setMapHash(id ring.NodeID, hash uint64) {
 		return
 	}
 	p.MapHash = hash
-	t.byName[nodeName(p.ID, p.Boot)] = p
+	t.byName[p.nodeName()] = p
 	t.publish(p)
 }
 
 // publish makes p the live start of its member, unless a later start is already live. The caller
 // must hold mu.
 func (t *peerTable) publish(p Peer) {
-	if old, _ := t.peer(p.ID); old.Boot <= p.Boot {
+	if old, _ := t.peer(p.ID); !old.isAfter(p) {
 		t.live.Store(p.ID, p)
 	}
 	wake(t.dirty)

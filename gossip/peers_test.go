@@ -20,7 +20,7 @@ func testTable() *peerTable {
 }
 
 func mlNode(p Peer) *memberlist.Node {
-	return &memberlist.Node{Name: nodeName(p.ID, p.Boot), Meta: p.encode(0)}
+	return &memberlist.Node{Name: p.nodeName(), Meta: p.encode(0)}
 }
 
 func TestPeerTableTracksLatestStart(t *testing.T) {
@@ -61,7 +61,7 @@ func TestPeerTableIgnoresSelf(t *testing.T) {
 func TestPeerTableIsBoundedAndCountsDrops(t *testing.T) {
 	tab := testTable()
 	for i := range maxPeers + 3 {
-		tab.byName[nodeName(ring.NodeID{9, byte(i >> 8), byte(i)}, 1)] = Peer{}
+		tab.byName[Peer{ID: ring.NodeID{9, byte(i >> 8), byte(i)}, Boot: 1}.nodeName()] = Peer{}
 		if len(tab.byName) == maxPeers {
 			break
 		}
@@ -77,6 +77,7 @@ func TestPeerTableIsBoundedAndCountsDrops(t *testing.T) {
 func TestMetaFitsSizeLimit(t *testing.T) {
 	long := strings.Repeat("a", state.MaxAddressBytes)
 	p := Peer{ID: nodeID(1), Boot: state.MaxBoot, RPC: long, HTTP: long, MapHash: 1<<64 - 1}
+	p.Moves = 1<<32 - 1
 	b := p.encode(maxPad)
 	if len(b) > memberlist.MetaMaxSize {
 		t.Fatalf("%d bytes", len(b))
@@ -94,10 +95,10 @@ func TestMetaFitsSizeLimit(t *testing.T) {
 		t.Errorf("padded: %+v, %v", got, err)
 	}
 	// A newer release may say more.
-	if got, err := decodeMeta(append(b, 0x38, 0x01)); err != nil || got != p {
+	if got, err := decodeMeta(append(b, 0x40, 0x01)); err != nil || got != p {
 		t.Fatalf("got %+v, %v", got, err)
 	}
-	if name := nodeName(p.ID, p.Boot); len(clusterLabel([16]byte{})) > memberlist.LabelMaxSize || len(name) > 64 {
+	if name := p.nodeName(); len(clusterLabel([16]byte{})) > memberlist.LabelMaxSize || len(name) > 64 {
 		t.Fatalf("label or name %q too long", name)
 	}
 }

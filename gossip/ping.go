@@ -20,8 +20,8 @@ func (g *Gossip) Ping(ctx context.Context, id ring.NodeID) (time.Duration, error
 	if !ok {
 		return 0, fmt.Errorf("%w: %v is not alive", ErrUnknownMember, id)
 	}
-	ml := g.list.Load()
-	if ml == nil {
+	s := g.session.Load()
+	if s == nil {
 		return 0, fmt.Errorf("%w: cannot send a probe", ErrStopped)
 	}
 	if err := ctx.Err(); err != nil {
@@ -35,7 +35,7 @@ func (g *Gossip) Ping(ctx context.Context, id ring.NodeID) (time.Duration, error
 	}
 	// memberlist's own measurement starts only after the packet has been sent
 	start := time.Now()
-	if _, err := ml.Ping(nodeName(p.ID, p.Boot), packetAddr(r.Gossip)); err != nil {
+	if _, err := s.list.Ping(p.nodeName(), packetAddr(r.Gossip)); err != nil {
 		return 0, fmt.Errorf("gossip: %s: %w", r.Gossip, err)
 	}
 	return time.Since(start), nil

@@ -29,8 +29,11 @@ const (
 // seconds, so without this loop a longer network partition would never heal. While no peer is
 // alive, rejoin also requests maps over RPC from the seeds and the down members, in case their
 // gossip addresses have changed or are blocked.
-func (g *Gossip) rejoin(ctx context.Context, ml *memberlist.Memberlist) {
-	isolatedRounds := 0
+//
+// moved is true if this node's own address has changed. It then contacts the seeds for as long as
+// any member is down, because that member may have moved too, and neither could find the other.
+func (g *Gossip) rejoin(ctx context.Context, ml *memberlist.Memberlist, moved bool) {
+	isolatedRounds, isolated := 0, true
 	for round := 0; ; round++ {
 		missing := g.downMembers()
 		g.dialMissing(ctx, ml, missing, round)
@@ -38,10 +41,16 @@ func (g *Gossip) rejoin(ctx context.Context, ml *memberlist.Memberlist) {
 			g.dialed.Store(true) // every member was dialed, or a live peer has reported the others
 		}
 		next := jitter(g.opt.RejoinInterval)
-		if g.table.isEmpty() {
+		wasIsolated := isolated
+		switch isolated = g.table.isEmpty(); {
+		case isolated:
 			g.exchangeWithSeed(ctx, missing, round)
 			isolatedRounds++
 			next = jitter(backoff.Exponential{First: firstRejoinPause, Max: g.opt.RejoinInterval}.Delay(isolatedRounds))
+		case moved && wasIsolated:
+			wake(g.toSpread) // The record with the new address had no peer to spread to.
+		case moved && len(g.downMembers()) > 0:
+			g.exchangeWithSeed(ctx, nil, round)
 		}
 		if sleep.For(ctx, next) != nil {
 			return
@@ -53,7 +62,7 @@ func (g *Gossip) rejoin(ctx context.Context, ml *memberlist.Memberlist) {
 func (g *Gossip) downMembers() []state.Member {
 	var list []state.Member
 	for _, r := range g.Map().Members {
-		if r.State != state.Removed && r.Gossip != "" && r.Gossip != g.self.Gossip && !g.Alive(r.ID) {
+		if r.State != state.Removed && r.Gossip != "" && r.Gossip != g.Addresses().Gossip && !g.Alive(r.ID) {
 			list = append(list, r)
 		}
 	}
@@ -71,7 +80,7 @@ func (g *Gossip) dialMissing(ctx context.Context, ml *memberlist.Memberlist, mis
 	defer wg.Wait()
 	for _, r := range missing {
 		wg.Go(func() {
-			if err := dial(ctx, ml, r.Gossip); err != nil {
+			if err := g.dial(ctx, ml, r.Gossip); err != nil {
 				g.metrics.rejoinFailed.Inc()
 				g.logger.Debug("failed to reach member", "peer", r.Name, "id", r.ID, "gossip", r.Gossip, "error", err)
 				return
@@ -83,39 +92,43 @@ func (g *Gossip) dialMissing(ctx context.Context, ml *memberlist.Memberlist, mis
 
 // dial joins the memberlist node at addr (host:port). It resolves the host first, because
 // memberlist would otherwise send an ANY query to the DNS server over TCP.
-func dial(ctx context.Context, ml *memberlist.Memberlist, addr string) error {
-	ip, port, err := resolve(ctx, addr)
+func (g *Gossip) dial(ctx context.Context, ml *memberlist.Memberlist, addr string) error {
+	ips, port, err := g.opt.Lookup.resolve(ctx, addr)
 	if err != nil {
 		return err
 	}
-	_, err = ml.Join([]string{net.JoinHostPort(ip.String(), port)})
+	_, err = ml.Join([]string{net.JoinHostPort(ips[0].String(), port)})
 	return err
 }
 
-// resolve splits a host:port and returns the host's first IP address, preferring IPv4.
-func resolve(ctx context.Context, addr string) (ip net.IP, port string, err error) {
+// resolve splits a host:port and returns at least one IP address of the host, preferring IPv4. A nil
+// lookup uses the system's resolver.
+func (lookup LookupFunc) resolve(ctx context.Context, addr string) (ips []net.IP, port string, err error) {
 	host, port, err := net.SplitHostPort(addr)
 	if err != nil {
 		return nil, "", err
 	}
 	if ip := net.ParseIP(host); ip != nil {
-		return ip, port, nil
+		return []net.IP{ip}, port, nil
+	}
+	if lookup == nil {
+		lookup = net.DefaultResolver.LookupHost
 	}
 	ctx, cancel := context.WithTimeout(ctx, resolveTimeout)
 	defer cancel()
-	ips, err := net.DefaultResolver.LookupIP(ctx, "ip", host)
+	texts, err := lookup(ctx, host)
 	if err != nil {
 		return nil, "", err
 	}
-	for _, ip := range ips {
-		if ip.To4() != nil {
-			return ip, port, nil
+	for _, text := range preferIPv4(texts) {
+		if ip := net.ParseIP(text); ip != nil {
+			ips = append(ips, ip)
 		}
 	}
 	if len(ips) == 0 {
 		return nil, "", fmt.Errorf("%s has no address", host)
 	}
-	return ips[0], port, nil
+	return ips, port, nil
 }
 
 // exchangeWithSeed exchanges maps with one seed or missing member, a different one in each round,
@@ -139,7 +152,7 @@ func (g *Gossip) exchangeWithSeed(ctx context.Context, missing []state.Member, r
 		wg.Go(func() {
 			addrs, _ := candidates(seed) // An invalid address has no candidates.
 			for _, addr := range addrs {
-				if addr == g.self.RPC {
+				if addr == g.Addresses().RPC {
 					continue
 				}
 				if _, err := g.exchange(ctx, addr); err == nil {

@@ -45,8 +45,8 @@ func TestRealSockets(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if _, port, _ := net.SplitHostPort(g.Addr()); port == "0" || !strings.HasPrefix(g.Addr(), "127.0.0.1:") {
-			t.Fatalf("advertises %s", g.Addr())
+		if _, port, _ := net.SplitHostPort(g.Addresses().Gossip); port == "0" || !strings.HasPrefix(g.Addresses().Gossip, "127.0.0.1:") {
+			t.Fatalf("advertises %s", g.Addresses().Gossip)
 		}
 		mu.Lock()
 		byRPC[self.RPC] = g
@@ -85,7 +85,7 @@ func TestRealSockets(t *testing.T) {
 	if _, err := nodes[0].Ping(t.Context(), nodeID(2)); err == nil {
 		t.Error("a node that has stopped reaches others")
 	}
-	rebind(t, nodes[0].Addr())
+	rebind(t, nodes[0].Addresses().Gossip)
 }
 
 // rebind shows that a gossip address is free again.
@@ -111,7 +111,7 @@ func TestCloseReleasesTheAddress(t *testing.T) {
 		t.Fatal(err)
 	}
 	// A connection that nobody takes must not keep Close.
-	c, err := net.Dial("tcp", g.Addr())
+	c, err := net.Dial("tcp", g.Addresses().Gossip)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -119,7 +119,7 @@ func TestCloseReleasesTheAddress(t *testing.T) {
 	if err := g.Close(); err != nil {
 		t.Fatal(err)
 	}
-	rebind(t, g.Addr())
+	rebind(t, g.Addresses().Gossip)
 	if err := g.Run(t.Context()); !errors.Is(err, ErrStopped) {
 		t.Fatalf("Run after Close: %v", err)
 	}

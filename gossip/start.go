@@ -81,11 +81,13 @@ func newGossip(o Options, t *transport) (*Gossip, error) {
 		changes:      make(chan struct{}, 1),
 		toAnnounce:   make(chan struct{}, 1),
 		toSpread:     make(chan struct{}, 1),
+		moved:        make(chan struct{}, 1),
 		confirmed:    make(chan struct{}),
 		initialPeers: make(map[ring.NodeID]bool),
 		failed:       make(chan struct{}),
 		transport:    t,
 	}
+	g.addresses.Store(&Addresses{RPC: self.RPC, Gossip: self.Gossip, HTTP: self.HTTP})
 	g.metrics = newMetrics(g)
 	g.table = newPeerTable(self.ID, g.metrics.dropped, g.logger)
 	g.sync = newSyncer(g)
@@ -95,7 +97,8 @@ func newGossip(o Options, t *transport) (*Gossip, error) {
 		}
 	}
 	g.current.Store(newSnapshot(o.Map))
-	_, known := o.Map.Member(self.ID)
+	previous, known := o.Map.Member(self.ID)
+	g.startedElsewhere = known && previous.Gossip != self.Gossip
 	if m, err = g.recordStart(o.Map, !known); err != nil {
 		return nil, err
 	}
@@ -120,7 +123,7 @@ func (g *Gossip) recordStart(m state.Map, verified bool) (state.Map, error) {
 	}
 	if !g.isCurrentStart(self) {
 		var err error
-		if m, err = withStartRecord(m, g.opt.Self, g.opt.Replace); err != nil {
+		if m, err = withStartRecord(m, g.Addresses().applyTo(g.opt.Self), g.opt.Replace); err != nil {
 			return m, err
 		}
 		if g.opt.LostLog {

@@ -183,7 +183,7 @@ func (s *syncer) differs(id ring.NodeID) bool {
 // node's map or left both maps equal.
 func (s *syncer) exchange(ctx context.Context, id ring.NodeID, f *worker, awaited bool) (progress bool, err error) {
 	addr, ok := s.g.rpcAddr(id)
-	if !ok || addr == "" || addr == s.g.self.RPC {
+	if !ok || addr == "" || addr == s.g.Addresses().RPC {
 		return false, fmt.Errorf("%w: no RPC address for %v", ErrUnknownMember, id)
 	}
 	if !awaited {

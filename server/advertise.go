@@ -59,7 +59,8 @@ func (n *Node) peerAddrs(m state.Map) (addrs []string) {
 func (n *Node) resolveAdvertised(ctx context.Context, self state.Member, peers []string) (state.Member, error) {
 	routes := n.machine.routesTo(ctx, peers)
 	if n.choosesAddress() {
-		self = n.withIP(ctx, self, n.chooseIP(ctx, routes, netip.Addr{}))
+		n.chosenIP = n.chooseIP(ctx, routes, netip.Addr{})
+		self = n.withIP(ctx, self, n.chosenIP)
 	}
 	for _, a := range n.advertisedAddrs(&self) {
 		switch {
@@ -114,7 +115,13 @@ func (n *Node) countPeers(ctx context.Context, routes []route) map[netip.Addr]in
 	}
 	responses := make([]response, len(routes))
 	var calls sync.WaitGroup
+	members := n.knownMap().Members
 	for i, r := range routes {
+		// Do not query a member that is known to respond. A transfer may be saturating that connection.
+		if k := slices.IndexFunc(members, func(m state.Member) bool { return m.RPC == r.peer && m.ID != n.id && m.State != state.Removed }); k >= 0 && n.isReachable(members[k]) {
+			responses[i] = response{r.source, members[k].ID}
+			continue
+		}
 		calls.Go(func() {
 			if peer, err := n.maps.Identify(ctx, r.peer); err == nil && peer.ID != n.id {
 				responses[i] = response{r.source, peer.ID}

@@ -34,7 +34,8 @@ func (n *Node) assembleObserver() error {
 	n.observer = observer.New(observer.Options{
 		Self: n.id, Name: n.cfg.Name, Boot: identity.Boot, Transport: n.transport,
 		Cluster: n.observedCluster, Sample: func() diagnosis.Sample { return n.sample(base) },
-		Settings: base.Settings, Alive: cluster{n}.Alive,
+		LostAddresses: n.currentLostAddresses,
+		Settings:      base.Settings, Alive: cluster{n}.Alive,
 		Ping: func(ctx context.Context, id ring.NodeID) bool {
 			_, err := n.gossip.Load().Ping(ctx, id)
 			return err == nil
@@ -63,6 +64,8 @@ func (n *Node) sample(s diagnosis.Sample) diagnosis.Sample {
 	if g := n.gossip.Load(); g != nil {
 		s.Layout = g.LayoutHash()
 	}
+
+	s.LostAddresses = n.currentLostAddresses()
 
 	st := n.store.Stats()
 	s.DiskUsed, s.DiskFree, s.DiskTotal, s.DiskFloor, s.DiskFull = st.UsedBytes, st.FreeBytes, st.TotalBytes, n.cfg.FreeFloorBytes, st.Full

@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"log/slog"
 	"net"
+	"net/netip"
 	"runtime"
 	"sync"
 	"sync/atomic"
@@ -125,6 +126,10 @@ type Node struct {
 	created                     time.Time
 	misdirected                 misdirectedCalls
 	quietTime                   time.Duration
+	// chosenIP is the IP address of the advertised addresses that the node chooses itself. After
+	// startup, only followAddress uses it. lostAddresses is the value of diagnosis.Sample.LostAddresses.
+	chosenIP      netip.Addr
+	lostAddresses atomic.Pointer[string]
 	// replaces is the member that this node replaces when it joins, or zero.
 	replaces ring.NodeID
 	// peerMap is the merge of the maps that peers returned at startup, and allResponded reports
@@ -411,6 +416,7 @@ func (n *Node) Run(ctx context.Context) error {
 		n.observer.Kick()
 		start(backendCtx, n.clock.Run)
 		start(backendCtx, n.followMap)
+		start(backendCtx, n.followAddress)
 		start(backendCtx, n.guard.Run)
 		start(backendCtx, n.afterFirstView(n.watchRecovery))
 		start(backendCtx, n.afterFirstView(n.bootstrapper.Run))

@@ -38,8 +38,9 @@ A node with an empty data directory starts as follows:
                   because an empty directory may mean that a disk is not mounted.
 
 A node with an existing data directory rejoins as the same member, even if its
-address has changed. A node that has left the cluster ("starling cluster leave")
-exits with code 0.
+address has changed. A running node follows such a change too, if it listens on all
+interfaces and has no advertise settings. A node that has left the cluster
+("starling cluster leave") exits with code 0.
 
 Settings are taken from flags, STARLING_* environment variables, the --config file
 and the defaults, in that order of precedence. "starling config show" lists them.`,

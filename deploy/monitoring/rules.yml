@@ -162,6 +162,15 @@ groups:
         annotations:
           summary: "More than 1 % of the requests fail"
           runbook_url: docs/runbooks/RequestErrors.md
+      - alert: AddressLost
+        expr: |-
+          max by (cluster, subject) (starling_finding{finding="AddressLost",severity!="note"})
+        for: 1m
+        labels:
+          severity: warning
+        annotations:
+          summary: "The machine of {{ $labels.subject }} no longer has a configured address"
+          runbook_url: docs/runbooks/AddressLost.md
       - alert: CertificateRefused
         expr: |-
           max by (cluster, subject) (starling_finding{finding="CertificateRefused",severity!="note"})

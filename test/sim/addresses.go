@@ -6,6 +6,7 @@ import (
 	"net"
 	"net/netip"
 	"strings"
+	"time"
 )
 
 // Every machine has a fixed loopback address, which identifies it in links and at which clients
@@ -79,6 +80,24 @@ func (n *network) attach(i, avoid int) {
 		}
 		n.machineOf[lease], n.leaseOf[ip(i)], n.names[hostName(i)] = ip(i), lease, ip(i)
 	})
+}
+
+// detach takes its addresses away from machine i, and returns their lease.
+func (n *network) detach(i int) (lease int) {
+	n.change(func() {
+		lease = n.leaseOf[ip(i)]
+		delete(n.machineOf, lease)
+		delete(n.leaseOf, ip(i))
+	})
+	return lease
+}
+
+// move disconnects machine i for a while, and then gives it other addresses. Machines that move at the
+// same time get each other's addresses.
+func (c *Cluster) move(i int, disconnected time.Duration) {
+	old := c.net.detach(i)
+	time.Sleep(disconnected)
+	c.net.attach(i, old)
 }
 
 // hostName returns the name of machine i.

@@ -2,12 +2,18 @@ package sim
 
 import (
 	"fmt"
+	"net/http"
+	"path/filepath"
 	"strings"
+	"sync"
 	"testing"
 	"testing/synctest"
 	"time"
 
 	api "starling/client"
+	"starling/internal/certs"
+	"starling/internal/certs/certstest"
+	"starling/internal/waittest"
 )
 
 // checkAdvertised returns nil if every node lists all members as alive, with addresses that start
@@ -50,6 +56,120 @@ func TestHealthSaysWhyNodesWait(t *testing.T) {
 		summary := getDocument[api.Health](c, 1, "/v1/health").Findings[0].Summary
 		if !strings.Contains(summary, "start the missing nodes, or correct the join list (host2:4701: ") || strings.Contains(summary, "\n") {
 			t.Errorf("the finding is %q", summary)
+		}
+	})
+}
+
+// awaitRecovery waits for at most a minute until all nodes advertise their machines' addresses, and
+// a write reaches three owners through each node.
+func (c *Cluster) awaitRecovery() {
+	c.t.Helper()
+	waittest.NoError(c.t, "all nodes are back in service", func() error {
+		for i := 1; i <= c.size(); i++ {
+			if a := c.request(i, "PUT", "/v1/buckets/b/keys/k?consistency=all&sloppy=false", "v"); a.Status != 204 {
+				return fmt.Errorf("n%d: %v", i, a)
+			}
+		}
+		return c.checkAdvertised(func(i int) string { return must(c.net.lookup(c.t.Context(), hostName(i)))[0] + ":" })
+	}, waittest.Within(time.Minute), waittest.Every(time.Second))
+}
+
+func TestRunningNodesFollowTheirAddresses(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := New(t, Options{Nodes: 3, Networks: 1})
+		defer c.StopAll()
+		for _, f := range []struct {
+			nodes        []int
+			disconnected time.Duration
+		}{{[]int{3}, 0}, {[]int{3}, 0}, {[]int{1, 2}, time.Second}, {[]int{1, 2, 3}, time.Second}, {[]int{2}, 2 * time.Minute}} {
+			var moves sync.WaitGroup
+			for _, i := range f.nodes {
+				moves.Go(func() { c.move(i, f.disconnected) })
+			}
+			moves.Wait()
+			c.awaitRecovery()
+		}
+		time.Sleep(time.Minute)
+		for i := 1; i <= 3; i++ {
+			c.wantFindings(i)
+		}
+	})
+}
+
+// The first node has no peer to choose a network by, and picks one that later nodes cannot reach.
+func TestSoleMemberChangesToTheNetworkOfItsPeers(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := New(t, Options{Networks: 2, Firewalled: true})
+		defer c.StopAll()
+		c.Add("STARLING_JOIN=", "STARLING_BOOTSTRAP=true")
+		c.Add()
+		c.await("both nodes advertise the second network", func() error { return c.checkAdvertised(func(int) string { return "10.2." }) })
+	})
+}
+
+func TestConfiguredAddressIsKeptAndReported(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := New(t, Options{Nodes: 2, Networks: 1})
+		defer c.StopAll()
+		c.Add("STARLING_ADVERTISE_RPC=10.1.0.3:4701", "STARLING_ADVERTISE_GOSSIP=10.1.0.3:4702", "STARLING_ADVERTISE_HTTP=203.0.113.9:4700")
+		time.Sleep(time.Minute)
+		c.wantFindings(1) // The HTTP address never was the machine's own, as with NAT.
+		c.move(3, 0)
+		time.Sleep(time.Minute)
+		c.wantFindings(1, "AddressLost n3")
+		if f := getDocument[api.Health](c, 3, "/v1/health").Findings[0]; !strings.HasSuffix(f.Summary, ": advertise_rpc=10.1.0.3:4701, advertise_gossip=10.1.0.3:4702.") {
+			t.Errorf("n3 reports %+v", f)
+		}
+		c.move(3, 0) // back to the first address
+		time.Sleep(time.Minute)
+		c.wantFindings(1)
+	})
+}
+
+// A configured host name stays, but memberlist announces an IP address, which must follow the name.
+func TestConfiguredNameFollowsItsAddress(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := New(t, Options{Nodes: 2, Networks: 1})
+		defer c.StopAll()
+		c.Add("STARLING_ADVERTISE_RPC=host3:4701", "STARLING_ADVERTISE_GOSSIP=host3:4702", "STARLING_ADVERTISE_HTTP=host3:4700")
+		c.move(3, 0)
+		time.Sleep(time.Minute)
+		for range 30 {
+			if err := c.checkAdvertised(func(i int) string { return map[int]string{3: "host3:"}[i] }); err != nil {
+				t.Fatal(err)
+			}
+			time.Sleep(time.Second)
+		}
+	})
+}
+
+func TestSecureNodeFollowsItsAddress(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := &secureCluster{ca: certstest.New(t), Cluster: New(t, Options{Networks: 1, Settings: []string{
+			"STARLING_JOIN=host1:4701,host2:4701,host3:4701", "STARLING_AUDIT_LOG=" + filepath.Join(t.TempDir(), "audit"),
+		}})}
+		defer c.StopAll()
+		c.ca.Make(certs.Client, api.FirstAdmin)
+		for i := 1; i <= 3; i++ {
+			c.ca.Make(certs.Node, fmt.Sprint("n", i), hostName(i))
+			c.Join(c.settingsAt(i, certs.Require)...)
+		}
+		transport := c.http.Transport.(*http.Transport).Clone()
+		transport.TLSClientConfig = must(api.LoadTLS(c.dir(api.FirstAdmin)))
+		transport.TLSClientConfig.ServerName = hostName(1)
+		admin := must(api.New(api.Options{Endpoints: []string{"https://" + ip(1) + ":4700"}, HTTPClient: &http.Client{Transport: transport}, DisableRing: true}))
+		isHealthy := func() error {
+			h, err := admin.Health(t.Context())
+			if err == nil && (!h.Healthy || len(h.Nodes) != 3 || h.Nodes[2].HTTP != "host3:4700") {
+				err = fmt.Errorf("%+v", h)
+			}
+			return err
+		}
+		c.await("the cluster is healthy", isHealthy)
+		c.move(3, 0)
+		time.Sleep(time.Minute)
+		if err := isHealthy(); err != nil {
+			t.Error(err)
 		}
 	})
 }

@@ -115,6 +115,7 @@ var exclusiveFaults = map[fault.Kind]faultFunc{
 	fault.Join:     func(r *run, i int, _ scenario.Fault) { r.restartWithPowerLoss(i, r.member(i).disk) },
 	fault.Full:     (*run).fillDisk,
 	fault.Leave:    func(r *run, i int, _ scenario.Fault) { r.leave(i) },
+	fault.Move:     func(r *run, i int, f scenario.Fault) { r.move(i, f.For) },
 	fault.Crash:    (*run).crashAndStart,
 	fault.Restart:  (*run).stopAndStart,
 	fault.Flip:     (*run).flipBit,

@@ -54,6 +54,8 @@ var (
 	Replace  = declare("replace", "the node dies, and a new node replaces it", Spec{Nodes: oneNode, Loses: Disk})
 	Remove   = declare("remove", "the node dies, and is removed from the cluster", Spec{Nodes: oneNode, Loses: Disk})
 
+	Move = declare("move", "the running nodes lose their addresses, and get others at the end", Spec{Nodes: anyNodes})
+
 	Descriptors = declare("descriptors", "the process cannot open another file or connection", Spec{Nodes: oneNode})
 )
 

@@ -207,6 +207,9 @@ var situations = []struct {
 			w.probes[[2]int{i, 3}] = Probe{State: Refused}
 		}
 	}},
+	{"lost a configured address", soon, "AddressLost n3", func(w *world, n *machine) {
+		n.LostAddresses = "advertise_http=10.0.0.3:4700"
+	}},
 	{"stopped often with a full disk", soon, "", func(w *world, n *machine) {
 		for _, other := range w.nodes[1:] {
 			other.tracker.RecordExit(id(3), n.Boot, Stopped)

@@ -66,6 +66,8 @@ type node struct {
 	// report is nil if there is no recent report.
 	report  *Report
 	pending int
+	// lostAddresses is the node's Sample.LostAddresses, from its report or a recent request.
+	lostAddresses string
 	// degradedLinks are the degraded links to this node that other members report.
 	degradedLinks []Link
 }
@@ -116,8 +118,11 @@ func newEvaluation(t *Tracker, now time.Time, c Cluster) *evaluation {
 		// A slow or pausing node misses some rounds. Keep its last report so that its findings do
 		// not flap.
 		missed := now.Sub(p.receivedAt) < t.freshFor && (n.link == Reachable || !n.link.Ended() && p.report.pausesRepeatedly())
+		if now.Sub(p.lastCall) < t.freshFor {
+			n.lostAddresses = p.lostAddresses
+		}
 		if p.current || missed {
-			n.link, n.report = Reachable, p.report
+			n.link, n.report, n.lostAddresses = Reachable, p.report, p.report.LostAddresses
 			j.reporters = append(j.reporters, n)
 			j.traffic.Add(&p.report.Recent.Traffic)
 		}
@@ -153,6 +158,8 @@ func (j *evaluation) runChecks() {
 	j.checkRequests()
 	for _, n := range j.nodes {
 		switch {
+		case n.lostAddresses != "":
+			j.reportLostAddresses(n)
 		case n.report != nil && n.report.pausesRepeatedly():
 			j.reportPauses(n, n.report)
 		case n.isUp():
@@ -242,7 +249,7 @@ func (j *evaluation) replaceCommand(n *node) string {
 
 // impairingKinds lists the kinds of findings that make a running node too unreliable for a quorum
 // to depend on.
-var impairingKinds = []*Kind{diskFull, corruptionDetected, fileDescriptorsLow, processPauses, diskSlow, writeStalls, nodeSlow, nodeRestarting, peerUnreachable}
+var impairingKinds = []*Kind{diskFull, corruptionDetected, fileDescriptorsLow, processPauses, diskSlow, writeStalls, nodeSlow, nodeRestarting, peerUnreachable, addressLost}
 
 // Impaired reports whether the node called name is too unreliable for a quorum to depend on while
 // the node called stopped is down. Faults that also involve the stopped node are ignored.

@@ -31,7 +31,7 @@ func (k *Kind) Runbook() string {
 // are sorted in this order.
 var Kinds = []*Kind{
 	nodeIsolated, partitionsWithoutQuorum, keysInDoubt, writesLost, keysLost, writesRejected, requestErrors,
-	certificateRejected, dataDirectoryOutdated, dataDirectoryLost, nodeDown, nodeStopped, nodeRestarting, nodeNotReady,
+	addressLost, certificateRejected, dataDirectoryOutdated, dataDirectoryLost, nodeDown, nodeStopped, nodeRestarting, nodeNotReady,
 	diskFull, corruptionDetected, fileDescriptorsLow, processPauses, diskSlow, writeStalls, nodeSlow,
 	peerUnreachable, gossipBlocked, clockSkew, diskSpaceLow, hintsDropped, hintSpaceLow,
 	requestsRejected, requestsSlow, manySiblings, handlerPanic,
@@ -58,6 +58,7 @@ var (
 var (
 	dataDirectoryOutdated = &Kind{"DataDirectoryOutdated", client.Warning, "SUBJECT was started on an older copy of its data directory", time.Minute}
 	dataDirectoryLost     = &Kind{"DataDirectoryLost", client.Warning, "A node without the data of SUBJECT is running at its address", time.Minute}
+	addressLost           = &Kind{"AddressLost", client.Warning, "The machine of SUBJECT no longer has a configured address", time.Minute}
 	nodeDown              = &Kind{"NodeDown", client.Warning, "SUBJECT is down", time.Minute}
 	nodeStopped           = &Kind{"NodeStopped", client.Planned, "SUBJECT was stopped and has not come back", 5 * time.Minute}
 	nodeRestarting        = &Kind{"NodeRestarting", client.Warning, "SUBJECT keeps crashing", 0}

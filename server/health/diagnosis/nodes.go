@@ -70,6 +70,13 @@ func (j *evaluation) reportUnreachable(n *node) {
 	f.withImpact(j.unlessCritical("Quorum reads and writes continue on the other nodes."), "Clients of "+n.Name+" must use another node.", j.hintSummary())
 }
 
+func (j *evaluation) reportLostAddresses(n *node) {
+	j.addFinding(addressLost, n.Name, "%s is running, but its machine no longer has an address that it is configured with: %s.", n.Name, n.lostAddresses).
+		withImpact("Nothing reaches it at that address. Its data is not affected.").
+		withStep("Give the machine that address again, or correct the settings and restart the node with the same data directory.", "").
+		withStep("A node follows its machine's address by itself if it listens on all interfaces, as with --rpc :4701, and has no advertise settings.", "")
+}
+
 // hintSummary returns a sentence with the number of undelivered hints. It returns "" if there are
 // none, or if an earlier finding already mentions them.
 func (j *evaluation) hintSummary() string {

@@ -20,6 +20,10 @@ type Sample struct {
 	// Layout is the hash of the partition ownership in the node's cluster map.
 	Layout uint64
 
+	// LostAddresses lists the configured addresses that the node's machine no longer has, as
+	// comma-separated SETTING=ADDRESS pairs.
+	LostAddresses string
+
 	// Sizes are in bytes. DiskFree and DiskTotal are -1 if unknown.
 	DiskUsed, DiskFree, DiskTotal, DiskFloor int64
 	DiskFull                                 bool

@@ -86,6 +86,8 @@ type peer struct {
 	// firstCall and lastCall are the times of the first and last request from the peer since it was
 	// last reachable.
 	firstCall, lastCall time.Time
+	// lostAddresses is the value of Sample.LostAddresses in the last request from the peer.
+	lostAddresses string
 }
 
 // NewTracker returns a tracker for the node self, which starts at now.
@@ -269,6 +271,10 @@ func (t *Tracker) RecordRequest(now time.Time, id ring.NodeID, boot uint64) (fir
 	p.lastCall = now
 	return first
 }
+
+// RecordLostAddresses records the value of [Sample].LostAddresses that a peer sent with a request. A
+// peer that has lost its RPC address can still send requests, but no member can fetch its report.
+func (t *Tracker) RecordLostAddresses(id ring.NodeID, lost string) { t.peer(id).lostAddresses = lost }
 
 // markRunning records that the given boot is running, which supersedes an exit announced by another
 // boot. A stale data directory counts its boots separately, so the real node may have the same boot

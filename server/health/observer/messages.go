@@ -25,6 +25,8 @@ type healthRequest struct {
 	// Settings is the hash of the sender's settings. A receiver with the same settings omits them
 	// from its report, which saves most of the report's size.
 	Settings uint64
+	// LostAddresses is the sender's [diagnosis.Sample.LostAddresses].
+	LostAddresses string
 }
 
 type healthResponse struct {
@@ -56,6 +58,7 @@ func codeHealthRequest(c *rpc.Codec, q *healthRequest) {
 	rpc.Number(c, 2, &q.Boot, maxNumber)
 	rpc.List(c, 3, &q.Check, ring.MaxMembers, codeID)
 	c.Fixed(4, &q.Settings)
+	c.Short(5, &q.LostAddresses)
 }
 
 // codeID encodes or decodes a required node ID as field 1.
@@ -132,6 +135,7 @@ func codeSample(c *rpc.Codec, s *diagnosis.Sample) {
 	c.Short(55, &s.ScrubError)
 	rpc.List(c, 60, &s.Expiries, diagnosis.MaxExpiries, codeExpiry)
 	c.Short(61, &s.UncertifiedHost)
+	c.Short(62, &s.LostAddresses)
 	rpc.List(c, 65, &s.Refusals, diagnosis.MaxRefusals, codeRefusal)
 }
 

@@ -21,7 +21,7 @@ func messages() []rpctest.Message {
 			Descriptors: 8, DescriptorLimit: 9, Connections: 10, ConnectionLimit: 11, Hints: 12, HintBytes: 13, HintLimitBytes: 14,
 			DroppedHints: 9, LostKeys: 2, UnknownKeyPartitions: 3, LostKeyNames: "b/k", ComparisonOverdue: 15, PurgeBlocked: true, TransferLimit: 16, TransferLimitRemaining: 17, Repair: 18, RepairedKeys: 19, Total: counters,
 			Expiries:        []diagnosis.Expiry{{Kind: diagnosis.Token, User: "shop", ID: "3f9c", CA: "CN=root", Remaining: 29, Lifetime: 30, Idle: 31}},
-			UncertifiedHost: "10.0.0.4", CertificateError: "no key", AuditError: "disk full", AccessAge: 32,
+			UncertifiedHost: "10.0.0.4", LostAddresses: "rpc=10.0.0.4:4701", CertificateError: "no key", AuditError: "disk full", AccessAge: 32,
 			BackupAge: 33, BackupMaxAge: 34, BackupError: "not shared", ScrubAge: 35, ScrubOverdue: 36, ScrubError: "no such file",
 			Refusals: []diagnosis.Refusal{{Command: "MULTI", Remedy: "Allow it.", Count: 37, Age: 38}},
 		},
@@ -34,7 +34,7 @@ func messages() []rpctest.Message {
 	last := rpctest.Of("farewell", exitNotice{Reason: diagnosis.Stopped, Last: report}, exitNoticeMethod.Request)
 	reply.NeverEmpty, last.NeverEmpty = true, true
 	return []rpctest.Message{
-		rpctest.Of("question", healthRequest{From: ring.NodeID{1}, Boot: 2, Check: []ring.NodeID{{3}}, Settings: 4}, healthMethod.Request),
+		rpctest.Of("question", healthRequest{From: ring.NodeID{1}, Boot: 2, Check: []ring.NodeID{{3}}, Settings: 4, LostAddresses: "rpc=10.0.0.1:4701"}, healthMethod.Request),
 		reply,
 		last,
 	}

@@ -40,6 +40,8 @@ type Options struct {
 	// Cluster returns this node's view of the cluster, and Sample returns its own state.
 	Cluster func() diagnosis.Cluster
 	Sample  func() diagnosis.Sample
+	// LostAddresses returns the current value of [diagnosis.Sample.LostAddresses].
+	LostAddresses func() string
 	// Settings is the value of [diagnosis.Sample.Settings] in every sample.
 	Settings string
 	// Alive reports whether the failure detector considers a member alive. It must not block.
@@ -225,7 +227,7 @@ func (o *Observer) requestReport(ctx context.Context, m state.Member) (diagnosis
 // call sends a health request by address, which is allowed even before the data directory is
 // verified.
 func (o *Observer) call(ctx context.Context, m state.Member, check []ring.NodeID) (healthResponse, error) {
-	a, err := healthMethod.CallAt(ctx, o.opts.Transport, m.RPC, m.ID, healthRequest{From: o.opts.Self, Boot: o.opts.Boot, Check: check, Settings: o.settings})
+	a, err := healthMethod.CallAt(ctx, o.opts.Transport, m.RPC, m.ID, healthRequest{From: o.opts.Self, Boot: o.opts.Boot, Check: check, Settings: o.settings, LostAddresses: o.opts.LostAddresses()})
 	if a.Report.Settings == "" {
 		a.Report.Settings = o.opts.Settings
 	}
@@ -379,6 +381,7 @@ func (o *Observer) Handlers() []rpc.Handler {
 
 func (o *Observer) handleHealth(ctx context.Context, q healthRequest) (a healthResponse, _ error) {
 	o.withTracker(func(t *diagnosis.Tracker, now time.Time) {
+		t.RecordLostAddresses(q.From, q.LostAddresses)
 		if t.RecordRequest(now, q.From, q.Boot) {
 			// probe now, because a node that keeps pausing may be unreachable again by the next
 			// round

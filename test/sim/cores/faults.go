@@ -85,7 +85,7 @@ func (n *node) applyFault(f scenario.Fault) {
 			successor := w.install(n.number)
 			member.admit(successor, must(member.cluster.With(successor.newRecord()).Replace(n.id, successor.id)))
 		})
-	case fault.Starve, fault.Rot, fault.Restore, fault.Rollback, fault.Drop:
+	case fault.Starve, fault.Rot, fault.Restore, fault.Rollback, fault.Drop, fault.Move:
 		// These faults affect only I/O code, which this package does not simulate.
 	default:
 		panic("cores: no implementation of the fault " + f.Kind)

@@ -11,6 +11,9 @@ import (
 
 const ms = time.Millisecond
 
+// swarmKinds lists the faults that any scenario may draw from. generateMoves adds the remaining one.
+var swarmKinds = slices.DeleteFunc(Kinds(), func(k fault.Kind) bool { return k == fault.Move })
+
 // Generate generates the scenario for a seed. It picks a few kinds of faults and uses only those,
 // because using all kinds at once would let them mask each other (Groce et al., "Swarm Testing",
 // 2012).
@@ -38,7 +41,7 @@ func Generate(seed uint64) Scenario {
 	for want := 4 + rng.IntN(9); len(s.Faults) < want; {
 		var swarm []fault.Kind
 		for range 2 + rng.IntN(5) {
-			swarm = append(swarm, pick(rng, append(slices.Clip(kinds), fault.Crash, fault.Crash, fault.Split, fault.Join, fault.Leave, fault.Flip, fault.Flip, fault.Full)...))
+			swarm = append(swarm, pick(rng, append(slices.Clip(swarmKinds), fault.Crash, fault.Crash, fault.Split, fault.Join, fault.Leave, fault.Flip, fault.Flip, fault.Full)...))
 		}
 		for try := 0; try < 2*want && len(s.Faults) < want; try++ {
 			if s.Faults = append(s.Faults, s.generateFault(rng, pick(rng, swarm...))); s.Validate() != nil || s.History().HintsOnly && s.LosesDiskData() {
@@ -52,6 +55,7 @@ func Generate(seed uint64) Scenario {
 	s.generateMapClients(rng)
 	s.generateReaders(rng)
 	s.generateBulk(rng)
+	s.generateMoves(rng)
 	return s
 }
 
@@ -66,7 +70,7 @@ func GenerateRegisters(seed uint64) Scenario {
 		Keys: pick(rng, 200*ms, 500*ms, 1000*ms), Skew: pick(rng, 300*ms, 3*time.Second, time.Minute),
 		Settings: []string{pick(rng, "antientropy_interval=1s", "antientropy_interval=2s", "antientropy_interval=10s")},
 	}
-	choices := slices.Concat(kinds, []fault.Kind{fault.Crash, fault.Crash, fault.Split, fault.Split, fault.Join, fault.Join, fault.Leave, fault.Replace})
+	choices := slices.Concat(swarmKinds, []fault.Kind{fault.Crash, fault.Crash, fault.Split, fault.Split, fault.Join, fault.Join, fault.Leave, fault.Replace})
 	for want := 6 + rng.IntN(7); len(s.Faults) < want; {
 		f := s.generateFault(rng, pick(rng, choices...))
 		f.For = min(f.For, 4*time.Second)
@@ -81,6 +85,22 @@ func GenerateRegisters(seed uint64) Scenario {
 	s.generateLongSkew(rng)
 	s.generateReaders(rng)
 	return s
+}
+
+// generateMoves gives the machines of one scenario in eight names and addresses that change.
+func (s *Scenario) generateMoves(rng *rand.Rand) {
+	if rng.IntN(8) > 0 {
+		return
+	}
+	moving := *s
+	moving.Networks, moving.Faults = 1+rng.IntN(2), slices.Clone(s.Faults)
+	for range 1 + rng.IntN(2) {
+		moving.Faults = append(moving.Faults, moving.generateFault(rng, fault.Move))
+	}
+	slices.SortStableFunc(moving.Faults, func(a, b Fault) int { return cmp.Compare(a.At, b.At) })
+	if moving.Validate() == nil {
+		*s = moving
+	}
 }
 
 // generateLongSkew makes the wrong clock jump by weeks, in most of the scenarios that allow it.

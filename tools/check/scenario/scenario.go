@@ -151,6 +151,9 @@ func (s Scenario) Validate() error {
 		return fmt.Errorf("there must be 1 to %d nodes at all times", MaxNodes)
 	case s.Networks > maxNetworks || s.Networks > 0 && s.Nodes < 2:
 		return fmt.Errorf(`"networks" must be at most %d, and requires two nodes`, maxNetworks)
+	case s.Count(fault.Move) > 0 && (s.Networks == 0 || s.Count(fault.Wipe) > 0):
+		// A wiped node may keep its name only at the address of its predecessor.
+		return errors.New(`the fault move requires a line such as "networks 1", and excludes the fault wipe`)
 	case s.Count(losses...) > 1 || s.LosesDiskData() && staying < 3:
 		return fmt.Errorf("a quorum survives at most one of the faults %v, and only if three nodes remain", losses)
 	case s.Count(fault.Restore) > 0 && staying < 2:
