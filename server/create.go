@@ -95,7 +95,7 @@ func (n *Node) misdirectedError(call rpc.MisdirectedCall) error {
 	if err != nil {
 		host = call.From.String()
 	}
-	return fmt.Errorf("this address belongs to member %v of cluster %x (a node at %s is calling it), but %s does not hold that member's data: "+"if the disk is not mounted, stop this node, mount it and restart; if the data is lost, start with an empty directory and --join a member of that cluster; "+"to create a separate cluster, remove the member from that cluster or stop that cluster, then restart this node",
+	return fmt.Errorf("this address belongs to member %v of cluster %x (a node at %s is calling it), but %s does not hold that member's data: "+"if the disk is not mounted, stop this node, mount it and restart; if the data is lost, start with an empty directory and --join a member of that cluster; "+"to create a separate cluster, give this node another address, or restart it once that member has announced its new address or has been removed",
 		call.Member, call.Cluster, host, n.cfg.DataDir)
 }
 
@@ -115,7 +115,7 @@ func (n *Node) onMisdirectedCall(call rpc.MisdirectedCall) {
 	case n.canAbandon(g.Map()):
 		n.abandonCluster(call)
 	case shouldLog:
-		n.log.Error("rejected a call from another cluster that expects one of its members at this address; remove that member from its cluster, or change one of the addresses",
+		n.log.Error("rejected a call from another cluster that expects one of its members at this address; if that member has moved, this ends when it announces its new address",
 			"from", call.From, "cluster", fmt.Sprintf("%x", call.Cluster), "member", call.Member)
 	}
 }

@@ -81,7 +81,7 @@ func (t membership) checkRemovable(ctx context.Context, g *gossip.Gossip, member
 	if force {
 		return nil
 	}
-	if g.Alive(member.ID) {
+	if g.Alive(member.ID) || t.n.observer.Link(member.ID).Calling {
 		return &httpapi.PreconditionError{Reason: fmt.Sprintf("%s is alive, or was a few seconds ago: use `starling cluster leave`, or stop it and try again", member.Name)}
 	}
 	ctx, cancel := context.WithTimeout(ctx, refreshTimeout)

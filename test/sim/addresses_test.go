@@ -173,3 +173,26 @@ func TestSecureNodeFollowsItsAddress(t *testing.T) {
 		}
 	})
 }
+
+// n3 loses its configured address to a node of another cluster, and keeps running.
+func TestRunningMemberIsNeverDeclaredLost(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := New(t, Options{Nodes: 2, Networks: 1})
+		defer c.StopAll()
+		c.Add("STARLING_ADVERTISE_RPC=10.1.0.3:4701", "STARLING_ADVERTISE_GOSSIP=10.1.0.3:4702")
+		c.move(3, 0)
+		c.Join("STARLING_JOIN=")
+		for range 90 {
+			time.Sleep(time.Second)
+			for i := 1; i <= 3; i++ {
+				text := fmt.Sprint(getDocument[api.Health](c, i, "/v1/health").Findings)
+				if strings.Contains(text, "replace") || strings.Contains(text, "DataDirectoryLost") || strings.Contains(text, "although requests do") {
+					t.Fatalf("n%d finds %s", i, text)
+				}
+			}
+		}
+		if err := c.member(4).node.Ready(); !strings.Contains(fmt.Sprint(err), "this address belongs to member") {
+			t.Errorf("the new node is not at the address of n3: %v", err)
+		}
+	})
+}

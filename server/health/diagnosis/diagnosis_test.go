@@ -28,6 +28,8 @@ type world struct {
 	// probes says how asking goes, from the first node to the second, where not as usual.
 	probes   map[[2]int]Probe
 	noGossip int
+	// gossiping is a node that the failure detector considers alive although it is away.
+	gossiping int
 }
 
 type machine struct {
@@ -135,7 +137,7 @@ func (w *world) round(i int, view *ring.View) {
 	if elder, ok := n.tracker.OldestPeer(); ok {
 		n.tracker.Inherit(w.now, w.nodes[elder[0]].tracker.Past(w.now))
 	}
-	n.health = n.tracker.Evaluate(w.now, w.now.Add(n.ahead), name(i), Cluster{Map: w.m, View: view})
+	n.health = n.tracker.Evaluate(w.now, w.now.Add(n.ahead), name(i), Cluster{Map: w.m, View: view, Alive: func(m ring.NodeID) bool { return m == id(w.gossiping) }})
 }
 
 // link sets both directions between n3 and others.
@@ -176,6 +178,12 @@ var situations = []struct {
 		n.away = WrongNode
 		w.edit(5, func(m *state.Member) { m.RPC = "n3:4701" })
 	}},
+	{"another node took its address, and it gossips", soon, "PeerUnreachable n3", func(w *world, n *machine) { n.away, w.gossiping = WrongNode, 3 }},
+	{"another node took its address, and one member receives its requests", soon, "PeerUnreachable n3", func(w *world, n *machine) {
+		n.away = WrongNode
+		w.nodes[5].tracker.RecordRequest(w.now, id(3), n.Boot)
+	}},
+	{"refuses connections, and gossips", soon, "NodeDown n3", func(w *world, n *machine) { n.away, w.gossiping = Refused, 3 }},
 	{"crashing", soon, "NodeRestarting n3", func(w *world, n *machine) { w.start(3, n.Boot+1); w.nodes[3].Crashed = true }},
 	{"restarted often", soon, "", func(w *world, n *machine) { w.start(3, n.Boot+1) }},
 	{"two dead", soon, "PartitionsWithoutQuorum; NodeDown n3; NodeDown n4", func(w *world, n *machine) {
@@ -234,6 +242,13 @@ var situations = []struct {
 	}},
 	{"cut one way", soon, "PeerUnreachable n1,n3", func(w *world, _ *machine) { w.probes[[2]int{3, 1}] = Probe{State: Refused} }},
 	{"cut from two", soon, "PeerUnreachable n3", func(w *world, _ *machine) { w.link(Probe{State: Unresponsive}, 1, 5) }},
+	{"cut one way, without UDP", time.Minute, "PeerUnreachable n3", func(w *world, _ *machine) {
+		w.noGossip = 3
+		for _, i := range []int{1, 2, 4} {
+			w.probes[[2]int{i, 3}] = Probe{State: Unresponsive}
+		}
+		w.probes[[2]int{3, 5}] = Probe{State: Unresponsive}
+	}},
 	{"no UDP", time.Minute, "GossipBlocked n3", func(w *world, _ *machine) { w.noGossip = 3 }},
 	{"clock", soon, "ClockSkew n3", func(_ *world, n *machine) { n.ahead = -5 * time.Minute }},
 	{"clock a little off", soon, "", func(_ *world, n *machine) { n.ahead = maxSkew }},
@@ -342,6 +357,9 @@ func TestGoldenFindings(t *testing.T) {
 			fmt.Fprintf(&text, "%s %s: %s\n  %s\n", f.Severity, f.Name, f.Summary, f.Impact)
 			for _, step := range f.Steps {
 				fmt.Fprintf(&text, "  - %s\n", strings.TrimSpace(step.Text+" "+step.Command))
+				if strings.Contains(step.Command, "replace") && (w.nodes[3].away == Reachable || w.gossiping == 3) && f.Subject == "n3" {
+					t.Errorf("%s: n3 is running, but the advice is %q", s.what, step.Command)
+				}
 			}
 			if f.Impact == "" || len(f.Steps) == 0 || h.Findings[0].Severity == client.Critical && strings.Contains(f.Impact, "go on") {
 				t.Errorf("%s: %+v", s.what, f)

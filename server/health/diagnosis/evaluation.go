@@ -63,6 +63,9 @@ type node struct {
 	// link is Reachable if any member reaches the node, and otherwise the most specific state that
 	// any member reports.
 	link LinkState
+	// showsLife is true if the node gossips, or if any member has recently received a request with its
+	// ID. It may be true although no member reaches the node.
+	showsLife bool
 	// report is nil if there is no recent report.
 	report  *Report
 	pending int
@@ -114,11 +117,12 @@ func newEvaluation(t *Tracker, now time.Time, c Cluster) *evaluation {
 	for _, n := range j.nodes {
 		j.byID[n.ID] = n
 		p := t.peer(n.ID)
-		n.link = p.link(now, t.freshFor).State
+		l := p.link(now, t.freshFor)
+		n.link, n.showsLife = l.State, l.Calling || c.Alive != nil && c.Alive(n.ID)
 		// A slow or pausing node misses some rounds. Keep its last report so that its findings do
 		// not flap.
 		missed := now.Sub(p.receivedAt) < t.freshFor && (n.link == Reachable || !n.link.Ended() && p.report.pausesRepeatedly())
-		if now.Sub(p.lastCall) < t.freshFor {
+		if l.Calling {
 			n.lostAddresses = p.lostAddresses
 		}
 		if p.current || missed {
@@ -134,7 +138,7 @@ func newEvaluation(t *Tracker, now time.Time, c Cluster) *evaluation {
 			case n.isUp():
 				n.degradedLinks = append(n.degradedLinks, l)
 			default:
-				n.link = max(n.link, l.State)
+				n.link, n.showsLife = max(n.link, l.State), n.showsLife || l.Calling
 			}
 		}
 	}

@@ -10,6 +10,7 @@ import (
 	"starling/client"
 	"starling/gossip/state"
 	"starling/internal/words"
+	"starling/ring"
 	"starling/server/health/traffic"
 )
 
@@ -21,7 +22,8 @@ const (
 	minVisible = 2 * time.Minute
 )
 
-// reportUnreachable adds a finding for a node that is not up, with the most specific known cause.
+// reportUnreachable adds a finding for a node that is not up, with the most specific known cause. It
+// advises replacing or removing the node only if there is no sign of life from the node's ID.
 func (j *evaluation) reportUnreachable(n *node) {
 	var f *finding
 	switch n.link {
@@ -36,10 +38,18 @@ func (j *evaluation) reportUnreachable(n *node) {
 			withStep("Restart it before you stop another node. To watch it rejoin:", "starling status --watch")
 	case Outdated:
 		f = j.addFinding(dataDirectoryOutdated, n.Name, "%s cannot start: its data directory is an older copy.", n.Name).
-			withStep("If you still have its current data directory, start it with that directory.", "").
-			withStep("Otherwise start it empty, and it will copy its data from the other owners. Add its other settings to this command:", j.replaceCommand(n))
+			withStep("If you still have its current data directory, start it with that directory.", "")
+		if !n.showsLife {
+			f.withStep("Otherwise start it empty, and it will copy its data from the other owners. Add its other settings to this command:", j.replaceCommand(n))
+		}
 	case WrongNode:
-		f = j.addFinding(dataDirectoryLost, n.Name, "%s is gone: a node without its data is running at %s.", n.Name, n.RPC).
+		if n.showsLife {
+			f = j.addFinding(peerUnreachable, n.Name, "%s was still running a moment ago, but a different node responds at its address %s.", n.Name, n.RPC).
+				withStep("If its machine has a new address, the node announces that within a minute, unless the old one is configured. Check its rpc and advertise_rpc settings.", "")
+			break
+		}
+		f = j.addFinding(dataDirectoryLost, n.Name, "%s shows no sign of life, and a node without its data is running at %s.", n.Name, n.RPC).
+			withStep("If its machine now has another address, start or reconnect the node there.", "").
 			withStep("If its disk is just not mounted, stop that node, mount the disk and restart it.", "")
 		if successors := names(j.nodes, func(o *node) bool { return o != n && o.RPC == n.RPC && o.isUp() }); len(successors) > 0 {
 			f.withStep("If the disk is lost, let the new member take over:", fmt.Sprintf("starling cluster replace %s --by %s", words.ShellQuote(n.Name), words.ShellQuote(successors[0])))
@@ -61,7 +71,7 @@ func (j *evaluation) reportUnreachable(n *node) {
 			withStep("Check its machine and network, and restart the process if it hangs. To watch it rejoin:", "starling status --watch")
 	}
 	switch {
-	case f.kind != nodeDown:
+	case f.kind != nodeDown, n.showsLife:
 	case n.State == state.Joining:
 		f.withStep("If it will not come back, remove it:", "starling cluster remove "+words.ShellQuote(n.Name))
 	default:
@@ -155,11 +165,11 @@ func (j *evaluation) checkDisk(n *node, r *Report) {
 		j.addFinding(hintsDropped, n.Name, "%s dropped %s that no node could store.", n.Name, words.Count(int(r.DroppedHints), "hint")).
 			withImpact("Some owners lack these writes until anti-entropy repairs their replicas. Until then, reads with consistency=one may miss the writes.",
 				"Writes that need a fallback for their quorum may fail.").
-			withStep("Bring back or replace the nodes that are down, or raise hints_max_bytes and hints_max_target_bytes:", "starling hints ls")
+			withStep("Bring back the nodes that the hints are for, or raise hints_max_bytes and hints_max_target_bytes:", "starling hints ls")
 	} else if r.HintBytes > r.HintLimitBytes/10*7 {
 		j.addFinding(hintSpaceLow, n.Name, "%s has used %s of its space for hints.", n.Name, percent(r.HintBytes, r.HintLimitBytes)).
 			withImpact("Once all nodes run out of hint space, new hints are dropped, and writes that need a fallback for their quorum fail.").
-			withStep("Bring back or replace the nodes that the hints are for:", "starling hints ls")
+			withStep("Bring back the nodes that the hints are for:", "starling hints ls")
 	}
 	const slowWrites = "Writes that it coordinates, or that need its replica, are slow."
 	const inspectDevice = "Check whether the device is failing, throttled or busy with other work, or the machine is short of CPU:"
@@ -295,26 +305,38 @@ func linkHold(members int) time.Duration {
 
 // checkLinks reports broken links between nodes that are both up.
 func (j *evaluation) checkLinks() {
-	j.forEachBrokenLink(func(l Link) bool { return l.State != Reachable }, func(at *node, subject, endpoints string) {
+	j.forEachBrokenLink(func(_ *node, l Link) bool { return l.State != Reachable }, func(at *node, subject, endpoints string) {
 		j.addFinding(peerUnreachable, subject, "Requests between %s do not get through, although the nodes are up.", endpoints).withDelay(linkHold(len(j.nodes))).
 			withImpact(j.unlessCritical("Quorum requests continue through the other nodes."), "Requests with consistency=all and sloppy=false can fail.").
 			withStep("Check the routes and firewalls between their RPC addresses, in both directions. To test the connections of one node:", j.curl(at, "/v1/node/peers"))
 	})
-	j.forEachBrokenLink(func(l Link) bool { return l.NoGossip }, func(_ *node, subject, endpoints string) {
+	// A link on which requests fail in the other direction has been reported above.
+	onlyGossipFails := func(from *node, l Link) bool {
+		return l.NoGossip && !slices.ContainsFunc(j.linksOf(l.Peer), func(back Link) bool { return back.Peer == from.ID && back.State != Reachable })
+	}
+	j.forEachBrokenLink(onlyGossipFails, func(_ *node, subject, endpoints string) {
 		j.addFinding(gossipBlocked, subject, "Gossip between %s does not get through, although requests do.", endpoints).withDelay(sustainedDelay).
 			withImpact("Failures are detected late, and live nodes may be marked as dead.").
 			withStep("Open the gossip port for UDP and TCP, in both directions.", "")
 	})
 }
 
+// linksOf returns the unhealthy links that a member has reported.
+func (j *evaluation) linksOf(id ring.NodeID) []Link {
+	if n := j.byID[id]; n != nil && n.report != nil {
+		return n.report.Links
+	}
+	return nil
+}
+
 // forEachBrokenLink calls report for the links that satisfy broken. It reports both directions of a
 // link once, and groups all broken links of one node into a single call.
-func (j *evaluation) forEachBrokenLink(broken func(Link) bool, report func(at *node, subject, endpoints string)) {
+func (j *evaluation) forEachBrokenLink(broken func(from *node, l Link) bool, report func(at *node, subject, endpoints string)) {
 	healthy := func(n *node) bool { return n != nil && n.isUp() && !j.has(n, processPauses, fileDescriptorsLow) }
 	brokenLinks := map[*node][]*node{}
 	for _, a := range j.reporters {
 		for _, l := range a.report.Links {
-			if b := j.byID[l.Peer]; broken(l) && healthy(b) && healthy(a) && !slices.Contains(brokenLinks[a], b) {
+			if b := j.byID[l.Peer]; broken(a, l) && healthy(b) && healthy(a) && !slices.Contains(brokenLinks[a], b) {
 				brokenLinks[a], brokenLinks[b] = append(brokenLinks[a], b), append(brokenLinks[b], a)
 			}
 		}

@@ -144,6 +144,8 @@ type Link struct {
 	Delay time.Duration
 	// NoGossip is true if the peer responds to RPCs but not to the failure detector's pings.
 	NoGossip bool
+	// Calling is true if the peer is not reachable, but a request with its ID has arrived recently.
+	Calling bool
 	// Crashes is the number of the peer's recent crashes if it crashes repeatedly, and otherwise 0.
 	Crashes int
 }
@@ -166,7 +168,7 @@ const (
 	Untrusted              // this node rejects the peer's certificate
 )
 
-// Ended reports whether the peer's process is known to have exited.
+// Ended reports whether the peer's process no longer listens at its address.
 func (s LinkState) Ended() bool { return s == Refused || s >= Stopped && s <= WrongNode }
 
 // Onset records how long a finding has lasted.

@@ -179,7 +179,7 @@ func median(all []time.Duration) time.Duration {
 
 func (p *peer) link(now time.Time, freshFor time.Duration) (l Link) {
 	if l.State = p.state; l.State != Reachable {
-		if p.lastCall.Sub(p.firstCall) > 2*redialWithin && now.Sub(p.lastCall) < freshFor {
+		if l.Calling = now.Sub(p.lastCall) < freshFor; l.Calling && p.lastCall.Sub(p.firstCall) > 2*redialWithin {
 			l.State = max(l.State, InboundOnly)
 		}
 		if p.returnedAt.IsZero() || now.Sub(p.returnedAt) < redialWithin {
@@ -256,6 +256,7 @@ func (t *Tracker) RecordReport(now time.Time, name string, r *Report) {
 func (t *Tracker) RecordExit(id ring.NodeID, boot uint64, reason LinkState) {
 	p := t.peer(id)
 	p.exitState, p.exitBoot, p.returnedAt = reason, boot, time.Time{}
+	p.firstCall, p.lastCall = time.Time{}, time.Time{} // Earlier requests are no sign of life any more.
 }
 
 // RecordRequest records a request from the given boot of a peer. It reports whether this is the
@@ -341,6 +342,8 @@ func (t *Tracker) NeedsRecheck(now time.Time, alive func(ring.NodeID) bool) bool
 type Cluster struct {
 	Map  state.Map
 	View *ring.View
+	// Alive reports whether the failure detector considers a member alive. It may be nil.
+	Alive func(ring.NodeID) bool
 	// WaitReason explains why the node has no cluster yet. If it is set, View is nil.
 	WaitReason string
 }

@@ -177,6 +177,7 @@ func codeLink(c *rpc.Codec, l *diagnosis.Link) {
 	rpc.Count(c, 3, &l.Delay, maxCount)
 	c.Flag(4, &l.NoGossip)
 	rpc.Count(c, 5, &l.Crashes, math.MaxInt32)
+	c.Flag(6, &l.Calling)
 }
 
 func codeOnset(c *rpc.Codec, o *diagnosis.Onset) {

@@ -26,7 +26,7 @@ func messages() []rpctest.Message {
 			Refusals: []diagnosis.Refusal{{Command: "MULTI", Remedy: "Allow it.", Count: 37, Age: 38}},
 		},
 		Recent: counters, Span: 20, DamageAge: 21, PanicAge: 22, LayoutAge: 23, ClockOffset: -24,
-		Links:   []diagnosis.Link{{Peer: ring.NodeID{2}, State: diagnosis.Outdated, Delay: 25, NoGossip: true, Crashes: 3}},
+		Links:   []diagnosis.Link{{Peer: ring.NodeID{2}, State: diagnosis.Outdated, Delay: 25, NoGossip: true, Calling: true, Crashes: 3}},
 		Onsets:  []diagnosis.Onset{{Name: "DiskFull", Subject: "n1", Age: 26}},
 		Actions: []diagnosis.Action{{Number: 27, Age: 28, Text: "Somebody did it."}},
 	}
