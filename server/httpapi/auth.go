@@ -162,7 +162,14 @@ func (s *Server) identify(w http.ResponseWriter, r *http.Request, c *auth.Caller
 	}
 	err := guard.Identify(r.Context(), c, creds)
 	s.recordAuthResult(w, r, c.Method, err == nil)
-	return authProblem(err)
+	p := authProblem(err)
+	if errors.Is(err, auth.ErrNotReady) {
+		// No caller can fetch this node's findings yet. The reason is public, because /readyz shows it.
+		if reason := s.ready(); reason != nil {
+			p.detail += " Its status: " + errorTextWithin(reason, maxReasonBytes) + "."
+		}
+	}
+	return p
 }
 
 // credentials extracts the credentials from r. It ignores them if r did not use TLS. ok is false if

@@ -152,8 +152,8 @@ func TestSecureNodeFollowsItsAddress(t *testing.T) {
 		c.ca.Make(certs.Client, api.FirstAdmin)
 		for i := 1; i <= 3; i++ {
 			c.ca.Make(certs.Node, fmt.Sprint("n", i), hostName(i))
-			c.Join(c.settingsAt(i, certs.Require)...)
 		}
+		c.Join(c.settingsAt(1, certs.Require)...)
 		transport := c.http.Transport.(*http.Transport).Clone()
 		transport.TLSClientConfig = must(api.LoadTLS(c.dir(api.FirstAdmin)))
 		transport.TLSClientConfig.ServerName = hostName(1)
@@ -165,6 +165,12 @@ func TestSecureNodeFollowsItsAddress(t *testing.T) {
 			}
 			return err
 		}
+		time.Sleep(time.Minute)
+		if err := isHealthy(); !strings.Contains(fmt.Sprint(err), "start the missing nodes") {
+			t.Errorf("a node that cannot check credentials yet does not say why it waits: %v", err)
+		}
+		c.Join(c.settingsAt(2, certs.Require)...)
+		c.Join(c.settingsAt(3, certs.Require)...)
 		c.await("the cluster is healthy", isHealthy)
 		c.move(3, 0)
 		time.Sleep(time.Minute)
