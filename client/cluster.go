@@ -258,11 +258,35 @@ func callJSON[T any](ctx context.Context, c *Client, k *call) (*T, error) {
 }
 
 // callNodeJSON is like callJSON, but sends the call to the node at address.
-func callNodeJSON[T any](ctx context.Context, c *Client, address string, k *call) (_ *T, err error) {
-	if k.pinned, err = c.endpoint(address); err != nil {
+func callNodeJSON[T any](ctx context.Context, c *Client, address string, k *call) (*T, error) {
+	if err := c.directTo(k, address); err != nil {
 		return nil, err
 	}
 	return callJSON[T](ctx, c, k)
+}
+
+// relayPrefix starts the addresses that [Relayed] returns. No host name contains a space.
+const relayPrefix = "relayed to "
+
+// Relayed returns an address for the methods that call a single node, such as [Client.Node] and
+// [Client.Fetch]. The client sends such a call to one of its endpoints, which passes it on to the
+// member with the given name or ID. Use it if the member's own address cannot be reached.
+//
+// Relaying requires the operate permission. If the endpoint cannot reach the member, the error is a
+// [*Problem] of type "/problems/unreachable".
+func Relayed(member string) string { return relayPrefix + member }
+
+// directTo makes k a call to the node at address.
+func (c *Client) directTo(k *call, address string) (err error) {
+	member, isRelayed := strings.CutPrefix(address, relayPrefix)
+	if !isRelayed {
+		k.pinned, err = c.endpoint(address)
+		return err
+	}
+	target := url.URL{Path: k.path, RawQuery: k.query}
+	k.query = url.Values{"node": {member}, "method": {k.method}, "path": {target.RequestURI()}}.Encode()
+	k.method, k.path = http.MethodPost, "/v1/cluster/relay"
+	return nil
 }
 
 // endpoint returns the endpoint for address. It reuses a known endpoint, to preserve its failure

@@ -101,7 +101,7 @@ type Probe struct {
 	Version string `json:"version"`
 }
 
-// Node returns information about the node at address, such as [Member.HTTP].
+// Node returns information about the node at address, such as [Member.HTTP] or the result of [Relayed].
 func (c *Client) Node(ctx context.Context, address string) (*Node, error) {
 	return callNodeJSON[Node](ctx, c, address, &call{op: "node", method: http.MethodGet, path: "/v1/node"})
 }
@@ -147,12 +147,12 @@ func (c *Client) ResetTransferLimit(ctx context.Context, address string) (*Trans
 // routes that have no dedicated method, such as "/metrics" or "/debug/pprof/heap", or to save a
 // document without parsing it. path may include a query string.
 func (c *Client) Fetch(ctx context.Context, address, path string) ([]byte, error) {
-	e, err := c.endpoint(address)
-	if err != nil {
+	path, query, _ := strings.Cut(path, "?")
+	k := &call{op: "fetch", method: http.MethodGet, path: path, query: query, header: make(http.Header)}
+	if err := c.directTo(k, address); err != nil {
 		return nil, err
 	}
-	path, query, _ := strings.Cut(path, "?")
-	a, err := c.do(ctx, &call{op: "fetch", method: http.MethodGet, path: path, query: query, pinned: e, header: make(http.Header)})
+	a, err := c.do(ctx, k)
 	if err != nil {
 		return nil, err
 	}

@@ -258,7 +258,7 @@ func (n *Node) assemble() (err error) {
 	n.api, err = httpapi.New(httpapi.Options{
 		Watcher: n.watcher, Feeds: httpFeeds{n.feeds}, MaxWaiters: waiters,
 		KV: n.coord, Batches: n.coord, Lists: n.lister, Census: n.census, Cluster: cluster{n}, Diagnostics: n.coord, Hints: n.drainer, Convergence: allMembers{n},
-		Scrubs: allMembers{n}, Topology: membership{n}, Buckets: bucketChanges{n}, Host: host{n}, Observer: n.observer, TransferLimit: n.transferLimit, Profiles: n.cfg.ProfilesEnabled,
+		Scrubs: allMembers{n}, Topology: membership{n}, Buckets: bucketChanges{n}, Host: host{n}, Relay: host{n}, Observer: n.observer, TransferLimit: n.transferLimit, Profiles: n.cfg.ProfilesEnabled,
 		Self: n.id, Name: n.cfg.Name, Version: n.version, Ready: n.Ready, Draining: n.draining.Load, WaitAfterPause: n.coord.WaitAfterPause,
 		MaxValueBytes: int(n.cfg.MaxValueBytes), MaxObjectBytes: n.cfg.MaxObjectBytes(), MaxInflight: n.cfg.MaxInflight,
 		MaxInflightBytes: n.maxInflightBytes(), MaxConnections: connections, LowMemory: n.machine.LowMemory,

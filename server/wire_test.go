@@ -34,7 +34,7 @@ func TestMethods(t *testing.T) {
 		{Number: 24, Name: "claim"}, {Number: 25, Name: "operations", Class: bulk}, {Number: 26, Name: "buckets", Class: bulk},
 		{Number: 27, Name: "health"}, {Number: 28, Name: "farewell"}, {Number: 29, Name: "past", Class: bulk},
 		{Number: 32, Name: "spans"}, {Number: 33, Name: "registry", Class: rpc.Secret},
-		{Number: 50, Name: "offer", Class: bulk}, {Number: 51, Name: "identify", Class: greeting},
+		{Number: 50, Name: "offer", Class: bulk}, {Number: 51, Name: "identify", Class: greeting}, {Number: 52, Name: "relay", Class: bulk},
 		{Number: 55, Name: "backup_inventory", Class: bulk}, {Number: 56, Name: "backup_root", Class: bulk}, {Number: 57, Name: "backup_keys", Class: bulk},
 		{Number: 58, Name: "backup_hints", Class: bulk}, {Number: 59, Name: "backup_read", Class: bulk}, {Number: 60, Name: "backup_write", Class: bulk},
 		{Number: 61, Name: "backup_jobs"},

@@ -3,6 +3,8 @@ package main
 import (
 	"cmp"
 	"context"
+	"errors"
+	"fmt"
 	"slices"
 	"strings"
 	"time"
@@ -135,10 +137,10 @@ type memberResponse[T any] struct {
 	err    error
 }
 
-// callMembers sends the same request to each of the members concurrently. The responses are in the
-// same order as members.
+// callMembers sends the same request to each of the members concurrently; see callMember. The
+// responses are in the same order as members.
 func callMembers[T any](ctx context.Context, a *app, members []client.Member, call func(*client.Client, context.Context, string) (*T, error)) ([]memberResponse[T], error) {
-	c, err := a.dial(client.Options{Attempts: 1})
+	c, err := a.dial(client.Options{Attempts: len(a.endpoints())})
 	if err != nil {
 		return nil, err
 	}
@@ -148,7 +150,31 @@ func callMembers[T any](ctx context.Context, a *app, members []client.Member, ca
 	responses := make([]memberResponse[T], len(members))
 	forEachMember(members, func(i int, m client.Member) {
 		responses[i].member = m
-		responses[i].doc, responses[i].err = call(c, ctx, m.HTTP)
+		responses[i].doc, responses[i].err = callMember(m, func(address string) (*T, error) { return call(c, ctx, address) })
 	})
 	return responses, nil
+}
+
+// callMember sends an idempotent request to a member through an endpoint, because the endpoints may
+// be the only addresses that this machine can reach. If the endpoint cannot relay the request,
+// callMember tries the member's own address.
+func callMember[T any](m client.Member, call func(address string) (T, error)) (T, error) {
+	doc, relayErr := call(client.Relayed(m.ID))
+	if relayErr == nil || !isRelayFailure(relayErr) {
+		return doc, relayErr
+	}
+	doc, err := call(m.HTTP)
+	if p, ok := errors.AsType[*client.Problem](relayErr); err != nil && ok && p.Type == problemUnreachable {
+		err = fmt.Errorf("%w (%s)", err, strings.TrimSuffix(p.Detail, "."))
+	}
+	return doc, err
+}
+
+const problemUnreachable = "/problems/unreachable"
+
+// isRelayFailure reports whether a relayed request might succeed at the member's own address.
+func isRelayFailure(err error) bool {
+	p, ok := errors.AsType[*client.Problem](err)
+	// An endpoint of an older release has no relay, and "precondition" means that the response is too large.
+	return !ok || slices.Contains([]string{problemUnreachable, "/problems/overloaded", "/problems/no-such-resource", "/problems/precondition"}, p.Type)
 }

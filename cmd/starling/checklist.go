@@ -117,7 +117,7 @@ func (e *clusterState) checkZones() string {
 func settingIsNot(name, bad string) func(*clusterState) string {
 	return func(e *clusterState) string {
 		if unreachable := e.memberNames(func(n client.NodeHealth) bool { return e.nodes[n.Name] == nil }); unreachable != nil {
-			return words.List(unreachable) + " cannot be reached from this machine."
+			return "The settings of " + words.List(unreachable) + " could not be fetched."
 		}
 		offenders := e.memberNames(func(n client.NodeHealth) bool {
 			value := e.nodes[n.Name].Setting(name)

@@ -77,8 +77,9 @@ and CPU profiles of every node.
 The archive contains no keys, values or secrets. It does contain node names and
 addresses, bucket names and file paths.
 
-Nodes that do not respond are skipped and listed in errors.txt with the reason. The
-exit code is 0 if the archive was written, even if it is incomplete.`,
+One reachable node is enough, because it fetches the files of the other members with
+your permissions. Files that cannot be fetched are listed in errors.txt with the
+reason. The archive is then written without them, and the exit code is 5.`,
 		Example: `  starling diag
   starling diag --profiles --cpu 20s before.tar.gz`,
 		Args: optionalArg("FILE"),
@@ -109,17 +110,26 @@ type diagDoc struct {
 }
 
 // writeDiagArchive collects the diagnostics into o.path. A regular file is replaced only by a
-// complete archive.
+// valid archive.
 func (a *app) writeDiagArchive(ctx context.Context, o diagOptions) (err error) {
 	members, err := a.fetchMembers(ctx)
 	if err != nil {
 		return err
 	}
+	if len(members) == 0 { // The node has no cluster yet, and is the only source.
+		self, err := callNode(ctx, a, func(c *client.Client, ctx context.Context) (*client.Node, error) {
+			return c.Node(ctx, a.endpoints()[0])
+		})
+		if err != nil {
+			return err
+		}
+		members = []client.Member{{Name: self.Name, HTTP: a.endpoints()[0]}}
+	}
 	limit := diagTimeout
 	if o.profiles {
 		limit += o.cpu
 	}
-	c, err := a.dial(client.Options{Attempts: 1, AttemptTimeout: limit, Timeout: 2 * limit})
+	c, err := a.dial(client.Options{Attempts: len(a.endpoints()), AttemptTimeout: limit, Timeout: 2 * limit})
 	if err != nil {
 		return err
 	}
@@ -141,15 +151,22 @@ func (a *app) writeDiagArchive(ctx context.Context, o diagOptions) (err error) {
 		return err
 	}
 	d.doc.File, d.doc.Bytes = o.path, out.bytes
-	if a.output == outputJSON {
-		return a.printJSON(d.doc)
+	if err := a.printDiagSummary(d.doc); err != nil || len(d.doc.Failed) == 0 {
+		return err
 	}
-	for _, f := range d.doc.Failed {
+	return errPartialArchive
+}
+
+func (a *app) printDiagSummary(doc diagDoc) error {
+	if a.output == outputJSON {
+		return a.printJSON(doc)
+	}
+	for _, f := range doc.Failed {
 		if err := a.printLine(amber, "missing: %s", f); err != nil {
 			return err
 		}
 	}
-	return a.printLine(plain, "%s: %s from %s, %s", o.path, words.Count(d.doc.Files, "file"), words.Count(len(d.doc.Nodes), "node"), words.Bytes(d.doc.Bytes))
+	return a.printLine(plain, "%s: %s from %s, %s", doc.File, words.Count(doc.Files, "file"), words.Count(len(doc.Nodes), "node"), words.Bytes(doc.Bytes))
 }
 
 // isStandardOutput reports whether f and standard output are the same file.
@@ -192,12 +209,34 @@ func (a *app) fetchDiagnostics(ctx context.Context, d *diagArchive, c *client.Cl
 			files = slices.Concat(files, diagProfiles, []diagFile{{"cpu.pprof", fmt.Sprintf("/debug/pprof/profile?seconds=%d", int(o.cpu.Seconds()))}})
 		}
 		for _, f := range files {
-			body, err := c.Fetch(ctx, m.HTTP, f.path)
+			body, err := fetchMemberFile(ctx, c, m, f.path)
+			if p, ok := errors.AsType[*client.Problem](err); ok && f.path == "/readyz" && p.Type == "/problems/not-ready" {
+				body, err = json.Marshal(p) // The reason is what this file is for.
+			}
 			d.add(folders[i], f.name, body, err)
-			if errors.Is(err, client.ErrUnreachable) {
+			if errors.Is(err, client.ErrUnreachable) || errors.Is(err, errWrongNode) {
 				return // the remaining requests would fail too
 			}
 		}
+	})
+}
+
+var errWrongNode = errors.New("another node responds at the member's HTTP address")
+
+// fetchMemberFile fetches a path from a member, or from a node without a cluster if m has no ID.
+func fetchMemberFile(ctx context.Context, c *client.Client, m client.Member, path string) ([]byte, error) {
+	if m.ID == "" {
+		return c.Fetch(ctx, m.HTTP, path)
+	}
+	return callMember(m, func(address string) ([]byte, error) {
+		if address == m.HTTP { // It may be meant for another network, and lead elsewhere from this machine.
+			if node, err := c.Node(ctx, address); err != nil {
+				return nil, err
+			} else if node.ID != m.ID {
+				return nil, errWrongNode
+			}
+		}
+		return c.Fetch(ctx, address, path)
 	})
 }
 

@@ -76,7 +76,7 @@ func TestDiag(t *testing.T) {
 	delete(nodes[1].docs, "/v1/hints")
 	got := c.run("diag", path, "--profiles", "--cpu", "3s", "-o", "json")
 	var doc diagDoc
-	if err := json.Unmarshal([]byte(got.out), &doc); err != nil || got.code != exitDone || doc.File != path || doc.Bytes == 0 || len(doc.Nodes) != 3 || len(doc.Failed) != 2 {
+	if err := json.Unmarshal([]byte(got.out), &doc); err != nil || got.code != exitPrecondition || doc.File != path || doc.Bytes == 0 || len(doc.Nodes) != 3 || len(doc.Failed) != 2 {
 		t.Fatalf("%v: %+v", err, got)
 	}
 	files = untar(t, path)
@@ -89,6 +89,11 @@ func TestDiag(t *testing.T) {
 	}
 	if left, _ := filepath.Glob(path + "*"); len(left) != 1 {
 		t.Errorf("files are left behind: %v", left)
+	}
+
+	nodes[1].docs["/v1/node"] = client.Node{Name: "stranger", ID: "7"}
+	if got := c.run("diag", path); got.code != exitPrecondition || !strings.Contains(got.out, "nodes/n2/node.json: another node responds") {
+		t.Errorf("another node at the address of n2: %+v", got)
 	}
 
 	for _, args := range [][]string{{"diag", "--cpu", "31s"}, {"diag", "a", "b"}, {"diag", filepath.Join(path, "x")}} {

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+	"sync"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -43,7 +44,7 @@ same findings. The severities are:
 The command also checks that every member's HTTP address is reachable from this
 machine. An unreachable address is only a note, because it may be meant for clients
 in another network. With --production, the command also evaluates the checklist in
-docs/how-to/deploy.md.
+docs/how-to/deploy.md. For that, it needs to reach only one node.
 
 The exit code is 4 if there is any finding other than a note, or if a checklist
 item is not met.`,
@@ -81,33 +82,44 @@ func (a *app) doctor(ctx context.Context, production bool) error {
 }
 
 // diagnose fetches the health findings from one member, and then checks that every live member is
-// reachable from this machine.
+// reachable from this machine. It fetches the settings of the other members through an endpoint.
 func (a *app) diagnose(ctx context.Context) (*doctorDoc, error) {
 	health, err := callNode(ctx, a, (*client.Client).Health)
 	if err != nil {
 		return nil, err
 	}
+	c, err := a.dial(client.Options{Attempts: len(a.endpoints())})
+	if err != nil {
+		return nil, err
+	}
+	defer c.Close()
 	var up []client.Member
 	for _, n := range health.Nodes {
 		if n.Up {
 			up = append(up, client.Member{Name: n.Name, HTTP: n.HTTP})
 		}
 	}
-	ctx, cancel := context.WithTimeout(ctx, 2*time.Second)
-	defer cancel()
-	responses, err := callMembers(ctx, a, up, (*client.Client).Node)
 	doc := &doctorDoc{Health: health, Unreachable: map[string]string{}, nodeInfo: map[string]*client.Node{}}
-	for _, resp := range responses {
-		switch m := resp.member; {
-		case resp.err != nil:
-			doc.Unreachable[m.Name] = errorText(resp.err)
-		case !strings.HasPrefix(m.Name+"-", resp.doc.Name+"-"): // a member's name may have a numeric suffix, as in n3-2
-			doc.Unreachable[m.Name] = resp.doc.Name + " responds at that address; check advertise_http"
-		default:
-			doc.nodeInfo[m.Name] = resp.doc
+	var mu sync.Mutex
+	ctx, cancel := a.withTimeout(ctx)
+	defer cancel()
+	direct, cancel := context.WithTimeout(ctx, 2*time.Second)
+	defer cancel()
+	forEachMember(up, func(_ int, m client.Member) {
+		info, err := c.Node(direct, m.HTTP)
+		if err == nil && !strings.HasPrefix(m.Name+"-", info.Name+"-") { // a member's name may have a numeric suffix, as in n3-2
+			err = fmt.Errorf("%s responds at that address; check advertise_http", info.Name)
 		}
-	}
-	return doc, err
+		if err != nil {
+			info, _ = c.Node(ctx, client.Relayed(m.Name)) // The checklist reports a member without settings.
+		}
+		mu.Lock()
+		defer mu.Unlock()
+		if doc.nodeInfo[m.Name] = info; err != nil {
+			doc.Unreachable[m.Name] = errorText(err)
+		}
+	})
+	return doc, nil
 }
 
 func (a *app) printDoctor(doc *doctorDoc) error {

@@ -38,7 +38,7 @@ func fakeNodes(t *testing.T) []*fakeNode {
 	list := []*fakeNode{newFakeNode(t), newFakeNode(t), newFakeNode(t)}
 	for i, name := range []string{"n1", "n2", "n3"} {
 		f := list[i]
-		f.docs["/v1/node"], f.docs["/v1/node/peers"] = client.Node{Name: name, Version: "v1.2.0"}, client.Connectivity{Node: name}
+		f.docs["/v1/node"], f.docs["/v1/node/peers"] = client.Node{Name: name, ID: strings.Repeat(name[1:], 32), Version: "v1.2.0"}, client.Connectivity{Node: name}
 		f.docs["/readyz"], f.docs["/metrics"] = map[string]any{"status": "ready"}, map[string]any{}
 		f.cluster(func(m []map[string]any) {
 			for k := range m {

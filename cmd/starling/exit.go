@@ -40,11 +40,12 @@ func usagef(format string, args ...any) error {
 
 // Commands return these errors after they have printed the details, to set the exit code.
 var (
-	errUnhealthy     = errors.New("the cluster is not healthy")
-	errNotConverged  = errors.New("the cluster is not converged")
-	errNotSafe       = errors.New("it is not safe to stop the node")
-	errSiblings      = errors.New("concurrent values")
-	errPartialImport = errors.New("some data could not be imported")
+	errUnhealthy      = errors.New("the cluster is not healthy")
+	errNotConverged   = errors.New("the cluster is not converged")
+	errNotSafe        = errors.New("it is not safe to stop the node")
+	errSiblings       = errors.New("concurrent values")
+	errPartialArchive = errors.New("the archive is incomplete; its errors.txt lists the missing files")
+	errPartialImport  = errors.New("some data could not be imported")
 )
 
 // exitCode returns the process exit code for err.
@@ -68,7 +69,7 @@ func exitCode(err error) int {
 		return exitUsage
 	case errors.Is(err, errUnhealthy), errors.Is(err, errNotConverged), errors.Is(err, errNotSafe), errors.Is(err, errNotForProduction):
 		return exitUnhealthy
-	case errors.Is(err, errSiblings), errors.Is(err, errPartialImport), errors.Is(err, errTooOld):
+	case errors.Is(err, errSiblings), errors.Is(err, errPartialImport), errors.Is(err, errPartialArchive), errors.Is(err, errTooOld):
 		return exitPrecondition
 	case errors.As(err, &problem):
 		switch problem.Status {

@@ -85,6 +85,10 @@ func newFakeNode(t *testing.T) *fakeNode {
 }
 
 func (f *fakeNode) ServeHTTP(w http.ResponseWriter, r *http.Request) {
+	if r.URL.Path == "/v1/cluster/relay" { // Commands then call the members directly.
+		problem(w, http.StatusNotFound, "no-such-resource", "")
+		return
+	}
 	body, _ := io.ReadAll(r.Body)
 	f.mu.Lock()
 	f.last, f.body = r, body

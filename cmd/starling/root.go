@@ -58,7 +58,7 @@ Exit codes:
   2  invalid command line or request
   3  no node could be reached
   4  the cluster is unhealthy
-  5  precondition failed (HTTP 409 or 412), get found siblings, or import left data out
+  5  precondition failed (HTTP 409 or 412), get found siblings, or import or diag left data out
   6  access denied (HTTP 401, 403 or 429)
   7  the cursor of a change feed has expired (HTTP 410)
 {{end}}`

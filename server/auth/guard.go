@@ -147,6 +147,8 @@ const (
 	ByPassword    Method = "password"
 	BySession     Method = "session"
 	ByCertificate Method = "certificate"
+	// ByRelay means that another member has authenticated the user; see [Guard.IdentifyRelayed].
+	ByRelay Method = "relay"
 )
 
 // Caller identifies the client behind a request. The front end sets From and Action, and
@@ -184,7 +186,7 @@ func (c *Caller) Credential() string {
 	switch {
 	case c.certificate != nil:
 		return c.certificate.Fingerprint
-	case c.credential != nil && c.Method != ByPassword:
+	case c.credential != nil && c.Method != ByPassword && c.Method != ByRelay:
 		return c.credential.Name
 	}
 	return ""
@@ -223,6 +225,15 @@ func (g *Guard) Identify(ctx context.Context, c *Caller, creds Credentials) erro
 		rejection = g.checkCredential(reg, c)
 	}
 	return g.Reject(c, rejection)
+}
+
+// IdentifyRelayed fills in c for a request that another member has authenticated as user. An empty
+// user stands for a caller without credentials. Later checks reject a user that this node does not
+// know, or that has been removed.
+func (g *Guard) IdentifyRelayed(c *Caller, user string) {
+	if g.opts.Certs != nil && user != "" {
+		c.User, c.Method, c.credential = user, ByRelay, new(g.Registry().Get(registry.Key{Kind: registry.User, Name: user}))
+	}
 }
 
 // checkCredential returns a rejection if the caller's credential is not currently valid, and nil

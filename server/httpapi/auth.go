@@ -216,7 +216,9 @@ func adminRequestOf(r *http.Request) *adminRequest {
 // authorize authenticates the caller and checks it against the route's access rule.
 func (s *Server) authorize(w http.ResponseWriter, r *http.Request, rule accessRule) *problem {
 	guard, c := s.opts.Guard, &adminRequestOf(r).Caller
-	switch {
+	switch user, isRelayed := r.Context().Value(relayedCallerKey{}).(string); {
+	case isRelayed:
+		return s.authorizeRelayed(c, user, rule)
 	case rule.public:
 		return s.checkTransport(r, c)
 	case rule.needsCredentials && guard.Certs() == nil:

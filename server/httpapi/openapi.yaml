@@ -1121,6 +1121,43 @@ paths:
         '500': {$ref: '#/components/responses/Internal'}
         '503': {$ref: '#/components/responses/Unavailable'}
 
+  /v1/cluster/relay:
+    post:
+      operationId: relay
+      tags: [operations]
+      x-access: [operate]
+      summary: Send a request to another member through this node.
+      description: |
+        Use this if you can reach only one node, as with a published port or a load balancer.
+        The member executes the request with your permissions, and this node returns its status,
+        content type and body, which may have up to 16 MiB. The request is written to this node's
+        audit log. If the member does not respond, the problem is `unreachable`.
+
+        These requests can be relayed: `GET` of `/v1/node`, `/v1/node/peers`, `/readyz`, `/metrics`,
+        `/v1/health`, `/v1/history`, `/v1/events`, `/v1/cluster`, `/v1/ring`, `/v1/buckets`,
+        `/v1/repair`, `/v1/scrub`, `/v1/hints` and `/debug/pprof/{profile}`; `POST /v1/hints/replay`;
+        and `GET`, `PUT` and `DELETE /v1/node/pace`.
+      parameters:
+        - {name: node, in: query, required: true, description: The member's name or ID., schema: {type: string}, example: n3}
+        - {name: path, in: query, required: true, description: 'The path of the request, with its query if it has one.', schema: {type: string}, example: /v1/node}
+        - {name: method, in: query, description: The method of the request., schema: {type: string, enum: [GET, PUT, POST, DELETE], default: GET}}
+      requestBody:
+        description: The body of the request, if it has one.
+        content:
+          application/json:
+            schema: {type: object}
+      responses:
+        '200': {$ref: '#/components/responses/Relayed'}
+        '202': {$ref: '#/components/responses/Relayed'}
+        '400': {$ref: '#/components/responses/BadRequest'}
+        '401': {$ref: '#/components/responses/Unauthenticated'}
+        '403': {$ref: '#/components/responses/Forbidden'}
+        '404': {$ref: '#/components/responses/Relayed'}
+        '409': {$ref: '#/components/responses/Relayed'}
+        '429': {$ref: '#/components/responses/TooManyTries'}
+        '500': {$ref: '#/components/responses/Internal'}
+        '503': {$ref: '#/components/responses/Unavailable'}
+
   /v1/explain/{bucket}/{key}:
     parameters:
       - $ref: '#/components/parameters/bucketParam'
@@ -3414,6 +3451,13 @@ components:
                 description: The names of the members that have not confirmed.
                 items: {type: string}
           example: {pending: [n2]}
+    Relayed:
+      description: The member's response, as described under the route that was requested.
+      headers:
+        Cache-Control: {schema: {type: string}}
+        X-Content-Type-Options: {schema: {type: string}}
+      content:
+        '*/*': {}
     AcceptedLoss:
       description: No keys are in doubt any more.
       headers:

@@ -159,6 +159,7 @@ type Options struct {
 	Host          Host
 	Observer      Observer
 	TransferLimit TransferLimit
+	Relay         Relay
 	Backups       *backup.Service
 	// Guard authenticates and authorizes requests, and provides the TLS certificate. If it is nil,
 	// security is disabled.

@@ -92,6 +92,7 @@ func (s *Server) routes() {
 		s.router.Post("/v1/cluster/"+string(kind), s.admin(forAdmins, s.changeMembers(kind)))
 	}
 	s.router.Post("/v1/cluster/accept-loss", s.admin(forAdmins, s.acceptLoss))
+	s.router.Post("/v1/cluster/relay", s.admin(forOperators, s.relay, "node", "method", "path"))
 	s.get("/v1/node", s.admin(forOperators, s.getHost))
 	s.get("/v1/node/peers", s.admin(forOperators, s.getReach))
 	s.get(transferLimitRoute, s.admin(forOperators, s.getTransferLimit))
