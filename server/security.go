@@ -16,6 +16,7 @@ import (
 	"starling/config"
 	"starling/gossip/state"
 	"starling/internal/certs"
+	"starling/internal/safefile"
 	"starling/ring"
 	"starling/server/auth"
 	"starling/server/auth/registry"
@@ -203,7 +204,7 @@ func (n *Node) watchCerts(ctx context.Context) error {
 	lastGood := time.Now()
 	return n.pollIfSecure(ctx, func() {
 		changed, err := n.certs.Reload()
-		if err == nil {
+		if err = safefile.ExplainAccess(err, ""); err == nil {
 			lastGood = time.Now()
 			n.certsErr.Store(nil)
 		} else if time.Since(lastGood) >= reloadGracePeriod && n.certsErr.Swap(&err) == nil {

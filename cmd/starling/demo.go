@@ -23,7 +23,7 @@ func newDemoCommand(a *app) *cobra.Command {
 		Long: `Run a temporary cluster to experiment with. From the prompt or the web console, you
 can read and write keys, kill, pause and isolate nodes, and trace a request from
 node to node. Each node is a process that listens on free loopback ports and keeps
-its data in a temporary directory. Everything is removed on exit. Requires bash.
+its data in a temporary directory. Everything is removed on exit.
 
 You can also pipe commands in. The cluster keeps running after the end of the
 input, until it receives "quit" or a signal.`,

@@ -21,7 +21,7 @@ func newLabCommand(a *app) *cobra.Command {
 		Use:   "lab",
 		Short: "Inject faults into a local cluster and watch what happens",
 		Long: `The lab runs real nodes on loopback, and kills, pauses and partitions them. It
-requires bash, but no special privileges. It always starts its own cluster and
+requires no other programs or privileges. It always starts its own cluster and
 cannot affect any other. Ctrl-C stops all its processes and removes their data.`,
 		Example: "  starling lab tour\n  starling lab chaos --duration 10m",
 	}

@@ -5,12 +5,15 @@ import (
 	"fmt"
 	"net/netip"
 	"os"
+	"os/signal"
+	"syscall"
 
 	"github.com/spf13/cobra"
 
 	"starling/config"
 	"starling/internal/socket"
 	"starling/server"
+	"starling/tools/lab"
 	"starling/tools/lab/rig"
 )
 
@@ -58,6 +61,22 @@ func newLabNodeCommand(a *app) *cobra.Command {
 	}
 	config.Register(cmd.Flags())
 	return cmd
+}
+
+// newLabJanitorCommand returns the hidden "lab-janitor" command, which cleans up after a lab even if
+// the lab is killed.
+func newLabJanitorCommand(a *app) *cobra.Command {
+	return &cobra.Command{
+		Use:     "lab-janitor DIR",
+		Short:   "Remove a lab's nodes and directory when standard input ends",
+		Example: "  starling demo   # runs starling lab-janitor",
+		Hidden:  true,
+		Args:    exactArgs("DIR"),
+		RunE: func(_ *cobra.Command, args []string) error {
+			signal.Ignore(syscall.SIGHUP, syscall.SIGINT, syscall.SIGTERM) // They may be meant for the lab.
+			return lab.RunJanitor(a.in, args[0])
+		},
+	}
 }
 
 // portOf returns the port of an ip:port address, or 0 if addr is invalid.

@@ -13,6 +13,7 @@ import (
 	"github.com/spf13/pflag"
 
 	"starling/client"
+	"starling/internal/safefile"
 )
 
 // commandGroups lists the constructors of all commands, grouped by task as "starling --help" shows
@@ -31,7 +32,7 @@ var commandGroups = []struct {
 		newBackupCommand, newRestoreCommand, newExportCommand, newImportCommand,
 	}},
 	{"Run a cluster:", []func(*app) *cobra.Command{
-		newServeCommand, newConfigCommand, newProbeCommand, newClusterCommand, newSafeToStopCommand, newLabNodeCommand,
+		newServeCommand, newConfigCommand, newProbeCommand, newClusterCommand, newSafeToStopCommand, newLabNodeCommand, newLabJanitorCommand,
 	}},
 	{"Monitor and troubleshoot:", []func(*app) *cobra.Command{
 		newStatusCommand, newDoctorCommand, newDiagCommand, newRingCommand, newWhereCommand, newExplainCommand, newBenchCommand, newBenchEchoCommand,
@@ -101,7 +102,7 @@ func execute(ctx context.Context, a *app, args []string) int {
 	if !a.started {
 		err = usageError{err}
 	}
-	_, _ = fmt.Fprintf(a.err, "starling: %s\n", errorText(err)) // a failure here cannot be reported anywhere
+	_, _ = fmt.Fprintf(a.err, "starling: %s\n", errorText(safefile.ExplainAccess(err, ""))) // a failure here cannot be reported anywhere
 	if hint := connectionHint(err, a.hasCredentials()); hint != "" {
 		a.note("%s", hint)
 	}

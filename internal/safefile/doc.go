@@ -1,5 +1,5 @@
 // Package safefile writes the files that users name on the command line, without destroying what is
-// already there.
+// already there. It also finds a place for temporary files, and explains permission errors.
 //
 // # Guarantees
 //

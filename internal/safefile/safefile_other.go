@@ -29,3 +29,5 @@ func renameAndClose(f *os.File, path string) error {
 }
 
 func removeAndClose(f *os.File) error { return errors.Join(f.Close(), os.Remove(f.Name())) }
+
+func ownerOf(fs.FileInfo) (user, group uint32, ok bool) { return 0, 0, false }

@@ -90,3 +90,12 @@ func renameAndClose(f *os.File, path string) error {
 }
 
 func removeAndClose(f *os.File) error { return errors.Join(os.Remove(f.Name()), f.Close()) }
+
+// ownerOf returns the user and group that own a file. info may be nil.
+func ownerOf(info fs.FileInfo) (user, group uint32, ok bool) {
+	if info == nil {
+		return 0, 0, false
+	}
+	stat := info.Sys().(*syscall.Stat_t)
+	return stat.Uid, stat.Gid, true
+}

@@ -10,6 +10,7 @@ import (
 	"net/http"
 	"net/url"
 	"os"
+	"os/exec"
 	"path/filepath"
 	"slices"
 	"strconv"
@@ -21,7 +22,8 @@ import (
 	"starling/internal/sleep"
 )
 
-// Cluster is a local cluster that is controlled through cluster.sh. Its nodes are numbered from 1.
+// Cluster is a local cluster that is controlled through cluster.sh, or a scratch cluster from [Start],
+// which accepts the same commands. Its nodes are numbered from 1.
 type Cluster struct {
 	Script string
 	// Env holds environment variables for the script and the nodes that it starts, in addition to
@@ -31,7 +33,7 @@ type Cluster struct {
 	Endpoints []string
 
 	injecting sync.Mutex
-	scratch
+	scratch   *scratch // nil if the script controls the cluster
 }
 
 // Up starts nodes 1 to n, and waits until all are ready.
@@ -46,8 +48,11 @@ func (c *Cluster) Up(ctx context.Context, n int) error {
 // Call runs a command of the script and returns its standard output. settings are added to the
 // environment.
 func (c *Cluster) Call(ctx context.Context, settings []string, args ...string) (string, error) {
-	cmd := c.bash(ctx, append([]string{c.Script}, args...)...)
-	cmd.Env = append(cmd.Env, settings...)
+	if c.scratch != nil {
+		return c.scratch.call(ctx, settings, args...)
+	}
+	cmd := exec.CommandContext(ctx, "bash", append([]string{c.Script}, args...)...)
+	cmd.Env = slices.Concat(os.Environ(), c.Env, settings)
 	var out, problems strings.Builder
 	cmd.Stdout, cmd.Stderr = &out, &problems
 	if err := cmd.Run(); err != nil {
@@ -63,8 +68,11 @@ func (c *Cluster) Node(ctx context.Context, verb string, i int, settings ...stri
 }
 
 // Dir returns the directory of node i. It contains the data directory "data", the log file "log"
-// and the process ID file "pid".
+// and, except in a scratch cluster, the process ID file "pid".
 func (c *Cluster) Dir(i int) string {
+	if c.scratch != nil {
+		return c.scratch.nodeDir(i)
+	}
 	home := cmp.Or(os.Getenv("STARLING_HOME"), filepath.Join(filepath.Dir(c.Script), "..", ".."))
 	for _, text := range c.Env {
 		if value, ok := strings.CutPrefix(text, "STARLING_HOME="); ok {

@@ -2,7 +2,12 @@
 
 package lab
 
-import "syscall"
+import (
+	"os"
+	"syscall"
+)
 
 // detached starts a process in its own session, so that it does not receive the terminal's signals.
 var detached = &syscall.SysProcAttr{Setsid: true}
+
+var pauseSignal, resumeSignal os.Signal = syscall.SIGSTOP, syscall.SIGCONT

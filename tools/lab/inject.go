@@ -11,7 +11,10 @@ import (
 // [Cluster.Env] or when starting one node. [Cluster.Inject] affects only such nodes.
 const RigEnv = "LAB=1"
 
-func (c *Cluster) faultFile() string { return filepath.Join(filepath.Dir(c.Dir(1)), "faults") }
+// faultFileName is the name of the fault file, which lies next to the directories of the nodes.
+const faultFileName = "faults"
+
+func (c *Cluster) faultFile() string { return filepath.Join(filepath.Dir(c.Dir(1)), faultFileName) }
 
 // Injected returns the active faults.
 func (c *Cluster) Injected() ([]rig.Fault, error) { return rig.Read(c.faultFile()) }

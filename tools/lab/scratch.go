@@ -1,6 +1,7 @@
 package lab
 
 import (
+	"bufio"
 	"context"
 	"errors"
 	"fmt"
@@ -13,11 +14,13 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"sync"
+	"time"
 
-	"starling/deploy/local"
+	"starling/internal/safefile"
 )
 
-// MaxNodes is the maximum number of nodes that the script can run.
+// MaxNodes is the maximum number of nodes in a local cluster.
 const MaxNodes = 9
 
 // Options describes a scratch cluster.
@@ -30,11 +33,15 @@ type Options struct {
 	Settings []string
 }
 
+// scratchPrefix starts the name of a scratch cluster's directory.
+const scratchPrefix = "starling-lab-"
+
 // scratchSettings are node settings for running many small nodes on one machine.
 var scratchSettings = []string{"partitions=32", "cache_bytes=16MiB", "huge_pages=false", "antientropy_interval=2s"}
 
 // Start starts a scratch cluster of [RigEnv] nodes on free loopback ports, in a temporary
 // directory. The cluster is removed by [Cluster.Close], or when this process exits for any reason.
+// It needs no program other than the binary, so it also runs in the container image.
 //
 // STARLING_PORT_BASE sets the first port to try. No other STARLING_ variable is passed to the
 // nodes, because it might point them at a real cluster or its backups.
@@ -44,53 +51,55 @@ func Start(ctx context.Context, o Options) (_ *Cluster, err error) {
 			return nil, err
 		}
 	}
-	c := &Cluster{}
+	s := &scratch{binary: o.Binary, processes: map[int]*process{}}
+	c := &Cluster{scratch: s}
 	defer func() {
 		if err != nil {
 			err = errors.Join(err, c.Close())
 		}
 	}()
-	base, err := c.reservePorts()
-	if err != nil {
-		return nil, err
-	}
-	dir, err := os.MkdirTemp("", "starling-lab-")
-	if err != nil {
-		return nil, err
-	}
-	c.Script = filepath.Join(dir, "deploy", "local", "cluster.sh")
-	c.Env = []string{RigEnv, "REDIS=", "MONITORING=", "STARLING_HOME=" + dir, fmt.Sprint("STARLING_PORT_BASE=", base)}
+	s.env = slices.DeleteFunc(os.Environ(), func(v string) bool { return strings.HasPrefix(v, "STARLING_") })
 	for _, setting := range slices.Concat(scratchSettings, o.Settings) {
 		name, value, _ := strings.Cut(setting, "=")
-		c.Env = append(c.Env, "STARLING_"+strings.ToUpper(name)+"="+value)
+		s.env = append(s.env, "STARLING_"+strings.ToUpper(name)+"="+value)
 	}
-	if err := c.startJanitor(dir); err != nil {
-		return nil, errors.Join(fmt.Errorf("a local cluster needs bash: %w", err), os.Remove(dir))
+	if s.base, err = s.reservePorts(); err != nil {
+		return nil, err
 	}
-	err = errors.Join(
-		os.MkdirAll(filepath.Dir(c.Script), 0o700), os.WriteFile(c.Script, local.Script, 0o600),
-		os.Mkdir(filepath.Join(dir, "bin"), 0o700), os.Symlink(o.Binary, filepath.Join(dir, "bin", "starling")),
-	)
-	if err == nil {
-		err = c.Up(ctx, o.Nodes)
+	if s.dir, err = safefile.InTempDir(func(dir string) (string, error) { return os.MkdirTemp(dir, scratchPrefix) }); err != nil {
+		return nil, err
 	}
-	if err != nil {
+	if err := s.startJanitor(); err != nil {
+		return nil, errors.Join(err, os.Remove(s.dir))
+	}
+	if err := os.WriteFile(c.faultFile(), nil, 0o600); err != nil {
+		return nil, err
+	}
+	if err := c.Up(ctx, o.Nodes); err != nil {
 		return nil, err
 	}
 	return c, nil
 }
 
-// scratch holds the resources of a cluster created by [Start], until the cluster is closed.
+// scratch is a cluster created by [Start]. Its nodes are child processes.
 type scratch struct {
+	binary, dir string
+	env         []string
+	// base is the first of the cluster's ports, and ports keeps other labs from using them.
+	base         int
 	ports        io.Closer
 	janitor      *exec.Cmd
-	janitorStdin io.Closer
+	janitorStdin io.WriteCloser
+
+	mu        sync.Mutex
+	processes map[int]*process // the latest process of each node that was ever started
+	reapers   sync.WaitGroup
 }
 
 // reservePorts finds a block of 100 free ports. It keeps listening on the first port, which no node
 // uses, so that other labs skip the block. The default blocks are below the ephemeral port range,
 // because an outgoing connection could otherwise take the port of a stopped node.
-func (c *Cluster) reservePorts() (base int, err error) {
+func (s *scratch) reservePorts() (base int, err error) {
 	first, err := strconv.Atoi(os.Getenv("STARLING_PORT_BASE"))
 	if err != nil {
 		first = 20_000 + 100*rand.N(100)
@@ -107,7 +116,7 @@ func (c *Cluster) reservePorts() (base int, err error) {
 			}
 		}
 		if err == nil {
-			c.ports = held
+			s.ports = held
 			return base, nil
 		}
 		_ = held.Close()
@@ -115,14 +124,11 @@ func (c *Cluster) reservePorts() (base int, err error) {
 	return 0, fmt.Errorf("no free ports starting at %d (set STARLING_PORT_BASE to try others): %w", first, err)
 }
 
-// startJanitor starts a process that removes the cluster when its standard input is closed. The
-// kernel closes the pipe even if this process is killed. A node that is still starting and has no
-// pid file yet stops itself once the fault file is gone.
-func (c *Cluster) startJanitor(dir string) error {
-	const script = `trap '' HUP INT TERM; read -r _; rm -f "$1/bin/starling"
-		for node in "$1"/.starling/n?; do bash "$0" kill "${node##*/}" & done; wait
-		rm -rf "$1" || { sleep 2; rm -rf "$1"; }`
-	cmd := c.bash(context.Background(), "-c", script, c.Script, dir)
+// startJanitor starts a process that runs [RunJanitor]. The kernel closes its standard input even if
+// this process is killed.
+func (s *scratch) startJanitor() error {
+	cmd := exec.Command(s.binary, "lab-janitor", s.dir)
+	cmd.SysProcAttr = detached
 	stdin, err := cmd.StdinPipe()
 	if err != nil {
 		return err
@@ -130,30 +136,53 @@ func (c *Cluster) startJanitor(dir string) error {
 	if err := cmd.Start(); err != nil {
 		return err
 	}
-	c.janitor, c.janitorStdin = cmd, stdin
+	s.janitor, s.janitorStdin = cmd, stdin
 	return nil
 }
 
-// bash returns a bash command with the cluster's environment.
-func (c *Cluster) bash(ctx context.Context, args ...string) *exec.Cmd {
-	cmd := exec.CommandContext(ctx, "bash", args...)
-	cmd.Env = os.Environ()
-	if c.ports != nil { // a scratch cluster
-		cmd.Env = slices.DeleteFunc(cmd.Env, func(v string) bool { return strings.HasPrefix(v, "STARLING_") })
-		cmd.SysProcAttr = detached // only this process should receive Ctrl-C
+// RunJanitor removes a scratch cluster once in has ended. Each line of in is the ID of a node's
+// process that has started, or the negated ID of one that has exited. A node that is missing from the
+// list stops itself once the fault file is gone.
+func RunJanitor(in io.Reader, dir string) error {
+	if !strings.HasPrefix(filepath.Base(dir), scratchPrefix) {
+		return fmt.Errorf("%s is not the directory of a lab", dir)
 	}
-	cmd.Env = append(cmd.Env, c.Env...)
-	return cmd
+	running := map[int]*os.Process{}
+	for lines := bufio.NewScanner(in); lines.Scan(); {
+		if pid, _ := strconv.Atoi(lines.Text()); pid <= 0 {
+			delete(running, -pid)
+		} else if p, err := os.FindProcess(pid); err == nil {
+			running[pid] = p
+		}
+	}
+	for _, p := range running {
+		_ = p.Kill() // It may have just exited.
+	}
+	// A node may create one more file before the signal takes effect.
+	ctx, cancel := context.WithTimeout(context.Background(), 10*time.Second)
+	defer cancel()
+	return Until(ctx, pollInterval, func(context.Context) error { return os.RemoveAll(dir) })
 }
 
 // Close kills the nodes of a scratch cluster and deletes their data. It does nothing for other
 // clusters.
 func (c *Cluster) Close() (err error) {
-	if c.janitor != nil {
-		err = errors.Join(c.janitorStdin.Close(), c.janitor.Wait())
+	s := c.scratch
+	if s == nil {
+		return nil
 	}
-	if c.ports != nil {
-		err = errors.Join(err, c.ports.Close())
+	s.mu.Lock()
+	for _, p := range s.processes {
+		_ = p.Kill() // It may have exited.
+	}
+	s.processes = nil
+	s.mu.Unlock()
+	s.reapers.Wait()
+	if s.janitor != nil {
+		err = errors.Join(s.janitorStdin.Close(), s.janitor.Wait())
+	}
+	if s.ports != nil {
+		err = errors.Join(err, s.ports.Close())
 	}
 	return err
 }

@@ -87,7 +87,7 @@ func (r *release) imageOf(b *binary) (v1.Image, error) {
 
 // rootFS returns all files of the image.
 func rootFS(b *binary) (files []file) {
-	for _, dir := range []string{"etc/", "etc/ssl/", "etc/ssl/certs/", "usr/", "usr/bin/", "var/", "var/lib/"} {
+	for _, dir := range []string{"etc/", "etc/ssl/", "etc/ssl/certs/", "usr/", "usr/bin/", "var/", "var/backups/", "var/lib/"} {
 		files = append(files, file{name: dir, mode: 0o755})
 	}
 	return append(files,
@@ -95,7 +95,10 @@ func rootFS(b *binary) (files []file) {
 		file{name: "etc/group", mode: 0o644, data: fmt.Appendf(nil, "starling:x:%d:\n", user)},
 		file{name: "etc/passwd", mode: 0o644, data: fmt.Appendf(nil, "starling:x:%d:%[1]d::/var/lib/starling:/sbin/nologin\n", user)},
 		file{name: "etc/ssl/certs/ca-certificates.crt", mode: 0o644, data: publicCAs()},
+		file{name: "tmp/", mode: 0o1777},
 		file{name: "usr/bin/starling", mode: 0o755, data: b.data},
+		// Docker gives a new volume the owner of the directory that it is mounted on.
+		file{name: "var/backups/starling/", mode: 0o700, owner: user},
 		file{name: "var/lib/starling/", mode: 0o700, owner: user},
 	)
 }

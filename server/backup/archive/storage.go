@@ -12,6 +12,8 @@ import (
 	"path"
 	"path/filepath"
 	"strings"
+
+	"starling/internal/safefile"
 )
 
 // storage is a file store with one level of folders. Names have the form folder/file.
@@ -45,7 +47,7 @@ func openStorage(c Config, target string) (storage, error) {
 			return openS3(c, path.Join(location, subdir))
 		}
 		root, err := os.OpenRoot(allowed)
-		return directory{root, subdir}, err
+		return directory{root, subdir}, safefile.ExplainAccess(err, "")
 	}
 	// The errors do not quote the target, because a user may have put credentials in it.
 	if len(c.Targets) == 0 {
@@ -60,7 +62,11 @@ type directory struct {
 	subdir string
 }
 
-func (d directory) put(_ context.Context, name string, content []byte) error {
+// explain adds the owner of the path to *err, if it is a permission error.
+func (d directory) explain(err *error) { *err = safefile.ExplainAccess(*err, d.root.Name()) }
+
+func (d directory) put(_ context.Context, name string, content []byte) (err error) {
+	defer d.explain(&err)
 	name = filepath.Join(d.subdir, name)
 	if err := d.mkdir(filepath.Dir(name)); err != nil {
 		return err
@@ -102,7 +108,8 @@ func (d directory) sync(dir string) error {
 	return errors.Join(f.Sync(), f.Close())
 }
 
-func (d directory) get(_ context.Context, name string, limit int) ([]byte, error) {
+func (d directory) get(_ context.Context, name string, limit int) (_ []byte, err error) {
+	defer d.explain(&err)
 	f, err := d.root.Open(filepath.Join(d.subdir, name))
 	if err != nil {
 		return nil, err
@@ -111,7 +118,8 @@ func (d directory) get(_ context.Context, name string, limit int) ([]byte, error
 	return content, errors.Join(err, f.Close())
 }
 
-func (d directory) list(_ context.Context, folder string) (map[string]int64, error) {
+func (d directory) list(_ context.Context, folder string) (_ map[string]int64, err error) {
+	defer d.explain(&err)
 	entries, err := fs.ReadDir(d.root.FS(), path.Join(d.subdir, folder))
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return nil, err
@@ -135,7 +143,7 @@ func (d directory) remove(_ context.Context, name string) error {
 	case errors.Is(err, fs.ErrNotExist):
 		return nil
 	case err != nil:
-		return err
+		return safefile.ExplainAccess(err, d.root.Name())
 	}
 	return d.sync(filepath.Dir(name)) // Otherwise a crash could bring back a manifest whose parts are gone.
 }

@@ -13,6 +13,7 @@ import (
 	"go.etcd.io/bbolt"
 
 	"starling/client"
+	"starling/internal/safefile"
 )
 
 // withFile opens a dump, passes it to read, and adds the path to any error. The dump must be a
@@ -78,7 +79,7 @@ const keySetBatch = 4096
 
 // withKeySet calls use with an empty keySet, and deletes the set afterwards.
 func withKeySet(use func(*keySet) error) (err error) {
-	f, err := os.CreateTemp("", "starling-import-")
+	f, err := safefile.InTempDir(func(dir string) (*os.File, error) { return os.CreateTemp(dir, "starling-import-") })
 	if err != nil {
 		return err
 	}

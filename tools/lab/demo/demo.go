@@ -48,7 +48,7 @@ type Demo struct {
 
 	mu       sync.Mutex
 	nodes    []node                       // n1 first
-	changing map[int]bool                 // nodes that the script is operating on; 0 stands for a joining node
+	changing map[int]bool                 // nodes that a command is operating on; 0 stands for a joining node
 	contexts map[[2]string]string         // the causal context for each user and key
 	actors   map[string]map[string]string // for each key, display names for the actor IDs in its version vector
 	owned    map[string][]bool            // each node's partitions when the ring was last shown
@@ -129,10 +129,10 @@ var commands = [][]command{{
 	{"load", "RATE", "send RATE requests per second; 0 stops", (*call).setLoad},
 	{"flood", "COUNT", "send COUNT writes at once", (*call).flood},
 }, {
-	{"kill", "NODE", "end its process without warning", scriptCommand(killed, "is dead. Its data is still on its disk")},
+	{"kill", "NODE", "end its process without warning", clusterCommand(killed, "is dead. Its data is still on its disk")},
 	{"start", "NODE", "start it again", (*call).start},
-	{"pause", "NODE", "freeze its process", scriptCommand(paused, "is frozen. Its connections stay open")},
-	{"resume", "NODE", "resume a paused node", scriptCommand(running, "is running")},
+	{"pause", "NODE", "freeze its process", clusterCommand(paused, "is frozen. Its connections stay open")},
+	{"resume", "NODE", "resume a paused node", clusterCommand(running, "is running")},
 	{"cut", "NODE [NODE]", "cut it off from all others, or from one", (*call).cut},
 	{"delay", "NODE [NODE] TIME", "delay its messages, say by 200ms", (*call).delay},
 	{"lose", "NODE [NODE] PERCENT", "drop some of its packets", (*call).lose},
@@ -140,7 +140,7 @@ var commands = [][]command{{
 	{"clock", "NODE TIME", "shift its clock, say by -1h", (*call).clock},
 	{"heal", "[NODE] [NODE]", "restore links, disks and clocks: all, or those named", (*call).heal},
 	{"join", "", "add a node", (*call).join},
-	{"leave", "NODE", "transfer its data and leave the cluster", scriptCommand(stateGone, "has left the cluster")},
+	{"leave", "NODE", "transfer its data and leave the cluster", clusterCommand(stateGone, "has left the cluster")},
 	{"remove", "NODE", "remove a dead node permanently", (*call).remove},
 	{"repair", "", "compare all replicas now", (*call).repair},
 	{"wait", "", "wait until the cluster is healthy", (*call).wait},

@@ -16,9 +16,9 @@ import (
 	"starling/tools/lab/rig"
 )
 
-// scriptCommand returns a command that runs the cluster.sh command of the same name, sets the
+// clusterCommand returns a command that runs the cluster's command of the same name, sets the
 // node's state and prints result.
-func scriptCommand(state, result string) func(*call, context.Context) error {
+func clusterCommand(state, result string) func(*call, context.Context) error {
 	return func(c *call, ctx context.Context) error {
 		n, release, err := c.reserveMember()
 		if err != nil {
@@ -37,7 +37,7 @@ func scriptCommand(state, result string) func(*call, context.Context) error {
 	}
 }
 
-// reserve marks a node as busy, so that the prompt and the buttons cannot run the script on it
+// reserve marks a node as busy, so that the prompt and the buttons cannot run commands on it
 // concurrently.
 func (d *Demo) reserve(number int) (release func(), err error) {
 	d.mu.Lock()
@@ -97,7 +97,7 @@ func (c *call) join(ctx context.Context) error {
 		return err
 	}
 	defer release()
-	// The node exists even if it does not become ready in time, so compare the script's list of
+	// The node exists even if it does not become ready in time, so compare the cluster's list of
 	// endpoints before and after.
 	before, err := c.cluster.Call(ctx, nil, "endpoints")
 	if err != nil {
