@@ -172,7 +172,7 @@ cover: ## measure test coverage, and write coverage.out
 	$(GO) tool cover -func=coverage.out | tail -n 1
 
 NAMED := $(shell grep -Eo '^(check|bench|record)\.[a-z0-9-]+' Makefile | sort -u)
-.PHONY: check bench record test-upgrade $(NAMED)
+.PHONY: check bench record test-image test-upgrade $(NAMED)
 check: ## run a long or privileged test: make check NAME=lab
 bench: ## run a benchmark: make bench NAME=etcd
 record: ## record docs from a real cluster: make record NAME=tour
@@ -182,6 +182,7 @@ check bench record:
 	awk -F ':.*## ' '/^$@\.[a-z0-9-]+:.*## / { sub(/^$@\./, ""); printf "  %-14s %s\n", $$1, $$2 }' Makefile >&2; \
 	exit 2
 
+test-image: check.image ## the same as make check NAME=image
 test-upgrade: check.upgrade ## the same as make check NAME=upgrade
 
 # The metrics catalogue is read from a real node, and the other files are generated from it.
@@ -292,7 +293,7 @@ check.upgrade: build bin/previous/$(PREVIOUS) ## a rolling upgrade from the prev
 check.packages check.image check.chart: PLATFORMS = linux/$(shell $(GO) env GOARCH)
 check.packages: release bin/.debian ## the packages on three clean Debians under systemd; needs root
 	$(ISOLATED) -run '^TestPackages' $(TESTFLAGS)
-check.image: release ## the image as deploy/compose runs it, unprivileged; needs root
+check.image: release ## the image as the container guide and deploy/compose run it, unprivileged; needs root
 	$(ISOLATED) -run '^TestImage' $(TESTFLAGS)
 check.chart: release bin/crds ## the chart under a real control plane, under load; needs root
 	$(ISOLATED) -run '^TestChart' $(TESTFLAGS)

@@ -1,5 +1,5 @@
 # Three nodes, Prometheus and Grafana, for trying Starling out. Nothing here needs credentials,
-# so all ports are published on loopback only. See docs/how-to/deploy.md.
+# so all ports are published on loopback only. See docs/how-to/containers.md.
 name: starling
 
 x-node: &node
@@ -11,7 +11,6 @@ x-node: &node
   read_only: true
   cap_drop: [ALL]
   security_opt: ["no-new-privileges:true"]
-  ulimits: {nofile: 65536}
   stop_grace_period: 30s
   restart: on-failure
 

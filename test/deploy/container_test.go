@@ -3,6 +3,7 @@
 package deploy
 
 import (
+	"cmp"
 	"encoding/json"
 	"fmt"
 	"maps"
@@ -75,20 +76,35 @@ type container struct {
 	hostname, ip string
 	rootfs       string
 	user         string // UID:GID
+	workdir      string
 	env, argv    []string
 	mounts       map[string]string // directories of this machine, by their paths inside
 
 	*process
 }
 
-// start runs it, with testdata/enter.sh for a runtime.
-func (c *container) start(n *network) {
-	var mounts []string
+// enter returns the command line that process 1 of the container's namespaces has to run, with
+// testdata/enter.sh for a runtime. A container without an address uses the network of this machine.
+func (c *container) enter() []string {
+	var mounts, argv []string
 	for inside, outside := range c.mounts {
 		mounts = append(mounts, outside+":"+inside)
 	}
-	cmd := exec.Command("nsenter", slices.Concat(
-		[]string{"--net=/run/netns/" + c.ip, "testdata/enter.sh", c.hostname, c.rootfs, c.user, strings.Join(mounts, " ")}, c.argv)...)
+	if c.ip != "" {
+		argv = []string{must(exec.LookPath("nsenter")), "--net=/run/netns/" + c.ip}
+	}
+	return slices.Concat(argv, []string{must(filepath.Abs("testdata/enter.sh")), c.hostname, c.rootfs, c.user, cmp.Or(c.workdir, "/"), strings.Join(mounts, " ")}, c.argv)
+}
+
+// foreground returns a command line that runs the container until it exits.
+func (c *container) foreground() []string {
+	return slices.Concat([]string{"unshare", "--pid", "--mount", "--uts", "--ipc", "--kill-child", "env", "-i"}, c.env, c.enter())
+}
+
+// start runs the container in the background.
+func (c *container) start(n *network) {
+	argv := c.enter()
+	cmd := exec.Command(argv[0], argv[1:]...)
 	cmd.Env = c.env
 	cmd.SysProcAttr = &syscall.SysProcAttr{Cloneflags: syscall.CLONE_NEWPID | syscall.CLONE_NEWNS | syscall.CLONE_NEWUTS | syscall.CLONE_NEWIPC}
 	c.process = start(n.t, c.hostname, cmd)
@@ -111,14 +127,20 @@ func (c *container) exec(argv ...string) []string {
 type image struct {
 	rootfs string
 	Config struct {
-		User                 string
+		User, WorkingDir     string
+		Volumes              map[string]struct{}
 		Env, Entrypoint, Cmd []string
 		Healthcheck          struct{ Test []string }
 	}
 }
 
 func unpackImage(t *testing.T) *image {
-	dir, archive := t.TempDir(), "oci-archive:"+artifact(t, "*_oci.tar")
+	return unpackArchive(t, "oci-archive:"+artifact(t, "*_oci.tar"))
+}
+
+// unpackArchive unpacks an archive, which is given in the notation of skopeo.
+func unpackArchive(t *testing.T, archive string) *image {
+	dir := t.TempDir()
 	i := &image{rootfs: dir + "/bundle/rootfs"}
 	check(json.Unmarshal([]byte(run(t, "skopeo", "inspect", "--config", "--raw", archive)), i))
 	run(t, "skopeo", "--insecure-policy", "copy", archive, "oci:"+dir+"/layout:image")
@@ -128,6 +150,6 @@ func unpackImage(t *testing.T) *image {
 
 // container has the image's defaults.
 func (i *image) container(hostname, ip string) *container {
-	return &container{hostname: hostname, ip: ip, rootfs: i.rootfs, user: i.Config.User, mounts: map[string]string{},
+	return &container{hostname: hostname, ip: ip, rootfs: i.rootfs, user: i.Config.User, workdir: i.Config.WorkingDir, mounts: map[string]string{},
 		env: slices.Clone(i.Config.Env), argv: slices.Concat(i.Config.Entrypoint, i.Config.Cmd)}
 }

@@ -6,6 +6,7 @@ import (
 	"path/filepath"
 	"time"
 
+	"github.com/google/go-containerregistry/pkg/name"
 	v1 "github.com/google/go-containerregistry/pkg/v1"
 	"github.com/google/go-containerregistry/pkg/v1/empty"
 	"github.com/google/go-containerregistry/pkg/v1/layout"
@@ -18,7 +19,8 @@ import (
 // user is the UID and GID that the container runs as.
 const user = 65532
 
-// image writes one OCI archive for all architectures.
+// image writes one OCI archive for all architectures, and an archive for "docker load" for each.
+// Docker reads the OCI format only with its containerd image store.
 func (r *release) image(binaries []*binary) error {
 	if len(binaries) == 0 {
 		return nil
@@ -27,6 +29,13 @@ func (r *release) image(binaries []*binary) error {
 	for _, b := range binaries {
 		image, err := r.imageOf(b)
 		if err != nil {
+			return err
+		}
+		tag, err := name.NewTag("starling:" + r.version)
+		if err != nil {
+			return err
+		}
+		if err := tarball.WriteToFile(r.path(b, "docker.tar"), tag, image); err != nil {
 			return err
 		}
 		index = mutate.AppendManifests(index, mutate.IndexAddendum{Add: image, Descriptor: v1.Descriptor{Platform: &v1.Platform{OS: b.os, Architecture: b.arch}}})

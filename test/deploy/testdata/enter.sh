@@ -1,13 +1,13 @@
 #!/bin/sh
 # A container runtime, as far as the tests need one. It is process 1 of new namespaces.
-# Root gets a writable machine that can boot systemd; anybody else a read-only one.
+# With CGROUP set, root gets a writable machine that can boot systemd; anybody else a read-only one.
 #
-#   enter.sh HOSTNAME ROOTFS UID:GID 'OUTSIDE:INSIDE ...' COMMAND...
+#   enter.sh HOSTNAME ROOTFS UID:GID WORKDIR 'OUTSIDE:INSIDE ...' COMMAND...
 set -eu
 [ $$ = 1 ]
 PATH=/usr/sbin:/usr/bin:/sbin:/bin
-name=$1 rootfs=$2 user=$3 mounts=$4
-shift 4
+name=$1 rootfs=$2 user=$3 workdir=$4 mounts=$5
+shift 5
 
 hostname "$name"
 mount --make-rprivate /
@@ -26,13 +26,13 @@ for pair in $mounts; do
   mount --bind "${pair%:*}" ".${pair#*:}"
 done
 
-if [ "$user" = 0:0 ]; then
-  echo 0 >"${CGROUP:?}/cgroup.procs"
+if [ "$user" = 0:0 ] && [ -n "${CGROUP:-}" ]; then
+  echo 0 >"$CGROUP/cgroup.procs"
   unshare --cgroup mount -t cgroup2 cgroup sys/fs/cgroup
   set -- unshare --cgroup setpriv --bounding-set -sys_module,-sys_time,-sys_rawio,-syslog,-audit_control,-audit_read chroot . "$@"
 else
   mount -o remount,bind,ro .
-  set -- setpriv --no-new-privs chroot --userspec "$user" . "$@"
+  set -- setpriv --no-new-privs unshare --root . --wd "$workdir" --setuid "${user%:*}" --setgid "${user#*:}" "$@"
 fi
 mount --move . /
 exec "$@"
