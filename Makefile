@@ -259,7 +259,7 @@ check.quiet-week: ## no node reports a fault in a simulated week of ordinary loa
 
 # The previous release, which must interoperate with this one. A shallow clone fetches just that
 # commit.
-PREVIOUS := 1ed6b395ab671398db053dae4708f98f1acd1960
+PREVIOUS := fe933e582bdf883718d3d11f3d81d8197a40ec0d
 .PHONY: previous-commit
 previous-commit:
 	git cat-file -e $(PREVIOUS) || git fetch --depth 1 origin $(PREVIOUS)

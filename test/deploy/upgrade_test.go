@@ -62,8 +62,8 @@ func cli(args ...string) []string {
 	return append([]string{current, "--endpoint", address(0, 0), "--timeout", "1m"}, args...)
 }
 
-// The previous release lacks the feature redis-scripts. When a release adds a feature, this test
-// must expect it to stay off until the last node has been upgraded.
+// When a release adds a feature, this test must expect it to stay off until the last node has been
+// upgraded.
 func TestUpgrade(t *testing.T) {
 	f := &localCluster{t: t, dir: t.TempDir(), backups: t.TempDir()}
 	var servers []string
@@ -80,7 +80,6 @@ func TestUpgrade(t *testing.T) {
 	t.Log("upgrade")
 	f.rollingRestart(current, 0, 1, 2, 3)
 	await(t, "", backup...) // from nodes of both releases
-	await(t, `redis-scripts +off`, cli("cluster", "features")...)
 	f.rollingRestart(current, 4)
 	await(t, `redis-scripts +on`, cli("cluster", "features")...)
 
