@@ -150,24 +150,39 @@ func callMembers[T any](ctx context.Context, a *app, members []client.Member, ca
 	responses := make([]memberResponse[T], len(members))
 	forEachMember(members, func(i int, m client.Member) {
 		responses[i].member = m
-		responses[i].doc, responses[i].err = callMember(m, func(address string) (*T, error) { return call(c, ctx, address) })
+		responses[i].doc, responses[i].err = callMember(ctx, c, m, func(address string) (*T, error) { return call(c, ctx, address) })
 	})
 	return responses, nil
 }
 
 // callMember sends an idempotent request to a member through an endpoint, because the endpoints may
 // be the only addresses that this machine can reach. If the endpoint cannot relay the request,
-// callMember tries the member's own address.
-func callMember[T any](m client.Member, call func(address string) (T, error)) (T, error) {
+// callMember tries the member's own address, after checking that the member is the node that responds there.
+func callMember[T any](ctx context.Context, c *client.Client, m client.Member, call func(address string) (T, error)) (T, error) {
 	doc, relayErr := call(client.Relayed(m.ID))
 	if relayErr == nil || !isRelayFailure(relayErr) {
 		return doc, relayErr
 	}
-	doc, err := call(m.HTTP)
+	err := checkAddress(ctx, c, m)
+	if err == nil {
+		doc, err = call(m.HTTP)
+	}
 	if p, ok := errors.AsType[*client.Problem](relayErr); err != nil && ok && p.Type == problemUnreachable {
 		err = fmt.Errorf("%w (%s)", err, strings.TrimSuffix(p.Detail, "."))
 	}
 	return doc, err
+}
+
+var errWrongNode = errors.New("another node responds at the member's HTTP address")
+
+// checkAddress returns nil if m is the node at its HTTP address. Another node may have taken that
+// address, or the address may be meant for another network and lead elsewhere from this machine.
+func checkAddress(ctx context.Context, c *client.Client, m client.Member) error {
+	node, err := c.Node(ctx, m.HTTP)
+	if err == nil && node.ID != m.ID {
+		return errWrongNode
+	}
+	return err
 }
 
 const problemUnreachable = "/problems/unreachable"

@@ -221,23 +221,12 @@ func (a *app) fetchDiagnostics(ctx context.Context, d *diagArchive, c *client.Cl
 	})
 }
 
-var errWrongNode = errors.New("another node responds at the member's HTTP address")
-
 // fetchMemberFile fetches a path from a member, or from a node without a cluster if m has no ID.
 func fetchMemberFile(ctx context.Context, c *client.Client, m client.Member, path string) ([]byte, error) {
 	if m.ID == "" {
 		return c.Fetch(ctx, m.HTTP, path)
 	}
-	return callMember(m, func(address string) ([]byte, error) {
-		if address == m.HTTP { // It may be meant for another network, and lead elsewhere from this machine.
-			if node, err := c.Node(ctx, address); err != nil {
-				return nil, err
-			} else if node.ID != m.ID {
-				return nil, errWrongNode
-			}
-		}
-		return c.Fetch(ctx, address, path)
-	})
+	return callMember(ctx, c, m, func(address string) ([]byte, error) { return c.Fetch(ctx, address, path) })
 }
 
 // diagArchive is a diagnostics archive that is being written. Files may be added concurrently.

@@ -37,6 +37,7 @@ func hintedCluster(t *testing.T) []*fakeNode {
 func setMemberAddresses(nodes []*fakeNode, change func(members []map[string]any)) {
 	nodes[0].cluster(func(m []map[string]any) {
 		for i, f := range nodes {
+			f.docs["/v1/node"] = map[string]any{"name": m[i]["name"], "id": m[i]["id"]}
 			m[i]["http"] = strings.TrimPrefix(f.URL, "http://")
 		}
 		change(m)

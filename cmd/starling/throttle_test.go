@@ -129,6 +129,7 @@ func TestThrottleWithUnresponsiveMembers(t *testing.T) {
 		"shown, all silent":   {all, "", exitUnreachable, "refused"},
 		"held, one dead":      {one(false), "hold", exitFailed, "failed to change the rate limit on n2: "},
 		"held, one silent":    {one(true), "hold", exitFailed, "failed to change the rate limit on n2: "},
+		"held, address taken": {func(m []map[string]any) { m[1]["http"], m[1]["alive"] = m[2]["http"], false }, "hold --node n2", exitFailed, "another node responds"},
 		"held, all silent":    {all, "hold", exitUnreachable, "n3: "},
 		"held, another named": {one(false), "hold --node n1", exitDone, ""},
 		"held, dead named":    {one(false), "hold --node n2", exitUnreachable, "n2: "},
