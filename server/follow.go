@@ -51,7 +51,7 @@ type addressFollower struct {
 type configuredAddr struct {
 	setting, addr string
 	// wasOwn is set once the host has been an address of this machine. A host that never was may
-	// belong to a NAT gateway or a load balancer. isLost is set while the machine lacks it again.
+	// belong to a NAT gateway or a load balancer. isLost is set while the address is reported as lost.
 	wasOwn, isLost bool
 }
 
@@ -67,13 +67,19 @@ func (n *Node) configuredAddrs() []configuredAddr {
 func (f *addressFollower) checkConfigured(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, lookupTimeout)
 	defer cancel()
+	// An address that was already gone when the node started looks like the address of a NAT gateway.
+	// The difference is that the other members reach the node through a gateway.
+	var unreachableHost string
+	if f.n.observer.IsUnreachable() {
+		unreachableHost, _, _ = net.SplitHostPort(f.n.gossip.Load().Addresses().RPC)
+	}
 	var lost []string
 	for i := range f.configured {
 		c := &f.configured[i]
 		host, _, _ := net.SplitHostPort(c.addr)
 		if ips := f.n.machine.resolve(ctx, host); len(ips) > 0 { // A failed lookup is no evidence either way.
 			isOwn := slices.ContainsFunc(ips, f.n.machine.owns)
-			c.wasOwn, c.isLost = c.wasOwn || isOwn, c.wasOwn && !isOwn
+			c.wasOwn, c.isLost = c.wasOwn || isOwn, !isOwn && (c.wasOwn || host == unreachableHost)
 		}
 		if c.isLost {
 			lost = append(lost, c.setting+"="+c.addr)
@@ -99,9 +105,9 @@ func (f *addressFollower) advertise(ctx context.Context) error {
 	return nil
 }
 
-// nextIP returns the IP address for the addresses that the node chooses. If the machine has lost the
-// current one, the node chooses again at once. It leaves an address that still exists only if two
-// checks in a row prefer the same other one.
+// nextIP returns the IP address that the node should advertise. If the machine has lost the current
+// address, nextIP chooses a new one immediately. If the current address still exists, nextIP switches
+// only after two consecutive checks have preferred the same alternative.
 func (f *addressFollower) nextIP(ctx context.Context, m state.Map) netip.Addr {
 	n, current, previous := f.n, f.n.chosenIP, f.candidate
 	f.candidate = netip.Addr{}

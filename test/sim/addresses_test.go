@@ -111,7 +111,8 @@ func TestConfiguredAddressIsKeptAndReported(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := New(t, Options{Nodes: 2, Networks: 1})
 		defer c.StopAll()
-		c.Add("STARLING_ADVERTISE_RPC=10.1.0.3:4701", "STARLING_ADVERTISE_GOSSIP=10.1.0.3:4702", "STARLING_ADVERTISE_HTTP=203.0.113.9:4700")
+		settings := []string{"STARLING_ADVERTISE_RPC=10.1.0.3:4701", "STARLING_ADVERTISE_GOSSIP=10.1.0.3:4702", "STARLING_ADVERTISE_HTTP=203.0.113.9:4700"}
+		c.Add(settings...)
 		time.Sleep(time.Minute)
 		c.wantFindings(1) // The HTTP address never was the machine's own, as with NAT.
 		c.move(3, 0)
@@ -120,6 +121,11 @@ func TestConfiguredAddressIsKeptAndReported(t *testing.T) {
 		if f := getDocument[api.Health](c, 3, "/v1/health").Findings[0]; !strings.HasSuffix(f.Summary, ": advertise_rpc=10.1.0.3:4701, advertise_gossip=10.1.0.3:4702.") {
 			t.Errorf("n3 reports %+v", f)
 		}
+		c.Stop(3)
+		c.Start(3, settings...) // The node has never seen the address on its machine.
+		time.Sleep(time.Minute)
+		c.wantFindings(1, "AddressLost n3")
+		c.wantFindings(3, "AddressLost n3")
 		c.move(3, 0) // back to the first address
 		time.Sleep(time.Minute)
 		c.wantFindings(1)

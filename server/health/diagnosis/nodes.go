@@ -81,9 +81,10 @@ func (j *evaluation) reportUnreachable(n *node) {
 }
 
 func (j *evaluation) reportLostAddresses(n *node) {
-	j.addFinding(addressLost, n.Name, "%s is running, but its machine no longer has an address that it is configured with: %s.", n.Name, n.lostAddresses).
+	j.addFinding(addressLost, n.Name, "%s is running, but it is configured with an address that its machine does not have: %s.", n.Name, n.lostAddresses).
 		withImpact("Nothing reaches it at that address. Its data is not affected.").
 		withStep("Give the machine that address again, or correct the settings and restart the node with the same data directory.", "").
+		withStep("If the address belongs to a NAT gateway or a load balancer, check that it forwards the port to this machine.", "").
 		withStep("A node follows its machine's address by itself if it listens on all interfaces, as with --rpc :4701, and has no advertise settings.", "")
 }
 

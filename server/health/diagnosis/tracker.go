@@ -231,6 +231,23 @@ func (t *Tracker) RecordPing(id ring.NodeID, responded bool) { t.peer(id).noGoss
 // Link returns the state of this node's link to a peer.
 func (t *Tracker) Link(now time.Time, id ring.NodeID) Link { return t.peer(id).link(now, t.freshFor) }
 
+// IsUnreachable reports whether there are recent reports from peers, and all of them say that this
+// node's requests arrive although it does not respond at its address.
+func (t *Tracker) IsUnreachable(now time.Time) (is bool) {
+	failsToReachSelf := func(l Link) bool {
+		return l.Peer == t.self && (l.State == InboundOnly || l.State == WrongNode && l.Calling)
+	}
+	for id, p := range t.peers {
+		if id == t.self || p.report == nil || !p.current && now.Sub(p.receivedAt) >= t.freshFor {
+			continue
+		}
+		if is = slices.ContainsFunc(p.report.Links, failsToReachSelf); !is {
+			break
+		}
+	}
+	return is
+}
+
 // RecordReport records a fresh report from the node called name. The report may be this node's own,
 // received from that node, or relayed by a peer.
 func (t *Tracker) RecordReport(now time.Time, name string, r *Report) {

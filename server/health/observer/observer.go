@@ -176,6 +176,12 @@ func (o *Observer) Link(id ring.NodeID) (l diagnosis.Link) {
 	return l
 }
 
+// IsUnreachable reports whether other members respond to this node, but none of them reaches it.
+func (o *Observer) IsUnreachable() (is bool) {
+	o.withTracker(func(t *diagnosis.Tracker, now time.Time) { is = t.IsUnreachable(now) })
+	return is
+}
+
 // report builds this node's own report.
 func (o *Observer) report() (r diagnosis.Report) {
 	s := o.opts.Sample()
