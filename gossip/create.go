@@ -20,7 +20,7 @@ import (
 //
 // Each entry of the list must stand for one node. A host name may have several addresses, as on a
 // machine with several networks, if the same node responds at all of them. An address that does not
-// respond is excused only if that node listens on it. A name that leads to several nodes never
+// respond is ignored only if that node reports that it listens there. A name that leads to several nodes never
 // creates a cluster, because the nodes behind it change, and two groups of them could each see
 // only themselves.
 //
@@ -53,9 +53,10 @@ func newcomerID(result error) (ring.NodeID, bool) {
 	return ring.NodeID{}, false
 }
 
-// excuseAliases replaces the result of each address that did not respond, if a newcomer behind the
-// same name listens on that address. The newcomer's response then stands for both addresses.
-func (o JoinOptions) excuseAliases(ctx context.Context, targets []target, results []error) {
+// resolveAliases finds the addresses that did not respond but belong to a newcomer that responded at
+// another address of the same name, as when one of its networks is firewalled. It replaces their
+// targets and results with those of the address that responded.
+func (o JoinOptions) resolveAliases(ctx context.Context, targets []target, results []error) {
 	if o.Identify == nil {
 		return
 	}
@@ -72,7 +73,7 @@ func (o JoinOptions) excuseAliases(ctx context.Context, targets []target, result
 				continue
 			}
 			if identity == nil {
-				got, _ := o.Identify(ctx, responder.addr) // A failure excuses no address.
+				got, _ := o.Identify(ctx, responder.addr) // After a failure, no address counts as an alias.
 				identity = &got
 			}
 			if ip, _, _ := net.SplitHostPort(t.addr); identity.ID == id && slices.Contains(identity.IPs, ip) {
@@ -109,7 +110,7 @@ func (o JoinOptions) checkMayCreate(targets []target, results []error) error {
 	}
 	switch {
 	case len(failures) > 0:
-		return fmt.Errorf("a cluster is created only when every join address responds as a new node, because any other might be a member with data; "+
+		return fmt.Errorf("a cluster is created only when every join address responds as a new node, because a node that does not respond might be a member with data; "+
 			"start the missing nodes, or correct the join list (%s)", summarize(failures))
 	case !foundSelf:
 		return errors.New("the join addresses lead only to new nodes, and this node cannot create a cluster because it is not among them; " +

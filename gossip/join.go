@@ -137,7 +137,7 @@ func (o JoinOptions) tryCreate(ctx context.Context, targets []target, results []
 		return state.Map{}, fmt.Errorf("a node that replaces a member or has belonged to a cluster never creates one, and no member has responded; "+
 			"start a member, or correct the join list (%s)", summarize(results))
 	}
-	o.excuseAliases(ctx, targets, results)
+	o.resolveAliases(ctx, targets, results)
 	if err := o.checkMayCreate(targets, results); err != nil {
 		return state.Map{}, err
 	}
@@ -294,6 +294,10 @@ func fetchOne(ctx context.Context, fetch Exchanger, addr string) (state.Map, err
 	defer cancel()
 	m, err := fetch.Exchange(ctx, addr, state.Map{})
 	if err != nil {
+		// Operators read this error in the node's status, and each layer of it repeats the address.
+		if dial, ok := errors.AsType[*net.OpError](err); ok && dial.Op == "dial" {
+			err = dial.Err
+		}
 		return state.Map{}, fmt.Errorf("%s: %w", addr, err)
 	}
 	if m.Settings.IsZero() {

@@ -4,7 +4,9 @@ import (
 	"bytes"
 	"context"
 	"errors"
+	"fmt"
 	"log/slog"
+	"net"
 	"slices"
 	"strings"
 	"testing"
@@ -103,6 +105,15 @@ func TestJoinIgnoresMapWithoutSettings(t *testing.T) {
 			t.Fatalf("got %v", err)
 		}
 	})
+}
+
+func TestFailedDialNamesTheAddressOnce(t *testing.T) {
+	fetch := exchangeFunc(func(_ context.Context, addr string, _ state.Map) (state.Map, error) {
+		return state.Map{}, fmt.Errorf("no connection: %s: %w", addr, &net.OpError{Op: "dial", Net: "tcp", Err: errors.New("connection refused")})
+	})
+	if _, err := fetchOne(t.Context(), fetch, "10.0.0.2:4701"); fmt.Sprint(err) != "10.0.0.2:4701: connection refused" {
+		t.Errorf("got %v", err)
+	}
 }
 
 type exchangeFunc func(ctx context.Context, addr string, mine state.Map) (state.Map, error)
