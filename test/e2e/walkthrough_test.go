@@ -194,6 +194,9 @@ func TestMentionedCommandsAreRun(t *testing.T) {
 	t.Parallel()
 	executed := executedLines(t)
 	for page, text := range readPages(t, "README.md", "docs/getting-started.md", "docs/how-to/*.md") {
+		if page == "docs/how-to/containers.md" {
+			continue // All of its commands need Docker. TestImageGuide in test/deploy runs them.
+		}
 		if _, isRun := walkthroughs[page]; !isRun && len(parseSteps(text)) > 0 {
 			t.Errorf("%s has commands that can run here, but is not listed in walkthroughs", page)
 		}
