@@ -104,7 +104,7 @@ reason. The archive is then written without them, and the exit code is 5.`,
 type diagDoc struct {
 	File   string   `json:"file"`
 	Bytes  int64    `json:"bytes"`
-	Nodes  []string `json:"nodes"`
+	Nodes  []string `json:"nodes"` // the nodes that supplied at least one file
 	Files  int      `json:"files"`
 	Failed []string `json:"failed"`
 }
@@ -202,7 +202,7 @@ func (a *app) fetchDiagnostics(ctx context.Context, d *diagArchive, c *client.Cl
 	doctor, err := a.diagnose(ctx)
 	d.addJSON("doctor.json", doctor, err)
 	d.addJSON("cli.json", readVersion(), nil)
-	folders := d.assignFolders(members)
+	folders, responded := assignFolders(members), make([]bool, len(members))
 	forEachMember(members, func(i int, m client.Member) {
 		files := diagFiles
 		if o.profiles {
@@ -214,11 +214,17 @@ func (a *app) fetchDiagnostics(ctx context.Context, d *diagArchive, c *client.Cl
 				body, err = json.Marshal(p) // The reason is what this file is for.
 			}
 			d.add(folders[i], f.name, body, err)
+			responded[i] = responded[i] || err == nil
 			if errors.Is(err, client.ErrUnreachable) || errors.Is(err, errWrongNode) {
 				return // the remaining requests would fail too
 			}
 		}
 	})
+	for i, m := range members {
+		if responded[i] {
+			d.doc.Nodes = append(d.doc.Nodes, m.Name)
+		}
+	}
 }
 
 // fetchMemberFile fetches a path from a member, or from a node without a cluster if m has no ID.
@@ -246,10 +252,9 @@ func newDiagArchive(w io.Writer) *diagArchive {
 }
 
 // assignFolders returns a distinct folder name for each member.
-func (d *diagArchive) assignFolders(members []client.Member) (folders []string) {
+func assignFolders(members []client.Member) (folders []string) {
 	taken := map[string]bool{}
 	for _, m := range members {
-		d.doc.Nodes = append(d.doc.Nodes, m.Name)
 		folder := nodeFolder(m.Name)
 		if taken[folder] { // node names need not be unique
 			folder = nodeFolder(m.Name + "-" + m.ID)

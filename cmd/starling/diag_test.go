@@ -76,7 +76,7 @@ func TestDiag(t *testing.T) {
 	delete(nodes[1].docs, "/v1/hints")
 	got := c.run("diag", path, "--profiles", "--cpu", "3s", "-o", "json")
 	var doc diagDoc
-	if err := json.Unmarshal([]byte(got.out), &doc); err != nil || got.code != exitPrecondition || doc.File != path || doc.Bytes == 0 || len(doc.Nodes) != 3 || len(doc.Failed) != 2 {
+	if err := json.Unmarshal([]byte(got.out), &doc); err != nil || got.code != exitPrecondition || doc.File != path || doc.Bytes == 0 || len(doc.Nodes) != 2 || len(doc.Failed) != 2 {
 		t.Fatalf("%v: %+v", err, got)
 	}
 	files = untar(t, path)
@@ -110,7 +110,7 @@ func TestDiagFolderNamesAreSafeAndUnique(t *testing.T) {
 		members = append(members, client.Member{Name: name, ID: "7"})
 	}
 	want := []string{"nodes/n1/", "nodes/_a_b__../", "nodes/n1-7/", "nodes/_/"}
-	if got := newDiagArchive(io.Discard).assignFolders(members); !slices.Equal(got, want) {
+	if got := assignFolders(members); !slices.Equal(got, want) {
 		t.Errorf("%q, want %q", got, want)
 	}
 }
