@@ -333,7 +333,9 @@ func (j *evaluation) linksOf(id ring.NodeID) []Link {
 // forEachBrokenLink calls report for the links that satisfy broken. It reports both directions of a
 // link once, and groups all broken links of one node into a single call.
 func (j *evaluation) forEachBrokenLink(broken func(from *node, l Link) bool, report func(at *node, subject, endpoints string)) {
-	healthy := func(n *node) bool { return n != nil && n.isUp() && !j.has(n, processPauses, fileDescriptorsLow) }
+	healthy := func(n *node) bool {
+		return n != nil && n.isUp() && !j.has(n, processPauses, fileDescriptorsLow, addressLost)
+	}
 	brokenLinks := map[*node][]*node{}
 	for _, a := range j.reporters {
 		for _, l := range a.report.Links {
