@@ -1,11 +1,14 @@
 package sim
 
 import (
+	"fmt"
 	"io"
 	"net/http"
 	"testing"
 	"testing/synctest"
 	"time"
+
+	"starling/internal/waittest"
 )
 
 // Only n1 has a client. Its requests must not throttle any node while they are fast, and must also
@@ -14,8 +17,7 @@ func TestBackgroundWorkYieldsOnlyToDelayedClients(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := New(t, Options{Nodes: 3})
 		defer c.StopAll()
-		writeAndExpect := func(d time.Duration, pressure string) {
-			t.Helper()
+		writeAndCheck := func(d time.Duration, pressure string) error {
 			for end := time.Now().Add(d); time.Now().Before(end); time.Sleep(30 * time.Millisecond) {
 				if r := c.request(1, "PUT", "/v1/buckets/b/keys/k?consistency=all", "v"); r.Status != 204 {
 					t.Fatalf("PUT: %d %s", r.Status, r.Body)
@@ -23,15 +25,22 @@ func TestBackgroundWorkYieldsOnlyToDelayedClients(t *testing.T) {
 			}
 			for i := 1; i <= 3; i++ {
 				if got := c.counter(i, "starling_background_pressure_ratio"); (got == "0") != (pressure == "zero") {
-					t.Errorf("the pressure of n%d is %s, want it to be %s", i, got, pressure)
+					return fmt.Errorf("the pressure of n%d is %s, want it to be %s", i, got, pressure)
 				}
 			}
+			return nil
 		}
-		writeAndExpect(time.Second, "zero")
+		if err := writeAndCheck(time.Second, "zero"); err != nil {
+			t.Error(err)
+		}
+		// A replica adopts the coordinator's pressure for 500 ms after each request, and the slow link can delay
+		// its reply for that long. The pressure may therefore have lapsed by the time that a single put returns.
 		c.net.add(linkFaults{slow: 1}, link{ip(2), ip(1)})
-		writeAndExpect(3*time.Second, "positive")
+		waittest.NoError(t, "all nodes to be throttled", func() error { return writeAndCheck(time.Second, "positive") }, waittest.Within(5*time.Second))
 		c.net.heal()
-		writeAndExpect(6*time.Second, "zero")
+		if err := writeAndCheck(6*time.Second, "zero"); err != nil {
+			t.Error(err)
+		}
 	})
 }
 
