@@ -47,6 +47,8 @@ type CollectorOptions struct {
 	// members.
 	Local *PurgeServer
 	Peers rpc.Caller
+	// Sites contacts the other sites of linked buckets. If it is nil, those buckets are never purged.
+	Sites Sites
 	// Interval is the delay between rounds when there is nothing to purge or the purge is blocked.
 	Interval time.Duration
 	// SweepPause is the minimum delay after a complete scan of this node's partitions in which no
@@ -148,11 +150,11 @@ func (r *Collector) Blockers() []purge.Blocker {
 
 // round runs one purge round and returns the delay before the next.
 func (r *Collector) round(ctx context.Context) (pause time.Duration) {
-	v, ok := r.view()
-	if !ok {
+	if _, ok := r.view(); !ok {
 		return r.opts.Interval
 	}
-	keys, next, err := r.opts.Local.candidates(ctx, r.ledPartitions(), r.after, r.limit, roundBytes)
+	linked := &linkedRound{r: r, buckets: r.opts.Local.opts.Replica.Buckets()}
+	keys, next, err := r.opts.Local.candidates(ctx, r.ledPartitions(), r.after, r.limit, roundBytes, linked.weight)
 	if ctx.Err() != nil {
 		return r.opts.Interval
 	}
@@ -160,16 +162,22 @@ func (r *Collector) round(ctx context.Context) (pause time.Duration) {
 		r.recordStopped([]purge.Blocker{{Node: r.opts.Local.opts.Replica.Self(), Reason: "failed to read purge candidates: " + err.Error()}})
 		return r.opts.Interval
 	}
+	// The round must begin after the other sites have responded, so that its epoch is new to them too.
+	numCandidates := len(keys)
+	keys, keep := linked.check(ctx, keys)
+	v, _ := r.view()
+	v.Links, v.Keep = linked.buckets.LinkDigest(), keep
 	core := purge.New(v, keys)
-	for core.Step() != purge.Done {
-		r.runStep(ctx, core)
-	}
+	r.runUntil(ctx, core, purge.Clearing)
+	linked.finish(ctx, core)
+	r.runUntil(ctx, core, purge.Done)
 	if ctx.Err() != nil {
 		// The round was cancelled, so its failures are not the fault of other nodes.
 		return r.opts.Interval
 	}
 	res := core.Result()
-	r.metrics.count(len(keys), res)
+	res.Blockers = linked.addBlockers(res.Blockers)
+	r.metrics.count(numCandidates, res)
 	if res.Purged+res.Pruned > 0 {
 		r.opts.Logger.Debug("purged keys", "deleted", res.Purged, "pruned", res.Pruned)
 	}
@@ -285,6 +293,13 @@ const purgeCalls = 16
 // purgeBytes limits the total size of the keys and version vectors in one message. A message may
 // exceed it by one key.
 const purgeBytes = 256 << 10
+
+// runUntil runs the steps of a round that precede the given step.
+func (r *Collector) runUntil(ctx context.Context, core *purge.Round, step purge.Step) {
+	for core.Step() < step {
+		r.runStep(ctx, core)
+	}
+}
 
 // runStep sends the requests of the current step concurrently, and reports the replies to core.
 func (r *Collector) runStep(ctx context.Context, core *purge.Round) {

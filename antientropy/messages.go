@@ -356,6 +356,7 @@ func codeVerification(c *rpc.Codec, a *purge.Verification) {
 	rpc.Varints(c, 4, &a.HintWrites, maxPurgeKeys)
 	rpc.Codes(c, 5, &a.States, maxPurgeKeys, purge.Agreed)
 	rpc.Packed(c, 6, &a.Actors, maxActors)
+	c.Fixed(7, &a.Links)
 }
 
 // codeBump encodes or decodes a request to increment the epoch. The request's only field, above, is

@@ -113,7 +113,7 @@ func fullPurge() purge.Request {
 func fullVerification() purge.Verification {
 	return purge.Verification{
 		Epoch: 7, Boot: math.MaxUint64, Presence: []purge.Presence{purge.Unknown, purge.NoData}, HintWrites: []uint64{0, math.MaxUint64},
-		States: []purge.State{purge.Rejected, purge.Agreed}, Actors: []version.Actor{math.MaxUint64, 0, 7},
+		States: []purge.State{purge.Rejected, purge.Agreed}, Actors: []version.Actor{math.MaxUint64, 0, 7}, Links: 1 << 63,
 	}
 }
 

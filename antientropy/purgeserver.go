@@ -4,13 +4,16 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"iter"
 	"maps"
 	"math"
 	"slices"
+	"strings"
 	"time"
 
 	"starling/antientropy/purge"
 	"starling/ring"
+	"starling/store"
 	"starling/store/object"
 	"starling/store/replica"
 	"starling/store/version"
@@ -75,9 +78,10 @@ func (s *PurgeServer) HandleBump(ctx context.Context, above uint64) (BumpReply, 
 func (s *PurgeServer) cutoffMS() int64 { return s.opts.Now().Add(-s.opts.MinAge).UnixMilli() }
 
 // candidates returns the next batch of purgeable keys in the given partitions, starting after the
-// given key. The batch has at most limit keys and approximately the given size in bytes. next is
-// the position to resume from, or zero if no candidates remain.
-func (s *PurgeServer) candidates(ctx context.Context, partitions []uint32, after object.Ref, limit, bytes int) (keys []purge.Key, next object.Ref, err error) {
+// given key. The batch has at most limit keys and approximately the given size in bytes. A key counts
+// as often as the weight of its bucket, and buckets of weight 0 are skipped. next is the position to
+// resume from, or zero if no candidates remain.
+func (s *PurgeServer) candidates(ctx context.Context, partitions []uint32, after object.Ref, limit, bytes int, weight func(bucket string) int) (keys []purge.Key, next object.Ref, err error) {
 	due := s.cutoffMS()
 	for _, p := range partitions {
 		if p < after.Partition {
@@ -86,11 +90,11 @@ func (s *PurgeServer) candidates(ctx context.Context, partitions []uint32, after
 		if p > after.Partition {
 			after = object.Ref{}
 		}
-		for c, err := range s.opts.Replica.Candidates(p, after, due) {
+		for c, err := range s.candidatesIn(p, after, due, weight) {
 			if err = errors.Join(err, ctx.Err()); err != nil {
 				return nil, next, fmt.Errorf("list purge candidates of partition %d: %w", p, err)
 			}
-			if len(keys) == limit || bytes < 0 {
+			if limit <= 0 || bytes < 0 {
 				return keys, keys[len(keys)-1].Ref, nil
 			}
 			k := purge.Key{Ref: c.Ref, Hash: c.Hash, Action: purge.Prune, Vector: c.Vector}
@@ -98,10 +102,32 @@ func (s *PurgeServer) candidates(ctx context.Context, partitions []uint32, after
 				k.Action = purge.Delete
 			}
 			keys = append(keys, k)
-			bytes -= purge.Size(c.Ref, c.Vector)
+			w := weight(c.Ref.Bucket)
+			limit, bytes = limit-w, bytes-w*purge.Size(c.Ref, c.Vector)
 		}
 	}
 	return keys, object.Ref{}, ctx.Err()
+}
+
+// afterAllKeys sorts after every valid key.
+var afterAllKeys = strings.Repeat("\xff", store.MaxKeyBytes+1)
+
+// candidatesIn is like [replica.Replica.Candidates], but seeks past the buckets of weight 0.
+func (s *PurgeServer) candidatesIn(partition uint32, after object.Ref, dueMS int64, weight func(bucket string) int) iter.Seq2[store.Candidate, error] {
+	return func(yield func(store.Candidate, error) bool) {
+		for mustSeek := true; mustSeek; {
+			mustSeek = false
+			for c, err := range s.opts.Replica.Candidates(partition, after, dueMS) {
+				if mustSeek = err == nil && weight(c.Ref.Bucket) == 0; mustSeek {
+					after = object.Ref{Partition: partition, Bucket: c.Ref.Bucket, Key: afterAllKeys}
+					break
+				}
+				if !yield(c, err) {
+					return
+				}
+			}
+		}
+	}
 }
 
 // HandleVerify returns the local state of the requested partitions and keys, after making that
@@ -144,6 +170,7 @@ func (s *PurgeServer) HandleVerify(ctx context.Context, req purge.Request) (purg
 	} else {
 		reply.Actors = slices.Collect(maps.Keys(actors))
 	}
+	reply.Links = s.opts.Replica.Buckets().LinkDigest()
 	reply.Epoch = s.opts.Replica.View().Epoch()
 	var agreed []object.Ref
 	for i, state := range reply.States {

@@ -281,7 +281,7 @@ func TestCandidatesArePaginated(t *testing.T) {
 	var got, after object.Ref
 	count := 0
 	for {
-		keys, next, err := x.server.candidates(t.Context(), odd, after, 7, 1<<20)
+		keys, next, err := x.server.candidates(t.Context(), odd, after, 7, 1<<20, unitWeight)
 		if err != nil || len(keys) > 7 || count > want {
 			t.Fatalf("%d candidates after %d, %v", len(keys), count, err)
 		}
@@ -300,7 +300,7 @@ func TestCandidatesArePaginated(t *testing.T) {
 		t.Errorf("%d candidates, want %d", count, want)
 	}
 	x.Fail(store.ErrCorrupt, store.CallScan)
-	if _, _, err := x.server.candidates(t.Context(), odd, object.Ref{}, 7, 1<<20); err == nil {
+	if _, _, err := x.server.candidates(t.Context(), odd, object.Ref{}, 7, 1<<20, unitWeight); err == nil {
 		t.Error("left out what cannot be read")
 	}
 }
@@ -312,7 +312,7 @@ func TestCandidatePagesAreBoundedInBytes(t *testing.T) {
 	for n := range 150 {
 		x.MustMerge(object.Ref{Bucket: "b", Key: fmt.Sprintf("%01000d", n)}, o)
 	}
-	keys, next, err := x.server.candidates(t.Context(), []uint32{0}, object.Ref{}, 1000, 100_000)
+	keys, next, err := x.server.candidates(t.Context(), []uint32{0}, object.Ref{}, 1000, 100_000, unitWeight)
 	if n := len(keys); err != nil || next != keys[n-1].Ref || n*1000 > 100_000 || n < 90 {
 		t.Errorf("%d candidates, the next behind %v, %v", n, next, err)
 	}
@@ -334,7 +334,7 @@ func TestCandidatesThatAreDue(t *testing.T) {
 		{"an hour late by its clock", now.Add(-time.Hour), 0},
 	} {
 		x.server.opts.Now = func() time.Time { return tc.now }
-		keys, _, err := x.server.candidates(t.Context(), []uint32{ref.Partition}, object.Ref{}, 7, 1000)
+		keys, _, err := x.server.candidates(t.Context(), []uint32{ref.Partition}, object.Ref{}, 7, 1000, unitWeight)
 		if err != nil || len(keys) != tc.want {
 			t.Errorf("%s: %d candidates, %v", tc.name, len(keys), err)
 		}
@@ -356,3 +356,5 @@ func TestPurgeServerOptions(t *testing.T) {
 		}
 	}
 }
+
+func unitWeight(string) int { return 1 }

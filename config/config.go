@@ -109,6 +109,8 @@ type Config struct {
 	HintsMaxBytes, HintsMaxTargetBytes int64
 	// ChangesMaxBytes limits the size of this node's journal for each bucket with a change feed.
 	ChangesMaxBytes int64
+	// LinkBytesPerSecond is the rate limit for pulling changes from other clusters.
+	LinkBytesPerSecond int64
 	// HintsBytesPerSecond is the rate limit for hint delivery.
 	HintsBytesPerSecond int64
 	AntientropyEnabled  bool

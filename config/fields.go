@@ -174,6 +174,8 @@ var fields = []field{
 		"Rate limit for hint delivery. The rate is reduced while client requests are delayed."),
 	bind("changes_max_bytes", "1GiB", size(64*kib, 64*tib), func(c *Config) *int64 { return &c.ChangesMaxBytes },
 		"Maximum size of this node's journal for each bucket with a change feed. A change takes about 40 bytes plus the lengths of the bucket's name and the key. Beyond the limit, the oldest changes are discarded before the bucket's changes property says so."),
+	bind("link_bytes_per_second", "32MiB", size(64*kib, 64*gib), func(c *Config) *int64 { return &c.LinkBytesPerSecond },
+		"Rate limit for the changes that this node pulls from linked clusters. While client requests are delayed at either site, the limit falls to 20% of this value, and under overload to 5%."),
 	bind("antientropy_enabled", "true", boolean(), func(c *Config) *bool { return &c.AntientropyEnabled },
 		"Whether this node compares its partitions with their other owners in the background and repairs differences. If false, the node also stops coordinating purges, so the tombstones that it would purge remain."),
 	bind("antientropy_interval", "10s", duration(10*time.Millisecond, day), func(c *Config) *time.Duration { return &c.AntientropyInterval },

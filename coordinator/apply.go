@@ -158,6 +158,7 @@ func (p *put) update(t datatype.Type, o object.Object, dot version.Dot) (_ versi
 		return nil, object.Sibling{}, err
 	}
 	limits := p.c.properties(p.ref.Bucket)
+	p.reservation.IsLinked = (limits.Mode == datatype.Counter || limits.Mode == datatype.Map) && p.c.hasHadLink(p.ref.Bucket)
 	u, err := t.Apply(p.req.Mutation, datatype.Target{
 		Object: o, Dot: dot, NowMS: p.nowMS, Claim: p.reservation,
 		MaxValueBytes: limits.MaxValueBytes, MaxSiblings: int(limits.MaxSiblings), MaxObjectBytes: p.c.opts.MaxObjectBytes,

@@ -63,11 +63,14 @@ func (c *compactions) end(ref object.Ref, now time.Time) {
 }
 
 // addPrunable adds to run the IDs of earlier operations that this increment can remove from the
-// counter. For each earlier operation, closed holds the number of owners that listed it in
-// [ReserveReply.AppliedOnce] and in [ReserveReply.Finished]. need is the quorum size.
-func (c *Coordinator) addPrunable(ctx context.Context, ref object.Ref, pl ring.Placement, run *datatype.ClaimOutcome, closed map[datatype.Tag]*[2]int, need int) {
+// counter. closed holds the owners' replies about those operations, and need is the quorum size.
+func (c *Coordinator) addPrunable(ctx context.Context, ref object.Ref, pl ring.Placement, run *datatype.ClaimOutcome, closed map[datatype.Tag]*closeVotes, need int) {
+	hasHadLink := c.hasHadLink(ref.Bucket)
 	for op, n := range closed {
 		switch {
+		case hasHadLink && n[2] == n[0]+n[1]:
+			// Any quorum includes an owner that has recorded the claim, so the operation is from another
+			// site. Only that site knows how many nodes have applied it.
 		case n[0] >= need:
 			run.AppliedOnce = append(run.AppliedOnce, op)
 		case n[0]+n[1] >= need:

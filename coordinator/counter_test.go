@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"math/rand/v2"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -469,6 +470,31 @@ func comeBackWith(t *testing.T, lost int) {
 	if b := c.remembers(owners[0], "k"); b > 500 {
 		t.Errorf("%d bytes are still remembered", b)
 	}
+}
+
+// The other site of a link has applied an operation twice, and only one attempt has arrived so far.
+func TestOperationsOfAnotherSiteAreNotForgotten(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := newCluster(t, 3, nil).inMode(counting)
+		for _, node := range c.Nodes {
+			g := slices.Clone(node.Replica.Buckets())
+			g[0].Link = g[0].Link.Removed()
+			node.Replica.SetBuckets(g)
+		}
+		owners, op := c.owners("k"), []object.OpID{newOp()}
+		c.everywhere("k", addTo(t, object.Object{}, 1, op, []int64{100}))
+		for range 10 {
+			c.mustPut(owners[0], addReq("k", 1))
+			synctest.Wait()
+		}
+		c.everywhere("k", addTo(t, object.Object{}, 2, op, []int64{100}))
+		if got := c.count(owners[1], "k", atAll); got != 110 {
+			t.Errorf("the count is %d, want 110", got)
+		}
+		if o, _ := c.stores[owners[0]].Get(refOf("k")); len(datatype.TrackedOperations(o, datatype.MaxRecent, 0)) > 3 {
+			t.Error("the counter has not forgotten the operations of its own site")
+		}
+	})
 }
 
 // contest has some owners of a counter know that two nodes may have counted each of

@@ -427,6 +427,7 @@ func codeReserveReply(c *rpc.Codec, a *ReserveReply) {
 	rpc.Packed(c, 6, &a.Finished, MaxClosing)
 	c.Fixed(7, &a.Request)
 	c.Fixed(8, &a.Hash)
+	rpc.Packed(c, 9, &a.Unclaimed, MaxClosing)
 }
 
 func codeOperationsRequest(c *rpc.Codec, q *OperationsRequest) {

@@ -140,7 +140,7 @@ func testOperationClaim() ReserveRequest {
 func testOperationClaimed() ReserveReply {
 	return ReserveReply{
 		Applied: true, Object: testObject, Conflicts: []datatype.Claimant{testRunner, testRunner}, Idle: testRunner,
-		AppliedOnce: []datatype.Tag{1}, Finished: []datatype.Tag{2, 3}, Request: 4, Hash: 5,
+		AppliedOnce: []datatype.Tag{1}, Finished: []datatype.Tag{2, 3}, Request: 4, Hash: 5, Unclaimed: []datatype.Tag{1},
 	}
 }
 

@@ -57,6 +57,8 @@ type ReserveReply struct {
 	// those that several nodes may have applied, and that have been closed long enough to be
 	// compacted.
 	AppliedOnce, Finished []datatype.Tag
+	// Unclaimed lists the operations in AppliedOnce for which this owner has recorded no claimant.
+	Unclaimed []datatype.Tag
 }
 
 const (
@@ -129,7 +131,9 @@ func (c *Coordinator) recordReservation(req ReserveRequest, reply *ReserveReply)
 			var closing datatype.DedupStatus
 			switch next, closing = r.Close(nowMS); closing {
 			case datatype.AppliedOnce:
-				reply.AppliedOnce = append(reply.AppliedOnce, op)
+				if reply.AppliedOnce = append(reply.AppliedOnce, op); len(r.Claimants) == 0 {
+					reply.Unclaimed = append(reply.Unclaimed, op)
+				}
 			case datatype.Finished:
 				reply.Finished = append(reply.Finished, op)
 			}
@@ -273,11 +277,13 @@ type reserveRound struct {
 	granted int      // number of replies that granted the reservation
 	counted *object.Object
 	request uint64 // the ReserveReply.Request that came with counted
-	// closed holds, for each operation, the number of owners that listed it in
-	// ReserveReply.AppliedOnce and in ReserveReply.Finished.
-	closed map[datatype.Tag]*[2]int
-	causes []ReplicaError
+	closed  map[datatype.Tag]*closeVotes
+	causes  []ReplicaError
 }
+
+// closeVotes holds the number of owners that listed an operation in [ReserveReply.AppliedOnce],
+// [ReserveReply.Finished] and [ReserveReply.Unclaimed], in that order.
+type closeVotes [3]int
 
 // A reservation is the outcome of reserving an operation ID.
 type reservation struct {
@@ -369,7 +375,7 @@ func (c *Coordinator) runReserveRound(ctx context.Context, pl ring.Placement, re
 		reply ReserveReply
 		err   error
 	}
-	r := reserveRound{closed: map[datatype.Tag]*[2]int{}}
+	r := reserveRound{closed: map[datatype.Tag]*closeVotes{}}
 	own, _, err := c.reserveLocal(req)
 	if err != nil {
 		return r, err
@@ -425,10 +431,10 @@ func (r *reserveRound) add(from ring.NodeID, reply ReserveReply) {
 	if reply.Applied {
 		r.counted, r.request = &reply.Object, reply.Request
 	}
-	for i, ops := range [...][]datatype.Tag{reply.AppliedOnce, reply.Finished} {
+	for i, ops := range [...][]datatype.Tag{reply.AppliedOnce, reply.Finished, reply.Unclaimed} {
 		for _, op := range ops {
 			if r.closed[op] == nil {
-				r.closed[op] = new([2]int)
+				r.closed[op] = new(closeVotes)
 			}
 			r.closed[op][i]++
 		}

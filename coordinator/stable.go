@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"slices"
+	"time"
 
 	"starling/internal/rpc"
 	"starling/ring"
@@ -25,6 +26,74 @@ import (
 func (c *Coordinator) GetStable(ctx context.Context, bucket, key string, via ring.NodeID) (GetResult, error) {
 	consistency := Consistency{Level: LevelQuorum, Strict: true}.WithBucketDefaults(c.properties(bucket))
 	return c.Get(ctx, GetRequest{Bucket: bucket, Key: key, Consistency: consistency, stable: true, via: via})
+}
+
+// mergeLinger is how long MergeStable waits for the remaining replicas once a quorum has the object.
+const mergeLinger = 250 * time.Millisecond
+
+// MergeStable merges an object from another cluster into the replicas of a key. It returns nil once every
+// later call of GetStable includes the object. It stores no hints, so anti-entropy must repair the replicas
+// that it does not reach.
+//
+// v must have been this node's view before the object was read. If the key's placement hash has changed
+// since then, the error wraps [replica.ErrStaleRing], and the caller must read the object again. bucket and
+// ctx are as for GetStable. MergeStable returns [replica.ErrGone], [rpc.ErrNotReady] or a [*QuorumError].
+func (c *Coordinator) MergeStable(ctx context.Context, v *ring.View, bucket, key string, o object.Object) error {
+	ref := object.Ref{Partition: uint32(ring.Partition(bucket, key, v.Ring().Config().Partitions)), Bucket: bucket, Key: key}
+	pl, err := c.replica.Check(ref, v.Placement(int(ref.Partition)).Hash)
+	if err != nil {
+		return err
+	}
+	fail := &QuorumError{Op: "put", Required: max(1, ring.Majority(len(pl.Owners))) + pl.ExtraAcks()}
+	targets := slices.DeleteFunc(pl.AppendWriters(nil), func(id ring.NodeID) bool {
+		isDown := !c.isUsable(id) && !c.isHalfOpen(id)
+		if isDown {
+			fail.Causes = append(fail.Causes, ReplicaError{id, errDown})
+		}
+		return isDown
+	})
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	results, ok := c.replicateToAll(ctx, targets, ReplicateRequest{Ref: ref, PlacementHash: pl.Hash, Object: o})
+	if !ok {
+		return rpc.ErrNotReady
+	}
+	var linger <-chan time.Time
+	for range targets {
+		select {
+		case r := <-results:
+			if r.Err != nil {
+				fail.Causes = append(fail.Causes, r)
+			} else if fail.Received++; fail.Received == fail.Required {
+				linger = time.After(mergeLinger)
+			}
+			continue
+		case <-linger:
+		case <-ctx.Done():
+			fail.Timeout = true
+		}
+		break
+	}
+	if fail.Received < fail.Required {
+		return fail
+	}
+	return nil
+}
+
+// replicateToAll sends req to the targets concurrently, and returns a channel that receives one result for
+// each. ok is false if the coordinator has stopped.
+func (c *Coordinator) replicateToAll(ctx context.Context, targets []ring.NodeID, req ReplicateRequest) (_ <-chan ReplicaError, ok bool) {
+	if !c.tasks.start(len(targets)) {
+		return nil, false
+	}
+	results := make(chan ReplicaError, len(targets))
+	for _, id := range targets {
+		c.tasks.spawn(func() {
+			defer c.tasks.done(1)
+			results <- ReplicaError{id, c.replicateTo(ctx, id, req)}
+		})
+	}
+	return results, true
 }
 
 // stabilize completes a get that has reached its quorum, and whose result res must not be undone by a
@@ -85,16 +154,9 @@ func (g *get) writeBack(ctx context.Context, o object.Object, upToDate []ring.No
 	}
 	// Any replica counts, because the disk of the stale owner may be slow or full.
 	targets := slices.DeleteFunc(g.pl.AppendWriters(nil), func(id ring.NodeID) bool { return slices.Contains(upToDate, id) })
-	if !g.c.tasks.start(len(targets)) {
+	results, ok := g.c.replicateToAll(ctx, targets, ReplicateRequest{Ref: g.ref, PlacementHash: g.pl.Hash, Object: o})
+	if !ok {
 		return rpc.ErrNotReady
-	}
-	req := ReplicateRequest{Ref: g.ref, PlacementHash: g.pl.Hash, Object: o}
-	results := make(chan ReplicaError, len(targets))
-	for _, id := range targets {
-		g.c.tasks.spawn(func() {
-			defer g.c.tasks.done(1)
-			results <- ReplicaError{id, g.c.replicateTo(ctx, id, req)}
-		})
 	}
 	for range targets {
 		select {

@@ -107,7 +107,7 @@ func (n *Node) handlers() []rpc.Handler {
 	return slices.Concat(
 		n.initialHandlers(), []rpc.Handler{antientropy.RepairMethod.Handle(n.handleRepair), n.forgetter.Handler(), hintedBucketsMethod.Handle(n.hintedBuckets)},
 		rpc.WithDelay(slices.Concat(n.coord.Handlers(), n.observer.Handlers()), n.cfg.TestReplicaDelay), n.coord.DiagnosticHandlers(), n.lister.Handlers(), n.census.Handlers(), n.watcher.Handlers(), n.feeds.Handlers(),
-		n.source.Handlers(), n.exchanger.Handlers(), n.replica.Handlers(), n.purges.Handlers(), n.tracer.Handlers(), n.backups.Handlers(),
+		n.source.Handlers(), n.exchanger.Handlers(), n.replica.Handlers(), n.purges.Handlers(), n.tracer.Handlers(), n.backups.Handlers(), n.links.Handlers(),
 		n.healer.Handlers(), n.redis.Handlers(), []rpc.Handler{scrubMethod.Handle(n.handleScrub), relayMethod.Handle(n.handleRelay)},
 	)
 }

@@ -33,7 +33,7 @@ func (n *Node) assembleCollector() (err error) {
 		return err
 	}
 	n.collector, err = antientropy.NewCollector(antientropy.CollectorOptions{
-		MemberList: memberList{n}, Local: n.purges, Peers: n.transport,
+		MemberList: memberList{n}, Local: n.purges, Peers: n.transport, Sites: n.links,
 		Interval: n.cfg.AntientropyInterval, SweepPause: n.cfg.TombstonesMinAge / sweepsPerMinAge,
 		PeerName: n.peerName, Logger: n.log, Metrics: n.registry,
 	})

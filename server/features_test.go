@@ -31,6 +31,7 @@ func TestFeaturesWaitForAllMembers(t *testing.T) {
 	want("to use map-buckets, first upgrade or remove n1", "PUT", "/v1/buckets/m", `{"conflicts":"map"}`)
 	want("to use linearizable-buckets, first upgrade or remove n1", "PUT", "/v1/buckets/l", `{"conflicts":"linearizable"}`)
 	want("to use change-feeds, first upgrade or remove n1", "PUT", "/v1/buckets/f", `{"changes":"1h"}`)
+	want("links, first upgrade or remove n1", "POST", "/v1/links/f/invite", "")
 	want("to use backups, first upgrade or remove n1", "POST", "/v1/backup-jobs", `{"kind":"create","target":"`+target+`"}`)
 	want(`"declared":true`, "PUT", "/v1/buckets/b", `{"conflicts":"lww"}`)
 	want(`{"name":"redis-buckets","permanent":true,"required":false,"lacking":["n1"]}`, "GET", "/v1/cluster", "")

@@ -34,6 +34,7 @@ import (
 	"starling/server/health/diagnosis"
 	"starling/server/health/observer"
 	"starling/server/httpapi"
+	"starling/server/link"
 	"starling/server/resp"
 	"starling/store"
 	"starling/store/bucket"
@@ -74,6 +75,7 @@ type Node struct {
 	census        *coordinator.Census
 	watcher       *coordinator.Watcher
 	feeds         *feed.Service
+	links         *link.Service
 	drainer       *hint.Drainer
 	source        *antientropy.Server
 	bootstrapper  *antientropy.Bootstrapper
@@ -241,6 +243,10 @@ func (n *Node) assemble() (err error) {
 	if err != nil {
 		return err
 	}
+	if n.feeds, err = n.newFeeds(); err != nil {
+		return err
+	}
+	n.links = n.newLinks()
 	n.scrubber = &scrubber{store: n.store, interval: n.cfg.ScrubInterval, now: n.clock.Now, awaitClock: n.clock.Await, pressure: n.pressure, log: n.log}
 	if err = errors.Join(n.scrubber.open(n.registry), n.assembleTransfer(), n.assembleExchange(), n.assembleCollector(), n.assembleMaintenance(), n.assembleObserver()); err != nil {
 		return err
@@ -250,9 +256,6 @@ func (n *Node) assemble() (err error) {
 	waiters := waiterLimit(connections)
 	n.watcher, err = coordinator.NewWatcher(coordinator.WatcherOptions{Coordinator: n.coord, MaxKeys: waiters, Metrics: n.registry})
 	if err != nil {
-		return err
-	}
-	if n.feeds, err = n.newFeeds(); err != nil {
 		return err
 	}
 	n.api, err = httpapi.New(httpapi.Options{
@@ -265,7 +268,7 @@ func (n *Node) assemble() (err error) {
 		Admission: admission, BatchReadBytes: n.batchReadBytes(), Congestion: n.congestion,
 		DefaultTimeout: n.cfg.DefaultTimeout, MaxTimeout: n.cfg.MaxTimeout,
 		ShutdownGrace: n.cfg.ShutdownGrace, DrainDelay: n.cfg.DrainDelay,
-		Backups: n.backups, Guard: n.guard, CORSOrigins: n.cfg.CORSOrigins, Now: n.clock.Now, TTLStart: n.clock.TTLStart, Wall: n.wallTime,
+		Backups: n.backups, Links: n.links, Guard: n.guard, CORSOrigins: n.cfg.CORSOrigins, Now: n.clock.Now, TTLStart: n.clock.TTLStart, Wall: n.wallTime,
 		Tracer: n.tracer, Logger: n.log, Metrics: n.registry, Gatherer: n.registry,
 	})
 	return errors.Join(err, n.assembleRedis(connections, admission), n.registry.Register(collector{n}))
@@ -430,6 +433,7 @@ func (n *Node) Run(ctx context.Context) error {
 		start(backendCtx, n.afterFirstView(n.confirmActors))
 		start(frontendCtx, n.afterFirstView(n.exchanger.Run))
 		start(frontendCtx, n.afterFirstView(n.backups.Run))
+		start(frontendCtx, n.afterFirstView(n.links.Run))
 		if n.cfg.AntientropyEnabled {
 			start(frontendCtx, n.afterFirstView(n.collector.Run))
 		}

@@ -2,11 +2,13 @@ package purge
 
 import (
 	"fmt"
+	"iter"
 	"maps"
 	"slices"
 	"strings"
 
 	"starling/ring"
+	"starling/store/object"
 	"starling/store/version"
 )
 
@@ -42,16 +44,18 @@ type Round struct {
 	parts    []*part  // partitions that still have keys to purge
 	boots    []uint64 // boot number of each member during Polling
 	epoch    uint64   // the highest epoch in any reply before Bumping
+	links    uint64   // the View.Links that the round began with
 	actors   actorSet
 	blockers tally
 	result   Result
 }
 
-// New starts a round that purges the given keys. It runs on the purge leader, which must own the
-// keys. The keys must be sorted by [CompareRefs]. [Round.Calls] returns the first requests to send.
+// New starts a round that purges the given keys. The keys must be sorted by [CompareRefs].
+// [Round.Calls] returns the first requests to send.
 func New(v View, keys []Key) *Round {
 	v.Members = sorted(v.Members)
-	r := &Round{view: v, epoch: v.Epoch, blockers: tally{}, actors: actorSet{}, boots: make([]uint64, len(v.Members))}
+	r := &Round{view: v, epoch: v.Epoch, links: v.Links, blockers: tally{}, actors: actorSet{}, boots: make([]uint64, len(v.Members))}
+	r.actors.add(v.Keep)
 	for len(keys) > 0 {
 		n := 1
 		for n < len(keys) && keys[n].Ref.Partition == keys[0].Ref.Partition {
@@ -105,6 +109,51 @@ func (r *Round) Calls() []Call { return r.calls }
 // Result returns the outcome of the round. It is valid once the step is [Done].
 func (r *Round) Result() Result { return r.result }
 
+// Blockers returns the nodes that have blocked keys so far.
+func (r *Round) Blockers() []Blocker { return r.blockers.list() }
+
+// Refs iterates over the keys that have passed all completed steps. There are none once the step is
+// [Done].
+func (r *Round) Refs() iter.Seq[object.Ref] {
+	return func(yield func(object.Ref) bool) {
+		for _, p := range r.parts {
+			for _, i := range p.items {
+				if !yield(i.Ref) {
+					return
+				}
+			}
+		}
+	}
+}
+
+// KeptActors returns the sorted actors that must stay in the vectors of the keys to prune, according to
+// the replies so far.
+func (r *Round) KeptActors() []version.Actor {
+	kept := actorSet{}
+	for _, p := range r.parts {
+		for _, i := range p.items {
+			for _, d := range i.Vector {
+				if _, ok := r.actors[d.Actor]; ok && i.Action == Prune {
+					kept[d.Actor] = struct{}{}
+				}
+			}
+		}
+	}
+	return slices.Sorted(maps.Keys(kept))
+}
+
+// Withdraw removes the keys of a bucket from the round. It may be called only after [Proving], and before
+// any of the current [Round.Calls] has been sent. It replaces those calls.
+func (r *Round) Withdraw(bucket string) {
+	for _, p := range r.parts {
+		for _, i := range p.items {
+			i.excluded = i.excluded || i.Ref.Bucket == bucket
+		}
+	}
+	r.calls, r.waiting = nil, nil
+	r.continueUnlessBlocked(func() { r.startStep(r.step) })
+}
+
 func (r *Round) addCall(a Call) {
 	if r.waiting == nil {
 		r.waiting = make(map[ring.NodeID]bool)
@@ -137,6 +186,8 @@ func (r *Round) Verified(s Step, from ring.NodeID, v Verification) {
 		r.fail(from, "restarted during the round")
 	case s == Proving && v.Epoch < r.view.Epoch:
 		r.fail(from, "has not installed the new epoch")
+	case v.Links != r.links:
+		r.fail(from, "has a different list of links to other clusters")
 	default:
 		r.boots[m] = v.Boot
 		r.applyReply(s, m, parts, items, v)
@@ -549,14 +600,14 @@ func (q Request) Split(limit, bytes int) []Request {
 // Join combines the replies to the requests from [Request.Split]. The caller must have checked
 // their lengths. If a partition appears in two replies, the later hint write count is used, because
 // it was read after all keys were examined. If either reply is [Unknown], so is the result. ok is
-// false if the member restarted between replies.
+// false if the member restarted, or its links changed, between replies.
 func Join(parts []Request, replies []Verification) (all Verification, ok bool) {
 	last := int64(-1)
 	for i, v := range replies {
-		if i > 0 && v.Boot != all.Boot {
+		if i > 0 && (v.Boot != all.Boot || v.Links != all.Links) {
 			return Verification{}, false
 		}
-		all.Boot, all.Epoch = v.Boot, max(all.Epoch, v.Epoch)
+		all.Boot, all.Links, all.Epoch = v.Boot, v.Links, max(all.Epoch, v.Epoch)
 		all.States = append(all.States, v.States...)
 		all.Actors = append(all.Actors, v.Actors...)
 		for n, p := range parts[i].Partitions {

@@ -110,6 +110,9 @@ type Verification struct {
 	//   - Actors that wrote a current sibling of a key that is being pruned. Only the key's owners
 	//     report them.
 	Actors []version.Actor
+	// Links is the digest of the links to other clusters that the member knows of. It is read after
+	// the placements are checked, and before Epoch.
+	Links uint64
 }
 
 // View is the leader's view of the cluster. Members excludes removed members. Place returns a
@@ -118,6 +121,10 @@ type View struct {
 	Epoch   uint64
 	Members []ring.NodeID
 	Place   func(partition uint32) (ring.Placement, bool)
+	// Links is the digest of the links by which the round's keys were selected. Every member must report
+	// the same digest. Keep lists actors that other sites need. Only [New] uses these two fields.
+	Links uint64
+	Keep  []version.Actor
 }
 
 // Step is a phase of a round. The steps run in the order of their values.

@@ -107,9 +107,9 @@ func TestCursorEncoding(t *testing.T) {
 	wantError(m.Settings, Request{Bucket: "c", Prefix: "p", Since: req.Since}, ErrBadCursor)
 	wantError(m.Settings, Request{Bucket: "b", Since: req.Since}, ErrBadCursor)
 	for i := range len(req.Since) {
-		wantError(m.Settings, Request{"b", "p", req.Since[:i]}, ErrBadCursor)
+		wantError(m.Settings, Request{Bucket: "b", Prefix: "p", Since: req.Since[:i]}, ErrBadCursor)
 		if changed := req.Since[:i] + strings.Replace(req.Since[i:], req.Since[i:i+1], "x", 1); changed != req.Since {
-			wantError(m.Settings, Request{"b", "p", changed}, ErrBadCursor, ErrExpired)
+			wantError(m.Settings, Request{Bucket: "b", Prefix: "p", Since: changed}, ErrBadCursor, ErrExpired)
 		}
 	}
 }

@@ -224,7 +224,7 @@ func (st *Stream) readKey(ctx context.Context, r *keyRead) {
 			m.err = st.resolve(r, res, m.expiredMS)
 		}
 	}
-	if r.change != nil && (wasDelivered && r.id == delivered || !inJournal && len(r.change.View.Live) == 0) {
+	if r.change != nil && (wasDelivered && r.id == delivered || !inJournal && !st.req.Tombstones && len(r.change.View.Live) == 0) {
 		r.change = nil
 	}
 }

@@ -190,6 +190,21 @@ type Request struct {
 	// Since is [Now], or the cursor of a [Checkpoint] for the same bucket and prefix. If it is empty, the
 	// stream delivers all existing keys as well as the changes from now on.
 	Since string
+	// If Shards is not 0, the partitions are divided into that many ranges, and only the keys in the range
+	// with the index Shard are delivered. A cursor does not record this, so a reader must resume with the
+	// same two values.
+	Shard, Shards int
+	// Tombstones makes the snapshot deliver the existing keys that have no live value too.
+	Tombstones bool
+}
+
+// partitionRange returns the range [from, to) of the partitions whose keys the request selects, out of
+// the given total.
+func (r *Request) partitionRange(total int) (from, to int) {
+	if r.Shards == 0 {
+		return 0, total
+	}
+	return r.Shard * total / r.Shards, (r.Shard + 1) * total / r.Shards
 }
 
 // Open starts a stream. It contacts all members once, which takes at most a few seconds. The caller must

@@ -47,6 +47,8 @@ type source struct {
 	failingSince time.Time
 	// oldestMS is the time of the oldest entry that is known and has not been read, or 0.
 	oldestMS int64
+	// unpolled estimates the number of entries that followed the last page.
+	unpolled int64
 	// goal is the first reply whose Tail the position has not reached yet. A busy journal grows all the
 	// time, so the stream may never be at the Tail of the latest reply.
 	goal *sourceReply
@@ -154,11 +156,28 @@ func (st *Stream) receive(r *sourceReply) error {
 		// The member may have trimmed its journal because the feed has ended. If so, report that cause.
 		return cmp.Or(st.checkCluster(st.s.opts.Cluster.Map()), err)
 	}
+	r.Entries, src.unpolled = st.selectShard(r.Entries), 0
+	if r.Next.Offset > src.Offset && r.Tail.Offset > r.Next.Offset {
+		src.unpolled = int64(uint64(len(r.Entries)) * (r.Tail.Offset - r.Next.Offset) / (r.Next.Offset - src.Offset))
+	}
 	src.hasReplied, src.pollErr, src.page, src.entries = true, nil, r, r.Entries
 	if src.goal == nil {
 		src.goal = r
 	}
 	return st.advance(src, 0)
+}
+
+// selectShard removes the entries whose keys are not in the request's shard.
+func (st *Stream) selectShard(entries []store.JournalEntry) []store.JournalEntry {
+	if st.req.Shards <= 1 {
+		return entries
+	}
+	total, stored := st.s.opts.Replica.View().Ring().Config().Partitions, st.record.StoredName()
+	from, to := st.req.partitionRange(total)
+	return slices.DeleteFunc(entries, func(e store.JournalEntry) bool {
+		p := ring.Partition(stored, e.Key, total)
+		return p < from || p >= to
+	})
 }
 
 // checkPage returns [ErrExpired] if a page does not continue the journal at the source's position.

@@ -45,6 +45,8 @@ type Checkpoint struct {
 	Through time.Time
 	// Lag is the age of the oldest change that the stream has found in a journal, and has not delivered.
 	Lag time.Duration
+	// Backlog estimates the number of changes that the journals hold, and the stream has not delivered.
+	Backlog int64
 	// Unreachable lists the names of the members whose journals cannot be read now.
 	Unreachable []string
 	// Blocked is not nil while a key cannot be read, which also delays the changes that follow it in the
@@ -226,8 +228,13 @@ func (st *Stream) listSnapshotPage(ctx context.Context) {
 	defer cancel()
 	// The listing only supplies names. It includes the keys that appear deleted, because that delete may
 	// exist on a single replica and be lost with it. Reading the key writes the delete back.
+	from, to := st.req.partitionRange(st.s.opts.Replica.View().Ring().Config().Partitions)
+	if from == to {
+		st.snapshotPage = &coordinator.ListPage{}
+		return
+	}
 	page, err := st.s.opts.List(ctx, coordinator.ListRequest{
-		Bucket: st.record.StoredName(), Prefix: st.req.Prefix, After: st.cursor.snapshotAfter, Limit: snapshotPageKeys,
+		Bucket: st.record.StoredName(), Prefix: st.req.Prefix, After: st.cursor.snapshotAfter, Limit: snapshotPageKeys, From: from, To: to,
 		Consistency: coordinator.Consistency{Level: coordinator.LevelQuorum}.WithBucketDefaults(st.record.Properties), IncludeDeleted: true,
 	})
 	if q.blocked = err; err != nil {
@@ -270,10 +277,12 @@ func (st *Stream) checkpoint() Checkpoint {
 	}
 	var oldestMS int64
 	for _, src := range st.sources {
+		c.Backlog += int64(len(src.entries)) + src.unpolled
 		if c.Blocked = cmp.Or(c.Blocked, src.blocked); src.oldestMS != 0 {
 			oldestMS = min(src.oldestMS, cmp.Or(oldestMS, src.oldestMS))
 		}
 	}
+	c.Backlog /= int64(max(1, min(len(st.sources), st.s.opts.Replica.View().Ring().Config().Replicas))) // Every replica has an entry.
 	st.oldestMS.Store(oldestMS)
 	c.Lag = st.lag()
 	return c

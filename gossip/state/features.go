@@ -34,12 +34,13 @@ const (
 	MapBuckets
 	ChangeFeeds
 	RedisScripts
+	Links
 
 	// Supported is the set of all features that this build supports.
 	Supported Features = 1<<iota - 1
 	// Permanent is the set of features that write data which a release without them would misread.
 	// [Map.Require] records their first use.
-	Permanent = RedisBuckets | LinearizableBuckets | MapBuckets | ChangeFeeds
+	Permanent = RedisBuckets | LinearizableBuckets | MapBuckets | ChangeFeeds | Links
 )
 
 var featureNames = map[Features]string{
@@ -49,6 +50,7 @@ var featureNames = map[Features]string{
 	MapBuckets:          "map-buckets",
 	ChangeFeeds:         "change-feeds",
 	RedisScripts:        "redis-scripts",
+	Links:               "links",
 }
 
 // FeaturesOf returns the features that a node needs to serve these buckets. All are [Permanent].
@@ -56,6 +58,9 @@ func FeaturesOf(buckets bucket.Registry) (f Features) {
 	for _, r := range buckets {
 		if r.Feed != 0 {
 			f |= ChangeFeeds
+		}
+		if r.Link.Number != 0 {
+			f |= Links
 		}
 		switch r.Properties.Mode {
 		case datatype.Redis:

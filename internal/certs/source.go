@@ -47,6 +47,7 @@ type Source struct {
 type bundle struct {
 	text  []byte // concatenated contents of the files
 	pair  tls.Certificate
+	cas   []*x509.Certificate // the contents of ca.crt
 	roots *x509.CertPool
 	names []string
 	chain []*x509.Certificate // from the certificate to its root CA
@@ -83,6 +84,9 @@ func (s *Source) Certificate() *x509.Certificate { return s.current.Load().pair.
 
 // Chain returns the node's certificate, its intermediates and its root CA, in that order.
 func (s *Source) Chain() []*x509.Certificate { return s.current.Load().chain }
+
+// CAs returns the certificates in the node's ca.crt. The caller must not modify the result.
+func (s *Source) CAs() []*x509.Certificate { return s.current.Load().cas }
 
 // Reload rereads the files and reports whether they changed. It compares file contents, so it
 // detects any kind of replacement, including swapped symbolic links. If a directory is invalid,
@@ -138,7 +142,7 @@ func loadBundle(dir string, ca []byte, previous *bundle) (*bundle, error) {
 		if err != nil {
 			return nil, err
 		}
-		b.roots = Pool(cas)
+		b.cas, b.roots = cas, Pool(cas)
 	}
 	if b.chain, err = parse(in(CertFile), cert); err != nil {
 		return nil, err

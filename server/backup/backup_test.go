@@ -319,7 +319,7 @@ func TestRateLimit(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			p, began := newRateLimiter(1000, int(c.cores), func() float64 { return c.own }), time.Now()
 			for range 1000 {
-				p.recordPressure(c.heard)
+				p.reported.Observe(c.heard)
 				_ = p.wait(t.Context(), 10)
 			}
 			if got := time.Since(began).Round(time.Second).Seconds(); got != c.seconds {

@@ -196,6 +196,9 @@ func (c *backupRun) finalizeManifest() {
 	records := map[string]bucket.Record{}
 	for _, r := range slices.Concat(c.registry.Buckets(), c.opts.Replica.Buckets().Buckets()) {
 		if c.includesBucket(r.StoredName()) {
+			if r.Link.Exists() {
+				r.Link = r.Link.Removed() // A restore needs to know only that there was a link.
+			}
 			if records[r.Name] = r; r.Declared {
 				c.totals.add(r.StoredName(), 0, 0)
 			}

@@ -3,8 +3,6 @@ package backup
 import (
 	"cmp"
 	"context"
-	"sync"
-	"time"
 
 	"starling/internal/throttle"
 )
@@ -31,10 +29,8 @@ type rateLimiter struct {
 	class       throttle.Class
 	limiter     *throttle.Limiter
 	ownPressure func() float64
-
-	mu     sync.Mutex // Guards the fields below.
-	peak   float64    // The highest pressure that any member has reported recently.
-	peakAt time.Time
+	// reported holds the pressure of the members.
+	reported throttle.Peak
 }
 
 func newRateLimiter(bytesPerSecond int64, cores int, pressure func() float64) *rateLimiter {
@@ -42,18 +38,6 @@ func newRateLimiter(bytesPerSecond int64, cores int, pressure func() float64) *r
 	p.class = throttle.Class{BusyShare: min(sharePerCore*float64(cores), busyShare), Floor: minShare}
 	p.limiter = throttle.NewLimiter(p.class, throttle.Fixed(bytesPerSecond), p.pressure)
 	return p
-}
-
-// peakTTL is how long a member's reported pressure remains in effect.
-const peakTTL = 2 * time.Second
-
-// recordPressure records the pressure that a member has reported.
-func (p *rateLimiter) recordPressure(pressure float64) {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	if pressure >= p.peak || time.Since(p.peakAt) > peakTTL {
-		p.peak, p.peakAt = pressure, time.Now()
-	}
 }
 
 // wait blocks until the rate limit allows the given number of bytes.
@@ -70,12 +54,4 @@ func (p *rateLimiter) waitBulk(ctx context.Context, bytes, bulk int) error {
 }
 
 // pressure returns the highest pressure of this node and the members.
-func (p *rateLimiter) pressure() float64 {
-	local := p.ownPressure()
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	if time.Since(p.peakAt) > peakTTL {
-		return local
-	}
-	return max(local, p.peak)
-}
+func (p *rateLimiter) pressure() float64 { return max(p.ownPressure(), p.reported.Value()) }

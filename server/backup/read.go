@@ -271,7 +271,7 @@ func (c *cluster) recordPage(page readPage) int {
 		size += o.Size()
 	}
 	c.readBytes.Add(int64(size))
-	c.limiter.recordPressure(float64(page.Pressure) / fullPressure)
+	c.limiter.reported.Observe(float64(page.Pressure) / fullPressure)
 	return size + keyCost*len(page.Objects)
 }
 

@@ -166,7 +166,9 @@ func (r *restoreRun) declare(known bucket.Registry) (g bucket.Registry, err erro
 		case inUse && present.Properties.Mode != want.Mode:
 			return nil, fmt.Errorf("bucket %s has conflicts=%s, but %s in the backup has conflicts=%s; change its mode with starling bucket create, drop it, or restore under another name; nothing was changed",
 				to, present.Properties.Mode, from, want.Mode)
-		case present.Properties == want && (present.Declared || !saved.Declared):
+		case present.Link.Exists() && uniqueName(r.manifest.Cluster, saved) != uniqueName(r.opts.Cluster(), present):
+			return nil, fmt.Errorf("bucket %s is linked with another cluster, so it accepts only its own backups; restore at the site that took the backup, or under another name; nothing was changed", to)
+		case present.Properties == present.KeepingFeed(want) && (present.Declared || !saved.Declared):
 		case inUse && !r.request.Rewind:
 			r.addNote("Bucket %s keeps its current properties, which differ from those in the backup.", to)
 		default:
@@ -176,6 +178,16 @@ func (r *restoreRun) declare(known bucket.Registry) (g bucket.Registry, err erro
 			if g, err = g.With(g.Declare(to, want, r.opts.Replica.Self())); err != nil {
 				return nil, err
 			}
+		}
+		if saved.Link.Number != 0 && present.Link.Number == 0 {
+			// The other site of the saved link has the same increments under other versions, so it must never
+			// be linked with this bucket.
+			marked := g.Declare(to, g.Find(to).Properties, r.opts.Replica.Self())
+			marked.Link = marked.Link.Removed()
+			if g, err = g.With(marked); err != nil {
+				return nil, err
+			}
+			r.addNote("Bucket %s was linked with another cluster. The link is not restored, and %s can only be linked with a bucket that has never had a link.", from, to)
 		}
 		r.destinations[saved.StoredName()] = r.newDestination(saved, g.Find(to))
 	}

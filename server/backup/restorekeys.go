@@ -26,11 +26,12 @@ type destination struct {
 	restorer datatype.Restorer
 }
 
+// uniqueName returns a name that no other bucket of any cluster ever has.
+func uniqueName(cluster string, b bucket.Record) string {
+	return fmt.Sprintf("%s/%s/%d", cluster, b.StoredName(), b.Era)
+}
+
 func (r *restoreRun) newDestination(saved, present bucket.Record) *destination {
-	// uniqueName returns a name that no other bucket of any cluster ever has.
-	uniqueName := func(cluster string, b bucket.Record) string {
-		return fmt.Sprintf("%s/%s/%d", cluster, b.StoredName(), b.Era)
-	}
 	d, m := &destination{present, saved.StoredName(), r.restorer}, r.manifest
 	d.restorer.Origin = datatype.NewOrigin(uniqueName(m.Cluster, saved), uniqueName(r.opts.Cluster(), present), m.ID, m.Began.UnixMilli())
 	return d

@@ -162,7 +162,7 @@ func TestAccessRulesOfAllRoutes(t *testing.T) {
 			meets := func(has string) bool {
 				return !slices.ContainsFunc(needs, func(need any) bool { return !slices.Contains(strings.Fields(has), fmt.Sprint(need)) })
 			}
-			if len(needs) == 0 || !meets(all) {
+			if len(needs) == 0 || !meets(all+" link") {
 				t.Fatalf("%s %s: x-access is %v; it must list some of: %s", method, path, needs, all)
 			}
 			administrative := method != "GET" && method != "HEAD" && !strings.HasPrefix(path, "/v1/buckets/{bucket}/")
@@ -176,7 +176,7 @@ func TestAccessRulesOfAllRoutes(t *testing.T) {
 				row = append(row, fmt.Sprint(c.name, " ", status))
 				want, got, wantLines := "allowed", "allowed", 1
 				switch {
-				case !meets(c.has) && c.has == "anyone":
+				case !meets(c.has) && (c.has == "anyone" || meets("link")):
 					want = "401"
 				case !meets(c.has):
 					want = "403"

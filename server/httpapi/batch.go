@@ -457,7 +457,7 @@ func (b *batch) parseAdd(o *batchOp, doc *opDocument) *problem {
 		Bucket: o.stored, Key: o.key, Consistency: b.q.consistency(),
 		Mutation: datatype.Mutation{
 			Op:      &datatype.Add{Delta: *doc.Delta, ExpiresMS: expiresMS},
-			Attempt: datatype.Attempt{ID: addID(idempotency, b.q.bucket, o.key, *doc.Delta, ttl)},
+			Attempt: datatype.Attempt{ID: b.q.addID(idempotency, o.key, *doc.Delta, ttl)},
 		},
 	}
 	return nil

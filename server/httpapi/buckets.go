@@ -103,6 +103,7 @@ func (s *Server) putBucket(w http.ResponseWriter, r *http.Request) *problem {
 	if p != nil {
 		return p
 	}
+	properties = s.opts.Cluster.Map().Buckets.Find(name).KeepingFeed(properties)
 	// Require confirmation, because an HTTP client that normalizes paths turns a PUT of the key
 	// ".." into a PUT of its bucket. If the value happened to be valid properties, it would
 	// reconfigure a bucket that is in use.

@@ -214,7 +214,7 @@ func TestFeedRequests(t *testing.T) {
 	} {
 		f.follow(tc.method, tc.query, tc.body, tc.header).wantProblem(410, "cursor-expired", "Start over")
 		if got := *fake.request.Load(); got != (feed.Request{Bucket: "b", Prefix: tc.prefix, Since: tc.since}) {
-			t.Errorf("%s %s with %s opened %.80q", tc.method, tc.query, tc.header, got)
+			t.Errorf("%s %s with %s opened %+.80v", tc.method, tc.query, tc.header, got)
 		}
 	}
 	f.follow("GET", "?after=k", "").wantProblem(400, "bad-parameter", "a change feed accepts prefix, since, typed")

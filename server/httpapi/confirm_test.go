@@ -73,6 +73,7 @@ func TestEveryDestructiveRouteNeedsConfirmation(t *testing.T) {
 		"PUT /v1/node/pace":                        "it needs a body of its own form",
 		"DELETE /v1/node/pace":                     "it returns to the configured rate",
 		"DELETE /v1/session":                       "it signs out the caller",
+		"POST /v1/links/{bucket}/peer/{operation}": "it accepts only a link's credential",
 		"PUT /v1/trace/{name}":                     "it traces one request",
 	}
 	s := secure(t, certs.Require, func(o *Options) { o.Buckets = &fakeBuckets{t: t} })

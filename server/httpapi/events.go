@@ -21,7 +21,7 @@ const (
 // eventWriter writes the events of a change feed as NDJSON or as server-sent events. After a write has
 // failed, it writes nothing more, so a checkpoint can never follow an event that was lost.
 type eventWriter struct {
-	q    *keyRequest
+	out  http.ResponseWriter
 	conn *http.ResponseController
 	sse  bool
 	buf  bytes.Buffer
@@ -34,15 +34,23 @@ type eventWriter struct {
 
 // newEventWriter starts a response with status 200. The caller must call close before its handler returns.
 func newEventWriter(q *keyRequest, sse bool) *eventWriter {
-	w := &eventWriter{q: q, conn: http.NewResponseController(q.ResponseWriter), sse: sse}
-	h := q.Header()
+	contentType := ndjsonType
+	if sse {
+		contentType = "text/event-stream"
+	}
+	w := newStreamWriter(q, http.NewResponseController(q.ResponseWriter), contentType)
+	w.sse = sse
+	return w
+}
+
+// newStreamWriter is like newEventWriter for a stream in any format. conn controls the connection of out.
+func newStreamWriter(out http.ResponseWriter, conn *http.ResponseController, contentType string) *eventWriter {
+	w := &eventWriter{out: out, conn: conn}
+	h := out.Header()
 	h["Cache-Control"] = noStore
 	h.Set("X-Accel-Buffering", "no") // Otherwise nginx holds events back until its buffer is full.
-	h.Set("Content-Type", ndjsonType)
-	if sse {
-		h.Set("Content-Type", "text/event-stream")
-	}
-	q.WriteHeader(http.StatusOK)
+	h.Set("Content-Type", contentType)
+	out.WriteHeader(http.StatusOK)
 	_ = w.conn.SetReadDeadline(time.Time{}) // This fails only if the writer has no connection.
 	return w
 }
@@ -74,7 +82,7 @@ func (w *eventWriter) send(doc *client.FeedEventDocument) {
 func (w *eventWriter) writeBuffer() {
 	for w.err == nil && w.buf.Len() > 0 {
 		w.setDeadline(time.Now().Add(stallTimeout), false)
-		_, w.err = w.q.Write(w.buf.Next(eventChunkBytes))
+		_, w.err = w.out.Write(w.buf.Next(eventChunkBytes))
 	}
 }
 

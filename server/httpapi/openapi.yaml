@@ -38,7 +38,8 @@ info:
 
     **Access.** A node with `security: require` accepts only HTTPS and requires credentials.
     Each operation's `x-access` says who may call it: `anyone` needs no credentials, `user` is
-    any user, and `bucket` is a user with any right in that bucket. The other values are rights,
+    any user, `bucket` is a user with any right in that bucket, and `link` is the other site of
+    the bucket's link and never a user. The other values are rights,
     and the caller needs all that are listed. `admin` includes every right. Each operation in a
     batch is checked separately. A listing includes only the keys that the caller may list and,
     with `values=true`, read. `X-Starling-Trace` requires `operate`. `OPTIONS` needs no
@@ -72,6 +73,8 @@ tags:
     description: |
       Users, credentials, rights and gossip keys. These operations return 409 while security is
       disabled.
+  - name: links
+    description: Replication of buckets between two clusters; docs/design/links.md explains it.
   - name: backups
     description: Backups and restores; docs/how-to/backup.md explains them.
   - name: operations
@@ -1916,6 +1919,202 @@ paths:
         '503': {$ref: '#/components/responses/Unavailable'}
         '507': {$ref: '#/components/responses/DiskFull'}
 
+  /v1/links:
+    get:
+      operationId: listLinks
+      tags: [links]
+      x-access: [operate]
+      summary: List the links to other clusters, with their state and lag.
+      description: Each site reports the changes that it pulls. Only an `admin` sees `bucket` and `error`.
+      responses:
+        '200': {$ref: '#/components/responses/LinksReply'}
+        '400': {$ref: '#/components/responses/BadRequest'}
+        '401': {$ref: '#/components/responses/Unauthenticated'}
+        '403': {$ref: '#/components/responses/Forbidden'}
+        '429': {$ref: '#/components/responses/TooManyTries'}
+        '500': {$ref: '#/components/responses/Internal'}
+        '503': {$ref: '#/components/responses/Unavailable'}
+    head:
+      operationId: headLinks
+      tags: [links]
+      x-access: [operate]
+      summary: The headers of a GET, without the body.
+      responses:
+        '200': {$ref: '#/components/responses/HeadersOnly'}
+        default: {$ref: '#/components/responses/HeadersOnly'}
+
+  /v1/links/{bucket}:
+    parameters:
+      - $ref: '#/components/parameters/bucketParam'
+    delete:
+      operationId: removeLink
+      tags: [links]
+      x-access: [admin]
+      summary: Remove this site's half of a link.
+      description: |
+        The other site is not contacted, and keeps its tombstones until the link is removed there
+        too. Both buckets keep their keys. They can be linked again only after one of them has
+        been dropped.
+      parameters:
+        - $ref: '#/components/parameters/confirm'
+      responses:
+        '204': {description: The link has been removed.}
+        '400': {$ref: '#/components/responses/BadRequest'}
+        '401': {$ref: '#/components/responses/Unauthenticated'}
+        '403': {$ref: '#/components/responses/Forbidden'}
+        '404': {$ref: '#/components/responses/NoSuchLink'}
+        '409': {$ref: '#/components/responses/LinkConflict'}
+        '429': {$ref: '#/components/responses/TooManyTries'}
+        '500': {$ref: '#/components/responses/Internal'}
+        '503': {$ref: '#/components/responses/Unavailable'}
+        '507': {$ref: '#/components/responses/DiskFull'}
+
+  /v1/links/{bucket}/invite:
+    parameters:
+      - $ref: '#/components/parameters/bucketParam'
+    post:
+      operationId: inviteLink
+      tags: [links]
+      x-access: [admin]
+      summary: Start to link a bucket, and return the invitation for the other site.
+      description: |
+        This declares the bucket and turns on its change feed if necessary. All members must be
+        up. The request may be repeated until the invitation has been accepted. A bucket has at
+        most one link, a cluster has at most 32, and linearizable buckets cannot be linked. It
+        requires the feature `links`.
+      requestBody:
+        content:
+          application/json:
+            schema:
+              type: object
+              additionalProperties: false
+              properties:
+                urls: {$ref: '#/components/schemas/SiteURLs'}
+                renew:
+                  type: boolean
+                  description: |
+                    Issue a new invitation for an existing link, to replace its credentials,
+                    addresses and CAs. The link is interrupted until the invitation is accepted.
+            example: {urls: ['https://east.example:4700']}
+      responses:
+        '200': {$ref: '#/components/responses/InvitationReply'}
+        '400': {$ref: '#/components/responses/BadRequest'}
+        '401': {$ref: '#/components/responses/Unauthenticated'}
+        '403': {$ref: '#/components/responses/Forbidden'}
+        '404': {$ref: '#/components/responses/NoSuchLink'}
+        '409': {$ref: '#/components/responses/LinkConflict'}
+        '429': {$ref: '#/components/responses/TooManyTries'}
+        '500': {$ref: '#/components/responses/Internal'}
+        '503': {$ref: '#/components/responses/Unavailable'}
+        '507': {$ref: '#/components/responses/DiskFull'}
+
+  /v1/links/{bucket}/accept:
+    parameters:
+      - $ref: '#/components/parameters/bucketParam'
+    post:
+      operationId: acceptLink
+      tags: [links]
+      x-access: [admin]
+      summary: Link a bucket with the site that issued an invitation.
+      description: |
+        The two buckets must have the same name and mode, and at least one of them must never
+        have had a link. Both sites then copy each other's keys in the background. All members
+        must be up, unless the invitation renews a link. A failed request may be repeated with
+        the same invitation.
+      requestBody:
+        required: true
+        content:
+          application/json:
+            schema:
+              type: object
+              required: [invitation]
+              additionalProperties: false
+              properties:
+                invitation: {type: string}
+                urls: {$ref: '#/components/schemas/SiteURLs'}
+            example: {invitation: starling-link-CgVjYXJ0cxJ}
+      responses:
+        '200': {$ref: '#/components/responses/LinkReply'}
+        '400': {$ref: '#/components/responses/BadRequest'}
+        '401': {$ref: '#/components/responses/Unauthenticated'}
+        '403': {$ref: '#/components/responses/Forbidden'}
+        '404': {$ref: '#/components/responses/NoSuchLink'}
+        '409': {$ref: '#/components/responses/LinkConflict'}
+        '429': {$ref: '#/components/responses/TooManyTries'}
+        '500': {$ref: '#/components/responses/Internal'}
+        '503': {$ref: '#/components/responses/Unavailable'}
+        '507': {$ref: '#/components/responses/DiskFull'}
+
+  /v1/links/{bucket}/pause:
+    parameters:
+      - $ref: '#/components/parameters/bucketParam'
+    post:
+      operationId: pauseLink
+      tags: [links]
+      x-access: [admin]
+      summary: Stop a link in both directions. Both sites keep the bucket's tombstones meanwhile.
+      responses:
+        '200': {$ref: '#/components/responses/LinkReply'}
+        '400': {$ref: '#/components/responses/BadRequest'}
+        '401': {$ref: '#/components/responses/Unauthenticated'}
+        '403': {$ref: '#/components/responses/Forbidden'}
+        '404': {$ref: '#/components/responses/NoSuchLink'}
+        '409': {$ref: '#/components/responses/LinkConflict'}
+        '429': {$ref: '#/components/responses/TooManyTries'}
+        '500': {$ref: '#/components/responses/Internal'}
+        '503': {$ref: '#/components/responses/Unavailable'}
+        '507': {$ref: '#/components/responses/DiskFull'}
+
+  /v1/links/{bucket}/resume:
+    parameters:
+      - $ref: '#/components/parameters/bucketParam'
+    post:
+      operationId: resumeLink
+      tags: [links]
+      x-access: [admin]
+      summary: Resume a link that was paused at this site.
+      responses:
+        '200': {$ref: '#/components/responses/LinkReply'}
+        '400': {$ref: '#/components/responses/BadRequest'}
+        '401': {$ref: '#/components/responses/Unauthenticated'}
+        '403': {$ref: '#/components/responses/Forbidden'}
+        '404': {$ref: '#/components/responses/NoSuchLink'}
+        '409': {$ref: '#/components/responses/LinkConflict'}
+        '429': {$ref: '#/components/responses/TooManyTries'}
+        '500': {$ref: '#/components/responses/Internal'}
+        '503': {$ref: '#/components/responses/Unavailable'}
+        '507': {$ref: '#/components/responses/DiskFull'}
+
+  /v1/links/{bucket}/peer/{operation}:
+    parameters:
+      - $ref: '#/components/parameters/bucketParam'
+      - {name: operation, in: path, required: true, schema: {type: string}, example: fetch}
+    post:
+      operationId: callLinkPeer
+      tags: [links]
+      x-access: [link]
+      summary: Serve the other site of a link.
+      description: |
+        Only Starling's own nodes use this route, and its binary messages are not part of the
+        API. A proxy between the sites must pass it on without buffering the response.
+      requestBody:
+        content:
+          application/octet-stream:
+            schema: {type: string, format: binary}
+      responses:
+        '200':
+          description: A stream of messages.
+          content:
+            application/octet-stream:
+              schema: {type: string, format: binary}
+        '400': {$ref: '#/components/responses/BadRequest'}
+        '401': {$ref: '#/components/responses/Unauthenticated'}
+        '403': {$ref: '#/components/responses/Forbidden'}
+        '409': {$ref: '#/components/responses/LinkConflict'}
+        '429': {$ref: '#/components/responses/TooManyTries'}
+        '500': {$ref: '#/components/responses/Internal'}
+        '503': {$ref: '#/components/responses/Unavailable'}
+
   /v1/backups:
     parameters:
       - {$ref: '#/components/parameters/BackupTarget'}
@@ -3343,6 +3542,49 @@ components:
       content:
         application/json:
           schema: {$ref: '#/components/schemas/Backup'}
+    LinksReply:
+      description: The links, sorted by bucket.
+      headers:
+        Cache-Control: {$ref: '#/components/headers/CacheControl'}
+        X-Content-Type-Options: {$ref: '#/components/headers/NoSniff'}
+      content:
+        application/json:
+          schema: {$ref: '#/components/schemas/Links'}
+    LinkReply:
+      description: The link's current state.
+      headers:
+        Cache-Control: {$ref: '#/components/headers/CacheControl'}
+        X-Content-Type-Options: {$ref: '#/components/headers/NoSniff'}
+      content:
+        application/json:
+          schema: {$ref: '#/components/schemas/Link'}
+    InvitationReply:
+      description: The invitation.
+      headers:
+        Cache-Control: {$ref: '#/components/headers/CacheControl'}
+        X-Content-Type-Options: {$ref: '#/components/headers/NoSniff'}
+      content:
+        application/json:
+          schema: {$ref: '#/components/schemas/Invitation'}
+    NoSuchLink:
+      description: '`link-not-found`: the bucket has no link.'
+      headers:
+        Cache-Control: {$ref: '#/components/headers/CacheControl'}
+        X-Content-Type-Options: {$ref: '#/components/headers/NoSniff'}
+      content:
+        application/problem+json:
+          schema: {$ref: '#/components/schemas/Problem'}
+    LinkConflict:
+      description: |
+        `link-conflict`: the state of one of the buckets does not allow the change, and `detail`
+        explains why. `link-paused`: the link is paused at this site. `feature-off`: some members
+        run a release that does not support links.
+      headers:
+        Cache-Control: {$ref: '#/components/headers/CacheControl'}
+        X-Content-Type-Options: {$ref: '#/components/headers/NoSniff'}
+      content:
+        application/problem+json:
+          schema: {$ref: '#/components/schemas/Problem'}
     BackupJobsReply:
       description: The jobs, oldest first. A node's list is cleared when it restarts.
       headers:
@@ -3929,6 +4171,62 @@ components:
         keep_seconds: {type: integer, minimum: 0, maximum: 2147483647, description: 'When pruning, keep backups that are newer than this.'}
         cluster: {type: string, description: 'When pruning, apply `keep` and `keep_seconds` to the backups of the cluster with this ID. The first 8 digits are enough.'}
         dry_run: {type: boolean, description: Report what a restore or prune would do.}
+    SiteURLs:
+      type: array
+      maxItems: 16
+      items: {type: string}
+      description: |
+        The base URLs at which the other site reaches this one, without a path. The default is
+        the advertised addresses of the current members.
+    Invitation:
+      type: object
+      required: [invitation]
+      additionalProperties: false
+      properties:
+        invitation: {type: string, description: It contains a secret. Give it only to the administrator of the other cluster.}
+    Links:
+      type: object
+      required: [links]
+      additionalProperties: false
+      properties:
+        links: {type: array, items: {$ref: '#/components/schemas/Link'}}
+    Link:
+      type: object
+      required: [id, state, lag_seconds, lag_keys, compared_keys, total_keys]
+      additionalProperties: false
+      properties:
+        id: {type: string, description: Identifies this site's half of the link in logs and in purge blockers.}
+        bucket: {type: string}
+        state:
+          type: string
+          enum: [waiting, copying, following, blocked, disconnected, paused, peer-paused, rejected]
+          description: |
+            `waiting`: the first invitation has not been accepted. `copying`: this site compares
+            all keys and copies those that differ. `following`: the normal state. `blocked`: a key
+            cannot be read at the other site or stored at this one. `disconnected`: the other site
+            is unreachable or cannot serve its changes. `paused` and `peer-paused`: the link is
+            paused at this site or at the other. `rejected`: the other site does not accept this
+            site's credential, for example because it has removed the link or dropped the bucket.
+        error: {type: string}
+        inviting: {type: boolean, description: This site has issued an invitation that has not been accepted.}
+        peer_cluster: {type: string, description: The ID of the other cluster.}
+        peer_urls: {type: array, items: {type: string}}
+        pullers: {type: array, items: {type: string}, description: The member that pulls each shard of the keys.}
+        lag_seconds:
+          type: number
+          description: |
+            The age of the oldest change that this site may lack, not counting the keys that it
+            has yet to copy. It includes any difference between the sites' clocks, and grows while
+            the link is down.
+        lag_keys: {type: integer, format: int64, description: An estimate of the changes that the other site had yet to send when it last responded.}
+        through:
+          type: string
+          format: date-time
+          description: |
+            All writes that a strict quorum of the other site acknowledged before this time, by
+            that site's clock, have been merged here. Omitted until the first copy is complete.
+        compared_keys: {type: integer, format: int64, description: The progress of the current or last copy. It can exceed `total_keys`.}
+        total_keys: {type: integer, format: int64, description: 'An estimate of the keys to compare, or 0 if it is unknown.'}
     BackupJobs:
       type: object
       required: [jobs]
@@ -5064,6 +5362,10 @@ components:
             - /problems/tls-required
             - /problems/too-many-tries
             - /problems/repair-running
+            - /problems/link-not-found
+            - /problems/link-conflict
+            - /problems/link-paused
+            - /problems/link-unavailable
             - /problems/backup-not-found
             - /problems/target-not-allowed
             - /problems/target-unusable

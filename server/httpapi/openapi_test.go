@@ -130,6 +130,9 @@ func TestProblemsAreDocumented(t *testing.T) {
 	for _, row := range feedErrors {
 		kinds = append(kinds, row.kind)
 	}
+	for _, row := range linkErrors {
+		kinds = append(kinds, row.kind)
+	}
 	var want []string
 	for _, k := range kinds {
 		want = append(want, "/problems/"+k.slug)

@@ -20,6 +20,7 @@ import (
 	"starling/ring"
 	"starling/server/auth"
 	"starling/server/backup"
+	"starling/server/link"
 )
 
 // KV reads and writes keys. It is implemented by [coordinator.Coordinator].
@@ -160,6 +161,7 @@ type Options struct {
 	Observer      Observer
 	TransferLimit TransferLimit
 	Relay         Relay
+	Links         *link.Service
 	Backups       *backup.Service
 	// Guard authenticates and authorizes requests, and provides the TLS certificate. If it is nil,
 	// security is disabled.

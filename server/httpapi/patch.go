@@ -131,9 +131,9 @@ func acceptsTypedMap(h http.Header) bool {
 
 // writeID returns the operation ID of a write, given the result of [operationID]. In a map bucket,
 // the ID lets the owners detect that an idempotency key was used for a different request.
-func (b *bucketInfo) writeID(idempotencyKey string, request object.OpID) object.OpID {
-	if idempotencyKey == "" || b.record.Properties.Mode != datatype.Map {
+func (q *keyRequest) writeID(idempotencyKey string, request object.OpID) object.OpID {
+	if idempotencyKey == "" || q.record.Properties.Mode != datatype.Map {
 		return request
 	}
-	return datatype.KeyedID(idempotencyKey, request)
+	return datatype.KeyedID(q.scopeToCluster(idempotencyKey), request)
 }

@@ -115,6 +115,7 @@ func (s *Server) routes() {
 
 	s.accessRoutes()
 	s.backupRoutes()
+	s.linkRoutes()
 
 	s.get("/healthz", s.admin(forAnyone, s.getLive))
 	s.get("/readyz", s.admin(forAnyone, s.getReady))

@@ -353,7 +353,7 @@ func (s *Server) add(q *keyRequest) *problem {
 	if q.delta, p = q.readDelta(); p != nil {
 		return p
 	}
-	sib := object.Sibling{Op: addID(idempotency, q.bucket, q.key, q.delta, q.params.ttl)}
+	sib := object.Sibling{Op: q.addID(idempotency, q.key, q.delta, q.params.ttl)}
 	res, p := await(s, q, func(ctx context.Context) (coordinator.PutResult, error) {
 		// Check the mode again, because on a retry the bucket may have been dropped and no longer
 		// be a counter bucket.
@@ -372,11 +372,18 @@ func (s *Server) add(q *keyRequest) *problem {
 // addID returns the operation ID of an increment, like [operationID] for a put. Without an
 // idempotency key it returns the zero ID. Such an increment is attempted only once and is not
 // recorded for deduplication.
-func addID(idempotencyKey, bucket, key string, delta int64, ttl time.Duration) object.OpID {
+func (q *keyRequest) addID(idempotencyKey, key string, delta int64, ttl time.Duration) object.OpID {
 	if idempotencyKey == "" {
 		return object.OpID{}
 	}
-	return operationID(idempotencyKey, bucket, key, nil, &object.Sibling{Value: fmt.Append(nil, delta)}, ttl)
+	return operationID(q.scopeToCluster(idempotencyKey), q.bucket, key, nil, &object.Sibling{Value: fmt.Append(nil, delta)}, ttl)
+}
+
+// scopeToCluster returns an idempotency key that no other cluster uses. A counter or map forgets an
+// operation once its own cluster has proven that the operation cannot be applied again, so a linked
+// cluster must never apply an operation with the same ID.
+func (q *keyRequest) scopeToCluster(idempotencyKey string) string {
+	return string(q.cluster.Settings.Cluster[:]) + idempotencyKey
 }
 
 // readDelta reads the body of an increment.

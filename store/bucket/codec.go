@@ -44,7 +44,8 @@ const (
 	recordChanges       = 16 // varint, nanoseconds
 	recordFeed          = 17 // varint
 	recordMultiBatch    = 18 // varint, 1
-	recordLast          = recordMultiBatch
+	recordLink          = 19 // message
+	recordLast          = recordLink
 )
 
 // Append appends the registry's encoding to dst. An empty registry encodes to zero bytes.
@@ -79,6 +80,7 @@ func (r Record) append(dst []byte) []byte {
 	dst = appendNumber(dst, recordChanges, uint64(p.Changes))
 	dst = appendNumber(dst, recordFeed, r.Feed)
 	dst = appendNumber(dst, recordMultiBatch, protowire.EncodeBool(p.MultiBatch))
+	dst = appendText(dst, recordLink, string(r.Link.append(nil)))
 	return append(dst, r.extra...)
 }
 
@@ -181,6 +183,8 @@ func (r *Record) decode(b []byte) (err error) {
 			r.Feed = f.value
 		case recordMultiBatch:
 			p.MultiBatch = f.value != 0
+		case recordLink:
+			return r.Link.decode(f.bytes)
 		}
 		return nil
 	})

@@ -51,6 +51,8 @@ type Record struct {
 	// ClosedBy is the ID of the member that is purging this dropped bucket's record, or zero if no
 	// purge is in progress. A closed bucket accepts no writes.
 	ClosedBy [16]byte
+	// Link connects the incarnation with a bucket in another cluster.
+	Link Link
 
 	// extra holds the encoding of unknown fields written by a newer release.
 	extra string
@@ -86,7 +88,7 @@ func (r Record) Validate() error {
 	case len(r.extra) > MaxExtraBytes:
 		return fmt.Errorf("%w: bucket %s: %d bytes of unknown fields exceed the limit of %d", ErrInvalid, r.Name, len(r.extra), MaxExtraBytes)
 	}
-	return r.Properties.Validate()
+	return cmp.Or(r.Properties.Validate(), r.validateLink())
 }
 
 // compare orders two records of the same bucket from older to newer. Different records with the
@@ -101,10 +103,11 @@ func (r Record) compare(o Record) int {
 	return bytes.Compare(r.append(nil), o.append(nil))
 }
 
-// compareVersions is like compare, but considers only the incarnation, version and ClosedBy. It
-// suffices to order successive changes by one writer.
+// compareVersions is like compare, but considers only the incarnation, the stage of the link, the
+// version and ClosedBy. It suffices to order successive changes by one writer. The stage precedes the
+// version, so that a concurrent declaration can neither end a link nor bring a removed link back.
 func (r Record) compareVersions(o Record) int {
-	return cmp.Or(cmp.Compare(r.Incarnation, o.Incarnation), cmp.Compare(r.Version, o.Version), bytes.Compare(r.ClosedBy[:], o.ClosedBy[:]))
+	return cmp.Or(cmp.Compare(r.Incarnation, o.Incarnation), r.Link.compareStages(&o.Link), cmp.Compare(r.Version, o.Version), bytes.Compare(r.ClosedBy[:], o.ClosedBy[:]))
 }
 
 // Registry holds a cluster's bucket records, sorted by name and without duplicates. It is immutable
@@ -152,7 +155,7 @@ func (g Registry) Linearizable() (stored []string) {
 }
 
 // With returns g with r merged in. It returns an error wrapping [ErrInvalid] if r is invalid,
-// [ErrFull] if the registry would grow beyond [MaxRecords], or [ErrClosing] if the bucket is being
+// or changes the mode of a linked bucket, [ErrFull] if the registry would grow beyond [MaxRecords], or [ErrClosing] if the bucket is being
 // purged.
 func (g Registry) With(r Record) (Registry, error) {
 	if err := r.Validate(); err != nil {
@@ -160,6 +163,9 @@ func (g Registry) With(r Record) (Registry, error) {
 	}
 	if g.Find(r.Name).isClosed() {
 		return g, fmt.Errorf("%w: %s", ErrClosing, r.Name)
+	}
+	if old := g.Find(r.Name); old.Link.Exists() && r.Declared && r.Properties.Mode != old.Properties.Mode {
+		return g, fmt.Errorf("%w: bucket %s is linked with another cluster, so it must keep conflicts=%s", ErrInvalid, r.Name, old.Properties.Mode)
 	}
 	merged := Merge(g, Registry{r})
 	if err := g.checkGrowth(merged); err != nil {
@@ -263,7 +269,8 @@ func Merge(a, b Registry) Registry {
 
 // Declare returns the record that results when writer sets the bucket's properties to p.
 func (r Record) Declare(p Properties, writer [16]byte) Record {
-	next := Record{Name: r.Name, Incarnation: r.Incarnation, Era: r.Era, Declared: true, Version: r.Version + 1, Writer: writer, Properties: p, extra: r.extra}
+	p = r.KeepingFeed(p)
+	next := Record{Name: r.Name, Incarnation: r.Incarnation, Era: r.Era, Declared: true, Version: r.Version + 1, Writer: writer, Properties: p, Link: r.Link, extra: r.extra}
 	switch {
 	case p.Changes == 0:
 	case r.Feed == 0 || p.Mode != r.Properties.Mode: // Another mode can change the value of every key.
@@ -275,7 +282,7 @@ func (r Record) Declare(p Properties, writer [16]byte) Record {
 }
 
 // Drop returns the record that results when writer drops the bucket. It starts the next
-// incarnation, which is empty and has default properties.
+// incarnation, which is empty, has default properties and is not linked.
 func (r Record) Drop(writer [16]byte) Record {
 	return Record{Name: r.Name, Incarnation: r.Incarnation + 1, Version: 1, Writer: writer}
 }

@@ -85,6 +85,9 @@ func (r *ClaimOutcome) Add(o object.Object, dot version.Dot, op object.OpID, del
 			return nil, object.Sibling{}, err
 		}
 	}
+	if r.IsLinked {
+		t = t.withResetMark(o, nowMS)
+	}
 	var kept []version.Dot
 	for i := range others {
 		kept = append(kept, others[i].Dot)
@@ -316,6 +319,9 @@ type ClaimOutcome struct {
 	// after Finished was determined. Owners must be read last, because the other members transfer
 	// their data to the owners.
 	Replicas []object.Object
+	// IsLinked is true if the bucket is or was linked with another cluster, whose members are not in
+	// Replicas. It is set for writes without an ID too.
+	IsLinked bool
 }
 
 // OperationLookup returns a function that reports whether the counter or map in o still stores an
@@ -397,8 +403,12 @@ func (r *ClaimOutcome) compact(o object.Object, nowMS int64) object.Object {
 	if slices.ContainsFunc(tallies, t.reset) {
 		return o
 	}
+	finished := r.Finished
+	if r.IsLinked {
+		finished = t.withResetMark(merged, nowMS).withAllRuns(finished)
+	}
 	t, changed := t.forget(func(op Tag, occurrences int) bool {
-		return r.isAppliedOnce(op, occurrences) || slices.Contains(r.Finished, op)
+		return r.isAppliedOnce(op, occurrences) || slices.Contains(finished, op)
 	})
 	if !changed {
 		return o

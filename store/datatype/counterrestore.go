@@ -33,7 +33,7 @@ func (c counter) Restore(r Restoration) []object.Sibling {
 	case delta != 0 || len(t) == 0:
 		t = mergeTallies(t, tally{{actor: r.Actor, lane: 1, since: 1, seq: 1, direct: delta}})
 	}
-	newest.Value = t.append(nil)
+	newest.Value = t.withResetMark(r.Stored, r.NowMS).append(nil) // The bucket may be linked.
 	return append(others, newest)
 }
 

@@ -198,6 +198,10 @@
 // advanced it. Forgetting cannot be a separate write, because that write would win over a
 // concurrent delete.
 //
+// In a bucket that is linked with another cluster, the owners have no claimants for the operations
+// of the other site. They must not take those for sole, so each site forgets only its own operations.
+// linked.go replaces condition (0) for the members of the other site.
+//
 // # Limits and clocks
 //
 // While all members are up, an increment leaves fewer than [CompactAt] operations that could be

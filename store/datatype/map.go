@@ -240,7 +240,11 @@ func (mapType) Apply(m Mutation, at Target) (Update, error) {
 	s := readMap(o, at.NowMS)
 	// The object's vector also covers the values that have expired and were dropped.
 	s.seen = version.Merge(s.seen, o.Vector)
-	s.forget(&at.Claim, at.NowMS)
+	if at.Claim.IsLinked && len(at.Claim.Finished) > 0 {
+		s.forgetLinked(at.Claim, at.NowMS)
+	} else {
+		s.forget(&at.Claim, at.NowMS)
+	}
 
 	write, context := mapWrite{dot: at.Dot, ms: at.NowMS}, s.seen
 	if m.mayBeRetried() {
@@ -254,7 +258,7 @@ func (mapType) Apply(m Mutation, at Target) (Update, error) {
 		sib.Meta, sib.ExpiresMS = slices.Clone(s.newest.Meta), s.newest.ExpiresMS
 	}
 	editor := newMapEditor(&s.mapState, write, context)
-	editor.inDoubt = at.Claim.InDoubt
+	editor.inDoubt, editor.isLinked = at.Claim.InDoubt, at.Claim.IsLinked
 	if request := s.requestDigest(write.op); request != 0 && request != RequestOf(m.ID) {
 		return Update{}, ErrKeyReused
 	}

@@ -21,6 +21,8 @@ type mapEditor struct {
 	hasUnseen bool
 	// inDoubt is true if another node may also have applied this write.
 	inDoubt bool
+	// isLinked is the value of [ClaimOutcome.IsLinked].
+	isLinked bool
 	// types lists the sets and counters of a put in the typed form. See [mapDocument.types].
 	types map[string]entryKind
 	// base describes the document that the client of a put had read. The put skips the values that

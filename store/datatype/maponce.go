@@ -56,9 +56,11 @@ func (m *mapEditor) retract(c *mapCursor, e mapEntry) {
 // other attempt and remove the member, which retracts this attempt too. The client has not seen e,
 // so e must survive. Removing e is therefore safe in only two cases: this write is never retried,
 // or every attempt at it must have seen e. The latter is true if this is the first attempt and a
-// quorum has already closed the operation that created e.
+// quorum has already closed the operation that created e. In a linked bucket, that quorum may have
+// been at the other site, unless e is from this write's own actor.
 func (m *mapEditor) mayReplace(e mapEntry) bool {
-	return m.write.op == 0 || !m.inDoubt && e.op != 0 && !m.tracked[e.op]
+	isFromThisSite := !m.isLinked || e.dot.Actor == m.write.dot.Actor
+	return m.write.op == 0 || !m.inDoubt && e.op != 0 && !m.tracked[e.op] && isFromThisSite
 }
 
 // finish restores the invariants of the state after the last change.

@@ -44,6 +44,9 @@ type Options struct {
 	Seed uint64
 	// Log returns the logger for a node. If Log is nil, the nodes do not log.
 	Log func(node int) *slog.Logger
+	// Beside, if not nil, is the latest cluster on a network that this one shares, so that they can be linked.
+	// Neither cluster may set Networks.
+	Beside *Cluster
 }
 
 // Cluster is a set of nodes and a client host, connected by a simulated network.
@@ -51,6 +54,7 @@ type Cluster struct {
 	t          *testing.T
 	o          Options
 	net        *network
+	site       int   // the number of clusters that were on the network before this one
 	clientHost *host // the host from which clients connect
 	http       *http.Client
 	crashed    sync.WaitGroup // counts crashed nodes whose goroutines are still running
@@ -107,6 +111,9 @@ func (m *member) descriptors() int { return int(m.drive.files.Load() + m.host.co
 // on loopback creates a new cluster without further configuration.
 func ip(i int) string { return fmt.Sprintf("127.0.%d.%d", i/256, i%256) }
 
+// ip returns the IP address of this cluster's node i.
+func (c *Cluster) ip(i int) string { return ip(c.site<<14 + i) }
+
 const clientIP = "127.1.0.1"
 
 // New starts a cluster and waits until all nodes have joined it. New must be called inside a
@@ -114,6 +121,9 @@ const clientIP = "127.1.0.1"
 func New(t *testing.T, o Options) *Cluster {
 	c := &Cluster{t: t, o: o, net: newNetwork(o.Seed), members: make([]*member, 1)}
 	c.net.networks, c.net.firewalled = o.Networks, o.Firewalled
+	if o.Beside != nil {
+		c.net, c.site = o.Beside.net, o.Beside.site+1
+	}
 	c.clientHost = c.net.host(clientIP)
 	c.http = &http.Client{Transport: &http.Transport{
 		MaxIdleConnsPerHost: 64,
@@ -132,11 +142,11 @@ func New(t *testing.T, o Options) *Cluster {
 func (c *Cluster) Client() *http.Client { return c.http }
 
 // URL returns the base URL of node i. Nodes are numbered from 1.
-func (c *Cluster) URL(i int) string { return "http://" + net.JoinHostPort(ip(i), "4700") }
+func (c *Cluster) URL(i int) string { return "http://" + net.JoinHostPort(c.ip(i), "4700") }
 
 // DialRedis connects to the Redis port of node i.
 func (c *Cluster) DialRedis(i int) (net.Conn, error) {
-	return c.clientHost.dial(c.t.Context(), net.JoinHostPort(ip(i), "6379"))
+	return c.clientHost.dial(c.t.Context(), net.JoinHostPort(c.ip(i), "6379"))
 }
 
 // Start starts node i from its existing disk and waits until it is ready.
@@ -173,7 +183,7 @@ func (c *Cluster) addMachine() int {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	i := len(c.members)
-	m := &member{machine: &machine{}, host: c.net.host(ip(i)), disk: vfs.NewCrashableMem(), drive: &drive{}, stop: func() {}, done: make(chan struct{})}
+	m := &member{machine: &machine{}, host: c.net.host(c.ip(i)), disk: vfs.NewCrashableMem(), drive: &drive{}, stop: func() {}, done: make(chan struct{})}
 	close(m.done)
 	if c.o.Networks > 0 {
 		c.net.attach(i, 0)
@@ -193,9 +203,9 @@ func (c *Cluster) start(i int, disk *vfs.MemFS, settings ...string) {
 func (c *Cluster) boot(i int, disk *vfs.MemFS, settings ...string) error {
 	last := c.member(i)
 	last.host.crash() // frees its ports
-	m := &member{machine: last.machine, host: c.net.host(ip(i)), disk: disk, done: make(chan struct{})}
+	m := &member{machine: last.machine, host: c.net.host(c.ip(i)), disk: disk, done: make(chan struct{})}
 	m.drive = &drive{MemFS: disk, machine: m.machine}
-	addr := func(port string) string { return net.JoinHostPort(ip(i), port) }
+	addr := func(port string) string { return net.JoinHostPort(c.ip(i), port) }
 	cfg, err := config.Load(nil, slices.Concat(commonSettings, []string{
 		fmt.Sprintf("STARLING_NAME=n%d", i), "STARLING_HTTP=" + addr("4700"), "STARLING_RPC=" + addr("4701"), "STARLING_GOSSIP=" + addr("4702"),
 		"STARLING_MEMORY_LIMIT=0", // results must not depend on the memory of the real machine
@@ -251,7 +261,7 @@ func (c *Cluster) joinList(i int) (list []string) {
 	}
 	for k := range c.size() {
 		if k+1 != i {
-			list = append(list, ip(k+1)+":4701")
+			list = append(list, c.ip(k+1)+":4701")
 		}
 	}
 	return list

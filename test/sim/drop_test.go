@@ -31,7 +31,7 @@ func (c *Cluster) split(side ...int) {
 	for _, a := range side {
 		for b := 1; b <= c.size(); b++ {
 			if !slices.Contains(side, b) {
-				links = append(links, link{ip(a), ip(b)}, link{ip(b), ip(a)})
+				links = append(links, link{c.ip(a), c.ip(b)}, link{c.ip(b), c.ip(a)})
 			}
 		}
 	}

@@ -36,8 +36,12 @@ type faultState struct {
 
 // injectFault injects f, and returns when the fault has ended.
 func (r *run) injectFault(f scenario.Fault) {
-	r.Notef("%v", f)
-	defer r.Notef("over: %v", f)
+	text := f.String()
+	if r.nodeBase > 0 {
+		text = "site 2: " + text
+	}
+	r.Notef("%s", text)
+	defer r.Notef("over: %s", text)
 	change := func() { r.changed.Store(int64(r.now())) }
 	change()
 	defer change()
@@ -91,7 +95,7 @@ func cutEffect(by int) linkFaults { return linkFaults{cut: by} }
 func (r *run) applyLinkEffects(f scenario.Fault, by int) {
 	var links []link
 	for _, l := range f.Links() {
-		links = append(links, link{ip(l[0]), ip(l[1])})
+		links = append(links, link{r.ip(l[0]), r.ip(l[1])})
 	}
 	r.net.add(linkEffects[f.Kind](by), links...)
 }

@@ -30,6 +30,11 @@ const (
 	lossOneIn  = 6
 	retransmit = 200 * time.Millisecond
 	resetOneIn = 60
+	// distantDelay is the latency that a link between two sites adds.
+	distantDelay = 40 * time.Millisecond
+	// On a stalling link, one in stallOneIn writes holds up its connection for up to stallDelay.
+	stallOneIn = 20
+	stallDelay = 14 * time.Second
 )
 
 // network connects simulated hosts. TCP data sent over a cut link arrives after the link heals, as
@@ -53,7 +58,7 @@ type network struct {
 type link struct{ from, to string }
 
 // linkFaults counts the active faults of a link, by kind.
-type linkFaults struct{ cut, lossy, slow int }
+type linkFaults struct{ cut, lossy, slow, distant, stalling int }
 
 func newNetwork(seed uint64) *network {
 	return &network{rng: rand.New(rand.NewPCG(seed, 1)), ports: map[string]*port{}, links: map[link]linkFaults{}, changed: make(chan struct{}),
@@ -84,7 +89,7 @@ func (n *network) add(more linkFaults, links ...link) {
 	n.change(func() {
 		for _, l := range links {
 			t := n.links[l]
-			n.links[l] = linkFaults{t.cut + more.cut, t.lossy + more.lossy, t.slow + more.slow}
+			n.links[l] = linkFaults{t.cut + more.cut, t.lossy + more.lossy, t.slow + more.slow, t.distant + more.distant, t.stalling + more.stalling}
 		}
 	})
 }
@@ -111,6 +116,12 @@ func (n *network) delay(t linkFaults) time.Duration {
 	d := scenario.RandomDuration(n.rng, maxDelay/4, maxDelay)
 	if t.slow > 0 {
 		d = scenario.RandomDuration(n.rng, d, slowDelay)
+	}
+	if t.distant > 0 {
+		d += distantDelay
+	}
+	if t.stalling > 0 && n.rng.IntN(stallOneIn) == 0 {
+		d += scenario.RandomDuration(n.rng, stallDelay/2, stallDelay)
 	}
 	for wait := retransmit; n.isLossTriggered(t, lossOneIn); wait *= 2 {
 		d += wait

@@ -72,6 +72,11 @@ type run struct {
 	s        scenario.Scenario
 	ledger   *clients.Ledger
 	receipts *receipts
+
+	// second is the second site of a scenario with a link. It shares the Recorder and the ledger. nodeBase
+	// is added to the numbers of a site's nodes in the history and the timeline.
+	second   *run
+	nodeBase int
 }
 
 // simulate starts the nodes of a scenario in virtual time.
@@ -79,30 +84,40 @@ func simulate(t *testing.T, s scenario.Scenario, timeline io.Writer, use func(*r
 	cryptotest.SetGlobalRandom(t, s.Seed)
 	synctest.Test(t, func(t *testing.T) {
 		seedRuntime(s.Seed)
-		r := &run{began: time.Now()}
-		r.Recorder = scenario.NewRecorder(timeline, r.now)
-		o := Options{Nodes: s.Nodes, Networks: s.Networks, Seed: s.Seed, Log: func(i int) *slog.Logger {
-			return slog.New(slog.NewTextHandler(nodeLog{r, i}, nil))
-		}}
-		for _, setting := range slices.Concat([]string{fmt.Sprint("tombstones_min_age=", scenario.TombstoneAge)}, s.Settings, []string{fmt.Sprint("partitions=", partitions)}) {
-			name, value, _ := strings.Cut(setting, "=")
-			o.Settings = append(o.Settings, "STARLING_"+strings.ToUpper(name)+"="+value)
-		}
-		if s.Scripts > 0 {
-			o.Settings = append(o.Settings, "STARLING_REDIS_PREFIXES="+scenario.Scripts+"/"+scenario.Scripts)
-		}
 		// The timeline is to agree with the scenario, so the cluster is made before time 0.
-		if r.began = r.began.Add(setUpTime); s.Networks > 0 {
-			r.began = r.began.Add(2 * setUpTime) // Nodes that are not on loopback wait before they create a cluster.
+		r := &run{began: time.Now().Add(setUpTime)}
+		if s.Link != nil || s.Networks > 0 { // Nodes that are not on loopback wait before they create a cluster.
+			r.began = r.began.Add(2 * setUpTime)
 		}
-		r.Cluster = New(t, o)
-		r.declareBuckets(s)
-		if s.Count(fault.Rot) > 0 {
-			r.putCorruptibleKeys(s.Nodes)
+		r.Recorder = scenario.NewRecorder(timeline, r.now)
+		r.startSite(t, s, nil)
+		if s.Link != nil {
+			r.second = &run{began: r.began, Recorder: r.Recorder, nodeBase: clients.SiteStride}
+			r.second.startSite(t, s.SecondSite(), r.Cluster)
+			r.setUpSites(s)
 		}
 		time.Sleep(time.Until(r.began))
 		use(r)
 	})
+}
+
+// startSite starts the nodes of one site. beside is the first site if this is the second, and otherwise nil.
+func (r *run) startSite(t *testing.T, s scenario.Scenario, beside *Cluster) {
+	o := Options{Nodes: s.Nodes, Networks: s.Networks, Seed: s.Seed, Beside: beside, Log: func(i int) *slog.Logger {
+		return slog.New(slog.NewTextHandler(nodeLog{r, r.nodeBase + i}, nil))
+	}}
+	for _, setting := range slices.Concat([]string{fmt.Sprint("tombstones_min_age=", scenario.TombstoneAge)}, s.Settings, []string{fmt.Sprint("partitions=", partitions)}) {
+		name, value, _ := strings.Cut(setting, "=")
+		o.Settings = append(o.Settings, "STARLING_"+strings.ToUpper(name)+"="+value)
+	}
+	if s.Scripts > 0 {
+		o.Settings = append(o.Settings, "STARLING_REDIS_PREFIXES="+scenario.Scripts+"/"+scenario.Scripts)
+	}
+	r.Cluster = New(t, o)
+	r.declareBuckets(s)
+	if s.Count(fault.Rot) > 0 {
+		r.putCorruptibleKeys(s.Nodes)
+	}
 }
 
 const (
@@ -127,12 +142,11 @@ func (l nodeLog) Write(line []byte) (int, error) {
 // runScenario runs the clients while it injects the faults, lets the cluster heal, and checks the
 // history.
 func (r *run) runScenario(s scenario.Scenario) {
-	r.s, r.receipts = s, &receipts{}
-	r.ledger = clients.New(clients.Options{
-		History: s.History(), Recorder: r.Recorder, HTTP: r.http, URL: r.URL, RolledBack: r.rolledBack.Load, Acknowledged: r.receipts.keep,
-		StalledSince:       func(i int, since time.Duration) bool { return r.faultStates[i].stalledSince(since) },
-		FaultsChangedSince: func(since time.Duration) bool { return r.changed.Load() >= int64(since) },
-	})
+	if s.Link != nil {
+		r.runSites(s)
+		return
+	}
+	r.openLedger(s)
 	var all sync.WaitGroup
 	end := r.now() + s.For
 	if s.HasBallast() {
@@ -152,12 +166,7 @@ func (r *run) runScenario(s scenario.Scenario) {
 		all.Go(func() { r.ledger.RunUser(r.t.Context(), u, end, r.anyNode) })
 	}
 	finishBulkClients := r.startBulkClients(&all, end)
-	for _, f := range s.Faults {
-		all.Go(func() {
-			time.Sleep(f.At)
-			r.injectFault(f)
-		})
-	}
+	r.startFaults(&all)
 	all.Wait()
 	r.Notef("all faults are over")
 	time.Sleep(2 * scenario.Timeout) // and so are all requests
@@ -169,11 +178,7 @@ func (r *run) runScenario(s scenario.Scenario) {
 		registers.Finish(r.t.Context())
 		finishBulkClients()
 		for _, key := range r.ledger.Keys() {
-			if !r.eventually("the owners of a key agree and answer", func() error {
-				ctx, cancel := context.WithTimeout(r.t.Context(), healTime)
-				defer cancel()
-				return r.ledger.ReadOwners(ctx, key, r.anyNode(), min(3, len(r.remainingNodes())))
-			}) {
+			if !r.readOwners(key) {
 				break
 			}
 		}
@@ -184,6 +189,41 @@ func (r *run) runScenario(s scenario.Scenario) {
 	}
 	r.Report(r.ledger.History.Check()...)
 	r.Report(registers.Check()...)
+}
+
+// openLedger creates the ledger in which the clients of all sites record their calls.
+func (r *run) openLedger(s scenario.Scenario) {
+	anySite := func(is func(*run) bool) bool { return slices.ContainsFunc(r.sites(), is) }
+	ledger := clients.New(clients.Options{
+		History: s.History(), Recorder: r.Recorder, HTTP: r.http,
+		URL: func(node int) string {
+			site, i := r.locate(node)
+			return site.URL(i)
+		},
+		StalledSince: func(node int, since time.Duration) bool {
+			site, i := r.locate(node)
+			return site.faultStates[i].stalledSince(since)
+		},
+		Acknowledged: func(c *oracle.Call, a clients.Response) { r.sites()[c.Site].receipts.keep(c, a) },
+		RolledBack:   func() bool { return anySite(func(site *run) bool { return site.rolledBack.Load() }) },
+		FaultsChangedSince: func(since time.Duration) bool {
+			return anySite(func(site *run) bool { return site.changed.Load() >= int64(since) })
+		},
+	})
+	r.s = s
+	for _, site := range r.sites() {
+		site.ledger, site.receipts = ledger, &receipts{}
+	}
+}
+
+// startFaults injects each fault of the site at its time.
+func (r *run) startFaults(all *sync.WaitGroup) {
+	for _, f := range r.s.Faults {
+		all.Go(func() {
+			time.Sleep(f.At)
+			r.injectFault(f)
+		})
+	}
 }
 
 // countMapWrites counts the acknowledged writes of maps by the faults that they were exposed to.
@@ -224,7 +264,7 @@ func (r *run) anyNode() int {
 func (r *run) callBallastKeys(kind oracle.Kind, level oracle.Level, node func() int) {
 	for k := range 16 {
 		c := r.ledger.Begin(oracle.Call{Client: clients.Ballast, Kind: kind, Level: level, Bucket: clients.Ballast, Key: fmt.Sprint(r.s.Seed, "-", k)})
-		r.ledger.Call(r.t.Context(), c, node)
+		r.ledger.Call(r.t.Context(), c, func() int { return r.nodeBase + node() })
 	}
 }
 
@@ -233,14 +273,18 @@ const healTime = 5 * time.Minute
 
 // eventually waits for a condition, and reports a violation if it does not come.
 func (r *run) eventually(description string, check func() error) bool {
-	deadline := time.Now().Add(healTime)
+	return r.eventuallyWithin(healTime, description, check)
+}
+
+func (r *run) eventuallyWithin(limit time.Duration, description string, check func() error) bool {
+	deadline := time.Now().Add(limit)
 	for failures := 1; ; failures++ {
 		err := check()
 		if err == nil {
 			return true
 		}
 		if time.Now().After(deadline) {
-			r.Violatef(oracle.Stuck, "waited %v until %s: %v", healTime, description, err)
+			r.Violatef(oracle.Stuck, "waited %v until %s: %v", limit, description, err)
 			return false
 		}
 		time.Sleep(backoff.Exponential{First: 100 * time.Millisecond, Max: 3 * time.Second}.Delay(failures))
@@ -306,6 +350,9 @@ func (r *run) checkHealed() error {
 // end stops the nodes, each of which must give back all that it took.
 func (r *run) end() {
 	r.http.CloseIdleConnections()
+	if r.second != nil {
+		r.second.end()
+	}
 	for _, i := range r.remainingNodes() {
 		r.member(i).stop()
 	}

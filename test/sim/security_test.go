@@ -57,7 +57,7 @@ func withCA(t *testing.T, level certs.Level, test func(*testing.T, *secureCluste
 }
 
 func (c *secureCluster) dir(name any) string { return filepath.Join(c.ca.Dir, fmt.Sprint(name)) }
-func (c *secureCluster) renew(i int)         { c.ca.Make(certs.Node, fmt.Sprint("n", i), ip(i)) }
+func (c *secureCluster) renew(i int)         { c.ca.Make(certs.Node, fmt.Sprint("n", i), c.ip(i)) }
 
 // settingsAt returns the settings of node i for a security level.
 func (c *secureCluster) settingsAt(i int, level certs.Level) []string {
@@ -72,7 +72,7 @@ func (c *secureCluster) client(dir, token string, nodes ...int) *api.Client {
 	}
 	o := api.Options{HTTPClient: &http.Client{Transport: transport}, Token: token, DisableRing: true, Attempts: len(nodes)}
 	for _, i := range nodes {
-		o.Endpoints = append(o.Endpoints, scheme+"://"+net.JoinHostPort(ip(i), "4700"))
+		o.Endpoints = append(o.Endpoints, scheme+"://"+net.JoinHostPort(c.ip(i), "4700"))
 	}
 	return must(api.New(o))
 }

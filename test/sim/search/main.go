@@ -37,13 +37,14 @@ var (
 	firstSeed       = flag.Uint64("from", 1, "the first `seed` of a search")
 	coreSeeds       = flag.Uint("cores", 5000, "number of `seeds` for the cores layer")
 	nodeSeeds       = flag.Uint("nodes", 100, "number of `seeds` for the nodes layer")
+	siteSeeds       = flag.Uint("sites", 30, "number of `seeds` for the sites layer")
 	regressionSeeds = flag.Uint("kept", 2, "number of `seeds` for each scenario in "+regressionDir)
 	registerSeeds   = flag.Uint("registers", 0, "test only linearizable buckets and their mutants, with this number of `seeds`")
 	mutantPattern   = flag.String("mutants", ".", "check the mutants whose names match this `pattern`; empty checks none")
 	shouldShrink    = flag.Bool("shrink", true, "shrink the first failing scenario of a search")
 
 	seed       = flag.String("seed", "", "instead of searching, run this seed `number` or scenario file and print its timeline")
-	layer      = flag.String("layer", nodes, "with -seed: cores, nodes or registers")
+	layer      = flag.String("layer", nodes, "with -seed: cores, nodes, registers or sites")
 	mutantName = flag.String("mutant", "", "with -seed: `name` of the mutant to enable")
 	seeds      = flag.Uint("seeds", 0, "with -seed: run the scenario with this number of `seeds` instead of printing a timeline")
 
@@ -120,6 +121,9 @@ func loadScenario(name string) (scenario.Scenario, error) {
 		return scenario.Scenario{}, fmt.Errorf("seed must be a number or a scenario file: %w", err)
 	}
 	s, err := scenario.Parse(string(text))
+	if s.Link != nil {
+		err = cmp.Or(err, checkSettings(s.Link.Site.Settings))
+	}
 	if err = cmp.Or(err, checkSettings(s.Settings)); err != nil {
 		return s, fmt.Errorf("%s: %w", name, err)
 	}
@@ -142,8 +146,11 @@ func checkSettings(settings []string) error {
 }
 
 func generate(layer string, seed uint64) scenario.Scenario {
-	if layer == registers {
+	switch layer {
+	case registers:
 		return scenario.GenerateRegisters(seed)
+	case sites:
+		return scenario.GenerateSites(seed)
 	}
 	return scenario.Generate(seed)
 }
@@ -194,6 +201,7 @@ func searchAll(ctx context.Context) error {
 		err = errors.Join(
 			search(ctx, "cores", runner{binary: binary, layer: cores}, slices.Concat(generateAll(cores, *coreSeeds), old)),
 			search(ctx, "whole nodes", runner{binary: binary, layer: nodes}, generateAll(nodes, *nodeSeeds)),
+			search(ctx, "linked sites", runner{binary: binary, layer: sites}, generateAll(sites, *siteSeeds)),
 			search(ctx, "kept scenarios", runner{binary: binary, layer: nodes}, old),
 		)
 	}
@@ -268,7 +276,7 @@ func replay(ctx context.Context) error {
 	case err != nil:
 		return err
 	case seedLimits[*layer] == 0:
-		return fmt.Errorf("layer must be %s, %s or %s, not %q", cores, nodes, registers, *layer)
+		return fmt.Errorf("layer must be %s, %s, %s or %s, not %q", cores, nodes, registers, sites, *layer)
 	}
 	p := runner{layer: *layer}
 	if p.binary, err = build(ctx, *mutantName != ""); err != nil {

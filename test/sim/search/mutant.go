@@ -18,7 +18,7 @@ import (
 )
 
 // seedLimits holds, for each layer, the number of seeds within which a mutant must be detected.
-var seedLimits = map[string]int{cores: 5000, nodes: 100, registers: 50}
+var seedLimits = map[string]int{cores: 5000, nodes: 100, registers: 50, sites: 50}
 
 // A mutant is a bug that is deliberately injected into the production code to check that
 // the simulator detects it. See testdata/mutants.edits.

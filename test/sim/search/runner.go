@@ -24,6 +24,8 @@ const (
 	nodes = "nodes"
 	// The registers layer runs complete nodes with scenarios that use a linearizable bucket.
 	registers = "registers"
+	// The sites layer runs complete nodes in two linked clusters.
+	sites = "sites"
 )
 
 const (

@@ -31,6 +31,9 @@ const (
 // several blocks.
 const Ballast = "ballast"
 
+// SiteStride is added to the numbers of the nodes at the second of two linked sites.
+const SiteStride = 100
+
 var queries = map[oracle.Level]string{
 	oracle.Strict: "consistency=quorum&sloppy=false",
 	oracle.Sloppy: "consistency=quorum",
@@ -217,6 +220,7 @@ func (l *Ledger) callWith(ctx context.Context, c *oracle.Call, route func() (nod
 	outcome := oracle.Rejected
 	for (outcome == oracle.Rejected || outcome == oracle.Unknown && mayRetry(c)) && len(c.Tries) < scenario.Tries && l.Recorder.Now() < c.Began+scenario.RetryWindow {
 		at, send := route()
+		c.Site = at / SiteStride
 		began, header := l.Recorder.Now(), slices.Clip(header)
 		if c.Kind != oracle.Get && mayRetry(c) {
 			// The age must be 0 on the first attempt, or the server treats it as a retry.
@@ -273,7 +277,7 @@ func (l *Ledger) ReadOwners(ctx context.Context, key [2]string, via, want int) e
 		if c.Bucket == scenario.Maps {
 			c.Map = &oracle.MapCall{}
 		}
-		if l.Call(ctx, c, func() int { return int(owner.Node[1] - '0') }); c.Outcome != oracle.Acknowledged {
+		if l.Call(ctx, c, func() int { return via - via%SiteStride + int(owner.Node[1]-'0') }); c.Outcome != oracle.Acknowledged {
 			return errors.New(c.String())
 		}
 	}

@@ -168,10 +168,10 @@ func (k *key) accountedWrites(r *call, lenient bool) (all set) {
 
 // mayMissSuccessor reports whether the strict read r may legitimately return neither an
 // acknowledged write from another session nor the put that overwrote it. This can happen if the put
-// used a weaker consistency level: r's replicas may lack the put, but learn from another client's
-// context that the first write was overwritten.
+// used a weaker consistency level or another site: r's replicas may lack the put, but learn from
+// another client's context that the first write was overwritten.
 func (k *key) mayMissSuccessor(r *call) bool {
-	return r.Level == Strict && slices.ContainsFunc(k.writes, func(w *call) bool { return w.Level != Strict })
+	return r.Level == Strict && slices.ContainsFunc(k.writes, func(w *call) bool { return w.Level != Strict || w.Site != r.Site })
 }
 
 // mayLeaveNoValue reports whether r may return no value for w even though w was not superseded,
@@ -198,10 +198,10 @@ func (k *key) returnedWrites(r *call) (values []*call) {
 	return values
 }
 
-// precedes reports whether w was acknowledged before c began and both used strict quorums, so that
-// c must observe w.
+// precedes reports whether w was acknowledged before c began and both used strict quorums of one
+// site, so that c must observe w.
 func precedes(w, c *Call) bool {
-	return w.Level == Strict && c.Level == Strict && w.Outcome == Acknowledged && w.Ended < c.Began
+	return w.Level == Strict && c.Level == Strict && w.Site == c.Site && w.Outcome == Acknowledged && w.Ended < c.Began
 }
 
 // lastEffect returns the time after which a write can no longer be applied.

@@ -79,6 +79,8 @@ type Call struct {
 	Kind        Kind
 	Level       Level
 	Bucket, Key string
+	// Site is 0, or 1 for a call to the second of two linked clusters. Quorums overlap only within a site.
+	Site int `json:",omitempty"`
 	// Context is the ID of the earlier call that returned the causal context sent with this call.
 	// Zero means an empty context. If Blind is true, no context is sent at all.
 	Context int

@@ -23,6 +23,15 @@
 // drops [Scratch]. Every fault has a duration, even if it does not use it. A bucket that has a
 // [Reader] gets a change feed.
 //
+// These lines at the end of a scenario add a second site, which is linked with the first; see [Link]:
+//
+//	link from 0s journal 5s            # when the link is added, and how long changes are kept
+//	link at 2s for 90s cut             # or mute, lossy, stall or pause
+//	site 2                             # the remaining lines describe the second site
+//	nodes 3
+//	client own strict a every 50ms
+//	at 4s for 1s crash n2
+//
 // Package fault lists the faults. They may overlap. A fault does nothing if its node is gone or is
 // controlled by another fault.
 package scenario

@@ -226,5 +226,8 @@ func (s Scenario) simplifications() (list []Scenario) {
 	}
 	with(func(c *Scenario) { c.For = (c.For * 2 / 3).Truncate(time.Second) })
 	with(func(c *Scenario) { c.Nodes-- })
+	if s.Link != nil {
+		list = append(list, s.linkSimplifications()...)
+	}
 	return list
 }

@@ -41,6 +41,8 @@ type Scenario struct {
 	// 0, the nodes use fixed addresses instead of names. The simulator in test/sim/cores ignores it.
 	Networks int
 	Faults   []Fault
+	// Link is nil unless the scenario has a second site.
+	Link *Link
 }
 
 // A Fault affects some nodes, numbered from 1, for a period of time.
@@ -123,6 +125,9 @@ func (s Scenario) CorrectedSkew() time.Duration {
 // History returns an empty history configured for this scenario.
 func (s Scenario) History() *oracle.History {
 	skew := s.CorrectedSkew() * time.Duration(s.Count(fault.Ahead, fault.Behind))
+	if s.Link != nil {
+		skew += s.SecondSite().History().Skew
+	}
 	return &oracle.History{Timeout: Timeout, Skew: skew, HintsOnly: slices.Contains(s.Settings, hintsOnly), Nodes: s.Nodes}
 }
 
@@ -200,6 +205,9 @@ func (s Scenario) Validate() error {
 			return fmt.Errorf("%v: the pause must be positive", c)
 		}
 	}
+	if s.Link != nil {
+		return s.validateLink()
+	}
 	return nil
 }
 
@@ -242,42 +250,52 @@ func (s Scenario) String() string {
 	if s.Networks > 0 {
 		fmt.Fprintln(&b, "networks", s.Networks)
 	}
-	if s.Count(fault.Ahead, fault.Behind) > 0 {
-		fmt.Fprintln(&b, "skew", s.Skew)
-	}
-	for _, setting := range s.Settings {
-		fmt.Fprintln(&b, "set", setting)
-	}
-	for _, c := range s.Clients {
-		fmt.Fprintln(&b, c)
-	}
-	for _, c := range s.Batches {
-		fmt.Fprintln(&b, "batch"+strings.TrimPrefix(c.String(), "client"))
-	}
-	if s.Pipelines > 0 {
-		fmt.Fprintln(&b, "pipelines", s.Pipelines)
-	}
-	if s.Scripts > 0 {
-		fmt.Fprintln(&b, "scripts", s.Scripts)
-	}
-	if s.Registers > 0 {
-		fmt.Fprintln(&b, "registers", s.Registers)
-	}
-	for _, r := range s.Readers {
-		fmt.Fprintln(&b, r)
-	}
-	for _, f := range s.Faults {
-		fmt.Fprintln(&b, f)
+	if s.writeEvents(&b); s.Link != nil {
+		b.WriteString(s.Link.String())
 	}
 	return b.String()
 }
 
+// writeEvents formats the settings, clients and faults of one site.
+func (s Scenario) writeEvents(b *strings.Builder) {
+	if s.Count(fault.Ahead, fault.Behind) > 0 {
+		fmt.Fprintln(b, "skew", s.Skew)
+	}
+	for _, setting := range s.Settings {
+		fmt.Fprintln(b, "set", setting)
+	}
+	for _, c := range s.Clients {
+		fmt.Fprintln(b, c)
+	}
+	for _, c := range s.Batches {
+		fmt.Fprintln(b, "batch"+strings.TrimPrefix(c.String(), "client"))
+	}
+	if s.Pipelines > 0 {
+		fmt.Fprintln(b, "pipelines", s.Pipelines)
+	}
+	if s.Scripts > 0 {
+		fmt.Fprintln(b, "scripts", s.Scripts)
+	}
+	if s.Registers > 0 {
+		fmt.Fprintln(b, "registers", s.Registers)
+	}
+	for _, r := range s.Readers {
+		fmt.Fprintln(b, r)
+	}
+	for _, f := range s.Faults {
+		fmt.Fprintln(b, f)
+	}
+}
+
 // Parse reads and validates a scenario; the package comment has an example.
 func Parse(text string) (s Scenario, err error) {
+	site := &s
 	for i, line := range strings.Split(text, "\n") {
 		line, _, _ = strings.Cut(line, "#")
-		if words := strings.Fields(line); len(words) > 0 {
-			if err := s.parseLine(words); err != nil {
+		if words := strings.Fields(line); slices.Equal(words, []string{"site", "2"}) && s.Link != nil {
+			site = &s.Link.Site
+		} else if len(words) > 0 {
+			if err := site.parseLine(words); err != nil {
 				return s, fmt.Errorf("line %d: %w", i+1, err)
 			}
 		}
@@ -327,6 +345,10 @@ func (s *Scenario) parseLine(w []string) (err error) {
 		r := Reader{Habit: Habit(w[1]), Bucket: w[2], From: duration(w[4])}
 		err = errors.Join(err, r.parseOptions(w[5:]))
 		s.Readers = append(s.Readers, r)
+	case w[0] == "link" && n == 5 && w[1] == "from" && w[3] == "journal":
+		s.Link = &Link{From: duration(w[2]), Journal: duration(w[4])}
+	case w[0] == "link" && n == 6 && w[1] == "at" && w[3] == "for" && s.Link != nil:
+		s.Link.Faults = append(s.Link.Faults, LinkFault{duration(w[2]), duration(w[4]), LinkFaultKind(w[5])})
 	case w[0] == "at" && n >= 5 && w[2] == "for":
 		f := Fault{At: duration(w[1]), For: duration(w[3]), Kind: fault.Kind(w[4])}
 		for _, name := range w[5:] {
@@ -336,7 +358,7 @@ func (s *Scenario) parseLine(w []string) (err error) {
 	default:
 		return errors.New(`want "seed N", "nodes N", "networks N", "registers N", "pipelines N", "for TIME", "keys TIME", "skew TIME", "set NAME=VALUE", ` +
 			`"client WORKLOAD LEVEL BUCKET every TIME", "batch WORKLOAD LEVEL BUCKET every TIME", ` +
-			`"reader HABIT BUCKET from TIME" or "at TIME for TIME FAULT NODE…"`)
+			`"reader HABIT BUCKET from TIME", "at TIME for TIME FAULT NODE…", or "link from TIME journal TIME" followed by "link at TIME for TIME FAULT" and "site 2"`)
 	}
 	return err
 }

@@ -28,6 +28,25 @@ func TestGeneratedScenariosAreValidAndCoverAllFeatures(t *testing.T) {
 	}
 }
 
+func TestGeneratedSitesAreValidAndCoverAllFaults(t *testing.T) {
+	var words []string
+	for seed := uint64(1); seed <= 100; seed++ {
+		text := GenerateSites(seed).String()
+		if s, err := Parse(text); err != nil || s.String() != text {
+			t.Fatalf("%s\nreads as\n%v%v", text, s, err)
+		}
+		words = append(words, strings.Fields(text)...)
+	}
+	for word := range strings.FieldsSeq(strings.NewReplacer("[", " ", "]", " ").Replace(fmt.Sprint(swarmKinds, linkFaultKinds))) {
+		if !slices.Contains(words, word) {
+			t.Errorf("none of the first 100 seeds has %q", word)
+		}
+	}
+	if s := Shrink(GenerateSites(1), func(s Scenario) (Scenario, bool) { return s, true }); len(s.Link.Faults)+len(s.Link.Site.Faults) > 0 {
+		t.Errorf("a scenario that always fails was shrunk to\n%v", s)
+	}
+}
+
 func TestParseErrors(t *testing.T) {
 	for lines, want := range map[string]string{
 		"crash n1":                                        `line 4: want "seed N"`,

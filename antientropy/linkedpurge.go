@@ -1,0 +1,285 @@
+package antientropy
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"sync"
+
+	"starling/antientropy/purge"
+	"starling/ring"
+	"starling/store/bucket"
+	"starling/store/object"
+	"starling/store/version"
+)
+
+// This file adds one rule to the purge: a round may include a key of a linked bucket only if, before the
+// round began, every owner at the other site had confirmed the same object. docs/design/links.md has the
+// safety argument.
+
+// Sites sends the purge's requests to the other sites of linked buckets. Its errors are shown to
+// operators, so they must not contain the names of buckets or keys.
+type Sites interface {
+	// CheckConnected returns an error if a request for the bucket is known to be futile. It does not block.
+	CheckConnected(b bucket.Record) error
+	// CheckPurge calls [Collector.HandleCheck] at the other site.
+	CheckPurge(ctx context.Context, b bucket.Record, p Proposal) (Consent, error)
+	// FinishPurge calls [Collector.HandleFinish] at the other site.
+	FinishPurge(ctx context.Context, b bucket.Record, p Proposal) error
+}
+
+// Limits on a [Proposal].
+const (
+	MaxProposalKeys = DefaultCollectKeys / linkedKeyWeight
+	// MaxProposalBytes limits the approximate encoded size of the keys and their objects.
+	MaxProposalBytes = 4 << 20
+	// linkedKeyWeight is the number of ordinary keys that a key of a linked bucket displaces from a round.
+	linkedKeyWeight = 4
+)
+
+// A Proposal lists the keys of one bucket that a site wants to purge.
+type Proposal struct {
+	Keys []ProposedKey
+	// Keep lists the actors that the proposing site needs in the vectors of the keys to prune.
+	Keep []version.Actor
+}
+
+// A ProposedKey is one key of a [Proposal].
+type ProposedKey struct {
+	Key    string
+	Action purge.Action
+	// Object has no values. It takes the place of a hash, because hashes differ between sites.
+	Object object.Object
+}
+
+// Consent is a site's response to a [Proposal].
+type Consent struct {
+	// Agreed lists the indexes of the proposed keys that all owners have confirmed.
+	Agreed []uint32
+	// Keep lists the actors that this site needs in the vectors of the keys to prune.
+	Keep []version.Actor
+	// Obstacle describes the members that have blocked keys, if any.
+	Obstacle string
+}
+
+var errLinkChanged = errors.New("the link was changed during the request")
+
+// HandleCheck reports which keys of a proposal all owners at this site hold on disk. It changes nothing.
+func (r *Collector) HandleCheck(ctx context.Context, b bucket.Record, p Proposal) (Consent, error) {
+	core, err := r.newProposedRound(b, p)
+	if err != nil {
+		return Consent{}, err
+	}
+	r.runUntil(ctx, core, purge.Bumping)
+	consent := Consent{Keep: core.KeptActors(), Obstacle: r.describe(core.Blockers())}
+	agreed := keysOf(core, b)
+	for i, k := range p.Keys {
+		if agreed[k.Key] {
+			consent.Agreed = append(consent.Agreed, uint32(i))
+		}
+	}
+	return consent, ctx.Err()
+}
+
+// HandleFinish runs a complete round for the keys of a proposal. All owners at the proposing site must
+// have confirmed them. It returns an error if the round was aborted, but not if single keys were blocked.
+func (r *Collector) HandleFinish(ctx context.Context, b bucket.Record, p Proposal) error {
+	core, err := r.newProposedRound(b, p)
+	if err != nil {
+		return err
+	}
+	r.runUntil(ctx, core, purge.Done)
+	res := core.Result()
+	r.metrics.count(len(p.Keys), res)
+	if res.Stopped {
+		return errors.New(cmp.Or(r.describe(res.Blockers), "the round was aborted"))
+	}
+	return ctx.Err()
+}
+
+// newProposedRound starts a round for the keys that the other site of bucket b has proposed.
+func (r *Collector) newProposedRound(b bucket.Record, p Proposal) (*purge.Round, error) {
+	local, stored := r.opts.Local.opts.Replica, b.StoredName()
+	buckets := local.Buckets()
+	v, ok := r.view()
+	if current := buckets.Find(b.Name); !ok || current.Link.ID != b.Link.ID || current.Link.Peer.ID != b.Link.Peer.ID {
+		return nil, errLinkChanged
+	}
+	v.Links, v.Keep = buckets.LinkDigest(), p.Keep
+	partitions := local.View().Ring().Config().Partitions
+	keys := make([]purge.Key, len(p.Keys))
+	for i, k := range p.Keys {
+		if k.Object.Absent() || k.Action != purge.Delete && k.Action != purge.Prune {
+			return nil, errors.New("a proposed key has no object or no valid action")
+		}
+		ref := object.Ref{Partition: uint32(ring.Partition(stored, k.Key, partitions)), Bucket: stored, Key: k.Key}
+		keys[i] = purge.Key{Ref: ref, Hash: k.Object.Hash(stored, k.Key), Action: k.Action, Vector: k.Object.Vector}
+	}
+	slices.SortFunc(keys, func(a, b purge.Key) int { return purge.CompareRefs(a.Ref, b.Ref) })
+	return purge.New(v, keys), nil
+}
+
+func (r *Collector) describe(blockers []purge.Blocker) string {
+	var texts []string
+	for _, b := range blockers {
+		texts = append(texts, r.opts.PeerName(b.Node)+" "+b.Reason)
+	}
+	return strings.Join(texts, "; ")
+}
+
+// keysOf returns the keys of bucket b that are still part of a round.
+func keysOf(core *purge.Round, b bucket.Record) map[string]bool {
+	keys, stored := map[string]bool{}, b.StoredName()
+	for ref := range core.Refs() {
+		if ref.Bucket == stored {
+			keys[ref.Key] = true
+		}
+	}
+	return keys
+}
+
+// linkedRound holds a leader's state for the linked buckets during one round.
+type linkedRound struct {
+	r *Collector
+	// buckets is the registry by which the round decides which buckets are linked.
+	buckets bucket.Registry
+	// links has an element for each linked bucket in which the scan has found a candidate.
+	links []*linkedBucket
+}
+
+// linkedBucket holds the keys of one linked bucket during a round.
+type linkedBucket struct {
+	record   bucket.Record
+	stored   string
+	proposal Proposal
+	bytes    int
+	// err explains why some or all of the keys cannot be purged.
+	err error
+}
+
+// find returns the state of the bucket with the given stored name, or nil if the bucket is not linked.
+func (l *linkedRound) find(stored string) *linkedBucket {
+	name, _, _ := bucket.ParseStoredName(stored)
+	record := l.buckets.Find(name)
+	if !record.Link.IsPaired() {
+		return nil
+	}
+	if i := slices.IndexFunc(l.links, func(b *linkedBucket) bool { return b.stored == stored }); i >= 0 {
+		return l.links[i]
+	}
+	b := &linkedBucket{record: record, stored: stored, err: errors.New("this node cannot contact other sites")}
+	if sites := l.r.opts.Sites; sites != nil && stored == record.StoredName() {
+		b.err = sites.CheckConnected(record)
+	}
+	l.links = append(l.links, b)
+	return b
+}
+
+// weight returns how much of a round's capacity a key of the bucket takes, or 0 if the scan should skip
+// the bucket. The tombstones that pile up while a site is away then do not delay other buckets.
+func (l *linkedRound) weight(stored string) int {
+	switch b := l.find(stored); {
+	case b == nil:
+		return 1
+	case b.err != nil:
+		return 0
+	}
+	return linkedKeyWeight
+}
+
+// check proposes the candidates in linked buckets to their other sites. It returns the keys that the round
+// may include, in their original order, and the actors that it must not prune.
+func (l *linkedRound) check(ctx context.Context, candidates []purge.Key) (keys []purge.Key, keep []version.Actor) {
+	for i := range candidates {
+		if b := l.find(candidates[i].Ref.Bucket); b != nil {
+			l.propose(b, &candidates[i])
+		}
+	}
+	var mu sync.Mutex
+	agreed := map[[2]string]bool{}
+	l.forEachProposal(func(b *linkedBucket) {
+		var consent Consent
+		if consent, b.err = l.r.opts.Sites.CheckPurge(ctx, b.record, b.proposal); b.err != nil {
+			return
+		}
+		if consent.Obstacle != "" {
+			b.err = errors.New(consent.Obstacle)
+		}
+		mu.Lock()
+		defer mu.Unlock()
+		keep = append(keep, consent.Keep...)
+		for _, i := range consent.Agreed {
+			if int(i) < len(b.proposal.Keys) {
+				agreed[[2]string{b.stored, b.proposal.Keys[i].Key}] = true
+			}
+		}
+	})
+	return slices.DeleteFunc(candidates, func(k purge.Key) bool {
+		return l.find(k.Ref.Bucket) != nil && !agreed[[2]string{k.Ref.Bucket, k.Ref.Key}]
+	}), keep
+}
+
+// propose adds a candidate to the proposal of its bucket, and updates k to describe the proposed object.
+// It skips a key that does not fit, cannot be read, or has been written since it became a tombstone.
+func (l *linkedRound) propose(b *linkedBucket, k *purge.Key) {
+	o, err := l.r.opts.Local.opts.Replica.Get(k.Ref)
+	if err != nil || o.Absent() || k.Action == purge.Delete && o.Hash(k.Ref.Bucket, k.Ref.Key) != k.Hash {
+		return
+	}
+	o = o.WithoutValues()
+	if b.bytes += len(k.Ref.Key) + o.Size(); b.bytes <= MaxProposalBytes && len(b.proposal.Keys) < MaxProposalKeys {
+		k.Vector = o.Vector
+		b.proposal.Keys = append(b.proposal.Keys, ProposedKey{Key: k.Ref.Key, Action: k.Action, Object: o})
+	}
+}
+
+// finish asks the other sites to purge the keys that the round has proven. It withdraws the keys of a site
+// that fails to do so, because that site would only send the tombstones back.
+func (l *linkedRound) finish(ctx context.Context, core *purge.Round) {
+	for _, b := range l.links {
+		proven := keysOf(core, b.record)
+		b.proposal.Keys = slices.DeleteFunc(b.proposal.Keys, func(k ProposedKey) bool { return !proven[k.Key] })
+		b.proposal.Keep = core.KeptActors()
+	}
+	var mu sync.Mutex
+	l.forEachProposal(func(b *linkedBucket) {
+		if err := l.r.opts.Sites.FinishPurge(ctx, b.record, b.proposal); err != nil {
+			mu.Lock()
+			defer mu.Unlock()
+			b.err = err
+			core.Withdraw(b.stored)
+		}
+	})
+}
+
+// forEachProposal calls send concurrently for the buckets that have proposed keys, and waits for all calls.
+func (l *linkedRound) forEachProposal(send func(*linkedBucket)) {
+	var calls sync.WaitGroup
+	for _, b := range l.links {
+		if len(b.proposal.Keys) > 0 {
+			calls.Go(func() { send(b) })
+		}
+	}
+	calls.Wait()
+}
+
+// addBlockers adds the links that have blocked keys to the blockers of a round. They are attributed to
+// this node, because the nodes of other sites are not members.
+func (l *linkedRound) addBlockers(blockers []purge.Blocker) []purge.Blocker {
+	self := l.r.opts.Local.opts.Replica.Self()
+	for _, b := range l.links {
+		if b.err == nil {
+			continue
+		}
+		reason := fmt.Sprintf("waits for the other site of link %s: %v", b.record.Link.Name(), b.err)
+		if i := slices.IndexFunc(blockers, func(x purge.Blocker) bool { return x.Node == self }); i >= 0 {
+			blockers[i].Reason += "; " + reason
+		} else {
+			blockers = append(blockers, purge.Blocker{Node: self, Reason: reason})
+		}
+	}
+	return blockers
+}

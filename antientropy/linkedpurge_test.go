@@ -1,0 +1,138 @@
+package antientropy
+
+import (
+	"context"
+	"errors"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"starling/antientropy/purge"
+	"starling/store/bucket"
+	"starling/store/object"
+)
+
+// fakeSites is another site that agrees to every proposal, unless one of its errors is set.
+type fakeSites struct {
+	w                               *purgeWorld
+	connectErr, checkErr, finishErr error
+	// onCheck and onFinish are called with the world's lock.
+	onCheck, onFinish func()
+}
+
+func (f *fakeSites) CheckConnected(bucket.Record) (err error) {
+	f.w.locked(func() { err = f.connectErr })
+	return err
+}
+
+func (f *fakeSites) CheckPurge(_ context.Context, _ bucket.Record, p Proposal) (c Consent, err error) {
+	for i := range p.Keys {
+		c.Agreed = append(c.Agreed, uint32(i))
+	}
+	f.w.locked(func() { f.onCheck(); err = f.checkErr })
+	return c, err
+}
+
+func (f *fakeSites) FinishPurge(context.Context, bucket.Record, Proposal) (err error) {
+	f.w.locked(func() { f.onFinish(); err = f.finishErr })
+	return err
+}
+
+// linkedRegistry returns a registry in which the bucket of purgeRef is linked.
+func linkedRegistry() bucket.Registry {
+	r := bucket.Record{Name: purgeRef(0).Bucket}.Declare(bucket.Properties{Changes: time.Hour}, [16]byte{1})
+	r.Link = bucket.Link{Number: 1, ID: 1, Shards: 1, Peer: bucket.Peer{ID: 2, URLs: "http://b"}}
+	return bucket.Registry{r}
+}
+
+func (w *purgeWorld) setBuckets(g bucket.Registry) {
+	for _, node := range w.Nodes {
+		node.Replica.SetBuckets(g)
+	}
+}
+
+// inLinkedWorld runs a test on a cluster that holds one tombstone, in a linked bucket.
+func inLinkedWorld(t *testing.T, test func(w *purgeWorld, other *fakeSites, ref object.Ref)) {
+	other := &fakeSites{onCheck: func() {}, onFinish: func() {}}
+	inPurgeWorld(t, 5, func(o *CollectorOptions) { o.Sites = other }, func(w *purgeWorld) {
+		other.w = w
+		w.setBuckets(linkedRegistry())
+		w.deleted(purgeRef(0))
+		test(w, other, purgeRef(0))
+	})
+}
+
+func TestEveryFailureOfTheOtherSiteBlocksThePurge(t *testing.T) {
+	inLinkedWorld(t, func(w *purgeWorld, other *fakeSites, ref object.Ref) {
+		for _, err := range []*error{&other.connectErr, &other.checkErr, &other.finishErr} {
+			*err = errors.New("away")
+			w.afterRounds(1)
+			if b := w.blockers(); w.traces(ref) != 3 || len(b) != 1 || b[0].Reason != "waits for the other site of link 0000000000000001: away" {
+				t.Fatalf("%d copies, blockers %+v", w.traces(ref), b)
+			}
+			*err = nil
+		}
+		if w.afterRounds(1); w.traces(ref) != 0 {
+			t.Errorf("%d copies are left", w.traces(ref))
+		}
+	})
+}
+
+// A fetch that began under an epoch from before the other site's consent may still hold the deleted value.
+func TestAnEpochFromDuringTheCheckDoesNotCount(t *testing.T) {
+	inLinkedWorld(t, func(w *purgeWorld, other *fakeSites, ref object.Ref) {
+		var atCheck, atFinish uint64
+		other.onCheck = func() { w.setEpoch(w.epoch + 1); atCheck = w.epoch }
+		other.onFinish = func() { atFinish = w.epoch }
+		if w.afterRounds(1); w.traces(ref) != 0 || atFinish <= atCheck {
+			t.Errorf("%d copies are left; the check ended in epoch %d, and the proof in epoch %d", w.traces(ref), atCheck, atFinish)
+		}
+	})
+}
+
+func TestMembersMustAgreeOnTheLinks(t *testing.T) {
+	removed := linkedRegistry()
+	removed[0].Link = removed[0].Link.Removed()
+	for name, leader := range map[string]bucket.Registry{"not linked yet": nil, "no longer linked": removed} {
+		for _, duringRound := range []bool{false, true} {
+			inLinkedWorld(t, func(w *purgeWorld, _ *fakeSites, ref object.Ref) {
+				w.setBuckets(leader)
+				_, others := w.owners(ref)
+				w.onRaise = func() { others[0].view.Replica.SetBuckets(linkedRegistry()) }
+				if !duringRound {
+					w.onRaise()
+					w.onRaise = func() { w.setBuckets(leader) }
+				}
+				w.afterRounds(1)
+				if b := w.blockers(); w.traces(ref) != 3 || len(b) != 1 || !strings.Contains(b[0].Reason, "different list of links") {
+					t.Errorf("%s: %d copies, blockers %+v", name, w.traces(ref), b)
+				}
+			})
+		}
+	}
+}
+
+func TestOnlyKeysThatAllOwnersHoldAreConfirmed(t *testing.T) {
+	inLinkedWorld(t, func(w *purgeWorld, _ *fakeSites, ref object.Ref) {
+		owners, _ := w.owners(ref)
+		tombstone, err := owners[0].Get(ref)
+		if err != nil {
+			t.Fatal(err)
+		}
+		partial, absent := purgeRef(1), purgeRef(2)
+		owners, _ = w.owners(partial)
+		owners[0].MustMerge(partial, tombstone)
+		owners[1].MustMerge(partial, tombstone)
+		var p Proposal
+		for _, r := range []object.Ref{absent, partial, ref} {
+			p.Keys = append(p.Keys, ProposedKey{Key: r.Key, Action: purge.Delete, Object: tombstone})
+		}
+		w.mu.Unlock()
+		consent, err := w.collectors[w.IDs[0]].HandleCheck(context.Background(), linkedRegistry()[0], p)
+		w.mu.Lock()
+		if err != nil || !slices.Equal(consent.Agreed, []uint32{2}) || w.traces(ref) != 3 || w.bumped != 0 {
+			t.Errorf("got %+v and the error %v; %d copies, %d new epochs", consent, err, w.traces(ref), w.bumped)
+		}
+	})
+}

@@ -1,0 +1,157 @@
+package client
+
+import (
+	"context"
+	"encoding/json"
+	"net/http"
+	"time"
+)
+
+// LinkState says whether a site receives the changes of the other site of a [Link].
+type LinkState string
+
+// The states of a link. Tombstones are purged only while both sites can reach each other.
+const (
+	// LinkWaiting means that the link's first invitation has not been accepted yet.
+	LinkWaiting LinkState = "waiting"
+	// LinkCopying means that the site compares all keys with the other site and copies those that differ.
+	// It follows new changes meanwhile.
+	LinkCopying LinkState = "copying"
+	// LinkFollowing is the normal state.
+	LinkFollowing LinkState = "following"
+	// LinkBlocked means that a key cannot be read at the other site, or cannot be stored at this one. Later
+	// changes may wait behind it.
+	LinkBlocked LinkState = "blocked"
+	// LinkDisconnected means that the other site cannot be reached, or cannot serve its changes.
+	LinkDisconnected LinkState = "disconnected"
+	// LinkPaused and LinkPeerPaused mean that an administrator has paused the link at this site, or at the
+	// other site.
+	LinkPaused     LinkState = "paused"
+	LinkPeerPaused LinkState = "peer-paused"
+	// LinkRejected means that the other site does not accept this site's credential, for example because it
+	// has removed the link or dropped the bucket.
+	LinkRejected LinkState = "rejected"
+)
+
+// Link describes a link between a bucket and the bucket of the same name in another cluster. Its state and
+// lag refer to the changes that this site pulls. The other site reports the opposite direction.
+type Link struct {
+	// ID identifies this site's half of the link in logs and in [PurgeBlocker.Reason].
+	ID string `json:"id"`
+	// Bucket and Error are omitted unless the caller is an admin, because they reveal names.
+	Bucket string    `json:"bucket,omitempty"`
+	State  LinkState `json:"state"`
+	Error  string    `json:"error,omitempty"`
+	// Inviting is true while this site has issued an invitation that has not been accepted.
+	Inviting bool `json:"inviting,omitempty"`
+	// PeerCluster is the ID of the other cluster, and PeerURLs are its addresses.
+	PeerCluster string   `json:"peer_cluster,omitempty"`
+	PeerURLs    []string `json:"peer_urls,omitempty"`
+	// Pullers names the member that pulls each shard of the keys.
+	Pullers []string `json:"pullers,omitempty"`
+	// LagSeconds is the age of the oldest change that this site may lack, not counting the keys that it has
+	// yet to copy. It includes any difference between the sites' clocks, and grows while the link is down.
+	LagSeconds float64 `json:"lag_seconds"`
+	// LagKeys estimates the changes that the other site had yet to send when it last responded.
+	LagKeys int64 `json:"lag_keys"`
+	// Through is a time, by the other site's clock, before which all writes that a strict quorum acknowledged
+	// there have been merged here. It is zero until the first copy is complete.
+	Through Time `json:"through,omitzero"`
+	// ComparedKeys is the progress of the current or last copy, out of about TotalKeys. It also counts deleted
+	// and changed keys, so it can exceed TotalKeys. TotalKeys is 0 if it is unknown.
+	ComparedKeys int64 `json:"compared_keys"`
+	TotalKeys    int64 `json:"total_keys"`
+}
+
+// LinksDocument is the response to GET /v1/links.
+type LinksDocument struct {
+	Links []Link `json:"links"`
+}
+
+// InvitationDocument is the response to POST /v1/links/{bucket}/invite.
+type InvitationDocument struct {
+	// Invitation contains a secret. Give it only to the administrator of the other cluster.
+	Invitation string `json:"invitation"`
+}
+
+// InviteOptions are the options of [Client.InviteLink]. Nil selects the defaults.
+type InviteOptions struct {
+	// URLs lists up to 16 base URLs, such as https://a.example:4700, at which the other site reaches this
+	// one. The default is the advertised addresses of the current members.
+	URLs []string `json:"urls,omitempty"`
+	// Renew issues a new invitation for an existing link, to replace its credentials, addresses and CAs. The
+	// link is interrupted until the other site accepts the invitation.
+	Renew bool `json:"renew,omitempty"`
+}
+
+// LinkTimeout is the longest that a node takes to add or change a link.
+const LinkTimeout = 30 * time.Second
+
+// Links returns the cluster's links, sorted by bucket.
+func (c *Client) Links(ctx context.Context) ([]Link, error) {
+	doc, err := callJSON[LinksDocument](ctx, c, &call{op: "links", method: http.MethodGet, path: "/v1/links"})
+	if err != nil {
+		return nil, err
+	}
+	return doc.Links, nil
+}
+
+// InviteLink starts to link a bucket with another cluster, and returns the invitation to pass to
+// [Client.AcceptLink] there. It turns on the bucket's change feed. All members must be up.
+//
+// It fails with a [*Problem] of status 409 if the bucket is linearizable or already linked.
+func (c *Client) InviteLink(ctx context.Context, bucket string, o *InviteOptions) (invitation string, err error) {
+	if o == nil {
+		o = &InviteOptions{}
+	}
+	doc, err := changeLink[InvitationDocument](ctx, c, bucket, "invite", o)
+	if err != nil {
+		return "", err
+	}
+	return doc.Invitation, nil
+}
+
+// AcceptLink links a bucket with the cluster that issued the invitation, or renews that link. Both sites
+// then copy each other's keys in the background. urls is as in [InviteOptions], and may be nil. A failed
+// call may be repeated with the same invitation.
+//
+// It fails with a [*Problem] of status 409 if the buckets have different modes, or if both have had a link
+// before.
+func (c *Client) AcceptLink(ctx context.Context, bucket, invitation string, urls []string) (*Link, error) {
+	return changeLink[Link](ctx, c, bucket, "accept", struct {
+		Invitation string   `json:"invitation"`
+		URLs       []string `json:"urls,omitempty"`
+	}{invitation, urls})
+}
+
+// PauseLink stops a bucket's link in both directions. Both sites keep the bucket's tombstones meanwhile.
+func (c *Client) PauseLink(ctx context.Context, bucket string) (*Link, error) {
+	return changeLink[Link](ctx, c, bucket, "pause", struct{}{})
+}
+
+// ResumeLink undoes [Client.PauseLink] at this site.
+func (c *Client) ResumeLink(ctx context.Context, bucket string) (*Link, error) {
+	return changeLink[Link](ctx, c, bucket, "resume", struct{}{})
+}
+
+// RemoveLink removes this site's half of a link, and works while the other site is unreachable. Both
+// buckets keep their keys. They can be linked again only after one of them has been dropped.
+func (c *Client) RemoveLink(ctx context.Context, bucket string) error {
+	if err := checkBucket(bucket); err != nil {
+		return err
+	}
+	k := &call{op: "remove-link", method: http.MethodDelete, path: "/v1/links/" + bucket, write: true, timeout: LinkTimeout, header: make(http.Header)}
+	_, err := c.do(ctx, k.confirm(bucket))
+	return err
+}
+
+func changeLink[T any](ctx context.Context, c *Client, bucket, action string, fields any) (*T, error) {
+	if err := checkBucket(bucket); err != nil {
+		return nil, err
+	}
+	body, err := json.Marshal(fields)
+	if err != nil {
+		return nil, err
+	}
+	return callJSON[T](ctx, c, &call{op: action + "-link", method: http.MethodPost, path: "/v1/links/" + bucket + "/" + action, body: body, timeout: LinkTimeout})
+}

@@ -1,0 +1,137 @@
+package link
+
+import (
+	"errors"
+	"fmt"
+	"math/rand/v2"
+	"slices"
+	"strings"
+	"testing"
+
+	"starling/antientropy"
+	"starling/antientropy/purge"
+	"starling/client"
+	"starling/gossip/state"
+	"starling/internal/clustertest"
+	"starling/internal/rpc/rpctest"
+	"starling/store/bucket"
+	"starling/store/datatype"
+	"starling/store/object"
+	"starling/store/version"
+)
+
+func messages() []rpctest.Message {
+	dot := version.Dot{Actor: 1 << 63, Seq: 9}
+	o := object.Object{Vector: version.Vector{dot}, Siblings: []object.Sibling{{Dot: dot, Value: []byte("v")}}}
+	half := offer{Mode: datatype.Counter, IsFirst: true, Members: 8, Peer: bucket.Peer{Cluster: [16]byte{1}, ID: 2, Verifier: [32]byte{3}, URLs: "http://a", CAs: "ca"}}
+	return []rpctest.Message{
+		rpctest.Of("invitation", invitation{Bucket: "b", Offer: half, Secret: "s"}, invitationEncoding),
+		rpctest.Of("pair-request", pairRequest{Offer: half, DryRun: true}, pairRequestEncoding),
+		rpctest.Of("pair-reply", pairReply{WasPaired: true}, pairReplyEncoding),
+		rpctest.Of("changes-request", changesRequest{Shard: 7, Shards: 8, Cursor: "c"}, changesRequestEncoding),
+		rpctest.Of("changes-frame", changesFrame{
+			Changes: []keyVersion{{Key: "k", Object: o, Size: 5}}, Cursor: "c", InSnapshot: true, SnapshotKeys: 1, TotalKeys: 2, Backlog: 3, ThroughMS: 4, OldestMS: 5,
+			Blocked: "b", Pressure: 100, Failure: "f", IsExpired: true,
+		}, changesFrameEncoding),
+		rpctest.Of("fetch-request", []wantedKey{{Key: "k", Have: o.Vector}}, fetchRequestEncoding),
+		rpctest.Of("fetch-reply", fetchReply{Objects: []fetchedObject{{Index: 1, Object: o}}, Pressure: 1}, fetchReplyEncoding),
+		rpctest.Of("proposal", antientropy.Proposal{Keys: []antientropy.ProposedKey{{Key: "k", Action: purge.Prune, Object: o}}, Keep: []version.Actor{1}}, proposalEncoding),
+		rpctest.Of("consent", antientropy.Consent{Agreed: []uint32{0, 2}, Keep: []version.Actor{1}, Obstacle: "o"}, consentEncoding),
+		rpctest.Of("progress", []progress{{
+			shardID: shardID{1, 2}, Handovers: 3, AdvancedMS: 4, UpdatedMS: 5, Cursor: "c", Basis: 6, State: client.LinkBlocked, Error: "e",
+			LagMS: 7, Backlog: 8, ThroughMS: 9, ComparedKeys: 10, TotalKeys: 11,
+		}}, progressEncoding),
+	}
+}
+
+func TestMessages(t *testing.T) { rpctest.Check(t, messages()) }
+
+func FuzzMessages(f *testing.F) { rpctest.Fuzz(f, messages()) }
+
+// Whatever happens to the local object between the comparison and the merge, no sibling loses its value.
+func TestOmittedValuesAreRestored(t *testing.T) {
+	rng := rand.New(rand.NewPCG(1, 1))
+	for range 200 {
+		sites := make([]object.Object, 2)
+		var have version.Vector
+		for seq := uint64(1); seq < 30; seq++ {
+			i := rng.IntN(2)
+			switch dot := (version.Dot{Actor: version.Actor(1 + i), Seq: seq}); rng.IntN(8) {
+			case 0, 1:
+				sites[i] = object.Merge(sites[i], sites[1-i])
+			case 2:
+				have = sites[0].Vector
+			case 3:
+				sites[i], _ = sites[i].Update(sites[i].Vector, object.Sibling{Dot: dot, Value: []byte(dot.String())}, object.Limits{})
+			default:
+				sites[i], _ = sites[i].Update(nil, object.Sibling{Dot: dot, Value: []byte(dot.String())}, object.Limits{})
+			}
+			sent := omitValues(sites[1], have)
+			got, ok := restoreValues(sent, have, sites[0])
+			if want := object.Merge(sites[0], sites[1]); !ok || !slices.Equal(got.Append(nil), want.Append(nil)) {
+				t.Fatalf("got %+v, want %+v", got, want)
+			}
+			isOmitted := func(s object.Sibling) bool { return s.Value == nil }
+			if _, ok := restoreValues(sent, have, object.Object{}); ok == slices.ContainsFunc(sent.Siblings, isOmitted) {
+				t.Fatalf("after a purge, restoring %+v reported %v", sent, ok)
+			}
+		}
+	}
+}
+
+func TestAnObjectThatIsTooLargeIsReported(t *testing.T) {
+	s := &Service{opts: Options{MaxObjectBytes: 100}}
+	_, err := s.compare(t.Context(), "b", []keyVersion{{Key: "small", Size: 1}, {Key: "large", Size: 401}}, 1)
+	if err == nil || stateOf(err) != client.LinkBlocked || !strings.Contains(err.Error(), `key "large" has 401 bytes`) {
+		t.Errorf("got the error %v", err)
+	}
+}
+
+func TestAFailingPullerDoesNotDisplaceANewerCursor(t *testing.T) {
+	advancing := progress{AdvancedMS: 2, UpdatedMS: 2, Cursor: "new"}
+	failing := progress{AdvancedMS: 1, UpdatedMS: 9, Cursor: "old", Handovers: 4, Error: "cut off"}
+	for _, order := range [][]progress{{advancing, failing}, {failing, advancing}} {
+		var table progressTable
+		table.merge(order...)
+		if got := table.get(shardID{}); got.Cursor != "new" || got.Handovers != 4 || got.Error != "" {
+			t.Errorf("got %+v", got)
+		}
+	}
+}
+
+// fixedCluster is a [Cluster] that only has a map.
+type fixedCluster struct {
+	Cluster
+	m state.Map
+}
+
+func (c fixedCluster) Map() state.Map { return c.m }
+
+func TestEachSecretIsGoodForOneThing(t *testing.T) {
+	local := clustertest.New(t, clustertest.Options{Nodes: 1, Partitions: 4}).Nodes[0].Replica
+	s := &Service{opts: Options{Replica: local, Cluster: fixedCluster{m: state.Map{Settings: state.Settings{Secret: [32]byte{1}}}}, IsVerified: func() bool { return true }}}
+	paired := bucket.Link{Number: 1, ID: 1, Shards: 1, Peer: bucket.Peer{ID: 9, Verifier: verifierOf("peer")}}
+	waiting := bucket.Link{Number: 1, ID: 2, IsInviting: true, Peer: paired.Peer} // It is only reserved for the peer.
+	local.SetBuckets(bucket.Registry{{Name: "paired", Link: paired}, {Name: "removed", Link: paired.Removed()}, {Name: "waiting", Link: waiting}})
+	secrets := map[string]string{
+		"peer": "peer", "empty": "", "own": s.secret(purposeCredential, &paired), "of no link": s.secret(purposeInvitation, &bucket.Link{}),
+		"invitation 1": s.secret(purposeInvitation, &paired), "invitation 2": s.secret(purposeInvitation, &waiting),
+	}
+	var accepted []string
+	for name, secret := range secrets {
+		for _, b := range []string{"paired", "removed", "waiting", "unknown"} {
+			for id := range uint64(3) {
+				for _, op := range []string{opPair, opFetch} {
+					_, err := s.Authenticate(Request{Bucket: b, Operation: op, Authorization: formatAuthorization(id, secret)})
+					if !errors.Is(err, ErrRejected) {
+						accepted = append(accepted, fmt.Sprint(name, ": ", op, " ", b, " ", id))
+					}
+				}
+			}
+		}
+	}
+	slices.Sort(accepted)
+	if want := []string{"invitation 1: pair paired 1", "invitation 2: pair waiting 2", "peer: fetch paired 1"}; !slices.Equal(accepted, want) {
+		t.Errorf("accepted %q, want %q", accepted, want)
+	}
+}

@@ -1,0 +1,231 @@
+package link
+
+import (
+	"math"
+
+	"starling/antientropy"
+	"starling/antientropy/purge"
+	"starling/client"
+	"starling/internal/rpc"
+	"starling/store"
+	"starling/store/bucket"
+	"starling/store/datatype"
+	"starling/store/object"
+	"starling/store/version"
+)
+
+// The operations that a site serves for its peer. A request is one message in the body of a POST. A
+// response is a sequence of messages, each preceded by its length as a varint.
+const (
+	opPair    = "pair"    // pairRequest, pairReply
+	opChanges = "changes" // changesRequest, any number of changesFrame
+	opFetch   = "fetch"   // a list of wantedKey, fetchReply
+	opCheck   = "check"   // antientropy.Proposal, antientropy.Consent
+	opFinish  = "finish"  // antientropy.Proposal, an empty message
+)
+
+// Limits on messages.
+const (
+	// maxFetchKeys limits the keys of a fetch, and those of a changesFrame.
+	maxFetchKeys = 1024
+	// maxFetchBytes limits the size of a fetch request, and the objects of its reply. A single object may
+	// exceed it.
+	maxFetchBytes = 1 << 20
+	// maxRequestBytes limits every request. Proposals are the largest.
+	maxRequestBytes = antientropy.MaxProposalBytes + 2<<20
+	maxCursorBytes  = 64 << 10
+	maxKeptActors   = 1 << 17
+)
+
+// offer describes one half of a link to the other site.
+type offer struct {
+	Peer bucket.Peer
+	Mode datatype.Mode
+	// IsFirst is true if the bucket has had no other link.
+	IsFirst bool
+	// Members is the number of members, up to [bucket.MaxLinkShards].
+	Members uint8
+}
+
+func codeOffer(c *rpc.Codec, o *offer) {
+	cluster, verifier := o.Peer.Cluster[:], o.Peer.Verifier[:]
+	c.Bytes(1, &cluster, len(o.Peer.Cluster))
+	c.Fixed(2, &o.Peer.ID)
+	c.Bytes(3, &verifier, len(o.Peer.Verifier))
+	c.Text(4, &o.Peer.URLs, bucket.MaxPeerURLBytes)
+	c.Text(5, &o.Peer.CAs, bucket.MaxPeerCABytes)
+	rpc.Number(c, 6, &o.Mode, math.MaxUint8)
+	c.Flag(7, &o.IsFirst)
+	rpc.Number(c, 8, &o.Members, bucket.MaxLinkShards)
+	if c.Reading() {
+		copy(o.Peer.Cluster[:], cluster)
+		copy(o.Peer.Verifier[:], verifier)
+	}
+}
+
+// invitation is what an operator carries from the first site to the second.
+type invitation struct {
+	Bucket string
+	Offer  offer
+	// Secret authenticates the pairRequest.
+	Secret string
+}
+
+var invitationEncoding = rpc.Message(func(c *rpc.Codec, x *invitation) {
+	c.Text(1, &x.Bucket, bucket.MaxNameBytes)
+	rpc.One(c, 2, &x.Offer, codeOffer)
+	c.Short(3, &x.Secret)
+})
+
+// pairRequest accepts an invitation. If DryRun is set, it only checks that this would succeed.
+type pairRequest struct {
+	Offer  offer
+	DryRun bool
+}
+
+var pairRequestEncoding = rpc.Message(func(c *rpc.Codec, q *pairRequest) {
+	rpc.One(c, 1, &q.Offer, codeOffer)
+	c.Flag(2, &q.DryRun)
+})
+
+// pairReply reports whether the two halves were already paired before the request.
+type pairReply struct{ WasPaired bool }
+
+var pairReplyEncoding = rpc.Message(func(c *rpc.Codec, a *pairReply) { c.Flag(1, &a.WasPaired) })
+
+// changesRequest opens the change feed of one shard. Without a cursor, the feed begins with all keys.
+type changesRequest struct {
+	Shard, Shards int
+	Cursor        string
+}
+
+var changesRequestEncoding = rpc.Message(func(c *rpc.Codec, q *changesRequest) {
+	rpc.Number(c, 1, &q.Shard, bucket.MaxLinkShards-1)
+	rpc.Number(c, 2, &q.Shards, bucket.MaxLinkShards)
+	c.Text(3, &q.Cursor, maxCursorBytes)
+})
+
+// keyVersion describes the state of a key at the other site.
+type keyVersion struct {
+	Key string
+	// Object has no values, and Size is the size of the complete object in bytes.
+	Object object.Object
+	Size   int
+}
+
+// changesFrame is one batch of a change feed. A frame without changes is a heartbeat.
+type changesFrame struct {
+	Changes []keyVersion
+	// Cursor covers this frame and all earlier ones. Most frames omit it, because it is long.
+	Cursor     string
+	InSnapshot bool
+	// SnapshotKeys is the number of changes if they were read during the snapshot, and otherwise 0.
+	// TotalKeys estimates the number of keys in the bucket. At most the first frame of shard 0 has it.
+	SnapshotKeys, TotalKeys int64
+	// Backlog, ThroughMS and Blocked come from the feed's checkpoint. OldestMS is the time of the oldest
+	// change that the feed has not delivered, or the time of sending if there is none.
+	Backlog, ThroughMS, OldestMS int64
+	Blocked                      string
+	// Pressure is the sender's [throttle.Congestion.Pressure], in percent.
+	Pressure uint8
+	// Failure ends the stream. IsExpired is true if the puller must then start over without a cursor.
+	Failure   string
+	IsExpired bool
+}
+
+var changesFrameEncoding = rpc.Message(func(c *rpc.Codec, f *changesFrame) {
+	rpc.List(c, 1, &f.Changes, maxFetchKeys, func(c *rpc.Codec, k *keyVersion) {
+		c.Text(1, &k.Key, store.MaxKeyBytes)
+		c.Object(2, &k.Object)
+		rpc.Number(c, 3, &k.Size, math.MaxInt32)
+	})
+	c.Text(2, &f.Cursor, maxCursorBytes)
+	c.Flag(3, &f.InSnapshot)
+	c.Signed(4, &f.TotalKeys)
+	c.Signed(5, &f.Backlog)
+	c.Signed(6, &f.ThroughMS)
+	c.Signed(7, &f.OldestMS)
+	c.Short(8, &f.Blocked)
+	rpc.Number(c, 9, &f.Pressure, 100)
+	c.Short(10, &f.Failure)
+	c.Flag(11, &f.IsExpired)
+	c.Signed(12, &f.SnapshotKeys)
+})
+
+// wantedKey is a key to fetch. The reply omits the values of the siblings that Have covers.
+type wantedKey struct {
+	Key  string
+	Have version.Vector
+	// size is the [keyVersion.Size] that the puller expects. It is not sent.
+	size int
+}
+
+var fetchRequestEncoding = rpc.Message(func(c *rpc.Codec, keys *[]wantedKey) {
+	rpc.List(c, 1, keys, maxFetchKeys, func(c *rpc.Codec, k *wantedKey) {
+		c.Text(1, &k.Key, store.MaxKeyBytes)
+		c.Vector(2, &k.Have)
+	})
+})
+
+// fetchReply holds the objects of at least one of the requested keys.
+type fetchReply struct {
+	Objects  []fetchedObject
+	Pressure uint8 // as in changesFrame
+}
+
+// fetchedObject is the object of the requested key with the given index. It may be absent.
+type fetchedObject struct {
+	Index  int
+	Object object.Object
+}
+
+var fetchReplyEncoding = rpc.Message(func(c *rpc.Codec, a *fetchReply) {
+	rpc.List(c, 1, &a.Objects, maxFetchKeys, func(c *rpc.Codec, o *fetchedObject) {
+		rpc.Number(c, 1, &o.Index, maxFetchKeys-1)
+		c.Object(2, &o.Object)
+	})
+	rpc.Number(c, 2, &a.Pressure, 100)
+})
+
+var proposalEncoding = rpc.Message(func(c *rpc.Codec, p *antientropy.Proposal) {
+	rpc.List(c, 1, &p.Keys, antientropy.MaxProposalKeys, func(c *rpc.Codec, k *antientropy.ProposedKey) {
+		c.Text(1, &k.Key, store.MaxKeyBytes)
+		rpc.Number(c, 2, &k.Action, uint64(purge.Prune))
+		c.Object(3, &k.Object)
+	})
+	rpc.Packed(c, 2, &p.Keep, maxKeptActors)
+})
+
+var consentEncoding = rpc.Message(func(c *rpc.Codec, a *antientropy.Consent) {
+	rpc.Packed(c, 1, &a.Agreed, antientropy.MaxProposalKeys)
+	rpc.Packed(c, 2, &a.Keep, maxKeptActors)
+	c.Short(3, &a.Obstacle)
+})
+
+// progressMethod returns all that a member of the same site knows about the progress of the shards.
+var progressMethod = rpc.NewMethod(110, "link_progress", rpc.Bulk, rpc.None, progressEncoding)
+
+// progressEncoding is also the format in which a node saves the progress on its disk.
+var progressEncoding = rpc.Message(func(c *rpc.Codec, all *[]progress) {
+	rpc.List(c, 1, all, bucket.MaxRecords*bucket.MaxLinkShards, codeProgress)
+})
+
+func codeProgress(c *rpc.Codec, p *progress) {
+	c.Fixed(1, &p.Link)
+	rpc.Number(c, 2, &p.Shard, bucket.MaxLinkShards-1)
+	rpc.Number(c, 3, &p.Handovers, math.MaxUint32)
+	c.Signed(4, &p.AdvancedMS)
+	c.Signed(5, &p.UpdatedMS)
+	c.Text(6, &p.Cursor, maxCursorBytes)
+	c.Fixed(7, &p.Basis)
+	state := string(p.State)
+	if c.Short(8, &state); c.Reading() {
+		p.State = client.LinkState(state)
+	}
+	c.Short(9, &p.Error)
+	c.Signed(10, &p.LagMS)
+	c.Signed(11, &p.Backlog)
+	c.Signed(12, &p.ThroughMS)
+	c.Signed(13, &p.ComparedKeys)
+	c.Signed(14, &p.TotalKeys)
+}

@@ -1,0 +1,256 @@
+package link
+
+import (
+	"bufio"
+	"bytes"
+	"context"
+	"crypto/tls"
+	"crypto/x509"
+	"encoding/binary"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"maps"
+	"net"
+	"net/http"
+	"net/url"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"starling/client"
+	"starling/internal/rpc"
+	"starling/store/bucket"
+)
+
+// This file sends requests to the other site.
+
+const (
+	// dialTimeout limits connecting to the other site, and separately the TLS handshake.
+	dialTimeout = 5 * time.Second
+	// silenceTimeout is how long a request may go without sending or receiving a byte. It exceeds the time
+	// between two heartbeats of a feed, and keysTimeout.
+	silenceTimeout = 15 * time.Second
+	// purgeTimeout replaces silenceTimeout for the requests of the purge, which wait for a new epoch.
+	purgeTimeout = 45 * time.Second
+	// maxProblemBytes limits how much of an error response is read.
+	maxProblemBytes = 16 << 10
+)
+
+// The types of the problems that a site responds with. Package httpapi defines them.
+const (
+	problemPaused   = "/problems/link-paused"
+	problemConflict = "/problems/link-conflict"
+)
+
+// clientCache holds an HTTP client for each set of CAs that a link trusts. The zero value is empty.
+type clientCache struct {
+	mu    sync.Mutex
+	byCAs map[string]*http.Transport
+}
+
+// get returns the client for the given [bucket.Peer.CAs].
+func (c *clientCache) get(cas string, dial func(context.Context, string) (net.Conn, error)) *http.Transport {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if t := c.byCAs[cas]; t != nil {
+		return t
+	}
+	t := &http.Transport{
+		DialContext: func(ctx context.Context, _, addr string) (net.Conn, error) {
+			ctx, cancel := context.WithTimeout(ctx, dialTimeout)
+			defer cancel()
+			return dial(ctx, addr)
+		},
+		TLSHandshakeTimeout: dialTimeout, IdleConnTimeout: 30 * time.Second, MaxIdleConnsPerHost: bucket.MaxLinkShards, DisableCompression: true,
+	}
+	if cas != "" {
+		// The system's CAs are trusted too, because the site may be behind a proxy with a public certificate.
+		roots, err := x509.SystemCertPool()
+		if err != nil {
+			roots = x509.NewCertPool()
+		}
+		certificates, _ := x509.ParseCertificates([]byte(cas)) // They were checked when the link was paired.
+		for _, ca := range certificates {
+			roots.AddCert(ca)
+		}
+		t.TLSClientConfig = &tls.Config{RootCAs: roots, MinVersion: tls.VersionTLS13}
+	}
+	if c.byCAs == nil {
+		c.byCAs = map[string]*http.Transport{}
+	}
+	c.byCAs[cas] = t
+	return t
+}
+
+// retain closes the clients that no link in the registry needs.
+func (c *clientCache) retain(buckets bucket.Registry) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	maps.DeleteFunc(c.byCAs, func(cas string, t *http.Transport) bool {
+		isUsed := slices.ContainsFunc(buckets, func(r bucket.Record) bool { return r.Link.IsPaired() && r.Link.Peer.CAs == cas })
+		if !isUsed {
+			t.CloseIdleConnections()
+		}
+		return !isUsed
+	})
+}
+
+// A peer sends the requests of one link to one URL of the other site.
+type peer struct {
+	record    bucket.Record
+	url       string
+	secret    string
+	transport *http.Transport
+	// maxMessageBytes limits a message of a response.
+	maxMessageBytes int
+}
+
+// peerOf returns the peer for a paired link. endpoint selects one of the URLs, and may be any number that
+// is not negative.
+func (s *Service) peerOf(r bucket.Record, endpoint int) *peer {
+	urls := strings.Fields(r.Link.Peer.URLs)
+	return &peer{
+		record: r, url: urls[(int(r.Link.ID>>48)+endpoint)%len(urls)], secret: s.secret(purposeCredential, &r.Link),
+		transport: s.clients.get(r.Link.Peer.CAs, s.opts.Dial), maxMessageBytes: objectSizeFactor*s.opts.MaxObjectBytes + FetchBytes,
+	}
+}
+
+// A response is the body of a successful request. The caller must close it.
+type response struct {
+	peer *peer
+	body io.Closer
+	in   *bufio.Reader
+	// ctx is canceled when watchdog fires.
+	ctx      context.Context
+	cancel   context.CancelCauseFunc
+	watchdog *time.Timer
+	timeout  time.Duration
+}
+
+// readerFunc implements [io.Reader] with a function.
+type readerFunc func([]byte) (int, error)
+
+func (f readerFunc) Read(b []byte) (int, error) { return f(b) }
+
+// open sends a request, and returns once the response has begun.
+func (p *peer) open(ctx context.Context, op string, body []byte) (*response, error) {
+	r := &response{peer: p, timeout: silenceTimeout}
+	if op == opCheck || op == opFinish {
+		r.timeout = purgeTimeout
+	}
+	r.ctx, r.cancel = context.WithCancelCause(ctx)
+	r.watchdog = time.AfterFunc(r.timeout, func() { r.cancel(fmt.Errorf("no response for %v", r.timeout)) })
+	req, err := http.NewRequestWithContext(r.ctx, http.MethodPost, p.url+"/v1/links/"+p.record.Name+"/peer/"+op, bytes.NewReader(body))
+	if err != nil {
+		r.close()
+		return nil, err
+	}
+	// All operations can be repeated. The empty Idempotency-Key is not sent, but lets net/http retry a
+	// request whose idle connection the server has closed.
+	req.Header = http.Header{"Authorization": {formatAuthorization(p.record.Link.Peer.ID, p.secret)}, "User-Agent": {""}, "Idempotency-Key": nil}
+	resp, err := p.transport.RoundTrip(req)
+	if err != nil {
+		defer r.close()
+		return nil, r.transportError(err)
+	}
+	r.body = resp.Body
+	r.in = bufio.NewReader(readerFunc(func(b []byte) (int, error) {
+		r.watchdog.Reset(r.timeout)
+		defer r.watchdog.Stop()
+		return resp.Body.Read(b)
+	}))
+	if resp.StatusCode != http.StatusOK {
+		defer r.close()
+		return nil, r.problem(resp.StatusCode)
+	}
+	return r, nil
+}
+
+func (r *response) close() {
+	r.watchdog.Stop()
+	if r.body != nil {
+		_ = r.body.Close() // Nothing more is read.
+	}
+	r.cancel(nil)
+}
+
+// transportError describes a failure of the connection.
+func (r *response) transportError(err error) error {
+	if cause := context.Cause(r.ctx); cause != nil {
+		err = cause
+	}
+	if !errors.Is(err, context.Canceled) {
+		r.peer.transport.CloseIdleConnections() // They have probably failed too, and each would cost a timeout.
+	}
+	return fmt.Errorf("%w: %s: %w", ErrUnreachable, r.peer.url, err)
+}
+
+// problem returns the error for a response with a status other than 200.
+func (r *response) problem(status int) error {
+	p := client.Problem{Detail: http.StatusText(status)}
+	_ = json.NewDecoder(io.LimitReader(r.in, maxProblemBytes)).Decode(&p) // A proxy may respond in any format.
+	detail := strings.TrimSuffix(p.Detail, ".")
+	switch {
+	case status == http.StatusUnauthorized:
+		return fmt.Errorf("%w by %s: the other site has removed or renewed it, has dropped the bucket, or does not know of it yet", ErrRejected, r.peer.url)
+	case p.Type == problemPaused:
+		return fmt.Errorf("%w at the other site", ErrPaused)
+	case p.Type == problemConflict:
+		return fmt.Errorf("%w: the other site responded: %s", ErrConflict, detail)
+	}
+	return fmt.Errorf("%w: %s responded with status %d: %s", ErrUnreachable, r.peer.url, status, detail)
+}
+
+// receive reads the next message of a response.
+func receive[T any](r *response, encoding rpc.Encoding[T]) (message T, err error) {
+	size, err := binary.ReadUvarint(r.in)
+	if err != nil {
+		return message, r.transportError(err)
+	}
+	if size > uint64(r.peer.maxMessageBytes) {
+		return message, fmt.Errorf("the other site sent %d bytes, but this node accepts at most %d: raise max_value_bytes at this site", size, r.peer.maxMessageBytes)
+	}
+	b := make([]byte, size)
+	if _, err := io.ReadFull(r.in, b); err != nil {
+		return message, r.transportError(err)
+	}
+	if message, err = encoding.Decode(b); err != nil {
+		return message, fmt.Errorf("cannot decode the response of the other site, which may run a newer release: %w", err)
+	}
+	return message, nil
+}
+
+// call sends a request whose response has one message.
+func call[T any](ctx context.Context, p *peer, op string, body []byte, encoding rpc.Encoding[T]) (reply T, err error) {
+	r, err := p.open(ctx, op, body)
+	if err != nil {
+		return reply, err
+	}
+	defer r.close()
+	if reply, err = receive(r, encoding); err == nil {
+		_, _ = r.in.ReadByte() // The connection can be reused only once the end of the body has been read.
+	}
+	return reply, err
+}
+
+// maxURLs limits the URLs of a site.
+const maxURLs = 16
+
+// checkURLs returns an error wrapping [ErrInvalid] unless a site can be reached at the given base URLs.
+func checkURLs(urls []string, requireTLS bool) error {
+	if len(urls) == 0 || len(urls) > maxURLs || len(strings.Join(urls, " ")) > bucket.MaxPeerURLBytes {
+		return fmt.Errorf("%w: a site must have 1 to %d URLs with at most %d bytes in total", ErrInvalid, maxURLs, bucket.MaxPeerURLBytes)
+	}
+	for _, text := range urls {
+		switch u, err := url.Parse(text); {
+		case err != nil || u.Hostname() == "" || u.Scheme != "http" && u.Scheme != "https" || text != u.Scheme+"://"+u.Host:
+			return fmt.Errorf("%w: each URL must consist of http:// or https://, a host, and optionally a port", ErrInvalid)
+		case requireTLS && u.Scheme != "https":
+			return fmt.Errorf("%w: this cluster has security=require, so both sites must use https://, but one URL is %s", ErrInvalid, text)
+		}
+	}
+	return nil
+}

@@ -1,0 +1,235 @@
+package link
+
+import (
+	"cmp"
+	"context"
+	"maps"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"starling/client"
+	"starling/internal/rpc"
+	"starling/internal/sleep"
+	"starling/ring"
+	"starling/store/bucket"
+)
+
+const (
+	// shareInterval is the time between two polls of the pullers, and pollTimeout limits one poll.
+	shareInterval, pollTimeout = 5 * time.Second, time.Second
+	// pollsPerSave is the number of polls after which a node saves the cursors, if they have changed.
+	pollsPerSave = 6
+	// progressRecord is the name of the store's metadata record that holds the cursors.
+	progressRecord = "link-progress"
+	// freshFor is how long a shard's reported lag is taken as current. It covers a heartbeat and a poll.
+	freshFor = 15 * time.Second
+)
+
+// shardID identifies a shard by the [bucket.Link.ID] of its link and its index.
+type shardID struct {
+	Link  uint64
+	Shard int
+}
+
+// progress is the state of one shard. Losing it, or using an older version, only repeats work.
+type progress struct {
+	shardID
+	// Handovers counts how often a puller has passed the shard on to the next member.
+	Handovers uint64
+	// AdvancedMS is when a puller last completed a frame, and UpdatedMS is when it last changed any field.
+	// They are Unix milliseconds, and order the versions of this struct.
+	AdvancedMS, UpdatedMS int64
+	// Cursor resumes the other site's feed. It is valid only while Basis equals the result of basisOf.
+	Cursor string
+	Basis  uint64
+
+	// The remaining fields are only reported; see [client.Link]. LagMS is as of AdvancedMS.
+	State                     client.LinkState
+	Error                     string
+	LagMS, Backlog, ThroughMS int64
+	ComparedKeys, TotalKeys   int64
+}
+
+// progressTable holds the latest known progress of all shards. The zero value is empty.
+type progressTable struct {
+	mu     sync.Mutex
+	shards map[shardID]progress
+	// isDirty is true if a cursor has changed since the table was saved.
+	isDirty bool
+}
+
+func (t *progressTable) get(id shardID) progress {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	p := t.shards[id]
+	p.shardID = id
+	return p
+}
+
+func (t *progressTable) all() []progress {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	return slices.Collect(maps.Values(t.shards))
+}
+
+// merge keeps the newer version of each shard's progress, and the greater number of handovers. A puller
+// that only reports errors does not displace the cursor of a puller that advances.
+func (t *progressTable) merge(updates ...progress) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if t.shards == nil {
+		t.shards = map[shardID]progress{}
+	}
+	for _, p := range updates {
+		old, isKnown := t.shards[p.shardID]
+		handovers := max(old.Handovers, p.Handovers)
+		if isKnown && cmp.Or(cmp.Compare(p.AdvancedMS, old.AdvancedMS), cmp.Compare(p.UpdatedMS, old.UpdatedMS)) <= 0 {
+			p = old
+		}
+		p.Handovers = handovers
+		t.shards[p.shardID], t.isDirty = p, t.isDirty || p.Cursor != old.Cursor
+	}
+}
+
+// retain forgets the shards that do not belong to any of the given records.
+func (t *progressTable) retain(records []bucket.Record) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	maps.DeleteFunc(t.shards, func(id shardID, _ progress) bool {
+		return !slices.ContainsFunc(records, func(r bucket.Record) bool { return r.Link.ID == id.Link && id.Shard < int(r.Link.Shards) })
+	})
+}
+
+// takeDirty reports whether a cursor has changed since the last call.
+func (t *progressTable) takeDirty() (wasDirty bool) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	wasDirty, t.isDirty = t.isDirty, false
+	return wasDirty
+}
+
+func (s *Service) loadProgress() {
+	b, err := s.opts.Replica.LoadMeta(progressRecord)
+	var saved []progress
+	if err == nil {
+		saved, err = progressEncoding.Decode(b)
+	}
+	if err != nil {
+		s.opts.Logger.Warn("link: failed to load the saved cursors; using those of other members", "err", err)
+		return
+	}
+	s.progress.merge(saved...)
+	s.progress.takeDirty()
+}
+
+func (s *Service) saveProgress() {
+	if !s.progress.takeDirty() {
+		return
+	}
+	if err := s.opts.Replica.SaveMeta(progressRecord, progressEncoding.Append(nil, s.progress.all())); err != nil {
+		s.opts.Logger.Debug("link: failed to save the cursors", "err", err)
+	}
+}
+
+// shareProgress copies the progress of the pullers and saves it, until ctx is done.
+func (s *Service) shareProgress(ctx context.Context) {
+	for polls := 1; sleep.For(ctx, shareInterval) == nil; polls++ {
+		s.pollPullers(ctx)
+		s.progress.retain(pairedRecords(s.opts.Cluster.Map().Buckets))
+		if polls%pollsPerSave == 0 {
+			s.saveProgress()
+		}
+	}
+}
+
+// pollPullers merges the progress that the current pullers of all links report.
+func (s *Service) pollPullers(ctx context.Context) {
+	var pullers []ring.NodeID
+	m := s.opts.Cluster.Map()
+	for _, r := range pairedRecords(m.Buckets) {
+		pullers = append(pullers, s.pullersOf(m, &r.Link)...)
+	}
+	slices.SortFunc(pullers, ring.NodeID.Compare)
+	s.poll(ctx, slices.Compact(pullers))
+}
+
+// poll merges the progress that the given members report. It ignores those that do not respond.
+func (s *Service) poll(ctx context.Context, members []ring.NodeID) {
+	members = slices.DeleteFunc(members, func(id ring.NodeID) bool { return id == s.opts.Replica.Self() })
+	if len(members) == 0 {
+		return
+	}
+	ctx, cancel := context.WithTimeout(ctx, pollTimeout)
+	defer cancel()
+	replies, _ := rpc.Gather(ctx, members, func(ctx context.Context, id ring.NodeID) ([]progress, error) {
+		return progressMethod.Call(ctx, s.opts.Peers, id, struct{}{})
+	})
+	for _, reply := range replies {
+		s.progress.merge(reply...)
+	}
+}
+
+// List returns the status of all links, sorted by bucket. It polls the pullers, which takes at most a
+// second.
+func (s *Service) List(ctx context.Context) []client.Link {
+	s.pollPullers(ctx)
+	return s.Snapshot()
+}
+
+// Snapshot is like [Service.List], but does not block. The progress may be five seconds old.
+func (s *Service) Snapshot() []client.Link {
+	links, m := []client.Link{}, s.opts.Cluster.Map()
+	for i := range m.Buckets {
+		if m.Buckets[i].Link.Exists() {
+			links = append(links, s.status(m.Buckets[i]))
+		}
+	}
+	return links
+}
+
+// statesBySeverity orders the states of a shard. A link has the most severe state of its shards.
+var statesBySeverity = []client.LinkState{
+	client.LinkFollowing, client.LinkCopying, client.LinkBlocked, client.LinkDisconnected, client.LinkPeerPaused, client.LinkRejected,
+}
+
+func (s *Service) status(r bucket.Record) client.Link {
+	l := &r.Link
+	doc := client.Link{ID: l.Name(), Bucket: r.Name, State: client.LinkWaiting, Inviting: l.IsInviting}
+	if !l.IsPaired() {
+		return doc
+	}
+	doc.State, doc.PeerCluster, doc.PeerURLs = client.LinkFollowing, clusterName(l.Peer.Cluster), strings.Fields(l.Peer.URLs)
+	m, nowMS := s.opts.Cluster.Map(), s.opts.Now().UnixMilli()
+	for _, id := range s.pullersOf(m, l) {
+		member, _ := m.Member(id)
+		doc.Pullers = append(doc.Pullers, member.Name)
+	}
+	var throughMS int64
+	for shard := range int(l.Shards) {
+		p := s.progress.get(shardID{l.ID, shard})
+		if p.State == "" || p.Error == "" && p.Basis != basisOf(m, r) {
+			p.State = client.LinkCopying
+		}
+		if slices.Index(statesBySeverity, p.State) > slices.Index(statesBySeverity, doc.State) {
+			doc.State, doc.Error = p.State, p.Error
+		}
+		// Without news from the other site, any write since the last frame may be missing.
+		if ageMS := nowMS - p.AdvancedMS; p.AdvancedMS != 0 && (ageMS > freshFor.Milliseconds() || p.Error != "" || l.IsPaused) {
+			p.LagMS += max(0, ageMS)
+		}
+		doc.LagSeconds = max(doc.LagSeconds, float64(p.LagMS)/1000)
+		doc.LagKeys, doc.ComparedKeys, doc.TotalKeys = doc.LagKeys+p.Backlog, doc.ComparedKeys+p.ComparedKeys, max(doc.TotalKeys, p.TotalKeys)
+		if shard == 0 || p.ThroughMS < throughMS {
+			throughMS = p.ThroughMS
+		}
+	}
+	if throughMS > 0 {
+		doc.Through = client.Time{Time: time.UnixMilli(throughMS)}
+	}
+	if l.IsPaused {
+		doc.State, doc.Error = client.LinkPaused, ""
+	}
+	return doc
+}

@@ -1,0 +1,184 @@
+package link
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	"starling/ring"
+	"starling/store/object"
+	"starling/store/version"
+)
+
+// This file copies keys from the other site.
+
+const (
+	// maxConcurrentKeys limits the keys that one puller or request reads or merges at a time.
+	maxConcurrentKeys = 64
+	// keysTimeout limits the reads or merges of up to maxFetchKeys keys within one site.
+	keysTimeout = 10 * time.Second
+	// objectSizeFactor is the size limit for an object from another site, as a multiple of this node's limit
+	// for a key. Merges may push an object beyond the limit of either site.
+	objectSizeFactor = 4
+)
+
+// pull makes this site include the given versions of the other site. It reads up to concurrency keys at a
+// time. After an error, some keys may have been merged.
+func (s *Service) pull(ctx context.Context, peer *peer, versions []keyVersion, concurrency int) error {
+	for versions := range slices.Chunk(versions, maxFetchKeys) {
+		wanted, err := s.compare(ctx, peer.record.StoredName(), versions, concurrency)
+		for err == nil && len(wanted) > 0 {
+			var bytes int
+			if wanted, bytes, err = s.fetch(ctx, peer, wanted); err == nil {
+				err = s.limiter.Wait(ctx, bytes)
+			}
+		}
+		if err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// forEachKey calls do for the indexes from 0 to n-1 as one batch of the coordinator. It returns the error of
+// the lowest index that failed.
+func (s *Service) forEachKey(ctx context.Context, n, concurrency int, do func(ctx context.Context, i int) error) error {
+	ctx, cancel := context.WithTimeout(ctx, keysTimeout)
+	defer cancel()
+	errs := make([]error, n)
+	s.opts.Coordinator.RunBatch(ctx, n, max(1, concurrency), func(ctx context.Context, i int, err error) {
+		if errs[i] = err; err == nil {
+			errs[i] = do(ctx, i)
+		}
+	})
+	return cmp.Or(errs...)
+}
+
+// read performs a stable read of a key at this site.
+func (s *Service) read(ctx context.Context, stored, key string) (object.Object, error) {
+	res, err := s.opts.Coordinator.GetStable(ctx, stored, key, ring.NodeID{})
+	if err != nil {
+		return object.Object{}, fmt.Errorf("cannot read key %q: %w", key, err)
+	}
+	return res.Object, nil
+}
+
+// compare returns the keys that merging the given versions would change.
+func (s *Service) compare(ctx context.Context, stored string, versions []keyVersion, concurrency int) ([]wantedKey, error) {
+	largest := slices.MaxFunc(versions, func(a, b keyVersion) int { return cmp.Compare(a.Size, b.Size) })
+	if limit := objectSizeFactor * s.opts.MaxObjectBytes; largest.Size > limit {
+		return nil, fmt.Errorf("key %q has %d bytes at the other site, but this node accepts at most %d: raise max_value_bytes at this site, or make the key smaller",
+			largest.Key, largest.Size, limit)
+	}
+	wanted := make([]wantedKey, len(versions))
+	err := s.forEachKey(ctx, len(versions), min(concurrency, maxFetchBytes/max(1, largest.Size)), func(ctx context.Context, i int) error {
+		v := &versions[i]
+		local, err := s.read(ctx, stored, v.Key)
+		if err == nil && !object.Merge(local, v.Object).Equal(local) {
+			// The vector is copied, because it may share memory with the values.
+			wanted[i] = wantedKey{Key: v.Key, Have: slices.Clone(local.Vector), size: v.Size}
+		}
+		return err
+	})
+	return slices.DeleteFunc(wanted, func(k wantedKey) bool { return k.Key == "" }), err
+}
+
+var errLinkChanged = errors.New("the link has been changed")
+
+// fetch requests and merges at least one of the wanted keys. It returns the others, and the number of bytes
+// that it has received.
+func (s *Service) fetch(ctx context.Context, peer *peer, wanted []wantedKey) (rest []wantedKey, bytes int, err error) {
+	if err := s.imports.Acquire(ctx, 1); err != nil {
+		return nil, 0, err
+	}
+	defer s.imports.Release(1)
+	// The view must be read first, then the link, and then the objects. See invariant 1.
+	view, r := s.opts.Replica.View(), peer.record
+	if current := s.opts.Replica.Buckets().Find(r.Name); current.Link.ID != r.Link.ID || current.Link.Peer.ID != r.Link.Peer.ID {
+		return nil, 0, errLinkChanged
+	}
+	asked := wanted[:countThatFit(wanted)]
+	reply, err := call(ctx, peer, opFetch, fetchRequestEncoding.Append(nil, asked), fetchReplyEncoding)
+	if err != nil {
+		return nil, 0, err
+	}
+	s.peerPressure.Observe(float64(reply.Pressure) / 100)
+	if len(reply.Objects) == 0 || slices.ContainsFunc(reply.Objects, func(o fetchedObject) bool { return o.Index >= len(asked) || o.Object.IsRegister() }) {
+		return nil, 0, errors.New("the other site responded with objects that were not requested")
+	}
+	err = s.forEachKey(ctx, len(reply.Objects), maxFetchKeys, func(ctx context.Context, i int) error {
+		return s.merge(ctx, view, r.StoredName(), asked[reply.Objects[i].Index], reply.Objects[i].Object)
+	})
+	if err != nil {
+		return nil, 0, err
+	}
+	for _, o := range reply.Objects {
+		asked[o.Index].Key, bytes = "", bytes+o.Object.Size()
+	}
+	return slices.DeleteFunc(wanted, func(k wantedKey) bool { return k.Key == "" }), bytes, nil
+}
+
+// countThatFit returns how many of the leading keys to request at once. It is at least 1.
+func countThatFit(wanted []wantedKey) int {
+	bytes := 0
+	for i, k := range wanted {
+		if bytes += len(k.Key) + version.SizeVector(k.Have) + k.size; bytes > maxFetchBytes && i > 0 {
+			return i
+		}
+	}
+	return len(wanted)
+}
+
+// merge writes a fetched object to this site's replicas, under the view from before the fetch.
+func (s *Service) merge(ctx context.Context, view *ring.View, stored string, k wantedKey, o object.Object) error {
+	if o.Absent() {
+		return nil // The other site has purged the key, so this site has had its tombstone.
+	}
+	if slices.ContainsFunc(o.Siblings, func(s object.Sibling) bool { return k.Have.Covers(s.Dot) }) {
+		local, err := s.read(ctx, stored, k.Key)
+		if err != nil {
+			return err
+		}
+		var ok bool
+		if o, ok = restoreValues(o, k.Have, local); !ok {
+			return fmt.Errorf("key %q was purged or pruned while it was being fetched", k.Key)
+		}
+	}
+	if err := s.opts.Coordinator.MergeStable(ctx, view, stored, k.Key, o); err != nil {
+		return fmt.Errorf("cannot write key %q: %w", k.Key, err)
+	}
+	return nil
+}
+
+// omitValues returns o without the values of the siblings that have covers.
+func omitValues(o object.Object, have version.Vector) object.Object {
+	bare := o.WithoutValues()
+	for i, s := range o.Siblings {
+		if !have.Covers(s.Dot) {
+			bare.Siblings[i] = s
+		}
+	}
+	return bare
+}
+
+// restoreValues merges local with the result of omitValues, so that no sibling lacks its value. ok is false
+// if local has no record of an omitted value.
+func restoreValues(o object.Object, have version.Vector, local object.Object) (_ object.Object, ok bool) {
+	o.Siblings = slices.Clone(o.Siblings)
+	for i, s := range o.Siblings {
+		if !have.Covers(s.Dot) {
+			continue
+		}
+		if !local.Vector.Covers(s.Dot) {
+			return object.Object{}, false
+		}
+		// If local does not have the sibling, it has superseded it, and the merge drops it.
+		if at := slices.IndexFunc(local.Siblings, func(t object.Sibling) bool { return t.Dot == s.Dot }); at >= 0 {
+			o.Siblings[i] = local.Siblings[at]
+		}
+	}
+	return object.Merge(local, o), true
+}

@@ -1,0 +1,206 @@
+package link
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"sync"
+	"time"
+
+	"starling/client"
+	"starling/internal/backoff"
+	"starling/internal/sleep"
+)
+
+const (
+	// handoverAfter is how long a puller fails before it passes its shard on to the next member.
+	handoverAfter = 30 * time.Second
+	// maxQueuedFrames limits the frames that a puller has received and not started to merge.
+	maxQueuedFrames = 8
+	// keyCost is what comparing a key counts against the rate limit, in bytes.
+	keyCost = 512
+)
+
+// retryBackoff sets the delay after a failure of a puller.
+var retryBackoff = backoff.Exponential{First: 50 * time.Millisecond, Max: 2 * time.Second}
+
+// A puller follows the other site's change feed for one shard.
+type puller struct {
+	s *Service
+	assignment
+	stop context.CancelFunc
+
+	progress progress
+	// endpoint selects one of the other site's URLs. It is incremented after every failure.
+	endpoint int
+	// failures counts the failures since the last progress, and failingSince is the time of the first.
+	failures     int
+	failingSince time.Time
+}
+
+// run pulls the shard until ctx is done.
+func (p *puller) run(ctx context.Context) {
+	// The previous puller may have been any member.
+	p.s.poll(ctx, p.s.liveMembers(p.s.opts.Cluster.Map()))
+	p.progress = p.s.progress.get(shardID{p.record.Link.ID, p.shard})
+	if p.progress.Basis != p.basis {
+		p.startOver()
+	}
+	for ctx.Err() == nil {
+		p.fail(ctx, p.follow(ctx))
+	}
+}
+
+// startOver discards the cursor, so that the puller compares all keys.
+func (p *puller) startOver() {
+	p.progress.Cursor, p.progress.Basis, p.progress.ComparedKeys, p.progress.TotalKeys = "", p.basis, 0, 0
+}
+
+var errExpired = errors.New("the cursor has expired")
+
+// follow opens the feed and merges its changes, until the stream fails or ctx is done.
+func (p *puller) follow(ctx context.Context) error {
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	req := changesRequest{Shard: p.shard, Shards: int(p.record.Link.Shards), Cursor: p.progress.Cursor}
+	stream, err := p.s.peerOf(p.record, p.endpoint).open(ctx, opChanges, changesRequestEncoding.Append(nil, req))
+	if err != nil {
+		return err
+	}
+	// The next frames arrive while the puller fetches, so that one round trip can serve several of them.
+	frames := make(chan changesFrame, maxQueuedFrames)
+	var receiver sync.WaitGroup
+	defer receiver.Wait()
+	defer cancel()
+	receiver.Go(func() {
+		defer close(frames)
+		defer stream.close()
+		err = receiveFrames(ctx, stream, frames)
+	})
+	for f := range frames {
+		for len(frames) > 0 && len(f.Changes) < maxFetchKeys {
+			f = joinFrames(f, <-frames)
+		}
+		if !p.merge(ctx, f) {
+			return ctx.Err()
+		}
+	}
+	return err
+}
+
+// receiveFrames passes the frames of a stream to a channel, and returns the error that ends the stream.
+func receiveFrames(ctx context.Context, stream *response, frames chan<- changesFrame) error {
+	for {
+		f, err := receive(stream, changesFrameEncoding)
+		switch {
+		case err != nil:
+			return err
+		case f.IsExpired:
+			return fmt.Errorf("%w (%s)", errExpired, f.Failure)
+		case f.Failure != "":
+			return fmt.Errorf("%w: %s", ErrUnreachable, f.Failure)
+		}
+		select {
+		case frames <- f:
+		case <-ctx.Done():
+			return ctx.Err()
+		}
+	}
+}
+
+// joinFrames returns one frame that is equivalent to a followed by b.
+func joinFrames(a, b changesFrame) changesFrame {
+	b.Changes, b.SnapshotKeys, b.TotalKeys = append(a.Changes, b.Changes...), a.SnapshotKeys+b.SnapshotKeys, max(a.TotalKeys, b.TotalKeys)
+	if b.Cursor == "" {
+		b.Cursor = a.Cursor
+	}
+	return b
+}
+
+// merge pulls the changes of a frame, and then adopts its cursor. It retries until it succeeds, and returns
+// false if ctx is done first.
+func (p *puller) merge(ctx context.Context, f changesFrame) bool {
+	p.s.peerPressure.Observe(float64(f.Pressure) / 100)
+	for {
+		err := p.s.limiter.Wait(ctx, keyCost*len(f.Changes))
+		if err == nil {
+			err = p.s.pull(ctx, p.s.peerOf(p.record, p.endpoint), f.Changes, maxConcurrentKeys>>min(p.failures, 8))
+		}
+		if err == nil {
+			p.advance(f)
+			return true
+		}
+		if p.fail(ctx, err); ctx.Err() != nil {
+			return false
+		}
+	}
+}
+
+// advance records that the changes of a frame, and of all earlier frames, have been merged.
+func (p *puller) advance(f changesFrame) {
+	g, nowMS := &p.progress, p.s.opts.Now().UnixMilli()
+	if f.Cursor != "" {
+		g.Cursor = f.Cursor
+	}
+	g.State, g.Error = client.LinkFollowing, ""
+	g.ComparedKeys, g.TotalKeys = g.ComparedKeys+f.SnapshotKeys, max(g.TotalKeys, f.TotalKeys)
+	if f.InSnapshot {
+		g.State = client.LinkCopying
+	}
+	if f.Blocked != "" {
+		g.State, g.Error = client.LinkBlocked, "the other site "+f.Blocked
+	}
+	g.LagMS, g.Backlog, g.ThroughMS = max(0, nowMS-f.OldestMS), f.Backlog, cmp.Or(f.ThroughMS, g.ThroughMS)
+	// The time must increase even if the clock does not, or other members would keep an older version.
+	g.AdvancedMS = max(nowMS, p.s.progress.get(g.shardID).AdvancedMS+1)
+	p.failures = 0
+	p.publish()
+}
+
+// fail records a failure, and waits before the next attempt.
+func (p *puller) fail(ctx context.Context, err error) {
+	if ctx.Err() != nil {
+		return
+	}
+	log := p.s.opts.Logger.With("link", p.record.Link.Name(), "shard", p.shard, "err", err)
+	if p.failures++; p.failures == 1 {
+		p.failingSince = time.Now()
+	}
+	p.endpoint++
+	switch g := &p.progress; {
+	case errors.Is(err, errExpired):
+		log.Info("link: comparing all keys with the other site")
+		p.startOver()
+		g.State, g.Error = client.LinkCopying, ""
+	case p.failures > 1: // A single failure is routine, for example after a new epoch or a restart.
+		if g.Error == "" {
+			log.Warn("link: failed to pull changes from the other site; will retry")
+		}
+		g.State, g.Error = stateOf(err), err.Error()
+	}
+	if time.Since(p.failingSince) >= handoverAfter {
+		p.progress.Handovers = p.s.progress.get(p.progress.shardID).Handovers + 1
+		p.failingSince = time.Now()
+	}
+	p.publish()
+	_ = sleep.For(ctx, retryBackoff.Delay(p.failures)) // The caller checks ctx.
+}
+
+// stateOf returns the state of a shard whose puller fails with err.
+func stateOf(err error) client.LinkState {
+	switch {
+	case errors.Is(err, ErrRejected):
+		return client.LinkRejected
+	case errors.Is(err, ErrPaused):
+		return client.LinkPeerPaused
+	case errors.Is(err, ErrUnreachable):
+		return client.LinkDisconnected
+	}
+	return client.LinkBlocked
+}
+
+func (p *puller) publish() {
+	p.progress.UpdatedMS = max(p.s.opts.Now().UnixMilli(), p.progress.UpdatedMS+1)
+	p.s.progress.merge(p.progress)
+}

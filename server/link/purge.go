@@ -1,0 +1,70 @@
+package link
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"math/rand/v2"
+
+	"starling/antientropy"
+	"starling/client"
+	"starling/internal/rpc"
+	"starling/store/bucket"
+)
+
+// This file implements [antientropy.Sites], and the other end of its requests.
+
+// CheckConnected implements [antientropy.Sites].
+func (s *Service) CheckConnected(r bucket.Record) error {
+	if r.Link.IsPaused {
+		return ErrPaused
+	}
+	var state client.LinkState
+	for shard := range int(r.Link.Shards) {
+		switch state = s.progress.get(shardID{r.Link.ID, shard}).State; state {
+		case client.LinkDisconnected, client.LinkRejected, client.LinkPeerPaused:
+		default:
+			return nil
+		}
+	}
+	return fmt.Errorf("the link's state is %s", state)
+}
+
+// CheckPurge implements [antientropy.Sites].
+func (s *Service) CheckPurge(ctx context.Context, r bucket.Record, p antientropy.Proposal) (antientropy.Consent, error) {
+	return call(ctx, s.peerOf(r, rand.N(maxURLs)), opCheck, proposalEncoding.Append(nil, p), consentEncoding)
+}
+
+// FinishPurge implements [antientropy.Sites].
+func (s *Service) FinishPurge(ctx context.Context, r bucket.Record, p antientropy.Proposal) error {
+	_, err := call(ctx, s.peerOf(r, rand.N(maxURLs)), opFinish, proposalEncoding.Append(nil, p), rpc.None)
+	return err
+}
+
+// servePurge handles opCheck or opFinish.
+func (s *Service) servePurge(ctx context.Context, r bucket.Record, op string, body []byte) ([]byte, error) {
+	p, err := decodeRequest(proposalEncoding, body)
+	if err != nil {
+		return nil, err
+	}
+	collector := s.opts.Collector()
+	if collector == nil {
+		return nil, errors.New("this node has antientropy_enabled=false, so it purges nothing")
+	}
+	ctx, cancel := context.WithTimeout(ctx, purgeTimeout)
+	defer cancel()
+	if op == opFinish {
+		return nil, collector.HandleFinish(ctx, r, p)
+	}
+	// The feed does not deliver a tombstone again that this site has already purged, nor the vector entries
+	// that it has already pruned. Without them, the other site could never follow.
+	versions := make([]keyVersion, len(p.Keys))
+	for i, k := range p.Keys {
+		versions[i] = keyVersion{Key: k.Key, Object: k.Object, Size: k.Object.Size()}
+	}
+	if err := s.pull(ctx, s.peerOf(r, rand.N(maxURLs)), versions, maxConcurrentKeys); err != nil {
+		s.opts.Logger.Debug("link: failed to pull the keys that the other site wants to purge", "link", r.Link.Name(), "err", err)
+	}
+	consent, err := collector.HandleCheck(ctx, r, p)
+	return consentEncoding.Append(nil, consent), err
+}

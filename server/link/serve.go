@@ -1,0 +1,215 @@
+package link
+
+import (
+	"context"
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"io"
+	"slices"
+	"sync"
+	"time"
+
+	"starling/coordinator"
+	"starling/coordinator/feed"
+	"starling/internal/rpc"
+	"starling/internal/sleep"
+	"starling/store/bucket"
+)
+
+// This file serves the requests of the other site.
+
+const (
+	// frameInterval is the pause after a frame while the feed has no backlog. It adds to the lag, but
+	// without it the headers of frames and packets would be larger than the changes.
+	frameInterval = 100 * time.Millisecond
+	// cursorInterval is the time after which a frame with changes includes the cursor again.
+	cursorInterval = time.Second
+	// countTimeout limits the estimate of a bucket's size.
+	countTimeout = 3 * time.Second
+)
+
+// A Request is a request of the other site of a link.
+type Request struct {
+	Bucket, Operation string
+	// Authorization is the value of the HTTP header of that name.
+	Authorization string
+	// Body has BodyBytes bytes, or an unknown number if BodyBytes is negative.
+	Body      io.Reader
+	BodyBytes int64
+}
+
+// Serve handles a request of another site. It calls send with each part of the response, which must reach
+// the other site without delay. A change feed lasts until ctx is done or send fails.
+//
+// If Serve returns an error before it has called send, the caller must report that error to the other site.
+// It is one of this package's errors, [rpc.ErrNotReady], or any other error that a retry may overcome.
+func (s *Service) Serve(ctx context.Context, req Request, send func([]byte) error) error {
+	r, err := s.Authenticate(req)
+	switch {
+	case err != nil:
+		return err
+	case req.BodyBytes < 0 || req.BodyBytes > maxRequestBytes:
+		return fmt.Errorf("%w: the request must have a Content-Length of at most %d", ErrInvalid, maxRequestBytes)
+	case r.Link.IsPaused && req.Operation != opPair:
+		return ErrPaused
+	}
+	sendMessage := func(b []byte) error { return send(append(binary.AppendUvarint(nil, uint64(len(b))), b...)) }
+	switch req.Operation {
+	case opFetch:
+		if err := s.exports.Acquire(ctx, 1); err != nil {
+			return err
+		}
+		defer s.exports.Release(1)
+	case opCheck, opFinish:
+		if err := s.requestBytes.Acquire(ctx, req.BodyBytes); err != nil {
+			return err
+		}
+		defer s.requestBytes.Release(req.BodyBytes)
+	}
+	body, err := io.ReadAll(io.LimitReader(req.Body, req.BodyBytes))
+	if err != nil {
+		return fmt.Errorf("%w: the request body was cut off or timed out", ErrInvalid)
+	}
+	var reply []byte
+	switch req.Operation {
+	case opChanges:
+		return s.serveChanges(ctx, req, body, sendMessage)
+	case opPair:
+		reply, err = s.servePair(ctx, r, body)
+	case opFetch:
+		reply, err = s.serveFetch(ctx, r, body)
+	case opCheck, opFinish:
+		reply, err = s.servePurge(ctx, r, req.Operation, body)
+	default:
+		err = fmt.Errorf("%w: unknown operation; this site may run an older release", ErrInvalid)
+	}
+	// A credential may have been revoked while the request waited for its body.
+	if _, revoked := s.Authenticate(req); revoked != nil {
+		return revoked
+	}
+	if err != nil {
+		return err
+	}
+	return sendMessage(reply)
+}
+
+func decodeRequest[T any](encoding rpc.Encoding[T], body []byte) (T, error) {
+	req, err := encoding.Decode(body)
+	if err != nil {
+		return req, fmt.Errorf("%w: %w", ErrInvalid, err)
+	}
+	return req, nil
+}
+
+func (s *Service) pressurePercent() uint8 { return uint8(100 * min(1, s.opts.Pressure())) }
+
+// serveFetch returns the objects of as many of the requested keys as fit in a reply.
+func (s *Service) serveFetch(ctx context.Context, r bucket.Record, body []byte) ([]byte, error) {
+	keys, err := decodeRequest(fetchRequestEncoding, body)
+	if err != nil {
+		return nil, err
+	}
+	var mu sync.Mutex
+	reply, bytes := fetchReply{Pressure: s.pressurePercent()}, 0
+	// add appends objects to the reply unless it is full, and reports whether it still has room.
+	add := func(objects ...fetchedObject) (hasRoom bool) {
+		mu.Lock()
+		defer mu.Unlock()
+		for _, o := range objects {
+			if bytes += o.Object.Size(); bytes <= maxFetchBytes || len(reply.Objects) == 0 {
+				reply.Objects = append(reply.Objects, o)
+			}
+		}
+		return bytes <= maxFetchBytes
+	}
+	err = s.forEachKey(ctx, len(keys), maxConcurrentKeys, func(ctx context.Context, i int) error {
+		if !add() {
+			return nil
+		}
+		o, err := s.read(ctx, r.StoredName(), keys[i].Key)
+		if err == nil {
+			add(fetchedObject{i, omitValues(o, keys[i].Have)})
+		}
+		return err
+	})
+	if len(reply.Objects) == 0 && err != nil { // Otherwise the puller requests the missing keys again.
+		return nil, err
+	}
+	return fetchReplyEncoding.Append(nil, reply), nil
+}
+
+// serveChanges sends the change feed of a shard.
+func (s *Service) serveChanges(ctx context.Context, req Request, body []byte, send func([]byte) error) error {
+	q, err := decodeRequest(changesRequestEncoding, body)
+	if err == nil && q.Shard >= q.Shards {
+		err = fmt.Errorf("%w: shard %d of %d does not exist", ErrInvalid, q.Shard, q.Shards)
+	}
+	if err != nil {
+		return err
+	}
+	sendFailure := func(err error) error {
+		isExpired := errors.Is(err, feed.ErrExpired) || errors.Is(err, feed.ErrBadCursor)
+		return send(changesFrameEncoding.Append(nil, changesFrame{Failure: err.Error(), IsExpired: isExpired}))
+	}
+	stream, err := s.opts.Feeds.Open(ctx, feed.Request{Bucket: req.Bucket, Since: q.Cursor, Shard: q.Shard, Shards: q.Shards, Tombstones: true})
+	if err != nil {
+		return sendFailure(err)
+	}
+	defer stream.Close()
+	var cursorSentAt time.Time
+	for {
+		batch, err := stream.Next(ctx)
+		if r, revoked := s.Authenticate(req); revoked != nil || r.Link.IsPaused {
+			return nil // The puller learns the reason when it reconnects.
+		}
+		if err != nil {
+			return sendFailure(err)
+		}
+		f := s.frameOf(batch)
+		if cursorSentAt.IsZero() && f.InSnapshot && q.Shard == 0 {
+			f.TotalKeys = s.estimateKeys(ctx, req.Bucket)
+		}
+		if len(f.Changes) == 0 || batch.SnapshotEnd || time.Since(cursorSentAt) >= cursorInterval {
+			f.Cursor, cursorSentAt = batch.Checkpoint.Cursor, time.Now()
+		}
+		if err := send(changesFrameEncoding.Append(nil, f)); err != nil {
+			return err
+		}
+		if len(f.Changes) > 0 && f.Backlog == 0 && !f.InSnapshot {
+			_ = sleep.For(ctx, frameInterval) // Next checks ctx.
+		}
+	}
+}
+
+// frameOf returns the frame for a batch, without its cursor.
+func (s *Service) frameOf(batch feed.Batch) changesFrame {
+	c := &batch.Checkpoint
+	f := changesFrame{InSnapshot: c.InSnapshot, Backlog: c.Backlog, OldestMS: s.opts.Now().Add(-c.Lag).UnixMilli(), Pressure: s.pressurePercent()}
+	if !c.Through.IsZero() {
+		f.ThroughMS = c.Through.UnixMilli()
+	}
+	if c.Blocked != nil {
+		f.Blocked = "cannot read its feed: " + c.Blocked.Error()
+	}
+	for _, change := range batch.Changes {
+		if o := change.Result.Object; !o.Absent() {
+			f.Changes = append(f.Changes, keyVersion{Key: change.Key, Object: o.WithoutValues(), Size: o.Size()})
+		}
+	}
+	if c.InSnapshot || batch.SnapshotEnd {
+		f.SnapshotKeys = int64(len(f.Changes))
+	}
+	return f
+}
+
+// estimateKeys returns the approximate number of keys in a bucket, or 0 if it cannot be determined quickly.
+func (s *Service) estimateKeys(ctx context.Context, name string) int64 {
+	ctx, cancel := context.WithTimeout(ctx, countTimeout)
+	defer cancel()
+	page, err := s.opts.Census.Count(ctx, coordinator.CensusRequest{Patterns: []string{name}})
+	if i := slices.IndexFunc(page.Buckets, func(b coordinator.BucketCount) bool { return b.Name == name }); err == nil && i >= 0 {
+		return page.Buckets[i].Keys
+	}
+	return 0
+}

@@ -1,0 +1,191 @@
+package sim
+
+import (
+	"fmt"
+	"net/http"
+	"path/filepath"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"starling/client"
+	"starling/internal/certs"
+	"starling/internal/certs/certstest"
+)
+
+func TestLinkIsRefused(t *testing.T) {
+	withSites(t, func(t *testing.T, a, b *site) {
+		ctx := t.Context()
+		a.declare("locks", `{"conflicts":"linearizable"}`)
+		wantError(t, tryLink(a, b, "locks"), "is linearizable")
+		a.declare("carts", `{"conflicts":"map"}`)
+		wantError(t, tryLink(a, b, "carts"), "conflicts=siblings here and conflicts=map at the other site")
+		wantError(t, tryLink(a, a, "b"), "issued by this cluster")
+		wantError(t, a.api.RemoveLink(ctx, "none"), "has no link")
+		_, err := a.api.InviteLink(ctx, "b", &client.InviteOptions{URLs: []string{"http://a.example/path"}})
+		wantError(t, err, "URL must consist")
+
+		invitation := must(a.api.InviteLink(ctx, "b", &client.InviteOptions{URLs: a.urls}))
+		accept := func(bucket, invitation string) error {
+			_, err := b.api.AcceptLink(ctx, bucket, invitation, b.urls)
+			return err
+		}
+		wantError(t, accept("b", invitation[:len(invitation)-4]), "damaged or incomplete")
+		wantError(t, accept("c", invitation), "is for bucket b")
+		setReachable(false, a)
+		wantError(t, accept("b", invitation), "unavailable")
+		setReachable(true, a)
+		b.Kill(3)
+		wantError(t, accept("b", invitation), "needs every member")
+		if links := must(b.api.Links(ctx)); len(links) > 0 {
+			t.Fatalf("the failed requests have left %+v", links)
+		}
+		b.Start(3)
+		b.reconnect()
+		for range 2 {
+			if err := accept("b", invitation); err != nil {
+				t.Fatal(err)
+			}
+		}
+		b.awaitLink("b", client.LinkFollowing)
+		wantError(t, tryLink(a, b, "b"), "can have only one link")
+
+		// An application may still declare the bucket, but cannot change its mode.
+		a.awaitStatus(200, 1, "PUT", "/v1/buckets/b", `{"conflicts":"siblings"}`)
+		a.awaitStatus(400, 1, "PUT", "/v1/buckets/b?confirm=b", `{"conflicts":"lww"}`)
+
+		// The invitation is of no use to another link.
+		b.awaitStatus(204, 1, "DELETE", "/v1/buckets/b?confirm=b", "")
+		wantError(t, accept("b", invitation), "already been used")
+	})
+}
+
+// Two clusters accept one invitation at the same time, at different members of the inviting cluster.
+func TestInvitationPairsOnlyOneCluster(t *testing.T) {
+	withSitesOf(t, Options{Nodes: 3}, Options{Nodes: 1}, func(t *testing.T, a, b *site) {
+		c, stop := newSite(t, Options{Nodes: 1, Beside: b.Cluster, Settings: []string{fewPartitions}})
+		defer stop()
+		for n, isSplit := range []bool{false, true} {
+			bucket := fmt.Sprint("b", n)
+			a.awaitStatus(204, 1, "PUT", "/v1/buckets/"+bucket+"/keys/k?consistency=all", "v")
+			var invitations [2]string
+			for i := range invitations {
+				invitations[i] = must(a.api.InviteLink(t.Context(), bucket, &client.InviteOptions{URLs: a.urls[i : i+1]}))
+			}
+			if isSplit {
+				a.split(1)
+			}
+			var accepted atomic.Int64
+			var all sync.WaitGroup
+			for i, s := range []*site{b, c} {
+				all.Go(func() {
+					if _, err := s.api.AcceptLink(t.Context(), bucket, invitations[i], s.urls); err == nil {
+						accepted.Add(1)
+					}
+				})
+			}
+			all.Wait()
+			time.Sleep(10 * time.Second)
+			copies := 0
+			for _, s := range []*site{b, c} {
+				if s.request(1, "GET", "/v1/buckets/"+bucket+"/keys/k", "").Status == http.StatusOK {
+					copies++
+				}
+			}
+			if want := 1 - n; copies != want || accepted.Load() != int64(want) {
+				t.Errorf("split %v: %d clusters have accepted and %d have the key, want %d", isSplit, accepted.Load(), copies, want)
+			}
+		}
+	})
+}
+
+func TestRestoreOfALinkedBucket(t *testing.T) {
+	dir := t.TempDir()
+	withSites(t, func(t *testing.T, a, b *site) {
+		run := func(s *site, r client.BackupRequest) client.BackupJob {
+			r.Target = dir
+			job := *must(s.api.StartBackupJob(t.Context(), r))
+			s.await("the job to end", func() error {
+				for _, j := range must(s.api.BackupJobs(t.Context(), "")).Jobs {
+					if j.ID == job.ID {
+						job = j
+					}
+				}
+				return errorUnless(job.State != client.JobRunning)
+			})
+			return job
+		}
+		a.putKey(1, "saved", "", "v")
+		linkSites(a, b, "b")
+		id := run(a, client.BackupRequest{Kind: client.JobCreate}).Backup
+		a.deleteKey("saved")
+		b.putKey(1, "later", "", "v")
+		awaitValues(map[string]string{"saved": "", "later": "v"}, a, b)
+		awaitPurge(a, b)
+
+		if job := run(b, client.BackupRequest{Kind: client.JobRestore, Backup: id}); !strings.Contains(job.Error, "accepts only its own backups") {
+			t.Fatalf("restoring the other site's backup: %+v", job)
+		}
+		if job := run(a, client.BackupRequest{Kind: client.JobRestore, Backup: id, Rewind: true}); job.State != client.JobDone {
+			t.Fatalf("restoring the site's own backup: %+v", job)
+		}
+		awaitValues(map[string]string{"saved": "v", "later": ""}, a, b)
+
+		// A bucket that is rebuilt from a backup must not be joined with the surviving site.
+		a.awaitStatus(204, 1, "DELETE", "/v1/buckets/b?confirm=b", "")
+		if job := run(a, client.BackupRequest{Kind: client.JobRestore, Backup: id, Buckets: []string{"b"}}); job.State != client.JobDone {
+			t.Fatalf("restoring the dropped bucket: %+v", job)
+		}
+		if err := b.api.RemoveLink(t.Context(), "b"); err != nil {
+			t.Fatal(err)
+		}
+		wantError(t, tryLink(a, b, "b"), "has had a link at both sites")
+	}, "STARLING_BACKUP_TARGETS="+dir)
+}
+
+// The sites have different CAs, and know each other only from the invitation.
+func TestLinkBetweenSecureClusters(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var sites [2]*secureCluster
+		var beside *Cluster
+		for i := range sites {
+			c := &secureCluster{ca: certstest.New(t), Cluster: New(t, Options{Settings: []string{fewPartitions, "STARLING_AUDIT_LOG=" + filepath.Join(t.TempDir(), "audit")}, Beside: beside})}
+			defer c.StopAll()
+			c.ca.Make(certs.Client, client.FirstAdmin)
+			c.renew(1)
+			c.Add(c.settingsAt(1, certs.Require)...)
+			sites[i], beside = c, c.Cluster
+		}
+		a, b, ctx := sites[0].admin(1), sites[1].admin(1), t.Context()
+		replicate := func(value string) {
+			t.Helper()
+			for _, pair := range [][2]*client.Client{{a, b}, {b, a}} {
+				key := fmt.Sprint(time.Now().UnixNano())
+				must(pair[0].Put(ctx, "b", key, []byte(value), nil))
+				beside.await("the key to cross the link", func() error { _, err := pair[1].Get(ctx, "b", key, nil); return err })
+			}
+		}
+		_, err := a.InviteLink(ctx, "b", &client.InviteOptions{URLs: []string{"http://a.example"}})
+		wantError(t, err, "must use https://")
+		first := must(a.InviteLink(ctx, "b", nil))
+		must(b.AcceptLink(ctx, "b", first, nil))
+		replicate("first")
+
+		second := must(a.InviteLink(ctx, "b", &client.InviteOptions{Renew: true}))
+		beside.await("the old credential to be rejected", func() error { return errorUnless(must(a.Links(ctx))[0].State == client.LinkRejected) })
+		_, err = b.AcceptLink(ctx, "b", first, nil)
+		wantError(t, err, "no longer accepts this invitation")
+		must(b.AcceptLink(ctx, "b", second, nil))
+		replicate("second")
+
+		must(a.CreateUser(ctx, "ops"))
+		must(a.Grant(ctx, "ops", client.ParseGrant("operate")))
+		operator := sites[0].client(sites[0].dir(client.FirstAdmin), must(a.CreateToken(ctx, "ops", time.Hour, "")).Secret, 1)
+		if l := must(operator.Links(ctx))[0]; l.Bucket != "" || l.ID == "" {
+			t.Errorf("an operator sees %+v", l)
+		}
+	})
+}
