@@ -321,6 +321,7 @@ bench.maps: ## patches of maps against plain puts of the same size
 bench.wait: ## the cost of 5,000 requests that wait for one key, and for 5,000 keys
 bench.changes: ## the cost of a change feed's journal and reader, and the delay of its events
 bench.mirror: ## a mirror behind nginx through a kill, a join, a leave and restarts; needs nginx
+bench.links: ## two linked sites 80 ms apart: latency, lag, traffic, and carts edited during a cut
 bench.tls: ## a secure cluster against an insecure one
 bench.etcd: ## a linearizable bucket against strict quorums and etcd; needs etcd
 bench.linearizable: ## 20 histories under faults and membership changes, checked by porcupine

@@ -211,6 +211,9 @@ func (c *Client) attempt(ctx context.Context, k *call, e *endpoint) outcome {
 	}
 	attemptCtx, cancel := context.WithTimeout(ctx, limit+k.wait)
 	defer cancel()
+	if err := c.identifyCluster(attemptCtx, k, e); err != nil {
+		return c.classifyTransportError(ctx, k, e, err, false)
+	}
 	var sent atomic.Bool
 	sent.Store(!c.traced)
 	if k.write && c.traced {
@@ -276,6 +279,11 @@ func (c *Client) classifyResponse(k *call, e *endpoint, a *response) outcome {
 			c.http.Load().CloseIdleConnections()
 			k.reconnected, out.retryable = true, true
 		}
+	case http.StatusMisdirectedRequest:
+		if e.advertised { // A node of another cluster has taken over a member's address.
+			e.confirmed.Store(false)
+			out.retryable, out.failover = true, true
+		}
 	case http.StatusTooManyRequests, http.StatusBadGateway, http.StatusServiceUnavailable, http.StatusGatewayTimeout:
 		out.retryable, out.minDelay = true, p.RetryAfter
 		// If nothing was applied, retry on another node at once. It may be able to reach replicas
@@ -296,6 +304,9 @@ func (c *Client) newRequest(ctx context.Context, k *call, e *endpoint) *http.Req
 		Method: k.method, URL: u, Host: u.Host, Header: k.header.Clone(),
 		Proto: "HTTP/1.1", ProtoMajor: 1, ProtoMinor: 1,
 	}).WithContext(ctx)
+	if req.Header == nil {
+		req.Header = http.Header{}
+	}
 	if k.method == http.MethodPut || k.body != nil {
 		req.ContentLength = int64(len(k.body))
 		req.GetBody = func() (io.ReadCloser, error) { return io.NopCloser(bytes.NewReader(k.body)), nil }
@@ -303,6 +314,12 @@ func (c *Client) newRequest(ctx context.Context, k *call, e *endpoint) *http.Req
 		if len(k.body) == 0 {
 			req.Body = http.NoBody
 		}
+	}
+	if k.cluster == "" && k.pinned == nil {
+		k.cluster = c.cluster.get()
+	}
+	if k.cluster != "" {
+		req.Header.Set(headerCluster, k.cluster)
 	}
 	// net/http silently resends requests that have this header, which would hide that the first
 	// attempt may have been applied. It does not recognize the lower-case spelling.
@@ -330,6 +347,9 @@ func (c *Client) send(ctx context.Context, k *call, e *endpoint) (*response, err
 		return nil, err
 	}
 	defer func() { _ = resp.Body.Close() }()
+	if k.pinned == nil {
+		c.recordCluster(e, resp.Header)
+	}
 	return c.readResponse(resp, generation)
 }
 

@@ -148,6 +148,8 @@ type call struct {
 	// The request is not idempotent, so it is not repeated once it may have been applied.
 	atMostOnce bool
 
+	// cluster is the ID of the only cluster that may execute the request, or "" while it is unknown.
+	cluster string
 	// The client has already reconnected once after its certificate was rejected.
 	reconnected bool
 }

@@ -232,6 +232,7 @@ func (f *feedReader) attempt(ctx context.Context, k *call, e *endpoint) outcome 
 		return broken(err)
 	}
 	defer func() { _ = resp.Body.Close() }()
+	c.recordCluster(e, resp.Header)
 	if resp.StatusCode >= http.StatusBadRequest {
 		a, _ := c.readResponse(resp, generation) // It never fails for an error status.
 		return c.classifyResponse(k, e, a)

@@ -28,6 +28,7 @@ type Client struct {
 	routes     atomic.Pointer[routes]
 	rotation   atomic.Uint64
 	ring       refresher
+	cluster    clusterID
 }
 
 // New validates the options and returns a client. It performs no network I/O. The first call starts

@@ -36,7 +36,8 @@
 // [Client.Hints], [Client.ReplayHints], [Client.TransferLimit] and [Client.SetTransferLimit]
 // address a specific node, as does [Client.Fetch], which reads routes that have no dedicated
 // method. [Client.Plan], [Client.SafeToStop], [Client.Leave], [Client.Remove] and [Client.Replace]
-// plan and make membership changes.
+// plan and make membership changes. [Client.InviteLink], [Client.AcceptLink] and [Client.Links] manage the
+// replication of buckets to other clusters.
 //
 // The server marshals the types of this package directly, so their comments also document the JSON
 // of the HTTP API.
@@ -58,6 +59,9 @@
 //   - Every call terminates: when its context ends, after [Options.Timeout] if the context has no
 //     deadline, or after [Options.Attempts] attempts. The exceptions are [Client.Watch],
 //     [Client.Changes], [Client.Lock] and [Client.Elect], which keep trying until their context ends.
+//   - All attempts of a call are executed by the same cluster. The client stays with the first cluster that
+//     responds, and a call that reaches an endpoint of another cluster fails with a [*Problem] of status 421.
+//     If an endpoint itself moves to another cluster, later calls follow it.
 //   - Keys reach the server byte for byte, including slashes, percent signs, dots and NUL.
 //   - The client never reads more than [Options.MaxResponseBytes] of a response, or of one event of
 //     a change feed.

@@ -24,6 +24,10 @@ type endpoint struct {
 	advertised bool
 	// confirmed is set once the cluster has responded at an advertised address.
 	confirmed atomic.Bool
+	// cluster is the cluster that last responded at a configured endpoint. hidesCluster is set if the
+	// endpoint did not report one when it was asked, for example because a proxy removes the header.
+	cluster      clusterID
+	hidesCluster atomic.Bool
 }
 
 // isUsable reports whether requests may be sent to the endpoint. From where the client runs, a

@@ -195,6 +195,9 @@ func newClient(t testing.TB, o Options) *Client {
 		t.Fatal(err)
 	}
 	t.Cleanup(c.Close)
+	for _, e := range c.configured {
+		e.hidesCluster.Store(true) // The fakes report no cluster, and expect no request for it.
+	}
 	return c
 }
 

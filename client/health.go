@@ -20,6 +20,8 @@ type Health struct {
 	Findings []Finding `json:"findings"`
 	// Nodes lists the members that have not been removed, sorted by name.
 	Nodes []NodeHealth `json:"nodes"`
+	// Links lists the links to other clusters. Their progress may be five seconds old.
+	Links []Link `json:"links,omitempty"`
 }
 
 // IsUp reports whether the named member is up.

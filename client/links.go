@@ -84,8 +84,30 @@ type InviteOptions struct {
 	Renew bool `json:"renew,omitempty"`
 }
 
-// LinkTimeout is the longest that a node takes to add or change a link.
-const LinkTimeout = 30 * time.Second
+// LinkVerification is the result of one call of [Client.VerifyLink].
+type LinkVerification struct {
+	// Cursor continues the verification. It is empty once all keys have been compared.
+	Cursor string `json:"cursor,omitempty"`
+	// ComparedKeys counts the keys of this call. A verification compares each key once for each site that has it.
+	ComparedKeys int64            `json:"compared_keys"`
+	Differences  []LinkDifference `json:"differences"`
+}
+
+// LinkDifference is a key of which one site lacks a write or a delete that the other site has.
+type LinkDifference struct {
+	KeyName
+	// AtPeer is true if the other site lacks the write, and false if this site does.
+	AtPeer bool `json:"at_peer"`
+	// Delayed is true if the link has not reached the write yet, so it may still deliver it.
+	Delayed bool `json:"delayed"`
+}
+
+const (
+	// LinkTimeout is the longest that a node takes to add or change a link.
+	LinkTimeout = 30 * time.Second
+	// VerifyTimeout is the longest that a node takes for one call of [Client.VerifyLink].
+	VerifyTimeout = 50 * time.Second
+)
 
 // Links returns the cluster's links, sorted by bucket.
 func (c *Client) Links(ctx context.Context) ([]Link, error) {
@@ -145,7 +167,21 @@ func (c *Client) RemoveLink(ctx context.Context, bucket string) error {
 	return err
 }
 
+// VerifyLink compares the next keys of a linked bucket at both sites. Start with an empty cursor, and repeat
+// the call with [LinkVerification.Cursor] until that is empty. The sites may take writes meanwhile: a write
+// is reported only if the link has passed it, or has not delivered it within 20 seconds.
+//
+// If no call reports a difference, each site has every write that a strict quorum of the other site
+// acknowledged before the first call.
+func (c *Client) VerifyLink(ctx context.Context, bucket, cursor string) (*LinkVerification, error) {
+	return callLink[LinkVerification](ctx, c, bucket, "verify", VerifyTimeout, map[string]string{"cursor": cursor})
+}
+
 func changeLink[T any](ctx context.Context, c *Client, bucket, action string, fields any) (*T, error) {
+	return callLink[T](ctx, c, bucket, action, LinkTimeout, fields)
+}
+
+func callLink[T any](ctx context.Context, c *Client, bucket, action string, timeout time.Duration, fields any) (*T, error) {
 	if err := checkBucket(bucket); err != nil {
 		return nil, err
 	}
@@ -153,5 +189,5 @@ func changeLink[T any](ctx context.Context, c *Client, bucket, action string, fi
 	if err != nil {
 		return nil, err
 	}
-	return callJSON[T](ctx, c, &call{op: action + "-link", method: http.MethodPost, path: "/v1/links/" + bucket + "/" + action, body: body, timeout: LinkTimeout})
+	return callJSON[T](ctx, c, &call{op: action + "-link", method: http.MethodPost, path: "/v1/links/" + bucket + "/" + action, body: body, timeout: timeout})
 }

@@ -227,6 +227,9 @@ func (c *Client) requestRing(e *endpoint, known string) (doc *Ring, etag string,
 	if known != "" {
 		req.Header.Set("If-None-Match", known)
 	}
+	if id := c.cluster.get(); id != "" {
+		req.Header.Set(headerCluster, id)
+	}
 	resp, err := c.roundTrip(req)
 	if err != nil {
 		e.recordFailure(c.now())
@@ -234,6 +237,7 @@ func (c *Client) requestRing(e *endpoint, known string) (doc *Ring, etag string,
 	}
 	defer func() { _ = resp.Body.Close() }()
 	e.recordResponse()
+	c.recordCluster(e, resp.Header)
 	switch resp.StatusCode {
 	case http.StatusNotModified:
 		return nil, known, nil

@@ -87,11 +87,7 @@ func (f *fakeCluster) client(t *testing.T, o Options) *Client {
 	if o.Endpoints == nil {
 		o.Endpoints = []string{"n0:1"}
 	}
-	c, err := New(o)
-	if err != nil {
-		t.Fatal(err)
-	}
-	return c
+	return newClient(t, o)
 }
 
 // warmUpRing makes the first request, which starts the fetch of the ring.

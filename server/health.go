@@ -54,7 +54,7 @@ func (n *Node) observedCluster() diagnosis.Cluster {
 	if view == nil {
 		return diagnosis.Cluster{WaitReason: "it is loading its cluster map"}
 	}
-	return diagnosis.Cluster{Map: m, View: view, Alive: cluster{n}.Alive}
+	return diagnosis.Cluster{Map: m, View: view, Alive: cluster{n}.Alive, SiteLinks: n.links.Snapshot()}
 }
 
 // sample adds the current state of every component to s and returns the result. The caller sets the

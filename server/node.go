@@ -271,7 +271,7 @@ func (n *Node) assemble() (err error) {
 		Backups: n.backups, Links: n.links, Guard: n.guard, CORSOrigins: n.cfg.CORSOrigins, Now: n.clock.Now, TTLStart: n.clock.TTLStart, Wall: n.wallTime,
 		Tracer: n.tracer, Logger: n.log, Metrics: n.registry, Gatherer: n.registry,
 	})
-	return errors.Join(err, n.assembleRedis(connections, admission), n.registry.Register(collector{n}))
+	return errors.Join(err, n.assembleRedis(connections, admission), n.registry.Register(collector{n}), n.registry.Register(n.links))
 }
 
 // pressure returns how far background work must yield to clients, from 0 (not at all) to 1. It must

@@ -46,6 +46,7 @@ var (
 	errSiblings       = errors.New("concurrent values")
 	errPartialArchive = errors.New("the archive is incomplete; its errors.txt lists the missing files")
 	errPartialImport  = errors.New("some data could not be imported")
+	errSitesDiffer    = errors.New("the sites differ")
 )
 
 // exitCode returns the process exit code for err.
@@ -67,7 +68,7 @@ func exitCode(err error) int {
 		return exitCursorExpired
 	case errors.As(err, &usage), errors.Is(err, client.ErrInvalid):
 		return exitUsage
-	case errors.Is(err, errUnhealthy), errors.Is(err, errNotConverged), errors.Is(err, errNotSafe), errors.Is(err, errNotForProduction):
+	case errors.Is(err, errUnhealthy), errors.Is(err, errNotConverged), errors.Is(err, errSitesDiffer), errors.Is(err, errNotSafe), errors.Is(err, errNotForProduction):
 		return exitUnhealthy
 	case errors.Is(err, errSiblings), errors.Is(err, errPartialImport), errors.Is(err, errPartialArchive), errors.Is(err, errTooOld):
 		return exitPrecondition

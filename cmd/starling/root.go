@@ -32,7 +32,7 @@ var commandGroups = []struct {
 		newBackupCommand, newRestoreCommand, newExportCommand, newImportCommand,
 	}},
 	{"Run a cluster:", []func(*app) *cobra.Command{
-		newServeCommand, newConfigCommand, newProbeCommand, newClusterCommand, newSafeToStopCommand, newLabNodeCommand, newLabJanitorCommand,
+		newServeCommand, newConfigCommand, newProbeCommand, newClusterCommand, newLinkCommand, newSafeToStopCommand, newLabNodeCommand, newLabJanitorCommand,
 	}},
 	{"Monitor and troubleshoot:", []func(*app) *cobra.Command{
 		newStatusCommand, newDoctorCommand, newDiagCommand, newRingCommand, newWhereCommand, newExplainCommand, newBenchCommand, newBenchEchoCommand,

@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -40,6 +41,7 @@ type statusDoc struct {
 	// could not provide one.
 	Convergence *client.Convergence `json:"convergence,omitempty"`
 	Members     []statusMember      `json:"members"`
+	Links       []client.Link       `json:"links,omitempty"`
 
 	cluster *client.Cluster
 }
@@ -97,6 +99,8 @@ func newStatusCommand(a *app) *cobra.Command {
   OWNED%    its share of all replicas
   PENDING   the number of partitions that are still being transferred to it
   HINTS     the number of hints that it stores for other nodes, or ? if unknown
+
+Each link to another cluster has a line with its state and lag.
 
 The health findings follow, most severe first. Each says what is wrong, since when,
 how it affects clients, and what to do. "starling doctor", the console and the alerts
@@ -224,7 +228,7 @@ func newStatusDoc(doc *client.Cluster, health *client.Health) statusDoc {
 	s := statusDoc{
 		ClusterID: doc.ID, MapHash: doc.MapHash, Partitions: doc.Partitions, Replicas: doc.Replicas, SeenBy: doc.Node,
 		Healthy: health.Healthy, At: health.At, Findings: health.Findings, InSync: isSettled(doc),
-		Members: make([]statusMember, len(members)), cluster: doc,
+		Members: make([]statusMember, len(members)), Links: health.Links, cluster: doc,
 	}
 	total, sum := 0, 0
 	for _, m := range members {
@@ -299,6 +303,9 @@ func (a *app) printStatus(s *statusDoc) error {
 	var text lines
 	if s.Healthy {
 		text.add(green, "healthy: %s, %s each", words.Count(s.Partitions, "partition"), words.Count(s.Replicas, "replica"))
+	}
+	for _, l := range s.Links {
+		text.add(linkStyle(l), "link %s: %s", cmp.Or(l.Bucket, l.ID), summarizeLink(l))
 	}
 	for _, f := range s.Findings {
 		if text.addFinding(f, s.At.Time); f.Severity != client.Note {

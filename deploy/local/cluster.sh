@@ -8,6 +8,7 @@ set -euo pipefail
 
 readonly max_nodes=9 default_nodes=5 ready_seconds=60 stop_seconds=30 leave_seconds=600
 replaces=''
+site='' # a or b while a command concerns only one of two sites
 
 usage() {
   cat <<'TEXT'
@@ -15,10 +16,13 @@ usage: cluster.sh VERB
 
   up [N]      start n1 to nN (default 5, at most 9) and any added nodes, wait
               until all are ready, and print their endpoints
+  sites [MS]  start two clusters whose round trip takes MS milliseconds (default
+              80): site a with n1 to n3, and site b with n4 to n6. Link their
+              bucket "demo", and print one line of endpoints for each site
   down        stop all nodes and Prometheus
   status      list the processes, then run "starling status"
-  endpoints   print one HTTP endpoint per line; if Prometheus is running, print
-              its address on standard error
+  endpoints   print one HTTP endpoint per line, or one line for each of two sites;
+              if Prometheus is running, print its address on standard error
   kill I      send SIGKILL to node I
   stop I      send SIGTERM to node I and wait for it to exit
   start I     start node I and wait until it is ready; a node without data joins
@@ -27,6 +31,7 @@ usage: cluster.sh VERB
   resume I    send SIGCONT to node I
   cut I J     block traffic between nodes I and J; clients can still reach both.
               A node that is not behind the lab's proxies is restarted first
+  cut sites   block traffic between the two sites
   heal        undo all cuts
   add         start a new node and join it to the cluster
   leave I     decommission node I: it hands over its data and exits, and its
@@ -76,6 +81,7 @@ case $parent in
 esac
 readonly home=$parent/.starling monitoring=$parent/.starling/monitoring
 readonly faults=$home/faults # see tools/lab/rig
+readonly delays=$home/delays # the faults that separate two sites; it exists only if there are two
 
 monitoring_port() { printf '%s' $((base + 99)); }
 monitoring_url() { printf 'http://127.0.0.1:%s' "$(monitoring_port)"; }
@@ -89,11 +95,26 @@ parse_node_number() {
   esac
 }
 
+has_sites() { [ -f "$delays" ]; }
+
+# select_site restricts the lists of nodes to the site of node I, if there are two sites.
+select_site() { # I
+  if ! has_sites; then return; fi
+  if [ "$1" -le 3 ]; then site=a; else site=b; fi
+}
+
+is_in_site() { # I
+  case $site$1 in
+  [1-9] | a[1-3] | b[4-9]) ;;
+  *) return 1 ;;
+  esac
+}
+
 # list_nodes prints the numbers of the nodes that were ever started.
 list_nodes() {
   local i
   for ((i = 1; i <= max_nodes; i++)); do
-    if [ -d "$home/n$i" ]; then printf '%s\n' "$i"; fi
+    if [ -d "$home/n$i" ] && is_in_site "$i"; then printf '%s\n' "$i"; fi
   done
 }
 
@@ -103,7 +124,7 @@ has_data() { [ -d "$home/n$1/data" ]; } # I
 list_members() {
   local i
   for ((i = 1; i <= max_nodes; i++)); do
-    if has_data "$i"; then printf '%s\n' "$i"; fi
+    if has_data "$i" && is_in_site "$i"; then printf '%s\n' "$i"; fi
   done
 }
 
@@ -437,25 +458,62 @@ print_monitoring_url() {
 # --- commands ----------------------------------------------------------------
 
 up() { # N
-  local n=$1 before all i
-  case $n in
+  case $1 in
   [1-9]) ;;
-  *) fail "up $n: must be 1 to $max_nodes nodes" ;;
+  *) fail "up $1: must be 1 to $max_nodes nodes" ;;
   esac
+  if has_sites; then fail "$home holds two sites: start them with sites, or delete them with wipe"; fi
+  start_cluster 1 "$1"
+  if [ "${MONITORING:-}" = 1 ]; then start_monitoring; fi
+  endpoints
+}
+
+# start_cluster starts a range of nodes and all other members, and waits until they are stable.
+start_cluster() { # FIRST LAST
+  local before all i
   before=$(list_members)
-  all=$( (seq 1 "$n" && print_line "$before") | grep . | sort -u)
+  all=$( (seq "$1" "$2" && print_line "$before") | grep . | sort -u)
   # shellcheck disable=SC2086 # lists of numbers
   for i in $all; do
-    launch_node "$i" ${before:-1}
-    if [ -z "$before" ]; then # n1 creates the cluster that the others join
-      wait_until_ready 1
+    launch_node "$i" ${before:-$1}
+    if [ -z "$before" ]; then # the first node creates the cluster that the others join
+      wait_until_ready "$1"
     fi
   done
   # shellcheck disable=SC2086
   wait_until_ready $all
   # shellcheck disable=SC2086
   wait_until_stable $all
-  if [ "${MONITORING:-}" = 1 ]; then start_monitoring; fi
+}
+
+# print_site_faults prints a fault for each direction between each pair of nodes of different sites.
+print_site_faults() { # KIND [AMOUNT]
+  local i j
+  for i in 1 2 3; do
+    for j in 4 5 6; do printf '%s n%s n%s %s\n' "$1" "$i" "$j" "${2:-}" "$1" "$j" "$i" "${2:-}"; done
+  done
+}
+
+sites() { # MS
+  local deadline
+  [[ $1 =~ ^(0|[1-9][0-9]{0,3})$ ]] || fail "sites $1: the round trip must be 0 to 9999 milliseconds"
+  if ! has_sites && [ -n "$(list_members)" ]; then fail "$home holds a single cluster: delete it with wipe, or choose another STARLING_HOME"; fi
+  mkdir -p "$home"
+  print_site_faults slow "$(($1 * 500))us" >"$delays"
+  heal
+  site=a start_cluster 1 3
+  site=b start_cluster 4 6
+  if [ ! -f "$home/linked" ]; then
+    deadline=$((SECONDS + ready_seconds))
+    "$binary" link add demo --endpoint "$(endpoint 1)" 2>"$home/link.log" |
+      "$binary" link add demo --invitation - --timeout "${ready_seconds}s" --endpoint "$(endpoint 4)" >>"$home/link.log" 2>&1 ||
+      fail "cannot link the sites: $(cat "$home/link.log")"
+    until [[ $("$binary" link ls --endpoint "$(endpoint 1)") == *following* ]]; do
+      [ $SECONDS -lt $deadline ] || fail_with_logs "site a does not follow site b" 1 2 3
+      sleep 0.2
+    done
+    mv "$home/link.log" "$home/linked"
+  fi
   endpoints
 }
 
@@ -588,14 +646,26 @@ cut_link() { # I J
   sleep 0.05 # give the nodes time to read the file
 }
 
+cut_sites() {
+  has_sites || fail "there is only one cluster: see sites"
+  print_site_faults cut >>"$faults"
+  sleep 0.05
+}
+
 heal() {
-  [ -s "$faults" ] || return 0
-  : >"$faults"
+  if has_sites; then
+    cp "$delays" "$faults.new"
+    mv "$faults.new" "$faults"
+  else
+    [ -s "$faults" ] || return 0
+    : >"$faults"
+  fi
   sleep 0.05
 }
 
 add() {
   local before last next
+  if has_sites; then fail "nodes cannot be added to two sites"; fi
   before=$(list_members)
   [ -n "$(list_running_nodes)" ] || fail "no node is running: see up"
   last=${before##*$'\n'}
@@ -611,6 +681,12 @@ add() {
 
 endpoints() {
   local i
+  if has_sites; then
+    for site in a b; do
+      for i in $(list_members); do printf '%s\n' "$(endpoint "$i")"; done | paste -s -d , -
+    done
+    return
+  fi
   for i in $(list_members); do
     endpoint "$i"
     print_line
@@ -625,7 +701,14 @@ endpoint_flags() {
 }
 
 status() {
-  local i pid
+  local i pid code=0
+  if has_sites && [ -z "$site" ]; then
+    for i in a b; do
+      print_line "site $i"
+      (site=$i status) || code=$?
+    done
+    return $code
+  fi
   for i in $(list_members); do
     if pid=$(node_pid "$i"); then
       print_line "n$i process $pid $(endpoint "$i")"
@@ -633,7 +716,11 @@ status() {
       print_line "n$i not running"
     fi
   done
-  if [ -s "$faults" ]; then sort -u "$faults"; fi
+  if has_sites; then
+    sort -u "$faults" | grep -v '^slow' | paste -s -d , - | grep . || true
+  elif [ -s "$faults" ]; then
+    sort -u "$faults"
+  fi
   print_monitoring_url
   [ -n "$(list_running_nodes)" ] || fail "no node is running: see up"
   # shellcheck disable=SC2046
@@ -655,7 +742,7 @@ wipe() { # [I]
   fi
   down
   for i in $(seq 1 $max_nodes); do rm -rf "$home/n$i"; done
-  rm -rf "$monitoring" "$faults"
+  rm -rf "$monitoring" "$faults" "$delays" "$home"/{linked,link.log}
   rmdir "$home" 2>/dev/null || true
 }
 
@@ -664,12 +751,18 @@ main() {
   [ $# -eq 0 ] || shift
   case $verb in
   up) up "${1:-$default_nodes}" ;;
+  sites) sites "${1:-80}" ;;
   kill | stop | start | pause | resume | leave | replace | logs)
     i=$(parse_node_number "${1:-}")
+    select_site "$i"
     [ "$verb" != kill ] || verb=kill_node
     "$verb" "$i" "${2:-}"
     ;;
   cut)
+    if [ "$*" = sites ]; then
+      cut_sites
+      return
+    fi
     i=$(parse_node_number "${1:-}")
     j=$(parse_node_number "${2:-}")
     cut_link "$i" "$j"

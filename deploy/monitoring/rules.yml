@@ -432,6 +432,33 @@ groups:
         annotations:
           summary: "{{ $labels.subject }} has not verified the data on its disk in time"
           runbook_url: docs/runbooks/ScrubOverdue.md
+      - alert: LinkDown
+        expr: |-
+          max by (cluster, subject) (starling_finding{finding="LinkDown",severity!="note"})
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: "Link {{ $labels.subject }} is not receiving the changes of the other site"
+          runbook_url: docs/runbooks/LinkDown.md
+      - alert: LinkLagging
+        expr: |-
+          max by (cluster, subject) (starling_finding{finding="LinkLagging",severity!="note"})
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: "Link {{ $labels.subject }} is more than a minute behind the other site"
+          runbook_url: docs/runbooks/LinkLagging.md
+      - alert: LinkPaused
+        expr: |-
+          max by (cluster, subject) (starling_finding{finding="LinkPaused",severity!="note"})
+        for: 60m
+        labels:
+          severity: warning
+        annotations:
+          summary: "Link {{ $labels.subject }} was paused and has not been resumed"
+          runbook_url: docs/runbooks/LinkPaused.md
       - alert: PurgeBlocked
         expr: |-
           max by (cluster, subject) (starling_finding{finding="PurgeBlocked",severity!="note"})

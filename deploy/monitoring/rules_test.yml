@@ -1234,6 +1234,99 @@ tests:
       - eval_time: 61m
         alertname: ScrubOverdue
         exp_alerts: []
+  - name: LinkDown fires
+    interval: 1m
+    input_series:
+      - series: 'starling_finding{cluster="c",instance="n1",job="starling",finding="LinkDown",subject="n3",severity="warning"}'
+        values: '1x6'
+      - series: 'starling_finding{cluster="c",instance="n2",job="starling",finding="LinkDown",subject="n3",severity="warning"}'
+        values: '1x6'
+    alert_rule_test:
+      - eval_time: 6m
+        alertname: LinkDown
+        exp_alerts:
+          - exp_labels:
+              severity: warning
+              cluster: c
+              subject: n3
+            exp_annotations:
+              summary: "Link n3 is not receiving the changes of the other site"
+              runbook_url: docs/runbooks/LinkDown.md
+  - name: LinkDown is silent
+    interval: 1m
+    input_series:
+      - series: 'starling_finding{cluster="c",instance="n1",job="starling",finding="LinkDown",subject="n3",severity="warning"}'
+        values: '1 stale'
+      - series: 'starling_finding{cluster="c",instance="n1",job="starling",finding="Another",subject="n3",severity="warning"}'
+        values: '1x6'
+      - series: 'starling_finding{cluster="c",instance="n2",job="starling",finding="LinkDown",severity="note"}'
+        values: '1x6'
+    alert_rule_test:
+      - eval_time: 6m
+        alertname: LinkDown
+        exp_alerts: []
+  - name: LinkLagging fires
+    interval: 1m
+    input_series:
+      - series: 'starling_finding{cluster="c",instance="n1",job="starling",finding="LinkLagging",subject="n3",severity="warning"}'
+        values: '1x6'
+      - series: 'starling_finding{cluster="c",instance="n2",job="starling",finding="LinkLagging",subject="n3",severity="warning"}'
+        values: '1x6'
+    alert_rule_test:
+      - eval_time: 6m
+        alertname: LinkLagging
+        exp_alerts:
+          - exp_labels:
+              severity: warning
+              cluster: c
+              subject: n3
+            exp_annotations:
+              summary: "Link n3 is more than a minute behind the other site"
+              runbook_url: docs/runbooks/LinkLagging.md
+  - name: LinkLagging is silent
+    interval: 1m
+    input_series:
+      - series: 'starling_finding{cluster="c",instance="n1",job="starling",finding="LinkLagging",subject="n3",severity="warning"}'
+        values: '1 stale'
+      - series: 'starling_finding{cluster="c",instance="n1",job="starling",finding="Another",subject="n3",severity="warning"}'
+        values: '1x6'
+      - series: 'starling_finding{cluster="c",instance="n2",job="starling",finding="LinkLagging",severity="note"}'
+        values: '1x6'
+    alert_rule_test:
+      - eval_time: 6m
+        alertname: LinkLagging
+        exp_alerts: []
+  - name: LinkPaused fires
+    interval: 1m
+    input_series:
+      - series: 'starling_finding{cluster="c",instance="n1",job="starling",finding="LinkPaused",subject="n3",severity="planned"}'
+        values: '1x61'
+      - series: 'starling_finding{cluster="c",instance="n2",job="starling",finding="LinkPaused",subject="n3",severity="planned"}'
+        values: '1x61'
+    alert_rule_test:
+      - eval_time: 61m
+        alertname: LinkPaused
+        exp_alerts:
+          - exp_labels:
+              severity: warning
+              cluster: c
+              subject: n3
+            exp_annotations:
+              summary: "Link n3 was paused and has not been resumed"
+              runbook_url: docs/runbooks/LinkPaused.md
+  - name: LinkPaused is silent
+    interval: 1m
+    input_series:
+      - series: 'starling_finding{cluster="c",instance="n1",job="starling",finding="LinkPaused",subject="n3",severity="planned"}'
+        values: '1 stale'
+      - series: 'starling_finding{cluster="c",instance="n1",job="starling",finding="Another",subject="n3",severity="planned"}'
+        values: '1x61'
+      - series: 'starling_finding{cluster="c",instance="n2",job="starling",finding="LinkPaused",severity="note"}'
+        values: '1x61'
+    alert_rule_test:
+      - eval_time: 61m
+        alertname: LinkPaused
+        exp_alerts: []
   - name: PurgeBlocked fires
     interval: 1m
     input_series:

@@ -34,6 +34,9 @@ func (s *Server) getHealth(w http.ResponseWriter, r *http.Request) *problem {
 	if err != nil {
 		return s.problemOf(err, false, s.opts.Cluster.Map())
 	}
+	if s.opts.Links != nil {
+		doc.Links = s.redactLinks(r, s.opts.Links.Snapshot())
+	}
 	return respondNoStore(w, doc)
 }
 

@@ -44,6 +44,7 @@ func (s *Server) linkRoutes() {
 	s.router.Post(linkRoute+"/accept", s.admin(forAdmins, s.changeLink("/accept", "linked", s.acceptLink)))
 	s.router.Post(linkRoute+"/pause", s.admin(forAdmins, s.changeLink("/pause", "paused the link of", s.pauseLink(true))))
 	s.router.Post(linkRoute+"/resume", s.admin(forAdmins, s.changeLink("/resume", "resumed the link of", s.pauseLink(false))))
+	s.router.Post(linkRoute+"/verify", s.admin(forAdmins, s.verifyLink))
 	s.router.Delete(linkRoute, s.admin(forAdmins, requireConfirm("bucket", s.changeLink("", "removed the link of", s.removeLink)), "confirm"))
 	s.router.Post(linkRoute+"/peer/{operation}", s.servePeer)
 }
@@ -68,11 +69,41 @@ func (s *Server) getLinks(w http.ResponseWriter, r *http.Request) *problem {
 		return p
 	}
 	defer done()
-	doc := client.LinksDocument{Links: s.opts.Links.List(r.Context())}
+	return respondNoStore(w, client.LinksDocument{Links: s.redactLinks(r, s.opts.Links.List(r.Context()))})
+}
+
+// redactLinks removes the names of buckets and keys from links, unless the caller is an admin.
+func (s *Server) redactLinks(r *http.Request, links []client.Link) []client.Link {
 	if !s.isAdmin(r) {
-		for i := range doc.Links {
-			doc.Links[i].Bucket, doc.Links[i].Error = "", ""
+		for i := range links {
+			links[i].Bucket, links[i].Error = "", ""
 		}
+	}
+	return links
+}
+
+func (s *Server) verifyLink(w http.ResponseWriter, r *http.Request) *problem {
+	var cursor string
+	name, p := parseBucketPath(r.URL, "/v1/links/", "/verify")
+	if p == nil {
+		p = s.checkLinksEnabled()
+	}
+	if p == nil {
+		p = s.readLinkFields(w, r, map[string]any{"cursor": &cursor})
+	}
+	if p != nil {
+		return p
+	}
+	ctx, cancel := context.WithTimeout(r.Context(), client.VerifyTimeout)
+	defer cancel()
+	defer context.AfterFunc(s.streams, cancel)()
+	v, err := s.opts.Links.Verify(ctx, name, cursor)
+	if err != nil {
+		return s.peerProblem(r, err)
+	}
+	doc := client.LinkVerification{Cursor: v.Cursor, ComparedKeys: v.ComparedKeys, Differences: []client.LinkDifference{}}
+	for _, key := range v.Lacking {
+		doc.Differences = append(doc.Differences, client.LinkDifference{KeyName: keyName(name, key), AtPeer: v.IsAtPeer, Delayed: v.IsDelayed})
 	}
 	return respondNoStore(w, doc)
 }
@@ -242,7 +273,7 @@ func (s *Server) respondToPeer(w *recorder, r *http.Request, req link.Request) *
 	return s.peerProblem(r, err)
 }
 
-// peerProblem converts the error of another site's request to a problem. It returns nil if err is nil.
+// peerProblem converts the error of a verification, or of another site's request, to a problem. It returns nil if err is nil.
 func (s *Server) peerProblem(r *http.Request, err error) *problem {
 	switch p := explainedLinkProblem(err); {
 	case errors.Is(err, link.ErrRejected):

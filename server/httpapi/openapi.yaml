@@ -47,6 +47,12 @@ info:
     15 seconds, it adds `X-Starling-Access-Age`, in seconds, to every response that depends on
     them.
 
+    **Clusters.** Once a node has joined a cluster, every response has the cluster's ID in
+    `X-Starling-Cluster`. Any request may have that header too. If it names another cluster, the
+    request has no effect, and the response is a 421 problem of type `wrong-cluster`. A client
+    that retries writes should send it, because a cluster does not recognize the retry of a write
+    that another cluster has applied, even if the two are linked.
+
     **Browsers.** A page of another origin may call the API if the node's `cors_origins` setting
     lists that origin. Its preflights return 204, and every other response to it has
     `Access-Control-Allow-Origin` and exposes all headers. Such a page authenticates only with a
@@ -2084,6 +2090,44 @@ paths:
         '500': {$ref: '#/components/responses/Internal'}
         '503': {$ref: '#/components/responses/Unavailable'}
         '507': {$ref: '#/components/responses/DiskFull'}
+
+  /v1/links/{bucket}/verify:
+    parameters:
+      - $ref: '#/components/parameters/bucketParam'
+    post:
+      operationId: verifyLink
+      tags: [links]
+      x-access: [admin]
+      summary: Compare the next keys of a linked bucket at both sites.
+      description: |
+        Repeat the request, at any node, with the `cursor` of the last response until a response
+        has none. Each request takes less than a minute, and changes nothing. The sites may take
+        writes meanwhile. Only versions cross the link, under its rate limit.
+      requestBody:
+        content:
+          application/json:
+            schema:
+              type: object
+              additionalProperties: false
+              properties:
+                cursor: {type: string}
+      responses:
+        '200':
+          description: The result for some of the keys.
+          headers:
+            Cache-Control: {$ref: '#/components/headers/CacheControl'}
+            X-Content-Type-Options: {$ref: '#/components/headers/NoSniff'}
+          content:
+            application/json:
+              schema: {$ref: '#/components/schemas/LinkVerification'}
+        '400': {$ref: '#/components/responses/BadRequest'}
+        '401': {$ref: '#/components/responses/Unauthenticated'}
+        '403': {$ref: '#/components/responses/Forbidden'}
+        '404': {$ref: '#/components/responses/NoSuchLink'}
+        '409': {$ref: '#/components/responses/LinkConflict'}
+        '429': {$ref: '#/components/responses/TooManyTries'}
+        '500': {$ref: '#/components/responses/Internal'}
+        '503': {$ref: '#/components/responses/Unavailable'}
 
   /v1/links/{bucket}/peer/{operation}:
     parameters:
@@ -4184,6 +4228,26 @@ components:
       additionalProperties: false
       properties:
         invitation: {type: string, description: It contains a secret. Give it only to the administrator of the other cluster.}
+    LinkVerification:
+      type: object
+      required: [compared_keys, differences]
+      additionalProperties: false
+      properties:
+        cursor: {type: string, description: Continues the verification. Omitted in the last response.}
+        compared_keys: {type: integer, format: int64, description: The keys that this request compared. A verification compares each key once for each site that has it.}
+        differences:
+          type: array
+          description: The keys of which one site lacks a write or a delete that the other site has.
+          items:
+            type: object
+            required: [bucket, key, at_peer, delayed]
+            additionalProperties: false
+            properties:
+              bucket: {type: string}
+              key: {type: string}
+              key_encoding: {type: string, enum: [base64], description: Present if the key is not valid UTF-8.}
+              at_peer: {type: boolean, description: 'True if the other site lacks the write, and false if this site does.'}
+              delayed: {type: boolean, description: 'True if the link has not reached the write yet, so it may still deliver it.'}
     Links:
       type: object
       required: [links]
@@ -5126,6 +5190,10 @@ components:
           type: array
           description: The findings, most severe first.
           items: {$ref: '#/components/schemas/Finding'}
+        links:
+          type: array
+          description: The links to other clusters, as in `/v1/links`, but up to five seconds old. Omitted if there are none.
+          items: {$ref: '#/components/schemas/Link'}
         nodes:
           type: array
           description: The members that are not removed, by name.
@@ -5362,6 +5430,7 @@ components:
             - /problems/tls-required
             - /problems/too-many-tries
             - /problems/repair-running
+            - /problems/wrong-cluster
             - /problems/link-not-found
             - /problems/link-conflict
             - /problems/link-paused

@@ -122,7 +122,7 @@ func TestRoutesAreDocumented(t *testing.T) {
 // TestProblemsAreDocumented: the document lists exactly the problem types.
 func TestProblemsAreDocumented(t *testing.T) {
 	kinds := []*problemKind{&kindBucket, &kindKey, &kindParameter, &kindHeader, &kindContext, &kindBody, &kindLength, &kindValueSize,
-		&kindNoRoute, &kindMethod, &kindAbsent, &kindNoNode, &kindOrigin, &kindNotAcceptable, &kindNotLive, &kindInternal, &kindQuorum, &kindMode, &kindCondition, &kindPatchType, &kindWaiters,
+		&kindNoRoute, &kindMethod, &kindAbsent, &kindNoNode, &kindOrigin, &kindWrongCluster, &kindNotAcceptable, &kindNotLive, &kindInternal, &kindQuorum, &kindMode, &kindCondition, &kindPatchType, &kindWaiters,
 		&kindUnauthenticated, &kindForbidden, &kindTLSRequired, &kindAuthRateLimited, &kindNoBackup, &kindTargetNotAllowed, &kindTargetUnusable}
 	for _, row := range errorTable {
 		kinds = append(kinds, row.kind)
@@ -205,7 +205,7 @@ func pathParams(pattern string, u *url.URL) (map[string]string, bool) {
 // genericHeaders are those of HTTP itself, which the document leaves out, and
 // those that stand for any number of names.
 func isGenericHeader(name string) bool {
-	return slices.Contains([]string{"Connection", "Content-Length", "Content-Type", "Date", hAccessAge}, name) ||
+	return slices.Contains([]string{"Connection", "Content-Length", "Content-Type", "Date", hAccessAge, hCluster}, name) ||
 		strings.HasPrefix(name, hMetaPrefix) || strings.HasPrefix(name, "Access-Control-")
 }
 

@@ -26,6 +26,8 @@ type Server struct {
 	admission admission
 	workers   workers.Pool // runs calls to the KV; see await
 	layouts   layoutCache
+	// clusterHeader is nil until the first request after the node has joined.
+	clusterHeader atomic.Pointer[clusterHeader]
 	// fanOuts is a semaphore that limits concurrent requests that query other members.
 	fanOuts chan struct{}
 	// listings is a semaphore that limits concurrent fetches of key pages.
@@ -135,7 +137,7 @@ func (s *Server) get(path string, h http.HandlerFunc) {
 
 // Handler returns the handler for all routes. It must not be wrapped in anything that cleans paths,
 // such as [http.ServeMux], because that would change keys.
-func (s *Server) Handler() http.Handler { return s.withCORS(s.router) }
+func (s *Server) Handler() http.Handler { return s.withCORS(s.withClusterID(s.router)) }
 
 // adminHandler handles a request that does not access values. It either writes a response or
 // returns a problem, which is then sent as the response.

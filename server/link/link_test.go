@@ -37,6 +37,8 @@ func messages() []rpctest.Message {
 		rpctest.Of("fetch-reply", fetchReply{Objects: []fetchedObject{{Index: 1, Object: o}}, Pressure: 1}, fetchReplyEncoding),
 		rpctest.Of("proposal", antientropy.Proposal{Keys: []antientropy.ProposedKey{{Key: "k", Action: purge.Prune, Object: o}}, Keep: []version.Actor{1}}, proposalEncoding),
 		rpctest.Of("consent", antientropy.Consent{Agreed: []uint32{0, 2}, Keep: []version.Actor{1}, Obstacle: "o"}, consentEncoding),
+		rpctest.Of("verify-request", "c", verifyRequestEncoding),
+		rpctest.Of("verification", verifyStep{Cursor: "c", ComparedKeys: 1, Lacking: []string{"k"}, IsDelayed: true}, verificationEncoding),
 		rpctest.Of("progress", []progress{{
 			shardID: shardID{1, 2}, Handovers: 3, AdvancedMS: 4, UpdatedMS: 5, Cursor: "c", Basis: 6, State: client.LinkBlocked, Error: "e",
 			LagMS: 7, Backlog: 8, ThroughMS: 9, ComparedKeys: 10, TotalKeys: 11,

@@ -22,6 +22,7 @@ const (
 	opFetch   = "fetch"   // a list of wantedKey, fetchReply
 	opCheck   = "check"   // antientropy.Proposal, antientropy.Consent
 	opFinish  = "finish"  // antientropy.Proposal, an empty message
+	opVerify  = "verify"  // a cursor, verifyStep
 )
 
 // Limits on messages.
@@ -200,6 +201,15 @@ var consentEncoding = rpc.Message(func(c *rpc.Codec, a *antientropy.Consent) {
 	rpc.Packed(c, 1, &a.Agreed, antientropy.MaxProposalKeys)
 	rpc.Packed(c, 2, &a.Keep, maxKeptActors)
 	c.Short(3, &a.Obstacle)
+})
+
+var verifyRequestEncoding = rpc.Message(func(c *rpc.Codec, cursor *string) { c.Text(1, cursor, maxCursorBytes) })
+
+var verificationEncoding = rpc.Message(func(c *rpc.Codec, v *verifyStep) {
+	c.Text(1, &v.Cursor, maxCursorBytes)
+	c.Signed(2, &v.ComparedKeys)
+	rpc.List(c, 3, &v.Lacking, maxStepKeys+maxFetchKeys, func(c *rpc.Codec, key *string) { c.Text(1, key, store.MaxKeyBytes) })
+	c.Flag(4, &v.IsDelayed)
 })
 
 // progressMethod returns all that a member of the same site knows about the progress of the shards.

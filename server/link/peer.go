@@ -33,7 +33,8 @@ const (
 	// silenceTimeout is how long a request may go without sending or receiving a byte. It exceeds the time
 	// between two heartbeats of a feed, and keysTimeout.
 	silenceTimeout = 15 * time.Second
-	// purgeTimeout replaces silenceTimeout for the requests of the purge, which wait for a new epoch.
+	// purgeTimeout replaces silenceTimeout for the requests of the purge, which wait for a new epoch, and
+	// for those of a verification.
 	purgeTimeout = 45 * time.Second
 	// maxProblemBytes limits how much of an error response is read.
 	maxProblemBytes = 16 << 10
@@ -138,7 +139,7 @@ func (f readerFunc) Read(b []byte) (int, error) { return f(b) }
 // open sends a request, and returns once the response has begun.
 func (p *peer) open(ctx context.Context, op string, body []byte) (*response, error) {
 	r := &response{peer: p, timeout: silenceTimeout}
-	if op == opCheck || op == opFinish {
+	if op == opCheck || op == opFinish || op == opVerify {
 		r.timeout = purgeTimeout
 	}
 	r.ctx, r.cancel = context.WithCancelCause(ctx)

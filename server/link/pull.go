@@ -66,15 +66,24 @@ func (s *Service) read(ctx context.Context, stored, key string) (object.Object, 
 	return res.Object, nil
 }
 
+func largestOf(versions []keyVersion) keyVersion {
+	return slices.MaxFunc(versions, func(a, b keyVersion) int { return cmp.Compare(a.Size, b.Size) })
+}
+
+// readConcurrency returns how many of the keys to read at a time, so that their objects fit in one fetch.
+func readConcurrency(versions []keyVersion, limit int) int {
+	return min(limit, maxFetchBytes/max(1, largestOf(versions).Size))
+}
+
 // compare returns the keys that merging the given versions would change.
 func (s *Service) compare(ctx context.Context, stored string, versions []keyVersion, concurrency int) ([]wantedKey, error) {
-	largest := slices.MaxFunc(versions, func(a, b keyVersion) int { return cmp.Compare(a.Size, b.Size) })
+	largest := largestOf(versions)
 	if limit := objectSizeFactor * s.opts.MaxObjectBytes; largest.Size > limit {
 		return nil, fmt.Errorf("key %q has %d bytes at the other site, but this node accepts at most %d: raise max_value_bytes at this site, or make the key smaller",
 			largest.Key, largest.Size, limit)
 	}
 	wanted := make([]wantedKey, len(versions))
-	err := s.forEachKey(ctx, len(versions), min(concurrency, maxFetchBytes/max(1, largest.Size)), func(ctx context.Context, i int) error {
+	err := s.forEachKey(ctx, len(versions), readConcurrency(versions, concurrency), func(ctx context.Context, i int) error {
 		v := &versions[i]
 		local, err := s.read(ctx, stored, v.Key)
 		if err == nil && !object.Merge(local, v.Object).Equal(local) {
@@ -115,6 +124,7 @@ func (s *Service) fetch(ctx context.Context, peer *peer, wanted []wantedKey) (re
 	if err != nil {
 		return nil, 0, err
 	}
+	s.metrics.mergedKeys.Add(float64(len(reply.Objects)))
 	for _, o := range reply.Objects {
 		asked[o.Index].Key, bytes = "", bytes+o.Object.Size()
 	}

@@ -92,14 +92,9 @@ func (p *puller) follow(ctx context.Context) error {
 // receiveFrames passes the frames of a stream to a channel, and returns the error that ends the stream.
 func receiveFrames(ctx context.Context, stream *response, frames chan<- changesFrame) error {
 	for {
-		f, err := receive(stream, changesFrameEncoding)
-		switch {
-		case err != nil:
+		f, err := receiveFrame(stream)
+		if err != nil {
 			return err
-		case f.IsExpired:
-			return fmt.Errorf("%w (%s)", errExpired, f.Failure)
-		case f.Failure != "":
-			return fmt.Errorf("%w: %s", ErrUnreachable, f.Failure)
 		}
 		select {
 		case frames <- f:
@@ -107,6 +102,19 @@ func receiveFrames(ctx context.Context, stream *response, frames chan<- changesF
 			return ctx.Err()
 		}
 	}
+}
+
+// receiveFrame returns the next frame of a stream, or the error that ends the stream.
+func receiveFrame(stream *response) (changesFrame, error) {
+	f, err := receive(stream, changesFrameEncoding)
+	switch {
+	case err != nil:
+	case f.IsExpired:
+		err = fmt.Errorf("%w (%s)", errExpired, f.Failure)
+	case f.Failure != "":
+		err = fmt.Errorf("%w: %s", ErrUnreachable, f.Failure)
+	}
+	return f, err
 }
 
 // joinFrames returns one frame that is equivalent to a followed by b.

@@ -61,7 +61,7 @@ func (s *Service) Serve(ctx context.Context, req Request, send func([]byte) erro
 			return err
 		}
 		defer s.exports.Release(1)
-	case opCheck, opFinish:
+	case opCheck, opFinish, opVerify:
 		if err := s.requestBytes.Acquire(ctx, req.BodyBytes); err != nil {
 			return err
 		}
@@ -81,6 +81,8 @@ func (s *Service) Serve(ctx context.Context, req Request, send func([]byte) erro
 		reply, err = s.serveFetch(ctx, r, body)
 	case opCheck, opFinish:
 		reply, err = s.servePurge(ctx, r, req.Operation, body)
+	case opVerify:
+		reply, err = s.serveVerify(ctx, r, body)
 	default:
 		err = fmt.Errorf("%w: unknown operation; this site may run an older release", ErrInvalid)
 	}
@@ -170,7 +172,7 @@ func (s *Service) serveChanges(ctx context.Context, req Request, body []byte, se
 		if cursorSentAt.IsZero() && f.InSnapshot && q.Shard == 0 {
 			f.TotalKeys = s.estimateKeys(ctx, req.Bucket)
 		}
-		if len(f.Changes) == 0 || batch.SnapshotEnd || time.Since(cursorSentAt) >= cursorInterval {
+		if len(f.Changes) == 0 || f.InSnapshot || batch.SnapshotEnd || time.Since(cursorSentAt) >= cursorInterval {
 			f.Cursor, cursorSentAt = batch.Checkpoint.Cursor, time.Now()
 		}
 		if err := send(changesFrameEncoding.Append(nil, f)); err != nil {

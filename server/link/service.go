@@ -101,6 +101,8 @@ type Service struct {
 	// two sites would otherwise wait for each other. requestBytes limits the size of the proposals that
 	// this node handles.
 	imports, exports, requestBytes *semaphore.Weighted
+	verifications                  *semaphore.Weighted
+	metrics                        metrics
 }
 
 // New creates a Service, and loads the cursors that the node has saved.
@@ -112,8 +114,9 @@ func New(o Options) *Service {
 	}
 	s := &Service{
 		opts: o, imports: semaphore.NewWeighted(int64(o.MaxFetches)), exports: semaphore.NewWeighted(int64(o.MaxFetches)),
-		requestBytes: semaphore.NewWeighted(maxRequestBytes),
+		requestBytes: semaphore.NewWeighted(maxRequestBytes), verifications: semaphore.NewWeighted(maxVerifySteps), metrics: newMetrics(),
 	}
+	s.opts.Dial = s.metrics.countBytes(o.Dial)
 	s.limiter = throttle.NewLimiter(rateClass, throttle.Fixed(o.BytesPerSecond), func() float64 { return max(o.Pressure(), s.peerPressure.Value()) })
 	s.loadProgress()
 	return s

@@ -42,7 +42,7 @@ func TestClientsConform(t *testing.T) {
 	noError(t, err)
 	var cases []conformanceCase
 	noError(t, yaml.Unmarshal(text, &cases))
-	drivers, c := startDrivers(t), startCluster(t, 3)
+	drivers, c, other := startDrivers(t), startCluster(t, 3), startCluster(t, 1)
 	// The cases mostly wait for timeouts, so more of them run at once than t.Parallel would allow.
 	slots := make(chan struct{}, 64)
 	var running sync.WaitGroup
@@ -67,7 +67,7 @@ func TestClientsConform(t *testing.T) {
 				running.Go(func() {
 					defer func() { <-slots }()
 					t.Run(language+"/"+network+"/"+test.Name, func(t *testing.T) {
-						proxy := &faultProxy{t: t, cluster: c, network: network, unanswered: map[string]int{}}
+						proxy := &faultProxy{t: t, cluster: c, other: other, network: network, unanswered: map[string]int{}}
 						(&conformanceRun{t: t, driver: d, bucket: bucket, proxy: proxy}).run(test.Steps)
 					})
 				})

@@ -24,6 +24,7 @@ import (
 //	delay         withholds the response until the client stops waiting
 //	repeat        sends the request to two nodes, and returns the second response
 //	gateway       replaces the response by a proxy's 503
+//	other-cluster sends the request to a node of another cluster
 //	interleave    first runs another step
 //	short-page    limits a page to one key
 //	reject-first, forbid-first, omit-first
@@ -33,6 +34,7 @@ import (
 type faultProxy struct {
 	t       *testing.T
 	cluster *cluster
+	other   *cluster
 	network string // The fault for requests without a scripted fault.
 
 	mu        sync.Mutex
@@ -103,7 +105,10 @@ func (p *faultProxy) nextFault(r *http.Request, body []byte) (fault string, mean
 func (p *faultProxy) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	body, err := io.ReadAll(r.Body)
 	abortOn(err)
-	fault, meanwhile := p.nextFault(r, body)
+	fault, meanwhile := "pass", func() {}
+	if !strings.HasSuffix(r.URL.Path, "/healthz") { // Only a client's first write is preceded by this request.
+		fault, meanwhile = p.nextFault(r, body)
+	}
 	if p.forge(w, r, fault) {
 		return
 	}
@@ -112,6 +117,8 @@ func (p *faultProxy) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	case "pass", "lose", "delay", "gateway":
 	case "interleave":
 		meanwhile()
+	case "other-cluster":
+		node = 0
 	case "repeat":
 		_ = p.forward(r, node%p.cluster.n+1, body).Body.Close()
 	case "short-page":
@@ -169,8 +176,13 @@ func (p *faultProxy) forge(w http.ResponseWriter, r *http.Request, fault string)
 	return true
 }
 
+// forward sends a request to a node of the cluster, or to the other cluster if node is 0.
 func (p *faultProxy) forward(r *http.Request, node int, body []byte) *http.Response {
-	req, err := http.NewRequestWithContext(r.Context(), r.Method, p.cluster.url(node, r.URL.RequestURI()[len("/n1"):]), bytes.NewReader(body))
+	c := p.cluster
+	if node == 0 {
+		c, node = p.other, 1
+	}
+	req, err := http.NewRequestWithContext(r.Context(), r.Method, c.url(node, r.URL.RequestURI()[len("/n1"):]), bytes.NewReader(body))
 	abortOn(err)
 	req.Header = r.Header
 	resp, err := p.cluster.http.Transport.RoundTrip(req)

@@ -19,6 +19,7 @@ func TestConsole(t *testing.T) {
 	}
 	part("loading", testConsoleLayoutIsStable)
 	part("findings", testConsoleShowsFindings)
+	part("links", testConsoleShowsLinks)
 	part("unanswered", testConsoleWithoutResponses)
 	part("empty-pages", testConsoleSkipsEmptyPages)
 	part("runbooks", testConsoleOpensRunbooks)

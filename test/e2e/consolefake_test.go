@@ -16,6 +16,7 @@ import (
 
 // fakeNode serves the console and answers of a cluster that no test could start.
 type fakeNode struct {
+	links               []client.Link
 	members, partitions int
 	names               []string
 	down                []string
@@ -130,6 +131,7 @@ type jsonObject = map[string]any
 
 func (f *fakeNode) health() client.Health {
 	doc := client.Health{Node: f.name(0), At: fakeAgo(0), Findings: f.findings, Healthy: f.findings[0].Severity == client.Note}
+	doc.Links = f.links
 	for i := range f.members {
 		n := client.NodeHealth{Name: f.name(i), HTTP: fmt.Sprintf("10.0.0.%d:4700", i+1), Up: !slices.Contains(f.down, f.name(i))}
 		if n.Up {
@@ -303,4 +305,18 @@ func testConsoleWithoutResponses(b *browser) {
 	b.click("#stale button")
 	b.waitFor("that it answers again", `document.querySelector('#stale').hidden`)
 	b.wantNoConsoleErrors("502")
+}
+
+func testConsoleShowsLinks(b *browser) {
+	f := newUnhealthyNode()
+	f.links = []client.Link{
+		{ID: "6c1f0e5b9a27d3e4", Bucket: "carts", State: client.LinkFollowing, LagSeconds: 12, LagKeys: 3400, PeerCluster: "101112131415"},
+		{ID: "7d2a1f6c0b38e4f5", Bucket: "tags", State: client.LinkDisconnected, LagSeconds: 300, Error: "no response from <i>"},
+		{ID: "8e3b2a7d1c49f5a6", State: client.LinkCopying, ComparedKeys: 250, TotalKeys: 1000},
+	}
+	f.open(b, "convergence")
+	for _, want := range []string{"following", "12 s", "3,400", "disconnected", "tags: no response from <i>", "copying, 250 of about 1,000 keys"} {
+		b.waitFor(want, text(".links", want))
+	}
+	b.inspect("links")
 }

@@ -80,6 +80,7 @@ var walkthroughs = map[string][]string{
 	"docs/how-to/backup.md":     nil,
 	"docs/how-to/buckets.md":    nil,
 	"docs/how-to/changes.md":    {"exit code 7"},
+	"docs/how-to/links.md":      nil,
 	"docs/how-to/maps.md":       nil,
 	"docs/how-to/watch.md":      {"304\n", "404\n"},
 	"docs/how-to/redis.md":      {"(integer) 42", "(integer) 1", "(integer) 99"},
@@ -315,7 +316,7 @@ func containsWords(line string, words []string) bool {
 // subcommands, its flags, its make variables and the source format of an import. It omits the
 // program starling, which tests run through helpers.
 func essentialWords(command string) (words []string) {
-	takesWord := []string{"backup", "bucket", "cert", "cluster", "config", "hints", "lab", "lease", "repair", "scrub", "token", "user", "--from"}
+	takesWord := []string{"backup", "bucket", "cert", "cluster", "config", "hints", "lab", "lease", "link", "repair", "scrub", "token", "user", "--from"}
 	fields := strings.Fields(command)
 	previous := ""
 	for i, field := range fields {

@@ -45,6 +45,7 @@ var scenarios = []scenario{
 	{"wait", "the CPU time and memory of 5,000 waiting requests, and how soon a change ends them", wait},
 	{"changes", "puts with a change feed against puts without one, and the delay until a change is delivered", feedCost},
 	{"mirror", "a mirror behind nginx stays exact while nodes are killed, join, leave and restart", mirrorScenario},
+	{"links", "two linked sites 80 ms apart: latency, lag, traffic, and carts that are edited while the link is cut", links},
 	{"tls", "a secure cluster against an insecure one, in alternating trials", tlsCost},
 	{"etcd", "a linearizable bucket against strict quorums and etcd, in alternating trials", compareEtcd},
 	{"linearizable", "histories of a linearizable bucket under faults and membership changes", linearizable},

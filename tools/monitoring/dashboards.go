@@ -360,6 +360,18 @@ func convergence() Dashboard {
 				graph("Obsolete replicas", "short", "Replicas that the node no longer owns. Each is deleted once all owners are verified to have its data.",
 					Query{Expr: `starling_old_copies{@}`, Legend: "{{instance}}"}).stacked(),
 			}},
+			{"Links to other clusters", []Panel{
+				graph("Link state", "short", "The state of each link. Anything but following means that this site may lack writes of the other. Run starling link ls to see the buckets.",
+					Query{Expr: `max by (link, state) (starling_link_state{@})`, Legend: "{{link}} {{state}}", EmptyReason: "no bucket is linked"}).stacked(),
+				graph("Link lag", "s", "Age of the oldest change of the other site that this site may lack. It grows while the link is down.",
+					Query{Expr: `max by (link) (starling_link_lag_seconds{@})`, Legend: "{{link}}", EmptyReason: "no bucket is linked"}),
+				graph("Link backlog", "short", "Changed keys that the other site had yet to send when it last responded.",
+					Query{Expr: `max by (link) (starling_link_lag_keys{@})`, Legend: "{{link}}", EmptyReason: "no bucket is linked"}),
+				graph("Link traffic", "Bps", "Bytes that each node receives from other sites. link_bytes_per_second limits this rate.",
+					Query{Expr: `sum by (instance) (rate(starling_link_bytes_total{direction="in",@}[$r]))`, Legend: "{{instance}}"}),
+				graph("Keys from other sites", "ops", "Objects that each node fetches from other sites and merges.",
+					Query{Expr: `sum by (instance) (rate(starling_link_merged_keys_total{@}[$r]))`, Legend: "{{instance}}"}).stacked(),
+			}},
 			{"Tombstones", []Panel{
 				graph("Deleted keys", "short", "Tombstones, counted once per replica. A tombstone is purged once no replica or hint can resurrect its key.",
 					Query{Expr: `sum by (instance) (starling_store_tombstones{@} >= 0)`, Legend: "{{instance}}"}).stacked(),

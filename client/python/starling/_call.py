@@ -28,6 +28,8 @@ MAX_BACKOFF = 2
 MAX_SUSPENSION = 15
 SLACK = 0.5  # An attempt outlasts the server's timeout, so that the server can report the outcome.
 MAX_RESPONSE_BYTES = 160 << 20  # This fits 100 siblings of 1 MiB in base64.
+# In a request, this header makes the nodes of other clusters respond with 421. They would not recognize a retry.
+CLUSTER_HEADER = "x-starling-cluster"
 
 
 @dataclass(eq=False)
@@ -35,18 +37,28 @@ class Endpoint:
     url: str
     failures: int = 0
     suspended_until: float = -math.inf
+    cluster_id: str | None = None  # The cluster that last responded here.
+    hides_cluster: bool = False  # It did not report its cluster when it was asked.
 
     def suspend(self, seconds: float) -> None:
         self.suspended_until = time.monotonic() + min(seconds, MAX_SUSPENSION)
 
 
-@dataclass(frozen=True)
+@dataclass
 class Cluster:
     io: IO
     endpoints: list[Endpoint]
     token: str | Callable[[], str] | None
     timeout: float
     attempt_timeout: float
+    id: str | None = None
+
+    def record_id(self, endpoint: Endpoint, reported: str | None) -> None:
+        """Stay with the first cluster that responds, until one of its endpoints leads to another cluster."""
+        if reported:
+            if self.id in (None, endpoint.cluster_id):
+                self.id = reported
+            endpoint.cluster_id = reported
 
 
 @dataclass
@@ -85,6 +97,7 @@ class Call:
         self._retry_after = 0
         self._reauthenticated = False
         self._attempt_start = 0.0
+        self._cluster_id: str | None = None  # The only cluster that may execute this call.
         self._began: float | None = None  # The start of the first attempt that may have been applied.
         self.maybe_applied = False  # Whether a failed attempt of the last request may have been applied.
 
@@ -132,8 +145,13 @@ class Call:
         self._endpoints.sort(key=self._rank)
         endpoint = self._endpoints[0]
         self._attempt_start, self._retry_after = time.monotonic(), 0
-        with self.receiving(request):
-            stream = await self._cluster.io.open(self._build(request, endpoint, limit))
+        if request.write and not self._cluster.id and len(self._endpoints) > 1 and not endpoint.hides_cluster:
+            # If the response to the write were lost, its retry could otherwise go to another cluster.
+            probe = await self._send_to(endpoint, Request("GET", "/healthz", {}), limit)
+            await probe.close()
+            endpoint.hides_cluster = probe.status < 500 and CLUSTER_HEADER not in probe.headers
+            limit = max(self._attempt_start + limit - time.monotonic(), 0.001)
+        stream = await self._send_to(endpoint, request, limit)
         if endpoint.failures:
             endpoint.failures, endpoint.suspended_until = 0, -math.inf
         if _is_success(request, stream):
@@ -145,6 +163,13 @@ class Call:
         if self._retry_after and not error.maybe_applied and "required" not in error.problem:
             endpoint.suspend(self._retry_after)  # The cause is this node, not the key's replicas.
         raise error
+
+    async def _send_to(self, endpoint: Endpoint, request: Request, limit: float) -> Stream:
+        self._cluster_id = self._cluster_id or self._cluster.id
+        with self.receiving(request):
+            stream = await self._cluster.io.open(self._build(request, endpoint, limit))
+        self._cluster.record_id(endpoint, stream.headers.get(CLUSTER_HEADER))
+        return stream
 
     @contextmanager
     def receiving(self, request: Request) -> Iterator[None]:
@@ -212,6 +237,8 @@ class Call:
 
     def _build(self, request: Request, endpoint: Endpoint, limit: float) -> httpx.Request:
         headers = {name: value for name, value in request.headers.items() if value is not None}
+        if self._cluster_id:
+            headers[CLUSTER_HEADER] = self._cluster_id
         try:
             if token := self._cluster.token:
                 headers["authorization"] = "Bearer " + (token() if callable(token) else token)

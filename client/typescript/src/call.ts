@@ -16,14 +16,22 @@ export const MAX_BACKOFF = 2000;
 export const MAX_RESPONSE_BYTES = 160 << 20; // This fits 100 siblings of 1 MiB in base64.
 const MAX_SUSPENSION = 15_000;
 const SLACK = 500; // An attempt outlasts the server's timeout, so that the server can report the outcome.
+// In a request, this header makes the nodes of other clusters respond with 421. They would not recognize a retry.
+const CLUSTER_HEADER = "x-starling-cluster";
 
 export interface Endpoint {
   url: string;
   failures: number;
   suspendedUntil: number;
+  /** The cluster that last responded here. */
+  clusterId?: string;
+  /** The endpoint did not report its cluster when it was asked. */
+  hidesCluster?: boolean;
 }
 
 export interface Cluster {
+  /** The first cluster that responded. It changes only if one of its endpoints starts to lead to another cluster. */
+  id?: string;
   endpoints: Endpoint[];
   token?: string | (() => string | Promise<string>);
   fetch: (url: string, init: RequestInit) => Promise<Response>;
@@ -86,6 +94,8 @@ export class Call {
   #attemptStart = 0;
   /** The start of the first attempt that may have been applied. */
   #began?: number;
+  /** The only cluster that may execute this call. */
+  #clusterId?: string;
 
   constructor(cluster: Cluster, signal?: AbortSignal, timeout = cluster.timeoutMs) {
     this.signal = signal;
@@ -144,7 +154,15 @@ export class Call {
     this.#attemptStart = now();
     this.#retryAfter = 0;
     const [endpoint] = this.#endpoints.sort((a, b) => this.#rank(a) - this.#rank(b));
-    const stream = await this.#fetch(endpoint, request, headers, Math.min(limit, this.#deadline - now()));
+    const end = Math.min(this.#attemptStart + limit, this.#deadline);
+    if (request.write && !this.#cluster.id && this.#endpoints.length > 1 && !endpoint.hidesCluster) {
+      // If the response to the write were lost, its retry could otherwise go to another cluster.
+      const health = { method: "GET", path: "/healthz", params: {} };
+      const probe = await this.#fetch(endpoint, health, new Headers(), end - now());
+      probe.close();
+      endpoint.hidesCluster = probe.status < 500 && !probe.headers.has(CLUSTER_HEADER);
+    }
+    const stream = await this.#fetch(endpoint, request, headers, end - now());
     if (endpoint.failures) endpoint.failures = endpoint.suspendedUntil = 0;
     if (isSuccess(request, stream)) return stream;
     const body = await readAll(stream, this.#attemptStart + limit, request.write);
@@ -194,6 +212,8 @@ export class Call {
     const query = Object.entries(request.params).flatMap(([name, value]) =>
       value ? `${name}=${percentEncode(value)}` : [],
     );
+    this.#clusterId ??= this.#cluster.id;
+    if (this.#clusterId) sent.set(CLUSTER_HEADER, this.#clusterId);
     const attempt = new AbortController();
     const init: RequestInit = {
       method: request.method,
@@ -232,6 +252,11 @@ export class Call {
     const { status, headers, body } = await receive(limit, () =>
       fetch(`${endpoint.url}${request.path}?${query.join("&")}`, init),
     );
+    const reported = headers.get(CLUSTER_HEADER);
+    if (reported) {
+      if (!this.#cluster.id || this.#cluster.id === endpoint.clusterId) this.#cluster.id = reported;
+      endpoint.clusterId = reported;
+    }
     const reader = body?.getReader();
     return { status, headers, close, read: (limit) => receive(limit, async () => (await reader?.read())?.value) };
   }

@@ -2,6 +2,7 @@
 // since the two replicas were last verified as equal.
 
 import { h, redraw, redrawEach } from './dom.js';
+import * as links from './links.js';
 import { classifyCell, groupPairs, ageSteps } from './model.js';
 import { formatCount, formatDuration, formatNumber, formatPercent, formatRecentSpan } from './text.js';
 
@@ -16,7 +17,10 @@ export function mount(root) {
   const readout = h('p', { class: 'readout' });
   const omittedNote = h('p', { class: 'note' });
   const deletes = h('div', { class: 'card-body' });
+  const linkCard = h('div', { class: 'card links' });
+  const showLinks = links.mount(linkCard);
   root.append(
+    linkCard,
     h('div', { class: 'card' },
       h('div', { class: 'card-head' }, h('h2', null, 'Are the replicas in sync?')), summary),
     h('div', { class: 'card' },
@@ -37,6 +41,7 @@ export function mount(root) {
 
   let shownDoc = null;
   return (model, poll) => {
+    showLinks(model.links);
     const doc = model.convergence;
     if (doc && doc === shownDoc) return; // avoid repainting thousands of cells
     shownDoc = doc;

@@ -27,6 +27,7 @@ export function buildModel({ health, cluster, ring, convergence, hints }) {
   for (const m of members) m.share = owned > 0 ? m.settled / owned : 0;
   return {
     node: health.node,
+    links: toArray(health.links),
     joined: Boolean(cluster?.cluster_id),
     clusterID: cluster?.cluster_id ?? '',
     partitions: toNumber(cluster?.partitions),

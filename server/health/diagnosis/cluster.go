@@ -200,7 +200,7 @@ func (j *evaluation) checkBackgroundWork() {
 	if slices.ContainsFunc(j.reporters, func(n *node) bool { return n.report.PurgeBlocked }) {
 		j.addFinding(purgeBlocked, "", "Deleted keys are not being purged.").withDelay(2*time.Hour).
 			withImpact("They stay deleted, but their tombstones take disk space and slow down listings.").
-			withStep("To see which node blocks the purge:", "starling convergence")
+			withStep("To see which node or link blocks the purge:", "starling convergence")
 	}
 	// Ignore nodes whose map changed recently, because the change may still be propagating.
 	steady := slices.DeleteFunc(slices.Clone(j.reporters), func(n *node) bool { return n.report.LayoutAge < time.Minute })

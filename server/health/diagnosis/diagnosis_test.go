@@ -28,6 +28,7 @@ type world struct {
 	// probes says how asking goes, from the first node to the second, where not as usual.
 	probes   map[[2]int]Probe
 	noGossip int
+	links    []client.Link
 	// gossiping is a node that the failure detector considers alive although it is away.
 	gossiping int
 }
@@ -137,7 +138,7 @@ func (w *world) round(i int, view *ring.View) {
 	if elder, ok := n.tracker.OldestPeer(); ok {
 		n.tracker.Inherit(w.now, w.nodes[elder[0]].tracker.Past(w.now))
 	}
-	n.health = n.tracker.Evaluate(w.now, w.now.Add(n.ahead), name(i), Cluster{Map: w.m, View: view, Alive: func(m ring.NodeID) bool { return m == id(w.gossiping) }})
+	n.health = n.tracker.Evaluate(w.now, w.now.Add(n.ahead), name(i), Cluster{Map: w.m, View: view, SiteLinks: w.links, Alive: func(m ring.NodeID) bool { return m == id(w.gossiping) }})
 }
 
 // link sets both directions between n3 and others.
@@ -323,12 +324,27 @@ var situations = []struct {
 	{"advice", soon, "UnsafeSettings; VersionsDiffer; SettingsDiffer; ConnectionsLimited n3", func(_ *world, n *machine) {
 		n.Version, n.Settings = "v2", "durability=none\nmax_connections=90000\n"
 	}},
+	{"a link follows", soon, "", linkIn(client.LinkFollowing, 2, 40)},
+	{"a link lags", soon, "LinkLagging 5e1f", linkIn(client.LinkFollowing, 200, 90_000)},
+	{"a site is away", soon, "LinkDown 5e1f", linkIn(client.LinkDisconnected, 200, 0)},
+	{"a link is rejected", soon, "LinkDown 5e1f", linkIn(client.LinkRejected, 200, 0)},
+	{"a link is blocked", soon, "LinkDown 5e1f", linkIn(client.LinkBlocked, 200, 7)},
+	{"a link is paused", soon, "LinkPaused 5e1f", linkIn(client.LinkPaused, 30, 0)},
+	{"a link stays paused", 2 * time.Hour, "LinkPaused 5e1f", linkIn(client.LinkPeerPaused, 7200, 0)},
+	{"a link copies", 2 * time.Hour, "LinkCopying 5e1f", linkIn(client.LinkCopying, 0, 0)},
+	{"an invitation is open", soon, "LinkWaiting 5e1f", linkIn(client.LinkWaiting, 0, 0)},
 	{"few nodes", soon, "FewCopies", func(w *world, _ *machine) {
 		w.m.Settings.Replicas = 7
 		for i := 1; i <= 5; i++ {
 			w.edit(i, func(m *state.Member) { m.InSync = m.InSync.With(w.view().PendingFor(m.ID)...) })
 		}
 	}},
+}
+
+func linkIn(state client.LinkState, lagSeconds float64, lagKeys int64) func(*world, *machine) {
+	return func(w *world, _ *machine) {
+		w.links = []client.Link{{ID: "5e1f", Bucket: "confidential", Error: "confidential", State: state, LagSeconds: lagSeconds, LagKeys: lagKeys, ComparedKeys: 500}}
+	}
 }
 
 func stopped(w *world, n *machine) {

@@ -184,6 +184,7 @@ func (j *evaluation) runChecks() {
 	j.checkBackgroundWork()
 	j.checkSecurity()
 	j.checkBackups()
+	j.checkSiteLinks()
 	j.checkConfiguration()
 	j.checkRefusals()
 }

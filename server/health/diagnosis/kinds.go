@@ -35,9 +35,9 @@ var Kinds = []*Kind{
 	diskFull, corruptionDetected, fileDescriptorsLow, processPauses, diskSlow, writeStalls, nodeSlow,
 	peerUnreachable, gossipBlocked, clockSkew, diskSpaceLow, hintsDropped, hintSpaceLow,
 	requestsRejected, requestsSlow, manySiblings, handlerPanic,
-	ringDisagreement, transferStalled, hintsNotDelivered, convergenceStale, scrubOverdue, purgeBlocked, backupFailing, backupOverdue,
+	ringDisagreement, transferStalled, hintsNotDelivered, convergenceStale, scrubOverdue, linkDown, linkLagging, linkPaused, purgeBlocked, backupFailing, backupOverdue,
 	certificateExpiring, credentialExpiring, certificateMismatch, certificateUnusable, auditFailing, insecure, accessStale,
-	dataMoving, redisCommandsRefused, fewReplicas, unsafeSettings, versionsDiffer, settingsDiffer, connectionsLimited, transfersThrottled,
+	dataMoving, linkCopying, linkWaiting, redisCommandsRefused, fewReplicas, unsafeSettings, versionsDiffer, settingsDiffer, connectionsLimited, transfersThrottled,
 }
 
 // Findings that affect clients.
@@ -94,6 +94,15 @@ var (
 	backupFailing     = &Kind{"BackupFailing", client.Warning, "SUBJECT cannot run scheduled backups", 15 * time.Minute}
 	backupOverdue     = &Kind{"BackupOverdue", client.Warning, "The last complete backup is older than backup_max_age", 5 * time.Minute}
 	dataMoving        = &Kind{Name: "DataMoving", Severity: client.Planned}
+)
+
+// Findings about links to other clusters. Their subject is the ID of the link.
+var (
+	linkDown    = &Kind{"LinkDown", client.Warning, "Link SUBJECT is not receiving the changes of the other site", 5 * time.Minute}
+	linkLagging = &Kind{"LinkLagging", client.Warning, "Link SUBJECT is more than a minute behind the other site", 5 * time.Minute}
+	linkPaused  = &Kind{"LinkPaused", client.Planned, "Link SUBJECT was paused and has not been resumed", time.Hour}
+	linkCopying = &Kind{Name: "LinkCopying", Severity: client.Planned}
+	linkWaiting = &Kind{Name: "LinkWaiting", Severity: client.Note}
 )
 
 // Findings about security.

@@ -361,6 +361,8 @@ type Cluster struct {
 	View *ring.View
 	// Alive reports whether the failure detector considers a member alive. It may be nil.
 	Alive func(ring.NodeID) bool
+	// SiteLinks lists the links to other clusters. Their buckets and errors are confidential.
+	SiteLinks []client.Link
 	// WaitReason explains why the node has no cluster yet. If it is set, View is nil.
 	WaitReason string
 }

@@ -318,6 +318,23 @@
     - {op: add, key: moved, delta: 1, faults: [reject-for-long, hang, gateway]}
     - {op: get, key: moved, want: {value: "5"}}
 
+- name: a client refuses an endpoint of another cluster
+  mode: counter
+  scripted: true
+  steps:
+    # Even a client's first request is not retried at another cluster, which would count it again.
+    - {op: add, key: site, delta: 1, faults: [lose, other-cluster...], want: {error: other, status: 421, maybe_applied: true}}
+    - {op: get, key: site, endpoints: [n1, n2], want: {value: "1"}}
+    - {op: get, key: site, endpoints: [n1, n2], faults: [other-cluster...], want: {error: other, status: 421}}
+
+- name: later calls follow an endpoint that has moved to another cluster
+  mode: lww
+  scripted: true
+  steps:
+    - {op: put, key: failover, value: a, endpoints: [n1]}
+    - {op: put, key: failover, value: b, endpoints: [n1], faults: [other-cluster...], want: {error: other, status: 421, maybe_applied: false}}
+    - {op: get, key: failover, endpoints: [n1], faults: [other-cluster...], want: {absent: true}}
+
 - name: invalid arguments are rejected
   mode: lww
   scripted: true

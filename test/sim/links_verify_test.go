@@ -1,0 +1,100 @@
+package sim
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+	"testing"
+
+	"starling/client"
+)
+
+// Forged replies to a fetch. The first has one absent object, so the puller passes the key without merging
+// it. The second has no object, which the puller rejects.
+var skippingReply, blockingReply = []byte{2, 0x0a, 0}, []byte{0}
+
+// forgeFetches replaces the site's replies to all fetches.
+func (s *site) forgeFetches(reply []byte) {
+	s.setIntercept(func(op string, body []byte) []byte {
+		if op == "fetch" {
+			return reply
+		}
+		return body
+	})
+}
+
+// verify compares bucket b at both sites, and describes the differences.
+func (s *site) verify() (differences []string, steps int) {
+	for v := new(client.LinkVerification); steps == 0 || v.Cursor != ""; steps++ {
+		v = must(s.api.VerifyLink(s.t.Context(), "b", v.Cursor))
+		for _, d := range v.Differences {
+			differences = append(differences, fmt.Sprintf("%s peer=%v delayed=%v", d.Key, d.AtPeer, d.Delayed))
+		}
+	}
+	return differences, steps
+}
+
+func TestLinkVerification(t *testing.T) {
+	withSites(t, func(t *testing.T, a, b *site) {
+		ctx := t.Context()
+		put := func(s *site, key string) { must(s.api.Put(ctx, "b", key, []byte("v"), nil)) }
+		want := func(s *site, want ...string) {
+			t.Helper()
+			if got, _ := s.verify(); !slices.Equal(got, want) {
+				t.Fatalf("got the differences %q, want %q", got, want)
+			}
+		}
+		_, err := a.api.VerifyLink(ctx, "b", "")
+		wantError(t, err, "has no link")
+		put(a, "deleted")
+		put(a, "kept")
+		linkSites(a, b, "b")
+		_, err = a.api.VerifyLink(ctx, "b", "x")
+		wantError(t, err, "does not come from a verification")
+
+		// Writes that are on their way are not differences.
+		put(a, "from-a")
+		put(b, "from-b")
+		want(a)
+
+		a.forgeFetches(skippingReply)
+		put(a, "skipped")
+		want(a, "skipped peer=true delayed=false")
+		want(b, "skipped peer=false delayed=false")
+
+		a.forgeFetches(blockingReply)
+		a.deleteKey("deleted")
+		want(b, "deleted peer=false delayed=true", "skipped peer=false delayed=true")
+
+		a.intercept.Store(nil)
+		put(a, "skipped")
+		want(b)
+		must(b.api.PauseLink(ctx, "b"))
+		_, err = a.api.VerifyLink(ctx, "b", "")
+		wantError(t, err, "paused at the other site")
+	})
+}
+
+// A verification that takes several steps at each site finds every difference.
+func TestLinkVerificationContinues(t *testing.T) {
+	withSites(t, func(t *testing.T, a, b *site) {
+		var ops []client.Op
+		for i := range 1000 {
+			ops = append(ops, client.Op{Kind: client.OpPut, Key: fmt.Sprint(i), Data: []byte("v")})
+		}
+		must(a.api.Batch(t.Context(), "b", ops, nil))
+		for i := range ops {
+			ops[i].Key += "x"
+		}
+		must(a.api.Batch(t.Context(), "b", ops, nil))
+		linkSites(a, b, "b")
+		a.forgeFetches(skippingReply)
+		for _, key := range []string{"!first", "~last"} {
+			must(a.api.Put(t.Context(), "b", key, []byte("v"), nil))
+		}
+		got, steps := a.verify()
+		if want := "!first peer=true delayed=false,~last peer=true delayed=false"; strings.Join(got, ",") != want || steps < 4 {
+			t.Fatalf("got %q in %d steps, want %q in at least 4", got, steps, want)
+		}
+	}, "STARLING_LINK_BYTES_PER_SECOND=64KiB")
+}
