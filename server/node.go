@@ -347,6 +347,9 @@ func (n *Node) close() error {
 	if n.transport != nil {
 		n.transport.Close()
 	}
+	if n.links != nil {
+		n.links.Close()
+	}
 	for _, l := range n.listeners {
 		if err := l.Close(); !errors.Is(err, net.ErrClosed) {
 			errs = append(errs, err)

@@ -122,6 +122,10 @@ func New(o Options) *Service {
 	return s
 }
 
+// Close closes the connections to other sites. It must be called after Run, the purge and all requests have
+// ended, because each of them may open another connection.
+func (s *Service) Close() { s.clients.retain(nil) }
+
 // Handlers returns the handlers for the requests of other members.
 func (s *Service) Handlers() []rpc.Handler {
 	return []rpc.Handler{progressMethod.Handle(func(context.Context, struct{}) ([]progress, error) { return s.progress.all(), nil })}
@@ -142,7 +146,6 @@ type assignment struct {
 // ring.
 func (s *Service) Run(ctx context.Context) error {
 	var tasks sync.WaitGroup
-	defer s.clients.retain(nil)
 	defer s.saveProgress()
 	defer tasks.Wait()
 	tasks.Go(func() { s.shareProgress(ctx) })
