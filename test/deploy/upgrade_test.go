@@ -62,8 +62,8 @@ func cli(args ...string) []string {
 	return append([]string{current, "--endpoint", address(0, 0), "--timeout", "1m"}, args...)
 }
 
-// When a release adds a feature, this test must expect it to stay off until the last node has been
-// upgraded.
+// The previous release lacks the feature links. When a release adds a feature, this test must expect it
+// to stay off until the last node has been upgraded.
 func TestUpgrade(t *testing.T) {
 	f := &localCluster{t: t, dir: t.TempDir(), backups: t.TempDir()}
 	var servers []string
@@ -80,8 +80,9 @@ func TestUpgrade(t *testing.T) {
 	t.Log("upgrade")
 	f.rollingRestart(current, 0, 1, 2, 3)
 	await(t, "", backup...) // from nodes of both releases
+	await(t, `links +off`, cli("cluster", "features")...)
 	f.rollingRestart(current, 4)
-	await(t, `redis-scripts +on`, cli("cluster", "features")...)
+	await(t, `links +on`, cli("cluster", "features")...)
 
 	t.Log("downgrade")
 	f.rollingRestart(previous, 4, 3, 2, 1, 0)
