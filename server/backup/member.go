@@ -161,7 +161,7 @@ func (s *Service) handleRead(_ context.Context, q readRequest) (readPage, error)
 	})
 	for _, k := range q.Known {
 		if k.Index < len(page.Objects) {
-			page.Objects[k.Index] = withoutKnownValues(page.Objects[k.Index], k.Vector)
+			page.Objects[k.Index] = page.Objects[k.Index].OmitValues(k.Vector)
 		}
 	}
 	return page, err

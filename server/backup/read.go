@@ -12,7 +12,6 @@ import (
 	"starling/store"
 	"starling/store/merkle"
 	"starling/store/object"
-	"starling/store/version"
 )
 
 // listing holds the keys of a partition and their hashes, grouped by Merkle leaf.
@@ -194,7 +193,8 @@ func (c *cluster) read(ctx context.Context, v *inventory, refs []object.Ref, loc
 				if round.location == replicaRows {
 					r.divergent[i], seen[i] = r.divergent[i] || seen[i] && !o.Equal(r.objects[i]), true
 				}
-				r.objects[i] = object.Merge(r.objects[i], withOmittedValues(o, r.objects[i]))
+				// The merge cannot fail, because the vector in the request came from r.objects[i].
+				r.objects[i], _ = object.MergeOmitted(r.objects[i], o, r.objects[i].Vector)
 			}
 			r.cost += c.recordPage(page)
 		}
@@ -225,34 +225,6 @@ func (r readRound) members(at locations, self ring.NodeID) []ring.NodeID {
 		return ids[first : first+1]
 	}
 	return slices.Concat(ids[:first], ids[first+1:])
-}
-
-// withoutKnownValues returns a copy of o without the values of the siblings that known covers.
-func withoutKnownValues(o object.Object, known version.Vector) object.Object {
-	o.Siblings = slices.Clone(o.Siblings)
-	for i := range o.Siblings {
-		if known.Covers(o.Siblings[i].Dot) {
-			o.Siblings[i].Value = nil
-		}
-	}
-	return o
-}
-
-// withOmittedValues fills in the values that [withoutKnownValues] has removed from o. merged must cover
-// the vector that was passed to it. A sibling that merged covers but lacks has been superseded. That
-// sibling stays empty, and is discarded when o is merged with merged.
-func withOmittedValues(o, merged object.Object) object.Object {
-	if len(merged.Siblings) == 0 {
-		return o
-	}
-	o.Siblings = slices.Clone(o.Siblings)
-	for i := range o.Siblings {
-		s := &o.Siblings[i]
-		if k := slices.IndexFunc(merged.Siblings, func(t object.Sibling) bool { return t.Dot == s.Dot }); k >= 0 && !s.Tombstone {
-			s.Value = merged.Siblings[k].Value
-		}
-	}
-	return o
 }
 
 // appendVersion appends the version of ref's partition to versions, unless the last entry is

@@ -3,7 +3,6 @@ package link
 import (
 	"errors"
 	"fmt"
-	"math/rand/v2"
 	"slices"
 	"strings"
 	"testing"
@@ -49,37 +48,6 @@ func messages() []rpctest.Message {
 func TestMessages(t *testing.T) { rpctest.Check(t, messages()) }
 
 func FuzzMessages(f *testing.F) { rpctest.Fuzz(f, messages()) }
-
-// Whatever happens to the local object between the comparison and the merge, no sibling loses its value.
-func TestOmittedValuesAreRestored(t *testing.T) {
-	rng := rand.New(rand.NewPCG(1, 1))
-	for range 200 {
-		sites := make([]object.Object, 2)
-		var have version.Vector
-		for seq := uint64(1); seq < 30; seq++ {
-			i := rng.IntN(2)
-			switch dot := (version.Dot{Actor: version.Actor(1 + i), Seq: seq}); rng.IntN(8) {
-			case 0, 1:
-				sites[i] = object.Merge(sites[i], sites[1-i])
-			case 2:
-				have = sites[0].Vector
-			case 3:
-				sites[i], _ = sites[i].Update(sites[i].Vector, object.Sibling{Dot: dot, Value: []byte(dot.String())}, object.Limits{})
-			default:
-				sites[i], _ = sites[i].Update(nil, object.Sibling{Dot: dot, Value: []byte(dot.String())}, object.Limits{})
-			}
-			sent := omitValues(sites[1], have)
-			got, ok := restoreValues(sent, have, sites[0])
-			if want := object.Merge(sites[0], sites[1]); !ok || !slices.Equal(got.Append(nil), want.Append(nil)) {
-				t.Fatalf("got %+v, want %+v", got, want)
-			}
-			isOmitted := func(s object.Sibling) bool { return s.Value == nil }
-			if _, ok := restoreValues(sent, have, object.Object{}); ok == slices.ContainsFunc(sent.Siblings, isOmitted) {
-				t.Fatalf("after a purge, restoring %+v reported %v", sent, ok)
-			}
-		}
-	}
-}
 
 func TestAnObjectThatIsTooLargeIsReported(t *testing.T) {
 	s := &Service{opts: Options{MaxObjectBytes: 100}}

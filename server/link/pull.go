@@ -153,7 +153,7 @@ func (s *Service) merge(ctx context.Context, view *ring.View, stored string, k w
 			return err
 		}
 		var ok bool
-		if o, ok = restoreValues(o, k.Have, local); !ok {
+		if o, ok = object.MergeOmitted(local, o, k.Have); !ok {
 			return fmt.Errorf("key %q was purged or pruned while it was being fetched", k.Key)
 		}
 	}
@@ -161,34 +161,4 @@ func (s *Service) merge(ctx context.Context, view *ring.View, stored string, k w
 		return fmt.Errorf("cannot write key %q: %w", k.Key, err)
 	}
 	return nil
-}
-
-// omitValues returns o without the values of the siblings that have covers.
-func omitValues(o object.Object, have version.Vector) object.Object {
-	bare := o.WithoutValues()
-	for i, s := range o.Siblings {
-		if !have.Covers(s.Dot) {
-			bare.Siblings[i] = s
-		}
-	}
-	return bare
-}
-
-// restoreValues merges local with the result of omitValues, so that no sibling lacks its value. ok is false
-// if local has no record of an omitted value.
-func restoreValues(o object.Object, have version.Vector, local object.Object) (_ object.Object, ok bool) {
-	o.Siblings = slices.Clone(o.Siblings)
-	for i, s := range o.Siblings {
-		if !have.Covers(s.Dot) {
-			continue
-		}
-		if !local.Vector.Covers(s.Dot) {
-			return object.Object{}, false
-		}
-		// If local does not have the sibling, it has superseded it, and the merge drops it.
-		if at := slices.IndexFunc(local.Siblings, func(t object.Sibling) bool { return t.Dot == s.Dot }); at >= 0 {
-			o.Siblings[i] = local.Siblings[at]
-		}
-	}
-	return object.Merge(local, o), true
 }

@@ -131,7 +131,7 @@ func (s *Service) serveFetch(ctx context.Context, r bucket.Record, body []byte) 
 		}
 		o, err := s.read(ctx, r.StoredName(), keys[i].Key)
 		if err == nil {
-			add(fetchedObject{i, omitValues(o, keys[i].Have)})
+			add(fetchedObject{i, o.OmitValues(keys[i].Have)})
 		}
 		return err
 	})
