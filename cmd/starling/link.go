@@ -323,6 +323,9 @@ func (a *app) changeLink(change func(*client.Client, context.Context, string) (*
 		if err != nil {
 			return err
 		}
+		if l.State == client.LinkPeerPaused {
+			defer a.note("The other site has paused this link, and it stays paused until it is resumed there.")
+		}
 		if a.output == outputJSON {
 			return a.printJSON(l)
 		}

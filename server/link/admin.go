@@ -164,7 +164,7 @@ func (s *Service) servePair(ctx context.Context, r bucket.Record, body []byte) (
 		case l.ID != r.Link.ID || l.Nonce != r.Link.Nonce:
 			return l, ErrRejected
 		case !l.IsInviting && l.Peer != req.Offer.Peer:
-			return l, fmt.Errorf("%w: the invitation has already been used", ErrConflict)
+			return l, fmt.Errorf("%w: the invitation has already been used; to add another link, remove this one at the inviting site and request a new invitation", ErrConflict)
 		case !l.IsInviting:
 			return l, nil
 		}
@@ -179,7 +179,12 @@ func (s *Service) servePair(ctx context.Context, r bucket.Record, body []byte) (
 		}
 		return l, err
 	}
-	if _, err = decide(nil, r); err == nil && !req.DryRun && !r.Link.IsPaired() {
+	paired := r
+	if paired.Link, err = decide(nil, r); err == nil && req.DryRun {
+		// With a wrong URL, changes would flow in only one direction, and the accepting site would not notice.
+		err = s.checkReachable(ctx, paired)
+	}
+	if err == nil && !req.DryRun && !r.Link.IsPaired() {
 		_, err = s.change(ctx, r.Name, true, reserve)
 	}
 	if err == nil && !req.DryRun {
@@ -292,7 +297,7 @@ func changedConcurrently(name string) error {
 // checkLinkable returns an error if no link may be added to the bucket r.
 func checkLinkable(g bucket.Registry, r bucket.Record) error {
 	if r.Properties.Mode == datatype.Linearizable {
-		return fmt.Errorf("%w: bucket %s is linearizable, so each of its writes would have to wait for the other site, and would fail while the link is down", ErrConflict, r.Name)
+		return fmt.Errorf("%w: bucket %s is linearizable and cannot be linked, because each of its writes would have to wait for the other site, and would fail while the link is down; keep such keys at one site", ErrConflict, r.Name)
 	}
 	links := 0
 	for i := range g {

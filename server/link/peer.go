@@ -237,6 +237,43 @@ func call[T any](ctx context.Context, p *peer, op string, body []byte, encoding 
 	return reply, err
 }
 
+// checkReachable returns nil if at least one URL of a paired link leads to the other site. A proxy may
+// respond in place of the site, so any response counts unless it names a different cluster.
+func (s *Service) checkReachable(ctx context.Context, r bucket.Record) error {
+	ctx, cancel := context.WithTimeout(ctx, dialTimeout)
+	defer cancel()
+	errs := make([]error, len(strings.Fields(r.Link.Peer.URLs)))
+	var probes sync.WaitGroup
+	for i := range errs {
+		probes.Go(func() {
+			if errs[i] = s.peerOf(r, i).probe(ctx); errs[i] == nil {
+				cancel()
+			}
+		})
+	}
+	if probes.Wait(); slices.Contains(errs, nil) {
+		return nil
+	}
+	return fmt.Errorf("%w: the inviting site cannot reach the accepting site (%v); accept the invitation with URLs that lead to the accepting site", ErrConflict, errs[0])
+}
+
+func (p *peer) probe(ctx context.Context) error {
+	req, err := http.NewRequestWithContext(ctx, http.MethodGet, p.url+"/healthz", nil)
+	if err != nil {
+		return err
+	}
+	req.Close = true // The link may never be added.
+	resp, err := p.transport.RoundTrip(req)
+	if err != nil {
+		return fmt.Errorf("%s: %w", p.url, err)
+	}
+	_ = resp.Body.Close() // Only the header is needed.
+	if id := resp.Header.Get("X-Starling-Cluster"); id != "" && id != clusterName(p.record.Link.Peer.Cluster) {
+		return fmt.Errorf("%s leads to another cluster", p.url)
+	}
+	return nil
+}
+
 // maxURLs limits the URLs of a site.
 const maxURLs = 16
 

@@ -35,6 +35,10 @@ func TestLinkIsRefused(t *testing.T) {
 		}
 		wantError(t, accept("b", invitation[:len(invitation)-4]), "damaged or incomplete")
 		wantError(t, accept("c", invitation), "is for bucket b")
+		_, err = b.api.AcceptLink(ctx, "b", invitation, a.urls)
+		wantError(t, err, "leads to another cluster")
+		_, err = b.api.AcceptLink(ctx, "b", invitation, []string{"http://127.0.0.1:1"})
+		wantError(t, err, "cannot reach the accepting site")
 		setReachable(false, a)
 		wantError(t, accept("b", invitation), "unavailable")
 		setReachable(true, a)
