@@ -100,7 +100,7 @@ other change fails with exit code 5; drop the bucket first.
 --changes enables the bucket's change feed, which "starling watch BUCKET" follows.
 A reader can resume after a pause of up to that time. Omitting --changes disables
 the feed, and changing --conflicts restarts it. Its readers must then start over,
-so the command asks for confirmation first.
+so the command asks for confirmation first. A linked bucket keeps its feed.
 
 --multi batch lets Redis clients run MULTI over several keys, as cache libraries
 do. Such a transaction is atomic for each key, but not as a whole.
@@ -151,6 +151,9 @@ cluster can never be downgraded to a release that lacks that feature. See
 		if err != nil {
 			return err
 		}
+		if p.Changes == 0 && old.Properties.Changes != 0 && a.isLinked(cmd.Context(), args[0]) {
+			p.Changes = old.Properties.Changes // The server keeps the feed that a link needs.
+		}
 		if !yes {
 			if err := a.confirmFeedChange(old, &p); err != nil {
 				return err
@@ -168,6 +171,12 @@ cluster can never be downgraded to a release that lacks that feature. See
 		return a.printBucket(b)
 	}
 	return cmd
+}
+
+// isLinked reports whether a bucket has a link. It reports false if the links cannot be listed.
+func (a *app) isLinked(ctx context.Context, bucket string) bool {
+	links, err := callNode(ctx, a, (*client.Client).Links)
+	return err == nil && slices.ContainsFunc(links, func(l client.Link) bool { return l.Bucket == bucket })
 }
 
 // warnOfResetProperties names the properties that have changed only because cmd omitted their flags.

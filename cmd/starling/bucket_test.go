@@ -87,6 +87,14 @@ func TestBucketWithChangeFeed(t *testing.T) {
 			t.Errorf("%v --yes: code %d after a %s: %s", args, out.code, f.last.Method, out.err)
 		}
 	}
+
+	// A linked bucket keeps its feed, so there is nothing to confirm.
+	for linked, code := range map[string]int{"b": exitDone, "other": exitUsage} {
+		f.docs["/v1/links"] = client.LinksDocument{Links: []client.Link{{Bucket: linked}}}
+		if out := c.run("bucket", "create", "b", "--ttl", "1h"); out.code != code {
+			t.Errorf("with a link of bucket %s: code %d, want %d: %s", linked, out.code, code, out.err)
+		}
+	}
 }
 
 func TestBucketUsage(t *testing.T) {
