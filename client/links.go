@@ -137,8 +137,8 @@ func (c *Client) InviteLink(ctx context.Context, bucket string, o *InviteOptions
 // then copy each other's keys in the background. urls is as in [InviteOptions], and may be nil. A failed
 // call may be repeated with the same invitation.
 //
-// It fails with a [*Problem] of status 409 if the buckets have different modes, or if both have had a link
-// before.
+// It fails with a [*Problem] of status 409 if the buckets have different modes, or if one has had a link
+// before, and the other has too or is not empty.
 func (c *Client) AcceptLink(ctx context.Context, bucket, invitation string, urls []string) (*Link, error) {
 	return changeLink[Link](ctx, c, bucket, "accept", struct {
 		Invitation string   `json:"invitation"`

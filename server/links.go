@@ -23,6 +23,7 @@ func (n *Node) newLinks() *link.Service {
 			}
 			return n.collector
 		},
+		IsEmpty:    registers{n}.Empty,
 		IsVerified: n.participating.Load, Certs: n.certs, Dial: n.machine.Dial, BytesPerSecond: n.cfg.LinkBytesPerSecond, Pressure: n.pressure,
 		MaxObjectBytes: n.cfg.MaxObjectBytes(), MaxFetches: min(maxLinkFetches, cmp.Or(fetches, maxLinkFetches)), Now: n.clock.Now, Logger: n.log,
 	})

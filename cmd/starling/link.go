@@ -59,8 +59,10 @@ links this bucket once, and is good for nothing else. At the second site, pass i
 existing keys. The copy continues if you interrupt the command.
 
 The bucket must have the same conflict mode at both sites, and cannot be linearizable.
-Both sites may already have keys. All members of both sites must be up. The command
-enables the bucket's change feed if necessary, and is safe to repeat.
+Both sites may already have keys, unless the bucket has had a link at the other site.
+Do not fill one site from a backup of the other: its increments would count twice.
+All members of both sites must be up. The command enables the bucket's change feed if
+necessary, and is safe to repeat.
 
 Each site must be able to reach the other's client port. The addresses are stored with
 the link, so prefer a DNS name or a load balancer in --url. To change the addresses,

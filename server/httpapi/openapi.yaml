@@ -2023,10 +2023,10 @@ paths:
       x-access: [admin]
       summary: Link a bucket with the site that issued an invitation.
       description: |
-        The two buckets must have the same name and mode, and at least one of them must never
-        have had a link. Both sites then copy each other's keys in the background. All members
-        must be up, unless the invitation renews a link. A failed request may be repeated with
-        the same invitation.
+        The two buckets must have the same name and mode. If one of them has had a link, the other
+        must be empty and must never have had one. Both sites then copy each other's keys in the
+        background. All members must be up, unless the invitation renews a link. A failed request
+        may be repeated with the same invitation.
       requestBody:
         required: true
         content:

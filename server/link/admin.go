@@ -101,6 +101,9 @@ func (s *Service) Accept(ctx context.Context, name, invitationText string, urls 
 	if r.Link, err = s.pair(r, x.Offer); err != nil {
 		return client.Link{}, err
 	}
+	if err := s.checkEmptyIfRequired(ctx, before, x.Offer); err != nil {
+		return client.Link{}, err
+	}
 	req := pairRequest{DryRun: true}
 	if req.Offer, err = s.offerOf(r, urls); err != nil {
 		return client.Link{}, err
@@ -180,7 +183,10 @@ func (s *Service) servePair(ctx context.Context, r bucket.Record, body []byte) (
 		return l, err
 	}
 	paired := r
-	if paired.Link, err = decide(nil, r); err == nil && req.DryRun {
+	if paired.Link, err = decide(nil, r); err == nil {
+		err = s.checkEmptyIfRequired(ctx, r, req.Offer)
+	}
+	if err == nil && req.DryRun {
 		// With a wrong URL, changes would flow in only one direction, and the accepting site would not notice.
 		err = s.checkReachable(ctx, paired)
 	}
@@ -215,6 +221,26 @@ func (s *Service) pair(r bucket.Record, o offer) (bucket.Link, error) {
 	l.Peer, l.IsInviting = o.Peer, false
 	l.Shards = min(o.Members, countMembers(m))
 	return l, checkURLs(strings.Fields(o.Peer.URLs), s.opts.Certs.Level() == certs.Require)
+}
+
+// checkEmptyIfRequired returns an error if the bucket r has keys, and is about to be paired with a bucket that
+// has had another link. The keys may come from a backup that predates that link, and so has no record of it.
+// Such a backup holds keys that the other site has since deleted, and increments that it has already counted.
+func (s *Service) checkEmptyIfRequired(ctx context.Context, r bucket.Record, o offer) error {
+	if o.IsFirst || r.Link.Peer.ID != 0 {
+		return nil
+	}
+	ctx, cancel := context.WithTimeout(ctx, keysTimeout)
+	defer cancel()
+	isEmpty, err := s.opts.IsEmpty(ctx, r.StoredName())
+	switch {
+	case err != nil:
+		return fmt.Errorf("%w: cannot check whether bucket %s is empty; try again when all members are up: %v", ErrConflict, r.Name, err)
+	case !isEmpty:
+		return fmt.Errorf("%w: bucket %s has had a link in cluster %s, so it must be empty in cluster %s, or deleted keys could return; drop it there, and link it again",
+			ErrConflict, r.Name, clusterName(o.Peer.Cluster), clusterName(s.opts.Cluster.Map().Settings.Cluster))
+	}
+	return nil
 }
 
 // SetPaused pauses or resumes a link. While either site has paused it, no changes cross the link in either

@@ -63,6 +63,8 @@ type Options struct {
 	Feeds       *feed.Service
 	// Collector returns the node's collector, or nil if the node must not purge.
 	Collector func() *antientropy.Collector
+	// IsEmpty reports whether the bucket with the given stored name has no keys.
+	IsEmpty func(ctx context.Context, stored string) (bool, error)
 	// IsVerified reports whether the node's data directory is known not to be a stale copy.
 	IsVerified func() bool
 	// Certs is nil if security is off.

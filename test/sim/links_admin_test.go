@@ -106,41 +106,73 @@ func TestInvitationPairsOnlyOneCluster(t *testing.T) {
 	})
 }
 
+// runBackupJob runs a job on the target dir, and waits until it has ended.
+func (s *site) runBackupJob(dir string, r client.BackupRequest) client.BackupJob {
+	r.Target = dir
+	job := *must(s.api.StartBackupJob(s.t.Context(), r))
+	s.await("the job to end", func() error {
+		for _, j := range must(s.api.BackupJobs(s.t.Context(), "")).Jobs {
+			if j.ID == job.ID {
+				job = j
+			}
+		}
+		return errorUnless(job.State != client.JobRunning)
+	})
+	return job
+}
+
+// A backup from before a link has no record of the link, but holds keys that have been deleted since.
+func TestSiteRebuiltFromAnOlderBackupIsNotLinked(t *testing.T) {
+	dir := t.TempDir()
+	single := Options{Nodes: 1, Settings: []string{"STARLING_BACKUP_TARGETS=" + dir}}
+	withSitesOf(t, single, single, func(t *testing.T, a, b *site) {
+		drop := func() { b.awaitStatus(204, 1, "DELETE", "/v1/buckets/b?confirm=b", "") }
+		b.putKey(1, "deleted", "", "v")
+		id := b.runBackupJob(dir, client.BackupRequest{Kind: client.JobCreate}).Backup
+		linkSites(a, b, "b")
+		a.putKey(1, "kept", "", "v")
+		a.deleteKey("deleted")
+		drop()
+		if err := a.api.RemoveLink(t.Context(), "b"); err != nil {
+			t.Fatal(err)
+		}
+		if job := b.runBackupJob(dir, client.BackupRequest{Kind: client.JobRestore, Backup: id, Buckets: []string{"b"}}); job.State != client.JobDone {
+			t.Fatalf("restoring the dropped bucket: %+v", job)
+		}
+		wantError(t, tryLink(a, b, "b"), "must be empty")
+		wantError(t, tryLink(b, a, "b"), "must be empty")
+
+		drop()
+		linkSites(a, b, "b")
+		// The bucket is no longer empty, but its link can be renewed.
+		invitation := must(a.api.InviteLink(t.Context(), "b", &client.InviteOptions{URLs: a.urls, Renew: true}))
+		must(b.api.AcceptLink(t.Context(), "b", invitation, b.urls))
+		wantValues(map[string]string{"deleted": "", "kept": "v"}, a, b)
+	})
+}
+
 func TestRestoreOfALinkedBucket(t *testing.T) {
 	dir := t.TempDir()
 	withSites(t, func(t *testing.T, a, b *site) {
-		run := func(s *site, r client.BackupRequest) client.BackupJob {
-			r.Target = dir
-			job := *must(s.api.StartBackupJob(t.Context(), r))
-			s.await("the job to end", func() error {
-				for _, j := range must(s.api.BackupJobs(t.Context(), "")).Jobs {
-					if j.ID == job.ID {
-						job = j
-					}
-				}
-				return errorUnless(job.State != client.JobRunning)
-			})
-			return job
-		}
 		a.putKey(1, "saved", "", "v")
 		linkSites(a, b, "b")
-		id := run(a, client.BackupRequest{Kind: client.JobCreate}).Backup
+		id := a.runBackupJob(dir, client.BackupRequest{Kind: client.JobCreate}).Backup
 		a.deleteKey("saved")
 		b.putKey(1, "later", "", "v")
 		awaitValues(map[string]string{"saved": "", "later": "v"}, a, b)
 		awaitPurge(a, b)
 
-		if job := run(b, client.BackupRequest{Kind: client.JobRestore, Backup: id}); !strings.Contains(job.Error, "accepts only its own backups") {
+		if job := b.runBackupJob(dir, client.BackupRequest{Kind: client.JobRestore, Backup: id}); !strings.Contains(job.Error, "accepts only its own backups") {
 			t.Fatalf("restoring the other site's backup: %+v", job)
 		}
-		if job := run(a, client.BackupRequest{Kind: client.JobRestore, Backup: id, Rewind: true}); job.State != client.JobDone {
+		if job := a.runBackupJob(dir, client.BackupRequest{Kind: client.JobRestore, Backup: id, Rewind: true}); job.State != client.JobDone {
 			t.Fatalf("restoring the site's own backup: %+v", job)
 		}
 		awaitValues(map[string]string{"saved": "v", "later": ""}, a, b)
 
 		// A bucket that is rebuilt from a backup must not be joined with the surviving site.
 		a.awaitStatus(204, 1, "DELETE", "/v1/buckets/b?confirm=b", "")
-		if job := run(a, client.BackupRequest{Kind: client.JobRestore, Backup: id, Buckets: []string{"b"}}); job.State != client.JobDone {
+		if job := a.runBackupJob(dir, client.BackupRequest{Kind: client.JobRestore, Backup: id, Buckets: []string{"b"}}); job.State != client.JobDone {
 			t.Fatalf("restoring the dropped bucket: %+v", job)
 		}
 		if err := b.api.RemoveLink(t.Context(), "b"); err != nil {
