@@ -12,6 +12,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"starling/internal/clustertest"
 	"starling/internal/rpc/rpctest"
 	"starling/ring"
 	"starling/store"
@@ -86,6 +87,31 @@ func (c *cluster) remembers(id ring.NodeID, key string) (bytes int) {
 		bytes += len(s.Value)
 	}
 	return bytes
+}
+
+// If the coordinator lost power now, a quorum without the other owners would have no record of the increment,
+// and would let a retry apply it again.
+func TestIncrementIsNotReplicatedBeforeItsReservationIsDurable(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := newClusterOf(t, clustertest.Options{Nodes: 3, Partitions: testPartitions, Sync: true}, nil).inMode(counting)
+		at := c.owners("k")[0]
+		release := c.stores[at].HoldSyncs()
+		done := make(chan error, 1)
+		go func() {
+			_, err := c.put(at, addReq("k", 1))
+			done <- err
+		}()
+		synctest.Wait()
+		for _, id := range c.IDs {
+			if c.remembers(id, "k") > 0 {
+				t.Errorf("%s has the increment", id)
+			}
+		}
+		release()
+		if err := <-done; err != nil {
+			t.Fatal(err)
+		}
+	})
 }
 
 // The store also recognizes such a retry, but only until it restarts or has seen many other writes.

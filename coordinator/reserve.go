@@ -367,8 +367,10 @@ func (c *Coordinator) reserveWithRetry(ctx context.Context, ref object.Ref, pl r
 // all have responded.
 //
 // This node records the reservation first. If it cannot write the record, it could not apply the
-// increment either, and the other replicas should not reserve the ID for it. There is no need to
-// wait for the local sync, because the record precedes the increment in the write-ahead log.
+// increment either, and the other replicas should not reserve the ID for it. The record is synced
+// while the other replicas respond. It must be durable before this node's reply counts, because the
+// increment is replicated before its own sync. A power failure could otherwise leave the increment on
+// another owner, and the record on less than a quorum.
 func (c *Coordinator) runReserveRound(ctx context.Context, pl ring.Placement, req ReserveRequest, need int) (reserveRound, error) {
 	type event struct {
 		from  ring.NodeID
@@ -376,7 +378,7 @@ func (c *Coordinator) runReserveRound(ctx context.Context, pl ring.Placement, re
 		err   error
 	}
 	r := reserveRound{closed: map[datatype.Tag]*closeVotes{}}
-	own, _, err := c.reserveLocal(req)
+	own, waitForOwn, err := c.reserveLocal(req)
 	if err != nil {
 		return r, err
 	}
@@ -419,7 +421,7 @@ func (c *Coordinator) runReserveRound(ctx context.Context, pl ring.Placement, re
 			r.add(e.from, e.reply)
 		}
 	}
-	return r, nil
+	return r, waitForOwn()
 }
 
 func (r *reserveRound) add(from ring.NodeID, reply ReserveReply) {
