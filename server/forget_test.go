@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+	"sync"
 	"testing"
 	"time"
 
@@ -112,6 +113,8 @@ func TestWritesDuringBucketPurgeAreKept(t *testing.T) {
 			}
 		}
 	}()
+	stopRounds := sync.OnceFunc(func() { close(stop); <-stopped })
+	defer stopRounds() // After a failure, the loop would otherwise starve the remaining tests.
 	forgotten := 0
 	for i := range 60 {
 		at, other := nodes[i%3], nodes[(i+1)%3]
@@ -132,8 +135,7 @@ func TestWritesDuringBucketPurgeAreKept(t *testing.T) {
 			}
 		}
 	}
-	close(stop)
-	<-stopped
+	stopRounds()
 	if forgotten == 0 || rounds < forgotten {
 		t.Errorf("forgotten %d times in %d rounds", forgotten, rounds)
 	}

@@ -46,6 +46,7 @@ func TestMethods(t *testing.T) {
 		{Number: 83, Name: "scrub"}, {Number: 84, Name: "lost_names", Class: bulk}, {Number: 85, Name: "hinted_buckets", Class: bulk},
 		{Number: 90, Name: "time"},
 		{Number: 95, Name: "find_script"}, {Number: 96, Name: "load_script"}, {Number: 97, Name: "flush_scripts"},
+		{Number: 110, Name: "link_progress", Class: bulk},
 	}
 	got := rpc.Endpoints()
 	if len(got) != len(want) {
