@@ -98,6 +98,11 @@ func TestFeedClientMovesToOtherNodes(t *testing.T) {
 			c.do(204, "PUT", 3, "/v1/buckets/b/keys/"+verb, "v")
 			events.await(client.FeedPut, verb)
 			c.run("start", node)
+			// A node is ready once one peer has saved its start, which can be before n3 learns that it is back.
+			waittest.Eventually(t, "n3 to reach every node", func() bool {
+				a, err := c.try("GET", 3, "/v1/buckets/b/keys/"+verb+"?consistency=all&sloppy=false", "")
+				return err == nil && a.StatusCode == 200
+			})
 		}
 		c.do(204, "DELETE", 3, "/v1/buckets/b?confirm=b", "")
 		var err error
