@@ -1,6 +1,7 @@
 package datatype
 
 import (
+	"encoding/binary"
 	"math"
 	"slices"
 
@@ -12,8 +13,12 @@ import (
 // replaces the share of an earlier one.
 const restoredLane = 1 << 32
 
-// Restore sets the counter to its backed-up value. It adds the backup's shares, and then the
-// remaining difference under a new actor ID. Restoring the old per-actor totals would not work,
+// correctionActor owns the share that holds the sum of the corrections by all restores. Concurrent restores,
+// for example at two linked sites, write the same share, so a merge keeps only one of their corrections.
+const correctionActor = math.MaxUint64
+
+// Restore sets the counter to its backed-up value. It adds the backup's shares from other buckets,
+// and then corrects the remaining difference. Restoring the old per-actor totals would not work,
 // because a merge with any concurrent increment would replace them with their newer versions.
 func (c counter) Restore(r Restoration) []object.Sibling {
 	if len(r.Live) == 0 {
@@ -25,16 +30,34 @@ func (c counter) Restore(r Restoration) []object.Sibling {
 	}
 	t, _, _, _ := tallyOf(r.Stored, r.NowMS)
 	t = mergeTallies(t, restoredShares(r))
-	want, wantFits := saved.count().int64()
-	have, haveFits := t.count().int64()
-	switch delta, deltaFits := addInt64(want, -have); {
-	case !wantFits || !haveFits || !deltaFits || have == math.MinInt64:
-		t = saved // The difference overflows int64.
-	case delta != 0 || len(t) == 0:
-		t = mergeTallies(t, tally{{actor: r.Actor, lane: 1, since: 1, seq: 1, direct: delta}})
+	if t, ok = t.correctedTo(saved.count(), r.NowMS); !ok {
+		t = saved
 	}
 	newest.Value = t.withResetMark(r.Stored, r.NowMS).append(nil) // The bucket may be linked.
 	return append(others, newest)
+}
+
+// correctedTo returns t with a new version of the share of [correctionActor] that makes the count equal
+// want. It returns false if that share would overflow.
+func (t tally) correctedTo(want sum, nowMS int64) (tally, bool) {
+	c := share{actor: correctionActor, lane: 1, since: uint64(max(1, nowMS))}
+	if i, found := slices.BinarySearchFunc(t, c, byActor); found {
+		c.since = max(c.since, t[i].since+1)
+		t = slices.Concat(t[:i], t[i+1:])
+	}
+	var fits bool
+	c.direct, fits = difference(want, t.count())
+	// A merge must order two different corrections from the same millisecond, so seq includes a hash.
+	c.seq = c.since + uint64(actorOf(binary.AppendVarint(nil, c.direct)))>>2
+	return mergeTallies(t, tally{c}), fits
+}
+
+// difference returns a - b, and false if any of the three numbers overflows int64.
+func difference(a, b sum) (int64, bool) {
+	x, xFits := a.int64()
+	y, yFits := b.int64()
+	d, fits := addInt64(x, -y)
+	return d, fits && xFits && yFits && y != math.MinInt64
 }
 
 // Contribute returns the backup's shares, unless the counter has been reset.
@@ -44,7 +67,7 @@ func (counter) Contribute(r Restoration) []object.Sibling {
 	// If the vector records an earlier backup whose share is gone, a client has reset the counter
 	// since. A later backup includes the counts of the earlier one, and would undo the reset.
 	wasReset := r.Stored.Vector.Max(source) > 0 && !slices.ContainsFunc(stored, func(s share) bool { return s.actor == source })
-	shares := slices.DeleteFunc(restoredShares(r), func(s share) bool { return s.actor == r.Origin.Destination })
+	shares := restoredShares(r)
 	if r.isDeleted() || wasReset || len(shares) == 0 {
 		return nil
 	}
@@ -61,8 +84,8 @@ func (counter) overflows(merged object.Object, nowMS int64) bool {
 
 // restoredShares returns the backed-up counter with one share for each bucket in which increments
 // were counted. If the backed-up bucket was itself restored from an earlier backup, the shares from
-// that backup stay separate, so that they count only once if both backups are restored. The result
-// is nil if there is no counter, or if the sum overflows.
+// that backup stay separate, so that they count only once if both backups are restored. The
+// destination's own share is omitted. The result is nil if there is no counter, or if the sum overflows.
 func restoredShares(r Restoration) tally {
 	saved, _, _, ok := tallyOf(r.Saved, r.Origin.BeganMS)
 	var own, inherited tally
@@ -77,5 +100,6 @@ func restoredShares(r Restoration) tally {
 	if !ok || !fits {
 		return nil
 	}
-	return mergeTallies(inherited, tally{{actor: r.Origin.Dot.Actor, lane: restoredLane, since: 1, seq: r.Origin.Dot.Seq, direct: n}})
+	shares := mergeTallies(inherited, tally{{actor: r.Origin.Dot.Actor, lane: restoredLane, since: 1, seq: r.Origin.Dot.Seq, direct: n}})
+	return slices.DeleteFunc(shares, func(s share) bool { return s.actor == r.Origin.Destination })
 }

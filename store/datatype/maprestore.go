@@ -24,11 +24,13 @@ func (t mapType) Restore(r Restoration) []object.Sibling {
 	editor.finish()
 	if saved.exists() {
 		c := mapCopier{write: editor.write, origin: r.Origin}
-		if r.Origin.isForeign() {
+		if r.Origin.IsForeign() {
 			c.write.ms = r.Origin.BeganMS - restoredOffsetMS
 		}
 		s.root = *c.copy(&saved.root)
 		s.root.prune()
+		stored := readMap(r.Stored, r.NowMS)
+		s.root.keepIncrementsOf(&stored.root, r.NowMS)
 	}
 	sib := saved.newest
 	sib.ModifiedMS = max(sib.ModifiedMS, r.EarliestMS)
@@ -36,6 +38,27 @@ func (t mapType) Restore(r Restoration) []object.Sibling {
 		sib.ModifiedMS = r.NowMS
 	}
 	return []object.Sibling{s.store(sib)}
+}
+
+// keepIncrementsOf adds the increments of the stored counters to the restored counters at the same paths, and
+// adjusts the bases so that the restored counts do not change. A concurrent increment carries all stored
+// increments with it, and a merge would otherwise add them to the restored count.
+func (f *mapField) keepIncrementsOf(stored *mapField, nowMS int64) {
+	old := stored.counter()
+	for _, e := range f.entries {
+		if e.counter == nil || len(old.increments) == 0 {
+			continue
+		}
+		increments := mergeTallies(e.counter.increments, old.increments)
+		if base, fits := difference(e.counter.count(), increments.count()); fits {
+			*e.counter = mapCounter{base: base, baseMS: max(nowMS, old.baseMS+1), increments: increments}
+		}
+	}
+	for _, child := range f.children {
+		if i, found := stored.search(child.name); found {
+			child.keepIncrementsOf(stored.children[i], nowMS)
+		}
+	}
 }
 
 // Contribute returns the backed-up fields as a single write with the backup's dot. That write has
@@ -119,7 +142,7 @@ func (c *mapCopier) copyCounter(saved mapCounter) *mapCounter {
 	source := c.origin.Dot
 	own, inherited := saved, tally(nil)
 	own.increments = slices.DeleteFunc(slices.Clone(saved.increments), func(s share) bool {
-		isInherited := c.origin.isForeign() && s.lane == restoredLane && s.actor != source.Actor
+		isInherited := c.origin.IsForeign() && s.lane == restoredLane && s.actor != source.Actor
 		if isInherited && s.actor != c.omitted {
 			inherited = append(inherited, s)
 		}
@@ -129,7 +152,7 @@ func (c *mapCopier) copyCounter(saved mapCounter) *mapCounter {
 	switch {
 	case !fits:
 		return &saved
-	case !c.origin.isForeign():
+	case !c.origin.IsForeign():
 		return &mapCounter{base: n, baseMS: c.write.ms}
 	}
 	return &mapCounter{increments: mergeTallies(inherited, tally{{actor: source.Actor, lane: restoredLane, since: 1, seq: source.Seq, direct: n}})}

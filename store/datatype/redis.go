@@ -105,7 +105,7 @@ func (t redis) Restore(r Restoration) []object.Sibling {
 	// Record the bucket that each entry came from, unless the contribution is only a part of the
 	// value. Otherwise a later backup would attribute the entries to this bucket, and restoring
 	// both that backup and the original one would count them twice.
-	if c, ok := crdt.Contribute(r.Saved, r.Origin.Dot, r.Origin.Destination, r.Origin.BeganMS); ok && r.Origin.isForeign() {
+	if c, ok := crdt.Contribute(r.Saved, r.Origin.Dot, r.Origin.Destination, r.Origin.BeganMS); ok && r.Origin.IsForeign() {
 		siblings := []object.Sibling{c.Replace(r.Stored, r.Dot, atMS)}
 		if t.Read(object.Object{Siblings: siblings}, r.NowMS).SameContent(View{Live: r.Live}) {
 			return siblings

@@ -55,9 +55,9 @@ func NewOrigin(source, destination, backupID string, beganMS int64) Origin {
 	}
 }
 
-// isForeign reports whether the backup comes from another bucket than the destination. If not, the
+// IsForeign reports whether the backup comes from another bucket than the destination. If not, the
 // destination's values may already include the backup's, and must not be merged with them.
-func (o Origin) isForeign() bool { return o.Dot.Actor != o.Destination }
+func (o Origin) IsForeign() bool { return o.Dot.Actor != o.Destination }
 
 // A Restorer writes the values of backed-up objects as new versions. docs/design/backup.md explains
 // why the objects cannot simply be merged back, and why [Restorer.Merge] takes effect only once.
@@ -85,9 +85,6 @@ type Restoration struct {
 	Live []object.Sibling
 	// Dot is the dot that the first restored sibling will get.
 	Dot version.Dot
-	// Actor is an actor ID derived from Stored and Saved only, so concurrent restores compute the
-	// same ID.
-	Actor version.Actor
 }
 
 // Restore returns the result of overwriting o with the live values of the backed-up object saved.
@@ -105,7 +102,7 @@ func (r Restorer) Restore(m Mode, o, saved object.Object) (next object.Object, e
 	}
 	restored := t.Restore(Restoration{
 		Stored: o, Saved: saved, Origin: r.Origin, NowMS: r.NowMS, EarliestMS: r.EarliestMS,
-		Live: live, Dot: dot, Actor: actorOf(subject),
+		Live: live, Dot: dot,
 	})
 	next = o
 	for _, s := range restored {
@@ -207,7 +204,7 @@ func (r Restorer) reconcile(t Type, merged object.Object) object.Object {
 
 // contribute returns the siblings that Merge adds to o, or nil if it adds none.
 func (r Restorer) contribute(t Type, o, saved object.Object) []object.Sibling {
-	if !r.Origin.isForeign() {
+	if !r.Origin.IsForeign() {
 		return nil
 	}
 	siblings := t.Contribute(Restoration{Stored: o, Saved: saved, Origin: r.Origin, NowMS: r.NowMS, EarliestMS: r.EarliestMS})

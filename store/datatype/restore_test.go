@@ -80,3 +80,50 @@ func TestRestoreCounter(t *testing.T) {
 		t.Errorf("10 restored over a count far below: got %d", n)
 	}
 }
+
+// Two linked sites each restore their own backup of a counter, after different numbers of increments.
+func TestConcurrentRestoresOfACounterCountOnce(t *testing.T) {
+	restoreAt := func(site string, nowMS int64, o, saved object.Object) object.Object {
+		next, err := Restorer{Origin: NewOrigin(site, site, "id", 50), Salt: [16]byte{site[0]}, NowMS: nowMS}.Restore(Counter, o, saved)
+		if err != nil {
+			t.Fatal(err)
+		}
+		return next
+	}
+	saved := written(t, Counter, object.Object{}, 1, 10)
+	later := written(t, Counter, saved, 1, 500)
+	for _, tc := range []struct {
+		name     string
+		atA, atB object.Object
+		want     int64
+	}{
+		{"purged", object.Object{}, object.Object{}, 10},
+		{"incremented", later, later, 10},
+		{"the later restore has seen more", later, written(t, Counter, later, 2, 3), 10},
+		{"the later restore has missed an increment", written(t, Counter, later, 2, 3), later, 13},
+	} {
+		merged := object.Merge(restoreAt("a", 100, tc.atA, saved), restoreAt("b", 101, tc.atB, saved))
+		if n, _ := Count(merged, 200); n != tc.want {
+			t.Errorf("%s: got %d, want %d", tc.name, n, tc.want)
+		}
+		// A further restore wins even if its clock is behind.
+		again := object.Merge(restoreAt("a", 99, merged, later), written(t, Counter, merged, 3, 1))
+		if n, _ := Count(again, 200); n != 511 {
+			t.Errorf("%s: got %d after another restore, want 511", tc.name, n)
+		}
+	}
+}
+
+func TestRestoredMapCounterCountsOnlyConcurrentIncrements(t *testing.T) {
+	for _, destination := range []string{"source", "other"} {
+		r := newMapReplica(t).do(`increment /o/n 100`)
+		saved := r.object
+		concurrent := r.do(`increment /o/n 400`).fork(1).do(`increment /o/n 1`)
+		var err error
+		restorer := Restorer{Origin: NewOrigin("source", destination, "id", *r.nowMS), NowMS: *r.nowMS}
+		if r.object, err = restorer.Restore(Map, r.object, saved); err != nil {
+			t.Fatal(err)
+		}
+		r.want(`{"o":{"n":100}}`).do(`increment /o/n 2`).merge(concurrent).want(`{"o":{"n":103}}`)
+	}
+}
