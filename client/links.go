@@ -138,7 +138,8 @@ func (c *Client) InviteLink(ctx context.Context, bucket string, o *InviteOptions
 // call may be repeated with the same invitation.
 //
 // It fails with a [*Problem] of status 409 if the buckets have different modes, or if one has had a link
-// before, and the other has too or is not empty.
+// before, and the other has too or is not empty. It also fails in this way if both buckets have keys, and
+// either was restored from the backup of another bucket.
 func (c *Client) AcceptLink(ctx context.Context, bucket, invitation string, urls []string) (*Link, error) {
 	return changeLink[Link](ctx, c, bucket, "accept", struct {
 		Invitation string   `json:"invitation"`

@@ -2,19 +2,22 @@ package server
 
 import (
 	"cmp"
+	"context"
 
 	"starling/antientropy"
 	"starling/gossip/state"
 	"starling/server/link"
 )
 
-// maxLinkFetches is the limit on the concurrent fetches of a node without a memory limit.
-const maxLinkFetches = 8
+// The limits on the concurrent fetches and the change streams of links, for a node without a memory limit.
+const maxLinkFetches, maxLinkStreams = 8, 512
 
-// newLinks creates the service for links to other clusters. Under a memory limit, the fetches that it sends
-// and those that it serves may each use a thirty-second of it.
+// newLinks creates the service for links to other clusters. Under a memory limit, the change streams that it
+// serves may use a sixteenth of the limit. The fetches that it sends, the fetches that it serves and its
+// reads of versions may each use a thirty-second.
 func (n *Node) newLinks() *link.Service {
 	fetches := n.shareOfMemory(32, n.cfg.MaxObjectBytes()+link.FetchBytes, 1)
+	streams := n.shareOfMemory(16, link.StreamBytes, link.MaxLinks)
 	return link.New(link.Options{
 		Replica: n.local, Cluster: linkCluster{members{n}, bucketChanges{n}}, Peers: n.transport, Coordinator: n.coord, Census: n.census, Feeds: n.feeds,
 		Collector: func() *antientropy.Collector {
@@ -26,6 +29,7 @@ func (n *Node) newLinks() *link.Service {
 		IsEmpty:    registers{n}.Empty,
 		IsVerified: n.participating.Load, Certs: n.certs, Dial: n.machine.Dial, BytesPerSecond: n.cfg.LinkBytesPerSecond, Pressure: n.pressure,
 		MaxObjectBytes: n.cfg.MaxObjectBytes(), MaxFetches: min(maxLinkFetches, cmp.Or(fetches, maxLinkFetches)), Now: n.clock.Now, Logger: n.log,
+		MaxStreams: min(maxLinkStreams, cmp.Or(streams, maxLinkStreams)),
 	})
 }
 
@@ -36,3 +40,14 @@ type linkCluster struct {
 }
 
 func (c linkCluster) Map() state.Map { return c.members.n.knownMap() }
+
+// backupLinks implements [backup.Links].
+type backupLinks struct{ n *Node }
+
+func (l backupLinks) MarkRestored(names []string) error {
+	return l.n.gossip.Load().Update(func(self *state.Member) { self.MarkRestored(names) })
+}
+
+func (l backupLinks) CatchUp(ctx context.Context, name string) error {
+	return l.n.links.CatchUp(ctx, name)
+}

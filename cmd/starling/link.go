@@ -59,8 +59,8 @@ links this bucket once, and is good for nothing else. At the second site, pass i
 existing keys. The copy continues if you interrupt the command.
 
 The bucket must have the same conflict mode at both sites, and cannot be linearizable.
-Both sites may already have keys, unless the bucket has had a link at the other site.
-Do not fill one site from a backup of the other: its increments would count twice.
+Both sites may already have keys, unless the bucket has had a link at the other site,
+or either site was filled from a backup. The link copies the existing keys itself.
 All members of both sites must be up. The command enables the bucket's change feed if
 necessary, and is safe to repeat.
 

@@ -1,6 +1,7 @@
 package feed
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -31,7 +32,8 @@ const (
 	// readTimeout limits the reads for one batch, and one listing.
 	readTimeout = 3 * time.Second
 	// deliveredCacheKeys is the number of keys in each of the two generations of a deliveredCache.
-	deliveredCacheKeys = 2048
+	// Streams with [Request.SharedReads] use smallCacheKeys, because there can be hundreds of them.
+	deliveredCacheKeys, smallCacheKeys = 2048, 384
 )
 
 // ErrExpiryUnknown is wrapped by [Checkpoint.Blocked] while a key may or may not have expired.
@@ -150,6 +152,15 @@ func (st *Stream) readKeys(ctx context.Context, plan readPlan) (changes []Change
 	if len(plan.reads) == 0 {
 		return nil
 	}
+	if shared := st.req.SharedReads; shared != nil {
+		// The reader expects regular checkpoints, so all keys are postponed if the wait takes too long.
+		waitCtx, cancel := context.WithTimeout(ctx, checkpointInterval)
+		defer cancel()
+		if shared.Acquire(waitCtx, 1) != nil {
+			return nil
+		}
+		defer shared.Release(1)
+	}
 	ctx, cancel := context.WithTimeout(ctx, readTimeout)
 	defer cancel()
 	var started, bytes atomic.Int64
@@ -266,6 +277,8 @@ type stateID struct {
 type deliveredCache struct {
 	// The maps are keyed by a hash of the key. When recent is full, it replaces older.
 	recent, older map[uint64]stateID
+	// limit replaces deliveredCacheKeys unless it is 0.
+	limit int
 }
 
 var keySeed = maphash.MakeSeed()
@@ -279,7 +292,7 @@ func (c *deliveredCache) find(key string) (id stateID, ok bool) {
 }
 
 func (c *deliveredCache) add(key string, id stateID) {
-	if c.recent == nil || len(c.recent) == deliveredCacheKeys {
+	if c.recent == nil || len(c.recent) == cmp.Or(c.limit, deliveredCacheKeys) {
 		c.recent, c.older = map[uint64]stateID{}, c.recent
 	}
 	c.recent[maphash.String(keySeed, key)] = id

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
+	"golang.org/x/sync/semaphore"
 
 	"starling/coordinator"
 	"starling/gossip/state"
@@ -55,7 +56,7 @@ type Options struct {
 	List func(context.Context, coordinator.ListRequest) (coordinator.ListPage, error)
 	// Now returns the cluster's agreed time, or the Unix epoch while that is unknown.
 	Now func() time.Time
-	// MaxStreams limits the open streams on this node.
+	// MaxStreams limits the open streams on this node, apart from those with [Request.SharedReads].
 	MaxStreams int
 	Metrics    prometheus.Registerer
 }
@@ -196,6 +197,10 @@ type Request struct {
 	Shard, Shards int
 	// Tombstones makes the snapshot deliver the existing keys that have no live value too.
 	Tombstones bool
+	// SharedReads, if not nil, lets many streams share the memory for their batches. The stream holds one unit
+	// of the semaphore while it reads keys, and the reader must release the values of a batch without blocking.
+	// Such a stream does not count towards [Options.MaxStreams], so the caller must limit their number.
+	SharedReads *semaphore.Weighted
 }
 
 // partitionRange returns the range [from, to) of the partitions whose keys the request selects, out of
@@ -216,7 +221,7 @@ func (s *Service) Open(ctx context.Context, req Request) (*Stream, error) {
 	}
 	st := newStream(s, req)
 	s.mu.Lock()
-	isFull := len(s.streams) >= s.opts.MaxStreams
+	isFull := req.SharedReads == nil && s.countUnsharedStreams() >= s.opts.MaxStreams
 	if !isFull {
 		s.streams[st] = struct{}{}
 	}
@@ -230,6 +235,17 @@ func (s *Service) Open(ctx context.Context, req Request) (*Stream, error) {
 		return nil, s.countError(err)
 	}
 	return st, nil
+}
+
+// countUnsharedStreams returns the number of streams that count towards [Options.MaxStreams]. The caller
+// must hold s.mu.
+func (s *Service) countUnsharedStreams() (n int) {
+	for st := range s.streams {
+		if st.req.SharedReads == nil {
+			n++
+		}
+	}
+	return n
 }
 
 // countError updates the metrics for an error that ends a stream, and returns it.

@@ -107,6 +107,9 @@ type Stream struct {
 
 func newStream(s *Service, req Request) *Stream {
 	st := &Stream{s: s, req: req, replies: make(chan *sourceReply), window: minWindow}
+	if req.SharedReads != nil {
+		st.delivered.limit = smallCacheKeys
+	}
 	st.ctx, st.cancel = context.WithCancel(context.Background())
 	return st
 }

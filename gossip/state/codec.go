@@ -58,6 +58,7 @@ const (
 	memberBehindAccepted   = 26 // varint
 	memberBootstrapping    = 27 // bytes
 	memberBootstrapVersion = 28 // varint
+	memberRestored         = 29 // string
 )
 
 // Append appends the map's encoding to dst.
@@ -138,6 +139,7 @@ func (r Member) append(dst []byte) []byte {
 		dst = appendBytes(dst, memberBootstrapping, r.Bootstrapping)
 	}
 	dst = appendNumber(dst, memberBootstrapVersion, r.BootstrapVersion)
+	dst = appendText(dst, memberRestored, r.Restored)
 	return append(dst, r.extra...)
 }
 
@@ -333,6 +335,8 @@ func (r *Member) decode(b []byte) error {
 		case memberBootstrapVersion:
 			r.BootstrapVersion = f.value
 			return f.checkKind(protowire.VarintType)
+		case memberRestored:
+			return f.text(&r.Restored)
 		case memberFeatures:
 			r.Features = Features(f.value)
 			return f.checkKind(protowire.VarintType)

@@ -119,6 +119,10 @@ type Member struct {
 	// one starts a new incarnation of a bucket. Only the member writes this field. See
 	// [bucket.Prepared].
 	Prepared bucket.Registry
+	// Restored lists the names of the buckets into which this member has restored a backup of another
+	// bucket, separated by spaces. The bucket registry cannot hold this, because it has no records of
+	// undeclared buckets. See [Map.WasRestored].
+	Restored string
 
 	// extra holds the encoding of unknown fields written by a newer release.
 	extra string

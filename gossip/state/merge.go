@@ -139,6 +139,7 @@ func compareLabels(a, b Member) int {
 		bytes.Compare(a.Losses.Behind, b.Losses.Behind),
 		cmp.Compare(a.BootstrapVersion, b.BootstrapVersion),
 		bytes.Compare(a.Bootstrapping, b.Bootstrapping),
+		cmp.Compare(a.Restored, b.Restored),
 		cmp.Compare(a.extra, b.extra),
 	)
 }
@@ -201,6 +202,7 @@ func (r Member) check() error {
 		{"RPC address", r.RPC, MaxAddressBytes},
 		{"HTTP address", r.HTTP, MaxAddressBytes},
 		{"gossip address", r.Gossip, MaxAddressBytes},
+		{"list of restored buckets", r.Restored, maxRestoredBytes},
 	} {
 		if err := checkText(f.text, f.maxBytes); err != nil {
 			return fmt.Errorf("%s %w", f.field, err)

@@ -48,11 +48,17 @@ func (j *job) restore(ctx context.Context, id string) (err error) {
 	if err := r.findUsed(ctx); err != nil {
 		return err
 	}
+	if err := r.catchUpLinks(ctx); err != nil {
+		return err
+	}
 	if err := r.advanceEpoch(); err != nil {
 		return err
 	}
 	known, err := j.changeBuckets(ctx, r.declare) // This also propagates the new epoch.
 	if err != nil {
+		return err
+	}
+	if err := r.markRestored(ctx); err != nil {
 		return err
 	}
 	r.noteEarlyLeases(ctx, known)
@@ -179,15 +185,8 @@ func (r *restoreRun) declare(known bucket.Registry) (g bucket.Registry, err erro
 				return nil, err
 			}
 		}
-		if saved.Link.Number != 0 && present.Link.Number == 0 {
-			// The other site of the saved link has the same increments under other versions, so it must never
-			// be linked with this bucket.
-			marked := g.Declare(to, g.Find(to).Properties, r.opts.Replica.Self())
-			marked.Link = marked.Link.Removed()
-			if g, err = g.With(marked); err != nil {
-				return nil, err
-			}
-			r.addNote("Bucket %s was linked with another cluster. The link is not restored, and %s can only be linked with a bucket that has never had a link.", from, to)
+		if saved.Link.IsPaired() && !present.Link.Exists() {
+			r.addNote("Bucket %s was linked with another cluster. The link is not restored, and %s can only be linked with an empty bucket.", from, to)
 		}
 		r.destinations[saved.StoredName()] = r.newDestination(saved, g.Find(to))
 	}
@@ -209,13 +208,16 @@ func clampQuorums(p bucket.Properties, replicas int) bucket.Properties {
 func (r *restoreRun) shouldUndelete() bool  { return r.request.Undelete || r.request.Rewind }
 func (r *restoreRun) shouldOverwrite() bool { return r.request.Overwrite || r.request.Rewind }
 
-// storedName returns the current stored name of bucket b, or an error if b was dropped. The stored
-// name can also change without a drop, when the cluster purges the record of an earlier drop. That
-// happens only while the bucket is empty.
+// storedName returns the current stored name of bucket b, or an error if b was dropped or no longer
+// accepts this backup. The stored name can also change without a drop, when the cluster purges the
+// record of an earlier drop. That happens only while the bucket is empty.
 func (r *restoreRun) storedName(b *destination) (string, error) {
 	current := r.opts.Replica.Buckets().Find(b.Name)
 	if current.Incarnation > b.Incarnation || b.Declared && !current.Declared && !r.request.DryRun {
 		return "", fmt.Errorf("bucket %s was dropped during the restore", b.Name)
+	}
+	if current.Link.Exists() && b.restorer.Origin.IsForeign() {
+		return "", fmt.Errorf("bucket %s was linked with another cluster during the restore, and now accepts only its own backups", b.Name)
 	}
 	return current.StoredName(), nil
 }

@@ -49,6 +49,7 @@ type Options struct {
 	Membership Membership
 	Buckets    Buckets
 	Registers  Registers
+	Links      Links
 	// Users is nil if security is off.
 	Users Users
 	// Available returns an error while some member's release cannot take part in a backup or a restore.

@@ -2024,7 +2024,8 @@ paths:
       summary: Link a bucket with the site that issued an invitation.
       description: |
         The two buckets must have the same name and mode. If one of them has had a link, the other
-        must be empty and must never have had one. Both sites then copy each other's keys in the
+        must be empty and must never have had one. If either was restored from the backup of another
+        bucket, one of the two must be empty. Both sites then copy each other's keys in the
         background. All members must be up, unless the invitation renews a link. A failed request
         may be repeated with the same invitation.
       requestBody:

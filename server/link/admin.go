@@ -142,6 +142,11 @@ func parseInvitation(text, name string) (invitation, error) {
 
 // sendPair sends req to the URLs of the other site in turn, until one of them decides on it.
 func (s *Service) sendPair(ctx context.Context, r bucket.Record, secret string, req pairRequest) (reply pairReply, err error) {
+	// The other site needs this result only in rare cases, so a failure merely counts as having keys.
+	listCtx, cancel := context.WithTimeout(ctx, countTimeout)
+	defer cancel()
+	isEmpty, _ := s.isEmpty(listCtx, r)
+	req.HasKeys, req.WasRestored = !isEmpty, s.opts.Cluster.Map().WasRestored(r.Name)
 	for endpoint := range len(strings.Fields(r.Link.Peer.URLs)) {
 		p := s.peerOf(r, endpoint)
 		p.secret = secret
@@ -193,6 +198,9 @@ func (s *Service) servePair(ctx context.Context, r bucket.Record, body []byte) (
 	if err == nil && !req.DryRun && !r.Link.IsPaired() {
 		_, err = s.change(ctx, r.Name, true, reserve)
 	}
+	if err == nil && !r.Link.IsPaired() {
+		err = s.checkIndependent(ctx, r, req)
+	}
 	if err == nil && !req.DryRun {
 		_, err = s.change(ctx, r.Name, false, decide)
 	}
@@ -230,17 +238,40 @@ func (s *Service) checkEmptyIfRequired(ctx context.Context, r bucket.Record, o o
 	if o.IsFirst || r.Link.Peer.ID != 0 {
 		return nil
 	}
+	if isEmpty, err := s.isEmpty(ctx, r); isEmpty || err != nil {
+		return err
+	}
+	return fmt.Errorf("%w: bucket %s has had a link in cluster %s, so it must be empty in cluster %s, or deleted keys could return; drop it there, and link it again",
+		ErrConflict, r.Name, clusterName(o.Peer.Cluster), clusterName(s.opts.Cluster.Map().Settings.Cluster))
+}
+
+// checkIndependent returns an error if both buckets have keys, and one of them was restored from a backup. A
+// restore gives the values new versions, so a link could not tell that they are copies of the other bucket's
+// values. The source of the backup is not compared, because the data may have passed through other buckets.
+func (s *Service) checkIndependent(ctx context.Context, r bucket.Record, req pairRequest) error {
+	if !req.HasKeys || !req.WasRestored && !s.opts.Cluster.Map().WasRestored(r.Name) {
+		return nil
+	}
+	if isEmpty, err := s.isEmpty(ctx, r); isEmpty || err != nil {
+		return err
+	}
+	site := "inviting"
+	if req.WasRestored {
+		site = "accepting"
+	}
+	return fmt.Errorf("%w: bucket %s has keys at both sites, and the %s site has restored a backup into it, so a link could count increments twice and bring back deleted keys; drop the bucket at the new site, and let the link copy the keys",
+		ErrConflict, r.Name, site)
+}
+
+// isEmpty reports whether the bucket r has no keys at this site. Its error wraps [ErrConflict].
+func (s *Service) isEmpty(ctx context.Context, r bucket.Record) (bool, error) {
 	ctx, cancel := context.WithTimeout(ctx, keysTimeout)
 	defer cancel()
 	isEmpty, err := s.opts.IsEmpty(ctx, r.StoredName())
-	switch {
-	case err != nil:
-		return fmt.Errorf("%w: cannot check whether bucket %s is empty; try again when all members are up: %v", ErrConflict, r.Name, err)
-	case !isEmpty:
-		return fmt.Errorf("%w: bucket %s has had a link in cluster %s, so it must be empty in cluster %s, or deleted keys could return; drop it there, and link it again",
-			ErrConflict, r.Name, clusterName(o.Peer.Cluster), clusterName(s.opts.Cluster.Map().Settings.Cluster))
+	if err != nil {
+		return false, fmt.Errorf("%w: cannot check whether bucket %s is empty; try again when all members are up: %v", ErrConflict, r.Name, err)
 	}
-	return nil
+	return isEmpty, nil
 }
 
 // SetPaused pauses or resumes a link. While either site has paused it, no changes cross the link in either
@@ -283,6 +314,9 @@ func (s *Service) change(ctx context.Context, name string, needsAll bool, next f
 		l, err := next(g, old)
 		if err != nil || l == old.Link {
 			return g, err
+		}
+		if l.Exists() {
+			l.Revision = old.Link.Revision + 1
 		}
 		p := old.Properties
 		p.Changes = cmp.Or(p.Changes, defaultRetention)

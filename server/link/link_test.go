@@ -7,6 +7,8 @@ import (
 	"strings"
 	"testing"
 
+	"golang.org/x/sync/semaphore"
+
 	"starling/antientropy"
 	"starling/antientropy/purge"
 	"starling/client"
@@ -25,7 +27,7 @@ func messages() []rpctest.Message {
 	half := offer{Mode: datatype.Counter, IsFirst: true, Members: 8, Peer: bucket.Peer{Cluster: [16]byte{1}, ID: 2, Verifier: [32]byte{3}, URLs: "http://a", CAs: "ca"}}
 	return []rpctest.Message{
 		rpctest.Of("invitation", invitation{Bucket: "b", Offer: half, Secret: "s"}, invitationEncoding),
-		rpctest.Of("pair-request", pairRequest{Offer: half, DryRun: true}, pairRequestEncoding),
+		rpctest.Of("pair-request", pairRequest{Offer: half, DryRun: true, HasKeys: true, WasRestored: true}, pairRequestEncoding),
 		rpctest.Of("pair-reply", pairReply{WasPaired: true}, pairReplyEncoding),
 		rpctest.Of("changes-request", changesRequest{Shard: 7, Shards: 8, Cursor: "c"}, changesRequestEncoding),
 		rpctest.Of("changes-frame", changesFrame{
@@ -103,5 +105,22 @@ func TestEachSecretIsGoodForOneThing(t *testing.T) {
 	slices.Sort(accepted)
 	if want := []string{"invitation 1: pair paired 1", "invitation 2: pair waiting 2", "peer: fetch paired 1"}; !slices.Equal(accepted, want) {
 		t.Errorf("accepted %q, want %q", accepted, want)
+	}
+}
+
+func TestSmallRequestsAreLimitedInSizeAndNumber(t *testing.T) {
+	s := &Service{streams: semaphore.NewWeighted(1)}
+	for _, op := range []string{opPair, opChanges, opVerify, "unknown"} {
+		if _, err := s.reserveMemory(t.Context(), Request{Operation: op, BodyBytes: StreamBytes}); !errors.Is(err, ErrInvalid) {
+			t.Fatalf("%s: a large body gave the error %v", op, err)
+		}
+		release, err := s.reserveMemory(t.Context(), Request{Operation: op, BodyBytes: maxCursorBytes})
+		if err != nil {
+			t.Fatal(err)
+		}
+		if _, err := s.reserveMemory(t.Context(), Request{Operation: op}); err == nil {
+			t.Fatalf("%s: a request beyond the limit was accepted", op)
+		}
+		release()
 	}
 }

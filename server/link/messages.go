@@ -32,10 +32,12 @@ const (
 	// maxFetchBytes limits the size of a fetch request, and the objects of its reply. A single object may
 	// exceed it.
 	maxFetchBytes = 1 << 20
-	// maxRequestBytes limits every request. Proposals are the largest.
-	maxRequestBytes = antientropy.MaxProposalBytes + 2<<20
-	maxCursorBytes  = 64 << 10
-	maxKeptActors   = 1 << 17
+	// maxRequestBytes limits the requests that list keys. maxSmallRequestBytes limits all others, which hold a
+	// cursor or an offer.
+	maxRequestBytes      = antientropy.MaxProposalBytes + 2<<20
+	maxSmallRequestBytes = maxCursorBytes + 1<<10
+	maxCursorBytes       = 64 << 10
+	maxKeptActors        = 1 << 17
 )
 
 // offer describes one half of a link to the other site.
@@ -82,11 +84,16 @@ var invitationEncoding = rpc.Message(func(c *rpc.Codec, x *invitation) {
 type pairRequest struct {
 	Offer  offer
 	DryRun bool
+	// HasKeys is true unless the sender's bucket is known to be empty. WasRestored is true if the bucket may
+	// hold data from the backup of another bucket.
+	HasKeys, WasRestored bool
 }
 
 var pairRequestEncoding = rpc.Message(func(c *rpc.Codec, q *pairRequest) {
 	rpc.One(c, 1, &q.Offer, codeOffer)
 	c.Flag(2, &q.DryRun)
+	c.Flag(3, &q.HasKeys)
+	c.Flag(4, &q.WasRestored)
 })
 
 // pairReply reports whether the two halves were already paired before the request.

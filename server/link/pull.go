@@ -70,9 +70,14 @@ func largestOf(versions []keyVersion) keyVersion {
 	return slices.MaxFunc(versions, func(a, b keyVersion) int { return cmp.Compare(a.Size, b.Size) })
 }
 
-// readConcurrency returns how many of the keys to read at a time, so that their objects fit in one fetch.
-func readConcurrency(versions []keyVersion, limit int) int {
-	return min(limit, maxFetchBytes/max(1, largestOf(versions).Size))
+// forEachVersion is like forEachKey for a function that reads the keys of versions. It lowers the concurrency
+// until their objects fit in the memory of one fetch.
+func (s *Service) forEachVersion(ctx context.Context, versions []keyVersion, concurrency int, do func(ctx context.Context, i int) error) error {
+	if err := s.versionReads.Acquire(ctx, 1); err != nil {
+		return err
+	}
+	defer s.versionReads.Release(1)
+	return s.forEachKey(ctx, len(versions), min(concurrency, maxFetchBytes/max(1, largestOf(versions).Size)), do)
 }
 
 // compare returns the keys that merging the given versions would change.
@@ -83,7 +88,7 @@ func (s *Service) compare(ctx context.Context, stored string, versions []keyVers
 			largest.Key, largest.Size, limit)
 	}
 	wanted := make([]wantedKey, len(versions))
-	err := s.forEachKey(ctx, len(versions), readConcurrency(versions, concurrency), func(ctx context.Context, i int) error {
+	err := s.forEachVersion(ctx, versions, concurrency, func(ctx context.Context, i int) error {
 		v := &versions[i]
 		local, err := s.read(ctx, stored, v.Key)
 		if err == nil && !object.Merge(local, v.Object).Equal(local) {

@@ -49,26 +49,17 @@ func (s *Service) Serve(ctx context.Context, req Request, send func([]byte) erro
 	switch {
 	case err != nil:
 		return err
-	case req.BodyBytes < 0 || req.BodyBytes > maxRequestBytes:
-		return fmt.Errorf("%w: the request must have a Content-Length of at most %d", ErrInvalid, maxRequestBytes)
 	case r.Link.IsPaused && req.Operation != opPair:
 		return ErrPaused
 	}
 	sendMessage := func(b []byte) error { return send(append(binary.AppendUvarint(nil, uint64(len(b))), b...)) }
-	switch req.Operation {
-	case opFetch:
-		if err := s.exports.Acquire(ctx, 1); err != nil {
-			return err
-		}
-		defer s.exports.Release(1)
-	case opCheck, opFinish, opVerify:
-		if err := s.requestBytes.Acquire(ctx, req.BodyBytes); err != nil {
-			return err
-		}
-		defer s.requestBytes.Release(req.BodyBytes)
-	}
-	body, err := io.ReadAll(io.LimitReader(req.Body, req.BodyBytes))
+	release, err := s.reserveMemory(ctx, req)
 	if err != nil {
+		return err
+	}
+	defer release()
+	body := make([]byte, req.BodyBytes)
+	if _, err := io.ReadFull(req.Body, body); err != nil {
 		return fmt.Errorf("%w: the request body was cut off or timed out", ErrInvalid)
 	}
 	var reply []byte
@@ -94,6 +85,27 @@ func (s *Service) Serve(ctx context.Context, req Request, send func([]byte) erro
 		return err
 	}
 	return sendMessage(reply)
+}
+
+// reserveMemory checks the size of a request, and reserves the memory for reading and serving it. Unless it
+// returns an error, the caller must call release after the response.
+func (s *Service) reserveMemory(ctx context.Context, req Request) (release func(), err error) {
+	pool, units, maxBytes := s.streams, int64(1), int64(maxSmallRequestBytes)
+	switch req.Operation {
+	case opFetch:
+		pool, maxBytes = s.exports, maxRequestBytes
+	case opCheck, opFinish:
+		pool, units, maxBytes = s.requestBytes, req.BodyBytes, maxRequestBytes
+	}
+	switch {
+	case req.BodyBytes < 0 || req.BodyBytes > maxBytes:
+		err = fmt.Errorf("%w: the request must have a Content-Length of at most %d", ErrInvalid, maxBytes)
+	case pool != s.streams:
+		err = pool.Acquire(ctx, units)
+	case !pool.TryAcquire(units): // Streams rarely end, so the other site should try another node instead of waiting.
+		err = fmt.Errorf("this node has reached its limit of %d streams for links; raise its memory_limit, or renew the link with the URLs of more nodes", s.opts.MaxStreams)
+	}
+	return func() { pool.Release(units) }, err
 }
 
 func decodeRequest[T any](encoding rpc.Encoding[T], body []byte) (T, error) {
@@ -154,7 +166,7 @@ func (s *Service) serveChanges(ctx context.Context, req Request, body []byte, se
 		isExpired := errors.Is(err, feed.ErrExpired) || errors.Is(err, feed.ErrBadCursor)
 		return send(changesFrameEncoding.Append(nil, changesFrame{Failure: err.Error(), IsExpired: isExpired}))
 	}
-	stream, err := s.opts.Feeds.Open(ctx, feed.Request{Bucket: req.Bucket, Since: q.Cursor, Shard: q.Shard, Shards: q.Shards, Tombstones: true})
+	stream, err := s.opts.Feeds.Open(ctx, feed.Request{Bucket: req.Bucket, Since: q.Cursor, Shard: q.Shard, Shards: q.Shards, Tombstones: true, SharedReads: s.versionReads})
 	if err != nil {
 		return sendFailure(err)
 	}
@@ -175,10 +187,12 @@ func (s *Service) serveChanges(ctx context.Context, req Request, body []byte, se
 		if len(f.Changes) == 0 || f.InSnapshot || batch.SnapshotEnd || time.Since(cursorSentAt) >= cursorInterval {
 			f.Cursor, cursorSentAt = batch.Checkpoint.Cursor, time.Now()
 		}
+		// The frame may share memory with the values, so it must not be used after a send that can block.
+		shouldPause := len(f.Changes) > 0 && f.Backlog == 0 && !f.InSnapshot
 		if err := send(changesFrameEncoding.Append(nil, f)); err != nil {
 			return err
 		}
-		if len(f.Changes) > 0 && f.Backlog == 0 && !f.InSnapshot {
+		if shouldPause {
 			_ = sleep.For(ctx, frameInterval) // Next checks ctx.
 		}
 	}

@@ -78,6 +78,9 @@ type Options struct {
 	// MaxObjectBytes is the node's size limit for a key. MaxFetches limits the fetches that the node
 	// sends at a time, and separately those that it serves. Each holds [FetchBytes] plus one object.
 	MaxObjectBytes, MaxFetches int
+	// MaxStreams limits the change streams and other small requests that the node serves at a time. Each
+	// holds about [StreamBytes].
+	MaxStreams int
 	// Now returns the cluster's agreed time.
 	Now    func() time.Time
 	Logger *slog.Logger
@@ -85,6 +88,9 @@ type Options struct {
 
 // FetchBytes is the memory that a fetch needs in addition to its largest object.
 const FetchBytes = 2 * maxFetchBytes
+
+// StreamBytes is the approximate memory that a change stream needs between its reads of objects.
+const StreamBytes = 256 << 10
 
 // rateClass determines how far the links slow down while clients are delayed.
 var rateClass = throttle.Class{BusyShare: 0.2, Floor: 0.05}
@@ -103,8 +109,12 @@ type Service struct {
 	// two sites would otherwise wait for each other. requestBytes limits the size of the proposals that
 	// this node handles.
 	imports, exports, requestBytes *semaphore.Weighted
-	verifications                  *semaphore.Weighted
-	metrics                        metrics
+	// versionReads limits the change streams and pullers that read whole objects to learn their versions. Its
+	// holders never wait for the other site. It allows at least two, so that a key whose reads time out does
+	// not hold up all links.
+	versionReads           *semaphore.Weighted
+	streams, verifications *semaphore.Weighted
+	metrics                metrics
 }
 
 // New creates a Service, and loads the cursors that the node has saved.
@@ -117,6 +127,7 @@ func New(o Options) *Service {
 	s := &Service{
 		opts: o, imports: semaphore.NewWeighted(int64(o.MaxFetches)), exports: semaphore.NewWeighted(int64(o.MaxFetches)),
 		requestBytes: semaphore.NewWeighted(maxRequestBytes), verifications: semaphore.NewWeighted(maxVerifySteps), metrics: newMetrics(),
+		versionReads: semaphore.NewWeighted(int64(max(2, o.MaxFetches))), streams: semaphore.NewWeighted(int64(o.MaxStreams)),
 	}
 	s.opts.Dial = s.metrics.countBytes(o.Dial)
 	s.limiter = throttle.NewLimiter(rateClass, throttle.Fixed(o.BytesPerSecond), func() float64 { return max(o.Pressure(), s.peerPressure.Value()) })

@@ -29,6 +29,8 @@ const (
 	maxClockDifference = 2 * time.Second
 	// maxVerifySteps limits the steps that a node performs at a time.
 	maxVerifySteps = 2
+	// maxStepAttempts is how often CatchUp tries a step, each time at a random URL of the other site.
+	maxStepAttempts = 10
 )
 
 // The cursor of a verification is one of these prefixes, followed by a cursor of a change feed.
@@ -82,6 +84,30 @@ func (s *Service) Verify(ctx context.Context, name, cursor string) (v Verificati
 		err = fmt.Errorf("%w: %v", ErrConflict, err)
 	}
 	return v, err
+}
+
+// CatchUp waits until the other site has every write that this site had acknowledged before the call, and
+// then until this site has every write that the other site had acknowledged by then. It compares all keys of
+// the bucket. It fails if the link is down or paused, or does not deliver a write within 20 seconds.
+func (s *Service) CatchUp(ctx context.Context, name string) error {
+	for _, direction := range []string{checkingThere, checkingHere} {
+		for cursor, failures := direction, 0; strings.HasPrefix(cursor, direction); {
+			if err := s.CheckConnected(s.opts.Cluster.Map().Buckets.Find(name)); err != nil {
+				return err
+			}
+			switch v, err := s.Verify(ctx, name, cursor); {
+			case err != nil:
+				if failures++; failures == maxStepAttempts || sleep.For(ctx, retryBackoff.Delay(failures)) != nil {
+					return err
+				}
+			case len(v.Lacking) > 0:
+				return fmt.Errorf("the link has not delivered all changes within %v", catchUpTimeout)
+			default:
+				cursor, failures = v.Cursor, 0
+			}
+		}
+	}
+	return nil
 }
 
 // serveVerify handles opVerify.
@@ -159,7 +185,7 @@ func (s *Service) scan(ctx context.Context, r bucket.Record, cursor string) (v v
 func (s *Service) filterLacking(ctx context.Context, r bucket.Record, versions []keyVersion) (lacking []keyVersion, _ error) {
 	for versions := range slices.Chunk(versions, maxFetchKeys) {
 		isLacking := make([]bool, len(versions))
-		err := s.forEachKey(ctx, len(versions), readConcurrency(versions, maxConcurrentKeys), func(ctx context.Context, i int) error {
+		err := s.forEachVersion(ctx, versions, maxConcurrentKeys, func(ctx context.Context, i int) error {
 			local, err := s.read(ctx, r.StoredName(), versions[i].Key)
 			isLacking[i] = lacksWrite(local, versions[i].Object, s.opts.Now().UnixMilli())
 			return err

@@ -7,8 +7,8 @@
 // down, is recognized as belonging to a dropped incarnation.
 //
 // If a drop and a declaration are concurrent, the drop wins, because records are ordered by
-// incarnation first. Next they are ordered by the stage of their [Link], so adding or removing a link
-// also wins over a concurrent declaration.
+// incarnation first. Next they are ordered by the stage and revision of their [Link], so every change
+// to a link also wins over a concurrent declaration.
 //
 // # Requirements
 //
@@ -24,7 +24,7 @@
 // # Invariants
 //
 //  1. Until a bucket is purged, its incarnation never decreases, and neither does the stage of its
-//     link within an incarnation, or its version within a stage.
+//     link within an incarnation, the revision within a stage, or its version within a revision.
 //  2. [Merge] is idempotent, commutative and associative. For each name, it keeps the greater of
 //     two records under a total order, except for records that one side has purged.
 //  3. [StoredName] is injective, and [ParseStoredName] is its inverse.

@@ -27,6 +27,8 @@ type Link struct {
 	// ID is a random number that identifies this half. It is 0 once the link has been removed, and so
 	// are all of the following fields.
 	ID uint64
+	// Revision counts the changes to this half, such as pauses and renewals.
+	Revision uint64
 	// Nonce is a random value from which this cluster derives its credentials for the link.
 	Nonce [16]byte
 	// IsInviting is true while an invitation has been issued, but not accepted.
@@ -62,9 +64,8 @@ func (l *Link) IsPaired() bool { return l.Shards > 0 }
 // Name returns the link's ID in the form in which it is shown to operators.
 func (l *Link) Name() string { return fmt.Sprintf("%016x", l.ID) }
 
-// Removed returns the value that replaces l when it is removed. For the zero Link, it returns a value
-// that marks the bucket as having had a link.
-func (l *Link) Removed() Link { return Link{Number: max(1, l.Number)} }
+// Removed returns the value that replaces l when it is removed.
+func (l *Link) Removed() Link { return Link{Number: l.Number} }
 
 // stage returns a number that increases whenever a link is added, paired or removed.
 func (l *Link) stage() uint64 {
@@ -77,7 +78,10 @@ func (l *Link) stage() uint64 {
 	return 3*l.Number + 2
 }
 
-func (l *Link) compareStages(o *Link) int { return cmp.Compare(l.stage(), o.stage()) }
+// compare orders two values of a bucket's link from older to newer.
+func (l *Link) compare(o *Link) int {
+	return cmp.Or(cmp.Compare(l.stage(), o.stage()), cmp.Compare(l.Revision, o.Revision))
+}
 
 // validateLink returns an error wrapping [ErrInvalid] if the record's link is invalid.
 func (r *Record) validateLink() error {
@@ -135,6 +139,7 @@ const (
 	linkPeerVerifier = 9  // 32 bytes
 	linkPeerURLs     = 10 // string
 	linkPeerCAs      = 11 // bytes
+	linkRevision     = 12 // varint
 )
 
 func (l *Link) append(dst []byte) []byte {
@@ -153,17 +158,19 @@ func (l *Link) append(dst []byte) []byte {
 		dst = appendText(dst, linkPeerURLs, p.URLs)
 		dst = appendText(dst, linkPeerCAs, p.CAs)
 	}
-	return dst
+	return appendNumber(dst, linkRevision, l.Revision)
 }
 
 // decode ignores unknown fields. The caller rejects them, because they are not encoded again.
 func (l *Link) decode(b []byte) error {
-	_, err := eachField(b, linkPeerCAs, func(f field) error {
+	_, err := eachField(b, linkRevision, func(f field) error {
 		switch f.number {
 		case linkNumber:
 			l.Number = f.value
 		case linkID:
 			l.ID = f.value
+		case linkRevision:
+			l.Revision = f.value
 		case linkNonce:
 			copy(l.Nonce[:], f.bytes)
 		case linkInviting:

@@ -23,7 +23,7 @@ func withLink(t *testing.T, g Registry, l Link, writer byte) Registry {
 
 var (
 	waitingLink = Link{Number: 1, ID: 7, Nonce: [16]byte{1}, IsInviting: true}
-	pairedLink  = Link{Number: 1, ID: 7, Nonce: [16]byte{1}, IsInviting: true, IsPaused: true, Shards: 3,
+	pairedLink  = Link{Number: 1, ID: 7, Revision: 2, Nonce: [16]byte{1}, IsInviting: true, IsPaused: true, Shards: 3,
 		Peer: Peer{Cluster: [16]byte{2}, ID: 8, Verifier: [32]byte{3}, URLs: "http://a http://b", CAs: "\x30\x00"}}
 )
 

@@ -103,11 +103,11 @@ func (r Record) compare(o Record) int {
 	return bytes.Compare(r.append(nil), o.append(nil))
 }
 
-// compareVersions is like compare, but considers only the incarnation, the stage of the link, the
-// version and ClosedBy. It suffices to order successive changes by one writer. The stage precedes the
-// version, so that a concurrent declaration can neither end a link nor bring a removed link back.
+// compareVersions is like compare, but considers only the incarnation, the link, the version and
+// ClosedBy. It suffices to order successive changes by one writer. The link precedes the version, so
+// that a concurrent declaration cannot undo a change to the link, such as the renewal of a credential.
 func (r Record) compareVersions(o Record) int {
-	return cmp.Or(cmp.Compare(r.Incarnation, o.Incarnation), r.Link.compareStages(&o.Link), cmp.Compare(r.Version, o.Version), bytes.Compare(r.ClosedBy[:], o.ClosedBy[:]))
+	return cmp.Or(cmp.Compare(r.Incarnation, o.Incarnation), r.Link.compare(&o.Link), cmp.Compare(r.Version, o.Version), bytes.Compare(r.ClosedBy[:], o.ClosedBy[:]))
 }
 
 // Registry holds a cluster's bucket records, sorted by name and without duplicates. It is immutable

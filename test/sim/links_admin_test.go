@@ -178,8 +178,129 @@ func TestRestoreOfALinkedBucket(t *testing.T) {
 		if err := b.api.RemoveLink(t.Context(), "b"); err != nil {
 			t.Fatal(err)
 		}
-		wantError(t, tryLink(a, b, "b"), "has had a link at both sites")
+		wantError(t, tryLink(a, b, "b"), "must be empty")
 	}, "STARLING_BACKUP_TARGETS="+dir)
+}
+
+// A restore gives the values new versions, so a link with the source of the backup would count increments
+// twice, and bring back the keys that the source has deleted since.
+func TestSiteFilledFromABackupIsNotLinked(t *testing.T) {
+	dir := t.TempDir()
+	settings := []string{"STARLING_BACKUP_TARGETS=" + dir}
+	withSitesOf(t, Options{Nodes: 1, Settings: settings}, Options{Nodes: 3, Settings: settings}, func(t *testing.T, a, b *site) {
+		a.declare("hits", `{"conflicts":"counter"}`)
+		a.increment("hits", 10)
+		want := a.putKeys(2, "v")
+		a.runBackupJob(dir, client.BackupRequest{Kind: client.JobCreate})
+		a.deleteKey("key-0")
+		want["key-0"] = ""
+		if job := b.runBackupJob(dir, client.BackupRequest{Kind: client.JobRestore}); job.State != client.JobDone {
+			t.Fatalf("filling the new site: %+v", job)
+		}
+		for i := 1; i <= 3; i++ {
+			b.Kill(i)
+			b.Start(i)
+		}
+		b.reconnect()
+		for _, bucket := range []string{"hits", "b"} {
+			wantError(t, tryLink(a, b, bucket), "the accepting site has restored a backup")
+			wantError(t, tryLink(b, a, bucket), "the inviting site has restored a backup")
+		}
+
+		// Either bucket may be the empty one.
+		b.awaitStatus(204, 1, "DELETE", "/v1/buckets/b?confirm=b", "")
+		linkSites(a, b, "b")
+		wantValues(want, a, b)
+		a.awaitStatus(204, 1, "DELETE", "/v1/buckets/hits?confirm=hits", "")
+		a.declare("hits", `{"conflicts":"counter"}`)
+		linkSites(a, b, "hits")
+
+		// Both buckets have keys now, but their link can be renewed.
+		invitation := must(a.api.InviteLink(t.Context(), "b", &client.InviteOptions{URLs: a.urls, Renew: true}))
+		must(b.api.AcceptLink(t.Context(), "b", invitation, b.urls))
+	})
+}
+
+// increment adds delta to the key k of a counter bucket.
+func (s *site) increment(bucket string, delta int) {
+	s.t.Helper()
+	if r := s.request(1, "POST", "/v1/buckets/"+bucket+"/keys/k/add", fmt.Sprintf(`{"delta":%d}`, delta)); r.Status/100 != 2 {
+		s.t.Fatalf("increment: %d %s", r.Status, r.Body)
+	}
+}
+
+func TestLinkedCounterIsRestoredOnce(t *testing.T) {
+	dir := t.TempDir()
+	single := Options{Nodes: 1, Settings: []string{"STARLING_BACKUP_TARGETS=" + dir}}
+	withSitesOf(t, single, single, func(t *testing.T, a, b *site) {
+		a.declare("b", `{"conflicts":"counter"}`)
+		b.declare("b", `{"conflicts":"counter"}`)
+		a.increment("b", 100)
+		linkSites(a, b, "b")
+		rewinds := map[*site]client.BackupRequest{}
+		for _, s := range []*site{a, b} {
+			rewinds[s] = client.BackupRequest{Kind: client.JobRestore, Rewind: true, Backup: s.runBackupJob(dir, client.BackupRequest{Kind: client.JobCreate}).Backup}
+		}
+
+		// The increment undoes the delete, so a restore in between would add the count a second time.
+		setReachable(false, a)
+		a.deleteKey("k")
+		b.increment("b", 1)
+		for s, rewind := range rewinds {
+			if job := s.runBackupJob(dir, rewind); !strings.Contains(job.Error, "only while its link works") {
+				t.Fatalf("restoring while one direction is cut: %+v", job)
+			}
+		}
+		setReachable(true, a)
+		awaitValues(map[string]string{"k": "101"}, a, b)
+
+		// Both sites restore before either has received the other's restore.
+		release := make(chan struct{})
+		var restores sync.WaitGroup
+		for s := range rewinds {
+			s.awaitLink("b", client.LinkFollowing)
+			s.awaitStatus(200, 1, "POST", "/v1/links/b/verify", "{}")
+		}
+		for s, rewind := range rewinds {
+			s.setIntercept(func(op string, body []byte) []byte {
+				if op == "fetch" {
+					<-release
+				}
+				return body
+			})
+			restores.Go(func() {
+				if job := s.runBackupJob(dir, rewind); job.State != client.JobDone || job.Keys != 1 {
+					t.Errorf("restoring at both sites: %+v", job)
+				}
+			})
+		}
+		restores.Wait()
+		close(release)
+		a.increment("b", 1000)
+		b.increment("b", 2000)
+		awaitValues(map[string]string{"k": "3100"}, a, b)
+	})
+}
+
+// An application declares the bucket at a member that is cut off, while an operator changes its link.
+func TestDeclarationDoesNotUndoAPauseOrARenewal(t *testing.T) {
+	withSitesOf(t, Options{Nodes: 3}, Options{Nodes: 1}, func(t *testing.T, a, b *site) {
+		linkSites(a, b, "b")
+		a.split(3)
+		a.awaitStatus(200, 1, "POST", "/v1/links/b/pause", "{}")
+		a.awaitStatus(200, 1, "POST", "/v1/links/b/invite", `{"renew":true}`)
+		for hours := 1; hours <= 3; hours++ {
+			if r := a.request(3, "PUT", "/v1/buckets/b?confirm=b", fmt.Sprintf(`{"changes":"%dh"}`, hours)); r.Status/100 != 2 {
+				t.Fatalf("declare: %d %s", r.Status, r.Body)
+			}
+		}
+		a.rejoin()
+		a.await("the member that was cut off to adopt both changes", func() error {
+			var doc client.LinksDocument
+			err := a.getJSON(3, "/v1/links", &doc)
+			return errorUnless(err == nil && doc.Links[0].State == client.LinkPaused && doc.Links[0].Inviting)
+		})
+	})
 }
 
 // The sites have different CAs, and know each other only from the invitation.

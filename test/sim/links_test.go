@@ -6,11 +6,13 @@ import (
 	"fmt"
 	"maps"
 	"strings"
+	"sync"
 	"sync/atomic"
 	"testing"
 	"time"
 
 	"starling/client"
+	links "starling/server/link"
 )
 
 // These tests play single sequences of events on two linked sites. docs/design/links.md explains them.
@@ -133,6 +135,31 @@ func TestLinkRejectsACopyFromBeforeThePurge(t *testing.T) {
 				wantValues(map[string]string{"k": ""}, a, b)
 			}
 		}
+	})
+}
+
+// The other site has never had the key, and cannot fetch its tombstone. A copy of the value could still be on
+// its way there, so the absence of the key must not count as consent to the purge.
+func TestLinkDoesNotPurgeAKeyThatTheOtherSiteLacks(t *testing.T) {
+	withSitesOf(t, Options{Nodes: 1}, Options{Nodes: 1}, func(t *testing.T, a, b *site) {
+		linkSites(a, b, "b")
+		var checks atomic.Int64
+		a.setIntercept(func(string, []byte) []byte { return nil })
+		b.setIntercept(func(op string, body []byte) []byte {
+			if op == "check" {
+				checks.Add(1)
+			}
+			return body
+		})
+		a.putKey(1, "k", "", "v")
+		a.deleteKey("k")
+		a.await("the purge to be proposed repeatedly", func() error { return errorUnless(checks.Load() >= 3) })
+		if must(a.convergence()).Tombstones != 1 {
+			t.Fatal("the tombstone was purged")
+		}
+		a.intercept.Store(nil)
+		awaitPurge(a, b)
+		wantValues(map[string]string{"k": ""}, a, b)
 	})
 }
 
@@ -365,5 +392,63 @@ func TestLinkIsRateLimited(t *testing.T) {
 		if wantValues(want, b); time.Since(began) < 12*time.Second {
 			t.Errorf("3 MiB were copied in %v", time.Since(began))
 		}
+	})
+}
+
+func TestLinkYieldsToDelayedClients(t *testing.T) {
+	o := Options{Nodes: 2, Settings: []string{"STARLING_LINK_BYTES_PER_SECOND=128KiB"}}
+	// copyTime returns the virtual time that a copy takes while the clients of one site are delayed.
+	copyTime := func(busySite string) (elapsed time.Duration) {
+		withSitesOf(t, o, o, func(t *testing.T, a, b *site) {
+			a.putKeys(32, strings.Repeat("v", 64<<10))
+			var isDone atomic.Bool
+			var writers sync.WaitGroup
+			defer writers.Wait()
+			defer isDone.Store(true)
+			if s := map[string]*site{"sender": a, "receiver": b}[busySite]; s != nil {
+				s.net.add(linkFaults{slow: 1}, link{s.ip(2), s.ip(1)})
+				for i := 1; i <= 2; i++ {
+					writers.Go(func() {
+						for ; !isDone.Load(); time.Sleep(30 * time.Millisecond) {
+							s.request(i, "PUT", "/v1/buckets/other/keys/k?consistency=all", "v")
+						}
+					})
+				}
+			}
+			began := time.Now()
+			linkSites(a, b, "b")
+			elapsed = time.Since(began)
+		})
+		return elapsed
+	}
+	idle := copyTime("neither")
+	for _, busySite := range []string{"sender", "receiver"} {
+		if busy := copyTime(busySite); busy < 4*idle {
+			t.Errorf("the copy took %v with delayed clients at the %s, and %v without", busy, busySite, idle)
+		}
+	}
+}
+
+// Under this memory limit, a node serves only four change streams to clients.
+func TestLinksAndClientsDoNotCompeteForStreams(t *testing.T) {
+	o := Options{Nodes: 1, Settings: []string{"STARLING_MEMORY_LIMIT=256MiB"}}
+	withSitesOf(t, o, o, func(t *testing.T, a, b *site) {
+		for n := range links.MaxLinks - 1 {
+			if err := tryLink(a, b, fmt.Sprint("b", n)); err != nil {
+				t.Fatal(err)
+			}
+		}
+		for n := range links.MaxLinks - 1 {
+			b.awaitLink(fmt.Sprint("b", n), client.LinkFollowing)
+		}
+		for _, want := range []int{200, 200, 200, 200, 503} {
+			resp := must(a.http.Get(a.URL(1) + "/v1/buckets/b0/changes"))
+			defer resp.Body.Close()
+			if resp.StatusCode != want {
+				t.Fatalf("a client's stream has the status %d, want %d", resp.StatusCode, want)
+			}
+		}
+		linkSites(a, b, "b")
+		awaitValues(a.putKeys(5, "v"), b)
 	})
 }

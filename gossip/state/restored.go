@@ -1,0 +1,30 @@
+package state
+
+import (
+	"slices"
+	"strings"
+)
+
+const (
+	// maxRestoredBytes limits the length of [Member.Restored]. A longer list is replaced with allBuckets.
+	maxRestoredBytes = 2048
+	allBuckets       = "*"
+)
+
+// MarkRestored adds bucket names to [Member.Restored].
+func (r *Member) MarkRestored(names []string) {
+	names = append(strings.Fields(r.Restored), names...)
+	slices.Sort(names)
+	r.Restored = strings.Join(slices.Compact(names), " ")
+	if len(r.Restored) > maxRestoredBytes || slices.Contains(names, allBuckets) {
+		r.Restored = allBuckets
+	}
+}
+
+// WasRestored reports whether a current or removed member may have restored a backup of another bucket
+// into a bucket with the given name. The result stays true after the bucket has been dropped.
+func (m Map) WasRestored(name string) bool {
+	return slices.ContainsFunc(m.Members, func(r Member) bool {
+		return r.Restored == allBuckets || slices.Contains(strings.Fields(r.Restored), name)
+	})
+}
