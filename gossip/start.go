@@ -159,7 +159,7 @@ func withStartRecord(m state.Map, self state.Member, replace ring.NodeID) (state
 			self.Version = old.Version + 1
 		}
 		self.State, self.InSync, self.Epoch, self.Starts, self.SavedEpoch = old.State, old.InSync, old.Epoch, old.Starts, old.SavedEpoch
-		self.Losses = old.Losses
+		self.Losses, self.Restored = old.Losses, old.Restored
 	} else if self.State == 0 {
 		self.State = state.Joining
 	}

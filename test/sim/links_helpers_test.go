@@ -83,17 +83,22 @@ func newSite(t *testing.T, o Options) (s *site, stop func()) {
 
 func (s *site) proxyTo(target *url.URL) http.Handler {
 	proxy := &httputil.ReverseProxy{
-		Rewrite: func(r *httputil.ProxyRequest) { r.SetURL(target) }, Transport: s.http.Transport, FlushInterval: -1,
+		Rewrite: func(r *httputil.ProxyRequest) { r.SetURL(target) }, Transport: s.http.Transport,
 		ErrorHandler: func(w http.ResponseWriter, _ *http.Request, _ error) { w.WriteHeader(http.StatusBadGateway) },
 		ErrorLog:     log.New(io.Discard, "", 0),
 		ModifyResponse: func(resp *http.Response) error {
-			if intercept, op := s.intercept.Load(), path.Base(resp.Request.URL.Path); intercept != nil && op != "changes" {
+			// The proxy holds a mutex while it writes a body of unknown length. If a large write blocks and the proxy's
+			// flush timer waits for that mutex, virtual time stops. Every response but a feed therefore gets a length.
+			if op := path.Base(resp.Request.URL.Path); op != "changes" {
 				defer resp.Body.Close()
 				body, err := io.ReadAll(resp.Body)
 				if err != nil {
 					return err
 				}
-				resp.Body = io.NopCloser(bytes.NewReader((*intercept)(op, body)))
+				if intercept := s.intercept.Load(); intercept != nil {
+					body = (*intercept)(op, body)
+				}
+				resp.Body, resp.ContentLength = io.NopCloser(bytes.NewReader(body)), int64(len(body))
 			}
 			resp.Body = countingBody{resp.Body, &s.sentBytes}
 			return nil
