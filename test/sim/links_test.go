@@ -4,9 +4,10 @@ import (
 	"bytes"
 	"errors"
 	"fmt"
+	"io"
 	"maps"
+	"net/http"
 	"strings"
-	"sync"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -395,37 +396,30 @@ func TestLinkIsRateLimited(t *testing.T) {
 	})
 }
 
-func TestLinkYieldsToDelayedClients(t *testing.T) {
-	o := Options{Nodes: 2, Settings: []string{"STARLING_LINK_BYTES_PER_SECOND=128KiB"}}
-	// copyTime returns the virtual time that a copy takes while the clients of one site are delayed.
-	copyTime := func(busySite string) (elapsed time.Duration) {
+// Unfinished uploads occupy seven of the eight request slots of one site, which puts it under constant pressure.
+func TestLinkYieldsToTheClientsOfBothSites(t *testing.T) {
+	o := Options{Nodes: 1, Settings: []string{"STARLING_LINK_BYTES_PER_SECOND=4MiB", "STARLING_MAX_INFLIGHT=8"}}
+	for _, busySite := range []string{"neither", "sender", "receiver"} {
 		withSitesOf(t, o, o, func(t *testing.T, a, b *site) {
-			a.putKeys(32, strings.Repeat("v", 64<<10))
-			var isDone atomic.Bool
-			var writers sync.WaitGroup
-			defer writers.Wait()
-			defer isDone.Store(true)
-			if s := map[string]*site{"sender": a, "receiver": b}[busySite]; s != nil {
-				s.net.add(linkFaults{slow: 1}, link{s.ip(2), s.ip(1)})
-				for i := 1; i <= 2; i++ {
-					writers.Go(func() {
-						for ; !isDone.Load(); time.Sleep(30 * time.Millisecond) {
-							s.request(i, "PUT", "/v1/buckets/other/keys/k?consistency=all", "v")
-						}
-					})
-				}
+			for k := range 20 {
+				a.putKey(1, fmt.Sprint(k), "", strings.Repeat("v", 250<<10))
+			}
+			busy := map[string]*site{"sender": a, "receiver": b}[busySite]
+			for i := 0; busy != nil && i < 7; i++ {
+				body, upload := io.Pipe()
+				defer upload.CloseWithError(io.ErrUnexpectedEOF)
+				go func() {
+					if resp, err := busy.http.Do(must(http.NewRequest("PUT", busy.URL(1)+"/v1/buckets/other/keys/k", body))); err == nil {
+						_ = resp.Body.Close()
+					}
+				}()
 			}
 			began := time.Now()
 			linkSites(a, b, "b")
-			elapsed = time.Since(began)
+			if elapsed := time.Since(began); (elapsed > 5*time.Second) != (busy != nil) {
+				t.Errorf("busy site: %s: the copy took %v of virtual time", busySite, elapsed)
+			}
 		})
-		return elapsed
-	}
-	idle := copyTime("neither")
-	for _, busySite := range []string{"sender", "receiver"} {
-		if busy := copyTime(busySite); busy < 4*idle {
-			t.Errorf("the copy took %v with delayed clients at the %s, and %v without", busy, busySite, idle)
-		}
 	}
 }
 
