@@ -19,7 +19,7 @@ type Limit struct {
 
 	mu    sync.Mutex // guards the fields below
 	rate  int64
-	until time.Time // end of the override, or zero if there is none
+	until time.Time // end of the override, or zero if the rate is not overridden
 }
 
 // NewLimit returns a limit with the given configured rate in bytes per second, which must be

@@ -43,7 +43,7 @@ const (
 	// FeedDelete reports that a key was deleted or has expired. The reader may never have seen the key.
 	FeedDelete FeedEventType = "delete"
 	// FeedSnapshotStart is the first event of a feed that starts without a cursor. The existing keys
-	// follow as puts, mixed with the changes that are made meanwhile. A mirror must discard its keys.
+	// follow as puts, mixed with the changes made during the snapshot. A mirror must discard its keys.
 	FeedSnapshotStart FeedEventType = "snapshot_start"
 	// FeedSnapshotEnd reports that all existing keys have been delivered.
 	FeedSnapshotEnd FeedEventType = "snapshot_end"

@@ -15,7 +15,7 @@ const (
 	// LinkWaiting means that the link's first invitation has not been accepted yet.
 	LinkWaiting LinkState = "waiting"
 	// LinkCopying means that the site compares all keys with the other site and copies those that differ.
-	// It follows new changes meanwhile.
+	// It also follows new changes during the copy.
 	LinkCopying LinkState = "copying"
 	// LinkFollowing is the normal state.
 	LinkFollowing LinkState = "following"
@@ -147,7 +147,8 @@ func (c *Client) AcceptLink(ctx context.Context, bucket, invitation string, urls
 	}{invitation, urls})
 }
 
-// PauseLink stops a bucket's link in both directions. Both sites keep the bucket's tombstones meanwhile.
+// PauseLink stops a bucket's link in both directions. Both sites keep the bucket's tombstones
+// while the link is paused.
 func (c *Client) PauseLink(ctx context.Context, bucket string) (*Link, error) {
 	return changeLink[Link](ctx, c, bucket, "pause", struct{}{})
 }
@@ -169,8 +170,8 @@ func (c *Client) RemoveLink(ctx context.Context, bucket string) error {
 }
 
 // VerifyLink compares the next keys of a linked bucket at both sites. Start with an empty cursor, and repeat
-// the call with [LinkVerification.Cursor] until that is empty. The sites may take writes meanwhile: a write
-// is reported only if the link has passed it, or has not delivered it within 20 seconds.
+// the call with [LinkVerification.Cursor] until that is empty. Clients may keep writing to both sites during
+// the comparison: a write is reported only if the link has passed it, or has not delivered it within 20 seconds.
 //
 // If no call reports a difference, each site has every write that a strict quorum of the other site
 // acknowledged before the first call.

@@ -138,7 +138,7 @@ func (o Options) withDefaults() (Options, error) {
 }
 
 // Authorization returns the value of the Authorization header for the credentials in o, or "" if
-// there are none.
+// o has no token or password.
 func (o Options) Authorization() string {
 	switch {
 	case o.Token != "":

@@ -109,7 +109,7 @@ func (c *Client) updateOnce(ctx context.Context, bucket, key string, o *UpdateOp
 	return c.Put(ctx, bucket, key, data, put)
 }
 
-// expiryOf returns the expiry time that an update of v keeps, or zero if there is none.
+// expiryOf returns the expiry time that an update of v keeps, or zero if the key does not expire.
 func expiryOf(v *Value) time.Time {
 	if !v.Expires.IsZero() {
 		return v.Expires

@@ -117,7 +117,7 @@ func (c *Config) lowMemoryProblem(smallest int64, explicit []string) Problem {
 }
 
 // cgroupMemoryLimit returns the lowest memory limit of this process's control group and its
-// ancestors, in bytes, or 0 if there is none or it cannot be read.
+// ancestors, in bytes. It returns 0 if no group has a limit or the limits cannot be read.
 func cgroupMemoryLimit() int64 {
 	limit, err := memlimit.FromCgroup()
 	if err != nil || limit > math.MaxInt64 {

@@ -294,7 +294,7 @@ type queue[Q, A any] struct {
 // entry is one queued request.
 type entry[Q, A any] struct {
 	req      Q
-	deadline time.Time // zero if there is none
+	deadline time.Time // zero if the call has no deadline
 	// waiter belongs to the operation that a successful result wakes.
 	waiter   *waiter
 	receiver rpc.Receiver[A]

@@ -18,7 +18,7 @@ import (
 // A blind write is a put without a causal context. It supersedes whatever is stored, so if
 // R + W > N, two sequential blind writes leave one value, whichever nodes coordinate them. The owner
 // that assigns the dot supersedes its own values, and the replies of the W replicas list any other
-// values that earlier puts left there. Usually there are none, and the write is done. Otherwise a
+// values that earlier puts left there. Usually the lists are empty, and the write is done. Otherwise a
 // second round of messages extends the write to supersede those values.
 //
 // Two concurrent blind writes may each find the other. If both were extended, both values would be

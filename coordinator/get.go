@@ -34,7 +34,7 @@ func (c *Coordinator) Get(ctx context.Context, req GetRequest) (GetResult, error
 	return c.getWithRetry(ctx, req)
 }
 
-// getWithRetry reads a key, and repeats the read if the ring changes meanwhile.
+// getWithRetry reads a key, and retries if the ring changes during the read.
 func (c *Coordinator) getWithRetry(ctx context.Context, req GetRequest) (GetResult, error) {
 	for attempt := 1; ; attempt++ {
 		before := c.replica.ChangeCount()

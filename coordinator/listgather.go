@@ -149,7 +149,7 @@ func (g *listRound) run(ctx context.Context) error {
 	}
 }
 
-// firstIncomplete returns the first partition that lacks its quorum, or nil if there is none.
+// firstIncomplete returns the first partition that lacks its quorum, or nil if all quorums are met.
 func (g *listRound) firstIncomplete() *listPart {
 	i := slices.IndexFunc(g.parts, func(p listPart) bool { return p.responded < p.need })
 	if i < 0 {

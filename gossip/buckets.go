@@ -42,7 +42,7 @@ func (g *Gossip) UpdateBuckets(change func(bucket.Registry) (bucket.Registry, er
 		return nil, err
 	}
 	if oldCount := len(m.Buckets.Linearizable()); len(next.Linearizable()) > oldCount {
-		// keeps the bucket's versions above those of any dropped bucket with the same name
+		// The bucket's versions must exceed every version that a dropped bucket with the same name used.
 		m = m.RaiseEpoch(g.self.ID, 1)
 		if oldCount == 0 {
 			// there were no linearizable buckets, so earlier losses cannot affect one

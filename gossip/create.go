@@ -54,8 +54,8 @@ func newcomerID(result error) (ring.NodeID, bool) {
 }
 
 // resolveAliases finds the addresses that did not respond but belong to a newcomer that responded at
-// another address of the same name, as when one of its networks is firewalled. It replaces their
-// targets and results with those of the address that responded.
+// another address of the same name, as when one of its networks is firewalled. Each such address
+// takes its target and its result from the address that responded.
 func (o JoinOptions) resolveAliases(ctx context.Context, targets []target, results []error) {
 	if o.Identify == nil {
 		return

@@ -230,8 +230,8 @@ func preferIPv4(ips []string) []string {
 	return ips
 }
 
-// fetchAny queries all targets concurrently and returns the first map that has settings. If there
-// is none, it returns one error per target, in order.
+// fetchAny queries all targets concurrently and returns the first map that has settings. If no
+// target has such a map, it returns one error per target, in order.
 func fetchAny(ctx context.Context, fetch Exchanger, targets []target) (state.Map, []error) {
 	ctx, cancel := context.WithCancel(ctx)
 	var wg sync.WaitGroup
@@ -342,7 +342,7 @@ func candidates(join string) ([]string, error) {
 	return list, nil
 }
 
-// splitJoin splits a join address into host and port, using the default RPC port if there is none.
+// splitJoin splits a join address into host and port. A missing port means the default RPC port.
 // The host may be a name, an IPv4 address, or an IPv6 address with or without brackets.
 func splitJoin(join string) (host, port string, err error) {
 	host, port, err = net.SplitHostPort(join)

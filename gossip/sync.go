@@ -149,8 +149,8 @@ func (s *syncer) runWorker(ctx context.Context, id ring.NodeID, f *worker, delay
 	}
 }
 
-// takeRequest returns and clears the peer's pending request. If there is none or ctx is done, it
-// unregisters the worker and returns false.
+// takeRequest returns and clears the peer's pending request. If no request is pending or ctx is
+// done, it unregisters the worker and returns false.
 func (s *syncer) takeRequest(ctx context.Context, id ring.NodeID, f *worker) (condition exchangeCondition, waiting *result, ok bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()

@@ -276,9 +276,9 @@ func decodeHint(key, value []byte) readHint {
 }
 
 // skipDamagedHints returns the first key after last from which the target's hints are readable
-// again, or end if there is none. A block can hold part of a partition or many partitions, so it
-// finds the next readable partition and then iterates backwards to the damage. It minimizes reads
-// of damaged blocks, because Pebble is slow to fail them.
+// again, or end if no readable hint follows. A block can hold part of a partition or many
+// partitions, so it finds the next readable partition and then iterates backwards to the damage. It
+// minimizes reads of damaged blocks, because Pebble is slow to fail them.
 func skipDamagedHints(it *pebble.Iterator, last, end []byte) []byte {
 	target, from := [targetBytes]byte(last[1:]), partitionOf(last[targetBytes:])
 	first := from + 1 + damagedSpan(MaxPartitions-1-from, func(n uint32) bool {

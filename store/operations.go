@@ -16,7 +16,7 @@ import (
 const MaxOperationBytes = 4 << 10
 
 // UpdateOperations atomically updates the records of the operations ops on a key. It calls change
-// with each index into ops and the current record, or nil if there is none. change returns the new
+// with each index into ops and the current record (nil for an unknown operation). change returns the new
 // record, or nil to leave it unchanged. It runs under the key's lock and must not call the store.
 //
 // Once wait returns nil, the records are as durable as puts. They precede all later writes in the

@@ -364,7 +364,7 @@ func nextRecord(r *record.Reader) ([]byte, error) {
 }
 
 // checkLogs checks the unflushed logs against their recorded positions. It returns a description of
-// the first mismatch, or "" if there is none.
+// the first mismatch, or "" if all logs match.
 func (s *Store) checkLogs(c fileCheck) (loss string, err error) {
 	for _, number := range slices.Sorted(maps.Keys(c.recorded.files)) {
 		if number < c.firstLog || number == c.recorded.manifest {
@@ -378,7 +378,7 @@ func (s *Store) checkLogs(c fileCheck) (loss string, err error) {
 }
 
 // checkLog checks a log against its recorded position p. It returns a description of the mismatch,
-// or "" if there is none.
+// or "" if the log matches.
 func (s *Store) checkLog(number int, p position) (loss string, err error) {
 	name := fmt.Sprintf("%06d.log", number)
 	f, err := s.opts.FS.Open(s.path(name))

@@ -33,7 +33,7 @@ func slotPath(fsys vfs.FS, dir, name string, slot int) string {
 	return fsys.PathJoin(dir, fmt.Sprintf("%s-%d", name, slot))
 }
 
-// readSlots returns the newest intact value of a slotFile, which is nil if there is none, and
+// readSlots returns the newest intact value of a slotFile, or nil if no slot is intact, and
 // the state that open needs. It changes nothing on disk.
 func readSlots(fsys vfs.FS, dir, name string) (value []byte, f *slotFile, err error) {
 	f = &slotFile{}

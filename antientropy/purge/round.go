@@ -112,8 +112,8 @@ func (r *Round) Result() Result { return r.result }
 // Blockers returns the nodes that have blocked keys so far.
 func (r *Round) Blockers() []Blocker { return r.blockers.list() }
 
-// Refs iterates over the keys that have passed all completed steps. There are none once the step is
-// [Done].
+// Refs iterates over the keys that have passed all completed steps. The sequence is empty once
+// the step is [Done].
 func (r *Round) Refs() iter.Seq[object.Ref] {
 	return func(yield func(object.Ref) bool) {
 		for _, p := range r.parts {
@@ -333,7 +333,7 @@ func (r *Round) scope(s Step, m int) (parts []*part, items []*item) {
 	return parts, items
 }
 
-// startStep creates a request for every member that takes part in step s. If there is none, as in
+// startStep creates a request for every member that takes part in step s. If no member does, as in
 // Clearing when all members are owners, it advances to the next step.
 func (r *Round) startStep(s Step) {
 	r.step = s

@@ -211,7 +211,7 @@ func (a *app) fetchDiagnostics(ctx context.Context, d *diagArchive, c *client.Cl
 		for _, f := range files {
 			body, err := fetchMemberFile(ctx, c, m, f.path)
 			if p, ok := errors.AsType[*client.Problem](err); ok && f.path == "/readyz" && p.Type == "/problems/not-ready" {
-				body, err = json.Marshal(p) // The reason is what this file is for.
+				body, err = json.Marshal(p) // The file must record why the node is not ready.
 			}
 			d.add(folders[i], f.name, body, err)
 			responded[i] = responded[i] || err == nil

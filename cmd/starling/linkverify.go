@@ -18,7 +18,7 @@ func newLinkVerifyCommand(a *app) *cobra.Command {
 		Use:   "verify BUCKET",
 		Short: "Compare a linked bucket at both sites",
 		Long: `Compare the versions of all keys at both sites, and list the keys that differ. Run the
-command at either site. It changes nothing, and both sites may take writes meanwhile.
+command at either site. It changes nothing, and clients may keep writing to both sites.
 
 If no key differs, each site has every write that a strict quorum of the other site
 had acknowledged when the command began. A write that is on its way is not a

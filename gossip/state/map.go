@@ -97,8 +97,8 @@ type Member struct {
 	// records (see [Map.Epoch]). It never decreases.
 	Epoch uint64
 	// Successor is the member that took over this member's ring slot (see [ring.Member]), or zero
-	// if there is none. Any node may set it when it sets State to Removed. If two successors
-	// conflict, the higher ID wins.
+	// if this member was not replaced. Any node may set it when it sets State to Removed. If two
+	// successors conflict, the higher ID wins.
 	Successor ring.NodeID
 	// Forced is true if the member was removed by force, leaving some partitions without an in-sync
 	// replica (see [Map.MarkForced]). Any node may set it on a removed member. It is never unset.

@@ -328,7 +328,7 @@ func (r Member) HasStart(token uint32) bool {
 // publishing it, so if remote has information about the member that local lacks, the directory is
 // an old copy or another copy has been in use. Restarting the stale directory does not hide this.
 //
-// DetectRollback returns a description of the missing information, or "" if there is none.
+// DetectRollback returns a description of the missing information, or "" if local lacks nothing.
 func DetectRollback(local, remote Map, id ring.NodeID) string {
 	localRecord, _ := local.Member(id)
 	remoteRecord, known := remote.Member(id)

@@ -260,7 +260,7 @@ func (g *Guard) sampleMembers() []ring.NodeID {
 	return members[:min(len(members), 2*majoritySample)]
 }
 
-// Open syncs the registry with other members, creates a gossip key if there is none, and starts
+// Open syncs the registry with other members, creates a gossip key if the registry lacks one, and starts
 // accepting credentials. It normally takes at most two seconds. A newcomer has no registry of its
 // own to rely on, so it retries until a member responds or ctx ends.
 func (g *Guard) Open(ctx context.Context, newcomer bool) error {

@@ -18,8 +18,8 @@ const (
 	// indexCost is the multiplier for bytes of Merkle leaves and part indexes, which cost more CPU
 	// time because their rows are small.
 	indexCost = 4
-	// The bytes of an object beyond bulkThreshold take far less CPU time than those of small
-	// objects, so each of them counts as bulkCost bytes while the job yields to clients.
+	// Large objects take far less CPU time per byte than small objects, so each byte beyond
+	// bulkThreshold counts as bulkCost bytes while the job yields to clients.
 	bulkThreshold, bulkCost = 64 << 10, 0.125
 )
 

@@ -22,7 +22,7 @@ type Registers interface {
 	// Empty reports whether a bucket of any mode has no keys.
 	Empty(ctx context.Context, bucket string) (bool, error)
 	// ExpiringKeys returns the keys with a TTL in the page of a bucket's keys that follows after.
-	// next is the argument for the following page, or "" if there is none.
+	// next is the argument for the following page, or "" after the last page.
 	ExpiringKeys(ctx context.Context, bucket, after string) (keys []string, next string, err error)
 	// EpochAbove ensures that the epoch of this node's cluster map is greater than epoch.
 	EpochAbove(epoch uint64) error
@@ -37,8 +37,8 @@ const (
 	maxRestoreEpoch = state.MaxFirstEpoch * 3 / 2
 )
 
-// advanceEpoch raises the epoch so that new versions and fencing tokens exceed those of the cluster
-// that the backup came from. Clients may still hold that cluster's ETags, and resources protected
+// advanceEpoch raises the epoch so that new versions and fencing tokens exceed any that the
+// backup's cluster issued. Clients may still hold that cluster's ETags, and resources protected
 // by its leases remember its fencing tokens. That is so even if the backup has no linearizable
 // bucket, because the bucket may have been left out or declared later.
 //

@@ -66,7 +66,7 @@ func isPreflight(r *http.Request) bool {
 	return r.Method == http.MethodOptions && r.Header["Access-Control-Request-Method"] != nil
 }
 
-// originProtection recognizes cross-origin writes, including those of browsers that do not send
+// originProtection recognizes cross-origin writes, even if the browser does not send
 // Sec-Fetch-Site.
 var originProtection http.CrossOriginProtection
 

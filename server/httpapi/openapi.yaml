@@ -2059,7 +2059,7 @@ paths:
       operationId: pauseLink
       tags: [links]
       x-access: [admin]
-      summary: Stop a link in both directions. Both sites keep the bucket's tombstones meanwhile.
+      summary: Stop a link in both directions. Both sites keep the bucket's tombstones while the link is paused.
       responses:
         '200': {$ref: '#/components/responses/LinkReply'}
         '400': {$ref: '#/components/responses/BadRequest'}
@@ -2103,7 +2103,7 @@ paths:
       description: |
         Repeat the request, at any node, with the `cursor` of the last response until a response
         has none. Each request takes less than a minute, and changes nothing. The sites may take
-        writes meanwhile. Only versions cross the link, under its rate limit.
+        writes during the comparison. Only versions cross the link, under its rate limit.
       requestBody:
         content:
           application/json:
@@ -4409,7 +4409,7 @@ components:
         properties: {$ref: '#/components/schemas/BucketProperties'}
         pending:
           type: array
-          description: The names of the members that have not confirmed the change. Omitted if there are none.
+          description: The names of the members that have not confirmed the change. Omitted if every member has confirmed it.
           items: {type: string}
         usage:
           type: object
@@ -4547,7 +4547,7 @@ components:
         - `delete`: the key was deleted or has expired. The event has the key, `context` and
           `etag`. It may name a key that the reader has never seen.
         - `snapshot_start`: the first event of a stream without a cursor. The existing keys follow
-          as puts, mixed with the changes that are made meanwhile.
+          as puts, mixed with the changes that are made during the snapshot.
         - `snapshot_end`: all existing keys have been delivered.
         - `checkpoint`: the fields from `cursor` to `blocked`.
         - `error`: the stream ends because of `error`.
@@ -5193,7 +5193,7 @@ components:
           items: {$ref: '#/components/schemas/Finding'}
         links:
           type: array
-          description: The links to other clusters, as in `/v1/links`, but up to five seconds old. Omitted if there are none.
+          description: The links to other clusters, as in `/v1/links`, but up to five seconds old. Omitted if no bucket is linked.
           items: {$ref: '#/components/schemas/Link'}
         nodes:
           type: array

@@ -199,7 +199,7 @@ func (c *conn) requireAny(buckets []string) error {
 }
 
 // listableBuckets returns the buckets of the selected database in which the caller may list keys
-// that start with prefix. It returns an error if there are none.
+// that start with prefix. It returns an error if the caller may not list any of the buckets.
 func (c *conn) listableBuckets(prefix string) (buckets []string, err error) {
 	grants, err := c.opts.Guard.Grants(&c.caller)
 	if err != nil {

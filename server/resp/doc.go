@@ -8,9 +8,8 @@
 //   - A command accesses only the keys that its entry in the command table declares, and only in
 //     the declared ways. The guard authorizes all of these accesses before the command runs, and
 //     again for each page of a listing. Authorization decisions are never cached.
-//   - Each command gets exactly one reply, and the replies are those of running the connection's
-//     commands one at a time, in order. Only commands on different keys run concurrently; see
-//     pipeline.go.
+//   - Each command gets exactly one reply, and a connection's commands appear to run one at a
+//     time, in order. Only commands on different keys run concurrently; see pipeline.go.
 //   - A failed write that may have been applied returns UNCERTAIN, which no client retries. Any
 //     other error means that nothing was written, except for an error that a script raises.
 //   - A transaction runs only if MULTI and all its commands were accepted, and no WATCH preceded

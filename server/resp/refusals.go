@@ -29,8 +29,8 @@ const (
 	refusalRetention = time.Hour
 )
 
-// refusalOf returns the refusal in an error of cmd, or zero if there is none. cmd is nil if the name of
-// the command could not be read.
+// refusalOf returns the refusal in an error of cmd, or zero if err is not a refusal. cmd is nil if
+// the name of the command could not be read.
 func refusalOf(cmd *command, err error) refusal {
 	reply, ok := errors.AsType[*errorReply](err)
 	switch {

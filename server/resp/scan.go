@@ -71,8 +71,8 @@ func (at cursor) encode() uint64 {
 	return (uint64(at.bucket)*cursorBase+uint64(at.width))*cursorBase + uint64(at.from)
 }
 
-// skipTo advances the cursor to the first remaining bucket of all that is also in wanted. If there
-// is none, it returns the zero cursor, which ends the scan.
+// skipTo advances the cursor to the first remaining bucket of all that is also in wanted. If no
+// wanted bucket remains, it returns the zero cursor, which ends the scan.
 func (at cursor) skipTo(all, wanted []string) (_ cursor, ok bool) {
 	for ; at.bucket < len(all); at = (cursor{bucket: at.bucket + 1}) {
 		if slices.Contains(wanted, all[at.bucket]) {

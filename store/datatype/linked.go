@@ -29,7 +29,7 @@ func (t tally) withResetMark(o object.Object, nowMS int64) tally {
 	return t
 }
 
-// withAllRuns returns those of ops that cannot have lost a run to the reset that t records.
+// withAllRuns filters ops, keeping the operations that cannot have lost a run to the reset that t records.
 func (t tally) withAllRuns(ops []Tag) []Tag {
 	if len(t) == 0 || t[0].actor != 0 {
 		return ops

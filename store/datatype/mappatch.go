@@ -79,7 +79,7 @@ func parseTypedMap(body []byte) (mapDocument, error) {
 	return doc, checkPaths("", doc.value)
 }
 
-// lookUp returns the value at a JSON Pointer, or the zero Value if there is none.
+// lookUp returns the value at a JSON Pointer, or the zero Value if the path does not exist.
 func lookUp(v jsontree.Value, pointer string) jsontree.Value {
 	names, _ := jsontree.ParsePointer(pointer)
 	for _, name := range names {

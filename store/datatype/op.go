@@ -170,7 +170,7 @@ func (m Mutation) Change(condition register.Condition) (register.Change, error) 
 	return change, nil
 }
 
-// A Result is what a client learns from a successful write.
+// A Result describes a successful write to the client.
 type Result struct {
 	// Context is the client's new causal context.
 	Context version.Vector

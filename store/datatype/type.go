@@ -201,8 +201,8 @@ func (Base) Apply(m Mutation, at Target) (Update, error) {
 	return Update{Sibling: s, Supersedes: m.Context}, nil
 }
 
-// Restore implements [Type]. It returns the live values from the backup, or a tombstone if there
-// are none.
+// Restore implements [Type]. It returns the live values from the backup, or a tombstone if the
+// backup has no live value.
 func (Base) Restore(r Restoration) []object.Sibling {
 	if len(r.Live) == 0 {
 		return []object.Sibling{{Tombstone: true, ModifiedMS: r.NowMS}}

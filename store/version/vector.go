@@ -69,7 +69,7 @@ func (v Vector) endOf(a Actor) int {
 	return i
 }
 
-// Max returns the highest sequence number of actor a that v covers, or 0 if there is none.
+// Max returns the highest sequence number of actor a that v covers, or 0 if v covers no dot of a.
 func (v Vector) Max(a Actor) uint64 {
 	if i := v.endOf(a); i > 0 && v[i-1].Actor == a {
 		return v[i-1].Seq

@@ -79,7 +79,7 @@ func (s *scratch) call(ctx context.Context, settings []string, args ...string) (
 }
 
 // address returns the address of node i's HTTP port, or of the port at an offset from it. The
-// layout is that of cluster.sh, on which "starling lab-node" relies.
+// ports must be numbered as in cluster.sh, because "starling lab-node" relies on that numbering.
 func (s *scratch) address(i, offset int) string { return fmt.Sprint("127.0.0.1:", s.base+10*i+offset) }
 
 func (s *scratch) endpoint(i int) string { return "http://" + s.address(i, 0) }

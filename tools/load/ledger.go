@@ -39,7 +39,7 @@ func (l *Ledger) Ack(number int, token string) {
 	l.acked, l.token = number, token
 }
 
-// Acked returns the number of the last acknowledged put, or 0 if there is none.
+// Acked returns the number of the last acknowledged put, or 0 before the first acknowledgement.
 func (l *Ledger) Acked() int { return l.acked }
 
 // reject records that the server reported a put as not applied.

@@ -190,7 +190,7 @@ func (r *Registry) isOrphaned(record Record) bool {
 	return record.Generation < r.Get(record.Parent).CurrentGeneration()
 }
 
-// Get returns the record for key. If there is none, only the Key field of the result is set.
+// Get returns the record for key. For an unknown key, only the Key field of the result is set.
 func (r *Registry) Get(key Key) Record {
 	record := r.records[key].Record
 	record.Key = key

@@ -11,8 +11,8 @@ type Kind struct {
 	Name string
 	// Severity is the initial severity of findings of this kind.
 	Severity client.Severity
-	// Alert is the summary of the Prometheus alert, or "" if there is none. SUBJECT is a
-	// placeholder for the finding's subject.
+	// Alert is the summary of the Prometheus alert, or "" if this kind raises no alert. SUBJECT
+	// is a placeholder for the finding's subject.
 	Alert string
 	// For is how long a finding must last before its alert fires. A [client.Planned] finding that
 	// lasts this long is overdue and becomes a warning.

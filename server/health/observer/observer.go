@@ -375,7 +375,7 @@ func (o *Observer) AnnounceExit(ctx context.Context, m state.Map, reason diagnos
 	defer cancel()
 	f := exitNotice{Reason: reason, Last: o.report()}
 	forEachMember(o.peers(m), func(_ int, m state.Member) {
-		_ = rpc.Ping(ctx, o.opts.Transport, m.ID) // waits for a connection if there is none
+		_ = rpc.Ping(ctx, o.opts.Transport, m.ID) // Ping waits until the member is connected.
 		_, _ = exitNoticeMethod.CallAt(ctx, o.opts.Transport, m.RPC, m.ID, f)
 	})
 }

@@ -104,7 +104,7 @@ func shrink(p *lua.FunctionProto) int {
 type rewriter struct {
 	depth, functions, breaks int
 	arithmeticDepth, folds   int
-	// locals is the number of variables in scope, including those of enclosing functions. constants is at
+	// locals is the number of variables in scope in this function and its enclosing functions. constants is at
 	// least the number of constants of any one function. names holds the literals and identifiers among them.
 	locals, constants, searches int
 	names                       map[string]bool

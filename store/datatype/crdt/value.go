@@ -43,7 +43,7 @@ type Value struct {
 	IsExpiryDefault bool
 }
 
-// RequestedExpiryMS returns the expiry time that a client has set, or 0 if there is none. Clients see
+// RequestedExpiryMS returns the expiry time that a client has set, or 0 if no client has. Clients see
 // only this time. A rate limiter that starts its window with EXPIRE NX, or after TTL has returned -1,
 // would otherwise have a window as long as the bucket's default TTL.
 func (v Value) RequestedExpiryMS() int64 {

@@ -218,7 +218,8 @@ func (p *parser) string() (text string, err error) {
 	return text, err
 }
 
-// escapedUnit returns the UTF-16 code unit of the \u escape at the start of s, or 0 if there is none.
+// escapedUnit returns the UTF-16 code unit of the \u escape at the start of s. It returns 0 if s
+// does not start with such an escape.
 func escapedUnit(s string) uint64 {
 	if !strings.HasPrefix(s, `\u`) {
 		return 0
