@@ -17,7 +17,7 @@ import (
 )
 
 // This file shares subscriptions and reads among the requests that wait for a key. watchread.go
-// decides when to read, watchlink.go maintains the subscriptions at other nodes, and subscribers.go
+// decides when to read, watchclient.go maintains the subscriptions at other nodes, and watchserver.go
 // serves the subscriptions of other nodes. docs/design/watch.md has the safety argument.
 
 const (
@@ -56,10 +56,10 @@ type Watcher struct {
 	stop  context.CancelFunc
 	tasks tasks
 
-	// mu guards the maps, and the mutable fields of every watchedKey, sharedRead and link.
+	// mu guards the maps, and the mutable fields of every watchedKey, sharedRead and watchClient.
 	mu    sync.Mutex
 	keys  map[object.Ref]*watchedKey
-	links map[ring.NodeID]*link
+	clients map[ring.NodeID]*watchClient
 }
 
 // watchedKey is this node's subscription to a key.
@@ -100,7 +100,7 @@ func NewWatcher(o WatcherOptions) (*Watcher, error) {
 	}
 	w := &Watcher{
 		c: o.Coordinator, maxKeys: o.MaxKeys, readSlots: make(chan struct{}, maxWatchReads), kick: make(chan struct{}, 1),
-		keys: map[object.Ref]*watchedKey{}, links: map[ring.NodeID]*link{},
+		keys: map[object.Ref]*watchedKey{}, clients: map[ring.NodeID]*watchClient{},
 		subscribers: subscribers{limit: subscriptionsPerKey * o.MaxKeys, sessions: map[uint64]*watchSession{}, byKey: map[object.Ref][]*watchSession{}},
 		reads: prometheus.NewCounter(prometheus.CounterOpts{Name: "starling_watch_reads_total",
 			Help: "Reads of keys on behalf of waiting requests. Requests that wait for the same key share a read."}),
@@ -243,12 +243,12 @@ func (w *Watcher) dropKey(k *watchedKey) {
 func (w *Watcher) setReplicas(k *watchedKey, replicas []ring.NodeID) {
 	for _, id := range k.replicas {
 		if !slices.Contains(replicas, id) {
-			w.links[id].remove(k.ref)
+			w.clients[id].remove(k.ref)
 		}
 	}
 	for _, id := range replicas {
 		if !slices.Contains(k.replicas, id) {
-			w.linkTo(id).add(k)
+			w.clientFor(id).add(k)
 		}
 	}
 	k.replicas = replicas
@@ -257,7 +257,7 @@ func (w *Watcher) setReplicas(k *watchedKey, replicas []ring.NodeID) {
 // subscribedAt returns the replicas that have confirmed a key's subscription. The caller must hold
 // w.mu.
 func (w *Watcher) subscribedAt(k *watchedKey) []ring.NodeID {
-	return slices.DeleteFunc(slices.Clone(k.replicas), func(id ring.NodeID) bool { return !w.links[id].confirmed[k.ref] })
+	return slices.DeleteFunc(slices.Clone(k.replicas), func(id ring.NodeID) bool { return !w.clients[id].confirmed[k.ref] })
 }
 
 // invalidate makes all watches of the key read it again. The caller must hold the watcher's lock.

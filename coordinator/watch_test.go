@@ -413,17 +413,17 @@ func TestClosedWatchesLeaveNothingBehind(t *testing.T) {
 			c.wantNext(w, promptly, "")
 			w.Close()
 		}
-		keys := func() (keys, links int) {
+		keys := func() (keys, clients int) {
 			watcher.mu.Lock()
 			defer watcher.mu.Unlock()
-			return len(watcher.keys), len(watcher.links)
+			return len(watcher.keys), len(watcher.clients)
 		}
 		if n, _ := keys(); n != 2 {
 			t.Errorf("%d keys stay subscribed, want 2", n)
 		}
 		time.Sleep(watchLinger + sessionExpiry + time.Second)
-		if n, links := keys(); n+links > 0 {
-			t.Errorf("%d keys and %d links remain", n, links)
+		if n, clients := keys(); n+clients > 0 {
+			t.Errorf("%d keys and %d clients remain", n, clients)
 		}
 		for id, w := range c.watchers {
 			w.subscribers.mu.Lock()

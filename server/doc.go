@@ -9,7 +9,7 @@
 //   - A change to the cluster map is first saved (gossip), then used for routing (coordinator), and
 //     then acted on by bootstrapping partitions (antientropy). The node responds to a map exchange
 //     only after it routes by the merged map. A dropped bucket accepts no further writes. Its keys
-//     are deleted in the background, and its record is purged later (see upkeep.go).
+//     are deleted in the background, and its record is purged later (see maintenance.go).
 //   - Shutdown: the node reports not ready and finishes in-flight HTTP requests. It then stops
 //     serving other coordinators, stops gossip and RPC, and finally closes the store, which marks
 //     the shutdown as clean.

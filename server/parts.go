@@ -134,3 +134,12 @@ func (n *Node) verifiedTime() time.Time {
 
 // maxInflightBytes returns the budget that the requests of HTTP and Redis clients share.
 func (n *Node) maxInflightBytes() int64 { return max(n.cfg.MaxInflightBytes, n.cfg.MaxValueBytes) }
+
+// openList opens a reader over this node's keys in a bucket that start with prefix.
+func (n *Node) openList(bucket, prefix string) (coordinator.ListReader, error) {
+	l, err := n.store.List(bucket, prefix)
+	if err != nil {
+		return nil, err // avoid returning a non-nil interface that holds a nil pointer
+	}
+	return l, nil
+}

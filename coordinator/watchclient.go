@@ -18,10 +18,10 @@ const watchCallTimeout = 2 * time.Second
 // sessionBackoff sets the delay before a session is opened after earlier ones have failed.
 var sessionBackoff = backoff.Exponential{First: 50 * time.Millisecond, Max: time.Second}
 
-// link maintains this node's subscriptions at one replica, which may be this node. It exists while
+// watchClient maintains this node's subscriptions at one replica, which may be this node. It exists while
 // it has keys, and opens a new session whenever a call fails. Its maps are guarded by the watcher's
 // lock.
-type link struct {
+type watchClient struct {
 	w    *Watcher
 	node ring.NodeID
 	stop context.CancelFunc
@@ -33,55 +33,55 @@ type link struct {
 	changed           chan struct{} // signals that unsent has grown
 }
 
-// linkTo returns the link to a node, and starts it if necessary. The caller must hold w.mu.
-func (w *Watcher) linkTo(node ring.NodeID) *link {
-	l := w.links[node]
-	if l == nil {
+// clientFor returns the watchClient for a node, and starts it if necessary. The caller must hold w.mu.
+func (w *Watcher) clientFor(node ring.NodeID) *watchClient {
+	wc := w.clients[node]
+	if wc == nil {
 		ctx, stop := context.WithCancel(w.ctx)
-		l = &link{w: w, node: node, stop: stop, changed: make(chan struct{}, 1),
+		wc = &watchClient{w: w, node: node, stop: stop, changed: make(chan struct{}, 1),
 			wanted: map[object.Ref]*watchedKey{}, confirmed: map[object.Ref]bool{}, unsent: map[object.Ref]bool{}}
-		if w.links[node] = l; w.tasks.start(1) {
-			go l.run(ctx)
+		if w.clients[node] = wc; w.tasks.start(1) {
+			go wc.run(ctx)
 		}
 	}
-	return l
+	return wc
 }
 
 // add requests a subscription to k. The caller must hold the watcher's lock.
-func (l *link) add(k *watchedKey) {
-	l.wanted[k.ref], l.unsent[k.ref] = k, true
-	wake(l.changed)
+func (wc *watchClient) add(k *watchedKey) {
+	wc.wanted[k.ref], wc.unsent[k.ref] = k, true
+	wake(wc.changed)
 }
 
-// remove ends the subscription to a key. After the last key it stops the link, and leaves the session
+// remove ends the subscription to a key. After the last key it stops the client, and leaves the session
 // to expire. The caller must hold the watcher's lock.
-func (l *link) remove(ref object.Ref) {
-	if delete(l.wanted, ref); len(l.wanted) == 0 {
-		l.stop()
-		delete(l.w.links, l.node)
-	} else if l.confirmed[ref] {
-		l.unsent[ref] = true
-		wake(l.changed)
+func (wc *watchClient) remove(ref object.Ref) {
+	if delete(wc.wanted, ref); len(wc.wanted) == 0 {
+		wc.stop()
+		delete(wc.w.clients, wc.node)
+	} else if wc.confirmed[ref] {
+		wc.unsent[ref] = true
+		wake(wc.changed)
 	} else {
-		delete(l.unsent, ref)
+		delete(wc.unsent, ref)
 	}
 }
 
 // run opens one session after another until ctx ends.
-func (l *link) run(ctx context.Context) {
-	defer l.w.tasks.done(1)
+func (wc *watchClient) run(ctx context.Context) {
+	defer wc.w.tasks.done(1)
 	for failures := 1; ; failures++ {
 		began := time.Now()
-		err := l.runSession(ctx)
+		err := wc.runSession(ctx)
 		if ctx.Err() != nil {
 			return
 		}
-		l.abandonSession()
+		wc.abandonSession()
 		if time.Since(began) > notificationsHold {
 			failures = 1
 		}
-		if c := l.w.c; failures == 1 {
-			c.opts.Logger.Debug("coordinator: subscriptions to watched keys failed, and will be renewed", "peer", c.opts.PeerName(l.node), "err", err)
+		if c := wc.w.c; failures == 1 {
+			c.opts.Logger.Debug("coordinator: subscriptions to watched keys failed, and will be renewed", "peer", c.opts.PeerName(wc.node), "err", err)
 		}
 		if sleep.For(ctx, sessionBackoff.Delay(failures)) != nil {
 			return
@@ -90,87 +90,87 @@ func (l *link) run(ctx context.Context) {
 }
 
 // abandonSession reads the keys of a failed session again, because their notifications may be lost.
-func (l *link) abandonSession() {
-	l.w.mu.Lock()
-	defer l.w.mu.Unlock()
-	clear(l.unsent)
-	for ref, k := range l.wanted {
-		if l.unsent[ref] = true; l.confirmed[ref] {
+func (wc *watchClient) abandonSession() {
+	wc.w.mu.Lock()
+	defer wc.w.mu.Unlock()
+	clear(wc.unsent)
+	for ref, k := range wc.wanted {
+		if wc.unsent[ref] = true; wc.confirmed[ref] {
 			k.invalidate()
 		}
 	}
-	clear(l.confirmed)
+	clear(wc.confirmed)
 }
 
 // runSession opens a session and uses it until a call fails or ctx ends.
-func (l *link) runSession(ctx context.Context) error {
-	opened, err := l.subscribe(ctx, subscribeRequest{Watcher: l.w.c.self})
+func (wc *watchClient) runSession(ctx context.Context) error {
+	opened, err := wc.subscribe(ctx, subscribeRequest{Watcher: wc.w.c.self})
 	if err != nil {
 		return err
 	}
 	ctx, fail := context.WithCancelCause(ctx)
 	var receiving sync.WaitGroup
-	receiving.Go(func() { fail(l.receiveNotifications(ctx, opened.Session)) })
-	fail(l.sendChanges(ctx, opened.Session))
+	receiving.Go(func() { fail(wc.receiveNotifications(ctx, opened.Session)) })
+	fail(wc.sendChanges(ctx, opened.Session))
 	receiving.Wait()
 	return context.Cause(ctx)
 }
 
-// sendChanges keeps the keys of a session equal to l.wanted, until a call fails or ctx ends.
-func (l *link) sendChanges(ctx context.Context, session uint64) error {
+// sendChanges keeps the keys of a session equal to wc.wanted, until a call fails or ctx ends.
+func (wc *watchClient) sendChanges(ctx context.Context, session uint64) error {
 	for ctx.Err() == nil {
-		req := l.nextRequest(session)
+		req := wc.nextRequest(session)
 		if len(req.Add)+len(req.Remove) == 0 {
 			select {
-			case <-l.changed:
+			case <-wc.changed:
 			case <-ctx.Done():
 			}
 			continue
 		}
-		reply, err := l.subscribe(ctx, req)
+		reply, err := wc.subscribe(ctx, req)
 		if err != nil {
 			return err
 		}
-		if l.confirm(req.Add, reply.Accepted); reply.Accepted < len(req.Add) {
+		if wc.confirm(req.Add, reply.Accepted); reply.Accepted < len(req.Add) {
 			_ = sleep.For(ctx, watchPollInterval) // The replica is at its limit. The loop checks ctx.
 		}
 	}
 	return ctx.Err()
 }
 
-// nextRequest moves keys from l.unsent into a request. Removals and additions have separate size
+// nextRequest moves keys from wc.unsent into a request. Removals and additions have separate size
 // limits, so that additions that the replica keeps rejecting cannot delay removals.
-func (l *link) nextRequest(session uint64) subscribeRequest {
-	l.w.mu.Lock()
-	defer l.w.mu.Unlock()
-	req := subscribeRequest{Watcher: l.w.c.self, Session: session}
-	for ref := range l.unsent {
-		switch wanted := l.wanted[ref] != nil; {
-		case wanted == l.confirmed[ref]:
+func (wc *watchClient) nextRequest(session uint64) subscribeRequest {
+	wc.w.mu.Lock()
+	defer wc.w.mu.Unlock()
+	req := subscribeRequest{Watcher: wc.w.c.self, Session: session}
+	for ref := range wc.unsent {
+		switch wanted := wc.wanted[ref] != nil; {
+		case wanted == wc.confirmed[ref]:
 		case wanted && len(req.Add) < maxWatchBatch:
 			req.Add = append(req.Add, ref)
 		case !wanted && len(req.Remove) < maxWatchBatch:
 			req.Remove = append(req.Remove, ref)
-			delete(l.confirmed, ref)
+			delete(wc.confirmed, ref)
 		default:
 			continue
 		}
-		delete(l.unsent, ref)
+		delete(wc.unsent, ref)
 	}
 	return req
 }
 
 // confirm records that the replica has accepted the first n of the added keys.
-func (l *link) confirm(added []object.Ref, n int) {
-	l.w.mu.Lock()
-	defer l.w.mu.Unlock()
+func (wc *watchClient) confirm(added []object.Ref, n int) {
+	wc.w.mu.Lock()
+	defer wc.w.mu.Unlock()
 	for i, ref := range added {
 		if i < n {
-			l.confirmed[ref] = true
+			wc.confirmed[ref] = true
 		}
-		k := l.wanted[ref]
+		k := wc.wanted[ref]
 		if k == nil || i >= n {
-			l.unsent[ref] = true
+			wc.unsent[ref] = true
 			continue
 		}
 		for _, r := range k.reads {
@@ -180,19 +180,19 @@ func (l *link) confirm(added []object.Ref, n int) {
 }
 
 // receiveNotifications keeps a call for notifications outstanding, until one fails or ctx ends.
-func (l *link) receiveNotifications(ctx context.Context, session uint64) error {
+func (wc *watchClient) receiveNotifications(ctx context.Context, session uint64) error {
 	for {
-		refs, err := l.notifications(ctx, session)
+		refs, err := wc.notifications(ctx, session)
 		if err != nil {
 			return err
 		}
-		l.w.mu.Lock()
+		wc.w.mu.Lock()
 		for _, ref := range refs {
-			if k := l.wanted[ref]; k != nil {
+			if k := wc.wanted[ref]; k != nil {
 				k.invalidate()
 			}
 		}
-		l.w.mu.Unlock()
+		wc.w.mu.Unlock()
 		if err := ctx.Err(); err != nil {
 			return err
 		}
@@ -202,20 +202,20 @@ func (l *link) receiveNotifications(ctx context.Context, session uint64) error {
 // The calls of a session bypass the peer's circuit breaker and latency statistics, because a call
 // that is held for seconds says nothing about the peer's speed.
 
-func (l *link) subscribe(ctx context.Context, req subscribeRequest) (subscribeReply, error) {
+func (wc *watchClient) subscribe(ctx context.Context, req subscribeRequest) (subscribeReply, error) {
 	ctx, cancel := context.WithTimeout(ctx, watchCallTimeout)
 	defer cancel()
-	if l.node == l.w.c.self {
-		return l.w.handleSubscribe(ctx, req)
+	if wc.node == wc.w.c.self {
+		return wc.w.handleSubscribe(ctx, req)
 	}
-	return subscribeMethod.Call(ctx, l.w.c.opts.Peers, l.node, req)
+	return subscribeMethod.Call(ctx, wc.w.c.opts.Peers, wc.node, req)
 }
 
-func (l *link) notifications(ctx context.Context, session uint64) ([]object.Ref, error) {
+func (wc *watchClient) notifications(ctx context.Context, session uint64) ([]object.Ref, error) {
 	ctx, cancel := context.WithTimeout(ctx, notificationsHold+watchCallTimeout)
 	defer cancel()
-	if l.node == l.w.c.self {
-		return l.w.handleNotifications(ctx, session)
+	if wc.node == wc.w.c.self {
+		return wc.w.handleNotifications(ctx, session)
 	}
-	return notificationsMethod.Call(ctx, l.w.c.opts.Peers, l.node, session)
+	return notificationsMethod.Call(ctx, wc.w.c.opts.Peers, wc.node, session)
 }
