@@ -14,6 +14,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"starling/internal/rpc"
+	"starling/internal/sleep"
 	"starling/internal/throttle"
 	"starling/ring"
 	"starling/store/replica"
@@ -45,12 +46,7 @@ func NewBootstrapper(o BootstrapperOptions) (*Bootstrapper, error) {
 }
 
 // Kick starts a round without blocking. Call it after every change of the ring view.
-func (f *Bootstrapper) Kick() {
-	select {
-	case f.kick <- struct{}{}:
-	default: // A round is already scheduled.
-	}
-}
+func (f *Bootstrapper) Kick() { sleep.Wake(f.kick) }
 
 // Run bootstraps pending partitions until ctx is done.
 func (f *Bootstrapper) Run(ctx context.Context) error {
@@ -345,10 +341,10 @@ func (o BootstrapperOptions) withDefaults() (BootstrapperOptions, error) {
 	case o.Streams < 0 || o.Streams > MaxStreams || o.RetryInterval < 0 || o.CallTimeout < 0:
 		return o, errors.New("antientropy: Streams, RetryInterval or CallTimeout is out of range")
 	}
-	setDefault(&o.Streams, DefaultStreams)
+	o.Streams = cmp.Or(o.Streams, DefaultStreams)
 	setDefaultRateLimit(&o.RateLimit)
-	setDefault(&o.RetryInterval, 200*time.Millisecond)
-	setDefault(&o.CallTimeout, DefaultCallTimeout)
+	o.RetryInterval = cmp.Or(o.RetryInterval, 200*time.Millisecond)
+	o.CallTimeout = cmp.Or(o.CallTimeout, DefaultCallTimeout)
 	if o.PageBytes == 0 {
 		o.PageBytes = DefaultPageBytes
 	}
@@ -433,7 +429,7 @@ func (p *plan) addOwnerless(pl ring.Placement, r *ring.Ring, self ring.NodeID) {
 	p.add(pl)
 	p.ownerless[uint32(pl.Partition)] = true
 	for _, m := range r.Members() {
-		if m.ID != self && !contains(pl.Pending, m.ID) {
+		if m.ID != self && !slices.Contains(pl.Pending, m.ID) {
 			p.versions[m.ID] = append(p.versions[m.ID], ring.PartitionVersion{Partition: uint32(pl.Partition), PlacementHash: pl.Hash})
 		}
 	}

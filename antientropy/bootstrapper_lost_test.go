@@ -116,7 +116,7 @@ func (w *world) settledParts() (parts []int) {
 // What hinders a partition without owners from beginning again, and what does
 // not.
 func TestConditionsForRestartingAnAbandonedPartition(t *testing.T) {
-	inPlan := func(w *world, p int, i int) bool { return contains(w.current().Placement(p).Pending, w.IDs[i]) }
+	inPlan := func(w *world, p int, i int) bool { return slices.Contains(w.current().Placement(p).Pending, w.IDs[i]) }
 	old := func(w *world, i int) { w.views[i].set(ring.NewView(w.ringOf(5), settledEverywhere)) }
 	for name, tc := range map[string]struct {
 		hinder func(w *world, f *Bootstrapper)
@@ -195,7 +195,7 @@ func TestAnyMemberServesAPartitionWithoutOwners(t *testing.T) {
 		w.loseOwners()
 		v := w.current()
 		idle := 0
-		for contains(v.Placement(0).Pending, w.IDs[idle]) {
+		for slices.Contains(v.Placement(0).Pending, w.IDs[idle]) {
 			idle++
 		}
 		w.leftovers([]int{0})
@@ -233,7 +233,7 @@ func TestAnyMemberServesAPartitionWithoutOwners(t *testing.T) {
 		w.unsettled = false
 		w.spread()
 		for method, err := range ask(ring.PartitionVersion{Partition: 0, PlacementHash: w.current().Placement(0).Hash}) {
-			if !contains(w.current().Placement(0).Owners, w.IDs[idle]) && !errors.Is(err, replica.ErrStaleRing) {
+			if !slices.Contains(w.current().Placement(0).Owners, w.IDs[idle]) && !errors.Is(err, replica.ErrStaleRing) {
 				t.Errorf("%s with owners: %v", method, err)
 			}
 		}

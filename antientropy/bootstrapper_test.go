@@ -43,7 +43,7 @@ func TestBootstrapCopiesKeysThatOnlyOneOwnerHolds(t *testing.T) {
 			}
 			// Only what an owner of that partition held can be asked for.
 			holder := w.IDs[(int(ref.Key[6]-'0')+10*int(ref.Key[5]-'0')+100*int(ref.Key[4]-'0'))%3]
-			if !contains(ring.NewView(w.ringOf(3), func(ring.NodeID, int) bool { return true }).Placement(int(ref.Partition)).Owners, holder) {
+			if !slices.Contains(ring.NewView(w.ringOf(3), func(ring.NodeID, int) bool { return true }).Placement(int(ref.Partition)).Owners, holder) {
 				continue
 			}
 			want++
@@ -113,7 +113,7 @@ func TestStaleRingIsRefreshedBeforeMarkingInSync(t *testing.T) {
 		w.fill(1)
 		if w.seen.calls["pull"] != 0 && w.pending() < before {
 			for p := range w.settled {
-				if contains(old.Placement(p).Owners, w.IDs[1]) {
+				if slices.Contains(old.Placement(p).Owners, w.IDs[1]) {
 					t.Fatalf("partition %d settled past an owner with an old ring", p)
 				}
 			}
@@ -133,7 +133,7 @@ func TestFailedPullMarksNothingInSync(t *testing.T) {
 		w.Net.SetFault(rpctest.Down, w.IDs[1])
 		w.fill(2)
 		for p := range w.settled {
-			if contains(w.current().Placement(p).Owners, w.IDs[1]) {
+			if slices.Contains(w.current().Placement(p).Owners, w.IDs[1]) {
 				t.Fatalf("partition %d settled without one of its owners' pages", p)
 			}
 		}
@@ -141,7 +141,7 @@ func TestFailedPullMarksNothingInSync(t *testing.T) {
 		w.stores[3].SetDiskFull(true)
 		w.stores[0].add(t, "k", 1, version.Dot{Actor: 1, Seq: 1})
 		w.fill(1)
-		if p := ring.Partition("b", "k", partitions); w.settled[p] && contains(w.current().Placement(p).Owners, w.IDs[0]) {
+		if p := ring.Partition("b", "k", partitions); w.settled[p] && slices.Contains(w.current().Placement(p).Owners, w.IDs[0]) {
 			t.Fatal("a partition settled though its objects could not be stored")
 		}
 		w.stores[3].SetDiskFull(false)

@@ -69,12 +69,7 @@ func NewSweeper(o SweeperOptions) (*Sweeper, error) {
 }
 
 // Kick schedules a scan of all partitions. If a scan is in progress, another one follows it.
-func (s *Sweeper) Kick() {
-	select {
-	case s.kicks <- struct{}{}:
-	default:
-	}
-}
+func (s *Sweeper) Kick() { sleep.Wake(s.kicks) }
 
 // Run deletes the keys of dropped buckets until ctx is done.
 func (s *Sweeper) Run(ctx context.Context) error {

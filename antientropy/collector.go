@@ -1,6 +1,7 @@
 package antientropy
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"log/slog"
@@ -74,9 +75,9 @@ func (o CollectorOptions) withDefaults() (CollectorOptions, error) {
 	case o.Interval < 0 || o.SweepPause < 0 || o.Keys < 0 || o.CallTimeout < 0:
 		return o, errors.New("antientropy: collector options must not be negative")
 	}
-	setDefault(&o.Interval, DefaultCollectInterval)
-	setDefault(&o.Keys, DefaultCollectKeys)
-	setDefault(&o.CallTimeout, DefaultCallTimeout)
+	o.Interval = cmp.Or(o.Interval, DefaultCollectInterval)
+	o.Keys = cmp.Or(o.Keys, DefaultCollectKeys)
+	o.CallTimeout = cmp.Or(o.CallTimeout, DefaultCallTimeout)
 	if o.PeerName == nil {
 		o.PeerName = ring.NodeID.String
 	}

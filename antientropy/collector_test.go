@@ -233,7 +233,7 @@ func TestNoBumpWhileDataMoves(t *testing.T) {
 			inPurgeWorld(t, 5, nil, func(w *purgeWorld) {
 				v := w.nodes[w.IDs[0]].view.View()
 				moving := ring.NewViewAtEpoch(v.Ring(), v.Epoch(), func(id ring.NodeID, p int) bool {
-					return settled(contains(v.Placement(p).Owners, id), id, p)
+					return settled(slices.Contains(v.Placement(p).Owners, id), id, p)
 				})
 				for _, x := range w.nodes {
 					x.view.set(moving)

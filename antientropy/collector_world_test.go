@@ -176,7 +176,7 @@ func (w *purgeWorld) intercept(ctx context.Context, call rpctest.Call, next rpct
 func (w *purgeWorld) owners(ref object.Ref) (owners, others []*purgeNode) {
 	pl := w.nodes[w.IDs[0]].view.View().Placement(int(ref.Partition))
 	for _, id := range w.IDs {
-		if contains(pl.Owners, id) {
+		if slices.Contains(pl.Owners, id) {
 			owners = append(owners, w.nodes[id])
 		} else {
 			others = append(others, w.nodes[id])

@@ -1,6 +1,7 @@
 package antientropy
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -13,6 +14,7 @@ import (
 
 	"starling/antientropy/purge"
 	"starling/internal/rpc"
+	"starling/internal/sleep"
 	"starling/internal/throttle"
 	"starling/ring"
 	"starling/store/replica"
@@ -124,12 +126,7 @@ func (x *Exchanger) begin() []ring.NodeID {
 
 // Kick makes the Exchanger check the view and the peers immediately instead of at the next tick.
 // Call it when either has changed. It never blocks.
-func (x *Exchanger) Kick() {
-	select {
-	case x.kick <- struct{}{}:
-	default: // A check is already scheduled, and it will see the same changes.
-	}
-}
+func (x *Exchanger) Kick() { sleep.Wake(x.kick) }
 
 // Hold suspends exchanges of the given partitions for d. This node starts no exchange of them,
 // aborts those in progress before their next step, and rejects comparisons from peers.
@@ -351,11 +348,11 @@ func (o ExchangerOptions) withDefaults() (ExchangerOptions, error) {
 	case o.Interval < 0 || o.BytesPerSecond < 0 || o.PageBytes < 0 || o.CallTimeout < 0:
 		return o, errors.New("antientropy: exchanger options must not be negative")
 	}
-	setDefault(&o.Interval, DefaultInterval)
-	setDefault(&o.BytesPerSecond, DefaultBytesPerSecond)
-	setDefault(&o.PageBytes, DefaultPageBytes)
+	o.Interval = cmp.Or(o.Interval, DefaultInterval)
+	o.BytesPerSecond = cmp.Or(o.BytesPerSecond, DefaultBytesPerSecond)
+	o.PageBytes = cmp.Or(o.PageBytes, DefaultPageBytes)
 	o.PageBytes = min(max(o.PageBytes, MinPageBytes), MaxPageBytes)
-	setDefault(&o.CallTimeout, DefaultCallTimeout)
+	o.CallTimeout = cmp.Or(o.CallTimeout, DefaultCallTimeout)
 	if o.Pressure == nil {
 		o.Pressure = func() float64 { return 0 }
 	}
@@ -366,12 +363,6 @@ func (o ExchangerOptions) withDefaults() (ExchangerOptions, error) {
 		o.Logger = slog.New(slog.DiscardHandler)
 	}
 	return o, nil
-}
-
-func setDefault[T int | int64 | time.Duration](v *T, d T) {
-	if *v == 0 {
-		*v = d
-	}
 }
 
 // exchangeMetrics caches metric handles to avoid a label lookup for each exchange.

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"math/rand/v2"
+	"slices"
 	"time"
 
 	"starling/internal/sleep"
@@ -166,7 +167,7 @@ func (p *pass) root(partition uint32) (PartitionRoot, outcome) {
 // objects that are sent with that version.
 func (p *pass) currentVersion(partition uint32) (ring.PartitionVersion, error) {
 	pl, ok := p.x.opts.Replica.View().LookupPlacement(partition)
-	if !ok || !contains(pl.Owners, p.x.opts.Replica.Self()) || !contains(pl.Owners, p.peer) {
+	if !ok || !slices.Contains(pl.Owners, p.x.opts.Replica.Self()) || !slices.Contains(pl.Owners, p.peer) {
 		return ring.PartitionVersion{}, fmt.Errorf("%w: partition %d is not shared with the peer", replica.ErrStaleRing, partition)
 	}
 	return ring.PartitionVersion{Partition: partition, PlacementHash: pl.Hash}, nil

@@ -3,6 +3,7 @@ package antientropy
 import (
 	"errors"
 	"fmt"
+	"slices"
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
@@ -121,7 +122,7 @@ func longExchange(t *testing.T, parts int) {
 			for _, n := range c.nodes[:3] {
 				r, _ := n.x.HandleReport(t.Context())
 				for _, p := range r.Pairs {
-					if full := contains([]ring.NodeID{c.nodes[0].id, c.nodes[1].id, c.nodes[2].id}, p.Peer); full && p.Age > 15*time.Second {
+					if full := slices.Contains([]ring.NodeID{c.nodes[0].id, c.nodes[1].id, c.nodes[2].id}, p.Peer); full && p.Age > 15*time.Second {
 						t.Fatalf("%s: pair %+v waits for others", n.id, p)
 					}
 				}
@@ -346,7 +347,7 @@ func TestReport(t *testing.T) {
 		}
 		want := 0
 		for p := range 8 {
-			if contains(c.newest().Placement(p).Owners, n.id) {
+			if slices.Contains(c.newest().Placement(p).Owners, n.id) {
 				want += 2
 			}
 		}

@@ -105,12 +105,7 @@ func (f *Forgetter) Changed(g bucket.Registry) {
 	}
 }
 
-func (f *Forgetter) kick() {
-	select {
-	case f.kicks <- struct{}{}:
-	default:
-	}
-}
+func (f *Forgetter) kick() { sleep.Wake(f.kicks) }
 
 func (f *Forgetter) isClosedBySelf(r bucket.Record) bool { return r.ClosedBy == f.opts.Self }
 

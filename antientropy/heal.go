@@ -11,6 +11,7 @@ import (
 
 	"starling/internal/backoff"
 	"starling/internal/rpc"
+	"starling/internal/sleep"
 	"starling/ring"
 	"starling/store"
 	"starling/store/bucket"
@@ -386,10 +387,7 @@ func (h *Healer) InheritLosses(ctx context.Context, owner ring.NodeID, partition
 	if err := h.opts.Replica.AddLostKeys(lost.Keys, lost.UnknownKeyPartitions); err != nil {
 		return err
 	}
-	select {
-	case h.inherited <- struct{}{}:
-	default:
-	}
+	sleep.Wake(h.inherited)
 	return nil
 }
 

@@ -137,7 +137,7 @@ func (l *ledger) update(v *ring.View, now time.Duration) {
 	index := make(map[ring.NodeID]*peerLedger)
 	for p := range partitions {
 		owners := v.Placement(p).Owners
-		if !contains(owners, l.self) {
+		if !slices.Contains(owners, l.self) {
 			continue
 		}
 		for _, id := range owners {

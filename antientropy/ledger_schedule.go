@@ -70,7 +70,7 @@ func (l *ledger) isDue(now time.Duration, p *pair) bool {
 func (l *ledger) begin(now time.Duration) []ring.NodeID {
 	var ready []*peerLedger
 	for _, p := range l.peers {
-		if p.alive && p.pausedUntil <= now && !contains(l.busy, p.id) && l.hasDue(now, p) {
+		if p.alive && p.pausedUntil <= now && !slices.Contains(l.busy, p.id) && l.hasDue(now, p) {
 			ready = append(ready, p)
 		}
 	}

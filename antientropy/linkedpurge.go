@@ -118,7 +118,7 @@ func (r *Collector) newProposedRound(b bucket.Record, p Proposal) (*purge.Round,
 		ref := object.Ref{Partition: uint32(ring.Partition(stored, k.Key, partitions)), Bucket: stored, Key: k.Key}
 		keys[i] = purge.Key{Ref: ref, Hash: k.Object.Hash(stored, k.Key), Action: k.Action, Vector: k.Object.Vector}
 	}
-	slices.SortFunc(keys, func(a, b purge.Key) int { return purge.CompareRefs(a.Ref, b.Ref) })
+	slices.SortFunc(keys, func(a, b purge.Key) int { return a.Ref.Compare(b.Ref) })
 	return purge.New(v, keys), nil
 }
 

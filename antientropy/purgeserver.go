@@ -150,12 +150,12 @@ func (s *PurgeServer) HandleVerify(ctx context.Context, req purge.Request) (purg
 		}
 		k := &req.Keys[i]
 		if pl, ok := p.of(k.Ref.Partition); ok {
-			reply.States[i] = s.verifyKey(contains(pl.Owners, s.opts.Replica.Self()), k, due, actors)
+			reply.States[i] = s.verifyKey(slices.Contains(pl.Owners, s.opts.Replica.Self()), k, due, actors)
 		}
 	}
 	for i, part := range req.Partitions {
 		if pl, ok := p.of(part.Number); ok {
-			reply.Presence[i], reply.HintWrites[i] = s.checkPresence(contains(pl.Owners, s.opts.Replica.Self()), part.Number)
+			reply.Presence[i], reply.HintWrites[i] = s.checkPresence(slices.Contains(pl.Owners, s.opts.Replica.Self()), part.Number)
 		}
 		// Read the actors after the rows, so that the list includes every actor that wrote to those
 		// rows.
@@ -308,7 +308,7 @@ func (s *PurgeServer) HandlePurge(ctx context.Context, req purge.Request) (done 
 		finished, wait, failure := s.purgeKeyUnder(pl, k)
 		if wait != nil {
 			waits = append(waits, wait)
-			if !contains(pl.Owners, s.opts.Replica.Self()) {
+			if !slices.Contains(pl.Owners, s.opts.Replica.Self()) {
 				oldReplicas = append(oldReplicas, k.Ref)
 			}
 		}
@@ -331,7 +331,7 @@ func (s *PurgeServer) HandlePurge(ctx context.Context, req purge.Request) (done 
 // purgeKeyUnder purges a key, provided that its partition is still assigned to the nodes in pl. It
 // retries if only the epoch has changed, which may happen at any time.
 func (s *PurgeServer) purgeKeyUnder(pl ring.Placement, k *purge.Key) (finished bool, wait func() error, err error) {
-	owner := contains(pl.Owners, s.opts.Replica.Self())
+	owner := slices.Contains(pl.Owners, s.opts.Replica.Self())
 	for {
 		err = s.opts.Replica.WithPlacement(k.Ref, pl.Hash, func() (err error) {
 			finished, wait, err = s.purgeKey(owner, k)

@@ -286,7 +286,7 @@ func TestCandidatesArePaginated(t *testing.T) {
 			t.Fatalf("%d candidates after %d, %v", len(keys), count, err)
 		}
 		for _, c := range keys {
-			if purge.CompareRefs(got, c.Ref) >= 0 || c.Ref.Partition%2 == 0 {
+			if got.Compare(c.Ref) >= 0 || c.Ref.Partition%2 == 0 {
 				t.Fatalf("%v comes behind %v", c.Ref, got)
 			}
 			got = c.Ref

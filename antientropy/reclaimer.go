@@ -1,6 +1,7 @@
 package antientropy
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -72,7 +73,7 @@ func (p *Reclaimer) expectsMoreOldReplicas() bool {
 		return false
 	}
 	for n := range v.Ring().Config().Partitions {
-		if pl := v.Placement(n); len(pl.Pending) > 0 && contains(pl.Owners, self) {
+		if pl := v.Placement(n); len(pl.Pending) > 0 && slices.Contains(pl.Owners, self) {
 			return true
 		}
 	}
@@ -91,7 +92,7 @@ func (p *Reclaimer) Remaining() int {
 	n := 0
 	for part := range v.Ring().Config().Partitions {
 		pl := v.Placement(part)
-		if contains(pl.Owners, p.opts.Replica.Self()) || contains(pl.Pending, p.opts.Replica.Self()) || p.handedOver.presence(uint32(part)) {
+		if slices.Contains(pl.Owners, p.opts.Replica.Self()) || slices.Contains(pl.Pending, p.opts.Replica.Self()) || p.handedOver.presence(uint32(part)) {
 			continue
 		}
 		if held, err := p.opts.Replica.HasPartition(uint32(part)); held || err != nil {
@@ -424,13 +425,13 @@ func (o ReclaimerOptions) withDefaults() (ReclaimerOptions, error) {
 	case o.Interval < 0 || o.DropPause < 0 || o.PageBytes < 0 || o.CallTimeout < 0:
 		return o, errors.New("antientropy: reclaimer options must not be negative")
 	}
-	setDefault(&o.Interval, DefaultPartInterval)
-	setDefault(&o.Streams, DefaultPartStreams)
-	setDefault(&o.DropPause, DefaultDropPause)
+	o.Interval = cmp.Or(o.Interval, DefaultPartInterval)
+	o.Streams = cmp.Or(o.Streams, DefaultPartStreams)
+	o.DropPause = cmp.Or(o.DropPause, DefaultDropPause)
 	setDefaultRateLimit(&o.RateLimit)
-	setDefault(&o.PageBytes, DefaultPageBytes)
+	o.PageBytes = cmp.Or(o.PageBytes, DefaultPageBytes)
 	o.PageBytes = min(max(o.PageBytes, MinPageBytes), MaxPageBytes)
-	setDefault(&o.CallTimeout, DefaultCallTimeout)
+	o.CallTimeout = cmp.Or(o.CallTimeout, DefaultCallTimeout)
 	o.Pressure = transferPressure(o.Pressure)
 	if o.PeerName == nil {
 		o.PeerName = ring.NodeID.String

@@ -107,7 +107,7 @@ func TestUnreachableOwnerPreventsDrop(t *testing.T) {
 				away := w.IDs[4]
 				var stays []int
 				for _, p := range w.away {
-					if contains(w.old.view.View().Placement(p).Owners, away) {
+					if slices.Contains(w.old.view.View().Placement(p).Owners, away) {
 						stays = append(stays, p)
 					}
 				}

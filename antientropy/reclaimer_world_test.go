@@ -3,6 +3,7 @@ package antientropy
 import (
 	"fmt"
 	"math/rand/v2"
+	"slices"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -37,7 +38,7 @@ func inParted(t *testing.T, change func(*ReclaimerOptions), test func(t *testing
 		w.everybody(w.restingView(0))
 		w.old = w.stores[0]
 		for p := range partitions {
-			if !contains(w.views[0].View().Placement(p).Owners, w.old.id) {
+			if !slices.Contains(w.views[0].View().Placement(p).Owners, w.old.id) {
 				w.away = append(w.away, p)
 			}
 		}

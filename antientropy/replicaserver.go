@@ -96,7 +96,7 @@ func (s *ReplicaServer) compare(ctx context.Context, req *CompareRequest, i int,
 	if err != nil {
 		return Comparison{}
 	}
-	owner := contains(pl.Owners, req.From)
+	owner := slices.Contains(pl.Owners, req.From)
 	if !s.opts.ComparisonTracker.Admits(req.From, remote.Partition, req.Inner && owner) {
 		return Comparison{Result: CompareBusy}
 	}
@@ -156,7 +156,7 @@ func (s *ReplicaServer) checkReadable(c ring.PartitionVersion) (ring.Placement, 
 // checkOwned is like checkReadable, but also requires this node to be an owner.
 func (s *ReplicaServer) checkOwned(c ring.PartitionVersion) (ring.Placement, error) {
 	pl, err := s.checkReadable(c)
-	if err == nil && !contains(pl.Owners, s.opts.Replica.Self()) {
+	if err == nil && !slices.Contains(pl.Owners, s.opts.Replica.Self()) {
 		err = fmt.Errorf("%w: partition %d", replica.ErrStaleRing, c.Partition)
 	}
 	return pl, err

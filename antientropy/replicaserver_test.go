@@ -64,7 +64,7 @@ func TestCompareDetectsDifferences(t *testing.T) {
 	strange.PlacementHash++
 	notOwned := ring.PartitionVersion{}
 	for p := range uint32(8) {
-		if pl := n.View().Placement(int(p)); !contains(pl.Owners, n.id) {
+		if pl := n.View().Placement(int(p)); !slices.Contains(pl.Owners, n.id) {
 			notOwned = pl.PartitionVersion()
 		}
 	}

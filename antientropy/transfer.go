@@ -337,7 +337,7 @@ func (g group) owners() []ring.NodeID {
 	owners := []ring.NodeID{g.source}
 	for _, p := range g.parts {
 		for _, id := range p.confirmed {
-			if !contains(owners, id) {
+			if !slices.Contains(owners, id) {
 				owners = append(owners, id)
 			}
 		}

@@ -2,6 +2,7 @@ package antientropy
 
 import (
 	"math/rand/v2"
+	"slices"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -72,7 +73,7 @@ func TestPausedOwnerSendsOneObjectPerPage(t *testing.T) {
 		tried := false
 		for p, n := range byPartition {
 			pl := w.views[0].View().Placement(int(p))
-			if n < 2 || !contains(pl.Owners, w.IDs[0]) {
+			if n < 2 || !slices.Contains(pl.Owners, w.IDs[0]) {
 				continue
 			}
 			tried = true

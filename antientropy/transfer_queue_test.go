@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"runtime"
+	"slices"
 	"testing"
 	"time"
 
@@ -43,7 +44,7 @@ func TestQueueBalancesSources(t *testing.T) {
 		sum := int64(0)
 		for _, p := range g.parts {
 			sum += p.size.Load()
-			if taken[p.Partition] || !contains(p.confirmed, g.source) {
+			if taken[p.Partition] || !slices.Contains(p.confirmed, g.source) {
 				t.Errorf("partition %d: taken before %v, from %v", p.Partition, taken[p.Partition], g.source)
 			}
 			taken[p.Partition] = true

@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"runtime"
+	"slices"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -100,7 +101,7 @@ func TestPagesOfABusyOwnerAreSmall(t *testing.T) {
 		}
 		for p, n := range byPartition {
 			pl := w.views[0].View().Placement(int(p))
-			if n < 2 || !contains(pl.Owners, w.IDs[0]) {
+			if n < 2 || !slices.Contains(pl.Owners, w.IDs[0]) {
 				continue
 			}
 			for pressure, want := range map[float64]int{0: n, 1: 1} {

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 
 	"starling/internal/throttle"
 	"starling/ring"
@@ -55,7 +56,7 @@ func (s *Server) HandleConfirm(_ context.Context, versions []ring.PartitionVersi
 	var agreed []ring.PartitionVersion
 	for _, c := range versions {
 		pl, ok := s.placement(c.Partition)
-		if ok && pl.Hash == c.PlacementHash && (mayServe(pl, s.opts.Replica.Self()) || contains(pl.Pending, s.opts.Replica.Self())) {
+		if ok && pl.Hash == c.PlacementHash && (mayServe(pl, s.opts.Replica.Self()) || slices.Contains(pl.Pending, s.opts.Replica.Self())) {
 			agreed = append(agreed, c)
 		}
 	}
@@ -139,14 +140,5 @@ func (s *Server) placement(p uint32) (ring.Placement, bool) {
 // mayServe reports whether a node may send its data to a bootstrapping node. It may if it is an
 // owner, or if the partition has no owner.
 func mayServe(pl ring.Placement, id ring.NodeID) bool {
-	return len(pl.Owners) == 0 || contains(pl.Owners, id)
-}
-
-func contains(ids []ring.NodeID, id ring.NodeID) bool {
-	for _, o := range ids {
-		if o == id {
-			return true
-		}
-	}
-	return false
+	return len(pl.Owners) == 0 || slices.Contains(pl.Owners, id)
 }

@@ -131,7 +131,7 @@ func advance(page PullPage, run []*part) {
 // missing locally. It skips partitions whose placement that owner has not confirmed.
 func (c *round) catchUp(ctx context.Context, owner ring.NodeID, parts []*part) error {
 	open := slices.DeleteFunc(slices.Clone(parts), func(p *part) bool {
-		return p.abandoned || !p.streamed || p.caughtUp[owner] || !contains(p.confirmed, owner)
+		return p.abandoned || !p.streamed || p.caughtUp[owner] || !slices.Contains(p.confirmed, owner)
 	})
 	if len(open) == 0 || c.isUnreachable(owner) {
 		return nil

@@ -3,6 +3,7 @@ package client
 import (
 	"math"
 	"net/url"
+	"slices"
 	"sync/atomic"
 	"time"
 )
@@ -118,7 +119,7 @@ func (r *routes) pick(hash uint64, rotation uint64, rotateOwners bool, tried []*
 		if e == nil || !e.isUsable() {
 			continue
 		}
-		seen, suspended := contains(tried, e), e.isSuspended(now)
+		seen, suspended := slices.Contains(tried, e), e.isSuspended(now)
 		switch {
 		case !seen && !suspended:
 			return e, true
@@ -137,13 +138,4 @@ func (r *routes) pick(hash uint64, rotation uint64, rotateOwners bool, tried []*
 		}
 	}
 	return nil, false
-}
-
-func contains(list []*endpoint, e *endpoint) bool {
-	for _, x := range list {
-		if x == e {
-			return true
-		}
-	}
-	return false
 }

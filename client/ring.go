@@ -284,7 +284,7 @@ func (c *Client) installRing(doc *Ring, scheme string) (allOwnersUsable bool) {
 			known[m.HTTP] = e
 		}
 		r.members[i] = e
-		if !contains(r.all, e) {
+		if !slices.Contains(r.all, e) {
 			r.all = append(r.all, e)
 		}
 	}

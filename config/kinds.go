@@ -12,6 +12,7 @@ import (
 	"strings"
 	"time"
 
+	"starling/client"
 	"starling/internal/words"
 )
 
@@ -240,34 +241,15 @@ func inRange[T cmp.Ordered](v, lo, hi T) bool { return lo <= v && v <= hi }
 
 func duration(lo, hi time.Duration) kind[time.Duration] {
 	return kind[time.Duration]{
-		label: "duration", allowed: fmt.Sprintf("a duration from %s to %s", formatLimit(lo), formatLimit(hi)),
-		format: formatDuration,
+		label: "duration", allowed: fmt.Sprintf("a duration from %s to %s", words.DurationLimit(lo), words.DurationLimit(hi)),
+		// The format must not change between releases, because the health check compares the nodes'
+		// settings as text.
+		format: client.FormatDuration,
 		parse: func(s string) (time.Duration, bool) {
 			d, err := words.ParseDuration(s)
 			return d, err == nil && inRange(d, lo, hi)
 		},
 	}
-}
-
-// formatLimit is like formatDuration, but formats a whole number of days as in 365d.
-func formatLimit(d time.Duration) string {
-	if d != 0 && d%day == 0 {
-		return fmt.Sprintf("%dd", d/day)
-	}
-	return formatDuration(d)
-}
-
-// formatDuration is like [time.Duration.String], but omits zero minutes and seconds. The format must
-// not change between releases, because the health check compares the nodes' settings as text.
-func formatDuration(d time.Duration) string {
-	s := d.String()
-	if strings.HasSuffix(s, "m0s") {
-		s = strings.TrimSuffix(s, "0s")
-	}
-	if strings.HasSuffix(s, "h0m") {
-		s = strings.TrimSuffix(s, "0m")
-	}
-	return s
 }
 
 // units lists the size suffixes. "B" comes last because every other suffix ends in it.

@@ -11,6 +11,7 @@ import (
 	"github.com/spf13/pflag"
 	"github.com/spf13/viper"
 
+	"starling/client"
 	"starling/internal/words"
 )
 
@@ -84,7 +85,7 @@ func (f field) lookup(layers []layer) rawValue {
 func (c *Config) checkConsistency(invalid map[string]bool) Problems {
 	var problems Problems
 	if !invalid["default_timeout"] && !invalid["max_timeout"] && c.DefaultTimeout > c.MaxTimeout {
-		problems = append(problems, c.problem("default_timeout", "at most max_timeout, which is "+formatDuration(c.MaxTimeout)))
+		problems = append(problems, c.problem("default_timeout", "at most max_timeout, which is "+client.FormatDuration(c.MaxTimeout)))
 	}
 	if !invalid["replace"] && !invalid["join"] && c.Replace != "" && len(c.Join) == 0 {
 		problems = append(problems, c.problem("replace", "join to be set too, listing members of the dead member's cluster"))

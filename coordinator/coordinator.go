@@ -1,6 +1,7 @@
 package coordinator
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -96,11 +97,11 @@ func (o Options) withDefaults() (Options, error) {
 	if o.Replica == nil || o.Peers == nil || o.Membership == nil {
 		return o, errors.New("coordinator: Replica, Peers and Membership must be set")
 	}
-	setDefault(&o.SlowAfter, 100*time.Millisecond)
-	setDefault(&o.HedgePerMille, 50)
-	setDefault(&o.RepairQueue, 1024)
-	setDefault(&o.RepairWorkers, 2)
-	setDefault(&o.BatchReadBytes, MaxBatchReadBytes)
+	o.SlowAfter = cmp.Or(o.SlowAfter, 100*time.Millisecond)
+	o.HedgePerMille = cmp.Or(o.HedgePerMille, 50)
+	o.RepairQueue = cmp.Or(o.RepairQueue, 1024)
+	o.RepairWorkers = cmp.Or(o.RepairWorkers, 2)
+	o.BatchReadBytes = cmp.Or(o.BatchReadBytes, MaxBatchReadBytes)
 	if o.Now == nil {
 		o.Now = time.Now
 	}
@@ -119,13 +120,6 @@ func (o Options) withDefaults() (Options, error) {
 		o.PeerName = ring.NodeID.String
 	}
 	return o, nil
-}
-
-func setDefault[T comparable](v *T, d T) {
-	var zero T
-	if *v == zero {
-		*v = d
-	}
 }
 
 // Coordinator executes puts and gets for any key. Create one with [New], give its replica a view,

@@ -11,6 +11,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"starling/internal/rpc"
+	"starling/internal/sleep"
 	"starling/ring"
 	"starling/store/datatype"
 	"starling/store/object"
@@ -57,8 +58,8 @@ type Watcher struct {
 	tasks tasks
 
 	// mu guards the maps, and the mutable fields of every watchedKey, sharedRead and watchClient.
-	mu    sync.Mutex
-	keys  map[object.Ref]*watchedKey
+	mu      sync.Mutex
+	keys    map[object.Ref]*watchedKey
 	clients map[ring.NodeID]*watchClient
 }
 
@@ -138,15 +139,7 @@ func (w *Watcher) Run(ctx context.Context) error {
 }
 
 // Kick must be called after the replica's view or bucket registry has changed. It does not block.
-func (w *Watcher) Kick() { wake(w.kick) }
-
-// wake signals a channel with a capacity of one.
-func wake(c chan<- struct{}) {
-	select {
-	case c <- struct{}{}:
-	default:
-	}
-}
+func (w *Watcher) Kick() { sleep.Wake(w.kick) }
 
 // Watch starts to watch a key, which is read as by [Coordinator.Get]. timeout limits each read. If
 // several watches share a read, the longest timeout applies. The caller must close the watch. Watch

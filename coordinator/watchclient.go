@@ -50,7 +50,7 @@ func (w *Watcher) clientFor(node ring.NodeID) *watchClient {
 // add requests a subscription to k. The caller must hold the watcher's lock.
 func (wc *watchClient) add(k *watchedKey) {
 	wc.wanted[k.ref], wc.unsent[k.ref] = k, true
-	wake(wc.changed)
+	sleep.Wake(wc.changed)
 }
 
 // remove ends the subscription to a key. After the last key it stops the client, and leaves the session
@@ -61,7 +61,7 @@ func (wc *watchClient) remove(ref object.Ref) {
 		delete(wc.w.clients, wc.node)
 	} else if wc.confirmed[ref] {
 		wc.unsent[ref] = true
-		wake(wc.changed)
+		sleep.Wake(wc.changed)
 	} else {
 		delete(wc.unsent, ref)
 	}

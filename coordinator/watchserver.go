@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"starling/internal/rpc"
+	"starling/internal/sleep"
 	"starling/ring"
 	"starling/store/object"
 )
@@ -80,7 +81,7 @@ func (s *subscribers) notify(ref object.Ref) {
 	defer s.mu.Unlock()
 	for _, session := range s.byKey[ref] {
 		session.changed[ref] = struct{}{}
-		wake(session.ready)
+		sleep.Wake(session.ready)
 	}
 }
 
@@ -174,7 +175,7 @@ func (s *subscribers) close(session *watchSession) {
 	}
 	delete(s.sessions, session.id)
 	session.expiry.Stop()
-	wake(session.ready)
+	sleep.Wake(session.ready)
 }
 
 // add subscribes a session to a key. It returns false if that would exceed the limit.

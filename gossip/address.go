@@ -6,6 +6,7 @@ import (
 	"slices"
 
 	"starling/gossip/state"
+	"starling/internal/sleep"
 )
 
 // Addresses holds the host:port addresses that a node advertises.
@@ -29,7 +30,7 @@ func (g *Gossip) Addresses() Addresses { return *g.addresses.Load() }
 func (g *Gossip) SetAddresses(ctx context.Context, a Addresses) error {
 	if a == g.Addresses() {
 		if g.isAnnouncedIPStale(ctx) {
-			wake(g.moved)
+			sleep.Wake(g.moved)
 		}
 		return nil
 	}
@@ -48,7 +49,7 @@ func (g *Gossip) SetAddresses(ctx context.Context, a Addresses) error {
 		}
 	}
 	g.addresses.Store(&a)
-	wake(g.moved)
+	sleep.Wake(g.moved)
 	return nil
 }
 

@@ -52,7 +52,7 @@ func isEstablished(r state.Member) bool {
 func (g *Gossip) recordAdmission(peer ring.NodeID, remote state.Map) {
 	r, _ := remote.Member(peer)
 	if _, listed := remote.Member(g.self.ID); listed && isEstablished(r) && !g.admitted.Swap(true) {
-		wake(g.changes)
+		sleep.Wake(g.changes)
 	}
 }
 

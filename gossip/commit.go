@@ -7,6 +7,7 @@ import (
 
 	"starling/gossip/state"
 	"starling/internal/certs"
+	"starling/internal/sleep"
 	"starling/ring"
 )
 
@@ -270,7 +271,7 @@ func (g *Gossip) merge(remote state.Map) (m state.Map, changed bool, err error) 
 // it sends that map.
 func (g *Gossip) recordStartSaved(remote state.Map) {
 	if self, _ := remote.Member(g.self.ID); self.HasStart(g.token) && !g.startSaved.Swap(true) {
-		wake(g.changes)
+		sleep.Wake(g.changes)
 	}
 }
 
@@ -341,9 +342,9 @@ func (g *Gossip) commit(m state.Map, local bool) error {
 	if local {
 		g.changedLocally.Store(true)
 	}
-	wake(g.changes)
-	wake(g.toAnnounce)
-	wake(g.toSpread)
+	sleep.Wake(g.changes)
+	sleep.Wake(g.toAnnounce)
+	sleep.Wake(g.toSpread)
 	if r, _ := m.Member(g.self.ID); r.State == state.Removed {
 		_ = g.fail(removedError(m, g.self))
 	}

@@ -13,6 +13,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus/testutil"
 
 	"starling/gossip/state"
+	"starling/internal/sleep"
 	"starling/internal/waittest"
 	"starling/ring"
 )
@@ -224,7 +225,7 @@ func TestRefreshIgnoresInFlightExchange(t *testing.T) {
 		began, answer := make(chan struct{}, 1), make(chan struct{})
 		net.mu.Lock()
 		net.hold = map[string]func(){nodes[0].ip: func() {
-			wake(began)
+			sleep.Wake(began)
 			<-answer
 		}}
 		net.mu.Unlock()

@@ -11,6 +11,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus/testutil"
 
 	"starling/gossip/state"
+	"starling/internal/sleep"
 	"starling/internal/waittest"
 	"starling/ring"
 )
@@ -239,7 +240,7 @@ func TestCrashAroundPublishing(t *testing.T) {
 					return false
 				}
 				node.net.split(node.ip)
-				wake(cut)
+				sleep.Wake(cut)
 				return !onDisk
 			}
 			node.start()

@@ -59,7 +59,7 @@ func (g *Gossip) watchPeers(ctx context.Context) {
 				// Large clusters do not broadcast hashes, so the peer's hash is stale. If the peer
 				// was down, either side may have missed a change.
 				if before[id].Boot != p.Boot {
-					wake(g.toSpread)
+					sleep.Wake(g.toSpread)
 				}
 			case p.MapHash != g.MapHash():
 				g.sync.schedule(id, exchangeIfDifferent, randomDuration(minDiffPause, maxDiffPause))

@@ -9,6 +9,7 @@ import (
 	"github.com/hashicorp/memberlist"
 	"github.com/prometheus/client_golang/prometheus"
 
+	"starling/internal/sleep"
 	"starling/ring"
 )
 
@@ -63,7 +64,7 @@ func (t *peerTable) NotifyLeave(n *memberlist.Node) {
 	} else {
 		t.live.Store(departed.ID, latest)
 	}
-	wake(t.dirty)
+	sleep.Wake(t.dirty)
 }
 
 func (t *peerTable) update(name string, meta []byte) {
@@ -94,7 +95,7 @@ func (t *peerTable) clear() {
 	defer t.mu.Unlock()
 	clear(t.byName)
 	t.live.Clear()
-	wake(t.dirty)
+	sleep.Wake(t.dirty)
 }
 
 // setMapHash records a map hash obtained over RPC, which is more recent than the hash in the peer's
@@ -117,7 +118,7 @@ func (t *peerTable) publish(p Peer) {
 	if old, _ := t.peer(p.ID); !old.isAfter(p) {
 		t.live.Store(p.ID, p)
 	}
-	wake(t.dirty)
+	sleep.Wake(t.dirty)
 }
 
 // peer returns the live start of a member other than this node, if there is one.
@@ -159,12 +160,4 @@ func (t *peerTable) sample(n int) (picked []Peer) {
 		}
 	}
 	return picked
-}
-
-// wake signals a channel of capacity 1 without blocking.
-func wake(ch chan struct{}) {
-	select {
-	case ch <- struct{}{}:
-	default:
-	}
 }

@@ -48,7 +48,7 @@ func (g *Gossip) rejoin(ctx context.Context, ml *memberlist.Memberlist, moved bo
 			isolatedRounds++
 			next = jitter(backoff.Exponential{First: firstRejoinPause, Max: g.opt.RejoinInterval}.Delay(isolatedRounds))
 		case moved && wasIsolated:
-			wake(g.toSpread) // The record with the new address had no peer to spread to.
+			sleep.Wake(g.toSpread) // The record with the new address had no peer to spread to.
 		case moved && len(g.downMembers()) > 0:
 			g.exchangeWithSeed(ctx, nil, round)
 		}

@@ -103,7 +103,7 @@ func (s *syncer) request(id ring.NodeID) (*result, error) {
 	if f.next == nil {
 		f.next = &result{done: make(chan struct{})}
 	}
-	wake(f.skipDelay)
+	sleep.Wake(f.skipDelay)
 	return f.next, nil
 }
 

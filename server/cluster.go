@@ -14,6 +14,7 @@ import (
 	"starling/gossip/topology"
 	"starling/internal/certs"
 	"starling/internal/rpc"
+	"starling/internal/sleep"
 	"starling/internal/words"
 	"starling/ring"
 	"starling/store/bucket"
@@ -440,7 +441,7 @@ func (n *Node) applyLocked() error {
 	// could resume before its committed change is installed.
 	n.local.SetPrepared(m.Prepared())
 	if self, _ := m.Member(n.id); len(self.Prepared) > 0 && len(n.preparing) == 0 {
-		signal(n.abandoned)
+		sleep.Wake(n.abandoned)
 	}
 	if len(m.Members) != n.memberRecords {
 		n.memberRecords = len(m.Members)

@@ -60,7 +60,7 @@ func (b bucketChanges) startIncarnations(ctx context.Context, change registryCha
 	defer func() {
 		<-b.n.preparing
 		if err := b.withdraw(); err != nil {
-			signal(b.n.abandoned)
+			sleep.Wake(b.n.abandoned)
 		}
 	}()
 

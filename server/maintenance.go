@@ -23,14 +23,6 @@ func (n *Node) assembleMaintenance() (err error) {
 	return err
 }
 
-// signal performs a non-blocking send on c, which must have a buffer of size 1.
-func signal(c chan<- struct{}) {
-	select {
-	case c <- struct{}{}:
-	default:
-	}
-}
-
 // bucketRegistry implements [antientropy.Buckets] with the node's cluster map.
 type bucketRegistry struct{ n *Node }
 

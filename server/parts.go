@@ -10,6 +10,7 @@ import (
 	"starling/coordinator/admit"
 	"starling/gossip/state"
 	"starling/internal/rpc"
+	"starling/internal/sleep"
 	"starling/internal/words"
 	"starling/ring"
 	"starling/store"
@@ -33,7 +34,7 @@ func (n *Node) openStore() (*store.Store, error) {
 		HintsMaxBytes: cfg.HintsMaxBytes, HintsMaxTargetBytes: cfg.HintsMaxTargetBytes, IndexHashes: len(cfg.BackupTargets) > 0,
 		JournalMaxBytes: cfg.ChangesMaxBytes, Now: n.verifiedTime,
 		Logger: n.log, Metrics: n.registry,
-		OnDamage: func() { signal(n.damage) }, HasReplicas: hasReplicas,
+		OnDamage: func() { sleep.Wake(n.damage) }, HasReplicas: hasReplicas,
 	})
 	if errors.Is(err, store.ErrCorrupt) {
 		// The damaged records tracked which dots and boot numbers other members have seen. They

@@ -319,10 +319,7 @@ func (s *scrubber) request() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.requested = s.requested || !s.state.Running || !s.state.Requested
-	select {
-	case s.kick <- struct{}{}:
-	default:
-	}
+	sleep.Wake(s.kick)
 }
 
 // unverifiedFor returns an upper bound on the time since any block on disk was last verified or

@@ -1,6 +1,7 @@
 package store
 
 import (
+	"cmp"
 	"crypto/rand"
 	"fmt"
 	"io"
@@ -178,16 +179,16 @@ func (o Options) withDefaults() (Options, error) {
 		}
 		o.Dir = dir
 	}
-	setDefault(&o.SyncEvery, DefaultSyncEvery)
-	setDefault(&o.CacheBytes, DefaultCacheBytes)
-	setDefault(&o.MemtableBytes, min(DefaultMemtableBytes, max(o.CacheBytes/memtableShare, MinMemtableBytes)))
+	o.SyncEvery = cmp.Or(o.SyncEvery, DefaultSyncEvery)
+	o.CacheBytes = cmp.Or(o.CacheBytes, DefaultCacheBytes)
+	o.MemtableBytes = cmp.Or(o.MemtableBytes, min(DefaultMemtableBytes, max(o.CacheBytes/memtableShare, MinMemtableBytes)))
 	if o.MaxSublevels <= 0 || o.MaxSublevels > defaultMaxSublevels {
 		o.MaxSublevels = defaultMaxSublevels
 	}
-	setDefault(&o.FreeFloorBytes, DefaultFreeFloorBytes)
-	setDefault(&o.Limits.Siblings, DefaultMaxSiblings)
-	setDefault(&o.Limits.Bytes, DefaultMaxObjectBytes)
-	setDefault(&o.JournalMaxBytes, DefaultJournalMaxBytes)
+	o.FreeFloorBytes = cmp.Or(o.FreeFloorBytes, DefaultFreeFloorBytes)
+	o.Limits.Siblings = cmp.Or(o.Limits.Siblings, DefaultMaxSiblings)
+	o.Limits.Bytes = cmp.Or(o.Limits.Bytes, DefaultMaxObjectBytes)
+	o.JournalMaxBytes = cmp.Or(o.JournalMaxBytes, DefaultJournalMaxBytes)
 	if o.Now == nil {
 		o.Now = time.Now
 	}
@@ -201,11 +202,4 @@ func (o Options) withDefaults() (Options, error) {
 		o.OnDamage = func() {}
 	}
 	return o, nil
-}
-
-func setDefault[T comparable](field *T, value T) {
-	var zero T
-	if *field == zero {
-		*field = value
-	}
 }

@@ -50,7 +50,7 @@ type Round struct {
 	result   Result
 }
 
-// New starts a round that purges the given keys. The keys must be sorted by [CompareRefs].
+// New starts a round that purges the given keys. The keys must be sorted by [object.Ref.Compare].
 // [Round.Calls] returns the first requests to send.
 func New(v View, keys []Key) *Round {
 	v.Members = sorted(v.Members)

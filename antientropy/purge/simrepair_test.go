@@ -106,7 +106,7 @@ func compareHintKeys(a, b hintKey) int {
 	if a.target != b.target {
 		return a.target - b.target
 	}
-	return CompareRefs(a.ref, b.ref)
+	return a.ref.Compare(b.ref)
 }
 
 func (x *member) gossip() {

@@ -1,8 +1,6 @@
 package purge
 
 import (
-	"cmp"
-
 	"starling/ring"
 	"starling/store/object"
 	"starling/store/version"
@@ -30,11 +28,6 @@ type Key struct {
 	// Vector is the object's version vector. In a request that tells owners to prune, it holds only
 	// the entries to remove.
 	Vector version.Vector
-}
-
-// CompareRefs orders keys by partition, bucket, key.
-func CompareRefs(a, b object.Ref) int {
-	return cmp.Or(cmp.Compare(a.Partition, b.Partition), cmp.Compare(a.Bucket, b.Bucket), cmp.Compare(a.Key, b.Key))
 }
 
 // Partition identifies a partition and the nodes that it is assigned to. Layout is the result of

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"starling/internal/rpc"
+	"starling/internal/sleep"
 	"starling/internal/throttle"
 	"starling/ring"
 	"starling/store/object"
@@ -134,12 +135,7 @@ func (d *Drainer) target(id ring.NodeID) *target {
 
 // Kick makes the drainer check for deliverable hints now instead of at the next tick. Call it when
 // a target may have become usable. It never blocks.
-func (d *Drainer) Kick() {
-	select {
-	case d.kick <- struct{}{}:
-	default: // A check is already pending.
-	}
-}
+func (d *Drainer) Kick() { sleep.Wake(d.kick) }
 
 // Replay clears the failure backoff of target, or of all targets if it is the zero ID, and starts
 // delivery without waiting for the next tick. Targets that are not usable are still skipped. It

@@ -1,6 +1,7 @@
 package hint
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -67,10 +68,10 @@ func (o Options) withDefaults() (Options, error) {
 	case o.BytesPerSecond < 0 || o.Tick < 0 || o.MaxWindow < 0 || o.Timeout < 0:
 		return o, fmt.Errorf("%w: BytesPerSecond, Tick, MaxWindow and Timeout must not be negative", ErrOptions)
 	}
-	setDefault(&o.BytesPerSecond, DefaultBytesPerSecond)
-	setDefault(&o.Tick, DefaultTick)
-	setDefault(&o.MaxWindow, DefaultMaxWindow)
-	setDefault(&o.Timeout, DefaultTimeout)
+	o.BytesPerSecond = cmp.Or(o.BytesPerSecond, DefaultBytesPerSecond)
+	o.Tick = cmp.Or(o.Tick, DefaultTick)
+	o.MaxWindow = cmp.Or(o.MaxWindow, DefaultMaxWindow)
+	o.Timeout = cmp.Or(o.Timeout, DefaultTimeout)
 	if o.Logger == nil {
 		o.Logger = slog.New(slog.DiscardHandler)
 	}
@@ -81,12 +82,6 @@ func (o Options) withDefaults() (Options, error) {
 		o.PeerName = ring.NodeID.String
 	}
 	return o, nil
-}
-
-func setDefault[T int | int64 | time.Duration](v *T, d T) {
-	if *v == 0 {
-		*v = d
-	}
 }
 
 // Store keeps the hints on disk.

@@ -25,10 +25,6 @@ func refOf(n int) object.Ref {
 	return object.Ref{Partition: uint32(n % 7), Bucket: "b", Key: fmt.Sprintf("key-%05d", n)}
 }
 
-func compareRefs(a, b object.Ref) int {
-	return cmp.Or(cmp.Compare(a.Partition, b.Partition), cmp.Compare(a.Bucket, b.Bucket), cmp.Compare(a.Key, b.Key))
-}
-
 // valued is an object with one value of so many bytes.
 func valued(t testing.TB, seq uint64, bytes int) object.Object {
 	t.Helper()
@@ -47,7 +43,7 @@ type name struct {
 }
 
 func compareNames(a, b name) int {
-	return cmp.Or(a.target.Compare(b.target), compareRefs(a.ref, b.ref))
+	return cmp.Or(a.target.Compare(b.target), a.ref.Compare(b.ref))
 }
 
 // sent is one call of Deliver.

@@ -133,12 +133,7 @@ func (c *Clock) VerifiedNow() time.Time {
 }
 
 // Kick requests a poll without waiting for it. Call it when the set of members changes.
-func (c *Clock) Kick() {
-	select {
-	case c.kick <- struct{}{}:
-	default:
-	}
-}
+func (c *Clock) Kick() { sleep.Wake(c.kick) }
 
 // Run polls the other members until ctx ends. It always returns nil.
 func (c *Clock) Run(ctx context.Context) error {

@@ -117,7 +117,7 @@ func (p *planner) countTransfers(part int) {
 	p.plan.Replicas += len(pl.Pending)
 	p.plan.Bytes += size * int64(len(pl.Pending))
 	sources := slices.DeleteFunc(slices.Clone(pl.Owners), func(id ring.NodeID) bool { return p.entries[id].Down })
-	canStart := len(sources) >= majority(len(pl.Owners)) || p.canRebuild(pl)
+	canStart := len(sources) >= ring.Majority(len(pl.Owners)) || p.canRebuild(pl)
 	created := 0
 	for _, id := range pl.Pending {
 		e := p.entries[id]
@@ -316,7 +316,7 @@ func (p *planner) warnDataLoss() (w []string) {
 			words.ChooseForm(n, "replica", "replicas"), words.Count(n, "partition"), words.ChooseForm(n, "is", "are"), removedNames, words.List(p.plan.Lost)))
 	}
 	if n := len(p.plan.AtRisk); n > 0 {
-		need := words.Count(majority(p.config().Replicas), "in-sync replica")
+		need := words.Count(ring.Majority(p.config().Replicas), "in-sync replica")
 		w = append(w, fmt.Sprintf("%s %s fewer than %s until re-replicated: writes acknowledged only by %s are lost, and one more failure may lose the remaining data.",
 			words.Count(n, "partition"), words.ChooseForm(n, "keeps", "keep"), need, removedNames))
 	}

@@ -218,7 +218,7 @@ func (s *stopCheck) sortedNames(set map[ring.NodeID]bool) []string {
 // spareWriters returns how many more of a partition's writers can fail before it loses its quorum.
 // The result is negative if the partition already has no quorum. See the package documentation.
 func spareWriters(pl ring.Placement, alive func(ring.NodeID) bool) int {
-	n := len(pl.Owners) - majority(len(pl.Owners))
+	n := len(pl.Owners) - ring.Majority(len(pl.Owners))
 	eachWriter(pl, func(id ring.NodeID) {
 		if !alive(id) {
 			n--
@@ -279,10 +279,6 @@ func spareZones(pl ring.Placement, writers int, up func(ring.NodeID) bool, zones
 	return len(sizes)
 }
 
-// majority returns the smallest quorum size for n owners such that any two quorums overlap.
-// majority(0) is 1, so a partition without owners never has a quorum.
-func majority(n int) int { return n/2 + 1 }
-
 // AssessRemoval reports which partitions lose in-sync replicas if member dead is removed or
 // replaced. If alive is nil, all members are assumed to be alive. It returns [ErrChange] if dead is
 // unknown or already removed.
@@ -305,7 +301,7 @@ func removalImpact(before, after state.Map, alive func(ring.NodeID) bool) (v Rem
 			affected[p] = affected[p] || r.InSync.Get(p)
 		}
 	}
-	need := majority(int(before.Settings.Replicas))
+	need := ring.Majority(int(before.Settings.Replicas))
 	remaining := currentMembers(after)
 	up := make([]bool, len(remaining))
 	for i, r := range remaining {

@@ -1,4 +1,4 @@
-// Package sleep provides sleeps that can be interrupted by a context.
+// Package sleep provides sleeps that can be interrupted by a context or by another goroutine.
 package sleep
 
 import (
@@ -22,4 +22,13 @@ func OrWake(ctx context.Context, d time.Duration, wake <-chan struct{}) error {
 	case <-ctx.Done():
 	}
 	return ctx.Err()
+}
+
+// Wake signals the goroutine that receives from c, and never blocks. c must have a buffer of size 1,
+// so that a signal is kept while the receiver is busy. Further signals are merged with that signal.
+func Wake(c chan<- struct{}) {
+	select {
+	case c <- struct{}{}:
+	default:
+	}
 }

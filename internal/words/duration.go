@@ -6,7 +6,11 @@ import (
 	"strconv"
 	"strings"
 	"time"
+
+	"starling/client"
 )
+
+const day = 24 * time.Hour
 
 // ParseDuration is like [time.ParseDuration], but also accepts a leading whole number of days, as
 // in "30d" or "1d12h". A day is always 24 hours. A sign applies to the whole duration.
@@ -19,7 +23,6 @@ func ParseDuration(text string) (time.Duration, error) {
 }
 
 func parseDuration(text string) (time.Duration, bool) {
-	const day = 24 * time.Hour
 	prefix, rest, hasDays := strings.Cut(text, "d")
 	if !hasDays {
 		d, err := time.ParseDuration(text)
@@ -42,4 +45,13 @@ func parseDuration(text string) (time.Duration, bool) {
 		d = -d
 	}
 	return d, true
+}
+
+// DurationLimit formats a limit for an error message, in a form that [ParseDuration] accepts. Whole
+// days are written as "3650d" instead of "87600h0m0s".
+func DurationLimit(d time.Duration) string {
+	if d != 0 && d%day == 0 {
+		return fmt.Sprintf("%dd", d/day)
+	}
+	return client.FormatDuration(d)
 }

@@ -376,7 +376,7 @@ func (c *backupRun) singleOwner(v *inventory, partition uint32) (locations, erro
 // fetch reads refs from the members that from selects, and adds each object for which accept
 // returns true.
 func (d *partitionBackup) fetch(ctx context.Context, refs []object.Ref, from func(*inventory, uint32) (locations, error), accept func(ref object.Ref, hash uint64) bool) error {
-	slices.SortFunc(refs, compareRefs)
+	slices.SortFunc(refs, object.Ref.Compare)
 	for len(refs) > 0 {
 		var r readResult
 		err := d.step(ctx, func(v *inventory) (err error) {

@@ -246,8 +246,3 @@ func (c *cluster) recordPage(page readPage) int {
 	c.limiter.reported.Observe(float64(page.Pressure) / fullPressure)
 	return size + keyCost*len(page.Objects)
 }
-
-// compareRefs compares keys in the order of the store.
-func compareRefs(a, b object.Ref) int {
-	return cmp.Or(cmp.Compare(a.Partition, b.Partition), cmp.Compare(a.Bucket, b.Bucket), cmp.Compare(a.Key, b.Key))
-}

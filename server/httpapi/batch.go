@@ -441,15 +441,7 @@ func (b *batch) parseAdd(o *batchOp, doc *opDocument) *problem {
 	if p := b.q.checkCounterMode(); p != nil {
 		return withField("op", p)
 	}
-	idempotency, p := doc.idempotency()
-	if p != nil {
-		return p
-	}
-	ttl, p := doc.ttl()
-	if p != nil {
-		return p
-	}
-	expiresMS, p := b.expiresMS(ttl)
+	idempotency, ttl, expiresMS, p := b.parseEditOptions(doc)
 	if p != nil {
 		return p
 	}
@@ -477,15 +469,7 @@ func (b *batch) parsePatch(o *batchOp, doc *opDocument, c version.Vector, given 
 	if p := checkPatch(doc.Patch); p != nil {
 		return withField("patch", p)
 	}
-	idempotency, p := doc.idempotency()
-	if p != nil {
-		return p
-	}
-	ttl, p := doc.ttl()
-	if p != nil {
-		return p
-	}
-	expiresMS, p := b.expiresMS(ttl)
+	idempotency, ttl, expiresMS, p := b.parseEditOptions(doc)
 	if p != nil {
 		return p
 	}
@@ -494,6 +478,18 @@ func (b *batch) parsePatch(o *batchOp, doc *opDocument, c version.Vector, given 
 		Attempt: b.q.patchAttempt(idempotency, o.key, c, doc.Patch, ttl),
 	}}
 	return nil
+}
+
+// parseEditOptions parses the idempotency key and the TTL of an increment or a patch.
+func (b *batch) parseEditOptions(doc *opDocument) (idempotency string, ttl time.Duration, expiresMS int64, p *problem) {
+	if idempotency, p = doc.idempotency(); p != nil {
+		return "", 0, 0, p
+	}
+	if ttl, p = doc.ttl(); p != nil {
+		return "", 0, 0, p
+	}
+	expiresMS, p = b.expiresMS(ttl)
+	return idempotency, ttl, expiresMS, p
 }
 
 // parseSibling parses the value, content type, metadata and TTL of a put into sib.

@@ -424,7 +424,7 @@ func setBucketTTL(_ *propertyScope, p *bucket.Properties, value json.RawMessage)
 	}
 	d, err := words.ParseDuration(text)
 	if err != nil || d < bucket.MinTTL || d > maxTTL {
-		return fmt.Errorf("must be a duration from %s to %s, such as 1h or 30d, or null for no expiry", formatLimit(bucket.MinTTL), formatLimit(maxTTL))
+		return fmt.Errorf("must be a duration from %s to %s, such as 1h or 30d, or null for no expiry", words.DurationLimit(bucket.MinTTL), words.DurationLimit(maxTTL))
 	}
 	p.TTL = d
 	return nil
@@ -447,7 +447,7 @@ func setBucketChanges(_ *propertyScope, p *bucket.Properties, value json.RawMess
 	_ = json.Unmarshal(value, &text) // A value of another type, such as true, gets the error below.
 	d, err := words.ParseDuration(text)
 	if err != nil || d < bucket.MinChanges || d > bucket.MaxChanges {
-		return fmt.Errorf(`must be the time for which changes are kept, from %s to %s, such as "24h" or "7d", or null for no change feed`, formatLimit(bucket.MinChanges), formatLimit(bucket.MaxChanges))
+		return fmt.Errorf(`must be the time for which changes are kept, from %s to %s, such as "24h" or "7d", or null for no change feed`, words.DurationLimit(bucket.MinChanges), words.DurationLimit(bucket.MaxChanges))
 	}
 	p.Changes = d
 	return nil

@@ -1,6 +1,7 @@
 package httpapi
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"log/slog"
@@ -292,16 +293,16 @@ func (o Options) withDefaults() (Options, error) {
 	if o.Gatherer == nil {
 		o.Gatherer = prometheus.NewRegistry()
 	}
-	setDefault(&o.Name, o.Self.String())
-	setDefault(&o.MaxValueBytes, 1<<20)
+	o.Name = cmp.Or(o.Name, o.Self.String())
+	o.MaxValueBytes = cmp.Or(o.MaxValueBytes, 1<<20)
 	o.MaxObjectBytes = max(o.MaxObjectBytes, o.MaxValueBytes)
-	setDefault(&o.MaxInflight, 1024)
-	setDefault(&o.MaxWaiters, 1024)
-	setDefault(&o.MaxInflightBytes, max(256<<20, int64(o.MaxValueBytes)))
-	setDefault(&o.MaxConnections, 8192)
-	setDefault(&o.DefaultTimeout, 5*time.Second)
-	setDefault(&o.MaxTimeout, time.Minute)
-	setDefault(&o.ShutdownGrace, 10*time.Second)
+	o.MaxInflight = cmp.Or(o.MaxInflight, 1024)
+	o.MaxWaiters = cmp.Or(o.MaxWaiters, 1024)
+	o.MaxInflightBytes = cmp.Or(o.MaxInflightBytes, max(256<<20, int64(o.MaxValueBytes)))
+	o.MaxConnections = cmp.Or(o.MaxConnections, 8192)
+	o.DefaultTimeout = cmp.Or(o.DefaultTimeout, 5*time.Second)
+	o.MaxTimeout = cmp.Or(o.MaxTimeout, time.Minute)
+	o.ShutdownGrace = cmp.Or(o.ShutdownGrace, 10*time.Second)
 	if o.MaxValueBytes < 0 || o.MaxInflight < 0 || o.MaxConnections < 0 || o.ShutdownGrace < 0 || o.DrainDelay < 0 {
 		return o, errors.New("httpapi: MaxValueBytes, MaxInflight, MaxConnections, ShutdownGrace and DrainDelay must not be negative")
 	}
@@ -312,11 +313,4 @@ func (o Options) withDefaults() (Options, error) {
 		return o, errors.New("httpapi: DefaultTimeout must be between 1ms and MaxTimeout")
 	}
 	return o, nil
-}
-
-func setDefault[T comparable](v *T, d T) {
-	var zero T
-	if *v == zero {
-		*v = d
-	}
 }

@@ -251,7 +251,7 @@ func setTyped(_ *paramScope, p *params, value string) error { return setBool(&p.
 func setTimeout(c *paramScope, p *params, value string) error {
 	d, err := words.ParseDuration(value)
 	if err != nil || d < minTimeout || d > c.maxTimeout {
-		return fmt.Errorf("must be a duration from %s to %s, such as 750ms", formatLimit(minTimeout), formatLimit(c.maxTimeout))
+		return fmt.Errorf("must be a duration from %s to %s, such as 750ms", words.DurationLimit(minTimeout), words.DurationLimit(c.maxTimeout))
 	}
 	p.timeout = d
 	return nil
@@ -260,7 +260,7 @@ func setTimeout(c *paramScope, p *params, value string) error {
 func setTTL(_ *paramScope, p *params, value string) error {
 	d, err := words.ParseDuration(value)
 	if err != nil || d < minTTL || d > maxTTL {
-		return fmt.Errorf("must be a duration from %s to %s, such as 1h or 30d", formatLimit(minTTL), formatLimit(maxTTL))
+		return fmt.Errorf("must be a duration from %s to %s, such as 1h or 30d", words.DurationLimit(minTTL), words.DurationLimit(maxTTL))
 	}
 	p.ttl = d
 	return p.checkOneExpiry()

@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"starling/internal/certs"
+	"starling/internal/sleep"
 	"starling/server/auth"
 )
 
@@ -165,10 +166,7 @@ func (c *http1Conn) SetReadDeadline(t time.Time) error {
 	default:
 	}
 	if !t.IsZero() && time.Until(t) < 0 {
-		select {
-		case c.expired <- struct{}{}:
-		default:
-		}
+		sleep.Wake(c.expired)
 	}
 	return c.Conn.SetReadDeadline(t)
 }

@@ -38,7 +38,7 @@ var entityTags = regexp.MustCompile(`^(\*|(W/)?"[^"]*"([ \t]*,[ \t]*(W/)?"[^"]*"
 func setWait(_ *paramScope, p *params, value string) error {
 	d, err := words.ParseDuration(value)
 	if err != nil || d < minTimeout || d > client.MaxWait {
-		return fmt.Errorf("must be a duration from %s to %s, such as 30s; to wait longer, repeat the request", formatLimit(minTimeout), formatLimit(client.MaxWait))
+		return fmt.Errorf("must be a duration from %s to %s, such as 30s; to wait longer, repeat the request", words.DurationLimit(minTimeout), words.DurationLimit(client.MaxWait))
 	}
 	p.wait = d
 	return nil

@@ -123,7 +123,7 @@ func (f fold) Apply(m Mutation, at Target) (Update, error) {
 	for _, p := range parts {
 		if !c.Covers(p.Dot) {
 			value = f.join(value, p.parsed)
-			s.ExpiresMS = laterExpiry(s.ExpiresMS, p.ExpiresMS)
+			s.ExpiresMS = object.LaterExpiry(s.ExpiresMS, p.ExpiresMS)
 		}
 	}
 	var kept []version.Dot

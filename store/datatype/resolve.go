@@ -156,20 +156,12 @@ func byAge(s, t *object.Sibling) int {
 
 // newerSibling returns the newer of two siblings, with the later of their expiry times.
 func newerSibling(s, t object.Sibling) object.Sibling {
-	expiresMS := laterExpiry(s.ExpiresMS, t.ExpiresMS)
+	expiresMS := object.LaterExpiry(s.ExpiresMS, t.ExpiresMS)
 	if byAge(&t, &s) > 0 {
 		s = t
 	}
 	s.ExpiresMS = expiresMS
 	return s
-}
-
-// laterExpiry returns the later of two expiry times, where 0 means never.
-func laterExpiry(aMS, bMS int64) int64 {
-	if aMS == 0 || bMS == 0 {
-		return 0
-	}
-	return max(aMS, bMS)
 }
 
 // supersedingVector returns a vector that covers c and every sibling of o except those in kept.

@@ -1,6 +1,7 @@
 package object
 
 import (
+	"cmp"
 	"math"
 	"slices"
 
@@ -14,6 +15,11 @@ import (
 type Ref struct {
 	Partition   uint32
 	Bucket, Key string
+}
+
+// Compare orders keys as the store does: by partition, then by bucket, then by key.
+func (r Ref) Compare(other Ref) int {
+	return cmp.Or(cmp.Compare(r.Partition, other.Partition), cmp.Compare(r.Bucket, other.Bucket), cmp.Compare(r.Key, other.Key))
 }
 
 // OpID identifies a put across all of its retries. The zero OpID means that the put has no ID, and
@@ -441,4 +447,12 @@ type Operation struct {
 	Tag uint64
 	// Record is supplied by the caller and is opaque to the store.
 	Record []byte
+}
+
+// LaterExpiry returns the later of two expiry times, where 0 means never.
+func LaterExpiry(aMS, bMS int64) int64 {
+	if aMS == 0 || bMS == 0 {
+		return 0
+	}
+	return max(aMS, bMS)
 }

@@ -14,6 +14,7 @@ import (
 	"starling/client"
 	"starling/gossip/state"
 	"starling/internal/rpc"
+	"starling/internal/sleep"
 	"starling/ring"
 	"starling/server/health/diagnosis"
 )
@@ -108,12 +109,7 @@ func (o *Observer) awaitNextRound(ctx context.Context, last time.Time, interval 
 }
 
 // Kick requests an immediate round without waiting for it.
-func (o *Observer) Kick() {
-	select {
-	case o.kick <- struct{}{}:
-	default:
-	}
-}
+func (o *Observer) Kick() { sleep.Wake(o.kick) }
 
 // peers returns the other members that are not removed.
 func (o *Observer) peers(m state.Map) []state.Member {

@@ -117,21 +117,13 @@ func (c state) sibling(dot version.Dot, nowMS int64) object.Sibling {
 	isEmpty := true
 	for _, l := range c.generations {
 		if len(l.entries) > 0 {
-			s.ExpiresMS, isEmpty = laterExpiry(s.ExpiresMS, l.expiresMS), false
+			s.ExpiresMS, isEmpty = object.LaterExpiry(s.ExpiresMS, l.expiresMS), false
 		}
 	}
 	if isEmpty && c.floor == (timestamp{}) {
 		s.ModifiedMS = emptiedMS
 	}
 	return s
-}
-
-// laterExpiry returns the later of two expiry times, where 0 means never.
-func laterExpiry(aMS, bMS int64) int64 {
-	if aMS == 0 || bMS == 0 {
-		return 0
-	}
-	return max(aMS, bMS)
 }
 
 // join returns the least upper bound of a and b.

@@ -89,7 +89,7 @@ func (c state) read(nowMS int64) (v Value) {
 		case v.Kind == None:
 			v.Kind, v.ExpiresMS, v.IsExpiryDefault, entries = l.kind, l.expiresMS, l.isExpiryDefault, l.entries
 		case v.Kind == l.kind:
-			if laterExpiry(v.ExpiresMS, l.expiresMS) != v.ExpiresMS {
+			if object.LaterExpiry(v.ExpiresMS, l.expiresMS) != v.ExpiresMS {
 				v.ExpiresMS, v.IsExpiryDefault = l.expiresMS, l.isExpiryDefault
 			}
 			entries = slices.Concat(entries, l.entries)

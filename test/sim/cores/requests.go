@@ -6,7 +6,6 @@ import (
 	"slices"
 	"strconv"
 
-	"starling/antientropy/purge"
 	"starling/coordinator/quorum"
 	"starling/ring"
 	"starling/store/datatype"
@@ -27,7 +26,7 @@ type response struct {
 func (w *world) key(bucket, name string) *key {
 	p := ring.Partition(bucket, name, partitions)
 	ref := object.Ref{Partition: uint32(p), Bucket: bucket, Key: name}
-	i, found := slices.BinarySearchFunc(w.keys[p], ref, func(k *key, ref object.Ref) int { return purge.CompareRefs(k.ref, ref) })
+	i, found := slices.BinarySearchFunc(w.keys[p], ref, func(k *key, ref object.Ref) int { return k.ref.Compare(ref) })
 	if !found {
 		w.keys[p] = slices.Insert(w.keys[p], i, &key{ref: ref})
 	}

@@ -1,6 +1,7 @@
 package wire
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -113,21 +114,21 @@ func (o Options) withDefaults() (*Options, error) {
 	if o.Versions == (Versions{}) {
 		o.Versions = Versions{Min: MinVersion, Max: MaxVersion}
 	}
-	orDefault(&o.QueueBytes, DefaultQueueBytes)
-	orDefault(&o.MaxPending, DefaultMaxPending)
-	orDefault(&o.MaxInFlight, DefaultMaxInFlight)
-	orDefault(&o.MaxInFlightBytes, DefaultMaxInFlightBytes)
-	orDefault(&o.MaxServerInFlight, DefaultMaxServerInFlight)
-	orDefault(&o.MaxServerInFlightBytes, DefaultMaxServerInFlightBytes)
-	orDefault(&o.MaxConns, DefaultMaxConns)
-	orDefault(&o.PingInterval, DefaultPingInterval)
-	orDefault(&o.LivenessTimeout, max(DefaultLivenessTimeout, 2*o.PingInterval))
-	orDefault(&o.BusyPingInterval, DefaultBusyPingInterval)
-	orDefault(&o.BusyLivenessTimeout, max(DefaultBusyLivenessTimeout, 2*o.BusyPingInterval))
-	orDefault(&o.PrefaceTimeout, DefaultPrefaceTimeout)
-	orDefault(&o.DialTimeout, DefaultDialTimeout)
-	orDefault(&o.DrainTimeout, DefaultDrainTimeout)
-	orDefault(&o.maxPayload, MaxPayload)
+	o.QueueBytes = cmp.Or(o.QueueBytes, DefaultQueueBytes)
+	o.MaxPending = cmp.Or(o.MaxPending, DefaultMaxPending)
+	o.MaxInFlight = cmp.Or(o.MaxInFlight, DefaultMaxInFlight)
+	o.MaxInFlightBytes = cmp.Or(o.MaxInFlightBytes, DefaultMaxInFlightBytes)
+	o.MaxServerInFlight = cmp.Or(o.MaxServerInFlight, DefaultMaxServerInFlight)
+	o.MaxServerInFlightBytes = cmp.Or(o.MaxServerInFlightBytes, DefaultMaxServerInFlightBytes)
+	o.MaxConns = cmp.Or(o.MaxConns, DefaultMaxConns)
+	o.PingInterval = cmp.Or(o.PingInterval, DefaultPingInterval)
+	o.LivenessTimeout = cmp.Or(o.LivenessTimeout, max(DefaultLivenessTimeout, 2*o.PingInterval))
+	o.BusyPingInterval = cmp.Or(o.BusyPingInterval, DefaultBusyPingInterval)
+	o.BusyLivenessTimeout = cmp.Or(o.BusyLivenessTimeout, max(DefaultBusyLivenessTimeout, 2*o.BusyPingInterval))
+	o.PrefaceTimeout = cmp.Or(o.PrefaceTimeout, DefaultPrefaceTimeout)
+	o.DialTimeout = cmp.Or(o.DialTimeout, DefaultDialTimeout)
+	o.DrainTimeout = cmp.Or(o.DrainTimeout, DefaultDrainTimeout)
+	o.maxPayload = cmp.Or(o.maxPayload, MaxPayload)
 	if o.Dial == nil {
 		d := &net.Dialer{KeepAlive: -1} // the protocol has its own pings
 		o.Dial = func(ctx context.Context, addr string) (net.Conn, error) {
@@ -157,13 +158,6 @@ func (o *Options) check() error {
 		return fmt.Errorf("wire: BusyLivenessTimeout (%v) must be at least twice BusyPingInterval (%v)", o.BusyLivenessTimeout, o.BusyPingInterval)
 	}
 	return nil
-}
-
-func orDefault[T comparable](v *T, d T) {
-	var zero T
-	if *v == zero {
-		*v = d
-	}
 }
 
 // preface returns the preface that this node currently sends.
