@@ -8,6 +8,7 @@ import (
 
 	"starling/internal/rpc/rpctest"
 	"starling/ring"
+	"starling/ring/ringtest"
 	"starling/store/object"
 	"starling/store/replica"
 	"starling/store/version"
@@ -117,7 +118,7 @@ func (w *world) settledParts() (parts []int) {
 // not.
 func TestConditionsForRestartingAnAbandonedPartition(t *testing.T) {
 	inPlan := func(w *world, p int, i int) bool { return slices.Contains(w.current().Placement(p).Pending, w.IDs[i]) }
-	old := func(w *world, i int) { w.views[i].set(ring.NewView(w.ringOf(5), settledEverywhere)) }
+	old := func(w *world, i int) { w.views[i].set(ringtest.NewView(w.ringOf(5), settledEverywhere)) }
 	for name, tc := range map[string]struct {
 		hinder func(w *world, f *Bootstrapper)
 		// settles says whether a partition does.

@@ -11,6 +11,7 @@ import (
 
 	"starling/internal/rpc/rpctest"
 	"starling/ring"
+	"starling/ring/ringtest"
 	"starling/store/object"
 	"starling/store/version"
 )
@@ -43,7 +44,7 @@ func TestBootstrapCopiesKeysThatOnlyOneOwnerHolds(t *testing.T) {
 			}
 			// Only what an owner of that partition held can be asked for.
 			holder := w.IDs[(int(ref.Key[6]-'0')+10*int(ref.Key[5]-'0')+100*int(ref.Key[4]-'0'))%3]
-			if !slices.Contains(ring.NewView(w.ringOf(3), func(ring.NodeID, int) bool { return true }).Placement(int(ref.Partition)).Owners, holder) {
+			if !slices.Contains(ringtest.NewView(w.ringOf(3), func(ring.NodeID, int) bool { return true }).Placement(int(ref.Partition)).Owners, holder) {
 				continue
 			}
 			want++
@@ -108,7 +109,7 @@ func TestMinorityOfOwnersCannotCompleteABootstrap(t *testing.T) {
 func TestStaleRingIsRefreshedBeforeMarkingInSync(t *testing.T) {
 	inWorld(t, 4, func(t *testing.T, w *world) {
 		before := w.pending()
-		old := ring.NewView(w.ringOf(3), func(ring.NodeID, int) bool { return true })
+		old := ringtest.NewView(w.ringOf(3), func(ring.NodeID, int) bool { return true })
 		w.views[1].set(old)
 		w.fill(1)
 		if w.seen.calls["pull"] != 0 && w.pending() < before {
@@ -155,7 +156,7 @@ func TestFailedPullMarksNothingInSync(t *testing.T) {
 // A partition that stopped being pending while it was pulled is not settled.
 func TestOnlyPendingPartitionsAreMarkedInSync(t *testing.T) {
 	inWorld(t, 4, func(t *testing.T, w *world) {
-		without := ring.NewView(w.ringOf(3), func(ring.NodeID, int) bool { return true })
+		without := ringtest.NewView(w.ringOf(3), func(ring.NodeID, int) bool { return true })
 		w.forge = func(*PullPage) { w.views[3].set(without) } // the ring forgets the newcomer meanwhile
 		w.fill(1)
 		if len(w.settled) > 0 {
@@ -182,7 +183,7 @@ func TestPullWithoutProgressEnds(t *testing.T) {
 func TestOutgoingNodeClearsItsBit(t *testing.T) {
 	inWorld(t, 5, func(t *testing.T, w *world) {
 		self := w.IDs[0]
-		v := ring.NewView(w.ringOf(5), func(ring.NodeID, int) bool { return true })
+		v := ringtest.NewView(w.ringOf(5), func(ring.NodeID, int) bool { return true })
 		outgoing := v.Outgoing(self)
 		if len(outgoing) == 0 {
 			t.Fatal("nobody is outgoing: the test is empty")
@@ -196,7 +197,7 @@ func TestOutgoingNodeClearsItsBit(t *testing.T) {
 		})
 		// The others go by another ring: they may be about to give up their votes
 		// too.
-		other := ring.NewViewAtEpoch(w.ringOf(5), 9, func(ring.NodeID, int) bool { return true })
+		other := ringtest.NewViewAtEpoch(w.ringOf(5), 9, func(ring.NodeID, int) bool { return true })
 		for _, view := range w.views[1:] {
 			view.set(other)
 		}

@@ -13,6 +13,7 @@ import (
 
 	"starling/internal/rpc/rpctest"
 	"starling/ring"
+	"starling/ring/ringtest"
 	"starling/store/object"
 )
 
@@ -232,7 +233,7 @@ func TestNoBumpWhileDataMoves(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			inPurgeWorld(t, 5, nil, func(w *purgeWorld) {
 				v := w.nodes[w.IDs[0]].view.View()
-				moving := ring.NewViewAtEpoch(v.Ring(), v.Epoch(), func(id ring.NodeID, p int) bool {
+				moving := ringtest.NewViewAtEpoch(v.Ring(), v.Epoch(), func(id ring.NodeID, p int) bool {
 					return settled(slices.Contains(v.Placement(p).Owners, id), id, p)
 				})
 				for _, x := range w.nodes {

@@ -12,6 +12,7 @@ import (
 	"starling/antientropy/purge"
 	"starling/internal/throttle"
 	"starling/ring"
+	"starling/ring/ringtest"
 	"starling/store"
 	"starling/store/object"
 )
@@ -354,7 +355,7 @@ func TestReport(t *testing.T) {
 		if len(r.Pairs) != want || want == 0 {
 			t.Errorf("%d pairs, want %d", len(r.Pairs), want)
 		}
-		v := ring.NewView(c.Ring, func(id ring.NodeID, _ int) bool { return id != n.id })
+		v := ringtest.NewView(c.Ring, func(id ring.NodeID, _ int) bool { return id != n.id })
 		n.setView(v)
 		if r, _ = n.x.HandleReport(t.Context()); len(r.Pairs) != 0 || r.Bootstrapping != want/2 {
 			t.Errorf("%d pairs and %d partitions to fill, want 0 and %d", len(r.Pairs), r.Bootstrapping, want/2)

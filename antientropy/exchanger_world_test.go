@@ -15,6 +15,7 @@ import (
 	"starling/internal/clustertest"
 	"starling/internal/waittest"
 	"starling/ring"
+	"starling/ring/ringtest"
 	"starling/store"
 	"starling/store/merkle"
 	"starling/store/object"
@@ -147,7 +148,7 @@ func newExCluster(t *testing.T, shape clustertest.Options, opts ExchangerOptions
 		c.nodes = append(c.nodes, &exNode{c: c, id: n.ID, store: n.Store, Replica: n.Replica, opts: opts})
 		c.flying[n.ID] = map[ring.NodeID]int{}
 	}
-	c.view = ring.NewView(c.Ring, settledEverywhere)
+	c.view = ringtest.NewView(c.Ring, settledEverywhere)
 	c.SetView(c.view)
 	c.Net.Intercept(c.intercept)
 	return c
@@ -166,7 +167,7 @@ func (c *exCluster) newest() *ring.View {
 func (c *exCluster) epoch() *ring.View {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.view = ring.NewViewAtEpoch(c.Ring, c.view.Epoch()+1, settledEverywhere)
+	c.view = ringtest.NewViewAtEpoch(c.Ring, c.view.Epoch()+1, settledEverywhere)
 	return c.view
 }
 

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"starling/ring"
+	"starling/ring/ringtest"
 )
 
 // pairsOf counts the pairs of a ledger that match.
@@ -32,7 +33,7 @@ func newLedger(t testing.TB, nodes, parts int) (*ledger, *ring.View) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	v := ring.NewView(r, settledEverywhere)
+	v := ringtest.NewView(r, settledEverywhere)
 	l := &ledger{self: nodeID(0), interval: 10 * time.Second, periodic: true}
 	l.update(v, 0)
 	for _, p := range l.peers {
@@ -175,9 +176,9 @@ func TestProofInvalidation(t *testing.T) {
 				l.recordComparison(5, peer, p, false)
 			}
 		}, false},
-		"same view, new epoch": {func(l *ledger, v *ring.View) { l.update(ring.NewViewAtEpoch(v.Ring(), 9, settledEverywhere), 5) }, true},
+		"same view, new epoch": {func(l *ledger, v *ring.View) { l.update(ringtest.NewViewAtEpoch(v.Ring(), 9, settledEverywhere), 5) }, true},
 		"no owner any more, then one again": {func(l *ledger, v *ring.View) {
-			l.update(ring.NewView(v.Ring(), func(id ring.NodeID, _ int) bool { return id != peer }), 5)
+			l.update(ringtest.NewView(v.Ring(), func(id ring.NodeID, _ int) bool { return id != peer }), 5)
 			l.update(v, 6)
 			l.observePeer(6, peer, true, 1)
 		}, false},
@@ -296,11 +297,11 @@ func TestRepairEndsAfterItsPairsAreRemoved(t *testing.T) {
 	if err := l.startRepair(1, time.Time{}, RepairRequest{Node: nodeID(1)}); err != nil || !l.repair.running() {
 		t.Fatal(err)
 	}
-	l.update(ring.NewView(v.Ring(), func(id ring.NodeID, p int) bool { return id != nodeID(1) || p < 2 }), 2)
+	l.update(ringtest.NewView(v.Ring(), func(id ring.NodeID, p int) bool { return id != nodeID(1) || p < 2 }), 2)
 	if s := l.repair.status(); !s.Running || s.PairsTotal != 1 {
 		t.Errorf("with one pair left: %+v", s)
 	}
-	l.update(ring.NewView(v.Ring(), func(id ring.NodeID, _ int) bool { return id != nodeID(1) }), 3)
+	l.update(ringtest.NewView(v.Ring(), func(id ring.NodeID, _ int) bool { return id != nodeID(1) }), 3)
 	if s := l.repair.status(); s.Running || s.PairsTotal != 0 {
 		t.Errorf("with none left: %+v", s)
 	}

@@ -12,6 +12,7 @@ import (
 	"starling/internal/clustertest"
 	"starling/internal/rpc/rpctest"
 	"starling/ring"
+	"starling/ring/ringtest"
 	"starling/store"
 )
 
@@ -20,7 +21,7 @@ import (
 func (w *parted) leaverView(epoch uint64, settled func(targets []ring.NodeID, id ring.NodeID) bool) *ring.View {
 	w.t.Helper()
 	r := clustertest.NewRing(w.t, w.Ring.Config(), len(w.IDs), w.old.id)
-	return ring.NewViewAtEpoch(r, epoch, func(id ring.NodeID, p int) bool { return settled(r.Targets(p), id) })
+	return ringtest.NewViewAtEpoch(r, epoch, func(id ring.NodeID, p int) bool { return settled(r.Targets(p), id) })
 }
 
 // inLeaving is inParted where the first node leaves, its votes gone, and others

@@ -13,6 +13,7 @@ import (
 
 	"starling/internal/rpc/rpctest"
 	"starling/ring"
+	"starling/ring/ringtest"
 	"starling/store"
 	"starling/store/object"
 	"starling/store/replica"
@@ -144,7 +145,7 @@ func TestNoDropDuringTransfer(t *testing.T) {
 			inParted(t, nil, func(t *testing.T, w *parted) {
 				w.scatter(rand.New(rand.NewPCG(1, 3)), 200)
 				r := w.ringOf(5)
-				w.everybody(ring.NewView(r, func(id ring.NodeID, p int) bool { return settled(r.Targets(p), id) }))
+				w.everybody(ringtest.NewView(r, func(id ring.NodeID, p int) bool { return settled(r.Targets(p), id) }))
 				w.run(10 * time.Second)
 				if left := w.left(); len(left) != len(w.away) || len(w.seen.calls) != 0 {
 					t.Errorf("%v left of %v, %v", left, w.away, w.seen.calls)
@@ -164,7 +165,7 @@ func TestDropsAreBatchedWhileOtherPartitionsMove(t *testing.T) {
 		time.Sleep(3 * time.Second) // The first round finds nothing.
 		w.scatter(rand.New(rand.NewPCG(1, 3)), 200)
 		r := w.ringOf(5)
-		w.everybody(ring.NewView(r, func(id ring.NodeID, p int) bool {
+		w.everybody(ringtest.NewView(r, func(id ring.NodeID, p int) bool {
 			return slices.Contains(r.Targets(p), id) && (slices.Contains(w.away, p) || id == w.old.id)
 		}))
 		if time.Sleep(transferInterval / 2); len(w.left()) != len(w.away) {

@@ -10,6 +10,7 @@ import (
 
 	"starling/internal/rpc/rpctest"
 	"starling/ring"
+	"starling/ring/ringtest"
 	"starling/store/object"
 	"starling/store/version"
 )
@@ -158,7 +159,7 @@ func TestNoWriteIsLostDuringBootstrap(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				w := newWorld(t, 4)
 				s := &sim{w: w, rng: rand.New(rand.NewPCG(seed, 5)), settled: map[int]bool{}}
-				old := ring.NewView(w.ringOf(3), settledEverywhere)
+				old := ringtest.NewView(w.ringOf(3), settledEverywhere)
 				for _, v := range w.views {
 					v.set(old)
 				}

@@ -16,6 +16,7 @@ import (
 	"starling/internal/rpc/rpctest"
 	"starling/internal/waittest"
 	"starling/ring"
+	"starling/ring/ringtest"
 	"starling/store/object"
 	"starling/store/replica"
 	"starling/store/version"
@@ -128,7 +129,7 @@ func (w *world) current() *ring.View {
 	defer w.mu.Unlock()
 	makeView := announcedView
 	if w.unannounced {
-		makeView = ring.NewViewAtEpoch
+		makeView = ringtest.NewViewAtEpoch
 	}
 	return makeView(w.ringOf(len(w.IDs)), w.epoch, func(id ring.NodeID, p int) bool {
 		if id == w.self() {
@@ -138,10 +139,10 @@ func (w *world) current() *ring.View {
 	})
 }
 
-// announcedView is like [ring.NewViewAtEpoch], but every target has announced the
+// announcedView is like [ringtest.NewViewAtEpoch], but every target has announced the
 // partitions that it has to fill.
 func announcedView(r *ring.Ring, epoch uint64, settled func(ring.NodeID, int) bool) *ring.View {
-	v := ring.NewViewAtEpoch(r, epoch, settled)
+	v := ringtest.NewViewAtEpoch(r, epoch, settled)
 	return ring.NextView(v, r, epoch, func(id ring.NodeID) ring.MemberPartitions {
 		var held state.Bits
 		for p := range r.Config().Partitions {

@@ -8,6 +8,7 @@ import (
 
 	"starling/internal/clustertest"
 	"starling/ring"
+	"starling/ring/ringtest"
 	"starling/store"
 	"starling/store/object"
 	"starling/store/replica"
@@ -18,7 +19,7 @@ import (
 func leavingView(t *testing.T, n int, held func(id ring.NodeID, p int) bool, leavers ...ring.NodeID) *ring.View {
 	t.Helper()
 	r := clustertest.NewRing(t, ring.Config{Partitions: testPartitions, Replicas: 3}, n, leavers...)
-	return ring.NewView(r, func(id ring.NodeID, p int) bool {
+	return ringtest.NewView(r, func(id ring.NodeID, p int) bool {
 		if slices.Contains(leavers, id) {
 			return held(id, p)
 		}

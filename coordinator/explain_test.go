@@ -6,6 +6,7 @@ import (
 	"testing/synctest"
 
 	"starling/ring"
+	"starling/ring/ringtest"
 )
 
 func TestExplainShowsWhatEveryNodeHolds(t *testing.T) {
@@ -77,7 +78,7 @@ func TestStatusReportsTransferAndLeaveProgress(t *testing.T) {
 			}
 		})
 		r := ringOf(t, 4)
-		c.nodes[c.IDs[0]].replica.SetView(ring.NewView(r, func(id ring.NodeID, _ int) bool { return id != nodeID(0) }))
+		c.nodes[c.IDs[0]].replica.SetView(ringtest.NewView(r, func(id ring.NodeID, _ int) bool { return id != nodeID(0) }))
 		all := c.nodes[c.IDs[1]].Statuses(t.Context())
 		want := NodeStatus{Pending: r.Load(nodeID(0)), TransferDone: 5, TransferTotal: 7, Leaving: waits}
 		if want.Pending == 0 || all[c.IDs[0]] != want || all[c.IDs[2]] != (NodeStatus{}) {

@@ -10,6 +10,7 @@ import (
 	"starling/internal/clustertest"
 	"starling/internal/rpc"
 	"starling/ring"
+	"starling/ring/ringtest"
 	"starling/store"
 	"starling/store/replica"
 )
@@ -130,7 +131,7 @@ func TestLeavingOwnerStoresHintsForItsOwnPuts(t *testing.T) {
 		c := newLeavingCluster(t, 4, leaver)
 		newcomer := c.owners("k")[0] // holds nothing yet
 		r := c.latest.Ring()
-		filling := ring.NewView(r, func(id ring.NodeID, _ int) bool { return id != newcomer })
+		filling := ringtest.NewView(r, func(id ring.NodeID, _ int) bool { return id != newcomer })
 		done := c.latest
 		c.latest = filling
 		c.SetView(filling)

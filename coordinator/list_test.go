@@ -15,6 +15,7 @@ import (
 
 	"starling/internal/rpc"
 	"starling/ring"
+	"starling/ring/ringtest"
 	"starling/store"
 	"starling/store/bucket"
 	"starling/store/datatype"
@@ -330,7 +331,7 @@ func TestListRetriesAfterStaleRing(t *testing.T) {
 		}
 		r := ringOf(t, 5)
 		// Half of the partitions were taken from their first owner.
-		next := ring.NewView(r, func(id ring.NodeID, p int) bool {
+		next := ringtest.NewView(r, func(id ring.NodeID, p int) bool {
 			targets := r.Targets(p)
 			return slices.Contains(targets, id) && (p%2 == 0 || id != targets[0])
 		})

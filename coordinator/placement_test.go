@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"starling/ring"
+	"starling/ring/ringtest"
 	"starling/store"
 	"starling/store/object"
 	"starling/store/replica"
@@ -46,7 +47,7 @@ func TestPendingReplicasIncreaseWriteQuorum(t *testing.T) {
 		c := newCluster(t, 4, nil)
 		newcomer := c.IDs[3]
 		r := ringOf(t, 4)
-		v := ring.NewView(r, func(id ring.NodeID, p int) bool {
+		v := ringtest.NewView(r, func(id ring.NodeID, p int) bool {
 			return id != newcomer && (slices.Contains(r.Targets(p), id) || slices.Contains(r.Targets(p), newcomer))
 		})
 		c.latest = v
@@ -79,7 +80,7 @@ func TestOutgoingReplicasIncreaseWriteQuorum(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 4, nil)
 		r := ringOf(t, 4)
-		c.latest = ring.NewView(r, func(ring.NodeID, int) bool { return true })
+		c.latest = ringtest.NewView(r, func(ring.NodeID, int) bool { return true })
 		c.SetView(c.latest)
 		outgoing := c.placement("k").Outgoing
 		if len(outgoing) != 1 {
@@ -160,7 +161,7 @@ func (h *churn) change() {
 
 // view is the one in force.
 func (h *churn) view() *ring.View {
-	return ring.NewViewAtEpoch(h.ring, h.epoch, func(id ring.NodeID, p int) bool { return slices.Contains(h.ring.Targets(p), id) })
+	return ringtest.NewViewAtEpoch(h.ring, h.epoch, func(id ring.NodeID, p int) bool { return slices.Contains(h.ring.Targets(p), id) })
 }
 
 // refreshed is a node's membership.

@@ -15,6 +15,7 @@ import (
 	"starling/coordinator/breaker"
 	"starling/internal/clustertest"
 	"starling/ring"
+	"starling/ring/ringtest"
 	"starling/store/bucket"
 	"starling/store/datatype"
 	"starling/store/datatype/crdt"
@@ -173,7 +174,7 @@ func TestProvisionalVotesDoNotKeepWaitingForAnOwnerThatIsDown(t *testing.T) {
 func TestPendingNodeDoesNotReplaceOwnerVote(t *testing.T) {
 	withRegisters(t, func(t *testing.T, c *cluster, owners []ring.NodeID) {
 		settled := []ring.NodeID{owners[0], owners[1], c.others("k")[0]}
-		c.latest = ring.NewView(c.latest.Ring(), func(id ring.NodeID, _ int) bool { return slices.Contains(settled, id) })
+		c.latest = ringtest.NewView(c.latest.Ring(), func(id ring.NodeID, _ int) bool { return slices.Contains(settled, id) })
 		c.nodes[owners[0]].replica.SetView(c.latest)
 		c.setFault(settled[1], refused)
 		c.mustPut(owners[0], putReq("k", "three of four", agreed))

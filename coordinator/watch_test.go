@@ -17,6 +17,7 @@ import (
 	"starling/internal/rpc"
 	"starling/internal/rpc/rpctest"
 	"starling/ring"
+	"starling/ring/ringtest"
 	"starling/store"
 	"starling/store/bucket"
 	"starling/store/datatype"
@@ -344,7 +345,7 @@ func TestWatchWritesBack(t *testing.T) {
 func TestWatchWritesBackForPendingReplica(t *testing.T) {
 	withWatchers(t, 10, func(t *testing.T, c *watchCluster) {
 		r := ringOf(t, 5)
-		c.latest = ring.NewView(r, func(id ring.NodeID, p int) bool {
+		c.latest = ringtest.NewView(r, func(id ring.NodeID, p int) bool {
 			return id != c.owners[0] && (slices.Contains(r.Targets(p), id) || id == c.at)
 		})
 		c.SetView(c.latest)

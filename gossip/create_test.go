@@ -147,7 +147,7 @@ func (w *nursery) start(addr string) {
 				w.founded++
 				s := testSettings()
 				s.Cluster[1] = byte(w.founded)
-				return NewCluster(s, state.Member{ID: id, Name: id.String(), Weight: 100, Boot: 1})
+				return state.NewCluster(s, state.Member{ID: id, Name: id.String(), Weight: 100, Boot: 1})
 			}})
 		if err != nil {
 			return // it was stopped

@@ -175,27 +175,3 @@ func TestJoinRejectsIncompatibleCluster(t *testing.T) {
 		}
 	}
 }
-
-func TestNewClusterAppliesDefaults(t *testing.T) {
-	self := state.Member{ID: nodeID(1), Name: "n1", Weight: 100, Boot: 1}
-	a, err := NewCluster(state.Settings{}, self)
-	if err != nil {
-		t.Fatal(err)
-	}
-	b, err := NewCluster(state.Settings{Partitions: 64, Replicas: 1}, self)
-	if err != nil {
-		t.Fatal(err)
-	}
-	if a.Settings.Partitions != 1024 || a.Settings.Replicas != 3 || b.Settings.Partitions != 64 || b.Settings.Replicas != 1 {
-		t.Fatalf("got %v and %v", a.Settings, b.Settings)
-	}
-	if a.Settings.Cluster == b.Settings.Cluster || a.Settings.Secret == b.Settings.Secret || a.Settings.Secret == [32]byte{} {
-		t.Fatal("cluster IDs or secrets are not random")
-	}
-	if r, _ := a.Member(self.ID); r.State != state.Active || r.InSync.Count() != 1024 {
-		t.Fatalf("got %+v", r)
-	}
-	if _, err := NewCluster(state.Settings{Partitions: 3}, self); !errors.Is(err, state.ErrSettings) {
-		t.Fatalf("3 partitions: %v", err)
-	}
-}

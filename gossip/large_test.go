@@ -21,7 +21,7 @@ var largeNodes = flag.Int("large", 100, "the number of nodes in TestLargeCluster
 func TestLargeCluster(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n, net := *largeNodes, newNetwork(t)
-		partitions := max(DefaultPartitions, ring.PartitionsFor(n))
+		partitions := max(1024, ring.PartitionsFor(n)) // at least the default
 		nodes := grown(t, net, n, partitions)
 		t.Logf("%d nodes, %d partitions, a map of %d kB; all costs are those of one node", n, partitions, len(nodes[0].disk.Append(nil))/1000)
 

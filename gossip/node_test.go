@@ -162,7 +162,7 @@ func (d *node) foundWith(s state.Settings) {
 	d.t.Helper()
 	self := d.self
 	self.Boot = 1
-	m, err := NewCluster(s, self)
+	m, err := state.NewCluster(s, self)
 	if err != nil {
 		d.t.Fatal(err)
 	}

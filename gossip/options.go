@@ -68,7 +68,7 @@ type Options struct {
 	// LostLog indicates that the node's store may have lost acknowledged writes. If it is set, the
 	// first record that this start publishes clears all in-sync bits. See [state.Map.WithLogLoss].
 	LostLog bool
-	// Map is the most recently saved map, or the result of [Join] or [NewCluster]. It must have
+	// Map is the most recently saved map, or the result of [Join] or [state.NewCluster]. It must have
 	// settings.
 	Map state.Map
 	// Save persists a map. It is called synchronously for every change, and never concurrently.

@@ -34,7 +34,7 @@ func TestRealSockets(t *testing.T) {
 		self.RPC = self.Name + ":4701"
 		if i == 0 {
 			var err error
-			if m, err = NewCluster(testSettings(), self); err != nil {
+			if m, err = state.NewCluster(testSettings(), self); err != nil {
 				t.Fatal(err)
 			}
 		} else {
@@ -100,7 +100,7 @@ func rebind(t *testing.T, addr string) {
 
 func TestCloseReleasesTheAddress(t *testing.T) {
 	self := state.Member{ID: nodeID(1), Name: "n1", Weight: 100, Boot: 1}
-	m, err := NewCluster(testSettings(), self)
+	m, err := state.NewCluster(testSettings(), self)
 	if err != nil {
 		t.Fatal(err)
 	}

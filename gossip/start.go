@@ -1,7 +1,6 @@
 package gossip
 
 import (
-	crand "crypto/rand"
 	"errors"
 	"fmt"
 	"math/rand/v2"
@@ -10,35 +9,6 @@ import (
 	"starling/gossip/state"
 	"starling/ring"
 )
-
-// Default settings for a new cluster.
-const (
-	DefaultPartitions = 1024
-	DefaultReplicas   = 3
-)
-
-// NewCluster returns the map of a new cluster whose only member, self, is active and in sync for
-// every partition. Zero fields of s get defaults: a random cluster ID and secret,
-// DefaultPartitions, DefaultReplicas and this build's hash version. NewCluster does not save the
-// map.
-func NewCluster(s state.Settings, self state.Member) (state.Map, error) {
-	if s.Cluster == [16]byte{} {
-		_, _ = crand.Read(s.Cluster[:]) // never fails
-	}
-	if s.Secret == [32]byte{} {
-		_, _ = crand.Read(s.Secret[:])
-	}
-	if s.Partitions == 0 {
-		s.Partitions = DefaultPartitions
-	}
-	if s.Replicas == 0 {
-		s.Replicas = DefaultReplicas
-	}
-	if s.HashVersion == 0 {
-		s.HashVersion = state.HashVersion
-	}
-	return state.NewCluster(s, self)
-}
 
 // New creates this node's record for the current start and binds the gossip address. If the node is
 // a new member or the only member, the record is added to the map and saved immediately. Otherwise
@@ -155,7 +125,7 @@ func withStartRecord(m state.Map, self state.Member, replace ring.NodeID) (state
 			return m, staleDataDirError(self, fmt.Sprintf("the node has been started %d times, but this directory counts only %d starts", old.Boot, self.Boot))
 		}
 		if old.Version >= self.Version {
-			// NewCluster has already used the first version of this start.
+			// state.NewCluster has already used the first version of this start.
 			self.Version = old.Version + 1
 		}
 		self.State, self.InSync, self.Epoch, self.Starts, self.SavedEpoch = old.State, old.InSync, old.Epoch, old.Starts, old.SavedEpoch

@@ -322,3 +322,39 @@ func BenchmarkNew(b *testing.B) {
 		})
 	}
 }
+
+// Move describes how the targets of one partition differ between two rings.
+type Move struct {
+	Partition int
+	Added     []NodeID // targets only in the new ring, in its preference order
+	Removed   []NodeID // targets only in the old ring, in its preference order
+}
+
+// Diff returns a Move for each partition whose set of targets differs between the two rings, in
+// ascending partition order. It returns nil if the rings have different partition counts, because
+// their partitions are not comparable.
+func Diff(from, to *Ring) []Move {
+	if from.cfg.Partitions != to.cfg.Partitions {
+		return nil
+	}
+	var moves []Move
+	for p := range from.cfg.Partitions {
+		added := without(to.Targets(p), from.Targets(p))
+		removed := without(from.Targets(p), to.Targets(p))
+		if len(added)+len(removed) > 0 {
+			moves = append(moves, Move{Partition: p, Added: added, Removed: removed})
+		}
+	}
+	return moves
+}
+
+// without returns the elements of a that are not in b, or nil if there are none.
+func without(a, b []NodeID) []NodeID {
+	var rest []NodeID
+	for _, id := range a {
+		if !slices.Contains(b, id) {
+			rest = append(rest, id)
+		}
+	}
+	return rest
+}

@@ -101,24 +101,6 @@ type View struct {
 	logLosses  map[int]LogLoss
 }
 
-// NewView calls [NewViewAtEpoch] with epoch 0.
-func NewView(r *Ring, inSync func(id NodeID, p int) bool) *View { return NewViewAtEpoch(r, 0, inSync) }
-
-// NewViewAtEpoch computes the placements of all partitions, calling inSync once for each member and
-// partition. The epoch is part of every placement hash, so raising it makes replicas reject
-// requests that were routed under an earlier epoch.
-func NewViewAtEpoch(r *Ring, epoch uint64, inSync func(id NodeID, p int) bool) *View {
-	return NextView(nil, r, epoch, func(id NodeID) MemberPartitions {
-		b := make(bitset, (r.cfg.Partitions+7)/8)
-		for p := range r.cfg.Partitions {
-			if inSync(id, p) {
-				b.set(p)
-			}
-		}
-		return MemberPartitions{InSync: b}
-	})
-}
-
 // NextView returns the view of ring r, calling partitionsOf to get the state of each member. It
 // recomputes only the placements that differ from prev, which may be nil. If nothing has changed,
 // it returns prev.
@@ -295,7 +277,8 @@ func (v *View) CountLogLosses(minLoss LogLoss) (n int) {
 // Ring returns the view's ring.
 func (v *View) Ring() *Ring { return v.ring }
 
-// Epoch returns the view's epoch. See [NewViewAtEpoch].
+// Epoch returns the view's epoch. The epoch is part of every placement hash, so raising it makes
+// replicas reject requests that were routed under an earlier epoch.
 func (v *View) Epoch() uint64 { return v.epoch }
 
 // Placement returns the placement of partition p. It does not allocate.
@@ -428,7 +411,6 @@ func hashAnnouncement(hash uint64, id NodeID, announcement uint64) uint64 {
 // bitset is a set of small integers.
 type bitset []byte
 
-func (b bitset) set(i int)      { b[i/8] |= 1 << (i % 8) }
 func (b bitset) get(i int) bool { return i/8 < len(b) && b[i/8]>>(i%8)&1 != 0 }
 
 // elementsBelow iterates over the elements of the set that are less than end.

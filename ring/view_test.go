@@ -335,3 +335,20 @@ func TestMajorityIsTheSmallestNumberThatOverlaps(t *testing.T) {
 		}
 	}
 }
+
+// NewView and NewViewAtEpoch match the functions of package ringtest, which these tests cannot import.
+func NewView(r *Ring, inSync func(id NodeID, p int) bool) *View { return NewViewAtEpoch(r, 0, inSync) }
+
+func NewViewAtEpoch(r *Ring, epoch uint64, inSync func(id NodeID, p int) bool) *View {
+	return NextView(nil, r, epoch, func(id NodeID) MemberPartitions {
+		b := make(bitset, (r.cfg.Partitions+7)/8)
+		for p := range r.cfg.Partitions {
+			if inSync(id, p) {
+				b.set(p)
+			}
+		}
+		return MemberPartitions{InSync: b}
+	})
+}
+
+func (b bitset) set(i int) { b[i/8] |= 1 << (i % 8) }

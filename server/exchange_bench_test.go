@@ -8,6 +8,7 @@ import (
 
 	"starling/antientropy"
 	"starling/ring"
+	"starling/ring/ringtest"
 	"starling/store"
 	"starling/store/merkle"
 	"starling/store/object"
@@ -38,7 +39,7 @@ func benchReplicas(b *testing.B) (mine, theirs *benchReplica) {
 	if err != nil {
 		b.Fatal(err)
 	}
-	view := ring.NewView(r, func(ring.NodeID, int) bool { return true })
+	view := ringtest.NewView(r, func(ring.NodeID, int) bool { return true })
 	replicas := make([]*benchReplica, len(ids))
 	for i, id := range ids {
 		s, err := store.Open(store.Options{Dir: "data", FS: vfs.NewMem(), Durability: store.None, FreeFloorBytes: -1})

@@ -14,6 +14,7 @@ import (
 	"starling/coordinator"
 	"starling/internal/rpc"
 	"starling/ring"
+	"starling/ring/ringtest"
 	"starling/store"
 	"starling/store/object"
 	"starling/store/replica"
@@ -64,7 +65,7 @@ func newListWorld(b *testing.B) (*listWorld, *coordinator.Lister) {
 	targets := func(id ring.NodeID, p int) bool {
 		return r.Targets(p)[0] == id || r.Targets(p)[1] == id || r.Targets(p)[2] == id
 	}
-	w.view = ring.NewView(r, targets)
+	w.view = ringtest.NewView(r, targets)
 	ctx, stop := context.WithCancel(context.Background())
 	var running sync.WaitGroup
 	b.Cleanup(func() { stop(); running.Wait() })

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"iter"
 	"math/rand/v2"
 	"slices"
 	"sync"
@@ -289,3 +290,46 @@ func size(t testing.TB, fs vfs.FS, name string) int64 {
 }
 
 func key(i int) string { return fmt.Sprintf("key-%04d", i) }
+
+// LeafKeys iterates over the keys in one Merkle leaf of a partition, ordered by bucket and key. It
+// uses a snapshot from the start of the iteration, and stops at the first error.
+func (s *Store) LeafKeys(partition uint32, leaf uint16) iter.Seq2[object.Ref, error] {
+	start, end := leafRange(partition, leaf, object.Ref{})
+	return func(yield func(object.Ref, error) bool) {
+		s.scan(partition, start, end, func(key, _ []byte) error {
+			ref, err := parseIndexKey(key)
+			if err != nil {
+				return err
+			}
+			if !yield(ref, nil) {
+				return errStop
+			}
+			return nil
+		}, func(err error) { yield(object.Ref{}, err) })
+	}
+}
+
+// Checkpoint writes a snapshot of the store to dir, which must not exist and must be on the same
+// file system. Files are hard-linked where possible. A store opened from the checkpoint has the
+// same ID and appears to have shut down uncleanly, so it uses new actors. There must be no
+// concurrent writes, or the copied log may have a hole.
+func (s *Store) Checkpoint(dir string) error {
+	if !s.gate.enter() {
+		return ErrClosed
+	}
+	defer s.gate.leave()
+	if err := s.db.Checkpoint(dir, pebble.WithFlushedWAL()); err != nil {
+		return wrap("writing a checkpoint", err)
+	}
+	s.metaMu.Lock()
+	defer s.metaMu.Unlock()
+	save := func(name string, value []byte) error {
+		var f slotFile
+		err := f.open(s.opts.FS, dir, name)
+		if err == nil {
+			err = f.save(value)
+		}
+		return errors.Join(err, f.close())
+	}
+	return wrap("writing a checkpoint", errors.Join(save(positionsName, positionSet{}.encode()), save(recordsName, s.encodeRecords())))
+}

@@ -108,7 +108,7 @@ func TestClosedStoreRejectsCalls(t *testing.T) {
 	wantError(t, err, ErrClosed)
 	_, err = s.LoadMeta("m")
 	wantError(t, err, ErrClosed)
-	for _, err := range []error{s.SaveMeta("m", nil), s.SetCluster([16]byte{1}), s.DropPartition(1), s.Checkpoint("c")} {
+	for _, err := range []error{s.SaveMeta("m", nil), s.SetCluster([16]byte{1}), s.DropPartition(1)} {
 		wantError(t, err, ErrClosed)
 	}
 	seen := false

@@ -64,31 +64,6 @@ func (s *Store) DropPartition(partition uint32) error {
 	return nil
 }
 
-// Checkpoint writes a snapshot of the store to dir, which must not exist and must be on the same
-// file system. Files are hard-linked where possible. A store opened from the checkpoint has the
-// same ID and appears to have shut down uncleanly, so it uses new actors. There must be no
-// concurrent writes, or the copied log may have a hole.
-func (s *Store) Checkpoint(dir string) error {
-	if !s.gate.enter() {
-		return ErrClosed
-	}
-	defer s.gate.leave()
-	if err := s.db.Checkpoint(dir, pebble.WithFlushedWAL()); err != nil {
-		return wrap("writing a checkpoint", err)
-	}
-	s.metaMu.Lock()
-	defer s.metaMu.Unlock()
-	save := func(name string, value []byte) error {
-		var f slotFile
-		err := f.open(s.opts.FS, dir, name)
-		if err == nil {
-			err = f.save(value)
-		}
-		return errors.Join(err, f.close())
-	}
-	return wrap("writing a checkpoint", errors.Join(save(positionsName, positionSet{}.encode()), save(recordsName, s.encodeRecords())))
-}
-
 // leafValueBytes is the size of the value of a leaf row.
 const leafValueBytes = 16
 

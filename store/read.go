@@ -197,24 +197,6 @@ func (s *Store) Scan(partition uint32, after object.Ref) iter.Seq2[object.Entry,
 	}
 }
 
-// LeafKeys iterates over the keys in one Merkle leaf of a partition, ordered by bucket and key. It
-// uses a snapshot from the start of the iteration, and stops at the first error.
-func (s *Store) LeafKeys(partition uint32, leaf uint16) iter.Seq2[object.Ref, error] {
-	start, end := leafRange(partition, leaf, object.Ref{})
-	return func(yield func(object.Ref, error) bool) {
-		s.scan(partition, start, end, func(key, _ []byte) error {
-			ref, err := parseIndexKey(key)
-			if err != nil {
-				return err
-			}
-			if !yield(ref, nil) {
-				return errStop
-			}
-			return nil
-		}, func(err error) { yield(object.Ref{}, err) })
-	}
-}
-
 // leafRange returns the key range of a leaf's index rows that sort after the given Ref, or of all
 // of them for the zero Ref.
 func leafRange(partition uint32, leaf uint16, after object.Ref) (start, end []byte) {

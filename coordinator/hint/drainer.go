@@ -159,16 +159,6 @@ func (d *Drainer) Replay(target ring.NodeID) (int64, error) {
 	return pending, nil
 }
 
-// Pending returns the number and total size of the hints on this node, including those in flight
-// and those that are unreadable. Both are 0 once every hint is durable elsewhere.
-func (d *Drainer) Pending() (hints, bytes int64) {
-	for _, total := range d.opts.Store.HintTotals() {
-		hints += total.Hints
-		bytes += total.Bytes
-	}
-	return hints, bytes
-}
-
 // Targets returns the status of each node that has hints here, and of each member that has had any
 // since this node started. The result is sorted by node ID.
 func (d *Drainer) Targets() []Target {

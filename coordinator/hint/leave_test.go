@@ -83,6 +83,15 @@ func (w *world) emptied(within time.Duration) {
 		waittest.Reason(func() string { return fmt.Sprintf("%d hints are left: %+v", w.store.left(), w.drainer.Targets()) }))
 }
 
+// storedHints returns the number and total size of the hints in the drainer's store.
+func (w *world) storedHints() (hints, bytes int64) {
+	for _, total := range w.drainer.opts.Store.HintTotals() {
+		hints += total.Hints
+		bytes += total.Bytes
+	}
+	return hints, bytes
+}
+
 func TestHintsMoveWhenTheNodeLeaves(t *testing.T) {
 	inLeavingWorld(t, func(w *world, m *mover) {
 		w.hints(nodeID(1), 100, 100)
@@ -90,7 +99,7 @@ func TestHintsMoveWhenTheNodeLeaves(t *testing.T) {
 		w.cluster.setDown(nodeID(1), true)
 		w.start()
 		time.Sleep(time.Minute)
-		hints, bytes := w.drainer.Pending()
+		hints, bytes := w.storedHints()
 		if hints != 100 || bytes == 0 || m.moved() != 0 {
 			t.Fatalf("%d hints of %d bytes are left, %d moved, by a node that stays", hints, bytes, m.moved())
 		}
@@ -103,7 +112,7 @@ func TestHintsMoveWhenTheNodeLeaves(t *testing.T) {
 		if n := len(w.cluster.deliveries()); n != 20 {
 			t.Errorf("%d deliveries, want 20: those of the target that is up", n)
 		}
-		if hints, bytes := w.drainer.Pending(); hints != 0 || bytes != 0 {
+		if hints, bytes := w.storedHints(); hints != 0 || bytes != 0 {
 			t.Errorf("%d hints of %d bytes are left", hints, bytes)
 		}
 		if got := w.target(nodeID(1)); got.State != Idle || got.Delivered != 100 {

@@ -161,7 +161,7 @@ func TestBucketsMoveNoData(t *testing.T) {
 	changed := m
 	changed.Buckets = nil
 	next, err := changed.ViewFrom(v)
-	if err != nil || next != v || !m.SameRing(changed) {
+	if err != nil || next != v || !m.sameRing(changed) {
 		t.Errorf("another view or ring, %v", err)
 	}
 }

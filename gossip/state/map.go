@@ -508,11 +508,6 @@ func (m Map) ViewFrom(prev *ring.View) (*ring.View, error) {
 	return v.WithPartitionsInDoubt(m.partitionsInDoubt(v)).WithLogLosses(m.logLosses(v)), nil
 }
 
-// SameRing reports whether both maps produce the same ring. In-sync bits are ignored.
-func (m Map) SameRing(o Map) bool {
-	return m.Settings.Ring() == o.Settings.Ring() && slices.Equal(m.ringMembers(), o.ringMembers())
-}
-
 // ringMembers returns the non-removed members as input for ring.New, sorted by ID.
 func (m Map) ringMembers() []ring.Member {
 	before := m.predecessors()

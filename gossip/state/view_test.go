@@ -50,7 +50,7 @@ func TestViewFromReusesTheRing(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if v2.Ring() != v.Ring() || !m.SameRing(bits) {
+	if v2.Ring() != v.Ring() || !m.sameRing(bits) {
 		t.Error("settled bits alone made a new ring")
 	}
 	if len(v2.Placement(0).Owners) != 1 {
@@ -68,7 +68,7 @@ func TestViewFromReusesTheRing(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if v2.Ring() == v.Ring() || m.SameRing(changed) {
+		if v2.Ring() == v.Ring() || m.sameRing(changed) {
 			t.Errorf("%s changed, the ring did not", what)
 		}
 	}
@@ -83,4 +83,9 @@ func TestViewNeedsACluster(t *testing.T) {
 	if _, err := m.View(); !errors.Is(err, ErrSettings) {
 		t.Fatalf("unknown hash version: %v", err)
 	}
+}
+
+// sameRing reports whether both maps produce the same ring. In-sync bits are ignored.
+func (m Map) sameRing(o Map) bool {
+	return m.Settings.Ring() == o.Settings.Ring() && slices.Equal(m.ringMembers(), o.ringMembers())
 }

@@ -80,9 +80,6 @@ func OpenAuthority(dir string) (*Authority, error) {
 	return nil, fmt.Errorf("%s does not contain a PKCS #8 ECDSA key that matches a certificate in %s", path, CAFile)
 }
 
-// Certificate returns the CA certificate that is currently used for signing.
-func (a *Authority) Certificate() *x509.Certificate { return a.cert }
-
 // Rotate generates a new CA key and certificate and uses them for signing from now on. Every ca.crt
 // continues to trust the old CA until [Authority.DropOld] is called.
 func (a *Authority) Rotate(lifetime time.Duration) error {

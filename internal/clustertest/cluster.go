@@ -20,6 +20,7 @@ import (
 	"starling/internal/rpc"
 	"starling/internal/rpc/rpctest"
 	"starling/ring"
+	"starling/ring/ringtest"
 	"starling/store/replica"
 	"starling/store/storetest"
 )
@@ -110,7 +111,7 @@ func NewRing(t testing.TB, config ring.Config, n int, leaving ...ring.NodeID) *r
 // StableView returns a view with no transfers in progress, in which each partition is owned by
 // exactly its target nodes.
 func StableView(r *ring.Ring, epoch uint64) *ring.View {
-	return ring.NewViewAtEpoch(r, epoch, func(id ring.NodeID, p int) bool { return slices.Contains(r.Targets(p), id) })
+	return ringtest.NewViewAtEpoch(r, epoch, func(id ring.NodeID, p int) bool { return slices.Contains(r.Targets(p), id) })
 }
 
 // SetView gives every node the same view.

@@ -44,7 +44,7 @@
 //     with the encoding of its messages.
 //  6. A panic in a handler fails the request but does not crash the node.
 //  7. A node that is shutting down completes its running requests and rejects new ones. No
-//     caller gets [ErrUnknown], provided that the running requests finish within DrainTimeout.
+//     caller gets [ErrUnknown], provided that the running requests finish before the drain times out.
 //
 // # Versions
 //

@@ -41,9 +41,6 @@ var (
 	ErrUntrustedPeer, ErrRejectedByPeer = wire.ErrUntrustedPeer, wire.ErrRejectedByPeer
 )
 
-// WrongClusterError is the concrete type of errors that match [ErrWrongCluster].
-type WrongClusterError = wire.WrongClusterError
-
 // ErrorClass classifies an error by whether the request may have taken effect and whether it can be
 // retried.
 type ErrorClass uint8

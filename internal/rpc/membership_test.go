@@ -7,6 +7,7 @@ import (
 	"testing"
 	"time"
 
+	"starling/internal/rpc/internal/wire"
 	"starling/ring"
 )
 
@@ -55,7 +56,7 @@ func TestOtherCluster(t *testing.T) {
 	_, err := greetMethod.CallAt(short(t), stranger, addr, ring.NodeID{}, "")
 	wantErr(t, err, ErrWrongCluster, ErrUnreachable)
 	certain(t, err)
-	var wrong *WrongClusterError
+	var wrong *wire.WrongClusterError
 	if !errors.As(err, &wrong) || wrong.Local != o.Cluster || wrong.Remote != testCluster {
 		t.Errorf("got %v", err)
 	}

@@ -55,13 +55,9 @@ type Options struct {
 	// MaxServerInFlight and MaxServerInFlightBytes limit the number and size of running requests
 	// across all peers. They may be exceeded by a small share that is reserved for each connection.
 	MaxServerInFlight, MaxServerInFlightBytes int
-	// If nothing is received on a connection for PingInterval, a ping is sent. If nothing is
-	// received for LivenessTimeout, the connection is closed. BusyPingInterval and
-	// BusyLivenessTimeout apply instead while calls are pending.
-	PingInterval, LivenessTimeout, BusyPingInterval, BusyLivenessTimeout time.Duration
-	// DialTimeout limits the time to connect and exchange prefaces. DrainTimeout limits how long
-	// Serve waits for running requests during shutdown.
-	DialTimeout, DrainTimeout time.Duration
+	// While calls are pending, a ping is sent if a connection receives nothing for BusyPingInterval, and
+	// the connection is closed if it receives nothing for BusyLivenessTimeout.
+	BusyPingInterval, BusyLivenessTimeout time.Duration
 }
 
 // MisdirectedCall describes a connection from a node of another cluster that expected Member at
@@ -128,13 +124,11 @@ func (t *Transport) wireOptions(metrics *wire.Metrics) wire.Options {
 		Certs: o.Certs, Admit: o.Admit, OnAuthFailure: o.OnAuthFailure, RequiresTLS: requiresTLS,
 		QueueBytes: o.QueueBytes, MaxPending: o.MaxPending, MaxInFlight: o.MaxInFlight,
 		MaxServerInFlight: o.MaxServerInFlight, MaxServerInFlightBytes: o.MaxServerInFlightBytes,
-		PingInterval: o.PingInterval, LivenessTimeout: o.LivenessTimeout,
 		BusyPingInterval: o.BusyPingInterval, BusyLivenessTimeout: o.BusyLivenessTimeout,
-		DialTimeout: o.DialTimeout, DrainTimeout: o.DrainTimeout,
 	}
 }
 
-// Serve handles requests from peers on ln until ctx is done. It then waits up to DrainTimeout for
+// Serve handles requests from peers on ln until ctx is done. It then waits a limited time for
 // running requests to finish, and returns nil after all its goroutines have exited. Serve may be
 // called only once.
 func (t *Transport) Serve(ctx context.Context, ln net.Listener) error {

@@ -18,6 +18,7 @@ import (
 	"starling/internal/rpc"
 	"starling/internal/rpc/rpctest"
 	"starling/ring"
+	"starling/ring/ringtest"
 	"starling/server/backup/archive"
 	"starling/store"
 	"starling/store/bucket"
@@ -77,7 +78,7 @@ func (w *world) store(i int) *store.Store { return w.members[i].opts.Replica.Sto
 func (w *world) newEpoch(leaving ring.NodeID) {
 	w.epoch++
 	r := clustertest.NewRing(w.t, w.Ring.Config(), len(w.IDs), leaving)
-	v := ring.NewViewAtEpoch(r, w.epoch, func(id ring.NodeID, _ int) bool { return id != w.id(3) && id != w.id(4) })
+	v := ringtest.NewViewAtEpoch(r, w.epoch, func(id ring.NodeID, _ int) bool { return id != w.id(3) && id != w.id(4) })
 	for _, s := range append(w.members, w.runner) {
 		s.opts.Replica.SetView(v)
 	}

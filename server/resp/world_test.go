@@ -23,6 +23,7 @@ import (
 	"starling/gossip/state"
 	"starling/internal/rpc"
 	"starling/ring"
+	"starling/ring/ringtest"
 	"starling/server/auth"
 	"starling/server/health/traffic"
 	"starling/store/bucket"
@@ -73,7 +74,7 @@ func inWorld(t *testing.T, set func(*Options), test func(w *world)) {
 		}
 		ctx, stop := context.WithCancel(t.Context())
 		w := &world{
-			t: t, view: ring.NewView(r, func(ring.NodeID, int) bool { return true }), dialled: make(chan net.Conn), stop: stop,
+			t: t, view: ringtest.NewView(r, func(ring.NodeID, int) bool { return true }), dialled: make(chan net.Conn), stop: stop,
 			objects: map[object.Ref]object.Object{}, broken: map[string]error{},
 			buckets: bucket.Registry{
 				{Name: "atomic", Properties: bucket.Properties{Mode: datatype.Linearizable, TTL: time.Minute, MaxValueBytes: 16}},

@@ -67,12 +67,6 @@ func (t *Tree) leavesOf(inner int) []Node { return t.leaves[inner*Fanout : (inne
 // Root returns the root node, which is the sum of all leaves.
 func (t *Tree) Root() Node { return t.root }
 
-// Inner returns inner node i, for 0 <= i < Fanout.
-func (t *Tree) Inner(i int) Node { return t.inner[i] }
-
-// Leaf returns leaf i, for 0 <= i < Leaves.
-func (t *Tree) Leaf(i int) Node { return t.leaves[i] }
-
 // Digest is a salted 32-bit hash of a node. Two different nodes have the same digest with
 // probability 2^-32, independently for each salt.
 type Digest uint32

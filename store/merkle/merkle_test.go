@@ -120,14 +120,14 @@ func TestNodesAreSumsOfTheirLeaves(t *testing.T) {
 	for i := range Fanout {
 		var inner Node
 		for j := range Fanout {
-			leaf := tree.Leaf(i*Fanout + j)
+			leaf := tree.leaves[i*Fanout+j]
 			if leaf.Keys != uint64(len(w[uint16(i*Fanout+j)])) {
 				t.Fatalf("leaf %d counts %d keys", i*Fanout+j, leaf.Keys)
 			}
 			inner = inner.Plus(leaf)
 		}
-		if tree.Inner(i) != inner {
-			t.Fatalf("inner node %d is %+v, want %+v", i, tree.Inner(i), inner)
+		if tree.inner[i] != inner {
+			t.Fatalf("inner node %d is %+v, want %+v", i, tree.inner[i], inner)
 		}
 		root = root.Plus(inner)
 	}

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"starling/ring"
+	"starling/ring/ringtest"
 	"starling/store"
 	"starling/store/bucket"
 	"starling/store/object"
@@ -38,7 +39,7 @@ func ringOf(t *testing.T, n int, leavers ...int) *ring.Ring {
 
 // resting is the view in which the targets are settled, and nobody else.
 func resting(r *ring.Ring) *ring.View {
-	return ring.NewView(r, func(id ring.NodeID, p int) bool { return slices.Contains(r.Targets(p), id) })
+	return ringtest.NewView(r, func(id ring.NodeID, p int) bool { return slices.Contains(r.Targets(p), id) })
 }
 
 // dropping returns a store that calls drop before it drops a partition.
@@ -79,8 +80,8 @@ func TestDropPartitionRequiresNonOwner(t *testing.T) {
 func TestDropPartitionRejectsPendingAndOutgoingReplicas(t *testing.T) {
 	ringOfFour := ringOf(t, 4)
 	for name, v := range map[string]*ring.View{
-		"pending":  ring.NewView(ringOfFour, func(id ring.NodeID, p int) bool { return id != ringOfFour.Targets(p)[0] }),
-		"outgoing": ring.NewView(ringOfFour, func(ring.NodeID, int) bool { return true }),
+		"pending":  ringtest.NewView(ringOfFour, func(id ring.NodeID, p int) bool { return id != ringOfFour.Targets(p)[0] }),
+		"outgoing": ringtest.NewView(ringOfFour, func(ring.NodeID, int) bool { return true }),
 	} {
 		pl := v.Placement(0)
 		ids := append(slices.Clone(pl.Pending), pl.Outgoing...)

@@ -15,7 +15,6 @@ import (
 	"time"
 
 	api "starling/client"
-	"starling/gossip"
 	"starling/gossip/state"
 	"starling/ring"
 	"starling/store"
@@ -27,7 +26,7 @@ var large = flag.Int("large", 100, "the number of nodes in TestLargeCluster")
 func TestLargeCluster(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n := *large
-		partitions := max(gossip.DefaultPartitions, ring.PartitionsFor(n))
+		partitions := max(1024, ring.PartitionsFor(n)) // at least the default
 		c := New(t, Options{Settings: []string{fmt.Sprint("STARLING_PARTITIONS=", partitions), "STARLING_JOIN=" + ip(1) + ":4701"}})
 		defer c.StopAll()
 		t.Logf("%d whole nodes, %d partitions; all costs are those of one node", n, partitions)

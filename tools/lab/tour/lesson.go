@@ -1,14 +1,20 @@
 package tour
 
 import (
+	"context"
 	"embed"
 	"errors"
 	"fmt"
 	"regexp"
+	"slices"
 	"strconv"
 	"strings"
+	"time"
 
+	"starling/client"
+	"starling/internal/sleep"
 	"starling/tools/lab"
+	"starling/tools/lab/demo"
 )
 
 //go:embed lessons
@@ -149,3 +155,38 @@ func (s step) check(output string) error {
 
 // letter returns the label of choice i.
 func letter(i int) string { return string(rune('a' + i)) }
+
+// stepsFor returns the lesson's steps with {key} substituted for this cluster. Key placement
+// differs between clusters.
+func (l Lesson) stepsFor(ctx context.Context, d *demo.Demo) ([]step, error) {
+	if l.keyPrefix == "" {
+		return l.steps, nil
+	}
+	for n := 1; n < 1000; n++ {
+		key := fmt.Sprint(l.keyPrefix, n)
+		var p client.Placement
+		if err := lab.GetJSON(ctx, d.Endpoints()[0]+"/v1/ring/"+key, &p); err != nil {
+			return nil, err
+		}
+		if slices.Sort(p.Owners); slices.Equal(p.Owners, []string{"n1", "n2", "n3"}) {
+			steps, r := slices.Clone(l.steps), strings.NewReplacer("{key}", key)
+			for i, s := range steps {
+				steps[i].prose, steps[i].command = r.Replace(s.prose), r.Replace(s.command)
+			}
+			return steps, nil
+		}
+	}
+	return nil, fmt.Errorf("no key in %s is owned by n1, n2 and n3", l.keyPrefix)
+}
+
+// run executes the step's command and checks its assertions.
+func (s step) run(ctx context.Context, d *demo.Demo) (output string, err error) {
+	for deadline := time.Now().Add(time.Minute); ; {
+		if output, err = d.Run(ctx, s.command); err == nil {
+			err = s.check(output)
+		}
+		if err == nil || !s.repeat || time.Now().After(deadline) || sleep.For(ctx, 250*time.Millisecond) != nil {
+			return output, err
+		}
+	}
+}
