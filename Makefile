@@ -330,8 +330,6 @@ bench.memory: ## five minutes of overload with a memory limit of 256 MiB; needs 
 bench.soak: ## resource use during an hour of mixed load while nodes come and go
 bench.quiet-day: ## two hours of ordinary load and maintenance: no alert may fire
 bench.grow: ## nodes join, leave, are replaced and removed under a checked load
-bench.import: ## starling import against individual puts
-bench.list: ## the cost of a page of keys when nine keys in ten were deleted
 bench.converge: ## the time and cost of repair after a node was down
 bench.scrub: ## the duration of a scrub under full load, and its cost to clients
 bench.backup: ## full and incremental backups of a million keys, and a restore
@@ -340,7 +338,7 @@ bench.backup-faults: ## backups while nodes and the S3 server are killed; needs 
 # These are Go tests. The large clusters run on one thread, so that idle threads that spin do not
 # count as CPU time of the nodes.
 MEASURE = $(GOTEST) -tags measure -timeout 0 -v
-GO_BENCHMARKS := bench.large-cluster bench.large-gossip bench.ring bench.ring-balance bench.restart bench.storage
+GO_BENCHMARKS := bench.large-cluster bench.large-gossip bench.ring bench.ring-balance bench.storage
 bench.large-cluster: ## the cost of each of NODES (100) simulated nodes, idle and in changes
 	$(MEASURE) ./test/sim -run '^TestLargeCluster$$' -cpu 1 -large $(NODES) $(TESTFLAGS)
 bench.large-gossip: ## how fast gossip spreads among NODES (100, up to 1,000) nodes
@@ -349,8 +347,6 @@ bench.ring: ## balance, movement and placement time with up to 1,000 members
 	$(GOTEST) ./ring -run '^$$' -bench Large -benchtime 5x -cpu 1 $(TESTFLAGS)
 bench.ring-balance: ## the table of worst-case balance in ring/doc.go
 	$(MEASURE) ./ring -run '^TestSweep$$' $(TESTFLAGS)
-bench.restart: ## how fast a store with a million keys opens after SIGKILL
-	$(MEASURE) ./store -run '^TestMillion$$' $(TESTFLAGS)
 bench.storage: ## the bytes that a store writes for a put and reads for a cold get, with other engine settings
 	$(MEASURE) ./store -run '^TestStorageCosts$$' $(TESTFLAGS)
 

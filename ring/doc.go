@@ -92,8 +92,8 @@
 // "lowest" are the extreme loads of any node in any set, as multiples of the fair share. "join" and
 // "leave" are the average data moved when one more node joins and when one of those nodes+1 leaves,
 // as multiples of the minimum (the load of the joining or leaving node). The last two columns are
-// for a plain greedy algorithm that assigns one partition at a time by hash score. TestSweep
-// reproduces the table.
+// for a plain greedy algorithm that assigns one partition at a time by hash score. To reproduce the
+// table, run "make bench NAME=ring-balance".
 //
 //	   Q  nodes  highest  lowest   join  leave    plain: lowest   join
 //	1024      5    1.043   0.962  1.000  1.000            0.928  1.000
