@@ -1,6 +1,6 @@
 // Package lint has no code of its own. Its tests check the shape of the repository:
 //
-//  1. No import runs upwards between the top-level folders, or between the layers within them.
+//  1. No import runs upwards between the top-level folders, even in tests.
 //  2. Pure packages use no goroutine, clock, randomness, lock or I/O.
 //  3. Each of the main libraries is used in one place.
 //  4. The top level holds the agreed entries and no others.

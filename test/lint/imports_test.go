@@ -8,9 +8,13 @@ import (
 	"testing"
 )
 
-// layers lists the top-level folders from the top down. A package may import from its own layer and
-// from those below it. docs/architecture.md has the same list.
+// layers lists the top-level folders from the top down. A package may import from its own folder and
+// from lower layers. docs/architecture.md has the same list.
 var layers = []string{"test", "cmd", "tools", "server", "antientropy coordinator", "gossip", "config", "internal", "store", "ring client deploy docs"}
+
+// belowAllLayers lists the test helpers that the tests of any layer may import. They must import
+// nothing from this module, so that no dependency on a higher layer can pass through them.
+var belowAllLayers = []string{"internal/skiptest", "internal/waittest"}
 
 // pure packages take events and the time as arguments, and return decisions. They import only each
 // other, the types of package client, and pureLibraries.
@@ -33,12 +37,14 @@ var clock = []string{"After", "AfterFunc", "NewTicker", "NewTimer", "Now", "Sinc
 
 // owners maps a library to the one package that may use it, tests aside.
 var owners = map[string]string{
-	"github.com/cockroachdb/pebble":   "store",
-	"github.com/hashicorp/memberlist": "gossip",
-	"github.com/spf13/viper":          "config",
-	"github.com/spf13/cobra":          "cmd/starling",
-	"github.com/go-chi/chi":           "server/httpapi",
-	"github.com/yuin/gopher-lua":      "server/resp/script",
+	"github.com/cockroachdb/pebble":     "store",
+	"github.com/hashicorp/memberlist":   "gossip",
+	"github.com/spf13/viper":            "config",
+	"github.com/spf13/cobra":            "cmd/starling",
+	"github.com/go-chi/chi":             "server/httpapi",
+	"go.etcd.io/bbolt":                  "tools/importer/source",
+	"github.com/anishathalye/porcupine": "tools/check/linear",
+	"github.com/yuin/gopher-lua":        "server/resp/script",
 }
 
 // fileSystem is the part of Pebble that anyone may use, to give a store another disk.
@@ -59,7 +65,7 @@ func layerOf(pkg string) int {
 }
 
 // checkImport returns the reason why a file of pkg must not import a path, or "" if it may.
-// Packages whose names end in "test" support tests, and the tests of any layer may use them.
+// Packages whose names end in "test" support tests, and only tests may use them.
 func checkImport(pkg string, inTest bool, path string) string {
 	own, isOwn := strings.CutPrefix(path, module+"/")
 	isStandard := !isOwn && !strings.Contains(folderOf(path), ".")
@@ -68,10 +74,12 @@ func checkImport(pkg string, inTest bool, path string) string {
 	switch {
 	case pkg == "client" && !isStandard && !under(own, "client"):
 		return "the client and its tests depend only on the standard library"
-	case isOwn && strings.HasSuffix(own, "test"):
-		if !inTest {
-			return "it is only for tests"
-		}
+	case isOwn && slices.Contains(belowAllLayers, pkg) && own != pkg:
+		return "the tests of every layer use this package"
+	case isOwn && strings.HasSuffix(own, "test") && !inTest:
+		return "it is only for tests"
+	case isOwn && slices.Contains(belowAllLayers, own):
+		return ""
 	case isOwn && folderOf(own) != folderOf(pkg) && layerOf(own) <= layerOf(pkg):
 		return "it is not in a lower layer"
 	case isOwn && isPure && own != "client" && !slices.Contains(pure, own),
@@ -117,6 +125,8 @@ func TestForbiddenImportsAreReported(t *testing.T) {
 		{"store", "starling/coordinator"},
 		{"antientropy", "starling/coordinator/quorum"},
 		{"coordinator", "starling/internal/rpc/rpctest"},
+		{"store/storetest", "starling/internal/rpc/rpctest"},
+		{"internal/waittest", "starling/ring"},
 		{"ring", "math/rand/v2"},
 		{"store/object", "starling/store"},
 		{"client", "github.com/cespare/xxhash/v2"},
