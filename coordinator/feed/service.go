@@ -15,6 +15,7 @@ import (
 	"starling/coordinator"
 	"starling/gossip/state"
 	"starling/internal/rpc"
+	"starling/internal/sleep"
 	"starling/ring"
 	"starling/store"
 	"starling/store/bucket"
@@ -138,12 +139,7 @@ func (s *Service) Run(ctx context.Context) error {
 }
 
 // Kick must be called after the bucket registry has changed. It does not block.
-func (s *Service) Kick() {
-	select {
-	case s.kick <- struct{}{}:
-	default:
-	}
-}
+func (s *Service) Kick() { sleep.Wake(s.kick) }
 
 // confirmFeeds tries to confirm the feeds that are not confirmed yet, and reports whether all now are.
 func (s *Service) confirmFeeds(ctx context.Context) bool {

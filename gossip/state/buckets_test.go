@@ -15,6 +15,7 @@ import (
 
 	"starling/store/bucket"
 	"starling/store/datatype"
+	"starling/store/protofield"
 )
 
 // goldenBuckets is a map with buckets, one declared and one dropped.
@@ -103,7 +104,7 @@ func TestBucketMergeLaws(t *testing.T) {
 
 func TestDecodeRejectsInvalidBuckets(t *testing.T) {
 	empty := []byte{formatV1}
-	field := func(dst []byte, b []byte) []byte { return appendBytes(dst, mapBuckets, b) }
+	field := func(dst []byte, b []byte) []byte { return protofield.AppendBytes(dst, mapBuckets, b) }
 	good := goldenBuckets().Buckets
 	if m, err := Decode(field(empty, good.Append(nil))); err != nil || len(m.Buckets) != 2 {
 		t.Fatalf("buckets alone: %+v, %v", m, err)
@@ -114,7 +115,7 @@ func TestDecodeRejectsInvalidBuckets(t *testing.T) {
 		"order":           field(empty, bucket.Registry{good[1], good[0]}.Append(nil)),
 		"out of bounds":   field(empty, bucket.Registry{{Name: "b", Version: 1, Declared: true, Properties: bucket.Properties{R: 1000}}}.Append(nil)),
 		"twice":           field(field(empty, good.Append(nil)), good.Append(nil)),
-		"before a member": appendBytes(field(empty, good.Append(nil)), mapMember, member(1).append(nil)),
+		"before a member": protofield.AppendBytes(field(empty, good.Append(nil)), mapMember, member(1).append(nil)),
 		"a number":        protowire.AppendVarint(protowire.AppendTag(empty, mapBuckets, protowire.VarintType), 1),
 	} {
 		if m, err := Decode(b); !errors.Is(err, ErrMalformed) {

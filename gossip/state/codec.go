@@ -2,13 +2,12 @@ package state
 
 import (
 	"bytes"
-	"errors"
 	"fmt"
-	"strings"
 
 	"google.golang.org/protobuf/encoding/protowire"
 
 	"starling/store/bucket"
+	"starling/store/protofield"
 )
 
 // A map is encoded as a format byte followed by protobuf fields in ascending order, with zero
@@ -71,94 +70,76 @@ func (m Map) Append(dst []byte) []byte {
 func (m Map) encode(write func([]byte)) {
 	part := []byte{formatV1}
 	if !m.Settings.IsZero() {
-		part = appendBytes(part, mapSettings, m.Settings.append(nil))
+		part = protofield.AppendBytes(part, mapSettings, m.Settings.append(nil))
 	}
 	write(part)
 	var record []byte
 	for _, r := range m.Members {
 		record = r.append(record[:0])
-		part = appendBytes(part[:0], mapMember, record)
+		part = protofield.AppendBytes(part[:0], mapMember, record)
 		write(part)
 	}
 	if len(m.Buckets) > 0 {
-		write(appendBytes(part[:0], mapBuckets, m.Buckets.Append(nil)))
+		write(protofield.AppendBytes(part[:0], mapBuckets, m.Buckets.Append(nil)))
 	}
-	write(appendNumber(part[:0], mapRequired, uint64(m.Required)))
+	write(protofield.AppendNumber(part[:0], mapRequired, uint64(m.Required)))
 }
 
 func (s Settings) append(dst []byte) []byte {
-	dst = appendBytes(dst, settingsCluster, s.Cluster[:])
-	dst = appendNumber(dst, settingsPartitions, uint64(s.Partitions))
-	dst = appendNumber(dst, settingsReplicas, uint64(s.Replicas))
-	dst = appendNumber(dst, settingsHashVersion, uint64(s.HashVersion))
-	dst = appendBytes(dst, settingsSecret, s.Secret[:])
+	dst = protofield.AppendBytes(dst, settingsCluster, s.Cluster[:])
+	dst = protofield.AppendNumber(dst, settingsPartitions, uint64(s.Partitions))
+	dst = protofield.AppendNumber(dst, settingsReplicas, uint64(s.Replicas))
+	dst = protofield.AppendNumber(dst, settingsHashVersion, uint64(s.HashVersion))
+	dst = protofield.AppendBytes(dst, settingsSecret, s.Secret[:])
 	return append(dst, s.extra...)
 }
 
 func (r Member) append(dst []byte) []byte {
-	dst = appendBytes(dst, memberID, r.ID[:])
-	dst = appendText(dst, memberName, r.Name)
-	dst = appendText(dst, memberRPC, r.RPC)
-	dst = appendText(dst, memberHTTP, r.HTTP)
-	dst = appendText(dst, memberGossip, r.Gossip)
-	dst = appendText(dst, memberZone, r.Zone)
-	dst = appendNumber(dst, memberWeight, uint64(r.Weight))
-	dst = appendNumber(dst, memberState, uint64(r.State))
-	dst = appendNumber(dst, memberBoot, r.Boot)
-	dst = appendNumber(dst, memberVersion, r.Version)
+	dst = protofield.AppendBytes(dst, memberID, r.ID[:])
+	dst = protofield.AppendText(dst, memberName, r.Name)
+	dst = protofield.AppendText(dst, memberRPC, r.RPC)
+	dst = protofield.AppendText(dst, memberHTTP, r.HTTP)
+	dst = protofield.AppendText(dst, memberGossip, r.Gossip)
+	dst = protofield.AppendText(dst, memberZone, r.Zone)
+	dst = protofield.AppendNumber(dst, memberWeight, uint64(r.Weight))
+	dst = protofield.AppendNumber(dst, memberState, uint64(r.State))
+	dst = protofield.AppendNumber(dst, memberBoot, r.Boot)
+	dst = protofield.AppendNumber(dst, memberVersion, r.Version)
 	if len(r.InSync) > 0 {
-		dst = appendBytes(dst, memberInSync, r.InSync)
+		dst = protofield.AppendBytes(dst, memberInSync, r.InSync)
 	}
-	dst = appendNumber(dst, memberEpoch, r.Epoch)
+	dst = protofield.AppendNumber(dst, memberEpoch, r.Epoch)
 	if !r.Successor.IsZero() {
-		dst = appendBytes(dst, memberSuccessor, r.Successor[:])
+		dst = protofield.AppendBytes(dst, memberSuccessor, r.Successor[:])
 	}
 	if r.Forced {
-		dst = appendNumber(dst, memberForced, 1)
+		dst = protofield.AppendNumber(dst, memberForced, 1)
 	}
 	if len(r.Starts) > 0 {
-		dst = appendBytes(dst, memberStarts, appendStarts(nil, r.Starts))
+		dst = protofield.AppendBytes(dst, memberStarts, appendStarts(nil, r.Starts))
 	}
-	dst = appendNumber(dst, memberSavedEpoch, r.SavedEpoch)
-	dst = appendNumber(dst, memberFeatures, uint64(r.Features))
-	dst = appendNumber(dst, memberLost, r.Losses.Lost)
-	dst = appendNumber(dst, memberAccepted, r.Losses.Accepted)
+	dst = protofield.AppendNumber(dst, memberSavedEpoch, r.SavedEpoch)
+	dst = protofield.AppendNumber(dst, memberFeatures, uint64(r.Features))
+	dst = protofield.AppendNumber(dst, memberLost, r.Losses.Lost)
+	dst = protofield.AppendNumber(dst, memberAccepted, r.Losses.Accepted)
 	if len(r.Losses.InDoubt) > 0 {
-		dst = appendBytes(dst, memberInDoubt, r.Losses.InDoubt)
+		dst = protofield.AppendBytes(dst, memberInDoubt, r.Losses.InDoubt)
 	}
-	dst = appendNumber(dst, memberInDoubtAt, r.Losses.InDoubtAt)
+	dst = protofield.AppendNumber(dst, memberInDoubtAt, r.Losses.InDoubtAt)
 	if len(r.Prepared) > 0 {
-		dst = appendBytes(dst, memberPrepared, r.Prepared.Append(nil))
+		dst = protofield.AppendBytes(dst, memberPrepared, r.Prepared.Append(nil))
 	}
 	if len(r.Losses.Behind) > 0 {
-		dst = appendBytes(dst, memberBehind, r.Losses.Behind)
+		dst = protofield.AppendBytes(dst, memberBehind, r.Losses.Behind)
 	}
-	dst = appendNumber(dst, memberBehindAt, r.Losses.BehindAt)
-	dst = appendNumber(dst, memberBehindAccepted, r.Losses.BehindAccepted)
+	dst = protofield.AppendNumber(dst, memberBehindAt, r.Losses.BehindAt)
+	dst = protofield.AppendNumber(dst, memberBehindAccepted, r.Losses.BehindAccepted)
 	if len(r.Bootstrapping) > 0 {
-		dst = appendBytes(dst, memberBootstrapping, r.Bootstrapping)
+		dst = protofield.AppendBytes(dst, memberBootstrapping, r.Bootstrapping)
 	}
-	dst = appendNumber(dst, memberBootstrapVersion, r.BootstrapVersion)
-	dst = appendText(dst, memberRestored, r.Restored)
+	dst = protofield.AppendNumber(dst, memberBootstrapVersion, r.BootstrapVersion)
+	dst = protofield.AppendText(dst, memberRestored, r.Restored)
 	return append(dst, r.extra...)
-}
-
-func appendBytes(dst []byte, field protowire.Number, b []byte) []byte {
-	return protowire.AppendBytes(protowire.AppendTag(dst, field, protowire.BytesType), b)
-}
-
-func appendText(dst []byte, field protowire.Number, s string) []byte {
-	if s == "" {
-		return dst
-	}
-	return protowire.AppendString(protowire.AppendTag(dst, field, protowire.BytesType), s)
-}
-
-func appendNumber(dst []byte, field protowire.Number, n uint64) []byte {
-	if n == 0 {
-		return dst
-	}
-	return protowire.AppendVarint(protowire.AppendTag(dst, field, protowire.VarintType), n)
 }
 
 // Decode is the inverse of [Map.Append]. It returns [ErrMalformed] if b is not a canonical encoding
@@ -185,7 +166,7 @@ func decode(b []byte) (Map, error) {
 		return Map{}, fmt.Errorf("unsupported format %d: this build reads format %d", b[0], formatV1)
 	}
 	var m Map
-	extra, err := eachField(b[1:], m.decodeField)
+	extra, err := protofield.ForEach(b[1:], m.decodeField)
 	if err != nil {
 		return Map{}, err
 	}
@@ -205,13 +186,13 @@ func decode(b []byte) (Map, error) {
 	return m, nil
 }
 
-func (m *Map) decodeField(f field) error {
-	switch f.number {
+func (m *Map) decodeField(f protofield.Field) error {
+	switch f.Number {
 	case mapSettings:
-		return m.Settings.decode(f.bytes)
+		return m.Settings.decode(f.Bytes)
 	case mapMember:
 		var r Member
-		if err := r.decode(f.bytes); err != nil {
+		if err := r.decode(f.Bytes); err != nil {
 			return fmt.Errorf("member %d: %w", len(m.Members), err)
 		}
 		if n := len(m.Members); n > 0 && m.Members[n-1].ID.Compare(r.ID) >= 0 {
@@ -224,30 +205,30 @@ func (m *Map) decodeField(f field) error {
 		return nil
 	case mapBuckets:
 		var err error
-		m.Buckets, err = bucket.Decode(f.bytes)
+		m.Buckets, err = bucket.Decode(f.Bytes)
 		return err
 	case mapRequired:
-		m.Required = Features(f.value)
-		return f.checkKind(protowire.VarintType)
+		m.Required = Features(f.Value)
+		return f.CheckKind(protowire.VarintType)
 	}
-	return errUnknown
+	return protofield.ErrUnknown
 }
 
 func (s *Settings) decode(b []byte) error {
-	extra, err := eachField(b, func(f field) error {
-		switch f.number {
+	extra, err := protofield.ForEach(b, func(f protofield.Field) error {
+		switch f.Number {
 		case settingsCluster:
-			return f.fixed(s.Cluster[:])
+			return f.Fixed(s.Cluster[:])
 		case settingsPartitions:
-			return f.number32(&s.Partitions)
+			return f.Uint32(&s.Partitions)
 		case settingsReplicas:
-			return f.number32(&s.Replicas)
+			return f.Uint32(&s.Replicas)
 		case settingsHashVersion:
-			return f.number32(&s.HashVersion)
+			return f.Uint32(&s.HashVersion)
 		case settingsSecret:
-			return f.fixed(s.Secret[:])
+			return f.Fixed(s.Secret[:])
 		}
-		return errUnknown
+		return protofield.ErrUnknown
 	})
 	s.extra = extra
 	if err == nil && len(extra) > MaxExtraBytes {
@@ -260,163 +241,92 @@ func (s *Settings) decode(b []byte) error {
 }
 
 func (r *Member) decode(b []byte) error {
-	extra, err := eachField(b, func(f field) error {
-		switch f.number {
+	extra, err := protofield.ForEach(b, func(f protofield.Field) error {
+		switch f.Number {
 		case memberID:
-			return f.fixed(r.ID[:])
+			return f.Fixed(r.ID[:])
 		case memberName:
-			return f.text(&r.Name)
+			return f.Text(&r.Name)
 		case memberRPC:
-			return f.text(&r.RPC)
+			return f.Text(&r.RPC)
 		case memberHTTP:
-			return f.text(&r.HTTP)
+			return f.Text(&r.HTTP)
 		case memberGossip:
-			return f.text(&r.Gossip)
+			return f.Text(&r.Gossip)
 		case memberZone:
-			return f.text(&r.Zone)
+			return f.Text(&r.Zone)
 		case memberWeight:
-			return f.number32(&r.Weight)
+			return f.Uint32(&r.Weight)
 		case memberState:
 			// Clamp to 255 so that a large value cannot wrap to a valid state. Validate rejects it.
-			r.State = Lifecycle(min(f.value, 255))
-			return f.checkKind(protowire.VarintType)
+			r.State = Lifecycle(min(f.Value, 255))
+			return f.CheckKind(protowire.VarintType)
 		case memberBoot:
-			r.Boot = f.value
-			return f.checkKind(protowire.VarintType)
+			r.Boot = f.Value
+			return f.CheckKind(protowire.VarintType)
 		case memberVersion:
-			r.Version = f.value
-			return f.checkKind(protowire.VarintType)
+			r.Version = f.Value
+			return f.CheckKind(protowire.VarintType)
 		case memberInSync:
-			r.InSync = bytes.Clone(f.bytes)
-			return f.checkKind(protowire.BytesType)
+			r.InSync = bytes.Clone(f.Bytes)
+			return f.CheckKind(protowire.BytesType)
 		case memberEpoch:
-			r.Epoch = f.value
-			return f.checkKind(protowire.VarintType)
+			r.Epoch = f.Value
+			return f.CheckKind(protowire.VarintType)
 		case memberSuccessor:
-			return f.fixed(r.Successor[:])
+			return f.Fixed(r.Successor[:])
 		case memberForced:
-			r.Forced = f.value != 0 // decode's canonical encoding check rejects values above 1
-			return f.checkKind(protowire.VarintType)
+			r.Forced = f.Value != 0 // decode's canonical encoding check rejects values above 1
+			return f.CheckKind(protowire.VarintType)
 		case memberStarts:
 			var err error
-			r.Starts, err = decodeStarts(f.bytes)
+			r.Starts, err = decodeStarts(f.Bytes)
 			return err
 		case memberSavedEpoch:
-			r.SavedEpoch = f.value
-			return f.checkKind(protowire.VarintType)
+			r.SavedEpoch = f.Value
+			return f.CheckKind(protowire.VarintType)
 		case memberLost:
-			r.Losses.Lost = f.value
-			return f.checkKind(protowire.VarintType)
+			r.Losses.Lost = f.Value
+			return f.CheckKind(protowire.VarintType)
 		case memberAccepted:
-			r.Losses.Accepted = f.value
-			return f.checkKind(protowire.VarintType)
+			r.Losses.Accepted = f.Value
+			return f.CheckKind(protowire.VarintType)
 		case memberInDoubtAt:
-			r.Losses.InDoubtAt = f.value
-			return f.checkKind(protowire.VarintType)
+			r.Losses.InDoubtAt = f.Value
+			return f.CheckKind(protowire.VarintType)
 		case memberInDoubt:
-			r.Losses.InDoubt = bytes.Clone(f.bytes)
-			return f.checkKind(protowire.BytesType)
+			r.Losses.InDoubt = bytes.Clone(f.Bytes)
+			return f.CheckKind(protowire.BytesType)
 		case memberPrepared:
 			var err error
-			r.Prepared, err = bucket.Decode(f.bytes)
+			r.Prepared, err = bucket.Decode(f.Bytes)
 			return err
 		case memberBehind:
-			r.Losses.Behind = bytes.Clone(f.bytes)
-			return f.checkKind(protowire.BytesType)
+			r.Losses.Behind = bytes.Clone(f.Bytes)
+			return f.CheckKind(protowire.BytesType)
 		case memberBehindAt:
-			r.Losses.BehindAt = f.value
-			return f.checkKind(protowire.VarintType)
+			r.Losses.BehindAt = f.Value
+			return f.CheckKind(protowire.VarintType)
 		case memberBehindAccepted:
-			r.Losses.BehindAccepted = f.value
-			return f.checkKind(protowire.VarintType)
+			r.Losses.BehindAccepted = f.Value
+			return f.CheckKind(protowire.VarintType)
 		case memberBootstrapping:
-			r.Bootstrapping = bytes.Clone(f.bytes)
-			return f.checkKind(protowire.BytesType)
+			r.Bootstrapping = bytes.Clone(f.Bytes)
+			return f.CheckKind(protowire.BytesType)
 		case memberBootstrapVersion:
-			r.BootstrapVersion = f.value
-			return f.checkKind(protowire.VarintType)
+			r.BootstrapVersion = f.Value
+			return f.CheckKind(protowire.VarintType)
 		case memberRestored:
-			return f.text(&r.Restored)
+			return f.Text(&r.Restored)
 		case memberFeatures:
-			r.Features = Features(f.value)
-			return f.checkKind(protowire.VarintType)
+			r.Features = Features(f.Value)
+			return f.CheckKind(protowire.VarintType)
 		}
-		return errUnknown
+		return protofield.ErrUnknown
 	})
 	if err != nil {
 		return err
 	}
 	r.extra = extra
 	return r.Validate()
-}
-
-// field is one decoded protobuf field. Depending on kind, either value or bytes is set.
-type field struct {
-	number protowire.Number
-	kind   protowire.Type
-	value  uint64
-	bytes  []byte
-}
-
-// errUnknown is returned by a field decoder for a field number that this build does not recognize.
-var errUnknown = errors.New("unknown field")
-
-func (f field) checkKind(kind protowire.Type) error {
-	if f.kind != kind {
-		return fmt.Errorf("field %d has wire type %d, want %d", f.number, f.kind, kind)
-	}
-	return nil
-}
-
-func (f field) fixed(dst []byte) error {
-	if len(f.bytes) != len(dst) {
-		return fmt.Errorf("field %d has %d bytes, want %d", f.number, len(f.bytes), len(dst))
-	}
-	copy(dst, f.bytes)
-	return f.checkKind(protowire.BytesType)
-}
-
-func (f field) text(dst *string) error {
-	*dst = string(f.bytes)
-	return f.checkKind(protowire.BytesType)
-}
-
-func (f field) number32(dst *uint32) error {
-	if f.value > 1<<32-1 {
-		return fmt.Errorf("field %d: value %d does not fit in 32 bits", f.number, f.value)
-	}
-	*dst = uint32(f.value)
-	return f.checkKind(protowire.VarintType)
-}
-
-// eachField calls decode for each field in b. It returns the raw encoding of the fields for which
-// decode returned errUnknown.
-func eachField(b []byte, decode func(field) error) (extra string, err error) {
-	var unknown strings.Builder
-	for len(b) > 0 {
-		number, kind, n := protowire.ConsumeTag(b)
-		if n < 0 {
-			return "", protowire.ParseError(n)
-		}
-		size := protowire.ConsumeFieldValue(number, kind, b[n:])
-		if size < 0 {
-			return "", protowire.ParseError(size)
-		}
-		raw := b[:n+size]
-		f := field{number: number, kind: kind}
-		switch kind {
-		case protowire.VarintType:
-			f.value, _ = protowire.ConsumeVarint(b[n:])
-		case protowire.BytesType:
-			f.bytes, _ = protowire.ConsumeBytes(b[n:])
-		}
-		b = b[len(raw):]
-		switch err := decode(f); {
-		case err == errUnknown:
-			unknown.Write(raw)
-		case err != nil:
-			return "", err
-		}
-	}
-	return unknown.String(), nil
 }

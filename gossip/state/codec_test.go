@@ -13,6 +13,7 @@ import (
 	"google.golang.org/protobuf/encoding/protowire"
 
 	"starling/ring"
+	"starling/store/protofield"
 )
 
 var update = flag.Bool("update", false, "rewrite the golden file")
@@ -116,7 +117,9 @@ func TestUnknownFieldsSurvive(t *testing.T) {
 }
 
 func TestDecodeRejectsMalformedInput(t *testing.T) {
-	msg := func(num protowire.Number, body []byte) []byte { return appendBytes([]byte{formatV1}, num, body) }
+	msg := func(num protowire.Number, body []byte) []byte {
+		return protofield.AppendBytes([]byte{formatV1}, num, body)
+	}
 	rec := func(m Member, more ...byte) []byte { return msg(mapMember, append(m.append(nil), more...)) }
 	bad := func(change func(*Member)) []byte {
 		m := member(1)
@@ -135,14 +138,14 @@ func TestDecodeRejectsMalformedInput(t *testing.T) {
 		"order":                  two.Append(nil),
 		"a record twice":         double.Append(nil),
 		"settings of zero":       msg(mapSettings, Settings{Partitions: 8}.append(nil)),
-		"short ID":               msg(mapMember, appendBytes(nil, memberID, []byte("short"))),
+		"short ID":               msg(mapMember, protofield.AppendBytes(nil, memberID, []byte("short"))),
 		"no ID":                  msg(mapMember, nil),
 		"field twice":            rec(member(1), protowire.AppendVarint(protowire.AppendTag(nil, memberWeight, protowire.VarintType), 100)...),
 		"zero field":             rec(member(1), protowire.AppendVarint(protowire.AppendTag(nil, memberInSync, protowire.VarintType), 0)...),
 		"weight 0":               bad(func(m *Member) { m.Weight = 0 }),
 		"state 0":                bad(func(m *Member) { m.State = 0 }),
 		"state 5":                bad(func(m *Member) { m.State = 5 }),
-		"state 257":              msg(mapMember, protowire.AppendVarint(protowire.AppendTag(appendNumber(appendBytes(nil, memberID, make([]byte, 16)), memberWeight, 1), memberState, protowire.VarintType), 257)),
+		"state 257":              msg(mapMember, protowire.AppendVarint(protowire.AppendTag(protofield.AppendNumber(protofield.AppendBytes(nil, memberID, make([]byte, 16)), memberWeight, 1), memberState, protowire.VarintType), 257)),
 		"long name":              bad(func(m *Member) { m.Name = strings.Repeat("n", MaxNameBytes+1) }),
 		"long address":           bad(func(m *Member) { m.RPC = strings.Repeat("n", MaxAddressBytes+1) }),
 		"control character":      bad(func(m *Member) { m.Name = "n\n" }),
@@ -151,24 +154,26 @@ func TestDecodeRejectsMalformedInput(t *testing.T) {
 		"settled, removed":       bad(func(m *Member) { m.State = Removed; m.InSync = FullBits(1) }),
 		"successor, not removed": bad(func(m *Member) { m.Successor = id(2) }),
 		"successor of itself":    bad(func(m *Member) { m.State = Removed; m.Successor = id(1) }),
-		"successor of zeros":     rec(member(1), appendBytes(nil, memberSuccessor, make([]byte, 16))...),
+		"successor of zeros":     rec(member(1), protofield.AppendBytes(nil, memberSuccessor, make([]byte, 16))...),
 		"forced, a member":       bad(func(m *Member) { m.Forced = true }),
 		"forced twice":           rec(removed, protowire.AppendVarint(protowire.AppendTag(nil, memberForced, protowire.VarintType), 2)...),
 		"forced, not at all":     rec(removed, protowire.AppendVarint(protowire.AppendTag(nil, memberForced, protowire.VarintType), 0)...),
-		"forced, in bytes":       rec(removed, appendBytes(nil, memberForced, []byte{1})...),
-		"starts of zero":         bad(func(m *Member) { m.extra = string(appendBytes(nil, memberStarts, nil)) }),
-		"short start":            bad(func(m *Member) { m.extra = string(appendBytes(nil, memberStarts, make([]byte, startBytes-1))) }),
-		"starts in disorder":     bad(func(m *Member) { m.Starts = []Start{{Version: 1 << 32}, {Version: 2 << 32}} }),
-		"a start twice":          bad(func(m *Member) { m.Starts = []Start{{Version: 1<<32 | 1}, {Version: 1 << 32}} }),
-		"too many starts":        bad(func(m *Member) { m.Starts = make([]Start, MaxStarts+1) }),
-		"starts, removed":        bad(func(m *Member) { m.State = Removed; m.Starts = []Start{{Version: 1 << 32}} }),
-		"saved, removed":         bad(func(m *Member) { m.State = Removed; m.SavedEpoch = 1 }),
-		"short successor":        rec(member(1), appendBytes(nil, memberSuccessor, []byte("short"))...),
-		"settled, zero byte":     bad(func(m *Member) { m.InSync = Bits{1, 0} }),
-		"settled, too many":      bad(func(m *Member) { m.InSync = Bits{}.With(65536) }),
-		"too much unknown":       bad(func(m *Member) { m.extra = string(appendBytes(nil, 99, make([]byte, MaxExtraBytes))) }),
-		"padded varint":          msg(mapMember, bytes.Replace(member(1).append(nil), []byte{memberWeight << 3, 100}, []byte{memberWeight << 3, 0xe4, 0}, 1)),
-		"too long":               make([]byte, MaxMapBytes+1),
+		"forced, in bytes":       rec(removed, protofield.AppendBytes(nil, memberForced, []byte{1})...),
+		"starts of zero":         bad(func(m *Member) { m.extra = string(protofield.AppendBytes(nil, memberStarts, nil)) }),
+		"short start": bad(func(m *Member) {
+			m.extra = string(protofield.AppendBytes(nil, memberStarts, make([]byte, startBytes-1)))
+		}),
+		"starts in disorder": bad(func(m *Member) { m.Starts = []Start{{Version: 1 << 32}, {Version: 2 << 32}} }),
+		"a start twice":      bad(func(m *Member) { m.Starts = []Start{{Version: 1<<32 | 1}, {Version: 1 << 32}} }),
+		"too many starts":    bad(func(m *Member) { m.Starts = make([]Start, MaxStarts+1) }),
+		"starts, removed":    bad(func(m *Member) { m.State = Removed; m.Starts = []Start{{Version: 1 << 32}} }),
+		"saved, removed":     bad(func(m *Member) { m.State = Removed; m.SavedEpoch = 1 }),
+		"short successor":    rec(member(1), protofield.AppendBytes(nil, memberSuccessor, []byte("short"))...),
+		"settled, zero byte": bad(func(m *Member) { m.InSync = Bits{1, 0} }),
+		"settled, too many":  bad(func(m *Member) { m.InSync = Bits{}.With(65536) }),
+		"too much unknown":   bad(func(m *Member) { m.extra = string(protofield.AppendBytes(nil, 99, make([]byte, MaxExtraBytes))) }),
+		"padded varint":      msg(mapMember, bytes.Replace(member(1).append(nil), []byte{memberWeight << 3, 100}, []byte{memberWeight << 3, 0xe4, 0}, 1)),
+		"too long":           make([]byte, MaxMapBytes+1),
 	} {
 		if m, err := Decode(b); !errors.Is(err, ErrMalformed) {
 			t.Errorf("%s: got %+v, %v", what, m, err)

@@ -10,6 +10,7 @@ import (
 
 	"starling/store/bucket"
 	"starling/store/datatype"
+	"starling/store/protofield"
 )
 
 // Feature errors. They are wrapped with the feature names and a remedy.
@@ -140,9 +141,9 @@ func checkRequired(b []byte) error {
 		return nil
 	}
 	var unknown Features
-	_, err := eachField(b[1:], func(f field) error {
-		if f.number == mapRequired {
-			unknown = Features(f.value) &^ Supported
+	_, err := protofield.ForEach(b[1:], func(f protofield.Field) error {
+		if f.Number == mapRequired {
+			unknown = Features(f.Value) &^ Supported
 		}
 		return nil
 	})

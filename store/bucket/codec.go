@@ -5,12 +5,12 @@ import (
 	"errors"
 	"fmt"
 	"slices"
-	"strings"
 	"time"
 
-	"starling/store/datatype"
-
 	"google.golang.org/protobuf/encoding/protowire"
+
+	"starling/store/datatype"
+	"starling/store/protofield"
 )
 
 // ErrMalformed means that the input is not a valid encoding of a registry.
@@ -45,7 +45,6 @@ const (
 	recordFeed          = 17 // varint
 	recordMultiBatch    = 18 // varint, 1
 	recordLink          = 19 // message
-	recordLast          = recordLink
 )
 
 // Append appends the registry's encoding to dst. An empty registry encodes to zero bytes.
@@ -53,49 +52,35 @@ func (g Registry) Append(dst []byte) []byte {
 	var scratch []byte
 	for _, r := range g {
 		scratch = r.append(scratch[:0])
-		dst = protowire.AppendBytes(protowire.AppendTag(dst, registryRecord, protowire.BytesType), scratch)
+		dst = protofield.AppendBytes(dst, registryRecord, scratch)
 	}
 	return dst
 }
 
 func (r Record) append(dst []byte) []byte {
 	p := r.Properties
-	dst = appendText(dst, recordName, r.Name)
-	dst = appendNumber(dst, recordIncarnation, r.Incarnation)
-	dst = appendNumber(dst, recordDeclared, protowire.EncodeBool(r.Declared))
-	dst = appendNumber(dst, recordVersion, r.Version)
-	dst = protowire.AppendBytes(protowire.AppendTag(dst, recordWriter, protowire.BytesType), r.Writer[:])
-	dst = appendNumber(dst, recordMode, uint64(p.Mode))
-	dst = appendText(dst, recordLevel, p.Level)
-	dst = appendNumber(dst, recordR, uint64(p.R))
-	dst = appendNumber(dst, recordW, uint64(p.W))
-	dst = appendNumber(dst, recordTTL, uint64(p.TTL))
-	dst = appendNumber(dst, recordMaxSiblings, uint64(p.MaxSiblings))
-	dst = appendNumber(dst, recordMaxValueBytes, p.MaxValueBytes)
+	dst = protofield.AppendText(dst, recordName, r.Name)
+	dst = protofield.AppendNumber(dst, recordIncarnation, r.Incarnation)
+	dst = protofield.AppendNumber(dst, recordDeclared, protowire.EncodeBool(r.Declared))
+	dst = protofield.AppendNumber(dst, recordVersion, r.Version)
+	dst = protofield.AppendBytes(dst, recordWriter, r.Writer[:])
+	dst = protofield.AppendNumber(dst, recordMode, uint64(p.Mode))
+	dst = protofield.AppendText(dst, recordLevel, p.Level)
+	dst = protofield.AppendNumber(dst, recordR, uint64(p.R))
+	dst = protofield.AppendNumber(dst, recordW, uint64(p.W))
+	dst = protofield.AppendNumber(dst, recordTTL, uint64(p.TTL))
+	dst = protofield.AppendNumber(dst, recordMaxSiblings, uint64(p.MaxSiblings))
+	dst = protofield.AppendNumber(dst, recordMaxValueBytes, p.MaxValueBytes)
 	if r.isClosed() {
-		dst = protowire.AppendBytes(protowire.AppendTag(dst, recordClosing, protowire.BytesType), r.ClosedBy[:])
+		dst = protofield.AppendBytes(dst, recordClosing, r.ClosedBy[:])
 	}
-	dst = appendNumber(dst, recordSloppy, uint64(p.Sloppy))
-	dst = appendNumber(dst, recordEra, r.Era)
-	dst = appendNumber(dst, recordChanges, uint64(p.Changes))
-	dst = appendNumber(dst, recordFeed, r.Feed)
-	dst = appendNumber(dst, recordMultiBatch, protowire.EncodeBool(p.MultiBatch))
-	dst = appendText(dst, recordLink, string(r.Link.append(nil)))
+	dst = protofield.AppendNumber(dst, recordSloppy, uint64(p.Sloppy))
+	dst = protofield.AppendNumber(dst, recordEra, r.Era)
+	dst = protofield.AppendNumber(dst, recordChanges, uint64(p.Changes))
+	dst = protofield.AppendNumber(dst, recordFeed, r.Feed)
+	dst = protofield.AppendNumber(dst, recordMultiBatch, protowire.EncodeBool(p.MultiBatch))
+	dst = protofield.AppendText(dst, recordLink, string(r.Link.append(nil)))
 	return append(dst, r.extra...)
-}
-
-func appendText(dst []byte, field protowire.Number, s string) []byte {
-	if s == "" {
-		return dst
-	}
-	return protowire.AppendString(protowire.AppendTag(dst, field, protowire.BytesType), s)
-}
-
-func appendNumber(dst []byte, field protowire.Number, n uint64) []byte {
-	if n == 0 {
-		return dst
-	}
-	return protowire.AppendVarint(protowire.AppendTag(dst, field, protowire.VarintType), n)
 }
 
 // Decode is the inverse of [Registry.Append]. It returns an error wrapping [ErrMalformed] if b is
@@ -120,9 +105,12 @@ func DecodeBackup(b []byte) (Registry, error) {
 
 func decode(b []byte, validate func(Registry) error) (Registry, error) {
 	var g Registry
-	_, err := eachField(b, registryRecord, func(f field) error {
+	_, err := protofield.ForEach(b, func(f protofield.Field) error {
+		if f.Number != registryRecord {
+			return protofield.ErrUnknown
+		}
 		var r Record
-		if err := r.decode(f.bytes); err != nil {
+		if err := r.decode(f.Bytes); err != nil {
 			return fmt.Errorf("record %d: %w", len(g), err)
 		}
 		g = append(g, r)
@@ -145,85 +133,50 @@ func decode(b []byte, validate func(Registry) error) (Registry, error) {
 
 func (r *Record) decode(b []byte) (err error) {
 	p := &r.Properties
-	r.extra, err = eachField(b, recordLast, func(f field) error {
-		switch f.number {
+	r.extra, err = protofield.ForEach(b, func(f protofield.Field) error {
+		switch f.Number {
 		case recordName:
-			r.Name = string(f.bytes)
+			r.Name = string(f.Bytes)
 		case recordIncarnation:
-			r.Incarnation = f.value
+			r.Incarnation = f.Value
 		case recordDeclared:
-			r.Declared = f.value != 0
+			r.Declared = f.Value != 0
 		case recordVersion:
-			r.Version = f.value
+			r.Version = f.Value
 		case recordWriter:
-			copy(r.Writer[:], f.bytes)
+			copy(r.Writer[:], f.Bytes)
 		case recordMode:
-			p.Mode = datatype.Mode(f.value)
+			p.Mode = datatype.Mode(f.Value)
 		case recordLevel:
-			p.Level = string(f.bytes)
+			p.Level = string(f.Bytes)
 		case recordR:
-			p.R = uint32(f.value)
+			p.R = uint32(f.Value)
 		case recordW:
-			p.W = uint32(f.value)
+			p.W = uint32(f.Value)
 		case recordTTL:
-			p.TTL = time.Duration(f.value)
+			p.TTL = time.Duration(f.Value)
 		case recordMaxSiblings:
-			p.MaxSiblings = uint32(f.value)
+			p.MaxSiblings = uint32(f.Value)
 		case recordMaxValueBytes:
-			p.MaxValueBytes = f.value
+			p.MaxValueBytes = f.Value
 		case recordClosing:
-			copy(r.ClosedBy[:], f.bytes)
+			copy(r.ClosedBy[:], f.Bytes)
 		case recordSloppy:
-			p.Sloppy = SloppySetting(f.value)
+			p.Sloppy = SloppySetting(f.Value)
 		case recordEra:
-			r.Era = f.value
+			r.Era = f.Value
 		case recordChanges:
-			p.Changes = time.Duration(f.value)
+			p.Changes = time.Duration(f.Value)
 		case recordFeed:
-			r.Feed = f.value
+			r.Feed = f.Value
 		case recordMultiBatch:
-			p.MultiBatch = f.value != 0
+			p.MultiBatch = f.Value != 0
 		case recordLink:
-			return r.Link.decode(f.bytes)
+			return r.Link.decode(f.Bytes)
+		default:
+			return protofield.ErrUnknown
 		}
 		return nil
 	})
 	return err
-}
-
-// field is one decoded protobuf field. Depending on the wire type, either value or bytes is set.
-type field struct {
-	number protowire.Number
-	value  uint64
-	bytes  []byte
-}
-
-// eachField calls known for each field whose number is at most last, and returns the raw encoding
-// of all other fields.
-func eachField(b []byte, last protowire.Number, known func(field) error) (extra string, err error) {
-	var unknown strings.Builder
-	for len(b) > 0 {
-		number, kind, n := protowire.ConsumeTag(b)
-		if n < 0 {
-			return "", protowire.ParseError(n)
-		}
-		size := protowire.ConsumeFieldValue(number, kind, b[n:])
-		if size < 0 {
-			return "", protowire.ParseError(size)
-		}
-		f := field{number: number}
-		switch kind {
-		case protowire.VarintType:
-			f.value, _ = protowire.ConsumeVarint(b[n:])
-		case protowire.BytesType:
-			f.bytes, _ = protowire.ConsumeBytes(b[n:])
-		}
-		if number > last {
-			unknown.Write(b[:n+size])
-		} else if err := known(f); err != nil {
-			return "", err
-		}
-		b = b[n+size:]
-	}
-	return unknown.String(), nil
 }

@@ -9,6 +9,7 @@ import (
 	"google.golang.org/protobuf/encoding/protowire"
 
 	"starling/store/datatype"
+	"starling/store/protofield"
 )
 
 // Limits on a [Link].
@@ -143,52 +144,52 @@ const (
 )
 
 func (l *Link) append(dst []byte) []byte {
-	dst = appendNumber(dst, linkNumber, l.Number)
-	dst = appendNumber(dst, linkID, l.ID)
+	dst = protofield.AppendNumber(dst, linkNumber, l.Number)
+	dst = protofield.AppendNumber(dst, linkID, l.ID)
 	if l.Nonce != [16]byte{} {
-		dst = appendText(dst, linkNonce, string(l.Nonce[:]))
+		dst = protofield.AppendText(dst, linkNonce, string(l.Nonce[:]))
 	}
-	dst = appendNumber(dst, linkInviting, protowire.EncodeBool(l.IsInviting))
-	dst = appendNumber(dst, linkPaused, protowire.EncodeBool(l.IsPaused))
-	dst = appendNumber(dst, linkShards, uint64(l.Shards))
+	dst = protofield.AppendNumber(dst, linkInviting, protowire.EncodeBool(l.IsInviting))
+	dst = protofield.AppendNumber(dst, linkPaused, protowire.EncodeBool(l.IsPaused))
+	dst = protofield.AppendNumber(dst, linkShards, uint64(l.Shards))
 	if p := &l.Peer; p.ID != 0 {
-		dst = appendText(dst, linkPeerCluster, string(p.Cluster[:]))
-		dst = appendNumber(dst, linkPeerID, p.ID)
-		dst = appendText(dst, linkPeerVerifier, string(p.Verifier[:]))
-		dst = appendText(dst, linkPeerURLs, p.URLs)
-		dst = appendText(dst, linkPeerCAs, p.CAs)
+		dst = protofield.AppendText(dst, linkPeerCluster, string(p.Cluster[:]))
+		dst = protofield.AppendNumber(dst, linkPeerID, p.ID)
+		dst = protofield.AppendText(dst, linkPeerVerifier, string(p.Verifier[:]))
+		dst = protofield.AppendText(dst, linkPeerURLs, p.URLs)
+		dst = protofield.AppendText(dst, linkPeerCAs, p.CAs)
 	}
-	return appendNumber(dst, linkRevision, l.Revision)
+	return protofield.AppendNumber(dst, linkRevision, l.Revision)
 }
 
 // decode ignores unknown fields. The caller rejects them, because they are not encoded again.
 func (l *Link) decode(b []byte) error {
-	_, err := eachField(b, linkRevision, func(f field) error {
-		switch f.number {
+	_, err := protofield.ForEach(b, func(f protofield.Field) error {
+		switch f.Number {
 		case linkNumber:
-			l.Number = f.value
+			l.Number = f.Value
 		case linkID:
-			l.ID = f.value
+			l.ID = f.Value
 		case linkRevision:
-			l.Revision = f.value
+			l.Revision = f.Value
 		case linkNonce:
-			copy(l.Nonce[:], f.bytes)
+			copy(l.Nonce[:], f.Bytes)
 		case linkInviting:
-			l.IsInviting = f.value != 0
+			l.IsInviting = f.Value != 0
 		case linkPaused:
-			l.IsPaused = f.value != 0
+			l.IsPaused = f.Value != 0
 		case linkShards:
-			l.Shards = uint8(f.value)
+			l.Shards = uint8(f.Value)
 		case linkPeerCluster:
-			copy(l.Peer.Cluster[:], f.bytes)
+			copy(l.Peer.Cluster[:], f.Bytes)
 		case linkPeerID:
-			l.Peer.ID = f.value
+			l.Peer.ID = f.Value
 		case linkPeerVerifier:
-			copy(l.Peer.Verifier[:], f.bytes)
+			copy(l.Peer.Verifier[:], f.Bytes)
 		case linkPeerURLs:
-			l.Peer.URLs = string(f.bytes)
+			l.Peer.URLs = string(f.Bytes)
 		case linkPeerCAs:
-			l.Peer.CAs = string(f.bytes)
+			l.Peer.CAs = string(f.Bytes)
 		}
 		return nil
 	})
