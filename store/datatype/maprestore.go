@@ -40,24 +40,35 @@ func (t mapType) Restore(r Restoration) []object.Sibling {
 	return []object.Sibling{s.store(sib)}
 }
 
-// keepIncrementsOf adds the increments of the stored counters to the restored counters at the same paths, and
-// adjusts the bases so that the restored counts do not change. A concurrent increment carries all stored
-// increments with it, and a merge would otherwise add them to the restored count.
+// keepIncrementsOf prepares the restored counters in f for a merge with a concurrent increment. Such an
+// increment carries the stored counter's base and all of its increments, and none of those may change the
+// restored count. Each restored counter therefore takes over the stored increments, and gets a newer base that
+// cancels them out.
 func (f *mapField) keepIncrementsOf(stored *mapField, nowMS int64) {
 	old := stored.counter()
 	for _, e := range f.entries {
-		if e.counter == nil || len(old.increments) == 0 {
+		if e.counter == nil {
 			continue
 		}
 		increments := mergeTallies(e.counter.increments, old.increments)
+		if len(increments) == 0 {
+			// Without a share, the counter would lose to a concurrent increment. See [mapField.counter].
+			increments = tally{{actor: correctionActor, lane: 1, since: 1, seq: 1}}
+		} else if len(stored.entries) == 0 {
+			continue // There is nothing to cancel out.
+		}
 		if base, fits := difference(e.counter.count(), increments.count()); fits {
-			*e.counter = mapCounter{base: base, baseMS: max(nowMS, old.baseMS+1), increments: increments}
+			// A concurrent increment of a plain integer uses the integer's timestamp for its base.
+			baseMS := max(nowMS, old.baseMS+1, stored.newest().ms+1)
+			*e.counter = mapCounter{base: base, baseMS: baseMS, increments: increments}
 		}
 	}
 	for _, child := range f.children {
+		storedChild := new(mapField)
 		if i, found := stored.search(child.name); found {
-			child.keepIncrementsOf(stored.children[i], nowMS)
+			storedChild = stored.children[i]
 		}
+		child.keepIncrementsOf(storedChild, nowMS)
 	}
 }
 

@@ -127,3 +127,21 @@ func TestRestoredMapCounterCountsOnlyConcurrentIncrements(t *testing.T) {
 		r.want(`{"o":{"n":100}}`).do(`increment /o/n 2`).merge(concurrent).want(`{"o":{"n":103}}`)
 	}
 }
+
+func TestRestoredMapCounterSurvivesAConcurrentFirstIncrement(t *testing.T) {
+	for _, destination := range []string{"source", "other"} {
+		for _, damage := range []string{`DELETE`, `remove /o`, `set /o/n 500`, `remove /o/n; set /o/n 500`} {
+			t.Run(destination+"/"+damage, func(t *testing.T) {
+				r := newMapReplica(t).do(`increment /o/n 100`)
+				saved := r.object
+				concurrent := r.do(damage).fork(1).do(`increment /o/n 1`)
+				var err error
+				restorer := Restorer{Origin: NewOrigin("source", destination, "id", *r.nowMS), NowMS: *r.nowMS}
+				if r.object, err = restorer.Restore(Map, r.object, saved); err != nil {
+					t.Fatal(err)
+				}
+				r.want(`{"o":{"n":100}}`).merge(concurrent).want(`{"o":{"n":101}}`)
+			})
+		}
+	}
+}
