@@ -114,6 +114,27 @@ func TestIncrementIsNotReplicatedBeforeItsReservationIsDurable(t *testing.T) {
 	})
 }
 
+func TestIncrementTimesOutWhileItsReservationCannotBeSynced(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := newClusterOf(t, clustertest.Options{Nodes: 3, Partitions: testPartitions, Sync: true}, nil).inMode(counting)
+		at := c.owners("k")[0]
+		defer c.stores[at].HoldSyncs()()
+		done := make(chan error, 1)
+		go func() {
+			_, err := c.put(at, addReq("k", 1))
+			done <- err
+		}()
+		select {
+		case err := <-done:
+			if q, ok := errors.AsType[*QuorumError](err); !ok || !q.Timeout {
+				t.Errorf("got the error %v, want a timeout", err)
+			}
+		case <-time.After(maxReserveTime):
+			t.Error("the increment has outlasted its deadline")
+		}
+	})
+}
+
 // The store also recognizes such a retry, but only until it restarts or has seen many other writes.
 func TestReservationRecognizesAnIncrementAfterADelete(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {

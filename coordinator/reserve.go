@@ -391,9 +391,15 @@ func (c *Coordinator) runReserveRound(ctx context.Context, pl ring.Placement, re
 		}
 		return isUnavailable || id == c.self
 	})
-	if !c.tasks.start(len(replicas)) {
+	if !c.tasks.start(len(replicas) + 1) {
 		return r, rpc.ErrNotReady
 	}
+	// Another goroutine waits for the sync, so that a stalled disk cannot hold the request past its deadline.
+	synced := make(chan error, 1)
+	c.tasks.spawn(func() {
+		defer c.tasks.done(1)
+		synced <- waitForOwn()
+	})
 	// The calls outlive ctx, because replies that arrive after the decision must still be received.
 	deadline := time.Now().Add(reserveTimeout)
 	if d, ok := ctx.Deadline(); ok && d.Before(deadline) {
@@ -421,7 +427,16 @@ func (c *Coordinator) runReserveRound(ctx context.Context, pl ring.Placement, re
 			r.add(e.from, e.reply)
 		}
 	}
-	return r, waitForOwn()
+	select {
+	case err = <-synced:
+		return r, err
+	case <-ctx.Done():
+	}
+	if r.granted >= need { // Only the local sync is missing.
+		r.granted--
+		r.causes = append(r.causes, ReplicaError{c.self, ctx.Err()})
+	}
+	return r, &QuorumError{Op: "put", Required: need, Received: r.granted, Timeout: true, Causes: r.causes}
 }
 
 func (r *reserveRound) add(from ring.NodeID, reply ReserveReply) {
