@@ -17,7 +17,7 @@ const maxLinkFetches, maxLinkStreams = 8, 512
 // reads of versions may each use a thirty-second.
 func (n *Node) newLinks() *link.Service {
 	fetches := n.shareOfMemory(32, n.cfg.MaxObjectBytes()+link.FetchBytes, 1)
-	streams := n.shareOfMemory(16, link.StreamBytes, link.MaxLinks)
+	streams := n.shareOfMemory(16, link.StreamBytes, link.MinStreams)
 	return link.New(link.Options{
 		Replica: n.local, Cluster: linkCluster{members{n}, bucketChanges{n}}, Peers: n.transport, Coordinator: n.coord, Census: n.census, Feeds: n.feeds,
 		Collector: func() *antientropy.Collector {

@@ -109,7 +109,7 @@ func TestEachSecretIsGoodForOneThing(t *testing.T) {
 }
 
 func TestSmallRequestsAreLimitedInSizeAndNumber(t *testing.T) {
-	s := &Service{streams: semaphore.NewWeighted(1)}
+	s := &Service{streams: semaphore.NewWeighted(1), smallRequests: semaphore.NewWeighted(1)}
 	for _, op := range []string{opPair, opChanges, opVerify, "unknown"} {
 		if _, err := s.reserveMemory(t.Context(), Request{Operation: op, BodyBytes: StreamBytes}); !errors.Is(err, ErrInvalid) {
 			t.Fatalf("%s: a large body gave the error %v", op, err)

@@ -130,15 +130,22 @@ func joinFrames(a, b changesFrame) changesFrame {
 // false if ctx is done first.
 func (p *puller) merge(ctx context.Context, f changesFrame) bool {
 	p.s.peerPressure.Observe(float64(f.Pressure) / 100)
-	for {
+	for wasUnreachable := false; ; {
+		peer := p.s.peerOf(p.record, p.endpoint)
 		err := p.s.limiter.Wait(ctx, keyCost*len(f.Changes))
+		if err == nil && wasUnreachable {
+			// A fetch holds memory that all links share, even while it waits for a timeout. A fetch without keys
+			// needs no such memory, so the puller first uses one to check that the other site responds again.
+			_, err = call(ctx, peer, opFetch, fetchRequestEncoding.Append(nil, nil), fetchReplyEncoding)
+		}
 		if err == nil {
-			err = p.s.pull(ctx, p.s.peerOf(p.record, p.endpoint), f.Changes, maxConcurrentKeys>>min(p.failures, 8))
+			err = p.s.pull(ctx, peer, f.Changes, maxConcurrentKeys>>min(p.failures, 8))
 		}
 		if err == nil {
 			p.advance(f)
 			return true
 		}
+		wasUnreachable = errors.Is(err, ErrUnreachable)
 		if p.fail(ctx, err); ctx.Err() != nil {
 			return false
 		}

@@ -90,8 +90,10 @@ func (s *Service) Serve(ctx context.Context, req Request, send func([]byte) erro
 // reserveMemory checks the size of a request, and reserves the memory for reading and serving it. Unless it
 // returns an error, the caller must call release after the response.
 func (s *Service) reserveMemory(ctx context.Context, req Request) (release func(), err error) {
-	pool, units, maxBytes := s.streams, int64(1), int64(maxSmallRequestBytes)
+	pool, units, maxBytes := s.smallRequests, int64(1), int64(maxSmallRequestBytes)
 	switch req.Operation {
+	case opChanges:
+		pool = s.streams
 	case opFetch:
 		pool, maxBytes = s.exports, maxRequestBytes
 	case opCheck, opFinish:
@@ -100,6 +102,10 @@ func (s *Service) reserveMemory(ctx context.Context, req Request) (release func(
 	switch {
 	case req.BodyBytes < 0 || req.BodyBytes > maxBytes:
 		err = fmt.Errorf("%w: the request must have a Content-Length of at most %d", ErrInvalid, maxBytes)
+	case pool == s.smallRequests:
+		if !pool.TryAcquire(units) {
+			err = fmt.Errorf("this node is already serving %d requests to pair or verify links; try again later", maxSmallRequests)
+		}
 	case pool != s.streams:
 		err = pool.Acquire(ctx, units)
 	case !pool.TryAcquire(units): // Streams rarely end, so the other site should try another node instead of waiting.

@@ -78,8 +78,8 @@ type Options struct {
 	// MaxObjectBytes is the node's size limit for a key. MaxFetches limits the fetches that the node
 	// sends at a time, and separately those that it serves. Each holds [FetchBytes] plus one object.
 	MaxObjectBytes, MaxFetches int
-	// MaxStreams limits the change streams and other small requests that the node serves at a time. Each
-	// holds about [StreamBytes].
+	// MaxStreams limits the change streams that the node serves to other sites at a time. Each holds about
+	// [StreamBytes].
 	MaxStreams int
 	// Now returns the cluster's agreed time.
 	Now    func() time.Time
@@ -91,6 +91,13 @@ const FetchBytes = 2 * maxFetchBytes
 
 // StreamBytes is the approximate memory that a change stream needs between its reads of objects.
 const StreamBytes = 256 << 10
+
+// MinStreams is the lowest useful value of [Options.MaxStreams]. It allows one stream for each link, and leaves
+// room for the streams of verifications.
+const MinStreams = MaxLinks + maxVerifySteps
+
+// maxSmallRequests limits the requests to pair or verify a link that a node serves at a time.
+const maxSmallRequests = 8
 
 // rateClass determines how far the links slow down while clients are delayed.
 var rateClass = throttle.Class{BusyShare: 0.2, Floor: 0.05}
@@ -112,9 +119,10 @@ type Service struct {
 	// versionReads limits the change streams and pullers that read whole objects to learn their versions. Its
 	// holders never wait for the other site. It allows at least two, so that a key whose reads time out does
 	// not hold up all links.
-	versionReads           *semaphore.Weighted
-	streams, verifications *semaphore.Weighted
-	metrics                metrics
+	versionReads *semaphore.Weighted
+	// smallRequests is separate from streams, so that a node with no stream left can still renew a link.
+	streams, smallRequests, verifications *semaphore.Weighted
+	metrics                               metrics
 }
 
 // New creates a Service, and loads the cursors that the node has saved.
@@ -128,6 +136,7 @@ func New(o Options) *Service {
 		opts: o, imports: semaphore.NewWeighted(int64(o.MaxFetches)), exports: semaphore.NewWeighted(int64(o.MaxFetches)),
 		requestBytes: semaphore.NewWeighted(maxRequestBytes), verifications: semaphore.NewWeighted(maxVerifySteps), metrics: newMetrics(),
 		versionReads: semaphore.NewWeighted(int64(max(2, o.MaxFetches))), streams: semaphore.NewWeighted(int64(o.MaxStreams)),
+		smallRequests: semaphore.NewWeighted(maxSmallRequests),
 	}
 	s.opts.Dial = s.metrics.countBytes(o.Dial)
 	s.limiter = throttle.NewLimiter(rateClass, throttle.Fixed(o.BytesPerSecond), func() float64 { return max(o.Pressure(), s.peerPressure.Value()) })
