@@ -172,7 +172,7 @@ func (r *restoreRun) declare(known bucket.Registry) (g bucket.Registry, err erro
 		case inUse && present.Properties.Mode != want.Mode:
 			return nil, fmt.Errorf("bucket %s has conflicts=%s, but %s in the backup has conflicts=%s; change its mode with starling bucket create, drop it, or restore under another name; nothing was changed",
 				to, present.Properties.Mode, from, want.Mode)
-		case present.Link.Exists() && uniqueName(r.manifest.Cluster, saved) != uniqueName(r.opts.Cluster(), present):
+		case present.Link.Exists() && r.newDestination(saved, present).restorer.Origin.IsForeign():
 			return nil, fmt.Errorf("bucket %s is linked with another cluster, so it accepts only its own backups; restore at the site that took the backup, or under another name; nothing was changed", to)
 		case present.Properties == present.KeepingFeed(want) && (present.Declared || !saved.Declared):
 		case inUse && !r.request.Rewind:

@@ -32,6 +32,11 @@ func uniqueName(cluster string, b bucket.Record) string {
 }
 
 func (r *restoreRun) newDestination(saved, present bucket.Record) *destination {
+	if !saved.Declared {
+		// A bucket gets its era only when it is declared, for example by adding a link. Its earlier backups must
+		// still count as its own. They have the mode siblings, so a restore never merges them.
+		saved.Era = present.Era
+	}
 	d, m := &destination{present, saved.StoredName(), r.restorer}, r.manifest
 	d.restorer.Origin = datatype.NewOrigin(uniqueName(m.Cluster, saved), uniqueName(r.opts.Cluster(), present), m.ID, m.Began.UnixMilli())
 	return d

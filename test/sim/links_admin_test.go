@@ -344,3 +344,22 @@ func TestLinkBetweenSecureClusters(t *testing.T) {
 		}
 	})
 }
+
+// Adding a link declares the bucket. If the cluster has ever purged the record of a drop, that gives the
+// bucket an era, which its earlier backups lack.
+func TestLinkedBucketAcceptsItsBackupFromBeforeItWasDeclared(t *testing.T) {
+	dir := t.TempDir()
+	single := Options{Nodes: 1, Settings: []string{"STARLING_BACKUP_TARGETS=" + dir}}
+	withSitesOf(t, single, single, func(t *testing.T, a, b *site) {
+		a.awaitStatus(204, 1, "DELETE", "/v1/buckets/unrelated?confirm=unrelated", "")
+		time.Sleep(12 * time.Minute) // The record of a drop is purged after 10 minutes of virtual time.
+		want := a.putKeys(1, "v")
+		a.runBackupJob(dir, client.BackupRequest{Kind: client.JobCreate})
+		linkSites(a, b, "b")
+		a.deleteKey("key-0")
+		if job := a.runBackupJob(dir, client.BackupRequest{Kind: client.JobRestore, Rewind: true}); job.State != client.JobDone {
+			t.Fatal(job.Error)
+		}
+		awaitValues(want, a, b)
+	})
+}
