@@ -5,8 +5,10 @@ import (
 	"context"
 
 	"starling/antientropy"
+	"starling/coordinator"
 	"starling/gossip/state"
 	"starling/server/link"
+	"starling/store/bucket"
 )
 
 // The limits on the concurrent fetches and the change streams of links, for a node without a memory limit.
@@ -26,11 +28,25 @@ func (n *Node) newLinks() *link.Service {
 			}
 			return n.collector
 		},
-		IsEmpty:    registers{n}.Empty,
+		IsEmpty:    n.isEmptyForLink,
 		IsVerified: n.participating.Load, Certs: n.certs, Dial: n.machine.Dial, BytesPerSecond: n.cfg.LinkBytesPerSecond, Pressure: n.pressure,
 		MaxObjectBytes: n.cfg.MaxObjectBytes(), MaxFetches: min(maxLinkFetches, cmp.Or(fetches, maxLinkFetches)), Now: n.clock.Now, Logger: n.log,
 		MaxStreams: min(maxLinkStreams, cmp.Or(streams, maxLinkStreams)),
 	})
+}
+
+// isEmptyForLink implements [link.Options.IsEmpty].
+func (n *Node) isEmptyForLink(ctx context.Context, r bucket.Record) (bool, error) {
+	isEmpty, err := registers{n}.Empty(ctx, r.StoredName())
+	if !isEmpty || !n.knownMap().WasRestored(r.Name) {
+		return isEmpty, err
+	}
+	// A restore may have checked for a link before this one was added, and its writes may still be in flight. A
+	// new epoch makes the owners reject them. A write that has arrived by then may be on only one owner.
+	if _, err := (epoch{n}).Bump(ctx); err != nil {
+		return false, err
+	}
+	return coordinator.IsBucketEmpty(ctx, n.lister.List, r.StoredName(), coordinator.LevelAll)
 }
 
 // linkCluster implements [link.Cluster].

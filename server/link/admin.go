@@ -142,7 +142,8 @@ func parseInvitation(text, name string) (invitation, error) {
 
 // sendPair sends req to the URLs of the other site in turn, until one of them decides on it.
 func (s *Service) sendPair(ctx context.Context, r bucket.Record, secret string, req pairRequest) (reply pairReply, err error) {
-	// The other site needs this result only in rare cases, so a failure merely counts as having keys.
+	// The other site needs HasKeys only if a bucket was restored, so a failed check must not prevent other links,
+	// or a renewal while a member is down. The bucket then counts as having keys.
 	listCtx, cancel := context.WithTimeout(ctx, countTimeout)
 	defer cancel()
 	isEmpty, _ := s.isEmpty(listCtx, r)
@@ -267,7 +268,7 @@ func (s *Service) checkIndependent(ctx context.Context, r bucket.Record, req pai
 func (s *Service) isEmpty(ctx context.Context, r bucket.Record) (bool, error) {
 	ctx, cancel := context.WithTimeout(ctx, keysTimeout)
 	defer cancel()
-	isEmpty, err := s.opts.IsEmpty(ctx, r.StoredName())
+	isEmpty, err := s.opts.IsEmpty(ctx, r)
 	if err != nil {
 		return false, fmt.Errorf("%w: cannot check whether bucket %s is empty; try again when all members are up: %v", ErrConflict, r.Name, err)
 	}

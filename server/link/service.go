@@ -63,8 +63,9 @@ type Options struct {
 	Feeds       *feed.Service
 	// Collector returns the node's collector, or nil if the node must not purge.
 	Collector func() *antientropy.Collector
-	// IsEmpty reports whether the bucket with the given stored name has no keys.
-	IsEmpty func(ctx context.Context, stored string) (bool, error)
+	// IsEmpty reports whether a bucket has no keys. If it returns true for a bucket whose link has been recorded,
+	// no restore of another bucket's backup can write to that bucket afterwards.
+	IsEmpty func(context.Context, bucket.Record) (bool, error)
 	// IsVerified reports whether the node's data directory is known not to be a stale copy.
 	IsVerified func() bool
 	// Certs is nil if security is off.

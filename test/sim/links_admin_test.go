@@ -363,3 +363,30 @@ func TestLinkedBucketAcceptsItsBackupFromBeforeItWasDeclared(t *testing.T) {
 		awaitValues(want, a, b)
 	})
 }
+
+// The bucket is still empty when the link is accepted, but the first write of a restore is on its way to a
+// distant member. Each attempt accepts the link at a later moment of the restore.
+func TestRestoreInFlightDoesNotReachALinkedBucket(t *testing.T) {
+	dir := t.TempDir()
+	settings := []string{"STARLING_BACKUP_TARGETS=" + dir, "STARLING_REPLICAS=1", "STARLING_ANTIENTROPY_INTERVAL=1h"}
+	withSitesOf(t, Options{Nodes: 1, Settings: settings}, Options{Nodes: 3, Settings: settings}, func(t *testing.T, a, b *site) {
+		a.putKey(1, "k", "", "v")
+		a.runBackupJob(dir, client.BackupRequest{Kind: client.JobCreate})
+		b.net.add(linkFaults{distant: 1}, link{b.ip(1), b.ip(2)}, link{b.ip(2), b.ip(1)})
+		b.api = must(client.New(client.Options{Endpoints: []string{b.URL(1)}, HTTPClient: b.http, DisableRing: true}))
+		for attempt := range 12 {
+			name := fmt.Sprint("b", attempt)
+			a.request(1, "PUT", "/v1/buckets/"+name+"/keys/other", "v")
+			invitation := must(a.api.InviteLink(t.Context(), name, &client.InviteOptions{URLs: a.urls}))
+			jobs := make(chan client.BackupJob, 1)
+			go func() {
+				jobs <- b.runBackupJob(dir, client.BackupRequest{Kind: client.JobRestore, Buckets: []string{"b=" + name}})
+			}()
+			time.Sleep(14*distantDelay + time.Duration(attempt)*distantDelay/4) // The restore needs about seven round trips to start.
+			r := b.request(3, "POST", "/v1/links/"+name+"/accept", fmt.Sprintf(`{"invitation":%q}`, invitation))
+			if job := <-jobs; r.Status == 200 && job.Keys > 0 {
+				t.Errorf("attempt %d: both the link and the restore have succeeded", attempt)
+			}
+		}
+	})
+}
