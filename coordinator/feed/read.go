@@ -277,7 +277,7 @@ type stateID struct {
 type deliveredCache struct {
 	// The maps are keyed by a hash of the key. When recent is full, it replaces older.
 	recent, older map[uint64]stateID
-	// limit replaces deliveredCacheKeys unless it is 0.
+	// limit is the number of keys at which recent is full. If it is 0, deliveredCacheKeys applies.
 	limit int
 }
 

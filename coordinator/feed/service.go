@@ -194,8 +194,9 @@ type Request struct {
 	// Tombstones makes the snapshot deliver the existing keys that have no live value too.
 	Tombstones bool
 	// SharedReads, if not nil, lets many streams share the memory for their batches. The stream holds one unit
-	// of the semaphore while it reads keys, and the reader must release the values of a batch without blocking.
-	// Such a stream does not count towards [Options.MaxStreams], so the caller must limit their number.
+	// of the semaphore while it reads keys. The semaphore does not cover a batch that has been returned, so the
+	// caller must drop its references to the values before it blocks. Such streams do not count towards
+	// [Options.MaxStreams], so the caller must limit their number.
 	SharedReads *semaphore.Weighted
 }
 

@@ -8,7 +8,8 @@ import (
 const (
 	// maxRestoredBytes limits the length of [Member.Restored]. A longer list is replaced with allBuckets.
 	maxRestoredBytes = 2048
-	allBuckets       = "*"
+	// allBuckets is the value of [Member.Restored] that marks every bucket as restored.
+	allBuckets = "*"
 )
 
 // MarkRestored adds bucket names to [Member.Restored].

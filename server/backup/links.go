@@ -28,8 +28,8 @@ func (r *restoreRun) catchUpLinks(ctx context.Context) error {
 		_, to := parseRename(name)
 		if b := known.Find(to); b.Link.IsPaired() && hasCounters(b) && !r.request.DryRun {
 			if err := r.opts.Links.CatchUp(ctx, to); err != nil {
-				return fmt.Errorf("bucket %s can be restored only while its link works, because its counters could otherwise count twice: %w; "+
-					"repair or remove the link, or restore under another name with --bucket %[1]s=NEW; nothing was changed", to, err)
+				return fmt.Errorf("bucket %s can be restored only while its link works, because increments could otherwise be counted twice: %w; "+
+					"resume, repair or remove the link, or restore under another name with --bucket %[1]s=NEW; nothing was changed", to, err)
 			}
 		}
 	}

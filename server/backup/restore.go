@@ -173,7 +173,7 @@ func (r *restoreRun) declare(known bucket.Registry) (g bucket.Registry, err erro
 			return nil, fmt.Errorf("bucket %s has conflicts=%s, but %s in the backup has conflicts=%s; change its mode with starling bucket create, drop it, or restore under another name; nothing was changed",
 				to, present.Properties.Mode, from, want.Mode)
 		case present.Link.Exists() && r.newDestination(saved, present).restorer.Origin.IsForeign():
-			return nil, fmt.Errorf("bucket %s is linked with another cluster, so it accepts only its own backups; restore at the site that took the backup, or under another name; nothing was changed", to)
+			return nil, fmt.Errorf("bucket %s has a link or an open invitation for a link, so it accepts only its own backups; restore at the site that took the backup, restore under another name, or remove the link; nothing was changed", to)
 		case present.Properties == present.KeepingFeed(want) && (present.Declared || !saved.Declared):
 		case inUse && !r.request.Rewind:
 			r.addNote("Bucket %s keeps its current properties, which differ from those in the backup.", to)
@@ -217,7 +217,7 @@ func (r *restoreRun) storedName(b *destination) (string, error) {
 		return "", fmt.Errorf("bucket %s was dropped during the restore", b.Name)
 	}
 	if current.Link.Exists() && b.restorer.Origin.IsForeign() {
-		return "", fmt.Errorf("bucket %s was linked with another cluster during the restore, and now accepts only its own backups", b.Name)
+		return "", fmt.Errorf("bucket %s was linked with another cluster during the restore, and now accepts only its own backups; restore under another name with --bucket NAME=NEW", b.Name)
 	}
 	return current.StoredName(), nil
 }

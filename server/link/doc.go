@@ -19,8 +19,8 @@
 //  3. A cursor is adopted only after all keys that precede it are on a majority of this site's owners. It is
 //     used only while this site has lost no further data.
 //  4. No object is skipped. A shard stops at an object that it cannot merge, and reports the error.
-//  5. Two buckets are paired only if at least one of them has never had a link before. If the other has had
-//     one, that bucket must also be empty. If either was restored from the backup of another bucket, one of
-//     the two must be empty.
+//  5. Two buckets are paired only if at least one of them has never had a link before. If one bucket has had
+//     a link, the other must be empty. If either was restored from the backup of another bucket, one of the
+//     two must be empty.
 //  6. Safety does not depend on which node pulls a shard, or on how many do.
 package link

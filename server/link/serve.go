@@ -109,7 +109,7 @@ func (s *Service) reserveMemory(ctx context.Context, req Request) (release func(
 	case pool != s.streams:
 		err = pool.Acquire(ctx, units)
 	case !pool.TryAcquire(units): // Streams rarely end, so the other site should try another node instead of waiting.
-		err = fmt.Errorf("this node has reached its limit of %d streams for links; raise its memory_limit, or renew the link with the URLs of more nodes", s.opts.MaxStreams)
+		err = fmt.Errorf("this node has reached its limit of %d change streams for links; raise its memory_limit, or renew the link with the URLs of more nodes of its site", s.opts.MaxStreams)
 	}
 	return func() { pool.Release(units) }, err
 }

@@ -29,7 +29,7 @@ const (
 	maxClockDifference = 2 * time.Second
 	// maxVerifySteps limits the steps that a node performs at a time.
 	maxVerifySteps = 2
-	// maxStepAttempts is how often CatchUp tries a step, each time at a random URL of the other site.
+	// maxStepAttempts is the number of times that CatchUp tries a step, each time at a random URL of the other site.
 	maxStepAttempts = 10
 )
 

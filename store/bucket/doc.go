@@ -23,8 +23,8 @@
 //
 // # Invariants
 //
-//  1. Until a bucket is purged, its incarnation never decreases, and neither does the stage of its
-//     link within an incarnation, the revision within a stage, or its version within a revision.
+//  1. Until a bucket is purged, its incarnation never decreases. More generally, the tuple of its
+//     incarnation, link stage, link revision and version never decreases in lexicographic order.
 //  2. [Merge] is idempotent, commutative and associative. For each name, it keeps the greater of
 //     two records under a total order, except for records that one side has purged.
 //  3. [StoredName] is injective, and [ParseStoredName] is its inverse.

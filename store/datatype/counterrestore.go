@@ -13,8 +13,9 @@ import (
 // replaces the share of an earlier one.
 const restoredLane = 1 << 32
 
-// correctionActor owns the share that holds the sum of the corrections by all restores. Concurrent restores,
-// for example at two linked sites, write the same share, so a merge keeps only one of their corrections.
+// correctionActor owns the share in which a restore stores its correction, which is the difference between
+// the backed-up count and the sum of all other shares. Concurrent restores, for example at two linked sites,
+// write the same share, so a merge keeps only one of their corrections.
 const correctionActor = math.MaxUint64
 
 // Restore sets the counter to its backed-up value. It adds the backup's shares from other buckets,
