@@ -73,6 +73,8 @@ func (s *storedMap) exists() bool { return s.root.kind() != entryNone }
 func readMap(o object.Object, nowMS int64) (s storedMap) {
 	parts, _ := partsOf(o, nowMS, func([]byte) (struct{}, error) { return struct{}{}, nil })
 	var foreign []object.Sibling
+	var dead []mapState
+	live := make([]mapState, 0, 2)
 	for _, sib := range o.Siblings {
 		isLive := slices.ContainsFunc(parts, func(p part[struct{}]) bool { return p.Dot == sib.Dot })
 		if isLive && s.newest.Dot.Seq == 0 {
@@ -86,13 +88,15 @@ func readMap(o object.Object, nowMS int64) (s storedMap) {
 			}
 			continue
 		}
-		state, err := decodeMap(sib.Value)
-		if err != nil {
-			continue
+		switch state, err := decodeMap(sib.Value); {
+		case err != nil:
+		case isLive:
+			live = append(live, state)
+		default:
+			dead = append(dead, state)
 		}
-		if !isLive { // An expired map acts as a delete of everything that it has seen.
-			state.root = mapField{}
-		}
+	}
+	for _, state := range appendDeadMaps(live, dead) {
 		if len(s.seen) > 0 {
 			state = joinMaps(s.mapState, state)
 		}
@@ -107,6 +111,35 @@ func readMap(o object.Object, nowMS int64) (s storedMap) {
 		s.include(sib)
 	}
 	return s
+}
+
+// appendDeadMaps appends the states of deleted and expired siblings to the live states.
+//
+// An expired state normally loses its entries, and so acts as a delete of everything that it has seen.
+// However, if a live state still has an entry that the expired state has seen, then a concurrent write has
+// renewed the map, and both states keep their entries. [partsOf] cannot always detect this, because a
+// sibling has only the time of its last write, which may be later than the other sibling's expiry.
+func appendDeadMaps(live, dead []mapState) []mapState {
+	for i := 0; i < len(live); i++ { // The loop also visits the states that it appends.
+		dead = slices.DeleteFunc(dead, func(state mapState) bool {
+			isRenewed := state.root.kind() != entryNone && live[i].root.hasEntryIn(state.seen)
+			if isRenewed {
+				live = append(live, state)
+			}
+			return isRenewed
+		})
+	}
+	for _, state := range dead {
+		state.root = mapField{}
+		live = append(live, state)
+	}
+	return live
+}
+
+// hasEntryIn reports whether seen covers an entry of f or of its descendants.
+func (f *mapField) hasEntryIn(seen version.Vector) bool {
+	return slices.ContainsFunc(f.entries, func(e mapEntry) bool { return seen.Covers(e.dot) }) ||
+		slices.ContainsFunc(f.children, func(c *mapField) bool { return c.hasEntryIn(seen) })
 }
 
 // include merges a value that was stored before the bucket became a map bucket. The value is

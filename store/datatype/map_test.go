@@ -362,6 +362,23 @@ func TestExpiredMapRemembersRemovalsAndRequests(t *testing.T) {
 	r.merge(late).want(`{"b":2}`)
 }
 
+// One version of a map expires during a partition, and the other is written both before and after that time.
+func TestRenewedMapKeepsTheFieldsOfAnExpiredVersion(t *testing.T) {
+	patch := func(r *mapReplica, text string, expiresMS int64) *mapReplica {
+		m := mutationOf(text)
+		m.Op.(*Patch).ExpiresMS = expiresMS
+		return r.apply(m, ClaimOutcome{})
+	}
+	base := patch(newMapReplica(t), `set /kept 1; set /removed 1; increment /n 10`, 2000)
+	expired := patch(base.fork(1), `remove /removed; increment /n 1`, 3000)
+	renewed := patch(base.fork(2), `set /early 1`, 6000)
+	*base.nowMS = 5000
+	patch(base.fork(3), `set /new 1`, 9000).merge(expired).want(`{"new":1}`)
+	patch(renewed, `set /late 1`, 9000).merge(expired).want(`{"early":1,"kept":1,"late":1,"n":11}`)
+	*base.nowMS = 9000
+	renewed.want(``)
+}
+
 // The first owner applies a write and fails, and a second owner applies the retry.
 func TestMapWriteAppliedAtTwoOwners(t *testing.T) {
 	const write = `add-to-set /s 1; increment /n 1; set /a 1`
