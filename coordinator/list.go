@@ -63,12 +63,15 @@ type ListRequest struct {
 	Values bool
 	// IncludeDeleted also lists the keys that some replica has, but that have no live value.
 	IncludeDeleted bool
+	// IncludeHidden also lists the keys that read as absent, but still store a value that has not expired. A
+	// delete that wins over a concurrent write leaves such a key, which is not purged until it is deleted again.
+	IncludeHidden bool
 }
 
 // ListPage is a page of keys.
 type ListPage struct {
 	// Entries are sorted by key, and each has at least one live value unless the request set
-	// IncludeDeleted. Only the Key field of their Refs is set.
+	// IncludeDeleted or IncludeHidden. Only the Key field of their Refs is set.
 	Entries []object.Entry
 	// More is true if there may be keys after Next, even if this page is empty. Next is then
 	// greater than the request's After, and not less than any key on the page.
@@ -247,6 +250,9 @@ func (l *Lister) isVisible(ctx context.Context, p *pageBuilder, e object.Entry) 
 		return false, err
 	}
 	o, nowMS := e.Object, l.c.nowMS()
+	if p.req.IncludeHidden && len(o.Live(nowMS)) > 0 {
+		return true, nil
+	}
 	if visible, certain := p.mode.Type().Visible(o, nowMS); certain {
 		return visible, nil
 	}

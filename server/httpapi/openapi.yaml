@@ -330,6 +330,8 @@ paths:
         The node lists the keys in byte order, and deletes each key as a DELETE without a
         context does, in every conflict mode. The caller needs `list` and `delete` on the whole
         prefix. The deletion is not atomic, and a key that is written concurrently may survive.
+        The node also deletes and counts a key that reads as absent, but still stores the value
+        of a write that lost to a concurrent delete.
 
         The node works until `timeout` is nearly over or a delete fails. Until `complete` is
         true, repeat the request with `next` as `after`. The cursor never passes a key whose
