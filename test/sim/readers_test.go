@@ -85,10 +85,12 @@ func (r *run) startReaders() (finish func(isHealed bool)) {
 	ctx, cancel := context.WithCancel(r.t.Context())
 	var followers []*clients.Follower
 	var running sync.WaitGroup
-	for i := range r.s.Readers {
-		f := r.ledger.NewFollower(r.s, i)
-		followers = append(followers, f)
-		running.Go(func() { f.Run(ctx, r.anyNode) })
+	for _, site := range r.sites() {
+		for i := range site.s.Readers {
+			f := r.ledger.NewFollower(site.s, site.site, i)
+			followers = append(followers, f)
+			running.Go(func() { f.Run(ctx, site.anyNodeInHistory) })
+		}
 	}
 	return func(isHealed bool) {
 		isFinal := isHealed && r.awaitReaders(followers)
@@ -141,7 +143,7 @@ var incidentEffects = map[fault.Kind]oracle.Effect{
 func (r *run) recordIncident(kind fault.Kind, began time.Duration) {
 	r.Count(string(kind), 1)
 	if kind != fault.Join && kind != fault.Drop { // These never excuse an expired cursor.
-		r.ledger.AddIncident(oracle.Incident{Effect: incidentEffects[kind], Began: began, Ended: r.now()})
+		r.ledger.AddIncident(oracle.Incident{Effect: incidentEffects[kind], Began: began, Ended: r.now(), Site: r.site})
 	}
 }
 
@@ -157,7 +159,7 @@ func (r *run) countMirrors() {
 		}
 		r.Count("mirrors compared", 1)
 		for effect, description := range map[oracle.Effect]string{oracle.Departure: "a leave", oracle.Loss: "a lost journal", oracle.Damage: "a damaged table"} {
-			if slices.ContainsFunc(h.Incidents, func(x oracle.Incident) bool { return x.Effect == effect && m.Started < x.Began }) {
+			if slices.ContainsFunc(h.Incidents, func(x oracle.Incident) bool { return x.Site == m.Site && x.Effect == effect && m.Started < x.Began }) {
 				r.Count("mirrors kept through "+description, 1)
 			}
 		}

@@ -168,8 +168,7 @@ func (r *run) runScenario(s scenario.Scenario) {
 	finishBulkClients := r.startBulkClients(&all, end)
 	r.startFaults(&all)
 	all.Wait()
-	r.Notef("all faults are over")
-	time.Sleep(2 * scenario.Timeout) // and so are all requests
+	r.awaitLastWrites()
 	if s.Count(fault.Rot) > 0 {
 		r.eventually("every damaged key is repaired", r.checkCorruptKeysRepaired)
 	}
@@ -189,6 +188,16 @@ func (r *run) runScenario(s scenario.Scenario) {
 	}
 	r.Report(r.ledger.History.Check()...)
 	r.Report(registers.Check()...)
+}
+
+// awaitLastWrites waits until no request can take effect any more, and all maps with a TTL have expired. The
+// clients and the faults must have ended.
+func (r *run) awaitLastWrites() {
+	r.Notef("all faults are over")
+	time.Sleep(2 * scenario.Timeout)
+	if r.s.MapTTL > 0 {
+		time.Sleep(r.s.MapTTL + r.ledger.History.Skew)
+	}
 }
 
 // openLedger creates the ledger in which the clients of all sites record their calls.

@@ -122,6 +122,7 @@ func (r *run) runSites(s scenario.Scenario) {
 	r.openLedger(s)
 	var all sync.WaitGroup
 	end := r.now() + s.For
+	finishReaders := r.startReaders()
 	for _, site := range r.sites() {
 		all.Go(func() { site.callBallastKeys(oracle.Put, oracle.Strict, site.anyNode) })
 		for _, u := range site.s.Users() {
@@ -133,6 +134,7 @@ func (r *run) runSites(s scenario.Scenario) {
 		all.Go(func() {
 			time.Sleep(s.Link.From)
 			r.addLinks(s)
+			r.ledger.History.LinkedAt = r.now()
 			r.Count("links added during the run", 1)
 		})
 	}
@@ -143,9 +145,9 @@ func (r *run) runSites(s scenario.Scenario) {
 		})
 	}
 	all.Wait()
-	r.Notef("all faults are over")
-	time.Sleep(2 * scenario.Timeout) // and so are all requests
-	if r.awaitSites() {
+	r.awaitLastWrites()
+	isHealed := r.awaitSites()
+	if finishReaders(isHealed); isHealed {
 		r.readAllSites()
 	}
 	r.Report(r.ledger.History.Check()...)

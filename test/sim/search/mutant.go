@@ -59,12 +59,15 @@ func (o overlay) injectMutants(root string) error {
 	return nil
 }
 
-// adapt removes the readers from a generated scenario, unless m is a mutant of the change feed. Readers
-// repair the keys that they receive, which would hide other bugs. Batches and pipelines likewise remain
-// only for mutants of the bulk path, and scripts for mutants of scripts.
+// adapt removes the readers and the maps' TTL from a generated scenario, unless m is a mutant of the change feed.
+// Readers repair the keys that they receive, and expiry excuses lost edits, so both would hide other bugs.
+// Batches and pipelines likewise remain only for mutants of the bulk path, and scripts for mutants of scripts.
 func (m mutant) adapt(s scenario.Scenario) scenario.Scenario {
 	if !strings.HasPrefix(m.name, "feed-") {
-		s.Readers = nil
+		if s.Readers, s.MapTTL = nil, 0; s.Link != nil {
+			link := *s.Link
+			link.Site.Readers, s.Link = nil, &link
+		}
 	}
 	if !strings.HasPrefix(m.name, "bulk-") {
 		s.Batches, s.Pipelines = nil, 0

@@ -32,6 +32,7 @@ type Follower struct {
 	scenario.Reader
 	l    *Ledger
 	name string
+	site int
 	rng  *rand.Rand
 	// epoch is the wall-clock time at which the run began.
 	epoch time.Time
@@ -50,10 +51,10 @@ type Follower struct {
 	expiring map[string]bool
 }
 
-// NewFollower returns a Follower for the reader with the given index in s.
-func (l *Ledger) NewFollower(s scenario.Scenario, i int) *Follower {
+// NewFollower returns a Follower for the reader with the given index in s, which is the scenario of the given site.
+func (l *Ledger) NewFollower(s scenario.Scenario, site, i int) *Follower {
 	f := &Follower{
-		Reader: s.Readers[i], l: l, name: fmt.Sprint("reader", i+1), rng: rand.New(rand.NewPCG(s.Seed, uint64(300+i))),
+		Reader: s.Readers[i], l: l, site: site, name: fmt.Sprint("reader", site*SiteStride+i+1), rng: rand.New(rand.NewPCG(s.Seed, uint64(300+i))),
 		epoch: time.Now().Add(-l.Recorder.Now()), healed: make(chan struct{}),
 	}
 	f.startOver(f.SinceNow)
@@ -63,7 +64,7 @@ func (l *Ledger) NewFollower(s scenario.Scenario, i int) *Follower {
 // startOver discards the mirror and the cursor.
 func (f *Follower) startOver(sinceNow bool) {
 	f.cursor, f.mirror = "", &oracle.Mirror{
-		Reader: f.name, Bucket: f.Bucket, Prefix: f.Prefix, SinceNow: sinceNow,
+		Reader: f.name, Site: f.site, Bucket: f.Bucket, Prefix: f.Prefix, SinceNow: sinceNow,
 		StaysConnected: f.Habit == scenario.Connected, Linearizable: f.Bucket == scenario.Registers,
 	}
 	f.mu.Lock()
@@ -244,7 +245,7 @@ func (f *Follower) recordProblem(at int, p feedProblem) error {
 
 // recordChange records an event about a key as a get with the equivalent response.
 func (f *Follower) recordChange(at int, opened time.Duration, e *feedEvent, line []byte) {
-	c := f.l.Begin(oracle.Call{Client: f.name, Kind: oracle.Get, Level: oracle.Strict, Bucket: f.Bucket, Key: e.Key, Mirror: f.mirror})
+	c := f.l.Begin(oracle.Call{Client: f.name, Kind: oracle.Get, Level: oracle.Strict, Site: f.site, Bucket: f.Bucket, Key: e.Key, Mirror: f.mirror})
 	c.Began, c.Ended, c.Outcome, c.Tries = opened, f.l.Recorder.Now(), oracle.Acknowledged, []oracle.Try{{Node: at, Response: e.Type}}
 	if f.Bucket == scenario.Maps {
 		c.Map = &oracle.MapCall{}

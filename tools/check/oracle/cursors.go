@@ -13,6 +13,7 @@ import (
 type Incident struct {
 	Effect       Effect
 	Began, Ended time.Duration
+	Site         int // see [Call.Site]
 }
 
 // Effect is the worst that an [Incident] can do to a journal.
@@ -49,12 +50,12 @@ func (h *History) checkCursors() (found []Violation) {
 // spare journal.
 func (h *History) ExpiryCause(m *Mirror) string {
 	// Nodes that join are not counted, because the history does not show when they became owners.
-	members, membersAtStart := h.Nodes, h.Nodes
+	members, membersAtStart := h.Nodes[m.Site], h.Nodes[m.Site]
 	lost, unreadLeavers, readLeavers, hadSpare := 0, 0, 0, true
 	for _, x := range h.Incidents {
 		isBeforeStart := x.Began < m.Started
 		switch {
-		case x.Began > m.Ended:
+		case x.Began > m.Ended || x.Site != m.Site:
 		case x.Effect == Damage:
 			return "a journal was damaged"
 		case x.Effect == Rebuild:
@@ -76,7 +77,7 @@ func (h *History) ExpiryCause(m *Mirror) string {
 	}
 	lost += unreadLeavers
 	switch {
-	case members < h.Nodes && members <= replicas/2:
+	case members < h.Nodes[m.Site] && members <= replicas/2:
 		return "the cluster has shrunk"
 	case lost > 1:
 		return "two journals were lost"
@@ -90,6 +91,6 @@ func (h *History) ExpiryCause(m *Mirror) string {
 // end of a leave. All members could then reach each other when the leaving member exited.
 func (h *History) isUndisturbed(leave Incident) bool {
 	return !slices.ContainsFunc(h.Incidents, func(x Incident) bool {
-		return x.Effect != Departure && x.Began <= leave.Ended+recoveryTime && x.Ended+recoveryTime >= leave.Ended
+		return x.Site == leave.Site && x.Effect != Departure && x.Began <= leave.Ended+recoveryTime && x.Ended+recoveryTime >= leave.Ended
 	})
 }

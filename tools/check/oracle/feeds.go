@@ -11,6 +11,7 @@ import (
 // expired or the run ended. A reader that starts over begins another Mirror.
 type Mirror struct {
 	Reader, Bucket, Prefix string
+	Site                   int // see [Call.Site]
 	// SinceNow is true if the reader skipped the existing keys, and StaysConnected if it always
 	// reconnects at once.
 	SinceNow, StaysConnected bool
@@ -112,7 +113,8 @@ func (k *mirroredKey) checkDeliveries() *Violation {
 
 // checkNoRegression verifies that a delivered state is never undone. Every later delivery to the same
 // reader, and every strict or final read that begins afterwards, must account for the elements that
-// were delivered, and must not have the elements that the reader has seen disappear.
+// were delivered, and must not have the elements that the reader has seen disappear. At the other
+// site of a link, only the final reads must do so.
 func (k *mirroredKey) checkNoRegression() *Violation {
 	// A transition is the first delivery that had an element, or the first that no longer had it.
 	type transition struct {
@@ -140,7 +142,7 @@ func (k *mirroredKey) checkNoRegression() *Violation {
 	for _, r := range k.calls {
 		isOwn := r.Mirror == k.Mirror
 		// A final read queries one owner, which only anti-entropy is certain to bring up to date.
-		isStrict := r.Level == Strict || r.Level == Final && !k.h.HintsOnly
+		isStrict := r.Level == Strict && r.Site == k.Site || r.Level == Final && !k.h.HintsOnly
 		if r.Kind != Get || r.Outcome != Acknowledged || !isStrict || len(transitions) == 0 {
 			continue
 		}
@@ -197,15 +199,16 @@ func (k *mirroredKey) checkFinalState() *Violation {
 // checkState checks the state of the key after n deliveries, as if a read had returned it. That read has
 // the ID of the last delivery, or 0 if there was none.
 func (k *mirroredKey) checkState(n int, level Level, began, ended time.Duration) *Violation {
-	r := &Call{Client: "the mirror of " + k.Reader, Kind: Get, Level: level, Bucket: k.Bucket, Key: k.calls[0].Key, Began: began, Ended: ended, Outcome: Acknowledged}
+	r := &Call{Client: "the mirror of " + k.Reader, Kind: Get, Level: level, Site: k.Site, Bucket: k.Bucket, Key: k.calls[0].Key, Began: began, Ended: ended, Outcome: Acknowledged}
+	if k.calls[0].Map != nil {
+		r.Map = &MapCall{}
+	}
 	switch {
 	case n > 0:
 		last := k.Deliveries[k.indexes[n-1]]
 		r.ID, r.Values, r.Map = last.ID, last.Values, last.Map
 	case k.SinceNow:
 		return k.checkUnchanged(r)
-	case k.calls[0].Map != nil:
-		r.Map = &MapCall{}
 	}
 	for _, id := range r.Values {
 		if level == Final && k.h.Calls[id-1].TTL > 0 { // The reader waits for all values to expire.
@@ -221,7 +224,11 @@ func (k *mirroredKey) checkUnchanged(r *Call) *Violation {
 	for _, w := range k.calls {
 		addsValue := w.Map == nil && (w.Kind == Put || w.Kind == Add) || w.Map != nil && len(w.Map.Sets) > 0
 		isRequired := precedes(w, r) || r.Level == Final && w.Outcome == Acknowledged && w.Ended < r.Began
-		if addsValue && isRequired && w.Began > k.Started {
+		if !addsValue || !isRequired || w.Began <= k.Started {
+			continue
+		}
+		// A key that the other site has deleted and purged before the link was added never reaches this site.
+		if w.Site == k.Site || w.Began > k.h.LinkedAt || k.key.checkRead(r, true) != nil {
 			return k.h.violation(Lost, fmt.Sprintf("the key of #%d was never delivered", w.ID), w)
 		}
 	}
@@ -264,14 +271,17 @@ func (k *key) mayReturn(c *Call, e Element) bool {
 	return v.Kind == Put && (v.Blind || k.mayReappear(v, &call{Call: c}) || v.TTL > 0 && k.Skew > 0)
 }
 
-func (k *mapKey) checkRead(c *Call, _ bool) *Violation {
+func (k *mapKey) checkRead(c *Call, mayLag bool) *Violation {
 	r := &mapCall{Call: c, returned: map[Element]bool{}, returnedPaths: map[string]bool{}}
 	for _, rule := range []func(*mapCall) *Violation{k.checkElementsWritten, k.checkNothingLost, k.checkNoResurrection, k.checkConvergence} {
 		if v := rule(r); v != nil {
 			return v
 		}
 	}
-	return nil
+	if mayLag {
+		return nil
+	}
+	return k.checkExpiry(r)
 }
 
 // isExclusive reports whether e is a field or a set member that only one call writes. Other elements can
@@ -287,6 +297,8 @@ func (k *mapKey) mayLack(c *Call) func(Element) bool {
 	}
 }
 
-func (k *mapKey) mayReturn(_ *Call, e Element) bool {
-	return !k.isExclusive(e) || k.byID[e.Write].Retried
+// mayReturn accepts an element that was stored twice. It also accepts an element that may have expired,
+// because a concurrent write with a later expiry renews the whole map.
+func (k *mapKey) mayReturn(c *Call, e Element) bool {
+	return !k.isExclusive(e) || k.byID[e.Write].Retried || k.mayHaveExpired(k.byID[e.Write], c)
 }

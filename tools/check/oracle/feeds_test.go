@@ -72,7 +72,7 @@ func TestCheckMirrors(t *testing.T) {
 func TestCheckCursors(t *testing.T) {
 	// The cursor is issued at 100 s and expires at 300 s.
 	at := func(e Effect, seconds time.Duration) Incident {
-		return Incident{e, seconds * time.Second, (seconds + 5) * time.Second}
+		return Incident{e, seconds * time.Second, (seconds + 5) * time.Second, 0}
 	}
 	for name, c := range map[string]struct {
 		nodes                     int
@@ -84,6 +84,7 @@ func TestCheckCursors(t *testing.T) {
 		"a loss before the start":      {3, false, true, []Incident{at(Loss, 99)}},
 		"a damaged table":              {3, true, true, []Incident{at(Damage, 200)}},
 		"damage after the expiry":      {3, true, false, []Incident{at(Damage, 400)}},
+		"damage at the other site":     {3, true, false, []Incident{{Effect: Damage, Site: 1}}},
 		"one leave":                    {3, false, false, []Incident{at(Departure, 200)}},
 		"a loss after an old leave":    {4, false, false, []Incident{at(Departure, 10), at(Loss, 200)}},
 		"two leaves while away":        {5, false, true, []Incident{at(Departure, 200), at(Departure, 200)}},
@@ -92,7 +93,7 @@ func TestCheckCursors(t *testing.T) {
 		"a leave that leaves one node": {2, true, true, []Incident{at(Departure, 200)}},
 	} {
 		m := &Mirror{StaysConnected: c.staysConnected, Requested: 100 * time.Second, Started: 100 * time.Second, Ended: 300 * time.Second, Expiry: "410"}
-		h := &History{Nodes: c.nodes, Incidents: c.incidents, Mirrors: []*Mirror{m}}
+		h := &History{Nodes: [2]int{c.nodes}, Incidents: c.incidents, Mirrors: []*Mirror{m}}
 		if found := h.Check(); (len(found) == 0) != c.isAllowed {
 			t.Errorf("%s: got the cause %q and the violations %v", name, h.ExpiryCause(m), found)
 		}

@@ -18,11 +18,13 @@ type History struct {
 	// acknowledged write, but may disagree about failed writes.
 	HintsOnly bool
 
-	// Mirrors holds what the readers of change feeds received. Nodes is the initial size of the cluster,
-	// and Incidents lists its faults. They determine whether a cursor may expire.
+	// Mirrors holds what the readers of change feeds received. Nodes is the initial size of each site,
+	// and Incidents lists the faults. They determine whether a cursor may expire.
 	Mirrors   []*Mirror  `json:"-"`
-	Nodes     int        `json:"-"`
+	Nodes     [2]int     `json:"-"`
 	Incidents []Incident `json:"-"`
+	// LinkedAt is when the last link was added, or 0 if all links existed before the first call.
+	LinkedAt time.Duration `json:"-"`
 }
 
 // Begin adds a call and assigns its ID. The caller fills in the remaining fields as the call

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+	"time"
 )
 
 // A MapCall describes what a call does to a key that holds a map, and what it returns. Paths have
@@ -87,7 +88,7 @@ func (h *History) checkMap(calls []*Call) *Violation {
 		if c.Kind != Get && c.Kind != Patch {
 			continue
 		}
-		for _, rule := range []func(*mapCall) *Violation{k.checkElementsWritten, k.checkNothingLost, k.checkNoResurrection, k.checkConvergence} {
+		for _, rule := range []func(*mapCall) *Violation{k.checkElementsWritten, k.checkNothingLost, k.checkNoResurrection, k.checkExpiry, k.checkConvergence} {
 			if v := rule(c); v != nil {
 				return v
 			}
@@ -146,10 +147,30 @@ func (k *mapKey) mayHaveSeen(w, v *mapCall) bool {
 	return v.Began <= k.lastEffect(w.Call)
 }
 
-// mayBeRemoved reports whether a removal can explain why the response r lacks the element that v
-// wrote at path. Such a removal must have begun before r ended, and must have been able to see v.
+// mayBeRemoved reports whether a removal or an expiry can explain why the response r lacks the element
+// that v wrote at path. A removal must have begun before r ended, and must have been able to see v.
 func (k *mapKey) mayBeRemoved(path string, v, r *mapCall) bool {
-	return k.findRemoval(path, func(w *mapCall) bool { return w.Began <= r.Ended && k.mayHaveSeen(w, v) }) != nil
+	return k.findRemoval(path, func(w *mapCall) bool { return w.Began <= r.Ended && k.mayHaveSeen(w, v) }) != nil || k.mayHaveExpired(v, r.Call)
+}
+
+// mayHaveExpired reports whether a state of the map that includes the write v may have expired before r ended.
+// Either all puts and patches of a map have a TTL, or none has. That state therefore has the expiry of v, or of
+// a write that was applied after v.
+func (k *mapKey) mayHaveExpired(v *mapCall, r *Call) bool {
+	return v.TTL > 0 && slices.ContainsFunc(k.writes, func(w *mapCall) bool {
+		return w.TTL > 0 && v.Began <= k.lastEffect(w.Call) && w.Began+w.TTL-k.Skew-time.Millisecond <= r.Ended
+	})
+}
+
+// checkExpiry verifies that r is empty if the TTLs of all puts and patches have passed.
+func (k *mapKey) checkExpiry(r *mapCall) *Violation {
+	mayBeLive := func(w *mapCall) bool {
+		return w.Kind != Delete && w.Began <= r.Ended && (w.TTL == 0 || r.Began <= k.lastEffect(w.Call)+w.TTL+k.Skew)
+	}
+	if len(r.Map.Elements) > 0 && !slices.ContainsFunc(k.writes, mayBeLive) {
+		return k.violation(Expiry, fmt.Sprintf("#%d returned a map that has expired", r.ID), r)
+	}
+	return nil
 }
 
 // mayBeReplacedAndRemoved reports whether a retried write can explain why the response r lacks the

@@ -83,6 +83,13 @@ func TestCheckMap(t *testing.T) {
 		"put +a, get a=1, put -a, put @2, get a=1":              Stale,
 		"put +a, get a=1, put +b, put @2, get a=1":              Stale,
 
+		// A map expires as a whole. Each write renews it for one and a half steps.
+		"put +a ttl, get":                     Stale,
+		"put +a ttl, get a=1, get":            "",
+		"put +a ttl, get a=1, get a=1":        Expiry,
+		"put +a ttl, put +b ttl, get a=1 b=2": "",
+		"put +a ttl, put +b ttl, get":         Stale,
+
 		// A concurrent addition of a shared member wins.
 		"put +m +a, get m= a=1, put +m +b, put -m @2, get m= a=1 b=3": "",
 		"put +m +a, get m= a=1, put +m +b, put -m @2, get a=1 b=3":    Stale,

@@ -66,9 +66,9 @@ var workloads = []Workload{Own, Careful, Plain, Session, Expire, Count, Sweep, A
 type User struct {
 	Client
 	// Rand is the source of all the user's random choices.
-	Rand *rand.Rand
-	name string
-	keys time.Duration
+	Rand         *rand.Rand
+	name         string
+	keys, mapTTL time.Duration
 	// keySuffix distinguishes the keys of users whose calls share a batch.
 	keySuffix string
 	last      *oracle.Call // last is the latest call, and seen is the latest acknowledged call
@@ -85,7 +85,7 @@ func (s Scenario) Users() (users []*User) {
 
 // newUser returns a User whose random choices come from the given stream of the scenario's seed.
 func (s Scenario) newUser(c Client, name string, stream uint64) *User {
-	return &User{Client: c, Rand: rand.New(rand.NewPCG(s.Seed, stream)), name: name, keys: s.Keys, last: &oracle.Call{}, seen: &oracle.Call{}}
+	return &User{Client: c, Rand: rand.New(rand.NewPCG(s.Seed, stream)), name: name, keys: s.Keys, mapTTL: s.MapTTL, last: &oracle.Call{}, seen: &oracle.Call{}}
 }
 
 // Pause returns how long to wait before the next call.

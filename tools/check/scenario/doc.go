@@ -7,6 +7,7 @@
 //	networks 2                         # the addresses of each node, which then joins by name
 //	for 15s                            # how long the clients run
 //	keys 2s                            # how often they move to a new key
+//	ttl 3s                             # the TTL of every second map
 //	skew 5s                            # the offset of a faulty clock
 //	set hints_max_bytes=64KiB          # a setting for all nodes
 //	client careful strict a every 50ms # workload, level, bucket, mean pause
@@ -31,6 +32,8 @@
 //	nodes 3
 //	client own strict a every 50ms
 //	at 4s for 1s crash n2
+//
+// Either site may have readers if the journal is kept for at least an hour.
 //
 // Package fault lists the faults. They may overlap. A fault does nothing if its node is gone or is
 // controlled by another fault.

@@ -215,6 +215,9 @@ func (s Scenario) simplifications() (list []Scenario) {
 	for i := range s.Batches {
 		with(func(c *Scenario) { c.Batches = slices.Concat(c.Batches[:i], c.Batches[i+1:]) })
 	}
+	if s.MapTTL > 0 {
+		with(func(c *Scenario) { c.MapTTL = 0 })
+	}
 	if s.Scripts > 0 {
 		with(func(c *Scenario) { c.Scripts = 0 })
 	}

@@ -81,6 +81,9 @@ func (u *User) nextMapCall(now time.Duration) oracle.Call {
 		}
 	}
 	c.Blind = c.Kind != oracle.Get && c.Context == 0
+	if isOdd := c.Key[len(c.Key)-1]%2 == 1; isOdd && (c.Kind == oracle.Put || c.Kind == oracle.Patch) {
+		c.TTL = u.mapTTL
+	}
 	return c
 }
 

@@ -93,13 +93,17 @@ func (s Scenario) HasFeed(bucket string) bool {
 	return slices.ContainsFunc(s.Readers, func(r Reader) bool { return r.Bucket == bucket })
 }
 
-// generateReaders adds readers to a third of the scenarios. A connected reader repairs every write that it
+// generateReaders adds readers to a third of the scenarios.
+func (s *Scenario) generateReaders(rng *rand.Rand) {
+	if rng.IntN(3) == 0 {
+		s.addReaders(rng)
+	}
+}
+
+// addReaders adds readers to up to three of the buckets. A connected reader repairs every write that it
 // sees, which hides the bugs of other readers and of the other means of repair. Each bucket therefore gets
 // at most two readers, and some get none.
-func (s *Scenario) generateReaders(rng *rand.Rand) {
-	if rng.IntN(3) > 0 {
-		return
-	}
+func (s *Scenario) addReaders(rng *rand.Rand) {
 	buckets := s.followableBuckets()
 	rng.Shuffle(len(buckets), func(i, j int) { buckets[i], buckets[j] = buckets[j], buckets[i] })
 	first := rng.IntN(len(habits))

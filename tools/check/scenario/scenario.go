@@ -22,6 +22,8 @@ type Scenario struct {
 	// For is how long the clients run. Keys is how long they use a key before moving to the next.
 	// Rotating keys exposes lost writes that a later write to the same key would mask.
 	For, Keys time.Duration
+	// MapTTL, if not zero, is the TTL of all puts and patches of every second map.
+	MapTTL time.Duration
 	// Skew is the clock offset that the Ahead and Behind faults apply.
 	Skew     time.Duration
 	Settings []string // name=value
@@ -125,10 +127,12 @@ func (s Scenario) CorrectedSkew() time.Duration {
 // History returns an empty history configured for this scenario.
 func (s Scenario) History() *oracle.History {
 	skew := s.CorrectedSkew() * time.Duration(s.Count(fault.Ahead, fault.Behind))
+	nodes := [2]int{s.Nodes}
 	if s.Link != nil {
+		nodes[1] = s.Link.Site.Nodes
 		skew += s.SecondSite().History().Skew
 	}
-	return &oracle.History{Timeout: Timeout, Skew: skew, HintsOnly: slices.Contains(s.Settings, hintsOnly), Nodes: s.Nodes}
+	return &oracle.History{Timeout: Timeout, Skew: skew, HintsOnly: slices.Contains(s.Settings, hintsOnly), Nodes: nodes}
 }
 
 // levels returns the consistency levels at which Starling guarantees that a write survives the
@@ -247,6 +251,9 @@ func (f Fault) String() string {
 func (s Scenario) String() string {
 	var b strings.Builder
 	fmt.Fprintf(&b, "seed %d\nnodes %d\nfor %v\nkeys %v\n", s.Seed, s.Nodes, s.For, s.Keys)
+	if s.MapTTL > 0 {
+		fmt.Fprintln(&b, "ttl", s.MapTTL)
+	}
 	if s.Networks > 0 {
 		fmt.Fprintln(&b, "networks", s.Networks)
 	}
@@ -329,6 +336,8 @@ func (s *Scenario) parseLine(w []string) (err error) {
 		s.For = duration(w[1])
 	case w[0] == "keys" && n == 2:
 		s.Keys = duration(w[1])
+	case w[0] == "ttl" && n == 2:
+		s.MapTTL = duration(w[1])
 	case w[0] == "skew" && n == 2:
 		s.Skew = duration(w[1])
 	case w[0] == "set" && n == 2 && strings.Contains(w[1], "="):
@@ -356,7 +365,7 @@ func (s *Scenario) parseLine(w []string) (err error) {
 		}
 		s.Faults = append(s.Faults, f)
 	default:
-		return errors.New(`want "seed N", "nodes N", "networks N", "registers N", "pipelines N", "for TIME", "keys TIME", "skew TIME", "set NAME=VALUE", ` +
+		return errors.New(`want "seed N", "nodes N", "networks N", "registers N", "pipelines N", "for TIME", "keys TIME", "ttl TIME", "skew TIME", "set NAME=VALUE", ` +
 			`"client WORKLOAD LEVEL BUCKET every TIME", "batch WORKLOAD LEVEL BUCKET every TIME", ` +
 			`"reader HABIT BUCKET from TIME", "at TIME for TIME FAULT NODE…", or "link from TIME journal TIME" followed by "link at TIME for TIME FAULT" and "site 2"`)
 	}

@@ -24,6 +24,9 @@ type Link struct {
 	Site Scenario
 }
 
+// longJournal is a value of [Link.Journal] that outlasts every run.
+const longJournal = time.Hour
+
 // A LinkFault affects the traffic between the two sites for a period of time.
 type LinkFault struct {
 	At, For time.Duration
@@ -51,7 +54,7 @@ func (f LinkFault) String() string { return fmt.Sprintf("link at %v for %v %s", 
 // first site, and use the same keys. s.Link must not be nil.
 func (s Scenario) SecondSite() Scenario {
 	second := s.Link.Site
-	second.Seed, second.For, second.Keys = ^s.Seed, s.For, s.Keys
+	second.Seed, second.For, second.Keys, second.MapTTL = ^s.Seed, s.For, s.Keys, s.MapTTL
 	return second
 }
 
@@ -65,8 +68,11 @@ func (s Scenario) LinkedBuckets() []string {
 func (s Scenario) validateLink() error {
 	l, second := s.Link, s.SecondSite()
 	for _, site := range []Scenario{s, second} {
-		if site.Networks+site.Registers+site.Pipelines+site.Scripts+len(site.Readers)+len(site.Batches) > 0 || slices.Contains(site.Settings, hintsOnly) {
-			return errors.New("linked sites need anti-entropy and fixed addresses, and may have only plain clients")
+		if site.Networks+site.Registers+site.Pipelines+site.Scripts+len(site.Batches) > 0 || slices.Contains(site.Settings, hintsOnly) {
+			return errors.New("linked sites need anti-entropy and fixed addresses, and may have only plain clients and readers")
+		}
+		if len(site.Readers) > 0 && l.Journal < longJournal {
+			return fmt.Errorf("readers require a journal of at least %v, because the oracle does not accept a trimmed journal as the cause of a 410", longJournal)
 		}
 	}
 	switch {
@@ -120,7 +126,7 @@ func GenerateSites(seed uint64) Scenario {
 	for {
 		s, second := site(false), site(true)
 		s.Seed, second.Seed, second.For, second.Keys = seed, 0, 0, 0
-		s.Link = &Link{Site: second, Journal: pick(rng, 5*time.Second, time.Hour)}
+		s.Link = &Link{Site: second, Journal: pick(rng, 5*time.Second, longJournal)}
 		if rng.IntN(4) == 0 {
 			s.Link.From = RandomDuration(rng, time.Second, s.For).Round(ms)
 		}
@@ -132,8 +138,23 @@ func GenerateSites(seed uint64) Scenario {
 		}
 		slices.SortFunc(s.Link.Faults, func(a, b LinkFault) int { return cmp.Compare(a.At, b.At) })
 		if s.Validate() == nil {
+			s.generateLinkedFeatures(rng)
 			return s
 		}
+	}
+}
+
+// generateLinkedFeatures gives the maps of half of the scenarios a TTL, and adds readers to both sites if the
+// journals are kept for long enough.
+func (s *Scenario) generateLinkedFeatures(rng *rand.Rand) {
+	if (s.HasMaps() || s.Link.Site.HasMaps()) && rng.IntN(2) == 0 {
+		s.MapTTL = pick(rng, 500*ms, 2*time.Second, 5*time.Second)
+	}
+	if s.Link.Journal >= longJournal {
+		second := s.SecondSite()
+		s.addReaders(rng)
+		second.addReaders(rng)
+		s.Link.Site.Readers = second.Readers
 	}
 }
 
