@@ -260,7 +260,7 @@ func (s *Service) checkIndependent(ctx context.Context, r bucket.Record, req pai
 	if req.WasRestored {
 		site = "accepting"
 	}
-	return fmt.Errorf("%w: bucket %s has keys at both sites, and the %s site has restored a backup into it, so a link could count increments twice and bring back deleted keys; drop the bucket at the site whose keys you do not need, and link it again",
+	return fmt.Errorf("%w: bucket %s was not found to be empty at either site, and the %s site has restored a backup into it, so a link could count increments twice and bring back deleted keys; drop the bucket at the site whose keys you do not need, and link it again",
 		ErrConflict, r.Name, site)
 }
 
@@ -317,7 +317,7 @@ func (s *Service) change(ctx context.Context, name string, needsAll bool, next f
 			return g, err
 		}
 		if l.Exists() {
-			l.Revision = old.Link.Revision + 1
+			l.Revision = nextRevision(&old.Link, &l)
 		}
 		p := old.Properties
 		p.Changes = cmp.Or(p.Changes, defaultRetention)
@@ -335,6 +335,15 @@ func (s *Service) change(ctx context.Context, name string, needsAll bool, next f
 		return r, s.checkAllConfirmed(pending)
 	}
 	return r, nil
+}
+
+// nextRevision returns the revision of a link that changes from old to next. A change of the credentials takes a
+// larger step than any number of pauses, so that a concurrent pause cannot make a revoked credential valid again.
+func nextRevision(old, next *bucket.Link) uint64 {
+	if next.Nonce != old.Nonce || next.Peer != old.Peer {
+		return old.Revision + 1<<32
+	}
+	return old.Revision + 1
 }
 
 func (s *Service) checkAllConfirmed(pending []ring.NodeID) error {

@@ -28,7 +28,7 @@ type Link struct {
 	// ID is a random number that identifies this half. It is 0 once the link has been removed, and so
 	// are all of the following fields.
 	ID uint64
-	// Revision counts the changes to this half, such as pauses and renewals.
+	// Revision increases with each change to this half, such as a pause or a renewal.
 	Revision uint64
 	// Nonce is a random value from which this cluster derives its credentials for the link.
 	Nonce [16]byte

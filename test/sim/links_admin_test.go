@@ -292,6 +292,9 @@ func TestDeclarationDoesNotUndoAPauseOrARenewal(t *testing.T) {
 				t.Fatalf("declare: %d %s", r.Status, r.Body)
 			}
 		}
+		for _, action := range []string{"pause", "resume", "pause"} { // These must not undo the renewal either.
+			a.awaitStatus(200, 3, "POST", "/v1/links/b/"+action, "{}")
+		}
 		a.rejoin()
 		a.await("the member that was cut off to adopt both changes", func() error {
 			var doc client.LinksDocument
