@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"net"
 	"os"
 	"path/filepath"
 	"slices"
@@ -53,6 +54,15 @@ func durability(fallback string) string {
 
 // endpoint returns the URL of node i, whether or not the node exists.
 func (b *bench) endpoint(i int) string { return fmt.Sprintf("http://127.0.0.1:%d", b.base+10*i) }
+
+// dialRedis connects to the Redis port of node i.
+func (b *bench) dialRedis(ctx context.Context, i int) (*load.RedisConn, error) {
+	conn, err := new(net.Dialer).DialContext(ctx, "tcp", fmt.Sprint("127.0.0.1:", b.base+10*i+3))
+	if err != nil {
+		return nil, err
+	}
+	return load.NewRedisConn(conn), nil
+}
 
 func (b *bench) keepLogs(dir string) error {
 	err := os.MkdirAll(dir, 0o755)

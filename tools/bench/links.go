@@ -57,13 +57,13 @@ func links(b *bench, f *flag.FlagSet) func(context.Context) error {
 			return err
 		}
 		p := &sitePair{bench: b}
+		defer p.close()
 		for i, line := range strings.Fields(out) {
 			endpoints := strings.Split(line, ",")
 			// A single attempt makes every failure visible.
 			if p.sites[i], err = client.New(client.Options{Endpoints: endpoints, Attempts: 1}); err != nil {
 				return err
 			}
-			defer p.sites[i].Close()
 			b.Endpoints = append(b.Endpoints, endpoints...)
 		}
 		if err := p.awaitState(ctx, client.LinkFollowing); err != nil {
@@ -82,15 +82,59 @@ func links(b *bench, f *flag.FlagSet) func(context.Context) error {
 	}
 }
 
+func (p *sitePair) close() {
+	for _, c := range p.sites {
+		if c != nil {
+			c.Close()
+		}
+	}
+}
+
+// createBucket creates a bucket at both sites.
+func (p *sitePair) createBucket(ctx context.Context, bucket string, properties client.BucketProperties) error {
+	_, errA := p.sites[0].CreateBucket(ctx, bucket, properties)
+	_, errB := p.sites[1].CreateBucket(ctx, bucket, properties)
+	return errors.Join(errA, errB)
+}
+
+// link links a bucket, and waits until each site follows the other.
+func (p *sitePair) link(ctx context.Context, bucket string) error {
+	invitation, err := p.sites[0].InviteLink(ctx, bucket, nil)
+	if err == nil {
+		_, err = p.sites[1].AcceptLink(ctx, bucket, invitation, nil)
+	}
+	if err != nil {
+		return err
+	}
+	return p.awaitState(ctx, client.LinkFollowing)
+}
+
+// countDifferences verifies the link of a bucket, and returns the number of keys that differ.
+func (p *sitePair) countDifferences(ctx context.Context, bucket string) (differences int, err error) {
+	for v := new(client.LinkVerification); ; {
+		if v, err = p.sites[0].VerifyLink(ctx, bucket, v.Cursor); err != nil {
+			return 0, fmt.Errorf("verify the link of bucket %s: %w", bucket, err)
+		}
+		if differences += len(v.Differences); v.Cursor == "" {
+			return differences, nil
+		}
+	}
+}
+
 // awaitState waits until all links of both sites are in the given state.
 func (p *sitePair) awaitState(ctx context.Context, state client.LinkState) error {
+	return p.awaitLinks(ctx, string(state), func(l client.Link) bool { return l.State == state })
+}
+
+// awaitLinks waits until all links of both sites satisfy a condition.
+func (p *sitePair) awaitLinks(ctx context.Context, description string, condition func(client.Link) bool) error {
 	ctx, cancel := context.WithTimeout(ctx, time.Minute)
 	defer cancel()
 	return lab.Until(ctx, 200*time.Millisecond, func(ctx context.Context) error {
 		for _, c := range p.sites {
 			links, err := c.Links(ctx)
-			if err != nil || slices.ContainsFunc(links, func(l client.Link) bool { return l.State != state }) {
-				return errors.Join(err, fmt.Errorf("not all links are %s: %+v", state, links))
+			if err != nil || slices.ContainsFunc(links, func(l client.Link) bool { return !condition(l) }) {
+				return errors.Join(err, fmt.Errorf("not all links are %s: %+v", description, links))
 			}
 		}
 		return nil
@@ -229,10 +273,8 @@ func (m *cartModel) countWrong(ctx context.Context, c *client.Client) (wrong int
 
 // linkCarts fills carts at the first site and links their bucket. Either site may remove the initial items.
 func (p *sitePair) linkCarts(ctx context.Context) (*cartModel, error) {
-	for _, c := range p.sites {
-		if _, err := c.CreateBucket(ctx, linkedCartBucket, client.BucketProperties{Conflicts: "map"}); err != nil {
-			return nil, err
-		}
+	if err := p.createBucket(ctx, linkedCartBucket, client.BucketProperties{Conflicts: "map"}); err != nil {
+		return nil, err
 	}
 	m := new(cartModel)
 	for cart := range linkedCarts {
@@ -245,14 +287,7 @@ func (p *sitePair) linkCarts(ctx context.Context) (*cartModel, error) {
 		m.removable[cart][1] = slices.Clone(m.removable[cart][0])
 		slices.Reverse(m.removable[cart][1])
 	}
-	invitation, err := p.sites[0].InviteLink(ctx, linkedCartBucket, nil)
-	if err == nil {
-		_, err = p.sites[1].AcceptLink(ctx, linkedCartBucket, invitation, nil)
-	}
-	if err != nil {
-		return nil, err
-	}
-	return m, p.awaitState(ctx, client.LinkFollowing)
+	return m, p.link(ctx, linkedCartBucket)
 }
 
 // measureCut edits and reads the same carts at both sites while the link is cut, and checks them afterwards.
@@ -294,15 +329,10 @@ func (p *sitePair) measureCut(ctx context.Context, length time.Duration) error {
 
 // checkCarts verifies the link, which waits for it to catch up, and then compares both sites with the model.
 func (p *sitePair) checkCarts(ctx context.Context, m *cartModel) error {
-	healed, differences := time.Now(), 0
-	for v := new(client.LinkVerification); ; {
-		var err error
-		if v, err = p.sites[0].VerifyLink(ctx, linkedCartBucket, v.Cursor); err != nil {
-			return err
-		}
-		if differences += len(v.Differences); v.Cursor == "" {
-			break
-		}
+	healed := time.Now()
+	differences, err := p.countDifferences(ctx, linkedCartBucket)
+	if err != nil {
+		return err
 	}
 	p.checkGoal(differences == 0, "keys that differ after healing", "none", "%d, verified after %.1f s", differences, time.Since(healed).Seconds())
 	for site, c := range p.sites {

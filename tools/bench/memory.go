@@ -9,7 +9,6 @@ import (
 	"fmt"
 	"io"
 	"math/rand/v2"
-	"net"
 	"net/http"
 	"os"
 	"path/filepath"
@@ -27,7 +26,7 @@ import (
 )
 
 // memory overloads three nodes that each run in a cgroup with a memory limit. During the overload
-// it adds a fourth node and takes a backup.
+// it runs a [featureLoad], adds a fourth node and takes a backup.
 func memory(b *bench, f *flag.FlagSet) func(context.Context) error {
 	r := &memoryRun{bench: b}
 	f.IntVar(&r.limitMiB, "limit", 256, "memory limit of each node, in MiB")
@@ -38,11 +37,14 @@ func memory(b *bench, f *flag.FlagSet) func(context.Context) error {
 	return func(ctx context.Context) (err error) {
 		r.keys = make([]load.Ledger, max(*keys, *clients))
 		defer func() { err = errors.Join(err, r.removeGroups(context.WithoutCancel(ctx))) }()
+		defer r.features.close()
 		if err := r.start(ctx); err != nil {
 			return err
 		}
 		maintained := r.overload(ctx, *clients, *length)
 		r.checkGoal(maintained == nil, "join and backup", "complete", "%s", outcomeText(maintained))
+		r.features.checkProgress()
+		r.features.compareSites(ctx)
 		r.checkNotKilled()
 		return r.verify(ctx)
 	}
@@ -58,6 +60,7 @@ type memoryRun struct {
 	http               *http.Client
 	noise              []byte        // incompressible bytes; values are slices of it
 	keys               []load.Ledger // each key is written by only one client
+	features           featureLoad
 }
 
 func outcomeText(err error) string {
@@ -123,17 +126,20 @@ func (r *memoryRun) start(ctx context.Context) error {
 	if err := os.Mkdir(target, 0o700); err != nil {
 		return err
 	}
-	r.Env = append(r.Env, "REDIS=1", durability("sync"), fmt.Sprintf("STARLING_MAX_VALUE_BYTES=%dMiB", r.valueMiB), "STARLING_BACKUP_TARGETS="+target)
+	maxValue := fmt.Sprintf("STARLING_MAX_VALUE_BYTES=%dMiB", r.valueMiB)
+	r.Env = slices.Concat(r.Env, featureSettings, []string{durability("sync"), maxValue, "STARLING_BACKUP_TARGETS=" + target})
 	lab.Logf("starting 3 nodes with %d MiB each", r.limitMiB)
-	for _, verb := range []string{"up 1", "add", "add"} {
+	for i, verb := range []string{"up 1", "add", "add"} {
 		if err := r.startNode(ctx, verb); err != nil {
 			return err
 		}
+		r.Endpoints = append(r.Endpoints, r.endpoint(i+1))
 	}
-	r.noise = make([]byte, r.valueMiB<<20)
-	_, _ = rand.NewChaCha8([32]byte{}).Read(r.noise) // it never fails
+	r.noise = randomBytes(r.valueMiB << 20)
+	// The nodes admit only a few requests in a hundred, so each feature needs many clients.
+	r.features = featureLoad{writers: 50, bulkWriters: 12, pause: time.Second, streams: 12, waiters: 150, noise: r.noise}
 	r.http = &http.Client{Timeout: time.Minute, Transport: &http.Transport{MaxIdleConnsPerHost: len(r.keys)}}
-	return errors.Join(lab.Declare(ctx, r.endpoint(1), "redis", "redis"), lab.Declare(ctx, r.endpoint(1), "http", "lww"))
+	return errors.Join(r.features.prepare(ctx, r.bench, maxValue), lab.Declare(ctx, r.endpoint(1), "http", "lww"))
 }
 
 // value returns the two parts of a value: a header that encodes seq, and random data. Half of all
@@ -149,7 +155,7 @@ func (r *memoryRun) value(seq int) (header, rest []byte) {
 // url returns the URL of a key. Even keys are written over HTTP and odd keys over Redis, in
 // separate buckets.
 func (r *memoryRun) url(node, key int) string {
-	return fmt.Sprintf("%s/v1/buckets/%s/keys/%d", r.endpoint(node), []string{"http", "redis"}[key%2], key)
+	return fmt.Sprintf("%s/v1/buckets/%s/keys/%d", r.endpoint(node), []string{"http", redisBucket}[key%2], key)
 }
 
 // overload runs the clients, and returns any error from the concurrent join and backup.
@@ -167,6 +173,7 @@ func (r *memoryRun) overload(ctx context.Context, clients int, length time.Durat
 	engine := load.Engine{Workers: clients, Backoff: func(int) time.Duration { return rand.N(2 * time.Second) }}
 	loading, stop := context.WithCancel(ctx)
 	var running sync.WaitGroup
+	running.Go(func() { r.features.run(loading) })
 	running.Go(func() {
 		_ = engine.Run(loading, func(s load.Slot) (load.Outcome, error) { // the callback never returns an error
 			c := &workers[s.Worker]
@@ -320,11 +327,11 @@ func (c *memoryClient) sendHTTP(ctx context.Context, key int, header, rest []byt
 
 func (c *memoryClient) sendRedis(ctx context.Context, key int, header, rest []byte) error {
 	if c.redis == nil {
-		conn, err := new(net.Dialer).DialContext(ctx, "tcp", fmt.Sprint("127.0.0.1:", c.run.base+10*c.node+3))
+		conn, err := c.run.dialRedis(ctx, c.node)
 		if err != nil {
 			return err
 		}
-		c.redis = load.NewRedisConn(conn)
+		c.redis = conn
 	}
 	_ = c.redis.SetDeadline(time.Now().Add(time.Minute)) // the command fails if the connection is closed
 	var err error

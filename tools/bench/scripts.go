@@ -5,7 +5,6 @@ import (
 	"flag"
 	"fmt"
 	"math/rand/v2"
-	"net"
 	"slices"
 	"sync/atomic"
 	"time"
@@ -39,12 +38,12 @@ func scripts(b *bench, f *flag.FlagSet) func(context.Context) error {
 		}
 		var conns []*load.RedisConn
 		for i := range scriptConnections {
-			conn, err := net.Dial("tcp", fmt.Sprint("127.0.0.1:", b.base+13+10*(i%3)))
+			conn, err := b.dialRedis(ctx, 1+i%3)
 			if err != nil {
 				return err
 			}
 			defer conn.Close()
-			conns = append(conns, load.NewRedisConn(conn))
+			conns = append(conns, conn)
 		}
 		sha, err := conns[0].Do("SCRIPT", "LOAD", rateLimitScript)
 		if err != nil {

@@ -31,20 +31,23 @@ const (
 	settleTime       = 20 * time.Second
 	sampleInterval   = 20 * time.Second
 	maxRows          = 30 // maximum number of table rows
+	earlyPurge       = "STARLING_TOMBSTONES_MIN_AGE=1m"
 )
 
 // soakBench runs a cluster for a long time under typical application workloads: expiring sessions,
-// shopping carts, counters, a queue, and short-lived buckets. During the run, nodes are restarted,
-// killed, paused and replaced. At the end all data is deleted. The benchmark samples the nodes'
-// resource use throughout. A goal is missed if a resource grows without bound or is not released,
-// or if a client reads an incorrect value.
+// shopping carts, counters, a queue, and short-lived buckets, together with a [featureLoad]. During
+// the run, nodes are restarted, killed, paused and replaced. At the end all data is deleted. The
+// benchmark samples the nodes' resource use throughout. A goal is missed if a resource grows without
+// bound or is not released, if a client reads an incorrect value, if a feature stalls, or if the
+// linked sites differ.
 type soakBench struct {
 	*bench
 	duration, interval, idleTime time.Duration
 	rate                         int
 
-	client *client.Client
-	began  time.Time
+	client   *client.Client
+	began    time.Time
+	features featureLoad
 
 	mu            sync.Mutex
 	samples       []sample
@@ -58,17 +61,22 @@ func soak(b *bench, f *flag.FlagSet) func(context.Context) error {
 	durationVar(f, &s.duration, "for", time.Hour, "duration of the load")
 	durationVar(f, &s.interval, "every", 3*time.Minute, "pause between node faults")
 	durationVar(f, &s.idleTime, "rest", 15*time.Minute, "how long to wait for resources to be released after all data is deleted")
-	f.IntVar(&s.rate, "rate", 200, "approximate number of operations per second")
+	f.IntVar(&s.rate, "rate", 200, "approximate number of operations per second for sessions, carts, counters and the queue")
+	s.features = featureLoad{writers: 2, bulkWriters: 1, pause: 500 * time.Millisecond, streams: 2, waiters: 50, noise: randomBytes(4096)}
 	return s.run
 }
 
 // run samples the cluster while it is empty, under load, and after all data is deleted. The last
 // phase ends when resource use is back at its initial level or the time is up.
 func (s *soakBench) run(ctx context.Context) error {
-	if err := s.begin(ctx); err != nil {
+	if err := s.begin(ctx, featureSettings...); err != nil {
 		return err
 	}
 	defer s.client.Close()
+	defer s.features.close()
+	if err := s.features.prepare(ctx, s.bench, earlyPurge); err != nil {
+		return err
+	}
 	s.note("each value is the mean over the nodes that responded")
 	lab.Logf("measuring the empty cluster")
 	if err := sleep.For(ctx, settleTime); err != nil {
@@ -81,6 +89,8 @@ func (s *soakBench) run(ctx context.Context) error {
 	if err := s.underLoad(ctx); err != nil {
 		return err
 	}
+	s.features.checkProgress()
+	s.features.compareSites(ctx)
 	lab.Logf("deleting everything")
 	if err := s.deleteAll(ctx); err != nil {
 		return err
@@ -102,7 +112,7 @@ func (s *soakBench) run(ctx context.Context) error {
 // begin starts the cluster and its client.
 func (s *soakBench) begin(ctx context.Context, settings ...string) error {
 	// Use a small cache, so that it fills early and neither looks like a leak nor hides one.
-	err := s.startNodes(ctx, 5, append(settings, "STARLING_TOMBSTONES_MIN_AGE=1m", "STARLING_CACHE_BYTES=8MiB")...)
+	err := s.startNodes(ctx, 5, append(settings, earlyPurge, "STARLING_CACHE_BYTES=8MiB")...)
 	if err != nil {
 		return err
 	}
@@ -143,6 +153,7 @@ func (s *soakBench) underLoad(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+	running.Go(func() { s.features.run(loaded) })
 	running.Go(func() { s.churnBuckets(ctx, loaded) })
 	running.Go(func() { err = s.injectFaults(ctx, loaded) })
 	for sleep.For(loaded, sampleInterval) == nil {
@@ -240,7 +251,7 @@ func (s *soakBench) churnBuckets(ctx, loaded context.Context) {
 
 // deleteAll deletes every key individually, and drops the counter bucket.
 func (s *soakBench) deleteAll(ctx context.Context) error {
-	for _, bucket := range []string{sessionBucket, cartBucket, hitBucket, queueBucket} {
+	for _, bucket := range []string{sessionBucket, cartBucket, hitBucket, queueBucket, profileBucket, fileBucket, redisBucket, limitBucket} {
 		names, err := s.names(ctx, bucket)
 		if err == nil {
 			err = inBatches(ctx, s.client, bucket, len(names), func(i int) client.Op {

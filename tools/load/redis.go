@@ -20,7 +20,7 @@ import (
 )
 
 // RedisConn is a minimal RESP2 client. Unlike typical Redis clients, it does not pool connections,
-// pipeline commands or retry, because these features would distort measurements.
+// retry or pipeline implicitly, because these features would distort measurements.
 type RedisConn struct {
 	net.Conn
 	in  *bufio.Reader
@@ -39,14 +39,39 @@ func NewRedisConn(c net.Conn) *RedisConn { return &RedisConn{Conn: c, in: bufio.
 // Do sends a command and returns its reply: nil, a string (also for integers), or a []any of these.
 // After any error other than a [RedisError], the connection must not be used again.
 func (c *RedisConn) Do(args ...string) (any, error) {
-	c.out = fmt.Appendf(c.out[:0], "*%d\r\n", len(args))
-	for _, arg := range args {
-		c.out = fmt.Appendf(c.out, "$%d\r\n%s\r\n", len(arg), arg)
-	}
+	c.out = appendCommand(c.out[:0], args)
 	if _, err := c.Write(c.out); err != nil {
 		return nil, err
 	}
 	return c.reply()
+}
+
+func appendCommand(out []byte, args []string) []byte {
+	out = fmt.Appendf(out, "*%d\r\n", len(args))
+	for _, arg := range args {
+		out = fmt.Appendf(out, "$%d\r\n%s\r\n", len(arg), arg)
+	}
+	return out
+}
+
+// Pipeline sends all commands before it reads their replies, and returns the error of each
+// command. The result ends early with any error other than a [RedisError].
+func (c *RedisConn) Pipeline(commands ...[]string) (errs []error) {
+	c.out = c.out[:0]
+	for _, args := range commands {
+		c.out = appendCommand(c.out, args)
+	}
+	if _, err := c.Write(c.out); err != nil {
+		return []error{err}
+	}
+	for range commands {
+		_, err := c.reply()
+		errs = append(errs, err)
+		if _, replied := errors.AsType[RedisError](err); err != nil && !replied {
+			break
+		}
+	}
+	return errs
 }
 
 // Set sends a SET command whose value is the concatenation of parts. Unlike Do, it does not copy

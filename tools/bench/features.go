@@ -1,0 +1,279 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"math/rand/v2"
+	"strconv"
+	"sync"
+	"time"
+
+	"starling/client"
+	"starling/internal/sleep"
+	"starling/tools/lab"
+	"starling/tools/load"
+)
+
+const (
+	profileBucket, fileBucket, redisBucket, limitBucket = "profiles", "files", "redis", "limits"
+
+	featureKeys = 100 // number of keys in each bucket
+	bulkSize    = 12  // number of operations in a batch or pipeline
+	// maxStall is the longest time for which a feature may make no progress.
+	maxStall = time.Minute
+	// readerLifetime is the time after which a stream or watch is abandoned and opened again. If a
+	// node leaks something for each reader, the leak then grows during the run.
+	readerLifetime = 30 * time.Second
+)
+
+var (
+	// featureSettings are the settings that a featureLoad requires of the nodes.
+	featureSettings = []string{"REDIS=1", "STARLING_REDIS_PREFIXES=" + limitBucket + "/rate:"}
+	// linkedBuckets are the buckets that a featureLoad links, follows and watches.
+	linkedBuckets = []string{profileBucket, fileBucket}
+)
+
+// A featureLoad runs change streams, waiting requests, map patches, HTTP batches, Redis pipelines,
+// scripts and links alongside the main load of a scenario. The other end of the links is site b, a
+// single node that writes to the same keys.
+type featureLoad struct {
+	writers          int           // number of clients for patches, and for scripts
+	bulkWriters      int           // number of clients for batches, and for pipelines
+	pause            time.Duration // mean time between the requests of a client
+	streams, waiters int
+	noise            []byte // values are prefixes of it
+
+	sitePair
+	features []*feature
+}
+
+// A featureStep is called repeatedly by each worker, and passes the result of each operation to record.
+type featureStep func(ctx context.Context, worker int, record func(error))
+
+// A feature is one kind of activity in a featureLoad, together with its progress.
+type feature struct {
+	name    string
+	workers int
+	step    featureStep
+
+	mu                sync.Mutex
+	succeeded, failed int
+	lastError         error
+	lastSuccess       time.Time
+	longestStall      time.Duration
+}
+
+func (f *feature) record(err error) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	if err != nil {
+		f.failed, f.lastError = f.failed+1, err
+		return
+	}
+	f.succeeded++
+	f.endStall()
+}
+
+func (f *feature) endStall() {
+	f.longestStall, f.lastSuccess = max(f.longestStall, time.Since(f.lastSuccess)), time.Now()
+}
+
+// randomBytes returns n incompressible bytes.
+func randomBytes(n int) []byte {
+	noise := make([]byte, n)
+	_, _ = rand.NewChaCha8([32]byte{}).Read(noise) // it never fails
+	return noise
+}
+
+// prepare starts site b with the given settings, and creates and links the buckets. The caller must
+// call close, even after an error.
+func (l *featureLoad) prepare(ctx context.Context, b *bench, settings ...string) (err error) {
+	b.newSideCluster() // skip the first port range, which nodes 4 to 6 use
+	siteB := b.newSideCluster()
+	l.bench = b
+	if err := siteB.startNodes(ctx, 1, append(settings, "STARLING_REPLICAS=1")...); err != nil {
+		return err
+	}
+	for i, site := range []*bench{b, siteB} {
+		o := client.Options{Endpoints: site.Endpoints, Timeout: maxStall, AttemptTimeout: operationTimeout, Attempts: attempts}
+		if l.sites[i], err = client.New(o); err != nil {
+			return err
+		}
+	}
+	for bucket, mode := range map[string]string{profileBucket: "map", fileBucket: "lww"} {
+		// With a short retention, the journals stop growing early and do not look like a leak.
+		if err := l.createBucket(ctx, bucket, client.BucketProperties{Conflicts: mode, Changes: 5 * time.Minute}); err != nil {
+			return err
+		}
+		if err := l.link(ctx, bucket); err != nil {
+			return err
+		}
+	}
+	l.features = []*feature{
+		{name: "changes from streams", workers: l.streams, step: l.followChanges},
+		{name: "changes from waiting requests", workers: l.waiters, step: l.watchKey},
+		{name: "map patches", workers: l.writers, step: l.patchAt(0)},
+		{name: "map patches at site b", workers: 1, step: l.patchAt(1)},
+		{name: "operations in HTTP batches", workers: l.bulkWriters, step: l.batchAt(0)},
+		{name: "operations in HTTP batches at site b", workers: 1, step: l.batchAt(1)},
+		{name: "commands in Redis pipelines", workers: l.bulkWriters, step: l.sendPipeline},
+		{name: "scripts", workers: l.writers, step: l.runScript},
+		{name: "keys pulled from site b", workers: len(b.Endpoints), step: countPulledKeys(b)},
+		{name: "keys pulled by site b", workers: 1, step: countPulledKeys(siteB)},
+	}
+	return errors.Join(lab.Declare(ctx, b.endpoint(1), redisBucket, "redis"), lab.Declare(ctx, b.endpoint(1), limitBucket, "linearizable"))
+}
+
+// run runs all features until ctx is done.
+func (l *featureLoad) run(ctx context.Context) {
+	var running sync.WaitGroup
+	for _, f := range l.features {
+		f.lastSuccess = time.Now()
+		engine := load.Engine{Workers: f.workers, ThinkTime: func(int) time.Duration { return rand.N(2 * l.pause) }}
+		running.Go(func() {
+			_ = engine.Run(ctx, func(s load.Slot) (load.Outcome, error) { // the callback never returns an error
+				f.step(ctx, s.Worker, func(err error) {
+					if ctx.Err() == nil {
+						f.record(err)
+					}
+				})
+				return load.Skipped, nil
+			})
+			f.endStall()
+		})
+	}
+	running.Wait()
+}
+
+// checkProgress reports the counts of all features, and records a miss for each feature that stalled.
+func (l *featureLoad) checkProgress() {
+	for _, f := range l.features {
+		stall := f.longestStall.Round(time.Second)
+		l.note("%s: %d, with %d failures and at most %v without progress", f.name, f.succeeded, f.failed, stall)
+		if f.succeeded == 0 || f.longestStall > maxStall {
+			l.recordMiss("%s made no progress for %v; last error: %v", f.name, stall, f.lastError)
+		}
+	}
+}
+
+// compareSites waits for the links to catch up, and records a miss for each linked bucket that differs
+// between the sites.
+func (l *featureLoad) compareSites(ctx context.Context) {
+	ended := time.Now()
+	if err := l.awaitLinks(ctx, "up to date", func(link client.Link) bool { return link.Through.After(ended) }); err != nil {
+		l.recordMiss("%v", err)
+	} else {
+		l.note("the links caught up in %v", time.Since(ended).Round(time.Second))
+	}
+	for _, bucket := range linkedBuckets {
+		switch differences, err := l.countDifferences(ctx, bucket); {
+		case err != nil:
+			l.recordMiss("%v", err)
+		case differences > 0:
+			l.recordMiss("%d keys of bucket %s differ between the sites", differences, bucket)
+		default:
+			l.note("bucket %s is equal at both sites", bucket)
+		}
+	}
+}
+
+func randomFeatureKey() string { return strconv.Itoa(rand.N(featureKeys)) }
+
+func (l *featureLoad) randomValue() []byte { return l.noise[:len(l.noise)>>rand.N(12)] }
+
+func (l *featureLoad) followChanges(ctx context.Context, worker int, record func(error)) {
+	ctx, cancel := context.WithTimeout(ctx, readerLifetime)
+	defer cancel()
+	for e, err := range l.sites[0].Changes(ctx, linkedBuckets[worker%2], &client.ChangesOptions{Since: client.SinceNow, OnRetry: record}) {
+		if ctx.Err() == nil && (err != nil || e.Type != client.FeedCheckpoint) {
+			record(err)
+		}
+	}
+}
+
+func (l *featureLoad) watchKey(ctx context.Context, worker int, record func(error)) {
+	ctx, cancel := context.WithTimeout(ctx, readerLifetime)
+	defer cancel()
+	hasWaited := false // the first state comes from an ordinary read
+	for _, err := range l.sites[0].Watch(ctx, linkedBuckets[worker%2], randomFeatureKey(), &client.WatchOptions{OnRetry: record}) {
+		if ctx.Err() == nil && (err != nil || hasWaited) {
+			record(err)
+		}
+		hasWaited = true
+	}
+}
+
+// patchAt edits maps whose content has a bounded size, so that any growth comes from their metadata.
+func (l *featureLoad) patchAt(site int) featureStep {
+	return func(ctx context.Context, _ int, record func(error)) {
+		tag := func() string { return fmt.Sprint("tag-", rand.N(20)) }
+		_, err := l.sites[site].Patch(ctx, profileBucket, randomFeatureKey(),
+			client.RemoveFromSet("/tags", tag()), client.AddToSet("/tags", tag()), client.Increment("/edits", 1))
+		record(err)
+	}
+}
+
+func (l *featureLoad) batchAt(site int) featureStep {
+	return func(ctx context.Context, _ int, record func(error)) {
+		var ops []client.Op
+		for i, key := range rand.Perm(featureKeys)[:bulkSize] {
+			op := []client.Op{{Kind: client.OpPut, Data: l.randomValue()}, {Kind: client.OpGet}, {Kind: client.OpDelete}}[i%3]
+			op.Key = strconv.Itoa(key)
+			ops = append(ops, op)
+		}
+		results, err := l.sites[site].Batch(ctx, fileBucket, ops, nil)
+		if results == nil {
+			record(err)
+		}
+		for _, r := range results {
+			if errors.Is(r.Err, client.ErrNotFound) {
+				r.Err = nil
+			}
+			record(r.Err)
+		}
+	}
+}
+
+func (l *featureLoad) sendPipeline(ctx context.Context, _ int, record func(error)) {
+	var commands [][]string
+	for range bulkSize / 2 {
+		commands = append(commands, []string{"SET", "page:" + randomFeatureKey(), string(l.randomValue())}, []string{"GET", "page:" + randomFeatureKey()})
+	}
+	l.sendCommands(ctx, record, commands...)
+}
+
+func (l *featureLoad) runScript(ctx context.Context, _ int, record func(error)) {
+	l.sendCommands(ctx, record, []string{"EVAL", rateLimitScript, "1", "rate:" + randomFeatureKey(), "60000", "100"})
+}
+
+// sendCommands sends Redis commands to a random node, on a new connection.
+func (l *featureLoad) sendCommands(ctx context.Context, record func(error), commands ...[]string) {
+	ctx, cancel := context.WithTimeout(ctx, operationTimeout)
+	defer cancel()
+	conn, err := l.dialRedis(ctx, 1+rand.N(len(l.Endpoints)))
+	if err != nil {
+		record(err)
+		return
+	}
+	context.AfterFunc(ctx, func() { _ = conn.Close() })
+	for _, err := range conn.Pipeline(commands...) {
+		record(err)
+	}
+}
+
+// countPulledKeys records a success for each key that a site merges from the other site. Each worker
+// polls the metrics of one node.
+func countPulledKeys(site *bench) featureStep {
+	previous := make([]int, len(site.Endpoints))
+	return func(ctx context.Context, node int, record func(error)) {
+		if metrics, err := lab.Scrape(ctx, site.Endpoints[node]); err == nil {
+			merged := int(metrics.Sum("starling_link_merged_keys_total"))
+			for range merged - previous[node] { // the difference is negative after a restart
+				record(nil)
+			}
+			previous[node] = merged
+		}
+		_ = sleep.For(ctx, 5*time.Second) // the engine checks for cancellation
+	}
+}
