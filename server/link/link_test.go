@@ -53,7 +53,7 @@ func FuzzMessages(f *testing.F) { rpctest.Fuzz(f, messages()) }
 
 func TestAnObjectThatIsTooLargeIsReported(t *testing.T) {
 	s := &Service{opts: Options{MaxObjectBytes: 100}}
-	_, err := s.compare(t.Context(), "b", []keyVersion{{Key: "small", Size: 1}, {Key: "large", Size: 401}}, 1)
+	_, _, err := s.compare(t.Context(), "b", []keyVersion{{Key: "small", Size: 1}, {Key: "large", Size: 401}}, 1)
 	if err == nil || stateOf(err) != client.LinkBlocked || !strings.Contains(err.Error(), `key "large" has 401 bytes`) {
 		t.Errorf("got the error %v", err)
 	}

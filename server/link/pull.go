@@ -26,10 +26,10 @@ const (
 )
 
 // pull makes this site include the given versions of the other site. It reads up to concurrency keys at a
-// time. After an error, some keys may have been merged.
-func (s *Service) pull(ctx context.Context, peer *peer, versions []keyVersion, concurrency int) error {
-	for versions := range slices.Chunk(versions, maxFetchKeys) {
-		wanted, err := s.compare(ctx, peer.record.StoredName(), versions, concurrency)
+// time. After an error, it returns the versions that this site may still lack.
+func (s *Service) pull(ctx context.Context, peer *peer, versions []keyVersion, concurrency int) (rest []keyVersion, _ error) {
+	for len(versions) > 0 {
+		wanted, compared, err := s.compare(ctx, peer.record.StoredName(), versions[:min(len(versions), maxFetchKeys)], concurrency)
 		for err == nil && len(wanted) > 0 {
 			var bytes int
 			if wanted, bytes, err = s.fetch(ctx, peer, wanted); err == nil {
@@ -37,10 +37,11 @@ func (s *Service) pull(ctx context.Context, peer *peer, versions []keyVersion, c
 			}
 		}
 		if err != nil {
-			return err
+			return versions, err
 		}
+		versions = versions[compared:]
 	}
-	return nil
+	return nil, nil
 }
 
 // forEachKey calls do for the indexes from 0 to n-1 as one batch of the coordinator. It returns the error of
@@ -80,24 +81,31 @@ func (s *Service) forEachVersion(ctx context.Context, versions []keyVersion, con
 	return s.forEachKey(ctx, len(versions), min(concurrency, maxFetchBytes/max(1, largestOf(versions).Size)), do)
 }
 
-// compare returns the keys that merging the given versions would change.
-func (s *Service) compare(ctx context.Context, stored string, versions []keyVersion, concurrency int) ([]wantedKey, error) {
+// compare reads at least one of the leading keys of versions. It returns those that merging would change, and
+// the number that it has read. A slow site may never be able to read all keys within keysTimeout.
+func (s *Service) compare(ctx context.Context, stored string, versions []keyVersion, concurrency int) (wanted []wantedKey, compared int, err error) {
 	largest := largestOf(versions)
 	if limit := objectSizeFactor * s.opts.MaxObjectBytes; largest.Size > limit {
-		return nil, fmt.Errorf("key %q has %d bytes at the other site, but this node accepts at most %d: raise max_value_bytes at this site, or make the key smaller",
+		return nil, 0, fmt.Errorf("key %q has %d bytes at the other site, but this node accepts at most %d: raise max_value_bytes at this site, or make the key smaller",
 			largest.Key, largest.Size, limit)
 	}
-	wanted := make([]wantedKey, len(versions))
-	err := s.forEachVersion(ctx, versions, concurrency, func(ctx context.Context, i int) error {
+	wanted, isRead := make([]wantedKey, len(versions)), make([]bool, len(versions))
+	err = s.forEachVersion(ctx, versions, concurrency, func(ctx context.Context, i int) error {
 		v := &versions[i]
 		local, err := s.read(ctx, stored, v.Key)
 		if err == nil && !object.Merge(local, v.Object).Equal(local) {
 			// The vector is copied, because it may share memory with the values.
 			wanted[i] = wantedKey{Key: v.Key, Have: slices.Clone(local.Vector), size: v.Size}
 		}
+		isRead[i] = err == nil
 		return err
 	})
-	return slices.DeleteFunc(wanted, func(k wantedKey) bool { return k.Key == "" }), err
+	if compared = len(versions); err != nil {
+		if compared = slices.Index(isRead, false); compared == 0 {
+			return nil, 0, err
+		}
+	}
+	return slices.DeleteFunc(wanted[:compared], func(k wantedKey) bool { return k.Key == "" }), compared, nil
 }
 
 var errLinkChanged = errors.New("the link has been changed")

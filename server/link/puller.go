@@ -131,21 +131,24 @@ func joinFrames(a, b changesFrame) changesFrame {
 func (p *puller) merge(ctx context.Context, f changesFrame) bool {
 	p.s.peerPressure.Observe(float64(f.Pressure) / 100)
 	for wasUnreachable := false; ; {
-		peer := p.s.peerOf(p.record, p.endpoint)
-		err := p.s.limiter.Wait(ctx, keyCost*len(f.Changes))
+		peer, pending := p.s.peerOf(p.record, p.endpoint), len(f.Changes)
+		err := p.s.limiter.Wait(ctx, keyCost*pending)
 		if err == nil && wasUnreachable {
 			// A fetch holds memory that all links share, even while it waits for a timeout. A fetch without keys
 			// needs no such memory, so the puller first uses one to check that the other site responds again.
 			_, err = call(ctx, peer, opFetch, fetchRequestEncoding.Append(nil, nil), fetchReplyEncoding)
 		}
 		if err == nil {
-			err = p.s.pull(ctx, peer, f.Changes, maxConcurrentKeys>>min(p.failures, 8))
+			f.Changes, err = p.s.pull(ctx, peer, f.Changes, maxConcurrentKeys>>min(p.failures, 8))
 		}
 		if err == nil {
 			p.advance(f)
 			return true
 		}
 		wasUnreachable = errors.Is(err, ErrUnreachable)
+		if len(f.Changes) < pending { // A handover would discard this progress.
+			p.failures = 0
+		}
 		if p.fail(ctx, err); ctx.Err() != nil {
 			return false
 		}

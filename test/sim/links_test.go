@@ -367,6 +367,35 @@ func TestLinkNeverSkipsAnObject(t *testing.T) {
 	})
 }
 
+// The large values make the puller read one key at a time, so the slow site cannot compare all keys within one timeout.
+func TestLinkAdvancesAtASlowSite(t *testing.T) {
+	withSitesOf(t, Options{Nodes: 1}, Options{Nodes: 2, Settings: []string{"STARLING_REPLICAS=2"}}, func(t *testing.T, a, b *site) {
+		linkSites(a, b, "b")
+		setReachable(false, a)
+		want := map[string]string{}
+		for i := range 300 {
+			key, value := fmt.Sprint(i), "v"
+			if i%100 == 99 {
+				value = strings.Repeat("v", 600<<10)
+			}
+			a.putKey(1, key, "", value)
+			want[key] = value
+		}
+		b.net.add(linkFaults{distant: 1}, link{b.ip(1), b.ip(2)}, link{b.ip(2), b.ip(1)})
+		setReachable(true, a)
+		written := time.Now()
+		b.poll(5*time.Second, "the link to catch up", func() error {
+			l := must(b.api.Links(t.Context()))[0]
+			if l.State == client.LinkBlocked {
+				t.Fatalf("the link is blocked: %s", l.Error)
+			}
+			return errorUnless(l.Through.After(written))
+		})
+		b.net.heal()
+		wantValues(want, b)
+	})
+}
+
 func TestPausedLink(t *testing.T) {
 	withSites(t, func(t *testing.T, a, b *site) {
 		a.putKey(1, "old", "", "v")
