@@ -1,16 +1,22 @@
 package coordinator
 
 import (
+	"context"
 	"errors"
+	"strconv"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
 
 	"starling/coordinator/admit"
 	"starling/internal/rpc"
+	"starling/store"
 	"starling/store/bucket"
 	"starling/store/datatype"
+	"starling/store/object"
+	"starling/store/version"
 )
 
 const testRowBytes = 100 << 10
@@ -90,6 +96,37 @@ func TestPreviousValuesMakeRoomForAPut(t *testing.T) {
 		got, _ := c.show(at, datatype.LWW, GetRequest{Bucket: "b", Key: "k"})
 		if got = strings.ReplaceAll(got, ".", ""); got != "d after c | b" {
 			t.Errorf("the key holds %q, want the oldest value dropped", got)
+		}
+	})
+}
+
+// The other two replicas form a quorum, so each merge returns while its local write is still blocked.
+func TestMergesDoNotAccumulateBehindAStalledStore(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := limitedCluster(t, datatype.Siblings)
+		node, resume := c.nodes[c.IDs[0]], make(chan struct{})
+		var blocked atomic.Int64
+		c.stores[c.IDs[0]].Before(store.CallWrite, func(object.Ref) error {
+			blocked.Add(1)
+			<-resume
+			return nil
+		})
+		dot := version.Dot{Actor: 1, Seq: 1}
+		o := object.Object{Vector: version.Vector{dot}, Siblings: []object.Sibling{{Dot: dot, Value: make([]byte, testRowBytes)}}}
+		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+		defer cancel()
+		for i := range 30 {
+			if err := node.MergeStable(ctx, node.replica.View(), "b", strconv.Itoa(i), o); err != nil {
+				t.Error(err)
+			}
+		}
+		if n := blocked.Load(); n != 10 {
+			t.Errorf("%d rows wait for the store, want the 10 that fit in the memory limit", n)
+		}
+		close(resume)
+		synctest.Wait()
+		if used := node.opts.Admission.Stats().UsedBytes; used != 0 {
+			t.Errorf("%d bytes are still counted", used)
 		}
 	})
 }

@@ -261,6 +261,13 @@ func (c *Coordinator) deliverTo(ctx context.Context, id ring.NodeID, ref object.
 // replicateTo is like replicate, but id may be this node.
 func (c *Coordinator) replicateTo(ctx context.Context, id ring.NodeID, req ReplicateRequest) error {
 	if id == c.self {
+		// A local write cannot be canceled, and the caller may continue without it. During a write stall, such
+		// writes would accumulate until the node runs out of memory.
+		rows := c.opts.Admission.Hold()
+		defer rows.Release()
+		if !rows.TryAdd(req.Object.Size()) {
+			return errNoMemory
+		}
 		_, err := c.HandleReplicate(ctx, req)
 		return err
 	}
