@@ -137,7 +137,7 @@ func (a *app) acceptLink(ctx context.Context, bucket, file string, urls []string
 		return c.AcceptLink(ctx, bucket, invitation, urls)
 	})
 	if err == nil && wait {
-		a.note("Linked bucket %s with cluster %s. Copying its keys.", bucket, l.PeerCluster)
+		a.note("Linked bucket %s with cluster %s. Waiting until this site has its keys.", bucket, l.PeerCluster)
 		l, err = a.awaitCopy(ctx, l)
 	}
 	if err != nil {

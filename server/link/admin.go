@@ -260,7 +260,7 @@ func (s *Service) checkIndependent(ctx context.Context, r bucket.Record, req pai
 	if req.WasRestored {
 		site = "accepting"
 	}
-	return fmt.Errorf("%w: bucket %s was not found to be empty at either site, and the %s site has restored a backup into it, so a link could count increments twice and bring back deleted keys; drop the bucket at the site whose keys you do not need, and link it again",
+	return fmt.Errorf("%w: bucket %s was not found to be empty at either site, and the %s site has restored a backup into it, so a link could count increments twice and bring back deleted keys; drop the bucket at the site whose keys you do not need, create it there with the same mode, and link it again",
 		ErrConflict, r.Name, site)
 }
 
