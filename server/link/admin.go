@@ -148,14 +148,11 @@ func (s *Service) sendPair(ctx context.Context, r bucket.Record, secret string, 
 	defer cancel()
 	isEmpty, _ := s.isEmpty(listCtx, r)
 	req.HasKeys, req.WasRestored = !isEmpty, s.opts.Cluster.Map().WasRestored(r.Name)
-	for endpoint := range len(strings.Fields(r.Link.Peer.URLs)) {
-		p := s.peerOf(r, endpoint)
+	err = s.tryEachURL(ctx, r, func(p *peer) (err error) {
 		p.secret = secret
 		reply, err = call(ctx, p, opPair, pairRequestEncoding.Append(nil, req), pairReplyEncoding)
-		if err == nil || errors.Is(err, ErrConflict) || ctx.Err() != nil {
-			break
-		}
-	}
+		return err
+	})
 	if errors.Is(err, ErrRejected) {
 		err = fmt.Errorf("%w: the other site no longer accepts this invitation, because its link was removed or renewed; request a new invitation", ErrConflict)
 	}

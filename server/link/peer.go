@@ -12,6 +12,7 @@ import (
 	"fmt"
 	"io"
 	"maps"
+	"math/rand/v2"
 	"net"
 	"net/http"
 	"net/url"
@@ -117,6 +118,19 @@ func (s *Service) peerOf(r bucket.Record, endpoint int) *peer {
 		record: r, url: urls[(int(r.Link.ID>>48)+endpoint)%len(urls)], secret: s.secret(purposeCredential, &r.Link),
 		transport: s.clients.get(r.Link.Peer.CAs, s.opts.Dial), maxMessageBytes: objectSizeFactor*s.opts.MaxObjectBytes + FetchBytes,
 	}
+}
+
+// tryEachURL calls send with a peer for each URL of the other site in turn, until a call succeeds or fails in a way
+// that would be the same at every URL. It returns the error of the last call.
+func (s *Service) tryEachURL(ctx context.Context, r bucket.Record, send func(*peer) error) (err error) {
+	first := rand.N(maxURLs)
+	for i := range len(strings.Fields(r.Link.Peer.URLs)) {
+		err = send(s.peerOf(r, first+i))
+		if err == nil || errors.Is(err, ErrConflict) || errors.Is(err, ErrPaused) || ctx.Err() != nil {
+			break
+		}
+	}
+	return err
 }
 
 // A response is the body of a successful request. The caller must close it.

@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"math/rand/v2"
 	"slices"
 	"strings"
 	"time"
@@ -29,7 +28,7 @@ const (
 	maxClockDifference = 2 * time.Second
 	// maxVerifySteps limits the steps that a node performs at a time.
 	maxVerifySteps = 2
-	// maxStepAttempts is the number of times that CatchUp tries a step, each time at a random URL of the other site.
+	// maxStepAttempts is the number of times that CatchUp tries a step.
 	maxStepAttempts = 10
 )
 
@@ -67,7 +66,10 @@ func (s *Service) Verify(ctx context.Context, name, cursor string) (v Verificati
 		return v, ErrPaused
 	}
 	if feedCursor, ok := strings.CutPrefix(cursor, checkingThere); ok {
-		v.verifyStep, err = call(ctx, s.peerOf(r, rand.N(maxURLs)), opVerify, verifyRequestEncoding.Append(nil, feedCursor), verificationEncoding)
+		err = s.tryEachURL(ctx, r, func(p *peer) (err error) {
+			v.verifyStep, err = call(ctx, p, opVerify, verifyRequestEncoding.Append(nil, feedCursor), verificationEncoding)
+			return err
+		})
 		if v.IsAtPeer = true; v.Cursor != "" {
 			v.Cursor = checkingThere + v.Cursor
 		}
@@ -151,7 +153,11 @@ func (s *Service) findLacking(ctx context.Context, r bucket.Record, cursor strin
 
 // scan reads the other site's feed for one step, and returns the versions that this site lacks.
 func (s *Service) scan(ctx context.Context, r bucket.Record, cursor string) (v verifyStep, lacking []keyVersion, err error) {
-	stream, err := s.peerOf(r, rand.N(maxURLs)).open(ctx, opChanges, changesRequestEncoding.Append(nil, changesRequest{Shards: 1, Cursor: cursor}))
+	var stream *response
+	err = s.tryEachURL(ctx, r, func(p *peer) (err error) {
+		stream, err = p.open(ctx, opChanges, changesRequestEncoding.Append(nil, changesRequest{Shards: 1, Cursor: cursor}))
+		return err
+	})
 	if err != nil {
 		return v, nil, err
 	}

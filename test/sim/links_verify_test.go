@@ -98,3 +98,17 @@ func TestLinkVerificationContinues(t *testing.T) {
 		}
 	}, "STARLING_LINK_BYTES_PER_SECOND=64KiB")
 }
+
+func TestLinkIsVerifiedWhileANodeOfEachSiteIsDown(t *testing.T) {
+	withSites(t, func(t *testing.T, a, b *site) {
+		a.putKeys(3, "v")
+		linkSites(a, b, "b")
+		a.Kill(3)
+		b.Kill(3)
+		for _, body := range slices.Repeat([]string{`{}`, `{"cursor":"there."}`}, 6) {
+			if r := a.request(1, "POST", "/v1/links/b/verify", body); r.Status != 200 {
+				t.Fatalf("verify %s: %d %s", body, r.Status, r.Body)
+			}
+		}
+	})
+}
