@@ -107,6 +107,32 @@ func (s *Store) HasHintsIn(partition uint32) (bool, error) {
 	return false, nil
 }
 
+// HintedPartitions returns the partitions in which the store has a hint for any target, in ascending order. It
+// reads each block at most once. Calling [Store.HasHintsIn] for every partition would instead load the same large
+// values again and again.
+func (s *Store) HintedPartitions() (partitions []uint32, err error) {
+	if !s.gate.enter() {
+		return nil, ErrClosed
+	}
+	defer s.gate.leave()
+	for _, target := range s.hints.targets() {
+		it, err := s.db.NewIter(rangeOptions(appendHintPrefix(nil, target, 0), appendHintPrefix(nil, target, MaxPartitions)))
+		if err != nil {
+			return nil, wrap("reading hints", err)
+		}
+		for next := uint32(0); err == nil && it.SeekGE(appendHintPrefix(nil, target, next)); {
+			var ref object.Ref
+			_, ref, err = parseHintKey(it.Key())
+			partitions, next = append(partitions, ref.Partition), ref.Partition+1
+		}
+		if err := errors.Join(err, it.Error(), it.Close()); err != nil {
+			return nil, wrap("reading hints", err)
+		}
+	}
+	slices.Sort(partitions)
+	return slices.Compact(partitions), nil
+}
+
 // DropHint deletes the key's hint for target if its [object.Object.Hash] still equals hash, and
 // reports whether it did. It does nothing if the hint is missing or has changed. The target does
 // not have to be a cluster member.

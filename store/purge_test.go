@@ -198,6 +198,9 @@ func TestHasHintsIn(t *testing.T) {
 				t.Errorf("%s: partition %d has hints %v, %v", what, p, has, err)
 			}
 		}
+		if got, err := s.HintedPartitions(); err != nil || !slices.Equal(got, want) {
+			t.Errorf("%s: the hinted partitions are %v, %v", what, got, err)
+		}
 	}
 	mustPut(t, s, testRef(2, "k"), nil, "v")
 	check("data alone")
@@ -209,6 +212,22 @@ func TestHasHintsIn(t *testing.T) {
 	check("one delivered", 3)
 	if _, err := s.HasHintsIn(MaxPartitions); !errors.Is(err, ErrInvalid) {
 		t.Errorf("a partition that there is not: %v", err)
+	}
+}
+
+func TestHintedPartitionsLoadsEachBlockOnce(t *testing.T) {
+	s := openFor(t, hinting(vfs.NewMem()))
+	want := []uint32{0, 1, 500, 1023}
+	for _, p := range want {
+		mustMergeHint(t, s, hintName{testTarget(1), testRef(p, "k")}, foreign(9, 1, string(make([]byte, 64<<10))))
+	}
+	if err := s.db.Flush(); err != nil {
+		t.Fatal(err)
+	}
+	loads := func() int64 { c := s.db.Metrics().BlockCache; return c.Hits + c.Misses }
+	before := loads()
+	if got, err := s.HintedPartitions(); err != nil || !slices.Equal(got, want) || loads()-before > 50 {
+		t.Errorf("got %v, %v after loading %d blocks", got, err, loads()-before)
 	}
 }
 

@@ -27,15 +27,18 @@ func (s *Service) Handlers() []rpc.Handler {
 	}
 }
 
-func (s *Service) handleInventory(_ context.Context, epoch uint64) (h holdings, err error) {
+func (s *Service) handleInventory(ctx context.Context, epoch uint64) (h holdings, err error) {
 	v := s.opts.Replica.View()
 	if v == nil {
 		return h, replica.ErrNoView
 	}
+	h.Hints, err = s.opts.Replica.HintedPartitions()
 	for p := range uint32(v.Ring().Config().Partitions) {
-		// Report a partition that cannot be read as present, so that the later request for its data
-		// fails.
-		if hinted, err := s.opts.Replica.HasHintsIn(p); hinted || err != nil {
+		if ctx.Err() != nil { // The job will retry, and its abandoned requests must not accumulate.
+			return holdings{}, ctx.Err()
+		}
+		// If some hint cannot be read, report all partitions, so that the later request for that hint fails.
+		if err != nil {
 			h.Hints = append(h.Hints, p)
 		}
 		if s.hasPartition(v.Placement(int(p))) {
