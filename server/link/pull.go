@@ -137,7 +137,6 @@ func (s *Service) fetch(ctx context.Context, peer *peer, wanted []wantedKey) (re
 	if err != nil {
 		return nil, 0, err
 	}
-	s.metrics.mergedKeys.Add(float64(len(reply.Objects)))
 	for _, o := range reply.Objects {
 		asked[o.Index].Key, bytes = "", bytes+o.Object.Size()
 	}
@@ -173,5 +172,6 @@ func (s *Service) merge(ctx context.Context, view *ring.View, stored string, k w
 	if err := s.opts.Coordinator.MergeStable(ctx, view, stored, k.Key, o); err != nil {
 		return fmt.Errorf("cannot write key %q: %w", k.Key, err)
 	}
+	s.metrics.mergedKeys.Inc()
 	return nil
 }

@@ -119,7 +119,7 @@ func (l *featureLoad) prepare(ctx context.Context, b *bench, settings ...string)
 		{name: "operations in HTTP batches at site b", workers: 1, step: l.batchAt(1)},
 		{name: "commands in Redis pipelines", workers: l.bulkWriters, step: l.sendPipeline},
 		{name: "scripts", workers: l.writers, step: l.runScript},
-		{name: "keys pulled from site b", workers: len(b.Endpoints), step: countPulledKeys(b)},
+		{name: "keys pulled from site b", workers: len(b.Endpoints) + 1, step: countPulledKeys(b)},
 		{name: "keys pulled by site b", workers: 1, step: countPulledKeys(siteB)},
 	}
 	return errors.Join(lab.Declare(ctx, b.endpoint(1), redisBucket, "redis"), lab.Declare(ctx, b.endpoint(1), limitBucket, "linearizable"))
@@ -263,11 +263,11 @@ func (l *featureLoad) sendCommands(ctx context.Context, record func(error), comm
 }
 
 // countPulledKeys records a success for each key that a site merges from the other site. Each worker
-// polls the metrics of one node.
+// polls the metrics of one node. An additional worker may poll the next node to join, which can take over all shards.
 func countPulledKeys(site *bench) featureStep {
-	previous := make([]int, len(site.Endpoints))
+	previous := make([]int, len(site.Endpoints)+1)
 	return func(ctx context.Context, node int, record func(error)) {
-		if metrics, err := lab.Scrape(ctx, site.Endpoints[node]); err == nil {
+		if metrics, err := lab.Scrape(ctx, site.endpoint(node+1)); err == nil {
 			merged := int(metrics.Sum("starling_link_merged_keys_total"))
 			for range merged - previous[node] { // the difference is negative after a restart
 				record(nil)
