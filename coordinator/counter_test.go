@@ -525,7 +525,7 @@ func TestOperationsOfAnotherSiteAreNotForgotten(t *testing.T) {
 		c := newCluster(t, 3, nil).inMode(counting)
 		for _, node := range c.Nodes {
 			g := slices.Clone(node.Replica.Buckets())
-			g[0].Link = g[0].Link.Removed()
+			g[0].Link.Number = 1 // The bucket has had a link.
 			node.Replica.SetBuckets(g)
 		}
 		owners, op := c.owners("k"), []object.OpID{newOp()}
