@@ -185,7 +185,7 @@ func (r *restoreRun) declare(known bucket.Registry) (g bucket.Registry, err erro
 				return nil, err
 			}
 		}
-		if saved.Link.IsPaired() && !present.Link.Exists() {
+		if saved.Link.Number != 0 && present.Link.Number == 0 {
 			r.addNote("Bucket %s was linked with another cluster. The link is not restored, and %s can only be linked with an empty bucket.", from, to)
 		}
 		r.destinations[saved.StoredName()] = r.newDestination(saved, g.Find(to))

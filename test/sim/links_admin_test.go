@@ -174,6 +174,8 @@ func TestRestoreOfALinkedBucket(t *testing.T) {
 		a.awaitStatus(204, 1, "DELETE", "/v1/buckets/b?confirm=b", "")
 		if job := a.runBackupJob(dir, client.BackupRequest{Kind: client.JobRestore, Backup: id, Buckets: []string{"b"}}); job.State != client.JobDone {
 			t.Fatalf("restoring the dropped bucket: %+v", job)
+		} else if !strings.Contains(fmt.Sprint(job.Notes), "The link is not restored") {
+			t.Errorf("the notes are %q", job.Notes)
 		}
 		if err := b.api.RemoveLink(t.Context(), "b"); err != nil {
 			t.Fatal(err)
