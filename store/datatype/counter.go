@@ -253,14 +253,27 @@ func (t tally) count() sum {
 		seen = make(map[Tag]bool, t.numTracked())
 	}
 	for i := range t {
-		n = n.plus(t[i].direct).plus(t[i].folded)
-		for _, inc := range t[i].recent {
-			if !seen[inc.op] {
-				n = n.plus(inc.delta)
-			}
-			if seen != nil {
-				seen[inc.op] = true
-			}
+		total := t[i].addTo(n, seen)
+		// A share that is not newer than its discount is included in the correction of a restore.
+		if d := t.discountOf(&t[i]); d == nil {
+			n = total
+		} else if t[i].seq > d.seq {
+			n = total.plus(-d.direct)
+		}
+	}
+	return n
+}
+
+// addTo returns n plus the increments of s. Unless seen is nil, it skips the operations in seen, and adds the
+// other operations to seen.
+func (s *share) addTo(n sum, seen map[Tag]bool) sum {
+	n = n.plus(s.direct).plus(s.folded)
+	for _, inc := range s.recent {
+		if !seen[inc.op] {
+			n = n.plus(inc.delta)
+		}
+		if seen != nil {
+			seen[inc.op] = true
 		}
 	}
 	return n
@@ -279,9 +292,14 @@ func (t tally) splitOwnShare(dot version.Dot, inDoubt bool) (share, tally) {
 	}
 	for {
 		i, ok := slices.BinarySearchFunc(t, s, byActor)
-		switch {
-		case !ok:
+		if !ok {
 			return s, t
+		}
+		switch d := t.discountOf(&t[i]); {
+		case d != nil && t[i].seq < d.seq:
+			// A stale replica has brought back a version that lacks some of the discounted increments. Appending
+			// to that version would subtract them from the count, so a new share replaces it.
+			return s, slices.Delete(slices.Clone(t), i, i+1)
 		case inDoubt || len(t[i].recent) < laneLength:
 			return t[i], slices.Delete(slices.Clone(t), i, i+1)
 		}

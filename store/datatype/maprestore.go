@@ -30,7 +30,7 @@ func (t mapType) Restore(r Restoration) []object.Sibling {
 		s.root = *c.copy(&saved.root)
 		s.root.prune()
 		stored := readMap(r.Stored, r.NowMS)
-		s.root.keepIncrementsOf(&stored.root, r.NowMS)
+		s.root.keepIncrementsOf(&stored.root, &saved.root, r)
 	}
 	sib := saved.newest
 	sib.ModifiedMS = max(sib.ModifiedMS, r.EarliestMS)
@@ -42,33 +42,25 @@ func (t mapType) Restore(r Restoration) []object.Sibling {
 
 // keepIncrementsOf prepares the restored counters in f for a merge with a concurrent increment. Such an
 // increment carries the stored counter's base and all of its increments, and none of those may change the
-// restored count. Each restored counter therefore takes over the stored increments, and gets a newer base that
-// cancels them out.
-func (f *mapField) keepIncrementsOf(stored *mapField, nowMS int64) {
+// restored count. Each restored counter therefore gets the count as a newer base, and takes over the stored
+// increments with a correction that cancels them out. As a share, the correction also keeps the counter from
+// losing to the concurrent increment; see [mapField.counter].
+func (f *mapField) keepIncrementsOf(stored, saved *mapField, r Restoration) {
 	old := stored.counter()
 	for _, e := range f.entries {
-		if e.counter == nil {
-			continue
-		}
-		increments := mergeTallies(e.counter.increments, old.increments)
-		if len(increments) == 0 {
-			// Without a share, the counter would lose to a concurrent increment. See [mapField.counter].
-			increments = tally{{actor: correctionActor, lane: 1, since: 1, seq: 1}}
-		} else if len(stored.entries) == 0 {
+		if e.counter == nil || len(e.counter.increments) > 0 && len(stored.entries) == 0 {
 			continue // There is nothing to cancel out.
 		}
-		if base, fits := difference(e.counter.count(), increments.count()); fits {
+		increments := mergeTallies(e.counter.increments, old.increments)
+		increments, isCancelled := increments.correctedTo(sum{}, r.revivable(saved.counter().increments), r.NowMS)
+		if base, fits := e.counter.count().int64(); fits && isCancelled {
 			// A concurrent increment of a plain integer uses the integer's timestamp for its base.
-			baseMS := max(nowMS, old.baseMS+1, stored.newest().ms+1)
+			baseMS := max(r.NowMS, old.baseMS+1, stored.newest().ms+1)
 			*e.counter = mapCounter{base: base, baseMS: baseMS, increments: increments}
 		}
 	}
 	for _, child := range f.children {
-		storedChild := new(mapField)
-		if i, found := stored.search(child.name); found {
-			storedChild = stored.children[i]
-		}
-		child.keepIncrementsOf(storedChild, nowMS)
+		child.keepIncrementsOf(stored.child(child.name), saved.child(child.name), r)
 	}
 }
 

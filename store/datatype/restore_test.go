@@ -145,3 +145,58 @@ func TestRestoredMapCounterSurvivesAConcurrentFirstIncrement(t *testing.T) {
 		}
 	}
 }
+
+// A replica that has missed a delete brings the deleted increments back with its next increment. Those that
+// the backup holds must not be added to the restored count.
+func TestUndeletedCounterCountsRevivedIncrementsOnce(t *testing.T) {
+	add := func(o object.Object, actor version.Actor, n int64) object.Object {
+		return written(t, Counter, o, actor, n)
+	}
+	remove := func(o object.Object) object.Object { return restored(t, 9, Counter, o, object.Object{}) }
+	early := add(add(object.Object{}, 1, 1000), 2, 200)
+	saved := add(early, 1, 4000)
+	undeleted := restored(t, 1, Counter, remove(saved), saved)
+	for _, tc := range []struct {
+		name string
+		a, b object.Object
+		want int64
+	}{
+		{"by an actor in the backup", undeleted, add(saved, 2, 1), 5201},
+		{"by a new actor", undeleted, add(saved, 3, 1), 5201},
+		{"at a replica that is older than the backup", undeleted, add(early, 2, 1), 5201},
+		{"at a replica that has the delete", undeleted, add(remove(saved), 1, 1), 5201},
+		{"on both sides", add(undeleted, 1, 30), add(saved, 2, 1), 5231},
+		{"after a second restore", restored(t, 2, Counter, undeleted, saved), add(saved, 2, 1), 5201},
+		{"after restoring a backup of the restored counter", restored(t, 2, Counter, remove(undeleted), undeleted), add(saved, 2, 1), 5201},
+		{"with a concurrent restore that has missed the delete", undeleted, add(restored(t, 2, Counter, saved, saved), 2, 1), 5201},
+	} {
+		merged, want := object.Merge(tc.a, tc.b), tc.want
+		for actor := range version.Actor(4) {
+			if n, _ := Count(merged, 200); n != want {
+				t.Errorf("increment %s, followed by %d more: got %d, want %d", tc.name, actor, n, want)
+			}
+			merged, want = add(merged, actor+1, 1), want+1
+		}
+		if n, _ := Count(restored(t, 3, Counter, merged, early), 200); n != 1200 {
+			t.Errorf("increment %s, followed by a restore: got %d, want 1200", tc.name, n)
+		}
+	}
+}
+
+func TestUndeletedMapCounterCountsRevivedIncrementsOnce(t *testing.T) {
+	for _, damage := range []string{`DELETE`, `remove /o`, `set /o/n 500`, `remove /o/n; increment /o/n 500`} {
+		t.Run(damage, func(t *testing.T) {
+			r := newMapReplica(t).do(`set /o/n 1000`).do(`increment /o/n 100`)
+			other := r.fork(1).do(`increment /o/n 20`)
+			saved := r.merge(other).do(`increment /o/n 300`).object
+			var err error
+			r.do(damage)
+			restorer := Restorer{Origin: NewOrigin("b", "b", "id", *r.nowMS), NowMS: *r.nowMS}
+			if r.object, err = restorer.Restore(Map, r.object, saved); err != nil {
+				t.Fatal(err)
+			}
+			r.want(`{"o":{"n":1420}}`).merge(other.do(`increment /o/n 1`)).want(`{"o":{"n":1421}}`)
+			r.do(`increment /o/n 1`).merge(other.merge(r).do(`increment /o/n 1`)).want(`{"o":{"n":1423}}`)
+		})
+	}
+}
