@@ -439,6 +439,7 @@ func (n *Node) Run(ctx context.Context) error {
 		start(frontendCtx, n.afterFirstView(n.links.Run))
 		if n.cfg.AntientropyEnabled {
 			start(frontendCtx, n.afterFirstView(n.collector.Run))
+			start(frontendCtx, n.afterFirstView(func(ctx context.Context) error { return n.collector.RunHiddenScan(ctx, n.pressure) }))
 		}
 		start(frontendCtx, closeWhenDone(drained, n.afterFirstView(n.drainer.Run)))
 		start(frontendCtx, func(ctx context.Context) error { return n.leave(ctx, stopFrontend) })

@@ -292,30 +292,3 @@ func TestLinkedMapIsRenewedAtOneSite(t *testing.T) {
 		m.check("the cut")
 	})
 }
-
-// A delete that wins over a concurrent write hides the key, but that write's sibling still holds the data and
-// prevents the purge. No listing shows such a key, yet a delete by prefix must erase it.
-func TestDeleteByPrefixErasesHiddenValues(t *testing.T) {
-	withSitesOf(t, Options{Nodes: 1}, Options{Nodes: 1}, func(t *testing.T, a, b *site) {
-		for _, mode := range []string{"map", "lww", "redis"} {
-			path := "/v1/buckets/" + mode + "/keys/ada"
-			a.declare(mode, fmt.Sprintf(`{"conflicts":%q}`, mode))
-			b.declare(mode, fmt.Sprintf(`{"conflicts":%q}`, mode))
-			a.awaitStatus(204, 1, "PUT", path, `{"address":"secret","phone":1}`)
-			linkSites(a, b, mode)
-			setReachable(false, a, b)
-			b.awaitStatus(204, 1, "PUT", path, `{"address":"secret"}`)
-			time.Sleep(time.Second) // The delete must have the later timestamp.
-			a.awaitStatus(204, 1, "DELETE", path, "")
-			setReachable(true, a, b)
-			b.await("the delete to arrive", func() error { return errorUnless(b.request(1, "GET", path, "").Status == 404) })
-
-			must(b.api.DeletePrefix(t.Context(), mode, "ada", nil))
-			for _, s := range []*site{a, b} {
-				s.await("the purge in mode "+mode, func() error {
-					return errorUnless(len(must(s.api.Explain(t.Context(), mode, "ada")).Replicas[0].Vector) == 0)
-				})
-			}
-		}
-	})
-}

@@ -126,6 +126,12 @@ func (c state) sibling(dot version.Dot, nowMS int64) object.Sibling {
 	return s
 }
 
+// Join returns a sibling with the given dot that holds the merged state of all siblings of o. If o reads as
+// absent at nowMS, in Unix milliseconds, the sibling expires at that time.
+func Join(o object.Object, dot version.Dot, nowMS int64) object.Sibling {
+	return stateOf(o).sibling(dot, nowMS)
+}
+
 // join returns the least upper bound of a and b.
 func join(a, b state) state {
 	c := state{floor: a.floor}

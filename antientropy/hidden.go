@@ -1,0 +1,119 @@
+package antientropy
+
+// This file prepares keys with hidden values for the purge. See "Hidden values" in docs/design/deletes.md.
+
+import (
+	"context"
+	"errors"
+	"slices"
+	"time"
+
+	"starling/internal/sleep"
+	"starling/ring"
+	"starling/store/datatype"
+	"starling/store/object"
+	"starling/store/version"
+)
+
+const (
+	// hiddenScanPeriod is the time in which all partitions are scanned for hidden values. The store cannot index
+	// those values, because it does not know the modes of buckets.
+	hiddenScanPeriod = 24 * time.Hour
+	// hiddenScanKeys is the number of keys that the scan reads between two pauses.
+	hiddenScanKeys = 256
+)
+
+// RunHiddenScan erases hidden values in the partitions that this node leads, until ctx is done. The node must
+// have a ring. pressure returns the node's load from 0 to 1; see package throttle.
+func (r *Collector) RunHiddenScan(ctx context.Context, pressure func() float64) error {
+	partitions := r.opts.Local.opts.Replica.View().Ring().Config().Partitions
+	interval := hiddenScanPeriod / time.Duration(partitions)
+	tick := time.NewTicker(interval)
+	defer tick.Stop()
+	// The time of day selects the first partition, so that a restart does not start the scan over.
+	now := time.Now()
+	for i := int(now.Sub(now.Truncate(hiddenScanPeriod)) / interval); ; i++ {
+		select {
+		case <-ctx.Done():
+			return nil
+		case <-tick.C:
+		}
+		partition := uint32(i % partitions)
+		if err := r.scanForHidden(ctx, partition, pressure); err != nil && ctx.Err() == nil {
+			r.opts.Logger.Warn("failed to erase the hidden values of deleted keys; will retry in a day", "partition", partition, "err", err)
+		}
+	}
+}
+
+// scanForHidden erases the hidden values of one partition if this node leads it. It skips the buckets whose
+// purge is blocked by a member or a link that is down.
+func (r *Collector) scanForHidden(ctx context.Context, partition uint32, pressure func() float64) error {
+	members, _ := r.opts.MemberList.Members()
+	local := r.opts.Local.opts.Replica
+	isDown := func(id ring.NodeID) bool { return id != local.Self() && !r.opts.MemberList.Alive(id) }
+	if slices.ContainsFunc(members, isDown) || !slices.Contains(r.ledPartitions(), partition) {
+		return nil
+	}
+	linked := &linkedRound{r: r, buckets: local.Buckets()}
+	for _, b := range linked.buckets.Buckets() {
+		if !b.Properties.Mode.CanHideValues() || linked.weight(b.StoredName()) == 0 {
+			continue
+		}
+		for after := (object.Ref{Partition: partition, Bucket: b.StoredName()}); after != (object.Ref{}); {
+			start := time.Now()
+			var err error
+			if after, err = r.opts.Local.eraseHiddenAfter(b.Name, after); err != nil {
+				return err
+			}
+			if err := sleep.For(ctx, deletionClass.PauseAfter(time.Since(start), pressure())); err != nil {
+				return err
+			}
+		}
+	}
+	return nil
+}
+
+// eraseHiddenAfter erases the hidden values among the next keys of the named bucket in one partition. It
+// returns the last key that it has examined, or the zero Ref if no keys remain.
+func (s *PurgeServer) eraseHiddenAfter(name string, after object.Ref) (last object.Ref, err error) {
+	list, err := s.opts.Replica.List(after.Bucket, "")
+	if err != nil {
+		return last, err
+	}
+	entries, err := list.Read(after.Partition, after.Key, hiddenScanKeys)
+	if err = errors.Join(err, list.Close()); err != nil {
+		return last, err
+	}
+	for _, e := range entries {
+		// Look up the mode for each key, because a change from lww to siblings makes hidden values visible.
+		if mode := s.opts.Replica.Buckets().Find(name).Properties.Mode; datatype.MayBeHidden(mode, e.Object, s.cutoffMS()) {
+			if err := s.eraseHidden(mode, e.Ref); err != nil {
+				return last, err
+			}
+		}
+	}
+	if len(entries) == hiddenScanKeys {
+		last = entries[len(entries)-1].Ref
+	}
+	return last, nil
+}
+
+// eraseHidden erases the hidden values of one key in the local replica. Anti-entropy carries the write to the
+// other owners.
+func (s *PurgeServer) eraseHidden(mode datatype.Mode, ref object.Ref) error {
+	beforeMS := s.cutoffMS()
+	result, err := s.opts.Replica.Update(ref, s.opts.Replica.PlacementHash(ref.Partition), object.OpID{},
+		func(o object.Object, dot version.Dot) (version.Vector, object.Sibling, error) {
+			if u, ok := datatype.EraseHidden(mode, o, dot, beforeMS); ok {
+				return u.Supersedes, u.Sibling, nil
+			}
+			return nil, object.Sibling{}, datatype.ErrUnchanged
+		})
+	switch {
+	case errors.Is(err, datatype.ErrUnchanged):
+		return nil
+	case err != nil:
+		return err
+	}
+	return result.Wait()
+}

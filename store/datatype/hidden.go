@@ -1,0 +1,69 @@
+package datatype
+
+import (
+	"slices"
+
+	"starling/store/datatype/crdt"
+	"starling/store/object"
+	"starling/store/version"
+)
+
+// A hider is a [Type] in which a key can read as absent although one of its siblings is neither deleted nor
+// expired. That sibling holds a hidden value, such as a put that lost to a concurrent delete.
+type hider interface {
+	// eraseHidden returns an update after which all siblings of o are deleted or expired at atMS. o reads as
+	// absent at that time. The update must not change the outcome of a merge with any concurrent write. The
+	// result is false if there is no such update.
+	eraseHidden(o object.Object, dot version.Dot, atMS int64) (Update, bool)
+}
+
+// CanHideValues reports whether the keys of a bucket in mode m can need [EraseHidden].
+func (m Mode) CanHideValues() bool {
+	_, ok := m.Type().(hider)
+	return ok
+}
+
+// MayBeHidden reports whether [EraseHidden] could return an update for o, which may have been loaded without
+// its values.
+func MayBeHidden(m Mode, o object.Object, beforeMS int64) bool {
+	isRecent := func(s object.Sibling) bool { return s.ModifiedMS >= beforeMS }
+	if !m.CanHideValues() || o.DeadAtMS() <= beforeMS || slices.ContainsFunc(o.Siblings, isRecent) {
+		return false
+	}
+	visible, certain := m.Type().Visible(o, beforeMS)
+	return !visible || !certain
+}
+
+// EraseHidden returns an update with the given dot that removes the hidden values of o, so that its key can be
+// purged. It returns false unless o has such values and has read as absent since beforeMS, in Unix
+// milliseconds. Unlike a delete, the update does not override any concurrent write. It shares no memory with
+// the values of o.
+func EraseHidden(m Mode, o object.Object, dot version.Dot, beforeMS int64) (Update, bool) {
+	if !MayBeHidden(m, o, beforeMS) {
+		return Update{}, false
+	}
+	if v := m.Type().Read(o, beforeMS); len(v.Live) > 0 || len(v.Previous) > 0 {
+		return Update{}, false
+	}
+	return m.Type().(hider).eraseHidden(o, dot, beforeMS)
+}
+
+// eraseHidden keeps the winning sibling, and replaces the others with a tombstone that loses to it.
+func (lastWriteWins) eraseHidden(o object.Object, dot version.Dot, _ int64) (Update, bool) {
+	winner := newestFirst(slices.Clone(o.Siblings))[0]
+	return Update{
+		Sibling:    object.Sibling{Dot: dot, Tombstone: true, ModifiedMS: winner.ModifiedMS - 1},
+		Supersedes: o.Vector.Without(winner.Dot),
+	}, true
+}
+
+func (redis) eraseHidden(o object.Object, dot version.Dot, atMS int64) (Update, bool) {
+	return Update{Sibling: crdt.Join(o, dot, atMS), Supersedes: o.Vector}, true
+}
+
+// eraseHidden replaces the siblings with their merged state. It treats no sibling as expired, because a
+// concurrent write may have renewed the fields of an expired sibling.
+func (mapType) eraseHidden(o object.Object, dot version.Dot, atMS int64) (Update, bool) {
+	s := readMap(o, 0)
+	return Update{Sibling: s.store(object.Sibling{Dot: dot, ModifiedMS: atMS}), Supersedes: o.Vector}, !s.exists()
+}
