@@ -45,6 +45,7 @@ const (
 	recordFeed          = 17 // varint
 	recordMultiBatch    = 18 // varint, 1
 	recordLink          = 19 // message
+	recordFeedRestart   = 20 // varint
 )
 
 // Append appends the registry's encoding to dst. An empty registry encodes to zero bytes.
@@ -80,6 +81,7 @@ func (r Record) append(dst []byte) []byte {
 	dst = protofield.AppendNumber(dst, recordFeed, r.Feed)
 	dst = protofield.AppendNumber(dst, recordMultiBatch, protowire.EncodeBool(p.MultiBatch))
 	dst = protofield.AppendText(dst, recordLink, string(r.Link.append(nil)))
+	dst = protofield.AppendNumber(dst, recordFeedRestart, r.FeedRestart)
 	return append(dst, r.extra...)
 }
 
@@ -169,6 +171,8 @@ func (r *Record) decode(b []byte) (err error) {
 			p.Changes = time.Duration(f.Value)
 		case recordFeed:
 			r.Feed = f.Value
+		case recordFeedRestart:
+			r.FeedRestart = f.Value
 		case recordMultiBatch:
 			p.MultiBatch = f.Value != 0
 		case recordLink:

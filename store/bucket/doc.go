@@ -26,7 +26,8 @@
 //  1. Until a bucket is purged, its incarnation never decreases. More generally, the tuple of its
 //     incarnation, link stage, link revision and version never decreases in lexicographic order.
 //  2. [Merge] is idempotent, commutative and associative. For each name, it keeps the greater of
-//     two records under a total order, except for records that one side has purged.
+//     two records under a total order, except for records that one side has purged. Within an
+//     incarnation, it also keeps the latest [Record.FeedRestart], whichever record holds it.
 //  3. [StoredName] is injective, and [ParseStoredName] is its inverse.
 //  4. A record is removed only when no node holds or would accept data for the bucket, because old
 //     objects could otherwise reappear. A removed record never returns.

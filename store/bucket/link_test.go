@@ -2,6 +2,7 @@ package bucket
 
 import (
 	"errors"
+	"math/rand/v2"
 	"slices"
 	"testing"
 	"time"
@@ -59,5 +60,63 @@ func TestDeclarationsKeepALinkWorking(t *testing.T) {
 	}
 	if dropped, err := g.With(g.Drop("b", [16]byte{})); err != nil || dropped.Find("b").Link != (Link{}) {
 		t.Errorf("a drop gave %+v and the error %v", dropped, err)
+	}
+}
+
+func TestFeedRestartSurvivesConcurrentChanges(t *testing.T) {
+	base := withLink(t, nil, pairedLink, 1)
+	restarted := base.RestartFeeds([16]byte{2})
+	resumed := pairedLink
+	resumed.IsPaused, resumed.Revision = false, pairedLink.Revision+1
+	for name, changed := range map[string]Registry{
+		"resume":      withLink(t, base, resumed, 1),
+		"removal":     withLink(t, base, pairedLink.Removed(), 1),
+		"declaration": {base.Declare("b", Properties{TTL: time.Hour}, [16]byte{3})},
+	} {
+		got, want := Merge(restarted, changed).Find("b"), changed.Find("b")
+		if got.Feed != restarted.Find("b").Feed || got.Link != want.Link || got.Properties != want.Properties {
+			t.Errorf("a restart and a concurrent %s gave %+v", name, got)
+		}
+	}
+}
+
+// A member purges the bucket from time to time, and any earlier registry may still arrive.
+func TestMergeLawsWithFeedRestarts(t *testing.T) {
+	for seed := range uint64(300) {
+		r := rand.New(rand.NewPCG(seed, 0))
+		var members [3]Registry
+		history := []Registry{nil}
+		pick := func() Registry { return history[r.IntN(len(history))] }
+		for range 40 {
+			i := r.IntN(len(members))
+			g, self := members[i], writer(byte(i+1))
+			switch action := r.IntN(13); {
+			case action < 3:
+				g = g.RestartFeeds(self)
+			case action < 7:
+				g = Merge(g, Registry{g.Declare("b", Properties{Changes: time.Duration(r.IntN(3)) * time.Hour}, self)})
+			case action < 8:
+				g = withLink(t, g, Link{Number: g.Find("b").Link.Number + 1}, byte(i+1))
+			case action < 12:
+				g = Merge(g, pick())
+			default:
+				g = Merge(members[0], Merge(members[1], members[2]))
+				var last uint64
+				for _, old := range history {
+					last = max(last, old.LastChange())
+				}
+				g = Merge(g, Registry{g.Drop("b", self)}).Close(map[string]bool{"b": true}, self)
+				g = g.Purge(self, max(last, g.LastChange()), func(string) bool { return false })
+				members = [3]Registry{g, g, g}
+			}
+			members[i], history = g, append(history, g)
+			if decoded, err := Decode(g.Append(nil)); err != nil || !slices.Equal(decoded, g) || g.Find("b").Feed > g.LastChange() {
+				t.Fatalf("seed %d: %+v was decoded as %+v with the error %v", seed, g, decoded, err)
+			}
+			a, b := pick(), pick()
+			if ab := Merge(a, b); !slices.Equal(ab, Merge(b, a)) || !slices.Equal(ab, Merge(ab, a)) || !slices.Equal(Merge(g, g), g) || !slices.Equal(Merge(ab, g), Merge(a, Merge(b, g))) {
+				t.Fatalf("seed %d: the result depends on the order of merging\n%+v\n%+v\n%+v", seed, a, b, g)
+			}
+		}
 	}
 }

@@ -48,6 +48,9 @@ type Record struct {
 	// Feed identifies the bucket's change feed, and is 0 if it has none. It is the Version at which the
 	// feed last started. A cursor is valid only for the feed that issued it.
 	Feed uint64
+	// FeedRestart is the Version at which [Registry.RestartFeeds] last restarted this incarnation's feed. It
+	// is merged separately from the other fields, so that a concurrent change cannot bring back the old feed.
+	FeedRestart uint64
 	// ClosedBy is the ID of the member that is purging this dropped bucket's record, or zero if no
 	// purge is in progress. A closed bucket accepts no writes.
 	ClosedBy [16]byte
@@ -81,6 +84,8 @@ func (r Record) Validate() error {
 		return fmt.Errorf("%w: bucket %s: record has properties but is not declared", ErrInvalid, r.Name)
 	case (r.Feed == 0) != (r.Properties.Changes == 0):
 		return fmt.Errorf("%w: bucket %s: record must have a feed ID if and only if it has the property changes", ErrInvalid, r.Name)
+	case r.FeedRestart > MaxCount || r.Feed != 0 && r.Feed < r.FeedRestart:
+		return fmt.Errorf("%w: bucket %s: feed %d is inconsistent with a restart at version %d", ErrInvalid, r.Name, r.Feed, r.FeedRestart)
 	case r.isClosed() && r.Declared:
 		return fmt.Errorf("%w: bucket %s: record is both declared and closed for purging", ErrInvalid, r.Name)
 	case r.Properties.Mode.IsRemoved():
@@ -100,7 +105,10 @@ func (r Record) compare(o Record) int {
 	if order != 0 || r == o {
 		return order
 	}
-	return bytes.Compare(r.append(nil), o.append(nil))
+	// A merge may raise Feed and FeedRestart, so they must not decide which record supplies the other fields.
+	feedOrder := cmp.Or(cmp.Compare(r.Feed, o.Feed), cmp.Compare(r.FeedRestart, o.FeedRestart))
+	r.Feed, r.FeedRestart, o.Feed, o.FeedRestart = 0, 0, 0, 0
+	return cmp.Or(bytes.Compare(r.append(nil), o.append(nil)), feedOrder)
 }
 
 // compareVersions is like compare, but considers only the incarnation, the link, the version and
@@ -254,23 +262,33 @@ func Merge(a, b Registry) Registry {
 			}
 			b = b[1:]
 		default:
-			newest, other, purged := a[0], b[0], purgedByB
-			if other.compare(newest) > 0 {
-				newest, other, purged = other, newest, purgedByA
-			}
-			if newest.Name != "" && newest.changeNumber() <= purged && !newest.sameChange(other) {
-				newest = other // the other side purged the bucket and then recreated it
-			}
-			merged, a, b = append(merged, newest), a[1:], b[1:]
+			merged, a, b = append(merged, mergeRecords(a[0], b[0], purgedByA, purgedByB)), a[1:], b[1:]
 		}
 	}
 	return merged
 }
 
+// mergeRecords merges two records of the same bucket, given the purge watermarks of their registries.
+func mergeRecords(a, b Record, purgedByA, purgedByB uint64) Record {
+	if b.compare(a) > 0 {
+		a, b, purgedByA, purgedByB = b, a, purgedByB, purgedByA
+	}
+	if a.Name != "" && a.changeNumber() <= purgedByB && !a.sameChange(b) {
+		return b // The registry of b purged the bucket and then recreated it.
+	}
+	// A restart at or below the watermark is either part of a already, or belongs to a purged bucket.
+	if a.Incarnation == b.Incarnation && b.FeedRestart > max(a.FeedRestart, purgedByA) {
+		if a.FeedRestart = b.FeedRestart; a.Feed != 0 {
+			a.Feed = max(a.Feed, a.FeedRestart)
+		}
+	}
+	return a
+}
+
 // Declare returns the record that results when writer sets the bucket's properties to p.
 func (r Record) Declare(p Properties, writer [16]byte) Record {
 	p = r.KeepingFeed(p)
-	next := Record{Name: r.Name, Incarnation: r.Incarnation, Era: r.Era, Declared: true, Version: r.Version + 1, Writer: writer, Properties: p, Link: r.Link, extra: r.extra}
+	next := Record{Name: r.Name, Incarnation: r.Incarnation, Era: r.Era, Declared: true, Version: r.Version + 1, Writer: writer, Properties: p, FeedRestart: r.FeedRestart, Link: r.Link, extra: r.extra}
 	switch {
 	case p.Changes == 0:
 	case r.Feed == 0 || p.Mode != r.Properties.Mode: // Another mode can change the value of every key.
@@ -329,7 +347,7 @@ func (g Registry) Buckets() Registry {
 
 // changeNumber returns the number of the latest change to r. Closing a bucket does not count as a
 // change.
-func (r *Record) changeNumber() uint64 { return max(r.Incarnation, r.Version) }
+func (r *Record) changeNumber() uint64 { return max(r.Incarnation, r.Version, r.FeedRestart) }
 
 // sameChange reports whether two records are equal apart from ClosedBy.
 func (r Record) sameChange(o Record) bool {
@@ -374,7 +392,7 @@ func (g Registry) RestartFeeds(writer [16]byte) Registry {
 	next := g.LastChange() + 1
 	for i := range g {
 		if r := &g[i]; r.Feed != 0 {
-			r.Feed, r.Version, r.Writer = next, next, writer
+			r.Feed, r.FeedRestart, r.Version, r.Writer = next, next, next, writer
 		}
 	}
 	return g
