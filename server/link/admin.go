@@ -334,11 +334,15 @@ func (s *Service) change(ctx context.Context, name string, needsAll bool, next f
 	return r, nil
 }
 
-// nextRevision returns the revision of a link that changes from old to next. A change of the credentials takes a
-// larger step than any number of pauses, so that a concurrent pause cannot make a revoked credential valid again.
+// nextRevision returns the revision of a link that changes from old to next. The size of the step decides which of two
+// concurrent changes wins. A pause must not make a revoked credential of either site valid again, and the
+// acceptance of an invitation must not undo the renewal that revoked the invitation.
 func nextRevision(old, next *bucket.Link) uint64 {
-	if next.Nonce != old.Nonce || next.Peer != old.Peer {
-		return old.Revision + 1<<32
+	switch {
+	case next.Nonce != old.Nonce:
+		return old.Revision + 1<<40
+	case next.Peer != old.Peer:
+		return old.Revision + 1<<20
 	}
 	return old.Revision + 1
 }

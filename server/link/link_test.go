@@ -124,3 +124,12 @@ func TestSmallRequestsAreLimitedInSizeAndNumber(t *testing.T) {
 		release()
 	}
 }
+
+func TestRenewalWinsOverAcceptingTheRevokedInvitation(t *testing.T) {
+	old := bucket.Link{Revision: 5}
+	renewed, accepted := old, old
+	renewed.Nonce[0], accepted.Peer.Verifier[0] = 1, 1
+	if renewal, acceptance, pause := nextRevision(&old, &renewed), nextRevision(&old, &accepted), nextRevision(&old, &old); renewal <= acceptance || acceptance <= pause {
+		t.Errorf("got the revisions %d for a renewal, %d for an acceptance and %d for a pause, want a descending order", renewal, acceptance, pause)
+	}
+}
