@@ -121,16 +121,19 @@ func (s *Service) peerOf(r bucket.Record, endpoint int) *peer {
 }
 
 // tryEachURL calls send with a peer for each URL of the other site in turn, until a call succeeds or fails in a way
-// that would be the same at every URL. It returns the error of the last call.
-func (s *Service) tryEachURL(ctx context.Context, r bucket.Record, send func(*peer) error) (err error) {
+// that would be the same at every URL. If all calls fail, it prefers an error that says more than [ErrUnreachable].
+func (s *Service) tryEachURL(ctx context.Context, r bucket.Record, send func(*peer) error) (failure error) {
 	first := rand.N(maxURLs)
 	for i := range len(strings.Fields(r.Link.Peer.URLs)) {
-		err = send(s.peerOf(r, first+i))
+		err := send(s.peerOf(r, first+i))
 		if err == nil || errors.Is(err, ErrConflict) || errors.Is(err, ErrPaused) || ctx.Err() != nil {
-			break
+			return err
+		}
+		if failure == nil || errors.Is(failure, ErrUnreachable) {
+			failure = err
 		}
 	}
-	return err
+	return failure
 }
 
 // A response is the body of a successful request. The caller must close it.

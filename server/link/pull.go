@@ -71,6 +71,9 @@ func largestOf(versions []keyVersion) keyVersion {
 	return slices.MaxFunc(versions, func(a, b keyVersion) int { return cmp.Compare(a.Size, b.Size) })
 }
 
+// objectsPerFetch returns how many objects of the given size fit in the memory of one fetch. It is at least 1.
+func objectsPerFetch(size int) int { return max(1, maxFetchBytes/max(1, size)) }
+
 // forEachVersion is like forEachKey for a function that reads the keys of versions. It lowers the concurrency
 // until their objects fit in the memory of one fetch.
 func (s *Service) forEachVersion(ctx context.Context, versions []keyVersion, concurrency int, do func(ctx context.Context, i int) error) error {
@@ -78,7 +81,7 @@ func (s *Service) forEachVersion(ctx context.Context, versions []keyVersion, con
 		return err
 	}
 	defer s.versionReads.Release(1)
-	return s.forEachKey(ctx, len(versions), min(concurrency, maxFetchBytes/max(1, largestOf(versions).Size)), do)
+	return s.forEachKey(ctx, len(versions), min(concurrency, objectsPerFetch(largestOf(versions).Size)), do)
 }
 
 // compare reads at least one of the leading keys of versions. It returns those that merging would change, and

@@ -1,6 +1,7 @@
 package link
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -128,16 +129,23 @@ func (s *Service) findLacking(ctx context.Context, r bucket.Record, cursor strin
 // scan reads the other site's feed for one step, and returns the versions that this site lacks.
 func (s *Service) scan(ctx context.Context, r bucket.Record, cursor string) (v verifyStep, lacking []keyVersion, err error) {
 	var stream *response
+	var f changesFrame
 	err = s.tryEachURL(ctx, r, func(p *peer) (err error) {
 		stream, err = p.open(ctx, opChanges, changesRequestEncoding.Append(nil, changesRequest{Shards: 1, Cursor: cursor}))
+		if err != nil {
+			return err
+		}
+		// A node that cannot open its feed reports the failure in the first frame.
+		if f, err = receiveFrame(stream); err != nil {
+			stream.close()
+		}
 		return err
 	})
 	if err != nil {
 		return v, nil, err
 	}
 	defer stream.close()
-	for start := time.Now(); ; {
-		f, err := receiveFrame(stream)
+	for start := time.Now(); ; f, err = receiveFrame(stream) {
 		if err == nil {
 			err = s.limiter.Wait(ctx, keyCost*len(f.Changes))
 		}
@@ -161,19 +169,24 @@ func (s *Service) scan(ctx context.Context, r bucket.Record, cursor string) (v v
 	}
 }
 
-// filterLacking returns the versions that this site does not include.
+// filterLacking returns the versions that this site does not include. It reorders versions.
 func (s *Service) filterLacking(ctx context.Context, r bucket.Record, versions []keyVersion) (lacking []keyVersion, _ error) {
-	for versions := range slices.Chunk(versions, maxFetchKeys) {
-		isLacking := make([]bool, len(versions))
-		err := s.forEachVersion(ctx, versions, maxConcurrentKeys, func(ctx context.Context, i int) error {
-			local, err := s.read(ctx, r.StoredName(), versions[i].Key)
-			isLacking[i] = lacksWrite(local, versions[i].Object, s.opts.Now().UnixMilli())
+	// All keys of a group are read concurrently, so that even a slow site finishes a group within keysTimeout.
+	// Sorting keeps a few large objects from making all groups small.
+	slices.SortFunc(versions, func(a, b keyVersion) int { return cmp.Compare(b.Size, a.Size) })
+	for len(versions) > 0 {
+		group := versions[:min(len(versions), maxConcurrentKeys, objectsPerFetch(versions[0].Size))]
+		versions = versions[len(group):]
+		isLacking := make([]bool, len(group))
+		err := s.forEachVersion(ctx, group, maxConcurrentKeys, func(ctx context.Context, i int) error {
+			local, err := s.read(ctx, r.StoredName(), group[i].Key)
+			isLacking[i] = lacksWrite(local, group[i].Object, s.opts.Now().UnixMilli())
 			return err
 		})
 		if err != nil {
 			return nil, err
 		}
-		for i, k := range versions {
+		for i, k := range group {
 			if isLacking[i] {
 				lacking = append(lacking, k)
 			}

@@ -112,3 +112,47 @@ func TestLinkIsVerifiedWhileANodeOfEachSiteIsDown(t *testing.T) {
 		}
 	})
 }
+
+// A node that is cut off from its own site accepts the request for its feed, and fails only in the first frame.
+func TestLinkIsVerifiedWhileANodeOfTheOtherSiteIsCutOff(t *testing.T) {
+	withSitesOf(t, Options{Nodes: 1}, Options{Nodes: 3}, func(t *testing.T, a, b *site) {
+		linkSites(a, b, "b")
+		b.split(3)
+		for range 20 {
+			if r := a.request(1, "POST", "/v1/links/b/verify", "{}"); r.Status != 200 {
+				t.Fatalf("verify: %d %s", r.Status, r.Body)
+			}
+		}
+	})
+}
+
+func TestVerificationReportsARemovalWhileANodeIsDown(t *testing.T) {
+	withSitesOf(t, Options{Nodes: 1}, Options{Nodes: 3}, func(t *testing.T, a, b *site) {
+		linkSites(a, b, "b")
+		if err := b.api.RemoveLink(t.Context(), "b"); err != nil {
+			t.Fatal(err)
+		}
+		b.Kill(3)
+		for range 20 {
+			if r := a.request(1, "POST", "/v1/links/b/verify", "{}"); r.Status != 409 {
+				t.Fatalf("verify: %d %s", r.Status, r.Body)
+			}
+		}
+	})
+}
+
+// The slow site would need half a minute if the large value made it read all keys one at a time.
+func TestLinkIsVerifiedAtASlowSite(t *testing.T) {
+	withSitesOf(t, Options{Nodes: 1}, Options{Nodes: 2, Settings: []string{"STARLING_REPLICAS=2"}}, func(t *testing.T, a, b *site) {
+		linkSites(a, b, "b")
+		a.forgeFetches(blockingReply)
+		for i := range 400 {
+			a.putKey(1, fmt.Sprint(i), "", "v")
+		}
+		a.putKey(1, "large", "", strings.Repeat("v", 600<<10))
+		b.net.add(linkFaults{distant: 1}, link{b.ip(1), b.ip(2)}, link{b.ip(2), b.ip(1)})
+		if v, err := b.api.VerifyLink(t.Context(), "b", ""); err != nil || len(v.Differences) != 401 {
+			t.Fatalf("got %+v and the error %v, want 401 differences", v, err)
+		}
+	})
+}
