@@ -8,7 +8,6 @@ import (
 	"net"
 	"os"
 	"path/filepath"
-	"slices"
 	"strings"
 	"time"
 
@@ -98,15 +97,6 @@ func inBatches(ctx context.Context, c *client.Client, bucket string, n int, op f
 		}
 		return err
 	})
-}
-
-// median returns the median of values, which need not be sorted, or 0 if there are none.
-func median(values []float64) float64 {
-	if len(values) == 0 {
-		return 0
-	}
-	values = slices.Sorted(slices.Values(values))
-	return (values[(len(values)-1)/2] + values[len(values)/2]) / 2
 }
 
 // snapshot holds the metrics of all nodes, scraped at about the same time.

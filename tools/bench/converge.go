@@ -382,7 +382,7 @@ func (c *convergeBench) baseline(ctx context.Context, compare bool) (cost, error
 		measured := costOf(w)
 		shipped, sent, cpu = shipped+measured.shipped, append(sent, measured.sent), append(cpu, measured.cpu)
 	}
-	return cost{shipped, median(sent), median(cpu)}, nil
+	return cost{shipped, load.Median(sent), load.Median(cpu)}, nil
 }
 
 // window measures one interval. If compare is set, it first requests a comparison of every replica

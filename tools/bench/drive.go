@@ -131,7 +131,7 @@ func medianOf(trials []trialResult) trialResult {
 		for i, t := range trials {
 			values[i] = figure(t)
 		}
-		return median(values)
+		return load.Median(values)
 	}
 	return trialResult{
 		of(func(t trialResult) float64 { return t.perSecond }), of(func(t trialResult) float64 { return t.cpuMicros }),

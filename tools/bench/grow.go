@@ -552,9 +552,9 @@ func (g *growBench) evaluatePairs(trace load.Trace, p pairs, steady float64) {
 		ratios[i] = trace.Summarize(w).PerSecond / max((held[i]+held[i+1])/2, 1)
 	}
 	slices.Sort(ratios)
-	middle := median(ratios)
+	middle := load.Median(ratios)
 	g.note("%s: throughput with transfers running: median %.2f of that with transfers paused (%.2f to %.2f, %d pairs); with transfers paused: %.2f of the steady baseline",
-		p.name, middle, ratios[0], ratios[len(ratios)-1], len(ratios), median(held)/max(steady, 1))
+		p.name, middle, ratios[0], ratios[len(ratios)-1], len(ratios), load.Median(held)/max(steady, 1))
 	if middle < goalTransferring {
 		g.recordMiss("%s: %.2f of the throughput while partitions are transferred, wanted %.1f", p.name, middle, goalTransferring)
 	}
@@ -596,7 +596,7 @@ func (g *growBench) evaluateTrials(ratios []float64) {
 		return
 	}
 	slices.Sort(ratios)
-	middle := median(ratios)
+	middle := load.Median(ratios)
 	g.note("throughput during a bootstrap: median %.2f of the baseline (%.2f to %.2f, %d trials)", middle, ratios[0], ratios[len(ratios)-1], len(ratios))
 	if middle < goalTransferring {
 		g.recordMiss("throughput during a bootstrap is %.2f of the baseline, wanted %.1f", middle, goalTransferring)

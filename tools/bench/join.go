@@ -14,6 +14,7 @@ import (
 
 	"starling/internal/sleep"
 	"starling/tools/lab"
+	"starling/tools/load"
 )
 
 // joinRates are the client loads of the join scenario, in requests per second.
@@ -57,7 +58,7 @@ func join(b *bench, f *flag.FlagSet) func(context.Context) error {
 			for _, j := range joins {
 				seconds, cpu, p99 = append(seconds, j.seconds), append(cpu, j.cpuSeconds), append(p99, j.p99)
 			}
-			medians[i] = joinResult{median(seconds), median(cpu), median(p99)}
+			medians[i] = joinResult{load.Median(seconds), load.Median(cpu), load.Median(p99)}
 			b.row("%.0f\t%s\t%s\t%s\t%s\t", rates[i], []string{"this tree", *with}[buildOf(i)], formatQuartiles(seconds, 1), formatQuartiles(cpu, 1), formatQuartiles(p99, 0))
 		}
 		atMost := func(what string, measured, goal float64) {

@@ -201,7 +201,7 @@ func (r *memoryRun) overload(ctx context.Context, clients int, length time.Durat
 		for w := range succeeded {
 			counts = append(counts, float64(succeeded[w][p].Load()))
 		}
-		r.checkGoal(slices.Min(counts) > 0, protocol+" requests that succeed in 10 s", "some in every interval", "fewest %.0f, median %.0f", slices.Min(counts), median(counts))
+		r.checkGoal(slices.Min(counts) > 0, protocol+" requests that succeed in 10 s", "some in every interval", "fewest %.0f, median %.0f", slices.Min(counts), load.Median(counts))
 	}
 	rejected := engine.Counts().Errors
 	r.checkGoal(rejected > 0, "requests that failed", "some, which shows overload", "%d", rejected)

@@ -393,7 +393,7 @@ func (s *soakBench) samplesBetween(m int, from, until float64) []float64 {
 // findGrowth describes each resource whose use kept growing under constant load.
 func (s *soakBench) findGrowth() (missed []string) {
 	for m, resource := range resources {
-		early, late := median(s.samplesBetween(m, 0.25, 0.5)), median(s.samplesBetween(m, 0.75, 1))
+		early, late := load.Median(s.samplesBetween(m, 0.25, 0.5)), load.Median(s.samplesBetween(m, 0.75, 1))
 		if late > early*resource.growth+resource.slack/2 {
 			missed = append(missed, fmt.Sprintf("%s grew from %.0f to %.0f under the same load", resource.name, early/resource.unit, late/resource.unit))
 		}

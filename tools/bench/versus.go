@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"starling/tools/lab"
+	"starling/tools/load"
 )
 
 // rounds configures the number and length of trials.
@@ -94,14 +95,14 @@ func speedup(of, over []trialResult) (ratio float64, text string) {
 	for i := range of {
 		ratios[i] = of[i].perSecond / over[i].perSecond
 	}
-	return median(ratios), formatQuartiles(ratios, 2)
+	return load.Median(ratios), formatQuartiles(ratios, 2)
 }
 
 // formatQuartiles formats the median of values, followed by the quartiles in parentheses.
 func formatQuartiles(values []float64, decimals int) string {
 	values = slices.Sorted(slices.Values(values))
 	quarter := len(values) / 4
-	return fmt.Sprintf("%.*f (%.*f to %.*f)", decimals, median(values), decimals, values[quarter], decimals, values[len(values)-1-quarter])
+	return fmt.Sprintf("%.*f (%.*f to %.*f)", decimals, load.Median(values), decimals, values[quarter], decimals, values[len(values)-1-quarter])
 }
 
 // versus compares the performance of the current checkout with other builds, in alternating trials.

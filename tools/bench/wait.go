@@ -15,6 +15,7 @@ import (
 	"starling/client"
 	"starling/internal/sleep"
 	"starling/tools/lab"
+	"starling/tools/load"
 )
 
 const (
@@ -124,7 +125,7 @@ func (w *waitBench) measure(ctx context.Context, c *client.Client, keys int) err
 			}
 		}
 	}
-	w.addMeasurement(name+": median ms from sending a put to the response", "%.1f", median(delays))
+	w.addMeasurement(name+": median ms from sending a put to the response", "%.1f", load.Median(delays))
 	return nil
 }
 

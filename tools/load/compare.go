@@ -171,7 +171,7 @@ func (c *Comparison) conclude() {
 		for i, r := range c.Rounds {
 			values[i] = f(r)
 		}
-		return median(values)
+		return Median(values)
 	}
 	c.Median = Round{
 		EchoPut:  column(func(r Round) float64 { return r.EchoPut }),
@@ -185,13 +185,12 @@ func (c *Comparison) conclude() {
 	c.Pass = c.PutPass && c.GetPass && c.Errors == 0
 }
 
-// median sorts values in place and returns their median. For an even count it returns the mean of
-// the two middle values.
-func median(values []float64) float64 {
+// Median returns the median of values, which need not be sorted, or 0 if there are none.
+func Median(values []float64) float64 {
 	if len(values) == 0 {
 		return 0
 	}
-	slices.Sort(values)
+	values = slices.Sorted(slices.Values(values))
 	return (values[(len(values)-1)/2] + values[len(values)/2]) / 2
 }
 

@@ -78,8 +78,8 @@ func TestMedian(t *testing.T) {
 		in   []float64
 		want float64
 	}{{nil, 0}, {[]float64{3}, 3}, {[]float64{4, 1}, 2.5}, {[]float64{9, 1, 5}, 5}, {[]float64{9, 1, 5, 7}, 6}} {
-		if got := median(tc.in); math.Abs(got-tc.want) > 1e-12 {
-			t.Errorf("median(%v) = %v", tc.in, got)
+		if got := Median(tc.in); math.Abs(got-tc.want) > 1e-12 {
+			t.Errorf("Median(%v) = %v", tc.in, got)
 		}
 	}
 }
