@@ -12,6 +12,7 @@ import (
 
 	"starling/store"
 	"starling/store/object"
+	"starling/store/version"
 )
 
 // TestExpiredValuesAreDropped checks that a value is dropped within half a minute after it has
@@ -36,7 +37,8 @@ func TestExpiredValuesAreDropped(t *testing.T) {
 				put := func(key string, ttl time.Duration) object.Ref {
 					ref := object.Ref{Bucket: "b", Key: key}
 					sib := object.Sibling{Value: bytes.Repeat([]byte(key), 1000), ExpiresMS: begun.Add(ttl).UnixMilli()}
-					if _, err := s.Put(ref, nil, sib); err != nil {
+					put := func(object.Object, version.Dot) (version.Vector, object.Sibling, error) { return nil, sib, nil }
+					if _, err := s.Update(ref, sib.Op, put); err != nil {
 						t.Fatal(err)
 					}
 					return ref

@@ -3,6 +3,7 @@ package ring
 import (
 	"crypto/sha256"
 	"fmt"
+	"iter"
 	"math/rand/v2"
 	"testing"
 )
@@ -62,6 +63,18 @@ func eachCluster(t *testing.T, check func(t *testing.T, rng *rand.Rand, cfg Conf
 		check(t, rng, cfg, members)
 		if t.Failed() {
 			t.Fatalf("seed %d: %+v, members %+v", seed, cfg, members)
+		}
+	}
+}
+
+// Order iterates over the preference list of partition p: first the targets, then all other members
+// by rank, including draining members.
+func (r *Ring) Order(p int) iter.Seq[NodeID] {
+	return func(yield func(NodeID) bool) {
+		for _, i := range r.row(p) {
+			if !yield(r.ids[i]) {
+				return
+			}
 		}
 	}
 }

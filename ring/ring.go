@@ -5,7 +5,6 @@ import (
 	"encoding/hex"
 	"errors"
 	"fmt"
-	"iter"
 	"math/bits"
 	"slices"
 	"sort"
@@ -185,21 +184,9 @@ func (r *Ring) Has(id NodeID) bool {
 }
 
 // Targets returns the nodes that should store partition p, which are the first min(N, non-draining
-// members) nodes of Order(p). The caller must not modify the slice.
+// members) nodes of its preference list. The caller must not modify the slice.
 func (r *Ring) Targets(p int) []NodeID {
 	return r.targets[p*r.width : (p+1)*r.width : (p+1)*r.width]
-}
-
-// Order iterates over the preference list of partition p: first the targets, then all other members
-// by rank, including draining members.
-func (r *Ring) Order(p int) iter.Seq[NodeID] {
-	return func(yield func(NodeID) bool) {
-		for _, i := range r.row(p) {
-			if !yield(r.ids[i]) {
-				return
-			}
-		}
-	}
 }
 
 // Load returns the number of partitions for which id is a target, or 0 if id is not a member.
@@ -210,6 +197,8 @@ func (r *Ring) Load(id NodeID) int {
 	return 0
 }
 
+// row returns the preference list of partition p as indexes of members: first the targets, then all
+// other members by rank, including draining members.
 func (r *Ring) row(p int) []uint16 {
 	n := len(r.members)
 	return r.order[p*n : (p+1)*n]

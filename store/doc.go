@@ -5,7 +5,7 @@
 //
 // # Guarantees
 //
-//   - A write is visible when Put, Update, Merge or Apply returns. With [Sync] durability, it survives a
+//   - A write is visible when Update, Merge or Apply returns. With [Sync] durability, it survives a
 //     machine crash once its Wait has returned nil. This also applies to hints and to writes that
 //     changed nothing. For registers, and for buckets with a journal, it applies under every
 //     durability setting.

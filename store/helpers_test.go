@@ -333,3 +333,8 @@ func (s *Store) Checkpoint(dir string) error {
 	}
 	return wrap("writing a checkpoint", errors.Join(save(positionsName, positionSet{}.encode()), save(recordsName, s.encodeRecords())))
 }
+
+// Put assigns a new dot to sib and stores it, superseding the siblings that the context c covers.
+func (s *Store) Put(ref object.Ref, c version.Vector, sib object.Sibling) (object.WriteResult, error) {
+	return s.Update(ref, sib.Op, constantUpdate(c, sib))
+}

@@ -17,12 +17,13 @@ import (
 	"starling/store/version"
 )
 
-// PutHint is like [Store.Put], but writes to the hint for target, the ID of the node that should
+// PutHint assigns a new dot to a sibling, which supersedes the siblings that the given context covers.
+// Unlike [Store.Update], it writes to the hint for target, the ID of the node that should
 // have received the write. A coordinator uses it when it cannot reach any replica of the key. The
 // dot comes from an actor that is used only for this hint. A retried put gets the same dot as long
 // as the hint still records the operation.
 //
-// PutHint returns the same errors as Put, or [ErrHintsFull] if the hint would exceed a size limit.
+// PutHint returns the same errors as Update, or [ErrHintsFull] if the hint would exceed a size limit.
 // On error, nothing has been written.
 func (s *Store) PutHint(target [16]byte, ref object.Ref, c version.Vector, sib object.Sibling) (object.WriteResult, error) {
 	if err := s.intercept(CallWriteHint, ref); err != nil {

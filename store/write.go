@@ -196,18 +196,6 @@ func cloneValue(b []byte) []byte {
 	return append(make([]byte, 0, len(b)), b...)
 }
 
-// Put assigns a new dot to sib and stores it, superseding the siblings that the context c covers.
-// It is equivalent to [Store.Update] with a function that returns c and sib. If the sibling's
-// operation is already stored or was recently superseded, Put changes nothing and returns the
-// original dot.
-//
-// Put returns the errors of [object.Object.Update], or [ErrInvalid], [ErrDiskFull], [ErrCorrupt] or
-// [ErrClosed]. On error, nothing has been written. See section 4.4 of the Dynamo paper; this
-// implementation uses dotted version vectors.
-func (s *Store) Put(ref object.Ref, c version.Vector, sib object.Sibling) (object.WriteResult, error) {
-	return s.Update(ref, sib.Op, constantUpdate(c, sib))
-}
-
 // UpdateFunc computes a write from the stored object and the dot assigned to the write. It returns
 // the causal context to supersede and the new sibling. The store sets the sibling's dot and
 // operation ID.
@@ -229,7 +217,9 @@ func constantUpdate(c version.Vector, sib object.Sibling) UpdateFunc {
 // Update atomically applies fn to the stored object of a key and writes the result. If op is not
 // zero and is already stored or was recently superseded, Update changes nothing, does not call fn,
 // and returns the original dot. An error from fn is returned unchanged. The other errors are the
-// same as for [Store.Put]. On error, nothing has been written.
+// errors of [object.Object.Update], [ErrInvalid], [ErrDiskFull], [ErrCorrupt] and [ErrClosed]. On error,
+// nothing has been written. See section 4.4 of the Dynamo paper; this implementation uses dotted
+// version vectors.
 func (s *Store) Update(ref object.Ref, op object.OpID, fn UpdateFunc) (object.WriteResult, error) {
 	r, err := s.lock(ref)
 	if err != nil {
@@ -239,7 +229,7 @@ func (s *Store) Update(ref object.Ref, op object.OpID, fn UpdateFunc) (object.Wr
 	return s.update(r, op, fn)
 }
 
-// put implements Put for a locked row.
+// put stores sib in a locked row, superseding the siblings that the context c covers.
 func (s *Store) put(r *row, c version.Vector, sib object.Sibling) (object.WriteResult, error) {
 	return s.update(r, sib.Op, constantUpdate(c, sib))
 }

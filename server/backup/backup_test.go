@@ -54,7 +54,7 @@ func newWorld(t *testing.T) *world {
 		PeerName: func(id ring.NodeID) string { return fmt.Sprint("n", id[0]) }, Now: time.Now, Logger: slog.New(slog.DiscardHandler)}
 	w.runner = New(o)
 	w.runner.setOpen(true)
-	for id := range w.Ring.Order(0) {
+	for _, id := range slices.AppendSeq(w.Ring.Targets(0), clustertest.StableView(w.Ring, 0).Fallbacks(0)) {
 		node := w.Nodes[slices.Index(w.IDs, id)]
 		o.Replica, o.Peers = node.Replica, node.Peers
 		member := New(o)

@@ -16,6 +16,7 @@ import (
 
 	"starling/store"
 	"starling/store/object"
+	"starling/store/version"
 )
 
 const dir = "data"
@@ -151,6 +152,11 @@ func (s *Store) MustGet(ref object.Ref) object.Object {
 	o, err := s.Get(ref)
 	s.check(err)
 	return o
+}
+
+// Put assigns a new dot to sib and stores it, superseding the siblings that the context c covers.
+func (s *Store) Put(ref object.Ref, c version.Vector, sib object.Sibling) (object.WriteResult, error) {
+	return s.Update(ref, sib.Op, func(object.Object, version.Dot) (version.Vector, object.Sibling, error) { return c, sib, nil })
 }
 
 // MustMerge merges an object into a key, without waiting for the disk.

@@ -55,9 +55,6 @@ func (w waiter) Receive(payload []byte, err error) { w <- outcome{payload, err} 
 // Peer returns the preface that the remote node sent.
 func (c *Conn) Peer() Preface { return c.peer }
 
-// Version returns the negotiated protocol version.
-func (c *Conn) Version() uint16 { return c.version }
-
 // Call sends a request and waits for the reply. It takes ownership of req, and the caller owns the
 // returned payload.
 //

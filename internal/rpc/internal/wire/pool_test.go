@@ -70,8 +70,8 @@ func TestAdjacentProtocolVersions(t *testing.T) {
 				t.Fatalf("%v: %q, %v", c, got, err)
 			}
 			conn := r.get(t.Context())
-			if conn.Version() != c.want || conn.Peer().Features != 6 || conn.Peer().Node != r.srv.Node {
-				t.Fatalf("%v: version %d, peer %+v", c, conn.Version(), conn.Peer())
+			if conn.version != c.want || conn.Peer().Features != 6 || conn.Peer().Node != r.srv.Node {
+				t.Fatalf("%v: version %d, peer %+v", c, conn.version, conn.Peer())
 			}
 		})
 	}
