@@ -72,6 +72,9 @@ type run struct {
 	s        scenario.Scenario
 	ledger   *clients.Ledger
 	receipts *receipts
+	// backupTarget is the directory that holds the backups of all sites, or empty if no site has an operator.
+	// Its name differs between runs, and so must not affect the timeline.
+	backupTarget string
 
 	// second is the second site of a scenario with a link. It shares the Recorder and the ledger. nodeBase
 	// is added to the numbers of a site's nodes in the history and the timeline.
@@ -81,18 +84,22 @@ type run struct {
 
 // simulate starts the nodes of a scenario in virtual time.
 func simulate(t *testing.T, s scenario.Scenario, timeline io.Writer, use func(*run)) {
+	var backupTarget string
+	if len(s.Operations) > 0 || s.Link != nil && len(s.Link.Site.Operations) > 0 {
+		backupTarget = newBackupTarget(t)
+	}
 	cryptotest.SetGlobalRandom(t, s.Seed)
 	synctest.Test(t, func(t *testing.T) {
 		seedRuntime(s.Seed)
 		// The timeline is to agree with the scenario, so the cluster is made before time 0.
-		r := &run{began: time.Now().Add(setUpTime)}
+		r := &run{began: time.Now().Add(setUpTime), backupTarget: backupTarget}
 		if s.Link != nil || s.Networks > 0 { // Nodes that are not on loopback wait before they create a cluster.
 			r.began = r.began.Add(2 * setUpTime)
 		}
 		r.Recorder = scenario.NewRecorder(timeline, r.now)
 		r.startSite(t, s, nil)
 		if s.Link != nil {
-			r.second = &run{began: r.began, Recorder: r.Recorder, nodeBase: clients.SiteStride}
+			r.second = &run{began: r.began, Recorder: r.Recorder, nodeBase: clients.SiteStride, backupTarget: backupTarget}
 			r.second.startSite(t, s.SecondSite(), r.Cluster)
 			r.setUpSites(s)
 		}
@@ -112,6 +119,9 @@ func (r *run) startSite(t *testing.T, s scenario.Scenario, beside *Cluster) {
 	}
 	if s.Scripts > 0 {
 		o.Settings = append(o.Settings, "STARLING_REDIS_PREFIXES="+scenario.Scripts+"/"+scenario.Scripts)
+	}
+	if len(s.Operations) > 0 {
+		o.Settings = append(o.Settings, "STARLING_BACKUP_TARGETS="+r.backupTarget)
 	}
 	r.Cluster = New(t, o)
 	r.declareBuckets(s)
@@ -135,6 +145,9 @@ type nodeLog struct {
 
 func (l nodeLog) Write(line []byte) (int, error) {
 	_, rest, _ := bytes.Cut(bytes.TrimSpace(line), []byte(" level="))
+	if l.r.backupTarget != "" {
+		rest = bytes.ReplaceAll(rest, []byte(l.r.backupTarget), []byte("TARGET"))
+	}
 	l.r.Notef("n%d %s", l.node, rest)
 	return len(line), nil
 }
@@ -225,8 +238,11 @@ func (r *run) openLedger(s scenario.Scenario) {
 	}
 }
 
-// startFaults injects each fault of the site at its time.
+// startFaults injects each fault of the site at its time, and starts the site's operator.
 func (r *run) startFaults(all *sync.WaitGroup) {
+	if len(r.s.Operations) > 0 {
+		all.Go(r.runOperations)
+	}
 	for _, f := range r.s.Faults {
 		all.Go(func() {
 			time.Sleep(f.At)
@@ -373,6 +389,10 @@ func (r *run) end() {
 		if m := r.member(i); m.descriptors()+m.process.Goroutines() > 0 {
 			r.Violatef(oracle.Leak, "n%d has ended, and left %d goroutines, %d files and %d connections", i, m.process.Goroutines(), m.drive.files.Load(), m.host.conns.Load())
 		}
+	}
+	if r.backupTarget != "" { // The digest covers messages that name the target.
+		r.Notef("%d bytes were sent", r.net.sent.Load())
+		return
 	}
 	r.Notef("%d bytes were sent, with the digest %016x", r.net.sent.Load(), r.net.digest.Load())
 }

@@ -61,12 +61,18 @@ func (o overlay) injectMutants(root string) error {
 
 // adapt removes the readers and the maps' TTL from a generated scenario, unless m is a mutant of the change feed.
 // Readers repair the keys that they receive, and expiry excuses lost edits, so both would hide other bugs.
-// Batches and pipelines likewise remain only for mutants of the bulk path, and scripts for mutants of scripts.
+// Batches and pipelines likewise remain only for mutants of the bulk path, scripts for mutants of scripts,
+// and operations for mutants of the operator's commands.
 func (m mutant) adapt(s scenario.Scenario) scenario.Scenario {
+	if s.Link != nil {
+		link := *s.Link
+		if s.Link = &link; !strings.HasPrefix(m.name, "operator-") {
+			s.Operations, link.Site.Operations = nil, nil
+		}
+	}
 	if !strings.HasPrefix(m.name, "feed-") {
 		if s.Readers, s.MapTTL = nil, 0; s.Link != nil {
-			link := *s.Link
-			link.Site.Readers, s.Link = nil, &link
+			s.Link.Site.Readers = nil
 		}
 	}
 	if !strings.HasPrefix(m.name, "bulk-") {

@@ -179,3 +179,21 @@ func (l *Ledger) ReusePurgedMaps(ctx context.Context, node func() int) (purged i
 	}
 	return purged
 }
+
+// RecordBackup records the contents of a completed backup as one get for each map, so that the oracle checks
+// them like any other read. documents holds the live maps of the backup. The result is for [oracle.Call.Saved].
+func (l *Ledger) RecordBackup(backup *oracle.Call, documents map[string][]byte) map[string]*oracle.Call {
+	saved := map[string]*oracle.Call{}
+	for _, key := range l.Keys() {
+		if key[0] != scenario.Maps {
+			continue
+		}
+		c := l.Begin(oracle.Call{Client: "backup", Kind: oracle.Get, Level: backup.Level, Site: backup.Site, Bucket: key[0], Key: key[1], Map: &oracle.MapCall{}})
+		if document, ok := documents[c.Key]; ok {
+			l.decode(c, Response{Status: http.StatusOK, Body: document})
+		}
+		c.Began, saved[c.Key] = backup.Began, c
+		l.Recorder.End(c, oracle.Acknowledged)
+	}
+	return saved
+}

@@ -22,7 +22,12 @@ func (h *History) Check() (found []Violation) {
 	var names [][2]string
 	byName := map[[2]string][]*Call{}
 	drops := map[string][]*Call{}
+	var operations []*Call
 	for _, c := range h.Calls {
+		if c.Kind.coversManyKeys() {
+			operations = append(operations, c)
+			continue
+		}
 		if c.Kind == Drop {
 			if c.Outcome != Rejected {
 				drops[c.Bucket] = append(drops[c.Bucket], c)
@@ -38,7 +43,7 @@ func (h *History) Check() (found []Violation) {
 	for _, name := range names {
 		var v *Violation
 		if calls := byName[name]; calls[0].Map != nil {
-			v = h.checkMap(calls)
+			v = h.checkMap(withOperations(calls, operations))
 		} else {
 			v = h.checkKey(calls, drops[name[0]])
 		}

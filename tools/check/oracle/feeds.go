@@ -273,7 +273,7 @@ func (k *key) mayReturn(c *Call, e Element) bool {
 
 func (k *mapKey) checkRead(c *Call, mayLag bool) *Violation {
 	r := &mapCall{Call: c, returned: map[Element]bool{}, returnedPaths: map[string]bool{}}
-	for _, rule := range []func(*mapCall) *Violation{k.checkElementsWritten, k.checkNothingLost, k.checkNoResurrection, k.checkConvergence} {
+	for _, rule := range []func(*mapCall) *Violation{k.checkElementsWritten, k.checkNothingLost, k.checkRestored, k.checkNoResurrection, k.checkConvergence} {
 		if v := rule(r); v != nil {
 			return v
 		}
@@ -297,8 +297,8 @@ func (k *mapKey) mayLack(c *Call) func(Element) bool {
 	}
 }
 
-// mayReturn accepts an element that was stored twice. It also accepts an element that may have expired,
+// mayReturn accepts an element that was stored twice or restored. It also accepts an element that may have expired,
 // because a concurrent write with a later expiry renews the whole map.
 func (k *mapKey) mayReturn(c *Call, e Element) bool {
-	return !k.isExclusive(e) || k.byID[e.Write].Retried || k.mayHaveExpired(k.byID[e.Write], c)
+	return !k.isExclusive(e) || k.byID[e.Write].Retried || k.mayHaveExpired(k.byID[e.Write], c) || k.mayBeRestored(e, nil, c)
 }

@@ -12,6 +12,8 @@ type History struct {
 	Calls []*Call
 	// Timeout is the server-side timeout of each request.
 	Timeout time.Duration
+	// TombstoneAge is the minimum time between a delete and the purge of its tombstone.
+	TombstoneAge time.Duration `json:"-"`
 	// Skew is the maximum difference between the clocks of two nodes.
 	Skew time.Duration
 	// HintsOnly is true if anti-entropy was disabled. Owners must then eventually have every
@@ -51,6 +53,16 @@ const (
 	// Drop drops a bucket. Its level is Strict if every member confirmed the drop, and One
 	// otherwise.
 	Drop Kind = "drop"
+
+	// DeletePrefix deletes the maps whose keys start with the call's Key.
+	DeletePrefix Kind = "delete-prefix"
+	// Backup saves a bucket of maps. Its contents are recorded as separate gets.
+	Backup Kind = "backup"
+	// Restore writes the saved maps of which the cluster has no record. Undelete also writes the deleted
+	// maps, and Rewind makes the whole bucket equal to the backup.
+	Restore  Kind = "restore"
+	Undelete Kind = "undelete"
+	Rewind   Kind = "rewind"
 )
 
 // Level is the consistency level of a call, which determines how many replicas it waits for.
@@ -100,6 +112,8 @@ type Call struct {
 	Values []int
 	// Map is set in all calls for a key that holds a map, and replaces Values.
 	Map *MapCall `json:",omitempty"`
+	// Saved is set for a restore. It holds the gets that record the contents of the backup, by key.
+	Saved map[string]*Call `json:"-"`
 	// Mirror is set if the call is an event of a change feed.
 	Mirror *Mirror `json:"-"`
 }

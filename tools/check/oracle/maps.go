@@ -36,8 +36,8 @@ type Element struct {
 // mapKey holds the calls for one map, ordered by start time.
 type mapKey struct {
 	*History
-	calls, writes []*mapCall
-	byID          map[int]*mapCall
+	calls, writes, restores []*mapCall
+	byID                    map[int]*mapCall
 	// writers and removers map each path to the calls that write it and that remove it,
 	// respectively.
 	writers, removers map[string][]*mapCall
@@ -88,7 +88,7 @@ func (h *History) checkMap(calls []*Call) *Violation {
 		if c.Kind != Get && c.Kind != Patch {
 			continue
 		}
-		for _, rule := range []func(*mapCall) *Violation{k.checkElementsWritten, k.checkNothingLost, k.checkNoResurrection, k.checkExpiry, k.checkConvergence} {
+		for _, rule := range []func(*mapCall) *Violation{k.checkElementsWritten, k.checkNothingLost, k.checkRestored, k.checkNoResurrection, k.checkExpiry, k.checkConvergence} {
 			if v := rule(c); v != nil {
 				return v
 			}
@@ -107,6 +107,9 @@ func (k *mapKey) add(c *Call) {
 		return
 	}
 	k.writes = append(k.writes, x)
+	if c.Kind.IsRestore() {
+		k.restores = append(k.restores, x)
+	}
 	for _, path := range x.paths {
 		k.writers[path] = append(k.writers[path], x)
 	}
@@ -165,7 +168,7 @@ func (k *mapKey) mayHaveExpired(v *mapCall, r *Call) bool {
 // checkExpiry verifies that r is empty if the TTLs of all puts and patches have passed.
 func (k *mapKey) checkExpiry(r *mapCall) *Violation {
 	mayBeLive := func(w *mapCall) bool {
-		return w.Kind != Delete && w.Began <= r.Ended && (w.TTL == 0 || r.Began <= k.lastEffect(w.Call)+w.TTL+k.Skew)
+		return (w.Kind == Put || w.Kind == Patch) && w.Began <= r.Ended && (w.TTL == 0 || r.Began <= k.lastEffect(w.Call)+w.TTL+k.Skew)
 	}
 	if len(r.Map.Elements) > 0 && !slices.ContainsFunc(k.writes, mayBeLive) {
 		return k.violation(Expiry, fmt.Sprintf("#%d returned a map that has expired", r.ID), r)
@@ -287,7 +290,8 @@ func (k *mapKey) checkNoResurrection(r *mapCall) *Violation {
 			isCounter := e.Path == v.Map.Increments
 			removes := func(w *mapCall) bool {
 				_, rule := required(w, r)
-				return rule != "" && hasSeen(w, v) && (!isCounter || !k.mayKeepCount(e.Path, w, r))
+				return rule != "" && hasSeen(w, v) && (!isCounter || !k.mayKeepCount(e.Path, w, r)) &&
+					!k.maySkipExpired(w, v) && !k.mayBeRestored(e, w, r.Call)
 			}
 			w := k.findRemoval(e.Path, removes)
 			if w == nil && slices.Contains(v.Map.Sets, e.Path) {

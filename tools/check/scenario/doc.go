@@ -24,6 +24,12 @@
 // drops [Scratch]. Every fault has a duration, even if it does not use it. A bucket that has a
 // [Reader] gets a change feed.
 //
+// A site with clients of [Maps] may have an operator, who applies each [Operation] to that bucket:
+//
+//	operator at 3s backup
+//	operator at 4s delete-prefix k1
+//	operator at 5s restore             # or undelete or rewind; each uses the site's latest backup
+//
 // These lines at the end of a scenario add a second site, which is linked with the first; see [Link]:
 //
 //	link from 0s journal 5s            # when the link is added, and how long changes are kept

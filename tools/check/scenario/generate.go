@@ -194,7 +194,13 @@ func (s Scenario) simplifications() (list []Scenario) {
 		c.Settings, c.Clients, c.Faults = slices.Clone(s.Settings), slices.Clone(s.Clients), slices.Clone(s.Faults)
 		change(&c)
 		c.Readers = slices.DeleteFunc(slices.Clone(c.Readers), func(r Reader) bool { return !slices.Contains(c.followableBuckets(), r.Bucket) })
+		if !c.HasMaps() {
+			c.Operations = nil
+		}
 		list = append(list, c)
+	}
+	for i := range s.Operations {
+		with(func(c *Scenario) { c.Operations = slices.Concat(c.Operations[:i], c.Operations[i+1:]) })
 	}
 	for i, first := range s.Clients {
 		if i == 0 || s.Clients[i-1].Bucket != first.Bucket {

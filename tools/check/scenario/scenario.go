@@ -43,6 +43,8 @@ type Scenario struct {
 	// 0, the nodes use fixed addresses instead of names. The simulator in test/sim/cores ignores it.
 	Networks int
 	Faults   []Fault
+	// Operations are the backups, restores and deletes by prefix.
+	Operations []Operation
 	// Link is nil unless the scenario has a second site.
 	Link *Link
 }
@@ -132,7 +134,7 @@ func (s Scenario) History() *oracle.History {
 		nodes[1] = s.Link.Site.Nodes
 		skew += s.SecondSite().History().Skew
 	}
-	return &oracle.History{Timeout: Timeout, Skew: skew, HintsOnly: slices.Contains(s.Settings, hintsOnly), Nodes: nodes}
+	return &oracle.History{Timeout: Timeout, TombstoneAge: TombstoneAge, Skew: skew, HintsOnly: slices.Contains(s.Settings, hintsOnly), Nodes: nodes}
 }
 
 // levels returns the consistency levels at which Starling guarantees that a write survives the
@@ -179,6 +181,11 @@ func (s Scenario) Validate() error {
 	for _, f := range s.Faults {
 		if err := s.validateFault(f); err != nil {
 			return fmt.Errorf("%v: %w", f, err)
+		}
+	}
+	for i, o := range s.Operations {
+		if err := s.validateOperation(i); err != nil {
+			return fmt.Errorf("%v: %w", o, err)
 		}
 	}
 	for _, r := range s.Readers {
@@ -289,6 +296,9 @@ func (s Scenario) writeEvents(b *strings.Builder) {
 	for _, r := range s.Readers {
 		fmt.Fprintln(b, r)
 	}
+	for _, o := range s.Operations {
+		fmt.Fprintln(b, o)
+	}
 	for _, f := range s.Faults {
 		fmt.Fprintln(b, f)
 	}
@@ -354,6 +364,8 @@ func (s *Scenario) parseLine(w []string) (err error) {
 		r := Reader{Habit: Habit(w[1]), Bucket: w[2], From: duration(w[4])}
 		err = errors.Join(err, r.parseOptions(w[5:]))
 		s.Readers = append(s.Readers, r)
+	case w[0] == "operator" && (n == 4 || n == 5) && w[1] == "at":
+		s.Operations = append(s.Operations, Operation{duration(w[2]), oracle.Kind(w[3]), strings.Join(w[4:], "")})
 	case w[0] == "link" && n == 5 && w[1] == "from" && w[3] == "journal":
 		s.Link = &Link{From: duration(w[2]), Journal: duration(w[4])}
 	case w[0] == "link" && n == 6 && w[1] == "at" && w[3] == "for" && s.Link != nil:
@@ -367,7 +379,8 @@ func (s *Scenario) parseLine(w []string) (err error) {
 	default:
 		return errors.New(`want "seed N", "nodes N", "networks N", "registers N", "pipelines N", "for TIME", "keys TIME", "ttl TIME", "skew TIME", "set NAME=VALUE", ` +
 			`"client WORKLOAD LEVEL BUCKET every TIME", "batch WORKLOAD LEVEL BUCKET every TIME", ` +
-			`"reader HABIT BUCKET from TIME", "at TIME for TIME FAULT NODE…", or "link from TIME journal TIME" followed by "link at TIME for TIME FAULT" and "site 2"`)
+			`"reader HABIT BUCKET from TIME", "operator at TIME OPERATION", "at TIME for TIME FAULT NODE…", ` +
+			`or "link from TIME journal TIME" followed by "link at TIME for TIME FAULT" and "site 2"`)
 	}
 	return err
 }

@@ -37,7 +37,7 @@ func TestGeneratedSitesAreValidAndCoverAllFaults(t *testing.T) {
 		}
 		words = append(words, strings.Fields(text)...)
 	}
-	for word := range strings.FieldsSeq(strings.NewReplacer("[", " ", "]", " ").Replace(fmt.Sprint(swarmKinds, linkFaultKinds))) {
+	for word := range strings.FieldsSeq(strings.NewReplacer("[", " ", "]", " ").Replace(fmt.Sprint(swarmKinds, linkFaultKinds, operationKinds))) {
 		if !slices.Contains(words, word) {
 			t.Errorf("none of the first 100 seeds has %q", word)
 		}
@@ -56,6 +56,10 @@ func TestParseErrors(t *testing.T) {
 		"at 1s for 1s cut n1 n1":                          "twice",
 		"at 1s for 1s crash all":                          "a node such as n1",
 		"skew 48h\nat 1s for 1s leave n1":                 "a minute or less",
+		"operator at 1s prune":                            "the operation must be",
+		"operator at 1s delete-prefix":                    "requires a prefix",
+		"operator at 1s rewind":                           "an earlier backup",
+		"operator at 1s backup":                           "a client of the bucket maps",
 		"set replicas=2":                                  "cannot be set",
 		"client own one a/b every 1s":                     "letters and digits",
 		"at 1s for 1s crash n4":                           "range n1 to n3",

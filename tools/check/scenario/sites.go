@@ -139,6 +139,8 @@ func GenerateSites(seed uint64) Scenario {
 		slices.SortFunc(s.Link.Faults, func(a, b LinkFault) int { return cmp.Compare(a.At, b.At) })
 		if s.Validate() == nil {
 			s.generateLinkedFeatures(rng)
+			s.generateOperations(rng, s.For)
+			s.Link.Site.generateOperations(rng, s.For)
 			return s
 		}
 	}

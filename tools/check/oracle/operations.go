@@ -1,0 +1,106 @@
+package oracle
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+)
+
+// This file holds the rules for deletes by prefix and for restores. Each of them is a write without a context
+// to every map that it covers. A delete by prefix and a rewind remove the whole map, and a restore of any kind
+// may then write the elements of its backup.
+
+// IsRestore reports whether k is [Restore], [Undelete] or [Rewind].
+func (k Kind) IsRestore() bool { return k == Restore || k == Undelete || k == Rewind }
+
+// coversManyKeys reports whether a call of this kind applies to all keys that start with its Key.
+func (k Kind) coversManyKeys() bool { return k == DeletePrefix || k == Backup || k.IsRestore() }
+
+// withOperations returns the calls for one map, together with the operations that may have written it.
+func withOperations(calls, operations []*Call) []*Call {
+	all := slices.Clone(calls)
+	for _, o := range operations {
+		if o.Kind == Backup || o.Bucket != calls[0].Bucket || !strings.HasPrefix(calls[0].Key, o.Key) {
+			continue
+		}
+		w := *o
+		if w.Key, w.Map = calls[0].Key, new(MapCall); o.Kind == DeletePrefix || o.Kind == Rewind {
+			w.Map.Removes = []string{""}
+		}
+		all = append(all, &w)
+	}
+	slices.SortFunc(all, func(a, b *Call) int { return a.ID - b.ID })
+	return all
+}
+
+// saved returns the elements that the backup of the restore x holds for the map.
+func (x *mapCall) saved() []Element {
+	if read := x.Saved[x.Key]; read != nil {
+		return read.Map.Elements
+	}
+	return nil
+}
+
+// anyWriter reports whether a call that may have written e satisfies the predicate.
+func (k *mapKey) anyWriter(e Element, matches func(v *mapCall) bool) bool {
+	return slices.ContainsFunc(k.writers[e.Path], func(v *mapCall) bool { return (e.Write == 0 || e.Write == v.ID) && matches(v) })
+}
+
+// mayWrite reports whether the restore x may have written the map. A rewind always may. An undelete requires
+// that the map was deleted or had expired, and a default restore requires that it was also purged.
+func (k *mapKey) mayWrite(x *mapCall) bool {
+	absent := &mapCall{Call: &Call{Ended: k.lastEffect(x.Call)}}
+	if x.Kind == Restore {
+		absent.Ended -= k.TombstoneAge - k.Skew
+	}
+	return x.Kind == Rewind || !slices.ContainsFunc(k.writes, func(v *mapCall) bool {
+		return len(v.paths) > 0 && precedes(v.Call, x.Call) && !k.mayBeRemoved("", v, absent)
+	})
+}
+
+// mustWrite reports whether the map must have had the saved elements when the restore x was applied. That is
+// true of a rewind, and of an undelete if a delete had removed all other writes.
+func (k *mapKey) mustWrite(x *mapCall) bool {
+	return x.Kind == Rewind || x.Kind == Undelete && slices.ContainsFunc(k.removers[""], func(w *mapCall) bool {
+		return w.Kind != Rewind && precedes(w.Call, x.Call) && !slices.ContainsFunc(k.writes, func(v *mapCall) bool {
+			return v != x && v.Kind != Delete && v.Kind != DeletePrefix && v.Began <= x.Ended && !hasSeen(w, v)
+		})
+	})
+}
+
+// mayBeRestored reports whether a restore may have written e before r ended. If removal is not nil, the
+// restores that it has seen do not count.
+func (k *mapKey) mayBeRestored(e Element, removal *mapCall, r *Call) bool {
+	return slices.ContainsFunc(k.restores, func(x *mapCall) bool {
+		return x.Began <= r.Ended && slices.Contains(x.saved(), e) && (removal == nil || !hasSeen(removal, x)) && k.mayWrite(x)
+	})
+}
+
+// maySkipExpired reports whether w is an operation that may have left the write v alone, because the map had
+// expired. A concurrent write can still renew that map.
+func (k *mapKey) maySkipExpired(w, v *mapCall) bool {
+	return w.Kind.coversManyKeys() && k.mayHaveExpired(v, w.Call)
+}
+
+// checkRestored verifies that r has the saved elements of each restore that it must reflect, unless they may
+// have expired, or a write that did not precede the restore may have removed or replaced them.
+func (k *mapKey) checkRestored(r *mapCall) *Violation {
+	for _, x := range k.restores {
+		rule, _ := required(x, r)
+		if rule == "" || !k.mustWrite(x) {
+			continue
+		}
+		mayFollow := func(w *mapCall) bool { return w != x && w.Began <= r.Ended && !precedes(w.Call, x.Call) }
+		for _, e := range x.saved() {
+			mayReplace := func(w *mapCall) bool {
+				return mayFollow(w) && (slices.Contains(w.Map.Sets, e.Path) || w.Kind.IsRestore())
+			}
+			if r.returned[e] || k.findRemoval(e.Path, mayFollow) != nil || r.returnedPaths[e.Path] && slices.ContainsFunc(k.writes, mayReplace) ||
+				k.anyWriter(e, func(v *mapCall) bool { return k.mayHaveExpired(v, r.Call) }) {
+				continue
+			}
+			return k.History.violation(rule, fmt.Sprintf("#%d is missing %v, which #%d had restored", r.ID, e, x.ID), x.Saved[x.Key], x.Call, r.Call)
+		}
+	}
+	return nil
+}
