@@ -51,11 +51,11 @@ func (f *mapField) keepIncrementsOf(stored, saved *mapField, r Restoration) {
 		if e.counter == nil || len(e.counter.increments) > 0 && len(stored.entries) == 0 {
 			continue // There is nothing to cancel out.
 		}
+		// A concurrent increment of a plain integer uses the integer's timestamp for its base.
+		baseMS := max(r.NowMS, old.baseMS+1, stored.newest().ms+1)
 		increments := mergeTallies(e.counter.increments, old.increments)
-		increments, isCancelled := increments.correctedTo(sum{}, r.revivable(saved.counter().increments), r.NowMS)
+		increments, isCancelled := increments.correctedTo(sum{}, r.revivable(saved.counter().increments), baseMS)
 		if base, fits := e.counter.count().int64(); fits && isCancelled {
-			// A concurrent increment of a plain integer uses the integer's timestamp for its base.
-			baseMS := max(r.NowMS, old.baseMS+1, stored.newest().ms+1)
 			*e.counter = mapCounter{base: base, baseMS: baseMS, increments: increments}
 		}
 	}

@@ -95,10 +95,19 @@ type mapCounter struct {
 
 func (c mapCounter) count() sum { return c.increments.count().plus(c.base) }
 
+// restoreSeq returns the version of the correction that a restore wrote together with the base, or 0 if there
+// is none. It makes a merge take the base and the correction from the same restore.
+func (c mapCounter) restoreSeq() uint64 {
+	if _, correction := c.increments.splitCorrection(); len(correction) > 0 && correction[0].since == uint64(c.baseMS) {
+		return correction[0].seq
+	}
+	return 0
+}
+
 func (c mapCounter) merge(d mapCounter) mapCounter {
 	increments := mergeTallies(c.increments, d.increments)
 	// A counter that was created by an increment has no base.
-	if c.baseMS == 0 || d.baseMS != 0 && cmp.Or(cmp.Compare(d.baseMS, c.baseMS), cmp.Compare(d.base, c.base)) > 0 {
+	if c.baseMS == 0 || d.baseMS != 0 && cmp.Or(cmp.Compare(d.baseMS, c.baseMS), cmp.Compare(d.restoreSeq(), c.restoreSeq()), cmp.Compare(d.base, c.base)) > 0 {
 		c = d
 	}
 	c.increments = increments

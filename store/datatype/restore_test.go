@@ -200,3 +200,26 @@ func TestUndeletedMapCounterCountsRevivedIncrementsOnce(t *testing.T) {
 		})
 	}
 }
+
+// A merge must take the base and the correction from the same restore, even if both began in one millisecond.
+func TestConcurrentRestoresOfAMapCounterAreNotMixed(t *testing.T) {
+	for n := range int64(16) {
+		a := newMapReplica(t).do(`increment /n 1`)
+		early := a.object
+		late := a.do(`increment /n 20`).object
+		b := a.fork(1).do(`DELETE`)
+		restorer := Restorer{Origin: NewOrigin("b", "b", "id", *a.nowMS), NowMS: *a.nowMS + n - 8}
+		a.do(fmt.Sprint(`increment /n `, 300+n))
+		var errA, errB error
+		a.object, errA = restorer.Restore(Map, a.object, late)
+		b.object, errB = restorer.Restore(Map, b.object, early)
+		if errA != nil || errB != nil {
+			t.Fatal(errA, errB)
+		}
+		// The restore at b does not cancel out the later increments, because b had deleted or missed them.
+		got := string(Read(Map, a.merge(b).object, *a.nowMS).Live[0].Value)
+		if got != `{"n":21}` && got != fmt.Sprintf(`{"n":%d}`, 321+n) {
+			t.Errorf("got %s, want a count of 21 or %d", got, 321+n)
+		}
+	}
+}
