@@ -14,8 +14,8 @@ import (
 	"starling/client"
 )
 
-// These tests take a linked map bucket with a feed and a TTL through restores and deletes by prefix, which the
-// simulator's oracles cannot evaluate. They compare both sites, and a mirror at each site, with an exact model.
+// These tests take a linked map bucket with a feed and a TTL through restores and deletes by prefix, in fixed
+// sequences. They compare both sites, and a mirror at each site, with an exact model.
 
 // cartTTL is the TTL of the bucket, which outlasts the tests. briefTTL is for the carts that are meant to expire.
 const cartTTL, briefTTL = 24 * time.Hour, 20 * time.Second

@@ -27,6 +27,9 @@ func TestSitesOnStandardRuntime(t *testing.T) {
 		keys 1s
 		client careful strict a every 120ms
 		client edit strict maps every 250ms
+		operator at 1s backup
+		operator at 2s delete-prefix k0
+		operator at 2s undelete
 		link from 0s journal 2s
 		link at 1s for 20s cut
 		site 2

@@ -291,7 +291,7 @@ func (k *mapKey) checkNoResurrection(r *mapCall) *Violation {
 			removes := func(w *mapCall) bool {
 				_, rule := required(w, r)
 				return rule != "" && hasSeen(w, v) && (!isCounter || !k.mayKeepCount(e.Path, w, r)) &&
-					!k.maySkipExpired(w, v) && !k.mayBeRestored(e, w, r.Call)
+					!k.maySkip(w, v, r) && !k.mayBeRestored(e, w, r.Call)
 			}
 			w := k.findRemoval(e.Path, removes)
 			if w == nil && slices.Contains(v.Map.Sets, e.Path) {

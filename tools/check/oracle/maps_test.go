@@ -4,12 +4,14 @@ import (
 	"strconv"
 	"strings"
 	"testing"
+	"time"
 )
 
 // mapHistory is like history, for the calls of a map. "+a" sets /a, "^n" increments /n, "-a" removes
 // /a, and "-" removes everything. "a=2" means that the response shows /a as written by call 2, and
 // "m=" that it shows /m, which is a shared set member. A patch must show its own elements, so most of these
-// histories write with puts.
+// histories write with puts. In a restore, "@2" names the get that holds the backup. Tombstones are
+// kept for one and a half steps.
 func mapHistory(t *testing.T, text string) *History {
 	var steps []string
 	var calls []*MapCall
@@ -37,8 +39,11 @@ func mapHistory(t *testing.T, text string) *History {
 	}
 	h := history(t, strings.Join(steps, ", "))
 	for i, c := range h.Calls {
-		c.Map = calls[i]
+		if c.Map = calls[i]; c.Kind.IsRestore() {
+			c.Saved, c.Context = map[string]*Call{"": h.Calls[c.Context-1]}, 0
+		}
 	}
+	h.TombstoneAge = 15 * time.Second
 	return h
 }
 
@@ -82,6 +87,34 @@ func TestCheckMap(t *testing.T) {
 		"put +a repeated overlaps, get a=1, put -a @2, get a=1": "",
 		"put +a, get a=1, put -a, put @2, get a=1":              Stale,
 		"put +a, get a=1, put +b, put @2, get a=1":              Stale,
+
+		// A delete by prefix is a delete of each map with the prefix.
+		"put +a, delete-prefix, get":                             "",
+		"put +a, delete-prefix, get a=1":                         Stale,
+		"put +a, delete-prefix elsewhere, get":                   Stale,
+		"delete-prefix, put +a, get":                             Stale,
+		"put +a, delete - unknown, delete-prefix, get a=1":       "",
+		"put +a, delete - unknown, delete-prefix, get final a=1": Resurrected,
+
+		// A default restore writes only purged maps, and an undelete also writes deleted maps.
+		"put +a, get a=1, put +b, restore @2, get a=1":                Stale,
+		"put +a, get a=1, delete -, restore @2, get a=1":              Stale,
+		"put +a, get a=1, delete -, get, restore @2, get a=1":         "",
+		"put +a, get a=1, delete -, undelete @2, get a=1":             "",
+		"put +a, get a=1, delete -, undelete @2, get final":           Lost,
+		"put +a, get a=1, delete -, undelete @2 unknown, get":         "",
+		"put +a, get a=1, delete -, undelete @2, delete -, get a=1":   Stale,
+		"put +a, get a=1, delete -, put +b, undelete @2, get b=4":     "",
+		"put +a, get a=1, delete -, put +b, undelete @2, get a=1 b=4": Stale,
+
+		// A rewind leaves exactly the saved elements, with their saved expiry.
+		"put +a, get a=1, put -a +b, rewind @2, get a=1":  "",
+		"put +a, get a=1, put -a +b, rewind @2, get":      Stale,
+		"put +a, get a=1, put +b, rewind @2, get a=1 b=3": Stale,
+		"put +a, get a=1, rewind @2, put +b, get a=1":     Stale,
+		"put +a, get a=1, rewind @2, put -a, get":         "",
+		"put ^n, get n=1, rewind @2, get n=1 n=1":         Siblings,
+		"put +a ttl, get a=1, rewind @2, get a=1":         Expiry,
 
 		// A map expires as a whole. Each write renews it for one and a half steps.
 		"put +a ttl, get":                     Stale,

@@ -54,7 +54,7 @@ func (k *mapKey) mayWrite(x *mapCall) bool {
 		absent.Ended -= k.TombstoneAge - k.Skew
 	}
 	return x.Kind == Rewind || !slices.ContainsFunc(k.writes, func(v *mapCall) bool {
-		return len(v.paths) > 0 && precedes(v.Call, x.Call) && !k.mayBeRemoved("", v, absent)
+		return precedes(v.Call, x.Call) && slices.ContainsFunc(v.paths, func(path string) bool { return !k.mayBeRemoved(path, v, absent) })
 	})
 }
 
@@ -76,10 +76,14 @@ func (k *mapKey) mayBeRestored(e Element, removal *mapCall, r *Call) bool {
 	})
 }
 
-// maySkipExpired reports whether w is an operation that may have left the write v alone, because the map had
-// expired. A concurrent write can still renew that map.
-func (k *mapKey) maySkipExpired(w, v *mapCall) bool {
-	return w.Kind.coversManyKeys() && k.mayHaveExpired(v, w.Call)
+// maySkip reports whether r may still show the write v because the operation w found the map absent, and so left
+// it alone. A concurrent write can renew an expired map. A delete that has reached only some replicas can hide a
+// map from a delete by prefix, but must reach the other replicas before the final reads.
+func (k *mapKey) maySkip(w, v, r *mapCall) bool {
+	mayHide := func(u *mapCall) bool {
+		return u != w && u.Began <= w.Ended && !precedes(u.Call, w.Call) && k.mayHaveSeen(u, v)
+	}
+	return w.Kind.coversManyKeys() && k.mayHaveExpired(v, w.Call) || w.Kind == DeletePrefix && r.Level != Final && k.findRemoval("", mayHide) != nil
 }
 
 // checkRestored verifies that r has the saved elements of each restore that it must reflect, unless they may
