@@ -111,7 +111,8 @@ func modify(document string, c *oracle.Call) string {
 // decodeMap records the document in a successful response. A value that no edit could have written
 // becomes an element that the oracle reports as invented. l.mu must be held.
 func (l *Ledger) decodeMap(c *oracle.Call, a Response) {
-	if c.Kind != oracle.Get && c.Kind != oracle.Patch || a.Status == http.StatusNotFound {
+	c.Map.IsAbsent = a.Status == http.StatusNotFound
+	if c.Kind != oracle.Get && c.Kind != oracle.Patch || c.Map.IsAbsent {
 		return
 	}
 	l.documents[c.ID] = string(a.Body)

@@ -23,6 +23,8 @@ type MapCall struct {
 	Removes []string
 	// Elements holds the document that an acknowledged get or patch returned.
 	Elements []Element `json:"Shows"`
+	// IsAbsent is true if a get found no map, as opposed to a map without elements.
+	IsAbsent bool `json:"-"`
 }
 
 // An Element is a field, a set member or one increment of a counter.

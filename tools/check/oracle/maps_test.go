@@ -23,6 +23,8 @@ func mapHistory(t *testing.T, text string) *History {
 			case isShown:
 				id, _ := strconv.Atoi(write)
 				m.Elements = append(m.Elements, Element{"/" + name, id})
+			case word == "absent":
+				m.IsAbsent = true
 			case word == "+m":
 				m.Adds = []string{"/m"}
 			case word[0] == '+':
@@ -102,6 +104,7 @@ func TestCheckMap(t *testing.T) {
 		"put +a, get a=1, delete -, get, restore @2, get a=1":         "",
 		"put +a, get a=1, delete -, undelete @2, get a=1":             "",
 		"put +a, get a=1, delete -, undelete @2, get final":           Lost,
+		"put +a one, get a=1, delete -, undelete @2, get absent":      Stale,
 		"put +a, get a=1, delete -, undelete @2 unknown, get":         "",
 		"put +a, get a=1, delete -, undelete @2, delete -, get a=1":   Stale,
 		"put +a, get a=1, delete -, put +b, undelete @2, get b=4":     "",

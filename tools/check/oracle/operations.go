@@ -91,7 +91,8 @@ func (k *mapKey) maySkip(w, v, r *mapCall) bool {
 func (k *mapKey) checkRestored(r *mapCall) *Violation {
 	for _, x := range k.restores {
 		rule, _ := required(x, r)
-		if rule == "" || !k.mustWrite(x) {
+		// An undelete either finds a map or writes one, so the map cannot be absent afterwards.
+		if rule == "" || !k.mustWrite(x) && (x.Kind != Undelete || !r.Map.IsAbsent) {
 			continue
 		}
 		mayFollow := func(w *mapCall) bool { return w != x && w.Began <= r.Ended && !precedes(w.Call, x.Call) }
