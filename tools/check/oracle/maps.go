@@ -292,7 +292,7 @@ func (k *mapKey) checkNoResurrection(r *mapCall) *Violation {
 			isCounter := e.Path == v.Map.Increments
 			removes := func(w *mapCall) bool {
 				_, rule := required(w, r)
-				return rule != "" && hasSeen(w, v) && (!isCounter || !k.mayKeepCount(e.Path, w, r)) &&
+				return rule != "" && hasSeen(w, v) && (!isCounter || !k.mayKeepCount(e.Path, w, r) && !k.mayRestoresKeepCount(e.Path, w, r)) &&
 					!k.maySkip(w, v, r) && !k.mayBeRestored(e, w, r.Call)
 			}
 			w := k.findRemoval(e.Path, removes)

@@ -119,6 +119,10 @@ func TestCheckMap(t *testing.T) {
 		"put ^n, get n=1, rewind @2, get n=1 n=1":         Siblings,
 		"put +a ttl, get a=1, rewind @2, get a=1":         Expiry,
 
+		// Only concurrent restores may keep an increment that no backup holds.
+		"put ^n, get n=1, put ^n, rewind @2 one, rewind @2, get n=1 n=3": "",
+		"put ^n, get n=1, put ^n, rewind @2, rewind @2, get n=1 n=3":     Stale,
+
 		// A map expires as a whole. Each write renews it for one and a half steps.
 		"put +a ttl, get":                     Stale,
 		"put +a ttl, get a=1, get":            "",

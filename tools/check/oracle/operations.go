@@ -76,6 +76,20 @@ func (k *mapKey) mayBeRestored(e Element, removal *mapCall, r *Call) bool {
 	})
 }
 
+// mayRestoresKeepCount extends [mapKey.mayKeepCount] to two concurrent restores of the counter at path. Like an
+// increment, a restore that has missed the removal w carries the removed increments. Its correction cancels them
+// out, but a merge may keep only the correction of the other restore.
+func (k *mapKey) mayRestoresKeepCount(path string, w, r *mapCall) bool {
+	areConcurrent := func(a, b *mapCall) bool { return a != b && !hasSeen(a, b) && !hasSeen(b, a) }
+	writesCounter := func(x *mapCall) bool {
+		return x.Began <= r.Ended && slices.ContainsFunc(x.saved(), func(e Element) bool { return e.Path == path }) && k.mayWrite(x)
+	}
+	return slices.ContainsFunc(k.restores, func(x *mapCall) bool {
+		return (x == w || areConcurrent(x, w)) && writesCounter(x) &&
+			slices.ContainsFunc(k.restores, func(y *mapCall) bool { return areConcurrent(x, y) && writesCounter(y) })
+	})
+}
+
 // maySkip reports whether r may still show the write v because the operation w found the map absent, and so left
 // it alone. A concurrent write can renew an expired map. A delete that has reached only some replicas can hide a
 // map from a delete by prefix, but must reach the other replicas before the final reads.
