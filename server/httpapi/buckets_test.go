@@ -317,8 +317,12 @@ func TestRequestIsRetriedAfterConcurrentDrop(t *testing.T) {
 	}
 	f.do("PUT", "/v1/buckets/b/keys/k", "new", withContext(seen), "Idempotency-Key: one").want(204)
 	first, second := f.kv.puts[len(f.kv.puts)-2], f.kv.lastPut()
-	if second.Bucket != "b~1" || len(second.Context) > 0 || first.ID != second.ID || len(first.Context) == 0 {
+	if second.Bucket != "b~1" || len(second.Context) > 0 || len(first.Context) == 0 {
 		t.Errorf("the put was %+v, then %+v", first, second)
+	}
+	f.do("PUT", "/v1/buckets/b/keys/k", "new", withContext(seen), "Idempotency-Key: one").want(204)
+	if retry := f.kv.lastPut(); retry.ID != second.ID {
+		t.Errorf("the new incarnation received the put as %x, and the client's retry as %x", second.ID, retry.ID)
 	}
 	f.kv.onGet = func(_ context.Context, req coordinator.GetRequest) (coordinator.GetResult, error) {
 		if req.Bucket == "b~1" || req.Bucket == "b~2" { // The bucket is dropped twice in a row.

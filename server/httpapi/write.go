@@ -43,8 +43,10 @@ func (s *Server) write(q *keyRequest) *problem {
 	// At most one of ttl and expiresMS is set. Combine them into one value for the operation ID: a
 	// TTL is positive and an absolute expiry time is negative.
 	expiry := q.params.ttl - time.Duration(q.params.expiresMS)
-	sib.Op = q.writeID(idempotency, operationID(idempotency, q.bucket, q.key, q.context, &sib, expiry))
 	res, p := await(s, q, func(ctx context.Context) (coordinator.PutResult, error) {
+		// The ID depends on q.context, which retryAfterDrop may empty. It is computed for each attempt, so
+		// that it equals the ID of a retry that the client sends after the drop.
+		sib.Op = q.writeID(idempotency, operationID(idempotency, q.bucket, q.key, q.context, &sib, expiry))
 		return s.put(ctx, q, sib)
 	})
 	if p != nil {
