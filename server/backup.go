@@ -24,7 +24,7 @@ func (n *Node) newBackups() *backup.Service {
 			S3CAFile: cfg.BackupS3CAFile, S3Encryption: cfg.BackupS3SSE, S3StorageClass: cfg.BackupS3StorageClass},
 		Schedule:       backup.Schedule{Every: cfg.BackupEvery, Keep: cfg.BackupKeep, KeepFor: cfg.BackupKeepFor},
 		BytesPerSecond: cfg.BackupBytesPerSecond, Pressure: n.pressure,
-		Replica: n.local, Peers: n.transport, Membership: members{n}, Buckets: bucketChanges{n}, Registers: registers{n}, MarkRestored: n.markRestored, Users: users,
+		Replica: n.local, Peers: n.transport, Membership: members{n}, Buckets: bucketChanges{n}, Registers: registers{n}, Links: backupLinks{n}, Users: users,
 		Cluster:   func() string { return fmt.Sprintf("%x", n.store.Identity().Cluster) },
 		Available: func() error { return n.knownMap().CheckFeatures(state.Backups) },
 		PeerName:  n.peerName, Now: n.clock.Now, AwaitTime: n.clock.Await, Logger: n.log,

@@ -57,7 +57,13 @@ type linkCluster struct {
 
 func (c linkCluster) Map() state.Map { return c.members.n.knownMap() }
 
-// markRestored implements [backup.Options].MarkRestored.
-func (n *Node) markRestored(names []string) error {
-	return n.gossip.Load().Update(func(self *state.Member) { self.MarkRestored(names) })
+// backupLinks implements [backup.Links].
+type backupLinks struct{ n *Node }
+
+func (l backupLinks) MarkRestored(names []string) error {
+	return l.n.gossip.Load().Update(func(self *state.Member) { self.MarkRestored(names) })
+}
+
+func (l backupLinks) CatchUp(ctx context.Context, name string) error {
+	return l.n.links.CatchUp(ctx, name)
 }

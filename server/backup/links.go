@@ -3,7 +3,43 @@ package backup
 import (
 	"context"
 	"fmt"
+
+	"starling/store/bucket"
+	"starling/store/datatype"
 )
+
+// Links is the part of a node that keeps restores and links between clusters from duplicating each
+// other's data. See "Restores" in docs/design/links.md.
+type Links interface {
+	// MarkRestored durably records in the cluster map that the named buckets hold data from the backup of
+	// another bucket.
+	MarkRestored(names []string) error
+	// CatchUp returns nil once both sites of a linked bucket have the writes that preceded the call.
+	CatchUp(ctx context.Context, name string) error
+}
+
+// catchUpLinks waits for the other site of each linked bucket that can hold counters. A restore stores
+// the difference between the saved and the current count, which is wrong if a delete is in transit. Suppose that
+// this site rewinds a counter from 600 to 100, while the other site has deleted the 600 and added 1. The merged
+// count could then be -499.
+func (r *restoreRun) catchUpLinks(ctx context.Context) error {
+	known := r.opts.Replica.Buckets()
+	names, _ := r.selectBuckets(known)
+	for _, name := range names {
+		_, to := parseRename(name)
+		if b := known.Find(to); b.Link.IsPaired() && hasCounters(b) && !r.request.DryRun {
+			if err := r.opts.Links.CatchUp(ctx, to); err != nil {
+				return fmt.Errorf("bucket %s can be restored only while its link works, because increments could otherwise be counted twice: %w; "+
+					"resume, repair or remove the link, or restore under another name with --bucket %[1]s=NEW; nothing was changed", to, err)
+			}
+		}
+	}
+	return nil
+}
+
+func hasCounters(b bucket.Record) bool {
+	return b.Properties.Mode == datatype.Counter || b.Properties.Mode == datatype.Map
+}
 
 // markRestored tells the other members which buckets are about to receive the data of another bucket. If
 // such a bucket is being linked concurrently, then either [restoreRun.storedName] finds the link and stops
@@ -19,7 +55,7 @@ func (r *restoreRun) markRestored(ctx context.Context) error {
 	if len(names) == 0 || r.request.DryRun {
 		return nil
 	}
-	if err := r.opts.MarkRestored(names); err != nil {
+	if err := r.opts.Links.MarkRestored(names); err != nil {
 		return fmt.Errorf("record the restored buckets: %w", err)
 	}
 	_, err := r.changeBuckets(ctx, keepRegistry)

@@ -48,6 +48,9 @@ func (j *job) restore(ctx context.Context, id string) (err error) {
 	if err := r.findUsed(ctx); err != nil {
 		return err
 	}
+	if err := r.catchUpLinks(ctx); err != nil {
+		return err
+	}
 	if err := r.advanceEpoch(); err != nil {
 		return err
 	}

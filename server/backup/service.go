@@ -49,9 +49,7 @@ type Options struct {
 	Membership Membership
 	Buckets    Buckets
 	Registers  Registers
-	// MarkRestored durably records in the cluster map that the named buckets hold data from the backup of
-	// another bucket. See "Restores" in docs/design/links.md.
-	MarkRestored func(names []string) error
+	Links      Links
 	// Users is nil if security is off.
 	Users Users
 	// Available returns an error while some member's release cannot take part in a backup or a restore.

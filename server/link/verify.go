@@ -29,6 +29,8 @@ const (
 	maxClockDifference = 2 * time.Second
 	// maxVerifySteps limits the steps that a node performs at a time.
 	maxVerifySteps = 2
+	// maxStepAttempts is the number of times that CatchUp tries a step.
+	maxStepAttempts = 10
 )
 
 // The cursor of a verification is one of these prefixes, followed by a cursor of a change feed.
@@ -85,6 +87,30 @@ func (s *Service) Verify(ctx context.Context, name, cursor string) (v Verificati
 		err = fmt.Errorf("%w: %v", ErrConflict, err)
 	}
 	return v, err
+}
+
+// CatchUp waits until the other site has every write that this site had acknowledged before the call, and
+// then until this site has every write that the other site had acknowledged by then. It compares all keys of
+// the bucket. It fails if the link is down or paused, or does not deliver a write within 20 seconds.
+func (s *Service) CatchUp(ctx context.Context, name string) error {
+	for _, direction := range []string{checkingThere, checkingHere} {
+		for cursor, failures := direction, 0; strings.HasPrefix(cursor, direction); {
+			if err := s.CheckConnected(s.opts.Cluster.Map().Buckets.Find(name)); err != nil {
+				return err
+			}
+			switch v, err := s.Verify(ctx, name, cursor); {
+			case err != nil:
+				if failures++; failures == maxStepAttempts || sleep.For(ctx, retryBackoff.Delay(failures)) != nil {
+					return err
+				}
+			case len(v.Lacking) > 0:
+				return fmt.Errorf("the link has not delivered all changes within %v", catchUpTimeout)
+			default:
+				cursor, failures = v.Cursor, 0
+			}
+		}
+	}
+	return nil
 }
 
 // serveVerify handles opVerify.

@@ -244,14 +244,16 @@ func TestLinkedCounterIsRestoredOnce(t *testing.T) {
 			rewinds[s] = client.BackupRequest{Kind: client.JobRestore, Rewind: true, Backup: s.runBackupJob(dir, client.BackupRequest{Kind: client.JobCreate}).Backup}
 		}
 
-		// The increment undoes the delete, and a restore in between must not add the count a second time.
-		setReachable(false, a, b)
+		// The increment undoes the delete, so a restore in between would start from the wrong count.
+		setReachable(false, a)
 		a.deleteKey("k")
 		b.increment("b", 1)
-		if job := a.runBackupJob(dir, rewinds[a]); job.State != client.JobDone || job.Keys != 1 {
-			t.Fatalf("restoring while the link is cut: %+v", job)
+		for s, rewind := range rewinds {
+			if job := s.runBackupJob(dir, rewind); !strings.Contains(job.Error, "only while its link works") {
+				t.Fatalf("restoring while one direction is cut: %+v", job)
+			}
 		}
-		setReachable(true, a, b)
+		setReachable(true, a)
 		awaitValues(map[string]string{"k": "101"}, a, b)
 
 		// Both sites restore at once over a slow link.
