@@ -254,7 +254,8 @@ func (t tally) count() sum {
 	}
 	for i := range t {
 		total := t[i].addTo(n, seen)
-		// A share that is not newer than its discount is included in the correction of a restore.
+		// If the share has a discount, a restored count already includes the share up to the version d.seq. Only
+		// the later increments are added. See counterrestore.go.
 		if d := t.discountOf(&t[i]); d == nil {
 			n = total
 		} else if t[i].seq > d.seq {

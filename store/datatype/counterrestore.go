@@ -38,8 +38,8 @@ func (c counter) Restore(r Restoration) []object.Sibling {
 	return append(others, newest)
 }
 
-// revivable returns the backed-up shares that a concurrent increment could bring back. No replica of this bucket
-// has ever held the shares of another bucket's backup.
+// revivable returns the backed-up shares that a concurrent increment could bring back. It returns nil for the backup
+// of another bucket, whose actors have never written to this bucket.
 func (r Restoration) revivable(saved tally) tally {
 	if r.Origin.IsForeign() {
 		return nil
@@ -105,12 +105,14 @@ func (t tally) discountOf(s *share) *share {
 // discountsFor returns the discounts that the correction c needs to restore saved over t. If saved is itself the
 // result of a restore, its discounts are carried over, because its count includes their increments.
 func (t tally) discountsFor(saved tally, c *share) (discounts tally) {
-	storedSeq := map[uint64]uint64{}
+	// A share that t holds gets no discount, even if t has an older version than saved. The share's actor may be
+	// extending that older version, and the discount would then subtract increments that the share lacks.
+	isStored := map[uint64]bool{}
 	for i := range t {
-		storedSeq[discountLane(t[i].id(), c)] = t[i].seq
+		isStored[discountLane(t[i].id(), c)] = true
 	}
 	add := func(shareID, seq uint64, n int64) {
-		if lane := discountLane(shareID, c); storedSeq[lane] < seq && n != math.MinInt64 {
+		if lane := discountLane(shareID, c); !isStored[lane] && n != math.MinInt64 {
 			discounts = mergeTallies(discounts, tally{{actor: correctionActor, lane: lane, since: 1, seq: seq, direct: n, folded: -n}})
 		}
 	}
@@ -122,6 +124,7 @@ func (t tally) discountsFor(saved tally, c *share) (discounts tally) {
 		}
 	}
 	for i := 1; i < len(earlier); i++ {
+		// The XOR undoes discountLane, except for the top bit, which add sets again.
 		add(earlier[i].lane^earlier[0].seq, earlier[i].seq, earlier[i].direct)
 	}
 	return discounts

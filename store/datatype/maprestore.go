@@ -143,15 +143,18 @@ func (c *mapCopier) copy(f *mapField) *mapField {
 // [restoredShares].
 func (c *mapCopier) copyCounter(saved mapCounter) *mapCounter {
 	source := c.origin.Dot
-	own, inherited := saved, tally(nil)
-	own.increments = slices.DeleteFunc(slices.Clone(saved.increments), func(s share) bool {
-		isInherited := c.origin.IsForeign() && s.lane == restoredLane && s.actor != source.Actor
-		if isInherited && s.actor != c.omitted {
-			inherited = append(inherited, s)
+	// Subtract the inherited shares from the whole count. Counting only the other shares would ignore the
+	// discounts of the inherited shares.
+	own, inherited := saved.count(), tally(nil)
+	for _, s := range saved.increments {
+		if c.origin.IsForeign() && s.lane == restoredLane && s.actor != source.Actor {
+			own = own.plus(-1 - s.direct).plus(1) // Negating s.direct could overflow.
+			if s.actor != c.omitted {
+				inherited = append(inherited, s)
+			}
 		}
-		return isInherited
-	})
-	n, fits := own.count().int64()
+	}
+	n, fits := own.int64()
 	switch {
 	case !fits:
 		return &saved

@@ -223,3 +223,36 @@ func TestConcurrentRestoresOfAMapCounterAreNotMixed(t *testing.T) {
 		}
 	}
 }
+
+// A stale replica has brought back an old version of a deleted share. The share's actor extends that version
+// while a backup with a later version is being restored.
+func TestCounterRestoredOverARevivedShareKeepsItsCount(t *testing.T) {
+	early := written(t, Counter, object.Object{}, 1, 100)
+	saved := written(t, Counter, early, 1, 500)
+	revived := object.Merge(restored(t, 9, Counter, saved, object.Object{}), written(t, Counter, early, 2, 20))
+	merged := object.Merge(restored(t, 1, Counter, revived, saved), written(t, Counter, revived, 1, 1))
+	if n, _ := Count(merged, 200); n != 601 {
+		t.Errorf("got %d, want 601", n)
+	}
+}
+
+// Bucket b receives a count from bucket a. That share is deleted, restored and revived, so it has a discount.
+// A backup of b must still add the right count to bucket c.
+func TestDiscountAppliesInAnotherBucket(t *testing.T) {
+	for m, add := range map[Mode]func(o object.Object, n int64) object.Object{
+		Counter: func(o object.Object, n int64) object.Object { return written(t, Counter, o, 1, n) },
+		Map: func(o object.Object, n int64) object.Object {
+			r := newMapReplica(t)
+			r.object = o
+			return r.do(fmt.Sprint("increment /n ", n)).object
+		},
+	} {
+		var none object.Object
+		inB, _ := Restorer{Origin: NewOrigin("a", "b", "id", 40), NowMS: 45}.Merge(m, none, add(none, 100))
+		inB = object.Merge(restored(t, 1, m, restored(t, 9, m, inB, none), inB), add(inB, 1))
+		inC, _ := Restorer{Origin: NewOrigin("b", "c", "id", 150), NowMS: 200}.Merge(m, add(none, 20), inB)
+		if got, want := Read(m, inC, 200), Read(m, add(none, 121), 200); !got.SameContent(want) {
+			t.Errorf("%v: got %q, want %q", m, shown(got), shown(want))
+		}
+	}
+}
