@@ -8,8 +8,9 @@
 //     other owner, and also serves the Bootstrapper and the Reclaimer.
 //
 // The package also maintains each store. A [Healer] repairs damaged tables from the other replicas,
-// a [Collector] purges tombstones, an [Expirer] drops expired values, a [Sweeper] deletes the keys
-// of dropped buckets, and a [Forgetter] removes those buckets from the cluster map.
+// a [Collector] purges tombstones and erases the values that they hide, an [Expirer] drops expired
+// values, a [Sweeper] deletes the keys of dropped buckets, and a [Forgetter] removes those buckets
+// from the cluster map.
 //
 // # Bootstrapping a partition
 //

@@ -45,8 +45,8 @@ func (r *Collector) RunHiddenScan(ctx context.Context, pressure func() float64) 
 	}
 }
 
-// scanForHidden erases the hidden values of one partition if this node leads it. It skips the buckets whose
-// purge is blocked by a member or a link that is down.
+// scanForHidden erases the hidden values of one partition if this node leads it. It does nothing while a
+// member is down, and skips the buckets whose link is down, because no purge could follow.
 func (r *Collector) scanForHidden(ctx context.Context, partition uint32, pressure func() float64) error {
 	members, _ := r.opts.MemberList.Members()
 	local := r.opts.Local.opts.Replica

@@ -108,6 +108,9 @@
 // Like any delete, a counter's delete loses to concurrent increments, so everything in the tallies
 // of those increments survives it.
 //
+// A restore adds a share that corrects the count, and records the deleted shares that the restored
+// count includes. counterrestore.go describes both.
+//
 // # Claiming an operation
 //
 // A replica that has forgotten an ID cannot recognize a duplicate that arrives later, for example
