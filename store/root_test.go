@@ -2,6 +2,7 @@ package store
 
 import (
 	"math/rand/v2"
+	"runtime"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -66,6 +67,7 @@ func TestRootUnderWrites(t *testing.T) {
 		var both sync.WaitGroup
 		both.Go(func() {
 			for !done.Load() {
+				runtime.Gosched() // On a single thread, this loop would otherwise starve the writer.
 				if _, err := s.Root(at.Load()); err != nil {
 					t.Error(err)
 					return
@@ -181,6 +183,7 @@ func TestDerivedRowsAreUpdatedAtomically(t *testing.T) {
 		}
 	}()
 	for ended := false; !ended; {
+		runtime.Gosched() // On a single thread, this loop would otherwise starve the writer.
 		select {
 		case <-done:
 			ended = true
