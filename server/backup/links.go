@@ -18,10 +18,9 @@ type Links interface {
 	CatchUp(ctx context.Context, name string) error
 }
 
-// catchUpLinks waits for the other site of each linked bucket that can hold counters. A restore stores
-// the difference between the saved and the current count, which is wrong if a delete is in transit. Suppose that
-// this site rewinds a counter from 600 to 100, while the other site has deleted the 600 and added 1. The merged
-// count could then be -499.
+// catchUpLinks waits for the other site of each linked bucket that can hold counters. A restore cancels
+// only the increments that it can read, so no delete may be in transit. Suppose that this site has deleted a
+// counter of 600 and rewinds it to 100, while the other site adds 1 to the 600. The merged count would be 601.
 func (r *restoreRun) catchUpLinks(ctx context.Context) error {
 	known := r.opts.Replica.Buckets()
 	names, _ := r.selectBuckets(known)
@@ -29,7 +28,7 @@ func (r *restoreRun) catchUpLinks(ctx context.Context) error {
 		_, to := parseRename(name)
 		if b := known.Find(to); b.Link.IsPaired() && hasCounters(b) && !r.request.DryRun {
 			if err := r.opts.Links.CatchUp(ctx, to); err != nil {
-				return fmt.Errorf("bucket %s can be restored only while its link works, because increments could otherwise be counted twice: %w; "+
+				return fmt.Errorf("bucket %s can be restored only while its link works, because deleted increments could otherwise return: %w; "+
 					"resume, repair or remove the link, or restore under another name with --bucket %[1]s=NEW; nothing was changed", to, err)
 			}
 		}

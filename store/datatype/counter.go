@@ -37,7 +37,9 @@ func (c counter) Plan(m Mutation) (Plan, error) {
 func (c counter) Apply(m Mutation, at Target) (u Update, err error) {
 	add, ok := m.Op.(*Add)
 	if !ok {
-		return c.Base.Apply(m, at)
+		u, err = c.Base.Apply(m, at)
+		u.Sibling.Meta = previousWriteMeta(at)
+		return u, err
 	}
 	u.Supersedes, u.Sibling, err = at.Claim.Add(at.Object, at.Dot, m.ID, add.Delta, at.NowMS)
 	u.Sibling.ExpiresMS = add.ExpiresMS
@@ -74,6 +76,7 @@ func Count(o object.Object, nowMS int64) (n int64, ok bool) {
 func (r *ClaimOutcome) Add(o object.Object, dot version.Dot, op object.OpID, delta int64, nowMS int64) (version.Vector, object.Sibling, error) {
 	o = r.forget(o, nowMS)
 	t, _, others, ok := tallyOf(o, nowMS)
+	t = t.withOpenSharesAt(o, dot)
 	inc := increment{op: TagOf(op), delta: delta, atMS: nowMS}
 	if r.Counted != nil {
 		// The increment was already applied. Do not apply it again, even after a reset.
@@ -81,7 +84,7 @@ func (r *ClaimOutcome) Add(o object.Object, dot version.Dot, op object.OpID, del
 	}
 	if !ok || inc != (increment{}) && (op.IsZero() || !t.tracks(inc.op)) {
 		var err error
-		if t, err = t.plus(dot, inc, r.InDoubt); err != nil {
+		if t, err = t.plus(dot, dot.Seq, inc, r.InDoubt); err != nil {
 			return nil, object.Sibling{}, err
 		}
 	}
@@ -96,9 +99,10 @@ func (r *ClaimOutcome) Add(o object.Object, dot version.Dot, op object.OpID, del
 	return supersedingVector(o, nil, kept), s, nil
 }
 
-// plus returns t with an increment added by the actor of dot.
-func (t tally) plus(dot version.Dot, inc increment, inDoubt bool) (tally, error) {
-	own, others := t.splitOwnShare(dot, inDoubt)
+// plus returns t with an increment added by the actor of dot. It extends only a share whose seq is at
+// least minSeq.
+func (t tally) plus(dot version.Dot, minSeq uint64, inc increment, inDoubt bool) (tally, error) {
+	own, others := t.splitOwnShare(dot, minSeq, inDoubt)
 	own.seq = dot.Seq
 	switch direct, ok := addInt64(own.direct, inc.delta); {
 	case inc.op != 0:
@@ -142,9 +146,10 @@ type share struct {
 	actor version.Actor
 	// lane distinguishes the shares of one actor. An increment that cannot be compacted blocks the
 	// compaction of all later increments in its share, so the actor eventually starts a new lane.
-	// Lane 0 holds the increments that another node may also have applied.
+	// Even lanes hold the increments that another node may also have applied.
 	lane uint64
-	// since and seq are the sequence numbers of the actor's first and last writes to this share.
+	// since is the sequence number of the write that created the share. seq is the sequence number of the
+	// actor's last write that changed the share or kept it open; see counterdelete.go.
 	// After the counter is reset, the actor starts a new share with a greater since.
 	since, seq uint64
 	direct     int64 // sum of the increments without an operation ID
@@ -222,6 +227,11 @@ func tallyOf(o object.Object, nowMS int64) (t tally, newest object.Sibling, othe
 		}
 		t, newest = mergeTallies(t, p.parsed), newerSibling(newest, p.Sibling)
 	}
+	if len(parts) > 1 && t.correction() != nil {
+		for _, p := range parts {
+			t = t.withReplacedShares(p.parsed)
+		}
+	}
 	return t, newest, others, len(parts) > 0
 }
 
@@ -253,28 +263,14 @@ func (t tally) count() sum {
 		seen = make(map[Tag]bool, t.numTracked())
 	}
 	for i := range t {
-		total := t[i].addTo(n, seen)
-		// If the share has a discount, a restored count already includes the share up to the version d.seq. Only
-		// the later increments are added. See counterrestore.go.
-		if d := t.discountOf(&t[i]); d == nil {
-			n = total
-		} else if t[i].seq > d.seq {
-			n = total.plus(-d.direct)
-		}
-	}
-	return n
-}
-
-// addTo returns n plus the increments of s. Unless seen is nil, it skips the operations in seen, and adds the
-// other operations to seen.
-func (s *share) addTo(n sum, seen map[Tag]bool) sum {
-	n = n.plus(s.direct).plus(s.folded)
-	for _, inc := range s.recent {
-		if !seen[inc.op] {
-			n = n.plus(inc.delta)
-		}
-		if seen != nil {
-			seen[inc.op] = true
+		n = n.plus(t[i].direct).plus(t[i].folded)
+		for _, inc := range t[i].recent {
+			if !seen[inc.op] {
+				n = n.plus(inc.delta)
+			}
+			if seen != nil {
+				seen[inc.op] = true
+			}
 		}
 	}
 	return n
@@ -285,26 +281,21 @@ func (s *share) addTo(n sum, seen map[Tag]bool) sum {
 const laneLength = 128
 
 // splitOwnShare returns the share to which dot's actor should append its next increment. It also
-// returns the remaining shares of t. It creates the share if necessary.
-func (t tally) splitOwnShare(dot version.Dot, inDoubt bool) (share, tally) {
+// returns the remaining shares of t. It skips the shares whose seq is less than minSeq, and creates a
+// share if necessary.
+func (t tally) splitOwnShare(dot version.Dot, minSeq uint64, inDoubt bool) (share, tally) {
 	s := share{actor: dot.Actor, since: dot.Seq}
 	if !inDoubt {
 		s.lane = 1
 	}
-	for {
+	for ; ; s.lane += 2 {
 		i, ok := slices.BinarySearchFunc(t, s, byActor)
 		if !ok {
 			return s, t
 		}
-		switch d := t.discountOf(&t[i]); {
-		case d != nil && t[i].seq < d.seq:
-			// A stale replica has brought back a version that lacks some of the discounted increments. Appending
-			// to that version would subtract them from the count, so a new share replaces it.
-			return s, slices.Delete(slices.Clone(t), i, i+1)
-		case inDoubt || len(t[i].recent) < laneLength:
+		if t[i].seq >= minSeq && (inDoubt || len(t[i].recent) < laneLength) {
 			return t[i], slices.Delete(slices.Clone(t), i, i+1)
 		}
-		s.lane++
 	}
 }
 

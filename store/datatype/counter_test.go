@@ -73,6 +73,55 @@ func TestCounterReset(t *testing.T) {
 	wantErr(t, err, ErrModeMismatch)
 }
 
+// addAndCompact applies the n-th operation, and forgets the IDs of all earlier operations.
+func addAndCompact(r *replica, n int, delta int64) {
+	claim := ClaimOutcome{AppliedOnce: TrackedOperations(r.object, MaxRecent, 1)}
+	c, s, err := claim.Add(r.object, r.mint(), opOf(n), delta, 1)
+	must(err)
+	must(r.update(c, s))
+}
+
+func deleteCounter(r *replica, context version.Vector) {
+	u, err := Counter.Type().Apply(withContext(context, "DELETE"), Target{Object: r.object, Dot: r.mint(), NowMS: 1})
+	must(err)
+	must(r.update(u.Supersedes, u.Sibling))
+}
+
+// Two replicas that have missed a delete bring back different versions of one share. The share's actor receives
+// the older version first. Its next increment must survive the merge with the newer, further compacted version.
+func TestIncrementAfterARevivedShareIsNotLost(t *testing.T) {
+	a, b, c := &replica{actor: 1}, &replica{actor: 2}, &replica{actor: 3}
+	addAndCompact(a, 1, 1000)
+	b.object = a.object
+	addAndCompact(a, 2, 1000)
+	c.object = a.object
+	deleteCounter(a, a.object.Vector)
+	addAndCompact(b, 3, 100)
+	addAndCompact(c, 4, 10)
+	a.object = object.Merge(a.object, b.object)
+	addAndCompact(a, 5, 1)
+	wantCount(t, object.Merge(a.object, c.object), 2111)
+}
+
+func TestCounterDoesNotGrowWithRetriesAndLostDeletes(t *testing.T) {
+	a, b := &replica{actor: 1}, &replica{actor: 2}
+	for n := range 20 {
+		stale := a.object.Vector
+		addAndCompact(a, n, 1)
+		mustAdd(t, a, opOf(n), 1, 1)
+		deleteCounter(a, stale)
+		if n%2 == 0 { // Another actor supersedes the tombstone.
+			b.object = a.object
+			mustAdd(t, b, object.OpID{}, 1, 1)
+			a.object = b.object
+		}
+	}
+	wantCount(t, a.object, 30)
+	if shares, _, _, _ := tallyOf(a.object, 1); len(shares) != 2 {
+		t.Errorf("two actors have %d shares", len(shares))
+	}
+}
+
 func TestCounterExpires(t *testing.T) {
 	a := &replica{actor: 1}
 	c, s, err := new(ClaimOutcome).Add(a.object, a.mint(), opOf(1), 5, 1)

@@ -15,8 +15,14 @@ const restoredLane = 1 << 32
 // correctionActor owns the share in which a restore stores its correction, which is the difference between
 // the backed-up count and the sum of all other shares. Concurrent restores, for example at two linked sites,
 // write the same share, so a merge keeps only one of their corrections.
-// The correction is in lane 1, and the actor's other lanes hold discounts.
+//
+// A correction is right only as long as the tally includes the increments that it was computed from. Two rules
+// ensure this. Each version of a share extends the earlier ones (see counterdelete.go), and a tally with a
+// correction never drops a share (see [tally.withReplacedShares]).
 const correctionActor = math.MaxUint64
+
+// replacedLanes is the first of the lanes to which [tally.withReplacedShares] moves shares.
+const replacedLanes = 1 << 63
 
 // Restore sets the counter to its backed-up value. It adds the backup's shares from other buckets,
 // and then corrects the remaining difference. Restoring the old per-actor totals would not work,
@@ -44,90 +50,58 @@ func (r Restoration) revivable(saved tally) tally {
 	if r.Origin.IsForeign() {
 		return nil
 	}
-	return saved
+	// A backed-up share may be an old version, so its actor must not extend it. The version vector cannot show
+	// that if the key has been purged since. No write has an odd sequence number, so such a number closes the share.
+	closed := slices.Clone(saved)
+	for i := range closed {
+		closed[i].seq |= 1
+	}
+	return closed
 }
 
-// correctedTo returns t with a new correction that makes the count equal want, and with a discount for each
-// share of the backed-up tally saved that t has lost to a delete. It returns false if the correction would overflow.
+// correctedTo returns the merge of t and the backed-up tally saved, with a new correction that makes the count
+// equal want. It returns false if the correction would overflow.
+//
+// The shares of saved are needed if t has lost them to a delete. Suppose that a counter of 100 is deleted and
+// restored. A replica that has missed the delete then adds 1, which brings the share back with a sum of 101. That
+// version replaces the backed-up share. If the 100 were part of the correction instead, the count would be 201.
 func (t tally) correctedTo(want sum, saved tally, nowMS int64) (tally, bool) {
+	t = mergeTallies(t, saved).withReplacedShares(t).withReplacedShares(saved)
 	c := share{actor: correctionActor, lane: 1, since: uint64(max(1, nowMS))}
-	t, previous := t.splitCorrection()
-	if len(previous) > 0 {
-		c.since = max(c.since, previous[0].since+1)
+	if previous := t.correction(); previous != nil {
+		c.since = max(c.since, previous.since+1)
 	}
 	// A merge must order two different corrections from the same millisecond, so seq includes a hash.
-	c.seq = c.since + uint64(actorOf(t.append(nil), saved.append(nil), want.append(nil)))>>2
-	next := mergeTallies(slices.Concat(t, tally{c}), t.discountsFor(saved, &c))
+	c.seq = c.since + uint64(actorOf(t.append(nil), want.append(nil)))>>2
+	t = mergeTallies(t, tally{c})
 	var fits bool
-	next[len(t)].direct, fits = difference(want, next.count())
-	return next, fits
+	t.correction().direct, fits = difference(want, t.count())
+	return t, fits
 }
 
-// splitCorrection splits t into the shares of ordinary actors and the shares of [correctionActor]. The
-// latter are the correction followed by the discounts.
-func (t tally) splitCorrection() (ordinary, correction tally) {
-	i := len(t)
-	for i > 0 && t[i-1].actor == correctionActor {
-		i--
-	}
-	return t[:i], t[i:]
-}
-
-// A discount records that a correction includes the increments of a deleted share. Suppose that a counter
-// of 100 is deleted and restored, so that the correction is 100. A replica that has missed the delete then adds
-// 1, which brings the deleted share back with a sum of 101. The discount of 100 makes the count 101 instead of 201.
-//
-// A discount is stored as a share of [correctionActor]. Its seq and direct are the version and the sum of the
-// backed-up share, and folded is the negated sum, so that the discount itself adds nothing to the count. Its
-// lane combines the ID of the deleted share with the version of the correction. A discount therefore has no effect
-// once a concurrent restore has replaced its correction.
-
-// discountLane returns the lane of the discount for the share with the given ID under the correction c.
-func discountLane(shareID uint64, c *share) uint64 { return (shareID ^ c.seq) | 1<<63 }
-
-// id returns a hash that is the same for all versions of s.
-func (s *share) id() uint64 {
-	return uint64(actorOf((&share{actor: s.actor, lane: s.lane, since: s.since, seq: s.since}).append(nil)))
-}
-
-// discountOf returns the discount that applies to the share s of t, or nil if there is none.
-func (t tally) discountOf(s *share) *share {
-	_, c := t.splitCorrection()
-	if len(c) < 2 || s.actor == correctionActor {
-		return nil
-	}
-	if i, found := slices.BinarySearchFunc(c, share{actor: correctionActor, lane: discountLane(s.id(), &c[0])}, byActor); found {
-		return &c[i]
+// correction returns the share of [correctionActor] in t, or nil if t has not been restored.
+func (t tally) correction() *share {
+	if i, found := slices.BinarySearchFunc(t, share{actor: correctionActor, lane: 1}, byActor); found {
+		return &t[i]
 	}
 	return nil
 }
 
-// discountsFor returns the discounts that the correction c needs to restore saved over t. If saved is itself the
-// result of a restore, its discounts are carried over, because its count includes their increments.
-func (t tally) discountsFor(saved tally, c *share) (discounts tally) {
-	// A share that t holds gets no discount, even if t has an older version than saved. The share's actor may be
-	// extending that older version, and the discount would then subtract increments that the share lacks.
-	isStored := map[uint64]bool{}
-	for i := range t {
-		isStored[discountLane(t[i].id(), c)] = true
-	}
-	add := func(shareID, seq uint64, n int64) {
-		if lane := discountLane(shareID, c); !isStored[lane] && n != math.MinInt64 {
-			discounts = mergeTallies(discounts, tally{{actor: correctionActor, lane: lane, since: 1, seq: seq, direct: n, folded: -n}})
+// withReplacedShares adds to t the shares that were dropped when old was merged into it, because their actors
+// had started new shares in the same lanes after a delete. Each such share moves to a lane of its own.
+//
+// Suppose that a restore rewinds a share of 600 to 100 with a correction of -500, while the share's actor
+// deletes the counter and adds 1. The count must be 101, but would be -499 without the replaced share.
+func (t tally) withReplacedShares(old tally) tally {
+	for _, s := range old {
+		i, found := slices.BinarySearchFunc(t, s, byActor)
+		holdsIncrements := s.actor != 0 && s.actor != correctionActor // Actor 0 holds the reset mark.
+		if found && holdsIncrements && t[i].since != s.since {
+			s.lane = replacedLanes | s.since
+			t = mergeTallies(t, tally{s})
 		}
 	}
-	ordinary, earlier := saved.splitCorrection()
-	seen := map[Tag]bool{}
-	for _, s := range ordinary {
-		if n, fits := s.addTo(sum{}, seen).int64(); fits {
-			add(s.id(), s.seq, n)
-		}
-	}
-	for i := 1; i < len(earlier); i++ {
-		// The XOR undoes discountLane, except for the top bit, which add sets again.
-		add(earlier[i].lane^earlier[0].seq, earlier[i].seq, earlier[i].direct)
-	}
-	return discounts
+	return t
 }
 
 // difference returns a - b, and false if any of the three numbers overflows int64.

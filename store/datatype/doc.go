@@ -106,10 +106,11 @@
 // An actor whose share was deleted starts a new share with a greater since. The new share replaces
 // the old one in a merge, which is safe because the delete had seen everything in the old share.
 // Like any delete, a counter's delete loses to concurrent increments, so everything in the tallies
-// of those increments survives it.
+// of those increments survives it. An actor may then find an old version of its own share, which it
+// must not extend. counterdelete.go explains how the actor recognizes such a version.
 //
-// A restore adds a share that corrects the count, and records the deleted shares that the restored
-// count includes. counterrestore.go describes both.
+// A restore merges the backed-up shares into the tally, and adds a share that corrects the count.
+// See counterrestore.go.
 //
 // # Claiming an operation
 //

@@ -338,7 +338,8 @@ func (m *mapEditor) addToTally(f *mapField, delta int64) (err error) {
 	dot := version.Dot{Actor: m.shareActor(f), Seq: m.write.dot.Seq}
 	e := &f.entries[slices.IndexFunc(f.entries, func(e mapEntry) bool { return e.kind == entryCounter })]
 	counter := *e.counter
-	if counter.increments, err = counter.increments.plus(dot, increment{op: m.write.op, delta: delta, atMS: m.write.ms}, m.inDoubt); err != nil {
+	// Any of the actor's shares may be extended, because shareActor returns a new ID after a removal.
+	if counter.increments, err = counter.increments.plus(dot, 0, increment{op: m.write.op, delta: delta, atMS: m.write.ms}, m.inDoubt); err != nil {
 		return err
 	}
 	if _, ok := counter.count().int64(); !ok {

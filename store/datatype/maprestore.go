@@ -42,19 +42,18 @@ func (t mapType) Restore(r Restoration) []object.Sibling {
 
 // keepIncrementsOf prepares the restored counters in f for a merge with a concurrent increment. Such an
 // increment carries the stored counter's base and all of its increments, and none of those may change the
-// restored count. Each restored counter therefore gets the count as a newer base, and takes over the stored
-// increments with a correction that cancels them out. As a share, the correction also keeps the counter from
-// losing to the concurrent increment; see [mapField.counter].
+// restored count. Each restored counter therefore gets the count as a newer base, and takes over the stored and
+// backed-up increments with a correction that cancels them out.
 func (f *mapField) keepIncrementsOf(stored, saved *mapField, r Restoration) {
-	old := stored.counter()
+	old, backedUp := stored.counter(), saved.counter()
 	for _, e := range f.entries {
-		if e.counter == nil || len(e.counter.increments) > 0 && len(stored.entries) == 0 {
+		if e.counter == nil || r.Origin.IsForeign() && len(stored.entries) == 0 {
 			continue // There is nothing to cancel out.
 		}
 		// A concurrent increment of a plain integer uses the integer's timestamp for its base.
-		baseMS := max(r.NowMS, old.baseMS+1, stored.newest().ms+1)
+		baseMS := max(r.NowMS, old.baseMS+1, backedUp.baseMS+1, stored.newest().ms+1)
 		increments := mergeTallies(e.counter.increments, old.increments)
-		increments, isCancelled := increments.correctedTo(sum{}, r.revivable(saved.counter().increments), baseMS)
+		increments, isCancelled := increments.correctedTo(sum{}, r.revivable(backedUp.increments), baseMS)
 		if base, fits := e.counter.count().int64(); fits && isCancelled {
 			*e.counter = mapCounter{base: base, baseMS: baseMS, increments: increments}
 		}
@@ -120,7 +119,13 @@ func (c *mapCopier) copy(f *mapField) *mapField {
 	case entryPlain:
 		add(f.newest())
 	case entryCounter:
-		add(mapEntry{kind: kind, counter: c.copyCounter(f.counter())})
+		// The restore also increments the counter by 0. A later increment replaces the counter's entry, and may be
+		// retracted. The entryWriter entry then shows whether a removal has seen the restored count.
+		counter, dot := c.copyCounter(f.counter()), c.write.dot
+		name := version.AppendDot(nil, dot)
+		counter.increments = mergeTallies(counter.increments, tally{{actor: actorOf(name), lane: 1, since: dot.Seq, seq: dot.Seq}})
+		add(mapEntry{kind: kind, counter: counter})
+		add(mapEntry{kind: entryWriter, text: string(name)})
 	case entrySet:
 		add(mapEntry{kind: kind})
 		for _, e := range f.entries {
@@ -143,18 +148,15 @@ func (c *mapCopier) copy(f *mapField) *mapField {
 // [restoredShares].
 func (c *mapCopier) copyCounter(saved mapCounter) *mapCounter {
 	source := c.origin.Dot
-	// Subtract the inherited shares from the whole count. Counting only the other shares would ignore the
-	// discounts of the inherited shares.
-	own, inherited := saved.count(), tally(nil)
-	for _, s := range saved.increments {
-		if c.origin.IsForeign() && s.lane == restoredLane && s.actor != source.Actor {
-			own = own.plus(-1 - s.direct).plus(1) // Negating s.direct could overflow.
-			if s.actor != c.omitted {
-				inherited = append(inherited, s)
-			}
+	own, inherited := saved, tally(nil)
+	own.increments = slices.DeleteFunc(slices.Clone(saved.increments), func(s share) bool {
+		isInherited := c.origin.IsForeign() && s.lane == restoredLane && s.actor != source.Actor
+		if isInherited && s.actor != c.omitted {
+			inherited = append(inherited, s)
 		}
-	}
-	n, fits := own.int64()
+		return isInherited
+	})
+	n, fits := own.count().int64()
 	switch {
 	case !fits:
 		return &saved

@@ -98,8 +98,8 @@ func (c mapCounter) count() sum { return c.increments.count().plus(c.base) }
 // restoreSeq returns the version of the correction that a restore wrote together with the base, or 0 if there
 // is none. It makes a merge take the base and the correction from the same restore.
 func (c mapCounter) restoreSeq() uint64 {
-	if _, correction := c.increments.splitCorrection(); len(correction) > 0 && correction[0].since == uint64(c.baseMS) {
-		return correction[0].seq
+	if correction := c.increments.correction(); correction != nil && correction.since == uint64(c.baseMS) {
+		return correction.seq
 	}
 	return 0
 }

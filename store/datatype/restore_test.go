@@ -12,7 +12,7 @@ import (
 // written is o after an actor, which has seen all of it, wrote a value made of n at the time n.
 func written(t *testing.T, m Mode, o object.Object, actor version.Actor, n int64) object.Object {
 	t.Helper()
-	s := object.Sibling{Dot: version.Dot{Actor: actor, Seq: o.Vector.Max(actor) + 1}, ModifiedMS: n, Value: fmt.Appendf(nil, "%d", n)}
+	s := object.Sibling{Dot: version.Dot{Actor: actor, Seq: o.Vector.Max(actor) + version.SeqStep}, ModifiedMS: n, Value: fmt.Appendf(nil, "%d", n)}
 	if m == Redis {
 		s.ContentType, s.Value = "application/vnd.starling.hash+json", fmt.Appendf(nil, `{"%d":"x"}`, n)
 	}
@@ -236,9 +236,9 @@ func TestCounterRestoredOverARevivedShareKeepsItsCount(t *testing.T) {
 	}
 }
 
-// Bucket b receives a count from bucket a. That share is deleted, restored and revived, so it has a discount.
+// Bucket b receives a count from bucket a. That share is deleted, restored and revived.
 // A backup of b must still add the right count to bucket c.
-func TestDiscountAppliesInAnotherBucket(t *testing.T) {
+func TestRevivedShareCountsOnceInAnotherBucket(t *testing.T) {
 	for m, add := range map[Mode]func(o object.Object, n int64) object.Object{
 		Counter: func(o object.Object, n int64) object.Object { return written(t, Counter, o, 1, n) },
 		Map: func(o object.Object, n int64) object.Object {
@@ -254,5 +254,56 @@ func TestDiscountAppliesInAnotherBucket(t *testing.T) {
 		if got, want := Read(m, inC, 200), Read(m, add(none, 121), 200); !got.SameContent(want) {
 			t.Errorf("%v: got %q, want %q", m, shown(got), shown(want))
 		}
+	}
+}
+
+func TestRestoredCounterSurvivesAConcurrentDelete(t *testing.T) {
+	add := func(o object.Object, actor version.Actor, n int64) object.Object {
+		return written(t, Counter, o, actor, n)
+	}
+	early := add(object.Object{}, 1, 100)
+	late := add(early, 1, 500)
+	deleted := restored(t, 9, Counter, late, object.Object{})
+	revived := object.Merge(deleted, add(early, 2, 1))
+	for _, tc := range []struct {
+		name                 string
+		restored, concurrent object.Object
+		want                 int64
+	}{
+		{"the actor starts a new share", restored(t, 1, Counter, late, early), add(deleted, 1, 1), 101},
+		{"the actor has a stale version of its share", restored(t, 1, Counter, deleted, late), add(revived, 1, 1), 602},
+	} {
+		if n, _ := Count(object.Merge(tc.restored, tc.concurrent), 200); n != tc.want {
+			t.Errorf("%s: got %d, want %d", tc.name, n, tc.want)
+		}
+	}
+}
+
+// After a purge, a delete with an old context makes an old version of a share look like its actor's latest write.
+func TestBackedUpShareIsNotExtendedAfterAPurge(t *testing.T) {
+	a := &replica{actor: 1}
+	addAndCompact(a, 1, 100)
+	early := a.object
+	for op := range 5 {
+		addAndCompact(a, 2+op, 100)
+	}
+	late := a.object
+	a.object = restored(t, 1, Counter, restored(t, 9, Counter, early, object.Object{}), early)
+	restoredAgain := restored(t, 2, Counter, a.object, late)
+	addAndCompact(a, 10, 1)
+	wantCount(t, object.Merge(restoredAgain, a.object), 601)
+}
+
+// An increment is applied at two nodes, and a client deletes the first attempt. The second attempt's entry is
+// the only copy of a restored count that the delete has not seen.
+func TestRestoredMapCounterSurvivesARetractedIncrement(t *testing.T) {
+	saved := newMapReplica(t).fork(7).do(`increment /n 100`).object
+	merged, _ := Restorer{Origin: NewOrigin("a", "b", "id", 40), NowMS: 45}.Merge(Map, object.Object{}, saved)
+	for _, o := range []object.Object{restored(t, 1, Map, object.Object{}, saved), merged} {
+		a := newMapReplica(t)
+		b := a.fork(1)
+		b.object = o
+		a.apply(keyed(1, `increment /n 1`), ClaimOutcome{}).do(`DELETE`)
+		b.apply(keyed(1, `increment /n 1`), ClaimOutcome{InDoubt: true}).merge(a).want(`{"n":101}`)
 	}
 }

@@ -37,7 +37,7 @@ type replica struct {
 }
 
 func (r *replica) mint() version.Dot {
-	r.seq++
+	r.seq += version.SeqStep
 	return version.Dot{Actor: r.actor, Seq: r.seq}
 }
 

@@ -1,0 +1,180 @@
+package datatype
+
+import (
+	"fmt"
+	"slices"
+	"strconv"
+	"strings"
+	"testing"
+
+	"starling/store/object"
+)
+
+// An incrementSet is a set of increments, and also their sum. The n-th increment adds 4^n, so the digits of a
+// count in base 4 show how often each increment was counted.
+type incrementSet int64
+
+const maxModelIncrements = 28
+
+// A counterCopy is a version of a counter, together with the history that the model expects it to reflect.
+type counterCopy struct {
+	object object.Object
+	// known holds the increments in the causal history of the object, or of a backup that was restored into it.
+	known incrementSet
+	// deleted and overwritten hold the increments that were known to a delete and to a restore.
+	deleted, overwritten incrementSet
+	// restore is the number of the latest restore in the history, and deletedRestore is the number of the latest
+	// restore that a delete has seen. Restores are numbered from 1.
+	restore, deletedRestore int
+}
+
+func (a counterCopy) merge(b counterCopy) counterCopy {
+	return counterCopy{
+		object: object.Merge(a.object, b.object), known: a.known | b.known,
+		deleted: a.deleted | b.deleted, overwritten: a.overwritten | b.overwritten,
+		restore: max(a.restore, b.restore), deletedRestore: max(a.deletedRestore, b.deletedRestore),
+	}
+}
+
+// A modelRestore holds the counts in the backup and at the restoring replica.
+type modelRestore struct{ saved, stored incrementSet }
+
+// A restoreModel runs a random schedule of increments, deletes and restores of one counter.
+type restoreModel struct {
+	*cluster
+	mode   Mode
+	copies []counterCopy // one for each replica
+	// history holds all earlier copies. Any of them may serve as a late message, a client's context or a backup.
+	history    []counterCopy
+	restores   []modelRestore
+	increments int
+	inDoubt    []int // the increments that may be applied at several replicas
+	trace      []string
+}
+
+func (m *restoreModel) count(c counterCopy) incrementSet {
+	text := strings.Trim(strings.Join(shown(Read(m.mode, c.object, m.nowMS)), ""), `{"n:}`)
+	n, _ := strconv.ParseInt(text, 10, 64) // An absent counter counts as 0.
+	return incrementSet(n)
+}
+
+func (m *restoreModel) write(i int, mutation Mutation) {
+	c := &m.copies[i]
+	at := Target{Object: c.object, Dot: m.replicas[i].mint(), NowMS: m.nowMS}
+	isInDoubt := func(op Tag) bool {
+		return slices.ContainsFunc(m.inDoubt, func(n int) bool { return TagOf(opOf(n)) == op })
+	}
+	if m.rand.IntN(2) == 0 {
+		at.Claim.AppliedOnce = slices.DeleteFunc(TrackedOperations(c.object, MaxRecent, m.nowMS), isInDoubt)
+	}
+	at.Claim.InDoubt = isInDoubt(TagOf(mutation.ID))
+	u, err := m.mode.Type().Apply(mutation, at)
+	must(err)
+	c.object, err = c.object.Update(u.Supersedes, u.Sibling, object.Limits{})
+	must(err)
+}
+
+// increment applies the n-th increment at replica i.
+func (m *restoreModel) increment(i, n int) {
+	delta := int64(1) << (2 * n)
+	mutation := Mutation{Op: &Add{Delta: delta}}
+	if m.mode == Map {
+		mutation = mutationOf(fmt.Sprint("increment /n ", delta))
+	}
+	if m.rand.IntN(3) > 0 || slices.Contains(m.inDoubt, n) {
+		mutation.ID, mutation.Kind = opOf(n), object.AttemptFirst
+	}
+	m.write(i, mutation)
+	m.copies[i].known |= incrementSet(delta)
+}
+
+// remove deletes the counter at replica i with the context of the copy that a client has read.
+func (m *restoreModel) remove(i int, read counterCopy) {
+	read.deleted, read.deletedRestore = read.known, read.restore
+	m.copies[i] = m.copies[i].merge(read)
+	if m.count(m.copies[i]) != 0 {
+		m.write(i, withContext(read.object.Vector, "DELETE"))
+	}
+}
+
+func (m *restoreModel) restore(i int, backup counterCopy) {
+	c := &m.copies[i]
+	m.restores = append(m.restores, modelRestore{saved: m.count(backup), stored: m.count(*c)})
+	restorer := Restorer{Origin: NewOrigin("b", "b", "id", m.nowMS), Salt: [16]byte{byte(len(m.restores))}, NowMS: m.nowMS}
+	next, err := restorer.Restore(m.mode, c.object, backup.object)
+	must(err)
+	c.known |= backup.known
+	c.object, c.overwritten, c.restore = next, c.known, len(m.restores)
+}
+
+func (m *restoreModel) step(withRestores bool) error {
+	m.nowMS += 1000
+	i, j := m.rand.IntN(len(m.copies)), m.rand.IntN(len(m.history))
+	if m.rand.IntN(2) == 0 {
+		j = max(0, len(m.history)-1-m.rand.IntN(4))
+	}
+	action := fmt.Sprint("merges copy ", j)
+	switch n, other := m.rand.IntN(12), m.history[j]; {
+	case n < 4:
+		action = "increments"
+		if m.rand.IntN(5) == 0 {
+			m.inDoubt = append(m.inDoubt, m.increments)
+		}
+		m.increment(i, m.increments)
+		m.increments++
+	case n < 6 && m.count(other) != 0:
+		action = fmt.Sprint("deletes copy ", j)
+		m.remove(i, other)
+	case n == 6 && m.count(other) != 0 && withRestores:
+		action = fmt.Sprint("restores copy ", j)
+		m.restore(i, other)
+	case n == 7 && len(m.inDoubt) > 0:
+		action = "retries the last increment in doubt"
+		m.increment(i, m.inDoubt[len(m.inDoubt)-1])
+	default:
+		m.copies[i] = m.copies[i].merge(other)
+	}
+	m.trace = append(m.trace, fmt.Sprintf("copy %d: replica %d %s, and has %#x", len(m.history), i, action, m.count(m.copies[i])))
+	m.history = append(m.history, m.copies[i])
+	for j, other := range slices.Concat(m.history[:1], m.copies) {
+		if err := m.check(m.copies[i].merge(other)); err != nil {
+			return fmt.Errorf("%s\nmerged with replica %d: %w", strings.Join(m.trace, "\n"), j-1, err)
+		}
+	}
+	return nil
+}
+
+func (m *restoreModel) check(c counterCopy) error {
+	required, forbidden := c.known&^c.deleted&^c.overwritten, ^c.known
+	if c.restore > c.deletedRestore {
+		r := m.restores[c.restore-1]
+		required, forbidden = required|r.saved, forbidden|r.stored&^r.saved
+	}
+	if got := m.count(c); required&^got != 0 || got&forbidden != 0 {
+		return fmt.Errorf("the count %#x lacks %#x, and must not include %#x", got, required&^got, got&forbidden)
+	}
+	return nil
+}
+
+// The model checks these invariants for every replica and for the merge of any two replicas:
+//
+//  1. Each increment counts once or not at all. It is never doubled or subtracted.
+//  2. An increment counts unless a delete or a restore has seen it.
+//  3. Until the latest restore is deleted, every increment in its backup counts, and no other increment
+//     that it has overwritten does.
+func TestCounterUnderDeletesAndRestores(t *testing.T) {
+	for _, mode := range []Mode{Counter, Map} {
+		for _, withRestores := range []bool{false, true} {
+			t.Run(fmt.Sprintf("%v,restores=%v", mode, withRestores), func(t *testing.T) {
+				forSeeds(t, *runsFlag, func(seed uint64) (err error) {
+					m := restoreModel{cluster: newCluster(seed), mode: mode, history: make([]counterCopy, 1)}
+					m.copies = make([]counterCopy, len(m.replicas))
+					for err == nil && m.increments < maxModelIncrements {
+						err = m.step(withRestores)
+					}
+					return err
+				})
+			})
+		}
+	}
+}
