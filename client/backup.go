@@ -112,7 +112,7 @@ type BackupRequest struct {
 	// Full creates a backup that reuses no data from earlier backups.
 	Full bool `json:"full,omitempty"`
 	// By default, a restore writes the keys of which the cluster has no record. If the backup comes
-	// from another bucket or cluster, it also merges counters, sets and hashes. Undelete also
+	// from another bucket or cluster, it also merges counters, maps, sets and hashes. Undelete also
 	// restores deleted keys. Overwrite replaces the values that differ, instead of keeping or
 	// merging them. Rewind implies both, and additionally deletes keys that are not in the backup.
 	Undelete  bool `json:"undelete,omitempty"`

@@ -24,8 +24,8 @@ bucket properties. The cluster may be serving requests, and may differ from the
 original in its number of nodes, replicas and partitions.
 
 By default, missing keys are written and a key that has a value keeps it. If the
-backup comes from another cluster or bucket, counters, sets and hashes are merged
-with it, exactly once. A deleted key stays deleted only as long as its tombstone
+backup comes from another cluster or bucket, counters, maps, sets and hashes are
+merged with it, exactly once. A deleted key stays deleted only while its tombstone
 exists, so keys that were deleted since the backup can return.
 
 --users adds the backup's users after its keys. Their tokens and passwords work
