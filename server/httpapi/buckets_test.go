@@ -12,6 +12,7 @@ import (
 	"starling/internal/rpc"
 	"starling/ring"
 	"starling/store/bucket"
+	"starling/store/datatype"
 	"starling/store/replica"
 	"starling/store/version"
 )
@@ -343,6 +344,29 @@ func TestRequestIsRetriedAfterConcurrentDrop(t *testing.T) {
 	f.do("GET", "/v1/buckets/b/keys/k", "").wantProblem(503, "bucket-dropping")
 	if n := f.kv.calls() - calls; n != 1 {
 		t.Errorf("%d calls, want 1", n)
+	}
+}
+
+// The node repeats an interrupted patch in the new incarnation. If the client's retry had another operation ID,
+// the owners would reject it for reusing the idempotency key.
+func TestPatchKeepsItsIDAfterConcurrentDrop(t *testing.T) {
+	f, b := serveBuckets(t)
+	b.declare("b", bucket.Properties{Mode: datatype.Map})
+	f.kv.onPut = func(_ context.Context, req coordinator.Write) (coordinator.PutResult, error) {
+		if len(req.Context) > 0 {
+			b.drop("b")
+			b.declare("b", bucket.Properties{Mode: datatype.Map})
+			return coordinator.PutResult{}, replica.ErrGone
+		}
+		return coordinator.PutResult{Acked: 2, Required: 2, Context: version.Vector{{Actor: 1, Seq: 1}}, Document: []byte("{}")}, nil
+	}
+	seen := f.do("PATCH", "/v1/buckets/b/keys/k", `{"a":1}`).want(200).context()
+	patch := func() coordinator.Write {
+		f.do("PATCH", "/v1/buckets/b/keys/k", `{"a":2}`, withContext(seen), "Idempotency-Key: one").want(200)
+		return f.kv.lastPut()
+	}
+	if first, retry := patch(), patch(); first.Bucket != "b~1" || first.ID != retry.ID {
+		t.Errorf("bucket %s received the patch as %x, and the client's retry as %x", first.Bucket, first.ID, retry.ID)
 	}
 }
 

@@ -47,7 +47,6 @@ func (s *Server) patch(q *keyRequest) *problem {
 	if p != nil {
 		return p
 	}
-	m := datatype.Mutation{Attempt: q.patchAttempt(idempotency, q.key, q.context, body, q.params.ttl), Scope: scopeOf(q.op, q.hasContext)}
 	typed := acceptsTypedMap(q.r.Header)
 	res, p := await(s, q, func(ctx context.Context) (coordinator.PutResult, error) {
 		if q.checkMapMode() != nil { // The bucket may have been dropped before a retry.
@@ -57,7 +56,11 @@ func (s *Server) patch(q *keyRequest) *problem {
 		if err != nil {
 			return coordinator.PutResult{}, err
 		}
-		m.Op, m.Context = &datatype.Patch{Body: body, ExpiresMS: expiresMS, Typed: typed}, q.context
+		m := datatype.Mutation{
+			Op: &datatype.Patch{Body: body, ExpiresMS: expiresMS, Typed: typed}, Context: q.context, Scope: scopeOf(q.op, q.hasContext),
+			// The ID is computed for each attempt, because retryAfterDrop may change q.context. See [Server.write].
+			Attempt: q.patchAttempt(idempotency, q.key, q.context, body, q.params.ttl),
+		}
 		return s.opts.KV.Put(ctx, coordinator.Write{Bucket: q.stored, Key: q.key, Consistency: q.consistency(), Mutation: m})
 	})
 	if p != nil {
