@@ -3,8 +3,10 @@ package antientropy
 // This file prepares keys with hidden values for the purge. See "Hidden values" in docs/design/deletes.md.
 
 import (
+	"cmp"
 	"context"
 	"errors"
+	"fmt"
 	"slices"
 	"time"
 
@@ -46,7 +48,8 @@ func (r *Collector) RunHiddenScan(ctx context.Context, pressure func() float64) 
 }
 
 // scanForHidden erases the hidden values of one partition if this node leads it. It does nothing while a
-// member is down, and skips the buckets whose link is down, because no purge could follow.
+// member is down, and skips the buckets whose link is down, because no purge could follow. An error in one
+// bucket does not keep it from scanning the others. It returns the first error.
 func (r *Collector) scanForHidden(ctx context.Context, partition uint32, pressure func() float64) error {
 	members, _ := r.opts.MemberList.Members()
 	local := r.opts.Local.opts.Replica
@@ -55,6 +58,7 @@ func (r *Collector) scanForHidden(ctx context.Context, partition uint32, pressur
 		return nil
 	}
 	linked := &linkedRound{r: r, buckets: local.Buckets()}
+	var firstErr error
 	for _, b := range linked.buckets.Buckets() {
 		if !b.Properties.Mode.CanHideValues() || linked.weight(b.StoredName()) == 0 {
 			continue
@@ -63,14 +67,15 @@ func (r *Collector) scanForHidden(ctx context.Context, partition uint32, pressur
 			start := time.Now()
 			var err error
 			if after, err = r.opts.Local.eraseHiddenAfter(b.Name, after); err != nil {
-				return err
+				firstErr = cmp.Or(firstErr, fmt.Errorf("bucket %s: %w", b.Name, err))
+				break
 			}
 			if err := sleep.For(ctx, deletionClass.PauseAfter(time.Since(start), pressure())); err != nil {
 				return err
 			}
 		}
 	}
-	return nil
+	return firstErr
 }
 
 // eraseHiddenAfter erases the hidden values among the next keys of the named bucket in one partition. It
