@@ -12,6 +12,7 @@ import (
 
 	"starling/coordinator/admit"
 	"starling/internal/rpc"
+	"starling/internal/rpc/rpctest"
 	"starling/store"
 	"starling/store/bucket"
 	"starling/store/datatype"
@@ -127,6 +128,27 @@ func TestMergesDoNotAccumulateBehindAStalledStore(t *testing.T) {
 		synctest.Wait()
 		if used := node.opts.Admission.Stats().UsedBytes; used != 0 {
 			t.Errorf("%d bytes are still counted", used)
+		}
+	})
+}
+
+// No retry could succeed if the rows of a read were enough to reject that read.
+func TestReadIsNotRejectedByItsOwnRows(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := limitedCluster(t, datatype.Siblings)
+		dot := version.Dot{Actor: 1, Seq: 1}
+		o := object.Object{Vector: version.Vector{dot}, Siblings: []object.Sibling{{Dot: dot, Value: make([]byte, 10*testRowBytes)}}}
+		for _, id := range c.IDs[1:] {
+			c.stores[id].MustMerge(refOf("plain"), o)
+			c.stores[id].MustMerge(refOf("stable"), o)
+		}
+		if _, err := c.get(c.IDs[0], GetRequest{Bucket: "b", Key: "plain", Consistency: atAll}); err != nil {
+			t.Errorf("a get that receives two rows failed: %v", err)
+		}
+		synctest.Wait()
+		c.setFault(c.IDs[2], rpctest.Down)
+		if _, err := c.get(c.IDs[0], GetRequest{Bucket: "b", Key: "stable", stable: true}); err != nil {
+			t.Errorf("a stable read that needs the local write-back failed: %v", err)
 		}
 	})
 }

@@ -255,17 +255,18 @@ func (c *Coordinator) deliverTo(ctx context.Context, id ring.NodeID, ref object.
 		return nil
 	}
 	req := ReplicateRequest{Ref: ref, PlacementHash: pl.Hash, Object: o}
-	return ignoreDropped(c.replicateTo(ctx, id, req))
+	return ignoreDropped(c.replicateTo(ctx, id, req, 0))
 }
 
-// replicateTo is like replicate, but id may be this node.
-func (c *Coordinator) replicateTo(ctx context.Context, id ring.NodeID, req ReplicateRequest) error {
+// replicateTo is like replicate, but id may be this node. ownBytes is the memory that the calling operation has
+// already reserved, which must not cause the rejection of its local write.
+func (c *Coordinator) replicateTo(ctx context.Context, id ring.NodeID, req ReplicateRequest, ownBytes int64) error {
 	if id == c.self {
 		// A local write cannot be canceled, and the caller may continue without it. During a write stall, such
 		// writes would accumulate until the node runs out of memory.
 		rows := c.opts.Admission.Hold()
 		defer rows.Release()
-		if !rows.TryAdd(req.Object.Size()) {
+		if !rows.TryAddExcluding(req.Object.Size(), ownBytes) {
 			return errNoMemory
 		}
 		_, err := c.HandleReplicate(ctx, req)
@@ -319,7 +320,7 @@ func (c *Coordinator) Move(ctx context.Context, target ring.NodeID, ref object.R
 			break
 		}
 		attemptCtx, cancel := context.WithTimeout(ctx, hintTimeout)
-		err := ignoreDropped(c.replicateTo(attemptCtx, id, req))
+		err := ignoreDropped(c.replicateTo(attemptCtx, id, req, 0))
 		cancel()
 		if err == nil {
 			return nil

@@ -346,7 +346,7 @@ func (c *Coordinator) readAt(ctx context.Context, to ring.NodeID, req ReadReques
 }
 
 func (g *get) report(e *getEvent) {
-	if e.err == nil && !e.shared && !g.rows.TryAdd(e.object.Size()) {
+	if e.err == nil && !e.shared && !g.rows.TryAddExcluding(e.object.Size(), g.rows.Bytes()) {
 		g.abortErr = g.c.outOfMemory("get", g.needed)
 		return
 	}

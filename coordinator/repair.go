@@ -81,7 +81,7 @@ func (c *Coordinator) repair(ctx context.Context, r repair) {
 	defer func() { endSpan(r.span, failure) }()
 	req := ReplicateRequest{Ref: r.ref, PlacementHash: r.placementHash, Object: r.merged}
 	for _, id := range r.owners {
-		err := c.replicateTo(ctx, id, req)
+		err := c.replicateTo(ctx, id, req, 0)
 		if errors.Is(err, replica.ErrGone) {
 			return // The bucket was dropped, so no owner needs the object.
 		}

@@ -54,7 +54,7 @@ func (c *Coordinator) MergeStable(ctx context.Context, v *ring.View, bucket, key
 	})
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	results, ok := c.replicateToAll(ctx, targets, ReplicateRequest{Ref: ref, PlacementHash: pl.Hash, Object: o})
+	results, ok := c.replicateToAll(ctx, targets, ReplicateRequest{Ref: ref, PlacementHash: pl.Hash, Object: o}, 0)
 	if !ok {
 		return rpc.ErrNotReady
 	}
@@ -81,8 +81,8 @@ func (c *Coordinator) MergeStable(ctx context.Context, v *ring.View, bucket, key
 }
 
 // replicateToAll sends req to the targets concurrently, and returns a channel that receives one result for
-// each. ok is false if the coordinator has stopped.
-func (c *Coordinator) replicateToAll(ctx context.Context, targets []ring.NodeID, req ReplicateRequest) (_ <-chan ReplicaError, ok bool) {
+// each. ok is false if the coordinator has stopped. ownBytes is as for replicateTo.
+func (c *Coordinator) replicateToAll(ctx context.Context, targets []ring.NodeID, req ReplicateRequest, ownBytes int64) (_ <-chan ReplicaError, ok bool) {
 	if !c.tasks.start(len(targets)) {
 		return nil, false
 	}
@@ -90,7 +90,7 @@ func (c *Coordinator) replicateToAll(ctx context.Context, targets []ring.NodeID,
 	for _, id := range targets {
 		c.tasks.spawn(func() {
 			defer c.tasks.done(1)
-			results <- ReplicaError{id, c.replicateTo(ctx, id, req)}
+			results <- ReplicaError{id, c.replicateTo(ctx, id, req, ownBytes)}
 		})
 	}
 	return results, true
@@ -154,7 +154,7 @@ func (g *get) writeBack(ctx context.Context, o object.Object, upToDate []ring.No
 	}
 	// Any replica counts, because the disk of the stale owner may be slow or full.
 	targets := slices.DeleteFunc(g.pl.AppendWriters(nil), func(id ring.NodeID) bool { return slices.Contains(upToDate, id) })
-	results, ok := g.c.replicateToAll(ctx, targets, ReplicateRequest{Ref: g.ref, PlacementHash: g.pl.Hash, Object: o})
+	results, ok := g.c.replicateToAll(ctx, targets, ReplicateRequest{Ref: g.ref, PlacementHash: g.pl.Hash, Object: o}, g.rows.Bytes())
 	if !ok {
 		return rpc.ErrNotReady
 	}

@@ -158,13 +158,22 @@ func (c *Controller) Hold() Hold { return Hold{c: c} }
 
 // TryAdd reserves size bytes for a row. It returns false if the memory limit has been reached, in
 // which case the caller must discard the row.
-func (h *Hold) TryAdd(size int) bool { return h.add(int64(size), false) }
+func (h *Hold) TryAdd(size int) bool { return h.TryAddExcluding(size, 0) }
+
+// TryAddExcluding is like TryAdd, but does not count ownBytes, which the same operation has already reserved,
+// against the limit. An operation whose own rows reach the limit would otherwise fail on every retry.
+func (h *Hold) TryAddExcluding(size int, ownBytes int64) bool {
+	return h.add(int64(size), ownBytes, false)
+}
+
+// Bytes returns the number of bytes that h has reserved.
+func (h *Hold) Bytes() int64 { return h.bytes.Load() }
 
 // Add reserves size bytes even if that exceeds the memory limit. It is used for rows that cannot be
 // discarded, such as those already written.
-func (h *Hold) Add(size int) { h.add(int64(size), true) }
+func (h *Hold) Add(size int) { h.add(int64(size), 0, true) }
 
-func (h *Hold) add(size int64, force bool) bool {
+func (h *Hold) add(size, ownBytes int64, force bool) bool {
 	c := h.c
 	if c == nil {
 		return true
@@ -175,7 +184,7 @@ func (h *Hold) add(size int64, force bool) bool {
 	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if c.held >= c.opts.Bytes && !force {
+	if c.held-ownBytes >= c.opts.Bytes && !force {
 		return false
 	}
 	c.held += size
