@@ -39,6 +39,8 @@ type Buckets interface {
 	// Known returns the bucket registry, and the new bucket incarnations that members have prepared
 	// but not yet committed.
 	Known() (bucket.Registry, bucket.Prepared)
+	// LastChange returns the highest number that a change has used, even if the change has lost a merge.
+	LastChange() uint64
 	// Update applies change to the registry, saves and publishes the result, and returns it once it
 	// is in effect on this node.
 	Update(change func(bucket.Registry) bucket.Registry) (bucket.Registry, error)
@@ -68,7 +70,8 @@ type ForgetterOptions struct {
 //  2. The leader closes the candidates in the cluster map and raises the epoch.
 //     Each member installs and saves that map before it replies. From then on
 //     these buckets accept no writes, earlier messages are rejected, and data
-//     that was deleted before the first reply stays deleted.
+//     that was deleted before the first reply stays deleted. One more exchange
+//     of maps establishes the purge watermark.
 //  3. Every member is queried again. A bucket that was written in between is
 //     reopened, and the records of the others are purged.
 //
@@ -171,11 +174,12 @@ func (f *Forgetter) Round(ctx context.Context, after time.Duration) error {
 	if len(due) == 0 {
 		return nil
 	}
-	closed, err := f.opts.Buckets.Update(func(r bucket.Registry) bucket.Registry { return r.Close(due, f.opts.Self) })
+	_, err = f.opts.Buckets.Update(func(r bucket.Registry) bucket.Registry { return r.Close(due, f.opts.Self) })
 	if err != nil {
 		return err
 	}
-	if _, err = f.opts.Epoch.Bump(ctx); err == nil {
+	last, err := f.agreeOnWatermark(ctx)
+	if err == nil {
 		held, err = f.bucketsWithData(ctx)
 	}
 	if current, _ := f.opts.MemberList.Members(); err == nil && !slices.Equal(current, members) {
@@ -183,20 +187,31 @@ func (f *Forgetter) Round(ctx context.Context, after time.Duration) error {
 	}
 	// Abort if a member has prepared a bucket incarnation whose number this purge would cover. Once
 	// committed, that incarnation would be mistaken for a purged one.
-	if _, prepared := f.opts.Buckets.Known(); err == nil && slices.ContainsFunc(prepared, func(r bucket.Record) bool { return r.Incarnation <= closed.LastChange() }) {
+	if _, prepared := f.opts.Buckets.Known(); err == nil && slices.ContainsFunc(prepared, func(r bucket.Record) bool { return r.Incarnation <= last }) {
 		err = errors.New("a member is starting a new incarnation of a bucket")
 	}
 	if err != nil {
 		return errors.Join(err, f.reopen(f.opts.Self))
 	}
 	_, err = f.opts.Buckets.Update(func(r bucket.Registry) bucket.Registry {
-		return r.Purge(f.opts.Self, closed.LastChange(), func(name string) bool { return held[name] })
+		return r.Purge(f.opts.Self, last, func(name string) bool { return held[name] })
 	})
 	if err != nil {
 		return err
 	}
 	f.opts.Logger.Info("purged the records of dropped buckets", "buckets", len(due))
 	return f.exchangeMaps(ctx)
+}
+
+// agreeOnWatermark raises the epoch, and returns a change number that covers every earlier record of the closed
+// buckets. This node has then received all changes up to that number, and no member will reuse such a number.
+func (f *Forgetter) agreeOnWatermark(ctx context.Context) (uint64, error) {
+	if _, err := f.opts.Epoch.Bump(ctx); err != nil {
+		return 0, err
+	}
+	// Read the number only now. Until the bump, a member that had missed a drop could still declare the bucket.
+	last := f.opts.Buckets.LastChange()
+	return last, f.exchangeMaps(ctx)
 }
 
 // dueBuckets returns the dropped buckets whose records this node has seen unchanged for at least

@@ -49,9 +49,9 @@ func (g *Gossip) UpdateBuckets(change func(bucket.Registry) (bucket.Registry, er
 			m = m.AcceptLosses()
 		}
 	}
-	m.Buckets = next
+	m = m.WithBuckets(g.self.ID, next)
 	if err := g.commit(m, true); err != nil {
 		return nil, err
 	}
-	return next, nil
+	return m.Buckets, nil
 }

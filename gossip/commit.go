@@ -214,8 +214,7 @@ func (g *Gossip) AcceptLosses() error {
 		return err
 	}
 	m := g.current.Load().AcceptLosses().AcceptLogLosses().RaiseEpoch(g.self.ID, lostEpochMargin)
-	m.Buckets = m.Buckets.RestartFeeds(g.self.ID)
-	return g.commitChange(m)
+	return g.commitChange(m.WithBuckets(g.self.ID, m.Buckets.RestartFeeds(g.self.ID)))
 }
 
 // Merge merges another node's map into this node's map and returns the result. It is the receiving

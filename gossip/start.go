@@ -129,7 +129,7 @@ func withStartRecord(m state.Map, self state.Member, replace ring.NodeID) (state
 			self.Version = old.Version + 1
 		}
 		self.State, self.InSync, self.Epoch, self.Starts, self.SavedEpoch = old.State, old.InSync, old.Epoch, old.Starts, old.SavedEpoch
-		self.Losses, self.Restored = old.Losses, old.Restored
+		self.Losses, self.Restored, self.LastBucketChange = old.Losses, old.Restored, old.LastBucketChange
 	} else if self.State == 0 {
 		self.State = state.Joining
 	}

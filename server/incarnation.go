@@ -112,7 +112,7 @@ func (b bucketChanges) prepare(started bucket.Registry) (bucket.Registry, error)
 	g, prepared := b.n.gossip.Load(), slices.Clone(started)
 	err := g.Update(func(self *state.Member) {
 		m := g.Map() // the map cannot change during an update
-		highest := m.Buckets.LastChange()
+		highest := m.LastBucketChange()
 		// Include removed members, whose commits may not have reached this node yet.
 		for _, member := range m.Members {
 			highest = max(highest, member.Prepared.LastChange())

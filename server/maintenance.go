@@ -31,6 +31,8 @@ func (b bucketRegistry) Known() (bucket.Registry, bucket.Prepared) {
 	return m.Buckets, m.Prepared()
 }
 
+func (b bucketRegistry) LastChange() uint64 { return b.n.gossip.Load().Map().LastBucketChange() }
+
 func (b bucketRegistry) Update(change func(bucket.Registry) bucket.Registry) (bucket.Registry, error) {
 	next, err := b.n.gossip.Load().UpdateBuckets(func(r bucket.Registry) (bucket.Registry, error) { return change(r), nil })
 	if err != nil {

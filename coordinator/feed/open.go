@@ -116,7 +116,7 @@ func (st *Stream) resume(ctx context.Context) (err error) {
 // checkCluster returns [ErrExpired] if the cluster map shows that the stream cannot continue, and otherwise
 // brings the stream's members up to date.
 func (st *Stream) checkCluster(m state.Map) error {
-	if err := checkFeed(m.Buckets.Find(st.req.Bucket), m.Buckets.LastChange(), st.cursor.feed); err != nil {
+	if err := checkFeed(m.Buckets.Find(st.req.Bucket), m.LastBucketChange(), st.cursor.feed); err != nil {
 		return err
 	}
 	return st.updateMembers(m)

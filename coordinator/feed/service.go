@@ -254,7 +254,7 @@ func (s *Service) countError(err error) error {
 }
 
 // checkFeed returns an error unless the bucket with the given record has the feed that issued a cursor.
-// lastChange is the [bucket.Registry.LastChange] of the registry.
+// lastChange is the result of [state.Map.LastBucketChange].
 func checkFeed(record bucket.Record, lastChange, feed uint64) error {
 	switch {
 	case record.Feed == feed:

@@ -190,3 +190,16 @@ func TestBucketMergeBounds(t *testing.T) {
 		t.Fatalf("one more: %v", err)
 	}
 }
+
+// An older build keeps LastBucketChange as an unknown field, and must choose the same record in a merge.
+func TestOlderBuildsKeepTheLastBucketChange(t *testing.T) {
+	asUnknown := func(r Member) Member {
+		return Member{extra: string(r.append(nil)[len(Member{}.append(nil)):])}
+	}
+	for _, n := range []uint64{0, 1, 127, 255, 1<<16 - 1} {
+		low, high := Member{LastBucketChange: n}, Member{LastBucketChange: n + 1}
+		if compareOwned(low, high) >= 0 || compareOwned(asUnknown(low), asUnknown(high)) >= 0 {
+			t.Errorf("change %d does not win against change %d", n+1, n)
+		}
+	}
+}

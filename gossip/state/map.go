@@ -123,6 +123,10 @@ type Member struct {
 	// bucket, separated by spaces. The bucket registry cannot hold this, because it has no records of
 	// undeclared buckets. See [Map.WasRestored].
 	Restored string
+	// LastBucketChange is the value of [Map.LastBucketChange] after this member's latest change to the
+	// buckets. The member raises it without a new Version, so that a node can change buckets before it has
+	// published its start. Between records that are otherwise equal, a merge keeps the higher number.
+	LastBucketChange uint64
 
 	// extra holds the encoding of unknown fields written by a newer release.
 	extra string
@@ -216,6 +220,30 @@ func (m Map) Epoch() (epoch uint64) {
 		epoch = max(epoch, r.Epoch)
 	}
 	return epoch
+}
+
+// LastBucketChange returns the highest number that a change to the buckets has used. Unlike
+// [bucket.Registry.LastChange], it includes the changes that have lost a merge.
+func (m Map) LastBucketChange() uint64 {
+	last := m.Buckets.LastChange()
+	for i := range m.Members {
+		last = max(last, m.Members[i].LastBucketChange)
+	}
+	return last
+}
+
+// WithBuckets returns a map in which the member writer has changed the bucket registry to next. It renumbers
+// the change if necessary, because a purge could mistake a record with a reused number for a purged record.
+func (m Map) WithBuckets(writer ring.NodeID, next bucket.Registry) Map {
+	if used := m.LastBucketChange(); used > m.Buckets.LastChange() {
+		next = m.Buckets.Renumber(next, used)
+	}
+	if r, ok := m.Member(writer); ok {
+		r.LastBucketChange = max(m.LastBucketChange(), next.LastChange())
+		m = m.With(r)
+	}
+	m.Buckets = next
+	return m
 }
 
 // Prepared returns the bucket changes that current members have prepared but not yet committed.

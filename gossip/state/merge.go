@@ -140,6 +140,7 @@ func compareLabels(a, b Member) int {
 		cmp.Compare(a.BootstrapVersion, b.BootstrapVersion),
 		bytes.Compare(a.Bootstrapping, b.Bootstrapping),
 		cmp.Compare(a.Restored, b.Restored),
+		cmp.Compare(a.LastBucketChange, b.LastBucketChange),
 		cmp.Compare(a.extra, b.extra),
 	)
 }
@@ -213,6 +214,8 @@ func (r Member) check() error {
 		return fmt.Errorf("weight %d: must be from 1 to %d", r.Weight, ring.MaxWeight)
 	case !r.State.Valid():
 		return fmt.Errorf("unknown state %d", r.State)
+	case r.LastBucketChange > bucket.MaxCount:
+		return fmt.Errorf("bucket change number %d exceeds the limit of %d", r.LastBucketChange, uint64(bucket.MaxCount))
 	case r.Boot > MaxBoot:
 		return fmt.Errorf("boot counter %d exceeds the limit of %d", r.Boot, uint64(MaxBoot))
 	case len(r.extra) > MaxExtraBytes:

@@ -355,12 +355,35 @@ func (r Record) sameChange(o Record) bool {
 	return r == o
 }
 
-// LastChange returns the highest change number in the registry.
+// LastChange returns the highest change number in the registry. A merge can lower the result, because a drop or
+// a change to a link wins against a concurrent declaration with a higher number. The cluster map remembers such
+// numbers; see state.Map.LastBucketChange.
 func (g Registry) LastChange() (last uint64) {
 	for i := range g {
 		last = max(last, g[i].changeNumber())
 	}
 	return last
+}
+
+// Renumber returns next, the result of a local change to g, with the versions of the changed records raised
+// above used. It leaves drops alone, because a drop must keep the number under which it was [Prepared].
+func (g Registry) Renumber(next Registry, used uint64) Registry {
+	next = slices.Clone(next)
+	for i := range next {
+		r, old := &next[i], g.Find(next[i].Name)
+		isDrop := !r.Declared && r.Incarnation != old.Incarnation
+		if isDrop || r.Version > used || r.sameChange(old) {
+			continue
+		}
+		if r.Feed == r.Version {
+			r.Feed = used + 1
+		}
+		if r.FeedRestart == r.Version {
+			r.FeedRestart = used + 1
+		}
+		r.Version = used + 1
+	}
+	return next
 }
 
 // Declare returns the record that results when writer sets the named bucket's properties to p. A
@@ -425,9 +448,9 @@ func (g Registry) Close(names map[string]bool, by [16]byte) Registry {
 }
 
 // Purge returns a registry without the buckets that the given member closed. Buckets for which
-// hasData returns true are reopened instead. last must be the latest change number at the time of
-// closing. Since that time, every member must have sent its full registry and must have received
-// change last.
+// hasData returns true are reopened instead. last must be the highest change number that had been
+// used when all members had received the closing. Since that time, every member must have sent its
+// full registry and must have received the number last.
 func (g Registry) Purge(by [16]byte, last uint64, hasData func(name string) bool) Registry {
 	next := make(Registry, 0, len(g)+1)
 	next = append(next, watermarkRecord(max(last, g.purgeWatermark())))
