@@ -49,7 +49,7 @@ func (r *run) runOperations() {
 	}
 }
 
-// attempt runs op at any node, and records it as a call.
+// attempt runs op at a random node, and records it as a call.
 func (o *operator) attempt(op scenario.Operation) (err error) {
 	i := o.anyNode()
 	if i == 0 || o.member(i).hasExited() {

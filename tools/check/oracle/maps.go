@@ -251,7 +251,7 @@ func (k *mapKey) checkElementsWritten(r *mapCall) *Violation {
 // checkNothingLost verifies that no write is missing from the response r. If r must reflect a
 // write, it must contain all of that write's elements, unless a removal may have seen them. Writes
 // are atomic, so this also applies to any write from which r contains at least one element. It also
-// computes r.covers and r.saw.
+// computes r.covers and r.mayCover.
 func (k *mapKey) checkNothingLost(r *mapCall) *Violation {
 	for _, v := range k.writes {
 		if v.Began > r.Ended {

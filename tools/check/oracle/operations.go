@@ -46,9 +46,10 @@ func (k *mapKey) anyWriter(e Element, matches func(v *mapCall) bool) bool {
 	return slices.ContainsFunc(k.writers[e.Path], func(v *mapCall) bool { return (e.Write == 0 || e.Write == v.ID) && matches(v) })
 }
 
-// mayWrite reports whether the restore x may have written the map. A rewind always may. An undelete requires
-// that the map was deleted or had expired, and a default restore requires that it was also purged.
+// mayWrite reports whether the restore x may have written the map. A rewind may write any map. An undelete
+// requires that the map was deleted or had expired, and a default restore requires that it was also purged.
 func (k *mapKey) mayWrite(x *mapCall) bool {
+	// absent stands for a read at the latest time at which the map must have been absent for x to write it.
 	absent := &mapCall{Call: &Call{Ended: k.lastEffect(x.Call)}}
 	if x.Kind == Restore {
 		absent.Ended -= k.TombstoneAge - k.Skew
@@ -58,7 +59,7 @@ func (k *mapKey) mayWrite(x *mapCall) bool {
 	})
 }
 
-// mustWrite reports whether the map must have had the saved elements when the restore x was applied. That is
+// mustWrite reports whether the map must have had the saved elements right after the restore x was applied. That is
 // true of a rewind, and of an undelete if a delete had removed all other writes.
 func (k *mapKey) mustWrite(x *mapCall) bool {
 	return x.Kind == Rewind || x.Kind == Undelete && slices.ContainsFunc(k.removers[""], func(w *mapCall) bool {

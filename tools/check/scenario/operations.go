@@ -12,7 +12,7 @@ import (
 )
 
 // An Operation is a command that the operator of a site applies to the bucket [Maps]. The operator runs the
-// operations of a site in order, and repeats each until it succeeds. Only whole nodes run them.
+// operations of a site in order, and repeats each until it succeeds. The simulator in test/sim/cores ignores them.
 type Operation struct {
 	// At is the earliest time at which the operation starts.
 	At time.Duration
@@ -44,7 +44,8 @@ func (s Scenario) validateOperation(i int) error {
 }
 
 // generateOperations gives half of the sites that have maps a backup, a delete by prefix and a restore. The
-// clients run for the given duration. The other sites get none, because a delete or a rewind can mask a lost edit.
+// other sites get no operations, because a delete or a rewind can mask a lost edit. duration is the time for which
+// the clients run.
 func (s *Scenario) generateOperations(rng *rand.Rand, duration time.Duration) {
 	if !s.HasMaps() || rng.IntN(2) == 0 {
 		return
