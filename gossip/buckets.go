@@ -13,7 +13,8 @@ import (
 //
 // change receives the current registry and returns the next one, typically built with
 // [bucket.Registry.With]. It must not modify its argument or call methods of Gossip. An error from
-// change is returned as is, and returning an unchanged registry is a no-op.
+// change is returned as is, and returning an unchanged registry is a no-op. The changed records may be
+// renumbered before they are saved; see [state.Map.WithBuckets].
 //
 // The new registry is saved before it is published, and is sent to live peers asynchronously. If
 // saving fails, the change may still take effect after a restart.

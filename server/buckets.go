@@ -37,6 +37,9 @@ type registryChange = func(bucket.Registry) (bucket.Registry, error)
 // ChangeBuckets implements [httpapi.Buckets]. The change takes effect on every member that
 // exchanges maps with this node. Members that appear to be down are skipped. They receive the
 // change when they return, before they serve requests.
+//
+// Callers must use the records of the returned registry, whose incarnations, versions and feed IDs
+// may be higher than change has proposed.
 func (b bucketChanges) ChangeBuckets(ctx context.Context, change registryChange) (bucket.Registry, []ring.NodeID, error) {
 	if b.n.local.View() == nil {
 		return nil, nil, rpc.ErrNotReady

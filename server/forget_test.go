@@ -9,6 +9,7 @@ import (
 	"testing"
 	"time"
 
+	"starling/client"
 	"starling/gossip/state"
 	"starling/internal/waittest"
 	"starling/store/bucket"
@@ -169,6 +170,29 @@ func TestInterruptedBucketPurgeReopensBucket(t *testing.T) {
 	}
 }
 
+func (p *proc) receiveMap(m state.Map) {
+	p.t.Helper()
+	if _, err := p.exchange(p.t.Context(), m); err != nil {
+		p.t.Fatal(err)
+	}
+}
+
+// overrideDeclarations declares a bucket three times, and then receives a concurrent drop. It returns the map
+// with the last declaration, whose change number is no longer in the node's registry.
+func (p *proc) overrideDeclarations(name string) state.Map {
+	p.t.Helper()
+	dropped := p.gossip.Load().Map()
+	dropped.Buckets = bucket.Merge(dropped.Buckets, bucket.Registry{dropped.Buckets.Drop(name, [16]byte{1})})
+	for _, properties := range []string{`{"ttl":"1h"}`, `{"ttl":"2h"}`, `{"changes":"1h"}`} {
+		if status, text := p.insist("PUT", "/v1/buckets/"+name+"?confirm="+name, properties); status != 200 {
+			p.t.Fatal(status, text)
+		}
+	}
+	lost := p.gossip.Load().Map()
+	p.receiveMap(dropped)
+	return lost
+}
+
 // A drop wins against concurrent declarations, even if they have higher change numbers. Those numbers then
 // vanish from the registry, but must not be reused, and the purge must still cover them.
 func TestOverriddenDeclarationStaysPurged(t *testing.T) {
@@ -176,51 +200,61 @@ func TestOverriddenDeclarationStaysPurged(t *testing.T) {
 	p := launch(t, t.TempDir(), "n1", "STARLING_PARTITIONS=16")
 	waittest.Eventually(t, "it is ready", p.ready)
 	current := func() state.Map { return p.gossip.Load().Map() }
-	receive := func(m state.Map) {
-		t.Helper()
-		if _, err := p.exchange(t.Context(), m); err != nil {
-			t.Fatal(err)
-		}
-	}
-	// override declares a bucket three times, and then receives a concurrent drop. It returns the map that lost.
-	override := func(name string) state.Map {
-		dropped := current()
-		dropped.Buckets = bucket.Merge(dropped.Buckets, bucket.Registry{dropped.Buckets.Drop(name, [16]byte{1})})
-		for _, properties := range []string{`{"ttl":"1h"}`, `{"ttl":"2h"}`, `{"changes":"1h"}`} {
-			if status, text := p.insist("PUT", "/v1/buckets/"+name+"?confirm="+name, properties); status != 200 {
-				t.Fatal(status, text)
-			}
-		}
-		lost := current()
-		receive(dropped)
-		return lost
-	}
 
-	late := override("purged")
+	late := p.overrideDeclarations("purged")
 	p.shut()
 	p = launch(t, p.cfg.DataDir, "n1", "STARLING_PARTITIONS=16")
 	waittest.Eventually(t, "it is ready", p.ready)
 	waittest.Eventually(t, "the record is purged", func() bool {
 		return p.forgetter.Round(t.Context(), 0) == nil && len(current().Buckets.Buckets()) == 0
 	})
-	receive(late)
+	p.receiveMap(late)
 	if r := current().Buckets.Find("purged"); r.Declared {
 		t.Errorf("a late map brought back version %d of the purged record", r.Version)
 	}
 
-	used := override("declared").Buckets.LastChange()
+	used := p.overrideDeclarations("declared").Buckets.LastChange()
 	p.insist("PUT", "/v1/buckets/declared?confirm=declared", `{"changes":"1h"}`)
 	if r := current().Buckets.Find("declared"); r.Version <= used || r.Feed != r.Version {
 		t.Errorf("the declaration after change %d has version %d and feed %d", used, r.Version, r.Feed)
 	}
-	used = override("dropped").Buckets.LastChange()
+	used = p.overrideDeclarations("dropped").Buckets.LastChange()
 	p.insist("DELETE", "/v1/buckets/dropped?confirm=dropped", "")
 	if r := current().Buckets.Find("dropped"); r.Incarnation <= used {
 		t.Errorf("the drop after change %d has incarnation %d", used, r.Incarnation)
 	}
-	used = override("other").Buckets.LastChange()
+	used = p.overrideDeclarations("other").Buckets.LastChange()
 	err := p.gossip.Load().AcceptLosses()
 	if r := current().Buckets.Find("declared"); err != nil || r.Feed <= used || r.FeedRestart != r.Feed {
 		t.Errorf("the restart after change %d has number %d and feed %d, and returned %v", used, r.FeedRestart, r.Feed, err)
 	}
+}
+
+// The bucket gets a higher incarnation than the restore has computed from the registry.
+func TestRestoreOfALinearizableBucketAfterAnOverriddenDeclaration(t *testing.T) {
+	t.Parallel()
+	target := t.TempDir()
+	p := launch(t, t.TempDir(), "n1", "STARLING_PARTITIONS=16", "STARLING_BACKUP_TARGETS="+target)
+	waittest.Eventually(t, "it is ready", p.ready)
+	c, err := client.New(client.Options{Endpoints: []string{"http://" + p.HTTPAddr()}})
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer c.Close()
+	run := func(kind client.JobKind, buckets ...string) {
+		t.Helper()
+		job, err := c.StartBackupJob(t.Context(), client.BackupRequest{Kind: kind, Target: target, Buckets: buckets})
+		if err == nil {
+			*job, err = c.AwaitBackupJob(t.Context(), *job, func(client.BackupJob) {})
+		}
+		if err != nil || job.State != client.JobDone {
+			t.Fatalf("the job ended as %+v (error: %v)", job, err)
+		}
+	}
+	p.mustPut("/v1/buckets/locks", `{"conflicts":"linearizable"}`)
+	p.mustPut("/v1/buckets/locks/keys/k", "saved")
+	run(client.JobCreate)
+	p.overrideDeclarations("other")
+	run(client.JobRestore, "locks=copy")
+	p.eventuallyReads("/v1/buckets/copy/keys/k", 200, "saved")
 }

@@ -58,6 +58,7 @@ func (j *job) restore(ctx context.Context, id string) (err error) {
 	if err != nil {
 		return err
 	}
+	r.refreshDestinations(known)
 	if err := r.markRestored(ctx); err != nil {
 		return err
 	}
@@ -194,6 +195,18 @@ func (r *restoreRun) declare(known bucket.Registry) (g bucket.Registry, err erro
 		return known, nil
 	}
 	return g, nil
+}
+
+// refreshDestinations replaces the records that declare has proposed with the committed records. The commit may
+// have given a linearizable bucket a higher incarnation, which the restore would otherwise mistake for a drop.
+func (r *restoreRun) refreshDestinations(committed bucket.Registry) {
+	if r.request.DryRun {
+		return // A dry run commits nothing.
+	}
+	for stored, d := range r.destinations {
+		name, _, _ := bucket.ParseStoredName(stored)
+		r.destinations[stored] = r.newDestination(r.manifest.Registry.Find(name), committed.Find(d.Name))
+	}
 }
 
 // clampQuorums returns p with its quorums lowered to at most the given number of replicas.
