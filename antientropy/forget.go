@@ -41,9 +41,9 @@ type Buckets interface {
 	Known() (bucket.Registry, bucket.Prepared)
 	// LastChange returns the highest number that a change has used, even if the change has lost a merge.
 	LastChange() uint64
-	// Update applies change to the registry, saves and publishes the result, and returns it once it
-	// is in effect on this node.
-	Update(change func(bucket.Registry) bucket.Registry) (bucket.Registry, error)
+	// Update applies change to the registry, saves and publishes the result, and returns once the
+	// result is in effect on this node.
+	Update(change func(bucket.Registry) bucket.Registry) error
 }
 
 // ForgetterOptions configures a [Forgetter]. All fields are required.
@@ -174,7 +174,7 @@ func (f *Forgetter) Round(ctx context.Context, after time.Duration) error {
 	if len(due) == 0 {
 		return nil
 	}
-	_, err = f.opts.Buckets.Update(func(r bucket.Registry) bucket.Registry { return r.Close(due, f.opts.Self) })
+	err = f.opts.Buckets.Update(func(r bucket.Registry) bucket.Registry { return r.Close(due, f.opts.Self) })
 	if err != nil {
 		return err
 	}
@@ -193,7 +193,7 @@ func (f *Forgetter) Round(ctx context.Context, after time.Duration) error {
 	if err != nil {
 		return errors.Join(err, f.reopen(f.opts.Self))
 	}
-	_, err = f.opts.Buckets.Update(func(r bucket.Registry) bucket.Registry {
+	err = f.opts.Buckets.Update(func(r bucket.Registry) bucket.Registry {
 		return r.Purge(f.opts.Self, last, func(name string) bool { return held[name] })
 	})
 	if err != nil {
@@ -209,8 +209,14 @@ func (f *Forgetter) agreeOnWatermark(ctx context.Context) (uint64, error) {
 	if _, err := f.opts.Epoch.Bump(ctx); err != nil {
 		return 0, err
 	}
-	// Read the number only now. Until the bump, a member that had missed a drop could still declare the bucket.
+	// Read the number after the bump, which delivers the closed records to all members. Until then, a member that
+	// had missed a drop could still declare the bucket under a higher number.
 	last := f.opts.Buckets.LastChange()
+	// Older builds number their changes from the registry alone, so a watermark above the registry's numbers could
+	// discard their next change. The caller reopens the buckets under a number above last, so a later round succeeds.
+	if f.registry().LastChange() < last {
+		return 0, fmt.Errorf("bucket change %d has lost a merge, and an older build could reuse its number", last)
+	}
 	return last, f.exchangeMaps(ctx)
 }
 
@@ -304,8 +310,7 @@ func (f *Forgetter) exchangeMaps(ctx context.Context) error {
 
 // reopen reopens the buckets that the given member closed.
 func (f *Forgetter) reopen(by ring.NodeID) error {
-	_, err := f.opts.Buckets.Update(func(r bucket.Registry) bucket.Registry { return r.Reopen(by, f.opts.Self) })
-	return err
+	return f.opts.Buckets.Update(func(r bucket.Registry) bucket.Registry { return r.Reopen(by, f.opts.Self) })
 }
 
 // reopenAbandoned reopens the buckets that were closed by members that have since been removed. It

@@ -33,10 +33,10 @@ func (b bucketRegistry) Known() (bucket.Registry, bucket.Prepared) {
 
 func (b bucketRegistry) LastChange() uint64 { return b.n.gossip.Load().Map().LastBucketChange() }
 
-func (b bucketRegistry) Update(change func(bucket.Registry) bucket.Registry) (bucket.Registry, error) {
-	next, err := b.n.gossip.Load().UpdateBuckets(func(r bucket.Registry) (bucket.Registry, error) { return change(r), nil })
+func (b bucketRegistry) Update(change func(bucket.Registry) bucket.Registry) error {
+	_, err := b.n.gossip.Load().UpdateBuckets(func(r bucket.Registry) (bucket.Registry, error) { return change(r), nil })
 	if err != nil {
-		return nil, err
+		return err
 	}
-	return next, b.n.apply()
+	return b.n.apply()
 }

@@ -366,13 +366,15 @@ func (g Registry) LastChange() (last uint64) {
 }
 
 // Renumber returns next, the result of a local change to g, with the versions of the changed records raised
-// above used. It leaves drops alone, because a drop must keep the number under which it was [Prepared].
+// above used, the highest number of any earlier change. A feed that the change starts or restarts gets the new
+// version as its ID. Drops and the purge watermark are not renumbered, because their numbers are incarnations,
+// which the other members have already received. Closing a bucket does not count as a change.
 func (g Registry) Renumber(next Registry, used uint64) Registry {
 	next = slices.Clone(next)
 	for i := range next {
 		r, old := &next[i], g.Find(next[i].Name)
-		isDrop := !r.Declared && r.Incarnation != old.Incarnation
-		if isDrop || r.Version > used || r.sameChange(old) {
+		isDropOrWatermark := !r.Declared && r.Incarnation != old.Incarnation
+		if isDropOrWatermark || r.Version > used || r.sameChange(old) {
 			continue
 		}
 		if r.Feed == r.Version {
