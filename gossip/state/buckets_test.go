@@ -198,8 +198,21 @@ func TestOlderBuildsKeepTheLastBucketChange(t *testing.T) {
 	}
 	for _, n := range []uint64{0, 1, 127, 255, 1<<16 - 1} {
 		low, high := Member{LastBucketChange: n}, Member{LastBucketChange: n + 1}
-		if compareOwned(low, high) >= 0 || compareOwned(asUnknown(low), asUnknown(high)) >= 0 {
+		if mergeMember(low, high).LastBucketChange != n+1 || compareOwned(asUnknown(low), asUnknown(high)) >= 0 {
 			t.Errorf("change %d does not win against change %d", n+1, n)
+		}
+	}
+}
+
+// An older build omits its unknown fields from the record that it writes at startup.
+func TestLastBucketChangeSurvivesDowngradeAndRemoval(t *testing.T) {
+	before, after := member(1), member(1)
+	before.LastBucketChange = 7
+	after.Version++
+	for _, after.State = range []Lifecycle{Active, Leaving, Removed} {
+		m, err := Merge(Map{}.With(before), Map{}.With(after))
+		if got := m.LastBucketChange(); err != nil || got != 7 {
+			t.Errorf("the last change of the %v member is %d, want 7 (error: %v)", after.State, got, err)
 		}
 	}
 }

@@ -125,7 +125,8 @@ type Member struct {
 	Restored string
 	// LastBucketChange is the value of [Map.LastBucketChange] after this member's latest change to the
 	// buckets. The member raises it without a new Version, so that a node can change buckets before it has
-	// published its start. Between records that are otherwise equal, a merge keeps the higher number.
+	// published its start. A merge keeps the higher number regardless of Version, because a member that
+	// restarts with an older build omits this field from its next record.
 	LastBucketChange uint64
 
 	// extra holds the encoding of unknown fields written by a newer release.

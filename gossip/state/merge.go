@@ -14,8 +14,8 @@ import (
 )
 
 // Merge combines two maps. For each member, it keeps the most advanced State, the highest Epoch,
-// SavedEpoch and Successor, the Forced flag if either side has it, the newest Starts, and the
-// member-written fields with the highest Version. Different contents with the same Version, which
+// SavedEpoch, LastBucketChange and Successor, the Forced flag if either side has it, the newest Starts,
+// and the member-written fields with the highest Version. Different contents with the same Version, which
 // only a copied data directory can produce, are ordered bytewise. Buckets are merged with
 // [bucket.Merge], and the required features are the union of both sides.
 //
@@ -98,6 +98,7 @@ func mergeMember(a, b Member) Member {
 		r = b
 	}
 	r.State, r.Epoch = max(a.State, b.State), max(a.Epoch, b.Epoch)
+	r.LastBucketChange = max(a.LastBucketChange, b.LastBucketChange)
 	r.Forced = a.Forced || b.Forced
 	r.Losses.Lost, r.Losses.Accepted = max(a.Losses.Lost, b.Losses.Lost), max(a.Losses.Accepted, b.Losses.Accepted)
 	r.Losses.BehindAccepted = max(a.Losses.BehindAccepted, b.Losses.BehindAccepted)
@@ -140,7 +141,6 @@ func compareLabels(a, b Member) int {
 		cmp.Compare(a.BootstrapVersion, b.BootstrapVersion),
 		bytes.Compare(a.Bootstrapping, b.Bootstrapping),
 		cmp.Compare(a.Restored, b.Restored),
-		cmp.Compare(a.LastBucketChange, b.LastBucketChange),
 		cmp.Compare(a.extra, b.extra),
 	)
 }
