@@ -181,6 +181,25 @@ func TestHoldsBlockAdmissionAndAreBounded(t *testing.T) {
 	})
 }
 
+func TestConcurrentReadsExceedTheLimitByAtMostOneRead(t *testing.T) {
+	inBubble(t, func(t *testing.T, c *Controller) {
+		const rowsPerRead = 3
+		reads := make([]Hold, 12)
+		for i := range reads {
+			reads[i] = c.Hold()
+			defer reads[i].Release()
+		}
+		for range rowsPerRead {
+			for i := range reads {
+				reads[i].TryAddExcluding(mib, reads[i].Bytes())
+			}
+		}
+		if excess := c.Stats().UsedBytes - c.opts.Bytes; excess <= 0 || excess > rowsPerRead*mib {
+			t.Errorf("the reads exceed the limit by %d bytes, want 1 to %d", excess, rowsPerRead*mib)
+		}
+	})
+}
+
 func TestRowSizeEstimateTracksObservedRows(t *testing.T) {
 	inBubble(t, func(t *testing.T, c *Controller) {
 		see := func(n, size int) {

@@ -12,7 +12,8 @@
 // The coordinator uses a [Hold] to report the rows that it actually has in memory. Holds count
 // against the window until the slowest replica has responded, so a slow replica throttles admission
 // before its queues overflow. Holds also have a separate hard limit, which protects the node when
-// rows are suddenly much larger than the estimate.
+// rows are suddenly much larger than the estimate. A read's own rows do not count towards that
+// limit, so concurrent reads can together exceed it by the rows of one read.
 //
 // # Invariants
 //

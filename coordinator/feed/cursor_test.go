@@ -126,3 +126,17 @@ func TestMessages(t *testing.T) {
 		}}, pollMethod.Reply),
 	})
 }
+
+// The declaration that started feed 3 has lost a merge against a drop with a lower change number. Its readers
+// must start over, and must not wait for this node to receive the declaration.
+func TestCursorOfAnOverriddenDeclarationExpires(t *testing.T) {
+	m := testMap("aaa")
+	m.Buckets = append(m.Buckets, m.Buckets.Drop(testRequest.Bucket, m.Members[0].ID))
+	m.Members[1].LastBucketChange = 3
+	for feed, want := range map[uint64]error{3: ErrExpired, 4: errBehind} {
+		st := &Stream{req: testRequest, cursor: newCursor(m, feed)}
+		if err := st.checkCluster(m); !errors.Is(err, want) {
+			t.Errorf("feed %d: got %v, want %v", feed, err, want)
+		}
+	}
+}
