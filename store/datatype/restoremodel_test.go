@@ -1,6 +1,7 @@
 package datatype
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
 	"strconv"
@@ -49,12 +50,14 @@ type restoreModel struct {
 	restores   []modelRestore
 	increments int
 	inDoubt    []int // the increments that may be applied at several replicas
+	purged     int   // the length of history at the last purge
 	trace      []string
 }
 
 func (m *restoreModel) count(c counterCopy) incrementSet {
 	text := strings.Trim(strings.Join(shown(Read(m.mode, c.object, m.nowMS)), ""), `{"n:}`)
-	n, _ := strconv.ParseInt(text, 10, 64) // An absent counter counts as 0.
+	n, err := strconv.ParseInt(cmp.Or(text, "0"), 10, 64)
+	must(err)
 	return incrementSet(n)
 }
 
@@ -91,10 +94,18 @@ func (m *restoreModel) increment(i, n int) {
 // remove deletes the counter at replica i with the context of the copy that a client has read.
 func (m *restoreModel) remove(i int, read counterCopy) {
 	read.deleted, read.deletedRestore = read.known, read.restore
-	m.copies[i] = m.copies[i].merge(read)
-	if m.count(m.copies[i]) != 0 {
-		m.write(i, withContext(read.object.Vector, "DELETE"))
+	context := read.object.Vector
+	if m.mode == Counter && m.rand.IntN(2) == 0 {
+		read.object = object.Object{} // Only a map requires the replica to have what the client has read.
 	}
+	m.copies[i] = m.copies[i].merge(read)
+	m.write(i, withContext(context, "DELETE"))
+}
+
+// purge removes the key from all replicas. The earlier copies remain only as backups.
+func (m *restoreModel) purge() {
+	clear(m.copies)
+	m.purged = len(m.history)
 }
 
 func (m *restoreModel) restore(i int, backup counterCopy) {
@@ -114,28 +125,40 @@ func (m *restoreModel) step(withRestores bool) error {
 		j = max(0, len(m.history)-1-m.rand.IntN(4))
 	}
 	action := fmt.Sprint("merges copy ", j)
+	want := incrementSet(-1) // the exact count at replica i after the action, or -1 if several counts are valid
 	switch n, other := m.rand.IntN(12), m.history[j]; {
+	case m.rand.IntN(100) == 0:
+		action = "purges the key everywhere"
+		m.purge()
 	case n < 4:
-		action = "increments"
+		action, want = "increments", m.count(m.copies[i])+1<<(2*m.increments)
 		if m.rand.IntN(5) == 0 {
 			m.inDoubt = append(m.inDoubt, m.increments)
 		}
 		m.increment(i, m.increments)
 		m.increments++
-	case n < 6 && m.count(other) != 0:
+	case n < 6 && m.count(other) != 0 && j >= m.purged:
 		action = fmt.Sprint("deletes copy ", j)
+		if other.object.Vector.Descends(m.copies[i].object.Vector) {
+			want = 0
+		}
 		m.remove(i, other)
 	case n == 6 && m.count(other) != 0 && withRestores:
-		action = fmt.Sprint("restores copy ", j)
+		action, want = fmt.Sprint("restores copy ", j), m.count(other)
 		m.restore(i, other)
 	case n == 7 && len(m.inDoubt) > 0:
 		action = "retries the last increment in doubt"
 		m.increment(i, m.inDoubt[len(m.inDoubt)-1])
+	case j < m.purged:
+		return nil
 	default:
 		m.copies[i] = m.copies[i].merge(other)
 	}
 	m.trace = append(m.trace, fmt.Sprintf("copy %d: replica %d %s, and has %#x", len(m.history), i, action, m.count(m.copies[i])))
 	m.history = append(m.history, m.copies[i])
+	if want >= 0 && m.count(m.copies[i]) != want {
+		return fmt.Errorf("%s\nwant %#x", strings.Join(m.trace, "\n"), want)
+	}
 	for j, other := range slices.Concat(m.history[:1], m.copies) {
 		if err := m.check(m.copies[i].merge(other)); err != nil {
 			return fmt.Errorf("%s\nmerged with replica %d: %w", strings.Join(m.trace, "\n"), j-1, err)
@@ -162,6 +185,9 @@ func (m *restoreModel) check(c counterCopy) error {
 //  2. An increment counts unless a delete or a restore has seen it.
 //  3. Until the latest restore is deleted, every increment in its backup counts, and no other increment
 //     that it has overwritten does.
+//
+// It also checks each write at its own replica. An increment adds exactly its delta, a restore sets the backed-up
+// count, and a delete that has seen every write leaves nothing.
 func TestCounterUnderDeletesAndRestores(t *testing.T) {
 	for _, mode := range []Mode{Counter, Map} {
 		for _, withRestores := range []bool{false, true} {
