@@ -37,6 +37,11 @@ func previousWriteMeta(at Target) []object.Field {
 func (t tally) withOpenSharesAt(o object.Object, dot version.Dot) tally {
 	t = slices.Clone(t)
 	advance := func(from uint64, to version.Dot) {
+		if from%version.SeqStep != 0 {
+			// The vector ends in a gap, so it lacks the actor's latest write. The odd number could match a
+			// share that [Restoration.revivable] has closed.
+			return
+		}
 		for i := range t {
 			if t[i].actor == to.Actor && t[i].seq == from {
 				t[i].seq = to.Seq

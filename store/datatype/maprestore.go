@@ -52,8 +52,8 @@ func (f *mapField) keepIncrementsOf(stored, saved *mapField, r Restoration) {
 		}
 		// A concurrent increment of a plain integer uses the integer's timestamp for its base.
 		baseMS := max(r.NowMS, old.baseMS+1, backedUp.baseMS+1, stored.newest().ms+1)
-		increments := mergeTallies(e.counter.increments, old.increments)
-		increments, isCancelled := increments.correctedTo(sum{}, r.revivable(backedUp.increments), baseMS)
+		increments := mergeTallies(e.counter.increments, old.increments.withoutEmptyShares())
+		increments, isCancelled := increments.correctedTo(sum{}, r.revivable(backedUp.increments.withoutEmptyShares()), baseMS)
 		if base, fits := e.counter.count().int64(); fits && isCancelled {
 			*e.counter = mapCounter{base: base, baseMS: baseMS, increments: increments}
 		}
@@ -61,6 +61,14 @@ func (f *mapField) keepIncrementsOf(stored, saved *mapField, r Restoration) {
 	for _, child := range f.children {
 		child.keepIncrementsOf(stored.child(child.name), saved.child(child.name), r)
 	}
+}
+
+// withoutEmptyShares returns t without the shares to which nothing has ever been added. Every restore creates such
+// a share in [mapCopier.copy], and they would otherwise accumulate.
+func (t tally) withoutEmptyShares() tally {
+	return slices.DeleteFunc(slices.Clone(t), func(s share) bool {
+		return s.seq == s.since && s.direct == 0 && s.first == 0 && len(s.recent) == 0
+	})
 }
 
 // Contribute returns the backed-up fields as a single write with the backup's dot. That write has
@@ -119,10 +127,13 @@ func (c *mapCopier) copy(f *mapField) *mapField {
 	case entryPlain:
 		add(f.newest())
 	case entryCounter:
-		// The restore also increments the counter by 0. A later increment replaces the counter's entry, and may be
-		// retracted. The entryWriter entry then shows whether a removal has seen the restored count.
+		// The next increment moves the restored count into its own entry. If two nodes apply that increment and a
+		// client deletes the other attempt, [mapState.dropRetracted] drops the entry, unless it includes an increment
+		// that no removal has seen. The restore therefore records itself as an increment by 0, which consists of
+		// an empty share and an entryWriter entry.
 		counter, dot := c.copyCounter(f.counter()), c.write.dot
-		name := version.AppendDot(nil, dot)
+		// The name omits the sequence number, so that a later backup of the same bucket replaces the share.
+		name := version.AppendDot(nil, version.Dot{Actor: dot.Actor})
 		counter.increments = mergeTallies(counter.increments, tally{{actor: actorOf(name), lane: 1, since: dot.Seq, seq: dot.Seq}})
 		add(mapEntry{kind: kind, counter: counter})
 		add(mapEntry{kind: entryWriter, text: string(name)})

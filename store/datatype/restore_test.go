@@ -288,10 +288,49 @@ func TestBackedUpShareIsNotExtendedAfterAPurge(t *testing.T) {
 		addAndCompact(a, 2+op, 100)
 	}
 	late := a.object
-	a.object = restored(t, 1, Counter, restored(t, 9, Counter, early, object.Object{}), early)
-	restoredAgain := restored(t, 2, Counter, a.object, late)
-	addAndCompact(a, 10, 1)
-	wantCount(t, object.Merge(restoredAgain, a.object), 601)
+	second := version.Dot{Actor: a.actor, Seq: 2 * version.SeqStep}
+	withGap := early.Vector.With(second).Without(second) // This context ends at an odd sequence number.
+	for _, context := range []version.Vector{early.Vector, withGap} {
+		b := &replica{actor: 2}
+		deleteCounter(b, context)
+		a.object = restored(t, 1, Counter, b.object, early)
+		restoredAgain := restored(t, 2, Counter, a.object, late)
+		addAndCompact(a, 10, 1)
+		wantCount(t, object.Merge(restoredAgain, a.object), 601)
+	}
+}
+
+func TestMapCounterDoesNotGrowWithRestores(t *testing.T) {
+	o := newMapReplica(t).do(`increment /n 100`).object
+	for salt := range byte(5) {
+		o = restored(t, salt, Map, o, o)
+	}
+	s := readMap(o, 100)
+	if n := len(s.root.child("n").counter().increments); n != 3 {
+		t.Errorf("got %d shares, want 3: the increment, the correction and the last restore's empty share", n)
+	}
+}
+
+func TestMapCounterDoesNotGrowWithMergedBackups(t *testing.T) {
+	source := newMapReplica(t)
+	r := source.fork(1)
+	for ms := range int64(5) {
+		r.object, _ = Restorer{Origin: NewOrigin("a", "b", "id", ms), NowMS: 100}.Merge(Map, r.object, source.do(`increment /n 1`).object)
+		r.do(`increment /n 100`)
+	}
+	s := readMap(r.want(`{"n":505}`).object, 100)
+	if n := len(s.root.child("n").counter().increments); n != 3 {
+		t.Errorf("got %d shares, want 3: one for each bucket, and the last restore's empty share", n)
+	}
+}
+
+// A share whose increments add up to 0 must stay in a restored counter, because it overrides its older versions.
+func TestRestoredMapCounterKeepsAShareOfZero(t *testing.T) {
+	a := newMapReplica(t).do(`increment /n 100`)
+	stale := a.fork(1).do(`increment /n 1`)
+	a.do(`increment /n -100`)
+	a.object = restored(t, 1, Map, a.object, a.object)
+	a.merge(stale).want(`{"n":1}`)
 }
 
 // An increment is applied at two nodes, and a client deletes the first attempt. The second attempt's entry is
