@@ -99,8 +99,8 @@ func (r *ClaimOutcome) Add(o object.Object, dot version.Dot, op object.OpID, del
 	return supersedingVector(o, nil, kept), s, nil
 }
 
-// plus returns t with an increment added by the actor of dot. It extends only a share whose seq is at
-// least minSeq.
+// plus returns t with an increment added by the actor of dot. Shares whose seq is less than minSeq are
+// closed (see counterdelete.go), so the increment goes to another share.
 func (t tally) plus(dot version.Dot, minSeq uint64, inc increment, inDoubt bool) (tally, error) {
 	own, others := t.splitOwnShare(dot, minSeq, inDoubt)
 	own.seq = dot.Seq
@@ -227,6 +227,7 @@ func tallyOf(o object.Object, nowMS int64) (t tally, newest object.Sibling, othe
 		}
 		t, newest = mergeTallies(t, p.parsed), newerSibling(newest, p.Sibling)
 	}
+	// A correction may cancel out a share that the merge has just replaced, so that share must be put back.
 	if len(parts) > 1 && t.correction() != nil {
 		for _, p := range parts {
 			t = t.withReplacedShares(p.parsed)

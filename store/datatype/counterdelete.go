@@ -32,8 +32,11 @@ func previousWriteMeta(at Target) []object.Field {
 }
 
 // withOpenSharesAt prepares t, the tally of o, for an increment with the given dot. In the result, the open
-// shares of dot's actor have the seq dot.Seq. The increment will supersede the tombstones in o, so the shares
-// that were open before one of those deletes are advanced past it, whichever actor they belong to.
+// shares of dot's actor have the seq dot.Seq.
+//
+// A delete advances the version vector, but cannot update the shares. The next increment by any actor does that
+// instead, before it supersedes the tombstone. For example, if the tombstone A:8 records the previous write A:6,
+// the shares of A that have the seq 6 get the seq 8, and so stay open.
 func (t tally) withOpenSharesAt(o object.Object, dot version.Dot) tally {
 	t = slices.Clone(t)
 	advance := func(from uint64, to version.Dot) {

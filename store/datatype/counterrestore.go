@@ -50,8 +50,9 @@ func (r Restoration) revivable(saved tally) tally {
 	if r.Origin.IsForeign() {
 		return nil
 	}
-	// A backed-up share may be an old version, so its actor must not extend it. The version vector cannot show
-	// that if the key has been purged since. No write has an odd sequence number, so such a number closes the share.
+	// A backed-up share may be an old version, so it must be closed (see counterdelete.go). After a purge, the
+	// version vector no longer records the actor's later writes, and the share could appear to be open. All writes
+	// have even sequence numbers, so an odd seq closes the share and still sorts before its next version.
 	closed := slices.Clone(saved)
 	for i := range closed {
 		closed[i].seq |= 1
@@ -87,8 +88,9 @@ func (t tally) correction() *share {
 	return nil
 }
 
-// withReplacedShares adds to t the shares that were dropped when old was merged into it, because their actors
-// had started new shares in the same lanes after a delete. Each such share moves to a lane of its own.
+// withReplacedShares returns t, which is a merge of old and other tallies, with the shares of old that the merge
+// has dropped. A merge drops a share if its actor has started a new share in the same lane after a delete. The
+// dropped share moves to a lane that is derived from its since, so that all replicas choose the same lane.
 //
 // Suppose that a restore rewinds a share of 600 to 100 with a correction of -500, while the share's actor
 // deletes the counter and adds 1. The count must be 101, but would be -499 without the replaced share.

@@ -78,7 +78,8 @@
 // that one actor has applied. An actor has one share or a few, which are numbered by lane. A share
 // contains:
 //
-//   - since and seq, the sequence numbers of the actor's first and last writes to the share;
+//   - since, the sequence number of the write that created the share;
+//   - seq, which orders the versions of the share;
 //   - the sum of the increments that had no ID;
 //   - a log L of the operations that had an ID, in the order in which the actor applied them. Only
 //     that actor extends L, and only by appending, so every replica has a prefix of L.
@@ -110,6 +111,7 @@
 // must not extend. counterdelete.go explains how the actor recognizes such a version.
 //
 // A restore merges the backed-up shares into the tally, and adds a share that corrects the count.
+// A tally with such a correction keeps an old share next to the new one instead of replacing it.
 // See counterrestore.go.
 //
 // # Claiming an operation

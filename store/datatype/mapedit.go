@@ -338,7 +338,8 @@ func (m *mapEditor) addToTally(f *mapField, delta int64) (err error) {
 	dot := version.Dot{Actor: m.shareActor(f), Seq: m.write.dot.Seq}
 	e := &f.entries[slices.IndexFunc(f.entries, func(e mapEntry) bool { return e.kind == entryCounter })]
 	counter := *e.counter
-	// Any of the actor's shares may be extended, because shareActor returns a new ID after a removal.
+	// minSeq is 0 because a map need not close shares. After a removal, shareActor returns a new ID, so the
+	// actor never extends a removed share.
 	if counter.increments, err = counter.increments.plus(dot, 0, increment{op: m.write.op, delta: delta, atMS: m.write.ms}, m.inDoubt); err != nil {
 		return err
 	}
