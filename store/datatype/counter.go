@@ -227,8 +227,7 @@ func tallyOf(o object.Object, nowMS int64) (t tally, newest object.Sibling, othe
 		}
 		t, newest = mergeTallies(t, p.parsed), newerSibling(newest, p.Sibling)
 	}
-	// A correction may cancel out a share that the merge has just replaced, so that share must be put back.
-	if len(parts) > 1 && t.correction() != nil {
+	if len(parts) > 1 && slices.ContainsFunc(parts, func(p part[tally]) bool { return p.parsed.hasDependentShare() }) {
 		for _, p := range parts {
 			t = t.withReplacedShares(p.parsed)
 		}

@@ -88,6 +88,13 @@ func (t tally) correction() *share {
 	return nil
 }
 
+// hasDependentShare reports whether the sum of some share is right only together with the other shares of t, so
+// that a merge must not drop any of them. That is true of a correction. It is also true once an increment in doubt
+// has been compacted, because that increment then counts in only one of the shares that have applied it.
+func (t tally) hasDependentShare() bool {
+	return slices.ContainsFunc(t, func(s share) bool { return s.actor == correctionActor || s.lane%2 == 0 && s.first > 0 })
+}
+
 // withReplacedShares returns t, which is a merge of old and other tallies, with the shares of old that the merge
 // has dropped. A merge drops a share if its actor has started a new share in the same lane after a delete. The
 // dropped share moves to a lane that is derived from its since, so that all replicas choose the same lane.

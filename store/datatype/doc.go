@@ -112,7 +112,7 @@
 //
 // A restore merges the backed-up shares into the tally, and adds a share that corrects the count.
 // A tally with such a correction keeps an old share next to the new one instead of replacing it.
-// See counterrestore.go.
+// So does a tally that has forgotten an operation in doubt. See counterrestore.go.
 //
 // # Claiming an operation
 //

@@ -346,3 +346,26 @@ func TestRestoredMapCounterSurvivesARetractedIncrement(t *testing.T) {
 		b.apply(keyed(1, `increment /n 1`), ClaimOutcome{InDoubt: true}).merge(a).want(`{"n":101}`)
 	}
 }
+
+// Two nodes apply an increment of 100, and the backup holds only the run at b. Compaction then counts the increment
+// in the share of a, so that share must accompany every later version of b's share.
+func TestRestoredCounterKeepsACompactedDuplicate(t *testing.T) {
+	a, b := &replica{actor: 1}, &replica{actor: 2}
+	addAtB := func(claim ClaimOutcome, op object.OpID, delta int64) {
+		c, s, err := claim.Add(b.object, b.mint(), op, delta, 1)
+		must(err)
+		must(b.update(c, s))
+	}
+	mustAdd(t, a, opOf(1), 100, 1)
+	addAtB(ClaimOutcome{InDoubt: true}, opOf(1), 100)
+	saved := b.object
+	addAtB(ClaimOutcome{Finished: []Tag{TagOf(opOf(1))}, Replicas: []object.Object{a.object}}, object.OpID{}, 0)
+	deleteCounter(a, b.object.Vector)
+	undeleted := restored(t, 1, Counter, a.object, saved)
+
+	mustAdd(t, a, object.OpID{}, 1, 1)
+	mustAdd(t, b, object.OpID{}, 1, 1)
+	b.object = object.Merge(a.object, b.object)
+	mustAdd(t, b, object.OpID{}, 1, 1)
+	wantCount(t, object.Merge(undeleted, b.object), 103)
+}
