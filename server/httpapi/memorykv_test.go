@@ -79,7 +79,7 @@ func (kv *memoryKV) Put(ctx context.Context, req coordinator.Write) (coordinator
 			return res, nil
 		}
 	}
-	kv.seq++
+	kv.seq += version.SeqStep
 	dot, nowMS := version.Dot{Actor: testActor, Seq: kv.seq}, kv.now().UnixMilli()
 	u, err := mode.TypeFor(req.Op).Apply(req.Mutation, datatype.Target{Object: o, Dot: dot, NowMS: nowMS})
 	if err != nil {
