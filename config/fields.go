@@ -148,7 +148,7 @@ var fields = []field{
 	bind("max_inflight", "1024", number[int](1, 65536), func(c *Config) *int { return &c.MaxInflight },
 		"Maximum number of concurrent client requests. Further requests are rejected with status 503."),
 	bind("max_inflight_bytes", "256MiB", size(mib, tib), func(c *Config) *int64 { return &c.MaxInflightBytes },
-		"Maximum total size of the values held by concurrent client requests. Further requests are rejected with status 503."),
+		"Maximum total size of the values held by concurrent client requests. Further requests are rejected with status 503. One read may exceed the limit by the size of its own values."),
 	bind("max_connections", "8192", number[int](1, 1<<20), func(c *Config) *int { return &c.MaxConnections },
 		"Maximum number of open client connections per protocol. If the file descriptor limit requires a lower value, the node logs it at startup. At the limit, a new connection replaces the connection that has been idle longest, or is rejected with status 503 if none is idle. Up to three quarters of this number of requests may wait for a key to change."),
 	bind("default_timeout", "5s", duration(time.Millisecond, time.Hour), func(c *Config) *time.Duration { return &c.DefaultTimeout },

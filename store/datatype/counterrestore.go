@@ -24,8 +24,8 @@ const correctionActor = math.MaxUint64
 // replacedLanes is the first of the lanes to which [tally.withReplacedShares] moves shares.
 const replacedLanes = 1 << 63
 
-// Restore sets the counter to its backed-up value. It adds the backup's shares from other buckets,
-// and then corrects the remaining difference. Restoring the old per-actor totals would not work,
+// Restore sets the counter to its backed-up value. It merges the backed-up shares into the stored ones,
+// and then corrects the remaining difference. Restoring only the old per-actor totals would not work,
 // because a merge with any concurrent increment would replace them with their newer versions.
 func (c counter) Restore(r Restoration) []object.Sibling {
 	if len(r.Live) == 0 {

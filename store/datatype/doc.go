@@ -43,7 +43,7 @@
 // # Requirements
 //
 //   - Apply must run under the key's lock (store.Store.Update), with the dot of an actor that has
-//     all of its own writes to the key.
+//     all of its own writes to the key. The sequence number must be a multiple of version.SeqStep.
 //   - A put with a context must be applied at a replica that has, or is first given, the versions
 //     that the context covers. Otherwise, in mode lww, the put's timestamp may be earlier than one
 //     that the client saw, and a third value that had already lost may beat it.
