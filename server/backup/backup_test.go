@@ -196,6 +196,29 @@ func TestBackupIncludesWritesThatMove(t *testing.T) {
 	})
 }
 
+// An inventory consults a former owner's Merkle root before it searches the tables. The difference shows after a
+// purge, which empties the root but leaves rows in the tables.
+func TestInventoryOmitsFormerOwnersWithoutKeys(t *testing.T) {
+	inWorld(t, func(w *world) {
+		const formerOwner = 3
+		expect := func(state string, member int, want ...uint32) {
+			t.Helper()
+			if h, err := w.members[member].handleInventory(w.t.Context(), w.epoch); err != nil || !slices.Equal(h.Rows, want) {
+				t.Errorf("%s: got partitions %v and error %v, want %v", state, h.Rows, err, want)
+			}
+		}
+		expect("an owner without keys", 0, 0)
+
+		ref := object.Ref{Bucket: "b", Key: "k"}
+		w.hold(ref, tombstone, formerOwner)
+		expect("a former owner with a tombstone", formerOwner, 0)
+
+		_, _, err := w.store(formerOwner).Purge(ref, tombstone.Hash(ref.Bucket, ref.Key))
+		w.must(nil, err)
+		expect("a former owner after a purge", formerOwner)
+	})
+}
+
 // Three owners and a former owner hold every combination of an old, a new and a concurrent large value.
 func TestLargeValuesAreReadOnce(t *testing.T) {
 	const size = 2 * bulkThreshold

@@ -386,14 +386,14 @@ func (d *partitionBackup) fetch(ctx context.Context, refs []object.Ref, from fun
 		if err != nil {
 			return err
 		}
-		fetchedBytes := int64(0)
+		addedKeys := int64(0)
 		for i, o := range r.objects {
 			if ref := refs[i]; accept(ref, o.Hash(ref.Bucket, ref.Key)) {
 				d.totals.count(d.builder.Add(ref, o))
-				fetchedBytes++
+				addedKeys++
 			}
 		}
-		d.update(func(s *client.BackupJob) { s.Keys += fetchedBytes })
+		d.update(func(s *client.BackupJob) { s.Keys += addedKeys })
 		if err := cmp.Or(d.flush(ctx, archive.PartBytes), d.limiter.waitBulk(ctx, r.cost, r.bulk)); err != nil {
 			return err
 		}

@@ -41,7 +41,7 @@ func (s *Service) handleInventory(ctx context.Context, epoch uint64) (h holdings
 		if err != nil {
 			h.Hints = append(h.Hints, p)
 		}
-		if s.hasPartition(v.Placement(int(p))) {
+		if pl := v.Placement(int(p)); s.mayHaveKeys(pl) && s.hasPartition(pl) {
 			h.Rows = append(h.Rows, p)
 		}
 	}
@@ -52,6 +52,21 @@ func (s *Service) handleInventory(ctx context.Context, epoch uint64) (h holdings
 		return holdings{}, fmt.Errorf("%w: local epoch is %d, request has %d", replica.ErrStaleRing, localEpoch, epoch)
 	}
 	return h, nil
+}
+
+// mayHaveKeys reports whether this node is a replica of the partition or may still store keys of it, including
+// tombstones. It reads only the Merkle root, which is cached. An inventory calls it before [Service.hasPartition],
+// because searching the tables for an absent partition loads the large values of the neighboring partitions. After
+// a join, a job takes a new inventory whenever it finds that a former owner has dropped a partition, and all of its
+// steps wait meanwhile.
+//
+// The root cannot validate a read, because a drop removes the rows before it resets the root.
+func (s *Service) mayHaveKeys(pl ring.Placement) bool {
+	if pl.IsWriter(s.opts.Replica.Self()) {
+		return true
+	}
+	root, err := s.opts.Replica.Root(uint32(pl.Partition))
+	return root.Keys > 0 || err != nil
 }
 
 // hasPartition reports whether this node is a replica of the partition or still stores rows for it.
