@@ -401,16 +401,12 @@ func (r *ClaimOutcome) isAppliedOnce(op Tag, occurrences int) bool {
 // discarded. The result must be stored only as part of the same write as an increment. See the
 // package comment for the proof.
 func (r *ClaimOutcome) compact(o object.Object, nowMS int64) object.Object {
-	stored, _, _, _ := tallyOf(o, nowMS)
-	tallies := []tally{stored}
 	merged := o
 	for _, c := range r.Replicas {
-		t, _, _, _ := tallyOf(c, nowMS)
-		tallies = append(tallies, t)
 		merged = object.Merge(merged, c)
 	}
 	t, newest, _, _ := tallyOf(merged, nowMS)
-	if slices.ContainsFunc(tallies, t.reset) {
+	if t.lacksShareOf(o) || slices.ContainsFunc(r.Replicas, t.lacksShareOf) {
 		return o
 	}
 	finished := r.Finished
@@ -435,14 +431,28 @@ func withTally(o object.Object, newest object.Sibling, t tally) object.Object {
 	return o
 }
 
+// lacksShareOf reports whether t lacks all or part of a share that a sibling of o stores. It checks each
+// sibling separately, because [tallyOf] omits replaced and expired shares, and a later merge can make those
+// shares count again.
+func (t tally) lacksShareOf(o object.Object) bool {
+	return slices.ContainsFunc(o.Siblings, func(s object.Sibling) bool {
+		old, err := decodeTally(s.Value)
+		return err == nil && t.reset(old)
+	})
+}
+
 // reset reports whether the counter was reset between old and t, that is, whether a share of old is
-// missing from t or was recreated.
+// missing from t, was recreated, or has a shorter log in t. A log is shorter if a delete has removed
+// the share and a concurrent increment has brought back an older version of it.
 func (t tally) reset(old tally) bool {
 	return slices.ContainsFunc(old, func(s share) bool {
 		i, ok := slices.BinarySearchFunc(t, s, byActor)
-		return !ok || t[i].since != s.since
+		return !ok || t[i].since != s.since || t[i].logLength() < s.logLength()
 	})
 }
+
+// logLength returns the number of increments in the log of s, including the compacted increments.
+func (s *share) logLength() uint64 { return s.first + uint64(len(s.recent)) }
 
 // logPosition is the position of an increment in a tally: t[share].recent[at].
 type logPosition struct{ share, at int }

@@ -75,8 +75,11 @@ func TestCounterReset(t *testing.T) {
 
 // addAndCompact applies the n-th operation, and forgets the IDs of all earlier operations.
 func addAndCompact(r *replica, n int, delta int64) {
-	claim := ClaimOutcome{AppliedOnce: TrackedOperations(r.object, MaxRecent, 1)}
-	c, s, err := claim.Add(r.object, r.mint(), opOf(n), delta, 1)
+	addWithClaim(r, ClaimOutcome{AppliedOnce: TrackedOperations(r.object, MaxRecent, 1)}, opOf(n), delta)
+}
+
+func addWithClaim(r *replica, claim ClaimOutcome, op object.OpID, delta int64) {
+	c, s, err := claim.Add(r.object, r.mint(), op, delta, 1)
 	must(err)
 	must(r.update(c, s))
 }
@@ -367,6 +370,61 @@ func TestCompactDuringReset(t *testing.T) {
 	if n := len(TrackedOperations(compacted, 9, 3)); n != 0 {
 		t.Errorf("%d are remembered", n)
 	}
+}
+
+// Two nodes apply an increment of 100. After a delete, a new share replaces the share that holds the first run, but
+// a concurrent sibling still stores that share. If the second run were forgotten now, the first could count again.
+func TestCompactWhileASiblingHoldsAReplacedShare(t *testing.T) {
+	a, b := &replica{actor: 1}, &replica{actor: 2}
+	mustAdd(t, a, opOf(1), 100, 1)
+	addWithClaim(b, ClaimOutcome{InDoubt: true}, opOf(1), 100)
+	b.object = object.Merge(a.object, b.object)
+	deleteCounter(a, b.object.Vector)
+	mustAdd(t, b, object.OpID{}, 1, 1)
+	mustAdd(t, a, object.OpID{}, 1, 2)
+	b.object = object.Merge(a.object, b.object)
+	wantCount(t, b.object, 102)
+
+	// The first increment supersedes the sibling, so the second can forget the operation.
+	for _, want := range []int64{103, 104} {
+		addWithClaim(b, ClaimOutcome{Finished: []Tag{TagOf(opOf(1))}, Replicas: []object.Object{b.object}}, object.OpID{}, 1)
+		wantCount(t, b.object, want)
+	}
+	if ops := TrackedOperations(b.object, MaxRecent, 1); len(ops) != 0 {
+		t.Errorf("the counter still stores the operations %x", ops)
+	}
+}
+
+// Two nodes apply an increment of 100. A delete removes the first run, but an older version of its share survives
+// at b. The second run must not be forgotten, because a has missed the delete and can bring the first run back.
+func TestCompactWhileAMemberHoldsALongerShare(t *testing.T) {
+	a, b := &replica{actor: 1}, &replica{actor: 2}
+	mustAdd(t, a, object.OpID{}, 1, 1)
+	b.object = a.object
+	mustAdd(t, a, opOf(1), 100, 1)
+	addWithClaim(b, ClaimOutcome{InDoubt: true}, opOf(1), 100)
+	deleteCounter(b, a.object.Vector)
+	addWithClaim(b, ClaimOutcome{Finished: []Tag{TagOf(opOf(1))}, Replicas: []object.Object{a.object}}, object.OpID{}, 1)
+	mustAdd(t, a, object.OpID{}, 1, 1)
+	wantCount(t, object.Merge(a.object, b.object), 103)
+}
+
+// The first run of an increment of 100 has expired at c, and a has superseded it. The run counts again once c
+// receives a sibling whose lifetime overlaps it, so the second run must not be forgotten.
+func TestCompactWhileAMemberHoldsAnExpiredShare(t *testing.T) {
+	a, b, c := &replica{actor: 1}, &replica{actor: 2}, &replica{actor: 3}
+	mustAdd(t, c, opOf(1), 100, 1)
+	c.object.Siblings[0].ExpiresMS = 10
+	addWithClaim(b, ClaimOutcome{InDoubt: true}, opOf(1), 100)
+	a.object = c.object
+	mustAdd(t, a, object.OpID{}, 1, 20)
+	claim := ClaimOutcome{Finished: []Tag{TagOf(opOf(1))}, Replicas: []object.Object{b.object, c.object}}
+	superseded, s, err := claim.Add(a.object, a.mint(), object.OpID{}, 1, 20)
+	must(err)
+	must(a.update(superseded, s))
+	c.object = object.Merge(b.object, c.object)
+	mustAdd(t, c, object.OpID{}, 1, 20)
+	wantCount(t, object.Merge(a.object, c.object), 103)
 }
 
 // A share that began anew has nothing of what the old one had forgotten.

@@ -351,15 +351,10 @@ func TestRestoredMapCounterSurvivesARetractedIncrement(t *testing.T) {
 // in the share of a, so that share must accompany every later version of b's share.
 func TestRestoredCounterKeepsACompactedDuplicate(t *testing.T) {
 	a, b := &replica{actor: 1}, &replica{actor: 2}
-	addAtB := func(claim ClaimOutcome, op object.OpID, delta int64) {
-		c, s, err := claim.Add(b.object, b.mint(), op, delta, 1)
-		must(err)
-		must(b.update(c, s))
-	}
 	mustAdd(t, a, opOf(1), 100, 1)
-	addAtB(ClaimOutcome{InDoubt: true}, opOf(1), 100)
+	addWithClaim(b, ClaimOutcome{InDoubt: true}, opOf(1), 100)
 	saved := b.object
-	addAtB(ClaimOutcome{Finished: []Tag{TagOf(opOf(1))}, Replicas: []object.Object{a.object}}, object.OpID{}, 0)
+	addWithClaim(b, ClaimOutcome{Finished: []Tag{TagOf(opOf(1))}, Replicas: []object.Object{a.object}}, object.OpID{}, 0)
 	deleteCounter(a, b.object.Vector)
 	undeleted := restored(t, 1, Counter, a.object, saved)
 
