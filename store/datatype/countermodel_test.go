@@ -9,8 +9,7 @@ import (
 	"starling/store/object"
 )
 
-// heard is an object next to the operations that it ought to count, which are
-// those that its holder has heard of.
+// heard pairs an object with the operations in its causal history, each of which it must count once.
 type heard struct {
 	object object.Object
 	ops    map[int]bool
@@ -25,8 +24,8 @@ func (h heard) plus(o heard) heard {
 	return heard{object.Merge(h.object, o.object), ops}
 }
 
-// countNode is an owner. What it holds and its records are on disk; its tries end
-// with the process.
+// A countNode is an owner of the counter. Its object and records survive a restart, but its attempts do
+// not.
 type countNode struct {
 	*replica
 	id      [16]byte
@@ -38,12 +37,12 @@ type countNode struct {
 	away    bool
 }
 
-// countTry is a node's try to count an operation.
+// A countTry is one node's attempt to claim and apply an operation.
 type countTry struct {
 	op      int
 	claim   Claim
 	answers []ClaimReply
-	closed  map[int][2]int // by how many: sole, quiet
+	closed  map[int][2]int // for each operation, the number of AppliedOnce and of Finished replies
 	counted *heard
 	begunMS int64
 	yielded bool
@@ -54,7 +53,7 @@ type countRun struct {
 	*cluster
 	nodes    []*countNode
 	need     int
-	messages []heard // copies on their way, or kept by somebody, for any time
+	messages []heard // objects in transit or in hints, which may arrive at any time
 	deltas   []int64
 	firstMS  []int64 // when each operation was tried first
 	counted  map[int]bool
@@ -62,7 +61,7 @@ type countRun struct {
 	stats    countStats
 }
 
-// countStats tells whether the schedules come to what they are to test.
+// countStats counts the events that the schedules must produce for the test to be meaningful.
 type countStats struct{ twice, sole, compacted, retries, doubtful, yielded int }
 
 func newCountRun(seed uint64) *countRun {
@@ -76,7 +75,7 @@ func newCountRun(seed uint64) *countRun {
 	return r
 }
 
-// start begins a new process.
+// start simulates a start or restart of n, which aborts its attempts.
 func (r *countRun) start(n *countNode) {
 	n.life, n.tries, n.away = r.rand.Uint64(), map[int]*countTry{}, false
 }
@@ -84,18 +83,18 @@ func (r *countRun) start(n *countNode) {
 func (r *countRun) step() error {
 	r.nowMS += r.rand.Int64N(ApplyWithinMS / 200)
 	if r.rand.IntN(400) == 0 {
-		r.nowMS += r.rand.Int64N(3 * DedupWindowMS) // a night
+		r.nowMS += r.rand.Int64N(3 * DedupWindowMS) // Let the deduplication window pass.
 	}
 	n := r.nodes[r.rand.IntN(len(r.nodes))]
 	switch i := r.rand.IntN(40); {
 	case i == 0:
-		n.away = r.rand.IntN(3) == 0 // it stands still, or is cut off, or its process is gone
+		n.away = r.rand.IntN(3) == 0 // The node is paused, partitioned or down.
 	case i == 1:
 		n.away = false
 	case i == 2:
 		r.start(n)
 		if r.rand.IntN(2) == 0 {
-			n.actor, n.seq = r.newActor(), 0 // an unclean start that lost nothing
+			n.actor, n.seq = r.newActor(), 0 // After a crash, the node keeps its data but uses a new actor.
 		}
 	case i == 3:
 		r.prune(n)
@@ -122,7 +121,7 @@ func (r *countRun) step() error {
 	return r.check(n.held)
 }
 
-// try begins with a new operation, or with one that was tried before and may be known.
+// try starts an attempt at n, either for a new operation or as a retry of a recent operation.
 func (r *countRun) try(n *countNode) {
 	op := len(r.deltas) - 1 - r.rand.IntN(4)
 	if op < 0 || r.nowMS-r.firstMS[op] >= DedupWindowMS || r.rand.IntN(2) == 0 {
@@ -138,10 +137,10 @@ func (r *countRun) try(n *countNode) {
 	}
 }
 
-// goOn takes a try one step further: another owner answers, or it is decided.
+// goOn advances the attempt y by one step. Either another owner replies, or n acts on the replies so far.
 func (r *countRun) goOn(n *countNode, y *countTry) error {
 	if r.nowMS-y.begunMS > ApplyWithinMS {
-		delete(n.tries, y.op) // it would be too late
+		delete(n.tries, y.op) // The attempt has missed its deadline.
 		return nil
 	}
 	if m := r.nodes[r.rand.IntN(len(r.nodes))]; y.counted == nil && len(y.answers) < r.need && r.rand.IntN(20) > 0 || r.rand.IntN(4) == 0 {
@@ -173,7 +172,7 @@ func (r *countRun) goOn(n *countNode, y *countTry) error {
 	return nil
 }
 
-// answer is what an owner says to a try; the answer may get lost.
+// answer processes the claim of n's attempt y at the owner m. The reply may be lost.
 func (r *countRun) answer(m, n *countNode, y *countTry) {
 	idle := Claimant{m.id, m.life, m.last}
 	if other := m.tries[y.op]; other != nil && other != y {
@@ -204,7 +203,7 @@ func (r *countRun) answer(m, n *countNode, y *countTry) {
 		}
 	}
 	if r.rand.IntN(8) == 0 {
-		return // lost
+		return // The reply is lost.
 	}
 	if known {
 		held := m.held
@@ -213,7 +212,7 @@ func (r *countRun) answer(m, n *countNode, y *countTry) {
 	y.answers, y.closed = append(y.answers, ClaimReply{m.id, others, idle}), closed
 }
 
-// count has a node count what it has claimed, and forget what it may.
+// count applies the operation that n has claimed, and compacts the operations that a quorum has closed.
 func (r *countRun) count(n *countNode, y *countTry) error {
 	run, on := ClaimOutcome{InDoubt: len(y.claim.InDoubt) > 0}, heard{}
 	for op, votes := range y.closed {
@@ -244,7 +243,7 @@ func (r *countRun) count(n *countNode, y *countTry) error {
 	return r.check(n.held)
 }
 
-// write counts an operation at a node, which hears of others with that.
+// write applies an operation at n, and adds on.ops to the operations that n is expected to count.
 func (r *countRun) write(n *countNode, run ClaimOutcome, op int, on heard) {
 	n.replica.object = n.held.object
 	c, s, err := run.Add(n.held.object, n.mint(), opOf(op), r.deltas[op], r.nowMS)
@@ -255,7 +254,7 @@ func (r *countRun) write(n *countNode, run ClaimOutcome, op int, on heard) {
 	n.held = heard{n.replica.object, n.held.plus(on).ops}
 }
 
-// prune forgets records as an owner does.
+// prune deletes the stale records of n.
 func (r *countRun) prune(n *countNode) {
 	maps.DeleteFunc(n.records, func(op int, rec Record) bool {
 		_, remembered := OperationLookup(n.held.object, r.nowMS)(TagOf(opOf(op)))
@@ -263,7 +262,7 @@ func (r *countRun) prune(n *countNode) {
 	})
 }
 
-// check holds the count of what is held against what was heard of.
+// check verifies that the count of h.object is the sum of the operations in h.ops.
 func (r *countRun) check(h heard) error {
 	want := int64(0)
 	for i := range h.ops {
@@ -285,7 +284,7 @@ func (r *countRun) check(h heard) error {
 	return nil
 }
 
-// converge merges what all hold, in two orders.
+// converge merges the objects of all nodes in two random orders, and checks both results.
 func (r *countRun) converge() error {
 	for range 2 {
 		var all heard
@@ -302,10 +301,9 @@ func (r *countRun) converge() error {
 	return nil
 }
 
-// Each owner, each message and each merge of them counts what it has heard of,
-// each operation once: with retries wherever and at the same time, answers that are
-// lost, copies that are late and doubled, processes that end in the middle, members that
-// are away for a night with what they alone have, and operations forgotten all the while.
+// Every replica, and every merge of replicas and messages, must count each operation in its history exactly
+// once. The schedules include concurrent retries at any node, lost replies, delayed and duplicated
+// messages, restarts, long outages of nodes that hold unreplicated increments, and compaction.
 func TestCounterCountsEachOperationOnce(t *testing.T) {
 	var all countStats
 	lopsided := func() bool {
@@ -317,7 +315,7 @@ func TestCounterCountsEachOperationOnce(t *testing.T) {
 			if err := r.step(); err != nil {
 				return err
 			}
-			if r.rand.IntN(8) == 0 && len(r.messages) > 0 { // a reader merges what some hold
+			if r.rand.IntN(8) == 0 && len(r.messages) > 0 { // A read merges two replicas and a message.
 				a, b := r.nodes[r.rand.IntN(len(r.nodes))], r.nodes[r.rand.IntN(len(r.nodes))]
 				if err := r.check(a.held.plus(b.held).plus(r.messages[r.rand.IntN(len(r.messages))])); err != nil {
 					return fmt.Errorf("a read: %w", err)
@@ -333,7 +331,7 @@ func TestCounterCountsEachOperationOnce(t *testing.T) {
 		return r.converge()
 	}
 	forSeeds(t, *runsFlag, check)
-	for range 9 { // some things happen in few schedules only, and then often
+	for range 9 { // Some events occur in only a few schedules, so run more schedules if necessary.
 		if *runsFlag >= 60 && lopsided() {
 			forSeeds(t, *runsFlag, check)
 		}

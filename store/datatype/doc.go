@@ -206,8 +206,8 @@
 // concurrent delete.
 //
 // In a bucket that is linked with another cluster, the owners have no claimants for the operations
-// of the other site. They must not take those for sole, so each site forgets only its own operations.
-// linked.go replaces condition (0) for the members of the other site.
+// of the other site. They cannot tell whether such an operation is sole, so each site forgets only
+// its own operations. linked.go replaces condition (0) for the members of the other site.
 //
 // # Limits and clocks
 //

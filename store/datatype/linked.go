@@ -10,7 +10,7 @@ import (
 // cluster, reading all members shows whether a deleted run can still come back; see condition (0) in the
 // package documentation. The members of a linked cluster cannot be read, and a concurrent increment there may
 // bring back a run that was deleted here. In a linked bucket, an operation is therefore kept for as long as
-// one of its runs may have been deleted. This file decides that.
+// one of its runs may have been deleted. The functions in this file identify those operations.
 
 // resetMarginMS bounds the time between two runs of one operation, plus the difference between the clocks of
 // two sites. A retry is recognized for only [DedupWindowMS], so the bound is generous.
