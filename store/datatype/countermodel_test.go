@@ -143,6 +143,12 @@ func (r *countRun) goOn(n *countNode, y *countTry) error {
 		delete(n.tries, y.op) // The attempt has missed its deadline.
 		return nil
 	}
+	if len(y.answers) == 0 {
+		// Like the coordinator, n starts each round with its own reply. The other owners cannot tell whether
+		// an earlier attempt by n has applied the operation.
+		r.answer(n, n, y)
+		return nil
+	}
 	if m := r.nodes[r.rand.IntN(len(r.nodes))]; y.counted == nil && len(y.answers) < r.need && r.rand.IntN(20) > 0 || r.rand.IntN(4) == 0 {
 		cut := m != n && (m.away || n.away)
 		if !cut && !slices.ContainsFunc(y.answers, func(a ClaimReply) bool { return a.From == m.id }) {
