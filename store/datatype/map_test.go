@@ -647,3 +647,23 @@ func FuzzDecodeMap(f *testing.F) {
 		}
 	})
 }
+
+// Replicas b and c both apply an increment of 100. The map expires at c, but c's attempt counts again once c learns
+// that b has renewed the map. Replica a must therefore keep the increment's ID, although c appears to be empty.
+func TestMapCompactWhileAMemberHoldsAnExpiredShare(t *testing.T) {
+	base := newMapReplica(t)
+	a, b, c := base.fork(1), base.fork(2), base.fork(3)
+	retried := keyed(1, "increment /n 100")
+	c.apply(retried, ClaimOutcome{}).object.Siblings[0].ExpiresMS = 60_000
+	b.apply(retried, ClaimOutcome{InDoubt: true}).object.Siblings[0].ExpiresMS = 60_000
+	a.merge(c)
+
+	*base.nowMS = 50_000
+	b.do("increment /n 1").object.Siblings[0].ExpiresMS = 110_000
+
+	*base.nowMS = 70_000
+	a.do("increment /n 1").merge(b).do("increment /n 1")
+	a.apply(keyed(2, "increment /n 1"), ClaimOutcome{Finished: []Tag{TagOf(retried.ID)}, Replicas: []object.Object{a.object, b.object, c.object}})
+	c.merge(b).do("increment /n 1")
+	a.merge(c).want(`{"n":105}`)
+}

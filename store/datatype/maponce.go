@@ -201,6 +201,18 @@ func (s *mapState) forget(claim *ClaimOutcome, nowMS int64) {
 	for _, o := range claim.Replicas {
 		state := readMap(o, nowMS).mapState
 		replicas = append(replicas, &state.root)
+		if len(o.Siblings) == 1 && !o.Siblings[0].Expired(nowMS) {
+			continue
+		}
+		// readMap omits expired and replaced shares, but a later merge can make them count again.
+		for _, sib := range o.Siblings {
+			if sib.ContentType != mapStateType {
+				continue
+			}
+			if stored, err := decodeMap(sib.Value); err == nil {
+				replicas = append(replicas, &stored.root)
+			}
+		}
 	}
 	s.log = slices.DeleteFunc(s.log, func(e mapEntry) bool {
 		return slices.Contains(claim.AppliedOnce, e.op) || len(replicas) > 0 && slices.Contains(claim.Finished, e.op)
@@ -208,7 +220,7 @@ func (s *mapState) forget(claim *ClaimOutcome, nowMS int64) {
 	s.root.forget(claim, replicas)
 }
 
-// forget compacts the tallies at and below f. replicas holds every member's version of f, or is
+// forget compacts the tallies at and below f. replicas holds every member's versions of f, or is
 // empty if the members were not read.
 func (f *mapField) forget(claim *ClaimOutcome, replicas []*mapField) {
 	for i, e := range f.entries {
