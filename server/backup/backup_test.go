@@ -196,8 +196,7 @@ func TestBackupIncludesWritesThatMove(t *testing.T) {
 	})
 }
 
-// An inventory consults a former owner's Merkle root before it searches the tables. The difference shows after a
-// purge, which empties the root but leaves rows in the tables.
+// An inventory omits a former owner whose Merkle root is empty, and does not search its tables.
 func TestInventoryOmitsFormerOwnersWithoutKeys(t *testing.T) {
 	inWorld(t, func(w *world) {
 		const formerOwner = 3
@@ -213,6 +212,12 @@ func TestInventoryOmitsFormerOwnersWithoutKeys(t *testing.T) {
 		w.hold(ref, tombstone, formerOwner)
 		expect("a former owner with a tombstone", formerOwner, 0)
 
+		disk := w.Nodes[slices.Index(w.IDs, w.id(formerOwner))].Store
+		disk.Fail(store.ErrCorrupt, store.CallRoot)
+		expect("a former owner whose root is damaged", formerOwner, 0)
+		disk.Before(store.CallRoot, nil)
+
+		disk.Before(store.CallScan, func(object.Ref) error { t.Error("the inventory searched the tables"); return nil })
 		_, _, err := w.store(formerOwner).Purge(ref, tombstone.Hash(ref.Bucket, ref.Key))
 		w.must(nil, err)
 		expect("a former owner after a purge", formerOwner)

@@ -56,11 +56,12 @@ func (s *Service) handleInventory(ctx context.Context, epoch uint64) (h holdings
 
 // mayHaveKeys reports whether this node is a replica of the partition or may still store keys of it, including
 // tombstones. It reads only the Merkle root, which is cached. An inventory calls it before [Service.hasPartition],
-// because searching the tables for an absent partition loads the large values of the neighboring partitions. After
-// a join, a job takes a new inventory whenever it finds that a former owner has dropped a partition, and all of its
-// steps wait meanwhile.
+// because searching the tables for an absent partition loads the large values of the neighboring partitions.
+// Inventories must be fast, because they block all steps of a job, and a job takes a new inventory whenever it finds
+// that a former owner has dropped a partition.
 //
-// The root cannot validate a read, because a drop removes the rows before it resets the root.
+// Reads must still call hasPartition. A drop deletes the rows before it resets the root, so a read that checked only
+// the root could report dropped keys as absent.
 func (s *Service) mayHaveKeys(pl ring.Placement) bool {
 	if pl.IsWriter(s.opts.Replica.Self()) {
 		return true

@@ -34,9 +34,10 @@ const (
 	fullPressure = 1024
 )
 
-// holdings is the response to an inventory request. It lists the partitions for which a member stores
-// hints and rows, in ascending order.
+// holdings is the response to an inventory request. Partitions are listed in ascending order.
 type holdings struct {
+	// Hints lists the partitions for which the member stores hints. Rows lists the partitions that it
+	// replicates or may still store keys of.
 	Hints, Rows []uint32
 	// LostKeys lists keys that the member has lost to disk damage. LostPartitions lists the
 	// partitions in which it may have lost other keys.

@@ -8,8 +8,8 @@ import (
 	"starling/store/object"
 )
 
-// A compactionModel runs a random schedule of increments, retries, deletes and full compactions of one counter.
-// It uses the replicas and the invariants of [restoreModel].
+// A compactionModel runs a random schedule of increments, retries, deletes and compactions of one counter. Its
+// compactions read every replica. It uses the replicas and the invariants of [restoreModel].
 type compactionModel struct {
 	restoreModel
 	// appliedOnce and finished hold the operations that a quorum has closed. See [ClaimOutcome].

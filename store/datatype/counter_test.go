@@ -396,7 +396,7 @@ func TestCompactWhileASiblingHoldsAReplacedShare(t *testing.T) {
 }
 
 // Two nodes apply an increment of 100. A delete removes the first run, but an older version of its share survives
-// at b. The second run must not be forgotten, because a has missed the delete and can bring the first run back.
+// at b. The second run must not be forgotten, because replica a has missed the delete and can bring the first run back.
 func TestCompactWhileAMemberHoldsALongerShare(t *testing.T) {
 	a, b := &replica{actor: 1}, &replica{actor: 2}
 	mustAdd(t, a, object.OpID{}, 1, 1)
@@ -409,7 +409,7 @@ func TestCompactWhileAMemberHoldsALongerShare(t *testing.T) {
 	wantCount(t, object.Merge(a.object, b.object), 103)
 }
 
-// The first run of an increment of 100 has expired at c, and a has superseded it. The run counts again once c
+// The first run of an increment of 100 has expired at c, and replica a has superseded it. The run counts again once c
 // receives a sibling whose lifetime overlaps it, so the second run must not be forgotten.
 func TestCompactWhileAMemberHoldsAnExpiredShare(t *testing.T) {
 	a, b, c := &replica{actor: 1}, &replica{actor: 2}, &replica{actor: 3}

@@ -220,7 +220,7 @@ func (r *countRun) answer(m, n *countNode, y *countTry) {
 
 // count applies the operation that n has claimed, and compacts the operations that a quorum has closed.
 func (r *countRun) count(n *countNode, y *countTry) error {
-	run, on := ClaimOutcome{InDoubt: len(y.claim.InDoubt) > 0}, heard{}
+	run, merged := ClaimOutcome{InDoubt: len(y.claim.InDoubt) > 0}, heard{}
 	for op, votes := range y.closed {
 		switch tag := TagOf(opOf(op)); {
 		case votes[0] >= r.need:
@@ -236,28 +236,28 @@ func (r *countRun) count(n *countNode, y *countTry) error {
 	if len(run.Finished) > 0 && !slices.ContainsFunc(r.nodes, func(n *countNode) bool { return n.away }) {
 		for _, m := range r.nodes {
 			run.Replicas = append(run.Replicas, m.held.object)
-			on = on.plus(m.held)
+			merged = merged.plus(m.held)
 		}
 		if run.compact(n.held.object, r.nowMS).Equal(n.held.object) {
-			on = heard{}
+			merged = heard{}
 		} else {
 			r.stats.compacted++
 		}
 	}
 	r.counted[y.op] = true
-	r.write(n, run, y.op, on.plus(heard{ops: map[int]bool{y.op: true}}))
+	r.write(n, run, y.op, merged.plus(heard{ops: map[int]bool{y.op: true}}))
 	return r.check(n.held)
 }
 
-// write applies an operation at n, and adds on.ops to the operations that n is expected to count.
-func (r *countRun) write(n *countNode, run ClaimOutcome, op int, on heard) {
+// write applies an operation at n, and adds merged.ops to the operations that n is expected to count.
+func (r *countRun) write(n *countNode, run ClaimOutcome, op int, merged heard) {
 	n.replica.object = n.held.object
 	c, s, err := run.Add(n.held.object, n.mint(), opOf(op), r.deltas[op], r.nowMS)
 	if err == nil {
 		err = n.update(c, s)
 	}
 	must(err)
-	n.held = heard{n.replica.object, n.held.plus(on).ops}
+	n.held = heard{n.replica.object, n.held.plus(merged).ops}
 }
 
 // prune deletes the stale records of n.

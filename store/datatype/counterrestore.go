@@ -91,7 +91,7 @@ func (t tally) correction() *share {
 // hasDependentShare reports whether the sum of some share is right only together with the other shares of t, so
 // that a merge must not drop any of them. That is true of a correction. It is also true once an increment in doubt
 // has been compacted, because that increment then counts in only one of the shares that have applied it.
-// Increments in doubt are stored in even lanes, and first is positive once a share has been compacted.
+// A share holds increments in doubt if s.lane is even, and has been compacted if s.first is positive.
 func (t tally) hasDependentShare() bool {
 	return slices.ContainsFunc(t, func(s share) bool { return s.actor == correctionActor || s.lane%2 == 0 && s.first > 0 })
 }

@@ -165,9 +165,9 @@
 // To forget an operation x that is in doubt, a node reads the key's object from all members. Let M
 // be the merge of these objects. The node may forget x if three conditions hold:
 //
-//	(0) No sibling at any member has a share that is missing from M, or that has a
-//	    different since or a shorter log in M. Otherwise a delete or an expiry has
-//	    removed runs from M that this sibling may yet bring back.
+//	(0) M contains every share of every sibling at every member, with the same since
+//	    and a log that is at least as long. Otherwise a sibling could bring back
+//	    runs that a delete or an expiry has removed from M.
 //	(1) A quorum of the owners has closed x. Each of these owners that recorded
 //	    several claimants closed x at least ApplyWithinMS before the first object
 //	    was read.
