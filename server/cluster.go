@@ -62,6 +62,10 @@ func (n *Node) enterCluster(ctx context.Context) (*gossip.Gossip, error) {
 	if err != nil {
 		return nil, err
 	}
+	if n.mustAwaitSecondMember(g.Map()) {
+		n.log.Info("not serving clients yet", "why", errNeedsSecondMember)
+		n.needsSecondMember.Store(true)
+	}
 	n.gossip.Store(g)
 	if call, ok := n.misdirected.within(n.quietTime); ok && n.canAbandon(g.Map()) {
 		n.abandonCluster(call) // the call arrived while the cluster was being created
@@ -453,6 +457,10 @@ func (n *Node) applyLocked() error {
 		n.exchanger.Kick()
 		n.watcher.Kick()
 	}
+	if len(m.Members) > 1 {
+		// The view that was installed above sends every write to a second node as well.
+		n.needsSecondMember.Store(false)
+	}
 	return nil
 }
 
@@ -564,7 +572,7 @@ type cluster struct{ n *Node }
 
 // Map returns the cluster map, or a zero map if the node is not serving a cluster.
 func (c cluster) Map() state.Map {
-	if g := c.n.gossip.Load(); g != nil && !c.n.clusterAbandoned.Load() {
+	if g := c.n.gossip.Load(); g != nil && c.n.mayServeClients() {
 		return g.Map()
 	}
 	return state.Map{}
@@ -572,7 +580,7 @@ func (c cluster) Map() state.Map {
 
 // View returns the current placement, or nil if the node is not serving a cluster.
 func (c cluster) View() *ring.View {
-	if c.n.clusterAbandoned.Load() {
+	if c.n.gossip.Load() == nil || !c.n.mayServeClients() {
 		return nil
 	}
 	return c.n.local.View()

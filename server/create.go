@@ -42,6 +42,9 @@ const (
 	misdirectedLogInterval = time.Minute
 )
 
+var errNeedsSecondMember = errors.New("the node is waiting for a second node of its join list, so that writes are replicated; " +
+	"if this lasts, check the logs of the other nodes, or restart this node without --join to run a cluster of one")
+
 // misdirectedCalls tracks calls from other clusters that expected one of their members at this
 // address.
 type misdirectedCalls struct {
@@ -75,6 +78,9 @@ func (n *Node) checkJoined() error {
 	if g := n.gossip.Load(); g != nil && !n.clusterAbandoned.Load() {
 		if !g.Admitted() {
 			return errors.New("the node is joining, but has not reached any active member at its RPC address yet; if this lasts, check that it shares a network with the advertised addresses of the members")
+		}
+		if n.needsSecondMember.Load() {
+			return errNeedsSecondMember
 		}
 		return nil
 	}
@@ -138,9 +144,24 @@ func (n *Node) canAbandon(m state.Map) bool {
 	if len(m.Members) > 1 {
 		return false
 	}
-	if !n.created.IsZero() && time.Since(n.created) < newClusterAge {
-		return true
-	}
+	return !n.created.IsZero() && time.Since(n.created) < newClusterAge || n.isEmpty(m)
+}
+
+// mustAwaitSecondMember reports whether this node must reject clients until another node has joined.
+// A cluster starts with one member, and quorums are computed from the members that exist. Without
+// the wait, a cluster that is configured for several nodes would acknowledge its first writes with
+// one replica. The cluster stays empty during the wait, so the wait continues after a restart.
+func (n *Node) mustAwaitSecondMember(m state.Map) bool {
+	return len(n.cfg.Join) > 1 && len(m.Members) == 1 && n.isEmpty(m)
+}
+
+// mayServeClients reports whether clients may use this node's cluster, once the node has one.
+func (n *Node) mayServeClients() bool {
+	return !n.clusterAbandoned.Load() && !n.needsSecondMember.Load()
+}
+
+// isEmpty reports whether m declares no buckets and this node stores no keys.
+func (n *Node) isEmpty(m state.Map) bool {
 	if len(m.Buckets) > 0 {
 		return false
 	}

@@ -2,6 +2,7 @@ package server
 
 import (
 	"context"
+	"fmt"
 	"log/slog"
 	"net"
 	"strings"
@@ -192,6 +193,60 @@ func TestNodesWithOneJoinListFormOneCluster(t *testing.T) {
 	if got := nodes[0].gossip.Load().Map().Settings.Cluster; got != cluster {
 		t.Errorf("cluster %x, want %x", got, cluster)
 	}
+}
+
+// A node that creates a cluster for a join list must not acknowledge a write before another node
+// has joined, because the write would have only one replica.
+func TestFirstNodeOfJoinListWaitsForSecondMember(t *testing.T) {
+	t.Parallel()
+	addrs, dirs := freeAddrs(t, 2), []string{t.TempDir(), t.TempDir()}
+	start := func(i int, env ...string) *proc {
+		return launch(t, dirs[i], fmt.Sprint("n", i+1), append(env, "STARLING_RPC="+addrs[i], "STARLING_JOIN="+strings.Join(addrs, ","))...)
+	}
+	// The settings conflict, so one node creates the cluster and the other node fails to join it.
+	nodes := []*proc{start(0, "STARLING_PARTITIONS=16"), start(1, "STARLING_PARTITIONS=32")}
+	first, second := 0, 1
+	if nodes[1].ID().Compare(nodes[0].ID()) < 0 {
+		first, second = 1, 0
+	}
+	wantAll(t, nodes[second].ended(), "partitions")
+
+	wantWaiting := func(n *proc) {
+		t.Helper()
+		waittest.Eventually(t, "the first node to load its cluster map", n.isPlaced)
+		for _, r := range [][3]string{
+			{"PUT", "/v1/buckets/b/keys/k", "v"}, {"PUT", "/v1/buckets/b", `{"conflicts":"lww"}`}, {"GET", "/readyz", ""},
+		} {
+			if status, body := n.request(r[0], r[1], r[2]); status != 503 || !strings.Contains(body, "waiting for a second node") {
+				t.Fatalf("%s %s returned %d %s, want 503 with the reason", r[0], r[1], status, body)
+			}
+		}
+	}
+	wantWaiting(nodes[first])
+	nodes[first].shut()
+	n := start(first)
+	wantWaiting(n)
+
+	start(second)
+	waittest.Eventually(t, "a write to succeed", func() bool {
+		status, _ := n.request("PUT", "/v1/buckets/b/keys/k", "v")
+		return status/100 == 2
+	})
+}
+
+// A single node that is in use keeps serving when its join list is extended before the other nodes
+// are started.
+func TestSingleNodeWithDataDoesNotWaitForJoinList(t *testing.T) {
+	t.Parallel()
+	dir := t.TempDir()
+	n := launch(t, dir, "n1", "STARLING_PARTITIONS=16")
+	waittest.Eventually(t, "the node to be ready", n.ready)
+	if status, body := n.request("PUT", "/v1/buckets/b/keys/k", "v"); status/100 != 2 {
+		t.Fatalf("the write returned %d %s", status, body)
+	}
+	n.shut()
+	n = launch(t, dir, "n1", "STARLING_JOIN=127.0.0.1:2,127.0.0.1:3")
+	waittest.Eventually(t, "the restarted node to be ready", n.ready)
 }
 
 func TestLoopbackIsNotAdvertisedToRemotePeers(t *testing.T) {

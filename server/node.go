@@ -128,6 +128,9 @@ type Node struct {
 	created                     time.Time
 	misdirected                 misdirectedCalls
 	quietTime                   time.Duration
+	// needsSecondMember is set while the node rejects clients because no other node has joined its
+	// new cluster; see mustAwaitSecondMember. It is set before gossip is, and never afterwards.
+	needsSecondMember atomic.Bool
 	// chosenIP is the IP address of the advertised addresses that the node chooses itself. After
 	// startup, only followAddress uses it. lostAddresses is the value of diagnosis.Sample.LostAddresses.
 	chosenIP      netip.Addr
