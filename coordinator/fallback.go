@@ -5,7 +5,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"slices"
 	"sync"
 	"time"
 
@@ -43,7 +42,8 @@ const maxFallbacks = 8
 func (c *Coordinator) selectFallbacks(v *ring.View, pl ring.Placement, newHint bool) []ring.NodeID {
 	var nodes []ring.NodeID
 	for id := range v.Fallbacks(pl.Partition) {
-		if id == c.self || slices.Contains(pl.Outgoing, id) || newHint && v.IsDraining(id) || !c.isUsable(id) {
+		// v may be newer than pl, so it can list a node that has already voted as a replica.
+		if id == c.self || pl.IsWriter(id) || newHint && v.IsDraining(id) || !c.isUsable(id) {
 			continue
 		}
 		if nodes = append(nodes, id); len(nodes) == maxFallbacks {

@@ -204,3 +204,49 @@ func TestRequestsSurviveRepeatedRingChanges(t *testing.T) {
 		during(func() { h.c.wantValues(self, GetRequest{Key: "k", Consistency: Consistency{R: 3}}, "v") })
 	})
 }
+
+// A pending or outgoing replica that reaches no owner stores a put twice, as a hint and in its
+// replica. Both are on one disk, so they must count as one vote.
+func TestReplicaThatCoordinatesAsFallbackVotesOnce(t *testing.T) {
+	for _, role := range []string{"pending", "outgoing"} {
+		for fallbacks := range 3 {
+			t.Run(fmt.Sprintf("%s with %d fallbacks", role, fallbacks), func(t *testing.T) {
+				synctest.Test(t, func(t *testing.T) {
+					c, r := newSloppyCluster(t, 4+fallbacks), ringOf(t, 4+fallbacks)
+					owners, former := c.owners("k"), c.others("k")[0]
+					c.latest = ringtest.NewView(r, func(id ring.NodeID, _ int) bool {
+						return id == former || slices.Contains(owners[1:], id) || id == owners[0] && role == "outgoing"
+					})
+					c.SetView(c.latest)
+					pl := c.placement("k")
+					for _, id := range pl.Owners {
+						c.setFault(id, refused)
+					}
+					self := slices.Concat(pl.Pending, pl.Outgoing)[0]
+					// The put needs three nodes. It is repeated because the coordinator takes a
+					// different path once it has marked the owners as down.
+					for range 20 {
+						res, err := c.put(self, putReq("k", "v", Consistency{}))
+						if reachable := 1 + fallbacks; (err == nil) != (reachable >= 3) {
+							t.Fatalf("with %d reachable nodes, the put returned %+v, %v", reachable, res, err)
+						}
+					}
+				})
+			})
+		}
+	}
+}
+
+// The ring can change between the start of a request and its choice of fallbacks. A former owner
+// may have voted as a replica by then, and must not vote again as a fallback.
+func TestFallbacksExcludeReplicasOfOlderPlacement(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c, old := newSloppyCluster(t, 5), settledView(t, 3)
+		for p := range testPartitions {
+			pl := old.Placement(p)
+			if got := c.nodes[c.IDs[0]].selectFallbacks(c.latest, pl, true); slices.ContainsFunc(got, pl.IsWriter) {
+				t.Fatalf("partition %d: the fallbacks %v include one of the owners %v", p, got, pl.Owners)
+			}
+		}
+	})
+}
