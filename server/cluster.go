@@ -458,7 +458,8 @@ func (n *Node) applyLocked() error {
 		n.watcher.Kick()
 	}
 	if len(m.Members) > 1 {
-		// The view that was installed above sends every write to a second node as well.
+		// Clear the flag only after installing the view, so that the first write is also sent to
+		// the second member.
 		n.needsSecondMember.Store(false)
 	}
 	return nil
@@ -572,15 +573,15 @@ type cluster struct{ n *Node }
 
 // Map returns the cluster map, or a zero map if the node is not serving a cluster.
 func (c cluster) Map() state.Map {
-	if g := c.n.gossip.Load(); g != nil && c.n.mayServeClients() {
-		return g.Map()
+	if c.n.mayServeClients() {
+		return c.n.gossip.Load().Map()
 	}
 	return state.Map{}
 }
 
 // View returns the current placement, or nil if the node is not serving a cluster.
 func (c cluster) View() *ring.View {
-	if c.n.gossip.Load() == nil || !c.n.mayServeClients() {
+	if !c.n.mayServeClients() {
 		return nil
 	}
 	return c.n.local.View()

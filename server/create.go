@@ -42,8 +42,8 @@ const (
 	misdirectedLogInterval = time.Minute
 )
 
-var errNeedsSecondMember = errors.New("the node is waiting for a second node of its join list, so that writes are replicated; " +
-	"if this lasts, check the logs of the other nodes, or restart this node without --join to run a cluster of one")
+var errNeedsSecondMember = errors.New("the node has created a cluster and is waiting for a second node to join, so that writes are replicated; " +
+	"if this persists, check that the other nodes are running and read their logs, or remove the join setting and restart this node to run a single-node cluster")
 
 // misdirectedCalls tracks calls from other clusters that expected one of their members at this
 // address.
@@ -150,14 +150,19 @@ func (n *Node) canAbandon(m state.Map) bool {
 // mustAwaitSecondMember reports whether this node must reject clients until another node has joined.
 // A cluster starts with one member, and quorums are computed from the members that exist. Without
 // the wait, a cluster that is configured for several nodes would acknowledge its first writes with
-// one replica. The cluster stays empty during the wait, so the wait continues after a restart.
+// one replica.
+//
+// A node that already has data keeps serving. A waiting node accepts no writes, so it waits again
+// after a restart. m.Members includes removed members, so a cluster that has shrunk to one node
+// does not wait.
 func (n *Node) mustAwaitSecondMember(m state.Map) bool {
-	return len(n.cfg.Join) > 1 && len(m.Members) == 1 && n.isEmpty(m)
+	return len(n.cfg.Join) > 1 && m.Settings.Replicas > 1 && len(m.Members) == 1 && n.isEmpty(m)
 }
 
-// mayServeClients reports whether clients may use this node's cluster, once the node has one.
+// mayServeClients reports whether this node has a cluster that is neither abandoned nor waiting for
+// a second member.
 func (n *Node) mayServeClients() bool {
-	return !n.clusterAbandoned.Load() && !n.needsSecondMember.Load()
+	return n.gossip.Load() != nil && !n.clusterAbandoned.Load() && !n.needsSecondMember.Load()
 }
 
 // isEmpty reports whether m declares no buckets and this node stores no keys.

@@ -129,7 +129,8 @@ type Node struct {
 	misdirected                 misdirectedCalls
 	quietTime                   time.Duration
 	// needsSecondMember is set while the node rejects clients because no other node has joined its
-	// new cluster; see mustAwaitSecondMember. It is set before gossip is, and never afterwards.
+	// new cluster; see mustAwaitSecondMember. enterCluster sets it before storing n.gossip, so no
+	// request can bypass the wait. Once cleared, it stays false.
 	needsSecondMember atomic.Bool
 	// chosenIP is the IP address of the advertised addresses that the node chooses itself. After
 	// startup, only followAddress uses it. lostAddresses is the value of diagnosis.Sample.LostAddresses.

@@ -170,9 +170,9 @@ func (s *Server) admitKey(q *keyRequest, u *url.URL) (p *problem) {
 }
 
 func (s *Server) notReady(o op) *problem {
-	detail := "This node has not joined its cluster yet."
+	detail := "This node is not serving clients yet."
 	if err := s.opts.Ready(); err != nil {
-		detail = "This node has not joined its cluster yet: " + errorTextWithin(err, maxReasonBytes) + "."
+		detail = "This node is not serving clients yet: " + errorTextWithin(err, maxReasonBytes) + "."
 	}
 	return rejection(&kindNotReady, o, detail+" Try another node, or try again later.")
 }

@@ -33,7 +33,7 @@ type database struct {
 func (c *conn) database(number int) (database, error) {
 	view := c.opts.Cluster.View()
 	if view == nil {
-		return database{}, tryAgainError("this node has not joined its cluster yet")
+		return database{}, tryAgainError(`this node is not serving clients yet; "starling status" shows why`)
 	}
 	return database{
 		layout: c.layouts[number], c: c, ctx: c.ctx, registry: c.opts.Cluster.Map().Buckets,

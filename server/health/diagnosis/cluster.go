@@ -15,9 +15,9 @@ import (
 )
 
 func (j *evaluation) reportNotJoined(name string) {
-	j.addFinding(nodeNotReady, name, "%s has not joined a cluster: %s.", name, j.WaitReason).
+	j.addFinding(nodeNotReady, name, "%s is not serving clients yet: %s.", name, j.WaitReason).
 		withImpact("It responds to all key requests with 503.").
-		withStep("If this persists, check its join addresses and its log.", "")
+		withStep("If this persists, check its join addresses, its log, and the logs of the nodes at those addresses.", "")
 }
 
 // checkIsolation reports whether this node cannot reach any other member, and adds a finding if so.
