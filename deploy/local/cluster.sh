@@ -233,11 +233,14 @@ require_free_ports() { # I
 
 # is_ready requests /readyz without curl, which may not be installed. It leaves the response in
 # $response.
-is_ready() { # I
+is_ready() { responds_ok $((base + 10 * $1)) /readyz; } # I
+
+# responds_ok succeeds if a GET request returns status 200. It stores the response in $response.
+responds_ok() { # PORT PATH
   response=''
   {
-    exec 3<>"/dev/tcp/127.0.0.1/$((base + 10 * $1))" || return 1
-    printf 'GET /readyz HTTP/1.0\r\nHost: 127.0.0.1\r\n\r\n' >&3
+    exec 3<>"/dev/tcp/127.0.0.1/$1" || return 1
+    printf 'GET %s HTTP/1.0\r\nHost: 127.0.0.1\r\n\r\n' "$2" >&3
     IFS= read -r -t 2 -d '' response <&3 || true # read fails at EOF, which is expected
     exec 3>&-
   } 2>/dev/null
@@ -417,7 +420,8 @@ start_monitoring() {
     printf '%s\n' $! >"$monitoring/pid"
   )
   pid=$(cat "$monitoring/pid")
-  until is_listening "$(monitoring_port)"; do
+  # Prometheus opens its port first, and responds to queries with 503 until its storage is ready.
+  until responds_ok "$(monitoring_port)" /-/ready; do
     if ! kill -0 "$pid" 2>/dev/null || [ $SECONDS -ge $deadline ]; then
       tail -n 5 "$monitoring/log" >&2
       fail "prometheus is not responding: see $monitoring/log"
