@@ -9,6 +9,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"starling/internal/clustertest"
 	"starling/ring"
 	"starling/store"
 	"starling/store/bucket"
@@ -48,6 +49,55 @@ func (c *cluster) wantCell(at ring.NodeID, want string) {
 	synctest.Wait()
 	if got, _ := c.show(at, datatype.Redis, GetRequest{Key: "k"}); got != want {
 		c.t.Errorf("the key holds %q, want %q", got, want)
+	}
+}
+
+// Reads see a removal before it is on disk. A second removal then finds nothing to remove, but must
+// not be acknowledged yet, because a power failure would bring the data back.
+func TestRepeatedRemovalWaitsForSync(t *testing.T) {
+	member := func(verb crdt.Verb) Write {
+		return editReq(crdt.Edit{Verb: verb, Kind: crdt.Set, Fields: []crdt.Field{{Name: "m"}}})
+	}
+	for _, tc := range []struct {
+		mode        datatype.Mode
+		add, remove Write
+	}{
+		{datatype.Siblings, plainReq("k", "v"), deleteReq("k")},
+		{datatype.Redis, member(crdt.Add), member(crdt.Remove)},
+	} {
+		for name, stalled := range map[string][]int{"coordinator": {0}, "peers": {1, 2}} {
+			t.Run(tc.mode.String()+" with stalled "+name, func(t *testing.T) {
+				synctest.Test(t, func(t *testing.T) {
+					c := newClusterOf(t, clustertest.Options{Nodes: 3, Partitions: testPartitions, Sync: true}, nil).inMode(bucket.Properties{Mode: tc.mode})
+					owners := c.owners("k")
+					c.mustPut(owners[0], tc.add)
+					synctest.Wait()
+					var releases []func()
+					for _, i := range stalled {
+						releases = append(releases, c.stores[owners[i]].HoldSyncs())
+					}
+					done := make(chan error, 2)
+					for range 2 {
+						remove := tc.remove
+						remove.ID = newOperationID()
+						go func() {
+							_, err := c.put(owners[0], remove)
+							done <- err
+						}()
+						synctest.Wait()
+					}
+					if len(done) > 0 {
+						t.Error("a removal returned before the disks had synced")
+					}
+					for _, release := range releases {
+						release()
+					}
+					if err := errors.Join(<-done, <-done); err != nil {
+						t.Error(err)
+					}
+				})
+			})
+		}
 	}
 }
 

@@ -57,8 +57,9 @@ type getEvent struct {
 	node   int
 	object object.Object
 	// shared is true if object aliases this node's own object, and so takes no further memory.
-	shared bool
-	err    error
+	shared   bool
+	unsynced bool // see ReadReply.Unsynced
+	err      error
 }
 
 // get is a read in progress. nodes lists the owners, followed by any fallbacks.
@@ -77,6 +78,7 @@ type get struct {
 	localHash uint64
 	reads     []rpc.Pending
 	causes    []ReplicaError
+	unsynced  bool  // a node returned an object that may not be on disk yet
 	timedOut  bool  // a node failed to respond before the deadline
 	abortErr  error // set if the bucket was dropped or memory is exhausted
 	rows      admit.Hold
@@ -137,9 +139,7 @@ func (c *Coordinator) getOnce(ctx context.Context, req GetRequest) (GetResult, e
 			return res, err
 		}
 		g.repairStale()
-		if req.checkWriteQuorum {
-			res.onWriteQuorum = g.core.UpToDate() >= max(requiredReplicas(req.Consistency.W, req.Consistency.Level, len(pl.Owners)), req.Consistency.PW)
-		}
+		res.onWriteQuorum = req.checkWriteQuorum && g.isOnWriteQuorum(req.Consistency)
 		return res, nil
 	case quorum.NotVisible:
 		o, ok := g.searchAllMembers(ctx)
@@ -154,6 +154,14 @@ func (c *Coordinator) getOnce(ctx context.Context, req GetRequest) (GetResult, e
 		need, received := g.core.Shortfall()
 		return GetResult{}, &QuorumError{Op: "get", Required: need, Received: received, Timeout: timeout, Causes: g.causes}
 	}
+}
+
+// isOnWriteQuorum reports whether the responses show that the merged object is as safe as an
+// acknowledged write at consistency cons. Only then may a write that would change nothing be skipped.
+// The object must be on the disks of W owners, and of one more for each pending or outgoing replica.
+func (g *get) isOnWriteQuorum(cons Consistency) bool {
+	required := max(requiredReplicas(cons.W, cons.Level, len(g.pl.Owners)), cons.PW) + g.pl.ExtraAcks()
+	return !g.unsynced && g.core.FromHints() == 0 && g.core.UpToDate() >= required
 }
 
 // addFallbacks appends the nodes that may hold hints for the key to g.nodes, and returns their
@@ -271,7 +279,7 @@ func (g *get) sendReads(ctx context.Context) {
 			if err == nil && !o.Absent() {
 				g.local, g.localHash = o, o.Hash(g.ref.Bucket, g.ref.Key)
 			}
-			g.report(&getEvent{node: i, object: o, err: err})
+			g.report(&getEvent{node: i, object: o, unsynced: !g.c.replica.IsDurable(g.ref), err: err})
 			continue
 		}
 		req := ReadRequest{Ref: g.ref, PlacementHash: g.pl.Hash, KnownHash: g.localHash, Hints: hints, Durable: g.durable}
@@ -321,7 +329,7 @@ func (g *get) readRemote(ctx context.Context, i int, req ReadRequest, span *trac
 		if err == nil && reply.Unchanged {
 			reply.Object = local
 		}
-		g.events <- &getEvent{node: i, object: reply.Object, shared: reply.Unchanged, err: err}
+		g.events <- &getEvent{node: i, object: reply.Object, shared: reply.Unchanged, unsynced: reply.Unsynced, err: err}
 	}
 	d := &dispatch[ReadRequest, ReadReply]{method: readMethod, kind: remoteReads, ref: req.Ref, placementHash: req.PlacementHash, onDone: callback}
 	d.req, d.waiter = req, &g.waiter
@@ -351,6 +359,7 @@ func (g *get) report(e *getEvent) {
 		return
 	}
 	if e.err == nil {
+		g.unsynced = g.unsynced || e.unsynced
 		g.core.Reply(e.node, e.object)
 		return
 	}

@@ -121,6 +121,7 @@ func codeReadRequest(c *rpc.Codec, q *ReadRequest) {
 func codeReadReply(c *rpc.Codec, a *ReadReply) {
 	c.Object(1, &a.Object)
 	c.Flag(2, &a.Unchanged)
+	c.Flag(3, &a.Unsynced)
 }
 
 // codeReplicateRequest encodes or decodes a ReplicateRequest. An older node that ignores the

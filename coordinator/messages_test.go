@@ -194,7 +194,7 @@ func messages() []rpctest.Message {
 	refused := rpctest.Remote(replica.ErrStaleRing)
 	return []rpctest.Message{
 		rpctest.Of("read-request-durable", ReadRequest{Ref: testRef, PlacementHash: 1, KnownHash: 1 << 60, Hints: true, Durable: true}, readMethod.Request),
-		rpctest.Of("read-reply", ReadReply{Object: testObject, Unchanged: true}, readMethod.Reply),
+		rpctest.Of("read-reply-unsynced", ReadReply{Object: testObject, Unchanged: true, Unsynced: true}, readMethod.Reply),
 		rpctest.Of("replicate-request-base", based, replicateMethod.Request),
 		rpctest.Of("forward-request-edit", editForward(), forwardMethod.Request),
 		rpctest.Of("forward-reply-edit", editResult(), forwardMethod.Reply),
@@ -221,8 +221,8 @@ func messages() []rpctest.Message {
 		rpctest.Of("read-batch-durable", []ReadRequest{{Ref: testRef, PlacementHash: 1, KnownHash: 1 << 60, Hints: true, Durable: true}}, readBatchMethod.Request),
 		rpctest.Of("replicate-batch-base", []ReplicateRequest{based, based}, replicateBatchMethod.Request),
 		rpctest.Of("forward-batch-edit", []ForwardRequest{editForward(), editForward()}, forwardBatchMethod.Request),
-		rpctest.Of("read-answers", []EntryResult[ReadReply]{
-			{Value: ReadReply{Object: testObject, Unchanged: true}}, {}, {Err: refused},
+		rpctest.Of("read-answers-unsynced", []EntryResult[ReadReply]{
+			{Value: ReadReply{Object: testObject, Unchanged: true, Unsynced: true}}, {}, {Err: refused},
 		}, readBatchMethod.Reply),
 		rpctest.Of("replicate-answers", []EntryResult[ReplicateReply]{{}, {Err: refused}, {Value: ReplicateReply{Concurrent: testObject}}}, replicateBatchMethod.Reply),
 		rpctest.Of("forward-answers-edit", []EntryResult[PutResult]{
@@ -235,6 +235,10 @@ func messages() []rpctest.Message {
 func earlier() []rpctest.Message {
 	hint := ReplicateRequest{Ref: testRef, PlacementHash: 1, Object: testObject, HintFor: nodeB, WantConcurrent: true}
 	return rpctest.FromOlderVersion(
+		rpctest.Of("read-reply", ReadReply{Object: testObject, Unchanged: true}, readMethod.Reply),
+		rpctest.Of("read-answers", []EntryResult[ReadReply]{
+			{Value: ReadReply{Object: testObject, Unchanged: true}}, {}, {Err: rpctest.Remote(replica.ErrStaleRing)},
+		}, readBatchMethod.Reply),
 		rpctest.Of("read-request-hints", ReadRequest{Ref: testRef, PlacementHash: 1, KnownHash: 1 << 60, Hints: true}, readMethod.Request),
 		rpctest.Of("read-batch", []ReadRequest{{Ref: testRef, PlacementHash: 1, KnownHash: 1 << 60, Hints: true}, {Ref: testRef, PlacementHash: 2, KnownHash: 3, Hints: true}},
 			readBatchMethod.Request),

@@ -10,6 +10,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"starling/internal/waittest"
 	"starling/ring"
 	"starling/ring/ringtest"
 	"starling/store"
@@ -205,36 +206,67 @@ func TestRequestsSurviveRepeatedRingChanges(t *testing.T) {
 	})
 }
 
-// A pending or outgoing replica that reaches no owner stores a put twice, as a hint and in its
-// replica. Both are on one disk, so they must count as one vote.
-func TestReplicaThatCoordinatesAsFallbackVotesOnce(t *testing.T) {
+// startMove installs a view in which the partition of key is moving from one node to another. The
+// new node is pending or, if copied is true, has become an owner while the old node is outgoing.
+func (c *cluster) startMove(key string, copied bool) (from, to ring.NodeID) {
+	owners := c.owners(key)
+	from, to = c.others(key)[0], owners[0]
+	c.latest = ringtest.NewView(c.latest.Ring(), func(id ring.NodeID, _ int) bool {
+		return id == from || slices.Contains(owners[1:], id) || id == to && copied
+	})
+	c.SetView(c.latest)
+	return from, to
+}
+
+// If a pending or outgoing replica acted as a fallback, it would vote twice: once with its hint and
+// once with its replica. Here two nodes are reachable, and the put needs three.
+func TestMovingReplicaIsNotAFallback(t *testing.T) {
 	for _, role := range []string{"pending", "outgoing"} {
-		for fallbacks := range 3 {
-			t.Run(fmt.Sprintf("%s with %d fallbacks", role, fallbacks), func(t *testing.T) {
-				synctest.Test(t, func(t *testing.T) {
-					c, r := newSloppyCluster(t, 4+fallbacks), ringOf(t, 4+fallbacks)
-					owners, former := c.owners("k"), c.others("k")[0]
-					c.latest = ringtest.NewView(r, func(id ring.NodeID, _ int) bool {
-						return id == former || slices.Contains(owners[1:], id) || id == owners[0] && role == "outgoing"
-					})
-					c.SetView(c.latest)
-					pl := c.placement("k")
-					for _, id := range pl.Owners {
-						c.setFault(id, refused)
-					}
-					self := slices.Concat(pl.Pending, pl.Outgoing)[0]
-					// The put needs three nodes. It is repeated because the coordinator takes a
-					// different path once it has marked the owners as down.
-					for range 20 {
-						res, err := c.put(self, putReq("k", "v", Consistency{}))
-						if reachable := 1 + fallbacks; (err == nil) != (reachable >= 3) {
-							t.Fatalf("with %d reachable nodes, the put returned %+v, %v", reachable, res, err)
-						}
-					}
-				})
+		t.Run(role, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				c := newSloppyCluster(t, 5)
+				c.startMove("k", role == "outgoing")
+				pl := c.placement("k")
+				for _, id := range pl.Owners {
+					c.setFault(id, refused)
+				}
+				_, err := c.put(slices.Concat(pl.Pending, pl.Outgoing)[0], putReq("k", "v", Consistency{}))
+				wantQuorumError(t, err, 3, 0, false)
 			})
-		}
+		})
 	}
+}
+
+// A delete writes nothing if a write quorum already has a tombstone. While a partition moves, two
+// owners are not a write quorum, because one of them is about to be replaced.
+func TestRepeatedDeleteSurvivesMove(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := newCluster(t, 4, nil)
+		c.credulous.Store(true)
+		final, staying := c.latest, c.owners("k")[1:]
+		from, to := c.startMove("k", false)
+		c.mustPut(from, putReq("k", "v", Consistency{}))
+		synctest.Wait()
+
+		del := func() error {
+			_, err := c.put(from, deleteReq("k"))
+			synctest.Wait()
+			return err
+		}
+		c.setFault(to, refused)
+		c.setFault(staying[0], refused)
+		wantQuorumError(t, del(), 3, 2, true)
+
+		c.setFault(to, healthy)
+		waittest.Eventually(t, "the second delete to succeed", func() bool { return del() == nil })
+
+		// After the move, read from the two owners that missed the first delete.
+		c.latest = final
+		c.SetView(final)
+		c.setFault(staying[0], healthy)
+		c.setFault(staying[1], refused)
+		c.wantValues(to, GetRequest{Key: "k"})
+	})
 }
 
 // The ring can change between the start of a request and its choice of fallbacks. A former owner

@@ -239,18 +239,13 @@ func (p *put) hasEnoughUsable() bool {
 	votes := len(p.replicas) - down
 	if p.c.isSloppy(p.req.Consistency) {
 		fallbacks := p.fallbacks.count()
-		if p.ownHintVotes() {
+		if p.asFallback {
 			fallbacks++
 		}
 		votes += min(down, fallbacks)
 	}
 	return ownersUp >= p.req.Consistency.PW && votes >= p.core.Required()
 }
-
-// ownHintVotes reports whether this node coordinates the put as a fallback, and its hint counts
-// towards the quorum. The hint of a pending or outgoing replica does not count, because that node
-// also votes as a replica.
-func (p *put) ownHintVotes() bool { return p.asFallback && !p.pl.IsWriter(p.c.self) }
 
 // checkHintSpace rejects a put whose quorum depends on hints for which no node recently had space.
 func (p *put) checkHintSpace() error {
@@ -356,10 +351,7 @@ func (p *put) reportLocalSync(span *trace.Span, err error) {
 	e := putEvent{replica: p.self}
 	onSuccess, onFailure := putAcked, putFailed
 	if p.asFallback {
-		e.holder, onSuccess, onFailure = p.c.self, putHintedWithoutVote, putHintFailed
-	}
-	if p.ownHintVotes() {
-		onSuccess = putHinted
+		e.holder, onSuccess, onFailure = p.c.self, putHinted, putHintFailed
 	}
 	e.kind = onSuccess
 	endSpan(span, err)

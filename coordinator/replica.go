@@ -17,10 +17,11 @@ func (c *Coordinator) HandleRead(_ context.Context, req ReadRequest) (ReadReply,
 	if err == nil && req.Durable {
 		err = c.waitStable(req.Ref)
 	}
+	reply.Unsynced = err == nil && !c.replica.IsDurable(req.Ref)
 	return reply, err
 }
 
-// readReplica is like HandleRead, but ignores req.Durable.
+// readReplica is like HandleRead, but does not check whether the object is on disk.
 func (c *Coordinator) readReplica(req ReadRequest) (ReadReply, error) {
 	pl, err := c.replica.Check(req.Ref, req.PlacementHash)
 	if err != nil {

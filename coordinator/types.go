@@ -120,7 +120,7 @@ type GetResult struct {
 	// hints on fallbacks.
 	Required, Received, Hinted int
 	// onWriteQuorum is true if the request set checkWriteQuorum and a write quorum of replicas, at
-	// the same consistency, returned exactly Object.
+	// the same consistency, has exactly Object on disk.
 	onWriteQuorum bool
 	// sources lists the nodes whose responses make up Object. It is empty if they are not known.
 	sources []ring.NodeID
@@ -220,6 +220,8 @@ type ReadRequest struct {
 type ReadReply struct {
 	Object    object.Object
 	Unchanged bool
+	// Unsynced is true if the replica's object may not be on disk yet.
+	Unsynced bool
 }
 
 // ReplicateRequest asks a replica to merge an object into its own.

@@ -152,9 +152,9 @@ func (n *Node) canAbandon(m state.Map) bool {
 // the wait, a cluster that is configured for several nodes would acknowledge its first writes with
 // one replica.
 //
-// A node that already has data keeps serving. A waiting node accepts no writes, so it waits again
-// after a restart. m.Members includes removed members, so a cluster that has shrunk to one node
-// does not wait.
+// A node that already has data keeps serving. A waiting node accepts no writes, so it is still empty
+// after a restart and waits again. m.Members includes removed members, so a cluster that has shrunk
+// to one node does not wait.
 func (n *Node) mustAwaitSecondMember(m state.Map) bool {
 	return len(n.cfg.Join) > 1 && m.Settings.Replicas > 1 && len(m.Members) == 1 && n.isEmpty(m)
 }

@@ -90,6 +90,20 @@ func (s *Store) waitFor(seq uint64) func() error {
 	return func() error { return s.syncer.wait(seq) }
 }
 
+// IsDurable reports whether the object that an earlier read returned for a key is as durable as an
+// acknowledged write. It never blocks, and may return false while an unrelated key is being written.
+func (s *Store) IsDurable(ref object.Ref) bool {
+	r := rowPool.Get().(*row)
+	defer rowPool.Put(r)
+	r.key = appendDataKey(r.key[:0], ref)
+	stripe := &s.stripes[nameHash(r.key)%stripeCount]
+	if !stripe.mu.TryLock() {
+		return false
+	}
+	defer stripe.mu.Unlock()
+	return s.syncer.isSynced(stripe.last)
+}
+
 // Sync waits until all earlier writes are on disk, regardless of [Options].Durability. The only
 // possible error is [ErrClosed].
 func (s *Store) Sync() error {

@@ -16,7 +16,7 @@ type PutConfig struct {
 	// towards W.
 	Hints, Sloppy bool
 	// Self is the index of the coordinator's own replica. If Fallback is true, the coordinator is
-	// not an owner, and Self is the replica for which it stores a hint.
+	// not a replica, and Self is the replica for which it stores a hint.
 	Self     int
 	Fallback bool
 }
@@ -202,7 +202,7 @@ func (p *Put) awaitsHint() bool {
 
 func (p *Put) selfDone() bool {
 	if p.cfg.Fallback {
-		return p.hints[p.cfg.Self] == hintCounted || p.hints[p.cfg.Self] == hintWithoutVote
+		return p.hints[p.cfg.Self] == hintCounted
 	}
 	return p.state[p.cfg.Self] == acked
 }

@@ -2879,7 +2879,8 @@ components:
     Replicas:
       description: |
         The number of replicas that acknowledged the write or responded to the read, the number
-        of fallbacks that did so using hints, and the number required.
+        of hints that were stored or read in place of replicas, and the number required. One node
+        can store several hints, but counts only once towards the number required.
       required: true
       schema: {type: string, pattern: '^acked=[0-9]+ hinted=[0-9]+ required=[0-9]+$'}
       example: acked=2 hinted=1 required=2
