@@ -47,7 +47,7 @@ func inWorld(t *testing.T, story func(w *world)) {
 }
 
 func newWorld(t *testing.T) *world {
-	w := &world{t: t, Cluster: clustertest.New(t, clustertest.Options{Nodes: 5, Partitions: 1})}
+	w := &world{t: t, Cluster: clustertest.New(t, clustertest.Options{Nodes: 5, Partitions: 1, Sync: true})}
 	w.Net.Intercept(w.intercept)
 	o := Options{Archive: archive.Config{Targets: []string{t.TempDir()}}, BytesPerSecond: 1 << 30, Pressure: func() float64 { return 0 },
 		Replica: replica.New(ring.NodeID{9}, nil), Peers: w.Net.Caller(ring.NodeID{9}), Membership: w, Buckets: w, Registers: noRegisters{}, Links: noLinks{}, Cluster: func() string { return "c" }, Available: func() error { return nil },
@@ -192,6 +192,39 @@ func TestBackupIncludesWritesThatMove(t *testing.T) {
 				unhint(3)
 				unhint(4)
 			}
+		}
+	})
+}
+
+// A restore does not write a key that already has the saved value. An interrupted restore can have left
+// that value only in memory, or on fewer replicas than a moving partition requires.
+func TestRestoreSkipsOnlyDurableKeys(t *testing.T) {
+	inWorld(t, func(w *world) {
+		ref := object.Ref{Bucket: "b", Key: "k"}
+		w.hold(ref, older, 0, 1, 2)
+		w.run(client.JobCreate)
+		for i := range 3 {
+			w.drop(i)
+			w.must(w.store(i).Merge(ref, older)) // The write is not synced, because nothing waits for it.
+		}
+		if job := w.run(client.JobRestore); job.State != client.JobDone || job.Equal != 1 {
+			t.Fatalf("the restore ended as %+v", job)
+		}
+		for i := range 3 {
+			if !w.store(i).IsDurable(ref) {
+				t.Errorf("the restore succeeded before owner %d had synced the key", i)
+			}
+		}
+
+		// With an outgoing replica, a write needs three acknowledgements.
+		w.epoch++
+		moving := ringtest.NewViewAtEpoch(w.Ring, w.epoch, func(id ring.NodeID, _ int) bool { return id != w.id(4) })
+		for _, s := range append(w.members, w.runner) {
+			s.opts.Replica.SetView(moving)
+		}
+		w.fails = map[ring.NodeID]error{w.id(2): store.ErrCorrupt, w.id(3): store.ErrCorrupt}
+		if job := w.run(client.JobRestore); job.State == client.JobDone {
+			t.Error("the restore succeeded with two of four replicas")
 		}
 	})
 }

@@ -178,6 +178,11 @@ func (s *Service) handleRead(_ context.Context, q readRequest) (readPage, error)
 		}
 		return nil
 	})
+	for i := range page.Objects {
+		if !s.opts.Replica.IsDurable(q.Refs[i]) {
+			page.Unsynced = append(page.Unsynced, uint32(i))
+		}
+	}
 	for _, k := range q.Known {
 		if k.Index < len(page.Objects) {
 			page.Objects[k.Index] = page.Objects[k.Index].OmitValues(k.Vector)

@@ -100,6 +100,8 @@ type knownVersions struct {
 type readPage struct {
 	Objects  []object.Object
 	Pressure int
+	// Unsynced holds the indexes of the objects that may not be on disk yet, in ascending order.
+	Unsynced []uint32
 }
 
 // writeRequest makes a member durably merge objects into its store.
@@ -173,6 +175,7 @@ func codeReadPage(c *rpc.Codec, p *readPage) {
 	rpc.Reserve(c, p.Objects, (*object.Object).Size)
 	rpc.List(c, 1, &p.Objects, batchKeys, func(c *rpc.Codec, o *object.Object) { c.Object(1, o) })
 	rpc.Count(c, 2, &p.Pressure, fullPressure)
+	rpc.Packed(c, 3, &p.Unsynced, batchKeys)
 }
 
 func checkRead(q readRequest, p readPage) error {

@@ -23,7 +23,7 @@ func messages() []rpctest.Message {
 		rpctest.Of("hints-request", hintsRequest{Partition: claim, Target: ring.NodeID{1}, After: ref}, hintsMethod.Request),
 		rpctest.Of("hints-reply", hintsPage{Target: ring.NodeID{1}, Refs: []object.Ref{ref}}, hintsMethod.Reply),
 		rpctest.Of("read-request", readRequest{Partitions: []ring.PartitionVersion{claim}, Refs: []object.Ref{ref}, Hints: true, Known: []knownVersions{{Index: 1, Vector: o.Vector}}}, readMethod.Request),
-		rpctest.Of("read-reply", readPage{Objects: []object.Object{o, {}}, Pressure: 4}, readMethod.Reply),
+		rpctest.Of("read-reply", readPage{Objects: []object.Object{o, {}}, Pressure: 4, Unsynced: []uint32{1}}, readMethod.Reply),
 		rpctest.Of("write-request", writeRequest{Partitions: []ring.PartitionVersion{claim}, Entries: []object.Entry{{Ref: ref, Object: o}}}, writeMethod.Request),
 		rpctest.Of("jobs", "[]", jobsMethod.Reply),
 	}

@@ -140,7 +140,7 @@ func (c *cluster) fetchDifferingLeaves(ctx context.Context, id ring.NodeID, q ke
 // that fit in every member's response.
 type readResult struct {
 	objects []object.Object
-	// divergent marks the keys whose replicas store different objects.
+	// divergent marks the keys whose replicas store different objects, or have not synced them.
 	divergent []bool
 	// cost is the amount to charge to the rate limiter. The caller must wait outside the step, or
 	// the placement hash could become stale. bulk is the part of cost that lies after the first
@@ -191,7 +191,8 @@ func (c *cluster) read(ctx context.Context, v *inventory, refs []object.Ref, loc
 				i := positions[k]
 				r.bulk += max(o.Size()-bulkThreshold, 0)
 				if round.location == replicaRows {
-					r.divergent[i], seen[i] = r.divergent[i] || seen[i] && !o.Equal(r.objects[i]), true
+					_, unsynced := slices.BinarySearch(page.Unsynced, uint32(k))
+					r.divergent[i], seen[i] = r.divergent[i] || unsynced && !o.Absent() || seen[i] && !o.Equal(r.objects[i]), true
 				}
 				// The merge cannot fail, because the vector in the request came from r.objects[i].
 				r.objects[i], _ = object.MergeOmitted(r.objects[i], o, r.objects[i].Vector)

@@ -206,9 +206,10 @@ func (r *restoreRun) restoreBatch(ctx context.Context, v *inventory, keys []save
 			return 0, 0, err
 		}
 		outcomes[i] = max(outcomes[i], outcome)
-		// Also write divergent keys, because an earlier attempt may have reached fewer replicas
-		// than a quorum.
-		if (!next.Equal(stored) || present.divergent[i]) && !r.request.DryRun {
+		// An earlier attempt may have reached fewer disks than a quorum. Skip a key only if the
+		// replicas agree, and if enough of them were read.
+		isConfirmed := !present.divergent[i] && (stored.Absent() || v.requireWriteQuorum(refs[i].Partition) == nil)
+		if (!next.Equal(stored) || !isConfirmed) && !r.request.DryRun {
 			writes = append(writes, object.Entry{Ref: refs[i], Object: next})
 		}
 	}
@@ -224,13 +225,18 @@ func (r *restoreRun) restoreBatch(ctx context.Context, v *inventory, keys []save
 	return len(present.objects), present.cost + cost, err
 }
 
+// requireWriteQuorum returns errNoQuorum unless enough replicas of a partition are available for a write.
+func (v *inventory) requireWriteQuorum(partition uint32) error {
+	pl := v.view.Placement(int(partition))
+	return v.requireAvailable(partition, pl.AppendWriters(nil), ring.Majority(len(pl.Owners))+pl.ExtraAcks())
+}
+
 // write sends each entry to all of its available replicas. It fails unless they form a quorum.
 func (r *restoreRun) write(ctx context.Context, v *inventory, entries []object.Entry) (cost int, err error) {
 	requests := map[ring.NodeID]writeRequest{}
 	for _, e := range entries {
-		pl := v.view.Placement(int(e.Ref.Partition))
-		replicas := pl.AppendWriters(nil)
-		if err := v.requireAvailable(e.Ref.Partition, replicas, ring.Majority(len(pl.Owners))+pl.ExtraAcks()); err != nil {
+		replicas := v.view.Placement(int(e.Ref.Partition)).AppendWriters(nil)
+		if err := v.requireWriteQuorum(e.Ref.Partition); err != nil {
 			return 0, err
 		}
 		for _, id := range replicas {
