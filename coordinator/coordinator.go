@@ -198,6 +198,12 @@ func (c *Coordinator) place(bucket, key string) (object.Ref, ring.Placement, err
 	return object.Ref{Partition: uint32(p), Bucket: bucket, Key: key}, v.Placement(p), nil
 }
 
+// writeQuorum returns the number of acknowledgements that a write needs: W, plus one for each pending
+// or outgoing replica.
+func writeQuorum(cons Consistency, pl ring.Placement) int {
+	return max(requiredReplicas(cons.W, cons.Level, len(pl.Owners)), cons.PW) + pl.ExtraAcks()
+}
+
 // requiredReplicas returns the number of replicas that must respond. It is number if that is
 // positive, and is otherwise derived from the level l.
 func requiredReplicas(number int, l Level, owners int) int {

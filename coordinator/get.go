@@ -158,10 +158,8 @@ func (c *Coordinator) getOnce(ctx context.Context, req GetRequest) (GetResult, e
 
 // isOnWriteQuorum reports whether the responses show that the merged object is as safe as an
 // acknowledged write at consistency cons. Only then may a write that would change nothing be skipped.
-// The object must be on the disks of W owners, and of one more for each pending or outgoing replica.
 func (g *get) isOnWriteQuorum(cons Consistency) bool {
-	required := max(requiredReplicas(cons.W, cons.Level, len(g.pl.Owners)), cons.PW) + g.pl.ExtraAcks()
-	return !g.unsynced && g.core.FromHints() == 0 && g.core.UpToDate() >= required
+	return !g.unsynced && g.core.FromHints() == 0 && g.core.UpToDate() >= writeQuorum(cons, g.pl)
 }
 
 // addFallbacks appends the nodes that may hold hints for the key to g.nodes, and returns their

@@ -66,13 +66,18 @@ type ListRequest struct {
 	// IncludeHidden also lists the keys that read as absent, but still store a value that has not expired. A
 	// delete that wins over a concurrent write leaves such a key, which is not purged until it is deleted again.
 	IncludeHidden bool
+	// IncludeUnconfirmed also lists the deleted keys whose tombstones are not known to be on the disks of a
+	// write quorum. A failed delete leaves such a key, and its value can return unless it is deleted again.
+	IncludeUnconfirmed bool
 }
 
 // ListPage is a page of keys.
 type ListPage struct {
 	// Entries are sorted by key, and each has at least one live value unless the request set
-	// IncludeDeleted or IncludeHidden. Only the Key field of their Refs is set.
+	// one of its Include fields. Only the Key field of their Refs is set.
 	Entries []object.Entry
+	// Unconfirmed holds the keys of the entries that are listed only because of IncludeUnconfirmed, in order.
+	Unconfirmed []string
 	// More is true if there may be keys after Next, even if this page is empty. Next is then
 	// greater than the request's After, and not less than any key on the page.
 	More bool
@@ -126,6 +131,8 @@ type ScanRequest struct {
 	Limit, MaxRows, MaxBytes uint32
 	// Values includes values, content types and metadata in the returned objects.
 	Values bool
+	// Durable asks the node to respond only once the returned rows are on disk.
+	Durable bool
 }
 
 // Upper limits for the fields of a [ScanRequest].
@@ -270,38 +277,42 @@ func (l *Lister) isVisible(ctx context.Context, p *pageBuilder, e object.Entry) 
 
 // pageBuilder is a page under construction.
 type pageBuilder struct {
-	req     ListRequest
-	mode    datatype.Mode
-	bounds  listBounds
-	entries []object.Entry
-	bytes   int
-	after   string // last key covered so far
-	more    bool   // an entry beyond the limit was seen
-	done    bool   // the end of the listing was reached
+	req         ListRequest
+	mode        datatype.Mode
+	bounds      listBounds
+	entries     []object.Entry
+	unconfirmed []string // see ListPage.Unconfirmed
+	bytes       int
+	after       string // last key covered so far
+	more        bool   // an entry beyond the limit was seen
+	done        bool   // the end of the listing was reached
 }
 
 // nextScan returns the request for the rest of the page. It asks for one extra key to detect
 // whether another page follows.
 func (p *pageBuilder) nextScan() ScanRequest {
 	return ScanRequest{
-		Bucket: p.req.Bucket, Prefix: p.req.Prefix, After: p.after, Values: p.req.Values,
+		Bucket: p.req.Bucket, Prefix: p.req.Prefix, After: p.after, Values: p.req.Values, Durable: p.req.IncludeUnconfirmed,
 		Limit: uint32(p.req.Limit-len(p.entries)) + 1, MaxRows: uint32(p.bounds.rows), MaxBytes: uint32(max(1, p.bounds.bytes-p.bytes)),
 	}
 }
 
 // add appends the visible rows of a round to the page.
 func (p *pageBuilder) add(g *listRound, isVisible func(object.Entry) (bool, error)) error {
-	for _, e := range g.merged() {
+	for e, responses := range g.merged() {
 		visible, err := isVisible(e)
 		if err != nil {
 			return err
 		}
-		if !visible {
+		if !visible && (!p.req.IncludeUnconfirmed || g.isOnWriteQuorum(e, responses)) {
 			continue
 		}
 		if len(p.entries) == p.req.Limit || p.bytes >= p.bounds.bytes {
 			p.more = true
 			return nil
+		}
+		if !visible {
+			p.unconfirmed = append(p.unconfirmed, e.Ref.Key)
 		}
 		p.entries = append(p.entries, e)
 		p.bytes += rowBytes(e)
@@ -319,9 +330,9 @@ func (p *pageBuilder) isFull() bool {
 
 func (p *pageBuilder) page() ListPage {
 	if p.done {
-		return ListPage{Entries: p.entries}
+		return ListPage{Entries: p.entries, Unconfirmed: p.unconfirmed}
 	}
-	return ListPage{Entries: p.entries, More: true, Next: p.after}
+	return ListPage{Entries: p.entries, Unconfirmed: p.unconfirmed, More: true, Next: p.after}
 }
 
 // rowBytes returns the size of a row for the purpose of the byte limits.
@@ -340,6 +351,15 @@ func (l *Lister) HandleList(ctx context.Context, req ScanRequest) (ScanReply, er
 		return ScanReply{}, fmt.Errorf("%w: %d listing scans are already in progress", rpc.ErrOverloaded, maxScans)
 	}
 	defer func() { <-l.scans }()
+	reply, err := l.scanOwned(ctx, req)
+	if err == nil && req.Durable && len(reply.Rows) > 0 {
+		err = l.c.replica.Sync()
+	}
+	return reply, err
+}
+
+// scanOwned waits for a reader, and scans the requested partitions that this node owns.
+func (l *Lister) scanOwned(ctx context.Context, req ScanRequest) (ScanReply, error) {
 	select {
 	case l.readers <- struct{}{}:
 		defer func() { <-l.readers }()

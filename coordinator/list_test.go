@@ -472,3 +472,58 @@ func TestListOmitsCRDTValueThatLostToDelete(t *testing.T) {
 		}
 	})
 }
+
+// A failed delete that reached one owner hides its key from listings. A delete by prefix must still
+// find the key, because the other two owners form a quorum that returns the value.
+func TestListIncludesUnconfirmedDeletes(t *testing.T) {
+	for _, mode := range []datatype.Mode{datatype.Siblings, datatype.LWW, datatype.Redis, datatype.Linearizable} {
+		t.Run(mode.String(), func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				c := newListCluster(t, 4, nil)
+				c.inMode(bucket.Properties{Mode: mode}).credulous.Store(true)
+				owners, put, del := c.owners("k"), plainReq("k", "v"), deleteReq("k")
+				cons := Consistency{Strict: true, linearizable: mode == datatype.Linearizable}
+				put.Consistency, del.Consistency = cons, cons
+				list := ListRequest{Limit: 10, IncludeUnconfirmed: true, Consistency: cons}
+				wantUnconfirmed := func(keys ...string) {
+					t.Helper()
+					synctest.Wait()
+					if page, err := c.list(owners[0], list); err != nil || len(page.Entries) != len(keys) || !slices.Equal(page.Unconfirmed, keys) {
+						t.Fatalf("the listing returned %+v, %v, want the unconfirmed keys %q", page, err, keys)
+					}
+				}
+				c.mustPut(owners[0], put)
+				synctest.Wait()
+
+				loss := lostCopies
+				if cons.linearizable {
+					loss = refused
+				}
+				c.setFault(owners[1], loss)
+				c.setFault(owners[2], loss)
+				if _, err := c.put(owners[0], del); err == nil {
+					t.Fatal("the delete succeeded with one owner")
+				}
+				synctest.Wait()
+				c.setFault(owners[1], healthy)
+				c.setFault(owners[2], healthy)
+				c.untilUsable(owners[0])
+				wantUnconfirmed("k")
+
+				del.ID = newOperationID()
+				c.mustPut(owners[0], del)
+				wantUnconfirmed()
+
+				// Two tombstones are not enough while the partition moves, or if they cannot be synced.
+				c.startMove("k", true)
+				wantUnconfirmed("k")
+				for _, id := range owners[1:] {
+					c.stores[id].Fail(errors.New("sync failed"), store.CallSync)
+				}
+				if _, err := c.list(owners[0], list); err == nil {
+					t.Error("the listing succeeded although only one owner could sync")
+				}
+			})
+		})
+	}
+}

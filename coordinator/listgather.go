@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"iter"
 	"math"
 	"slices"
 	"time"
@@ -392,19 +393,36 @@ func checkReply(after string, call *listCall) error {
 	return nil
 }
 
-// merged returns one merged row per key, in order, up to the last key that all replies cover.
-func (g *listRound) merged() []object.Entry {
+// merged iterates over the keys in order, up to the last key that all replies cover. For each key,
+// it yields the merged row and the rows that the owners returned.
+func (g *listRound) merged() iter.Seq2[object.Entry, []object.Entry] {
 	slices.SortFunc(g.rows, compareKeys)
-	merged := g.rows[:0]
-	for _, row := range g.rows {
-		switch last := len(merged) - 1; {
-		case !g.done && row.Ref.Key > g.upTo:
-			return merged
-		case last >= 0 && merged[last].Ref.Key == row.Ref.Key:
-			merged[last].Object = object.Merge(merged[last].Object, row.Object)
-		default:
-			merged = append(merged, row)
+	return func(yield func(object.Entry, []object.Entry) bool) {
+		for rows := g.rows; len(rows) > 0 && (g.done || rows[0].Ref.Key <= g.upTo); {
+			e, n := rows[0], 1
+			for ; n < len(rows) && rows[n].Ref.Key == e.Ref.Key; n++ {
+				e.Object = object.Merge(e.Object, rows[n].Object)
+			}
+			if !yield(e, rows[:n]) {
+				return
+			}
+			rows = rows[n:]
 		}
 	}
-	return merged
+}
+
+// isOnWriteQuorum reports whether a write quorum of owners returned exactly the merged row e.
+// responses holds the owners' rows for its key.
+func (g *listRound) isOnWriteQuorum(e object.Entry, responses []object.Entry) bool {
+	p := &g.parts[ring.Partition(g.req.Bucket, e.Ref.Key, len(g.parts))]
+	if p.generation > 0 {
+		return false // The placement has changed, so an owner may have responded twice.
+	}
+	equal := 0
+	for _, r := range responses {
+		if r.Object.Equal(e.Object) {
+			equal++
+		}
+	}
+	return equal >= writeQuorum(g.cons, p.pl)
 }

@@ -462,6 +462,7 @@ func codeScanRequest(c *rpc.Codec, q *ScanRequest) {
 	rpc.Number(c, 7, &q.MaxRows, math.MaxUint32)
 	rpc.Number(c, 8, &q.MaxBytes, math.MaxUint32)
 	c.Flag(9, &q.Values)
+	c.Flag(10, &q.Durable)
 	if !c.Reading() {
 		return
 	}

@@ -192,6 +192,8 @@ func testProposal(program []byte) proposeRequest {
 func messages() []rpctest.Message {
 	based := ReplicateRequest{Ref: testRef, PlacementHash: 1, Object: testObject, Base: testObject.WithoutValues(), HintFor: nodeB, WantConcurrent: true}
 	refused := rpctest.Remote(replica.ErrStaleRing)
+	durableScan := testScan()
+	durableScan.Durable = true
 	return []rpctest.Message{
 		rpctest.Of("read-request-durable", ReadRequest{Ref: testRef, PlacementHash: 1, KnownHash: 1 << 60, Hints: true, Durable: true}, readMethod.Request),
 		rpctest.Of("read-reply-unsynced", ReadReply{Object: testObject, Unchanged: true, Unsynced: true}, readMethod.Reply),
@@ -214,7 +216,7 @@ func messages() []rpctest.Message {
 		rpctest.Of("inspect-request", testRef, inspectMethod.Request),
 		rpctest.Of("inspect-reply", testInspectReply(), inspectMethod.Reply),
 		rpctest.Of("status-reply-leaving", testStatus(), statusMethod.Reply),
-		rpctest.Of("list-request", testScan(), listMethod.Request),
+		rpctest.Of("list-request-durable", durableScan, listMethod.Request),
 		rpctest.Of("list-reply", testScanned(), listMethod.Reply),
 		rpctest.Of("count-request", countRequest{CensusRequest{[]string{"a", "b*"}, "a", true}, []uint32{1, 7}}, countMethod.Request),
 		rpctest.Of("count-reply", CensusPage{[]BucketCount{{"b", 2, 300, true}}, "c", []ring.NodeID{nodeID(1)}}, countMethod.Reply),
@@ -239,6 +241,7 @@ func earlier() []rpctest.Message {
 		rpctest.Of("read-answers", []EntryResult[ReadReply]{
 			{Value: ReadReply{Object: testObject, Unchanged: true}}, {}, {Err: rpctest.Remote(replica.ErrStaleRing)},
 		}, readBatchMethod.Reply),
+		rpctest.Of("list-request", testScan(), listMethod.Request),
 		rpctest.Of("read-request-hints", ReadRequest{Ref: testRef, PlacementHash: 1, KnownHash: 1 << 60, Hints: true}, readMethod.Request),
 		rpctest.Of("read-batch", []ReadRequest{{Ref: testRef, PlacementHash: 1, KnownHash: 1 << 60, Hints: true}, {Ref: testRef, PlacementHash: 2, KnownHash: 3, Hints: true}},
 			readBatchMethod.Request),

@@ -91,7 +91,8 @@ func (s *Store) waitFor(seq uint64) func() error {
 }
 
 // IsDurable reports whether the object that an earlier read returned for a key is as durable as an
-// acknowledged write. It never blocks, and may return false while an unrelated key is being written.
+// acknowledged write. It never blocks, and may return false if another key in the same lock stripe
+// has changed.
 func (s *Store) IsDurable(ref object.Ref) bool {
 	r := rowPool.Get().(*row)
 	defer rowPool.Put(r)

@@ -5,6 +5,7 @@ import (
 	"context"
 	"fmt"
 	"net/http"
+	"slices"
 	"strings"
 	"time"
 
@@ -148,7 +149,7 @@ func (s *Server) deletePage(d *prefixDelete) *problem {
 			doc.Key, doc.KeyBase64 = splitTextOrBase64(key)
 			d.result.Keys = append(d.result.Keys, doc)
 		}
-	} else if p := s.deleteListed(d, keys); p != nil {
+	} else if p := s.deleteListed(d, keys, page.Unconfirmed); p != nil {
 		return p
 	}
 	d.cursor, d.result.Complete = page.Next, !page.More
@@ -156,8 +157,9 @@ func (s *Server) deletePage(d *prefixDelete) *problem {
 }
 
 // deleteListed deletes the given keys, which are sorted, in one batch. It advances the cursor up to
-// the first key whose delete failed, and returns that failure.
-func (s *Server) deleteListed(d *prefixDelete, keys []string) (failure *problem) {
+// the first key whose delete failed, and returns that failure. The keys in unconfirmed are not
+// counted, because they already read as deleted.
+func (s *Server) deleteListed(d *prefixDelete, keys, unconfirmed []string) (failure *problem) {
 	if len(keys) == 0 {
 		return nil
 	}
@@ -181,11 +183,12 @@ func (s *Server) deleteListed(d *prefixDelete, keys []string) (failure *problem)
 		return p
 	}
 	for i, r := range results {
+		if _, wasDeleted := slices.BinarySearch(unconfirmed, keys[i]); r.Err == nil && !wasDeleted {
+			d.result.Count++
+		}
 		switch {
 		case r.Err == nil && failure == nil:
-			d.result.Count, d.cursor = d.result.Count+1, keys[i]
-		case r.Err == nil:
-			d.result.Count++
+			d.cursor = keys[i]
 		case failure == nil:
 			failure = s.prefixDeleteFailure(d, keys[i], r.Err)
 		}

@@ -96,6 +96,25 @@ func TestDeletePrefixCursorStopsAtAFailedKey(t *testing.T) {
 	store.want(t, "j l")
 }
 
+// unconfirmedDelete lists the key k, which a failed delete has hidden, if the request asks for such keys.
+type unconfirmedDelete struct{ *deletableKeys }
+
+func (l unconfirmedDelete) List(ctx context.Context, req coordinator.ListRequest) (page coordinator.ListPage, err error) {
+	if req.IncludeUnconfirmed {
+		page, err = l.deletableKeys.List(ctx, req)
+		page.Unconfirmed = []string{"k"}
+	}
+	return page, err
+}
+
+func TestDeletePrefixCompletesFailedDeleteWithoutCountingIt(t *testing.T) {
+	store := unconfirmedDelete{newDeletableKeys("k")}
+	f := serve(t, func(o *Options) { o.Lists, o.Batches = store, store })
+	wantDeleted(t, f.doAndStay("DELETE", "/v1/buckets/b/keys?prefix=k&dry_run=true", ""), 0, "")
+	wantDeleted(t, f.doAndStay("DELETE", "/v1/buckets/b/keys?prefix=k&confirm=b", ""), 0, "")
+	store.want(t, "")
+}
+
 func TestDeletePrefixStopsBeforeItsDeadline(t *testing.T) {
 	store := newDeletableKeys("ka kb kc kd ke kf kg kh ki kj kk")
 	store.listed = func() { time.Sleep(300 * time.Millisecond) } // The time is virtual.

@@ -152,7 +152,8 @@ func (s *Server) fetchPage(q *listing, after string, limit int) (_ coordinator.L
 	list := func() (coordinator.ListPage, error) {
 		return coordinator.ListWithin(ctx, s.opts.Lists.List, prefixes, coordinator.ListRequest{
 			Bucket: q.stored, After: after, Limit: limit,
-			Consistency: q.consistency(), Values: q.want.values, IncludeHidden: q.op == opDeletePrefix,
+			Consistency: q.consistency(), Values: q.want.values,
+			IncludeHidden: q.op == opDeletePrefix, IncludeUnconfirmed: q.op == opDeletePrefix && !q.want.dryRun,
 		})
 	}
 	page, err := list()

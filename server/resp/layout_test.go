@@ -32,6 +32,18 @@ func TestKeyUsesItsBucketProperties(t *testing.T) {
 	})
 }
 
+func TestFlushCompletesFailedDeletes(t *testing.T) {
+	inWorld(t, routed, func(w *world) {
+		u := w.dial()
+		u.talk("SET k v => +OK\nDEL k => :1")
+		w.hasUnconfirmedDeletes, w.written = true, nil
+		u.talk("FLUSHDB => +OK")
+		if len(w.written) != 1 {
+			t.Errorf("FLUSHDB wrote %q, want another delete of k", w.written)
+		}
+	})
+}
+
 func TestDatabaseListsOnlyRoutedKeys(t *testing.T) {
 	inWorld(t, routed, func(w *world) {
 		u, other := w.dial(), w.dial()

@@ -189,7 +189,7 @@ func flush(c *conn, args [][]byte) error {
 	}
 	wrote := false
 	for _, db := range all {
-		err := db.walk(db.buckets, coordinator.ListRequest{}, func(page coordinator.ListPage) error {
+		err := db.walk(db.buckets, coordinator.ListRequest{IncludeUnconfirmed: true}, func(page coordinator.ListPage) error {
 			if err := c.authorize(args); err != nil { // The caller's rights may have been revoked since the last page.
 				return err
 			}

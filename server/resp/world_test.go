@@ -61,6 +61,8 @@ type world struct {
 	calls   int
 	record  []byte
 	written []string // the keys of all puts, in order
+	// hasUnconfirmedDeletes makes listings treat every tombstone as the result of a failed delete.
+	hasUnconfirmedDeletes bool
 	// bytesInConsensus is the charge after the evaluations of the last linearizable request.
 	bytesInConsensus int64
 }
@@ -231,7 +233,7 @@ func (w *world) List(_ context.Context, req coordinator.ListRequest) (page coord
 		o, p := w.objects[ref], ring.Partition(ref.Bucket, ref.Key, testPartitions)
 		switch {
 		case ref.Bucket != req.Bucket || ref.Key <= req.After || !strings.HasPrefix(ref.Key, req.Prefix):
-		case req.To != 0 && (p < req.From || p >= req.To) || len(o.Live(time.Now().UnixMilli())) == 0:
+		case req.To != 0 && (p < req.From || p >= req.To) || len(o.Live(time.Now().UnixMilli())) == 0 && (!req.IncludeUnconfirmed || !w.hasUnconfirmedDeletes):
 		case len(page.Entries) == 3:
 			page.More = true
 		default:
