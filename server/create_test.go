@@ -5,7 +5,9 @@ import (
 	"fmt"
 	"log/slog"
 	"net"
+	"os"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -48,19 +50,28 @@ func (p *proc) says(parts ...string) func() bool {
 	}
 }
 
-// freeAddrs are loopback addresses that nobody listens on.
-func freeAddrs(t *testing.T, n int) []string {
+// portsTried counts the ports that freeAddrs has considered.
+var portsTried atomic.Int64
+
+// freeAddrs returns n loopback addresses that are free, and that no recent test has used. The kernel's
+// choice for port 0 can be the RPC port of a node that another test has stopped. That node's cluster
+// still calls the port, so a new node there would conclude that it has lost its disk.
+func freeAddrs(t testing.TB, n int) (addrs []string) {
 	t.Helper()
-	addrs := make([]string, n)
-	for i := range addrs {
-		l, err := net.Listen("tcp", "127.0.0.1:0")
+	const first, count = 6000, 4000 // below the ports of the end-to-end tests
+	for range count {
+		addr := fmt.Sprint("127.0.0.1:", first+(os.Getpid()*997+int(portsTried.Add(1)))%count)
+		l, err := net.Listen("tcp", addr)
 		if err != nil {
-			t.Fatal(err)
+			continue
 		}
-		defer l.Close()
-		addrs[i] = l.Addr().String()
+		_ = l.Close()
+		if addrs = append(addrs, addr); len(addrs) == n {
+			return addrs
+		}
 	}
-	return addrs
+	t.Fatalf("found %d free ports, want %d", len(addrs), n)
+	return nil
 }
 
 // The node that created the cluster is started with the same command as ever, and an

@@ -48,7 +48,7 @@ func launch(t testing.TB, dir, name string, env ...string) *proc {
 func configure(t testing.TB, dir, name string, env ...string) config.Config {
 	t.Helper()
 	cfg, err := config.Load(nil, append([]string{
-		"STARLING_NAME=" + name, "STARLING_DATA_DIR=" + dir, "STARLING_HTTP=127.0.0.1:0", "STARLING_RPC=127.0.0.1:0",
+		"STARLING_NAME=" + name, "STARLING_DATA_DIR=" + dir, "STARLING_HTTP=127.0.0.1:0", "STARLING_RPC=" + freeAddrs(t, 1)[0],
 		"STARLING_GOSSIP=127.0.0.1:0", "STARLING_CACHE_BYTES=8MiB", "STARLING_FREE_FLOOR_BYTES=1MiB"}, env...))
 	if err != nil {
 		t.Fatal(err)
