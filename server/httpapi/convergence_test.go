@@ -159,7 +159,7 @@ func TestConvergenceErrors(t *testing.T) {
 		f.do("GET", "/v1/convergence", "").want(200)
 	}
 	f.cluster.m, f.cluster.view = state.Map{}, nil
-	f.do("GET", "/v1/convergence", "").wantProblem(503, "not-ready", "not joined")
+	f.do("GET", "/v1/convergence", "").wantProblem(503, "not-ready", "not serving clients yet")
 }
 
 // said is what a member says of a pair: an age below zero is no proof.
@@ -535,6 +535,6 @@ func TestRepairErrors(t *testing.T) {
 		f.do("POST", "/v1/repair", "").wantProblem(tc.status, tc.slug, tc.says)
 	}
 	f.cluster.m, f.cluster.view = state.Map{}, nil
-	f.do("GET", "/v1/repair", "").wantProblem(503, "not-ready", "not joined")
-	f.do("POST", "/v1/repair", "").wantProblem(503, "not-ready", "not joined")
+	f.do("GET", "/v1/repair", "").wantProblem(503, "not-ready", "not serving clients yet")
+	f.do("POST", "/v1/repair", "").wantProblem(503, "not-ready", "not serving clients yet")
 }

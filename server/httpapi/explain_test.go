@@ -215,7 +215,7 @@ func TestExplainErrors(t *testing.T) {
 	}
 	f.do("GET", "/v1/explain/b/k", "").want(200)
 	f.cluster.view = nil
-	f.do("GET", "/v1/explain/b/k", "").wantProblem(503, "not-ready", "not joined")
+	f.do("GET", "/v1/explain/b/k", "").wantProblem(503, "not-ready", "not serving clients yet")
 }
 
 // TestClusterHealth: what members say of themselves and how they look.

@@ -242,7 +242,7 @@ func TestInvalidMembershipChanges(t *testing.T) {
 		f.do("POST", "/v1/cluster/leave", `{"node":"n3"}`).want(202)
 	}
 	f.cluster.m, f.cluster.view = state.Map{}, nil
-	f.do("POST", "/v1/cluster/leave", `{}`).wantProblem(503, "not-ready", "not joined")
+	f.do("POST", "/v1/cluster/leave", `{}`).wantProblem(503, "not-ready", "not serving clients yet")
 }
 
 // TestPrecondition: a change that would cost data names the partitions, and
@@ -443,7 +443,7 @@ func TestPlanErrors(t *testing.T) {
 	top.err = context.DeadlineExceeded
 	f.do("GET", "/v1/cluster/plan", "").wantProblem(504, "deadline-exceeded", "timed out")
 	f.cluster.m, f.cluster.view = state.Map{}, nil
-	f.do("GET", "/v1/cluster/plan", "").wantProblem(503, "not-ready", "not joined")
+	f.do("GET", "/v1/cluster/plan", "").wantProblem(503, "not-ready", "not serving clients yet")
 }
 
 func TestSafeToStop(t *testing.T) {
@@ -472,5 +472,5 @@ func TestSafeToStop(t *testing.T) {
 	top.err = errors.New("secret")
 	f.do("GET", "/v1/cluster/safe-to-stop", "").wantProblem(500, "internal", "log")
 	f.cluster.m, f.cluster.view = state.Map{}, nil
-	f.do("GET", "/v1/cluster/safe-to-stop", "").wantProblem(503, "not-ready", "not joined")
+	f.do("GET", "/v1/cluster/safe-to-stop", "").wantProblem(503, "not-ready", "not serving clients yet")
 }
