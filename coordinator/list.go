@@ -66,7 +66,7 @@ type ListRequest struct {
 	// IncludeHidden also lists the keys that read as absent, but still store a value that has not expired. A
 	// delete that wins over a concurrent write leaves such a key, which is not purged until it is deleted again.
 	IncludeHidden bool
-	// IncludeUnconfirmed also lists the deleted keys whose tombstones are not known to be on the disks of a
+	// IncludeUnconfirmed also lists the deleted or expired keys whose rows are not known to be on the disks of a
 	// write quorum. A failed delete leaves such a key, and its value can return unless it is deleted again.
 	IncludeUnconfirmed bool
 }
@@ -297,7 +297,7 @@ func (p *pageBuilder) nextScan() ScanRequest {
 	}
 }
 
-// add appends the visible rows of a round to the page.
+// add appends the visible rows of a round to the page, and the unconfirmed rows if the request asks for them.
 func (p *pageBuilder) add(g *listRound, isVisible func(object.Entry) (bool, error)) error {
 	for e, responses := range g.merged() {
 		visible, err := isVisible(e)

@@ -514,7 +514,7 @@ func TestListIncludesUnconfirmedDeletes(t *testing.T) {
 				c.mustPut(owners[0], del)
 				wantUnconfirmed()
 
-				// Two tombstones are not enough while the partition moves, or if they cannot be synced.
+				// The listing reads only two owners, which is not enough while the partition moves.
 				c.startMove("k", true)
 				wantUnconfirmed("k")
 				for _, id := range owners[1:] {

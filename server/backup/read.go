@@ -140,8 +140,8 @@ func (c *cluster) fetchDifferingLeaves(ctx context.Context, id ring.NodeID, q ke
 // that fit in every member's response.
 type readResult struct {
 	objects []object.Object
-	// divergent marks the keys whose replicas store different objects, or have not synced them.
-	divergent []bool
+	// unconfirmed marks the keys whose replicas store different objects, or have not synced them.
+	unconfirmed []bool
 	// cost is the amount to charge to the rate limiter. The caller must wait outside the step, or
 	// the placement hash could become stale. bulk is the part of cost that lies after the first
 	// bulkThreshold bytes of each object.
@@ -159,7 +159,7 @@ func (c *cluster) read(ctx context.Context, v *inventory, refs []object.Ref, loc
 			}
 		}
 	}
-	r = readResult{objects: make([]object.Object, len(refs)), divergent: make([]bool, len(refs))}
+	r = readResult{objects: make([]object.Object, len(refs)), unconfirmed: make([]bool, len(refs))}
 	seen, n := make([]bool, len(refs)), len(refs)
 	for _, round := range readRounds {
 		requested := map[ring.NodeID][]int{} // For each member, the indexes in refs to request.
@@ -192,7 +192,7 @@ func (c *cluster) read(ctx context.Context, v *inventory, refs []object.Ref, loc
 				r.bulk += max(o.Size()-bulkThreshold, 0)
 				if round.location == replicaRows {
 					_, unsynced := slices.BinarySearch(page.Unsynced, uint32(k))
-					r.divergent[i], seen[i] = r.divergent[i] || unsynced && !o.Absent() || seen[i] && !o.Equal(r.objects[i]), true
+					r.unconfirmed[i], seen[i] = r.unconfirmed[i] || unsynced && !o.Absent() || seen[i] && !o.Equal(r.objects[i]), true
 				}
 				// The merge cannot fail, because the vector in the request came from r.objects[i].
 				r.objects[i], _ = object.MergeOmitted(r.objects[i], o, r.objects[i].Vector)

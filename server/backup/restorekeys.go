@@ -206,9 +206,9 @@ func (r *restoreRun) restoreBatch(ctx context.Context, v *inventory, keys []save
 			return 0, 0, err
 		}
 		outcomes[i] = max(outcomes[i], outcome)
-		// An earlier attempt may have reached fewer disks than a quorum. Skip a key only if the
-		// replicas agree, and if enough of them were read.
-		isConfirmed := !present.divergent[i] && (stored.Absent() || v.requireWriteQuorum(refs[i].Partition) == nil)
+		// An earlier attempt may have reached fewer disks than a quorum. Skip a key only if its
+		// replicas agree and have synced it, and a write quorum is available.
+		isConfirmed := !present.unconfirmed[i] && (stored.Absent() || v.requireWriteQuorum(refs[i].Partition) == nil)
 		if (!next.Equal(stored) || !isConfirmed) && !r.request.DryRun {
 			writes = append(writes, object.Entry{Ref: refs[i], Object: next})
 		}

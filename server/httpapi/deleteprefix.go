@@ -183,7 +183,7 @@ func (s *Server) deleteListed(d *prefixDelete, keys, unconfirmed []string) (fail
 		return p
 	}
 	for i, r := range results {
-		if _, wasDeleted := slices.BinarySearch(unconfirmed, keys[i]); r.Err == nil && !wasDeleted {
+		if _, wasAlreadyDeleted := slices.BinarySearch(unconfirmed, keys[i]); r.Err == nil && !wasAlreadyDeleted {
 			d.result.Count++
 		}
 		switch {
