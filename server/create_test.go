@@ -58,9 +58,11 @@ var portsTried atomic.Int64
 // still calls the port, so a new node there would conclude that it has lost its disk.
 func freeAddrs(t testing.TB, n int) (addrs []string) {
 	t.Helper()
-	const first, count = 6000, 4000 // below the ports of the end-to-end tests
+	// The range is below the ports of the end-to-end tests. No two ports are adjacent, because a joining
+	// node also tries the ports next to its join address.
+	const first, count, step = 6000, 2000, 2
 	for range count {
-		addr := fmt.Sprint("127.0.0.1:", first+(os.Getpid()*997+int(portsTried.Add(1)))%count)
+		addr := fmt.Sprint("127.0.0.1:", first+(os.Getpid()*997+int(portsTried.Add(1)))%count*step)
 		l, err := net.Listen("tcp", addr)
 		if err != nil {
 			continue
