@@ -34,9 +34,10 @@ func TestBackgroundWorkYieldsOnlyToDelayedClients(t *testing.T) {
 			t.Error(err)
 		}
 		// A replica adopts the coordinator's pressure for 500 ms after each request, and the slow link can delay
-		// its reply for that long. The pressure may therefore have lapsed by the time that a single put returns.
+		// its reply for that long. The pressure may therefore have lapsed by the time that a single put returns,
+		// so the test needs many samples.
 		c.net.add(linkFaults{slow: 1}, link{ip(2), ip(1)})
-		waittest.NoError(t, "all nodes to be throttled", func() error { return writeAndCheck(time.Second, "positive") }, waittest.Within(5*time.Second))
+		waittest.NoError(t, "all nodes to be throttled", func() error { return writeAndCheck(time.Second, "positive") }, waittest.Within(time.Minute))
 		c.net.heal()
 		if err := writeAndCheck(6*time.Second, "zero"); err != nil {
 			t.Error(err)
