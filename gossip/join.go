@@ -282,7 +282,7 @@ func fetchNearbyPorts(ctx context.Context, fetch Exchanger, join string) (state.
 		if first == nil {
 			first = err
 		}
-		if errors.As(first, new(*newcomerError)) {
+		if errors.As(first, new(*newcomerError)) || errors.Is(first, state.ErrNewerRelease) {
 			break // a node responded at the exact address, so the port is correct
 		}
 	}

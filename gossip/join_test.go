@@ -175,3 +175,20 @@ func TestJoinRejectsIncompatibleCluster(t *testing.T) {
 		}
 	}
 }
+
+// newerCluster records the addresses that it is called at, and responds as a newer release would.
+type newerCluster struct{ called []string }
+
+func (c *newerCluster) Exchange(_ context.Context, addr string, _ state.Map) (state.Map, error) {
+	c.called = append(c.called, addr)
+	return state.Map{}, state.ErrNewerRelease
+}
+
+// The response of a newer release shows that the port is correct. An adjacent port may belong to
+// another cluster, which the node must not join instead.
+func TestJoinTriesNoOtherPortAfterNewerRelease(t *testing.T) {
+	var c newerCluster
+	if _, err := fetchNearbyPorts(t.Context(), &c, "127.0.0.1:4701"); !errors.Is(err, state.ErrNewerRelease) || len(c.called) != 1 {
+		t.Errorf("got %v after calling %v, want ErrNewerRelease after one call", err, c.called)
+	}
+}
