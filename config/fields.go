@@ -98,7 +98,7 @@ var fields = []field{
 	withDerivedDefault(bind("advertise_gossip", "", peerAddress(), func(c *Config) *string { return &c.AdvertiseGossip },
 		"Gossip address that this node advertises to other nodes."), "from gossip"),
 	repeatable(bind("join", "", peerAddresses(), func(c *Config) *[]string { return &c.Join },
-		"RPC addresses of members to join through. If the list includes this node and all listed nodes are new, they create a cluster together. Not needed once the node is a member.")),
+		"RPC addresses of members to join through. If the list includes this node and all listed nodes are new, they create a cluster together. Unless replicas is 1, the cluster serves clients only once two of them are members. Not needed once the node is a member.")),
 	bind("bootstrap", "false", boolean(), func(c *Config) *bool { return &c.Bootstrap },
 		"Whether to create a new cluster if join is empty and the data directory does not belong to a cluster. Required unless rpc is on loopback, because an empty directory may be the result of a lost disk."),
 	bind("replace", "", label(true), func(c *Config) *string { return &c.Replace },
