@@ -83,6 +83,10 @@ type BatchOptions struct {
 	// Typed returns the values of a "map" bucket in their typed form; see [TypedMap]. It has no effect
 	// in other buckets.
 	Typed bool
+	// WriteBack makes each get store its result on W replicas, or fail. The key's version and expiry do
+	// not change. Set it if you skip writes to keys that already have the right value, because a failed
+	// write may have left that value on only one replica.
+	WriteBack bool
 }
 
 // Batch executes up to [MaxBatch] operations on one bucket in as few requests as possible, and
@@ -168,6 +172,9 @@ func (c *Client) newBatch(bucket string, ops []Op, o *BatchOptions) (*batch, err
 	}
 	if o.Typed {
 		b.call.query = strings.TrimPrefix(b.call.query+"&typed=true", "&")
+	}
+	if o.WriteBack {
+		b.call.query = strings.TrimPrefix(b.call.query+"&write_back=true", "&")
 	}
 	for i := range ops {
 		b.pending[i] = i

@@ -140,16 +140,22 @@ func (c *Coordinator) getOnce(ctx context.Context, req GetRequest) (GetResult, e
 		}
 		g.repairStale()
 		res.onWriteQuorum = req.checkWriteQuorum && g.isOnWriteQuorum(req.Consistency)
-		return res, nil
+		if req.WriteBack {
+			err = g.writeBack(ctx, res.Object, g.durableOwners(), writeQuorum(req.Consistency, pl))
+		}
+		return res, err
 	case quorum.NotVisible:
 		o, ok := g.searchAllMembers(ctx)
 		if g.abortErr != nil {
 			return GetResult{}, g.abortErr
 		}
-		if ok {
-			return GetResult{Object: o, Required: cfg.R, Received: g.core.Received(), Hinted: g.core.FromHints()}, nil
+		if !ok {
+			return GetResult{}, fmt.Errorf("%w (read from %d replicas)", ErrNotVisible, g.core.Received())
 		}
-		return GetResult{}, fmt.Errorf("%w (read from %d replicas)", ErrNotVisible, g.core.Received())
+		if req.WriteBack {
+			err = g.writeBack(ctx, o, nil, writeQuorum(req.Consistency, pl))
+		}
+		return GetResult{Object: o, Required: cfg.R, Received: g.core.Received(), Hinted: g.core.FromHints()}, err
 	default:
 		need, received := g.core.Shortfall()
 		return GetResult{}, &QuorumError{Op: "get", Required: need, Received: received, Timeout: timeout, Causes: g.causes}
@@ -160,6 +166,20 @@ func (c *Coordinator) getOnce(ctx context.Context, req GetRequest) (GetResult, e
 // acknowledged write at consistency cons. Only then may a write that would change nothing be skipped.
 func (g *get) isOnWriteQuorum(cons Consistency) bool {
 	return !g.unsynced && g.core.FromHints() == 0 && g.core.UpToDate() >= writeQuorum(cons, g.pl)
+}
+
+// durableOwners returns the owners that are known to have the merged object on disk.
+func (g *get) durableOwners() (owners []ring.NodeID) {
+	if g.unsynced {
+		return nil
+	}
+	stale := g.core.Stale()
+	for _, i := range g.core.Responders() {
+		if i < len(g.pl.Owners) && !slices.Contains(stale, i) {
+			owners = append(owners, g.nodes[i])
+		}
+	}
+	return owners
 }
 
 // addFallbacks appends the nodes that may hold hints for the key to g.nodes, and returns their

@@ -5,6 +5,8 @@ import (
 	"testing/synctest"
 	"time"
 
+	"starling/internal/clustertest"
+	"starling/internal/waittest"
 	"starling/store"
 )
 
@@ -75,4 +77,52 @@ func TestReadRepair(t *testing.T) {
 			}
 		})
 	}
+}
+
+// A get with WriteBack succeeds only if its result is on a write quorum, even if the read quorum is
+// smaller.
+func TestWriteBackRequiresWriteQuorum(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := newCluster(t, 3, nil)
+		c.credulous.Store(true)
+		owners := c.owners("k")
+		c.setFault(owners[1], refused)
+		c.setFault(owners[2], refused)
+		c.mustPut(owners[0], putReq("k", "v", Consistency{W: 1}))
+		synctest.Wait()
+		get := func() error {
+			_, err := c.get(owners[0], GetRequest{Bucket: "b", Key: "k", Consistency: Consistency{R: 1}, WriteBack: true})
+			return err
+		}
+		wantQuorumError(t, get(), 2, 1, false)
+
+		c.setFault(owners[1], healthy)
+		waittest.Eventually(t, "the get to succeed", func() bool { return get() == nil })
+		c.setFault(owners[0], refused)
+		c.wantValues(owners[1], GetRequest{Key: "k", Consistency: Consistency{R: 1}}, "v")
+	})
+}
+
+// All replicas return the value, but a power failure would leave it on only one of them.
+func TestWriteBackWaitsForSync(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := newClusterOf(t, clustertest.Options{Nodes: 3, Partitions: testPartitions, Sync: true}, nil)
+		owners := c.owners("k")
+		defer c.stores[owners[2]].HoldSyncs()()
+		release := c.stores[owners[1]].HoldSyncs()
+		c.mustPut(owners[0], putReq("k", "v", Consistency{W: 1}))
+		synctest.Wait()
+		done := make(chan error, 1)
+		go func() {
+			_, err := c.get(owners[0], GetRequest{Bucket: "b", Key: "k", WriteBack: true})
+			done <- err
+		}()
+		if synctest.Wait(); len(done) > 0 {
+			t.Error("the get returned before a second disk had synced")
+		}
+		release()
+		if err := <-done; err != nil {
+			t.Error(err)
+		}
+	})
 }

@@ -119,7 +119,8 @@ func (g *get) stabilize(ctx context.Context, res *GetResult, via ring.NodeID) er
 			upToDate = append(upToDate, via)
 		}
 	}
-	return g.writeBack(ctx, res.Object, upToDate)
+	// Like a write, the write-back needs one more acknowledgement for each pending or outgoing node.
+	return g.writeBack(ctx, res.Object, upToDate, g.needed+g.pl.ExtraAcks())
 }
 
 // waitStable waits until the object that this replica has just read may count towards a stable read. After
@@ -143,12 +144,10 @@ func (g *get) readDurable(ctx context.Context, id ring.NodeID) (object.Object, e
 	return reply.Object, err
 }
 
-// writeBack is the synchronous form of read repair. It returns nil once o is on as many replicas as a
-// write at the same consistency requires, so that a later read cannot return anything older. Like a
-// write, it requires an additional acknowledgement for each pending or outgoing node. upToDate lists
-// the nodes that are known to have o.
-func (g *get) writeBack(ctx context.Context, o object.Object, upToDate []ring.NodeID) error {
-	fail := &QuorumError{Op: "get", Required: g.needed + g.pl.ExtraAcks(), Received: len(upToDate)}
+// writeBack is the synchronous form of read repair. It returns nil once the required number of
+// replicas have o. upToDate lists the nodes that are known to have it already.
+func (g *get) writeBack(ctx context.Context, o object.Object, upToDate []ring.NodeID, required int) error {
+	fail := &QuorumError{Op: "get", Required: required, Received: len(upToDate)}
 	if fail.Received >= fail.Required || o.Absent() {
 		return nil
 	}

@@ -100,7 +100,12 @@ type GetRequest struct {
 	Bucket, Key string
 	Consistency Consistency
 	// Session, if set, requires a result at least as new as this causal context.
-	Session          version.Vector
+	Session version.Vector
+	// WriteBack makes the result as durable as a write that was acknowledged at the same consistency.
+	// Get sends the result to the replicas that lack it, and returns a [*QuorumError] if too few store
+	// it. Hints do not count. A caller needs this to skip the write of a value that it has just read.
+	WriteBack bool
+
 	checkWriteQuorum bool // asks Get to set GetResult.onWriteQuorum
 	forWatch         bool // asks Get to write its result back, and to set GetResult.sources
 	// stable and via are set by [Coordinator.GetStable].

@@ -389,7 +389,7 @@ func (b *batch) parseGet(o *batchOp, c version.Vector) *problem {
 	if cons.Level == coordinator.LevelAny && cons.R == 0 {
 		return badParameter("consistency", `Invalid consistency="any": any applies only to writes; a read must use one, two, three, quorum or all.`)
 	}
-	o.request.Get = &coordinator.GetRequest{Bucket: o.stored, Key: o.key, Consistency: cons, Session: c}
+	o.request.Get = &coordinator.GetRequest{Bucket: o.stored, Key: o.key, Consistency: cons, Session: c, WriteBack: b.q.params.writeBack}
 	return nil
 }
 

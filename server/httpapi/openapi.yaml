@@ -737,6 +737,15 @@ paths:
         - $ref: '#/components/parameters/traceParam'
         - $ref: '#/components/parameters/conflicts'
         - $ref: '#/components/parameters/typed'
+        - name: write_back
+          in: query
+          description: |
+            Make the result of each get as durable as an acknowledged write. The node sends the
+            result to the replicas that lack it, and the get fails with 503 or 504 unless the
+            write quorum (`consistency`, `w` and `pw`) has it. Hints do not count. The key's
+            version and expiry do not change. Use this before you skip a write because the key
+            already has the value, which a failed write may have left on only one replica.
+          schema: {type: boolean, default: false}
         - $ref: '#/components/parameters/idempotencyAge'
       requestBody:
         required: true

@@ -33,6 +33,8 @@ type params struct {
 	previous bool
 	// typed is true if a listing or batch returns maps in their typed form.
 	typed bool
+	// writeBack is true if the gets of a batch must store their results on a write quorum.
+	writeBack bool
 	// hasCounts is true if r, w, pr or pw was specified.
 	hasCounts bool
 }
@@ -96,6 +98,7 @@ var paramSpecs = []paramSpec{
 	{"previous", getOps, setPrevious},
 	{"wait", getOps, setWait},
 	{"typed", [numOps]bool{opBatch: true}, setTyped},
+	{"write_back", [numOps]bool{opBatch: true}, setWriteBack},
 	{"conflicts", everyOp, setConflicts},
 }
 
@@ -247,6 +250,8 @@ func setPrevious(_ *paramScope, p *params, value string) error {
 }
 
 func setTyped(_ *paramScope, p *params, value string) error { return setBool(&p.typed, value) }
+
+func setWriteBack(_ *paramScope, p *params, value string) error { return setBool(&p.writeBack, value) }
 
 func setTimeout(c *paramScope, p *params, value string) error {
 	d, err := words.ParseDuration(value)

@@ -250,3 +250,46 @@ func TestImportOverOtherValues(t *testing.T) {
 		}
 	})
 }
+
+// A failed write can leave its value on a single replica. An import that finds the value does not
+// write the key again, but must still leave it on a quorum. Background repair is disabled, so that
+// only the import can copy the value before that replica is lost.
+func TestRepeatedImportSurvivesLossOfReplica(t *testing.T) {
+	settings := []string{"STARLING_PARTITIONS=4", "STARLING_HINTS_ENABLED=false", "STARLING_READ_REPAIR_ENABLED=false", "STARLING_ANTIENTROPY_ENABLED=false"}
+	simulate(t, 3, settings, func(t *testing.T, c *cluster) {
+		ctx, cl := t.Context(), c.dial(1)
+		modes, keys := []string{"siblings", "lww", "max", "redis", "counter"}, []string{"replaced", "copied"}
+		for _, mode := range modes {
+			c.declare(mode, `{"conflicts":"`+mode+`"}`)
+		}
+		c.onEach("kill", 2, 3)
+		c.awaitInSync(1, "n2", "n3")
+		for _, mode := range modes {
+			for _, key := range keys {
+				if path := "/v1/buckets/" + mode + "/keys/" + key; mode == "counter" {
+					c.do(200, "POST", 1, path+"/add?consistency=one", `{"delta":7}`)
+				} else {
+					c.do(204, "PUT", 1, path+"?consistency=one", "7", "Content-Type", "application/json")
+				}
+			}
+		}
+		c.onEach("start", 2, 3)
+		c.awaitInSync(1)
+
+		o := importer.Options{Client: cl, Concurrency: 1, MaxValueBytes: 100, MaxObjectBytes: 100}
+		for _, mode := range modes {
+			put := client.Op{Kind: client.OpPut, Key: "replaced", Data: []byte("7"), ContentType: "application/json"}
+			noError(t, replace(ctx, cl, mode, newImport([]client.Op{put}), false))
+			wantCopy(t, records{record(mode, "copied", "7")}, o, "equal:1 written:0")
+		}
+
+		c.run("kill", "1")
+		c.awaitInSync(2, "n1")
+		survivor := c.dial(2)
+		for _, mode := range modes {
+			for _, key := range keys {
+				wantStored(t, survivor, mode, key, "7")
+			}
+		}
+	})
+}

@@ -76,9 +76,14 @@ func (c *copier) read(ctx context.Context, t *target, records []source.Record) (
 		keys[i] = r.Key
 	}
 	// The read must see the writes of an earlier run, regardless of the bucket's consistency level.
-	o := client.BatchOptions{Consistency: client.Consistency{Level: "quorum", Strict: true}, Timeout: c.Batch.Timeout}
-	if t.Mode == "counter" {
-		o.Consistency.Level = "all"
+	// It writes its results back to at least as many replicas as a write requires.
+	writes := c.Batch.Consistency
+	o := client.BatchOptions{Consistency: client.Consistency{Level: client.Quorum, W: writes.W, PW: writes.PW, Strict: true}, Timeout: c.Batch.Timeout}
+	switch {
+	case t.Mode == "counter" || writes.Level == client.All && writes.W == 0:
+		o.Consistency.Level = client.All
+	case writes.Level == client.Three:
+		o.Consistency.W = cmp.Or(writes.W, 3)
 	}
 	held, errs, err := t.read(ctx, c.Client, keys, o)
 	return held, cmp.Or(err, cmp.Or(errs...))
@@ -92,6 +97,9 @@ func (t *target) read(ctx context.Context, c *client.Client, keys []string, o cl
 		gets[i] = client.Op{Kind: client.OpGet, Key: key}
 	}
 	o.Resolve, o.Typed = client.LatestModified, t.Mode == "map"
+	// The import skips keys that already have the right value. A failed write may have left that value
+	// on a single replica, so the read must complete the write.
+	o.WriteBack = true
 	results, err := c.Batch(ctx, t.Name, gets, &o)
 	held, errs = make([]client.Value, len(results)), make([]error, len(results))
 	for i, r := range results {
