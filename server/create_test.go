@@ -247,6 +247,17 @@ func TestFirstNodeOfJoinListWaitsForSecondMember(t *testing.T) {
 	})
 }
 
+// A cluster that keeps one replica of each key needs no second member to acknowledge a write.
+func TestFirstNodeWithOneReplicaDoesNotWait(t *testing.T) {
+	t.Parallel()
+	dir := t.TempDir()
+	n := launch(t, dir, "n1", "STARLING_PARTITIONS=16", "STARLING_REPLICAS=1")
+	waittest.Eventually(t, "the node to be ready", n.ready)
+	n.shut()
+	n = launch(t, dir, "n1", "STARLING_JOIN=127.0.0.1:2,127.0.0.1:3")
+	waittest.Eventually(t, "the restarted node to be ready", n.ready)
+}
+
 // A single node that is in use keeps serving when its join list is extended before the other nodes
 // are started.
 func TestSingleNodeWithDataDoesNotWaitForJoinList(t *testing.T) {
