@@ -335,9 +335,17 @@ func (a *app) targetNode(ctx context.Context, args []string) (string, error) {
 		return "", err
 	}
 	if doc.ID == "" {
-		return "", errors.New("the node has not joined a cluster")
+		return "", notReadyError(doc)
 	}
 	return doc.Node, nil
+}
+
+// notReadyError returns the error for a node whose response has no cluster ID.
+func notReadyError(doc *client.Cluster) error {
+	if doc.WaitingFor == "" {
+		return errors.New("the node has not joined a cluster")
+	}
+	return fmt.Errorf("the node is not ready: %s", doc.WaitingFor)
 }
 
 // completeMember provides shell completion of member names for the first argument.

@@ -33,7 +33,7 @@ that binary lacks a feature that the cluster requires.`,
 				return err
 			}
 			if doc.ID == "" {
-				return errors.New("the node has not joined a cluster")
+				return notReadyError(doc)
 			}
 			if err := a.printFeatures(doc.Features); err != nil {
 				return err

@@ -151,7 +151,7 @@ func (a *app) sendThrottleCall(ctx context.Context, call throttleCall, names []s
 		return nil, err
 	}
 	if cluster.ID == "" { // with no members, the command would succeed without any effect
-		return nil, errors.New("the node has not joined a cluster")
+		return nil, notReadyError(cluster)
 	}
 	members, err := selectMembers(currentMembers(cluster.Members), names)
 	if err != nil {

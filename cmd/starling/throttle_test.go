@@ -142,8 +142,8 @@ func TestThrottleWithUnresponsiveMembers(t *testing.T) {
 			t.Errorf("%s: exit code %d, want %d; %q, want %q in it", name, got.code, tc.code, got.err, tc.wantText)
 		}
 	}
-	nodes[0].docs["/v1/cluster"] = map[string]any{"cluster_id": "", "members": []any{}}
-	if got := c.run("cluster", "throttle", "hold"); got.code != exitFailed || !strings.Contains(got.err, "not joined") {
+	nodes[0].docs["/v1/cluster"] = map[string]any{"cluster_id": "", "waits_for": "waiting for a second node", "members": []any{}}
+	if got := c.run("cluster", "throttle", "hold"); got.code != exitFailed || !strings.Contains(got.err, "not ready: waiting for a second node") {
 		t.Errorf("before it has joined: %+v", got)
 	}
 	setMemberAddresses(nodes, func([]map[string]any) {})

@@ -232,7 +232,7 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: "{{ $labels.subject }} is running but has not joined its cluster"
+          summary: "{{ $labels.subject }} is running but is not ready to serve requests"
           runbook_url: docs/runbooks/NodeNotReady.md
       - alert: DiskFull
         expr: |-

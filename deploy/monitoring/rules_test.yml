@@ -537,7 +537,7 @@ tests:
               cluster: c
               subject: n3
             exp_annotations:
-              summary: "n3 is running but has not joined its cluster"
+              summary: "n3 is running but is not ready to serve requests"
               runbook_url: docs/runbooks/NodeNotReady.md
   - name: NodeNotReady is silent
     interval: 1m

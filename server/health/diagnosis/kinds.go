@@ -62,7 +62,7 @@ var (
 	nodeDown              = &Kind{"NodeDown", client.Warning, "SUBJECT is down", time.Minute}
 	nodeStopped           = &Kind{"NodeStopped", client.Planned, "SUBJECT was stopped and has not come back", 5 * time.Minute}
 	nodeRestarting        = &Kind{"NodeRestarting", client.Warning, "SUBJECT keeps crashing", 0}
-	nodeNotReady          = &Kind{"NodeNotReady", client.Planned, "SUBJECT is running but has not joined its cluster", 5 * time.Minute}
+	nodeNotReady          = &Kind{"NodeNotReady", client.Planned, "SUBJECT is running but is not ready to serve requests", 5 * time.Minute}
 	nodeSlow              = &Kind{"NodeSlow", client.Warning, "SUBJECT responds slowly", 2 * time.Minute}
 	processPauses         = &Kind{"ProcessStandstill", client.Warning, "The process of SUBJECT keeps freezing", time.Minute}
 	fileDescriptorsLow    = &Kind{"FileDescriptorsLow", client.Warning, "SUBJECT is running out of file descriptors", time.Minute}

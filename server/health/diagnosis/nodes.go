@@ -31,7 +31,7 @@ func (j *evaluation) reportUnreachable(n *node) {
 		f = j.addFinding(peerUnreachable, n.Name, "%s is running, but no member reaches it at %s.", n.Name, n.RPC).
 			withStep("Check its advertise_rpc setting and the firewall rules for that address.", "")
 	case Starting:
-		f = j.addFinding(nodeNotReady, n.Name, "%s is running, but has not joined the cluster yet.", n.Name).
+		f = j.addFinding(nodeNotReady, n.Name, "%s is running, but is not ready to serve requests yet.", n.Name).
 			withStep("If this lasts more than a few seconds, check what it is waiting for:", j.curl(n, "/readyz"))
 	case Stopped:
 		f = j.addFinding(nodeStopped, n.Name, "%s was stopped.", n.Name).
