@@ -8,6 +8,7 @@ import (
 	"errors"
 	"fmt"
 	"net/http"
+	"net/url"
 	"slices"
 	"strconv"
 	"strings"
@@ -83,10 +84,11 @@ type BatchOptions struct {
 	// Typed returns the values of a "map" bucket in their typed form; see [TypedMap]. It has no effect
 	// in other buckets.
 	Typed bool
-	// WriteBack makes each get store its result on W replicas, or fail. The key's version and expiry do
-	// not change. Set it if you skip writes to keys that already have the right value, because a failed
-	// write may have left that value on only one replica.
-	WriteBack bool
+	// WriteBack, unless it is empty, makes the result of each get as durable as a write at this level,
+	// and needs the permission to write. The key's version and expiry do not change. Set it if you skip
+	// writes to keys that already have the right value, because a failed write may have left that value
+	// on only one replica.
+	WriteBack Level
 }
 
 // Batch executes up to [MaxBatch] operations on one bucket in as few requests as possible, and
@@ -173,8 +175,8 @@ func (c *Client) newBatch(bucket string, ops []Op, o *BatchOptions) (*batch, err
 	if o.Typed {
 		b.call.query = strings.TrimPrefix(b.call.query+"&typed=true", "&")
 	}
-	if o.WriteBack {
-		b.call.query = strings.TrimPrefix(b.call.query+"&write_back=true", "&")
+	if o.WriteBack != "" {
+		b.call.query = strings.TrimPrefix(b.call.query+"&write_back="+url.QueryEscape(string(o.WriteBack)), "&")
 	}
 	for i := range ops {
 		b.pending[i] = i

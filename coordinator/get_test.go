@@ -1,12 +1,15 @@
 package coordinator
 
 import (
+	"errors"
+	"slices"
 	"testing"
 	"testing/synctest"
 	"time"
 
 	"starling/internal/clustertest"
 	"starling/internal/waittest"
+	"starling/ring"
 	"starling/store"
 )
 
@@ -91,7 +94,7 @@ func TestWriteBackRequiresWriteQuorum(t *testing.T) {
 		c.mustPut(owners[0], putReq("k", "v", Consistency{W: 1}))
 		synctest.Wait()
 		get := func() error {
-			_, err := c.get(owners[0], GetRequest{Bucket: "b", Key: "k", Consistency: Consistency{R: 1}, WriteBack: true})
+			_, err := c.get(owners[0], GetRequest{Bucket: "b", Key: "k", Consistency: Consistency{R: 1}, WriteBack: LevelQuorum})
 			return err
 		}
 		wantQuorumError(t, get(), 2, 1, false)
@@ -114,7 +117,7 @@ func TestWriteBackWaitsForSync(t *testing.T) {
 		synctest.Wait()
 		done := make(chan error, 1)
 		go func() {
-			_, err := c.get(owners[0], GetRequest{Bucket: "b", Key: "k", WriteBack: true})
+			_, err := c.get(owners[0], GetRequest{Bucket: "b", Key: "k", WriteBack: LevelQuorum})
 			done <- err
 		}()
 		if synctest.Wait(); len(done) > 0 {
@@ -124,5 +127,57 @@ func TestWriteBackWaitsForSync(t *testing.T) {
 		if err := <-done; err != nil {
 			t.Error(err)
 		}
+	})
+}
+
+// With two owners down, a write-back succeeds exactly if a write with the same consistency would. It
+// does not wait for those owners.
+func TestWriteBackUsesFallbacksLikeWrite(t *testing.T) {
+	for name, tc := range map[string]struct {
+		cons Consistency
+		ok   bool
+	}{
+		"sloppy":            {Consistency{R: 1}, true},
+		"strict":            {Consistency{R: 1, Strict: true}, false},
+		"too few owners":    {Consistency{R: 1, PW: 2}, false},
+		"too few fallbacks": {Consistency{R: 1, W: 3}, false},
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				c := newSloppyCluster(t, 4)
+				owners := c.owners("k")
+				fallback := c.IDs[slices.IndexFunc(c.IDs, func(id ring.NodeID) bool { return !slices.Contains(owners, id) })]
+				c.mustPut(owners[0], putReq("k", "v", all))
+				c.setFault(owners[1], hung)
+				c.setFault(owners[2], hung)
+				waittest.Eventually(t, "the owners to be marked as down", func() bool {
+					return !slices.ContainsFunc(owners[1:], c.nodes[owners[0]].isUsable)
+				})
+				for _, at := range []ring.NodeID{owners[0], fallback} {
+					_, err := c.get(at, GetRequest{Bucket: "b", Key: "k", Consistency: tc.cons, WriteBack: LevelQuorum})
+					if fail, _ := errors.AsType[*QuorumError](err); (err == nil) != tc.ok || fail != nil && fail.Timeout {
+						t.Errorf("the get at %s returned %v, want success=%t without a timeout", at, err, tc.ok)
+					}
+				}
+				if tc.ok {
+					c.setFault(owners[0], refused)
+					c.wantValues(fallback, GetRequest{Key: "k", Consistency: tc.cons}, "v")
+				}
+			})
+		})
+	}
+}
+
+// An import reads counters from all owners, but writes them at a quorum. It must therefore not depend
+// on a joining node.
+func TestWriteBackLevelIsIndependentOfRead(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := newCluster(t, 4, nil)
+		from, to := c.startMove("k", false)
+		c.setFault(to, refused)
+		c.mustPut(from, putReq("k", "v", Consistency{}))
+		c.wantValues(from, GetRequest{Key: "k", Consistency: all, WriteBack: LevelQuorum}, "v")
+		_, err := c.get(from, GetRequest{Bucket: "b", Key: "k", WriteBack: LevelAll})
+		wantQuorumError(t, err, 4, 3, false)
 	})
 }

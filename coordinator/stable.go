@@ -2,6 +2,7 @@ package coordinator
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"slices"
 	"time"
@@ -10,6 +11,7 @@ import (
 	"starling/ring"
 	"starling/store"
 	"starling/store/object"
+	"starling/store/replica"
 )
 
 // GetStable returns a state of a key that no later strict quorum read can undo, even after crashes, ring
@@ -145,14 +147,24 @@ func (g *get) readDurable(ctx context.Context, id ring.NodeID) (object.Object, e
 }
 
 // writeBack is the synchronous form of read repair. It returns nil once the required number of
-// replicas have o. upToDate lists the nodes that are known to have it already.
+// replicas have o, or immediately if o is absent. upToDate lists the nodes that are known to have o.
 func (g *get) writeBack(ctx context.Context, o object.Object, upToDate []ring.NodeID, required int) error {
 	fail := &QuorumError{Op: "get", Required: required, Received: len(upToDate)}
 	if fail.Received >= fail.Required || o.Absent() {
 		return nil
 	}
 	// Any replica counts, because the disk of the stale owner may be slow or full.
-	targets := slices.DeleteFunc(g.pl.AppendWriters(nil), func(id ring.NodeID) bool { return slices.Contains(upToDate, id) })
+	targets := slices.DeleteFunc(g.pl.AppendWriters(nil), func(id ring.NodeID) bool {
+		if slices.Contains(upToDate, id) {
+			return true
+		}
+		// A request to a node that is down could delay the outcome until the deadline.
+		isDown := !g.c.isUsable(id) && !g.c.isHalfOpen(id) && !slices.Contains(g.core.Responders(), slices.Index(g.nodes, id))
+		if isDown {
+			fail.Causes = append(fail.Causes, ReplicaError{id, errDown})
+		}
+		return isDown
+	})
 	results, ok := g.c.replicateToAll(ctx, targets, ReplicateRequest{Ref: g.ref, PlacementHash: g.pl.Hash, Object: o}, g.rows.Bytes())
 	if !ok {
 		return rpc.ErrNotReady
@@ -168,6 +180,44 @@ func (g *get) writeBack(ctx context.Context, o object.Object, upToDate []ring.No
 		case <-ctx.Done():
 			fail.Timeout = true
 			return fail
+		}
+	}
+	return fail
+}
+
+// storeOnWriteQuorum implements GetRequest.WriteBack for the result o. upToDate lists the replicas that
+// are known to have o on disk.
+func (g *get) storeOnWriteQuorum(ctx context.Context, req GetRequest, o object.Object, upToDate []ring.NodeID) error {
+	cons := req.Consistency
+	cons.Level = req.WriteBack
+	err := g.writeBack(ctx, o, upToDate, writeQuorum(cons, g.pl))
+	fail, ok := errors.AsType[*QuorumError](err)
+	if !ok {
+		return err
+	}
+	fail.Op = "write-back"
+	minOwners := max(0, fail.Received-g.pl.ExtraAcks()) // The other votes may be from pending or outgoing nodes.
+	if fail.Timeout || !g.c.isSloppy(cons) || minOwners < cons.PW || errors.Is(fail, replica.ErrStaleRing) || errors.Is(fail, replica.ErrGone) {
+		return fail
+	}
+	// As in a sloppy write, each fallback can store a hint for one replica that has failed.
+	fallbacks, failed := g.c.selectFallbacks(g.c.replica.View(), g.pl, true), fail.Causes
+	if !g.pl.IsWriter(g.c.self) {
+		fallbacks = append(fallbacks, g.c.self)
+	}
+	for i := 0; i < len(fallbacks) && len(failed) > 0 && ctx.Err() == nil; i++ {
+		hint := ReplicateRequest{Ref: g.ref, PlacementHash: g.pl.Hash, Object: o, HintFor: failed[0].Node}
+		hintCtx, cancel := context.WithTimeout(ctx, hintTimeout)
+		err := g.c.replicateTo(hintCtx, fallbacks[i], hint, g.rows.Bytes())
+		cancel()
+		if err != nil {
+			fail.Causes = append(fail.Causes, ReplicaError{fallbacks[i], err})
+			continue
+		}
+		g.c.metrics.hintsPlaced.Inc()
+		failed = failed[1:]
+		if fail.Received++; fail.Received == fail.Required {
+			return nil
 		}
 	}
 	return fail

@@ -101,10 +101,11 @@ type GetRequest struct {
 	Consistency Consistency
 	// Session, if set, requires a result at least as new as this causal context.
 	Session version.Vector
-	// WriteBack makes the result as durable as a write that was acknowledged at the same consistency.
-	// Get sends the result to the replicas that lack it, and returns a [*QuorumError] if too few store
-	// it. Hints do not count. A caller needs this to skip the write of a value that it has just read.
-	WriteBack bool
+	// WriteBack, unless it is LevelDefault, makes the result as durable as a write that was acknowledged
+	// at this level. W, PW and Strict of Consistency apply as they do to a write. Set WriteBack if the
+	// caller skips a write when the key already has the value: a failed write may have left that value
+	// on only one replica.
+	WriteBack Level
 
 	checkWriteQuorum bool // asks Get to set GetResult.onWriteQuorum
 	forWatch         bool // asks Get to write its result back, and to set GetResult.sources
@@ -384,7 +385,7 @@ var (
 
 // QuorumError is returned if too few replicas responded successfully to a request.
 type QuorumError struct {
-	// Op is "get", "put" or "list".
+	// Op is "get", "put" or "list", or "write-back" if a get failed to satisfy GetRequest.WriteBack.
 	Op string
 	// Required and Received count successful responses.
 	Required, Received int

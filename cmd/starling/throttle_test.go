@@ -144,7 +144,7 @@ func TestThrottleWithUnresponsiveMembers(t *testing.T) {
 	}
 	nodes[0].docs["/v1/cluster"] = map[string]any{"cluster_id": "", "waits_for": "waiting for a second node", "members": []any{}}
 	if got := c.run("cluster", "throttle", "hold"); got.code != exitFailed || !strings.Contains(got.err, "not ready: waiting for a second node") {
-		t.Errorf("before it has joined: %+v", got)
+		t.Errorf("while the node is not ready: %+v", got)
 	}
 	setMemberAddresses(nodes, func([]map[string]any) {})
 	nodes[2].docs[transferLimitPath] = "hold"

@@ -275,6 +275,10 @@ func TestResponsesAreFilteredByGrants(t *testing.T) {
 			t.Errorf("operation %d of the batch: %d, want %d", i, got, want)
 		}
 	}
+	s.ask("POST", "/v1/buckets/b/batch?write_back=all", `{"operations": [{"op": "get", "key": "e1"}]}`, alice).want(200).decode(&batch)
+	if got := batch.Results[0].Status; got != 403 {
+		t.Errorf("a write-back without the permission to write returned %d, want 403", got)
+	}
 
 	s.declare("b", bucket.Properties{})
 	s.declare("hidden", bucket.Properties{})

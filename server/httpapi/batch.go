@@ -389,6 +389,12 @@ func (b *batch) parseGet(o *batchOp, c version.Vector) *problem {
 	if cons.Level == coordinator.LevelAny && cons.R == 0 {
 		return badParameter("consistency", `Invalid consistency="any": any applies only to writes; a read must use one, two, three, quorum or all.`)
 	}
+	if b.q.params.writeBack != coordinator.LevelDefault {
+		// A write-back can store hints, and a reader must not be able to use up the space for them.
+		if p := b.s.checkRights(b.q, opPut, o.key); p != nil {
+			return p
+		}
+	}
 	o.request.Get = &coordinator.GetRequest{Bucket: o.stored, Key: o.key, Consistency: cons, Session: c, WriteBack: b.q.params.writeBack}
 	return nil
 }

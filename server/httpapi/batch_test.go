@@ -16,6 +16,7 @@ import (
 
 	"starling/client"
 	"starling/coordinator"
+	"starling/gossip/state"
 	"starling/store/datatype"
 	"starling/store/version"
 )
@@ -75,6 +76,15 @@ func TestBatchDeletesWithTheContextOfAnAbsentKey(t *testing.T) {
 	f := serveBatches(t)
 	seen := f.batch("", fields{"op": "get", "key": "k"})[0]["context"]
 	wantStatuses(t, f.batch("", fields{"op": "delete", "key": "k", "context": seen}, fields{"op": "delete", "key": "k", "context": "none"}), 204, 400)
+}
+
+func TestWriteBackErrors(t *testing.T) {
+	serveBatches(t).do("POST", "/v1/buckets/b/batch?write_back=true", batchOf(t, fields{"op": "get", "key": "k"})).
+		wantProblem(400, "bad-parameter", "write_back", "must be one, two")
+	got := quorumProblem(&coordinator.QuorumError{Op: "write-back", Required: 2, Received: 1}, false, state.Map{}).detail
+	if want := "1 of 2 required replicas stored the value that was read (write_back). Try again when more replicas are available."; got != want {
+		t.Errorf("the detail is %q, want %q", got, want)
+	}
 }
 
 func TestBatchResultsMatchSingleRequests(t *testing.T) {

@@ -198,7 +198,10 @@ func quorumProblem(q *coordinator.QuorumError, write bool, m state.Map) *problem
 	report := &client.QuorumFailure{Required: q.Required, Received: q.Received, Replicas: []client.ReplicaError{}}
 	var b strings.Builder
 	verb, when := "responded to the read", ""
-	if write && q.Op != "get" {
+	switch {
+	case q.Op == "write-back":
+		verb = "stored the value that was read (write_back)"
+	case write && q.Op != "get":
 		verb = "acknowledged the write"
 	}
 	if q.Timeout {
@@ -214,6 +217,8 @@ func quorumProblem(q *coordinator.QuorumError, write bool, m state.Map) *problem
 	switch {
 	case allFailedWith(q.Causes, store.ErrCorrupt):
 		b.WriteString(` If the error persists, run "starling doctor" to see whether the key was lost.`)
+	case q.Op == "write-back":
+		b.WriteString(" Try again when more replicas are available.")
 	case !write:
 		b.WriteString(" Try again, or use a lower consistency level.")
 	}

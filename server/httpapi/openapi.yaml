@@ -740,12 +740,14 @@ paths:
         - name: write_back
           in: query
           description: |
-            Make the result of each get as durable as an acknowledged write. The node sends the
-            result to the replicas that lack it, and the get fails with 503 or 504 unless the
-            write quorum (`consistency`, `w` and `pw`) has it. Hints do not count. The key's
-            version and expiry do not change. Use this before you skip a write because the key
-            already has the value, which a failed write may have left on only one replica.
-          schema: {type: boolean, default: false}
+            Make the result of each get as durable as a write that was acknowledged at this
+            consistency level. `w`, `pw` and `sloppy` apply as they do to a write. The node sends
+            the result to the replicas that lack it, and the get fails if too few store it. The
+            key's version and expiry do not change, but the get needs the permission to write.
+
+            Use this if you skip writes to keys that already have the right value. A failed write
+            may have left that value on only one replica.
+          schema: {type: string, enum: [one, two, three, quorum, all, any]}
         - $ref: '#/components/parameters/idempotencyAge'
       requestBody:
         required: true
@@ -4722,7 +4724,7 @@ components:
         partitions: {type: integer, minimum: 0}
         replicas: {type: integer, minimum: 0}
         node: {type: string, description: The node that sent this response.}
-        waits_for: {type: string, description: 'Why this node has not joined a cluster yet, and what to do. Omitted once it has joined.'}
+        waits_for: {type: string, description: 'What this node is waiting for, such as a cluster to join or a second member, and what to do. Omitted unless `cluster_id` is empty.'}
         members:
           type: array
           items: {$ref: '#/components/schemas/ClusterMember'}

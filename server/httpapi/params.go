@@ -33,8 +33,8 @@ type params struct {
 	previous bool
 	// typed is true if a listing or batch returns maps in their typed form.
 	typed bool
-	// writeBack is true if the gets of a batch must store their results on a write quorum.
-	writeBack bool
+	// writeBack is the level at which the gets of a batch store their results, or LevelDefault for none.
+	writeBack coordinator.Level
 	// hasCounts is true if r, w, pr or pw was specified.
 	hasCounts bool
 }
@@ -251,7 +251,12 @@ func setPrevious(_ *paramScope, p *params, value string) error {
 
 func setTyped(_ *paramScope, p *params, value string) error { return setBool(&p.typed, value) }
 
-func setWriteBack(_ *paramScope, p *params, value string) error { return setBool(&p.writeBack, value) }
+func setWriteBack(c *paramScope, p *params, value string) error {
+	var parsed params
+	err := setConsistency(c, &parsed, value)
+	p.writeBack = parsed.consistency.Level
+	return err
+}
 
 func setTimeout(c *paramScope, p *params, value string) error {
 	d, err := words.ParseDuration(value)

@@ -51,6 +51,7 @@ func NewReplacer(ctx context.Context, c *client.Client, bucket string, o client.
 	case o.Consistency.Level == client.Any:
 		r.reads.Consistency.Level = client.One
 	}
+	enableWriteBack(&r.reads, o.Consistency)
 	return r, nil
 }
 

@@ -76,17 +76,23 @@ func (c *copier) read(ctx context.Context, t *target, records []source.Record) (
 		keys[i] = r.Key
 	}
 	// The read must see the writes of an earlier run, regardless of the bucket's consistency level.
-	// It writes its results back to at least as many replicas as a write requires.
-	writes := c.Batch.Consistency
-	o := client.BatchOptions{Consistency: client.Consistency{Level: client.Quorum, W: writes.W, PW: writes.PW, Strict: true}, Timeout: c.Batch.Timeout}
-	switch {
-	case t.Mode == "counter" || writes.Level == client.All && writes.W == 0:
-		o.Consistency.Level = client.All
-	case writes.Level == client.Three:
-		o.Consistency.W = cmp.Or(writes.W, 3)
+	o := client.BatchOptions{Consistency: client.Consistency{Level: "quorum", Strict: true}, Timeout: c.Batch.Timeout}
+	if t.Mode == "counter" {
+		o.Consistency.Level = "all"
+	}
+	if !c.DryRun {
+		enableWriteBack(&o, c.Batch.Consistency)
 	}
 	held, errs, err := t.read(ctx, c.Client, keys, o)
 	return held, cmp.Or(err, cmp.Or(errs...))
+}
+
+// enableWriteBack makes reads store their results on as many replicas as the import's writes require.
+// An import skips keys that already have the right value, but a failed write may have left that value
+// on a single replica.
+func enableWriteBack(reads *client.BatchOptions, writes client.Consistency) {
+	reads.WriteBack = cmp.Or(writes.Level, client.Quorum)
+	reads.Consistency.W, reads.Consistency.PW = writes.W, writes.PW
 }
 
 // read returns the current context and siblings of each key, or the reason why the key could not be
@@ -97,9 +103,6 @@ func (t *target) read(ctx context.Context, c *client.Client, keys []string, o cl
 		gets[i] = client.Op{Kind: client.OpGet, Key: key}
 	}
 	o.Resolve, o.Typed = client.LatestModified, t.Mode == "map"
-	// The import skips keys that already have the right value. A failed write may have left that value
-	// on a single replica, so the read must complete the write.
-	o.WriteBack = true
 	results, err := c.Batch(ctx, t.Name, gets, &o)
 	held, errs = make([]client.Value, len(results)), make([]error, len(results))
 	for i, r := range results {
