@@ -85,7 +85,7 @@ type BatchOptions struct {
 	// in other buckets.
 	Typed bool
 	// WriteBack, unless it is empty, makes the result of each get as durable as a write at this level,
-	// and needs the permission to write. The key's version and expiry do not change. Set it if you skip
+	// and requires write permission. The key's version and expiry do not change. Set it if you skip
 	// writes to keys that already have the right value, because a failed write may have left that value
 	// on only one replica.
 	WriteBack Level

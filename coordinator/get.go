@@ -140,8 +140,8 @@ func (c *Coordinator) getOnce(ctx context.Context, req GetRequest) (GetResult, e
 		}
 		g.repairStale()
 		res.onWriteQuorum = req.checkWriteQuorum && g.isOnWriteQuorum(req.Consistency)
-		if req.WriteBack != LevelDefault {
-			err = g.storeOnWriteQuorum(ctx, req, res.Object, g.durableOwners())
+		if req.WriteBack != nil {
+			err = g.storeOnWriteQuorum(ctx, *req.WriteBack, res.Object, g.durableOwners())
 		}
 		return res, err
 	case quorum.NotVisible:
@@ -152,8 +152,8 @@ func (c *Coordinator) getOnce(ctx context.Context, req GetRequest) (GetResult, e
 		if !ok {
 			return GetResult{}, fmt.Errorf("%w (read from %d replicas)", ErrNotVisible, g.core.Received())
 		}
-		if req.WriteBack != LevelDefault {
-			err = g.storeOnWriteQuorum(ctx, req, o, nil)
+		if req.WriteBack != nil {
+			err = g.storeOnWriteQuorum(ctx, *req.WriteBack, o, nil)
 		}
 		return GetResult{Object: o, Required: cfg.R, Received: g.core.Received(), Hinted: g.core.FromHints()}, err
 	default:

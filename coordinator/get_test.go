@@ -94,7 +94,7 @@ func TestWriteBackRequiresWriteQuorum(t *testing.T) {
 		c.mustPut(owners[0], putReq("k", "v", Consistency{W: 1}))
 		synctest.Wait()
 		get := func() error {
-			_, err := c.get(owners[0], GetRequest{Bucket: "b", Key: "k", Consistency: Consistency{R: 1}, WriteBack: LevelQuorum})
+			_, err := c.get(owners[0], GetRequest{Bucket: "b", Key: "k", Consistency: Consistency{R: 1}, WriteBack: &Consistency{}})
 			return err
 		}
 		wantQuorumError(t, get(), 2, 1, false)
@@ -117,7 +117,7 @@ func TestWriteBackWaitsForSync(t *testing.T) {
 		synctest.Wait()
 		done := make(chan error, 1)
 		go func() {
-			_, err := c.get(owners[0], GetRequest{Bucket: "b", Key: "k", WriteBack: LevelQuorum})
+			_, err := c.get(owners[0], GetRequest{Bucket: "b", Key: "k", WriteBack: &Consistency{}})
 			done <- err
 		}()
 		if synctest.Wait(); len(done) > 0 {
@@ -130,7 +130,7 @@ func TestWriteBackWaitsForSync(t *testing.T) {
 	})
 }
 
-// With two owners down, a write-back succeeds exactly if a write with the same consistency would. It
+// With two owners down, a write-back needs the same votes as a write with the same consistency. It
 // does not wait for those owners.
 func TestWriteBackUsesFallbacksLikeWrite(t *testing.T) {
 	for name, tc := range map[string]struct {
@@ -154,7 +154,7 @@ func TestWriteBackUsesFallbacksLikeWrite(t *testing.T) {
 					return !slices.ContainsFunc(owners[1:], c.nodes[owners[0]].isUsable)
 				})
 				for _, at := range []ring.NodeID{owners[0], fallback} {
-					_, err := c.get(at, GetRequest{Bucket: "b", Key: "k", Consistency: tc.cons, WriteBack: LevelQuorum})
+					_, err := c.get(at, GetRequest{Bucket: "b", Key: "k", Consistency: tc.cons, WriteBack: &tc.cons})
 					if fail, _ := errors.AsType[*QuorumError](err); (err == nil) != tc.ok || fail != nil && fail.Timeout {
 						t.Errorf("the get at %s returned %v, want success=%t without a timeout", at, err, tc.ok)
 					}
@@ -176,8 +176,36 @@ func TestWriteBackLevelIsIndependentOfRead(t *testing.T) {
 		from, to := c.startMove("k", false)
 		c.setFault(to, refused)
 		c.mustPut(from, putReq("k", "v", Consistency{}))
-		c.wantValues(from, GetRequest{Key: "k", Consistency: all, WriteBack: LevelQuorum}, "v")
-		_, err := c.get(from, GetRequest{Bucket: "b", Key: "k", WriteBack: LevelAll})
+		c.wantValues(from, GetRequest{Key: "k", Consistency: all, WriteBack: &Consistency{}}, "v")
+		_, err := c.get(from, GetRequest{Bucket: "b", Key: "k", WriteBack: &all})
 		wantQuorumError(t, err, 4, 3, false)
+	})
+}
+
+// A pending replica that is down must not be mistaken for a missing owner.
+func TestWriteBackCountsOwnersDuringMove(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := newSloppyCluster(t, 6)
+		staying := c.owners("k")[1]
+		from, to := c.startMove("k", false)
+		c.mustPut(from, putReq("k", "v", all))
+		c.setFault(to, refused)
+		c.setFault(staying, refused)
+		c.wantValues(from, GetRequest{Key: "k", WriteBack: &Consistency{PW: 2}}, "v")
+	})
+}
+
+// The coordinator is the only fallback, and its disk has stalled. The get must fail instead of
+// waiting for the disk.
+func TestWriteBackDoesNotWaitForStalledLocalHint(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := newClusterOf(t, clustertest.Options{Nodes: 4, Partitions: testPartitions, Sync: true}, func(o *Options) { o.Hints = true })
+		owners := c.owners("k")
+		fallback := c.IDs[slices.IndexFunc(c.IDs, func(id ring.NodeID) bool { return !slices.Contains(owners, id) })]
+		c.mustPut(owners[0], putReq("k", "v", all))
+		c.setFault(owners[2], refused)
+		defer c.stores[fallback].HoldSyncs()()
+		_, err := c.get(fallback, GetRequest{Bucket: "b", Key: "k", WriteBack: &all})
+		wantQuorumError(t, err, 3, 2, false)
 	})
 }

@@ -187,31 +187,35 @@ func (g *get) writeBack(ctx context.Context, o object.Object, upToDate []ring.No
 
 // storeOnWriteQuorum implements GetRequest.WriteBack for the result o. upToDate lists the replicas that
 // are known to have o on disk.
-func (g *get) storeOnWriteQuorum(ctx context.Context, req GetRequest, o object.Object, upToDate []ring.NodeID) error {
-	cons := req.Consistency
-	cons.Level = req.WriteBack
+func (g *get) storeOnWriteQuorum(ctx context.Context, cons Consistency, o object.Object, upToDate []ring.NodeID) error {
 	err := g.writeBack(ctx, o, upToDate, writeQuorum(cons, g.pl))
 	fail, ok := errors.AsType[*QuorumError](err)
 	if !ok {
 		return err
 	}
 	fail.Op = "write-back"
-	minOwners := max(0, fail.Received-g.pl.ExtraAcks()) // The other votes may be from pending or outgoing nodes.
-	if fail.Timeout || !g.c.isSloppy(cons) || minOwners < cons.PW || errors.Is(fail, replica.ErrStaleRing) || errors.Is(fail, replica.ErrGone) {
+	// Unless the write-back timed out, each replica has either stored o or failed.
+	failed, ownerAcks := fail.Causes, len(g.pl.Owners)
+	for _, cause := range failed {
+		if slices.Contains(g.pl.Owners, cause.Node) {
+			ownerAcks--
+		}
+	}
+	if !g.c.isSloppy(cons) || ownerAcks < cons.PW {
 		return fail
 	}
 	// As in a sloppy write, each fallback can store a hint for one replica that has failed.
-	fallbacks, failed := g.c.selectFallbacks(g.c.replica.View(), g.pl, true), fail.Causes
-	if !g.pl.IsWriter(g.c.self) {
+	v := g.c.replica.View()
+	fallbacks := g.c.selectFallbacks(v, g.pl, true)
+	if !g.pl.IsWriter(g.c.self) && v.Ring().Has(g.c.self) {
 		fallbacks = append(fallbacks, g.c.self)
 	}
-	for i := 0; i < len(fallbacks) && len(failed) > 0 && ctx.Err() == nil; i++ {
-		hint := ReplicateRequest{Ref: g.ref, PlacementHash: g.pl.Hash, Object: o, HintFor: failed[0].Node}
-		hintCtx, cancel := context.WithTimeout(ctx, hintTimeout)
-		err := g.c.replicateTo(hintCtx, fallbacks[i], hint, g.rows.Bytes())
-		cancel()
-		if err != nil {
-			fail.Causes = append(fail.Causes, ReplicaError{fallbacks[i], err})
+	for _, id := range fallbacks {
+		if len(failed) == 0 || fail.Timeout || errors.Is(fail, replica.ErrStaleRing) || errors.Is(fail, replica.ErrGone) {
+			break
+		}
+		if err := g.storeHint(ctx, id, failed[0].Node, o); err != nil {
+			fail.Causes, fail.Timeout = append(fail.Causes, ReplicaError{id, err}), isExpired(ctx)
 			continue
 		}
 		g.c.metrics.hintsPlaced.Inc()
@@ -221,4 +225,22 @@ func (g *get) storeOnWriteQuorum(ctx context.Context, req GetRequest, o object.O
 		}
 	}
 	return fail
+}
+
+// storeHint stores o on a fallback as a hint for the replica target. It returns within hintTimeout,
+// even if the fallback is this node and its disk has stalled.
+func (g *get) storeHint(ctx context.Context, fallback, target ring.NodeID, o object.Object) error {
+	ctx, cancel := context.WithTimeout(ctx, hintTimeout)
+	defer cancel()
+	req := ReplicateRequest{Ref: g.ref, PlacementHash: g.pl.Hash, Object: o, HintFor: target}
+	results, ok := g.c.replicateToAll(ctx, []ring.NodeID{fallback}, req, g.rows.Bytes())
+	if !ok {
+		return rpc.ErrNotReady
+	}
+	select {
+	case r := <-results:
+		return r.Err
+	case <-ctx.Done():
+		return ctx.Err()
+	}
 }

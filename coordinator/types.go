@@ -101,11 +101,10 @@ type GetRequest struct {
 	Consistency Consistency
 	// Session, if set, requires a result at least as new as this causal context.
 	Session version.Vector
-	// WriteBack, unless it is LevelDefault, makes the result as durable as a write that was acknowledged
-	// at this level. W, PW and Strict of Consistency apply as they do to a write. Set WriteBack if the
-	// caller skips a write when the key already has the value: a failed write may have left that value
-	// on only one replica.
-	WriteBack Level
+	// WriteBack, if not nil, makes the result as durable as a write that was acknowledged at this
+	// consistency. Set it if the caller skips a write when the key already has the value: a failed write
+	// may have left that value on only one replica. In a linearizable bucket, every read is that durable.
+	WriteBack *Consistency
 
 	checkWriteQuorum bool // asks Get to set GetResult.onWriteQuorum
 	forWatch         bool // asks Get to write its result back, and to set GetResult.sources

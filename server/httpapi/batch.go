@@ -389,13 +389,18 @@ func (b *batch) parseGet(o *batchOp, c version.Vector) *problem {
 	if cons.Level == coordinator.LevelAny && cons.R == 0 {
 		return badParameter("consistency", `Invalid consistency="any": any applies only to writes; a read must use one, two, three, quorum or all.`)
 	}
+	get := &coordinator.GetRequest{Bucket: o.stored, Key: o.key, Consistency: cons, Session: c}
 	if b.q.params.writeBack != coordinator.LevelDefault {
 		// A write-back can store hints, and a reader must not be able to use up the space for them.
 		if p := b.s.checkRights(b.q, opPut, o.key); p != nil {
 			return p
 		}
+		// Set the level before the bucket's defaults are applied, or the bucket's w would override it.
+		write := b.q.params.consistency
+		write.Level = b.q.params.writeBack
+		get.WriteBack = new(write.WithBucketDefaults(b.q.record.Properties))
 	}
-	o.request.Get = &coordinator.GetRequest{Bucket: o.stored, Key: o.key, Consistency: cons, Session: c, WriteBack: b.q.params.writeBack}
+	o.request.Get = get
 	return nil
 }
 

@@ -743,7 +743,8 @@ paths:
             Make the result of each get as durable as a write that was acknowledged at this
             consistency level. `w`, `pw` and `sloppy` apply as they do to a write. The node sends
             the result to the replicas that lack it, and the get fails if too few store it. The
-            key's version and expiry do not change, but the get needs the permission to write.
+            key's version and expiry do not change, but the get requires write permission.
+            A linearizable bucket ignores the level, as it does for writes.
 
             Use this if you skip writes to keys that already have the right value. A failed write
             may have left that value on only one replica.
@@ -4724,7 +4725,7 @@ components:
         partitions: {type: integer, minimum: 0}
         replicas: {type: integer, minimum: 0}
         node: {type: string, description: The node that sent this response.}
-        waits_for: {type: string, description: 'What this node is waiting for, such as a cluster to join or a second member, and what to do. Omitted unless `cluster_id` is empty.'}
+        waits_for: {type: string, description: 'What this node is waiting for, such as a cluster to join or a second member, and what to do. Present only if `cluster_id` is empty.'}
         members:
           type: array
           items: {$ref: '#/components/schemas/ClusterMember'}

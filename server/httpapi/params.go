@@ -33,7 +33,8 @@ type params struct {
 	previous bool
 	// typed is true if a listing or batch returns maps in their typed form.
 	typed bool
-	// writeBack is the level at which the gets of a batch store their results, or LevelDefault for none.
+	// writeBack is the level at which the gets of a batch write their results back. It is LevelDefault
+	// if they do not.
 	writeBack coordinator.Level
 	// hasCounts is true if r, w, pr or pw was specified.
 	hasCounts bool

@@ -179,3 +179,18 @@ func TestBatchDeleteSupersedesUnseenPut(t *testing.T) {
 		}
 	})
 }
+
+// The level of a write-back overrides the bucket's w, as the level of a write does.
+func TestWriteBackOverridesBucketQuorum(t *testing.T) {
+	simulate(t, 3, []string{"STARLING_PARTITIONS=4"}, func(t *testing.T, c *cluster) {
+		c.declare("b", `{"r":1,"w":1}`)
+		c.onEach("kill", 2, 3)
+		c.awaitInSync(1, "n2", "n3")
+		c.doKey(204, "PUT", 1, "k", "", "v")
+		for level, want := range map[string]float64{"one": 200, "quorum": 503, "all": 503} {
+			if got := c.batch(1, "?write_back="+level, map[string]any{"op": "get", "key": "k"})[0]; got["status"] != want {
+				t.Errorf("write_back=%s returned %v, want status %v", level, got, want)
+			}
+		}
+	})
+}
