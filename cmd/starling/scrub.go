@@ -220,10 +220,10 @@ func formatAge(seconds *float64) string {
 
 // formatLastScrub returns a line that shows when the data on the members' disks was last verified.
 func formatLastScrub(doc *client.Convergence) string {
-	text := "data on disk last verified: " + formatAge(doc.VerifiedSecondsAgo)
 	if doc.VerifiedSecondsAgo == nil {
-		return text + ` on at least one member ("starling scrub" verifies it now)`
+		return `at least one member has not verified its data on disk yet ("starling scrub" verifies it now)`
 	}
+	text := "data on disk last verified: " + formatAge(doc.VerifiedSecondsAgo)
 	if len(doc.Unreachable) > 0 {
 		text += ", not counting " + strings.Join(doc.Unreachable, ", ")
 	}
