@@ -83,6 +83,8 @@ type get struct {
 	abortErr  error // set if the bucket was dropped or memory is exhausted
 	rows      admit.Hold
 	needed    int // the number of replicas that must respond
+	// via is the replica that stabilize has read in addition to the quorum, or zero.
+	via ring.NodeID
 	// hedgeAt is the earliest time at which an outstanding request counts as slow. It is zero if
 	// there is no request to hedge.
 	hedgeAt time.Time

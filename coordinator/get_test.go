@@ -1,6 +1,7 @@
 package coordinator
 
 import (
+	"context"
 	"errors"
 	"slices"
 	"testing"
@@ -8,9 +9,11 @@ import (
 	"time"
 
 	"starling/internal/clustertest"
+	"starling/internal/rpc/rpctest"
 	"starling/internal/waittest"
 	"starling/ring"
 	"starling/store"
+	"starling/store/replica"
 )
 
 func TestGetHedgesWhenReplicaHangs(t *testing.T) {
@@ -207,5 +210,92 @@ func TestWriteBackDoesNotWaitForStalledLocalHint(t *testing.T) {
 		defer c.stores[fallback].HoldSyncs()()
 		_, err := c.get(fallback, GetRequest{Bucket: "b", Key: "k", WriteBack: &all})
 		wantQuorumError(t, err, 3, 2, false)
+	})
+}
+
+// One owner is down, and another has a stalled disk. The third owner and a hint form a sloppy quorum,
+// but the stalled owner must not count towards PW.
+func TestWriteBackStoresHintWhileOwnerIsStalled(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := newClusterOf(t, clustertest.Options{Nodes: 5, Partitions: testPartitions, Sync: true}, func(o *Options) { o.Hints = true })
+		owners := c.owners("k")
+		c.setFault(owners[2], refused)
+		c.untilGivenUp(owners[0], owners[2])
+		defer c.stores[owners[1]].HoldSyncs()()
+		c.mustPut(owners[0], putReq("k", "v", Consistency{}))
+		c.wantValues(owners[0], GetRequest{Key: "k", WriteBack: &Consistency{}}, "v")
+
+		_, err := c.get(owners[0], GetRequest{Bucket: "b", Key: "k", WriteBack: &Consistency{PW: 2}})
+		wantQuorumError(t, err, 2, 1, false)
+	})
+}
+
+// A pending replica has recovered, but its circuit breaker is still open. It responds to the read,
+// so the write-back must not skip it.
+func TestGetStableWritesBackToRecoveredReplica(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := newCluster(t, 4, nil)
+		c.credulous.Store(true)
+		staying := c.owners("k")[1]
+		from, to := c.startMove("k", false)
+		c.setFault(to, refused)
+		waittest.Eventually(t, "the circuit breaker to open", func() bool {
+			c.mustPut(from, putReq("k", "v", Consistency{}))
+			synctest.Wait()
+			return !c.nodes[from].isUsable(to)
+		})
+		c.setFault(to, healthy)
+		c.setFault(staying, refused)
+		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
+		defer cancel()
+		if _, err := c.nodes[from].GetStable(ctx, "b", "k", to); err != nil {
+			t.Error(err)
+		}
+	})
+}
+
+// A hint cannot replace an owner that PW requires, so the write-back fails without storing one.
+func TestWriteBackStoresNoHintIfTooFewOwnersRemain(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := newSloppyCluster(t, 5)
+		owners := c.owners("k")
+		c.mustPut(owners[0], putReq("k", "v", all))
+		c.setFault(owners[2], refused)
+		_, err := c.get(owners[0], GetRequest{Bucket: "b", Key: "k", WriteBack: &Consistency{PW: 3}})
+		wantQuorumError(t, err, 3, 2, false)
+		if synctest.Wait(); c.held(owners[2]) > 0 {
+			t.Error("the write-back stored a hint")
+		}
+	})
+}
+
+// An owner reports that the bucket was dropped while the hint for another owner is in flight.
+func TestWriteBackFailsIfBucketWasDropped(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := newSloppyCluster(t, 5)
+		owners := c.owners("k")
+		c.mustPut(owners[0], putReq("k", "v", all))
+		c.setFault(owners[2], refused)
+		c.untilGivenUp(owners[0], owners[2])
+		release := make(chan struct{})
+		c.Net.Intercept(func(ctx context.Context, call rpctest.Call, next rpctest.Deliver) error {
+			if call.Method == replicateMethod.Endpoint {
+				if call.To == owners[1] {
+					return replica.ErrGone
+				}
+				<-release
+			}
+			return next(ctx, call)
+		})
+		done := make(chan error, 1)
+		go func() {
+			_, err := c.get(owners[0], GetRequest{Bucket: "b", Key: "k", Consistency: one, WriteBack: &Consistency{}})
+			done <- err
+		}()
+		synctest.Wait()
+		close(release)
+		if err := <-done; !errors.Is(err, replica.ErrGone) {
+			t.Errorf("the get returned %v, want ErrGone", err)
+		}
 	})
 }

@@ -114,6 +114,7 @@ func (g *get) stabilize(ctx context.Context, res *GetResult, via ring.NodeID) er
 		if err != nil {
 			return &QuorumError{Op: "get", Required: res.Received + 1, Received: res.Received, Timeout: isExpired(ctx), Causes: []ReplicaError{{via, err}}}
 		}
+		g.via = via
 		if merged := object.Merge(res.Object, o); !merged.Equal(res.Object) {
 			res.Object, upToDate = merged, nil
 		}
@@ -122,7 +123,7 @@ func (g *get) stabilize(ctx context.Context, res *GetResult, via ring.NodeID) er
 		}
 	}
 	// Like a write, the write-back needs one more acknowledgement for each pending or outgoing node.
-	return g.writeBack(ctx, res.Object, upToDate, g.needed+g.pl.ExtraAcks())
+	return g.writeBack(ctx, res.Object, upToDate, writeBackQuorum{required: g.needed + g.pl.ExtraAcks()})
 }
 
 // waitStable waits until the object that this replica has just read may count towards a stable read. After
@@ -146,101 +147,154 @@ func (g *get) readDurable(ctx context.Context, id ring.NodeID) (object.Object, e
 	return reply.Object, err
 }
 
-// writeBack is the synchronous form of read repair. It returns nil once the required number of
-// replicas have o, or immediately if o is absent. upToDate lists the nodes that are known to have o.
-func (g *get) writeBack(ctx context.Context, o object.Object, upToDate []ring.NodeID, required int) error {
-	fail := &QuorumError{Op: "get", Required: required, Received: len(upToDate)}
-	if fail.Received >= fail.Required || o.Absent() {
+// A writeBackQuorum describes the acknowledgements that a write-back needs.
+type writeBackQuorum struct {
+	// required is the total number of acknowledgements, including those for hints.
+	required int
+	// owners is the number of acknowledgements that must come from owners.
+	owners int
+	// fallbacks lists the nodes that can each store a hint for one replica that has failed. It is
+	// empty for a strict quorum.
+	fallbacks []ring.NodeID
+}
+
+// writeBack is the synchronous form of read repair. It returns nil once enough nodes have stored o to
+// satisfy q, or immediately if o is absent. upToDate lists the nodes that are known to have o.
+func (g *get) writeBack(ctx context.Context, o object.Object, upToDate []ring.NodeID, q writeBackQuorum) error {
+	acks, ownerAcks := 0, 0
+	countAck := func(id ring.NodeID) {
+		if acks++; slices.Contains(g.pl.Owners, id) {
+			ownerAcks++
+		}
+	}
+	hasQuorum := func() bool { return acks >= q.required && ownerAcks >= q.owners }
+	for _, id := range upToDate {
+		countAck(id)
+	}
+	if hasQuorum() || o.Absent() {
 		return nil
 	}
-	// Any replica counts, because the disk of the stale owner may be slow or full.
-	targets := slices.DeleteFunc(g.pl.AppendWriters(nil), func(id ring.NodeID) bool {
-		if slices.Contains(upToDate, id) {
-			return true
-		}
-		// A request to a node that is down could delay the outcome until the deadline.
-		isDown := !g.c.isUsable(id) && !g.c.isHalfOpen(id) && !slices.Contains(g.core.Responders(), slices.Index(g.nodes, id))
-		if isDown {
-			fail.Causes = append(fail.Causes, ReplicaError{id, errDown})
-		}
-		return isDown
-	})
-	results, ok := g.c.replicateToAll(ctx, targets, ReplicateRequest{Ref: g.ref, PlacementHash: g.pl.Hash, Object: o}, g.rows.Bytes())
+
+	req := ReplicateRequest{Ref: g.ref, PlacementHash: g.pl.Hash, Object: o}
+	targets, needHints := g.selectWriteBackTargets(upToDate)
+	fail := &QuorumError{Op: "get"}
+	for _, id := range needHints {
+		fail.Causes = append(fail.Causes, ReplicaError{id, errDown})
+	}
+	results, ok := g.c.replicateToAll(ctx, targets, req, g.rows.Bytes())
 	if !ok {
 		return rpc.ErrNotReady
 	}
-	for range targets {
+	var hintResult <-chan ReplicaError // nil unless a hint for needHints[0] is in flight
+	for outstanding := len(targets); !hasQuorum() && !fail.Timeout && !errors.Is(fail, replica.ErrGone); {
+		// Hints do not wait for the outstanding replicas, because a stalled disk would use up the deadline.
+		if hintResult == nil && len(needHints) > 0 && len(q.fallbacks) > 0 && g.canHintsHelp(q, fail) {
+			req.HintFor = needHints[0]
+			hintResult, q.fallbacks = g.startHint(ctx, q.fallbacks[0], req), q.fallbacks[1:]
+		}
+		if hintResult == nil && outstanding == 0 {
+			break
+		}
 		select {
 		case r := <-results:
+			outstanding--
+			if r.Err != nil {
+				fail.Causes, needHints = append(fail.Causes, r), append(needHints, r.Node)
+				continue
+			}
+			countAck(r.Node)
+		case r := <-hintResult:
+			hintResult = nil
 			if r.Err != nil {
 				fail.Causes = append(fail.Causes, r)
-			} else if fail.Received++; fail.Received == fail.Required {
-				return nil
+				continue
 			}
+			needHints = needHints[1:]
+			countAck(r.Node)
 		case <-ctx.Done():
 			fail.Timeout = true
-			return fail
 		}
 	}
+	switch {
+	case acks < q.required:
+		fail.Required, fail.Received = q.required, acks
+	case ownerAcks < q.owners:
+		fail.Required, fail.Received = q.owners, ownerAcks
+	default:
+		return nil
+	}
+	fail.Timeout = fail.Timeout || isExpired(ctx)
 	return fail
+}
+
+// canHintsHelp reports whether hints can still satisfy q after the failures in fail. They cannot if
+// too few owners remain, or if the key's placement has changed.
+func (g *get) canHintsHelp(q writeBackQuorum, fail *QuorumError) bool {
+	owners := len(g.pl.Owners)
+	for _, cause := range fail.Causes {
+		if slices.Contains(g.pl.Owners, cause.Node) {
+			owners--
+		}
+	}
+	return owners >= q.owners && !errors.Is(fail, replica.ErrStaleRing)
+}
+
+// selectWriteBackTargets divides the replicas that are not in upToDate into targets and nodes that are
+// down. Every reachable replica is a target, because the disk of any one replica may be slow or full.
+// A request to a node that is down could delay the outcome until the deadline.
+func (g *get) selectWriteBackTargets(upToDate []ring.NodeID) (targets, down []ring.NodeID) {
+	for _, id := range g.pl.AppendWriters(nil) {
+		if slices.Contains(upToDate, id) {
+			continue
+		}
+		hasResponded := id == g.via || slices.Contains(g.core.Responders(), slices.Index(g.nodes, id))
+		if hasResponded || g.c.isUsable(id) || g.c.isHalfOpen(id) {
+			targets = append(targets, id)
+		} else {
+			down = append(down, id)
+		}
+	}
+	return targets, down
 }
 
 // storeOnWriteQuorum implements GetRequest.WriteBack for the result o. upToDate lists the replicas that
 // are known to have o on disk.
 func (g *get) storeOnWriteQuorum(ctx context.Context, cons Consistency, o object.Object, upToDate []ring.NodeID) error {
-	err := g.writeBack(ctx, o, upToDate, writeQuorum(cons, g.pl))
-	fail, ok := errors.AsType[*QuorumError](err)
-	if !ok {
-		return err
-	}
-	fail.Op = "write-back"
-	// Unless the write-back timed out, each replica has either stored o or failed.
-	failed, ownerAcks := fail.Causes, len(g.pl.Owners)
-	for _, cause := range failed {
-		if slices.Contains(g.pl.Owners, cause.Node) {
-			ownerAcks--
+	q := writeBackQuorum{required: writeQuorum(cons, g.pl), owners: cons.PW}
+	if g.c.isSloppy(cons) {
+		v := g.c.replica.View()
+		q.fallbacks = g.c.selectFallbacks(v, g.pl, true)
+		if !g.pl.IsWriter(g.c.self) && v.Ring().Has(g.c.self) {
+			q.fallbacks = append(q.fallbacks, g.c.self)
 		}
 	}
-	if !g.c.isSloppy(cons) || ownerAcks < cons.PW {
-		return fail
+	err := g.writeBack(ctx, o, upToDate, q)
+	if fail, ok := errors.AsType[*QuorumError](err); ok {
+		fail.Op = "write-back"
 	}
-	// As in a sloppy write, each fallback can store a hint for one replica that has failed.
-	v := g.c.replica.View()
-	fallbacks := g.c.selectFallbacks(v, g.pl, true)
-	if !g.pl.IsWriter(g.c.self) && v.Ring().Has(g.c.self) {
-		fallbacks = append(fallbacks, g.c.self)
-	}
-	for _, id := range fallbacks {
-		if len(failed) == 0 || fail.Timeout || errors.Is(fail, replica.ErrStaleRing) || errors.Is(fail, replica.ErrGone) {
-			break
-		}
-		if err := g.storeHint(ctx, id, failed[0].Node, o); err != nil {
-			fail.Causes, fail.Timeout = append(fail.Causes, ReplicaError{id, err}), isExpired(ctx)
-			continue
-		}
-		g.c.metrics.hintsPlaced.Inc()
-		failed = failed[1:]
-		if fail.Received++; fail.Received == fail.Required {
-			return nil
-		}
-	}
-	return fail
+	return err
 }
 
-// storeHint stores o on a fallback as a hint for the replica target. It returns within hintTimeout,
-// even if the fallback is this node and its disk has stalled.
-func (g *get) storeHint(ctx context.Context, fallback, target ring.NodeID, o object.Object) error {
+// startHint sends the hint req to a fallback. The first value on the returned channel is the result. It
+// arrives within hintTimeout, even if the fallback is this node and its disk has stalled.
+func (g *get) startHint(ctx context.Context, fallback ring.NodeID, req ReplicateRequest) <-chan ReplicaError {
+	c, ownBytes := g.c, g.rows.Bytes()
+	result := make(chan ReplicaError, 2)
+	if !c.tasks.start(1) {
+		result <- ReplicaError{fallback, rpc.ErrNotReady}
+		return result
+	}
 	ctx, cancel := context.WithTimeout(ctx, hintTimeout)
-	defer cancel()
-	req := ReplicateRequest{Ref: g.ref, PlacementHash: g.pl.Hash, Object: o, HintFor: target}
-	results, ok := g.c.replicateToAll(ctx, []ring.NodeID{fallback}, req, g.rows.Bytes())
-	if !ok {
-		return rpc.ErrNotReady
-	}
-	select {
-	case r := <-results:
-		return r.Err
-	case <-ctx.Done():
-		return ctx.Err()
-	}
+	stop := context.AfterFunc(ctx, func() { result <- ReplicaError{fallback, ctx.Err()} })
+	c.tasks.spawn(func() {
+		defer c.tasks.done(1)
+		defer cancel()
+		defer stop()
+		err := c.replicateTo(ctx, fallback, req, ownBytes)
+		if err == nil {
+			c.metrics.hintsPlaced.Inc()
+		}
+		result <- ReplicaError{fallback, err}
+	})
+	return result
 }
