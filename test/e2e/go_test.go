@@ -46,8 +46,9 @@ func TestClientExampleAsSeparateModule(t *testing.T) {
 	if out, err := list.CombinedOutput(); err != nil || string(out) != "example.com/shop\nstarling/client\n" {
 		t.Errorf("the client must add exactly one module to the program's graph; error %v, modules:\n%s", err, out)
 	}
+	// In the repository, go doc would load the server's whole module graph, which a build does not download.
 	doc := exec.Command("go", "doc", "starling/client")
-	doc.Dir, doc.Env = here, run.Env
+	doc.Dir, doc.Env = dir, run.Env
 	if out, err := doc.CombinedOutput(); err != nil || !strings.Contains(string(out), "type Client") {
 		t.Errorf("go doc starling/client: %v\n%s", err, out)
 	}
