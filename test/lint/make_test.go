@@ -6,6 +6,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"regexp"
 	"slices"
 	"strings"
 	"testing"
@@ -62,6 +63,22 @@ func TestNamesInSourcesExist(t *testing.T) {
 			for _, bad := range checkTargets(name, "`"+m[0]+"`", makefile) {
 				t.Error(bad)
 			}
+		}
+	}
+}
+
+// The end-to-end tests run nodes in their own process, so they must use the product's versions of all
+// dependencies. A different version also makes the go command compile every package that depends on it
+// a second time.
+func TestEndToEndTestsUseTheProductsDependencies(t *testing.T) {
+	requirement := regexp.MustCompile(`(?m)^(?:\t|require )(\S+) (v\S+)`)
+	versions := map[string]string{}
+	for _, m := range requirement.FindAllStringSubmatch(read(t, "go.mod"), -1) {
+		versions[m[1]] = m[2]
+	}
+	for _, m := range requirement.FindAllStringSubmatch(read(t, "test/e2e/go.mod"), -1) {
+		if want, ok := versions[m[1]]; ok && m[2] != want {
+			t.Errorf("test/e2e/go.mod requires %s %s, but go.mod requires %s: use the same version in both", m[1], m[2], want)
 		}
 	}
 }
