@@ -120,13 +120,14 @@ install-clients: release-clients
 	cd $(CLIENTS)/app && $(NPM) install --offline '$(CURDIR)'/dist/clients/*.tgz
 
 # The tag "seeded" is left out: its one file compiles only with the patched runtime of `make sim`.
+# With the default GOGC, staticcheck spends about a third of its time on garbage collection.
 .PHONY: lint
 lint: ## run gofmt, go vet, staticcheck and shellcheck everywhere
 	@unformatted=$$(find . \( -name node_modules -o -name '.?*' \) -prune -o -name '*.go' -exec gofmt -l {} +); \
 	if [ -n "$$unformatted" ]; then echo "gofmt -w these:"; echo "$$unformatted"; exit 1; fi
 	@for module in . $(SUBMODULES); do \
 		echo "go vet and staticcheck in $$module"; \
-		(cd $$module && $(GO) vet -tags $(TAGS) ./... && $(GO) run $(STATICCHECK) -tags $(TAGS) ./...) || exit 1; \
+		(cd $$module && $(GO) vet -tags $(TAGS) ./... && GOGC=300 $(GO) run $(STATICCHECK) -tags $(TAGS) ./...) || exit 1; \
 	done
 	@if [ -n "$$CI" ] || command -v shellcheck >/dev/null; then \
 		echo "shellcheck $(SCRIPTS)"; shellcheck $(SCRIPTS); \
