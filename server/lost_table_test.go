@@ -15,10 +15,9 @@ func TestTableLossAtMajorityOfOwnersIsReported(t *testing.T) {
 		"tables at both owners":            {"*.sst"},
 		"tables at one, manifest at other": {"MANIFEST-*", "mirror-*"},
 	} {
-		t.Run(name, func(t *testing.T) {
-			t.Parallel()
-			testLossAtTwoOwners(t, patterns)
-		})
+		// The cases do not run in parallel. With the race detector, all nodes share one thread, and
+		// failed reads of a missing table take so much CPU time that requests between nodes time out.
+		t.Run(name, func(t *testing.T) { testLossAtTwoOwners(t, patterns) })
 	}
 }
 
