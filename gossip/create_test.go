@@ -3,6 +3,7 @@ package gossip
 import (
 	"cmp"
 	"context"
+	"encoding/binary"
 	"errors"
 	"fmt"
 	"maps"
@@ -28,6 +29,7 @@ type nursery struct {
 	mu       sync.Mutex
 	machines map[string]*machine
 	founded  int
+	numIDs   uint64
 	// names is what host names resolve to, and aliases maps a further address of a machine to its first.
 	names   map[string][]string
 	aliases map[string]string
@@ -73,8 +75,13 @@ func (w *nursery) joinList() []string {
 
 func (w *nursery) lookup(_ context.Context, host string) ([]string, error) { return w.names[host], nil }
 
+// newID returns an ID that no other node has had, as Join requires. The first bytes are random, so that
+// any node can have the lowest ID.
 func (w *nursery) newID() ring.NodeID {
-	return ring.NodeID{0: byte(w.rng.IntN(256)), 1: byte(w.rng.IntN(256)), 15: 1}
+	id := ring.NodeID{0: byte(w.rng.IntN(256)), 1: byte(w.rng.IntN(256))}
+	w.numIDs++
+	binary.BigEndian.PutUint64(id[8:], w.numIDs)
+	return id
 }
 
 func (w *nursery) delay(most time.Duration) time.Duration {
@@ -150,7 +157,10 @@ func (w *nursery) start(addr string) {
 				return state.NewCluster(s, state.Member{ID: id, Name: id.String(), Weight: 100, Boot: 1})
 			}})
 		if err != nil {
-			return // it was stopped
+			if ctx.Err() == nil {
+				w.t.Errorf("node %s at %s failed to join: %v", id, addr, err)
+			}
+			return
 		}
 		commit(true)
 		time.Sleep(w.delay(20 * time.Millisecond)) // to write it down
