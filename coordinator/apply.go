@@ -33,7 +33,7 @@ func (c *Coordinator) coordinate(ctx context.Context, ref object.Ref, pl ring.Pl
 	}
 	p := c.newPut(ref, pl, w, ownerIndex(pl, c.self), false)
 	p.blind = plan.Blind
-	if plan.FirstOwner && !plan.Claim { // A reservation often makes the read unnecessary; see put.reserve.
+	if plan.MergeRead && !plan.Claim { // A reservation often makes the read unnecessary; see put.reserve.
 		if p.prior, err = c.readBefore(ctx, w, plan, len(pl.Owners)); err != nil {
 			return PutResult{}, err
 		}
@@ -62,6 +62,7 @@ func (p *put) apply(ctx context.Context, t datatype.Type, plan datatype.Plan) (o
 		w.Dot = dot
 		return w, err
 	}
+	_, isIncrement := p.req.Op.(*datatype.Add)
 	if plan.Claim {
 		release, err := p.reserve(ctx, t, plan)
 		if err != nil {
@@ -71,9 +72,10 @@ func (p *put) apply(ctx context.Context, t datatype.Type, plan datatype.Plan) (o
 		if err := c.checkNotPaused(); err != nil { // Another node may have reserved the operation during a process pause.
 			return object.WriteResult{}, err
 		}
-		if applied := p.reservation.Counted; applied != nil && !p.prior.Object.Absent() {
+		if applied := p.reservation.Counted; applied != nil && !isIncrement && !p.prior.Object.Absent() {
 			// Store.Update would ignore the read if this replica already has the write, and the
-			// client would then receive a stale value.
+			// client would then receive a stale map. A retried increment continues below, because it
+			// renews the counter's TTL and closes this node's record.
 			return c.replica.Merge(p.ref, p.pl.Hash, object.Merge(p.prior.Object, *applied))
 		}
 	}
@@ -81,7 +83,7 @@ func (p *put) apply(ctx context.Context, t datatype.Type, plan datatype.Plan) (o
 	w, err := c.updateLocal(batchOf(ctx), p.ref, p.pl.Hash, p.req.ID, func(o object.Object, dot version.Dot) (version.Vector, object.Sibling, error) {
 		// Count the row against the memory limit. Even a small put copies the whole row if the old
 		// values remain as siblings.
-		if !plan.FirstOwner && !o.Absent() && !p.rows.TryAdd(o.Size()) {
+		if !plan.MergeRead && !o.Absent() && !p.rows.TryAdd(o.Size()) {
 			return nil, object.Sibling{}, c.outOfMemory("put", p.core.Required())
 		}
 		if plan.ClockUnderLock {
@@ -89,7 +91,7 @@ func (p *put) apply(ctx context.Context, t datatype.Type, plan datatype.Plan) (o
 		}
 		return p.update(t, o, dot)
 	})
-	if _, isIncrement := p.req.Op.(*datatype.Add); isIncrement && plan.Claim && err == nil {
+	if isIncrement && plan.Claim && err == nil {
 		c.closeOperation(p.ref, p.pl, p.req.ID)
 	}
 	if errors.Is(err, datatype.ErrUnchanged) && !p.priorIsDurable {
@@ -111,7 +113,7 @@ func (p *put) reserve(ctx context.Context, t datatype.Type, plan datatype.Plan) 
 		return nil, err
 	}
 	p.reservation = r.ClaimOutcome
-	if !plan.FirstOwner {
+	if !plan.MergeRead {
 		return release, nil
 	}
 	if p.isQuorumRead(t, r) {
@@ -179,21 +181,21 @@ func (c *Coordinator) readBefore(ctx context.Context, w Write, plan datatype.Pla
 		return GetResult{}, nil
 	case datatype.ReadQuorum:
 		return c.Get(ctx, get)
-	case datatype.ReadToOrder:
+	case datatype.ReadAtMostW:
 		// Require at most W responses, so that the read is no less available than the write itself.
 		cons.R, get.checkWriteQuorum = min(requiredReplicas(cons.R, cons.Level, owners), requiredReplicas(cons.W, cons.Level, owners)), false
 	}
-	return c.readToOverwrite(ctx, get)
+	return c.readAvailable(ctx, get)
 }
 
-// readToOverwrite reads a key before a write that is ordered by timestamp and does not depend on
-// the old value. For a strict request it is equivalent to [Coordinator.Get].
+// readAvailable reads a key before a write that can also be applied without the latest value.
+// For a strict request it is equivalent to [Coordinator.Get].
 //
 // A sloppy write must succeed even if only fallback nodes are reachable, but a fallback without a
 // hint for the key does not count towards a read quorum. If a sloppy request cannot reach a read
-// quorum, readToOverwrite therefore returns this node's local data, and the order of the writes
-// depends on timestamps alone.
-func (c *Coordinator) readToOverwrite(ctx context.Context, req GetRequest) (GetResult, error) {
+// quorum, readAvailable therefore returns this node's local data, and the write is concurrent
+// with those that this node has missed.
+func (c *Coordinator) readAvailable(ctx context.Context, req GetRequest) (GetResult, error) {
 	if !c.isSloppy(req.Consistency) || req.Consistency.PR > 0 {
 		return c.Get(ctx, req)
 	}

@@ -156,7 +156,7 @@ func (c *Coordinator) readContext(ctx context.Context, req *Write, kind datatype
 	if !all {
 		read := c.Get
 		if kind != datatype.ReadQuorum {
-			read = c.readToOverwrite
+			read = c.readAvailable
 		}
 		if seen, err = read(ctx, get); err != nil {
 			return seen, false, err

@@ -25,7 +25,7 @@ func (c counter) Plan(m Mutation) (Plan, error) {
 	switch m.Op.(type) {
 	case *Add:
 		// Fallback nodes cannot apply increments, and retries are safe only with an operation ID.
-		return Plan{Claim: !m.ID.IsZero(), Repeatable: !m.ID.IsZero(), UsesClock: true}, nil
+		return Plan{Read: ReadAtMostW, MergeRead: true, Claim: !m.ID.IsZero(), Repeatable: !m.ID.IsZero(), UsesClock: true}, nil
 	case *Put:
 		return Plan{}, c.Check(nil)
 	}

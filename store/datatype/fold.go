@@ -31,6 +31,16 @@ func (f fold) Check(value []byte) error {
 	return err
 }
 
+// Plan adds a read before each put, because [fold.Apply] copies the old value into the new one. A put
+// that already reads the key to obtain its context is planned again once it has that context.
+func (f fold) Plan(m Mutation) (Plan, error) {
+	plan, err := f.Base.Plan(m)
+	if err == nil && !m.Deletes() && plan.Read == NoRead {
+		plan.Read, plan.MergeRead = ReadAtMostW, true
+	}
+	return plan, err
+}
+
 // Restore restores the backed-up siblings individually instead of merging them. Expired siblings
 // may still contribute to the merged value, and the merged value may exceed the size limit.
 func (f fold) Restore(r Restoration) []object.Sibling {

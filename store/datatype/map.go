@@ -254,7 +254,7 @@ func (mapType) Plan(m Mutation) (Plan, error) {
 	switch m.Op.(type) {
 	case *Put, *Delete, *Patch:
 		return Plan{
-			FirstOwner: true, Read: ReadQuorum, ObservedRemove: true, Strict: true, UsesClock: true, ClockUnderLock: true,
+			FirstOwner: true, Read: ReadQuorum, MergeRead: true, ObservedRemove: true, Strict: true, UsesClock: true, ClockUnderLock: true,
 			Claim: m.mayBeRetried(), Repeatable: m.mayBeRetried(),
 		}, nil
 	}

@@ -52,10 +52,10 @@ func (redis) Read(o object.Object, nowMS int64) View {
 }
 
 func (redis) Plan(m Mutation) (Plan, error) {
-	plan := Plan{FirstOwner: true, UsesClock: true}
+	plan := Plan{FirstOwner: true, MergeRead: true, UsesClock: true}
 	switch op := m.Op.(type) {
 	case *Put, *Delete:
-		plan.Read, plan.Fallback, plan.Repeatable = ReadToOrder, true, true
+		plan.Read, plan.Fallback, plan.Repeatable = ReadAtMostW, true, true
 	case *Edit:
 		e := (*crdt.Edit)(op)
 		if plan.Read = ReadQuorum; e.AlwaysDeletes() && !e.Fetch {

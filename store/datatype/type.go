@@ -59,9 +59,13 @@ type HistoryTracker interface {
 
 // A Plan describes how the coordinator must execute a mutation.
 type Plan struct {
-	// Read selects the read to perform before the write. If FirstOwner is set, the result is merged
-	// into [Target.Object]. Otherwise its version vector becomes the mutation's context.
+	// Read selects the read to perform before the write. Unless MergeRead is set, the version vector
+	// of the result becomes the mutation's context.
 	Read PriorRead
+	// MergeRead means that the owner that applies the write performs the read, and merges the result
+	// into [Target.Object]. Every write that copies the old value into the new one needs this, because
+	// an owner that has missed a delete would otherwise bring the deleted value back.
+	MergeRead bool
 	// SkipIfAbsent skips the write if the preceding read finds no value.
 	SkipIfAbsent bool
 	// FirstOwner routes the write to the first live owner, so that one lock serializes all writes
@@ -104,11 +108,11 @@ const (
 	// ReadQuorum means that the write fails without a read quorum.
 	ReadQuorum
 	// ReadAvailable is like ReadQuorum, but a sloppy write proceeds even if too few owners are up.
-	// It is for writes that are ordered by timestamp and do not depend on the old value.
+	// It is for writes that are ordered by timestamp, or merged with the values that they have missed.
 	ReadAvailable
-	// ReadToOrder is like ReadAvailable, but reads no more replicas than the write quorum. It is
-	// for writes whose response does not depend on the old value.
-	ReadToOrder
+	// ReadAtMostW is like ReadAvailable, but reads no more replicas than the write quorum, so that
+	// the read needs no more owners than the write.
+	ReadAtMostW
 )
 
 // A Target is the state to which a mutation is applied.
