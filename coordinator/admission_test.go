@@ -30,6 +30,23 @@ func limitedCluster(t *testing.T, mode datatype.Mode) *cluster {
 	}).inMode(bucket.Properties{Mode: mode})
 }
 
+// A sloppy write may skip its read if owners are unreachable, but not if memory is short. It would exceed the
+// limit, and could bring a deleted value back while all owners are up.
+func TestSloppyWriteDoesNotSkipItsReadAtMemoryLimit(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := limitedCluster(t, datatype.Max).withHints()
+		at := c.owners("k")[0]
+		c.mustPut(at, putReq("k", "100"+strings.Repeat(" ", testRowBytes), atAll))
+		others := c.nodes[at].opts.Admission.Hold()
+		others.Add(10 * testRowBytes)
+		defer others.Release()
+		_, err := c.put(at, putNumber(5))
+		if q, ok := errors.AsType[*QuorumError](err); !ok || q.MaybeApplied || !errors.Is(err, rpc.ErrOverloaded) {
+			t.Errorf("got the error %v, want a rejection for lack of memory", err)
+		}
+	})
+}
+
 func TestLargeRowsAreRejectedAtMemoryLimit(t *testing.T) {
 	for _, mode := range []datatype.Mode{datatype.Siblings, datatype.LWW, datatype.Redis} {
 		synctest.Test(t, func(t *testing.T) {

@@ -74,8 +74,8 @@ func (p *put) apply(ctx context.Context, t datatype.Type, plan datatype.Plan) (o
 		}
 		if applied := p.reservation.Counted; applied != nil && !isIncrement && !p.prior.Object.Absent() {
 			// Store.Update would ignore the read if this replica already has the write, and the
-			// client would then receive a stale map. A retried increment continues below, because it
-			// renews the counter's TTL and closes this node's record.
+			// client would then receive a stale map. A retried increment must not return here: it
+			// still has to renew the counter's TTL and mark its reservation as applied.
 			return c.replica.Merge(p.ref, p.pl.Hash, object.Merge(p.prior.Object, *applied))
 		}
 	}
@@ -182,7 +182,7 @@ func (c *Coordinator) readBefore(ctx context.Context, w Write, plan datatype.Pla
 	case datatype.ReadQuorum:
 		return c.Get(ctx, get)
 	case datatype.ReadAtMostW:
-		// Require at most W responses, so that the read is no less available than the write itself.
+		// Require at most W responses, so that a write with a small W does not need more owners for its read.
 		cons.R, get.checkWriteQuorum = min(requiredReplicas(cons.R, cons.Level, owners), requiredReplicas(cons.W, cons.Level, owners)), false
 	}
 	return c.readAvailable(ctx, get)
@@ -214,7 +214,7 @@ func (c *Coordinator) readAvailable(ctx context.Context, req GetRequest) (GetRes
 		ctx, cancel := shareOfDeadline(ctx, 2)
 		defer cancel()
 		res, err := c.Get(ctx, req)
-		if _, noQuorum := errors.AsType[*QuorumError](err); !noQuorum {
+		if _, noQuorum := errors.AsType[*QuorumError](err); !noQuorum || errors.Is(err, errNoMemory) {
 			return res, err
 		}
 	}

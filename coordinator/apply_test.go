@@ -12,7 +12,8 @@ import (
 )
 
 // mergingWrites lists the writes that any owner may apply, and that copy the key's old value into the
-// new one. If the value before were still there, a read after write(5) would not return 5.
+// new one. The number before is chosen so that a read after write(before) and write(5) returns 5 only if
+// the old value is gone.
 var mergingWrites = []struct {
 	name   string
 	mode   datatype.Mode

@@ -651,7 +651,9 @@ paths:
         Requires a bucket with `conflicts=counter`; other buckets return 422. A new counter
         starts at 0. Every increment is counted exactly once, in whatever order it reaches the
         replicas. An increment takes no context. At least one owner of the key must be
-        reachable; fallbacks are not enough.
+        reachable; fallbacks are not enough. That owner first reads the counter from a quorum, so
+        with `sloppy=false` at `quorum`, the increment sees every delete that was acknowledged
+        earlier at that level.
 
         If a request with an `Idempotency-Key` gets no response, or an error with
         `maybe_applied`, it can be retried with the same idempotency key, `delta` and `ttl`. It

@@ -31,8 +31,9 @@ func (f fold) Check(value []byte) error {
 	return err
 }
 
-// Plan adds a read before each put, because [fold.Apply] copies the old value into the new one. A put
-// that already reads the key to obtain its context is planned again once it has that context.
+// Plan adds a read before each put, because [fold.Apply] copies the old value into the new one. If the
+// coordinator must first read the key to obtain a context, it calls Plan again afterwards, and that call
+// adds this read.
 func (f fold) Plan(m Mutation) (Plan, error) {
 	plan, err := f.Base.Plan(m)
 	if err == nil && !m.Deletes() && plan.Read == NoRead {

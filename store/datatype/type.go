@@ -110,8 +110,8 @@ const (
 	// ReadAvailable is like ReadQuorum, but a sloppy write proceeds even if too few owners are up.
 	// It is for writes that are ordered by timestamp, or merged with the values that they have missed.
 	ReadAvailable
-	// ReadAtMostW is like ReadAvailable, but reads no more replicas than the write quorum, so that
-	// the read needs no more owners than the write.
+	// ReadAtMostW is like ReadAvailable, but lowers the read quorum to the write quorum if that is
+	// smaller.
 	ReadAtMostW
 )
 
