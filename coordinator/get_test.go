@@ -13,6 +13,8 @@ import (
 	"starling/internal/waittest"
 	"starling/ring"
 	"starling/store"
+	"starling/store/bucket"
+	"starling/store/datatype"
 	"starling/store/replica"
 )
 
@@ -169,6 +171,26 @@ func TestWriteBackUsesFallbacksLikeWrite(t *testing.T) {
 			})
 		})
 	}
+}
+
+// Writes to a map are strict even if the request is sloppy. A hint must therefore not count towards the
+// write-back of a map, or an import would skip a key that strict reads of the other owners cannot find.
+func TestWriteBackOfMapIsStrict(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := newSloppyCluster(t, 5).inMode(bucket.Properties{Mode: datatype.Map})
+		owners := c.owners("k")
+		c.setFault(owners[1], lostCopies)
+		c.setFault(owners[2], lostCopies)
+		c.credulous.Store(true)
+		_, err := c.put(owners[0], putReq("k", `{"a":1}`, Consistency{}))
+		wantQuorumError(t, err, 2, 1, true)
+		synctest.Wait()
+
+		c.setFault(owners[1], refused)
+		c.setFault(owners[2], refused)
+		_, err = c.get(owners[0], GetRequest{Key: "k", WriteBack: &Consistency{}})
+		wantQuorumError(t, err, 2, 1, false)
+	})
 }
 
 // An import reads counters from all owners, but writes them at a quorum. It must therefore not depend

@@ -10,6 +10,7 @@ import (
 	"starling/internal/rpc"
 	"starling/ring"
 	"starling/store"
+	"starling/store/datatype"
 	"starling/store/object"
 	"starling/store/replica"
 )
@@ -261,6 +262,10 @@ func (g *get) selectWriteBackTargets(upToDate []ring.NodeID) (targets, down []ri
 // are known to have o on disk.
 func (g *get) storeOnWriteQuorum(ctx context.Context, cons Consistency, o object.Object, upToDate []ring.NodeID) error {
 	q := writeBackQuorum{required: writeQuorum(cons, g.pl), owners: cons.PW}
+	// Some modes ignore a write's request for a sloppy quorum. Plan fails only in modes that have no puts.
+	if _, plan, err := g.c.plan(Write{Bucket: g.ref.Bucket, Mutation: datatype.Mutation{Op: &datatype.Put{}}}); err == nil && plan.Strict {
+		cons.Strict = true
+	}
 	if g.c.isSloppy(cons) {
 		v := g.c.replica.View()
 		q.fallbacks = g.c.selectFallbacks(v, g.pl, true)
