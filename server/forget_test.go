@@ -3,6 +3,7 @@ package server
 import (
 	"context"
 	"fmt"
+	"runtime"
 	"slices"
 	"strings"
 	"sync"
@@ -109,8 +110,9 @@ func TestWritesDuringBucketPurgeAreKept(t *testing.T) {
 			case <-stop:
 				return
 			default:
-				_ = leader.forgetter.Round(context.Background(), 0) // it says why not yet
+				_ = leader.forgetter.Round(context.Background(), 0) // An error only means that the purge must wait.
 				rounds++
+				runtime.Gosched() // With -cpu 1, an idle round would otherwise keep the nodes from running.
 			}
 		}
 	}()
