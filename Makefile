@@ -68,10 +68,11 @@ E2ETEST = cd test/e2e && $(GOTEST)
 # Instrument Pebble's top-level package, which has the batches and iterators that we use, but not
 # its subpackages, whose byte-by-byte loops become very slow under the race detector. Disabling
 # intrinsics keeps their atomic operations as calls, so that the detector still sees the
-# synchronization.
+# synchronization. The race detector needs cgo, with which Pebble would compile the C implementation
+# of zstd. The tag pebblegozstd selects the Go implementation, which bin/starling uses too.
 PEBBLE := github.com/cockroachdb/pebble/v2
-RACE   := -race -toolexec "'$(CURDIR)/test/pebble-without-assertions.sh'" \
-	-gcflags='$(PEBBLE)/...=-race=false -d=ssa/intrinsics/off,checkptr=0' -gcflags=$(PEBBLE)=-d=checkptr=0
+RACE   := -race -tags pebblegozstd -toolexec "'$(CURDIR)/test/pebble-without-assertions.sh'" \
+	-gcflags='$(PEBBLE)/...=-dwarf=false -race=false -d=ssa/intrinsics/off,checkptr=0' -gcflags='$(PEBBLE)=-dwarf=false -d=checkptr=0'
 
 # By default the race detector sleeps for a second at the end of each package. It also makes garbage
 # collection expensive, hence GOGC.
@@ -120,14 +121,16 @@ install-clients: release-clients
 	cd $(CLIENTS)/app && $(NPM) install --offline '$(CURDIR)'/dist/clients/*.tgz
 
 # The tag "seeded" is left out: its one file compiles only with the patched runtime of `make sim`.
-# With the default GOGC, staticcheck spends about a third of its time on garbage collection.
+# With the default GOGC, staticcheck spends about a third of its time on garbage collection. The
+# compiler and vet also run faster with a larger heap.
 .PHONY: lint
+lint: export GOGC := 400
 lint: ## run gofmt, go vet, staticcheck and shellcheck everywhere
 	@unformatted=$$(find . \( -name node_modules -o -name '.?*' \) -prune -o -name '*.go' -exec gofmt -l {} +); \
 	if [ -n "$$unformatted" ]; then echo "gofmt -w these:"; echo "$$unformatted"; exit 1; fi
 	@for module in . $(SUBMODULES); do \
 		echo "go vet and staticcheck in $$module"; \
-		(cd $$module && $(GO) vet -tags $(TAGS) ./... && GOGC=300 $(GO) run $(STATICCHECK) -tags $(TAGS) ./...) || exit 1; \
+		(cd $$module && $(GO) vet -tags $(TAGS) ./... && $(GO) run $(STATICCHECK) -tags $(TAGS) ./...) || exit 1; \
 	done
 	@if [ -n "$$CI" ] || command -v shellcheck >/dev/null; then \
 		echo "shellcheck $(SCRIPTS)"; shellcheck $(SCRIPTS); \

@@ -36,7 +36,7 @@ func TestClientExampleAsSeparateModule(t *testing.T) {
 	}
 	c := startCluster(t, 1)
 	run := exec.Command("go", "run", ".", c.url(1, ""))
-	run.Dir, run.Env = dir, append(os.Environ(), "GOPROXY=off", "GOWORK=off", "GOFLAGS=-trimpath")
+	run.Dir, run.Env = dir, append(os.Environ(), "GOPROXY=off", "GOWORK=off", "GOFLAGS="+os.Getenv("GOFLAGS")+" -trimpath")
 	out, err := run.CombinedOutput()
 	if err != nil || string(out) != blocks[2][1] {
 		t.Errorf("error %v; it prints\n%s\nwant\n%s", err, out, blocks[2][1])

@@ -192,6 +192,7 @@ var (
 // Each command and flag that a task page mentions, even in passing, is run by a test or by .ci/run,
 // unless it is marked as needing other machines or programs.
 func TestMentionedCommandsAreRun(t *testing.T) {
+	skiptest.InShortMode(t, "it only searches text, which is slow under the race detector")
 	t.Parallel()
 	executed := executedLines(t)
 	for page, text := range readPages(t, "README.md", "docs/getting-started.md", "docs/how-to/*.md") {

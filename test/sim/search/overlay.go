@@ -118,7 +118,8 @@ func (o overlay) build(ctx context.Context, binary string, args ...string) error
 		return err
 	}
 	cmd := exec.CommandContext(ctx, "go", slices.Insert(args, 1, "-o", binary, "-overlay", index, "-trimpath", "-ldflags=-w")...)
-	cmd.Env = append(os.Environ(), "CGO_ENABLED=0")
+	// A changed runtime makes the go command compile every package again, which is faster with a larger heap.
+	cmd.Env = append(os.Environ(), "CGO_ENABLED=0", "GOGC=400")
 	if out, err := cmd.CombinedOutput(); err != nil {
 		return fmt.Errorf("building %s: %w\n%s", binary, err, out)
 	}
