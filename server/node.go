@@ -344,6 +344,15 @@ func (n *Node) Pending() int {
 	return 0
 }
 
+// Moving returns the number of partitions in the whole ring that have a pending or an outgoing
+// replica in this node's view. It returns 0 until the node has joined a cluster.
+func (n *Node) Moving() (moving int) {
+	if g, v := n.gossip.Load(), n.local.View(); g != nil && v != nil {
+		_, moving = countPartitions(v, g.Alive)
+	}
+	return moving
+}
+
 // close releases the resources acquired by New. The store is closed last because all other
 // components use it.
 func (n *Node) close() error {

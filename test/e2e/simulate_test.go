@@ -9,7 +9,6 @@ import (
 	"testing"
 	"testing/synctest"
 
-	"starling/internal/waittest"
 	"starling/test/sim"
 )
 
@@ -56,24 +55,7 @@ func simulate(t *testing.T, n int, env []string, test func(t *testing.T, c *clus
 			return slog.New(slog.NewTextHandler(s.logs[node], nil))
 		}})
 		defer s.StopAll()
-		c := &cluster{t: t, n: n, http: s.Client(), sim: s}
-		c.awaitNoMoves()
-		test(t, c)
-	})
-}
-
-// awaitNoMoves waits until no node's ring has a pending or outgoing replica. [sim.New] waits only for
-// the pending replicas. An outgoing replica cannot release its partition while an owner is down, so a
-// test that killed an owner too early would see a fourth replica and a larger write quorum.
-func (c *cluster) awaitNoMoves() {
-	c.t.Helper()
-	waittest.NoError(c.t, "no partition is moving", func() error {
-		for i := 1; i <= c.n; i++ {
-			if moving := c.metric(i, "starling_ring_moving_partitions"); moving > 0 {
-				return fmt.Errorf("n%d reports %v moving partitions", i, moving)
-			}
-		}
-		return nil
+		test(t, &cluster{t: t, n: n, http: s.Client(), sim: s})
 	})
 }
 

@@ -102,13 +102,7 @@ func (c *Cluster) changeMember(i int, action string, member int) {
 // awaitTransfers waits until node i reports that no partition is moving.
 func (c *Cluster) awaitTransfers(i int) {
 	c.t.Helper()
-	c.await("the transfers to finish", func() error {
-		var doc client.Cluster
-		if err := c.getJSON(i, "/v1/cluster", &doc); err != nil || !hasTransfers(doc) {
-			return err
-		}
-		return fmt.Errorf("n%d reports transfers", i)
-	})
+	c.await("the transfers to finish", func() error { return c.checkNoTransfersAt(i) })
 }
 
 // loseNode destroys a node, and waits until the others have restored its replicas. Node i makes the change.

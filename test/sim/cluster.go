@@ -346,29 +346,37 @@ func (c *Cluster) checkInSync() error {
 	return nil
 }
 
-// checkNoTransfers returns nil once no node reports a partition that is being transferred.
+// checkNoTransfers returns nil once [Cluster.checkNoTransfersAt] returns nil for every node.
 func (c *Cluster) checkNoTransfers() error {
 	for i := range c.size() {
-		var doc client.Cluster
-		if err := c.getJSON(i+1, "/v1/cluster", &doc); err != nil {
+		if err := c.checkNoTransfersAt(i + 1); err != nil {
 			return err
-		}
-		if hasTransfers(doc) {
-			return fmt.Errorf("n%d reports partitions that are being transferred", i+1)
 		}
 	}
 	return nil
 }
 
-// hasTransfers reports whether a partition is pending, or has too many or too few in-sync replicas.
-func hasTransfers(doc client.Cluster) bool {
-	members, copies, pending := 0, 0, 0
+// checkNoTransfersAt returns nil once, in the view of node i, every partition has all of its owners
+// and no pending or outgoing replica. An outgoing replica cannot release its partition while an owner
+// is down, so a test that killed an owner too early would see an extra replica and a larger write quorum.
+func (c *Cluster) checkNoTransfersAt(i int) error {
+	var doc client.Cluster
+	if err := c.getJSON(i, "/v1/cluster", &doc); err != nil {
+		return err
+	}
+	members, owned := 0, 0
 	for _, m := range doc.Members {
 		if m.State != "removed" {
-			members, copies, pending = members+1, copies+m.InSync, pending+m.Pending
+			members, owned = members+1, owned+m.InSync
 		}
 	}
-	return pending > 0 || copies != doc.Partitions*min(members, doc.Replicas)
+	if want := doc.Partitions * min(members, doc.Replicas); owned != want {
+		return fmt.Errorf("n%d reports %d replicas on owners, want %d", i, owned, want)
+	}
+	if moving := c.member(i).node.Moving(); moving > 0 {
+		return fmt.Errorf("n%d reports %d moving partitions", i, moving)
+	}
+	return nil
 }
 
 // ringDoc holds the fields of a /v1/ring response that the tests use.

@@ -355,8 +355,11 @@ func (r *run) checkHealed() error {
 				return fmt.Errorf("for n%d, %s is %s, alive %v, answering %v, and has %d hints", i, m.Name, m.State, m.Alive, m.Responded, m.Hints)
 			}
 		}
-		if len(doc.Members) != len(nodes) || hasTransfers(doc) {
-			return fmt.Errorf("n%d knows %d of %d members, partitions move: %v", i, len(doc.Members), len(nodes), hasTransfers(doc))
+		if len(doc.Members) != len(nodes) {
+			return fmt.Errorf("n%d knows %d of %d members", i, len(doc.Members), len(nodes))
+		}
+		if err := r.checkNoTransfersAt(i); err != nil {
+			return err
 		}
 	}
 	if r.ledger.History.HintsOnly {
