@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"starling/internal/rpc"
+	"starling/internal/words"
 	"starling/ring"
 	"starling/store"
 	"starling/store/object"
@@ -296,11 +297,12 @@ func ignoreDropped(err error) error {
 // Leaving reports whether this node is leaving the cluster, according to its current view.
 func (c *Coordinator) Leaving() bool { return c.replica.IsLeaving() }
 
-// Move transfers a hint for target to another member. A leaving node uses it for hints whose target
+// Move transfers a hint for target to other members. A leaving node uses it for hints whose target
 // is down. If target no longer replicates the partition, Move behaves like [Coordinator.Deliver].
 //
-// Move returns nil once the object is durable on the receiver, or if its bucket has been dropped.
-// It returns [rpc.ErrUnreachable] if all other members are down or leaving.
+// Move returns nil once the object is durable on N/2+1 other members, where N is the replication
+// factor, or if its bucket has been dropped. It returns [rpc.ErrUnreachable] if fewer members are up
+// and not leaving. The caller then keeps the hint until a member returns or target is removed.
 func (c *Coordinator) Move(ctx context.Context, target ring.NodeID, ref object.Ref, o object.Object) error {
 	v := c.replica.View()
 	if v == nil {
@@ -313,22 +315,33 @@ func (c *Coordinator) Move(ctx context.Context, target ring.NodeID, ref object.R
 	if c.replica.IsDropped(ref.Bucket) {
 		return nil
 	}
+	// The hint may have counted towards a sloppy quorum, and this node does not know which members
+	// hold the other copies. If the only receiver held one of them, the write would be left on fewer
+	// disks than a quorum. The receivers must therefore form a quorum on their own.
+	receivers, needed := c.hintFallbacks(v, pl), ring.Majority(v.Ring().Config().Replicas)
+	if len(receivers) < needed {
+		return fmt.Errorf("%w: cannot move a hint for %s: it needs %s up and not leaving, but found %d",
+			rpc.ErrUnreachable, c.opts.PeerName(target), words.Count(needed, "other member"), len(receivers))
+	}
 	req := ReplicateRequest{Ref: ref, PlacementHash: pl.Hash, Object: o, HintFor: target}
 	var errs []error
-	for _, id := range c.hintFallbacks(v, pl) {
-		if ctx.Err() != nil {
-			break
+	for _, id := range receivers {
+		if err := ctx.Err(); err != nil {
+			return errors.Join(append(errs, err)...)
 		}
 		attemptCtx, cancel := context.WithTimeout(ctx, hintTimeout)
-		err := ignoreDropped(c.replicateTo(attemptCtx, id, req, 0))
+		err := c.replicateTo(attemptCtx, id, req, 0)
 		cancel()
-		if err == nil {
+		switch {
+		case errors.Is(err, replica.ErrGone):
 			return nil
+		case err != nil:
+			errs = append(errs, ReplicaError{Node: id, Err: err})
+		default:
+			if needed--; needed == 0 {
+				return nil
+			}
 		}
-		errs = append(errs, ReplicaError{Node: id, Err: err})
-	}
-	if len(errs) == 0 {
-		return fmt.Errorf("%w: cannot move a hint for %s: all other members are down or leaving", rpc.ErrUnreachable, c.opts.PeerName(target))
 	}
 	return errors.Join(errs...)
 }

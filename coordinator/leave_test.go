@@ -1,6 +1,7 @@
 package coordinator
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"slices"
@@ -196,7 +197,7 @@ func TestLeavingNodeMovesHints(t *testing.T) {
 			}
 		}
 		holders = append(holders, owners[1], owners[2])
-		for i, holder := range holders {
+		for i, holder := range holders[:len(holders)-1] {
 			value := fmt.Sprint("v", i)
 			if _, err := c.stores[leaver].MergeHint(target, refOf(key), objectOf(value)); err != nil {
 				t.Fatal(err)
@@ -204,24 +205,29 @@ func TestLeavingNodeMovesHints(t *testing.T) {
 			if err := c.moveAll(leaver); err != nil {
 				t.Fatal(err)
 			}
-			if c.hintsAt(holder) != 1 || c.held(target) != 1 {
-				t.Fatalf("%d hints, %d of them at %s", c.held(target), c.hintsAt(holder), holder)
+			if n := c.held(target); n != 2 {
+				t.Fatalf("the members hold %d hints, want 2", n)
 			}
-			c.stores[holder].RemoveHint(c.stores[holder].AllHints()[0])
+			for _, id := range holders[i : i+2] {
+				if n := c.hintsAt(id); n != 1 {
+					t.Fatalf("%s holds %d hints, want 1", id, n)
+				}
+				c.stores[id].RemoveHint(c.stores[id].AllHints()[0])
+			}
 			c.stores[holder].Fail(store.ErrHintsFull, store.CallWriteHint) // the next has it to take
 		}
 		if _, err := c.stores[leaver].MergeHint(target, refOf(key), objectOf("v")); err != nil {
 			t.Fatal(err)
 		}
 		if err := c.moveAll(leaver); !errors.Is(err, store.ErrHintsFull) || c.hintsAt(leaver) != 1 {
-			t.Fatalf("nobody has room: %v, %d hints here", err, c.hintsAt(leaver))
+			t.Fatalf("only one member has room: %v, %d hints here", err, c.hintsAt(leaver))
 		}
-		for _, id := range holders {
+		for _, id := range holders[:len(holders)-1] {
 			c.setFault(id, refused)
 			c.untilGivenUp(leaver, id)
 		}
 		if err := c.moveAll(leaver); !errors.Is(err, rpc.ErrUnreachable) || c.hintsAt(leaver) != 1 {
-			t.Fatalf("nobody is up: %v, %d hints here", err, c.hintsAt(leaver))
+			t.Fatalf("only one member is up: %v, %d hints here", err, c.hintsAt(leaver))
 		}
 
 		// Once moved, a hint is as any other.
@@ -230,7 +236,7 @@ func TestLeavingNodeMovesHints(t *testing.T) {
 			c.setFault(id, healthy)
 		}
 		c.untilUsableBut(leaver, target)
-		if err := c.moveAll(leaver); err != nil || c.hintsAt(leaver) != 0 || c.held(target) != 1 {
+		if err := c.moveAll(leaver); err != nil || c.hintsAt(leaver) != 0 || c.held(target) != 3 { // The failed move has left one.
 			t.Fatalf("%v, %d hints", err, c.held(target))
 		}
 		c.setFault(target, healthy)
@@ -239,6 +245,43 @@ func TestLeavingNodeMovesHints(t *testing.T) {
 		}
 		c.deliverAll()
 		c.wantValues(target, GetRequest{Key: key, Consistency: one}, "v")
+	})
+}
+
+// A sloppy write at quorum is on two disks. It must stay on two disks if the leaving node holds one
+// copy and the first receiver of its hint holds the other.
+func TestMovedHintStaysOnAQuorumOfDisks(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		leaver := nodeID(5)
+		c := newLeavingCluster(t, 6, leaver)
+		pl := c.placement("k")
+		first := c.nodes[leaver].selectFallbacks(c.latest, pl, true)[0]
+		for i, holder := range []ring.NodeID{leaver, first} {
+			c.setFault(pl.Owners[i], refused)
+			if _, err := c.stores[holder].MergeHint(pl.Owners[i], refOf("k"), objectOf("v")); err != nil {
+				t.Fatal(err)
+			}
+		}
+		if err := c.moveAll(leaver); err != nil {
+			t.Fatal(err)
+		}
+		holders := slices.DeleteFunc(slices.Clone(c.IDs), func(id ring.NodeID) bool { return c.hintsAt(id) == 0 })
+		if len(holders) != 2 || slices.Contains(holders, leaver) {
+			t.Fatalf("the write is on %v, want two members that stay", holders)
+		}
+	})
+}
+
+// A canceled move must fail, because the caller drops the hint after a move that succeeds.
+func TestCanceledMoveFails(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		leaver := nodeID(5)
+		c := newLeavingCluster(t, 6, leaver)
+		ctx, cancel := context.WithCancel(t.Context())
+		cancel()
+		if err := c.nodes[leaver].Move(ctx, c.owners("k")[0], refOf("k"), objectOf("v")); !errors.Is(err, context.Canceled) {
+			t.Fatalf("got %v, want context.Canceled", err)
+		}
 	})
 }
 

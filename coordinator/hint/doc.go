@@ -11,9 +11,9 @@
 // and the next pass starts after a backoff. Hints added before the current position of a pass are
 // delivered by the next pass.
 //
-// A leaving node cannot wait for targets that are down. If the [Mover] reports that this node is
-// leaving, hints for such targets are moved to other members. [Drainer.Pending] shows when none are
-// left.
+// A target can be down for a long time, which would delay a node that is leaving. If the [Mover]
+// reports that this node is leaving, hints for such targets are therefore moved to other members.
+// [Drainer.Pending] shows when none are left.
 //
 // # Requirements
 //
@@ -60,9 +60,9 @@
 //     partition's current replicas, and returns nil only when all of them have the object.
 //   - An unreadable hint is left in place, counted and logged. The owners that acknowledged the
 //     write still have it, and anti-entropy propagates it.
-//   - A move makes the hint durable on the receiver before dropping it here. A crash in between
-//     leaves it on both nodes, and a lost response may leave it on several. That only causes
-//     duplicate deliveries.
+//   - A move makes the hint durable on a quorum of receivers before dropping it here, so a write
+//     stays on a quorum of disks even if a receiver already held another copy. A crash or a lost
+//     response may leave the hint on more nodes. That only causes duplicate deliveries.
 //
 // # Why a purge sees a hint that moves
 //

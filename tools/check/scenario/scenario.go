@@ -141,9 +141,9 @@ func (s Scenario) History() *oracle.History {
 // scenario's faults.
 func (s Scenario) levels() []oracle.Level {
 	switch {
-	// A hint is addressed to the nodes that were owners when it was written. A leaving node may
-	// therefore transfer its hint to the node that holds the only other copy of the write.
-	case s.LosesDiskData() && s.Count(fault.Leave) > 0, slices.Contains(s.Settings, hintsOnly) && s.Count(fault.Join, fault.Leave) > 0:
+	// A hint is addressed to a node that was an owner when it was written. Without anti-entropy, a later
+	// owner may never receive the write.
+	case slices.Contains(s.Settings, hintsOnly) && s.Count(fault.Join, fault.Leave) > 0:
 		return []oracle.Level{oracle.Strict}
 	case s.LosesDiskData():
 		return []oracle.Level{oracle.Strict, oracle.Sloppy}
