@@ -21,8 +21,8 @@
 //   - Up to its reported end, a page from [Lister.List] contains every key that is visible after
 //     merging R owners of its partition. A page takes a bounded amount of work; see list.go.
 //   - [Coordinator.Deliver] returns nil only if the object is durable on every node that the hint
-//     is meant for. [Coordinator.Move] returns nil only if it is durable there, or in the
-//     hints of a quorum of other members.
+//     is meant for. [Coordinator.Move] returns nil only if the object is durable on those nodes,
+//     or in the hints of N/2+1 other members, where N is the number of replicas.
 //
 // # Requirements
 //

@@ -300,9 +300,10 @@ func (c *Coordinator) Leaving() bool { return c.replica.IsLeaving() }
 // Move transfers a hint for target to other members. A leaving node uses it for hints whose target
 // is down. If target no longer replicates the partition, Move behaves like [Coordinator.Deliver].
 //
-// Move returns nil once the object is durable on N/2+1 other members, where N is the replication
-// factor, or if its bucket has been dropped. It returns [rpc.ErrUnreachable] if fewer members are up
-// and not leaving. The caller then keeps the hint until a member returns or target is removed.
+// Move returns nil once the object is durable on N/2+1 other members, or if its bucket has been
+// dropped. N is the replication factor, or the number of members if the cluster is smaller. Move
+// returns [rpc.ErrUnreachable] if fewer than N/2+1 other members are up and not leaving. The caller
+// then keeps the hint until a member returns or target is removed.
 func (c *Coordinator) Move(ctx context.Context, target ring.NodeID, ref object.Ref, o object.Object) error {
 	v := c.replica.View()
 	if v == nil {
@@ -318,9 +319,10 @@ func (c *Coordinator) Move(ctx context.Context, target ring.NodeID, ref object.R
 	// The hint may have counted towards a sloppy quorum, and this node does not know which members
 	// hold the other copies. If the only receiver held one of them, the write would be left on fewer
 	// disks than a quorum. The receivers must therefore form a quorum on their own.
-	receivers, needed := c.hintFallbacks(v, pl), ring.Majority(v.Ring().Config().Replicas)
+	receivers := c.hintFallbacks(v, pl)
+	needed := ring.Majority(max(len(pl.Owners), len(v.Ring().Targets(pl.Partition))))
 	if len(receivers) < needed {
-		return fmt.Errorf("%w: cannot move a hint for %s: it needs %s up and not leaving, but found %d",
+		return fmt.Errorf("%w: cannot move a hint for %s: need %s up and not leaving, found %d; start or remove the members that are down",
 			rpc.ErrUnreachable, c.opts.PeerName(target), words.Count(needed, "other member"), len(receivers))
 	}
 	req := ReplicateRequest{Ref: ref, PlacementHash: pl.Hash, Object: o, HintFor: target}

@@ -236,7 +236,7 @@ func TestLeavingNodeMovesHints(t *testing.T) {
 			c.setFault(id, healthy)
 		}
 		c.untilUsableBut(leaver, target)
-		if err := c.moveAll(leaver); err != nil || c.hintsAt(leaver) != 0 || c.held(target) != 3 { // The failed move has left one.
+		if err := c.moveAll(leaver); err != nil || c.hintsAt(leaver) != 0 || c.held(target) != 3 { // Two are from this move, and one from the move that failed.
 			t.Fatalf("%v, %d hints", err, c.held(target))
 		}
 		c.setFault(target, healthy)

@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"time"
 
 	"starling/gossip/state"
@@ -61,12 +62,28 @@ func (n *Node) leaveBlocker() string {
 		return words.Count(rows, "partition") + " for a last comparison with the owners" + pausedNote
 	}
 	if hints := n.hintCount(); hints > 0 {
-		return words.Count(hints, "hint") + " to be delivered or handed off"
+		return words.Count(hints, "hint") + " to be delivered or handed off" + n.describeDownTargets()
 	}
 	if n.feeds.DelaysLeave() {
 		return "the readers of change feeds to reach the end of its journals"
 	}
 	return ""
+}
+
+// describeDownTargets returns a clause that names the unreachable targets of this node's hints, or ""
+// if there are none.
+func (n *Node) describeDownTargets() string {
+	var names []string
+	for _, t := range n.store.HintTotals() {
+		if t.Hints > 0 && !n.coord.Usable(t.Target) {
+			names = append(names, n.peerName(t.Target))
+		}
+	}
+	if len(names) == 0 {
+		return ""
+	}
+	slices.Sort(names)
+	return " (cannot reach " + words.List(names) + ")"
 }
 
 // leave waits until this node is in the Leaving state and has transferred all of its data. It then

@@ -13,7 +13,7 @@
 //
 // A target can be down for a long time, which would delay a node that is leaving. If the [Mover]
 // reports that this node is leaving, hints for such targets are therefore moved to other members.
-// [Drainer.Pending] shows when none are left.
+// [Drainer.Targets] reports the hints that remain.
 //
 // # Requirements
 //
@@ -60,16 +60,18 @@
 //     partition's current replicas, and returns nil only when all of them have the object.
 //   - An unreadable hint is left in place, counted and logged. The owners that acknowledged the
 //     write still have it, and anti-entropy propagates it.
-//   - A move makes the hint durable on a quorum of receivers before dropping it here, so a write
-//     stays on a quorum of disks even if a receiver already held another copy. A crash or a lost
-//     response may leave the hint on more nodes. That only causes duplicate deliveries.
+//   - A move makes the hint durable on N/2+1 receivers before dropping it here, where N is the number
+//     of replicas. A move therefore leaves a write on at least N/2+1 disks, even if a receiver already
+//     held another copy. A crash or a lost response may leave the hint on more nodes. That only
+//     causes duplicate deliveries.
 //
 // # Why a purge sees a hint that moves
 //
 // A tombstone purge queries each member for hints twice, once before and once after it raises the
 // epoch. A hint must not escape by moving from a member that has not been queried to one that has.
-// Suppose that a hint moves from X to Y. Y checks the placement hash, stores the hint and counts it
-// before X drops it (invariants 1 and 6). X's response can lack the hint for two reasons:
+// Suppose that a hint moves from X, and let Y be any of its receivers. Y checks the placement hash,
+// stores the hint and counts it before X drops it (invariants 1 and 6). X's response can lack the
+// hint for two reasons:
 //
 //   - X had already dropped it. Y then stored it before the epoch was raised. If Y's first response
 //     predates that, its second response shows a higher count or a restart. Otherwise Y's first

@@ -198,7 +198,7 @@ type result struct {
 	// dropped is true if the hint was deleted. It is false after a successful delivery if the hint
 	// changed in the meantime.
 	dropped bool
-	// moved is true if the hint was sent to another member instead of its target.
+	// moved is true if the hint was sent to other members instead of its target.
 	moved bool
 	// dropErr is the error from deleting a delivered hint.
 	dropErr error
@@ -256,7 +256,7 @@ func sizeOf(h object.Hint) int64 {
 	return int64(h.Object.Size() + len(h.Ref.Bucket) + len(h.Ref.Key))
 }
 
-// deliver sends one hint to its target, or moves it to another member if this node is leaving and
+// deliver sends one hint to its target, or moves it to other members if this node is leaving and
 // the target is down. On success it drops the hint.
 func (d *Drainer) deliver(ctx context.Context, h object.Hint) result {
 	ctx, cancel := context.WithTimeout(ctx, d.opts.Timeout)

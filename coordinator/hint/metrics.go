@@ -13,7 +13,7 @@ const (
 	changed   // delivered, but kept because it changed during the delivery
 	busy
 	failed
-	moved // transferred to another member
+	moved // transferred to other members
 	numResults
 )
 

@@ -112,10 +112,10 @@ type Deliverer interface {
 type Mover interface {
 	// Leaving reports whether this node is leaving the cluster and should move its hints.
 	Leaving() bool
-	// Move returns nil once a quorum of other members has durably stored the object as a hint for
-	// target. If target no longer replicates the partition, the object must instead be durable on all
-	// nodes that do. Move returns soon after ctx ends. If it fails because a receiver is overloaded,
-	// the error wraps [rpc.ErrOverloaded].
+	// Move returns nil once N/2+1 other members have durably stored the object as a hint for target,
+	// where N is the number of replicas of a partition. If target no longer replicates the partition,
+	// the object must instead be durable on all nodes that do. Move returns soon after ctx ends. If it
+	// fails because a receiver is overloaded, the error wraps [rpc.ErrOverloaded].
 	Move(ctx context.Context, target ring.NodeID, ref object.Ref, o object.Object) error
 }
 
