@@ -31,7 +31,8 @@ import (
 // second time, with a context that covers everything that was found. This is a separate write, so
 // only a write that has seen it can supersede it. If a client has already read the first version
 // and overwritten it at another owner, the second version becomes a sibling of that client's value.
-// This is allowed, because a put may take effect at any time until it is acknowledged.
+// This is allowed, because a put may take effect at any time until it is acknowledged. If a retry
+// stores the value at another owner, reads return the retry or the second version, but not both.
 //
 // A put that may be a retry must not supersede values written since its first attempt, so it first
 // reads from all owners:
@@ -123,7 +124,7 @@ var errSuperseded = errors.New("coordinator: put was superseded by a later write
 // rewrite writes the put's value again under a new dot, with the context seen. It returns
 // errSuperseded if the original version, whose dot is first, has since been superseded.
 func (p *put) rewrite(first version.Dot, seen version.Vector) (object.WriteResult, error) {
-	p.req.ID = newOperationID()
+	p.req.ID = p.req.ID.ForRewrite(newOperationID())
 	p.req.Context = seen
 	return p.c.replica.Update(p.ref, p.pl.Hash, p.req.ID, func(o object.Object, _ version.Dot) (version.Vector, object.Sibling, error) {
 		if !slices.ContainsFunc(o.Siblings, func(s object.Sibling) bool { return s.Dot == first }) {

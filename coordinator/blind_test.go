@@ -73,6 +73,40 @@ func TestBlindWriteSupersedesValuesItsOwnerMissed(t *testing.T) {
 	}
 }
 
+// A blind write that finds a newer timestamp is written a second time. A key remembers only two
+// replaced first attempts, so it can forget the original and then accept a retry as a new write. A read
+// must still return the value only once.
+func TestRewrittenBlindWriteAndItsRetryAreOneValue(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := newCluster(t, 3, nil)
+		c.nodes[c.IDs[1]].opts.Now = func() time.Time { return time.Now().Add(time.Hour) }
+		c.setFault(c.IDs[0], refused)
+		c.mustPut(c.IDs[1], plainReq("k", "before"))
+		c.setFault(c.IDs[0], healthy)
+		write := plainReq("k", "v")
+		write.Kind = object.AttemptFirst
+		c.mustPut(c.IDs[0], write)
+		rewritten := c.wantValues(c.IDs[2], GetRequest{Key: "k", Consistency: all}, "v").Object
+		if rewritten.Siblings[0].Op == write.ID {
+			t.Fatal("the put was not written a second time")
+		}
+
+		rewritten.Replaced = nil // Later writes have evicted the record of the first attempt.
+		retry := write.Sibling()
+		retry.Dot, retry.Op = version.Dot{Actor: 99, Seq: 1}, write.ID
+		merged := object.Merge(rewritten, object.Object{Vector: version.Vector(nil).With(retry.Dot), Siblings: []object.Sibling{retry}})
+		if len(merged.Siblings) != 2 {
+			t.Fatalf("the merged object has %d siblings, want both versions", len(merged.Siblings))
+		}
+		if n := len(merged.Live(0)); n != 1 {
+			t.Errorf("%d values are live, want 1", n)
+		}
+		if n := len(datatype.Siblings.Type().Read(merged, 0).Live); n != 1 {
+			t.Errorf("a read returns %d values, want 1", n)
+		}
+	})
+}
+
 // Who has read a value and replaced it is not undone by the put that wrote it.
 func TestBlindWriteDoesNotSupersedeItsSuccessor(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {

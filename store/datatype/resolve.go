@@ -69,11 +69,11 @@ func Reply(o object.Object, c version.Vector, d version.Dot, written []byte) ver
 // isDead reports whether a sibling is a tombstone or has expired.
 func isDead(s *object.Sibling, nowMS int64) bool { return s.Tombstone || s.Expired(nowMS) }
 
-// isDuplicate reports whether two siblings come from retries of the same put and hold the same
-// value. The values must be compared because each retry may have been merged with different
+// isDuplicate reports whether two siblings come from retries or rewrites of the same put and hold
+// the same value. The values must be compared because each retry may have been merged with different
 // concurrent values.
 func isDuplicate(s, t *object.Sibling) bool {
-	return s.Op == t.Op && !s.Op.IsZero() && bytes.Equal(s.Value, t.Value)
+	return s.Op.IsSamePut(t.Op) && bytes.Equal(s.Value, t.Value)
 }
 
 // liveSiblings returns the siblings that are not dead. If none is dead, it returns the slice

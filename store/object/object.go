@@ -29,6 +29,27 @@ type OpID [16]byte
 // IsZero reports whether id is the zero OpID.
 func (id OpID) IsZero() bool { return id == OpID{} }
 
+// opPrefixBytes is the number of leading bytes that an OpID shares with the IDs of its rewrites.
+const opPrefixBytes = 12
+
+// ForRewrite returns a new ID under which the value of the put id can be written a second time. The
+// caller supplies a random ID to make the result unique. With the same ID, the [Replaced] record of
+// the first version would remove the second. Puts and merges treat the two IDs as unrelated, but
+// [OpID.IsSamePut] matches them, so that reads return the value only once.
+func (id OpID) ForRewrite(random OpID) OpID {
+	copy(random[:], id[:opPrefixBytes])
+	if random == id {
+		random[len(random)-1] ^= 1
+	}
+	return random
+}
+
+// IsSamePut reports whether id and other identify the same put, either directly or through
+// [OpID.ForRewrite]. It is false if either is zero.
+func (id OpID) IsSamePut(other OpID) bool {
+	return !id.IsZero() && !other.IsZero() && [opPrefixBytes]byte(id[:]) == [opPrefixBytes]byte(other[:])
+}
+
 // Attempt records whether a put may have been sent more than once. If the outcome of a put is
 // unknown, the coordinator or client resends it to another replica, and both replicas may assign it
 // a dot.
@@ -300,7 +321,7 @@ func isDuplicate(earlier []Sibling, s *Sibling, nowMS int64) bool {
 		return false
 	}
 	for i := range earlier {
-		if e := &earlier[i]; e.Op == s.Op && !e.Tombstone && !e.Expired(nowMS) {
+		if e := &earlier[i]; e.Op.IsSamePut(s.Op) && !e.Tombstone && !e.Expired(nowMS) {
 			return true
 		}
 	}
