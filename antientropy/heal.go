@@ -39,6 +39,9 @@ type HealerOptions struct {
 	Damage <-chan struct{}
 	// HasJoined reports whether the node has contacted its cluster since it started.
 	HasJoined func() bool
+	// HasLostMemberData reports whether a member has lost its data, for example by being removed, and
+	// no administrator has accepted that loss.
+	HasLostMemberData func() bool
 	// NextEpoch publishes and installs an epoch that exceeds the argument above.
 	NextEpoch func(above uint64) error
 	// ReadOperations returns another replica's idempotency records of a partition.
@@ -264,8 +267,13 @@ func (h *Healer) fetchFromReplicas(ctx context.Context, part *damagedPartition, 
 		}
 		return false, peerErr
 	}
+	// If a removal has left fewer owners than replicas, the damaged replica and the removed member may
+	// have been the quorum of the latest write. Other buckets continue with the remaining data, but a
+	// linearizable key must not.
+	mayLackQuorum := len(part.Owners) < h.opts.Replica.View().Ring().Config().Replicas && h.opts.HasLostMemberData()
+	linearizable := h.opts.Replica.Buckets().Linearizable()
 	for _, ref := range part.unreadable {
-		c := store.RecoveredObject{Confirmed: true}
+		c := store.RecoveredObject{Confirmed: true, WritesNeedQuorum: slices.Contains(linearizable, ref.Bucket)}
 		if !h.opts.Replica.IsDropped(ref.Bucket) {
 			var err error
 			c.Confirmed, err = queryPeers(func(ctx context.Context, id ring.NodeID) error {
@@ -278,6 +286,7 @@ func (h *Healer) fetchFromReplicas(ctx context.Context, part *damagedPartition, 
 			if err != nil {
 				return err
 			}
+			c.Confirmed = c.Confirmed && !(c.WritesNeedQuorum && mayLackQuorum)
 		}
 		part.recovery.Objects[ref] = c
 	}

@@ -128,14 +128,9 @@ func TestDamageAtEveryReplica(t *testing.T) {
 			nodes := form(t, 3, "STARLING_PARTITIONS=1", "STARLING_ANTIENTROPY_INTERVAL=1s")
 			nodes[0].mustPut("/v1/buckets/b", `{"conflicts":"`+mode+`"}`)
 			path := func(k int) string { return fmt.Sprintf("/v1/buckets/b/keys/k%02d", k) }
-			value := func(k int) []byte { // fills a block, and cannot be compressed
-				b := make([]byte, 20_000)
-				_, _ = rand.NewChaCha8([32]byte{byte(k)}).Read(b)
-				return b
-			}
 			const keys, lost = 12, 9
 			for k := range keys {
-				nodes[0].mustPut(path(k), string(value(k)))
+				nodes[0].mustPut(path(k), string(incompressibleValue(k)))
 			}
 			waittest.Eventually(t, "all replicas to be equal", func() bool {
 				first, _ := nodes[0].store.Root(0)
@@ -148,27 +143,11 @@ func TestDamageAtEveryReplica(t *testing.T) {
 				p.shut()
 			}
 			for i, damaged := range [][]int{{1, 7, lost}, {3, 7, lost}, {5, lost}} {
-				tables, _ := filepath.Glob(filepath.Join(nodes[i].cfg.DataDir, "*.sst"))
-				for _, table := range tables {
-					b, err := os.ReadFile(table)
-					for _, k := range damaged {
-						if at := bytes.Index(b, value(k)[512:544]); at >= 0 {
-							b[at] ^= 1
-						}
-					}
-					if err := errors.Join(err, os.WriteFile(table, b, 0o600)); err != nil {
-						t.Fatal(err)
-					}
-				}
+				damageValues(t, nodes[i].cfg.DataDir, damaged...)
 				nodes[i] = nodes[i].again(nodes[i].cfg.DataDir)
 			}
 			for _, p := range nodes {
-				waittest.Eventually(t, "the damage to be repaired", func() bool {
-					var err error
-					for _, err = range p.store.Scan(0, object.Ref{}) {
-					}
-					return err == nil
-				})
+				p.awaitRepair()
 				if named := p.healer.LostKeys().Keys; len(named) != 1 || named[0].Key != "k09" {
 					t.Errorf("%s has lost %v", p.cfg.Name, named)
 				}
@@ -176,7 +155,7 @@ func TestDamageAtEveryReplica(t *testing.T) {
 			n := nodes[0]
 			for k := range keys {
 				if k != lost {
-					n.eventuallyReads(path(k), 200, string(value(k)))
+					n.eventuallyReads(path(k), 200, string(incompressibleValue(k)))
 				}
 			}
 			if code, body := n.request("GET", path(lost), ""); code < 500 {
@@ -209,6 +188,118 @@ func TestDamageAtEveryReplica(t *testing.T) {
 			n.eventuallyReads(path(lost), 404, "")
 		})
 	}
+}
+
+// One replica has a key that the other owners never received, and its disk damages that key. In a
+// linearizable bucket no write to the key can have succeeded, so nothing is lost. In other buckets, a
+// write may have been acknowledged at consistency=one.
+func TestDamageToTheOnlyCopy(t *testing.T) {
+	for mode, wantLost := range map[string]int{"siblings": 1, "linearizable": 0} {
+		t.Run(mode, func(t *testing.T) {
+			t.Parallel()
+			nodes := form(t, 3, "STARLING_PARTITIONS=1", "STARLING_ANTIENTROPY_ENABLED=false")
+			n := nodes[0]
+			n.mustPut("/v1/buckets/b", `{"conflicts":"`+mode+`"}`)
+			// The neighbours keep the damaged key in a block of its own.
+			n.mustPut("/v1/buckets/b/keys/k1?consistency=all", string(incompressibleValue(1)))
+			n.mustPut("/v1/buckets/b/keys/k3?consistency=all", string(incompressibleValue(3)))
+			ref := object.Ref{Bucket: n.local.Buckets().Find("b").StoredName(), Key: "k1"}
+			var o object.Object
+			waittest.Eventually(t, "n1 to store k1", func() bool {
+				o, _ = n.store.Get(ref)
+				return len(o.Siblings) > 0
+			})
+			o.Siblings = slices.Clone(o.Siblings)
+			ref.Key, o.Siblings[0].Value = "k2", incompressibleValue(2)
+			if w, err := n.store.Merge(ref, o); err != nil || w.Wait() != nil {
+				t.Fatalf("failed to store k2: %v", err)
+			}
+			n.shut()
+			damageValues(t, n.cfg.DataDir, 2)
+			n = n.again(n.cfg.DataDir)
+			if _, err := n.store.Get(ref); err == nil && n.metric("starling_store_corruption_events_total") == 0 {
+				t.Fatal("k2 was not damaged")
+			}
+			n.awaitRepair()
+			if lost := n.healer.LostKeys().Keys; len(lost) != wantLost {
+				t.Errorf("the lost keys are %v, want %d", lost, wantLost)
+			}
+		})
+	}
+}
+
+// Two owners acknowledge a linearizable write. One is removed and the other damages its copy. The third
+// owner has missed the write, so its state of the key must not be taken as current.
+func TestDamageAfterRemovalOfTheOtherCopyIsReported(t *testing.T) {
+	for name, hasOlderValue := range map[string]bool{"new key": false, "overwritten key": true} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			nodes := form(t, 3, "STARLING_PARTITIONS=1")
+			n := nodes[0]
+			n.mustPut("/v1/buckets/b", `{"conflicts":"linearizable"}`)
+			n.mustPut("/v1/buckets/b/keys/k1", string(incompressibleValue(1)))
+			n.mustPut("/v1/buckets/b/keys/k3", string(incompressibleValue(3)))
+			if hasOlderValue {
+				n.mustPut("/v1/buckets/b/keys/k2", "old")
+				waittest.Eventually(t, "n3 to store the older value", func() bool {
+					o, _ := nodes[2].store.Get(object.Ref{Bucket: n.local.Buckets().Find("b").StoredName(), Key: "k2"})
+					return len(o.Siblings) > 0
+				})
+			}
+			nodes[2].shut()
+			n.mustPut("/v1/buckets/b/keys/k2", string(incompressibleValue(2)))
+			nodes[1].shut()
+			n.shut()
+			damageValues(t, n.cfg.DataDir, 2)
+			n = n.again(n.cfg.DataDir)
+			nodes[2].again(nodes[2].cfg.DataDir)
+			waittest.Eventually(t, "n2 to be removed", func() bool {
+				code, _ := n.request("POST", "/v1/cluster/remove", `{"node":"n2"}`)
+				return code/100 == 2
+			})
+			n.awaitRepair()
+			if lost := n.healer.LostKeys().Keys; len(lost) != 1 || lost[0].Key != "k2" {
+				t.Errorf("the lost keys are %v, want k2", lost)
+			}
+			if code, body := n.request("GET", "/v1/buckets/b/keys/k2", ""); code < 500 {
+				t.Errorf("the lost key reads %d %s", code, body)
+			}
+		})
+	}
+}
+
+// incompressibleValue returns the kth of a series of values that each fill a block of a table.
+func incompressibleValue(k int) []byte {
+	b := make([]byte, 20_000)
+	_, _ = rand.NewChaCha8([32]byte{byte(k)}).Read(b)
+	return b
+}
+
+// damageValues flips a bit in each of the given values of incompressibleValue, in the tables of a
+// stopped node.
+func damageValues(t *testing.T, dir string, values ...int) {
+	tables, _ := filepath.Glob(filepath.Join(dir, "*.sst"))
+	for _, table := range tables {
+		b, err := os.ReadFile(table)
+		for _, k := range values {
+			if at := bytes.Index(b, incompressibleValue(k)[512:544]); at >= 0 {
+				b[at] ^= 1
+			}
+		}
+		if err := errors.Join(err, os.WriteFile(table, b, 0o600)); err != nil {
+			t.Fatal(err)
+		}
+	}
+}
+
+// awaitRepair waits until the node can read all keys of partition 0.
+func (p *proc) awaitRepair() {
+	waittest.Eventually(p.t, "the damage to be repaired", func() bool {
+		var err error
+		for _, err = range p.store.Scan(0, object.Ref{}) {
+		}
+		return err == nil
+	})
 }
 
 // A store that cannot read which partitions it has names all that there could be.

@@ -11,6 +11,7 @@ func (n *Node) assembleMaintenance() (err error) {
 	n.healer = antientropy.NewHealer(antientropy.HealerOptions{
 		Replica: n.local, Peers: n.transport, Liveness: members{n}, Damage: n.damage, HasJoined: n.participating.Load,
 		NextEpoch: n.nextEpoch, ReadOperations: n.coord.ReadOperations, PeerName: n.peerName, Logger: n.log,
+		HasLostMemberData: func() bool { return n.gossip.Load().Map().HasUnacceptedLoss() },
 	})
 	n.expirer = &antientropy.Expirer{Store: n.store, Now: n.clock.VerifiedNow, Pressure: n.pressure, Logger: n.log}
 	n.sweeper, err = antientropy.NewSweeper(antientropy.SweeperOptions{

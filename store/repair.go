@@ -41,6 +41,9 @@ type RecoveredObject struct {
 	// Confirmed is true if enough replicas responded that Object includes every write acknowledged
 	// by a quorum.
 	Confirmed bool
+	// WritesNeedQuorum is true if every acknowledged write to the key reached a quorum, as in a
+	// linearizable bucket. If Object is confirmed to be absent, the damaged row then held no such write.
+	WritesNeedQuorum bool
 }
 
 // Repair rewrites the damaged key ranges for one group of partitions from [Store.Damaged], so that
@@ -218,7 +221,8 @@ func (r *rebuild) addKeys(ctx context.Context, p uint32, recovery Recovery) erro
 			return fmt.Errorf("%w: recovery for partition %d lacks an unreadable key", ErrInvalid, p)
 		case o.Absent():
 			_ = r.batch.Delete(row.key, nil)
-			if !fetched.Confirmed || r.isIndexed(ref, leaf) { // this replica had the only copy
+			// An indexed key that no other replica has is lost, unless its writes need a quorum.
+			if !fetched.Confirmed || (!fetched.WritesNeedQuorum && r.isIndexed(ref, leaf)) {
 				suspects[leaf] = append(suspects[leaf], ref)
 			}
 		default:

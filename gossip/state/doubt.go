@@ -68,14 +68,24 @@ func (l Losses) unacceptedInDoubt() Bits {
 	return l.InDoubt
 }
 
+// HasUnacceptedLoss reports whether a member has discarded replicas without handing them off, and no
+// administrator has accepted that loss.
+func (m Map) HasUnacceptedLoss() bool {
+	for i := range m.Members {
+		if l := &m.Members[i].Losses; l.Lost > l.Accepted {
+			return true
+		}
+	}
+	return false
+}
+
 // partitionsInDoubt returns the partitions that are in doubt in ascending order. v must be the
 // map's view.
 func (m Map) partitionsInDoubt(v *ring.View) (partitions []int) {
-	lost := false
+	lost := m.HasUnacceptedLoss()
 	var inDoubt []Bits
 	for i := range m.Members {
-		l := &m.Members[i].Losses
-		if lost = lost || l.Lost > l.Accepted; l.unacceptedInDoubt() != nil {
+		if l := &m.Members[i].Losses; l.unacceptedInDoubt() != nil {
 			inDoubt = append(inDoubt, l.InDoubt)
 		}
 	}
