@@ -221,8 +221,9 @@ func (r *rebuild) addKeys(ctx context.Context, p uint32, recovery Recovery) erro
 			return fmt.Errorf("%w: recovery for partition %d lacks an unreadable key", ErrInvalid, p)
 		case o.Absent():
 			_ = r.batch.Delete(row.key, nil)
-			// An indexed key that no other replica has is lost, unless its writes need a quorum.
-			if !fetched.Confirmed || (!fetched.WritesNeedQuorum && r.isIndexed(ref, leaf)) {
+			// An indexed key that no other replica has is lost, unless its writes need a quorum, or
+			// it had no live value. The other replicas may have purged such a key before this one.
+			if !fetched.Confirmed || (!fetched.WritesNeedQuorum && r.isIndexed(ref, leaf) && !r.wasDead(ref)) {
 				suspects[leaf] = append(suspects[leaf], ref)
 			}
 		default:
@@ -282,6 +283,24 @@ func (r *rebuild) isIndexed(ref object.Ref, leaf uint16) bool {
 	}
 	_, closer, err := r.s.db.Get(appendIndexKey(nil, ref.Partition, leaf, ref.Bucket, ref.Key))
 	return err == nil && closer.Close() == nil
+}
+
+// wasDead reports whether the key has a readable candidate row that shows that all of its values were
+// deleted or have expired.
+func (r *rebuild) wasDead(ref object.Ref) bool {
+	if r.loss.covers(kindCandidate, ref.Partition) {
+		return false
+	}
+	key := appendDataKey(nil, ref)
+	key[0] = kindCandidate
+	value, closer, err := r.s.db.Get(key)
+	if err != nil {
+		return false
+	}
+	defer closer.Close()
+	dueMS, err := decodeDue(value)
+	// A key with a long vector is due at minTimeMS, whether or not it is live.
+	return err == nil && dueMS != minTimeMS && dueMS < r.s.nowMS()
 }
 
 // addOperations rewrites a partition's operation records if they lie in a gap. It merges the

@@ -83,6 +83,48 @@ func TestRepairRestoresDamagedTables(t *testing.T) {
 	}
 }
 
+// The other replicas lack a key that this replica cannot read. If the key had no live value, they have
+// purged it, and nothing is lost.
+func TestRepairOfAKeyThatOtherReplicasLack(t *testing.T) {
+	for name, c := range map[string]struct {
+		expiresMS         int64
+		actors            int
+		confirmed, isLost bool
+	}{
+		"expired":                   {expiresMS: 1, actors: 1, confirmed: true},
+		"expired, without a quorum": {expiresMS: 1, actors: 1, isLost: true},
+		"live":                      {actors: 1, confirmed: true, isLost: true},
+		"live, with a TTL":          {expiresMS: 1 << 60, actors: 1, confirmed: true, isLost: true},
+		"live, with a long vector":  {actors: pruneEntries + 1, confirmed: true, isLost: true},
+	} {
+		t.Run(name, func(t *testing.T) {
+			fs := vfs.NewCrashableMem()
+			s := mustOpen(t, healOptions(fs))
+			// Large neighbours keep the damaged key in a block of its own.
+			for i := range 3 {
+				o := foreign(1, 1, string(noise(uint64(i), 4<<10)))
+				o.Siblings[0].ExpiresMS = c.expiresMS
+				for actor := range c.actors {
+					o.Vector = o.Vector.With(version.Dot{Actor: version.Actor(actor + 1), Seq: 1})
+				}
+				mustMerge(t, s, testRef(1, key(i)), o)
+			}
+			if err := s.flush(); err != nil {
+				t.Fatal(err)
+			}
+			mustClose(t, s)
+			damage(t, fs, slices.Max(filesWith(t, fs, ".sst")), 6<<10)
+			s = openFor(t, healOptions(fs))
+			_, err := s.Get(testRef(1, key(1)))
+			wantError(t, err, ErrCorrupt)
+			healAll(t, s, []uint32{1}, func(object.Ref) RecoveredObject { return RecoveredObject{Confirmed: c.confirmed} })
+			if lost, _ := s.LostKeys(); (len(lost) > 0) != c.isLost {
+				t.Errorf("the lost keys are %v", lost)
+			}
+		})
+	}
+}
+
 // In a small table one block holds both the counts and the rows that they are made anew from.
 func TestRepairRestoresSmallTable(t *testing.T) {
 	fs := vfs.NewCrashableMem()
