@@ -70,8 +70,10 @@ removed from the cluster, and exits with code 0. NODE defaults to the node at
 with an empty data directory.
 
 The command returns as soon as the node has started to leave. With --wait, it
-returns when the node has left or --timeout expires. The node continues to leave
-even if the command stops waiting. It is safe to repeat the command.`,
+returns when the node has left, and has no time limit unless you pass --timeout.
+A member that is down can block the leave; starling status shows such members.
+The node continues to leave even if the command stops waiting. It is safe to
+repeat the command.`,
 		Example: `  starling cluster leave n3 --dry-run
   starling cluster leave n3 --yes --wait`,
 		Args: optionalArg("NODE"),
