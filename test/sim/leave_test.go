@@ -4,7 +4,6 @@ import (
 	"fmt"
 	"strings"
 	"testing"
-	"time"
 )
 
 // A leaving node keeps its hints while only one other member could take them, and names the member
@@ -30,7 +29,12 @@ func TestLeaveWaitsIfTooFewMembersCanTakeItsHints(t *testing.T) {
 		awaitBlocker("hints to be delivered")
 		c.Kill(1)
 		awaitBlocker("hints to be delivered or handed off (cannot reach n1)")
-		time.Sleep(time.Minute) // In virtual time. The moves would have finished by now.
+		c.await("n3 to report that it cannot move its hints", func() error {
+			if a := c.request(3, "GET", "/v1/hints", ""); !strings.Contains(string(a.Body), "need 2 other members") {
+				return fmt.Errorf("%d %s", a.Status, a.Body)
+			}
+			return nil
+		})
 		awaitBlocker("cannot reach n1")
 		c.Start(1)
 		<-c.member(3).done
