@@ -41,6 +41,11 @@ func (c *Coordinator) coordinate(ctx context.Context, ref object.Ref, pl ring.Pl
 		defer rows.Release()
 		rows.Add(p.prior.Object.Size())
 	}
+	if w.resumesBlind {
+		if err := p.findFirstAttempt(ctx); err != nil {
+			return PutResult{}, err
+		}
+	}
 	res, err := p.run(ctx, func() (object.WriteResult, error) { return p.apply(ctx, t, plan) })
 	switch {
 	case err == nil && len(p.concurrent) > 0:

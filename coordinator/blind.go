@@ -34,7 +34,12 @@ import (
 // This is allowed, because a put may take effect at any time until it is acknowledged. If a retry
 // stores the value at another owner, reads return the retry or the second version, but not both.
 //
-// A put that may be a retry must not supersede values written since its first attempt, so it first
+// A ring change can interrupt a blind write after its value was stored, but before the other values
+// were superseded. The coordinator then retries the write. Its client has sent it only once and
+// expects one value, so the retry resumes the first attempt: it replicates the stored version again,
+// and runs the second round for that version.
+//
+// Any other put that may be a retry must not supersede values written since its first attempt, so it first
 // reads from all owners:
 //
 //   - If an owner has a record of the put, even as a superseded one, the put is not applied again.
@@ -222,6 +227,40 @@ func (c *Coordinator) asRetry(ctx context.Context, req Write, began time.Time) W
 	}
 	req.Kind, req.Age = object.AttemptRetry, time.Since(began)
 	return c.withReadContext(ctx, req)
+}
+
+// asRetryAfterRingChange is like asRetry for an attempt that was rejected because of its placement
+// hash. That attempt has ended, so the retry of a blind write may resume it.
+func (c *Coordinator) asRetryAfterRingChange(ctx context.Context, req Write, began time.Time) Write {
+	if req.Scope == datatype.SupersedeStored {
+		req.resumesBlind = true
+	}
+	return c.asRetry(ctx, req, began)
+}
+
+// findFirstAttempt prepares p to resume an interrupted blind write. It reads a quorum, because
+// another owner may have stored the first attempt. If the read does not find that attempt's value,
+// p remains an ordinary retry.
+func (p *put) findFirstAttempt(ctx context.Context) error {
+	get := GetRequest{Bucket: p.req.Bucket, Key: p.req.Key, Consistency: p.req.Consistency}
+	seen, err := p.c.readAvailable(ctx, get)
+	if err != nil {
+		return err
+	}
+
+	// The second round must use the first attempt's timestamp. With the later timestamp of a retry,
+	// this write and a concurrent one could each supersede the other.
+	dot, _ := seen.Object.FindOp(p.req.ID)
+	isFirstAttempt := func(s object.Sibling) bool { return s.Dot == dot && s.Attempt != object.AttemptRetry }
+	if !slices.ContainsFunc(seen.Object.Siblings, isFirstAttempt) {
+		return nil
+	}
+
+	p.prior = seen
+	if len(seen.Object.Live(p.nowMS)) > 1 {
+		p.concurrent = append(p.concurrent, seen.Object.WithoutValues())
+	}
+	return nil
 }
 
 // withReadContext gives a retried blind write an explicit context, which it reads from the

@@ -9,10 +9,13 @@ import (
 	"math/rand/v2"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
 
+	"starling/internal/rpc"
+	"starling/internal/rpc/rpctest"
 	"starling/ring"
 	"starling/store"
 	"starling/store/datatype"
@@ -71,6 +74,94 @@ func TestBlindWriteSupersedesValuesItsOwnerMissed(t *testing.T) {
 			})
 		})
 	}
+}
+
+// The coordinator retries a write if the ring changes while it is being replicated. The client has
+// sent its put only once, so the put must still supersede a value that the coordinating owner missed.
+func TestBlindWriteIsResumedAfterRingChange(t *testing.T) {
+	tests := map[string]struct {
+		round      int32         // the round of messages during which the ring changes
+		afterReply bool          // whether the replica has stored the write by then
+		ahead      time.Duration // the clock error of the node that wrote the earlier value
+		forwarded  bool
+	}{
+		"in the first round":                     {round: 1},
+		"between the rounds":                     {round: 1, afterReply: true},
+		"in the second round":                    {round: 2},
+		"forwarded":                              {round: 1, afterReply: true, forwarded: true},
+		"in the first round, with a fast clock":  {round: 1, ahead: time.Hour},
+		"between the rounds, with a fast clock":  {round: 1, afterReply: true, ahead: time.Hour},
+		"in the second round, with a fast clock": {round: 2, ahead: time.Hour},
+	}
+
+	for name, tt := range tests {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				c := newCluster(t, 4, nil)
+				owners := c.owners("k")
+				stale, current, down := owners[0], owners[1], owners[2]
+
+				c.nodes[down].opts.Now = func() time.Time { return time.Now().Add(tt.ahead) }
+				c.setFault(stale, refused)
+				c.mustPut(down, plainReq("k", "before"))
+				synctest.Wait()
+				c.setFault(stale, healthy)
+				c.setFault(down, refused)
+				time.Sleep(10 * time.Millisecond)
+
+				var rounds atomic.Int32
+				c.Net.Intercept(func(ctx context.Context, call rpctest.Call, next rpctest.Deliver) error {
+					switch {
+					case call.Method == forwardMethod.Endpoint && call.To != stale:
+						return rpc.ErrUnreachable
+					case call.Method != replicateMethod.Endpoint || call.To != current || rounds.Add(1) != tt.round:
+					case tt.afterReply:
+						defer c.bumpEpoch()
+					default:
+						c.bumpEpoch()
+					}
+					return next(ctx, call)
+				})
+
+				at := stale
+				if tt.forwarded {
+					at = c.others("k")[0]
+				}
+				c.mustPut(at, plainReq("k", "after"))
+
+				if rounds.Load() <= tt.round {
+					t.Error("the write was not retried")
+				}
+				c.wantValues(stale, GetRequest{Key: "k", Consistency: Consistency{Strict: true}}, "after")
+			})
+		})
+	}
+}
+
+// A ring change can move a blind write to an owner that has not received its first attempt.
+func TestBlindWriteIsResumedAtAnotherOwner(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := newCluster(t, 3, func(o *Options) { o.ReadRepair = false })
+		c.mustPut(c.IDs[0], putReq("k", "before", all))
+		time.Sleep(10 * time.Millisecond)
+
+		// An empty context leaves the same state as a blind write without its second round.
+		write := putReq("k", "after", Consistency{Strict: true})
+		c.setFault(c.IDs[2], refused)
+		c.mustPut(c.IDs[0], write)
+		synctest.Wait()
+		c.setFault(c.IDs[2], healthy)
+
+		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
+		defer cancel()
+
+		write.Scope = datatype.SupersedeStored
+		retry := c.nodes[c.IDs[0]].asRetryAfterRingChange(ctx, write, time.Now())
+		if _, err := c.nodes[c.IDs[2]].HandleForward(ctx, newForwardRequest(retry, 0)); err != nil {
+			t.Fatal(err)
+		}
+		c.wantValues(c.IDs[1], GetRequest{Key: "k", Consistency: all}, "after")
+	})
 }
 
 // A blind write that finds a newer timestamp is written a second time. A key remembers only two

@@ -167,12 +167,14 @@ func codeForwardRequest(c *rpc.Codec, q *ForwardRequest) {
 	c.Flag(24, &q.Patch)
 	c.Flag(25, &q.Typed)
 	c.Flag(26, &s.IsExpiryDefault)
+	c.Flag(27, &q.ResumesBlind)
 }
 
 func newForwardRequest(w Write, placementHash uint64) ForwardRequest {
 	q := ForwardRequest{
 		Bucket: w.Bucket, Key: w.Key, Consistency: w.Consistency, Context: w.Context, Age: w.Age, Sibling: w.Sibling(), PlacementHash: placementHash,
 		SupersedeRead: w.Scope == datatype.SupersedeRead, SupersedeStored: w.Scope == datatype.SupersedeStored,
+		ResumesBlind: w.resumesBlind,
 	}
 	switch op := w.Op.(type) {
 	case *datatype.Add:
@@ -187,7 +189,7 @@ func newForwardRequest(w Write, placementHash uint64) ForwardRequest {
 
 // write is the inverse of [newForwardRequest].
 func (q *ForwardRequest) write() Write {
-	w := Write{Bucket: q.Bucket, Key: q.Key, Consistency: q.Consistency}
+	w := Write{Bucket: q.Bucket, Key: q.Key, Consistency: q.Consistency, resumesBlind: q.ResumesBlind}
 	w.Attempt, w.Context = datatype.Attempt{ID: q.Sibling.Op, Kind: q.Sibling.Attempt, Age: q.Age}, q.Context
 	switch {
 	case q.SupersedeStored:

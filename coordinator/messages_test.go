@@ -76,6 +76,7 @@ func editForward() ForwardRequest {
 		Value: []byte("v"), Name: "n", Delta: -1, Fields: []crdt.Field{{Name: "f", Value: []byte("w")}},
 	}
 	q.MayBeRetried, q.Patch, q.Typed = true, true, true
+	q.ResumesBlind = true
 	return q
 }
 

@@ -143,6 +143,8 @@ type Write struct {
 
 	// staleAt, unless zero, is the time from which a forwarded put must be rejected; see [forwardWindow].
 	staleAt time.Time
+	// resumesBlind marks a blind write that a ring change has interrupted; see blind.go.
+	resumesBlind bool
 }
 
 // PutResult describes a successful write.
@@ -274,6 +276,9 @@ type ForwardRequest struct {
 	// MayBeRetried is true if the sender will try another owner when it gets no response. The
 	// receiver must then assign the put its version within [forwardWindow], or reject it.
 	MayBeRetried bool
+	// ResumesBlind is true if a ring change has interrupted the first attempt at a blind write. The
+	// receiver then completes that attempt.
+	ResumesBlind bool
 	// Trace is zero unless the put is traced.
 	Trace trace.Parent
 }
