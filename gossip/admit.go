@@ -78,7 +78,7 @@ func (g *Gossip) PublishStart(ctx context.Context, addrs []string) {
 		if g.StartSaved() {
 			return
 		}
-		if _, err := g.exchange(ctx, addr); err != nil {
+		if _, err := g.exchange(ctx, AnyNode, addr); err != nil {
 			g.logger.Debug("failed to publish this start", "error", err)
 		}
 	}

@@ -91,7 +91,7 @@ func (w *nursery) delay(most time.Duration) time.Duration {
 }
 
 // Exchange is a call that takes its time both ways, to some much of it.
-func (w *nursery) Exchange(ctx context.Context, addr string, _ state.Map) (state.Map, error) {
+func (w *nursery) Exchange(ctx context.Context, _ ring.NodeID, addr string, _ state.Map) (state.Map, error) {
 	there := 30 * time.Millisecond
 	if w.delay(4) == 0 {
 		there = time.Second

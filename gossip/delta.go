@@ -39,9 +39,9 @@ type Reply struct {
 	NeedMore bool
 }
 
-// OfferFunc sends an offer to the node at an RPC address. [RPCExchanger.Offer] is the standard
+// OfferFunc sends an offer to a node, whose identity it checks like an [Exchanger]. [RPCExchanger.Offer] is the standard
 // implementation. It must be safe for concurrent use.
-type OfferFunc func(ctx context.Context, rpcAddr string, o Offer) (Reply, error)
+type OfferFunc func(ctx context.Context, node ring.NodeID, rpcAddr string, o Offer) (Reply, error)
 
 // deltaExchanger exchanges maps, using deltas where possible to save bandwidth. Each side always
 // reconstructs the other's complete map, so callers do not depend on which form was sent.
@@ -52,27 +52,27 @@ type deltaExchanger struct {
 
 // exchange returns the map of the node at addr. Unless fetchOnly is set, that node merges local
 // first.
-func (c deltaExchanger) exchange(ctx context.Context, addr string, local *state.Summarized, fetchOnly bool) (state.Map, error) {
+func (c deltaExchanger) exchange(ctx context.Context, node ring.NodeID, addr string, local *state.Summarized, fetchOnly bool) (state.Map, error) {
 	if c.offer != nil && isLarge(local.Map) {
-		if remote, ok, err := c.exchangeDeltas(ctx, addr, local, fetchOnly); ok || err != nil {
+		if remote, ok, err := c.exchangeDeltas(ctx, node, addr, local, fetchOnly); ok || err != nil {
 			return remote, err
 		}
 	}
 	if fetchOnly {
-		return c.full.Exchange(ctx, addr, state.Map{Settings: local.Map.Settings})
+		return c.full.Exchange(ctx, node, addr, state.Map{Settings: local.Map.Settings})
 	}
-	return c.full.Exchange(ctx, addr, local.Map)
+	return c.full.Exchange(ctx, node, addr, local.Map)
 }
 
 // exchangeDeltas performs an exchange using offers. It returns ok == false and no error if the
 // caller must fall back to sending the full map.
-func (c deltaExchanger) exchangeDeltas(ctx context.Context, addr string, local *state.Summarized, fetchOnly bool) (remote state.Map, ok bool, err error) {
+func (c deltaExchanger) exchangeDeltas(ctx context.Context, node ring.NodeID, addr string, local *state.Summarized, fetchOnly bool) (remote state.Map, ok bool, err error) {
 	o := Offer{Map: local.HashOnly(), FetchOnly: fetchOnly}
 	if fetchOnly {
 		o.Map.Summary, o.Map.Rest.Settings = local.Summary, local.Map.Settings
 	}
 	for range maxOffers {
-		r, err := c.offer(ctx, addr, o)
+		r, err := c.offer(ctx, node, addr, o)
 		switch {
 		case errors.Is(err, rpc.ErrMethod): // the peer's release does not support offers
 			return state.Map{}, false, nil
@@ -117,15 +117,15 @@ func (g *Gossip) HandleOffer(merge MergeFunc) rpc.Handler {
 }
 
 // Offer implements [OfferFunc] over RPC.
-func (w RPCExchanger) Offer(ctx context.Context, addr string, o Offer) (Reply, error) {
-	r, err := offerMethod.CallAt(ctx, w.Transport, addr, ring.NodeID{}, o)
+func (w RPCExchanger) Offer(ctx context.Context, node ring.NodeID, addr string, o Offer) (Reply, error) {
+	r, err := offerMethod.CallAt(ctx, w.Transport, addr, node, o)
 	return r, markForeignCluster(err)
 }
 
 // Fetch returns the map of the node at addr without changing that node's map. If known is a large
 // map, the parts that both maps share are not transferred.
-func (w RPCExchanger) Fetch(ctx context.Context, addr string, known *state.Summarized) (state.Map, error) {
-	return deltaExchanger{w, w.Offer}.exchange(ctx, addr, known, true)
+func (w RPCExchanger) Fetch(ctx context.Context, node ring.NodeID, addr string, known *state.Summarized) (state.Map, error) {
+	return deltaExchanger{w, w.Offer}.exchange(ctx, node, addr, known, true)
 }
 
 var offerMethod = rpc.NewMethod(50, "offer", rpc.Bulk, rpc.Message(codeOffer), rpc.Message(codeReply))

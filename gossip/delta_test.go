@@ -13,6 +13,7 @@ import (
 	"starling/internal/rpc"
 	"starling/internal/rpc/rpctest"
 	"starling/internal/waittest"
+	"starling/ring"
 )
 
 // grown boots the n members of a cluster in three zones that has been up for a while: all partitions are in their places,
@@ -83,7 +84,7 @@ func TestDeltaExchange(t *testing.T) {
 						wholeMap++
 						return b.g.Merge(m)
 					}),
-					offer: func(ctx context.Context, _ string, o Offer) (Reply, error) {
+					offer: func(ctx context.Context, _ ring.NodeID, _ string, o Offer) (Reply, error) {
 						if offers++; tc.refusal != nil {
 							return Reply{}, tc.refusal
 						}
@@ -94,7 +95,7 @@ func TestDeltaExchange(t *testing.T) {
 						return r, err
 					},
 				}
-				theirs, err := c.exchange(t.Context(), "", a.g.Map().Summarize(), tc.askOnly)
+				theirs, err := c.exchange(t.Context(), AnyNode, "", a.g.Map().Summarize(), tc.askOnly)
 				if err != nil || theirs.Hash() != b.g.MapHash() {
 					t.Fatalf("the answer is not the peer's map: %v", err)
 				}
@@ -114,11 +115,14 @@ func TestFetchOverTheWire(t *testing.T) {
 	known := d.g.Map().Summarize()
 	d.mustRenew()
 	caller, _, addr := rpctest.Pair(t, d.g.HandleOffer(mergeOf(d.g)))
-	if got, err := (RPCExchanger{caller}).Fetch(t.Context(), addr, known); err != nil || got.Hash() != d.g.MapHash() {
+	if _, err := (RPCExchanger{caller}).Fetch(t.Context(), nodeID(99), addr, known); !errors.Is(err, rpc.ErrWrongNode) {
+		t.Errorf("an offer for another node returned %v, want ErrWrongNode", err)
+	}
+	if got, err := (RPCExchanger{caller}).Fetch(t.Context(), AnyNode, addr, known); err != nil || got.Hash() != d.g.MapHash() {
 		t.Errorf("the answer is not the peer's map: %v", err)
 	}
 	caller.SetCluster([16]byte{0xc2})
-	if _, err := (RPCExchanger{caller}).Fetch(t.Context(), addr, known); !errors.Is(err, state.ErrForeignCluster) {
+	if _, err := (RPCExchanger{caller}).Fetch(t.Context(), AnyNode, addr, known); !errors.Is(err, state.ErrForeignCluster) {
 		t.Errorf("a node of another cluster: %v", err)
 	}
 }

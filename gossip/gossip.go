@@ -160,7 +160,7 @@ func (g *Gossip) Peers() []Peer { return g.table.all() }
 
 // Refresh exchanges maps with a member and returns once the member's map has been merged. It always
 // waits for an exchange that starts after the call, not one that is already in flight. Concurrent
-// calls may share an exchange.
+// calls may share an exchange. Refresh fails if another node has taken the member's address.
 func (g *Gossip) Refresh(ctx context.Context, id ring.NodeID) error {
 	if id == g.self.ID {
 		return nil

@@ -13,6 +13,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus/testutil"
 
 	"starling/gossip/state"
+	"starling/internal/rpc"
 	"starling/internal/sleep"
 	"starling/internal/waittest"
 	"starling/ring"
@@ -159,6 +160,25 @@ func TestFailedSave(t *testing.T) {
 		waittest.Eventually(t, "one map", agree(nodes, 3), waittest.Within(time.Second))
 		if r, _ := nodes[0].g.Map().Member(nodes[1].self.ID); r.Zone != "z" {
 			t.Fatalf("got %+v", r)
+		}
+	})
+}
+
+// A purge takes a successful Refresh as proof that the member has saved the new epoch. If another
+// node could respond in its place, the member would later be rejected as a stale data directory.
+func TestRefreshFailsIfAnotherMemberHasTheAddress(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		net := newNetwork(t)
+		nodes := cluster(t, net, 3)
+		waittest.Eventually(t, "all nodes have the same map", agree(nodes, 3))
+
+		net.mu.Lock()
+		net.rpc[nodes[1].self.RPC] = nodes[2].g
+		net.mu.Unlock()
+
+		err := nodes[0].g.Refresh(t.Context(), nodes[1].self.ID)
+		if !errors.Is(err, rpc.ErrWrongNode) {
+			t.Errorf("Refresh returned %v, want ErrWrongNode", err)
 		}
 	})
 }

@@ -292,7 +292,7 @@ func fetchNearbyPorts(ctx context.Context, fetch Exchanger, join string) (state.
 func fetchOne(ctx context.Context, fetch Exchanger, addr string) (state.Map, error) {
 	ctx, cancel := context.WithTimeout(ctx, joinTimeout)
 	defer cancel()
-	m, err := fetch.Exchange(ctx, addr, state.Map{})
+	m, err := fetch.Exchange(ctx, AnyNode, addr, state.Map{})
 	if err != nil {
 		// Operators read this error in the node's status, and each layer of it repeats the address.
 		if dial, ok := errors.AsType[*net.OpError](err); ok && dial.Op == "dial" {

@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"starling/gossip/state"
+	"starling/ring"
 )
 
 func TestCandidates(t *testing.T) {
@@ -118,7 +119,7 @@ func TestFailedDialNamesTheAddressOnce(t *testing.T) {
 
 type exchangeFunc func(ctx context.Context, addr string, mine state.Map) (state.Map, error)
 
-func (f exchangeFunc) Exchange(ctx context.Context, addr string, mine state.Map) (state.Map, error) {
+func (f exchangeFunc) Exchange(ctx context.Context, _ ring.NodeID, addr string, mine state.Map) (state.Map, error) {
 	return f(ctx, addr, mine)
 }
 
@@ -179,7 +180,7 @@ func TestJoinRejectsIncompatibleCluster(t *testing.T) {
 // newerCluster records the addresses that it is called at, and responds as a newer release would.
 type newerCluster struct{ called []string }
 
-func (c *newerCluster) Exchange(_ context.Context, addr string, _ state.Map) (state.Map, error) {
+func (c *newerCluster) Exchange(_ context.Context, _ ring.NodeID, addr string, _ state.Map) (state.Map, error) {
 	c.called = append(c.called, addr)
 	return state.Map{}, state.ErrNewerRelease
 }

@@ -188,7 +188,7 @@ func (g *Gossip) announceRemoval(ctx context.Context) {
 			continue
 		}
 		wg.Go(func() {
-			if _, err := g.opt.Exchanger.Exchange(ctx, p.RPC, g.Map()); err != nil {
+			if _, err := g.opt.Exchanger.Exchange(ctx, p.ID, p.RPC, g.Map()); err != nil {
 				g.logger.Warn("failed to notify peer of this node's removal", "peer", g.name(p.ID), "error", err)
 			}
 		})

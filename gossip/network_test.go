@@ -14,6 +14,7 @@ import (
 	"starling/gossip/state"
 	"starling/internal/rpc"
 	"starling/internal/sleep"
+	"starling/ring"
 )
 
 // network is the wire of a test: packets and streams for memberlist, and the exchange of maps that RPC would carry.
@@ -195,12 +196,12 @@ type exchanger struct {
 	from string // host
 }
 
-func (x exchanger) Exchange(ctx context.Context, addr string, mine state.Map) (state.Map, error) {
-	return call(ctx, x, addr, exchangeMethod, mine, (*Gossip).Merge)
+func (x exchanger) Exchange(ctx context.Context, node ring.NodeID, addr string, mine state.Map) (state.Map, error) {
+	return call(ctx, x, node, addr, exchangeMethod, mine, (*Gossip).Merge)
 }
 
-func (x exchanger) Offer(ctx context.Context, addr string, o Offer) (Reply, error) {
-	return call(ctx, x, addr, offerMethod, o, func(g *Gossip, o Offer) (Reply, error) { return g.serveOffer(ctx, o, mergeOf(g)) })
+func (x exchanger) Offer(ctx context.Context, node ring.NodeID, addr string, o Offer) (Reply, error) {
+	return call(ctx, x, node, addr, offerMethod, o, func(g *Gossip, o Offer) (Reply, error) { return g.serveOffer(ctx, o, mergeOf(g)) })
 }
 
 func mergeOf(g *Gossip) MergeFunc {
@@ -214,7 +215,7 @@ func carry[T any](n *network, e rpc.Encoding[T], message T) (T, error) {
 	return e.Decode(b)
 }
 
-func call[Q, A any](ctx context.Context, x exchanger, addr string, method *rpc.Method[Q, A], q Q, serve func(*Gossip, Q) (A, error)) (none A, _ error) {
+func call[Q, A any](ctx context.Context, x exchanger, node ring.NodeID, addr string, method *rpc.Method[Q, A], q Q, serve func(*Gossip, Q) (A, error)) (none A, _ error) {
 	if sleep.For(ctx, time.Millisecond) != nil {
 		return none, context.Cause(ctx)
 	}
@@ -229,6 +230,8 @@ func call[Q, A any](ctx context.Context, x exchanger, addr string, method *rpc.M
 		return none, context.Cause(ctx)
 	case g == nil:
 		return none, errUnreachable
+	case node != AnyNode && node != g.self.ID:
+		return none, rpc.ErrWrongNode
 	}
 	sent, err := carry(x.net, method.Request, q)
 	if err != nil {

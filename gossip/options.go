@@ -35,9 +35,15 @@ var (
 
 // Exchanger sends this node's map to the peer at rpcAddr (host:port) and returns the result of the
 // peer's [Gossip.Merge]. It must be safe for concurrent use.
+//
+// The exchange must fail if the peer is not node, unless node is [AnyNode]. Addresses move between
+// machines, so a response from a member's address proves nothing about that member.
 type Exchanger interface {
-	Exchange(ctx context.Context, rpcAddr string, local state.Map) (remote state.Map, err error)
+	Exchange(ctx context.Context, node ring.NodeID, rpcAddr string, local state.Map) (remote state.Map, err error)
 }
+
+// AnyNode is the zero ID. It directs an exchange to whichever node is listening at an address.
+var AnyNode ring.NodeID
 
 // Transport carries memberlist's packets and streams. The simulator and the lab supply their own
 // implementations.

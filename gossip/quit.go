@@ -50,11 +50,12 @@ func (g *Gossip) tryQuit(ctx context.Context) error {
 	}
 	rand.Shuffle(len(remaining), func(i, j int) { remaining[i], remaining[j] = remaining[j], remaining[i] })
 	live := slices.IndexFunc(remaining, func(r state.Member) bool { return g.Alive(r.ID) })
-	addr, _ := g.rpcAddr(remaining[max(live, 0)].ID)
+	peer := remaining[max(live, 0)].ID
+	addr, _ := g.rpcAddr(peer)
 
 	ctx, cancel := context.WithTimeout(ctx, g.opt.ExchangeTimeout)
 	defer cancel()
-	if _, err := g.opt.Exchanger.Exchange(ctx, addr, m); err != nil {
+	if _, err := g.opt.Exchanger.Exchange(ctx, peer, addr, m); err != nil {
 		return err
 	}
 	_, err = g.Merge(m)

@@ -155,7 +155,7 @@ func (g *Gossip) exchangeWithSeed(ctx context.Context, missing []state.Member, r
 				if addr == g.Addresses().RPC {
 					continue
 				}
-				if _, err := g.exchange(ctx, addr); err == nil {
+				if _, err := g.exchange(ctx, AnyNode, addr); err == nil {
 					cancel()
 					return
 				}

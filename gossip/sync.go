@@ -197,7 +197,7 @@ func (s *syncer) exchange(ctx context.Context, id ring.NodeID, f *worker, awaite
 		}
 	}
 	before := s.g.MapHash()
-	remote, err := s.g.exchange(ctx, addr)
+	remote, err := s.g.exchange(ctx, id, addr)
 	if err != nil {
 		return false, err
 	}
@@ -211,11 +211,11 @@ func (s *syncer) exchange(ctx context.Context, id ring.NodeID, f *worker, awaite
 // exchange sends this node's map to the node at addr, then merges and returns that node's map.
 // Until the current start has been published, it only fetches, because a possibly stale data
 // directory must not spread its map.
-func (g *Gossip) exchange(ctx context.Context, addr string) (remote state.Map, err error) {
+func (g *Gossip) exchange(ctx context.Context, node ring.NodeID, addr string) (remote state.Map, err error) {
 	ctx, cancel := context.WithTimeout(ctx, g.opt.ExchangeTimeout)
 	defer cancel()
 	fetchOnly := !g.isStartPublished()
-	remote, err = deltaExchanger{g.opt.Exchanger, g.opt.Offer}.exchange(ctx, addr, g.current.Load().summarized, fetchOnly)
+	remote, err = deltaExchanger{g.opt.Exchanger, g.opt.Offer}.exchange(ctx, node, addr, g.current.Load().summarized, fetchOnly)
 	if errors.Is(err, state.ErrNewerRelease) {
 		return state.Map{}, g.fail(err)
 	}
@@ -239,7 +239,7 @@ func (g *Gossip) exchange(ctx context.Context, addr string) (remote state.Map, e
 	}
 	if fetchOnly && g.isStartPublished() {
 		// The node serves no requests until a peer has saved its start, so send the start at once.
-		return g.exchange(ctx, addr)
+		return g.exchange(ctx, node, addr)
 	}
 	return remote, nil
 }

@@ -43,13 +43,8 @@ func HandleExchange(merge MergeFunc) rpc.Handler {
 // RPCExchanger implements [Exchanger] over an RPC transport.
 type RPCExchanger struct{ Transport *rpc.Transport }
 
-// Exchange sends local to whichever node is listening at addr and returns that node's map.
-func (w RPCExchanger) Exchange(ctx context.Context, addr string, local state.Map) (state.Map, error) {
-	return w.ExchangeWith(ctx, ring.NodeID{}, addr, local)
-}
-
-// ExchangeWith is like Exchange, but fails if the node at addr is not the given node.
-func (w RPCExchanger) ExchangeWith(ctx context.Context, node ring.NodeID, addr string, local state.Map) (state.Map, error) {
+// Exchange implements [Exchanger]. It returns [rpc.ErrWrongNode] if another node is listening at addr.
+func (w RPCExchanger) Exchange(ctx context.Context, node ring.NodeID, addr string, local state.Map) (state.Map, error) {
 	remote, err := exchangeMethod.CallAt(ctx, w.Transport, addr, node, local)
 	return remote, markForeignCluster(err)
 }

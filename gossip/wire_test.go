@@ -37,14 +37,14 @@ func FuzzExchangeMessage(f *testing.F) { rpctest.Fuzz(f, exchanged()) }
 func TestExchangeOverTheWire(t *testing.T) {
 	want := exchanged()[0].Full.(state.Map)
 	caller, _, addr := rpctest.Pair(t, HandleExchange(func(context.Context, state.Map) (state.Map, error) { return want, nil }))
-	if got, err := (RPCExchanger{caller}).Exchange(t.Context(), addr, state.Map{}); err != nil || !reflect.DeepEqual(got, want) {
+	if got, err := (RPCExchanger{caller}).Exchange(t.Context(), AnyNode, addr, state.Map{}); err != nil || !reflect.DeepEqual(got, want) {
 		t.Errorf("got %+v, %v", got, err)
 	}
-	if _, err := (RPCExchanger{caller}).ExchangeWith(t.Context(), ring.NodeID{9}, addr, state.Map{}); !errors.Is(err, rpc.ErrUnreachable) {
+	if _, err := (RPCExchanger{caller}).Exchange(t.Context(), ring.NodeID{9}, addr, state.Map{}); !errors.Is(err, rpc.ErrUnreachable) {
 		t.Errorf("another node than was asked for: %v", err)
 	}
 	caller.SetCluster([16]byte{0xc2})
-	if _, err := (RPCExchanger{caller}).Exchange(t.Context(), addr, state.Map{}); !errors.Is(err, state.ErrForeignCluster) || !errors.Is(err, rpc.ErrUnreachable) {
+	if _, err := (RPCExchanger{caller}).Exchange(t.Context(), AnyNode, addr, state.Map{}); !errors.Is(err, state.ErrForeignCluster) || !errors.Is(err, rpc.ErrUnreachable) {
 		t.Errorf("a node of another cluster: %v", err)
 	}
 }

@@ -70,14 +70,14 @@ func (n *Node) enterCluster(ctx context.Context) (*gossip.Gossip, error) {
 	if call, ok := n.misdirected.within(n.quietTime); ok && n.canAbandon(g.Map()) {
 		n.abandonCluster(call) // the call arrived while the cluster was being created
 	}
-	if len(n.peerMap.Members) > 0 {
-		_, err = g.Merge(n.peerMap)
+	if len(n.startupCheck.merged.Members) > 0 {
+		_, err = g.Merge(n.startupCheck.merged)
 	}
 	if err == nil {
 		// Without this step, the node would report that it is ready just before it can reach a quorum.
 		publishing, cancel := context.WithTimeout(ctx, peerCheckTimeout)
 		defer cancel()
-		g.PublishStart(publishing, n.responders)
+		g.PublishStart(publishing, n.startupCheck.responders)
 		err = n.apply()
 	}
 	if err != nil {
@@ -155,7 +155,8 @@ func (n *Node) initialMap(ctx context.Context, self state.Member) (state.Map, er
 		}
 		n.transport.SetCluster(saved.Settings.Cluster)
 		n.guard.FetchRevocations(ctx)
-		return saved, n.checkPeers(ctx, saved)
+		n.startupCheck, err = n.checkPeers(ctx, saved)
+		return saved, err
 	case len(n.cfg.Join) > 0:
 		return n.join(ctx, self)
 	case n.store.Identity().Cluster != [16]byte{}:
@@ -200,7 +201,7 @@ func (n *Node) prepareReplacement(ctx context.Context, m state.Map, self state.M
 	ctx, cancel := context.WithTimeout(ctx, peerCheckTimeout)
 	defer cancel()
 	if dead.RPC != self.RPC { // otherwise this process would respond to its own request
-		if _, err := n.maps.Exchange(ctx, dead.RPC, state.Map{Settings: m.Settings}); err == nil {
+		if _, err := n.maps.Exchange(ctx, dead.ID, dead.RPC, state.Map{Settings: m.Settings}); err == nil {
 			return fmt.Errorf("cannot replace %s: it is still running at %s; stop it permanently first, or use `starling cluster leave`", dead.Name, dead.RPC)
 		}
 	}
@@ -234,6 +235,13 @@ func (n *Node) checkSettings(s state.Settings) error {
 	return nil
 }
 
+// peerCheck is the result of [Node.checkPeers].
+type peerCheck struct {
+	merged       state.Map // the merge of the maps that the peers returned
+	responders   []string  // the RPC addresses of those peers, the fastest first
+	allResponded bool      // whether every member and every join address responded
+}
+
 // checkPeers queries every peer in the saved map or the join list before this node publishes
 // anything. It returns an error if:
 //
@@ -245,7 +253,7 @@ func (n *Node) checkSettings(s state.Settings) error {
 // and prevents serving a bucket that was dropped while the node was down. Unresponsive peers do not
 // block the start, because gossip keeps retrying them. However, the node may reuse its previous
 // actors only if all members responded; see confirmActors.
-func (n *Node) checkPeers(ctx context.Context, saved state.Map) error {
+func (n *Node) checkPeers(ctx context.Context, saved state.Map) (check peerCheck, _ error) {
 	ctx, cancel := context.WithTimeout(ctx, peerCheckTimeout)
 	defer cancel()
 	selfAddr := n.selfRecord().RPC
@@ -257,54 +265,70 @@ func (n *Node) checkPeers(ctx context.Context, saved state.Map) error {
 	}
 	type response struct {
 		addr   string
+		node   ring.NodeID
 		remote state.Map
 		err    error
 	}
 	responses, known := make(chan response, len(addrs)), saved.Summarize()
 	for _, addr := range addrs {
 		go func() {
-			remote, err := n.checkPeer(ctx, addr, known)
-			responses <- response{addr, remote, err}
+			node, remote, err := n.checkPeer(ctx, addr, known)
+			responses <- response{addr, node, remote, err}
 		}()
 	}
 	errs := []error{n.checkDuplicate(ctx, saved)}
+	responded := map[ring.NodeID]bool{n.id: true}
 	for range addrs {
 		a := <-responses
 		if len(a.remote.Members) > 0 {
-			n.responders = append(n.responders, a.addr)
+			check.responders = append(check.responders, a.addr)
+			responded[a.node] = true
 		}
-		merged, err := state.Merge(n.peerMap, a.remote)
+		merged, err := state.Merge(check.merged, a.remote)
 		if err == nil {
-			n.peerMap = merged
+			check.merged = merged
 		}
 		errs = append(errs, a.err, err)
 	}
-	n.allResponded = len(n.responders) == len(addrs) && len(addrs) > 0
-	return errors.Join(errs...)
+	isMissing := func(m state.Member) bool { return m.State != state.Removed && !responded[m.ID] }
+	check.allResponded = len(check.responders) == len(addrs) && len(addrs) > 0 && !slices.ContainsFunc(saved.Members, isMissing)
+	return check, errors.Join(errs...)
 }
 
 // checkPeer fetches the cluster map of the node at addr. It returns a zero map if there is no
-// response.
-func (n *Node) checkPeer(ctx context.Context, addr string, known *state.Summarized) (remote state.Map, err error) {
+// response. node is the member that responded at its saved address, or else [gossip.AnyNode].
+func (n *Node) checkPeer(ctx context.Context, addr string, known *state.Summarized) (node ring.NodeID, remote state.Map, err error) {
 	saved := known.Map
-	remote, err = n.maps.Fetch(ctx, addr, known)
+	for _, m := range saved.Members {
+		if m.RPC == addr && m.ID != n.id && m.State != state.Removed {
+			node = m.ID
+		}
+	}
+
+	remote, err = n.maps.Fetch(ctx, node, addr, known)
+	if errors.Is(err, rpc.ErrWrongNode) && node != gossip.AnyNode {
+		// Another node has taken the address. Its map can still reveal a stale data directory.
+		node = gossip.AnyNode
+		remote, err = n.maps.Fetch(ctx, node, addr, known)
+	}
+
 	isMember := slices.ContainsFunc(saved.Members, func(m state.Member) bool { return m.RPC == addr })
 	switch {
 	case errors.Is(err, state.ErrNewerRelease):
-		return state.Map{}, err
+		return node, state.Map{}, err
 	case errors.Is(err, state.ErrForeignCluster) && isMember:
 		// A node of another cluster is listening at this member's address. It may be the member
 		// itself, restarted with an empty disk.
 		n.log.Warn("a member's address is in use by a node of another cluster", "addr", addr, "err", err)
-		return state.Map{}, nil
+		return node, state.Map{}, nil
 	case errors.Is(err, state.ErrForeignCluster) && slices.Contains(n.cfg.Join, addr):
-		return state.Map{}, fmt.Errorf("%s belongs to cluster %x, but join address %s belongs to another cluster: join a member of the original cluster, or use an empty data directory to join the other one (%w)",
+		return node, state.Map{}, fmt.Errorf("%s belongs to cluster %x, but join address %s belongs to another cluster: join a member of the original cluster, or use an empty data directory to join the other one (%w)",
 			n.cfg.DataDir, saved.Settings.Cluster, addr, err)
 	case err != nil:
 		n.log.Debug("peer did not respond to the startup check", "addr", addr, "err", err)
-		return state.Map{}, nil
+		return node, state.Map{}, nil
 	}
-	return remote, gossip.CheckRemoved(remote, n.id)
+	return node, remote, gossip.CheckRemoved(remote, n.id)
 }
 
 // checkDuplicate returns an error if a node with this identity is still running at a previous,
@@ -317,7 +341,7 @@ func (n *Node) checkDuplicate(ctx context.Context, saved state.Map) error {
 	}
 	// The old address may still resolve to this process. The exchange then fails, as it should,
 	// because this process does not serve map exchanges yet.
-	if _, err := n.maps.ExchangeWith(ctx, n.id, last.RPC, state.Map{Settings: saved.Settings}); err != nil {
+	if _, err := n.maps.Exchange(ctx, n.id, last.RPC, state.Map{Settings: saved.Settings}); err != nil {
 		return nil
 	}
 	return fmt.Errorf("%s (%v) is already running at %s, and %s is a copy of its data directory: stop that node first, or start this one with an empty data directory as a new member",
@@ -330,7 +354,7 @@ func (n *Node) checkDuplicate(ctx context.Context, saved state.Map) error {
 // and no copy that started earlier or concurrently can have used those actors. Otherwise every
 // partition gets a new actor, which is always safe but adds an entry to version vectors.
 func (n *Node) confirmActors(ctx context.Context) error {
-	if !n.allResponded {
+	if !n.startupCheck.allResponded {
 		return nil
 	}
 	select {

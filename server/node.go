@@ -138,12 +138,9 @@ type Node struct {
 	lostAddresses atomic.Pointer[string]
 	// replaces is the member that this node replaces when it joins, or zero.
 	replaces ring.NodeID
-	// peerMap is the merge of the maps that peers returned at startup, and allResponded reports
-	// whether every peer responded. actorsConfirmed is set once the store may reuse its actors; see
-	// confirmActors.
-	peerMap         state.Map
-	responders      []string // the RPC addresses of those peers, the fastest first
-	allResponded    bool
+	// startupCheck is set before the node serves requests.
+	startupCheck peerCheck
+	// actorsConfirmed is set once the store may reuse its actors; see confirmActors.
 	actorsConfirmed atomic.Bool
 }
 

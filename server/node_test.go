@@ -410,7 +410,7 @@ func TestNodeDoesNotVerifyItself(t *testing.T) {
 	alone := nodes[1].again(nodes[1].cfg.DataDir)
 	waittest.Eventually(t, "the node to serve", alone.ready)
 	g := alone.gossip.Load()
-	_, err := alone.maps.Exchange(t.Context(), strings.Replace(alone.RPCAddr(), "127.0.0.1", "localhost", 1), g.Map())
+	_, err := alone.maps.Exchange(t.Context(), ring.NodeID{}, strings.Replace(alone.RPCAddr(), "127.0.0.1", "localhost", 1), g.Map())
 	if !errors.Is(err, rpc.ErrWrongNode) || g.DataDirVerified() {
 		t.Errorf("the exchange returned %v, and verified is %v; want ErrWrongNode and false", err, g.DataDirVerified())
 	}
@@ -525,5 +525,28 @@ func TestActorsAreReusedOnlyIfAllMembersRespond(t *testing.T) {
 	waittest.Eventually(t, "n3 ready", third.ready)
 	if n := minted(third); n != 16 {
 		t.Fatalf("a restart that one member missed minted %d actors, want 16", n)
+	}
+}
+
+// A node may reuse its actors only if every member has confirmed that no copy of its data directory
+// was in use. A response from another node at a member's address is not such a confirmation.
+func TestStartupCheckCountsMembersAndNotAddresses(t *testing.T) {
+	t.Parallel()
+	nodes := form(t, 3, "STARLING_PARTITIONS=64")
+	saved := nodes[0].gossip.Load().Map()
+
+	allRespond := func(saved state.Map) bool {
+		check, err := nodes[0].checkPeers(t.Context(), saved)
+		if err != nil {
+			t.Fatal(err)
+		}
+		return check.allResponded
+	}
+	waittest.Eventually(t, "all members respond", func() bool { return allRespond(saved) })
+
+	absent, _ := saved.Member(nodes[1].id)
+	absent.RPC = nodes[2].RPCAddr()
+	if allRespond(saved.With(absent)) {
+		t.Error("one member's response was counted for two members")
 	}
 }

@@ -299,7 +299,7 @@ func TestUntrustedPeersOnRPCPort(t *testing.T) {
 		}
 		rejected := func(w gossip.RPCExchanger, m state.Map, words string) {
 			t.Helper()
-			if _, err := w.Exchange(ctx, port, m); !strings.Contains(fmt.Sprint(err), words) {
+			if _, err := w.Exchange(ctx, gossip.AnyNode, port, m); !strings.Contains(fmt.Sprint(err), words) {
 				t.Errorf("got %v, want %q", err, words)
 			}
 		}
@@ -323,7 +323,7 @@ func TestUntrustedPeersOnRPCPort(t *testing.T) {
 
 		n9 := c.ca.Node("n9", certs.Require)
 		newcomer := as(n9, ring.NodeID{9})
-		m := must(newcomer.Exchange(ctx, port, state.Map{}))
+		m := must(newcomer.Exchange(ctx, gossip.AnyNode, port, state.Map{}))
 		victim := must(m.Find("n2"))
 		rejected(as(n9, victim.ID), state.Map{}, "this node's certificate is revoked")
 		c.wantAudited("is not valid for member n2")
