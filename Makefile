@@ -16,13 +16,21 @@ STATICCHECK := honnef.co/go/tools/cmd/staticcheck@v0.8.2
 SCRIPTS     := deploy/local/*.sh deploy/packages/*.sh test/*.sh test/deploy/testdata/*.sh findings/*.sh .ci/run \
 	client/recipes/*.sh client/recipes/*/*.sh
 
+# Starling supports Go 1.26 and 1.27. Pebble depends on internals of the runtime and does not compile
+# with a release that it does not know, so any other go command is told to download a supported one.
+# The version is read outside the module, where go.mod cannot select another toolchain.
+ifeq ($(filter go1.26% go1.27%,$(shell cd / && $(GO) env GOVERSION)),)
+export GOTOOLCHAIN := go1.27.3
+endif
+
 # The go command keeps a separate cache entry for each combination of these two settings. Using the
 # settings of bin/starling for tests, linters and tools avoids compiling every package twice.
 export CGO_ENABLED := 0
 export GOFLAGS     := $(filter-out -trimpath,$(shell $(GO) env GOFLAGS)) -trimpath
 
-# Some systems set NAME in the environment. Only the command line may set it here.
+# Some systems set NAME in the environment. Only the command line may set these variables.
 NAME :=
+FULL :=
 
 # The client is a module of its own because it has no dependencies, and some tests and tools because
 # they have heavy ones. test/lint checks this list.
@@ -84,12 +92,31 @@ RACETEST = GORACE=atexit_sleep_ms=50 GOGC=300 CGO_ENABLED=1 $(GOTEST) -cpu 1 $(R
 
 # Unit and end-to-end tests run concurrently, because the latter spend much of their time waiting.
 # Package internal/skiptest appends to the file SKIPPED_TESTS.
-.PHONY: test test-plain test-watched
-test: ## test all modules, and list the tests that were skipped
+IS_FULL := $(filter-out 0,$(FULL))
+SUITES  := $(if $(IS_FULL),test-plain test-watched,test-unit test-e2e)
+.PHONY: test test-unit test-e2e test-plain test-watched
+test: ## run the quick tests, or all tests with FULL=1
 	@SKIPPED_TESTS=$$(mktemp) && export SKIPPED_TESTS && trap 'rm -f "$$SKIPPED_TESTS"' EXIT || exit; \
-	$(MAKE) --no-print-directory -k -j 2 test-plain test-watched; status=$$?; \
-	if [ -s "$$SKIPPED_TESTS" ]; then echo; echo "Skipped on this machine:"; sort -u "$$SKIPPED_TESTS" | sed 's/^/  /'; fi; \
+	$(MAKE) --no-print-directory -k -j 2 $(SUITES); status=$$?; \
+	if [ -s "$$SKIPPED_TESTS" ]; then \
+		echo; echo "Skipped on this machine:"; sort -u "$$SKIPPED_TESTS" | sed 's/^/  /'; \
+	fi; \
+	$(if $(IS_FULL),,echo "make test FULL=1 adds the race detector, more tests on real processes, and the modules in tools.";) \
 	exit $$status
+
+# Many tests wait most of the time, so more of them run at once than a small machine has cores, and
+# the slowest packages start first. Building the binary first keeps the two suites from compiling
+# the same packages at the same time.
+test-unit test-e2e: export GOGC := 400
+test-unit: build
+	@$(GOTEST) -p 4 -parallel 4 $(TESTFLAGS) ./server ./test/sim ./store $(PACKAGES)
+
+# The first command runs the clusters in virtual time. The second drives one real cluster through the
+# command line.
+test-e2e: build
+	@status=0; \
+	($(E2ETEST) -short $(TESTFLAGS)) || status=1; \
+	($(E2ETEST) $(TESTFLAGS) -run '^TestScripts$$') && exit $$status
 
 # The end-to-end tests run without the race detector. Most of them drive bin/starling, which it
 # cannot see, and it makes the virtual-time tests many times slower. `make check NAME=race` runs

@@ -5,6 +5,7 @@ import (
 	"strings"
 	"testing"
 
+	"starling/internal/clustertest"
 	"starling/ring"
 )
 
@@ -12,15 +13,14 @@ import (
 // and those without a majority, and agree with the view.
 func TestCountPartitions(t *testing.T) {
 	t.Parallel()
-	nodes := form(t, 5, "STARLING_PARTITIONS=64")
-	view := nodes[0].local.View()
+	view := clustertest.StableView(clustertest.NewRing(t, ring.Config{Partitions: 64, Replicas: 3}, 5), 0)
 	down := func(ids ...ring.NodeID) func(ring.NodeID) bool {
 		return func(id ring.NodeID) bool { return !slices.Contains(ids, id) }
 	}
 	for gone := range 4 {
 		var ids []ring.NodeID
-		for _, n := range nodes[:gone] {
-			ids = append(ids, n.id)
+		for i := range gone {
+			ids = append(ids, clustertest.NodeID(i))
 		}
 		var want [numOwners]int
 		for p := range 64 {
@@ -36,6 +36,12 @@ func TestCountPartitions(t *testing.T) {
 			t.Errorf("%d nodes down: %v, %d move; want %v", gone, got, moving, want)
 		}
 	}
+}
+
+func TestRingAndNodeMetrics(t *testing.T) {
+	t.Parallel()
+	nodes := form(t, 1, "STARLING_PARTITIONS=64")
+
 	_, text := nodes[0].request("GET", "/metrics", "")
 	for _, line := range []string{`starling_ring_partitions{owners="all_alive"} 64`, "starling_ring_moving_partitions 0", "starling_node_ready 1",
 		`starling_node_state{state="active"} 1`, `starling_node_state{state="leaving"} 0`, `name="n1"`} {

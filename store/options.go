@@ -153,6 +153,8 @@ type Options struct {
 
 	// tuneEngine, if not nil, changes Pebble's options. Only tests set it.
 	tuneEngine func(*pebble.Options)
+	// closeTimeout, if not 0, replaces diskFullTimeout in Close. Only tests set it.
+	closeTimeout time.Duration
 }
 
 // withDefaults validates o and returns it with defaults filled in.

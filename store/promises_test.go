@@ -123,6 +123,7 @@ func TestCloseTimesOutDuringWriteStall(t *testing.T) {
 		return onTable(op)
 	}))
 	o.MemtableBytes = MinMemtableBytes
+	o.closeTimeout = 100 * time.Millisecond
 	s := mustOpen(t, o)
 	mergeDurably(t, s, testRef(2, "r"), promiseOf(1))
 	full.Store(true)

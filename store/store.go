@@ -1,6 +1,7 @@
 package store
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -398,7 +399,7 @@ func (s *Store) stop() error {
 // running after diskFullTimeout and the disk is full.
 func (s *Store) drain() bool {
 	drained := s.gate.close()
-	tick := time.NewTicker(diskFullTimeout)
+	tick := time.NewTicker(cmp.Or(s.opts.closeTimeout, diskFullTimeout))
 	defer tick.Stop()
 	for {
 		select {

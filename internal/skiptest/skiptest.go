@@ -20,26 +20,22 @@ func Missing(t testing.TB, format string, args ...any) {
 	if os.Getenv("CI") != "" {
 		t.Fatalf("%s; no test may be skipped when CI is set", message)
 	}
-	skip(t, message)
-}
 
-// InShortMode skips a test if go test was run with -short. Unlike Missing, it never fails the test,
-// because the user requested the skip.
-func InShortMode(t testing.TB, reason string) {
-	t.Helper()
-	if testing.Short() {
-		skip(t, t.Name()+" does not run with -short: "+reason)
-	}
-}
-
-func skip(t testing.TB, message string) {
-	t.Helper()
 	if path := os.Getenv("SKIPPED_TESTS"); path != "" {
 		if err := appendLine(path, message); err != nil {
 			t.Fatalf("record a skipped test: %v", err)
 		}
 	}
 	t.Skip(message)
+}
+
+// InShortMode skips a test if go test was run with -short. Unlike Missing, it neither fails the test
+// nor records it in SKIPPED_TESTS, because the user requested the skip.
+func InShortMode(t testing.TB, reason string) {
+	t.Helper()
+	if testing.Short() {
+		t.Skip(t.Name() + " does not run with -short: " + reason)
+	}
 }
 
 // appendLine appends a line to a file with a single write, so that lines from concurrent test
