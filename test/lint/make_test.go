@@ -83,6 +83,25 @@ func TestEndToEndTestsUseTheProductsDependencies(t *testing.T) {
 	}
 }
 
+func TestMakeSelectsASupportedGo(t *testing.T) {
+	// This go command reports the version FAKE_VERSION, and prints GOTOOLCHAIN instead of building.
+	const script = `case "$*" in "env GOVERSION") echo "$FAKE_VERSION" ;; build*) echo "$GOTOOLCHAIN" ;; esac`
+	fakeGo := filepath.Join(t.TempDir(), "go")
+	if err := os.WriteFile(fakeGo, []byte(script), 0o600); err != nil {
+		t.Fatal(err)
+	}
+
+	for installed, want := range map[string]string{"go1.26.0": "local", "go1.27.9": "local", "go1.28.0": "go1.27."} {
+		build := exec.Command("make", "-s", "-C", root, "build", "GO=sh "+fakeGo)
+		build.Env = append(os.Environ(), "MAKEFLAGS=", "GOTOOLCHAIN=local", "FAKE_VERSION="+installed)
+
+		out, err := build.Output()
+		if err != nil || !strings.HasPrefix(string(out), want) {
+			t.Errorf("with %s, GOTOOLCHAIN is %q (error: %v), want the prefix %q", installed, out, err, want)
+		}
+	}
+}
+
 func TestMakeCoversEveryModule(t *testing.T) {
 	var modules []string
 	for _, s := range sources(t) {

@@ -77,7 +77,11 @@ func main() {
 
 // build compiles the test binary that runs scenarios, with or without the mutants.
 func build(ctx context.Context, withMutants bool) (binary string, err error) {
-	o, err := seededRuntime(ctx)
+	t, err := seededToolchain(ctx, outDir)
+	if err != nil {
+		return "", err
+	}
+	o, err := seededRuntime(t)
 	if err != nil {
 		return "", err
 	}
@@ -88,7 +92,7 @@ func build(ctx context.Context, withMutants bool) (binary string, err error) {
 		}
 	}
 	fmt.Fprintf(os.Stderr, "building %s (the first build takes several minutes)\n", binary)
-	return binary, o.build(ctx, binary, "test", "-c", "-tags", "seeded,search", "-vet=off", "./"+simDir)
+	return binary, o.build(ctx, t, binary, "test", "-c", "-tags", "seeded,search", "-vet=off", "./"+simDir)
 }
 
 // buildProduct builds the starling binary with the mutants, for use by the lab.
@@ -97,7 +101,11 @@ func buildProduct(ctx context.Context) error {
 	if err := errors.Join(checkMutantName(), o.injectMutants(".")); err != nil {
 		return err
 	}
-	return o.build(ctx, *product, "build", "-buildvcs=false", "./cmd/starling")
+	t, err := findToolchain(ctx)
+	if err != nil {
+		return err
+	}
+	return o.build(ctx, t, *product, "build", "-buildvcs=false", "./cmd/starling")
 }
 
 func checkMutantName() error {

@@ -6,7 +6,6 @@ import (
 	"encoding/json"
 	"fmt"
 	"os"
-	"os/exec"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -82,24 +81,17 @@ func (o overlay) apply(root string, edits []*edit) error {
 }
 
 // seededRuntime returns the overlay that makes the Go runtime deterministic for a given seed.
-func seededRuntime(ctx context.Context) (overlay, error) {
-	out, err := exec.CommandContext(ctx, "go", "env", "GOROOT", "GOMODCACHE").Output()
-	if err != nil {
-		return nil, fmt.Errorf("go env: %w", err)
-	}
-	root, modules, _ := strings.Cut(strings.TrimSpace(string(out)), "\n")
-	if strings.HasPrefix(root, modules+string(filepath.Separator)) {
-		return nil, fmt.Errorf("the go command cannot apply an overlay to a downloaded toolchain: install Go 1.26, or copy %s elsewhere and put its bin directory first in PATH", root)
-	}
-	o := overlay{filepath.Join(root, "src", "runtime", "seeded.go"): readEmbedded("seeded.go.txt")}
-	if err := o.apply(filepath.Join(root, "src"), parseEdits(readEmbedded("runtime.edits"))); err != nil {
-		return nil, fmt.Errorf("%w: use Go 1.26, or adapt testdata/runtime.edits to this release", err)
+func seededRuntime(t toolchain) (overlay, error) {
+	src := filepath.Join(t.root, "src")
+	o := overlay{filepath.Join(src, "runtime", "seeded.go"): readEmbedded("seeded.go.txt")}
+	if err := o.apply(src, parseEdits(readEmbedded("runtime.edits"))); err != nil {
+		return nil, fmt.Errorf("%w: set GOTOOLCHAIN=%s, or adapt testdata/runtime.edits to this release", err, seededRelease)
 	}
 	return o, nil
 }
 
 // build runs the go command with the overlay to produce binary. The last of args is the package.
-func (o overlay) build(ctx context.Context, binary string, args ...string) error {
+func (o overlay) build(ctx context.Context, t toolchain, binary string, args ...string) error {
 	dir, err := os.MkdirTemp("", "starling-sim")
 	if err != nil {
 		return err
@@ -117,9 +109,9 @@ func (o overlay) build(ctx context.Context, binary string, args ...string) error
 	if err := os.WriteFile(index, b, 0o600); err != nil {
 		return err
 	}
-	cmd := exec.CommandContext(ctx, "go", slices.Insert(args, 1, "-o", binary, "-overlay", index, "-trimpath", "-ldflags=-w")...)
+	cmd := t.command(ctx, slices.Insert(args, 1, "-o", binary, "-overlay", index, "-trimpath", "-ldflags=-w")...)
 	// A changed runtime makes the go command compile every package again, which is faster with a larger heap.
-	cmd.Env = append(os.Environ(), "CGO_ENABLED=0", "GOGC=400")
+	cmd.Env = append(cmd.Env, "CGO_ENABLED=0", "GOGC=400")
 	if out, err := cmd.CombinedOutput(); err != nil {
 		return fmt.Errorf("building %s: %w\n%s", binary, err, out)
 	}
