@@ -274,6 +274,16 @@ func (q *keyRequest) reject(p *problem) {
 	p.write(q)
 }
 
+// rejectAdmin is like [keyRequest.reject] for the other routes. It closes the connection of a chunked
+// request. To keep that connection open, net/http would read up to 256 KiB of the body before it sends
+// the response. Since Go 1.27 it then closes the body, and drain could not read the rest.
+func rejectAdmin(w http.ResponseWriter, r *http.Request, p *problem) {
+	if len(r.TransferEncoding) > 0 {
+		w.Header()["Connection"] = closeConnection
+	}
+	p.write(w)
+}
+
 // drain reads and discards the remaining body of a rejected request. Closing a connection that has
 // unread data resets it. The client could then lose the response, and a proxy could mark the node
 // as failed and stop sending traffic to it.

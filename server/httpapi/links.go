@@ -233,7 +233,7 @@ func (s *Server) servePeer(w http.ResponseWriter, r *http.Request) {
 		p = s.respondToPeer(rec, r, req)
 	}
 	if p != nil {
-		p.write(rec)
+		rejectAdmin(rec, r, p)
 	}
 }
 

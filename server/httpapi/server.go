@@ -183,7 +183,7 @@ func (s *Server) wrapAdmin(rule accessRule, h adminHandler, check func(query str
 			s.audit(r, p)
 		}
 		if p != nil {
-			p.write(rec)
+			rejectAdmin(rec, r, p)
 		}
 	}
 }
