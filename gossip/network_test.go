@@ -230,7 +230,8 @@ func call[Q, A any](ctx context.Context, x exchanger, node ring.NodeID, addr str
 		return none, context.Cause(ctx)
 	case g == nil:
 		return none, errUnreachable
-	case node != AnyNode && node != g.self.ID:
+	case node != AnyNode && node != g.self.ID && g.Map().Settings.Cluster == testSettings().Cluster:
+		// Like the real transport, report a foreign cluster in preference to a wrong node.
 		return none, rpc.ErrWrongNode
 	}
 	sent, err := carry(x.net, method.Request, q)
