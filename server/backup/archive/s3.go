@@ -39,13 +39,9 @@ func openS3(c Config, location string) (storage, error) {
 	if err != nil {
 		return nil, err
 	}
-	creds := credentials.NewChainCredentials([]credentials.Provider{&credentials.EnvAWS{}, &credentials.IAM{}})
-	if c.S3CredentialsFile != "" {
-		creds = credentials.NewFileAWSCredentials(c.S3CredentialsFile, "default")
-		// Do not return the parser's error, because it quotes the contents of the credentials file.
-		if v, err := creds.GetWithContext(nil); err != nil || v.SecretAccessKey == "" {
-			return nil, fmt.Errorf("%s must be readable and contain aws_access_key_id and aws_secret_access_key under [default]", c.S3CredentialsFile)
-		}
+	creds, err := chooseS3Credentials(c.S3CredentialsFile)
+	if err != nil {
+		return nil, err
 	}
 	s, secure := &s3{storageClass: c.S3StorageClass}, endpoint.Scheme == "https"
 	s.bucket, s.prefix, _ = strings.Cut(location, "/")
@@ -65,6 +61,45 @@ func openS3(c Config, location string) (storage, error) {
 	s.client, err = minio.New(endpoint.Host, &minio.Options{Creds: creds, Secure: secure, Region: c.S3Region,
 		Transport: cmp.Or[http.RoundTripper](c.S3Transport, s.transport), MaxRetries: 1})
 	return s, err
+}
+
+// chooseS3Credentials selects the file if there is one, otherwise the keys in the environment, and
+// otherwise the machine's IAM role. It does not use [credentials.Chain], which hides a failure to
+// renew the role's keys and sends the request unsigned. S3 then denies access, which ends the job.
+func chooseS3Credentials(file string) (*credentials.Credentials, error) {
+	if file != "" {
+		creds := credentials.NewFileAWSCredentials(file, "default")
+		// Do not return the parser's error, because it quotes the contents of the credentials file.
+		if v, err := creds.GetWithContext(nil); err != nil || v.SecretAccessKey == "" {
+			return nil, fmt.Errorf("%s must be readable and contain aws_access_key_id and aws_secret_access_key under [default]", file)
+		}
+		return creds, nil
+	}
+
+	creds := credentials.NewEnvAWS()
+	switch v, err := creds.GetWithContext(nil); {
+	case err != nil:
+		return nil, err
+	case v.AccessKeyID == "" && v.SecretAccessKey == "":
+		return credentials.New(&iamRole{}), nil
+	case v.AccessKeyID == "" || v.SecretAccessKey == "":
+		return nil, errors.New("AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY must be set together")
+	}
+	return creds, nil
+}
+
+// iamRole provides the keys of the machine's IAM role. Its errors name the role, because they would
+// otherwise look like errors from the S3 server.
+type iamRole struct{ credentials.IAM }
+
+// RetrieveWithCredContext implements [credentials.Provider].
+func (r *iamRole) RetrieveWithCredContext(c *credentials.CredContext) (credentials.Value, error) {
+	v, err := r.IAM.RetrieveWithCredContext(c)
+	if err != nil {
+		return v, fmt.Errorf("get the keys of the machine's IAM role: %w "+
+			"(if the machine has no role, set backup_s3_credentials_file)", err)
+	}
+	return v, nil
 }
 
 // loadAuthorities returns the system's certificate authorities together with those in a PEM file.
@@ -96,7 +131,7 @@ func parseEncryption(setting string) (encrypt.ServerSide, error) {
 
 func (s *s3) put(ctx context.Context, name string, content []byte) error {
 	// Every S3-compatible server verifies Content-MD5, and buckets with object lock require a
-	// checksum.
+	// checksum. Multipart is disabled because a canceled upload waits up to 60 s for its abort.
 	o := minio.PutObjectOptions{DisableMultipart: true, SendContentMd5: true, DisableContentSha256: true, ServerSideEncryption: s.encryption}
 	if strings.HasSuffix(name, parts.suffix) {
 		o.StorageClass = s.storageClass
@@ -119,6 +154,7 @@ func (s *s3) get(ctx context.Context, name string, limit int) ([]byte, error) {
 		o.Set("Range", fmt.Sprintf("bytes=0-%d", limit-1))
 	}
 	content, err := download(ctx, limit, func(ctx context.Context) (io.ReadCloser, error) {
+		// Core returns the plain response body. A minio.Object can truncate a download silently.
 		body, _, _, err := minio.Core{Client: s.client}.GetObject(ctx, s.bucket, path.Join(s.prefix, name), o)
 		return body, err
 	})
