@@ -142,10 +142,14 @@ type Config struct {
 	BackupEvery, BackupMaxAge, BackupKeepFor time.Duration
 	BackupKeep                               int
 
-	// TraceEndpoint is the URL that spans are exported to, or empty to disable export. TraceRatio
-	// is the sampling probability for requests without a traceparent header.
+	// TraceEndpoint is the URL that spans are exported to, or empty. TraceRatio is the sampling
+	// probability for requests without a traceparent header.
 	TraceEndpoint string
 	TraceRatio    float64
+	// HasOTelVariables reports whether the environment that was passed to [Load] configures
+	// OpenTelemetry. If not, the node ignores the OTEL_ variables of the process, so that a simulated
+	// node does not depend on them.
+	HasOTelVariables bool
 
 	// HugePages enables transparent huge pages for the heap.
 	HugePages bool

@@ -391,3 +391,16 @@ func TestHelpShowsDefaults(t *testing.T) {
 		}
 	}
 }
+
+func TestTraceSettings(t *testing.T) {
+	t.Setenv("OTEL_SERVICE_NAME", "not passed to Load")
+	c, err := Load(nil, []string{"STARLING_TRACE_ENDPOINT=http://c:4318"})
+	if err != nil || c.TraceEndpoint != "http://c:4318/v1/traces" || c.HasOTelVariables {
+		t.Errorf("endpoint %q, HasOTelVariables %v, error %v", c.TraceEndpoint, c.HasOTelVariables, err)
+	}
+
+	c, err = Load(nil, []string{"OTEL_TRACES_SAMPLER=invalid"})
+	if err != nil || !c.HasOTelVariables {
+		t.Errorf("HasOTelVariables %v, error %v", c.HasOTelVariables, err)
+	}
+}

@@ -217,9 +217,9 @@ var fields = []field{
 		"The BackupOverdue health finding is raised when the last complete backup is older than this. Requires backup_every."), "twice backup_every"),
 
 	bind("trace_endpoint", "", collectorURL(), func(c *Config) *string { return &c.TraceEndpoint },
-		"URL of the OTLP/HTTP receiver for the spans of sampled requests. If the URL has no path, /v1/traces is used. If empty, no requests are sampled."),
+		"URL of the OTLP/HTTP receiver for the spans of sampled requests. If the URL has no path, /v1/traces is used. If empty, OTEL_EXPORTER_OTLP_TRACES_ENDPOINT or OTEL_EXPORTER_OTLP_ENDPOINT is used. Without an endpoint, no requests are sampled."),
 	bind("trace_ratio", "0.001", ratio(), func(c *Config) *float64 { return &c.TraceRatio },
-		"Fraction of requests that are sampled and sent to trace_endpoint. For a request with a traceparent header, the header's sampled flag is used instead."),
+		"Fraction of requests that are sampled and sent to trace_endpoint. For a request with a traceparent header, the header's sampled flag is used instead. OTEL_TRACES_SAMPLER applies only if trace_ratio is not set."),
 	bind("profiles_enabled", "true", boolean(), func(c *Config) *bool { return &c.ProfilesEnabled },
 		"Whether CPU and memory profiles are served under /debug/pprof/; starling diag --profiles collects them. They contain no keys or values."),
 	bind("log_level", "info", logLevel(), func(c *Config) *slog.Level { return &c.LogLevel },

@@ -40,6 +40,7 @@ func load(fs *pflag.FlagSet, environ []string, m machine) (Config, error) {
 	problems = append(problems, fileProblems...)
 
 	c := Config{Ignored: ignored, sources: make(map[string]string)}
+	c.HasOTelVariables = slices.ContainsFunc(environ, func(v string) bool { return strings.HasPrefix(v, "OTEL_") })
 	problems = append(problems, c.applyLayers([]layer{fromFlags(fs), env, file}, m)...)
 	if len(problems) > 0 {
 		return Config{}, problems

@@ -214,6 +214,7 @@ func (n *Node) assemble() (err error) {
 	n.tracer, err = trace.New(trace.Options{
 		Node: n.cfg.Name, Version: n.version, Peers: n.transport, PeerName: n.peerName,
 		Endpoint: n.cfg.TraceEndpoint, Ratio: n.cfg.TraceRatio, Logger: n.log, Metrics: n.registry,
+		RatioIsExplicit: n.cfg.IsSet("trace_ratio"), UseEnvironment: n.cfg.HasOTelVariables,
 	})
 	if err != nil {
 		return err

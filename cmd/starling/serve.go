@@ -12,6 +12,7 @@ import (
 	"starling/config"
 	"starling/internal/memory"
 	"starling/internal/socket"
+	"starling/internal/trace"
 	"starling/server"
 )
 
@@ -67,6 +68,9 @@ func (a *app) serve(ctx context.Context, cfg config.Config, machine server.Machi
 	log := newLogger(a.err, cfg)
 	if len(cfg.Ignored) > 0 {
 		log.Warn("ignoring environment variables that are not known settings", "names", cfg.Ignored)
+	}
+	if cfg.HasOTelVariables {
+		trace.SetSDKLogger(log)
 	}
 	if cfg.MemoryLimit > 0 {
 		guard := memory.Limit(cfg.MemoryLimit)

@@ -1,195 +1,195 @@
 package trace
 
 import (
-	"bytes"
 	"context"
-	"encoding/json"
+	"errors"
 	"fmt"
-	"io"
+	"log/slog"
 	"net/http"
+	"reflect"
+	"sync"
 	"time"
+
+	"github.com/prometheus/client_golang/prometheus"
+	"go.opentelemetry.io/otel/exporters/otlp/otlptrace/otlptracehttp"
+	sdktrace "go.opentelemetry.io/otel/sdk/trace"
+
+	"starling/internal/sleep"
+)
+
+// Environment variables can override these defaults.
+const (
+	maxQueued   = 4096            // spans, including the batch that is being sent
+	maxBatch    = 512             // spans
+	batchDelay  = time.Second     // how long to wait for more spans to fill a batch
+	postTimeout = 5 * time.Second // timeout for sending one batch
 )
 
 const (
-	maxQueued     = 4096 // spans
-	maxBatch      = 512  // spans
 	maxReplyBytes = 64 << 10
-
-	batchDelay   = time.Second            // how long to wait for more spans to fill a batch
-	postTimeout  = 5 * time.Second        // timeout for sending one batch
-	failPause    = 5 * time.Second        // pause after a failed batch
-	stopGrace    = 250 * time.Millisecond // time allowed for exporting the remaining spans at shutdown
-	warnInterval = time.Hour
+	failPause     = 5 * time.Second        // pause after a failed batch
+	stopGrace     = 250 * time.Millisecond // time allowed for exporting the remaining spans at shutdown
+	warnInterval  = time.Hour
 )
 
-// finishedSpan is an ended span that is queued for export.
-type finishedSpan struct {
-	Record
-	trace ID
-	root  bool // whether this is the request's first span on this node
+// spanCounters are the series of starling_trace_spans_total.
+type spanCounters struct {
+	exported, failed, queueFull, overLimit prometheus.Counter
 }
 
-func (t *Tracer) enqueue(s finishedSpan) {
-	select {
-	case t.queue <- s:
+// exporter is a [sdktrace.SpanProcessor] that wraps the SDK's batch processor and OTLP exporter. It
+// counts the result of every span, which the SDK does not report, and can interrupt an export.
+type exporter struct {
+	spanCounters
+	log       *slog.Logger
+	client    *http.Client
+	queueSize int
+
+	// batcher returns the batch processor. The first call starts the processor's goroutine, so a
+	// tracer that is never used does not have to be stopped.
+	batcher func() sdktrace.SpanProcessor
+
+	// running ends when Shutdown is called, and sending ends when its deadline has passed.
+	running, sending         context.Context
+	stopRunning, stopSending context.CancelFunc
+
+	mu      sync.Mutex
+	pending int // spans that were passed to the batcher, and have not been counted yet
+}
+
+func newExporter(endpoint string, env environment, counters spanCounters) (*exporter, error) {
+	client := &http.Client{
+		Transport: env.transport(),
+		Timeout:   env.duration(env.otlpName("TIMEOUT"), postTimeout),
+		// A redirect to a login page would turn the POST into a GET that succeeds.
+		CheckRedirect: func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse },
+	}
+	otlp, err := otlptracehttp.New(context.Background(),
+		otlptracehttp.WithEndpointURL(endpoint),
+		otlptracehttp.WithEncoding(env.encoding()),
+		otlptracehttp.WithCompression(env.compression()),
+		otlptracehttp.WithHTTPClient(client),
+		otlptracehttp.WithMaxResponseSize(maxReplyBytes),
+		// Retries would block the queue for a minute per batch while the collector is down.
+		otlptracehttp.WithRetry(otlptracehttp.RetryConfig{Enabled: false}),
+		// The client already has the certificates. If the exporter also kept them, it would reject
+		// an http:// endpoint.
+		otlptracehttp.WithTLSClientConfig(nil))
+	if err != nil {
+		return nil, err
+	}
+
+	e := &exporter{
+		spanCounters: counters,
+		log:          env.opts.Logger,
+		client:       client,
+		queueSize:    env.count("OTEL_BSP_MAX_QUEUE_SIZE", maxQueued),
+	}
+	e.running, e.stopRunning = context.WithCancel(context.Background())
+	e.sending, e.stopSending = context.WithCancel(context.Background())
+
+	options := []sdktrace.BatchSpanProcessorOption{
+		sdktrace.WithMaxQueueSize(e.queueSize),
+		sdktrace.WithMaxExportBatchSize(min(e.queueSize, env.count("OTEL_BSP_MAX_EXPORT_BATCH_SIZE", maxBatch))),
+		sdktrace.WithBatchTimeout(env.duration("OTEL_BSP_SCHEDULE_DELAY", batchDelay)),
+		sdktrace.WithExportTimeout(env.duration("OTEL_BSP_EXPORT_TIMEOUT", client.Timeout)),
+	}
+	e.batcher = sync.OnceValue(func() sdktrace.SpanProcessor {
+		return sdktrace.NewBatchSpanProcessor(&sender{SpanExporter: otlp, owner: e}, options...)
+	})
+	return e, nil
+}
+
+// OnStart implements [sdktrace.SpanProcessor].
+func (*exporter) OnStart(context.Context, sdktrace.ReadWriteSpan) {}
+
+// OnEnd queues a sampled span. The batcher drops spans silently when it is full or has stopped, so
+// OnEnd checks for both conditions first.
+func (e *exporter) OnEnd(s sdktrace.ReadOnlySpan) {
+	if !s.SpanContext().IsSampled() {
+		return
+	}
+
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	switch {
+	case e.running.Err() != nil:
+		e.failed.Inc()
+	case e.pending == e.queueSize:
+		e.queueFull.Inc()
 	default:
-		t.queueFull.Inc()
+		e.pending++
+		e.batcher().OnEnd(s)
 	}
 }
 
-// Run exports spans until ctx is done, and then spends at most 250 ms exporting the spans that are
-// still queued. It returns immediately if there is no endpoint. It always returns nil.
-func (t *Tracer) Run(ctx context.Context) error {
-	if !t.exports() {
-		return nil
-	}
-	postCtx, cancel := context.WithCancel(context.WithoutCancel(ctx))
+// ForceFlush implements [sdktrace.SpanProcessor].
+func (e *exporter) ForceFlush(ctx context.Context) error { return e.batcher().ForceFlush(ctx) }
+
+// Shutdown exports the queued spans until ctx is done, and counts the rest as failed.
+func (e *exporter) Shutdown(ctx context.Context) error {
+	e.mu.Lock()
+	e.stopRunning()
+	e.mu.Unlock()
+
+	// At a deadline, the batcher would return but leave its goroutine running. Cancel the exports
+	// instead, and wait for that goroutine.
+	defer context.AfterFunc(ctx, e.stopSending)()
+	defer e.client.CloseIdleConnections()
+	return e.batcher().Shutdown(context.WithoutCancel(ctx))
+}
+
+// sender receives batches from the batcher, one at a time, and passes them to the OTLP exporter.
+type sender struct {
+	sdktrace.SpanExporter
+	owner    *exporter
+	warnedAt time.Time
+}
+
+// ExportSpans sends a batch and counts its spans. It always returns nil, because the SDK would log
+// every error.
+func (s *sender) ExportSpans(ctx context.Context, batch []sdktrace.ReadOnlySpan) error {
+	e := s.owner
+	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	defer context.AfterFunc(ctx, func() { time.AfterFunc(stopGrace, cancel) })()
-	var warnedAt time.Time
-	for postCtx.Err() == nil {
-		batch := t.nextBatch(ctx)
-		if len(batch) == 0 {
-			break
-		}
-		accepted, err := t.post(postCtx, batch)
-		t.exported.Add(float64(accepted))
-		t.failed.Add(float64(len(batch) - accepted))
-		if err != nil && time.Since(warnedAt) >= warnInterval {
-			warnedAt = time.Now()
-			t.opts.Logger.Warn("trace: failed to export spans; check trace_endpoint and the collector (logged at most once per hour)", "err", err)
-		}
-		if accepted == 0 {
-			select {
-			case <-time.After(failPause):
-			case <-ctx.Done():
-			}
-		}
+	defer context.AfterFunc(e.sending, cancel)()
+
+	err := e.sending.Err()
+	if err == nil {
+		err = s.SpanExporter.ExportSpans(ctx, batch)
+	}
+
+	failed := countFailed(err, len(batch))
+	e.exported.Add(float64(len(batch) - failed))
+	e.failed.Add(float64(failed))
+	e.mu.Lock()
+	e.pending -= len(batch)
+	e.mu.Unlock()
+
+	if failed > 0 && time.Since(s.warnedAt) >= warnInterval {
+		s.warnedAt = time.Now()
+		e.log.Warn("trace: failed to export spans; check the endpoint and the collector (logged at most once per hour)",
+			"err", fmt.Sprintf("%.400s", err)) // The error may contain the whole response.
+	}
+	if failed == len(batch) {
+		_ = sleep.For(e.running, failPause) // A shutdown ends the pause.
 	}
 	return nil
 }
 
-// nextBatch waits for a span, and then up to batchDelay for more. Once ctx is done, it returns only
-// the spans that are already queued.
-func (t *Tracer) nextBatch(ctx context.Context) (batch []finishedSpan) {
-	var due <-chan time.Time // no timer runs while the node is idle
-	for len(batch) < maxBatch {
-		select {
-		case s := <-t.queue:
-			if batch = append(batch, s); due == nil {
-				due = time.After(batchDelay)
-			}
-		case <-due:
-			return batch
-		case <-ctx.Done():
-			if len(t.queue) == 0 {
-				return batch
-			}
+// countFailed returns how many of the spans in a batch were lost, given the result of its export.
+func countFailed(err error, spans int) int {
+	if err == nil {
+		return 0
+	}
+
+	// The error for a partial success has an internal type, so only reflection can read its count.
+	// TestExportToFailingCollector fails if an update of the exporter changes that type.
+	var partial interface{ ErrorType() string }
+	if errors.As(err, &partial) && reflect.TypeOf(partial).Kind() == reflect.Struct {
+		if rejected := reflect.ValueOf(partial).FieldByName("RejectedItems"); rejected.CanInt() {
+			return int(min(max(rejected.Int(), 0), int64(spans)))
 		}
 	}
-	return batch
-}
-
-// post sends a batch without retrying and returns the number of spans that the collector accepted.
-func (t *Tracer) post(ctx context.Context, batch []finishedSpan) (accepted int, _ error) {
-	body, err := t.encode(batch)
-	if err != nil {
-		return 0, err
-	}
-	req, err := http.NewRequestWithContext(ctx, http.MethodPost, t.opts.Endpoint, bytes.NewReader(body))
-	if err != nil {
-		return 0, err
-	}
-	req.Header.Set("Content-Type", "application/json")
-	client := http.Client{Transport: t.opts.Transport, Timeout: postTimeout,
-		// A redirect to a login page would turn the POST into a GET that succeeds.
-		CheckRedirect: func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse }}
-	resp, err := client.Do(req)
-	if err != nil {
-		return 0, err
-	}
-	defer resp.Body.Close()
-	if resp.StatusCode/100 != 2 {
-		return 0, fmt.Errorf("%s responded with %s", t.opts.Endpoint, resp.Status)
-	}
-	var reply struct {
-		PartialSuccess struct {
-			RejectedSpans json.Number
-			ErrorMessage  string
-		}
-	}
-	_ = json.NewDecoder(io.LimitReader(resp.Body, maxReplyBytes)).Decode(&reply) // the body is optional; without it the status code decides
-	if n, _ := reply.PartialSuccess.RejectedSpans.Int64(); n > 0 {
-		return int(max(0, int64(len(batch))-n)), fmt.Errorf("%s rejected %d of %d spans: %.200s", t.opts.Endpoint, n, len(batch), reply.PartialSuccess.ErrorMessage)
-	}
-	return len(batch), nil
-}
-
-// These types are the subset of the OTLP JSON encoding that the exporter uses. Unlike the standard
-// JSON mapping of protocol buffers, OTLP encodes IDs in hex and enums as numbers.
-type (
-	otlpSpan struct {
-		TraceID    string     `json:"traceId"`
-		SpanID     string     `json:"spanId"`
-		ParentID   string     `json:"parentSpanId,omitempty"`
-		Name       string     `json:"name"`
-		Kind       int        `json:"kind"`
-		Start      int64      `json:"startTimeUnixNano,string"`
-		End        int64      `json:"endTimeUnixNano,string"`
-		Attributes []otlpAttr `json:"attributes"`
-		Status     otlpStatus `json:"status,omitzero"`
-	}
-	otlpStatus struct {
-		Code    int    `json:"code"`
-		Message string `json:"message"`
-	}
-	otlpAttr struct {
-		Key   string    `json:"key"`
-		Value otlpValue `json:"value"`
-	}
-	otlpValue struct {
-		String string `json:"stringValue"`
-	}
-)
-
-const (
-	kindInternal, kindServer, kindClient = 1, 2, 3
-	statusError                          = 2
-)
-
-func attr(key, value string) otlpAttr { return otlpAttr{key, otlpValue{value}} }
-
-// encode returns batch as a JSON-encoded ExportTraceServiceRequest.
-func (t *Tracer) encode(batch []finishedSpan) ([]byte, error) {
-	spans := make([]otlpSpan, len(batch))
-	for i, s := range batch {
-		spans[i] = s.otlp()
-	}
-	type object = map[string]any
-	return json.Marshal(object{"resourceSpans": []object{{
-		"resource": object{"attributes": []otlpAttr{
-			attr("service.name", "starling"), attr("service.instance.id", t.opts.Node), attr("service.version", t.opts.Version),
-		}},
-		"scopeSpans": []object{{"scope": object{"name": "starling"}, "spans": spans}},
-	}}})
-}
-
-func (s finishedSpan) otlp() otlpSpan {
-	o := otlpSpan{
-		TraceID: s.trace.String(), SpanID: s.ID.String(), ParentID: s.Parent.String(), Name: s.Name, Kind: kindInternal,
-		Start: s.StartNS, End: s.StartNS + int64(s.Duration), Attributes: []otlpAttr{attr("starling.outcome", s.Outcome)},
-	}
-	if s.root {
-		o.Kind = kindServer
-	}
-	if s.Peer != "" {
-		o.Kind, o.Attributes = kindClient, append(o.Attributes, attr("starling.peer", s.Peer))
-	}
-	for _, a := range s.Attrs {
-		o.Attributes = append(o.Attributes, attr("starling."+a.Key, a.Value))
-	}
-	if s.Failed {
-		o.Status = otlpStatus{statusError, s.Outcome}
-	}
-	return o
+	return spans
 }

@@ -2,9 +2,10 @@ package trace
 
 import (
 	"context"
-	"slices"
 	"sync"
 	"time"
+
+	"starling/ring"
 )
 
 // gatherTimeout limits how long Gather waits for spans from other nodes.
@@ -71,20 +72,23 @@ func (t *Trace) join(call Record, p Part) {
 	t.Omitted += p.Omitted
 }
 
+// continuedCall is a call for which the peer has recorded spans of its own.
+type continuedCall struct {
+	peer ring.NodeID
+	rec  Record
+}
+
 // snapshot returns a copy of the request's spans, and the subset of calls whose trace context was
 // propagated to a peer.
-func (r *request) snapshot() (p Part, continued []Span) {
+func (r *request) snapshot() (p Part, continued []continuedCall) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	p.Running, p.Omitted = r.open > 0, r.omitted
-	for _, live := range r.spans {
-		s := *live
-		if s.rec.Outcome == "" {
-			s.rec.Duration, s.rec.Attrs = time.Duration(r.nowNS()-s.rec.StartNS), slices.Clone(s.rec.Attrs)
-		}
-		p.Spans = append(p.Spans, s.rec)
+	for _, s := range r.spans {
+		rec := s.record()
+		p.Spans = append(p.Spans, rec)
 		if s.continued {
-			continued = append(continued, s)
+			continued = append(continued, continuedCall{s.peer, rec})
 		}
 	}
 	return p, continued

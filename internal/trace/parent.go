@@ -1,21 +1,20 @@
 package trace
 
 import (
+	"context"
 	"encoding/binary"
-	"encoding/hex"
 	"fmt"
 	"math/rand/v2"
-	"strings"
+
+	"go.opentelemetry.io/otel/propagation"
+	oteltrace "go.opentelemetry.io/otel/trace"
 )
 
 // ID identifies a trace. The zero value means no trace.
-type ID [16]byte
-
-// String returns the ID as 32 hex digits.
-func (id ID) String() string { return hex.EncodeToString(id[:]) }
+type ID = oteltrace.TraceID
 
 func newID() (id ID) {
-	binary.BigEndian.PutUint64(id[:8], uint64(newSpanID()))
+	binary.BigEndian.PutUint64(id[:8], max(1, rand.Uint64()))
 	binary.BigEndian.PutUint64(id[8:], rand.Uint64())
 	return id
 }
@@ -31,7 +30,10 @@ func (id SpanID) String() string {
 	return fmt.Sprintf("%016x", uint64(id))
 }
 
-func newSpanID() SpanID { return SpanID(max(1, rand.Uint64())) }
+func spanIDOf(c oteltrace.SpanContext) SpanID {
+	id := c.SpanID()
+	return SpanID(binary.BigEndian.Uint64(id[:]))
+}
 
 // Parent identifies the span in another process that caused a request. The zero value means that
 // the request has no parent.
@@ -43,37 +45,41 @@ type Parent struct {
 	Sampled, Keep bool
 }
 
-// ParseParent parses the values of a W3C traceparent header, whose format is
-// version-trace-span-flags. It returns the zero Parent unless there is exactly one valid value. It
-// does not allocate.
-func ParseParent(values []string) Parent {
-	const length = 55
-	if len(values) != 1 || len(values[0]) < length {
-		return Parent{}
+// context returns a context in which the SDK starts children of p. If p has no span, the SDK starts
+// a root span with the trace ID of p.
+func (p Parent) context() context.Context {
+	c := oteltrace.SpanContextConfig{
+		TraceID:    p.Trace,
+		TraceFlags: oteltrace.TraceFlags(0).WithSampled(p.Sampled),
+		Remote:     p.Span != 0,
 	}
-	s, rest := values[0][:length], values[0][length:]
-	if s[2] != '-' || s[35] != '-' || s[52] != '-' || strings.ContainsAny(s, "ABCDEF") {
-		return Parent{}
-	}
-	var (
-		p              Parent
-		span           [8]byte
-		version, flags [1]byte
-	)
-	if !unhex(version[:], s[:2]) || !unhex(p.Trace[:], s[3:35]) || !unhex(span[:], s[36:52]) || !unhex(flags[:], s[53:]) {
-		return Parent{}
-	}
-	if rest != "" && (version[0] == 0 || rest[0] != '-') { // only later versions may add fields
-		return Parent{}
-	}
-	p.Span, p.Sampled = SpanID(binary.BigEndian.Uint64(span[:])), flags[0]&1 != 0
-	if version[0] == 0xff || p.Trace == (ID{}) || p.Span == 0 {
-		return Parent{}
-	}
-	return p
+	binary.BigEndian.PutUint64(c.SpanID[:], uint64(p.Span))
+	return oteltrace.ContextWithSpanContext(context.Background(), oteltrace.NewSpanContext(c))
 }
 
-func unhex(dst []byte, s string) bool {
-	_, err := hex.Decode(dst, []byte(s))
-	return err == nil
+// ParseParent parses the values of a W3C traceparent header. It returns the zero Parent unless
+// there is exactly one valid value. It allocates only for a valid value.
+func ParseParent(values []string) Parent {
+	if len(values) != 1 {
+		return Parent{}
+	}
+
+	ctx := propagation.TraceContext{}.Extract(context.Background(), (*parentCarrier)(&values[0]))
+	c := oteltrace.SpanContextFromContext(ctx)
+	return Parent{Trace: c.TraceID(), Span: spanIDOf(c), Sampled: c.IsSampled()}
 }
+
+// parentCarrier is a read-only [propagation.TextMapCarrier] that holds only a traceparent header.
+// Unlike [propagation.HeaderCarrier], it does not allocate for each lookup.
+type parentCarrier string
+
+func (c *parentCarrier) Get(key string) string {
+	if key == "traceparent" {
+		return string(*c)
+	}
+	return ""
+}
+
+func (*parentCarrier) Set(_, _ string) {}
+
+func (*parentCarrier) Keys() []string { return []string{"traceparent"} }

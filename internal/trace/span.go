@@ -2,10 +2,15 @@ package trace
 
 import (
 	"context"
-	"slices"
 	"strconv"
+	"strings"
 	"sync"
 	"time"
+
+	"go.opentelemetry.io/otel/attribute"
+	"go.opentelemetry.io/otel/codes"
+	sdktrace "go.opentelemetry.io/otel/sdk/trace"
+	oteltrace "go.opentelemetry.io/otel/trace"
 
 	"starling/ring"
 )
@@ -15,7 +20,13 @@ const (
 	maxAttrs = 16  // per span
 )
 
-// Record holds the data recorded for a span.
+const (
+	attrPrefix = "starling."
+	outcomeKey = attribute.Key(attrPrefix + "outcome")
+	peerKey    = attribute.Key(attrPrefix + "peer")
+)
+
+// Record is a copy of a span's data, as the trace view shows it.
 type Record struct {
 	ID, Parent SpanID
 	Name       string
@@ -47,21 +58,27 @@ type request struct {
 	omitted int        // number of spans dropped because of maxSpans
 }
 
-// nowNS returns the current time in Unix nanoseconds, ignoring any wall clock adjustments since the
-// request began.
-func (r *request) nowNS() int64 { return r.began.UnixNano() + int64(time.Since(r.began)) }
+// now returns the current time, ignoring any wall clock adjustments since the request began.
+func (r *request) now() time.Time { return r.began.Add(time.Since(r.began)) }
 
-func (r *request) start(name, peer string, parent SpanID) *Span {
+// start starts a child of the span in parent. It returns nil if the request has too many spans.
+func (r *request) start(parent context.Context, name string, kind oteltrace.SpanKind) *Span {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if len(r.spans) == maxSpans {
 		r.omitted++
 		if r.sampled && r.tracer.exports() {
-			r.tracer.overLimit.Inc()
+			r.tracer.exporter.overLimit.Inc()
 		}
 		return nil
 	}
-	s := &Span{req: r, rec: Record{ID: newSpanID(), Parent: parent, Name: name, Node: r.tracer.opts.Node, Peer: peer, StartNS: r.nowNS()}}
+
+	// The empty outcome reserves a place, so that the limit on attributes never drops the outcome.
+	ctx, span := r.tracer.sdk.Start(parent, name,
+		oteltrace.WithSpanKind(kind),
+		oteltrace.WithTimestamp(r.now()),
+		oteltrace.WithAttributes(outcomeKey.String("")))
+	s := &Span{req: r, ctx: ctx, sdk: span.(sdktrace.ReadWriteSpan)} // See recordingSampler.
 	r.spans = append(r.spans, s)
 	r.open++
 	return s
@@ -71,7 +88,8 @@ func (r *request) start(name, peer string, parent SpanID) *Span {
 // no-ops. A Span is safe for concurrent use.
 type Span struct {
 	req       *request
-	rec       Record
+	sdk       sdktrace.ReadWriteSpan
+	ctx       context.Context // carries sdk, as the parent of new spans
 	peer      ring.NodeID
 	continued bool // whether the trace context was propagated to the peer
 }
@@ -97,7 +115,7 @@ func (s *Span) Start(name string) *Span {
 	if s == nil {
 		return nil
 	}
-	return s.req.start(name, "", s.rec.ID)
+	return s.req.start(s.ctx, name, oteltrace.SpanKindInternal)
 }
 
 // Call starts a child span of s for a request to another node.
@@ -105,7 +123,8 @@ func (s *Span) Call(name string, to ring.NodeID) *Span {
 	if s == nil {
 		return nil
 	}
-	call := s.req.start(name, s.req.tracer.opts.PeerName(to), s.rec.ID)
+	call := s.req.start(s.ctx, name, oteltrace.SpanKindClient)
+	call.SetNode("peer", to)
 	call.update(func() { call.peer = to })
 	return call
 }
@@ -123,7 +142,7 @@ func (s *Span) update(f func()) {
 func (s *Span) Propagate() (p Parent) {
 	s.update(func() {
 		s.continued = true
-		p = Parent{Trace: s.req.trace, Span: s.rec.ID, Sampled: s.req.sampled, Keep: s.req.kept}
+		p = Parent{Trace: s.req.trace, Span: spanIDOf(s.sdk.SpanContext()), Sampled: s.req.sampled, Keep: s.req.kept}
 	})
 	return p
 }
@@ -131,15 +150,7 @@ func (s *Span) Propagate() (p Parent) {
 // Set adds or replaces an attribute of a running span. The value must not be derived from a stored
 // key, a stored value or an error message.
 func (s *Span) Set(key, value string) {
-	s.update(func() {
-		switch i := slices.IndexFunc(s.rec.Attrs, func(a Attr) bool { return a.Key == key }); {
-		case s.rec.Outcome != "": // the span has ended, and the exporter may be reading its attributes
-		case i >= 0:
-			s.rec.Attrs[i].Value = value
-		case len(s.rec.Attrs) < maxAttrs:
-			s.rec.Attrs = append(s.rec.Attrs, Attr{key, value})
-		}
-	})
+	s.update(func() { s.sdk.SetAttributes(attribute.String(attrPrefix+key, value)) })
 }
 
 // SetInt is like [Span.Set] for an integer value.
@@ -166,11 +177,40 @@ func (s *Span) Release() { s.update(func() { s.req.open-- }) }
 // End finishes the span. It must be called exactly once, with a non-empty outcome.
 func (s *Span) End(outcome string, failed bool) {
 	s.update(func() {
-		r := s.req
-		s.rec.Outcome, s.rec.Failed, s.rec.Duration = outcome, failed, time.Duration(r.nowNS()-s.rec.StartNS)
-		r.open--
-		if r.sampled && r.tracer.exports() {
-			r.tracer.enqueue(finishedSpan{Record: s.rec, trace: r.trace, root: s == r.spans[0]})
+		s.sdk.SetAttributes(outcomeKey.String(outcome))
+		if failed {
+			s.sdk.SetStatus(codes.Error, outcome)
 		}
+		s.sdk.End(oteltrace.WithTimestamp(s.req.now()))
+		s.req.open--
 	})
+}
+
+// record returns the current state of s. The request's lock must be held.
+func (s *Span) record() Record {
+	end := s.sdk.EndTime()
+	if end.IsZero() {
+		end = s.req.now()
+	}
+
+	rec := Record{
+		ID:       spanIDOf(s.sdk.SpanContext()),
+		Parent:   spanIDOf(s.sdk.Parent()),
+		Name:     s.sdk.Name(),
+		Node:     s.req.tracer.opts.Node,
+		StartNS:  s.sdk.StartTime().UnixNano(),
+		Duration: end.Sub(s.sdk.StartTime()),
+		Failed:   s.sdk.Status().Code == codes.Error,
+	}
+	for _, a := range s.sdk.Attributes() {
+		switch value := a.Value.AsString(); a.Key {
+		case outcomeKey:
+			rec.Outcome = value
+		case peerKey:
+			rec.Peer = value
+		default:
+			rec.Attrs = append(rec.Attrs, Attr{strings.TrimPrefix(string(a.Key), attrPrefix), value})
+		}
+	}
+	return rec
 }

@@ -1,17 +1,12 @@
 package trace
 
 import (
-	"context"
+	"cmp"
 	"fmt"
-	"io"
-	"log/slog"
-	"net/http"
 	"strings"
 	"testing"
 	"testing/synctest"
 	"time"
-
-	"github.com/prometheus/client_golang/prometheus/testutil"
 
 	"starling/ring"
 )
@@ -59,15 +54,41 @@ func TestParseParent(t *testing.T) {
 }
 
 func TestUntracedRequestDoesNotAllocate(t *testing.T) {
-	tr, header := newTracer(t, Options{Ratio: 1}), []string{"00" + ids + "01"}
-	if n := testing.AllocsPerRun(10, func() {
-		ctx := With(t.Context(), tr.Begin("put", ParseParent(header), ""))
-		call := From(ctx).Call("forward", ring.NodeID{1})
-		call.SetInt("partition", 1000)
-		tr.Continue("coordinate", call.Propagate()).End("ok", false)
-	}); n != 0 {
-		t.Errorf("%v allocations", n)
+	for _, tc := range []struct {
+		opts   Options
+		parent Parent
+	}{
+		{Options{Ratio: 1}, sampled},
+		{Options{Endpoint: endpoint, Ratio: 1}, unsampled},
+		{Options{Endpoint: endpoint, Ratio: 1e-15}, Parent{}},
+	} {
+		tr := newTracer(t, tc.opts)
+		tr.sdk = nil // Starting a span would panic.
+		if n := testing.AllocsPerRun(10, func() {
+			ctx := With(t.Context(), tr.Begin("put", cmp.Or(ParseParent(nil), tc.parent), ""))
+			call := From(ctx).Call("forward", ring.NodeID{1})
+			call.SetInt("partition", 1000)
+			tr.Continue("coordinate", call.Propagate()).End("ok", false)
+		}); n != 0 {
+			t.Errorf("%+v: %v allocations", tc, n)
+		}
 	}
+}
+
+// countSampled returns how many of 1,000 requests are exported.
+func countSampled(t *testing.T, o Options, parent Parent) (n int) {
+	synctest.Test(t, func(t *testing.T) {
+		o.Endpoint = endpoint
+		o.Transport = &collector{status: 200}
+		tr := newTracer(t, o)
+		for range 1000 {
+			tr.Begin("get", parent, "").End("200", false)
+		}
+
+		stop(t, tr)
+		n = resultsOf(tr).exported
+	})
+	return n
 }
 
 func TestSampling(t *testing.T) {
@@ -76,11 +97,7 @@ func TestSampling(t *testing.T) {
 		parent      Parent
 		least, most int // of 1000
 	}{{0, Parent{}, 0, 0}, {0.25, Parent{}, 150, 350}, {1, unsampled, 0, 0}, {0, sampled, 1000, 1000}} {
-		tr := newTracer(t, Options{Endpoint: endpoint, Ratio: tc.ratio})
-		for range 1000 {
-			tr.Begin("get", tc.parent, "").End("200", false)
-		}
-		if n := len(tr.queue); n < tc.least || n > tc.most {
+		if n := countSampled(t, Options{Ratio: tc.ratio}, tc.parent); n < tc.least || n > tc.most {
 			t.Errorf("%+v: %d sampled", tc, n)
 		}
 	}
@@ -117,6 +134,10 @@ func TestBounds(t *testing.T) {
 	if got, _ := tr.Gather(t.Context(), "first"); len(got.Spans) != maxSpans || got.Omitted != 1 || len(got.Spans[0].Attrs) != maxAttrs {
 		t.Errorf("%d spans, %d omitted, root %+v", len(got.Spans), got.Omitted, got.Spans[0])
 	}
+	root.End("200", false)
+	if got, _ := tr.Gather(t.Context(), "first"); got.Spans[0].Outcome != "200" {
+		t.Errorf("the limit on attributes dropped the outcome: %+v", got.Spans[0])
+	}
 	for i := range MaxKept {
 		tr.Capture(fmt.Sprint(i), "")
 	}
@@ -131,82 +152,5 @@ func TestJoin(t *testing.T) {
 	got.join(Record{Peer: "n2"}, Part{})
 	if got.Spans[0].StartNS != 110 || got.Spans[1].StartNS != 115 || fmt.Sprint(got.Missing) != "[n2]" {
 		t.Errorf("%+v", got)
-	}
-}
-
-// collector answers with a status and a body, or never if it has no status.
-type collector struct {
-	status int
-	reply  string
-	got    []byte
-}
-
-func (c *collector) RoundTrip(r *http.Request) (_ *http.Response, err error) {
-	if c.status == 0 {
-		<-r.Context().Done()
-		return nil, r.Context().Err()
-	}
-	c.got, err = io.ReadAll(r.Body)
-	return &http.Response{StatusCode: c.status, Body: io.NopCloser(strings.NewReader(c.reply))}, err
-}
-
-func TestShutdownExportsQueuedSpans(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		c := &collector{status: 200}
-		tr := newTracer(t, Options{Node: "n1", Version: "1", Endpoint: endpoint, Transport: c})
-		root := tr.Begin("put", sampled, "")
-		root.Set("bucket", "b")
-		time.Sleep(7 * time.Nanosecond)
-		root.End("503", true)
-		ctx, stop := context.WithCancel(t.Context())
-		stop()
-		want := strings.Join(strings.Fields(`{"resourceSpans": [{
-			"resource": {"attributes": [{"key": "service.name", "value": {"stringValue": "starling"}},
-				{"key": "service.instance.id", "value": {"stringValue": "n1"}}, {"key": "service.version", "value": {"stringValue": "1"}}]},
-			"scopeSpans": [{"scope": {"name": "starling"}, "spans": [{
-				"traceId": "ab000000000000000000000000000001", "spanId": "`+root.rec.ID.String()+`", "parentSpanId": "00000000000000cd",
-				"name": "put", "kind": 2, "startTimeUnixNano": "946684800000000000", "endTimeUnixNano": "946684800000000007",
-				"attributes": [{"key": "starling.outcome", "value": {"stringValue": "503"}}, {"key": "starling.bucket", "value": {"stringValue": "b"}}],
-				"status": {"code": 2, "message": "503"}}]}]}]}`), "")
-		if err := tr.Run(ctx); err != nil || string(c.got) != want {
-			t.Errorf("%v\n got %s\nwant %s", err, c.got, want)
-		}
-	})
-}
-
-func TestExportToFailingCollector(t *testing.T) {
-	for name, tc := range map[string]struct {
-		collector
-		failed float64
-	}{
-		"hangs":        {collector{}, maxQueued},
-		"refuses":      {collector{status: 503}, maxQueued},
-		"rejects some": {collector{status: 200, reply: `{"partialSuccess":{"rejectedSpans":"1"}}`}, maxQueued / maxBatch},
-	} {
-		synctest.Test(t, func(t *testing.T) {
-			var log strings.Builder
-			tr := newTracer(t, Options{Endpoint: endpoint, Transport: &tc.collector, Logger: slog.New(slog.NewTextHandler(&log, nil))})
-			for range maxQueued + 3 {
-				tr.Begin("get", sampled, "").End("200", false)
-			}
-			ctx, stop := context.WithCancel(t.Context())
-			done := make(chan error)
-			go func() { done <- tr.Run(ctx) }()
-			time.Sleep(10 * time.Minute)
-			exported, failed, full := testutil.ToFloat64(tr.exported), testutil.ToFloat64(tr.failed), testutil.ToFloat64(tr.queueFull)
-			if failed != tc.failed || exported != maxQueued-failed || full != 3 {
-				t.Errorf("%s: %v exported, %v failed, %v found the queue full", name, exported, failed, full)
-			}
-			tr.Begin("get", sampled, "").End("200", false)
-			time.Sleep(2 * batchDelay)
-			stopped := time.Now()
-			stop()
-			if err := <-done; err != nil || time.Since(stopped) > stopGrace {
-				t.Errorf("%s: stopped after %v: %v", name, time.Since(stopped), err)
-			}
-			if strings.Count(log.String(), "\n") != 1 {
-				t.Errorf("%s: want one warning:\n%s", name, &log)
-			}
-		})
 	}
 }

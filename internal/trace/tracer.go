@@ -1,9 +1,9 @@
 package trace
 
 import (
+	"context"
 	"fmt"
 	"log/slog"
-	"math/rand/v2"
 	"net/http"
 	"slices"
 	"sync"
@@ -11,6 +11,8 @@ import (
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
+	sdktrace "go.opentelemetry.io/otel/sdk/trace"
+	oteltrace "go.opentelemetry.io/otel/trace"
 
 	"starling/internal/rpc"
 	"starling/ring"
@@ -32,11 +34,17 @@ type Options struct {
 	Peers rpc.Caller
 	// PeerName returns the name of a peer for use in spans. By default the node ID is used.
 	PeerName func(ring.NodeID) string
-	// Endpoint is the full URL that spans are posted to. If it is empty, spans are not exported.
+	// UseEnvironment enables the OTEL_ environment variables that select an endpoint, a sampler and
+	// the limits of the export. docs/how-to/tracing.md lists them.
+	UseEnvironment bool
+	// Endpoint is the full URL that spans are posted to. If it is empty and the environment names no
+	// endpoint, spans are not exported.
 	Endpoint string
-	// Ratio is the sampling probability, from 0 to 1, for requests without a parent.
-	Ratio float64
-	// Transport is used to send spans to the endpoint. The default is [http.DefaultTransport].
+	// Ratio is the sampling probability, from 0 to 1, for requests without a parent. A sampler in the
+	// environment replaces it, unless RatioIsExplicit is set.
+	Ratio           float64
+	RatioIsExplicit bool
+	// Transport replaces the network in tests.
 	Transport http.RoundTripper
 	// Logger defaults to slog.Default; Metrics may be nil.
 	Logger  *slog.Logger
@@ -46,10 +54,12 @@ type Options struct {
 // Tracer decides which requests are traced on a node, and keeps or exports their spans. On a nil
 // Tracer, Begin and Continue return nil.
 type Tracer struct {
-	opts  Options
-	queue chan finishedSpan // nil without an endpoint
+	opts Options
+	sdk  oteltrace.Tracer
 
-	exported, failed, queueFull, overLimit prometheus.Counter
+	// sampler and exporter are nil if spans are not exported.
+	sampler  sdktrace.Sampler
+	exporter *exporter
 
 	capturing atomic.Bool // set if a slot may be waiting; lets requests skip mu otherwise
 	mu        sync.Mutex
@@ -67,8 +77,8 @@ type slot struct {
 
 func (s slot) waiting() bool { return s.req == nil && time.Now().Before(s.until) }
 
-// New creates a tracer and registers its metrics. Spans are exported only while [Tracer.Run] is
-// running.
+// New creates a tracer and registers its metrics. It logs and ignores invalid environment
+// variables. A caller that starts spans must also call [Tracer.Run].
 func New(o Options) (*Tracer, error) {
 	if o.PeerName == nil {
 		o.PeerName = ring.NodeID.String
@@ -83,17 +93,96 @@ func New(o Options) (*Tracer, error) {
 			return nil, fmt.Errorf("trace: register metrics: %w", err)
 		}
 	}
-	t := &Tracer{
-		opts: o, exported: spans.WithLabelValues("exported"), failed: spans.WithLabelValues("failed"),
-		queueFull: spans.WithLabelValues("queue_full"), overLimit: spans.WithLabelValues("over_limit"),
+	counters := spanCounters{
+		exported:  spans.WithLabelValues("exported"),
+		failed:    spans.WithLabelValues("failed"),
+		queueFull: spans.WithLabelValues("queue_full"),
+		overLimit: spans.WithLabelValues("over_limit"),
 	}
-	if o.Endpoint != "" {
-		t.queue = make(chan finishedSpan, maxQueued)
+
+	// Each tracer has its own provider, because several nodes may run in one process.
+	env := environment{o}
+	provider := sdktrace.NewTracerProvider(
+		sdktrace.WithSampler(recordingSampler{}),
+		sdktrace.WithResource(env.resource()),
+		sdktrace.WithRawSpanLimits(sdktrace.SpanLimits{
+			AttributeCountLimit:       maxAttrs + 1, // The outcome is also an attribute.
+			AttributeValueLengthLimit: -1,
+			AttributeValueDepthLimit:  -1,
+		}))
+	t := &Tracer{opts: o, sdk: provider.Tracer(serviceName)}
+
+	endpoint := env.endpoint()
+	if endpoint == "" {
+		return t, nil
 	}
+	exporter, err := newExporter(endpoint, env, counters)
+	if err != nil {
+		o.Logger.Warn("trace: failed to create the exporter; spans are not exported", "err", err)
+		return t, nil
+	}
+
+	t.exporter = exporter
+	t.sampler = env.sampler()
+	provider.RegisterSpanProcessor(exporter)
 	return t, nil
 }
 
-func (t *Tracer) exports() bool { return t.queue != nil }
+// Run waits until ctx is done, and then spends at most 250 ms exporting the spans that are still
+// queued. It returns immediately if spans are not exported.
+func (t *Tracer) Run(ctx context.Context) error {
+	if !t.exports() {
+		return nil
+	}
+
+	<-ctx.Done()
+	grace, cancel := context.WithTimeout(context.WithoutCancel(ctx), stopGrace)
+	defer cancel()
+	return t.exporter.Shutdown(grace)
+}
+
+func (t *Tracer) exports() bool { return t.exporter != nil }
+
+// Samplers use only the sampled flag of a parent, so these contexts can represent every parent.
+var (
+	sampledParent   = Parent{Trace: ID{1}, Span: 1, Sampled: true}.context()
+	unsampledParent = Parent{Trace: ID{1}, Span: 1}.context()
+)
+
+// sample decides whether a request is exported, and returns p with that decision. It calls the
+// sampler directly, because the SDK allocates a span even for a request that it does not sample.
+func (t *Tracer) sample(p Parent) Parent {
+	if !t.exports() {
+		p.Sampled = false
+		return p
+	}
+
+	parent := unsampledParent
+	switch {
+	case p.Span == 0:
+		parent = context.Background()
+		p.Trace = newID()
+	case p.Sampled:
+		parent = sampledParent
+	}
+
+	result := t.sampler.ShouldSample(sdktrace.SamplingParameters{ParentContext: parent, TraceID: p.Trace})
+	p.Sampled = result.Decision == sdktrace.RecordAndSample
+	return p
+}
+
+// recordingSampler makes the SDK record every span, because only sampled or kept requests start
+// spans. It passes on the decision of [Tracer.sample], which is in the flags of the parent.
+type recordingSampler struct{}
+
+func (recordingSampler) ShouldSample(p sdktrace.SamplingParameters) sdktrace.SamplingResult {
+	if oteltrace.SpanContextFromContext(p.ParentContext).IsSampled() {
+		return sdktrace.SamplingResult{Decision: sdktrace.RecordAndSample}
+	}
+	return sdktrace.SamplingResult{Decision: sdktrace.RecordOnly}
+}
+
+func (recordingSampler) Description() string { return "recordingSampler" }
 
 // Begin starts the root span of a client request. It returns nil if the request is neither sampled
 // nor kept. If keepAs is not empty, the trace is kept in memory under that name.
@@ -101,11 +190,7 @@ func (t *Tracer) Begin(op string, p Parent, keepAs string) *Span {
 	if t == nil {
 		return nil
 	}
-	if p.Span == 0 {
-		p.Sampled = t.exports() && rand.Float64() < t.opts.Ratio
-	} else {
-		p.Sampled = t.exports() && p.Sampled
-	}
+	p = t.sample(p)
 	if keepAs == "" && !t.capturing.Load() {
 		return t.startRoot(op, p)
 	}
@@ -146,11 +231,11 @@ func (t *Tracer) startRoot(name string, p Parent) *Span {
 	if !p.Sampled && !p.Keep {
 		return nil
 	}
-	if p.Span == 0 {
+	if !p.Trace.IsValid() {
 		p.Trace = newID()
 	}
 	r := &request{tracer: t, trace: p.Trace, sampled: p.Sampled, kept: p.Keep, began: time.Now()}
-	return r.start(name, "", p.Span)
+	return r.start(p.context(), name, oteltrace.SpanKindServer)
 }
 
 // Capture traces the next request that begins within [CaptureTimeout] and keeps the trace under

@@ -64,6 +64,7 @@ func (s *Server) keyHandler(o op) http.HandlerFunc { return s.valueHandler(o, s.
 func (s *Server) valueHandler(o op, admit, execute func(*keyRequest) *problem) http.HandlerFunc {
 	return func(w http.ResponseWriter, r *http.Request) {
 		q := &keyRequest{recorder: recorder{ResponseWriter: w}, r: r, op: o, start: time.Now(), label: labelNone, ticket: s.opts.Admission.Ticket()}
+		parent := traceParent(r)
 		defer s.finish(&q.recorder, r)
 		defer func() {
 			q.ticket.Release()
@@ -73,7 +74,7 @@ func (s *Server) valueHandler(o op, admit, execute func(*keyRequest) *problem) h
 				s.admission.bytes.Add(-q.reserved)
 				s.waiters.Add(-1)
 			}
-			s.metrics.observe(o, q.label, q.status, time.Since(q.start)-q.receiving, r.Header)
+			s.metrics.observe(o, q.label, q.status, time.Since(q.start)-q.receiving, parent)
 			q.endSpan()
 		}()
 		defer func() {
@@ -85,7 +86,7 @@ func (s *Server) valueHandler(o op, admit, execute func(*keyRequest) *problem) h
 		q.caller = auth.Caller{From: r.RemoteAddr, Action: o.String()}
 		p := s.identify(w, r, &q.caller)
 		if p == nil {
-			p = s.beginSpan(q)
+			p = s.beginSpan(q, parent)
 		}
 		if p == nil {
 			p = admit(q)

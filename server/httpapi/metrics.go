@@ -230,9 +230,9 @@ func (m *metrics) observeSiblings(siblings int) {
 	}
 }
 
-// observe records a completed request. If the request headers h include a trace ID, it is attached
+// observe records a completed request. If the request has a parent, its trace ID is attached
 // to the duration as an exemplar.
-func (m *metrics) observe(o op, label, status int, elapsed time.Duration, h http.Header) {
+func (m *metrics) observe(o op, label, status int, elapsed time.Duration, parent trace.Parent) {
 	if status < minStatus || status >= maxStatus {
 		status = 500
 	}
@@ -247,8 +247,8 @@ func (m *metrics) observe(o op, label, status int, elapsed time.Duration, h http
 	if o != opAdmin {
 		m.count(traffic.Request{Write: o.isWrite(), Bulk: o == opBatch || o == opList || o == opDeletePrefix || o == opChanges, Failed: status >= http.StatusInternalServerError, Duration: elapsed})
 	}
-	if p := trace.ParseParent(h["Traceparent"]); p.Span != 0 {
-		m.durations[o].ObserveWithExemplar(elapsed.Seconds(), prometheus.Labels{"trace_id": p.Trace.String()})
+	if parent.Span != 0 {
+		m.durations[o].ObserveWithExemplar(elapsed.Seconds(), prometheus.Labels{"trace_id": parent.Trace.String()})
 		return
 	}
 	m.durations[o].Observe(elapsed.Seconds())

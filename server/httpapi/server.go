@@ -161,7 +161,7 @@ func (s *Server) wrapAdmin(rule accessRule, h adminHandler, check func(query str
 		start := time.Now()
 		rec := &recorder{ResponseWriter: w}
 		defer s.finish(rec, r)
-		defer func() { s.metrics.observe(opAdmin, labelNone, rec.status, time.Since(start), r.Header) }()
+		defer func() { s.metrics.observe(opAdmin, labelNone, rec.status, time.Since(start), traceParent(r)) }()
 		defer func() {
 			if v := recover(); v != nil {
 				s.handlePanic(rec, r, v)

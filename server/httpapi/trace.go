@@ -25,8 +25,10 @@ const (
 // bucket names.
 var traceNameRule = fmt.Sprintf("A trace name must be 1 to %d characters from A-Z a-z 0-9 . _ -", client.MaxBucketBytes)
 
+func traceParent(r *http.Request) trace.Parent { return trace.ParseParent(r.Header["Traceparent"]) }
+
 // beginSpan starts the root span of a traced request and adds it to the request's context.
-func (s *Server) beginSpan(q *keyRequest) *problem {
+func (s *Server) beginSpan(q *keyRequest, parent trace.Parent) *problem {
 	name, p := singleHeader(q.r.Header, hTrace)
 	if p != nil {
 		return p
@@ -39,7 +41,7 @@ func (s *Server) beginSpan(q *keyRequest) *problem {
 			return authProblem(err)
 		}
 	}
-	if span := s.opts.Tracer.Begin(q.op.String(), trace.ParseParent(q.r.Header["Traceparent"]), name); span != nil {
+	if span := s.opts.Tracer.Begin(q.op.String(), parent, name); span != nil {
 		q.r = q.r.WithContext(trace.With(q.r.Context(), span))
 	}
 	return nil
