@@ -535,11 +535,30 @@ func TestExportKeepsExistingFiles(t *testing.T) {
 	c.run("export", "b", path+".new", "--prefix", "none").want(t, 0, "0 keys exported")
 }
 
+func TestExportedLineKeepsOpaqueValue(t *testing.T) {
+	for _, data := range []string{`{"a":"\udce9","a":2}`, "caf\xe9", "\xed\xb3\xa9", "\ufffd\x00\u2028"} {
+		doc := recordDoc{ContentType: "application/json"}
+		doc.Key, doc.KeyBase64 = encodeField([]byte(data))
+		doc.Value, doc.ValueBase64 = encodeField([]byte(data))
+		line, err := json.Marshal(doc)
+		if err != nil {
+			t.Fatal(err)
+		}
+
+		if op, _, err := parseRecord(line); err != nil || op.Key != data || string(op.Data) != data {
+			t.Errorf("parseRecord(%s) = %+v, %v", line, op, err)
+		}
+	}
+}
+
 func TestParseRecordExplainsWrongFormats(t *testing.T) {
 	for line, want := range map[string]string{
 		`key,value`:                 "each line must be one JSON object",
 		`[{"key":"k","value":"v"}]`: "each line must be one JSON object",
-		`{"key":"k","value":{}}`:    `expected a string in "value", but found an object`,
+		`{"key":"k","value":{}}`:    `expected a string, but found an object at "/value"`,
+		`{"key":"caf\udce9"}`:       `at "/key" (offset 11)`,
+		"{\"key\":\"caf\xe9\"}":     `at "/key" (offset 11)`,
+		`{"key":"a","key":"b"}`:     `more than once at "/key"`,
 		"\x1f\x8b\x08\x00":          "compressed with gzip",
 	} {
 		if _, _, err := parseRecord([]byte(line)); err == nil || !strings.Contains(err.Error(), want) {

@@ -4,7 +4,6 @@ import (
 	"bufio"
 	"bytes"
 	"encoding/base64"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
@@ -12,6 +11,7 @@ import (
 
 	"starling/client"
 	"starling/internal/words"
+	"starling/store/strictjson"
 )
 
 const (
@@ -49,18 +49,17 @@ func parseRecord(line []byte) (op client.Op, siblings int, err error) {
 	if bytes.IndexByte(line, 0) >= 0 { // never valid in JSON
 		return op, 0, errors.New("input contains zero bytes and may be UTF-16 or UTF-32: convert it to UTF-8, for example with iconv -f UTF-16 -t UTF-8; to import a dump of another store, use --from")
 	}
-	if !utf8.Valid(line) {
-		return op, 0, errors.New("input is not UTF-8: use key_base64 and value_base64 for binary data; to import a dump of another store, use --from")
-	}
+
 	var doc recordDoc
-	d := json.NewDecoder(bytes.NewReader(line))
-	d.DisallowUnknownFields()
-	if err := d.Decode(&doc); err != nil {
-		return op, doc.Siblings, fmt.Errorf(`%s; each line must be one JSON object, such as {"key":"k","value":"text"}`, words.JSONError(err))
+	if err := strictjson.Unmarshal(line, &doc); err != nil {
+		if !utf8.Valid(line) {
+			return op, 0, fmt.Errorf("input is not UTF-8: %w; use key_base64 and value_base64 for binary data; "+
+				"to import a dump of another store, use --from", err)
+		}
+		return op, 0, fmt.Errorf(`%w; each line must be one JSON object, such as {"key":"k","value":"text"}, `+
+			"with key_base64 and value_base64 for binary data", err)
 	}
-	if _, err := d.Token(); err != io.EOF {
-		return op, 0, errors.New("unexpected data after the JSON object")
-	}
+
 	if doc.Siblings < 0 || doc.Siblings > client.MaxBatch {
 		return op, 0, fmt.Errorf("invalid siblings %d: must be between 1 and %d", doc.Siblings, client.MaxBatch)
 	}

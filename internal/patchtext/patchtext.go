@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"strconv"
 	"strings"
+	"unicode/utf8"
 )
 
 // operands lists the words that follow the name of each operation.
@@ -33,6 +34,12 @@ func IsOperation(word string) bool { return operands[word] != nil }
 // is followed by a path and, except for "remove", by a value or an integer. A value is parsed as
 // JSON if possible, and is otherwise a string. The error describes the first invalid operation.
 func Parse(words []string) ([]byte, error) {
+	for _, word := range words {
+		if !utf8.ValidString(word) { // json.Marshal would replace the invalid bytes.
+			return nil, fmt.Errorf("invalid argument %q: the paths and values of a map must be UTF-8", word)
+		}
+	}
+
 	var ops []operation
 	for len(words) > 0 {
 		name, want := words[0], operands[words[0]]

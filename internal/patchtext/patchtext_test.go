@@ -12,6 +12,7 @@ func TestParse(t *testing.T) {
 		`remove-from-set /zips "10115"`:    `[{"op":"remove-from-set","path":"/zips","value":"10115"}]`,
 		`set /a null increment /n 0`:       `[{"op":"set","path":"/a","value":null},{"op":"increment","path":"/n","delta":0}]`,
 		`set /a {"b":1`:                    "not valid JSON",
+		"set /caf\xe9 1":                   "must be UTF-8",
 		`set city Berlin`:                  "must start with a slash",
 		`set /city New York`:               `unknown operation "York"`,
 		`increment /n`:                     "followed by PATH DELTA",

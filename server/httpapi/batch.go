@@ -14,7 +14,8 @@ import (
 	"strconv"
 	"strings"
 	"time"
-	"unicode/utf8"
+
+	"github.com/go-json-experiment/json/jsontext"
 
 	"starling/client"
 	"starling/coordinator"
@@ -22,6 +23,7 @@ import (
 	"starling/store/datatype"
 	"starling/store/object"
 	"starling/store/replica"
+	"starling/store/strictjson"
 	"starling/store/version"
 )
 
@@ -123,38 +125,63 @@ func (s *Server) readBatch(q *keyRequest) ([]json.RawMessage, *problem) {
 	if p != nil {
 		return nil, p
 	}
-	if !utf8.Valid(body) {
-		return nil, badBatch("The body is not valid UTF-8. Send binary keys and values as key_base64 and value_base64.")
+
+	raws, count, err := splitBatch(body)
+	if err != nil {
+		const rule = `The body must be a JSON object whose only field is "operations", a list of objects`
+		return nil, badBatch(fmt.Sprintf("%s: %v.", rule, strictjson.Explain(err)))
 	}
-	if raws, ok := splitPlainBatch(body); ok {
-		return raws, nil
+	if count == 0 || count > client.MaxBatch {
+		return nil, badBatch(fmt.Sprintf("The batch has %d operations, but must have between 1 and %d.", count, client.MaxBatch))
 	}
-	return splitBatch(body)
+	return raws, nil
 }
 
-// splitBatch splits the body of a batch into unparsed operations.
-func splitBatch(body []byte) ([]json.RawMessage, *problem) {
-	var doc client.BatchDocument[json.RawMessage]
-	d := json.NewDecoder(bytes.NewReader(body))
-	d.DisallowUnknownFields()
-	if err := d.Decode(&doc); err != nil {
-		return nil, badBatch(`The body must be a JSON object whose only field is "operations", a list of objects: ` + describeJSONError(err) + ".")
+// splitBatch counts the operations of a batch, and returns up to [client.MaxBatch] of them as
+// slices of body. It accepts invalid Unicode and duplicate names inside an operation, so that
+// [batch.parse] can reject that operation without affecting the others.
+func splitBatch(body []byte) (raws []json.RawMessage, count int, _ error) {
+	d := jsontext.NewDecoder(bytes.NewBuffer(body),
+		jsontext.AllowInvalidUTF8(true), jsontext.AllowDuplicateNames(true))
+	if err := expectTokens(d, jsontext.BeginObject, jsontext.String("operations"), jsontext.BeginArray); err != nil {
+		return nil, 0, err
 	}
-	if _, err := d.Token(); err != io.EOF {
-		return nil, badBatch("The body has extra data after the JSON object.")
+
+	for ; d.PeekKind() != ']'; count++ {
+		value, err := d.ReadValue()
+		if err != nil {
+			return nil, 0, err
+		}
+		if count < client.MaxBatch {
+			end := int(d.InputOffset())
+			raws = append(raws, body[end-len(value):end])
+		}
 	}
-	if n := len(doc.Operations); n == 0 || n > client.MaxBatch {
-		return nil, badBatch(fmt.Sprintf("The batch has %d operations, but must have between 1 and %d.", n, client.MaxBatch))
+
+	if err := expectTokens(d, jsontext.EndArray, jsontext.EndObject); err != nil {
+		return nil, 0, err
 	}
-	return doc.Operations, nil
+	end := d.InputOffset()
+	if _, err := d.ReadToken(); err != io.EOF {
+		return nil, 0, fmt.Errorf("extra data follows the object at offset %d", end)
+	}
+	return raws, count, nil
 }
 
-// describeJSONError describes a JSON decoding error without mentioning Go types.
-func describeJSONError(err error) string {
-	if _, ok := errors.AsType[*json.UnmarshalTypeError](err); ok {
-		return words.JSONError(err)
+// expectTokens reads the given tokens from d, and returns an error if the input differs.
+func expectTokens(d *jsontext.Decoder, tokens ...jsontext.Token) error {
+	for _, want := range tokens {
+		offset := d.InputOffset()
+		switch got, err := d.ReadToken(); {
+		case err == io.EOF:
+			return errors.New("the body is empty")
+		case err != nil:
+			return err
+		case got.Kind() != want.Kind() || got.String() != want.String():
+			return fmt.Errorf("expected %q, but found %.64q after offset %d", want, got, offset)
+		}
 	}
-	return strings.TrimPrefix(errorText(err), "json: ")
+	return nil
 }
 
 func badBatch(detail string) *problem {
@@ -334,31 +361,24 @@ var batchOpNames = map[client.OpKind]op{"get": opGet, "put": opPut, "delete": op
 // opDocument is the JSON form of a batch operation.
 type opDocument client.OpDocument
 
-func decodeOp(raw json.RawMessage) (doc opDocument, err error) {
-	d := json.NewDecoder(bytes.NewReader(raw))
-	d.DisallowUnknownFields()
-	err = d.Decode(&doc)
-	return doc, err
-}
-
 // parse decodes and validates one operation. Apart from JSON errors, it returns the same problems
 // as the equivalent single-key request.
 func (b *batch) parse(o *batchOp, raw json.RawMessage) (p *problem) {
 	o.op = opAdmin
-	doc, ok := decodePlainOp(raw)
-	if !ok {
-		var err error
-		if doc, err = decodeOp(raw); err != nil {
-			return badOperation("The operation is not valid: " + describeJSONError(err) + ".")
+	var doc opDocument
+	if err := strictjson.Unmarshal(raw, &doc); err != nil {
+		detail := fmt.Sprintf("The operation is not valid: %v.", err)
+		if !jsontext.Value(raw).IsValid(jsontext.AllowDuplicateNames(true)) {
+			detail += " Send data that is not valid UTF-8 as key_base64 or value_base64."
 		}
+		return badOperation(detail)
 	}
+
 	known, ok := batchOpNames[doc.Op]
 	if !ok {
 		return withField("op", badOperation(fmt.Sprintf("Unknown op %q: must be get, put, delete, add or patch.", truncate(string(doc.Op)))))
 	}
-	if o.op = known; hasUnpairedSurrogate(raw, &doc) {
-		return badOperation("A string contains an unpaired surrogate, which is not valid UTF-8. Send the data in base64 instead.")
-	}
+	o.op = known
 	if name := doc.disallowedField(o.op); name != "" {
 		return withField(name, badOperation(fmt.Sprintf("The field %s is not allowed in %s.", name, o.op.description())))
 	}
@@ -662,25 +682,6 @@ func isValidHeaderValue(v string) bool {
 		}
 	}
 	return true
-}
-
-// hasUnpairedSurrogate reports whether JSON decoding replaced an invalid escape in raw with U+FFFD.
-// Accepting such an operation would store a different key or value than the client sent.
-func hasUnpairedSurrogate(raw json.RawMessage, doc *opDocument) bool {
-	const mark = "\uFFFD"
-	if !bytes.Contains(raw, []byte(`\u`)) {
-		return false
-	}
-	n := 0
-	for _, s := range [...]*string{doc.Key, doc.Value, doc.ContentType} {
-		if s != nil {
-			n += strings.Count(*s, mark)
-		}
-	}
-	for _, v := range doc.Meta {
-		n += strings.Count(v, mark)
-	}
-	return n > bytes.Count(raw, []byte(mark))+bytes.Count(bytes.ToLower(raw), []byte(`\ufffd`))
 }
 
 func badOperation(detail string) *problem {

@@ -240,7 +240,9 @@ func TestBadBatches(t *testing.T) {
 		"null":             `{"operations":null}`,
 		"an object":        `{"operations":` + get + `}`,
 		"extra data after": `{"operations":[` + get + `]}{}`,
-		"no UTF-8":         `{"operations":[{"op":"get","key":"` + "\xff" + `"}]}`,
+		"two lists":        `{"operations":[` + get + `],"operations":[` + get + `]}`,
+		"truncated":        `{"operations":[` + get,
+		"trailing comma":   `{"operations":[` + get + `,]}`,
 		"too many":         `{"operations":[` + strings.Repeat(get+",", client.MaxBatch) + get + `]}`,
 	} {
 		f.do("POST", "/v1/buckets/b/batch", body).wantProblem(400, "bad-body", "No operations were executed")

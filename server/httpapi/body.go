@@ -1,7 +1,6 @@
 package httpapi
 
 import (
-	"bytes"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -13,13 +12,14 @@ import (
 
 	"starling/client"
 	"starling/internal/words"
+	"starling/store/strictjson"
 )
 
 // maxFieldsBytes is the size limit of the JSON body of an admin request.
 const maxFieldsBytes = 4 << 10
 
 // readFields decodes a JSON object from the request body into fields, and returns the set of fields
-// that were present. Each value in fields is a pointer, such as a *string, *bool, *[grantsField] or
+// that were present. Each value in fields is a pointer, such as a *string, *bool, *[]client.Grant or
 // *[boundedField]. An empty body is treated as an empty object. Unknown, duplicate and null fields
 // are rejected, so that a mistake cannot cause an unintended change.
 func readFields(w http.ResponseWriter, r *http.Request, fields map[string]any) (given map[string]bool, p *problem) {
@@ -28,6 +28,26 @@ func readFields(w http.ResponseWriter, r *http.Request, fields map[string]any) (
 
 // readFieldsWithin is like readFields for a body of up to maxBytes.
 func readFieldsWithin(w http.ResponseWriter, r *http.Request, maxBytes int64, fields map[string]any) (given map[string]bool, p *problem) {
+	values, p := readObject(w, r, maxBytes, "Valid fields: "+fieldNames(fields)+".")
+	if p != nil {
+		return nil, p
+	}
+
+	given = make(map[string]bool)
+	for _, name := range slices.Sorted(maps.Keys(values)) {
+		if p := decodeField(fields, name, values[name]); p != nil {
+			return nil, p
+		}
+		given[name] = true
+	}
+	return given, nil
+}
+
+// readObject reads a request body that is empty or a JSON object, and returns the undecoded values
+// by name. If the body is anything else, the problem includes the sentence hint.
+func readObject(
+	w http.ResponseWriter, r *http.Request, maxBytes int64, hint string,
+) (map[string]json.RawMessage, *problem) {
 	body, err := io.ReadAll(http.MaxBytesReader(w, r.Body, maxBytes))
 	var sizeErr *http.MaxBytesError
 	switch {
@@ -35,27 +55,19 @@ func readFieldsWithin(w http.ResponseWriter, r *http.Request, maxBytes int64, fi
 		return nil, badBody(fmt.Sprintf("The request body exceeds the limit of %d bytes.", maxBytes))
 	case err != nil:
 		return nil, badBody(fmt.Sprintf("The request body was cut off or timed out after %s.", words.Count(len(body), "byte")))
+	case len(body) == 0:
+		return nil, nil
 	}
-	given = make(map[string]bool)
-	if len(body) == 0 {
-		return given, nil
+
+	rule := "The body must be empty or a single JSON object. " + hint
+	var values map[string]json.RawMessage
+	if err := strictjson.Unmarshal(body, &values); err != nil {
+		return nil, badBody(fmt.Sprintf("The body is not valid: %v. %s", err, rule))
 	}
-	d := json.NewDecoder(bytes.NewReader(body))
-	if t, err := d.Token(); err != nil || t != json.Delim('{') {
-		return nil, notAnObject(fields)
+	if values == nil { // The body is null.
+		return nil, badBody(rule)
 	}
-	for d.More() {
-		if p := readField(d, fields, given); p != nil {
-			return nil, p
-		}
-	}
-	if _, err := d.Token(); err != nil { // the closing brace
-		return nil, notAnObject(fields)
-	}
-	if _, err := d.Token(); err != io.EOF {
-		return nil, notAnObject(fields)
-	}
-	return given, nil
+	return values, nil
 }
 
 // hasBody reports whether the request has a non-empty body. It may consume a byte, so it is only
@@ -70,28 +82,16 @@ func (q *keyRequest) hasBody() bool {
 	return !q.bodyRead
 }
 
-// readField decodes one field name and its value.
-func readField(d *json.Decoder, fields map[string]any, given map[string]bool) *problem {
-	t, err := d.Token()
-	if err != nil {
-		return notAnObject(fields)
-	}
-	name, _ := t.(string) // The decoder returns an error for a name that is not a string.
+// decodeField decodes value into fields[name].
+func decodeField(fields map[string]any, name string, value json.RawMessage) *problem {
 	dst, known := fields[name]
-	switch {
-	case !known:
+	if !known {
 		return badBody(fmt.Sprintf("Unknown field %q. Valid fields: %s.", truncate(name), fieldNames(fields)))
-	case given[name]:
-		return badBody(fmt.Sprintf("The field %q appears more than once.", name))
 	}
-	given[name] = true
-	var value json.RawMessage
-	if err := d.Decode(&value); err != nil {
-		return notAnObject(fields)
-	}
-	if string(value) != "null" && json.Unmarshal(value, dst) == nil {
+	if string(value) != "null" && strictjson.Unmarshal(value, dst) == nil {
 		return nil
 	}
+
 	expected := "a string"
 	switch field := dst.(type) {
 	case *bool:
@@ -100,7 +100,7 @@ func readField(d *json.Decoder, fields map[string]any, given map[string]bool) *p
 		expected = "a list of strings"
 	case *client.Time:
 		expected = "an RFC 3339 timestamp"
-	case *grantsField:
+	case *[]client.Grant:
 		expected = `a list of objects with the string fields "right", "bucket" and "prefix"`
 	case *boundedField:
 		expected = field.allowed
@@ -124,10 +124,6 @@ func (f *boundedField) UnmarshalJSON(b []byte) error {
 		return errors.New("value is out of range")
 	}
 	return nil
-}
-
-func notAnObject(fields map[string]any) *problem {
-	return badBody("The body must be empty or a single JSON object. Valid fields: " + fieldNames(fields) + ".")
 }
 
 func fieldNames(fields map[string]any) string {

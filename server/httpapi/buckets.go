@@ -1,12 +1,11 @@
 package httpapi
 
 import (
-	"bytes"
 	"context"
 	"encoding/json"
 	"errors"
 	"fmt"
-	"io"
+	"maps"
 	"math"
 	"net/http"
 	"slices"
@@ -265,59 +264,33 @@ var propertySpecs = []propertySpec{
 // object. Unknown and duplicate properties are rejected. hasProperties reports whether the body
 // contains at least one property.
 func readProperties(w http.ResponseWriter, r *http.Request, replicas int) (p bucket.Properties, hasProperties bool, _ *problem) {
-	body, err := io.ReadAll(http.MaxBytesReader(w, r.Body, maxFieldsBytes))
-	var sizeErr *http.MaxBytesError
-	switch {
-	case errors.As(err, &sizeErr):
-		return p, false, badBody(fmt.Sprintf("The request body exceeds the limit of %d bytes.", maxFieldsBytes))
-	case err != nil:
-		return p, false, badBody(fmt.Sprintf("The request body was cut off or timed out after %s.", words.Count(len(body), "byte")))
-	case len(body) == 0:
-		return p, false, nil
+	hint := "Valid properties: " + strings.Join(propertyNames(), ", ") + "."
+	values, problem := readObject(w, r, maxFieldsBytes, hint)
+	if problem != nil {
+		return p, false, problem
 	}
-	d := json.NewDecoder(bytes.NewReader(body))
-	scope, given := &propertyScope{replicas: replicas}, make([]bool, len(propertySpecs))
-	if t, err := d.Token(); err != nil || t != json.Delim('{') {
-		return p, false, notPropertiesObject()
-	}
-	for d.More() {
-		if problem := scope.read(d, &p, given); problem != nil {
+
+	scope := &propertyScope{replicas: replicas}
+	for _, name := range slices.Sorted(maps.Keys(values)) {
+		if problem := scope.decode(&p, name, values[name]); problem != nil {
 			return p, false, problem
 		}
 	}
-	if _, err := d.Token(); err != nil { // the closing brace
-		return p, false, notPropertiesObject()
-	}
-	if _, err := d.Token(); err != io.EOF {
-		return p, false, notPropertiesObject()
-	}
+
 	if p.Mode == datatype.Linearizable && (p.Level != "" && p.Level != defaultLevel || p.R != 0 || p.W != 0 || p.MaxSiblings != 0 || p.IsSloppy()) {
 		return p, false, badBody("A linearizable bucket always uses a majority and stores one value per key. Omit consistency, r, w, sloppy and max_siblings.")
 	}
 	if p.MultiBatch && p.Mode != datatype.Linearizable && p.Mode != datatype.Redis {
 		return p, false, badBody("The property multi applies only to Redis clients. Omit it, or set conflicts to linearizable or redis.")
 	}
-	return p, slices.Contains(given, true), nil
+	return p, len(values) > 0, nil
 }
 
-// read decodes one property name and its value into p.
-func (c *propertyScope) read(d *json.Decoder, p *bucket.Properties, given []bool) *problem {
-	t, err := d.Token()
-	if err != nil {
-		return notPropertiesObject()
-	}
-	name, _ := t.(string) // The decoder returns an error for a name that is not a string.
+// decode sets the property of p that has the given name.
+func (c *propertyScope) decode(p *bucket.Properties, name string, value json.RawMessage) *problem {
 	i := slices.IndexFunc(propertySpecs, func(s propertySpec) bool { return s.name == name })
-	switch {
-	case i < 0:
+	if i < 0 {
 		return badBody(unknownPropertyText(truncate(name)))
-	case given[i]:
-		return badBody(fmt.Sprintf("The property %q appears more than once.", name))
-	}
-	given[i] = true
-	var value json.RawMessage
-	if err := d.Decode(&value); err != nil {
-		return notPropertiesObject()
 	}
 	if string(value) == "null" {
 		return nil
@@ -335,10 +308,6 @@ func unknownPropertyText(name string) string {
 		text += fmt.Sprintf(" Did you mean %q?", suggestion)
 	}
 	return text + " Valid properties: " + strings.Join(names, ", ") + "."
-}
-
-func notPropertiesObject() *problem {
-	return badBody("The body must be empty or a single JSON object. Valid properties: " + strings.Join(propertyNames(), ", ") + ".")
 }
 
 func propertyNames() []string {

@@ -25,6 +25,10 @@ info:
     of a key. OpenAPI has no notation for a path parameter with slashes, so read `{key}` as the
     whole rest of the path.
 
+    **JSON** that a node interprets must not contain invalid UTF-8, unpaired surrogates or
+    duplicate names, and its field names are case-sensitive. In a batch, only the affected
+    operation fails. Opaque values are stored unchanged, even if their content type is JSON.
+
     **Errors** are problem documents (RFC 9457) with a stable `type`. Unknown, repeated or
     malformed query parameters are rejected, never ignored. Two errors come from the HTTP layer
     and are plain text: 400 for a request or URL that cannot be parsed, such as a malformed

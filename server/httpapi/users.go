@@ -4,9 +4,7 @@ package httpapi
 // keys.
 
 import (
-	"bytes"
 	"cmp"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"net/http"
@@ -199,20 +197,11 @@ func (s *Server) removePassword(w http.ResponseWriter, r *http.Request) *problem
 	return s.changeUser(w, r, func(c *registry.Change, user string) { c.SetPassword(user, "") })
 }
 
-// grantsField is a list of grants that rejects unknown JSON fields. Otherwise, misspelling "prefix"
-// would grant access to the whole bucket.
-type grantsField []client.Grant
-
-// UnmarshalJSON implements [json.Unmarshaler].
-func (f *grantsField) UnmarshalJSON(b []byte) error {
-	d := json.NewDecoder(bytes.NewReader(b))
-	d.DisallowUnknownFields()
-	return d.Decode((*[]client.Grant)(f))
-}
-
 func (s *Server) changeGrants(edit func(*registry.Change, string, client.Grant)) adminHandler {
 	return func(w http.ResponseWriter, r *http.Request) *problem {
-		var grants grantsField
+		// readFields also rejects unknown fields inside a grant. Otherwise, misspelling "prefix"
+		// would grant access to the whole bucket.
+		var grants []client.Grant
 		if _, p := readFields(w, r, map[string]any{"grants": &grants}); p != nil {
 			return p
 		}

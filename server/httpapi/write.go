@@ -1,9 +1,7 @@
 package httpapi
 
 import (
-	"bytes"
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
@@ -20,6 +18,7 @@ import (
 	"starling/store/datatype"
 	"starling/store/object"
 	"starling/store/replica"
+	"starling/store/strictjson"
 	"starling/store/version"
 )
 
@@ -399,35 +398,21 @@ func (q *keyRequest) readDelta() (int64, *problem) {
 		return 0, badAdd(fmt.Sprintf("This body was cut off or timed out after %s.", words.Count(len(body), "byte")))
 	}
 	q.bodyRead = true
-	delta, ok := parseDelta(body)
-	if !ok {
-		return 0, badAdd("The request body is not in this format.")
+
+	var doc struct {
+		Delta *int64 `json:"delta"`
 	}
-	return delta, nil
+	if err := strictjson.Unmarshal(body, &doc); err != nil {
+		return 0, badAdd(fmt.Sprintf("This body is not valid: %v.", err))
+	}
+	if doc.Delta == nil {
+		return 0, badAdd("This body has no delta.")
+	}
+	return *doc.Delta, nil
 }
 
 func badAdd(detail string) *problem {
 	return &problem{kind: &kindBody, detail: `The body of an increment must be {"delta": N}, where N is a signed 64-bit integer. ` + detail + " Nothing was added."}
-}
-
-// parseDelta parses a body of exactly the form {"delta": N}. It rejects additional and duplicate
-// fields.
-func parseDelta(body []byte) (delta int64, ok bool) {
-	d := json.NewDecoder(bytes.NewReader(body))
-	var given *int64
-	for _, want := range [...]json.Token{json.Delim('{'), "delta", nil, json.Delim('}')} {
-		if want == nil {
-			if d.Decode(&given) != nil || given == nil {
-				return 0, false
-			}
-			continue
-		}
-		if t, err := d.Token(); err != nil || t != want {
-			return 0, false
-		}
-	}
-	_, err := d.Token()
-	return *given, err == io.EOF
 }
 
 func (q *keyRequest) respondAdd(res *coordinator.PutResult) {

@@ -20,14 +20,19 @@ var belowAllLayers = []string{"internal/skiptest", "internal/waittest"}
 // other, the types of package client, and pureLibraries.
 var pure = strings.Fields(`
 	ring
-	store/bucket store/datatype store/datatype/crdt store/datatype/jsontree store/datatype/register store/merkle store/object store/protofield store/version
+	store/bucket store/datatype store/datatype/crdt store/datatype/jsontree store/datatype/register store/merkle store/object store/protofield store/strictjson store/version
 	internal/backoff internal/words
 	gossip/state gossip/topology
 	coordinator/breaker coordinator/quorum antientropy/purge
 	server/auth/registry server/health/diagnosis server/health/traffic
 	tools/check/oracle`)
 
-var pureLibraries = []string{"github.com/cespare/xxhash/v2", "google.golang.org/protobuf/encoding/protowire"}
+var pureLibraries = []string{
+	"github.com/cespare/xxhash/v2",
+	"github.com/go-json-experiment/json",
+	"github.com/go-json-experiment/json/jsontext",
+	"google.golang.org/protobuf/encoding/protowire",
+}
 
 // impure are the parts of the standard library that pure packages must not import.
 var impure = []string{"context", "crypto/rand", "log", "math/rand", "net", "os", "runtime", "sync", "syscall", "testing", "unsafe"}
@@ -35,7 +40,7 @@ var impure = []string{"context", "crypto/rand", "log", "math/rand", "net", "os",
 // clock are the names in package time that depend on when they are called.
 var clock = []string{"After", "AfterFunc", "NewTicker", "NewTimer", "Now", "Since", "Sleep", "Tick", "Until"}
 
-// owners maps a library to the one package that may use it, tests aside.
+// owners maps a library to the packages that may use it, tests aside.
 var owners = map[string]string{
 	"github.com/cockroachdb/pebble":     "store",
 	"github.com/hashicorp/memberlist":   "gossip",
@@ -45,6 +50,10 @@ var owners = map[string]string{
 	"go.etcd.io/bbolt":                  "tools/importer/source",
 	"github.com/anishathalye/porcupine": "tools/check/linear",
 	"github.com/yuin/gopher-lua":        "server/resp/script",
+
+	"github.com/go-json-experiment/json": "store/strictjson, server/httpapi, tools/importer/source",
+	"github.com/minio/minio-go":          "server/backup/archive, tools/bench",
+	"go.opentelemetry.io":                "internal/trace",
 }
 
 // fileSystem is the part of Pebble that anyone may use, to give a store another disk.
@@ -88,7 +97,8 @@ func checkImport(pkg string, inTest bool, path string) string {
 		return "it is not pure"
 	}
 	for library, owner := range owners {
-		if under(path, library) && !under(path, fileSystem) && pkg != owner && !inTest {
+		isOwner := slices.Contains(strings.Split(owner, ", "), pkg)
+		if under(path, library) && !under(path, fileSystem) && !isOwner && !inTest {
 			return "only " + owner + " may use it"
 		}
 	}
@@ -131,6 +141,8 @@ func TestForbiddenImportsAreReported(t *testing.T) {
 		{"store/object", "starling/store"},
 		{"client", "github.com/cespare/xxhash/v2"},
 		{"server", "github.com/cockroachdb/pebble/v2"},
+		{"coordinator", "go.opentelemetry.io/otel/trace"},
+		{"cmd/starling", "github.com/go-json-experiment/json"},
 	} {
 		if checkImport(c[0], false, c[1]) == "" {
 			t.Errorf("%s may import %s", c[0], c[1])

@@ -8,6 +8,8 @@ import (
 	"slices"
 	"strings"
 	"unicode/utf8"
+
+	"starling/store/strictjson"
 )
 
 // Over HTTP, a set is represented as a JSON array of strings and a hash as a JSON object of
@@ -61,6 +63,9 @@ func Check(contentType string, body []byte) error {
 		return nil
 	}
 	if _, _, ok := parseDocument(contentType, body); !ok {
+		if err := strictjson.Check(body); err != nil {
+			return fmt.Errorf("a set or hash must be valid JSON: %w", err)
+		}
 		return fmt.Errorf("%s takes a JSON array of strings and %s a JSON object of strings, in UTF-8 and with 1 to %d members; only %q may follow the type",
 			setType, hashType, MaxFields, base64Suffix)
 	}
@@ -91,7 +96,7 @@ func parseDocument(contentType string, body []byte) (kind Kind, fields map[strin
 	}
 	d := json.NewDecoder(bytes.NewReader(body))
 	first, _ := d.Token()
-	ok = first == opening && utf8.Valid(body) && json.Valid(body)
+	ok = first == opening && strictjson.Check(body) == nil
 	next := func() []byte {
 		token, _ := d.Token() // The body has been validated.
 		text, isString := token.(string)

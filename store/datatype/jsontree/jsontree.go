@@ -5,14 +5,13 @@ package jsontree
 
 import (
 	"bytes"
-	"encoding/json"
-	"errors"
 	"fmt"
 	"iter"
 	"slices"
 	"strconv"
 	"strings"
-	"unicode/utf8"
+
+	"starling/store/strictjson"
 )
 
 // Kind is the kind of a JSON value.
@@ -43,12 +42,12 @@ const MaxValues = 100_000
 
 // Parse parses one JSON value whose arrays and objects are nested at most maxDepth levels deep. It
 // rejects invalid UTF-8, unpaired surrogates, duplicate names and more than [MaxValues] values. The
-// error for a duplicate name includes the JSON Pointer of that name. The result does not share
-// memory with text.
+// result does not share memory with text.
 func Parse(text []byte, maxDepth int) (Value, error) {
-	if !utf8.Valid(text) || !json.Valid(text) {
-		return Value{}, errors.New("the text is not valid JSON in UTF-8")
+	if err := strictjson.Check(text); err != nil {
+		return Value{}, fmt.Errorf("the text is not valid JSON: %w", err)
 	}
+
 	p := parser{rest: string(text), maxDepth: maxDepth}
 	return p.value(0)
 }
@@ -107,19 +106,7 @@ func Elements(text string) iter.Seq[string] {
 	}
 }
 
-// A duplicateError reports a name that appears twice in one object.
-type duplicateError struct {
-	name string
-	// parent is the JSON Pointer of the object. It is built while the error is returned through the
-	// enclosing containers, so that the parser does not have to track paths for valid input.
-	parent string
-}
-
-func (e *duplicateError) Error() string {
-	return fmt.Sprintf("the name %.64q appears twice in one object, at %.128q in the JSON text", e.name, ChildPointer(e.parent, e.name))
-}
-
-// A parser consumes text that is known to be valid JSON.
+// A parser consumes text that has passed [strictjson.Check].
 type parser struct {
 	rest     string
 	maxDepth int
@@ -168,12 +155,6 @@ func (p *parser) container(kind Kind, depth int) (v Value, err error) {
 		}
 		item, err := p.value(depth)
 		if err != nil {
-			if duplicate, ok := errors.AsType[*duplicateError](err); ok {
-				if kind == Array {
-					name = strconv.Itoa(len(v.Items))
-				}
-				duplicate.parent = ChildPointer("", name) + duplicate.parent
-			}
 			return v, err
 		}
 		item.Name = name
@@ -184,48 +165,24 @@ func (p *parser) container(kind Kind, depth int) (v Value, err error) {
 		return v, nil
 	}
 	slices.SortFunc(v.Items, func(a, b Value) int { return strings.Compare(a.Name, b.Name) })
-	for i := 1; i < len(v.Items); i++ {
-		if v.Items[i-1].Name == v.Items[i].Name {
-			return v, &duplicateError{name: v.Items[i].Name}
-		}
-	}
 	return v, nil
 }
 
 func (p *parser) string() (text string, err error) {
 	end, escaped := 1, false
 	for ; p.rest[end] != '"'; end++ {
-		if p.rest[end] != '\\' {
-			continue
-		}
-		// The decoder would turn every unpaired surrogate into the same replacement character.
-		switch unit := escapedUnit(p.rest[end:]); {
-		case 0xd800 <= unit && unit < 0xdc00 && escapedUnit(p.rest[end+6:])&0xfc00 == 0xdc00:
-			end += len(`\ud800\udc00`) - 1
-		case 0xd800 <= unit && unit < 0xe000:
-			return "", errors.New("a string contains half of a surrogate pair")
-		default:
+		if p.rest[end] == '\\' {
 			end++
+			escaped = true
 		}
-		escaped = true
 	}
 	quoted := p.rest[:end+1]
 	p.rest = p.rest[end+1:]
 	if !escaped {
 		return quoted[1:end], nil
 	}
-	err = json.Unmarshal([]byte(quoted), &text)
+	err = strictjson.Unmarshal([]byte(quoted), &text)
 	return text, err
-}
-
-// escapedUnit returns the UTF-16 code unit of the \u escape at the start of s. It returns 0 if s
-// does not start with such an escape.
-func escapedUnit(s string) uint64 {
-	if !strings.HasPrefix(s, `\u`) {
-		return 0
-	}
-	unit, _ := strconv.ParseUint(s[2:6], 16, 16) // Valid JSON has four hex digits here.
-	return unit
 }
 
 // Field returns the field of an object with the given name.

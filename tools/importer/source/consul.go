@@ -4,7 +4,6 @@ import (
 	"archive/tar"
 	"bufio"
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
@@ -12,6 +11,7 @@ import (
 	"strings"
 	"unicode/utf8"
 
+	"github.com/go-json-experiment/json/jsontext"
 	"github.com/hashicorp/go-msgpack/v2/codec"
 )
 
@@ -41,12 +41,12 @@ func (c Consul) Read(ctx context.Context, emit func(Record) error) error {
 		case c.SkipLeased:
 			return errors.New("an export does not record which keys are locked: use a file from consul snapshot save")
 		default:
-			return c.export(json.NewDecoder(r), emit)
+			return c.export(jsontext.NewDecoder(r), emit)
 		}
 	})
 }
 
-func (c Consul) export(d *json.Decoder, emit func(Record) error) error {
+func (c Consul) export(d *jsontext.Decoder, emit func(Record) error) error {
 	empty := true
 	err := eachElement(d, func(e consulEntry) error {
 		empty = false
@@ -56,11 +56,15 @@ func (c Consul) export(d *json.Decoder, emit func(Record) error) error {
 		}
 		return emit(r)
 	})
-	switch {
-	case err != nil:
+	if err != nil {
 		return err
-	case d.More():
+	}
+
+	switch _, err := d.ReadToken(); {
+	case err == nil, errors.As(err, new(*jsontext.SyntacticError)):
 		return errors.New("unexpected data after the export: import one export at a time")
+	case err != io.EOF:
+		return err
 	case empty:
 		return errors.New("the export is empty: check that the Consul token has read permission")
 	}
@@ -118,28 +122,4 @@ func (c Consul) record(e consulEntry) Record {
 		r.Note(Changed, "it is no longer locked", "")
 	}
 	return r
-}
-
-// eachElement decodes a JSON array, one element at a time.
-func eachElement[T any](d *json.Decoder, visit func(T) error) error {
-	if err := expect(d, '['); err != nil {
-		return err
-	}
-	for d.More() {
-		var element T
-		if err := d.Decode(&element); err != nil {
-			return fmt.Errorf("after byte %d: %w", d.InputOffset(), err)
-		}
-		if err := visit(element); err != nil {
-			return err
-		}
-	}
-	return expect(d, ']')
-}
-
-func expect(d *json.Decoder, want json.Delim) error {
-	if got, err := d.Token(); got != want {
-		return errors.Join(fmt.Errorf("expected JSON delimiter %q at byte %d: the file is truncated or in another format", want, d.InputOffset()), err)
-	}
-	return nil
 }

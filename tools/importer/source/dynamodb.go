@@ -5,7 +5,6 @@ import (
 	"cmp"
 	"context"
 	"crypto/md5"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
@@ -14,9 +13,15 @@ import (
 	"path"
 	"path/filepath"
 	"slices"
+	"strconv"
 	"strings"
 	"syscall"
 	"time"
+
+	"github.com/go-json-experiment/json"
+	"github.com/go-json-experiment/json/jsontext"
+
+	"starling/store/strictjson"
 )
 
 // DynamoDB reads a table in DynamoDB JSON: the directory of a full export to S3, one of its data
@@ -69,7 +74,7 @@ func (t DynamoDB) checkCount(items int) error {
 		return nil
 	}
 	var summary struct{ ItemCount int }
-	if err := cmp.Or(err, json.Unmarshal(text, &summary)); err != nil {
+	if err := cmp.Or(err, strictjson.Explain(json.Unmarshal(text, &summary, anyCase))); err != nil {
 		return fmt.Errorf("manifest-summary.json: %w", err)
 	}
 	if items != summary.ItemCount {
@@ -87,12 +92,15 @@ func (t DynamoDB) files(ctx context.Context) (files []string, _ error) {
 	if err != nil {
 		return nil, fmt.Errorf("%w: specify the directory AWSDynamoDB/EXPORT-ID", err)
 	}
-	for d := json.NewDecoder(bytes.NewReader(manifest)); d.More() || files == nil; {
+	for d := jsontext.NewDecoder(bytes.NewReader(manifest)); ; {
 		var entry struct {
 			DataFileS3Key string
 			MD5Checksum   []byte
 		}
-		if err := d.Decode(&entry); err != nil {
+		switch err := decodeNext(d, &entry); {
+		case err == io.EOF && files != nil:
+			return files, nil
+		case err != nil:
 			return nil, fmt.Errorf("manifest-files.json: %w", err)
 		}
 		if !strings.HasSuffix(entry.DataFileS3Key, ".json.gz") {
@@ -111,7 +119,6 @@ func (t DynamoDB) files(ctx context.Context) (files []string, _ error) {
 		}
 		files = append(files, file)
 	}
-	return files, nil
 }
 
 // eachItem reads a sequence of objects with one "Item" or many "Items".
@@ -123,13 +130,16 @@ func eachItem(ctx context.Context, f *io.SectionReader, visit func(item) error) 
 	if err != nil {
 		return err
 	}
-	d, continued := json.NewDecoder(r), false
-	for d.More() {
+	d, continued := jsontext.NewDecoder(r), false
+	for d.PeekKind() != jsontext.KindInvalid {
 		if continued, err = readPage(d, visit); err != nil {
 			return err
 		}
 	}
-	if _, err := d.Token(); err != io.EOF { // Decoder.More does not report errors
+	switch _, err := d.ReadToken(); { // PeekKind leaves its error to the next read.
+	case errors.As(err, new(*jsontext.SyntacticError)):
+		return fmt.Errorf("the file is damaged or in another format: %w", strictjson.Explain(err))
+	case err != io.EOF:
 		return err
 	}
 	if continued {
@@ -140,29 +150,43 @@ func eachItem(ctx context.Context, f *io.SectionReader, visit func(item) error) 
 
 // readPage decodes one page token by token, because the AWS CLI joins all pages of a scan into one
 // large page.
-func readPage(d *json.Decoder, visit func(item) error) (continued bool, err error) {
+func readPage(d *jsontext.Decoder, visit func(item) error) (continued bool, err error) {
+	if err := expect(d, '{'); err != nil {
+		return false, err
+	}
+
 	found := false
-	for err = expect(d, '{'); err == nil && d.More(); {
-		var name json.Token
-		switch name, err = d.Token(); {
-		case err != nil:
-		case name == "Items":
-			found, err = true, eachElement(d, visit)
-		case name == "Item":
+	for d.PeekKind() != '}' {
+		name, err := d.ReadToken()
+		if err != nil {
+			return false, strictjson.Explain(err)
+		}
+
+		switch name.String() {
+		case "Items":
+			found = true
+			err = eachElement(d, visit)
+		case "Item":
+			found = true
 			var it item
-			if found, err = true, d.Decode(&it); err == nil {
+			if err = decodeNext(d, &it); err == nil {
 				err = visit(it)
 			}
+		case "LastEvaluatedKey", "NextToken":
+			continued = continued || d.PeekKind() != 'n'
+			fallthrough
 		default:
-			var other any
-			err = d.Decode(&other)
-			continued = continued || other != nil && (name == "LastEvaluatedKey" || name == "NextToken")
+			err = strictjson.Explain(d.SkipValue())
+		}
+		if err != nil {
+			return false, err
 		}
 	}
-	if err == nil && !found {
-		err = errors.New(`an object has neither "Item" nor "Items": use a full (not incremental) export, or the output of a scan`)
+
+	if !found {
+		return false, errors.New(`an object has neither "Item" nor "Items": use a full (not incremental) export, or the output of a scan`)
 	}
-	return continued, cmp.Or(err, expect(d, '}'))
+	return continued, expect(d, '}')
 }
 
 type item map[string]attribute
@@ -171,13 +195,13 @@ type item map[string]attribute
 // because they can have up to 38 digits.
 type attribute struct {
 	S          *string
-	N          json.Number
+	N          number
 	B          []byte
 	BOOL, NULL *bool
 	M          item
 	L          []attribute
 	SS         []string
-	NS         []json.Number
+	NS         []number
 	BS         [][]byte
 }
 
@@ -202,7 +226,7 @@ func (t DynamoDB) record(it item) (Record, error) {
 		r.Key += part
 	}
 	r.Values = jsonValue(attribute{M: it}.toJSON(&r))
-	if seconds, err := it[t.TTLAttribute].N.Float64(); err == nil && seconds > 0 {
+	if seconds, err := strconv.ParseFloat(string(it[t.TTLAttribute].N), 64); err == nil && seconds > 0 {
 		// DynamoDB never expires an item whose time is more than five years ago.
 		if at := time.Unix(int64(min(seconds, 1<<40)), 0); at.After(time.Now().AddDate(-5, 0, 0)) {
 			r.Expires = at

@@ -233,7 +233,7 @@ func TestDynamoDB(t *testing.T) {
 	wantError(t, DynamoDB{Path: export, Key: []string{"ID"}}, `"ID"`)
 	for dump, text := range map[string]string{
 		`{"Items":[],"LastEvaluatedKey":{}}`: "incomplete", `{"Keys":{},"NewImage":{}}`: "incremental", `{"Items":[]`: "truncated",
-		`$ion_1_0 {Item:{}}`: "another format", `{"Items":[]}]`: "invalid character", `{"Item":{"id":{"N":"x"}}}`: "number", ``: "empty",
+		`$ion_1_0 {Item:{}}`: "another format", `{"Items":[]}]`: "at offset 12", `{"Item":{"id":{"N":"x"}}}`: "number", ``: "empty",
 	} {
 		wantError(t, DynamoDB{Path: temp(t, []byte(dump)), Key: key}, text)
 	}
