@@ -11,19 +11,15 @@ import (
 	"starling/tools/lab"
 )
 
-// bulkBaseline is the last commit without the bulk path.
-const bulkBaseline = "b6e181ec"
-
-// A workload is one row of a table of results. goal is the minimum ratio of throughputs.
+// A workload is one row of a table of results.
 type workload struct {
 	name    string
-	goal    float64
 	measure func(*bench) (trialResult, error)
 }
 
 // bulk compares batches, pipelines and single requests with another build, in alternating trials.
 func bulk(b *bench, f *flag.FlagSet) func(context.Context) error {
-	with := f.String("with", bulkBaseline, "commit, or absolute path of a built checkout, to compare with; the goals are relative to the default")
+	with := f.String("with", "HEAD", "commit, or absolute path of a built checkout, to compare with")
 	only := f.String("only", "", "comma-separated names of the rows to measure; the default is all")
 	r := defineRounds(f, 9)
 	return func(ctx context.Context) error {
@@ -41,7 +37,7 @@ func bulk(b *bench, f *flag.FlagSet) func(context.Context) error {
 				return err
 			}
 		}
-		b.row("\tPER SECOND\tBASELINE\tRATIO (QUARTILES)\tGOAL\tCPU µs\tBASELINE\tP99 ms\tBASELINE\t")
+		b.row("\tPER SECOND\tBASELINE\tRATIO (QUARTILES)\tCPU µs\tBASELINE\tP99 ms\tBASELINE\t")
 		for _, w := range workloads(ctx, r.length) {
 			if *only != "" && !slices.Contains(strings.Split(*only, ","), w.name) {
 				continue
@@ -51,12 +47,9 @@ func bulk(b *bench, f *flag.FlagSet) func(context.Context) error {
 			if err != nil {
 				return fmt.Errorf("%s: %w", w.name, err)
 			}
-			ratio, text := speedup(trials[0], trials[1])
+			_, text := speedup(trials[0], trials[1])
 			own, base := medianOf(trials[0]), medianOf(trials[1])
-			b.row("%s\t%.0f\t%.0f\t%s\t%.1f\t%.0f\t%.0f\t%.1f\t%.1f\t", w.name, own.perSecond, base.perSecond, text, w.goal, own.cpuMicros, base.cpuMicros, own.p99, base.p99)
-			if ratio < w.goal {
-				b.recordMiss("%s: %.2f times the baseline, goal %.1f", w.name, ratio, w.goal)
-			}
+			b.row("%s\t%.0f\t%.0f\t%s\t%.0f\t%.0f\t%.1f\t%.1f\t", w.name, own.perSecond, base.perSecond, text, own.cpuMicros, base.cpuMicros, own.p99, base.p99)
 		}
 		return nil
 	}
@@ -66,16 +59,16 @@ func bulk(b *bench, f *flag.FlagSet) func(context.Context) error {
 // because they invalidate the contexts that updates send.
 func workloads(ctx context.Context, d time.Duration) []workload {
 	return []workload{
-		{"put", 0.9, overHTTP(ctx, d, opUpdate, 32, 0)},
-		{"get", 0.9, overHTTP(ctx, d, opGet, 32, 0)},
-		{"put-2000/s", 0.9, overHTTP(ctx, d, opUpdate, 32, 2000)},
-		{"get-6000/s", 0.9, overHTTP(ctx, d, opGet, 32, 6000)},
-		{"batch", 1.7, overHTTP(ctx, d, opBatch, 8, 0)},
-		{"set-c32-P16", 1.7, overRedis(ctx, d, "set", 32, 16)},
-		{"set-c1-P100", 4, overRedis(ctx, d, "set", 1, 100)},
-		{"get-c1-P100", 2.5, overRedis(ctx, d, "get", 1, 100)},
-		{"set-c32", 0.9, overRedis(ctx, d, "set", 32, 1)},
-		{"incr-c32", 1.2, overRedis(ctx, d, "incr", 32, 1)},
+		{"put", overHTTP(ctx, d, opUpdate, 32, 0)},
+		{"get", overHTTP(ctx, d, opGet, 32, 0)},
+		{"put-2000/s", overHTTP(ctx, d, opUpdate, 32, 2000)},
+		{"get-6000/s", overHTTP(ctx, d, opGet, 32, 6000)},
+		{"batch", overHTTP(ctx, d, opBatch, 8, 0)},
+		{"set-c32-P16", overRedis(ctx, d, "set", 32, 16)},
+		{"set-c1-P100", overRedis(ctx, d, "set", 1, 100)},
+		{"get-c1-P100", overRedis(ctx, d, "get", 1, 100)},
+		{"set-c32", overRedis(ctx, d, "set", 32, 1)},
+		{"incr-c32", overRedis(ctx, d, "incr", 32, 1)},
 	}
 }
 

@@ -5,10 +5,12 @@ import (
 	"errors"
 	"flag"
 	"fmt"
+	"math"
 	"os"
 	"path/filepath"
 	"slices"
 	"strings"
+	"syscall"
 
 	"starling/tools/lab"
 )
@@ -26,7 +28,7 @@ type overviewResult struct {
 	trialResult         // the medians of the trials
 	throughput  string  // the median and quartiles of perSecond
 	memoryMiB   float64 // mean resident memory of a node after the last trial
-	diskKiB     float64 // written by all nodes for each operation
+	diskKiB     float64 // written to the device for each operation, or NaN if unknown
 }
 
 // overview runs the workloads for the table and the chart at the top of docs/design/performance.md.
@@ -75,23 +77,44 @@ func overview(b *bench, f *flag.FlagSet) func(context.Context) error {
 
 func measureOverviewRow(ctx context.Context, r *rounds, w workload, clusters []*bench) (row overviewRow, err error) {
 	lab.Logf("measuring: %s", w.name)
-	// Disk writes are counted across all trials, because flushes and compactions outlast a trial.
-	var before [2]float64
-	for i, c := range clusters {
-		if before[i], err = c.bytesWritten(); err != nil {
-			return row, err
-		}
-	}
-	trials, err := alternate(r, len(clusters), func(i int) (trialResult, error) { return w.measure(clusters[i]) })
+	disk, err := findBlockDevice(clusters[0].Dir(1))
 	if err != nil {
 		return row, err
 	}
+
+	// The clusters share the device, so the writes of one trial must end before the next begins.
+	settle := func(c *bench) (float64, error) {
+		if err := c.awaitCompactions(ctx); err != nil {
+			return 0, err
+		}
+		syscall.Sync()
+		return disk.bytesWritten()
+	}
+	before, err := settle(clusters[0])
+	if err != nil {
+		return row, err
+	}
+
+	var written [2]float64
+	trials, err := alternate(r, len(clusters), func(i int) (trialResult, error) {
+		trial, err := w.measure(clusters[i])
+		if err != nil {
+			return trial, err
+		}
+
+		after, err := settle(clusters[i])
+		written[i] += after - before
+		before = after
+		return trial, err
+	})
+	if err != nil {
+		return row, err
+	}
+
 	row.name = w.name
 	for i, c := range clusters {
-		metrics, readErr := c.read(ctx, 0)
-		waitErr := c.awaitCompactions(ctx)
-		after, err := c.bytesWritten()
-		if err = errors.Join(readErr, waitErr, err); err != nil {
+		metrics, err := c.read(ctx, 0)
+		if err != nil {
 			return row, err
 		}
 		var rates []float64
@@ -102,7 +125,7 @@ func measureOverviewRow(ctx context.Context, r *rounds, w workload, clusters []*
 		row.results[i] = overviewResult{
 			trialResult: medianOf(trials[i]), throughput: formatQuartiles(rates, 0),
 			memoryMiB: metrics.sum("process_resident_memory_bytes") / float64(len(metrics)) / (1 << 20),
-			diskKiB:   (after - before[i]) / count / (1 << 10),
+			diskKiB:   written[i] / count / (1 << 10),
 		}
 	}
 	return row, nil
@@ -123,21 +146,12 @@ func (b *bench) usesUring() bool {
 	})
 }
 
-// bytesWritten returns the bytes that all nodes have written to disk, as counted by the kernel.
-func (b *bench) bytesWritten() (sum float64, err error) {
-	for i := range b.Endpoints {
-		text, err := os.ReadFile(b.procDir(i+1) + "/io")
-		if err != nil {
-			return 0, err
-		}
-		var n float64
-		_, value, _ := strings.Cut(string(text), "\nwrite_bytes:")
-		if _, err := fmt.Sscan(value, &n); err != nil {
-			return 0, fmt.Errorf("parse write_bytes of node %d: %w", i+1, err)
-		}
-		sum += n
+// formatFigure formats a measurement, which is NaN if it could not be taken.
+func formatFigure(value float64, decimals int) string {
+	if math.IsNaN(value) {
+		return "unknown"
 	}
-	return sum, nil
+	return fmt.Sprintf("%.*f", decimals, value)
 }
 
 // writeOverview replaces the generated table of a Markdown page, and saves the chart under the page's
@@ -163,7 +177,8 @@ func overviewTable(rows []overviewRow) string {
 	t.WriteString("| workload | log | operations/s (quartiles) | median ms | p99 ms | memory per node, MiB | disk writes per operation, KiB |\n|---|---|---|---|---|---|---|\n")
 	for _, row := range rows {
 		for i, r := range row.results {
-			fmt.Fprintf(&t, "| %s | %s | %s | %.1f | %.1f | %.0f | %.1f |\n", row.name, overviewVariants[i], r.throughput, r.p50, r.p99, r.memoryMiB, r.diskKiB)
+			fmt.Fprintf(&t, "| %s | %s | %s | %.1f | %.1f | %.0f | %s |\n",
+				row.name, overviewVariants[i], r.throughput, r.p50, r.p99, r.memoryMiB, formatFigure(r.diskKiB, 1))
 		}
 	}
 	return t.String()
@@ -207,7 +222,11 @@ func overviewChart(rows []overviewRow) string {
 		for i, row := range rows {
 			for v, r := range row.results {
 				value := panel.value(r)
-				bar(x, top+i*rowHeight+v*barHeight, max(int(barWidth*value/largest), 1), v, fmt.Sprintf("%.*f", panel.decimals, value))
+				width := 0
+				if !math.IsNaN(value) {
+					width = max(int(barWidth*value/largest), 1)
+				}
+				bar(x, top+i*rowHeight+v*barHeight, width, v, formatFigure(value, panel.decimals))
 			}
 		}
 	}
