@@ -149,9 +149,6 @@ func TestReferences(t *testing.T) {
 			continue
 		}
 		refer(page, to)
-		if library := path.Dir(to); library != "." {
-			refer(to, library+"/LICENSE.txt")
-		}
 	}
 	for name, f := range files {
 		if path.Ext(name) != ".js" {
@@ -167,14 +164,22 @@ func TestReferences(t *testing.T) {
 		}
 	}
 	for name := range files {
+		if library := path.Dir(name); library != "." {
+			refer(name, library+"/LICENSE.txt")
+		}
+	}
+	for name := range files {
 		if !seen[name] {
 			t.Errorf("nothing refers to %s", name)
 		}
 	}
 }
 
-// allowedURL is what nobody fetches: the name of a namespace, and uPlot's opening comment.
-var allowedURL = regexp.MustCompile(`http://www\.w3\.org/2000/svg|^/\*! https://github\.com/leeoniya/uPlot `)
+// allowedURL matches text that only looks like something to fetch: the name of a namespace, the
+// home pages in the libraries' notices and licenses, and the method url of marked's tokenizer.
+var allowedURL = regexp.MustCompile(`http://www\.w3\.org/2000/svg` +
+	`|https://github\.com/(leeoniya/uPlot |markedjs/|chjj/)|http://daringfireball\.net/` +
+	`|(\}|tokenizer\.)url\(`)
 
 // forbidden is what would break the policy or the rule that data is never
 // markup.

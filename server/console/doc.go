@@ -6,8 +6,8 @@
 // The console also serves the pages of package docs under /console/docs/, and renders them in the
 // browser.
 //
-// The directory assets/uplot-VERSION contains two unmodified files from the npm package uplot, and
-// their MIT licence.
+// The directories assets/uplot-VERSION and assets/marked-VERSION contain unmodified files from the
+// npm packages of those names, and their licenses.
 //
 // # Guarantees
 //

@@ -23,6 +23,7 @@ func TestConsole(t *testing.T) {
 	part("unanswered", testConsoleWithoutResponses)
 	part("empty-pages", testConsoleSkipsEmptyPages)
 	part("runbooks", testConsoleOpensRunbooks)
+	part("markdown", testConsoleRendersMarkdown)
 	part("sign-in", testConsoleSignIn)
 	part("cluster", testConsoleOverview)
 }

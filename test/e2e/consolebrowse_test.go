@@ -120,8 +120,31 @@ func testConsoleOpensRunbooks(b *browser) {
 	b.inspect("how-to")
 	b.eval(`location.hash = '#/docs/../../v1/buckets/b/keys/k.md'`, nil)
 	b.waitFor("that only documentation is shown", text("#docs", "no such page"))
+	b.wantNoConsoleErrors()
+}
 
-	// Every embedded page must use only the Markdown that the console can render.
+func testConsoleRendersMarkdown(b *browser) {
+	newUnhealthyNode().open(b, "")
+	for source, want := range map[string]string{
+		"> a *b*":                 "<blockquote><p>a <em>b</em></p></blockquote>",
+		"3. a\n   - `<b>`":        `<ol start="3"><li>a<ul><li><code>&lt;b&gt;</code></li></ul></li></ol>`,
+		"# A `b`":                 `<h2 data-anchor="a-b">A <code>b</code></h2>`,
+		"<script>f()</script>":    "&lt;script&gt;f()&lt;/script&gt;",
+		"a <img src=x><!-- b -->": "<p>a &lt;img src=x&gt;</p>",
+		"[a](unresolved) \\* & b": "<p><span>a</span> * &amp; b</p>",
+	} {
+		var got string
+		b.eval(fmt.Sprintf(`(async () => {
+			const { h } = await import('./console/dom.js');
+			const { renderMarkdown } = await import('./console/markdown.js');
+			return h('div', null, renderMarkdown(%q, () => null)).innerHTML;
+		})()`, source), &got)
+		if got != want {
+			b.t.Errorf("%q is rendered as %s, want %s", source, got, want)
+		}
+	}
+
+	// No embedded page may show raw markup outside its code.
 	noError(b.t, fs.WalkDir(docs.Pages, ".", func(page string, d fs.DirEntry, err error) error {
 		if err != nil || d.IsDir() {
 			return err
@@ -131,8 +154,11 @@ func testConsoleOpensRunbooks(b *browser) {
 			const root = document.createElement('div');
 			await (await import('./console/docs.js')).show(root, [%q], {});
 			if (!root.querySelector('h2')) return root.textContent;
-			root.querySelectorAll('pre, code').forEach((e) => e.remove());
-			return /.{0,40}(\x60|\*\*|\]\(|\|-|## |<!--).{0,40}/.exec(root.textContent)?.[0] ?? '';
+			root.querySelectorAll('pre, code').forEach((e) => e.replaceWith('code'));
+			root.querySelectorAll('p, li').forEach((e) => e.prepend('\n'));
+			const markup = /\x60|\*[*\w]|\w\*|\]\(|\|-|## |<[!\/a-z]|&#?\w+;|\\[^\w\s]|^ *[->|] /m;
+			const at = root.textContent.search(markup);
+			return at < 0 ? '' : root.textContent.slice(Math.max(at - 40, 0), at + 40);
 		})()`, page), &leftover)
 		if leftover != "" {
 			b.t.Errorf("the console does not render this part of %s: %s", page, leftover)

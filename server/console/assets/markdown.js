@@ -1,67 +1,67 @@
-// A renderer for the subset of Markdown that Starling's documentation uses. It builds elements
-// directly, because the page's Content-Security-Policy forbids parsing strings as HTML.
+// Renders Markdown from the tokens of marked's lexer. The elements are built directly, because the
+// page's Content-Security-Policy forbids parsing strings as HTML.
 
 import { h } from './dom.js';
+import { Lexer } from './marked-18.2.1/marked.esm.js';
 
 // renderMarkdown returns the elements of a page. resolveLink maps the target of a link to a URL, or
 // to null if the link should be plain text. Headings have their anchor in data-anchor.
 export function renderMarkdown(text, resolveLink) {
-  const inline = (source) => renderInline(source, resolveLink);
-  const nested = (source) => renderMarkdown(source, resolveLink);
-  // The first rule that matches the start of the remaining text consumes one block.
-  const rules = [
-    [/^( *\n|<!--[^]*?-->|!\[.*\)\n)/, () => null], // Images are not embedded in the binary.
-    [/^```.*\n([^]*?)\n```\n/, (m) => renderCode(m[1])],
-    [/^( {4}.*\n+)+/, (m) => renderCode(m[0].replace(/^ {4}/gm, '').trimEnd())],
-    [/^(#{1,5}) (.*)\n/, (m) => h(`h${m[1].length + 1}`, { 'data-anchor': toAnchor(m[2]) }, inline(m[2]))],
-    [/^(\|.*\n){2,}/, (m) => renderTable(m[0], inline)],
-    [/^(- .*\n(\n* +.*\n)*\n*)+/, (m) => h('ul', null, renderItems(m[0], nested))],
-    [/^(\d+\. .*\n(\n* +.*\n)*\n*)+/, (m) => h('ol', { start: parseInt(m[0], 10) }, renderItems(m[0], nested))],
-    [/^[^\n]*\n((?!```|#+ |- |1\. |\||<!--).+\n)*/, (m) => h('p', null, inline(m[0].trim()))],
-  ];
-  const blocks = [];
-  for (let rest = `${text.replaceAll('\r', '')}\n`; rest;) {
-    const [pattern, render] = rules.find(([p]) => p.test(rest));
-    const match = pattern.exec(rest);
-    blocks.push(render(match));
-    rest = rest.slice(match[0].length);
+  const render = (tokens) => tokens.map((token) => renderToken(token, render, resolveLink));
+  return render(Lexer.lex(text));
+}
+
+function renderToken(token, render, resolveLink) {
+  switch (token.type) {
+    case 'text':
+    case 'escape':
+      return token.tokens ? render(token.tokens) : token.text;
+    case 'paragraph':
+      return h('p', null, render(token.tokens));
+    case 'blockquote':
+    case 'strong':
+    case 'em':
+    case 'del':
+      return h(token.type, null, render(token.tokens));
+    case 'br':
+    case 'hr':
+      return h(token.type);
+    case 'codespan':
+      return h('code', null, token.text);
+    case 'code':
+      return h('pre', { tabindex: 0 }, token.text);
+    case 'heading':
+      return renderHeading(token, render);
+    case 'list':
+      return h(token.ordered ? 'ol' : 'ul', { start: token.ordered && token.start }, render(token.items));
+    case 'list_item':
+      return h('li', null, render(token.tokens));
+    case 'table':
+      return renderTable(token, render);
+    case 'link': {
+      const href = resolveLink(token.href);
+      return h(href ? 'a' : 'span', { href }, render(token.tokens));
+    }
+    case 'html': // Comments are hidden, and all other HTML is shown as text.
+      return token.raw.replace(/<!--[^]*?-->/g, '');
+    case 'image': // Images are not embedded in the binary.
+    case 'space':
+    case 'def':
+      return null;
+    default:
+      return token.raw;
   }
-  return blocks;
 }
 
-function toAnchor(heading) {
-  return heading.toLowerCase().replace(/[^\p{L}\p{N} _-]/gu, '').replaceAll(' ', '-');
+// renderHeading lowers a heading by one level, because the console has its own h1.
+function renderHeading({ depth, tokens }, render) {
+  const heading = h(`h${Math.min(depth + 1, 6)}`, null, render(tokens));
+  heading.dataset.anchor = heading.textContent.toLowerCase().replace(/[^\p{L}\p{N} _-]/gu, '').replaceAll(' ', '-');
+  return heading;
 }
 
-function renderCode(text) {
-  return h('pre', { tabindex: 0 }, text);
-}
-
-function renderItems(list, nested) {
-  return list.split(/^(?=\S)/m).map((item) => {
-    const indent = item.indexOf(' ') + 1;
-    return h('li', null, nested(item.slice(indent).replace(new RegExp(`^ {1,${indent}}`, 'gm'), '')));
-  });
-}
-
-function renderTable(text, inline) {
-  const [head, , ...body] = text.trim().split('\n').map((line) => line.split(/(?<!\\)\|/).slice(1, -1));
-  const row = (cells, tag) => h('tr', null, cells.map((cell) => h(tag, null, inline(cell.trim().replaceAll('\\|', '|')))));
+function renderTable({ header, rows }, render) {
+  const row = (cells, tag) => h('tr', null, cells.map((cell) => h(tag, null, render(cell.tokens))));
   return h('div', { class: 'scrolls', tabindex: 0 },
-    h('table', null, h('thead', null, row(head, 'th')), h('tbody', null, body.map((cells) => row(cells, 'td')))));
-}
-
-const spanPattern = /`(?<code>[^`]+)`|\[(?<label>[^\]]+)\]\((?<target>[^)\s]+)\)|\*\*(?<strong>[^]+?)\*\*|(?<![\w-])\*(?<emphasis>[^\s*][^*]*)\*/g;
-
-function renderInline(text, resolveLink) {
-  const parts = [];
-  let end = 0;
-  for (const match of text.matchAll(spanPattern)) {
-    const { code, label, target, strong, emphasis } = match.groups;
-    const href = target && resolveLink(target);
-    const tag = code ? 'code' : strong ? 'strong' : emphasis ? 'em' : href ? 'a' : 'span';
-    parts.push(text.slice(end, match.index), h(tag, { href }, code ?? renderInline(label ?? strong ?? emphasis, resolveLink)));
-    end = match.index + match[0].length;
-  }
-  return [...parts, text.slice(end)];
+    h('table', null, h('thead', null, row(header, 'th')), h('tbody', null, rows.map((cells) => row(cells, 'td')))));
 }
