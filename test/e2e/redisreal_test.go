@@ -27,11 +27,11 @@ import (
 
 var redisSource = flag.String("redis-source", "", "`directory` with the source of Redis 7.0, whose tests are run")
 
-// redisPage is docs/how-to/redis.md, from which these tests take what it promises.
+// redisPage returns docs/how-to/redis.md as a single line, so that tests can search it for phrases.
 func redisPage(t *testing.T) string {
 	page, err := os.ReadFile(filepath.Join(root, "docs", "how-to", "redis.md"))
 	noError(t, err)
-	return string(page)
+	return strings.Join(strings.Fields(string(page)), " ")
 }
 
 // suiteShim answers, in the suite's own client, the commands with which it tunes Redis's

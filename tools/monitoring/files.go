@@ -34,8 +34,12 @@ const generatedNotice = "Rendered by \"make monitoring\" from tools/monitoring: 
 func runbookIndex() []byte {
 	var b bytes.Buffer
 	fmt.Fprintf(&b, "<!-- %s -->\n# What to do when an alert fires\n\n", generatedNotice)
-	b.WriteString("A critical alert means that clients are affected or that data may be lost, and should page the on-call engineer. A warning can wait for\nworking hours. " +
-		"When several fire at once, start with the first finding of `starling doctor`.\n\n| alert | severity | what it says |\n|---|---|---|\n")
+	b.WriteString(
+		"A critical alert means that clients are affected or that data may be lost, and should page the\n" +
+			"on-call engineer. A warning can wait for working hours. When several fire at once, start with the\n" +
+			"first finding of `starling doctor`.\n\n" +
+			"| alert | severity | what it says |\n" +
+			"|---|---|---|\n")
 	for _, a := range Alerts() {
 		fmt.Fprintf(&b, "| [%s](%s.md) | %s | %s |\n", a.Name, a.Name, a.Severity, withoutLabels(a.Summary))
 	}
@@ -52,21 +56,24 @@ func reference() []byte {
 	used := usage()
 	var b bytes.Buffer
 	fmt.Fprintf(&b, "<!-- %s -->\n# Metrics\n\n", generatedNotice)
-	b.WriteString(`Every node serves these at ` + "`GET /metrics`" + `, in the Prometheus text format or as OpenMetrics, whichever the scraper asks
-for. Names of keys and buckets are never labels. Histograms have classic buckets, and native ones for scrapers that ask
-for them; ` + "`starling_store_wal_fsync_seconds`" + ` has only classic buckets. The duration of a request that carries a W3C
-` + "`traceparent`" + ` header has the trace as its exemplar, if the scraper uses OpenMetrics.
+	b.WriteString(`Every node serves these at ` + "`GET /metrics`" + `, in the Prometheus text format or as OpenMetrics,
+whichever the scraper asks for. Names of keys and buckets are never labels. Histograms have classic
+buckets, and native ones for scrapers that ask for them; ` + "`starling_store_wal_fsync_seconds`" + ` has only
+classic buckets. The duration of a request that carries a W3C ` + "`traceparent`" + ` header has the trace as
+its exemplar, if the scraper uses OpenMetrics.
 
-With ` + "`scrape_native_histograms: true`" + ` (Prometheus 3; in Prometheus 2 the feature flag ` + "`native-histograms`" + `) Prometheus stores
-each histogram as one native series and drops its classic ones: queries of the series that end in _bucket, _sum and _count
-then silently return nothing. The shipped rules and panels work either way. In your own queries, select both kinds as they do, or set
+With ` + "`scrape_native_histograms: true`" + ` (Prometheus 3; in Prometheus 2 the feature flag
+` + "`native-histograms`" + `) Prometheus stores each histogram as one native series and drops its classic
+ones: queries of the series that end in _bucket, _sum and _count then silently return nothing. The
+shipped rules and panels work either way. In your own queries, select both kinds as they do, or set
 ` + "`always_scrape_classic_histograms: true`" + `.
 
-Failure counters are exposed at 0 before their first increment, so that a short outage has a rate. A peer's series are deleted
-when it is removed.
+Failure counters are exposed at 0 before their first increment, so that a short outage has a rate. A
+peer's series are deleted when it is removed.
 
-The names, labels and help texts are part of the interface. [deploy/monitoring](../../deploy/monitoring/README.md) has rules, alerts and
-dashboards that use them; the last column says which.
+The names, labels and help texts are part of the interface.
+[deploy/monitoring](../../deploy/monitoring/README.md) has rules, alerts and dashboards that use
+them; the last column says which.
 
 | name | type | unit | labels | what it is | used by |
 |---|---|---|---|---|---|
@@ -74,7 +81,11 @@ dashboards that use them; the last column says which.
 	for _, m := range catalogue.All() {
 		fmt.Fprintf(&b, "| `%s` | %s | %s | %s | %s | %s |\n", m.Name, m.Type, m.Unit(), code(m.Labels), strings.ReplaceAll(m.Help, "|", "\\|"), strings.Join(used[m.Name], ", "))
 	}
-	b.WriteString("\n## The process\n\nNodes also expose Go runtime metrics (`go_`) and, where the system supports them, process metrics (`process_`). The rules and dashboards use these:\n\n| name | type | what it is | used by |\n|---|---|---|---|\n")
+	b.WriteString("\n## The process\n\n" +
+		"Nodes also expose Go runtime metrics (`go_`) and, where the system supports them, process metrics\n" +
+		"(`process_`). The rules and dashboards use these:\n\n" +
+		"| name | type | what it is | used by |\n" +
+		"|---|---|---|---|\n")
 	for _, m := range catalogue.Runtime() {
 		fmt.Fprintf(&b, "| `%s` | %s | %s | %s |\n", m.Name, m.Type, m.Help, strings.Join(used[m.Name], ", "))
 	}

@@ -9,6 +9,7 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
+	"regexp"
 	"slices"
 	"strings"
 	"testing"
@@ -103,7 +104,8 @@ func checkRunbook(a Alert, text string, titles []string) (wrong []string, panels
 		"\n## What it means\n\n", "\n## What to do\n\n1. ", "\n2. ",
 		"\n## The rule\n\n```promql\n" + a.Expr + "\n```\n",
 	} {
-		if !strings.Contains(text, part) {
+		// A line may be wrapped at any space.
+		if !regexp.MustCompile(strings.ReplaceAll(regexp.QuoteMeta(part), " ", `\s`)).MatchString(text) {
 			wrong = append(wrong, "is stale. It must have:\n"+part)
 		}
 	}
@@ -128,6 +130,7 @@ func TestCheckRunbook(t *testing.T) {
 		"## What to do\n\n1. Look at *Hints\n   kept*.\n2. Start it.\n\n## The rule\n\n```promql\nup == 0\n```\n"
 	for _, tt := range []struct{ old, new, want string }{
 		{"", "", ""},
+		{"it fires", "it\nfires", ""},
 		{"warning", "critical", "Severity: **warning**"},
 		{"up == 0", "up == 1", "up == 0"},
 		{"kept", "lost", `a panel "Hints lost"`},

@@ -3,7 +3,9 @@ package tour
 import (
 	"context"
 	"fmt"
+	"regexp"
 	"strings"
+	"unicode/utf8"
 
 	"starling/tools/lab/demo"
 )
@@ -23,9 +25,9 @@ func (l Lesson) Record(ctx context.Context, d *demo.Demo, screenshot func(name s
 	for _, s := range steps {
 		switch {
 		case s.question != "":
-			fmt.Fprintf(&page, "> **Guess first.** %s\n>\n", s.question)
+			page.WriteString(wrapMarkdown("**Guess first.** "+s.question, "> ", "> ") + ">\n")
 			for i, choice := range s.choices {
-				fmt.Fprintf(&page, "> - (%s) %s\n", letter(i), choice)
+				page.WriteString(wrapMarkdown("("+letter(i)+") "+choice, "> - ", ">   "))
 			}
 			page.WriteString("\n")
 			response = fmt.Sprintf("The answer is (%s). ", letter(s.correct))
@@ -41,27 +43,64 @@ func (l Lesson) Record(ctx context.Context, d *demo.Demo, screenshot func(name s
 				fmt.Fprintf(&page, "![%s](tour/%s.png)\n\n", s.picture, name)
 			}
 		default:
-			page.WriteString(response + s.prose + "\n\n")
+			page.WriteString(wrapMarkdown(response+s.prose, "", "") + "\n")
 			response = ""
 		}
 	}
 	return strings.ReplaceAll(page.String(), "```\n\n```text\n", "\n"), nil
 }
 
+// pageColumns is the width of the prose in docs/tour.md.
+const pageColumns = 100
+
+var (
+	// markdownWord matches a word. A code span or a link counts as part of one word.
+	markdownWord = regexp.MustCompile("(`[^`]+`" + `|\[[^\]]*\]\([^ )]*\)|[^ ])+`)
+	// blockMarker matches a word that would begin a new block at the start of a line.
+	blockMarker = regexp.MustCompile(`^([-+*=_]+|#+|\d+[.)])$|^[>|<]`)
+)
+
+// wrapMarkdown wraps a paragraph. Its first line starts with prefix, and the others with indent.
+func wrapMarkdown(text, prefix, indent string) string {
+	var words []string
+	for i, w := range markdownWord.FindAllString(strings.ReplaceAll(text, "\n", " "), -1) {
+		if i > 0 && blockMarker.MatchString(w) {
+			words[len(words)-1] += " " + w
+		} else {
+			words = append(words, w)
+		}
+	}
+
+	var lines []string
+	for i, w := range words {
+		switch last := len(lines) - 1; {
+		case i == 0:
+			lines = append(lines, prefix+w)
+		case utf8.RuneCountInString(lines[last]+" "+w) > pageColumns:
+			lines = append(lines, indent+w)
+		default:
+			lines[last] += " " + w
+		}
+	}
+	return strings.Join(lines, "\n") + "\n"
+}
+
 // Preface returns the text of docs/tour.md that precedes the first lesson.
 func Preface() string {
 	text := `# An evening's tour
 
-Quorums, version vectors and the CAP theorem are much easier to understand once you have watched them happen. Each of these
-lessons takes about five minutes: it starts a small cluster, breaks something, and looks at what the nodes do about it.
-You need to know what a key and a value are, and nothing more.
+Quorums, version vectors and the CAP theorem are much easier to understand once you have watched
+them happen. Each of these lessons takes about five minutes: it starts a small cluster, breaks
+something, and looks at what the nodes do about it. You need to know what a key and a value are, and
+nothing more.
 
 You can read them here, but they are better at the keyboard, where you get to break things yourself:
 
     make build
     bin/starling lab tour
 
-The outputs and pictures below come from a real run, recorded by ` + "`make record NAME=tour`" + ` from [the lessons' source](../tools/lab/tour/lessons).
+The outputs and pictures below come from a real run, recorded by ` + "`make record NAME=tour`" + ` from
+[the lessons' source](../tools/lab/tour/lessons).
 
 `
 	anchor := strings.NewReplacer(" ", "-", ",", "", "?", "", ":", "")

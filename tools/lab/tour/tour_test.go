@@ -48,11 +48,29 @@ func TestThePageIsUpToDate(t *testing.T) {
 			texts = slices.Concat(texts, strings.Split(s.prose+s.question+s.command, "{key}"), s.choices, []string{s.picture})
 		}
 	}
-	rest := string(page)
+
+	unwrap := func(text string) string {
+		return strings.Join(strings.Fields(strings.ReplaceAll(text, "\n>", "\n")), " ")
+	}
+	rest := unwrap(string(page))
 	for _, text := range texts {
 		var found bool
-		if _, rest, found = strings.Cut(rest, text); !found {
+		if _, rest, found = strings.Cut(rest, unwrap(text)); !found {
 			t.Fatalf("docs/tour.md lacks %q: run make record NAME=tour", text)
+		}
+	}
+}
+
+func TestWrapMarkdown(t *testing.T) {
+	start := strings.Repeat("é", pageColumns-len("- ")-len(" a b"))
+	for end, want := range map[string]string{
+		"\na b c":   " a b\n  c\n",
+		" `a b`":    "\n  `a b`\n",
+		" [a b](c)": "\n  [a b](c)\n",
+		" a b 1. c": " a\n  b 1. c\n",
+	} {
+		if got := wrapMarkdown(start+end, "- ", "  "); got != "- "+start+want {
+			t.Errorf("%q: got %q, want the ending %q", end, got, want)
 		}
 	}
 }
