@@ -476,8 +476,7 @@ func isDiskFull(err error) bool {
 const engineFormat = pebble.FormatTableFormatV6
 
 // blockBytes is the size of the data blocks and index blocks of sstables. A get that misses the cache
-// reads and decompresses a whole block of each kind. "Reading cold data" in docs/design/performance.md
-// compares the sizes.
+// reads and decompresses a whole block of each kind. See docs/design/storage.md.
 const blockBytes = 4 << 10
 
 // engineOptions returns the options for opening Pebble. The caller must unreference the cache once
