@@ -155,6 +155,7 @@ lint: export GOGC := 400
 lint: ## run gofmt, go vet, staticcheck and shellcheck everywhere
 	@unformatted=$$(find . \( -name node_modules -o -name '.?*' \) -prune -o -name '*.go' -exec gofmt -l {} +); \
 	if [ -n "$$unformatted" ]; then echo "gofmt -w these:"; echo "$$unformatted"; exit 1; fi
+	$(GO) test -count=1 -run '^TestWidth' ./test/lint
 	@for module in . $(SUBMODULES); do \
 		echo "go vet and staticcheck in $$module"; \
 		(cd $$module && $(GO) vet -tags $(TAGS) ./... && $(GO) run $(STATICCHECK) -tags $(TAGS) ./...) || exit 1; \

@@ -7,6 +7,7 @@
 //  5. Links in the documentation lead somewhere, and the functions, metrics and make targets that
 //     it names exist.
 //  6. The Makefile covers every module and build tag, and no test is skipped unnoticed.
+//  7. Go code fits in 120 columns, and comments and Markdown prose fit in 100.
 //
 // A new package needs no change here, unless it is pure.
 package lint

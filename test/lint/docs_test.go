@@ -25,22 +25,29 @@ var (
 	target   = regexp.MustCompile(`(?m)^([a-z0-9.-]+):`)
 )
 
-// pages are the documents at the top and in docs, paths below the root.
+// isIgnoredDir reports whether a directory holds the output of a build, a tool or a running node.
+func isIgnoredDir(name string) bool {
+	isHidden := strings.HasPrefix(name, ".") && name != "." && name != ".ci"
+	return isHidden || slices.Contains([]string{"bin", "dist", "starling-data", "node_modules"}, name)
+}
+
+// pages returns the paths of all Markdown files, relative to the root.
 func pages(t *testing.T) []string {
 	t.Helper()
 	var out []string
-	for _, pattern := range []string{"*.md", "docs/*.md", "findings/*.md", "docs/*/*.md", "deploy/*/*.md"} {
-		found, err := filepath.Glob(filepath.Join(root, pattern))
-		if err != nil {
-			t.Fatal(err)
+	err := fs.WalkDir(os.DirFS(root), ".", func(name string, d fs.DirEntry, err error) error {
+		switch {
+		case err != nil:
+			return err
+		case d.IsDir() && isIgnoredDir(d.Name()):
+			return fs.SkipDir
+		case strings.HasSuffix(name, ".md"):
+			out = append(out, name)
 		}
-		for _, p := range found {
-			rel, err := filepath.Rel(root, p)
-			if err != nil {
-				t.Fatal(err)
-			}
-			out = append(out, filepath.ToSlash(rel))
-		}
+		return nil
+	})
+	if err != nil {
+		t.Fatal(err)
 	}
 	return out
 }
@@ -198,8 +205,7 @@ func TestMentionedPagesExist(t *testing.T) {
 			return err
 		}
 		if d.IsDir() {
-			generated := slices.Contains([]string{"bin", "dist", "starling-data", "node_modules"}, d.Name())
-			if generated || d.Name() == "testdata" || name != "." && name != ".ci" && strings.HasPrefix(d.Name(), ".") {
+			if isIgnoredDir(d.Name()) || d.Name() == "testdata" {
 				return fs.SkipDir
 			}
 			return nil
@@ -220,6 +226,26 @@ func TestMentionedPagesExist(t *testing.T) {
 	}
 	if mentions == 0 {
 		t.Error("found no mention of any page")
+	}
+}
+
+func TestPerformancePageIsShort(t *testing.T) {
+	const page, limit = "docs/design/performance.md", 1500
+	if n := len(strings.Fields(read(t, page))); n > limit {
+		t.Errorf("%s has %d words, want at most %d: move details to the page of their feature", page, n, limit)
+	}
+}
+
+// Pages describe the product as it is, so they have no reason to name a commit. Fenced blocks are
+// exempt, because the output of commands contains IDs of the same form.
+func TestPagesNameNoCommits(t *testing.T) {
+	hash := regexp.MustCompile(`\b([0-9a-f]{7,12}|[0-9a-f]{40})\b`)
+	for _, page := range pages(t) {
+		for _, word := range hash.FindAllString(fence.ReplaceAllString(read(t, page), ""), -1) {
+			if strings.ContainsAny(word, "abcdef") && strings.ContainsAny(word, "0123456789") {
+				t.Errorf("%s mentions %s, which looks like the hash of a commit", page, word)
+			}
+		}
 	}
 }
 
