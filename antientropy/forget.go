@@ -212,11 +212,6 @@ func (f *Forgetter) agreeOnWatermark(ctx context.Context) (uint64, error) {
 	// Read the number after the bump, which delivers the closed records to all members. Until then, a member that
 	// had missed a drop could still declare the bucket under a higher number.
 	last := f.opts.Buckets.LastChange()
-	// Older builds number their changes from the registry alone, so a watermark above the registry's numbers could
-	// discard their next change. The caller reopens the buckets under a number above last, so a later round succeeds.
-	if f.registry().LastChange() < last {
-		return 0, fmt.Errorf("bucket change %d has lost a merge, and an older build could reuse its number", last)
-	}
 	return last, f.exchangeMaps(ctx)
 }
 

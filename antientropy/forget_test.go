@@ -5,7 +5,6 @@ import (
 	"testing"
 
 	"starling/ring"
-	"starling/store/bucket"
 )
 
 // busyPeer is a member that has made one more change to the buckets whenever it exchanges maps with the leader.
@@ -17,10 +16,6 @@ type busyPeer struct {
 }
 
 func (p *busyPeer) LastChange() uint64 { return p.atLeader }
-
-func (p *busyPeer) Known() (bucket.Registry, bucket.Prepared) {
-	return bucket.Registry{{Name: "b", Declared: true, Version: p.atLeader}}, nil
-}
 
 func (p *busyPeer) Bump(ctx context.Context) (uint64, error) { return 1, p.Refresh(ctx, ring.NodeID{}) }
 

@@ -207,9 +207,8 @@ func BenchmarkMessages(b *testing.B) { rpctest.Bench(b, messages()) }
 // Digests come for the partitions that differ alone, if they were asked for,
 // and leaves for those that are listed.
 func TestMixedComparisons(t *testing.T) {
-	rpctest.Check(t, rpctest.FromOlderVersion(
+	rpctest.Check(t, rpctest.Partial(
 		rpctest.Of("compare-reply-mixed", fullComparisons(), compareMethod.Reply),
-		// A comparison of roots alone is the same as before there were sketches.
 		rpctest.Of("compare-request", rootsAlone(), compareMethod.Request),
 		rpctest.Of("compare-reply", []Comparison{fullComparison(1), fullComparison(2)}, compareMethod.Reply),
 		// The first leaf has number zero, and one that differs may have no keys here.

@@ -88,7 +88,7 @@ type propertiesDocument struct {
 	TTL           *string `json:"ttl"`
 	MaxSiblings   *int    `json:"max_siblings"`
 	MaxValueBytes *int64  `json:"max_value_bytes"`
-	// Changes and Multi are omitted if they are unset, because nodes of earlier releases reject them.
+	// Changes and Multi are omitted if they are unset, as in a node's responses.
 	Changes *string `json:"changes,omitempty"`
 	Multi   string  `json:"multi,omitempty"`
 }

@@ -32,9 +32,6 @@ var (
 	proposeMethod    = rpc.NewMethod(70, "propose", rpc.Interactive, rpc.Message(codeProposeRequest), rpc.Message(codeDecision))
 	voteMethod       = rpc.NewMethod(71, "vote", rpc.Interactive, rpc.Message(codeVoteRequest), rpc.Message(codeVoteReply))
 
-	// Programs have their own method, because an older node would ignore the program and store an empty value.
-	proposeProgramMethod = rpc.NewMethod(72, "propose_program", rpc.Interactive, proposeMethod.Request, proposeMethod.Reply)
-
 	subscribeMethod = rpc.NewMethod(75, "subscribe", rpc.Interactive,
 		rpc.Message(codeSubscribeRequest), rpc.Message(codeSubscribeReply)).WithReplyCheck(checkAccepted)
 	notificationsMethod = rpc.NewMethod(76, "notifications", rpc.Interactive, rpc.Message(codeSessionID), rpc.Message(codeNotifications))
@@ -54,7 +51,7 @@ func (c *Coordinator) Handlers() []rpc.Handler {
 	return []rpc.Handler{
 		readMethod.Handle(c.HandleRead), replicateMethod.HandleHeld(c.handleReplicateAsync), forwardMethod.Handle(c.HandleForward),
 		reserveMethod.Handle(c.HandleReserve), operationsMethod.Handle(c.HandleOperations),
-		proposeMethod.Handle(c.handlePropose), proposeProgramMethod.Handle(c.handlePropose), voteMethod.HandleHeld(c.handleVote),
+		proposeMethod.Handle(c.handlePropose), voteMethod.HandleHeld(c.handleVote),
 		readBatchMethod.Handle(c.HandleReadBatch), replicateBatchMethod.Handle(c.HandleReplicateBatch), forwardBatchMethod.Handle(c.HandleForwardBatch),
 	}
 }
@@ -124,9 +121,6 @@ func codeReadReply(c *rpc.Codec, a *ReadReply) {
 	c.Flag(3, &a.Unsynced)
 }
 
-// codeReplicateRequest encodes or decodes a ReplicateRequest. An older node that ignores the
-// HintFor field cannot mistake a hint for its own data: it is not a replica, so it rejects the
-// request.
 func codeReplicateRequest(c *rpc.Codec, q *ReplicateRequest) {
 	codePlacedRef(c, &q.Ref, &q.PlacementHash)
 	c.Object(5, &q.Object)

@@ -98,13 +98,13 @@ func testResult(holders ...ring.NodeID) PutResult {
 	}
 }
 
-// putOf is a forward of the time when there were no increments.
+// putOf returns q without its increment.
 func putOf(q ForwardRequest) ForwardRequest {
 	q.Add, q.Delta = false, 0
 	return q
 }
 
-// uncounted is a result of that time.
+// uncounted returns a without the value of a counter.
 func uncounted(a PutResult) PutResult {
 	a.Count = 0
 	return a
@@ -184,7 +184,6 @@ func testProposal(program []byte) proposeRequest {
 	q := proposeRequest{Ref: testRef, PlacementHash: 1, Trace: tracedForward().Trace, Change: register.Change{
 		Value: testForward().Sibling, Age: 7, Edit: editForward().Edit, If: register.Condition{Match: match, NoneMatch: match}, Program: program,
 	}}
-	// Releases without programs also lack these fields.
 	q.Change.Value.IsExpiryDefault, q.Change.Edit.IsExpiryDefault = program != nil, program != nil
 	return q
 }
@@ -201,8 +200,8 @@ func messages() []rpctest.Message {
 		rpctest.Of("replicate-request-base", based, replicateMethod.Request),
 		rpctest.Of("forward-request-edit", editForward(), forwardMethod.Request),
 		rpctest.Of("forward-reply-edit", editResult(), forwardMethod.Reply),
-		rpctest.Of("propose-program-request", testProposal([]byte("program")), proposeProgramMethod.Request),
-		rpctest.Of("propose-program-reply", testDecision(512, []byte("reply")), proposeProgramMethod.Reply),
+		rpctest.Of("propose-program-request", testProposal([]byte("program")), proposeMethod.Request),
+		rpctest.Of("propose-program-reply", testDecision(512, []byte("reply")), proposeMethod.Reply),
 		rpctest.Of("subscribe-request", subscribeRequest{nodeA, 1 << 60, []object.Ref{testRef}, []object.Ref{testRef, testRef}}, subscribeMethod.Request),
 		rpctest.Of("subscribe-reply", subscribeReply{1 << 60, maxWatchBatch}, subscribeMethod.Reply),
 		rpctest.Of("notifications-request", 1<<60, notificationsMethod.Request),
@@ -234,10 +233,10 @@ func messages() []rpctest.Message {
 	}
 }
 
-// earlier are messages without the fields that were added later.
-func earlier() []rpctest.Message {
+// partialMessages returns common messages that leave some fields unset.
+func partialMessages() []rpctest.Message {
 	hint := ReplicateRequest{Ref: testRef, PlacementHash: 1, Object: testObject, HintFor: nodeB, WantConcurrent: true}
-	return rpctest.FromOlderVersion(
+	return rpctest.Partial(
 		rpctest.Of("read-reply", ReadReply{Object: testObject, Unchanged: true}, readMethod.Reply),
 		rpctest.Of("read-answers", []EntryResult[ReadReply]{
 			{Value: ReadReply{Object: testObject, Unchanged: true}}, {}, {Err: rpctest.Remote(replica.ErrStaleRing)},
@@ -246,30 +245,24 @@ func earlier() []rpctest.Message {
 		rpctest.Of("read-request-hints", ReadRequest{Ref: testRef, PlacementHash: 1, KnownHash: 1 << 60, Hints: true}, readMethod.Request),
 		rpctest.Of("read-batch", []ReadRequest{{Ref: testRef, PlacementHash: 1, KnownHash: 1 << 60, Hints: true}, {Ref: testRef, PlacementHash: 2, KnownHash: 3, Hints: true}},
 			readBatchMethod.Request),
-		rpctest.Of("propose-reply", testDecision(0, nil), proposeMethod.Reply),
 		rpctest.Of("propose-reply-last-write", testDecision(512, nil), proposeMethod.Reply),
 		rpctest.Of("propose-request", testProposal(nil), proposeMethod.Request),
 		rpctest.Of("replicate-request-hint", hint, replicateMethod.Request),
 		rpctest.Of("replicate-batch", []ReplicateRequest{hint, hint}, replicateBatchMethod.Request),
-		rpctest.Of("forward-request-traced", tracedForward(), forwardMethod.Request),
 		rpctest.Of("forward-reply-count", testResult(nodeB, nodeA), forwardMethod.Reply),
-		rpctest.Of("forward-batch-traced", []ForwardRequest{tracedForward(), tracedForward()}, forwardBatchMethod.Request),
 		rpctest.Of("forward-answers", []EntryResult[PutResult]{
 			{Value: testResult(nodeB, nodeA)}, {Err: rpctest.Remote(testQuorumError())},
 		}, forwardBatchMethod.Reply),
 		rpctest.Of("read-request", ReadRequest{Ref: testRef, PlacementHash: 1, KnownHash: 1 << 60}, readMethod.Request),
 		rpctest.Of("replicate-request", ReplicateRequest{Ref: testRef, PlacementHash: 1, Object: testObject}, replicateMethod.Request),
-		rpctest.Of("forward-request-increment", testForward(), forwardMethod.Request),
-		rpctest.Of("forward-batch", []ForwardRequest{testForward(), testForward()}, forwardBatchMethod.Request),
 		rpctest.Of("forward-request", putOf(testForward()), forwardMethod.Request),
-		rpctest.Of("forward-reply", uncounted(testResult(ring.NodeID{}, ring.NodeID{})), forwardMethod.Reply),
 		rpctest.Of("forward-reply-holder", uncounted(testResult(nodeB, nodeA)), forwardMethod.Reply),
 		rpctest.Of("status-reply", NodeStatus{Hints: 3, HintBytes: math.MaxInt64, Draining: true}, statusMethod.Reply),
 	)
 }
 
 func TestMessages(t *testing.T) {
-	rpctest.Check(t, append(messages(), earlier()...))
+	rpctest.Check(t, append(messages(), partialMessages()...))
 	rpctest.Golden(t, "error", rpctest.ErrorPayload(testQuorumError()))
 }
 
@@ -279,8 +272,8 @@ func BenchmarkMessages(b *testing.B) { rpctest.Bench(b, messages()) }
 
 // What a put and a get send is appended without an allocation.
 func TestAppendingDoesNotAllocate(t *testing.T) {
-	hot := []string{"read-request-durable", "read-reply", "replicate-request-hint", "forward-request-increment", "forward-reply-edit"}
-	for _, m := range messages() {
+	hot := []string{"read-request-durable", "read-reply", "replicate-request-hint", "forward-reply-edit"}
+	for _, m := range append(messages(), partialMessages()...) {
 		if !slices.Contains(hot, m.Name) {
 			continue
 		}

@@ -174,14 +174,10 @@ func (c *Coordinator) proposeAt(ctx context.Context, to ring.NodeID, req propose
 		ctx, cancel = shareOfDeadline(ctx, ownersLeft)
 		defer cancel()
 	}
-	method := proposeMethod
-	if req.Change.Program != nil {
-		method = proposeProgramMethod
-	}
 	span := trace.From(ctx).Call("forward", to)
 	req.Trace = span.Propagate()
 	err = c.callReplica(ctx, to, opForward, req.Ref, req.PlacementHash, func() (err error) {
-		d, err = method.Call(ctx, c.opts.Peers, to, req)
+		d, err = proposeMethod.Call(ctx, c.opts.Peers, to, req)
 		return err
 	})
 	endSpan(span, err)

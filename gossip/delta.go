@@ -2,7 +2,6 @@ package gossip
 
 import (
 	"context"
-	"errors"
 
 	"starling/gossip/state"
 	"starling/internal/rpc"
@@ -74,8 +73,6 @@ func (c deltaExchanger) exchangeDeltas(ctx context.Context, node ring.NodeID, ad
 	for range maxOffers {
 		r, err := c.offer(ctx, node, addr, o)
 		switch {
-		case errors.Is(err, rpc.ErrMethod): // the peer's release does not support offers
-			return state.Map{}, false, nil
 		case err != nil:
 			return state.Map{}, false, err
 		case !r.NeedMore:

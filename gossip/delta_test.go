@@ -59,7 +59,6 @@ func TestDeltaExchange(t *testing.T) {
 		name             string
 		differ, askOnly  bool
 		changes          int // of the peer's map: one after each of the first offers
-		refusal          error
 		offers, wholeMap int
 	}{
 		{name: "equal maps", offers: 1},
@@ -67,8 +66,6 @@ func TestDeltaExchange(t *testing.T) {
 		{name: "only asking", differ: true, askOnly: true, offers: 1},
 		{name: "the peer's map changes meanwhile", differ: true, changes: 1, offers: 3},
 		{name: "and never holds still", differ: true, changes: maxOffers, offers: maxOffers, wholeMap: 1},
-		{name: "an earlier release", differ: true, refusal: rpc.ErrMethod, offers: 1, wholeMap: 1},
-		{name: "only asking an earlier release", differ: true, askOnly: true, refusal: rpc.ErrMethod, offers: 1, wholeMap: 1},
 	} {
 		t.Run(tc.name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
@@ -85,9 +82,7 @@ func TestDeltaExchange(t *testing.T) {
 						return b.g.Merge(m)
 					}),
 					offer: func(ctx context.Context, _ ring.NodeID, _ string, o Offer) (Reply, error) {
-						if offers++; tc.refusal != nil {
-							return Reply{}, tc.refusal
-						}
+						offers++
 						r, err := b.g.serveOffer(ctx, o, mergeOf(b.g))
 						if offers <= tc.changes {
 							err = errors.Join(err, b.g.AdvanceState(nodes[1+offers].self.ID, state.Leaving))

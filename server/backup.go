@@ -5,7 +5,6 @@ import (
 	"fmt"
 
 	"starling/coordinator"
-	"starling/gossip/state"
 	"starling/server/backup"
 	"starling/server/backup/archive"
 	"starling/server/health/diagnosis"
@@ -25,9 +24,8 @@ func (n *Node) newBackups() *backup.Service {
 		Schedule:       backup.Schedule{Every: cfg.BackupEvery, Keep: cfg.BackupKeep, KeepFor: cfg.BackupKeepFor},
 		BytesPerSecond: cfg.BackupBytesPerSecond, Pressure: n.pressure,
 		Replica: n.local, Peers: n.transport, Membership: members{n}, Buckets: bucketChanges{n}, Registers: registers{n}, Links: backupLinks{n}, Users: users,
-		Cluster:   func() string { return fmt.Sprintf("%x", n.store.Identity().Cluster) },
-		Available: func() error { return n.knownMap().CheckFeatures(state.Backups) },
-		PeerName:  n.peerName, Now: n.clock.Now, AwaitTime: n.clock.Await, Logger: n.log,
+		Cluster:  func() string { return fmt.Sprintf("%x", n.store.Identity().Cluster) },
+		PeerName: n.peerName, Now: n.clock.Now, AwaitTime: n.clock.Await, Logger: n.log,
 	})
 }
 

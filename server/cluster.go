@@ -17,7 +17,6 @@ import (
 	"starling/internal/sleep"
 	"starling/internal/words"
 	"starling/ring"
-	"starling/store/bucket"
 )
 
 // mapRecord is the name of the store's metadata record that holds the cluster map.
@@ -120,7 +119,7 @@ func (n *Node) handlers() []rpc.Handler {
 // selfRecord returns the member record that this process publishes.
 func (n *Node) selfRecord() state.Member {
 	return state.Member{
-		ID: n.id, Name: n.cfg.Name, Zone: n.cfg.Zone, Weight: n.cfg.Weight, Boot: n.store.Identity().Boot, Features: state.Supported,
+		ID: n.id, Name: n.cfg.Name, Zone: n.cfg.Zone, Weight: n.cfg.Weight, Boot: n.store.Identity().Boot, Features: state.Supported(),
 		HTTP:   withPort(n.cfg.AdvertiseHTTP, n.HTTPAddr()),
 		RPC:    withPort(n.cfg.AdvertiseRPC, n.RPCAddr()),
 		Gossip: n.cfg.AdvertiseGossip,
@@ -391,10 +390,6 @@ func (n *Node) loadMap() (state.Map, error) {
 		return state.Map{}, err
 	}
 	m, err := state.Decode(b)
-	if old, ok := errors.AsType[*bucket.RemovedModeError](err); ok {
-		return m, fmt.Errorf("%w: start the previous build, run \"starling export %s FILE\" and \"starling bucket drop %[2]s\", "+
-			"and then import the data into a bucket with conflicts=map", old, old.Bucket)
-	}
 	if err != nil {
 		return m, fmt.Errorf("decode cluster map in %s: %w", n.cfg.DataDir, err)
 	}

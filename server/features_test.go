@@ -2,11 +2,10 @@ package server
 
 import (
 	"errors"
-	"slices"
 	"testing"
 
 	"starling/gossip/state"
-	"starling/store/datatype"
+	"starling/store/bucket"
 )
 
 // announce makes a node look like one of another release.
@@ -17,33 +16,34 @@ func (p *proc) announce(f state.Features) {
 	}
 }
 
+// The feature telepathy exists only in tests.
+var _ = state.DefineFeature(state.Definition{
+	Number:     64,
+	Name:       "telepathy",
+	Permanent:  true,
+	IsNeededBy: func(r bucket.Record) bool { return r.Name == "thoughts" && r.Declared },
+})
+
 func TestFeaturesWaitForAllMembers(t *testing.T) {
 	t.Parallel()
-	target := t.TempDir()
-	p := form(t, 1, "STARLING_PARTITIONS=4", "STARLING_BACKUP_TARGETS="+target)[0]
+	p := form(t, 1, "STARLING_PARTITIONS=4")[0]
 	want := func(part, method, path, body string) {
 		t.Helper()
 		_, text := p.request(method, path, body)
 		wantAll(t, text, part)
 	}
 	p.announce(0)
-	want("to use redis-buckets, first upgrade or remove n1", "PUT", "/v1/buckets/r", `{"conflicts":"redis"}`)
-	want("to use map-buckets, first upgrade or remove n1", "PUT", "/v1/buckets/m", `{"conflicts":"map"}`)
-	want("to use linearizable-buckets, first upgrade or remove n1", "PUT", "/v1/buckets/l", `{"conflicts":"linearizable"}`)
-	want("to use change-feeds, first upgrade or remove n1", "PUT", "/v1/buckets/f", `{"changes":"1h"}`)
-	want("links, first upgrade or remove n1", "POST", "/v1/links/f/invite", "")
-	want("to use backups, first upgrade or remove n1", "POST", "/v1/backup-jobs", `{"kind":"create","target":"`+target+`"}`)
+	want("to use telepathy, first upgrade or remove n1", "PUT", "/v1/buckets/thoughts", `{"conflicts":"lww"}`)
 	want(`"declared":true`, "PUT", "/v1/buckets/b", `{"conflicts":"lww"}`)
-	want(`{"name":"redis-buckets","permanent":true,"required":false,"lacking":["n1"]}`, "GET", "/v1/cluster", "")
+	want(`{"name":"telepathy","permanent":true,"required":false,"lacking":["n1"]}`, "GET", "/v1/cluster", "")
 
-	p.announce(state.Supported)
-	want(`"declared":true`, "PUT", "/v1/buckets/r", `{"conflicts":"redis"}`)
-	want(`{"name":"redis-buckets","permanent":true,"required":true}`, "GET", "/v1/cluster", "")
-	want(`"declared":true`, "PUT", "/v1/buckets/l", `{"conflicts":"linearizable"}`)
-	want(`{"name":"linearizable-buckets","permanent":true,"required":true}`, "GET", "/v1/cluster", "")
-	want(`"declared":true`, "PUT", "/v1/buckets/f", `{"changes":"1h"}`)
-	want(`"declared":true`, "PUT", "/v1/buckets/f?confirm=f", `{}`) // The store may still hold rows of the journal.
-	want(`{"name":"change-feeds","permanent":true,"required":true}`, "GET", "/v1/cluster", "")
+	p.announce(state.Supported())
+	want(`"declared":true`, "PUT", "/v1/buckets/thoughts", `{"conflicts":"lww"}`)
+	want(`{"name":"telepathy","permanent":true,"required":true}`, "GET", "/v1/cluster", "")
+
+	// The feature stays required, because the store may still hold its data.
+	p.insist("DELETE", "/v1/buckets/thoughts?confirm=thoughts", "")
+	want(`{"name":"telepathy","permanent":true,"required":true}`, "GET", "/v1/cluster", "")
 }
 
 func TestOlderReleaseCannotJoin(t *testing.T) {
@@ -65,25 +65,4 @@ func TestOlderReleaseCannotJoin(t *testing.T) {
 	if _, err := New(Options{Config: newer.cfg}); !errors.Is(err, state.ErrNewerRelease) {
 		t.Errorf("opening the directory of a newer release: %v", err)
 	}
-}
-
-func TestNodeWithARemovedModeRefusesToStart(t *testing.T) {
-	t.Parallel()
-	p := form(t, 1, "STARLING_PARTITIONS=4")[0]
-	p.request("PUT", "/v1/buckets/tags", `{"conflicts":"max"}`)
-	m := p.knownMap()
-	p.shut()
-	m.Buckets = slices.Clone(m.Buckets)
-	m.Buckets[0].Properties.Mode = datatype.Mode(4) // The number of the mode union.
-	stopped, err := New(Options{Config: p.cfg})
-	if err == nil {
-		err = errors.Join(stopped.saveMap(m), stopped.close())
-	}
-	if err != nil {
-		t.Fatal(err)
-	}
-	if _, err = New(Options{Config: p.cfg}); err == nil {
-		t.Fatal("the node opened a data directory that has a union bucket")
-	}
-	wantAll(t, err.Error(), "bucket tags has conflicts=union", "previous build", "starling export tags", "conflicts=map")
 }

@@ -261,20 +261,21 @@ func TestRestoreOfALinearizableBucketAfterAnOverriddenDeclaration(t *testing.T) 
 	p.eventuallyReads("/v1/buckets/copy/keys/k", 200, "saved")
 }
 
-// An older build numbers its changes from the registry alone, and may declare a bucket while the leader purges.
-func TestBucketPurgeKeepsADeclarationByAnOlderBuild(t *testing.T) {
+// Another member may declare a bucket while the leader purges.
+func TestBucketPurgeKeepsAConcurrentDeclaration(t *testing.T) {
 	t.Parallel()
 	p := launch(t, t.TempDir(), "n1", "STARLING_PARTITIONS=16")
 	waittest.Eventually(t, "it is ready", p.ready)
 	p.overrideDeclarations("purged")
-	var older state.Map
+	var concurrent state.Map
 	waittest.Eventually(t, "the record is purged", func() bool {
-		older = p.gossip.Load().Map()
+		concurrent = p.gossip.Load().Map()
 		return p.forgetter.Round(t.Context(), 0) == nil && len(p.gossip.Load().Map().Buckets.Buckets()) == 0
 	})
-	declared := older.Buckets.Declare("new", bucket.Properties{}, [16]byte{1})
-	older.Buckets = bucket.Merge(older.Buckets, bucket.Registry{declared})
-	p.receiveMap(older)
+	declared := concurrent.Buckets.Declare("new", bucket.Properties{}, [16]byte{1})
+	concurrent = concurrent.WithBuckets(p.id, bucket.Merge(concurrent.Buckets, bucket.Registry{declared}))
+	declared = concurrent.Buckets.Find("new")
+	p.receiveMap(concurrent)
 	if p.gossip.Load().Map().Buckets.Find("new") != declared {
 		t.Errorf("the declaration with version %d was mistaken for a purged record", declared.Version)
 	}

@@ -37,7 +37,6 @@ import (
 	"starling/server/link"
 	"starling/server/resp"
 	"starling/store"
-	"starling/store/bucket"
 	"starling/store/replica"
 )
 
@@ -182,7 +181,7 @@ func (n *Node) open() error {
 	if n.store, err = n.openStore(); err != nil {
 		return err
 	}
-	if _, err := n.loadMap(); errors.Is(err, state.ErrNewerRelease) || errors.As(err, new(*bucket.RemovedModeError)) {
+	if _, err := n.loadMap(); errors.Is(err, state.ErrNewerRelease) {
 		return err // fail before any component reads data that this build does not support
 	}
 	identity := n.store.Identity()

@@ -39,7 +39,7 @@ func TestMethods(t *testing.T) {
 		{Number: 58, Name: "backup_hints", Class: bulk}, {Number: 59, Name: "backup_read", Class: bulk}, {Number: 60, Name: "backup_write", Class: bulk},
 		{Number: 61, Name: "backup_jobs"},
 		{Number: 65, Name: "count", Class: bulk},
-		{Number: 70, Name: "propose"}, {Number: 71, Name: "vote"}, {Number: 72, Name: "propose_program"},
+		{Number: 70, Name: "propose"}, {Number: 71, Name: "vote"},
 		{Number: 75, Name: "subscribe"}, {Number: 76, Name: "notifications"},
 		{Number: 77, Name: "journal"},
 		{Number: 80, Name: "salvage", Class: bulk}, {Number: 81, Name: "names", Class: bulk}, {Number: 82, Name: "lost_keys", Class: bulk},

@@ -10,8 +10,8 @@ import (
 	"starling/store/object"
 )
 
-// The following constants define format 1 of the key space. The format is frozen: the keys in
-// testdata/keys.golden must not change without a new format version.
+// The following constants define the key space. It is frozen: the keys in testdata/keys.golden
+// must not change without a new [formatVersion].
 //
 //	'c' partition                        number of tombstones, number of 'g' rows
 //	'd' partition bucket 00 key          the encoded object

@@ -12,10 +12,9 @@ import (
 	"github.com/cockroachdb/pebble/v2/batchrepr"
 )
 
-// formatVersion is the version of the key space and of the records below.
-//
-//	2  exact vectors and replaced operations in objects
-const formatVersion = 2
+// formatVersion is the version of the key space and of the records below. Open rejects a
+// directory with any other version.
+const formatVersion = 3
 
 // Names of the store's own records, which are stored under the prefix 'x' 's'. Numbers are
 // big-endian.

@@ -103,11 +103,7 @@ the feed, and changing --conflicts restarts it. Its readers must then start over
 so the command asks for confirmation first. A linked bucket keeps its feed.
 
 --multi batch lets Redis clients run MULTI over several keys, as cache libraries
-do. Such a transaction is atomic for each key, but not as a whole.
-
-Once a map, redis or linearizable bucket or a change feed has been created, the
-cluster can never be downgraded to a release that lacks that feature. See
-"starling cluster features".`,
+do. Such a transaction is atomic for each key, but not as a whole.`,
 		Example: `  starling bucket create sessions --conflicts lww --ttl 24h
   starling bucket create carts --conflicts map --consistency quorum
   starling bucket create products --changes 7d`,

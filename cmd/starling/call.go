@@ -190,6 +190,6 @@ const problemUnreachable = "/problems/unreachable"
 // isRelayFailure reports whether a relayed request might succeed at the member's own address.
 func isRelayFailure(err error) bool {
 	p, ok := errors.AsType[*client.Problem](err)
-	// An endpoint of an older release has no relay, and "precondition" means that the response is too large.
-	return !ok || slices.Contains([]string{problemUnreachable, "/problems/overloaded", "/problems/no-such-resource", "/problems/precondition"}, p.Type)
+	// The type "precondition" means that the response is too large.
+	return !ok || slices.Contains([]string{problemUnreachable, "/problems/overloaded", "/problems/precondition"}, p.Type)
 }

@@ -86,7 +86,7 @@ func newFakeNode(t *testing.T) *fakeNode {
 
 func (f *fakeNode) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	if r.URL.Path == "/v1/cluster/relay" { // Commands then call the members directly.
-		problem(w, http.StatusNotFound, "no-such-resource", "")
+		problem(w, http.StatusConflict, "precondition", "")
 		return
 	}
 	body, _ := io.ReadAll(r.Body)

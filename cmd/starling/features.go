@@ -47,6 +47,11 @@ func (a *app) printFeatures(features []client.Feature) error {
 	if a.output == outputJSON {
 		return a.printJSON(append([]client.Feature{}, features...))
 	}
+	if len(features) == 0 {
+		_, err := fmt.Fprintln(a.out, "No feature restricts which releases can run in this cluster.")
+		return err
+	}
+
 	t := newTable("FEATURE", "STATE", "DOWNGRADE")
 	for _, f := range features {
 		color, status, downgrade := plain, "on", "possible"
@@ -67,7 +72,7 @@ func (a *app) printFeatures(features []client.Feature) error {
 // checkSupported returns an error if this binary lacks a feature that the cluster requires.
 func checkSupported(features []client.Feature) error {
 	var supported []string
-	for f := range state.Supported.All() {
+	for f := range state.Supported().All() {
 		supported = append(supported, f.String())
 	}
 	for _, f := range features {

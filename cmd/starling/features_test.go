@@ -5,13 +5,23 @@ import (
 	"testing"
 
 	"starling/client"
+	"starling/gossip/state"
 )
+
+// The feature teleportation exists only in tests.
+var teleportation = state.DefineFeature(state.Definition{Number: 64, Name: "teleportation", Permanent: true})
+
+func TestNoFeatures(t *testing.T) {
+	f := newFakeNode(t)
+	f.docs["/v1/cluster"] = client.Cluster{ID: "c"}
+	newCLI(t, f.URL).run("cluster", "features").want(t, exitDone, "No feature restricts")
+}
 
 func TestFeatures(t *testing.T) {
 	f := newFakeNode(t)
 	features := []client.Feature{
-		{Name: "redis-buckets", Permanent: true, Required: true},
-		{Name: "backups", UnsupportedBy: []string{"n2", "n3"}},
+		{Name: teleportation.String(), Permanent: true, Required: true},
+		{Name: "alchemy", UnsupportedBy: []string{"n2", "n3"}},
 		{Name: "telepathy", Permanent: true},
 	}
 	f.docs["/v1/cluster"] = client.Cluster{ID: "c", Features: features}

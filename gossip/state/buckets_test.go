@@ -191,21 +191,15 @@ func TestBucketMergeBounds(t *testing.T) {
 	}
 }
 
-// An older build keeps LastBucketChange as an unknown field, and must choose the same record in a merge.
-func TestOlderBuildsKeepTheLastBucketChange(t *testing.T) {
-	asUnknown := func(r Member) Member {
-		return Member{extra: string(r.append(nil)[len(Member{}.append(nil)):])}
-	}
+func TestLastBucketChangeRisesWithoutANewVersion(t *testing.T) {
 	for _, n := range []uint64{0, 1, 127, 255, 1<<16 - 1} {
-		low, high := Member{LastBucketChange: n}, Member{LastBucketChange: n + 1}
-		if mergeMember(low, high).LastBucketChange != n+1 || compareOwned(asUnknown(low), asUnknown(high)) >= 0 {
+		if mergeMember(Member{LastBucketChange: n}, Member{LastBucketChange: n + 1}).LastBucketChange != n+1 {
 			t.Errorf("change %d does not win against change %d", n+1, n)
 		}
 	}
 }
 
-// An older build omits its unknown fields from the record that it writes at startup.
-func TestLastBucketChangeSurvivesDowngradeAndRemoval(t *testing.T) {
+func TestLastBucketChangeSurvivesNewerRecordAndRemoval(t *testing.T) {
 	before, after := member(1), member(1)
 	before.LastBucketChange = 7
 	after.Version++

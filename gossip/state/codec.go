@@ -2,7 +2,6 @@ package state
 
 import (
 	"bytes"
-	"encoding/binary"
 	"fmt"
 
 	"google.golang.org/protobuf/encoding/protowire"
@@ -59,7 +58,7 @@ const (
 	memberBootstrapping    = 27 // bytes
 	memberBootstrapVersion = 28 // varint
 	memberRestored         = 29 // string
-	memberLastBucketChange = 30 // 8 bytes, big-endian, because older builds compare unknown fields bytewise
+	memberLastBucketChange = 30 // varint
 )
 
 // Append appends the map's encoding to dst.
@@ -141,9 +140,7 @@ func (r Member) append(dst []byte) []byte {
 	}
 	dst = protofield.AppendNumber(dst, memberBootstrapVersion, r.BootstrapVersion)
 	dst = protofield.AppendText(dst, memberRestored, r.Restored)
-	if r.LastBucketChange != 0 {
-		dst = protofield.AppendBytes(dst, memberLastBucketChange, binary.BigEndian.AppendUint64(nil, r.LastBucketChange))
-	}
+	dst = protofield.AppendNumber(dst, memberLastBucketChange, r.LastBucketChange)
 	return append(dst, r.extra...)
 }
 
@@ -324,10 +321,8 @@ func (r *Member) decode(b []byte) error {
 		case memberRestored:
 			return f.Text(&r.Restored)
 		case memberLastBucketChange:
-			var number [8]byte
-			err := f.Fixed(number[:])
-			r.LastBucketChange = binary.BigEndian.Uint64(number[:])
-			return err
+			r.LastBucketChange = f.Value
+			return f.CheckKind(protowire.VarintType)
 		case memberFeatures:
 			r.Features = Features(f.Value)
 			return f.CheckKind(protowire.VarintType)

@@ -9,7 +9,6 @@ import (
 	"strings"
 
 	"starling/store/bucket"
-	"starling/store/datatype"
 	"starling/store/protofield"
 )
 
@@ -26,54 +25,55 @@ var (
 // members that are down.
 type Features uint64
 
-// The known features. Their bit positions are part of the wire and disk formats. Add new features
-// at the end, and add their names to featureNames.
-const (
-	RedisBuckets Features = 1 << iota
-	Backups
-	LinearizableBuckets
-	MapBuckets
-	ChangeFeeds
-	RedisScripts
-	Links
-
-	// Supported is the set of all features that this build supports.
-	Supported Features = 1<<iota - 1
-	// Permanent is the set of features that write data which a release without them would misread.
-	// [Map.Require] records their first use.
-	Permanent = RedisBuckets | LinearizableBuckets | MapBuckets | ChangeFeeds | Links
-)
-
-var featureNames = map[Features]string{
-	RedisBuckets:        "redis-buckets",
-	Backups:             "backups",
-	LinearizableBuckets: "linearizable-buckets",
-	MapBuckets:          "map-buckets",
-	ChangeFeeds:         "change-feeds",
-	RedisScripts:        "redis-scripts",
-	Links:               "links",
+// A Definition describes one feature.
+type Definition struct {
+	// Number is the position of the feature's bit, from 1 to 64. It is part of the wire and disk
+	// formats, and must never be reused.
+	Number int
+	Name   string
+	// Permanent is true if the feature writes data that a release without it would misread.
+	// [Map.Require] records the first use of such a feature.
+	Permanent bool
+	// IsNeededBy, if not nil, reports whether a node needs the feature to serve a bucket. Such a
+	// feature must be permanent.
+	IsNeededBy func(bucket.Record) bool
 }
 
-// FeaturesOf returns the features that a node needs to serve these buckets. All are [Permanent].
+// definitions holds the features of this build. The first release defines none.
+var definitions = map[Features]Definition{}
+
+// DefineFeature adds a feature to this build. It must be called to initialize a package-level
+// variable, and panics if the definition is invalid or its number is taken.
+func DefineFeature(d Definition) Features {
+	feature := Features(1) << (d.Number - 1)
+	if Supported().Has(feature) || d.IsNeededBy != nil && !d.Permanent {
+		panic(fmt.Sprintf("state: feature %d (%s) is invalid or already defined", d.Number, d.Name))
+	}
+
+	definitions[feature] = d
+	return feature
+}
+
+// Supported returns the set of all features that this build supports.
+func Supported() (f Features) {
+	for feature := range definitions {
+		f |= feature
+	}
+	return f
+}
+
+// FeaturesOf returns the features that a node needs to serve these buckets. All are permanent.
 func FeaturesOf(buckets bucket.Registry) (f Features) {
-	for _, r := range buckets {
-		if r.Feed != 0 {
-			f |= ChangeFeeds
-		}
-		if r.Link.Number != 0 {
-			f |= Links
-		}
-		switch r.Properties.Mode {
-		case datatype.Redis:
-			f |= RedisBuckets
-		case datatype.Linearizable:
-			f |= LinearizableBuckets
-		case datatype.Map:
-			f |= MapBuckets
+	for feature, d := range definitions {
+		if d.IsNeededBy != nil && slices.ContainsFunc(buckets, d.IsNeededBy) {
+			f |= feature
 		}
 	}
 	return f
 }
+
+// IsPermanent reports whether the single feature f is permanent; see [Definition].
+func (f Features) IsPermanent() bool { return definitions[f].Permanent }
 
 // Has reports whether f includes all of o.
 func (f Features) Has(o Features) bool { return f&o == o }
@@ -94,8 +94,8 @@ func (f Features) All() iter.Seq[Features] {
 func (f Features) String() string {
 	var names []string
 	for feature := range f.All() {
-		name, ok := featureNames[feature]
-		if !ok {
+		name := definitions[feature].Name
+		if name == "" {
 			name = fmt.Sprint("feature ", bits.Len64(uint64(feature)))
 		}
 		names = append(names, name)
@@ -143,7 +143,7 @@ func checkRequired(b []byte) error {
 	var unknown Features
 	_, err := protofield.ForEach(b[1:], func(f protofield.Field) error {
 		if f.Number == mapRequired {
-			unknown = Features(f.Value) &^ Supported
+			unknown = Features(f.Value) &^ Supported()
 		}
 		return nil
 	})

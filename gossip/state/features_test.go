@@ -14,6 +14,12 @@ import (
 	"starling/store/bucket"
 )
 
+// These features exist only in tests.
+var (
+	permanentFeature = DefineFeature(Definition{Number: 63, Name: "permanent", Permanent: true})
+	optionalFeature  = DefineFeature(Definition{Number: 64, Name: "optional"})
+)
+
 func having(n byte, f Features) Member {
 	r := member(n)
 	r.Features = f
@@ -22,34 +28,34 @@ func having(n byte, f Features) Member {
 
 func TestFeatureRequiresSupportFromAllMembers(t *testing.T) {
 	for s, want := range map[Lifecycle]error{Joining: ErrFeatureOff, Active: ErrFeatureOff, Leaving: ErrFeatureOff, Removed: nil} {
-		old := having(2, Backups)
+		old := having(2, optionalFeature)
 		old.State = s
-		m := Map{}.With(having(1, Supported)).With(old)
-		if _, err := m.Require(RedisBuckets); !errors.Is(err, want) {
+		m := Map{}.With(having(1, Supported())).With(old)
+		if _, err := m.Require(permanentFeature); !errors.Is(err, want) {
 			t.Errorf("a member without it is %v: got %v, want %v", s, err, want)
 		}
-		if err := m.CheckFeatures(Backups); err != nil {
+		if err := m.CheckFeatures(optionalFeature); err != nil {
 			t.Errorf("a feature that both have: %v", err)
 		}
 	}
 }
 
 func TestDowngradeDisablesOnlyOptionalFeatures(t *testing.T) {
-	m, err := Map{}.With(having(1, Supported)).Require(RedisBuckets)
+	m, err := Map{}.With(having(1, Supported())).Require(permanentFeature)
 	if err != nil {
 		t.Fatal(err)
 	}
 	older := having(1, 0)
 	older.Version++
 	m = mustMerge(t, Map{}.With(older), m)
-	if m.MembersLacking(RedisBuckets) != nil || !slices.Equal(m.MembersLacking(Backups), []string{older.Name}) {
-		t.Errorf("%v lack the required feature, %v the other", m.MembersLacking(RedisBuckets), m.MembersLacking(Backups))
+	if m.MembersLacking(permanentFeature) != nil || !slices.Equal(m.MembersLacking(optionalFeature), []string{older.Name}) {
+		t.Errorf("%v lack the required feature, %v the other", m.MembersLacking(permanentFeature), m.MembersLacking(optionalFeature))
 	}
 }
 
 func TestMapsOfLaterReleases(t *testing.T) {
 	const later Features = 1 << 40
-	m := Map{Settings: settings()}.With(having(1, Supported|later))
+	m := Map{Settings: settings()}.With(having(1, Supported()|later))
 	if _, err := Decode(m.Append(nil)); err != nil {
 		t.Fatalf("a feature that is only announced: %v", err)
 	}
@@ -61,10 +67,10 @@ func TestMapsOfLaterReleases(t *testing.T) {
 }
 
 func TestFeatureBitsAreStable(t *testing.T) {
-	if names := Supported.String(); !strings.HasPrefix(names, "redis-buckets, backups, linearizable-buckets") || strings.Contains(names, "feature ") {
-		t.Errorf("a feature has moved, or has no name: %s", names)
+	if names := (permanentFeature | optionalFeature | 1<<40).String(); names != "feature 41, permanent, optional" {
+		t.Errorf("the names are %s", names)
 	}
-	m := Map{Required: RedisBuckets}.With(having(1, Backups))
+	m := Map{Required: 1}.With(having(1, 2))
 	if got := hex.EncodeToString(m.Append(nil)); !strings.HasSuffix(got, "900102"+"2001") {
 		t.Errorf("the encoding has changed: %s", got)
 	}
@@ -75,8 +81,8 @@ func TestFeaturesAreDocumented(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	for f := range Supported.All() {
-		permanent := map[bool]string{true: "yes", false: "no"}[Permanent.Has(f)]
+	for f := range (Supported() &^ (permanentFeature | optionalFeature)).All() {
+		permanent := map[bool]string{true: "yes", false: "no"}[f.IsPermanent()]
 		row := fmt.Sprintf(`\| %d \| .%v. \|.*\| %s \|`, bits.Len64(uint64(f)), f, permanent)
 		if !regexp.MustCompile(row).Match(page) {
 			t.Errorf("docs/how-to/upgrades.md lacks the row %s", row)

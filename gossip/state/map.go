@@ -125,8 +125,7 @@ type Member struct {
 	Restored string
 	// LastBucketChange is the value of [Map.LastBucketChange] after this member's latest change to the
 	// buckets. The member raises it without a new Version, so that a node can change buckets before it has
-	// published its start. A merge keeps the higher number regardless of Version, because a member that
-	// restarts with an older build omits this field from its next record.
+	// published its start. A merge therefore keeps the higher number regardless of Version.
 	LastBucketChange uint64
 
 	// extra holds the encoding of unknown fields written by a newer release.
@@ -176,7 +175,7 @@ type Map struct {
 	Members  []Member
 	// Buckets is the bucket registry, or nil if it is empty. It does not affect placement.
 	Buckets bucket.Registry
-	// Required is the set of [Permanent] features that the cluster has used. It only grows.
+	// Required is the set of permanent features that the cluster has used. It only grows.
 	Required Features
 }
 

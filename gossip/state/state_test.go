@@ -51,7 +51,7 @@ func randomMember(r *rand.Rand, n byte) Member {
 }
 
 func randomMap(r *rand.Rand) Map {
-	m := Map{Required: Features(r.IntN(4))}
+	m := Map{Required: Features(r.IntN(4)) * permanentFeature}
 	if r.IntN(4) > 0 {
 		m.Settings = settings()
 	}

@@ -50,7 +50,7 @@ func newWorld(t *testing.T) *world {
 	w := &world{t: t, Cluster: clustertest.New(t, clustertest.Options{Nodes: 5, Partitions: 1, Sync: true})}
 	w.Net.Intercept(w.intercept)
 	o := Options{Archive: archive.Config{Targets: []string{t.TempDir()}}, BytesPerSecond: 1 << 30, Pressure: func() float64 { return 0 },
-		Replica: replica.New(ring.NodeID{9}, nil), Peers: w.Net.Caller(ring.NodeID{9}), Membership: w, Buckets: w, Registers: noRegisters{}, Links: noLinks{}, Cluster: func() string { return "c" }, Available: func() error { return nil },
+		Replica: replica.New(ring.NodeID{9}, nil), Peers: w.Net.Caller(ring.NodeID{9}), Membership: w, Buckets: w, Registers: noRegisters{}, Links: noLinks{}, Cluster: func() string { return "c" },
 		PeerName: func(id ring.NodeID) string { return fmt.Sprint("n", id[0]) }, Now: time.Now, Logger: slog.New(slog.DiscardHandler)}
 	w.runner = New(o)
 	w.runner.setOpen(true)

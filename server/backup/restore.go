@@ -130,7 +130,7 @@ func (r *restoreRun) selectBuckets(known bucket.Registry) (names, dropped []stri
 }
 
 // findUsed fills r.used by checking for keys in the undeclared buckets whose properties the restore
-// would change. It fails if this build does not support the mode of a selected bucket.
+// would change.
 func (r *restoreRun) findUsed(ctx context.Context) error {
 	known, err := r.changeBuckets(ctx, keepRegistry)
 	if err != nil {
@@ -140,10 +140,6 @@ func (r *restoreRun) findUsed(ctx context.Context) error {
 	names, _ := r.selectBuckets(known)
 	for _, name := range names {
 		from, to := parseRename(name)
-		if mode := r.manifest.Registry.Find(from).Properties.Mode; mode.IsRemoved() {
-			return fmt.Errorf("%w; restore it with the previous build and export it there, and select the other buckets with --bucket; nothing was changed",
-				&bucket.RemovedModeError{Bucket: from, Mode: mode})
-		}
 		if r.manifest.Registry.Find(from).Properties == (bucket.Properties{}) || known.Find(to).Declared {
 			continue
 		}

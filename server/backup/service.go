@@ -52,8 +52,6 @@ type Options struct {
 	Links      Links
 	// Users is nil if security is off.
 	Users Users
-	// Available returns an error while some member's release cannot take part in a backup or a restore.
-	Available func() error
 	// Cluster returns the cluster ID. It must be valid once Run is called.
 	Cluster  func() string
 	PeerName func(ring.NodeID) string
@@ -209,11 +207,6 @@ func (s *Service) start(ctx context.Context, r client.BackupRequest, scheduled b
 	// Retention and the expiry of restored values depend on the time, and so does a job's ID.
 	if s.opts.AwaitTime != nil {
 		if err := s.opts.AwaitTime(ctx); err != nil {
-			return nil, err
-		}
-	}
-	if r.Kind == client.JobCreate || r.Kind == client.JobRestore {
-		if err := s.opts.Available(); err != nil {
 			return nil, err
 		}
 	}

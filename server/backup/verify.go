@@ -114,7 +114,7 @@ func (j *job) markDamaged(ctx context.Context, names []string, bad badFiles) err
 		return err
 	}
 	return runConcurrently(ctx, len(names), func(ctx context.Context, i int) error {
-		// A file that needs another key or a newer release is intact.
+		// A file that needs another key or another release is intact.
 		if name := names[i]; !marked[name] && !errors.Is(bad[name], archive.ErrUnreadable) {
 			return j.archive.MarkDamaged(ctx, name, bad[name])
 		}

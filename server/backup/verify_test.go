@@ -15,8 +15,6 @@ import (
 	"starling/client"
 	"starling/internal/sleep"
 	"starling/server/backup/archive"
-	"starling/store/bucket"
-	"starling/store/object"
 )
 
 // failDownloads makes the server respond to every download of the keys with respond.
@@ -366,27 +364,5 @@ func TestPruneDuringVerification(t *testing.T) {
 			return nil
 		}, partOf(first))
 		s.succeeds(verifyAll, "removed during the verification")
-	})
-}
-
-// A backup from a build that had the mode union is not damaged, and its other buckets are usable.
-func TestBackupWithARemovedMode(t *testing.T) {
-	withFakeS3(t, "union", func(s *site) {
-		ctx := s.t.Context()
-		s.hold(object.Ref{Bucket: "tags", Key: "k"}, written(1, "[1]"), 0, 1, 2)
-		id := s.backUp(client.BackupRequest{Kind: client.JobCreate})
-		a, err := archive.Open(*s.config, s.config.Targets[0])
-		s.must(a, err)
-		defer a.Close()
-		m, err := a.Manifest(ctx, id, client.BackupComplete)
-		s.must(m, err)
-		m.Registry = bucket.Registry{{Name: "tags", Declared: true, Version: 1, Properties: bucket.Properties{Mode: 4}}}
-		s.must(nil, a.Finish(ctx, *m))
-
-		s.succeeds(verifyAll)
-		s.succeeds(keepOne)
-		s.expectStates("complete")
-		s.fails(client.BackupRequest{Kind: client.JobRestore}, "bucket tags has conflicts=union", "previous build", "--bucket")
-		s.expectRestores(1)
 	})
 }

@@ -327,9 +327,6 @@ func setMode(_ *propertyScope, p *bucket.Properties, value json.RawMessage) erro
 		return errNotString
 	}
 	mode, err := datatype.ParseMode(text)
-	if errors.Is(err, datatype.ErrRemovedMode) {
-		return fmt.Errorf("must not be %s, which has been removed: use map, whose values are JSON objects with sets, counters and plain fields", text)
-	}
 	if err != nil {
 		return errors.New("must be one of " + strings.Join(datatype.ModeNames(), ", "))
 	}

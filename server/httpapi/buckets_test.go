@@ -182,13 +182,6 @@ func TestPropertiesAreChecked(t *testing.T) {
 	serve(t).do("PUT", "/v1/buckets/b?confirm=b", "{}").wantProblem(503, "not-ready")
 }
 
-func TestDeclaringARemovedModePointsToMap(t *testing.T) {
-	f, _ := serveBuckets(t)
-	for _, mode := range []string{"union", "json-merge"} {
-		f.do("PUT", "/v1/buckets/b", `{"conflicts":"`+mode+`"}`).wantProblem(400, "bad-body", mode, "use map")
-	}
-}
-
 func TestMultiProperty(t *testing.T) {
 	f, b := serveBuckets(t)
 	f.do("PUT", "/v1/buckets/b", `{"conflicts":"redis","multi":"atomic"}`).wantProblem(400, "bad-body", "batch")

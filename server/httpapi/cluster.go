@@ -163,9 +163,9 @@ func (s *Server) getCluster(w http.ResponseWriter, r *http.Request) *problem {
 		doc.ID, doc.MapHash = hex.EncodeToString(m.Settings.Cluster[:]), hexHash(l.hash)
 		doc.Partitions, doc.Replicas = int(m.Settings.Partitions), int(m.Settings.Replicas)
 		owned, pending = l.ownedCount, l.pendingCount
-		for f := range state.Supported.All() {
+		for f := range state.Supported().All() {
 			doc.Features = append(doc.Features, client.Feature{
-				Name: f.String(), Permanent: state.Permanent.Has(f), Required: m.Required.Has(f), UnsupportedBy: m.MembersLacking(f),
+				Name: f.String(), Permanent: f.IsPermanent(), Required: m.Required.Has(f), UnsupportedBy: m.MembersLacking(f),
 			})
 		}
 	}

@@ -2006,8 +2006,7 @@ paths:
       description: |
         This declares the bucket and turns on its change feed if necessary. All members must be
         up. The request may be repeated until the invitation has been accepted. A bucket has at
-        most one link, a cluster has at most 32, and linearizable buckets cannot be linked. It
-        requires the feature `links`.
+        most one link, a cluster has at most 32, and linearizable buckets cannot be linked.
       requestBody:
         content:
           application/json:
@@ -3643,8 +3642,7 @@ components:
     LinkConflict:
       description: |
         `link-conflict`: the state of one of the buckets does not allow the change, and `detail`
-        explains why. `link-paused`: the link is paused at this site. `feature-off`: some members
-        run a release that does not support links.
+        explains why. `link-paused`: the link is paused at this site.
       headers:
         Cache-Control: {$ref: '#/components/headers/CacheControl'}
         X-Content-Type-Options: {$ref: '#/components/headers/NoSniff'}
@@ -3678,8 +3676,7 @@ components:
     TargetRefused:
       description: |
         `target-not-allowed`: the target is not within `backup_targets`. `target-unusable`: the
-        storage, the credentials or the key do not work. `feature-off`: some members run a
-        release that does not support backups.
+        storage, the credentials or the key do not work.
       headers:
         Cache-Control: {$ref: '#/components/headers/CacheControl'}
         X-Content-Type-Options: {$ref: '#/components/headers/NoSniff'}
@@ -4477,7 +4474,7 @@ components:
           description: |
             Enables the bucket's change feed, and sets how long its journal is kept, from 1s to
             365d. Null disables the feed, which expires all its cursors. Responses omit the
-            property if the bucket has no feed. It requires the feature `change-feeds`.
+            property if the bucket has no feed.
           example: 24h
         multi:
           type: [string, 'null']

@@ -2,7 +2,6 @@ package resp
 
 import (
 	"bytes"
-	"cmp"
 	"errors"
 	"fmt"
 	"slices"
@@ -71,7 +70,7 @@ func (c *conn) resolveScript(cmd *command, args [][]byte) (key []byte, resolved 
 		if key = keys[0]; slices.ContainsFunc(keys, func(other []byte) bool { return !bytes.Equal(other, key) }) {
 			return nil, nil, unsupported(name+" with several keys", noTwoKeys).refusing(name, oneKeyRemedy)
 		}
-		if err := cmp.Or(c.db.requireLinearizable(name, noAtomicity, key), c.checkProgramsEnabled(name)); err != nil {
+		if err := c.db.requireLinearizable(name, noAtomicity, key); err != nil {
 			return nil, nil, err
 		}
 	}

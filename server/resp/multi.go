@@ -281,8 +281,6 @@ func (p *keyPlan) check(db *database, hasSeveralKeys bool) error {
 	case hasSeveralKeys && !properties.MultiBatch:
 		return reject("EXECABORT a transaction over several keys cannot be atomic; to run it as a batch that is atomic for each key, give bucket %s the property multi=batch", bucket).
 			refusing("MULTI", fmt.Sprintf("If transactions need to be atomic only for each key, run starling bucket create %s with its current properties and --multi batch.", bucket))
-	case properties.Mode == datatype.Linearizable:
-		return db.c.checkProgramsEnabled("MULTI")
 	}
 	return nil
 }

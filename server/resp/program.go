@@ -9,7 +9,6 @@ import (
 	"time"
 
 	"starling/coordinator"
-	"starling/gossip/state"
 	"starling/server/resp/script"
 	"starling/store/bucket"
 	"starling/store/datatype"
@@ -53,14 +52,6 @@ func (r *programResult) addRefusal(cmd *command, err error) {
 	if refused := refusalOf(cmd, err); refused.Command != "" && len(r.Refusals) < maxProgramRefusals && !slices.Contains(r.Refusals, refused) {
 		r.Refusals = append(r.Refusals, refused)
 	}
-}
-
-// checkProgramsEnabled rejects the named command while a member runs a release without programs.
-func (c *conn) checkProgramsEnabled(name string) error {
-	if err := c.opts.Cluster.Map().CheckFeatures(state.RedisScripts); err != nil {
-		return reject("ERR %s is not available yet: %v", name, err).refusing(name, "Upgrade all members, so that the feature redis-scripts is enabled.")
-	}
-	return nil
 }
 
 // newProgram returns an empty program with the caller's current rights on key.

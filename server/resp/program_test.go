@@ -10,7 +10,6 @@ import (
 	"time"
 
 	"starling/client"
-	"starling/gossip/state"
 	"starling/internal/certs"
 	"starling/internal/rpc/rpctest"
 	"starling/ring"
@@ -117,10 +116,7 @@ func TestTransactionNeedsSuitableBuckets(t *testing.T) {
 		u.talk("WATCH k => -ERR Starling does not support WATCH…")
 		u.transact("SET k 1", "-EXECABORT…")
 		u.talk("MULTI => +OK\nSET k 1 => +QUEUED\nFLUSHDB => -ERR…\nEXEC => -EXECABORT…")
-		w.members = []state.Member{{Name: "old"}}
-		u.transact("SET k 1", "-ERR MULTI is not available yet…")
-		u.talk("EVAL return 1 k => -ERR EVAL is not available yet…")
-		if w.members = nil; len(w.written) > 0 {
+		if len(w.written) > 0 {
 			w.t.Errorf("refused transactions wrote %q", w.written)
 		}
 		if u.transact("INCR k,INCR k,MSET cache1 a cache2 b", "*3 :1 :2 +OK"); len(w.written) != 3 {

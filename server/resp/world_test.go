@@ -42,7 +42,6 @@ type world struct {
 	t       *testing.T
 	view    *ring.View
 	server  *Server
-	members []state.Member
 	buckets bucket.Registry
 	dialled chan net.Conn
 	stop    context.CancelFunc
@@ -109,7 +108,7 @@ func inWorld(t *testing.T, set func(*Options), test func(w *world)) {
 	})
 }
 
-func (w *world) Map() state.Map           { return state.Map{Buckets: w.buckets, Members: w.members} }
+func (w *world) Map() state.Map           { return state.Map{Buckets: w.buckets} }
 func (w *world) View() *ring.View         { return w.view }
 func (w *world) Enter() bool              { return !w.full.Load() && w.requests.Add(1) > 0 }
 func (w *world) Leave(...traffic.Request) { w.requests.Add(-1) }

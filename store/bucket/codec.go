@@ -4,7 +4,6 @@ import (
 	"bytes"
 	"errors"
 	"fmt"
-	"slices"
 	"time"
 
 	"google.golang.org/protobuf/encoding/protowire"
@@ -88,24 +87,7 @@ func (r Record) append(dst []byte) []byte {
 // Decode is the inverse of [Registry.Append]. It returns an error wrapping [ErrMalformed] if b is
 // not a canonical encoding or the registry exceeds a limit. The result does not alias b, and is nil
 // if b is empty.
-func Decode(b []byte) (Registry, error) { return decode(b, Registry.Validate) }
-
-// DecodeBackup is like [Decode], but also accepts buckets whose mode has been removed, so that a
-// backup with such a bucket can still be verified and pruned, and its other buckets restored. The
-// caller must check [datatype.Mode.IsRemoved] before it uses a bucket's type.
-func DecodeBackup(b []byte) (Registry, error) {
-	return decode(b, func(g Registry) error {
-		g = slices.Clone(g)
-		for i := range g {
-			if p := &g[i].Properties; p.Mode.IsRemoved() {
-				p.Mode = datatype.Siblings
-			}
-		}
-		return g.Validate()
-	})
-}
-
-func decode(b []byte, validate func(Registry) error) (Registry, error) {
+func Decode(b []byte) (Registry, error) {
 	var g Registry
 	_, err := protofield.ForEach(b, func(f protofield.Field) error {
 		if f.Number != registryRecord {
@@ -119,7 +101,7 @@ func decode(b []byte, validate func(Registry) error) (Registry, error) {
 		return nil
 	})
 	if err == nil {
-		err = validate(g)
+		err = g.Validate()
 	}
 	// Re-encode the registry to detect every non-canonical input: fields that are out of order,
 	// duplicated, zero, padded, of the wrong type or too large. This also rejects unknown top-level

@@ -72,21 +72,6 @@ func (p Properties) IsSloppy() bool {
 	return p.Sloppy == SloppyTrue
 }
 
-// RemovedModeError is returned for a bucket whose mode only earlier builds support. It wraps
-// [ErrInvalid].
-type RemovedModeError struct {
-	Bucket string
-	Mode   datatype.Mode
-}
-
-// Error implements the error interface.
-func (e *RemovedModeError) Error() string {
-	return fmt.Sprintf("bucket %s has conflicts=%s, which this build no longer supports", e.Bucket, e.Mode)
-}
-
-// Unwrap returns [ErrInvalid].
-func (*RemovedModeError) Unwrap() error { return ErrInvalid }
-
 // Validate returns an error wrapping [ErrInvalid] if a property is out of range.
 func (p Properties) Validate() error {
 	switch {

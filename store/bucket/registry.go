@@ -88,8 +88,6 @@ func (r Record) Validate() error {
 		return fmt.Errorf("%w: bucket %s: feed %d is inconsistent with a restart at version %d", ErrInvalid, r.Name, r.Feed, r.FeedRestart)
 	case r.isClosed() && r.Declared:
 		return fmt.Errorf("%w: bucket %s: record is both declared and closed for purging", ErrInvalid, r.Name)
-	case r.Properties.Mode.IsRemoved():
-		return &RemovedModeError{Bucket: r.Name, Mode: r.Properties.Mode}
 	case len(r.extra) > MaxExtraBytes:
 		return fmt.Errorf("%w: bucket %s: %d bytes of unknown fields exceed the limit of %d", ErrInvalid, r.Name, len(r.extra), MaxExtraBytes)
 	}

@@ -1,12 +1,9 @@
 package datatype
 
 import (
-	"cmp"
 	"errors"
 	"fmt"
-	"maps"
 	"math"
-	"slices"
 	"strings"
 
 	"starling/store/object"
@@ -22,8 +19,6 @@ const (
 	LWW
 	Max
 	Min
-	removedUnion
-	removedJSONMerge
 	Counter
 	Redis
 	Linearizable
@@ -44,16 +39,6 @@ func init() {
 // ErrUnknownMode is returned for a name or number that no type is registered under.
 var ErrUnknownMode = errors.New("datatype: unknown mode")
 
-// ErrRemovedMode is returned for the name or number of a mode that only earlier builds support.
-var ErrRemovedMode = errors.New("conflicts=map has replaced this mode")
-
-// removedModes names the modes that could lose concurrent edits. Their numbers must not be reused,
-// because old data directories and backups contain them.
-var removedModes = map[Mode]string{removedUnion: "union", removedJSONMerge: "json-merge"}
-
-// IsRemoved reports whether m is a mode that only earlier builds support.
-func (m Mode) IsRemoved() bool { return removedModes[m] != "" }
-
 var registry [math.MaxUint8 + 1]struct {
 	name string
 	typ  Type
@@ -62,7 +47,7 @@ var registry [math.MaxUint8 + 1]struct {
 // Register makes a type available as a bucket mode. It must be called from an init function, and
 // panics if the number or the name is taken.
 func Register(m Mode, name string, t Type) {
-	if _, err := ParseMode(name); err == nil || m.Validate() == nil || m.IsRemoved() {
+	if _, err := ParseMode(name); err == nil || m.Validate() == nil {
 		panic(fmt.Sprintf("datatype: mode %d or its name %q is already registered", uint8(m), name))
 	}
 	registry[m].name, registry[m].typ = name, t
@@ -78,16 +63,13 @@ func ModeNames() (names []string) {
 	return names
 }
 
-// ParseMode returns the mode with the given name. The error is [ErrRemovedMode], or wraps
-// [ErrUnknownMode] and lists the names.
+// ParseMode returns the mode with the given name. The error wraps [ErrUnknownMode] and lists the
+// names.
 func ParseMode(name string) (Mode, error) {
 	for m := range registry {
 		if registry[m].typ != nil && registry[m].name == name {
 			return Mode(m), nil
 		}
-	}
-	if slices.Contains(slices.Collect(maps.Values(removedModes)), name) {
-		return 0, ErrRemovedMode
 	}
 	return 0, unknownMode(fmt.Sprintf("%q", name))
 }
@@ -107,7 +89,7 @@ func unknownMode(name string) error {
 // String returns the name of the mode in the API.
 func (m Mode) String() string {
 	if registry[m].typ == nil {
-		return cmp.Or(removedModes[m], fmt.Sprintf("mode(%d)", uint8(m)))
+		return fmt.Sprintf("mode(%d)", uint8(m))
 	}
 	return registry[m].name
 }

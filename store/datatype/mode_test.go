@@ -12,18 +12,11 @@ import (
 
 // The numbers of the modes are stored, so their order must never change.
 func TestModeNames(t *testing.T) {
-	names := strings.Fields("siblings lww max min union json-merge counter redis linearizable map")
-	removed := func(name string) bool { return name == "union" || name == "json-merge" }
-	if got, want := ModeNames(), append(slices.DeleteFunc(slices.Clone(names), removed), bitSet.String()); !slices.Equal(got, want) {
+	names := strings.Fields("siblings lww max min counter redis linearizable map")
+	if got, want := ModeNames(), append(slices.Clone(names), bitSet.String()); !slices.Equal(got, want) {
 		t.Errorf("the modes are %v, want %v", got, want)
 	}
 	for m, name := range names {
-		if removed(name) {
-			if _, err := ParseMode(name); !errors.Is(err, ErrRemovedMode) || !Mode(m).IsRemoved() || Mode(m).String() != name || Mode(m).Validate() == nil {
-				t.Errorf("ParseMode(%q) returned %v, and mode %d is %v; want a removed mode", name, err, m, Mode(m))
-			}
-			continue
-		}
 		if got, err := ParseMode(name); err != nil || got != Mode(m) || got.String() != name {
 			t.Errorf("ParseMode(%q) = %d, %v; want %d", name, got, err, m)
 		}

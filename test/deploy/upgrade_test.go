@@ -62,7 +62,7 @@ func cli(args ...string) []string {
 	return append([]string{current, "--endpoint", address(0, 0), "--timeout", "1m"}, args...)
 }
 
-// The previous release lacks the feature links. When a release adds a feature, this test must expect it
+// Both releases have the same features. When a release adds a feature, this test must expect it
 // to stay off until the last node has been upgraded.
 func TestUpgrade(t *testing.T) {
 	f := &localCluster{t: t, dir: t.TempDir(), backups: t.TempDir()}
@@ -80,9 +80,9 @@ func TestUpgrade(t *testing.T) {
 	t.Log("upgrade")
 	f.rollingRestart(current, 0, 1, 2, 3)
 	await(t, "", backup...) // from nodes of both releases
-	await(t, `links +off`, cli("cluster", "features")...)
+	await(t, "No feature restricts", cli("cluster", "features")...)
 	f.rollingRestart(current, 4)
-	await(t, `links +on`, cli("cluster", "features")...)
+	await(t, "No feature restricts", cli("cluster", "features")...)
 
 	t.Log("downgrade")
 	f.rollingRestart(previous, 4, 3, 2, 1, 0)
@@ -96,7 +96,7 @@ func TestUpgrade(t *testing.T) {
 	t.Log("rolling restart")
 	f.rollingRestart(current, 0, 1, 2, 3, 4)
 
-	t.Log("the previous release reads a cluster map with a permanent feature that it has")
+	t.Log("the previous release reads a cluster map with a bucket that this release has declared")
 	run(t, declare...)
 	f.rollingRestart(previous, 4)
 	await(t, "", cli("status")...)

@@ -38,9 +38,8 @@ type Message struct {
 	Decode func(b []byte) (any, error)
 
 	empty any
-	// OlderVersion marks an example that omits fields added in later versions, as an older node
-	// would send it.
-	OlderVersion bool
+	// IsPartial marks an example that deliberately leaves some fields unset.
+	IsPartial bool
 	// NeverEmpty marks a message type whose zero value is never sent.
 	NeverEmpty bool
 }
@@ -55,10 +54,10 @@ func Of[T any](name string, full T, e rpc.Encoding[T]) Message {
 	}
 }
 
-// FromOlderVersion sets OlderVersion on each of the examples and returns them.
-func FromOlderVersion(all ...Message) []Message {
+// Partial sets IsPartial on each of the examples and returns them.
+func Partial(all ...Message) []Message {
 	for i := range all {
-		all[i].OlderVersion = true
+		all[i].IsPartial = true
 	}
 	return all
 }
@@ -75,7 +74,7 @@ func Check(t *testing.T, all []Message) {
 			if !bytes.Equal(m.Append([]byte("before"), m.Full), append([]byte("before"), b...)) {
 				t.Error("Append does not preserve the existing contents of dst")
 			}
-			if m.OlderVersion {
+			if m.IsPartial {
 				return
 			}
 			m.checkDecodesTo(t, withUnknownFields(b), m.Full)

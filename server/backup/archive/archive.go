@@ -23,7 +23,7 @@ var (
 	// ErrUndeliverable wraps ErrDamaged. It indicates that the download of a file stalled, or failed
 	// several times in quick succession, while other files could be read. The fault may be temporary.
 	ErrUndeliverable = fmt.Errorf("%w: the storage fails to deliver it, although it delivers other files", ErrDamaged)
-	// ErrUnreadable indicates that a file is intact but requires another encryption key or a newer
+	// ErrUnreadable indicates that a file is intact but requires another encryption key or another
 	// release. It is formatted after the file name.
 	ErrUnreadable = errors.New("cannot be read")
 	// ErrIncompleteListing indicates that the storage omits existing backups from its listings. Such a

@@ -27,7 +27,7 @@ import (
 	"starling/store/version"
 )
 
-var update = flag.Bool("update", false, "write testdata/v1 anew, which is a change of the format")
+var update = flag.Bool("update", false, "write testdata/v2 anew, which is a change of the format")
 
 var (
 	oldKey, newKey = strings.Repeat("01", 32), strings.Repeat("02", 32)
@@ -176,13 +176,32 @@ func prune(a *Archive, doomed func(client.Backup) bool) {
 }
 
 func TestFormat(t *testing.T) {
-	const dir = "testdata/v1"
+	const dir = "testdata/v2"
 	if *update {
 		must(t, errors.Join(os.RemoveAll(dir), os.MkdirAll(dir, 0o755)))
 		must(t, errors.Join(backUp(open(t, dir, "none"), 1), backUp(open(t, dir, oldKey), 2)))
 	}
 	if got, err := contents(open(t, dir, oldKey+"\nnone")); got != "lww secret-2=v;lww secret-1=v;" {
 		t.Errorf("got %q, %v", got, err)
+	}
+}
+
+func TestOlderFormatIsRejected(t *testing.T) {
+	a := open(t, "testdata/v1", "none")
+	all, err := a.List(t.Context())
+	if err != nil || len(all) != 1 {
+		t.Fatalf("got %+v, %v; want one backup", all, err)
+	}
+
+	const want = "it has format 1, but this release requires format 2"
+	if b := all[0]; b.State != client.BackupUnreadable || !strings.Contains(b.Error, want) {
+		t.Errorf("the backup is %s with the error %q, want unreadable with %q", b.State, b.Error, want)
+	}
+	if _, err := contents(a); !errors.Is(err, ErrUnreadable) {
+		t.Errorf("reading the backup returned %v, want ErrUnreadable", err)
+	}
+	if garbage, _ := a.FindGarbage(t.Context(), true, nil); len(garbage.Files) > 0 {
+		t.Errorf("a prune would delete %v", garbage.Files)
 	}
 }
 

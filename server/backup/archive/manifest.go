@@ -22,8 +22,7 @@ type Manifest struct {
 	Registry bucket.Registry
 	// Partitions holds the parts of each partition of the cluster.
 	Partitions [][]Part
-	// Epoch is the epoch of the cluster map when the backup completed. It is 0 in backups from
-	// earlier builds.
+	// Epoch is the epoch of the cluster map when the backup completed.
 	Epoch uint64
 	// Doubts marks the keys that may be outdated or missing.
 	Doubts Doubts
@@ -148,7 +147,7 @@ func (a *Archive) Manifest(ctx context.Context, id string, state client.BackupSt
 	var content manifestBody
 	if err = errors.Join(json.Unmarshal(first, &m.Backup), json.Unmarshal(second, &content)); err == nil {
 		m.Partitions, m.Epoch, m.Doubts, m.Users = content.Partitions, content.Epoch, content.Doubts, content.Users
-		m.Registry, err = bucket.DecodeBackup(content.Registry)
+		m.Registry, err = bucket.Decode(content.Registry)
 	}
 	if err != nil {
 		return nil, damagedError(name, err)

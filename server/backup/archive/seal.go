@@ -28,7 +28,7 @@ import (
 // The label is the file name followed by the section name. It is also the cipher's additional data.
 // The checksum distinguishes a damaged file from a wrong key.
 const (
-	format      = 1
+	format      = 2
 	lengthBytes = 4
 	keyIDBytes  = 8
 	headerBytes = lengthBytes + 1 + keyIDBytes
@@ -128,7 +128,8 @@ func (a *Archive) unseal(b []byte, name, section string) (content []byte, err er
 		return nil, damagedError(name, "checksum mismatch")
 	}
 	if b[lengthBytes] != format {
-		return nil, fmt.Errorf("%s %w: format %d requires a newer release", name, ErrUnreadable, b[lengthBytes])
+		return nil, fmt.Errorf("%s %w: it has format %d, but this release requires format %d; "+
+			"use the release that wrote it", name, ErrUnreadable, b[lengthBytes], format)
 	}
 	id, payload := [keyIDBytes]byte(b[lengthBytes+1:]), b[headerBytes:end]
 	switch i := slices.IndexFunc(a.keys, func(k key) bool { return k.id == id }); {
