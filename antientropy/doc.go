@@ -7,10 +7,8 @@
 //     records when each pair was last proven equal. [ReplicaServer] handles its requests at the
 //     other owner, and also serves the Bootstrapper and the Reclaimer.
 //
-// The package also maintains each store. A [Healer] repairs damaged tables from the other replicas,
-// a [Collector] purges tombstones and erases the values that they hide, an [Expirer] drops expired
-// values, a [Sweeper] deletes the keys of dropped buckets, and a [Forgetter] removes those buckets
-// from the cluster map.
+// Package gc deletes data that is no longer needed, and package heal finds and repairs damaged
+// tables.
 //
 // # Bootstrapping a partition
 //
@@ -191,9 +189,7 @@
 //  7. Every message is bounded, and every reply is checked against its request.
 //  8. Exchanges and transfers slow down under load but never stop. A transfer
 //     keeps at least a tenth of its rate limit.
-//  9. A purge does not raise the epoch while any partition has pending or
-//     outgoing nodes in the view of the node that raises it.
-//  10. When Run returns, all goroutines of its component have stopped.
+//  9. When Run returns, all goroutines of its component have stopped.
 //
 // Exchanges follow section 4.7 of the Dynamo paper (DeCandia et al., 2007), and bootstrapping
 // follows section 4.9 in which node sends which data. In addition, a node must be in sync before it

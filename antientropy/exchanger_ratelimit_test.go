@@ -15,6 +15,7 @@ import (
 	"starling/ring/ringtest"
 	"starling/store"
 	"starling/store/object"
+	"starling/store/storetest"
 )
 
 // differing gives node 0 objects that the others lack, and answers their size.
@@ -335,10 +336,10 @@ func TestReport(t *testing.T) {
 		c.start()
 		n := c.nodes[0]
 		for k := range 7 {
-			n.store.MustMerge(purgeRef(k), purgeWritten(t, purgeTombstone(1, 1)))
+			n.store.MustMerge(c.ref(fmt.Sprint("key-", k)), storetest.Written(t, storetest.Tombstone(1, 1)))
 		}
 		for k := range 8 {
-			if _, err := n.store.MergeHint(c.IDs[1], purgeRef(k), purgeWritten(t, purgeValue(1, 1))); err != nil {
+			if _, err := n.store.MergeHint(c.IDs[1], c.ref(fmt.Sprint("key-", k)), storetest.Written(t, storetest.Value(1, 1))); err != nil {
 				t.Fatal(err)
 			}
 		}

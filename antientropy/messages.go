@@ -1,7 +1,6 @@
 package antientropy
 
 import (
-	"cmp"
 	"context"
 	"math"
 	"math/bits"
@@ -16,10 +15,10 @@ import (
 	"starling/store/object"
 )
 
-// The RPC methods of bootstrap, anti-entropy and purge.
+// The RPC methods of bootstrap and anti-entropy.
 //
-// Push and purge requests carry many keys. An error refers to the key that failed, and earlier keys
-// may have been applied. Both requests are safe to retry.
+// A push carries many keys. An error refers to the key that failed, and earlier keys may have been
+// applied. The request is safe to retry.
 var (
 	// ConfirmMethod returns the partition versions that match the receiver's own ring. Once the
 	// receiver has replied, no write routed by an older ring can reach its replica.
@@ -40,11 +39,6 @@ var (
 	// RepairMethod starts the requested repair. If the request is nil, it only returns the status
 	// of the latest repair.
 	RepairMethod = rpc.NewMethod(18, "repair", rpc.Interactive, rpc.Message(codeRepairRequest), rpc.Message(codeRepairStatus))
-
-	// These methods implement the tombstone purge protocol.
-	bumpMethod   = rpc.NewMethod(15, "bump", rpc.Interactive, rpc.Message(codeBump), rpc.Message(codeBumped))
-	verifyMethod = rpc.NewMethod(16, "verify", rpc.Bulk, rpc.Message(codePurgeRequest), rpc.Message(codeVerification)).WithReplyCheck(checkVerifyReply)
-	purgeMethod  = rpc.NewMethod(17, "purge", rpc.Bulk, rpc.Message(codePurgeRequest), rpc.Message(codeCount))
 )
 
 // The following functions check that the lists in a reply match the length of the request's list.
@@ -64,12 +58,6 @@ func checkFetchReply(q FetchRequest, a FetchPage) error {
 	return nil
 }
 
-func checkVerifyReply(q purge.Request, a purge.Verification) error {
-	return cmp.Or(rpc.CheckLength("holdings", len(a.Presence), len(q.Partitions)),
-		rpc.CheckLength("counts of hint writes", len(a.HintWrites), len(q.Partitions)),
-		rpc.CheckLength("states", len(a.States), len(q.Keys)))
-}
-
 // Handlers returns the handlers for requests from bootstrapping nodes.
 func (s *Server) Handlers() []rpc.Handler {
 	return []rpc.Handler{ConfirmMethod.Handle(s.HandleConfirm), pullMethod.Handle(s.HandlePull), SizesMethod.Handle(s.HandleSizes)}
@@ -78,11 +66,6 @@ func (s *Server) Handlers() []rpc.Handler {
 // Handlers returns the handlers for exchanges that other owners initiate.
 func (s *ReplicaServer) Handlers() []rpc.Handler {
 	return []rpc.Handler{compareMethod.Handle(s.HandleCompare), keysMethod.Handle(s.HandleKeys), fetchMethod.Handle(s.HandleFetch), pushMethod.Handle(s.HandlePush)}
-}
-
-// Handlers returns the handlers for requests from purge leaders.
-func (s *PurgeServer) Handlers() []rpc.Handler {
-	return []rpc.Handler{verifyMethod.Handle(s.HandleVerify), purgeMethod.Handle(s.HandlePurge), bumpMethod.Handle(s.HandleBump)}
 }
 
 // Handlers returns the handler for [ReportMethod].
@@ -95,14 +78,12 @@ func init() { rpc.SendAs(rpc.ErrInvalid, ErrTooLarge) }
 
 // Limits that the decoders enforce. Most are several times larger than any valid message requires.
 const (
-	maxSizes     = 4 * MaxSizes
-	maxRoots     = 4 * MaxRoots
-	maxSketches  = 4 * MaxSketches
-	maxKeys      = 4 * MaxKeysPage
-	maxRefs      = 4 * MaxRefs
-	maxPurgeKeys = 4 * MaxPurgeKeys
-	maxActors    = 8 * MaxActors
-	maxBlockers  = 4 * ring.MaxMembers // Further blockers are omitted.
+	maxSizes    = 4 * MaxSizes
+	maxRoots    = 4 * MaxRoots
+	maxSketches = 4 * MaxSketches
+	maxKeys     = 4 * MaxKeysPage
+	maxRefs     = 4 * MaxRefs
+	maxBlockers = 4 * ring.MaxMembers // Further blockers are omitted.
 	// maxPairs is the length of [Report.Pairs] for a node that owns every partition.
 	maxPairs  = ring.MaxPartitions * (ring.MaxReplicas - 1)
 	maxAgeMS  = uint64(math.MaxInt64 / time.Millisecond)
@@ -282,13 +263,13 @@ func codePushRequest(c *rpc.Codec, q *PushRequest) {
 	c.Entries(3, &q.Entries)
 }
 
-// codeCount encodes or decodes the reply to a push or a purge.
+// codeCount encodes or decodes the reply to a push.
 func codeCount(c *rpc.Codec, n *uint32) { rpc.Number(c, 1, n, math.MaxUint32) }
 func codeReport(c *rpc.Codec, a *Report) {
 	rpc.List(c, 1, &a.Pairs, maxPairs, codePair)
 	rpc.Number(c, 2, &a.Tombstones, math.MaxInt64)
 	rpc.Number(c, 3, &a.Hints, math.MaxInt64)
-	codeBlockers(c, 4, &a.Blockers)
+	CodeBlockers(c, 4, &a.Blockers)
 	rpc.Number(c, 5, &a.Bootstrapping, ring.MaxPartitions)
 	rpc.Count(c, 6, &a.ScrubAge, math.MaxInt64)
 }
@@ -308,9 +289,9 @@ func codePair(c *rpc.Codec, x *Pair) {
 	}
 }
 
-// codeBlockers encodes or decodes a list of blockers. The encoder truncates the list to the
+// CodeBlockers encodes or decodes a list of blockers. The encoder truncates the list to the
 // decoder's limit.
-func codeBlockers(c *rpc.Codec, num protowire.Number, x *[]purge.Blocker) {
+func CodeBlockers(c *rpc.Codec, num protowire.Number, x *[]purge.Blocker) {
 	truncated := *x
 	if !c.Reading() {
 		truncated = truncated[:min(len(truncated), maxBlockers)]
@@ -323,49 +304,6 @@ func codeBlockers(c *rpc.Codec, num protowire.Number, x *[]purge.Blocker) {
 func codeBlocker(c *rpc.Codec, x *purge.Blocker) {
 	c.ID(1, &x.Node)
 	c.Short(2, &x.Reason)
-}
-
-// codePurgeRequest encodes or decodes a verify or purge request.
-func codePurgeRequest(c *rpc.Codec, q *purge.Request) {
-	rpc.Number(c, 1, &q.Epoch, math.MaxUint64)
-	rpc.List(c, 2, &q.Partitions, maxPurgeKeys, codePurgePartition)
-	rpc.List(c, 3, &q.Keys, maxPurgeKeys, codePurgeKey)
-}
-
-func codePurgePartition(c *rpc.Codec, x *purge.Partition) {
-	rpc.Number(c, 1, &x.Number, rpc.MaxPartition)
-	c.Fixed(2, &x.Layout)
-	c.Flag(3, &x.Actors)
-}
-
-// codePurgeKey encodes or decodes a key to purge. It rejects a key without an action or a version
-// vector, because every valid object has a non-empty vector.
-func codePurgeKey(c *rpc.Codec, x *purge.Key) {
-	c.Ref(&x.Ref)
-	c.Fixed(4, &x.Hash)
-	rpc.Number(c, 5, &x.Action, uint64(purge.Prune))
-	if c.Vector(6, &x.Vector); x.Action == 0 || len(x.Vector) == 0 {
-		c.FailMessage("purge key lacks a vector or an action")
-	}
-}
-
-func codeVerification(c *rpc.Codec, a *purge.Verification) {
-	rpc.Number(c, 1, &a.Epoch, math.MaxUint64)
-	rpc.Number(c, 2, &a.Boot, math.MaxUint64)
-	rpc.Codes(c, 3, &a.Presence, maxPurgeKeys, purge.NoData)
-	rpc.Varints(c, 4, &a.HintWrites, maxPurgeKeys)
-	rpc.Codes(c, 5, &a.States, maxPurgeKeys, purge.Agreed)
-	rpc.Packed(c, 6, &a.Actors, maxActors)
-	c.Fixed(7, &a.Links)
-}
-
-// codeBump encodes or decodes a request to increment the epoch. The request's only field, above, is
-// the epoch that the new epoch must exceed.
-func codeBump(c *rpc.Codec, above *uint64) { rpc.Number(c, 1, above, math.MaxUint64) }
-
-func codeBumped(c *rpc.Codec, a *BumpReply) {
-	rpc.Number(c, 1, &a.Epoch, math.MaxUint64)
-	codeBlockers(c, 2, &a.Blockers)
 }
 
 // codeRepairRequest encodes or decodes a repair request. A nil request queries only the status.

@@ -99,28 +99,6 @@ func fullReport() Report {
 	}
 }
 
-func fullPurge() purge.Request {
-	return purge.Request{
-		Epoch:      math.MaxUint64,
-		Partitions: []purge.Partition{{Number: 1, Layout: 1, Actors: true}, {Number: 65535, Layout: math.MaxUint64, Actors: true}},
-		Keys: []purge.Key{
-			{Ref: fullRef, Hash: math.MaxUint64, Action: purge.Delete, Vector: fullVector},
-			{Ref: object.Ref{Partition: 1, Bucket: "b", Key: "k"}, Hash: 1, Action: purge.Prune, Vector: fullVector[:1]},
-		},
-	}
-}
-
-func fullVerification() purge.Verification {
-	return purge.Verification{
-		Epoch: 7, Boot: math.MaxUint64, Presence: []purge.Presence{purge.Unknown, purge.NoData}, HintWrites: []uint64{0, math.MaxUint64},
-		States: []purge.State{purge.Rejected, purge.Agreed}, Actors: []version.Actor{math.MaxUint64, 0, 7}, Links: 1 << 63,
-	}
-}
-
-func fullRaised() BumpReply {
-	return BumpReply{Epoch: math.MaxUint64, Blockers: fullReport().Blockers}
-}
-
 func fullRepair() *RepairRequest {
 	partition := uint32(1023)
 	return &RepairRequest{Partition: &partition, Bucket: "birds", Node: nodeA}
@@ -174,7 +152,6 @@ func fullComparisons() []Comparison {
 func messages() []rpctest.Message {
 	return []rpctest.Message{
 		rpctest.Of("confirm", fullClaims, ConfirmMethod.Request),
-		rpctest.Of("buckets", []string{"birds", "run-1"}, bucketsMethod.Reply),
 		rpctest.Of("pull-request", fullPull(), pullMethod.Request),
 		rpctest.Of("pull-page", fullPage(), pullMethod.Reply),
 		rpctest.Of("sizes-request", fullSizes, SizesMethod.Request),
@@ -187,10 +164,6 @@ func messages() []rpctest.Message {
 		rpctest.Of("push-request", fullPush(), pushMethod.Request),
 		rpctest.Of("count", uint32(math.MaxUint32), pushMethod.Reply),
 		rpctest.Of("report", fullReport(), ReportMethod.Reply),
-		rpctest.Of("purge-request", fullPurge(), purgeMethod.Request),
-		rpctest.Of("purge-verification", fullVerification(), verifyMethod.Reply),
-		rpctest.Of("bump-request", uint64(math.MaxUint64), bumpMethod.Request),
-		rpctest.Of("bump-reply", fullRaised(), bumpMethod.Reply),
 		rpctest.Of("repair-request", fullRepair(), RepairMethod.Request),
 		rpctest.Of("repair-status", fullRepairStatus(), RepairMethod.Reply),
 	}
@@ -224,34 +197,11 @@ func rootsAlone() CompareRequest {
 
 // An answer that is not about what was asked is not taken.
 func TestRepliesOfWrongLengthAreRejected(t *testing.T) {
-	misfits(t, compareMethod, fullCompare(), []Comparison{fullComparison(1)}, "1 comparisons, want 2")
-	misfits(t, fetchMethod, fullFetch(), FetchPage{Done: 3}, "0 objects for 3 keys, but 2 keys were requested")
-	misfits(t, fetchMethod, fullFetch(), FetchPage{Entries: fullPage().Entries, Done: 1}, "2 objects for 1 keys")
+	rpctest.CheckReplyIsRejected(t, compareMethod, fullCompare(), []Comparison{fullComparison(1)}, "1 comparisons, want 2")
+	rpctest.CheckReplyIsRejected(t, fetchMethod, fullFetch(), FetchPage{Done: 3}, "0 objects for 3 keys, but 2 keys were requested")
+	rpctest.CheckReplyIsRejected(t, fetchMethod, fullFetch(), FetchPage{Entries: fullPage().Entries, Done: 1}, "2 objects for 1 keys")
 	for _, of := range []int{0, 2, 4} {
-		misfits(t, SizesMethod, fullSizes, SizesReply{Bytes: make([]uint64, of)}, fmt.Sprintf("%d sizes, want 3", of))
-	}
-	for _, c := range []struct {
-		holdings, writes, states int
-		want                     string
-	}{
-		{1, 2, 2, "1 holdings, want 2"},
-		{2, 2, 1, "1 states, want 2"},
-		{2, 2, 3, "3 states, want 2"},
-		{2, 1, 2, "1 counts of hint writes, want 2"},
-		{2, 3, 2, "3 counts of hint writes, want 2"},
-	} {
-		misfits(t, verifyMethod, fullPurge(), purge.Verification{
-			Presence: make([]purge.Presence, c.holdings), States: make([]purge.State, c.states), HintWrites: make([]uint64, c.writes),
-		}, c.want)
-	}
-}
-
-func misfits[Q, A any](t *testing.T, m *rpc.Method[Q, A], q Q, a A, want string) {
-	t.Helper()
-	caller, to, _ := rpctest.Pair(t, m.Handle(func(context.Context, Q) (A, error) { return a, nil }))
-	got, err := m.Call(t.Context(), caller, to, q)
-	if !errors.Is(err, rpc.ErrUnknown) || !errors.Is(err, rpc.ErrMalformed) || !strings.Contains(err.Error(), want) || !reflect.ValueOf(&got).Elem().IsZero() {
-		t.Errorf("got %+v, %v, want %q", got, err, want)
+		rpctest.CheckReplyIsRejected(t, SizesMethod, fullSizes, SizesReply{Bytes: make([]uint64, of)}, fmt.Sprintf("%d sizes, want 3", of))
 	}
 }
 
@@ -283,31 +233,16 @@ func TestLargestPagesFitMessageLimits(t *testing.T) {
 	}
 	keys := KeysPage{Leaves: make([]LeafKeys, 2)}
 	keys.Leaves[1].Leaf = 5
-	var verify purge.Request
-	var reply purge.Verification
-	for range MaxPurgeKeys {
-		verify.Partitions = append(verify.Partitions, purge.Partition{Number: 65535, Layout: math.MaxUint64, Actors: true})
-		verify.Keys = append(verify.Keys, purge.Key{Ref: ref, Hash: math.MaxUint64, Action: purge.Delete, Vector: v})
-		reply.States = append(reply.States, purge.Agreed)
-		reply.Presence = append(reply.Presence, purge.NoData)
-		reply.HintWrites = append(reply.HintWrites, math.MaxUint64)
-	}
 	for i := range MaxKeysPage {
 		leaf := &keys.Leaves[i%2]
 		leaf.Keys = append(leaf.Keys, object.Digest{Ref: ref, Hash: math.MaxUint64, Vector: v})
 	}
-	for _, m := range []rpctest.Message{
-		rpctest.Of("keys-page", keys, keysMethod.Reply),
-		rpctest.Of("purge-request", verify, purgeMethod.Request),
-		rpctest.Of("purge-verification", reply, verifyMethod.Reply),
-	} {
-		b := m.Append(nil, m.Full)
-		if got, err := m.Decode(b); err != nil || !reflect.DeepEqual(got, m.Full) {
-			t.Errorf("%s: %v", m.Name, err)
-		}
-		if len(b) > rpctest.MaxPayload {
-			t.Errorf("%s: %d bytes", m.Name, len(b))
-		}
+	b := keysMethod.Reply.Append(nil, keys)
+	if got, err := keysMethod.Reply.Decode(b); err != nil || !reflect.DeepEqual(got, keys) {
+		t.Errorf("the page changed in a round trip (error: %v)", err)
+	}
+	if len(b) > rpctest.MaxPayload {
+		t.Errorf("the page has %d bytes, want at most %d", len(b), rpctest.MaxPayload)
 	}
 }
 
@@ -352,22 +287,17 @@ func TestMalformedMessages(t *testing.T) {
 	push := rpctest.DecodeError(pushMethod.Request)
 	count := rpctest.DecodeError(pushMethod.Reply)
 	report := rpctest.DecodeError(ReportMethod.Reply)
-	purges := rpctest.DecodeError(purgeMethod.Request)
-	verified := rpctest.DecodeError(verifyMethod.Reply)
-	bumped := rpctest.DecodeError(bumpMethod.Reply)
 
 	text := func(num protowire.Number, b []byte) []byte { return rpctest.Text(nil, num, b) }
 	join := func(parts ...[]byte) []byte { return bytes.Join(parts, nil) }
 	const innerBytes, sketchBytes = 4 * merkle.Fanout, 4 * len(merkle.Sketch{})
 	ref := rpc.Message((*rpc.Codec).Ref).Append(nil, fullRef)
-	vector := version.AppendVector(nil, fullVector)
 	digest := func(n int) []byte { return bytes.Repeat([]byte{1}, n) }
 	key := rpc.Message(codeKeyDigest).Append(nil, object.Digest{Ref: fullRef, Hash: 1, Vector: fullVector})
 	leaf := func(number uint64, rest ...[]byte) []byte {
 		return rpctest.Text(nil, 1, append(rpctest.Uint(nil, 1, number), join(rest...)...))
 	}
 	pairOf := func(rest []byte) []byte { return text(1, append(text(2, nodeA[:]), rest...)) }
-	action := text(3, rpc.Message(codePurgeKey).Append(nil, fullPurge().Keys[0]))
 	refuses := rpctest.ExpectMalformed(t)
 	refuses("too many roots", compare, bytes.Repeat(text(4, rpctest.Uint(nil, 4, 1)), maxRoots+1), "more than 1024 times")
 	refuses("short asker", compare, text(1, digest(3)), "3 bytes, want 16")
@@ -414,21 +344,6 @@ func TestMalformedMessages(t *testing.T) {
 	refuses("too many blockers", report, bytes.Repeat(text(4, nil), maxBlockers+1), "more than 4096 times")
 	refuses("reason too long", report, text(4, text(2, digest(rpc.MaxShort+1))), "limit is 1024")
 	refuses("filling too much", report, rpctest.Uint(nil, 5, 65537), "limit is 65536")
-	refuses("key to purge without a vector", purges, text(3, rpctest.Uint(nil, 5, 1)), "lacks a vector or an action")
-	refuses("key to purge without a action", purges, text(3, text(6, vector)), "lacks a vector or an action")
-	refuses("unknown action", purges, text(3, rpctest.Uint(nil, 5, 3)), "is 3, limit is 2")
-	refuses("too many keys to purge", purges, bytes.Repeat(action, maxPurgeKeys+1), "more than 4096 times")
-	refuses("too many partitions to purge", purges, bytes.Repeat(text(2, nil), maxPurgeKeys+1), "more than 4096 times")
-	refuses("partition to purge too high", purges, text(2, rpctest.Uint(nil, 1, 65536)), "limit is 65535")
-	refuses("unknown holding", verified, text(3, []byte{3}), "value 3 in field 3 exceeds the limit of 2")
-	refuses("unknown state", verified, text(5, []byte{5}), "value 5 in field 5 exceeds the limit of 4")
-	refuses("too many states", verified, text(5, make([]byte, maxPurgeKeys+1)), "4097 bytes, limit is 4096")
-	refuses("too many who block an epoch", bumped, bytes.Repeat(text(2, nil), maxBlockers+1), "more than 4096 times")
-	refuses("too many hint writes", verified, text(4, make([]byte, maxPurgeKeys+1)), "more than 4096 numbers")
-	refuses("long form of hint writes", verified, text(4, []byte{0x80, 0x00}), "invalid number in field 4")
-	refuses("hint writes cut short", verified, text(4, []byte{0x80}), "invalid number in field 4")
-	refuses("an actor cut short", verified, text(6, digest(9)), "not a multiple of 8")
-	refuses("too many actors", verified, text(6, make([]byte, 8*maxActors+8)), "limit is 8388608")
 
 	sizes, sized := rpctest.DecodeError(SizesMethod.Request), rpctest.DecodeError(SizesMethod.Reply)
 	refuses("half a partition", sizes, text(1, []byte("123")), "3 bytes, not a multiple of 4")

@@ -17,6 +17,7 @@ import (
 	"starling/store"
 	"starling/store/object"
 	"starling/store/replica"
+	"starling/store/storetest"
 )
 
 // Copies go when every owner has what is in them, over a network that fails and
@@ -236,10 +237,10 @@ func TestOldReplicaDoesNotResurrectPurgedKeys(t *testing.T) {
 					key := fmt.Sprint("k", k)
 					ref = object.Ref{Partition: uint32(ring.Partition("b", key, partitions)), Bucket: "b", Key: key}
 				}
-				stale := purgeWritten(t, purgeValue(1, 1))
+				stale := storetest.Written(t, storetest.Value(1, 1))
 				w.old.MustMerge(ref, stale)
 				for _, owner := range w.ownersNow(p) {
-					owner.MustMerge(ref, purgeWritten(t, purgeValue(1, 1), purgeTombstone(1, 2)))
+					owner.MustMerge(ref, storetest.Written(t, storetest.Value(1, 1), storetest.Tombstone(1, 2)))
 				}
 				purge := func() {
 					w.old.Remove(ref)

@@ -47,7 +47,7 @@ func (r *member) Admits(ring.NodeID, uint32, bool) bool      { return true }
 // written is an object with one value.
 func written(t *testing.T, value int, d version.Dot) object.Object {
 	t.Helper()
-	return purgeWritten(t, object.Sibling{Dot: d, Value: make([]byte, value)})
+	return storetest.Written(t, object.Sibling{Dot: d, Value: make([]byte, value)})
 }
 
 func (r *member) add(t *testing.T, key string, bytes int, d version.Dot) object.Ref {

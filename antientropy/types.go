@@ -1,7 +1,6 @@
 package antientropy
 
 import (
-	"starling/antientropy/purge"
 	"starling/ring"
 	"starling/store/merkle"
 	"starling/store/object"
@@ -180,21 +179,4 @@ type SizesReply struct {
 	// Bytes holds the estimated size of the receiver's objects in each requested partition, in
 	// request order. An entry is 0 if the size is unknown.
 	Bytes []uint64
-}
-
-// Limits of purge messages.
-const (
-	// MaxPurgeKeys is the maximum number of keys, and of partitions, in a [purge.Request].
-	MaxPurgeKeys = 1024
-	// MaxActors is the maximum number of actors in a [purge.Verification]. If a member would exceed
-	// it, the affected version vectors are not pruned.
-	MaxActors = 1 << 17
-)
-
-// BumpReply is the reply to a request to raise the epoch.
-type BumpReply struct {
-	// Epoch is an epoch that every member has installed, or 0 if there are blockers.
-	Epoch uint64
-	// Blockers lists the nodes that prevented the bump.
-	Blockers []purge.Blocker
 }

@@ -6,7 +6,7 @@ import (
 	"maps"
 	"slices"
 
-	"starling/antientropy"
+	"starling/antientropy/gc"
 	"starling/antientropy/purge"
 	"starling/gossip/state"
 	"starling/ring"
@@ -25,14 +25,14 @@ const (
 
 // assembleCollector creates the tombstone collector and the server that handles its requests.
 func (n *Node) assembleCollector() (err error) {
-	n.purges, err = antientropy.NewPurgeServer(antientropy.PurgeServerOptions{
+	n.purges, err = gc.NewPurgeServer(gc.PurgeServerOptions{
 		Replica: n.local, Boot: n.store.Identity().Boot, Epoch: epoch{n}, BumpInterval: n.cfg.AntientropyInterval / bumpsPerInterval,
 		MinAge: n.cfg.TombstonesMinAge, Now: n.clock.VerifiedNow, Hold: n.exchanger.Hold,
 	})
 	if err != nil {
 		return err
 	}
-	n.collector, err = antientropy.NewCollector(antientropy.CollectorOptions{
+	n.collector, err = gc.NewCollector(gc.CollectorOptions{
 		MemberList: memberList{n}, Local: n.purges, Peers: n.transport, Sites: n.links,
 		Interval: n.cfg.AntientropyInterval, SweepPause: n.cfg.TombstonesMinAge / sweepsPerMinAge,
 		PeerName: n.peerName, Logger: n.log, Metrics: n.registry,
@@ -110,7 +110,7 @@ func (f epoch) broadcast(ctx context.Context) ([]ring.NodeID, error) {
 		return struct{}{}, members(f).Refresh(ctx, id)
 	})
 	if len(missing) > 0 {
-		return nil, &antientropy.EpochError{Missing: missing, Err: errors.New("failed to exchange cluster maps")}
+		return nil, &gc.EpochError{Missing: missing, Err: errors.New("failed to exchange cluster maps")}
 	}
 	return slices.Collect(maps.Keys(done)), nil
 }

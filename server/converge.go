@@ -14,7 +14,7 @@ func (n *Node) assembleExchange() (err error) {
 	n.exchanger, err = antientropy.NewExchanger(antientropy.ExchangerOptions{
 		Replica: n.local, Peers: n.transport, Liveness: members{n},
 		Enabled: n.cfg.AntientropyEnabled, Interval: n.cfg.AntientropyInterval, BytesPerSecond: n.cfg.AntientropyBytesPerSecond,
-		Pressure: n.pressure, Blockers: n.purgeBlockers, ScrubAge: n.scrubber.age,
+		Pressure: n.pressure, Blockers: n.purgeBlockers, ScrubAge: n.scrubber.Age,
 		PeerName: n.peerName, Logger: n.log, Metrics: n.registry,
 	})
 	if err != nil {

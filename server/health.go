@@ -81,8 +81,8 @@ func (n *Node) sample(s diagnosis.Sample) diagnosis.Sample {
 	}
 
 	n.sampleLostKeys(&s)
-	scrub := n.scrubber.status()
-	s.ScrubAge, s.ScrubOverdue, s.ScrubError = scrub.Age, n.scrubber.overdue(), scrub.Error
+	scrub := n.scrubber.Status()
+	s.ScrubAge, s.ScrubOverdue, s.ScrubError = scrub.Age, n.scrubber.Overdue(), scrub.Error
 	n.sampleSecurity(&s)
 	n.sampleBackups(&s)
 	s.Refusals = n.redis.Refusals()

@@ -4,7 +4,7 @@ import (
 	"cmp"
 	"context"
 
-	"starling/antientropy"
+	"starling/antientropy/gc"
 	"starling/coordinator"
 	"starling/gossip/state"
 	"starling/server/link"
@@ -22,7 +22,7 @@ func (n *Node) newLinks() *link.Service {
 	streams := n.shareOfMemory(16, link.StreamBytes, link.MinStreams)
 	return link.New(link.Options{
 		Replica: n.local, Cluster: linkCluster{members{n}, bucketChanges{n}}, Peers: n.transport, Coordinator: n.coord, Census: n.census, Feeds: n.feeds,
-		Collector: func() *antientropy.Collector {
+		Collector: func() *gc.Collector {
 			if !n.cfg.AntientropyEnabled {
 				return nil
 			}

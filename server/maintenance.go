@@ -1,30 +1,31 @@
 package server
 
 import (
-	"starling/antientropy"
+	"starling/antientropy/gc"
+	"starling/antientropy/heal"
 	"starling/store/bucket"
 )
 
 // assembleMaintenance creates the background components that repair damaged tables, delete expired
 // values and clean up dropped buckets.
 func (n *Node) assembleMaintenance() (err error) {
-	n.healer = antientropy.NewHealer(antientropy.HealerOptions{
+	n.healer = heal.NewHealer(heal.HealerOptions{
 		Replica: n.local, Peers: n.transport, Liveness: members{n}, Damage: n.damage, HasJoined: n.participating.Load,
 		NextEpoch: n.nextEpoch, ReadOperations: n.coord.ReadOperations, PeerName: n.peerName, Logger: n.log,
 		HasLostMemberData: func() bool { return n.gossip.Load().Map().HasUnacceptedLoss() },
 	})
-	n.expirer = &antientropy.Expirer{Store: n.store, Now: n.clock.VerifiedNow, Pressure: n.pressure, Logger: n.log}
-	n.sweeper, err = antientropy.NewSweeper(antientropy.SweeperOptions{
+	n.expirer = &gc.Expirer{Store: n.store, Now: n.clock.VerifiedNow, Pressure: n.pressure, Logger: n.log}
+	n.sweeper, err = gc.NewSweeper(gc.SweeperOptions{
 		Store: n.store, IsDropped: n.local.IsDropped, Partitions: n.partitions, Pressure: n.pressure, Logger: n.log, Metrics: n.registry,
 	})
-	n.forgetter = antientropy.NewForgetter(antientropy.ForgetterOptions{
+	n.forgetter = gc.NewForgetter(gc.ForgetterOptions{
 		Self: n.id, Store: n.store, Sweeper: n.sweeper, Peers: n.transport, MemberList: memberList{n}, Liveness: members{n}, Epoch: epoch{n},
 		Buckets: bucketRegistry{n}, HasJoined: n.participating.Load, PeerName: n.peerName, Logger: n.log,
 	})
 	return err
 }
 
-// bucketRegistry implements [antientropy.Buckets] with the node's cluster map.
+// bucketRegistry implements [gc.Buckets] with the node's cluster map.
 type bucketRegistry struct{ n *Node }
 
 func (b bucketRegistry) Known() (bucket.Registry, bucket.Prepared) {

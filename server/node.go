@@ -16,6 +16,8 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"starling/antientropy"
+	"starling/antientropy/gc"
+	"starling/antientropy/heal"
 	"starling/config"
 	"starling/coordinator"
 	"starling/coordinator/feed"
@@ -82,13 +84,13 @@ type Node struct {
 	transferLimit *antientropy.Limit // rate limit for partition transfers
 	exchanger     *antientropy.Exchanger
 	replica       *antientropy.ReplicaServer
-	collector     *antientropy.Collector
-	purges        *antientropy.PurgeServer
-	sweeper       *antientropy.Sweeper
-	expirer       *antientropy.Expirer
-	scrubber      *scrubber
-	forgetter     *antientropy.Forgetter
-	healer        *antientropy.Healer
+	collector     *gc.Collector
+	purges        *gc.PurgeServer
+	sweeper       *gc.Sweeper
+	expirer       *gc.Expirer
+	scrubber      *heal.Scrubber
+	forgetter     *gc.Forgetter
+	healer        *heal.Healer
 	damage        chan struct{} // signals that the store has found damage
 	abandoned     chan struct{} // signals that prepared bucket changes need to be cleared
 	preparing     chan struct{} // semaphore held during a two-phase bucket change
@@ -248,8 +250,19 @@ func (n *Node) assemble() (err error) {
 		return err
 	}
 	n.links = n.newLinks()
-	n.scrubber = &scrubber{store: n.store, interval: n.cfg.ScrubInterval, now: n.clock.Now, awaitClock: n.clock.Await, pressure: n.pressure, log: n.log}
-	if err = errors.Join(n.scrubber.open(n.registry), n.assembleTransfer(), n.assembleExchange(), n.assembleCollector(), n.assembleMaintenance(), n.assembleObserver()); err != nil {
+	n.scrubber, err = heal.NewScrubber(heal.ScrubberOptions{
+		Store:      n.store,
+		Interval:   n.cfg.ScrubInterval,
+		Now:        n.clock.Now,
+		AwaitClock: n.clock.Await,
+		Pressure:   n.pressure,
+		Logger:     n.log,
+		Metrics:    n.registry,
+	})
+	if err != nil {
+		return err
+	}
+	if err = errors.Join(n.assembleTransfer(), n.assembleExchange(), n.assembleCollector(), n.assembleMaintenance(), n.assembleObserver()); err != nil {
 		return err
 	}
 	n.backups = n.newBackups()

@@ -12,6 +12,7 @@ import (
 	"starling/gossip/state"
 	"starling/internal/rpc"
 	"starling/internal/rpc/rpctest"
+	"starling/server/httpapi"
 	"starling/server/resp"
 	"starling/store"
 	"starling/store/datatype"
@@ -136,4 +137,9 @@ func TestErrorsSurviveRPC(t *testing.T) {
 			t.Errorf("%v: found as %v", c.near, far.Unwrap())
 		}
 	}
+}
+
+func TestScrubMessage(t *testing.T) {
+	status := httpapi.ScrubStatus{Pass: 1, Running: true, BytesDone: 2, BytesTotal: 3, DamagedFiles: 4, Error: "denied", Age: 5, Repairing: true, KeysLost: true}
+	rpctest.Check(t, []rpctest.Message{rpctest.Of("scrub", status, scrubMethod.Reply)})
 }

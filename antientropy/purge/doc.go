@@ -1,7 +1,7 @@
 // Package purge implements one round of the protocol that permanently removes tombstones, expired
 // values and the vector entries of retired actors. It is a pure state machine: it consumes replies
 // and produces requests and a result, and uses no goroutine, clock, randomness or I/O. Package
-// antientropy sends the requests. docs/design/deletes.md presents the full argument for operators.
+// gc sends the requests. docs/design/deletes.md presents the full argument for operators.
 //
 // # Steps of a round
 //

@@ -9,7 +9,7 @@ import (
 
 	"golang.org/x/sync/semaphore"
 
-	"starling/antientropy"
+	"starling/antientropy/gc"
 	"starling/antientropy/purge"
 	"starling/client"
 	"starling/gossip/state"
@@ -36,8 +36,8 @@ func messages() []rpctest.Message {
 		}, changesFrameEncoding),
 		rpctest.Of("fetch-request", []wantedKey{{Key: "k", Have: o.Vector}}, fetchRequestEncoding),
 		rpctest.Of("fetch-reply", fetchReply{Objects: []fetchedObject{{Index: 1, Object: o}}, Pressure: 1}, fetchReplyEncoding),
-		rpctest.Of("proposal", antientropy.Proposal{Keys: []antientropy.ProposedKey{{Key: "k", Action: purge.Prune, Object: o}}, Keep: []version.Actor{1}}, proposalEncoding),
-		rpctest.Of("consent", antientropy.Consent{Agreed: []uint32{0, 2}, Keep: []version.Actor{1}, Obstacle: "o"}, consentEncoding),
+		rpctest.Of("proposal", gc.Proposal{Keys: []gc.ProposedKey{{Key: "k", Action: purge.Prune, Object: o}}, Keep: []version.Actor{1}}, proposalEncoding),
+		rpctest.Of("consent", gc.Consent{Agreed: []uint32{0, 2}, Keep: []version.Actor{1}, Obstacle: "o"}, consentEncoding),
 		rpctest.Of("verify-request", "c", verifyRequestEncoding),
 		rpctest.Of("verification", verifyStep{Cursor: "c", ComparedKeys: 1, Lacking: []string{"k"}, IsDelayed: true}, verificationEncoding),
 		rpctest.Of("progress", []progress{{

@@ -3,7 +3,7 @@ package link
 import (
 	"math"
 
-	"starling/antientropy"
+	"starling/antientropy/gc"
 	"starling/antientropy/purge"
 	"starling/client"
 	"starling/internal/rpc"
@@ -20,8 +20,8 @@ const (
 	opPair    = "pair"    // pairRequest, pairReply
 	opChanges = "changes" // changesRequest, any number of changesFrame
 	opFetch   = "fetch"   // a list of wantedKey, fetchReply
-	opCheck   = "check"   // antientropy.Proposal, antientropy.Consent
-	opFinish  = "finish"  // antientropy.Proposal, an empty message
+	opCheck   = "check"   // gc.Proposal, gc.Consent
+	opFinish  = "finish"  // gc.Proposal, an empty message
 	opVerify  = "verify"  // a cursor, verifyStep
 )
 
@@ -34,7 +34,7 @@ const (
 	maxFetchBytes = 1 << 20
 	// maxRequestBytes limits the requests that list keys. maxSmallRequestBytes limits all others, which hold a
 	// cursor or an offer.
-	maxRequestBytes      = antientropy.MaxProposalBytes + 2<<20
+	maxRequestBytes      = gc.MaxProposalBytes + 2<<20
 	maxSmallRequestBytes = maxCursorBytes + 1<<10
 	maxCursorBytes       = 64 << 10
 	maxKeptActors        = 1 << 17
@@ -195,8 +195,8 @@ var fetchReplyEncoding = rpc.Message(func(c *rpc.Codec, a *fetchReply) {
 	rpc.Number(c, 2, &a.Pressure, 100)
 })
 
-var proposalEncoding = rpc.Message(func(c *rpc.Codec, p *antientropy.Proposal) {
-	rpc.List(c, 1, &p.Keys, antientropy.MaxProposalKeys, func(c *rpc.Codec, k *antientropy.ProposedKey) {
+var proposalEncoding = rpc.Message(func(c *rpc.Codec, p *gc.Proposal) {
+	rpc.List(c, 1, &p.Keys, gc.MaxProposalKeys, func(c *rpc.Codec, k *gc.ProposedKey) {
 		c.Text(1, &k.Key, store.MaxKeyBytes)
 		rpc.Number(c, 2, &k.Action, uint64(purge.Prune))
 		c.Object(3, &k.Object)
@@ -204,8 +204,8 @@ var proposalEncoding = rpc.Message(func(c *rpc.Codec, p *antientropy.Proposal) {
 	rpc.Packed(c, 2, &p.Keep, maxKeptActors)
 })
 
-var consentEncoding = rpc.Message(func(c *rpc.Codec, a *antientropy.Consent) {
-	rpc.Packed(c, 1, &a.Agreed, antientropy.MaxProposalKeys)
+var consentEncoding = rpc.Message(func(c *rpc.Codec, a *gc.Consent) {
+	rpc.Packed(c, 1, &a.Agreed, gc.MaxProposalKeys)
 	rpc.Packed(c, 2, &a.Keep, maxKeptActors)
 	c.Short(3, &a.Obstacle)
 })

@@ -6,15 +6,15 @@ import (
 	"fmt"
 	"math/rand/v2"
 
-	"starling/antientropy"
+	"starling/antientropy/gc"
 	"starling/client"
 	"starling/internal/rpc"
 	"starling/store/bucket"
 )
 
-// This file implements [antientropy.Sites], and the other end of its requests.
+// This file implements [gc.Sites], and the other end of its requests.
 
-// CheckConnected implements [antientropy.Sites].
+// CheckConnected implements [gc.Sites].
 func (s *Service) CheckConnected(r bucket.Record) error {
 	if r.Link.IsPaused {
 		return ErrPaused
@@ -30,13 +30,13 @@ func (s *Service) CheckConnected(r bucket.Record) error {
 	return fmt.Errorf("the link's state is %s", state)
 }
 
-// CheckPurge implements [antientropy.Sites].
-func (s *Service) CheckPurge(ctx context.Context, r bucket.Record, p antientropy.Proposal) (antientropy.Consent, error) {
+// CheckPurge implements [gc.Sites].
+func (s *Service) CheckPurge(ctx context.Context, r bucket.Record, p gc.Proposal) (gc.Consent, error) {
 	return call(ctx, s.peerOf(r, rand.N(maxURLs)), opCheck, proposalEncoding.Append(nil, p), consentEncoding)
 }
 
-// FinishPurge implements [antientropy.Sites].
-func (s *Service) FinishPurge(ctx context.Context, r bucket.Record, p antientropy.Proposal) error {
+// FinishPurge implements [gc.Sites].
+func (s *Service) FinishPurge(ctx context.Context, r bucket.Record, p gc.Proposal) error {
 	_, err := call(ctx, s.peerOf(r, rand.N(maxURLs)), opFinish, proposalEncoding.Append(nil, p), rpc.None)
 	return err
 }

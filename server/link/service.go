@@ -13,7 +13,7 @@ import (
 	"github.com/cespare/xxhash/v2"
 	"golang.org/x/sync/semaphore"
 
-	"starling/antientropy"
+	"starling/antientropy/gc"
 	"starling/coordinator"
 	"starling/coordinator/feed"
 	"starling/gossip/state"
@@ -62,7 +62,7 @@ type Options struct {
 	Census      *coordinator.Census
 	Feeds       *feed.Service
 	// Collector returns the node's collector, or nil if the node must not purge.
-	Collector func() *antientropy.Collector
+	Collector func() *gc.Collector
 	// IsEmpty reports whether a bucket has no keys. If it returns true for a bucket whose link has been recorded,
 	// no restore of another bucket's backup can write to that bucket afterwards.
 	IsEmpty func(context.Context, bucket.Record) (bool, error)

@@ -4,6 +4,7 @@ package rpctest
 
 import (
 	"bytes"
+	"context"
 	"encoding/hex"
 	"errors"
 	"flag"
@@ -270,4 +271,15 @@ func Remote(err error) *rpc.RemoteError {
 		panic(decodeErr)
 	}
 	return remote.(*rpc.RemoteError)
+}
+
+// CheckReplyIsRejected verifies that a caller of m rejects a as the reply to q, with an error whose
+// text contains want.
+func CheckReplyIsRejected[Q, A any](t *testing.T, m *rpc.Method[Q, A], q Q, a A, want string) {
+	t.Helper()
+	caller, to, _ := Pair(t, m.Handle(func(context.Context, Q) (A, error) { return a, nil }))
+	got, err := m.Call(t.Context(), caller, to, q)
+	if !errors.Is(err, rpc.ErrUnknown) || !errors.Is(err, rpc.ErrMalformed) || !strings.Contains(err.Error(), want) || !reflect.ValueOf(&got).Elem().IsZero() {
+		t.Errorf("got %+v, %v, want %q", got, err, want)
+	}
 }

@@ -1,16 +1,17 @@
-package antientropy
+package gc
 
 import (
 	"context"
 	"testing"
 
+	"starling/antientropy"
 	"starling/ring"
 )
 
 // busyPeer is a member that has made one more change to the buckets whenever it exchanges maps with the leader.
 type busyPeer struct {
 	Buckets
-	Liveness
+	antientropy.Liveness
 	// atLeader is the highest change number that the leader has, and sent is the highest that it has sent.
 	atLeader, sent uint64
 }

@@ -1,4 +1,4 @@
-package antientropy
+package gc
 
 import (
 	"fmt"
@@ -11,12 +11,13 @@ import (
 	"starling/store"
 	"starling/store/bucket"
 	"starling/store/object"
+	"starling/store/storetest"
 	"starling/store/version"
 )
 
 // asked is a request about a key, as a leader that goes by the same view makes it.
 func (w *purgeWorld) asked(ref object.Ref, o object.Object, action purge.Action) purge.Request {
-	pl := w.nodes[w.IDs[0]].view.View().Placement(int(ref.Partition))
+	pl := w.nodes[w.IDs[0]].replica.View().Placement(int(ref.Partition))
 	return purge.Request{
 		Partitions: []purge.Partition{{Number: ref.Partition, Layout: pl.LayoutHash(), Actors: action == purge.Prune}},
 		Keys:       []purge.Key{{Ref: ref, Hash: o.Hash(ref.Bucket, ref.Key), Action: action, Vector: o.Vector}},
@@ -25,12 +26,12 @@ func (w *purgeWorld) asked(ref object.Ref, o object.Object, action purge.Action)
 
 func TestVerifyStates(t *testing.T) {
 	ref := purgeRef(0)
-	deleted := purgeWritten(t, purgeValue(1, 1), purgeTombstone(1, 2))
-	older := purgeWritten(t, purgeValue(1, 1))
-	newer := purgeWritten(t, purgeValue(1, 1), purgeTombstone(1, 2), purgeValue(1, 3))
-	beside := purgeWritten(t, purgeValue(2, 1))
-	young := purgeWritten(t, purgeValue(1, 1), object.Sibling{Dot: purgeValue(1, 2).Dot, Tombstone: true, ModifiedMS: 1 << 60})
-	dropped := purgeWritten(t, object.Sibling{Dot: purgeValue(1, 1).Dot, ExpiresMS: 1 << 60}).DropExpired(1<<60 + 1)
+	deleted := storetest.Written(t, storetest.Value(1, 1), storetest.Tombstone(1, 2))
+	older := storetest.Written(t, storetest.Value(1, 1))
+	newer := storetest.Written(t, storetest.Value(1, 1), storetest.Tombstone(1, 2), storetest.Value(1, 3))
+	beside := storetest.Written(t, storetest.Value(2, 1))
+	young := storetest.Written(t, storetest.Value(1, 1), object.Sibling{Dot: storetest.Value(1, 2).Dot, Tombstone: true, ModifiedMS: 1 << 60})
+	dropped := storetest.Written(t, object.Sibling{Dot: storetest.Value(1, 1).Dot, ExpiresMS: 1 << 60}).DropExpired(1<<60 + 1)
 	to := func(o object.Object, action purge.Action) func(*purgeNode, *purge.Request) {
 		return func(_ *purgeNode, q *purge.Request) {
 			q.Keys[0].Hash, q.Keys[0].Vector, q.Keys[0].Action = o.Hash(ref.Bucket, ref.Key), o.Vector, action
@@ -139,7 +140,7 @@ func TestVerifyReportsPresence(t *testing.T) {
 func TestVerifyReturnsLiveActors(t *testing.T) {
 	w := newPurgeWorld(t, 5)
 	ref, other := purgeRef(0), purgeRef(1)
-	o := purgeWritten(t, purgeValue(3, 1), purgeValue(4, 2))
+	o := storetest.Written(t, storetest.Value(3, 1), storetest.Value(4, 2))
 	owners, others := w.owners(ref)
 	// Each node has two actors in use: one for the partition, and one for a hint.
 	inUse := map[*purgeNode][]version.Actor{}
@@ -189,10 +190,10 @@ func TestVerifyReturnsLiveActors(t *testing.T) {
 
 func TestPurgeAtOneNode(t *testing.T) {
 	ref := purgeRef(0)
-	deleted := purgeWritten(t, purgeValue(1, 1), purgeTombstone(2, 2))
-	older := purgeWritten(t, purgeValue(1, 1))
-	beside := purgeWritten(t, purgeValue(3, 1))
-	live := purgeWritten(t, purgeValue(1, 1), purgeValue(2, 2))
+	deleted := storetest.Written(t, storetest.Value(1, 1), storetest.Tombstone(2, 2))
+	older := storetest.Written(t, storetest.Value(1, 1))
+	beside := storetest.Written(t, storetest.Value(3, 1))
+	live := storetest.Written(t, storetest.Value(1, 1), storetest.Value(2, 2))
 	pruned := object.Object{Vector: version.Vector{{Actor: 2, Seq: 2}}, Siblings: live.Siblings}
 	entries := func(_ *purgeNode, q *purge.Request) { q.Keys[0].Vector = version.Vector{{Actor: 1, Seq: 1}} }
 	for _, tc := range []struct {
@@ -220,7 +221,7 @@ func TestPurgeAtOneNode(t *testing.T) {
 			spoil: func(_ *purgeNode, q *purge.Request) { q.Epoch = 1 }},
 		{name: "a gate that is closed", holds: deleted, left: deleted, of: deleted, action: purge.Delete,
 			spoil: func(x *purgeNode, q *purge.Request) {
-				x.view.SetBuckets(bucket.Registry{bucket.Record{Name: q.Keys[0].Ref.Bucket}.Drop([16]byte{1})}.Close(map[string]bool{q.Keys[0].Ref.Bucket: true}, [16]byte{1}))
+				x.replica.SetBuckets(bucket.Registry{bucket.Record{Name: q.Keys[0].Ref.Bucket}.Drop([16]byte{1})}.Close(map[string]bool{q.Keys[0].Ref.Bucket: true}, [16]byte{1}))
 			}},
 	} {
 		t.Run(tc.name, func(t *testing.T) {
@@ -260,7 +261,7 @@ func TestPurgeWhileTheEpochIsBumped(t *testing.T) {
 	q := w.asked(ref, w.deleted(ref), purge.Delete)
 	owners, _ := w.owners(ref)
 	once := sync.OnceFunc(func() { w.setEpoch(5) })
-	if done, err := owners[0].server.HandlePurge(looked{t.Context(), once}, q); done != 1 || err != nil || !owners[0].MustGet(ref).Absent() {
+	if done, err := owners[0].server.HandlePurge(hookedContext{t.Context(), once}, q); done != 1 || err != nil || !owners[0].MustGet(ref).Absent() {
 		t.Errorf("purged %d keys, %v", done, err)
 	}
 }
@@ -275,7 +276,7 @@ func TestCandidatesArePaginated(t *testing.T) {
 	want := 0
 	for n := range 100 {
 		ref := purgeRef(n)
-		x.MustMerge(ref, purgeWritten(t, purgeTombstone(1, 1)))
+		x.MustMerge(ref, storetest.Written(t, storetest.Tombstone(1, 1)))
 		want += int(ref.Partition % 2)
 	}
 	var got, after object.Ref
@@ -308,7 +309,7 @@ func TestCandidatesArePaginated(t *testing.T) {
 func TestCandidatePagesAreBoundedInBytes(t *testing.T) {
 	w := newPurgeWorld(t, 1)
 	x := w.nodes[w.IDs[0]]
-	o := purgeWritten(t, purgeTombstone(1, 1))
+	o := storetest.Written(t, storetest.Tombstone(1, 1))
 	for n := range 150 {
 		x.MustMerge(object.Ref{Bucket: "b", Key: fmt.Sprintf("%01000d", n)}, o)
 	}

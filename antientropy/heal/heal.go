@@ -1,4 +1,4 @@
-package antientropy
+package heal
 
 import (
 	"context"
@@ -9,6 +9,7 @@ import (
 	"sync"
 	"time"
 
+	"starling/antientropy"
 	"starling/internal/backoff"
 	"starling/internal/rpc"
 	"starling/internal/sleep"
@@ -34,7 +35,7 @@ const (
 type HealerOptions struct {
 	Replica  *replica.Replica
 	Peers    rpc.Caller
-	Liveness Liveness
+	Liveness antientropy.Liveness
 	// Damage receives a value whenever the store finds new damage; see [store.Options.OnDamage].
 	Damage <-chan struct{}
 	// HasJoined reports whether the node has contacted its cluster since it started.

@@ -1,4 +1,4 @@
-package antientropy
+package gc
 
 import (
 	"context"
@@ -15,6 +15,8 @@ import (
 	"starling/ring"
 	"starling/ring/ringtest"
 	"starling/store/object"
+	"starling/store/storetest"
+	"starling/store/version"
 )
 
 // inPurgeWorld runs a test with a collector under way at every node. The test has the
@@ -47,7 +49,7 @@ func TestPurgeRemovesAllRowsOfDeletedKeys(t *testing.T) {
 			gone = append(gone, ref)
 			w.deleted(ref)
 			if _, others := w.owners(ref); n%3 == 0 {
-				others[n%2].MustMerge(ref, purgeWritten(t, purgeValue(1, 1))) // left from another ring
+				others[n%2].MustMerge(ref, storetest.Written(t, storetest.Value(1, 1))) // left from another ring
 			}
 		}
 		for n := 40; n < 50; n++ {
@@ -55,7 +57,7 @@ func TestPurgeRemovesAllRowsOfDeletedKeys(t *testing.T) {
 			kept = append(kept, ref)
 			owners, _ := w.owners(ref)
 			for _, x := range owners {
-				x.MustMerge(ref, purgeWritten(t, purgeValue(1, 1)))
+				x.MustMerge(ref, storetest.Written(t, storetest.Value(1, 1)))
 			}
 		}
 		w.afterRounds(1)
@@ -110,10 +112,10 @@ func TestRetiredActorsArePrunedFromVectors(t *testing.T) {
 		// The writer's actor is in use. The others belong to no store, so they are retired, and
 		// there are enough of them for the store to list the key as a candidate.
 		first := writer.put(ref)
-		stale := exPut(t, first.Object, 2, 2, 1)
+		stale := storetest.Overwrite(t, first.Object, storetest.Value(2, 2))
 		o := stale
 		for actor := uint64(3); actor < 20; actor++ {
-			o = exPut(t, o, actor, actor, 1)
+			o = storetest.Overwrite(t, o, storetest.Value(version.Actor(actor), actor))
 		}
 		others[0].MustMerge(ref, stale)
 		leader.MustMerge(ref, o)
@@ -232,12 +234,12 @@ func TestNoBumpWhileDataMoves(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			inPurgeWorld(t, 5, nil, func(w *purgeWorld) {
-				v := w.nodes[w.IDs[0]].view.View()
+				v := w.nodes[w.IDs[0]].replica.View()
 				moving := ringtest.NewViewAtEpoch(v.Ring(), v.Epoch(), func(id ring.NodeID, p int) bool {
 					return settled(slices.Contains(v.Placement(p).Owners, id), id, p)
 				})
 				for _, x := range w.nodes {
-					x.view.set(moving)
+					x.replica.SetView(moving)
 				}
 				w.afterRounds(2)
 				if b := w.blockers(); len(b) > 0 {
@@ -256,7 +258,7 @@ func TestNoBumpWhileDataMoves(t *testing.T) {
 					t.Errorf("%d copies, the epoch was bumped %d times, blockers %+v of %d", w.traces(ref), w.bumped, b, want)
 				}
 				for _, x := range w.nodes {
-					x.view.set(v)
+					x.replica.SetView(v)
 				}
 				w.afterRounds(1)
 				if n := w.traces(ref); n != 0 || len(w.blockers()) != 0 {

@@ -1,4 +1,4 @@
-package antientropy
+package gc
 
 import (
 	"context"
@@ -13,8 +13,8 @@ import (
 	"starling/internal/rpc/rpctest"
 	"starling/ring"
 	"starling/store/object"
+	"starling/store/replica"
 	"starling/store/storetest"
-	"starling/store/version"
 )
 
 // purgeWorld is a cluster of nodes with stores in memory, an epoch, and a collector
@@ -39,9 +39,9 @@ type purgeWorld struct {
 // purgeNode is one member's store and part.
 type purgeNode struct {
 	*storetest.Store
-	t      *testing.T
-	view   view
-	server *PurgeServer
+	t       *testing.T
+	replica *replica.Replica
+	server  *PurgeServer
 }
 
 func newPurgeWorld(t *testing.T, n int) *purgeWorld {
@@ -52,8 +52,8 @@ func newPurgeWorld(t *testing.T, n int) *purgeWorld {
 	w.Net.SetDelay(time.Millisecond)
 	w.Net.Intercept(w.intercept)
 	for _, node := range w.Nodes {
-		x := &purgeNode{Store: node.Store, t: t, view: view{Replica: node.Replica}}
-		s, err := NewPurgeServer(PurgeServerOptions{Replica: x.view.Replica, Boot: 1, Epoch: purgeEpoch{w}, BumpInterval: time.Second,
+		x := &purgeNode{Store: node.Store, t: t, replica: node.Replica}
+		s, err := NewPurgeServer(PurgeServerOptions{Replica: x.replica, Boot: 1, Epoch: purgeEpoch{w}, BumpInterval: time.Second,
 			MinAge: time.Minute, Hold: func(parts []uint32, _ time.Duration) { w.hold(parts) }})
 		if err != nil {
 			t.Fatal(err)
@@ -174,7 +174,7 @@ func (w *purgeWorld) intercept(ctx context.Context, call rpctest.Call, next rpct
 
 // owners are the nodes that own a key, others those that do not.
 func (w *purgeWorld) owners(ref object.Ref) (owners, others []*purgeNode) {
-	pl := w.nodes[w.IDs[0]].view.View().Placement(int(ref.Partition))
+	pl := w.nodes[w.IDs[0]].replica.View().Placement(int(ref.Partition))
 	for _, id := range w.IDs {
 		if slices.Contains(pl.Owners, id) {
 			owners = append(owners, w.nodes[id])
@@ -191,30 +191,9 @@ func purgeRef(n int) object.Ref {
 	return object.Ref{Partition: uint32(ring.Partition("b", key, partitions)), Bucket: "b", Key: key}
 }
 
-// purgeWritten makes an object by puts of these siblings, each over the one before.
-func purgeWritten(t *testing.T, siblings ...object.Sibling) (o object.Object) {
-	t.Helper()
-	for _, s := range siblings {
-		next, err := o.Update(o.Vector, s, object.Limits{})
-		if err != nil {
-			t.Fatal(err)
-		}
-		o = next
-	}
-	return o
-}
-
-func purgeValue(actor version.Actor, seq uint64) object.Sibling {
-	return object.Sibling{Dot: version.Dot{Actor: actor, Seq: seq}, Value: []byte("v"), ModifiedMS: 1}
-}
-
-func purgeTombstone(actor version.Actor, seq uint64) object.Sibling {
-	return object.Sibling{Dot: version.Dot{Actor: actor, Seq: seq}, Tombstone: true, ModifiedMS: 1}
-}
-
 // deleted puts a tombstone of a key to all owners.
 func (w *purgeWorld) deleted(ref object.Ref) object.Object {
-	o := purgeWritten(w.t, purgeValue(1, 1), purgeTombstone(1, 2))
+	o := storetest.Written(w.t, storetest.Value(1, 1), storetest.Tombstone(1, 2))
 	owners, _ := w.owners(ref)
 	for _, x := range owners {
 		x.MustMerge(ref, o)
@@ -227,7 +206,7 @@ func (x *purgeNode) wroteHint(ref object.Ref) { x.RemoveHint(x.keepHint(ref)) }
 
 // keepHint writes a hint for a key.
 func (x *purgeNode) keepHint(ref object.Ref) object.Hint {
-	h := object.Hint{Target: nodeID(99), Ref: ref, Object: purgeWritten(x.t, purgeValue(1, 1))}
+	h := object.Hint{Target: nodeID(99), Ref: ref, Object: storetest.Written(x.t, storetest.Value(1, 1))}
 	if _, err := x.MergeHint(h.Target, h.Ref, h.Object); err != nil {
 		x.t.Error(err)
 	}
@@ -256,7 +235,7 @@ func (w *purgeWorld) traces(ref object.Ref) (n int) {
 
 // leads is the first owner of a key.
 func (w *purgeWorld) leads(ref object.Ref) ring.NodeID {
-	return w.nodes[w.IDs[0]].view.View().Placement(int(ref.Partition)).Owners[0]
+	return w.nodes[w.IDs[0]].replica.View().Placement(int(ref.Partition)).Owners[0]
 }
 
 func (w *purgeWorld) idOf(x *purgeNode) ring.NodeID {

@@ -1,4 +1,4 @@
-package antientropy
+package gc
 
 import (
 	"context"
@@ -10,6 +10,7 @@ import (
 	"sync"
 	"time"
 
+	"starling/antientropy"
 	"starling/internal/rpc"
 	"starling/internal/sleep"
 	"starling/internal/words"
@@ -53,7 +54,7 @@ type ForgetterOptions struct {
 	Sweeper    *Sweeper
 	Peers      rpc.Caller
 	MemberList MemberList
-	Liveness   Liveness
+	Liveness   antientropy.Liveness
 	Epoch      Epoch
 	Buckets    Buckets
 	// HasJoined reports whether the node has contacted its cluster since it started.

@@ -1,4 +1,4 @@
-package antientropy
+package gc
 
 import (
 	"context"
@@ -29,7 +29,7 @@ type PurgeServerOptions struct {
 	// BumpInterval is the minimum interval between epoch bumps by this node.
 	BumpInterval time.Duration
 	// Hold, if not nil, suspends this node's exchanges of the partitions for d; see
-	// [Exchanger.Hold].
+	// [antientropy.Exchanger.Hold].
 	Hold func(partitions []uint32, d time.Duration)
 	// MinAge is how long a key must have been deleted or expired, by this node's clock, before it
 	// may be purged.
@@ -49,9 +49,9 @@ type PurgeServer struct {
 func NewPurgeServer(o PurgeServerOptions) (*PurgeServer, error) {
 	switch {
 	case o.Replica == nil || o.Epoch == nil:
-		return nil, errors.New("antientropy: Replica and Epoch must be set")
+		return nil, errors.New("gc: Replica and Epoch must be set")
 	case o.MinAge < 0 || o.BumpInterval < 0:
-		return nil, errors.New("antientropy: MinAge and BumpInterval must not be negative")
+		return nil, errors.New("gc: MinAge and BumpInterval must not be negative")
 	}
 	if o.Hold == nil {
 		o.Hold = func([]uint32, time.Duration) {}
@@ -209,7 +209,7 @@ func (s *PurgeServer) matchPlacements(req purge.Request) (placements, error) {
 	}
 	v := s.opts.Replica.View()
 	if v == nil {
-		return nil, errors.New("antientropy: no ring yet")
+		return nil, errors.New("gc: no ring yet")
 	}
 	p := placements{}
 	for _, part := range req.Partitions {

@@ -1,4 +1,4 @@
-package server
+package heal
 
 import (
 	"cmp"
@@ -13,19 +13,10 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
-	"starling/internal/rpc"
 	"starling/internal/sleep"
 	"starling/internal/throttle"
-	"starling/ring"
-	"starling/server/httpapi"
 	"starling/store"
 )
-
-// The scrubber detects disk corruption by periodically reading all table files. Each pass verifies
-// the files that exist when it starts, in file number order. Files that a compaction deletes during
-// the pass are skipped, because the compaction has verified and rewritten their contents. When a
-// pass completes, every block has therefore been verified or written since the pass started, so the
-// scrub's age is measured from the start of the pass.
 
 const (
 	// scrubRecordName is the name of the store's metadata record that holds the scrubState.
@@ -53,8 +44,8 @@ var scrubClass = throttle.Class{BusyShare: float64(busyScrubRate) / maxScrubRate
 
 var errScrubRestarts = errors.New("a new scrub was requested")
 
-// scrubStore is the part of [store.Store] that the scrub uses.
-type scrubStore interface {
+// ScrubStore is the part of [store.Store] that the scrub uses.
+type ScrubStore interface {
 	TableFiles() ([]store.TableFile, error)
 	VerifyTable(number uint64, throttle func(bytes int) error) (damaged bool, err error)
 	Damaged() [][]uint32
@@ -92,17 +83,29 @@ func (st scrubState) shift(from, to time.Time) scrubState {
 	return st
 }
 
-// scrubber verifies the store's files in the background, and on request.
-type scrubber struct {
-	store    scrubStore
-	interval time.Duration
-	// now returns the cluster time, and awaitClock waits briefly for that time to become available.
+// ScrubberOptions configures a [Scrubber]. All fields are required.
+type ScrubberOptions struct {
+	Store ScrubStore
+	// Interval is the longest time for which a block should stay unverified.
+	Interval time.Duration
+	// Now returns the cluster time, and AwaitClock waits briefly for that time to become available.
 	// Cluster time is used only for the timestamps that are saved to disk. In memory, the scrubber
 	// uses the monotonic clock, so clock jumps do not affect it.
-	now        func() time.Time
-	awaitClock func(context.Context) error
-	pressure   func() float64
-	log        *slog.Logger
+	Now        func() time.Time
+	AwaitClock func(context.Context) error
+	// Pressure returns the node's load from 0 to 1; see package throttle.
+	Pressure func() float64
+	Logger   *slog.Logger
+	Metrics  prometheus.Registerer
+}
+
+// A Scrubber detects disk corruption by periodically reading all table files. Each pass verifies
+// the files that exist when it starts, in file number order. Files that a compaction deletes during
+// the pass are skipped, because the compaction has verified and rewritten their contents. When a
+// pass completes, every block has therefore been verified or written since the pass started, so the
+// scrub's age is measured from the start of the pass.
+type Scrubber struct {
+	opts ScrubberOptions
 
 	bytes, passes prometheus.Counter
 	kick          chan struct{}
@@ -118,42 +121,44 @@ type scrubber struct {
 	requested bool
 }
 
-// open loads the saved state, and registers the metrics.
-func (s *scrubber) open(r prometheus.Registerer) error {
-	b, err := s.store.LoadMeta(scrubRecordName)
+// NewScrubber loads the saved state and registers the metrics. Keep [Scrubber.Run] running.
+func NewScrubber(o ScrubberOptions) (*Scrubber, error) {
+	s := &Scrubber{opts: o}
+	b, err := s.opts.Store.LoadMeta(scrubRecordName)
 	if err == nil && b != nil {
 		err = json.Unmarshal(b, &s.saved)
 	}
 	s.restore()
 	s.kick = make(chan struct{}, 1)
-	s.limiter = throttle.NewLimiter(throttle.Constant, s.rate, s.pressure)
+	s.limiter = throttle.NewLimiter(throttle.Constant, s.rate, s.opts.Pressure)
 	s.bytes = prometheus.NewCounter(prometheus.CounterOpts{Name: "starling_scrub_read_bytes_total", Help: "Bytes of table files that the scrub has read."})
 	s.passes = prometheus.NewCounter(prometheus.CounterOpts{Name: "starling_scrub_passes_total", Help: "Passes of the scrub that verified all table files."})
 	age := prometheus.NewGaugeFunc(prometheus.GaugeOpts{Name: "starling_scrub_age_seconds",
 		Help: "Time since the last complete scrub began, or since the node first started if none has completed."},
 		func() float64 { return s.unverifiedFor().Seconds() })
-	return errors.Join(err, r.Register(s.bytes), r.Register(s.passes), r.Register(age))
+
+	return s, errors.Join(err, o.Metrics.Register(s.bytes), o.Metrics.Register(s.passes), o.Metrics.Register(age))
 }
 
 // restore sets s.state from s.saved, and converts its times to the monotonic clock.
-func (s *scrubber) restore() {
+func (s *Scrubber) restore() {
 	now := time.Now()
-	st := s.saved.shift(s.now(), now)
+	st := s.saved.shift(s.opts.Now(), now)
 	switch {
 	case s.saved.Since.IsZero():
 		st = scrubState{Since: now, Began: now}
 	case st.Began.Sub(now) > scrubClockSlack:
 		// The saved start time is in the future, so the time since the last pass is unknown.
 		// Schedule a new pass immediately.
-		st.Since, st.Verified = now.Add(s.window()-s.interval), false
+		st.Since, st.Verified = now.Add(s.window()-s.opts.Interval), false
 		st.Began = st.Since
 	}
 	s.update(func(state *scrubState) { *state = st })
 }
 
-func (s *scrubber) window() time.Duration { return s.interval / scrubWindowShare }
+func (s *Scrubber) window() time.Duration { return s.opts.Interval / scrubWindowShare }
 
-func (s *scrubber) update(change func(*scrubState)) {
+func (s *Scrubber) update(change func(*scrubState)) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	change(&s.state)
@@ -161,31 +166,31 @@ func (s *scrubber) update(change func(*scrubState)) {
 
 // save persists the scrubber's state. Errors are only logged, because the worst outcome is that
 // some files are verified again after a restart.
-func (s *scrubber) save() {
-	if len(s.store.Damaged()) == 0 {
+func (s *Scrubber) save() {
+	if len(s.opts.Store.Damaged()) == 0 {
 		s.update(func(st *scrubState) { st.Unrepaired = nil })
 	}
-	b, err := json.Marshal(s.state.shift(time.Now(), s.now().UTC()))
+	b, err := json.Marshal(s.state.shift(time.Now(), s.opts.Now().UTC()))
 	if err == nil {
-		err = s.store.SaveMeta(scrubRecordName, b)
+		err = s.opts.Store.SaveMeta(scrubRecordName, b)
 	}
 	if err != nil {
-		s.log.Warn("failed to save scrub progress", "err", err)
+		s.opts.Logger.Warn("failed to save scrub progress", "err", err)
 	}
 }
 
 // Run performs scheduled and requested scrub passes until ctx is done. It always returns nil.
-func (s *scrubber) Run(ctx context.Context) error {
-	_ = s.awaitClock(ctx) // If no other member responds, the scrub uses this node's clock.
+func (s *Scrubber) Run(ctx context.Context) error {
+	_ = s.opts.AwaitClock(ctx) // If no other member responds, the scrub uses this node's clock.
 	s.restore()
 	if s.saved.Since.IsZero() {
 		s.save()
 	}
 	for _, number := range s.state.Unrepaired {
-		if _, err := s.store.VerifyTable(number, func(n int) error { return s.throttle(ctx, n) }); ctx.Err() != nil {
+		if _, err := s.opts.Store.VerifyTable(number, func(n int) error { return s.throttle(ctx, n) }); ctx.Err() != nil {
 			return nil
 		} else if err != nil {
-			s.log.Error("failed to verify a table that was damaged before the restart", "err", err)
+			s.opts.Logger.Error("failed to verify a table that was damaged before the restart", "err", err)
 		}
 	}
 	if len(s.state.Unrepaired) > 0 {
@@ -199,9 +204,9 @@ func (s *scrubber) Run(ctx context.Context) error {
 
 // awaitPass blocks until a pass should be started or resumed. It returns false if ctx is done
 // first.
-func (s *scrubber) awaitPass(ctx context.Context) bool {
+func (s *Scrubber) awaitPass(ctx context.Context) bool {
 	for ctx.Err() == nil {
-		wait := max(s.interval-s.window()-time.Since(s.state.Since), 0)
+		wait := max(s.opts.Interval-s.window()-time.Since(s.state.Since), 0)
 		if s.state.Error != "" { // Back off after a failed pass.
 			wait = max(wait, s.window()/2-time.Since(s.state.Began))
 		}
@@ -222,9 +227,9 @@ func (s *scrubber) awaitPass(ctx context.Context) bool {
 
 // runPass verifies the remaining files of the current pass. It returns early if a new pass is
 // requested or ctx is done.
-func (s *scrubber) runPass(ctx context.Context) {
+func (s *Scrubber) runPass(ctx context.Context) {
 	defer s.save()
-	files, err := s.store.TableFiles()
+	files, err := s.opts.Store.TableFiles()
 	files = slices.DeleteFunc(files, func(f store.TableFile) bool { return f.Number < s.state.Next || f.Number > s.state.Last })
 	var remaining int64
 	for _, f := range files {
@@ -239,7 +244,7 @@ func (s *scrubber) runPass(ctx context.Context) {
 			st.Error = err.Error()
 		}
 	})
-	s.log.Info("scrub running", "pass", s.state.Pass, "requested", s.state.Requested, "bytes_left", remaining)
+	s.opts.Logger.Info("scrub running", "pass", s.state.Pass, "requested", s.state.Requested, "bytes_left", remaining)
 	var savedAt time.Time
 	for _, f := range files {
 		if time.Since(savedAt) >= scrubCheckpoint {
@@ -256,14 +261,14 @@ func (s *scrubber) runPass(ctx context.Context) {
 			s.passes.Inc()
 		}
 	})
-	s.log.Info("scrub finished", "pass", s.state.Pass, "complete", s.state.Error == "", "bytes", s.state.BytesTotal,
+	s.opts.Logger.Info("scrub finished", "pass", s.state.Pass, "complete", s.state.Error == "", "bytes", s.state.BytesTotal,
 		"damaged_files", s.state.DamagedFiles, "took", time.Since(s.state.Began).Round(time.Millisecond))
 }
 
 // verifyFile verifies one file of the pass and records the result. It returns false if it was interrupted.
-func (s *scrubber) verifyFile(ctx context.Context, f store.TableFile) bool {
+func (s *Scrubber) verifyFile(ctx context.Context, f store.TableFile) bool {
 	done := s.state.BytesDone + f.Bytes
-	damaged, err := s.store.VerifyTable(f.Number, func(n int) error {
+	damaged, err := s.opts.Store.VerifyTable(f.Number, func(n int) error {
 		s.mu.Lock()
 		s.state.BytesDone = min(s.state.BytesDone+int64(n), done)
 		requested := s.requested
@@ -289,7 +294,7 @@ func (s *scrubber) verifyFile(ctx context.Context, f store.TableFile) bool {
 		}
 	})
 	if err != nil {
-		s.log.Error("scrub failed to verify a table", "err", err)
+		s.opts.Logger.Error("scrub failed to verify a table", "err", err)
 	}
 	if damaged {
 		s.save()
@@ -298,24 +303,24 @@ func (s *scrubber) verifyFile(ctx context.Context, f store.TableFile) bool {
 }
 
 // rate returns the current read rate limit in bytes per second.
-func (s *scrubber) rate() int64 {
+func (s *Scrubber) rate() int64 {
 	floor := int64(minScrubRate)
-	if !s.state.Running || s.state.Requested || time.Since(s.state.Since) > s.interval {
-		floor = int64(scrubClass.Rate(s.pressure(), maxScrubRate))
+	if !s.state.Running || s.state.Requested || time.Since(s.state.Since) > s.opts.Interval {
+		floor = int64(scrubClass.Rate(s.opts.Pressure(), maxScrubRate))
 	}
 	return min(max(int64(float64(s.state.BytesTotal)/(s.window()/2).Seconds()), floor), maxScrubRate)
 }
 
 // throttle records a read of n bytes and blocks until the rate limiter allows it.
-func (s *scrubber) throttle(ctx context.Context, n int) error {
+func (s *Scrubber) throttle(ctx context.Context, n int) error {
 	s.bytes.Add(float64(n))
 	return s.limiter.Wait(ctx, n)
 }
 
-// request starts a new pass, interrupting a scheduled pass if one is running. It does nothing if
+// Request starts a new pass, interrupting a scheduled pass if one is running. It does nothing if
 // the running pass was itself requested, because repeated requests could otherwise prevent any pass
 // from completing.
-func (s *scrubber) request() {
+func (s *Scrubber) Request() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.requested = s.requested || !s.state.Running || !s.state.Requested
@@ -324,73 +329,48 @@ func (s *scrubber) request() {
 
 // unverifiedFor returns an upper bound on the time since any block on disk was last verified or
 // written.
-func (s *scrubber) unverifiedFor() time.Duration {
+func (s *Scrubber) unverifiedFor() time.Duration {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return max(time.Since(s.state.Since), time.Millisecond)
 }
 
-// age returns the time since the last completed pass started, or 0 if no pass has completed.
-func (s *scrubber) age() time.Duration { return s.status().Age }
+// Age returns the time since the last completed pass started, or 0 if no pass has completed.
+func (s *Scrubber) Age() time.Duration { return s.Status().Age }
 
-// overdue returns how long the scrub is past its due time. It returns 0 until the delay exceeds the
+// Overdue returns how long the scrub is past its due time. It returns 0 until the delay exceeds the
 // grace period of one scrub window.
-func (s *scrubber) overdue() time.Duration {
-	if overdue := s.unverifiedFor() - s.interval; overdue > s.window() {
+func (s *Scrubber) Overdue() time.Duration {
+	if overdue := s.unverifiedFor() - s.opts.Interval; overdue > s.window() {
 		return overdue
 	}
 	return 0
 }
 
-func (s *scrubber) status() httpapi.ScrubStatus {
+// ScrubStatus describes the latest pass of a [Scrubber].
+type ScrubStatus struct {
+	// Pass is the sequence number of the pass, or 0 if none has started.
+	Pass                  uint64
+	Running               bool
+	BytesDone, BytesTotal int64
+	DamagedFiles          int
+	// Error is the first error that prevented a file from being verified.
+	Error string
+	// Age is the time since the last completed pass started, or 0 if no pass has completed.
+	Age time.Duration
+}
+
+// Status returns the state of the latest pass. A requested pass counts as running before it begins.
+func (s *Scrubber) Status() ScrubStatus {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	st := &s.state
-	status := httpapi.ScrubStatus{Pass: st.Pass, Running: st.Running, BytesDone: st.BytesDone, BytesTotal: st.BytesTotal, DamagedFiles: st.DamagedFiles, Error: st.Error}
+	status := ScrubStatus{Pass: st.Pass, Running: st.Running, BytesDone: st.BytesDone, BytesTotal: st.BytesTotal, DamagedFiles: st.DamagedFiles, Error: st.Error}
 	if s.requested {
-		status = httpapi.ScrubStatus{Pass: st.Pass + 1, Running: true}
+		status = ScrubStatus{Pass: st.Pass + 1, Running: true}
 	}
 	if st.Verified {
 		status.Age = max(time.Since(st.Since), time.Millisecond)
 	}
 	return status
-}
-
-// scrubMethod is the RPC that returns a member's scrub status. If its argument is true, the member
-// first starts a pass.
-var scrubMethod = rpc.NewMethod(83, "scrub", rpc.Interactive, rpc.Message(func(c *rpc.Codec, start *bool) { c.Flag(1, start) }), rpc.Message(codeScrubStatus))
-
-func codeScrubStatus(c *rpc.Codec, s *httpapi.ScrubStatus) {
-	rpc.Number(c, 1, &s.Pass, math.MaxUint64)
-	c.Flag(2, &s.Running)
-	rpc.Count(c, 3, &s.BytesDone, math.MaxInt64)
-	rpc.Count(c, 4, &s.BytesTotal, math.MaxInt64)
-	rpc.Count(c, 5, &s.DamagedFiles, math.MaxInt32)
-	c.Short(6, &s.Error)
-	rpc.Count(c, 7, &s.Age, math.MaxInt64)
-	c.Flag(8, &s.Repairing)
-	c.Flag(9, &s.KeysLost)
-}
-
-func (n *Node) handleScrub(_ context.Context, start bool) (httpapi.ScrubStatus, error) {
-	if start {
-		n.scrubber.request()
-	}
-	// Read the scrub status, the damaged tables and the lost keys in this order. Corruption moves
-	// through these states in the same order, so it cannot be missed by all three reads.
-	status := n.scrubber.status()
-	status.Repairing = len(n.store.Damaged()) > 0
-	status.KeysLost = len(n.healer.LostKeys().Partitions()) > 0
-	return status, nil
-}
-
-// Scrub implements [httpapi.Scrubs].
-func (e allMembers) Scrub(ctx context.Context, start bool) map[ring.NodeID]httpapi.ScrubStatus {
-	statuses, _ := callAll(ctx, e.n, func(ctx context.Context, id ring.NodeID) (httpapi.ScrubStatus, error) {
-		if id == e.n.id {
-			return e.n.handleScrub(ctx, start)
-		}
-		return scrubMethod.Call(ctx, e.n.transport, id, start)
-	})
-	return statuses
 }

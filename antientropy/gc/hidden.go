@@ -1,4 +1,4 @@
-package antientropy
+package gc
 
 // This file prepares keys with hidden values for the purge. See "Hidden values" in docs/design/deletes.md.
 

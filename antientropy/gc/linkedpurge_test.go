@@ -1,4 +1,4 @@
-package antientropy
+package gc
 
 import (
 	"context"
@@ -99,7 +99,7 @@ func TestMembersMustAgreeOnTheLinks(t *testing.T) {
 			inLinkedWorld(t, func(w *purgeWorld, _ *fakeSites, ref object.Ref) {
 				w.setBuckets(leader)
 				_, others := w.owners(ref)
-				w.onRaise = func() { others[0].view.Replica.SetBuckets(linkedRegistry()) }
+				w.onRaise = func() { others[0].replica.SetBuckets(linkedRegistry()) }
 				if !duringRound {
 					w.onRaise()
 					w.onRaise = func() { w.setBuckets(leader) }

@@ -1,4 +1,4 @@
-package antientropy
+package gc
 
 import (
 	"cmp"
@@ -12,6 +12,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 	"golang.org/x/sync/errgroup"
 
+	"starling/antientropy"
 	"starling/antientropy/purge"
 	"starling/internal/rpc"
 	"starling/ring"
@@ -71,13 +72,13 @@ type CollectorOptions struct {
 func (o CollectorOptions) withDefaults() (CollectorOptions, error) {
 	switch {
 	case o.MemberList == nil || o.Local == nil || o.Peers == nil:
-		return o, errors.New("antientropy: MemberList, Local and Peers must be set")
+		return o, errors.New("gc: MemberList, Local and Peers must be set")
 	case o.Interval < 0 || o.SweepPause < 0 || o.Keys < 0 || o.CallTimeout < 0:
-		return o, errors.New("antientropy: collector options must not be negative")
+		return o, errors.New("gc: collector options must not be negative")
 	}
 	o.Interval = cmp.Or(o.Interval, DefaultCollectInterval)
 	o.Keys = cmp.Or(o.Keys, DefaultCollectKeys)
-	o.CallTimeout = cmp.Or(o.CallTimeout, DefaultCallTimeout)
+	o.CallTimeout = cmp.Or(o.CallTimeout, antientropy.DefaultCallTimeout)
 	if o.PeerName == nil {
 		o.PeerName = ring.NodeID.String
 	}

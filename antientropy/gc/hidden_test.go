@@ -1,4 +1,4 @@
-package antientropy
+package gc
 
 import (
 	"errors"
@@ -9,14 +9,15 @@ import (
 	"starling/store/bucket"
 	"starling/store/datatype"
 	"starling/store/object"
+	"starling/store/storetest"
 )
 
 func TestHiddenScanContinuesAfterABucketFails(t *testing.T) {
 	w := newPurgeWorld(t, 1)
 	node := w.nodes[w.IDs[0]]
-	tombstone := purgeTombstone(2, 1)
+	tombstone := storetest.Tombstone(2, 1)
 	tombstone.ModifiedMS = 10
-	hidden := object.Merge(purgeWritten(t, purgeValue(1, 1)), purgeWritten(t, tombstone))
+	hidden := object.Merge(storetest.Written(t, storetest.Value(1, 1)), storetest.Written(t, tombstone))
 	healthy := purgeRef(0)
 	failing := object.Ref{Partition: healthy.Partition, Bucket: "a", Key: "k"}
 	for ring.Partition(failing.Bucket, failing.Key, partitions) != int(failing.Partition) {
@@ -27,7 +28,7 @@ func TestHiddenScanContinuesAfterABucketFails(t *testing.T) {
 		buckets = append(buckets, buckets.Declare(ref.Bucket, bucket.Properties{Mode: datatype.LWW}, [16]byte{1}))
 		node.MustMerge(ref, hidden)
 	}
-	node.view.SetBuckets(buckets)
+	node.replica.SetBuckets(buckets)
 	node.Before(store.CallWrite, func(ref object.Ref) error {
 		if ref == failing {
 			return store.ErrCorrupt

@@ -1,4 +1,4 @@
-package server
+package heal
 
 import (
 	"context"
@@ -12,8 +12,6 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
-	"starling/internal/rpc/rpctest"
-	"starling/server/httpapi"
 	"starling/store"
 )
 
@@ -24,7 +22,7 @@ const (
 
 // scrubRig runs a scrubber with the default interval on a fake store, in virtual time.
 type scrubRig struct {
-	*scrubber
+	*Scrubber
 	t       *testing.T
 	stop    func()
 	metrics *prometheus.Registry
@@ -62,13 +60,18 @@ func (r *scrubRig) with(f func()) {
 func (r *scrubRig) restart() {
 	r.stop()
 	r.found = nil
-	r.scrubber = &scrubber{
-		store: r, interval: scrubWeek, log: slog.New(slog.DiscardHandler), awaitClock: func(context.Context) error { return nil },
-		now:      func() (now time.Time) { r.with(func() { now = time.Now().Add(r.offset) }); return now },
-		pressure: func() (p float64) { r.with(func() { p = r.busy }); return p },
-	}
 	r.metrics = prometheus.NewRegistry()
-	if err := r.open(r.metrics); err != nil {
+	var err error
+	r.Scrubber, err = NewScrubber(ScrubberOptions{
+		Store:      r,
+		Interval:   scrubWeek,
+		Now:        func() (now time.Time) { r.with(func() { now = time.Now().Add(r.offset) }); return now },
+		AwaitClock: func(context.Context) error { return nil },
+		Pressure:   func() (p float64) { r.with(func() { p = r.busy }); return p },
+		Logger:     slog.New(slog.DiscardHandler),
+		Metrics:    r.metrics,
+	})
+	if err != nil {
 		r.t.Fatal(err)
 	}
 	ctx, cancel := context.WithCancel(context.Background())
@@ -105,7 +108,7 @@ func (r *scrubRig) SaveMeta(_ string, b []byte) error { r.record = b; return nil
 // finish waits for the end of the current pass, and returns how long that took.
 func (r *scrubRig) finish() time.Duration {
 	began := time.Now()
-	for r.status().Running {
+	for r.Status().Running {
 		time.Sleep(100 * time.Millisecond)
 	}
 	synctest.Wait()
@@ -114,13 +117,13 @@ func (r *scrubRig) finish() time.Duration {
 
 func TestScrubKeepsItsIntervalAcrossRestarts(t *testing.T) {
 	withScrubber(t, 100, func(t *testing.T, r *scrubRig) {
-		if s := r.status(); s != (httpapi.ScrubStatus{}) {
+		if s := r.Status(); s != (ScrubStatus{}) {
 			t.Errorf("a new node has the status %+v", s)
 		}
 		// A pass takes 107 minutes, so every pass is interrupted several times.
 		for range 3 * scrubWeek / (20 * time.Minute) {
 			time.Sleep(20 * time.Minute)
-			if r.unverifiedFor() > scrubWeek || r.overdue() > 0 {
+			if r.unverifiedFor() > scrubWeek || r.Overdue() > 0 {
 				t.Fatalf("the data has not been verified for %v", r.unverifiedFor())
 			}
 			r.restart()
@@ -157,13 +160,13 @@ func TestScrubRates(t *testing.T) {
 		}
 		time.Sleep(6*scrubDay + time.Second)
 		want("a scheduled", 1024*time.Second)
-		r.request()
+		r.Request()
 		want("a requested", 16*time.Second)
 		r.with(func() { r.busy = 1 })
-		r.request()
+		r.Request()
 		want("under load a requested", 64*time.Second)
 	})
-	large := scrubber{interval: scrubWeek, state: scrubState{Running: true, Since: time.Now(), BytesTotal: 1 << 40}}
+	large := Scrubber{opts: ScrubberOptions{Interval: scrubWeek}, state: scrubState{Running: true, Since: time.Now(), BytesTotal: 1 << 40}}
 	if took := (1 << 40) / large.rate(); took != 12*3600 {
 		t.Errorf("a scheduled pass over 1 TiB takes %d s, want 12 hours", took)
 	}
@@ -172,12 +175,12 @@ func TestScrubRates(t *testing.T) {
 func TestRequestedScrub(t *testing.T) {
 	withScrubber(t, 16, func(t *testing.T, r *scrubRig) {
 		time.Sleep(6*scrubDay + 5*time.Minute)
-		r.request() // replaces the scheduled pass, which has verified the first files
+		r.Request() // replaces the scheduled pass, which has verified the first files
 		time.Sleep(5 * time.Second)
-		r.request() // joins the requested pass
+		r.Request() // joins the requested pass
 		r.with(func() { r.files = append(r.files[:15], store.TableFile{Number: 17, Bytes: 1}) })
 		r.restart()
-		took, s := r.finish(), r.status()
+		took, s := r.finish(), r.Status()
 		if s.Pass != 2 || s.BytesDone != 1<<30 || s.BytesTotal != 1<<30 || s.Age > 20*time.Second || took > 12*time.Second {
 			t.Errorf("after %v the status is %+v", took, s)
 		}
@@ -190,21 +193,21 @@ func TestRequestedScrub(t *testing.T) {
 func TestScrubWithAnErrorIsNotComplete(t *testing.T) {
 	withScrubber(t, 3, func(t *testing.T, r *scrubRig) {
 		r.with(func() { r.failing = map[uint64]error{1: errors.New("permission denied")} })
-		r.request()
+		r.Request()
 		r.finish()
 		var last int
 		r.with(func() { last = r.verified[3] })
-		if s := r.status(); s.Error == "" || s.Age != 0 || last != 1 {
+		if s := r.Status(); s.Error == "" || s.Age != 0 || last != 1 {
 			t.Errorf("status %+v, and the last file was verified %d times", s, last)
 		}
 		time.Sleep(9*scrubDay + time.Hour)
-		if s := r.status(); r.overdue() < 49*time.Hour || s.Pass > 10 {
-			t.Errorf("overdue by %v after %d passes", r.overdue(), s.Pass)
+		if s := r.Status(); r.Overdue() < 49*time.Hour || s.Pass > 10 {
+			t.Errorf("overdue by %v after %d passes", r.Overdue(), s.Pass)
 		}
 		r.with(func() { r.failing = nil })
 		time.Sleep(12 * time.Hour)
-		if r.overdue() > 0 || r.age() == 0 {
-			t.Errorf("overdue by %v with the status %+v", r.overdue(), r.status())
+		if r.Overdue() > 0 || r.Age() == 0 {
+			t.Errorf("overdue by %v with the status %+v", r.Overdue(), r.Status())
 		}
 	})
 }
@@ -212,7 +215,7 @@ func TestScrubWithAnErrorIsNotComplete(t *testing.T) {
 func TestScrubRemembersUnrepairedDamage(t *testing.T) {
 	withScrubber(t, 3, func(t *testing.T, r *scrubRig) {
 		r.with(func() { r.rotten = map[uint64]bool{2: true} })
-		r.request()
+		r.Request()
 		r.finish()
 		for range 2 {
 			r.restart()
@@ -226,22 +229,17 @@ func TestScrubRemembersUnrepairedDamage(t *testing.T) {
 func TestScrubWithAWrongClock(t *testing.T) {
 	for _, offset := range []time.Duration{40 * scrubDay, -40 * scrubDay} {
 		withScrubber(t, 3, func(t *testing.T, r *scrubRig) {
-			r.request()
+			r.Request()
 			r.finish()
 			r.with(func() { r.offset = offset })
-			if time.Sleep(time.Hour); r.age().Round(time.Minute) != time.Hour || r.status().Pass != 1 {
-				t.Errorf("after a jump by %v the status is %+v", offset, r.status())
+			if time.Sleep(time.Hour); r.Age().Round(time.Minute) != time.Hour || r.Status().Pass != 1 {
+				t.Errorf("after a jump by %v the status is %+v", offset, r.Status())
 			}
 			// Across a restart the age depends on the clock. A wrong one only causes an early pass.
 			r.restart()
-			if r.finish(); r.status().Pass != 2 || r.age() == 0 || r.age() > 5*time.Minute || r.overdue() > 0 {
-				t.Errorf("after a restart with the clock off by %v the status is %+v", offset, r.status())
+			if r.finish(); r.Status().Pass != 2 || r.Age() == 0 || r.Age() > 5*time.Minute || r.Overdue() > 0 {
+				t.Errorf("after a restart with the clock off by %v the status is %+v", offset, r.Status())
 			}
 		})
 	}
-}
-
-func TestScrubMessage(t *testing.T) {
-	status := httpapi.ScrubStatus{Pass: 1, Running: true, BytesDone: 2, BytesTotal: 3, DamagedFiles: 4, Error: "denied", Age: 5, Repairing: true, KeysLost: true}
-	rpctest.Check(t, []rpctest.Message{rpctest.Of("scrub", status, scrubMethod.Reply)})
 }

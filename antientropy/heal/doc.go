@@ -1,0 +1,26 @@
+// Package heal finds and repairs damage in a node's table files while the node stays in service. A
+// [Scrubber] reads all files periodically, so that the store also notices damage in data that no
+// client reads. A [Healer] replaces the unreadable keys with copies from the other replicas.
+//
+// # Guarantees
+//
+//   - When a scrub pass completes, every block has been verified or written since the pass began.
+//   - A damaged key is recovered if any other replica can read it.
+//
+// # Requirements
+//
+// Reading a damaged key must return an error, and never report the key as absent. The damaged
+// replica then counts towards no quorum for that key.
+//
+// # Invariants
+//
+//  1. A recovered key counts as current only if a read quorum of the other owners has supplied it.
+//  2. The Healer raises the epoch before it fetches a key, because the damage may have destroyed a
+//     Paxos promise.
+//  3. A node that bootstraps a partition inherits its list of lost keys; see [Healer.InheritLosses].
+//  4. A scrub pass resumes after a restart, and is not complete if a file could not be verified.
+//
+// This extends the replica synchronization in section 4.7 of the Dynamo paper (DeCandia et al.,
+// 2007) to replicas that cannot read their own data. The Healer is tested on whole nodes, in
+// packages server and test/sim.
+package heal

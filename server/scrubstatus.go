@@ -1,0 +1,58 @@
+package server
+
+import (
+	"context"
+	"math"
+
+	"starling/internal/rpc"
+	"starling/ring"
+	"starling/server/httpapi"
+)
+
+// scrubMethod is the RPC that returns a member's scrub status. If its argument is true, the member
+// first starts a pass.
+var scrubMethod = rpc.NewMethod(83, "scrub", rpc.Interactive, rpc.Message(func(c *rpc.Codec, start *bool) { c.Flag(1, start) }), rpc.Message(codeScrubStatus))
+
+func codeScrubStatus(c *rpc.Codec, s *httpapi.ScrubStatus) {
+	rpc.Number(c, 1, &s.Pass, math.MaxUint64)
+	c.Flag(2, &s.Running)
+	rpc.Count(c, 3, &s.BytesDone, math.MaxInt64)
+	rpc.Count(c, 4, &s.BytesTotal, math.MaxInt64)
+	rpc.Count(c, 5, &s.DamagedFiles, math.MaxInt32)
+	c.Short(6, &s.Error)
+	rpc.Count(c, 7, &s.Age, math.MaxInt64)
+	c.Flag(8, &s.Repairing)
+	c.Flag(9, &s.KeysLost)
+}
+
+func (n *Node) handleScrub(_ context.Context, start bool) (httpapi.ScrubStatus, error) {
+	if start {
+		n.scrubber.Request()
+	}
+	// Read the scrub status, the damaged tables and the lost keys in this order. Corruption moves
+	// through these states in the same order, so it cannot be missed by all three reads.
+	scrub := n.scrubber.Status()
+	status := httpapi.ScrubStatus{
+		Pass:         scrub.Pass,
+		Running:      scrub.Running,
+		BytesDone:    scrub.BytesDone,
+		BytesTotal:   scrub.BytesTotal,
+		DamagedFiles: scrub.DamagedFiles,
+		Error:        scrub.Error,
+		Age:          scrub.Age,
+	}
+	status.Repairing = len(n.store.Damaged()) > 0
+	status.KeysLost = len(n.healer.LostKeys().Partitions()) > 0
+	return status, nil
+}
+
+// Scrub implements [httpapi.Scrubs].
+func (e allMembers) Scrub(ctx context.Context, start bool) map[ring.NodeID]httpapi.ScrubStatus {
+	statuses, _ := callAll(ctx, e.n, func(ctx context.Context, id ring.NodeID) (httpapi.ScrubStatus, error) {
+		if id == e.n.id {
+			return e.n.handleScrub(ctx, start)
+		}
+		return scrubMethod.Call(ctx, e.n.transport, id, start)
+	})
+	return statuses
+}
