@@ -4,11 +4,13 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"log/slog"
 	"net"
 	"net/netip"
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"starling/config"
@@ -16,6 +18,7 @@ import (
 	"starling/gossip/state"
 	"starling/internal/certs"
 	"starling/ring"
+	"starling/server/health/diagnosis"
 )
 
 const (
@@ -27,6 +30,54 @@ const (
 	maxSampledMembers = 16
 )
 
+// An advertiser chooses the addresses that a node publishes, and keeps them in step with the
+// machine's addresses.
+type advertiser struct {
+	// cfg is the node's configuration. advertiseCertifiedHost may change its AdvertiseHTTP.
+	cfg     *config.Config
+	machine Machine
+	certs   *certs.Source // nil if security is off
+	log     *slog.Logger
+	// peers is set when the node is assembled. The certificate checks run earlier, and do not use it.
+	peers advertiserPeers
+
+	// chosenIP is the IP address of the advertised addresses that the node chooses itself, and
+	// candidate is the address that the previous check found to be better. After startup, only
+	// followAddress uses these two fields and configured.
+	chosenIP, candidate netip.Addr
+	configured          []configuredAddr
+	// lostAddresses is the value of diagnosis.Sample.LostAddresses.
+	lostAddresses atomic.Pointer[string]
+}
+
+// advertiserPeers connects an [advertiser] to the cluster.
+type advertiserPeers struct {
+	self     ring.NodeID
+	knownMap func() state.Map
+	gossip   func() *gossip.Gossip
+	// identify queries the node at an RPC address.
+	identify func(ctx context.Context, addr string) (gossip.Identity, error)
+	// isReachable reports whether a member responded to this node's latest health request.
+	isReachable func(state.Member) bool
+	// isSelfUnreachable reports whether the other members fail to reach this node.
+	isSelfUnreachable func() bool
+}
+
+// connectAdvertiser gives the advertiser access to the cluster. The observer must exist.
+func (n *Node) connectAdvertiser() {
+	n.advertiser.peers = advertiserPeers{
+		self:     n.id,
+		knownMap: n.knownMap,
+		gossip:   n.gossip.Load,
+		identify: n.maps.Identify,
+		isReachable: func(r state.Member) bool {
+			// A node that has not joined yet sends no health requests.
+			return n.checkJoined() == nil && n.observer.Link(r.ID).State == diagnosis.Reachable
+		},
+		isSelfUnreachable: n.observer.IsUnreachable,
+	}
+}
+
 // advertisedAddr is one of the addresses in a node's record.
 type advertisedAddr struct {
 	setting string // rpc, gossip or http
@@ -36,57 +87,57 @@ type advertisedAddr struct {
 	automatic bool
 }
 
-func (n *Node) advertisedAddrs(self *state.Member) []advertisedAddr {
+func (a *advertiser) advertisedAddrs(self *state.Member) []advertisedAddr {
 	describe := func(setting, listen string, addr *string) advertisedAddr {
-		return advertisedAddr{setting, addr, isWildcard(listen) && !n.cfg.IsSet("advertise_"+setting)}
+		return advertisedAddr{setting, addr, isWildcard(listen) && !a.cfg.IsSet("advertise_"+setting)}
 	}
-	return []advertisedAddr{describe("rpc", n.cfg.RPC, &self.RPC), describe("gossip", n.cfg.Gossip, &self.Gossip), describe("http", n.cfg.HTTP, &self.HTTP)}
+	return []advertisedAddr{describe("rpc", a.cfg.RPC, &self.RPC), describe("gossip", a.cfg.Gossip, &self.Gossip), describe("http", a.cfg.HTTP, &self.HTTP)}
 }
 
 // peerAddrs returns the RPC addresses of some other members of m, followed by the join list.
-func (n *Node) peerAddrs(m state.Map) (addrs []string) {
+func (a *advertiser) peerAddrs(m state.Map) (addrs []string) {
 	for _, r := range m.Members {
-		if r.ID != n.id && r.State != state.Removed && len(addrs) < maxSampledMembers {
+		if r.ID != a.peers.self && r.State != state.Removed && len(addrs) < maxSampledMembers {
 			addrs = append(addrs, r.RPC)
 		}
 	}
-	return append(addrs, n.cfg.Join...)
+	return append(addrs, a.cfg.Join...)
 }
 
 // resolveAdvertised returns self with addresses that the given peers can reach. If a peer is on
 // another machine, a loopback RPC or gossip address is an error, because the node would be an
 // unreachable member.
-func (n *Node) resolveAdvertised(ctx context.Context, self state.Member, peers []string) (state.Member, error) {
-	routes := n.machine.routesTo(ctx, peers)
-	if n.choosesAddress() {
-		n.chosenIP = n.chooseIP(ctx, routes, netip.Addr{})
-		self = n.withIP(ctx, self, n.chosenIP)
+func (a *advertiser) resolveAdvertised(ctx context.Context, self state.Member, peers []string) (state.Member, error) {
+	routes := a.machine.routesTo(ctx, peers)
+	if a.choosesAddress() {
+		a.chosenIP = a.chooseIP(ctx, routes, netip.Addr{})
+		self = a.withIP(ctx, self, a.chosenIP)
 	}
-	for _, a := range n.advertisedAddrs(&self) {
+	for _, entry := range a.advertisedAddrs(&self) {
 		switch {
-		case len(routes) == 0 || !isLoopback(*a.addr):
-		case a.setting == "http":
-			n.log.Warn("advertising a loopback HTTP address that clients on other machines cannot reach; set http or advertise_http, unless every client runs next to a node",
-				"http", *a.addr)
+		case len(routes) == 0 || !isLoopback(*entry.addr):
+		case entry.setting == "http":
+			a.log.Warn("advertising a loopback HTTP address that clients on other machines cannot reach; set http or advertise_http, unless every client runs next to a node",
+				"http", *entry.addr)
 		default:
-			_, port, _ := net.SplitHostPort(*a.addr)
+			_, port, _ := net.SplitHostPort(*entry.addr)
 			example := cmp.Or(routes[0].source, netip.IPv4Unspecified())
 			return self, fmt.Errorf("%s is on another machine and cannot reach this node at %s: start it with --%s %s, or another address that the other nodes can reach (likewise for --rpc, --gossip and --http)",
-				routes[0].peer, *a.addr, a.setting, net.JoinHostPort(example.String(), port))
+				routes[0].peer, *entry.addr, entry.setting, net.JoinHostPort(example.String(), port))
 		}
 	}
 	return self, nil
 }
 
 // choosesAddress reports whether the node chooses any of its advertised addresses.
-func (n *Node) choosesAddress() bool {
-	return slices.ContainsFunc(n.advertisedAddrs(new(state.Member)), func(a advertisedAddr) bool { return a.automatic })
+func (a *advertiser) choosesAddress() bool {
+	return slices.ContainsFunc(a.advertisedAddrs(new(state.Member)), func(entry advertisedAddr) bool { return entry.automatic })
 }
 
 // chooseIP returns the local address from which the most peers respond. A tie goes to preferred,
 // which may be zero, and then to the earlier route. Without any route, the result is preferred or
 // the machine's first address, and zero if the machine has none.
-func (n *Node) chooseIP(ctx context.Context, routes []route, preferred netip.Addr) netip.Addr {
+func (a *advertiser) chooseIP(ctx context.Context, routes []route, preferred netip.Addr) netip.Addr {
 	var sources []netip.Addr
 	for _, r := range slices.Concat([]route{{source: preferred}}, routes) {
 		if r.source.IsValid() && !slices.Contains(sources, r.source) {
@@ -95,18 +146,18 @@ func (n *Node) chooseIP(ctx context.Context, routes []route, preferred netip.Add
 	}
 	switch len(sources) {
 	case 0:
-		all, _ := n.machine.Addresses() // After an error there is no address to choose.
+		all, _ := a.machine.Addresses() // After an error there is no address to choose.
 		first, _ := config.FirstAddress(all)
 		return first
 	case 1:
 		return sources[0]
 	}
-	peers := n.countPeers(ctx, routes)
-	return slices.MaxFunc(sources, func(a, b netip.Addr) int { return peers[a] - peers[b] })
+	peers := a.countPeers(ctx, routes)
+	return slices.MaxFunc(sources, func(x, y netip.Addr) int { return peers[x] - peers[y] })
 }
 
 // countPeers returns the number of distinct other nodes that respond from each local address.
-func (n *Node) countPeers(ctx context.Context, routes []route) map[netip.Addr]int {
+func (a *advertiser) countPeers(ctx context.Context, routes []route) map[netip.Addr]int {
 	ctx, cancel := context.WithTimeout(ctx, identifyTimeout)
 	defer cancel()
 	type response struct {
@@ -115,15 +166,15 @@ func (n *Node) countPeers(ctx context.Context, routes []route) map[netip.Addr]in
 	}
 	responses := make([]response, len(routes))
 	var calls sync.WaitGroup
-	members := n.knownMap().Members
+	members := a.peers.knownMap().Members
 	for i, r := range routes {
 		// Do not query a member that is known to respond. A transfer may be saturating that connection.
-		if k := slices.IndexFunc(members, func(m state.Member) bool { return m.RPC == r.peer && m.ID != n.id && m.State != state.Removed }); k >= 0 && n.isReachable(members[k]) {
+		if k := slices.IndexFunc(members, func(m state.Member) bool { return m.RPC == r.peer && m.ID != a.peers.self && m.State != state.Removed }); k >= 0 && a.peers.isReachable(members[k]) {
 			responses[i] = response{r.source, members[k].ID}
 			continue
 		}
 		calls.Go(func() {
-			if peer, err := n.maps.Identify(ctx, r.peer); err == nil && peer.ID != n.id {
+			if peer, err := a.peers.identify(ctx, r.peer); err == nil && peer.ID != a.peers.self {
 				responses[i] = response{r.source, peer.ID}
 			}
 		})
@@ -140,31 +191,31 @@ func (n *Node) countPeers(ctx context.Context, routes []route) map[netip.Addr]in
 
 // withIP returns self with ip as the host of the addresses that the node chooses. It changes
 // nothing if ip is zero.
-func (n *Node) withIP(ctx context.Context, self state.Member, ip netip.Addr) state.Member {
-	for _, a := range n.advertisedAddrs(&self) {
-		if !a.automatic || !ip.IsValid() {
+func (a *advertiser) withIP(ctx context.Context, self state.Member, ip netip.Addr) state.Member {
+	for _, entry := range a.advertisedAddrs(&self) {
+		if !entry.automatic || !ip.IsValid() {
 			continue
 		}
-		old, port, _ := net.SplitHostPort(*a.addr)
+		old, port, _ := net.SplitHostPort(*entry.addr)
 		host := ip.String()
-		if a.setting == "http" && n.certs != nil && !n.certs.Covers(host) {
+		if entry.setting == "http" && a.certs != nil && !a.certs.Covers(host) {
 			// Clients verify the host that they connect to, so prefer one from the certificate.
-			if oldIP, notIP := netip.ParseAddr(old); n.certs.Covers(old) && (notIP != nil || n.machine.owns(oldIP)) {
+			if oldIP, notIP := netip.ParseAddr(old); a.certs.Covers(old) && (notIP != nil || a.machine.owns(oldIP)) {
 				continue
 			}
-			host = cmp.Or(n.findCertifiedHost(ctx), host)
+			host = cmp.Or(a.findCertifiedHost(ctx), host)
 		}
-		*a.addr = net.JoinHostPort(host, port)
+		*entry.addr = net.JoinHostPort(host, port)
 	}
 	return self
 }
 
 // identity describes this node to peers that query one of its addresses.
-func (n *Node) identity() gossip.Identity {
-	identity := gossip.Identity{ID: n.id}
+func (a *advertiser) identity() gossip.Identity {
+	identity := gossip.Identity{ID: a.peers.self}
 	// A node that listens on one address claims no other, because another node may listen there.
-	if isWildcard(n.cfg.RPC) {
-		ips, _ := n.machine.ips() // After an error the node claims no address.
+	if isWildcard(a.cfg.RPC) {
+		ips, _ := a.machine.ips() // After an error the node claims no address.
 		for _, ip := range ips[:min(len(ips), gossip.MaxIdentityIPs)] {
 			identity.IPs = append(identity.IPs, ip.String())
 		}
@@ -173,9 +224,9 @@ func (n *Node) identity() gossip.Identity {
 }
 
 // certifiedHosts returns the hosts in the node's certificates, starting with its own certificate.
-func (n *Node) certifiedHosts() []string {
-	hosts := certs.Hosts(n.certs.Certificate())
-	if public := n.certs.PublicChain(); public != nil {
+func (a *advertiser) certifiedHosts() []string {
+	hosts := certs.Hosts(a.certs.Certificate())
+	if public := a.certs.PublicChain(); public != nil {
 		hosts = append(hosts, certs.Hosts(public[0])...)
 	}
 	return hosts
@@ -187,38 +238,38 @@ func (n *Node) certifiedHosts() []string {
 // The host must lead to this node: a certificate may have been copied from a dead machine, or may
 // name a load balancer. If no host does, the node keeps its own address and health reports the
 // mismatch. That is not a startup error, because a node must start while DNS is down.
-func (n *Node) advertiseCertifiedHost() error {
-	cfg := &n.cfg
+func (a *advertiser) advertiseCertifiedHost() error {
+	cfg := a.cfg
 	host, port, _ := net.SplitHostPort(cfg.AdvertiseHTTP)
-	if n.certs.Covers(host) {
+	if a.certs.Covers(host) {
 		return nil
 	}
-	if cfg.IsSet("advertise_http") || len(n.advertisableHosts()) == 0 {
+	if cfg.IsSet("advertise_http") || len(a.advertisableHosts()) == 0 {
 		return fmt.Errorf("the advertised host %s is not among the certificate's subject alternative names, %q: issue a certificate that includes it, or set advertise_http to one of those names",
-			host, n.certifiedHosts())
+			host, a.certifiedHosts())
 	}
-	certified := n.findCertifiedHost(context.Background())
+	certified := a.findCertifiedHost(context.Background())
 	if certified == "" {
-		n.log.Warn("no host in the certificate leads to this node; renew the certificate for this machine, or set advertise_http", "http", cfg.AdvertiseHTTP, "hosts", n.advertisableHosts())
+		a.log.Warn("no host in the certificate leads to this node; renew the certificate for this machine, or set advertise_http", "http", cfg.AdvertiseHTTP, "hosts", a.advertisableHosts())
 		return nil
 	}
 	cfg.AdvertiseHTTP = net.JoinHostPort(certified, port)
-	n.log.Info("advertising a host name from the certificate to clients", "http", cfg.AdvertiseHTTP, "not_covered", host)
+	a.log.Info("advertising a host name from the certificate to clients", "http", cfg.AdvertiseHTTP, "not_covered", host)
 	return nil
 }
 
 // advertisableHosts returns the hosts in the node's certificates that are neither wildcards nor
 // loopback addresses.
-func (n *Node) advertisableHosts() []string {
-	return slices.DeleteFunc(n.certifiedHosts(), func(h string) bool { return strings.HasPrefix(h, "*") || isLoopback(net.JoinHostPort(h, "0")) })
+func (a *advertiser) advertisableHosts() []string {
+	return slices.DeleteFunc(a.certifiedHosts(), func(h string) bool { return strings.HasPrefix(h, "*") || isLoopback(net.JoinHostPort(h, "0")) })
 }
 
 // findCertifiedHost returns the first advertisable host that leads to this node, or "" if none does.
-func (n *Node) findCertifiedHost(ctx context.Context) string {
+func (a *advertiser) findCertifiedHost(ctx context.Context) string {
 	ctx, cancel := context.WithTimeout(ctx, lookupTimeout)
 	defer cancel()
-	for _, host := range n.advertisableHosts() {
-		if n.machine.resolvesToListener(ctx, host, n.cfg.HTTP) {
+	for _, host := range a.advertisableHosts() {
+		if a.machine.resolvesToListener(ctx, host, a.cfg.HTTP) {
 			return host
 		}
 	}

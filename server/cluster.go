@@ -29,7 +29,7 @@ const peerCheckTimeout = 2 * time.Second
 // enterCluster loads the cluster map from disk, fetches it from a peer, or creates a new cluster.
 // It then sets up gossip and starts routing by the map.
 func (n *Node) enterCluster(ctx context.Context) (*gossip.Gossip, error) {
-	self, err := n.resolveAdvertised(ctx, n.selfRecord(), n.cfg.Join)
+	self, err := n.advertiser.resolveAdvertised(ctx, n.selfRecord(), n.cfg.Join)
 	if err != nil {
 		return nil, err
 	}
@@ -37,7 +37,7 @@ func (n *Node) enterCluster(ctx context.Context) (*gossip.Gossip, error) {
 	if err != nil {
 		return nil, err
 	}
-	if self, err = n.resolveAdvertised(ctx, self, n.peerAddrs(m)); err != nil {
+	if self, err = n.advertiser.resolveAdvertised(ctx, self, n.advertiser.peerAddrs(m)); err != nil {
 		return nil, err
 	}
 	if err := n.checkName(m); err != nil {
@@ -103,7 +103,7 @@ func (n *Node) updateHandlers(verified bool) {
 // initialHandlers returns the RPC handlers that are safe to serve before the data directory is
 // verified.
 func (n *Node) initialHandlers() []rpc.Handler {
-	return []rpc.Handler{gossip.HandleIdentify(n.identity), gossip.HandleExchange(n.exchange), n.gossip.Load().HandleOffer(n.exchange), n.guard.Handler(), n.clock.Handler()}
+	return []rpc.Handler{gossip.HandleIdentify(n.advertiser.identity), gossip.HandleExchange(n.exchange), n.gossip.Load().HandleOffer(n.exchange), n.guard.Handler(), n.clock.Handler()}
 }
 
 // handlers returns all RPC handlers of a full member.
@@ -111,7 +111,7 @@ func (n *Node) handlers() []rpc.Handler {
 	return slices.Concat(
 		n.initialHandlers(), []rpc.Handler{antientropy.RepairMethod.Handle(n.handleRepair), n.forgetter.Handler(), hintedBucketsMethod.Handle(n.hintedBuckets)},
 		rpc.WithDelay(slices.Concat(n.coord.Handlers(), n.observer.Handlers()), n.cfg.TestReplicaDelay), n.coord.DiagnosticHandlers(), n.lister.Handlers(), n.census.Handlers(), n.watcher.Handlers(), n.feeds.Handlers(),
-		n.source.Handlers(), n.exchanger.Handlers(), n.replica.Handlers(), n.purges.Handlers(), n.tracer.Handlers(), n.backups.Handlers(), n.links.Handlers(),
+		n.transferServer.Handlers(), n.exchanger.Handlers(), n.replicaServer.Handlers(), n.purges.Handlers(), n.tracer.Handlers(), n.backups.Handlers(), n.links.Handlers(),
 		n.healer.Handlers(), n.redis.Handlers(), []rpc.Handler{scrubMethod.Handle(n.handleScrub), relayMethod.Handle(n.handleRelay)},
 	)
 }
@@ -139,7 +139,7 @@ func withPort(advertised, bound string) string {
 func (n *Node) initialMap(ctx context.Context, self state.Member) (state.Map, error) {
 	saved, err := n.loadMap()
 	if err == nil && saved.Settings.IsZero() && n.isNew() {
-		n.transport.SetHandlers(gossip.HandleIdentify(n.identity), gossip.HandleExchange(n.exchangeAsNewcomer))
+		n.transport.SetHandlers(gossip.HandleIdentify(n.advertiser.identity), gossip.HandleExchange(n.exchangeAsNewcomer))
 	}
 	switch {
 	case err != nil:

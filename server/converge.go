@@ -20,7 +20,7 @@ func (n *Node) assembleExchange() (err error) {
 	if err != nil {
 		return err
 	}
-	n.replica, err = antientropy.NewReplicaServer(antientropy.ReplicaServerOptions{Replica: n.local, ComparisonTracker: n.exchanger})
+	n.replicaServer, err = antientropy.NewReplicaServer(antientropy.ReplicaServerOptions{Replica: n.local, ComparisonTracker: n.exchanger})
 	return err
 }
 

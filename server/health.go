@@ -34,7 +34,7 @@ func (n *Node) assembleObserver() error {
 	n.observer = observer.New(observer.Options{
 		Self: n.id, Name: n.cfg.Name, Boot: identity.Boot, Transport: n.transport,
 		Cluster: n.observedCluster, Sample: func() diagnosis.Sample { return n.sample(base) },
-		LostAddresses: n.currentLostAddresses,
+		LostAddresses: n.advertiser.currentLostAddresses,
 		Settings:      base.Settings, Alive: cluster{n}.Alive,
 		Ping: func(ctx context.Context, id ring.NodeID) bool {
 			_, err := n.gossip.Load().Ping(ctx, id)
@@ -65,7 +65,7 @@ func (n *Node) sample(s diagnosis.Sample) diagnosis.Sample {
 		s.Layout = g.LayoutHash()
 	}
 
-	s.LostAddresses = n.currentLostAddresses()
+	s.LostAddresses = n.advertiser.currentLostAddresses()
 
 	st := n.store.Stats()
 	s.DiskUsed, s.DiskFree, s.DiskTotal, s.DiskFloor, s.DiskFull = st.UsedBytes, st.FreeBytes, st.TotalBytes, n.cfg.FreeFloorBytes, st.Full

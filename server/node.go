@@ -7,7 +7,6 @@ import (
 	"fmt"
 	"log/slog"
 	"net"
-	"net/netip"
 	"runtime"
 	"sync"
 	"sync/atomic"
@@ -62,42 +61,43 @@ type Node struct {
 	log      *slog.Logger
 	registry *prometheus.Registry
 
-	store         *store.Store
-	id            ring.NodeID
-	listeners     map[string]net.Listener // keyed by "http", "rpc" and optionally "redis"
-	transport     *rpc.Transport
-	maps          gossip.RPCExchanger // exchanges cluster maps
-	clock         *clock.Clock
-	hasClock      atomic.Bool // set once clock may be used; see verifiedTime
-	local         *replica.Replica
-	coord         *coordinator.Coordinator
-	tracer        *trace.Tracer
-	lister        *coordinator.Lister
-	census        *coordinator.Census
-	watcher       *coordinator.Watcher
-	feeds         *feed.Service
-	links         *link.Service
-	drainer       *hint.Drainer
-	source        *antientropy.Server
-	bootstrapper  *antientropy.Bootstrapper
-	reclaimer     *antientropy.Reclaimer
-	transferLimit *antientropy.Limit // rate limit for partition transfers
-	exchanger     *antientropy.Exchanger
-	replica       *antientropy.ReplicaServer
-	collector     *gc.Collector
-	purges        *gc.PurgeServer
-	sweeper       *gc.Sweeper
-	expirer       *gc.Expirer
-	scrubber      *heal.Scrubber
-	forgetter     *gc.Forgetter
-	healer        *heal.Healer
-	damage        chan struct{} // signals that the store has found damage
-	abandoned     chan struct{} // signals that prepared bucket changes need to be cleared
-	preparing     chan struct{} // semaphore held during a two-phase bucket change
-	backups       *backup.Service
-	observer      *observer.Observer
-	api           *httpapi.Server
-	redis         *resp.Server
+	store          *store.Store
+	id             ring.NodeID
+	listeners      map[string]net.Listener // keyed by "http", "rpc" and optionally "redis"
+	transport      *rpc.Transport
+	maps           gossip.RPCExchanger // exchanges cluster maps
+	clock          *clock.Clock
+	hasClock       atomic.Bool // set once clock may be used; see verifiedTime
+	local          *replica.Replica
+	coord          *coordinator.Coordinator
+	tracer         *trace.Tracer
+	lister         *coordinator.Lister
+	census         *coordinator.Census
+	watcher        *coordinator.Watcher
+	feeds          *feed.Service
+	links          *link.Service
+	drainer        *hint.Drainer
+	transferServer *antientropy.Server
+	bootstrapper   *antientropy.Bootstrapper
+	reclaimer      *antientropy.Reclaimer
+	transferLimit  *antientropy.Limit // rate limit for partition transfers
+	exchanger      *antientropy.Exchanger
+	replicaServer  *antientropy.ReplicaServer
+	collector      *gc.Collector
+	purges         *gc.PurgeServer
+	sweeper        *gc.Sweeper
+	expirer        *gc.Expirer
+	scrubber       *heal.Scrubber
+	forgetter      *gc.Forgetter
+	healer         *heal.Healer
+	damage         chan struct{} // signals that the store has found damage
+	abandoned      chan struct{} // signals that prepared bucket changes need to be cleared
+	preparing      chan struct{} // semaphore held during a two-phase bucket change
+	backups        *backup.Service
+	advertiser     *advertiser
+	observer       *observer.Observer
+	api            *httpapi.Server
+	redis          *resp.Server
 
 	// certs is nil if security is off. certsErr holds the error from reloading the certificate
 	// files, if any.
@@ -133,10 +133,6 @@ type Node struct {
 	// new cluster; see mustAwaitSecondMember. enterCluster sets it before storing n.gossip, so no
 	// request can bypass the wait. Once cleared, it stays false.
 	needsSecondMember atomic.Bool
-	// chosenIP is the IP address of the advertised addresses that the node chooses itself. After
-	// startup, only followAddress uses it. lostAddresses is the value of diagnosis.Sample.LostAddresses.
-	chosenIP      netip.Addr
-	lostAddresses atomic.Pointer[string]
 	// replaces is the member that this node replaces when it joins, or zero.
 	replaces ring.NodeID
 	// startupCheck is set before the node serves requests.
@@ -265,6 +261,7 @@ func (n *Node) assemble() (err error) {
 	if err = errors.Join(n.assembleTransfer(), n.assembleExchange(), n.assembleCollector(), n.assembleMaintenance(), n.assembleObserver()); err != nil {
 		return err
 	}
+	n.connectAdvertiser()
 	n.backups = n.newBackups()
 	connections := n.clientConnections()
 	waiters := waiterLimit(connections)
@@ -445,7 +442,7 @@ func (n *Node) Run(ctx context.Context) error {
 		n.observer.Kick()
 		start(backendCtx, n.clock.Run)
 		start(backendCtx, n.followMap)
-		start(backendCtx, n.followAddress)
+		start(backendCtx, n.advertiser.followAddress)
 		start(backendCtx, n.guard.Run)
 		start(backendCtx, n.afterFirstView(n.watchRecovery))
 		start(backendCtx, n.afterFirstView(n.bootstrapper.Run))

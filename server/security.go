@@ -40,9 +40,11 @@ func CheckSecurity(cfg config.Config) error {
 }
 
 // loadCerts loads the node's certificate. The certificate determines the node's name unless the
-// name is configured.
+// name is configured. loadCerts also creates the advertiser, which checks the advertised host
+// against the certificate.
 func (n *Node) loadCerts() (err error) {
 	cfg := &n.cfg
+	n.advertiser = &advertiser{cfg: cfg, machine: n.machine, log: n.log}
 	if err := cfg.CheckExposure(); err != nil || cfg.Security == certs.Off {
 		return err
 	}
@@ -58,8 +60,9 @@ func (n *Node) loadCerts() (err error) {
 		return err
 	}
 	cfg.Name = n.certs.Name()
-	n.log.Info("certificate loaded", "name", cfg.Name, "hosts", n.certifiedHosts(), "expires", certs.Expiry(n.certs.Chain()), "security", cfg.Security)
-	return n.advertiseCertifiedHost()
+	n.advertiser.certs = n.certs
+	n.log.Info("certificate loaded", "name", cfg.Name, "hosts", n.advertiser.certifiedHosts(), "expires", certs.Expiry(n.certs.Chain()), "security", cfg.Security)
+	return n.advertiser.advertiseCertifiedHost()
 }
 
 // assembleGuard creates the component that authenticates and authorizes requests.

@@ -236,7 +236,7 @@ func (t membership) assignToOwners(v *ring.View) map[ring.NodeID][]uint32 {
 
 func (t membership) sizesAt(ctx context.Context, id ring.NodeID, req antientropy.SizesRequest) (antientropy.SizesReply, error) {
 	if id == t.n.id {
-		return t.n.source.HandleSizes(ctx, req)
+		return t.n.transferServer.HandleSizes(ctx, req)
 	}
 	return antientropy.SizesMethod.Call(ctx, t.n.transport, id, req)
 }

@@ -11,7 +11,7 @@ import (
 // that this node no longer owns.
 func (n *Node) assembleTransfer() (err error) {
 	n.transferLimit = antientropy.NewLimit(n.cfg.TransferBytesPerSecond)
-	n.source, err = antientropy.NewServer(antientropy.ServerOptions{
+	n.transferServer, err = antientropy.NewServer(antientropy.ServerOptions{
 		Replica: n.local, Pressure: n.pressure, RateLimit: n.transferLimit,
 	})
 	if err != nil {
