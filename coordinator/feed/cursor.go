@@ -16,6 +16,7 @@ import (
 	"starling/gossip/state"
 	"starling/ring"
 	"starling/store"
+	"starling/store/varint"
 )
 
 // A cursor records how far a reader has read. This file holds its encoding, and the rules for when it
@@ -273,49 +274,23 @@ func decodeCursor(settings state.Settings, req Request) (*cursor, error) {
 	case !hmac.Equal(b[len(body):], sign(settings, req, body)):
 		return nil, errMalformed
 	}
-	d := decoder{b: body[headerBytes:]}
-	c := &cursor{feed: d.number()}
-	flags := d.number()
+	d := varint.NewReader(body[headerBytes:])
+	c := &cursor{feed: d.Uvarint()}
+	flags := d.Uvarint()
 	if c.hasSpare, c.inSnapshot = flags&flagSpare != 0, flags&flagSnapshot != 0; c.inSnapshot {
-		c.snapshotAfter = string(d.bytes(min(d.number(), store.MaxKeyBytes)))
+		c.snapshotAfter = string(d.Bytes(int(min(d.Uvarint(), store.MaxKeyBytes))))
 	}
-	c.removed = memberSet{d.number(), binary.BigEndian.Uint64(d.bytes(8))}
-	for len(d.b) > 0 {
-		p := &position{member: memberKey(d.bytes(uint64(len(memberKey{}))))}
-		boot := d.number()
-		if p.Boot, p.Offset, p.isFinished = boot>>bits, d.number(), boot&flagFinished != 0; boot&flagNotBefore != 0 {
-			p.notBeforeMS = int64(d.number())
+	c.removed = memberSet{d.Uvarint(), d.Fixed64()}
+	for len(d.Rest()) > 0 {
+		p := &position{member: memberKey(d.Bytes(len(memberKey{})))}
+		boot := d.Uvarint()
+		if p.Boot, p.Offset, p.isFinished = boot>>bits, d.Uvarint(), boot&flagFinished != 0; boot&flagNotBefore != 0 {
+			p.notBeforeMS = int64(d.Uvarint())
 		}
 		c.members = append(c.members, p)
 	}
-	if d.failed {
+	if d.Err() != nil {
 		return nil, errMalformed
 	}
 	return c, nil
-}
-
-// decoder reads the fields of a cursor. After a failure it returns zeros.
-type decoder struct {
-	b      []byte
-	failed bool
-}
-
-func (d *decoder) number() uint64 {
-	x, n := binary.Uvarint(d.b)
-	if n <= 0 {
-		d.b, d.failed = nil, true
-		return 0
-	}
-	d.b = d.b[n:]
-	return x
-}
-
-func (d *decoder) bytes(n uint64) []byte {
-	if n > uint64(len(d.b)) {
-		d.b, d.failed = nil, true
-		return make([]byte, n)
-	}
-	b := d.b[:n]
-	d.b = d.b[n:]
-	return b
 }

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 
+	"starling/store/varint"
 	"starling/store/version"
 )
 
@@ -63,90 +64,40 @@ func decodeTally(b []byte) (tally, error) {
 	if len(b) < len(tallyFormat) || string(b[:len(tallyFormat)]) != tallyFormat {
 		return nil, fmt.Errorf("%w: not a counter", errTally)
 	}
-	d := decoder{rest: b[len(tallyFormat):]}
-	t := make(tally, d.length(minShareBytes))
+	d := varint.NewReader(b[len(tallyFormat):])
+	t := make(tally, d.Length(minShareBytes))
 	for i := range t {
-		t[i] = d.share()
+		t[i] = readShare(&d)
 		if i > 0 && byActor(t[i-1], t[i]) >= 0 {
-			d.fail("shares out of order")
+			d.Fail("shares out of order")
 		}
 	}
-	if len(t) == 0 || len(d.rest) > 0 {
-		d.fail("no shares, or trailing bytes")
+	if len(t) == 0 {
+		d.Fail("no shares")
 	}
-	if d.err != nil {
-		return nil, d.err
+	if err := d.Finish(); err != nil {
+		return nil, fmt.Errorf("%w: %w", errTally, err)
 	}
 	return t, nil
 }
 
-// A decoder reads values from an encoding. After an error it returns zeros.
-type decoder struct {
-	rest []byte
-	err  error
-}
-
-func (d *decoder) fail(reason string) {
-	if d.err == nil {
-		d.err = fmt.Errorf("%w: %s", errTally, reason)
-	}
-	d.rest = nil
-}
-
-func (d *decoder) bytes(n int) []byte {
-	if len(d.rest) < n {
-		d.fail("too short")
-		return make([]byte, n)
-	}
-	b := d.rest[:n]
-	d.rest = d.rest[n:]
-	return b
-}
-
-func (d *decoder) uvarint() uint64 {
-	x, n := binary.Uvarint(d.rest)
-	if n <= 0 || n > 1 && d.rest[n-1] == 0 {
-		d.fail("bad varint")
-		return 0
-	}
-	d.rest = d.rest[n:]
-	return x
-}
-
-// varint reads a zigzag-encoded integer.
-func (d *decoder) varint() int64 {
-	x := d.uvarint()
-	return int64(x>>1) ^ -int64(x&1)
-}
-
-// length reads an element count, and checks that the remaining input can hold that many elements of
-// minBytes each.
-func (d *decoder) length(minBytes int) int {
-	n := d.uvarint()
-	if n > uint64(len(d.rest)/minBytes) {
-		d.fail("element count exceeds the remaining input")
-		return 0
-	}
-	return int(n)
-}
-
-func (d *decoder) share() share {
-	s := share{actor: version.Actor(binary.BigEndian.Uint64(d.bytes(8))), lane: d.uvarint(), since: d.uvarint()}
-	s.seq = s.since + d.uvarint()
+func readShare(d *varint.Reader) share {
+	s := share{actor: version.Actor(d.Fixed64()), lane: d.Uvarint(), since: d.Uvarint()}
+	s.seq = s.since + d.Uvarint()
 	if s.since == 0 || s.seq < s.since {
-		d.fail("bad sequence")
+		d.Fail("bad sequence")
 	}
-	s.direct, s.folded, s.first = d.varint(), d.varint(), d.uvarint()
-	n := d.length(minIncrementBytes)
+	s.direct, s.folded, s.first = d.Varint(), d.Varint(), d.Uvarint()
+	n := d.Length(minIncrementBytes)
 	if n == 0 {
 		return s
 	}
 	s.recent = make([]increment, n)
 	beforeMS := int64(0)
 	for i := range s.recent {
-		inc := increment{op: Tag(binary.BigEndian.Uint64(d.bytes(8))), delta: d.varint(), atMS: beforeMS + d.varint()}
+		inc := increment{op: Tag(d.Fixed64()), delta: d.Varint(), atMS: beforeMS + d.Varint()}
 		if inc.op == 0 {
-			d.fail("operation without a tag")
+			d.Fail("operation without a tag")
 		}
 		s.recent[i], beforeMS = inc, inc.atMS
 	}

@@ -2,8 +2,10 @@ package datatype
 
 import (
 	"encoding/binary"
+	"fmt"
 
 	"starling/store/object"
+	"starling/store/varint"
 	"starling/store/version"
 )
 
@@ -94,85 +96,85 @@ const (
 
 // decodeMap is the inverse of [mapState.encode]. The result does not share memory with b.
 func decodeMap(b []byte) (mapState, error) {
-	d := mapDecoder{decoder: decoder{rest: b}, input: string(b)}
-	d.seen = make(version.Vector, d.length(minMapDotBytes))
+	d := mapDecoder{Reader: varint.NewReader(b), input: string(b)}
+	d.seen = make(version.Vector, d.Length(minMapDotBytes))
 	for i := range d.seen {
-		d.seen[i] = version.Dot{Actor: version.Actor(binary.BigEndian.Uint64(d.bytes(8))), Seq: d.uvarint()}
+		d.seen[i] = version.Dot{Actor: version.Actor(d.Fixed64()), Seq: d.Uvarint()}
 		if d.seen[i].Seq == 0 || i > 0 && d.seen[i-1].Compare(d.seen[i]) >= 0 {
-			d.fail("dots out of order")
+			d.Fail("dots out of order")
 		}
 	}
 	s := mapState{seen: d.seen, log: d.entries(entryApplied, entryRetracted)}
 	d.field(&s.root, 0)
-	if len(d.rest) > 0 {
-		d.fail("trailing bytes")
+	if err := d.Finish(); err != nil {
+		return s, fmt.Errorf("%w: %w", errTally, err)
 	}
-	return s, d.err
+	return s, nil
 }
 
 type mapDecoder struct {
-	decoder
+	varint.Reader
 	input    string // a copy of the whole input, of which all texts are substrings
 	seen     version.Vector
 	previous mapWrite
 }
 
 func (d *mapDecoder) text() string {
-	n := d.length(1)
-	start := len(d.input) - len(d.rest)
-	d.bytes(n)
+	n := d.Length(1)
+	start := len(d.input) - len(d.Rest())
+	d.Bytes(n)
 	return d.input[start : start+n]
 }
 
 func (d *mapDecoder) field(f *mapField, depth int) {
 	if depth > MaxMapDepth {
-		d.fail("nested too deeply")
+		d.Fail("nested too deeply")
 	}
 	f.name, f.entries = d.text(), d.entries(entryPlain, entryWriter)
-	children := make([]mapField, d.length(minMapFieldBytes))
+	children := make([]mapField, d.Length(minMapFieldBytes))
 	f.children = make([]*mapField, len(children))
 	for i := range children {
 		f.children[i] = &children[i]
 		d.field(f.children[i], depth+1)
 		if i > 0 && children[i-1].name >= children[i].name {
-			d.fail("fields out of order")
+			d.Fail("fields out of order")
 		}
 	}
 }
 
 // entries reads a list of entries whose kinds must be in the range from first to last.
 func (d *mapDecoder) entries(first, last entryKind) []mapEntry {
-	entries := make([]mapEntry, d.length(minMapEntryBytes))
+	entries := make([]mapEntry, d.Length(minMapEntryBytes))
 	for i := range entries {
 		e := &entries[i]
-		e.kind, e.mapWrite, e.text = entryKind(d.uvarint()), d.write(), d.text()
+		e.kind, e.mapWrite, e.text = entryKind(d.Uvarint()), d.write(), d.text()
 		if e.kind == entryCounter {
 			e.counter = d.counter()
 		}
 		if e.kind < first || e.kind > last || !d.seen.Covers(e.dot) || i > 0 && compareEntries(entries[i-1], *e) >= 0 {
-			d.fail("invalid entry")
+			d.Fail("invalid entry")
 		}
 	}
 	return entries
 }
 
 func (d *mapDecoder) write() mapWrite {
-	switch actor := d.uvarint(); {
+	switch actor := d.Uvarint(); {
 	case actor > uint64(len(d.seen)):
-		d.fail("unknown actor")
+		d.Fail("unknown actor")
 	case actor > 0:
-		dot := version.Dot{Actor: d.seen[actor-1].Actor, Seq: d.uvarint()}
-		d.previous = mapWrite{dot: dot, ms: d.previous.ms + d.varint(), op: Tag(d.uvarint())}
+		dot := version.Dot{Actor: d.seen[actor-1].Actor, Seq: d.Uvarint()}
+		d.previous = mapWrite{dot: dot, ms: d.previous.ms + d.Varint(), op: Tag(d.Uvarint())}
 	}
 	return d.previous
 }
 
 func (d *mapDecoder) counter() *mapCounter {
-	c := &mapCounter{base: d.varint(), baseMS: d.varint()}
-	if encoded := d.bytes(d.length(1)); len(encoded) > 0 {
+	c := &mapCounter{base: d.Varint(), baseMS: d.Varint()}
+	if encoded := d.Bytes(d.Length(1)); len(encoded) > 0 {
 		var err error
 		if c.increments, err = decodeTally(encoded); err != nil {
-			d.fail("invalid tally")
+			d.Fail("invalid tally")
 		}
 	}
 	return c

@@ -6,6 +6,8 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+
+	"starling/store/varint"
 )
 
 // A Claimant identifies one attempt by a node to apply a counter increment.
@@ -166,24 +168,21 @@ func DecodeRecord(b []byte) (r Record, err error) {
 	if len(b) == 0 {
 		return r, nil
 	}
-	d := decoder{rest: b}
-	r.ChangedMS, r.ClosedMS = d.varint(), d.varint()
-	if n := d.length(16 + 8 + 1); n > 0 {
+	d := varint.NewReader(b)
+	r.ChangedMS, r.ClosedMS = d.Varint(), d.Varint()
+	if n := d.Length(16 + 8 + 1); n > 0 {
 		r.Claimants = make([]Claimant, n)
 	}
 	for i := range r.Claimants {
 		s := &r.Claimants[i]
-		copy(s.Node[:], d.bytes(len(s.Node)))
-		s.Generation, s.Attempt = binary.BigEndian.Uint64(d.bytes(8)), d.uvarint()
+		copy(s.Node[:], d.Bytes(len(s.Node)))
+		s.Generation, s.Attempt = d.Fixed64(), d.Uvarint()
 	}
-	if len(d.rest) > 0 && d.rest[0] != 0 {
-		r.Request = d.uvarint()
+	if len(d.Rest()) > 0 && d.Rest()[0] != 0 {
+		r.Request = d.Uvarint()
 	}
-	if len(d.rest) > 0 {
-		d.fail("trailing bytes")
-	}
-	if d.err != nil {
-		return Record{}, fmt.Errorf("%w: %w", errRecord, d.err)
+	if err := d.Finish(); err != nil {
+		return Record{}, fmt.Errorf("%w: %w", errRecord, err)
 	}
 	return r, nil
 }

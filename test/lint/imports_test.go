@@ -20,7 +20,7 @@ var belowAllLayers = []string{"internal/skiptest", "internal/waittest"}
 // other, the types of package client, and pureLibraries.
 var pure = strings.Fields(`
 	ring
-	store/bucket store/datatype store/datatype/crdt store/datatype/jsontree store/datatype/register store/merkle store/object store/protofield store/strictjson store/version
+	store/bucket store/datatype store/datatype/crdt store/datatype/jsontree store/datatype/register store/merkle store/object store/protofield store/strictjson store/varint store/version
 	internal/backoff internal/words
 	gossip/state gossip/topology
 	coordinator/breaker coordinator/quorum antientropy/purge

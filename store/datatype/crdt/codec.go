@@ -3,6 +3,7 @@ package crdt
 import (
 	"encoding/binary"
 
+	"starling/store/varint"
 	"starling/store/version"
 )
 
@@ -69,81 +70,52 @@ const (
 
 // decode is the inverse of encode. Values share their memory with b.
 func decode(b []byte) (c state, ok bool) {
-	d := decoder{rest: b}
+	d := stateDecoder{varint.NewReader(b)}
 	c.floor = d.timestamp()
 	c.generations = decodeList(&d, minGenerationBytes, d.generation, byCreation)
-	return c, !d.failed && len(d.rest) == 0
+	return c, d.Finish() == nil
 }
 
-// decoder returns zeros once it has failed.
-type decoder struct {
-	rest   []byte
-	failed bool
-}
-
-func (d *decoder) require(ok bool) bool {
-	if !ok {
-		d.rest, d.failed = nil, true
-	}
-	return ok
-}
+// stateDecoder reads the parts of a state.
+type stateDecoder struct{ varint.Reader }
 
 // decodeList reads items that must be in strictly ascending order.
-func decodeList[T any](d *decoder, minBytes int, item func() T, compare func(a, b T) int) []T {
-	items := make([]T, d.length(minBytes))
+func decodeList[T any](d *stateDecoder, minBytes int, item func() T, compare func(a, b T) int) []T {
+	items := make([]T, d.SignedLength(minBytes))
 	for i := range items {
 		items[i] = item()
-		d.require(i == 0 || compare(items[i-1], items[i]) < 0)
+		if i > 0 && compare(items[i-1], items[i]) >= 0 {
+			d.Fail("items out of order")
+		}
 	}
 	return items
 }
 
-func (d *decoder) generation() generation {
-	l := generation{created: d.timestamp(), kind: Kind(d.int()), expiresMS: d.int(), expirySet: d.timestamp()}
+func (d *stateDecoder) generation() generation {
+	l := generation{created: d.timestamp(), kind: Kind(d.Varint()), expiresMS: d.Varint(), expirySet: d.timestamp()}
 	l.kind, l.isExpiryDefault = l.kind&^defaultExpiryBit, l.kind&defaultExpiryBit != 0
-	d.require(String <= l.kind && l.kind <= Hash)
+	if l.kind < String || l.kind > Hash {
+		d.Fail("unknown kind")
+	}
 	l.seen = decodeList(d, minDotBytes, d.dot, version.Dot.Compare)
 	l.entries = decodeList(d, minEntryBytes, d.entry, byField)
 	return l
 }
 
-func (d *decoder) entry() entry {
-	e := entry{name: string(d.bytes()), written: d.timestamp(), isCounter: d.int() != 0}
+func (d *stateDecoder) entry() entry {
+	e := entry{name: string(d.bytes()), written: d.timestamp(), isCounter: d.Varint() != 0}
 	if e.isCounter {
-		e.sum = d.int()
+		e.sum = d.Varint()
 	} else {
 		e.value = d.bytes()
 	}
 	return e
 }
 
-func (d *decoder) timestamp() timestamp { return timestamp{d.int(), d.dot()} }
+func (d *stateDecoder) timestamp() timestamp { return timestamp{d.Varint(), d.dot()} }
 
-func (d *decoder) dot() version.Dot {
-	if !d.require(len(d.rest) >= minDotBytes) {
-		return version.Dot{}
-	}
-	return version.Dot{Actor: version.Actor(binary.BigEndian.Uint64(d.take(8))), Seq: uint64(d.int())}
+func (d *stateDecoder) dot() version.Dot {
+	return version.Dot{Actor: version.Actor(d.Fixed64()), Seq: uint64(d.Varint())}
 }
 
-func (d *decoder) bytes() []byte { return d.take(d.length(1)) }
-
-func (d *decoder) length(minBytes int) int {
-	if n := d.int(); d.require(0 <= n && n <= int64(len(d.rest)/minBytes)) {
-		return int(n)
-	}
-	return 0
-}
-
-func (d *decoder) int() int64 {
-	x, n := binary.Varint(d.rest)
-	if d.require(n > 0) {
-		d.take(n)
-	}
-	return x
-}
-
-func (d *decoder) take(n int) (b []byte) {
-	b, d.rest = d.rest[:n:n], d.rest[n:]
-	return b
-}
+func (d *stateDecoder) bytes() []byte { return d.Bytes(d.SignedLength(1)) }

@@ -6,6 +6,7 @@ import (
 	"fmt"
 
 	"starling/store/object"
+	"starling/store/varint"
 	"starling/store/version"
 )
 
@@ -122,42 +123,21 @@ func stateOf(o object.Object) (state, error) {
 		return state{}, ErrMalformed
 	}
 	s.writes, s.rejections = make([]write, b[1], b[1]+1), make([]uint64, b[2])
-	d := decoder{rest: b[3:]}
+	d := varint.NewReader(b[3:])
 	var w write
 	for i := range s.writes {
-		w.op = d.fixed()
-		w.version += Ballot(d.varint())
-		w.ms += d.varint()
-		w.fence = w.version - Ballot(d.varint())
+		w.op = d.Fixed64()
+		w.version += Ballot(d.Varint())
+		w.ms += d.Varint()
+		w.fence = w.version - Ballot(d.Varint())
 		s.writes[i] = w
 	}
 	for i := range s.rejections {
-		s.rejections[i] = d.fixed()
+		s.rejections[i] = d.Fixed64()
 	}
-	s.value.Value = d.rest
-	return s, d.err
-}
-
-type decoder struct {
-	rest []byte
-	err  error
-}
-
-func (d *decoder) fixed() (x uint64) {
-	if len(d.rest) < 8 {
-		d.err = ErrMalformed
-		return 0
+	s.value.Value = d.Rest()
+	if d.Err() != nil {
+		return s, ErrMalformed
 	}
-	x, d.rest = binary.BigEndian.Uint64(d.rest), d.rest[8:]
-	return x
-}
-
-func (d *decoder) varint() int64 {
-	x, n := binary.Varint(d.rest)
-	if n <= 0 {
-		d.err = ErrMalformed
-		return 0
-	}
-	d.rest = d.rest[n:]
-	return x
+	return s, nil
 }
