@@ -10,7 +10,6 @@ import (
 	"io/fs"
 	"maps"
 	"path"
-	"regexp"
 	"slices"
 	"strconv"
 	"strings"
@@ -280,14 +279,6 @@ func (s *Store) setDatabaseAside(positions *slotFile) error {
 	return errors.Join(err, positions.close())
 }
 
-// These patterns match Pebble's errors for sstables that are missing or have the wrong size. Pebble
-// checks the sstables against the manifest before it modifies any file, but reports the details
-// only in the error text.
-var (
-	missingTable   = regexp.MustCompile(`L\d: (\d+): file \d+ \(type sstable\) unknown to the objstorage provider`)
-	wrongSizeTable = regexp.MustCompile(`L\d: (\d+): object size mismatch \(.*?\): (\d+) \(disk\) != (\d+) \(MANIFEST\)`)
-)
-
 // openWithPlaceholders opens Pebble. If the store has replicas, it replaces each sstable that is
 // missing or has the wrong size with a zero-filled placeholder. Pebble then opens successfully and
 // later reports the placeholder as corrupt. If the store has no replicas, nothing is changed, so
@@ -299,9 +290,9 @@ func (s *Store) openWithPlaceholders() error {
 	}
 	// The error for a missing sstable does not include its size. Create an empty file and open
 	// again, so that Pebble reports the expected size.
-	if missing := missingTable.FindAllStringSubmatch(err.Error(), -1); len(missing) > 0 {
-		for _, m := range missing {
-			if err := writeFile(s.opts.FS, s.path(m[1]+".sst"), nil); err != nil {
+	if missing := missingTables(err); len(missing) > 0 {
+		for _, number := range missing {
+			if err := writeFile(s.opts.FS, s.path(number+".sst"), nil); err != nil {
 				return s.classifyOpenError(err)
 			}
 		}
@@ -309,15 +300,15 @@ func (s *Store) openWithPlaceholders() error {
 			return nil
 		}
 	}
-	mismatches := wrongSizeTable.FindAllStringSubmatch(err.Error(), -1)
+	mismatches := wrongSizeTables(err)
 	if len(mismatches) == 0 {
 		return err
 	}
 	for _, m := range mismatches {
-		name, found := m[1]+".sst", m[2]
-		want, err := strconv.Atoi(m[3])
+		name, found := m.number+".sst", m.found
+		want, err := strconv.Atoi(m.want)
 		// If the original has been kept already, this file is a placeholder that a crash cut short.
-		original := s.path(wrongSizePrefix + m[1])
+		original := s.path(wrongSizePrefix + m.number)
 		if _, statErr := s.opts.FS.Stat(original); err == nil && found != "0" && statErr != nil {
 			err = s.opts.FS.Rename(s.path(name), original)
 		}

@@ -10,7 +10,6 @@ import (
 	"io/fs"
 	"log/slog"
 	"runtime"
-	"strings"
 	"sync"
 	"sync/atomic"
 	"syscall"
@@ -270,7 +269,7 @@ func (s *Store) openEngine() error {
 		}
 	}
 	err = s.openWithPlaceholders()
-	if errors.Is(err, ErrCorrupt) && strings.Contains(err.Error(), "replaying WAL") {
+	if errors.Is(err, ErrCorrupt) && isLogReplayError(err) {
 		// The damage is beyond the recorded position. Pebble has not modified any file yet.
 		if err = s.setLogsAside(check, "a log file is damaged"); err == nil {
 			err = s.openOnce()
@@ -332,17 +331,17 @@ func (s *Store) openOnce() error {
 
 // classifyOpenError wraps an error from opening the store in the matching sentinel error.
 func (s *Store) classifyOpenError(err error) error {
-	if m := err.Error(); strings.Contains(m, "unknown format major version") || strings.Contains(m, "no longer supported") {
+	if isEngineFormatError(err) {
 		return fmt.Errorf("%w: %s: %w; start it with the release that wrote it", ErrFormat, s.opts.Dir, err)
 	}
-	if wrongSizeTable.MatchString(err.Error()) {
+	if len(wrongSizeTables(err)) > 0 {
 		return fmt.Errorf("%w: opening %s: %w", ErrCorrupt, s.opts.Dir, err)
 	}
 	if isDiskFull(err) {
 		return fmt.Errorf("%w: opening %s: %w", ErrDiskFull, s.opts.Dir, err)
 	}
 	// Pebble does not count a missing file, or a missing or garbled marker, as corruption.
-	if errors.Is(err, fs.ErrNotExist) || errors.Is(err, pebble.ErrDBNotPristine) || strings.Contains(err.Error(), "invalid marker filename") {
+	if errors.Is(err, fs.ErrNotExist) || errors.Is(err, pebble.ErrDBNotPristine) || isMarkerError(err) {
 		return fmt.Errorf("%w: opening %s: %w", ErrCorrupt, s.opts.Dir, err)
 	}
 	return wrap("opening "+s.opts.Dir, err)
@@ -589,9 +588,8 @@ func (s *Store) onBackgroundError(err error) {
 		// Do not log errors about a damaged table here, because it is logged once when it is
 		// inspected. If Pebble cannot open the table, it retries loading the table's statistics in
 		// a tight loop, which would starve the repair, so sleep between its attempts. Sleeping is
-		// safe because that job holds no lock during this call. A compaction does hold a lock, and
-		// is recognized by the text "could not open table".
-		if strings.HasPrefix(err.Error(), "pebble: backing file") {
+		// safe because that job holds no lock during this call, unlike a compaction.
+		if isTableStatsError(err) {
 			time.Sleep(tableStatsRetryDelay)
 		}
 		return

@@ -1,0 +1,53 @@
+package store
+
+// This file has all the code that depends on the text of Pebble's errors, for conditions that Pebble
+// reports in no other way. Check each text against Pebble's source after an update.
+
+import (
+	"regexp"
+	"strings"
+)
+
+// These patterns match Pebble's errors for sstables that are missing or have the wrong size. Pebble
+// checks the sstables against the manifest before it modifies any file, but reports the details
+// only in the error text.
+var (
+	missingTable   = regexp.MustCompile(`L\d: (\d+): file \d+ \(type sstable\) unknown to the objstorage provider`)
+	wrongSizeTable = regexp.MustCompile(`L\d: (\d+): object size mismatch \(.*?\): (\d+) \(disk\) != (\d+) \(MANIFEST\)`)
+)
+
+// missingTables returns the file numbers of the sstables that err reports as missing.
+func missingTables(err error) (numbers []string) {
+	for _, m := range missingTable.FindAllStringSubmatch(err.Error(), -1) {
+		numbers = append(numbers, m[1])
+	}
+	return numbers
+}
+
+// sizeMismatch holds the file number of an sstable, and its size on disk and in the manifest. All
+// are decimal numbers.
+type sizeMismatch struct{ number, found, want string }
+
+// wrongSizeTables returns the sstables that err reports as having the wrong size.
+func wrongSizeTables(err error) (tables []sizeMismatch) {
+	for _, m := range wrongSizeTable.FindAllStringSubmatch(err.Error(), -1) {
+		tables = append(tables, sizeMismatch{number: m[1], found: m[2], want: m[3]})
+	}
+	return tables
+}
+
+// isLogReplayError reports whether Pebble failed to replay a write-ahead log.
+func isLogReplayError(err error) bool { return strings.Contains(err.Error(), "replaying WAL") }
+
+// isEngineFormatError reports whether the database's format is too new or too old for Pebble.
+func isEngineFormatError(err error) bool {
+	text := err.Error()
+	return strings.Contains(text, "unknown format major version") || strings.Contains(text, "no longer supported")
+}
+
+// isMarkerError reports whether the name of one of Pebble's marker files is garbled.
+func isMarkerError(err error) bool { return strings.Contains(err.Error(), "invalid marker filename") }
+
+// isTableStatsError reports whether Pebble failed to open a table in order to load its statistics.
+// A compaction reports the same failure with the text "could not open table".
+func isTableStatsError(err error) bool { return strings.HasPrefix(err.Error(), "pebble: backing file") }
