@@ -4,6 +4,21 @@
 // implements the replica's side of these requests ([Coordinator.Handlers]), because both sides
 // follow the same placement rule.
 //
+// # Files
+//
+//   - Options, requests and messages: coordinator.go, types.go, messages.go.
+//   - Routing: route.go, dispatch.go, peers.go, fallback.go.
+//   - Writes: apply.go, put.go, blind.go, buckets.go, pause.go, time.go.
+//   - Reads: get.go, session.go, repair.go.
+//   - The replica's side of reads and writes: replica.go.
+//   - Counters and idempotent edits: counter.go, reserve.go, operations.go.
+//   - Linearizable buckets: paxos_register.go, paxos_propose.go, paxos_poll.go, paxos_catchup.go.
+//   - Batches: batch.go, batchqueue.go.
+//   - Listing and counting keys: list.go, listgather.go, listmerge.go, census.go.
+//   - Watches: watch.go, watchclient.go, watchread.go, watchserver.go.
+//   - Reads and merges for feeds and links: stable.go.
+//   - Diagnostics: explain.go, metrics.go, spans.go.
+//
 // # Guarantees
 //
 //   - If a put returns nil, it is durable on the coordinating node, and on W + extra replicas or
@@ -62,7 +77,7 @@
 //     compacted only after it has been read from all members; see counter.go.
 //  11. A key in a linearizable bucket is read and written only through consensus rounds among its
 //     replicas, each under a single placement hash. Fallbacks, hints and read repair are not used;
-//     see register.go.
+//     see paxos_register.go.
 //  12. A [Watcher] stops reading a watched key only after a read whose sources all had a confirmed
 //     subscription before the read began. A notification, or a failed call of the subscription's
 //     session, starts another read; see docs/design/watch.md.

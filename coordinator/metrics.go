@@ -122,7 +122,7 @@ func newMetrics(reg prometheus.Registerer, peers prometheus.Collector) (*metrics
 			"Puts that this node coordinated as a fallback because no owner could be reached."),
 		extended: counter("starling_puts_extended_total",
 			"Puts without a context that found other values at a replica, and needed a second round of messages to replace them."),
-		pauses: counter("starling_standstills_total",
+		pauses: counter("starling_process_pauses_total",
 			"Process pauses of 500 ms or more. Puts that arrived during a pause were delayed or rejected."),
 		listRows: counter("starling_list_rows_read_total",
 			"Rows that this node read to list keys, including deleted and expired rows. Counts listings that any node coordinates."),

@@ -79,7 +79,7 @@ func (g *Gossip) PublishStart(ctx context.Context, addrs []string) {
 			return
 		}
 		if _, err := g.exchange(ctx, AnyNode, addr); err != nil {
-			g.logger.Debug("failed to publish this start", "error", err)
+			g.logger.Debug("failed to publish this start", "err", err)
 		}
 	}
 }

@@ -359,7 +359,7 @@ func (g *Gossip) fail(err error) error {
 			g.logger.Info("this node has left the cluster", "name", g.self.Name, "id", g.self.ID)
 			return
 		}
-		g.logger.Error("this node must stop", "error", err)
+		g.logger.Error("this node must stop", "err", err)
 	})
 	return err
 }

@@ -212,7 +212,7 @@ func (g *Gossip) Run(ctx context.Context) error {
 	wg.Wait()
 	g.sync.stop()
 	if err := g.transport.close(); err != nil {
-		g.logger.Debug("failed to close the gossip address", "error", err)
+		g.logger.Debug("failed to close the gossip address", "err", err)
 	}
 	return err
 }

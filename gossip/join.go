@@ -122,7 +122,7 @@ func Join(ctx context.Context, o JoinOptions) (state.Map, error) {
 		if time.Since(lastLogged) >= joinLogInterval {
 			lastLogged = time.Now()
 			o.Logger.Info("waiting for a join address to respond with a cluster map", "addresses", o.Addrs,
-				"waited", time.Since(started).Round(time.Second), "error", err)
+				"waited", time.Since(started).Round(time.Second), "err", err)
 		}
 		if sleep.For(ctx, jitter(backoff.Exponential{First: firstJoinPause, Max: maxJoinPause}.Delay(failures))) != nil {
 			return state.Map{}, fmt.Errorf("gossip: join: %w", errors.Join(context.Cause(ctx), err))

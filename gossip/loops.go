@@ -149,7 +149,7 @@ func (g *Gossip) announce(ctx context.Context, ml *memberlist.Memberlist) {
 		// UpdateNode queues the broadcast and then waits for it to be sent. The wait is not needed,
 		// so use a minimal timeout.
 		if err := ml.UpdateNode(time.Millisecond); err != nil {
-			g.logger.Debug("map hash broadcast is not complete", "error", err)
+			g.logger.Debug("map hash broadcast is not complete", "err", err)
 		}
 		if sleep.For(ctx, publishPause) != nil {
 			return
@@ -171,7 +171,7 @@ func (g *Gossip) exchangeAtRandom(ctx context.Context) {
 func (g *Gossip) renewLoop(ctx context.Context) {
 	for sleep.For(ctx, jitter(g.opt.RenewInterval*time.Duration(len(g.Map().Members)))) == nil {
 		if err := g.renew(); err != nil {
-			g.logger.Warn("failed to renew this node's record", "error", err)
+			g.logger.Warn("failed to renew this node's record", "err", err)
 		}
 	}
 }
@@ -189,7 +189,7 @@ func (g *Gossip) announceRemoval(ctx context.Context) {
 		}
 		wg.Go(func() {
 			if _, err := g.opt.Exchanger.Exchange(ctx, p.ID, p.RPC, g.Map()); err != nil {
-				g.logger.Warn("failed to notify peer of this node's removal", "peer", g.name(p.ID), "error", err)
+				g.logger.Warn("failed to notify peer of this node's removal", "peer", g.name(p.ID), "err", err)
 			}
 		})
 	}

@@ -48,7 +48,7 @@ func (g *Gossip) memberlistConfig(ctx context.Context, s *session, addr string) 
 		s.ip, c.AdvertiseAddr = ips[0], ips[0].String()
 		c.AdvertisePort, _ = strconv.Atoi(port) // bind has already validated the port
 	} else {
-		g.logger.Warn("failed to resolve the advertised gossip address; advertising the bound address instead", "error", err)
+		g.logger.Warn("failed to resolve the advertised gossip address; advertising the bound address instead", "err", err)
 	}
 	return c
 }

@@ -71,7 +71,7 @@ func (t *peerTable) update(name string, meta []byte) {
 	p, err := decodeMeta(meta)
 	if err != nil || name != p.nodeName() {
 		t.dropped.Inc()
-		t.logger.Debug("ignored gossip node with invalid metadata", "name", name, "error", err)
+		t.logger.Debug("ignored gossip node with invalid metadata", "name", name, "err", err)
 		return
 	}
 	if p.ID == t.self {

@@ -53,7 +53,7 @@ func (g *Gossip) stopSession(s *session, leave bool) {
 	s.stopLoops()
 	if leave {
 		if err := s.list.Leave(g.opt.LeaveTimeout); err != nil {
-			g.logger.Debug("failed to notify peers of shutdown", "error", err)
+			g.logger.Debug("failed to notify peers of shutdown", "err", err)
 		}
 	}
 	// Abort pending dials and streams, including those started by the rejoin loop.

@@ -135,7 +135,7 @@ func (s *syncer) runWorker(ctx context.Context, id ring.NodeID, f *worker, delay
 		progress, err := s.exchange(ctx, id, f, waiting != nil)
 		waiting.finish(err)
 		if err != nil {
-			s.g.logger.Debug("map exchange failed", "peer", s.g.name(id), "id", id, "error", err)
+			s.g.logger.Debug("map exchange failed", "peer", s.g.name(id), "id", id, "err", err)
 		}
 		if delay = exchangePause; progress {
 			failures = 0

@@ -3,6 +3,24 @@
 // also updates the Merkle leaves used by anti-entropy. An actor whose writes may have been lost
 // never assigns another dot.
 //
+// # Files
+//
+//   - Opening and closing: store.go, options.go, gate.go, private.go, pebbleerrors.go.
+//   - The on-disk layout: keys.go, meta.go.
+//   - Reads and writes: read.go, write.go, bulk.go, partition.go, actors.go, operations.go,
+//     promises.go, onchange.go.
+//   - Caches and filters: rowcache.go, keyfilter.go, blockfilter.go.
+//   - Hashes of objects: hashes.go, hashcache.go.
+//   - Hints: hints.go.
+//   - Journals of change feeds: journal.go, journalset.go, timers.go.
+//   - Durability: durable.go, log.go, syncer.go, persist.go.
+//   - Deleting data: purge.go, expire.go, bucketdrop.go, reclaim.go.
+//   - Disk space and throttling: space.go, guardedfs.go, pacer.go, writedelay.go, loadthrottle.go.
+//   - Detecting lost files at startup: recovery.go, positions.go, slotfile.go.
+//   - Finding and repairing damage: scrub.go, scrub_linux.go, damagescan.go, losses.go,
+//     lostkeys.go, repair.go, hintrepair.go.
+//   - Metrics and test hooks: metrics.go, testhook.go.
+//
 // # Guarantees
 //
 //   - A write is visible when Update, Merge or Apply returns. With [Sync] durability, it survives a

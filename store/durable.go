@@ -221,7 +221,7 @@ func (s *Store) exitOnPanic() {
 
 // fatal logs err and calls [Options].OnFatal, or exits if that is nil. It does not return.
 func (s *Store) fatal(err error) {
-	s.log.Error("fatal storage error", "error", err)
+	s.log.Error("fatal storage error", "err", err)
 	if s.opts.OnFatal == nil {
 		os.Exit(1)
 	}

@@ -221,7 +221,7 @@ func (s *Store) reportIfCorrupt(partition uint32, err error) error {
 	if !errors.Is(err, ErrCorrupt) || pebble.ExtractDataCorruptionInfo(err) != nil || s.losses.has(partition) {
 		return err
 	}
-	s.log.Error("partition has corrupt rows and needs repair", "partition", partition, "error", err)
+	s.log.Error("partition has corrupt rows and needs repair", "partition", partition, "err", err)
 	s.recordLoss(loss{partitions: []uint32{partition}})
 	return err
 }
@@ -248,7 +248,7 @@ func (s *Store) watchLosses(ctx context.Context) {
 		table, notify := s.losses.next()
 		for ; table != "" && ctx.Err() == nil; table, notify = s.losses.next() {
 			if _, err := s.inspectTable(table); err != nil {
-				s.log.Error("failed to inspect a damaged sstable", "table", table, "error", err)
+				s.log.Error("failed to inspect a damaged sstable", "table", table, "err", err)
 			}
 			s.losses.finishInspection()
 		}

@@ -214,7 +214,7 @@ func (s *Store) AcceptLostKeys() error {
 		}
 	}
 	if err != nil {
-		s.log.Warn("failed to delete the tables that were kept before a repair", "error", err)
+		s.log.Warn("failed to delete the tables that were kept before a repair", "err", err)
 	}
 	return nil
 }

@@ -103,12 +103,12 @@ func (s *Store) reclaim(ctx context.Context) {
 		}
 		if s.garbage.total() >= minReclaimBytes {
 			if err := s.compactGarbage(ctx, isIdle); err != nil && ctx.Err() == nil {
-				s.log.Warn("failed to reclaim the space of deleted values; will retry", "error", err)
+				s.log.Warn("failed to reclaim the space of deleted values; will retry", "err", err)
 			}
 		}
 		if isIdle {
 			if err := s.shrinkLogs(ctx); err != nil && ctx.Err() == nil {
-				s.log.Warn("failed to reclaim the space of old log files; will retry", "error", err)
+				s.log.Warn("failed to reclaim the space of old log files; will retry", "err", err)
 			}
 		}
 	}

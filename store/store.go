@@ -594,7 +594,7 @@ func (s *Store) onBackgroundError(err error) {
 		}
 		return
 	}
-	s.log.Error("background flush or compaction failed", "error", err.Error()) // err.Error omits the stack trace
+	s.log.Error("background flush or compaction failed", "err", err.Error()) // err.Error omits the stack trace
 }
 
 // engineLogger adapts the store's logger for Pebble. Pebble's informational messages are logged at

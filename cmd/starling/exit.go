@@ -11,7 +11,7 @@ import (
 	"syscall"
 
 	"starling/client"
-	"starling/internal/guard"
+	"starling/internal/leaseexec"
 )
 
 // Exit codes. Scripts depend on them, so they must not change.
@@ -60,7 +60,7 @@ func exitCode(err error) int {
 		return exitDone
 	case errors.As(err, &command):
 		return int(command)
-	case errors.Is(err, guard.ErrNotStarted):
+	case errors.Is(err, leaseexec.ErrNotStarted):
 		return exitNotExecuted
 	case errors.Is(err, client.ErrLocked), errors.Is(err, client.ErrLeaseLost), errors.Is(err, client.ErrNoLease):
 		return exitPrecondition

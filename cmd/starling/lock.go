@@ -12,7 +12,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"starling/client"
-	"starling/internal/guard"
+	"starling/internal/leaseexec"
 )
 
 // fenceEnv is the environment variable that passes the fencing number to the command. It has no
@@ -69,7 +69,7 @@ reject numbers lower than it has seen.`,
 			return usagef("invalid --ttl %v: must be at least 1s", o.TTL)
 		}
 		if _, err := exec.LookPath(args[2]); err != nil { // before waiting for the lease
-			return fmt.Errorf("%w: %w", guard.ErrNotStarted, err)
+			return fmt.Errorf("%w: %w", leaseexec.ErrNotStarted, err)
 		}
 		return a.withLeaseClient(cmd.Context(), args[0], func(ctx context.Context, c *client.Client) error {
 			lease, err := c.Lock(ctx, args[0], args[1], &o)
@@ -111,12 +111,12 @@ func (a *app) withLeaseClient(ctx context.Context, bucket string, fn func(contex
 
 // runLocked runs a command while the lease is held, and then releases the lease.
 func (a *app) runLocked(ctx context.Context, lease *client.Lease, args []string, grace time.Duration) error {
-	exit, err := guard.Run(lease, guard.Options{
+	exit, err := leaseexec.Run(lease, leaseexec.Options{
 		Args: args, Env: append(os.Environ(), fmt.Sprint(fenceEnv, "=", lease.Fence)),
 		Stdin: a.in, Stdout: a.out, Stderr: a.err,
 		Grace: grace, ServeArgs: []string{guardCommand, "--"},
 	})
-	if errors.Is(err, guard.ErrExpired) {
+	if errors.Is(err, leaseexec.ErrExpired) {
 		err = fmt.Errorf("%w: %w", client.ErrLeaseLost, err)
 	}
 	if errors.Is(err, client.ErrLeaseLost) {
@@ -142,7 +142,7 @@ func newLockGuardCommand(*app) *cobra.Command {
 		Example: "  starling lock locks nightly-report -- ./report.sh   # runs starling " + guardCommand,
 		Hidden:  true,
 		Args:    cobra.MinimumNArgs(3),
-		RunE:    func(_ *cobra.Command, args []string) error { return guard.Serve(args) },
+		RunE:    func(_ *cobra.Command, args []string) error { return leaseexec.Serve(args) },
 	}
 }
 

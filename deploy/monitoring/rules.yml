@@ -92,7 +92,7 @@ groups:
         expr: |-
           up{job="starling"} == 0
           and on (cluster) up{job="starling"} == 1
-          unless on (cluster) starling_finding{finding=~"NodeDown|NodeStopped|DataDirectory.*|FileDescriptorsLow|ProcessStandstill"}
+          unless on (cluster) starling_finding{finding=~"NodeDown|NodeStopped|DataDirectory.*|FileDescriptorsLow|ProcessPauses"}
         for: 5m
         labels:
           severity: warning
@@ -261,15 +261,15 @@ groups:
         annotations:
           summary: "{{ $labels.subject }} is running out of file descriptors"
           runbook_url: docs/runbooks/FileDescriptorsLow.md
-      - alert: ProcessStandstill
+      - alert: ProcessPauses
         expr: |-
-          max by (cluster, subject) (starling_finding{finding="ProcessStandstill",severity!="note"})
+          max by (cluster, subject) (starling_finding{finding="ProcessPauses",severity!="note"})
         for: 1m
         labels:
           severity: warning
         annotations:
           summary: "The process of {{ $labels.subject }} keeps freezing"
-          runbook_url: docs/runbooks/ProcessStandstill.md
+          runbook_url: docs/runbooks/ProcessPauses.md
       - alert: DiskSlow
         expr: |-
           max by (cluster, subject) (starling_finding{finding="DiskSlow",severity!="note"})

@@ -645,16 +645,16 @@ tests:
       - eval_time: 2m
         alertname: FileDescriptorsLow
         exp_alerts: []
-  - name: ProcessStandstill fires
+  - name: ProcessPauses fires
     interval: 1m
     input_series:
-      - series: 'starling_finding{cluster="c",instance="n1",job="starling",finding="ProcessStandstill",subject="n3",severity="warning"}'
+      - series: 'starling_finding{cluster="c",instance="n1",job="starling",finding="ProcessPauses",subject="n3",severity="warning"}'
         values: '1x2'
-      - series: 'starling_finding{cluster="c",instance="n2",job="starling",finding="ProcessStandstill",subject="n3",severity="warning"}'
+      - series: 'starling_finding{cluster="c",instance="n2",job="starling",finding="ProcessPauses",subject="n3",severity="warning"}'
         values: '1x2'
     alert_rule_test:
       - eval_time: 2m
-        alertname: ProcessStandstill
+        alertname: ProcessPauses
         exp_alerts:
           - exp_labels:
               severity: warning
@@ -662,19 +662,19 @@ tests:
               subject: n3
             exp_annotations:
               summary: "The process of n3 keeps freezing"
-              runbook_url: docs/runbooks/ProcessStandstill.md
-  - name: ProcessStandstill is silent
+              runbook_url: docs/runbooks/ProcessPauses.md
+  - name: ProcessPauses is silent
     interval: 1m
     input_series:
-      - series: 'starling_finding{cluster="c",instance="n1",job="starling",finding="ProcessStandstill",subject="n3",severity="warning"}'
+      - series: 'starling_finding{cluster="c",instance="n1",job="starling",finding="ProcessPauses",subject="n3",severity="warning"}'
         values: '1 stale'
       - series: 'starling_finding{cluster="c",instance="n1",job="starling",finding="Another",subject="n3",severity="warning"}'
         values: '1x2'
-      - series: 'starling_finding{cluster="c",instance="n2",job="starling",finding="ProcessStandstill",severity="note"}'
+      - series: 'starling_finding{cluster="c",instance="n2",job="starling",finding="ProcessPauses",severity="note"}'
         values: '1x2'
     alert_rule_test:
       - eval_time: 2m
-        alertname: ProcessStandstill
+        alertname: ProcessPauses
         exp_alerts: []
   - name: DiskSlow fires
     interval: 1m

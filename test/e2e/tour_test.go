@@ -29,7 +29,7 @@ func TestTour(t *testing.T) {
 // the machine has added.
 func logProcessPauses(t *testing.T, d *demo.Demo) {
 	for _, endpoint := range d.Endpoints() {
-		if m, _ := lab.Scrape(t.Context(), endpoint); m.Sum("starling_standstills_total") > 0 {
+		if m, _ := lab.Scrape(t.Context(), endpoint); m.Sum("starling_process_pauses_total") > 0 {
 			t.Logf("the node at %s detected a process pause: the machine may be overloaded", endpoint)
 		}
 	}

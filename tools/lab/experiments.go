@@ -38,7 +38,7 @@ var Experiments = []Experiment{
 	{fault.Crash, "is killed, and started again", "NodeDown", byMethod(fault.Crash)},
 	{fault.Restart, "is stopped gracefully, and started again", "NodeStopped", byMethod(fault.Restart)},
 	{fault.Pause, "is suspended, with all connections open", "NodeDown", byMethod(fault.Pause)},
-	{fault.Starve, "is suspended seven eighths of the time", "ProcessStandstill", starveProcess},
+	{fault.Starve, "is suspended seven eighths of the time", "ProcessPauses", starveProcess},
 	{fault.Slow, "responds to other nodes 300 ms late", "NodeSlow", byRestart("STARLING_TEST_REPLICA_DELAY=300ms")},
 	{fault.Ahead, "has its clock an hour ahead", "ClockSkew", byRestart("STARLING_TEST_CLOCK_OFFSET=1h")},
 	{fault.Full, "has less free disk space than its configured minimum", "DiskFull", fillDisk},

@@ -233,7 +233,7 @@ func countPauses(ctx context.Context, endpoints []string) (n int, err error) {
 		if err != nil {
 			return 0, err
 		}
-		n += int(m.Sum("starling_standstills_total"))
+		n += int(m.Sum("starling_process_pauses_total"))
 	}
 	return n, nil
 }

@@ -104,7 +104,7 @@ var scrapeAlerts = []Alert{
 		Name: "NodeNotScraped", Severity: Warning, For: 5 * time.Minute,
 		Expr: `up{job="starling"} == 0
 and on (cluster) up{job="starling"} == 1
-unless on (cluster) starling_finding{finding=~"NodeDown|NodeStopped|DataDirectory.*|FileDescriptorsLow|ProcessStandstill"}`,
+unless on (cluster) starling_finding{finding=~"NodeDown|NodeStopped|DataDirectory.*|FileDescriptorsLow|ProcessPauses"}`,
 		Summary: "Prometheus cannot scrape {{ $labels.instance }}, although the cluster reports no node as down",
 		Fires: Case{At: 6 * time.Minute, Labels: inCluster("instance", "n1", "job", "starling"), Series: []string{
 			nodeSeries("up", n1), "0x6", nodeSeries("up", n2), "1x6"}},

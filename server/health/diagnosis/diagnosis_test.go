@@ -201,11 +201,11 @@ var situations = []struct {
 		}
 	}},
 	{"slow network", soon, "NodeSlow n3", func(w *world, _ *machine) { w.link(Probe{RTT: 300 * time.Millisecond}, 1, 2, 4, 5) }},
-	{"freezing, and so slow", soon, "ProcessStandstill n3", func(w *world, n *machine) {
+	{"freezing, and so slow", soon, "ProcessPauses n3", func(w *world, n *machine) {
 		n.Total.Pauses, n.Total.PauseTime, n.Total.DiskHangs = n.Total.Pauses+3, n.Total.PauseTime+2600*time.Millisecond, 1
 		w.link(Probe{RTT: 400 * time.Millisecond}, 1, 2, 4, 5)
 	}},
-	{"freezing and full, and frozen just now", soon, "DiskFull n3; ProcessStandstill n3", func(_ *world, n *machine) {
+	{"freezing and full, and frozen just now", soon, "DiskFull n3; ProcessPauses n3", func(_ *world, n *machine) {
 		n.DiskFull, n.DiskFree, n.Total.Pauses, n.Total.PauseTime = true, 0, 2, 6*time.Second
 		if n.Uptime > 12*time.Second {
 			n.away = Unresponsive

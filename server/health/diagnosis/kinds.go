@@ -64,7 +64,7 @@ var (
 	nodeRestarting        = &Kind{"NodeRestarting", client.Warning, "SUBJECT keeps crashing", 0}
 	nodeNotReady          = &Kind{"NodeNotReady", client.Planned, "SUBJECT is running but is not ready to serve requests", 5 * time.Minute}
 	nodeSlow              = &Kind{"NodeSlow", client.Warning, "SUBJECT responds slowly", 2 * time.Minute}
-	processPauses         = &Kind{"ProcessStandstill", client.Warning, "The process of SUBJECT keeps freezing", time.Minute}
+	processPauses         = &Kind{"ProcessPauses", client.Warning, "The process of SUBJECT keeps freezing", time.Minute}
 	fileDescriptorsLow    = &Kind{"FileDescriptorsLow", client.Warning, "SUBJECT is running out of file descriptors", time.Minute}
 	handlerPanic          = &Kind{"HandlerPanic", client.Warning, "SUBJECT had an internal error while serving a request", 0}
 	peerUnreachable       = &Kind{"PeerUnreachable", client.Warning, "Requests between running nodes are failing: SUBJECT", time.Minute}

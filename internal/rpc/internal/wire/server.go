@@ -95,7 +95,7 @@ func (s *Server) accept(ctx context.Context, ln net.Listener) error {
 		if ctx.Err() != nil || errors.Is(err, net.ErrClosed) {
 			return err
 		}
-		s.opts.Logger.Warn("rpc: failed to accept connection", "error", err)
+		s.opts.Logger.Warn("rpc: failed to accept connection", "err", err)
 		select {
 		case <-ctx.Done():
 			return err

@@ -46,7 +46,7 @@ func (c *serverConn) serve(ctx context.Context) {
 			// expected for port probes, during shutdown, or already reported to OnMisdirected
 			level = log.Debug
 		}
-		level("rpc: rejected connection", "error", err)
+		level("rpc: rejected connection", "err", err)
 		return
 	}
 	c.opts.Metrics.connsServer.Add(1)
@@ -57,7 +57,7 @@ func (c *serverConn) serve(ctx context.Context) {
 	err := c.read()
 	c.fail(err)
 	c.wg.Wait()
-	log.Debug("rpc: connection closed", "error", c.err)
+	log.Debug("rpc: connection closed", "err", c.err)
 }
 
 func (c *serverConn) read() error {

@@ -1,4 +1,4 @@
-// Package guard runs a command under a lease, and ends the command and its descendants before the
+// Package leaseexec runs a command under a lease, and ends the command and its descendants before the
 // lease expires, even if the process that holds the lease is killed or stopped.
 //
 // A process that has received SIGKILL or SIGSTOP can do nothing for its children, so the holder of
@@ -32,4 +32,4 @@
 // The machine must not be suspended, the holder and the guard must not both be killed or stopped,
 // and their user must be allowed to send signals to the descendants. A process may call Run only
 // once at a time, and must not wait for other children until Run returns.
-package guard
+package leaseexec

@@ -18,7 +18,7 @@ import (
 )
 
 // Each key of a linearizable bucket is a consensus register. This file routes requests to an owner
-// and implements voting on the replicas. The proposer is in propose.go.
+// and implements voting on the replicas. The proposer is in paxos_propose.go.
 
 // ErrContended is returned if competing requests for a register won every round until the deadline.
 var ErrContended = errors.New("coordinator: too much contention on the key")
