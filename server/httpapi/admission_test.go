@@ -277,8 +277,8 @@ func TestRejectionDuringUploadDoesNotResetConnection(t *testing.T) {
 		{"GET " + testKey, chunks, 400},
 		{"POST " + testKey, sized, 405},
 		{"PUT /nowhere", sized, 404},
-		{"POST /v1/buckets/b/batch", sized, 503},
-		{"PUT /v1/buckets/b", chunks, 503},
+		{"POST /v1/buckets/b/batch", sized, 413},
+		{"PUT /v1/buckets/b", chunks, 400},
 	} {
 		for _, version := range []string{"1.0", "1.1"} {
 			if version == "1.0" && tt.head == chunks {

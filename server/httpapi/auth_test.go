@@ -169,10 +169,15 @@ func TestAccessRulesOfAllRoutes(t *testing.T) {
 			target := fill.Replace(path)
 			if op.OperationID == "deleteKeys" {
 				target += "?prefix=k&confirm=b"
+				administrative = true
+			}
+			var body string
+			if method == "POST" && path == "/v1/backup-jobs" {
+				body = `{"kind":"create"}` // Other kinds need more than the right "backup".
 			}
 			var row []string
 			for _, c := range callers {
-				status, lines := s.ask(method, target, "", c.header).status, s.audited()
+				status, lines := s.ask(method, target, body, c.header).status, s.audited()
 				row = append(row, fmt.Sprint(c.name, " ", status))
 				want, got, wantLines := "allowed", "allowed", 1
 				switch {

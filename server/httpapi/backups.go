@@ -31,11 +31,8 @@ func (s *Server) backupRoutes() {
 // backups wraps h with the checks that all backup routes share.
 func (s *Server) backups(h adminHandler) adminHandler {
 	return func(w http.ResponseWriter, r *http.Request) *problem {
-		switch {
-		case s.opts.Cluster.View() == nil:
+		if s.opts.Cluster.View() == nil {
 			return s.notReady(opAdmin)
-		case s.opts.Backups == nil:
-			return notEnabled()
 		}
 		done, p := s.acquireFanOut()
 		if p != nil {

@@ -52,8 +52,6 @@ func (s *Server) admitBatch(q *keyRequest) (p *problem) {
 	switch {
 	case s.opts.Cluster.View() == nil:
 		return s.notReady(q.op)
-	case s.opts.Batches == nil:
-		return notEnabled()
 	case q.r.ContentLength > s.maxBatchBytes():
 		return s.batchTooLarge()
 	}

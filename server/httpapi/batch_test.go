@@ -256,7 +256,6 @@ func TestBadBatches(t *testing.T) {
 	f.do("POST", "/v1/buckets/b/batch", good, "Idempotency-Key: x").wantProblem(400, "bad-header", "idempotency_key")
 	f.do("POST", "/v1/buckets/b/batch", good, "Sec-Fetch-Site: cross-site").wantProblem(403, "cross-origin")
 	f.do("GET", "/v1/buckets/b/batch", "").want(405)
-	serve(t).do("POST", "/v1/buckets/b/batch", good).wantProblem(503, "not-ready")
 	f.do("POST", "/v1/buckets/b/batch", strings.Repeat(get+",", client.MaxBatch-1)).want(400)
 	f.do("POST", "/v1/buckets/b/batch", `{"operations":[`+strings.Repeat(get+",", client.MaxBatch-1)+get+`]}`).want(200)
 }

@@ -53,7 +53,7 @@ func BenchmarkHandler(b *testing.B) {
 	if err != nil {
 		b.Fatal(err)
 	}
-	s, err := New(Options{KV: kv, Cluster: &staticCluster{m: m, view: view}, Metrics: prometheus.NewRegistry(), Logger: slog.New(slog.DiscardHandler)})
+	s, err := New(withDependencies(b, Options{KV: kv, Cluster: &staticCluster{m: m, view: view}, Metrics: prometheus.NewRegistry(), Logger: slog.New(slog.DiscardHandler)}))
 	if err != nil {
 		b.Fatal(err)
 	}

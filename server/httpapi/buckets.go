@@ -149,7 +149,7 @@ func (s *Server) isHarmlessDeclaration(ctx context.Context, name string, propert
 	case old.Declared:
 		// A change between incompatible modes is rejected later, with a more helpful error.
 		return old.Properties == properties || !areCompatible(old.Properties.Mode, properties.Mode)
-	case properties.Mode == datatype.Linearizable, s.opts.Lists == nil:
+	case properties.Mode == datatype.Linearizable:
 		return true // checkCanBecomeLinearizable checks that the bucket is empty.
 	}
 	ctx, cancel := context.WithTimeout(ctx, changeTimeout)
@@ -193,8 +193,6 @@ func (s *Server) bucketToChange(r *http.Request) (string, *problem) {
 		return "", p
 	case s.opts.Cluster.View() == nil:
 		return "", s.notReady(opAdmin)
-	case s.opts.Buckets == nil:
-		return "", notEnabled()
 	}
 	return name, nil
 }

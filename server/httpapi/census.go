@@ -76,8 +76,6 @@ func (s *Server) count(r *http.Request, grants registry.Grants) (page coordinato
 	switch {
 	case countMode != "estimate" && countMode != "exact":
 		return page, badParameter("count", fmt.Sprintf("Invalid count=%q: must be estimate or exact.", truncate(countMode)))
-	case s.opts.Census == nil:
-		return page, notEnabled()
 	case len(req.Patterns) == 0:
 		return page, nil
 	}

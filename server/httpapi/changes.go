@@ -103,8 +103,6 @@ func (s *Server) admitChanges(q *feedRequest) (p *problem) {
 	switch {
 	case s.opts.Cluster.View() == nil:
 		return s.notReady(q.op)
-	case s.opts.Feeds == nil:
-		return notEnabled()
 	case s.isDraining():
 		return feedStopping()
 	}

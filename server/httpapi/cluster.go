@@ -197,9 +197,6 @@ func addMemberStatus(d *client.Member, status *coordinator.NodeStatus, m state.M
 // pollMembers collects the status that each member reports, and this node's connection statistics
 // for each peer.
 func (s *Server) pollMembers(ctx context.Context) (map[ring.NodeID]coordinator.NodeStatus, map[ring.NodeID]*client.Peer, *problem) {
-	if s.opts.Diagnostics == nil {
-		return nil, nil, nil
-	}
 	done, p := s.acquireFanOut()
 	if p != nil {
 		return nil, nil, p

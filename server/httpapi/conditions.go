@@ -127,9 +127,6 @@ func conditionFailed(found *coordinator.ConditionError) *problem {
 // its old incarnation. [Buckets.ChangeBuckets] repeats the check with writes suspended. Checking
 // here first avoids suspending writes to a bucket that is in use.
 func (s *Server) checkCanBecomeLinearizable(ctx context.Context, old bucket.Record) *problem {
-	if s.opts.Lists == nil {
-		return notEnabled()
-	}
 	ctx, cancel := context.WithTimeout(ctx, changeTimeout)
 	defer cancel()
 	empty, err := coordinator.IsBucketEmpty(ctx, s.opts.Lists.List, old.StoredName(), coordinator.LevelQuorum)
@@ -146,11 +143,8 @@ func (s *Server) checkCanBecomeLinearizable(ctx context.Context, old bucket.Reco
 }
 
 func (s *Server) acceptLoss(w http.ResponseWriter, r *http.Request) *problem {
-	switch {
-	case s.opts.Cluster.View() == nil:
+	if s.opts.Cluster.View() == nil {
 		return s.notReady(opAdmin)
-	case s.opts.Buckets == nil:
-		return notEnabled()
 	}
 	done, p := s.acquireFanOut()
 	if p != nil {

@@ -40,9 +40,6 @@ func (s *Server) getConvergence(w http.ResponseWriter, r *http.Request) *problem
 	if view == nil {
 		return s.notReady(opAdmin)
 	}
-	if s.opts.Convergence == nil {
-		return notEnabled()
-	}
 	done, p := s.acquireFanOut()
 	if p != nil {
 		return p
@@ -329,9 +326,6 @@ func (s *Server) startRepair(w http.ResponseWriter, r *http.Request) *problem {
 func (s *Server) beginRepairRequest() (done func(), p *problem) {
 	if s.opts.Cluster.View() == nil {
 		return nil, s.notReady(opAdmin)
-	}
-	if s.opts.Convergence == nil {
-		return nil, notEnabled()
 	}
 	return s.acquireFanOut()
 }

@@ -123,13 +123,10 @@ func TestConvergenceOrder(t *testing.T) {
 	}
 }
 
-// TestConvergenceErrors: by a parameter, before joining, without the part of
-// the node that knows, and when too many ask.
+// TestConvergenceErrors: by a parameter, before joining, and when too many ask.
 func TestConvergenceErrors(t *testing.T) {
-	f := serve(t)
-	f.do("GET", "/v1/convergence", "").wantProblem(503, "not-ready", "is not enabled")
 	c := &fakeConvergence{t: t}
-	f = serve(t, func(o *Options) { o.Convergence = c })
+	f := serve(t, func(o *Options) { o.Convergence = c })
 	for query, want := range map[string]struct{ parameter, says string }{
 		"pairs=yes":              {"pairs", `"yes"`},
 		"pairs=":                 {"pairs", "true or false"},
@@ -488,11 +485,8 @@ func TestRepairStart(t *testing.T) {
 }
 
 func TestRepairErrors(t *testing.T) {
-	f := serve(t)
-	f.do("GET", "/v1/repair", "").wantProblem(503, "not-ready", "is not enabled")
-	f.do("POST", "/v1/repair", "").wantProblem(503, "not-ready", "is not enabled")
 	c := &fakeConvergence{t: t}
-	f = serve(t, func(o *Options) { o.Convergence = c })
+	f := serve(t, func(o *Options) { o.Convergence = c })
 	gone, _ := f.cluster.Map().Member(nodeID(5))
 	gone.State = state.Removed
 	f.cluster.set(t, f.cluster.Map().With(gone))

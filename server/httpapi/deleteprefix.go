@@ -97,11 +97,8 @@ func (s *Server) admitPrefixDelete(d *prefixDelete) (p *problem) {
 			return badHeader(name, name+" applies to a single key and cannot be used to delete keys by prefix. Nothing was deleted.")
 		}
 	}
-	switch {
-	case d.hasBody():
+	if d.hasBody() {
 		return &problem{kind: &kindBody, detail: "A DELETE request must not have a body."}
-	case s.opts.Lists == nil || s.opts.Batches == nil:
-		return notEnabled()
 	}
 	return s.enter(d.keyRequest)
 }

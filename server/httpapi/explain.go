@@ -40,7 +40,7 @@ func (s *Server) acquireFanOut() (done func(), p *problem) {
 	}
 }
 
-// notEnabled returns the problem for a feature that the server was created without.
+// notEnabled returns the problem for a feature that the node's settings have disabled.
 func notEnabled() *problem {
 	return rejection(&kindNotReady, opAdmin, "This feature is not enabled on this node.")
 }
@@ -66,9 +66,6 @@ func (s *Server) getExplanation(w http.ResponseWriter, r *http.Request) *problem
 	}
 	if s.opts.Cluster.View() == nil {
 		return s.notReady(opAdmin)
-	}
-	if s.opts.Diagnostics == nil {
-		return notEnabled()
 	}
 	done, p := s.acquireFanOut()
 	if p != nil {

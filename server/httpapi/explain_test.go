@@ -178,11 +178,9 @@ func TestSummarizeByMode(t *testing.T) {
 	}
 }
 
-// TestExplainErrors: before joining, without diagnostics, by an error, and
+// TestExplainErrors: before joining, by an error, and
 // when too many ask.
 func TestExplainErrors(t *testing.T) {
-	f := serve(t)
-	f.do("GET", "/v1/explain/b/k", "").wantProblem(503, "not-ready", "is not enabled")
 	err := error(rpc.ErrNotReady)
 	entered, leave := make(chan struct{}, maxFanOuts), make(chan struct{})
 	d := &fakeDiagnostics{explain: func(context.Context, string, string) (coordinator.Explanation, error) {
@@ -192,7 +190,7 @@ func TestExplainErrors(t *testing.T) {
 		}
 		return coordinator.Explanation{Replicas: []coordinator.ExplainedReplica{node(1, coordinator.RoleOwner, version1)}}, err
 	}}
-	f = serve(t, func(o *Options) { o.Diagnostics = d })
+	f := serve(t, func(o *Options) { o.Diagnostics = d })
 	f.do("GET", "/v1/explain/b/k", "").wantProblem(503, "not-ready")
 	f.do("GET", "/v1/explain/b*/k", "").wantProblem(400, "bad-bucket")
 	f.do("GET", "/v1/explain/b/k?timeout=1s", "").wantProblem(400, "bad-parameter")

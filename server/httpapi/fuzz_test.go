@@ -3,6 +3,7 @@ package httpapi
 import (
 	"bufio"
 	"bytes"
+	"context"
 	"encoding/json"
 	"fmt"
 	"log/slog"
@@ -81,13 +82,20 @@ func FuzzRequest(f *testing.F) {
 	if err != nil {
 		f.Fatal(err)
 	}
+	base := withDependencies(f, Options{Self: nodeID(1), Logger: slog.New(slog.DiscardHandler)})
 	f.Fuzz(func(t *testing.T, method, target, name, value, body string) {
 		modeOf := func(name string) datatype.Mode { return m.Buckets.Find(name).Properties.Mode }
 		kv := &memoryKV{objects: map[string]object.Object{}, now: time.Now, modeOf: modeOf}
 		cluster := &staticCluster{m: m, view: view, dead: map[ring.NodeID]bool{}}
 		top, limit := &fakeTopology{t: t, cluster: cluster}, &fakeTransferLimit{}
-		s, err := New(Options{KV: kv, Cluster: cluster, Topology: top, TransferLimit: limit, Self: nodeID(1),
-			Batches: kv, Buckets: &fakeBuckets{t: t, cluster: cluster}, Lists: &memoryLists{objects: manyKeys(3), pageSize: 2}, Logger: slog.New(slog.DiscardHandler)})
+		o := base
+		o.KV, o.Batches = kv, kv
+		o.Cluster = cluster
+		o.Topology = top
+		o.TransferLimit = limit
+		o.Buckets = &fakeBuckets{t: t, cluster: cluster}
+		o.Lists = &memoryLists{objects: manyKeys(3), pageSize: 2}
+		s, err := New(o)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -96,9 +104,15 @@ func FuzzRequest(f *testing.F) {
 		if err != nil {
 			return
 		}
+		if req.URL.Query().Has("wait") { // The key never changes, so do not wait for long.
+			ctx, cancel := context.WithTimeout(t.Context(), 10*time.Millisecond)
+			defer cancel()
+			req = req.WithContext(ctx)
+		}
 		w := httptest.NewRecorder()
 		s.Handler().ServeHTTP(w, req)
 		switch {
+		case req.Context().Err() != nil && w.Code != 500:
 		case w.Code >= 500 && !strings.Contains(w.Body.String(), "is not enabled"):
 			t.Fatalf("%q: %d %s", raw, w.Code, w.Body)
 		case w.Code >= 400:

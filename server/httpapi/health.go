@@ -22,9 +22,6 @@ type Observer interface {
 }
 
 func (s *Server) getHealth(w http.ResponseWriter, r *http.Request) *problem {
-	if s.opts.Observer == nil {
-		return notEnabled()
-	}
 	done, p := s.acquireFanOut()
 	if p != nil {
 		return p
@@ -34,18 +31,13 @@ func (s *Server) getHealth(w http.ResponseWriter, r *http.Request) *problem {
 	if err != nil {
 		return s.problemOf(err, false, s.opts.Cluster.Map())
 	}
-	if s.opts.Links != nil {
-		doc.Links = s.redactLinks(r, s.opts.Links.Snapshot())
-	}
+	doc.Links = s.redactLinks(r, s.opts.Links.Snapshot())
 	return respondNoStore(w, doc)
 }
 
 // observerHandler returns a handler that responds with the result of doc(o).
 func observerHandler[T any](o Observer, doc func(Observer) T) adminHandler {
 	return func(w http.ResponseWriter, _ *http.Request) *problem {
-		if o == nil {
-			return notEnabled()
-		}
 		return respondNoStore(w, doc(o))
 	}
 }
@@ -56,10 +48,8 @@ func observerHandler[T any](o Observer, doc func(Observer) T) adminHandler {
 func (s *Server) recordAction(r *http.Request, format string, args ...any) {
 	v := adminRequestOf(r)
 	v.subject = fmt.Sprintf(format, args...)
-	if s.opts.Observer != nil {
-		host, _, _ := net.SplitHostPort(r.RemoteAddr)
-		s.opts.Observer.RecordAction(fmt.Sprintf("%s at %s %s.", cmp.Or(v.User, "An anonymous user"), host, v.subject))
-	}
+	host, _, _ := net.SplitHostPort(r.RemoteAddr)
+	s.opts.Observer.RecordAction(fmt.Sprintf("%s at %s %s.", cmp.Or(v.User, "An anonymous user"), host, v.subject))
 }
 
 // recordBucketAction is like recordAction for a change to a bucket. If security is enabled, only

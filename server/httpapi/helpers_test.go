@@ -124,7 +124,7 @@ func serve(t *testing.T, change ...func(*Options)) *fixture {
 		c(&o)
 	}
 	var err error
-	if f.server, err = New(o); err != nil {
+	if f.server, err = New(withDependencies(t, o)); err != nil {
 		t.Fatal(err)
 	}
 	ln, err := net.Listen("tcp", "127.0.0.1:0")

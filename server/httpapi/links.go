@@ -49,19 +49,16 @@ func (s *Server) linkRoutes() {
 	s.router.Post(linkRoute+"/peer/{operation}", s.servePeer)
 }
 
-// checkLinksEnabled returns a problem if this node cannot manage links now.
-func (s *Server) checkLinksEnabled() *problem {
-	switch {
-	case s.opts.Cluster.View() == nil:
+// checkCanManageLinks returns a problem if this node cannot manage links now.
+func (s *Server) checkCanManageLinks() *problem {
+	if s.opts.Cluster.View() == nil {
 		return s.notReady(opAdmin)
-	case s.opts.Links == nil:
-		return notEnabled()
 	}
 	return nil
 }
 
 func (s *Server) getLinks(w http.ResponseWriter, r *http.Request) *problem {
-	if p := s.checkLinksEnabled(); p != nil {
+	if p := s.checkCanManageLinks(); p != nil {
 		return p
 	}
 	done, p := s.acquireFanOut()
@@ -86,7 +83,7 @@ func (s *Server) verifyLink(w http.ResponseWriter, r *http.Request) *problem {
 	var cursor string
 	name, p := parseBucketPath(r.URL, "/v1/links/", "/verify")
 	if p == nil {
-		p = s.checkLinksEnabled()
+		p = s.checkCanManageLinks()
 	}
 	if p == nil {
 		p = s.readLinkFields(w, r, map[string]any{"cursor": &cursor})
@@ -118,7 +115,7 @@ func (s *Server) changeLink(suffix, verb string, change linkChange) adminHandler
 	return func(w http.ResponseWriter, r *http.Request) *problem {
 		name, p := parseBucketPath(r.URL, "/v1/links/", suffix)
 		if p == nil {
-			p = s.checkLinksEnabled()
+			p = s.checkCanManageLinks()
 		}
 		if p != nil {
 			return p
@@ -242,7 +239,7 @@ func (s *Server) authenticatePeer(w http.ResponseWriter, r *http.Request, req li
 		return p
 	}
 	err := link.ErrRejected
-	if s.opts.Links != nil && bucket.ValidName(req.Bucket) && strings.HasPrefix(req.Authorization, "Link ") {
+	if bucket.ValidName(req.Bucket) && strings.HasPrefix(req.Authorization, "Link ") {
 		_, err = s.opts.Links.Authenticate(req)
 	}
 	s.recordAuthResult(w, r, "", err == nil)

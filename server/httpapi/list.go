@@ -70,11 +70,8 @@ func (s *Server) admitListing(q *listing) (p *problem) {
 	if _, err := s.opts.Guard.AuthorizeList(&q.caller, q.bucket, "", false); err != nil {
 		return authProblem(err)
 	}
-	switch {
-	case s.opts.Cluster.View() == nil:
+	if s.opts.Cluster.View() == nil {
 		return s.notReady(q.op)
-	case s.opts.Lists == nil:
-		return notEnabled()
 	}
 	if p = s.enter(q.keyRequest); p != nil {
 		return p

@@ -314,8 +314,6 @@ func TestListErrors(t *testing.T) {
 		return &coordinator.QuorumError{Op: "list", Required: 2, Timeout: true}
 	}
 	f.list("/v1/buckets/b/keys", "").wantProblem(504, "deadline-exceeded", "responded to the read")
-	f = serve(t)
-	f.list("/v1/buckets/b/keys", "").wantProblem(503, "not-ready")
 }
 
 // Callers beyond those whose pages are gathered wait for their turn, and no

@@ -75,9 +75,6 @@ func (s *Server) checkTopologyAvailable() *problem {
 	if s.opts.Cluster.View() == nil {
 		return s.notReady(opAdmin)
 	}
-	if s.opts.Topology == nil {
-		return notEnabled()
-	}
 	return nil
 }
 

@@ -185,7 +185,6 @@ func TestRepeatRemovalWithForce(t *testing.T) {
 func TestInvalidMembershipChanges(t *testing.T) {
 	f := serve(t)
 	for _, path := range []string{"leave", "remove", "replace"} {
-		f.do("POST", "/v1/cluster/"+path, `{}`).wantProblem(503, "not-ready", "is not enabled")
 		f.do("GET", "/v1/cluster/"+path, "").wantProblem(405, "method-not-allowed", "POST")
 	}
 	f, top := serveTopology(t)
@@ -392,8 +391,6 @@ func TestPlanParameters(t *testing.T) {
 }
 
 func TestPlanErrors(t *testing.T) {
-	f := serve(t)
-	f.do("GET", "/v1/cluster/plan", "").wantProblem(503, "not-ready", "is not enabled")
 	f, top := serveTopology(t)
 	for query, want := range map[string]struct{ parameter, says string }{
 		"leaves=n3":                     {"leaves", "accepts leave, remove, join, replace, weight, zone"},
@@ -450,8 +447,6 @@ func TestPlanErrors(t *testing.T) {
 }
 
 func TestSafeToStop(t *testing.T) {
-	f := serve(t)
-	f.do("GET", "/v1/cluster/safe-to-stop", "").wantProblem(503, "not-ready", "is not enabled")
 	f, top := serveTopology(t)
 	top.safety = topology.Safety{Safe: true}
 	f.do("GET", "/v1/cluster/safe-to-stop", "").want(200).wantHeader("Cache-Control", "no-store").wantBody(`{"node":"n1","safe":true,"reasons":[],"findings":[]}`)

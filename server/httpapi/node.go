@@ -56,9 +56,6 @@ func clusterID(settings state.Settings) string {
 }
 
 func (s *Server) getHost(w http.ResponseWriter, _ *http.Request) *problem {
-	if s.opts.Host == nil {
-		return notEnabled()
-	}
 	doc := s.opts.Host.Report()
 	doc.Name, doc.ID, doc.ClusterID = s.opts.Name, s.opts.Self.String(), clusterID(s.opts.Cluster.Map().Settings)
 	doc.Now = client.Time{Time: s.opts.Wall()}
@@ -69,9 +66,6 @@ func (s *Server) getHost(w http.ResponseWriter, _ *http.Request) *problem {
 const reachTimeout = 2 * time.Second
 
 func (s *Server) getReach(w http.ResponseWriter, r *http.Request) *problem {
-	if s.opts.Host == nil {
-		return notEnabled()
-	}
 	done, p := s.acquireFanOut()
 	if p != nil {
 		return p
@@ -120,17 +114,11 @@ type TransferLimit interface {
 }
 
 func (s *Server) getTransferLimit(w http.ResponseWriter, _ *http.Request) *problem {
-	if s.opts.TransferLimit == nil {
-		return notEnabled()
-	}
 	return s.writeTransferLimit(w)
 }
 
 // putTransferLimit temporarily overrides the transfer rate limit.
 func (s *Server) putTransferLimit(w http.ResponseWriter, r *http.Request) *problem {
-	if p := s.checkTransferLimitChange(r); p != nil {
-		return p
-	}
 	rate, seconds, p := readTransferLimit(w, r)
 	if p != nil {
 		return p
@@ -144,9 +132,6 @@ func (s *Server) putTransferLimit(w http.ResponseWriter, r *http.Request) *probl
 
 // deleteTransferLimit restores the configured transfer rate limit.
 func (s *Server) deleteTransferLimit(w http.ResponseWriter, r *http.Request) *problem {
-	if p := s.checkTransferLimitChange(r); p != nil {
-		return p
-	}
 	if r.ContentLength != 0 {
 		return badBody("A DELETE request must not have a body.")
 	}
@@ -154,14 +139,6 @@ func (s *Server) deleteTransferLimit(w http.ResponseWriter, r *http.Request) *pr
 	s.opts.Logger.Info("reset transfer rate limit to the configured value", "from", r.RemoteAddr)
 	s.recordAction(r, "reset the transfer rate limit of %s", s.opts.Name)
 	return s.writeTransferLimit(w)
-}
-
-// checkTransferLimitChange returns a problem if the request cannot change the transfer rate limit.
-func (s *Server) checkTransferLimitChange(r *http.Request) *problem {
-	if s.opts.TransferLimit == nil {
-		return notEnabled()
-	}
-	return nil
 }
 
 // readTransferLimit parses the rate, in bytes per second, and the duration of an override from the request
@@ -193,9 +170,6 @@ func (s *Server) writeTransferLimit(w http.ResponseWriter) *problem {
 }
 
 func (s *Server) getHints(w http.ResponseWriter, _ *http.Request) *problem {
-	if s.opts.Hints == nil {
-		return notEnabled()
-	}
 	m := s.opts.Cluster.Map()
 	doc := client.Hints{Node: s.opts.Name, Targets: []client.HintTarget{}}
 	for _, t := range s.opts.Hints.Targets() {
@@ -211,9 +185,6 @@ func (s *Server) getHints(w http.ResponseWriter, _ *http.Request) *problem {
 
 // replayHints starts delivering the hints for one target, or for all targets.
 func (s *Server) replayHints(w http.ResponseWriter, r *http.Request) *problem {
-	if s.opts.Hints == nil {
-		return notEnabled()
-	}
 	m := s.opts.Cluster.Map()
 	target, p := s.hintTarget(m, r.URL.Query())
 	if p != nil {
@@ -262,16 +233,19 @@ func getDocument(w http.ResponseWriter, _ *http.Request) *problem {
 	return nil
 }
 
-// getLive serves the liveness probe, which checks that the process is making progress.
+// getLive serves the liveness probe, which succeeds whenever the process can respond.
 func (s *Server) getLive(w http.ResponseWriter, _ *http.Request) *problem {
-	return s.respondProbe(w, "ok", s.opts.Live(), &kindNotLive)
+	return s.respondProbe(w, "ok")
 }
 
 // getReady serves the readiness probe, which checks that the node has joined and is not draining.
 // Readiness does not depend on a quorum, because a node without a quorum must stay reachable in
 // order to report that to its clients.
 func (s *Server) getReady(w http.ResponseWriter, _ *http.Request) *problem {
-	return s.respondProbe(w, "ready", s.ready(), &kindNotReady)
+	if err := s.ready(); err != nil {
+		return &problem{kind: &kindNotReady, detail: errorTextWithin(err, maxReasonBytes)}
+	}
+	return s.respondProbe(w, "ready")
 }
 
 func (s *Server) ready() error {
@@ -282,10 +256,7 @@ func (s *Server) ready() error {
 	return err
 }
 
-func (s *Server) respondProbe(w http.ResponseWriter, status string, err error, k *problemKind) *problem {
-	if err != nil {
-		return &problem{kind: k, detail: errorTextWithin(err, maxReasonBytes)}
-	}
+func (s *Server) respondProbe(w http.ResponseWriter, status string) *problem {
 	return respondNoStore(w, client.Probe{Status: status, Node: s.opts.Name, Version: s.opts.Version})
 }
 

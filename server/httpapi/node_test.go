@@ -44,7 +44,6 @@ func TestHost(t *testing.T) {
 		t.Errorf("got\n%+v\nwant\n%+v", doc, want)
 	}
 	f.do("GET", "/v1/node?x=1", "").wantProblem(400, "bad-parameter", "accepts no parameters")
-	serve(t).do("GET", "/v1/node", "").want(503)
 }
 
 func TestReach(t *testing.T) {
@@ -58,7 +57,6 @@ func TestReach(t *testing.T) {
 	if !reflect.DeepEqual(doc, want) || !strings.Contains(doc.Peers[0].UDP.Error, "no answer") {
 		t.Errorf("got\n%+v\nwant\n%+v", doc, want)
 	}
-	serve(t).do("GET", "/v1/node/peers", "").want(503)
 }
 
 func TestProfiles(t *testing.T) {
@@ -178,10 +176,6 @@ func TestInvalidTransferLimitRequests(t *testing.T) {
 	if limit.calls != nil {
 		t.Errorf("called %v", limit.calls)
 	}
-	f = serve(t)
-	f.do("GET", transferLimitRoute, "").wantProblem(503, "not-ready", "is not enabled")
-	f.do("DELETE", transferLimitRoute, "").wantProblem(503, "not-ready", "is not enabled")
-	f.do("PUT", transferLimitRoute, `{"bytes_per_second":0}`, "Content-Type: application/json").wantProblem(503, "not-ready", "is not enabled")
 }
 
 // fakeHints keeps numbers of hints.
@@ -260,11 +254,4 @@ func TestReplay(t *testing.T) {
 	f.do("POST", "/v1/hints/replay?target=n4", "").wantProblem(503, "not-ready")
 	h.err = errors.New("secret")
 	f.do("POST", "/v1/hints/replay?target=n4", "").wantProblem(500, "internal")
-}
-
-// TestWithoutHints: a node that was made without them says so.
-func TestWithoutHints(t *testing.T) {
-	f := serve(t)
-	f.do("GET", "/v1/hints", "").wantProblem(503, "not-ready", "is not enabled")
-	f.do("POST", "/v1/hints/replay", "").wantProblem(503, "not-ready", "is not enabled")
 }

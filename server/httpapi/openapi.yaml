@@ -2492,7 +2492,7 @@ paths:
       tags: [operations]
       x-access: [anyone]
       security: []
-      summary: Check that the process is making progress.
+      summary: Check that the process responds.
       responses:
         '200': {$ref: '#/components/responses/ProbeReply'}
         '400': {$ref: '#/components/responses/BadRequest'}
@@ -4059,7 +4059,7 @@ components:
       description: |
         The node, or too many replicas, cannot serve the request at the moment:
         `quorum-not-reached`, `hints-full`, `overloaded`, `not-ready`, `ring-changing`,
-        `unreachable`, `outcome-unknown`, `canceled`, `not-live`, `bucket-dropping`,
+        `unreachable`, `outcome-unknown`, `canceled`, `bucket-dropping`,
         `counter-busy`, `contended`, `in-doubt`, `too-many-waiters`, `too-many-streams`,
         `feed-unavailable`. `maybe_applied` indicates whether a write may still have been applied.
 
@@ -5490,7 +5490,6 @@ components:
             - /problems/hints-full
             - /problems/overloaded
             - /problems/not-ready
-            - /problems/not-live
             - /problems/ring-changing
             - /problems/bucket-dropping
             - /problems/unreachable

@@ -122,7 +122,7 @@ func TestRoutesAreDocumented(t *testing.T) {
 // TestProblemsAreDocumented: the document lists exactly the problem types.
 func TestProblemsAreDocumented(t *testing.T) {
 	kinds := []*problemKind{&kindBucket, &kindKey, &kindParameter, &kindHeader, &kindContext, &kindBody, &kindLength, &kindValueSize,
-		&kindNoRoute, &kindMethod, &kindAbsent, &kindNoNode, &kindOrigin, &kindWrongCluster, &kindNotAcceptable, &kindNotLive, &kindInternal, &kindQuorum, &kindMode, &kindCondition, &kindPatchType, &kindWaiters,
+		&kindNoRoute, &kindMethod, &kindAbsent, &kindNoNode, &kindOrigin, &kindWrongCluster, &kindNotAcceptable, &kindInternal, &kindQuorum, &kindMode, &kindCondition, &kindPatchType, &kindWaiters,
 		&kindUnauthenticated, &kindForbidden, &kindTLSRequired, &kindAuthRateLimited, &kindNoBackup, &kindTargetNotAllowed, &kindTargetUnusable}
 	for _, row := range errorTable {
 		kinds = append(kinds, row.kind)

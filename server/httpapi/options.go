@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"fmt"
 	"log/slog"
 	"time"
 
@@ -140,13 +141,10 @@ func (e *PreconditionError) Error() string { return ErrPrecondition.Error() + ":
 // Is reports whether target is [ErrPrecondition].
 func (e *PreconditionError) Is(target error) bool { return target == ErrPrecondition }
 
-// Options configures a [Server]. KV and Cluster must be set.
+// Options configures a [Server]. The fields from KV to Backups are required.
 type Options struct {
-	KV      KV
-	Cluster Cluster
-	// Batches and the following fields, up to and including Backups, are optional. If a field is
-	// nil, the routes that depend on it respond with 503. If Diagnostics is nil, /v1/cluster omits
-	// the members' statuses.
+	KV            KV
+	Cluster       Cluster
 	Batches       Batches
 	Watcher       *coordinator.Watcher
 	Feeds         Feeds
@@ -182,9 +180,9 @@ type Options struct {
 	// Version is the release of this program, shown by /healthz.
 	Version string
 
-	// Ready and Live implement /readyz and /healthz. A non-nil error fails the probe and is shown
-	// to the client. If a function is nil, its probe always succeeds.
-	Ready, Live func() error
+	// Ready implements /readyz. A non-nil error fails the probe and is shown to the client. If Ready
+	// is nil, the probe fails only while the node is draining.
+	Ready func() error
 	// Draining, if set, reports whether the node is about to stop. While it returns true, /readyz
 	// fails and every response closes its connection, so that clients move to other nodes. Requests
 	// are still served.
@@ -252,22 +250,52 @@ type Options struct {
 	Gatherer prometheus.Gatherer
 }
 
-func (o Options) withDefaults() (Options, error) {
-	if o.KV == nil || o.Cluster == nil {
-		return o, errors.New("httpapi: KV and Cluster must be set")
+// checkRequired returns an error that names the first required field that is not set.
+func (o *Options) checkRequired() error {
+	for _, field := range []struct {
+		name  string
+		isSet bool
+	}{
+		{"KV", o.KV != nil},
+		{"Cluster", o.Cluster != nil},
+		{"Batches", o.Batches != nil},
+		{"Watcher", o.Watcher != nil},
+		{"Feeds", o.Feeds != nil},
+		{"Lists", o.Lists != nil},
+		{"Census", o.Census != nil},
+		{"Buckets", o.Buckets != nil},
+		{"Diagnostics", o.Diagnostics != nil},
+		{"Hints", o.Hints != nil},
+		{"Convergence", o.Convergence != nil},
+		{"Scrubs", o.Scrubs != nil},
+		{"Topology", o.Topology != nil},
+		{"Host", o.Host != nil},
+		{"Observer", o.Observer != nil},
+		{"TransferLimit", o.TransferLimit != nil},
+		{"Relay", o.Relay != nil},
+		{"Links", o.Links != nil},
+		{"Backups", o.Backups != nil},
+	} {
+		if !field.isSet {
+			return fmt.Errorf("httpapi: Options.%s must be set", field.name)
+		}
 	}
+	return nil
+}
+
+func (o Options) withDefaults() (Options, error) {
+	if err := o.checkRequired(); err != nil {
+		return o, err
+	}
+
 	if o.Guard == nil {
 		var err error
 		if o.Guard, err = auth.New(auth.Options{}); err != nil {
 			return o, err
 		}
 	}
-	alwaysOK := func() error { return nil }
 	if o.Ready == nil {
-		o.Ready = alwaysOK
-	}
-	if o.Live == nil {
-		o.Live = alwaysOK
+		o.Ready = func() error { return nil }
 	}
 	if o.WaitAfterPause == nil {
 		o.WaitAfterPause = func(context.Context) (time.Duration, error) { return 0, nil }

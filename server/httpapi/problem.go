@@ -36,7 +36,6 @@ var (
 	kindNoNode        = problemKind{404, "no-such-node", "Node not found", false}
 	kindOrigin        = problemKind{403, "cross-origin", "Cross-origin requests are not allowed", false}
 	kindNotAcceptable = problemKind{406, "not-acceptable", "No acceptable response format", false}
-	kindNotLive       = problemKind{503, "not-live", "The node is not making progress", true}
 	kindInternal      = problemKind{500, "internal", "Internal error", true}
 )
 

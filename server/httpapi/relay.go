@@ -119,9 +119,6 @@ func (s *Server) sendRelayed(ctx context.Context, m state.Map, to state.Member, 
 	if to.ID == s.opts.Self {
 		return s.ServeRelayed(ctx, q), nil
 	}
-	if s.opts.Relay == nil {
-		return RelayResponse{}, notEnabled()
-	}
 	a, err := s.opts.Relay.Relay(ctx, to.ID, q)
 	if err != nil {
 		return a, &problem{kind: &kindUnreachable, detail: fmt.Sprintf("%s did not respond to %s: %s.", to.Name, s.opts.Name, replaceNodeIDs(m, errorText(err)))}

@@ -38,9 +38,6 @@ func (s *Server) scrub(w http.ResponseWriter, r *http.Request) *problem {
 	if s.opts.Cluster.View() == nil {
 		return s.notReady(opAdmin)
 	}
-	if s.opts.Scrubs == nil {
-		return notEnabled()
-	}
 	done, p := s.acquireFanOut()
 	if p != nil {
 		return p

@@ -66,7 +66,7 @@ func stopUnderLoad(t *testing.T, delay time.Duration) {
 	t.Helper()
 	cluster := &staticCluster{}
 	cluster.set(t, testMap())
-	s, err := New(Options{KV: unevenKV{&memoryKV{now: time.Now, objects: map[string]object.Object{}}}, Cluster: cluster, DrainDelay: delay, Logger: slog.New(slog.DiscardHandler)})
+	s, err := New(withDependencies(t, Options{KV: unevenKV{&memoryKV{now: time.Now, objects: map[string]object.Object{}}}, Cluster: cluster, DrainDelay: delay, Logger: slog.New(slog.DiscardHandler)}))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -282,7 +282,7 @@ func TestBacklogIsAccepted(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	s, err := New(Options{KV: &memoryKV{}, Cluster: &staticCluster{}, MaxConnections: 100})
+	s, err := New(withDependencies(t, Options{KV: &memoryKV{}, Cluster: &staticCluster{}, MaxConnections: 100}))
 	if err != nil {
 		t.Fatal(err)
 	}

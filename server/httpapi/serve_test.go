@@ -225,7 +225,7 @@ func bubble(t *testing.T, o Options) (p *pipes, stop func(), served <-chan error
 	cluster := &staticCluster{}
 	cluster.set(t, testMap())
 	o.Cluster, o.Logger = cluster, slog.New(slog.DiscardHandler)
-	s, err := New(o)
+	s, err := New(withDependencies(t, o))
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -8,6 +8,7 @@ import (
 	"log/slog"
 	"net"
 	"net/http"
+	"reflect"
 	"strings"
 	"sync"
 	"testing"
@@ -21,9 +22,8 @@ import (
 
 // TestProbes: live and ready are two questions.
 func TestProbes(t *testing.T) {
-	var live, ready error
+	var ready error
 	f := serve(t, func(o *Options) {
-		o.Live = func() error { return live }
 		o.Ready = func() error { return ready }
 	})
 	f.do("GET", "/healthz", "").want(200).wantBody(`{"status":"ok","node":"n1","version":"test"}`)
@@ -33,8 +33,6 @@ func TestProbes(t *testing.T) {
 	f.do("GET", "/healthz", "").want(200)
 	f.do("GET", "/readyz", "").wantProblem(503, "not-ready", "draining")
 	f.do("HEAD", "/readyz", "").want(503)
-	live = errors.New("no progress for 30s")
-	f.do("GET", "/healthz", "").wantProblem(503, "not-live", "no progress for 30s")
 }
 
 // TestOverload: beyond MaxInflight a request is refused before its body is
@@ -105,11 +103,11 @@ func TestPanics(t *testing.T) {
 	var log logBuffer
 	f := serve(t, func(o *Options) {
 		o.Logger = slog.New(slog.NewTextHandler(&log, nil))
-		o.Live = func() error { panic("no health") }
+		o.Ready = func() error { panic("no health") }
 	})
 	f.kv.onPut = func(context.Context, coordinator.Write) (coordinator.PutResult, error) { panic("kv on fire") }
 	f.do("PUT", testKey, "v").wantProblem(500, "internal")
-	f.do("GET", "/healthz", "").wantProblem(500, "internal")
+	f.do("GET", "/readyz", "").wantProblem(500, "internal")
 	f.do("GET", testKey, "").want(404)
 	for _, words := range []string{"kv on fire", "no health", "write.go"} {
 		if !strings.Contains(log.String(), words) {
@@ -171,7 +169,7 @@ func TestMetrics(t *testing.T) {
 		t.Errorf("lint: %v %v", problems, err)
 	}
 	f.do("GET", "/metrics", "", "Accept: application/vnd.google.protobuf;proto=io.prometheus.client.MetricFamily;encoding=delimited").want(200)
-	if _, err := New(Options{KV: f.kv, Cluster: f.cluster, Metrics: reg}); err == nil {
+	if _, err := New(withDependencies(t, Options{KV: f.kv, Cluster: f.cluster, Metrics: reg})); err == nil {
 		t.Error("metrics were registered twice")
 	}
 }
@@ -183,7 +181,7 @@ func TestShutdown(t *testing.T) {
 		entered, leave := make(chan struct{}), make(chan struct{})
 		cluster := &staticCluster{}
 		cluster.set(t, testMap())
-		s, err := New(Options{KV: gate{kv, entered, leave}, Cluster: cluster, ShutdownGrace: 50 * time.Millisecond, Logger: slog.New(slog.DiscardHandler)})
+		s, err := New(withDependencies(t, Options{KV: gate{kv, entered, leave}, Cluster: cluster, ShutdownGrace: 50 * time.Millisecond, Logger: slog.New(slog.DiscardHandler)}))
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -253,12 +251,24 @@ func TestOptions(t *testing.T) {
 		"timeouts crossed": {KV: kv, Cluster: cluster, DefaultTimeout: time.Minute, MaxTimeout: time.Second},
 		"timeout too low":  {KV: kv, Cluster: cluster, DefaultTimeout: time.Microsecond},
 	} {
-		if _, err := New(o); err == nil {
+		if _, err := New(withDependencies(t, o)); err == nil {
 			t.Errorf("%s: no error", name)
 		}
 	}
-	s, err := New(Options{KV: kv, Cluster: cluster, Self: nodeID(1)})
+	s, err := New(withDependencies(t, Options{KV: kv, Cluster: cluster, Self: nodeID(1)}))
 	if err != nil || s.opts.Name != nodeID(1).String() || s.opts.MaxValueBytes != 1<<20 || s.opts.Now == nil {
 		t.Errorf("defaults: %+v %v", s, err)
+	}
+}
+
+func TestDependenciesAreRequired(t *testing.T) {
+	complete := withDependencies(t, Options{KV: &memoryKV{}, Cluster: &staticCluster{}})
+	last, _ := reflect.TypeFor[Options]().FieldByName("Backups")
+	for i := range last.Index[0] + 1 {
+		o, name := complete, reflect.TypeFor[Options]().Field(i).Name
+		reflect.ValueOf(&o).Elem().Field(i).SetZero()
+		if _, err := New(o); err == nil || !strings.Contains(err.Error(), name) {
+			t.Errorf("without %s, New returned %v", name, err)
+		}
 	}
 }

@@ -47,8 +47,6 @@ func setWait(_ *paramScope, p *params, value string) error {
 // checkWait validates a request that has the wait parameter.
 func (s *Server) checkWait(q *keyRequest) *problem {
 	switch {
-	case s.opts.Watcher == nil:
-		return notEnabled()
 	case q.params.previous:
 		return badParameter("wait", "wait and previous cannot be used together. Wait for the key to change, and then read its previous values.")
 	case q.condition.IsSet():

@@ -32,7 +32,11 @@ func (loneMember) Refresh(context.Context, ring.NodeID) error { return nil }
 
 // withWatcher gives a server the coordinator and the watcher of a cluster with one node.
 func withWatcher(t *testing.T) func(*Options) {
-	c := clustertest.New(t, clustertest.Options{Nodes: 1, Partitions: 4})
+	kv, w := startWatcher(t, clustertest.New(t, clustertest.Options{Nodes: 1, Partitions: 4}))
+	return func(o *Options) { o.KV, o.Watcher, o.Now = kv, w, time.Now }
+}
+
+func startWatcher(t testing.TB, c *clustertest.Cluster) (*coordinator.Coordinator, *coordinator.Watcher) {
 	kv, err := coordinator.New(coordinator.Options{Replica: c.Nodes[0].Replica, Peers: c.Nodes[0].Peers, Membership: loneMember{}, Logger: slog.New(slog.DiscardHandler)})
 	if err != nil {
 		t.Fatal(err)
@@ -42,7 +46,7 @@ func withWatcher(t *testing.T) func(*Options) {
 		t.Fatal(err)
 	}
 	c.Run(w.Run) // Without kv.Run, a slow machine cannot be mistaken for a process pause.
-	return func(o *Options) { o.KV, o.Watcher, o.Now = kv, w, time.Now }
+	return kv, w
 }
 
 // startWait sends a GET for testKey, and returns a function that reads the response. Unlike do, it
