@@ -11,7 +11,6 @@ import (
 	"math/rand/v2"
 	"net"
 	"slices"
-	"strconv"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -26,6 +25,7 @@ import (
 	"starling/ring/ringtest"
 	"starling/server/auth"
 	"starling/server/health/traffic"
+	"starling/server/resp/resptest"
 	"starling/store/bucket"
 	"starling/store/datatype"
 	"starling/store/datatype/crdt"
@@ -272,21 +272,16 @@ func encode(args ...string) string {
 
 // reply is the next reply as on the wire, but on one line and without the lengths of strings.
 func (u *user) reply() string {
-	line, err := u.in.ReadString('\n')
+	reply, err := resptest.ReadReply(u.in, func(e resptest.Element) string {
+		if e.Text != nil {
+			return string(e.Text)
+		}
+		return e.Line
+	})
 	if err != nil {
 		return "closed"
 	}
-	line = strings.TrimSuffix(line, "\r\n")
-	n, _ := strconv.Atoi(line[1:])
-	if (line[0] == '$' || line[0] == '=') && n >= 0 {
-		b := make([]byte, n+2)
-		_, _ = io.ReadFull(u.in, b)
-		return string(b[:n])
-	}
-	for range n * map[byte]int{'*': 1, '~': 1, '%': 2}[line[0]] {
-		line += " " + u.reply()
-	}
-	return line
+	return reply
 }
 
 func (u *user) do(command string) string {

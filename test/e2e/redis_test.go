@@ -36,7 +36,7 @@ func (c *cluster) dialRedis(i int) *load.RedisConn {
 	if err != nil {
 		c.t.Fatal(err)
 	}
-	return load.NewRedisConn(conn)
+	return load.NewRedisConn(conn, time.Minute)
 }
 
 // redis sends one command to node i, and wants it to succeed.
@@ -200,7 +200,6 @@ func testIncrWhileANodeDies(t *testing.T, c *cluster, calls int64) {
 			running.Go(func() {
 				defer conn.Close()
 				for !over.Load() {
-					_ = conn.SetDeadline(time.Now().Add(10 * time.Second))
 					_, err := conn.Do("INCR", "hits")
 					switch reply, replied := errors.AsType[load.RedisError](err); {
 					case err == nil:

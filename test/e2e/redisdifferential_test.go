@@ -10,9 +10,10 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
-	"strconv"
 	"strings"
 	"testing"
+
+	"starling/server/resp/resptest"
 )
 
 // rawRedis is a client that preserves the types of replies.
@@ -38,23 +39,17 @@ func (r *rawRedis) do(command string) string {
 // reply returns the next reply on one line. It keeps only the first word of an error, because the rest
 // differs even between releases of Redis.
 func (r *rawRedis) reply() string {
-	line, err := r.in.ReadString('\n')
+	reply, err := resptest.ReadReply(r.in, func(e resptest.Element) string {
+		switch {
+		case e.Line[0] == '-':
+			return strings.Fields(e.Line)[0]
+		case e.Text != nil:
+			return fmt.Sprintf("%c%q", e.Line[0], e.Text)
+		}
+		return e.Line
+	})
 	noError(r.t, err)
-	line = strings.TrimSuffix(line, "\r\n")
-	n, _ := strconv.Atoi(line[1:])
-	switch {
-	case line[0] == '-':
-		return strings.Fields(line)[0]
-	case (line[0] == '$' || line[0] == '=') && n >= 0:
-		text := make([]byte, n+2)
-		_, err := io.ReadFull(r.in, text)
-		noError(r.t, err)
-		return fmt.Sprintf("%c%q", line[0], text[:n])
-	}
-	for range n * map[byte]int{'*': 1, '~': 1, '%': 2}[line[0]] {
-		line += " " + r.reply()
-	}
-	return line
+	return reply
 }
 
 // state returns the content and the expiry of every key.

@@ -108,9 +108,10 @@ func dialEmptyRedis(t *testing.T, address string) (conn net.Conn) {
 	})
 	t.Cleanup(func() { _ = conn.Close() })
 	for _, command := range [][]string{{"FLUSHALL"}, {"SCRIPT", "FLUSH"}} {
-		_, err := load.NewRedisConn(conn).Do(command...)
+		_, err := load.NewRedisConn(conn, time.Minute).Do(command...)
 		noError(t, err)
 	}
+	noError(t, conn.SetDeadline(time.Time{}))
 	return conn
 }
 

@@ -4,9 +4,10 @@ import (
 	"bufio"
 	"fmt"
 	"slices"
-	"strings"
 	"testing"
 	"time"
+
+	"starling/server/resp/resptest"
 )
 
 // shortTimeout makes a slow link delay some forwarded writes beyond their deadline, but never for long
@@ -30,19 +31,21 @@ func (c *Cluster) redis(i int, command string) string {
 		c.t.Fatal(err)
 	}
 	defer func() { _ = conn.Close() }()
+
 	_, _ = fmt.Fprintf(conn, "%s\r\n", command)
-	r := bufio.NewReader(conn)
-	line, err := r.ReadString('\n')
-	switch {
-	case err != nil:
+	reply, err := resptest.ReadReply(bufio.NewReader(conn), func(e resptest.Element) string {
+		switch {
+		case e.Line == "$-1":
+			return "(nil)"
+		case e.Text != nil:
+			return string(e.Text)
+		}
+		return e.Line[1:]
+	})
+	if err != nil {
 		c.t.Fatal(err)
-	case line == "$-1\r\n":
-		return "(nil)"
-	case line[0] == '$':
-		line, _ = r.ReadString('\n')
-		return strings.TrimSpace(line)
 	}
-	return strings.TrimSpace(line[1:])
+	return reply
 }
 
 // ownersOf returns the owners of a key in ring order, and the first node that is not among them.

@@ -3,12 +3,13 @@ package sim
 import (
 	"bufio"
 	"fmt"
-	"io"
 	"net"
 	"strconv"
 	"strings"
 	"testing"
 	"time"
+
+	"starling/server/resp/resptest"
 )
 
 // redisConn is a connection to a node's Redis port.
@@ -44,12 +45,9 @@ func (r *redisConn) pipeline(n int, command, want string) {
 	r.t.Helper()
 	r.send(n, command)
 	for i := range n {
-		line, err := r.in.ReadString('\n')
-		if line != want+"\r\n" {
+		line, err := resptest.ReadReply(r.in, func(e resptest.Element) string { return e.Line })
+		if line != want {
 			r.t.Fatalf("%.30s, command %d: got %q, %v; want %q", command, i, line, err, want)
-		}
-		if size, _ := strconv.Atoi(want[1:]); want[0] == '$' && size >= 0 {
-			_, _ = io.CopyN(io.Discard, r.in, int64(size+2))
 		}
 	}
 }

@@ -60,7 +60,7 @@ func (b *bench) dialRedis(ctx context.Context, i int) (*load.RedisConn, error) {
 	if err != nil {
 		return nil, err
 	}
-	return load.NewRedisConn(conn), nil
+	return load.NewRedisConn(conn, time.Minute), nil
 }
 
 func (b *bench) keepLogs(dir string) error {

@@ -166,7 +166,7 @@ func (b *bench) startEtcd(ctx context.Context, program string) (urls []string, s
 	defer cancel()
 	err = lab.Until(ctx, time.Second/4, func(ctx context.Context) error {
 		for i := range members {
-			if text, _ := lab.Do(ctx, http.MethodGet, url(i, 0)+"/metrics", ""); bytes.Contains(text, []byte("\netcd_server_is_leader 1")) {
+			if m, _ := lab.Scrape(ctx, url(i, 0)); m.Sum("etcd_server_is_leader") == 1 {
 				urls = []string{url(i, 0), url((i+1)%3, 0), url((i+2)%3, 0)}
 				return nil
 			}

@@ -333,7 +333,6 @@ func (c *memoryClient) sendRedis(ctx context.Context, key int, header, rest []by
 		}
 		c.redis = conn
 	}
-	_ = c.redis.SetDeadline(time.Now().Add(time.Minute)) // the command fails if the connection is closed
 	var err error
 	if header == nil {
 		_, err = c.redis.Do("GET", strconv.Itoa(key))

@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"maps"
 	"net/http"
 	"net/url"
 	"os"
@@ -17,6 +18,9 @@ import (
 	"strings"
 	"sync"
 	"time"
+
+	"github.com/prometheus/common/expfmt"
+	"github.com/prometheus/common/model"
 
 	"starling/client"
 	"starling/internal/sleep"
@@ -155,20 +159,42 @@ func Scrape(ctx context.Context, endpoint string) (Metrics, error) {
 
 // ParseMetrics parses the text format of /metrics.
 func ParseMetrics(text string) (Metrics, error) {
-	m := make(Metrics)
-	for line := range strings.Lines(text) {
-		line = strings.TrimSpace(line)
-		if line == "" || line[0] == '#' {
-			continue
-		}
-		end := strings.LastIndexByte(line, ' ')
-		value, err := strconv.ParseFloat(line[end+1:], 64)
-		if end < 0 || err != nil {
-			return nil, fmt.Errorf("parse metrics: invalid line %q", line)
-		}
-		m[line[:end]] = value
+	parser := expfmt.NewTextParser(model.UTF8Validation)
+	families, err := parser.TextToMetricFamilies(strings.NewReader(text))
+	if err != nil {
+		return nil, fmt.Errorf("parse metrics: %w", err)
+	}
+	samples, err := expfmt.ExtractSamples(&expfmt.DecodeOptions{}, slices.Collect(maps.Values(families))...)
+	if err != nil {
+		return nil, fmt.Errorf("parse metrics: %w", err)
+	}
+
+	m := make(Metrics, len(samples))
+	for _, s := range samples {
+		m[seriesName(s.Metric)] = float64(s.Value)
 	}
 	return m, nil
+}
+
+// seriesName formats a series as /metrics does: the labels are sorted, except that the bound of a
+// histogram bucket or the quantile of a summary comes last.
+func seriesName(series model.Metric) string {
+	var labels, last []string
+	for _, name := range slices.Sorted(maps.Keys(series)) {
+		switch label := fmt.Sprintf("%s=%q", name, series[name]); name {
+		case model.MetricNameLabel:
+		case model.BucketLabel, model.QuantileLabel:
+			last = append(last, label)
+		default:
+			labels = append(labels, label)
+		}
+	}
+
+	name := string(series[model.MetricNameLabel])
+	if labels = append(labels, last...); len(labels) == 0 {
+		return name
+	}
+	return name + "{" + strings.Join(labels, ",") + "}"
 }
 
 // Sum returns the sum of the series of a metric that have all the given labels, such as

@@ -1,6 +1,7 @@
 package lab
 
 import (
+	"maps"
 	"strings"
 	"testing"
 )
@@ -25,5 +26,23 @@ func TestMetrics(t *testing.T) {
 		if m, err := ParseMetrics(broken); err == nil {
 			t.Errorf("%q is %v", broken, m)
 		}
+	}
+}
+
+func TestHistogramSeriesKeepTheirNames(t *testing.T) {
+	got, err := ParseMetrics(`# TYPE h histogram
+h_bucket{op="get",le="0.005"} 1
+h_bucket{op="get",le="+Inf"} 2
+h_sum{op="get"} 0.5
+h_count{op="get"} 2 1700000000000
+`)
+	want := Metrics{
+		`h_bucket{op="get",le="0.005"}`: 1,
+		`h_bucket{op="get",le="+Inf"}`:  2,
+		`h_sum{op="get"}`:               0.5,
+		`h_count{op="get"}`:             2,
+	}
+	if err != nil || !maps.Equal(got, want) {
+		t.Errorf("got %v, %v; want %v", got, err, want)
 	}
 }

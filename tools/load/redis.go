@@ -1,13 +1,11 @@
 package load
 
 import (
-	"bufio"
 	"cmp"
 	"context"
 	"crypto/tls"
 	"errors"
 	"fmt"
-	"io"
 	"net"
 	"net/http"
 	"net/url"
@@ -16,56 +14,77 @@ import (
 	"strings"
 	"time"
 
+	"github.com/gomodule/redigo/redis"
+
 	starling "starling/client"
 )
 
-// RedisConn is a minimal RESP2 client. Unlike typical Redis clients, it does not pool connections,
-// retry or pipeline implicitly, because these features would distort measurements.
+// RedisConn is a single Redis connection whose arguments and replies are strings. It never retries,
+// reconnects or pipelines implicitly, because that would distort measurements.
 type RedisConn struct {
-	net.Conn
-	in  *bufio.Reader
-	out []byte
+	socket  net.Conn
+	client  redis.Conn
+	timeout time.Duration
 }
 
 // RedisError is an error reply.
-type RedisError string
+type RedisError = redis.Error
 
-// Error implements error.
-func (e RedisError) Error() string { return string(e) }
+// NewRedisConn returns a RedisConn that uses the open connection c. The timeout must be positive,
+// and applies separately to sending a command and to receiving its reply.
+func NewRedisConn(c net.Conn, timeout time.Duration) *RedisConn {
+	return &RedisConn{socket: c, client: redis.NewConn(c, timeout, timeout), timeout: timeout}
+}
 
-// NewRedisConn returns a RedisConn that uses the open connection c.
-func NewRedisConn(c net.Conn) *RedisConn { return &RedisConn{Conn: c, in: bufio.NewReader(c)} }
+// Close closes the connection, and interrupts a command that is in progress.
+func (c *RedisConn) Close() error { return c.client.Close() }
 
 // Do sends a command and returns its reply: nil, a string (also for integers), or a []any of these.
 // After any error other than a [RedisError], the connection must not be used again.
 func (c *RedisConn) Do(args ...string) (any, error) {
-	c.out = appendCommand(c.out[:0], args)
-	if _, err := c.Write(c.out); err != nil {
+	reply, err := c.client.Do(args[0], redis.Args{}.AddFlat(args[1:])...)
+	if err != nil {
 		return nil, err
 	}
-	return c.reply()
+	return toStrings(reply)
 }
 
-func appendCommand(out []byte, args []string) []byte {
-	out = fmt.Appendf(out, "*%d\r\n", len(args))
-	for _, arg := range args {
-		out = fmt.Appendf(out, "$%d\r\n%s\r\n", len(arg), arg)
+// toStrings converts a reply to the form that Do returns. It fails if an array contains an error.
+func toStrings(reply any) (_ any, err error) {
+	switch r := reply.(type) {
+	case RedisError:
+		return nil, r
+	case []byte:
+		return string(r), nil
+	case int64:
+		return strconv.FormatInt(r, 10), nil
+	case []any:
+		for i := range r {
+			if r[i], err = toStrings(r[i]); err != nil {
+				return nil, err
+			}
+		}
 	}
-	return out
+	return reply, nil
 }
 
 // Pipeline sends all commands before it reads their replies, and returns the error of each
 // command. The result ends early with any error other than a [RedisError].
 func (c *RedisConn) Pipeline(commands ...[]string) (errs []error) {
-	c.out = c.out[:0]
 	for _, args := range commands {
-		c.out = appendCommand(c.out, args)
+		if err := c.client.Send(args[0], redis.Args{}.AddFlat(args[1:])...); err != nil {
+			return []error{err}
+		}
 	}
-	if _, err := c.Write(c.out); err != nil {
+	if err := c.client.Flush(); err != nil {
 		return []error{err}
 	}
+
 	for range commands {
-		_, err := c.reply()
+		reply, err := c.client.Receive()
+		if err == nil {
+			_, err = toStrings(reply)
+		}
 		errs = append(errs, err)
 		if _, replied := errors.AsType[RedisError](err); err != nil && !replied {
 			break
@@ -83,45 +102,15 @@ func (c *RedisConn) Set(key string, parts ...[]byte) error {
 	}
 	command := net.Buffers{fmt.Appendf(nil, "*3\r\n$3\r\nSET\r\n$%d\r\n%s\r\n$%d\r\n", len(key), key, size)}
 	command = append(append(command, parts...), []byte("\r\n"))
-	if _, err := command.WriteTo(c.Conn); err != nil {
+
+	if err := c.socket.SetWriteDeadline(time.Now().Add(c.timeout)); err != nil {
 		return err
 	}
-	_, err := c.reply()
+	if _, err := command.WriteTo(c.socket); err != nil {
+		return err
+	}
+	_, err := c.client.Receive()
 	return err
-}
-
-func (c *RedisConn) reply() (any, error) {
-	line, err := c.in.ReadSlice('\n')
-	if err != nil {
-		return nil, err
-	}
-	kind, text := line[0], strings.TrimSuffix(string(line[1:]), "\r\n")
-	switch kind {
-	case '+', ':':
-		return text, nil
-	case '-':
-		return nil, RedisError(text)
-	}
-	n, err := strconv.Atoi(text)
-	switch {
-	case err != nil || n > maxValueBytes || kind != '$' && kind != '*':
-		return nil, fmt.Errorf("load: %.40q is not a Redis reply", line)
-	case n < 0:
-		return nil, nil
-	case kind == '$':
-		b := make([]byte, n+len("\r\n"))
-		_, err := io.ReadFull(c.in, b)
-		return string(b[:n]), err
-	}
-	items := []any{}
-	for range n {
-		item, err := c.reply()
-		if err != nil {
-			return nil, err
-		}
-		items = append(items, item)
-	}
-	return items, nil
 }
 
 // redisEndpoint parses an endpoint of the form [redis:// | rediss://]host:port[/database].
@@ -156,7 +145,7 @@ func (l *redisLink) dial(ctx context.Context, to *url.URL) error {
 	if err != nil {
 		return err
 	}
-	l.conn = NewRedisConn(nc)
+	l.conn = NewRedisConn(nc, l.opts.Timeout)
 	if secret := cmp.Or(access.Token, access.Password); secret != "" {
 		_, err = l.send(ctx, "AUTH", cmp.Or(access.User, "default"), secret)
 	}
@@ -169,9 +158,6 @@ func (l *redisLink) dial(ctx context.Context, to *url.URL) error {
 func (l *redisLink) send(ctx context.Context, args ...string) (any, error) {
 	conn := l.conn
 	defer context.AfterFunc(ctx, func() { _ = conn.Close() })()
-	if err := conn.SetDeadline(time.Now().Add(l.opts.Timeout)); err != nil {
-		return nil, err
-	}
 	response, err := conn.Do(args...)
 	if slices.Contains([]string{"NOAUTH", "WRONGPASS", "NOPERM"}, firstWord(err)) {
 		err = &starling.Problem{Status: http.StatusForbidden, Detail: err.Error()}

@@ -1,16 +1,17 @@
 package clients
 
 import (
-	"bufio"
 	"context"
+	"errors"
 	"fmt"
-	"io"
 	"math/rand/v2"
 	"net"
 	"strconv"
 	"strings"
 	"sync"
 	"time"
+
+	"github.com/gomodule/redigo/redis"
 
 	"starling/internal/sleep"
 	"starling/tools/check/oracle"
@@ -126,28 +127,25 @@ func (p *Pipelines) randomPipeline(rng *rand.Rand) []*command {
 // send sends a pipeline, checks its replies, and closes conn. Commands without a reply have an unknown
 // outcome.
 func (p *Pipelines) send(conn net.Conn, commands []*command) {
-	defer conn.Close()
-	var raw []byte
+	client := redis.NewConn(conn, pipelineTimeout, pipelineTimeout)
+	defer client.Close()
+
+	// If a write fails, so does the first read.
 	for _, c := range commands {
 		for _, args := range p.expand(c) {
-			raw = fmt.Appendf(raw, "*%d\r\n", len(args))
-			for _, arg := range args {
-				raw = fmt.Appendf(raw, "$%d\r\n%s\r\n", len(arg), arg)
-			}
+			_ = client.Send(args[0], redis.Args{}.AddFlat(args[1:])...)
 		}
 	}
-	_ = conn.SetDeadline(time.Now().Add(pipelineTimeout)) // If this or the write fails, so does the first read.
-	_, _ = conn.Write(raw)
-	in := bufio.NewReader(conn)
+	_ = client.Flush()
+
 	for _, c := range commands {
-		reply, err := readLastReply(in, len(p.expand(c)))
+		reply, err := readLastReply(client, len(p.expand(c)))
 		if err != nil {
 			p.Recorder.Notef("%v: %v", c, err)
 			return
 		}
 		p.Recorder.Notef("%v: %s", c, reply)
 		p.record(c, reply)
-		_ = conn.SetDeadline(time.Now().Add(pipelineTimeout)) // If this fails, so does the next read.
 	}
 }
 
@@ -169,30 +167,38 @@ func (p *Pipelines) expand(c *command) [][]string {
 	return [][]string{{"EVAL", script, "1", key, amount}}
 }
 
-// readLastReply reads n replies, and returns the last.
-func readLastReply(in *bufio.Reader, n int) (reply string, err error) {
-	for ; n > 0 && err == nil; n-- {
-		reply, err = readReply(in)
+// readLastReply reads n replies, and returns the last in the form of formatReply.
+func readLastReply(client redis.Conn, n int) (_ string, err error) {
+	var reply any
+	for range n {
+		reply, err = client.Receive()
+		if rejection, ok := errors.AsType[redis.Error](err); ok {
+			reply = rejection
+		} else if err != nil {
+			return "", err
+		}
 	}
-	return reply, err
+	return formatReply(reply), nil
 }
 
-// readReply returns a status or an error with its prefix, or a number. An absent key is 0. For an array,
-// it returns the last element.
-func readReply(in *bufio.Reader) (string, error) {
-	line, err := in.ReadString('\n')
-	switch line = strings.TrimSpace(line); {
-	case err != nil || line == "":
-		return "", io.ErrUnexpectedEOF
-	case line == "$-1":
-		return "0", nil
-	case line[0] == '*':
-		n, _ := strconv.Atoi(line[1:]) // An invalid length gives an empty reply, which record reports.
-		return readLastReply(in, n)
-	case line[0] == '$':
-		return readReply(in)
+// formatReply returns a status or an error with its prefix, or a number. An absent key is 0. For an
+// array, it returns the last element.
+func formatReply(reply any) string {
+	switch r := reply.(type) {
+	case nil:
+		return "0"
+	case string:
+		return "+" + r
+	case redis.Error:
+		return "-" + string(r)
+	case []byte:
+		return string(r)
+	case []any:
+		if len(r) > 0 {
+			return formatReply(r[len(r)-1])
+		}
 	}
-	return strings.TrimPrefix(line, ":"), nil
+	return fmt.Sprint(reply)
 }
 
 // record sets the outcome of a command, and checks the value in its reply.
