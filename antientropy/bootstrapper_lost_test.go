@@ -14,15 +14,15 @@ import (
 	"starling/store/version"
 )
 
-// loseOwners makes a world in which nobody has settled anything, and gives a
-// bootstrapper of the last node that takes it as given up.
+// loseOwners creates a world in which no node is in sync for any partition. It returns a
+// bootstrapper for the last node that treats the partitions as abandoned.
 func (w *world) loseOwners() *Bootstrapper {
 	w.unsettled = true
 	w.spread()
 	return w.bootstrapper(func(o *BootstrapperOptions) { o.HasForcedRemoval = func() bool { return true } })
 }
 
-// firsts are the partitions that the last node is to settle first.
+// firsts returns the partitions for which the last node is the first pending node.
 func (w *world) firsts() (parts []int) {
 	v := w.current()
 	for _, p := range v.PendingFor(w.self()) {
@@ -33,7 +33,7 @@ func (w *world) firsts() (parts []int) {
 	return parts
 }
 
-// keyIn is the n-th key of a partition.
+// keyIn returns the n-th key of a partition.
 func keyIn(partition, n int) object.Ref {
 	for k := 0; ; k++ {
 		key := fmt.Sprintf("key-%d", k)
@@ -46,8 +46,8 @@ func keyIn(partition, n int) object.Ref {
 	}
 }
 
-// leftovers gives each node a key of its own in each partition, and one that two
-// of them know of differently.
+// leftovers gives each node its own key in each partition, and adds a key on which two nodes
+// disagree.
 func (w *world) leftovers(parts []int) (refs []object.Ref) {
 	for _, p := range parts {
 		for i, r := range w.stores {
@@ -64,7 +64,7 @@ func (w *world) leftovers(parts []int) (refs []object.Ref) {
 	return refs
 }
 
-// hasAll fails the test where the last node lacks what another holds.
+// hasAll fails the test if the last node lacks data that another node holds.
 func (w *world) hasAll(refs []object.Ref) {
 	w.t.Helper()
 	for _, ref := range refs {
@@ -76,22 +76,22 @@ func (w *world) hasAll(refs []object.Ref) {
 	}
 }
 
-// A partition without owners begins again at the first of the pending nodes, with
-// what all members have left of it, and nowhere else.
+// A partition without owners restarts only on its first pending node, with the data that all
+// members still have of it.
 func TestAbandonedPartitionRestartsEmpty(t *testing.T) {
 	inWorld(t, 5, func(t *testing.T, w *world) {
 		f := w.loseOwners()
 		mine := w.firsts()
 		refs := w.leftovers(mine)
 		if len(mine) == 0 || len(mine) == len(w.current().PendingFor(w.self())) {
-			t.Fatal("the test is empty")
+			t.Fatal("vacuous test: the setup produced nothing to check")
 		}
 		w.onSettle = func(parts []int) {
 			w.hasAll(slices.DeleteFunc(slices.Clone(refs), func(r object.Ref) bool { return !slices.Contains(parts, int(r.Partition)) }))
 		}
 		_, _ = f.round(t.Context())
 		if got := w.settledParts(); !slices.Equal(got, mine) {
-			t.Errorf("settled %v, want %v: those where it comes first", got, mine)
+			t.Errorf("in sync for %v, want %v, where the node is the first pending node", got, mine)
 		}
 		w.hasAll(refs)
 		v := w.current()
@@ -103,7 +103,7 @@ func TestAbandonedPartitionRestartsEmpty(t *testing.T) {
 	})
 }
 
-// settledParts are the partitions whose bits the last node has set.
+// settledParts returns the partitions that the last node has marked in sync.
 func (w *world) settledParts() (parts []int) {
 	for p, on := range w.settled {
 		if on {
@@ -114,19 +114,17 @@ func (w *world) settledParts() (parts []int) {
 	return parts
 }
 
-// What hinders a partition without owners from beginning again, and what does
-// not.
 func TestConditionsForRestartingAnAbandonedPartition(t *testing.T) {
 	inPlan := func(w *world, p int, i int) bool { return slices.Contains(w.current().Placement(p).Pending, w.IDs[i]) }
 	old := func(w *world, i int) { w.views[i].set(ringtest.NewView(w.ringOf(5), settledEverywhere)) }
 	for name, tc := range map[string]struct {
 		hinder func(w *world, f *Bootstrapper)
-		// settles says whether a partition does.
+		// settles reports whether partition p should become in sync.
 		settles func(w *world, p int) bool
 	}{
-		"nobody gave it up": {func(_ *world, f *Bootstrapper) { f.opts.HasForcedRemoval = func() bool { return false } },
+		"not abandoned": {func(_ *world, f *Bootstrapper) { f.opts.HasForcedRemoval = func() bool { return false } },
 			func(*world, int) bool { return false }},
-		"nobody can give it up": {func(_ *world, f *Bootstrapper) { f.opts.HasForcedRemoval = nil },
+		"cannot be abandoned": {func(_ *world, f *Bootstrapper) { f.opts.HasForcedRemoval = nil },
 			func(*world, int) bool { return false }},
 		"a node that is down": {func(w *world, _ *Bootstrapper) { w.Disconnect(w.IDs[1]) },
 			func(w *world, p int) bool { return !inPlan(w, p, 1) }},
@@ -134,7 +132,7 @@ func TestConditionsForRestartingAnAbandonedPartition(t *testing.T) {
 			func(*world, int) bool { return false }},
 		"a node with an older ring": {func(w *world, _ *Bootstrapper) { old(w, 1) },
 			func(*world, int) bool { return false }},
-		"a node that fails to give its keys": {func(w *world, _ *Bootstrapper) {
+		"a node that fails to send its keys": {func(w *world, _ *Bootstrapper) {
 			w.fail = func(to ring.NodeID, method string) error {
 				if to == w.IDs[1] && method == "keys" {
 					return errors.New("a damaged file")
@@ -166,7 +164,7 @@ func TestConditionsForRestartingAnAbandonedPartition(t *testing.T) {
 					_, _ = f.round(t.Context())
 				}
 				if got := w.settledParts(); !slices.Equal(got, mine) {
-					t.Errorf("settled %v in the end, want %v", got, mine)
+					t.Errorf("finally in sync for %v, want %v", got, mine)
 				}
 				if name != "a node that is down" {
 					w.hasAll(refs)
@@ -176,7 +174,7 @@ func TestConditionsForRestartingAnAbandonedPartition(t *testing.T) {
 	}
 }
 
-// The only member that is left has nobody to ask.
+// The only remaining member has no peers to query.
 func TestLastMemberRestartsPartitionsAlone(t *testing.T) {
 	inWorld(t, 1, func(t *testing.T, w *world) {
 		f := w.loseOwners()
@@ -189,8 +187,8 @@ func TestLastMemberRestartsPartitionsAlone(t *testing.T) {
 	})
 }
 
-// Members that are not to own a partition give what they have left of it while it
-// has no owner, under the stamp in force, and take nothing.
+// While a partition has no owners, non-owners serve their remaining data under the current
+// placement hash, but accept no writes.
 func TestAnyMemberServesAPartitionWithoutOwners(t *testing.T) {
 	inWorld(t, 5, func(t *testing.T, w *world) {
 		w.loseOwners()
@@ -228,7 +226,7 @@ func TestAnyMemberServesAPartitionWithoutOwners(t *testing.T) {
 		}
 		for method, err := range ask(ring.PartitionVersion{Partition: 0, PlacementHash: claim.PlacementHash + 1}) {
 			if !errors.Is(err, replica.ErrStaleRing) {
-				t.Errorf("%s under another stamp: %v", method, err)
+				t.Errorf("%s with another placement hash: %v", method, err)
 			}
 		}
 		w.unsettled = false

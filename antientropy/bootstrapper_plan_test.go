@@ -13,8 +13,8 @@ import (
 	"starling/store/replica"
 )
 
-// shortView is a view of three members of which only the first, or what settled
-// says, has settled: there are fewer owners than N.
+// shortView returns a view of three members with fewer than N owners. Only the first member, or the
+// members that settled selects, are in sync.
 func shortView(t *testing.T, members []ring.Member, settled ...ring.NodeID) *ring.View {
 	t.Helper()
 	r, err := ring.New(ring.Config{Partitions: partitions, Replicas: 3}, members)
@@ -32,8 +32,8 @@ func threeMembers() []ring.Member {
 	return members
 }
 
-// Where quorums grow with each node that settles, the pending nodes settle one by
-// one, and each waits for the others to agree.
+// If each new owner enlarges the quorums, pending nodes become owners one at a time, and each waits
+// for the others to agree.
 func TestPendingNodesBootstrapSequentiallyWithFewOwners(t *testing.T) {
 	members := threeMembers()
 	owner, a, b := members[0].ID, members[1].ID, members[2].ID
@@ -58,7 +58,7 @@ func TestPendingNodesBootstrapSequentiallyWithFewOwners(t *testing.T) {
 		p.recordReply(owner, p.versions[owner])
 		p.recordReply(second, nil)
 		if slices.Contains(p.ready(), claim.Partition) {
-			t.Fatalf("partition %d: ready though the other pending node goes by another placement", part)
+			t.Fatalf("partition %d: ready although the other pending node has another placement", part)
 		}
 	}
 	if full := shortView(t, members, owner, a, b); len(newPlan(full, a, false).owners) != 0 {
@@ -66,8 +66,7 @@ func TestPendingNodesBootstrapSequentiallyWithFewOwners(t *testing.T) {
 	}
 }
 
-// clearing is the membership of a node that is outgoing; it notes what is asked
-// of it.
+// clearing is the membership of an outgoing node. It records its calls.
 type clearing struct {
 	Membership
 	cleared []ring.PartitionVersion
@@ -91,8 +90,8 @@ func (agreeing) Call(_ context.Context, _ ring.NodeID, _ *rpc.Endpoint, claims, 
 	return nil
 }
 
-// Where quorums shrink with each node that goes, it hands over first what the
-// others lack.
+// If an owner's departure shrinks the quorums, that owner first hands over the data that the others
+// lack.
 func TestVoteIsReleasedAfterHandoverWithFewOwners(t *testing.T) {
 	members := threeMembers()
 	self := members[2].ID
@@ -103,7 +102,7 @@ func TestVoteIsReleasedAfterHandoverWithFewOwners(t *testing.T) {
 	}
 	broken := v.Outgoing(self)[0]
 	m := &clearing{}
-	var mu sync.Mutex // several are handed over at once
+	var mu sync.Mutex // Partitions are handed over concurrently.
 	var handed []int
 	f := &Bootstrapper{opts: BootstrapperOptions{Replica: replica.New(self, nil), Membership: m, Peers: agreeing{}, CallTimeout: DefaultCallTimeout,
 		HandOver: func(_ context.Context, c ring.PartitionVersion, owners []ring.NodeID) error {
@@ -114,7 +113,7 @@ func TestVoteIsReleasedAfterHandoverWithFewOwners(t *testing.T) {
 				t.Errorf("handed over to %v", owners)
 			}
 			if slices.Contains(m.cleared, c) {
-				t.Error("handed over after the vote was given up")
+				t.Error("handed over after the vote was released")
 			}
 			mu.Lock()
 			defer mu.Unlock()
@@ -126,11 +125,11 @@ func TestVoteIsReleasedAfterHandoverWithFewOwners(t *testing.T) {
 		t.Fatal(err)
 	}
 	if len(handed) != partitions-1 || len(m.cleared) != partitions-1 {
-		t.Fatalf("%d handed over, %d given up, of %d of which one cannot be", len(handed), len(m.cleared), partitions)
+		t.Fatalf("%d handed over and %d released, of %d partitions with one failing", len(handed), len(m.cleared), partitions)
 	}
 	m.cleared = nil
 	f.opts.HandOver = nil
 	if err := f.release(t.Context(), v); err != nil || len(m.cleared) > 0 {
-		t.Fatalf("%d given up without handing over, %v", len(m.cleared), err)
+		t.Fatalf("%d votes released without a handover, %v", len(m.cleared), err)
 	}
 }

@@ -42,7 +42,7 @@ func TestBootstrapCopiesKeysThatOnlyOneOwnerHolds(t *testing.T) {
 			if !slices.Contains(targets, int(ref.Partition)) {
 				continue
 			}
-			// Only what an owner of that partition held can be asked for.
+			// Only keys that an owner of the partition held are expected.
 			holder := w.IDs[(int(ref.Key[6]-'0')+10*int(ref.Key[5]-'0')+100*int(ref.Key[4]-'0'))%3]
 			if !slices.Contains(ringtest.NewView(w.ringOf(3), func(ring.NodeID, int) bool { return true }).Placement(int(ref.Partition)).Owners, holder) {
 				continue
@@ -53,13 +53,13 @@ func TestBootstrapCopiesKeysThatOnlyOneOwnerHolds(t *testing.T) {
 			}
 		}
 		if c := w.seen.calls; want < 100 || c["pull"] < 6 || c["fetch"] < 6 {
-			t.Fatalf("%d objects, %v: the transfer was not put to the test", want, c)
+			t.Fatalf("vacuous test: %d objects, %v", want, c)
 		}
 	})
 }
 
-// The owners must confirm a stamp that includes the announcement. Otherwise a
-// later ring could let them acknowledge writes without the node.
+// The owners must confirm a placement hash that includes the announcement. Otherwise a later ring
+// could let them acknowledge writes without the node.
 func TestNodeAnnouncesAPartitionBeforeItIsInSync(t *testing.T) {
 	inWorld(t, 4, func(t *testing.T, w *world) {
 		w.unannounced = true
@@ -71,7 +71,7 @@ func TestNodeAnnouncesAPartitionBeforeItIsInSync(t *testing.T) {
 			for _, p := range partitions {
 				for _, owner := range w.current().Placement(p).Owners {
 					if !w.views[w.index(owner)].View().IsBootstrapping(w.self(), p) {
-						t.Errorf("partition %d settles before %v has received the announcement", p, owner)
+						t.Errorf("partition %d is in sync before %v has received the announcement", p, owner)
 					}
 				}
 			}
@@ -99,13 +99,13 @@ func TestMinorityOfOwnersCannotCompleteABootstrap(t *testing.T) {
 		w.Disconnect(w.IDs[0], w.IDs[1])
 		w.fill(3)
 		if n := w.pending(); n != before {
-			t.Fatalf("%d of %d partitions settled with one owner of three", before-n, before)
+			t.Fatalf("%d of %d partitions are in sync with only one of three owners", before-n, before)
 		}
 	})
 }
 
-// A live owner whose ring is older still takes writes that pass the newcomer
-// by: nothing settles before it was brought up to date.
+// A live owner with an older ring still accepts writes that bypass the new node. No partition is
+// marked in sync until that owner has refreshed its ring.
 func TestStaleRingIsRefreshedBeforeMarkingInSync(t *testing.T) {
 	inWorld(t, 4, func(t *testing.T, w *world) {
 		before := w.pending()
@@ -115,7 +115,7 @@ func TestStaleRingIsRefreshedBeforeMarkingInSync(t *testing.T) {
 		if w.seen.calls["pull"] != 0 && w.pending() < before {
 			for p := range w.settled {
 				if slices.Contains(old.Placement(p).Owners, w.IDs[1]) {
-					t.Fatalf("partition %d settled past an owner with an old ring", p)
+					t.Fatalf("partition %d is in sync although an owner has an old ring", p)
 				}
 			}
 		}
@@ -135,7 +135,7 @@ func TestFailedPullMarksNothingInSync(t *testing.T) {
 		w.fill(2)
 		for p := range w.settled {
 			if slices.Contains(w.current().Placement(p).Owners, w.IDs[1]) {
-				t.Fatalf("partition %d settled without one of its owners' pages", p)
+				t.Fatalf("partition %d is in sync without one owner's pages", p)
 			}
 		}
 		w.Reconnect(w.IDs[1])
@@ -143,7 +143,7 @@ func TestFailedPullMarksNothingInSync(t *testing.T) {
 		w.stores[0].add(t, "k", 1, version.Dot{Actor: 1, Seq: 1})
 		w.fill(1)
 		if p := ring.Partition("b", "k", partitions); w.settled[p] && slices.Contains(w.current().Placement(p).Owners, w.IDs[0]) {
-			t.Fatal("a partition settled though its objects could not be stored")
+			t.Fatal("a partition is in sync although its objects could not be stored")
 		}
 		w.stores[3].SetDiskFull(false)
 		w.fill(1)
@@ -153,14 +153,14 @@ func TestFailedPullMarksNothingInSync(t *testing.T) {
 	})
 }
 
-// A partition that stopped being pending while it was pulled is not settled.
+// A partition that stops being pending during its transfer is not marked in sync.
 func TestOnlyPendingPartitionsAreMarkedInSync(t *testing.T) {
 	inWorld(t, 4, func(t *testing.T, w *world) {
 		without := ringtest.NewView(w.ringOf(3), func(ring.NodeID, int) bool { return true })
-		w.forge = func(*PullPage) { w.views[3].set(without) } // the ring forgets the newcomer meanwhile
+		w.forge = func(*PullPage) { w.views[3].set(without) } // The new node drops out of the ring during the pull.
 		w.fill(1)
 		if len(w.settled) > 0 {
-			t.Fatalf("%d partitions settled that were no longer pending", len(w.settled))
+			t.Fatalf("%d partitions were marked in sync although they were no longer pending", len(w.settled))
 		}
 	})
 }
@@ -186,7 +186,7 @@ func TestOutgoingNodeClearsItsBit(t *testing.T) {
 		v := ringtest.NewView(w.ringOf(5), func(ring.NodeID, int) bool { return true })
 		outgoing := v.Outgoing(self)
 		if len(outgoing) == 0 {
-			t.Fatal("nobody is outgoing: the test is empty")
+			t.Fatal("vacuous test: no node is outgoing")
 		}
 		for _, p := range outgoing {
 			w.settled[p] = true
@@ -195,8 +195,7 @@ func TestOutgoingNodeClearsItsBit(t *testing.T) {
 		f := w.bootstrapper(func(o *BootstrapperOptions) {
 			o.Replica = w.views[0].Replica
 		})
-		// The others go by another ring: they may be about to give up their votes
-		// too.
+		// The other nodes have a different ring, so they may be about to release their votes too.
 		other := ringtest.NewViewAtEpoch(w.ringOf(5), 9, func(ring.NodeID, int) bool { return true })
 		for _, view := range w.views[1:] {
 			view.set(other)
@@ -231,13 +230,13 @@ func TestOnlyOwnersServePulls(t *testing.T) {
 		mine := ring.PartitionVersion{Partition: uint32(p), PlacementHash: w.current().Placement(p).Hash}
 		agreed, err := w.server(w.self()).HandleConfirm(t.Context(), []ring.PartitionVersion{mine, {Partition: 1 << 30, PlacementHash: 1}})
 		if err != nil || !slices.Equal(agreed, []ring.PartitionVersion{mine}) {
-			t.Fatalf("agreed %v, %v: want that a pending node confirms that it is one", agreed, err)
+			t.Fatalf("agreed %v, %v; want a pending node to confirm its placement", agreed, err)
 		}
 	})
 }
 
-// A partition whose placement changes during a pull, at the owner or here, is
-// not settled by it; the others are, and the next round does the rest.
+// If a partition's placement changes on either side during a pull, the partition is deferred to the
+// next round. The other partitions are marked in sync.
 func TestPlacementChangeDuringPullDefersPartition(t *testing.T) {
 	inWorld(t, 4, func(t *testing.T, w *world) {
 		pending := w.current().PendingFor(w.self())
@@ -260,14 +259,14 @@ func TestPlacementChangeDuringPullDefersPartition(t *testing.T) {
 		f := w.bootstrapper()
 		_, _ = f.round(t.Context())
 		if w.settled[moved] || w.settled[here] {
-			t.Errorf("settled under a placement that had changed: at the owner %v, here %v", w.settled[moved], w.settled[here])
+			t.Errorf("marked in sync after a placement change: at the owner %v, locally %v", w.settled[moved], w.settled[here])
 		}
 		w.spread()
 		for range 3 {
 			_, _ = f.round(t.Context())
 		}
 		if w.pending() != 0 {
-			t.Errorf("%d partitions are never settled", w.pending())
+			t.Errorf("%d partitions never became in sync", w.pending())
 		}
 	})
 }
@@ -285,10 +284,10 @@ func TestRunRetriesUntilNothingIsPending(t *testing.T) {
 		ctx, stop := context.WithCancel(t.Context())
 		done := make(chan error)
 		go func() { done <- f.Run(ctx) }()
-		time.Sleep(time.Second) // virtual: several rounds fail
+		time.Sleep(time.Second) // Several rounds fail, in virtual time.
 		synctest.Wait()
 		if len(settled) > 0 || w.pending() == 0 {
-			t.Fatal("settled though no owner could be pulled from")
+			t.Fatal("marked in sync although every pull failed")
 		}
 		w.Reconnect(w.IDs...)
 		<-settled

@@ -19,9 +19,9 @@ import (
 	"starling/store/version"
 )
 
-// A node that was away catches up for less than two and a half times what it
-// missed, everything that is sent from its return until all is proven equal
-// counted: 5 nodes, 200,000 keys, 1,000 of them changed.
+// A returning node catches up with less than 2.5 times the bytes that it missed, counting all
+// traffic until every replica is proven equal. The cluster has 5 nodes and 200,000 keys, of which
+// 1,000 have changed.
 func TestCatchUpTrafficIsProportionalToMissedData(t *testing.T) {
 	const changed = 1000
 	synctest.Test(t, func(t *testing.T) {
@@ -50,7 +50,7 @@ func TestCatchUpTrafficIsProportionalToMissedData(t *testing.T) {
 	})
 }
 
-// One that missed a single write does for two objects' worth.
+// Repairing a single missed write costs about the size of two objects.
 func TestRepairOfOneKeyTransfersFewBytes(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		partition := costRef("key-000070", 16).Partition
@@ -77,13 +77,13 @@ func TestRepairOfOneKeyTransfersFewBytes(t *testing.T) {
 	})
 }
 
-// costCluster is an exCluster whose messages pass the codecs, and are counted.
+// costCluster is an exCluster whose messages are encoded and counted.
 type costCluster struct {
 	*exCluster
 	spent spent // guarded by mu
 }
 
-// newCostCluster returns a cluster in which every node has those of the keys that include selects.
+// newCostCluster returns a cluster in which every node has the keys that include selects.
 func newCostCluster(t *testing.T, nodes, partitions, keys int, include func(k int, ref object.Ref) bool) *costCluster {
 	image := storetest.NewImage(t, func(s *storetest.Store) {
 		for k := range keys {
@@ -101,7 +101,7 @@ func costRef(key string, partitions int) object.Ref {
 	return object.Ref{Partition: uint32(ring.Partition("default", key, partitions)), Bucket: "default", Key: key}
 }
 
-// costWrite is a value of 100 bytes on top of an object.
+// costWrite supersedes an object with a 100-byte value.
 func costWrite(o object.Object, actor version.Actor, seq uint64) object.Object {
 	s := object.Sibling{
 		Dot: version.Dot{Actor: actor<<40 + 12345, Seq: seq}, Op: object.OpID{byte(seq), 15: 1},
@@ -114,7 +114,7 @@ func costWrite(o object.Object, actor version.Actor, seq uint64) object.Object {
 	return o
 }
 
-// change writes a key at all its owners but one, and reports 1 if that is one.
+// change writes a key to all owners except the given node. It returns 1 if that node is an owner.
 func (c *costCluster) change(key string, but *exNode) (missed int) {
 	ref := costRef(key, c.parts)
 	owners := c.owners(ref.Partition)
@@ -130,11 +130,11 @@ func (c *costCluster) change(key string, but *exNode) (missed int) {
 	return 1
 }
 
-// spent is what was sent.
+// spent records the traffic of a cluster.
 type spent struct {
 	bytes, calls map[string]int // by step
 	objects      int
-	objectBytes  int // their names included
+	objectBytes  int // including bucket names and keys
 }
 
 func (s spent) total() (bytes int) {
@@ -152,8 +152,8 @@ func (s spent) String() string {
 	return text
 }
 
-// catchUp runs the cluster without a node until it is at rest, then with it
-// until all is proven equal, and answers what the latter took.
+// catchUp runs the cluster without one node until it is idle, and then with the node until all
+// replicas are proven equal. It returns the traffic of the second phase.
 func (c *costCluster) catchUp(away *exNode) spent {
 	c.Disconnect(away.id)
 	for _, n := range c.nodes {
@@ -171,7 +171,7 @@ func (c *costCluster) catchUp(away *exNode) spent {
 	return c.spent
 }
 
-// await waits until all pairs of the nodes that are up are as wanted.
+// await waits until all pairs of live nodes are in the wanted state.
 func (c *costCluster) await(wanted func(Pair) bool) {
 	c.t.Helper()
 	const interval = 20 * time.Millisecond
@@ -195,7 +195,7 @@ func (c *costCluster) await(wanted func(Pair) bool) {
 	}, waittest.Within(20*time.Second), waittest.Every(interval))
 }
 
-// meter has another node answer a request, both as they are on the wire.
+// meter delivers a request, and counts the encoded sizes of the request and its reply.
 func (c *costCluster) meter(ctx context.Context, call rpctest.Call, next rpctest.Deliver) error {
 	switch q := call.Request.(type) {
 	case *CompareRequest:

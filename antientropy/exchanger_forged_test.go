@@ -9,7 +9,7 @@ import (
 	"starling/store/object"
 )
 
-// A peer that answers nonsense is left alone, and nothing of it is merged.
+// An invalid reply ends the exchange with its peer, and nothing from the reply is merged.
 func TestInvalidRepliesAreRejected(t *testing.T) {
 	stranger := object.Ref{Bucket: "b", Key: "stranger"}
 	onKeys := func(change func(p *KeysPage)) func(any) {
@@ -32,19 +32,19 @@ func TestInvalidRepliesAreRejected(t *testing.T) {
 		}
 	}
 	for name, forge := range map[string]func(answer any){
-		"no verdicts":         func(a any) { onAnswer(a, func(v *[]Comparison) { *v = nil }) },
-		"too many verdicts":   func(a any) { onAnswer(a, func(v *[]Comparison) { *v = append(*v, *v...) }) },
-		"unknown verdict":     func(a any) { onAnswer(a, func(v *[]Comparison) { (*v)[0].Result = 200 }) },
-		"more and no key":     onKeys(func(p *KeysPage) { *p = KeysPage{More: true} }),
-		"leaf out of range":   onKeys(func(p *KeysPage) { p.Leaves[len(p.Leaves)-1].Leaf = 5000 }),
-		"leaves unordered":    onKeys(func(p *KeysPage) { slices.Reverse(p.Leaves) }),
-		"key twice":           onKeys(func(p *KeysPage) { p.Leaves[0].Keys = append(p.Leaves[0].Keys, p.Leaves[0].Keys...) }),
-		"other partition":     onKeys(func(p *KeysPage) { p.Leaves[0].Keys[0].Ref.Partition = 9 }),
-		"no progress":         func(a any) { onAnswer(a, func(p *FetchPage) { *p = FetchPage{} }) },
-		"more than asked":     func(a any) { onAnswer(a, func(p *FetchPage) { p.Done = 1 << 31 }) },
-		"unasked object":      func(a any) { onAnswer(a, func(p *FetchPage) { p.Entries[0].Ref = stranger }) },
-		"object twice":        func(a any) { onAnswer(a, func(p *FetchPage) { p.Entries = append(p.Entries, p.Entries[0]) }) },
-		"pushes that were no": func(a any) { onAnswer(a, func(n *uint32) { *n = 1 << 31 }) },
+		"no verdicts":       func(a any) { onAnswer(a, func(v *[]Comparison) { *v = nil }) },
+		"too many verdicts": func(a any) { onAnswer(a, func(v *[]Comparison) { *v = append(*v, *v...) }) },
+		"unknown verdict":   func(a any) { onAnswer(a, func(v *[]Comparison) { (*v)[0].Result = 200 }) },
+		"more and no key":   onKeys(func(p *KeysPage) { *p = KeysPage{More: true} }),
+		"leaf out of range": onKeys(func(p *KeysPage) { p.Leaves[len(p.Leaves)-1].Leaf = 5000 }),
+		"leaves unordered":  onKeys(func(p *KeysPage) { slices.Reverse(p.Leaves) }),
+		"key twice":         onKeys(func(p *KeysPage) { p.Leaves[0].Keys = append(p.Leaves[0].Keys, p.Leaves[0].Keys...) }),
+		"other partition":   onKeys(func(p *KeysPage) { p.Leaves[0].Keys[0].Ref.Partition = 9 }),
+		"no progress":       func(a any) { onAnswer(a, func(p *FetchPage) { *p = FetchPage{} }) },
+		"more than asked":   func(a any) { onAnswer(a, func(p *FetchPage) { p.Done = 1 << 31 }) },
+		"unasked object":    func(a any) { onAnswer(a, func(p *FetchPage) { p.Entries[0].Ref = stranger }) },
+		"object twice":      func(a any) { onAnswer(a, func(p *FetchPage) { p.Entries = append(p.Entries, p.Entries[0]) }) },
+		"wrong push count":  func(a any) { onAnswer(a, func(n *uint32) { *n = 1 << 31 }) },
 	} {
 		for _, keys := range []int{6, 20} { // 20 are too many to be listed
 			t.Run(fmt.Sprint(name, " ", keys), func(t *testing.T) {
@@ -58,7 +58,7 @@ func TestInvalidRepliesAreRejected(t *testing.T) {
 					time.Sleep(2 * time.Minute)
 					for _, n := range c.nodes {
 						if all := n.all(); len(all[stranger].Siblings) > 0 {
-							t.Fatal("an object was merged that was not asked for")
+							t.Fatal("an unrequested object was merged")
 						}
 					}
 					if c.log().calls["compare"] > 2000 {
@@ -70,7 +70,7 @@ func TestInvalidRepliesAreRejected(t *testing.T) {
 	}
 }
 
-// onAnswer changes an answer if it is of that type.
+// onAnswer modifies replies of the given type.
 func onAnswer[A any](answer any, change func(*A)) {
 	if a, ok := answer.(*A); ok {
 		change(a)

@@ -28,7 +28,7 @@ func (e exLiveness) Refresh(_ context.Context, id ring.NodeID) error {
 	return nil
 }
 
-// intercept counts one request, which takes time and may be lost on either way.
+// intercept counts and delays a request, and may lose the request or its reply.
 func (c *exCluster) intercept(ctx context.Context, call rpctest.Call, next rpctest.Deliver) error {
 	from, to, method, request, answer := call.From, call.To, call.Method, call.Request, call.Reply
 	var loseRequest, loseAnswer error
@@ -75,7 +75,7 @@ func (c *exCluster) intercept(ctx context.Context, call rpctest.Call, next rpcte
 	return nil
 }
 
-// exShips notes the objects of a message.
+// exShips records the objects in a message.
 func exShips(c *exCluster, from, to ring.NodeID, message any) {
 	var entries []object.Entry
 	switch m := message.(type) {
@@ -91,7 +91,7 @@ func exShips(c *exCluster, from, to ring.NodeID, message any) {
 	})
 }
 
-// exBytes estimates what a message takes on the wire, generously.
+// exBytes returns an upper estimate of a message's encoded size.
 func exBytes(message any) int {
 	const frame, claim, ref = 40, 16, 16
 	bytes := frame

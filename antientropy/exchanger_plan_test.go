@@ -13,8 +13,8 @@ import (
 	"starling/store/version"
 )
 
-// someListing is a random replica of a few keys, and each with a vector that is
-// equal to, above, below or beside that of the same key in another listing.
+// someListing returns a random listing of a few keys. Each key's vector may equal, dominate,
+// precede or be concurrent with its vector in another listing.
 func someListing(rng *rand.Rand) []listedKey {
 	var keys []listedKey
 	for leaf := range uint16(3) {
@@ -32,7 +32,7 @@ func someListing(rng *rand.Rand) []listedKey {
 				hash = hash*31 + uint64(d.Actor)*7 + d.Seq
 			}
 			if rng.IntN(8) == 0 {
-				hash++ // the same vector, other siblings
+				hash++ // the same vector with different siblings
 			}
 			keys = append(keys, listedKey{leaf, object.Digest{Ref: ref, Hash: hash, Vector: v}})
 		}
@@ -41,7 +41,7 @@ func someListing(rng *rand.Rand) []listedKey {
 	return keys
 }
 
-// naivePlan says the same without any order: each key by itself.
+// naivePlan is a reference implementation that plans each key separately.
 func naivePlan(mine, theirs []listedKey) map[object.Ref]string {
 	plan := map[object.Ref]string{}
 	find := func(keys []listedKey, k listedKey) *listedKey {
@@ -52,7 +52,7 @@ func naivePlan(mine, theirs []listedKey) map[object.Ref]string {
 		}
 		return nil
 	}
-	knows := func(a, b version.Vector) bool { // a knows all that b knows
+	knows := func(a, b version.Vector) bool { // reports whether a descends from b
 		for _, d := range b {
 			if a.Max(d.Actor) < d.Seq {
 				return false
@@ -82,8 +82,7 @@ func naivePlan(mine, theirs []listedKey) map[object.Ref]string {
 	return plan
 }
 
-// page is a listing from behind a position, of so many keys at most, as the
-// two sides get theirs.
+// page returns a limited number of keys after a position, as each side of an exchange does.
 func page(keys []listedKey, after KeyPosition, most int) listing {
 	from := slices.IndexFunc(keys, func(k listedKey) bool { return k.position().Compare(after) > 0 })
 	if from < 0 {
@@ -131,11 +130,11 @@ func TestPagedPlansMatchTheReference(t *testing.T) {
 		}
 	}
 	if len(seen) != 3 || min(seen["fetch"], seen["push"], seen["both"]) < 150 {
-		t.Fatalf("planned %v: the test is empty", seen)
+		t.Fatalf("vacuous test: planned %v", seen)
 	}
 }
 
-// Where objects are exchanged as planned, both sides hold the merge.
+// After a plan is executed, both sides hold the merged objects.
 func TestExecutingAPlanMakesReplicasEqual(t *testing.T) {
 	const seed = 22
 	rng := rand.New(rand.NewPCG(seed, 0))

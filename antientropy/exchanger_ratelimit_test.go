@@ -18,7 +18,7 @@ import (
 	"starling/store/storetest"
 )
 
-// differing gives node 0 objects that the others lack, and answers their size.
+// differing gives node 0 objects that the others lack, and returns their size.
 func (c *exCluster) differing(keys, bytes int) (size int) {
 	for k := range keys {
 		ref := c.ref(fmt.Sprintf("key-%05d", k))
@@ -48,13 +48,13 @@ func TestRepairYieldsToRequests(t *testing.T) {
 	}
 }
 
-// The rate is a bound for all exchanges of a node together.
+// The rate limit is shared by all exchanges of a node.
 func TestRepairKeepsItsRate(t *testing.T) {
 	inExCluster(t, 3, 16, 3, ExchangerOptions{Enabled: true, BytesPerSecond: 100_000, PageBytes: MinPageBytes}, func(t *testing.T, c *exCluster) {
 		size := c.differing(500, 2000)
 		c.start()
 		took := c.converge(5 * time.Minute)
-		// Two copies are made, and three nodes have a rate of their own.
+		// The data is copied twice, and each of the three nodes has its own rate limit.
 		if least := time.Duration(2 * float64(size) / 300_000 * 0.8 * float64(time.Second)); took < least {
 			t.Errorf("%d bytes were copied twice in %v, at least %v expected", size, took, least)
 		}
@@ -66,8 +66,7 @@ func TestRepairKeepsItsRate(t *testing.T) {
 	})
 }
 
-// A peer for which there is much to do does not keep the others waiting, nor
-// does one that hangs.
+// Neither a peer with many differences nor a hung peer delays the exchanges with other peers.
 func TestPeersDoNotWaitForEachOther(t *testing.T) {
 	inExCluster(t, 5, 256, 3, ExchangerOptions{Enabled: true, BytesPerSecond: 5_000, PageBytes: MinPageBytes, CallTimeout: 2 * time.Second}, func(t *testing.T, c *exCluster) {
 		for k := range 3000 {
@@ -89,7 +88,7 @@ func TestPeersDoNotWaitForEachOther(t *testing.T) {
 		c.start()
 		time.Sleep(30 * time.Second)
 		if len(c.shippedTo()[c.nodes[4].id]) == 0 || c.converged() {
-			t.Fatal("nothing is under way: the test is empty")
+			t.Fatal("vacuous test: no exchange is running")
 		}
 		for _, n := range c.nodes[:3] {
 			r, _ := n.x.HandleReport(t.Context())
@@ -102,7 +101,7 @@ func TestPeersDoNotWaitForEachOther(t *testing.T) {
 	})
 }
 
-// Nor does one partition in which there is much to do, nor do many.
+// Partitions with many differences do not delay other exchanges either.
 func TestLongExchangeRunsInTimeSlices(t *testing.T) {
 	for _, parts := range []int{8, 128} {
 		t.Run(fmt.Sprint(parts, " partitions"), func(t *testing.T) { longExchange(t, parts) })
@@ -131,12 +130,12 @@ func longExchange(t *testing.T, parts int) {
 			}
 		}
 		if c.converged() {
-			t.Fatal("nothing is under way: the test is empty")
+			t.Fatal("vacuous test: no exchange is running")
 		}
 	})
 }
 
-// A turn achieves something even if one answer takes longer than a turn.
+// Each time slice makes progress, even if a single reply takes longer than the slice.
 func TestSlowPeerIsRepaired(t *testing.T) {
 	inExCluster(t, 2, 32, 2, ExchangerOptions{Enabled: true}, func(t *testing.T, c *exCluster) {
 		c.differing(30, 100)
@@ -146,10 +145,10 @@ func TestSlowPeerIsRepaired(t *testing.T) {
 	})
 }
 
-// However long an exchange takes, no other owner ships the same meanwhile.
+// However long an exchange takes, no other owner sends the same objects during it.
 func TestLongExchangeExcludesOtherPeers(t *testing.T) {
 	inExCluster(t, 3, 1, 3, ExchangerOptions{Enabled: true, BytesPerSecond: 50_000, PageBytes: MinPageBytes}, func(t *testing.T, c *exCluster) {
-		for k := range 500 { // for 20 s, several times what a reservation lasts
+		for k := range 500 { // This takes 20 s, several times as long as a reservation lasts.
 			o := exPut(t, object.Object{}, 1, uint64(k+1), 2000)
 			c.nodes[0].store.MustMerge(c.ref(fmt.Sprint("key-", k)), o)
 			c.nodes[1].store.MustMerge(c.ref(fmt.Sprint("key-", k)), o)
@@ -162,8 +161,8 @@ func TestLongExchangeExcludesOtherPeers(t *testing.T) {
 	})
 }
 
-// A repair that was overtaken by a write is no proof, and what overtook it is
-// repaired at once.
+// A repair that races with a write does not prove equality, and the new write is repaired
+// immediately.
 func TestRepairProvesEqualityOnlyIfRootsMatch(t *testing.T) {
 	inExCluster(t, 2, 1, 2, ExchangerOptions{Enabled: true}, func(t *testing.T, c *exCluster) {
 		o := exPut(t, object.Object{}, 1, 1, 10)
@@ -186,7 +185,6 @@ func TestRepairProvesEqualityOnlyIfRootsMatch(t *testing.T) {
 	})
 }
 
-// More keys than a page holds are gone through page by page.
 func TestManyDifferencesTakeManyPages(t *testing.T) {
 	inExCluster(t, 2, 1, 2, ExchangerOptions{Enabled: true}, func(t *testing.T, c *exCluster) {
 		o := exPut(t, object.Object{}, 1, 1, 1)
@@ -203,7 +201,7 @@ func TestManyDifferencesTakeManyPages(t *testing.T) {
 	})
 }
 
-// A peer that came back may ask before it was looked at: what it proves then
+// A returning peer may start a comparison before this node has noticed its return. The result still
 // counts.
 func TestReturningPeerIsComparedImmediately(t *testing.T) {
 	inExCluster(t, 2, 16, 2, ExchangerOptions{Enabled: true, Interval: time.Hour}, func(t *testing.T, c *exCluster) {
@@ -214,19 +212,18 @@ func TestReturningPeerIsComparedImmediately(t *testing.T) {
 		time.Sleep(10 * time.Second)
 		c.RaiseBoot(back.id)
 		c.Reconnect(back.id)
-		back.start()                // and nobody kicks the other,
-		time.Sleep(3 * time.Second) // which looks by itself once a second
+		back.start()                // The other node is not kicked.
+		time.Sleep(3 * time.Second) // It polls once per second.
 		if !c.converged() {
 			t.Error("a proof was forgotten")
 		}
 	})
 }
 
-// What is read while a placement is in force travels with its stamp, even if
-// another comes into force between the stamp and the reading: then nobody
-// takes it.
+// Data is sent with the placement hash that was current before it was read. If the placement has
+// changed in between, the receiver rejects the data.
 func TestDataReadUnderAStalePlacementIsRejected(t *testing.T) {
-	for _, reader := range []int{0, 1} { // 0 begins, and pushes; 1 answers a fetch
+	for _, reader := range []int{0, 1} { // Node 0 initiates and pushes, and node 1 serves a fetch.
 		t.Run(fmt.Sprint("read by node ", reader), func(t *testing.T) {
 			inExCluster(t, 2, 1, 2, ExchangerOptions{Enabled: true}, func(t *testing.T, c *exCluster) {
 				ref := c.ref("a")
@@ -247,14 +244,14 @@ func TestDataReadUnderAStalePlacementIsRejected(t *testing.T) {
 				c.start()
 				c.converge(time.Minute)
 				if raised.Load() != 4 || taken.Load() != 0 {
-					t.Fatalf("read %d times, taken %d times under an old stamp", raised.Load(), taken.Load())
+					t.Fatalf("read %d times, accepted %d times with an old placement hash", raised.Load(), taken.Load())
 				}
 			})
 		})
 	}
 }
 
-// A held partition is left alone by both sides, and exchanged afterwards.
+// Neither side exchanges a held partition until it is released.
 func TestHeldPartitionIsNotExchanged(t *testing.T) {
 	for holder := range 2 {
 		inExCluster(t, 2, 2, 2, ExchangerOptions{Enabled: true}, func(t *testing.T, c *exCluster) {
@@ -276,7 +273,7 @@ func TestHeldPartitionIsNotExchanged(t *testing.T) {
 	}
 }
 
-// An exchange under way stops before its next step when its partition is held.
+// A running exchange stops before its next step when its partition is held.
 func TestHoldInterruptsAnExchange(t *testing.T) {
 	for _, method := range []string{"keys", "fetch", "push"} {
 		inExCluster(t, 2, 1, 2, ExchangerOptions{Enabled: true, PageBytes: MinPageBytes}, func(t *testing.T, c *exCluster) {
@@ -291,7 +288,7 @@ func TestHoldInterruptsAnExchange(t *testing.T) {
 			}
 			c.start()
 			time.Sleep(15 * time.Second)
-			// What was asked for when the hold began is carried out.
+			// Requests that were in flight when the hold began still complete.
 			if n, most := len(c.log().shipped), map[string]int{"keys": 0, "fetch": 2, "push": 12}[method]; at.Load() == 0 || n > most {
 				t.Errorf("held at a %s: %d objects shipped", method, n)
 			}
@@ -301,8 +298,7 @@ func TestHoldInterruptsAnExchange(t *testing.T) {
 	}
 }
 
-// Run ends soon whatever is under way, and leaves nothing running: the bubble
-// of each test would not end otherwise.
+// Run returns promptly during any step. It leaks no goroutines, which synctest would detect.
 func TestRunStopsDuringAnExchange(t *testing.T) {
 	for _, method := range []string{"compare", "keys", "fetch", "push"} {
 		inExCluster(t, 3, 4, 3, ExchangerOptions{Enabled: true}, func(t *testing.T, c *exCluster) {
@@ -323,13 +319,13 @@ func TestRunStopsDuringAnExchange(t *testing.T) {
 			start := time.Now()
 			c.stop()
 			if hanging.Load() == 0 || time.Since(start) > 0 {
-				t.Errorf("%d requests of %s hung, the end took %v", hanging.Load(), method, time.Since(start))
+				t.Errorf("%d requests of %s hung, and stopping took %v", hanging.Load(), method, time.Since(start))
 			}
 		})
 	}
 }
 
-// The report has what it is given, and fails rather than leave something out.
+// The report includes all of its inputs, and fails instead of omitting any.
 func TestReport(t *testing.T) {
 	opts := ExchangerOptions{Blockers: func() []purge.Blocker { return []purge.Blocker{{Reason: "down"}} }}
 	inExCluster(t, 4, 8, 3, opts, func(t *testing.T, c *exCluster) {

@@ -40,9 +40,8 @@ func (c *exCluster) scatter(rng *rand.Rand, keys int) {
 	}
 }
 
-// Replicas that differ at random become equal over a network that loses
-// requests and answers, delays them, and refuses stamps, and while nodes are
-// restarted; and they hold the merge of all that any of them had.
+// Randomly different replicas converge to the merge of all their data, despite lost and delayed
+// messages, stale placements and restarts.
 func TestConvergesFromRandomDifferences(t *testing.T) {
 	for seed := range uint64(3) {
 		t.Run(fmt.Sprint("seed ", seed), func(t *testing.T) {
@@ -74,7 +73,7 @@ func TestConvergesFromRandomDifferences(t *testing.T) {
 						c.kill(n)
 						time.Sleep(time.Duration(rng.IntN(3000)) * time.Millisecond)
 						c.revive(n)
-					case 1: // one node learns of a new epoch; the others have to be told
+					case 1: // Only one node learns of a new epoch, so the others must refresh.
 						n.setView(c.epoch())
 					}
 				}
@@ -89,7 +88,7 @@ func TestConvergesFromRandomDifferences(t *testing.T) {
 					}
 				}
 				if c.log().calls["fetch"] < 50 || c.log().calls["push"] < 50 || c.log().refreshes == 0 {
-					t.Fatalf("%v, %d refreshes: the test is empty", c.log().calls, c.log().refreshes)
+					t.Fatalf("vacuous test: %v, %d refreshes", c.log().calls, c.log().refreshes)
 				}
 				if c.log().mostEach > 1 || c.log().mostAll > MaxPeers {
 					t.Fatalf("up to %d requests of a node to another at once, and to %d others", c.log().mostEach, c.log().mostAll)
@@ -99,8 +98,8 @@ func TestConvergesFromRandomDifferences(t *testing.T) {
 	}
 }
 
-// A node that was away gets exactly what it missed, once, and sends nothing;
-// and at once when it is back.
+// A returning node immediately receives exactly the writes that it missed, once each, and sends
+// none.
 func TestReturningNodeReceivesOnlyMissedWrites(t *testing.T) {
 	inExCluster(t, 5, 256, 3, ExchangerOptions{Enabled: true}, func(t *testing.T, c *exCluster) {
 		for k := range 4000 {
@@ -164,7 +163,7 @@ func TestReturningNodeReceivesOnlyMissedWrites(t *testing.T) {
 	})
 }
 
-// An hour in which nobody writes costs messages that say so, and nothing else.
+// During an hour without writes, nodes only compare roots.
 func TestIdleClusterTransfersNoKeys(t *testing.T) {
 	const nodes, parts = 3, 8
 	inExCluster(t, nodes, parts, nodes, ExchangerOptions{Enabled: true}, func(t *testing.T, c *exCluster) {
@@ -182,7 +181,7 @@ func TestIdleClusterTransfersNoKeys(t *testing.T) {
 				for _, p := range r.Pairs {
 					oldest = max(oldest, p.Age)
 					if !p.StillEqual {
-						t.Fatalf("%s: pair %+v does not hold", n.id, p)
+						t.Fatalf("%s: pair %+v is not proven equal", n.id, p)
 					}
 				}
 			}
@@ -196,15 +195,15 @@ func TestIdleClusterTransfersNoKeys(t *testing.T) {
 		if n := l.calls["compare"]; n > most || n < most/10 {
 			t.Errorf("%d messages in an hour, at most %d expected", n, most)
 		}
-		// Every pair is proven once in an interval of 10 s; a tick later at most.
+		// Every pair is proven equal once per 10 s interval, at most one tick late.
 		if oldest > 12*time.Second {
 			t.Errorf("a proof was %v old", oldest)
 		}
 	})
 }
 
-// The roots of all partitions that are due with a peer share a message: the
-// first round of a cluster that just started takes one for each 256.
+// The roots of all partitions that are due for one peer share a message. A new cluster's first
+// round needs one message per 256 partitions.
 func TestRootsShareMessages(t *testing.T) {
 	inExCluster(t, 2, 1024, 2, ExchangerOptions{Enabled: true}, func(t *testing.T, c *exCluster) {
 		c.start()
@@ -215,7 +214,7 @@ func TestRootsShareMessages(t *testing.T) {
 	})
 }
 
-// Partitions that differ share messages too, but for the objects.
+// Partitions that differ share messages too, except for the objects.
 func TestDifferencesShareMessages(t *testing.T) {
 	inExCluster(t, 2, 64, 2, ExchangerOptions{Enabled: true}, func(t *testing.T, c *exCluster) {
 		differ := map[uint32]bool{}
@@ -226,8 +225,8 @@ func TestDifferencesShareMessages(t *testing.T) {
 		}
 		c.start()
 		c.converge(time.Second)
-		// Each node compares its half of the partitions, those that differ with
-		// sketches, and then again.
+		// Each node compares its half of the partitions, uses sketches for those that differ, and
+		// then compares them again.
 		l := c.log()
 		if most := 4 + len(differ)/MaxSketches + 2; l.calls["compare"] > most || l.calls["keys"] != 0 || len(l.shipped) != 120 {
 			t.Errorf("%v for %d partitions that differ, at most %d comparisons expected; %d objects shipped", l.calls, len(differ), most, len(l.shipped))
@@ -257,7 +256,7 @@ func TestOneDifferenceAmongManyKeysTransfersFewBytes(t *testing.T) {
 		if _, err := b.store.Merge(ref, exPut(t, o, 1, 2, 100)); err != nil {
 			t.Fatal(err)
 		}
-		// Until it is found the roots of all partitions pass once at most.
+		// Each root is sent at most once before the difference is found.
 		for len(c.log().shipped) == 0 {
 			time.Sleep(time.Second)
 		}
@@ -276,8 +275,8 @@ func TestOneDifferenceAmongManyKeysTransfersFewBytes(t *testing.T) {
 	})
 }
 
-// Once a node goes by another placement it takes nothing that was read under
-// the old one; the exchange is made again under the new one.
+// After a placement change, a node rejects data that was read under the old placement. The exchange
+// is repeated under the new placement.
 func TestPlacementChangeAbortsAnExchange(t *testing.T) {
 	for _, method := range []string{"compare", "keys", "fetch", "push"} {
 		for _, whose := range []string{"theirs", "mine"} {
@@ -312,7 +311,7 @@ func TestPlacementChangeAbortsAnExchange(t *testing.T) {
 					c.start()
 					c.converge(30 * time.Second)
 					if !changed || refused() == 0 || c.log().refreshes == 0 {
-						t.Fatalf("changed %v, %d refused, %d refreshes: the stamp went unnoticed", changed, refused(), c.log().refreshes)
+						t.Fatalf("the placement change was not detected: changed %v, %d rejected, %d refreshes", changed, refused(), c.log().refreshes)
 					}
 				})
 			})
@@ -320,8 +319,8 @@ func TestPlacementChangeAbortsAnExchange(t *testing.T) {
 	}
 }
 
-// A peer that was down, or started again, voids what was proven with it, on
-// both sides, until it is proven again.
+// When a peer goes down or restarts, both sides invalidate their comparisons until they are
+// repeated.
 func TestPeerRestartInvalidatesComparisons(t *testing.T) {
 	inExCluster(t, 3, 16, 3, ExchangerOptions{Enabled: true}, func(t *testing.T, c *exCluster) {
 		c.start()
@@ -341,21 +340,21 @@ func TestPeerRestartInvalidatesComparisons(t *testing.T) {
 		a, b, other := c.nodes[0], c.nodes[1], c.nodes[2]
 		c.kill(b)
 		if holds, proven := holding(a, b); holds != 0 || proven != 16 {
-			t.Fatalf("%d pairs with a node that is down hold, %d were proven", holds, proven)
+			t.Fatalf("%d pairs with a down node count as equal, %d were proven", holds, proven)
 		}
 		if holds, _ := holding(a, other); holds != 16 {
-			t.Fatalf("%d pairs with the third node hold", holds)
+			t.Fatalf("%d pairs with the third node count as equal", holds)
 		}
 		c.revive(b)
 		if holds, proven := holding(b, a); holds != 0 || proven != 0 {
-			t.Fatalf("%d pairs hold at a node that just started, %d are proven", holds, proven)
+			t.Fatalf("%d pairs count as equal on a node that just started, %d are proven", holds, proven)
 		}
 		c.converge(5 * time.Second)
 
-		// A restart that nobody saw: the boot alone tells.
+		// The restart is visible only in the boot counter.
 		c.RaiseBoot(b.id)
 		if holds, _ := holding(a, b); holds != 0 {
-			t.Fatalf("%d pairs hold though the peer was restarted", holds)
+			t.Fatalf("%d pairs count as equal although the peer restarted", holds)
 		}
 		a.x.Kick()
 		c.converge(12 * time.Second)

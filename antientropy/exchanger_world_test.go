@@ -45,7 +45,7 @@ func (n *exNode) setView(v *ring.View) {
 	x.Kick()
 }
 
-// start makes a new process on the node's store, and runs it.
+// start runs a new exchanger on the node's store, as after a restart.
 func (n *exNode) start() {
 	t := n.c.t
 	t.Helper()
@@ -82,7 +82,7 @@ func exLeaf(ref object.Ref) uint16 { return merkle.LeafOf(ring.Hash(ref.Bucket, 
 // allCalls are the calls of a store that fail when its disk is broken.
 var allCalls = []store.Call{store.CallGet, store.CallRoot, store.CallScan, store.CallWrite}
 
-// metric is the sum of a metric's samples that have that label value, "" for all.
+// metric sums the samples of a metric that have the given label value. An empty value matches all.
 func (n *exNode) metric(name, label string) int {
 	families, err := n.reg.Gather()
 	if err != nil {
@@ -99,13 +99,13 @@ func (n *exNode) metric(name, label string) int {
 	return int(sum)
 }
 
-// exShipped is one object that passed the network.
+// exShipped is one object that was sent over the network.
 type exShipped struct {
 	from, to ring.NodeID
 	ref      object.Ref
 }
 
-// exCluster is some nodes and the network between them.
+// exCluster is a set of nodes and the network between them.
 type exCluster struct {
 	*clustertest.Cluster
 	t     *testing.T
@@ -117,23 +117,23 @@ type exCluster struct {
 	view   *ring.View                          // the newest
 	flying map[ring.NodeID]map[ring.NodeID]int // from → to
 	seen   exSeen
-	// fault is asked for each request, under mu; it may lose the request, or
-	// the answer after the request was carried out.
+	// fault is called with mu held for each request. It may lose the request, or lose the reply
+	// after the request was handled.
 	fault func(from, to ring.NodeID, method string) (delay time.Duration, loseRequest, loseAnswer error)
-	// before runs before the other side handles a request, without mu, and
-	// forge changes its answer. Both are set before the start.
+	// before runs without mu before a request is handled, and forge modifies the reply. Both must
+	// be set before the cluster starts.
 	before func(from, to ring.NodeID, method string)
 	forge  func(answer any)
 }
 
-// exSeen is what passed the network.
+// exSeen records the network traffic.
 type exSeen struct {
 	shipped   []exShipped
 	bytes     int
 	calls     map[string]int // by method
 	refreshes int
-	// mostEach is the most requests under way from one node to one other,
-	// mostAll to how many others.
+	// mostEach is the peak number of requests in flight from one node to one peer. mostAll is the
+	// peak number of peers that one node was calling at once.
 	mostEach, mostAll int
 }
 
@@ -156,14 +156,14 @@ func newExCluster(t *testing.T, shape clustertest.Options, opts ExchangerOptions
 
 func settledEverywhere(ring.NodeID, int) bool { return true }
 
-// newest is the placement of which nodes are told that have an older one.
+// newest returns the view that nodes receive when they refresh.
 func (c *exCluster) newest() *ring.View {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	return c.view
 }
 
-// epoch bumps the epoch; nobody knows of it yet.
+// epoch bumps the epoch without installing the new view on any node.
 func (c *exCluster) epoch() *ring.View {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -175,7 +175,7 @@ func (c *exCluster) start() {
 	for _, n := range c.nodes {
 		n.start()
 	}
-	synctest.Wait() // until all run
+	synctest.Wait() // Let all nodes start.
 }
 
 func (c *exCluster) stop() {
@@ -184,7 +184,7 @@ func (c *exCluster) stop() {
 	}
 }
 
-// change is for what the network reads.
+// change runs a function under the lock that guards the network's state.
 func (c *exCluster) change(f func()) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -205,7 +205,7 @@ func (c *exCluster) owners(p uint32) []*exNode {
 
 func (c *exCluster) ref(key string) object.Ref { return refOf(key, c.parts) }
 
-// refOf returns the name of a key of bucket "b" in a ring with so many partitions.
+// refOf returns the name of a key of bucket "b" in a ring with the given number of partitions.
 func refOf(key string, parts int) object.Ref {
 	return object.Ref{Partition: uint32(ring.Partition("b", key, parts)), Bucket: "b", Key: key}
 }
@@ -225,7 +225,7 @@ func (c *exCluster) revive(n *exNode) {
 	}
 }
 
-// converged says whether all pairs of all nodes hold.
+// converged reports whether every pair of owners is proven equal.
 func (c *exCluster) converged() bool {
 	for _, n := range c.nodes {
 		r, err := n.x.HandleReport(c.t.Context())
@@ -241,7 +241,7 @@ func (c *exCluster) converged() bool {
 	return true
 }
 
-// await waits until all pairs hold, and answers how long it took.
+// await waits until all pairs are proven equal, and returns the time that it waited.
 func (c *exCluster) await(within time.Duration) time.Duration {
 	c.t.Helper()
 	start := time.Now()
@@ -249,7 +249,7 @@ func (c *exCluster) await(within time.Duration) time.Duration {
 	return time.Since(start)
 }
 
-// converge is await, and holds the nodes to it: all owners have the same.
+// converge is like await, but also checks that all owners hold the same data.
 func (c *exCluster) converge(within time.Duration) time.Duration {
 	c.t.Helper()
 	took := c.await(within)
@@ -257,7 +257,7 @@ func (c *exCluster) converge(within time.Duration) time.Duration {
 	return took
 }
 
-// equal fails unless the owners of every partition hold the same.
+// equal fails unless the owners of every partition hold the same data.
 func (c *exCluster) equal() {
 	c.t.Helper()
 	stores := map[ring.NodeID]map[object.Ref]object.Object{}
@@ -287,7 +287,7 @@ func (c *exCluster) shippedTo() map[ring.NodeID]map[object.Ref]int {
 	return to
 }
 
-// log is what has passed the network since it was cleared.
+// log returns the traffic since the log was last cleared.
 func (c *exCluster) log() exSeen {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -308,7 +308,7 @@ func inExCluster(t *testing.T, nodes, parts, copies int, opts ExchangerOptions, 
 	})
 }
 
-// put writes a sibling on top of an object.
+// exPut writes a sibling that supersedes an object.
 func exPut(t *testing.T, o object.Object, actor, seq uint64, bytes int) object.Object {
 	t.Helper()
 	s := object.Sibling{Dot: version.Dot{Actor: version.Actor(actor), Seq: seq}, Value: make([]byte, bytes)}

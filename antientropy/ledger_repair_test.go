@@ -11,12 +11,12 @@ import (
 )
 
 func TestRepairSelectsRequestedPairs(t *testing.T) {
-	inExCluster(t, 3, 8, 3, ExchangerOptions{}, func(t *testing.T, c *exCluster) { // not enabled
+	inExCluster(t, 3, 8, 3, ExchangerOptions{}, func(t *testing.T, c *exCluster) { // Background exchanges are disabled.
 		size := c.differing(50, 100)
 		c.start()
 		time.Sleep(time.Hour)
 		if c.log().calls["compare"] != 0 {
-			t.Fatalf("%v though nobody asked for it", c.log().calls)
+			t.Fatalf("%v although no repair was requested", c.log().calls)
 		}
 		n := c.nodes[0]
 		if s := n.x.RepairStatus(); s.ID != 0 || s.Running {
@@ -27,7 +27,7 @@ func TestRepairSelectsRequestedPairs(t *testing.T) {
 			t.Errorf("partition 8 of 8: %v", err)
 		}
 
-		// One partition: of its two pairs node 0 begins both or none.
+		// Repair one partition. Node 0 initiates either both of its pairs or neither.
 		partition := c.ref("key-00000").Partition &^ 1
 		s, err := n.x.Repair(RepairRequest{Partition: &partition})
 		if err != nil || s.ID != 1 || !s.Running || s.PairsTotal != 2 || !s.Started.Equal(time.Now()) {
@@ -47,7 +47,7 @@ func TestRepairSelectsRequestedPairs(t *testing.T) {
 			t.Errorf("status %+v, %d shipped", s, len(c.log().shipped))
 		}
 
-		// One node.
+		// Repair one node.
 		c.clearLog()
 		s, err = n.x.Repair(RepairRequest{Node: c.nodes[1].id, Bucket: "b"})
 		if err != nil || s.PairsTotal != 4 {
@@ -60,7 +60,7 @@ func TestRepairSelectsRequestedPairs(t *testing.T) {
 			}
 		}
 
-		// All, asked of each member.
+		// Request a full repair from each member.
 		for _, n := range c.nodes {
 			if _, err := n.x.Repair(RepairRequest{}); err != nil {
 				t.Fatal(err)
@@ -77,12 +77,12 @@ func TestRepairSelectsRequestedPairs(t *testing.T) {
 			}
 		}
 		if total == 0 || total > 2*uint64(size) {
-			t.Errorf("%d bytes shipped, of %d twice at most", total, size)
+			t.Errorf("%d bytes sent, want at most twice %d", total, size)
 		}
 	})
 }
 
-// A repair ends also where a peer is down, fails or refuses, and names it.
+// A repair finishes even if a peer is down, fails or rejects it, and reports that peer.
 func TestRepairSkipsUnreachablePeers(t *testing.T) {
 	inExCluster(t, 4, 8, 4, ExchangerOptions{}, func(t *testing.T, c *exCluster) {
 		c.differing(50, 100)

@@ -42,7 +42,7 @@ func newLedger(t testing.TB, nodes, parts int) (*ledger, *ring.View) {
 	return l, v
 }
 
-// proveAll has every pair of the ledger proven equal.
+// proveAll marks every pair in the ledger as proven equal.
 func proveAll(l *ledger, now time.Duration) {
 	for _, peer := range l.peers {
 		due, generation := l.takeDue(now, peer.id, nil)
@@ -57,8 +57,7 @@ func proveAll(l *ledger, now time.Duration) {
 	}
 }
 
-// Each pair of owners is begun by one of its two, and every node begins about
-// as many as the others.
+// Each pair of owners has exactly one initiator, and all nodes initiate about equally many pairs.
 func TestEachPairHasOneInitiator(t *testing.T) {
 	begun := map[ring.NodeID]int{}
 	_, v := newLedger(t, 5, 1024)
@@ -67,7 +66,7 @@ func TestEachPairHasOneInitiator(t *testing.T) {
 		for i, a := range owners {
 			for _, b := range owners[i+1:] {
 				if isInitiator(p, a, b) == isInitiator(p, b, a) {
-					t.Fatalf("partition %d: %s and %s agree on who begins: %v", p, a, b, isInitiator(p, a, b))
+					t.Fatalf("partition %d: %s and %s have the same initiator flag: %v", p, a, b, isInitiator(p, a, b))
 				}
 				if isInitiator(p, a, b) {
 					begun[a]++
@@ -84,7 +83,7 @@ func TestEachPairHasOneInitiator(t *testing.T) {
 	}
 }
 
-// Regular comparisons come once in an interval, and spread over it.
+// Periodic comparisons run once per interval, and are spread across it.
 func TestComparisonsSpreadOverTheInterval(t *testing.T) {
 	for _, interval := range []time.Duration{10 * time.Millisecond, 10 * time.Second, 24 * time.Hour} {
 		for _, now := range []time.Duration{0, 1, interval - 1, interval, 1000*interval + 12345} {
@@ -112,10 +111,10 @@ func TestReplyFromEarlierGenerationProvesNothing(t *testing.T) {
 	l, _ := newLedger(t, 3, 8)
 	peer := nodeID(1)
 	due, generation := l.takeDue(0, peer, nil)
-	l.observePeer(1, peer, true, 2) // restarted while the question was under way
+	l.observePeer(1, peer, true, 2) // The peer restarted during the comparison.
 	l.recordResult(2, exchangeResult{peer: peer, partition: due[0], generation: generation, outcome: outcomeEqual})
 	if n := pairsOf(l, holding); n != 0 {
-		t.Fatalf("%d pairs hold by an answer from before the restart", n)
+		t.Fatalf("%d pairs count as equal because of a reply from before the restart", n)
 	}
 	again, generation := l.takeDue(3, peer, nil)
 	if !slices.Equal(again, due) {
@@ -152,7 +151,6 @@ func TestProofOutlastsAPostponedComparison(t *testing.T) {
 	}
 }
 
-// What voids a proof, and what does not.
 func TestProofInvalidation(t *testing.T) {
 	peer := nodeID(1)
 	for name, tc := range map[string]struct {
@@ -177,7 +175,7 @@ func TestProofInvalidation(t *testing.T) {
 			}
 		}, false},
 		"same view, new epoch": {func(l *ledger, v *ring.View) { l.update(ringtest.NewViewAtEpoch(v.Ring(), 9, settledEverywhere), 5) }, true},
-		"no owner any more, then one again": {func(l *ledger, v *ring.View) {
+		"ownership lost and regained": {func(l *ledger, v *ring.View) {
 			l.update(ringtest.NewView(v.Ring(), func(id ring.NodeID, _ int) bool { return id != peer }), 5)
 			l.update(v, 6)
 			l.observePeer(6, peer, true, 1)
@@ -186,15 +184,15 @@ func TestProofInvalidation(t *testing.T) {
 		l, v := newLedger(t, 3, 8)
 		proveAll(l, 1)
 		if n := pairsOf(l, holding); n != 16 {
-			t.Fatalf("%d of 16 pairs hold to begin with", n)
+			t.Fatalf("initially %d of 16 pairs count as equal", n)
 		}
 		tc.event(l, v)
 		n := pairsOf(l, func(p Pair) bool { return p.Peer == peer && p.StillEqual })
 		if n != map[bool]int{true: 8}[tc.holds] {
-			t.Errorf("%s: %d of 8 pairs hold", name, n)
+			t.Errorf("%s: %d of 8 pairs count as equal", name, n)
 		}
 		if n := pairsOf(l, func(p Pair) bool { return p.Peer != peer && p.StillEqual }); n != 8 && name != "other peer" {
-			t.Errorf("%s: %d of 8 pairs with another peer hold", name, n)
+			t.Errorf("%s: %d of 8 pairs with another peer count as equal", name, n)
 		}
 		if _, open := l.oldest(7); tc.holds && open != 0 && name != "other peer" || !tc.holds && open != 8 {
 			t.Errorf("%s: %d open pairs", name, open)
@@ -202,9 +200,8 @@ func TestProofInvalidation(t *testing.T) {
 	}
 }
 
-// Without traffic and with all peers alive a pair is due once in an interval;
-// one that proves nothing is retried, ever less often; only to see what a first
-// repair achieved there is no pause.
+// In an idle, healthy cluster, a pair is due once per interval. An inconclusive comparison is
+// retried with backoff, but the comparison after a first repair is immediate.
 func TestRetriesBackOff(t *testing.T) {
 	l, _ := newLedger(t, 3, 8)
 	peer := nodeID(1)
@@ -234,8 +231,7 @@ func TestRetriesBackOff(t *testing.T) {
 	}
 }
 
-// While peers wait, those served last come last; and never more than MaxPeers
-// have a pass.
+// Waiting peers are served least recently served first, and at most MaxPeers at a time.
 func TestPeersAreScheduledInRotation(t *testing.T) {
 	l, _ := newLedger(t, 6, 64)
 	served := map[ring.NodeID]int{}
@@ -262,7 +258,6 @@ func TestPeersAreScheduledInRotation(t *testing.T) {
 	}
 }
 
-// A repair does not wait for pairs that are there no more.
 func TestPeerWithDroppedHintsIsRepairedFirst(t *testing.T) {
 	l, _ := newLedger(t, 5, 64)
 	proveAll(l, 0)
@@ -307,7 +302,6 @@ func TestRepairEndsAfterItsPairsAreRemoved(t *testing.T) {
 	}
 }
 
-// Of several owners that would exchange a partition with this node one does.
 func TestPartitionIsExchangedWithOneOwnerAtATime(t *testing.T) {
 	l, _ := newLedger(t, 3, 8)
 	a, b := nodeID(1), nodeID(2)
@@ -334,7 +328,7 @@ func TestPartitionIsExchangedWithOneOwnerAtATime(t *testing.T) {
 	check("no such partition", l.reserve(0, 1<<31, a, 10), false)
 }
 
-// A look at an idle cluster of the usual size: what it costs every tick.
+// BenchmarkIdleLook measures the cost per tick in an idle cluster of typical size.
 func BenchmarkIdleLook(b *testing.B) {
 	for _, nodes := range []int{5, 50} {
 		b.Run(fmt.Sprint(nodes), func(b *testing.B) {
@@ -365,7 +359,7 @@ func TestReplicaIsVerifiedByAllOtherOwners(t *testing.T) {
 		t.Error("verified by one owner of two")
 	}
 	l.recordComparison(0, nodeID(2), 5, true)
-	l.observePeer(0, nodeID(2), false, 1) // what befalls others later does not matter
+	l.observePeer(0, nodeID(2), false, 1) // Later changes of other peers do not matter.
 	if !l.verified(v.Placement(5)) || l.verified(v.Placement(6)) {
 		t.Errorf("verified: partition 5 %v, partition 6 %v", l.verified(v.Placement(5)), l.verified(v.Placement(6)))
 	}

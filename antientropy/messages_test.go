@@ -126,7 +126,7 @@ func fullCompare() CompareRequest {
 	return q
 }
 
-// fullComparison is a comparison with other digests for every seed.
+// fullComparison returns a comparison whose digests depend on the seed.
 func fullComparison(seed uint32) Comparison {
 	c := Comparison{Result: CompareDiffers}
 	for i := range c.Inner {
@@ -139,8 +139,8 @@ func fullListed() Comparison {
 	return Comparison{Result: CompareListed, Leaves: append(fullKeysPage().Leaves[:1:1], LeafKeys{Leaf: 9})}
 }
 
-// fullComparisons have digests and leaves as the verdicts want them, so that no
-// one comparison has every field.
+// fullComparisons covers every field. It takes several comparisons, because a comparison's result
+// determines whether it has digests or leaves.
 func fullComparisons() []Comparison {
 	return []Comparison{
 		{Result: CompareEqual}, fullComparison(1), {Result: CompareRejected}, fullListed(),
@@ -148,7 +148,7 @@ func fullComparisons() []Comparison {
 	}
 }
 
-// messages are one of each kind, every field set.
+// messages returns one message of each kind, with every field set.
 func messages() []rpctest.Message {
 	return []rpctest.Message{
 		rpctest.Of("confirm", fullClaims, ConfirmMethod.Request),
@@ -177,8 +177,7 @@ func FuzzMessages(f *testing.F) {
 
 func BenchmarkMessages(b *testing.B) { rpctest.Bench(b, messages()) }
 
-// Digests come for the partitions that differ alone, if they were asked for,
-// and leaves for those that are listed.
+// Only differing partitions have digests, and only on request. Only listed partitions have leaves.
 func TestMixedComparisons(t *testing.T) {
 	rpctest.Check(t, rpctest.Partial(
 		rpctest.Of("compare-reply-mixed", fullComparisons(), compareMethod.Reply),
@@ -195,7 +194,6 @@ func rootsAlone() CompareRequest {
 	return q
 }
 
-// An answer that is not about what was asked is not taken.
 func TestRepliesOfWrongLengthAreRejected(t *testing.T) {
 	rpctest.CheckReplyIsRejected(t, compareMethod, fullCompare(), []Comparison{fullComparison(1)}, "1 comparisons, want 2")
 	rpctest.CheckReplyIsRejected(t, fetchMethod, fullFetch(), FetchPage{Done: 3}, "0 objects for 3 keys, but 2 keys were requested")
@@ -205,7 +203,7 @@ func TestRepliesOfWrongLengthAreRejected(t *testing.T) {
 	}
 }
 
-// A round over partitions that are equal costs little.
+// Comparing equal partitions takes few bytes.
 func TestCompareIsSmall(t *testing.T) {
 	var q CompareRequest
 	var a []Comparison
@@ -223,8 +221,8 @@ func TestCompareIsSmall(t *testing.T) {
 	}
 }
 
-// The largest messages that a node may ask for, with the longest names and
-// long vectors, pass the bounds of the decoders and of a frame.
+// The largest valid messages, with the longest names and long vectors, fit the limits of the
+// decoders and of a frame.
 func TestLargestPagesFitMessageLimits(t *testing.T) {
 	ref := object.Ref{Partition: 65535, Bucket: strings.Repeat("b", 255), Key: strings.Repeat("k", rpc.MaxName)}
 	var v version.Vector
@@ -246,8 +244,7 @@ func TestLargestPagesFitMessageLimits(t *testing.T) {
 	}
 }
 
-// A push that no frame can hold is refused before it is sent, and the error
-// says how large it may be.
+// A push that exceeds the frame size is rejected before it is sent, and the error states the limit.
 func TestPushTooLarge(t *testing.T) {
 	caller, to, _ := rpctest.Pair(t, pushMethod.Handle(func(_ context.Context, q PushRequest) (uint32, error) {
 		return uint32(len(q.Entries)), nil
@@ -266,7 +263,7 @@ func TestPushTooLarge(t *testing.T) {
 	}
 }
 
-// A report never grows beyond what its reader takes.
+// A report never exceeds the limits of its decoder.
 func TestLongReportIsTruncated(t *testing.T) {
 	a := Report{Pairs: []Pair{{Peer: nodeA, Age: -time.Second}}}
 	for range maxBlockers + 10 {

@@ -6,7 +6,7 @@ import (
 	"starling/internal/throttle"
 )
 
-// A page is what may be shipped in a second, within bounds.
+// A page holds one second of data at the current rate, within fixed bounds.
 func TestPagesShrinkWithTheRate(t *testing.T) {
 	for _, c := range []struct {
 		limit    int64

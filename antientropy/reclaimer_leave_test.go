@@ -16,16 +16,16 @@ import (
 	"starling/store"
 )
 
-// leaverView is a placement in which the first node leaves. settled says who
-// is, of the others and the first node.
+// leaverView returns a view in which the first node is leaving. settled selects the nodes that are
+// in sync.
 func (w *parted) leaverView(epoch uint64, settled func(targets []ring.NodeID, id ring.NodeID) bool) *ring.View {
 	w.t.Helper()
 	r := clustertest.NewRing(w.t, w.Ring.Config(), len(w.IDs), w.old.id)
 	return ringtest.NewViewAtEpoch(r, epoch, func(id ring.NodeID, p int) bool { return settled(r.Targets(p), id) })
 }
 
-// inLeaving is inParted where the first node leaves, its votes gone, and others
-// own everything.
+// inLeaving is like inParted, but the first node is leaving and has released its votes, so the
+// other nodes own everything.
 func inLeaving(t *testing.T, change func(*ReclaimerOptions), test func(t *testing.T, w *parted)) {
 	t.Helper()
 	inParted(t, change, func(t *testing.T, w *parted) {
@@ -35,7 +35,7 @@ func inLeaving(t *testing.T, change func(*ReclaimerOptions), test func(t *testin
 	})
 }
 
-// wantGiven checks that no owner lacks anything of what counts as handed over.
+// wantGiven checks that the owners have all data that counts as handed over.
 func (w *parted) wantGiven() (given int) {
 	w.t.Helper()
 	for p := range uint32(partitions) {
@@ -54,8 +54,8 @@ func (w *parted) wantGiven() (given int) {
 	return given
 }
 
-// A node that leaves hands over all that it has, drops nothing, and does not do
-// so again, over a network that fails and while epochs go up.
+// A leaving node hands over all its data once and drops nothing, despite network failures and epoch
+// bumps.
 func TestLeavingNodeHandsOverWithoutDropping(t *testing.T) {
 	for seed := range uint64(4) {
 		t.Run(fmt.Sprint("seed ", seed), func(t *testing.T) {
@@ -100,24 +100,24 @@ func TestLeavingNodeHandsOverWithoutDropping(t *testing.T) {
 				w.everybody(w.leaverView(99, slices.Contains[[]ring.NodeID]))
 				w.run(10 * time.Second)
 				if len(w.seen.calls) > 0 || w.p.Remaining() != 0 {
-					t.Errorf("it began again: %v", w.seen.calls)
+					t.Errorf("the handover was repeated: %v", w.seen.calls)
 				}
 			})
 		})
 	}
 }
 
-// Nothing counts as handed over while this node has a vote, while others are
-// still to be filled or to go, or while one owner does not answer.
+// Nothing counts as handed over while this node has a vote, other nodes are pending or outgoing, or
+// an owner is unreachable.
 func TestLeavingNodeWaitsForOwners(t *testing.T) {
 	for name, settled := range map[string]func(w *parted, targets []ring.NodeID, id ring.NodeID) bool{
-		"for its vote to go": func(w *parted, targets []ring.NodeID, id ring.NodeID) bool {
+		"for its vote to be released": func(w *parted, targets []ring.NodeID, id ring.NodeID) bool {
 			return slices.Contains(targets, id) || id == w.old.id
 		},
-		"for owners to be filled": func(_ *parted, targets []ring.NodeID, id ring.NodeID) bool {
+		"for pending nodes": func(_ *parted, targets []ring.NodeID, id ring.NodeID) bool {
 			return slices.Contains(targets[:2], id)
 		},
-		"for others to go": func(w *parted, _ []ring.NodeID, id ring.NodeID) bool { return id != w.old.id },
+		"for outgoing nodes": func(w *parted, _ []ring.NodeID, id ring.NodeID) bool { return id != w.old.id },
 		"for an owner": func(w *parted, targets []ring.NodeID, id ring.NodeID) bool {
 			w.Disconnect(targets[2])
 			return slices.Contains(targets, id)
@@ -142,7 +142,7 @@ func TestLeavingNodeWaitsForOwners(t *testing.T) {
 	}
 }
 
-// What a node handed over is not known after its restart: it does so again.
+// Handover progress is not persisted, so a restarted node repeats the handover.
 func TestHandoverRepeatsAfterRestart(t *testing.T) {
 	inLeaving(t, nil, func(t *testing.T, w *parted) {
 		w.scatter(rand.New(rand.NewPCG(1, 8)), 100)
@@ -164,8 +164,7 @@ func TestHandoverRepeatsAfterRestart(t *testing.T) {
 	})
 }
 
-// Before a vote is given up an empty copy is not compared with anybody's, and
-// one that cannot be read keeps the vote.
+// An empty replica releases its vote without a comparison. An unreadable replica keeps its vote.
 func TestHandoverOfEmptyReplica(t *testing.T) {
 	inLeaving(t, nil, func(t *testing.T, w *parted) {
 		p := uint32(3)

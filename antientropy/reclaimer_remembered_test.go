@@ -11,7 +11,7 @@ import (
 	"starling/store/version"
 )
 
-// countedStore counts what is read of a copy.
+// countedStore counts the reads of a replica.
 type countedStore struct {
 	*storetest.Store
 	leafReads int
@@ -22,7 +22,7 @@ func (s *countedStore) Leaves(p uint32) ([]merkle.Node, error) {
 	return s.Store.Leaves(p)
 }
 
-// fewLeaves puts keys until some leaves have several, and lists those.
+// fewLeaves puts keys until some leaves have several, and returns those leaves.
 func fewLeaves(t *testing.T, s *storetest.Store) map[uint16]int {
 	t.Helper()
 	keys := map[uint16]int{}
@@ -37,7 +37,7 @@ func fewLeaves(t *testing.T, s *storetest.Store) map[uint16]int {
 	return keys
 }
 
-// digestsOf reads a leaf from behind a key, at most so many.
+// digestsOf reads a limited number of a leaf's digests, starting after a key.
 func digestsOf(t *testing.T, s indexReader, leaf uint16, after object.Ref, most int) (refs []object.Ref) {
 	t.Helper()
 	for k, err := range s.KeyDigests(1, leaf, after) {
@@ -51,8 +51,8 @@ func digestsOf(t *testing.T, s indexReader, leaf uint16, after object.Ref, most 
 	return refs
 }
 
-// What was read whole once is not read again, from the beginning or from behind
-// a key; what was not is read from the store.
+// A leaf that was read completely is served from the cache, from any start key. Other leaves are
+// read from the store.
 func TestCachingReaderKeepsFirstRead(t *testing.T) {
 	s := &countedStore{Store: storetest.Open(t)}
 	keys := fewLeaves(t, s.Store)
@@ -69,12 +69,12 @@ func TestCachingReaderKeepsFirstRead(t *testing.T) {
 		reads = 0
 		all := digestsOf(t, r, leaf, object.Ref{}, n+1)
 		if len(all) != n || reads != n {
-			t.Fatalf("leaf %d: %d of %d keys, %d read: a page that was broken off is not a whole leaf", leaf, len(all), n, reads)
+			t.Fatalf("leaf %d: %d of %d keys, %d read: a partial read must not be cached as a whole leaf", leaf, len(all), n, reads)
 		}
 		reads = 0
 		again, rest := digestsOf(t, r, leaf, object.Ref{}, n+1), digestsOf(t, r, leaf, all[0], n+1)
 		if len(again) != n || len(rest) != n-1 || rest[0] != all[1] || reads != 0 {
-			t.Fatalf("leaf %d: %d of %d keys again, %d of %d behind the first, %d read", leaf, len(again), n, len(rest), n-1, reads)
+			t.Fatalf("leaf %d: %d of %d keys again, %d of %d after the first, %d read", leaf, len(again), n, len(rest), n-1, reads)
 		}
 	}
 	for range 3 {
@@ -82,14 +82,14 @@ func TestCachingReaderKeepsFirstRead(t *testing.T) {
 		if err != nil || leaves[0].Keys != uint64(keys[0]) {
 			t.Fatalf("leaf 0 has %d keys, %v; want %d", leaves[0].Keys, err, keys[0])
 		}
-		leaves[0].Keys++ // the caller keeps them
+		leaves[0].Keys++ // The caller owns the result.
 	}
 	if s.leafReads != 1 {
 		t.Errorf("the leaves were read %d times", s.leafReads)
 	}
 }
 
-// A copy with more keys than are remembered is read from the store again.
+// A replica with more keys than the cache holds is read from the store again.
 func TestCachingReaderIsBounded(t *testing.T) {
 	s := storetest.Open(t)
 	keys := fewLeaves(t, s)
@@ -107,6 +107,6 @@ func TestCachingReaderIsBounded(t *testing.T) {
 		held += len(list)
 	}
 	if held > 2 {
-		t.Errorf("%d keys are remembered, at most 2 are wanted", held)
+		t.Errorf("%d keys are cached, want at most 2", held)
 	}
 }

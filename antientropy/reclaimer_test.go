@@ -20,8 +20,8 @@ import (
 	"starling/store/storetest"
 )
 
-// Copies go when every owner has what is in them, over a network that fails and
-// while placements change; what is to be kept stays.
+// Old replicas are dropped once every owner has their data, despite network failures and placement
+// changes. Current replicas are kept.
 func TestOldReplicasAreDroppedOnceOwnersHaveTheData(t *testing.T) {
 	for seed := range uint64(6) {
 		t.Run(fmt.Sprint("seed ", seed), func(t *testing.T) {
@@ -39,7 +39,7 @@ func TestOldReplicasAreDroppedOnceOwnersHaveTheData(t *testing.T) {
 					t.Errorf("%d copies remain, want %d", n, len(w.away))
 				}
 				w.Net.SetDelay(time.Millisecond)
-				// Not the reclaimer's alone: what happens in a request is by chance.
+				// Inject random events during the reclaimer's requests.
 				w.before = func(to ring.NodeID, _ string) {
 					w.mu.Lock()
 					defer w.mu.Unlock()
@@ -78,8 +78,7 @@ func TestOldReplicasAreDroppedOnceOwnersHaveTheData(t *testing.T) {
 	}
 }
 
-// Digests of all leaves that are equal by chance do not hide what an owner
-// lacks.
+// A digest collision must not hide keys that an owner lacks.
 func TestDigestCollisionDoesNotHideMissingKeys(t *testing.T) {
 	inParted(t, nil, func(t *testing.T, w *parted) {
 		w.scatter(rand.New(rand.NewPCG(1, 1)), 100)
@@ -121,7 +120,7 @@ func TestUnreachableOwnerPreventsDrop(t *testing.T) {
 				if n := w.kept(waitUnreachable); n != len(stays) {
 					t.Errorf("%d copies wait for an owner, want %d", n, len(stays))
 				}
-				// It hangs for one call a look, not for one a copy.
+				// A hung owner costs one call per round, not one per replica.
 				if looks := 10; w.seen.calls["keys"] > 100+looks*len(stays) {
 					t.Errorf("%d calls", w.seen.calls["keys"])
 				}
@@ -135,7 +134,7 @@ func TestUnreachableOwnerPreventsDrop(t *testing.T) {
 	}
 }
 
-// A copy stays while the partition has pending or outgoing nodes, or no owner.
+// An old replica is kept while the partition has pending or outgoing nodes, or no owner.
 func TestNoDropDuringTransfer(t *testing.T) {
 	for name, settled := range map[string]func(targets []ring.NodeID, id ring.NodeID) bool{
 		"pending":  func(targets []ring.NodeID, id ring.NodeID) bool { return slices.Contains(targets[:2], id) },
@@ -152,7 +151,7 @@ func TestNoDropDuringTransfer(t *testing.T) {
 					t.Errorf("%v left of %v, %v", left, w.away, w.seen.calls)
 				}
 				if n := w.kept(waitMoving); n != len(w.away) {
-					t.Errorf("%d copies wait for the partition to come to rest, want %d", n, len(w.away))
+					t.Errorf("%d replicas wait for the transfer to finish, want %d", n, len(w.away))
 				}
 			})
 		})
@@ -178,12 +177,12 @@ func TestDropsAreBatchedWhileOtherPartitionsMove(t *testing.T) {
 	})
 }
 
-// The placement changes after the last owner was compared: nothing is dropped,
-// whether or not it is the old one again when it comes to that.
+// If the placement changes after the last owner was compared, nothing is dropped, even if the
+// placement has changed back by then.
 func TestPlacementChangePreventsDrop(t *testing.T) {
 	for name, change := range map[string]func(w *parted){
 		"another": func(w *parted) { w.old.view.set(w.restingView(1)) },
-		"another and back": func(w *parted) {
+		"changed and changed back": func(w *parted) {
 			w.old.view.set(w.restingView(1))
 			w.old.view.set(w.restingView(0))
 		},
@@ -217,7 +216,7 @@ func TestPlacementChangePreventsDrop(t *testing.T) {
 func TestDropUnderStalePlacementIsRejected(t *testing.T) {
 	inParted(t, nil, func(t *testing.T, w *parted) {
 		w.scatter(rand.New(rand.NewPCG(1, 5)), 200)
-		w.old.beforeDrop(func(uint32) error { return replica.ErrStaleRing }) // the placement changed after the last look at it
+		w.old.beforeDrop(func(uint32) error { return replica.ErrStaleRing }) // The placement changed after the last check.
 		w.run(5 * time.Second)
 		if left := w.left(); len(left) != len(w.away) || w.kept(waitPlacement) != len(w.away) {
 			t.Errorf("%v left of %v, %d wait for the placement", left, w.away, w.kept(waitPlacement))
@@ -225,8 +224,8 @@ func TestDropUnderStalePlacementIsRejected(t *testing.T) {
 	})
 }
 
-// A purge that comes in the middle: rows at former owners go before those of the
-// owners do, and what has gone is not given back.
+// A purge runs during the handover. It deletes the rows of former owners before the rows of current
+// owners, so purged keys are not pushed back.
 func TestOldReplicaDoesNotResurrectPurgedKeys(t *testing.T) {
 	for _, when := range []string{"before the keys are listed", "after"} {
 		t.Run(when, func(t *testing.T) {
@@ -268,7 +267,7 @@ func TestOldReplicaDoesNotResurrectPurgedKeys(t *testing.T) {
 	}
 }
 
-// Drops keep a pause, and a longer one at a busy node.
+// The reclaimer pauses between drops, and pauses longer on a busy node.
 func TestDropsAreRateLimited(t *testing.T) {
 	for pressure, within := range map[float64][2]time.Duration{
 		0: {20 * time.Millisecond, 40 * time.Millisecond},
@@ -293,7 +292,7 @@ func TestDropsAreRateLimited(t *testing.T) {
 	}
 }
 
-// An owner that says that everything is news to it, for ever, keeps the copy.
+// An old replica is kept as long as an owner keeps reporting the pushed objects as new.
 func TestOwnerThatLosesPushesPreventsDrop(t *testing.T) {
 	inParted(t, nil, func(t *testing.T, w *parted) {
 		w.scatter(rand.New(rand.NewPCG(1, 7)), 100)
@@ -304,7 +303,7 @@ func TestOwnerThatLosesPushesPreventsDrop(t *testing.T) {
 				}
 			}
 		}
-		// The owners acknowledge what is pushed, and keep nothing.
+		// The owners acknowledge pushes without storing them.
 		w.Net.Intercept(func(ctx context.Context, call rpctest.Call, next rpctest.Deliver) error {
 			if q, ok := call.Request.(*PushRequest); ok {
 				*call.Reply.(*uint32) = uint32(len(q.Entries))
@@ -333,7 +332,7 @@ func TestReclaimerOptions(t *testing.T) {
 	})
 }
 
-// Several copies are compared at once, and dropped one after the other.
+// Old replicas are compared concurrently and dropped sequentially.
 func TestOldReplicasAreComparedConcurrently(t *testing.T) {
 	inParted(t, func(o *ReclaimerOptions) { o.Streams = 3 }, func(t *testing.T, w *parted) {
 		w.scatter(rand.New(rand.NewPCG(1, 9)), 300)

@@ -17,12 +17,12 @@ import (
 	"starling/store/version"
 )
 
-// parted is a world in which the first node kept partitions once that five nodes
-// keep now, everybody settled where the ring wants it.
+// parted is a world of five nodes in which the first node still has partitions from an earlier
+// ring. All current owners are in sync.
 type parted struct {
 	*world
 	old  *member
-	away []int // the partitions that it is not to keep any more
+	away []int // the partitions that the first node no longer owns
 	reg  *prometheus.Registry
 	p    *Reclaimer
 }
@@ -43,7 +43,7 @@ func inParted(t *testing.T, change func(*ReclaimerOptions), test func(t *testing
 			}
 		}
 		if len(w.away) < 3 {
-			t.Fatal("the node keeps nearly everything: the test is empty")
+			t.Fatal("vacuous test: the node keeps nearly every partition")
 		}
 		o := ReclaimerOptions{Replica: w.old.view.Replica, Streams: 1, Peers: w.Net.Caller(w.old.id), PageBytes: MinPageBytes, Metrics: w.reg}
 		if change != nil {
@@ -63,7 +63,7 @@ func (w *parted) everybody(v *ring.View) {
 	}
 }
 
-// ownersNow are the nodes that own a partition in the view of the first node.
+// ownersNow returns the nodes that own a partition in the view of the first node.
 func (w *parted) ownersNow(p uint32) []*member { return w.ownersIn(w.old.view.View(), p) }
 
 func (w *parted) ownersIn(v *ring.View, p uint32) (owners []*member) {
@@ -101,7 +101,7 @@ func (w *parted) scatter(rng *rand.Rand, keys int) {
 	}
 }
 
-// nothingIsLost fails the test if a copy is dropped that has what an owner lacks.
+// nothingIsLost fails the test if a dropped replica has data that an owner lacks.
 func (w *parted) nothingIsLost() {
 	w.old.beforeDrop(func(p uint32) error {
 		for _, e := range w.old.Entries(p) {

@@ -12,8 +12,8 @@ import (
 	"starling/store/version"
 )
 
-// Where few leaves differ the answer to a sketch lists all their keys; where
-// many do, or the keys take too much room, it has digests.
+// If few leaves differ, the reply to a sketch lists their keys. If many differ or the keys are too
+// large, it contains digests.
 func TestCompareListsSmallDifferences(t *testing.T) {
 	for _, keyBytes := range []int{10, 1000} {
 		s, n, _, claim := answering(t)
@@ -51,15 +51,15 @@ func TestCompareListsSmallDifferences(t *testing.T) {
 			}
 		}
 		if listed < 20 || keyBytes > 10 && bytes < MaxListedBytes {
-			t.Fatalf("listed %d times, in the end %d bytes: the test is empty", listed, bytes)
+			t.Fatalf("vacuous test: listed %d times, finally %d bytes", listed, bytes)
 		}
 	}
 }
 
-// The room for keys is that of all partitions of an answer together.
+// All partitions in a reply share one size limit for listed keys.
 func TestListedKeysShareOneSizeLimit(t *testing.T) {
 	s, n, _, claim := answering(t)
-	for _, letter := range []string{"a", "b", "c", "d"} { // together, two fifths of the room
+	for _, letter := range []string{"a", "b", "c", "d"} { // Together they take two fifths of the limit.
 		n.store.MustMerge(object.Ref{Bucket: "b", Key: strings.Repeat(letter, MaxListedBytes/10)}, exPut(t, object.Object{}, 1, 1, 10))
 	}
 	req := CompareRequest{From: n.c.owners(0)[1].id, Inner: true, Roots: make([]PartitionRoot, 4), Sketches: make([]merkle.Sketch, 4)}

@@ -17,7 +17,7 @@ import (
 	"starling/store/replica"
 )
 
-// heard is a meter that writes down what it hears.
+// heard is a comparison tracker that records its calls.
 type heard struct {
 	busy   bool
 	proofs []bool
@@ -33,7 +33,7 @@ func (h *heard) Admits(_ ring.NodeID, _ uint32, begins bool) bool {
 	return !h.busy
 }
 
-// answering is one node's server on a store in memory, and its meter.
+// answering returns a server on an in-memory store, and its tracker.
 func answering(t *testing.T) (*ReplicaServer, *exNode, *heard, ring.PartitionVersion) {
 	t.Helper()
 	c := newExCluster(t, clustertest.Options{Nodes: 4, Partitions: 8, Sync: true}, ExchangerOptions{})
@@ -46,7 +46,7 @@ func answering(t *testing.T) (*ReplicaServer, *exNode, *heard, ring.PartitionVer
 	return s, n, h, ring.PartitionVersion{Partition: 0, PlacementHash: n.View().Placement(0).Hash}
 }
 
-// refIn is the i-th key of a partition of 8.
+// refIn returns the ith key of one of 8 partitions.
 func refIn(partition uint32, i int) object.Ref {
 	for n := 0; ; n++ {
 		if key := fmt.Sprintf("key-%06d-%d", i, n); ring.Partition("b", key, 8) == int(partition) {
@@ -83,7 +83,7 @@ func TestCompareDetectsDifferences(t *testing.T) {
 		t.Error("wrong inner digests")
 	}
 	if !slices.Equal(h.proofs, []bool{true, false}) {
-		t.Errorf("the meter heard %v", h.proofs)
+		t.Errorf("the tracker recorded %v", h.proofs)
 	}
 	req.Inner = false
 	if answers, _ = s.HandleCompare(t.Context(), req); !reflect.DeepEqual(answers[1], Comparison{Result: CompareDiffers}) {
@@ -93,11 +93,11 @@ func TestCompareDetectsDifferences(t *testing.T) {
 	if answers, _ = s.HandleCompare(t.Context(), req); answers[0].Result != CompareBusy || answers[2].Result != CompareRejected {
 		t.Errorf("while busy: %v", answers)
 	}
-	// A node that is no owner is answered, but reserves and proves nothing.
+	// A non-owner gets a reply, but its request reserves nothing and proves nothing.
 	h.busy, h.begins, req.From, req.Inner = false, nil, nodeID(99), true
 	answers, _ = s.HandleCompare(t.Context(), req)
 	if answers[0].Result != CompareEqual || answers[1].Inner != tree.InnerDigests(5) || len(h.proofs) != 4 || slices.Contains(h.begins, true) {
-		t.Errorf("a node that is no owner: %v, the meter heard %v, begins %v", answers[:2], h.proofs, h.begins)
+		t.Errorf("a non-owner: %v, the tracker recorded %v, begins %v", answers[:2], h.proofs, h.begins)
 	}
 	req.Roots = make([]PartitionRoot, MaxRoots+1)
 	if _, err := s.HandleCompare(t.Context(), req); !errors.Is(err, ErrTooLarge) {
@@ -110,7 +110,7 @@ func TestCompareDetectsDifferences(t *testing.T) {
 	}
 }
 
-// Every step of an exchange needs the stamp that is in force.
+// Every step of an exchange needs the current placement hash.
 func TestExchangeRequiresCurrentPlacementHash(t *testing.T) {
 	s, n, _, claim := answering(t)
 	ref := refIn(0, 1)
@@ -141,8 +141,7 @@ func TestExchangeRequiresCurrentPlacementHash(t *testing.T) {
 	}
 }
 
-// Pages of keys hold all keys of the leaves that differ, in order, each once,
-// and never more than their bounds.
+// The pages list each key of the differing leaves once and in order, and stay within their limits.
 func TestKeyPagesAreBounded(t *testing.T) {
 	s, n, _, claim := answering(t)
 	keys := map[object.Ref]bool{}
@@ -203,7 +202,7 @@ func TestKeyPagesAreBounded(t *testing.T) {
 	}
 }
 
-// Long keys and vectors end a page before their number does.
+// With long keys and vectors, a page reaches its byte limit before its key limit.
 func TestPagesOfKeysAreBoundedInBytes(t *testing.T) {
 	s, n, _, claim := answering(t)
 	long := string(make([]byte, 1000))
@@ -259,8 +258,8 @@ func TestFetchIsBoundedAndInOrder(t *testing.T) {
 	}
 }
 
-// The answer to a push comes when all that was merged is durable, and counts
-// what was news; also when one object was refused.
+// A push returns once its merges are durable, and counts the objects that changed. This holds even
+// if one object was rejected.
 func TestPushWaitsForTheDisk(t *testing.T) {
 	s, n, _, claim := answering(t)
 	var waited int
@@ -272,7 +271,7 @@ func TestPushWaitsForTheDisk(t *testing.T) {
 	}
 	n.store.MustMerge(req.Entries[2].Ref, req.Entries[2].Object)
 	if news, err := s.HandlePush(t.Context(), req); err != nil || news != 3 || waited != 4 {
-		t.Fatalf("%d news of 3, %d of 4 waited for: %v", news, waited, err)
+		t.Fatalf("%d of 3 objects changed, %d of 4 writes awaited: %v", news, waited, err)
 	}
 	waited, syncErr = 0, errors.New("disk gone")
 	if _, err := s.HandlePush(t.Context(), req); !errors.Is(err, syncErr) {
@@ -291,12 +290,12 @@ func TestPushWaitsForTheDisk(t *testing.T) {
 	ended, end := context.WithCancel(t.Context())
 	end()
 	if _, err := s.HandlePush(ended, req); !errors.Is(err, context.Canceled) || waited != 3 {
-		t.Errorf("past its end: %v", err)
+		t.Errorf("after the context ended: %v", err)
 	}
 }
 
-// looked is a context in which something happens each time that it is looked at,
-// as is done just ahead of every write.
+// looked is a context that runs a hook whenever it is checked, which happens just before each
+// write.
 type looked struct {
 	context.Context
 	then func()
@@ -307,11 +306,11 @@ func (l looked) Err() error {
 	return l.Context.Err()
 }
 
-// What came under one stamp is merged under that one, not under what is in
-// force by then.
+// A push is merged under the placement hash of its request, even if the placement has changed
+// since.
 func TestPushMergesUnderRequestPlacementHash(t *testing.T) {
 	s, n, _, claim := answering(t)
-	n.x = &Exchanger{} // to kick
+	n.x = &Exchanger{} // The test needs an exchanger to kick.
 	req := PushRequest{PartitionVersion: claim, Entries: []object.Entry{{Ref: refIn(0, 1), Object: exPut(t, object.Object{}, 1, 1, 10)}}}
 	if _, err := s.HandlePush(looked{t.Context(), func() { n.setView(n.c.epoch()) }}, req); !errors.Is(err, replica.ErrStaleRing) || len(n.all()) != 0 {
 		t.Errorf("%v, %d objects merged", err, len(n.all()))
@@ -339,13 +338,12 @@ func TestPushIsBounded(t *testing.T) {
 	}
 }
 
-// What is of a bucket that was dropped is merged already: there is nothing left to do
-// about it.
+// Objects of a dropped bucket count as already merged.
 func TestPushOfADroppedBucket(t *testing.T) {
 	s, n, _, claim := answering(t)
 	n.SetBuckets(bucket.Registry{bucket.Record{Name: "b"}.Drop([16]byte{1})})
 	req := PushRequest{PartitionVersion: claim, Entries: []object.Entry{{Ref: refIn(0, 1), Object: exPut(t, object.Object{}, 1, 1, 10)}}}
 	if news, err := s.HandlePush(t.Context(), req); news != 0 || err != nil || len(n.all()) != 0 {
-		t.Errorf("%d news, %v, %d objects merged", news, err, len(n.all()))
+		t.Errorf("%d changed, %v, %d objects merged", news, err, len(n.all()))
 	}
 }

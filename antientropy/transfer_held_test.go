@@ -11,8 +11,8 @@ import (
 	"starling/store/version"
 )
 
-// What is held half-way stays where it is, and goes on by itself when the time
-// is over.
+// A transfer that is paused halfway makes no progress, and resumes by itself when the pause
+// expires.
 func TestPausedTransferResumes(t *testing.T) {
 	inWorld(t, 4, func(t *testing.T, w *world) {
 		_, sum := w.load(1000, 1000)
@@ -23,10 +23,10 @@ func TestPausedTransferResumes(t *testing.T) {
 		time.Sleep(time.Duration(float64(sum) / 100_000 / 2 * float64(time.Second)))
 		hold := time.Hour
 		limit.Change(0, time.Now().Add(hold))
-		time.Sleep(5 * time.Second) // what was under way
+		time.Sleep(5 * time.Second) // Let in-flight pages finish.
 		pending, calls := w.pending(), w.seen.calls["pull"]
 		if pending == 0 || calls == 0 {
-			t.Fatalf("%d partitions are pending after %d pages: the test is empty", pending, calls)
+			t.Fatalf("vacuous test: %d partitions are pending after %d pages", pending, calls)
 		}
 		time.Sleep(hold - 10*time.Second)
 		if w.pending() != pending || w.seen.calls["pull"] != calls {
@@ -35,7 +35,7 @@ func TestPausedTransferResumes(t *testing.T) {
 		w.await(time.Minute)
 		stop()
 		if pages := w.seen.calls["pull"]; pages > 2*calls+pending {
-			t.Errorf("%d pages in all, of which %d came before it was held: it began again", pages, calls)
+			t.Errorf("the transfer restarted: %d pages in total, %d of them before the pause", pages, calls)
 		}
 		for _, p := range parts {
 			if lacks := w.lacks(uint32(p)); len(lacks) > 0 {
@@ -61,7 +61,7 @@ func TestNoTransferStartsWhilePaused(t *testing.T) {
 	})
 }
 
-// An owner that is held gives next to nothing, whether it has clients or not.
+// A paused owner sends almost nothing, with or without client load.
 func TestPausedOwnerSendsOneObjectPerPage(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t, 4)

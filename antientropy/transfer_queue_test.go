@@ -64,16 +64,15 @@ func TestQueueBalancesSources(t *testing.T) {
 	q.removeSource(a)
 	for range 3 {
 		if g, _ := q.take(1); g.source != c || len(g.parts) != 1 { // however large it is
-			t.Errorf("%d parts from %v, of which b is busy and a was given up", len(g.parts), g.source)
+			t.Errorf("%d parts from %v, although b is busy and a has failed", len(g.parts), g.source)
 		}
 		q.busy[c]--
 	}
 	if q.removeSource(b); len(q.waiting[b]) != 0 {
-		t.Error("b was not given up")
+		t.Error("b was not marked as failed")
 	}
 }
 
-// Only the first partition of a request can go on from the middle.
 func TestOnlyFirstPartitionOfPullResumesFromCursor(t *testing.T) {
 	fresh, begun := &part{partitionProgress: &partitionProgress{}}, &part{partitionProgress: &partitionProgress{after: object.Ref{Key: "k"}}}
 	for want, parts := range map[int][]*part{
@@ -93,11 +92,11 @@ func TestTransferPause(t *testing.T) {
 		want     time.Duration
 	}{
 		{0, procs, 0}, {-1, procs, 0},
-		{0.5, procs, 7333 * time.Microsecond}, {0.5, 2 * procs, 15667 * time.Microsecond}, // 88 parts of 100, 94
+		{0.5, procs, 7333 * time.Microsecond}, {0.5, 2 * procs, 15667 * time.Microsecond}, // Pause for 88% and 94% of the time.
 		{1, procs, 40667 * time.Microsecond},
 	} {
 		if got := transferPause(time.Millisecond, c.pressure, c.streams); got.Round(time.Microsecond) != c.want {
-			t.Errorf("pressure %v, %d streams: rest of %v, want %v", c.pressure, c.streams, got, c.want)
+			t.Errorf("pressure %v, %d streams: pause of %v, want %v", c.pressure, c.streams, got, c.want)
 		}
 	}
 	if got := streamShare(1, 1); got != 1 {
@@ -141,6 +140,6 @@ func TestSizes(t *testing.T) {
 	}
 	w.stores[0].Fail(store.ErrCorrupt, allCalls...)
 	if got, err := w.server(w.IDs[0]).HandleSizes(t.Context(), SizesRequest{Partitions: []uint32{ref.Partition}}); err != nil || got.Bytes[0] != 0 {
-		t.Errorf("what cannot be read: %v, %v", got, err)
+		t.Errorf("an unreadable partition: %v, %v", got, err)
 	}
 }

@@ -19,12 +19,12 @@ type member struct {
 	view *view
 }
 
-// apply merges as any copy is merged.
+// apply merges an object like a replica write.
 func (r *member) apply(ref object.Ref, stamp uint64, o object.Object) (object.WriteResult, error) {
 	return r.view.Merge(ref, stamp, o)
 }
 
-// refuse has the next n merges into a partition fail as if its placement had changed.
+// refuse makes the next n merges into a partition fail as if its placement had changed.
 func (r *member) refuse(partition, n int) {
 	var refused atomic.Int64
 	r.Before(store.CallWrite, func(ref object.Ref) error {
@@ -44,7 +44,7 @@ func (r *member) beforeDrop(hook func(partition uint32) error) {
 func (r *member) RecordComparison(ring.NodeID, uint32, bool) {}
 func (r *member) Admits(ring.NodeID, uint32, bool) bool      { return true }
 
-// written is an object with one value.
+// written returns an object with one value.
 func written(t *testing.T, value int, d version.Dot) object.Object {
 	t.Helper()
 	return storetest.Written(t, object.Sibling{Dot: d, Value: make([]byte, value)})

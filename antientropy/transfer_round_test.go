@@ -10,8 +10,8 @@ import (
 	"starling/store/version"
 )
 
-// A round ends in time, whether snapshots or keys take long, and the next one
-// goes on; nothing is sent twice.
+// A round ends on time even if snapshots or key listings are slow. The next round resumes without
+// sending anything twice.
 func TestRoundsRespectTimeLimitAndResume(t *testing.T) {
 	for name, half := range map[string]bool{"by snapshot": false, "by key": true} {
 		keys := 3000
@@ -35,7 +35,7 @@ func TestRoundsRespectTimeLimitAndResume(t *testing.T) {
 					if more, err = f.round(t.Context()); err != nil {
 						t.Fatal(err)
 					}
-					// It ends with a page of objects for each stream.
+					// Each stream may finish its current page.
 					if took := time.Since(start); took > roundTime+2*time.Second {
 						t.Errorf("a round took %v", took)
 					}
@@ -71,8 +71,8 @@ func (w *world) crowd(p uint32, keys int) (refs []object.Ref) {
 	return refs
 }
 
-// A partition whose placement changes here while its page is merged is left out,
-// and the others of the page are not.
+// If a partition's local placement changes while its page is merged, only that partition is
+// skipped.
 func TestPlacementChangeSkipsOnlyAffectedPartition(t *testing.T) {
 	inWorld(t, 4, func(t *testing.T, w *world) {
 		w.load(200, 10)
@@ -93,7 +93,7 @@ func TestPlacementChangeSkipsOnlyAffectedPartition(t *testing.T) {
 	})
 }
 
-// An owner that hangs is asked once by each stream, and not for every group.
+// A hung owner is called once per stream, not once per group.
 func TestHangingOwnerIsSkipped(t *testing.T) {
 	inWorld(t, 4, func(t *testing.T, w *world) {
 		w.load(400, 500)
@@ -106,8 +106,8 @@ func TestHangingOwnerIsSkipped(t *testing.T) {
 			return errLost
 		}
 		w.fill(1)
-		if calls < 1 || calls > 1+DefaultStreams { // and once for sizes
-			t.Errorf("it was asked %d times", calls)
+		if calls < 1 || calls > 1+DefaultStreams { // plus one call for the sizes
+			t.Errorf("the hung owner was called %d times", calls)
 		}
 	})
 }

@@ -18,8 +18,8 @@ func sender(limit int64, pressure func() float64) *Server {
 	return &Server{pressure: pressure, limiter: throttle.NewLimiter(sendClass, throttle.Fixed(limit), pressure)}
 }
 
-// An owner with clients sends what its cost allows, however many ask; one
-// without sends at once.
+// An owner under client load limits the total cost of its pages across all receivers. An idle owner
+// sends immediately.
 func TestBusyOwnerThrottlesPages(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		pressure := 0.0
@@ -31,7 +31,7 @@ func TestBusyOwnerThrottlesPages(t *testing.T) {
 			}
 		}
 		if took := time.Since(began); took > 0 {
-			t.Errorf("an owner without clients let wait for %v", took)
+			t.Errorf("an idle owner delayed pages by %v", took)
 		}
 		pressure = throttle.PressureThreshold
 		paid, began := 0, time.Now()
@@ -42,16 +42,16 @@ func TestBusyOwnerThrottlesPages(t *testing.T) {
 			paid += s.maxPageCost()
 		}
 		if rate := float64(paid) / time.Since(began).Seconds(); rate > 1.05*sendShare*(64<<20) || rate < 0.9*sendShare*(64<<20) {
-			t.Errorf("%.0f a second, wanted about %.0f", rate, sendShare*(64<<20))
+			t.Errorf("%.0f per second, want about %.0f", rate, sendShare*(64<<20))
 		}
 		idle := s.limiter.Rate()
 		if pressure = 1; s.limiter.Rate() > idle || s.limiter.Rate() < minSendShare*(64<<20) {
-			t.Errorf("%.0f a second on a node that is full, %.0f on one that is not", s.limiter.Rate(), idle)
+			t.Errorf("%.0f per second on a saturated node, %.0f on an unsaturated node", s.limiter.Rate(), idle)
 		}
 	})
 }
 
-// Nobody waits longer than maxSendWait, and nobody whose request is over.
+// A request waits at most maxSendWait, and stops waiting when it is canceled.
 func TestWaitForAPageIsBounded(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := sender(1000, func() float64 { return 1 })
@@ -67,7 +67,7 @@ func TestWaitForAPageIsBounded(t *testing.T) {
 		ctx, cancel := context.WithTimeout(t.Context(), maxSendWait/2)
 		defer cancel()
 		if err := s.delayPage(ctx, 1); err == nil {
-			t.Error("a request that is over was answered")
+			t.Error("a canceled request was served")
 		}
 	})
 }
@@ -89,8 +89,7 @@ func TestBusyRateMatchesTheSendLimiter(t *testing.T) {
 	}
 }
 
-// A page of an owner with clients ends where its cost does, and has at least one
-// object.
+// An owner under client load ends a page at its cost limit, but includes at least one object.
 func TestPagesOfABusyOwnerAreSmall(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t, 4)

@@ -15,21 +15,20 @@ import (
 	"starling/store/version"
 )
 
-// The quorums of the simulation, for three replicas.
+// simW and simR are the simulation's quorums for three replicas.
 const simW, simR = 2, 2
 
-// sim writes at random while partitions are filled, and knows what was
-// acknowledged.
+// sim writes at random during a bootstrap, and records the acknowledged writes.
 type sim struct {
 	w   *world
 	mu  sync.Mutex
 	rng *rand.Rand
 	seq uint64
-	// acked are the objects that were acknowledged; before is how many of them
-	// were so before any node knew of the newcomer.
+	// acked holds the acknowledged objects. before counts those acknowledged before any node knew
+	// of the new node.
 	acked  []object.Entry
 	before int
-	// refused counts writes that a node refused for their stamp.
+	// refused counts the writes rejected for a stale placement hash.
 	refused int
 	settled map[int]bool
 	// minting takes the place of the key's lock, so that an actor's dots are applied in order.
@@ -44,8 +43,8 @@ func (s *sim) intN(n int) int {
 
 func (s *sim) short() time.Duration { return time.Duration(s.intN(30)) * time.Millisecond }
 
-// put is one write, as a coordinator does it: by the view of some node, at one
-// of the owners, and from there to all writers, of which each may be missed.
+// put performs a write like a coordinator. Using a random node's view, it applies the write at one
+// owner and sends it to the other replicas, any of which may miss it.
 func (s *sim) put(key int) {
 	name := fmt.Sprintf("key-%03d", key)
 	ref := object.Ref{Partition: uint32(ring.Partition("b", name, partitions)), Bucket: "b", Key: name}
@@ -58,7 +57,7 @@ func (s *sim) put(key int) {
 	acks := 1
 	var sends sync.WaitGroup
 	for _, id := range pl.AppendWriters(nil) {
-		if id == coordinator.id || s.intN(4) == 0 { // lost
+		if id == coordinator.id || s.intN(4) == 0 { // The message is lost.
 			continue
 		}
 		sends.Go(func() {
@@ -81,8 +80,8 @@ func (s *sim) put(key int) {
 	}
 }
 
-// mint makes a new version at the coordinator, one that replaces what is there
-// or one beside it.
+// mint creates a version at the coordinator, which either supersedes the stored versions or is
+// concurrent with them.
 func (s *sim) mint(r *member, ref object.Ref, stamp uint64) (object.Object, bool) {
 	s.minting.Lock()
 	defer s.minting.Unlock()
@@ -105,7 +104,7 @@ func (s *sim) mint(r *member, ref object.Ref, stamp uint64) (object.Object, bool
 	return written.Object, err == nil
 }
 
-// write writes without end.
+// write writes continuously.
 func (s *sim) write(stop <-chan struct{}) {
 	for {
 		select {
@@ -118,9 +117,9 @@ func (s *sim) write(stop <-chan struct{}) {
 	}
 }
 
-// check holds a partition that is about to be settled, or is, to what was
-// acknowledged: the newcomer has all that was so before it came, and every read
-// quorum of the new owners meets every write.
+// check verifies a partition that is in sync or about to be. The new node must have every write
+// acknowledged before it joined, and every read quorum of the new owners must see every
+// acknowledged write.
 func (s *sim) check(p int) {
 	view := announcedView(s.w.ringOf(4), 0, func(id ring.NodeID, part int) bool {
 		s.w.mu.Lock()
@@ -136,7 +135,7 @@ func (s *sim) check(p int) {
 			continue
 		}
 		if i < s.before && !s.w.newcomer().MustGet(e.Ref).Vector.Descends(e.Object.Vector) {
-			s.w.t.Errorf("partition %d settles without %v at %v, which was acknowledged before", p, e.Object.Vector, e.Ref)
+			s.w.t.Errorf("partition %d is in sync without %v at %v, which was acknowledged earlier", p, e.Object.Vector, e.Ref)
 		}
 		lack := 0
 		for _, id := range owners {
@@ -150,9 +149,9 @@ func (s *sim) check(p int) {
 	}
 }
 
-// Writes at all times, by views that lag, and faults of all kinds: what was
-// acknowledged is read by every quorum, before and after a partition settles,
-// and the constant writes do not keep any from settling.
+// Writes continue throughout a bootstrap, with lagging views and all kinds of faults. Every quorum
+// must see every acknowledged write, before and after a partition is marked in sync. The writes
+// must not prevent any partition from finishing.
 func TestNoWriteIsLostDuringBootstrap(t *testing.T) {
 	for seed := range uint64(6) {
 		t.Run(fmt.Sprint("seed ", seed), func(t *testing.T) {
@@ -181,14 +180,14 @@ func TestNoWriteIsLostDuringBootstrap(t *testing.T) {
 				}
 				t.Logf("%d of %d acknowledged writes before, %d refused, %v", s.before, len(s.acked), s.refused, w.seen.calls)
 				if len(s.acked) < s.before*3/2 || s.before < 100 || s.refused == 0 || len(s.settled) < partitions/2 || w.seen.calls["fetch"] == 0 {
-					t.Errorf("the simulation is empty: %d partitions settled", len(s.settled))
+					t.Errorf("vacuous simulation: %d partitions are in sync", len(s.settled))
 				}
 			})
 		})
 	}
 }
 
-// simulate writes, breaks things for a while, and waits until all is settled.
+// simulate writes, injects faults for a while, and waits until all partitions are in sync.
 func (s *sim) simulate() {
 	w := s.w
 	end := make(chan struct{})
@@ -213,13 +212,13 @@ func (s *sim) simulate() {
 			w.Net.SetFault(rpctest.Down, victim)
 			time.Sleep(10 * s.short())
 			w.Reconnect(victim)
-		default: // seen dead, by mistake: it goes on taking writes
+		default: // The node is wrongly seen as dead, and still accepts writes.
 			w.Disconnect(victim)
 			time.Sleep(10 * s.short())
 			w.Reconnect(victim)
 		}
 	}
-	w.await(time.Minute) // while the writes go on
+	w.await(time.Minute) // while the writes continue
 	stop()
 	close(end)
 	writers.Wait()

@@ -15,20 +15,20 @@ import (
 	"starling/store/version"
 )
 
-// settlesWithEverything fails the test if a partition is settled while an owner
-// holds what the newcomer does not know.
+// settlesWithEverything fails the test if a partition is marked in sync while an owner has data
+// that the new node lacks.
 func (w *world) settlesWithEverything() {
 	w.onSettle = func(parts []int) {
 		for _, p := range parts {
 			if refs := w.lacks(uint32(p)); len(refs) > 0 {
-				w.t.Errorf("partition %d is settled without %d keys, such as %v", p, len(refs), refs[0])
+				w.t.Errorf("partition %d is in sync without %d keys, such as %v", p, len(refs), refs[0])
 			}
 		}
 	}
 }
 
-// load gives the owners of all partitions so many keys, and adds up those of the
-// partitions that the newcomer is to get.
+// load writes the given number of keys to the owners of all partitions, and totals the keys that
+// the new node must receive.
 func (w *world) load(keys, bytes int) (refs []object.Ref, sum int) {
 	pending := w.current().PendingFor(w.self())
 	for k := range keys {
@@ -41,8 +41,8 @@ func (w *world) load(keys, bytes int) (refs []object.Ref, sum int) {
 	return refs, sum
 }
 
-// Owners that are equal send every object once: by snapshot, from one owner, all
-// owners about alike. That the others have nothing else takes a root.
+// If the owners are equal, each object is sent once, in a snapshot from one owner, and the owners
+// share the load about evenly. Comparing roots shows that the other owners have nothing more.
 func TestSnapshotComesFromOneOwner(t *testing.T) {
 	inWorld(t, 4, func(t *testing.T, w *world) {
 		refs, _ := w.load(400, 500)
@@ -67,7 +67,7 @@ func TestSnapshotComesFromOneOwner(t *testing.T) {
 	})
 }
 
-// An empty cluster grows by few messages.
+// Joining an empty cluster takes few messages.
 func TestEmptyPartitionsShareMessages(t *testing.T) {
 	inWorld(t, 4, func(t *testing.T, w *world) {
 		w.fill(1)
@@ -77,8 +77,8 @@ func TestEmptyPartitionsShareMessages(t *testing.T) {
 	})
 }
 
-// Whatever breaks a transfer off, the next one does not send what is here again,
-// and nothing is settled without all.
+// After any interruption, a transfer resumes without resending data, and no incomplete partition is
+// marked in sync.
 func TestInterruptedTransferResumes(t *testing.T) {
 	type run struct {
 		w    *world
@@ -86,7 +86,7 @@ func TestInterruptedTransferResumes(t *testing.T) {
 		stop func()
 	}
 	for name, interrupt := range map[string]func(r *run){
-		"the node that is filled is killed": func(r *run) {
+		"the bootstrapping node is killed": func(r *run) {
 			r.stop()
 			r.f = r.w.bootstrapper()
 			r.stop = r.w.run(r.f)
@@ -102,7 +102,7 @@ func TestInterruptedTransferResumes(t *testing.T) {
 		"the epoch is bumped": func(r *run) { r.w.bump() },
 		"the epoch is bumped at an owner": func(r *run) {
 			r.w.count(func(*worldSeen) { r.w.epoch++ })
-			r.w.views[1].set(r.w.current()) // the others learn of it when they are refused
+			r.w.views[1].set(r.w.current()) // The others learn of the view when their requests are rejected.
 		},
 		"a disk is full for a while": func(r *run) {
 			// The transfer would be over before the store had measured its free space.
@@ -126,7 +126,7 @@ func TestInterruptedTransferResumes(t *testing.T) {
 					time.Sleep(10 * time.Millisecond)
 				}
 				if w.pending() == 0 {
-					t.Fatal("the transfer is over before it was broken off")
+					t.Fatal("the transfer finished before it was interrupted")
 				}
 				interrupt(r)
 				w.await(time.Minute)
@@ -139,8 +139,7 @@ func TestInterruptedTransferResumes(t *testing.T) {
 						again += n - 1
 					}
 				}
-				// At most the page that was under way in each stream, and what is
-				// too little to matter.
+				// Allow one page in flight per stream, plus amounts below the streaming threshold.
 				if most := DefaultStreams*(MinPageBytes/1000+1) + len(refs)/streamThreshold; again > most {
 					t.Errorf("%d of %d objects were sent again, at most %d expected", again, len(refs), most)
 				}
@@ -150,7 +149,7 @@ func TestInterruptedTransferResumes(t *testing.T) {
 	}
 }
 
-// A restarted node that has half of a partition does not have it streamed.
+// A restarted node that already has half of a partition does not request a snapshot of it.
 func TestExistingDataIsNotStreamedAgain(t *testing.T) {
 	inWorld(t, 4, func(t *testing.T, w *world) {
 		refs, _ := w.load(500, 300)
@@ -175,8 +174,8 @@ func TestExistingDataIsNotStreamedAgain(t *testing.T) {
 	})
 }
 
-// What was proven under one placement is proven anew under another: in between
-// writes may have passed the newcomer by.
+// After a placement change the catch-up is repeated, because writes may have bypassed the new node
+// in between.
 func TestPlacementChangeInvalidatesCatchUp(t *testing.T) {
 	inWorld(t, 4, func(t *testing.T, w *world) {
 		w.load(100, 100)
@@ -221,8 +220,7 @@ func TestEarlyWritesDoNotPreventSnapshot(t *testing.T) {
 	})
 }
 
-// What only one owner knows is found, whichever it is, also when the digests of
-// all leaves are equal by chance.
+// A key that only one owner has is found on any owner, even if the digests collide.
 func TestBootstrapFindsKeysOnSingleOwner(t *testing.T) {
 	for owner := range 3 {
 		t.Run(fmt.Sprint("owner ", owner), func(t *testing.T) {
@@ -254,7 +252,7 @@ func TestBootstrapFindsKeysOnSingleOwner(t *testing.T) {
 	}
 }
 
-// The node has one page for each stream in its hands at most.
+// The receiver holds at most one page per stream.
 func TestReceiverMemoryIsBounded(t *testing.T) {
 	inWorld(t, 5, func(t *testing.T, w *world) {
 		const streams, size = 3, 1000
@@ -272,12 +270,12 @@ func TestReceiverMemoryIsBounded(t *testing.T) {
 		s := w.seen
 		most := MinPageBytes + 2*size
 		if s.mostPulling != streams || s.largest > most || s.largest < size || s.mostHeld > streams*most {
-			t.Errorf("%d pages under way at once, the largest of %d bytes; %d bytes were held", s.mostPulling, s.largest, s.mostHeld)
+			t.Errorf("%d pages in flight at once, the largest of %d bytes; %d bytes were held", s.mostPulling, s.largest, s.mostHeld)
 		}
 	})
 }
 
-// The rate is kept, and under the highest pressure a tenth of it.
+// Transfers respect the rate limit, and use a tenth of it under maximum pressure.
 func TestTransfersRespectRateLimit(t *testing.T) {
 	for _, c := range []struct{ rate, pressure, least, most float64 }{{50_000, 0, 0.8, 1.05}, {1_000_000, 1, 0.06, 0.105}} {
 		t.Run(fmt.Sprint("pressure ", c.pressure), func(t *testing.T) {
@@ -299,7 +297,7 @@ func TestTransfersRespectRateLimit(t *testing.T) {
 	}
 }
 
-// Bits are published while the transfer goes on, and not many times a second.
+// In-sync bits are published during the transfer, at a limited rate.
 func TestPartitionsAreMarkedInSyncIncrementally(t *testing.T) {
 	inWorld(t, 4, func(t *testing.T, w *world) {
 		_, sum := w.load(1000, 1000)
@@ -339,18 +337,17 @@ func TestPartitionsAreMarkedInSyncIncrementally(t *testing.T) {
 		}
 		settles := w.seen.settles
 		if len(settles) < 4 || settles[0].Sub(start) > took/2 {
-			t.Errorf("%d times settled, first after %v of %v", len(settles), settles[0].Sub(start), took)
+			t.Errorf("in-sync bits were published %d times, first after %v of %v", len(settles), settles[0].Sub(start), took)
 		}
 		for i := range settles[1:] {
 			if pause := settles[i+1].Sub(settles[i]); pause < publishInterval {
-				t.Errorf("settled again after %v", pause)
+				t.Errorf("in-sync bits were published again after %v", pause)
 			}
 		}
 	})
 }
 
-// An owner that hangs costs its own partitions time, and the bootstrapper stops at
-// once when it is told to.
+// A hung owner delays only its own partitions, and does not delay stopping the bootstrapper.
 func TestBootstrapperStopsWhileAnOwnerHangs(t *testing.T) {
 	inWorld(t, 4, func(t *testing.T, w *world) {
 		w.load(100, 100)
@@ -367,7 +364,7 @@ func TestBootstrapperStopsWhileAnOwnerHangs(t *testing.T) {
 	})
 }
 
-// A partition counts once what every owner knows of it beyond its objects is here.
+// A partition is in sync only once its metadata has also arrived from every owner.
 func TestInSyncWaitsForMetadata(t *testing.T) {
 	inWorld(t, 4, func(t *testing.T, w *world) {
 		w.load(100, 100)
@@ -377,7 +374,7 @@ func TestInSyncWaitsForMetadata(t *testing.T) {
 			o.Streams = 1
 			o.FetchMetadata = func(_ context.Context, owner ring.NodeID, claims []ring.PartitionVersion) ([]ring.PartitionVersion, error) {
 				if refuse {
-					return claims[:len(claims)-1], nil // the last one is placed otherwise there
+					return claims[:len(claims)-1], nil // The owner has a different placement for the last partition.
 				}
 				for _, c := range claims {
 					if learned[c] == nil {
@@ -390,7 +387,7 @@ func TestInSyncWaitsForMetadata(t *testing.T) {
 		})
 		_, _ = f.round(t.Context())
 		if w.pending() == 0 {
-			t.Fatal("settled without all that the owners know")
+			t.Fatal("marked in sync without the owners' metadata")
 		}
 		refuse = false
 		pending := w.current().PendingFor(w.self())

@@ -26,11 +26,11 @@ const partitions = 16
 
 var nodeID = clustertest.NodeID
 
-// view is one node's replica, which says how it places keys.
+// view wraps one node's replica, which holds its placement.
 type view struct {
 	*replica.Replica
 	mu sync.Mutex
-	// changed is told of each change; may be nil.
+	// changed, if set, is called after each change.
 	changed func()
 }
 
@@ -43,49 +43,47 @@ func (v *view) set(n *ring.View) {
 	}
 }
 
-// world is a cluster of three or more nodes of which the last is filled. What
-// it counts and is told is guarded by mu; a test that has nothing under way need
-// not lock.
+// world is a cluster of three or more nodes, the last of which is bootstrapping. mu guards its
+// counters and hooks. A test need not lock it while nothing is running.
 type world struct {
 	*clustertest.Cluster
 	t      *testing.T
 	stores []*member
 	views  []*view
-	rings  map[int]*ring.Ring // those that were made, by nodes
+	rings  map[int]*ring.Ring // a cache, by node count
 
 	mu      sync.Mutex
-	settled map[int]bool // bits of the node being filled
+	settled map[int]bool // the in-sync bits of the bootstrapping node
 	epoch   uint64
 	refresh int
-	// unsettled: the other nodes have settled nothing.
+	// unsettled means that the other nodes are in sync for no partition.
 	unsettled bool
-	// unannounced: no node has announced the partitions that it is filling.
+	// unannounced means that no node has announced the partitions that it is bootstrapping.
 	unannounced bool
-	// fail makes single requests fail; may be nil.
+	// fail, if set, makes individual requests fail.
 	fail func(to ring.NodeID, method string) error
-	// forge changes a page, forgeKeys a page of keys; before is called with
-	// each request before it is handled, without mu.
+	// forge modifies a page of objects, and forgeKeys a page of keys. before is called without mu
+	// before each request is handled.
 	forge     func(*PullPage)
 	forgeKeys func(to ring.NodeID, page *KeysPage)
 	before    func(to ring.NodeID, method string)
 	// onSettle is called before bits are set, without mu.
 	onSettle func(parts []int)
-	// lag is how long a node takes to learn of a change; may be nil: all know at
-	// once. late are those that have not learned yet.
+	// lag returns how long a node takes to learn of a change. If it is nil, all nodes learn
+	// immediately. late tracks the nodes that have not learned yet.
 	lag  func() time.Duration
 	late sync.WaitGroup
 	seen worldSeen
 }
 
-// worldSeen is what was counted.
+// worldSeen holds the world's traffic counters.
 type worldSeen struct {
 	calls map[string]int
-	// streamed and fetched count objects by key, pushed those that went to
-	// owners.
+	// streamed, fetched and pushed count objects by key. Pushed objects go to the owners.
 	streamed, fetched, pushed map[object.Ref]int
 	from                      map[ring.NodeID]int // pages, by owner
-	pulling, mostPulling      int                 // pulls under way
-	largest                   int                 // page, in bytes
+	pulling, mostPulling      int                 // the current and peak number of pulls in flight
+	largest                   int                 // the size of the largest page, in bytes
 	held, mostHeld            int                 // bytes of pages that are not merged yet
 	settles                   []time.Time
 }
@@ -104,7 +102,7 @@ func newWorld(t *testing.T, n int) *world {
 	return w
 }
 
-// forget clears what was counted.
+// forget resets the counters.
 func (w *world) forget() {
 	w.seen = worldSeen{calls: map[string]int{}, streamed: map[object.Ref]int{}, fetched: map[object.Ref]int{},
 		pushed: map[object.Ref]int{}, from: map[ring.NodeID]int{}}
@@ -114,7 +112,7 @@ func (w *world) self() ring.NodeID { return w.IDs[len(w.IDs)-1] }
 
 func (w *world) newcomer() *member { return w.stores[len(w.stores)-1] }
 
-// ringOf is that of the first n nodes.
+// ringOf returns the ring of the first n nodes.
 func (w *world) ringOf(n int) *ring.Ring {
 	if w.rings[n] == nil {
 		w.rings[n] = clustertest.NewRing(w.t, w.Ring.Config(), n)
@@ -122,8 +120,8 @@ func (w *world) ringOf(n int) *ring.Ring {
 	return w.rings[n]
 }
 
-// current is the placement with the bits as they are: everybody but the last
-// node is settled everywhere.
+// current returns the view with the current in-sync bits. All nodes but the last are in sync for
+// every partition.
 func (w *world) current() *ring.View {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -139,8 +137,8 @@ func (w *world) current() *ring.View {
 	})
 }
 
-// announcedView is like [ringtest.NewViewAtEpoch], but every target has announced the
-// partitions that it has to fill.
+// announcedView is like [ringtest.NewViewAtEpoch], but every target has announced the partitions
+// that it has to bootstrap.
 func announcedView(r *ring.Ring, epoch uint64, settled func(ring.NodeID, int) bool) *ring.View {
 	v := ringtest.NewViewAtEpoch(r, epoch, settled)
 	return ring.NextView(v, r, epoch, func(id ring.NodeID) ring.MemberPartitions {
@@ -154,8 +152,8 @@ func announcedView(r *ring.Ring, epoch uint64, settled func(ring.NodeID, int) bo
 	})
 }
 
-// AnnounceBootstrap installs the announcement at the node that is filled. The
-// others learn of it by Refresh.
+// AnnounceBootstrap installs the announcement at the bootstrapping node. The others learn of it by
+// Refresh.
 func (w *world) AnnounceBootstrap() error {
 	w.mu.Lock()
 	w.unannounced = false
@@ -217,7 +215,7 @@ func (w *world) replicaServer(id ring.NodeID) *ReplicaServer {
 	return s
 }
 
-// intercept counts what passes the network, and forges replies.
+// intercept counts the traffic, and forges replies.
 func (w *world) intercept(ctx context.Context, call rpctest.Call, next rpctest.Deliver) error {
 	to, method := call.To, call.Method
 	if method == pullMethod.Endpoint {
@@ -310,7 +308,7 @@ func (w *world) SetInSync(claims []ring.PartitionVersion, settled bool) (done []
 	return done, nil
 }
 
-// spreadLate has each node learn of the placement a while later.
+// spreadLate installs the current view on each node after a delay.
 func (w *world) spreadLate() {
 	for _, v := range w.views {
 		w.late.Go(func() {
@@ -320,7 +318,7 @@ func (w *world) spreadLate() {
 	}
 }
 
-// bootstrapper makes one for the last node.
+// bootstrapper returns a bootstrapper for the last node.
 func (w *world) bootstrapper(change ...func(*BootstrapperOptions)) *Bootstrapper {
 	o := BootstrapperOptions{Replica: w.newcomer().view.Replica, Peers: w.Net.Caller(w.self()), Membership: w, PageBytes: MinPageBytes, Logger: slog.New(slog.DiscardHandler)}
 	for _, c := range change {
@@ -333,7 +331,7 @@ func (w *world) bootstrapper(change ...func(*BootstrapperOptions)) *Bootstrapper
 	return f
 }
 
-// fill runs rounds as Run would, at most n.
+// fill runs at most n rounds, as Run would.
 func (w *world) fill(n int) {
 	f := w.bootstrapper()
 	for range n {
@@ -343,7 +341,7 @@ func (w *world) fill(n int) {
 
 func (w *world) pending() int { return len(w.current().PendingFor(w.self())) }
 
-// owners are the nodes that own a partition.
+// owners returns the nodes that own a partition.
 func (w *world) owners(p uint32) []*member {
 	var owners []*member
 	for _, id := range w.current().Placement(int(p)).Owners {
@@ -362,7 +360,7 @@ func (w *world) everywhere(key string, bytes int, d version.Dot) object.Ref {
 	return ref
 }
 
-// lacks lists what an owner of a partition holds and the newcomer does not know.
+// lacks lists the data that an owner of a partition holds and the new node is missing.
 func (w *world) lacks(p uint32) (refs []object.Ref) {
 	for _, r := range w.owners(p) {
 		for _, e := range r.Entries(p) {
@@ -389,7 +387,7 @@ func (w *world) run(f *Bootstrapper) (stop func()) {
 	return w.Run(f.Run)
 }
 
-// await waits until nothing is pending, and answers how long it took.
+// await waits until nothing is pending, and returns how long it took.
 func (w *world) await(within time.Duration) time.Duration {
 	w.t.Helper()
 	start := time.Now()

@@ -56,8 +56,8 @@ func TestAdd(t *testing.T) {
 
 func errorOf[T any](_ T, err error) error { return err }
 
-// The attempts of one Add are one increment, and none begins that may end after
-// the cluster has forgotten the first.
+// All attempts of an Add share one idempotency key. No attempt starts if it could end after the
+// deduplication window.
 func TestAddRetriesWithinDedupWindow(t *testing.T) {
 	for _, tt := range []struct {
 		attempt, timeout, last time.Duration
@@ -146,7 +146,7 @@ func TestPrevious(t *testing.T) {
 	}
 	for _, response = range []string{"", `{"previous":[{"encoding":"x"}]}`} {
 		if _, err = c.Previous(t.Context(), "b", "k", nil); err == nil {
-			t.Errorf("%q is no answer", response)
+			t.Errorf("%q is not a valid response", response)
 		}
 	}
 }

@@ -33,11 +33,11 @@ func TestRestoreWithUnresponsiveNode(t *testing.T) {
 		defer c.Close()
 		begun := BackupJob{Node: "n1", State: JobRunning, Backup: "B1", Request: BackupRequest{Kind: JobRestore, At: Time{time.Now()}}}
 		if job, err := c.AwaitBackupJob(t.Context(), begun, func(BackupJob) {}); err != nil || job.Request.Backup != "B1" || !job.Request.At.IsZero() {
-			t.Errorf("want another node to go on with the same backup: %+v, %v", job, err)
+			t.Errorf("want another node to resume the same backup: %+v, %v", job, err)
 		}
 		begun.Request.Rewind = true
 		if job, err := c.AwaitBackupJob(t.Context(), begun, func(BackupJob) {}); err == nil || job.Node != "n1" {
-			t.Errorf("want no second rewind beside one that may go on: %+v, %v", job, err)
+			t.Errorf("want no second rewind while the first may still be running: %+v, %v", job, err)
 		}
 	})
 }

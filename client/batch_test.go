@@ -12,15 +12,15 @@ import (
 	"time"
 )
 
-// batchServer answers the operations of batches by a function of the
-// operation and how often its key has been asked for.
+// batchServer computes the result of each batch operation from the operation and the number of
+// requests for its key.
 type batchServer struct {
 	mu       sync.Mutex
 	requests []string // bodies
 	queries  []string
 	tries    map[string]int
 	respond  func(op map[string]any, try int) any
-	fail     func(w http.ResponseWriter, request int) bool // answers in place of the results
+	fail     func(w http.ResponseWriter, request int) bool // may write a response instead of the results
 }
 
 func (s *batchServer) ServeHTTP(w http.ResponseWriter, r *http.Request) {
@@ -133,7 +133,7 @@ func TestBatchResults(t *testing.T) {
 	}
 }
 
-// Only what failed for now is sent again, with the same idempotency key.
+// Only operations with a temporary failure are retried, with the same idempotency key.
 func TestBatchRetries(t *testing.T) {
 	keys := map[any]string{}
 	c, s := batchClient(t, func(op object, try int) any {
@@ -159,14 +159,14 @@ func TestBatchRetries(t *testing.T) {
 	}
 	var e *Error
 	if !errors.As(rs[1].Err, &e) || e.Attempts != 3 || !e.MaybeApplied {
-		t.Errorf("what may have been applied at first: %+v", rs[1].Err)
+		t.Errorf("an operation whose first attempt may have been applied: %+v", rs[1].Err)
 	}
 	if s.tries["now"] != 1 || s.tries["wrong"] != 1 || s.tries["never"] != 3 || s.tries["soon"] != 3 {
 		t.Errorf("tries: %v", s.tries)
 	}
 }
 
-// Values that one answer has no room for come with the next.
+// Values that do not fit in one response are fetched by the next request.
 func TestBatchResumesTruncatedResponse(t *testing.T) {
 	c, s := batchClient(t, nil)
 	served := 0
@@ -190,11 +190,11 @@ func TestBatchResumesTruncatedResponse(t *testing.T) {
 		}
 	}
 	if len(s.requests) <= 3 {
-		t.Errorf("%d requests are no more than attempts", len(s.requests))
+		t.Errorf("got %d requests, want more than the attempt limit", len(s.requests))
 	}
 	s.respond = func(object, int) any { return failedResult(413, "batch-answer-too-large", nil) }
 	if rs, err := c.Batch(t.Context(), "b", ops[:1], nil); err != nil || rs[0].Err == nil {
-		t.Errorf("one that never fits: %+v, %v", rs, err)
+		t.Errorf("a value that never fits: %+v, %v", rs, err)
 	}
 }
 

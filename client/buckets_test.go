@@ -14,7 +14,7 @@ import (
 	"time"
 )
 
-// bucketNode answers requests about buckets, and notes the last.
+// bucketNode serves bucket requests, and records the last request.
 type bucketNode struct {
 	status       int
 	body         string
@@ -77,7 +77,7 @@ func TestCreateBucket(t *testing.T) {
 		t.Errorf("%s %s %v", n.method, n.path, n.sent)
 	}
 	if _, err := c.CreateBucket(context.Background(), "sessions", BucketProperties{}); err != nil || slices.ContainsFunc(slices.Collect(maps.Values(n.sent)), func(v any) bool { return v != nil }) {
-		t.Errorf("something else than defaults was sent: %v, %v", n.sent, err)
+		t.Errorf("non-default properties were sent: %v, %v", n.sent, err)
 	}
 	n.status = 409
 	var p *Problem

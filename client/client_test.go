@@ -132,7 +132,7 @@ func TestOptions(t *testing.T) {
 	}
 }
 
-// siblingsOf writes values that do not know of each other.
+// siblingsOf writes concurrent values.
 func siblingsOf(t *testing.T, c *Client, key string, values ...string) {
 	t.Helper()
 	for _, v := range values {
@@ -177,7 +177,7 @@ func TestSiblings(t *testing.T) {
 	}
 }
 
-// join resolves to all values, sorted.
+// join is a resolver that joins all values in sorted order.
 func join(siblings []Sibling) (Sibling, error) {
 	var all []string
 	for _, s := range siblings {
@@ -228,8 +228,8 @@ func TestUpdate(t *testing.T) {
 	}
 }
 
-// A put refused for too many siblings is begun anew: the second read sees
-// them all, and the write replaces them.
+// An update that is rejected at the sibling limit starts over. Its second read sees all siblings,
+// and its write replaces them.
 func TestUpdateRetriesAtSiblingLimit(t *testing.T) {
 	c, f := storeClient(t, Options{Resolve: join})
 	f.cap = 2
@@ -237,7 +237,7 @@ func TestUpdateRetriesAtSiblingLimit(t *testing.T) {
 	rounds := 0
 	_, err := c.Update(context.Background(), "b", "k", func(current *Value) ([]byte, error) {
 		if rounds++; rounds == 1 {
-			// Two writers come in between: their siblings alone reach the cap.
+			// Two concurrent writes arrive, and their siblings reach the limit.
 			f.mu.Lock()
 			f.objects["b\x00k"].seen = []int{1, 2, 3}
 			f.objects["b\x00k"].siblings = []fakeSibling{{dot: 2, data: []byte("x")}, {dot: 3, data: []byte("y")}}

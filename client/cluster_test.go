@@ -85,7 +85,7 @@ func TestExplain(t *testing.T) {
 	}
 }
 
-// Hints are those of the node that is named, and of no other.
+// Hints are requested only from the named node.
 func TestHintsOfANode(t *testing.T) {
 	one, other := &documentServer{}, &documentServer{responses: map[string]string{
 		"GET /v1/hints":         `{"node":"n2","hints":3,"bytes":30,"targets":[{"target":"n4","id":"04","hints":3,"bytes":30,"state":"waiting","delivered":2,"last_error":"refused"}]}`,
@@ -121,8 +121,7 @@ func TestHintsOfANode(t *testing.T) {
 	}
 }
 
-// An answer about the cluster that cannot be had from one node is had from
-// another.
+// A cluster request that fails on one node is retried on another.
 func TestClusterFailsOver(t *testing.T) {
 	s := &scriptedTransport{outcomes: []any{errDial, plain503, func() *http.Response { return reply(200, "application/json", `{"node":"n3"}`) }}}
 	c := s.client(t, Options{Endpoints: []string{"a:1", "b:1", "c:1"}})
@@ -163,7 +162,7 @@ func TestReceipt(t *testing.T) {
 	if w, err = c.Put(context.Background(), "b", "k", nil, nil); err != nil || w.Receipt != nil || prefer != "" {
 		t.Errorf("without asking: %+v, %v, Prefer %q", w, err, prefer)
 	}
-	// A server that does not know the preference has done the put all the same.
+	// A server that ignores the Prefer header has still applied the put.
 	prefer204 := &scriptedTransport{outcomes: []any{okResponse}}
 	c = prefer204.client(t, Options{Endpoints: []string{"a:1"}})
 	if w, err = c.Put(context.Background(), "b", "k", nil, &PutOptions{Receipt: true}); err != nil || w.Receipt != nil {

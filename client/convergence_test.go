@@ -68,7 +68,7 @@ func TestRepair(t *testing.T) {
 	}
 }
 
-// A repair that one node cannot begin is begun by another.
+// If one node cannot start a repair, the client tries another.
 func TestRepairFailsOver(t *testing.T) {
 	s := &scriptedTransport{outcomes: []any{errDial, plain503, func() *http.Response { return reply(202, "application/json", `{"node":"n3"}`) }}}
 	c := s.client(t, Options{Endpoints: []string{"a:1", "b:1", "c:1"}})

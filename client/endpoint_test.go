@@ -12,7 +12,7 @@ import (
 	"time"
 )
 
-// A node that hangs costs one attempt's time, and the next calls pass it by.
+// A hung node costs one attempt's timeout, and later calls skip it.
 func TestHangingNodeIsSuspended(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var hosts []string
@@ -45,7 +45,7 @@ func TestHangingNodeIsSuspended(t *testing.T) {
 			get()
 		}
 		if got := strings.Join(hosts, " "); got != "well:1 well:1 well:1 well:1" {
-			t.Errorf("while it is set aside: %s", got)
+			t.Errorf("while the node is suspended: %s", got)
 		}
 		time.Sleep(minSuspension)
 		hosts = nil
@@ -53,12 +53,12 @@ func TestHangingNodeIsSuspended(t *testing.T) {
 			get()
 		}
 		if !strings.Contains(strings.Join(hosts, " "), "hangs:1") {
-			t.Errorf("it is never tried again: %v", hosts)
+			t.Errorf("the node is never tried again: %v", hosts)
 		}
 	})
 }
 
-// A node without a quorum is not to blame: the next calls ask it as before.
+// A quorum failure is not the node's fault, so later calls still use the node.
 func TestQuorumFailureDoesNotSuspendNode(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := &scriptedTransport{outcomes: []any{func() *http.Response { return problemReply(503, `,"required":2`, "Retry-After", "7") }, okResponse}}
@@ -75,12 +75,12 @@ func TestQuorumFailureDoesNotSuspendNode(t *testing.T) {
 			}
 		}
 		if requests == 0 {
-			t.Errorf("it was not asked again: %v", s.sent)
+			t.Errorf("the node was not used again: %v", s.sent)
 		}
 	})
 }
 
-// A dead endpoint costs one call an attempt, not every call.
+// Only the first call wastes an attempt on a dead endpoint.
 func TestDeadEndpointIsSkippedByLaterCalls(t *testing.T) {
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
@@ -107,7 +107,7 @@ func TestDeadEndpointIsSkippedByLaterCalls(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	// It is tried again after minSuspension, so that much time explains one more.
+	// The endpoint is retried after minSuspension, so allow one more dial per such period.
 	if limit := 1 + int(time.Since(start)/minSuspension); dials < 1 || dials > limit {
 		t.Errorf("%d dials of a dead endpoint in 20 calls", dials)
 	}
@@ -124,7 +124,7 @@ func TestBusyNodeIsSuspended(t *testing.T) {
 		}
 		for _, a := range s.sent[1:] {
 			if a.host == s.sent[0].host {
-				t.Errorf("%s asked for a pause and was asked at %v", a.host, a.at)
+				t.Errorf("%s requested a pause, but was called at %v", a.host, a.at)
 			}
 		}
 		time.Sleep(7 * time.Second)
@@ -143,19 +143,19 @@ func TestSuspensionGrowsWithEachFailure(t *testing.T) {
 	e := &endpoint{}
 	for _, want := range []time.Duration{500 * time.Millisecond, time.Second, 2 * time.Second, 4 * time.Second, 8 * time.Second, 15 * time.Second, 15 * time.Second} {
 		if got := e.recordFailure(time.Hour); got != want || !e.isSuspended(time.Hour+want-1) || e.isSuspended(time.Hour+want) {
-			t.Errorf("set aside for %v, want %v", got, want)
+			t.Errorf("suspended for %v, want %v", got, want)
 		}
 	}
 	for range 100 {
 		if got := e.recordFailure(0); got != maxSuspension {
-			t.Fatalf("set aside for %v", got)
+			t.Fatalf("suspended for %v", got)
 		}
 	}
 	e.recordResponse()
 	if e.isSuspended(0) {
-		t.Error("still set aside after an answer")
+		t.Error("still suspended after a response")
 	}
 	if got := e.recordFailure(0); got != minSuspension {
-		t.Errorf("set aside for %v after an answer", got)
+		t.Errorf("suspended for %v after a response", got)
 	}
 }

@@ -18,7 +18,7 @@ func TestErrorStatesOutcomeOnce(t *testing.T) {
 				want = "(the write may have been applied)"
 			}
 			if !strings.HasSuffix(e.Error(), want) {
-				t.Errorf("the doubt is missing: %v", e)
+				t.Errorf("the error does not mention the unknown outcome: %v", e)
 			}
 		}
 	}

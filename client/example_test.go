@@ -13,7 +13,7 @@ import (
 	"starling/client"
 )
 
-// node answers like a Starling node that holds one cart.
+// node responds like a Starling node that holds one cart.
 func node() *httptest.Server {
 	mux := http.NewServeMux()
 	mux.HandleFunc("PUT /v1/buckets/carts/keys/{key}", func(w http.ResponseWriter, r *http.Request) {
@@ -39,14 +39,14 @@ func node() *httptest.Server {
 	return httptest.NewServer(mux)
 }
 
-// counters answers like a Starling node with a bucket of counters.
+// counters responds like a Starling node with a bucket of counters.
 func counters() *httptest.Server {
 	return httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
 		_, _ = w.Write([]byte(`{"bucket": "visits", "key": "home", "value": 42}`))
 	}))
 }
 
-// Increments from all clients count, each once, however often it is sent.
+// Each increment counts exactly once, however often it is retried.
 func ExampleClient_Add() {
 	srv := counters()
 	defer srv.Close()
@@ -58,7 +58,7 @@ func ExampleClient_Add() {
 
 	n, err := c.Add(context.Background(), "visits", "home", 1, nil)
 	if client.MaybeApplied(err) {
-		log.Fatal("nobody knows whether it counts: ", err)
+		log.Fatal("the increment may have been applied: ", err)
 	}
 	if err != nil {
 		log.Fatal(err)
@@ -98,8 +98,7 @@ func Example() {
 	// carol has a cart: false
 }
 
-// union is a resolver that loses nothing: the merged cart has what any of the
-// carts has.
+// union is a resolver that loses nothing: the merged cart contains the items of all carts.
 func union(siblings []client.Sibling) (client.Sibling, error) {
 	var items []string
 	for _, s := range siblings {

@@ -17,19 +17,19 @@ import (
 	"unicode/utf8"
 )
 
-// fakeStore is a store of one perfect replica that speaks the key routes of
-// the HTTP interface. A context is the list of dots that were seen.
+// fakeStore serves the key routes of the HTTP API from a single reliable replica. A context is a
+// list of dots.
 type fakeStore struct {
 	mu      sync.Mutex
 	next    int
 	objects map[string]*fakeObject
 	ops     map[string]bool // idempotency keys that were applied
-	cap     int             // siblings a key may have; 0: any number
+	cap     int             // the sibling limit, or 0 for no limit
 	context string          // of the last write
 }
 
 type fakeObject struct {
-	seen     []int // all dots ever
+	seen     []int // every dot issued
 	siblings []fakeSibling
 }
 
@@ -172,7 +172,7 @@ func fakeDots(token string) (dots []int) {
 	return dots
 }
 
-// fakeProblem answers problem+json; more overrides its members.
+// fakeProblem writes a problem+json response. more overrides its fields.
 func fakeProblem(w http.ResponseWriter, status int, slug string, more map[string]any) {
 	doc := map[string]any{"type": "/problems/" + slug, "title": "T " + slug, "status": status, "detail": "D " + slug}
 	for k, v := range more {
@@ -187,7 +187,7 @@ func fakeProblem(w http.ResponseWriter, status int, slug string, more map[string
 	_, _ = w.Write(b)
 }
 
-// newClient makes a client that the test closes.
+// newClient returns a client that is closed when the test ends.
 func newClient(t testing.TB, o Options) *Client {
 	t.Helper()
 	c, err := New(o)
@@ -201,7 +201,7 @@ func newClient(t testing.TB, o Options) *Client {
 	return c
 }
 
-// storeClient is a client of a fresh fake store.
+// storeClient returns a client of a new fake store.
 func storeClient(t testing.TB, o Options) (*Client, *fakeStore) {
 	t.Helper()
 	f := newFakeStore()

@@ -16,7 +16,7 @@ import (
 	"unicode/utf8"
 )
 
-// fakeKeys answers pages of some sorted keys, page of them at most.
+// fakeKeys serves sorted keys, at most page keys at a time.
 type fakeKeys struct {
 	names   []string
 	page    int
@@ -114,7 +114,7 @@ func TestKeys(t *testing.T) {
 		t.Errorf("query %v, want %v", got, want)
 	}
 	for range c.Keys(t.Context(), "b", nil) {
-		break // a range may be left
+		break // The caller may stop early.
 	}
 }
 
@@ -129,8 +129,8 @@ func TestKeysWithValues(t *testing.T) {
 	}
 }
 
-// A page that fails for now is asked for again, and nothing comes twice; what
-// fails for good ends the range.
+// A page with a temporary failure is retried without repeating keys. A permanent failure ends the
+// iteration.
 func TestKeysRetriesFailedPages(t *testing.T) {
 	f := &fakeKeys{page: 3}
 	for i := range 10 {
@@ -159,7 +159,7 @@ func TestKeysRetriesFailedPages(t *testing.T) {
 		if err == nil {
 			n++
 		} else if failed != nil {
-			t.Error("it went on behind an error")
+			t.Error("the iteration continued after an error")
 		}
 		failed = err
 	}

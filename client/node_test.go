@@ -10,7 +10,7 @@ import (
 	"time"
 )
 
-// What is about one node is asked of that node, and of no other.
+// A request about one node is sent only to that node.
 func TestNodeCallsGoToNamedNode(t *testing.T) {
 	const limit = `{"node":"n2","bytes_per_second":0,"held":true,"setting":67108864,"until":"2026-03-01T21:00:00.000Z"}`
 	one, other := &documentServer{}, &documentServer{responses: map[string]string{
@@ -83,7 +83,7 @@ func TestRingAndWhere(t *testing.T) {
 	}
 }
 
-// Times have one form, whatever their zone and precision.
+// Times are encoded in one format, regardless of their zone and precision.
 func TestTime(t *testing.T) {
 	zone := time.FixedZone("", 2*3600)
 	text, err := json.Marshal([]Time{{time.Date(2026, 3, 1, 14, 0, 0, 0, zone)}, {time.Date(2026, 3, 1, 12, 0, 0, 120999999, time.UTC)}})

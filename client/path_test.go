@@ -45,8 +45,8 @@ func FuzzEscapeKey(f *testing.F) {
 	})
 }
 
-// What a server sees must be exactly the escaped path: net/http and net/url
-// rewrite some of them when given half a chance.
+// The server must receive exactly the escaped path, although net/http and net/url tend to rewrite
+// some paths.
 func TestKeysArriveExactly(t *testing.T) {
 	var uri string
 	srv := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {

@@ -24,7 +24,7 @@ func (f roundTrip) RoundTrip(r *http.Request) (*http.Response, error) {
 	return f(r)
 }
 
-// Scripted outcomes of one attempt.
+// These are the scripted outcomes of an attempt.
 var (
 	errDial  = &net.OpError{Op: "dial", Err: errors.New("refused")}
 	errReset = &net.OpError{Op: "read", Err: errors.New("reset")}
@@ -54,7 +54,7 @@ type sent struct {
 type scriptedTransport struct {
 	start    time.Time
 	sent     []sent
-	outcomes []any // *http.Response maker, error, or time.Duration of hanging
+	outcomes []any // each a response function, an error, or a duration to hang for
 }
 
 func (s *scriptedTransport) RoundTrip(r *http.Request) (*http.Response, error) {
@@ -85,7 +85,7 @@ func (s *scriptedTransport) client(t *testing.T, o Options) *Client {
 func okResponse() *http.Response { return reply(204, "", "") }
 func plain503() *http.Response   { return problemReply(503, "") }
 
-// What an error says of a write's outcome, and how often the write is sent.
+// TestOutcomes checks the outcome that a write's error reports, and the number of attempts.
 func TestOutcomes(t *testing.T) {
 	quorum := func(maybeApplied bool) func() *http.Response {
 		return func() *http.Response {
@@ -145,7 +145,7 @@ func TestOutcomes(t *testing.T) {
 	}
 }
 
-// The answer of a node that is there is not hidden by others that are not.
+// An error response from a live node takes precedence over connection errors from other nodes.
 func TestErrorResponseIsPreferredToConnectionError(t *testing.T) {
 	for name, outcomes := range map[string][]any{
 		"before": {plain503, errDial}, "between": {errDial, plain503, errReset}, "behind": {errDial, errReset, plain503}, "a hung node": {plain503, "hang"},
@@ -187,12 +187,12 @@ func TestRetryAfter(t *testing.T) {
 		// from and to bound the time between the last two attempts.
 		from, to time.Duration
 	}{
-		"one busy node is waited for":     {[]string{"a:1"}, []any{busy, okResponse}, 7 * time.Second, 7 * time.Second},
-		"another node is asked at once":   {[]string{"a:1", "b:1"}, []any{busy, okResponse}, 0, 0},
-		"another node may have a quorum":  {[]string{"a:1", "b:1"}, []any{quorum, okResponse}, 0, 0},
-		"no node has a quorum":            {[]string{"a:1", "b:1"}, []any{quorum, quorum, okResponse}, 7 * time.Second, 7 * time.Second},
-		"what may have happened can wait": {[]string{"a:1", "b:1"}, []any{maybeApplied, okResponse}, 7 * time.Second, 7 * time.Second},
-		"without it the backoff is short": {[]string{"a:1"}, []any{plain503, okResponse}, 25 * time.Millisecond, 50 * time.Millisecond},
+		"one busy node is waited for":              {[]string{"a:1"}, []any{busy, okResponse}, 7 * time.Second, 7 * time.Second},
+		"another node is asked at once":            {[]string{"a:1", "b:1"}, []any{busy, okResponse}, 0, 0},
+		"another node may have a quorum":           {[]string{"a:1", "b:1"}, []any{quorum, okResponse}, 0, 0},
+		"no node has a quorum":                     {[]string{"a:1", "b:1"}, []any{quorum, quorum, okResponse}, 7 * time.Second, 7 * time.Second},
+		"an unknown outcome waits":                 {[]string{"a:1", "b:1"}, []any{maybeApplied, okResponse}, 7 * time.Second, 7 * time.Second},
+		"the backoff is short without Retry-After": {[]string{"a:1"}, []any{plain503, okResponse}, 25 * time.Millisecond, 50 * time.Millisecond},
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			s := &scriptedTransport{outcomes: tc.outcomes}
@@ -216,7 +216,7 @@ func TestRetryAfter(t *testing.T) {
 	}
 }
 
-// A pause that the deadline would cut short is not begun.
+// The client does not start a pause that would outlast its deadline.
 func TestRetryAfterBeyondTheDeadline(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := &scriptedTransport{outcomes: []any{func() *http.Response { return problemReply(503, "", "Retry-After", "60") }}}
@@ -279,7 +279,7 @@ func TestWithoutADeadlineTimeoutBoundsTheCall(t *testing.T) {
 	})
 }
 
-// The server's own deadline is given time to answer with what it knows.
+// An attempt outlasts the server's timeout, so that the server can report the outcome.
 func TestServerTimeoutLengthensTheAttempt(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := &scriptedTransport{outcomes: []any{"hang"}}
@@ -293,7 +293,8 @@ func TestServerTimeoutLengthensTheAttempt(t *testing.T) {
 	})
 }
 
-// The same over real sockets, where the transport tells what was sent.
+// This is like TestOutcomes, but over real sockets, where the transport reports whether a request
+// was sent.
 func TestOutcomesOverSockets(t *testing.T) {
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
@@ -317,7 +318,7 @@ func TestOutcomesOverSockets(t *testing.T) {
 	first := true
 	srv := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if first {
-			// The write happens and its answer is lost.
+			// The write is applied, and its response is lost.
 			first = false
 			store.ServeHTTP(httptest.NewRecorder(), r)
 			panic(http.ErrAbortHandler)

@@ -24,7 +24,7 @@ type fakeCluster struct {
 	etag    string
 	down    map[string]bool
 	keys    []string // hosts, in the order of key requests
-	rings   int      // whole rings answered
+	rings   int      // responses with the full ring
 	matched int      // 304s
 }
 
@@ -106,7 +106,7 @@ func put(t *testing.T, c *Client, key string) {
 	}
 }
 
-// first gives the host of a key's first owner by the flock's placement.
+// owner returns the host of a key's ith owner.
 func (f *fakeCluster) owner(key string, i int) string {
 	const partitions, bits = 8, 3
 	return fmt.Sprintf("n%d:1", (int(keyHash("b", key)>>(64-bits))+i)%5)
@@ -153,15 +153,15 @@ func TestDeadOwnerIsSkipped(t *testing.T) {
 		for i := range 3 {
 			f.down[f.owner("k", i)] = true
 		}
-		put(t, c, "k") // by the two that are left, though they own nothing of it
+		put(t, c, "k") // served by the two remaining nodes, which are not owners
 		if got := f.takeRequestedHosts(); len(got) != 1 || f.down[got[0]] {
 			t.Errorf("asked %v, down are %v", got, f.down)
 		}
 	})
 }
 
-// An owner that the ring says is dead is not asked, and is asked again once
-// the ring says that it is back, although the ring's tag has not changed.
+// The client skips an owner that the ring reports as dead, and uses it again once it is alive,
+// although the ring's ETag has not changed.
 func TestLivenessIsFollowed(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f := newFakeCluster(5, 8, 3)
@@ -222,8 +222,8 @@ func TestRefreshIsLazyAndConditional(t *testing.T) {
 	})
 }
 
-// A node that does not answer makes the ring suspect: the client asks for it
-// anew within a second or so, and not for each failure.
+// After a node fails to respond, the client refreshes the ring within about a second, but not once
+// per failure.
 func TestFailuresRefreshTheRing(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f := newFakeCluster(5, 8, 3)
@@ -255,12 +255,12 @@ func TestFailuresRefreshTheRing(t *testing.T) {
 
 func TestInvalidRingsAreRejected(t *testing.T) {
 	for name, corrupt := range map[string]func(ring map[string]any){
-		"another hash":         func(r map[string]any) { r["hash"] = "xxh3" },
-		"no power of two":      func(r map[string]any) { r["partitions"] = 7 },
-		"missing partitions":   func(r map[string]any) { r["owners"] = [][]int{{0}} },
-		"an owner of no index": func(r map[string]any) { r["owners"].([][]int)[7] = []int{5} },
-		"a negative owner":     func(r map[string]any) { r["owners"].([][]int)[7] = []int{-1} },
-		"no ring":              func(r map[string]any) { clear(r) },
+		"another hash":                func(r map[string]any) { r["hash"] = "xxh3" },
+		"no power of two":             func(r map[string]any) { r["partitions"] = 7 },
+		"missing partitions":          func(r map[string]any) { r["owners"] = [][]int{{0}} },
+		"an owner index out of range": func(r map[string]any) { r["owners"].([][]int)[7] = []int{5} },
+		"a negative owner":            func(r map[string]any) { r["owners"].([][]int)[7] = []int{-1} },
+		"no ring":                     func(r map[string]any) { clear(r) },
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			f := newFakeCluster(5, 8, 3)
@@ -281,8 +281,7 @@ func TestInvalidRingsAreRejected(t *testing.T) {
 	}
 }
 
-// Members without a usable address, and partitions without owners, are no
-// reason to fail.
+// The client tolerates members without a usable address and partitions without owners.
 func TestRingWithGaps(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f := newFakeCluster(5, 1, 3)
@@ -328,7 +327,7 @@ func TestDisableRing(t *testing.T) {
 	})
 }
 
-// A refresh that is due is not put off by further failures.
+// A refresh that is due is not postponed by further failures.
 func TestFailuresDoNotStarveTheRefresh(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f := newFakeCluster(5, 8, 3)
@@ -336,7 +335,7 @@ func TestFailuresDoNotStarveTheRefresh(t *testing.T) {
 		defer c.Close()
 		warmUpRing(t, c, f)
 		f.etag = `"2"`
-		for i := range 8 { // each with a failure less than a second after the last
+		for i := range 8 { // The failures are less than a second apart.
 			host := fmt.Sprintf("n%d:1", i%5)
 			f.down = map[string]bool{host: true}
 			put(t, c, keyOwnedBy(f, host))
@@ -358,7 +357,7 @@ func keyOwnedBy(f *fakeCluster, host string) string {
 	}
 }
 
-// Close ends a refresh that hangs, and waits for it. There is one at most.
+// Close cancels a hung refresh and waits for it. At most one refresh runs at a time.
 func TestClose(t *testing.T) {
 	const finalLog = time.Second
 	synctest.Test(t, func(t *testing.T) {

@@ -52,11 +52,11 @@ func TestSafeToStop(t *testing.T) {
 		t.Errorf("%+v, %v, asked %v", got, err, d.requests)
 	}
 	if _, err := c.SafeToStop(context.Background(), ""); !errors.Is(err, ErrInvalid) || len(d.requests) != 1 {
-		t.Errorf("of no node: %v", err)
+		t.Errorf("without a node name: %v", err)
 	}
 }
 
-// TestChanges: each change is one JSON document that names its member.
+// Each change is one JSON document that names its member.
 func TestChanges(t *testing.T) {
 	var sent []string
 	srv := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
@@ -92,13 +92,12 @@ func TestChanges(t *testing.T) {
 		"by":      func() (*Change, error) { return c.Replace(ctx, "n3", "", false) },
 	} {
 		if _, err := do(); !errors.Is(err, ErrInvalid) || len(sent) != 0 {
-			t.Errorf("%s of nobody: %v, sent %v", name, err, sent)
+			t.Errorf("%s without a member: %v, sent %v", name, err, sent)
 		}
 	}
 }
 
-// TestChangeRejected: a precondition is told with its partitions, is final, and
-// nothing has changed.
+// A failed precondition lists its partitions, is not retried, and means that nothing has changed.
 func TestChangeRejected(t *testing.T) {
 	s := &scriptedTransport{outcomes: []any{func() *http.Response {
 		body, _ := json.Marshal(map[string]any{"type": ProblemPrecondition, "title": "T", "status": 409, "detail": "D", "lost_partitions": []int{3}, "at_risk_partitions": []int{4, 5}})
@@ -113,8 +112,8 @@ func TestChangeRejected(t *testing.T) {
 	}
 }
 
-// TestChangeFailsOver: a change that one node did not answer is asked of
-// another, with the same body; where nobody answers it may have been made.
+// A change without a response is retried on another node with the same body. If no node responds,
+// the change may have been applied.
 func TestChangeFailsOver(t *testing.T) {
 	s := &scriptedTransport{outcomes: []any{errDial, errReset, func() *http.Response { return reply(202, "application/json", `{"node":"n3"}`) }}}
 	c := s.client(t, Options{Endpoints: []string{"a:1", "b:1", "c:1"}})

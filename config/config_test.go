@@ -18,7 +18,7 @@ import (
 
 var update = flag.Bool("update", false, "rewrite golden files and the generated part of docs/reference/configuration.md")
 
-// host is a machine with a name and these addresses, in CIDR form.
+// host returns a machine with a name and these addresses, in CIDR form.
 func host(name string, cidrs ...string) machine {
 	return machine{
 		hostname: func() (string, error) { return name, nil },
@@ -65,7 +65,7 @@ func mustLoad(t *testing.T, fs *pflag.FlagSet, environ ...string) Config {
 	return c
 }
 
-// problems are what a load must fail with.
+// problems returns the errors of a load that is expected to fail.
 func problems(t *testing.T, fs *pflag.FlagSet, environ ...string) Problems {
 	t.Helper()
 	_, err := load(fs, environ, host("starling-1"))
@@ -99,7 +99,7 @@ func TestPrecedence(t *testing.T) {
 		want := map[string]Setting{
 			"zone":                {Value: "flag", Source: "flag --zone"},
 			"weight":              {Value: "30", Source: "env STARLING_WEIGHT"},
-			"replicas":            {Value: "2", Source: "file " + path}, // an empty variable gives nothing
+			"replicas":            {Value: "2", Source: "file " + path}, // An empty variable is ignored.
 			"join":                {Value: "a:1,b:2", Source: "file " + path},
 			"read_repair_enabled": {Value: "false", Source: "file " + path},
 			"partitions":          {Value: "1024", Source: "default"},
@@ -160,8 +160,8 @@ func TestUnknownSettingSuggestsNearestName(t *testing.T) {
 	}
 }
 
-// Kubernetes gives every pod variables for the Services of its namespace. Whatever
-// of Starling's such a Service is called after, a node starts with them.
+// Kubernetes gives every pod variables for the Services of its namespace. A node must start even if
+// those variables look like Starling settings.
 func TestIgnoresKubernetesServiceVariables(t *testing.T) {
 	for _, service := range []string{"STARLING", "STARLING_HEADLESS", "STARLING_CLIENT", "STARLING_HTTP", "STARLING_RPC", "STARLING_GOSSIP", "STARLING_0"} {
 		var environ []string
@@ -186,7 +186,7 @@ func TestBootstrapOrJoin(t *testing.T) {
 	}
 }
 
-// Members elsewhere need both addresses; whoever sets one forgets the other easily.
+// Remote members need both addresses, and it is easy to set only one.
 func TestRPCAndGossipAreBothOrNeitherOnLoopback(t *testing.T) {
 	for set, want := range map[string]string{"STARLING_RPC=10.0.0.7:4701": "advertise_gossip", "STARLING_GOSSIP=10.0.0.7:4702": "advertise_rpc"} {
 		if p := problems(t, nil, set); len(p) != 1 || p[0].Setting != want {
@@ -303,7 +303,7 @@ func TestListenersMustDiffer(t *testing.T) {
 	mustLoad(t, nil, "STARLING_HTTP=127.0.0.1:0", "STARLING_RPC=127.0.0.1:0", "STARLING_GOSSIP=127.0.0.2:4701")
 }
 
-// A node that creates a cluster has nobody to replace.
+// A node that creates a cluster has no member to replace.
 func TestReplaceRequiresJoin(t *testing.T) {
 	p := problems(t, nil, "STARLING_REPLACE=n3")
 	if len(p) != 1 || p[0].Setting != "replace" || !strings.Contains(p[0].Want, "join") {
@@ -335,7 +335,7 @@ func TestUnusableFiles(t *testing.T) {
 	}
 }
 
-// What Settings shows must load again and show the same.
+// Loading the output of Settings must yield the same settings.
 func TestSettingsRoundTrip(t *testing.T) {
 	first := mustLoad(t, nil, "STARLING_DEFAULT_TIMEOUT=1500ms", "STARLING_MAX_TIMEOUT=1h", "STARLING_CACHE_BYTES=3000000", "STARLING_JOIN=a:1,b:2", "STARLING_LOG_LEVEL=warn")
 	var environ []string

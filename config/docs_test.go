@@ -21,7 +21,7 @@ var (
 	docBlocks    = regexp.MustCompile("(?s)```(yaml|toml)\n(.*?)```")
 )
 
-// settingsTable is the generated part of docs/reference/configuration.md.
+// settingsTable returns the generated part of docs/reference/configuration.md.
 func settingsTable() string {
 	var b strings.Builder
 	b.WriteString("| setting | default | allowed | what it is |\n|---|---|---|---|\n")
@@ -79,7 +79,7 @@ func TestDocumentedVariablesExist(t *testing.T) {
 			}
 			for _, name := range docVariables.FindAllString(string(text), -1) {
 				seen++
-				if !slices.Contains(known, name) && name != "STARLING_PORT" { // the example of what Kubernetes makes
+				if !slices.Contains(known, name) && name != "STARLING_PORT" { // an example of a variable that Kubernetes sets
 					t.Errorf("%s names %s, which does not exist", path, name)
 				}
 			}

@@ -22,7 +22,7 @@ import (
 
 const testRowBytes = 100 << 10
 
-// limitedCluster has three nodes that each may hold ten rows of testRowBytes.
+// limitedCluster returns three nodes that each may hold ten rows of testRowBytes.
 func limitedCluster(t *testing.T, mode datatype.Mode) *cluster {
 	return newCluster(t, 3, func(o *Options) {
 		o.MaxObjectBytes = 4 * testRowBytes
@@ -90,7 +90,7 @@ func TestPutHoldsMemoryUntilSlowestReplicaResponds(t *testing.T) {
 		c := limitedCluster(t, datatype.Siblings)
 		owners := c.owners("k")
 		admission := c.nodes[owners[0]].opts.Admission
-		c.credulous.Store(true) // so that the put is sent to it
+		c.reportAllAlive.Store(true) // so that the put is sent to it
 		c.setFault(owners[2], hung)
 		c.mustPut(owners[0], putReq("k", strings.Repeat("x", testRowBytes), Consistency{}))
 		synctest.Wait()

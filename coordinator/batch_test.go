@@ -43,12 +43,10 @@ func (n batchNet) count(entries int) {
 	n.travel()
 }
 
-// travel is how long any message is on its way, by the bubble's clock: until all
-// who have something for its node have come.
+// travel delays a message in virtual time, so that all operations for the same node can queue up.
 func (n batchNet) travel() { time.Sleep(batchLinger / 2) }
 
-// newBatchCluster is newCluster with hints, whose nodes send messages of
-// batches.
+// newBatchCluster is like newCluster, but enables hints and batched messages.
 func newBatchCluster(t *testing.T, n int) (*cluster, batchNet) {
 	c := newCluster(t, n, nil).withHints()
 	net := batchNet{messages: new(atomic.Int64), entries: new(atomic.Int64)}
@@ -71,7 +69,7 @@ func getOp(key string, cons Consistency) BatchOp {
 	return BatchOp{Get: &GetRequest{Bucket: "b", Key: key, Consistency: cons}}
 }
 
-// puts are n puts of keys with a prefix.
+// puts returns n puts of keys with a prefix.
 func puts(prefix string, n int, cons Consistency) (ops []BatchOp) {
 	for i := range n {
 		ops = append(ops, putOp(fmt.Sprint(prefix, i), fmt.Sprint("value ", i), cons))
@@ -93,9 +91,9 @@ func TestBatchCombinesMessages(t *testing.T) {
 		c, net := newBatchCluster(t, 5)
 		const n = 200
 		wantDone(t, c.batch(c.IDs[0], puts("k", n, Consistency{})...))
-		time.Sleep(time.Second) // of the bubble's clock: until the last copies
-		// Some 80 are forwarded, each is sent to two replicas: at most 4 forward
-		// queues and 5 × 4 queues of copies.
+		time.Sleep(time.Second) // Let replication finish, in virtual time.
+		// About 80 puts are forwarded, and each put goes to two replicas. There are at most 4
+		// forwarding queues and 5 × 4 replication queues.
 		if m, e := net.messages.Load(), net.entries.Load(); m > 60 || e < 2*n {
 			t.Errorf("%d entries in %d messages", e, m)
 		}
@@ -173,8 +171,8 @@ func TestConcurrentHintDeliveriesShareMessages(t *testing.T) {
 	})
 }
 
-// The same operations done one by one at one cluster and in batches at another
-// have the same outcomes, through nodes that are down or have an old ring.
+// The same operations have the same outcomes singly on one cluster and in batches on another, even
+// when nodes are down or have an old ring.
 func TestBatchMatchesSingleOperations(t *testing.T) {
 	for seed := range uint64(6) {
 		t.Run(fmt.Sprint("seed ", seed), func(t *testing.T) {
@@ -213,7 +211,7 @@ func compareBatches(t *testing.T, seed uint64) {
 			one = append(one, single.batch(at, op)...)
 		}
 		many := batched.batch(at, ops[1]...)
-		time.Sleep(time.Second) // of the bubble's clock: until what goes on behind the answers has ended
+		time.Sleep(time.Second) // Let background work finish, in virtual time.
 		for i := range ops[0] {
 			if a, b := outcomeOfOp(one[i]), outcomeOfOp(many[i]); a != b {
 				t.Fatalf("operation %s at %s (fault %d at %s): alone %s, in a batch %s", nameOfOp(ops[0][i]), at, kind, odd, a, b)
@@ -227,8 +225,8 @@ func compareBatches(t *testing.T, seed uint64) {
 			for _, id := range c.IDs {
 				c.untilUsable(id)
 			}
-			// Whether a put left hints beyond those that it owed is chance, and
-			// reads count them.
+			// A put may or may not leave extra hints, which would affect reads, so deliver them
+			// all.
 			c.deliverAll()
 		}
 	}
@@ -243,9 +241,9 @@ func compareBatches(t *testing.T, seed uint64) {
 	}
 }
 
-// drawOp draws an operation on a key, for clients that have seen something.
+// drawOp returns a random operation on a key, using the contexts that clients have seen.
 func drawOp(rng *rand.Rand, key string) func(seen map[string]version.Vector) BatchOp {
-	// What one replica has is chance, so each is at least a quorum.
+	// The state of a single replica is nondeterministic, so every level is at least a quorum.
 	cons := []Consistency{{}, all, {PW: 2, PR: 2}, {Strict: true}}[rng.IntN(4)]
 	kind, value := rng.IntN(6), fmt.Sprint("v", rng.IntN(1000))
 	return func(seen map[string]version.Vector) BatchOp {
@@ -281,7 +279,7 @@ func nameOfOp(op BatchOp) string {
 	return fmt.Sprintf("put %s %+v, scope %v, context %v", op.Put.Key, op.Put.Consistency, op.Put.Scope, op.Put.Context)
 }
 
-// outcomeOfOp is what a client is told, but for the versions.
+// outcomeOfOp returns the result that a client sees, without the versions.
 func outcomeOfOp(r BatchResult) string {
 	var q *QuorumError
 	switch {
@@ -303,11 +301,11 @@ func TestBatchWithAReplicaDownLeavesHints(t *testing.T) {
 		for _, f := range []fault{refused, lostReply, hung} {
 			c, _ := newBatchCluster(t, 5)
 			down := c.IDs[2]
-			c.credulous.Store(true) // the first messages are sent to it
+			c.reportAllAlive.Store(true) // so that the first messages are sent to the failed node
 			c.setFault(down, f)
 			ops := puts("k", 100, Consistency{})
 			wantDone(t, c.batch(c.IDs[0], ops...))
-			time.Sleep(3 * time.Second) // of the bubble's clock: until the last hint
+			time.Sleep(3 * time.Second) // Let all hints be stored, in virtual time.
 			owned := 0
 			for _, op := range ops {
 				if slices.Contains(c.owners(op.Put.Key), down) {
@@ -351,13 +349,12 @@ func TestInvalidBatchOperationDoesNotAffectOthers(t *testing.T) {
 			}
 		}
 		if results[9].Err == nil {
-			t.Error("a put that no owner takes was done")
+			t.Error("a put succeeded although no owner accepted it")
 		}
 	})
 }
 
-// A put that waits for a replica that hangs does not keep the others, with
-// which it was forwarded, from being answered in time.
+// A put that waits for a hung replica does not delay the other puts that were forwarded with it.
 func TestHungForwardedPutDoesNotDelayBatch(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c, _ := newBatchCluster(t, 5)
@@ -378,7 +375,7 @@ func TestHungForwardedPutDoesNotDelayBatch(t *testing.T) {
 			}
 			ops = append(ops, op)
 		}
-		c.credulous.Store(true)
+		c.reportAllAlive.Store(true)
 		c.setFault(hangs, hung)
 		for i, r := range c.batch(at, ops...) {
 			switch {
@@ -393,7 +390,6 @@ func TestHungForwardedPutDoesNotDelayBatch(t *testing.T) {
 	})
 }
 
-// Copies that are too large for one answer come in several.
 func TestLargeBatchReadSpansSeveralReplies(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c, net := newBatchCluster(t, 3)
@@ -408,7 +404,7 @@ func TestLargeBatchReadSpansSeveralReplies(t *testing.T) {
 			t.Errorf("%d messages with more than one entry of %d bytes", m, len(large))
 		}
 		reader := c.nodes[c.IDs[1]]
-		for i := range 40 { // nothing here to compare with: the others must send theirs
+		for i := range 40 { // There is no local copy, so the other replicas must send their values.
 			c.stores[reader.self].Remove(refOf(fmt.Sprint("k", i)))
 		}
 		for i, r := range c.batch(reader.self, gets...) {
@@ -422,7 +418,7 @@ func TestLargeBatchReadSpansSeveralReplies(t *testing.T) {
 	})
 }
 
-// A batch does not read more than fits into one answer.
+// A batch does not read more than fits into one response.
 func TestBatchReadLimit(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c, _ := newBatchCluster(t, 3)
@@ -451,17 +447,16 @@ func TestBatchWaitsForFreeSlot(t *testing.T) {
 		c, _ := newBatchCluster(t, 3)
 		node := c.nodes[c.IDs[0]]
 		node.batches.own = make(chan struct{}, 1)
-		wantDone(t, c.batch(c.IDs[0], puts("k", 10, Consistency{})...)) // one after the other
+		wantDone(t, c.batch(c.IDs[0], puts("k", 10, Consistency{})...)) // They run sequentially.
 		node.batches.own <- struct{}{}
 		for i, r := range c.batch(c.IDs[0], puts("l", 3, Consistency{})...) {
 			if !errors.Is(r.Err, rpc.ErrOverloaded) {
-				t.Errorf("operation %d without a place: %v", i, r.Err)
+				t.Errorf("operation %d without a free slot: %v", i, r.Err)
 			}
 		}
 	})
 }
 
-// An entry that nobody waits for any more is not sent.
 func TestCanceledBatchEntryIsNotSent(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c, net := newBatchCluster(t, 3)
@@ -475,16 +470,16 @@ func TestCanceledBatchEntryIsNotSent(t *testing.T) {
 		}
 		first := make(chan error, 1)
 		go func() { first <- read(batched) }()
-		synctest.Wait() // it is under way
+		synctest.Wait() // The message is in flight.
 		ctx, cancel := context.WithTimeout(batched, batchLinger/2)
 		defer cancel()
 		if err := read(ctx); !errors.Is(err, context.DeadlineExceeded) || errors.Is(err, rpc.ErrUnknown) {
-			t.Errorf("given up before it was sent: %v", err)
+			t.Errorf("canceled before it was sent: %v", err)
 		}
 		late, cancelLate := context.WithTimeout(batched, 10*batchLinger)
 		defer cancelLate()
 		if err := read(late); !errors.Is(err, rpc.ErrUnknown) {
-			t.Errorf("given up after it was sent: %v", err)
+			t.Errorf("canceled after it was sent: %v", err)
 		}
 		c.Net.Release()
 		if err := <-first; err != nil {

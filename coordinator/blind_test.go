@@ -25,7 +25,7 @@ import (
 
 var (
 	plainSeed = flag.Uint64("plain.seed", 1, "first seed of the random test of puts without a context")
-	plainRuns = flag.Uint64("plain.runs", 60, "schedules that are run")
+	plainRuns = flag.Uint64("plain.runs", 60, "number of schedules to run")
 )
 
 func plainReq(key, value string) Write {
@@ -50,8 +50,8 @@ func TestBlindWritesLeaveOneValue(t *testing.T) {
 	})
 }
 
-// A put comes through an owner that has not heard of the one before. The others
-// tell it, which costs a second round of messages, and only then.
+// A blind write goes through an owner that missed the previous put. The other owners report that
+// put, and only this case costs a second round of messages.
 func TestBlindWriteSupersedesValuesItsOwnerMissed(t *testing.T) {
 	for name, ahead := range map[string]time.Duration{"clocks agree": 0, "the other's clock is ahead": time.Hour, "is behind": -time.Hour} {
 		t.Run(name, func(t *testing.T) {
@@ -69,7 +69,7 @@ func TestBlindWriteSupersedesValuesItsOwnerMissed(t *testing.T) {
 				c.mustPut(c.IDs[0], plainReq("k", "last"))
 				synctest.Wait()
 				if n := c.replicated.Load(); n != 2 {
-					t.Errorf("%d copies were sent where nothing differed", n)
+					t.Errorf("%d replica writes were sent although the replicas were equal", n)
 				}
 			})
 		})
@@ -198,7 +198,7 @@ func TestRewrittenBlindWriteAndItsRetryAreOneValue(t *testing.T) {
 	})
 }
 
-// Who has read a value and replaced it is not undone by the put that wrote it.
+// A blind write must not supersede a later write that has already read and replaced its value.
 func TestBlindWriteDoesNotSupersedeItsSuccessor(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 3, nil)
@@ -235,8 +235,8 @@ func TestBlindWriteDoesNotSupersedeItsSuccessor(t *testing.T) {
 	})
 }
 
-// A repeated put, whose first run reached a node that is away, leaves newer values
-// alone. Where that one is back it is known to have been replaced.
+// A put is retried after its first attempt reached a node that is now down. The retry keeps newer
+// values, and the first attempt stays superseded when the node returns.
 func TestRetriedBlindWriteKeepsNewerValues(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 3, nil)
@@ -248,7 +248,7 @@ func TestRetriedBlindWriteKeepsNewerValues(t *testing.T) {
 		first := plainReq("k", "mine")
 		first.Kind = object.AttemptFirst
 		if _, err := c.put(c.IDs[0], first); err == nil {
-			t.Fatal("a put at one of three was acknowledged")
+			t.Fatal("a put that reached one of three owners was acknowledged")
 		}
 		for _, id := range c.IDs {
 			c.setFault(id, healthy)
@@ -273,7 +273,7 @@ func TestRetriedBlindWriteKeepsNewerValues(t *testing.T) {
 	})
 }
 
-// While a repeated put asks the owners, another one is acknowledged. It stays.
+// A put that is acknowledged while a retry is querying the owners survives that retry.
 func TestSlowRetryKeepsConcurrentPut(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 3, nil)
@@ -294,25 +294,25 @@ func TestSlowRetryKeepsConcurrentPut(t *testing.T) {
 	})
 }
 
-// A delete that is repeated has an effect once it is acknowledged, whatever became of
-// its first run: it deletes what was put just before it, too. What is surely newer stays.
+// An acknowledged retry of a delete takes effect whatever happened to the first attempt. It also
+// deletes a value written just before the delete, but keeps values that are certainly newer.
 func TestRetriedDeleteTakesEffect(t *testing.T) {
 	for name, tc := range map[string]struct {
-		down  bool          // an owner that may have taken the first run
-		put   time.Duration // when the value was put, from the first run on
-		ages  bool          // the client says when that was
-		ahead time.Duration // by this the clock of the node that stamped the value
-		woke  bool          // the node that takes the repetition has just stood still
+		down  bool          // An owner that may have received the first attempt is down.
+		put   time.Duration // the time of the put, relative to the first attempt
+		ages  bool          // The client sends the age of the first attempt.
+		ahead time.Duration // the clock skew of the node that applied the put
+		woke  bool          // The node that receives the retry has just resumed from a pause.
 		left  int
 	}{
-		"all answer":                            {put: -time.Millisecond, ages: true},
-		"one is down":                           {put: -time.Millisecond, ages: true, down: true},
-		"nobody knows when it began":            {put: -time.Millisecond},
-		"nobody knows, one is down":             {put: -time.Millisecond, down: true},
-		"a clock is ahead":                      {put: -time.Millisecond, ages: true, ahead: time.Minute},
-		"the node stood still":                  {put: -time.Millisecond, ages: true, woke: true},
-		"put long after the first run":          {put: 5 * time.Second, ages: true, left: 1},
-		"put long after the first, one is down": {put: 5 * time.Second, ages: true, down: true, left: 1},
+		"all owners respond":                                  {put: -time.Millisecond, ages: true},
+		"one owner is down":                                   {put: -time.Millisecond, ages: true, down: true},
+		"unknown age":                                         {put: -time.Millisecond},
+		"unknown age, one owner is down":                      {put: -time.Millisecond, down: true},
+		"a clock is ahead":                                    {put: -time.Millisecond, ages: true, ahead: time.Minute},
+		"the node was paused":                                 {put: -time.Millisecond, ages: true, woke: true},
+		"put long after the first attempt":                    {put: 5 * time.Second, ages: true, left: 1},
+		"put long after the first attempt, one owner is down": {put: 5 * time.Second, ages: true, down: true, left: 1},
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
@@ -334,7 +334,7 @@ func TestRetriedDeleteTakesEffect(t *testing.T) {
 					del.Age = max(0, tc.put) + 300*time.Millisecond
 				}
 				if tc.woke {
-					c.standStill(c.IDs[2]) // since a minute ago
+					c.simulatePause(c.IDs[2]) // paused for the last minute
 				}
 				c.mustPut(c.IDs[2], del)
 				res, err := c.get(c.IDs[1], GetRequest{Key: "k", Consistency: Consistency{Strict: true}})
@@ -346,8 +346,8 @@ func TestRetriedDeleteTakesEffect(t *testing.T) {
 	}
 }
 
-// A delete reached one owner and was not acknowledged. Another one, which finds the key
-// deleted there, is: so it has to see to it that it stays so.
+// A failed delete has reached one owner. A second delete finds the key already deleted there, and
+// must still replicate the tombstone before it is acknowledged.
 func TestDeleteCompletesEarlierFailedDelete(t *testing.T) {
 	for name, cons := range map[string]Consistency{"quorum": {Strict: true}, "r=1 w=3": {R: 1, W: 3, Strict: true}} {
 		t.Run(name, func(t *testing.T) {
@@ -374,8 +374,8 @@ func TestDeleteCompletesEarlierFailedDelete(t *testing.T) {
 	}
 }
 
-// The first run of a delete reached one owner and was not acknowledged. Its repetition
-// is, and so the value is gone from a quorum, whichever owners answer from then on.
+// The failed first attempt of a delete has reached one owner. Once the retry is acknowledged, a
+// quorum has the tombstone, whichever owners respond to later reads.
 func TestRetryReplicatesEffectOfFirstAttempt(t *testing.T) {
 	for name, write := range map[string]Write{"delete": deleteReq("k"), "plain put": plainReq("k", "new")} {
 		t.Run(name, func(t *testing.T) {
@@ -416,26 +416,26 @@ func TestRetryReplicatesEffectOfFirstAttempt(t *testing.T) {
 	}
 }
 
-// plainSearch is one schedule of strict plain puts on one key of three replicas.
+// plainSearch is one schedule of strict blind writes to one key with three replicas.
 type plainSearch struct {
 	*cluster
 	rng   *rand.Rand
-	tries int // of a plain put
+	tries int // attempts per blind write
 
 	mu    sync.Mutex
 	clock int
 	puts  []*plainPut
 }
 
-// plainPut began and ended at these times of the search. Unless it was
-// acknowledged nobody knows whether it was applied. It is repeated, by its client or
-// by the node that took it, where a node takes requests and does not answer.
+// plainPut records a blind write with its logical start and end times. Unless it was acknowledged,
+// it may or may not have been applied. The client or the coordinator retries it if a node accepts
+// requests but does not respond.
 type plainPut struct {
 	value           string
 	began, end      int
-	first           int // when its first run ended
+	first           int // when its first attempt ended
 	acked, repeated bool
-	deletes         bool // the key; then there is no value
+	deletes         bool // The write is a delete, and has no value.
 }
 
 func (s *plainSearch) tick() int {
@@ -443,7 +443,7 @@ func (s *plainSearch) tick() int {
 	return s.clock
 }
 
-// write puts through some node, and repeats through another what failed.
+// write puts through a random node, and retries through another node after a failure.
 func (s *plainSearch) write(seed uint64) {
 	rng := rand.New(rand.NewPCG(seed, 1))
 	s.mu.Lock()
@@ -474,10 +474,9 @@ func (s *plainSearch) write(seed uint64) {
 	}
 }
 
-// check reads at a quorum. What an acknowledged put came after is gone, if that put
-// had one run, and what an acknowledged delete came after, in any case. The last put
-// is there, unless something was written beside or after it: a repetition of an older
-// put replaces nothing newer.
+// check reads at quorum. An acknowledged delete supersedes all earlier writes, and so does an
+// acknowledged put that needed only one attempt. The last put must be present unless there was a
+// concurrent or later write, because the retry of an older put never replaces a newer value.
 func (s *plainSearch) check(t *testing.T) {
 	res, err := s.get(s.healthyNode(), GetRequest{Key: "k", Consistency: Consistency{Strict: true}})
 	if err != nil {
@@ -523,14 +522,14 @@ func (s *plainSearch) heal() {
 	}
 }
 
-// Whatever one node at a time does wrong, plain puts that do not overlap leave the
-// value of the last, and those that do lose neither both nor a later one.
+// With one faulty node at a time, sequential blind writes leave the last value. Concurrent blind
+// writes never remove each other mutually, and never remove a later write.
 func TestBlindWritesUnderFaults(t *testing.T) {
 	for seed := *plainSeed; seed < *plainSeed+*plainRuns; seed++ {
 		synctest.Test(t, func(t *testing.T) {
 			s := &plainSearch{rng: rand.New(rand.NewPCG(seed, 0)), tries: 3}
 			skewed := seed%2 == 0
-			if skewed { // then nobody can tell whether a repeated put is the older one
+			if skewed { // With clock skew, a retried put cannot be recognized as older.
 				s.tries = 1
 			}
 			s.cluster = newCluster(t, 3+2*s.rng.IntN(2), func(o *Options) {
@@ -539,7 +538,7 @@ func TestBlindWritesUnderFaults(t *testing.T) {
 					o.Now = func() time.Time { return time.Now().Add(skew) }
 				}
 			})
-			s.credulous.Store(s.rng.IntN(2) == 0)
+			s.reportAllAlive.Store(s.rng.IntN(2) == 0)
 			for range 40 {
 				switch s.rng.IntN(10) {
 				case 0:
@@ -549,8 +548,8 @@ func TestBlindWritesUnderFaults(t *testing.T) {
 					s.failWrites(s.IDs[at], store.ErrDiskFull, false)
 				case 1:
 					at := s.rng.IntN(len(s.IDs))
-					s.t.Logf("%d stood still", at)
-					s.standStill(s.IDs[at])
+					s.t.Logf("node %d was paused", at)
+					s.simulatePause(s.IDs[at])
 				case 2, 3:
 					s.heal()
 					at, f := s.rng.IntN(len(s.IDs)), fault(s.rng.IntN(4))

@@ -17,7 +17,7 @@ import (
 	"starling/store/version"
 )
 
-// learning is a membership whose exchanges of maps carry buckets too.
+// learning is a membership whose gossip exchanges include the bucket registry.
 type learning struct {
 	Membership
 	c    *cluster
@@ -34,15 +34,14 @@ func (l learning) Refresh(ctx context.Context, id ring.NodeID) error {
 	return nil
 }
 
-// learningCluster is a cluster of n nodes that keep hints and exchange what they
-// know of buckets.
+// learningCluster returns n nodes that store hints and exchange their bucket registries.
 func learningCluster(t *testing.T, n int) *cluster {
 	return newCluster(t, n, func(o *Options) {
 		o.Membership = learning{o.Membership, o.Membership.(netMembers).c, o.Replica.Self()}
 	}).withHints()
 }
 
-// dropped knows that bucket "b" was dropped once.
+// dropped returns a registry in which bucket "b" was dropped once.
 func dropped() bucket.Registry {
 	return bucket.Registry{bucket.Record{Name: "b"}.Drop([16]byte{1})}
 }
@@ -70,7 +69,7 @@ func TestDroppedBucketRejectsWrites(t *testing.T) {
 		for _, id := range c.IDs {
 			c.nodes[id].replica.SetBuckets(dropped())
 		}
-		for _, at := range c.IDs { // owners and others
+		for _, at := range c.IDs { // both owners and non-owners
 			if _, err := c.put(at, putReq("k", "v", Consistency{Level: LevelAny})); !errors.Is(err, replica.ErrGone) {
 				t.Fatalf("a put at %s: %v", at, err)
 			}
@@ -83,7 +82,7 @@ func TestDroppedBucketRejectsWrites(t *testing.T) {
 		if _, err := owner.replica.Merge(ref, stamp, o); !errors.Is(err, replica.ErrGone) {
 			t.Fatalf("a copy from another owner: %v", err)
 		}
-		for _, target := range []ring.NodeID{{}, c.owners("k")[1]} { // a copy, a hint
+		for _, target := range []ring.NodeID{{}, c.owners("k")[1]} { // first as a replica write, then as a hint
 			req := ReplicateRequest{Ref: ref, PlacementHash: stamp, Object: o, HintFor: target}
 			if _, err := owner.HandleReplicate(t.Context(), req); !errors.Is(err, replica.ErrGone) {
 				t.Fatalf("a write for %s: %v", target, err)
@@ -104,8 +103,8 @@ func TestDroppedBucketRejectsWrites(t *testing.T) {
 	})
 }
 
-// A node that has not heard of the drop learns of it from the first replica that
-// has, whatever it asks it for, and answers that the bucket is gone.
+// A coordinator that has missed a drop learns of it from the first replica that knows, in any kind
+// of request, and reports that the bucket is gone.
 func TestCoordinatorLearnsOfDropFromReplica(t *testing.T) {
 	for name, request := range map[string]func(c *cluster, at ring.NodeID) error{
 		"put": func(c *cluster, at ring.NodeID) error { _, err := c.put(at, putReq("k", "late", atAll)); return err },
@@ -138,12 +137,12 @@ func TestCoordinatorLearnsOfDropFromReplica(t *testing.T) {
 					for range 2 {
 						var q *QuorumError
 						if err := request(c, at); !errors.Is(err, replica.ErrGone) || errors.As(err, &q) {
-							t.Fatalf("error %v, want replica.ErrGone alone", err)
+							t.Fatalf("error %v, want only replica.ErrGone", err)
 						}
 					}
 					synctest.Wait()
 					if !c.nodes[at].replica.IsDropped("b") {
-						t.Fatal("it has not learned of the drop")
+						t.Fatal("the coordinator has not learned of the drop")
 					}
 					if n := c.held(c.owners("k")[2]); n != 0 {
 						t.Fatalf("%d hints of a bucket that is gone", n)
@@ -154,20 +153,20 @@ func TestCoordinatorLearnsOfDropFromReplica(t *testing.T) {
 	}
 }
 
-// A put that was done among those who have not heard of the drop came before
-// it. The owner that has heard takes no copy, and no hint for it is kept.
+// A put that succeeds on owners that have not learned of a drop is ordered before the drop. The
+// owner that knows of the drop rejects the write, and no hint is stored for it.
 func TestPutSucceedsBeforeDropPropagates(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := learningCluster(t, 3)
 		knows := c.owners("k")[2]
 		c.nodes[knows].replica.SetBuckets(dropped())
 		c.setFault(knows, delayed)
-		c.credulous.Store(true)
+		c.reportAllAlive.Store(true)
 		c.mustPut(c.owners("k")[0], putReq("k", "v", Consistency{W: 2}))
 		c.Net.Release()
 		synctest.Wait()
 		if !c.stores[knows].MustGet(refOf("k")).Absent() {
-			t.Error("who knows of the drop has a copy")
+			t.Error("the owner that knows of the drop stored the write")
 		}
 		if n := c.held(knows); n != 0 {
 			t.Errorf("%d hints", n)
@@ -175,8 +174,7 @@ func TestPutSucceedsBeforeDropPropagates(t *testing.T) {
 	})
 }
 
-// A hint of a bucket that is gone is delivered by forgetting it, whoever of the
-// two knows.
+// A hint for a dropped bucket is discarded if either its holder or its target knows of the drop.
 func TestHintForDroppedBucketIsDiscarded(t *testing.T) {
 	for _, known := range []string{"holder", "target"} {
 		t.Run(known, func(t *testing.T) {
@@ -208,8 +206,8 @@ func TestHintForDroppedBucketIsDiscarded(t *testing.T) {
 	}
 }
 
-// A put that would bring the key over the bucket's bound is refused; one that
-// resolves what is there is not.
+// A put that would exceed the bucket's sibling limit is rejected. A put that resolves the siblings
+// is accepted.
 func TestBucketSiblingLimit(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 3, nil)
@@ -231,7 +229,7 @@ func TestBucketSiblingLimit(t *testing.T) {
 	})
 }
 
-// The properties are those of the incarnation that the key is of.
+// A key uses the properties of the bucket incarnation that it belongs to.
 func TestBucketPropertiesFollowIncarnation(t *testing.T) {
 	c := Coordinator{replica: replica.New(nodeID(0), storetest.Open(t).Store)}
 	if n := c.properties("b").MaxSiblings; n != 0 {
@@ -246,7 +244,7 @@ func TestBucketPropertiesFollowIncarnation(t *testing.T) {
 	}
 }
 
-// oneValue is an object of one value.
+// oneValue returns an object with one value.
 func oneValue(value string) object.Object {
 	sib := object.Sibling{Dot: version.Dot{Actor: 7, Seq: 1}, Value: []byte(value), Op: newOp()}
 	o, err := object.Object{}.Update(nil, sib, object.Limits{})
@@ -256,8 +254,8 @@ func oneValue(value string) object.Object {
 	return o
 }
 
-// While a bucket is about to be forgotten nothing is written to it under any name,
-// and puts wait: for the bucket to be open again, or forgotten.
+// While a bucket is closed for purging, none of its incarnations accepts writes. Puts wait until
+// the bucket is reopened or purged.
 func TestPutWaitsWhileBucketIsClosed(t *testing.T) {
 	for _, forgotten := range []bool{false, true} {
 		synctest.Test(t, func(t *testing.T) {
@@ -269,7 +267,7 @@ func TestPutWaitsWhileBucketIsClosed(t *testing.T) {
 			}
 			owner, ref, stamp := c.nodes[c.IDs[0]], refOf("k"), c.placement("k").Hash
 			if _, err := owner.replica.Merge(ref, stamp, oneValue("old")); !errors.Is(err, replica.ErrStaleRing) {
-				t.Fatalf("a copy of before the drop: %v", err)
+				t.Fatalf("a replica write from before the drop: %v", err)
 			}
 			if err := owner.replica.WithPlacement(ref, stamp, func() error { t.Error("ran"); return nil }); !errors.Is(err, replica.ErrStaleRing) {
 				t.Fatal(err)
@@ -288,7 +286,7 @@ func TestPutWaitsWhileBucketIsClosed(t *testing.T) {
 			synctest.Wait()
 			after, want := closed.Reopen(by, by), error(nil)
 			if forgotten {
-				after, want = closed.Purge(by, closed.LastChange(), func(string) bool { return false }), replica.ErrGone // who asked looks up its name again
+				after, want = closed.Purge(by, closed.LastChange(), func(string) bool { return false }), replica.ErrGone // The caller resolves the name again.
 			}
 			c.nodes[c.IDs[0]].replica.SetBuckets(after) // the others learn of it from this one
 			if err := <-put; !errors.Is(err, want) {

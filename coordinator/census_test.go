@@ -13,7 +13,8 @@ import (
 	"starling/store/replica"
 )
 
-// newCensus returns that of a single node, whose buckets have so many keys of ten bytes with their values.
+// newCensus returns the census of a single node whose buckets have the given numbers of keys. Each
+// key and its value take ten bytes.
 func newCensus(t *testing.T, keys map[string]int) *Census {
 	c := newCluster(t, 1, nil)
 	s, err := store.Open(store.Options{Dir: t.TempDir(), Logger: slog.New(slog.DiscardHandler)})
@@ -72,7 +73,7 @@ func TestCensusIsPaginated(t *testing.T) {
 	}
 }
 
-// No bucket is shown with the keys of only some owners.
+// A bucket is never reported with the counts of only some owners.
 func TestAddPages(t *testing.T) {
 	one := func(name string) BucketCount { return BucketCount{Name: name, Keys: 1, Bytes: 2} }
 	pages := []CensusPage{

@@ -24,7 +24,7 @@ import (
 	"starling/store/storetest"
 )
 
-// withHints gives every node its hints.
+// withHints enables hinted handoff on every node.
 func (c *cluster) withHints() *cluster {
 	for _, id := range c.IDs {
 		c.nodes[id].opts.Hints = true
@@ -60,7 +60,7 @@ func (c *cluster) deliverAll() {
 	}
 }
 
-// fault is what the network does to the requests to one node.
+// fault is the network's effect on the requests to one node.
 type fault = rpctest.Fault
 
 const (
@@ -81,11 +81,11 @@ type cluster struct {
 	nodes  map[ring.NodeID]*Coordinator
 	stores map[ring.NodeID]*storetest.Store
 
-	replicated atomic.Int64 // copies sent
-	credulous  atomic.Bool  // the failure detector calls everybody alive
+	replicated     atomic.Int64 // the number of replica writes sent
+	reportAllAlive atomic.Bool  // makes the failure detector report every node as alive
 
 	mu     sync.Mutex
-	latest *ring.View // what Refresh brings
+	latest *ring.View // the view that Refresh installs
 }
 
 var nodeID = clustertest.NodeID
@@ -99,7 +99,7 @@ func ringWith(t *testing.T, n, replicas int) *ring.Ring {
 	return clustertest.NewRing(t, ring.Config{Partitions: testPartitions, Replicas: replicas}, n)
 }
 
-// settledView is the view of n nodes that came to rest: the targets are settled.
+// settledView returns a view of n nodes in which all targets are in sync.
 func settledView(t *testing.T, n int) *ring.View { return clustertest.StableView(ringOf(t, n), 0) }
 
 // newCluster starts n coordinators; they stop with the test.
@@ -156,8 +156,8 @@ func (c *cluster) interceptCopies(ctx context.Context, call rpctest.Call, next r
 
 func (c *cluster) setFault(id ring.NodeID, f fault) { c.Net.SetFault(f, id) }
 
-// failWrites makes a node's store reject all objects with err from this instant on; nil ends that.
-// With spare, the store still has room for records of operations.
+// failWrites makes a node's store reject all objects with err until it is called with nil. With
+// spare, the store still has room for records of operations.
 func (c *cluster) failWrites(id ring.NodeID, err error, spare bool) {
 	c.stores[id].Fail(err, store.CallWrite)
 	if spare {
@@ -172,7 +172,7 @@ type netMembers struct {
 }
 
 func (m netMembers) Alive(id ring.NodeID) bool {
-	return m.c.credulous.Load() || m.c.Net.Fault(id) == healthy
+	return m.c.reportAllAlive.Load() || m.c.Net.Fault(id) == healthy
 }
 
 func (m netMembers) Refresh(_ context.Context, id ring.NodeID) error {
@@ -189,7 +189,7 @@ func (m netMembers) Refresh(_ context.Context, id ring.NodeID) error {
 // untilUsable waits until a node sends requests to all others again.
 func (c *cluster) untilUsable(at ring.NodeID) { c.t.Helper(); c.untilUsableBut(at) }
 
-// untilUsableBut waits until it sends requests to all others but some.
+// untilUsableBut is like untilUsable, but ignores the given nodes.
 func (c *cluster) untilUsableBut(at ring.NodeID, but ...ring.NodeID) {
 	c.t.Helper()
 	waittest.NoError(c.t, "the healthy nodes are usable", func() error {
@@ -203,18 +203,18 @@ func (c *cluster) untilUsableBut(at ring.NodeID, but ...ring.NodeID) {
 	}, waittest.Within(100*tickInterval), waittest.Every(tickInterval))
 }
 
-// untilGivenUp waits until a node sends another no more requests.
-func (c *cluster) untilGivenUp(at, other ring.NodeID) {
+// untilUnusable waits until a node stops sending requests to a peer.
+func (c *cluster) untilUnusable(at, other ring.NodeID) {
 	c.t.Helper()
 	waittest.Eventually(c.t, "the node is unusable", func() bool { return !c.nodes[at].isUsable(other) }, waittest.Every(tickInterval))
 }
 
-// placement is where a key of bucket "b" lies.
+// placement returns the placement of a key in bucket "b".
 func (c *cluster) placement(key string) ring.Placement {
 	return c.latest.Placement(ring.Partition("b", key, testPartitions))
 }
 
-// owners gives the coordinators of the key's owners, others the rest.
+// owners returns the nodes that own a key. others returns the remaining nodes.
 func (c *cluster) owners(key string) []ring.NodeID { return c.placement(key).Owners }
 
 func (c *cluster) others(key string) (ids []ring.NodeID) {

@@ -24,7 +24,7 @@ import (
 
 var counting = bucket.Properties{Mode: datatype.Counter}
 
-// addReq is an increment with an operation ID.
+// addReq returns an increment with an operation ID.
 func addReq(key string, delta int64) Write {
 	return Write{Bucket: "b", Key: key, Mutation: mutation(&datatype.Add{Delta: delta})}
 }
@@ -45,13 +45,13 @@ func addTo(t *testing.T, o object.Object, actor version.Actor, ops []object.OpID
 	return o
 }
 
-// counted is a counter without operation IDs.
+// counted returns a counter without operation IDs.
 func counted(t *testing.T, actor version.Actor, deltas ...int64) object.Object {
 	return addTo(t, object.Object{}, actor, make([]object.OpID, len(deltas)), deltas)
 }
 
-// remembering is a counter of so many increments by 1 with operation IDs, by
-// actors that no node has.
+// remembering returns a counter with the given number of increments by 1. They have operation IDs,
+// and actors that no node uses.
 func remembering(t *testing.T, n int) (o object.Object) {
 	const each = 256 // a longer list takes longer to build
 	for actor := version.Actor(50); n > 0; actor++ {
@@ -66,7 +66,7 @@ func remembering(t *testing.T, n int) (o object.Object) {
 	return o
 }
 
-// count is what node at reads of a counter, at a consistency.
+// count reads a counter through the given node at the given consistency.
 func (c *cluster) count(at ring.NodeID, key string, cons Consistency) int64 {
 	c.t.Helper()
 	res, err := c.get(at, GetRequest{Key: key, Consistency: cons})
@@ -75,12 +75,12 @@ func (c *cluster) count(at ring.NodeID, key string, cons Consistency) int64 {
 	}
 	n, ok := datatype.Count(res.Object, time.Now().UnixMilli())
 	if !ok && !res.Object.Absent() {
-		c.t.Fatalf("%q is no counter", key)
+		c.t.Fatalf("%q is not a counter", key)
 	}
 	return n
 }
 
-// remembers is the length of what a node holds of a counter.
+// remembers returns the stored size of a counter on a node.
 func (c *cluster) remembers(id ring.NodeID, key string) (bytes int) {
 	o, _ := c.stores[id].Get(refOf(key))
 	for _, s := range o.Siblings {
@@ -184,9 +184,8 @@ func TestIncrementsByAnyNode(t *testing.T) {
 	})
 }
 
-// Clients that try again with the same operation, at whichever node, are counted
-// once, while nodes are down, hang or lose answers; and while increments are
-// forgotten, for it takes minutes.
+// An increment that is retried through any node counts once, while nodes are down, hang or lose
+// replies. The test spans minutes, so the counter is also compacted.
 func TestRetriesCountOnce(t *testing.T) {
 	for seed := range uint64(2) {
 		t.Run(fmt.Sprint("seed ", seed), func(t *testing.T) {
@@ -197,7 +196,7 @@ func TestRetriesCountOnce(t *testing.T) {
 
 func countRetries(t *testing.T, seed uint64) {
 	c := newCluster(t, 5, nil).withHints().inMode(counting)
-	c.credulous.Store(true)
+	c.reportAllAlive.Store(true)
 	const clients, adds = 12, 80
 	done := make(chan struct{})
 	var meddling, running sync.WaitGroup
@@ -213,7 +212,7 @@ func countRetries(t *testing.T, seed uint64) {
 			case <-time.After(time.Duration(rng.Int64N(int64(2 * time.Second)))):
 			}
 			c.setFault(id, healthy)
-			time.Sleep(time.Duration(rng.Int64N(int64(4 * time.Second)))) // of the bubble's clock, here and below
+			time.Sleep(time.Duration(rng.Int64N(int64(4 * time.Second)))) // All sleeps are in virtual time.
 		}
 	})
 	for w := range clients {
@@ -226,7 +225,7 @@ func countRetries(t *testing.T, seed uint64) {
 					if err == nil && rng.IntN(8) > 0 {
 						break
 					}
-					time.Sleep(time.Duration(rng.Int64N(int64(100 * time.Millisecond)))) // and sometimes once more though it was done
+					time.Sleep(time.Duration(rng.Int64N(int64(100 * time.Millisecond)))) // Some successful increments are retried too.
 				}
 				time.Sleep(time.Duration(rng.Int64N(int64(time.Second))))
 			}
@@ -254,8 +253,8 @@ func countRetries(t *testing.T, seed uint64) {
 	}
 }
 
-// An owner that cannot even write down whom it grants an increment to costs it no
-// waiting, wherever it comes from, and be it one that this owner was about to count.
+// An owner with a full disk does not delay increments through any node, even increments that this
+// owner was about to apply.
 func TestIncrementsWhileADiskIsFull(t *testing.T) {
 	for _, before := range []string{"nothing", "claimed", "counted"} {
 		t.Run(before, func(t *testing.T) {
@@ -287,7 +286,7 @@ func TestIncrementsWhileADiskIsFull(t *testing.T) {
 					c.failWrites(full, nil, false)
 				}
 				if took := time.Since(began); took > 0 {
-					t.Errorf("%v were waited for", took)
+					t.Errorf("the increments waited for %v", took)
 				}
 				c.deliverAll()
 				for _, at := range c.owners("k") {
@@ -300,7 +299,7 @@ func TestIncrementsWhileADiskIsFull(t *testing.T) {
 	}
 }
 
-// Where too few owners can write, an increment is refused at once.
+// If too few owners can write, an increment is rejected immediately.
 func TestIncrementFailsIfTooFewOwnersCanWrite(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 5, nil).withHints().inMode(counting)
@@ -317,17 +316,17 @@ func TestIncrementFailsIfTooFewOwnersCanWrite(t *testing.T) {
 			}
 		}
 		if took := time.Since(began); took > 0 {
-			t.Errorf("%v were waited for", took)
+			t.Errorf("the increments waited for %v", took)
 		}
 	})
 }
 
-// Without an operation ID an increment is not tried again once it may have been
-// applied, and is said to be so.
+// An increment without an operation ID is not retried once it may have been applied, and the error
+// reports that uncertainty.
 func TestIncrementWithoutAnIDIsTriedOnce(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 5, nil).withHints().inMode(counting)
-		c.credulous.Store(true)
+		c.reportAllAlive.Store(true)
 		at, want := c.others("k")[0], int64(0)
 		for _, f := range []fault{refused, lostReply, hung} {
 			for _, id := range c.owners("k") {
@@ -364,7 +363,6 @@ func TestIncrementWithoutAnIDIsTriedOnce(t *testing.T) {
 	})
 }
 
-// Nobody stands in for the owners of a counter.
 func TestCountersDoNotUseFallbacks(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 5, nil).withHints().inMode(counting)
@@ -381,8 +379,8 @@ func TestCountersDoNotUseFallbacks(t *testing.T) {
 	})
 }
 
-// However long a member is away, a counter forgets who was counted as soon as the
-// next one comes, and knows them all the same when they come again.
+// However long a member is down, each increment prunes the earlier operation IDs from the counter.
+// Retries of those operations are still recognized.
 func TestCounterPrunesOperationIDs(t *testing.T) {
 	for _, away := range []string{"owner", "other", "holder of a hint"} {
 		t.Run(away, func(t *testing.T) {
@@ -413,7 +411,7 @@ func TestCounterPrunesOperationIDs(t *testing.T) {
 				for i, req := range reqs {
 					if i%97 == 0 {
 						if res := c.mustPut(owners[(i+1)%2], req); res.Count != n+1 {
-							t.Fatalf("%d with a retry of the %d. one, want %d", res.Count, i, n+1)
+							t.Fatalf("%d after a retry of increment %d, want %d", res.Count, i, n+1)
 						}
 					}
 				}
@@ -432,9 +430,8 @@ func TestCounterPrunesOperationIDs(t *testing.T) {
 	}
 }
 
-// Who counted operations and went away before anybody else had them comes back after
-// long: each still counts once, though others had to count them too, and none is
-// remembered for ever, be it one that many others stand behind.
+// A node applies increments, fails before replicating them, and returns much later. Each increment
+// counts once although other nodes applied its retry, and every operation ID is eventually pruned.
 func TestUnreplicatedIncrementsCountOnceAfterRejoin(t *testing.T) {
 	for _, lost := range []int{1, 40} {
 		t.Run(fmt.Sprint(lost), func(t *testing.T) {
@@ -444,13 +441,13 @@ func TestUnreplicatedIncrementsCountOnceAfterRejoin(t *testing.T) {
 }
 
 func comeBackWith(t *testing.T, lost int) {
-	var later atomic.Int64 // what clocks show more than the bubble's
+	var later atomic.Int64 // the offset of the nodes' clocks from virtual time
 	c := newCluster(t, 5, func(o *Options) {
 		o.Now = func() time.Time { return time.Now().Add(time.Duration(later.Load())) }
 	}).withHints().inMode(counting)
 	owners := c.owners("k")
-	// It gets no answer to its copies, and its clients none from it.
-	c.credulous.Store(true)
+	// The node's replica writes time out, and so do its clients' requests.
+	c.reportAllAlive.Store(true)
 	for _, id := range c.IDs {
 		c.setFault(id, lostCopies)
 	}
@@ -458,7 +455,7 @@ func comeBackWith(t *testing.T, lost int) {
 	for i := range lost {
 		reqs = append(reqs, addReq("k", 1))
 		if _, err := c.put(owners[0], reqs[i]); err == nil {
-			t.Fatal("counted by one alone")
+			t.Fatal("an increment succeeded with only one owner")
 		}
 		c.untilUsable(owners[0])
 	}
@@ -467,7 +464,7 @@ func comeBackWith(t *testing.T, lost int) {
 			t.Fatalf("owner %d has not counted %d alone", i, want)
 		}
 	}
-	c.credulous.Store(false)
+	c.reportAllAlive.Store(false)
 	for _, id := range c.IDs {
 		c.setFault(id, healthy)
 	}
@@ -478,7 +475,7 @@ func comeBackWith(t *testing.T, lost int) {
 	n := int64(lost)
 	for i, req := range reqs {
 		if res := c.mustPut(owners[1+i%2], req); res.Count != int64(i+1) {
-			t.Fatalf("%d after the %d. retry", res.Count, i+1)
+			t.Fatalf("%d after retry %d", res.Count, i+1)
 		}
 		synctest.Wait()
 	}
@@ -503,7 +500,7 @@ func comeBackWith(t *testing.T, lost int) {
 	for _, id := range c.IDs {
 		c.untilUsable(id)
 	}
-	for range 100 { // they go one after the other now
+	for range 100 { // Give compaction time to prune the IDs one by one.
 		c.mustPut(owners[0], addReq("k", 1))
 		time.Sleep(compactCooldown)
 		n++
@@ -587,8 +584,8 @@ func TestClosingAnOperationRequiresQuorum(t *testing.T) {
 	})
 }
 
-// What nobody but a hint knows of goes to its owner while the copies are read, and
-// is seen all the same: a retry of it counts once.
+// An increment that exists only in a hint is delivered while compaction reads the replicas.
+// Compaction still sees it, so its retry counts once.
 func TestCompactionSeesHintDeliveredDuringRead(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 5, nil).withHints().inMode(counting)
@@ -601,8 +598,8 @@ func TestCompactionSeesHintDeliveredDuringRead(t *testing.T) {
 		counted := addTo(t, object.Object{}, 1, ops, deltas)
 		c.everywhere("k", counted)
 		c.contest("k", counted, time.Now().UnixMilli(), owners)
-		// Another owner ran the last of them first. It is lost for good, and what it
-		// had is with who keeps a hint.
+		// Another owner applied the last operation first. That owner is lost, and only a hint holds
+		// its write.
 		lost := addTo(t, object.Object{}, 2, ops[n-1:], deltas[n-1:])
 		if _, err := c.stores[holder].MergeHint(owners[2], refOf("k"), lost); err != nil {
 			t.Fatal(err)
@@ -628,8 +625,7 @@ func TestCompactionSeesHintDeliveredDuringRead(t *testing.T) {
 	})
 }
 
-// Two nodes that get the same increment at once count it once, and nothing of that
-// stays.
+// An increment that two nodes receive concurrently counts once, and leaves no lasting state.
 func TestConcurrentDuplicateIncrementCountsOnce(t *testing.T) {
 	for _, away := range []bool{false, true} {
 		t.Run(fmt.Sprint("an owner away ", away), func(t *testing.T) {
@@ -638,8 +634,8 @@ func TestConcurrentDuplicateIncrementCountsOnce(t *testing.T) {
 				owners := c.owners("k")
 				if away {
 					c.setFault(owners[1], refused)
-					c.untilGivenUp(owners[0], owners[1])
-					c.untilGivenUp(owners[2], owners[1])
+					c.untilUnusable(owners[0], owners[1])
+					c.untilUnusable(owners[2], owners[1])
 				}
 				const n = 200
 				for range n {
@@ -665,27 +661,27 @@ func TestConcurrentDuplicateIncrementCountsOnce(t *testing.T) {
 	}
 }
 
-// The copies of one counter are read at a time, and those of each now and then.
+// Only one counter is compacted at a time, and each counter only at intervals.
 func TestCompactionsAreRateLimited(t *testing.T) {
 	var c compactions
 	now := time.Now()
 	a, b := refOf("a"), refOf("b")
 	if !c.begin(a, now) || c.begin(b, now) || c.begin(a, now) {
-		t.Fatal("not one at a time")
+		t.Fatal("compactions are not limited to one at a time")
 	}
 	c.end(a, now)
 	if c.begin(a, now.Add(compactCooldown-1)) || !c.begin(b, now) {
-		t.Fatal("the one that had its turn is not left alone, or the other is")
+		t.Fatal("want only the compacted counter to be rate limited")
 	}
 	c.end(b, now)
 	if !c.begin(a, now.Add(compactCooldown)) {
-		t.Fatal("it is left alone for ever")
+		t.Fatal("the counter is rate limited forever")
 	}
 	c.end(a, now)
 	for i := range 3 * maxCooldowns {
 		c.end(refOf(fmt.Sprint(i)), now)
 		if len(c.notBefore) > maxCooldowns {
-			t.Fatalf("%d are left alone", len(c.notBefore))
+			t.Fatalf("%d counters are rate limited", len(c.notBefore))
 		}
 	}
 }

@@ -28,7 +28,7 @@ func editReq(e crdt.Edit) Write {
 	return Write{Bucket: "b", Key: "k", Mutation: datatype.Mutation{Op: (*datatype.Edit)(&e)}}
 }
 
-// putWithout writes while copies do not reach some nodes.
+// putWithout performs a write that does not reach the given nodes.
 func (c *cluster) putWithout(at ring.NodeID, req Write, deaf ...ring.NodeID) {
 	c.t.Helper()
 	for _, id := range deaf {
@@ -191,7 +191,7 @@ func TestEditsOfAKeyGoToOneOwner(t *testing.T) {
 func TestOnlyIdempotentEditsAreRetriedAtAnotherOwner(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := cellCluster(t, nil)
-		c.credulous.Store(true)
+		c.reportAllAlive.Store(true)
 		c.setFault(c.owners("k")[0], lostReply)
 		others := c.others("k")
 		_, err := c.put(others[0], editReq(incrementCell))
@@ -247,8 +247,8 @@ func (c *cluster) isolate(side ...ring.NodeID) (heal func()) {
 	}
 }
 
-// sides splits five nodes so that the minority has one owner of "k" and the majority two.
-// Each side begins with an owner and ends with a node that is no owner.
+// sides splits five nodes so that the minority has one owner of "k" and the majority two. Each side
+// begins with an owner and ends with a non-owner.
 func (c *cluster) sides() (minority, majority []ring.NodeID) {
 	owners, others := c.owners("k"), c.others("k")
 	return []ring.NodeID{owners[0], others[0]}, []ring.NodeID{owners[1], owners[2], others[1]}
@@ -315,7 +315,7 @@ func TestFailedSetDoesNotEraseLaterIncrements(t *testing.T) {
 			strict := Consistency{Strict: true}
 			c.mustPut(c.IDs[0], putReq("k", "10", all))
 			minority, majority := c.sides()
-			c.credulous.Store(!knowsOfPartition)
+			c.reportAllAlive.Store(!knowsOfPartition)
 			heal := c.isolate(minority...)
 			_, err := c.put(minority[0], putReq("k", "0", strict))
 			wantQuorumError(t, err, 2, 1, false)

@@ -14,8 +14,8 @@ import (
 	"starling/store/replica"
 )
 
-// leavingView is a view of n nodes some of which leave: everybody who stays
-// holds every partition, and those who leave hold what held says.
+// leavingView returns a view of n nodes, some of which are leaving. The remaining nodes hold every
+// partition, and held selects the partitions of the leaving nodes.
 func leavingView(t *testing.T, n int, held func(id ring.NodeID, p int) bool, leavers ...ring.NodeID) *ring.View {
 	t.Helper()
 	r := clustertest.NewRing(t, ring.Config{Partitions: testPartitions, Replicas: 3}, n, leavers...)
@@ -35,8 +35,8 @@ func (c *cluster) drop(id ring.NodeID, key string) error {
 	return c.nodes[id].replica.DropPartition(partition, c.nodes[id].replica.PlacementHash(partition))
 }
 
-// A read that was let in while the node was an owner, and goes on when the copy
-// is gone, must not say that the key was never written.
+// A read that is admitted while the node is an owner, and that continues after the partition is
+// dropped, must not report the key as absent.
 func TestReadOfDroppedPartitionIsNotReportedAsAbsent(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 4, nil)
@@ -62,7 +62,7 @@ func TestReadOfDroppedPartitionIsNotReportedAsAbsent(t *testing.T) {
 			t.Fatalf("another node's read: %+v, %v", reply, err)
 		}
 
-		// The node's own read is placed anew.
+		// The node's own read is retried under the new placement.
 		c.SetView(old)
 		c.mustPut(leaver, putReq("k", "v", all))
 		c.stores[leaver].Before(store.CallGet, leaves)
@@ -71,7 +71,7 @@ func TestReadOfDroppedPartitionIsNotReportedAsAbsent(t *testing.T) {
 			t.Fatalf("its own read: %+v, %v", res, err)
 		}
 		if left != 2 {
-			t.Fatal("the read did not ask the copy that was to be dropped")
+			t.Fatal("the read did not query the replica that is being dropped")
 		}
 	})
 }

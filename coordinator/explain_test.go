@@ -34,10 +34,10 @@ func TestExplainShowsWhatEveryNodeHolds(t *testing.T) {
 		}
 
 		c.setFault(owners[1], refused)
-		c.untilGivenUp(owners[0], owners[1])
+		c.untilUnusable(owners[0], owners[1])
 		c.mustPut(owners[0], putReq("k", "w", Consistency{}))
 		synctest.Wait()
-		c.untilGivenUp(others[0], owners[1])
+		c.untilUnusable(others[0], owners[1])
 		roles, e = explain()
 		want = "owner true 2 0; owner false 0 0; owner true 2 0; fallback true 0 1; fallback true 0 0; "
 		if roles != want || e.Agree {
@@ -67,7 +67,7 @@ func TestStatusesOmitsUnresponsiveMembers(t *testing.T) {
 	})
 }
 
-// A node says how far its transfer is and what keeps it from leaving.
+// A node reports the progress of its transfers and what blocks its leave.
 func TestStatusReportsTransferAndLeaveProgress(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		waits := "3 hints"

@@ -31,7 +31,7 @@ func outcomes(res PutResult) string {
 func TestFallbackReplacesUnreachableOwner(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newSloppyCluster(t, 5)
-		c.credulous.Store(true) // nobody knows yet that it is down
+		c.reportAllAlive.Store(true) // The failure has not been detected yet.
 		owners := c.owners("k")
 		c.setFault(owners[2], refused)
 		start := time.Now()
@@ -77,7 +77,7 @@ func TestTwoOwnersDown(t *testing.T) {
 				t.Fatalf("received %d, %d from hints", res.Received, res.Hinted)
 			}
 		}
-		// Nobody but owners counts for these.
+		// Only owners count towards these quorums.
 		for _, cons := range []Consistency{{PW: 2}, {Strict: true}} {
 			_, err := c.put(owners[2], putReq("k", "w", cons))
 			wantQuorumError(t, err, 2, 0, false)
@@ -99,7 +99,7 @@ func TestTwoOwnersDown(t *testing.T) {
 	})
 }
 
-// With no owner left any live node takes the write, under dots of its own.
+// With all owners down, any live node accepts the write and assigns its own dot.
 func TestFallbackAcceptsPutWhenAllOwnersAreDown(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newSloppyCluster(t, 5)
@@ -119,7 +119,7 @@ func TestFallbackAcceptsPutWhenAllOwnersAreDown(t *testing.T) {
 			c.wantValues(at, GetRequest{Key: "k"}, "v", "w")
 			_, err := c.get(at, GetRequest{Key: "never written", Consistency: one})
 			if c.owners("never written")[0] == owners[0] && err == nil {
-				t.Fatal("emptiness of fallbacks was taken for an answer")
+				t.Fatal("the empty replies of fallbacks counted as votes")
 			}
 		}
 		// The caller saw both: its next write supersedes them wherever they are.
@@ -131,7 +131,7 @@ func TestFallbackAcceptsPutWhenAllOwnersAreDown(t *testing.T) {
 		req.Context = seen.Object.Vector
 		c.mustPut(others[0], req)
 		_, err = c.put(others[0], putReq("k", "y", all))
-		wantQuorumError(t, err, 3, 0, false) // two live nodes are not three
+		wantQuorumError(t, err, 3, 0, false) // Only two nodes are alive.
 		for _, id := range owners {
 			c.setFault(id, healthy)
 		}
@@ -145,8 +145,8 @@ func TestFallbackAcceptsPutWhenAllOwnersAreDown(t *testing.T) {
 	})
 }
 
-// In a cluster of owners alone the coordinating one keeps the hint: it counts
-// for nothing, and it brings the replica up to date.
+// If every node is an owner, the coordinator stores the hint. The hint does not count towards the
+// quorum, but later repairs the replica.
 func TestCoordinatorStoresHintWithoutFallbacks(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newSloppyCluster(t, 3)
@@ -164,11 +164,11 @@ func TestCoordinatorStoresHintWithoutFallbacks(t *testing.T) {
 	})
 }
 
-// A replica that fails after the answer is owed a hint all the same.
+// A replica that fails after the put was acknowledged still gets a hint.
 func TestLateFailureLeavesAHint(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newSloppyCluster(t, 5)
-		c.credulous.Store(true)
+		c.reportAllAlive.Store(true)
 		owners := c.owners("k")
 		c.setFault(owners[1], hung)
 		res := c.mustPut(owners[0], putReq("k", "v", Consistency{}))
@@ -183,11 +183,11 @@ func TestLateFailureLeavesAHint(t *testing.T) {
 	})
 }
 
-// The hint is owed even if the placement of the put is no longer in force by then.
+// The hint is stored even if the placement has changed since the put.
 func TestLateFailureLeavesHintAfterPlacementChange(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newSloppyCluster(t, 5)
-		c.credulous.Store(true)
+		c.reportAllAlive.Store(true)
 		owners := c.owners("k")
 		c.setFault(owners[1], hung)
 		c.mustPut(owners[0], putReq("k", "v", Consistency{}))
@@ -203,7 +203,7 @@ func TestLateFailureLeavesHintAfterPlacementChange(t *testing.T) {
 func TestWriteIsResentAfterPlacementChange(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newSloppyCluster(t, 5)
-		c.credulous.Store(true)
+		c.reportAllAlive.Store(true)
 		owners := c.owners("k")
 		c.setFault(owners[1], delayed)
 		c.mustPut(owners[0], putReq("k", "v", Consistency{}))
@@ -227,7 +227,7 @@ func TestFullHintStoreFailsOnlyPutsThatNeedHints(t *testing.T) {
 		c := newCluster(t, 5, func(o *Options) { o.HintDropped = func(ring.NodeID, uint32) { dropped.Add(1) } }).withHints()
 		owners := c.owners("k")
 		c.setFault(owners[2], refused)
-		c.untilGivenUp(owners[0], owners[2])
+		c.untilUnusable(owners[0], owners[2])
 		for _, s := range c.stores {
 			s.Fail(store.ErrHintsFull, store.CallWriteHint)
 		}
@@ -262,8 +262,8 @@ func TestHungFallbacksDoNotFailAPutThatOwnersHaveStored(t *testing.T) {
 		c := newSloppyCluster(t, 6)
 		owners := c.owners("k")
 		c.setFault(owners[2], refused)
-		c.untilGivenUp(owners[0], owners[2])
-		c.credulous.Store(true)
+		c.untilUnusable(owners[0], owners[2])
+		c.reportAllAlive.Store(true)
 		for _, id := range c.others("k") {
 			c.setFault(id, hung)
 		}
@@ -271,25 +271,24 @@ func TestHungFallbacksDoNotFailAPutThatOwnersHaveStored(t *testing.T) {
 	})
 }
 
-// Hints are never placed, nor counted, under a ring that the holder knows to be
-// old.
+// A node neither stores nor counts a hint under a ring that it knows to be outdated.
 func TestHintsRequireCurrentPlacement(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newSloppyCluster(t, 5)
 		pl, other := c.placement("k"), c.others("k")[0]
 		req := ReplicateRequest{Ref: refOf("k"), PlacementHash: pl.Hash + 1, Object: objectOf("v"), HintFor: pl.Owners[0]}
 		if _, err := c.nodes[other].HandleReplicate(t.Context(), req); !errors.Is(err, replica.ErrStaleRing) {
-			t.Fatalf("a hint under another stamp: %v", err)
+			t.Fatalf("a hint with another placement hash: %v", err)
 		}
 		req.PlacementHash, req.HintFor = pl.Hash, c.others("k")[1]
 		if _, err := c.nodes[other].HandleReplicate(t.Context(), req); !errors.Is(err, replica.ErrStaleRing) {
-			t.Fatalf("a hint for a node that is no replica: %v", err)
+			t.Fatalf("a hint for a node that is not a replica: %v", err)
 		}
 		req.HintFor = pl.Owners[0]
 		if _, err := c.nodes[other].HandleReplicate(t.Context(), req); err != nil {
 			t.Fatal(err)
 		}
-		// A node asked to stand in for itself takes the object as its own.
+		// A node that receives a hint for itself stores the object as data.
 		req.HintFor = pl.Owners[1]
 		if _, err := c.nodes[pl.Owners[1]].HandleReplicate(t.Context(), req); err != nil {
 			t.Fatal(err)
@@ -301,21 +300,20 @@ func TestHintsRequireCurrentPlacement(t *testing.T) {
 	})
 }
 
-// The hints for a member that is gone go to those that keep the partition now.
 func TestHintsForRemovedMemberGoToCurrentOwners(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newSloppyCluster(t, 5)
 		gone := ring.NodeID{0: 99}
 		holder := c.IDs[0]
 		if !c.nodes[holder].Usable(gone) {
-			t.Fatal("hints for a node that is no member wait for it")
+			t.Fatal("hints still wait for a node that is not a member")
 		}
 		o := objectOf("v")
 		down := c.owners("k")[1]
-		c.credulous.Store(true)
+		c.reportAllAlive.Store(true)
 		c.setFault(down, refused)
 		if err := c.nodes[holder].Deliver(t.Context(), gone, refOf("k"), o); err == nil {
-			t.Fatal("delivered though an owner did not take it")
+			t.Fatal("the hint counts as delivered although an owner rejected it")
 		}
 		c.setFault(down, healthy)
 		if err := c.nodes[holder].Deliver(t.Context(), gone, refOf("k"), o); err != nil {
@@ -340,8 +338,8 @@ func TestDrainingNodeRejectsForwardedPuts(t *testing.T) {
 		if res.Coordinator != owners[2] || res.Acked != 3 {
 			t.Fatalf("coordinated by %s: %s", res.Coordinator, outcomes(res))
 		}
-		// With the last one stopping too, this node stands in, and the owners
-		// still take their copies.
+		// Once the last owner is draining too, this node coordinates the write. The owners still
+		// accept replica writes.
 		c.nodes[owners[2]].Drain()
 		res = c.mustPut(at, putReq("k", "w", all))
 		if res.Coordinator != at || res.Required != 3 {
@@ -354,7 +352,7 @@ func TestDrainingNodeRejectsForwardedPuts(t *testing.T) {
 	})
 }
 
-// objectOf is an object with one sibling of an actor that no node uses.
+// objectOf returns an object with one sibling, from an actor that no node uses.
 func objectOf(value string) object.Object {
 	o, err := object.Object{}.Update(nil,
 		object.Sibling{Dot: version.Dot{Actor: 77, Seq: 1}, Value: []byte(value)}, object.Limits{})

@@ -24,7 +24,7 @@ func TestForwardTriesTheNextOwnerWithTheSameOperation(t *testing.T) {
 		owners, at := c.owners("k"), c.others("k")[0]
 		for _, f := range []fault{refused, hung, lostReply} {
 			for _, id := range owners {
-				c.credulous.Store(true)
+				c.reportAllAlive.Store(true)
 				c.setFault(id, f)
 				key := fmt.Sprintf("k-%d-%s", f, id)
 				for c.others(key)[0] != at || c.owners(key)[0] != id {
@@ -57,7 +57,7 @@ func TestForwardFailsWithoutReachableOwner(t *testing.T) {
 	})
 }
 
-// A put is forwarded once: a node that is no owner refuses it.
+// A put is forwarded only once, so a non-owner rejects a forwarded put.
 func TestForwardedPutIsNotForwardedAgain(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 5, nil)

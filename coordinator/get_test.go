@@ -22,9 +22,9 @@ func TestGetHedgesWhenReplicaHangs(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 3, nil)
 		c.mustPut(c.IDs[0], putReq("k", "v", all))
-		// Both peers may be asked first; only the failure detector's opinion
-		// would steer away from the hung one, so it is told lies.
-		c.credulous.Store(true)
+		// Either peer may be queried first. The failure detector reports both as alive, so that the
+		// coordinator does not avoid the hung peer.
+		c.reportAllAlive.Store(true)
 		c.setFault(c.IDs[1], hung)
 		for range 4 {
 			start := time.Now()
@@ -36,7 +36,8 @@ func TestGetHedgesWhenReplicaHangs(t *testing.T) {
 	})
 }
 
-// Of equal replicas only the coordinator reads the key, for a put as for a get. One that differs does too.
+// If the replicas are equal, only the coordinator reads the key from its store, for both puts and
+// gets. A replica that differs also reads it.
 func TestUpToDateReplicasSkipStoreRead(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 3, nil)
@@ -69,7 +70,7 @@ func TestReadRepair(t *testing.T) {
 			c := newCluster(t, 3, func(o *Options) { o.ReadRepair = on })
 			c.setFault(c.IDs[0], refused)
 			c.mustPut(c.IDs[1], putReq("k", "v", Consistency{}))
-			synctest.Wait() // the copy to the refusing node has failed
+			synctest.Wait() // Replication to the unreachable node has failed.
 			c.setFault(c.IDs[0], healthy)
 			c.wantValues(c.IDs[0], GetRequest{Key: "k", Consistency: all}, "v")
 			synctest.Wait()
@@ -92,7 +93,7 @@ func TestReadRepair(t *testing.T) {
 func TestWriteBackRequiresWriteQuorum(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 3, nil)
-		c.credulous.Store(true)
+		c.reportAllAlive.Store(true)
 		owners := c.owners("k")
 		c.setFault(owners[1], refused)
 		c.setFault(owners[2], refused)
@@ -181,7 +182,7 @@ func TestWriteBackOfMapIsStrict(t *testing.T) {
 		owners := c.owners("k")
 		c.setFault(owners[1], lostCopies)
 		c.setFault(owners[2], lostCopies)
-		c.credulous.Store(true)
+		c.reportAllAlive.Store(true)
 		_, err := c.put(owners[0], putReq("k", `{"a":1}`, Consistency{}))
 		wantQuorumError(t, err, 2, 1, true)
 		synctest.Wait()
@@ -242,7 +243,7 @@ func TestWriteBackStoresHintWhileOwnerIsStalled(t *testing.T) {
 		c := newClusterOf(t, clustertest.Options{Nodes: 5, Partitions: testPartitions, Sync: true}, func(o *Options) { o.Hints = true })
 		owners := c.owners("k")
 		c.setFault(owners[2], refused)
-		c.untilGivenUp(owners[0], owners[2])
+		c.untilUnusable(owners[0], owners[2])
 		defer c.stores[owners[1]].HoldSyncs()()
 		c.mustPut(owners[0], putReq("k", "v", Consistency{}))
 		c.wantValues(owners[0], GetRequest{Key: "k", WriteBack: &Consistency{}}, "v")
@@ -257,7 +258,7 @@ func TestWriteBackStoresHintWhileOwnerIsStalled(t *testing.T) {
 func TestGetStableWritesBackToRecoveredReplica(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 4, nil)
-		c.credulous.Store(true)
+		c.reportAllAlive.Store(true)
 		staying := c.owners("k")[1]
 		from, to := c.startMove("k", false)
 		c.setFault(to, refused)
@@ -298,7 +299,7 @@ func TestWriteBackFailsIfBucketWasDropped(t *testing.T) {
 		owners := c.owners("k")
 		c.mustPut(owners[0], putReq("k", "v", all))
 		c.setFault(owners[2], refused)
-		c.untilGivenUp(owners[0], owners[2])
+		c.untilUnusable(owners[0], owners[2])
 		release := make(chan struct{})
 		c.Net.Intercept(func(ctx context.Context, call rpctest.Call, next rpctest.Deliver) error {
 			if call.Method == replicateMethod.Endpoint {

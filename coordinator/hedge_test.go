@@ -65,7 +65,7 @@ func TestHedgesAfterThe95thPercentileWithinABudget(t *testing.T) {
 		before, start := asked(), time.Now()
 		for range 100 {
 			if _, err := c.get(at, GetRequest{Key: "k"}); err == nil {
-				t.Fatal("a quorum answered though only one owner can")
+				t.Fatal("a quorum read succeeded with only one owner")
 			}
 		}
 		hedged := asked() - before - 100
@@ -78,7 +78,7 @@ func TestHedgesAfterThe95thPercentileWithinABudget(t *testing.T) {
 	})
 }
 
-// delay puts delays between a node and its peers.
+// delay adds latency between a node and its peers.
 func (c *cluster) delay(at ring.NodeID, of func(ring.NodeID) time.Duration) *delays {
 	d := &delays{reads: map[ring.NodeID]int{}}
 	c.Net.Intercept(func(ctx context.Context, call rpctest.Call, next rpctest.Deliver) error {

@@ -16,8 +16,8 @@ import (
 	"starling/store/replica"
 )
 
-// newLeavingCluster is a cluster of n nodes from which some leave. They hold
-// nothing any more.
+// newLeavingCluster returns a cluster of n nodes, some of which are leaving and no longer hold any
+// partition.
 func newLeavingCluster(t *testing.T, n int, leavers ...ring.NodeID) *cluster {
 	c := newSloppyCluster(t, n)
 	c.latest = leavingView(t, n, nothing, leavers...)
@@ -25,8 +25,8 @@ func newLeavingCluster(t *testing.T, n int, leavers ...ring.NodeID) *cluster {
 	return c
 }
 
-// firstFallback finds a key for which a node is the first that a hint would go to,
-// and that has the same owners by the ring in which nobody leaves.
+// firstFallback finds a key whose first fallback is the given node, and whose owners are the same
+// in a ring without leaving nodes.
 func (c *cluster) firstFallback(id ring.NodeID) string {
 	c.t.Helper()
 	before := ringOf(c.t, len(c.IDs))
@@ -42,7 +42,7 @@ func (c *cluster) firstFallback(id ring.NodeID) string {
 			break
 		}
 	}
-	c.t.Fatalf("%s is nobody's first fallback", id)
+	c.t.Fatalf("%s is not the first fallback of any key", id)
 	return ""
 }
 
@@ -67,10 +67,11 @@ func TestLeavingNodeRejectsNewHints(t *testing.T) {
 			t.Fatalf("%d copies were sent, want one to an owner and one to the holder of the hint", n)
 		}
 
-		// One that knows an older ring asks it, is refused and goes on to the next.
+		// A coordinator with an older ring tries the leaving node, is rejected, and uses the next
+		// fallback.
 		old := settledView(t, 6)
 		if old.Placement(pl.Partition).Hash != pl.Hash {
-			t.Fatal("the older ring has another stamp, and finds out by that")
+			t.Fatal("the older ring has a different placement hash, so the coordinator would refresh it")
 		}
 		c.nodes[pl.Owners[0]].replica.SetView(old)
 		res = c.mustPut(pl.Owners[0], putReq(key, "w", all))
@@ -96,7 +97,7 @@ func TestLeavingNodeIsNotUsedAsFallback(t *testing.T) {
 			t.Fatalf("it did not forward the put to the owners: %v", err)
 		}
 		if n := c.hintsAt(leaver); n != 0 {
-			t.Fatalf("it keeps %d hints", n)
+			t.Fatalf("the leaving node holds %d hints", n)
 		}
 		at := c.others("k")[0]
 		if at == leaver {
@@ -124,8 +125,8 @@ func TestLeavingNodeServesReadsFromHints(t *testing.T) {
 	})
 }
 
-// As an owner it coordinates puts up to the end, and where nobody else can it
-// keeps their hints. They move on when there is somebody.
+// A leaving owner keeps coordinating puts, and stores their hints if no other node can. The hints
+// move once another node can take them.
 func TestLeavingOwnerStoresHintsForItsOwnPuts(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		leaver := nodeID(3)
@@ -150,13 +151,13 @@ func TestLeavingOwnerStoresHintsForItsOwnPuts(t *testing.T) {
 			t.Fatalf("%+v, %d hints here", res, c.hintsAt(leaver))
 		}
 
-		// It takes none from others.
+		// The leaving node rejects hints from other nodes.
 		req := ReplicateRequest{Ref: refOf("k"), PlacementHash: pl.Hash, Object: objectOf("v"), HintFor: down}
 		if _, err := c.nodes[leaver].HandleReplicate(t.Context(), req); !errors.Is(err, replica.ErrLeaving) {
 			t.Fatalf("got %v", err)
 		}
 
-		// When it is no owner any more nothing makes it keep a hint.
+		// Once it is no longer an owner, it stores no hints at all.
 		c.nodes[leaver].replica.SetView(done)
 		kept := c.hintsAt(leaver)
 		stamp := done.Placement(pl.Partition).Hash
@@ -167,7 +168,7 @@ func TestLeavingOwnerStoresHintsForItsOwnPuts(t *testing.T) {
 	})
 }
 
-// moveAll hands a node's hints on, as its drainer does.
+// moveAll moves a node's hints to other nodes, as its drainer does.
 func (c *cluster) moveAll(from ring.NodeID) error {
 	for _, h := range c.stores[from].AllHints() {
 		if err := c.nodes[from].Move(c.t.Context(), h.Target, h.Ref, h.Object); err != nil {
@@ -184,13 +185,13 @@ func TestLeavingNodeMovesHints(t *testing.T) {
 		leaver := leavers[0]
 		c := newLeavingCluster(t, 7, leavers...)
 		if !c.nodes[leaver].replica.IsLeaving() || c.nodes[c.IDs[0]].replica.IsLeaving() {
-			t.Fatal("who leaves is not known")
+			t.Fatal("the leaving node is not recognized")
 		}
 		key := c.firstFallback(leavers[1])
 		owners := c.owners(key)
 		target := owners[0]
 		c.setFault(target, refused)
-		var holders []ring.NodeID // in the order in which they are to be asked
+		var holders []ring.NodeID // in preference order
 		for id := range c.latest.Fallbacks(int(refOf(key).Partition)) {
 			if !slices.Contains(leavers, id) {
 				holders = append(holders, id)
@@ -214,7 +215,7 @@ func TestLeavingNodeMovesHints(t *testing.T) {
 				}
 				c.stores[id].RemoveHint(c.stores[id].AllHints()[0])
 			}
-			c.stores[holder].Fail(store.ErrHintsFull, store.CallWriteHint) // the next has it to take
+			c.stores[holder].Fail(store.ErrHintsFull, store.CallWriteHint) // The next holder must take the hint.
 		}
 		if _, err := c.stores[leaver].MergeHint(target, refOf(key), objectOf("v")); err != nil {
 			t.Fatal(err)
@@ -224,13 +225,13 @@ func TestLeavingNodeMovesHints(t *testing.T) {
 		}
 		for _, id := range holders[:len(holders)-1] {
 			c.setFault(id, refused)
-			c.untilGivenUp(leaver, id)
+			c.untilUnusable(leaver, id)
 		}
 		if err := c.moveAll(leaver); !errors.Is(err, rpc.ErrUnreachable) || c.hintsAt(leaver) != 1 {
 			t.Fatalf("only one member is up: %v, %d hints here", err, c.hintsAt(leaver))
 		}
 
-		// Once moved, a hint is as any other.
+		// A moved hint is delivered like any other hint.
 		for _, id := range holders {
 			c.stores[id].Fail(nil, store.CallWriteHint)
 			c.setFault(id, healthy)
@@ -285,8 +286,8 @@ func TestCanceledMoveFails(t *testing.T) {
 	})
 }
 
-// A hint that moves is placed by the same rule as any copy: a holder that goes
-// by another ring refuses it.
+// Moving a hint checks the placement like any replica write, so a holder with a different ring
+// rejects it.
 func TestMovedHintRequiresCurrentPlacement(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		leaver := nodeID(5)
@@ -309,7 +310,7 @@ func TestMovedHintRequiresCurrentPlacement(t *testing.T) {
 	})
 }
 
-// A target that keeps the partition no more needs no hint: its owners do.
+// If a hint's target no longer stores the partition, the hint goes to the current owners.
 func TestHintForFormerOwnerGoesToCurrentOwners(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		leaver := nodeID(5)

@@ -23,7 +23,7 @@ import (
 	"starling/store/version"
 )
 
-// listCluster is a cluster whose nodes list.
+// listCluster is a cluster whose nodes serve listings.
 type listCluster struct {
 	*cluster
 	listers map[ring.NodeID]*Lister
@@ -32,7 +32,7 @@ type listCluster struct {
 	hook atomic.Pointer[func(at ring.NodeID)]
 }
 
-// readCount is what a node's listings cost.
+// readCount records the cost of a node's listings.
 type readCount struct{ calls, seeks, rows atomic.Int64 }
 
 func newListCluster(t *testing.T, n int, set func(*Options)) *listCluster {
@@ -78,7 +78,7 @@ func (r *countingReader) Read(partition uint32, after string, limit int) ([]obje
 	return rows, err
 }
 
-// list gives one page.
+// list returns one page.
 func (c *listCluster) list(at ring.NodeID, req ListRequest) (ListPage, error) {
 	ctx, cancel := context.WithTimeout(context.Background(), 5*time.Second)
 	defer cancel()
@@ -86,7 +86,7 @@ func (c *listCluster) list(at ring.NodeID, req ListRequest) (ListPage, error) {
 	return c.listers[at].List(ctx, req)
 }
 
-// listAll pages through all keys and holds each page against its request.
+// listAll pages through all keys and checks each page against its request.
 func (c *listCluster) listAll(at ring.NodeID, req ListRequest) (entries []object.Entry, pages int) {
 	c.t.Helper()
 	for {
@@ -96,7 +96,7 @@ func (c *listCluster) listAll(at ring.NodeID, req ListRequest) (entries []object
 		}
 		pages++
 		if len(page.Entries) > req.Limit {
-			c.t.Fatalf("%d keys of at most %d", len(page.Entries), req.Limit)
+			c.t.Fatalf("got %d keys, want at most %d", len(page.Entries), req.Limit)
 		}
 		for _, e := range page.Entries {
 			if e.Ref.Key <= req.After || page.More && e.Ref.Key > page.Next {
@@ -108,13 +108,13 @@ func (c *listCluster) listAll(at ring.NodeID, req ListRequest) (entries []object
 			return entries, pages
 		}
 		if page.Next <= req.After {
-			c.t.Fatalf("a page after %q goes on at %q", req.After, page.Next)
+			c.t.Fatalf("a page after %q has the cursor %q", req.After, page.Next)
 		}
 		req.After = page.Next
 	}
 }
 
-// store gives an object to some owners of its key.
+// store writes an object to some owners of its key.
 func (c *listCluster) store(key string, o object.Object, owners ...int) {
 	c.t.Helper()
 	for _, i := range owners {
@@ -124,7 +124,7 @@ func (c *listCluster) store(key string, o object.Object, owners ...int) {
 	}
 }
 
-// written is an object of one actor with a value or a tombstone, written n-th.
+// written returns an object that holds one actor's nth write, which is a value or a tombstone.
 func written(n uint64, value string, deleted bool) object.Object {
 	d := version.Dot{Actor: 7, Seq: n}
 	return object.Object{Vector: version.Vector{d}, Siblings: []object.Sibling{{
@@ -147,9 +147,8 @@ func randomKey(rng *rand.Rand) string {
 	return string(b)
 }
 
-// Every write is at two owners or three, as a quorum leaves it; an owner that
-// missed one may have the one before. Whatever the sizes and budgets of the
-// pages are, together they are exactly what was last written, in order.
+// Every write reaches two or three owners, and an owner that missed it may hold the previous write.
+// For any page size and budget, the pages together list exactly the latest writes, in order.
 func TestListPagesMatchModel(t *testing.T) {
 	for seed := range uint64(20) {
 		synctest.Test(t, func(t *testing.T) {
@@ -203,8 +202,8 @@ func (c *listCluster) deleteMost(n int) {
 	}
 }
 
-// Among ten times as many deleted keys a page costs no more than the rows that it
-// goes through and a few for each partition, and every node is asked once.
+// Even if most keys are deleted, a page reads only the rows in its range plus a few per partition,
+// and queries each node once.
 func TestListCostWithManyDeletedKeys(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newListCluster(t, 5, nil)
@@ -221,15 +220,14 @@ func TestListCostWithManyDeletedKeys(t *testing.T) {
 				t.Errorf("%s was asked %d times", id, n.calls.Load())
 			}
 		}
-		// 1000 rows of two copies, and what is read ahead.
+		// Expect 1000 rows from each of two replicas, plus read-ahead.
 		if total < 2000 || total > 6000 {
 			t.Errorf("%d rows were read", total)
 		}
 	})
 }
 
-// With nothing but deleted keys a page reads what it may and not more, and says
-// how far it came.
+// If all keys are deleted, a page stops at its row budget and returns a cursor.
 func TestListRespectsRowBudget(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newListCluster(t, 5, nil)
@@ -251,7 +249,7 @@ func TestListRespectsRowBudget(t *testing.T) {
 			}
 		}
 		if most := int64(maxListRounds * 2 * 300); total > most {
-			t.Errorf("%d rows were read, at most %d may be", total, most)
+			t.Errorf("%d rows were read, want at most %d", total, most)
 		}
 		if got, pages := c.listAll(c.IDs[0], ListRequest{Limit: 100}); len(got) != 0 || pages < 4 {
 			t.Errorf("%q in %d pages", names(got), pages)
@@ -267,7 +265,7 @@ func TestListWithOneOwnerDown(t *testing.T) {
 				for i := range 500 { // each at two owners
 					c.store(fmt.Sprintf("key-%03d", i), written(1, "v", false), i%3, (i+1)%3)
 				}
-				c.credulous.Store(true) // the failure detector has not noticed
+				c.reportAllAlive.Store(true) // the failure detector has not noticed
 				c.setFault(c.IDs[3], f)
 				start := time.Now()
 				got, _ := c.listAll(c.IDs[0], ListRequest{Limit: 1000})
@@ -291,7 +289,7 @@ func TestListWithOneOwnerDown(t *testing.T) {
 	}
 }
 
-// The few that are asked are asked for much.
+// A listing queries few nodes, each for many partitions.
 func TestListQueriesFewNodes(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newListCluster(t, 5, nil)
@@ -321,8 +319,8 @@ func TestListNeedsEnoughOwners(t *testing.T) {
 	})
 }
 
-// A node that coordinates by an old ring learns the new one from those that
-// refuse, and asks for what they refused once more.
+// A coordinator with an old ring learns the new ring from the replicas that reject it, and retries
+// the rejected partitions.
 func TestListRetriesAfterStaleRing(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newListCluster(t, 5, nil)
@@ -343,7 +341,7 @@ func TestListRetriesAfterStaleRing(t *testing.T) {
 		if len(got) != 200 || c.nodes[c.IDs[0]].replica.View() != next {
 			t.Errorf("%d keys", len(got))
 		}
-		// And one that is asked by a ring that it does not know yet.
+		// A replica is queried under a ring that it has not received yet.
 		c.latest = settledView(t, 5)
 		c.nodes[c.IDs[0]].replica.SetView(c.latest)
 		if got, _ := c.listAll(c.IDs[0], ListRequest{Limit: 1000}); len(got) != 200 {
@@ -352,8 +350,8 @@ func TestListRetriesAfterStaleRing(t *testing.T) {
 	})
 }
 
-// A copy that is dropped while it is listed counts for nothing: the node has
-// another ring by then, and says so.
+// If a partition is dropped during a scan, the scan's result is discarded, and the node reports
+// that its ring has changed.
 func TestPartitionDroppedDuringScan(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newListCluster(t, 4, nil)
@@ -371,7 +369,7 @@ func TestPartitionDroppedDuringScan(t *testing.T) {
 						t.Error(err)
 					}
 				}
-				// What it had was handed to those that are owners now.
+				// The node's keys have been handed over to the new owners.
 				for i := range 200 {
 					key := fmt.Sprintf("key-%03d", i)
 					for _, id := range gone.Placement(int(refOf(key).Partition)).Owners {
@@ -428,21 +426,21 @@ func TestScanRejectsRequestsOverLimits(t *testing.T) {
 	})
 }
 
-// Answers that would make a listing wrong or endless are refused.
+// Replies that would make a listing wrong or endless are rejected.
 func TestListRejectsMalformedReplies(t *testing.T) {
 	row := func(key string) object.Entry {
 		return object.Entry{Ref: object.Ref{Key: key}, Object: written(1, "", false)}
 	}
 	claims := []ring.PartitionVersion{{Partition: 1, PlacementHash: 1}, {Partition: 3, PlacementHash: 1}, {Partition: 5, PlacementHash: 1}}
 	for name, a := range map[string]ScanReply{
-		"not behind":      {Rows: []object.Entry{row("a")}, Done: true},
-		"out of order":    {Rows: []object.Entry{row("c"), row("b")}, Done: true},
-		"twice":           {Rows: []object.Entry{row("b"), row("b")}, Done: true},
-		"no progress":     {UpTo: "a"},
-		"rows beyond":     {Rows: []object.Entry{row("c")}, UpTo: "b"},
-		"not asked for":   {Rejected: []uint32{1, 2}, Done: true},
-		"refused twice":   {Rejected: []uint32{3, 3}, Done: true},
-		"refused unknown": {Rejected: []uint32{1 << 30}, Done: true},
+		"not after the start key": {Rows: []object.Entry{row("a")}, Done: true},
+		"out of order":            {Rows: []object.Entry{row("c"), row("b")}, Done: true},
+		"twice":                   {Rows: []object.Entry{row("b"), row("b")}, Done: true},
+		"no progress":             {UpTo: "a"},
+		"rows beyond the cursor":  {Rows: []object.Entry{row("c")}, UpTo: "b"},
+		"not requested":           {Rejected: []uint32{1, 2}, Done: true},
+		"refused twice":           {Rejected: []uint32{3, 3}, Done: true},
+		"refused unknown":         {Rejected: []uint32{1 << 30}, Done: true},
 	} {
 		if err := checkReply("a", &listCall{partitions: claims, reply: a}); !errors.Is(err, rpc.ErrInvalid) {
 			t.Errorf("%s: %v", name, err)
@@ -480,7 +478,7 @@ func TestListIncludesUnconfirmedDeletes(t *testing.T) {
 		t.Run(mode.String(), func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				c := newListCluster(t, 4, nil)
-				c.inMode(bucket.Properties{Mode: mode}).credulous.Store(true)
+				c.inMode(bucket.Properties{Mode: mode}).reportAllAlive.Store(true)
 				owners, put, del := c.owners("k"), plainReq("k", "v"), deleteReq("k")
 				cons := Consistency{Strict: true, linearizable: mode == datatype.Linearizable}
 				put.Consistency, del.Consistency = cons, cons

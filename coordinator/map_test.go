@@ -116,15 +116,15 @@ func TestPatchRetriedAfterTheFirstOwnerFailedCountsOnce(t *testing.T) {
 		c := newCluster(t, 5, nil).inMode(mapping)
 		owners, other := c.owners("k"), c.others("k")[0]
 		add := patchReq(`[{"op":"add-to-set","path":"/s","value":1},{"op":"increment","path":"/n","delta":1}]`)
-		c.credulous.Store(true)
+		c.reportAllAlive.Store(true)
 		c.setFault(owners[1], lostCopies)
 		c.setFault(owners[2], lostCopies)
 		_, err := c.put(owners[0], add)
 		wantQuorumError(t, err, 2, 1, true)
-		c.credulous.Store(false)
+		c.reportAllAlive.Store(false)
 
 		c.refuseOnly(owners[0])
-		c.untilGivenUp(owners[1], owners[0])
+		c.untilUnusable(owners[1], owners[0])
 		c.mustPut(other, add)
 		c.mustPut(other, patchReq(`[{"op":"remove-from-set","path":"/s","value":1}]`))
 		for i := range 100 {

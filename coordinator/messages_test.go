@@ -188,7 +188,7 @@ func testProposal(program []byte) proposeRequest {
 	return q
 }
 
-// messages are one of each kind, every field set.
+// messages returns one message of each kind, with every field set.
 func messages() []rpctest.Message {
 	based := ReplicateRequest{Ref: testRef, PlacementHash: 1, Object: testObject, Base: testObject.WithoutValues(), HintFor: nodeB, WantConcurrent: true}
 	refused := rpctest.Remote(replica.ErrStaleRing)
@@ -270,7 +270,7 @@ func FuzzMessages(f *testing.F) { rpctest.Fuzz(f, messages()) }
 
 func BenchmarkMessages(b *testing.B) { rpctest.Bench(b, messages()) }
 
-// What a put and a get send is appended without an allocation.
+// The messages of puts and gets are encoded without allocating.
 func TestAppendingDoesNotAllocate(t *testing.T) {
 	hot := []string{"read-request-durable", "read-reply", "replicate-request-hint", "forward-reply-edit"}
 	for _, m := range append(messages(), partialMessages()...) {
@@ -284,7 +284,7 @@ func TestAppendingDoesNotAllocate(t *testing.T) {
 	}
 }
 
-// BenchmarkCalls takes what a put and a get do, with a value of 1 KiB.
+// BenchmarkCalls measures the calls of a put and a get with a 1 KiB value.
 func BenchmarkCalls(b *testing.B) {
 	o := object.Object{Vector: testVector, Siblings: []object.Sibling{{Dot: testVector[0], Value: make([]byte, 1<<10)}}}
 	put := ReplicateRequest{Ref: testRef, PlacementHash: 1, Object: o}
@@ -366,12 +366,12 @@ func TestMalformedListings(t *testing.T) {
 	}
 	refuses := rpctest.ExpectMalformed(t)
 	refuses("bucket too long", request, rpctest.Text(nil, 1, strings.Repeat("b", rpc.MaxName+1)), "limit is 4096")
-	refuses("a stamp too few", request, claims([]uint32{1, 2}, 1), "1 placement hashes for 2 partitions")
-	refuses("stamps alone", request, claims(nil, 1), "1 placement hashes for 0 partitions")
+	refuses("a missing placement hash", request, claims([]uint32{1, 2}, 1), "1 placement hashes for 2 partitions")
+	refuses("only placement hashes", request, claims(nil, 1), "1 placement hashes for 0 partitions")
 	refuses("partition twice", request, claims([]uint32{1, 1}, 1, 1), "partition 1 out of order")
 	refuses("partitions backwards", request, claims([]uint32{2, 1}, 1, 1), "partition 1 out of order")
 	refuses("partition too high", request, claims([]uint32{ring.MaxPartitions}, 1), "partition 65536 out of order")
-	refuses("half a stamp", request, rpctest.Text(nil, 5, "1234"), "not a multiple of 8")
+	refuses("a truncated placement hash", request, rpctest.Text(nil, 5, "1234"), "not a multiple of 8")
 	refuses("too many partitions", request, rpctest.Text(nil, 4, strings.Repeat("\x00", 4*ring.MaxPartitions+4)), "limit is")
 	refuses("limit too high", request, rpctest.Uint(nil, 6, math.MaxUint32+1), "limit is")
 	refuses("row without an object", reply, rpctest.Text(nil, 1, string(rpctest.Text(nil, 3, "k"))), "has no object")
@@ -426,12 +426,12 @@ func TestBatchesCarryEveryOutcome(t *testing.T) {
 	if !errors.As(puts[2].Err, &q) || q.Required != 2 || !q.MaybeApplied {
 		t.Errorf("a put without a quorum: %v", puts[2].Err)
 	}
-	if err := puts[4].Err; !errors.Is(err, rpc.ErrUnknown) { // what went wrong is not said
+	if err := puts[4].Err; !errors.Is(err, rpc.ErrUnknown) { // The cause is not transmitted.
 		t.Errorf("a put that went wrong: %v", err)
 	}
 }
 
-// An answer that is not one to what was asked leaves the outcome open.
+// A response that does not match its request leaves the outcome unknown.
 func TestBatchResponseMustMatchRequest(t *testing.T) {
 	count := 0
 	caller, to, _ := rpctest.Pair(t, replicateBatchMethod.Handle(func(context.Context, []ReplicateRequest) ([]EntryResult[ReplicateReply], error) {
@@ -445,7 +445,7 @@ func TestBatchResponseMustMatchRequest(t *testing.T) {
 	}
 	count = 1
 	if answers, err := replicateBatchMethod.Call(t.Context(), caller, to, reqs); err != nil || len(answers) != 1 {
-		t.Errorf("a part of the answers: %v, %v", answers, err)
+		t.Errorf("a partial response: %v, %v", answers, err)
 	}
 }
 
@@ -470,11 +470,11 @@ func TestQuorumErrorRoundTrip(t *testing.T) {
 		t.Errorf("got %+v, want %+v", got, want)
 	}
 	if again := rpctest.Remote(far); !reflect.DeepEqual(again, far) {
-		t.Errorf("passed on, %+v became %+v", far, again)
+		t.Errorf("forwarding changed %+v to %+v", far, again)
 	}
 }
 
-// A quorum error says itself whether the write may be somewhere.
+// A quorum error states whether the write may have been applied.
 func TestQuorumErrorDecidesTheOutcome(t *testing.T) {
 	far := rpctest.Remote(&QuorumError{Op: "get", Required: 2, Causes: []ReplicaError{
 		{Node: nodeA, Err: context.DeadlineExceeded},

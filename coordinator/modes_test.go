@@ -15,7 +15,7 @@ import (
 	"starling/store/version"
 )
 
-// inMode declares bucket "b" at some nodes, all if none are named.
+// inMode declares bucket "b" on the given nodes, or on all nodes if none is given.
 func (c *cluster) inMode(p bucket.Properties, at ...ring.NodeID) *cluster {
 	if len(at) == 0 {
 		at = c.IDs
@@ -27,7 +27,7 @@ func (c *cluster) inMode(p bucket.Properties, at ...ring.NodeID) *cluster {
 	return c
 }
 
-// shown are the values of what a reader sees, and those that lost.
+// shown returns the visible values of a read, and the values that lost a conflict.
 func shown(m datatype.Mode, o object.Object) string {
 	v := datatype.Read(m, o, time.Now().UnixMilli())
 	var live, lost []string
@@ -53,7 +53,7 @@ func (c *cluster) show(at ring.NodeID, m datatype.Mode, req GetRequest) (string,
 	return shown(m, res.Object), res
 }
 
-// Two writers who know nothing of each other, then one who has read.
+// Two concurrent writes are followed by a write with a context.
 func TestPutFollowsBucketMode(t *testing.T) {
 	for _, test := range []struct {
 		mode                         datatype.Mode
@@ -70,7 +70,7 @@ func TestPutFollowsBucketMode(t *testing.T) {
 				c := newCluster(t, 5, nil).inMode(bucket.Properties{Mode: test.mode})
 				other := c.others("k")[0]
 				c.mustPut(c.owners("k")[0], putReq("k", test.first, atAll))
-				time.Sleep(time.Millisecond) // of the bubble's clock: a later stamp
+				time.Sleep(time.Millisecond) // Advance virtual time, for a later timestamp.
 				c.mustPut(other, putReq("k", test.second, atAll))
 				got, seen := c.show(other, test.mode, GetRequest{Key: "k"})
 				if got != test.together {
@@ -81,20 +81,20 @@ func TestPutFollowsBucketMode(t *testing.T) {
 				third.Context = seen.Object.Vector
 				c.mustPut(other, third)
 				if got, _ := c.show(other, test.mode, GetRequest{Key: "k"}); got != test.corrected {
-					t.Fatalf("after who has read: %s, want %s", got, test.corrected)
+					t.Fatalf("after a write with a context: %s, want %s", got, test.corrected)
 				}
 				time.Sleep(time.Millisecond)
 				c.mustPut(c.owners("k")[1], putReq("k", test.first, atAll))
 				if got, _ := c.show(other, test.mode, GetRequest{Key: "k"}); got != test.another {
-					t.Fatalf("with one more: %s, want %s", got, test.another)
+					t.Fatalf("after another write: %s, want %s", got, test.another)
 				}
 			})
 		})
 	}
 }
 
-// Two writes with different expiries that know nothing of each other, for their owners
-// cannot talk, are one value until the later one expires.
+// Two writes with different expiries reach owners that cannot communicate. They read as one merged
+// value until the later expiry.
 func TestConcurrentWritesExpireTogether(t *testing.T) {
 	for _, test := range []struct {
 		mode          datatype.Mode
@@ -147,8 +147,8 @@ func TestConcurrentWritesExpireTogether(t *testing.T) {
 	}
 }
 
-// What the mode refuses reaches the caller from whichever node, and leaves
-// nothing behind, no hint either.
+// When the mode rejects a write, the error reaches the caller through any node, and neither data
+// nor hints are stored.
 func TestModeRejectionReachesCaller(t *testing.T) {
 	stamped := func(aheadMS int64) object.Object {
 		o, err := object.Object{}.Update(nil, object.Sibling{Dot: version.Dot{Actor: 7, Seq: 1}, Value: []byte("v"),
@@ -180,7 +180,7 @@ func TestModeRejectionReachesCaller(t *testing.T) {
 				}
 				c.everywhere("k", before)
 				c.contest("k", before, 0, c.owners("k"))
-				c.credulous.Store(true)
+				c.reportAllAlive.Store(true)
 				c.setFault(c.owners("k")[2], refused)
 				for _, at := range []ring.NodeID{c.owners("k")[0], c.others("k")[0]} {
 					req := test.req
@@ -204,7 +204,7 @@ func TestModeRejectionReachesCaller(t *testing.T) {
 	}
 }
 
-// everywhere makes o the copy of every owner.
+// everywhere stores o on every owner.
 func (c *cluster) everywhere(key string, o object.Object) {
 	c.t.Helper()
 	if o.Absent() {
@@ -217,8 +217,8 @@ func (c *cluster) everywhere(key string, o object.Object) {
 	}
 }
 
-// A node that has not heard of the mode stores what it was given; readers see
-// what the mode makes of it.
+// A node that has not learned the bucket's mode stores a write unchanged. Readers still see the
+// value that the mode resolves.
 func TestWriteAtNodeUnawareOfBucketMode(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 3, nil)
@@ -230,7 +230,7 @@ func TestWriteAtNodeUnawareOfBucketMode(t *testing.T) {
 		if got != "9" || len(seen.Object.Siblings) != 3 {
 			t.Fatalf("%s of %d siblings, want 9 of 3", got, len(seen.Object.Siblings))
 		}
-		c.mustPut(c.IDs[0], putReq("k", "1", atAll)) // which does, and folds them
+		c.mustPut(c.IDs[0], putReq("k", "1", atAll)) // This node knows the mode and folds the values.
 		got, seen = c.show(c.IDs[1], datatype.Max, GetRequest{Key: "k"})
 		if got != "9" || len(seen.Object.Siblings) != 1 {
 			t.Fatalf("%s of %d siblings, want 9 of one", got, len(seen.Object.Siblings))
@@ -238,8 +238,7 @@ func TestWriteAtNodeUnawareOfBucketMode(t *testing.T) {
 	})
 }
 
-// What values become together is held against the bucket's bound; what a counter
-// remembers is not.
+// The bucket's size limit applies to the merged value, but not to a counter's operation IDs.
 func TestBucketLimitAppliesToMergedValue(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 3, nil).inMode(bucket.Properties{Mode: datatype.Max, MaxValueBytes: 12})
@@ -260,7 +259,7 @@ func TestBucketLimitAppliesToMergedValue(t *testing.T) {
 	})
 }
 
-// The values that lost are none of the siblings that a bucket bounds.
+// Values that lost a conflict do not count towards the bucket's sibling limit.
 func TestLosingValuesDoNotCountAsSiblings(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 3, nil).inMode(bucket.Properties{Mode: datatype.LWW, MaxSiblings: 1})
@@ -273,7 +272,7 @@ func TestLosingValuesDoNotCountAsSiblings(t *testing.T) {
 	})
 }
 
-// Whoever reads and then writes wins, also through a node whose clock is behind.
+// A write with the context of a read wins, even through a node whose clock is behind.
 func TestWriteAfterReadWinsDespiteSlowClock(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		behind := nodeID(1)
@@ -285,7 +284,7 @@ func TestWriteAfterReadWinsDespiteSlowClock(t *testing.T) {
 		for k := range 12 {
 			key := fmt.Sprint("k", k)
 			for i := range 10 {
-				away := c.IDs[(k+i)%5] // so that some owners have not seen what the writer has
+				away := c.IDs[(k+i)%5] // so that some owners lack the version that the writer has read
 				c.setFault(away, refused)
 				at, reader := c.IDs[(i+k)%5], c.IDs[(3*i+k)%5]
 				if i%2 == 1 {

@@ -24,12 +24,11 @@ import (
 
 var (
 	modeSeed = flag.Uint64("mode.seed", 1, "first seed of the random tests of modes")
-	modeRuns = flag.Uint64("mode.runs", 8, "schedules of each mode that are run")
+	modeRuns = flag.Uint64("mode.runs", 8, "number of schedules to run for each mode")
 )
 
-// Whatever goes wrong, and by whichever way the copies become equal, a key shows
-// what a dumb twin of its mode makes of the puts that were acknowledged, and of
-// some of those that may have been applied.
+// Under any faults and any way of converging, a key matches a naive model of its mode. The model
+// applies all acknowledged puts and some of the puts with unknown outcomes.
 func TestModesUnderFaults(t *testing.T) {
 	for _, m := range []datatype.Mode{datatype.LWW, datatype.Max, datatype.Min, datatype.Counter} {
 		t.Run(m.String(), func(t *testing.T) {
@@ -57,10 +56,10 @@ type modeSearch struct {
 	puts  int
 	acked []modePut
 	maybe []modePut    // not acknowledged
-	later atomic.Int64 // what all clocks show more than the bubble's
+	later atomic.Int64 // the offset of all clocks from virtual time
 }
 
-// modePut is the number of a put, which its value tells, and its stamp.
+// modePut holds a put's number, which its value encodes, and its timestamp.
 type modePut struct {
 	n          int
 	modifiedMS int64
@@ -75,9 +74,9 @@ func newModeSearch(t *testing.T, m datatype.Mode, seed uint64) *modeSearch {
 		skew := time.Duration(s.rng.IntN(5)-2) * time.Second
 		o.Now = func() time.Time { return time.Now().Add(skew + time.Duration(s.later.Load())) }
 	}).withHints()
-	s.credulous.Store(s.rng.IntN(2) == 0)
+	s.reportAllAlive.Store(s.rng.IntN(2) == 0)
 	knowing := s.IDs
-	if s.rng.IntN(4) == 0 { // some have not heard of the mode
+	if s.rng.IntN(4) == 0 { // Some nodes have not learned the mode.
 		knowing = s.IDs[s.rng.IntN(5):]
 	}
 	s.inMode(bucket.Properties{Mode: m}, knowing...)
@@ -93,7 +92,7 @@ func (s *modeSearch) step() {
 	case 2, 3:
 		s.setFault(s.node(), healthy)
 	case 4:
-		time.Sleep(time.Duration(s.rng.IntN(3000)) * time.Millisecond) // of the bubble's clock
+		time.Sleep(time.Duration(s.rng.IntN(3000)) * time.Millisecond) // in virtual time
 	case 5:
 		s.exchange(s.node(), s.node())
 	case 6:
@@ -108,20 +107,20 @@ func (s *modeSearch) step() {
 	case 8, 9:
 		s.failWrites(s.node(), []error{store.ErrDiskFull, nil}[s.rng.IntN(2)], s.rng.IntN(2) == 0)
 	case 10:
-		s.standStill(s.node())
+		s.simulatePause(s.node())
 	default:
 		s.write()
 	}
 }
 
-// restart has a node forget what its process knew of operations.
+// restart clears a node's in-memory state of operations.
 func (s *modeSearch) restart(id ring.NodeID) {
-	time.Sleep(3 * time.Second) // what is under way ends
+	time.Sleep(3 * time.Second) // Let in-flight requests finish.
 	synctest.Wait()
 	s.nodes[id].increments = newAttemptTracker(id)
 }
 
-// night passes while faults stay, and with it what operations are known for.
+// night advances the clocks beyond the deduplication window, leaving the faults in place.
 func (s *modeSearch) night() {
 	s.later.Add(int64(12 * time.Hour))
 	for _, id := range s.IDs {
@@ -131,7 +130,7 @@ func (s *modeSearch) night() {
 	}
 }
 
-// write puts once, and again with the same operation if it has to.
+// write performs a put, and retries it with the same operation ID if necessary.
 func (s *modeSearch) write() {
 	if s.puts == 60 {
 		return
@@ -144,7 +143,7 @@ func (s *modeSearch) write() {
 	}
 	var other sync.WaitGroup
 	defer other.Wait()
-	if at := s.node(); s.mode == datatype.Counter && s.rng.IntN(4) == 0 { // its client is in a hurry
+	if at := s.node(); s.mode == datatype.Counter && s.rng.IntN(4) == 0 { // The client retries early.
 		other.Go(func() { _, _ = s.put(at, req) })
 	}
 	for range 1 + s.rng.IntN(3) {
@@ -160,7 +159,7 @@ func (s *modeSearch) write() {
 	s.maybe = append(s.maybe, put)
 }
 
-// value is that of a put by its number.
+// value returns the value of the put with the given number.
 func (s *modeSearch) value(n int) string { return fmt.Sprint((n*37)%101 - 50) }
 
 // exchange makes the copies of two owners equal, as anti-entropy does.
@@ -177,8 +176,8 @@ func (s *modeSearch) exchange(a, b ring.NodeID) {
 	}
 }
 
-// end heals the cluster, has the copies become equal in one of the ways, and
-// holds them against what everything that anyone held comes to.
+// end heals the cluster, converges the replicas by one of several methods, and compares them with
+// the merge of everything that any node held.
 func (s *modeSearch) end() {
 	for _, id := range s.IDs {
 		s.setFault(id, healthy)
@@ -201,7 +200,7 @@ func (s *modeSearch) end() {
 	for _, id := range s.owners(modeKey) {
 		o, _ := s.stores[id].Get(refOf(modeKey))
 		if !o.Equal(all) || shown(s.mode, o) != shown(s.mode, all) {
-			s.t.Fatalf("%s holds %v, all together %v", id, o, all)
+			s.t.Fatalf("%s holds %v, but the merge of all replicas is %v", id, o, all)
 		}
 	}
 	s.checkSome(all)
@@ -211,7 +210,7 @@ func (s *modeSearch) end() {
 func (s *modeSearch) converge() {
 	owners := s.owners(modeKey)
 	switch s.rng.IntN(3) {
-	case 0: // hints, then reads that repair
+	case 0: // hint delivery, then read repair
 		s.deliverAll()
 		for _, id := range s.IDs {
 			s.nodes[id].opts.ReadRepair = true
@@ -222,13 +221,13 @@ func (s *modeSearch) converge() {
 			}
 			synctest.Wait()
 		}
-	case 1: // exchanges, then hints that come late
+	case 1: // anti-entropy, then late hints
 		s.exchange(owners[0], owners[1])
 		s.deliverAll()
 		s.exchange(owners[1], owners[2])
 		s.exchange(owners[0], owners[2])
 		s.exchange(owners[0], owners[1])
-	default: // a view of another ring: everything is delivered to everybody, twice
+	default: // a ring change: everything is delivered to every node twice
 		for range 2 {
 			for _, from := range s.IDs {
 				o, _ := s.nodes[from].read(refOf(modeKey), s.placement(modeKey), true)
@@ -246,7 +245,7 @@ func (s *modeSearch) converge() {
 	}
 }
 
-// numbers are the puts that a value shows to have counted.
+// numbers returns the numbers of the puts that a value includes.
 func (s *modeSearch) numbers(live []object.Sibling) (ns []int) {
 	if len(live) == 0 {
 		return nil
@@ -289,12 +288,12 @@ func has(puts []modePut, n int) bool {
 	return slices.ContainsFunc(puts, func(p modePut) bool { return p.n == n })
 }
 
-// checkSome wants what is shown to come of puts that were tried.
+// checkSome checks that the visible value comes only from attempted puts.
 func (s *modeSearch) checkSome(o object.Object) {
 	live := datatype.Read(s.mode, o, time.Now().UnixMilli()).Live
 	ns := s.numbers(live)
 	if len(live) > 0 && len(ns) == 0 {
-		s.t.Fatalf("%s comes of no put", live[0].Value)
+		s.t.Fatalf("%s does not come from any put", live[0].Value)
 	}
 	for _, n := range ns {
 		if !has(s.acked, n) && !has(s.maybe, n) {
@@ -303,7 +302,7 @@ func (s *modeSearch) checkSome(o object.Object) {
 	}
 }
 
-// checkAcked wants each acknowledged put to have counted.
+// checkAcked checks that every acknowledged put took effect.
 func (s *modeSearch) checkAcked(o object.Object) {
 	view := datatype.Read(s.mode, o, time.Now().UnixMilli())
 	ns := s.numbers(view.Live)
@@ -324,7 +323,7 @@ func (s *modeSearch) checkAcked(o object.Object) {
 	}
 }
 
-// checkLost wants every sibling that lost to be found, newest first.
+// checkLost checks that all losing siblings are returned, newest first.
 func (s *modeSearch) checkLost(o object.Object, view datatype.View) {
 	stamps := []int64{view.Live[0].ModifiedMS}
 	for _, lost := range view.Previous {

@@ -19,12 +19,12 @@ func TestPauseDetector(t *testing.T) {
 	const beat, late = tickInterval, pauseThreshold - 1
 	p := newPauseDetector()
 	now := p.origin.Add(time.Hour)
-	stoodStill := func(now time.Time) bool {
+	wasPaused := func(now time.Time) bool {
 		_, still := p.recentPause(now)
 		return still
 	}
-	if stoodStill(now) {
-		t.Error("a pulse that never beat says that it stopped")
+	if wasPaused(now) {
+		t.Error("a detector that was never started reports a pause")
 	}
 	steps := []struct {
 		after time.Duration
@@ -32,16 +32,16 @@ func TestPauseDetector(t *testing.T) {
 		still bool
 	}{
 		{beat, true, false}, {beat, true, false},
-		{late, true, false},                    // starved for a while
-		{late, false, false}, {1, false, true}, // a break that goes on
-		{20 * time.Second, true, true},            // its end
-		{beat, true, true},                        // fresh beats do not hide it
-		{pauseQuarantine - beat - 1, false, true}, // to the last moment
-		{1, true, false}, {beat, true, false},     // all is well again
-		{pauseThreshold, false, true}, {0, true, true}, // once more
-		{pauseQuarantine / 2, true, true},           // with beats in between
-		{pauseQuarantine / 2, true, false},          // and over
-		{time.Minute, false, true}, {0, true, true}, // and the last one
+		{late, true, false},                    // briefly starved of CPU time
+		{late, false, false}, {1, false, true}, // The pause is still in progress.
+		{20 * time.Second, true, true},            // The pause ends.
+		{beat, true, true},                        // New heartbeats do not hide the pause.
+		{pauseQuarantine - beat - 1, false, true}, // the last instant of the quarantine
+		{1, true, false}, {beat, true, false},     // The quarantine is over.
+		{pauseThreshold, false, true}, {0, true, true}, // a second pause
+		{pauseQuarantine / 2, true, true},           // with heartbeats in between
+		{pauseQuarantine / 2, true, false},          // The quarantine is over.
+		{time.Minute, false, true}, {0, true, true}, // a third pause
 		{pauseQuarantine - 1, true, true}, {1, false, false},
 	}
 	for i, s := range steps {
@@ -49,28 +49,28 @@ func TestPauseDetector(t *testing.T) {
 		if s.beats {
 			p.tick(now)
 		}
-		if got := stoodStill(now); got != s.still {
-			t.Fatalf("step %d: stood still: %v", i, got)
+		if got := wasPaused(now); got != s.still {
+			t.Fatalf("step %d: paused is %v", i, got)
 		}
 	}
 	p.stop()
-	if stoodStill(now.Add(time.Hour)) {
-		t.Error("a pulse that was stopped says that the process stood still")
+	if wasPaused(now.Add(time.Hour)) {
+		t.Error("a stopped detector reports a pause")
 	}
 }
 
-// standStill makes a node believe that it has just gone on after a break.
-func (c *cluster) standStill(id ring.NodeID) {
+// simulatePause makes a node behave as if it had just resumed from a process pause.
+func (c *cluster) simulatePause(id ring.NodeID) {
 	synctest.Wait()
 	c.nodes[id].pauses.lastTick.Add(-int64(time.Minute))
 }
 
-// A put that may have waited in a node that stood still is not taken if its client
-// is gone, nor from another node; what the node is told by others is.
+// After a pause, a node rejects puts that may have been queued during it, if they were forwarded or
+// their client has disconnected. It still accepts replica writes.
 func TestStalePutsAreRejectedAfterPause(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newSloppyCluster(t, 5)
-		time.Sleep(time.Second) // the nodes run
+		time.Sleep(time.Second) // Let the nodes start running.
 		owner := c.owners("k")[0]
 		ref, pl, err := c.nodes[owner].place("b", "k")
 		if err != nil {
@@ -83,7 +83,7 @@ func TestStalePutsAreRejectedAfterPause(t *testing.T) {
 			if _, err := c.nodes[owner].HandleForward(ctx, newForwardRequest(putReq("k", "stale", one), pl.Hash)); !errors.Is(err, rpc.ErrNotReady) {
 				t.Errorf("%s: forwarded put: %v", when, err)
 			}
-			time.AfterFunc(time.Millisecond, cancel) // which is when its end is read from the connection
+			time.AfterFunc(time.Millisecond, cancel) // The server then notices the closed connection.
 			if _, err := c.nodes[owner].Put(ctx, putReq("k", "stale", one)); !errors.Is(err, rpc.ErrNotReady) {
 				t.Errorf("%s: own put: %v", when, err)
 			}
@@ -91,7 +91,7 @@ func TestStalePutsAreRejectedAfterPause(t *testing.T) {
 				t.Errorf("%s: it has %d siblings, %v", when, len(o.Siblings), err)
 			}
 		}
-		c.standStill(owner)
+		c.simulatePause(owner)
 		refused("before the first beat")
 		time.Sleep(2 * tickInterval)
 		refused("after the first beat")
@@ -106,7 +106,7 @@ func TestStalePutsAreRejectedAfterPause(t *testing.T) {
 	})
 }
 
-// A client that waits for a node which stood still is served as at any other time.
+// A client that is still waiting after the node's pause is served normally.
 func TestWaitingClientIsServedAfterPause(t *testing.T) {
 	for name, write := range map[string]Write{"put": plainReq("k", "late"), "delete": deleteReq("k")} {
 		t.Run(name, func(t *testing.T) {
@@ -115,7 +115,7 @@ func TestWaitingClientIsServedAfterPause(t *testing.T) {
 				c.mustPut(c.IDs[1], plainReq("k", "old"))
 				time.Sleep(time.Minute)
 				c.mustPut(c.IDs[1], plainReq("k", "new"))
-				c.standStill(c.IDs[0]) // since a minute ago
+				c.simulatePause(c.IDs[0]) // paused for the last minute
 				c.mustPut(c.IDs[0], write)
 				want := []string{"late"}
 				if write.Deletes() {
@@ -127,8 +127,7 @@ func TestWaitingClientIsServedAfterPause(t *testing.T) {
 	}
 }
 
-// A put whose node stands still between its beginning and the commit is not
-// taken either.
+// A put is also rejected if its node pauses between the put's start and its commit.
 func TestPauseBeforeCommitRejectsPut(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newSloppyCluster(t, 5)
@@ -139,7 +138,7 @@ func TestPauseBeforeCommitRejectsPut(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		c.standStill(owner)
+		c.simulatePause(owner)
 		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 		defer cancel()
 		if _, err := n.coordinate(ctx, ref, pl, putReq("k", "stale", one)); !errors.Is(err, rpc.ErrNotReady) {
@@ -157,21 +156,21 @@ func TestPauseBeforeCommitRejectsPut(t *testing.T) {
 	})
 }
 
-// A put that has begun is done, whatever becomes of its caller.
+// A put that has started completes even if its caller cancels.
 func TestPutOutlivesItsCaller(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 3, nil)
 		ctx, leave := context.WithTimeout(t.Context(), time.Second)
 		c.stores[c.IDs[0]].Before(store.CallWrite, func(object.Ref) error { leave(); return nil })
 		if _, err := c.nodes[c.IDs[0]].Put(ctx, putReq("k", "v", all)); err != nil || ctx.Err() == nil {
-			t.Errorf("error %v; of the caller %v", err, ctx.Err())
+			t.Errorf("error %v; the caller's error is %v", err, ctx.Err())
 		}
 		c.wantValues(c.IDs[2], GetRequest{Key: "k", Consistency: all}, "v")
 	})
 }
 
-// Among many members, a dead one is noticed when its turn comes, and one with an open
-// breaker does not wait for its turn.
+// In a large cluster, members are pinged in rotation, which detects a dead member. A member with an
+// open breaker is pinged without waiting for the rotation.
 func TestPingsInALargeCluster(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const turns = 10

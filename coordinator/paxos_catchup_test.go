@@ -18,10 +18,10 @@ func (c *cluster) wantRounds(want float64, do func()) {
 	}
 }
 
-// missWrite has a value written that some owners do not hear of.
+// missWrite writes a value that some owners do not receive.
 func (c *cluster) missWrite(at ring.NodeID, absent ...ring.NodeID) {
 	c.t.Helper()
-	c.credulous.Store(true)
+	c.reportAllAlive.Store(true)
 	for _, id := range absent {
 		c.setFault(id, refused)
 		defer c.setFault(id, healthy)
@@ -45,7 +45,7 @@ func TestOwnerThatHasMissedWritesCatchesUp(t *testing.T) {
 			for _, state := range []string{"wrote last", "has never written", "has restarted", "lacks a partner"} {
 				t.Run(fmt.Sprint(what, " at one of ", n, " that ", state), func(t *testing.T) {
 					withRegistersOf(t, n, func(t *testing.T, c *cluster, owners []ring.NodeID) {
-						c.credulous.Store(true)
+						c.reportAllAlive.Store(true)
 						late, writer := owners[0], owners[1]
 						if c.mustPut(writer, putReq("k", "first", agreed)); state == "wrote last" {
 							synctest.Wait()
@@ -81,7 +81,7 @@ func TestReadBringsALaggingPartnerUpToDate(t *testing.T) {
 	withRegisters(t, func(t *testing.T, c *cluster, owners []ring.NodeID) {
 		c.missWrite(owners[1], owners[2])
 		c.gateVotes(owners[0], func(_ ring.NodeID, _ voteRequest, deliver func() error) error {
-			time.Sleep(time.Millisecond) // of the bubble's clock: the proposer's own vote comes first
+			time.Sleep(time.Millisecond) // In virtual time, this lets the proposer vote first.
 			return deliver()
 		})
 		c.setFault(owners[1], refused)

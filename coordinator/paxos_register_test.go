@@ -71,15 +71,15 @@ func TestRoundsOfARegister(t *testing.T) {
 			do     func()
 			rounds float64
 		}{
-			{"a read of nothing", func() { c.wantRegister(owners[1]) }, 1},
+			{"a read of an absent key", func() { c.wantRegister(owners[1]) }, 1},
 			{"the first write", write(owners[0]), 2},
-			{"the next", write(owners[0]), 1},
+			{"the next write", write(owners[0]), 1},
 			{"a read elsewhere", func() { c.wantRegister(owners[1], "v") }, 1},
 			{"a forwarded write", write(c.others("k")[0]), 1},
-			{"another owner's", write(owners[2]), 2},
-			{"the first owner's again", write(owners[0]), 2},
-			{"that of an owner that has just started", func() { c.restarted(owners[1]); write(owners[1])() }, 2},
-			{"the other's next", write(owners[0]), 2},
+			{"a write by another owner", write(owners[2]), 2},
+			{"another write by the first owner", write(owners[0]), 2},
+			{"a write by a restarted owner", func() { c.restarted(owners[1]); write(owners[1])() }, 2},
+			{"the other owner's next write", write(owners[0]), 2},
 		} {
 			before := c.rounds()
 			if step.do(); c.rounds()-before != step.rounds {
@@ -91,7 +91,7 @@ func TestRoundsOfARegister(t *testing.T) {
 
 func TestRegisterRequiresOnlyMajority(t *testing.T) {
 	withRegisters(t, func(t *testing.T, c *cluster, owners []ring.NodeID) {
-		c.credulous.Store(true)
+		c.reportAllAlive.Store(true)
 		c.mustPut(owners[0], putReq("k", "old", agreed))
 		synctest.Wait()
 		c.setFault(owners[0], refused)
@@ -120,7 +120,7 @@ func TestRegisterRequiresOnlyMajority(t *testing.T) {
 func TestOwnerThatWasRolledBackDoesNotUndoAWrite(t *testing.T) {
 	for at := range 2 {
 		withRegisters(t, func(t *testing.T, c *cluster, owners []ring.NodeID) {
-			c.credulous.Store(true)
+			c.reportAllAlive.Store(true)
 			c.setFault(owners[1], refused)
 			c.mustPut(owners[2], putReq("k", "first", agreed))
 			synctest.Wait()
@@ -131,12 +131,12 @@ func TestOwnerThatWasRolledBackDoesNotUndoAWrite(t *testing.T) {
 			c.setFault(owners[1], healthy)
 			witness := c.nodes[owners[at]].peer(owners[2])
 			witness.mu.Lock()
-			witness.health.Begin(time.Now()) // it seems slow, and so is the last to be asked
+			witness.health.Begin(time.Now()) // It appears slow, so it is queried last.
 			witness.health.End(time.Now(), breaker.Write, time.Second, breaker.OK)
 			witness.mu.Unlock()
 			c.wantRegister(owners[at], "first")
 
-			c.credulous.Store(false)
+			c.reportAllAlive.Store(false)
 			for _, absent := range []fault{hung, refused} {
 				c.setFault(owners[2], absent)
 				c.mustPut(owners[1], putReq("k", "a majority is still enough", agreed))
@@ -158,7 +158,7 @@ func TestProvisionalVotesDoNotKeepWaitingForAnOwnerThatIsDown(t *testing.T) {
 		}
 		for range 2 {
 			if hasty() == nil {
-				t.Fatal("a client's haste counted as an owner's silence")
+				t.Fatal("a client's short deadline counted as an owner's timeout")
 			}
 			for range 20 {
 				time.Sleep(corroborationWait / 2)
@@ -203,7 +203,7 @@ func TestContendingProposalsTerminate(t *testing.T) {
 
 func TestForwardedWriteWithLostResponse(t *testing.T) {
 	withRegisters(t, func(t *testing.T, c *cluster, owners []ring.NodeID) {
-		c.credulous.Store(true)
+		c.reportAllAlive.Store(true)
 		c.setFault(owners[0], lostReply)
 		first, second := putReq("k", "first", agreed), putReq("k", "second", agreed)
 		first.If, second.If = register.Unchanged(0), register.Unchanged(0)
@@ -240,7 +240,7 @@ func TestProposalLockSkipsCanceledWaiters(t *testing.T) {
 		brief, cancel := context.WithTimeout(t.Context(), time.Second)
 		defer cancel()
 		if !turns.lock(brief, ref) || turns.lock(brief, ref) {
-			t.Fatal("the first must get the turn, and the second must not")
+			t.Fatal("the first caller must get the lock, and the second must not")
 		}
 		time.AfterFunc(time.Second, func() { turns.unlock(ref) })
 		turns.lock(t.Context(), ref)

@@ -18,8 +18,8 @@ import (
 	"starling/store/replica"
 )
 
-// A node with an old ring is refused, brought up to date, and succeeds; so is
-// a replica with an old ring.
+// A coordinator with an old ring is rejected, refreshes its ring and succeeds. A replica with an
+// old ring is refreshed too.
 func TestStaleRingsAreRejectedAndRefreshed(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 5, nil)
@@ -34,7 +34,7 @@ func TestStaleRingsAreRejectedAndRefreshed(t *testing.T) {
 				synctest.Wait()
 				for _, id := range c.others(key) {
 					if o, _ := c.stores[id].Get(refOf(key)); !o.Absent() && id != stale {
-						t.Fatalf("%s landed astray at %s", key, id)
+						t.Fatalf("%s was stored on the wrong node %s", key, id)
 					}
 				}
 			}
@@ -70,13 +70,13 @@ func TestPendingReplicasIncreaseWriteQuorum(t *testing.T) {
 		_, err := c.put(c.owners(key)[1], putReq(key, "w", Consistency{}))
 		wantQuorumError(t, err, 3, 2, true)
 		if _, err = c.get(c.owners(key)[1], GetRequest{Key: key}); err != nil {
-			t.Fatalf("a get needs owners alone: %v", err)
+			t.Fatalf("a get should need only the owners: %v", err)
 		}
 	})
 }
 
-// A node that was an owner until now keeps its bit until it notices: up to
-// then it gets the writes, for another ring could make it an owner again.
+// A former owner keeps its in-sync bit until it notices the change. Until then it receives writes,
+// because another ring change could make it an owner again.
 func TestOutgoingReplicasIncreaseWriteQuorum(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 4, nil)
@@ -98,7 +98,7 @@ func TestOutgoingReplicasIncreaseWriteQuorum(t *testing.T) {
 	})
 }
 
-// Invariant 1: when SetView returns, no write under an older stamp is applied.
+// Invariant 1: when SetView returns, no write under an older placement hash is applied.
 func TestSetViewFencesWritesUnderOldView(t *testing.T) {
 	old, next := settledView(t, 3), settledView(t, 4)
 	key := "k"
@@ -121,7 +121,7 @@ func TestSetViewFencesWritesUnderOldView(t *testing.T) {
 	var others sync.WaitGroup
 	others.Go(func() {
 		if err := write(); err != nil {
-			t.Errorf("a write under the view in force: %v", err)
+			t.Errorf("a write under the current view: %v", err)
 		}
 	})
 	<-entered
@@ -130,7 +130,7 @@ func TestSetViewFencesWritesUnderOldView(t *testing.T) {
 	select {
 	case <-set:
 		t.Error("SetView returned while a write of the old view was being applied")
-	case <-time.After(20 * time.Millisecond): // it waits: nothing to wait for but time
+	case <-time.After(20 * time.Millisecond): // Only a timeout can show that the call is blocked.
 	}
 	close(leave)
 	others.Wait()
@@ -139,18 +139,18 @@ func TestSetViewFencesWritesUnderOldView(t *testing.T) {
 	}
 }
 
-// churn is a ring that goes on changing. The first node learns of each change
-// late, and what it asks for is outdated when it is there.
+// churn is a ring that keeps changing. The first node learns of each change late, so every view
+// that it fetches is outdated on arrival.
 type churn struct {
 	c   *cluster
 	lag time.Duration
 
-	mu    sync.Mutex // guards what follows
+	mu    sync.Mutex // guards the fields below
 	ring  *ring.Ring
 	epoch uint64
 }
 
-// change has all nodes but the first go by a new view.
+// change installs a new view on all nodes but the first.
 func (h *churn) change() {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -160,7 +160,7 @@ func (h *churn) change() {
 	}
 }
 
-// view is the one in force.
+// view returns the current view.
 func (h *churn) view() *ring.View {
 	return ringtest.NewViewAtEpoch(h.ring, h.epoch, func(id ring.NodeID, p int) bool { return slices.Contains(h.ring.Targets(p), id) })
 }
@@ -176,11 +176,10 @@ func (r refreshed) Refresh(context.Context, ring.NodeID) error {
 	r.from.mu.Lock()
 	r.from.c.nodes[r.self].replica.SetView(r.from.view())
 	r.from.mu.Unlock()
-	time.Sleep(r.from.lag) // of the bubble's clock
+	time.Sleep(r.from.lag) // in virtual time
 	return nil
 }
 
-// Requests outlast a ring that changes many times in a row.
 func TestRequestsSurviveRepeatedRingChanges(t *testing.T) {
 	const every, changes = 5 * time.Millisecond, 10
 	synctest.Test(t, func(t *testing.T) {
@@ -242,7 +241,7 @@ func TestMovingReplicaIsNotAFallback(t *testing.T) {
 func TestRepeatedDeleteSurvivesMove(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 4, nil)
-		c.credulous.Store(true)
+		c.reportAllAlive.Store(true)
 		final, staying := c.latest, c.owners("k")[1:]
 		from, to := c.startMove("k", false)
 		c.mustPut(from, putReq("k", "v", Consistency{}))

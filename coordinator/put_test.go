@@ -15,7 +15,7 @@ import (
 	"starling/store/version"
 )
 
-// The coordinating copy must be durable even when W others are.
+// The coordinator's own replica must be durable, even when W other replicas are.
 func TestPutWaitsForItsOwnDisk(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newClusterOf(t, clustertest.Options{Nodes: 3, Partitions: testPartitions, Sync: true}, nil)
@@ -29,7 +29,7 @@ func TestPutWaitsForItsOwnDisk(t *testing.T) {
 		synctest.Wait()
 		select {
 		case err := <-done:
-			t.Fatalf("answered (%v) before the coordinating copy was durable", err)
+			t.Fatalf("the put returned (%v) before the coordinator's replica was durable", err)
 		default:
 		}
 		for _, id := range c.IDs {
@@ -41,7 +41,7 @@ func TestPutWaitsForItsOwnDisk(t *testing.T) {
 		if err := <-done; err != nil {
 			t.Fatal(err)
 		}
-		// A disk that fails leaves the outcome open.
+		// After a disk failure, the outcome is unknown.
 		c.stores[at].Fail(errors.New("disk died"), store.CallSync)
 		_, err := c.put(at, putReq("k", "w", Consistency{Level: LevelOne}))
 		var q *QuorumError
@@ -51,7 +51,7 @@ func TestPutWaitsForItsOwnDisk(t *testing.T) {
 	})
 }
 
-// A full disk is a smaller fault than a dead node.
+// An owner with a full disk must not affect puts more than a dead owner does.
 func TestOwnerWithFullDiskIsSkipped(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 5, nil)
@@ -74,7 +74,7 @@ func TestPutRejectedByAllStoresWritesNothing(t *testing.T) {
 		}
 		var q *QuorumError
 		if _, err := c.put(c.IDs[0], putReq("k", "v", Consistency{})); !errors.Is(err, store.ErrDiskFull) || errors.As(err, &q) && q.MaybeApplied {
-			t.Fatalf("error %v, want the stores' own", err)
+			t.Fatalf("error %v, want the store's error", err)
 		}
 		for _, id := range c.IDs {
 			c.stores[id].SetDiskFull(false)
@@ -83,12 +83,12 @@ func TestPutRejectedByAllStoresWritesNothing(t *testing.T) {
 	})
 }
 
-// The put is answered at W; the last replica still gets its copy.
+// The put returns after W acknowledgments, and the last replica still receives the write.
 func TestReplicationContinuesAfterPutReturns(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 3, nil)
 		slow := c.IDs[2]
-		c.credulous.Store(true)
+		c.reportAllAlive.Store(true)
 		c.setFault(slow, delayed)
 		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 		res, err := c.nodes[c.IDs[0]].Put(ctx, putReq("k", "v", Consistency{}))

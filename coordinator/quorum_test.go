@@ -25,7 +25,7 @@ func TestAnyNodeCoordinatesAnyKey(t *testing.T) {
 				key := fmt.Sprintf("k%d-%d", i, k)
 				res := c.mustPut(at, putReq(key, "v", Consistency{}))
 				if !c.placement(key).IsWriter(res.Coordinator) {
-					t.Fatalf("%s was coordinated by %s, no owner", key, res.Coordinator)
+					t.Fatalf("%s was coordinated by %s, which is not an owner", key, res.Coordinator)
 				}
 				for _, reader := range c.IDs {
 					c.wantValues(reader, GetRequest{Key: key}, "v")
@@ -78,8 +78,7 @@ func TestExplicitCountsOverrideLevel(t *testing.T) {
 	})
 }
 
-// A level that the partition has too few owners for is refused before
-// anything is written.
+// A consistency level that needs more owners than the partition has is rejected before any write.
 func TestQuorumLargerThanOwnersIsRejected(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 2, nil)
@@ -94,7 +93,7 @@ func TestQuorumLargerThanOwnersIsRejected(t *testing.T) {
 func TestRequestsFailAtDeadline(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 3, nil)
-		c.credulous.Store(true)
+		c.reportAllAlive.Store(true)
 		c.setFault(c.IDs[1], hung)
 		c.setFault(c.IDs[2], hung)
 		start := time.Now()
@@ -102,7 +101,7 @@ func TestRequestsFailAtDeadline(t *testing.T) {
 		wantQuorumError(t, err, 2, 1, true)
 		var q *QuorumError
 		if errors.As(err, &q); !q.Timeout {
-			t.Fatalf("%v is not called a timeout", err)
+			t.Fatalf("%v is not reported as a timeout", err)
 		}
 		_, err = c.get(c.IDs[0], GetRequest{Key: "k"})
 		wantQuorumError(t, err, 2, 1, false)
@@ -113,9 +112,8 @@ func TestRequestsFailAtDeadline(t *testing.T) {
 	})
 }
 
-// TestQuorumReadsSeeAcknowledgedWrites: whatever single owner is down,
-// hangs, or loses answers, at each step, a quorum read that succeeds covers
-// every write acknowledged at quorum.
+// At each step, any single owner may be down, hang or lose replies. A successful quorum read must
+// cover every write that was acknowledged at quorum.
 func TestQuorumReadsSeeAcknowledgedWrites(t *testing.T) {
 	for seed := range uint64(20) {
 		synctest.Test(t, func(t *testing.T) {
@@ -153,7 +151,7 @@ func TestQuorumReadsSeeAcknowledgedWrites(t *testing.T) {
 				}
 			}
 			if failed == 0 || read < 30 {
-				t.Fatalf("seed %d: %d failures, %d reads: the faults do not bite", seed, failed, read)
+				t.Fatalf("seed %d: vacuous test: %d failures, %d reads", seed, failed, read)
 			}
 		})
 	}

@@ -79,7 +79,7 @@ func TestDelayedRequestFromARolledBackProposer(t *testing.T) {
 				bobAt, receiver, verified := variant%3, 1+variant/3%2, variant/6 == 1
 				t.Run(fmt.Sprintf("%s reaches owner %d %s at owner %d, verified %v", stuck, receiver, arrives, bobAt, verified), func(t *testing.T) {
 					withRegisters(t, func(t *testing.T, c *cluster, owners []ring.NodeID) {
-						c.credulous.Store(true)
+						c.reportAllAlive.Store(true)
 						firstAt := owners[2]
 						if stuck == "accept without prepare" {
 							firstAt = owners[0]
@@ -142,7 +142,7 @@ func TestDelayedPromiseFromARolledBackVoter(t *testing.T) {
 	for _, adaLags := range []bool{false, true} {
 		withRegisters(t, func(t *testing.T, c *cluster, owners []ring.NodeID) {
 			voter, adaAt, bobAt := owners[0], owners[1], owners[2]
-			c.credulous.Store(true)
+			c.reportAllAlive.Store(true)
 			if adaLags {
 				c.setFault(adaAt, refused)
 			}

@@ -20,7 +20,7 @@ func TestSessionReads(t *testing.T) {
 		c.setFault(at, refused)
 		c.setFault(c.IDs[2], refused)
 		res := c.mustPut(holder, putReq("k", "v", one))
-		synctest.Wait() // the copies to the others have failed
+		synctest.Wait() // Replication to the other owners has failed.
 		c.setFault(at, healthy)
 		c.setFault(c.IDs[2], healthy)
 		c.wantValues(at, GetRequest{Key: "k", Consistency: one}) // this node's own empty copy
@@ -32,8 +32,8 @@ func TestSessionReads(t *testing.T) {
 	})
 }
 
-// A context may name what a purge has removed since: it must not fail for
-// ever. It must while a member that may have what it names cannot be asked.
+// A session's context may cover versions that have since been purged, so its reads must not fail
+// forever. They must fail while a member that may hold those versions is unreachable.
 func TestSessionOutlivesAPurge(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newSloppyCluster(t, 5)
@@ -58,7 +58,7 @@ func TestSessionOutlivesAPurge(t *testing.T) {
 	})
 }
 
-// What only a hint of some member knows is found for a session.
+// A session read finds a write that exists only in a hint.
 func TestSessionReadFindsHintedWrite(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newSloppyCluster(t, 5)
@@ -73,7 +73,7 @@ func TestSessionReadFindsHintedWrite(t *testing.T) {
 		}
 		session := GetRequest{Bucket: "b", Key: "k", Consistency: one, Session: o.Vector}
 		c.wantValues(at, session, "hinted")
-		c.setFault(c.others("k")[0], refused) // it is not needed then
+		c.setFault(c.others("k")[0], refused) // The read does not need this node.
 		c.wantValues(at, session, "hinted")
 	})
 }
@@ -91,7 +91,7 @@ func TestSessionFindsAHintThatIsBeingDelivered(t *testing.T) {
 		if _, err := c.nodes[holder].HandleReplicate(t.Context(), ReplicateRequest{Ref: ref, PlacementHash: pl.Hash, Object: o, HintFor: pl.Owners[1]}); err != nil {
 			t.Fatal(err)
 		}
-		// The holder answers late: by then its hint is with the owner.
+		// The holder responds late, after it has delivered its hint to the owner.
 		c.setFault(holder, delayed)
 		done := make(chan error)
 		go func() {

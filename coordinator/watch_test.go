@@ -360,7 +360,8 @@ func TestWatchWritesBackForPendingReplica(t *testing.T) {
 	})
 }
 
-// A client may know a write that a read in progress has missed. That read must not be its answer.
+// A client may know a write that a read in progress has missed. That read must not be returned to
+// the client.
 func TestNewWatchIgnoresEarlierRead(t *testing.T) {
 	withWatchers(t, 10, func(t *testing.T, c *watchCluster) {
 		first, release := c.watch(Consistency{}, ""), make(chan struct{})

@@ -16,7 +16,7 @@ import (
 	"starling/store/datatype"
 )
 
-// declare and drop are what a client asks of the node.
+// declare and drop change a bucket as a client would.
 func (d *node) declare(name string, m datatype.Mode) error {
 	_, err := d.g.UpdateBuckets(func(g bucket.Registry) (bucket.Registry, error) {
 		return g.With(g.Find(name).Declare(bucket.Properties{Mode: m}, d.self.ID))
@@ -45,13 +45,13 @@ func TestUpdateBucketsRules(t *testing.T) {
 			change func(bucket.Registry) (bucket.Registry, error)
 			want   error
 		}{
-			{"an error of the change", func(g bucket.Registry) (bucket.Registry, error) {
+			{"the change returns an error", func(g bucket.Registry) (bucket.Registry, error) {
 				return g, errMine
 			}, errMine},
 			{"out of bounds", func(g bucket.Registry) (bucket.Registry, error) {
 				return g.With(g.Find("c").Declare(bucket.Properties{TTL: 1}, d.self.ID))
 			}, bucket.ErrInvalid},
-			{"all lost", func(bucket.Registry) (bucket.Registry, error) { return nil, nil }, bucket.ErrInvalid},
+			{"all records lost", func(bucket.Registry) (bucket.Registry, error) { return nil, nil }, bucket.ErrInvalid},
 			{"other content under one version", func(g bucket.Registry) (bucket.Registry, error) {
 				return bucket.Registry{bucket.Record{Name: "b"}.Declare(bucket.Properties{Mode: datatype.Max}, d.self.ID)}, nil
 			}, bucket.ErrInvalid},
@@ -72,13 +72,13 @@ func TestUpdateBucketsRules(t *testing.T) {
 			t.Errorf("a drop: %+v, %v", got, err)
 		}
 		if had.Find("b").Incarnation != 0 {
-			t.Error("the registry of before was modified")
+			t.Error("the previous registry was modified")
 		}
 	})
 }
 
-// TestBucketsAreSavedFirst: a change is on the disk when UpdateBuckets returns, nobody sees it before it is there, and one
-// that is not saved is not made.
+// A change is on disk when UpdateBuckets returns, and is invisible until then. A change that cannot
+// be saved has no effect.
 func TestBucketsAreSavedFirst(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		d := newNode(t, newNetwork(t), 1)
@@ -109,14 +109,14 @@ func TestBucketChangesArePersistedOnAllNodes(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		nodes := cluster(t, newNetwork(t), 5)
 		waittest.Eventually(t, "one map, all alive", func() bool { return agree(nodes, 5)() && alive(nodes)() }, waittest.Within(2*time.Second))
-		time.Sleep(time.Second) // nothing is on its way any more
+		time.Sleep(time.Second) // Let the messages in flight arrive.
 		for _, d := range nodes {
 			drain(d.g.Changes())
 		}
 		if err := nodes[3].declare("b", datatype.Counter); err != nil {
 			t.Fatal(err)
 		}
-		// Before any announcement could make them ask: they are told.
+		// The change is pushed to the peers before any announcement could make them pull it.
 		waittest.Eventually(t, "the bucket is known everywhere", func() bool {
 			for _, d := range nodes {
 				if d.saved().Buckets.Find("b").Properties.Mode != datatype.Counter {
@@ -140,8 +140,8 @@ func TestBucketChangesArePersistedOnAllNodes(t *testing.T) {
 	})
 }
 
-// TestConcurrentBucketsConverge: of what all nodes do at once nothing is lost but declarations of one bucket that another
-// one overrules, or its drop.
+// When all nodes change buckets concurrently, a declaration is lost only to another declaration or
+// a drop of the same bucket.
 func TestConcurrentBucketsConverge(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		net := newNetwork(t)
@@ -176,7 +176,7 @@ func TestConcurrentBucketsConverge(t *testing.T) {
 	})
 }
 
-// TestReturningNodeLearnsOfBuckets by its first exchange of maps, and has them on its disk then.
+// A returning node receives and saves the buckets in its first exchange of maps.
 func TestReturningNodeLearnsOfBuckets(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		net := newNetwork(t)
@@ -191,18 +191,18 @@ func TestReturningNodeLearnsOfBuckets(t *testing.T) {
 		if err := errors.Join(nodes[1].drop("b"), nodes[1].declare("new", datatype.Max)); err != nil {
 			t.Fatal(err)
 		}
-		waittest.Eventually(t, "the others agree and hold it for dead", func() bool {
+		waittest.Eventually(t, "the others to agree and see the node as dead", func() bool {
 			return agree(nodes[:2], 3)() && !nodes[0].g.Alive(back.self.ID) && !nodes[1].g.Alive(back.self.ID)
 		}, waittest.Within(30*time.Second))
-		net.setMute(true) // nobody tells it, so it learns only from its own exchanges
+		net.setMute(true) // Without announcements, the node learns only from its own exchanges.
 		begin := make(chan struct{})
 		net.mu.Lock()
 		net.hold = map[string]func(){back.ip: func() { <-begin }}
 		net.mu.Unlock()
 		back.start()
-		synctest.Wait() // for its Run to have begun
+		synctest.Wait() // Let its Run start.
 		if g := back.g.Map().Buckets; !g.Find("b").Declared || g.IsDropped("b") {
-			t.Fatalf("it starts with %+v, want what was on its disk", g)
+			t.Fatalf("the node starts with %+v, want the saved buckets", g)
 		}
 		close(begin)
 		if err := back.g.Refresh(context.Background(), nodes[1].self.ID); err != nil {
@@ -219,13 +219,13 @@ func TestReturningNodeLearnsOfBuckets(t *testing.T) {
 		net.setMute(false)
 		waittest.Eventually(t, "one map, all alive", func() bool { return agree(nodes, 3)() && alive(nodes)() }, waittest.Within(30*time.Second))
 		if g := nodes[0].g.Map().Buckets; !g.IsDropped("b") {
-			t.Errorf("what it had on its disk undid the drop: %+v", g)
+			t.Errorf("the node's saved map undid the drop: %+v", g)
 		}
 		leaveAll(nodes)
 	})
 }
 
-// TestMembershipChangesPreserveBuckets: joins, starts and changes of members do not lose them.
+// Joins, restarts and member changes do not lose buckets.
 func TestMembershipChangesPreserveBuckets(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		net := newNetwork(t)

@@ -54,7 +54,7 @@ func TestUpdateIsPersistedOnAllNodes(t *testing.T) {
 	})
 }
 
-// TestHashIsAnnounced: a node that could give its map to nobody still tells that it has another one.
+// A node that could not push its map to any peer still announces the map's new hash.
 func TestHashIsAnnounced(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		net := newNetwork(t)
@@ -75,7 +75,7 @@ func TestHashIsAnnounced(t *testing.T) {
 	})
 }
 
-// TestUpdateCostsFewExchanges: each of the others is told once, and as a rule by nobody else.
+// Each peer receives an update once, and usually only from the node that made it.
 func TestUpdateCostsFewExchanges(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		net := newNetwork(t)
@@ -89,7 +89,8 @@ func TestUpdateCostsFewExchanges(t *testing.T) {
 			}
 			time.Sleep(1037 * time.Millisecond) // not in step with memberlist's tickers
 		}
-		// The founder's four updates change nothing: 16 times 4, and the random exchanges of 20 seconds.
+		// The founder's four updates change nothing. Expect 16 × 4 exchanges, plus 20 seconds of
+		// random exchanges.
 		if got := net.served() - before; got < 64 || got > 100 {
 			t.Errorf("%d exchanges, want about 74", got)
 		}
@@ -104,7 +105,7 @@ func drain(ch <-chan struct{}) {
 	}
 }
 
-// settleAll has every node settle its partitions one by one, all nodes at once.
+// settleAll makes all nodes concurrently mark their partitions in sync, one partition at a time.
 func settleAll(t *testing.T, nodes []*node) {
 	var wg sync.WaitGroup
 	for _, d := range nodes {
@@ -159,7 +160,7 @@ func TestConvergenceSurvivesPacketLoss(t *testing.T) {
 	})
 }
 
-// TestIdleClusterIsQuiet: equal maps are left alone, but for the net below.
+// Nodes with equal maps perform only the periodic fallback exchanges.
 func TestIdleClusterIsQuiet(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		net := newNetwork(t)
@@ -168,7 +169,7 @@ func TestIdleClusterIsQuiet(t *testing.T) {
 		time.Sleep(10 * time.Second)
 		before := net.served()
 		time.Sleep(100 * time.Second)
-		// Five nodes, one exchange in ten seconds each.
+		// Each of five nodes starts one exchange every ten seconds.
 		if got := net.served() - before; got < 40 || got > 60 {
 			t.Fatalf("%d exchanges in 100 s, want about 50", got)
 		}
@@ -231,7 +232,7 @@ func TestLiveness(t *testing.T) {
 		if err := nodes[4].leave(); err != nil {
 			t.Fatal(err)
 		}
-		waittest.Eventually(t, "a node that said goodbye is not alive", func() bool {
+		waittest.Eventually(t, "a cleanly stopped node to be down", func() bool {
 			return !nodes[0].g.Alive(nodes[4].self.ID) && !nodes[1].g.Alive(nodes[4].self.ID)
 		}, waittest.Within(time.Second))
 		nodes[3].crash()
@@ -243,7 +244,7 @@ func TestLiveness(t *testing.T) {
 	})
 }
 
-// A node that starts holds nobody for down before it has looked.
+// A starting node does not report a peer as down before it has tried to reach it.
 func TestPeerIsNotDownBeforeFirstDial(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		nodes := cluster(t, newNetwork(t), 4)
@@ -255,10 +256,10 @@ func TestPeerIsNotDownBeforeFirstDial(t *testing.T) {
 			t.Fatal(err)
 		}
 		back.start()
-		waittest.Eventually(t, "who is not found is down", func() bool {
+		waittest.Eventually(t, "an unreachable peer to be down", func() bool {
 			for _, d := range nodes[:3] {
 				if back.g.Down(d.self.ID) {
-					t.Fatalf("%s is down, and it runs", d.self.Name)
+					t.Fatalf("%s is reported as down, but is running", d.self.Name)
 				}
 			}
 			return back.g.Down(gone.self.ID)
@@ -278,7 +279,7 @@ func TestRestartUnderANewAddress(t *testing.T) {
 			r, _ := nodes[0].g.Map().Member(nodes[1].self.ID)
 			return r.RPC == "10.0.0.77:4701" && r.Boot == 2 && agree(nodes, 3)() && alive(nodes)()
 		}, waittest.Within(3*time.Second))
-		// The old start of the node dies, the node does not.
+		// The node's previous process is declared dead, but the node must stay alive.
 		for range 30 {
 			time.Sleep(time.Second)
 			if !alive(nodes)() {
@@ -289,7 +290,7 @@ func TestRestartUnderANewAddress(t *testing.T) {
 	})
 }
 
-// TestClusterReconnectsAfterAllAddressesChange: no persisted address is of use, but a join address is.
+// All persisted addresses are outdated, but a join address still works.
 func TestClusterReconnectsAfterAllAddressesChange(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		net := newNetwork(t)

@@ -21,8 +21,8 @@ import (
 	"starling/ring"
 )
 
-// nursery is a network of machines whose nodes are started with one command line and empty directories.
-type nursery struct {
+// freshNetwork is a network of machines whose nodes are started with one command line and empty directories.
+type freshNetwork struct {
 	t        *testing.T
 	rng      *rand.Rand
 	list     []string
@@ -30,12 +30,13 @@ type nursery struct {
 	machines map[string]*machine
 	founded  int
 	numIDs   uint64
-	// names is what host names resolve to, and aliases maps a further address of a machine to its first.
+	// names maps host names to addresses, and aliases maps a further address of a machine to its
+	// first.
 	names   map[string][]string
 	aliases map[string]string
 }
 
-// machine is a directory and the node that runs on it, guarded by the nursery's mutex.
+// machine is a directory and the node that runs on it, guarded by the freshNetwork's mutex.
 type machine struct {
 	id        ring.NodeID
 	disk      state.Map
@@ -47,8 +48,8 @@ type machine struct {
 
 var errNotNew = errors.New("not new")
 
-func newNursery(t *testing.T, seed uint64, n int) *nursery {
-	w := &nursery{t: t, rng: rand.New(rand.NewPCG(seed, 1)), machines: map[string]*machine{}}
+func newFreshNetwork(t *testing.T, seed uint64, n int) *freshNetwork {
+	w := &freshNetwork{t: t, rng: rand.New(rand.NewPCG(seed, 1)), machines: map[string]*machine{}}
 	for i := range n {
 		addr := fmt.Sprintf("10.0.0.%d:4701", i+1)
 		w.list = append(w.list, addr)
@@ -58,7 +59,7 @@ func newNursery(t *testing.T, seed uint64, n int) *nursery {
 }
 
 // nameMachines gives each machine a second address, and a name that resolves to both.
-func (w *nursery) nameMachines() {
+func (w *freshNetwork) nameMachines() {
 	w.names, w.aliases = map[string][]string{}, map[string]string{}
 	for i, addr := range w.list {
 		second := fmt.Sprint("10.0.1.", i+1)
@@ -66,32 +67,34 @@ func (w *nursery) nameMachines() {
 	}
 }
 
-func (w *nursery) joinList() []string {
+func (w *freshNetwork) joinList() []string {
 	if w.names == nil {
 		return w.list
 	}
 	return slices.Sorted(maps.Keys(w.names))
 }
 
-func (w *nursery) lookup(_ context.Context, host string) ([]string, error) { return w.names[host], nil }
+func (w *freshNetwork) lookup(_ context.Context, host string) ([]string, error) {
+	return w.names[host], nil
+}
 
 // newID returns an ID that no other node has had, as Join requires. The first bytes are random, so that
 // any node can have the lowest ID.
-func (w *nursery) newID() ring.NodeID {
+func (w *freshNetwork) newID() ring.NodeID {
 	id := ring.NodeID{0: byte(w.rng.IntN(256)), 1: byte(w.rng.IntN(256))}
 	w.numIDs++
 	binary.BigEndian.PutUint64(id[8:], w.numIDs)
 	return id
 }
 
-func (w *nursery) delay(most time.Duration) time.Duration {
+func (w *freshNetwork) delay(most time.Duration) time.Duration {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	return time.Duration(w.rng.Int64N(int64(most)))
 }
 
-// Exchange is a call that takes its time both ways, to some much of it.
-func (w *nursery) Exchange(ctx context.Context, _ ring.NodeID, addr string, _ state.Map) (state.Map, error) {
+// Exchange delays both the request and the reply, sometimes by up to a second.
+func (w *freshNetwork) Exchange(ctx context.Context, _ ring.NodeID, addr string, _ state.Map) (state.Map, error) {
 	there := 30 * time.Millisecond
 	if w.delay(4) == 0 {
 		there = time.Second
@@ -106,7 +109,7 @@ func (w *nursery) Exchange(ctx context.Context, _ ring.NodeID, addr string, _ st
 	return m, err
 }
 
-func (w *nursery) answer(addr string) (state.Map, error) {
+func (w *freshNetwork) answer(addr string) (state.Map, error) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	switch m := w.machines[cmp.Or(w.aliases[addr], addr)]; {
@@ -122,7 +125,7 @@ func (w *nursery) answer(addr string) (state.Map, error) {
 }
 
 // start boots a machine's node, which looks for its cluster if it has none.
-func (w *nursery) start(addr string) {
+func (w *freshNetwork) start(addr string) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	m := w.machines[addr]
@@ -163,7 +166,7 @@ func (w *nursery) start(addr string) {
 			return
 		}
 		commit(true)
-		time.Sleep(w.delay(20 * time.Millisecond)) // to write it down
+		time.Sleep(w.delay(20 * time.Millisecond)) // the time to save the map
 		w.mu.Lock()
 		defer w.mu.Unlock()
 		if ctx.Err() == nil {
@@ -172,8 +175,8 @@ func (w *nursery) start(addr string) {
 	}()
 }
 
-// crash ends a machine's node; what was not written down is lost.
-func (w *nursery) crash(addr string) {
+// crash stops a machine's node, losing its unsaved state.
+func (w *freshNetwork) crash(addr string) {
 	m := w.machines[addr]
 	w.mu.Lock()
 	m.up = false
@@ -182,15 +185,15 @@ func (w *nursery) crash(addr string) {
 	<-m.done
 }
 
-// wipe gives a machine whose node does not run an empty directory.
-func (w *nursery) wipe(addr string) {
+// wipe empties the directory of a stopped machine.
+func (w *freshNetwork) wipe(addr string) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	m := w.machines[addr]
 	m.id, m.disk = w.newID(), state.Map{}
 }
 
-func (w *nursery) clusters() (ids [][16]byte, without int) {
+func (w *freshNetwork) clusters() (ids [][16]byte, without int) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	for _, m := range w.machines {
@@ -204,13 +207,13 @@ func (w *nursery) clusters() (ids [][16]byte, without int) {
 	return ids, without
 }
 
-// TestSharedJoinListFormsOneCluster starts nodes at random moments, and ends some of them half-way,
-// to start them anew, some without their disks. In half of the runs, the list has names with two
-// addresses each.
+// TestSharedJoinListFormsOneCluster starts nodes at random moments, and restarts some of them
+// halfway, with or without their disks. In half of the runs, the list has names with two addresses
+// each.
 func TestSharedJoinListFormsOneCluster(t *testing.T) {
 	for seed := range uint64(800) {
 		synctest.Test(t, func(t *testing.T) {
-			w := newNursery(t, seed, 1+int(seed%5))
+			w := newFreshNetwork(t, seed, 1+int(seed%5))
 			if seed%2 == 0 && len(w.list) > 1 {
 				w.nameMachines()
 			}
@@ -225,7 +228,8 @@ func TestSharedJoinListFormsOneCluster(t *testing.T) {
 						if w.delay(2) == 0 {
 							w.wipe(addr)
 						}
-						// No process starts within the time that an answer of its predecessor is under way.
+						// A process never starts while a reply from its predecessor is still in
+						// flight.
 						time.Sleep(30*time.Millisecond + w.delay(200*time.Millisecond))
 						w.start(addr)
 					}
@@ -243,15 +247,15 @@ func TestSharedJoinListFormsOneCluster(t *testing.T) {
 	}
 }
 
-// TestNoClusterIsCreatedIfMemberMayExist: wherever an address might be that of a member.
+// No cluster is created while any join address might belong to a member.
 func TestNoClusterIsCreatedIfMemberMayExist(t *testing.T) {
-	for what, change := range map[string]func(*nursery){
-		"one does not run":             func(w *nursery) { delete(w.machines, w.list[2]) },
-		"nobody is on its own list":    func(w *nursery) { w.list = []string{"10.0.0.8:4701", "10.0.0.9:4701"} },
-		"one has a cluster, and waits": func(w *nursery) { w.machines[w.list[2]].committed = true },
+	for what, change := range map[string]func(*freshNetwork){
+		"one node is down":             func(w *freshNetwork) { delete(w.machines, w.list[2]) },
+		"no node is on its own list":   func(w *freshNetwork) { w.list = []string{"10.0.0.8:4701", "10.0.0.9:4701"} },
+		"one has a cluster, and waits": func(w *freshNetwork) { w.machines[w.list[2]].committed = true },
 	} {
 		synctest.Test(t, func(t *testing.T) {
-			w := newNursery(t, 1, 3)
+			w := newFreshNetwork(t, 1, 3)
 			all := slices.Clone(w.list)
 			w.machines["10.0.0.8:4701"] = &machine{id: ring.NodeID{0xfe}, up: true}
 			w.machines["10.0.0.9:4701"] = &machine{id: ring.NodeID{0xff}, up: true}
@@ -278,10 +282,10 @@ func TestNoClusterIsCreatedIfMemberMayExist(t *testing.T) {
 	}
 }
 
-// TestJoinHostNameWithMultipleAddresses: all nodes behind a name are asked, and nobody founds a cluster on the ground of such a name.
+// A node contacts every address of a host name, and never creates a cluster based on such a name.
 func TestJoinHostNameWithMultipleAddresses(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := newNursery(t, 1, 3)
+		w := newFreshNetwork(t, 1, 3)
 		for _, addr := range w.list {
 			w.machines[addr].up = true
 		}
@@ -290,7 +294,7 @@ func TestJoinHostNameWithMultipleAddresses(t *testing.T) {
 				t.Error("founds a cluster")
 				return state.Map{}, errNotNew
 			}}
-		behind := []string{"10.0.0.1"} // as a name is before the other nodes are in it
+		behind := []string{"10.0.0.1"} // The other nodes are not in DNS yet.
 		o.Lookup = func(context.Context, string) ([]string, error) {
 			w.mu.Lock()
 			defer w.mu.Unlock()
@@ -334,7 +338,7 @@ func TestCreationRules(t *testing.T) {
 		"n1 a b c d e":   "; and 2 more)",
 	} {
 		synctest.Test(t, func(t *testing.T) {
-			w := newNursery(t, 1, 3)
+			w := newFreshNetwork(t, 1, 3)
 			w.nameMachines()
 			w.names, w.machines["10.0.0.9:4701"] = names, &machine{id: ring.NodeID{1}, up: true}
 			for i, addr := range w.list {

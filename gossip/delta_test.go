@@ -16,8 +16,8 @@ import (
 	"starling/ring"
 )
 
-// grown boots the n members of a cluster in three zones that has been up for a while: all partitions are in their places,
-// and everybody knows of everybody's start. They do not run yet.
+// grown boots the n members of an established cluster in three zones, but does not run them. All
+// partitions are in sync, and every member knows of every other member's start.
 func grown(t *testing.T, net *network, n, partitions int) (nodes []*node) {
 	t.Helper()
 	m := state.Map{Settings: testSettings()}
@@ -53,19 +53,19 @@ func (d *node) mustRenew() {
 	}
 }
 
-// An abridged exchange ends as one of whole maps would, whatever happens on the way.
+// A delta exchange has the same result as an exchange of whole maps, whatever changes during it.
 func TestDeltaExchange(t *testing.T) {
 	for _, tc := range []struct {
 		name             string
 		differ, askOnly  bool
-		changes          int // of the peer's map: one after each of the first offers
+		changes          int // The peer's map changes after each of this many offers.
 		offers, wholeMap int
 	}{
 		{name: "equal maps", offers: 1},
-		{name: "news on both sides", differ: true, offers: 2},
-		{name: "only asking", differ: true, askOnly: true, offers: 1},
-		{name: "the peer's map changes meanwhile", differ: true, changes: 1, offers: 3},
-		{name: "and never holds still", differ: true, changes: maxOffers, offers: maxOffers, wholeMap: 1},
+		{name: "changes on both sides", differ: true, offers: 2},
+		{name: "pull only", differ: true, askOnly: true, offers: 1},
+		{name: "the peer's map changes during the exchange", differ: true, changes: 1, offers: 3},
+		{name: "the peer's map keeps changing", differ: true, changes: maxOffers, offers: maxOffers, wholeMap: 1},
 	} {
 		t.Run(tc.name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
@@ -122,14 +122,15 @@ func TestFetchOverTheWire(t *testing.T) {
 	}
 }
 
-// A cluster that announces no hashes spreads changes, takes in members and refuses older copies all the same.
+// A cluster that announces no hashes still spreads changes, admits members and rejects stale
+// directories.
 func TestLargeClusterSpreadsChangesWithoutHashBroadcasts(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const n = maxSmallMapRecords + 4
 		net := newNetwork(t)
 		nodes := grown(t, net, n, 1024)
 		for _, d := range nodes {
-			d.g.opt.ExchangeInterval = time.Hour // rumours alone must do it
+			d.g.opt.ExchangeInterval = time.Hour // Only rumors can spread the changes.
 			d.run()
 		}
 		waittest.Eventually(t, "all alive", alive(nodes), waittest.Within(15*time.Second))
@@ -144,7 +145,7 @@ func TestLargeClusterSpreadsChangesWithoutHashBroadcasts(t *testing.T) {
 		}
 
 		net.split(last.ip)
-		waittest.Eventually(t, "nobody takes it for alive", func() bool {
+		waittest.Eventually(t, "all peers to see the node as down", func() bool {
 			return !slices.ContainsFunc(nodes[:n-1], func(d *node) bool { return d.g.Alive(last.self.ID) })
 		})
 		nodes[0].mustRenew()
@@ -158,7 +159,7 @@ func TestLargeClusterSpreadsChangesWithoutHashBroadcasts(t *testing.T) {
 
 		last.crash()
 		last.start()
-		waittest.Eventually(t, "the restart is vouched for", last.g.isConfirmed, waittest.Within(2*time.Second))
+		waittest.Eventually(t, "the restart to be verified", last.g.isConfirmed, waittest.Within(2*time.Second))
 		last.crash()
 		last.disk = older
 		last.start()

@@ -10,22 +10,23 @@ import (
 	"starling/internal/waittest"
 )
 
-// A removal by force is marked, in the same change, where nobody holds what is gone; all learn of it.
+// A forced removal marks the partitions that have no other holder as abandoned, in the same change.
+// All members learn of it.
 func TestRemoveByForce(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		nodes := cluster(t, newNetwork(t), 4)
 		waittest.Eventually(t, "one map", agree(nodes, 4), waittest.Within(2*time.Second))
-		g, idle, holder := nodes[1].g, nodes[3], nodes[0] // the first created the cluster and holds all
+		g, idle, holder := nodes[1].g, nodes[3], nodes[0] // The first node created the cluster and holds every partition.
 		if err := g.Remove(nodeID(9), true); !errors.Is(err, ErrUnknownMember) {
 			t.Errorf("a stranger: %v", err)
 		}
 		if err := g.Remove(idle.self.ID, true); err != nil || g.Map().HasForcedRemoval() {
-			t.Errorf("one that holds nothing: %v, given up %v", err, g.Map().HasForcedRemoval())
+			t.Errorf("removing an empty member: %v, abandoned %v", err, g.Map().HasForcedRemoval())
 		}
 		_ = idle.wait()
 		saves := nodes[1].saves
 		if err := g.Remove(holder.self.ID, true); err != nil || nodes[1].saves != saves+1 {
-			t.Errorf("the last that holds anything: %v, %d changes, want one", err, nodes[1].saves-saves)
+			t.Errorf("removing the last holder: %v, %d changes, want one", err, nodes[1].saves-saves)
 		}
 		m := nodes[1].saved()
 		if r, _ := m.Member(holder.self.ID); r.State != state.Removed || !r.Forced || r.Epoch != m.Epoch() || m.Epoch() != 2 {
@@ -43,25 +44,26 @@ func TestRemoveByForce(t *testing.T) {
 	})
 }
 
-// What was lost without a mark, as by two removals that did not know of each other, is given up by asking again.
+// Two concurrent removals can lose partitions without marking them. Repeating the removal with
+// force marks them as abandoned.
 func TestForceAfterEarlierRemoval(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		nodes := cluster(t, newNetwork(t), 3)
 		waittest.Eventually(t, "one map", agree(nodes, 3), waittest.Within(2*time.Second))
 		g, holder := nodes[1].g, nodes[0]
 		if err := g.Remove(holder.self.ID, false); err != nil || g.Map().HasForcedRemoval() || len(g.Map().LostPartitions()) == 0 {
-			t.Errorf("without force: %v, given up %v, lost %v", err, g.Map().HasForcedRemoval(), g.Map().LostPartitions())
+			t.Errorf("without force: %v, abandoned %v, lost %v", err, g.Map().HasForcedRemoval(), g.Map().LostPartitions())
 		}
 		_ = holder.wait()
 		epoch := g.Map().Epoch()
 		if err := g.Remove(holder.self.ID, true); err != nil || !g.Map().HasForcedRemoval() || g.Map().Epoch() != epoch {
-			t.Errorf("with force: %v, given up %v", err, g.Map().HasForcedRemoval())
+			t.Errorf("with force: %v, abandoned %v", err, g.Map().HasForcedRemoval())
 		}
 		leaveAll(nodes[1:])
 	})
 }
 
-// A replacement by force is marked like a removal.
+// A forced replacement marks lost partitions like a forced removal.
 func TestReplaceByForce(t *testing.T) {
 	for _, force := range []bool{false, true} {
 		synctest.Test(t, func(t *testing.T) {
@@ -70,7 +72,7 @@ func TestReplaceByForce(t *testing.T) {
 			g := nodes[1].g
 			nodes[0].crash()
 			if err := g.Replace(nodes[0].self.ID, nodes[2].self.ID, force); err != nil || g.Map().HasForcedRemoval() != force {
-				t.Errorf("force %v: %v, given up %v", force, err, g.Map().HasForcedRemoval())
+				t.Errorf("force %v: %v, abandoned %v", force, err, g.Map().HasForcedRemoval())
 			}
 			leaveAll(nodes[1:])
 		})

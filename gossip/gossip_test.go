@@ -55,7 +55,7 @@ func TestUpdateRules(t *testing.T) {
 		}
 		saves := nodes[0].saves
 		if err := g.Update(func(m *state.Member) { m.Zone = "" }); err != nil || nodes[0].saves != saves {
-			t.Errorf("a change of nothing: %v, %d saves", err, nodes[0].saves-saves)
+			t.Errorf("an empty change: %v, %d saves", err, nodes[0].saves-saves)
 		}
 		old, _ := g.Map().Member(nodes[0].self.ID)
 		if err := g.Update(func(m *state.Member) { m.Zone = "z"; m.State = state.Leaving }); err != nil {
@@ -83,12 +83,12 @@ func TestAdvanceStateRules(t *testing.T) {
 			t.Error(err)
 		}
 		if err := g.AdvanceState(id, state.Active); err != nil {
-			t.Errorf("a member that is beyond that: %v", err)
+			t.Errorf("a member that is already in a later state: %v", err)
 		}
 		if r, _ := g.Map().Member(id); r.State != state.Leaving || r.Version>>32 != 1 {
 			t.Errorf("got %+v", r)
 		}
-		// The owner goes on writing its record.
+		// The member keeps updating its own record.
 		waittest.Eventually(t, "one map", agree(nodes, 2), waittest.Within(time.Second))
 		if err := nodes[1].g.Update(func(m *state.Member) { m.Zone = "z" }); err != nil {
 			t.Fatal(err)
@@ -100,7 +100,7 @@ func TestAdvanceStateRules(t *testing.T) {
 	})
 }
 
-// TestSavedBeforePublished: while a map is being saved nobody sees it.
+// A map is invisible until it has been saved.
 func TestSavedBeforePublished(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		d := newNode(t, newNetwork(t), 1)
@@ -144,9 +144,9 @@ func TestFailedSave(t *testing.T) {
 		}
 		time.Sleep(5 * time.Minute)
 		if nodes[1].g.MapHash() != before {
-			t.Fatal("published what was not saved")
+			t.Fatal("an unsaved map was published")
 		}
-		// It is asked and asks again and again, but backs off.
+		// The exchanges are retried in both directions, but with backoff.
 		asked := net.served()
 		time.Sleep(100 * time.Second)
 		if got := net.served() - asked; got > 120 {
@@ -205,7 +205,7 @@ func TestRefresh(t *testing.T) {
 			})
 		}
 		wg.Wait()
-		// Those of the update itself included.
+		// The count includes the exchanges of the update itself.
 		if got := net.served() - before; got > 8 {
 			t.Errorf("100 calls made %d exchanges", got)
 		}
@@ -236,7 +236,7 @@ func TestRefresh(t *testing.T) {
 	})
 }
 
-// TestRefreshIgnoresInFlightExchange: an exchange that began before the call is not good enough.
+// An exchange that began before the call to Refresh does not satisfy it.
 func TestRefreshIgnoresInFlightExchange(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		net := newNetwork(t)
@@ -267,15 +267,15 @@ func TestRefreshIgnoresInFlightExchange(t *testing.T) {
 			t.Fatal(err)
 		}
 		if r, _ := nodes[0].g.Map().Member(nodes[1].self.ID); r.Zone != "z" {
-			t.Fatal("Refresh was content with an exchange of before")
+			t.Fatal("Refresh reused an exchange that began before the call")
 		}
 		if got := testutil.ToFloat64(nodes[0].g.metrics.exchangeChanged); got < 1 {
-			t.Error("no news counted")
+			t.Error("no map change was counted")
 		}
 	})
 }
 
-func vouched(d *node) bool {
+func isIdentityConfirmed(d *node) bool {
 	select {
 	case <-d.g.IdentityConfirmed():
 		return true
@@ -290,28 +290,28 @@ func TestIdentityConfirmed(t *testing.T) {
 		a, b := newNode(t, net, 1), newNode(t, net, 2)
 		a.found()
 		b.join(a.self.RPC)
-		waittest.Eventually(t, "an old member vouches for a new one", func() bool { return vouched(b) }, waittest.Within(time.Second))
+		waittest.Eventually(t, "an old member to verify a new member", func() bool { return isIdentityConfirmed(b) }, waittest.Within(time.Second))
 		time.Sleep(time.Minute)
-		if vouched(a) {
-			t.Fatal("the echo of a node that knows all it knows from the founder vouched for the founder")
+		if isIdentityConfirmed(a) {
+			t.Fatal("the founder was verified by a node that only echoed the founder's own map")
 		}
 		if err := a.leave(); err != nil {
 			t.Fatal(err)
 		}
-		// The member has the founder's new record before the founder hears of the member: their maps are equal then,
-		// and yet the founder must ask.
+		// The member receives the founder's new record before the founder discovers the member.
+		// Their maps are then equal, but the founder must still start an exchange.
 		net.setMute(true)
 		a.start()
 		if err := b.g.Refresh(t.Context(), a.self.ID); err != nil {
 			t.Fatal(err)
 		}
 		time.Sleep(time.Second)
-		if vouched(a) || !agree([]*node{a, b}, 2)() {
-			t.Fatal("vouched for by somebody who asked, or the maps differ")
+		if isIdentityConfirmed(a) || !agree([]*node{a, b}, 2)() {
+			t.Fatal("the node was verified by an incoming exchange, or the maps differ")
 		}
 		net.setMute(false)
 		waittest.Eventually(t, "a peer is alive", func() bool { return a.g.Alive(b.self.ID) }, waittest.Within(10*time.Second))
-		waittest.Eventually(t, "a member vouches for the restarted founder", func() bool { return vouched(a) }, waittest.Within(time.Second))
+		waittest.Eventually(t, "a member to verify the restarted founder", func() bool { return isIdentityConfirmed(a) }, waittest.Within(time.Second))
 	})
 }
 
@@ -370,7 +370,7 @@ func TestStartKeepsStateAndBits(t *testing.T) {
 		if got, _ := d.saved().Member(d.self.ID); got.Boot != 2 {
 			t.Fatal("this start was not saved")
 		}
-		synctest.Wait() // for the first Run to have begun
+		synctest.Wait() // Let the first Run start.
 		if err := d.g.Run(t.Context()); !errors.Is(err, ErrStopped) {
 			t.Fatalf("a second Run: %v", err)
 		}

@@ -16,8 +16,8 @@ import (
 	"starling/ring"
 )
 
-// TestRestoredDirectoryStops: what a directory has published decides, however often an older copy is started, and whoever of
-// those that know is reached.
+// A copy of a directory that predates a published start is rejected, however often it is started
+// and whichever informed peer it reaches.
 func TestRestoredDirectoryStops(t *testing.T) {
 	for name, later := range map[string]func(t *testing.T, nodes []*node){
 		"another start": func(t *testing.T, nodes []*node) { restart(t, nodes, 1) },
@@ -31,7 +31,7 @@ func TestRestoredDirectoryStops(t *testing.T) {
 				t.Fatal(err)
 			}
 		},
-		"nothing but time": func(t *testing.T, nodes []*node) {
+		"only time has passed": func(t *testing.T, nodes []*node) {
 			nodes[1].renew = 10 * time.Second
 			restart(t, nodes, 1)
 			nodes[1].backUp()
@@ -73,19 +73,19 @@ func TestRestoredDirectoryStops(t *testing.T) {
 
 				nodes[1].disk, nodes[1].self.Boot = original, last
 				nodes[1].start()
-				waittest.Eventually(t, "the directory itself is taken in", known(nodes, 1), waittest.Within(10*time.Second))
+				waittest.Eventually(t, "the original directory to be accepted", known(nodes, 1), waittest.Within(10*time.Second))
 				leaveAll(nodes)
 			})
 		})
 	}
 }
 
-// backUp keeps a copy of the node's directory as it is, and restore brings it back.
+// backUp saves a copy of the node's directory, and restore reinstates it.
 func (d *node) backUp() { d.backup, d.backupBoot = d.saved(), d.self.Boot }
 
 func (d *node) restore() { d.disk, d.self.Boot = d.backup, d.backupBoot }
 
-// restart ends a node without a word and starts it again, until the others know of it.
+// restart kills and restarts a node, and waits until the others know of the new start.
 func restart(t *testing.T, nodes []*node, i int) {
 	t.Helper()
 	nodes[i].crash()
@@ -93,7 +93,7 @@ func restart(t *testing.T, nodes []*node, i int) {
 	waittest.Eventually(t, "a start that all know", known(nodes, i), waittest.Within(5*time.Second))
 }
 
-// known says whether all have one map with the present start of a node.
+// known reports whether all nodes have the same map, and that map has a node's current start.
 func known(nodes []*node, i int) func() bool {
 	return func() bool {
 		m := nodes[0].g.Map()
@@ -147,9 +147,9 @@ func TestOwnMapRevealsStaleDataDir(t *testing.T) {
 	})
 }
 
-// TestIsolatedRestoredDirectoryStopsOnceDetected: nobody can be reached, so the copy runs, and is
-// started many times. The first who is reached and does not know better takes it in; it stops as
-// soon as one does, and the others do not forget what they know.
+// An isolated stale copy runs, and is restarted many times. A peer that is equally stale accepts
+// it. The copy stops as soon as it reaches an informed peer, and the other nodes keep their newer
+// state.
 func TestIsolatedRestoredDirectoryStopsOnceDetected(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		net := newNetwork(t)
@@ -172,16 +172,16 @@ func TestIsolatedRestoredDirectoryStopsOnceDetected(t *testing.T) {
 			nodes[1].crash()
 		}
 		nodes[1].start()
-		nodes[2].restore() // it has published nothing since, so it is taken in rightly
+		nodes[2].restore() // It has published nothing since the backup, so it is not stale.
 		nodes[2].start()
-		waittest.Eventually(t, "both are taken in by each other", known(nodes[1:], 0), waittest.Within(10*time.Second))
+		waittest.Eventually(t, "both nodes to accept each other", known(nodes[1:], 0), waittest.Within(10*time.Second))
 		nodes[0].start()
 		wantLostTime(t, nodes[1].wait())
 		leaveAll([]*node{nodes[0], nodes[2]})
 	})
 }
 
-// TestStaleCopyOfFirstMember: it knows of nobody else, as others joined later.
+// The copy knows no other members, because they joined later.
 func TestStaleCopyOfFirstMember(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		net := newNetwork(t)
@@ -204,7 +204,7 @@ func TestStaleCopyOfFirstMember(t *testing.T) {
 	})
 }
 
-// TestUnpublishedStartsAreNotStale: a node that is killed again and again in the first moments of its start is no copy.
+// A node that is repeatedly killed early in its startup is not mistaken for a stale copy.
 func TestUnpublishedStartsAreNotStale(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		nodes := cluster(t, newNetwork(t), 3)
@@ -224,7 +224,8 @@ func TestUnpublishedStartsAreNotStale(t *testing.T) {
 	})
 }
 
-// TestCrashAroundPublishing: a node that crashes while it saves its start, or between that and publishing it, is taken in again.
+// A node is accepted again after it crashes while saving its start, or between saving and
+// publishing it.
 func TestCrashAroundPublishing(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		nodes := cluster(t, newNetwork(t), 3)
@@ -249,13 +250,13 @@ func TestCrashAroundPublishing(t *testing.T) {
 			node.saving = nil
 			node.net.split()
 			node.start()
-			waittest.Eventually(t, "the node is taken in again", known(nodes, 1), waittest.Within(10*time.Second))
+			waittest.Eventually(t, "the node to be accepted again", known(nodes, 1), waittest.Within(10*time.Second))
 		}
 		leaveAll(nodes)
 	})
 }
 
-// TestCopiedDirectoryStops: two processes have one identity and one boot counter. At least one must stop.
+// Two processes have one identity and one boot counter. At least one must stop.
 func TestCopiedDirectoryStops(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		net := newNetwork(t)
@@ -268,10 +269,10 @@ func TestCopiedDirectoryStops(t *testing.T) {
 		net.split(nodes[0].ip, twin.ip)
 		twin.start()
 		nodes[2].start()
-		waittest.Eventually(t, "each is taken in by one member", func() bool { return twin.g.DataDirVerified() && nodes[2].g.DataDirVerified() }, waittest.Within(10*time.Second))
+		waittest.Eventually(t, "each node to be accepted by one member", func() bool { return twin.g.DataDirVerified() && nodes[2].g.DataDirVerified() }, waittest.Within(10*time.Second))
 		time.Sleep(time.Minute)
-		if vouched(twin) || vouched(nodes[2]) {
-			t.Error("the word of one member was enough to go on as before")
+		if isIdentityConfirmed(twin) || isIdentityConfirmed(nodes[2]) {
+			t.Error("one member's confirmation was enough to reuse the old actors")
 		}
 		net.split()
 		stopped, other := nodes[2], twin
@@ -293,7 +294,7 @@ func TestCopiedDirectoryStops(t *testing.T) {
 	})
 }
 
-// TestCopyOfARunningNode: a copy that was made just now lacks nothing that was published. The later start stays.
+// A fresh copy of a directory has everything that was published, so the later start wins.
 func TestCopyOfARunningNode(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		net := newNetwork(t)
@@ -305,12 +306,12 @@ func TestCopyOfARunningNode(t *testing.T) {
 		twin.start()
 		wantLostTime(t, nodes[1].wait())
 		nodes[1] = twin
-		waittest.Eventually(t, "the copy has the place", known(nodes, 1), waittest.Within(10*time.Second))
+		waittest.Eventually(t, "the copy to replace the original", known(nodes, 1), waittest.Within(10*time.Second))
 		leaveAll(nodes)
 	})
 }
 
-// TestRejectedCopyDoesNotStopOriginal: a copy that runs alone for long is met by the node that goes on. The copy stops.
+// A copy that has long run in isolation meets the original node. Only the copy stops.
 func TestRejectedCopyDoesNotStopOriginal(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		net := newNetwork(t)
@@ -406,7 +407,7 @@ func TestQuitWaitsForRemainingMemberToSave(t *testing.T) {
 	})
 }
 
-// TestForeignClusterIsRejected: an address of this cluster was given to a node of another one.
+// An address of this cluster has been reassigned to a node of another cluster.
 func TestForeignClusterIsRejected(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		net := newNetwork(t)
@@ -424,7 +425,7 @@ func TestForeignClusterIsRejected(t *testing.T) {
 			t.Fatalf("got %v", err)
 		}
 		if err := nodes[0].g.Refresh(t.Context(), nodes[1].self.ID); !errors.Is(err, state.ErrForeignCluster) {
-			t.Fatalf("refresh from a stranger: %v", err)
+			t.Fatalf("refresh from a foreign node: %v", err)
 		}
 		if got := testutil.ToFloat64(nodes[0].g.metrics.exchangeRejected); got < 1 {
 			t.Error("no refused exchange counted")

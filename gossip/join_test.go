@@ -60,7 +60,7 @@ func TestJoinFindsTheRightPort(t *testing.T) {
 			}
 		}
 		if got := len(first.g.Map().Members); got != 1 {
-			t.Fatalf("asking made %d members", got)
+			t.Fatalf("querying the cluster changed its size to %d members", got)
 		}
 	})
 }
@@ -95,7 +95,7 @@ func TestJoinWaitsForAPeer(t *testing.T) {
 	})
 }
 
-// TestJoinIgnoresMapWithoutSettings: two fresh nodes that ask each other found no cluster.
+// Two new nodes that contact each other do not form a cluster from their empty maps.
 func TestJoinIgnoresMapWithoutSettings(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		fetch := exchangeFunc(func(context.Context, string, state.Map) (state.Map, error) { return state.Map{}, nil })
@@ -147,10 +147,10 @@ func TestJoinRejectsIncompatibleCluster(t *testing.T) {
 		{"the name of a removed member", m, func(o *JoinOptions) { o.Name = "n2" }, nil, ""},
 		{"the ID of a member", m, func(o *JoinOptions) { o.ID, o.Name = nodeID(1), "n1" }, ErrStaleDataDir, "empty data directory"},
 		{"a member to replace", m, func(o *JoinOptions) { o.Replace = "n1" }, nil, ""},
-		{"it and its name", m, func(o *JoinOptions) { o.Replace, o.Name = nodeID(1).String(), "n1" }, nil, ""},
-		{"a removed one to replace", m, func(o *JoinOptions) { o.Replace = "n2" }, nil, ""},
-		{"a stranger to replace", m, func(o *JoinOptions) { o.Replace = "n7" }, state.ErrUnknownMember, "n1 (" + nodeID(1).String() + ", active)"},
-		{"one that is replaced", replaced, func(o *JoinOptions) { o.Replace = "n2" }, state.ErrInvalid, "was already replaced by"},
+		{"a member to replace, with its name", m, func(o *JoinOptions) { o.Replace, o.Name = nodeID(1).String(), "n1" }, nil, ""},
+		{"a removed member to replace", m, func(o *JoinOptions) { o.Replace = "n2" }, nil, ""},
+		{"an unknown member to replace", m, func(o *JoinOptions) { o.Replace = "n7" }, state.ErrUnknownMember, "n1 (" + nodeID(1).String() + ", active)"},
+		{"a member that is already replaced", replaced, func(o *JoinOptions) { o.Replace = "n2" }, state.ErrInvalid, "was already replaced by"},
 		{"itself", m, func(o *JoinOptions) { o.ID, o.Replace = nodeID(2), "n2" }, ErrRemoved, "empty data directory"},
 		{"the name of a lost disk", m, func(o *JoinOptions) { o.Name, o.RPC = "n1", "10.0.0.1:4701" }, nil, ""},
 		{"other partitions", m, func(o *JoinOptions) { o.Partitions = 1024 }, state.ErrSettings, "configure 16 or leave the setting unset"},
@@ -162,7 +162,7 @@ func TestJoinRejectsIncompatibleCluster(t *testing.T) {
 		{"no addresses", m, func(o *JoinOptions) { o.Addrs = nil }, ErrOptions, "no join address"},
 		{"a malformed address", m, func(o *JoinOptions) { o.Addrs = []string{"a:b"} }, ErrOptions, `"a:b"`},
 		{"too many addresses", m, func(o *JoinOptions) { o.Addrs = make([]string, 65) }, ErrOptions, "65"},
-		{"no way to ask", m, func(o *JoinOptions) { o.Fetch = nil }, ErrOptions, "Fetch"},
+		{"no exchanger", m, func(o *JoinOptions) { o.Fetch = nil }, ErrOptions, "Fetch"},
 	} {
 		o := JoinOptions{Addrs: []string{"n1"}, ID: nodeID(3), Name: "n3"}
 		o.Fetch = exchangeFunc(func(context.Context, string, state.Map) (state.Map, error) { return tc.m, nil })

@@ -9,7 +9,7 @@ import (
 	"starling/internal/certs"
 )
 
-// hold gives a node the keys of these letters, the first to encrypt with.
+// hold gives a node one key for each letter. The first key is used for encryption.
 func (d *node) hold(letters string) {
 	var keys [][]byte
 	for _, letter := range []byte(letters) {
@@ -44,7 +44,7 @@ func TestSecurityLevelCompatibility(t *testing.T) {
 			b.join(a.self.RPC)
 			time.Sleep(10 * time.Second)
 			if got := b.g.Alive(a.self.ID); got != tc.together {
-				t.Errorf("%+v: b hears a: %v", tc, got)
+				t.Errorf("%+v: b receives from a: %v", tc, got)
 			}
 			leaveAll(net.nodes)
 		})

@@ -23,9 +23,10 @@ func TestLargeCluster(t *testing.T) {
 		n, net := *largeNodes, newNetwork(t)
 		partitions := max(1024, ring.PartitionsFor(n)) // at least the default
 		nodes := grown(t, net, n, partitions)
-		t.Logf("%d nodes, %d partitions, a map of %d kB; all costs are those of one node", n, partitions, len(nodes[0].disk.Append(nil))/1000)
+		t.Logf("%d nodes, %d partitions, a map of %d kB; all costs are per node", n, partitions, len(nodes[0].disk.Append(nil))/1000)
 
-		// measure logs how long it takes after do until each node knows, and the cost until the last echo of that.
+		// measure logs how long a change takes to reach every node, and its traffic until gossip is
+		// quiet again.
 		measure := func(what string, do func(), knows func(*node) bool) (bytes int) {
 			start, cpu, sent := time.Now(), cpuTime(), net.sent.Load()
 			do()
@@ -50,7 +51,8 @@ func TestLargeCluster(t *testing.T) {
 			defer d.g.table.mu.Unlock()
 			return len(d.g.table.byName) == len(nodes)-1
 		}
-		// Machines without power refuse no connection, so they are cut off as well.
+		// A machine without power does not even refuse connections, so these machines are also
+		// partitioned.
 		var dark []string
 		crash := func(dies func(*node) bool) {
 			for _, d := range nodes {
@@ -72,7 +74,7 @@ func TestLargeCluster(t *testing.T) {
 				time.Sleep(time.Second / time.Duration(n)) // so that their timers are not in step
 			}
 		}, seesSurvivors)
-		// memberlist goes on telling everybody about everybody for a while.
+		// memberlist keeps broadcasting the joins for a while.
 		waittest.Eventually(t, "quiet", func() bool {
 			sent := net.sent.Load()
 			time.Sleep(5 * time.Second)

@@ -17,24 +17,24 @@ import (
 	"starling/ring"
 )
 
-// network is the wire of a test: packets and streams for memberlist, and the exchange of maps that RPC would carry.
-// Every node is a host 10.0.0.n with gossip on port 4702 and RPC on 4701.
+// network simulates packets and streams for memberlist, and the exchange of maps that RPC would
+// carry. Every node is a host 10.0.0.n with gossip on port 4702 and RPC on 4701.
 type network struct {
 	mu     sync.Mutex
 	rng    *rand.Rand
-	loss   float64 // of packets
+	loss   float64 // the fraction of packets that are lost
 	hosts  map[string]*host
-	side   map[string]int // hosts of different sides do not reach each other
+	side   map[string]int // Hosts on different sides cannot reach each other.
 	rpc    map[string]*Gossip
-	hold   map[string]func() // by host: called before it gets the answer to an exchange
-	visits int               // exchanges asked for
-	mute   bool              // memberlist reaches nobody
+	hold   map[string]func() // called before the host receives the reply to an exchange
+	visits int               // the number of exchanges requested
+	mute   bool              // drops all memberlist traffic
 	nodes  []*node
 	sent   atomic.Int64 // bytes, by all hosts
 }
 
-// newNetwork is a network whose nodes are stopped when the test ends. It is then that memberlist's last goroutines need
-// some (virtual) time to end in.
+// newNetwork returns a network whose nodes are stopped when the test ends. The cleanup gives
+// memberlist's goroutines some virtual time to exit.
 func newNetwork(t *testing.T) *network {
 	n := &network{rng: rand.New(rand.NewPCG(1, 2)), hosts: map[string]*host{}, side: map[string]int{}, rpc: map[string]*Gossip{}}
 	t.Cleanup(func() {
@@ -55,7 +55,7 @@ func hostOf(addr string) string {
 	return h
 }
 
-// split puts hosts on another side than the rest; split() heals.
+// split partitions the given hosts from the rest. Without arguments, it heals the network.
 func (n *network) split(hosts ...string) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -109,7 +109,7 @@ func (n *network) plug(addr string) *host {
 	return h
 }
 
-// unplug is a cut power cord.
+// unplug disconnects the host, as a power failure would.
 func (h *host) unplug() {
 	h.net.mu.Lock()
 	defer h.net.mu.Unlock()
@@ -118,7 +118,7 @@ func (h *host) unplug() {
 	}
 }
 
-// peer is the host at addr if h reaches it.
+// peer returns the host at addr, if h can reach it.
 func (h *host) peer(addr string, lossy bool) (*host, error) {
 	h.net.mu.Lock()
 	defer h.net.mu.Unlock()
@@ -208,7 +208,7 @@ func mergeOf(g *Gossip) MergeFunc {
 	return func(_ context.Context, theirs state.Map) (state.Map, error) { return g.Merge(theirs) }
 }
 
-// carry takes a message through its encoding, and counts it with the header of its frame.
+// carry encodes and decodes a message, and counts its size including the frame header.
 func carry[T any](n *network, e rpc.Encoding[T], message T) (T, error) {
 	b := e.Append(nil, message)
 	n.sent.Add(int64(24 + len(b)))

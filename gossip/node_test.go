@@ -30,7 +30,7 @@ type node struct {
 	disk    state.Map
 	saves   int
 	saveErr error
-	saving  func(state.Map) (crashed bool) // before a map is on disk
+	saving  func(state.Map) (crashed bool) // called before a map is saved
 
 	security certs.Level
 	keys     Keyring
@@ -88,7 +88,7 @@ func (d *node) options() Options {
 		Seeds: d.seeds, Transport: d.host, Replace: d.replace, Logger: d.logger, RenewInterval: cmp.Or(d.renew, time.Hour)}
 }
 
-// start boots the process, which must come up.
+// start boots the node, and fails the test on an error.
 func (d *node) start() {
 	d.t.Helper()
 	if err := d.tryStart(); err != nil {
@@ -142,7 +142,7 @@ func (d *node) leave() error {
 	return d.wait()
 }
 
-// crash stops the process as SIGKILL does: nobody hears of it.
+// crash stops the node as SIGKILL does, without notifying its peers.
 func (d *node) crash() {
 	d.host.unplug()
 	_ = d.leave()
@@ -152,7 +152,7 @@ func testSettings() state.Settings {
 	return state.Settings{Cluster: [16]byte{0xc1}, Partitions: 16, Replicas: 3, HashVersion: state.HashVersion, Secret: [32]byte{7}}
 }
 
-// found makes the node the first of a new cluster.
+// found creates a new cluster with the node as its first member.
 func (d *node) found() {
 	d.t.Helper()
 	d.foundWith(testSettings())
@@ -185,7 +185,7 @@ func (d *node) joinOptions(addrs ...string) JoinOptions {
 	return JoinOptions{Addrs: addrs, Fetch: exchanger{d.net, d.ip}, ID: d.self.ID, Name: d.self.Name, RPC: d.self.RPC}
 }
 
-// cluster starts n nodes that belong together.
+// cluster starts a cluster of n nodes.
 func cluster(t *testing.T, net *network, n int) []*node {
 	t.Helper()
 	var nodes []*node
@@ -213,7 +213,7 @@ func leaveAll(nodes []*node) {
 	wg.Wait()
 }
 
-// agree says whether all nodes have one map of so many records.
+// agree reports whether all nodes have the same map, with the given number of records.
 func agree(nodes []*node, records int) func() bool {
 	return func() bool {
 		for _, d := range nodes {
@@ -225,7 +225,7 @@ func agree(nodes []*node, records int) func() bool {
 	}
 }
 
-// alive says whether all nodes believe each other alive.
+// alive reports whether all nodes see each other as alive.
 func alive(nodes []*node) func() bool {
 	return func() bool {
 		for _, d := range nodes {

@@ -94,7 +94,7 @@ func TestMetaFitsSizeLimit(t *testing.T) {
 	if got, err := decodeMeta(short.encode(3)); err != nil || got != short {
 		t.Errorf("padded: %+v, %v", got, err)
 	}
-	// A newer release may say more.
+	// A newer release may append fields.
 	if got, err := decodeMeta(append(b, 0x40, 0x01)); err != nil || got != p {
 		t.Fatalf("got %+v, %v", got, err)
 	}

@@ -11,8 +11,8 @@ import (
 	"starling/internal/waittest"
 )
 
-// Where packets do not pass, a member is alive all the same, for streams reach
-// it, and is not reached: that is what an operator is to be told.
+// If UDP is blocked, a member stays alive through TCP, but Ping fails so that the operator can be
+// warned.
 func TestPingFailsWhenUDPIsBlocked(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		net := newNetwork(t)

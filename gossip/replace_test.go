@@ -16,7 +16,7 @@ import (
 	"starling/ring"
 )
 
-// targets are the partitions that the map places on a member.
+// targets returns the partitions that the map places on a member.
 func targets(t *testing.T, m state.Map, id ring.NodeID) (list []int) {
 	t.Helper()
 	v, err := m.View()
@@ -38,7 +38,7 @@ func TestReplace(t *testing.T) {
 		waittest.Eventually(t, "one map", agree(nodes, 4), waittest.Within(2*time.Second))
 		dead, successor, g := nodes[3], newNode(t, net, 5), nodes[0].g
 		before := targets(t, g.Map(), dead.self.ID)
-		successor.join(nodes[0].self.RPC) // on a slot of its own, at first
+		successor.join(nodes[0].self.RPC) // It first gets its own slot.
 		nodes = append(nodes, successor)
 		waittest.Eventually(t, "one map", agree(nodes, 5), waittest.Within(2*time.Second))
 		dead.crash()
@@ -54,7 +54,7 @@ func TestReplace(t *testing.T) {
 			t.Errorf("saved %+v", r)
 		}
 		if got := targets(t, m, successor.self.ID); len(before) == 0 || !slices.Equal(got, before) {
-			t.Errorf("the successor has partitions %v, the dead had %v", got, before)
+			t.Errorf("the successor has partitions %v, the dead member had %v", got, before)
 		}
 		if err := g.Replace(dead.self.ID, successor.self.ID, false); err != nil || nodes[0].saves != saves+1 {
 			t.Errorf("again: %v, %d saved changes", err, nodes[0].saves-saves)
@@ -63,7 +63,7 @@ func TestReplace(t *testing.T) {
 		waittest.Eventually(t, "one map", agree(live, 5), waittest.Within(2*time.Second))
 		checkReplaceRefuses(t, nodes, dead, successor)
 
-		// The dead node's disk comes back.
+		// The replaced node restarts with its old disk.
 		dead.start()
 		err := dead.wait()
 		if !errors.Is(err, ErrRemoved) || errors.Is(err, ErrStaleDataDir) || !strings.Contains(err.Error(), "n5 ("+successor.self.ID.String()+") has replaced it") {
@@ -85,12 +85,12 @@ func checkReplaceRefuses(t *testing.T, nodes []*node, dead, successor *node) {
 		want            error
 	}{
 		{"another successor", dead.self.ID, nodes[1].self.ID, state.ErrInvalid},
-		{"a second one for the successor", nodes[1].self.ID, successor.self.ID, state.ErrInvalid},
+		{"a second predecessor for the successor", nodes[1].self.ID, successor.self.ID, state.ErrInvalid},
 		{"a removed successor", nodes[1].self.ID, dead.self.ID, state.ErrInvalid},
 		{"by itself", nodes[1].self.ID, nodes[1].self.ID, state.ErrInvalid},
 		{"this node", nodes[0].self.ID, nodes[1].self.ID, state.ErrInvalid},
-		{"a stranger", nodeID(9), nodes[1].self.ID, ErrUnknownMember},
-		{"by a stranger", nodes[1].self.ID, nodeID(9), ErrUnknownMember},
+		{"an unknown member", nodeID(9), nodes[1].self.ID, ErrUnknownMember},
+		{"by an unknown member", nodes[1].self.ID, nodeID(9), ErrUnknownMember},
 	} {
 		if err := g.Replace(tc.dead, tc.successor, false); !errors.Is(err, tc.want) {
 			t.Errorf("%s: %v, want %v", tc.what, err, tc.want)
@@ -101,7 +101,7 @@ func checkReplaceRefuses(t *testing.T, nodes []*node, dead, successor *node) {
 	}
 }
 
-// TestReplaceAtTheFirstStart: a new node takes the place of a dead one, and its name, in the change that makes it a member.
+// A new node takes over a dead member's slot and name in the same change that admits it.
 func TestReplaceAtTheFirstStart(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		net := newNetwork(t)
@@ -128,7 +128,7 @@ func TestReplaceAtTheFirstStart(t *testing.T) {
 		if fresh.saves != 1 {
 			t.Errorf("%d saved changes, want one", fresh.saves)
 		}
-		// A process that dies here, with nobody told, starts again from what it saved.
+		// A node that crashes before publishing the change restarts from its saved map.
 		fresh.crash()
 		fresh.start()
 		live := append(nodes[:3:3], fresh)
@@ -136,12 +136,12 @@ func TestReplaceAtTheFirstStart(t *testing.T) {
 		m = nodes[0].g.Map()
 		r, _ := m.Member(dead.self.ID)
 		if successor, _ := m.Member(fresh.self.ID); r.State != state.Removed || r.Successor != fresh.self.ID || successor.State != state.Joining || successor.Name != "n4" {
-			t.Errorf("the dead %+v, the successor %+v", r, successor)
+			t.Errorf("the dead member is %+v, the successor %+v", r, successor)
 		}
 		if got := targets(t, m, fresh.self.ID); len(before) == 0 || !slices.Equal(got, before) {
-			t.Errorf("the successor has partitions %v, the dead had %v", got, before)
+			t.Errorf("the successor has partitions %v, the dead member had %v", got, before)
 		}
-		// Who is a member replaces nobody by being started.
+		// Restarting an existing member does not replace another member.
 		fresh.crash()
 		fresh.replace = nodes[2].self.ID
 		fresh.start()
@@ -153,7 +153,7 @@ func TestReplaceAtTheFirstStart(t *testing.T) {
 	})
 }
 
-// TestReplacedByAnother: the place is gone when the new node comes.
+// Another node has already replaced the member when the new node starts.
 func TestReplacedByAnother(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		nodes := cluster(t, newNetwork(t), 3)
@@ -171,7 +171,7 @@ func TestReplacedByAnother(t *testing.T) {
 	})
 }
 
-// journal is a log that is read while it is written.
+// journal is a log buffer that is safe for concurrent use.
 type journal struct {
 	mu   sync.Mutex
 	text bytes.Buffer
@@ -189,7 +189,8 @@ func (j *journal) String() string {
 	return j.text.String()
 }
 
-// TestLostDisk: a node whose data directory is empty comes back under another name, and says what can be done.
+// A node with an empty data directory rejoins under another name, and logs what the operator can
+// do.
 func TestLostDisk(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		net := newNetwork(t)
@@ -219,7 +220,7 @@ func TestLostDisk(t *testing.T) {
 		}
 		wantName(t, nodes[0], fresh, "n3-2")
 
-		// It keeps that name as long as the other is taken.
+		// It keeps the new name while the old name is taken.
 		fresh.crash()
 		fresh.start()
 		waittest.Eventually(t, "one map", agree(live, 4), waittest.Within(2*time.Second))
@@ -253,8 +254,8 @@ func wantName(t *testing.T, at, of *node, want string) {
 	}
 }
 
-// TestNameConflicts: only who has the address of a member that cannot run may come under a name
-// that is taken.
+// A node may join with a name that is in use only if it has that member's address, which proves
+// that the member is not running.
 func TestNameConflicts(t *testing.T) {
 	member := func(n int, name, rpc string) state.Member {
 		return state.Member{ID: nodeID(n), Name: name, RPC: rpc, State: state.Active, Boot: 1, Version: state.FirstVersion(1), Weight: 100}
@@ -263,12 +264,12 @@ func TestNameConflicts(t *testing.T) {
 	for _, tc := range []struct {
 		what string
 		self state.Member
-		want string // "" is ErrNameTaken
+		want string // empty if ErrNameTaken is expected
 	}{
 		{"a free name", member(9, "n9", "a:1"), "n9"},
 		{"the address of the member of that name", member(9, "n1", "a:1"), "n1-3"},
 		{"another address", member(9, "n1", "x:1"), ""},
-		{"the address of a third", member(9, "n1", "c:1"), ""},
+		{"the address of a third member", member(9, "n1", "c:1"), ""},
 		{"no address", member(9, "n1", ""), ""},
 		{"its own name", member(3, "n3", "c:1"), "n3"},
 		{"a member, to another's name", member(3, "n1", "a:1"), ""},
@@ -288,8 +289,8 @@ func TestNameConflicts(t *testing.T) {
 	}
 }
 
-// What takes a member out of the ring, or moves it there, bumps the epoch in
-// the same change: a ring that is what it was before has other stamps then.
+// Removing or moving a member bumps the epoch in the same change. A ring that returns to an earlier
+// layout therefore has different placement hashes.
 func TestRingChangesIncrementEpoch(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		net := newNetwork(t)

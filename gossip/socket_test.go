@@ -14,7 +14,7 @@ import (
 	"starling/internal/waittest"
 )
 
-// TestRealSockets is the one test of the real network, on loopback. RPC is a function call.
+// This is the only test that uses real sockets, on loopback. RPC is still a function call.
 func TestRealSockets(t *testing.T) {
 	var mu sync.Mutex
 	byRPC := map[string]*Gossip{}
@@ -78,7 +78,7 @@ func TestRealSockets(t *testing.T) {
 		t.Errorf("a packet to a live member: %v, %v", took, err)
 	}
 	if _, err := nodes[0].Ping(ctx, nodeID(9)); !errors.Is(err, ErrUnknownMember) {
-		t.Errorf("a packet to nobody: %v", err)
+		t.Errorf("a packet to an unknown member: %v", err)
 	}
 	cancel()
 	running.Wait()
@@ -88,7 +88,7 @@ func TestRealSockets(t *testing.T) {
 	rebind(t, nodes[0].Addresses().Gossip)
 }
 
-// rebind shows that a gossip address is free again.
+// rebind checks that a gossip address is free again.
 func rebind(t *testing.T, addr string) {
 	t.Helper()
 	l, err := net.Listen("tcp", addr)
@@ -110,7 +110,7 @@ func TestCloseReleasesTheAddress(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	// A connection that nobody takes must not keep Close.
+	// A connection that is never accepted must not block Close.
 	c, err := net.Dial("tcp", g.Addresses().Gossip)
 	if err != nil {
 		t.Fatal(err)
@@ -131,9 +131,9 @@ func TestUnwritableStreamIsClosed(t *testing.T) {
 	released := false
 	conn := &boundConn{Conn: near, release: func() bool { released = true; return true }}
 	if _, err := conn.Write([]byte("label")); err == nil {
-		t.Fatal("a write to nobody succeeded")
+		t.Fatal("a write to a closed connection succeeded")
 	}
-	if _, err := near.Read(nil); err != io.ErrClosedPipe || !released { // while it is open, that is io.EOF
+	if _, err := near.Read(nil); err != io.ErrClosedPipe || !released { // An open pipe would return io.EOF.
 		t.Errorf("a read afterwards: %v; released: %v", err, released)
 	}
 }

@@ -41,7 +41,7 @@ func TestExchangeOverTheWire(t *testing.T) {
 		t.Errorf("got %+v, %v", got, err)
 	}
 	if _, err := (RPCExchanger{caller}).Exchange(t.Context(), ring.NodeID{9}, addr, state.Map{}); !errors.Is(err, rpc.ErrUnreachable) {
-		t.Errorf("another node than was asked for: %v", err)
+		t.Errorf("an exchange with the wrong node: %v", err)
 	}
 	caller.SetCluster([16]byte{0xc2})
 	if _, err := (RPCExchanger{caller}).Exchange(t.Context(), AnyNode, addr, state.Map{}); !errors.Is(err, state.ErrForeignCluster) || !errors.Is(err, rpc.ErrUnreachable) {

@@ -6,7 +6,7 @@ import (
 	"testing"
 )
 
-// least is the smallest number of partitions that the bounds are promised for.
+// least returns the smallest partition count for which the bounds are guaranteed.
 func least(nodes int) int {
 	q := 1
 	for q < 12*nodes {
@@ -15,7 +15,8 @@ func least(nodes int) int {
 	return q
 }
 
-// loads are the highest and the lowest load of a ring of equal members, as multiples of the fair share.
+// loads returns the highest and the lowest load of a ring of equal members, as multiples of the
+// fair share.
 func loads(r *Ring) (highest, lowest float64) {
 	fair := fairShare(r)
 	highest, lowest = 0, math.Inf(1)
@@ -31,7 +32,7 @@ func fairShare(r *Ring) float64 {
 	return float64(r.cfg.Partitions*min(r.cfg.Replicas, nodes)) / float64(nodes)
 }
 
-// gained is the number of copies that nodes must fetch when the ring changes.
+// gained returns the number of replicas that nodes must fetch when the ring changes.
 func gained(from, to *Ring) int {
 	copies := 0
 	for _, m := range Diff(from, to) {
@@ -52,7 +53,8 @@ func checkLoads(t *testing.T, r *Ring) {
 	}
 }
 
-// TestLoadBounds holds invariant 4 for cluster sizes up to 200, mostly at the fewest partitions that it is promised for.
+// TestLoadBounds checks invariant 4 for cluster sizes up to 200, mostly at the fewest partitions
+// for which it is guaranteed.
 func TestLoadBounds(t *testing.T) {
 	for nodes := 1; nodes <= 60; nodes += 1 + nodes/12 {
 		for set := range max(1, 12/nodes) {
@@ -71,8 +73,9 @@ func TestLoadBounds(t *testing.T) {
 	}
 }
 
-// ratios are what a join to nodes members and a leave down to nodes members move on average over the name sets, as
-// multiples of the least possible: what the newcomer gets, what the leaver had.
+// ratios returns the average data moved when a cluster of the given size gains a member, and when
+// it loses one again. Each is a multiple of the minimum, which is the share of the joining or
+// leaving node.
 func ratios(t *testing.T, cfg Config, nodes, sets int) (join, leave float64) {
 	var joinMoved, joinLeast, leaveMoved, leaveLeast int
 	for set := range sets {
@@ -88,8 +91,8 @@ func ratios(t *testing.T, cfg Config, nodes, sets int) (join, leave float64) {
 	return float64(joinMoved) / float64(joinLeast), float64(leaveMoved) / float64(leaveLeast)
 }
 
-// TestMembershipChangesMoveFewPartitions holds invariant 5. The numbers are means of few name sets;
-// the limits leave room for that.
+// TestMembershipChangesMoveFewPartitions checks invariant 5. The limits allow for the variance of
+// averaging over few name sets.
 func TestMembershipChangesMoveFewPartitions(t *testing.T) {
 	for _, c := range []struct {
 		nodes, sets int
@@ -103,7 +106,7 @@ func TestMembershipChangesMoveFewPartitions(t *testing.T) {
 	}
 }
 
-// TestMovesByWeight: nodes of different weights are no reason to move much more.
+// Unequal weights do not cause many more moves.
 func TestMovesByWeight(t *testing.T) {
 	weigh := func(members []Member) []Member {
 		for i := range members {

@@ -9,9 +9,10 @@ import (
 // maxNodes bounds the nodes of an explorer.
 const maxNodes = 5
 
-// explorer goes through all that can happen to one key while nodes come and go: who hears of which change when, who
-// confirms, copies and settles when, one write of a majority of the owners that its coordinator sees, and one such read
-// that begins when the write is acknowledged. All messages may be late, and no node must ever answer.
+// explorer enumerates all interleavings for one key during membership changes: when each node
+// learns of each change, confirms, copies data and becomes in sync. One write goes to a majority of
+// the owners in its coordinator's view, and one such read starts after the write is acknowledged.
+// Any message may be delayed, and any node may never respond.
 type explorer struct {
 	replicas, nodes int
 	facts           []fact
@@ -19,9 +20,9 @@ type explorer struct {
 	seen            map[scene]bool
 	next            []scene
 
-	// What doc.go demands where owners are fewer than N, to be left out.
+	// Each flag disables one of the rules in doc.go for partitions with fewer than N owners.
 	outOfTurn, unheard, keepsToItself bool
-	// settlesUnannounced lets a node settle without having announced that it is filling.
+	// settlesUnannounced lets a node become in sync without having announced its bootstrap.
 	settlesUnannounced bool
 }
 
@@ -39,14 +40,14 @@ const (
 	announces          // if a case does not list this fact, the node announces as it joins
 	settles
 	clears
-	drains // said by anyone
+	drains // Any node may publish this fact.
 )
 
-// outlook is the placement that a set of facts makes, as sets of nodes.
+// outlook is the placement that results from a set of facts, as sets of nodes.
 type outlook struct {
 	owners, pending, outgoing uint8
-	turn                      uint8 // the pending nodes whose turn it is
-	filling                   uint8 // the pending nodes that have announced it
+	turn                      uint8 // the pending nodes that may become owners next
+	filling                   uint8 // the pending nodes that have announced their bootstrap
 	short                     bool
 	stamp                     uint64
 }
@@ -57,24 +58,24 @@ func (o outlook) extra() int     { return bits.OnesCount8(o.pending | o.outgoing
 
 // scene is one state of the world.
 type scene struct {
-	known   [maxNodes]uint8 // by node: the facts it has heard of
+	known   [maxNodes]uint8 // the facts that each node has learned
 	ways    [maxNodes]way
 	holders uint8 // the nodes that have the write
 	write   operation
 	read    operation
 }
 
-// way is how far a node has come in changing its bit under its present stamp.
+// way is a node's progress towards changing its in-sync bit under its current placement hash.
 type way struct {
 	confirmed uint8
-	copied    bool // what the others had, or what they lack was listed
-	listed    bool // the write was
+	copied    bool // The node has copied the others' data, or listed the data that they lack.
+	listed    bool // That list included the write.
 }
 
 type operation struct {
 	begun, done bool
 	view        uint8 // the facts that its coordinator knew
-	answers     uint8 // acknowledgements, or nodes that had nothing
+	answers     uint8 // the nodes that acknowledged the write, or whose read found nothing
 }
 
 func newExplorer(t *testing.T, replicas int, members []Member, settled uint8, facts ...fact) *explorer {
@@ -85,10 +86,10 @@ func newExplorer(t *testing.T, replicas int, members []Member, settled uint8, fa
 	return e
 }
 
-// outlook is the placement of the members as the set of facts says.
+// outlook returns the placement that results from a set of facts.
 func (e *explorer) outlook(t *testing.T, members []Member, settled, set uint8) outlook {
 	var away, draining uint8
-	idle := settled // the nodes that are not filling
+	idle := settled // the nodes that are not bootstrapping
 	for i, f := range e.facts {
 		known, node := set>>i&1 != 0, uint8(1)<<f.node
 		switch {
@@ -129,7 +130,7 @@ func (e *explorer) outlook(t *testing.T, members []Member, settled, set uint8) o
 	return o
 }
 
-// misses looks for a scene in which a quorum of owners has nothing of the write to tell.
+// misses searches for a state in which a quorum read misses the write.
 func (e *explorer) misses() bool {
 	e.add(scene{})
 	for len(e.next) > 0 {
@@ -157,7 +158,7 @@ func (e *explorer) add(s scene) {
 
 func (e *explorer) of(s *scene, node int) outlook { return e.views[s.known[node]] }
 
-// hear lets a node learn a fact that another knows, or that comes up.
+// hear lets a node learn a new fact, or a fact that another node knows.
 func (e *explorer) hear(s scene, node int) {
 	var spread uint8
 	for _, known := range s.known {
@@ -171,7 +172,8 @@ func (e *explorer) hear(s scene, node int) {
 	}
 }
 
-// learn tells a node a fact, with those that the same record says. A new stamp ends what the node was about.
+// learn gives a node a fact, and the facts that the same record implies. A new placement hash
+// resets the node's progress.
 func (e *explorer) learn(s scene, node, at int) scene {
 	before, news := e.of(&s, node).stamp, e.facts[at]
 	for i, f := range e.facts {
@@ -185,7 +187,7 @@ func (e *explorer) learn(s scene, node, at int) scene {
 	return s
 }
 
-// change lets a node go on towards setting or clearing its bit.
+// change advances a node one step towards setting or clearing its bit.
 func (e *explorer) change(s scene, node int) {
 	o, me := e.of(&s, node), uint8(1)<<node
 	kind := clears
@@ -205,14 +207,14 @@ func (e *explorer) change(s scene, node int) {
 			e.add(e.copied(s, node, kind))
 		default:
 			if my.listed && o.short && !e.keepsToItself {
-				s.holders |= o.owners // they were given what was listed
+				s.holders |= o.owners // The owners have received the listed data.
 			}
 			e.add(e.learn(s, node, at))
 		}
 	}
 }
 
-// confirm has one more node say that it goes by the same stamp.
+// confirm lets one more node confirm that it has the same placement hash.
 func (e *explorer) confirm(s scene, node int, kind factKind) {
 	o := e.of(&s, node)
 	for other := range e.nodes {
@@ -242,7 +244,8 @@ func (e *explorer) confirmed(o outlook, my way, kind factKind, me uint8) bool {
 	}
 }
 
-// copied has a node that settles copy from those that confirmed, and one that clears its bit list what it has.
+// copied makes a pending node copy from the nodes that confirmed, and an outgoing node list its
+// data.
 func (e *explorer) copied(s scene, node int, kind factKind) scene {
 	my := &s.ways[node]
 	my.copied = true
@@ -255,7 +258,7 @@ func (e *explorer) copied(s scene, node int, kind factKind) scene {
 	return s
 }
 
-// coordinate has a node begin the write, or, when that is done, the read.
+// coordinate starts the write on a node, or the read if the write has finished.
 func (e *explorer) coordinate(s scene, node int) {
 	switch {
 	case !s.write.begun && e.of(&s, node).owners != 0:
@@ -268,7 +271,7 @@ func (e *explorer) coordinate(s scene, node int) {
 	e.add(s)
 }
 
-// answer has a node acknowledge the write, or answer the read that it has nothing.
+// answer makes a node acknowledge the write, or return an empty result to the read.
 func (e *explorer) answer(s scene, node int) {
 	me := uint8(1) << node
 	if s.read.begun {
@@ -286,13 +289,13 @@ func (e *explorer) answer(s scene, node int) {
 	s.holders |= me
 	s.write.answers |= me
 	if bits.OnesCount8(s.write.answers) == o.quorum()+o.extra() {
-		s.write = operation{begun: true, done: true} // what it was is of no matter now
+		s.write = operation{begun: true, done: true} // The write's details no longer matter.
 	}
 	e.add(s)
 }
 
-// TestMajoritiesOverlap: where quorums are majorities of the owners there are, however few, no read misses a write while
-// nodes come and go. It does where one of the rules for partitions with few owners is left out.
+// If quorums are majorities of the current owners, however few, no read misses a write during
+// membership changes. A read does miss one if any rule for partitions with few owners is disabled.
 func TestMajoritiesOverlap(t *testing.T) {
 	whole := func(*explorer) {}
 	for _, c := range []struct {
@@ -314,7 +317,7 @@ func TestMajoritiesOverlap(t *testing.T) {
 			func(e *explorer) { e.keepsToItself = true }, true},
 		{"two settle at once", 3, 3, 0b001, []fact{{joins, 1}, {joins, 2}, {settles, 1}, {settles, 2}},
 			func(e *explorer) { e.outOfTurn = true }, true},
-		{"two settle without having heard of each other", 3, 3, 0b001, []fact{{joins, 1}, {joins, 2}, {settles, 1}, {settles, 2}},
+		{"two settle without knowing of each other", 3, 3, 0b001, []fact{{joins, 1}, {joins, 2}, {settles, 1}, {settles, 2}},
 			func(e *explorer) { e.unheard = true }, true},
 	} {
 		e := newExplorer(t, c.replicas, equals(1, c.nodes), c.settled, c.facts...)
@@ -328,8 +331,9 @@ func TestMajoritiesOverlap(t *testing.T) {
 	}
 }
 
-// TestOverlappingJoins explores two joins in which the second node displaces the first from the targets while the first
-// is being filled. The first node still becomes an owner if it settles, so it must receive every write until then.
+// TestOverlappingJoins explores two joins in which the second node displaces the first from the
+// targets while the first is bootstrapping. The first node still becomes an owner if it finishes,
+// so it must receive every write until then.
 func TestOverlappingJoins(t *testing.T) {
 	// In the order of preference, the nodes are: the second to join, two owners, the first to join, the third owner.
 	const second, first, owners = 0, 3, 0b10110

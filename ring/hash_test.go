@@ -17,8 +17,8 @@ import (
 
 var writeGolden = flag.Bool("ring.golden", false, "write missing golden files (never overwrites one)")
 
-// golden compares text with a file of testdata. These files freeze formats that nodes and stores of different versions
-// share, so they are never written anew.
+// golden compares text with a file of testdata. These files freeze formats that nodes and stores of
+// different versions share, so they are never regenerated.
 func golden(t *testing.T, name, text string) {
 	t.Helper()
 	path := filepath.Join("testdata", name)
@@ -63,14 +63,14 @@ func TestGoldenHash(t *testing.T) {
 	golden(t, "hash.golden", b.String())
 }
 
-// TestHashIsXXH64 compares Hash with the algorithm as its specification has it.
+// TestHashIsXXH64 compares Hash with a direct implementation of the XXH64 specification.
 func TestHashIsXXH64(t *testing.T) {
 	for _, c := range []struct {
 		text string
 		want uint64
 	}{{"", 0xef46db3751d8e999}, {"a", 0xd24ec4f1a98c6e5b}, {"abc", 0x44bc2cf5ad770999}} {
 		if got := naiveXXH64([]byte(c.text)); got != c.want {
-			t.Fatalf("the twin hashes %q to %#x, want %#x", c.text, got, c.want)
+			t.Fatalf("the reference implementation hashes %q to %#x, want %#x", c.text, got, c.want)
 		}
 	}
 	rng := rand.New(rand.NewPCG(3, 3))
@@ -126,7 +126,7 @@ func TestPartitionRange(t *testing.T) {
 	for i := range 64 * 200 {
 		key := fmt.Sprint("key", i)
 		counts[Partition("bucket", key, 64)]++
-		// The partition of half as many partitions is the same one, doubled in size.
+		// Halving the partition count merges adjacent partitions.
 		if Partition("bucket", key, 32) != Partition("bucket", key, 64)/2 || Partition("bucket", key, 1) != 0 {
 			t.Fatalf("partitions of %q do not nest", key)
 		}

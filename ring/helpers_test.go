@@ -8,7 +8,7 @@ import (
 	"testing"
 )
 
-// names makes n member IDs of a name set: different sets have nothing in common.
+// names returns n member IDs from a name set. Different sets are disjoint.
 func names(set, n int) []NodeID {
 	ids := make([]NodeID, n)
 	for i := range ids {
@@ -18,7 +18,7 @@ func names(set, n int) []NodeID {
 	return ids
 }
 
-// equals are n members of the normal weight, without zones.
+// equals returns n members with the default weight and no zones.
 func equals(set, n int) []Member {
 	members := make([]Member, n)
 	for i, id := range names(set, n) {
@@ -36,7 +36,8 @@ func mustNew(t testing.TB, cfg Config, members []Member) *Ring {
 	return r
 }
 
-// randomCluster draws a configuration and members with zones, weights and draining ones among them.
+// randomCluster returns a random configuration and members with zones and weights, some of them
+// draining.
 func randomCluster(rng *rand.Rand) (Config, []Member) {
 	cfg := Config{Partitions: 1 << rng.IntN(9), Replicas: 1 + rng.IntN(MaxReplicas)}
 	members := equals(rng.IntN(1<<30), rng.IntN(20))

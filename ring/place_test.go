@@ -29,7 +29,8 @@ func TestNegLog2(t *testing.T) {
 	}
 }
 
-// TestRankings: every member ranks all partitions, so members of equal weight have the same scores in another order.
+// Every member ranks all partitions, so members of equal weight have the same scores in another
+// order.
 func TestRankings(t *testing.T) {
 	members := equals(3, 4)
 	rates := []uint64{1 << 40, 1 << 40, 1 << 40, 1 << 41}
@@ -60,7 +61,8 @@ func TestRankings(t *testing.T) {
 	}
 }
 
-// TestAssignByScoreIsGreedy compares take with a twin that sorts all pairs of the ring.
+// TestAssignByScoreIsGreedy compares the assignment with a reference implementation that sorts all
+// pairs.
 func TestAssignByScoreIsGreedy(t *testing.T) {
 	eachCluster(t, func(t *testing.T, _ *rand.Rand, cfg Config, members []Member) {
 		r := mustNew(t, cfg, members)
@@ -101,7 +103,7 @@ func TestAssignByScoreIsGreedy(t *testing.T) {
 	})
 }
 
-// TestOverload: where the bounds cannot be kept at all, partitions are complete all the same.
+// Every partition gets all its replicas even if the load bounds cannot be met.
 func TestOverload(t *testing.T) {
 	members := equals(1, 6)
 	members[0].Draining = true
@@ -128,7 +130,8 @@ func TestOverload(t *testing.T) {
 	}
 }
 
-// TestAugment: the only member below its bound is a target of the short partition already, so another must make room.
+// The only member below its bound is already a target of the incomplete partition, so another
+// member must make room.
 func TestAugment(t *testing.T) {
 	p := newPlacer(2, 2, mustNew(t, Config{2, 2}, equals(1, 3)).members)
 	for i, ceiling := range []int{2, 1, 1} {
@@ -164,8 +167,8 @@ func TestRaiseToFloors(t *testing.T) {
 	}
 }
 
-// TestTakeOverPartitionChoosesByRank: the member enters the best partition of its ranking that has a target to spare, for the worst
-// ranked of these.
+// The member takes over its best-ranked partition that has a spare target, and replaces the
+// worst-ranked such target.
 func TestTakeOverPartitionChoosesByRank(t *testing.T) {
 	p := newPlacer(64, 3, mustNew(t, Config{64, 3}, equals(1, 7)).members)
 	for partition := range 64 {

@@ -9,13 +9,14 @@ import (
 // modelNodes is the size of the exhaustive model: all views that this many nodes can have of one partition.
 const modelNodes = 5
 
-// lists are the lists of a placement as sets of nodes, one bit each, and the settled nodes they come from.
+// lists holds the lists of a placement, and the in-sync nodes that they derive from, as bit sets.
 type lists struct{ settled, owners, pending, outgoing uint }
 
 func (l lists) writers() uint { return l.owners | l.pending | l.outgoing }
 func (l lists) extra() int    { return bits.OnesCount(l.pending | l.outgoing) }
 
-// allLists are the placements of NewView for every order of the nodes, number of targets and set of settled nodes.
+// allLists returns the placements of NewView for every order of the nodes, number of targets and
+// set of in-sync nodes.
 func allLists(t *testing.T, replicas int) []lists {
 	members := mustNew(t, Config{1, replicas}, equals(1, modelNodes)).members
 	number := map[NodeID]uint{}
@@ -91,11 +92,13 @@ func TestQuorumsOverlap(t *testing.T) {
 		all := allLists(t, replicas)
 		for _, write := range all {
 			for _, read := range all {
-				// The reader is behind: whoever changed its bit since refuses, since its own stamp differs.
+				// If the reader's view is older, each node that has changed its bit since rejects
+				// the read, because its placement hash differs.
 				if err := missed(replicas, write.writers(), write.extra(), read.owners&^(read.settled^write.settled)); err != nil {
 					t.Fatalf("N=%d, written under %05b, read under the older %05b: %v", replicas, write, read, err)
 				}
-				// The reader is ahead: the writer saw as pending whoever settled since.
+				// If the reader's view is newer, each node that has become in sync since was
+				// pending in the writer's view.
 				if read.settled&^write.settled&^write.pending != 0 {
 					continue
 				}
@@ -107,7 +110,7 @@ func TestQuorumsOverlap(t *testing.T) {
 	}
 }
 
-// TestWritesMustIncludeOutgoingNodes: if writes left the outgoing nodes out, a change of the ring alone could hide them.
+// If writes skipped outgoing nodes, a ring change could hide an acknowledged write.
 func TestWritesMustIncludeOutgoingNodes(t *testing.T) {
 	all := allLists(t, 3)
 	for _, write := range all {
@@ -120,8 +123,8 @@ func TestWritesMustIncludeOutgoingNodes(t *testing.T) {
 	t.Error("no read misses a write that spares the outgoing nodes: are they needed?")
 }
 
-// TestConfirmedPendingNodeMissesNoWrite: a node that was confirmed as pending by a majority C of the owners, and then copied from
-// them, missed no write of a majority W whose coordinator did not know of it.
+// A pending node that a majority C of the owners has confirmed, and that then copies from them,
+// misses no write to a majority W by a coordinator that was unaware of it.
 func TestConfirmedPendingNodeMissesNoWrite(t *testing.T) {
 	for n := 1; n <= MaxReplicas; n++ {
 		owners := uint(1)<<n - 1
@@ -131,10 +134,10 @@ func TestConfirmedPendingNodeMissesNoWrite(t *testing.T) {
 					continue
 				}
 				if acks&confirmed == 0 {
-					t.Errorf("N=%d: a write before, acknowledged by %b, is not copied from %b", n, acks, confirmed)
+					t.Errorf("N=%d: an earlier write, acknowledged by %b, is not copied from %b", n, acks, confirmed)
 				}
 				if bits.OnesCount(owners&^confirmed) > n/2 {
-					t.Errorf("N=%d: a write after is not refused by enough of %b", n, confirmed)
+					t.Errorf("N=%d: a later write is not rejected by enough of %b", n, confirmed)
 				}
 			}
 		}

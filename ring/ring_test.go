@@ -48,7 +48,7 @@ func TestNewRejectsInvalidInput(t *testing.T) {
 	}
 }
 
-// TestRingInvariants checks what holds for every ring whatever its members: invariants 1 to 3.
+// TestRingInvariants checks invariants 1 to 3, which hold for any members.
 func TestRingInvariants(t *testing.T) {
 	eachCluster(t, func(t *testing.T, _ *rand.Rand, cfg Config, members []Member) {
 		r := mustNew(t, cfg, members)
@@ -69,7 +69,7 @@ func TestRingInvariants(t *testing.T) {
 			seen := map[NodeID]bool{}
 			for _, id := range order {
 				if _, known := byID[id]; !known || seen[id] {
-					t.Errorf("partition %d: %v is in the order twice, or a stranger", p, id)
+					t.Errorf("partition %d: %v is in the order twice, or is not a member", p, id)
 				}
 				seen[id] = true
 			}
@@ -94,8 +94,8 @@ func TestRingInvariants(t *testing.T) {
 	})
 }
 
-// checkZones wants the targets in as many zones as possible, and no zone to have two more than another that had a node
-// left.
+// checkZones checks that the targets span as many zones as possible. No zone may have two more
+// targets than a zone with an unused node.
 func checkZones(t *testing.T, p int, inZone, zones map[string]int, width int) {
 	t.Helper()
 	if len(inZone) != min(width, len(zones)) {
@@ -120,7 +120,7 @@ func TestPlacementIgnoresMemberOrder(t *testing.T) {
 		shuffled := slices.Clone(members)
 		rng.Shuffle(len(shuffled), func(i, j int) { shuffled[i], shuffled[j] = shuffled[j], shuffled[i] })
 		if !sameRing(mustNew(t, cfg, members), mustNew(t, cfg, shuffled)) {
-			t.Error("another order of the members made another ring")
+			t.Error("the ring depends on the order of the members")
 		}
 	})
 }
@@ -135,7 +135,7 @@ func TestDrainingMemberHasSameTargetsAsRemovedMember(t *testing.T) {
 	})
 }
 
-// TestDrainingMemberKeepsTypicalRank: whoever drains is not pushed to the end of the order, nor to its front.
+// A draining member moves to neither the end nor the front of the preference list.
 func TestDrainingMemberKeepsTypicalRank(t *testing.T) {
 	members := equals(4, 11)
 	members[6].Draining = true
@@ -146,7 +146,8 @@ func TestDrainingMemberKeepsTypicalRank(t *testing.T) {
 			first++
 		}
 	}
-	// It is first wherever it ranks among the first four of eleven: in 372 partitions or so.
+	// It comes first wherever it ranks among the first four of eleven, which is in about 372
+	// partitions.
 	if first < 250 || first > 450 {
 		t.Errorf("the draining node is first after the targets of %d partitions in 1024", first)
 	}
@@ -161,14 +162,14 @@ func TestNoMembers(t *testing.T) {
 		t.Errorf("order of an empty ring has %v", id)
 	}
 	if n := r.Load(names(1, 1)[0]); n != 0 {
-		t.Errorf("load of a stranger: %d", n)
+		t.Errorf("load of a non-member: %d", n)
 	}
 }
 
 func TestOrderStopsEarly(t *testing.T) {
 	r := mustNew(t, Config{4, 3}, equals(1, 5))
 	for range r.Order(1) {
-		break // a walk that ignored this would panic
+		break // An iterator that ignored the break would panic.
 	}
 }
 
@@ -229,14 +230,13 @@ func TestLoadIsProportionalToWeight(t *testing.T) {
 		for i, share := range naiveShares(512, 3, members) {
 			load := float64(r.Load(members[i].ID))
 			if load > max(1.10*share, math.Ceil(share-1e-6)) || load < 0.7*share-1e-6 {
-				t.Errorf("seed %d: %v of weight %d has %.0f partitions, fair are %.1f", seed, members[i].ID, members[i].Weight, load, share)
+				t.Errorf("seed %d: %v of weight %d has %.0f partitions, want about %.1f", seed, members[i].ID, members[i].Weight, load, share)
 			}
 		}
 	}
 }
 
-// TestLoadStaysWithinQuotas: zones and weights of any kind never force a load above its bound or
-// below its floor.
+// Zones and weights of any kind never force a load above its bound or below its floor.
 func TestLoadStaysWithinQuotas(t *testing.T) {
 	eachCluster(t, func(t *testing.T, _ *rand.Rand, cfg Config, members []Member) {
 		r := mustNew(t, cfg, members)
@@ -254,7 +254,7 @@ func TestLoadStaysWithinQuotas(t *testing.T) {
 	})
 }
 
-// naiveShares pours the replicas over the members in small drops.
+// naiveShares computes fair shares by distributing the replicas in small increments.
 func naiveShares(partitions, replicas int, members []Member) []float64 {
 	shares := make([]float64, len(members))
 	for left := float64(partitions * min(replicas, len(members))); left > 1e-9; {
@@ -283,8 +283,8 @@ func naiveShares(partitions, replicas int, members []Member) []float64 {
 	return shares
 }
 
-// TestZoneDiversityOverridesLoadBounds: with as many zones as replicas, a small zone carries as much as a large one, whatever its load bound
-// by weight would be.
+// With as many zones as replicas, a small zone carries as much as a large one, whatever its load
+// bound by weight would be.
 func TestZoneDiversityOverridesLoadBounds(t *testing.T) {
 	members := equals(1, 9)
 	for i := range members {

@@ -6,7 +6,7 @@ import (
 	"testing"
 )
 
-// replace slots newcomers in the places of a random part of the members.
+// replace gives the slots of a random subset of the members to new nodes.
 func replace(rng *rand.Rand, members []Member) (after []Member, successors map[NodeID]NodeID) {
 	after, successors = slices.Clone(members), map[NodeID]NodeID{}
 	for i, id := range names(rng.IntN(1<<30)+1<<30, len(members)) {
@@ -19,13 +19,13 @@ func replace(rng *rand.Rand, members []Member) (after []Member, successors map[N
 	return after, successors
 }
 
-// TestReplacementPreservesPlacement: the successors are where those were that they replaced, in
-// every order, target list and load, and whoever was not replaced stays where it was.
+// Each successor takes its predecessor's place in every preference list, target list and load. The
+// other members do not move.
 func TestReplacementPreservesPlacement(t *testing.T) {
 	check := func(t *testing.T, rng *rand.Rand, cfg Config, members []Member) {
 		before := mustNew(t, cfg, members)
 		first, successors := replace(rng, members)
-		second, again := replace(rng, first) // successors may be replaced in their turn
+		second, again := replace(rng, first) // Successors can be replaced too.
 		after := mustNew(t, cfg, second)
 		successor := func(id NodeID) NodeID {
 			for _, step := range []map[NodeID]NodeID{successors, again} {
@@ -49,7 +49,7 @@ func TestReplacementPreservesPlacement(t *testing.T) {
 				t.Errorf("%v has %d partitions, %v had %d", successor(m.ID), got, m.ID, before.Load(m.ID))
 			}
 			if _, gone := successors[m.ID]; gone && after.Has(m.ID) {
-				t.Errorf("%v is a member still", m.ID)
+				t.Errorf("%v is still a member", m.ID)
 			}
 		}
 	}
@@ -57,7 +57,7 @@ func TestReplacementPreservesPlacement(t *testing.T) {
 	check(t, rand.New(rand.NewPCG(1, 1)), Config{1024, 3}, equals(1, 45)) // at different load bounds
 }
 
-// TestMembersWithSlots: the members come back sorted by ID, whatever their slots, and are found by it.
+// Members are sorted and looked up by ID, regardless of their slots.
 func TestMembersWithSlots(t *testing.T) {
 	members := equals(1, 9)
 	for i, slot := range names(2, 5) {
@@ -74,7 +74,7 @@ func TestMembersWithSlots(t *testing.T) {
 	sum := 0
 	for _, m := range members {
 		if !r.Has(m.ID) || !m.Slot.IsZero() && r.Has(m.Slot) {
-			t.Errorf("%v is no member, or its slot is one", m)
+			t.Errorf("%v is not found as a member, or its slot is", m)
 		}
 		sum += r.Load(m.ID)
 	}

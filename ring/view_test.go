@@ -8,7 +8,7 @@ import (
 	"testing"
 )
 
-// eachView runs check on many rings with random settled bits.
+// eachView runs check on many rings with random in-sync bits.
 func eachView(t *testing.T, check func(t *testing.T, v *View, settled func(NodeID, int) bool)) {
 	eachCluster(t, func(t *testing.T, rng *rand.Rand, cfg Config, members []Member) {
 		r := mustNew(t, cfg, members)
@@ -55,7 +55,7 @@ func TestPlacementLists(t *testing.T) {
 				t.Errorf("partition %d: appending to a list changed another", p)
 			}
 			if pl.Hash == 0 || pl.Hash != placementHash(0, owners, pending, outgoing) {
-				t.Errorf("partition %d: stamp %#x", p, pl.Hash)
+				t.Errorf("partition %d: placement hash %#x", p, pl.Hash)
 			}
 			if got := slices.Collect(v.Fallbacks(p)); !slices.Equal(got, fallbacks) {
 				t.Errorf("partition %d: fallbacks %v, want %v", p, got, fallbacks)
@@ -67,7 +67,7 @@ func TestPlacementLists(t *testing.T) {
 	})
 }
 
-// naiveVoters is the number of owners as the documentation of Placement has it.
+// naiveVoters returns the number of owners as the documentation of Placement defines it.
 func naiveVoters(r *Ring, p int, settled func(NodeID, int) bool) int {
 	whole := slices.DeleteFunc(slices.Collect(r.Order(p)), func(id NodeID) bool { return !settled(id, p) })
 	voters, targets := min(len(whole), r.Config().Replicas), r.Targets(p)
@@ -82,7 +82,7 @@ func naiveVoters(r *Ring, p int, settled func(NodeID, int) bool) int {
 	return voters
 }
 
-// TestOwnersLeaveOneByOne: three nodes of three, two of which leave at once.
+// Two of three nodes leave at once, with three replicas.
 func TestOwnersLeaveOneByOne(t *testing.T) {
 	members := equals(1, 3)
 	members[1].Draining, members[2].Draining = true, true
@@ -99,7 +99,7 @@ func TestOwnersLeaveOneByOne(t *testing.T) {
 				t.Errorf("partition %d, %d owners of 3: not short", p, c.owners)
 			}
 		}
-		// Nobody goes while the one that stays is not settled, or if nobody stays.
+		// No owner leaves while the remaining node is not in sync, or if no node remains.
 		v := NewView(r, func(id NodeID, _ int) bool { return id != members[0].ID })
 		if pl := v.Placement(p); len(pl.Owners) != 2 || !slices.Equal(pl.Pending, []NodeID{members[0].ID}) {
 			t.Errorf("partition %d: %+v", p, pl)
@@ -139,7 +139,7 @@ func TestDraining(t *testing.T) {
 			}
 		}
 		if v.IsDraining(names(1<<30, 1)[0]) {
-			t.Error("a stranger is draining")
+			t.Error("a non-member is draining")
 		}
 	})
 }
@@ -172,11 +172,11 @@ func TestPartitionsOfANode(t *testing.T) {
 func TestFallbacksStopEarly(t *testing.T) {
 	v := NewView(mustNew(t, Config{4, 3}, equals(1, 6)), func(NodeID, int) bool { return false })
 	for range v.Fallbacks(1) {
-		break // a walk that ignored this would panic
+		break // An iterator that ignored the break would panic.
 	}
 }
 
-// TestPlacementHashDistinguishesPlacements: moving a node from one list to another changes the stamp.
+// Moving a node from one list to another changes the placement hash.
 func TestPlacementHashDistinguishesPlacements(t *testing.T) {
 	ids := names(1, 4)
 	seen := map[uint64]string{}
@@ -186,18 +186,18 @@ func TestPlacementHashDistinguishesPlacements(t *testing.T) {
 				name := fmt.Sprint(owners, pending, outgoing)
 				s := placementHash(0, ids[:owners], ids[owners:pending], ids[pending:outgoing])
 				if other, taken := seen[s]; taken {
-					t.Errorf("%s and %s have the same stamp", name, other)
+					t.Errorf("%s and %s have the same placement hash", name, other)
 				}
 				seen[s] = name
 			}
 		}
 	}
 	if placementHash(0, ids[:2], nil, nil) == placementHash(0, []NodeID{ids[1], ids[0]}, nil, nil) {
-		t.Error("the order of the owners is not in the stamp")
+		t.Error("the placement hash ignores the order of the owners")
 	}
 }
 
-// An epoch changes every stamp and nothing else.
+// An epoch changes every placement hash and nothing else.
 func TestEpochChangesEveryPlacementHash(t *testing.T) {
 	r := mustNew(t, Config{64, 3}, equals(1, 5))
 	settled := func(id NodeID, p int) bool { return (int(id[0])+p)%3 > 0 }
@@ -209,7 +209,7 @@ func TestEpochChangesEveryPlacementHash(t *testing.T) {
 		}
 		pl, plain := v.Placement(5), NewView(r, settled).Placement(5)
 		if other, taken := seen[pl.Hash]; taken {
-			t.Errorf("epochs %d and %d have the same stamp", epoch, other)
+			t.Errorf("epochs %d and %d have the same placement hash", epoch, other)
 		}
 		seen[pl.Hash] = epoch
 		pl.Hash = plain.Hash
@@ -285,21 +285,20 @@ func TestIncrementalViewMatchesFullRebuild(t *testing.T) {
 		}
 		to := next(v, r)
 		if !reflect.DeepEqual(to.placements, next(nil, r).placements) {
-			t.Fatalf("step %d: the placements differ from those of a new view", step)
+			t.Fatalf("step %d: the placements differ from a full rebuild", step)
 		}
 		if next(to, r) != to {
-			t.Fatalf("step %d: nothing changed, the view did", step)
+			t.Fatalf("step %d: the view changed although its inputs did not", step)
 		}
 		v = to
 	}
 	if to := next(v, other); to.Ring() != other || !reflect.DeepEqual(to, next(nil, other)) {
-		t.Error("the view of another ring is not what it would be")
+		t.Error("the view of another ring differs from a full rebuild")
 	}
 }
 
-// TestBootstrappingNodeStaysPending checks that a node that has announced a partition
-// receives its writes even if it is no target, and that each announcement has its
-// own stamp.
+// TestBootstrappingNodeStaysPending checks that a node that has announced a partition receives its
+// writes even if it is not a target, and that each announcement has its own placement hash.
 func TestBootstrappingNodeStaysPending(t *testing.T) {
 	r := mustNew(t, Config{1, 3}, equals(1, 6))
 	last := slices.Collect(r.Order(0))[5]
@@ -321,10 +320,10 @@ func TestBootstrappingNodeStaysPending(t *testing.T) {
 		t.Error("a pending node is also a fallback")
 	}
 	if v.CanMarkInSync(last, 0) || len(v.PartitionsToBootstrap(last)) > 0 {
-		t.Error("a node that is no target may settle")
+		t.Error("a node that is not a target may become an owner")
 	}
 	if again := viewWith(MemberPartitions{Bootstrapping: []byte{1}, Announcement: 2}); again.Placement(0).Hash == v.Placement(0).Hash {
-		t.Error("two announcements have the same stamp")
+		t.Error("two announcements have the same placement hash")
 	}
 }
 

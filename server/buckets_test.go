@@ -15,7 +15,7 @@ import (
 	"starling/store/bucket"
 )
 
-// names are the stored names of the buckets of which a node has rows.
+// names returns the stored names of the buckets for which a node has rows.
 func (p *proc) bucketNames() (names []string) {
 	p.t.Helper()
 	for part := range uint32(p.partitions()) {
@@ -30,8 +30,8 @@ func (p *proc) bucketNames() (names []string) {
 	return slices.Compact(names)
 }
 
-// A bucket that is dropped is empty at every node at once, whatever is yet to be
-// deleted; the keys go, the next incarnation and other buckets stay.
+// A dropped bucket is immediately empty on all nodes, even before its keys are deleted. The
+// deletion does not affect the next incarnation or other buckets.
 func TestDroppedBucketIsEmptyOnAllNodes(t *testing.T) {
 	t.Parallel()
 	nodes := form(t, 3, "STARLING_PARTITIONS=16")
@@ -59,7 +59,7 @@ func TestDroppedBucketIsEmptyOnAllNodes(t *testing.T) {
 	}
 	for _, p := range nodes {
 		waittest.Eventually(t, "the old keys are deleted", func() bool { return slices.Equal(p.bucketNames(), []string{"b~1", "other"}) })
-		waittest.Eventually(t, "they are counted", func() bool {
+		waittest.Eventually(t, "the keys to be counted", func() bool {
 			_, metrics := p.request("GET", "/metrics", "")
 			return strings.Contains(metrics, fmt.Sprintf("\nstarling_bucket_rows_dropped_total %d\n", keys))
 		})
@@ -83,7 +83,7 @@ func TestDroppedBucketIsEmptyOnAllNodes(t *testing.T) {
 			}
 		}
 	}
-	// Properties are the same everywhere once the answer is there.
+	// All nodes have the new properties once the request returns.
 	if status, text := nodes[2].request("PUT", "/v1/buckets/b?confirm=b", `{"max_value_bytes":3}`); status != 200 || strings.Contains(text, "pending") {
 		t.Fatal(status, text)
 	}
@@ -94,14 +94,13 @@ func TestDroppedBucketIsEmptyOnAllNodes(t *testing.T) {
 	}
 }
 
-// Clients do not see that a bucket is dropped under their requests: each is of the
-// bucket that goes or of the empty one. What was written before a drop that was
-// answered is not read after it.
+// Requests succeed during a drop, in either the old or the new incarnation. A value written before
+// an acknowledged drop is never read after it.
 func TestRequestsSucceedDuringBucketDrop(t *testing.T) {
 	// Not in parallel: a member that other tests starve for a second is rightly reported as pending.
 	nodes := form(t, 3, "STARLING_PARTITIONS=8")
 	const drops, clients = 8, 4
-	var dropped atomic.Int64 // drops that were answered
+	var dropped atomic.Int64 // the number of acknowledged drops
 	stop := make(chan struct{})
 	var busy sync.WaitGroup
 	for c := range clients {
@@ -121,7 +120,7 @@ func TestRequestsSucceedDuringBucketDrop(t *testing.T) {
 				status, text := nodes[(i+1)%3].request("GET", path, "")
 				for _, value := range values(status, text) {
 					if n, err := strconv.ParseInt(value, 10, 64); err != nil || n+1 < since {
-						// It was begun before the drop that came before the last.
+						// The value's put started before the second-to-last drop.
 						t.Errorf("get after %d drops: %d %s", since, status, text)
 					}
 				}
@@ -145,7 +144,7 @@ func TestRequestsSucceedDuringBucketDrop(t *testing.T) {
 	}
 }
 
-// values are those of an answer to a read.
+// values returns the values in a read's response.
 func values(status int, text string) (all []string) {
 	switch status {
 	case 404:
@@ -164,8 +163,8 @@ func values(status int, text string) (all []string) {
 	return []string{"an answer that should not be"}
 }
 
-// A node that was down during a drop knows of it before it serves anything, by
-// those whom it asks before it publishes itself; its gossip does not even run.
+// A node that was down during a drop learns of it from the peers that it contacts at startup,
+// before it serves requests or starts gossiping.
 func TestRestartedNodeLearnsOfDropBeforeServing(t *testing.T) {
 	nodes := form(t, 3, "STARLING_PARTITIONS=8")
 	dir := nodes[1].cfg.DataDir
@@ -186,7 +185,7 @@ func TestRestartedNodeLearnsOfDropBeforeServing(t *testing.T) {
 		}
 	}()
 	if m, err := back.loadMap(); err != nil || m.Buckets != nil {
-		t.Fatalf("its disk knows of %v, %v", m.Buckets, err)
+		t.Fatalf("the saved map has %v, %v", m.Buckets, err)
 	}
 	g, err := back.enterCluster(t.Context())
 	if err != nil {
@@ -194,9 +193,9 @@ func TestRestartedNodeLearnsOfDropBeforeServing(t *testing.T) {
 	}
 	defer func() { _ = g.Close() }()
 	if !back.local.IsDropped("b") {
-		t.Error("it serves a bucket that was dropped")
+		t.Error("the node serves a dropped bucket")
 	}
 	if m, err := back.loadMap(); err != nil || !m.Buckets.IsDropped("b") {
-		t.Errorf("its disk knows of %v, %v", m.Buckets, err)
+		t.Errorf("the saved map has %v, %v", m.Buckets, err)
 	}
 }

@@ -22,11 +22,10 @@ import (
 	"starling/store/bucket"
 )
 
-var update = flag.Bool("update", false, "write the catalogue of metrics anew")
+var update = flag.Bool("update", false, "regenerate the catalogue of metrics")
 
-// What a node exposes is what the catalogue says: names, types, labels and help.
-// The queries of dashboards and alerts are held to the catalogue in turn, so that
-// a metric's new name shows at once in all that goes by the old one.
+// A node's metrics match the catalogue in names, types, labels and help. Dashboards and alerts are
+// checked against the catalogue too, so renaming a metric reveals every use of the old name.
 func TestCatalogueIsWhatANodeExposes(t *testing.T) {
 	nodes := form(t, 2, "STARLING_PARTITIONS=16")
 	n := nodes[0]
@@ -47,7 +46,7 @@ func TestCatalogueIsWhatANodeExposes(t *testing.T) {
 		code, _ := n.request("PUT", "/v1/buckets/b/keys/k?consistency=any", "v")
 		return code == 204 && len(n.store.HintTotals()) > 0
 	})
-	n.request("GET", "/v1/health", "") // for a finding
+	n.request("GET", "/v1/health", "") // produces a finding
 	gathered := gatherTypes(t, n)
 	got := make([]catalogue.Metric, 0, len(gathered))
 	for _, m := range describe(t, n.registry) {
@@ -56,10 +55,10 @@ func TestCatalogueIsWhatANodeExposes(t *testing.T) {
 		}
 		kind, ok := gathered[m.Name]
 		if !ok && strings.HasSuffix(m.Name, "_total") {
-			kind, ok = "counter", true // of which there is no child yet
+			kind, ok = "counter", true // a vector without any series yet
 		}
 		if !ok {
-			t.Errorf("%s is described and was not gathered, so its type is not known: have the test bring it about", m.Name)
+			t.Errorf("%s is described but was not gathered, so its type is unknown: make the test produce it", m.Name)
 		}
 		m.Type = kind
 		got = append(got, m)
@@ -74,7 +73,7 @@ func TestCatalogueIsWhatANodeExposes(t *testing.T) {
 		return
 	}
 	if diff := differences(got, catalogue.All()); len(diff) > 0 {
-		t.Errorf("the catalogue is not what a node exposes; \"make monitoring\" writes it anew:\n%s", strings.Join(diff, "\n"))
+		t.Errorf("the catalogue differs from a node's metrics; run \"make monitoring\" to regenerate it:\n%s", strings.Join(diff, "\n"))
 	}
 	for _, m := range catalogue.Runtime() {
 		if _, ok := gathered[m.Name]; !ok {
@@ -83,8 +82,8 @@ func TestCatalogueIsWhatANodeExposes(t *testing.T) {
 	}
 }
 
-// gatherTypes maps the names that the node exposes now to their types, and
-// wants names, units and help to keep the customs.
+// gatherTypes maps the names that the node exposes now to their types, and checks that names, units
+// and help follow the Prometheus conventions.
 func gatherTypes(t *testing.T, n *proc) map[string]string {
 	t.Helper()
 	families, err := n.registry.Gather()
@@ -120,8 +119,8 @@ var descPattern = regexp.MustCompile(`^Desc\{fqName: ("(?:[^"\\]|\\.)*"), help: 
 
 var constLabel = regexp.MustCompile(`([a-z_]+)="(?:[^"\\]|\\.)*"`)
 
-// describe reads what the registry's collectors say of themselves. A Desc gives
-// it away in its text alone.
+// describe returns the descriptions of the registry's collectors. It parses text, because a Desc
+// exposes its fields only through String.
 func describe(t *testing.T, r *prometheus.Registry) []catalogue.Metric {
 	t.Helper()
 	ch := make(chan *prometheus.Desc)
@@ -129,7 +128,7 @@ func describe(t *testing.T, r *prometheus.Registry) []catalogue.Metric {
 		defer close(ch)
 		r.Describe(ch)
 	}()
-	var descs []*prometheus.Desc // all of them, before anything can fail: the registry is locked meanwhile
+	var descs []*prometheus.Desc // Collect all before anything can fail, because the registry is locked until then.
 	for d := range ch {
 		descs = append(descs, d)
 	}
@@ -137,7 +136,7 @@ func describe(t *testing.T, r *prometheus.Registry) []catalogue.Metric {
 	for _, d := range descs {
 		parts := descPattern.FindStringSubmatch(d.String())
 		if parts == nil {
-			t.Fatalf("a description of another form: %s", d)
+			t.Fatalf("unexpected description format: %s", d)
 		}
 		var m catalogue.Metric
 		for i, into := range []*string{&m.Name, &m.Help} {

@@ -16,7 +16,7 @@ import (
 	"starling/ring"
 )
 
-// launchWith is launch with a change of the node before it runs.
+// launchWith is like launch, but modifies the node before it runs.
 func launchWith(t *testing.T, dir, name string, change func(*Node), env ...string) *proc {
 	t.Helper()
 	n, err := New(Options{Config: configure(t, dir, name, env...), Version: "test", Logger: slog.New(slog.NewTextHandler(testWriter{t}, nil))})
@@ -31,7 +31,7 @@ func launchWith(t *testing.T, dir, name string, change func(*Node), env ...strin
 	return p
 }
 
-// why is what keeps a node from being ready.
+// why returns the reason why a node is not ready.
 func (p *proc) why() string {
 	if err := p.Ready(); err != nil {
 		return err.Error()
@@ -76,8 +76,8 @@ func freeAddrs(t testing.TB, n int) (addrs []string) {
 	return nil
 }
 
-// The node that created the cluster is started with the same command as ever, and an
-// empty directory: its disk is lost, or not mounted.
+// The node that created the cluster restarts with its usual command but an empty directory, because
+// its disk is lost or not mounted.
 func TestFirstNodeWithLostDiskAbandonsNewCluster(t *testing.T) {
 	t.Parallel()
 	nodes := form(t, 3, "STARLING_PARTITIONS=16")
@@ -90,7 +90,7 @@ func TestFirstNodeWithLostDiskAbandonsNewCluster(t *testing.T) {
 
 	dir := t.TempDir()
 	empty := launch(t, dir, "n1", addr)
-	waittest.Eventually(t, "the others to be heard", empty.says("address belongs to member", nodes[0].id.String(), "mount it", "--join", dir))
+	waittest.Eventually(t, "a call from the old cluster", empty.says("address belongs to member", nodes[0].id.String(), "mount it", "--join", dir))
 	for method, path := range map[string]string{"GET": key, "PUT": key, "POST": "/v1/buckets/b/batch"} {
 		if code, body := empty.request(method, path, "x"); code != 503 || !strings.Contains(body, "/problems/not-ready") || !strings.Contains(body, nodes[0].id.String()) {
 			t.Errorf("%s: %d %s", method, code, body)
@@ -100,10 +100,10 @@ func TestFirstNodeWithLostDiskAbandonsNewCluster(t *testing.T) {
 		t.Errorf("the cluster: %d %s", code, body)
 	}
 
-	// A member that starts now, and joined through that address, belongs to the old cluster still.
+	// A restarted member that originally joined through that address stays in the old cluster.
 	empty.shut()
 	again := launchWith(t, dir, "n1", func(n *Node) { n.quietTime = time.Hour }, addr)
-	waittest.Eventually(t, "the next start to hear them, too", again.says("address belongs to member"))
+	waittest.Eventually(t, "a call from the old cluster after the restart", again.says("address belongs to member"))
 	if again.gossip.Load() != nil {
 		t.Error("the next start serves")
 	}
@@ -113,7 +113,7 @@ func TestFirstNodeWithLostDiskAbandonsNewCluster(t *testing.T) {
 		t.Errorf("it joined %x, want %x", got, cluster)
 	}
 
-	// With a join list the node becomes a new member, as any that has lost its disk.
+	// With a join list the node becomes a new member, like any node that has lost its disk.
 	again.shut()
 	back := launch(t, t.TempDir(), "n1", addr, "STARLING_JOIN="+nodes[1].RPCAddr())
 	waittest.Eventually(t, "the value to be read there", func() bool {
@@ -122,8 +122,8 @@ func TestFirstNodeWithLostDiskAbandonsNewCluster(t *testing.T) {
 	})
 }
 
-// What nobody looks for any more is served again, and a cluster that is used is never
-// given up for what others say.
+// The new cluster is served again once the old cluster stops calling. A cluster that is in use is
+// never abandoned because of such calls.
 func TestClusterInUseIsNotAbandoned(t *testing.T) {
 	dir := t.TempDir()
 	mistake := rpc.MisdirectedCall{Cluster: [16]byte{1}, Member: ring.NodeID{2}, Caller: ring.NodeID{3}, From: &net.TCPAddr{IP: net.IPv4(10, 0, 0, 1), Port: 9}}
@@ -134,39 +134,39 @@ func TestClusterInUseIsNotAbandoned(t *testing.T) {
 	}
 	n.onMisdirectedCall(mistake)
 	if n.ready() {
-		t.Fatal("a cluster that was just created is kept, whoever looks for another one here")
+		t.Fatal("a new cluster is kept although another cluster's members call this address")
 	}
 	n.shut()
 	n = launchWith(t, dir, "n1", func(n *Node) { n.quietTime = 10 * time.Millisecond })
-	waittest.Eventually(t, "ready again, as nobody comes", n.ready)
+	waittest.Eventually(t, "the node to be ready once the calls stop", n.ready)
 	if code, body := n.request("GET", "/v1/buckets/b/keys/k", ""); code != 200 || body != "v" {
 		t.Errorf("GET: %d %s", code, body)
 	}
 	n.onMisdirectedCall(mistake)
 	if !n.ready() {
-		t.Errorf("an old cluster with a key in it was given up: %s", n.why())
+		t.Errorf("an established cluster with a key was abandoned: %s", n.why())
 	}
 }
 
-// Beyond loopback an empty directory may be a lost disk.
+// On a non-loopback address, an empty directory may mean a lost disk.
 func TestNonLoopbackNodeRequiresBootstrapFlag(t *testing.T) {
 	dir := t.TempDir()
 	env := []string{"STARLING_PARTITIONS=16", "STARLING_ADVERTISE_RPC=192.0.2.1:0", "STARLING_ADVERTISE_GOSSIP=192.0.2.1:0"}
 	n := launchWith(t, dir, "n1", func(n *Node) { n.quietTime = 0 }, env...)
-	waittest.Eventually(t, "it to say what it waits for", n.says(dir, "--join", "--bootstrap"))
+	waittest.Eventually(t, "the node to report what it is waiting for", n.says(dir, "--join", "--bootstrap"))
 	if code, body := n.request("PUT", "/v1/buckets/b/keys/k", "v"); code != 503 || !strings.Contains(body, "--bootstrap") {
 		t.Errorf("PUT: %d %s", code, body)
 	}
 	n.shut()
 	env = append(env, "STARLING_BOOTSTRAP=true")
 	n = launchWith(t, dir, "n1", func(n *Node) { n.quietTime = time.Hour }, env...)
-	waittest.Eventually(t, "it to listen for an older cluster", n.says("for calls from an existing cluster"))
+	waittest.Eventually(t, "the node to listen for an older cluster", n.says("for calls from an existing cluster"))
 	n.shut()
 	n = launchWith(t, dir, "n1", func(n *Node) { n.quietTime = 10 * time.Millisecond }, env...)
 	waittest.Eventually(t, "ready", n.ready)
 	cluster := n.gossip.Load().Map().Settings.Cluster
 	n.shut()
-	n = launch(t, dir, "n1", env...) // which says so still
+	n = launch(t, dir, "n1", env...) // The bootstrap setting is still present.
 	waittest.Eventually(t, "ready", n.ready)
 	if got := n.gossip.Load().Map().Settings.Cluster; got != cluster {
 		t.Errorf("cluster %x became %x", cluster, got)
@@ -181,7 +181,7 @@ func TestNodesWithOneJoinListFormOneCluster(t *testing.T) {
 	}
 	dirs := []string{t.TempDir(), t.TempDir(), t.TempDir()}
 	nodes := []*proc{start(0, dirs[0]), start(1, dirs[1])}
-	waittest.Eventually(t, "two of them to wait for the third", func() bool {
+	waittest.Eventually(t, "two nodes to wait for the third", func() bool {
 		return nodes[0].says(addrs[2])() && nodes[1].says(addrs[2])()
 	})
 	nodes = append(nodes, start(2, dirs[2]))
@@ -198,11 +198,11 @@ func TestNodesWithOneJoinListFormOneCluster(t *testing.T) {
 	for _, n := range nodes {
 		n.shut()
 	}
-	// The first one's disk is lost while nobody runs: it waits for the others.
+	// The first node loses its disk while all nodes are down. It then waits for the others.
 	nodes[0] = start(0, t.TempDir())
-	waittest.Eventually(t, "it to wait", nodes[0].says(addrs[1], addrs[2]))
+	waittest.Eventually(t, "the node to wait", nodes[0].says(addrs[1], addrs[2]))
 	nodes[1], nodes[2] = start(1, dirs[1]), start(2, dirs[2])
-	waittest.Eventually(t, "it to join them", func() bool { return nodes[0].gossip.Load() != nil && nodes[0].ready() })
+	waittest.Eventually(t, "the node to join the others", func() bool { return nodes[0].gossip.Load() != nil && nodes[0].ready() })
 	if got := nodes[0].gossip.Load().Map().Settings.Cluster; got != cluster {
 		t.Errorf("cluster %x, want %x", got, cluster)
 	}
@@ -279,7 +279,7 @@ func TestLoopbackIsNotAdvertisedToRemotePeers(t *testing.T) {
 
 	ctx, machine := t.Context(), Machine{}.withDefaults()
 	if routes := machine.routesTo(ctx, []string{"127.0.0.1:1", "localhost:1", "[::1]:1", "non:sense:"}); routes != nil {
-		t.Errorf("%v is taken for another machine", routes)
+		t.Errorf("%v is mistaken for another machine", routes)
 	}
 	own, err := net.InterfaceAddrs()
 	if err != nil {
@@ -288,7 +288,7 @@ func TestLoopbackIsNotAdvertisedToRemotePeers(t *testing.T) {
 	for _, a := range own {
 		addr := net.JoinHostPort(a.(*net.IPNet).IP.String(), "4701")
 		if machine.routesTo(ctx, []string{addr}) != nil {
-			t.Errorf("this machine's own %s is taken for another machine", addr)
+			t.Errorf("the local address %s is mistaken for another machine", addr)
 		}
 	}
 }

@@ -30,8 +30,8 @@ func (r *benchReplica) Admits(ring.NodeID, uint32, bool) bool { return true }
 
 const benchPartitions = 64
 
-// benchReplicas makes two that hold the same, as many keys to a partition as a
-// cluster of 1024 partitions and 200,000 keys has.
+// benchReplicas creates two equal replicas, with as many keys per partition as a cluster with 1024
+// partitions and 200,000 keys.
 func benchReplicas(b *testing.B) (mine, theirs *benchReplica) {
 	b.Helper()
 	ids := []ring.NodeID{{1}, {2}}
@@ -81,9 +81,9 @@ func write(b *testing.B, seq uint64, k int, at ...*benchReplica) {
 	}
 }
 
-// BenchmarkCompare is what both sides of a comparison do, without the wire, for
-// each partition: where the roots are equal, which is all of a round that
-// repairs nothing, however many writes there were, and where one key differs.
+// BenchmarkCompare measures both sides of a comparison per partition, without the network. It
+// covers equal roots, which is the whole cost of a round without repairs, and a difference of one
+// key.
 func BenchmarkCompare(b *testing.B) {
 	b.Run("equal", func(b *testing.B) { benchCompare(b, 0) })
 	b.Run("differs", func(b *testing.B) { benchCompare(b, 1) })

@@ -16,9 +16,9 @@ import (
 	"starling/store/bucket"
 )
 
-// insist repeats a request that a node refuses because its process stood still, as
-// happens on a busy machine. A refusal because of a bucket that is being forgotten stands:
-// it says so, or comes at the deadline.
+// insist retries a request that is rejected after a process pause, which happens on a busy machine.
+// It does not retry a rejection caused by a bucket purge, which either names the purge or arrives
+// at the deadline.
 func (p *proc) insist(method, path, body string) (status int, text string) {
 	p.t.Helper()
 	waittest.Eventually(p.t, method+" "+path, func() bool {
@@ -29,9 +29,8 @@ func (p *proc) insist(method, path, body string) (status int, text string) {
 	return status, text
 }
 
-// Buckets that had keys and were dropped while a member was down are forgotten once
-// it is back, and their names are as new: what was there stays gone, and what comes
-// now stays, whichever old map turns up.
+// The records of buckets that were dropped while a member was down are purged once it returns, and
+// their names can be reused. No old map brings back the old keys or removes new keys.
 func TestDroppedBucketRecordsArePurged(t *testing.T) {
 	t.Parallel()
 	nodes := form(t, 3, "STARLING_PARTITIONS=16")
@@ -71,7 +70,7 @@ func TestDroppedBucketRecordsArePurged(t *testing.T) {
 
 	nodes[2] = launch(t, away.cfg.DataDir, away.cfg.Name, "STARLING_PARTITIONS=16", "STARLING_JOIN="+leader.RPCAddr())
 	waittest.Eventually(t, "the buckets are forgotten everywhere", func() bool {
-		_ = leader.forgetter.Round(t.Context(), 0) // it says why not yet
+		_ = leader.forgetter.Round(t.Context(), 0) // An error only means that the purge must wait.
 		return !slices.ContainsFunc(nodes, func(p *proc) bool { return len(known(p).Buckets()) > 0 })
 	})
 	each(func(_, path string, i int) { do(nodes[i%3], 404, "GET", path+"?consistency=all", "") })
@@ -95,8 +94,7 @@ func TestDroppedBucketRecordsArePurged(t *testing.T) {
 	})
 }
 
-// A bucket that is written to while it is being forgotten stays as it is, and
-// no write is lost or refused.
+// A bucket that receives writes during its purge is kept, and no write is lost or rejected.
 func TestWritesDuringBucketPurgeAreKept(t *testing.T) {
 	t.Parallel()
 	nodes := form(t, 3, "STARLING_PARTITIONS=16")
@@ -144,11 +142,10 @@ func TestWritesDuringBucketPurgeAreKept(t *testing.T) {
 	}
 }
 
-// Buckets that were closed by a member which stopped in the middle, or was removed
-// then, are opened again.
+// If a member closes buckets for a purge and then stops or is removed, the buckets are reopened.
 func TestInterruptedBucketPurgeReopensBucket(t *testing.T) {
 	p := launch(t, t.TempDir(), "n1", "STARLING_PARTITIONS=16")
-	waittest.Eventually(t, "it is ready", p.ready)
+	waittest.Eventually(t, "the node to be ready", p.ready)
 	for name, by := range map[string][16]byte{"own": p.id, "abandoned": {1}} {
 		if status, text := p.request("DELETE", "/v1/buckets/"+name+"?confirm="+name, ""); status != 204 {
 			t.Fatal(status, text)
@@ -162,10 +159,10 @@ func TestInterruptedBucketPurgeReopensBucket(t *testing.T) {
 	}
 	p.shut()
 	p = launch(t, p.cfg.DataDir, "n1", "STARLING_PARTITIONS=16")
-	waittest.Eventually(t, "it is ready", p.ready)
+	waittest.Eventually(t, "the node to be ready", p.ready)
 	for _, name := range []string{"own", "abandoned"} {
 		waittest.Eventually(t, "the bucket can be written to: "+name, func() bool {
-			_ = p.forgetter.Round(t.Context(), time.Hour) // the next one is a while away
+			_ = p.forgetter.Round(t.Context(), time.Hour) // Do not wait for the next scheduled round.
 			status, _ := p.request("PUT", "/v1/buckets/"+name+"/keys/k", "v")
 			return status == 204
 		})
@@ -200,13 +197,13 @@ func (p *proc) overrideDeclarations(name string) state.Map {
 func TestOverriddenDeclarationStaysPurged(t *testing.T) {
 	t.Parallel()
 	p := launch(t, t.TempDir(), "n1", "STARLING_PARTITIONS=16")
-	waittest.Eventually(t, "it is ready", p.ready)
+	waittest.Eventually(t, "the node to be ready", p.ready)
 	current := func() state.Map { return p.gossip.Load().Map() }
 
 	late := p.overrideDeclarations("purged")
 	p.shut()
 	p = launch(t, p.cfg.DataDir, "n1", "STARLING_PARTITIONS=16")
-	waittest.Eventually(t, "it is ready", p.ready)
+	waittest.Eventually(t, "the node to be ready", p.ready)
 	waittest.Eventually(t, "the record is purged", func() bool {
 		return p.forgetter.Round(t.Context(), 0) == nil && len(current().Buckets.Buckets()) == 0
 	})
@@ -237,7 +234,7 @@ func TestRestoreOfALinearizableBucketAfterAnOverriddenDeclaration(t *testing.T) 
 	t.Parallel()
 	target := t.TempDir()
 	p := launch(t, t.TempDir(), "n1", "STARLING_PARTITIONS=16", "STARLING_BACKUP_TARGETS="+target)
-	waittest.Eventually(t, "it is ready", p.ready)
+	waittest.Eventually(t, "the node to be ready", p.ready)
 	c, err := client.New(client.Options{Endpoints: []string{"http://" + p.HTTPAddr()}})
 	if err != nil {
 		t.Fatal(err)
@@ -265,7 +262,7 @@ func TestRestoreOfALinearizableBucketAfterAnOverriddenDeclaration(t *testing.T) 
 func TestBucketPurgeKeepsAConcurrentDeclaration(t *testing.T) {
 	t.Parallel()
 	p := launch(t, t.TempDir(), "n1", "STARLING_PARTITIONS=16")
-	waittest.Eventually(t, "it is ready", p.ready)
+	waittest.Eventually(t, "the node to be ready", p.ready)
 	p.overrideDeclarations("purged")
 	var concurrent state.Map
 	waittest.Eventually(t, "the record is purged", func() bool {

@@ -75,7 +75,7 @@ func TestDamagedTableHealsOnce(t *testing.T) {
 	value := func(i int) string { return fmt.Sprintf("%d %s", i, strings.Repeat(fmt.Sprint(i*i), 300)) }
 	const keys = 300
 	for i := range keys {
-		waittest.Eventually(t, "a put is taken", func() bool {
+		waittest.Eventually(t, "a put to succeed", func() bool {
 			code, _ := nodes[0].request("PUT", fmt.Sprintf("/v1/buckets/b/keys/k%d?consistency=all", i), value(i))
 			return code == 204
 		})
@@ -94,10 +94,10 @@ func TestDamagedTableHealsOnce(t *testing.T) {
 		}
 		return bad
 	}
-	waittest.Eventually(t, "the damage is met, and healed", func() bool {
+	waittest.Eventually(t, "the damage to be detected and repaired", func() bool {
 		return read() == 0 && hurt.metric("starling_store_damage_healed_total") == 1
 	})
-	waittest.Eventually(t, "nothing is filled any more", func() bool { return hurt.Pending() == 0 })
+	waittest.Eventually(t, "all transfers to finish", func() bool { return hurt.Pending() == 0 })
 	met := hurt.metric("starling_store_corruption_events_total")
 	if met == 0 {
 		t.Fatal("there was no damage")
@@ -112,7 +112,7 @@ func TestDamagedTableHealsOnce(t *testing.T) {
 		t.Errorf("%d keys cannot be read at n3", n)
 	}
 	if again := hurt.metric("starling_store_corruption_events_total"); again != met {
-		t.Errorf("damage was met %v times, and %v more after it was healed", met, again-met)
+		t.Errorf("damage was detected %v times, and %v more after the repair", met, again-met)
 	}
 	if healed := hurt.metric("starling_store_damage_healed_total"); healed != 1 {
 		t.Errorf("healed %v times", healed)
@@ -302,7 +302,7 @@ func (p *proc) awaitRepair() {
 	})
 }
 
-// A store that cannot read which partitions it has names all that there could be.
+// A store that cannot read its list of partitions reports every possible partition as damaged.
 func TestHealingSkipsPartitionsOutsideRing(t *testing.T) {
 	t.Parallel()
 	n := form(t, 1, "STARLING_PARTITIONS=16")[0]

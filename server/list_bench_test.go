@@ -21,8 +21,7 @@ import (
 	"starling/store/version"
 )
 
-// listWorld is five nodes, each with a store in memory, that list by calling each
-// other without a wire.
+// listWorld is five nodes with in-memory stores, which call each other directly to list keys.
 type listWorld struct {
 	view        *ring.View
 	stores      map[ring.NodeID]*store.Store
@@ -94,8 +93,7 @@ func newListWorld(b *testing.B) (*listWorld, *coordinator.Lister) {
 	return w, w.listers[members[0].ID]
 }
 
-// fill writes n keys to all their owners; all but every tenth are deleted where
-// most is set.
+// fill writes n keys to all their owners. If most is set, nine in ten keys are deleted.
 func (w *listWorld) fill(b *testing.B, n int, most bool) {
 	b.Helper()
 	for k := range n {
@@ -115,8 +113,8 @@ func (w *listWorld) fill(b *testing.B, n int, most bool) {
 	}
 }
 
-// BenchmarkListPage gathers pages of 100 of 100,000 keys at quorum, one after the
-// other through the bucket: where all are live, and where 9 of 10 are deleted.
+// BenchmarkListPage pages through 100,000 keys at quorum, 100 at a time. Either all keys are live,
+// or nine in ten are deleted.
 func BenchmarkListPage(b *testing.B) {
 	for name, most := range map[string]bool{"live": false, "deleted": true} {
 		b.Run(name, func(b *testing.B) {

@@ -18,17 +18,16 @@ import (
 	"starling/internal/waittest"
 )
 
-// BenchmarkMetricsShare says how much of the CPU time of a request is for its
-// metrics: what was counted and observed at all nodes, times what one of each
-// costs, by the CPU time of the process. That is of three nodes and a client
-// together. It is to stay under 2 %. The last part is a scrape.
+// BenchmarkMetricsShare estimates the share of CPU time that metrics take, which should stay below
+// 2%. It multiplies the number of metric updates by their unit cost, and divides by the CPU time of
+// the process, which runs three nodes and a client. The last part measures a scrape.
 func BenchmarkMetricsShare(b *testing.B) {
 	nodes := benchNodes(b, 3)
 	value := bytes.Repeat([]byte("v"), 1024)
 	key := func(n int) string {
 		return fmt.Sprintf("http://%s/v1/buckets/b/keys/k%d", nodes[n%len(nodes)].HTTPAddr(), n)
 	}
-	var put int // a key that is put again without context gets a sibling
+	var put int // Use a new key for each put, to avoid siblings.
 	b.Run("put", func(b *testing.B) {
 		measureShare(b, nodes, func(int) (*http.Request, error) {
 			put++
@@ -37,7 +36,7 @@ func BenchmarkMetricsShare(b *testing.B) {
 	})
 	b.Run("get", func(b *testing.B) {
 		if put == 0 {
-			b.Fatal("it reads what put has written: run both")
+			b.Fatal("this benchmark reads the keys of the put benchmark: run both")
 		}
 		measureShare(b, nodes, func(n int) (*http.Request, error) {
 			return http.NewRequest(http.MethodGet, key(1+n%put), nil)
@@ -118,8 +117,8 @@ func benchNodes(b *testing.B, n int) (nodes []*Node) {
 	return nodes
 }
 
-// countAll is how often requests have counted something: every count of one, and
-// for the bytes of messages and frames the messages and the flushes.
+// countAll estimates the number of counter updates. For byte counters, it uses the number of
+// messages and flushes.
 func countAll(b *testing.B, nodes []*Node) (n float64) {
 	b.Helper()
 	for _, node := range nodes {
@@ -130,12 +129,12 @@ func countAll(b *testing.B, nodes []*Node) (n float64) {
 		for _, f := range families {
 			name := f.GetName()
 			if !strings.HasSuffix(name, "_total") || !strings.HasPrefix(name, "starling_") || strings.HasPrefix(name, "starling_store_") || strings.Contains(name, "bytes") {
-				continue // the store's are read at a scrape
+				continue // Store metrics are computed only during a scrape.
 			}
 			for _, m := range f.GetMetric() {
 				n += m.GetCounter().GetValue()
 				if name == "starling_rpc_requests_total" {
-					n += 2 * m.GetCounter().GetValue() // its bytes, in and out
+					n += 2 * m.GetCounter().GetValue() // for the received and sent byte counters
 				}
 				if name == "starling_rpc_frames_total" {
 					n += m.GetCounter().GetValue() // at most as many reads and flushes
@@ -146,7 +145,7 @@ func countAll(b *testing.B, nodes []*Node) (n float64) {
 	return n
 }
 
-// observedAll is how many samples the histograms have.
+// observedAll returns the total number of histogram samples.
 func observedAll(b *testing.B, nodes []*Node) (n float64) {
 	b.Helper()
 	for _, node := range nodes {
@@ -165,8 +164,7 @@ func observedAll(b *testing.B, nodes []*Node) (n float64) {
 	return n
 }
 
-// unitCosts are what counting one, and observing one duration with the clock
-// read for it, cost.
+// unitCosts measures the cost of one counter increment, and of timing and observing one duration.
 func unitCosts() (count, observe time.Duration) {
 	const times = 1_000_000
 	c := prometheus.NewCounter(prometheus.CounterOpts{Name: "c"})
@@ -183,7 +181,7 @@ func unitCosts() (count, observe time.Duration) {
 	return counted.Sub(begun) / times, time.Since(counted) / times
 }
 
-// cpuTime is what this process has used, in user and system mode.
+// cpuTime returns the user and system CPU time of this process.
 func cpuTime(b *testing.B) time.Duration {
 	b.Helper()
 	var u syscall.Rusage

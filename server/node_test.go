@@ -59,13 +59,13 @@ func configure(t testing.TB, dir, name string, env ...string) config.Config {
 type testWriter struct{ t testing.TB }
 
 func (w testWriter) Write(b []byte) (int, error) {
-	if _, bench := w.t.(*testing.B); !bench { // which shows its log always
+	if _, bench := w.t.(*testing.B); !bench { // A benchmark would always print the log.
 		w.t.Logf("%s", b)
 	}
 	return len(b), nil
 }
 
-// shut stops the node and wants a clean end; a node that has ended is fine.
+// shut stops the node and checks that it exits cleanly. The node may have stopped already.
 func (p *proc) shut() {
 	p.stop()
 	if p.done == nil {
@@ -77,7 +77,7 @@ func (p *proc) shut() {
 	p.done = nil
 }
 
-// ended waits for a node that stops by itself and returns why.
+// ended waits for a node that stops by itself and returns its error.
 func (p *proc) ended() string {
 	p.t.Helper()
 	select {
@@ -88,7 +88,7 @@ func (p *proc) ended() string {
 		}
 		return err.Error()
 	case <-time.After(time.Minute):
-		p.t.Fatalf("%s goes on running", p.cfg.Name)
+		p.t.Fatalf("%s is still running", p.cfg.Name)
 		return ""
 	}
 }
@@ -119,8 +119,8 @@ func (p *proc) request(method, path, body string) (int, string) {
 	return resp.StatusCode, string(b)
 }
 
-// form launches n nodes at once and waits until nothing is pending anywhere
-// and all place every partition alike.
+// form launches n nodes at once, and waits until no partition is pending and all nodes have the
+// same placement.
 func form(t testing.TB, n int, env ...string) []*proc {
 	t.Helper()
 	nodes := []*proc{launch(t, t.TempDir(), "n1", env...)}
@@ -135,7 +135,7 @@ func form(t testing.TB, n int, env ...string) []*proc {
 		}
 		return len(cluster.Map(cluster{nodes[0].Node}).Members) == n
 	})
-	waittest.Eventually(t, "all place every partition alike, and none moves", func() bool {
+	waittest.Eventually(t, "all nodes to have the same placement, with no transfers", func() bool {
 		_, moving := countPartitions(nodes[0].local.View(), func(ring.NodeID) bool { return true })
 		return moving == 0 && !slices.ContainsFunc(nodes[1:], func(p *proc) bool { return !samePlacement(p, nodes[0]) })
 	})
@@ -172,7 +172,7 @@ func TestFreshNodesFormOneCluster(t *testing.T) {
 	}
 }
 
-// The same directory under new ports is the same member with its data.
+// A node that restarts on new ports keeps its identity and its data.
 func TestRestartKeepsIdentityUnderANewAddress(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()
@@ -180,8 +180,8 @@ func TestRestartKeepsIdentityUnderANewAddress(t *testing.T) {
 	moved := launch(t, dir, "n4", "STARLING_JOIN="+nodes[0].RPCAddr())
 	waittest.Eventually(t, "n4 to be active", moved.ready)
 	id, owned := moved.id, moved.local.View().OwnedBy(moved.id)
-	// Those who gave partitions to it part with them one after the other, and a put
-	// that meets each of these changes may be refused, to be repeated.
+	// The former owners release their partitions one after another. A put that coincides with each
+	// of these changes may be rejected, so retry it.
 	waittest.Eventually(t, "a put at all through n4", func() bool {
 		code, _ := moved.request("PUT", "/v1/buckets/b/keys/k?consistency=all", "v")
 		return code == 204
@@ -224,7 +224,7 @@ func TestSingleNodeServesAndRestartsAlone(t *testing.T) {
 	}
 }
 
-// A node told to join waits for its peer and creates nothing meanwhile.
+// A node with a join address waits for its peer instead of creating a cluster.
 func TestJoiningNodeWaitsForPeer(t *testing.T) {
 	first := launch(t, t.TempDir(), "n1", "STARLING_PARTITIONS=16")
 	waittest.Eventually(t, "n1 ready", first.ready)
@@ -298,7 +298,7 @@ func copyOf(t *testing.T, dir string) string {
 	return copied
 }
 
-// again launches a node that has ended, under its address, on a directory.
+// again relaunches a stopped node at the same address, on the given directory.
 func (p *proc) again(dir string) *proc {
 	p.t.Helper()
 	return launch(p.t, dir, p.cfg.Name, "STARLING_RPC="+p.RPCAddr())
@@ -313,11 +313,9 @@ func (p *proc) knownBy(other *proc) {
 	})
 }
 
-// A copy of a directory that is older than what the cluster knows of the
-// node must not serve: it lacks writes that the node acknowledged. The usual
-// case is the backup of a clean stop, restored after the node ran once more. A
-// service manager starts it again and again, and each start raises the boot
-// counter.
+// A stale copy of a data directory must not serve requests, because it lacks acknowledged writes.
+// Typically it was taken after a clean shutdown, and restored after the node had run again. A
+// service manager keeps restarting it, and each start raises the boot counter.
 func TestStaleDataDirIsRejected(t *testing.T) {
 	t.Parallel()
 	first := launch(t, t.TempDir(), "n1", "STARLING_PARTITIONS=16")
@@ -335,14 +333,14 @@ func TestStaleDataDirIsRejected(t *testing.T) {
 			wantAll(t, launch(t, backup, "n2", join).ended(), "stale data directory", "empty data directory")
 		}
 	}
-	back := launch(t, dir, "n2", join) // the directory itself is fine
+	back := launch(t, dir, "n2", join) // The original directory is accepted.
 	back.knownBy(first)
 	back.shut()
 	wantAll(t, launch(t, backups[2], "n2", join).ended(), "stale data directory")
 }
 
-// A copy that reaches nobody serves what it has. It ends when a member is there
-// who knows better, and that member gets what it took.
+// An isolated stale copy serves requests. Once it reaches a member that detects the staleness, it
+// hands over the writes that it has accepted and stops.
 func TestStaleDataDirHandsOverItsWrites(t *testing.T) {
 	t.Parallel()
 	t.Run("while it runs", func(t *testing.T) { testCopyAlone(t, false) })
@@ -369,7 +367,7 @@ func testCopyAlone(t *testing.T, stops bool) {
 		t.Fatalf("PUT: %d %s", code, body)
 	}
 	if _, err := antientropy.ReportMethod.Call(t.Context(), alone.transport, nodes[0].id, struct{}{}); err == nil || !strings.Contains(err.Error(), "exchanged cluster maps") {
-		t.Errorf("it asks others before they know of it: %v", err)
+		t.Errorf("the node sends requests before its peers know of its start: %v", err)
 	}
 	if stops {
 		alone.shut()
@@ -383,7 +381,7 @@ func testCopyAlone(t *testing.T, stops bool) {
 	}
 	wantAll(t, alone.ended(), "stale data directory")
 	if code, body := first.request("GET", "/v1/buckets/b/keys/k?consistency=quorum", ""); code != 200 || body != "v" {
-		t.Errorf("what the copy took: %d %s", code, body)
+		t.Errorf("the write that the copy accepted: %d %s", code, body)
 	}
 }
 
@@ -416,8 +414,7 @@ func TestNodeDoesNotVerifyItself(t *testing.T) {
 	}
 }
 
-// A copy that was made just now has published all that the node has. While the
-// node itself runs, it is the copy that is refused.
+// A fresh copy of a directory is not stale, but it is rejected while the original node runs.
 func TestCopyOfRunningNodeIsRejected(t *testing.T) {
 	dir := t.TempDir()
 	first := launch(t, dir, "n1", "STARLING_PARTITIONS=16")
@@ -438,8 +435,8 @@ func TestCopyOfRunningNodeIsRejected(t *testing.T) {
 	waittest.Eventually(t, "n1 ready, though it reaches itself at its former address", first.ready)
 }
 
-// The image of a machine may have a data directory that was made and has joined
-// nothing yet. Only one of the machines that are made of it can be a member.
+// A machine image may contain a data directory that has not joined a cluster yet. Only one machine
+// from that image can become a member.
 func TestCopiesOfUnjoinedDataDir(t *testing.T) {
 	first := launch(t, t.TempDir(), "n1", "STARLING_PARTITIONS=16")
 	waittest.Eventually(t, "n1 ready", first.ready)
@@ -461,8 +458,8 @@ func TestCopiesOfUnjoinedDataDir(t *testing.T) {
 	}
 }
 
-// Before anything is purged every member knows that each has saved the new
-// epoch: an older copy of any directory shows an older one.
+// Before a purge, every member knows that all members have saved the new epoch. An older copy of
+// any directory is then recognized by its epoch.
 func TestAllMembersRecordSavedEpoch(t *testing.T) {
 	nodes := form(t, 3, "STARLING_PARTITIONS=16")
 	bumped, err := epoch{nodes[1].Node}.Bump(t.Context())
@@ -482,8 +479,8 @@ func TestAllMembersRecordSavedEpoch(t *testing.T) {
 	}
 }
 
-// A clean restart that every member has witnessed goes on with the actors it
-// had, so that vectors do not grow; one that a member missed takes new ones.
+// After a clean restart that every member confirms, a node reuses its actors, so that vectors do
+// not grow. If a member does not respond, the node uses new actors.
 func TestActorsAreReusedOnlyIfAllMembersRespond(t *testing.T) {
 	t.Parallel()
 	nodes := form(t, 2, "STARLING_PARTITIONS=16")
@@ -509,14 +506,14 @@ func TestActorsAreReusedOnlyIfAllMembersRespond(t *testing.T) {
 		return n
 	}
 	if n := minted(third); n != 16 {
-		t.Fatalf("a new node minted %d actors for 16 partitions", n)
+		t.Fatalf("a new node created %d actors for 16 partitions", n)
 	}
 	third.shut()
 
 	third = launch(t, dir, "n3", join)
-	waittest.Eventually(t, "n3 to be vouched for", func() bool { return third.ready() && third.actorsConfirmed.Load() })
+	waittest.Eventually(t, "n3's identity to be confirmed", func() bool { return third.ready() && third.actorsConfirmed.Load() })
 	if n := minted(third); n != 0 {
-		t.Fatalf("a witnessed restart minted %d actors", n)
+		t.Fatalf("a confirmed restart created %d actors", n)
 	}
 	third.shut()
 
@@ -524,7 +521,7 @@ func TestActorsAreReusedOnlyIfAllMembersRespond(t *testing.T) {
 	third = launch(t, dir, "n3", join)
 	waittest.Eventually(t, "n3 ready", third.ready)
 	if n := minted(third); n != 16 {
-		t.Fatalf("a restart that one member missed minted %d actors, want 16", n)
+		t.Fatalf("a restart that one member missed created %d actors, want 16", n)
 	}
 }
 

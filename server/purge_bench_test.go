@@ -14,13 +14,12 @@ import (
 	"starling/store/version"
 )
 
-// BenchmarkPurge purges keys that have all expired from a cluster of three nodes,
-// and measures how many a second go for good, and at what cost to all nodes
-// together:
+// BenchmarkPurge purges keys that have all expired from a cluster of three nodes, and measures the
+// keys purged per second and the total cost to all nodes:
 //
 //	go test ./server -run '^$' -bench Purge -benchtime 100000x
 //
-// Every key is with all three nodes. They share this process and its processors.
+// All three nodes store every key. They share this process and its CPUs.
 func BenchmarkPurge(b *testing.B) {
 	nodes := form(b, 3, "STARLING_TOMBSTONES_MIN_AGE=0s", "STARLING_ANTIENTROPY_ENABLED=false", "STARLING_ANTIENTROPY_INTERVAL=1s")
 	fillExpired(b, nodes, b.N)
@@ -31,7 +30,7 @@ func BenchmarkPurge(b *testing.B) {
 	b.ResetTimer()
 	before := processorTime(b)
 	for _, p := range nodes {
-		purging.Go(func() { _ = p.collector.Run(ctx) }) // it always ends well
+		purging.Go(func() { _ = p.collector.Run(ctx) }) // Run never fails.
 	}
 	waittest.Eventually(b, "all keys to be purged", func() bool {
 		left := 0

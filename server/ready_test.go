@@ -14,7 +14,7 @@ func TestReadinessForRollouts(t *testing.T) {
 	nodes[0].shut()
 	nodes[1].shut()
 	p := launch(t, nodes[0].cfg.DataDir, "n1", "STARLING_READINESS=rollout")
-	waittest.Eventually(t, "it has loaded its map", func() bool { return p.local.View() != nil })
+	waittest.Eventually(t, "the node to load its map", func() bool { return p.local.View() != nil })
 	wantAll(t, fmt.Sprint(p.Ready()), "has not reached another member")
 
 	peer := launch(t, nodes[1].cfg.DataDir, "n2", "STARLING_JOIN="+p.RPCAddr())

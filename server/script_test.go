@@ -6,8 +6,8 @@ import (
 	"testing"
 )
 
-// TestClusterScriptDetectsLeavingNode: cluster.sh tells by the text of /readyz that a node
-// leaves, and does not wait for it to be ready.
+// cluster.sh recognizes a leaving node by the text of /readyz, and does not wait for it to be
+// ready.
 func TestClusterScriptDetectsLeavingNode(t *testing.T) {
 	script, err := os.ReadFile("../deploy/local/cluster.sh")
 	if err != nil {

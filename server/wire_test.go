@@ -21,8 +21,7 @@ import (
 	"starling/store/replica"
 )
 
-// The numbers of methods are never given anew, and what fills a connection has one of
-// its own.
+// Method numbers are never reused, and bulk methods use a separate connection.
 func TestMethods(t *testing.T) {
 	const bulk, greeting = rpc.Bulk, rpc.Greeting
 	want := []rpc.Endpoint{
@@ -60,7 +59,7 @@ func TestMethods(t *testing.T) {
 	}
 }
 
-// Each method but the ping, which the transport answers, has one handler.
+// Every method has one handler, except for the ping, which the transport handles.
 func TestEveryMethodHasHandler(t *testing.T) {
 	answered := map[*rpc.Endpoint]int{}
 	for _, h := range (&Node{redis: &resp.Server{}}).handlers() {
@@ -73,8 +72,8 @@ func TestEveryMethodHasHandler(t *testing.T) {
 	}
 }
 
-// Every error that a handler may wrap is found on the far side, under its own code, with
-// what it says of the outcome; and no other is.
+// Every error that a handler may wrap reaches the caller with its own code and its outcome, and
+// matches no other error.
 func TestErrorsSurviveRPC(t *testing.T) {
 	all := map[string]struct {
 		err             error
@@ -118,7 +117,7 @@ func TestErrorsSurviveRPC(t *testing.T) {
 			t.Errorf("%s: got %q, retryable %v, maybe applied %v", name, far, far.Retryable, far.MaybeApplied)
 		}
 		if codes := string([]byte{0x0a, 1, c.code}); !strings.HasPrefix(string(rpctest.ErrorPayload(near)), codes) {
-			t.Errorf("%s: sent as %x, want the code %d alone", name, rpctest.ErrorPayload(near), c.code)
+			t.Errorf("%s: sent as %x, want only the code %d", name, rpctest.ErrorPayload(near), c.code)
 		}
 		for other, o := range all {
 			want := errors.Is(near, o.err) || o.err == rpc.ErrUnknown && c.open

@@ -10,20 +10,20 @@ import (
 	"starling/store/version"
 )
 
-// ledger holds the dots that all stores of a test minted: none twice.
+// ledger records the dots issued by all stores of a test, and checks that they are unique.
 type ledger map[version.Dot]bool
 
 func (l ledger) put(t testing.TB, s *Store, ref object.Ref, c version.Vector) object.WriteResult {
 	t.Helper()
 	w := mustPut(t, s, ref, c, "v")
 	if l[w.Dot] {
-		t.Errorf("dot %v was minted twice", w.Dot)
+		t.Errorf("dot %v was issued twice", w.Dot)
 	}
 	l[w.Dot] = true
 	return w
 }
 
-// fill puts to some partitions and gives the actors by partition.
+// fill writes to several partitions and returns the actor of each.
 func (l ledger) fill(t testing.TB, s *Store) [4]version.Actor {
 	t.Helper()
 	var actors [4]version.Actor
@@ -56,10 +56,10 @@ func TestActorsOverCleanStops(t *testing.T) {
 	o := small(fs)
 	o.Rand = rand
 	l := ledger{}
-	boot := func(vouch bool) [4]version.Actor {
+	boot := func(confirmIdentity bool) [4]version.Actor {
 		s := mustOpen(t, o)
 		defer mustClose(t, s)
-		if vouch {
+		if confirmIdentity {
 			s.ConfirmIdentity()
 		}
 		return l.fill(t, s)
@@ -73,15 +73,15 @@ func TestActorsOverCleanStops(t *testing.T) {
 		}
 	}
 	if kept := boot(true); kept != first {
-		t.Error("actors were not kept over a clean stop")
+		t.Error("actors were not kept across a clean shutdown")
 	}
 	second := boot(false)
 	wantNew(t, second, first)
 	if boot(true) != second {
-		t.Error("actors that were minted before Vouch were not kept")
+		t.Error("actors created before the identity was confirmed were not kept")
 	}
-	// Actors that were inherited and never vouched for are gone at the next
-	// boot, used or not: another copy of the directory may have them.
+	// Inherited actors are discarded at the next boot unless the store's identity was confirmed,
+	// even if they were never used. Another copy of the directory may be using them.
 	s := mustOpen(t, o)
 	one := l.put(t, s, testRef(0, "k"), nil)
 	mustClose(t, s)
@@ -90,11 +90,11 @@ func TestActorsOverCleanStops(t *testing.T) {
 	third := l.fill(t, s)
 	wantNew(t, [4]version.Actor(append([]version.Actor{one.Dot.Actor}, third[1:]...)), second)
 	if third[0] != one.Dot.Actor {
-		t.Error("the one actor that could be kept was not")
+		t.Error("the only reusable actor was not kept")
 	}
 }
 
-// TestLateIdentityConfirmation vouches for a store that has minted already.
+// The identity is confirmed after the store has already issued dots.
 func TestLateIdentityConfirmation(t *testing.T) {
 	o := small(vfs.NewMem())
 	o.Rand = newRand(2)
@@ -107,11 +107,11 @@ func TestLateIdentityConfirmation(t *testing.T) {
 	s.ConfirmIdentity()
 	now := l.fill(t, s)
 	if early.Dot.Actor == first[0] || now[0] != early.Dot.Actor {
-		t.Error("partition 0 must stay with the actor that it took before Vouch")
+		t.Error("partition 0 must keep the actor that it chose before the identity was confirmed")
 	}
 	for p := 1; p < 4; p++ {
 		if now[p] != first[p] {
-			t.Errorf("partition %d did not take its kept actor after Vouch", p)
+			t.Errorf("partition %d did not reuse its actor after the identity was confirmed", p)
 		}
 	}
 }
@@ -123,7 +123,7 @@ func TestActorsAfterCrash(t *testing.T) {
 	l := ledger{}
 	s := mustOpen(t, o)
 	first := l.fill(t, s)
-	o.FS = copyFS(fs) // nothing is lost, but who knows
+	o.FS = copyFS(fs) // Nothing is lost, but the store cannot know that.
 	mustClose(t, s)
 	s = openFor(t, o)
 	if s.Identity().Clean {
@@ -133,8 +133,8 @@ func TestActorsAfterCrash(t *testing.T) {
 	wantNew(t, l.fill(t, s), first)
 }
 
-// TestRestoredCopy opens a copy of the directory of a clean stop beside the
-// original that went on.
+// A directory is copied after a clean shutdown. The copy is opened after the original has accepted
+// more writes.
 func TestRestoredCopy(t *testing.T) {
 	fs := vfs.NewCrashableMem()
 	rand := newRand(4)
@@ -154,7 +154,7 @@ func TestRestoredCopy(t *testing.T) {
 	l.fill(t, s)
 	mustClose(t, s)
 
-	// The copy serves without anyone's word, then restarts and gets it.
+	// The copy first serves without identity confirmation. Then it restarts and is confirmed.
 	s = open(backup)
 	if got := s.Identity(); !got.Clean || got.Boot != 2 {
 		t.Fatalf("the copy is %+v", got)
@@ -166,7 +166,7 @@ func TestRestoredCopy(t *testing.T) {
 	l.fill(t, s)
 	mustClose(t, s)
 
-	// A checkpoint of a running store is no clean stop either.
+	// A checkpoint of a running store does not count as a clean shutdown either.
 	s = open(fs)
 	s.ConfirmIdentity()
 	before := l.fill(t, s)
@@ -220,8 +220,8 @@ func TestSequenceNumbersAreMonotonic(t *testing.T) {
 	}
 }
 
-// TestLostWriteRetiresActor shows a store writes of its own that it does not hold. Its actor
-// must not mint on: the new dots would be taken for ones that are superseded.
+// A store that receives one of its own writes that it has lost must retire the actor. Otherwise the
+// actor's new dots would be mistaken for superseded dots.
 func TestLostWriteRetiresActor(t *testing.T) {
 	ref := testRef(1, "k")
 	claim := func(a version.Actor, seq uint64) object.Object { return foreign(a, seq, "lost") }
@@ -238,18 +238,18 @@ func TestLostWriteRetiresActor(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			s := openFor(t, small(vfs.NewMem()))
 			first := mustPut(t, s, ref, nil, "old")
-			// Its own object coming back is no news.
+			// Receiving an object that the store still holds does not retire the actor.
 			a := first.Dot.Actor
 			if w := f(s, first.Object); w.Dot.Actor != a {
-				t.Fatal("the actor was given up for nothing")
+				t.Fatal("the actor was retired although no write was lost")
 			}
 			for _, ahead := range []uint64{1, 1 << 40} {
 				lost := claim(a, mustGet(t, s, ref).Vector.Max(a)+ahead)
 				w := f(s, lost)
 				if w.Dot.Actor == a {
-					t.Error("an actor that forgot a write minted on")
+					t.Error("an actor that lost a write is still in use")
 				}
-				// Whoever holds the lost write keeps the new one.
+				// A replica that holds the lost write also keeps the new write.
 				if o := object.Merge(lost, w.Object); !hasDot(o, w.Dot) {
 					t.Error("the new write is lost in a merge")
 				}
@@ -268,7 +268,7 @@ func hasDot(o object.Object, d version.Dot) bool {
 	return false
 }
 
-// TestLostWriteBeforeIdentityConfirmation shows that an inherited actor is given up as well.
+// A lost write also retires an inherited actor.
 func TestLostWriteBeforeIdentityConfirmation(t *testing.T) {
 	fs := vfs.NewMem()
 	s := mustOpen(t, small(fs))
@@ -278,12 +278,12 @@ func TestLostWriteBeforeIdentityConfirmation(t *testing.T) {
 	mustMerge(t, s, testRef(1, "k"), foreign(first.Dot.Actor, first.Dot.Seq+5, "lost"))
 	s.ConfirmIdentity()
 	if w := mustPut(t, s, testRef(1, "other"), nil, "v"); w.Dot.Actor == first.Dot.Actor {
-		t.Error("an inherited actor that forgot a write minted on")
+		t.Error("an inherited actor that lost a write is still in use")
 	}
 }
 
-// TestActorWithRepeatingRandomSource draws zero, which is no actor, and one that the key
-// knows already.
+// The random source returns zero, which is not a valid actor, and an actor that the key already
+// has.
 func TestActorWithRepeatingRandomSource(t *testing.T) {
 	source := bytes.NewReader([]byte{7: 0, 15: 9, 23: 10})
 	a := actors{rand: source, onNewActor: func() {}, byPartition: map[uint32]partitionActor{}, next: 1, limit: 2}
@@ -292,6 +292,6 @@ func TestActorWithRepeatingRandomSource(t *testing.T) {
 		t.Errorf("minted %v, %v, want actor 10", d, err)
 	}
 	if _, err := a.nextDot(nil, 2, nil, nil); err == nil {
-		t.Error("an actor out of an empty source")
+		t.Error("an actor was created from an exhausted random source")
 	}
 }

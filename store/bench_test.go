@@ -55,9 +55,8 @@ func overwrite(s *Store, i int, op uint64, value []byte) (object.WriteResult, er
 	return s.Put(ref, o.Vector, sib)
 }
 
-// BenchmarkPut overwrites random keys of 1000 bytes with a read before each,
-// durable on the disk of the temporary directory. The interval between syncs
-// for more than two writers (groupEvery) was chosen by it.
+// BenchmarkPut reads and then durably overwrites random keys with 1000-byte values, in the
+// temporary directory. It was used to tune groupEvery, the sync interval for more than two writers.
 func BenchmarkPut(b *testing.B) {
 	for _, writers := range []int{1, 2, 8, 32, 128} {
 		b.Run(fmt.Sprintf("sync/writers=%d", writers), func(b *testing.B) { benchPut(b, Sync, writers) })
@@ -78,8 +77,8 @@ func benchPut(b *testing.B, d Durability, writers int) {
 	})
 }
 
-// share runs b.N operations by so many workers, and reports their rate and
-// what they cost the whole process.
+// share divides b.N operations among the workers, and reports their rate and the process's CPU
+// time.
 func share(b *testing.B, workers int, do func(*rand.Rand) error) {
 	b.Helper()
 	var left atomic.Int64
@@ -106,7 +105,7 @@ func share(b *testing.B, workers int, do func(*rand.Rand) error) {
 	b.ReportMetric(float64((cpuTime(b)-before).Nanoseconds())/1e3/float64(b.N), "cpu-µs/op")
 }
 
-// cpuTime is what the process has used so far.
+// cpuTime returns the CPU time that the process has used.
 func cpuTime(b *testing.B) time.Duration {
 	b.Helper()
 	var u syscall.Rusage
@@ -132,9 +131,8 @@ func fill(b *testing.B, s *Store, n int) {
 	}
 }
 
-// BenchmarkGet reads random keys of 1000 bytes from the last level, where most are in
-// the long run, and keys that are absent, as the put of a new one does. There are more than
-// the cache has room for.
+// BenchmarkGet reads random 1000-byte values from the last level, where most data ends up. It also
+// reads absent keys, as the put of a new key does. The data does not fit in the cache.
 func BenchmarkGet(b *testing.B) {
 	const keys = 100_000
 	for _, absent := range []bool{false, true} {
@@ -156,8 +154,8 @@ func BenchmarkGet(b *testing.B) {
 	}
 }
 
-// BenchmarkRoot asks for the root of a partition of a thousand keys, as every
-// exchange does: of one at rest, and of one that was written to.
+// BenchmarkRoot gets the Merkle root of a partition with 1000 keys, as every exchange does, with
+// and without writes in between.
 func BenchmarkRoot(b *testing.B) {
 	for _, writes := range []bool{false, true} {
 		b.Run(fmt.Sprintf("writes=%v", writes), func(b *testing.B) {
@@ -165,7 +163,7 @@ func BenchmarkRoot(b *testing.B) {
 			fill(b, s, 64_000)
 			b.ReportAllocs()
 			for i := 0; b.Loop(); i++ {
-				if writes { // to a key of partition 0
+				if writes { // Write to a key of partition 0.
 					if _, err := overwrite(s, i%1000*64, 0, nil); err != nil {
 						b.Fatal(err)
 					}
@@ -178,7 +176,7 @@ func BenchmarkRoot(b *testing.B) {
 	}
 }
 
-// BenchmarkMerge takes in replica writes that supersede what is there.
+// BenchmarkMerge merges replica writes that supersede the stored values.
 func BenchmarkMerge(b *testing.B) {
 	s := benchStore(b, Options{})
 	value := benchValue()
@@ -196,9 +194,8 @@ func BenchmarkMerge(b *testing.B) {
 	})
 }
 
-// BenchmarkHinted asks for the hints of a key, as every read does that meets an
-// owner that is down: in a store without hints, and in one that has some for
-// two targets but none of the key.
+// BenchmarkHinted looks up a key's hints, as every read does when an owner is down. The store has
+// either no hints, or hints of other keys for two targets.
 func BenchmarkHinted(b *testing.B) {
 	for _, targets := range []int{0, 2} {
 		b.Run(fmt.Sprintf("targets=%d", targets), func(b *testing.B) {
@@ -216,7 +213,7 @@ func BenchmarkHinted(b *testing.B) {
 	}
 }
 
-// BenchmarkMergeHint takes in hints of 1000 bytes that supersede what is there.
+// BenchmarkMergeHint merges 1000-byte hints that supersede the stored hints.
 func BenchmarkMergeHint(b *testing.B) {
 	s := benchStore(b, Options{HintsMaxBytes: 1 << 30, HintsMaxTargetBytes: 1 << 30})
 	value := benchValue()
@@ -232,10 +229,9 @@ func BenchmarkMergeHint(b *testing.B) {
 	})
 }
 
-// BenchmarkTombstoneSpace reports the disk space of one replica's tombstones for keys that
-// never existed, after a flush and a full compaction. The keys look like session IDs: a
-// prefix and 32 random hexadecimal digits. Each tombstone has a random operation ID, as
-// that of an HTTP DELETE has.
+// BenchmarkTombstoneSpace reports the disk space of one replica's tombstones for keys that never
+// existed, after a flush and a full compaction. The keys look like session IDs: a prefix and 32
+// random hexadecimal digits. Each tombstone has a random operation ID, as after an HTTP DELETE.
 func BenchmarkTombstoneSpace(b *testing.B) {
 	s := benchStore(b, Options{})
 	rng := rand.New(rand.NewPCG(1, 2))

@@ -35,8 +35,8 @@ func mustDropBucket(t testing.TB, s *Store, partition uint32, bucket string) (dr
 	return dropped
 }
 
-// randomObject is a value, a value that expires, a tombstone, or an object with a
-// long vector: what has rows of every kind.
+// randomObject returns a value, an expiring value, a tombstone or an object with a long vector.
+// Together these produce every kind of row.
 func randomObject(rng *rand.Rand, i int) object.Object {
 	o := foreign(version.Actor(1+rng.IntN(5)), uint64(i+1), fmt.Sprint("value ", i))
 	switch rng.IntN(4) {
@@ -50,16 +50,15 @@ func randomObject(rng *rand.Rand, i int) object.Object {
 	return o
 }
 
-// A store of many buckets, some of which are dropped: what is left is what was
-// not dropped, and all that is counted is that of what is left, then, after a
-// power loss at any batch, and after the drop went on.
+// Dropping some buckets leaves the others intact. The store's counts match the remaining data after
+// the drop, after a power loss at any batch, and after the drop resumes.
 func TestDropBucket(t *testing.T) {
 	names := []string{"a", "b", "b-", "ba", "b~1", "b~2", "c"}
 	for seed := range uint64(3) {
 		rng := rand.New(rand.NewPCG(seed, 1))
 		fs := vfs.NewCrashableMem()
 		o := hinting(fs)
-		o.Durability = Durability(rng.IntN(2)) // as a drop is none of it
+		o.Durability = Durability(rng.IntN(2)) // A drop does not depend on this setting.
 		s := openFor(t, o)
 		const partitions = 3
 		want := [partitions]map[object.Ref]object.Object{}
@@ -78,7 +77,7 @@ func TestDropBucket(t *testing.T) {
 		hinted := hintName{testTarget(1), object.Ref{Partition: 1, Bucket: "b", Key: "k"}}
 		mustMergeHint(t, s, hinted, foreign(1, 1, "v"))
 		if rng.IntN(2) == 0 {
-			mustRoot(t, s, 1) // in memory from now on
+			mustRoot(t, s, 1) // caches the root
 		}
 		gone := map[string]bool{"b": true, names[rng.IntN(len(names))]: true, "b~1": true}
 		batches, crashAt := 0, 1+rng.IntN(4)
@@ -106,7 +105,7 @@ func TestDropBucket(t *testing.T) {
 			t.Errorf("seed %d: the buckets are %q, want %q", seed, got, left)
 		}
 		if got := buckets(t, s, 2); !slices.Equal(got, names) {
-			t.Errorf("seed %d: another partition's are %q, want %q", seed, got, names)
+			t.Errorf("seed %d: another partition has the buckets %q, want %q", seed, got, names)
 		}
 		if hints, err := s.HintsForKey(hinted.ref); err != nil || len(hints) != 1 {
 			t.Errorf("seed %d: hints %v, %v", seed, hints, err)
@@ -138,7 +137,7 @@ func mustMergeLazily(t testing.TB, s *Store, ref object.Ref, o object.Object) ob
 	return w.Object
 }
 
-// Writers of other buckets go on, and one root is asked for the first time.
+// During the drop, other buckets receive writes and one Merkle root is computed for the first time.
 func TestDropBucketUnderWrites(t *testing.T) {
 	o := small(vfs.NewMem())
 	o.Durability = None
@@ -160,13 +159,13 @@ func TestDropBucketUnderWrites(t *testing.T) {
 	batches := 0
 	err := s.DropBucket(1, "gone", func(n int) error {
 		if n < 1 || n > dropRows {
-			t.Errorf("%d keys at once", n)
+			t.Errorf("%d keys in one batch", n)
 		}
 		if batches++; batches == 5 {
 			_, err := s.Root(1)
 			return err
 		}
-		if rng.IntN(4) == 0 { // what is counted is that of what is there, at any moment
+		if rng.IntN(4) == 0 { // The counts must match the data at all times.
 			mustMergeLazily(t, s, object.Ref{Partition: 1, Bucket: "mine", Key: key(batches)}, foreign(9, 1, "v"))
 		}
 		return nil
@@ -181,8 +180,7 @@ func TestDropBucketUnderWrites(t *testing.T) {
 	}
 }
 
-// Writes of the very keys should not be, and must not leave rows that do not fit
-// together if they are.
+// A bucket should receive no writes while it is dropped. If it does, its rows must stay consistent.
 func TestDropBucketUnderItsOwnWrites(t *testing.T) {
 	o := small(vfs.NewMem())
 	o.Durability = None
@@ -202,7 +200,7 @@ func TestDropBucketUnderItsOwnWrites(t *testing.T) {
 		})
 	}
 	for i := range 200 {
-		if i%20 == 0 { // rows that are gone cost time until they are
+		if i%20 == 0 { // Deleted rows slow down scans until they are compacted.
 			if err := s.flush(); err != nil {
 				t.Fatal(err)
 			}
@@ -214,7 +212,7 @@ func TestDropBucketUnderItsOwnWrites(t *testing.T) {
 	checkPartition(t, s, 1)
 }
 
-// Large values make small batches, and an error ends the drop after one.
+// Batches hold fewer keys when values are large, and an error stops the drop after one batch.
 func TestDropBucketIsBounded(t *testing.T) {
 	o := small(vfs.NewMem())
 	o.Durability = None
@@ -235,14 +233,14 @@ func TestDropBucketIsBounded(t *testing.T) {
 	wantError(t, err, enough)
 	for _, n := range batches {
 		if n > dropBytes/size+1 {
-			t.Errorf("%d values of %d bytes at once", n, size)
+			t.Errorf("%d values of %d bytes in one batch", n, size)
 		}
 	}
 	if left := len(checkPartition(t, s, 1)); left != values-batches[0]-batches[1] {
 		t.Errorf("%d keys are left after %v", left, batches)
 	}
 	if n := mustDropBucket(t, s, 1, "b"); n != values-batches[0]-batches[1] {
-		t.Errorf("then %d were dropped", n)
+		t.Errorf("the resumed drop deleted %d keys", n)
 	}
 	if n := mustDropBucket(t, s, 1, "b"); n != 0 {
 		t.Errorf("then another %d", n)
@@ -265,8 +263,7 @@ func TestDropBucketErrors(t *testing.T) {
 	}
 }
 
-// A bucket counts as there until its keys, what is known of operations on them, and
-// hints have gone.
+// A bucket is listed until its keys, operation records and hints are all deleted.
 func TestBucketNames(t *testing.T) {
 	s := openFor(t, hinting(vfs.NewMem()))
 	want := func(names ...string) {

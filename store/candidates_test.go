@@ -23,7 +23,7 @@ func expiring(modifiedMS, expiresMS int64) object.Sibling {
 
 func living(modifiedMS int64) object.Sibling { return object.Sibling{ModifiedMS: modifiedMS} }
 
-// siblings is an object with these siblings, of as many actors.
+// siblings returns an object with the given siblings, each from a different actor.
 func siblings(list ...object.Sibling) object.Object {
 	o := object.Object{}
 	for i, sib := range list {
@@ -34,7 +34,7 @@ func siblings(list ...object.Sibling) object.Object {
 	return o
 }
 
-// excepting is an object of one actor that lacks many of its writes.
+// excepting returns an object whose vector has one actor with many exceptions.
 func excepting(modifiedMS int64) object.Object {
 	o := siblings(living(modifiedMS))
 	o.Vector = version.Vector{{Actor: 1, Seq: 40}}
@@ -44,12 +44,12 @@ func excepting(modifiedMS int64) object.Object {
 	return o
 }
 
-// TestCandidates says of some objects when they are due, and what for.
+// TestCandidates checks when various objects become due for purging or pruning.
 func TestCandidates(t *testing.T) {
 	for name, tt := range map[string]struct {
 		o          object.Object
-		deletedMS  int64 // from when on; 0: never
-		pruned     bool  // at any time
+		deletedMS  int64 // when it becomes due, or 0 for never
+		pruned     bool  // regardless of the time
 		tombstones int64
 	}{
 		"value":                          {o: siblings(living(50))},
@@ -89,12 +89,12 @@ func TestCandidates(t *testing.T) {
 					t.Fatalf("at %d: %+v", nowMS, got)
 				}
 				if got[0].Delete != deletes {
-					t.Errorf("at %d: it is to be deleted %v, want %v", nowMS, got[0].Delete, deletes)
+					t.Errorf("at %d: due for deletion is %v, want %v", nowMS, got[0].Delete, deletes)
 				}
 			}
 			wantTombstones(t, s, tt.tombstones)
 			checkPartition(t, s, 1)
-			// Over it a value that lives, then nothing at all.
+			// Overwrite the object with a live value, and then remove it.
 			mustPut(t, s, ref, tt.o.Vector, "v")
 			wantTombstones(t, s, 0)
 			checkPartition(t, s, 1)
@@ -111,7 +111,7 @@ func wantTombstones(t testing.TB, s *Store, want int64) {
 	}
 }
 
-// TestOrdinaryKeysHaveNoExtraRows writes to keys that are no candidates.
+// Writes to keys that are not purge candidates create no candidate rows.
 func TestOrdinaryKeysHaveNoExtraRows(t *testing.T) {
 	s := openFor(t, small(vfs.NewMem()))
 	for i := range 30 {
@@ -125,7 +125,7 @@ func TestOrdinaryKeysHaveNoExtraRows(t *testing.T) {
 	}
 }
 
-// TestCandidatesArePaginated ranges from every place, over some partitions.
+// The iteration starts from every position and spans several partitions.
 func TestCandidatesArePaginated(t *testing.T) {
 	s := openFor(t, small(vfs.NewMem()))
 	partitions := []uint32{0, 1, 2, MaxPartitions - 1}
@@ -156,7 +156,7 @@ func TestCandidatesArePaginated(t *testing.T) {
 			got = append(got, c.Ref)
 		}
 		if !slices.Equal(got, want[i:]) {
-			t.Errorf("behind %v come %v, want %v", after, got, want[i:])
+			t.Errorf("after %v: got %v, want %v", after, got, want[i:])
 		}
 	}
 	wantTombstones(t, s, int64(len(partitions)*len(want)))
@@ -167,7 +167,7 @@ func TestCandidatesArePaginated(t *testing.T) {
 	if got := candidates(t, s, 1, maxTimeMS); len(got) > 0 {
 		t.Errorf("a dropped partition has the candidates %v", got)
 	}
-	// A candidate that changes while the loop runs comes as it is by then.
+	// A candidate that changes during the iteration is returned in its current state.
 	n := 0
 	for c, err := range s.Candidates(2, object.Ref{}, maxTimeMS) {
 		if err != nil || c.Ref.Key == key(1) {
@@ -185,7 +185,8 @@ func TestCandidatesArePaginated(t *testing.T) {
 	checkPartition(t, s, 2)
 }
 
-// TestPurgeStatusMatchesReference compares purgeStatusOf with the twin on random objects.
+// TestPurgeStatusMatchesReference compares purgeStatusOf with the reference implementation on
+// random objects.
 func TestPurgeStatusMatchesReference(t *testing.T) {
 	rng := rand.New(rand.NewPCG(1, 1))
 	for range 5000 {
@@ -202,7 +203,7 @@ func TestPurgeStatusMatchesReference(t *testing.T) {
 			o.Siblings = append(o.Siblings, sib)
 		}
 		want := int64(maxTimeMS)
-		if times := twinDue(o); len(times) > 0 {
+		if times := modelDueTimes(o); len(times) > 0 {
 			want = slices.Min(times)
 		}
 		st := purgeStatusOf(o)
@@ -230,17 +231,16 @@ func TestDamagedPurgeRows(t *testing.T) {
 		}
 	}
 	set(appendPrefix(nil, kindCounts, 2))
-	wantTombstones(t, s, 1) // nobody has partition 2
+	wantTombstones(t, s, 1) // Partition 2 holds no keys, so its counts are not read.
 	set(appendPrefix(nil, kindCounts, 1))
 	_, err := s.Tombstones()
 	wantError(t, err, ErrCorrupt)
 }
 
-// TestLostCandidates damages the rows of the only partition with candidates, or
-// its counts. The others have lost nothing, though whoever looks for their
-// candidates comes by.
+// TestLostCandidates corrupts the candidate rows or the counts of the only partition that has
+// candidates. Other partitions lose nothing, although their scans touch the damaged block.
 func TestLostCandidates(t *testing.T) {
-	const dueMS = 0x1e3779b97f4a7c15 // not to be compressed
+	const dueMS = 0x1e3779b97f4a7c15 // incompressible
 	for name, rows := range map[string][]byte{
 		"candidates": binary.BigEndian.AppendUint64(nil, dueMS),
 		"counts":     appendPrefix(nil, kindCounts, 3),
@@ -282,7 +282,7 @@ func TestLostCandidates(t *testing.T) {
 			if !hit {
 				t.Fatal("nothing is damaged")
 			}
-			// Counts and candidates are made anew, without another replica.
+			// Counts and candidates are rebuilt without another replica.
 			const left = 1
 			if name == "counts" {
 				healAll(t, s, nil, noCopy)

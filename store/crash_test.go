@@ -24,34 +24,33 @@ const (
 	crashTargets    = 2
 	crashKeys       = 8
 	crashWriters    = 4
-	crashSteps      = 30 // of each writer
+	crashSteps      = 30 // per writer
 )
 
-// attempt is a write that a store took, acknowledged or not.
+// attempt is a write that a store accepted, whether or not it was acknowledged.
 type attempt struct {
-	name    hintName // without a target for data
+	name    hintName // has no target unless the write is a hint
 	value   string
-	context version.Vector // what it superseded
-	behind  []purgeServer  // what a purge had been tried for when it began
+	context version.Vector // the versions that the write superseded
+	earlier []purgeAttempt // the purges attempted before the write began
 }
 
-// history knows every write that was tried on one directory, over all its
-// crashes. It is the oracle of the crash tests. Data and the hints of each
-// target are worlds of their own.
+// history is the oracle of the crash tests. It records every write attempted on one directory,
+// across crashes. The data and each target's hints are tracked independently.
 type history struct {
-	mu          sync.Mutex
-	writes      map[version.Dot]attempt
-	byName      map[hintName][]version.Dot
-	acked       map[version.Dot]bool
-	delivered   map[hintName]object.Object // what the hints' targets hold
-	purgeServer map[hintName][]purgeServer // what a purge was tried for
-	remote      uint64                     // foreign writes so far
+	mu        sync.Mutex
+	writes    map[version.Dot]attempt
+	byName    map[hintName][]version.Dot
+	acked     map[version.Dot]bool
+	delivered map[hintName]object.Object  // the objects that the hints' targets hold
+	purges    map[hintName][]purgeAttempt // the attempted purges
+	remote    uint64                      // the number of writes from other replicas
 }
 
-// purgeServer is an object that a purge was tried for: if it is not there, what it
-// superseded is known to be so, and where the row was to go its siblings are
-// dead.
-type purgeServer struct {
+// purgeAttempt records an attempt to purge an object. If the object is missing later, the writes
+// that it superseded still count as superseded. If the purge was to delete the row, the object's
+// siblings count as dead.
+type purgeAttempt struct {
 	object.Object
 	deleted bool
 }
@@ -59,18 +58,18 @@ type purgeServer struct {
 func newHistory() *history {
 	return &history{
 		writes: map[version.Dot]attempt{}, byName: map[hintName][]version.Dot{}, acked: map[version.Dot]bool{},
-		delivered: map[hintName]object.Object{}, purgeServer: map[hintName][]purgeServer{},
+		delivered: map[hintName]object.Object{}, purges: map[hintName][]purgeAttempt{},
 	}
 }
 
-// past is what a crash must not undo.
+// past is the state that must survive a crash.
 type past struct {
 	acked     map[version.Dot]bool
 	delivered map[hintName]object.Object
 }
 
-// crash cuts the power. What is acknowledged is taken down before, and what is
-// delivered after, as a hint may be deleted in between.
+// crash simulates a power loss. It records acknowledged writes before the crash and delivered hints
+// after it, because a hint may be deleted in between.
 func (h *history) crash(cut func() *vfs.MemFS) (*vfs.MemFS, past) {
 	p := h.past()
 	fs := cut()
@@ -78,25 +77,24 @@ func (h *history) crash(cut func() *vfs.MemFS) (*vfs.MemFS, past) {
 	return fs, p
 }
 
-// past is what a clean stop must not undo.
+// past returns the state that must survive a clean shutdown.
 func (h *history) past() past {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	return past{maps.Clone(h.acked), maps.Clone(h.delivered)}
 }
 
-// tried records a write under a dot that must be new, and that no object which
-// was purged before may be able to destroy. What a store minted after its power was cut
-// is on no disk any more, but may have reached a replica.
+// tried records a write. Its dot must be new, and no previously purged object may cover it. A dot
+// issued after the power loss is not on disk, but may have reached another replica.
 func (h *history) tried(t testing.TB, d version.Dot, a attempt) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	if _, ok := h.writes[d]; ok {
-		t.Errorf("dot %v was minted twice", d)
+		t.Errorf("dot %v was issued twice", d)
 	}
-	for _, o := range a.behind {
+	for _, o := range a.earlier {
 		if o.Vector.Covers(d) {
-			t.Errorf("dot %v of %v is taken for one of the purged %v", d, a.name, o.Vector)
+			t.Errorf("dot %v of %v is covered by the purged %v", d, a.name, o.Vector)
 		}
 	}
 	h.writes[d] = a
@@ -111,8 +109,7 @@ func (h *history) acknowledge(dots ...version.Dot) {
 	}
 }
 
-// nextRemote makes an object that a replica elsewhere wrote blindly, under an
-// actor that wrote nothing else.
+// nextRemote returns a blind write from another replica, with a new actor.
 func (h *history) nextRemote(t testing.TB, name hintName, value string) object.Object {
 	h.mu.Lock()
 	h.remote++
@@ -122,43 +119,43 @@ func (h *history) nextRemote(t testing.TB, name hintName, value string) object.O
 	return o
 }
 
-// deliver merges a hint into what its target holds.
+// deliver merges a hint into its target's object.
 func (h *history) deliver(name hintName, o object.Object) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	h.delivered[name] = object.Merge(h.delivered[name], o)
 }
 
-// purge deletes, purges or prunes the data of a key, or brings back what was
-// purged. There is no proof that the purge is right, but nobody else has the key.
+// purge deletes, purges or prunes a key, or merges a purged object back in. The purge needs no
+// safety check, because no other replica has the key.
 func (h *history) purge(t testing.TB, s *Store, rng *rand.Rand, ref object.Ref) {
 	name := hintName{ref: ref}
-	behind := h.purgeServerOf(name)
+	earlier := h.purgeAttemptsOf(name)
 	old, err := s.Get(ref)
 	if err != nil {
 		t.Error(err)
 		return
 	}
-	dead, wait := len(twinDue(object.Object{Siblings: old.Siblings})) > 0, noWait
+	dead, wait := len(modelDueTimes(object.Object{Siblings: old.Siblings})) > 0, noWait
 	switch n := rng.IntN(8); {
 	case n == 0:
-		if len(behind) > 0 {
-			_, err = s.Merge(ref, behind[rng.IntN(len(behind))].Object)
+		if len(earlier) > 0 {
+			_, err = s.Merge(ref, earlier[rng.IntN(len(earlier))].Object)
 		}
-	case n == 1 && !dead: // all but what its siblings need
+	case n == 1 && !dead: // Prune all actors that the siblings do not need.
 		entries := slices.DeleteFunc(slices.Clone(old.Vector), func(d version.Dot) bool {
 			return slices.ContainsFunc(old.Siblings, func(sib object.Sibling) bool { return sib.Dot.Actor == d.Actor })
 		})
-		h.purging(name, purgeServer{old, false})
+		h.purging(name, purgeAttempt{old, false})
 		_, wait, err = s.Prune(ref, entries)
 	case n < 6 && dead && !old.Absent():
-		h.purging(name, purgeServer{old, true})
+		h.purging(name, purgeAttempt{old, true})
 		_, wait, err = s.Purge(ref, old.Hash(ref.Bucket, ref.Key))
 	default:
 		sib := object.Sibling{Tombstone: n > 3, ModifiedMS: rng.Int64N(100), ExpiresMS: 1 + rng.Int64N(100)}
 		var w object.WriteResult
 		if w, err = s.Put(ref, old.Vector, sib); err == nil {
-			h.tried(t, w.Dot, attempt{name: name, context: old.Vector, behind: behind})
+			h.tried(t, w.Dot, attempt{name: name, context: old.Vector, earlier: earlier})
 			wait = w.Wait
 			defer h.acknowledge(w.Dot)
 		}
@@ -171,30 +168,28 @@ func (h *history) purge(t testing.TB, s *Store, rng *rand.Rand, ref object.Ref) 
 	}
 }
 
-// purging records that a purge is tried for an object.
-func (h *history) purging(name hintName, o purgeServer) {
+// purging records an attempt to purge an object.
+func (h *history) purging(name hintName, o purgeAttempt) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	h.purgeServer[name] = append(h.purgeServer[name], o)
+	h.purges[name] = append(h.purges[name], o)
 }
 
-// purgeServerOf lists the objects of a key that a purge was tried for so far.
-func (h *history) purgeServerOf(name hintName) []purgeServer {
+// purgeAttemptsOf returns the purges attempted for a key so far.
+func (h *history) purgeAttemptsOf(name hintName) []purgeAttempt {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	return h.purgeServer[name]
+	return h.purges[name]
 }
 
-// dead reports whether an object that was purged held the write as one that is
-// dead, or knew it to be superseded.
+// dead reports whether a purged object held the write as a dead sibling, or superseded it.
 func (h *history) dead(d version.Dot) bool {
-	return slices.ContainsFunc(h.purgeServer[h.writes[d].name], func(o purgeServer) bool {
+	return slices.ContainsFunc(h.purges[h.writes[d].name], func(o purgeAttempt) bool {
 		return o.deleted && hasDot(o.Object, d) || h.superseded(o.Object, d)
 	})
 }
 
-// step does one random write to data or to a hint, and now and then does not
-// wait for it.
+// step performs one random write to the data or to a hint. It sometimes skips waiting for the sync.
 func (h *history) step(t testing.TB, s *Store, rng *rand.Rand, ref object.Ref) {
 	if rng.IntN(4) == 0 {
 		h.purge(t, s, rng, ref)
@@ -211,7 +206,7 @@ func (h *history) step(t testing.TB, s *Store, rng *rand.Rand, ref object.Ref) {
 		}
 		read = func(ref object.Ref) (object.Object, error) { return hintOf(t, s, name), nil }
 	}
-	behind := h.purgeServerOf(name)
+	earlier := h.purgeAttemptsOf(name)
 	value := fmt.Sprintf("%d-%s", rng.Uint32(), strings.Repeat("v", rng.IntN(3000)))
 	var c version.Vector
 	old, err := read(ref)
@@ -227,7 +222,7 @@ func (h *history) step(t testing.TB, s *Store, rng *rand.Rand, ref object.Ref) {
 			t.Error(err)
 		}
 		return
-	case n == 2: // what is there comes back from another replica
+	case n == 2: // Another replica sends the stored object back.
 		w, err = merge(ref, old)
 	case n == 3:
 		w, err = merge(ref, h.nextRemote(t, name, value))
@@ -237,7 +232,7 @@ func (h *history) step(t testing.TB, s *Store, rng *rand.Rand, ref object.Ref) {
 		}
 		w, err = put(ref, c, object.Sibling{Value: []byte(value), Op: object.OpID{byte(rng.Uint32())}})
 		if err == nil && w.Changed {
-			h.tried(t, w.Dot, attempt{name: name, value: value, context: c, behind: behind})
+			h.tried(t, w.Dot, attempt{name: name, value: value, context: c, earlier: earlier})
 		}
 	}
 	if err == nil && rng.IntN(4) > 0 {
@@ -247,7 +242,7 @@ func (h *history) step(t testing.TB, s *Store, rng *rand.Rand, ref object.Ref) {
 			dots = append(dots, sib.Dot)
 		}
 		if err == nil {
-			h.acknowledge(dots...) // the answer speaks of the whole object
+			h.acknowledge(dots...) // The acknowledgment covers the whole object.
 		}
 	}
 	if err != nil {
@@ -255,13 +250,12 @@ func (h *history) step(t testing.TB, s *Store, rng *rand.Rand, ref object.Ref) {
 	}
 }
 
-// check holds a recovered store to the writes that were acknowledged before
-// the crash: each is there, or a write that superseded it, or it was purged as
-// dead; those to hints may be with their targets instead.
+// check verifies a recovered store against the writes acknowledged before the crash. Each write
+// must be present, superseded, or purged as dead. A hint may instead have been delivered.
 func (h *history) check(t testing.TB, s *Store, p past) {
 	t.Helper()
 	if loss := s.LogLoss(); loss != "" {
-		t.Errorf("a power failure was taken for a loss: %s", loss)
+		t.Errorf("a power failure was reported as data loss: %s", loss)
 	}
 	objects := checkHints(t, s)
 	tombstones := int64(0)
@@ -279,7 +273,7 @@ func (h *history) check(t testing.TB, s *Store, p past) {
 	for name, o := range objects {
 		for _, sib := range o.Siblings {
 			if a, ok := h.writes[sib.Dot]; !ok || a.name != name || a.value != string(sib.Value) {
-				t.Errorf("%v holds %v with %.20q, which nobody wrote", name, sib.Dot, sib.Value)
+				t.Errorf("%v holds %v with %.20q, which was never written", name, sib.Dot, sib.Value)
 			}
 		}
 	}
@@ -294,8 +288,8 @@ func (h *history) check(t testing.TB, s *Store, p past) {
 	}
 }
 
-// superseded reports whether the object covers d because of a put that had
-// seen it, directly or over puts that were superseded themselves.
+// superseded reports whether the object covers d because of a put that had seen it, directly or
+// through puts that were superseded themselves.
 func (h *history) superseded(o object.Object, d version.Dot) bool {
 	if !o.Vector.Covers(d) {
 		return false
@@ -312,7 +306,7 @@ func randomRef(rng *rand.Rand) object.Ref {
 	return testRef(uint32(rng.IntN(crashPartitions)), key(rng.IntN(crashKeys)))
 }
 
-// run writes from several goroutines at once, and cuts the power in between.
+// run writes from several goroutines, and simulates a power loss while they run.
 func (h *history) run(t testing.TB, s *Store, fs *vfs.MemFS, seed uint64) (after *vfs.MemFS, p past) {
 	rng := rand.New(rand.NewPCG(seed, 0))
 	cut := rng.IntN(crashWriters * crashSteps)
@@ -347,8 +341,8 @@ func (h *history) run(t testing.TB, s *Store, fs *vfs.MemFS, seed uint64) (after
 	return after, p
 }
 
-// TestCrashes runs random histories of writes, power losses and clean stops;
-// -store.crashseeds makes it a search.
+// TestCrashes runs random histories of writes, power losses and clean stops. Use -store.crashseeds
+// to try more seeds.
 func TestCrashes(t *testing.T) {
 	for seed := range uint64(*crashSeeds) {
 		h := newHistory()
@@ -369,9 +363,9 @@ func TestCrashes(t *testing.T) {
 			after, p := h.run(t, s, fs, seed*100+boot)
 			mustClose(t, s)
 			if rng.IntN(4) == 0 {
-				after, p = fs, h.past() // a clean stop after all
+				after, p = fs, h.past() // Use a clean shutdown instead.
 			} else if o.Durability != Sync {
-				p.acked = nil // nothing was promised, but what is there fits together
+				p.acked = nil // Writes may be lost, but the remaining rows must be consistent.
 			}
 			fs = after
 			o.FS = copyFS(after)
@@ -396,7 +390,7 @@ func TestCrashAtEveryWrite(t *testing.T) {
 		fs   *vfs.MemFS
 		past past
 		what string
-		boot uint64 // the last that Open returned
+		boot uint64 // the last boot number that Open returned
 	}
 	var mu sync.Mutex
 	var moments []moment
@@ -449,7 +443,7 @@ func TestCrashAtEveryWrite(t *testing.T) {
 	}
 }
 
-// markerWatch keeps what power losses would leave whenever the engine has made a marker file.
+// markerWatch captures the possible crash states each time Pebble creates a marker file.
 type markerWatch struct {
 	*vfs.MemFS
 	left []*vfs.MemFS

@@ -17,7 +17,7 @@ import (
 	"starling/store/object"
 )
 
-// failing is a file system whose operations fail while fail says so.
+// failing is a file system whose operations fail while fail selects them.
 func failing(fs vfs.FS, on *atomic.Bool, err error, which func(errorfs.Op) bool) vfs.FS {
 	return errorfs.Wrap(fs, errorfs.InjectorFunc(func(op errorfs.Op) error {
 		if on.Load() && which(op) {
@@ -30,8 +30,8 @@ func failing(fs vfs.FS, on *atomic.Bool, err error, which func(errorfs.Op) bool)
 func onLog(op errorfs.Op) bool   { return strings.HasSuffix(op.Path, ".log") }
 func onTable(op errorfs.Op) bool { return strings.HasSuffix(op.Path, ".sst") }
 
-// TestLogErrorIsFatal fails the log's writes, then its syncs: the fatal hook
-// must be called, and no Wait may return nil for what is not on disk.
+// When a write or sync of the log fails, the store must call the fatal hook, and Wait must not
+// succeed for a write that is not on disk.
 func TestLogErrorIsFatal(t *testing.T) {
 	kinds := map[string]func(errorfs.Op) bool{
 		"write": func(op errorfs.Op) bool { return onLog(op) && op.Kind == errorfs.OpFileWrite },
@@ -53,13 +53,13 @@ func TestLogErrorIsFatal(t *testing.T) {
 					case fatal <- err:
 					default:
 					}
-					select {} // the process would be gone
+					select {} // A real process would have exited.
 				}
-				s := mustOpen(t, o) // and never closed: the process would be gone
+				s := mustOpen(t, o) // never closed, because a real process would have exited
 				on.Store(true)
 				var kept atomic.Int64
 				go func() {
-					for i := 0; ; i++ { // until a log is full without durability
+					for i := 0; ; i++ { // Without syncs, the error appears only when a log fills up.
 						w, err := s.Put(testRef(1, key(i%100)), nil, object.Sibling{Value: make([]byte, 4000), Op: op(i + 1)})
 						if err != nil {
 							t.Error(err)
@@ -73,7 +73,7 @@ func TestLogErrorIsFatal(t *testing.T) {
 				err := <-fatal
 				wantError(t, err, syscall.EIO)
 				if n := kept.Load(); d == Sync && (name == "write" || name == "sync") && n > 0 {
-					t.Errorf("%d writes were told to be durable", n)
+					t.Errorf("%d writes were reported as durable", n)
 				}
 			})
 		}
@@ -84,7 +84,7 @@ func TestFatalDoesNotReturn(t *testing.T) {
 	s := &Store{log: Options{}.mustDefaults(t).Logger, opts: Options{OnFatal: func(error) {}}}
 	defer func() {
 		if recover() == nil {
-			t.Error("fatal returned to a caller that may not go on")
+			t.Error("fatal returned to a caller that must not continue")
 		}
 	}()
 	s.fatal(errors.New("x"))
@@ -100,8 +100,8 @@ func (o Options) mustDefaults(t *testing.T) Options {
 	return o
 }
 
-// TestReadErrors fails random reads of tables: an answer is an error or right,
-// never absence. Only EIO counts as damage, which the tests of the scrub cover.
+// TestReadErrors fails random reads of tables. A get must return an error or the correct value, and
+// never report the key as absent. Only EIO counts as damage, which the tests of the scrub cover.
 func TestReadErrors(t *testing.T) {
 	var on atomic.Bool
 	rng := rand.New(&lockedSource{rng: rand.NewPCG(1, 1)})
@@ -138,7 +138,7 @@ func TestReadErrors(t *testing.T) {
 		w, err := s.Put(ref, o.Vector, object.Sibling{Value: []byte(strings.Repeat("v", 500) + key(i))})
 		count(err)
 		if err == nil && o.Absent() != (len(w.Object.Siblings) == 2) {
-			t.Errorf("a put went over %d siblings that it could not read", len(o.Siblings))
+			t.Errorf("a put overwrote %d siblings that it could not read", len(o.Siblings))
 		}
 		if i%20 == 0 {
 			keys := 0

@@ -55,9 +55,9 @@ func (h *heldSyncs) hold(held bool) {
 	h.cond.Broadcast()
 }
 
-// TestNoOpWriteWaitsForEarlierWrite holds up the disk, writes, and writes the same
-// again as a retry, a merge, and a merge of less: each Wait must not return
-// before the first write is on disk, though its writer never waits.
+// While syncs are blocked, a write is repeated as a retry, as a merge and as a merge of an older
+// version. No Wait may return before the first write is on disk, although the first writer never
+// waits.
 func TestNoOpWriteWaitsForEarlierWrite(t *testing.T) {
 	ref := testRef(1, "k")
 	again := map[string]func(s *Store, first object.WriteResult) (object.WriteResult, error){
@@ -98,8 +98,8 @@ func TestNoOpWriteWaitsForEarlierWrite(t *testing.T) {
 	}
 }
 
-// TestWaitSkipsSyncOfDurableWrite checks that what is known to be on disk is not synced
-// again: with the disk held up for good, Wait returns.
+// A write that is already durable needs no further sync, so Wait returns even while syncs are
+// blocked.
 func TestWaitSkipsSyncOfDurableWrite(t *testing.T) {
 	ref := testRef(1, "k")
 	h := newHeldSyncs()
@@ -143,7 +143,7 @@ func TestLargeBatch(t *testing.T) {
 	checkPartition(t, s, 1)
 }
 
-// Writes that come while the disk is busy are not answered by that sync, and share the next.
+// Writes that arrive during a sync are not acknowledged by it. They share the next sync.
 func TestWritersShareASync(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		h := newHeldSyncs()
@@ -160,7 +160,7 @@ func TestWritersShareASync(t *testing.T) {
 			}
 			w.OnDurable(func(err error) {
 				if synced := h.syncs.Load() - before; err != nil || synced != int64(min(i+1, 2)) {
-					t.Errorf("write %d was answered after %d syncs: %v", i, synced, err)
+					t.Errorf("write %d was acknowledged after %d syncs: %v", i, synced, err)
 				}
 				answered.Add(1)
 			})
@@ -169,7 +169,7 @@ func TestWritersShareASync(t *testing.T) {
 		h.hold(false)
 		synctest.Wait()
 		if n := answered.Load(); n != writers {
-			t.Errorf("%d of %d writes were answered", n, writers)
+			t.Errorf("%d of %d writes were acknowledged", n, writers)
 		}
 		after := openFor(t, small(crash(h.MemFS, 0, 1)))
 		for i := range writers {
@@ -178,7 +178,6 @@ func TestWritersShareASync(t *testing.T) {
 	})
 }
 
-// A sync says nothing of the commit that follows it.
 func TestSyncDoesNotCoverLaterCommits(t *testing.T) {
 	s := openFor(t, small(vfs.NewMem()))
 	mustPut(t, s, testRef(1, "first"), nil, "v")
@@ -223,8 +222,8 @@ func TestIntervalDurability(t *testing.T) {
 	})
 }
 
-// TestNoneDurability checks that without syncs a clean stop still loses nothing, and
-// that what a crash loses stays consistent and is never minted again.
+// Without syncs, a clean shutdown still loses nothing. After a crash the store is consistent, and
+// does not reissue the dots of lost writes.
 func TestNoneDurability(t *testing.T) {
 	fs := vfs.NewCrashableMem()
 	o := small(fs)
@@ -234,7 +233,7 @@ func TestNoneDurability(t *testing.T) {
 	for i := range 300 {
 		w := l.put(t, s, testRef(1, key(i%50)), nil)
 		if w = mustMerge(t, s, testRef(1, key(i%50)), w.Object); w.Changed {
-			t.Fatal("its own object was news")
+			t.Fatal("merging the store's own object changed it")
 		}
 	}
 	lost := crash(fs, 30, 1)

@@ -14,7 +14,7 @@ import (
 	"starling/store/version"
 )
 
-// large is a value that is worth dropping once it has expired.
+// large returns a value that is worth dropping once it has expired.
 func large(seed uint64) []byte { return noise(seed, 300) }
 
 func mustDropExpired(t testing.TB, s *Store, beforeMS int64) (keys int) {
@@ -28,8 +28,7 @@ func mustDropExpired(t testing.TB, s *Store, beforeMS int64) (keys int) {
 	return keys
 }
 
-// expiryRows gives the expiry rows of a store by their keys, in hexadecimal, and those
-// that its rows should have.
+// expiryRows returns the keys of the store's actual and expected expiry rows, in hexadecimal.
 func expiryRows(t testing.TB, s *Store) (got, want map[string]bool) {
 	t.Helper()
 	got, want = map[string]bool{}, map[string]bool{}
@@ -52,8 +51,7 @@ func expiryRows(t testing.TB, s *Store) (got, want map[string]bool) {
 	return got, want
 }
 
-// TestDropExpired drops the values of a key when the last of them has expired, and
-// nothing where one stays.
+// A key's values are dropped once all of them have expired. Nothing is dropped while one is live.
 func TestDropExpired(t *testing.T) {
 	s := openFor(t, hinting(vfs.NewMem()))
 	expires := func(ms int64) object.Sibling {
@@ -68,7 +66,7 @@ func TestDropExpired(t *testing.T) {
 	for _, tt := range []struct {
 		beforeMS int64
 		keys     int
-		left     []int // the siblings that have their values
+		left     []int // the siblings that keep their values
 	}{{20, 0, []int{0, 1}}, {21, 1, []int{0, 1}}, {30, 0, []int{0, 1}}, {31, 1, nil}, {1000, 0, nil}} {
 		if n := mustDropExpired(t, s, tt.beforeMS); n != tt.keys {
 			t.Errorf("before %d: %d keys changed, want %d", tt.beforeMS, n, tt.keys)
@@ -88,10 +86,10 @@ func TestDropExpired(t *testing.T) {
 			t.Errorf("before %d: the siblings %v have values, want %v", tt.beforeMS, left, tt.left)
 		}
 		if live := o.Live(0); len(live) > 0 != (len(tt.left) > 0) {
-			t.Errorf("before %d: whoever has a slow clock reads %d values", tt.beforeMS, len(live))
+			t.Errorf("before %d: a reader with a slow clock sees %d values", tt.beforeMS, len(live))
 		}
 		if sib := mustGet(t, s, other).Siblings[0]; len(sib.Value) == 0 {
-			t.Errorf("before %d: a value was dropped beside one that lives", tt.beforeMS)
+			t.Errorf("before %d: a value was dropped although a sibling is live", tt.beforeMS)
 		}
 		if now := mustRoot(t, s, 1); now != root || o.Hash("b", "k") != before.Hash("b", "k") {
 			t.Errorf("before %d: replicas would compare unequal", tt.beforeMS)
@@ -106,7 +104,7 @@ func TestDropExpired(t *testing.T) {
 		t.Errorf("the candidates are %v, were %v", now, due)
 	}
 
-	// The value does not come back, from wherever.
+	// A merge does not restore the dropped value.
 	mustMerge(t, s, ref, before)
 	mustMerge(t, s, ref, object.Merge(before, foreign(9, 1, "new")))
 	for _, sib := range mustGet(t, s, ref).Siblings {
@@ -116,8 +114,7 @@ func TestDropExpired(t *testing.T) {
 	}
 }
 
-// TestExpiryRows makes random changes: there is always a row for what expires, and
-// none for anything else.
+// After random changes, exactly the expiring objects have expiry rows.
 func TestExpiryRows(t *testing.T) {
 	fs := vfs.NewCrashableMem()
 	s := openFor(t, hinting(fs))
@@ -154,7 +151,7 @@ func TestExpiryRows(t *testing.T) {
 		if err != nil && !errors.Is(err, object.ErrTooManySiblings) {
 			t.Fatal(err)
 		}
-		if i%250 == 0 { // rows that are gone cost time until they are
+		if i%250 == 0 { // Deleted rows slow down scans until they are compacted.
 			if err := s.flush(); err != nil {
 				t.Fatal(err)
 			}
@@ -172,8 +169,8 @@ func TestExpiryRows(t *testing.T) {
 	}
 }
 
-// TestExpiriesOfDroppedPartition: what a partition leaves in the order of time goes
-// with its time, and does no harm to what comes under the same names.
+// The expiry rows of a dropped partition are deleted when they become due, and do not affect new
+// keys with the same names.
 func TestExpiriesOfDroppedPartition(t *testing.T) {
 	s := openFor(t, small(vfs.NewMem()))
 	ref := testRef(1, "k")
@@ -188,7 +185,7 @@ func TestExpiriesOfDroppedPartition(t *testing.T) {
 	}
 	put(40)
 	if mustDropExpired(t, s, 30); len(mustGet(t, s, ref).Live(30)) != 1 {
-		t.Error("a value was dropped that lives")
+		t.Error("a live value was dropped")
 	}
 	if got, want := expiryRows(t, s); !maps.Equal(got, want) || len(want) != 1 {
 		t.Errorf("expiry rows %v, want %v", got, want)

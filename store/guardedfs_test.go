@@ -30,7 +30,7 @@ func startPut(s *Store) <-chan error {
 	return done
 }
 
-// Removing tables is what makes room, so a write that waits for room must let it happen.
+// Removing tables frees space, so a write that waits for space must not block the removal.
 func TestBlockedWriteDoesNotBlockFileRemoval(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var full atomic.Bool
@@ -176,7 +176,8 @@ func TestLogZeroFillConditions(t *testing.T) {
 	}
 }
 
-// The zeros cost no write after a crash, and do not pass for damage, in the last log or in a closed one.
+// Zero padding loses no write after a crash and is not mistaken for corruption, in either the last
+// log or a closed log.
 func TestZeroedLogsSurviveACrash(t *testing.T) {
 	fs := vfs.NewCrashableMem()
 	s := openFor(t, small(fs))

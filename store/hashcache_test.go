@@ -33,23 +33,23 @@ func TestHashCacheIsBoundedWithoutFalsePositives(t *testing.T) {
 	for i := range 3 * maxSets * tagsPerSet {
 		present = append(present, tag(r.Uint64()))
 		c.add(present[len(present)-1])
-		c.add(present[r.IntN(len(present))]) // once more
+		c.add(present[r.IntN(len(present))]) // a duplicate
 		if i%3 == 0 {
 			c.remove(present[0])
 			present, removed = present[1:], append(removed, present[0])
 		}
 		if n := len(present); n == maxSets*growAtLoad && held(present) < n*9/10 {
-			t.Errorf("it holds %d of %d tags", held(present), n)
+			t.Errorf("the cache holds %d of %d tags", held(present), n)
 		}
 	}
 	if held(removed) > 0 || c.has(0) || held(present) != c.tags {
-		t.Errorf("it holds %d tags, counts %d, and has %d that were removed", held(present), c.tags, held(removed))
+		t.Errorf("the cache holds %d tags, counts %d, and has %d that were removed", held(present), c.tags, held(removed))
 	}
 	if len(c.sets) != maxSets || reserved != maxSets*setBytes {
-		t.Errorf("it has %d sets and has reserved %d bytes", len(c.sets), reserved)
+		t.Errorf("the cache has %d sets and has reserved %d bytes", len(c.sets), reserved)
 	}
 	if c.clear(); held(present) > 0 || reserved != 0 {
-		t.Errorf("cleared, it holds %d tags and %d bytes", held(present), reserved)
+		t.Errorf("the cleared cache holds %d tags and %d bytes", held(present), reserved)
 	}
 }
 
@@ -58,18 +58,18 @@ func TestHashesAreCachedAfterWriteOrRead(t *testing.T) {
 	s := mustOpen(t, o)
 	hash := mustPut(t, s, ref, nil, "v").Object.Hash(ref.Bucket, ref.Key)
 	if !s.HasCachedHash(ref, hash) || s.HasCachedHash(ref, hash+1) || s.HasCachedHash(testRef(2, "k"), hash) || s.HasCachedHash(testRef(MaxPartitions, "k"), hash) {
-		t.Error("after a put, not just its hash is recalled")
+		t.Error("after a put, the cache does not match exactly the new hash")
 	}
 	if mustClose(t, s); s.HasCachedHash(ref, hash) {
-		t.Error("a closed store recalls")
+		t.Error("a closed store reports a cache hit")
 	}
 	s = openFor(t, o)
 	if mustGet(t, s, ref); !s.HasCachedHash(ref, hash) {
-		t.Error("what was read is not recalled")
+		t.Error("a read did not cache the hash")
 	}
 }
 
-// It would acknowledge a write to a partition that it cannot read.
+// Otherwise the store would acknowledge a write to a partition that it cannot read.
 func TestDamagedStoreIgnoresHashCache(t *testing.T) {
 	fs := vfs.NewCrashableMem()
 	s, ref, o := openFor(t, healOptions(fs)), testRef(1, key(0)), foreign(7, 1, healValue(1, 0))
@@ -86,9 +86,9 @@ func TestDamagedStoreIgnoresHashCache(t *testing.T) {
 	wantError(t, err, ErrCorrupt)
 	waittest.Eventually(t, "the damage is found", func() bool { return len(s.Damaged()) > 0 })
 	if s.HasCachedHash(ref, o.Hash(ref.Bucket, ref.Key)) {
-		t.Error("a lost row is recalled")
+		t.Error("the hash of a lost row is still cached")
 	}
-	waittest.Eventually(t, "it recalls again once it has repaired the damage", func() bool {
+	waittest.Eventually(t, "the hash cache to work again after the repair", func() bool {
 		for _, partitions := range s.Damaged() {
 			if err := repair(t, s, partitions, noCopy, nil); err != nil {
 				t.Fatal(err)
@@ -99,7 +99,7 @@ func TestDamagedStoreIgnoresHashCache(t *testing.T) {
 	})
 }
 
-// rowsOf gives all rows of a store but its own records.
+// rowsOf returns all rows of a store except its metadata.
 func rowsOf(t *testing.T, s *Store) map[string]string {
 	t.Helper()
 	rows := map[string]string{}
@@ -112,7 +112,8 @@ func rowsOf(t *testing.T, s *Store) map[string]string {
 	return rows
 }
 
-// Two replicas get the same copies, late, twice or never, and only one of them their bases.
+// Two replicas receive the same objects late, twice or never. Only one replica also receives their
+// bases.
 func TestMergeOverMatchesMerge(t *testing.T) {
 	open := func() *Store {
 		o := small(vfs.NewMem())
@@ -168,7 +169,7 @@ func TestMergeOverMatchesMerge(t *testing.T) {
 		}
 	}
 	if !maps.Equal(opsOf(recalling), opsOf(reading)) {
-		t.Error("they remember different puts")
+		t.Error("the stores remember different puts")
 	}
 	if got, want := recalling.garbage.total(), reading.garbage.total(); got != want {
 		t.Errorf("%d bytes count as deleted, want %d", got, want)
@@ -178,7 +179,7 @@ func TestMergeOverMatchesMerge(t *testing.T) {
 	}
 }
 
-// opsOf gives the superseded puts that a store remembers.
+// opsOf returns the superseded puts that a store remembers.
 func opsOf(s *Store) map[object.OpID]bool {
 	ops := map[object.OpID]bool{}
 	for id := range s.recent.dots {
@@ -187,7 +188,8 @@ func opsOf(s *Store) map[object.OpID]bool {
 	return ops
 }
 
-// A base has no values, so it must not stand for a row of which a value stays, whatever a peer sends.
+// A base has no values, so it must not substitute for a row whose value survives the merge,
+// whatever a peer sends.
 func TestMergeOverKeepsValues(t *testing.T) {
 	s, ref := openFor(t, small(vfs.NewMem())), testRef(1, "k")
 	base := mustMerge(t, s, ref, foreign(7, 1, "mine")).Object.WithoutValues()
@@ -197,7 +199,7 @@ func TestMergeOverKeepsValues(t *testing.T) {
 	wantValues(t, mustGet(t, s, ref), "mine", "theirs")
 }
 
-// That a replaced put may have been a repetition is not part of the hash.
+// The hash does not cover whether a replaced put may have been a retry.
 func TestMergeOverKeepsRetryState(t *testing.T) {
 	s, ref := openFor(t, small(vfs.NewMem())), testRef(1, "k")
 	mine, base, next := foreign(7, 1, "old"), foreign(7, 1, ""), foreign(7, 2, "new")

@@ -12,8 +12,8 @@ import (
 	"starling/store/object"
 )
 
-// The hashes are right whether or not the index keeps them; values are read only if it does
-// not, and only once.
+// The hashes are correct whether or not the index stores them. If it does not, each value is read
+// once.
 func TestKeyHashes(t *testing.T) {
 	const valueBytes = 4 << 10
 	for _, kept := range []bool{true, false} {

@@ -40,9 +40,9 @@ func newRand(seed uint64) io.Reader {
 	return &lockedReader{rng: rand.NewChaCha8(b)}
 }
 
-// small are options for a store on a file system in memory. It flushes when it
-// is told to: tests damage the tables and logs that they know. Memtables count against
-// the cache, so a smaller one would hold no block at all.
+// small returns options for a store on an in-memory file system. The store flushes only on request,
+// so that tests know which tables and logs they corrupt. Memtables count against the cache, so a
+// smaller cache would hold no blocks.
 func small(fs vfs.FS) Options {
 	return Options{Dir: testDir, FS: fs, MemtableBytes: DefaultMemtableBytes}
 }
@@ -125,7 +125,7 @@ func mustGet(t testing.TB, s *Store, ref object.Ref) object.Object {
 	return o
 }
 
-// values are the values of an object's siblings, sorted.
+// values returns the sorted values of an object's siblings.
 func values(o object.Object) []string {
 	out := make([]string, 0, len(o.Siblings))
 	for _, s := range o.Siblings {
@@ -149,7 +149,7 @@ func wantError(t testing.TB, err, want error) {
 	}
 }
 
-// foreign makes an object of another replica with one sibling.
+// foreign returns an object with one sibling that another replica wrote.
 func foreign(actor version.Actor, seq uint64, value string) object.Object {
 	d := version.Dot{Actor: actor, Seq: seq}
 	return object.Object{
@@ -158,9 +158,8 @@ func foreign(actor version.Actor, seq uint64, value string) object.Object {
 	}
 }
 
-// checkPartition checks invariants 2, 11, 12 and 14: the leaves of a partition, and
-// its root, are the sums over its objects, its index rows name its keys, and its
-// candidates and counts are those of its objects. It returns the objects.
+// checkPartition checks invariants 2, 11, 12 and 14: a partition's Merkle leaves, root, index rows,
+// candidates and counts must all match its objects. It returns the objects.
 func checkPartition(t testing.TB, s *Store, partition uint32) map[object.Ref]object.Object {
 	t.Helper()
 	objects := make(map[object.Ref]object.Object)
@@ -230,11 +229,10 @@ func rowCount(t testing.TB, s *Store, kind byte, partition uint32) int {
 	return n
 }
 
-// copyFS is the file system as a crash with nothing lost would leave it.
+// copyFS returns a copy of the file system after a crash that loses no data.
 func copyFS(fs *vfs.MemFS) *vfs.MemFS { return crash(fs, 100, 1) }
 
-// crash is the file system after a power loss that kept some of what was not
-// synced.
+// crash returns a copy of the file system after a power loss that preserves some unsynced data.
 func crash(fs *vfs.MemFS, keptPercent int, seed uint64) *vfs.MemFS {
 	return fs.CrashClone(vfs.CrashCloneCfg{UnsyncedDataPercent: keptPercent, RNG: rand.New(rand.NewPCG(seed, 7))})
 }

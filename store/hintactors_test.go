@@ -12,9 +12,8 @@ import (
 	"starling/store/version"
 )
 
-// TestHintActorAfterDelivery is the reason of invariant 7: a hint is put,
-// delivered, deleted, and put again by a client that saw nothing. The owner
-// must end up with both values.
+// This test shows the reason for invariant 7. A hint is written, delivered and deleted, and then
+// the key is written again with an empty context. The owner must end up with both values.
 func TestHintActorAfterDelivery(t *testing.T) {
 	for _, late := range []bool{false, true} {
 		t.Run(fmt.Sprintf("merged back %v", late), func(t *testing.T) {
@@ -29,7 +28,7 @@ func TestHintActorAfterDelivery(t *testing.T) {
 			var want []string
 			for i := range 4 {
 				if late && i == 3 {
-					// The hint begins with less than the actor minted.
+					// The new hint starts without some of the dots that the actor has issued.
 					first := mustGet(t, owner, name.ref).Siblings[0]
 					mustMergeHint(t, holder, name, object.Object{Vector: version.Vector{first.Dot}, Siblings: []object.Sibling{first}})
 				}
@@ -45,8 +44,7 @@ func TestHintActorAfterDelivery(t *testing.T) {
 	}
 }
 
-// TestHintActors follows the actor of one hint through what may and may not
-// change it.
+// TestHintActors checks which events change the actor of a hint.
 func TestHintActors(t *testing.T) {
 	fs := vfs.NewCrashableMem()
 	o := hinting(fs)
@@ -64,7 +62,7 @@ func TestHintActors(t *testing.T) {
 	fresh := func(why string, d version.Dot) {
 		t.Helper()
 		if was, ok := seen[d.Actor]; ok {
-			t.Errorf("%s: actor %v is that of %q", why, d.Actor, was)
+			t.Errorf("%s: actor %v is already used by %q", why, d.Actor, was)
 		}
 		seen[d.Actor], last = why, d
 	}
@@ -116,7 +114,7 @@ func TestHintActors(t *testing.T) {
 	mustClose(t, s)
 }
 
-// TestHintActorsAreBounded mints for more hints than the store remembers.
+// The test writes more hints than the store can remember actors for.
 func TestHintActorsAreBounded(t *testing.T) {
 	a := actors{
 		rand: newRand(1), onNewActor: func() {}, reserve: func(uint64) {}, next: 1, limit: 1 << 40,
@@ -149,14 +147,14 @@ func TestHintActorsAreBounded(t *testing.T) {
 	if kept != maxHintActors {
 		t.Errorf("%d hints are remembered rightly, want %d", kept, maxHintActors)
 	}
-	d := mint(len(dots)-1, version.Vector{dots[len(dots)-1]}) // the newest is most likely there, and it does not matter
+	d := mint(len(dots)-1, version.Vector{dots[len(dots)-1]}) // The newest actor is probably cached, but need not be.
 	if again := mint(len(dots)-1, version.Vector{d}); again.Actor != d.Actor {
 		t.Error("the last hint is forgotten")
 	}
 }
 
-// TestHintIDsThatCollide lets two rows of one key stand for each other: the
-// actor moves on only to a row that shows all that it minted.
+// Two hint rows of one key have the same ID. The actor is reused only for a row that covers every
+// dot that it has issued.
 func TestHintIDsThatCollide(t *testing.T) {
 	a := actors{
 		rand: newRand(2), onNewActor: func() {}, reserve: func(uint64) {}, next: 1, limit: 1 << 40,
@@ -182,12 +180,12 @@ func TestHintIDsThatCollide(t *testing.T) {
 		t.Error("two rows share an actor")
 	}
 	if mint(&one) == first {
-		t.Error("a row took back the actor that it had lost")
+		t.Error("a row reused an actor that it had lost")
 	}
 }
 
-// TestHintActorWithRepeatingRandomSource draws the partition's actor and one that the
-// key knows for a hint.
+// For a hint, the random source returns the partition's actor and an actor that the key already
+// has.
 func TestHintActorWithRepeatingRandomSource(t *testing.T) {
 	source := bytes.NewReader([]byte{7: 9, 15: 5, 23: 10})
 	a := actors{
@@ -199,6 +197,6 @@ func TestHintActorWithRepeatingRandomSource(t *testing.T) {
 		t.Errorf("minted %v, %v, want actor 10", d, err)
 	}
 	if _, err := a.nextHintDot([]byte("row"), 1, nil, nil); err == nil {
-		t.Error("an actor out of an empty source")
+		t.Error("an actor was created from an exhausted random source")
 	}
 }

@@ -11,14 +11,14 @@ import (
 	"starling/store/version"
 )
 
-// hinting are options for a store with room for hints.
+// hinting returns options for a store with space for hints.
 func hinting(fs vfs.FS) Options {
 	o := small(fs)
 	o.HintsMaxBytes, o.HintsMaxTargetBytes = 1<<30, 1<<30
 	return o
 }
 
-// testTarget is an ID that begins as the number of a partition does.
+// testTarget returns a node ID whose prefix looks like a partition number.
 func testTarget(n int) [16]byte { return [16]byte{3: byte(n), 15: 0xff} }
 
 // hintName names one hint row.
@@ -59,7 +59,7 @@ func mustDropHint(t testing.TB, s *Store, name hintName, o object.Object) {
 	}
 }
 
-// hintOf is what a hint holds; the zero object if there is none.
+// hintOf returns a hint's object, or the zero object if the hint does not exist.
 func hintOf(t testing.TB, s *Store, name hintName) object.Object {
 	t.Helper()
 	hints, err := s.HintsForKey(name.ref)
@@ -74,8 +74,8 @@ func hintOf(t testing.TB, s *Store, name hintName) object.Object {
 	return object.Object{}
 }
 
-// checkHints holds the totals in memory and on disk to a scan of all hint rows
-// (invariant 8), and what Hints and HintsForKey say to the rows. It returns the hints.
+// checkHints scans all hint rows, and compares them with the totals in memory and on disk
+// (invariant 8) and with the results of Hints and HintsForKey. It returns the hints.
 func checkHints(t testing.TB, s *Store) map[hintName]object.Object {
 	t.Helper()
 	hints := make(map[hintName]object.Object)
@@ -104,7 +104,7 @@ func checkHints(t testing.TB, s *Store) map[hintName]object.Object {
 	last := [16]byte{}
 	for _, total := range s.HintTotals() {
 		if string(total.Target[:]) <= string(last[:]) {
-			t.Errorf("target %x comes behind %x", total.Target, last)
+			t.Errorf("target %x follows %x", total.Target, last)
 		}
 		last = total.Target
 		inMemory[total.Target] = hintTotals{total.Hints, total.Bytes}

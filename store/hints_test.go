@@ -34,7 +34,7 @@ func TestHints(t *testing.T) {
 	}
 	more := mustMergeHint(t, s, one, sent)
 	wantValues(t, more.Object, "put", "sent")
-	// A hint is no data, and data is no hint.
+	// Hints and data are stored separately.
 	if o := mustGet(t, s, ref); !o.Absent() || len(checkPartition(t, s, 1)) != 0 {
 		t.Errorf("the hint shows as data: %+v", o)
 	}
@@ -51,17 +51,17 @@ func TestHints(t *testing.T) {
 	if n := len(checkHints(t, s)); n != 2 {
 		t.Errorf("%d hints, want 2", n)
 	}
-	// Nothing new changes nothing, and needs no room.
+	// A merge that changes nothing needs no space.
 	s.hints.max = 0
 	for _, o := range []object.Object{sent, more.Object, {}} {
 		if w := mustMergeHint(t, s, one, o); w.Changed || !w.Object.Equal(more.Object) {
-			t.Errorf("merging what is there changed %v to %+v", w.Changed, w.Object)
+			t.Errorf("merging the stored object changed %v to %+v", w.Changed, w.Object)
 		}
 	}
 	if w := mustMergeHint(t, s, hintName{testTarget(3), ref}, object.Object{}); w.Changed {
-		t.Error("nothing became a hint")
+		t.Error("an absent object was stored as a hint")
 	}
-	// Only the object that was delivered is dropped, and once.
+	// A hint is dropped only if it matches the delivered object, and only once.
 	for _, hash := range []uint64{0, w.Object.Hash("b", "k")} {
 		if dropped, err := s.DropHint(one.target, ref, hash); dropped || err != nil {
 			t.Errorf("a hint that changed was dropped: %v, %v", dropped, err)
@@ -130,11 +130,11 @@ func TestHintErrors(t *testing.T) {
 	mustPutHint(t, s, name, nil, object.Sibling{})
 	_, err = s.PutHint(name.target, ref, nil, object.Sibling{})
 	wantError(t, err, object.ErrTooManySiblings)
-	mustMergeHint(t, s, name, foreign(1, 1, "v")) // never refuses what another replica took
+	mustMergeHint(t, s, name, foreign(1, 1, "v")) // A merge never rejects a write that another replica accepted.
 	if n := len(hintOf(t, s, name).Siblings); n != 3 {
 		t.Errorf("%d siblings, want 3", n)
 	}
-	// A put that was refused costs no actor.
+	// A rejected put does not retire the actor.
 	resolved := mustPutHint(t, s, name, hintOf(t, s, name).Vector, object.Sibling{})
 	if n := len(resolved.Object.Vector); n != 2 {
 		t.Errorf("the vector is %v", resolved.Object.Vector)
@@ -163,7 +163,7 @@ func TestHintErrors(t *testing.T) {
 	}
 }
 
-// TestHintBounds fills the room for one target and for all to the last byte.
+// TestHintBounds fills the per-target limit and the total limit to the last byte.
 func TestHintBounds(t *testing.T) {
 	ref := func(i int) object.Ref { return testRef(1, key(i)) }
 	sized := func(bytes int) object.Object { return foreign(7, 1, strings.Repeat("v", bytes)) }
@@ -191,20 +191,20 @@ func TestHintBounds(t *testing.T) {
 	full(1, 2, 150)
 	merge(1, 2)
 	full(1, 3, 1)
-	full(1, 0, 150) // one that is there and grows
+	full(1, 0, 150) // An existing hint grows.
 	merge(2, 0)
 	full(3, 0, 150)
 	merge(3, 0)
 	full(2, 1, 1)
 	full(3, 1, 1)
 	merge(1, 1) // nothing new
-	// What does not grow goes on, a retry and a smaller value.
+	// A retry and a smaller value are accepted, because they do not enlarge the hint.
 	fits := mustPutHint(t, s, hintName{testTarget(1), ref(0)}, sized(100).Vector, object.Sibling{Value: []byte("v"), Op: op(1)})
 	if w := mustPutHint(t, s, hintName{testTarget(1), ref(0)}, nil, object.Sibling{Value: []byte("v"), Op: op(1)}); w.Dot != fits.Dot {
 		t.Errorf("a retry got %v, want %v", w.Dot, fits.Dot)
 	}
 	full(4, 0, 100)
-	// Room comes back with a deletion.
+	// Deleting a hint frees space.
 	mustDropHint(t, s, hintName{testTarget(1), ref(1)}, sized(100))
 	merge(4, 0)
 	if n := len(checkHints(t, s)); n != 5 {
@@ -214,7 +214,7 @@ func TestHintBounds(t *testing.T) {
 		t.Errorf("%d refused and %d deleted are counted", s.counts.hintsRejected.Load(), s.counts.hintsDeleted.Load())
 	}
 
-	// Without room there are no hints, and a store that lost its room keeps them.
+	// A limit of zero rejects new hints, but the store keeps its existing hints.
 	for _, o := range []Options{{HintsMaxBytes: 1 << 30}, {HintsMaxTargetBytes: 1 << 30}, {}} {
 		small := small(vfs.NewMem())
 		small.HintsMaxBytes, small.HintsMaxTargetBytes = o.HintsMaxBytes, o.HintsMaxTargetBytes
@@ -223,7 +223,6 @@ func TestHintBounds(t *testing.T) {
 	}
 }
 
-// TestOpenWithHintsOverLimit opens a store with less room than its hints take.
 func TestOpenWithHintsOverLimit(t *testing.T) {
 	fs := vfs.NewMem()
 	s := mustOpen(t, hinting(fs))
@@ -239,8 +238,7 @@ func TestOpenWithHintsOverLimit(t *testing.T) {
 	checkHints(t, s)
 }
 
-// TestHintLimitsUnderConcurrency writes and drops hints from many goroutines under
-// bounds that are nearly always reached: no moment may see them broken.
+// Many goroutines write and drop hints close to the limits, which must never be exceeded.
 func TestHintLimitsUnderConcurrency(t *testing.T) {
 	const writers, steps, targets = 8, 150, 3
 	o := hinting(vfs.NewMem())
@@ -289,8 +287,8 @@ func TestHintLimitsUnderConcurrency(t *testing.T) {
 	checkHints(t, s)
 }
 
-// TestHintModel runs random writes and drops of hints, restarts and crashes,
-// and holds the store to a map of objects.
+// TestHintModel runs random writes and drops of hints, restarts and crashes, and compares the store
+// with a map of objects.
 func TestHintModel(t *testing.T) {
 	for seed := range uint64(3) {
 		rng := rand.New(rand.NewPCG(seed, 5))
@@ -350,7 +348,7 @@ func TestHintModel(t *testing.T) {
 				mustClose(t, s)
 				s = mustOpen(t, o)
 			case n == 11 && rng.IntN(4) == 0:
-				// What is synced is left, and here that is all.
+				// Sync everything, so that the crash loses nothing.
 				if err := s.SaveMeta("sync", nil); err != nil {
 					t.Fatal(err)
 				}
@@ -383,12 +381,11 @@ func checkModel(t *testing.T, s *Store, model map[hintName]object.Object) {
 		delete(got, name)
 	}
 	if len(got) > 0 {
-		t.Errorf("hints out of nowhere: %v", got)
+		t.Errorf("unexpected hints: %v", got)
 	}
 }
 
-// TestNoOpHintWriteWaitsForSync checks that a write to a hint that changes nothing waits for
-// the durability of what is there.
+// A write that does not change a hint still waits until the stored hint is durable.
 func TestNoOpHintWriteWaitsForSync(t *testing.T) {
 	name := hintName{testTarget(1), testRef(1, "k")}
 	again := map[string]func(s *Store, first object.WriteResult) (object.WriteResult, error){
@@ -431,7 +428,7 @@ func TestNoOpHintWriteWaitsForSync(t *testing.T) {
 	}
 }
 
-// TestHintsOnFullDisk takes the space away and gives it back.
+// TestHintsOnFullDisk fills the disk and then frees space.
 func TestHintsOnFullDisk(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const floor = 1 << 30
@@ -454,7 +451,7 @@ func TestHintsOnFullDisk(t *testing.T) {
 		_, err = s.MergeHint(name.target, name.ref, foreign(7, 1, "v"))
 		wantError(t, err, ErrDiskFull)
 		checkHints(t, s)
-		// What adds nothing goes on, and so does what makes room.
+		// Writes that add no data or that free space still succeed.
 		if w := mustPutHint(t, s, name, nil, object.Sibling{Op: op(1)}); w.Dot != first.Dot {
 			t.Errorf("a retry got %v, want %v", w.Dot, first.Dot)
 		}

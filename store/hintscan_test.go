@@ -10,7 +10,7 @@ import (
 	"starling/store/object"
 )
 
-// place is an item of a range over hints, without the object.
+// place is an item of a hint scan, without its object.
 type place struct {
 	ref    object.Ref
 	failed bool
@@ -32,7 +32,7 @@ func hintsFrom(t testing.TB, s *Store, target [16]byte, after object.Ref) []plac
 	return out
 }
 
-// TestHintOrder ranges over hints from every place, between two other targets.
+// The scan starts from every position of a target whose hints lie between two other targets' hints.
 func TestHintOrder(t *testing.T) {
 	s := openFor(t, hinting(vfs.NewMem()))
 	var want []place
@@ -56,15 +56,15 @@ func TestHintOrder(t *testing.T) {
 	}
 	for n, w := range want {
 		if got := hintsFrom(t, s, testTarget(2), w.ref); !slices.Equal(got, want[n+1:]) {
-			t.Errorf("behind %v come %v", w.ref, got)
+			t.Errorf("after %v: got %v", w.ref, got)
 		}
 		if got := hintsFrom(t, s, testTarget(2), object.Ref{Partition: w.ref.Partition}); !slices.Equal(got, want[n/20*20:]) {
-			t.Errorf("from partition %d on come %v", w.ref.Partition, got)
+			t.Errorf("the scan from partition %d returned %v", w.ref.Partition, got)
 		}
 	}
 	for _, after := range []object.Ref{{Partition: MaxPartitions}, {Partition: MaxPartitions - 1, Bucket: "z"}, {Partition: 1 << 31}} {
 		if got := hintsFrom(t, s, testTarget(2), after); len(got) != 0 {
-			t.Errorf("behind the end come %v", got)
+			t.Errorf("the scan after the last hint returned %v", got)
 		}
 	}
 	if got := hintsFrom(t, s, testTarget(4), object.Ref{}); len(got) != 0 {
@@ -81,8 +81,8 @@ func TestHintOrder(t *testing.T) {
 	}
 }
 
-// TestHintPages ranges over more than a page, delivers on the way, and checks
-// that the range holds nothing of the store: Close does not wait for it.
+// TestHintPages scans several pages of hints and delivers them during the scan. The scan must hold
+// no store resources, so that Close does not wait for it.
 func TestHintPages(t *testing.T) {
 	s := mustOpen(t, hinting(vfs.NewMem()))
 	const n = 40
@@ -91,7 +91,7 @@ func TestHintPages(t *testing.T) {
 	for i := range n {
 		mustMergeHint(t, s, name(i), foreign(7, 1, value(i)))
 	}
-	if err := s.flush(); err != nil { // so that blocks are read, and their memory is used again
+	if err := s.flush(); err != nil { // The scan then reads blocks and reuses their memory.
 		t.Fatal(err)
 	}
 	var came []object.Hint
@@ -122,14 +122,14 @@ func TestHintPages(t *testing.T) {
 	}
 	wantError(t, last, ErrClosed)
 	if i == 1 || i > n/2 {
-		t.Errorf("the range over a store that was closed came to %d", i)
+		t.Errorf("the scan of a closed store returned %d hints", i)
 	}
 }
 
-// TestUndecodableHint stores bytes that are no object as a hint.
+// The hint's value is not a valid object encoding.
 func TestUndecodableHint(t *testing.T) {
 	o := hinting(vfs.NewMem())
-	o.OnDamage = func() { t.Error("a partition lost its memory to a hint") }
+	o.OnDamage = func() { t.Error("a damaged hint reset a partition's in-memory state") }
 	s := openFor(t, o)
 	var want []place
 	for i := range 5 {
@@ -145,7 +145,7 @@ func TestUndecodableHint(t *testing.T) {
 		t.Errorf("hints are %v, want %v", got, want)
 	}
 	if got := hintsFrom(t, s, bad.target, bad.ref); !slices.Equal(got, want[3:]) {
-		t.Errorf("behind the bad hint come %v", got)
+		t.Errorf("the scan after the damaged hint returned %v", got)
 	}
 	wantCorruptHint(t, s, bad)
 	if _, err := s.HintsForKey(want[1].ref); err != nil {
@@ -153,7 +153,7 @@ func TestUndecodableHint(t *testing.T) {
 	}
 }
 
-// wantCorruptHint fails if anything can be done with a hint.
+// wantCorruptHint checks that every operation on a hint fails.
 func wantCorruptHint(t *testing.T, s *Store, name hintName) {
 	t.Helper()
 	before := s.HintTotals()
@@ -169,7 +169,7 @@ func wantCorruptHint(t *testing.T, s *Store, name hintName) {
 	}
 }
 
-// TestUnparsableHint stores a hint whose key names no key of the store.
+// The hint's row key is malformed.
 func TestUnparsableHint(t *testing.T) {
 	s := openFor(t, hinting(vfs.NewMem()))
 	target := testTarget(1)
@@ -185,8 +185,8 @@ func TestUnparsableHint(t *testing.T) {
 	}
 }
 
-// TestDamagedHints damages blocks of a table that holds hints: those of other
-// blocks must come, by going on and by starting again behind the error.
+// TestDamagedHints corrupts blocks of a table of hints. A scan must return the hints in the other
+// blocks, whether it continues or restarts after the error.
 func TestDamagedHints(t *testing.T) {
 	const partitions, keys = 8, 40
 	target := testTarget(2)
@@ -225,11 +225,11 @@ func TestDamagedHints(t *testing.T) {
 				}
 			}
 			if len(lost) == 0 || name == "two" && !lost[all[0]] || name == "last" && !lost[all[len(all)-1]] {
-				t.Fatalf("%d hints are damaged, but not those of case %q", len(lost), name)
+				t.Fatalf("%d hints are damaged, which does not match the case %q", len(lost), name)
 			}
 			got := hintsFrom(t, s, target, object.Ref{})
 			wantAround(t, got, all, lost)
-			// Whoever gives up at every error gets on as well.
+			// A caller that restarts the scan after every error also makes progress.
 			var again []place
 			for after := (object.Ref{}); ; {
 				failed := false
@@ -245,13 +245,13 @@ func TestDamagedHints(t *testing.T) {
 				}
 			}
 			if !slices.Equal(again, got) {
-				t.Errorf("with new starts the hints are %v, want %v", again, got)
+				t.Errorf("restarted scans returned %v, want %v", again, got)
 			}
 			for ref := range lost {
 				wantCorruptHint(t, s, hintName{target, ref})
 				break
 			}
-			// No partition is lost with them, and those that can be read stay.
+			// Damaged hints cause no partition to be lost, and the readable hints remain.
 			healAll(t, s, nil, noCopy)
 			var want []place
 			for _, ref := range all {
@@ -267,8 +267,8 @@ func TestDamagedHints(t *testing.T) {
 	}
 }
 
-// wantAround holds a range over damaged hints to what can be read: all hints
-// but at most one behind each run of lost ones, and one error for each run.
+// wantAround checks a scan of damaged hints. For each run of lost hints, the scan must return one
+// error and may skip at most one readable hint after the run.
 func wantAround(t *testing.T, got []place, all []object.Ref, lost map[object.Ref]bool) {
 	t.Helper()
 	var want []place
@@ -280,7 +280,7 @@ func wantAround(t *testing.T, got []place, all []object.Ref, lost map[object.Ref
 		}
 		at := slices.Index(all, p.ref)
 		if at < next || lost[p.ref] {
-			t.Fatalf("hint %v comes behind %v", p.ref, all[next])
+			t.Fatalf("hint %v follows %v", p.ref, all[next])
 		}
 		for _, skipped := range all[next:at] {
 			if !lost[skipped] {
@@ -296,6 +296,6 @@ func wantAround(t *testing.T, got []place, all []object.Ref, lost map[object.Ref
 		}
 	}
 	if errs != runs || len(want) > runs || lost[all[len(all)-1]] != (next < len(all)) {
-		t.Errorf("%d runs of hints are lost: %d errors, and %v did not come", runs, errs, want)
+		t.Errorf("%d runs of hints are lost: got %d errors, and %v are missing", runs, errs, want)
 	}
 }

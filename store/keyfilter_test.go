@@ -31,7 +31,7 @@ func TestKeyFilterIsBuiltAfterManyMisses(t *testing.T) {
 	if err := s.DropPartition(1); err != nil {
 		t.Fatal(err)
 	}
-	waittest.Eventually(t, "a worn filter forgets a deleted key", func() bool {
+	waittest.Eventually(t, "a rebuilt filter to exclude a deleted key", func() bool {
 		s.filter.missesUntilBuild.CompareAndSwap(int64(s.filter.words), 1)
 		mustGet(t, s, testRef(1, key(0)))
 		return excluded(s, 0)

@@ -20,8 +20,7 @@ var update = flag.Bool("update", false, "rewrite the golden files")
 
 var goldenTarget = [16]byte{0xa0, 1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 0xff}
 
-// TestGoldenKeys freezes the layout of the disk: what this version writes must
-// be what every version of format 1 wrote.
+// TestGoldenKeys pins the on-disk layout, which must not change within a format version.
 func TestGoldenKeys(t *testing.T) {
 	var b strings.Builder
 	for _, ref := range []object.Ref{
@@ -68,8 +67,8 @@ func TestGoldenKeys(t *testing.T) {
 	}
 }
 
-// goldenCandidate is the candidate row of a key that is due at the time
-// 0x0102030405060708: key, then value.
+// goldenCandidate returns the key and value of a candidate row that is due at time
+// 0x0102030405060708.
 func goldenCandidate(t *testing.T, dataKey []byte) string {
 	t.Helper()
 	b := new(pebble.Batch)
@@ -129,7 +128,7 @@ func TestKeyOrder(t *testing.T) {
 	}
 }
 
-// randomName is a short name of few different bytes, from least on.
+// randomName returns a short name from a small alphabet, whose smallest byte is least.
 func randomName(rng *rand.Rand, least byte) string {
 	b := make([]byte, 1+rng.IntN(4))
 	for i := range b {
@@ -143,7 +142,7 @@ func randomName(rng *rand.Rand, least byte) string {
 func TestLeavesAreIndependentOfPartitions(t *testing.T) {
 	const mask = uint64(merkle.Leaves-1) << (64 - 16 - 10)
 	if mask>>48 != 0 {
-		t.Errorf("leaf bits %#x reach into the 16 of the partition", mask)
+		t.Errorf("leaf bits %#x overlap the 16 partition bits", mask)
 	}
 	for bit := range 64 {
 		h := uint64(1) << bit
@@ -187,7 +186,7 @@ func TestLeafMerger(t *testing.T) {
 		}
 	}
 	if _, err := leafMerger.Merge(nil, []byte("short")); err == nil {
-		t.Error("a short row is taken for a leaf")
+		t.Error("a truncated row was accepted as a leaf")
 	}
 	m, _ := leafMerger.Merge(nil, appendLeaf(nil, merkle.Node{}))
 	wantError(t, m.MergeNewer([]byte(hex.EncodeToString(make([]byte, 16)))), ErrCorrupt)

@@ -13,8 +13,8 @@ import (
 	"starling/store/version"
 )
 
-// A list is the rows of one bucket with a prefix behind a key, partition by
-// partition in any order, and nothing of its neighbours.
+// A listing returns a bucket's rows that have a prefix and follow a start key. Partitions can be
+// read in any order, and rows of adjacent buckets never appear.
 func TestList(t *testing.T) {
 	s := openFor(t, small(vfs.NewMem()))
 	rng := rand.New(rand.NewPCG(1, 6))
@@ -67,7 +67,7 @@ func TestList(t *testing.T) {
 	}
 }
 
-// Of its objects a list tells what is there, and no more.
+// A listing returns the metadata of objects without their values.
 func TestListOmitsValues(t *testing.T) {
 	s := openFor(t, small(vfs.NewMem()))
 	d := version.Dot{Actor: 9, Seq: 1}
@@ -79,7 +79,7 @@ func TestListOmitsValues(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer func() { _ = l.Close() }()
-	mustPut(t, s, testRef(1, "later"), nil, "v") // not seen
+	mustPut(t, s, testRef(1, "later"), nil, "v") // invisible to the listing
 	entries, err := l.Read(1, "", 10)
 	if err != nil || len(entries) != 1 {
 		t.Fatalf("%v, %v", entries, err)
@@ -139,7 +139,7 @@ func BenchmarkListSeek(b *testing.B) {
 func TestPrefixEndOfBinaryPrefix(t *testing.T) {
 	for prefix, want := range map[string]string{"a": "b", "a\xff\xff": "b", "a\x80": "a\x81", "a\uFFFD": "a\xef\xbf\xbe"} {
 		if got := string(prefixEnd([]byte(prefix))); got != want {
-			t.Errorf("behind %q is %q, want %q", prefix, got, want)
+			t.Errorf("the successor of %q is %q, want %q", prefix, got, want)
 		}
 	}
 }

@@ -15,11 +15,11 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 )
 
-// modelDisk is a file that knows which of its bytes are on disk, and its durableWriter.
+// modelDisk is a file that tracks which of its bytes are durable. It is also its own durableWriter.
 type modelDisk struct {
 	vfs.File
 	cached, disk []byte
-	fail         func() error // of a direct write, after half of it
+	fail         func() error // fails a direct write halfway
 	directWrites int
 }
 
@@ -77,7 +77,8 @@ func modelLog(t *testing.T, fail func() error, fatal func(error)) (vfs.File, *mo
 	return g.newLog("1.log", m), m
 }
 
-// Whichever way its pieces take, a log is on disk after a sync, and so are the zeros ahead of it.
+// After a sync, the log and its zero padding are on disk, for any mix of direct and buffered
+// writes.
 func TestDirectAndOrdinaryWritesMix(t *testing.T) {
 	r := rand.New(rand.NewPCG(1, 2))
 	outcomes := []error{nil, nil, nil, nil, syscall.ENOSPC, syscall.ECANCELED, io.ErrShortWrite}
@@ -99,7 +100,7 @@ func TestDirectAndOrdinaryWritesMix(t *testing.T) {
 		}
 	}
 	if m.directWrites == 0 || len(want) < 2*zeroStep {
-		t.Errorf("%d direct writes and %d bytes show too little", m.directWrites, len(want))
+		t.Errorf("vacuous test: only %d direct writes and %d bytes", m.directWrites, len(want))
 	}
 }
 

@@ -25,8 +25,8 @@ func lossValue(p uint32, i int) string {
 	return strings.Repeat(string(rune('a'+i%26)), 1200) + string(rune('0'+p)) + key(i)
 }
 
-// damagedStore gives a file system with a store of which one table is damaged
-// at some places, given as parts of its length.
+// damagedStore returns the files of a store with one corrupt table. The positions of the damage are
+// given as fractions of the table's length.
 func damagedStore(t *testing.T, parts ...float64) *vfs.MemFS {
 	t.Helper()
 	fs := vfs.NewCrashableMem()
@@ -45,10 +45,10 @@ func damagedStore(t *testing.T, parts ...float64) *vfs.MemFS {
 	return fs
 }
 
-// lostPartitions are those that a store names as damaged.
+// lostPartitions returns the partitions that a store reports as damaged.
 func lostPartitions(s *Store) []uint32 { return slices.Concat(s.Damaged()...) }
 
-// repair repairs a group with the objects that source has of the unreadable keys.
+// repair repairs a group, taking the objects of its unreadable keys from source.
 func repair(t testing.TB, s *Store, group []uint32, source func(object.Ref) RecoveredObject, names func(uint32) []object.Ref) error {
 	t.Helper()
 	recoveries := make(map[uint32]Recovery)
@@ -73,7 +73,7 @@ func repair(t testing.TB, s *Store, group []uint32, source func(object.Ref) Reco
 
 func noCopy(object.Ref) RecoveredObject { return RecoveredObject{} }
 
-// healAll repairs the groups that the store names until it names no more, and checks their partitions.
+// healAll repairs damaged groups until the store reports no more, and checks their partitions.
 func healAll(t testing.TB, s *Store, want []uint32, source func(object.Ref) RecoveredObject) {
 	t.Helper()
 	waittest.Eventually(t, "the damage is found", func() bool { return len(s.Damaged()) > 0 })
@@ -92,8 +92,8 @@ func healAll(t testing.TB, s *Store, want []uint32, source func(object.Ref) Reco
 	}
 }
 
-// readAll gets every key: each answer must be right or ErrCorrupt. It returns
-// how many keys of each partition could not be read.
+// readAll gets every key, and checks that each get returns the correct value or ErrCorrupt. It
+// returns how many keys of each partition could not be read.
 func readAll(t *testing.T, s *Store) map[uint32]int {
 	t.Helper()
 	lost := make(map[uint32]int)
@@ -122,7 +122,7 @@ func TestDamagedTable(t *testing.T) {
 	if len(lost) != 1 || lost[0] == 0 || lost[0] == lossKeys {
 		t.Fatalf("one damaged block lost %v", lost)
 	}
-	// Nothing writes over what cannot be read.
+	// An unreadable key cannot be overwritten.
 	bad := 0
 	for i := range lossKeys {
 		ref := testRef(0, key(i))
@@ -148,14 +148,14 @@ func TestDamagedTable(t *testing.T) {
 		}
 	}
 	if !seen {
-		t.Error("a scan went over a damaged block")
+		t.Error("a scan skipped a damaged block without an error")
 	}
 	<-told
 	if s.counts.corruptions.Load() == 0 {
 		t.Error("no corruption was counted")
 	}
 
-	// Without another replica the damaged keys are lost by name, and all others stay.
+	// Without another replica, the damaged keys are reported as lost and all other keys remain.
 	healAll(t, s, []uint32{0}, noCopy)
 	named, unnamed := s.LostKeys()
 	if n := len(checkPartition(t, s, 0)); len(named) == 0 || len(named) > lost[0] || n != lossKeys-len(named) || unnamed != nil {
@@ -172,11 +172,12 @@ func TestDamagedTable(t *testing.T) {
 		t.Errorf("a key whose loss was accepted is not absent: %v", err)
 	}
 	if len(told) > 0 || len(s.Damaged()) > 0 {
-		t.Errorf("one damage is told of %d times more, and named as %v", len(told), s.Damaged())
+		t.Errorf("the same damage was reported %d more times, as %v", len(told), s.Damaged())
 	}
 }
 
-// A copy that too few replicas confirm counts only if the Merkle leaf shows that it is the lost one.
+// A copy that too few replicas confirm is accepted only if the Merkle leaf proves that it equals
+// the lost object.
 func TestUnconfirmedCopies(t *testing.T) {
 	fs := damagedStore(t)
 	intact := openFor(t, small(copyFS(fs)))
@@ -231,8 +232,7 @@ func TestPowerFailureDuringRepair(t *testing.T) {
 	}
 }
 
-// TestActorAfterLoss checks that the actor of a partition that lost rows is
-// given up, and that of another is kept.
+// A partition that lost rows retires its actor. Other partitions keep their actors.
 func TestActorAfterLoss(t *testing.T) {
 	s := openFor(t, small(damagedStore(t, 0.005)))
 	s.ConfirmIdentity()
@@ -247,7 +247,7 @@ func TestActorAfterLoss(t *testing.T) {
 	}
 	waittest.Eventually(t, "the damage is found", func() bool { return len(s.Damaged()) > 0 })
 	if actor(5) != kept(5) {
-		t.Error("a whole partition changed its actor")
+		t.Error("an intact partition changed its actor")
 	}
 	now := actor(0)
 	if now == kept(0) {
@@ -255,11 +255,11 @@ func TestActorAfterLoss(t *testing.T) {
 	}
 	readAll(t, s)
 	if actor(0) != now {
-		t.Error("one loss is taken for many")
+		t.Error("one loss was counted several times")
 	}
 }
 
-// TestUndecodableRow stores bytes that are no object.
+// The row's value is not a valid object encoding.
 func TestUndecodableRow(t *testing.T) {
 	s := openFor(t, small(vfs.NewMem()))
 	b := s.db.NewBatch()

@@ -84,7 +84,7 @@ func TestUnreadableTableDoesNotFloodTheLog(t *testing.T) {
 	}
 }
 
-// A missing table must not take the hints of newer tables with it. It must not bring back a hint
+// A missing table must not cause the loss of hints in newer tables. It must not bring back a hint
 // that was delivered either, although an older table still has that hint.
 func TestMissingTableKeepsNewerHints(t *testing.T) {
 	t.Parallel()

@@ -56,7 +56,7 @@ func TestByteMetricsMatchTheFileSystem(t *testing.T) {
 	for i := range 600 {
 		value := make([]byte, 8<<10)
 		if i%100 == 0 {
-			value = make([]byte, 600<<10) // too large for a memtable, so Pebble accounts for it apart
+			value = make([]byte, 600<<10) // too large for a memtable, so Pebble accounts for it separately
 		}
 		if _, err := io.ReadFull(random, value); err != nil {
 			t.Fatal(err)

@@ -12,7 +12,8 @@ import (
 	"starling/store/object"
 )
 
-// scrape reads all metrics by name, those of one name summed; that of a histogram is its count.
+// scrape returns all metrics by name. It sums series with the same name, and reports a histogram as
+// its sample count.
 func scrape(t *testing.T, r *prometheus.Registry) map[string]float64 {
 	t.Helper()
 	families, err := r.Gather()
@@ -129,5 +130,5 @@ func TestMetrics(t *testing.T) {
 		t.Errorf("a closed store still has %v", left)
 	}
 	o.FS, o.Metrics = fs, r
-	openFor(t, o) // and its place is free
+	openFor(t, o) // The metrics can be registered again.
 }

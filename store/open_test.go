@@ -29,7 +29,7 @@ func TestIdentity(t *testing.T) {
 	}
 	wantError(t, s.SetCluster([16]byte{}), ErrInvalid)
 	cluster := [16]byte{1, 2}
-	for range 2 { // once more changes nothing
+	for range 2 { // The second call changes nothing.
 		if err := s.SetCluster(cluster); err != nil {
 			t.Fatal(err)
 		}
@@ -69,7 +69,7 @@ func TestMeta(t *testing.T) {
 	save(metaBoot, "not the boot counter")
 	wantError(t, s.SaveMeta("", nil), ErrInvalid)
 	wantError(t, s.SaveMeta(strings.Repeat("n", MaxMetaNameBytes+1), nil), ErrInvalid)
-	// Durable when it returns, whatever the durability of puts.
+	// The record is durable when the call returns, regardless of the durability setting.
 	crashed := openFor(t, small(crash(fs, 0, 1)))
 	for name, want := range map[string]string{"map": "two", "empty": "", metaBoot: "not the boot counter"} {
 		if b, err := crashed.LoadMeta(name); err != nil || b == nil || string(b) != want {
@@ -93,7 +93,7 @@ func TestClosedStoreRejectsCalls(t *testing.T) {
 		t.Fatal(err)
 	}
 	mustClose(t, s)
-	mustClose(t, s) // the same again
+	mustClose(t, s) // Close is idempotent.
 	// Closing made both durable.
 	if err := errors.Join(w.Wait(), again.Wait()); err != nil {
 		t.Error(err)
@@ -121,8 +121,8 @@ func TestClosedStoreRejectsCalls(t *testing.T) {
 	}
 }
 
-// TestCloseWaitsForRunningScan closes a store under a scan that writes: its writes are
-// refused, but it comes to its end, and only then does Close.
+// The store is closed during a scan whose callback writes. The writes are rejected, the scan
+// completes, and only then does Close return.
 func TestCloseWaitsForRunningScan(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := mustOpen(t, small(vfs.NewMem()))
@@ -152,7 +152,6 @@ func TestCloseWaitsForRunningScan(t *testing.T) {
 	})
 }
 
-// TestConcurrentSetClusterHasOneWinner sets the cluster from many goroutines: one wins.
 func TestConcurrentSetClusterHasOneWinner(t *testing.T) {
 	s := openFor(t, small(vfs.NewMem()))
 	var wg sync.WaitGroup
@@ -258,7 +257,7 @@ func TestUnknownFormat(t *testing.T) {
 	wantError(t, err, ErrFormat)
 }
 
-// A store that cannot open for damage says whether data is lost, and deletes none.
+// If damage prevents Open, the error says whether data is lost, and no data is deleted.
 func TestDamagedEngineFiles(t *testing.T) {
 	intact := vfs.NewCrashableMem()
 	s := mustOpen(t, small(intact))
@@ -302,7 +301,7 @@ func TestDamagedEngineFiles(t *testing.T) {
 	wantValues(t, mustGet(t, openFor(t, small(fs)), testRef(1, "k")), "v")
 }
 
-// quiet is an engine's logger for databases that are no store yet.
+// quiet is a silent Pebble logger, for databases that are opened without a store.
 var quiet = engineLogger{&Store{log: slog.New(slog.DiscardHandler)}}
 
 func TestBadOptions(t *testing.T) {
@@ -330,7 +329,7 @@ func TestBadOptions(t *testing.T) {
 	wantError(t, err, ErrInvalid)
 }
 
-// Memtables are taken from the cache: they must leave room for blocks.
+// Memtables count against the cache's size, and must leave room for blocks.
 func TestMemtablesLeaveRoomForBlocks(t *testing.T) {
 	for _, c := range []struct{ cache, want int64 }{
 		{1, MinMemtableBytes}, {64 << 20, 8 << 20}, {DefaultCacheBytes, 32 << 20}, {4 << 30, DefaultMemtableBytes},

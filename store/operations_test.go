@@ -11,7 +11,7 @@ import (
 	"starling/store/object"
 )
 
-// keep sets the records of operations, durably.
+// keep durably stores operation records.
 func keep(t *testing.T, s *Store, ref object.Ref, record string, ops ...uint64) {
 	t.Helper()
 	wait, err := s.UpdateOperations(ref, ops, func(int, []byte) []byte { return []byte(record) })
@@ -23,7 +23,7 @@ func keep(t *testing.T, s *Store, ref object.Ref, record string, ops ...uint64) 
 	}
 }
 
-// kept lists the records of a partition behind one.
+// kept lists the operation records of a partition after a given record.
 func kept(t *testing.T, s *Store, partition uint32, after object.Operation) (all []string) {
 	t.Helper()
 	for op, err := range s.ScanOperations(partition, after) {
@@ -80,7 +80,7 @@ func TestOperations(t *testing.T) {
 	wantKept(t, kept(t, s, 2, object.Operation{}), "a/1=z")
 }
 
-// What is stale goes, unless it was changed since it was looked at.
+// A stale record is deleted, unless it has changed since it was read.
 func TestPruneOperations(t *testing.T) {
 	s := openFor(t, small(vfs.NewMem()))
 	ref := testRef(1, "k")

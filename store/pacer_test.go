@@ -16,7 +16,7 @@ import (
 func TestPacerFollowsLevel0(t *testing.T) {
 	for sublevels, want := range map[int32]int64{0: 7, 2: 7, 3: 3, 4: 1, 5: 0, 100: 0} {
 		if got := pauseRatioAt(sublevels); got != want {
-			t.Errorf("with %d sublevels it rests %d times as long as it works, want %d", sublevels, got, want)
+			t.Errorf("with %d sublevels, the ratio of pause to work is %d, want %d", sublevels, got, want)
 		}
 	}
 }
@@ -29,11 +29,11 @@ func TestTableWritesAreThrottledWhileStoreIsInUse(t *testing.T) {
 		ctx, stop := context.WithCancel(t.Context())
 		defer stop()
 		go p.run(ctx, func() int64 { return 7 })
-		// restAfter is the last rest of a writer that works so long between its steps.
-		restAfter := func(work time.Duration, meanwhile func()) (last time.Duration) {
+		// restAfter returns the last pause of a writer that works for the given time between steps.
+		restAfter := func(work time.Duration, duringWork func()) (last time.Duration) {
 			for since, end := time.Now(), time.Now().Add(3*pacerUpdateInterval+3*work); since.Before(end); {
 				time.Sleep(work)
-				meanwhile()
+				duringWork()
 				synctest.Wait()
 				began := time.Now()
 				since = p.step(since)
@@ -44,7 +44,7 @@ func TestTableWritesAreThrottledWhileStoreIsInUse(t *testing.T) {
 		want := func(when string, got, want time.Duration) {
 			t.Helper()
 			if got != want {
-				t.Errorf("%s it rests for %v, want %v", when, got, want)
+				t.Errorf("%s the writer pauses for %v, want %v", when, got, want)
 			}
 		}
 		want("under writes", restAfter(time.Millisecond, write), 7*time.Millisecond)
@@ -67,8 +67,8 @@ func TestTableWritesAreThrottledWhileStoreIsInUse(t *testing.T) {
 	})
 }
 
-// throttledStore opens a store whose disk takes a millisecond for each write to a table, and writes
-// 8 KiB so many times, with pauses. It is for virtual time.
+// throttledStore opens a store whose table writes take a millisecond each, and performs the given
+// number of 8 KiB writes with pauses. It must run in virtual time.
 func throttledStore(t *testing.T, memtableBytes int64, writes int, pause time.Duration) *Store {
 	o := small(errorfs.Wrap(vfs.NewMem(), errorfs.InjectorFunc(func(op errorfs.Op) error {
 		if op.Kind == errorfs.OpFileWrite && strings.HasSuffix(op.Path, ".sst") {
@@ -96,7 +96,7 @@ func TestThrottledStoreKeepsUp(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			s := throttledStore(t, c.memtableBytes, c.writes, c.pause)
 			if s.pacer.pausedNanos.Load() == 0 {
-				t.Errorf("%+v: nothing has rested", c)
+				t.Errorf("%+v: no write was throttled", c)
 			}
 			if n, _ := s.counts.stallTotals(); n > 0 {
 				t.Errorf("%+v: writes have stalled %d times", c, n)
@@ -105,7 +105,7 @@ func TestThrottledStoreKeepsUp(t *testing.T) {
 	}
 }
 
-// Some time after the last write a store flushes, to give its logs back.
+// Some time after its last write, a store flushes in order to release its logs.
 func TestReadsSlowAFlushDown(t *testing.T) {
 	for name, read := range map[string]func(*Store){
 		"nothing":       func(*Store) {},
@@ -120,7 +120,7 @@ func TestReadsSlowAFlushDown(t *testing.T) {
 				time.Sleep(pacerUpdateInterval / 2)
 			}
 			if rested := time.Duration(s.pacer.pausedNanos.Load()); (rested > 0) != (name != "nothing") {
-				t.Errorf("beside %s it has rested for %v", name, rested)
+				t.Errorf("during %s the flush paused for %v", name, rested)
 			}
 			if n := s.pacer.unflushed.Load(); n > 0 {
 				t.Errorf("%d bytes count as unflushed", n)
@@ -137,13 +137,13 @@ func TestWorkThatFreesSpaceIsNotThrottled(t *testing.T) {
 			t.Fatal(err)
 		}
 		if rested := time.Duration(s.pacer.pausedNanos.Load()); rested > 0 {
-			t.Errorf("it has rested for %v", rested)
+			t.Errorf("the flush paused for %v", rested)
 		}
 		if s.pauseRatio() == 0 {
-			t.Error("other work would not rest either")
+			t.Error("other work is not throttled either")
 		}
 		if s.space.recordFull(ErrDiskFull); s.pauseRatio() > 0 {
-			t.Error("work rests on a full disk")
+			t.Error("work is throttled on a full disk")
 		}
 	})
 }

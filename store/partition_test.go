@@ -65,16 +65,16 @@ func TestScan(t *testing.T) {
 			t.Errorf("pages of partition %d are %v, want %v", p, paged, want)
 		}
 	}
-	// A place that is no key is a place all the same.
+	// The start position need not be an existing key.
 	if got := page(1, object.Ref{Bucket: "a", Key: "kzz"}, 1); got[0] != (object.Ref{Partition: 1, Bucket: "a", Key: "\xff"}) {
-		t.Errorf("behind a key that is not there comes %v", got)
+		t.Errorf("the scan after an absent key returned %v", got)
 	}
 	if got := page(7, object.Ref{}, -1); len(got) != 0 {
 		t.Errorf("an empty partition holds %v", got)
 	}
 }
 
-// TestScanIsASnapshot writes during a scan.
+// Writes made during a scan are invisible to it.
 func TestScanIsASnapshot(t *testing.T) {
 	s := openFor(t, small(vfs.NewMem()))
 	for i := range 10 {
@@ -118,7 +118,7 @@ func TestDropPartition(t *testing.T) {
 			before[p] = put(p, i)
 		}
 	}
-	for range 2 { // an empty one too
+	for range 2 { // The second call drops an empty partition.
 		if err := s.DropPartition(1); err != nil {
 			t.Fatal(err)
 		}
@@ -133,7 +133,7 @@ func TestDropPartition(t *testing.T) {
 			t.Errorf("%d rows of kind %c are left", n, kind)
 		}
 	}
-	// It is dropped on disk, and the others are not.
+	// The drop is durable, and does not affect other partitions.
 	crashed := openFor(t, small(crash(fs, 0, 1)))
 	for p, want := range []int{20, 0, 20} {
 		if n := len(checkPartition(t, crashed, uint32(p))); n != want {
@@ -151,8 +151,7 @@ func TestDropPartition(t *testing.T) {
 	checkPartition(t, s, 1)
 }
 
-// TestDropUnderWrites drops a partition while it is written to: afterwards its
-// rows must still fit together.
+// A partition is dropped while it receives writes. Its rows must be consistent afterwards.
 func TestDropUnderWrites(t *testing.T) {
 	s := openFor(t, small(vfs.NewMem()))
 	stop, done := make(chan struct{}), make(chan struct{})
@@ -189,7 +188,7 @@ func TestCheckpoint(t *testing.T) {
 	}
 	mustPut(t, s, testRef(1, "later"), nil, "v")
 	if err := s.Checkpoint("copy"); err == nil {
-		t.Error("a checkpoint went over another")
+		t.Error("a checkpoint overwrote another checkpoint")
 	}
 	o := small(fs)
 	o.Dir = "copy"

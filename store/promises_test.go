@@ -36,17 +36,17 @@ func mergeDurably(t *testing.T, s *Store, ref object.Ref, o object.Object) {
 	}
 }
 
-// Whatever follows an unlisted promise, and whether or not a crash comes between or after, the
-// candidates and the counts are exact once the promises are listed.
+// Once promises are listed, the candidates and counts are exact, whichever writes and crashes
+// followed an unlisted promise.
 func TestUnlistedPromises(t *testing.T) {
 	ref := testRef(1, "k")
 	sequels := map[string]func(*testing.T, *Store) error{
-		"nothing":        func(*testing.T, *Store) error { return nil },
-		"listing":        func(_ *testing.T, s *Store) error { s.listPromises(); return nil },
-		"a value":        func(t *testing.T, s *Store) error { mergeDurably(t, s, ref, proposalOf(1)); return nil },
-		"a higher one":   func(t *testing.T, s *Store) error { mergeDurably(t, s, ref, promiseOf(2)); return nil },
-		"partition drop": func(_ *testing.T, s *Store) error { return s.DropPartition(1) },
-		"bucket drop":    func(_ *testing.T, s *Store) error { return s.DropBucket(1, ref.Bucket, func(int) error { return nil }) },
+		"nothing":          func(*testing.T, *Store) error { return nil },
+		"listing":          func(_ *testing.T, s *Store) error { s.listPromises(); return nil },
+		"a value":          func(t *testing.T, s *Store) error { mergeDurably(t, s, ref, proposalOf(1)); return nil },
+		"a higher promise": func(t *testing.T, s *Store) error { mergeDurably(t, s, ref, promiseOf(2)); return nil },
+		"partition drop":   func(_ *testing.T, s *Store) error { return s.DropPartition(1) },
+		"bucket drop":      func(_ *testing.T, s *Store) error { return s.DropBucket(1, ref.Bucket, func(int) error { return nil }) },
 		"a purge": func(_ *testing.T, s *Store) error {
 			_, _, err := s.Purge(ref, promiseOf(1).Hash(ref.Bucket, ref.Key))
 			return err
@@ -64,7 +64,7 @@ func TestUnlistedPromises(t *testing.T) {
 				if err := errors.Join(sequel(t, s), s.Sync()); err != nil {
 					t.Fatal(err)
 				}
-				mergeDurably(t, s, testRef(1, "next"), promiseOf(1)) // which takes the slot, if it is free
+				mergeDurably(t, s, testRef(1, "next"), promiseOf(1)) // takes the slot if it is free
 				if crashes == "after" {
 					s = openFor(t, small(crash(fs, 0, 1)))
 				}
@@ -94,7 +94,7 @@ func TestLongLivedPromisesBecomeCandidates(t *testing.T) {
 	})
 }
 
-// So a build that knows no slots finds what it expects.
+// Close lists all promises, so that the directory is complete without the slots.
 func TestCloseListsPromises(t *testing.T) {
 	fs := vfs.NewMem()
 	s := mustOpen(t, small(fs))
@@ -111,7 +111,8 @@ func TestLostSlotLeavesTheCountsExact(t *testing.T) {
 	checkPartition(t, s, 1)
 }
 
-// The engine stalls, the listing of a promise and a sync queue up behind that, and then the disk is full.
+// Pebble stalls, a promise listing and a sync queue up behind the stall, and then the disk fills
+// up.
 func TestCloseTimesOutDuringWriteStall(t *testing.T) {
 	t.Parallel()
 	var full atomic.Bool

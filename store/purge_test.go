@@ -57,9 +57,9 @@ func TestPurgeLeavesNoTrace(t *testing.T) {
 	}
 }
 
-// TestPurgeAndCrash cuts the power behind a purge, under every durability. One
-// that was not waited for is whole, or did not happen. One that was is on disk,
-// and so is one that only another, which found nothing, was waited for.
+// Power is lost after a purge, under each durability setting. A purge that was not awaited is
+// atomic. A purge is durable once the caller has awaited either it or a later purge that found
+// nothing.
 func TestPurgeAndCrash(t *testing.T) {
 	for d := range None + 1 {
 		for _, waits := range []string{"none", "own", "later"} {
@@ -84,15 +84,14 @@ func TestPurgeAndCrash(t *testing.T) {
 				crashed := openFor(t, small(crash(fs, 50*int(seed%2), seed)))
 				n := len(checkPartition(t, crashed, 1))
 				if wantTombstones(t, crashed, int64(n)); n > 0 && waits != "none" {
-					t.Errorf("%v: a purge came undone, wait %s", d, waits)
+					t.Errorf("%v: a purge was lost, wait %s", d, waits)
 				}
 			}
 		}
 	}
 }
 
-// TestPurgeRacesPut purges a key while it is put: the value survives, and the
-// purge reports what it found.
+// A key is purged during a put. The value survives, and the purge reports what it found.
 func TestPurgeRacesPut(t *testing.T) {
 	s := openFor(t, small(vfs.NewMem()))
 	purges := 0
@@ -120,7 +119,7 @@ func TestPurgeRacesPut(t *testing.T) {
 		if purged {
 			purges++
 		}
-		// Without the context the tombstone is there unless it was purged.
+		// If the put has no context, the tombstone remains unless it was purged.
 		if kept := hasDot(o, dead.Siblings[0].Dot); i%2 == 1 && kept == purged {
 			t.Fatalf("purged %v, and the tombstone is there %v", purged, kept)
 		}
@@ -129,28 +128,28 @@ func TestPurgeRacesPut(t *testing.T) {
 	checkPartition(t, s, 1)
 }
 
-// TestPrune takes entries out of an object that may have changed since it was
-// decided which.
+// TestPrune removes vector entries from an object that may have changed since the entries were
+// chosen.
 func TestPrune(t *testing.T) {
-	full := wide(12, living(1)) // its sibling is the last actor's
+	full := wide(12, living(1)) // The last actor wrote the sibling.
 	full.Replaced = []object.Replaced{{Op: object.OpID{1}, ModifiedMS: 1, Retried: true}}
 	rest := func(v ...version.Dot) version.Vector { return v }
 	for name, tt := range map[string]struct {
 		dead version.Vector
-		want version.Vector // nil: as before
-		kept bool           // it still has some of them
+		want version.Vector // nil if unchanged
+		kept bool           // Some of the entries remain.
 	}{
-		"all but the sibling's":    {dead: full.Vector[:11], want: full.Vector[11:]},
-		"one":                      {dead: full.Vector[:1], want: full.Vector[1:]},
-		"one in the middle":        {dead: full.Vector[10:11], want: slices.Concat(full.Vector[:10], full.Vector[11:])},
-		"none":                     {},
-		"one that it has not":      {dead: rest(version.Dot{Actor: 5000, Seq: 1})},
-		"the sibling's too":        {dead: full.Vector, kept: true},
-		"the sibling's":            {dead: full.Vector[11:], kept: true},
-		"less than it has":         {dead: rest(version.Dot{Actor: 1000, Seq: 4}), kept: true},
-		"more than it has":         {dead: rest(version.Dot{Actor: 1000, Seq: 6}), kept: true},
-		"one but for an exception": {dead: slices.Concat(rest(version.Dot{Actor: 1000, Seq: 4}), full.Vector[:1]), kept: true},
-		"one, and less of another": {dead: rest(version.Dot{Actor: 1000, Seq: 4}, full.Vector[1]),
+		"all entries except the sibling's": {dead: full.Vector[:11], want: full.Vector[11:]},
+		"one":                              {dead: full.Vector[:1], want: full.Vector[1:]},
+		"an entry in the middle":           {dead: full.Vector[10:11], want: slices.Concat(full.Vector[:10], full.Vector[11:])},
+		"none":                             {},
+		"a missing entry":                  {dead: rest(version.Dot{Actor: 5000, Seq: 1})},
+		"including the sibling's entry":    {dead: full.Vector, kept: true},
+		"only the sibling's entry":         {dead: full.Vector[11:], kept: true},
+		"a lower sequence number":          {dead: rest(version.Dot{Actor: 1000, Seq: 4}), kept: true},
+		"a higher sequence number":         {dead: rest(version.Dot{Actor: 1000, Seq: 6}), kept: true},
+		"an entry with an exception":       {dead: slices.Concat(rest(version.Dot{Actor: 1000, Seq: 4}), full.Vector[:1]), kept: true},
+		"one exact entry and one lower entry": {dead: rest(version.Dot{Actor: 1000, Seq: 4}, full.Vector[1]),
 			want: slices.Concat(full.Vector[:1], full.Vector[2:]), kept: true},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -175,7 +174,8 @@ func TestPrune(t *testing.T) {
 				}
 				checkPartition(t, s, 1)
 			}
-			// What another owner still holds is no news but for the entries.
+			// Merging another owner's unpruned object restores the entries and changes nothing
+			// else.
 			if o := mustMerge(t, s, ref, full).Object; !o.Equal(full) {
 				t.Errorf("with the object as it was: %+v", o)
 			}
@@ -188,7 +188,6 @@ func TestPrune(t *testing.T) {
 	}
 }
 
-// TestHasHintsIn finds the partitions that hints are for.
 func TestHasHintsIn(t *testing.T) {
 	s := openFor(t, hinting(vfs.NewMem()))
 	check := func(what string, want ...uint32) {
@@ -203,7 +202,7 @@ func TestHasHintsIn(t *testing.T) {
 		}
 	}
 	mustPut(t, s, testRef(2, "k"), nil, "v")
-	check("data alone")
+	check("only data")
 	first, second := hintName{testTarget(1), testRef(1, "k")}, hintName{testTarget(2), testRef(3, "k")}
 	mustMergeHint(t, s, first, foreign(9, 1, "v"))
 	mustMergeHint(t, s, second, foreign(9, 1, "v"))
@@ -211,7 +210,7 @@ func TestHasHintsIn(t *testing.T) {
 	mustDropHint(t, s, first, hintOf(t, s, first))
 	check("one delivered", 3)
 	if _, err := s.HasHintsIn(MaxPartitions); !errors.Is(err, ErrInvalid) {
-		t.Errorf("a partition that there is not: %v", err)
+		t.Errorf("a nonexistent partition: %v", err)
 	}
 }
 
@@ -231,7 +230,7 @@ func TestHintedPartitionsLoadsEachBlockOnce(t *testing.T) {
 	}
 }
 
-// TestHintWrites counts the hints of a partition.
+// TestHintWrites checks the count of hint writes for a partition.
 func TestHintWrites(t *testing.T) {
 	o := hinting(vfs.NewMem())
 	o.HintsMaxTargetBytes = 1000
@@ -253,7 +252,7 @@ func TestHintWrites(t *testing.T) {
 	mustPutHint(t, s, name, nil, object.Sibling{Op: op(1)})
 	check("the put again", 0)
 	mustMergeHint(t, s, name, w.Object)
-	check("a merge of what is there", 0)
+	check("a merge that changes nothing", 0)
 	mustMergeHint(t, s, name, foreign(9, 1, "v"))
 	check("a merge", 1)
 	_, err := s.MergeHint(name.target, testRef(1, "large"), foreign(9, 1, string(make([]byte, 1000))))
@@ -269,7 +268,7 @@ func TestHintWrites(t *testing.T) {
 	check("a drop of the partition", 0)
 }
 
-// TestActorsListsActiveActors lists the actors of a partition over its lives.
+// The test lists a partition's actors across restarts.
 func TestActorsListsActiveActors(t *testing.T) {
 	fs := vfs.NewMem()
 	o := hinting(fs)
@@ -303,8 +302,8 @@ func TestActorsListsActiveActors(t *testing.T) {
 	mustClose(t, s)
 	s = mustOpen(t, o)
 	check("a clean restart", a)
-	b := mustPut(t, s, testRef(1, "k"), nil, "v").Dot.Actor // not vouched for
-	check("before it is vouched for", b)
+	b := mustPut(t, s, testRef(1, "k"), nil, "v").Dot.Actor // The identity is unconfirmed.
+	check("before the identity is confirmed", b)
 	mustClose(t, s)
 	s = openFor(t, o)
 	check("another restart", b)
@@ -314,7 +313,7 @@ func TestActorsListsActiveActors(t *testing.T) {
 	check("a drop")
 }
 
-// TestPurgingAClosedStore calls all that purging needs of a closed store.
+// Every method that purging uses is called on a closed store.
 func TestPurgingAClosedStore(t *testing.T) {
 	s := mustOpen(t, small(vfs.NewMem()))
 	ref := testRef(1, "k")

@@ -10,9 +10,8 @@ import (
 	"starling/store/version"
 )
 
-// reborn is a store that goes through restarts, and every object that its key
-// ever had.
-type reborn struct {
+// restartableStore is a store that can be restarted. It records every object that its key has held.
+type restartableStore struct {
 	t     *testing.T
 	fs    *vfs.MemFS
 	o     Options
@@ -23,8 +22,8 @@ type reborn struct {
 	actor version.Actor
 }
 
-func newReborn(t *testing.T) *reborn {
-	r := &reborn{t: t, fs: vfs.NewCrashableMem(), ref: testRef(1, "k"), dots: ledger{}}
+func newRestartableStore(t *testing.T) *restartableStore {
+	r := &restartableStore{t: t, fs: vfs.NewCrashableMem(), ref: testRef(1, "k"), dots: ledger{}}
 	r.o = small(r.fs)
 	r.o.Rand = newRand(1)
 	r.s = mustOpen(t, r.o)
@@ -32,8 +31,8 @@ func newReborn(t *testing.T) *reborn {
 	return r
 }
 
-// restart ends the store and opens it again.
-func (r *reborn) restart(clean, vouch bool) {
+// restart stops and reopens the store.
+func (r *restartableStore) restart(clean, confirmIdentity bool) {
 	r.t.Helper()
 	after := r.fs
 	if !clean {
@@ -42,20 +41,19 @@ func (r *reborn) restart(clean, vouch bool) {
 	mustClose(r.t, r.s)
 	r.fs, r.o.FS = after, after
 	r.s = mustOpen(r.t, r.o)
-	if vouch {
+	if confirmIdentity {
 		r.s.ConfirmIdentity()
 	}
 }
 
-// put puts a value, which none of the objects that were purged may be able to
-// destroy, in whatever order they are merged. It reports whether the actor is
-// that of the last put.
-func (r *reborn) put(c version.Vector) (sameActor bool) {
+// put writes a value that must survive a merge with the purged objects in any order. It reports
+// whether the write used the same actor as the previous put.
+func (r *restartableStore) put(c version.Vector) (sameActor bool) {
 	r.t.Helper()
 	w := r.dots.put(r.t, r.s, r.ref, c)
 	for _, dead := range r.dead {
 		if dead.Vector.Covers(w.Dot) {
-			r.t.Errorf("the dot %v is taken for one of %v", w.Dot, dead.Vector)
+			r.t.Errorf("the dot %v is covered by %v", w.Dot, dead.Vector)
 		}
 		for _, o := range []object.Object{object.Merge(dead, w.Object), object.Merge(w.Object, dead)} {
 			if !hasDot(o, w.Dot) {
@@ -68,8 +66,8 @@ func (r *reborn) put(c version.Vector) (sameActor bool) {
 	return sameActor
 }
 
-// purge deletes the key, twice as a busy one, and purges it.
-func (r *reborn) purge() {
+// purge deletes the key twice, as may happen to a busy key, and then purges it.
+func (r *restartableStore) purge() {
 	r.t.Helper()
 	o := mustDelete(r.t, r.s, r.ref, 1).Object
 	r.actor = o.Siblings[0].Dot.Actor
@@ -77,40 +75,39 @@ func (r *reborn) purge() {
 	r.dead = append(r.dead, o)
 }
 
-func (r *reborn) lastDead() object.Object { return r.dead[len(r.dead)-1] }
+func (r *restartableStore) lastDead() object.Object { return r.dead[len(r.dead)-1] }
 
-// TestActorsAfterPurge purges a key and puts it again, after all that may
-// happen in between: a new dot must never be taken for an old one. Where the
-// store remembers the purge, the actor is kept too.
+// A key is purged and written again, with various events in between. A new dot must never be
+// mistaken for an old dot. If the store remembers the purge, it also keeps the actor.
 func TestActorsAfterPurge(t *testing.T) {
-	between := map[string]func(r *reborn){
-		"nothing":                      func(*reborn) {},
-		"clean restart":                func(r *reborn) { r.restart(true, true) },
-		"clean restart, not vouched":   func(r *reborn) { r.restart(true, false) },
-		"unclean restart":              func(r *reborn) { r.restart(false, true) },
-		"clean, then unclean restart":  func(r *reborn) { r.restart(true, true); r.restart(false, true) },
-		"another key written":          func(r *reborn) { r.dots.put(r.t, r.s, testRef(1, "other"), nil) },
-		"partition dropped and filled": func(r *reborn) { r.drop() },
+	between := map[string]func(r *restartableStore){
+		"nothing":                             func(*restartableStore) {},
+		"clean restart":                       func(r *restartableStore) { r.restart(true, true) },
+		"clean restart, identity unconfirmed": func(r *restartableStore) { r.restart(true, false) },
+		"unclean restart":                     func(r *restartableStore) { r.restart(false, true) },
+		"clean, then unclean restart":         func(r *restartableStore) { r.restart(true, true); r.restart(false, true) },
+		"another key written":                 func(r *restartableStore) { r.dots.put(r.t, r.s, testRef(1, "other"), nil) },
+		"partition dropped and filled":        func(r *restartableStore) { r.drop() },
 	}
 	keeps := map[string]bool{"nothing": true, "another key written": true}
-	again := map[string]func(r *reborn) bool{
-		"put":            func(r *reborn) bool { return r.put(nil) },
-		"put as deleted": func(r *reborn) bool { return r.put(r.lastDead().Vector) },
-		"tombstone back, put": func(r *reborn) bool {
+	again := map[string]func(r *restartableStore) bool{
+		"put":            func(r *restartableStore) bool { return r.put(nil) },
+		"put as deleted": func(r *restartableStore) bool { return r.put(r.lastDead().Vector) },
+		"tombstone back, put": func(r *restartableStore) bool {
 			mustMerge(r.t, r.s, r.ref, r.lastDead())
 			return r.put(nil)
 		},
-		"put, tombstone back, put": func(r *reborn) bool {
+		"put, tombstone back, put": func(r *restartableStore) bool {
 			same := r.put(nil)
 			mustMerge(r.t, r.s, r.ref, r.lastDead())
 			return r.put(nil) && same
 		},
-		"tombstone back, purged again, put": func(r *reborn) bool {
+		"tombstone back, purged again, put": func(r *restartableStore) bool {
 			mustMerge(r.t, r.s, r.ref, r.lastDead())
 			mustPurge(r.t, r.s, r.ref, r.lastDead())
 			return r.put(nil)
 		},
-		"first tombstone back, put as deleted": func(r *reborn) bool {
+		"first tombstone back, put as deleted": func(r *restartableStore) bool {
 			mustMerge(r.t, r.s, r.ref, r.dead[0])
 			mustPurge(r.t, r.s, r.ref, r.dead[0])
 			return r.put(r.lastDead().Vector)
@@ -119,14 +116,14 @@ func TestActorsAfterPurge(t *testing.T) {
 	for name, between := range between {
 		for what, again := range again {
 			t.Run(name+"/"+what, func(t *testing.T) {
-				r := newReborn(t)
+				r := newRestartableStore(t)
 				r.put(nil)
 				r.purge()
 				r.put(nil)
 				r.purge()
 				between(r)
 				if same := again(r); keeps[name] && !same {
-					t.Error("the actor was given up though it forgot nothing")
+					t.Error("the actor was retired although no write was lost")
 				}
 				checkPartition(t, r.s, 1)
 			})
@@ -134,36 +131,40 @@ func TestActorsAfterPurge(t *testing.T) {
 	}
 }
 
-// drop loses the partition, with a fresh copy of it taken elsewhere.
-func (r *reborn) drop() {
+// drop drops the partition, as if another node had received a current copy of it.
+func (r *restartableStore) drop() {
 	if err := r.s.DropPartition(1); err != nil {
 		r.t.Fatal(err)
 	}
 	mustMerge(r.t, r.s, testRef(1, "other"), foreign(9, 1, "v"))
 }
 
-// TestLostWriteAfterPurge shows a store more of its writes than it purged.
+// The store receives one of its own writes that is newer than the writes it purged.
 func TestLostWriteAfterPurge(t *testing.T) {
 	other := testRef(1, "other")
-	for name, show := range map[string]func(r *reborn, d version.Dot){
-		"of the key":            func(r *reborn, d version.Dot) { mustMerge(r.t, r.s, r.ref, foreign(d.Actor, d.Seq+1, "lost")) },
-		"of the key, far ahead": func(r *reborn, d version.Dot) { mustMerge(r.t, r.s, r.ref, foreign(d.Actor, d.Seq+1<<40, "lost")) },
-		"of another key":        func(r *reborn, d version.Dot) { mustMerge(r.t, r.s, other, foreign(d.Actor, d.Seq, "lost")) },
-		"in a context":          func(r *reborn, d version.Dot) { mustPut(r.t, r.s, other, r.lastDead().Vector, "v") },
+	for name, show := range map[string]func(r *restartableStore, d version.Dot){
+		"of the key": func(r *restartableStore, d version.Dot) {
+			mustMerge(r.t, r.s, r.ref, foreign(d.Actor, d.Seq+1, "lost"))
+		},
+		"of the key, far ahead": func(r *restartableStore, d version.Dot) {
+			mustMerge(r.t, r.s, r.ref, foreign(d.Actor, d.Seq+1<<40, "lost"))
+		},
+		"of another key": func(r *restartableStore, d version.Dot) { mustMerge(r.t, r.s, other, foreign(d.Actor, d.Seq, "lost")) },
+		"in a context":   func(r *restartableStore, d version.Dot) { mustPut(r.t, r.s, other, r.lastDead().Vector, "v") },
 	} {
 		t.Run(name, func(t *testing.T) {
-			r := newReborn(t)
+			r := newRestartableStore(t)
 			r.put(nil)
 			r.purge()
 			show(r, r.lastDead().Siblings[0].Dot)
 			if r.put(nil) {
-				t.Error("an actor that forgot a write minted on")
+				t.Error("an actor that lost a write is still in use")
 			}
 		})
 	}
 }
 
-// TestPurgeRequestsAreBounded purges more keys than the store remembers, some again.
+// The test purges more keys than the store can remember, some of them twice.
 func TestPurgeRequestsAreBounded(t *testing.T) {
 	a := actors{byPartition: map[uint32]partitionActor{1: {actor: 5}}, purgedDots: map[uint64]version.Dot{}, seed: newRecentPutTable().seed}
 	for i := range maxPurged - 100 {
@@ -185,10 +186,9 @@ func TestPurgeRequestsAreBounded(t *testing.T) {
 	}
 }
 
-// TestPruneOwnActor takes the entry of the actor itself out of an object that
-// it goes on to write to.
+// The store's own actor is pruned from an object that the store then writes again.
 func TestPruneOwnActor(t *testing.T) {
-	r := newReborn(t)
+	r := newRestartableStore(t)
 	r.put(nil)
 	o := mustMerge(t, r.s, r.ref, object.Object{
 		Vector:   mustGet(t, r.s, r.ref).Vector.With(version.Dot{Actor: 9, Seq: 1}),
@@ -200,7 +200,7 @@ func TestPruneOwnActor(t *testing.T) {
 	}
 	r.dead = append(r.dead, o)
 	if !r.put(nil) {
-		t.Error("the actor was given up")
+		t.Error("the actor was retired")
 	}
 	mustMerge(t, r.s, r.ref, o)
 	r.put(nil)

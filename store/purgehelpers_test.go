@@ -11,7 +11,7 @@ import (
 	"starling/store/version"
 )
 
-// mustDelete puts a tombstone made at that time over all that is there.
+// mustDelete supersedes all siblings with a tombstone that has the given time.
 func mustDelete(t testing.TB, s *Store, ref object.Ref, modifiedMS int64) object.WriteResult {
 	t.Helper()
 	w, err := s.Put(ref, mustGet(t, s, ref).Vector, object.Sibling{Tombstone: true, ModifiedMS: modifiedMS})
@@ -24,7 +24,7 @@ func mustDelete(t testing.TB, s *Store, ref object.Ref, modifiedMS int64) object
 	return w
 }
 
-// mustPurge purges the key, which must hold that object, durably.
+// mustPurge durably purges a key, which must hold the given object.
 func mustPurge(t testing.TB, s *Store, ref object.Ref, o object.Object) {
 	t.Helper()
 	purged, wait, err := s.Purge(ref, o.Hash(ref.Bucket, ref.Key))
@@ -36,8 +36,8 @@ func mustPurge(t testing.TB, s *Store, ref object.Ref, o object.Object) {
 	}
 }
 
-// wide is an object with so many entries in its vector, the last of them that
-// of its only sibling.
+// wide returns an object with the given number of vector entries. The last entry belongs to its
+// only sibling.
 func wide(entries int, sib object.Sibling) object.Object {
 	o := object.Object{}
 	for a := range entries {
@@ -48,9 +48,9 @@ func wide(entries int, sib object.Sibling) object.Object {
 	return o
 }
 
-// twinDue is the dumb twin of purgeStatusOf: when an object is due for deletion
-// and for pruning. A time that does not come is left out.
-func twinDue(o object.Object) (dueMS []int64) {
+// modelDueTimes is a naive reference implementation of purgeStatusOf. It returns when an object is due
+// for deletion and for pruning, omitting whichever never happens.
+func modelDueTimes(o object.Object) (dueMS []int64) {
 	var ends []int64
 	for _, sib := range o.Siblings {
 		if sib.ExpiresMS > 0 {
@@ -76,14 +76,14 @@ func onlyTombstones(o object.Object) bool {
 	return !slices.ContainsFunc(o.Siblings, func(s object.Sibling) bool { return !s.Tombstone })
 }
 
-// checkPurge holds the candidate rows and the counts of a partition to its
-// objects, and the range of candidates to its rows.
+// checkPurge checks that a partition's candidate rows and counts match its objects, and that
+// Candidates matches the rows.
 func checkPurge(t testing.TB, s *Store, partition uint32, objects map[object.Ref]object.Object) {
 	t.Helper()
 	rows, due := map[object.Ref]int64{}, map[object.Ref]int64{}
 	var want purgeCounts
 	for ref, o := range objects {
-		if times := twinDue(o); len(times) > 0 {
+		if times := modelDueTimes(o); len(times) > 0 {
 			due[ref] = slices.Min(times)
 			want.candidates++
 		}
@@ -126,8 +126,8 @@ func candidates(t testing.TB, s *Store, partition uint32, dueBeforeMS int64) (li
 	return list
 }
 
-// mustRoot is the root of a partition, which must be the sum over its leaves.
-// Nobody may write to the partition meanwhile.
+// mustRoot returns a partition's Merkle root, and checks that it is the sum of the leaves. The
+// partition must have no concurrent writes.
 func mustRoot(t testing.TB, s *Store, partition uint32) merkle.Node {
 	t.Helper()
 	root, err := s.Root(partition)

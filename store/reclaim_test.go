@@ -16,14 +16,14 @@ import (
 	"starling/store/version"
 )
 
-// noise is a value that does not compress.
+// noise returns an incompressible value.
 func noise(seed uint64, size int) []byte {
 	b := make([]byte, size)
 	_, _ = rand.NewChaCha8([32]byte{byte(seed), byte(seed >> 8)}).Read(b)
 	return b
 }
 
-// filesBytes adds up the files with a suffix.
+// filesBytes returns the total size of the files with a suffix.
 func filesBytes(t testing.TB, fs vfs.FS, suffix string) (sum int64) {
 	t.Helper()
 	for _, name := range filesWith(t, fs, suffix) {
@@ -32,8 +32,7 @@ func filesBytes(t testing.TB, fs vfs.FS, suffix string) (sum int64) {
 	return sum
 }
 
-// TestDeletedBytesAreReclaimed deletes values in every way that there is. A store where
-// nothing else happens gives their space back within a minute.
+// However values are deleted, an idle store reclaims their space within a minute.
 func TestDeletedBytesAreReclaimed(t *testing.T) {
 	const keys, valueBytes, expiresMS = 40, 100_000, 1000
 	target := [16]byte{7}
@@ -113,8 +112,7 @@ func TestDeletedBytesAreReclaimed(t *testing.T) {
 	}
 }
 
-// TestFewDeletesCompactNothing: where little was deleted, all that lives would
-// have to be written anew for it.
+// A few deletes do not justify a compaction, which would rewrite all live data.
 func TestFewDeletesCompactNothing(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := mustOpen(t, small(vfs.NewMem()))
@@ -131,7 +129,7 @@ func TestFewDeletesCompactNothing(t *testing.T) {
 		time.Sleep(time.Minute)
 		synctest.Wait()
 		if n := s.db.Metrics().Compact.Count; n > 0 {
-			t.Errorf("%d compactions for a twentieth", n)
+			t.Errorf("deleting 5 percent of the data caused %d compactions", n)
 		}
 		if n := s.garbage.total(); n < minReclaimBytes {
 			t.Errorf("%d deleted bytes are remembered", n)
@@ -142,13 +140,13 @@ func TestFewDeletesCompactNothing(t *testing.T) {
 			time.Sleep(reclaimInterval)
 		}
 		if n := s.db.Metrics().Flush.Count - flushes; n > 0 {
-			t.Errorf("%d more flushes for what is not compacted", n)
+			t.Errorf("%d more flushes although nothing is compacted", n)
 		}
 	})
 }
 
-// TestIdleStoreShrinksLogs checks that a store at rest gives back the space of its log files,
-// and that no crash before, between or after loses anything.
+// An idle store releases the space of its log files. A crash before, during or after that loses
+// nothing.
 func TestIdleStoreShrinksLogs(t *testing.T) {
 	fs := vfs.NewCrashableMem()
 	o := small(fs)
@@ -225,7 +223,7 @@ func TestFlushesStopBeforeWritesStall(t *testing.T) {
 			synctest.Wait()
 		}
 		if depth := s.db.Metrics().Levels[0].Sublevels; depth != flushDepth {
-			t.Errorf("tables lie %d deep, want %d", depth, flushDepth)
+			t.Errorf("tables overlap %d deep, want %d", depth, flushDepth)
 		}
 	})
 }

@@ -24,7 +24,7 @@ const flushedKeys, loggedKeys = 10, 150
 func crashedStore(t *testing.T, value string) (fs *vfs.MemFS, log string, id Identity) {
 	t.Helper()
 	live := vfs.NewCrashableMem()
-	mustClose(t, mustOpen(t, small(live))) // leaves the mark of a clean stop in a table
+	mustClose(t, mustOpen(t, small(live))) // leaves the clean-shutdown marker in a table
 	s := mustOpen(t, small(live))
 	defer mustClose(t, s)
 	for i := range flushedKeys + loggedKeys {
@@ -71,7 +71,7 @@ func TestLostLog(t *testing.T) {
 	const all = flushedKeys + loggedKeys
 	for name, c := range map[string]struct {
 		harm        func(fs vfs.FS)
-		least, most int // keys that are left
+		least, most int // bounds on the number of surviving keys
 	}{
 		"missing":           {func(fs vfs.FS) { removeFiles(t, fs, ".log") }, flushedKeys, flushedKeys},
 		"empty":             {func(fs vfs.FS) { replaceFile(t, fs, log, nil) }, flushedKeys, flushedKeys},
@@ -279,7 +279,7 @@ func TestLostManifestWithReplicas(t *testing.T) {
 	}
 }
 
-// What Persist was called for must survive the loss of the log, or deleted values would return.
+// Writes covered by Persist must survive the loss of the log, or deleted values would return.
 func TestPersist(t *testing.T) {
 	fs := vfs.NewCrashableMem()
 	s := openFor(t, hinting(fs))

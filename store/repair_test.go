@@ -20,12 +20,11 @@ import (
 
 var healSeeds = flag.Int("store.healseeds", 8, "random patterns of damage in TestRepairRestoresDamagedTables")
 
-// healPartitions is how many partitions the stores of these tests have, healKeys how
-// many keys each.
+// The stores of these tests have healPartitions partitions with healKeys keys each.
 const healPartitions, healKeys = 12, 60
 
-// healValue is the value of a key; every seventh is deleted, every eleventh has a
-// hint too, and every fifth expires.
+// healValue returns the value of a key. Every seventh key is deleted, every eleventh also has a
+// hint, and every fifth expires.
 func healValue(p uint32, i int) string { return string(noise(uint64(p)<<8|uint64(i), 700)) }
 
 func healOptions(fs vfs.FS) Options {
@@ -34,8 +33,7 @@ func healOptions(fs vfs.FS) Options {
 	return o
 }
 
-// healStore fills a store on a file system, with tables on several levels that
-// overlap.
+// healStore fills a store so that it has overlapping tables on several levels.
 func healStore(t *testing.T) *vfs.MemFS {
 	t.Helper()
 	fs := vfs.NewCrashableMem()
@@ -73,8 +71,8 @@ func healStore(t *testing.T) *vfs.MemFS {
 	return copyFS(fs)
 }
 
-// TestRepairRestoresDamagedTables damages tables anywhere. After the repair from an intact replica
-// the damage has to be gone for good, and every key has to be there.
+// Tables are corrupted at arbitrary positions. After a repair from an intact replica, the damage
+// must not recur and every key must be present.
 func TestRepairRestoresDamagedTables(t *testing.T) {
 	whole := healStore(t)
 	intact := openFor(t, healOptions(copyFS(whole)))
@@ -125,7 +123,7 @@ func TestRepairOfAKeyThatOtherReplicasLack(t *testing.T) {
 	}
 }
 
-// In a small table one block holds both the counts and the rows that they are made anew from.
+// In a small table one block holds both the counts and the rows that they are rebuilt from.
 func TestRepairRestoresSmallTable(t *testing.T) {
 	fs := vfs.NewCrashableMem()
 	s := mustOpen(t, healOptions(fs))
@@ -133,7 +131,7 @@ func TestRepairRestoresSmallTable(t *testing.T) {
 	ref := testRef(1, "k")
 	mustMerge(t, s, ref, foreign(1, 1, "v"))
 	mustDelete(t, s, ref, 1)
-	// A large hint ends the first block, so that the leaves behind it can be read.
+	// A large hint ends the first block, so that the leaves after it can be read.
 	mustMergeHint(t, s, hintName{testTarget(1), ref}, foreign(9, 1, string(noise(1, 2<<10))))
 	if err := s.flush(); err != nil {
 		t.Fatal(err)
@@ -141,7 +139,7 @@ func TestRepairRestoresSmallTable(t *testing.T) {
 	damage(t, fs, slices.Max(filesWith(t, fs, ".sst")), 0)
 	_, err := s.Tombstones()
 	wantError(t, err, ErrCorrupt)
-	waittest.Eventually(t, "the damage is looked into", func() bool { return len(s.Damaged()) > 0 })
+	waittest.Eventually(t, "the damage to be examined", func() bool { return len(s.Damaged()) > 0 })
 	if err := repair(t, s, []uint32{1}, noCopy, nil); err != nil {
 		t.Fatal(err)
 	}
@@ -158,13 +156,12 @@ func testHeal(t *testing.T, fs *vfs.MemFS, intact *Store, rng *rand.Rand) {
 	}
 	s, err := Open(healOptions(fs))
 	if err != nil {
-		wantError(t, err, ErrCorrupt) // the records of the store itself
+		wantError(t, err, ErrCorrupt) // The store's metadata is damaged.
 		return
 	}
 	defer func() { mustClose(t, s) }()
 
-	// Everything is read and compacted, as it would be in time. Both end at the first
-	// damage that they meet.
+	// Read and compact everything, as the store eventually would. Both stop at the first damage.
 	damagedIn, repaired := make(map[uint32]bool), make(map[uint32]bool)
 	for round := 0; ; round++ {
 		before := s.counts.corruptions.Load()
@@ -173,9 +170,9 @@ func testHeal(t *testing.T, fs *vfs.MemFS, intact *Store, rng *rand.Rand) {
 			break
 		}
 		if round == 8 {
-			t.Fatal("damage is met again and again")
+			t.Fatal("the damage keeps recurring")
 		}
-		waittest.Eventually(t, "the damage is looked into", func() bool {
+		waittest.Eventually(t, "the damage to be examined", func() bool {
 			s.losses.mu.Lock()
 			defer s.losses.mu.Unlock()
 			return len(s.losses.suspects) == 0
@@ -195,12 +192,12 @@ func testHeal(t *testing.T, fs *vfs.MemFS, intact *Store, rng *rand.Rand) {
 	}
 	for p := range damagedIn {
 		if !repaired[p] {
-			t.Errorf("partition %d lost rows and was not named", p)
+			t.Errorf("partition %d lost rows but was not reported", p)
 		}
 	}
 
-	// No read and no compaction meets the damage again, before a restart and after,
-	// but those that had begun.
+	// Apart from compactions that were already running, nothing encounters the damage again, before
+	// or after a restart.
 	waittest.Eventually(t, "compactions end", func() bool { return s.db.Metrics().Compact.NumInProgress == 0 })
 	for again := range 2 {
 		before := s.counts.corruptions.Load()
@@ -211,7 +208,7 @@ func testHeal(t *testing.T, fs *vfs.MemFS, intact *Store, rng *rand.Rand) {
 			t.Errorf("run %d: %v", again, err)
 		}
 		if n := s.counts.corruptions.Load() - before; n > 0 {
-			t.Errorf("run %d: damage was met %d times again", again, n)
+			t.Errorf("run %d: the damage recurred %d times", again, n)
 		}
 		checkHealed(t, s)
 		if t.Failed() {
@@ -222,9 +219,9 @@ func testHeal(t *testing.T, fs *vfs.MemFS, intact *Store, rng *rand.Rand) {
 	}
 }
 
-// touchAll reads all rows and gives the partitions where that failed. It reads no
-// more of one after that: the engine looks for a flipped bit in a damaged block for
-// a tenth of a second each time.
+// touchAll reads all rows and returns the partitions in which a read failed. It skips the rest of
+// such a partition, because Pebble spends about 100 ms searching a damaged block for a flipped bit
+// on every read.
 func touchAll(s *Store) map[uint32]bool {
 	bad := make(map[uint32]bool)
 	for p := range uint32(healPartitions) {
@@ -268,14 +265,14 @@ func checkHealed(t *testing.T, s *Store) {
 	}
 }
 
-// TestAllMetadataRecordsAreKeptInMemory: a damaged table that had records of the store is replaced
-// by one with those that are in memory, so these have to be all.
+// The metadata records of a damaged table are rewritten from memory, so all of them must be kept in
+// memory.
 func TestAllMetadataRecordsAreKeptInMemory(t *testing.T) {
 	s := openFor(t, small(vfs.NewMem()))
 	if err := errors.Join(s.SetCluster([16]byte{1}), s.SaveMeta("b", []byte("two")), s.SaveMeta("a", nil), s.SaveMeta("b", []byte("three"))); err != nil {
 		t.Fatal(err)
 	}
-	mustPut(t, s, testRef(1, "k"), nil, "v") // takes sequences
+	mustPut(t, s, testRef(1, "k"), nil, "v") // reserves sequence numbers
 	var stored []keyValue
 	err := s.visitRange([]byte{kindMeta}, []byte{kindMeta + 1}, func(key, value []byte) error {
 		stored = append(stored, keyValue{bytes.Clone(key), bytes.Clone(value)})

@@ -10,7 +10,7 @@ import (
 	"starling/store/version"
 )
 
-// putOp puts a value under an operation.
+// putOp puts a value with an operation ID.
 func putOp(t *testing.T, s *Store, ref object.Ref, c version.Vector, n int) object.WriteResult {
 	t.Helper()
 	w, err := s.Put(ref, c, object.Sibling{Op: op(n), Value: []byte(fmt.Sprint(n))})
@@ -23,7 +23,7 @@ func putOp(t *testing.T, s *Store, ref object.Ref, c version.Vector, n int) obje
 	return w
 }
 
-// wantRetry fails unless w answers the same put as first and changed nothing.
+// wantRetry checks that w reports the same put as first, and changed nothing.
 func wantRetry(t *testing.T, w, first object.WriteResult) {
 	t.Helper()
 	if w.Changed || w.Dot != first.Dot {
@@ -31,7 +31,7 @@ func wantRetry(t *testing.T, w, first object.WriteResult) {
 	}
 }
 
-// TestRetries tries puts again, with the sibling still there and superseded.
+// TestRetries retries puts before and after their sibling is superseded.
 func TestRetries(t *testing.T) {
 	fs := vfs.NewMem()
 	s := mustOpen(t, small(fs))
@@ -43,33 +43,33 @@ func TestRetries(t *testing.T) {
 	first := put(ref, nil, 1)
 	wantRetry(t, put(ref, nil, 1), first)
 	if w := put(other, nil, 1); !w.Changed || w.Dot == first.Dot {
-		t.Error("the same operation on another key was taken for a retry")
+		t.Error("the same operation on another key was treated as a retry")
 	}
 	second := put(ref, first.Object.Vector, 2)
 	wantRetry(t, put(ref, nil, 1), first) // superseded, but remembered
 	wantValues(t, mustGet(t, s, ref), "2")
 
-	// A stamping by another replica that was merged answers too.
+	// A retry is also recognized if another replica applied the put and it was merged here.
 	sent := foreign(77, 3, "3")
 	sent.Siblings[0].Op = op(3)
 	mustMerge(t, s, ref, sent)
 	if w := put(ref, nil, 3); w.Changed || w.Dot != sent.Siblings[0].Dot {
-		t.Errorf("retry of a put that another replica stamped: %+v", w)
+		t.Errorf("retry of a put that another replica applied: %+v", w)
 	}
-	// After a restart the sibling still answers; the table is gone.
+	// A restart clears the table of recent puts, but the sibling still identifies the retry.
 	mustClose(t, s)
 	s = openFor(t, small(fs))
 	wantRetry(t, put(ref, nil, 2), second)
 	if w := put(ref, nil, 1); !w.Changed {
-		t.Error("a put that nothing knows of any more was taken for a retry")
+		t.Error("a forgotten put was treated as a retry")
 	}
 	if got := s.counts.retries.Load(); got != 1 {
 		t.Errorf("%d retries counted, want 1", got)
 	}
-	// No operation is no retry.
+	// A put without an operation ID is never a retry.
 	mustPut(t, s, other, nil, "x")
 	if w := mustPut(t, s, other, nil, "x"); !w.Changed {
-		t.Error("a put without an operation was taken for a retry")
+		t.Error("a put without an operation ID was treated as a retry")
 	}
 }
 
@@ -92,12 +92,12 @@ func TestRecentPutTableIsBounded(t *testing.T) {
 	}
 }
 
-// TestRetryAtAnotherReplica puts at one replica, supersedes the value at
-// another, and tries the put again there, with the context that it had.
+// A put is applied at one replica and superseded at another. It is then retried at the second
+// replica with its original context.
 func TestRetryAtAnotherReplica(t *testing.T) {
 	ref := testRef(1, "k")
 	var old version.Vector
-	// Each way brings the first put and one that supersedes it to b.
+	// Each function delivers the first put and a superseding put to b.
 	ways := map[string]func(a, b *Store) (first object.WriteResult){
 		"merged, then superseded by a put": func(a, b *Store) object.WriteResult {
 			first := putOp(t, a, ref, old, 1)
@@ -137,14 +137,14 @@ func TestRetryAtAnotherReplica(t *testing.T) {
 			same(t, mustGet(t, b, ref), before)
 			checkPartition(t, b, 1)
 			if w := putOp(t, b, testRef(1, "other"), old, 1); !w.Changed {
-				t.Error("the same operation on another key was taken for a retry")
+				t.Error("the same operation on another key was treated as a retry")
 			}
 		})
 	}
 }
 
-// TestRetryOfPutWithTwoDots merges two stampings of one put: the first one known
-// answers, for as long as the row knows it.
+// Two attempts of one put with different dots are merged. A retry returns the dot that the store
+// saw first, for as long as the row covers it.
 func TestRetryOfPutWithTwoDots(t *testing.T) {
 	s := openFor(t, small(vfs.NewMem()))
 	ref := testRef(1, "k")
@@ -169,8 +169,8 @@ func TestRetryOfPutWithTwoDots(t *testing.T) {
 	}
 }
 
-// TestRetriesOfHints tries puts into hints again: while the hint knows of
-// them, and when it was delivered and deleted.
+// TestRetriesOfHints retries puts into a hint while the hint exists, and after it was delivered and
+// deleted.
 func TestRetriesOfHints(t *testing.T) {
 	s := openFor(t, hinting(vfs.NewMem()))
 	ref := testRef(1, "k")
@@ -187,21 +187,21 @@ func TestRetriesOfHints(t *testing.T) {
 	if n := s.counts.retries.Load(); n != 3 {
 		t.Errorf("%d retries counted, want 3", n)
 	}
-	// What the hint answered, the data row and another target's hint do not hold.
+	// The put is new to the data row and to another target's hint.
 	if w := putOp(t, s, ref, nil, 1); !w.Changed {
-		t.Error("a hint answered for the data")
+		t.Error("a put to the data was treated as a retry of a hinted put")
 	}
 	if w := mustPutHint(t, s, hintName{testTarget(2), ref}, nil, object.Sibling{Op: op(1)}); !w.Changed {
-		t.Error("a hint answered for another")
+		t.Error("a put to one hint was treated as a retry of a put to another")
 	}
-	// A hint that took the put by a merge answers as well.
+	// A hint that received the put through a merge also recognizes the retry.
 	other := openFor(t, hinting(vfs.NewMem()))
 	mustMergeHint(t, other, name, first.Object)
 	mustMergeHint(t, other, name, second.Object)
 	wantRetry(t, mustPutHint(t, other, name, nil, object.Sibling{Op: op(1)}), first)
 
-	// A deleted hint holds nothing: a retry must store its value again, or its
-	// acknowledgement would speak of a copy that is not there.
+	// After a hint is deleted, a retry must store its value again. Otherwise it would acknowledge a
+	// copy that does not exist.
 	mustDropHint(t, s, name, hintOf(t, s, name))
 	again := put(nil, 1)
 	if !again.Changed || again.Dot.Actor == first.Dot.Actor {
@@ -210,8 +210,8 @@ func TestRetriesOfHints(t *testing.T) {
 	wantValues(t, hintOf(t, s, name), "1")
 }
 
-// TestBootstrapDoesNotEvictRecentPuts merges more objects than the table has room for,
-// as the filling of a partition does: only superseded puts take room.
+// The test merges more objects than the table of recent puts can hold, as a bootstrap does. Only
+// superseded puts take up space in the table.
 func TestBootstrapDoesNotEvictRecentPuts(t *testing.T) {
 	s := openFor(t, small(vfs.NewMem()))
 	ref := testRef(1, "k")

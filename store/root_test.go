@@ -17,8 +17,8 @@ import (
 	"starling/store/object"
 )
 
-// TestRootFollowsWrites changes a leaf behind the store's back: the root knows
-// nothing of it, for it is added up once.
+// The root is computed once and then updated by writes, so it does not reflect a leaf that is
+// changed directly in Pebble.
 func TestRootFollowsWrites(t *testing.T) {
 	fs := vfs.NewMem()
 	s := mustOpen(t, hinting(fs))
@@ -54,9 +54,8 @@ func TestRootFollowsWrites(t *testing.T) {
 	mustRoot(t, s, 1)
 }
 
-// TestRootUnderWrites has a few writers, each in one partition after another, and
-// readers who add up its root at any moment of that. After each write the root
-// must have it.
+// Several writers move from partition to partition while readers compute the current partition's
+// root. The root must include each write as soon as the write returns.
 func TestRootUnderWrites(t *testing.T) {
 	s := openFor(t, small(vfs.NewMem()))
 	const pairs, rounds, steps = 2, 16, 6
@@ -89,8 +88,8 @@ func TestRootUnderWrites(t *testing.T) {
 	}
 }
 
-// TestRootComputedConcurrently has several ask for a root for the first time at once,
-// while the partition is written to or dropped.
+// Several goroutines request an uncached root at once, while the partition is written to or
+// dropped.
 func TestRootComputedConcurrently(t *testing.T) {
 	const partitions, keys = 50, 15
 	o := small(vfs.NewMem())
@@ -105,7 +104,7 @@ func TestRootComputedConcurrently(t *testing.T) {
 		put(uint32(i/keys), i%keys)
 	}
 	mustClose(t, s)
-	s = openFor(t, o) // which knows nothing of what is there
+	s = openFor(t, o) // Reopening clears the cached roots.
 	for p := range uint32(partitions) {
 		start := make(chan struct{})
 		var all sync.WaitGroup
@@ -132,8 +131,8 @@ func TestRootComputedConcurrently(t *testing.T) {
 	}
 }
 
-// TestRootWithInFlightWrite asks for the root between the moment when a write can
-// be read and that when its partition is told.
+// The root is requested after a write has become readable, but before the write has updated the
+// partition's cached root.
 func TestRootWithInFlightWrite(t *testing.T) {
 	s := openFor(t, small(vfs.NewMem()))
 	change := merkle.Node{Sum: 5, Keys: 1}
@@ -170,8 +169,8 @@ func changePartition(t *testing.T, s *Store, rng *rand.Rand, ref object.Ref, seq
 	}
 }
 
-// TestDerivedRowsAreUpdatedAtomically looks at a partition while it is written to: at every
-// moment its rows must fit together, as they must after a crash at that moment.
+// A partition is inspected during writes. Its rows must be consistent at every moment, because a
+// crash could happen at any moment.
 func TestDerivedRowsAreUpdatedAtomically(t *testing.T) {
 	s := openFor(t, small(vfs.NewMem()))
 	done := make(chan struct{})
@@ -221,9 +220,8 @@ func TestDerivedRowsAreUpdatedAtomically(t *testing.T) {
 	}
 }
 
-// TestRootWhileAWriteHangs asks for the root while the engine holds up a write:
-// what is added up then must not be kept as a root that has the write, nor the
-// write be added to one that has it.
+// The root is requested while a write is blocked in Pebble. The cached root must end up including
+// that write exactly once.
 func TestRootWhileAWriteHangs(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		flushed := make(chan struct{})
@@ -248,7 +246,7 @@ func TestRootWhileAWriteHangs(t *testing.T) {
 		}()
 		synctest.Wait()
 		if !s.counts.isStalled() {
-			t.Fatal("the writer is not held up")
+			t.Fatal("the writer is not blocked")
 		}
 		before := mustRoot(t, s, 1)
 		stop.Store(true)
@@ -257,7 +255,7 @@ func TestRootWhileAWriteHangs(t *testing.T) {
 			t.Fatal(err)
 		}
 		if after := mustRoot(t, s, 1); after.Keys != before.Keys+1 {
-			t.Errorf("%d keys, then %d: no write was held up", before.Keys, after.Keys)
+			t.Errorf("%d keys, then %d: no write was blocked", before.Keys, after.Keys)
 		}
 		mustClose(t, s)
 	})
@@ -283,7 +281,7 @@ func TestRootOfPartitions(t *testing.T) {
 	wantError(t, err, ErrInvalid)
 	wantError(t, s.DropPartition(MaxPartitions), ErrInvalid)
 	if n := s.HintWrites(MaxPartitions); n != 0 {
-		t.Errorf("%d hints of no partition", n)
+		t.Errorf("%d hints for a nonexistent partition", n)
 	}
 }
 
@@ -312,7 +310,7 @@ func TestLeafOf(t *testing.T) {
 	wantError(t, err, ErrInvalid)
 }
 
-// TestKeyDigests ranges over a leaf of many keys from every place in it.
+// TestKeyDigests scans a leaf with many keys from every start position.
 func TestKeyDigests(t *testing.T) {
 	s := openFor(t, small(vfs.NewMem()))
 	const leaf = 7
@@ -342,7 +340,7 @@ func TestKeyDigests(t *testing.T) {
 		}
 		got := digests(after)
 		if len(got) != len(refs)-i {
-			t.Fatalf("%d keys behind %v, want %d", len(got), after, len(refs)-i)
+			t.Fatalf("%d keys after %v, want %d", len(got), after, len(refs)-i)
 		}
 		for j, d := range got {
 			o := mustGet(t, s, d.Ref)
@@ -351,7 +349,7 @@ func TestKeyDigests(t *testing.T) {
 			}
 		}
 	}
-	// A key that goes while the loop runs is left out.
+	// A key that is removed during the scan is skipped.
 	n := 0
 	for d, err := range s.KeyDigests(1, leaf, object.Ref{}) {
 		if err != nil || d.Ref == refs[5] {

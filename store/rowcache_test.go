@@ -11,7 +11,8 @@ import (
 	"starling/store/version"
 )
 
-// Every order of a reader's get (g) and fill (f) and a writer's begin (b) and end (e).
+// The test tries every order of a reader's get (g) and fill (f) and a writer's begin (b) and end
+// (e).
 func TestRowCacheRejectsFillDuringWrite(t *testing.T) {
 	k := []byte("k")
 	for steps, cached := range map[string]bool{
@@ -52,7 +53,7 @@ func TestRowCacheIsBounded(t *testing.T) {
 			held += r.cost()
 		}
 		if held != c.bytes || held > c.limit {
-			t.Fatalf("it holds %d bytes and counts %d; the limit is %d", held, c.bytes, c.limit)
+			t.Fatalf("the cache holds %d bytes and counts %d; the limit is %d", held, c.bytes, c.limit)
 		}
 	}
 }
@@ -93,7 +94,7 @@ func TestEveryChangeReachesTheRowCache(t *testing.T) {
 			t.Fatalf("%s: %v", name, err)
 		}
 		if s.HasCachedHash(ref, hash) {
-			t.Errorf("after %s the old object is recalled", name)
+			t.Errorf("after %s the old hash is still cached", name)
 		}
 		want, _, err := s.read(appendDataKey(nil, ref))
 		if err != nil || bytes.Equal(want.Append(nil), old.Append(nil)) {
@@ -105,7 +106,7 @@ func TestEveryChangeReachesTheRowCache(t *testing.T) {
 	}
 }
 
-// Anti-entropy reads the engine first and then calls Get, which must not be behind it.
+// Anti-entropy reads the engine first and then calls Get, which must not return an older version.
 func TestGetNeverReturnsStaleCachedRow(t *testing.T) {
 	s, ref := openFor(t, small(vfs.NewMem())), testRef(1, "k")
 	if err := s.buildFilter(t.Context()); err != nil {
@@ -129,7 +130,7 @@ func TestGetNeverReturnsStaleCachedRow(t *testing.T) {
 	}
 }
 
-// A node that hands partitions over, or drops a bucket, goes on serving all the others.
+// A node that drops a partition or a bucket keeps serving the other keys from its cache.
 func TestDropsLeaveOtherKeysCached(t *testing.T) {
 	for name, drop := range map[string]func(*Store, object.Ref) error{
 		"partition": func(s *Store, ref object.Ref) error { return s.DropPartition(ref.Partition) },
@@ -149,13 +150,13 @@ func TestDropsLeaveOtherKeysCached(t *testing.T) {
 		cached := &mustGet(t, s, kept).Siblings[0].Value[0]
 		for range 2 { // a partition may come back, with the same objects
 			if mustMerge(t, s, dropped, o); !recalled(dropped) {
-				t.Fatalf("%s: what was written is not recalled", name)
+				t.Fatalf("%s: the new hash is not cached", name)
 			}
 			if err := drop(s, dropped); err != nil {
 				t.Fatal(err)
 			}
 			if recalled(dropped) || !recalled(kept) {
-				t.Errorf("%s: recalled are the dropped key: %v, the other: %v", name, recalled(dropped), recalled(kept))
+				t.Errorf("%s: the dropped key is cached: %v, the other key: %v", name, recalled(dropped), recalled(kept))
 			}
 			if name == "bucket" && &mustGet(t, s, kept).Siblings[0].Value[0] != cached {
 				t.Error("the row of another bucket has left the cache")

@@ -12,7 +12,7 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 )
 
-// fakeEngine has so many compactions to do.
+// fakeEngine has a given number of pending compactions.
 type fakeEngine struct {
 	mu      sync.Mutex
 	allowed int
@@ -90,13 +90,13 @@ func TestScheduler(t *testing.T) {
 		s.Done()
 		s.Done()
 		if !try() {
-			t.Error("refused after one that went well")
+			t.Error("a compaction was denied after a successful compaction")
 		}
 	})
 }
 
-// TestFailingCompactionBacksOff: the engine repeats a compaction of a damaged table without
-// end, while nobody else has the partition. That must not cost a processor.
+// Pebble retries the compaction of a damaged table indefinitely if no other replica can repair it.
+// The retries must not occupy a CPU.
 func TestFailingCompactionBacksOff(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		fs := vfs.NewMem()
@@ -109,7 +109,7 @@ func TestFailingCompactionBacksOff(t *testing.T) {
 		for _, table := range filesWith(t, fs, ".sst") {
 			damage(t, fs, table, 10)
 		}
-		for i := range 6 { // tables that are to be compacted with it
+		for i := range 6 { // Create tables that overlap the damaged table.
 			mustPut(t, s, testRef(2, key(i)), nil, "v")
 			if err := s.flush(); err != nil {
 				t.Fatal(err)

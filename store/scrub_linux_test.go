@@ -10,7 +10,7 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// The scrub reads past the page cache wherever the file system allows it.
+// The scrub bypasses the page cache wherever the file system allows it.
 func TestOpenDirectBypassesThePageCache(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "table")
 	want := bytes.Repeat([]byte("data"), directAlignment/4)

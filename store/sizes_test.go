@@ -30,11 +30,11 @@ func TestHasPartition(t *testing.T) {
 		wantHolds(t, s, p, want)
 	}
 	mustPutHint(t, s, hintName{testTarget(1), testRef(2, "k")}, nil, object.Sibling{})
-	wantHolds(t, s, 2, false) // a hint is another node's
+	wantHolds(t, s, 2, false) // A hint belongs to another node.
 	gone := mustDelete(t, s, testRef(1, "k"), 1)
-	wantHolds(t, s, 1, true) // a tombstone is something
+	wantHolds(t, s, 1, true) // A tombstone counts as data.
 	mustPurge(t, s, testRef(1, "k"), gone.Object)
-	wantHolds(t, s, 1, true) // and so are the counts of what was purged
+	wantHolds(t, s, 1, true) // The counts row that a purge leaves also counts.
 	for _, p := range []uint32{1, MaxPartitions - 1} {
 		if err := s.DropPartition(p); err != nil {
 			t.Fatal(err)
@@ -59,7 +59,7 @@ func TestHasPartitionFindsEveryKindOfRow(t *testing.T) {
 	}
 }
 
-// bytesOf adds up what PartitionBytes estimates.
+// bytesOf computes the exact size that PartitionBytes estimates.
 func bytesOf(t *testing.T, s *Store, partition uint32) (n int64) {
 	t.Helper()
 	for e, err := range s.Scan(partition, object.Ref{}) {
@@ -71,7 +71,7 @@ func bytesOf(t *testing.T, s *Store, partition uint32) (n int64) {
 	return n
 }
 
-// putBytes puts a value of so many bytes, and does not wait for the disk.
+// putBytes puts a value of the given size without waiting for a sync.
 func putBytes(t *testing.T, s *Store, ref object.Ref, bytes int) {
 	t.Helper()
 	if _, err := s.Put(ref, nil, object.Sibling{Value: make([]byte, bytes)}); err != nil {
@@ -84,7 +84,7 @@ func wantBytes(t *testing.T, s *Store, partition uint32, factor float64) {
 	want := float64(bytesOf(t, s, partition))
 	got, err := s.PartitionBytes(partition)
 	if err != nil || float64(got) > want*factor || float64(got) < want/factor {
-		t.Errorf("partition %d: %d bytes, %v; want %.0f or nearly", partition, got, err, want)
+		t.Errorf("partition %d: %d bytes, %v; want about %.0f", partition, got, err, want)
 	}
 }
 
@@ -93,24 +93,24 @@ func TestPartitionBytes(t *testing.T) {
 	o.Durability = None
 	s := openFor(t, o)
 	rng := rand.New(rand.NewPCG(1, 2))
-	wantBytes(t, s, 1, 1) // nothing
+	wantBytes(t, s, 1, 1) // an empty partition
 	put := func(p uint32, bucket string, n, bytes int) {
 		for i := range n {
 			putBytes(t, s, object.Ref{Partition: p, Bucket: bucket, Key: fmt.Sprintf("key-%05d", i)}, bytes)
 		}
 	}
 	put(1, "b", sampleKeys, 100)
-	wantBytes(t, s, 1, 1) // so few are all looked at
+	wantBytes(t, s, 1, 1) // With so few keys, all are sampled.
 	put(2, "b", 1000, 1024)
 	wantBytes(t, s, 2, 1.01)
-	put(3, "small", 200, 10) // two buckets of the same number of keys, of which one has all the bytes
+	put(3, "small", 200, 10) // Both buckets have equally many keys, but one has almost all the bytes.
 	put(3, "tall", 200, 4000)
 	wantBytes(t, s, 3, 2)
 	for i := range 300 {
 		putBytes(t, s, testRef(4, fmt.Sprint(i)), rng.IntN(3000))
 	}
 	wantBytes(t, s, 4, 2)
-	put(4, "b", 300, 0) // beside those
+	put(4, "b", 300, 0) // an adjacent partition
 	wantBytes(t, s, 4, 2)
 	if err := s.DropPartition(4); err != nil {
 		t.Fatal(err)
@@ -121,8 +121,8 @@ func TestPartitionBytes(t *testing.T) {
 	}
 }
 
-// Where a leaf has many keys all of it is looked at: its first keys are those of
-// the first bucket.
+// A leaf with many keys is sampled completely, because its first keys all belong to the first
+// bucket.
 func TestPartitionBytesSamplesWholeLeaves(t *testing.T) {
 	s := openFor(t, small(vfs.NewMem()))
 	n, dataKey := 0, []byte(nil)
@@ -141,12 +141,12 @@ func TestPartitionBytesSamplesWholeLeaves(t *testing.T) {
 	wantBytes(t, s, 1, 1)
 }
 
-// What cannot be read is an error, not nothing.
+// An unreadable row causes an error instead of counting as empty.
 func TestSizesOfDamagedRows(t *testing.T) {
 	s := openFor(t, small(vfs.NewMem()))
 	mustPut(t, s, testRef(1, "k"), nil, "v")
 	b := s.db.NewBatch()
-	_ = b.Set(append(appendPrefix(nil, kindIndex, 1), 0), nil, nil) // cut short
+	_ = b.Set(append(appendPrefix(nil, kindIndex, 1), 0), nil, nil) // a truncated key
 	s.saveRows(b)
 	if _, err := s.PartitionBytes(1); !errors.Is(err, ErrCorrupt) {
 		t.Errorf("got %v, want ErrCorrupt", err)

@@ -17,7 +17,7 @@ import (
 	"starling/store/object"
 )
 
-// smallDisk mounts a file system in memory, of so many bytes.
+// smallDisk mounts an in-memory file system of the given size.
 func smallDisk(t *testing.T, size string) (dir string) {
 	t.Helper()
 	dir = t.TempDir()
@@ -32,13 +32,13 @@ func smallDisk(t *testing.T, size string) (dir string) {
 	return dir
 }
 
-// TestRecoveryFromFullDisk fills a small file system to the last byte, by the store
-// and by another program, and goes the way that the runbook DiskFull describes.
+// The store and another program fill a small file system completely. The test then follows the
+// DiskFull runbook.
 func TestRecoveryFromFullDisk(t *testing.T) {
 	disk := smallDisk(t, "64m")
 	o := Options{
 		Dir: filepath.Join(disk, "data"), FreeFloorBytes: 24 << 20, CacheBytes: 8 << 20, MemtableBytes: 1 << 20, FS: vfs.Default,
-		OnFatal: func(err error) { panic(err) }, // nothing here may end the process
+		OnFatal: func(err error) { panic(err) }, // A full disk must not be fatal.
 	}
 	s := mustOpen(t, o)
 	put := func(i int) error {
@@ -56,7 +56,7 @@ func TestRecoveryFromFullDisk(t *testing.T) {
 		}
 		return err
 	}
-	// settled reports that no compaction takes or gives back space.
+	// settled reports whether compactions have stopped changing the free space.
 	settled := func() bool {
 		m := s.db.Metrics()
 		return m.Compact.NumInProgress == 0 && m.Table.ObsoleteCount == 0
@@ -76,11 +76,10 @@ func TestRecoveryFromFullDisk(t *testing.T) {
 		return quiet && err == nil && usage.AvailBytes < uint64(o.FreeFloorBytes)*5/4
 	}, often)
 	if keys < 100 {
-		t.Fatalf("%d values of 100 kB were taken", keys)
+		t.Fatalf("%d values of 100 kB were accepted", keys)
 	}
 
-	// Another program takes the rest. Nothing can be written any more, and
-	// everything be read.
+	// Another program takes the remaining space. All writes now fail, and all reads still succeed.
 	other, err := os.Create(filepath.Join(disk, "other"))
 	if err != nil {
 		t.Fatal(err)
@@ -90,23 +89,24 @@ func TestRecoveryFromFullDisk(t *testing.T) {
 	var taken int64
 	waittest.Eventually(t, "deletes are rejected too", func() bool {
 		quiet := settled()
-		n, err := io.Copy(other, endless{}) // also what the store gives back
+		n, err := io.Copy(other, endless{}) // including any space that the store frees
 		if !errors.Is(err, syscall.ENOSPC) {
 			t.Fatal(err)
 		}
 		taken += n
-		// A delete that came before the store has looked would wait for space, which only this test can give.
+		// A delete issued before the store has measured the space would block until this test frees
+		// some.
 		return quiet && n == 0 && s.space.checkDelete() != nil && taken > little
 	}, often)
 	wantError(t, remove(0), ErrDiskFull)
 	wantError(t, put(keys), ErrDiskFull)
 
-	// It gives a little back: not enough for values, but for deletes, and these
-	// make room for values.
+	// The other program frees enough space for deletes but not for puts. The deletes then free
+	// space for puts.
 	if err := other.Truncate(taken - little); err != nil {
 		t.Fatal(err)
 	}
-	waittest.Eventually(t, "deletes are taken", func() bool { return remove(0) == nil }, often)
+	waittest.Eventually(t, "deletes to be accepted", func() bool { return remove(0) == nil }, often)
 	wantError(t, put(keys), ErrDiskFull)
 	for i := range keys {
 		if i%4 == 0 {
@@ -116,7 +116,7 @@ func TestRecoveryFromFullDisk(t *testing.T) {
 			t.Fatalf("delete %d of %d: %v", i, keys, err)
 		}
 	}
-	waittest.Eventually(t, "values are taken", func() bool { return put(keys) == nil }, often,
+	waittest.Eventually(t, "puts to be accepted", func() bool { return put(keys) == nil }, often,
 		waittest.Reason(func() string {
 			return fmt.Sprintf("%d keys, %d bytes of garbage\n%v", keys, s.garbage.total(), s.db.Metrics())
 		}))

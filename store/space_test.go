@@ -41,7 +41,7 @@ func TestFreeSpaceFloorRejectsWrites(t *testing.T) {
 			_, err := s.Put(ref, nil, object.Sibling{Value: []byte("new")})
 			_, err2 := s.Merge(testRef(1, "other"), foreign(9, uint64(time.Now().Unix()), "m"))
 			if errors.Is(err, ErrDiskFull) != errors.Is(err2, ErrDiskFull) {
-				t.Errorf("a put says %v and a merge %v", err, err2)
+				t.Errorf("a put returned %v and a merge returned %v", err, err2)
 			}
 			return errors.Is(err, ErrDiskFull)
 		}
@@ -58,7 +58,7 @@ func TestFreeSpaceFloorRejectsWrites(t *testing.T) {
 			}
 		}
 		free(floor / 2)
-		// What adds nothing goes on, and so does what makes room.
+		// Operations that add no data or that free space still succeed.
 		if _, err := s.Get(ref); err != nil {
 			t.Error(err)
 		}
@@ -85,8 +85,8 @@ func TestFreeSpaceFloorRejectsWrites(t *testing.T) {
 	})
 }
 
-// TestDeletesMayUseSpaceBelowFloor deletes below the floor, as a client does and as another replica
-// that was told of it. That is taken down to the reserve.
+// Deletes from clients and from other replicas are accepted below the floor, until only the reserve
+// is left.
 func TestDeletesMayUseSpaceBelowFloor(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const floor = 1 << 30
@@ -126,7 +126,7 @@ func TestDeletesMayUseSpaceBelowFloor(t *testing.T) {
 			_, err4 := s.UpdateOperations(put, []uint64{1}, func(int, []byte) []byte { return []byte{1} })
 			for way, err := range map[string]error{"put": err, "merge": err2, "hint": err3, "operation": err4} {
 				if !errors.Is(err, step.want) {
-					t.Errorf("with %d bytes free, the %s of a delete is answered %v, want %v", step.bytes, way, err, step.want)
+					t.Errorf("with %d bytes free, the %s of a delete returned %v, want %v", step.bytes, way, err, step.want)
 				}
 			}
 			var record []byte
@@ -138,8 +138,7 @@ func TestDeletesMayUseSpaceBelowFloor(t *testing.T) {
 	})
 }
 
-// TestFreeSpaceIsMeasuredBetweenTicks writes much between two ticks of the clock: the space
-// is measured all the same.
+// A large volume of writes triggers a measurement of the free space before the next tick.
 func TestFreeSpaceIsMeasuredBetweenTicks(t *testing.T) {
 	const floor = 1 << 30
 	fs := vfs.NewMem()
@@ -158,13 +157,13 @@ func TestFreeSpaceIsMeasuredBetweenTicks(t *testing.T) {
 		}
 	}
 	s.recordWrite(maxMeasureBytes)
-	s.recordWrite(maxMeasureBytes) // nobody listens, nobody waits
+	s.recordWrite(maxMeasureBytes) // must not block without a receiver
 }
 
-// TestDiskFullStatePersistsDuringCooldown measures right after a write met a full disk: neither an
-// unknown nor an ample free space may take writes at once.
+// Right after a write has hit a full disk, writes stay rejected even if the measured free space is
+// ample or unknown.
 func TestDiskFullStatePersistsDuringCooldown(t *testing.T) {
-	for _, avail := range []uint64{0, 1 << 40} { // 0: the file system does not know
+	for _, avail := range []uint64{0, 1 << 40} { // 0 means unknown.
 		synctest.Test(t, func(t *testing.T) {
 			fs := vfs.NewMem()
 			fs.TestingSetDiskUsage(vfs.DiskUsage{AvailBytes: avail})
@@ -178,15 +177,14 @@ func TestDiskFullStatePersistsDuringCooldown(t *testing.T) {
 			time.Sleep(diskFullCooldown / 4)
 			s.measure()
 			if err := s.check(); err != nil {
-				t.Errorf("quiet for long enough, but %v", err)
+				t.Errorf("after the cooldown: %v", err)
 			}
 		})
 	}
 }
 
-// TestDiskFull fails the engine's table writes for want of space until writes
-// are refused, then gives the space back: writes are taken without anyone's
-// help, and nothing is lost.
+// Table writes fail for lack of space until the store rejects writes. Once space is freed, the
+// store accepts writes again by itself, and has lost nothing.
 func TestDiskFull(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var on atomic.Bool
@@ -215,10 +213,10 @@ func TestDiskFull(t *testing.T) {
 				wantError(t, err, ErrDiskFull)
 				break
 			}
-			synctest.Wait() // a flush that has begun gets to its failure
+			synctest.Wait() // Let a running flush fail.
 		}
 		if taken == 0 || taken == 10_000 {
-			t.Fatalf("%d writes were taken", taken)
+			t.Fatalf("%d writes were accepted", taken)
 		}
 		before := failures.Load()
 		const minute = 60
@@ -265,7 +263,7 @@ func TestCloseOnFullDisk(t *testing.T) {
 				wantError(t, err, ErrDiskFull)
 				break
 			}
-			synctest.Wait() // a flush that has begun gets to its failure
+			synctest.Wait() // Let a running flush fail.
 		}
 		mustClose(t, s)
 		s = mustOpen(t, small(mem))
@@ -276,15 +274,15 @@ func TestCloseOnFullDisk(t *testing.T) {
 	})
 }
 
-// TestStalledWriteDoesNotBlockOtherCalls fills the memtables before the disk turns out to be full, so that
-// a write hangs in the engine: nothing else may hang with it.
+// The memtables fill up before the store detects the full disk, so a write blocks in Pebble. No
+// other call may block because of it.
 func TestStalledWriteDoesNotBlockOtherCalls(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var on atomic.Bool
 		reached := make(chan struct{})
 		o := small(failing(vfs.NewMem(), &on, syscall.ENOSPC, func(op errorfs.Op) bool {
 			if onTable(op) && op.Kind == errorfs.OpCreate {
-				<-reached // the first flush is slow to learn of it
+				<-reached // The first flush is delayed before it fails.
 			}
 			return onTable(op)
 		}))
@@ -307,7 +305,7 @@ func TestStalledWriteDoesNotBlockOtherCalls(t *testing.T) {
 		}()
 		synctest.Wait()
 		if !s.counts.isStalled() {
-			t.Fatal("the writer is not held up")
+			t.Fatal("the writer is not blocked")
 		}
 		close(reached)
 		synctest.Wait()
@@ -319,7 +317,7 @@ func TestStalledWriteDoesNotBlockOtherCalls(t *testing.T) {
 		for _, err := range []error{s.SaveMeta("m", nil), s.SetCluster([16]byte{1}), s.DropPartition(2), s.Close()} {
 			wantError(t, err, ErrDiskFull)
 		}
-		on.Store(false) // the process would have ended; here its writer does
+		on.Store(false) // Release the writer, which would otherwise end with the process.
 		wantError(t, <-hung, ErrClosed)
 		if err := s.closeEngine(); err != nil {
 			t.Error(err)
@@ -335,11 +333,11 @@ func TestOpenOnFullDisk(t *testing.T) {
 	fs.TestingSetDiskUsage(vfs.DiskUsage{AvailBytes: minFreeBytes, TotalBytes: 1 << 40})
 	s := openFor(t, small(fs))
 	_, err = s.Put(testRef(1, "k"), nil, object.Sibling{})
-	wantError(t, err, ErrDiskFull) // below the default floor, but open
+	wantError(t, err, ErrDiskFull) // The store opens although it is below the default floor.
 }
 
-// Deletes go on while a compaction borrows from the reserve. Once they are refused,
-// compactions must not make them eat into it again.
+// Deletes continue while a compaction borrows from the reserve. Once deletes are rejected, a
+// compaction must not let them use the reserve again.
 func TestReserveDuringCompaction(t *testing.T) {
 	fs := vfs.NewMem()
 	s := newSpace(Options{FS: fs, FreeFloorBytes: 1 << 30}.mustDefaults(t), nil)

@@ -14,8 +14,7 @@ import (
 	"starling/store/version"
 )
 
-// increment makes a value that is one more than the sum of those that are
-// stored, and supersedes them.
+// increment supersedes the stored values with their sum plus one.
 func increment(o object.Object, _ version.Dot) (version.Vector, object.Sibling, error) {
 	sum := 1
 	for _, s := range o.Siblings {
@@ -47,7 +46,7 @@ func TestUpdate(t *testing.T) {
 	w := mustUpdate(t, s, ref, op(1), func(o object.Object, d version.Dot) (version.Vector, object.Sibling, error) {
 		given = d
 		c, sib, err := increment(o, d)
-		sib.Dot, sib.Op = version.Dot{Actor: 9, Seq: 9}, op(9) // the store's to set
+		sib.Dot, sib.Op = version.Dot{Actor: 9, Seq: 9}, op(9) // The store must overwrite these.
 		return c, sib, err
 	})
 	if got := w.Object.Siblings[0]; w.Dot != given || got.Dot != given || got.Op != op(1) || !w.Changed {
@@ -76,12 +75,12 @@ func TestUpdateRejected(t *testing.T) {
 	_, err = s.Update(ref, op(2), refuse)
 	wantError(t, err, refusal)
 	same(t, mustGet(t, s, ref), first.Object)
-	// It was not taken note of either: the same operation is carried out later.
+	// The operation was not recorded either, so a later attempt is applied.
 	if w := mustUpdate(t, s, ref, op(2), increment); !w.Changed {
 		t.Error("a refused operation counts as done")
 	}
 	wantValues(t, mustGet(t, s, ref), "2")
-	// The bounds are those of a put.
+	// An update has the same limits as a put.
 	_, err = s.Update(testRef(1, ""), op(3), increment)
 	wantError(t, err, ErrInvalid)
 	checkPartition(t, s, 1)
@@ -91,7 +90,7 @@ func TestUpdateRetried(t *testing.T) {
 	s := openFor(t, small(vfs.NewMem()))
 	ref := testRef(1, "k")
 	unwanted := func(object.Object, version.Dot) (version.Vector, object.Sibling, error) {
-		t.Error("make was called for a retry")
+		t.Error("the update function was called for a retry")
 		return nil, object.Sibling{}, nil
 	}
 	first := mustUpdate(t, s, ref, op(1), increment)
@@ -102,14 +101,14 @@ func TestUpdateRetried(t *testing.T) {
 		t.Errorf("the retry is %v, changed %v, want %v", w.Dot, w.Changed, first.Dot)
 	}
 	wantValues(t, w.Object, "2")
-	// A put and an update of one operation are the same.
+	// A put with the operation ID of an update is treated as its retry.
 	if w := putOp(t, s, ref, nil, 2); w.Changed {
-		t.Error("a put was carried out as well")
+		t.Error("a put with the same operation ID was applied too")
 	}
 }
 
-// TestUpdateIsAtomic updates a key from many goroutines, while values come in
-// from elsewhere: nothing is counted twice, and nothing lost.
+// Many goroutines update a key while values from other replicas are merged in. No value is lost or
+// counted twice.
 func TestUpdateIsAtomic(t *testing.T) {
 	const writers, each = 8, 25
 	s := openFor(t, small(vfs.NewMem()))
@@ -138,8 +137,8 @@ func TestUpdateIsAtomic(t *testing.T) {
 	checkPartition(t, s, 1)
 }
 
-// TestUpdateAfterLostWriteUsesNewActor makes a context that knows more of the actor than the
-// row does: the dot must come from another, and be the one that make is given.
+// The update's context covers more of the actor's writes than the row does. The dot must come from
+// a new actor, and must be the dot that the update function receives.
 func TestUpdateAfterLostWriteUsesNewActor(t *testing.T) {
 	s := openFor(t, small(vfs.NewMem()))
 	mustPut(t, s, testRef(1, "other"), nil, "v")
@@ -154,12 +153,12 @@ func TestUpdateAfterLostWriteUsesNewActor(t *testing.T) {
 		return version.Vector{claimed}, object.Sibling{}, nil
 	})
 	if len(given) != 2 || given[1].Actor == claimed.Actor || w.Dot != given[1] {
-		t.Errorf("make was given %v, the update has %v", given, w.Dot)
+		t.Errorf("the update function received %v, but the result has %v", given, w.Dot)
 	}
 	if next := mustPut(t, s, ref, nil, "v"); next.Dot.Actor != w.Dot.Actor {
-		t.Error("the new actor did not stay")
+		t.Error("the new actor was not kept")
 	}
 	if slices.Contains(s.actors.listActive(1), claimed.Actor) {
-		t.Error("the old actor mints on")
+		t.Error("the old actor is still in use")
 	}
 }

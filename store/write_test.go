@@ -22,7 +22,7 @@ func TestPutAndGet(t *testing.T) {
 		t.Fatalf("a key never written is %+v", o)
 	}
 	first := mustPut(t, s, ref, nil, "one")
-	mustPut(t, s, ref, nil, "two") // has seen nothing: a sibling
+	mustPut(t, s, ref, nil, "two") // An empty context creates a sibling.
 	o := mustGet(t, s, ref)
 	wantValues(t, o, "one", "two")
 	if first.Dot.Seq == 0 || !o.Vector.Covers(first.Dot) || !first.Changed {
@@ -44,8 +44,7 @@ func TestPutAndGet(t *testing.T) {
 	checkPartition(t, s, 1)
 }
 
-// TestObjectsDoNotAliasEngineMemory checks that an object stays as it was when the engine's
-// memory under it changes.
+// A returned object does not change when Pebble reuses its memory.
 func TestObjectsDoNotAliasEngineMemory(t *testing.T) {
 	s := openFor(t, small(vfs.NewMem()))
 	ref := testRef(1, "k")
@@ -101,7 +100,7 @@ func TestBounds(t *testing.T) {
 	wantError(t, err, object.ErrTooManySiblings)
 	_, err = s.Put(ref, mustGet(t, s, ref).Vector, object.Sibling{Value: make([]byte, 2000)})
 	wantError(t, err, object.ErrTooLarge)
-	// A merge never refuses what another replica acknowledged.
+	// A merge never rejects a write that another replica acknowledged.
 	mustMerge(t, s, ref, foreign(1, 1, strings.Repeat("m", 2000)))
 	if n := len(mustGet(t, s, ref).Siblings); n != 3 {
 		t.Errorf("%d siblings after the merge, want 3", n)
@@ -109,8 +108,8 @@ func TestBounds(t *testing.T) {
 	checkPartition(t, s, right)
 }
 
-// TestHotKey writes to one key from many goroutines: every write must end up
-// as a sibling or be covered by the merge that it is in.
+// Many goroutines write to one key. Every write must end up as a sibling, or be superseded by a
+// later merge.
 func TestHotKey(t *testing.T) {
 	const writers, each = 8, 25
 	o := small(vfs.NewMem())
@@ -144,8 +143,8 @@ func TestHotKey(t *testing.T) {
 					t.Errorf("dot %v twice", w.Dot)
 				}
 				dots[w.Dot] = true
-				// A foreign actor's next object supersedes its last here, as
-				// its vector covers it.
+				// Each object of a foreign actor supersedes the previous one, because its vector
+				// covers it.
 				if i%2 == 0 || i+2 >= each {
 					want = append(want, v)
 				}
@@ -160,8 +159,8 @@ func TestHotKey(t *testing.T) {
 	checkPartition(t, s, 1)
 }
 
-// TestAgainstModel runs random puts and merges and holds the store to the pure
-// functions of package object after each.
+// TestAgainstModel runs random puts and merges and compares the store with the pure functions of
+// package object after each.
 func TestAgainstModel(t *testing.T) {
 	for seed := range uint64(4) {
 		rng := rand.New(rand.NewPCG(seed, 1))
@@ -169,7 +168,7 @@ func TestAgainstModel(t *testing.T) {
 		o.MemtableBytes = MinMemtableBytes
 		s := mustOpen(t, o)
 		model := make(map[object.Ref]object.Object)
-		remote := make(map[object.Ref]object.Object) // another replica, that sometimes hears from us
+		remote := make(map[object.Ref]object.Object) // another replica, which receives some of the writes
 		for step := range 300 {
 			ref := testRef(uint32(rng.IntN(3)), key(rng.IntN(12)))
 			value := fmt.Sprintf("%d-%s", step, strings.Repeat("x", rng.IntN(1500)))
@@ -212,7 +211,7 @@ func TestAgainstModel(t *testing.T) {
 				}
 			}
 			if len(got) > 0 {
-				t.Errorf("objects out of nowhere: %v", got)
+				t.Errorf("unexpected objects: %v", got)
 			}
 		}
 		mustClose(t, s)
@@ -238,7 +237,7 @@ func randomContext(rng *rand.Rand, o object.Object) version.Vector {
 	return o.Vector.Without(unseen...)
 }
 
-// same fails unless two objects are equal in all that they hold.
+// same checks that two objects are equal in every field.
 func same(t *testing.T, got, want object.Object) {
 	t.Helper()
 	if !got.Equal(want) || string(encode(got)) != string(encode(want)) {
@@ -248,8 +247,7 @@ func same(t *testing.T, got, want object.Object) {
 
 func encode(o object.Object) []byte { return o.Append(nil) }
 
-// TestMergeOrder gives the same objects to stores in different orders, some
-// twice: all must end up equal.
+// Stores that merge the same objects in different orders, some of them twice, must end up equal.
 func TestMergeOrder(t *testing.T) {
 	rng := rand.New(rand.NewPCG(4, 4))
 	ref := testRef(1, "k")

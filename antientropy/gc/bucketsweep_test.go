@@ -18,12 +18,12 @@ import (
 	"github.com/prometheus/client_golang/prometheus/testutil"
 )
 
-// fakeRows has so many keys of each bucket in each partition. To delete ten of
-// them takes ten milliseconds.
+// fakeRows holds a key count for each bucket and partition. Deleting ten keys takes ten
+// milliseconds.
 type fakeRows struct {
 	mu   sync.Mutex
 	keys map[uint32]map[string]int
-	// fails are partitions that cannot be deleted from, so many times.
+	// fails holds the number of deletions that fail in each partition.
 	fails map[uint32]int
 }
 
@@ -96,8 +96,8 @@ func TestSweeperDeletesDroppedBuckets(t *testing.T) {
 	for pressure, rest := range map[float64]time.Duration{
 		0:    0,
 		0.25: 10 * time.Millisecond,
-		0.5:  30 * time.Millisecond,  // at work a quarter of the time
-		1:    490 * time.Millisecond, // one part in fifty
+		0.5:  30 * time.Millisecond,  // a duty cycle of 25%
+		1:    490 * time.Millisecond, // a duty cycle of 2%
 	} {
 		t.Run(fmt.Sprint(pressure), func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
@@ -117,7 +117,7 @@ func TestSweeperDeletesDroppedBuckets(t *testing.T) {
 				if took, want := time.Since(start), batches*10*time.Millisecond+(batches-1)*rest; took < want || took > want+2*time.Millisecond {
 					t.Errorf("it took %v, want %v", took, want)
 				}
-				time.Sleep(time.Second) // the last rest
+				time.Sleep(time.Second) // Let the last pause end.
 				synctest.Wait()
 				if want := (map[uint32]map[string]int{0: {"kept": 7}, 2: {}, 3: {"kept": 1}}); !maps.EqualFunc(rows.keys, want, maps.Equal[map[string]int]) {
 					t.Errorf("left is %v", rows.keys)
@@ -133,7 +133,7 @@ func TestSweeperDeletesDroppedBuckets(t *testing.T) {
 	}
 }
 
-// What cannot be deleted is tried again, and a kick during a sweep is not lost.
+// A failed deletion is retried, and a kick during a sweep is not lost.
 func TestSweeperRetries(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		rows := &fakeRows{keys: map[uint32]map[string]int{1: {"gone": 5}, 3: {"gone": 5}}, fails: map[uint32]int{1: 2}}
@@ -156,7 +156,7 @@ func TestSweeperRetries(t *testing.T) {
 		rows.keys[1] = map[string]int{"gone": 10}
 		rows.mu.Unlock()
 		s.Kick()
-		time.Sleep(5 * time.Millisecond) // in the midst of it
+		time.Sleep(5 * time.Millisecond) // in the middle of the sweep
 		rows.mu.Lock()
 		rows.keys[0]["gone~1"] = 10
 		rows.mu.Unlock()

@@ -19,8 +19,8 @@ import (
 	"starling/store/version"
 )
 
-// inPurgeWorld runs a test with a collector under way at every node. The test has the
-// world's lock but in afterRounds.
+// inPurgeWorld runs a test with a collector on each node. The test holds the world's lock, except
+// during afterRounds.
 func inPurgeWorld(t *testing.T, nodes int, change func(*CollectorOptions), test func(w *purgeWorld)) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newPurgeWorld(t, nodes)
@@ -31,7 +31,7 @@ func inPurgeWorld(t *testing.T, nodes int, change func(*CollectorOptions), test 
 	})
 }
 
-// afterRounds waits until so many intervals are over and nothing is under way.
+// afterRounds waits for the given number of intervals, and then until the collectors are idle.
 func (w *purgeWorld) afterRounds(n int) {
 	w.mu.Unlock()
 	time.Sleep(time.Duration(n)*DefaultCollectInterval + DefaultCollectInterval/2)
@@ -39,8 +39,8 @@ func (w *purgeWorld) afterRounds(n int) {
 	w.mu.Lock()
 }
 
-// Every node leads a share, all get by with one epoch, and nobody is asked about
-// keys of which it has nothing.
+// Each node leads some of the purges, one epoch suffices for all of them, and no node is queried
+// about keys that it does not hold.
 func TestPurgeRemovesAllRowsOfDeletedKeys(t *testing.T) {
 	inPurgeWorld(t, 5, nil, func(w *purgeWorld) {
 		var gone, kept []object.Ref
@@ -49,7 +49,7 @@ func TestPurgeRemovesAllRowsOfDeletedKeys(t *testing.T) {
 			gone = append(gone, ref)
 			w.deleted(ref)
 			if _, others := w.owners(ref); n%3 == 0 {
-				others[n%2].MustMerge(ref, storetest.Written(t, storetest.Value(1, 1))) // left from another ring
+				others[n%2].MustMerge(ref, storetest.Written(t, storetest.Value(1, 1))) // left over from an earlier ring
 			}
 		}
 		for n := 40; n < 50; n++ {
@@ -68,11 +68,11 @@ func TestPurgeRemovesAllRowsOfDeletedKeys(t *testing.T) {
 		}
 		for _, ref := range kept {
 			if n := w.traces(ref); n != 3 {
-				t.Errorf("%v, which lives, is at %d nodes", ref, n)
+				t.Errorf("the live key %v is on %d nodes", ref, n)
 			}
 		}
 		if len(w.held) == 0 {
-			t.Error("exchanges went on during the deletions")
+			t.Error("exchanges continued during the deletions")
 		}
 		if b := w.blockers(); len(b) != 0 {
 			t.Errorf("blockers %v", b)
@@ -120,8 +120,8 @@ func TestRetiredActorsArePrunedFromVectors(t *testing.T) {
 		others[0].MustMerge(ref, stale)
 		leader.MustMerge(ref, o)
 		writer.MustMerge(ref, o)
-		// The key is written all the time: the others have got another write since
-		// its leader looked.
+		// The key is written continuously, so the followers have received another write since the
+		// leader read it.
 		followers[1].MustMerge(ref, writer.put(ref).Object)
 		w.afterRounds(1)
 		for _, x := range owners {
@@ -139,8 +139,8 @@ func TestRetiredActorsArePrunedFromVectors(t *testing.T) {
 	})
 }
 
-// All who are down are named, the first owners of what waits among them, and the
-// one that bumps the epoch.
+// Every down member is reported, including the first owners of waiting keys and the member that
+// bumps the epoch.
 func TestDownMembersAreReportedAsBlockers(t *testing.T) {
 	for name, fail := range map[string]func(w *purgeWorld, id ring.NodeID){
 		"down":             func(w *purgeWorld, id ring.NodeID) { w.Net.SetFault(rpctest.Down, id) },
@@ -193,11 +193,11 @@ func TestNoBlockerIsReportedWithoutCandidates(t *testing.T) {
 	})
 }
 
-// Nodes that do not agree on who is alive lead the purge of the same keys, at the
-// same time. Nothing comes of that but work.
+// Nodes that disagree about liveness lead concurrent purges of the same keys. This only duplicates
+// work.
 func TestSeveralLeadersOfOnePartition(t *testing.T) {
 	inPurgeWorld(t, 5, nil, func(w *purgeWorld) {
-		w.SetAlive(false, w.IDs...) // each believes to be the last
+		w.SetAlive(false, w.IDs...) // Each node sees all others as down.
 		for n := range 40 {
 			w.deleted(purgeRef(n))
 		}
@@ -225,12 +225,12 @@ func TestPurgeWhenMembersMissEpoch(t *testing.T) {
 	})
 }
 
-// While any partition moves no epoch is bumped, and who is filled, or gives up
-// what it has, is named; if something waits for it.
+// The epoch is not bumped while any partition is moving. If a purge is waiting, the pending and
+// outgoing nodes are reported as blockers.
 func TestNoBumpWhileDataMoves(t *testing.T) {
 	for name, settled := range map[string]func(owner bool, id ring.NodeID, p int) bool{
-		"filled":   func(owner bool, _ ring.NodeID, p int) bool { return owner && p != 3 },
-		"given up": func(owner bool, _ ring.NodeID, p int) bool { return owner || p == 3 },
+		"filled":         func(owner bool, _ ring.NodeID, p int) bool { return owner && p != 3 },
+		"being released": func(owner bool, _ ring.NodeID, p int) bool { return owner || p == 3 },
 	} {
 		t.Run(name, func(t *testing.T) {
 			inPurgeWorld(t, 5, nil, func(w *purgeWorld) {
@@ -288,7 +288,7 @@ func TestHintWrittenDuringARoundBlocksThePurge(t *testing.T) {
 		ref := purgeRef(0)
 		w.deleted(ref)
 		_, others := w.owners(ref)
-		w.onRaise = func() { others[0].wroteHint(ref) } // and it is delivered already
+		w.onRaise = func() { others[0].wroteHint(ref) } // The hint has already been delivered.
 		w.afterRounds(1)
 		if b := w.blockers(); w.traces(ref) != 3 || len(b) != 1 || !strings.Contains(b[0].Reason, "stored new hints") {
 			t.Errorf("%d copies, blockers %+v", w.traces(ref), b)
@@ -301,8 +301,7 @@ func TestHintWrittenDuringARoundBlocksThePurge(t *testing.T) {
 	})
 }
 
-// Rounds follow each other while there is more, in step with the epoch, which all
-// leaders share.
+// Rounds continue while candidates remain, in step with the epoch that all leaders share.
 func TestManyKeysArePurgedInSeveralRounds(t *testing.T) {
 	inPurgeWorld(t, 20, func(o *CollectorOptions) { o.Keys = 4 }, func(w *purgeWorld) {
 		const keys = 676
@@ -314,7 +313,7 @@ func TestManyKeysArePurgedInSeveralRounds(t *testing.T) {
 		for n := range keys {
 			left += w.traces(purgeRef(n))
 		}
-		// In 35 s it can be bumped 36 times, for rounds of 20 nodes.
+		// In 35 s, the rounds of 20 nodes can bump the epoch at most 36 times.
 		if left > 0 || w.bumped < 3 || w.bumped > 36 {
 			t.Errorf("%d copies are left after the epoch was bumped %d times", left, w.bumped)
 		}
@@ -324,7 +323,7 @@ func TestManyKeysArePurgedInSeveralRounds(t *testing.T) {
 	})
 }
 
-// What blocks one part of the keys stays named while others are looked at.
+// The blocker of some keys stays reported while the sweep examines other keys.
 func TestBlockersPersistThroughSweep(t *testing.T) {
 	inPurgeWorld(t, 4, func(o *CollectorOptions) { o.Keys = 5 }, func(w *purgeWorld) {
 		for n := range 60 {
@@ -354,7 +353,7 @@ func TestBlockersPersistThroughSweep(t *testing.T) {
 	})
 }
 
-// Where nothing had to wait, the next sweep comes later.
+// If no key was blocked, the collector waits longer before the next sweep.
 func TestCollectorPausesAfterSweep(t *testing.T) {
 	inPurgeWorld(t, 3, func(o *CollectorOptions) { o.SweepPause = 10 * DefaultCollectInterval }, func(w *purgeWorld) {
 		w.deleted(purgeRef(0))
@@ -365,11 +364,11 @@ func TestCollectorPausesAfterSweep(t *testing.T) {
 		w.deleted(purgeRef(1))
 		w.afterRounds(5)
 		if w.traces(purgeRef(1)) != 3 || w.bumped != 1 {
-			t.Errorf("%d copies during the rest, the epoch was bumped %d times", w.traces(purgeRef(1)), w.bumped)
+			t.Errorf("%d copies during the pause, the epoch was bumped %d times", w.traces(purgeRef(1)), w.bumped)
 		}
 		w.afterRounds(5)
 		if w.traces(purgeRef(1)) != 0 || w.bumped != 2 {
-			t.Errorf("%d copies after the rest, the epoch was bumped %d times", w.traces(purgeRef(1)), w.bumped)
+			t.Errorf("%d copies after the pause, the epoch was bumped %d times", w.traces(purgeRef(1)), w.bumped)
 		}
 	})
 }
@@ -388,7 +387,7 @@ func TestCollectorStopsDuringRound(t *testing.T) {
 		time.Sleep(DefaultCollectInterval + time.Second)
 		synctest.Wait()
 		if len(w.calls) == 0 {
-			t.Error("nobody was asked")
+			t.Error("no call was made")
 		}
 		start := time.Now()
 		cancel()
@@ -396,7 +395,7 @@ func TestCollectorStopsDuringRound(t *testing.T) {
 			t.Errorf("Run ended with %v after %v", err, time.Since(start))
 		}
 		if b := r.Blockers(); len(b) != 0 {
-			t.Errorf("the end of this node is blamed on %v", b)
+			t.Errorf("stopping this node reported the blockers %v", b)
 		}
 	})
 }

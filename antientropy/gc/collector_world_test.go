@@ -17,8 +17,7 @@ import (
 	"starling/store/storetest"
 )
 
-// purgeWorld is a cluster of nodes with stores in memory, an epoch, and a collector
-// at each.
+// purgeWorld is a cluster with a shared epoch. Each node has an in-memory store and a collector.
 type purgeWorld struct {
 	*clustertest.Cluster
 	t          *testing.T
@@ -29,14 +28,14 @@ type purgeWorld struct {
 	mu      sync.Mutex
 	epoch   uint64
 	bumped  int
-	calls   []string // what was asked for, in order
+	calls   []string // the calls made, in order
 	onRaise func()
-	stuck   bool // an epoch is bumped and nobody goes by it
-	most    int  // calls at a time
+	stuck   bool // No node adopts a bumped epoch.
+	most    int  // the maximum number of concurrent calls
 	flying  int
 }
 
-// purgeNode is one member's store and part.
+// purgeNode is one member's store and purge components.
 type purgeNode struct {
 	*storetest.Store
 	t       *testing.T
@@ -71,13 +70,13 @@ func (w *purgeWorld) hold(parts []uint32) {
 	w.held = append(w.held, parts...)
 }
 
-// setEpoch has all nodes go by an epoch, everybody settled.
+// setEpoch installs a view with the given epoch on all nodes, in which every node is in sync.
 func (w *purgeWorld) setEpoch(epoch uint64) {
 	w.epoch = epoch
 	w.SetView(clustertest.StableView(w.Ring, epoch))
 }
 
-// isDown reports whether a node neither responds nor does anything.
+// isDown reports whether a node is down, so that it neither responds nor leads purges.
 func (w *purgeWorld) isDown(id ring.NodeID) bool {
 	return w.Net.Fault(id) == rpctest.Down
 }
@@ -95,7 +94,7 @@ func (w *purgeWorld) collector(id ring.NodeID, change func(*CollectorOptions)) *
 	return r
 }
 
-// blockers are those that the nodes which are up name, each once.
+// blockers returns the distinct blockers that the live nodes report.
 func (w *purgeWorld) blockers() (all []purge.Blocker) {
 	for _, id := range w.IDs {
 		if w.isDown(id) {
@@ -111,15 +110,15 @@ func (w *purgeWorld) blockers() (all []purge.Blocker) {
 	return all
 }
 
-// locked lets a test change or look at what the collector uses too.
+// locked lets a test access the state that it shares with the collectors.
 func (w *purgeWorld) locked(do func()) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	do()
 }
 
-// purgeRoster is the cluster as one node sees it: one that is down sees nobody, and
-// so leads nothing.
+// purgeRoster is one node's view of the cluster. A node that is down sees no live members, and so
+// leads no purge.
 type purgeRoster struct {
 	w  *purgeWorld
 	id ring.NodeID
@@ -172,7 +171,7 @@ func (w *purgeWorld) intercept(ctx context.Context, call rpctest.Call, next rpct
 	return next(ctx, call)
 }
 
-// owners are the nodes that own a key, others those that do not.
+// owners returns the nodes that own a key, and the remaining nodes.
 func (w *purgeWorld) owners(ref object.Ref) (owners, others []*purgeNode) {
 	pl := w.nodes[w.IDs[0]].replica.View().Placement(int(ref.Partition))
 	for _, id := range w.IDs {
@@ -185,7 +184,7 @@ func (w *purgeWorld) owners(ref object.Ref) (owners, others []*purgeNode) {
 	return owners, others
 }
 
-// key is a key of a partition by number.
+// purgeRef returns the nth test key.
 func purgeRef(n int) object.Ref {
 	key := "key-" + string(rune('a'+n/26)) + string(rune('a'+n%26))
 	return object.Ref{Partition: uint32(ring.Partition("b", key, partitions)), Bucket: "b", Key: key}
@@ -223,7 +222,7 @@ func (x *purgeNode) put(ref object.Ref) object.WriteResult {
 	return w
 }
 
-// traces counts the nodes that hold something of a key.
+// traces counts the nodes that hold any state for a key.
 func (w *purgeWorld) traces(ref object.Ref) (n int) {
 	for _, x := range w.nodes {
 		if !x.MustGet(ref).Absent() {
@@ -233,7 +232,7 @@ func (w *purgeWorld) traces(ref object.Ref) (n int) {
 	return n
 }
 
-// leads is the first owner of a key.
+// leads returns the first owner of a key.
 func (w *purgeWorld) leads(ref object.Ref) ring.NodeID {
 	return w.nodes[w.IDs[0]].replica.View().Placement(int(ref.Partition)).Owners[0]
 }

@@ -62,15 +62,15 @@ func TestExpiredValuesAreDropped(t *testing.T) {
 				time.Sleep(drops)
 				synctest.Wait()
 				if !has(short) {
-					t.Error("the value went too early")
+					t.Error("the value was dropped too early")
 				}
 				time.Sleep(30 * time.Second)
 				synctest.Wait()
 				if has(short) != (tt.drops == 0) {
-					t.Errorf("half a minute later it is there: %v", has(short))
+					t.Errorf("the value is present half a minute later: %v", has(short))
 				}
 				if !has(long) {
-					t.Error("a value went that lives")
+					t.Error("a live value was dropped")
 				}
 				stop()
 				if err := <-ended; err != nil {

@@ -15,7 +15,7 @@ import (
 	"starling/store/version"
 )
 
-// asked is a request about a key, as a leader that goes by the same view makes it.
+// asked returns the request for a key that a leader with the same view would send.
 func (w *purgeWorld) asked(ref object.Ref, o object.Object, action purge.Action) purge.Request {
 	pl := w.nodes[w.IDs[0]].replica.View().Placement(int(ref.Partition))
 	return purge.Request{
@@ -39,23 +39,23 @@ func TestVerifyStates(t *testing.T) {
 	}
 	for _, tc := range []struct {
 		name  string
-		other bool // the node is no owner
+		other bool // The node is not an owner.
 		holds object.Object
 		spoil func(x *purgeNode, q *purge.Request)
 		want  purge.State
 	}{
-		{name: "an owner that holds it", holds: deleted, want: purge.Agreed},
+		{name: "an owner that holds the object", holds: deleted, want: purge.Agreed},
 		{name: "an owner that holds nothing", want: purge.Differs},
 		{name: "an owner that holds something older", holds: older, want: purge.Differs},
 		{name: "an owner that holds something newer", holds: newer, want: purge.Differs},
 		{name: "an owner that holds something else", holds: beside, want: purge.Differs},
-		{name: "another that holds nothing", other: true, want: purge.Agreed},
-		{name: "another that holds it", other: true, holds: deleted, want: purge.Agreed},
-		{name: "another that holds something older", other: true, holds: older, want: purge.Agreed},
-		{name: "another that holds something newer", other: true, holds: newer, want: purge.Differs},
-		{name: "another that holds something else", other: true, holds: beside, want: purge.Differs},
+		{name: "a non-owner that holds nothing", other: true, want: purge.Agreed},
+		{name: "a non-owner that holds the object", other: true, holds: deleted, want: purge.Agreed},
+		{name: "a non-owner that holds something older", other: true, holds: older, want: purge.Agreed},
+		{name: "a non-owner that holds something newer", other: true, holds: newer, want: purge.Differs},
+		{name: "a non-owner that holds something else", other: true, holds: beside, want: purge.Differs},
 		{name: "a hint", holds: deleted, spoil: func(x *purgeNode, _ *purge.Request) { x.keepHint(ref) }, want: purge.Hinted},
-		{name: "a hint at another", other: true, spoil: func(x *purgeNode, _ *purge.Request) { x.keepHint(ref) }, want: purge.Hinted},
+		{name: "a hint on a non-owner", other: true, spoil: func(x *purgeNode, _ *purge.Request) { x.keepHint(ref) }, want: purge.Hinted},
 		{name: "another placement", holds: deleted, spoil: func(_ *purgeNode, q *purge.Request) { q.Partitions[0].Layout++ }, want: purge.Rejected},
 		{name: "an epoch not reached", holds: deleted, spoil: func(_ *purgeNode, q *purge.Request) { q.Epoch = 1 }, want: purge.Rejected},
 		{name: "no such partition", holds: deleted, spoil: func(_ *purgeNode, q *purge.Request) {
@@ -67,8 +67,8 @@ func TestVerifyStates(t *testing.T) {
 		{name: "a tombstone that is young by this clock", holds: young, spoil: to(young, purge.Delete), want: purge.TooRecent},
 		{name: "a value that was dropped, and is young by this clock", holds: dropped, spoil: to(dropped, purge.Delete), want: purge.TooRecent},
 		{name: "a live object that is to be pruned", holds: newer, spoil: to(newer, purge.Prune), want: purge.Agreed},
-		{name: "one to be pruned that was written to since", holds: newer, spoil: to(older, purge.Prune), want: purge.Agreed},
-		{name: "one to be pruned that lacks a write", holds: older, spoil: to(newer, purge.Prune), want: purge.Differs},
+		{name: "a prune candidate with a newer write", holds: newer, spoil: to(older, purge.Prune), want: purge.Agreed},
+		{name: "a prune candidate that lacks a write", holds: older, spoil: to(newer, purge.Prune), want: purge.Differs},
 	} {
 		t.Run(tc.name, func(t *testing.T) {
 			w := newPurgeWorld(t, 5)
@@ -89,7 +89,7 @@ func TestVerifyStates(t *testing.T) {
 				t.Errorf("answered %+v, %v; want state %d", reply, err, tc.want)
 			}
 			if x.Count(store.CallSync) == 0 {
-				t.Error("what was answered need not be on disk")
+				t.Error("the reported state was not synced")
 			}
 		})
 	}
@@ -116,7 +116,7 @@ func TestVerifyReportsPresence(t *testing.T) {
 		{"a hint of another key", others[0], func(x *purgeNode, _ *purge.Request) {
 			x.keepHint(object.Ref{Partition: ref.Partition, Bucket: "b", Key: "other"})
 		}, purge.HasData, 1},
-		{"a hint that comes and goes during the look", others[1], func(x *purgeNode, _ *purge.Request) {
+		{"a hint that is written and delivered during the poll", others[1], func(x *purgeNode, _ *purge.Request) {
 			x.Before(store.CallRoot, func(object.Ref) error { x.wroteHint(ref); return nil })
 		}, purge.HasData, 0},
 		{"an epoch not reached", owners[0], func(_ *purgeNode, q *purge.Request) { q.Epoch = 8 }, purge.Unknown, 0},
@@ -133,7 +133,7 @@ func TestVerifyReportsPresence(t *testing.T) {
 		}
 	}
 	if _, err := owners[0].server.HandleVerify(t.Context(), purge.Request{Keys: make([]purge.Key, MaxPurgeKeys+1)}); err == nil {
-		t.Error("took more keys than a message is about")
+		t.Error("a request with too many keys was accepted")
 	}
 }
 
@@ -200,19 +200,19 @@ func TestPurgeAtOneNode(t *testing.T) {
 		name        string
 		other       bool
 		holds, left object.Object
-		of          object.Object // what the key is about
+		of          object.Object // the object that the request refers to
 		action      purge.Action
 		spoil       func(x *purgeNode, q *purge.Request)
 		done        uint32
 	}{
 		{name: "an owner deletes it", holds: deleted, of: deleted, action: purge.Delete, done: 1},
-		{name: "an owner has done it before", of: deleted, action: purge.Delete, done: 1},
-		{name: "an owner keeps what it has got since", holds: beside, left: beside, of: deleted, action: purge.Delete},
-		{name: "an owner keeps what lives", holds: live, left: live, of: live, action: purge.Delete},
-		{name: "another deletes what is older", other: true, holds: older, of: deleted, action: purge.Delete, done: 1},
-		{name: "another has nothing", other: true, of: deleted, action: purge.Delete, done: 1},
-		{name: "another keeps what is not superseded", other: true, holds: beside, left: beside, of: deleted, action: purge.Delete},
-		{name: "another deletes what an owner prunes", other: true, holds: older, of: live, action: purge.Prune, done: 1},
+		{name: "an owner has already deleted it", of: deleted, action: purge.Delete, done: 1},
+		{name: "an owner keeps a newer write", holds: beside, left: beside, of: deleted, action: purge.Delete},
+		{name: "an owner keeps a live value", holds: live, left: live, of: live, action: purge.Delete},
+		{name: "a non-owner deletes an older object", other: true, holds: older, of: deleted, action: purge.Delete, done: 1},
+		{name: "a non-owner has nothing", other: true, of: deleted, action: purge.Delete, done: 1},
+		{name: "a non-owner keeps an object that is not superseded", other: true, holds: beside, left: beside, of: deleted, action: purge.Delete},
+		{name: "a non-owner deletes an object that owners prune", other: true, holds: older, of: live, action: purge.Prune, done: 1},
 		{name: "an owner prunes it", holds: live, left: pruned, of: live, action: purge.Prune, done: 1, spoil: entries},
 		{name: "an owner has pruned it before", holds: pruned, left: pruned, of: live, action: purge.Prune, done: 1, spoil: entries},
 		{name: "another placement", holds: deleted, left: deleted, of: deleted, action: purge.Delete,
@@ -254,7 +254,7 @@ func TestPurgeAtOneNode(t *testing.T) {
 	}
 }
 
-// An epoch that another leader bumps in the middle keeps nothing from being purged.
+// A purge succeeds even if another leader bumps the epoch during it.
 func TestPurgeWhileTheEpochIsBumped(t *testing.T) {
 	w := newPurgeWorld(t, 4)
 	ref := purgeRef(0)
@@ -288,7 +288,7 @@ func TestCandidatesArePaginated(t *testing.T) {
 		}
 		for _, c := range keys {
 			if got.Compare(c.Ref) >= 0 || c.Ref.Partition%2 == 0 {
-				t.Fatalf("%v comes behind %v", c.Ref, got)
+				t.Fatalf("%v follows %v", c.Ref, got)
 			}
 			got = c.Ref
 			count++
@@ -302,7 +302,7 @@ func TestCandidatesArePaginated(t *testing.T) {
 	}
 	x.Fail(store.ErrCorrupt, store.CallScan)
 	if _, _, err := x.server.candidates(t.Context(), odd, object.Ref{}, 7, 1<<20, unitWeight); err == nil {
-		t.Error("left out what cannot be read")
+		t.Error("an unreadable row was skipped")
 	}
 }
 
@@ -315,7 +315,7 @@ func TestCandidatePagesAreBoundedInBytes(t *testing.T) {
 	}
 	keys, next, err := x.server.candidates(t.Context(), []uint32{0}, object.Ref{}, 1000, 100_000, unitWeight)
 	if n := len(keys); err != nil || next != keys[n-1].Ref || n*1000 > 100_000 || n < 90 {
-		t.Errorf("%d candidates, the next behind %v, %v", n, next, err)
+		t.Errorf("%d candidates, cursor %v, %v", n, next, err)
 	}
 }
 

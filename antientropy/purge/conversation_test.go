@@ -14,8 +14,8 @@ import (
 	"starling/store/version"
 )
 
-// talk is one conversation of testdata/rounds.txt: what the round was told, and
-// what it wanted then.
+// talk is one conversation of testdata/rounds.txt, which lists a round's inputs and the requests
+// that it makes in response.
 type talk struct {
 	t     *testing.T
 	view  View
@@ -33,7 +33,7 @@ func newTalk(t *testing.T) *talk {
 	return k
 }
 
-// node is named by a letter.
+// node returns the ID of the node that a letter names.
 func node(letter string) ring.NodeID { return ring.NodeID{letter[0]} }
 
 func nodes(letters []string) (ids []ring.NodeID) {
@@ -43,7 +43,7 @@ func nodes(letters []string) (ids []ring.NodeID) {
 	return ids
 }
 
-// ref reads partition/key.
+// ref parses "partition/key".
 func (k *talk) ref(s string) object.Ref {
 	p, key, ok := strings.Cut(s, "/")
 	if !ok {
@@ -60,8 +60,8 @@ func (k *talk) number(s string) uint64 {
 	return n
 }
 
-// candidate reads partition/key:hash for a delete, with :prune behind it for a
-// vector to prune, of actors 1, 2 and 3.
+// candidate parses "partition/key:hash" as a key to delete. With the suffix ":prune", actors 1, 2
+// and 3 are pruned instead.
 func (k *talk) candidate(s string) Key {
 	parts := strings.Split(s, ":")
 	c := Key{Ref: k.ref(parts[0]), Hash: k.number(parts[1]), Action: Delete}
@@ -72,7 +72,7 @@ func (k *talk) candidate(s string) Key {
 	return c
 }
 
-// say carries out one command.
+// say runs one command.
 func (k *talk) say(words []string) string {
 	switch rest := words[1:]; words[0] {
 	case "members":
@@ -103,7 +103,7 @@ func (k *talk) say(words []string) string {
 	return k.wants()
 }
 
-// tell reports something to the round.
+// tell passes an event to the round.
 func (k *talk) tell(what string, rest []string) {
 	r := k.round
 	switch what {
@@ -125,8 +125,8 @@ func (k *talk) tell(what string, rest []string) {
 	}
 }
 
-// verification reads what a member has of each partition, nothing if that is not
-// said, a state for each key, then pairs of boot, writes, epoch, actors.
+// verification parses a member's reply: its holdings in each partition (empty by default), a state
+// for each key, and then name-value pairs for boot, writes, epoch and actors.
 func (k *talk) verification(s Step, from ring.NodeID, words []string) Verification {
 	v := Verification{Epoch: k.view.Epoch, Boot: 1}
 	holdings := map[string]Presence{"unknown": Unknown, "something": HasData, "nothing": NoData}
@@ -168,12 +168,12 @@ func (k *talk) verification(s Step, from ring.NodeID, words []string) Verificati
 	return v
 }
 
-// stepNames are as conversations have them.
+// stepNames holds the names that conversations use for the steps.
 var stepNames = [numSteps]string{"poll", "verify", "bump", "prove", "clear", "purge", "done"}
 
 const numSteps = Done + 1
 
-// wants is what the round asks for, when that is new.
+// wants returns the round's requests, if they have changed.
 func (k *talk) wants() string {
 	if k.round == nil || k.round.Step() == k.step {
 		return ""

@@ -11,35 +11,35 @@ import (
 // flaw is one way of weakening the protocol.
 type flaw string
 
-// The flaws. Those of the first group are parts of the protocol left out; the
-// others are ways in which the rest of a node can break its rules.
+// The first group of flaws omits parts of the protocol. In the other flaws, the rest of the node
+// breaks the protocol's rules.
 const (
 	noFlaw      flaw = ""
 	noEpoch     flaw = "no epoch"
 	noFirst     flaw = "no first verification"
 	noWrites    flaw = "hint writes are not compared"
 	noBoots     flaw = "boots are not compared"
-	lateStamp   flaw = "the stamp is read after the object"
+	lateStamp   flaw = "the placement hash is read after the object"
 	ownersFirst flaw = "owners are purged before a stale row elsewhere"
-	oldEpoch    flaw = "an epoch counts as bumped that first answers were given under"
-	lazyProof   flaw = "what is proven is not on disk"
+	oldEpoch    flaw = "the epoch of the first replies counts as bumped"
+	lazyProof   flaw = "the verified state is not synced"
 
-	lateDelivery   flaw = "a delivery of a hint goes on after it was given up"
+	lateDelivery   flaw = "a hint delivery continues after it was abandoned"
 	ungatedHint    flaw = "a coordinator keeps hints without the gate"
 	ungatedMove    flaw = "a hint that is moved is kept without the gate"
 	ungatedPull    flaw = "pages of a pull are merged without the gate"
 	forgetfulEpoch flaw = "a restart forgets the epoch"
 )
 
-// A run is some cycles of anything goes, often a calm in which all is well but
-// for the messages that are very late, a delete, and a purge with more disorder.
+// A run has several cycles. Each has a phase of random faults, often a calm phase in which only
+// very late messages remain, a delete, and a purge with more faults.
 const (
 	cycles    = 4
 	disorder  = 100
 	purgeTime = 250
 )
 
-// simulate is one run. It returns what the oracle saw, "" if all was well.
+// simulate performs one run. It returns the violation that the oracle found, or "".
 func simulate(seed uint64, f flaw) (failure string, s simStats) {
 	w := newWorld(seed, f)
 	for range cycles {
@@ -70,7 +70,7 @@ func (w *world) run(steps int) {
 	}
 }
 
-// calm lets what is under way arrive and makes the members equal.
+// calm delivers the messages in flight and makes the members equal.
 func (w *world) calm() {
 	for range 3 {
 		for _, x := range w.members {
@@ -91,8 +91,7 @@ func (w *world) calm() {
 	}
 }
 
-// deleteAll has a client write a key, for which hints may be left, and delete
-// all that is there.
+// deleteAll writes a key, which may leave hints, and then deletes all of its versions.
 func (w *world) deleteAll() {
 	ref := w.ref()
 	x := w.members[w.rng.IntN(simMembers)]
@@ -102,7 +101,7 @@ func (w *world) deleteAll() {
 	if w.chance(50) {
 		p := x.putWith(ref, nil, object.Sibling{})
 		for range 1 + w.rng.IntN(4) {
-			p.giveUp(x.pl.Owners[w.rng.IntN(len(x.pl.Owners))])
+			p.hintAtFallback(x.pl.Owners[w.rng.IntN(len(x.pl.Owners))])
 		}
 		if w.chance(50) {
 			w.run(w.rng.IntN(40))
@@ -113,8 +112,7 @@ func (w *world) deleteAll() {
 	}
 }
 
-// heal lets everything arrive, makes all members equal, and purges what there
-// is.
+// heal delivers all messages, makes the members equal, and purges every candidate.
 func (w *world) heal() {
 	w.flood = true
 	var last Result
@@ -132,7 +130,7 @@ func (w *world) heal() {
 	w.oracle.converged(last)
 }
 
-// drain runs all tasks and all messages that may come now.
+// drain runs all tasks and delivers all messages that are due.
 func (w *world) drain() {
 	for busy := true; busy; {
 		busy = w.deliver()
@@ -143,8 +141,7 @@ func (w *world) drain() {
 	}
 }
 
-// simRuns is how many runs a search has: PURGE_RUNS, or few enough for
-// some seconds.
+// simRuns returns the number of runs in a search: PURGE_RUNS, or by default a few seconds' worth.
 func simRuns(t *testing.T, runs uint64) uint64 {
 	v := os.Getenv("PURGE_RUNS")
 	if v == "" {
@@ -170,7 +167,7 @@ func TestPurgeNeverResurrectsOrLosesData(t *testing.T) {
 	t.Logf("%d runs: %+v", runs, sum)
 	if least := int(runs) / 10; sum.purged < least || sum.pruned < least/10 || sum.crashes < least || sum.rings < least || sum.late < least ||
 		sum.twins < least || sum.gaps < least || sum.replaced < least {
-		t.Error("the protocol was not put to the test")
+		t.Error("the runs did not exercise the protocol")
 	}
 }
 
@@ -190,8 +187,8 @@ func (s *simStats) add(o simStats) {
 	s.replaced += o.replaced
 }
 
-// Every weakening is caught. The seeds are those of the first counterexample;
-// a change of the simulation may move it, so the search goes on behind it.
+// The simulation must detect every flaw. Each seed is the first known counterexample. A change to
+// the simulation may invalidate it, so the search continues with later seeds.
 func TestSimulationDetectsWeakenedProtocol(t *testing.T) {
 	for _, tc := range []struct {
 		flaw flaw

@@ -14,7 +14,7 @@ type hintKey struct {
 	ref    object.Ref
 }
 
-// member is one node. Its map, its identity and what it synced survive a crash.
+// member is one node. Its map, its identity and its synced writes survive a crash.
 type member struct {
 	w     *world
 	id    int
@@ -23,19 +23,19 @@ type member struct {
 	saved clusterMap
 	rows  map[object.Ref]object.Object
 	hints map[hintKey]object.Object
-	undo  []func() // takes back what was not synced, the latest last
+	undo  []func() // reverts the unsynced writes, listed oldest first
 
-	// Memory.
+	// The fields below are lost in a crash.
 	pl         ring.Placement
 	actor      version.Actor
 	hintWrites map[object.Ref]uint64 // each key is a partition of its own
 	tasks      []func()
-	delivering map[hintKey]*int // the try that is under way
+	delivering map[hintKey]*int // the delivery attempt in flight
 	filling    bool
 	round      *simRound
 }
 
-// start is a start of the node.
+// start boots the node.
 func (x *member) start() {
 	x.up, x.boot = true, x.boot+1
 	x.actor = x.w.newActor()
@@ -49,7 +49,7 @@ func (x *member) start() {
 	})
 }
 
-// crash loses the memory, and the end of what was not synced.
+// crash discards the in-memory state and a suffix of the unsynced writes.
 func (x *member) crash() {
 	x.up = false
 	for n := x.w.rng.IntN(len(x.undo) + 1); n > 0; n-- {
@@ -69,7 +69,7 @@ func (x *member) write(change func(r *record)) {
 	x.adopt(m)
 }
 
-// adopt saves a map and obeys it.
+// adopt saves a map and applies it.
 func (x *member) adopt(m clusterMap) {
 	merged := x.saved.merge(m)
 	if merged != x.saved || x.pl.Hash == 0 {
@@ -81,7 +81,7 @@ func (x *member) adopt(m clusterMap) {
 	}
 }
 
-// later keeps something in memory that is done some time.
+// later queues an in-memory task that runs at a random time.
 func (x *member) later(task func()) {
 	if len(x.tasks) < 24 {
 		x.tasks = append(x.tasks, task)
@@ -133,7 +133,7 @@ func (x *member) setHint(k hintKey, o object.Object) {
 	x.w.oracle.look(x, o)
 }
 
-// put keeps maps free of absent objects.
+// put stores an object in a map, or deletes the entry if the object is absent.
 func put[K comparable](m map[K]object.Object, k K, o object.Object) {
 	if o.Absent() {
 		delete(m, k)

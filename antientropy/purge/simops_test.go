@@ -8,8 +8,7 @@ import (
 	"starling/store/version"
 )
 
-// action is something that may happen next, with how often it does in disorder
-// and while a purge is under way.
+// action is a possible next event, with its weights during the fault phase and during a purge.
 type action struct {
 	disorder, purging int
 	do                func(w *world, x *member)
@@ -36,7 +35,7 @@ func init() {
 	}
 }
 
-// step lets one thing happen.
+// step performs one random action.
 func (w *world) step() {
 	w.stats.steps++
 	if w.crashAt == w.stats.steps {
@@ -60,7 +59,7 @@ func (w *world) step() {
 	}
 }
 
-// mood sets how often things happen: a little different in every run.
+// mood sets the frequencies of events, which vary between runs.
 func (w *world) mood(purging bool) {
 	w.rate = 30
 	if purging {
@@ -75,9 +74,8 @@ func (w *world) mood(purging bool) {
 	}
 }
 
-// startRound has a member lead a round: the first owner as one member sees it,
-// or another one that takes itself for that. Rounds of several leaders about the
-// same keys are under way at the same time.
+// startRound starts a round on a member that considers itself the first owner. Several leaders may
+// run concurrent rounds for the same keys.
 func (w *world) startRound() {
 	owners := w.members[w.rng.IntN(simMembers)].pl.Owners
 	id := owners[0]
@@ -96,10 +94,10 @@ func (w *world) crashOne(x *member) {
 func (w *world) crash(x *member) {
 	w.stats.crashes++
 	x.crash()
-	w.oracle.lookAtAll()
+	w.oracle.checkAll()
 }
 
-// trouble has a member crash soon, at a time when that matters most.
+// trouble schedules a member's crash at a critical moment.
 func (w *world) trouble(percent int) {
 	if w.chance(percent) {
 		w.crashAt = w.stats.steps + 1 + w.rng.IntN(30)
@@ -115,7 +113,7 @@ func (w *world) changeRing(x *member) {
 	}
 }
 
-// context is what some client has seen of a key.
+// context returns a context that some client holds for a key.
 func (w *world) context(ref object.Ref) version.Vector {
 	if seen := w.contexts[ref]; len(seen) > 0 {
 		return seen[len(seen)-1-w.rng.IntN(min(3, len(seen)))]
@@ -123,15 +121,15 @@ func (w *world) context(ref object.Ref) version.Vector {
 	return nil
 }
 
-// putOp is a put on its way.
+// putOp is a put in flight.
 type putOp struct {
 	x     *member
 	ref   object.Ref
 	pl    ring.Placement
-	seen  version.Vector // by its client
+	seen  version.Vector // the client's context
 	o     object.Object
 	dot   version.Dot
-	acked map[ring.NodeID]bool // or hinted at a node of its own
+	acked map[ring.NodeID]bool // includes replicas whose hint is on a distinct fallback
 }
 
 // put coordinates a put or a delete, at an owner or, now and then, as a
@@ -151,9 +149,9 @@ func (x *member) put(ref object.Ref) {
 	}
 }
 
-// again has another member run the put once more, which may stamp it under a dot of
-// its own. A run that comes after a purge would be a new put: in a node it is over
-// before a tombstone is old enough, here a newer epoch ends it.
+// again retries the put on another member, which may assign it a new dot. A retry after a purge
+// would be a new put. In a real node, retries end before a tombstone is old enough to purge. Here a
+// newer epoch ends them.
 func (p *putOp) again(s object.Sibling) {
 	s.Attempt = object.AttemptRetry
 	p.x.w.call(p.x, p.x.w.rng.IntN(simMembers), func(y *member) func() {
@@ -164,7 +162,7 @@ func (p *putOp) again(s object.Sibling) {
 	})
 }
 
-// putWith is nil if this member is none to coordinate the put, or knows it already.
+// putWith returns nil if this member cannot coordinate the put, or has already applied it.
 func (x *member) putWith(ref object.Ref, c version.Vector, s object.Sibling) *putOp {
 	p := &putOp{x: x, ref: ref, pl: x.pl, seen: c, acked: map[ring.NodeID]bool{}}
 	switch {
@@ -230,12 +228,12 @@ func (p *putOp) replicate(id ring.NodeID) {
 		}
 	})
 	if p.x.w.chance(10) {
-		p.x.later(func() { p.giveUp(id) })
+		p.x.later(func() { p.hintAtFallback(id) })
 	}
 }
 
-// giveUp has another node keep the hint for a replica.
-func (p *putOp) giveUp(id ring.NodeID) {
+// hintAtFallback stores the hint for a replica on another node.
+func (p *putOp) hintAtFallback(id ring.NodeID) {
 	other := p.x.w.members[p.x.w.rng.IntN(simMembers)]
 	if p.acked[id] || holds(p.pl, other.self()) || other == p.x {
 		if id != p.x.self() {
@@ -260,7 +258,7 @@ func (p *putOp) keepHint(id ring.NodeID) {
 	}
 }
 
-// readOp is a read on its way.
+// readOp is a read in flight.
 type readOp struct {
 	x      *member
 	ref    object.Ref
@@ -300,7 +298,7 @@ func (r *readOp) serve(y *member) func() {
 	}
 }
 
-// finish answers the client and repairs owners.
+// finish responds to the client and repairs owners.
 func (r *readOp) finish() {
 	if !r.merged.Absent() {
 		r.x.w.contexts[r.ref] = append(r.x.w.contexts[r.ref], r.merged.Vector)
@@ -312,7 +310,7 @@ func (r *readOp) finish() {
 	}
 }
 
-// stampOf is the stamp that goes with what was read after pl.
+// stampOf returns the placement hash to send with data that was read after pl.
 func (x *member) stampOf(pl ring.Placement) uint64 {
 	if x.w.flaw == lateStamp {
 		return x.pl.Hash
@@ -331,7 +329,7 @@ func (x *member) exchange(ref object.Ref) {
 		o := x.rows[ref]
 		x.later(func() {
 			if x.w.flaw != lateStamp {
-				o = x.rows[ref] // after the stamp
+				o = x.rows[ref] // read after the placement hash
 			}
 			if !o.Absent() {
 				x.send(id, ref, x.stampOf(pl), o, ignore)

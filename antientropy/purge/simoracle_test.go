@@ -7,17 +7,17 @@ import (
 	"starling/store/version"
 )
 
-// write is what the oracle knows of a put or a delete.
+// write is the oracle's record of a put or delete.
 type write struct {
 	ref       object.Ref
 	op        object.OpID
 	tombstone bool
-	// acked: its client was told. superseded: a write whose client had seen it
-	// was made. dead: that was forgotten at an owner, by a purge.
+	// acked means that the client received an acknowledgment. superseded means that a later write
+	// had seen this write. dead means that an owner has purged the evidence of that.
 	acked, superseded, dead bool
 }
 
-// oracle watches from outside. It knows every write that was ever made.
+// oracle observes the cluster from outside, and records every write.
 type oracle struct {
 	w       *world
 	writes  map[version.Dot]*write
@@ -46,7 +46,7 @@ func (o *oracle) minted(ref object.Ref, s object.Sibling, c version.Vector) {
 	o.writes[s.Dot] = next
 }
 
-// each visits a write and, if its put was stamped more than once, the others.
+// each visits a write and all other attempts of the same put.
 func (o *oracle) each(x *write, visit func(x *write)) {
 	visit(x)
 	for _, y := range o.writes {
@@ -58,9 +58,9 @@ func (o *oracle) each(x *write, visit func(x *write)) {
 
 func (o *oracle) acked(d version.Dot) { o.writes[d].acked = true }
 
-// purged: an owner has next where it had old. What old knew to be superseded and
-// next does not must never be seen again. If nothing is left, neither must what old
-// did not know by its dot, but by its put.
+// purged records that an owner replaced old with next. Writes that old superseded and next does not
+// must never reappear. If next is absent, the same holds for writes that old superseded by
+// operation ID instead of by dot.
 func (o *oracle) purged(ref object.Ref, old, next object.Object) {
 	for d, x := range o.writes {
 		if x.ref == ref && old.Vector.Covers(d) && !next.Vector.Covers(d) {
@@ -70,10 +70,10 @@ func (o *oracle) purged(ref object.Ref, old, next object.Object) {
 			}
 		}
 	}
-	o.lookAtAll()
+	o.checkAll()
 }
 
-// look: nothing dead comes back to life.
+// look checks that no dead write is resurrected.
 func (o *oracle) look(x *member, at object.Object) {
 	for _, s := range at.Siblings {
 		if !s.Tombstone && o.writes[s.Dot].dead {
@@ -82,8 +82,8 @@ func (o *oracle) look(x *member, at object.Object) {
 	}
 }
 
-// lookAtAll: and nothing that lives is lost.
-func (o *oracle) lookAtAll() {
+// checkAll also checks that no live write is lost.
+func (o *oracle) checkAll() {
 	alive := map[version.Dot]bool{}
 	see := func(x *member, at object.Object) {
 		o.look(x, at)
@@ -106,10 +106,10 @@ func (o *oracle) lookAtAll() {
 	}
 }
 
-// converged is looked at in the end: all owners hold the same, and what is
-// deleted is gone without a trace, or somebody is named for it.
+// converged checks the final state. All owners must hold the same data, and each deleted key must
+// be purged completely unless a blocker is reported.
 func (o *oracle) converged(last Result) {
-	o.lookAtAll()
+	o.checkAll()
 	owners := o.w.members[0].pl.Owners
 	for _, ref := range o.w.refs {
 		first := o.w.members[simIndex(owners[0])].rows[ref]
@@ -125,7 +125,7 @@ func (o *oracle) converged(last Result) {
 			}
 		}
 		if !first.Absent() && len(first.Live(0)) == 0 && len(last.Blockers) == 0 {
-			o.fail("in the end the tombstone of %v is still there and nobody is to blame", ref)
+			o.fail("the tombstone of %v remains at the end, and no blocker is reported", ref)
 		}
 	}
 }

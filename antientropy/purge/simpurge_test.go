@@ -12,7 +12,7 @@ type simRound struct {
 	x    *member
 	core *Round
 	sent Step
-	kept []Call // that the flaw ownersFirst put off
+	kept []Call // calls that the flaw ownersFirst has deferred
 }
 
 func (x *member) purgeView() View {
@@ -37,20 +37,20 @@ func (x *member) startRound() {
 	}
 	x.w.stats.rounds++
 	x.round = &simRound{x: x, core: New(x.purgeView(), x.candidates()), sent: numSteps}
-	x.round.goOn()
+	x.round.sendCalls()
 }
 
-// timeout gives up what is waited for.
+// timeout fails the pending calls.
 func (r *simRound) timeout() {
 	for _, a := range slices.Clone(r.core.Calls()) {
 		r.core.BumpFailed(nil)
 		r.core.Failed(a.Step, a.To, "timeout")
 	}
-	r.goOn()
+	r.sendCalls()
 }
 
-// goOn carries out the asks of a new step.
-func (r *simRound) goOn() {
+// sendCalls sends the requests of a new step.
+func (r *simRound) sendCalls() {
 	if r.core.Step() == r.sent {
 		return
 	}
@@ -83,25 +83,25 @@ func (r *simRound) over() {
 func (r *simRound) carryOut(a Call) {
 	switch flaw := r.x.w.flaw; {
 	case flaw == noFirst && a.Step < Bumping:
-		r.core.Verified(a.Step, a.To, yesTo(a.Request))
-		r.goOn()
+		r.core.Verified(a.Step, a.To, agreeingReply(a.Request))
+		r.sendCalls()
 		return
 	case flaw == ownersFirst && a.Step == Clearing:
 		r.kept = append(r.kept, a)
 		r.core.Purged(Clearing, a.To, len(a.Keys))
-		r.goOn()
+		r.sendCalls()
 		return
 	case flaw == noEpoch:
 		a.Epoch = 0
 	}
 	r.x.w.callSurely(r.x, simIndex(a.To), 0, func(y *member) func() {
 		report := r.ask(a, y)
-		return func() { report(); r.goOn() }
+		return func() { report(); r.sendCalls() }
 	})
 }
 
-// yesTo is the answer that has a purge go on.
-func yesTo(q Request) Verification {
+// agreeingReply returns the reply that lets a purge proceed.
+func agreeingReply(q Request) Verification {
 	v := Verification{Presence: make([]Presence, len(q.Partitions)), HintWrites: make([]uint64, len(q.Partitions)), States: make([]State, len(q.Keys))}
 	for i := range v.Presence {
 		v.Presence[i] = HasData
@@ -112,7 +112,7 @@ func yesTo(q Request) Verification {
 	return v
 }
 
-// ask has a member do its part and gives back how to report the answer.
+// ask handles a request at a member, and returns a function that reports the reply.
 func (r *simRound) ask(a Call, y *member) (report func()) {
 	if a.Step > Proving {
 		n := y.purge(a.Request)
@@ -125,7 +125,7 @@ func (r *simRound) ask(a Call, y *member) (report func()) {
 	return func() { r.core.Verified(a.Step, a.To, r.weaken(a, v)) }
 }
 
-// weaken hides from the core what a flaw would not look at.
+// weaken hides from the core the information that a flaw ignores.
 func (r *simRound) weaken(a Call, v Verification) Verification {
 	switch flaw := r.x.w.flaw; {
 	case flaw == noEpoch:
@@ -142,27 +142,27 @@ func (r *simRound) weaken(a Call, v Verification) Verification {
 	return v
 }
 
-// bump bumps the epoch and exchanges maps with all others. If another leader
-// has bumped it since, that will often do, wherever it has come to.
+// bump bumps the epoch and exchanges maps with all other members. It often reuses another leader's
+// recent bump instead, however far that has spread.
 func (r *simRound) bump(above uint64) {
 	x := r.x
 	if (x.saved.epoch() > above || x.w.flaw == oldEpoch && x.saved.epoch() > r.core.view.Epoch) && x.w.chance(70) {
 		r.core.Bumped(x.purgeView())
-		r.goOn()
+		r.sendCalls()
 		return
 	}
 	if x.w.flaw == noEpoch {
 		v := x.purgeView()
 		v.Epoch++
 		r.core.Bumped(v)
-		r.goOn()
+		r.sendCalls()
 		return
 	}
 	x.w.trouble(25)
 	epoch := x.saved.epoch() + 1
 	x.write(func(r *record) { r.epoch = epoch })
 	m, missing := x.saved, map[int]bool{}
-	slowness := x.w.rng.IntN([]int{10, 60, 150}[x.w.rng.IntN(3)]) // time for mischief between the verifications
+	slowness := x.w.rng.IntN([]int{10, 60, 150}[x.w.rng.IntN(3)]) // leaves time for faults between the verifications
 	for _, y := range x.w.members {
 		if y == x {
 			continue
@@ -175,15 +175,15 @@ func (r *simRound) bump(above uint64) {
 				x.adopt(theirs)
 				if delete(missing, y.id); len(missing) == 0 {
 					r.core.Bumped(x.purgeView())
-					r.goOn()
+					r.sendCalls()
 				}
 			}
 		})
 	}
 }
 
-// candidates are keys that a member leads the purge of: most of them, as others
-// may see that otherwise.
+// candidates returns the keys whose purge a member leads. It selects most keys, because members may
+// disagree about the leader.
 func (x *member) candidates() (keys []Key) {
 	for _, ref := range x.w.refs {
 		o := x.rows[ref]
@@ -202,8 +202,8 @@ func (x *member) candidates() (keys []Key) {
 	return keys
 }
 
-// goesBy: the member goes by the placement of a request about a key.
-func (x *member) goesBy(q Request, partition uint32) bool {
+// matchesPlacement reports whether the member has the same placement for a partition as the request.
+func (x *member) matchesPlacement(q Request, partition uint32) bool {
 	return x.saved.epoch() >= q.Epoch && slices.ContainsFunc(q.Partitions, func(p Partition) bool {
 		return p.Number == partition && p.Layout == x.pl.LayoutHash()
 	})
@@ -241,7 +241,7 @@ func (x *member) hinted(ref object.Ref) bool {
 func (x *member) holding(q Request, partition uint32) Presence {
 	ref := x.w.refs[partition]
 	switch {
-	case !x.goesBy(q, partition):
+	case !x.matchesPlacement(q, partition):
 		return Unknown
 	case x.hinted(ref) || !x.rows[ref].Absent():
 		return HasData
@@ -253,7 +253,7 @@ func (x *member) holding(q Request, partition uint32) Presence {
 func (x *member) state(q Request, k Key) State {
 	o := x.rows[k.Ref]
 	switch {
-	case !x.goesBy(q, k.Ref.Partition):
+	case !x.matchesPlacement(q, k.Ref.Partition):
 		return Rejected
 	case x.hinted(k.Ref):
 		return Hinted
@@ -268,7 +268,7 @@ func (x *member) state(q Request, k Key) State {
 
 func (x *member) purge(q Request) (done int) {
 	for _, k := range q.Keys {
-		if !x.goesBy(q, k.Ref.Partition) {
+		if !x.matchesPlacement(q, k.Ref.Partition) {
 			continue
 		}
 		o := x.rows[k.Ref]
@@ -289,7 +289,7 @@ func (x *member) purge(q Request) (done int) {
 	return done
 }
 
-// deleteRow is the deletion that all this is about.
+// deleteRow performs the final step of a purge, which deletes the row.
 func (x *member) deleteRow(ref object.Ref, old, next object.Object) {
 	x.w.deletions++
 	if len(old.Replaced) > 0 {

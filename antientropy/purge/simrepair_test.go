@@ -8,7 +8,7 @@ import (
 	"starling/store/object"
 )
 
-// deliverHint has some member that keeps hints deliver one.
+// deliverHint makes a random hint holder deliver one hint.
 func (w *world) deliverHint() {
 	var keep []*member
 	for _, x := range w.members {
@@ -21,9 +21,9 @@ func (w *world) deliverHint() {
 	}
 }
 
-// deliverHint brings a hint to its target, or, where that keeps nothing, to all
-// that do; or it has another member keep it, as one does that leaves. The stamp is read after the hint: its row is there until then, for
-// there is one try at a time.
+// deliverHint delivers a hint to its target, or to all replicas if the target is no longer a
+// replica. It may instead move the hint, as a leaving node does. The placement hash is read after
+// the hint, whose row still exists then because only one attempt runs at a time.
 func (x *member) deliverHint() {
 	keys := slices.SortedFunc(maps.Keys(x.hints), compareHintKeys)
 	if len(keys) == 0 {
@@ -39,7 +39,7 @@ func (x *member) deliverHint() {
 	if x.w.chance(50) {
 		soon = func(task func()) { task() }
 	}
-	giveUp := func() {
+	hintAtFallback := func() {
 		if x.delivering[k] == missing {
 			delete(x.delivering, k)
 		}
@@ -56,7 +56,7 @@ func (x *member) deliverHint() {
 			*missing = 1
 			x.moveHint(k, o, y, func(ok bool) {
 				if x.delivering[k] == missing {
-					giveUp()
+					hintAtFallback()
 					if ok {
 						x.drop(k, o)
 					}
@@ -69,9 +69,9 @@ func (x *member) deliverHint() {
 			x.sendBy(x.w.postTwice, id, k.ref, x.pl.Hash, o, func(ok bool) {
 				if *missing--; !ok || x.delivering[k] != missing {
 					*missing = -1
-					giveUp()
+					hintAtFallback()
 				} else if *missing == 0 {
-					giveUp()
+					hintAtFallback()
 					x.drop(k, o)
 				}
 			})
@@ -79,7 +79,7 @@ func (x *member) deliverHint() {
 	})
 }
 
-// moveHint has another member keep a hint.
+// moveHint moves a hint to another member.
 func (x *member) moveHint(k hintKey, o object.Object, to int, done func(ok bool)) {
 	stamp := x.pl.Hash
 	x.w.callBy(x.w.postTwice, x, to, func(y *member) func() {
@@ -92,7 +92,7 @@ func (x *member) moveHint(k hintKey, o object.Object, to int, done func(ok bool)
 	})
 }
 
-// abandon gives up the deliveries that are under way, which come again later.
+// abandon cancels the deliveries in flight, which are retried later.
 func (x *member) abandon() { clear(x.delivering) }
 
 // drop deletes a hint that has not changed, without a sync.
@@ -118,8 +118,8 @@ func (x *member) gossip() {
 	})
 }
 
-// settle gives up a partition that others own, or goes on filling one. It is
-// given up when all agree on that: what a purge is about is not how rings change.
+// settle releases a partition that other members own, or continues a bootstrap. A partition is
+// released only when all members agree, because ring changes are not under test here.
 func (x *member) settle() {
 	switch {
 	case slices.Contains(x.pl.Outgoing, x.self()) && x.w.oneMap():
@@ -134,7 +134,7 @@ func (w *world) oneMap() bool {
 	return !slices.ContainsFunc(w.members, func(x *member) bool { return x.saved != w.members[0].saved })
 }
 
-// fill pulls all keys from all owners and claims to be one.
+// fill pulls all keys from all owners and then marks the member as in sync.
 func (x *member) fill() {
 	pl, heard := x.pl, map[ring.NodeID]bool{}
 	x.later(func() { x.filling = false })

@@ -12,10 +12,9 @@ import (
 	"starling/store/version"
 )
 
-// The simulated cluster: members that hold objects in maps, and a bag of
-// messages that come late, twice or never. A member's memory is a list of
-// tasks, which are lost when it crashes; so are, of its rows, some of the
-// latest changes that were not synced.
+// The simulated cluster consists of members that store objects in maps, and a pool of messages that
+// arrive late, twice or never. A crash discards a member's pending tasks and some of its latest
+// unsynced writes.
 
 const (
 	simMembers  = 4
@@ -27,47 +26,47 @@ func simID(i int) ring.NodeID { return ring.NodeID{0: byte(i), 15: 1} }
 
 func simIndex(id ring.NodeID) int { return int(id[0]) }
 
-// message is on its way to a member.
+// message is a message in transit to a member.
 type message struct {
 	to  int
 	run func(x *member)
-	// notBefore is the first step in which it may come. late: not before the
-	// next deletion either, of which there were so many when it was sent.
+	// notBefore is the first step at which the message may arrive. If late is set, the message also
+	// waits for the next deletion. deletions is the number of deletions when it was sent.
 	notBefore int
 	late      bool
 	deletions int
-	sure      bool // it is not lost
+	sure      bool // The message is never lost.
 }
 
-// world is a cluster and what the oracle knows of it.
+// world is a cluster and its oracle.
 type world struct {
 	rng      *rand.Rand
 	flaw     flaw
 	refs     []object.Ref
 	members  []*member
 	bag      []*message
-	orders   [simOrders][]int // who is ranked how, by order of the ring
+	orders   [simOrders][]int // the members' ranking in each ring order
 	contexts map[object.Ref][]version.Vector
 	oracle   oracle
 	weights  [numActions]int
 	taste    [numActions]int
-	rate     int // of crashes and changes of the ring, in percent of what it could be
-	// nextActor and nextSeq are never used again.
+	rate     int // the rate of crashes and ring changes, in percent of the maximum
+	// nextActor and nextSeq only increase, so no value is reused.
 	nextActor version.Actor
 	nextSeq   uint64
 	nextOp    uint16
 	deletions int
-	twice     int  // how many messages come again, in percent
-	flood     bool // late messages come too
-	crashAt   int  // the step of a crash to come
+	twice     int  // the percentage of messages that are duplicated
+	flood     bool // Late messages are delivered too.
+	crashAt   int  // the step of the next scheduled crash
 	stats     simStats
 }
 
-// simStats tell what a run put to the test.
+// simStats counts the situations that a run has covered.
 type simStats struct {
 	steps, puts, crashes, rings, rounds, bumped, purged, pruned, refused, late int
-	// twins are second stampings of a put, gaps writes that left exceptions in a
-	// vector, replaced deletions of objects that knew puts to be replaced.
+	// twins counts puts that received a second dot, gaps counts writes that left exceptions in a
+	// vector, and replaced counts deletions of objects that recorded replaced puts.
 	twins, gaps, replaced int
 }
 
@@ -100,7 +99,7 @@ func (w *world) chance(percent int) bool { return w.rng.IntN(100) < percent }
 
 func (w *world) ref() object.Ref { return w.refs[w.rng.IntN(len(w.refs))] }
 
-// post sends a message that may be very late or never come.
+// post sends a message that may arrive very late or never.
 func (w *world) post(to int, run func(x *member)) {
 	m := &message{to: to, run: run, late: w.chance(15), deletions: w.deletions}
 	if w.chance(25) {
@@ -109,14 +108,14 @@ func (w *world) post(to int, run func(x *member)) {
 	w.bag = append(w.bag, m)
 }
 
-// call has something done at another member, and its answer, if there is one,
-// in the memory that the caller has now.
+// call runs a function on another member. Its reply is handled only if the caller has not restarted
+// since.
 func (w *world) call(from *member, to int, do func(x *member) (answer func())) {
 	w.callBy(w.post, from, to, do)
 }
 
-// postTwice sends a message that comes soon, and often once more very late: a
-// hint is delivered again and again until it is known to have come.
+// postTwice sends a message that arrives soon, and often again much later. This models a hint,
+// which is redelivered until it is acknowledged.
 func (w *world) postTwice(to int, run func(x *member)) {
 	w.bag = append(w.bag, &message{to: to, run: run})
 	if w.chance(30) {
@@ -124,8 +123,8 @@ func (w *world) postTwice(to int, run func(x *member)) {
 	}
 }
 
-// callSurely is call with messages that all come, or a purge would hardly ever
-// get to its end. Each takes up to so many steps.
+// callSurely is like call, but loses no messages, because a purge would otherwise rarely finish.
+// Each message takes at most the given number of steps.
 func (w *world) callSurely(from *member, to, steps int, do func(x *member) (answer func())) {
 	w.callBy(func(to int, run func(x *member)) {
 		at := w.stats.steps + w.rng.IntN(steps+1)
@@ -150,8 +149,8 @@ func (w *world) mayCome(m *message) bool {
 	return w.flood || w.stats.steps >= m.notBefore && (!m.late || m.deletions < w.deletions)
 }
 
-// deliver takes a message out of the bag, or leaves it there to come again. It
-// is false if none may come now.
+// deliver delivers a message, and may leave it in the pool as a duplicate. It returns false if no
+// message is due.
 func (w *world) deliver() bool {
 	may := 0
 	for _, m := range w.bag {
@@ -173,10 +172,10 @@ func (w *world) deliver() bool {
 	if w.flood || !x.up || !w.chance(w.twice) {
 		w.bag = slices.Delete(w.bag, n, n+1)
 	} else {
-		m.late, m.deletions = m.late || w.chance(70), w.deletions // comes again
+		m.late, m.deletions = m.late || w.chance(70), w.deletions // The message is duplicated.
 	}
 	if !x.up || !w.flood && !m.sure && w.chance(4) {
-		return true // lost
+		return true // The message is lost.
 	}
 	if came {
 		w.stats.late++
@@ -185,14 +184,14 @@ func (w *world) deliver() bool {
 	return true
 }
 
-// record is what one member writes in the cluster map.
+// record is one member's entry in the cluster map.
 type record struct {
 	version uint64
 	settled bool
 	epoch   uint64
 }
 
-// clusterMap says who owns what. Of each record the latest version counts.
+// clusterMap determines ownership. The latest version of each record wins.
 type clusterMap struct {
 	order   int
 	records [simMembers]record
@@ -215,7 +214,7 @@ func (m clusterMap) epoch() (epoch uint64) {
 	return epoch
 }
 
-// place does what ring.View does; all partitions are placed alike.
+// place is a simplified ring.View in which all partitions have the same placement.
 func (w *world) place(m clusterMap) (pl ring.Placement) {
 	for at, i := range w.orders[m.order] {
 		switch settled := m.records[i].settled; {

@@ -11,8 +11,7 @@ import (
 	"starling/store/version"
 )
 
-// answer is what a member with no secrets says: each answer can be told from the
-// question alone.
+// answer returns a reply that depends only on the request.
 func answer(q Request) (v Verification) {
 	v.Boot, v.Epoch = 7, q.Epoch+1
 	for _, p := range q.Partitions {
@@ -26,8 +25,7 @@ func answer(q Request) (v Verification) {
 	return v
 }
 
-// The parts of a request are bounded, and their answers together are that to the
-// whole.
+// A request is split into bounded parts, whose joined replies equal the reply to the whole request.
 func TestSplitAndJoin(t *testing.T) {
 	for seed := range uint64(300) {
 		r := rand.New(rand.NewPCG(seed, 1))
@@ -76,6 +74,6 @@ func TestJoinKeepsTheLaterReply(t *testing.T) {
 	}
 	answers[2].Boot = 2
 	if v, ok := Join(parts, answers); ok {
-		t.Errorf("answers of two starts joined to %+v", v)
+		t.Errorf("replies from two different boots were joined to %+v", v)
 	}
 }

@@ -7,8 +7,7 @@ import (
 	"testing"
 )
 
-// What begins like a negative number is an argument, unless it is the value of
-// a flag.
+// A word that begins like a negative number is an argument, unless it is the value of a flag.
 func TestEscapeNegativeArgs(t *testing.T) {
 	for given, want := range map[string]string{
 		"put b k -5":                     "put -- b k -5",

@@ -13,7 +13,7 @@ import (
 	"starling/client"
 )
 
-// What the commands send, and what they print of the answers.
+// TestBackupCommands checks the requests and the output of each command.
 func TestBackupCommands(t *testing.T) {
 	at := client.Time{Time: time.Date(2027, 1, 4, 3, 0, 0, 0, time.UTC)}
 	backup := client.Backup{ID: "B1", State: client.BackupComplete, Cluster: "0123456789abcdef", Node: "n1", Scheduled: true, Began: at, Updated: at,

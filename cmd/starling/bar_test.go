@@ -28,7 +28,7 @@ func TestProgressBarClearsLine(t *testing.T) {
 	b.show("x", load.Progress{})
 	b.clear()
 	if err.Len() != 0 {
-		t.Errorf("a bar where there is no terminal: %q", err.String())
+		t.Errorf("a progress bar was drawn without a terminal: %q", err.String())
 	}
 	b.enabled = true
 	b.show("a long part", load.Progress{})

@@ -9,7 +9,7 @@ import (
 	"time"
 )
 
-// lineWriter hands on what is written to it.
+// lineWriter passes each write to a channel.
 type lineWriter struct{ lines chan string }
 
 func (w *lineWriter) Write(p []byte) (int, error) {

@@ -53,7 +53,7 @@ func TestGolden(t *testing.T) {
 		f.cluster(tc.change)
 		if tc.code != exitDone {
 			doc := unconvergedDoc()
-			delete(doc, "pairs") // they are not asked for
+			delete(doc, "pairs") // The command does not request the pairs.
 			f.docs["/v1/convergence"] = doc
 		}
 		for _, format := range []string{outputTable, outputJSON} {
@@ -77,7 +77,7 @@ func TestStatusIgnoresRemovedMember(t *testing.T) {
 	}
 }
 
-// A cluster is not settled while the asked node sends a member no requests.
+// A cluster is not settled while the queried node has an open breaker for a member.
 func TestStatusNotSettledWithOpenBreaker(t *testing.T) {
 	f := newFakeNode(t)
 	for breaker, want := range map[string]string{"open": `"settled": false`, "half_open": `"settled": true`} {
@@ -108,7 +108,7 @@ func TestStatusBeforeJoining(t *testing.T) {
 	}
 }
 
-// The JSON of --json and of -o json are the same.
+// --json and -o json produce the same output.
 func TestJSONFlag(t *testing.T) {
 	f := newFakeNode(t)
 	c := newCLI(t, f.URL)
@@ -324,7 +324,6 @@ func TestTimeoutExitCode(t *testing.T) {
 	}
 }
 
-// Flags reach the request.
 func TestFlagsAreSentInRequests(t *testing.T) {
 	f := newFakeNode(t)
 	c := newCLI(t, f.URL)
@@ -425,7 +424,7 @@ func TestVersion(t *testing.T) {
 	}
 }
 
-// Every command explains itself with a text and examples.
+// Every command has a description and examples.
 func TestHelp(t *testing.T) {
 	root := newRootCommand(&app{env: func(string) string { return "" }})
 	for _, cmd := range root.Commands() {

@@ -19,7 +19,7 @@ import (
 	"starling/internal/words"
 )
 
-// planDoc is a plan in which n3 leaves and n4 joins.
+// planDoc returns a plan in which n3 leaves and n4 joins.
 func planDoc() map[string]any {
 	node := func(name, state string, before, after, in, out int, bytesIn, bytesOut int64) map[string]any {
 		return map[string]any{
@@ -51,12 +51,12 @@ func planDocWithWarnings() map[string]any {
 	return doc
 }
 
-// changeDoc is the answer to a change that was taken.
+// changeDoc returns the response to an accepted change.
 func changeDoc(state string) map[string]any {
 	return map[string]any{"node": "n3", "id": strings.Repeat("3", 32), "state": state, "plan": planDoc()}
 }
 
-// wantGolden runs a command line as a table and as JSON.
+// wantGolden compares a command's table and JSON output with golden files.
 func wantGolden(t *testing.T, c *cli, name string, code int, args ...string) {
 	t.Helper()
 	for format, suffix := range map[string]string{outputTable: "txt", outputJSON: "json"} {
@@ -85,7 +85,7 @@ func TestClusterGolden(t *testing.T) {
 	wantGolden(t, c, "plan-ill", exitDone, "cluster", "remove", "n3", "--dry-run")
 }
 
-// What is asked for reaches the node, and a dry run changes nothing.
+// Each command sends the expected request, and a dry run changes nothing.
 func TestClusterRequests(t *testing.T) {
 	f := newFakeNode(t)
 	f.cluster(func([]map[string]any) {})
@@ -100,7 +100,7 @@ func TestClusterRequests(t *testing.T) {
 		"plan": {"GET /v1/cluster/plan", url.Values{}, ""},
 		"plan --leave n1 --leave n2 --remove n3 --join n4:rack-2:50 --weight n1:200 --zone n1:eu --replace n5:n6": {"GET /v1/cluster/plan",
 			url.Values{"leave": {"n1", "n2"}, "remove": {"n3"}, "join": {"n4:rack-2:50"}, "weight": {"n1:200"}, "zone": {"n1:eu"}, "replace": {"n5:n6"}}, ""},
-		"leave --yes":                        {"POST /v1/cluster/leave", url.Values{}, `{"node":"n1"}`}, // the one that was asked
+		"leave --yes":                        {"POST /v1/cluster/leave", url.Values{}, `{"node":"n1"}`}, // defaults to the endpoint's node
 		"leave n3 --yes":                     {"POST /v1/cluster/leave", url.Values{}, `{"node":"n3"}`},
 		"leave n3 --dry-run":                 {"GET /v1/cluster/plan", url.Values{"leave": {"n3"}}, ""},
 		"leave n3 --wait --yes --dry-run":    {"GET /v1/cluster/plan", url.Values{"leave": {"n3"}}, ""},
@@ -124,8 +124,7 @@ func TestClusterRequests(t *testing.T) {
 	}
 }
 
-// What changes the members needs --yes where nobody can be asked, and then
-// nothing is sent.
+// Without a terminal, a membership change requires --yes, and otherwise sends nothing.
 func TestMembershipChangesRequireConfirmation(t *testing.T) {
 	f := newFakeNode(t)
 	c := newCLI(t, f.URL)
@@ -152,7 +151,8 @@ func TestPromptConfirm(t *testing.T) {
 	}
 }
 
-// A node that is not named is the one endpoint, or nobody.
+// If no node is named, the command uses the endpoint's node, provided that there is only one
+// endpoint.
 func TestNodeDefaultsToSingleEndpoint(t *testing.T) {
 	f := newFakeNode(t)
 	f.cluster(func([]map[string]any) {})
@@ -171,8 +171,7 @@ func TestNodeDefaultsToSingleEndpoint(t *testing.T) {
 	}
 }
 
-// A refusal is final, whatever other endpoints there are, and says what would
-// be lost.
+// A rejected change is not retried on other endpoints, and the error says which data would be lost.
 func TestRejectedChangeReportsDataLoss(t *testing.T) {
 	requests := 0
 	srv := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
@@ -218,10 +217,10 @@ func TestAwaitRemoval(t *testing.T) {
 		responses        []map[string]any
 		output, wantText string
 	}{
-		"to the end":        {[]map[string]any{leaving, nil, leaving, removed}, "", ""},
-		"through its death": {[]map[string]any{leaving, dead, dead, leaving, removed}, "n3 is not alive; it will resume leaving when it is restarted\n", ""},
-		"nobody answers":    {[]map[string]any{leaving, nil}, "", "The detail. (HTTP 503)"},
-		"nobody knows it":   {[]map[string]any{{"id": "04"}}, "", "is not in the queried node's member list"},
+		"until removed":    {[]map[string]any{leaving, nil, leaving, removed}, "", ""},
+		"across an outage": {[]map[string]any{leaving, dead, dead, leaving, removed}, "n3 is not alive; it will resume leaving when it is restarted\n", ""},
+		"no node responds": {[]map[string]any{leaving, nil}, "", "The detail. (HTTP 503)"},
+		"unknown member":   {[]map[string]any{{"id": "04"}}, "", "is not in the queried node's member list"},
 	} {
 		output, err := runAwaitRemoval(t, 0, tc.responses...)
 		if output != tc.output || (err == nil) != (tc.wantText == "") || err != nil && !strings.Contains(err.Error(), tc.wantText) {
@@ -233,7 +232,7 @@ func TestAwaitRemoval(t *testing.T) {
 	}
 }
 
-// The command line waits, and says in the end that the node has left.
+// With --wait, the command waits and then reports that the node has left.
 func TestLeaveWaitFlag(t *testing.T) {
 	f := newFakeNode(t)
 	f.docs["/v1/cluster/leave"] = changeDoc("leaving")
@@ -287,7 +286,7 @@ func TestConfirmRequiresTerminal(t *testing.T) {
 	}
 }
 
-// safetyDoc is an answer to the question whether n3 may be stopped.
+// safetyDoc returns a response that says whether n3 is safe to stop.
 func safetyDoc(safe bool) map[string]any {
 	doc := map[string]any{"node": "n3", "safe": safe, "reasons": []any{}}
 	if !safe {

@@ -84,7 +84,7 @@ func TestFormatConvergence(t *testing.T) {
 	}
 }
 
-// status has a line of its own for convergence, and does not depend on it.
+// The status command prints a line for convergence, but does not depend on it.
 func TestStatusShowsConvergence(t *testing.T) {
 	f := newFakeNode(t)
 	f.cluster(func([]map[string]any) {})

@@ -71,7 +71,7 @@ func TestDiag(t *testing.T) {
 		t.Errorf("the doctor says %s", files["starling-diag/doctor.json"])
 	}
 
-	// One node is dead, and one does not have all.
+	// One node is down, and another lacks some of the files.
 	nodes[2].Close()
 	delete(nodes[1].docs, "/v1/hints")
 	got := c.run("diag", path, "--profiles", "--cpu", "3s", "-o", "json")
@@ -103,7 +103,7 @@ func TestDiag(t *testing.T) {
 	}
 }
 
-// Names are any text, and two nodes may have one.
+// Node names may contain any text, and need not be unique.
 func TestDiagFolderNamesAreSafeAndUnique(t *testing.T) {
 	var members []client.Member
 	for _, name := range []string{"n1", "../a b\x1b/..", "n1", ".."} {

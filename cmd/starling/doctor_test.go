@@ -11,7 +11,7 @@ import (
 
 var testTime = time.Date(2026, 3, 1, 12, 0, 0, 0, time.UTC)
 
-// healthOf is a judgement that fits the members of a fake node.
+// healthOf returns a health report that matches the members of a fake node.
 func healthOf(members []map[string]any) *client.Health {
 	h := &client.Health{Node: "n1", At: client.Time{Time: testTime}, Healthy: true, Findings: []client.Finding{}}
 	for _, m := range members {
@@ -33,7 +33,7 @@ func healthOf(members []map[string]any) *client.Health {
 	return h
 }
 
-// fakeNodes are three members that answer for themselves.
+// fakeNodes returns three members, each with its own server.
 func fakeNodes(t *testing.T) []*fakeNode {
 	list := []*fakeNode{newFakeNode(t), newFakeNode(t), newFakeNode(t)}
 	for i, name := range []string{"n1", "n2", "n3"} {

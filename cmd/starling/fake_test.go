@@ -19,7 +19,7 @@ import (
 	"starling/client"
 )
 
-var update = flag.Bool("update", false, "write the golden files anew")
+var update = flag.Bool("update", false, "rewrite the golden files")
 
 // cli runs command lines in this process.
 type cli struct {
@@ -28,7 +28,7 @@ type cli struct {
 	in  string
 }
 
-// outcome is what a command line came to.
+// outcome is the result of running a command.
 type outcome struct {
 	code     int
 	out, err string
@@ -64,15 +64,14 @@ func golden(t *testing.T, name, got string) {
 	}
 }
 
-// fakeNode answers documents by path, some of which are made by a function of
-// the request, and has one key, carts/alice.
+// fakeNode serves a fixed or computed document for each path. It has one key, carts/alice.
 type fakeNode struct {
 	*httptest.Server
 	docs    map[string]any
-	mu      sync.Mutex // guards last and body while nodes are asked at once
+	mu      sync.Mutex // guards last and body during concurrent requests
 	last    *http.Request
 	body    []byte
-	respond func(w http.ResponseWriter) // for the keys; nil: 204 or the value
+	respond func(w http.ResponseWriter) // handles key requests; if nil, they get 204 or the value
 	// missingProblem is the problem that is returned for a path without a document.
 	missingProblem string
 }
@@ -155,7 +154,7 @@ func problem(w http.ResponseWriter, status int, slug, members string) {
 	_, _ = fmt.Fprintf(w, `{"type":"/problems/%s","title":"Title of %s","detail":"The detail."%s}`, slug, slug, members)
 }
 
-// cluster gives the fake node a healthy cluster of three, but for a change.
+// cluster gives the fake node a healthy cluster of three members, with an optional modification.
 func (f *fakeNode) cluster(change func(members []map[string]any)) {
 	members := []map[string]any{}
 	ring := []map[string]any{}

@@ -9,8 +9,8 @@ import (
 	"testing"
 )
 
-// hintedCluster is three fake nodes that keep hints: the first knows where
-// all are.
+// hintedCluster returns three fake nodes with hints. The first node lists the addresses of all
+// three.
 func hintedCluster(t *testing.T) []*fakeNode {
 	var nodes []*fakeNode
 	for i := range 3 {
@@ -33,7 +33,7 @@ func hintedCluster(t *testing.T) []*fakeNode {
 	return nodes
 }
 
-// setMemberAddresses sets each member's address to that of its fake node, and then applies change.
+// setMemberAddresses points each member's address at its fake node, and then applies change.
 func setMemberAddresses(nodes []*fakeNode, change func(members []map[string]any)) {
 	nodes[0].cluster(func(m []map[string]any) {
 		for i, f := range nodes {
@@ -60,7 +60,7 @@ func TestHintsGolden(t *testing.T) {
 	dead := closedAddress(t)
 	for _, unhealthy := range []bool{false, true} {
 		if unhealthy {
-			// The second is dead, and a fourth has left for good.
+			// The second member is down, and a fourth has been removed.
 			setMemberAddresses(nodes, func(m []map[string]any) { m[1]["alive"], m[1]["http"] = false, dead })
 		}
 		for name, args := range map[string][]string{"hints": {"hints", "ls"}, "replay": {"hints", "replay"}} {
@@ -90,12 +90,12 @@ func TestHintsWithUnresponsiveMembers(t *testing.T) {
 		code     int
 		wantText string
 	}{
-		"one that is alive": {func(m []map[string]any) { m[1]["http"] = dead }, exitFailed, "n2 did not respond: "},
-		"one that has left": {func(m []map[string]any) { m[1]["http"], m[1]["state"], m[1]["alive"] = dead, "removed", false }, exitDone, ""},
-		"all, of whom some are dead": {func(m []map[string]any) {
+		"a live member":    {func(m []map[string]any) { m[1]["http"] = dead }, exitFailed, "n2 did not respond: "},
+		"a removed member": {func(m []map[string]any) { m[1]["http"], m[1]["state"], m[1]["alive"] = dead, "removed", false }, exitDone, ""},
+		"all members, some dead": {func(m []map[string]any) {
 			m[0]["http"], m[1]["http"], m[2]["http"], m[1]["alive"] = dead, dead, dead, false
 		}, exitUnreachable, "refused"},
-		"all, and all dead": {func(m []map[string]any) {
+		"all members, all dead": {func(m []map[string]any) {
 			for i := range m {
 				m[i]["http"], m[i]["alive"] = dead, false
 			}
@@ -119,7 +119,7 @@ func TestHintsReplayToTarget(t *testing.T) {
 			t.Errorf("n%d was asked %s %s", i+1, f.last.Method, f.last.URL)
 		}
 	}
-	// One that has left the map is known to those alone that keep something.
+	// A target that is no longer in the map is known only to the nodes that hold hints for it.
 	delete(nodes[1].docs, "/v1/hints/replay")
 	nodes[1].missingProblem = "no-such-node"
 	got := c.run("hints", "replay", "--target", "n4", "-o", "json")
@@ -132,6 +132,6 @@ func TestHintsReplayToTarget(t *testing.T) {
 		f.missingProblem = "no-such-node"
 	}
 	if got := c.run("hints", "replay", "--target", "n7"); got.code != exitFailed || !strings.Contains(got.err, "(HTTP 404)") {
-		t.Errorf("nobody knows it: %+v", got)
+		t.Errorf("an unknown target: %+v", got)
 	}
 }

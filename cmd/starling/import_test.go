@@ -152,7 +152,7 @@ func (n *bucketNode) list(w http.ResponseWriter, r *http.Request) {
 	_ = json.NewEncoder(w).Encode(map[string]any{"bucket": "b", "keys": keys, "complete": true})
 }
 
-// linesOf is an import of so many lines.
+// linesOf returns an import file with the given number of lines.
 func linesOf(n int) string {
 	var b strings.Builder
 	for i := range n {
@@ -244,8 +244,8 @@ func TestImportWithoutPermissionToRead(t *testing.T) {
 	c.run("import", "b").want(t, exitDenied, "line 1")
 }
 
-// Files as some tools write them: with a byte order mark, also where two of them
-// were joined, and ends of lines of two bytes.
+// Some tools write CRLF line endings and a byte order mark, which also appears in the middle of
+// concatenated files.
 func TestImportWithByteOrderMark(t *testing.T) {
 	n := newBucketNode()
 	c := n.cli(t)
@@ -268,14 +268,14 @@ func TestImportWithByteOrderMark(t *testing.T) {
 	}
 }
 
-// Of several lines of one key the last stays, wherever they are.
+// If a key occurs on several lines, the last line wins, however far apart they are.
 func TestImportKeepsLastDuplicateKey(t *testing.T) {
 	n := newBucketNode()
 	c := n.cli(t)
 	c.in = linesOf(600) + `{"key":"k0599","value":"value x"}` + "\n" + `{"key":"k0599","value":"value 599"}` + "\n" + `{"key":"k0001","value":"other"}` + "\n\n" + `{"key":"k0001","value":"value 1"}`
 	c.run("import", "b").want(t, 0, "imported 605 lines")
 	n.wantLines(t, 600)
-	// The same line again is another put: it may have lost its value in between.
+	// A repeated line is a new put, because its value may have been overwritten in between.
 	c.in = linesOf(3) + `{"key":"k0001","value":"other"}` + "\n" + linesOf(2)
 	c.run("import", "b").want(t, 0)
 	n.wantLines(t, 600)
@@ -299,13 +299,13 @@ func TestImportResumes(t *testing.T) {
 	c.run("import", "b", path, "-o", "json").want(t, 0, `"written": 1300`, `"unchanged": 200`, "resuming after line 1500")
 	n.wantLines(t, 3000)
 	if doubled := len(n.ops) - 3000; doubled != 0 || before <= 1500 {
-		t.Errorf("%d lines were other puts than before (%d done at first)", doubled, before)
+		t.Errorf("%d lines were sent as new puts (%d were done in the first run)", doubled, before)
 	}
 
 	n.putStatus, n.values = full, map[string][]string{}
 	c.run("import", "b", path).want(t, 1)
 	text, _ := os.ReadFile(path)
-	text[200_00] = '#' // before the place
+	text[200_00] = '#' // before the resume position
 	if err := os.WriteFile(path, text, 0o600); err != nil {
 		t.Fatal(err)
 	}
@@ -351,9 +351,9 @@ func TestImportRejectsInvalidLines(t *testing.T) {
 	n := newBucketNode()
 	c := n.cli(t)
 	for name, line := range map[string]string{
-		"no JSON": "x", "no key": `{"value":"v"}`, "two values": `{"key":"k","value":"v","value_base64":"dg=="}`,
+		"not JSON": "x", "no key": `{"value":"v"}`, "two values": `{"key":"k","value":"v","value_base64":"dg=="}`,
 		"unknown field": `{"key":"k","value":"v","bucket":"b"}`, "two objects": `{"key":"k","value":"v"} {}`,
-		"no UTF-8": "{\"key\":\"\xff\",\"value\":\"v\"}", "ttl": `{"key":"k","value":"v","ttl":"-1s"}`,
+		"not UTF-8": "{\"key\":\"\xff\",\"value\":\"v\"}", "ttl": `{"key":"k","value":"v","ttl":"-1s"}`,
 		"long key": `{"key":"` + strings.Repeat("k", 1025) + `","value":"v"}`, "empty key": `{"key":"","value":"v"}`,
 	} {
 		n.values = map[string][]string{}
@@ -372,8 +372,8 @@ func TestImportRejectsInvalidLines(t *testing.T) {
 	c.run("import", "b", filepath.Join(t.TempDir(), "none")).want(t, 2)
 }
 
-// The first line of a key is not sent again once the second was sent: by then
-// it is on disk that the first is acknowledged.
+// A key's first line is never resent after its second line, because the state file records the
+// first acknowledgment before the second line is sent.
 func TestImportSavesStateBetweenDuplicateKeys(t *testing.T) {
 	path := writeFile(t, linesOf(1)+`{"key":"k0000","value":"second"}`+"\n")
 	f, err := os.Open(path)
@@ -402,7 +402,7 @@ func TestImportSavesStateBetweenDuplicateKeys(t *testing.T) {
 	}
 }
 
-// An import that cannot keep its place is not complete, whatever it had done.
+// An import that cannot save its position fails, regardless of its progress.
 func TestImportFailsIfStateCannotBeSaved(t *testing.T) {
 	path := writeFile(t, linesOf(3*maxImportLines))
 	f, err := os.Open(path)
@@ -427,8 +427,8 @@ func TestImportFailsIfStateCannotBeSaved(t *testing.T) {
 	}
 }
 
-// What an import writes beside its input goes away with it, and a file that one
-// left behind that was killed is no hindrance.
+// An import removes its state files when it finishes, and tolerates a file that a killed import
+// left behind.
 func TestImportRemovesStateFiles(t *testing.T) {
 	n := newBucketNode()
 	path := writeFile(t, linesOf(10))
@@ -457,14 +457,14 @@ func TestExportSiblingsAndResume(t *testing.T) {
 		t.Errorf("exported\n%s", o.out)
 	}
 	if o := c.run("export", "b", "--since", "2026-11-02T10:00:01Z"); o.code != 0 || o.out != `{"key":"b","value":"new"}`+"\n" {
-		t.Errorf("what was written since a time: %+v", o)
+		t.Errorf("export since a timestamp: %+v", o)
 	}
 	if o := c.run("export", "b", "--since", "2026-11-03"); o.code != 0 || o.out != "" {
-		t.Errorf("what was written since a day: %+v", o)
+		t.Errorf("export since a day: %+v", o)
 	}
 	c.run("export", "b", "--since", "yesterday").want(t, 2, "a date such as 2026-03-01")
 	path := filepath.Join(t.TempDir(), "out")
-	for cut := range len(want) + 1 { // wherever it was ended
+	for cut := range len(want) + 1 { // Interrupt the export at every byte.
 		if err := os.WriteFile(path+partialExportSuffix("b", ""), []byte(want[:cut]), 0o600); err != nil {
 			t.Fatal(err)
 		}
@@ -477,10 +477,10 @@ func TestExportSiblingsAndResume(t *testing.T) {
 		t.Fatal(err)
 	}
 	c.run("export", "b", path).want(t, 1, "not a partial export")
-	// A part is gone on with by the export that it is of.
+	// A partial file is resumed only by the export that wrote it.
 	for _, other := range []string{path + partialExportSuffix("c", ""), path + partialExportSuffix("b", "a"), path + partialExportSuffix("b", "b")} {
 		if other == path+partialExportSuffix("b", "") {
-			t.Errorf("%s is of several exports", other)
+			t.Errorf("several exports share the file %s", other)
 		}
 	}
 	c.run("export", "b", path, "--prefix", "a").want(t, 0)

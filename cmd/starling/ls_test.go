@@ -7,7 +7,7 @@ import (
 	"testing"
 )
 
-// listedKeys answers the keys of a bucket in pages of two.
+// listedKeys serves the keys of a bucket in pages of two.
 func listedKeys(keys ...map[string]any) func(*http.Request) any {
 	return func(r *http.Request) any {
 		start := 0
@@ -80,7 +80,7 @@ func TestLsFlags(t *testing.T) {
 	}
 }
 
-// A list that ends early says where to go on, and its JSON is still whole.
+// A listing that fails reports where to resume, and still prints valid JSON.
 func TestLsFailureReportsResumeKey(t *testing.T) {
 	f := newFakeNode(t)
 	c := newCLI(t, f.URL)

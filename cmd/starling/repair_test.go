@@ -80,7 +80,6 @@ func TestRepairGolden(t *testing.T) {
 	}
 }
 
-// Flags reach the request.
 func TestRepairRequests(t *testing.T) {
 	f := newFakeNode(t)
 	f.docs["/v1/repair"] = repairStatusDoc([]string{}, memberRepairDoc("n1", 1, 0, 0))
@@ -104,7 +103,7 @@ func TestRepairRequests(t *testing.T) {
 	}
 }
 
-// What a node refuses has the exit code of its status.
+// The exit code of a rejected repair follows the HTTP status.
 func TestRejectedRepairExitCode(t *testing.T) {
 	for status, want := range map[int]int{400: exitUsage, 404: exitFailed, 409: exitPrecondition, 503: exitFailed} {
 		srv := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { problem(w, status, "x", "") }))
@@ -154,18 +153,18 @@ func TestRepairWait(t *testing.T) {
 	for name, tc := range map[string]struct {
 		begun     map[string]any
 		responses []any
-		wantText  string // "": all was compared
-		pairs     int    // seen last
+		wantText  string // empty if every pair was compared
+		pairs     int    // in the last status
 	}{
-		"nothing to do":               {repairStatusDoc(none, memberRepairDoc("n1", 1, 0, 0)), []any{nil}, "", 0},
-		"to the end":                  {begun, []any{begun, half, done}, "", 34},
-		"through a silence":           {begun, []any{half, nil, repairStatusDoc([]string{"n2"}), done}, "", 34},
-		"one did not begin":           {repairStatusDoc([]string{"n4"}, memberRepairDoc("n1", 3, 0, 20)), []any{done}, "n4 did not start", 34},
-		"one could not reach another": {begun, []any{repairStatusDoc(none, memberRepairDoc("n1", 3, 20, 20, "n4", "n5"), memberRepairDoc("n2", 1, 14, 14))}, "incomplete: n1 could not reach n4, n5", 34},
-		"one gave up":                 {begun, []any{repairStatusDoc(none, incompleteRepair("n1", 3, 17, 20), memberRepairDoc("n2", 1, 14, 14))}, "n1 skipped 3 pairs", 31},
-		"one restarted":               {begun, []any{repairStatusDoc(none, memberRepairDoc("n1", 3, 20, 20), memberRepairDoc("n2", 0, 0, 0))}, "n2: restarted or started another repair", 20},
-		"one is gone":                 {begun, []any{half, repairStatusDoc([]string{"n2"}, memberRepairDoc("n1", 3, 20, 20))}, "n2: stopped responding", 20},
-		"all are gone":                {begun, []any{half, nil}, "n2: The detail. (HTTP 503)", 27},
+		"nothing to do":                    {repairStatusDoc(none, memberRepairDoc("n1", 1, 0, 0)), []any{nil}, "", 0},
+		"until finished":                   {begun, []any{begun, half, done}, "", 34},
+		"across an outage":                 {begun, []any{half, nil, repairStatusDoc([]string{"n2"}), done}, "", 34},
+		"a member did not start":           {repairStatusDoc([]string{"n4"}, memberRepairDoc("n1", 3, 0, 20)), []any{done}, "n4 did not start", 34},
+		"a member could not reach another": {begun, []any{repairStatusDoc(none, memberRepairDoc("n1", 3, 20, 20, "n4", "n5"), memberRepairDoc("n2", 1, 14, 14))}, "incomplete: n1 could not reach n4, n5", 34},
+		"a member abandoned pairs":         {begun, []any{repairStatusDoc(none, incompleteRepair("n1", 3, 17, 20), memberRepairDoc("n2", 1, 14, 14))}, "n1 skipped 3 pairs", 31},
+		"a member restarted":               {begun, []any{repairStatusDoc(none, memberRepairDoc("n1", 3, 20, 20), memberRepairDoc("n2", 0, 0, 0))}, "n2: restarted or started another repair", 20},
+		"a member is gone":                 {begun, []any{half, repairStatusDoc([]string{"n2"}, memberRepairDoc("n1", 3, 20, 20))}, "n2: stopped responding", 20},
+		"all are gone":                     {begun, []any{half, nil}, "n2: The detail. (HTTP 503)", 27},
 	} {
 		last, progress, err := runAwaitRepair(t, 0, tc.begun, tc.responses...)
 		if (err == nil) != (tc.wantText == "") || err != nil && (!strings.Contains(err.Error(), tc.wantText) || exitCode(err) != exitFailed) {
@@ -180,7 +179,7 @@ func TestRepairWait(t *testing.T) {
 	}
 }
 
-// A member is given up when it is silent for long, not when it is so often.
+// The command stops waiting for a member after one long outage, but not after many short ones.
 func TestRepairWatchDropsUnresponsiveMember(t *testing.T) {
 	begun := client.RepairStatus{Members: []client.MemberRepair{{Node: "n1", ID: 1, Running: true}}}
 	w := watchRepair(&begun)
@@ -193,7 +192,7 @@ func TestRepairWatchDropsUnresponsiveMember(t *testing.T) {
 		silence(maxFailedPolls - 1)
 		w.update(&begun, "")
 		if w.done() {
-			t.Fatal("a member that answers now and then was given up")
+			t.Fatal("the command stopped waiting for a member that responds intermittently")
 		}
 	}
 	silence(maxFailedPolls)
@@ -202,8 +201,7 @@ func TestRepairWatchDropsUnresponsiveMember(t *testing.T) {
 	}
 }
 
-// The command line waits: it prints what was seen last, and tells of what was
-// not compared.
+// With --wait, the command prints the final status and reports the pairs that were not compared.
 func TestRepairStartWaitFlag(t *testing.T) {
 	f := newFakeNode(t)
 	requests := 0

@@ -10,8 +10,8 @@ import (
 	"testing"
 )
 
-// collectJSONShape lists the members of a JSON document and their kinds, one a line.
-// Elements of an array share their lines.
+// collectJSONShape lists the members of a JSON document and their kinds, one per line. Elements of
+// an array share their lines.
 func collectJSONShape(path string, doc any, lines map[string]bool) {
 	kind := "null"
 	switch v := doc.(type) {
@@ -35,8 +35,8 @@ func collectJSONShape(path string, doc any, lines map[string]bool) {
 	lines[path+" "+kind] = true
 }
 
-// The documents whose contents differ from run to run keep their members and
-// kinds; all others are held by golden files of their own.
+// Documents whose contents vary between runs must keep their fields and types. All other documents
+// have their own golden files.
 func TestJSONShapes(t *testing.T) {
 	store, stop := echoServer(t)
 	defer stop()

@@ -39,7 +39,7 @@ func TestScrubCommand(t *testing.T) {
 
 func TestScrubWatch(t *testing.T) {
 	for name, c := range map[string]struct {
-		// state is what every poll returns. A member without a name does not respond.
+		// state is the result of every poll. A member without a name does not respond.
 		state   client.MemberScrub
 		polls   int
 		failure string

@@ -22,9 +22,9 @@ func TestMain(m *testing.M) {
 	os.Exit(m.Run())
 }
 
-// TestSignals: a node goes on serving after the first signal, for as long as
-// it was told to, and ends at the second, or in good order without one. SIGHUP
-// never ends it: logrotate sends that even to a node without an audit log.
+// After the first signal, a node keeps serving for the configured delay and then exits cleanly. A
+// second signal ends it immediately. SIGHUP never ends it: logrotate sends that even to a node
+// without an audit log.
 func TestSignals(t *testing.T) {
 	for _, tc := range []struct {
 		delay  string
@@ -58,7 +58,7 @@ func TestSignals(t *testing.T) {
 				t.Fatal(err)
 			}
 		}
-		_ = cmd.Wait() // the code says it
+		_ = cmd.Wait() // The exit code is checked instead.
 		if code := cmd.ProcessState.ExitCode(); code != tc.code {
 			t.Errorf("delay %s: exit code %d, want %d\n%s", tc.delay, code, tc.code, log.String())
 		}
@@ -66,7 +66,7 @@ func TestSignals(t *testing.T) {
 			t.Errorf("the first signal was answered %q", stopping)
 		}
 		if clean := strings.Contains(log.String(), "msg=stopped"); clean == tc.second {
-			t.Errorf("delay %s: it stopped in good order: %v\n%s", tc.delay, clean, log.String())
+			t.Errorf("delay %s: clean shutdown is %v\n%s", tc.delay, clean, log.String())
 		}
 	}
 }

@@ -33,7 +33,7 @@ func TestWatchBootstrappingMember(t *testing.T) {
 		{bootstrappingMember(30, 20*mib, 100*mib), "[####--------------------]  20% n6 is bootstrapping: 20.0 MiB of 100.0 MiB, 30 partitions to go"},
 		{bootstrappingMember(20, 40*mib, 100*mib), "[#########---------------]  40% n6 is bootstrapping: 40.0 MiB of 100.0 MiB, 20 partitions to go, 20.0 MiB/s, about 3 s left"},
 		{stopped, "[##############----------]  60% n6 is bootstrapping: 60.0 MiB of 100.0 MiB, 10 partitions to go, 20.0 MiB/s, about 2 s left, not alive"},
-		// It was restarted, and counts anew.
+		// The member has restarted, which resets its counters.
 		{bootstrappingMember(9, 5*mib, 40*mib), "[###---------------------]  12% n6 is bootstrapping: 5.0 MiB of 40.0 MiB, 9 partitions to go"},
 		{bootstrappingMember(1, 50*mib, 40*mib), "[########################] 100% n6 is bootstrapping: 50.0 MiB of 40.0 MiB, 1 partition to go, 45.0 MiB/s"},
 	} {
@@ -49,7 +49,7 @@ func TestWatchBootstrappingMember(t *testing.T) {
 	}
 }
 
-// The rate is that of the last looks, and few of them are kept.
+// The rate is computed from the last few samples.
 func TestWatchDiscardsOldRateSamples(t *testing.T) {
 	o, now := &transferProgress{}, time.Now()
 	for i := range 100 {
@@ -87,11 +87,11 @@ func TestIsSettled(t *testing.T) {
 		members []client.Member
 		want    bool
 	}{
-		"all is well":    {[]client.Member{member(stateActive, 0), member(stateRemoved, 0)}, true},
-		"one joins":      {[]client.Member{member(stateActive, 0), member(stateJoining, 0)}, false},
-		"one leaves":     {[]client.Member{member(stateLeaving, 0)}, false},
-		"one is filled":  {[]client.Member{member(stateActive, 1)}, false},
-		"one is removed": {[]client.Member{member(stateRemoved, 1)}, true},
+		"all is well":               {[]client.Member{member(stateActive, 0), member(stateRemoved, 0)}, true},
+		"a member joins":            {[]client.Member{member(stateActive, 0), member(stateJoining, 0)}, false},
+		"a member leaves":           {[]client.Member{member(stateLeaving, 0)}, false},
+		"a member is bootstrapping": {[]client.Member{member(stateActive, 1)}, false},
+		"a member is removed":       {[]client.Member{member(stateRemoved, 1)}, true},
 	} {
 		if got := isSettled(&client.Cluster{ID: "ab", Members: tc.members}); got != tc.want {
 			t.Errorf("%s: %v", name, got)
@@ -153,14 +153,14 @@ func TestStatusWatch(t *testing.T) {
 func TestStatusWatchExitConditions(t *testing.T) {
 	got := newCLI(t, newWatchedNode(t, 0).URL).run("status", "--watch", "--interval", "100ms", "--timeout", "350ms")
 	if got.code != exitDone || got.err != "" || strings.Count(got.out, "healthy: 8 partitions") != 1 {
-		t.Errorf("a watch of what does not move: %+v", got)
+		t.Errorf("watching a stalled transfer: %+v", got)
 	}
 	if got := newCLI(t, newWatchedNode(t, 4).URL).run("status", "--watch", "--until-settled", "--timeout", "30ms"); got.code != exitFailed || !strings.Contains(got.err, "data is still being transferred") {
 		t.Errorf("a watch until all is settled: %+v", got)
 	}
 }
 
-// A member that leaves says in every status what it waits for.
+// Every form of the status shows what a leaving member is waiting for.
 func TestStatusShowsLeavingMember(t *testing.T) {
 	f := newFakeNode(t)
 	f.cluster(func(m []map[string]any) { m[2]["state"], m[2]["leaving"] = "leaving", "3 hints for n2\x1b[2J" })

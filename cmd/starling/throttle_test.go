@@ -12,8 +12,8 @@ import (
 
 const transferLimitPath = "/v1/node/pace"
 
-// throttledCluster is three fake nodes that do as they are told, of which the second
-// holds its transfers and the third slows them down.
+// throttledCluster returns three fake nodes that accept limit changes. The second has paused its
+// transfers, and the third has slowed them.
 func throttledCluster(t *testing.T) []*fakeNode {
 	const setting = 64 << 20
 	expiry := time.Date(2026, 3, 1, 21, 0, 0, 0, time.UTC)
@@ -54,7 +54,7 @@ func TestThrottleGolden(t *testing.T) {
 	wantGolden(t, c, "throttle-one", exitDone, "cluster", "throttle", "1536KiB", "--for", "90m", "--node", "n3")
 	wantGolden(t, c, "throttle-hold", exitDone, "cluster", "throttle", "hold")
 	wantGolden(t, c, "throttle-default", exitDone, "cluster", "throttle", "default")
-	// The second is of a release without it.
+	// The second node runs a release without this route.
 	delete(nodes[1].docs, transferLimitPath)
 	at := strings.TrimPrefix(nodes[1].URL, "http://")
 	for format, suffix := range map[string]string{outputTable: "txt", outputJSON: "json"} {
@@ -66,7 +66,7 @@ func TestThrottleGolden(t *testing.T) {
 	}
 }
 
-// What is asked reaches the members that are meant, and no other.
+// Requests reach only the selected members.
 func TestThrottleRequests(t *testing.T) {
 	nodes := throttledCluster(t)
 	c := newCLI(t, nodes[0].URL)
@@ -103,8 +103,7 @@ func TestThrottleRequests(t *testing.T) {
 	}
 }
 
-// Who only asks passes over the dead; who changes something learns that it was
-// not done.
+// A query skips dead members. A change reports that it was not applied to them.
 func TestThrottleWithUnresponsiveMembers(t *testing.T) {
 	nodes := throttledCluster(t)
 	c := newCLI(t, nodes[0].URL)
@@ -149,11 +148,11 @@ func TestThrottleWithUnresponsiveMembers(t *testing.T) {
 	setMemberAddresses(nodes, func([]map[string]any) {})
 	nodes[2].docs[transferLimitPath] = "hold"
 	if got := c.run("cluster", "throttle", "hold"); got.code != exitFailed || !strings.Contains(got.err, "response is not from a Starling node") {
-		t.Errorf("an answer of something else: %+v", got)
+		t.Errorf("an unrelated response: %+v", got)
 	}
 }
 
-// Names are labels: two members may have one.
+// Two members may have the same name.
 func TestSelectMembers(t *testing.T) {
 	members := []client.Member{{Name: "n1", ID: "a"}, {Name: "n1", ID: "b"}, {Name: "b", ID: "c"}}
 	for names, want := range map[string]string{"": "abc", "a": "a", "b": "b", "b,a": "ab", "c,c": "c", "n1": "matches a and b", "n1,a": "matches a and b", "x": "no such member"} {

@@ -221,7 +221,7 @@ func TestRowSizeEstimateTracksObservedRows(t *testing.T) {
 func TestSlowClientIsAbortedOnlyUnderContention(t *testing.T) {
 	inBubble(t, func(t *testing.T, c *Controller) {
 		slow := mustAdmit(t, c, 8*mib)
-		slow.Transfer(func() { time.Sleep(time.Minute) }, func() { t.Error("a client was cut off although nobody waited") })
+		slow.Transfer(func() { time.Sleep(time.Minute) }, func() { t.Error("a client was cut off although no request was waiting") })
 		var all sync.WaitGroup
 		all.Go(func() {
 			next := c.Ticket()

@@ -8,7 +8,7 @@ import (
 	"time"
 )
 
-// epoch is when the tests begin.
+// epoch is the start time of the tests.
 var epoch = time.Date(2026, 11, 1, 0, 0, 0, 0, time.UTC)
 
 var outcomes = map[string]Outcome{"ok": OK, "busy": Busy, "unreachable": Unreachable, "lost": Lost, "expired": Expired}
@@ -22,7 +22,7 @@ type talk struct {
 
 func newTalk() *talk { return &talk{peer: New(Config{}), began: map[string]time.Time{}} }
 
-// say carries out one command and returns the answer, "" if it has none.
+// say runs one command and returns its output, if any.
 func (k *talk) say(t *testing.T, now time.Time, words []string) string {
 	t.Helper()
 	has := func(word string) bool { return words[len(words)-1] == word }

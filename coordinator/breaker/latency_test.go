@@ -8,25 +8,25 @@ import (
 	"time"
 )
 
-// dumb remembers every sample and works the percentile out by its definition.
-type dumb struct {
+// exactLatencies is a reference implementation that keeps every sample and computes the exact percentile.
+type exactLatencies struct {
 	halving time.Duration
-	samples []dumbSample
+	samples []exactSample
 }
 
-type dumbSample struct {
+type exactSample struct {
 	at   time.Time
 	took time.Duration
 }
 
-func (d *dumb) p95(now time.Time) (p time.Duration, total float64) {
-	weight := func(s dumbSample) float64 {
+func (d *exactLatencies) p95(now time.Time) (p time.Duration, total float64) {
+	weight := func(s exactSample) float64 {
 		return math.Exp2(-now.Sub(s.at).Seconds() / d.halving.Seconds())
 	}
 	for _, s := range d.samples {
 		total += weight(s)
 	}
-	slices.SortFunc(d.samples, func(a, b dumbSample) int { return int(a.took - b.took) })
+	slices.SortFunc(d.samples, func(a, b exactSample) int { return int(a.took - b.took) })
 	sum := 0.0
 	for _, s := range d.samples {
 		if sum += weight(s); sum >= 0.95*total {
@@ -41,7 +41,7 @@ func TestP95MatchesExactPercentile(t *testing.T) {
 	for seed := range uint64(40) {
 		r := rand.New(rand.NewPCG(seed, 3))
 		p, now := New(Config{}), epoch
-		d := &dumb{halving: p.cfg.SampleHalfLife}
+		d := &exactLatencies{halving: p.cfg.SampleHalfLife}
 		scale := math.Exp(r.Float64()*12) * 20 * float64(time.Microsecond)
 		pause := math.Exp(r.Float64()*9) * float64(time.Millisecond)
 		for i := range 400 {
@@ -50,14 +50,14 @@ func TestP95MatchesExactPercentile(t *testing.T) {
 			took = min(took, 80*time.Second)
 			p.Begin(now)
 			p.End(now, Write, took, OK)
-			d.samples = append(d.samples, dumbSample{now, took})
+			d.samples = append(d.samples, exactSample{now, took})
 			if i%8 > 0 && i > 20 {
 				continue
 			}
 			got := p.P95(now, Write)
 			want, total := d.p95(now)
 			if math.Abs(total-p.cfg.MinSamples) < 1e-6 {
-				continue // either is right
+				continue // Both results are valid.
 			}
 			if total < p.cfg.MinSamples {
 				want = 0
@@ -70,7 +70,7 @@ func TestP95MatchesExactPercentile(t *testing.T) {
 			}
 		}
 		if other := p.P95(now, Read); other != 0 {
-			t.Fatalf("reads have %v of the writes", other)
+			t.Fatalf("write latencies affected the read percentile: %v", other)
 		}
 	}
 	if compared < 1000 {
@@ -78,7 +78,7 @@ func TestP95MatchesExactPercentile(t *testing.T) {
 	}
 }
 
-// Weights that rise for days must not overflow, nor drown one another.
+// Weights that grow for days must neither overflow nor lose precision.
 func TestP95AfterALongTime(t *testing.T) {
 	p, now := New(Config{}), epoch
 	for range 100_000 {
@@ -98,7 +98,7 @@ func TestP95AfterALongTime(t *testing.T) {
 		answer(p, now.Add(24*time.Hour+time.Duration(i)), Read, time.Second)
 	}
 	if got := p.P95(now.Add(24*time.Hour), Read); off(got, time.Second) > 0.1 {
-		t.Errorf("%v, want the 1s of today", got)
+		t.Errorf("got %v, want the current latency of 1s", got)
 	}
 }
 
@@ -117,10 +117,10 @@ func TestBucketsCoverEveryLatency(t *testing.T) {
 		}
 	}
 	if b := bucketOf(math.MaxInt64); b != numBuckets-1 {
-		t.Errorf("the longest lies in bucket %d", b)
+		t.Errorf("the longest duration is in bucket %d", b)
 	}
 	if b := bucketOf(0); b != 0 {
-		t.Errorf("nothing lies in bucket %d", b)
+		t.Errorf("a zero duration is in bucket %d", b)
 	}
 }
 
@@ -138,7 +138,7 @@ func TestCostOrdersPeers(t *testing.T) {
 	p.Begin(epoch.Add(-burstTime))
 	p.Begin(epoch.Add(-burstTime))
 	if cost() != 30*time.Millisecond {
-		t.Errorf("with two calls under way %v, want 30ms", cost())
+		t.Errorf("with two calls in flight: got %v, want 30ms", cost())
 	}
 	p.End(epoch, Read, 20*time.Millisecond, OK)
 	if want := 2 * 12 * time.Millisecond; cost() != want {
@@ -176,7 +176,7 @@ func TestOverloadedPeerCostsMoreForAWhile(t *testing.T) {
 	fresh.Begin(epoch)
 	fresh.End(epoch, Read, time.Millisecond, Busy)
 	if got := fresh.Cost(epoch, Read); got != 5*time.Millisecond {
-		t.Errorf("of a peer that only refused, the cost is %v, want 5ms", got)
+		t.Errorf("the cost of a peer that only rejects calls is %v, want 5ms", got)
 	}
 }
 
@@ -197,7 +197,7 @@ func TestSlowPeerEstimateDecaysAndRecovers(t *testing.T) {
 	now := epoch.Add(11 * time.Second)
 	answer(p, now, Read, 500*time.Millisecond)
 	if got := p.Cost(now, Read); off(got, 500*time.Millisecond) > 0.01 {
-		t.Errorf("one slow answer later %v", got)
+		t.Errorf("after one slow reply: %v", got)
 	}
 }
 
@@ -209,7 +209,7 @@ func TestAbandonedCallIsLowerBound(t *testing.T) {
 		return p.Cost(epoch, Read)
 	}
 	if got := giveUp(time.Second); got != time.Second {
-		t.Errorf("of an unknown peer the cost is %v, want the 1s waited", got)
+		t.Errorf("the cost of an unknown peer is %v, want the wait of 1s", got)
 	}
 	if got := giveUp(time.Millisecond); got != time.Second {
 		t.Errorf("a short wait lowered the cost to %v", got)
@@ -219,8 +219,8 @@ func TestAbandonedCallIsLowerBound(t *testing.T) {
 	}
 }
 
-// A hedge after the 95th percentile cancels the slowest reads. If those did
-// not count, the percentile would fall and fall.
+// A hedge after the 95th percentile cancels the slowest reads. If those did not count, the
+// percentile would keep falling.
 func TestHedgingDoesNotLowerPercentile(t *testing.T) {
 	r := rand.New(rand.NewPCG(1, 4))
 	p, now := New(Config{}), epoch
@@ -255,7 +255,7 @@ func TestNonMonotonicTimes(t *testing.T) {
 	}
 	p.End(epoch, Read, 0, OK)
 	if n := p.Snapshot(epoch).InFlight; n != 0 {
-		t.Errorf("%d calls under way", n)
+		t.Errorf("%d calls in flight", n)
 	}
 }
 
@@ -292,7 +292,7 @@ func TestBurstDoesNotRaiseCostImmediately(t *testing.T) {
 		}
 	}
 	if p.Begin(later); p.Cost(later, Read) < maxBurst*alone {
-		t.Errorf("unanswered, they have left the cost at %v", p.Cost(later, Read))
+		t.Errorf("calls without a reply left the cost at %v", p.Cost(later, Read))
 	}
 }
 
@@ -304,6 +304,6 @@ func TestCompletedCallsDoNotHideOlderOnes(t *testing.T) {
 	p.Begin(epoch)
 	p.End(epoch, Read, 0, Lost)
 	if got, want := p.Cost(epoch, Read), 2*burstTime/10; got != want {
-		t.Errorf("with an old call under way the cost is %v, want %v", got, want)
+		t.Errorf("with an old call in flight the cost is %v, want %v", got, want)
 	}
 }

@@ -6,8 +6,8 @@ import (
 	"time"
 )
 
-// life is a random history of one peer, and next to it a record of what was
-// told and answered, kept apart from the model.
+// life is a random history of one peer. It records the breaker's inputs and outputs independently
+// of the breaker.
 type life struct {
 	t     *testing.T
 	seed  uint64
@@ -15,17 +15,17 @@ type life struct {
 	peer  *Peer
 	now   time.Time
 	calls []call
-	probe time.Time // of the probe under way; zero: none
+	probe time.Time // the start of the probe in flight, or zero
 
 	halfOpened, opened time.Time
-	gone               bool // as it was said last
-	waited             int  // trials that expired one after the other
+	gone               bool // the last reported value
+	waited             int  // the number of consecutive trials that expired
 }
 
 type call struct {
 	began time.Time
 	class Class
-	state State // of the breaker when it began
+	state State // the breaker's state when the call began
 }
 
 func newLife(t *testing.T, seed uint64) *life {
@@ -46,7 +46,7 @@ func (l *life) begin() {
 	l.peer.Begin(l.now)
 }
 
-// end ends a call and holds the step of the breaker against the rules.
+// end completes a call and checks that the breaker's transition is allowed.
 func (l *life) end(i int, o Outcome) {
 	c := l.calls[i]
 	l.calls[i] = l.calls[len(l.calls)-1]
@@ -65,7 +65,7 @@ func (l *life) end(i int, o Outcome) {
 		}
 		l.check((after == Open) == (l.waited == l.peer.cfg.ExpiredTrials), "wrong after trials that expired: "+after.String())
 	case o == Expired:
-		l.check(after == before, "a wait that was given up led to "+after.String())
+		l.check(after == before, "an abandoned wait led to "+after.String())
 	case news:
 		l.check(after == Open, "a failure left the breaker "+after.String())
 	default:
@@ -89,7 +89,7 @@ func (l *life) note(before State) {
 }
 
 func (l *life) askProbe(alive bool) {
-	vouched := l.peer.Usable(l.now, alive)
+	wasUsable := l.peer.Usable(l.now, alive)
 	back := alive && l.gone
 	l.gone = !alive
 	if !l.peer.ProbeDue(l.now, alive) {
@@ -97,7 +97,7 @@ func (l *life) askProbe(alive bool) {
 	}
 	l.check(l.probe.IsZero(), "a second probe")
 	l.check(l.state() != HalfOpen, "a probe of a half-open peer")
-	l.check(!vouched, "a probe of a usable peer")
+	l.check(!wasUsable, "a probe of a usable peer")
 	l.check(l.state() == Closed || back || l.now.Sub(l.opened) >= l.peer.cfg.FirstProbe, "a probe too early")
 	l.probe = l.now
 }
@@ -149,7 +149,7 @@ func (l *life) step() {
 	case r < 3:
 		l.askUsable(alive)
 	case r < 4 && l.rand.IntN(3) == 0:
-		l.begin() // though it may be open
+		l.begin() // even if the breaker is open
 	case r < 8 && len(l.calls) > 0:
 		l.end(l.rand.IntN(len(l.calls)), Outcome(l.rand.IntN(int(Expired)+1)))
 	case r == 8 && !l.probe.IsZero():
@@ -162,7 +162,7 @@ func (l *life) step() {
 	l.check(l.peer.Cost(l.now, Read) >= 0 && l.peer.Cost(l.now, Write) >= 0, "a cost below zero")
 }
 
-// recover is silence, then a peer that answers all it is asked.
+// recover simulates an idle period, after which the peer responds to every call.
 func (l *life) recover() {
 	if !l.probe.IsZero() {
 		l.probed(false)
@@ -200,8 +200,8 @@ func TestRandomEventSequences(t *testing.T) {
 	}
 }
 
-// A peer whose connection comes up and whose pings are answered, but that
-// loses every call: after the first second it costs one call a second.
+// A peer accepts connections and responds to pings, but loses every call. After the first second,
+// it receives only one call per second.
 func TestPeerThatRespondsOnlyToPings(t *testing.T) {
 	p, trials, late := New(Config{}), 0, 0
 	for now := epoch; now.Before(epoch.Add(time.Minute)); now = now.Add(time.Millisecond) {
@@ -223,8 +223,7 @@ func TestPeerThatRespondsOnlyToPings(t *testing.T) {
 	}
 }
 
-// A caller that says a call took longer than it did must not leave a
-// half-open peer unusable.
+// A caller that overstates a call's duration must not leave a half-open peer unusable.
 func TestWrongDurationDoesNotBlockHalfOpenPeer(t *testing.T) {
 	p := New(Config{})
 	p.Begin(epoch)
@@ -279,24 +278,24 @@ func TestBudgetAllowsItsFullShare(t *testing.T) {
 			t.Errorf("after %d reads %d hedges, want %d", step.reads, got, step.hedges)
 		}
 	}
-	// Without a burst, reads still add up to a hedge.
+	// Even with a burst of zero, enough reads earn a hedge.
 	b = NewBudget(50, 0)
 	earn(100)
 	if got := spend(); got != 1 {
 		t.Errorf("%d hedges, want the one that may be saved", got)
 	}
 	if b = NewBudget(0, 0); b.Spend() {
-		t.Error("a hedge out of nothing")
+		t.Error("an empty budget allowed a hedge")
 	}
 	b = NewBudget(-1, -1)
 	earn(10_000)
 	if b.Spend() {
-		t.Error("a hedge below nothing")
+		t.Error("a negative budget allowed a hedge")
 	}
 	b = NewBudget(-1, 1)
 	earn(10_000)
 	if !b.Spend() {
-		t.Error("reads took a hedge away")
+		t.Error("reads reduced the budget")
 	}
 	b = NewBudget(9000, 5)
 	spend()

@@ -67,7 +67,7 @@ func TestStreamReadsFewerKeysAfterATimeout(t *testing.T) {
 		wantJournalRead(t, strings.Split("abcdefgh", ""), func(ctx context.Context, _ string) (int, error) {
 			active.Add(1)
 			defer active.Add(-1)
-			time.Sleep(time.Millisecond) // The other reads of the batch start meanwhile.
+			time.Sleep(time.Millisecond) // Let the other reads of the batch start.
 			select {
 			case <-time.After(time.Duration(active.Load()) * 2 * time.Second):
 				return maxBatchBytes, nil

@@ -108,7 +108,7 @@ func TestTargetThatGoesDownEndsThePass(t *testing.T) {
 	})
 }
 
-// The holder stops in the middle, and a new one starts on the same disk.
+// The drainer stops halfway, and a new drainer starts on the same store.
 func TestDeliveryResumesAfterRestart(t *testing.T) {
 	inWorld(t, func(w *world) {
 		w.hints(nodeID(1), 200, 100)
@@ -123,7 +123,7 @@ func TestDeliveryResumesAfterRestart(t *testing.T) {
 			t.Errorf("after the end reported as %+v", got)
 		}
 		if left := w.store.left(); left == 0 || left == 200 {
-			t.Fatalf("stopped with %d hints left: not in the middle", left)
+			t.Fatalf("stopped with %d hints left, want a stop halfway", left)
 		}
 		before := len(w.cluster.deliveries())
 		time.Sleep(time.Minute)
@@ -135,8 +135,8 @@ func TestDeliveryResumesAfterRestart(t *testing.T) {
 	})
 }
 
-// A crash between a delivery and its drop: the hint is delivered twice, and
-// the target's copy is as after once.
+// After a crash between delivering and dropping a hint, the hint is delivered again. The second
+// delivery does not change the target's replica.
 func TestRedeliveryAfterCrashIsIdempotent(t *testing.T) {
 	inWorld(t, func(w *world) {
 		w.hints(nodeID(1), 5, 100)
@@ -186,7 +186,7 @@ func TestHintsBeforeCursorAreDeliveredInNextPass(t *testing.T) {
 		}
 		w.cluster.during = func(n int, _ name) {
 			if n == 10 {
-				w.hint(nodeID(1), 2, valued(t, 1, 10)) // its partition equals that of the others
+				w.hint(nodeID(1), 2, valued(t, 1, 10)) // in the same partition as the other hints
 			}
 		}
 		w.start()
@@ -224,7 +224,7 @@ func TestFailurePausesAndRecovers(t *testing.T) {
 		if got := w.target(nodeID(1)); got.LastError != "" || got.State != Idle {
 			t.Errorf("after it healed, reported as %+v", got)
 		}
-		// The success was the end of the long pauses.
+		// The success has reset the backoff.
 		w.cluster.change(func() { healed = false })
 		before := len(w.cluster.deliveries())
 		w.hint(nodeID(1), 1, valued(t, 1, 10))
@@ -275,7 +275,7 @@ func TestReplay(t *testing.T) {
 			t.Errorf("%d hints are left: a mere kick ended the pause", n)
 		}
 		if n, err := w.drainer.Replay(nodeID(2)); n != 5 || err != nil {
-			t.Errorf("of the other target %d hints, %v", n, err)
+			t.Errorf("replay for the other target: %d hints, %v", n, err)
 		}
 		time.Sleep(10 * time.Millisecond)
 		if n := w.store.left(); n != 15 {
@@ -286,15 +286,15 @@ func TestReplay(t *testing.T) {
 		}
 		time.Sleep(50 * time.Millisecond)
 		if n := w.store.left(); n != 5 {
-			t.Errorf("%d hints are left, want those of the target that is down", n)
+			t.Errorf("%d hints are left, want only the hints for the target that is down", n)
 		}
 		w.cluster.setDown(nodeID(2), false)
 		if n, err := w.drainer.Replay(ring.NodeID{}); n != 5 || err != nil {
-			t.Errorf("of all targets %d hints, %v", n, err)
+			t.Errorf("replay for all targets: %d hints, %v", n, err)
 		}
 		w.drained(time.Second)
 		if n, err := w.drainer.Replay(nodeID(9)); n != 0 || err != nil {
-			t.Errorf("of a stranger %d hints, %v", n, err)
+			t.Errorf("replay for an unknown target: %d hints, %v", n, err)
 		}
 		w.stop()
 		if _, err := w.drainer.Replay(ring.NodeID{}); !errors.Is(err, ErrNotRunning) {
@@ -303,7 +303,7 @@ func TestReplay(t *testing.T) {
 	})
 }
 
-// A target that never answers: its hint stays, and the others go on.
+// If a target never responds, its hint is kept and the other deliveries continue.
 func TestDeliveryTimesOut(t *testing.T) {
 	inWorld(t, func(w *world) {
 		w.opts.Timeout = time.Second
@@ -351,7 +351,7 @@ func TestDamagedHintIsSkipped(t *testing.T) {
 		w.hint(nodeID(1), 1, valued(t, 99, 10))
 		time.Sleep(maxBackoff + time.Second)
 		if n := w.store.left(); n != 1 {
-			t.Errorf("%d hints are left: a new one does not pass the damaged one", n)
+			t.Errorf("%d hints are left: the damaged hint blocks a new hint", n)
 		}
 	})
 }
@@ -368,7 +368,7 @@ func TestRunWaitsForItsGoroutines(t *testing.T) {
 		start := time.Now()
 		w.stop()
 		if took := time.Since(start); took < slowEnd-100*time.Millisecond || took > slowEnd {
-			t.Errorf("the end took %v", took)
+			t.Errorf("stopping took %v", took)
 		}
 		for _, s := range w.cluster.deliveries() {
 			if s.end == 0 {

@@ -15,7 +15,7 @@ import (
 	"starling/store/object"
 )
 
-// mover is the other members, which take the hints of a node that leaves.
+// mover simulates the other members, which take over the hints of a leaving node.
 type mover struct {
 	w *world
 
@@ -53,7 +53,7 @@ func (m *mover) set(f func()) {
 	f()
 }
 
-// moved counts the hints that others keep, and holds each to all that was hinted.
+// moved counts the hints that other members hold, and checks that each contains all hinted writes.
 func (m *mover) moved() int {
 	m.w.t.Helper()
 	m.mu.Lock()
@@ -110,7 +110,7 @@ func TestHintsMoveWhenTheNodeLeaves(t *testing.T) {
 			t.Errorf("%d hints were moved by %d calls, want 100", n, m.moves)
 		}
 		if n := len(w.cluster.deliveries()); n != 20 {
-			t.Errorf("%d deliveries, want 20: those of the target that is up", n)
+			t.Errorf("%d deliveries, want the 20 for the target that is up", n)
 		}
 		if hints, bytes := w.storedHints(); hints != 0 || bytes != 0 {
 			t.Errorf("%d hints of %d bytes are left", hints, bytes)
@@ -126,7 +126,7 @@ func TestHintsMoveWhenTheNodeLeaves(t *testing.T) {
 	})
 }
 
-// A hint stays until another keeps it, and what it waits for is reported.
+// A hint is kept until another node has stored it, and the reason for the wait is reported.
 func TestHintIsKeptUntilMoveSucceeds(t *testing.T) {
 	inLeavingWorld(t, func(w *world, m *mover) {
 		m.leaving, m.err = true, errors.New("no member is up")
@@ -149,7 +149,7 @@ func TestHintIsKeptUntilMoveSucceeds(t *testing.T) {
 	})
 }
 
-// A target that comes back while hints move gets the rest itself.
+// A target that recovers while its hints are being moved receives the remaining hints directly.
 func TestRecoveredTargetReceivesHints(t *testing.T) {
 	inLeavingWorld(t, func(w *world, m *mover) {
 		m.leaving = true
@@ -169,7 +169,7 @@ func TestRecoveredTargetReceivesHints(t *testing.T) {
 	})
 }
 
-// What is merged into a hint while it moves does not go with it.
+// A write that is merged into a hint during its move is not dropped with the hint.
 func TestHintChangedDuringMoveIsMovedAgain(t *testing.T) {
 	inLeavingWorld(t, func(w *world, m *mover) {
 		m.leaving = true
@@ -189,7 +189,7 @@ func TestHintChangedDuringMoveIsMovedAgain(t *testing.T) {
 	})
 }
 
-// A holder that is overloaded gets less at once.
+// An overloaded holder receives fewer concurrent moves.
 func TestOverloadedFallbackShrinksWindow(t *testing.T) {
 	inLeavingWorld(t, func(w *world, m *mover) {
 		m.leaving, m.err = true, fmt.Errorf("holder: %w", rpc.ErrOverloaded)

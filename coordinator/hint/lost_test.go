@@ -11,9 +11,8 @@ import (
 	"starling/internal/rpc"
 )
 
-// Members fail, hang, are busy and go down, hints change, and the holder is
-// restarted, all at random. Once that is over, every hint that ever was has
-// arrived, and none is left.
+// At random, members fail, hang, are overloaded or go down, hints change, and the holder restarts.
+// Afterwards every hint has been delivered and dropped.
 func TestNoHintIsLost(t *testing.T) {
 	for seed := range uint64(30) {
 		t.Run(fmt.Sprint("seed ", seed), func(t *testing.T) { inWorld(t, func(w *world) { w.live(seed) }) })
@@ -48,7 +47,7 @@ func (w *world) live(seed uint64) {
 			w.stop()
 			w.start()
 		case 3:
-			synctest.Wait() // until it runs
+			synctest.Wait() // Let the drainer start.
 			if _, err := w.drainer.Replay(target); err != nil {
 				w.t.Error(err)
 			}

@@ -12,7 +12,7 @@ import (
 
 var errDamage = errors.New("test: damaged row")
 
-// memory is a store of hints.
+// memory is an in-memory hint store.
 type memory struct {
 	mu       sync.Mutex
 	hints    map[name]object.Object
@@ -75,7 +75,7 @@ func (m *memory) HintTotals() []object.HintTotals {
 	return totals
 }
 
-// next is the first hint behind after.
+// next returns the first hint that follows after.
 func (m *memory) next(after name) (n name, o object.Object, damaged, ok bool) {
 	m.mu.Lock()
 	defer m.mu.Unlock()

@@ -13,7 +13,7 @@ import (
 	"starling/ring"
 )
 
-// checkRate holds what was sent, over any stretch of time, to a rate.
+// checkRate checks that the deliveries stay within a rate over every interval.
 func checkRate(t *testing.T, sent []sent, bytesPerSecond float64) {
 	t.Helper()
 	for i := range sent {
@@ -42,7 +42,7 @@ func TestByteRateIsLimited(t *testing.T) {
 		}
 		sent := w.cluster.deliveries()
 		checkRate(t, sent, rate)
-		// Both have their share all the time.
+		// Both targets get their share of the rate throughout.
 		first := 0
 		for _, s := range sent[:count/2] {
 			if s.target == nodeID(1) {
@@ -118,7 +118,7 @@ func TestRateFollowsPressure(t *testing.T) {
 	})
 }
 
-// A pass that waits for many bytes notices that the pressure is gone.
+// A pass that is waiting for the rate limiter notices when the pressure drops.
 func TestFallingPressureEndsRateLimitWait(t *testing.T) {
 	inWorld(t, func(w *world) {
 		w.hints(nodeID(1), 2, 1<<20)
@@ -135,7 +135,7 @@ func TestFallingPressureEndsRateLimitWait(t *testing.T) {
 	})
 }
 
-// While a pass waits for its bytes it learns of a failure.
+// A pass that is waiting for the rate limiter notices a failed delivery.
 func TestFailureEndsTheWaitForBytes(t *testing.T) {
 	inWorld(t, func(w *world) {
 		w.opts.BytesPerSecond = 1000
@@ -149,8 +149,8 @@ func TestFailureEndsTheWaitForBytes(t *testing.T) {
 	})
 }
 
-// The same while another target's pass waits for its bytes, and this one for
-// its turn.
+// A pass also notices a failure while it is queued behind another target's pass at the rate
+// limiter.
 func TestFailureEndsWaitBehindAnotherPass(t *testing.T) {
 	inWorld(t, func(w *world) {
 		w.opts.BytesPerSecond = 1000
@@ -169,7 +169,7 @@ func TestFailureEndsWaitBehindAnotherPass(t *testing.T) {
 		time.Sleep(20 * time.Second)
 		d := w.cluster.deliveries()
 		if len(d) != 3 || d[2].target != nodeID(2) || w.target(nodeID(1)).State != Draining {
-			t.Fatalf("it did not come to that: %+v", d)
+			t.Fatalf("the test did not reach the expected state: %+v", d)
 		}
 		if got := w.target(nodeID(2)); got.LastError == "" {
 			t.Errorf("reported as %+v", got)
@@ -177,7 +177,8 @@ func TestFailureEndsWaitBehindAnotherPass(t *testing.T) {
 	})
 }
 
-// A window that the rate keeps from being filled says nothing of the target.
+// If the rate limit keeps the window from filling, successes reveal nothing about the target's
+// capacity.
 func TestWindowDoesNotGrowUnderARateLimit(t *testing.T) {
 	inWorld(t, func(w *world) {
 		w.opts.BytesPerSecond = 10_000
@@ -208,10 +209,10 @@ func TestFailureResetsTheTargetWindow(t *testing.T) {
 		all := w.cluster.deliveries()
 		i := slices.IndexFunc(all, func(s sent) bool { return s.at > all[fails].at+minBackoff/2 })
 		if n := widest(all[fails-50 : fails]); n < 16 {
-			t.Fatalf("only %d at once before the failure", n)
+			t.Fatalf("only %d concurrent deliveries before the failure", n)
 		}
 		if n := widest(all[i : i+4]); n > firstWindow+1 {
-			t.Errorf("%d at once after it", n)
+			t.Errorf("%d concurrent deliveries after the failure", n)
 		}
 	})
 }
@@ -236,7 +237,7 @@ func TestRateAndWindowUnderPressure(t *testing.T) {
 	}
 }
 
-// What a target can take decides how much is under way to it.
+// The target's capacity determines the number of deliveries in flight.
 func TestWindowAdaptsToTargetCapacity(t *testing.T) {
 	inWorld(t, func(w *world) {
 		const fits = 10
@@ -278,7 +279,7 @@ func TestWindowShrinksOnSlowResponses(t *testing.T) {
 	})
 }
 
-// widest is how many deliveries were under way at once.
+// widest returns the maximum number of concurrent deliveries.
 func widest(sent []sent) int {
 	n := 0
 	for _, s := range sent {
@@ -304,20 +305,20 @@ func TestOverloadedTargetIsThrottled(t *testing.T) {
 		synctest.Wait()
 		wide := w.cluster.deliveries()
 		if n := widest(wide[len(wide)-100:]); n < 8 {
-			t.Fatalf("only %d at once", n)
+			t.Fatalf("only %d concurrent deliveries", n)
 		}
 		w.cluster.change(func() { from = len(wide) })
 		time.Sleep(240 * time.Millisecond)
 		synctest.Wait()
 		refused := w.cluster.deliveries()[from:]
 		if last := refused[len(refused)-1]; last.flying != 1 {
-			t.Errorf("still %d at once", last.flying)
+			t.Errorf("still %d concurrent deliveries", last.flying)
 		}
 		if got := w.target(nodeID(1)); got.State != Waiting || got.LastError == "" {
 			t.Errorf("reported as %+v", got)
 		}
 		if n := w.metric("starling_hint_deliveries_total", "busy"); n < 5 || n >= 2*DefaultMaxWindow {
-			t.Errorf("%v refusals before it was left alone", n)
+			t.Errorf("%v rejections before the drainer backed off", n)
 		}
 		w.cluster.change(func() { from = 0 })
 		w.drained(time.Minute)

@@ -50,18 +50,18 @@ func TestWindowGrowsOnlyWhenItIsFilled(t *testing.T) {
 		t.Errorf("grew to %d", w.size)
 	}
 	if w := newWindow(1); w.size != 1 {
-		t.Errorf("begins with %d of 1", w.size)
+		t.Errorf("the initial window is %d, want 1", w.size)
 	}
 }
 
-// What was sent before the window was halved does not halve it again.
+// Responses to requests sent before the window was halved do not halve it again.
 func TestWindowIgnoresResponsesFromBeforeShrink(t *testing.T) {
 	w, now := newWindow(32), time.Unix(1000, 0)
 	w.size = 16
 	w.onSuccess(now, time.Second)
 	for range 16 {
 		if !w.onOverload(now, time.Second) {
-			t.Fatal("it cannot give way")
+			t.Fatal("the window cannot shrink")
 		}
 	}
 	for range 100 {
@@ -77,6 +77,6 @@ func TestWindowIgnoresResponsesFromBeforeShrink(t *testing.T) {
 		}
 	}
 	if w.onOverload(now, 0) {
-		t.Error("a window of one gave way")
+		t.Error("a window of one shrank")
 	}
 }

@@ -25,7 +25,7 @@ func refOf(n int) object.Ref {
 	return object.Ref{Partition: uint32(n % 7), Bucket: "b", Key: fmt.Sprintf("key-%05d", n)}
 }
 
-// valued is an object with one value of so many bytes.
+// valued returns an object with one value of the given size.
 func valued(t testing.TB, seq uint64, bytes int) object.Object {
 	t.Helper()
 	s := object.Sibling{Dot: version.Dot{Actor: 1, Seq: seq}, Value: make([]byte, bytes)}
@@ -49,23 +49,23 @@ func compareNames(a, b name) int {
 // sent is one call of Deliver.
 type sent struct {
 	name
-	at, end time.Duration // since the world began
+	at, end time.Duration // since the start of the test
 	bytes   int64
-	flying  int // with this one
+	flying  int // the deliveries in flight, including this one
 	err     error
 }
 
-// cluster is a deliverer, and the copies of all its nodes.
+// cluster is a fake deliverer that holds the replicas of all nodes.
 type cluster struct {
-	// took is how long a delivery takes with that many under way to the
-	// target, err how it goes; for the n-th call, from 0. during runs in a
-	// delivery before the target merges it. Each may be nil, and runs alone:
-	// what else touches their variables does it in change.
+	// took returns the duration of the nth delivery (from 0), given the number in flight to its
+	// target, and err returns its result. during runs before the target merges a delivery. Each
+	// hook may be nil. Hooks run under the lock, so other code must use change to access their
+	// variables.
 	took   func(n, flying int) time.Duration
 	err    func(n int) error
 	during func(n int, at name)
 	hooks  sync.Mutex
-	// stubborn deliveries do not end with their context.
+	// stubborn makes deliveries ignore the cancellation of their context.
 	stubborn bool
 
 	mu       sync.Mutex
@@ -155,7 +155,7 @@ func (c *cluster) carryOut(ctx context.Context, n, flying int, at name) error {
 	return nil
 }
 
-// change is for what the hooks use.
+// change runs a function under the lock that guards the hooks' variables.
 func (c *cluster) change(f func()) {
 	c.hooks.Lock()
 	defer c.hooks.Unlock()
@@ -174,7 +174,7 @@ func (c *cluster) copyAt(n name) object.Object {
 	return c.copies[n]
 }
 
-// world is a drainer between a store and a cluster, in a bubble of virtual time.
+// world connects a drainer to a store and a cluster, in virtual time.
 type world struct {
 	t       *testing.T
 	store   *memory
@@ -185,7 +185,7 @@ type world struct {
 	reg     *prometheus.Registry
 	// stop ends Run and waits for it.
 	stop func()
-	// wrote is the merge of all that was ever hinted.
+	// wrote holds the merge of all hinted writes.
 	mu    sync.Mutex
 	wrote map[name]object.Object
 }
@@ -236,7 +236,7 @@ func (w *world) hint(target ring.NodeID, n int, o object.Object) {
 	w.store.add(target, refOf(n), o)
 }
 
-// hints adds many for one target, of so many bytes each.
+// hints adds several hints of the given size for one target.
 func (w *world) hints(target ring.NodeID, count, bytes int) {
 	w.t.Helper()
 	for n := range count {
@@ -244,8 +244,8 @@ func (w *world) hints(target ring.NodeID, count, bytes int) {
 	}
 }
 
-// drained waits until no hints are left and every delivery is over, and holds
-// the copies to all that was hinted. It answers how long that took.
+// drained waits until all hints are delivered, and checks that the replicas contain every hinted
+// write. It returns the time that it waited.
 func (w *world) drained(within time.Duration) time.Duration {
 	w.t.Helper()
 	start := time.Now()
@@ -267,7 +267,7 @@ func (w *world) drained(within time.Duration) time.Duration {
 	return took
 }
 
-// target is what the drainer reports of a node.
+// target returns the drainer's status for a node.
 func (w *world) target(id ring.NodeID) Target {
 	w.t.Helper()
 	for _, t := range w.drainer.Targets() {
@@ -279,7 +279,7 @@ func (w *world) target(id ring.NodeID) Target {
 	return Target{}
 }
 
-// metric is the sum of a metric's samples that have that label value, "" for all.
+// metric sums the samples of a metric that have the given label value. An empty value matches all.
 func (w *world) metric(metricName, label string) float64 {
 	w.t.Helper()
 	families, err := w.reg.Gather()

@@ -9,15 +9,15 @@ import (
 	"starling/store/version"
 )
 
-// dumbReplica is all that was reported of one replica; the first report counts.
-type dumbReplica struct {
+// modelReplica is the reference model's state of one replica. Only the first report counts.
+type modelReplica struct {
 	own     byte // 0, 'a'ck or 'f'ail
 	hint    byte // 0, 'c'ounted, 'k'ept or 'n'one
 	excused bool
 }
 
-// TestPutMatchesReferenceModel drives the core with random reports and compares
-// every verdict with one computed from scratch from the list of reports.
+// TestPutMatchesReferenceModel drives the core with random reports and compares every result with
+// one computed from scratch from the list of reports.
 func TestPutMatchesReferenceModel(t *testing.T) {
 	rng := rand.New(rand.NewPCG(1, 2))
 	seen := map[Status]int{}
@@ -30,16 +30,16 @@ func TestPutMatchesReferenceModel(t *testing.T) {
 		cfg.Fallback = cfg.Sloppy && rng.IntN(4) == 0
 		n := cfg.Owners + cfg.Extra
 		p := NewPut(cfg)
-		told := make([]dumbReplica, n)
+		told := make([]modelReplica, n)
 		want := Waiting
 		for step := 0; step <= 4*n; step++ {
 			if want == Waiting {
-				want = dumbPut(cfg, told)
+				want = modelPut(cfg, told)
 			}
 			if got := p.Status(); got != want {
 				t.Fatalf("round %d: %+v after %+v: verdict %v, want %v", round, cfg, told, got, want)
 			}
-			if got := p.Received(); got != dumbVotes(cfg, told) {
+			if got := p.Received(); got != modelVotes(cfg, told) {
 				t.Fatalf("round %d: %+v after %+v: received %d", round, cfg, told, got)
 			}
 			seen[want]++
@@ -51,8 +51,8 @@ func TestPutMatchesReferenceModel(t *testing.T) {
 	}
 }
 
-// report tells the core and the twin the same.
-func report(p *Put, told []dumbReplica, i, what int) {
+// report passes the same report to the core and to the reference model.
+func report(p *Put, told []modelReplica, i, what int) {
 	first := func(at *byte, v byte) {
 		if *at == 0 {
 			*at = v
@@ -77,7 +77,7 @@ func report(p *Put, told []dumbReplica, i, what int) {
 	}
 }
 
-func dumbVotes(cfg PutConfig, told []dumbReplica) int {
+func modelVotes(cfg PutConfig, told []modelReplica) int {
 	votes := 0
 	for _, r := range told {
 		if r.own == 'a' || (cfg.Sloppy && r.hint == 'c') {
@@ -87,8 +87,8 @@ func dumbVotes(cfg PutConfig, told []dumbReplica) int {
 	return votes
 }
 
-func dumbPut(cfg PutConfig, told []dumbReplica) Status {
-	votes, open, ownerAcks, ownerOpen := dumbVotes(cfg, told), 0, 0, 0
+func modelPut(cfg PutConfig, told []modelReplica) Status {
+	votes, open, ownerAcks, ownerOpen := modelVotes(cfg, told), 0, 0, 0
 	owed := false
 	for i, r := range told {
 		mayBeHinted := cfg.Hints && cfg.Sloppy && r.hint == 0 && !r.excused
@@ -121,7 +121,7 @@ func dumbPut(cfg PutConfig, told []dumbReplica) Status {
 	}
 }
 
-// The conversations below read top to bottom as a put goes on.
+// Each test below lists the events of a put in order.
 
 func TestPutWaitsForPendingHint(t *testing.T) {
 	p := NewPut(PutConfig{Owners: 3, W: 2, Hints: true, Sloppy: true})
@@ -245,7 +245,7 @@ func wantVerdict(t *testing.T, g *Get, want Status) {
 	}
 }
 
-// The conversations below read top to bottom as a get goes on.
+// Each test below lists the events of a get in order.
 
 func TestGetQueriesOnlyRNodes(t *testing.T) {
 	g := NewGet(GetConfig{Owners: 3, Order: []int{2, 0, 1}, R: 2})
@@ -283,10 +283,10 @@ func TestGetHedgesSlowOwner(t *testing.T) {
 	g.Hedge()
 	wantAsked(t, g, 2)
 	g.Hedge()
-	wantAsked(t, g) // nobody left
+	wantAsked(t, g) // No replica is left to query.
 	g.Reply(2, obj(8, 1))
 	wantVerdict(t, g, Done)
-	g.Reply(1, obj(9, 1)) // late: merged all the same, and not counted twice
+	g.Reply(1, obj(9, 1)) // A late reply is merged, but not counted twice.
 	g.Reply(1, obj(9, 2))
 	if g.Received() != 3 {
 		t.Fatalf("received %d, want 3", g.Received())
@@ -338,8 +338,8 @@ func TestGetWithTooFewOwnersIsImpossible(t *testing.T) {
 func TestFallbackVotesOnlyWithHints(t *testing.T) {
 	g := NewGet(GetConfig{Owners: 3, Order: []int{0, 3, 4, 1, 2}, R: 2})
 	wantAsked(t, g, 0, 3)
-	g.Reply(0, object.Object{}) // an owner's emptiness is a vote
-	g.Reply(3, object.Object{}) // a fallback's is none
+	g.Reply(0, object.Object{}) // An owner's empty reply counts as a vote.
+	g.Reply(3, object.Object{}) // A fallback's empty reply does not.
 	wantVerdict(t, g, Waiting)
 	wantAsked(t, g, 4)
 	g.Reply(4, obj(7, 1))
@@ -366,8 +366,8 @@ func TestPRCountsOnlyOwners(t *testing.T) {
 	wantVerdict(t, g, Impossible)
 }
 
-// TestGetAlwaysEnds feeds random reports: the core must reach a verdict once
-// everybody it asked has answered, and the right one.
+// With random reports, the core must reach the correct result once every queried replica has
+// responded.
 func TestGetAlwaysEnds(t *testing.T) {
 	rng := rand.New(rand.NewPCG(3, 4))
 	for round := range 40000 {
@@ -382,7 +382,7 @@ func TestGetAlwaysEnds(t *testing.T) {
 		for g.Status() == Waiting {
 			open = append(open, askAll(g)...)
 			if len(open) == 0 {
-				t.Fatalf("round %d: %+v: nobody is asked any more and the verdict is still waiting", round, cfg)
+				t.Fatalf("round %d: %+v: no request is outstanding, but the get is still waiting", round, cfg)
 			}
 			if rng.IntN(8) == 0 {
 				g.Hedge()
@@ -409,7 +409,7 @@ func TestGetAlwaysEnds(t *testing.T) {
 			t.Fatalf("round %d: %+v: %v after %d votes, %d of owners", round, cfg, v, votes, ownerVotes)
 		}
 		if v == Done && !g.Merged().Vector.Descends(cfg.Session) {
-			t.Fatalf("round %d: %+v: done without what the session saw", round, cfg)
+			t.Fatalf("round %d: %+v: finished without covering the session's context", round, cfg)
 		}
 	}
 }

@@ -18,7 +18,7 @@ import (
 	"starling/store/protofield"
 )
 
-// goldenBuckets is a map with buckets, one declared and one dropped.
+// goldenBuckets returns a map with one declared and one dropped bucket.
 func goldenBuckets() Map {
 	m := Map{Settings: settings()}.With(member(1))
 	m.Buckets = bucket.Registry{
@@ -28,7 +28,7 @@ func goldenBuckets() Map {
 	return m
 }
 
-// randomBuckets are records of few names, as two writers may have left them.
+// randomBuckets returns random records from two writers, for a few bucket names.
 func randomBuckets(r *rand.Rand) (g bucket.Registry) {
 	for _, name := range []string{"a", "b", "c"} {
 		rec := bucket.Record{Name: name}
@@ -68,10 +68,10 @@ func TestGoldenBuckets(t *testing.T) {
 		t.Fatal(err)
 	}
 	wantEqual(t, "decoded", m, goldenBuckets())
-	// The buckets are the last field: what is before them is the map without them.
+	// The buckets are the last field, so the preceding bytes encode the map without buckets.
 	m.Buckets = nil
 	if before := m.Append(nil); !strings.HasPrefix(got, hex.EncodeToString(before)) || m.Hash() == goldenBuckets().Hash() {
-		t.Error("the buckets change what is before them, or not the hash")
+		t.Error("the buckets change the preceding bytes, or do not change the hash")
 	}
 }
 
@@ -107,7 +107,7 @@ func TestDecodeRejectsInvalidBuckets(t *testing.T) {
 	field := func(dst []byte, b []byte) []byte { return protofield.AppendBytes(dst, mapBuckets, b) }
 	good := goldenBuckets().Buckets
 	if m, err := Decode(field(empty, good.Append(nil))); err != nil || len(m.Buckets) != 2 {
-		t.Fatalf("buckets alone: %+v, %v", m, err)
+		t.Fatalf("only buckets: %+v, %v", m, err)
 	}
 	for what, b := range map[string][]byte{
 		"none":            field(empty, nil),
@@ -124,7 +124,6 @@ func TestDecodeRejectsInvalidBuckets(t *testing.T) {
 	}
 }
 
-// TestMembershipChangesPreserveBuckets: what changes members does not lose buckets.
 func TestMembershipChangesPreserveBuckets(t *testing.T) {
 	m := goldenBuckets()
 	replaced, err := m.With(member(2)).Replace(id(1), id(2))
@@ -134,13 +133,13 @@ func TestMembershipChangesPreserveBuckets(t *testing.T) {
 	gone := member(1)
 	gone.State = Removed
 	for what, got := range map[string]Map{
-		"With, a new member":        m.With(member(2)),
-		"With, a record replaced":   m.With(gone),
-		"Replace":                   replaced,
-		"Merge, one side has none":  mustMerge(t, m, Map{Settings: settings()}.With(member(2))),
-		"Merge, other side":         mustMerge(t, Map{Settings: settings()}.With(member(2)), m),
-		"Merge with no map at all":  mustMerge(t, Map{}, m),
-		"Merge, settings but alone": mustMerge(t, m, Map{Settings: settings()}),
+		"With, a new member":       m.With(member(2)),
+		"With, a record replaced":  m.With(gone),
+		"Replace":                  replaced,
+		"Merge, one side has none": mustMerge(t, m, Map{Settings: settings()}.With(member(2))),
+		"Merge, other side":        mustMerge(t, Map{Settings: settings()}.With(member(2)), m),
+		"Merge with no map at all": mustMerge(t, Map{}, m),
+		"Merge with only settings": mustMerge(t, m, Map{Settings: settings()}),
 	} {
 		if !reflect.DeepEqual(got.Buckets, m.Buckets) {
 			t.Errorf("%s: the buckets are %+v", what, got.Buckets)
@@ -152,7 +151,7 @@ func TestMembershipChangesPreserveBuckets(t *testing.T) {
 	}
 }
 
-// TestBucketsMoveNoData: a view depends on members alone.
+// A view depends only on the members.
 func TestBucketsMoveNoData(t *testing.T) {
 	m := goldenBuckets()
 	v, err := m.View()
@@ -167,7 +166,7 @@ func TestBucketsMoveNoData(t *testing.T) {
 	}
 }
 
-// TestBucketMergeBounds: sides that each are full still merge, up to a bound.
+// Two full registries can still be merged, up to a higher limit.
 func TestBucketMergeBounds(t *testing.T) {
 	side := func(n, size int) Map {
 		m := Map{Settings: settings()}
@@ -184,7 +183,7 @@ func TestBucketMergeBounds(t *testing.T) {
 		t.Fatalf("%d records", len(all.Buckets))
 	}
 	if m, err := Decode(all.Append(nil)); err != nil || m.Hash() != all.Hash() {
-		t.Fatalf("as many as there may be: %v", err)
+		t.Fatalf("the maximum number of records: %v", err)
 	}
 	if _, err := Merge(all, side(9, 1)); !errors.Is(err, ErrTooManyBuckets) {
 		t.Fatalf("one more: %v", err)

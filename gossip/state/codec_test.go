@@ -64,7 +64,7 @@ func TestCodecRoundTrip(t *testing.T) {
 	}
 }
 
-// TestGoldenWithoutSuccessors: a map in which nobody was replaced is written as it was before successors were known.
+// A map without replaced members encodes no successor field.
 func TestGoldenWithoutSuccessors(t *testing.T) {
 	m := Map{Settings: settings()}
 	for _, r := range goldenMap().Members {
@@ -81,7 +81,8 @@ func TestGoldenWithoutSuccessors(t *testing.T) {
 	}
 }
 
-// TestGoldenForced freezes the mark of a forced removal. Older builds keep it as a field that they do not know.
+// TestGoldenForced pins the encoding of a forced removal. Older builds keep it as a field that they
+// do not know.
 func TestGoldenForced(t *testing.T) {
 	r := member(2)
 	r.State, r.Forced = Removed, true
@@ -99,7 +100,7 @@ func TestGoldenForced(t *testing.T) {
 	wantEqual(t, "decoded", decoded, m)
 }
 
-// TestUnknownFieldsSurvive stands for a node of this release between two newer ones.
+// A node must preserve unknown fields when it relays a map between two newer nodes.
 func TestUnknownFieldsSurvive(t *testing.T) {
 	newer := member(1)
 	newer.Version++
@@ -163,17 +164,17 @@ func TestDecodeRejectsMalformedInput(t *testing.T) {
 		"short start": bad(func(m *Member) {
 			m.extra = string(protofield.AppendBytes(nil, memberStarts, make([]byte, startBytes-1)))
 		}),
-		"starts in disorder": bad(func(m *Member) { m.Starts = []Start{{Version: 1 << 32}, {Version: 2 << 32}} }),
-		"a start twice":      bad(func(m *Member) { m.Starts = []Start{{Version: 1<<32 | 1}, {Version: 1 << 32}} }),
-		"too many starts":    bad(func(m *Member) { m.Starts = make([]Start, MaxStarts+1) }),
-		"starts, removed":    bad(func(m *Member) { m.State = Removed; m.Starts = []Start{{Version: 1 << 32}} }),
-		"saved, removed":     bad(func(m *Member) { m.State = Removed; m.SavedEpoch = 1 }),
-		"short successor":    rec(member(1), protofield.AppendBytes(nil, memberSuccessor, []byte("short"))...),
-		"settled, zero byte": bad(func(m *Member) { m.InSync = Bits{1, 0} }),
-		"settled, too many":  bad(func(m *Member) { m.InSync = Bits{}.With(65536) }),
-		"too much unknown":   bad(func(m *Member) { m.extra = string(protofield.AppendBytes(nil, 99, make([]byte, MaxExtraBytes))) }),
-		"padded varint":      msg(mapMember, bytes.Replace(member(1).append(nil), []byte{memberWeight << 3, 100}, []byte{memberWeight << 3, 0xe4, 0}, 1)),
-		"too long":           make([]byte, MaxMapBytes+1),
+		"unsorted starts":          bad(func(m *Member) { m.Starts = []Start{{Version: 1 << 32}, {Version: 2 << 32}} }),
+		"a start twice":            bad(func(m *Member) { m.Starts = []Start{{Version: 1<<32 | 1}, {Version: 1 << 32}} }),
+		"too many starts":          bad(func(m *Member) { m.Starts = make([]Start, MaxStarts+1) }),
+		"starts, removed":          bad(func(m *Member) { m.State = Removed; m.Starts = []Start{{Version: 1 << 32}} }),
+		"saved, removed":           bad(func(m *Member) { m.State = Removed; m.SavedEpoch = 1 }),
+		"short successor":          rec(member(1), protofield.AppendBytes(nil, memberSuccessor, []byte("short"))...),
+		"settled, zero byte":       bad(func(m *Member) { m.InSync = Bits{1, 0} }),
+		"settled, too many":        bad(func(m *Member) { m.InSync = Bits{}.With(65536) }),
+		"oversized unknown fields": bad(func(m *Member) { m.extra = string(protofield.AppendBytes(nil, 99, make([]byte, MaxExtraBytes))) }),
+		"padded varint":            msg(mapMember, bytes.Replace(member(1).append(nil), []byte{memberWeight << 3, 100}, []byte{memberWeight << 3, 0xe4, 0}, 1)),
+		"too long":                 make([]byte, MaxMapBytes+1),
 	} {
 		if m, err := Decode(b); !errors.Is(err, ErrMalformed) {
 			t.Errorf("%s: got %+v, %v", what, m, err)

@@ -5,7 +5,8 @@ import (
 	"testing"
 )
 
-// held is a map of three members, of which the first holds the first eight partitions, the second the other eight.
+// held returns a map of three members. The first holds the first eight partitions, and the second
+// holds the other eight.
 func held() Map {
 	m := Map{Settings: settings()}
 	for n := range byte(3) {
@@ -21,7 +22,7 @@ func held() Map {
 	return m
 }
 
-// remove moves members to the last state.
+// remove marks members as removed.
 func remove(m Map, members ...byte) Map {
 	for _, n := range members {
 		r, _ := m.Member(id(n))
@@ -39,19 +40,19 @@ func TestMarkForcedRequiresLostPartitions(t *testing.T) {
 		lost   []int
 		marked bool
 	}{
-		{"all are there", held(), 1, nil, false},
+		{"all members present", held(), 1, nil, false},
 		{"not removed", remove(held(), 2), 1, []int{8, 9, 10, 11, 12, 13, 14, 15}, false},
 		{"removed with the last copies", remove(held(), 1), 1, []int{0, 1, 2, 3, 4, 5, 6, 7}, true},
 		{"removed with nothing", remove(held(), 3), 3, nil, false},
 		{"removed with nothing after the last copies went", remove(held(), 1, 3), 3, []int{0, 1, 2, 3, 4, 5, 6, 7}, true},
-		{"a stranger", remove(held(), 1), 9, []int{0, 1, 2, 3, 4, 5, 6, 7}, false},
+		{"an unknown member", remove(held(), 1), 9, []int{0, 1, 2, 3, 4, 5, 6, 7}, false},
 	} {
 		if got := tc.m.LostPartitions(); !reflect.DeepEqual(got, tc.lost) {
 			t.Errorf("%s: lost %v, want %v", tc.what, got, tc.lost)
 		}
 		after := tc.m.MarkForced(id(tc.force))
 		if after.HasForcedRemoval() != tc.marked || tc.m.HasForcedRemoval() {
-			t.Errorf("%s: given up %v, want %v", tc.what, after.HasForcedRemoval(), tc.marked)
+			t.Errorf("%s: forced removal is %v, want %v", tc.what, after.HasForcedRemoval(), tc.marked)
 		}
 		if !tc.marked && after.Hash() != tc.m.Hash() {
 			t.Errorf("%s: the map changed", tc.what)
@@ -62,7 +63,7 @@ func TestMarkForcedRequiresLostPartitions(t *testing.T) {
 	}
 }
 
-// The mark stays whatever else is merged in: an older record of the member, a removal without force, or a successor.
+// The flag survives a merge with an older record, a removal without force, or a replacement.
 func TestForcedFlagSurvivesMerges(t *testing.T) {
 	marked := remove(held(), 1).MarkForced(id(1))
 	replaced, err := held().Replace(id(1), id(3))
@@ -72,10 +73,10 @@ func TestForcedFlagSurvivesMerges(t *testing.T) {
 	newer, _ := held().Member(id(1))
 	newer.Version++
 	for what, other := range map[string]Map{
-		"the member as it was":   held(),
-		"a removal alone":        remove(held(), 1),
-		"a replacement":          replaced,
-		"a record that is newer": held().With(newer),
+		"the member as it was":    held(),
+		"a removal without force": remove(held(), 1),
+		"a replacement":           replaced,
+		"a record that is newer":  held().With(newer),
 	} {
 		if m := mustMerge(t, marked, other); !m.HasForcedRemoval() || m.Hash() != mustMerge(t, other, marked).Hash() {
 			t.Errorf("%s: the mark is gone, or depends on the order", what)

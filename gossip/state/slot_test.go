@@ -10,7 +10,7 @@ import (
 	"starling/ring"
 )
 
-// replacedBy is the record of a removed member with a successor; none if that is 0.
+// replacedBy returns the record of a removed member with a successor. A successor of 0 means none.
 func replacedBy(n, successor byte) Member {
 	r := member(n)
 	r.State, r.Successor = Removed, id(successor)
@@ -23,11 +23,11 @@ func TestSlots(t *testing.T) {
 		gone [][2]byte // member and successor
 		want map[byte]byte
 	}{
-		{"nobody replaced", nil, map[byte]byte{1: 0, 2: 0}},
+		{"no replacement", nil, map[byte]byte{1: 0, 2: 0}},
 		{"removed without a successor", [][2]byte{{3, 0}}, map[byte]byte{1: 0, 2: 0}},
 		{"one replaced", [][2]byte{{3, 1}}, map[byte]byte{1: 3, 2: 0}},
 		{"two replaced", [][2]byte{{3, 2}, {4, 1}}, map[byte]byte{1: 4, 2: 3}},
-		{"the successor replaced in its turn", [][2]byte{{5, 3}, {3, 4}, {4, 1}}, map[byte]byte{1: 5, 2: 0}},
+		{"the successor is replaced too", [][2]byte{{5, 3}, {3, 4}, {4, 1}}, map[byte]byte{1: 5, 2: 0}},
 		{"two with one successor", [][2]byte{{4, 1}, {3, 1}}, map[byte]byte{1: 3, 2: 0}},
 		{"two with one successor, one of them a successor", [][2]byte{{4, 1}, {3, 1}, {5, 3}}, map[byte]byte{1: 5, 2: 0}},
 		{"in a circle", [][2]byte{{3, 4}, {4, 5}, {5, 3}}, map[byte]byte{1: 0, 2: 0}},
@@ -51,7 +51,7 @@ func TestSlots(t *testing.T) {
 	}
 }
 
-// TestSlotsAreUnique: however records were replaced and merged, every map makes a ring.
+// After any replacements and merges, every map still yields a valid ring.
 func TestSlotsAreUnique(t *testing.T) {
 	r := rand.New(rand.NewPCG(3, 4))
 	shared := 0
@@ -73,11 +73,11 @@ func TestSlotsAreUnique(t *testing.T) {
 		}
 	}
 	if shared < 1000 {
-		t.Errorf("%d maps with slots only", shared)
+		t.Errorf("only %d maps have slots", shared)
 	}
 }
 
-// TestReplaceMovesOnlyReplacedMembersPartitions: what the dead was a target of, its successor is, and all else stays.
+// The successor becomes a target of exactly the dead member's partitions, and nothing else moves.
 func TestReplaceMovesOnlyReplacedMembersPartitions(t *testing.T) {
 	m := Map{Settings: settings()}
 	for n := range byte(5) {
@@ -100,7 +100,7 @@ func TestReplaceMovesOnlyReplacedMembersPartitions(t *testing.T) {
 		}
 	}
 	if from.Load(id(3)) == 0 || to.Load(id(9)) != from.Load(id(3)) {
-		t.Errorf("the successor has %d partitions, the dead had %d", to.Load(id(9)), from.Load(id(3)))
+		t.Errorf("the successor has %d partitions, the dead member had %d", to.Load(id(9)), from.Load(id(3)))
 	}
 	if again, err := after.Replace(id(3), id(9)); err != nil || again.Hash() != after.Hash() {
 		t.Errorf("again: %v", err)
@@ -125,17 +125,17 @@ func TestReplaceRejectsInvalidMembers(t *testing.T) {
 		dead, successor byte
 		want            error
 	}{
-		{"an active one", 1, 2, nil},
-		{"a leaving one", 3, 2, nil},
-		{"a removed one without a successor", 5, 2, nil},
-		{"one that has this successor", 4, 1, nil},
-		{"one that has another successor", 4, 2, ErrInvalid},
+		{"an active member", 1, 2, nil},
+		{"a leaving member", 3, 2, nil},
+		{"a removed member without a successor", 5, 2, nil},
+		{"a member that has this successor", 4, 1, nil},
+		{"a member that has another successor", 4, 2, ErrInvalid},
 		{"by a successor", 2, 1, ErrInvalid},
-		{"by one that leaves", 1, 3, ErrInvalid},
-		{"by one that is removed", 1, 5, ErrInvalid},
+		{"by a leaving member", 1, 3, ErrInvalid},
+		{"by a removed member", 1, 5, ErrInvalid},
 		{"by itself", 2, 2, ErrInvalid},
-		{"a stranger", 9, 2, ErrUnknownMember},
-		{"by a stranger", 2, 9, ErrUnknownMember},
+		{"an unknown member", 9, 2, ErrUnknownMember},
+		{"by an unknown member", 2, 9, ErrUnknownMember},
 	} {
 		after, err := m.Replace(id(tc.dead), id(tc.successor))
 		if !errors.Is(err, tc.want) {

@@ -94,7 +94,7 @@ func TestMergeLaws(t *testing.T) {
 	}
 }
 
-// checkMerged compares a merge, record by record, with what it promises.
+// checkMerged checks the guarantees of a merge for each record.
 func checkMerged(t *testing.T, a, b, ab Map) {
 	t.Helper()
 	for n := range byte(4) {
@@ -204,7 +204,7 @@ func TestDetectRollback(t *testing.T) {
 	start := func(boot, n uint64, token uint32) Start { return Start{Version: boot<<32 | n, Token: token} }
 	mine := member(1)
 	mine.Boot, mine.Version = 5, 5<<32|2
-	mine.Starts = []Start{start(5, 2, 50), start(3, 9, 30)} // nobody heard of the fourth
+	mine.Starts = []Start{start(5, 2, 50), start(3, 9, 30)} // The fourth start was never published.
 	full := mine
 	full.Starts = nil
 	for boot := range uint64(MaxStarts) {
@@ -217,18 +217,18 @@ func TestDetectRollback(t *testing.T) {
 		lost   bool
 	}{
 		{"my record", mine, func(*Member) {}, false},
-		{"my record of before", mine, func(r *Member) { r.Version--; r.Starts = []Start{start(5, 1, 50), start(3, 9, 30)} }, false},
+		{"my previous record", mine, func(r *Member) { r.Version--; r.Starts = []Start{start(5, 1, 50), start(3, 9, 30)} }, false},
 		{"my record of an earlier start", mine, func(r *Member) { r.Version = 3<<32 | 8; r.Starts = []Start{start(3, 8, 30)} }, false},
 		{"a later start", mine, func(r *Member) { r.Starts = []Start{start(6, 1, 60)} }, true},
 		{"the same start of a copy", mine, func(r *Member) { r.Starts = []Start{start(5, 1, 51)} }, true},
 		{"an earlier start of a copy", mine, func(r *Member) { r.Starts = []Start{start(5, 2, 50), start(4, 1, 40)} }, true},
 		{"the first start of a copy", mine, func(r *Member) { r.Starts = []Start{start(1, 1, 10)} }, true},
-		{"more of an earlier start", mine, func(r *Member) { r.Starts = []Start{start(3, 10, 30)} }, true},
-		{"more of this start", mine, func(r *Member) { r.Starts = []Start{start(5, 3, 50)} }, true},
+		{"a newer version of an earlier start", mine, func(r *Member) { r.Starts = []Start{start(3, 10, 30)} }, true},
+		{"a newer version of this start", mine, func(r *Member) { r.Starts = []Start{start(5, 3, 50)} }, true},
 		{"a start that I have dropped", full, func(r *Member) { r.Starts = []Start{start(1, 7, 1)} }, false},
-		{"one that I have not", full, func(r *Member) { r.Starts = []Start{start(3, 1, 7)} }, true},
+		{"a start that I have not dropped", full, func(r *Member) { r.Starts = []Start{start(3, 1, 7)} }, true},
 		{"an epoch that I have saved", mine, func(r *Member) { r.SavedEpoch = 7 }, false},
-		{"an epoch that I have not", mine, func(r *Member) { r.SavedEpoch = 8 }, true},
+		{"an epoch that I have not saved", mine, func(r *Member) { r.SavedEpoch = 8 }, true},
 		{"told to leave", mine, func(r *Member) { r.State = Leaving }, false},
 		{"removed", mine, func(r *Member) { r.State = Removed }, false},
 	} {

@@ -51,10 +51,10 @@ func TestViewFromReusesTheRing(t *testing.T) {
 		t.Fatal(err)
 	}
 	if v2.Ring() != v.Ring() || !m.sameRing(bits) {
-		t.Error("settled bits alone made a new ring")
+		t.Error("changing only the in-sync bits rebuilt the ring")
 	}
 	if len(v2.Placement(0).Owners) != 1 {
-		t.Errorf("settled bits not seen: %+v", v2.Placement(0))
+		t.Errorf("the view ignores the in-sync bits: %+v", v2.Placement(0))
 	}
 	for what, changed := range map[string]Map{
 		"weight": m.With(func() Member { r := member(1); r.Weight = 50; return r }()),

@@ -32,11 +32,12 @@ func TestApply(t *testing.T) {
 		}
 	}
 	if len(m.Members) != 4 || m.Members[0].Zone != "" {
-		t.Error("the map before was changed")
+		t.Error("the input map was modified")
 	}
 }
 
-// A newcomer may have the name of the member that it replaces; it has its labels unless it brings others.
+// A new node may take the name of the member that it replaces. It inherits that member's labels
+// unless it has its own.
 func TestApplyReplace(t *testing.T) {
 	m := healthy(t, 3, 3)
 	dead := m.Members[1]
@@ -83,9 +84,9 @@ func TestApplyRejectsInvalidChanges(t *testing.T) {
 	}{
 		{"unknown", m, Change{Leave: []ring.NodeID{{1}}}, "no member has the ID 01000000"},
 		{"removed already", m, Change{Remove: []ring.NodeID{id(8)}}, "n8 is already removed"},
-		{"leave of a removed one", m, Change{Leave: []ring.NodeID{id(8)}}, "n8 is already removed"},
-		{"weight of a removed one", m, Change{Weights: map[ring.NodeID]uint32{id(8): 1}}, "n8 is already removed"},
-		{"replacing a removed one", m, Change{Replace: []Replacement{{id(8), NewMember{Name: "x"}}}}, "n8 is already removed"},
+		{"leave of a removed member", m, Change{Leave: []ring.NodeID{id(8)}}, "n8 is already removed"},
+		{"weight of a removed member", m, Change{Weights: map[ring.NodeID]uint32{id(8): 1}}, "n8 is already removed"},
+		{"replacing a removed member", m, Change{Replace: []Replacement{{id(8), NewMember{Name: "x"}}}}, "n8 is already removed"},
 		{"leave and removal", m, Change{Leave: []ring.NodeID{id(1)}, Remove: []ring.NodeID{id(1)}}, "n1 is already removed by this change"},
 		{"removal twice", m, Change{Remove: []ring.NodeID{id(1), id(1)}}, "n1 is already removed by this change"},
 		{"name taken", m, Change{Join: []NewMember{{Name: "n2"}}}, `"n2" is the active member`},
@@ -123,6 +124,6 @@ func TestApplyBounds(t *testing.T) {
 		t.Errorf("one member too many: %v", err)
 	}
 	if _, err := Apply(m, Change{Replace: []Replacement{{m.Members[0].ID, NewMember{Name: "one more"}}}}); err != nil {
-		t.Errorf("one for another: %v", err)
+		t.Errorf("exchanging one member for another: %v", err)
 	}
 }

@@ -8,7 +8,7 @@ import (
 	"starling/store/bucket"
 )
 
-// TestMembershipChangesPreserveBuckets: a map as a change would make it knows the buckets of before, and what moves does not depend on them.
+// Applying a change preserves the map's buckets, and the planned moves do not depend on them.
 func TestMembershipChangesPreserveBuckets(t *testing.T) {
 	plain := healthy(t, 3, 5)
 	m := plain

@@ -13,7 +13,7 @@ import (
 
 const partitions = 128
 
-// id is the ID of member n.
+// id returns the ID of member n.
 func id(n int) ring.NodeID { return PlaceholderID(fmt.Sprintf("store of n%d", n)) }
 
 func member(n int) state.Member {
@@ -24,7 +24,7 @@ func settings(replicas int) state.Settings {
 	return state.Settings{Cluster: [16]byte{1}, Partitions: partitions, Replicas: uint32(replicas), HashVersion: state.HashVersion}
 }
 
-// cluster is a cluster at rest of the members.
+// cluster returns a map of the given members with no transfers pending.
 func cluster(t testing.TB, replicas int, members ...state.Member) state.Map {
 	t.Helper()
 	m := state.Map{Settings: settings(replicas)}
@@ -34,7 +34,7 @@ func cluster(t testing.TB, replicas int, members ...state.Member) state.Map {
 	return settle(t, m)
 }
 
-// healthy is a cluster at rest of members 1 to n.
+// healthy returns a map of members 1 to n with no transfers pending.
 func healthy(t testing.TB, replicas, n int) state.Map {
 	t.Helper()
 	members := make([]state.Member, n)
@@ -44,7 +44,7 @@ func healthy(t testing.TB, replicas, n int) state.Map {
 	return cluster(t, replicas, members...)
 }
 
-// settle makes exactly the targets settled.
+// settle marks exactly the targets as in sync.
 func settle(t testing.TB, m state.Map) state.Map {
 	t.Helper()
 	v := view(t, m)
@@ -87,7 +87,7 @@ func planOf(t testing.TB, before, after state.Map, f Facts) Plan {
 	return p
 }
 
-// node is the plan's entry of a name.
+// node returns the plan's entry for a name.
 func node(t testing.TB, p Plan, name string) NodePlan {
 	t.Helper()
 	i := slices.IndexFunc(p.Nodes, func(n NodePlan) bool { return n.Name == name })
@@ -97,17 +97,18 @@ func node(t testing.TB, p Plan, name string) NodePlan {
 	return p.Nodes[i]
 }
 
-// but is an opinion: all alive but the members given.
+// but returns a liveness function under which only the given members are down.
 func but(down ...int) func(ring.NodeID) bool {
 	return func(of ring.NodeID) bool {
 		return !slices.ContainsFunc(down, func(n int) bool { return id(n) == of })
 	}
 }
 
-// noHints is what is known of a quiet cluster.
+// noHints describes a cluster that holds no hints.
 func noHints(ring.NodeID) (int64, bool) { return 0, true }
 
-// wantText checks that some of the texts has each fragment, and that there is no text without one.
+// wantText checks that every fragment occurs in some text, and that every text contains some
+// fragment.
 func wantText(t testing.TB, texts []string, fragments ...string) {
 	t.Helper()
 	for _, f := range fragments {
@@ -117,12 +118,12 @@ func wantText(t testing.TB, texts []string, fragments ...string) {
 	}
 	for _, s := range texts {
 		if !slices.ContainsFunc(fragments, func(f string) bool { return strings.Contains(s, f) }) {
-			t.Errorf("nobody expects the sentence\n%s", s)
+			t.Errorf("unexpected sentence\n%s", s)
 		}
 	}
 }
 
-// randomMap draws a cluster with anything in it: states, zones, weights, bits, successors.
+// randomMap returns a cluster with random states, zones, weights, in-sync bits and successors.
 func randomMap(r *rand.Rand) state.Map {
 	m := state.Map{Settings: settings(1 + r.IntN(5))}
 	m.Settings.Partitions = 8
@@ -171,7 +172,8 @@ func randomChange(r *rand.Rand, m state.Map) (c Change) {
 	return c
 }
 
-// randomAlive draws an opinion on the members. Strangers are dead to it, as to a failure detector.
+// randomAlive returns a random liveness function. Like a failure detector, it reports unknown nodes
+// as dead.
 func randomAlive(r *rand.Rand, m state.Map) func(ring.NodeID) bool {
 	up := map[ring.NodeID]bool{}
 	for _, rec := range m.Members {
@@ -180,7 +182,7 @@ func randomAlive(r *rand.Rand, m state.Map) func(ring.NodeID) bool {
 	return func(id ring.NodeID) bool { return up[id] }
 }
 
-// rare are seeds of cases that are seldom drawn.
+// rare lists seeds that produce rare cases.
 var rare = []uint64{288}
 
 // each runs check with many seeds.

@@ -11,11 +11,11 @@ import (
 	"starling/ring"
 )
 
-// size is a made-up size of a partition.
+// size returns an arbitrary size for a partition.
 func size(p int) int64 { return int64(1000 + 7*p) }
 
-// dumbNode counts one member's part partition by partition.
-func dumbNode(before, after *ring.View, was state.Member, n NodePlan) NodePlan {
+// modelNode computes one member's entry of a plan naively, partition by partition.
+func modelNode(before, after *ring.View, was state.Member, n NodePlan) NodePlan {
 	want := NodePlan{ID: n.ID, Name: n.Name, State: n.State, Down: n.Down, BytesSent: n.BytesSent}
 	for p := range before.Ring().Config().Partitions {
 		if slices.Contains(before.Ring().Targets(p), n.ID) {
@@ -37,7 +37,8 @@ func dumbNode(before, after *ring.View, was state.Member, n NodePlan) NodePlan {
 	return want
 }
 
-// Where fewer than N are left, owners give up their votes one at a time; the plan looks at the end of that.
+// If fewer than N members remain, owners release their votes one at a time. The plan describes the
+// final state.
 func TestPlanShrinkInZones(t *testing.T) {
 	members := make([]state.Member, 5)
 	for i, zone := range []string{"a", "a", "a", "b", "c"} {
@@ -51,8 +52,8 @@ func TestPlanShrinkInZones(t *testing.T) {
 	}
 }
 
-// dumbNodes are all who are a member before or after.
-func dumbNodes(before, after state.Map) map[ring.NodeID]bool {
+// modelNodes covers every node that is a member before or after the change.
+func modelNodes(before, after state.Map) map[ring.NodeID]bool {
 	ids := map[ring.NodeID]bool{}
 	for _, r := range append(currentMembers(before), currentMembers(after)...) {
 		ids[r.ID] = true
@@ -60,8 +61,8 @@ func dumbNodes(before, after state.Map) map[ring.NodeID]bool {
 	return ids
 }
 
-// dumbVerdict counts copies partition by partition.
-func dumbVerdict(before, after state.Map, up func(ring.NodeID) bool) (v RemovalImpact) {
+// modelVerdict counts replicas naively, partition by partition.
+func modelVerdict(before, after state.Map, up func(ring.NodeID) bool) (v RemovalImpact) {
 	for p := range int(before.Settings.Partitions) {
 		had, has, reachable := 0, 0, 0
 		for _, r := range before.Members {
@@ -90,7 +91,7 @@ func dumbVerdict(before, after state.Map, up func(ring.NodeID) bool) (v RemovalI
 	return v
 }
 
-// TestPlanMatchesModel compares plans of random changes of random clusters with ones that are counted in the plainest way.
+// TestPlanMatchesModel compares plans of random changes of random clusters with a naive model.
 func TestPlanMatchesModel(t *testing.T) {
 	planned, refused := 0, 0
 	each(t, func(t *testing.T, r *rand.Rand) {
@@ -116,13 +117,13 @@ func TestPlanMatchesModel(t *testing.T) {
 		}
 	})
 	if planned < 60 || refused == 0 {
-		t.Errorf("%d plans and %d refusals: the random changes are no good", planned, refused)
+		t.Errorf("poor coverage: %d plans and %d rejections", planned, refused)
 	}
 }
 
 func checkPlan(t *testing.T, before, after state.Map, up func(ring.NodeID) bool, plan Plan) {
 	vb, va := view(t, before), view(t, after)
-	if want := len(dumbNodes(before, after)); len(plan.Nodes) != want {
+	if want := len(modelNodes(before, after)); len(plan.Nodes) != want {
 		t.Errorf("%d nodes, want %d", len(plan.Nodes), want)
 	}
 	sum, sent := Plan{}, int64(0)
@@ -131,7 +132,7 @@ func checkPlan(t *testing.T, before, after state.Map, up func(ring.NodeID) bool,
 		if known && was.State == state.Removed {
 			t.Errorf("%s was removed before", n.Name)
 		}
-		if want := dumbNode(vb, va, was, n); n != want {
+		if want := modelNode(vb, va, was, n); n != want {
 			t.Errorf("node %+v\nwant %+v", n, want)
 		}
 		if n.Down && n.BytesSent > 0 {
@@ -144,23 +145,23 @@ func checkPlan(t *testing.T, before, after state.Map, up func(ring.NodeID) bool,
 	if sum.Replicas != plan.Replicas || sum.Bytes != plan.Bytes {
 		t.Errorf("%d copies of %d bytes, but the members get %d of %d", plan.Replicas, plan.Bytes, sum.Replicas, sum.Bytes)
 	}
-	if want := dumbSent(va, before, up); sent != want {
+	if want := modelSent(va, before, up); sent != want {
 		t.Errorf("%d bytes are sent, want %d", sent, want)
 	}
 	v := RemovalImpact{plan.Lost, plan.AtRisk, plan.Unreachable}
-	if want := dumbVerdict(before, after, up); !reflect.DeepEqual(v, want) {
+	if want := modelVerdict(before, after, up); !reflect.DeepEqual(v, want) {
 		t.Errorf("verdict %+v, want %+v", v, want)
 	}
-	if want := dumbSurvives(vb, up); want != plan.ToleranceBefore {
+	if want := modelSurvives(vb, up); want != plan.ToleranceBefore {
 		t.Errorf("survives %+v before, want %+v", plan.ToleranceBefore, want)
 	}
 	isUp := newUp(before, up)
-	if want := dumbSurvives(view(t, played(t, after, isUp)), isUp); want != plan.ToleranceAfter {
+	if want := modelSurvives(view(t, played(t, after, isUp)), isUp); want != plan.ToleranceAfter {
 		t.Errorf("survives %+v after, want %+v", plan.ToleranceAfter, want)
 	}
 }
 
-// newUp is the opinion up with all newcomers alive.
+// newUp extends the liveness function up, so that all new nodes are alive.
 func newUp(before state.Map, up func(ring.NodeID) bool) func(ring.NodeID) bool {
 	return func(id ring.NodeID) bool {
 		_, known := before.Member(id)
@@ -168,7 +169,7 @@ func newUp(before state.Map, up func(ring.NodeID) bool) func(ring.NodeID) bool {
 	}
 }
 
-// played lets the members that are up do one step of a transfer at a time, until there is none left to do.
+// played advances the transfers of the live members step by step, until no step is possible.
 func played(t *testing.T, m state.Map, up func(ring.NodeID) bool) state.Map {
 	for {
 		next, ok := step(view(t, m), m, up)
@@ -179,7 +180,8 @@ func played(t *testing.T, m state.Map, up func(ring.NodeID) bool) state.Map {
 	}
 }
 
-// step is the map after one pending node has settled, or one outgoing node has cleared its bit.
+// step returns the map after one pending node has set its in-sync bit, or one outgoing node has
+// cleared its bit.
 func step(v *ring.View, m state.Map, up func(ring.NodeID) bool) (state.Map, bool) {
 	for p := range v.Ring().Config().Partitions {
 		pl := v.Placement(p)
@@ -208,8 +210,8 @@ func step(v *ring.View, m state.Map, up func(ring.NodeID) bool) (state.Map, bool
 	return m, false
 }
 
-// dumbSent is the size of the copies that can be made now.
-func dumbSent(after *ring.View, before state.Map, up func(ring.NodeID) bool) (bytes int64) {
+// modelSent returns the size of the replicas that can be transferred now.
+func modelSent(after *ring.View, before state.Map, up func(ring.NodeID) bool) (bytes int64) {
 	isUp := newUp(before, up)
 	for p := range after.Ring().Config().Partitions {
 		pl := after.Placement(p)
@@ -259,10 +261,10 @@ func TestPlan(t *testing.T) {
 			wantFragments: []string{"2 members remain for a replication factor of 3", "Afterwards the cluster tolerates the failure of no member; it currently tolerates 1."}},
 		{name: "two leaves below N", before: healthy(t, 5, 5), change: Change{Leave: []ring.NodeID{id(2), id(4)}}, was: FaultTolerance{2, 0}, will: FaultTolerance{1, 0},
 			wantFragments: []string{"3 members remain for a replication factor of 5", "Afterwards the cluster tolerates the failure of 1 member; it currently tolerates 2."}},
-		{name: "a leave of one that is down", before: five, change: Change{Leave: []ring.NodeID{id(2)}}, down: []int{2}, moves: true,
+		{name: "a leave of a down member", before: five, change: Change{Leave: []ring.NodeID{id(2)}}, down: []int{2}, moves: true,
 			wantFragments: []string{"n2 is down and cannot hand off data: the leave waits until it is back."}},
 		{name: "a removal", before: five, change: Change{Remove: []ring.NodeID{id(2)}}, down: []int{2}, moves: true, will: FaultTolerance{1, 0}},
-		{name: "a removal of one that is up", before: five, change: Change{Remove: []ring.NodeID{id(2)}}, moves: true,
+		{name: "a removal of a live member", before: five, change: Change{Remove: []ring.NodeID{id(2)}}, moves: true,
 			was: FaultTolerance{1, 0}, will: FaultTolerance{1, 0},
 			wantFragments: []string{"n2 is up: let it leave instead, so that it can hand off data that no other member has.", "tolerates the failure of no member; it currently tolerates 1"}},
 		{name: "two removals", before: five, change: Change{Remove: []ring.NodeID{id(2), id(5)}}, down: []int{2, 5}, moves: true, atRisk: true,
@@ -286,14 +288,14 @@ func TestPlan(t *testing.T) {
 			will: FaultTolerance{1, 0}, wantFragments: []string{"n4 is already a target of "}},
 		{name: "one copy", before: healthy(t, 1, 3), change: Change{Remove: []ring.NodeID{id(2)}}, down: []int{2}, moves: true, lost: true,
 			was: FaultTolerance{-1, -1}, wantFragments: []string{"the data is lost"}},
-		{name: "one copy, while one that is to have it is down", before: healthy(t, 1, 3), change: Change{Remove: []ring.NodeID{id(2)}},
+		{name: "one replica, while a target is down", before: healthy(t, 1, 3), change: Change{Remove: []ring.NodeID{id(2)}},
 			down: []int{2, 3}, moves: true, lost: true, was: FaultTolerance{-1, -1}, will: FaultTolerance{-1, -1},
 			wantFragments: []string{"the data is lost", " to it wait", "1 transfer cannot start now", "Afterwards some partitions still cannot"}},
-		{name: "two copies, while one that is to have them is down", before: healthy(t, 2, 4), change: Change{Remove: []ring.NodeID{id(1), id(2)}},
+		{name: "two replicas, while a target is down", before: healthy(t, 2, 4), change: Change{Remove: []ring.NodeID{id(1), id(2)}},
 			down: []int{1, 2, 3}, moves: true, lost: true, atRisk: true, was: FaultTolerance{-1, -1}, will: FaultTolerance{-1, -1},
 			wantFragments: []string{"the data is lost", "fewer than 2 in-sync replicas", " to it wait",
 				"too few members are available to confirm and send the data: n3 is down", "Afterwards some partitions still cannot"}},
-		{name: "what was not given up", before: held(healthy(t, 1, 3), all()[1:], nil, nil), moves: true,
+		{name: "lost but not abandoned", before: held(healthy(t, 1, 3), all()[1:], nil, nil), moves: true,
 			was: FaultTolerance{-1, -1}, will: FaultTolerance{-1, -1},
 			wantFragments: []string{"1 partition has no in-sync replica on any member", "there is no in-sync replica, and no forced removal has accepted the loss",
 				"transfers still outstanding from earlier changes", "Afterwards some partitions still cannot"}},

@@ -9,7 +9,7 @@ import (
 	"starling/ring"
 )
 
-// held sets which partitions the members 1, 2, … hold completely, and no others.
+// held sets exactly which partitions the members 1, 2, … hold in sync.
 func held(m state.Map, parts ...[]int) state.Map {
 	for i, of := range parts {
 		r, _ := m.Member(id(i + 1))
@@ -60,7 +60,8 @@ func all() (parts []int) {
 	return parts
 }
 
-// A replacement moves what the dead member had to its successor, and nothing else; a removal and a join move more.
+// A replacement moves only the dead member's partitions, to its successor. A removal followed by a
+// join moves more.
 func TestReplaceMovesOnlyTheSlot(t *testing.T) {
 	m := healthy(t, 3, 5)
 	f := Facts{Bytes: size, Alive: but(2)}
@@ -87,7 +88,8 @@ func TestReplaceMovesOnlyTheSlot(t *testing.T) {
 	}
 }
 
-// What is read of a partition comes from the owners that are alive, in equal parts, and the busiest sets the time.
+// A partition is read in equal parts from its live owners, and the busiest owner determines the
+// duration.
 func TestPlanEstimatesDurationFromLiveSources(t *testing.T) {
 	const mb = 1 << 20
 	m := healthy(t, 3, 3)
@@ -114,7 +116,8 @@ func TestPlanEstimatesDurationFromLiveSources(t *testing.T) {
 	}
 }
 
-// What an earlier change still owes is in the plan of the next, and in that of no change at all.
+// The unfinished transfers of an earlier change appear in the next plan, even in a plan without a
+// change.
 func TestPlanIncludesOutstandingTransfers(t *testing.T) {
 	joining := apply(t, healthy(t, 3, 3), Change{Join: []NewMember{{Name: "n4"}}})
 	p := planOf(t, joining, joining, Facts{Bytes: size})
@@ -134,7 +137,7 @@ func TestPlanRejectsMapsOfDifferentClusters(t *testing.T) {
 	}
 }
 
-// BenchmarkPlan is a plan for the most members that 1024 partitions are good for.
+// BenchmarkPlan plans for the largest cluster that 1024 partitions support.
 func BenchmarkPlan(b *testing.B) {
 	m := state.Map{Settings: settings(3)}
 	m.Settings.Partitions = 1024

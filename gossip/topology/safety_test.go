@@ -44,8 +44,8 @@ func TestSafeToStop(t *testing.T) {
 		{"two zones", zoned(t), id(1), nil, noHints, true, nil, nil},
 		{"hints", five, id(3), nil, hints(12, true), false, []string{KindHints}, []string{"n3 holds 12 hints that have not been delivered"}},
 		{"a hint", five, id(3), nil, hints(1, true), false, []string{KindHints}, []string{"n3 holds 1 hint that has not been delivered"}},
-		{"no word of hints", five, id(3), nil, hints(0, false), false, []string{KindUnknown}, []string{"It is not known whether n3 holds hints"}},
-		{"nobody to ask for hints", five, id(3), nil, nil, false, []string{KindUnknown}, []string{"It is not known whether n3 holds hints"}},
+		{"hints not reported", five, id(3), nil, hints(0, false), false, []string{KindUnknown}, []string{"It is not known whether n3 holds hints"}},
+		{"no source of hint counts", five, id(3), nil, nil, false, []string{KindUnknown}, []string{"It is not known whether n3 holds hints"}},
 		{"one copy", healthy(t, 1, 3), id(3), nil, noHints, false, []string{KindQuorum}, []string{"without it, since each has 1 replica; for "}},
 		{"two copies", healthy(t, 2, 3), id(3), nil, noHints, false, []string{KindQuorum}, []string{"since each has 2 replicas and a majority requires both."}},
 		{"two nodes", healthy(t, 3, 2), id(1), nil, noHints, false, []string{KindQuorum}, []string{"128 of the 128 partitions that need n1 could not be read and written at quorum without it, since each has 2 replicas"}},
@@ -75,7 +75,7 @@ func TestSafeToStop(t *testing.T) {
 	}
 }
 
-// zoned is five nodes in two zones.
+// zoned returns five nodes in two zones.
 func zoned(t *testing.T) state.Map {
 	members := make([]state.Member, 5)
 	for i := range members {
@@ -85,7 +85,7 @@ func zoned(t *testing.T) state.Map {
 	return cluster(t, 3, members...)
 }
 
-// An owner relieved of partitions still has a vote in them until all owners have confirmed that it has not.
+// An outgoing member keeps its vote in a partition until all owners have confirmed the release.
 func TestSafeToStopOutgoingMember(t *testing.T) {
 	m := apply(t, healthy(t, 3, 3), Change{Join: []NewMember{{Name: "n4"}}})
 	m = fill(t, m, PlaceholderID("n4"))
@@ -95,14 +95,14 @@ func TestSafeToStopOutgoingMember(t *testing.T) {
 	}
 }
 
-// fill settles what the member has pending.
+// fill marks the member's pending partitions as in sync.
 func fill(t *testing.T, m state.Map, id ring.NodeID) state.Map {
 	r, _ := m.Member(id)
 	r.InSync = r.InSync.With(view(t, m).PendingFor(id)...)
 	return m.With(r)
 }
 
-// TestSafeToStopMatchesModel stops members of random clusters and looks at what is left.
+// TestSafeToStopMatchesModel stops members of random clusters and checks the remaining quorums.
 func TestSafeToStopMatchesModel(t *testing.T) {
 	safe, unsafe := 0, 0
 	each(t, func(t *testing.T, r *rand.Rand) {
@@ -119,7 +119,7 @@ func TestSafeToStopMatchesModel(t *testing.T) {
 				continue
 			}
 			s := SafeToStop(m, rec.ID, Facts{Alive: up, Hints: noHints})
-			broken, moving := dumbStop(t, m, rec.ID, up)
+			broken, moving := modelStop(t, m, rec.ID, up)
 			got := 0
 			for _, reason := range s.Reasons {
 				if reason.Kind == KindQuorum {
@@ -138,13 +138,13 @@ func TestSafeToStopMatchesModel(t *testing.T) {
 		}
 	})
 	if safe < 20 || unsafe < 20 {
-		t.Errorf("%d safe and %d unsafe: the random clusters are no good", safe, unsafe)
+		t.Errorf("poor coverage: %d safe and %d unsafe clusters", safe, unsafe)
 	}
 }
 
-// dumbStop counts the member's partitions without a quorum when it is stopped too, and says whether it is part of a
-// transfer.
-func dumbStop(t *testing.T, m state.Map, id ring.NodeID, up func(ring.NodeID) bool) (broken int, moving bool) {
+// modelStop counts the member's partitions that lack a quorum once it stops, and reports whether it
+// takes part in a transfer.
+func modelStop(t *testing.T, m state.Map, id ring.NodeID, up func(ring.NodeID) bool) (broken int, moving bool) {
 	v := view(t, m)
 	for p := range v.Ring().Config().Partitions {
 		pl := v.Placement(p)

@@ -9,8 +9,8 @@ import (
 	"starling/ring"
 )
 
-// hasQuorum is the rule of package ring, word for word: a majority of the owners to read, and that and one for every
-// pending and outgoing node to write.
+// hasQuorum restates the rule of package ring. A read needs a majority of the owners. A write needs
+// one more vote for each pending or outgoing node.
 func hasQuorum(pl ring.Placement, up func(ring.NodeID) bool) bool {
 	count := func(ids []ring.NodeID) (n int) {
 		for _, id := range ids {
@@ -24,8 +24,8 @@ func hasQuorum(pl ring.Placement, up func(ring.NodeID) bool) bool {
 	return count(pl.Owners) >= w && count(pl.AppendWriters(nil)) >= w+len(pl.Pending)+len(pl.Outgoing)
 }
 
-// bears tries all ways in which n of the things fail, and says whether all partitions have a quorum in each.
-func bears(v *ring.View, things []string, of func(ring.NodeID) string, up func(ring.NodeID) bool, n int) bool {
+// toleratesFailures reports whether all partitions keep a quorum under every combination of n failures.
+func toleratesFailures(v *ring.View, things []string, of func(ring.NodeID) string, up func(ring.NodeID) bool, n int) bool {
 	var failed []string
 	var try func(from int) bool
 	try = func(from int) bool {
@@ -51,18 +51,18 @@ func bears(v *ring.View, things []string, of func(ring.NodeID) string, up func(r
 	return try(0)
 }
 
-// most is the largest number of failures that the view bears.
+// most returns the largest number of failures that the view tolerates.
 func most(v *ring.View, things []string, of func(ring.NodeID) string, up func(ring.NodeID) bool) int {
 	for n := range len(things) + 1 {
-		if !bears(v, things, of, up, n) {
+		if !toleratesFailures(v, things, of, up, n) {
 			return n - 1
 		}
 	}
 	return len(things)
 }
 
-// dumbSurvives tries everything.
-func dumbSurvives(v *ring.View, up func(ring.NodeID) bool) FaultTolerance {
+// modelSurvives computes the fault tolerance by exhaustive search.
+func modelSurvives(v *ring.View, up func(ring.NodeID) bool) FaultTolerance {
 	zone := map[ring.NodeID]string{}
 	var nodes, zones []string
 	for _, m := range v.Ring().Members() {
@@ -85,13 +85,13 @@ func TestFaultToleranceMatchesModel(t *testing.T) {
 	each(t, func(t *testing.T, r *rand.Rand) {
 		m := randomMap(r)
 		if r.IntN(2) == 0 {
-			m = settle(t, m) // else hardly any cluster bears anything
+			m = settle(t, m) // Otherwise few clusters would tolerate any failure.
 		}
 		v, up := view(t, m), randomAlive(r, m)
 		if r.IntN(2) == 0 {
 			up = but()
 		}
-		got, want := faultTolerance(v, up), dumbSurvives(v, up)
+		got, want := faultTolerance(v, up), modelSurvives(v, up)
 		if got != want {
 			t.Errorf("survives %+v, want %+v", got, want)
 		}
@@ -99,7 +99,7 @@ func TestFaultToleranceMatchesModel(t *testing.T) {
 	})
 	for _, f := range []FaultTolerance{{-1, -1}, {0, 0}, {1, 0}, {1, 1}} {
 		if seen[f] == 0 {
-			t.Errorf("no cluster bears %+v: %v", f, seen)
+			t.Errorf("no cluster tolerates %+v: %v", f, seen)
 		}
 	}
 }

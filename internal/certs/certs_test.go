@@ -92,7 +92,8 @@ func TestLoadRejectsInvalidCertificates(t *testing.T) {
 	}
 }
 
-// A mounted secret is a link for each file, into a link to a directory that is swapped.
+// In a mounted secret, each file is a symlink through a directory symlink, which is swapped on
+// updates.
 func TestReloadFollowsSymlinks(t *testing.T) {
 	mount, first, second := t.TempDir(), newCA(t).make(Node, "n1"), newCA(t).make(Node, "n1")
 	swap := func(to string) {

@@ -15,7 +15,7 @@ import (
 	"starling/store/version"
 )
 
-// sample has a field of each kind that no package's messages need alone.
+// sample has one field of each kind, which no single package's messages cover.
 type sample struct {
 	Ref      object.Ref
 	Stamp    uint64

@@ -14,7 +14,7 @@ import (
 func TestWithDelay(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const delay = 300 * time.Millisecond
-		var handled atomic.Int64 // when
+		var handled atomic.Int64 // the time at which the handler ran
 		reg := prometheus.NewRegistry()
 		now := func() { handled.Store(time.Now().UnixNano()) }
 		n := &fakeNode{
@@ -48,12 +48,12 @@ func TestWithDelay(t *testing.T) {
 				continue
 			}
 			if handled.Load() != start.UnixNano() {
-				t.Errorf("%s: the request was held back, not the answer", c.name)
+				t.Errorf("%s: the request was delayed instead of the reply", c.name)
 			}
 			ctx, cancel := context.WithTimeout(t.Context(), delay/3)
 			start = time.Now()
-			// The deadline ends the delay too, so the answer and the end of the
-			// call come at the same instant, and either may win.
+			// The deadline ends the delay too, so the reply and the end of the call come at the
+			// same instant, and either may win.
 			if err := c.call(ctx); !errors.Is(err, c.err) && !errors.Is(err, context.DeadlineExceeded) {
 				t.Errorf("%s with a deadline: %v", c.name, err)
 			}
@@ -63,7 +63,7 @@ func TestWithDelay(t *testing.T) {
 			}
 			synctest.Wait()
 			if n := gather(t, reg)["starling_rpc_in_flight_requests side=server"]; n != 0 {
-				t.Errorf("%s: %v still run behind their deadline", c.name, n)
+				t.Errorf("%s: %v still run after their deadline", c.name, n)
 			}
 		}
 	})

@@ -11,10 +11,10 @@ import (
 	"starling/internal/rpc/internal/wire"
 )
 
-// errFull is one of another package, errOddlyFull is sent as that.
+// errFull represents an error of another package. errOddlyFull is sent as errFull.
 var errFull, errOddlyFull = errors.New("full"), errors.New("oddly full")
 
-// voteError is a detail.
+// voteError is an error that carries details.
 type voteError struct {
 	For   int
 	Known bool
@@ -43,8 +43,8 @@ func remoteOf(err error) *RemoteError {
 	return &e
 }
 
-// Every error that a handler may wrap is found on the far side, with what it
-// says of the outcome; and no other is.
+// Every error that a handler may wrap reaches the caller with its outcome, and matches no other
+// error.
 func TestRegisteredErrorsRoundTrip(t *testing.T) {
 	all := map[string]struct {
 		err             error
@@ -101,10 +101,10 @@ func TestServerErrors(t *testing.T) {
 	}
 }
 
-// What stands for another is found as that alone.
+// An error that is sent as another error matches only that error.
 func TestSendAs(t *testing.T) {
 	if far := remoteOf(errOddlyFull); errors.Is(far, errOddlyFull) {
-		t.Errorf("%v is found as itself", far)
+		t.Errorf("%v still matches the original error", far)
 	}
 }
 
@@ -119,9 +119,9 @@ func TestErrorDetailsRoundTrip(t *testing.T) {
 		t.Errorf("the outcome was lost: %+v", far)
 	}
 	if again := remoteOf(far); !reflect.DeepEqual(again, far) {
-		t.Errorf("passed on, %+v became %+v", far, again)
+		t.Errorf("forwarding changed %+v to %+v", far, again)
 	}
-	// It says itself whether anything happened.
+	// The error itself states whether the call had an effect.
 	if far = remoteOf(&voteError{Known: true, Cause: context.DeadlineExceeded}); far.MaybeApplied || !far.Retryable {
 		t.Errorf("got %+v", far)
 	}
@@ -134,7 +134,7 @@ func TestLongErrorsAreTruncated(t *testing.T) {
 	}
 }
 
-// A code of a later version matches nothing, and the flags still count.
+// An error code from a later version matches no error, but its flags still apply.
 func TestUnknownErrorCode(t *testing.T) {
 	b := errorMessage.Append(nil, RemoteError{codes: []uint64{1000, 4000}, Message: "new", MaybeApplied: true})
 	e, err := errorMessage.Decode(b)
@@ -143,7 +143,7 @@ func TestUnknownErrorCode(t *testing.T) {
 	}
 }
 
-// The outcome of a call in the terms of its caller.
+// Transport errors are translated into outcomes that callers can act on.
 func TestTranslateError(t *testing.T) {
 	live := context.Background()
 	canceled, cancel := context.WithCancel(live)
@@ -168,7 +168,7 @@ func TestTranslateError(t *testing.T) {
 		{"no connection", live, wrap(wire.ErrDown), []error{ErrUnreachable}},
 		{"the dial timed out", live, wrap(wire.ErrDown, context.DeadlineExceeded), []error{ErrUnreachable}},
 		{"deadline while dialling", late, wrap(wire.ErrDown, context.DeadlineExceeded), []error{ErrUnreachable, context.DeadlineExceeded}},
-		{"given up while dialling", canceled, wrap(wire.ErrDown, context.Canceled), []error{context.Canceled}},
+		{"canceled while dialling", canceled, wrap(wire.ErrDown, context.Canceled), []error{context.Canceled}},
 		{"another cluster", live, wrap(wire.ErrDown, &wire.WrongClusterError{}), []error{ErrUnreachable, ErrWrongCluster}},
 		{"too large", live, wrap(wire.ErrTooLarge), []error{ErrInvalid}},
 		{"garbage for an error", live, &wire.RemoteError{Payload: []byte{1}}, []error{ErrUnknown}},

@@ -9,7 +9,7 @@ import (
 	"starling/internal/rpc/internal/wire"
 )
 
-// raw sends bytes that are no message.
+// raw sends bytes that are not a valid message.
 func raw(t *testing.T, tr *Transport, m uint8, payload string) error {
 	t.Helper()
 	conn, err := tr.connect(short(t), targetOf(t, tr), pingMethod.Endpoint)
@@ -52,7 +52,7 @@ func TestRejectsMalformedRequest(t *testing.T) {
 	}
 }
 
-// A reply that cannot be read leaves the outcome open.
+// An undecodable reply leaves the outcome unknown.
 func TestGarbageInReply(t *testing.T) {
 	c := newCluster(t)
 	metrics, err := wire.NewMetrics(nil)

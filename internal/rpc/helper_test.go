@@ -70,7 +70,7 @@ var (
 	nodeA, nodeB = ring.NodeID{0: 0xa0, 15: 1}, ring.NodeID{0: 0xb0, 15: 2}
 )
 
-// fakeNode is all that a node does, as functions.
+// fakeNode holds a node's handlers as functions.
 type fakeNode struct {
 	read  func(context.Context, readRequest) (readReply, error)
 	write func(context.Context, writeRequest) error
@@ -90,7 +90,7 @@ func (n *fakeNode) handlers() (all []Handler) {
 	return all
 }
 
-// cluster is some transports that know each other's addresses.
+// cluster is a set of transports that know each other's addresses.
 type cluster struct {
 	t     testing.TB
 	mu    sync.Mutex
@@ -154,7 +154,7 @@ func listen(t testing.TB, addr string) net.Listener {
 	return ln
 }
 
-// pair is a caller and a node with handlers.
+// pair returns a caller and a node with handlers.
 func pair(t testing.TB, n *fakeNode) (caller, node *Transport, c *cluster) {
 	t.Helper()
 	c = newCluster(t)
@@ -166,8 +166,8 @@ func pair(t testing.TB, n *fakeNode) (caller, node *Transport, c *cluster) {
 	return c.transport(c.options(nodeA)), node, c
 }
 
-// pipePair is pair in memory, for tests in virtual time. set changes the
-// options of both.
+// pipePair is an in-memory version of pair, for tests in virtual time. set changes the options of
+// both.
 func pipePair(t *testing.T, n *fakeNode, set func(caller, node *Options)) (caller, node *Transport, c *cluster) {
 	t.Helper()
 	c = newCluster(t)
@@ -199,11 +199,11 @@ func wantErr(t *testing.T, err error, want ...error) {
 func certain(t *testing.T, err error) {
 	t.Helper()
 	if err == nil || errors.Is(err, ErrUnknown) {
-		t.Fatalf("got %v, want an error after which nothing happened", err)
+		t.Fatalf("got %v, want an error that guarantees no effect", err)
 	}
 }
 
-// same stores what a handler got and fails the test if it is not what was sent.
+// same fails the test unless the received value equals the sent value.
 func same[T any](t *testing.T, got, want T) {
 	t.Helper()
 	if !reflect.DeepEqual(got, want) {
@@ -211,7 +211,7 @@ func same[T any](t *testing.T, got, want T) {
 	}
 }
 
-// pipeListener is a network of one address, in memory.
+// pipeListener is an in-memory network with one address.
 type pipeListener struct {
 	conns  chan net.Conn
 	closed chan struct{}

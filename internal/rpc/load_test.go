@@ -14,7 +14,7 @@ import (
 	"starling/internal/rpc/internal/wire"
 )
 
-// Beyond a bound, on either side, a call is refused and does not run.
+// A call that exceeds a limit on either side is rejected without running.
 func TestOverload(t *testing.T) {
 	for name, set := range map[string]func(caller, node *Options){
 		"calls that wait":       func(caller, _ *Options) { caller.MaxPending = 2 },
@@ -60,8 +60,8 @@ func TestOverload(t *testing.T) {
 	}
 }
 
-// A peer that hangs leaves the calls that wait for it open, and those after
-// them certain. A ping waits until it is back.
+// Calls in flight to a hung peer have an unknown outcome, and later calls fail without being sent.
+// A ping waits until the peer recovers.
 func TestHungPeer(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		ln := newPipeListener()
@@ -120,8 +120,8 @@ func TestHungPeer(t *testing.T) {
 	})
 }
 
-// A node stops while many call it: what ran was answered, the rest was refused,
-// and nobody is left in doubt.
+// A node stops under load. Every call either runs and gets its reply or is rejected, so no outcome
+// is unknown.
 func TestStopUnderLoad(t *testing.T) {
 	var ran, answered atomic.Int64
 	c := newCluster(t)

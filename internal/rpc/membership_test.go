@@ -11,8 +11,8 @@ import (
 	"starling/ring"
 )
 
-// A node that has not joined may exchange maps and nothing else; once it has,
-// all is open without a restart.
+// A node that has not joined may only exchange maps. After it joins, all methods work without a
+// restart.
 func TestJoining(t *testing.T) {
 	n := &fakeNode{
 		read: func(context.Context, readRequest) (readReply, error) {
@@ -62,8 +62,8 @@ func TestOtherCluster(t *testing.T) {
 	}
 }
 
-// A node that has the address of another cluster's member hears of it with every
-// call for that member, whether it belongs to a cluster or not.
+// A node at the address of another cluster's member reports every call that was meant for that
+// member, whether or not the node has a cluster itself.
 func TestMisdirectedCallIsReported(t *testing.T) {
 	for _, own := range [][16]byte{{}, {0xc2}} {
 		c := newCluster(t)
@@ -79,16 +79,16 @@ func TestMisdirectedCallIsReported(t *testing.T) {
 				t.Fatal("the member that is gone answers")
 			}
 			if ctx.Err() != nil {
-				t.Fatalf("heard %d times", len(heard))
+				t.Fatalf("got %d reports", len(heard))
 			}
 		}
 		if m := <-heard; m.Cluster != testCluster || m.Member != gone || m.Caller != nodeA || m.From == nil {
-			t.Errorf("heard %+v", m)
+			t.Errorf("unexpected report %+v", m)
 		}
 	}
-	_, _, c := pair(t, nil) // one cluster: the address is another member's now
+	_, _, c := pair(t, nil) // Within one cluster, another member now has the address.
 	o := c.options(nodeB)
-	o.OnMisdirected = func(m MisdirectedCall) { t.Errorf("heard %+v", m) }
+	o.OnMisdirected = func(m MisdirectedCall) { t.Errorf("unexpected report %+v", m) }
 	c.serve(c.transport(o), listen(t, "127.0.0.1:0"))
 	addr, _ := c.resolve(nodeB)
 	c.locate(ring.NodeID{0xdd}, addr)
@@ -97,7 +97,7 @@ func TestMisdirectedCallIsReported(t *testing.T) {
 	wantErr(t, Ping(short(t), caller, nodeB), nil)
 }
 
-// An address that another node has taken over is not that node.
+// A call fails if another node has taken over the target's address.
 func TestCallFailsIfAddressWasReused(t *testing.T) {
 	n := &fakeNode{greet: func(_ context.Context, m string) (string, error) { return m, nil }}
 	caller, _, c := pair(t, n)

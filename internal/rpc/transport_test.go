@@ -46,10 +46,10 @@ func TestRequestsAndReplies(t *testing.T) {
 	wantErr(t, Ping(ctx, caller, nodeB), nil)
 }
 
-// wrapped is a Caller around a transport, and no transport itself.
+// wrapped is a Caller that wraps a transport without being a Transport itself.
 type wrapped struct{ Caller }
 
-// A network in memory carries the same, and nothing else.
+// In-memory dispatch carries exactly the same data as a real connection.
 func TestDispatch(t *testing.T) {
 	n := &fakeNode{read: func(_ context.Context, q readRequest) (readReply, error) {
 		return readReply{Same: q.Stamp == 5}, nil
@@ -90,7 +90,7 @@ var countMethod = NewMethod(7, "count", Interactive, Message(codeReadRequest), M
 		return CheckLength("birds", len(a.Object.Siblings), int(q.Stamp))
 	})
 
-// A reply that does not fit its request leaves the outcome open, and is not given.
+// A reply that does not match its request is discarded, and leaves the outcome unknown.
 func TestWithReplyCheck(t *testing.T) {
 	caller, node, _ := pair(t, nil)
 	node.SetHandlers(countMethod.Handle(func(context.Context, readRequest) (readReply, error) { return readReply{Object: testObject}, nil }))
@@ -174,8 +174,8 @@ func TestPanicIsInternal(t *testing.T) {
 	}
 }
 
-// Many callers at once: every answer belongs to its question, and what was
-// decoded is not written over by later frames.
+// With many concurrent callers, each reply matches its request, and later frames do not overwrite
+// decoded messages.
 func TestManyCallers(t *testing.T) {
 	value := func(n int) []byte { return bytes.Repeat([]byte{byte(n)}, 100+n*37%5000) }
 	caller, _, _ := pair(t, &fakeNode{
@@ -201,7 +201,7 @@ func TestManyCallers(t *testing.T) {
 			}
 			for n, got := range kept {
 				if !bytes.Equal(got, value(n)) {
-					t.Errorf("reply %d was written over", n)
+					t.Errorf("reply %d was overwritten", n)
 				}
 			}
 		})

@@ -15,7 +15,7 @@ import (
 	"golang.org/x/net/nettest"
 )
 
-// tcp is what others ask of a connection beyond net.Conn.
+// tcp lists the methods beyond net.Conn that callers need.
 type tcp interface {
 	net.Conn
 	syscall.Conn

@@ -22,8 +22,8 @@ func TestRateUnderPressure(t *testing.T) {
 	}
 }
 
-// TestBucketEnforcesRate draws messages and pauses at random and holds every
-// stretch of time to invariant 2; who waits as told gets through.
+// With random messages and pauses, invariant 2 holds over every interval. A caller that waits for
+// the returned duration is admitted.
 func TestBucketEnforcesRate(t *testing.T) {
 	type sent struct {
 		at    time.Time
@@ -40,7 +40,7 @@ func TestBucketEnforcesRate(t *testing.T) {
 			bytes := rng.Int64N(largest) + 1
 			wait := b.take(now, bytes, rate)
 			for tries := 1; wait > 0; tries++ {
-				if tries > 2 || tries == 2 && wait > time.Microsecond { // of rounding
+				if tries > 2 || tries == 2 && wait > time.Microsecond { // allows for rounding
 					t.Fatalf("try %d has to wait for %v more", tries, wait)
 				}
 				now = now.Add(wait)

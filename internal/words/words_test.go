@@ -16,6 +16,6 @@ func TestCount(t *testing.T) {
 		}
 	}
 	if ChooseForm(uint64(1), "is", "are") != "is" || ChooseForm(0, "is", "are") != "are" {
-		t.Error("one is, none are")
+		t.Error("wrong singular or plural form")
 	}
 }

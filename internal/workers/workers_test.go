@@ -9,8 +9,8 @@ import (
 func TestPool(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var p Pool
-		// burst runs n tasks at once, and calls meanwhile before they end.
-		burst := func(n int, meanwhile func(), wantIdle int) {
+		// burst runs n tasks at once, and calls whileRunning before they end.
+		burst := func(n int, whileRunning func(), wantIdle int) {
 			t.Helper()
 			var started atomic.Int64
 			release := make(chan struct{})
@@ -24,7 +24,7 @@ func TestPool(t *testing.T) {
 			if got := started.Load(); got != int64(n) {
 				t.Errorf("%d of %d tasks have started", got, n)
 			}
-			meanwhile()
+			whileRunning()
 			close(release)
 			synctest.Wait()
 			if len(p.idle) != wantIdle {

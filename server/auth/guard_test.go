@@ -97,7 +97,7 @@ func (f *fixture) session(with Credentials) Credentials {
 	return Credentials{Session: must(f.SignIn(f.t.Context(), f.want(nil, with)))}
 }
 
-// want identifies a caller. It also checks that one which was refused may do nothing.
+// want authenticates a caller. It also checks that a rejected caller has no permissions.
 func (f *fixture) want(want error, with Credentials) *Caller {
 	f.t.Helper()
 	c := &Caller{From: "192.0.2.1:1"}
@@ -119,7 +119,7 @@ func (f *fixture) lines() (lines []Line) {
 	return lines
 }
 
-// A Caller that is kept, as for an open connection, ends with its credential.
+// A Caller that is retained, as for an open connection, loses access when its credential ends.
 func TestRetainedCallerLosesAccessWhenCredentialEnds(t *testing.T) {
 	recreate := func(f *fixture) func() {
 		return func() {
@@ -213,7 +213,7 @@ func TestFailedAttemptsAreRateLimited(t *testing.T) {
 		time.Sleep(RateLimitRetryDelay)
 		f.want(nil, right)
 
-		for range maxHashing { // from now on only the cache can answer
+		for range maxHashing { // Occupy all hashing slots, so that only cached passwords work.
 			f.passwords.hashing <- struct{}{}
 		}
 		f.want(nil, right)
@@ -253,12 +253,12 @@ func TestRevocationIsEnforcedWithFullDisk(t *testing.T) {
 		before, o := f.Registry().Digest(), f.opts
 		o.Saved = f.disk
 		if f.Guard = must(New(o)); f.Registry().Digest() != before {
-			t.Error("the registry is another after a restart")
+			t.Error("the registry differs after a restart")
 		}
 	})
 }
 
-// peers answers for a member, unless it is nil.
+// peers simulates another member, which is unreachable if member is nil.
 type peers struct{ member *Guard }
 
 func (p *peers) Call(ctx context.Context, _ ring.NodeID, method *rpc.Endpoint, request, reply any) error {
@@ -278,7 +278,7 @@ func TestNewNodeRejectsCallersBeforeSync(t *testing.T) {
 		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 		defer cancel()
 		if f.Open(ctx, true) == nil {
-			t.Error("it opens without an answer")
+			t.Error("the guard opens without a reply from any peer")
 		}
 		f.want(ErrNotReady, stolen)
 		network.member = member

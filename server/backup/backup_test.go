@@ -27,8 +27,8 @@ import (
 	"starling/store/version"
 )
 
-// world is five members with one partition, of which the first three are the owners, and a node
-// beside them that runs jobs. Requests are answered one at a time, and an event may come between.
+// world has five members and one partition, which the first three own. A separate node runs the
+// jobs. Requests are handled one at a time, and an event may occur between any two.
 type world struct {
 	*clustertest.Cluster
 	t       *testing.T
@@ -38,7 +38,7 @@ type world struct {
 
 	mu    sync.Mutex
 	fails map[ring.NodeID]error // the error for every request other than an inventory request
-	calls int                   // until the event
+	calls int                   // the number of requests before the event
 	event func()
 }
 
@@ -86,7 +86,7 @@ func (w *world) newEpoch(leaving ring.NodeID) {
 
 func (w *world) intercept(ctx context.Context, call rpctest.Call, next rpctest.Deliver) error {
 	i := slices.IndexFunc(w.members, func(s *Service) bool { return s.opts.Replica.Self() == call.To })
-	time.Sleep(time.Duration(1+i) * time.Millisecond) // so that requests sent together come in one order
+	time.Sleep(time.Duration(1+i) * time.Millisecond) // gives concurrent requests a deterministic order
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	if w.calls--; w.calls == 0 {
@@ -110,7 +110,7 @@ type noLinks struct{ Links }
 
 func (noLinks) MarkRestored([]string) error { return nil }
 
-// noRegisters stands in for a cluster that has no linearizable buckets.
+// noRegisters simulates a cluster that has no linearizable buckets.
 type noRegisters struct{ Registers }
 
 func (noRegisters) EpochAbove(uint64) error { return nil }
@@ -173,7 +173,7 @@ func TestBackupIncludesWritesThatMove(t *testing.T) {
 			before, event func()
 		}{
 			{"a hint is delivered", "new", func() { hint(4) }, func() { w.hold(ref, newer, 0); unhint(4) }},
-			{"a leaver hands a hint on", "new", func() { hint(4); w.newEpoch(w.id(4)) }, func() { hint(3); unhint(4) }},
+			{"a leaving member moves a hint", "new", func() { hint(4); w.newEpoch(w.id(4)) }, func() { hint(3); unhint(4) }},
 			{"a member begins to leave", "new", func() { hint(4) }, func() { w.newEpoch(w.id(4)); hint(3); unhint(4) }},
 			{"a former owner hands over", "new", func() { w.hold(ref, newer, 3) }, func() { w.hold(ref, newer, 0, 1, 2); w.drop(3) }},
 			{"an owner fails", "new", func() { w.hold(ref, newer, 1, 2) }, func() { w.fails = map[ring.NodeID]error{w.id(1): store.ErrCorrupt} }},
@@ -289,7 +289,7 @@ func TestLargeValuesAreReadOnce(t *testing.T) {
 	})
 }
 
-// More hints, keys and bytes than a page has; then too few owners.
+// The hints, keys and bytes each exceed one page. Then too few owners respond.
 func TestPagesAndQuorums(t *testing.T) {
 	inWorld(t, func(w *world) {
 		const pageBytes = 4 << 10
@@ -319,7 +319,7 @@ func TestPagesAndQuorums(t *testing.T) {
 		}
 		w.fails = map[ring.NodeID]error{w.id(0): store.ErrCorrupt, w.id(1): rpc.ErrOverloaded}
 		if _, err := newCluster(&job{Service: w.runner}).list(w.t.Context(), 0, new(listing), []string{"b"}); err == nil {
-			t.Error("one owner of three was taken for enough")
+			t.Error("one of three owners was accepted as a quorum")
 		}
 	})
 }

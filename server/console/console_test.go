@@ -28,7 +28,7 @@ func get(t *testing.T, target string, header ...string) *http.Response {
 	return w.Result()
 }
 
-// addresses are where the files are served.
+// addresses returns the paths at which the files are served.
 func addresses() (all []string) {
 	for name := range files {
 		if name == page {
@@ -41,7 +41,7 @@ func addresses() (all []string) {
 	return all
 }
 
-// TestHeaders: every file has its type, the policy, and is asked for again.
+// Every file is served with its content type and the security policy, and must be revalidated.
 func TestHeaders(t *testing.T) {
 	all := addresses()
 	if len(all) < 10 {
@@ -70,7 +70,7 @@ func TestHeaders(t *testing.T) {
 	}
 }
 
-// TestPolicy allows nothing but the console's own files, and no inline code.
+// The policy allows only the console's own files, and no inline code.
 func TestPolicy(t *testing.T) {
 	var directives []string
 	for directive := range strings.SplitSeq(policy, ";") {
@@ -91,7 +91,7 @@ func TestPolicy(t *testing.T) {
 	}
 }
 
-// TestNotModified: who has a file is not sent it again.
+// A file that the client has cached is not sent again.
 func TestNotModified(t *testing.T) {
 	for _, target := range addresses() {
 		tag := get(t, target).Header.Get("Etag")
@@ -114,7 +114,7 @@ func TestHead(t *testing.T) {
 	}
 }
 
-// TestNotServed: what is no file of the console is left to others, untouched.
+// Requests for other paths are passed on unchanged.
 func TestNotServed(t *testing.T) {
 	for _, target := range []string{"/console", "/console/", "/console/index.html", "/console/none.js", "/console/../app.js", "/app.js", "/x/console/app.js", "/console//app.js",
 		"/console/docs/", "/console/docs/runbooks", "/console/docs/docs.go", "/console/docs/../app.js"} {
@@ -132,8 +132,8 @@ var (
 	imported  = regexp.MustCompile(`(?m)^(?:import|export)[^'"\n]* from ['"]([^'"]+)['"]|^import ['"]([^'"]+)['"]`)
 )
 
-// TestReferences: whatever the files refer to is one of them, and every file
-// is referred to. A library comes with its licence.
+// Every reference points to an embedded file, and every file is referenced. Each library includes
+// its license.
 func TestReferences(t *testing.T) {
 	seen := map[string]bool{page: true}
 	refer := func(from, to string) {
@@ -181,19 +181,17 @@ var allowedURL = regexp.MustCompile(`http://www\.w3\.org/2000/svg` +
 	`|https://github\.com/(leeoniya/uPlot |markedjs/|chjj/)|http://daringfireball\.net/` +
 	`|(\}|tokenizer\.)url\(`)
 
-// forbidden is what would break the policy or the rule that data is never
-// markup.
+// forbidden matches code that would violate the policy or treat data as markup.
 var forbidden = map[string]*regexp.Regexp{
-	"an address elsewhere":   regexp.MustCompile(`(?i)(https?:)?//[a-z0-9-]+\.[a-z]`),
-	"markup of a string":     regexp.MustCompile(`innerHTML|outerHTML|insertAdjacentHTML|document\.write|DOMParser|createContextualFragment`),
-	"code of a string":       regexp.MustCompile(`\beval\(|new Function|setTimeout\(['"]|javascript:`),
-	"an inline style":        regexp.MustCompile(`(?i)<style|\sstyle="|setAttribute\('style'|cssText`),
-	"an inline script":       regexp.MustCompile(`(?i)<script(?:[^>]*)>[^<]|<script(?:[^s>]|s[^r])*>|\son[a-z]+="`),
-	"an import of a style":   regexp.MustCompile(`@import`),
-	"a picture of elsewhere": regexp.MustCompile(`url\((?:[^#]|$)`),
+	"an external URL":      regexp.MustCompile(`(?i)(https?:)?//[a-z0-9-]+\.[a-z]`),
+	"markup from a string": regexp.MustCompile(`innerHTML|outerHTML|insertAdjacentHTML|document\.write|DOMParser|createContextualFragment`),
+	"code from a string":   regexp.MustCompile(`\beval\(|new Function|setTimeout\(['"]|javascript:`),
+	"an inline style":      regexp.MustCompile(`(?i)<style|\sstyle="|setAttribute\('style'|cssText`),
+	"an inline script":     regexp.MustCompile(`(?i)<script(?:[^>]*)>[^<]|<script(?:[^s>]|s[^r])*>|\son[a-z]+="`),
+	"an import of a style": regexp.MustCompile(`@import`),
+	"an external image":    regexp.MustCompile(`url\((?:[^#]|$)`),
 }
 
-// TestAssetsComplyWithPolicy: no file has what the policy forbids.
 func TestAssetsComplyWithPolicy(t *testing.T) {
 	for name, f := range files {
 		text := allowedURL.ReplaceAllString(string(f.body), "")
@@ -204,26 +202,25 @@ func TestAssetsComplyWithPolicy(t *testing.T) {
 		}
 	}
 	for what, text := range map[string]string{
-		"an address elsewhere":   `<img src="https://cdn.example.com/x.png">`,
-		"markup of a string":     `e.innerHTML = key`,
-		"code of a string":       `setTimeout('f()')`,
-		"an inline style":        `<p style="color: red">`,
-		"an inline script":       `<script>alert(1)</script>`,
-		"an import of a style":   `@import "x.css";`,
-		"a picture of elsewhere": `background: url(x.png)`,
+		"an external URL":      `<img src="https://cdn.example.com/x.png">`,
+		"markup from a string": `e.innerHTML = key`,
+		"code from a string":   `setTimeout('f()')`,
+		"an inline style":      `<p style="color: red">`,
+		"an inline script":     `<script>alert(1)</script>`,
+		"an import of a style": `@import "x.css";`,
+		"an external image":    `background: url(x.png)`,
 	} {
 		if !forbidden[what].MatchString(text) {
-			t.Errorf("%q passes as free of %s", text, what)
+			t.Errorf("%q is not detected as %s", text, what)
 		}
 	}
 }
 
-// TestUnknownType: a file that no browser would be told the type of is found
-// when the binary starts, not when it is asked for.
+// A file with an unknown content type is detected at startup, not when it is requested.
 func TestUnknownType(t *testing.T) {
 	defer func() {
 		if recover() == nil {
-			t.Error("a file without a media type was taken")
+			t.Error("a file without a media type was accepted")
 		}
 	}()
 	mustLoad(fstest.MapFS{"assets/x.wasm": {Data: []byte("x")}})

@@ -27,8 +27,7 @@ import (
 	"starling/store/version"
 )
 
-// heldKV keeps every request until it is let go. It does not look at the
-// context.
+// heldKV blocks every request until it is released, ignoring the context.
 type heldKV struct {
 	get     coordinator.GetResult
 	entered chan object.Sibling
@@ -48,11 +47,11 @@ func (kv *heldKV) Get(context.Context, coordinator.GetRequest) (coordinator.GetR
 func (kv *heldKV) Put(_ context.Context, req coordinator.Write) (coordinator.PutResult, error) {
 	kv.entered <- req.Sibling()
 	<-kv.leave
-	runtime.KeepAlive(req) // as a KV does that still works on it
+	runtime.KeepAlive(req) // like a KV that is still using the request
 	return coordinator.PutResult{Acked: 2, Required: 2, Coordinator: nodeID(1)}, nil
 }
 
-// TestAdmission: the arithmetic, against one that is plainly right.
+// TestAdmission compares the admission accounting with a naive model.
 func TestAdmission(t *testing.T) {
 	a := admission{maxRequests: 3, maxBytes: 100}
 	rng := rand.New(rand.NewPCG(1, 2))
@@ -94,7 +93,6 @@ func TestAdmission(t *testing.T) {
 	}
 }
 
-// TestAdmissionLimitsHoldUnderConcurrency: no number of callers passes the bounds together.
 func TestAdmissionLimitsHoldUnderConcurrency(t *testing.T) {
 	a := admission{maxRequests: 5, maxBytes: 100}
 	var callers sync.WaitGroup
@@ -121,13 +119,12 @@ func TestAdmissionLimitsHoldUnderConcurrency(t *testing.T) {
 	}
 }
 
-// TestBytesInFlight: values being written count until their request ends,
-// whether their length is known or not.
+// Values being written count until their request ends, whether their length is known or not.
 func TestBytesInFlight(t *testing.T) {
 	kv := newHeldKV(8)
 	f := serve(t, func(o *Options) {
 		o.KV, o.MaxInflight, o.MaxInflightBytes, o.MaxValueBytes = kv, 4, 100_000, 100_000
-		o.DefaultTimeout = time.Minute // what is held here may take its time
+		o.DefaultTimeout = time.Minute // The blocked requests must not time out.
 	})
 	put := func(body string, headers ...string) <-chan *answer {
 		got := make(chan *answer, 1)
@@ -164,15 +161,15 @@ func TestBytesInFlight(t *testing.T) {
 	}
 }
 
-// TestLargeResponsesCountTowardsByteLimit: a read is refused while answers that go out slowly
-// use up the bound; small ones and those without a body are not.
+// A large read is rejected while slow responses use up the byte limit. Small and empty responses
+// are still served.
 func TestLargeResponsesCountTowardsByteLimit(t *testing.T) {
 	f := serve(t, func(o *Options) { o.MaxValueBytes, o.MaxInflightBytes = 4<<20, 4<<20 })
 	object := func(bytes int) coordinator.GetResult {
 		return coordinator.GetResult{Required: 1, Received: 1, Object: object.Object{Vector: version.Vector{{Actor: 1, Seq: 1}},
 			Siblings: []object.Sibling{{Dot: version.Dot{Actor: 1, Seq: 1}, ContentType: "a/b", Value: make([]byte, bytes)}}}}
 	}
-	res := object(16 << 20) // more than the sockets between the two take
+	res := object(16 << 20) // more than the socket buffers hold
 	f.kv.onGet = func(context.Context, coordinator.GetRequest) (coordinator.GetResult, error) { return res, nil }
 	conn := f.dial()
 	defer conn.Close()
@@ -199,8 +196,8 @@ func TestLargeResponsesCountTowardsByteLimit(t *testing.T) {
 	f.do("GET", testKey, "").want(200)
 }
 
-// TestRejectionDoesNotWaitForBody: a refusal does not wait for the body, and keeps the
-// connection only where that costs next to nothing.
+// A rejection does not wait for the request body, and keeps the connection open only if that is
+// cheap.
 func TestRejectionDoesNotWaitForBody(t *testing.T) {
 	f := serve(t, func(o *Options) { o.MaxInflight = 1; o.KV = newHeldKV(1) })
 	held := f.server.opts.KV.(*heldKV)
@@ -213,8 +210,8 @@ func TestRejectionDoesNotWaitForBody(t *testing.T) {
 	}{
 		{"none", "Content-Length: 0\r\n", "", true},
 		{"small", "Content-Length: 4096\r\n", strings.Repeat("x", 4096), true},
-		{"larger, of which nothing comes", "Content-Length: 4097\r\n", "", false},
-		{"large, of which nothing comes", "Content-Length: 1000000\r\n", "", false},
+		{"larger body, never sent", "Content-Length: 4097\r\n", "", false},
+		{"large body, never sent", "Content-Length: 1000000\r\n", "", false},
 		{"of unknown length", "Transfer-Encoding: chunked\r\n", "1\r\nx\r\n", false},
 	} {
 		conn := f.dial()
@@ -251,16 +248,16 @@ func TestRejectionDoesNotWaitForBody(t *testing.T) {
 		conn.Close()
 	}
 	if fastest >= drainPause {
-		t.Errorf("an answer took %v: it waits for the body", fastest)
+		t.Errorf("the response took %v, so it waited for the body", fastest)
 	}
 	close(held.leave)
 	if status := <-first; status != 404 {
-		t.Errorf("the one that was let in was answered %d", status)
+		t.Errorf("the admitted request returned %d", status)
 	}
 }
 
-// TestRejectionDuringUploadDoesNotResetConnection: who sends all of a request before looking at the
-// answer, as proxies do, gets the answer and no reset, whatever it was refused for.
+// A client that sends its whole request before reading, as proxies do, receives any rejection
+// instead of a connection reset.
 func TestRejectionDuringUploadDoesNotResetConnection(t *testing.T) {
 	f := serve(t, func(o *Options) { o.MaxInflightBytes = 2 << 20 })
 	body := strings.Repeat("x", 3<<20)
@@ -285,7 +282,7 @@ func TestRejectionDuringUploadDoesNotResetConnection(t *testing.T) {
 				continue // it has no chunks
 			}
 			conn := f.dial()
-			_ = conn.(*net.TCPConn).SetWriteBuffer(64 << 10) // so that the body does not fit into the sockets between the two
+			_ = conn.(*net.TCPConn).SetWriteBuffer(64 << 10) // The body must not fit in the socket buffers.
 			request := tt.request + " HTTP/" + version + "\r\nHost: x\r\n" + tt.head + "\r\n"
 			sent := body
 			if tt.head == chunks {
@@ -301,13 +298,13 @@ func TestRejectionDuringUploadDoesNotResetConnection(t *testing.T) {
 	}
 }
 
-// TestDrainingRejectedBodyIsLimited: what is still to come is taken in for a while, and
-// not from somebody who waits to be asked for it.
+// The body of a rejected request is drained for a limited time, and not at all if the client is
+// waiting for 100 Continue.
 func TestDrainingRejectedBodyIsLimited(t *testing.T) {
 	for name, tt := range map[string]struct {
 		head  string
-		pause time.Duration // between two bytes; 0: none is sent
-		least time.Duration // until the connection ends
+		pause time.Duration // between bytes, or 0 to send nothing
+		least time.Duration // the minimum time until the connection closes
 	}{
 		"silent":    {"", 0, drainPause},
 		"a trickle": {"", drainPause / 2, drainTime},
@@ -336,7 +333,7 @@ func TestDrainingRejectedBodyIsLimited(t *testing.T) {
 						_, err = io.WriteString(k, "x")
 					}
 				}()
-				const closing = time.Second // net/http's own
+				const closing = time.Second // the delay that net/http adds before closing
 				if took := k.end().Sub(start); took < tt.least || took > tt.least+drainPause+closing {
 					t.Errorf("the connection ended after %v, want %v", took, tt.least)
 				}
@@ -350,7 +347,7 @@ func TestDrainingRejectedBodyIsLimited(t *testing.T) {
 	}
 }
 
-// TestRejectionAfterBodyKeepsConnection: a body that was read is no reason to close.
+// A rejection does not close the connection if the body has been read.
 func TestRejectionAfterBodyKeepsConnection(t *testing.T) {
 	f := serve(t)
 	f.kv.onPut = func(context.Context, coordinator.Write) (coordinator.PutResult, error) {
@@ -369,7 +366,7 @@ func TestRejectionAfterBodyKeepsConnection(t *testing.T) {
 	}
 }
 
-// TestResponseBytes: several values are copied into a document.
+// A response with several values copies them into a document, which counts towards its size.
 func TestResponseBytes(t *testing.T) {
 	value := object.Sibling{Value: make([]byte, 100)}
 	for n, want := range []int64{0, 100, 400} {
@@ -379,15 +376,15 @@ func TestResponseBytes(t *testing.T) {
 	}
 }
 
-// TestMemoryUnderOverload: with 20 times as many clients as are served at
-// once, each of them writing 1 MiB, the heap stays near MaxInflightBytes.
+// With 20 times as many clients as are served at once, each of them writing 1 MiB, the heap stays
+// near MaxInflightBytes.
 func TestMemoryUnderOverload(t *testing.T) {
 	const (
 		inflight    = 64
 		clients     = 20 * inflight
 		valueBytes  = 1 << 20
 		boundBytes  = 16 << 20
-		marginBytes = 32 << 20 // connections, and what the test itself needs
+		marginBytes = 32 << 20 // for the connections and the test itself
 	)
 	kv := newHeldKV(inflight)
 	f := serve(t, func(o *Options) { o.KV, o.MaxInflight, o.MaxInflightBytes = kv, inflight, boundBytes })
@@ -405,7 +402,7 @@ func TestMemoryUnderOverload(t *testing.T) {
 	}
 	for range clients - served {
 		if status := <-statuses; status != http.StatusServiceUnavailable {
-			t.Errorf("a client too many was answered %d", status)
+			t.Errorf("a request beyond the limit returned %d", status)
 		}
 	}
 	if grown := heapInUse() - before; grown > boundBytes+marginBytes || grown < boundBytes {
@@ -415,13 +412,13 @@ func TestMemoryUnderOverload(t *testing.T) {
 	all.Wait()
 	for range served {
 		if status := <-statuses; status != http.StatusNoContent {
-			t.Errorf("a client that was let in was answered %d", status)
+			t.Errorf("an admitted request returned %d", status)
 		}
 	}
 }
 
-// send writes a request while its answer is awaited, as a client does that
-// must not lose an early answer. It gives the status, 0 for none.
+// send reads the response while it writes the request, so that it does not miss an early response.
+// It returns the status, or 0 if there was no response.
 func (f *fixture) send(head string, body []byte) int {
 	conn, err := net.Dial("tcp", f.addr)
 	if err != nil {
@@ -445,10 +442,10 @@ func (f *fixture) send(head string, body []byte) int {
 	return resp.StatusCode
 }
 
-// heapInUse is the heap after everything that can go has gone.
+// heapInUse returns the heap size after garbage collection.
 func heapInUse() int64 {
 	runtime.GC()
-	runtime.GC() // what pools held
+	runtime.GC() // The second collection frees pooled objects.
 	var m runtime.MemStats
 	runtime.ReadMemStats(&m)
 	return int64(m.HeapInuse)

@@ -29,7 +29,7 @@ import (
 	"starling/store/object"
 )
 
-// secured is a server with a certificate, and a client of HTTP/2.
+// secured is a TLS server with an HTTP/2 client.
 type secured struct {
 	*fixture
 	ca    *certstest.CA
@@ -70,7 +70,7 @@ func (s *secured) change(edit func(*registry.Change)) {
 	}
 }
 
-// user adds one, and returns the header line for a token of it.
+// user adds a user, and returns a header line with a token for that user.
 func (s *secured) user(name string, lifetime time.Duration, grants ...string) string {
 	secret, token := auth.NewSecret(lifetime)
 	s.change(func(c *registry.Change) {
@@ -114,7 +114,7 @@ func (s *secured) ask(method, target, body string, headers ...string) *answer {
 	return a
 }
 
-// audited returns the lines since it was last called.
+// audited returns the audit lines written since it was last called.
 func (s *secured) audited() (lines []auth.Line) {
 	for d := json.NewDecoder(s.audit); d.More(); {
 		var l auth.Line
@@ -134,8 +134,8 @@ func (s *secured) wantRefusal(reason string) {
 	}
 }
 
-// Every operation of the document is tried by every kind of caller. TestRoutesAreDocumented makes
-// those all routes, so a new one without an x-access, or with another rule, fails here.
+// Every kind of caller tries every operation in the OpenAPI document. TestRoutesAreDocumented
+// ensures that this covers all routes, so a route with a missing or wrong x-access fails here.
 func TestAccessRulesOfAllRoutes(t *testing.T) {
 	s := secure(t, certs.Require)
 	const all = "anyone user bucket read write delete list operate backup admin"
@@ -189,7 +189,7 @@ func TestAccessRulesOfAllRoutes(t *testing.T) {
 					wantLines = 0
 				}
 				switch {
-				case status == 429 && c.header == revoked: // it has been tried too often by now
+				case status == 429 && c.header == revoked: // The revoked token is rate limited by now.
 					got = "401"
 				case status == 401 || status == 403 || status == 429:
 					got = fmt.Sprint(status)
@@ -218,7 +218,7 @@ func TestDenialDoesNotRevealKeyExistence(t *testing.T) {
 	}
 }
 
-// sortedKeys lists two keys a page, and answers batches with nothing.
+// sortedKeys lists two keys per page, and returns empty results for batches.
 type sortedKeys struct {
 	keys   []string
 	listed func()
@@ -408,7 +408,7 @@ func TestIdleTLSConnectionsAreEvicted(t *testing.T) {
 		}
 	})
 	s := secure(t, certs.Require, func(o *Options) { o.MaxConnections = 3 })
-	s.http = &http.Client{Transport: s.http.Transport.(*http.Transport).Clone()} // which the cleanup does not close
+	s.http = &http.Client{Transport: s.http.Transport.(*http.Transport).Clone()} // The cleanup does not close this transport.
 	silent, greeted := s.dial(), tls.Client(s.dial(), s.ca.Client(""))
 	if err := greeted.Handshake(); err != nil {
 		t.Fatal(err)
@@ -435,6 +435,6 @@ func TestStalledAnonymousClientsAreLimited(t *testing.T) {
 	if first, second := get(), get(); first != nil || second == nil {
 		t.Errorf("with room for one request: %v, then %v", first, second)
 	}
-	// Its connection is busy, and makes room all the same.
+	// The stranger's connection is evicted although it is busy.
 	s.ask("PUT", "/v1/buckets/b/keys/k", "v", s.user("writer", time.Hour, "write b")).want(204)
 }

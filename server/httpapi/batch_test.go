@@ -40,7 +40,7 @@ func serveBatches(t *testing.T, change ...func(*Options)) *fixture {
 
 type fields = map[string]any
 
-// batchOf is a document of these operations.
+// batchOf returns a batch document with the given operations.
 func batchOf(t *testing.T, ops ...any) string {
 	t.Helper()
 	b, err := json.Marshal(fields{"operations": ops})
@@ -50,7 +50,7 @@ func batchOf(t *testing.T, ops ...any) string {
 	return string(b)
 }
 
-// batch sends operations to bucket b and wants an answer to each.
+// batch sends operations to bucket b and checks that each has a result.
 func (f *fixture) batch(query string, ops ...any) []fields {
 	f.t.Helper()
 	a := f.do("POST", "/v1/buckets/b/batch"+query, batchOf(f.t, ops...), "Content-Type: application/json").want(200)
@@ -123,7 +123,7 @@ func TestBatchResultsMatchSingleRequests(t *testing.T) {
 		t.Errorf("the siblings: %v", again[4])
 	}
 	if again[7]["encoding"] != "base64" || again[7]["value"] != "/w==" {
-		t.Errorf("the value that is no text: %v", again[7])
+		t.Errorf("the binary value: %v", again[7])
 	}
 	wantStatuses(t, f.batch("", fields{"op": "put", "key": "s", "value": "three", "replace": true}), 204)
 	if put := f.kv.lastPut(); put.Scope != datatype.SupersedeRead || put.Deletes() {
@@ -135,7 +135,7 @@ func TestBatchResultsMatchSingleRequests(t *testing.T) {
 	}
 }
 
-// A put of a batch and the same one alone are one put.
+// A put has the same operation ID in a batch as in a single request.
 func TestBatchIdempotency(t *testing.T) {
 	f := serveBatches(t)
 	put := fields{"op": "put", "key": "k", "value": "v", "content_type": "text/plain", "idempotency_key": "row 1", "ttl": "1h", "meta": fields{"a": "b"}}
@@ -165,7 +165,7 @@ func TestBatchParameters(t *testing.T) {
 	f.do("POST", "/v1/buckets/b/batch?w=9", batchOf(t, ops...)).wantProblem(400, "bad-parameter", "w=")
 }
 
-// A bad operation is its own 400, and the others are done.
+// An invalid operation fails with its own 400, and the other operations are applied.
 func TestBadOperations(t *testing.T) {
 	f := serveBatches(t, func(o *Options) { o.MaxValueBytes = 100 })
 	good := fields{"op": "put", "key": "good", "value": "v", "idempotency_key": "always the same"}
@@ -176,39 +176,39 @@ func TestBadOperations(t *testing.T) {
 		slug   string
 		field  any
 	}{
-		"no object":           {[]int{1}, 400, "bad-body", nil},
-		"null":                {nil, 400, "bad-body", "op"},
-		"no op":               {fields{"key": "k"}, 400, "bad-body", "op"},
-		"unknown op":          {fields{"op": "increment", "key": "k"}, 400, "bad-body", "op"},
-		"unknown field":       {fields{"op": "get", "key": "k", "keys": "k"}, 400, "bad-body", nil},
-		"field of a put":      {fields{"op": "get", "key": "k", "value": "v"}, 400, "bad-body", "value"},
-		"field of a write":    {fields{"op": "get", "key": "k", "idempotency_key": "v"}, 400, "bad-body", "idempotency_key"},
-		"delta of a put":      {fields{"op": "put", "key": "k", "value": "", "delta": 1}, 400, "bad-body", "delta"},
-		"add without a delta": {fields{"op": "add", "key": "k"}, 400, "bad-body", "delta"},
-		"add of a fraction":   {fields{"op": "add", "key": "k", "delta": 0.5}, 400, "bad-body", nil},
-		"add with a value":    {fields{"op": "add", "key": "k", "delta": 1, "value": "1"}, 400, "bad-body", "value"},
-		"add with a context":  {fields{"op": "add", "key": "other", "delta": 1, "context": seen}, 400, "bad-body", "context"},
-		"add in this bucket":  {fields{"op": "add", "key": "k", "delta": 1}, 422, "value-does-not-fit", "op"},
-		"ttl of a delete":     {fields{"op": "delete", "key": "k", "ttl": "1h"}, 400, "bad-body", "ttl"},
-		"replace of a delete": {fields{"op": "delete", "key": "k", "replace": true}, 400, "bad-body", "replace"},
-		"replace and context": {fields{"op": "put", "key": "other", "value": "", "replace": true, "context": seen}, 400, "bad-body", "replace"},
-		"no key":              {fields{"op": "get"}, 400, "bad-body", "key"},
-		"empty key":           {fields{"op": "get", "key": ""}, 400, "bad-key", "key"},
-		"long key":            {fields{"op": "get", "key": strings.Repeat("k", 1025)}, 400, "bad-key", "key"},
-		"two keys":            {fields{"op": "get", "key": "k", "key_base64": "aw=="}, 400, "bad-body", "key"},
-		"bad base64":          {fields{"op": "get", "key_base64": "a"}, 400, "bad-body", "key_base64"},
-		"half a pair":         {json.RawMessage(`{"op":"get","key":"\ud83d"}`), 400, "bad-body", nil},
-		"no value":            {fields{"op": "put", "key": "k"}, 400, "bad-body", "value"},
-		"large value":         {fields{"op": "put", "key": "k", "value": strings.Repeat("v", 101)}, 413, "value-too-large", nil},
-		"content type":        {fields{"op": "put", "key": "k", "value": "", "content_type": "text"}, 400, "bad-header", "content_type"},
-		"content type's line": {fields{"op": "put", "key": "k", "value": "", "content_type": "a/b;\nc"}, 400, "bad-body", "content_type"},
-		"meta name":           {fields{"op": "put", "key": "k", "value": "", "meta": fields{"a b": "c"}}, 400, "bad-body", "meta"},
-		"meta twice":          {fields{"op": "put", "key": "k", "value": "", "meta": fields{"a": "c", "A": "d"}}, 400, "bad-header", "meta"},
-		"meta value":          {fields{"op": "put", "key": "k", "value": "", "meta": fields{"a": "c\r\nX: y"}}, 400, "bad-body", "meta"},
-		"ttl":                 {fields{"op": "put", "key": "k", "value": "", "ttl": "1 hour"}, 400, "bad-body", "ttl"},
-		"idempotency key":     {fields{"op": "put", "key": "k", "value": "", "idempotency_key": ""}, 400, "bad-header", "idempotency_key"},
-		"foreign context":     {fields{"op": "put", "key": "k", "value": "", "context": seen}, 400, "bad-context", "context"},
-		"forged context":      {fields{"op": "get", "key": "k", "context": "AQ"}, 400, "bad-context", "context"},
+		"no object":                  {[]int{1}, 400, "bad-body", nil},
+		"null":                       {nil, 400, "bad-body", "op"},
+		"no op":                      {fields{"key": "k"}, 400, "bad-body", "op"},
+		"unknown op":                 {fields{"op": "increment", "key": "k"}, 400, "bad-body", "op"},
+		"unknown field":              {fields{"op": "get", "key": "k", "keys": "k"}, 400, "bad-body", nil},
+		"field of a put":             {fields{"op": "get", "key": "k", "value": "v"}, 400, "bad-body", "value"},
+		"field of a write":           {fields{"op": "get", "key": "k", "idempotency_key": "v"}, 400, "bad-body", "idempotency_key"},
+		"delta of a put":             {fields{"op": "put", "key": "k", "value": "", "delta": 1}, 400, "bad-body", "delta"},
+		"add without a delta":        {fields{"op": "add", "key": "k"}, 400, "bad-body", "delta"},
+		"add of a fraction":          {fields{"op": "add", "key": "k", "delta": 0.5}, 400, "bad-body", nil},
+		"add with a value":           {fields{"op": "add", "key": "k", "delta": 1, "value": "1"}, 400, "bad-body", "value"},
+		"add with a context":         {fields{"op": "add", "key": "other", "delta": 1, "context": seen}, 400, "bad-body", "context"},
+		"add in this bucket":         {fields{"op": "add", "key": "k", "delta": 1}, 422, "value-does-not-fit", "op"},
+		"ttl of a delete":            {fields{"op": "delete", "key": "k", "ttl": "1h"}, 400, "bad-body", "ttl"},
+		"replace of a delete":        {fields{"op": "delete", "key": "k", "replace": true}, 400, "bad-body", "replace"},
+		"replace and context":        {fields{"op": "put", "key": "other", "value": "", "replace": true, "context": seen}, 400, "bad-body", "replace"},
+		"no key":                     {fields{"op": "get"}, 400, "bad-body", "key"},
+		"empty key":                  {fields{"op": "get", "key": ""}, 400, "bad-key", "key"},
+		"long key":                   {fields{"op": "get", "key": strings.Repeat("k", 1025)}, 400, "bad-key", "key"},
+		"two keys":                   {fields{"op": "get", "key": "k", "key_base64": "aw=="}, 400, "bad-body", "key"},
+		"bad base64":                 {fields{"op": "get", "key_base64": "a"}, 400, "bad-body", "key_base64"},
+		"unpaired surrogate":         {json.RawMessage(`{"op":"get","key":"\ud83d"}`), 400, "bad-body", nil},
+		"no value":                   {fields{"op": "put", "key": "k"}, 400, "bad-body", "value"},
+		"large value":                {fields{"op": "put", "key": "k", "value": strings.Repeat("v", 101)}, 413, "value-too-large", nil},
+		"content type":               {fields{"op": "put", "key": "k", "value": "", "content_type": "text"}, 400, "bad-header", "content_type"},
+		"line break in content type": {fields{"op": "put", "key": "k", "value": "", "content_type": "a/b;\nc"}, 400, "bad-body", "content_type"},
+		"meta name":                  {fields{"op": "put", "key": "k", "value": "", "meta": fields{"a b": "c"}}, 400, "bad-body", "meta"},
+		"meta twice":                 {fields{"op": "put", "key": "k", "value": "", "meta": fields{"a": "c", "A": "d"}}, 400, "bad-header", "meta"},
+		"meta value":                 {fields{"op": "put", "key": "k", "value": "", "meta": fields{"a": "c\r\nX: y"}}, 400, "bad-body", "meta"},
+		"ttl":                        {fields{"op": "put", "key": "k", "value": "", "ttl": "1 hour"}, 400, "bad-body", "ttl"},
+		"idempotency key":            {fields{"op": "put", "key": "k", "value": "", "idempotency_key": ""}, 400, "bad-header", "idempotency_key"},
+		"foreign context":            {fields{"op": "put", "key": "k", "value": "", "context": seen}, 400, "bad-context", "context"},
+		"forged context":             {fields{"op": "get", "key": "k", "context": "AQ"}, 400, "bad-context", "context"},
 	} {
 		before := f.kv.calls()
 		results := f.batch("", good, bad.op, good)
@@ -218,13 +218,13 @@ func TestBadOperations(t *testing.T) {
 			t.Errorf("%s: %v", name, results[1])
 		}
 		if detail, _ := p["detail"].(string); strings.Contains(detail, "Go ") {
-			t.Errorf("%s: %q tells of this program's types", name, detail)
+			t.Errorf("%s: %q exposes Go type names", name, detail)
 		}
 		if f.kv.calls() != before+2 {
-			t.Errorf("%s: %d operations were carried out", name, f.kv.calls()-before)
+			t.Errorf("%s: %d operations were applied", name, f.kv.calls()-before)
 		}
 	}
-	// What only looks like half a pair is not one.
+	// Text that only resembles an unpaired surrogate is accepted.
 	wantStatuses(t, f.batch("", json.RawMessage(`{"op":"put","key":"\ud83d\ude00 \uFFFD","value":"`+"\uFFFD"+`"}`)), 204)
 }
 
@@ -233,7 +233,7 @@ func TestBadBatches(t *testing.T) {
 	get := `{"op":"get","key":"k"}`
 	for name, body := range map[string]string{
 		"no document":      "",
-		"no JSON":          "{",
+		"not JSON":         "{",
 		"a list":           "[" + get + "]",
 		"another field":    `{"operations":[` + get + `],"atomic":true}`,
 		"no operations":    `{"operations":[]}`,
@@ -247,7 +247,7 @@ func TestBadBatches(t *testing.T) {
 	} {
 		f.do("POST", "/v1/buckets/b/batch", body).wantProblem(400, "bad-body", "No operations were executed")
 		if f.kv.calls() > 0 {
-			t.Fatalf("%s: something was carried out", name)
+			t.Fatalf("%s: an operation was applied", name)
 		}
 	}
 	good := `{"operations":[` + get + `]}`
@@ -303,7 +303,7 @@ func TestBatchFailures(t *testing.T) {
 		t.Errorf("no quorum: %v", p)
 	}
 	if p := results[1]["problem"].(fields); strings.Contains(fmt.Sprint(p), "secret") {
-		t.Errorf("an inner error is told: %v", p)
+		t.Errorf("an internal error is exposed: %v", p)
 	}
 	metrics := f.server.metrics
 	var counted []string
@@ -320,8 +320,7 @@ func TestBatchFailures(t *testing.T) {
 	}
 }
 
-// A batch that the coordinator does not come back from is answered at its
-// deadline.
+// If the coordinator hangs, the batch still gets a response at its deadline.
 func TestBatchDeadline(t *testing.T) {
 	f := serveBatches(t)
 	release := make(chan struct{})

@@ -16,7 +16,7 @@ import (
 	"starling/store/version"
 )
 
-// instantKV answers at once, so that a benchmark measures the handler.
+// instantKV returns immediately, so that a benchmark measures the handler.
 type instantKV struct {
 	get coordinator.GetResult
 	put coordinator.PutResult
@@ -40,7 +40,7 @@ func (s *sink) Header() http.Header         { return s.header }
 func (s *sink) WriteHeader(status int)      { s.status = status }
 func (s *sink) Write(b []byte) (int, error) { return len(b), nil }
 
-// BenchmarkHandler is a GET and a PUT of 1 KB, everything but net/http.
+// BenchmarkHandler measures a GET and a PUT of 1 KB, excluding net/http.
 func BenchmarkHandler(b *testing.B) {
 	vector := version.Vector{{Actor: 1, Seq: 5}, {Actor: 2, Seq: 7}, {Actor: 3, Seq: 1}}
 	sib := object.Sibling{Dot: version.Dot{Actor: 2, Seq: 7}, ContentType: "application/octet-stream", Value: make([]byte, 1024), ModifiedMS: 1.8e12}

@@ -49,7 +49,7 @@ func (f *fakeBuckets) ChangeBuckets(ctx context.Context, change func(bucket.Regi
 	return next, f.pending, nil
 }
 
-// serveBuckets is a server that can change buckets.
+// serveBuckets starts a server that can change buckets.
 func serveBuckets(t *testing.T) (*fixture, *fakeBuckets) {
 	t.Helper()
 	b := &fakeBuckets{t: t}
@@ -58,7 +58,7 @@ func serveBuckets(t *testing.T) (*fixture, *fakeBuckets) {
 	return f, b
 }
 
-// drop drops a bucket behind the server's back.
+// drop drops a bucket without going through the API.
 func (b *fakeBuckets) drop(name string) {
 	b.t.Helper()
 	_, _, err := b.ChangeBuckets(testDeadline(b.t), func(g bucket.Registry) (bucket.Registry, error) { return g.With(g.Find(name).Drop([16]byte{1})) })
@@ -67,7 +67,7 @@ func (b *fakeBuckets) drop(name string) {
 	}
 }
 
-// declare declares one.
+// declare declares a bucket without going through the API.
 func (b *fakeBuckets) declare(name string, p bucket.Properties) {
 	b.t.Helper()
 	_, _, err := b.ChangeBuckets(testDeadline(b.t), func(g bucket.Registry) (bucket.Registry, error) {
@@ -95,7 +95,7 @@ func TestDeclareGetAndDropBucket(t *testing.T) {
 	declared := `{"name":"b","declared":true,"incarnation":0,"properties":` + shown + `}`
 	f.do("PUT", "/v1/buckets/b", all).want(200).wantBody(declared)
 	f.do("GET", "/v1/buckets/b", "").want(200).wantBody(declared)
-	f.do("PUT", "/v1/buckets/b", shown).want(200).wantBody(declared) // what is shown can be given back
+	f.do("PUT", "/v1/buckets/b", shown).want(200).wantBody(declared) // A response is a valid request.
 	if v := f.cluster.Map().Buckets.Find("b").Version; v != 1 {
 		t.Errorf("version %d after the same was declared twice", v)
 	}
@@ -195,7 +195,7 @@ func TestMultiProperty(t *testing.T) {
 	}
 }
 
-// Values keep their form for as long as a bucket is not dropped.
+// The format of a bucket's values cannot change until the bucket is dropped.
 func TestChangeModeOfDeclaredBucket(t *testing.T) {
 	modes := []string{"siblings", "lww", "max", "min", "map", "counter", "redis"}
 	plain := map[string]bool{"siblings": true, "lww": true}
@@ -203,7 +203,7 @@ func TestChangeModeOfDeclaredBucket(t *testing.T) {
 	for i, from := range modes {
 		for j, to := range modes {
 			name := fmt.Sprintf("b%d-%d", i, j)
-			f.do("PUT", "/v1/buckets/"+name, `{"conflicts":"`+from+`"}`).want(200) // whatever an undeclared one holds
+			f.do("PUT", "/v1/buckets/"+name, `{"conflicts":"`+from+`"}`).want(200) // An undeclared bucket may take any mode.
 			again := f.do("PUT", "/v1/buckets/"+name+"?confirm="+name, `{"conflicts":"`+to+`","ttl":"1h"}`)
 			if from == to || plain[from] && plain[to] {
 				again.want(200)
@@ -216,8 +216,8 @@ func TestChangeModeOfDeclaredBucket(t *testing.T) {
 	}
 }
 
-// A drop that waited in a node that stood still is not made if its client is gone:
-// others may have used the bucket since.
+// A drop that was queued during a process pause is discarded if its client has disconnected,
+// because other clients may have used the bucket since.
 func TestAbandonedDropIsNotAppliedAfterPause(t *testing.T) {
 	b := &fakeBuckets{t: t}
 	f := serve(t, func(o *Options) {
@@ -246,8 +246,8 @@ func TestBucketChangeFailure(t *testing.T) {
 	f.do("PUT", "/v1/buckets/b?confirm=b", "").wantProblem(400, "invalid-request", "4096 buckets")
 }
 
-// What a caller names is looked up: nothing but the bucket's own name is seen,
-// and nothing of an incarnation is read or superseded in another.
+// A bucket's name is resolved to its stored name, which clients never see. One incarnation cannot
+// read or supersede the values of another.
 func TestKeysUseStoredBucketName(t *testing.T) {
 	f, b := serveBuckets(t)
 	before := f.do("PUT", "/v1/buckets/b/keys/k", "old").want(204).context()
@@ -256,7 +256,7 @@ func TestKeysUseStoredBucketName(t *testing.T) {
 	if got := f.kv.lastGet().Bucket; got != "b~1" {
 		t.Fatalf("bucket %q was read, want b~1", got)
 	}
-	// A context of before is one of nothing.
+	// A context from an earlier incarnation counts as empty.
 	f.do("GET", "/v1/buckets/b/keys/k", "", withContext(before)).want(404)
 	f.do("DELETE", "/v1/buckets/b/keys/k", "", withContext(before)).want(204)
 	a := f.do("PUT", "/v1/buckets/b/keys/k", "new", withContext(before), "Prefer: return=representation").want(200)
@@ -273,7 +273,7 @@ func TestKeysUseStoredBucketName(t *testing.T) {
 		t.Errorf("a context of the next incarnation: %v", err)
 	}
 	if _, err := version.NewSealer(secret[:]).Open("b", "k", strings.TrimPrefix(after, "1~")); err == nil {
-		t.Error("a context of the next incarnation is one of the first")
+		t.Error("a context of the next incarnation is valid in the first")
 	}
 	other := f.do("GET", "/v1/buckets/b/keys/other", "").want(404).context()
 	f.do("GET", "/v1/buckets/b/keys/k", "", withContext(other)).wantProblem(400, "bad-context")
@@ -292,8 +292,7 @@ func TestKeysUseStoredBucketName(t *testing.T) {
 	}
 }
 
-// A bucket that is dropped while a request is on its way: the request is carried
-// out once more, in the next incarnation.
+// If a bucket is dropped during a request, the request is retried in the next incarnation.
 func TestRequestIsRetriedAfterConcurrentDrop(t *testing.T) {
 	f, b := serveBuckets(t)
 	seen := f.do("PUT", "/v1/buckets/b/keys/k", "old").want(204).context()
@@ -327,9 +326,9 @@ func TestRequestIsRetriedAfterConcurrentDrop(t *testing.T) {
 	}
 	f.do("GET", "/v1/buckets/b/keys/k", "").want(404)
 	if got := f.kv.lastGet().Bucket; got != "b~3" {
-		t.Errorf("bucket %q was read at last", got)
+		t.Errorf("the last read was of bucket %q", got)
 	}
-	// Once: this node does not learn what the bucket is called now.
+	// There is only one attempt if this node does not learn the bucket's new stored name.
 	f.kv.onGet = func(context.Context, coordinator.GetRequest) (coordinator.GetResult, error) {
 		return coordinator.GetResult{}, gone
 	}
@@ -382,9 +381,8 @@ func TestContextOfTheNextIncarnationSurvivesADrop(t *testing.T) {
 	}
 }
 
-// A bucket that is dropped in the midst of a batch: what was done before is told
-// as done, with contexts of the bucket that is gone, and the rest is done once
-// more.
+// A bucket is dropped during a batch. Completed operations are reported as successful, with
+// contexts of the old incarnation. The remaining operations are retried.
 func TestBatchIsRetriedAfterConcurrentDrop(t *testing.T) {
 	b := &fakeBuckets{t: t}
 	f := serveBatches(t, func(o *Options) { o.Buckets = b })
@@ -395,7 +393,7 @@ func TestBatchIsRetriedAfterConcurrentDrop(t *testing.T) {
 		switch req.Key {
 		case "first":
 			if want := f.now.Now().Add(time.Hour).UnixMilli(); req.Sibling().ExpiresMS != want || req.Consistency.Level != coordinator.LevelOne {
-				t.Errorf("the bucket's defaults were not taken: %+v", req)
+				t.Errorf("the bucket's defaults were not applied: %+v", req)
 			}
 			b.drop("b")
 			return coordinator.PutResult{Acked: 1, Required: 1}, nil
@@ -480,7 +478,7 @@ func TestBucketDefaults(t *testing.T) {
 	}
 	f.do("PUT", at+"?ttl=1m", "v").want(204)
 	if got := f.kv.lastPut().Sibling().ExpiresMS; got != f.now.Now().Add(time.Minute).UnixMilli() {
-		t.Errorf("with a time of its own it expires at %d", got)
+		t.Errorf("with its own TTL, the value expires at %d", got)
 	}
 	f.do("DELETE", at, "").want(204)
 	if got := f.kv.lastPut().Sibling(); got.ExpiresMS != 0 {
@@ -489,7 +487,7 @@ func TestBucketDefaults(t *testing.T) {
 	f.do("PUT", at, "0123456789").want(204)
 	f.do("PUT", at, "0123456789+").wantProblem(413, "value-too-large", "10 bytes")
 	f.do("PUT", at, "b\r\n0123456789+\r\n0\r\n\r\n", "Transfer-Encoding: chunked").wantProblem(413, "value-too-large", "10 bytes")
-	b.declare("b", bucket.Properties{MaxValueBytes: 1 << 30}) // the node's bound is less
+	b.declare("b", bucket.Properties{MaxValueBytes: 1 << 30}) // The node's limit is lower.
 	f.do("PUT", at, "", "Content-Length: 1048577").wantProblem(413, "value-too-large", "1048576 bytes")
 	f.do("PUT", "/v1/buckets/other/keys/k", "v").want(204)
 	if got := f.kv.lastPut(); got.Sibling().ExpiresMS != 0 || got.Consistency != (coordinator.Consistency{}) {

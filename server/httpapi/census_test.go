@@ -14,7 +14,7 @@ import (
 	"starling/store/bucket"
 )
 
-// namedCensus counts one key in each of its buckets, two buckets a page.
+// namedCensus counts one key in each of its buckets, two buckets per page.
 type namedCensus []string
 
 func (c namedCensus) Count(_ context.Context, req coordinator.CensusRequest) (page coordinator.CensusPage, _ error) {

@@ -40,9 +40,9 @@ const (
 	acceptSSE = "Accept: text/event-stream"
 )
 
-// fakeFeed is both a feed service and its streams. Next returns the next element of steps, which is a
-// batch, an error or a function that returns a batch. While there is none, Next returns a checkpoint
-// every 5 s.
+// fakeFeed is both a feed service and its streams. Next returns the next element of steps, which is
+// a batch, an error or a function that returns a batch. While steps is empty, Next returns a
+// checkpoint every 5 s.
 type fakeFeed struct {
 	steps   chan any
 	openErr error
@@ -258,7 +258,7 @@ func TestFeedGrants(t *testing.T) {
 	}
 }
 
-// stallingConn is a connection whose reads block while stalled is set, as those of a frozen process do.
+// stallingConn is a connection whose reads block while stalled is set, as in a frozen process.
 type stallingConn struct {
 	net.Conn
 	stalled *atomic.Bool

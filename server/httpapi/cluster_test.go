@@ -14,8 +14,7 @@ import (
 	"starling/ring"
 )
 
-// TestRing: a client can compute the owners of any key from /v1/ring, and
-// they are those of /v1/ring/{bucket}/{key}.
+// The owners that a client computes from /v1/ring match the response of /v1/ring/{bucket}/{key}.
 func TestRing(t *testing.T) {
 	f := serve(t)
 	f.cluster.dead[nodeID(4)] = true
@@ -69,7 +68,7 @@ func TestRing(t *testing.T) {
 	}
 }
 
-// TestRingETag: the ring is sent again only when the map has changed.
+// The ring is sent again only when the map has changed.
 func TestRingETag(t *testing.T) {
 	f := serve(t)
 	a := f.do("GET", "/v1/ring", "").want(200)
@@ -93,7 +92,7 @@ func TestRingETag(t *testing.T) {
 	}
 }
 
-// TestCluster: the members with their counts of partitions.
+// The response lists the members and their partition counts.
 func TestCluster(t *testing.T) {
 	f := serve(t)
 	m := testMap()
@@ -128,8 +127,7 @@ func TestCluster(t *testing.T) {
 	f.do("HEAD", "/v1/cluster", "").want(200)
 }
 
-// TestClusterTransfers: a member that is being filled says how far it is, one
-// that leaves what it waits for.
+// A bootstrapping member reports its progress, and a leaving member reports what it is waiting for.
 func TestClusterTransfers(t *testing.T) {
 	d := &fakeDiagnostics{statuses: func(context.Context) map[ring.NodeID]coordinator.NodeStatus {
 		return map[ring.NodeID]coordinator.NodeStatus{
@@ -151,7 +149,7 @@ func TestClusterTransfers(t *testing.T) {
 	}
 }
 
-// TestBeforeJoin: a node without a cluster says so everywhere, and is alive.
+// A node that has not joined a cluster reports that on every route, but passes the liveness probe.
 func TestBeforeJoin(t *testing.T) {
 	f := serve(t, func(o *Options) {
 		o.Ready = func() error { return errors.New("node: not joined: 3 join addresses asked") }

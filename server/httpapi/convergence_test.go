@@ -18,7 +18,7 @@ import (
 	"starling/ring"
 )
 
-// fakeConvergence answers what it was given, and notes what was asked.
+// fakeConvergence returns canned results and records its calls.
 type fakeConvergence struct {
 	t        *testing.T
 	reports  map[ring.NodeID]antientropy.Report
@@ -52,13 +52,13 @@ func (c *fakeConvergence) wantDeadline(ctx context.Context) {
 	}
 }
 
-// TestConvergence: the whole answer, and its lists.
+// TestConvergence checks the complete response and its lists.
 func TestConvergence(t *testing.T) {
 	c := &fakeConvergence{t: t, reports: map[ring.NodeID]antientropy.Report{}}
 	f := serve(t, func(o *Options) { o.Convergence = c })
 	members, view := trio(t)
 	f.cluster.m, f.cluster.view = members, view
-	for n, r := range wellReports() {
+	for n, r := range convergedReports() {
 		c.reports[nodeID(n)] = *r
 	}
 	f.do("GET", "/v1/convergence", "").want(200).wantHeader("Cache-Control", "no-store").wantBody(
@@ -93,8 +93,7 @@ func TestConvergence(t *testing.T) {
 			`"unreachable":["n3"],"filling":0,"hints":1,"tombstones":7,"purge_blockers":[{"node":"n3","reason":"peer unreachable"}],"verified_seconds_ago":null}`)
 }
 
-// TestConvergenceOrder: pairs are sorted by partition and name, whatever the
-// order of the IDs is.
+// Pairs are sorted by partition and name, regardless of the order of the IDs.
 func TestConvergenceOrder(t *testing.T) {
 	f := serve(t, func(o *Options) { o.Convergence = &fakeConvergence{t: t} })
 	m := testMap()
@@ -123,7 +122,8 @@ func TestConvergenceOrder(t *testing.T) {
 	}
 }
 
-// TestConvergenceErrors: by a parameter, before joining, and when too many ask.
+// The request fails with an invalid parameter, before the node has joined, and with too many
+// concurrent requests.
 func TestConvergenceErrors(t *testing.T) {
 	c := &fakeConvergence{t: t}
 	f := serve(t, func(o *Options) { o.Convergence = c })
@@ -152,19 +152,20 @@ func TestConvergenceErrors(t *testing.T) {
 	for range maxFanOuts {
 		<-f.server.fanOuts
 	}
-	for range maxFanOuts + 1 { // each gives its place back
+	for range maxFanOuts + 1 { // Each request releases its slot.
 		f.do("GET", "/v1/convergence", "").want(200)
 	}
 	f.cluster.m, f.cluster.view = state.Map{}, nil
 	f.do("GET", "/v1/convergence", "").wantProblem(503, "not-ready", "not serving clients yet")
 }
 
-// said is what a member says of a pair: an age below zero is no proof.
+// said returns a member's report for a pair. A negative age means that the pair is not proven
+// equal.
 func said(partition uint32, peer byte, age time.Duration, holds bool) antientropy.Pair {
 	return antientropy.Pair{Partition: partition, Peer: nodeID(peer), Proven: age >= 0, Age: max(0, age), StillEqual: holds}
 }
 
-// trio is a cluster of three members that all own its one partition.
+// trio returns a cluster of three members that all own its one partition.
 func trio(t *testing.T) (state.Map, *ring.View) {
 	t.Helper()
 	m := state.Map{Settings: state.Settings{Cluster: [16]byte{0xc1}, Partitions: 1, Replicas: 3, HashVersion: state.HashVersion}}
@@ -180,8 +181,8 @@ func trio(t *testing.T) (state.Map, *ring.View) {
 	return m, view
 }
 
-// wellReports are those of the trio when all is well.
-func wellReports() map[byte]*antientropy.Report {
+// convergedReports returns the reports of the three members when they have converged.
+func convergedReports() map[byte]*antientropy.Report {
 	return map[byte]*antientropy.Report{
 		1: {Pairs: []antientropy.Pair{said(0, 2, 4*time.Second, true), said(0, 3, 9*time.Second, true)}},
 		2: {Pairs: []antientropy.Pair{said(0, 1, 5*time.Second, true), said(0, 3, 7*time.Second, true)}},
@@ -189,8 +190,8 @@ func wellReports() map[byte]*antientropy.Report {
 	}
 }
 
-// pairText is a short form of what is listed: the names, the age, and ! where
-// the pair does not hold.
+// pairText summarizes the listed pairs by names and age. A "!" marks a pair that is not proven
+// equal.
 func pairText(pairs []client.ConvergencePair) (text []string) {
 	for _, p := range pairs {
 		s := p.A + p.B
@@ -213,26 +214,26 @@ func TestConvergenceTable(t *testing.T) {
 		change  func(r reports)
 		missing []ring.NodeID
 		pairs   []string
-		want    client.Convergence // without what is the same in all
+		want    client.Convergence // without the fields that all cases share
 	}{
-		"all is well": {func(reports) {}, nil, well, client.Convergence{Converged: true}},
-		"the younger proof counts": {func(r reports) { r[1].Pairs[0].Age = time.Hour }, nil,
+		"fully converged": {func(reports) {}, nil, well, client.Convergence{Converged: true}},
+		"the newer proof counts": {func(r reports) { r[1].Pairs[0].Age = time.Hour }, nil,
 			[]string{"n1n2 5s", "n1n3 8s", "n2n3 6s"}, client.Convergence{Converged: true}},
-		"one side does not vouch": {func(r reports) { r[1].Pairs[0].StillEqual = false }, nil,
+		"one side does not confirm": {func(r reports) { r[1].Pairs[0].StillEqual = false }, nil,
 			[]string{"n1n2 4s !", "n1n3 8s", "n2n3 6s"}, client.Convergence{Stale: 1}},
 		"one side has no proof": {func(r reports) { r[1].Pairs[0] = said(0, 2, -1, true) }, nil,
 			[]string{"n1n2 5s !", "n1n3 8s", "n2n3 6s"}, client.Convergence{Stale: 1}},
-		"neither has": {func(r reports) { r[1].Pairs[0], r[2].Pairs[0] = said(0, 2, -1, false), said(0, 1, -1, false) }, nil,
+		"neither side has a proof": {func(r reports) { r[1].Pairs[0], r[2].Pairs[0] = said(0, 2, -1, false), said(0, 1, -1, false) }, nil,
 			[]string{"n1n2 !", "n1n3 8s", "n2n3 6s"}, client.Convergence{Stale: 1, Unproven: 1}},
 		"one side does not know the pair": {func(r reports) { r[1].Pairs = r[1].Pairs[1:] }, nil,
 			[]string{"n1n2 5s !", "n1n3 8s", "n2n3 6s"}, client.Convergence{Stale: 1}},
-		"a member is silent": {func(r reports) { delete(r, 3) }, []ring.NodeID{nodeID(3)},
+		"a member does not respond": {func(r reports) { delete(r, 3) }, []ring.NodeID{nodeID(3)},
 			[]string{"n1n2 4s", "n1n3 9s !", "n2n3 7s !"}, client.Convergence{Stale: 2, Unreachable: []string{"n3"}}},
-		"a member is silent and nobody says so": {func(r reports) { delete(r, 3) }, nil,
+		"a member's report is missing without an error": {func(r reports) { delete(r, 3) }, nil,
 			[]string{"n1n2 4s", "n1n3 9s !", "n2n3 7s !"}, client.Convergence{Stale: 2, Unreachable: []string{"n3"}}},
-		"an unknown member is silent": {func(reports) {}, []ring.NodeID{nodeID(9)}, well, client.Convergence{Unreachable: []string{nodeID(9).String()}}},
-		"hints wait":                  {func(r reports) { r[1].Hints, r[2].Hints = 2, 3 }, nil, well, client.Convergence{Hints: 5}},
-		"partitions are being filled": {func(r reports) { r[1].Bootstrapping, r[3].Bootstrapping = 1, 1 }, nil, well, client.Convergence{Bootstrapping: 2}},
+		"an unknown member does not respond": {func(reports) {}, []ring.NodeID{nodeID(9)}, well, client.Convergence{Unreachable: []string{nodeID(9).String()}}},
+		"hints wait":                         {func(r reports) { r[1].Hints, r[2].Hints = 2, 3 }, nil, well, client.Convergence{Hints: 5}},
+		"partitions are bootstrapping":       {func(r reports) { r[1].Bootstrapping, r[3].Bootstrapping = 1, 1 }, nil, well, client.Convergence{Bootstrapping: 2}},
 		"deletes are no obstacle": {func(r reports) {
 			for _, report := range r {
 				report.Tombstones = 7
@@ -240,7 +241,7 @@ func TestConvergenceTable(t *testing.T) {
 			r[2].Blockers = []purge.Blocker{{Node: nodeID(3), Reason: "y"}, {Node: nodeID(3), Reason: "rpc: peer unreachable: " + nodeID(1).String()}, {Node: nodeID(1), Reason: "z"}}
 			r[3].Blockers = []purge.Blocker{{Node: nodeID(3), Reason: "y"}}
 		}, nil, well, client.Convergence{Converged: true, Tombstones: 21, PurgeBlockers: []client.PurgeBlocker{{Node: "n1", Reason: "z"}, {Node: "n3", Reason: "peer unreachable: n1"}}}},
-		"pairs that are none here": {func(r reports) {
+		"pairs that are not in this view": {func(r reports) {
 			r[1].Pairs = append(r[1].Pairs, said(1, 2, -1, false), said(1<<32-1, 2, -1, false), said(0, 9, -1, false), said(0, 1, -1, false))
 			r[9] = &antientropy.Report{Pairs: []antientropy.Pair{said(0, 1, second, false)}}
 		}, nil, well, client.Convergence{Converged: true}},
@@ -248,7 +249,7 @@ func TestConvergenceTable(t *testing.T) {
 			[]string{"n1n2 0s", "n1n3 8s", "n2n3 6s"}, client.Convergence{Converged: true}},
 	} {
 		members, view := trio(t)
-		r := wellReports()
+		r := convergedReports()
 		tc.change(r)
 		m := newConvergenceTable(view)
 		for n, report := range r {
@@ -281,7 +282,7 @@ func TestConvergenceTable(t *testing.T) {
 	}
 }
 
-// A member that has left for good is not asked for.
+// No report is expected from a removed member.
 func TestConvergenceTableIgnoresRemovedMembers(t *testing.T) {
 	members := testMap()
 	gone, _ := members.Member(nodeID(5))
@@ -297,7 +298,7 @@ func TestConvergenceTableIgnoresRemovedMembers(t *testing.T) {
 	}
 }
 
-// TestConvergenceTableWithSingleNode: a node alone has no pairs, and nothing to differ from.
+// A single node has no pairs, so nothing can differ.
 func TestConvergenceTableWithSingleNode(t *testing.T) {
 	m := state.Map{Settings: state.Settings{Cluster: [16]byte{0xc1}, Partitions: 4, Replicas: 3, HashVersion: state.HashVersion}}
 	mem, _ := testMap().Member(nodeID(1))
@@ -315,7 +316,7 @@ func TestConvergenceTableWithSingleNode(t *testing.T) {
 	}
 }
 
-// randomReports are what five members may say, true or not.
+// randomReports returns reports of five members, which need not be consistent.
 func randomReports(rng *rand.Rand) map[ring.NodeID]*antientropy.Report {
 	reports := make(map[ring.NodeID]*antientropy.Report)
 	for n := byte(1); n <= 5; n++ {
@@ -338,8 +339,8 @@ func randomReports(rng *rand.Rand) map[ring.NodeID]*antientropy.Report {
 	return reports
 }
 
-// slowly says whether a pair holds, and how old its proof is, by looking
-// through everything that was said.
+// slowly is a reference implementation. It scans all reports to determine whether a pair is proven
+// equal, and how long ago.
 func slowly(reports map[ring.NodeID]*antientropy.Report, partition int, a, b ring.NodeID) (holds bool, age time.Duration, proven bool) {
 	says := 0
 	holds = true
@@ -358,9 +359,8 @@ func slowly(reports map[ring.NodeID]*antientropy.Report, partition int, a, b rin
 	return holds && says == 2, age, proven
 }
 
-// TestConvergenceTableOrder: neither the order of the reports nor that of the pairs and
-// reasons within them matters, and what comes out is what a look through
-// everything finds.
+// The table matches the reference implementation, regardless of the order of the reports and of
+// their pairs and reasons.
 func TestConvergenceTableOrder(t *testing.T) {
 	members := testMap()
 	view, err := members.View()
@@ -388,7 +388,7 @@ func TestConvergenceTableOrder(t *testing.T) {
 			if first == nil {
 				first = doc
 			} else if !reflect.DeepEqual(first, doc) {
-				t.Fatalf("seed %d: another order, another answer:\n%+v\n%+v", seed, first, doc)
+				t.Fatalf("seed %d: the result depends on the order:\n%+v\n%+v", seed, first, doc)
 			}
 			rng.Shuffle(len(nodes), func(i, j int) { nodes[i], nodes[j] = nodes[j], nodes[i] })
 			for _, r := range reports {
@@ -410,7 +410,7 @@ func TestConvergenceTableOrder(t *testing.T) {
 		}
 	}
 	if held == 0 {
-		t.Error("no pair held in any run")
+		t.Error("no pair was proven equal in any run")
 	}
 }
 
@@ -425,7 +425,7 @@ func TestRepairStatus(t *testing.T) {
 		nodeID(2): {ID: 7, Started: f.now.Now(), PairsDone: 40, PairsTotal: 40, KeysShipped: 3, BytesShipped: 300},
 		nodeID(3): {ID: 1, Running: true, Started: f.now.Now().Add(time.Second), PairsDone: 5, PairsTotal: 30, KeysShipped: 1, BytesShipped: 100,
 			Unreachable: []ring.NodeID{nodeID(9), nodeID(4)}},
-		nodeID(9): {ID: 1, Running: true}, // nobody has asked for it
+		nodeID(9): {ID: 1, Running: true}, // an unrequested report
 	}
 	gone, _ := f.cluster.Map().Member(nodeID(5))
 	gone.State = state.Removed

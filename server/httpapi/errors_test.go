@@ -37,8 +37,8 @@ func (l *logBuffer) String() string {
 	return l.b.String()
 }
 
-// TestErrors: every error of the cluster has its answer for a read and for a
-// write, and says whether the write may have been applied.
+// Every cluster error maps to a response for reads and for writes, which says whether the write may
+// have been applied.
 func TestErrors(t *testing.T) {
 	var log logBuffer
 	f := serve(t, func(o *Options) { o.Logger = slog.New(slog.NewTextHandler(&log, nil)) })
@@ -52,7 +52,7 @@ func TestErrors(t *testing.T) {
 		change(q)
 		return fmt.Errorf("wrapped: %w", q)
 	}
-	const none = "not shown" // of maybe_applied
+	const none = "not shown" // maybe_applied is omitted.
 	tests := []struct {
 		name               string
 		err                error
@@ -66,7 +66,7 @@ func TestErrors(t *testing.T) {
 		{"invalid at a store", fmt.Errorf("%w: key too long", store.ErrInvalid), 400, 400, "invalid-request", none, none, false, []string{"key too long"}},
 		{"too many siblings", object.ErrTooManySiblings, 0, 409, "too-many-siblings", none, none, false, []string{"nothing was written"}},
 		{"too large", fmt.Errorf("%w: 9 bytes", object.ErrTooLarge), 0, 409, "siblings-too-large", none, none, false, nil},
-		{"a stamp in the future", fmt.Errorf("%w: the newest value is stamped 48h0m0s ahead", datatype.ErrFuture), 0, 409, "stamp-in-future", none, none, false, []string{"nothing was written", "48h0m0s ahead", "clocks"}},
+		{"a timestamp in the future", fmt.Errorf("%w: the newest value is stamped 48h0m0s ahead", datatype.ErrFuture), 0, 409, "stamp-in-future", none, none, false, []string{"nothing was written", "48h0m0s ahead", "clocks"}},
 		{"a value that does not fit", fmt.Errorf("%w: not JSON", datatype.ErrModeMismatch), 0, 422, "value-does-not-fit", none, none, false, []string{"nothing was written", "Cause: not JSON"}},
 		{"out of range", fmt.Errorf("%w: it would be 9223372036854775808", datatype.ErrRange), 0, 422, "counter-out-of-range", none, none, false, []string{"9223372036854775808", "Nothing was added"}},
 		{"a full map", fmt.Errorf("%w: 10001 fields", datatype.ErrMapFull), 0, 413, "map-too-large", none, none, false, []string{"nothing was written", "10001"}},
@@ -129,7 +129,7 @@ func TestErrors(t *testing.T) {
 					t.Errorf("Retry-After %q", a.header.Get("Retry-After"))
 				}
 				if strings.Contains(string(a.body), "secret") {
-					t.Errorf("the answer tells internals: %s", a.body)
+					t.Errorf("the response exposes internals: %s", a.body)
 				}
 				var q *coordinator.QuorumError
 				if errors.As(tt.err, &q) != (doc["required"] != nil && doc["received"] != nil && doc["replicas"] != nil) {
@@ -145,7 +145,7 @@ func TestErrors(t *testing.T) {
 				if tt.status == 413 { // Only a put or patch can make a map larger.
 					return
 				}
-				if tt.status != 422 { // which is about a value
+				if tt.status != 422 { // Status 422 applies only to values.
 					check(f.do("DELETE", testKey, ""), tt.status, tt.maybe)
 				}
 				check(f.do("POST", "/v1/buckets/counters/keys/k/add", `{"delta":1}`), tt.status, tt.maybe)
@@ -159,7 +159,7 @@ func TestErrors(t *testing.T) {
 	}
 }
 
-// TestErrorText: error texts are cut to something that can be shown.
+// Error texts are truncated for display.
 func TestErrorText(t *testing.T) {
 	for _, tt := range [][2]string{
 		{"coordinator: peer unreachable: dial", "peer unreachable: dial"},
@@ -174,6 +174,6 @@ func TestErrorText(t *testing.T) {
 		}
 	}
 	if got := causeText(io.ErrUnexpectedEOF); got != "internal error" {
-		t.Errorf("an unknown cause is told: %q", got)
+		t.Errorf("an unknown cause is exposed: %q", got)
 	}
 }

@@ -18,7 +18,7 @@ import (
 	"starling/store/version"
 )
 
-// fakeDiagnostics answers what it was given.
+// fakeDiagnostics returns canned results.
 type fakeDiagnostics struct {
 	explain  func(ctx context.Context, bucket, key string) (coordinator.Explanation, error)
 	peers    []coordinator.PeerStatus
@@ -35,7 +35,7 @@ func (d *fakeDiagnostics) Statuses(ctx context.Context) map[ring.NodeID]coordina
 	return d.statuses(ctx)
 }
 
-// version1 < version2, and versionB knows neither.
+// version2 supersedes version1, and versionB is concurrent with both.
 var (
 	version1 = copyOf(0x11, version.Vector{{Actor: 0xfeed, Seq: 1}})
 	version2 = copyOf(0x22, version.Vector{{Actor: 0xfeed, Seq: 2}})
@@ -46,7 +46,7 @@ func copyOf(hash uint64, v version.Vector) coordinator.ObjectInfo {
 	return coordinator.ObjectInfo{Hash: hash, Vector: v, Siblings: []coordinator.SiblingInfo{{Dot: v[0], Bytes: 12, ModifiedMS: 1_800_000_000_125}}}
 }
 
-// node is one part of an explanation, with hints in pairs of target and copy.
+// node returns one node's part of an explanation. Hints are given as pairs of target and object.
 func node(n byte, role coordinator.Role, c coordinator.ObjectInfo, hints ...coordinator.HintInfo) coordinator.ExplainedReplica {
 	return coordinator.ExplainedReplica{Node: nodeID(n), Role: role, Reply: coordinator.InspectReply{Object: c, Hints: hints}}
 }
@@ -55,13 +55,13 @@ func hintFor(n byte, c coordinator.ObjectInfo) coordinator.HintInfo {
 	return coordinator.HintInfo{Target: nodeID(n), Object: c}
 }
 
-// silent is a node that did not answer.
+// silent returns the entry for a node that did not respond.
 func silent(n byte, role coordinator.Role) coordinator.ExplainedReplica {
 	return coordinator.ExplainedReplica{Node: nodeID(n), Role: role,
 		Err: fmt.Errorf("rpc: %w: node %s: dial tcp: refused", rpc.ErrUnreachable, nodeID(n))}
 }
 
-// TestExplain: the whole document, for a key however it is escaped.
+// TestExplain checks the complete response, for every way of escaping the key.
 func TestExplain(t *testing.T) {
 	two := version2
 	two.Siblings = append([]coordinator.SiblingInfo{
@@ -178,8 +178,7 @@ func TestSummarizeByMode(t *testing.T) {
 	}
 }
 
-// TestExplainErrors: before joining, by an error, and
-// when too many ask.
+// The request fails before the node has joined, on an error, and with too many concurrent requests.
 func TestExplainErrors(t *testing.T) {
 	err := error(rpc.ErrNotReady)
 	entered, leave := make(chan struct{}, maxFanOuts), make(chan struct{})
@@ -208,7 +207,7 @@ func TestExplainErrors(t *testing.T) {
 	close(leave)
 	for range maxFanOuts {
 		if status := <-done; status != 200 {
-			t.Errorf("one that was let in was answered %d", status)
+			t.Errorf("an admitted request returned %d", status)
 		}
 	}
 	f.do("GET", "/v1/explain/b/k", "").want(200)
@@ -216,7 +215,7 @@ func TestExplainErrors(t *testing.T) {
 	f.do("GET", "/v1/explain/b/k", "").wantProblem(503, "not-ready", "not serving clients yet")
 }
 
-// TestClusterHealth: what members say of themselves and how they look.
+// The response combines each member's own report with this node's view of the member.
 func TestClusterHealth(t *testing.T) {
 	d := &fakeDiagnostics{
 		peers: []coordinator.PeerStatus{
@@ -258,7 +257,7 @@ func TestClusterHealth(t *testing.T) {
 	}
 }
 
-// TestReplaceNodeIDs: IDs in the texts of errors give way to names, where there is one.
+// Known node IDs in error messages are replaced by names.
 func TestReplaceNodeIDs(t *testing.T) {
 	m := testMap()
 	text := fmt.Sprintf("%s and %s, x%s", nodeID(3), nodeID(9), nodeID(3))
@@ -274,7 +273,7 @@ func TestReplaceNodeIDs(t *testing.T) {
 	a := f.do("GET", testKey, "")
 	a.wantProblem(503, "quorum-not-reached", "n2: peer unreachable: node n2.", "n1: the partition has too few owners: 1.")
 	if strings.Contains(string(a.body), nodeID(2).String()) {
-		t.Errorf("an ID is told: %s", a.body)
+		t.Errorf("a node ID is exposed: %s", a.body)
 	}
 	f.kv.onGet = func(context.Context, coordinator.GetRequest) (coordinator.GetResult, error) {
 		return coordinator.GetResult{}, fmt.Errorf("%w: %s", rpc.ErrUnreachable, nodeID(5))

@@ -20,7 +20,7 @@ import (
 	"starling/store/object"
 )
 
-// FuzzKeyPath: however a key is escaped, it is decoded to the same key.
+// Every escaping of a key decodes to the same key.
 func FuzzKeyPath(f *testing.F) {
 	for _, key := range []string{"a", "a/b", "%2F", "..", "//", "\x00", "é", "\xff", "a?b#c;d", " +&=", "%252F/%"} {
 		f.Add(key, uint64(0x5555555555555555))
@@ -29,7 +29,7 @@ func FuzzKeyPath(f *testing.F) {
 		if key == "" || len(key) > client.MaxKeyBytes {
 			return
 		}
-		// Bytes that may stand for themselves do so where the bit says it.
+		// A bit decides whether each byte that needs no escaping is left unescaped.
 		var path strings.Builder
 		for i := range len(key) {
 			c := key[i]
@@ -52,8 +52,7 @@ func FuzzKeyPath(f *testing.F) {
 	})
 }
 
-// FuzzRequest: no request is answered 500, and every refusal is a problem
-// document that left the KV alone.
+// No request causes a 500. Every rejection is a problem document, and does not reach the KV.
 func FuzzRequest(f *testing.F) {
 	f.Add("GET", "/v1/buckets/b/keys/k?consistency=one&r=2", "Accept", "multipart/mixed;q=0.1", "")
 	f.Add("PUT", "/v1/buckets/b/keys/%2F?ttl=1h&timeout=1s", "X-Starling-Context", "AQ", "v")

@@ -65,7 +65,7 @@ func nodeID(n byte) ring.NodeID { return ring.NodeID{0: n, 15: n} }
 
 const testPartitions = 16
 
-// testMap is a cluster of five active members n1..n5 that keeps three replicas.
+// testMap returns a cluster of five active members n1..n5 that keeps three replicas.
 func testMap() state.Map {
 	m := state.Map{Settings: state.Settings{
 		Cluster: [16]byte{0xc1}, Partitions: testPartitions, Replicas: 3, HashVersion: state.HashVersion, Secret: [32]byte{7: 9},
@@ -107,7 +107,7 @@ func (c *testClock) advance(d time.Duration) {
 	c.t = c.t.Add(d)
 }
 
-// serve starts a server of options as tests want them, changed by change.
+// serve starts a server with the default test options, as modified by change.
 func serve(t *testing.T, change ...func(*Options)) *fixture {
 	t.Helper()
 	clock := &testClock{t: time.Date(2026, 11, 2, 10, 0, 0, 125e6, time.UTC)}
@@ -144,20 +144,20 @@ func serve(t *testing.T, change ...func(*Options)) *fixture {
 	return f
 }
 
-// answer is a whole response.
+// answer is a complete HTTP response.
 type answer struct {
 	t      *testing.T
 	status int
 	header http.Header
 	body   []byte
-	closes bool // the connection ends with it
+	closes bool // The response closes the connection.
 }
 
-// unseen is the header of a writer who has seen nothing of a key.
+// unseen is the header of a write with an empty context.
 const unseen = "X-Starling-Context: none"
 
-// do sends one request exactly as it is given, reads the answer, and holds
-// both against the OpenAPI document. headers are "Name: value" lines.
+// do sends one request verbatim, reads the response, and validates both against the OpenAPI
+// document. headers are "Name: value" lines.
 func (f *fixture) do(method, target, body string, headers ...string) *answer {
 	f.t.Helper()
 	lines := append([]string{method + " " + target + " HTTP/1.1", "Host: starling"}, headers...)
@@ -172,8 +172,8 @@ func isFraming(line string) bool {
 	return strings.HasPrefix(line, "Content-Length:") || strings.HasPrefix(line, "Transfer-Encoding:")
 }
 
-// raw is do for a request that is written out. The sending side is closed
-// after it, so that what is missing is missing for good.
+// raw is like do, but takes the text of the request. It then closes the sending side, so that the
+// server sees an incomplete request as truncated.
 func (f *fixture) raw(request string) *answer {
 	f.t.Helper()
 	conn := f.dial()
@@ -200,17 +200,17 @@ func (f *fixture) dial() net.Conn {
 	return conn
 }
 
-// receive reads the answer to a request that was sent.
+// receive reads the response to a request that was sent.
 func (f *fixture) receive(r *bufio.Reader, request string) *answer {
 	f.t.Helper()
 	method, _, _ := strings.Cut(request, " ")
 	resp, err := http.ReadResponse(r, &http.Request{Method: method})
 	if err != nil {
-		f.t.Fatalf("reading the answer to %.80q: %v", request, err)
+		f.t.Fatalf("reading the response to %.80q: %v", request, err)
 	}
 	body, err := io.ReadAll(resp.Body)
 	if err != nil {
-		f.t.Fatalf("reading the answer to %.80q: %v", request, err)
+		f.t.Fatalf("reading the response to %.80q: %v", request, err)
 	}
 	a := &answer{t: f.t, status: resp.StatusCode, header: resp.Header, body: body, closes: resp.Close}
 	if req, err := http.ReadRequest(bufio.NewReader(strings.NewReader(request))); err == nil {
@@ -256,11 +256,11 @@ func (a *answer) decode(v any) {
 	}
 }
 
-// wantClose checks whether the connection ends with the answer.
+// wantClose checks whether the response closes the connection.
 func (a *answer) wantClose(closes bool) *answer {
 	a.t.Helper()
 	if a.closes != closes {
-		a.t.Errorf("the answer %d ends the connection: %v", a.status, a.closes)
+		a.t.Errorf("response %d closes the connection: %v", a.status, a.closes)
 	}
 	return a
 }
@@ -281,17 +281,17 @@ func (a *answer) wantBody(body string) *answer {
 	return a
 }
 
-// context is the token of an answer about a key, which must have one.
+// context returns the response's context token, which must be present.
 func (a *answer) context() string {
 	a.t.Helper()
 	token := a.header.Get(hContext)
 	if token == "" {
-		a.t.Fatalf("the answer %d has no context", a.status)
+		a.t.Fatalf("response %d has no context", a.status)
 	}
 	return token
 }
 
-// seen is what the token of an answer about bucket b stands for.
+// seen decodes the context token of a response for bucket b.
 func (f *fixture) seen(a *answer, key string) version.Vector {
 	f.t.Helper()
 	m := f.cluster.Map()
@@ -304,7 +304,7 @@ func (f *fixture) seen(a *answer, key string) version.Vector {
 
 func withContext(token string) string { return hContext + ": " + token }
 
-// declare declares a bucket behind the server's back.
+// declare declares a bucket without going through the API.
 func (f *fixture) declare(name string, p bucket.Properties) {
 	f.t.Helper()
 	m := f.cluster.Map()

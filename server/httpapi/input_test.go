@@ -13,8 +13,7 @@ import (
 	"starling/store/version"
 )
 
-// TestKeysAreDecodedOnce: the KV gets the key that the API promises for a
-// path, from PUT, GET, HEAD, DELETE and /v1/ring alike.
+// PUT, GET, HEAD, DELETE and /v1/ring all decode a path to the key that the API documents.
 func TestKeysAreDecodedOnce(t *testing.T) {
 	f := serve(t)
 	long := strings.Repeat("k", client.MaxKeyBytes)
@@ -72,7 +71,7 @@ func TestKeysAreDecodedOnce(t *testing.T) {
 	}
 }
 
-// TestBucketNames: the bounds of a bucket's name.
+// TestBucketNames checks the limits on bucket names.
 func TestBucketNames(t *testing.T) {
 	f := serve(t)
 	for _, bucket := range []string{"b", "A-Z.a_z-09", ".", "..", strings.Repeat("x", 64), "%62"} {
@@ -89,8 +88,8 @@ func TestBucketNames(t *testing.T) {
 	}
 }
 
-// TestInvalidRequests: everything that is wrong with a request has its
-// documented answer, says what, and never reaches the KV.
+// Every invalid request gets its documented response, which names the problem. It never reaches the
+// KV.
 func TestInvalidRequests(t *testing.T) {
 	const limit = 4096
 	f := serve(t, func(o *Options) { o.MaxValueBytes = limit })
@@ -171,12 +170,12 @@ func TestInvalidRequests(t *testing.T) {
 		{"ttl zero", "PUT", key + "?ttl=0s", "v", nil, 400, "bad-parameter", nil},
 		{"ttl under a millisecond", "PUT", key + "?ttl=999us", "v", nil, 400, "bad-parameter", nil},
 		{"ttl over ten years", "PUT", key + "?ttl=87601h", "v", nil, 400, "bad-parameter", []string{"3650d"}},
-		{"conflicts that the bucket has not", "PUT", key + "?conflicts=lww", "v", nil, 400, "bad-parameter", []string{"the bucket has conflicts=siblings"}},
+		{"conflicts that differ from the bucket's", "PUT", key + "?conflicts=lww", "v", nil, 400, "bad-parameter", []string{"the bucket has conflicts=siblings"}},
 		{"unknown conflicts", "GET", key + "?conflicts=none", "", nil, 400, "bad-parameter", []string{"siblings"}},
-		{"parameter where there are none", "GET", "/v1/cluster?x=1", "", nil, 400, "bad-parameter", []string{`"x"`, "accepts no parameters"}},
+		{"parameter on a route without parameters", "GET", "/v1/cluster?x=1", "", nil, 400, "bad-parameter", []string{`"x"`, "accepts no parameters"}},
 		{"parameter of a probe", "GET", "/healthz?verbose", "", nil, 400, "bad-parameter", nil},
 
-		{"context that is none", "PUT", key, "v", []string{withContext("not a token!")}, 400, "bad-context", []string{"base64url"}},
+		{"malformed context", "PUT", key, "v", []string{withContext("not a token!")}, 400, "bad-context", []string{"base64url"}},
 		{"context truncated", "PUT", key, "v", []string{withContext(good[:len(good)-5])}, 400, "bad-context", nil},
 		{"context of one byte", "GET", key, "", []string{withContext("A")}, 400, "bad-context", nil},
 		{"context forged", "DELETE", key, "", []string{withContext(forged)}, 400, "bad-context", []string{"not issued for this key"}},
@@ -193,7 +192,7 @@ func TestInvalidRequests(t *testing.T) {
 		{"content-range", "PUT", key, "v", []string{"Content-Range: bytes 0-0/5"}, 400, "bad-header", []string{"whole"}},
 		{"content-encoding", "PUT", key, "v", []string{"Content-Encoding: gzip"}, 400, "bad-header", []string{"Content-Encoding"}},
 		{"content type too long", "PUT", key, "v", []string{"Content-Type: text/" + strings.Repeat("x", 252)}, 400, "bad-header", []string{"257 bytes", "256"}},
-		{"content type that is none", "PUT", key, "v", []string{"Content-Type: text"}, 400, "bad-header", []string{"media type"}},
+		{"malformed content type", "PUT", key, "v", []string{"Content-Type: text"}, 400, "bad-header", []string{"media type"}},
 		{"content type without subtype", "PUT", key, "v", []string{"Content-Type: text/; a=b"}, 400, "bad-header", nil},
 		{"content type not UTF-8", "PUT", key, "v", []string{"Content-Type: text/plain; a=\xff"}, 400, "bad-header", nil},
 		{"content type twice", "PUT", key, "v", []string{"Content-Type: a/b", "Content-Type: a/b"}, 400, "bad-header", nil},
@@ -241,7 +240,7 @@ func TestInvalidRequests(t *testing.T) {
 	}
 }
 
-// chunked is body in two chunks and the last.
+// chunked encodes body as two chunks and a terminator.
 func chunked(body string) string {
 	half := len(body) / 2
 	var b strings.Builder
@@ -253,7 +252,7 @@ func chunked(body string) string {
 	return b.String() + "0\r\n\r\n"
 }
 
-// TestRequestsRejectedByNetHTTP: what net/http refuses by itself, as documented.
+// net/http rejects some requests before they reach a handler, as documented.
 func TestRequestsRejectedByNetHTTP(t *testing.T) {
 	f := serve(t)
 	for request, status := range map[string]int{
@@ -283,8 +282,8 @@ func TestRequestsRejectedByNetHTTP(t *testing.T) {
 	}
 }
 
-// TestOptionsRequests: every resource says what it takes; the server as a whole
-// also whether it takes requests, for load balancers that ask so.
+// OPTIONS lists the methods of each resource. For the whole server it also reports readiness,
+// because some load balancers probe with it.
 func TestOptionsRequests(t *testing.T) {
 	var ready error
 	f := serve(t, func(o *Options) { o.Ready = func() error { return ready } })
@@ -302,7 +301,7 @@ func TestOptionsRequests(t *testing.T) {
 	} {
 		a := f.do("OPTIONS", target, "").want(204).wantHeader("Allow", allow).wantBody("")
 		if a.header.Get("Access-Control-Allow-Origin") != "" {
-			t.Errorf("%s lets pages of other origins in", target)
+			t.Errorf("%s allows cross-origin requests", target)
 		}
 	}
 	f.do("OPTIONS", "/nowhere", "").wantProblem(404, "no-such-resource")
@@ -316,8 +315,7 @@ func TestOptionsRequests(t *testing.T) {
 	}
 }
 
-// TestEmptyChunks: a request that was sent chunked, as some clients send every one,
-// has no body if nothing is in it.
+// Some clients send every request chunked. An empty chunked body counts as no body.
 func TestEmptyChunks(t *testing.T) {
 	f, _ := serveLists(t, manyKeys(1))
 	const chunks = "Transfer-Encoding: chunked"
@@ -332,7 +330,7 @@ func TestEmptyChunks(t *testing.T) {
 		conn := f.dial()
 		r := bufio.NewReader(conn)
 		request := tt.method + " " + tt.target + " HTTP/1.1\r\nHost: x\r\n" + chunks + "\r\n\r\n0\r\n\r\n"
-		for range 2 { // the connection goes on
+		for range 2 { // The connection stays usable.
 			if _, err := io.WriteString(conn, request); err != nil {
 				t.Fatal(err)
 			}
@@ -342,7 +340,6 @@ func TestEmptyChunks(t *testing.T) {
 	}
 }
 
-// TestParametersReachTheKV: what parameters stand for.
 func TestParametersReachTheKV(t *testing.T) {
 	f := serve(t)
 	key := "/v1/buckets/b/keys/k"
@@ -378,7 +375,7 @@ func TestParametersReachTheKV(t *testing.T) {
 	}
 }
 
-// TestLevelsAboveN: a level that the cluster can never reach is the caller's mistake.
+// A consistency level that exceeds the replica count is a client error.
 func TestLevelsAboveN(t *testing.T) {
 	f := serve(t)
 	m := testMap()

@@ -11,8 +11,8 @@ import (
 	"starling/internal/waittest"
 )
 
-// TestDeadlineIsEnforcedWhenKVHangs: a KV that neither looks at its context nor returns does
-// not keep the caller waiting. Its requests count until it does.
+// A hung KV that ignores its context does not delay the response beyond the deadline. The request
+// counts as in flight until the KV returns.
 func TestDeadlineIsEnforcedWhenKVHangs(t *testing.T) {
 	kv := newHeldKV(8)
 	f := serve(t, func(o *Options) { o.KV, o.MaxInflight = kv, 3 })
@@ -50,8 +50,7 @@ func TestDeadlineIsEnforcedWhenKVHangs(t *testing.T) {
 	}
 }
 
-// A KV that comes back at the very moment when the deadline is answered is no second
-// answer.
+// A KV that returns just as the timeout response is written does not cause a second response.
 func TestSingleResponseAtDeadline(t *testing.T) {
 	kv := &memoryKV{now: time.Now}
 	f := serve(t, func(o *Options) { o.KV = lateKV{kv} })
@@ -63,7 +62,7 @@ func TestSingleResponseAtDeadline(t *testing.T) {
 	waittest.Eventually(t, "admission is released", func() bool { return f.server.admission.requests.Load() == 0 && f.server.admission.bytes.Load() == 0 })
 }
 
-// lateKV answers a millisecond after the deadline, when its grace ends.
+// lateKV returns a millisecond after the deadline, when its grace period ends.
 type lateKV struct{ *memoryKV }
 
 func (kv lateKV) Get(ctx context.Context, req coordinator.GetRequest) (coordinator.GetResult, error) {
@@ -71,7 +70,7 @@ func (kv lateKV) Get(ctx context.Context, req coordinator.GetRequest) (coordinat
 	return kv.memoryKV.Get(ctx, req)
 }
 
-// TestPanicAfterTheDeadline is no second answer.
+// A panic after the deadline does not cause a second response.
 func TestPanicAfterTheDeadline(t *testing.T) {
 	kv := newHeldKV(1)
 	f := serve(t, func(o *Options) { o.KV = panicKV{kv} })

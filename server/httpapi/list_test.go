@@ -28,7 +28,7 @@ type memoryLists struct {
 	objects  map[string]object.Object
 	pageSize int
 	asked    []coordinator.ListRequest
-	// onList, when set, may answer instead.
+	// onList, if set, can override the result.
 	onList func(ctx context.Context, n int) error
 }
 
@@ -93,7 +93,7 @@ func manyKeys(n int) map[string]object.Object {
 	return objects
 }
 
-// list asks for keys on a connection that stays open: a read ends with its caller.
+// list requests keys and keeps the connection open, because a disconnect cancels a read.
 func (f *fixture) list(target, accept string) *answer {
 	f.t.Helper()
 	return f.doAndStay("GET", target, accept)
@@ -204,7 +204,7 @@ func TestListValues(t *testing.T) {
 	if siblings.Dot != "" || len(siblings.Siblings) != 2 || siblings.Siblings[0].Value != "one" || siblings.Siblings[1].Encoding != "base64" {
 		t.Errorf("%+v", siblings)
 	}
-	// The context is that of a read of the key.
+	// The context equals the context that a GET of the key returns.
 	m := f.cluster.Map()
 	c, err := version.NewSealer(m.Settings.Secret[:]).Open("b", "siblings", siblings.Context)
 	if err != nil || !c.Covers(version.Dot{Actor: testActor, Seq: 2}) {
@@ -216,16 +216,16 @@ func TestListStream(t *testing.T) {
 	f, l := serveLists(t, manyKeys(2500))
 	a := f.list("/v1/buckets/b/keys", "application/x-ndjson").want(200).wantHeader("Content-Type", "application/x-ndjson")
 	if got := strings.Split(string(a.body), "\n"); len(got) != 2501 || got[2499] != `{"key":"key-02499"}` || got[2500] != "" {
-		t.Errorf("%d lines, at last %q", len(got), got[len(got)-2:])
+		t.Errorf("%d lines, ending with %q", len(got), got[len(got)-2:])
 	}
 	a = f.list("/v1/buckets/b/keys?limit=1200&after=key-00099", "application/x-ndjson").want(200)
 	if got := strings.Split(string(a.body), "\n"); len(got) != 1201 || got[0] != `{"key":"key-00100"}` || l.last().Limit != 200 {
-		t.Errorf("%d lines from %q, at last %+v", len(got), got[0], l.last())
+		t.Errorf("%d lines from %q, ending with %+v", len(got), got[0], l.last())
 	}
 	if a := f.list("/v1/buckets/b/keys?prefix=nothing", "application/x-ndjson").want(200); len(a.body) != 0 {
 		t.Errorf("of nothing: %q", a.body)
 	}
-	// What fails after the first page is the last line; what fails before is a problem.
+	// An error after the first page becomes the last line. An earlier error is a problem response.
 	began := len(l.asked)
 	l.onList = func(_ context.Context, n int) error {
 		if n == began+2 {
@@ -236,7 +236,7 @@ func TestListStream(t *testing.T) {
 	a = f.list("/v1/buckets/b/keys", "application/x-ndjson").want(200)
 	got := strings.Split(strings.TrimSpace(string(a.body)), "\n")
 	if len(got) != 1001 || !strings.HasPrefix(got[1000], `{"error":{"type":"/problems/quorum-not-reached"`) || !strings.Contains(got[1000], `"received":1`) {
-		t.Errorf("%d lines, at last %q", len(got), got[len(got)-1])
+		t.Errorf("%d lines, ending with %q", len(got), got[len(got)-1])
 	}
 	l.onList = func(context.Context, int) error { return rpc.ErrOverloaded }
 	f.list("/v1/buckets/b/keys", "application/x-ndjson").wantProblem(503, "overloaded")
@@ -245,15 +245,14 @@ func TestListStream(t *testing.T) {
 	}
 }
 
-// A page is sent before the next one is gathered, and a caller who goes away
-// ends the stream.
+// Each page is sent before the next is read, and a disconnect ends the stream.
 func TestListStreamIsSentPageByPage(t *testing.T) {
 	f, l := serveLists(t, manyKeys(1500))
 	second, ended := make(chan struct{}), make(chan struct{})
 	l.onList = func(ctx context.Context, n int) error {
 		if n == 2 {
 			close(second)
-			<-ctx.Done() // the caller has gone
+			<-ctx.Done() // The client has disconnected.
 			close(ended)
 			return ctx.Err()
 		}
@@ -316,8 +315,7 @@ func TestListErrors(t *testing.T) {
 	f.list("/v1/buckets/b/keys", "").wantProblem(504, "deadline-exceeded", "responded to the read")
 }
 
-// Callers beyond those whose pages are gathered wait for their turn, and no
-// longer than their time.
+// Listings beyond the concurrency limit wait for a slot, at most until their deadline.
 func TestListingsWaitForEachOther(t *testing.T) {
 	f, l := serveLists(t, manyKeys(1), func(o *Options) { o.MaxInflightBytes = 2 * listValueBytes })
 	for range maxListings {
@@ -326,7 +324,7 @@ func TestListingsWaitForEachOther(t *testing.T) {
 	f.list("/v1/buckets/b/keys?timeout=20ms", "").wantProblem(503, "overloaded", "limit of 32 ")
 	<-f.server.listings
 	f.list("/v1/buckets/b/keys?timeout=20ms", "").want(200)
-	// Pages with values take room, whatever they turn out to be.
+	// A page with values reserves bytes regardless of its actual size.
 	f.server.admission.bytes.Store(2 * listValueBytes)
 	f.list("/v1/buckets/b/keys?values=true", "").wantProblem(503, "overloaded", "bytes")
 	if len(l.asked) != 1 {
@@ -350,7 +348,7 @@ func TestNegotiateList(t *testing.T) {
 	}
 }
 
-// The numbers of listings are counted under their own name.
+// Listings have their own operation label in the metrics.
 func TestListMetrics(t *testing.T) {
 	f, _ := serveLists(t, manyKeys(1))
 	f.list("/v1/buckets/b/keys?consistency=all", "").want(200)
@@ -364,8 +362,8 @@ func TestListMetrics(t *testing.T) {
 	}
 }
 
-// A listing is of the bucket's present incarnation, also when that has changed
-// since the request was looked at, and goes by the bucket's own consistency.
+// A listing reads the bucket's current incarnation, even if that changed after the request was
+// parsed. It uses the bucket's consistency level.
 func TestListAfterBucketDrop(t *testing.T) {
 	f, l := serveLists(t, manyKeys(1))
 	record := bucket.Record{Name: "b"}.Drop([16]byte{1}).Declare(bucket.Properties{Level: "all"}, [16]byte{1})

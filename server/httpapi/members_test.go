@@ -18,19 +18,19 @@ import (
 	"starling/ring"
 )
 
-// fakeTopology makes changes of a static cluster, and notes what was asked.
+// fakeTopology applies changes to a static cluster and records its calls.
 type fakeTopology struct {
 	t       *testing.T
 	cluster *staticCluster
 	plan    topology.Plan
 	safety  topology.Safety
-	err     error // of Plan and SafeToStop
-	refuse  error // of Change
+	err     error // returned by Plan and SafeToStop
+	refuse  error // returned by Change
 
 	planned []topology.Change
 	changed []ChangeRequest
 	asked   []ring.NodeID
-	// alive says of the last call's context that it had not ended.
+	// alive is the error of the last call's context. It is nil unless the context had ended.
 	alive error
 }
 
@@ -70,7 +70,7 @@ func wantDeadline(t *testing.T, ctx context.Context) {
 	}
 }
 
-// serveTopology is a server that can change its members.
+// serveTopology starts a server that can change its members.
 func serveTopology(t *testing.T, change ...func(*Options)) (*fixture, *fakeTopology) {
 	t.Helper()
 	top := &fakeTopology{t: t}
@@ -83,8 +83,8 @@ const nothingMoves = `"plan":{"nodes":[],"partitions":0,"replicas":0,"bytes":0,"
 	`"survives_before":{"nodes":0,"zones":0},"survives_after":{"nodes":0,"zones":0},` +
 	`"lost_partitions":[],"at_risk_partitions":[],"unreachable_partitions":[],"warnings":[]}`
 
-// TestChange: each change is planned, made, and answered with the state after
-// it; asked for again it is answered and not made.
+// Each change is planned and applied, and returns the resulting state. A repeated request succeeds
+// without another change.
 func TestChange(t *testing.T) {
 	leave := topology.Change{Leave: []ring.NodeID{nodeID(3)}}
 	for _, tc := range []struct {
@@ -126,8 +126,8 @@ func TestChange(t *testing.T) {
 	}
 }
 
-// TestChangeOfRemovedMember: who has left for good leaves no more; a replacement by
-// another than the successor is for the topology to refuse.
+// A removed member does not leave again. A replacement by a different successor is passed to the
+// topology, which rejects it.
 func TestChangeOfRemovedMember(t *testing.T) {
 	f, top := serveTopology(t)
 	gone, _ := f.cluster.Map().Member(nodeID(3))
@@ -146,8 +146,8 @@ func TestChangeOfRemovedMember(t *testing.T) {
 	}
 }
 
-// TestRepeatRemovalWithForce: a removal that was made is asked for again where force is to
-// give up what nobody holds, and not where it was given up already.
+// A completed removal is repeated if force would abandon partitions without a holder, but not if
+// they are already abandoned.
 func TestRepeatRemovalWithForce(t *testing.T) {
 	for _, tc := range []struct {
 		name, body     string
@@ -157,7 +157,7 @@ func TestRepeatRemovalWithForce(t *testing.T) {
 		{"nothing is lost", `{"node":"n3","force":true}`, false, false, false},
 		{"lost", `{"node":"n3","force":true}`, true, false, true},
 		{"lost, without force", `{"node":"n3"}`, true, false, false},
-		{"given up", `{"node":"n3","force":true}`, true, true, false},
+		{"already abandoned", `{"node":"n3","force":true}`, true, true, false},
 	} {
 		t.Run(tc.name, func(t *testing.T) {
 			f, top := serveTopology(t)
@@ -180,8 +180,7 @@ func TestRepeatRemovalWithForce(t *testing.T) {
 	}
 }
 
-// TestInvalidMembershipChanges: what is wrong with a request is named, and nothing is
-// planned or changed.
+// The error names the problem, and nothing is planned or changed.
 func TestInvalidMembershipChanges(t *testing.T) {
 	f := serve(t)
 	for _, path := range []string{"leave", "remove", "replace"} {
@@ -240,15 +239,14 @@ func TestInvalidMembershipChanges(t *testing.T) {
 		t.Errorf("planned %+v, changed %+v", top.planned, top.changed)
 	}
 	f.do("POST", "/v1/cluster/leave", `{"node":"n3"}`, "Origin: http://starling").want(202)
-	for range maxFanOuts + 1 { // each gives its place back
+	for range maxFanOuts + 1 { // Each request releases its slot.
 		f.do("POST", "/v1/cluster/leave", `{"node":"n3"}`).want(202)
 	}
 	f.cluster.m, f.cluster.view = state.Map{}, nil
 	f.do("POST", "/v1/cluster/leave", `{}`).wantProblem(503, "not-ready", "not serving clients yet")
 }
 
-// TestPrecondition: a change that would cost data names the partitions, and
-// what to do about it.
+// If a change would lose data, the error names the partitions and the remedy.
 func TestPrecondition(t *testing.T) {
 	f, top := serveTopology(t)
 	many := make([]int, 1200)
@@ -284,7 +282,7 @@ func TestPrecondition(t *testing.T) {
 	}
 }
 
-// TestChangeFails: the answer says whether the change may have been made.
+// The response says whether the change may have been applied.
 func TestChangeFails(t *testing.T) {
 	f, top := serveTopology(t)
 	for _, tc := range []struct {
@@ -307,7 +305,7 @@ func TestChangeFails(t *testing.T) {
 			t.Errorf("%v: %v", tc.err, doc)
 		}
 	}
-	// What cannot be planned is not made.
+	// A change that cannot be planned is not applied.
 	top.changed = nil
 	top.err = fmt.Errorf("%w: nobody would be left", topology.ErrChange)
 	f.do("POST", "/v1/cluster/leave", `{"node":"n3"}`).wantProblem(409, "precondition", "nobody would be left", "Nothing changed")
@@ -318,8 +316,7 @@ func TestChangeFails(t *testing.T) {
 	}
 }
 
-// TestChangeOutlivesItsCaller: a caller who goes away while the plan is made
-// does not leave the change half made.
+// A client that disconnects during planning does not leave the change half applied.
 func TestChangeOutlivesItsCaller(t *testing.T) {
 	f, top := serveTopology(t)
 	ctx, cancel := context.WithCancel(context.Background())
@@ -330,7 +327,7 @@ func TestChangeOutlivesItsCaller(t *testing.T) {
 	}
 }
 
-// TestPlan: the whole document.
+// TestPlan checks the complete response.
 func TestPlan(t *testing.T) {
 	f, top := serveTopology(t)
 	top.plan = topology.Plan{
@@ -351,7 +348,7 @@ func TestPlan(t *testing.T) {
 	f.do("HEAD", "/v1/cluster/plan?leave=n2", "").want(200)
 }
 
-// TestPlanParameters: what the query means.
+// TestPlanParameters checks how the query is translated into a change.
 func TestPlanParameters(t *testing.T) {
 	f, top := serveTopology(t)
 	colon, _ := f.cluster.Map().Member(nodeID(5))
@@ -433,7 +430,7 @@ func TestPlanErrors(t *testing.T) {
 	if top.planned != nil {
 		t.Errorf("planned %+v", top.planned)
 	}
-	for range maxFanOuts + 1 { // each gives its place back
+	for range maxFanOuts + 1 { // Each request releases its slot.
 		f.do("GET", "/v1/cluster/plan", "").want(200)
 	}
 	top.err = fmt.Errorf("node: %w: n3 is removed already", topology.ErrChange)

@@ -18,13 +18,13 @@ type memoryKV struct {
 	objects map[string]object.Object
 	seq     uint64
 	now     func() time.Time
-	// modeOf is the mode of the bucket that is stored under a name; nil: siblings.
+	// modeOf returns the mode for a stored bucket name. If it is nil, the mode is siblings.
 	modeOf func(stored string) datatype.Mode
 
 	gets []coordinator.GetRequest
 	puts []coordinator.Write
 
-	// onGet and onPut, when set, answer instead.
+	// onGet and onPut, if set, override the default behavior.
 	onGet func(context.Context, coordinator.GetRequest) (coordinator.GetResult, error)
 	onPut func(context.Context, coordinator.Write) (coordinator.PutResult, error)
 }
@@ -95,7 +95,7 @@ func (kv *memoryKV) Put(ctx context.Context, req coordinator.Write) (coordinator
 	return res, nil
 }
 
-// calls is how often the KV was asked for anything.
+// calls returns the total number of calls to the KV.
 func (kv *memoryKV) calls() int {
 	kv.mu.Lock()
 	defer kv.mu.Unlock()

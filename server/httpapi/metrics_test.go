@@ -7,8 +7,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 )
 
-// A request that bears a trace leaves it as the exemplar of its duration, for
-// scrapers that speak OpenMetrics.
+// A traced request becomes an exemplar of the duration histogram in the OpenMetrics format.
 func TestTracesAreExemplars(t *testing.T) {
 	reg := prometheus.NewRegistry()
 	f := serve(t, func(o *Options) { o.Metrics, o.Gatherer = reg, reg })

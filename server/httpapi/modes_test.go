@@ -19,7 +19,7 @@ import (
 	"starling/store/version"
 )
 
-// serveMode serves a bucket b of a mode.
+// serveMode starts a server whose bucket b has the given mode.
 func serveMode(t *testing.T, m datatype.Mode, change ...func(*Options)) *fixture {
 	f := serveBatches(t, change...)
 	f.declare("b", bucket.Properties{Mode: m})
@@ -30,7 +30,7 @@ const addPath = testKey + "/add"
 
 func delta(n int64) string { return fmt.Sprintf(`{"delta":%d}`, n) }
 
-// TestAdd: increments count, and a counter reads as a number.
+// Increments add up, and a counter reads as a number.
 func TestAdd(t *testing.T) {
 	f := serveMode(t, datatype.Counter)
 	f.do("GET", testKey, "").want(404)
@@ -65,7 +65,7 @@ func TestAdd(t *testing.T) {
 	f.do("GET", testKey, "").want(200).wantBody("2")
 }
 
-// TestAddDecodesKeyOnce: what stands before /add is the key, decoded once.
+// The path before /add is the key, and is decoded once.
 func TestAddDecodesKeyOnce(t *testing.T) {
 	f := serveMode(t, datatype.Counter)
 	for path, key := range map[string]string{
@@ -84,12 +84,12 @@ func TestAddDecodesKeyOnce(t *testing.T) {
 	f.do("POST", "/v1/buckets/b/keys//add", delta(1)).wantProblem(400, "bad-key")
 	f.do("TRACE", addPath, delta(1)).wantHeader("Allow", "DELETE, GET, HEAD, OPTIONS, PATCH, POST, PUT").wantProblem(405, "method-not-allowed")
 	if f.kv.calls() != calls {
-		t.Error("one of them reached the KV")
+		t.Error("an invalid request reached the KV")
 	}
-	f.do("GET", "/v1/buckets/b/keys/x/add", "").want(200).wantBody("1") // a key as any other
+	f.do("GET", "/v1/buckets/b/keys/x/add", "").want(200).wantBody("1") // an ordinary key
 }
 
-// TestInvalidIncrements: what is wrong with an increment is said, and nothing is done.
+// An invalid increment has no effect, and the error names the problem.
 func TestInvalidIncrements(t *testing.T) {
 	f := serveMode(t, datatype.Counter)
 	f.declare("plain", bucket.Properties{})
@@ -123,7 +123,7 @@ func TestInvalidIncrements(t *testing.T) {
 		f.do("POST", "/v1/buckets/"+b+"/keys/k/add", delta(1)).wantProblem(422, "value-does-not-fit", "conflicts=counter", "Nothing was added", advice)
 	}
 	if f.kv.calls() != calls {
-		t.Error("one of them reached the KV")
+		t.Error("an invalid request reached the KV")
 	}
 	f.do("POST", addPath+"?consistency=all&w=3&pw=1&sloppy=false&timeout=10s&ttl=1h&conflicts=counter", delta(math.MaxInt64)).want(200)
 	want := coordinator.Consistency{Level: coordinator.LevelAll, W: 3, PW: 1, Strict: true}
@@ -138,8 +138,7 @@ func TestInvalidIncrements(t *testing.T) {
 	f.do("POST", addPath, delta(1)).wantHeader("Retry-After", "1").wantProblem(503, "counter-busy", "all nodes are up")
 }
 
-// TestIncrementOperationIDs: an increment is the same as another by its idempotency
-// key and all that it says.
+// An increment's operation ID depends on its idempotency key and on its whole content.
 func TestIncrementOperationIDs(t *testing.T) {
 	f := serveMode(t, datatype.Counter)
 	f.declare("c", bucket.Properties{Mode: datatype.Counter})
@@ -157,18 +156,18 @@ func TestIncrementOperationIDs(t *testing.T) {
 	}
 	slices.SortFunc(ops, func(a, b object.OpID) int { return slices.Compare(a[:], b[:]) })
 	if n := len(slices.Compact(slices.Clone(ops))); n != len(ops) {
-		t.Errorf("%d of %d increments are told apart", n, len(ops))
+		t.Errorf("%d of %d increments have distinct operation IDs", n, len(ops))
 	}
 	before := f.do("GET", testKey, "").want(200)
 	f.do("POST", addPath, delta(1), idem).want(200)
 	f.do("GET", testKey, "").wantBody(string(before.body))
 	if a := f.do("POST", addPath, "\n{ \"delta\" : 1 }\n", idem).want(200); !strings.Contains(string(a.body), `"value":`+string(before.body)+",") {
-		t.Errorf("a repetition was answered %s, and the counter is %s", a.body, before.body)
+		t.Errorf("a retry returned %s, and the counter is %s", a.body, before.body)
 	}
 }
 
-// TestIncrementSeesClientDisconnect, as every write; its deadline is short enough for a
-// repetition to come in time.
+// Like every write, an increment sees its client disconnect. Its deadline is short enough to leave
+// time for a retry.
 func TestIncrementSeesClientDisconnect(t *testing.T) {
 	f := serveMode(t, datatype.Counter, func(o *Options) { o.DefaultTimeout = 30 * time.Second })
 	for query, want := range map[string]time.Duration{"": 10 * time.Second, "?timeout=7s": 7 * time.Second} {
@@ -188,8 +187,7 @@ func TestIncrementSeesClientDisconnect(t *testing.T) {
 	}
 }
 
-// TestAddAfterBucketDrop: the increment goes to its next incarnation, if
-// that counts.
+// The increment goes to the bucket's next incarnation, if that is a counter bucket.
 func TestAddAfterBucketDrop(t *testing.T) {
 	for _, m := range []datatype.Mode{datatype.Counter, datatype.LWW} {
 		f, b := serveBuckets(t)
@@ -210,7 +208,7 @@ func TestAddAfterBucketDrop(t *testing.T) {
 	}
 }
 
-// TestModeRejectsInvalidValues: a mode refuses what it cannot merge, and says why.
+// A mode rejects values that it cannot merge, and gives the reason.
 func TestModeRejectsInvalidValues(t *testing.T) {
 	for m, values := range map[datatype.Mode]map[string]string{
 		datatype.Max:     {"x": "not JSON", `"1"`: "a JSON number", "": "not JSON", "1 2": "not JSON", "1e9999999999": "exponent"},
@@ -227,12 +225,12 @@ func TestModeRejectsInvalidValues(t *testing.T) {
 			}
 		}
 		if f.kv.calls() != 0 {
-			t.Errorf("%s: one of them reached the KV", m)
+			t.Errorf("%s: an invalid request reached the KV", m)
 		}
 	}
 }
 
-// TestMergedValues: what is read of concurrent values, and how one is corrected.
+// TestMergedValues checks how concurrent values are read, and how a merged value is corrected.
 func TestMergedValues(t *testing.T) {
 	for _, tt := range []struct {
 		mode                datatype.Mode
@@ -260,7 +258,7 @@ func TestMergedValues(t *testing.T) {
 	}
 }
 
-// TestETagOfAMergedValue: it stays with the value when a part of it expires.
+// The ETag of a merged value does not change when one of its parts expires.
 func TestETagOfAMergedValue(t *testing.T) {
 	f := serveMode(t, datatype.Max)
 	o := listedObject(1, "9", "1")
@@ -272,7 +270,7 @@ func TestETagOfAMergedValue(t *testing.T) {
 	f.do("GET", testKey, "").want(200).wantBody("9")
 }
 
-// TestLastWriteWins: the newest is read, and what lost with previous=true.
+// A read returns the newest value. With previous=true it also returns the values that lost.
 func TestLastWriteWins(t *testing.T) {
 	f := serveMode(t, datatype.LWW)
 	f.do("GET", testKey+"?previous=true", "").want(200).wantBody(`{"context":"` + f.do("GET", testKey, "").context() + `","previous":[]}`)
@@ -300,13 +298,13 @@ func TestLastWriteWins(t *testing.T) {
 
 	f.do("DELETE", testKey, "").want(204)
 	f.do("GET", testKey, "").want(404)
-	f.do("PUT", testKey, "four", withContext(a.context())).want(204) // what was read before the delete
+	f.do("PUT", testKey, "four", withContext(a.context())).want(204) // the context from before the delete
 	f.do("GET", testKey, "").want(200).wantBody("four")
 	f.now.advance(10 * time.Minute)
 	f.do("GET", testKey+"?previous=true", "").want(200).wantBody(`{"context":"` + f.do("GET", testKey, "").context() + `","previous":[]}`)
 }
 
-// TestPreviousIsForLWW: a bucket that keeps siblings has them, not what lost.
+// Only lww buckets have previous values.
 func TestPreviousIsForLWW(t *testing.T) {
 	f := serve(t)
 	f.do("PUT", testKey, "v").want(204)
@@ -316,7 +314,7 @@ func TestPreviousIsForLWW(t *testing.T) {
 	}
 }
 
-// TestBatchOfCounters: increments in a batch, and what a counter refuses.
+// TestBatchOfCounters checks increments in a batch, and the operations that a counter rejects.
 func TestBatchOfCounters(t *testing.T) {
 	f := serveMode(t, datatype.Counter)
 	add := fields{"op": "add", "key": "k", "delta": 4, "idempotency_key": "row 1"}
@@ -334,7 +332,7 @@ func TestBatchOfCounters(t *testing.T) {
 	if put := f.kv.lastPut(); !addsDelta(put, -1) {
 		t.Errorf("%+v", put)
 	}
-	f.do("POST", addPath, delta(4), "Idempotency-Key: row 1").want(200) // the same one
+	f.do("POST", addPath, delta(4), "Idempotency-Key: row 1").want(200) // a retry
 	f.do("GET", testKey, "").wantBody("3")
 	wantStatuses(t, f.batch("?timeout=10s", add), 200)
 	long := f.batch("?timeout=11s", add, fields{"op": "get", "key": "k"})
@@ -347,7 +345,6 @@ func TestBatchOfCounters(t *testing.T) {
 	wantStatuses(t, f.batch("", add), 422)
 }
 
-// TestListMatchesGetInEveryMode: a page has what a read of each key would have.
 func TestListMatchesGetInEveryMode(t *testing.T) {
 	for m, want := range map[datatype.Mode]string{
 		datatype.Counter: `"value":"12"`, datatype.Max: `"value":"9"`, datatype.LWW: `"value":"9"`, datatype.Siblings: `"siblings":[`,
@@ -375,8 +372,7 @@ func TestListMatchesGetInEveryMode(t *testing.T) {
 	}
 }
 
-// TestBucketTTL: a value lives as long as its own time says, or else the
-// bucket's, and a read says until when.
+// A value's own TTL overrides the bucket's TTL, and a read reports the expiry time.
 func TestBucketTTL(t *testing.T) {
 	f := serve(t)
 	f.declare("b", bucket.Properties{TTL: time.Hour})

@@ -17,7 +17,7 @@ import (
 	"starling/ring"
 )
 
-// fakeHost is a node that reaches others as it is told.
+// fakeHost is a node whose connectivity the test controls.
 type fakeHost struct{ ways []Reachability }
 
 func (h *fakeHost) Report() client.Node {
@@ -63,7 +63,7 @@ func TestProfiles(t *testing.T) {
 	f := serve(t, func(o *Options) { o.Profiles = true })
 	for _, name := range []string{"heap", "goroutine", "allocs", "mutex", "block", "threadcreate"} {
 		if a := f.do("GET", "/debug/pprof/"+name, "").want(200); string(a.body[:2]) != "\x1f\x8b" {
-			t.Errorf("%s is not what pprof reads: %.40q", name, a.body)
+			t.Errorf("%s is not a pprof profile: %.40q", name, a.body)
 		}
 	}
 	if a := f.do("GET", "/debug/pprof/goroutine?debug=2", "").want(200); !strings.Contains(string(a.body), "goroutine 1 [") {
@@ -78,7 +78,7 @@ func TestProfiles(t *testing.T) {
 	serve(t).do("GET", "/debug/pprof/heap", "").want(503)
 }
 
-// fakeTransferLimit does as it is told, and notes it.
+// fakeTransferLimit applies and records its calls.
 type fakeTransferLimit struct {
 	rate, setting int64
 	until         time.Time
@@ -107,8 +107,8 @@ func serveTransferLimit(t *testing.T, change ...func(*Options)) (*fixture, *fake
 // atSetting is the response of a node whose limit has not been overridden.
 const atSetting = `{"node":"n1","bytes_per_second":67108864,"held":false,"setting":67108864}`
 
-// TestTransferLimit: the limit can be read, overridden temporarily and reset. The
-// clock of the test stands at 10:00:00.125.
+// The limit can be read, overridden temporarily and reset. The clock of the test is fixed at
+// 10:00:00.125.
 func TestTransferLimit(t *testing.T) {
 	var log logBuffer
 	f, limit := serveTransferLimit(t, func(o *Options) { o.Logger = slog.New(slog.NewTextHandler(&log, nil)) })
@@ -127,7 +127,7 @@ func TestTransferLimit(t *testing.T) {
 	if day := f.now.Now().Add(24 * time.Hour); !limit.until.Equal(day) {
 		t.Errorf("until %v, want %v", limit.until, day)
 	}
-	for range 2 { // again does no harm
+	for range 2 { // The request is idempotent.
 		f.do("DELETE", transferLimitRoute, "").want(200).wantHeader("Cache-Control", "no-store").wantBody(atSetting)
 	}
 	if want := []string{"change 0", "change 65536", "change 68719476736", "change 0", "reset", "reset"}; !slices.Equal(limit.calls, want) {
@@ -140,8 +140,7 @@ func TestTransferLimit(t *testing.T) {
 	}
 }
 
-// TestInvalidTransferLimitRequests: what is wrong and what is allowed is named, and nothing is
-// changed.
+// The error names the problem and the allowed values, and nothing changes.
 func TestInvalidTransferLimitRequests(t *testing.T) {
 	f, limit := serveTransferLimit(t)
 	const rates, spans = "0 to pause transfers, or an integer from 65536 to 68719476736", "an integer from 1 to 86400"
@@ -178,7 +177,7 @@ func TestInvalidTransferLimitRequests(t *testing.T) {
 	}
 }
 
-// fakeHints keeps numbers of hints.
+// fakeHints holds hint counts.
 type fakeHints struct {
 	targets  []hint.Target
 	replayed []ring.NodeID

@@ -66,7 +66,7 @@ var compileSchemas = sync.OnceValues(func() (map[string]*jsonschema.Schema, erro
 	return schemas, nil
 })
 
-// checkBody validates the JSON body of an answer against a named schema.
+// checkBody validates the JSON body of a response against a named schema.
 func checkBody(t *testing.T, req *http.Request, a *answer, ref string) {
 	t.Helper()
 	schemas, err := compileSchemas()
@@ -82,23 +82,23 @@ func checkBody(t *testing.T, req *http.Request, a *answer, ref string) {
 	}
 }
 
-// TestDocumentServed: the served document is the one the tests check.
+// The server serves the same document that the tests validate against.
 func TestDocumentServed(t *testing.T) {
 	f := serve(t)
 	a := f.do("GET", "/openapi.yaml", "").want(200)
 	if !bytes.Equal(a.body, document) || openapi(t).OpenAPI != "3.1.0" {
-		t.Errorf("the document served is another: %.80q", a.body)
+		t.Errorf("the server returned a different document: %.80q", a.body)
 	}
 }
 
-// TestRoutesAreDocumented: the router has exactly the routes of the document.
+// The router has exactly the routes of the document.
 func TestRoutesAreDocumented(t *testing.T) {
 	f := serve(t)
 	var routed []string
 	err := chi.Walk(f.server.router, func(method, route string, _ http.Handler, _ ...func(http.Handler) http.Handler) error {
 		route = strings.Replace(route, "/*", "/{key}", 1)
 		if method == http.MethodPost && strings.HasSuffix(route, "/keys/{key}") {
-			route += addSuffix // which a router cannot tell from the end of a key
+			route += addSuffix // The router cannot distinguish this suffix from the end of a key.
 		}
 		routed = append(routed, method+" "+route)
 		return nil
@@ -119,7 +119,7 @@ func TestRoutesAreDocumented(t *testing.T) {
 	}
 }
 
-// TestProblemsAreDocumented: the document lists exactly the problem types.
+// The document lists exactly the problem types.
 func TestProblemsAreDocumented(t *testing.T) {
 	kinds := []*problemKind{&kindBucket, &kindKey, &kindParameter, &kindHeader, &kindContext, &kindBody, &kindLength, &kindValueSize,
 		&kindNoRoute, &kindMethod, &kindAbsent, &kindNoNode, &kindOrigin, &kindWrongCluster, &kindNotAcceptable, &kindInternal, &kindQuorum, &kindMode, &kindCondition, &kindPatchType, &kindWaiters,
@@ -149,9 +149,8 @@ func TestProblemsAreDocumented(t *testing.T) {
 	}
 }
 
-// findRoute is the router of the document: unlike that of any library, its
-// {key} takes the slashes that follow, but for a known end of the path. Of the
-// paths that match, the longest that has the method is meant.
+// findRoute finds a request's route in the document. Unlike in library routers, {key} also matches
+// slashes, up to a known suffix. The longest matching path that has the method wins.
 func findRoute(doc *openapi3.T, method string, u *url.URL) *routers.Route {
 	var best *routers.Route
 	for path, item := range doc.Paths.Map() {
@@ -202,15 +201,15 @@ func pathParams(pattern string, u *url.URL) (map[string]string, bool) {
 	}
 }
 
-// genericHeaders are those of HTTP itself, which the document leaves out, and
-// those that stand for any number of names.
+// isGenericHeader reports whether the document omits a header, because it is standard HTTP or has a
+// variable name.
 func isGenericHeader(name string) bool {
 	return slices.Contains([]string{"Connection", "Content-Length", "Content-Type", "Date", hAccessAge, hCluster}, name) ||
 		strings.HasPrefix(name, hMetaPrefix) || strings.HasPrefix(name, "Access-Control-")
 }
 
-// checkExchange holds a request and its answer against the document: a
-// request that was carried out is valid, and every answer is a documented one.
+// checkExchange validates a request and its response against the document. A successful request
+// must be valid, and every response must be documented.
 func checkExchange(t *testing.T, req *http.Request, a *answer) {
 	t.Helper()
 	doc := openapi(t)
@@ -222,13 +221,13 @@ func checkExchange(t *testing.T, req *http.Request, a *answer) {
 		checkUnrouted(t, req, a, route != nil)
 		return
 	}
-	req.Body = http.NoBody // the validator of security schemes would read it, and some are cut short
+	req.Body = http.NoBody // The security validator would read the body, which may be truncated.
 	params, _ := pathParams(route.Path, req.URL)
 	options := &openapi3filter.Options{IncludeResponseStatus: true, SkipSettingDefaults: true, ExcludeRequestBody: true, AuthenticationFunc: openapi3filter.NoopAuthenticationFunc}
 	input := &openapi3filter.RequestValidationInput{Request: req, PathParams: params, Route: route, Options: options}
 	if a.status < 400 || a.status == 404 || a.status == 409 || a.status >= 500 {
 		if err := openapi3filter.ValidateRequest(context.Background(), input); err != nil {
-			t.Errorf("%s %s was answered %d, but the document forbids it: %v", req.Method, req.URL, a.status, err)
+			t.Errorf("%s %s returned %d, but the document forbids the request: %v", req.Method, req.URL, a.status, err)
 		}
 	}
 	if req.Method == http.MethodHead { // The document defines the responses to HEAD as those to GET.
@@ -236,12 +235,12 @@ func checkExchange(t *testing.T, req *http.Request, a *answer) {
 	}
 	response := route.Operation.Responses.Status(a.status)
 	if response == nil {
-		t.Errorf("%s %s: the document has no answer %d", req.Method, req.URL, a.status)
+		t.Errorf("%s %s: the document has no response %d", req.Method, req.URL, a.status)
 		return
 	}
 	for name, h := range response.Value.Headers {
 		if h.Value.Required && a.header[http.CanonicalHeaderKey(name)] == nil {
-			t.Errorf("%s %s: answer %d has no %s", req.Method, req.URL, a.status, name)
+			t.Errorf("%s %s: response %d has no %s", req.Method, req.URL, a.status, name)
 		}
 	}
 	for name := range a.header {
@@ -250,10 +249,10 @@ func checkExchange(t *testing.T, req *http.Request, a *answer) {
 			documented = documented || http.CanonicalHeaderKey(known) == name
 		}
 		if !documented {
-			t.Errorf("%s %s: answer %d has the undocumented header %s", req.Method, req.URL, a.status, name)
+			t.Errorf("%s %s: response %d has the undocumented header %s", req.Method, req.URL, a.status, name)
 		}
 	}
-	if req.Method == http.MethodHead { // the validator skips HEAD; its headers are those of GET
+	if req.Method == http.MethodHead { // The validator skips HEAD, whose headers are the same as for GET.
 		get := *req
 		get.Method = http.MethodGet
 		input.Request, options.ExcludeResponseBody = &get, true
@@ -288,8 +287,8 @@ func jsonDocuments(a *answer) (documents [][]byte) {
 	return documents
 }
 
-// checkUnrouted checks the answer to a request that the document does not
-// have: where it has the path 405, or what OPTIONS is answered, else 404.
+// checkUnrouted checks the response to an undocumented request. For a known path it must be 405 or
+// an OPTIONS response, and otherwise 404.
 func checkUnrouted(t *testing.T, req *http.Request, a *answer, pathKnown bool) {
 	t.Helper()
 	want := http.StatusNotFound
@@ -305,7 +304,7 @@ func checkUnrouted(t *testing.T, req *http.Request, a *answer, pathKnown bool) {
 		want = http.StatusMethodNotAllowed
 	}
 	if a.status != want {
-		t.Errorf("%s %s is not in the document and was answered %d", req.Method, req.URL, a.status)
+		t.Errorf("%s %s is not in the document, but returned %d", req.Method, req.URL, a.status)
 	}
 	if (a.header.Get("Allow") != "") != pathKnown {
 		t.Errorf("%s %s: Allow %q", req.Method, req.URL, a.header.Get("Allow"))

@@ -25,11 +25,11 @@ func TestLargeRequestsQueueBeforeTheirBodiesAreRead(t *testing.T) {
 	put(50_000)
 	waittest.Eventually(t, "a request is queued", func() bool { return queue.Stats().Waiters == 1 })
 	if got := f.server.admission.bytes.Load(); got != 60_000 {
-		t.Errorf("%d bytes of bodies are counted, want only those of the first request", got)
+		t.Errorf("%d bytes of bodies are counted, want only the first request's", got)
 	}
 	f.raw(fmt.Sprintf("PUT %s HTTP/1.1\r\nHost: localhost\r\nContent-Length: 50000\r\n\r\n", testKey)).
 		wantProblem(503, "overloaded", "enough memory", "Nothing was written")
-	put(10) // the request that waits has no place in MaxInflight
+	put(10) // The queued request does not count towards MaxInflight.
 	if sib := <-kv.entered; len(sib.Value) != 10 {
 		t.Errorf("a value of %d bytes was admitted, want the small one", len(sib.Value))
 	}

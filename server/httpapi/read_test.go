@@ -19,8 +19,8 @@ import (
 	"starling/store/object"
 )
 
-// TestValueRoundTrip: a value comes back as it was written, with all that is
-// kept with it, and cannot run in a browser.
+// A value is returned unchanged with its metadata, and with headers that keep a browser from
+// executing it.
 func TestValueRoundTrip(t *testing.T) {
 	f := serve(t)
 	f.do("PUT", testKey+"?ttl=90m", "<script>", "Content-Type: text/html; charset=utf-8", "X-Starling-Meta-AUTHOR:  Zoë ", "X-Starling-Meta-Empty:").want(204)
@@ -59,7 +59,7 @@ func TestValueRoundTrip(t *testing.T) {
 	}
 }
 
-// TestHintedReads: answers from hints are told from those of owners.
+// A response distinguishes votes from hints and votes from owners.
 func TestHintedReads(t *testing.T) {
 	f := serve(t)
 	f.kv.onGet = func(context.Context, coordinator.GetRequest) (coordinator.GetResult, error) {
@@ -68,7 +68,7 @@ func TestHintedReads(t *testing.T) {
 	f.do("GET", testKey, "").want(404).wantHeader("X-Starling-Replicas", "acked=2 hinted=1 required=2")
 }
 
-// TestValues of awkward sizes and forms.
+// TestValues round-trips values of unusual sizes and forms.
 func TestValues(t *testing.T) {
 	f := serve(t)
 	for name, value := range map[string]string{
@@ -103,7 +103,7 @@ func TestValues(t *testing.T) {
 	f.raw("PUT /v1/buckets/b/keys/old HTTP/1.0\r\nHost: x\r\nContent-Length: 5\r\n\r\nvalue").want(204)
 }
 
-// TestETags: a tag is as stable as what it stands for.
+// An ETag changes exactly when the representation changes.
 func TestETags(t *testing.T) {
 	f := serve(t)
 	put := f.do("PUT", testKey, "a").want(204)
@@ -124,9 +124,9 @@ func TestETags(t *testing.T) {
 	f.do("PUT", testKey, "a", withContext(a.context())).want(204)
 	second := f.do("GET", testKey, "", "If-None-Match: "+first).want(200).header.Get("Etag")
 	if second == first {
-		t.Error("the tag of the same bytes written again is the same")
+		t.Error("rewriting the same bytes did not change the ETag")
 	}
-	// Two siblings, one of which expires: the vector stays, the tag must not.
+	// When one of two siblings expires, the ETag must change although the vector does not.
 	f.do("PUT", testKey+"?ttl=1m", "b", unseen).want(204)
 	two := f.do("GET", testKey, "", "If-None-Match: "+second).want(300)
 	tag := two.header.Get("Etag")
@@ -144,7 +144,7 @@ func TestETags(t *testing.T) {
 	f.do("GET", testKey, "", "If-None-Match: *").want(404)
 }
 
-// TestSession: the context of a GET is what the read must not be older than.
+// A GET with a context must not return anything older than that context.
 func TestSession(t *testing.T) {
 	f := serve(t)
 	token := f.do("PUT", testKey, "v").want(204).context()
@@ -161,7 +161,7 @@ func TestSession(t *testing.T) {
 	f.do("GET", testKey, "").want(404)
 }
 
-// TestReadDeadline: reads run under the timeout asked for and end with their caller.
+// A read uses the requested timeout, and is canceled when its client disconnects.
 func TestReadDeadline(t *testing.T) {
 	f := serve(t, func(o *Options) { o.DefaultTimeout = 3 * time.Second })
 	left := make(chan time.Duration, 1)
@@ -201,8 +201,8 @@ func TestReadDeadline(t *testing.T) {
 
 const testKey = "/v1/buckets/b/keys/k"
 
-// TestSiblingLifecycle: two writers that do not know of each other, a
-// reader in each form, a resolution, a delete and a write after it.
+// Two concurrent writes create siblings, which are read in each format and resolved. The key is
+// then deleted and written again.
 func TestSiblingLifecycle(t *testing.T) {
 	f := serve(t)
 	absent := f.do("GET", testKey, "")
@@ -234,7 +234,7 @@ func TestSiblingLifecycle(t *testing.T) {
 	if err != nil || string(raw) != "\xff\x00" || b.Encoding != "base64" || b.ContentType != "application/octet-stream" {
 		t.Errorf("second sibling %+v", b)
 	}
-	// What the second writer was told does not cover what it has not read.
+	// The second writer's context does not cover the value that it has not read.
 	if c := f.seen(second, "k"); c.Covers(f.kv.objects["b/k"].Siblings[0].Dot) || !c.Covers(f.kv.objects["b/k"].Siblings[1].Dot) {
 		t.Errorf("the second writer's context %v", c)
 	}
@@ -259,7 +259,7 @@ func TestSiblingLifecycle(t *testing.T) {
 	}
 }
 
-// TestDeleteLosesToAConcurrentWrite, and the value's context covers the tombstone.
+// A write survives a concurrent delete, and the context of a later read covers the tombstone.
 func TestDeleteLosesToAConcurrentWrite(t *testing.T) {
 	f := serve(t)
 	old := f.do("PUT", testKey, "old").want(204)
@@ -272,7 +272,8 @@ func TestDeleteLosesToAConcurrentWrite(t *testing.T) {
 	}
 }
 
-// TestDeleteWithoutContextReadsFirst, but one that has seen nothing deletes nothing.
+// A delete without a context removes the current values. A delete with an empty context removes
+// nothing.
 func TestDeleteWithoutContextReadsFirst(t *testing.T) {
 	f := serve(t)
 	absent := f.do("GET", testKey, "").want(404)
@@ -288,18 +289,18 @@ func TestDeleteWithoutContextReadsFirst(t *testing.T) {
 		t.Errorf("put %+v", put)
 	}
 	f.do("GET", testKey, "").want(404)
-	f.do("DELETE", testKey, "", "Prefer: return=representation").want(204) // receipts are for a PUT
+	f.do("DELETE", testKey, "", "Prefer: return=representation").want(204) // Only a PUT returns a receipt.
 	f.do("DELETE", testKey, "", "X-Starling-Context:").want(204)
 	if f.kv.lastPut().Scope != datatype.SupersedeRead {
-		t.Error("an empty context counts as one")
+		t.Error("an empty header was treated as a context")
 	}
 	f.do("PUT", testKey, "w", withContext(a.context())).want(204)
 	f.do("DELETE", testKey, "", unseen).wantProblem(400, "bad-context", "would delete nothing")
 	f.do("GET", testKey, "").want(200).wantBody("w")
 }
 
-// TestPutWithoutContextReplaces, as PUT does everywhere. Who says that it has seen
-// nothing leaves a sibling.
+// A PUT without a context replaces the value, as usual in HTTP. A PUT with an empty context creates
+// a sibling.
 func TestPutWithoutContextReplaces(t *testing.T) {
 	f := serve(t)
 	f.do("PUT", testKey, "one").want(204)
@@ -315,7 +316,7 @@ func TestPutWithoutContextReplaces(t *testing.T) {
 	}
 }
 
-// TestIdempotencyAge: which run of a write a request says it is.
+// The Idempotency-Age header distinguishes a first attempt from a retry.
 func TestIdempotencyAge(t *testing.T) {
 	f := serve(t)
 	for header, want := range map[string]struct {
@@ -343,7 +344,7 @@ func TestIdempotencyAge(t *testing.T) {
 	}
 }
 
-// TestSiblingCap: 409, and a write with the context of a read gets through.
+// At the sibling limit a write fails with 409, unless it has the context of a read.
 func TestSiblingCap(t *testing.T) {
 	f := serve(t)
 	for range testLimits.Siblings {
@@ -357,7 +358,7 @@ func TestSiblingCap(t *testing.T) {
 	f.do("GET", testKey, "").want(200).wantBody("one")
 }
 
-// TestMetadataOfSiblings is given back in both forms, as is the time of expiry.
+// Both response formats include the metadata and expiry time of each sibling.
 func TestMetadataOfSiblings(t *testing.T) {
 	f := serve(t)
 	f.do("PUT", testKey, "a", "X-Starling-Meta-aUTHOR: Zoë").want(204)
@@ -387,7 +388,7 @@ func TestMetadataOfSiblings(t *testing.T) {
 	}
 }
 
-// readMultipart is the content type of each part by its value.
+// readMultipart returns the content type of each part, keyed by the part's value.
 func readMultipart(t *testing.T, a *answer) map[string]string {
 	t.Helper()
 	typ, params, err := mime.ParseMediaType(a.header.Get("Content-Type"))
@@ -415,8 +416,8 @@ func readMultipart(t *testing.T, a *answer) map[string]string {
 	}
 }
 
-// TestNegotiation: which form siblings have for an Accept. The HTTP answer
-// must agree with the pure function.
+// The Accept header selects the format of siblings. The HTTP response must agree with the pure
+// function.
 func TestNegotiation(t *testing.T) {
 	f := serve(t)
 	f.do("PUT", testKey, "a").want(204)
@@ -469,7 +470,7 @@ func TestNegotiation(t *testing.T) {
 		t.Error("without Accept, or with two lines of it")
 	}
 	f.do("GET", testKey, "", "Accept: text/html").wantProblem(406, "not-acceptable", "2 siblings", "multipart/mixed or application/json")
-	// A single value is what it is.
+	// A single value is returned as it is, regardless of Accept.
 	f.do("PUT", testKey, "one", withContext(f.do("GET", testKey, "").context())).want(204)
 	f.do("GET", testKey, "", "Accept: text/html").want(200).wantBody("one")
 }

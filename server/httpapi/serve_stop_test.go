@@ -26,8 +26,8 @@ import (
 	"starling/store/object"
 )
 
-// stops is how many servers TestShutdownDropsNoRequests stops in each of its cases;
-// STARLING_TEST_STOPS has it search with more.
+// stops returns the number of shutdowns in each case of TestShutdownDropsNoRequests. Set
+// STARLING_TEST_STOPS for a longer search.
 func stops(t *testing.T) int {
 	n := 4
 	if text := os.Getenv("STARLING_TEST_STOPS"); text != "" {
@@ -39,7 +39,7 @@ func stops(t *testing.T) int {
 	return n
 }
 
-// unevenKV takes a little while for some of its answers.
+// unevenKV delays some of its results.
 type unevenKV struct{ *memoryKV }
 
 func (kv unevenKV) Get(ctx context.Context, req coordinator.GetRequest) (coordinator.GetResult, error) {
@@ -49,9 +49,8 @@ func (kv unevenKV) Get(ctx context.Context, req coordinator.GetRequest) (coordin
 	return kv.memoryKV.Get(ctx, req)
 }
 
-// TestShutdownDropsNoRequests: callers who keep their connection and send one request
-// after the other, some of them with pauses, see nothing but answers while a
-// server stops, and refused connections once it has.
+// Clients send requests on persistent connections, some with pauses. Every request gets a response
+// during the shutdown, and new connections are refused after it.
 func TestShutdownDropsNoRequests(t *testing.T) {
 	for _, delay := range []time.Duration{0, 20 * time.Millisecond} {
 		t.Run(fmt.Sprint("drain delay ", delay), func(t *testing.T) {
@@ -97,12 +96,12 @@ func stopUnderLoad(t *testing.T, delay time.Duration) {
 	}
 	calling.Wait()
 	if took := time.Since(start); took > s.opts.ShutdownGrace {
-		t.Errorf("it took %v to stop: somebody had to be cut", took)
+		t.Errorf("stopping took %v, so a connection was closed by force", took)
 	}
 }
 
-// callUntilRefused sends requests, with a pause up to the one given between
-// two, until one fails. It calls warm after some answers, or when it ends.
+// callUntilRefused sends requests with random pauses until one fails. It calls warm after the first
+// few responses, or when it returns.
 func callUntilRefused(addr string, pause time.Duration, warm func()) (answers int, err error) {
 	defer warm()
 	transport := &http.Transport{}
@@ -134,7 +133,7 @@ func callUntilRefused(addr string, pause time.Duration, warm func()) (answers in
 	}
 }
 
-// kept is a caller's end of a connection within the process.
+// kept is the client's end of an in-process persistent connection.
 type kept struct {
 	t *testing.T
 	net.Conn
@@ -152,8 +151,7 @@ func keep(t *testing.T, p *pipes) kept {
 
 const probe = "GET /healthz HTTP/1.1\r\nHost: x\r\n\r\n"
 
-// ask sends what is left of a request, and wants an answer that ends the
-// connection or does not.
+// ask sends the rest of a request, and checks whether the response closes the connection.
 func (k kept) ask(rest string, last bool) {
 	k.t.Helper()
 	if _, err := io.WriteString(k, rest); err != nil {
@@ -177,8 +175,8 @@ func (k kept) end() time.Time {
 	return time.Now()
 }
 
-// TestQuietConnections: while a server stops, a kept connection is there for as
-// long as it is in use, until an answer that says that it is the last.
+// During a shutdown, a persistent connection that is in use stays open until a response announces
+// its closing.
 func TestQuietConnections(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p, stop, served := bubble(t, Options{KV: &memoryKV{now: time.Now}})
@@ -190,7 +188,7 @@ func TestQuietConnections(t *testing.T) {
 		start := time.Now()
 		stop()
 		synctest.Wait()
-		again.ask(probe, false) // nobody is sent away just before the listener closes
+		again.ask(probe, false) // Clients are not told to reconnect just before the listener closes.
 		time.Sleep(reconnectTime)
 		synctest.Wait()
 		if _, err := p.dial(); !errors.Is(err, net.ErrClosed) {
@@ -221,7 +219,7 @@ func TestQuietConnections(t *testing.T) {
 	})
 }
 
-// TestIdleServerStopsAtOnce: without connections there is nothing to wait for.
+// Without connections there is nothing to wait for.
 func TestIdleServerStopsAtOnce(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		_, stop, served := bubble(t, Options{KV: &memoryKV{now: time.Now}})
@@ -234,8 +232,7 @@ func TestIdleServerStopsAtOnce(t *testing.T) {
 	})
 }
 
-// TestInputIsSeenBeforeItIsRead: what the system has for a connection counts,
-// though nobody has read it yet.
+// Unread bytes in the kernel's buffer count as activity on a connection.
 func TestInputIsSeenBeforeItIsRead(t *testing.T) {
 	ln, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
@@ -268,12 +265,12 @@ func TestInputIsSeenBeforeItIsRead(t *testing.T) {
 		t.Fatal(n, err)
 	}
 	if hasInput(theirs) || c.isQuiet(now.Add(quietTime)) || c.isQuiet(now.Add(3*quietTime)) {
-		t.Error("a connection over which a request has begun to come is not quiet")
+		t.Error("a connection with a partly received request must not count as quiet")
 	}
 }
 
-// TestBacklogIsAccepted: connections that were established when the listener closes
-// are not reset, though nobody has accepted them yet; later ones are refused.
+// Connections in the accept backlog are served when the listener closes. Later connections are
+// refused.
 func TestBacklogIsAccepted(t *testing.T) {
 	if runtime.GOOS == "windows" {
 		skiptest.Missing(t, "a Unix system, where a node drains the listen backlog")
@@ -302,7 +299,7 @@ func TestBacklogIsAccepted(t *testing.T) {
 		t.Error(err)
 	}
 	if _, err := net.Dial("tcp", ln.Addr().String()); !errors.Is(err, syscall.ECONNREFUSED) {
-		t.Errorf("who comes later: %v", err)
+		t.Errorf("a later connection: %v", err)
 	}
 	for range callers {
 		conn, err := limited.Accept()
@@ -316,7 +313,7 @@ func TestBacklogIsAccepted(t *testing.T) {
 		}
 	}
 	if _, err := limited.Accept(); err == nil {
-		t.Error("one more was let in")
+		t.Error("an extra connection was accepted")
 	}
 	if err := limited.Close(); err != nil {
 		t.Error(err)

@@ -22,7 +22,7 @@ import (
 
 const labelQuorum = int(coordinator.LevelQuorum)
 
-// panicKV panics when it is let go.
+// panicKV panics when it is released.
 type panicKV struct{ *heldKV }
 
 func (kv panicKV) Get(ctx context.Context, req coordinator.GetRequest) (coordinator.GetResult, error) {
@@ -30,8 +30,7 @@ func (kv panicKV) Get(ctx context.Context, req coordinator.GetRequest) (coordina
 	panic("too late")
 }
 
-// TestMaxConnections: the connection that has been idle for longest makes room
-// for a new one.
+// The connection that has been idle longest is evicted for a new connection.
 func TestMaxConnections(t *testing.T) {
 	f := serve(t, func(o *Options) { o.MaxConnections = 3 })
 	ask := func(c net.Conn) {
@@ -70,15 +69,15 @@ func TestMaxConnections(t *testing.T) {
 	}
 }
 
-// idleNow is how many connections have no request.
+// idleNow returns the number of idle connections.
 func (o *openConns) idleNow() int {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	return o.idle.Len()
 }
 
-// TestTooManyBusyConnections: where none is idle, one more is told so, and can
-// ask how the node is. One that comes after that finds the place of one that ended.
+// If no connection is idle, a surplus connection gets an error but can still use the probes. A
+// later connection takes the slot of one that has closed.
 func TestTooManyBusyConnections(t *testing.T) {
 	kv := newHeldKV(2)
 	f := serve(t, func(o *Options) { o.MaxConnections, o.KV = 2, kv })
@@ -105,15 +104,15 @@ func TestTooManyBusyConnections(t *testing.T) {
 	close(kv.leave)
 	for range 2 {
 		if status := <-ended; status != 404 {
-			t.Errorf("a request that was let in was answered %d", status)
+			t.Errorf("an admitted request returned %d", status)
 		}
 	}
 	waittest.Eventually(t, "a connection is closed", func() bool { return f.server.open.count.Load() < 2 })
 	f.do("GET", testKey, "").want(404)
 }
 
-// TestIncompleteHeadersAreEvicted: a header that does not end keeps a connection no
-// longer than others need it, and beyond all bounds nobody is let in.
+// A connection with an incomplete header is evicted once its slot is needed. Beyond the hard limit,
+// no connection is accepted.
 func TestIncompleteHeadersAreEvicted(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p, stop, served := bubble(t, Options{KV: &memoryKV{now: time.Now}, MaxConnections: 2})
@@ -126,7 +125,7 @@ func TestIncompleteHeadersAreEvicted(t *testing.T) {
 			slow = append(slow, k)
 		}
 		synctest.Wait()
-		keep(t, p).ask(probe, true) // surplus: they may still be honest
+		keep(t, p).ask(probe, true) // This is a surplus connection, because the others may only be slow.
 		time.Sleep(slowHeader)
 		for _, k := range slow {
 			if _, err := io.WriteString(k, "x"); err != nil {
@@ -153,7 +152,7 @@ func TestIncompleteHeadersAreEvicted(t *testing.T) {
 	})
 }
 
-// TestDraining: the node serves on, and asks its clients to leave.
+// A draining node keeps serving, but tells its clients to close their connections.
 func TestDraining(t *testing.T) {
 	var draining atomic.Bool
 	f := serve(t, func(o *Options) { o.Draining = draining.Load })
@@ -184,7 +183,7 @@ func TestDraining(t *testing.T) {
 	ready.wantClose(true)
 }
 
-// pipes is a listener within the process, for tests in a bubble.
+// pipes is an in-process listener for synctest.
 type pipes struct {
 	conns chan net.Conn
 	done  chan struct{}
@@ -208,7 +207,7 @@ func (p *pipes) Close() error {
 
 func (p *pipes) Addr() net.Addr { return &net.TCPAddr{} }
 
-// dial gives the other end of a new connection, or an error once closed.
+// dial returns the client's end of a new connection, or an error if the listener is closed.
 func (p *pipes) dial() (net.Conn, error) {
 	mine, theirs := net.Pipe()
 	select {
@@ -236,7 +235,7 @@ func bubble(t *testing.T, o Options) (p *pipes, stop func(), served <-chan error
 	return p, stop, done
 }
 
-// TestDrainDelay: after the end of its context a server serves on, not ready,
+// After its context ends, a server reports that it is not ready, but keeps serving for a while
 // before it closes its listener.
 func TestDrainDelay(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
@@ -279,8 +278,7 @@ func TestDrainDelay(t *testing.T) {
 	})
 }
 
-// TestSlowBody: a body that comes a byte at a time ends with the time that a
-// request may take to be read, and with it the place that it had.
+// A body that arrives byte by byte is cut off at the read timeout, which frees its slot.
 func TestSlowBody(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		kv := &memoryKV{now: time.Now}

@@ -50,10 +50,10 @@ func TestFastRequestSkipsDisconnectCheck(t *testing.T) {
 			t.Errorf("an interrupted read: %v, after %d reads of the socket", err, socket.reads-before)
 		}
 
-		// A deadline that nobody ran into is forgotten with the next.
+		// A deadline that no read has hit is cleared by the next deadline.
 		_, _ = conn.SetReadDeadline(time.Unix(1, 0)), conn.SetReadDeadline(time.Time{})
 		if _, err := conn.Read(b); err != nil || b[0] != 'x' {
-			t.Errorf("a read that is left alone: %q, %v", b, err)
+			t.Errorf("an uninterrupted read: %q, %v", b, err)
 		}
 	})
 }

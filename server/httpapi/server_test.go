@@ -20,7 +20,7 @@ import (
 	"starling/coordinator"
 )
 
-// TestProbes: live and ready are two questions.
+// Liveness and readiness are independent.
 func TestProbes(t *testing.T) {
 	var ready error
 	f := serve(t, func(o *Options) {
@@ -35,8 +35,8 @@ func TestProbes(t *testing.T) {
 	f.do("HEAD", "/readyz", "").want(503)
 }
 
-// TestOverload: beyond MaxInflight a request is refused before its body is
-// sent, and the next one after the others have ended is not.
+// Beyond MaxInflight, a request is rejected before its body is sent. Requests are accepted again
+// once the others have finished.
 func TestOverload(t *testing.T) {
 	reg := prometheus.NewRegistry()
 	entered, leave := make(chan struct{}, 8), make(chan struct{})
@@ -71,7 +71,7 @@ func TestOverload(t *testing.T) {
 		t.Errorf("%v", doc)
 	}
 	a.wantHeader("Retry-After", "1")
-	f.do("GET", "/healthz", "").want(200) // probes and metrics are not bounded
+	f.do("GET", "/healthz", "").want(200) // Probes and metrics are exempt from the limit.
 	if body := f.do("GET", "/metrics", "").want(200).body; !strings.Contains(string(body), "\nstarling_http_inflight_requests 2\n") ||
 		!strings.Contains(string(body), "\nstarling_http_refused_total{bound=\"requests\"} 1\n") {
 		t.Errorf("metrics:\n%s", body)
@@ -79,7 +79,7 @@ func TestOverload(t *testing.T) {
 	open()
 	for range 2 {
 		if status := <-done; status != 404 {
-			t.Errorf("a request that was let in was answered %d", status)
+			t.Errorf("an admitted request returned %d", status)
 		}
 	}
 	f.do("GET", testKey, "").want(404)
@@ -98,7 +98,8 @@ func (g gate) Get(ctx context.Context, req coordinator.GetRequest) (coordinator.
 	return g.memoryKV.Get(ctx, req)
 }
 
-// TestPanics are answered, logged and counted; half an answer is cut off.
+// A panic causes an error response, and is logged and counted. A partly written response is
+// aborted.
 func TestPanics(t *testing.T) {
 	var log logBuffer
 	f := serve(t, func(o *Options) {
@@ -130,11 +131,11 @@ func TestPanics(t *testing.T) {
 		resp.Body.Close()
 	}
 	if err == nil {
-		t.Error("half an answer was passed off as a whole one")
+		t.Error("a partial response appeared complete")
 	}
 }
 
-// TestMetrics: requests are counted by operation, consistency and status.
+// Requests are counted by operation, consistency and status.
 func TestMetrics(t *testing.T) {
 	reg := prometheus.NewRegistry()
 	f := serve(t, func(o *Options) { o.Metrics, o.Gatherer = reg, reg })
@@ -174,7 +175,7 @@ func TestMetrics(t *testing.T) {
 	}
 }
 
-// TestShutdown: Serve waits for requests being served, but not for ever.
+// Serve waits for in-flight requests, up to a timeout.
 func TestShutdown(t *testing.T) {
 	for _, patient := range []bool{true, false} {
 		kv := &memoryKV{now: time.Now}
@@ -223,7 +224,7 @@ func TestShutdown(t *testing.T) {
 	}
 }
 
-// TestServeFails when its listener does.
+// Serve returns an error when its listener fails.
 func TestServeFails(t *testing.T) {
 	f := serve(t)
 	ln, err := net.Listen("tcp", "127.0.0.1:0")
@@ -236,7 +237,7 @@ func TestServeFails(t *testing.T) {
 	}
 }
 
-// TestOptions that cannot work are refused.
+// Invalid options are rejected.
 func TestOptions(t *testing.T) {
 	kv, cluster := &memoryKV{}, &staticCluster{}
 	for name, o := range map[string]Options{

@@ -19,7 +19,7 @@ import (
 	"starling/store/version"
 )
 
-// TestReceipt: what a PUT tells, with and without asking for it.
+// TestReceipt checks the response to a PUT, with and without a request for a receipt.
 func TestReceipt(t *testing.T) {
 	f := serve(t)
 	for _, prefer := range []string{"return=representation", "respond-async, RETURN = \"representation\"; x=1", "return=representation, return=minimal"} {
@@ -45,7 +45,7 @@ func TestReceipt(t *testing.T) {
 	if key, err := base64.StdEncoding.DecodeString(doc.Key); err != nil || string(key) != "\xff" || doc.KeyEncoding != "base64" {
 		t.Errorf("receipt %+v", doc)
 	}
-	// A hinted write names the node that keeps it.
+	// The receipt of a hinted write names the hint's holder.
 	f.kv.onPut = func(context.Context, coordinator.Write) (coordinator.PutResult, error) {
 		return coordinator.PutResult{Dot: version.Dot{Actor: 1, Seq: 1}, Acked: 1, Hinted: 1, Required: 2, Replicas: []coordinator.Receipt{
 			{Node: nodeID(3), Outcome: coordinator.OutcomeHinted, Holder: nodeID(5)}, {Node: nodeID(1), Outcome: coordinator.OutcomeFailed}}}, nil
@@ -55,7 +55,7 @@ func TestReceipt(t *testing.T) {
 	if want := []client.ReplicaReceipt{{Node: "n3", Outcome: "hinted", Holder: "n5"}, {Node: "n1", Outcome: "failed"}}; !slices.Equal(hinted.Replicas, want) {
 		t.Errorf("replicas %+v, want %+v", hinted.Replicas, want)
 	}
-	// A coordinator that the map does not know (yet) is told by its ID.
+	// A coordinator that is not in the map yet is reported by its ID.
 	f.kv.onPut = func(context.Context, coordinator.Write) (coordinator.PutResult, error) {
 		return coordinator.PutResult{Acked: 1, Hinted: 2, Required: 3, Coordinator: nodeID(9)}, nil
 	}
@@ -63,7 +63,7 @@ func TestReceipt(t *testing.T) {
 		wantHeader("X-Starling-Replicas", "acked=1 hinted=2 required=3")
 }
 
-// TestIdempotency: the same write has the same operation, anything else another.
+// Identical writes have the same operation ID, and any difference changes it.
 func TestIdempotency(t *testing.T) {
 	f := serve(t)
 	op := func(method, target, body string, headers ...string) object.OpID {
@@ -77,24 +77,24 @@ func TestIdempotency(t *testing.T) {
 	base := op("PUT", testKey, "v", idem, "X-Starling-Meta-A: 1")
 	f.now.advance(time.Minute)
 	if got := op("PUT", testKey, "v", idem, "X-Starling-Meta-A: 1"); got != base {
-		t.Error("a repetition is another write")
+		t.Error("a retry has a different operation ID")
 	}
 	f.do("GET", testKey, "").want(200)
 	seen := map[object.OpID]string{base: "base"}
 	for name, got := range map[string]object.OpID{
-		"other idempotency key": op("PUT", testKey, "v", "Idempotency-Key: order 8", "X-Starling-Meta-A: 1"),
-		"other key":             op("PUT", testKey+"2", "v", idem, "X-Starling-Meta-A: 1"),
-		"other bucket":          op("PUT", "/v1/buckets/c/keys/k", "v", idem, "X-Starling-Meta-A: 1"),
-		"other value":           op("PUT", testKey+"3", "w", idem, "X-Starling-Meta-A: 1"),
-		"other context":         op("PUT", testKey, "v", idem, "X-Starling-Meta-A: 1", withContext(f.do("GET", testKey, "").context())),
-		"other type":            op("PUT", testKey, "v", idem, "X-Starling-Meta-A: 1", "Content-Type: a/b"),
-		"other metadata":        op("PUT", testKey, "v", idem, "X-Starling-Meta-A: 2"),
-		"other metadata name":   op("PUT", testKey, "v", idem, "X-Starling-Meta-B: 1"),
-		"no metadata":           op("PUT", testKey+"4", "v", idem),
-		"other ttl":             op("PUT", "/v1/buckets/c/keys/k?ttl=1h", "v", idem, "X-Starling-Meta-A: 1"),
-		"a delete":              op("DELETE", testKey, "", idem),
-		"no idempotency key":    op("PUT", testKey+"5", "v", "X-Starling-Meta-A: 1"),
-		"none again":            op("PUT", testKey+"5", "v", "X-Starling-Meta-A: 1"),
+		"other idempotency key":    op("PUT", testKey, "v", "Idempotency-Key: order 8", "X-Starling-Meta-A: 1"),
+		"other key":                op("PUT", testKey+"2", "v", idem, "X-Starling-Meta-A: 1"),
+		"other bucket":             op("PUT", "/v1/buckets/c/keys/k", "v", idem, "X-Starling-Meta-A: 1"),
+		"other value":              op("PUT", testKey+"3", "w", idem, "X-Starling-Meta-A: 1"),
+		"other context":            op("PUT", testKey, "v", idem, "X-Starling-Meta-A: 1", withContext(f.do("GET", testKey, "").context())),
+		"other type":               op("PUT", testKey, "v", idem, "X-Starling-Meta-A: 1", "Content-Type: a/b"),
+		"other metadata":           op("PUT", testKey, "v", idem, "X-Starling-Meta-A: 2"),
+		"other metadata name":      op("PUT", testKey, "v", idem, "X-Starling-Meta-B: 1"),
+		"no metadata":              op("PUT", testKey+"4", "v", idem),
+		"other ttl":                op("PUT", "/v1/buckets/c/keys/k?ttl=1h", "v", idem, "X-Starling-Meta-A: 1"),
+		"a delete":                 op("DELETE", testKey, "", idem),
+		"no idempotency key":       op("PUT", testKey+"5", "v", "X-Starling-Meta-A: 1"),
+		"no idempotency key again": op("PUT", testKey+"5", "v", "X-Starling-Meta-A: 1"),
 	} {
 		if was := seen[got]; was != "" || got.IsZero() {
 			t.Errorf("%s has the operation of %s", name, was)
@@ -103,19 +103,19 @@ func TestIdempotency(t *testing.T) {
 	}
 }
 
-// TestOperationIDParts: what is hashed is told apart by its lengths, so that a
-// chosen ttl and value cannot pass for metadata.
+// The hashed fields are length-prefixed, so that a crafted TTL and value cannot collide with
+// metadata.
 func TestOperationIDParts(t *testing.T) {
 	with := object.Sibling{ContentType: "a/b", Meta: []object.Field{{Name: "n"}}, Value: []byte("v")}
-	// 00000001 'n' 00000000 is how the field is hashed; here it is the ttl
-	// (8 bytes), the mark of a delete, and the hash of the ttl of with.
+	// The metadata field is hashed as 00000001 'n' 00000000. This sibling imitates those bytes with
+	// its TTL (8 bytes), its delete flag and its value.
 	without := object.Sibling{ContentType: "a/b", Value: append(make([]byte, 9), 'v')}
 	if operationID("i", "b", "k", nil, &with, 0) == operationID("i", "b", "k", nil, &without, 0x00000001_6e000000) {
 		t.Error("two different writes have the same operation")
 	}
 }
 
-// TestReadBody: a body is whole or an error, however it arrives.
+// However a body arrives, it is either read completely or causes an error.
 func TestReadBody(t *testing.T) {
 	const body = "0123456789"
 	for _, size := range []int{0, 1, 9, 10} {
@@ -139,8 +139,8 @@ func TestReadBody(t *testing.T) {
 	}
 }
 
-// TestWriteSeesClientDisconnect: a write has a deadline, and is told when the caller
-// goes away. Only before it begins does that end it.
+// A write's context has a deadline, and is canceled when the client disconnects. That aborts the
+// write only if it has not started.
 func TestWriteSeesClientDisconnect(t *testing.T) {
 	f := serve(t)
 	for _, method := range []string{"PUT", "DELETE"} {
@@ -163,8 +163,7 @@ func TestWriteSeesClientDisconnect(t *testing.T) {
 	}
 }
 
-// TestExpectContinue: a refusal comes instead of the 100, which otherwise
-// comes before the body is sent.
+// The server sends either a rejection or 100 Continue before the client sends the body.
 func TestExpectContinue(t *testing.T) {
 	f := serve(t, func(o *Options) { o.MaxValueBytes = 10 })
 	for head, want := range map[string]string{

@@ -88,7 +88,7 @@ func (s *secured) dialTLS(config *tls.Config) *user {
 	return &user{conn, s.t, bufio.NewReader(conn)}
 }
 
-// as connects a new user by its token.
+// as connects as a new user, with a token.
 func (s *secured) as(name string, grants ...string) *user {
 	u := s.dialTLS(s.ca.Client(""))
 	u.talk("AUTH " + s.addUser(name, grants...) + " => +OK")

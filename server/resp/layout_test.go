@@ -10,7 +10,7 @@ import (
 	"starling/store/object"
 )
 
-// routed has database 0 keep its keys "s:…", but for "s:big:…", in the bucket of database 1.
+// routed stores the keys "s:…" of database 0, except for "s:big:…", in the bucket of database 1.
 func routed(o *Options) {
 	o.Routes = []Route{{Bucket: "one", Prefix: "s:"}, {Bucket: "zero", Prefix: "s:big:"}}
 }

@@ -20,7 +20,7 @@ func TestLargeCommandsQueueAndSlowClientsAreDisconnected(t *testing.T) {
 		u.talk("SET small v => +OK")
 		u.send(set)
 		if w.bytes.Load() > 61_000 {
-			t.Errorf("%d bytes are held, want only those of the slow client", w.bytes.Load())
+			t.Errorf("%d bytes are held, want only the slow client's", w.bytes.Load())
 		}
 		u.expect("a second of waiting", "-TRYAGAIN nothing was written: this node has reached its memory limit…")
 		time.Sleep(time.Second / 2)

@@ -206,7 +206,7 @@ func FuzzReader(f *testing.F) {
 	})
 }
 
-// Package path is the twin, where it has the same rules.
+// Package path serves as the reference, where its rules are the same.
 func TestGlob(t *testing.T) {
 	products := func(parts ...string) []string {
 		all := []string{""}

@@ -36,8 +36,8 @@ import (
 
 const testPartitions = 4
 
-// world is a server with all that surrounds it: one replica in memory, a budget and a listener.
-// Database 0 is the bucket "zero", and 1 is "one", which has a ttl and small values.
+// world is a server with its dependencies: one replica in memory, a budget and a listener. Database
+// 0 is the bucket "zero", and 1 is "one", which has a ttl and small values.
 type world struct {
 	t       *testing.T
 	view    *ring.View
@@ -47,10 +47,10 @@ type world struct {
 	stop    context.CancelFunc
 
 	requests, bytes atomic.Int64
-	full            atomic.Bool // the budget is
+	full            atomic.Bool // The budget is exhausted.
 	stoodStill      atomic.Bool
 	largestBatch    atomic.Int64
-	maxBytes        int64 // of the budget, unless 0
+	maxBytes        int64 // the size of the budget, or 0 for no limit
 	beforePut       func()
 
 	mu      sync.Mutex
@@ -101,7 +101,7 @@ func inWorld(t *testing.T, set func(*Options), test func(w *world)) {
 		serving.Go(func() { s.Serve(ctx, w) })
 		t.Cleanup(func() {
 			if serving.Wait(); w.requests.Load() != 0 || w.bytes.Load() != 0 {
-				t.Errorf("%d requests and %d bytes were not given back", w.requests.Load(), w.bytes.Load())
+				t.Errorf("%d requests and %d bytes were not released", w.requests.Load(), w.bytes.Load())
 			}
 		})
 		test(w)
@@ -225,7 +225,7 @@ func (w *world) Put(ctx context.Context, req coordinator.Write) (res coordinator
 	return res, err
 }
 
-// List has pages of three keys.
+// List returns pages of three keys.
 func (w *world) List(_ context.Context, req coordinator.ListRequest) (page coordinator.ListPage, _ error) {
 	defer w.call()()
 	for _, ref := range slices.SortedFunc(maps.Keys(w.objects), func(a, b object.Ref) int { return strings.Compare(a.Key, b.Key) }) {
@@ -256,7 +256,7 @@ func (w *world) dial() *user {
 	return &user{near, w.t, bufio.NewReader(near)}
 }
 
-// send does not wait: a pipe has no buffer.
+// send writes in the background, because a pipe has no buffer.
 func (u *user) send(raw string) {
 	go func() { _, _ = io.WriteString(u, raw) }()
 	synctest.Wait()
@@ -270,7 +270,7 @@ func encode(args ...string) string {
 	return raw
 }
 
-// reply is the next reply as on the wire, but on one line and without the lengths of strings.
+// reply returns the next reply in wire format, but on one line and without the lengths of strings.
 func (u *user) reply() string {
 	reply, err := resptest.ReadReply(u.in, func(e resptest.Element) string {
 		if e.Text != nil {
@@ -298,7 +298,7 @@ func (u *user) expect(after, want string) {
 	}
 }
 
-// talk holds a conversation whose lines are "command => reply", durations to wait, or comments.
+// talk runs a conversation whose lines are "command => reply", durations to wait, or comments.
 func (u *user) talk(script string) {
 	u.t.Helper()
 	for line := range strings.Lines(script) {

@@ -66,7 +66,7 @@ func TestCodecRoundTrip(t *testing.T) {
 	}
 }
 
-// TestUnknownFields: a build of this release between two newer ones keeps what it cannot read.
+// Unknown fields are preserved, so that a node can relay records between two newer nodes.
 func TestUnknownFields(t *testing.T) {
 	g, err := Decode(Registry{full}.Append(nil))
 	if err != nil {
@@ -74,10 +74,10 @@ func TestUnknownFields(t *testing.T) {
 	}
 	changed := g[0].Declare(Properties{Mode: datatype.LWW}, writer(1))
 	if changed.extra != full.extra {
-		t.Errorf("a declaration left %q of them", changed.extra)
+		t.Errorf("a declaration left the unknown fields %q", changed.extra)
 	}
 	if dropped := g[0].Drop(writer(1)); dropped.extra != "" {
-		t.Errorf("a drop left %q of them", dropped.extra)
+		t.Errorf("a drop left the unknown fields %q", dropped.extra)
 	}
 	if merged := Merge(Registry{{Name: "birds", Incarnation: 3, Version: 299}}, g); merged[0] != full {
 		t.Errorf("merged to %+v", merged)
@@ -100,55 +100,55 @@ func TestDecodeRejectsMalformedInput(t *testing.T) {
 	}
 	least := Record{Name: "b"}.Declare(Properties{}, writer(1)).append(nil)
 	if _, err := Decode(rec(least)); err != nil {
-		t.Fatalf("the record that the others are made of: %v", err)
+		t.Fatalf("the valid base record: %v", err)
 	}
 	many := make(Registry, 0, MaxMerged+1)
 	for n := range MaxMerged + 1 {
 		many = append(many, Record{Name: numbered(n)}.Declare(Properties{}, writer(1)))
 	}
 	if _, err := Decode(many[1:].Append(nil)); err != nil {
-		t.Fatalf("as many as there may be: %v", err)
+		t.Fatalf("the maximum number of records: %v", err)
 	}
 	for what, b := range map[string][]byte{
-		"registry-wide field": text(2, "x"),
-		"cut off":             rec(least)[:10],
-		"record as a number":  number(registryRecord, 1),
-		"empty record":        rec(),
-		"order":               Registry{{Name: "b", Version: 1, Declared: true}, {Name: "a", Version: 1, Declared: true}}.Append(nil),
-		"a name twice":        append(rec(least), rec(least)...),
-		"one too many":        many.Append(nil),
-		"no name":             bad(func(r *Record) { r.Name = "" }),
-		"long name":           bad(func(r *Record) { r.Name = strings.Repeat("n", MaxNameBytes+1) }),
-		"stored name":         bad(func(r *Record) { r.Name = "birds~1" }),
-		"incarnation":         bad(func(r *Record) { r.Incarnation = MaxCount + 1 }),
-		"version":             bad(func(r *Record) { r.Version = MaxCount + 1 }),
-		"version 0":           bad(func(r *Record) { r.Version = 0 }),
-		"nothing to say":      bad(func(r *Record) { *r = Record{Name: "b", Version: 1} }),
-		"undeclared":          bad(func(r *Record) { r.Declared = false }),
-		"mode":                bad(func(r *Record) { r.Properties.Mode = datatype.Mode(99) }),
-		"level":               bad(func(r *Record) { r.Properties.Level = "any" }),
-		"R":                   bad(func(r *Record) { r.Properties.R = MaxReplicas + 1 }),
-		"W":                   bad(func(r *Record) { r.Properties.W = MaxReplicas + 1 }),
-		"short TTL":           bad(func(r *Record) { r.Properties.TTL = 1 }),
-		"long TTL":            bad(func(r *Record) { r.Properties.TTL = MaxTTL + 1 }),
-		"negative TTL":        bad(func(r *Record) { r.Properties.TTL = -time.Hour }),
-		"sloppy":              bad(func(r *Record) { r.Properties.Sloppy = SloppyFalse + 1 }),
-		"siblings":            bad(func(r *Record) { r.Properties.MaxSiblings = MaxSiblings + 1 }),
-		"value bytes":         bad(func(r *Record) { r.Properties.MaxValueBytes = MaxValueBytes + 1 }),
-		"too much unknown":    bad(func(r *Record) { r.extra = string(text(99, strings.Repeat("x", MaxExtraBytes))) }),
-		"mode beyond 8 bits":  rec(least, number(recordMode, 256)),
-		"R beyond 32 bits":    rec(least, number(recordR, 1<<32+1)),
-		"W beyond 32 bits":    rec(least, number(recordW, 1<<32+1)),
-		"siblings, 32 bits":   rec(least, number(recordMaxSiblings, 1<<32+1)),
-		"zero field":          rec(least, number(recordR, 0)),
-		"field twice":         rec(least, number(recordR, 1), number(recordR, 1)),
-		"fields out of order": rec(least, number(recordW, 1), number(recordR, 1)),
-		"unknown one first":   rec(number(99, 1), least),
-		"declared 2":          rec(bytes.Replace(least, number(recordDeclared, 1), number(recordDeclared, 2), 1)),
-		"padded number":       rec(bytes.Replace(least, number(recordVersion, 1), []byte{recordVersion << 3, 0x81, 0}, 1)),
-		"short writer":        rec(text(recordName, "b"), number(recordDeclared, 1), number(recordVersion, 1), text(recordWriter, "short")),
-		"no writer":           rec(text(recordName, "b"), number(recordDeclared, 1), number(recordVersion, 1)),
-		"level as a number":   rec(least, number(recordLevel, 1)),
+		"registry-wide field":          text(2, "x"),
+		"cut off":                      rec(least)[:10],
+		"record as a number":           number(registryRecord, 1),
+		"empty record":                 rec(),
+		"order":                        Registry{{Name: "b", Version: 1, Declared: true}, {Name: "a", Version: 1, Declared: true}}.Append(nil),
+		"a name twice":                 append(rec(least), rec(least)...),
+		"too many records":             many.Append(nil),
+		"no name":                      bad(func(r *Record) { r.Name = "" }),
+		"long name":                    bad(func(r *Record) { r.Name = strings.Repeat("n", MaxNameBytes+1) }),
+		"stored name":                  bad(func(r *Record) { r.Name = "birds~1" }),
+		"incarnation":                  bad(func(r *Record) { r.Incarnation = MaxCount + 1 }),
+		"version":                      bad(func(r *Record) { r.Version = MaxCount + 1 }),
+		"version 0":                    bad(func(r *Record) { r.Version = 0 }),
+		"neither declared nor dropped": bad(func(r *Record) { *r = Record{Name: "b", Version: 1} }),
+		"undeclared":                   bad(func(r *Record) { r.Declared = false }),
+		"mode":                         bad(func(r *Record) { r.Properties.Mode = datatype.Mode(99) }),
+		"level":                        bad(func(r *Record) { r.Properties.Level = "any" }),
+		"R":                            bad(func(r *Record) { r.Properties.R = MaxReplicas + 1 }),
+		"W":                            bad(func(r *Record) { r.Properties.W = MaxReplicas + 1 }),
+		"short TTL":                    bad(func(r *Record) { r.Properties.TTL = 1 }),
+		"long TTL":                     bad(func(r *Record) { r.Properties.TTL = MaxTTL + 1 }),
+		"negative TTL":                 bad(func(r *Record) { r.Properties.TTL = -time.Hour }),
+		"sloppy":                       bad(func(r *Record) { r.Properties.Sloppy = SloppyFalse + 1 }),
+		"siblings":                     bad(func(r *Record) { r.Properties.MaxSiblings = MaxSiblings + 1 }),
+		"value bytes":                  bad(func(r *Record) { r.Properties.MaxValueBytes = MaxValueBytes + 1 }),
+		"oversized unknown fields":     bad(func(r *Record) { r.extra = string(text(99, strings.Repeat("x", MaxExtraBytes))) }),
+		"mode beyond 8 bits":           rec(least, number(recordMode, 256)),
+		"R beyond 32 bits":             rec(least, number(recordR, 1<<32+1)),
+		"W beyond 32 bits":             rec(least, number(recordW, 1<<32+1)),
+		"siblings, 32 bits":            rec(least, number(recordMaxSiblings, 1<<32+1)),
+		"zero field":                   rec(least, number(recordR, 0)),
+		"field twice":                  rec(least, number(recordR, 1), number(recordR, 1)),
+		"fields out of order":          rec(least, number(recordW, 1), number(recordR, 1)),
+		"unknown field first":          rec(number(99, 1), least),
+		"declared 2":                   rec(bytes.Replace(least, number(recordDeclared, 1), number(recordDeclared, 2), 1)),
+		"padded number":                rec(bytes.Replace(least, number(recordVersion, 1), []byte{recordVersion << 3, 0x81, 0}, 1)),
+		"short writer":                 rec(text(recordName, "b"), number(recordDeclared, 1), number(recordVersion, 1), text(recordWriter, "short")),
+		"no writer":                    rec(text(recordName, "b"), number(recordDeclared, 1), number(recordVersion, 1)),
+		"level as a number":            rec(least, number(recordLevel, 1)),
 	} {
 		if g, err := Decode(b); !errors.Is(err, ErrMalformed) || g != nil {
 			t.Errorf("%s: got %d records, %v", what, len(g), err)

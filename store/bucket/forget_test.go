@@ -9,13 +9,13 @@ import (
 	"testing"
 )
 
-// forgetting is a cluster whose members drop, declare and forget buckets. Maps are
-// late, and come again: any registry that a member ever had may still arrive.
+// forgetting is a cluster whose members drop, declare and purge buckets. Gossip is delayed and
+// duplicated, so any earlier registry of a member may still arrive.
 type forgetting struct {
 	rand    *rand.Rand
 	members []Registry
 	late    []Registry
-	// last is each bucket's latest change, zero if it was forgotten after that.
+	// last holds each bucket's latest change, or the zero record if the bucket was purged since.
 	last      map[string]Record
 	forgotten int
 	opened    int
@@ -30,8 +30,8 @@ func (f *forgetting) set(i int, g Registry) error {
 	return nil
 }
 
-// change has a member drop or declare a bucket, once it has heard of all changes of
-// it: which of two wins that did not know of each other is another test's matter.
+// change makes a member drop or declare a bucket, after it has received all earlier changes of the
+// bucket. Concurrent changes are tested separately.
 func (f *forgetting) change(i int) error {
 	name := fmt.Sprint("b", f.rand.IntN(6))
 	g := f.members[i]
@@ -56,7 +56,7 @@ func (f *forgetting) change(i int) error {
 	return f.set(i, next)
 }
 
-// forget is a round of one member. Others go on between any two of its messages.
+// forget runs one member's purge round. Other members may act between any two of its messages.
 func (f *forgetting) forget(i int) error {
 	due := map[string]bool{}
 	for _, r := range f.members[i] {
@@ -90,7 +90,7 @@ func (f *forgetting) forget(i int) error {
 	return errors.Join(CheckTransition(before, after), f.set(i, after))
 }
 
-// others does something at members that do not forget anything just now.
+// others performs random actions on the members that are not running a purge round.
 func (f *forgetting) others(but int) error {
 	for range f.rand.IntN(4) {
 		i := f.rand.IntN(len(f.members))
@@ -106,8 +106,7 @@ func (f *forgetting) others(but int) error {
 	return nil
 }
 
-// What was forgotten does not come back with any map, late as it may be, and what
-// was not is lost by none.
+// No delayed gossip can bring back a purged record, or remove a record that was not purged.
 func TestPurge(t *testing.T) {
 	forgotten, opened := 0, 0
 	for seed := range uint64(300) {
@@ -145,7 +144,7 @@ func TestPurge(t *testing.T) {
 		forgotten, opened = forgotten+f.forgotten, opened+f.opened
 	}
 	if forgotten < 300 || opened < 100 {
-		t.Errorf("%d were forgotten, %d opened again", forgotten, opened)
+		t.Errorf("%d buckets were purged and %d reopened", forgotten, opened)
 	}
 }
 
@@ -174,7 +173,7 @@ func TestClosedBuckets(t *testing.T) {
 		}
 	}
 	if r := g.Drop("b", writer(1)); r.Incarnation != 3 || len(g.Buckets()) != 1 {
-		t.Errorf("dropped anew as %+v in %+v", r, g)
+		t.Errorf("dropped again as %+v in %+v", r, g)
 	}
 	if got, err := Decode(g.Append(nil)); err != nil || !reflect.DeepEqual(got, g) {
 		t.Errorf("decoded %+v, %v", got, err)

@@ -8,7 +8,7 @@ import (
 	"testing"
 )
 
-// numbered are names in ascending order.
+// numbered returns names in ascending order.
 func numbered(n int) string { return fmt.Sprintf("b%06d", n) }
 
 func TestValidName(t *testing.T) {
@@ -51,7 +51,7 @@ func TestParseStoredNameRejectsInvalidNames(t *testing.T) {
 	}
 }
 
-// TestStoredNameRoundTrip: what Split takes apart is what Stored puts together, and nothing else. So Stored is
+// Split accepts exactly the names that Stored produces, and inverts it. Stored is therefore
 // injective.
 func TestStoredNameRoundTrip(t *testing.T) {
 	seed := rand.Uint64()
@@ -81,6 +81,6 @@ func TestStoredNameRoundTrip(t *testing.T) {
 		}
 	}
 	if taken < 1000 {
-		t.Errorf("only %d names of 20000 were stored ones", taken)
+		t.Errorf("only %d of 20000 names were valid stored names", taken)
 	}
 }

@@ -12,7 +12,7 @@ import (
 func TestPropertiesValidate(t *testing.T) {
 	for _, tc := range []struct {
 		p    Properties
-		says string // "": valid
+		says string // empty if the properties are valid
 	}{
 		{Properties{}, ""},
 		{Properties{datatype.Counter, "all", MaxReplicas, MaxReplicas, MaxTTL, MaxSiblings, MaxValueBytes, SloppyFalse, MaxChanges, true}, ""},

@@ -14,7 +14,7 @@ import (
 
 func writer(n byte) [16]byte { return [16]byte{15: n} }
 
-// randomRecord draws from few values, so that two contents under one version are common.
+// randomRecord draws from few values, so that different records often have the same version.
 func randomRecord(r *rand.Rand, name string) Record {
 	rec := Record{Name: name, Incarnation: uint64(r.IntN(3)), Version: 1 + uint64(r.IntN(3)), Writer: writer(byte(r.IntN(2)))}
 	if rec.Declared = rec.Incarnation == 0 || r.IntN(2) == 0; rec.Declared {
@@ -63,8 +63,8 @@ func TestMergeLaws(t *testing.T) {
 	}
 }
 
-// TestRandomHistoriesMatchModel: nodes that declare, drop and hear of each other in any order know what the dumb twin knows, who keeps
-// every record that was ever heard of and picks the furthest. All that was stored before a drop is gone.
+// Nodes declare buckets, drop them and gossip in random order. They must agree with a naive model
+// that keeps every received record and picks the latest. Everything stored before a drop is gone.
 func TestRandomHistoriesMatchModel(t *testing.T) {
 	seed := rand.Uint64()
 	r := rand.New(rand.NewPCG(seed, 0))
@@ -103,7 +103,7 @@ func TestRandomHistoriesMatchModel(t *testing.T) {
 	}
 }
 
-// checkHeard compares a registry with the records it was made of.
+// checkHeard compares a registry with the records that were merged into it.
 func checkHeard(t *testing.T, g Registry, heard []Record) {
 	t.Helper()
 	for _, name := range []string{"a", "b"} {
@@ -130,7 +130,7 @@ func checkHeard(t *testing.T, g Registry, heard []Record) {
 	}
 }
 
-// checkForward is invariants 1 and 4.
+// checkForward checks invariants 1 and 4.
 func checkForward(t *testing.T, before, after Registry) {
 	t.Helper()
 	for _, was := range before {
@@ -141,8 +141,7 @@ func checkForward(t *testing.T, before, after Registry) {
 	}
 }
 
-// TestDropWinsOverConcurrentDeclare over what was declared without knowing of it, and two drops of
-// one incarnation are one.
+// A drop wins over a concurrent declaration, and two drops of one incarnation count as one.
 func TestDropWinsOverConcurrentDeclare(t *testing.T) {
 	was := Record{Name: "b"}.Declare(Properties{Mode: datatype.LWW}, writer(1))
 	declared := was.Declare(Properties{Mode: datatype.Max}, writer(9)).Declare(Properties{Mode: datatype.Min}, writer(9))
@@ -191,7 +190,7 @@ func TestIsDropped(t *testing.T) {
 		}
 	}
 	if Registry(nil).IsDropped("b") {
-		t.Error("gone, and nothing was dropped")
+		t.Error("a bucket is gone although nothing was dropped")
 	}
 }
 
@@ -202,7 +201,7 @@ func TestWith(t *testing.T) {
 		t.Fatalf("%+v, %v", g, err)
 	}
 	if same, err := g.With(Record{Name: "b", Version: 1, Declared: true}); err != nil || !reflect.DeepEqual(same, g) {
-		t.Errorf("a record that is no further: %+v, %v", same, err)
+		t.Errorf("a record that is not newer: %+v, %v", same, err)
 	}
 	for _, bad := range []Record{{Name: "a~1", Version: 1, Declared: true}, b.Declare(Properties{R: MaxReplicas + 1}, writer(1))} {
 		if same, err := g.With(bad); !errors.Is(err, ErrInvalid) || !reflect.DeepEqual(same, g) {
@@ -211,8 +210,8 @@ func TestWith(t *testing.T) {
 	}
 }
 
-// TestRegistryGrowthIsLimited: changes stop at MaxRecords; what came to more by merging may be
-// changed.
+// Local changes cannot grow the registry beyond MaxRecords. If merges have made it larger, its
+// records can still be changed.
 func TestRegistryGrowthIsLimited(t *testing.T) {
 	some := func(from, n int) (g Registry) {
 		for i := range n {
@@ -234,7 +233,7 @@ func TestRegistryGrowthIsLimited(t *testing.T) {
 	merged := Merge(g, some(5*MaxRecords, 10))
 	changed, err := merged.With(merged[3].Drop(writer(2)))
 	if err != nil || len(changed) != MaxRecords+10 || changed[3].Incarnation != 1 {
-		t.Errorf("a change of what was merged: %d records, %v", len(changed), err)
+		t.Errorf("changing a merged record: %d records, %v", len(changed), err)
 	}
 	if err := CheckTransition(merged, changed); err != nil {
 		t.Error(err)
@@ -256,10 +255,10 @@ func TestCheckTransition(t *testing.T) {
 		{"another version", Registry{a, b.Declare(Properties{Mode: datatype.Max}, writer(1))}, true},
 		{"a drop", Registry{a.Drop(writer(1)), b}, true},
 		{"a new bucket", Registry{a, b, Record{Name: "c"}.Drop(writer(1))}, true},
-		{"one lost", Registry{b}, false},
-		{"all lost", nil, false},
-		{"a version back", Registry{a, Record{Name: "b"}.Declare(Properties{}, writer(1))}, false},
-		{"several versions on", Registry{a, {Name: "b", Version: 9, Declared: true}}, true},
+		{"one record lost", Registry{b}, false},
+		{"all records lost", nil, false},
+		{"an older version", Registry{a, Record{Name: "b"}.Declare(Properties{}, writer(1))}, false},
+		{"several versions ahead", Registry{a, {Name: "b", Version: 9, Declared: true}}, true},
 		{"other content", Registry{Record{Name: "a"}.Declare(Properties{Mode: datatype.Max}, writer(1)), b}, false},
 		{"another writer", Registry{Record{Name: "a"}.Declare(Properties{Mode: datatype.LWW}, writer(2)), b}, false},
 		{"order", Registry{b.Declare(Properties{}, writer(1)), a}, false},
@@ -270,7 +269,7 @@ func TestCheckTransition(t *testing.T) {
 		}
 	}
 	if err := CheckTransition(Registry{a.Drop(writer(1))}, Registry{a.Declare(Properties{}, writer(1))}); !errors.Is(err, ErrInvalid) {
-		t.Errorf("an incarnation back: %v", err)
+		t.Errorf("an older incarnation: %v", err)
 	}
 }
 

@@ -38,14 +38,14 @@ func wantCount(t *testing.T, o object.Object, want int64) {
 func TestCounterDeduplicatesRetries(t *testing.T) {
 	a, b := &replica{actor: 1}, &replica{actor: 2}
 	mustAdd(t, a, opOf(1), 5, 1)
-	mustAdd(t, b, opOf(1), 5, 2) // a was down, and came back with what it has
+	mustAdd(t, b, opOf(1), 5, 2) // a returns with its old state.
 	mustAdd(t, b, opOf(2), -2, 3)
 	both := object.Merge(a.object, b.object)
 	wantCount(t, both, 3)
 	a.object = both
-	mustAdd(t, a, opOf(2), -2, 4) // found, though b ran it
+	mustAdd(t, a, opOf(2), -2, 4) // The retry is recognized, although b applied it.
 	mustAdd(t, a, object.OpID{}, 1, 5)
-	mustAdd(t, a, object.OpID{}, 1, 6) // without an ID each counts
+	mustAdd(t, a, object.OpID{}, 1, 6) // Without an ID, every attempt counts.
 	wantCount(t, a.object, 5)
 	if s := a.object.Siblings; len(s) != 1 || s[0].ModifiedMS != 6 || s[0].ContentType != jsonType {
 		t.Errorf("siblings %+v", s)
@@ -64,9 +64,9 @@ func TestCounterReset(t *testing.T) {
 	wantView(t, Read(Counter, a.object, 2), "", "")
 	mustAdd(t, a, opOf(2), 1, 3)
 	wantCount(t, a.object, 1)
-	// The old copy does not bring back what was reset.
+	// The stale replica does not bring back the deleted count.
 	wantCount(t, object.Merge(a.object, b.object), 1)
-	// What the delete had not seen stays.
+	// An increment that is concurrent with the delete survives.
 	mustAdd(t, b, opOf(3), 10, 3)
 	wantCount(t, object.Merge(a.object, b.object), 11)
 	_, _, err := applyPut(Counter, a.object, nil, value("7"), 4)
@@ -157,7 +157,7 @@ func TestConcurrentIncrementsExpireTogether(t *testing.T) {
 	wantView(t, Read(Counter, a.object, 1000), "9", "")
 }
 
-// Values from before the bucket counted stay beside the count.
+// Values written before the bucket became a counter bucket remain as siblings of the count.
 func TestCounterKeepsNonCounterSiblings(t *testing.T) {
 	a := &replica{actor: 1}
 	write(t, Siblings, a, nil, value("12"), 1)
@@ -191,8 +191,7 @@ func TestCounterRange(t *testing.T) {
 	wantCount(t, b.object, -1)
 }
 
-// A full counter takes no new operation, but retries and those without an ID, until
-// it may forget some.
+// Until it is compacted, a full counter accepts only retries and increments without an ID.
 func TestCounterFull(t *testing.T) {
 	a := &replica{actor: 1}
 	mustAdd(t, a, opOf(0), 1, 0)
@@ -206,12 +205,12 @@ func TestCounterFull(t *testing.T) {
 	must(a.update(c, s))
 	wantCount(t, a.object, MaxRecent+2)
 	if n := len(a.object.Siblings[0].Value); n > 100 {
-		t.Errorf("%d bytes remain of a counter that forgot", n)
+		t.Errorf("a compacted counter still has %d bytes", n)
 	}
 }
 
-// grow does what add does for operations by numbers, up to so many, each a
-// millisecond after the one before, without writing each down.
+// grow is a faster equivalent of calling add for the numbered operations up to a limit, one
+// millisecond apart. It encodes the counter only once.
 func grow(t *testing.T, r *replica, operations int) {
 	t.Helper()
 	state, err := decodeTally(r.object.Siblings[0].Value)
@@ -222,7 +221,8 @@ func grow(t *testing.T, r *replica, operations int) {
 	r.object.Siblings[0].Value = state.append(nil)
 }
 
-// What one has counted alone goes, up to what may not, and only where it stands once.
+// An increment that was applied only once is compacted, unless it follows an increment that must be
+// kept or occurs in several lists.
 func TestTallyForgetsIncrementsAppliedOnce(t *testing.T) {
 	a, b := &replica{actor: 1}, &replica{actor: 2}
 	for i := range 4 {
@@ -291,7 +291,7 @@ func TestLanes(t *testing.T) {
 	}
 }
 
-// An operation that was counted elsewhere comes with the copy that says so.
+// An operation that another replica has applied is recognized in that replica's object.
 func TestIncrementAppliedElsewhereIsNotRepeated(t *testing.T) {
 	a, b := &replica{actor: 1}, &replica{actor: 2}
 	mustAdd(t, a, opOf(1), 5, 1)
@@ -310,8 +310,8 @@ func TestIncrementAppliedElsewhereIsNotRepeated(t *testing.T) {
 	wantCount(t, none.object, 0)
 }
 
-// What several may have counted goes from all their lists at once, and what one has
-// counted alone with it.
+// Compaction removes an operation from the lists of all actors that may have applied it, together
+// with the operations that were applied only once.
 func TestCompact(t *testing.T) {
 	a, b := &replica{actor: 1}, &replica{actor: 2}
 	mustAdd(t, a, opOf(1), 1, 0)
@@ -325,7 +325,7 @@ func TestCompact(t *testing.T) {
 		sole []int
 		want []int
 	}{
-		{nil, []int{2, 3, 4}}, // the second stands behind the third in one list, so it stays in both
+		{nil, []int{2, 3, 4}}, // 2 follows 3 in one list, so it stays in both.
 		{[]int{4}, []int{2, 3, 4}},
 		{[]int{3}, []int{4}},
 		{[]int{3, 4}, nil},
@@ -346,8 +346,8 @@ func TestCompact(t *testing.T) {
 	}
 }
 
-// While a delete is on its way nothing is forgotten: a sibling that does not know
-// of it could bring a run of an operation back.
+// Nothing is compacted while a delete is propagating, because a sibling that has missed the delete
+// could bring back an attempt.
 func TestCompactDuringReset(t *testing.T) {
 	small, great := &replica{actor: 1}, &replica{actor: 2}
 	mustAdd(t, small, opOf(1), 1, 0)
@@ -364,7 +364,7 @@ func TestCompactDuringReset(t *testing.T) {
 	must(great.update(c, s))
 	mustAdd(t, unaware, opOf(3), 100, 2)
 	wantCount(t, object.Merge(great.object, unaware.object), 111)
-	// Once all know of it there is nothing in the way.
+	// Compaction proceeds once all siblings have seen the delete.
 	all := object.Merge(object.Merge(great.object, unaware.object), small.object)
 	compacted = (&ClaimOutcome{Finished: TrackedOperations(all, 9, 3), Replicas: []object.Object{all, all, all}}).compact(all, 3)
 	if n := len(TrackedOperations(compacted, 9, 3)); n != 0 {
@@ -427,7 +427,7 @@ func TestCompactWhileAMemberHoldsAnExpiredShare(t *testing.T) {
 	wantCount(t, object.Merge(a.object, c.object), 103)
 }
 
-// A share that began anew has nothing of what the old one had forgotten.
+// A share that restarts after a delete does not inherit the old share's compacted sum.
 func TestResetAfterCompact(t *testing.T) {
 	a := &replica{actor: 1}
 	mustAdd(t, a, opOf(1), 5, 0)
@@ -445,7 +445,7 @@ func TestResetAfterCompact(t *testing.T) {
 	}
 }
 
-// A sum that 64 bits do not hold is not made by forgetting.
+// Compaction never creates a sum that overflows 64 bits.
 func TestCompactRange(t *testing.T) {
 	state := tally{
 		{actor: 1, since: 1, seq: 3, recent: []increment{{TagOf(opOf(1)), math.MinInt64, 0}}},
@@ -502,7 +502,7 @@ func FuzzTally(f *testing.F) {
 		if errA != nil || errB != nil {
 			return
 		}
-		// Nothing that decodes makes the rest panic, or leads to what does not decode.
+		// Decodable input must not cause a panic or produce an undecodable result.
 		merged := mergeTallies(a, b)
 		merged.count().append(nil)
 		next, _ := merged.forget(func(op Tag, _ int) bool { return op%3 > 0 })

@@ -7,7 +7,7 @@ import (
 	"testing"
 )
 
-// Numbers compare as exact fractions do, and their text is that of an equal one.
+// Decimals compare like exact fractions, and their text parses to an equal number.
 func TestDecimals(t *testing.T) {
 	rng := rand.New(rand.NewPCG(1, 2))
 	texts := []string{"0", "-0", "0.0e5", "10", "1e1", "0.1", "1e-1", "100e-2", "-1", "-1.0", "1e21", "1e22", "1e-21", "1e-22", "123.456e-40"}

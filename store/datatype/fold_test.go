@@ -61,7 +61,6 @@ func TestPutMergesWithStoredValue(t *testing.T) {
 	}
 }
 
-// A put replaces what its writer had seen, and nothing else.
 func TestFoldingPutReplacesOnlyObservedValues(t *testing.T) {
 	a, b := &replica{actor: 1}, &replica{actor: 2}
 	write(t, bitSet, a, nil, value("3"), 1)
@@ -69,34 +68,33 @@ func TestFoldingPutReplacesOnlyObservedValues(t *testing.T) {
 	b.object = a.object
 	write(t, bitSet, a, seen, value("2"), 2)
 	wantView(t, Read(bitSet, a.object, 3), "2", "")
-	// Another who had seen no more adds at the same time.
+	// Another writer with the same context writes concurrently.
 	c, d := &replica{actor: 3}, &replica{actor: 4}
 	write(t, bitSet, c, nil, value("4"), 2)
 	write(t, bitSet, d, seen, value("8"), 2)
 	all := object.Merge(object.Merge(a.object, c.object), d.object)
 	wantView(t, Read(bitSet, all, 3), "14", "")
-	// Writing with what that reader got leaves one sibling.
+	// A write with that reader's context leaves one sibling.
 	a.object = all
 	write(t, bitSet, a, all.Vector, value("0"), 4)
 	wantView(t, Read(bitSet, a.object, 5), "0", "")
 }
 
-// The answer of a put that had others folded into it does not claim to its writer
-// that it has seen them.
+// If other values were folded into a put, the returned context does not cover them.
 func TestReplyAfterFolding(t *testing.T) {
 	r := &replica{actor: 1}
 	write(t, Max, r, nil, value("7"), 1)
 	c := write(t, Max, r, nil, value("5"), 2)
 	write(t, Max, r, c, value("6"), 3)
 	wantView(t, Read(Max, r.object, 4), "7", "")
-	// Where nothing was folded in, or nothing that matters, it does.
+	// If no folded value affected the result, the context does cover them.
 	c = write(t, Max, r, r.object.Vector, value("2"), 5)
 	write(t, Max, r, c, value("1"), 6)
 	wantView(t, Read(Max, r.object, 7), "1", "")
 	c = write(t, Max, r, nil, value("3"), 8)
 	write(t, Max, r, c, value("2"), 9)
 	wantView(t, Read(Max, r.object, 10), "2", "")
-	// A delete's answer covers the delete, as that of another mode does.
+	// The context returned by a delete covers the delete, as in other modes.
 	c = write(t, Max, r, r.object.Vector, object.Sibling{Tombstone: true}, 11)
 	write(t, Max, r, c, value("0"), 12)
 	if n := len(r.object.Siblings); n != 1 {
@@ -104,7 +102,7 @@ func TestReplyAfterFolding(t *testing.T) {
 	}
 }
 
-// Each stamping of a put may have had others folded into it: all count.
+// Each attempt of a put may have folded in different values, so all attempts are joined.
 func TestAllAttemptsOfAPutAreJoined(t *testing.T) {
 	a, b := &replica{actor: 1}, &replica{actor: 2}
 	s := object.Sibling{Value: []byte("16"), Op: opOf(1)}
@@ -114,7 +112,7 @@ func TestAllAttemptsOfAPutAreJoined(t *testing.T) {
 	reply := write(t, bitSet, b, nil, s, 2)
 	both := object.Merge(a.object, b.object)
 	wantView(t, Read(bitSet, both, 3), "19", "")
-	// Nor does a bucket whose mode was changed hide one of them.
+	// Changing the bucket's mode does not hide an attempt either.
 	wantView(t, Read(Siblings, both, 3), "17 18", "")
 	wantView(t, Read(Max, both, 3), "18", "")
 	b.object = both
@@ -122,8 +120,8 @@ func TestAllAttemptsOfAPutAreJoined(t *testing.T) {
 	wantView(t, Read(bitSet, b.object, 5), "51", "")
 }
 
-// Values from before the bucket had its mode stay beside the merged one, until a
-// writer who has seen them resolves them.
+// Values written before the bucket had its mode remain as siblings of the merged value, until a
+// write with their context supersedes them.
 func TestValuesThatMismatchTheMode(t *testing.T) {
 	r := &replica{actor: 1}
 	write(t, Siblings, r, nil, value("text"), 1)
@@ -135,7 +133,7 @@ func TestValuesThatMismatchTheMode(t *testing.T) {
 	wantView(t, Read(Max, r.object, 6), "1", "")
 }
 
-// What is dead is not folded, and does not pile up.
+// Dead siblings are not folded in, and do not accumulate.
 func TestDeadSiblings(t *testing.T) {
 	r := &replica{actor: 1}
 	other := &replica{actor: 2}
@@ -149,7 +147,7 @@ func TestDeadSiblings(t *testing.T) {
 	if n := len(r.object.Siblings); n != 1 {
 		t.Errorf("%d siblings", n)
 	}
-	// Nothing goes before its time because another value was folded with it.
+	// Folding must not make a value expire early.
 	write(t, bitSet, r, nil, object.Sibling{Value: []byte("4"), ExpiresMS: 15}, 12)
 	if e := r.object.Siblings[0].ExpiresMS; e != 20 {
 		t.Errorf("expires at %d, want 20", e)
@@ -160,7 +158,7 @@ func TestDeadSiblings(t *testing.T) {
 	}
 }
 
-// Parts that lived at one time expire together; what was gone before does not come back.
+// Values with overlapping lifetimes expire together. A value that expired earlier does not return.
 func TestConcurrentValuesExpireTogether(t *testing.T) {
 	part := func(item string, actor version.Actor, atMS, expiresMS int64) object.Object {
 		r := &replica{actor: actor}
@@ -182,7 +180,8 @@ func TestConcurrentValuesExpireTogether(t *testing.T) {
 		wantView(t, Read(bitSet, tc.o, tc.nowMS), tc.want, "")
 	}
 
-	// A put folds all that is read and that its writer has not seen, expired or not.
+	// A put folds in every value that contributes to a read and that its context does not cover,
+	// even if the value has expired.
 	r := &replica{actor: 4, object: all}
 	write(t, bitSet, r, long.Vector, value("8"), 50)
 	wantView(t, Read(bitSet, r.object, 200), "11", "")
@@ -191,7 +190,6 @@ func TestConcurrentValuesExpireTogether(t *testing.T) {
 	}
 }
 
-// What is shown of several siblings bears the newest one's name and the latest expiry.
 func TestMergedValueHasNewestMetadataAndLatestExpiry(t *testing.T) {
 	a, b := &replica{actor: 1}, &replica{actor: 2}
 	write(t, Max, a, nil, object.Sibling{Value: []byte("9"), ModifiedMS: 5, ExpiresMS: 100, ContentType: "old"}, 5)
@@ -222,7 +220,7 @@ func TestCheck(t *testing.T) {
 		case !tc.fits:
 			wantErr(t, err, ErrModeMismatch)
 			if len(tc.value) > 5000 {
-				continue // to go over it once is enough
+				continue // Exceeding the limit once is enough.
 			}
 			_, _, err = applyPut(tc.mode, object.Object{}, nil, value(tc.value), 1)
 			wantErr(t, err, ErrModeMismatch)

@@ -11,7 +11,7 @@ import (
 
 const minuteMS = 60_000
 
-// write puts a value, or deletes where it is empty, and returns the reply's context.
+// write puts a value, or deletes the key if the value is empty, and returns the reply's context.
 func write(t *testing.T, m Mode, r *replica, c version.Vector, s object.Sibling, nowMS int64) version.Vector {
 	t.Helper()
 	wrote := s.Value
@@ -49,23 +49,23 @@ func TestPreviousValues(t *testing.T) {
 	if n := len(r.object.Siblings); n != 1+MaxPrevious {
 		t.Errorf("%d siblings are stored", n)
 	}
-	// d lost at 4 min, c at 3 and b at 2: each goes ten minutes later.
+	// d lost at minute 4, c at minute 3 and b at minute 2. Each is retained for ten minutes.
 	wantView(t, read(12*minuteMS-1), "e", "d c b")
 	wantView(t, read(12*minuteMS), "e", "d c")
 	wantView(t, read(14*minuteMS), "e", "")
-	// The next put drops what is kept no longer, though it has room.
+	// The next put drops values whose retention has ended, although it has room for them.
 	write(t, LWW, r, nil, value("f"), 13*minuteMS)
 	wantView(t, read(13*minuteMS), "f", "e d")
 	if n := len(r.object.Siblings); n != 3 {
 		t.Errorf("%d siblings are stored, want 3", n)
 	}
-	// A reader has seen the previous values too: its put supersedes them.
+	// A reader's context also covers the previous values, so its put supersedes them.
 	write(t, LWW, r, r.object.Vector, value("g"), 13*minuteMS)
 	wantView(t, read(13*minuteMS), "g", "")
 }
 
-// A clock an hour behind stamps later than what its replica holds. Of puts that
-// saw nothing of each other the newest stamp wins.
+// A node whose clock is an hour behind still assigns a later timestamp than its replica holds.
+// Among concurrent puts, the latest timestamp wins.
 func TestSkewedClocks(t *testing.T) {
 	const now, hour = 100 * 60 * minuteMS, 60 * minuteMS
 	right, slow := &replica{actor: 1}, &replica{actor: 2}
@@ -76,7 +76,7 @@ func TestSkewedClocks(t *testing.T) {
 	slow.object = merged
 	write(t, LWW, slow, nil, value("after"), now-hour)
 	wantView(t, Read(LWW, slow.object, now), "after", "right slow")
-	// One that read on the other side wins though its stamp is older.
+	// A put whose context covers a value supersedes it, even with an older timestamp.
 	far := &replica{actor: 3}
 	write(t, LWW, far, merged.Vector, value("read"), now-hour)
 	wantView(t, Read(LWW, object.Merge(merged, far.object), now), "read", "")
@@ -92,18 +92,19 @@ func TestFutureTimestamps(t *testing.T) {
 	if string(r.object.Append(nil)) != before {
 		t.Error("a refused put changed something")
 	}
-	// Who has seen the stamp can free the key from it; a millisecond later anybody can.
+	// A put whose context covers the future timestamp can supersede it. One millisecond later, any
+	// put can.
 	_, s, err := applyPut(LWW, r.object, r.object.Vector, value("next"), now)
 	if err != nil || s.ModifiedMS != now {
-		t.Errorf("stamp %d, error %v", s.ModifiedMS, err)
+		t.Errorf("timestamp %d, error %v", s.ModifiedMS, err)
 	}
 	_, s, err = applyPut(LWW, r.object, nil, value("next"), now+1)
 	if err != nil || s.ModifiedMS != now+1+MaxAheadMS {
-		t.Errorf("stamp %d, error %v", s.ModifiedMS, err)
+		t.Errorf("timestamp %d, error %v", s.ModifiedMS, err)
 	}
 }
 
-// The newest counts even where it is not shown, so what lost does not come back.
+// The newest value wins even when it is deleted or expired, so older values do not reappear.
 func TestDeadWinnerHidesOlderValues(t *testing.T) {
 	r := &replica{actor: 1}
 	write(t, LWW, r, nil, value("old"), 1)
@@ -112,7 +113,7 @@ func TestDeadWinnerHidesOlderValues(t *testing.T) {
 	wantView(t, Read(LWW, r.object, 100), "", "old")
 	write(t, LWW, r, nil, object.Sibling{Tombstone: true}, 101)
 	wantView(t, Read(LWW, r.object, 101), "", "old")
-	if n := len(r.object.Siblings); n != 2 { // what expired is not kept
+	if n := len(r.object.Siblings); n != 2 { // Expired values are not kept.
 		t.Errorf("%d siblings", n)
 	}
 	write(t, LWW, r, nil, value("new"), 102)
@@ -122,7 +123,7 @@ func TestDeadWinnerHidesOlderValues(t *testing.T) {
 	}
 }
 
-// One put that was stamped at two replicas is not its own previous value.
+// A put that two replicas applied is not listed as its own previous value.
 func TestRetriedPutIsNotItsOwnPreviousValue(t *testing.T) {
 	a, b := &replica{actor: 1}, &replica{actor: 2}
 	s := object.Sibling{Value: []byte("v"), Op: opOf(1)}

@@ -17,13 +17,13 @@ import (
 type modeRun struct {
 	*cluster
 	mode     Mode
-	contexts []version.Vector // that clients hold
-	values   []string         // put
+	contexts []version.Vector // held by clients
+	values   []string         // the values written
 	stamps   []object.Sibling // as stored
 	blind    bool             // no put has a context, and nothing expires or is deleted
 }
 
-// randomValue is a value that fits a mode.
+// randomValue returns a value that is valid in a mode.
 func randomValue(r *rand.Rand, m Mode) string {
 	switch m {
 	case Max, Min:
@@ -80,7 +80,7 @@ func (r *modeRun) put(p *replica) error {
 		return err
 	}
 	if string(p.object.Append(nil)) != before {
-		return fmt.Errorf("a put changed what it was given")
+		return fmt.Errorf("a put modified its input")
 	}
 	if err := p.update(c2, s); err != nil {
 		return err
@@ -90,7 +90,7 @@ func (r *modeRun) put(p *replica) error {
 	return r.bounded(p, nowMS)
 }
 
-// bounded: puts alone never pile up siblings in a mode that resolves them.
+// bounded checks that puts do not accumulate siblings in a mode that resolves conflicts.
 func (r *modeRun) bounded(p *replica, nowMS int64) error {
 	v := Read(r.mode, p.object, nowMS)
 	if r.mode != Siblings && len(v.Live) > 1 || len(v.Previous) > MaxPrevious {
@@ -112,8 +112,7 @@ func play(seed uint64, m Mode, blind bool, steps int) (*modeRun, error) {
 	return r, nil
 }
 
-// What a reader sees in the end does not depend on the order, the grouping or the
-// number of the merges, in any mode, whatever the puts were.
+// In every mode, the final read is independent of the order, grouping and repetition of merges.
 func TestReadsAgreeAfterAnyMerges(t *testing.T) {
 	forSeeds(t, *runsFlag, func(seed uint64) error {
 		for _, m := range allModes {
@@ -132,10 +131,10 @@ func TestReadsAgreeAfterAnyMerges(t *testing.T) {
 	})
 }
 
-// While nobody writes, a merged value stays what it is until it expires as a whole, and
-// whether the store has dropped what expired makes no difference to a reader.
+// Without writes, a merged value does not change until it expires as a whole. Reads are the same
+// whether or not the store has dropped expired values.
 func TestMergedValuesExpireAsAWhole(t *testing.T) {
-	outlived := 0 // parts, by others of their value
+	outlived := 0 // siblings that expire before the rest of their merged value
 	forSeeds(t, *runsFlag, func(seed uint64) error {
 		for _, m := range allModes {
 			r, err := play(seed, m, false, 40)
@@ -163,11 +162,11 @@ func TestMergedValuesExpireAsAWhole(t *testing.T) {
 		return nil
 	})
 	if *runsFlag >= 60 && outlived < 50 {
-		t.Errorf("the schedules are lopsided: parts were outlived %d times", outlived)
+		t.Errorf("poor coverage: parts were outlived %d times", outlived)
 	}
 }
 
-// With blind puts alone the modes have simple models.
+// If all puts are blind, each mode matches a simple model.
 func TestModesFollowTheirModels(t *testing.T) {
 	models := map[Mode]func(r *modeRun) string{
 		LWW: func(r *modeRun) string {
@@ -204,7 +203,7 @@ func sameJSON(a, b string) bool {
 	return errX == nil && errY == nil && x == y
 }
 
-// extreme is the greatest number times sign, by exact fractions.
+// extreme returns the maximum or the minimum, depending on sign. It uses exact fractions.
 func extreme(values []string, sign int) string {
 	return slices.MaxFunc(values, func(a, b string) int { return sign * rational(a).Cmp(rational(b)) })
 }
@@ -223,8 +222,8 @@ func must(err error) {
 	}
 }
 
-// What a set loses, somebody saw: an element goes only by a put or delete of a
-// client that had been shown a value with it, or had written it.
+// An element leaves a set only through a put or delete by a client that had read or written that
+// element.
 func TestFoldDiscardsOnlyObservedValues(t *testing.T) {
 	lost, kept := 0, 0
 	forSeeds(t, *runsFlag, func(seed uint64) error {
@@ -248,7 +247,7 @@ func TestFoldDiscardsOnlyObservedValues(t *testing.T) {
 		return nil
 	})
 	if *runsFlag >= 60 && (lost < 50 || kept < 50) {
-		t.Errorf("the schedules are lopsided: %d elements went, %d stayed", lost, kept)
+		t.Errorf("poor coverage: %d elements were removed, %d stayed", lost, kept)
 	}
 }
 
@@ -256,7 +255,7 @@ func TestFoldDiscardsOnlyObservedValues(t *testing.T) {
 type foldRun struct {
 	*cluster
 	clients []foldClient
-	seen    uint64 // elements in what the writer of some put had seen
+	seen    uint64 // the elements that the writer of some put had observed
 	puts    int
 }
 
@@ -301,8 +300,8 @@ func (r *foldRun) put(p *replica) error {
 	return nil
 }
 
-// In mode lww a put is stamped later than all that its replica holds, and what a
-// client had seen never comes back over its put, whatever the clocks say.
+// In mode lww, a put gets a later timestamp than any that its replica holds. A value that a client
+// has read never wins over that client's put, regardless of clock skew.
 func TestNewestWinsOverObservedValues(t *testing.T) {
 	forSeeds(t, *runsFlag, func(seed uint64) error {
 		c := newCluster(seed)
@@ -326,7 +325,7 @@ func TestNewestWinsOverObservedValues(t *testing.T) {
 			}
 			for _, old := range held.Siblings {
 				if old.ModifiedMS >= s.ModifiedMS {
-					return fmt.Errorf("stamp %d after %d", s.ModifiedMS, old.ModifiedMS)
+					return fmt.Errorf("timestamp %d after %d", s.ModifiedMS, old.ModifiedMS)
 				}
 			}
 			after := Read(LWW, c.all(), c.nowMS)

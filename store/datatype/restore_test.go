@@ -9,7 +9,7 @@ import (
 	"starling/store/version"
 )
 
-// written is o after an actor, which has seen all of it, wrote a value made of n at the time n.
+// written returns o after an actor has superseded it, at time n, with a value derived from n.
 func written(t *testing.T, m Mode, o object.Object, actor version.Actor, n int64) object.Object {
 	t.Helper()
 	s := object.Sibling{Dot: version.Dot{Actor: actor, Seq: o.Vector.Max(actor) + version.SeqStep}, ModifiedMS: n, Value: fmt.Appendf(nil, "%d", n)}
@@ -60,7 +60,7 @@ func TestRestore(t *testing.T) {
 				}
 			}
 			if !next.Equal(restored(t, 1, m, o, saved)) {
-				t.Errorf("%v, over %s: a repetition has other dots", m, name)
+				t.Errorf("%v, over %s: a repeated restore has different dots", m, name)
 			}
 		}
 		if got := Read(m, object.Merge(later, restored(t, 1, m, later, none)), 100); len(got.Live) > 0 {

@@ -11,10 +11,10 @@ import (
 
 var (
 	seedFlag = flag.Uint64("seed", 0, "first seed of the random tests; 0 draws one")
-	runsFlag = flag.Uint64("runs", 60, "schedules that are run")
+	runsFlag = flag.Uint64("runs", 60, "number of schedules to run")
 )
 
-// forSeeds calls check with so many seeds, and says how to see a failure again.
+// forSeeds calls check with the given number of seeds, and reports how to reproduce a failure.
 func forSeeds(t *testing.T, runs uint64, check func(seed uint64) error) {
 	t.Helper()
 	first := *seedFlag
@@ -28,7 +28,7 @@ func forSeeds(t *testing.T, runs uint64, check func(seed uint64) error) {
 	}
 }
 
-// replica is one copy of a key, with the actor that mints there.
+// replica is one copy of a key, with the actor that issues its dots.
 type replica struct {
 	object object.Object
 	actor  version.Actor
@@ -50,7 +50,7 @@ func (r *replica) update(c version.Vector, s object.Sibling) error {
 	return err
 }
 
-// cluster is some replicas, and copies of their objects that are on their way.
+// cluster holds replicas and the messages in transit between them.
 type cluster struct {
 	rand     *rand.Rand
 	nowMS    int64
@@ -90,7 +90,7 @@ func (c *cluster) deliver() {
 	}
 }
 
-// all merges everything in some order and grouping, some of it twice.
+// all merges all objects in a random order and grouping, some of them twice.
 func (c *cluster) all() object.Object {
 	var parts []object.Object
 	for _, r := range c.replicas {

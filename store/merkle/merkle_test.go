@@ -16,10 +16,10 @@ import (
 
 var update = flag.Bool("update", false, "rewrite the golden files")
 
-// twin is the same partition, told plainly: what is in which leaf.
-type twin map[uint16][]uint64
+// modelTree is a naive model of a partition, which lists the contents of each leaf.
+type modelTree map[uint16][]uint64
 
-func (w twin) tree(t testing.TB) *Tree {
+func (w modelTree) tree(t testing.TB) *Tree {
 	t.Helper()
 	leaves := make([]Node, Leaves)
 	for leaf, hashes := range w {
@@ -34,16 +34,16 @@ func (w twin) tree(t testing.TB) *Tree {
 	return tree
 }
 
-func (w twin) clone() twin {
-	c := twin{}
+func (w modelTree) clone() modelTree {
+	c := modelTree{}
 	for leaf, hashes := range w {
 		c[leaf] = slices.Clone(hashes)
 	}
 	return c
 }
 
-// differ are the leaves with unequal contents.
-func (w twin) differ(o twin) []uint16 {
+// differ returns the leaves whose contents differ.
+func (w modelTree) differ(o modelTree) []uint16 {
 	var leaves []uint16
 	for leaf := range uint16(Leaves) {
 		a, b := slices.Sorted(slices.Values(w[leaf])), slices.Sorted(slices.Values(o[leaf]))
@@ -54,8 +54,8 @@ func (w twin) differ(o twin) []uint16 {
 	return leaves
 }
 
-func random(rng *rand.Rand, keys int) twin {
-	w := twin{}
+func random(rng *rand.Rand, keys int) modelTree {
+	w := modelTree{}
 	for range keys {
 		leaf := uint16(rng.IntN(Leaves))
 		w[leaf] = append(w[leaf], rng.Uint64())
@@ -64,7 +64,7 @@ func random(rng *rand.Rand, keys int) twin {
 }
 
 // change adds, drops or changes some keys.
-func (w twin) change(rng *rand.Rand, times int) {
+func (w modelTree) change(rng *rand.Rand, times int) {
 	for range times {
 		leaf := uint16(rng.IntN(Leaves))
 		switch have := w[leaf]; {
@@ -108,7 +108,7 @@ func TestTreeDiffMatchesModel(t *testing.T) {
 		found += len(got)
 	}
 	if found < 2_000 {
-		t.Fatalf("only %d leaves ever differed: the test is empty", found)
+		t.Fatalf("vacuous test: only %d leaves differed", found)
 	}
 }
 
@@ -138,9 +138,9 @@ func TestNodesAreSumsOfTheirLeaves(t *testing.T) {
 
 func TestWrongNodeCountIsRejected(t *testing.T) {
 	if _, err := Build(make([]Node, Leaves-1)); !errors.Is(err, ErrShape) {
-		t.Errorf("a leaf short: %v", err)
+		t.Errorf("with one leaf missing: %v", err)
 	}
-	tree := twin{}.tree(t)
+	tree := modelTree{}.tree(t)
 	for name, digests := range map[string]int{"none": 0, "one short": 2*Fanout - 1, "one too many": 2*Fanout + 1} {
 		if _, err := tree.DiffLeaves(1, 1<<31|1, make([]Digest, digests)); !errors.Is(err, ErrShape) {
 			t.Errorf("%s: %v", name, err)
@@ -148,8 +148,8 @@ func TestWrongNodeCountIsRejected(t *testing.T) {
 	}
 }
 
-// Nodes that differ little, or in a way that keeps their sum, are told apart,
-// and those that one salt takes for equal the next does not.
+// Digests distinguish nodes that differ slightly or that have the same sum. Nodes that collide
+// under one salt do not collide under the next.
 func TestDigestsDistinguishSimilarNodes(t *testing.T) {
 	rng := rand.New(rand.NewPCG(13, 0))
 	for _, n := range []Node{{}, {Sum: 1}, {Keys: 1}, {Sum: math.MaxUint64, Keys: 5}, {Sum: rng.Uint64(), Keys: 1}} {
@@ -173,8 +173,8 @@ func TestDigestsDistinguishSimilarNodes(t *testing.T) {
 	}
 }
 
-// Collisions come as often as with random numbers: 300,000 digests have
-// about 10 pairs of equals, under every salt other ones.
+// Digests collide as often as random numbers: about 10 pairs among 300,000, and different pairs for
+// each salt.
 func TestDigestCollisionRate(t *testing.T) {
 	const nodes = 300_000
 	colliding := func(salt uint64) (pairs int, firsts map[uint64]bool) {
@@ -248,7 +248,7 @@ func BenchmarkBuild(b *testing.B) {
 	}
 }
 
-// One comparison of two trees that differ in one leaf, both sides.
+// BenchmarkDiffOneLeaf measures both sides of a comparison of two trees that differ in one leaf.
 func BenchmarkDiffOneLeaf(b *testing.B) {
 	w := random(rand.New(rand.NewPCG(14, 0)), 4*Leaves)
 	mine := w.tree(b)

@@ -9,8 +9,8 @@ import (
 	"testing"
 )
 
-// Sketches tell exactly the leaves that the twin tells, up to their bound, and
-// say so beyond it.
+// Up to their capacity, sketches find exactly the leaves that differ in the model. Beyond it, they
+// report failure.
 func TestSketchDiffMatchesModel(t *testing.T) {
 	const seed = 21
 	rng := rand.New(rand.NewPCG(seed, 0))
@@ -28,22 +28,22 @@ func TestSketchDiffMatchesModel(t *testing.T) {
 		}
 		again, ok2 := sb.Diff(&sa)
 		if ok2 != ok || !slices.Equal(again, got) {
-			t.Fatalf("seed %d, case %d: asked the other way: %v (%v), want %v", seed, n, again, ok2, got)
+			t.Fatalf("seed %d, case %d: in the opposite direction: %v (%v), want %v", seed, n, again, ok2, got)
 		}
 		if found += len(got); !ok {
 			many++
 		}
 	}
 	if found < 100 || many < 20 {
-		t.Fatalf("%d leaves were found and %d times there were too many: the test is empty", found, many)
+		t.Fatalf("vacuous test: %d leaves were found, and the capacity was exceeded %d times", found, many)
 	}
 }
 
-// The first and the last leaf, and leaves side by side, are like any others.
+// The first leaf, the last leaf and adjacent leaves are found like any others.
 func TestSketchesFindEveryLeaf(t *testing.T) {
 	empty := Sketch{}
 	for leaf := range uint16(Leaves) {
-		w := twin{leaf: {7}}
+		w := modelTree{leaf: {7}}
 		want := []uint16{leaf}
 		for n := uint16(1); n < SketchLeaves && leaf+n < Leaves; n++ {
 			w[leaf+n] = []uint64{1 << n}
@@ -56,8 +56,7 @@ func TestSketchesFindEveryLeaf(t *testing.T) {
 	}
 }
 
-// A sketch that comes from outside may be anything: what is made of it is in
-// bounds.
+// A peer may send an arbitrary sketch. The decoded leaves must still be in range.
 func TestDiffHandlesArbitrarySketches(t *testing.T) {
 	rng := rand.New(rand.NewPCG(22, 0))
 	mine := random(rng, 200).tree(t).Sketch(1)
@@ -73,7 +72,7 @@ func TestDiffHandlesArbitrarySketches(t *testing.T) {
 		}
 	}
 	if _, ok := mine.Diff(&last); ok {
-		t.Error("nonsense was taken for a few leaves")
+		t.Error("a random sketch was decoded successfully")
 	}
 }
 

@@ -7,7 +7,7 @@ import (
 	"starling/store/version"
 )
 
-// ordinary is an object as most are: three actors, one value of 1 KB.
+// ordinary returns a typical object, with three actors and one value of 1 KB.
 func ordinary() object.Object {
 	return object.Object{
 		Vector: version.Vector{dot(1<<60, 1e6), dot(1<<61, 1e6), dot(1<<62, 1e6)},

@@ -23,7 +23,7 @@ import (
 
 var update = flag.Bool("update", false, "rewrite the golden files")
 
-// samples has every field in its plain and its extreme form.
+// samples covers every field with both typical and extreme values.
 func samples() []object.Entry {
 	everything := object.Sibling{
 		Dot:         dot(0x0123456789abcdef, 300),
@@ -92,7 +92,6 @@ func TestEncodingRoundTrip(t *testing.T) {
 	}
 }
 
-// What is appended to a decoded value must not run into the bytes behind it.
 func TestAppendToDecodedValueDoesNotOverwriteInput(t *testing.T) {
 	b := samples()[3].Object.Append(nil)
 	before := bytes.Clone(b)
@@ -126,7 +125,7 @@ func TestHashDistinguishesObjects(t *testing.T) {
 	add := func(name string, h uint64) {
 		t.Helper()
 		if other, ok := seen[h]; ok {
-			t.Errorf("%s and %s have one hash", name, other)
+			t.Errorf("%s and %s have the same hash", name, other)
 		}
 		seen[h] = name
 	}
@@ -147,7 +146,7 @@ func TestHashDistinguishesObjects(t *testing.T) {
 	}
 }
 
-// Pieces of encodings, put together by hand.
+// These helpers build parts of encodings by hand.
 
 func num(field protowire.Number, x uint64) []byte {
 	return protowire.AppendVarint(protowire.AppendTag(nil, field, protowire.VarintType), x)
@@ -169,7 +168,7 @@ var (
 	encodedLater  = append(fixed(1, 1), num(2, 2)...)
 )
 
-// op is the bytes of an operation ID.
+// op returns the bytes of an operation ID.
 func op(n byte) []byte { return append(make([]byte, 15), n) }
 
 func manyReplaced(n byte) (b []byte) {
@@ -248,7 +247,7 @@ func TestDecodeRejectsMalformedInput(t *testing.T) {
 	}
 }
 
-// A field that a later version added is skipped, and gone from the next encoding.
+// A field from a later version is skipped, and omitted when the object is encoded again.
 func TestDecodeSkipsUnknownFields(t *testing.T) {
 	later := [][]byte{num(100, 0), num(100, 5), fixed(101, 0), blob(102), protowire.AppendFixed32(protowire.AppendTag(nil, 103, protowire.Fixed32Type), 1)}
 	meta := blob(6, append([][]byte{blob(1, []byte("a"))}, later...)...)
@@ -264,8 +263,8 @@ func TestDecodeSkipsUnknownFields(t *testing.T) {
 	}
 }
 
-// What a decoder allocates is a small multiple of what it was given, whatever
-// that declares.
+// The decoder allocates at most a small multiple of its input's size, whatever lengths the input
+// declares.
 func TestDecodeAllocationIsProportionalToInput(t *testing.T) {
 	const size = 1 << 20
 	var siblings bytes.Buffer
@@ -325,7 +324,7 @@ func FuzzDecode(f *testing.F) {
 		if err != nil || !reflect.DeepEqual(o, p) || o.Size() != len(again) {
 			t.Errorf("%x: %+v comes back as %+v, error %v", b, o, p, err)
 		}
-		// Without unknown fields, which make an encoding longer, it is canonical.
+		// The encoding is canonical, except that unknown fields make it longer.
 		if len(again) > len(b) || len(again) == len(b) && !bytes.Equal(again, b) {
 			t.Errorf("%x is encoded again as %x", b, again)
 		}

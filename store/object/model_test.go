@@ -12,10 +12,10 @@ import (
 	"starling/store/version"
 )
 
-// The model says what the sibling set ought to be, without dots or vectors:
-// an event is a number, and carries the set of events that its writer had
-// seen. A replica keeps every event it ever heard of. A put that was stamped at
-// two replicas is two events; who has seen one of them has seen the put.
+// The model defines the expected siblings without dots or vectors. An event is a number, and
+// carries the set of events that its writer had seen. A replica keeps every event that it has
+// received. A put that two replicas applied is two events, and seeing either counts as seeing the
+// put.
 
 // events is a set of the events 0 to 63 of one run.
 type events uint64
@@ -33,11 +33,10 @@ func (s events) each(yield func(int) bool) {
 	}
 }
 
-// history is what the writer of each event had seen.
+// history holds the events that the writer of each event had seen.
 type history []events
 
-// known is what a replica that heard of heard, or a client that saw heard,
-// knows to exist.
+// known returns the events in heard together with their causal histories.
 func (h history) known(heard events) events {
 	all := heard
 	for e := range heard.each {
@@ -46,8 +45,8 @@ func (h history) known(heard events) events {
 	return all
 }
 
-// alive is the events in heard of whose put no writer of another one had seen
-// anything. puts tells for each event which ones are the same put.
+// alive returns the events in heard whose put was not seen by the writer of another event. puts
+// maps each event to all events of the same put.
 func (h history) alive(heard events, puts []events) events {
 	var seen events
 	for e := range heard.each {
@@ -65,7 +64,7 @@ type client struct{ contexts []seen }
 type seen struct {
 	context version.Vector
 	model   events
-	// strict leaves out what a put's answer tells of superseded events.
+	// strict omits the superseded events that a put's reply covers.
 	strict events
 }
 
@@ -80,7 +79,7 @@ type request struct {
 	context seen
 	op      object.OpID
 	value   []byte
-	events  events // what was stamped of it
+	events  events // the attempts that were applied
 }
 
 // run is one schedule of puts, reads and messages.
@@ -93,7 +92,7 @@ type run struct {
 	model    history
 	strict   history
 	dots     []version.Dot
-	puts     []events // by event: those that are the same put
+	puts     []events // for each event, all events of the same put
 	requests []request
 	verbose  bool
 	log      []string
@@ -119,8 +118,7 @@ func (r *run) note(line func() string) {
 	}
 }
 
-// playSeed plays the schedule of a seed. One that fails is played once more
-// to tell what happened.
+// playSeed runs the schedule of a seed. A failing schedule is run again with logging.
 func playSeed(seed uint64) (*run, error) {
 	r := newRun(seed)
 	if r.play() == nil {
@@ -142,7 +140,7 @@ func (r *run) play() error {
 			who := r.rand.IntN(len(r.clients))
 			r.requests = append(r.requests, r.newRequest(&r.clients[who]))
 			err = r.put(i, who, &r.requests[len(r.requests)-1])
-			if r.rand.IntN(4) == 0 { // nobody knows what became of it
+			if r.rand.IntN(4) == 0 { // The client does not learn the outcome.
 				err = errors.Join(err, r.put(r.rand.IntN(len(r.replicas)), who, &r.requests[r.rand.IntN(len(r.requests))]))
 			}
 		case 3:
@@ -162,8 +160,8 @@ func (r *run) play() error {
 	return nil
 }
 
-// choose is a context for the next put of a client: its newest, an old one,
-// two of them together, or none.
+// choose picks the context for a client's next put: its newest, an older one, the merge of two, or
+// none.
 func (r *run) choose(c *client) seen {
 	n := len(c.contexts)
 	if n == 0 || r.rand.IntN(5) == 0 {
@@ -192,8 +190,7 @@ func (r *run) newRequest(c *client) request {
 	return request{context: r.choose(c), op: object.OpID{byte(n)}, value: []byte{byte(n)}}
 }
 
-// put carries out a request at a replica. If the replica knows it already, that
-// is all.
+// put applies a request at a replica, unless the replica recognizes it as a retry.
 func (r *run) put(i, who int, q *request) error {
 	c, rep := &r.clients[who], &r.replicas[i]
 	if d, known := rep.object.FindOp(q.op); known {
@@ -230,8 +227,7 @@ func (r *run) put(i, who int, q *request) error {
 	return r.checkReply(o, s, answer, d)
 }
 
-// checkReply holds the answer of a put against the model: it must not have
-// seen more.
+// checkReply checks that the context returned by a put covers no more than the model allows.
 func (r *run) checkReply(o object.Object, before, answer seen, d version.Dot) error {
 	for e, dot := range r.dots {
 		covers := answer.context.Covers(dot)
@@ -260,7 +256,7 @@ func (r *run) read(who int) {
 	r.clients[who].learn(r.seenBy(s))
 }
 
-// seenBy is what a reader of s has seen.
+// seenBy returns the context that a reader of s receives.
 func (r *run) seenBy(s state) seen {
 	return seen{s.object.Vector, r.model.known(s.heard), r.strict.known(s.heard)}
 }
@@ -269,8 +265,8 @@ func (s state) merge(o state) state {
 	return state{object.Merge(s.object, o.object), s.heard | o.heard}
 }
 
-// send puts a copy of a replica on the way, deliver gives some replica one of
-// the copies, in any order and any number of times.
+// send queues a copy of a replica. deliver merges the queued copies into replicas, in any order and
+// any number of times.
 func (r *run) send(i int) {
 	r.inFlight = append(r.inFlight, r.replicas[i])
 	if len(r.inFlight) > maxInFlight {
@@ -289,10 +285,9 @@ func (r *run) deliver(i int) {
 	})
 }
 
-// check compares the siblings of s with what the model keeps. Too few is a lost
-// write. Too many are those of a put that was stamped twice, of which s has heard
-// of one event, and of the other only that somebody has seen it: that this was the
-// same put it learns with that event.
+// check compares the siblings of s with the model. A missing sibling is a lost write. An extra
+// sibling can come from a put that was applied twice: s has received one event, and knows only that
+// the other was superseded. It learns that both are the same put when it receives the other event.
 func (r *run) check(s state) error {
 	return r.compare(s, r.model.alive(s.heard, r.puts), func(e int) bool { return r.puts[e].minus(s.heard) != 0 })
 }

@@ -14,10 +14,10 @@ import (
 
 var (
 	seedFlag = flag.Uint64("seed", 0, "first seed of the random tests; 0 draws one")
-	runsFlag = flag.Uint64("runs", 500, "schedules that are run; tests of single operations make four times as many")
+	runsFlag = flag.Uint64("runs", 500, "number of schedules to run; tests of single operations run four times as many")
 )
 
-// forSeeds calls check with so many seeds, and says how to see a failure again.
+// forSeeds calls check with the given number of seeds, and reports how to reproduce a failure.
 func forSeeds(t *testing.T, runs uint64, check func(seed uint64) error) {
 	t.Helper()
 	first := *seedFlag
@@ -32,8 +32,8 @@ func forSeeds(t *testing.T, runs uint64, check func(seed uint64) error) {
 	}
 }
 
-// The siblings of every replica at every step are those of the naive model of
-// causal histories; see model_test.go.
+// The siblings of every replica at every step match the naive model of causal histories; see
+// model_test.go.
 func TestSiblingsFollowCausalHistories(t *testing.T) {
 	exceptions, twice := 0, 0
 	forSeeds(t, *runsFlag, func(seed uint64) error {
@@ -49,15 +49,15 @@ func TestSiblingsFollowCausalHistories(t *testing.T) {
 		}
 		return r.converge()
 	})
-	t.Logf("%d runs ended with an exception in a vector, %d had a put that was stamped twice", exceptions, twice)
+	t.Logf("%d runs ended with an exception in a vector, %d had a put that was applied twice", exceptions, twice)
 	if *runsFlag >= 400 && (exceptions < 20 || twice < 20) {
-		t.Errorf("the schedules are lopsided: %d with exceptions, %d with a put that was stamped twice", exceptions, twice)
+		t.Errorf("poor coverage: %d runs with exceptions, %d with a put that was applied twice", exceptions, twice)
 	}
 }
 
-// converge gives every replica everything, in different orders. Then all must
-// be equal, hold all that nobody superseded, even counting only what clients
-// were shown, and be resolved by one put.
+// converge delivers everything to every replica, in different orders. The replicas must then be
+// equal and hold every write that was not superseded, even by the strict model. A single put must
+// resolve their siblings.
 func (r *run) converge() error {
 	all := r.replicas
 	var merged []state
@@ -89,10 +89,9 @@ func (r *run) converge() error {
 	return nil
 }
 
-// randomObject is any valid object in a world small enough that dots meet,
-// and in different states. Now and then a dot has another content, which
-// must not happen, but if it does replicas must still agree. Every other value
-// expires, and may have been dropped.
+// randomObject returns a valid object from a domain so small that the same dot often occurs in
+// different states. Sometimes one dot has different contents. That should never happen, but
+// replicas must converge even then. Half of the values expire, and may have been dropped.
 func randomObject(r *rand.Rand) object.Object {
 	var o object.Object
 	for a := version.Actor(1); a <= 3; a++ {
@@ -122,7 +121,7 @@ func randomObject(r *rand.Rand) object.Object {
 	return o.DropExpired(r.Int64N(40))
 }
 
-// identical compares content too.
+// identical reports whether two objects are equal, including their contents.
 func identical(a, b object.Object) bool { return bytes.Equal(a.Append(nil), b.Append(nil)) }
 
 func TestMergeLaws(t *testing.T) {
@@ -135,7 +134,7 @@ func TestMergeLaws(t *testing.T) {
 		case !identical(object.Merge(a, a), a):
 			return fmt.Errorf("not idempotent: %v", dotsOf(a))
 		case !identical(object.Merge(a, object.Object{}), a):
-			return fmt.Errorf("the absent object adds to %v", dotsOf(a))
+			return fmt.Errorf("merging the absent object changes %v", dotsOf(a))
 		case !identical(ab, object.Merge(b, a)):
 			return fmt.Errorf("not commutative: %v and %v", dotsOf(a), dotsOf(b))
 		case !identical(object.Merge(ab, b), ab) || !identical(object.Merge(a, ab), ab):
@@ -149,13 +148,13 @@ func TestMergeLaws(t *testing.T) {
 	})
 }
 
-// Values are dropped once all of an object have ended, and what one replica has dropped
-// no other brings back.
+// An object's values are dropped once all have expired, and a merge with another replica does not
+// restore them.
 func TestExpiredValuesStayDropped(t *testing.T) {
 	forSeeds(t, 4**runsFlag, func(seed uint64) error {
 		r := rand.New(rand.NewPCG(seed, 0))
 		a, b, ms := randomObject(r), randomObject(r), r.Int64N(40)
-		for _, o := range []object.Object{a, b} { // what is kept is the same in all copies
+		for _, o := range []object.Object{a, b} { // The remaining fields are the same in all replicas.
 			for i := range o.Siblings {
 				o.Siblings[i].ModifiedMS = 0
 			}
@@ -163,11 +162,11 @@ func TestExpiredValuesStayDropped(t *testing.T) {
 		dropped, both := a.DropExpired(ms), object.Merge(a, b)
 		switch {
 		case both.DeadAtMS() < ms && !identical(object.Merge(dropped, b.DropExpired(ms)).DropExpired(ms), both.DropExpired(ms)):
-			return fmt.Errorf("before %d, of %v and %v: it matters who drops first", ms, dotsOf(a), dotsOf(b))
+			return fmt.Errorf("before %d, for %v and %v: the result depends on which replica drops first", ms, dotsOf(a), dotsOf(b))
 		case !identical(object.Merge(dropped, a), dropped):
 			return fmt.Errorf("before %d: a value of %v is back", ms, dotsOf(a))
 		case !dropped.Equal(a) || dropped.Hash("b", "k") != a.Hash("b", "k"):
-			return fmt.Errorf("before %d: %v is another object without them", ms, dotsOf(a))
+			return fmt.Errorf("before %d: dropping the values changes the identity of %v", ms, dotsOf(a))
 		}
 		lives := func(s object.Sibling) bool { return s.DeadAtMS() >= ms }
 		ended := !slices.ContainsFunc(a.Siblings, lives)
@@ -180,7 +179,7 @@ func TestExpiredValuesStayDropped(t *testing.T) {
 	})
 }
 
-// The same laws for what replicas come to hold where puts are stamped twice.
+// The merge laws also hold when puts are applied at two replicas.
 func TestMergeLawsWithRetriedPuts(t *testing.T) {
 	forSeeds(t, *runsFlag, func(seed uint64) error {
 		r, err := playSeed(seed)
@@ -205,7 +204,7 @@ func TestMergeLawsWithRetriedPuts(t *testing.T) {
 	})
 }
 
-// checkStates holds a merge against the table in the package's documentation.
+// checkStates compares a merge with the table in the package's documentation.
 func checkStates(a, b, ab object.Object) error {
 	for actor := version.Actor(1); actor <= 3; actor++ {
 		for seq := uint64(1); seq <= 3; seq++ {
@@ -234,8 +233,8 @@ func stateOf(o object.Object, d version.Dot) int {
 	return unknown
 }
 
-// A put raises states only, supersedes exactly what the context covers, and
-// never makes the object claim an exception that it did not know.
+// A put only advances the states of dots, supersedes exactly the dots that its context covers, and
+// never makes the object cover an exception that it had not seen.
 func TestUpdateSupersedesOnlyCoveredDots(t *testing.T) {
 	forSeeds(t, 4**runsFlag, func(seed uint64) error {
 		r := rand.New(rand.NewPCG(seed, 0))

@@ -7,13 +7,13 @@ import (
 	"starling/store/version"
 )
 
-// runOf is a put's value under the dot that one of its runs got.
+// runOf returns a put's sibling with the dot of one of its attempts.
 func runOf(op byte, run object.Attempt, d version.Dot, ms int64) object.Sibling {
 	return object.Sibling{Dot: d, Op: object.OpID{op}, Attempt: run, Value: []byte{'a' + op}, ModifiedMS: ms}
 }
 
-// A put reached a replica that then was cut off, and was repeated at another.
-// Somebody replaces what one of the two shows: the other must not bring it back.
+// A put reaches a replica that is then partitioned, and is retried at another. Once a client
+// supersedes either attempt, the other attempt must not bring the value back.
 func TestReplacedPutIsNotResurrectedByRetry(t *testing.T) {
 	first := put(t, object.Object{}, nil, runOf(1, object.AttemptFirst, dot(1, 1), 1))
 	again := put(t, object.Object{}, nil, runOf(1, object.AttemptRetry, dot(2, 1), 2))
@@ -23,16 +23,16 @@ func TestReplacedPutIsNotResurrectedByRetry(t *testing.T) {
 		expect(t, name, object.Merge(replaced, o[1]), "next")
 		expect(t, name+", in a read", object.Merge(object.Merge(o[1], o[0]), replaced), "next")
 		if _, known := replaced.FindOp(object.OpID{1}); !known {
-			t.Errorf("%s: a third run would not be known", name)
+			t.Errorf("%s: a third attempt would not be recognized", name)
 		}
 	}
-	// The writer had seen one of them at a replica that the next one never met.
+	// The writer read one attempt at one replica, and writes to a replica that has neither.
 	elsewhere := put(t, object.Object{}, again.Vector, next)
 	expect(t, "seen elsewhere", object.Merge(object.Merge(elsewhere, again), first), "next")
 }
 
-// What is remembered of puts that have no other run is a moment's worth, so that
-// a key that is always written does not grow. Repetitions are kept for long.
+// Replaced first attempts are remembered only briefly, so that a frequently written key does not
+// grow. Replaced retries are remembered longer.
 func TestReplacedPutsAreBounded(t *testing.T) {
 	o := put(t, object.Object{}, nil, runOf(255, object.AttemptRetry, dot(1, 1), 1))
 	for n := range uint64(50) {
@@ -52,6 +52,6 @@ func TestReplacedPutsAreBounded(t *testing.T) {
 	}
 	plain := put(t, object.Object{}, nil, object.Sibling{Dot: dot(1, 1), Op: object.OpID{1}})
 	if plain = put(t, plain, plain.Vector, valued(dot(1, 2), "v")); len(plain.Replaced) != 0 {
-		t.Errorf("a put that nobody repeats is remembered: %v", plain.Replaced)
+		t.Errorf("a put that cannot be retried is remembered: %v", plain.Replaced)
 	}
 }

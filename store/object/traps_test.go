@@ -9,8 +9,7 @@ import (
 	"starling/store/version"
 )
 
-// The traps are the known ways in which stores of this kind lose writes or
-// drown in siblings.
+// These tests cover the known ways in which Dynamo-style stores lose writes or accumulate siblings.
 
 func put(t *testing.T, o object.Object, c version.Vector, s object.Sibling) object.Object {
 	t.Helper()
@@ -54,8 +53,8 @@ func (w *writer) put(t *testing.T, o object.Object, d version.Dot) object.Object
 	return o
 }
 
-// Plain version vectors with one entry a replica either lose one writer's
-// value here or add a sibling in every round.
+// Plain version vectors with one entry per replica either lose one writer's value here or add a
+// sibling in every round.
 func TestInterleavedWritersCauseNoSiblingExplosion(t *testing.T) {
 	const rounds = 1000
 
@@ -76,8 +75,8 @@ func TestInterleavedWritersCauseNoSiblingExplosion(t *testing.T) {
 		}
 	})
 
-	// Each put goes to a random replica, which may not have heard of what the
-	// writer has seen.
+	// Each put goes to a random replica, which may not have received the versions that the writer
+	// has seen.
 	t.Run("three replicas that lag", func(t *testing.T) {
 		interleave(t, rounds, func(round uint64, o object.Object) {
 			if n := len(o.Siblings); n > 2 {
@@ -87,8 +86,8 @@ func TestInterleavedWritersCauseNoSiblingExplosion(t *testing.T) {
 	})
 }
 
-// interleave lets two writers put in turn at random ones of three replicas,
-// which hear of each other at random, then lets the replicas converge.
+// interleave alternates two writers' puts among three replicas that synchronize at random, and then
+// lets the replicas converge.
 func interleave(t *testing.T, rounds uint64, check func(round uint64, o object.Object)) {
 	t.Helper()
 	seed := rand.Uint64()
@@ -121,13 +120,13 @@ func interleave(t *testing.T, rounds uint64, check func(round uint64, o object.O
 	expect(t, "after one more put of each", replicas[0], "left", "right")
 }
 
-// A replica that lost writes of its own actor, wiped, restored from an old
-// copy, or stopped uncleanly, must mint by a fresh actor. Each case is run in
-// both ways: what the fresh actor keeps, the old one destroys.
+// A replica that has lost its own writes through a wipe, a restore or a crash must use a new actor.
+// Each case runs with both actors, to show that the old actor destroys values that the new actor
+// preserves.
 func TestLostWritesRequireNewActor(t *testing.T) {
 	const forgetful, other, fresh = 1, 2, 3
-	// The forgetful replica acknowledged three writes of clients that had
-	// read nothing, and the other replica has them.
+	// Before its loss, the replica acknowledged three writes with empty contexts. The other replica
+	// has them.
 	var full [4]object.Object
 	for n := uint64(1); n <= 3; n++ {
 		full[n] = put(t, full[n-1], nil, valued(dot(forgetful, n), string(rune('a'+n-1))))
@@ -137,8 +136,8 @@ func TestLostWritesRequireNewActor(t *testing.T) {
 	cases := []struct {
 		name   string
 		kept   object.Object
-		next   uint64 // what the old actor would count on with
-		losses int    // of acknowledged values, should it do so
+		next   uint64 // the old actor's next sequence number
+		losses int    // acknowledged values that are lost if the old actor is reused
 	}{
 		{"wiped, counter too", full[0], 1, 1},
 		{"wiped, counter kept", full[0], 4, 3},
@@ -165,7 +164,7 @@ func TestLostWritesRequireNewActor(t *testing.T) {
 				t.Errorf("with a fresh actor only %q are left of %q", have, acknowledged)
 			}
 			if have := write(dot(forgetful, tt.next)); lost(have) != tt.losses {
-				t.Errorf("with the old actor %q are left: the trap does not bite", have)
+				t.Errorf("with the old actor %q are left, so the test does not reproduce the loss", have)
 			}
 		})
 	}
@@ -191,7 +190,7 @@ func TestRetryIsNotASecondSibling(t *testing.T) {
 
 	t.Run("one is shown, both are kept and covered", func(t *testing.T) {
 		if len(both.Siblings) != 2 {
-			t.Fatalf("%d siblings kept, want both stampings", len(both.Siblings))
+			t.Fatalf("%d siblings kept, want both attempts", len(both.Siblings))
 		}
 		if live := both.Live(0); len(live) != 1 || live[0].Dot != dot(1, 1) {
 			t.Errorf("shown: %v", live)
@@ -222,8 +221,8 @@ func TestRetryIsNotASecondSibling(t *testing.T) {
 		}
 	})
 
-	// A third write that has seen x alone. Had a merge of x and y dropped
-	// one of the two, y would survive or not depending on who met first.
+	// A third write has seen only x. If merging x and y dropped either, the survival of y would
+	// depend on the order of merges.
 	t.Run("a third write that supersedes one of them", func(t *testing.T) {
 		z := put(t, x, x.Vector, valued(dot(3, 1), "third"))
 		left := object.Merge(object.Merge(x, y), z)
@@ -234,7 +233,7 @@ func TestRetryIsNotASecondSibling(t *testing.T) {
 		expect(t, "all three", left, "value", "third")
 	})
 
-	t.Run("an expired or deleted stamping hides no other", func(t *testing.T) {
+	t.Run("an expired or deleted attempt hides no other", func(t *testing.T) {
 		early := stamp(dot(1, 1), op)
 		early.ExpiresMS = 10
 		o := object.Merge(put(t, object.Object{}, nil, early), y)
@@ -244,9 +243,9 @@ func TestRetryIsNotASecondSibling(t *testing.T) {
 	})
 }
 
-// Two clients that have read nothing put through one actor. Were the answer
-// the object's vector, the second client's next put would supersede the first
-// one's value, which it never saw.
+// Two clients put with empty contexts through one actor. If a put returned the object's whole
+// vector, the second client's next put would supersede the first client's value without having seen
+// it.
 func TestBlindWriteContextExcludesOtherSiblings(t *testing.T) {
 	o := put(t, object.Object{}, nil, valued(dot(1, 1), "first"))
 	first := o.ReplyContext(nil, dot(1, 1))
@@ -260,12 +259,11 @@ func TestBlindWriteContextExcludesOtherSiblings(t *testing.T) {
 	expect(t, "put of the first client", put(t, o, first, valued(dot(1, 3), "third")), "second", "third")
 	expect(t, "the trap", put(t, o, o.Vector, valued(dot(1, 3), "third")), "third")
 
-	// The same at another replica, which has heard of neither: it must not
-	// claim the first client's value and kill it when the two merge. What the
-	// second client wrote itself it does claim.
+	// The same holds at a replica that has received neither put. Its vector must cover the second
+	// client's earlier write, but not the first client's value, which a merge would then remove.
 	elsewhere := put(t, object.Object{}, second, valued(dot(2, 1), "third"))
 	if elsewhere.Vector.Covers(dot(1, 1)) || !elsewhere.Vector.Covers(dot(1, 2)) {
-		t.Errorf("the other replica claims %v", elsewhere.Vector)
+		t.Errorf("the other replica covers %v", elsewhere.Vector)
 	}
 	expect(t, "after the merge", object.Merge(elsewhere, o), "first", "third")
 }

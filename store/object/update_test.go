@@ -27,7 +27,7 @@ func TestPutsUnderOneContextAreSiblings(t *testing.T) {
 }
 
 func TestPutMergesClientContext(t *testing.T) {
-	// The client read at a replica that this one has not heard from.
+	// The client has read a write that this replica has not received.
 	c := version.Vector{dot(7, 3)}
 	o := put(t, object.Object{}, c, valued(dot(1, 1), "new"))
 	late := object.Object{Vector: version.Vector{dot(7, 3)}, Siblings: []object.Sibling{valued(dot(7, 3), "old")}}
@@ -45,8 +45,8 @@ func TestUpdateRejectsReusedDot(t *testing.T) {
 	}
 }
 
-// After a delete was purged everywhere its actor goes on counting, and a
-// client may still hold a context of before.
+// After a tombstone is purged everywhere, its actor keeps counting, and a client may still hold an
+// older context.
 func TestPutWithAContextOfAPurgedKey(t *testing.T) {
 	c := version.Vector{dot(1, 9)}.Without(dot(1, 4))
 	expect(t, "put", put(t, object.Object{}, c, valued(dot(1, 10), "new")), "new")
@@ -85,8 +85,7 @@ func TestSiblingLimit(t *testing.T) {
 	}
 }
 
-// A key that is written with a short time to live, or deleted again and again, by
-// clients that have read nothing.
+// Clients with empty contexts repeatedly delete a key, or write it with a short TTL.
 func TestSiblingLimitIgnoresTombstonesAndExpiredValues(t *testing.T) {
 	limits := object.Limits{Siblings: 3, Bytes: 1000}
 	var o object.Object
@@ -143,8 +142,8 @@ func TestActorLimit(t *testing.T) {
 	expectError(t, err, object.ErrTooLarge)
 	o = put(t, o, o.Vector, valued(dot(1, 2), "v"))
 
-	// Two vectors within the bound may merge to one that is not. It can be
-	// read, and known actors still write.
+	// Merging two vectors may exceed the size limit. The object stays readable, and its existing
+	// actors can still write.
 	extra := put(t, object.Object{}, nil, valued(dot(version.MaxEntries+1, 1), "w"))
 	o = object.Merge(o, extra)
 	if p, err := object.Decode(o.Append(nil)); err != nil || !p.Equal(o) {

@@ -23,7 +23,7 @@ const partitions = 64
 
 func nodeID(i int) ring.NodeID { return ring.NodeID{0: byte(i), 15: 1} }
 
-// ringOf has n members, of which some leave.
+// ringOf returns a ring of n members, some of which are leaving.
 func ringOf(t *testing.T, n int, leavers ...int) *ring.Ring {
 	t.Helper()
 	var members []ring.Member
@@ -37,7 +37,7 @@ func ringOf(t *testing.T, n int, leavers ...int) *ring.Ring {
 	return r
 }
 
-// resting is the view in which the targets are settled, and nobody else.
+// resting returns the view in which exactly the targets are in sync.
 func resting(r *ring.Ring) *ring.View {
 	return ringtest.NewView(r, func(id ring.NodeID, p int) bool { return slices.Contains(r.Targets(p), id) })
 }
@@ -58,15 +58,15 @@ func TestDropPartitionRequiresNonOwner(t *testing.T) {
 		r.SetView(v)
 		if slices.Contains(pl.Owners, nodeID(i)) {
 			if err := r.DropPartition(0, pl.Hash); !errors.Is(err, ErrStaleRing) || ran {
-				t.Fatalf("the copy of an owner: %v", err)
+				t.Fatalf("dropping an owner's replica: %v", err)
 			}
 			continue
 		}
 		if err := r.DropPartition(0, pl.Hash+1); !errors.Is(err, ErrStaleRing) || ran {
-			t.Fatalf("under another stamp: %v", err)
+			t.Fatalf("with another placement hash: %v", err)
 		}
 		if err := r.DropPartition(partitions, pl.Hash); !errors.Is(err, store.ErrInvalid) || ran {
-			t.Fatalf("of no partition: %v", err)
+			t.Fatalf("with an invalid partition: %v", err)
 		}
 		failure = errors.New("disk on fire")
 		if err := r.DropPartition(0, pl.Hash); !errors.Is(err, failure) || !ran {
@@ -76,7 +76,7 @@ func TestDropPartitionRequiresNonOwner(t *testing.T) {
 	}
 }
 
-// A pending node's copy, and an outgoing one's, is no less in use than an owner's.
+// Pending and outgoing replicas are in use, just like an owner's replica.
 func TestDropPartitionRejectsPendingAndOutgoingReplicas(t *testing.T) {
 	ringOfFour := ringOf(t, 4)
 	for name, v := range map[string]*ring.View{
@@ -86,7 +86,7 @@ func TestDropPartitionRejectsPendingAndOutgoingReplicas(t *testing.T) {
 		pl := v.Placement(0)
 		ids := append(slices.Clone(pl.Pending), pl.Outgoing...)
 		if len(ids) == 0 {
-			t.Fatalf("nobody is %s", name)
+			t.Fatalf("no node is %s", name)
 		}
 		for _, id := range ids {
 			dropped := false
@@ -99,7 +99,7 @@ func TestDropPartitionRejectsPendingAndOutgoingReplicas(t *testing.T) {
 	}
 }
 
-// A drop and a change of the view exclude each other.
+// Dropping a partition and changing the view are mutually exclusive.
 func TestSetViewWaitsForDrop(t *testing.T) {
 	entered, leave, set := make(chan struct{}), make(chan struct{}), make(chan struct{})
 	r := New(nodeID(3), dropping(t, func() error { close(entered); <-leave; return nil }))
@@ -119,13 +119,13 @@ func TestSetViewWaitsForDrop(t *testing.T) {
 	select {
 	case <-set:
 		t.Error("SetView returned during a drop")
-	case <-time.After(20 * time.Millisecond): // it waits: nothing to wait for but time
+	case <-time.After(20 * time.Millisecond): // Only a timeout can show that the call is blocked.
 	}
 	close(leave)
 	others.Wait()
 }
 
-// A key of another partition is refused, whatever the stamp.
+// A key from another partition is rejected, regardless of the placement hash.
 func TestRejectsKeyInWrongPartition(t *testing.T) {
 	v := resting(ringOf(t, 3))
 	r := New(nodeID(0), nil)
@@ -143,7 +143,7 @@ func TestRejectsKeyInWrongPartition(t *testing.T) {
 
 var errDamaged = errors.New("a row is damaged")
 
-// What is of a bucket that is gone is not there for exchanges and transfers.
+// Anti-entropy and transfers do not see the keys of a dropped bucket.
 func TestReadsOmitDroppedBuckets(t *testing.T) {
 	s := storetest.Open(t)
 	for _, ref := range []object.Ref{{Bucket: "a", Key: "k"}, {Bucket: "gone", Key: "k"}, {Bucket: "gone", Key: "l"}, {Bucket: "z", Key: "k"}} {

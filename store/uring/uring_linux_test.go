@@ -55,7 +55,7 @@ func TestWriteAtUsesOffset(t *testing.T) {
 	f := create(t)
 	w := writerOf(t, f, func(time.Duration) {})
 	var want []byte
-	for i := range 20 { // which takes the queues around several times
+	for i := range 20 { // enough to wrap around the queues several times
 		p := bytes.Repeat(fmt.Append(nil, i), i*300)
 		if n, err := w.WriteAt(p, int64(len(want))); n != len(p) || err != nil {
 			t.Fatalf("write %d: %d of %d bytes, %v", i, n, len(p), err)
@@ -67,7 +67,7 @@ func TestWriteAtUsesOffset(t *testing.T) {
 	}
 }
 
-// The system is asked how many pages of the file are still to be written.
+// The test queries the kernel for the file's number of dirty pages.
 func TestWritesAreDurable(t *testing.T) {
 	f := create(t)
 	w := writerOf(t, f, func(time.Duration) {})
@@ -103,7 +103,7 @@ func TestBypassCache(t *testing.T) {
 	if _, err := w.WriteAt(want, 0); err != nil || w.uncached == nil {
 		t.Fatalf("whole pages went through the cache; %v", err)
 	}
-	// The file system may refuse this one, and then it has to take the other way.
+	// The file system may reject this unaligned write, which must then use the fallback path.
 	if _, err := w.WriteAt([]byte("odd"), 1); err != nil {
 		t.Fatal(err)
 	}
@@ -126,7 +126,7 @@ func TestWriteErrorsAreReturned(t *testing.T) {
 	}
 }
 
-// A pipe that nobody reads stands for a disk that hangs.
+// A pipe without a reader simulates a hung disk.
 func TestSlowWritesAreReportedAndAwaited(t *testing.T) {
 	r, f, err := os.Pipe()
 	if err != nil {

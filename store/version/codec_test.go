@@ -35,7 +35,8 @@ func golden(t *testing.T, name string, lines []string) {
 	}
 }
 
-// bigVector has n dots, each as long as they come, and every third an exception.
+// bigVector returns a vector of n dots of maximum encoded length, of which every third is an
+// exception.
 func bigVector(n int) Vector {
 	var v Vector
 	for i := range n {

@@ -12,7 +12,7 @@ import (
 
 var testSecret = []byte("0123456789abcdef0123456789abcdef")
 
-// sealer is shared, so that the tests also show that no call leaves anything behind in it.
+// sealer is shared, so that the tests also show that no call leaves state in it.
 var sealer = NewSealer(testSecret)
 
 func TestGoldenTokens(t *testing.T) {
@@ -77,7 +77,7 @@ func TestLongestTokenOpens(t *testing.T) {
 	}
 }
 
-// A vector that does not fit is sealed as one that has seen less, never more.
+// An oversized vector is truncated so that it covers fewer dots, never more.
 func TestSealTruncatesOversizedVector(t *testing.T) {
 	exceptions := Vector{{1, 9}}
 	for i := range uint64(MaxEntries) {
@@ -97,7 +97,7 @@ func TestSealTruncatesOversizedVector(t *testing.T) {
 			t.Errorf("%s: %d dots", name, len(got))
 		}
 		if !c.Descends(got) {
-			t.Errorf("%s: the token has seen more", name)
+			t.Errorf("%s: the token covers more than the vector", name)
 		}
 	}
 }
@@ -146,7 +146,7 @@ func TestOpenRejectsInvalidTokens(t *testing.T) {
 	}
 }
 
-// Every single altered character is noticed.
+// Changing any single character invalidates the token.
 func TestAlteredTokenIsRejected(t *testing.T) {
 	token := sealer.Seal("b", "k", Vector{{1, 2}, {1, 3}, {2, 400}})
 	const alphabet = "ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789-_"
@@ -163,8 +163,8 @@ func TestAlteredTokenIsRejected(t *testing.T) {
 	}
 }
 
-// Were key and body joined without a length, whoever gets a token for a key
-// of his choice would have one for a shorter key with a body of his choice.
+// If key and body were concatenated without a length, a token for a chosen key would also be valid
+// for a shorter key with a chosen body.
 func TestMACSeparatesKeyFromBody(t *testing.T) {
 	body := AppendVector(nil, Vector{{1, 3}})
 	for cut := range len(body) {
@@ -185,7 +185,7 @@ func TestErrorsDoNotLeakToken(t *testing.T) {
 			t.Fatalf("%q opens", in)
 		}
 		if strings.Contains(err.Error(), in[1:9]) || strings.Contains(err.Error(), string(testSecret)) {
-			t.Errorf("error tells too much: %v", err)
+			t.Errorf("the error reveals too much: %v", err)
 		}
 	}
 }
@@ -208,7 +208,7 @@ func FuzzOpen(f *testing.F) {
 			}
 			checkVector(t, c)
 			if in != "" && len(c) <= MaxEntries && sealer.Seal("b", "k", c) != in {
-				t.Errorf("%q opens and seals as another", in)
+				t.Errorf("%q changes when it is opened and sealed again", in)
 			}
 		}
 	})

@@ -6,14 +6,14 @@ import (
 	"testing"
 )
 
-// The dumb twin of a vector or a context: the set of dots that it covers, in
-// a world of few actors and short sequences.
+// The reference model of a vector or context is the set of dots that it covers, with few actors and
+// short sequences.
 const (
 	worldActors = 3
 	worldSeqs   = 5
 )
 
-type twin map[Dot]bool
+type dotSet map[Dot]bool
 
 func world(yield func(Dot) bool) {
 	for a := Actor(1); a <= worldActors; a++ {
@@ -25,8 +25,8 @@ func world(yield func(Dot) bool) {
 	}
 }
 
-func twinOf(covers func(Dot) bool) twin {
-	t := twin{}
+func dotSetOf(covers func(Dot) bool) dotSet {
+	t := dotSet{}
 	for d := range world {
 		if covers(d) {
 			t[d] = true
@@ -35,11 +35,11 @@ func twinOf(covers func(Dot) bool) twin {
 	return t
 }
 
-func (t twin) union(o twin) twin {
-	return twinOf(func(d Dot) bool { return t[d] || o[d] })
+func (t dotSet) union(o dotSet) dotSet {
+	return dotSetOf(func(d Dot) bool { return t[d] || o[d] })
 }
 
-func (t twin) superset(o twin) bool {
+func (t dotSet) superset(o dotSet) bool {
 	for d := range o {
 		if !t[d] {
 			return false
@@ -48,9 +48,9 @@ func (t twin) superset(o twin) bool {
 	return true
 }
 
-func (t twin) equal(o twin) bool { return t.superset(o) && o.superset(t) }
+func (t dotSet) equal(o dotSet) bool { return t.superset(o) && o.superset(t) }
 
-// randomVector has exceptions in two of three cases.
+// randomVector returns a vector that has exceptions with probability 2/3.
 func randomVector(r *rand.Rand) Vector {
 	var v Vector
 	for a := Actor(1); a <= worldActors; a++ {
@@ -91,11 +91,11 @@ func TestVectorMatchesSetModel(t *testing.T) {
 	forSeeds(t, func(t *testing.T, r *rand.Rand) {
 		a, b := randomVector(r), randomVector(r)
 		before := slices.Clone(a)
-		ta, tb := twinOf(a.Covers), twinOf(b.Covers)
+		ta, tb := dotSetOf(a.Covers), dotSetOf(b.Covers)
 
 		m := Merge(a, b)
 		checkVector(t, m)
-		if !twinOf(m.Covers).equal(ta.union(tb)) {
+		if !dotSetOf(m.Covers).equal(ta.union(tb)) {
 			t.Errorf("merge of %v and %v is %v", a, b, m)
 		}
 		if !m.Equal(Merge(b, a)) {
@@ -110,8 +110,8 @@ func TestVectorMatchesSetModel(t *testing.T) {
 		d := Dot{Actor(1 + r.IntN(worldActors)), r.Uint64N(worldSeqs + 1)}
 		w := a.With(d)
 		checkVector(t, w)
-		above := twinOf(func(e Dot) bool { return e == d || e.Actor == d.Actor && e.Seq < d.Seq && e.Seq > a.Max(d.Actor) })
-		if !twinOf(w.Covers).equal(ta.union(above)) {
+		above := dotSetOf(func(e Dot) bool { return e == d || e.Actor == d.Actor && e.Seq < d.Seq && e.Seq > a.Max(d.Actor) })
+		if !dotSetOf(w.Covers).equal(ta.union(above)) {
 			t.Errorf("%v with %v is %v", a, d, w)
 		}
 		if !a.Equal(before) {
@@ -137,7 +137,7 @@ func TestVectorIsCanonical(t *testing.T) {
 			t.Errorf("%v is %v when made of all dots, and %v when made of its own", a, again, parts)
 		}
 		for actor := Actor(0); actor <= worldActors+1; actor++ {
-			if of := twinOf(a.ForActor(actor).Covers); !of.equal(twinOf(func(d Dot) bool { return d.Actor == actor && a.Covers(d) })) {
+			if of := dotSetOf(a.ForActor(actor).Covers); !of.equal(dotSetOf(func(d Dot) bool { return d.Actor == actor && a.Covers(d) })) {
 				t.Errorf("of %v the part of %v is %v", a, actor, a.ForActor(actor))
 			}
 		}
@@ -163,15 +163,15 @@ func uncovered(v Vector) (dots []Dot) {
 func TestWithoutRemovesOnlyGivenDots(t *testing.T) {
 	forSeeds(t, func(t *testing.T, r *rand.Rand) {
 		v := randomVector(r)
-		unseen := twinOf(func(Dot) bool { return r.IntN(3) == 0 })
+		unseen := dotSetOf(func(Dot) bool { return r.IntN(3) == 0 })
 		var list []Dot
 		for d := range unseen {
 			list = append(list, d, d)
 		}
 		c := v.Without(list...)
 		checkVector(t, c)
-		want := twinOf(func(d Dot) bool { return v.Covers(d) && !unseen[d] })
-		if !twinOf(c.Covers).equal(want) {
+		want := dotSetOf(func(d Dot) bool { return v.Covers(d) && !unseen[d] })
+		if !dotSetOf(c.Covers).equal(want) {
 			t.Errorf("%v without %v is %v", v, list, c)
 		}
 	})
@@ -187,7 +187,7 @@ func TestZeroValuesCoverNothing(t *testing.T) {
 		t.Error("a dot without a sequence is covered")
 	}
 	if !(Vector{{1, 5}}).Descends(nil) || !(Vector)(nil).Descends(Vector{}) || (Vector)(nil).Descends(Vector{{1, 1}}) {
-		t.Error("descent of the empty vector")
+		t.Error("Descends is wrong for the empty vector")
 	}
 }
 

@@ -16,18 +16,20 @@ type release struct {
 	chart, token string
 }
 
-// helm is the command that installs or upgrades with some more values.
+// helm returns the command that installs or upgrades the release with additional values.
 func (r *release) helm(values string, flags ...string) []string {
 	return append([]string{"helm", "upgrade", "--install", "starling", r.chart, "--reset-then-reuse-values", "--wait", "--timeout", waitTimeout.String(), "--set", values}, flags...)
 }
 
-// starling is a command of the admin in the first pod. As a runtime would, it lets the pod's user open the pipe.
+// starling returns an admin command that runs in the first pod. As a runtime would, it lets the
+// pod's user open the pipe.
 func (r *release) starling(args ...string) []string {
 	return slices.Concat([]string{"bash", "-c", `echo "$0" | (chmod a+r /dev/stdin; "$@")`, r.token},
 		r.exec("starling-0", "starling", "--token-file", "/dev/stdin"), args)
 }
 
-// uninstall waits by itself: with --wait, Helm sometimes gives up at once on an object that is being deleted.
+// uninstall does its own waiting, because Helm's --wait sometimes fails immediately on an object
+// that is being deleted.
 func (r *release) uninstall() {
 	r.t.Helper()
 	run(r.t, "helm", "uninstall", "starling")
@@ -42,7 +44,7 @@ func (r *release) awaitHealthy(pods int) {
 	await(r.t, fmt.Sprintf("healthy: %d nodes up", pods), r.starling("doctor")...)
 }
 
-// step does something, and checks how many pods there are after it, how many of them are new, and
+// step runs an action, and checks how many pods there are after it, how many of them are new, and
 // how many were down at once.
 func (r *release) step(description string, pods, wantCreated, maxDown int, do func()) {
 	r.t.Helper()
@@ -134,7 +136,8 @@ func TestChart(t *testing.T) {
 	})
 }
 
-// checkValues has the API server judge what other values render, and the chart refuse bad ones.
+// checkValues checks that the API server accepts the manifests for other values, and that the chart
+// rejects invalid values.
 func (r *release) checkValues() {
 	t := r.t
 	render := func(values string) []string { return []string{"helm", "template", "other", r.chart, "--set", values} }

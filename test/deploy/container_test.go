@@ -18,7 +18,7 @@ import (
 	"time"
 )
 
-// network is a bridge with containers on it. A hosts file stands in for DNS.
+// network is a bridge with containers on it. A hosts file replaces DNS.
 type network struct {
 	t     *testing.T
 	hosts string
@@ -46,7 +46,8 @@ func newNetwork(t *testing.T) *network {
 	return n
 }
 
-// resolve sets the addresses of all names. The file is never truncated, for others are reading it.
+// resolve sets the addresses of all names. The file is never truncated, because other processes are
+// reading it.
 func (n *network) resolve(addresses map[string]string) {
 	text := "127.0.0.1 localhost\n"
 	for _, name := range slices.Sorted(maps.Keys(addresses)) {
@@ -116,14 +117,14 @@ func (c *container) start(n *network) {
 	}
 }
 
-// exec is the command line that runs argv inside.
+// exec returns the command line that runs argv in the container.
 func (c *container) exec(argv ...string) []string {
 	uid, gid, _ := strings.Cut(c.user, ":")
 	return slices.Concat([]string{"env", "-i"}, c.env,
 		[]string{must(exec.LookPath("nsenter")), "--target", fmt.Sprint(c.Process.Pid), "--all", "--root", "--wd", "--setuid", uid, "--setgid", gid}, argv)
 }
 
-// image is that of make release, for this machine, as skopeo and umoci read it.
+// image is the image that make release builds for this machine, as read by skopeo and umoci.
 type image struct {
 	rootfs string
 	Config struct {
@@ -148,7 +149,7 @@ func unpackArchive(t *testing.T, archive string) *image {
 	return i
 }
 
-// container has the image's defaults.
+// container returns a container with the image's defaults.
 func (i *image) container(hostname, ip string) *container {
 	return &container{hostname: hostname, ip: ip, rootfs: i.rootfs, user: i.Config.User, workdir: i.Config.WorkingDir, mounts: map[string]string{},
 		env: slices.Clone(i.Config.Env), argv: slices.Concat(i.Config.Entrypoint, i.Config.Cmd)}

@@ -27,9 +27,9 @@ import (
 	"starling/internal/words"
 )
 
-// engine stands in for Docker in shell scripts. A shell function sends it each command line, and
-// evaluates the shell code in the response. It rejects the commands and flags that it does not know.
-// All containers share one network and have a read-only root file system.
+// engine emulates Docker in shell scripts. A shell function sends it each command line, and
+// evaluates the shell code in the response. It rejects the commands and flags that it does not
+// know. All containers share one network and have a read-only root file system.
 type engine struct {
 	t       *testing.T
 	net     *network

@@ -23,7 +23,7 @@ const (
 	waitTimeout = 3 * time.Minute
 )
 
-// must and check are for the rig's own chores, whose failure says nothing about Starling.
+// must and check are for setup steps, whose failure does not indicate a bug in Starling.
 func must[T any](v T, err error) T {
 	check(err)
 	return v
@@ -43,7 +43,7 @@ func write(path, text string) string {
 	return path
 }
 
-// artifact is the one file of make release that matches a pattern.
+// artifact returns the only file from make release that matches a pattern.
 func artifact(t *testing.T, pattern string) string {
 	t.Helper()
 	paths := must(filepath.Glob(filepath.Join(root, "dist", pattern)))
@@ -125,7 +125,8 @@ func start(t *testing.T, name string, cmd *exec.Cmd) *process {
 	return p
 }
 
-// stop sends SIGTERM, and SIGKILL after the grace. It returns the exit code, -1 if it was killed.
+// stop sends SIGTERM, and SIGKILL after the grace period. It returns the exit code, -1 if it was
+// killed.
 func (p *process) stop(grace time.Duration) int {
 	_ = p.Process.Signal(syscall.SIGTERM) // it may have ended
 	defer time.AfterFunc(grace, func() { _ = p.Process.Kill() }).Stop()
@@ -142,7 +143,7 @@ func (p *process) exited() bool {
 	}
 }
 
-// tail is as much of the log as a kubelet would keep.
+// tail returns as much of the log as a kubelet would keep.
 func (p *process) tail() string {
 	text := read(p.log)
 	return text[max(0, len(text)-2048):]

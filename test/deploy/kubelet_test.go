@@ -21,7 +21,7 @@ import (
 	"time"
 )
 
-// pod is what the kubelet reads of one.
+// pod holds the fields of a Pod that the kubelet reads.
 type pod struct {
 	Metadata struct {
 		Name, UID                  string
@@ -61,8 +61,8 @@ type probe struct {
 	HTTPGet struct{ Scheme, Port, Path string }
 }
 
-// kubelet plays the kubelets of all nodes, the cluster's DNS and kube-proxy. It runs the image as
-// each pod says, at a new address. It ignores resources, and does not update mounted files.
+// kubelet simulates the kubelets of all nodes, the cluster's DNS and kube-proxy. It runs the image
+// as each pod says, at a new address. It ignores resources, and does not update mounted files.
 type kubelet struct {
 	t      *testing.T
 	api    *httpClient
@@ -78,7 +78,7 @@ type kubelet struct {
 	endpoints atomic.Pointer[[]string] // of the Service for clients
 }
 
-// worker is a pod that the kubelet has taken on.
+// worker is a pod that the kubelet runs.
 type worker struct {
 	*container
 	started, killAt time.Time
@@ -147,7 +147,7 @@ func (k *kubelet) syncEndpoints() {
 	k.endpoints.Store(&ready)
 }
 
-// service is the URL of any pod that the Service for clients leads to.
+// service returns the URL of a pod behind the client Service.
 func (k *kubelet) service() string {
 	ready := *k.endpoints.Load()
 	if len(ready) == 0 {
@@ -179,7 +179,7 @@ func (k *kubelet) takeCounts() (created, maxDown int) {
 	return created, maxDown
 }
 
-// exec is kubectl exec.
+// exec emulates kubectl exec.
 func (k *kubelet) exec(pod string, argv ...string) []string {
 	k.mu.Lock()
 	defer k.mu.Unlock()
@@ -223,7 +223,7 @@ func (k *kubelet) sync(p *pod) (ready bool) {
 func (k *kubelet) terminate(p *pod, w *worker) {
 	switch name := p.Metadata.Name; {
 	case w == nil || w.exited():
-		if w != nil { // packets to its address get no answer from now on
+		if w != nil { // Packets to the pod's address are dropped from now on.
 			must(tryRun("ip", "netns", "delete", w.ip))
 		}
 		delete(k.workers, name)

@@ -23,7 +23,7 @@ type httpClient struct {
 	token string
 }
 
-// newHTTPClient makes a client that trusts the certificates of a PEM text, if they are for a host.
+// newHTTPClient returns a client that trusts the given PEM certificates for a host.
 func newHTTPClient(ca, host, token string) *httpClient {
 	roots := x509.NewCertPool()
 	roots.AppendCertsFromPEM([]byte(ca))
@@ -31,7 +31,7 @@ func newHTTPClient(ca, host, token string) *httpClient {
 	return &httpClient{http.Client{Transport: transport, Timeout: time.Minute}, token}
 }
 
-// do returns the body of an answer, and an error unless its status is 2xx.
+// do returns the body of a response, and an error unless its status is 2xx.
 func (w *httpClient) do(method, url, body string) (string, error) {
 	req := must(http.NewRequest(method, url, strings.NewReader(body)))
 	if w.token != "" {

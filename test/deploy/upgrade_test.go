@@ -12,7 +12,7 @@ import (
 	"testing"
 )
 
-// The two programs, as make test-upgrade builds them.
+// make test-upgrade builds these two binaries.
 const (
 	current  = root + "/bin/starling"
 	previous = root + "/bin/previous/starling"
@@ -25,7 +25,7 @@ type localCluster struct {
 	nodes        [5]*process
 }
 
-// address is that of a node's HTTP (0), RPC (1) or gossip (2) port.
+// address returns a node's HTTP (0), RPC (1) or gossip (2) address.
 func address(node, port int) string {
 	base := must(strconv.Atoi(cmp.Or(os.Getenv("STARLING_PORT_BASE"), "15700")))
 	return fmt.Sprint("127.0.0.1:", base+10*node+port)
@@ -57,7 +57,7 @@ func (f *localCluster) rollingRestart(program string, nodes ...int) {
 	}
 }
 
-// cli is a command to the first node.
+// cli returns a CLI command that targets the first node.
 func cli(args ...string) []string {
 	return append([]string{current, "--endpoint", address(0, 0), "--timeout", "1m"}, args...)
 }

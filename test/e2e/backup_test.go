@@ -87,7 +87,7 @@ func (o *operator) fill(n int) {
 	o.mustSucceed(o.Batch(o.t.Context(), "bulk", ops, nil))
 }
 
-// contents are the siblings of each key, described and sorted.
+// contents returns sorted descriptions of each key's siblings.
 func (o *operator) contents(bucket string, describe func(client.Sibling) string) map[string]string {
 	o.t.Helper()
 	all := map[string]string{}
@@ -162,7 +162,7 @@ func TestRestoreIntoDifferentClusterLayout(t *testing.T) {
 		old.mustSucceed(old.Delete(ctx, "bulk", "8", nil))
 		second := old.job(client.JobCreate, all)
 		if first.Keys != 206 || first.SentBytes > first.ReadBytes/4 || second.Keys != 2 || second.ReadBytes > first.ReadBytes/100 {
-			t.Errorf("want a full backup that is compressed, and one of two keys:\n%+v\n%+v", first, second)
+			t.Errorf("want a compressed full backup and a backup of two keys:\n%+v\n%+v", first, second)
 		}
 		if pruned := old.job(client.JobPrune, client.BackupRequest{Keep: 1}).Pruned; !slices.Equal(pruned, []string{first.Backup}) {
 			t.Errorf("pruned %v", pruned)
@@ -171,7 +171,7 @@ func TestRestoreIntoDifferentClusterLayout(t *testing.T) {
 		other := sim.New(t, sim.Options{Nodes: 2, Settings: append(settings, "STARLING_PARTITIONS=4", "STARLING_REPLICAS=2")})
 		defer other.StopAll()
 		fresh := newOperator(t, other, 2, dir)
-		fresh.job(client.JobCreate, all) // of nothing, as a schedule would take it
+		fresh.job(client.JobCreate, all) // A schedule would also back up the empty cluster.
 		fresh.wantFailure(client.JobRestore, all, "several clusters")
 		if job := fresh.job(client.JobRestore, client.BackupRequest{Backup: second.Backup, DryRun: true}); job.Keys != 205 {
 			t.Errorf("dry run: %+v", job)
@@ -211,7 +211,8 @@ func TestRestoreIntoDifferentClusterLayout(t *testing.T) {
 			t.Errorf("a full backup: %+v", job)
 		}
 
-		// Damage behind a part's index is not inherited, if it changes the size or has been found.
+		// A new backup does not reuse a part that is damaged after its index, if the damage changed
+		// the part's size or was detected earlier.
 		damage := func(change func([]byte) []byte) {
 			backups := old.completeBackups()
 			parts, _ := filepath.Glob(filepath.Join(dir, "parts", backups[len(backups)-1].ID+"*"))
@@ -262,7 +263,7 @@ func TestRestoreAlongsideExistingData(t *testing.T) {
 
 		if job := o.job(client.JobRestore, client.BackupRequest{}); job.Keys != 1 || job.Equal != 1 || job.Kept != 1 || job.LeftDeleted != 2 ||
 			!strings.Contains(fmt.Sprint(job.Notes), "newer backup contains only b") {
-			t.Errorf("only what is missing: %+v", job)
+			t.Errorf("restoring only the missing keys: %+v", job)
 		}
 		o.wantContents("b", "changed:new later:new purged:old same:old")
 		o.wantContents("dropped", "later:new")
@@ -308,8 +309,8 @@ func TestRestoreAlongsideExistingData(t *testing.T) {
 	})
 }
 
-// Clients count keys up. One node is dead when the backup begins and returns during it, then the
-// node that runs it dies, and then a new one joins.
+// Clients increment keys during a backup. One node is down when the backup starts and returns
+// during it. Then the node that runs the backup dies, and then a new node joins.
 func TestBackupWhileNodesDie(t *testing.T) {
 	dir := t.TempDir()
 	simulate(t, 4, backupSettings(dir, "STARLING_BACKUP_BYTES_PER_SECOND=64KiB"), func(t *testing.T, c *cluster) {
@@ -340,7 +341,7 @@ func TestBackupWhileNodesDie(t *testing.T) {
 				c.sim.Start(4)
 			case faults == 1 && j.Done >= j.Total/4:
 				c.sim.Kill(int(j.Node[1] - '0'))
-			case faults == 2 && j.State == client.JobInterrupted: // the backup that counts begins next
+			case faults == 2 && j.State == client.JobInterrupted: // The backup to be verified starts next.
 				for i := range before {
 					before[i] = acknowledged[i].Load()
 				}
@@ -352,7 +353,7 @@ func TestBackupWhileNodesDie(t *testing.T) {
 		})
 		stop.Store(true)
 		if b := o.completeBackups(); err != nil || faults != 3 || len(b) != 1 || len(b[0].Unavailable) == 0 || b[0].Keys != 232 || job.Keys >= b[0].Keys {
-			t.Fatalf("want a backup that goes on where another ended: after %d faults %+v, %v: %+v", faults, job, err, b)
+			t.Fatalf("want a backup that resumes an interrupted backup: after %d faults %+v, %v: %+v", faults, job, err, b)
 		}
 		o.job(client.JobPrune, client.BackupRequest{})
 		o.job(client.JobVerify, client.BackupRequest{})
@@ -388,12 +389,12 @@ func TestBackupSchedule(t *testing.T) {
 		}
 		runner := int(next().Node[1] - '0')
 		if o.hasFinding("BackupFailing") || o.hasFinding("BackupOverdue") {
-			t.Error("a finding while all is well")
+			t.Error("a healthy cluster reports a finding")
 		}
 		c.sim.Kill(runner)
 		next()
 		next()
-		waittest.Eventually(t, "two are kept, and the one made by hand", func() bool {
+		waittest.Eventually(t, "two scheduled backups and the manual backup to remain", func() bool {
 			all := o.completeBackups()
 			return len(all) == 3 && all[0].ID == manual
 		})
@@ -403,7 +404,7 @@ func TestBackupSchedule(t *testing.T) {
 		o.mustSucceed(nil, os.Rename(dir, dir+".away"))
 		waittest.Eventually(t, "the backup is overdue", func() bool { return o.hasFinding("BackupOverdue") })
 		o.mustSucceed(nil, os.Rename(dir+".away", dir))
-		waittest.Eventually(t, "another takes the turn of the node that is apart", func() bool { return !o.hasFinding("BackupOverdue") })
+		waittest.Eventually(t, "another node to take over the schedule from the partitioned node", func() bool { return !o.hasFinding("BackupOverdue") })
 		if taken, _ := filepath.Glob(filepath.Join(apart, "backups", "*")); len(taken) > 0 {
 			t.Errorf("backups in a directory that is not shared: %v", taken)
 		}

@@ -14,7 +14,7 @@ import (
 	"starling/internal/waittest"
 )
 
-// batch sends operations on bucket b to node i and gives the results.
+// batch sends operations on bucket b to node i and returns the results.
 func (c *cluster) batch(i int, query string, ops ...map[string]any) (results []map[string]any) {
 	c.t.Helper()
 	body, err := json.Marshal(map[string]any{"operations": ops})
@@ -52,12 +52,12 @@ func (c *cluster) countWrongLines(i, lines int, query string) (wrong int, first 
 func lineKey(n int) string   { return fmt.Sprintf("line-%05d", n) }
 func lineValue(n int) string { return fmt.Sprintf("value of line %d", n) }
 
-// An import that is killed goes on where it was, with a node down at that: all
-// lines are there, each once, and also at the node that was down.
+// A killed import resumes where it stopped, even with a node down. Every line is stored exactly
+// once, including on the node that was down.
 func TestImportKilledAndResumed(t *testing.T) {
 	t.Parallel()
 	const lines = 3000
-	// Held back, so that there is a middle to be killed in.
+	// The delay slows the import, so that it can be killed halfway.
 	c := startCluster(t, 5, "STARLING_TEST_REPLICA_DELAY=30ms")
 	file := filepath.Join(t.TempDir(), "lines.ndjson")
 	var text strings.Builder
@@ -71,7 +71,7 @@ func TestImportKilledAndResumed(t *testing.T) {
 	if err := first.Start(); err != nil {
 		t.Fatal(err)
 	}
-	waittest.Eventually(t, "line 1000 to be there", func() bool {
+	waittest.Eventually(t, "line 1000 to be imported", func() bool {
 		a, err := c.try("GET", 2, keys+lineKey(1000), "")
 		return err == nil && a.StatusCode == 200
 	})
@@ -80,7 +80,7 @@ func TestImportKilledAndResumed(t *testing.T) {
 	}
 	_ = first.Wait() // it was killed
 	if status := first.ProcessState.Sys().(syscall.WaitStatus); !status.Signaled() {
-		t.Fatalf("the import was over before it was killed: %v", first.ProcessState)
+		t.Fatalf("the import finished before it was killed: %v", first.ProcessState)
 	}
 	if wrong, _ := c.countWrongLines(2, lines, ""); wrong == 0 {
 		t.Fatal("nothing was left to be imported")
@@ -118,7 +118,7 @@ func TestImportKilledAndResumed(t *testing.T) {
 	}
 }
 
-// What a batch answers is what single requests see, at every node.
+// A batch returns the same results as single requests, on every node.
 func TestBatchMatchesSingleRequests(t *testing.T) {
 	t.Parallel()
 	c := sharedCluster(t)
@@ -146,7 +146,7 @@ func TestBatchMatchesSingleRequests(t *testing.T) {
 	}
 	got := c.batch(4, "?consistency=all", map[string]any{"op": "get", "key": "b"}, map[string]any{"op": "get", "key": "a"})
 	if got[0]["value"] != "heron" || got[1]["status"] != 404.0 {
-		t.Errorf("in the end: %v", got)
+		t.Errorf("final results: %v", got)
 	}
 	c.doKey(404, "GET", 5, "a", "", "")
 }

@@ -31,15 +31,15 @@ type browser struct {
 	ctx context.Context // identifies the page to chromedp
 
 	mu sync.Mutex
-	// consoleErrors are what the page's console has shown as errors: exceptions,
-	// violations of its policy, requests that failed.
+	// consoleErrors holds the errors in the page's console: exceptions, policy violations and
+	// failed requests.
 	consoleErrors []string
 }
 
 // browserTimeout limits each call to the browser.
 const browserTimeout = 30 * time.Second
 
-// chromium is the path of a browser; the test is skipped where there is none.
+// chromium returns the path of a browser, or skips the test if no browser is installed.
 func chromium(t *testing.T) string {
 	t.Helper()
 	needsProcesses(t)
@@ -117,7 +117,7 @@ func (b *browser) wantNoConsoleErrors(except ...string) {
 			expected = expected || strings.Contains(text, words)
 		}
 		if !expected {
-			b.t.Errorf("the page complains: %s", text)
+			b.t.Errorf("console error: %s", text)
 		}
 	}
 }
@@ -161,7 +161,7 @@ func (b *browser) waitFor(description, expression string) {
 	}))
 }
 
-// text is a condition that an element shows some text; one of a drawing has no
+// text returns a condition that is true if an element shows the given text. SVG elements have no
 // innerText.
 func text(selector, words string) string {
 	return fmt.Sprintf("(e => (e?.innerText ?? e?.textContent ?? '').includes(%q))(document.querySelector(%q))", words, selector)
@@ -181,13 +181,13 @@ func whenClickable(selector, f string) string {
 	})()`, selector, f)
 }
 
-// click clicks an element as soon as a person could.
+// click clicks an element as soon as it is clickable.
 func (b *browser) click(selector string) {
 	b.t.Helper()
 	b.waitFor(selector+", to be clicked", whenClickable(selector, "e => e.click()"))
 }
 
-// fill types text into a field, in place of what is there.
+// fill replaces the content of a field by typing text.
 func (b *browser) fill(selector, text string) {
 	b.t.Helper()
 	b.waitFor(selector+", to be filled", whenClickable(selector, "e => { e.focus(); e.select(); }"))
@@ -227,8 +227,8 @@ func (b *browser) emulate(s screen, theme string) {
 	}})
 }
 
-// inspect wants nothing cut off and everything legible, on a desk in the light and on a
-// phone in the dark.
+// inspect checks that nothing is cut off or illegible, on a desktop with the light theme and on a
+// phone with the dark theme.
 func (b *browser) inspect(name string) {
 	b.t.Helper()
 	on := func(s screen, theme string) {

@@ -11,13 +11,12 @@ import (
 	"starling/internal/waittest"
 )
 
-// bucketSettings: a copy comes to who missed it by hints and by exchanges.
+// bucketSettings let both hints and anti-entropy repair a replica that missed a write.
 var bucketSettings = []string{"STARLING_ANTIENTROPY_INTERVAL=1s", "STARLING_TOMBSTONES_MIN_AGE=0s"}
 
-// A bucket that is dropped while a node is down: when that node is back no key
-// of it is readable anywhere, by whichever node and consistency, from its first
-// answer on. The bucket that goes on under the name is empty and works, and when
-// the old keys are deleted the exchange has nothing to do.
+// A bucket is dropped while a node is down. From that node's first response after its restart, no
+// old key is readable through any node at any consistency level. A new bucket with the same name is
+// empty and usable. Once the old keys are deleted, anti-entropy has nothing to repair.
 func TestABucketDroppedWhileANodeIsDown(t *testing.T) {
 	simulate(t, 5, bucketSettings, func(t *testing.T, c *cluster) {
 		const down = 2
@@ -29,22 +28,22 @@ func TestABucketDroppedWhileANodeIsDown(t *testing.T) {
 		c.fill(c.others(nil), all, func(string) string { return "old" }) // keys of bucket b
 		c.awaitConvergence(1, nil)
 		c.run("kill", fmt.Sprint(down))
-		// Some are written while it is down, so that there are hints of the bucket, and
-		// some deleted, which nobody may purge before it is back.
+		// While the node is down, write some keys to create hints, and delete others to create
+		// tombstones that must not be purged before it returns.
 		for n, key := range all[:60] {
 			c.doWithRetries(204, "PUT", live[n%len(live)], key, "", "old and new")
 		}
 		c.deleteAll(live, all[len(all)-20:])
-		waittest.Eventually(t, "somebody keeps hints", func() bool { return c.countHints(live) > 0 })
+		waittest.Eventually(t, "a node to hold hints", func() bool { return c.countHints(live) > 0 })
 		var pending struct{ Pending []string }
 		a := c.do(200, "DELETE", live[0], "/v1/buckets/b?confirm=b", "")
 		if err := json.Unmarshal(a.body, &pending); err != nil || !slices.Equal(pending.Pending, []string{fmt.Sprint("n", down)}) {
 			t.Fatalf("pending %s: %v", a.body, err)
 		}
-		for n, key := range all { // at those who were told
+		for n, key := range all { // on the nodes that know about the drop
 			c.wantAbsent(live[n%len(live)], key, "one", "quorum")
 		}
-		// Used again before the node is back.
+		// Reuse the bucket's name before the node returns.
 		const used = 50
 		for n, key := range all[:used] {
 			c.doWithRetries(204, "PUT", live[n%len(live)], key, "", "again")
@@ -55,7 +54,7 @@ func TestABucketDroppedWhileANodeIsDown(t *testing.T) {
 			_, err := c.script(nil, "start", fmt.Sprint(down))
 			started <- err
 		}()
-		for responses := 0; responses < 150; { // from the first answer on
+		for responses := 0; responses < 150; { // starting with the first response
 			key := all[used+responses%(len(all)-used)]
 			a, err := c.try("GET", down, keys+key+"?consistency=one", "")
 			switch {
@@ -95,7 +94,7 @@ func TestABucketDroppedWhileANodeIsDown(t *testing.T) {
 		if e := c.explain("b", all[used]); strings.Contains(e, `"dot"`) {
 			t.Errorf("%s left a trace: %s", all[used], e)
 		}
-		// Declared anew, at the node that was away, and asked of another.
+		// Declare the bucket again on the node that was down, and query another node.
 		c.do(200, "PUT", down, "/v1/buckets/b?confirm=b", `{"consistency":"all","ttl":"1h"}`)
 		a = c.do(200, "GET", live[0], "/v1/buckets/b", "")
 		var b struct {
@@ -112,11 +111,11 @@ func TestABucketDroppedWhileANodeIsDown(t *testing.T) {
 
 		c.awaitConvergence(1, nil)
 		previous, since := c.countRepairedKeys(), time.Now()
-		c.awaitConvergence(1, func(v convergence) bool { // everything was compared once more
+		c.awaitConvergence(1, func(v convergence) bool { // Wait for another full comparison.
 			return v.Oldest != nil && *v.Oldest < time.Since(since).Seconds()
 		})
 		if now := c.countRepairedKeys(); now != previous {
-			t.Errorf("%v objects were shipped with nothing to do", now-previous)
+			t.Errorf("%v objects were sent between equal replicas", now-previous)
 		}
 	})
 }

@@ -14,7 +14,7 @@ import (
 	"starling/internal/waittest"
 )
 
-// starling runs the command line against a node, and wants this exit code.
+// starling runs a CLI command against a node and checks its exit code.
 func (c *cluster) starling(code, node int, args ...string) string {
 	c.t.Helper()
 	cmd := exec.Command(filepath.Join(root, "bin", "starling"), append(args, "--endpoint", c.url(node, ""))...)
@@ -31,7 +31,7 @@ func (c *cluster) starling(code, node int, args ...string) string {
 	return out.String()
 }
 
-// explanation is the part of GET /v1/explain that is looked at.
+// explanation holds the fields of GET /v1/explain that the tests check.
 type explanation struct {
 	Agree    bool
 	Replicas []struct {
@@ -50,8 +50,7 @@ func (c *cluster) runExplain(code, node int, key string) (e explanation) {
 	return e
 }
 
-// The command line tells of a key whose owner is down, of the hints that are
-// kept for it, and of its return.
+// The CLI reports that a key's owner is down, the hints held for that owner, and its return.
 func TestExplainHintsAndStatusOnTheCommandLine(t *testing.T) {
 	t.Parallel()
 	c := startCluster(t, 5, handoffOnly...)
@@ -117,9 +116,9 @@ func TestExplainHintsAndStatusOnTheCommandLine(t *testing.T) {
 	c.wantAtOwners(key, "hinted", owners...)
 	c.awaitNoHints()
 	if e := c.runExplain(0, live[0], key); !e.Agree {
-		t.Errorf("when all is over: %+v", e)
+		t.Errorf("after the recovery: %+v", e)
 	}
-	waittest.Eventually(c.t, "status says that all is well", func() bool {
+	waittest.Eventually(c.t, "status to report a healthy cluster", func() bool {
 		for _, m := range c.statusMembers(live[0]) {
 			if !m.Alive || m.Hints > 0 {
 				return false
@@ -135,7 +134,8 @@ type statusMember struct {
 	Hints int64
 }
 
-// statusMembers is what status tells, by name; its exit code depends on it.
+// statusMembers returns the members that the status command lists, by name. The command's exit code
+// depends on their state.
 func (c *cluster) statusMembers(node int) map[string]statusMember {
 	c.t.Helper()
 	out, err := exec.Command(filepath.Join(root, "bin", "starling"), "status", "-o", "json", "--endpoint", c.url(node, "")).Output()

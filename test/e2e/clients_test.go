@@ -73,7 +73,8 @@ func TestClientsShareACartBetweenPages(t *testing.T) {
 	first.waitFor("the second page's edit", text("output", `{"milk":1,"tea":1}`))
 	first.wantNoConsoleErrors("404")
 
-	// A browser's fetch treats status 300, streams and the headers of another origin unlike that of Node.js.
+	// A browser's fetch treats status 300, streams and the headers of another origin differently
+	// from the fetch of Node.js.
 	s.want(0, "starling bucket create carts --conflicts map --changes 1h")
 	var got string
 	first.eval(fmt.Sprintf(`(async ({ endpoints, token }) => {

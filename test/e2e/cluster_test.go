@@ -27,10 +27,11 @@ import (
 // root is the top of the repository.
 var root = filepath.Join("..", "..")
 
-// TestMain builds bin/starling, which cluster.sh runs, and ends what tests share.
+// TestMain builds bin/starling, which cluster.sh runs, and stops the shared cluster after the
+// tests.
 func TestMain(m *testing.M) {
 	build := exec.Command("make", "-s", "-C", root, "build")
-	build.Env = append(os.Environ(), "MAKEFLAGS=") // it is no job of a make that runs the tests
+	build.Env = append(os.Environ(), "MAKEFLAGS=") // Do not inherit the parent make's job server.
 	build.Stdout, build.Stderr = os.Stderr, os.Stderr
 	if err := build.Run(); err != nil {
 		fmt.Fprintln(os.Stderr, "building bin/starling:", err)
@@ -39,7 +40,7 @@ func TestMain(m *testing.M) {
 	// Tests wait for other processes most of the time.
 	flag.Parse()
 	if p := flag.Lookup("test.parallel"); p.Value.String() == p.DefValue {
-		_ = p.Value.Set(strconv.Itoa(2 * runtime.GOMAXPROCS(0))) // a number is fine
+		_ = p.Value.Set(strconv.Itoa(2 * runtime.GOMAXPROCS(0))) // Set cannot fail for a number.
 	}
 	code := m.Run()
 	if shared.cluster != nil {
@@ -47,7 +48,7 @@ func TestMain(m *testing.M) {
 			fmt.Fprintln(os.Stderr, out, err)
 			code = 1
 		}
-		_ = os.RemoveAll(filepath.Dir(shared.home)) // which is in the directory for such things
+		_ = os.RemoveAll(filepath.Dir(shared.home)) // best effort: it is a temporary directory
 	}
 	os.Exit(code)
 }
@@ -62,11 +63,11 @@ type cluster struct {
 	home string
 	env  []string
 
-	sim *simulated // in place of processes
+	sim *simulated // nil if the nodes are real processes
 }
 
-// startCluster starts n nodes; they end with the test. env has further STARLING_
-// settings for all of them.
+// startCluster starts n nodes and stops them when the test ends. env holds additional STARLING_
+// settings for every node.
 func startCluster(t *testing.T, n int, env ...string) *cluster {
 	t.Helper()
 	c := newProcessCluster(t, n, t.TempDir(), env...)
@@ -162,7 +163,7 @@ func freeBase(t *testing.T) int {
 }
 
 func portsFree(base int) bool {
-	for i := 10; i <= 99; i++ { // those of nine nodes, and of what watches them
+	for i := 10; i <= 99; i++ { // the ports of nine nodes and their monitoring
 		l, err := net.Listen("tcp", fmt.Sprintf("127.0.0.1:%d", base+i))
 		if err != nil {
 			return false
@@ -172,13 +173,13 @@ func portsFree(base int) bool {
 	return true
 }
 
-// run calls one verb of cluster.sh and wants it to succeed.
+// run runs a cluster.sh subcommand, and fails the test on an error.
 func (c *cluster) run(args ...string) string {
 	c.t.Helper()
 	return c.runWith(nil, args...)
 }
 
-// runWith is run with further settings for the nodes that it starts.
+// runWith is like run, but passes additional settings to the nodes that it starts.
 func (c *cluster) runWith(settings []string, args ...string) string {
 	c.t.Helper()
 	out, err := c.script(settings, args...)
@@ -188,7 +189,7 @@ func (c *cluster) runWith(settings []string, args ...string) string {
 	return out
 }
 
-// script calls one verb, which may fail.
+// script runs a cluster.sh subcommand that is allowed to fail.
 func (c *cluster) script(settings []string, args ...string) (string, error) {
 	if c.sim != nil {
 		return "", c.sim.run(settings, args[0], args[1:]...)
@@ -201,7 +202,7 @@ func (c *cluster) script(settings []string, args ...string) (string, error) {
 	return string(out), err
 }
 
-// url is an address at node i (1 to n).
+// url returns the URL of a path on node i. Nodes are numbered from 1.
 func (c *cluster) url(i int, path string) string {
 	if c.sim != nil {
 		return c.sim.URL(i) + path
@@ -217,7 +218,7 @@ type response struct {
 
 func (a response) context() string { return a.Header.Get("X-Starling-Context") }
 
-// problem is the body of an error.
+// problem is the body of an error response.
 type problem struct {
 	Type, Title, Detail string
 	Status              int
@@ -229,12 +230,12 @@ func (a response) problem(t *testing.T) problem {
 	t.Helper()
 	var p problem
 	if err := json.Unmarshal(a.body, &p); err != nil {
-		t.Fatalf("status %d with a body that is no problem: %q", a.StatusCode, a.body)
+		t.Fatalf("status %d with a body that is not a problem document: %q", a.StatusCode, a.body)
 	}
 	return p
 }
 
-// try sends one request; header has pairs of name and value.
+// try sends one request. header holds alternating names and values.
 func (c *cluster) try(method string, i int, path, body string, header ...string) (response, error) {
 	req, err := http.NewRequest(method, c.url(i, path), strings.NewReader(body))
 	if err != nil {
@@ -256,7 +257,7 @@ func (c *cluster) send(req *http.Request) (response, error) {
 	return response{resp, b}, err
 }
 
-// do sends one request and wants one of the statuses.
+// do sends one request and checks the response's status.
 func (c *cluster) do(want int, method string, i int, path, body string, header ...string) response {
 	c.t.Helper()
 	a, err := c.try(method, i, path, body, header...)
@@ -269,7 +270,7 @@ func (c *cluster) do(want int, method string, i int, path, body string, header .
 	return a
 }
 
-// owners are the numbers of the nodes that own a key, as node at sees it.
+// owners returns the numbers of the nodes that own a key, according to the given node.
 func (c *cluster) owners(at int, bucket, key string) []int {
 	c.t.Helper()
 	a := c.do(200, "GET", at, "/v1/ring/"+bucket+"/"+key, "")

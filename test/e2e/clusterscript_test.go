@@ -13,7 +13,7 @@ import (
 	"starling/internal/waittest"
 )
 
-// Every verb of cluster.sh may be repeated, and none hangs on a paused node.
+// Every cluster.sh subcommand can be repeated, and none hangs on a paused node.
 func TestClusterScriptIsIdempotentAndHandlesPausedNodes(t *testing.T) {
 	t.Parallel()
 	c := startCluster(t, 3)
@@ -31,10 +31,10 @@ func TestClusterScriptIsIdempotentAndHandlesPausedNodes(t *testing.T) {
 		c.run(strings.Fields(line)...)
 	}
 	ready(1, 2, 3)
-	// A node that is ready is found by its peers a moment later.
+	// Peers discover a node shortly after it becomes ready.
 	var out string
 	var err error
-	waittest.Eventually(c.t, "status says that all is well", func() bool {
+	waittest.Eventually(c.t, "status to report a healthy cluster", func() bool {
 		out, err = c.script(nil, "status")
 		return err == nil
 	}, waittest.Reason(func() string { return fmt.Sprintf("%v\n%s", err, out) }))
@@ -49,10 +49,10 @@ func TestClusterScriptIsIdempotentAndHandlesPausedNodes(t *testing.T) {
 	c.run("down")
 	for i := 1; i <= 3; i++ {
 		if a, err := c.try("GET", i, "/healthz", ""); err == nil {
-			t.Errorf("after down n%d answers %s", i, a.text())
+			t.Errorf("n%d still responds after down: %s", i, a.text())
 		}
 		if n := strings.Count(c.logOf(i), "msg=stopped"); n == 0 {
-			t.Errorf("n%d was not stopped as it should be", i)
+			t.Errorf("n%d did not stop cleanly", i)
 		}
 	}
 	c.run("up", "3")
@@ -61,15 +61,15 @@ func TestClusterScriptIsIdempotentAndHandlesPausedNodes(t *testing.T) {
 	c.run("wipe")
 }
 
-// member is a line of /v1/cluster.
+// member is an entry in the response of /v1/cluster.
 type member struct {
 	Name, State string
 	Alive       bool
 	Pending     int
 }
 
-// membersAt are the members as node i sees them, by name; of a removed and a
-// present one with the same name the present one.
+// membersAt returns the members that node i knows, by name. A current member takes precedence over
+// a removed member with the same name.
 func (c *cluster) membersAt(i int) map[string]member {
 	c.t.Helper()
 	var doc struct{ Members []member }
@@ -99,7 +99,7 @@ func (c *cluster) wantCommandRejected(reason string, args ...string) {
 func (c *cluster) awaitInSync(i int, down ...string) {
 	c.t.Helper()
 	var members map[string]member
-	waittest.Eventually(c.t, "the members settle", func() bool {
+	waittest.Eventually(c.t, "the members to be in sync", func() bool {
 		members = c.membersAt(i)
 		for _, m := range members {
 			up := !slices.Contains(down, m.Name)
@@ -131,8 +131,8 @@ func (c *cluster) partitionsOf(i int, name string) (owned, pending []int) {
 	return owned, pending
 }
 
-// The node that the others once joined through loses its disk: it comes back
-// as a new member through the others, and takes its own place.
+// The seed node loses its disk. It rejoins through the other nodes as a new member, and replaces
+// its former identity.
 func TestFirstNodeRejoinsAfterDiskLoss(t *testing.T) {
 	t.Parallel()
 	c := startCluster(t, 4)
@@ -148,7 +148,7 @@ func TestFirstNodeRejoinsAfterDiskLoss(t *testing.T) {
 	c.awaitInSync(2, "n1")
 	_, pending := c.partitionsOf(2, "n1")
 	if len(owned) == 0 || slices.ContainsFunc(pending, func(p int) bool { return slices.Contains(owned, p) }) {
-		t.Errorf("n1 owned %v and has yet to fill %v: only what the join gave it may be pending", owned, pending)
+		t.Errorf("n1 owned %v and has %v pending; want only the partitions from the join to be pending", owned, pending)
 	}
 	if m := c.membersAt(2); m["n1"].Alive || !m["n1-2"].Alive || len(m) != 5 {
 		t.Errorf("members: %+v", m)
@@ -156,13 +156,13 @@ func TestFirstNodeRejoinsAfterDiskLoss(t *testing.T) {
 	if n := strings.Count(c.logOf(1), "joins as a new member n1-2"); n != 1 {
 		t.Errorf("the log says %d times that the store is lost", n)
 	}
-	c.starling(5, 2, "cluster", "replace", "n1-2", "--by", "n2", "--yes") // it is alive
+	c.starling(5, 2, "cluster", "replace", "n1-2", "--by", "n2", "--yes") // The member is alive.
 	c.starling(0, 2, "cluster", "replace", "n1", "--by", "n1-2", "--yes")
 	c.run("stop", "1")
 	c.run("start", "1")
 	c.awaitInSync(1)
 	if m := c.membersAt(1); m["n1"].State != "active" || m["n1-2"].Name != "" {
-		t.Errorf("after the place was taken: %+v", m)
+		t.Errorf("after the replacement: %+v", m)
 	}
 	for i := 1; i <= 4; i++ {
 		if a := c.do(200, "GET", i, keys+"kept?consistency=all", ""); string(a.body) != "value" {
@@ -171,7 +171,7 @@ func TestFirstNodeRejoinsAfterDiskLoss(t *testing.T) {
 	}
 }
 
-// Nodes leave, come back empty, and are replaced by the script's verbs.
+// The subcommands of cluster.sh make nodes leave, rejoin empty and replace other nodes.
 func TestLeaveWipeAndReplace(t *testing.T) {
 	t.Parallel()
 	c := startCluster(t, 4)
@@ -191,7 +191,8 @@ func TestLeaveWipeAndReplace(t *testing.T) {
 	if m := c.membersAt(1); m["n4"].State != "active" {
 		t.Errorf("after a new start: %+v", m)
 	}
-	// It is told to go by another node, and the script only finds it gone.
+	// The leave is requested through another node, so the script finds that the node has already
+	// left.
 	c.starling(0, 1, "cluster", "throttle", "hold")
 	c.starling(0, 1, "cluster", "leave", "n4", "--yes")
 	waittest.Eventually(c.t, "n4 waits, and says why", func() bool { return strings.Contains(c.logOf(4), "while transfers are paused") }, waittest.Reason(func() string { return c.logOf(4) }))
@@ -217,7 +218,7 @@ func TestLeaveWipeAndReplace(t *testing.T) {
 		t.Errorf("at n2: %s", a.text())
 	}
 
-	// The dead disk comes back.
+	// Restart the node on the replaced member's disk.
 	c.run("stop", "2")
 	c.run("wipe", "2")
 	c.run("wipe", "2")

@@ -13,7 +13,8 @@ import (
 	"starling/docs"
 )
 
-// listedKeys is a condition that the Buckets view shows n keys, of which the first is first.
+// listedKeys returns a condition that is true if the Buckets view shows n keys, starting with
+// first.
 func listedKeys(n int, first string) string {
 	return fmt.Sprintf("document.querySelectorAll('#key-page li').length === %d && %s", n, text("#key-page li", first))
 }
@@ -48,7 +49,7 @@ func testConsoleBrowsesBuckets(b *browser, c *cluster) {
 	b.waitFor("the first page again", listedKeys(50, "U+0020a"))
 	b.fill("#prefix", "nobody")
 	b.click("#list")
-	b.waitFor("that nothing matches", text("#key-page", "No key starts with"))
+	b.waitFor("the no-match message", text("#key-page", "No key starts with"))
 	b.fill("#prefix", "a+b &c#/")
 	b.click("#list")
 	b.waitFor("the one match", listedKeys(1, keys[3]))
@@ -88,7 +89,7 @@ func testConsoleEditsDotKeys(b *browser, c *cluster) {
 	wantStored("/v1/buckets/console-dots/keys/%2E", `{"b":9007199254740993}`)
 }
 
-// sparsePage is a page of a bucket whose only key follows 25 empty pages.
+// sparsePage returns a page of a bucket whose only key follows 25 empty pages.
 func sparsePage(after string) client.KeysDocument {
 	if n, _ := strconv.Atoi(after); n < 25 {
 		return client.KeysDocument{Keys: []client.KeyDocument{}, Next: fmt.Sprintf("%02d", n+1)}
@@ -98,9 +99,9 @@ func sparsePage(after string) client.KeysDocument {
 
 func testConsoleSkipsEmptyPages(b *browser) {
 	newUnhealthyNode().open(b, "buckets")
-	b.waitFor("that counting failed", text("#buckets .refusal", "could not be counted"))
+	b.waitFor("the counting error", text("#buckets .refusal", "could not be counted"))
 	b.click(`#buckets [href$="sparse"]`)
-	b.waitFor("that the listing is not over", text("#key-page", "More keys may follow"))
+	b.waitFor("the notice that the listing is incomplete", text("#key-page", "More keys may follow"))
 	b.click("#next-page")
 	b.waitFor("the key after the empty pages", listedKeys(1, "survivor"))
 	b.click(`#buckets [href="#/keys/sparse"]`)

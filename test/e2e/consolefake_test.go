@@ -14,14 +14,14 @@ import (
 	"starling/server/console"
 )
 
-// fakeNode serves the console and answers of a cluster that no test could start.
+// fakeNode serves the console with canned responses, for clusters that a test could not start.
 type fakeNode struct {
 	links               []client.Link
 	members, partitions int
 	names               []string
 	down                []string
 	findings            []client.Finding
-	fails               atomic.Bool // /v1/health
+	fails               atomic.Bool // makes /v1/health fail
 	// blocked holds the paths whose responses are delayed until their channel is closed.
 	blocked map[string]chan struct{}
 }
@@ -119,7 +119,7 @@ func (f *fakeNode) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 
 func (f *fakeNode) name(i int) string { return f.names[i%len(f.names)] + fmt.Sprint(i) }
 
-// owners are three different members, where there are that many.
+// owners returns three distinct members, if the cluster has that many.
 func (f *fakeNode) owners(p int) []int {
 	if f.members < 9 {
 		return []int{p % f.members}
@@ -143,7 +143,7 @@ func (f *fakeNode) health() client.Health {
 	return doc
 }
 
-// fakeTraffic is an hour with a gap, which ends at this rate of reads.
+// fakeTraffic returns an hour of traffic that has a gap and ends at the given read rate.
 func fakeTraffic(reads float64) client.Traffic {
 	wave := func(last float64) []*float64 {
 		values := make([]*float64, 360)
@@ -157,7 +157,7 @@ func fakeTraffic(reads float64) client.Traffic {
 	return client.Traffic{Reads: wave(reads), Writes: wave(reads / 3), Errors: wave(reads / 20), P50MS: wave(1.5), P99MS: wave(12)}
 }
 
-// cluster contradicts health about who is alive: the page must not go by it.
+// cluster returns member states that contradict the health response. The page must ignore them.
 func (f *fakeNode) cluster() jsonObject {
 	members := []jsonObject{}
 	for i := range f.members {
@@ -217,7 +217,7 @@ func testConsoleLayoutIsStable(b *browser) {
 		}
 		b.emulate(s, "light")
 		f.open(b, "")
-		b.waitFor("that it waits", text("#live", "loading"))
+		b.waitFor("the waiting message", text("#live", "loading"))
 		for _, a := range arrivals {
 			b.eval("painted()", nil)
 			close(f.blocked[a.path])
@@ -231,20 +231,20 @@ func testConsoleLayoutIsStable(b *browser) {
 	b.wantNoConsoleErrors()
 }
 
-// testConsoleShowsFindings goes through the views of a large cluster in trouble.
+// testConsoleShowsFindings checks each view of a large, unhealthy cluster.
 func testConsoleShowsFindings(b *browser) {
 	f := newUnhealthyNode()
 	address := f.open(b, "")
 	b.waitFor("the worst finding", text(".bad #headline", f.findings[0].Summary))
-	b.waitFor("what it means", text(".finding", f.findings[0].Impact))
+	b.waitFor("the finding's explanation", text(".finding", f.findings[0].Impact))
 	b.waitFor("its age by the node's clock", text(".finding", "for 5 min"))
 	b.waitFor("the rest, without the note", `[...document.querySelectorAll('#findings .tag')].map(e => e.innerText).join() === 'critical,warning,warning,planned'`)
-	b.waitFor("that it is insecure", `document.querySelector("#insecure").checkVisibility()`)
+	b.waitFor("the insecure warning", `document.querySelector("#insecure").checkVisibility()`)
 	b.waitFor("a runbook", text("#findings", "Open the NodeDown runbook"))
 	b.waitFor("an endpoint for clients only", fmt.Sprintf(`[...document.querySelectorAll('.command code')].map(e => e.innerText).join() === %q`,
 		"starling status --watch --endpoint "+address+","+f.findings[1].Steps[1].Command))
-	b.waitFor("who is up", text(".ring .heart", "11 of 12"))
-	b.waitFor("who is down", text("[data-name=n2] .tag", "down")+` && document.querySelector('.piece.down')`)
+	b.waitFor("the live members", text(".ring .heart", "11 of 12"))
+	b.waitFor("the down members", text("[data-name=n2] .tag", "down")+` && document.querySelector('.piece.down')`)
 	b.waitFor("the far end of a link", text("[data-name=n8] .tag", "peer unreachable"))
 	b.waitFor("hints with separators", text(".figures", "14,448"))
 	b.waitFor("the onsets of the last hour", `document.querySelector('.plot[aria-label*="n2 down since"]:not([aria-label*=unreachable])')`)
@@ -253,32 +253,32 @@ func testConsoleShowsFindings(b *browser) {
 	b.waitFor("all nodes", `document.querySelectorAll('.node-list li').length === 12`)
 	b.inspect("bounds")
 	b.eval(`Object.assign(document.querySelector('.command code').style, {whiteSpace: 'nowrap', color: '#444'}), null`, nil)
-	b.waitFor("that flaws would be noticed", `/cut off.*contrast/.test(flaws(360))`)
+	b.waitFor("the layout check to detect flaws", `/cut off.*contrast/.test(flaws(360))`)
 	b.pick("#traffic-scope", "n5")
 	b.waitFor("the reads of one node", text(".chart", "700"))
 	b.pick("#event-kind", "fault")
-	b.waitFor("faults alone", `document.querySelectorAll('.event-list li').length === 1`)
+	b.waitFor("only the faults", `document.querySelectorAll('.event-list li').length === 1`)
 	b.click(".switch [data-order=hash]")
-	b.waitFor("the other order", `document.querySelector('.switch [data-order=hash]').getAttribute('aria-pressed') === 'true'`)
+	b.waitFor("the reversed order", `document.querySelector('.switch [data-order=hash]').getAttribute('aria-pressed') === 'true'`)
 	b.click(".node-list li:nth-child(3) button")
-	b.waitFor("one node's pieces brought out", `document.querySelectorAll('.ring.chosen .piece.out').length > 0`)
+	b.waitFor("one node's segments to be highlighted", `document.querySelectorAll('.ring.chosen .piece.out').length > 0`)
 	b.click("nav [data-view=nodes]")
-	b.waitFor("that there is more", text("#more", "and 3 more findings"))
+	b.waitFor("the notice that there are more entries", text("#more", "and 3 more findings"))
 	for _, vital := range []string{"60 GiB of 100 GiB free", "5 min behind", "2 h", "v1.2.3"} {
 		b.waitFor(vital, text("#nodes tbody tr", vital))
 	}
 	b.waitFor("a link to another console", `document.querySelector('#nodes a[href="http://10.0.0.6:4700/"]')`)
-	b.waitFor("for whom hints are kept", text("#kept tbody th", "<i>"))
+	b.waitFor("the targets of the hints", text("#kept tbody th", "<i>"))
 	b.inspect("bounds-nodes")
 	b.click("nav [data-view=convergence]")
-	b.waitFor("the pairs that are in trouble first", `/not verified/.test(document.querySelector('.pair .pair-note')?.innerText)`)
-	b.waitFor("what blocks a purge, as text", text("#convergence", "<b>it is down</b>"))
+	b.waitFor("the unhealthy pairs to come first", `/not verified/.test(document.querySelector('.pair .pair-note')?.innerText)`)
+	b.waitFor("the purge blocker as plain text", text("#convergence", "<b>it is down</b>"))
 	b.inspect("bounds-convergence")
 	b.click("nav [data-view=keys]")
 	b.fill("#bucket", "..")
 	b.fill("#key", "k")
 	b.click("#read")
-	b.waitFor("what is wrong", text(".form-message", "Browsers cannot request"))
+	b.waitFor("the problem's description", text(".form-message", "Browsers cannot request"))
 	b.wantNoConsoleErrors()
 }
 
@@ -290,20 +290,20 @@ func testConsoleWithoutResponses(b *browser) {
 		findings: []client.Finding{{Name: "FewCopies", Severity: client.Note, Since: fakeAgo(time.Hour), Summary: "There is one copy."}},
 		blocked:  map[string]chan struct{}{"/v1/convergence": never, "/v1/history": never}}
 	f.open(b, "convergence")
-	b.waitFor("that it waits", text("#convergence", "Querying all members"))
+	b.waitFor("the waiting message", text("#convergence", "Querying all members"))
 	b.click("nav [data-view=overview]")
-	b.waitFor("that a note is no fault", text(".ok #headline", "All is well."))
+	b.waitFor("a note not to count as a fault", text(".ok #headline", "All is well."))
 	b.waitFor("the note", text("#notes", "1 note: There is one copy."))
 	b.waitFor("the node", text(".ring .heart", "1 of 1"))
 
 	f.fails.Store(true)
-	b.waitFor("that the headline is old", text(".unknown #headline", "Last known: All is well."))
-	b.waitFor("that the node does not answer", `!document.querySelector('#stale').hidden`)
-	b.waitFor("how old it is", text("#live", "not reachable, updated"))
+	b.waitFor("the headline to be marked as outdated", text(".unknown #headline", "Last known: All is well."))
+	b.waitFor("the node to be shown as unresponsive", `!document.querySelector('#stale').hidden`)
+	b.waitFor("the age of the data", text("#live", "not reachable, updated"))
 	b.inspect("stale")
 	f.fails.Store(false)
 	b.click("#stale button")
-	b.waitFor("that it answers again", `document.querySelector('#stale').hidden`)
+	b.waitFor("the node to be shown as responsive again", `document.querySelector('#stale').hidden`)
 	b.wantNoConsoleErrors("502")
 }
 

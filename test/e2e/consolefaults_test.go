@@ -21,10 +21,10 @@ func openConsoleUnderLoad(t *testing.T) (*browser, *cluster) {
 	t.Helper()
 	b, c := newBrowser(t), startCluster(t, 5, "STARLING_ANTIENTROPY_INTERVAL=1s")
 	unaffected := *c
-	unaffected.n = 2 // clients use the nodes that no fault strikes
+	unaffected.n = 2 // Clients use only the nodes without faults.
 	startClients(t, unaffected.clients(load.ClientOptions{Clients: 8, KeysPerClient: 16, Rate: 60}))
 	b.visit(c.url(1, "/"))
-	b.waitFor("that all is well", text("#headline", "All is well."))
+	b.waitFor("a healthy status", text("#headline", "All is well."))
 	return b, c
 }
 
@@ -80,7 +80,7 @@ func TestConsoleFaults(t *testing.T) {
 			}
 			b.inspect(name)
 			b.click("nav [data-view=nodes]")
-			b.waitFor("that n3 is marked", `document.querySelector('#nodes tbody tr:nth-child(3) .tag:not(.ok)')`)
+			b.waitFor("n3 to be marked", `document.querySelector('#nodes tbody tr:nth-child(3) .tag:not(.ok)')`)
 			b.inspect(name + "-nodes")
 			b.wantNoConsoleErrors()
 		})
@@ -108,12 +108,12 @@ func testConsoleShowsLoss(b *browser, c *cluster, i int) {
 	name := fmt.Sprintf("n%d", i)
 	b.click("nav [data-view=overview]")
 	c.run("kill", fmt.Sprint(i))
-	b.waitFor("that it is down", text("#headline", name+" is down"))
+	b.waitFor("the node to be shown as down", text("#headline", name+" is down"))
 	for k := range 60 {
 		c.do(204, "PUT", 1, fmt.Sprint(keys, "while-down-", k), strings.Repeat("x", 100))
 	}
 	b.waitFor("hints", text("#findings", "as hints"))
-	b.waitFor("what to do", text("#findings", "starling status --watch"))
+	b.waitFor("the suggested action", text("#findings", "starling status --watch"))
 	b.waitFor("its pieces", `document.querySelectorAll('.ring .piece.down').length > 0`)
 	b.waitFor("its state", text(fmt.Sprintf(".node-list [data-name=%s] .tag", name), "down"))
 	b.click("nav [data-view=nodes]")
@@ -123,16 +123,16 @@ func testConsoleShowsLoss(b *browser, c *cluster, i int) {
 		k++
 	}
 	b.eval(fmt.Sprintf("location.hash = '#/keys/b/while-down-%d'", k), nil)
-	b.waitFor("that an owner is silent", text("#explanation .lead", name+" did not respond"))
-	b.waitFor("that this is no difference", text("#explanation .tag", "not all responded"))
-	b.waitFor("who holds a hint", text("#explanation .lead", "a hint for "+name))
+	b.waitFor("an owner to be shown as unresponsive", text("#explanation .lead", name+" did not respond"))
+	b.waitFor("the unresponsive owner not to count as a difference", text("#explanation .tag", "not all responded"))
+	b.waitFor("the hint's holder", text("#explanation .lead", "a hint for "+name))
 	b.inspect("down-key")
 	b.click("nav [data-view=overview]")
 	c.run("start", fmt.Sprint(i))
-	b.waitFor("that all is well again", text("#headline", "All is well."))
+	b.waitFor("a healthy status again", text("#headline", "All is well."))
 }
 
-// testConsoleShowsJoin adds a node and sees it being filled.
+// testConsoleShowsJoin adds a node and checks that the console shows it bootstrapping.
 func testConsoleShowsJoin(b *browser, c *cluster) {
 	b.t.Helper()
 	value := strings.Repeat("v", 50_000)
@@ -144,14 +144,14 @@ func testConsoleShowsJoin(b *browser, c *cluster) {
 		_, err := c.script([]string{"STARLING_TRANSFER_BYTES_PER_SECOND=384KiB"}, "add")
 		added <- err
 	}()
-	b.waitFor("that a node joins", text("#headline", "n6 is joining"))
-	b.waitFor("how far it is", text("#headline", "still to be copied to n6"))
-	b.waitFor("what settles, in the ring", `document.querySelector('.ring .piece.settling')`)
+	b.waitFor("the joining node", text("#headline", "n6 is joining"))
+	b.waitFor("the join's progress", text("#headline", "still to be copied to n6"))
+	b.waitFor("the pending partitions in the ring", `document.querySelector('.ring .piece.settling')`)
 	b.waitFor("its state", text(".node-list [data-name=n6] .tag", "joining"))
 	b.inspect("join")
 	if err := <-added; err != nil {
 		b.t.Fatal(err)
 	}
 	b.waitFor("a ring of six nodes", text(".ring .heart", "6 of 6"))
-	b.waitFor("that all is well", text("#headline", "All is well."))
+	b.waitFor("a healthy status", text("#headline", "All is well."))
 }

@@ -12,14 +12,13 @@ import (
 	"starling/internal/waittest"
 )
 
-// exchangeOnly are settings under which a copy comes to an owner that missed
-// it by the exchange between owners, and in no other way.
+// exchangeOnly holds settings under which only anti-entropy repairs an owner that missed a write.
 var exchangeOnly = []string{
 	"STARLING_READ_REPAIR_ENABLED=false", "STARLING_HINTS_ENABLED=false",
 	"STARLING_ANTIENTROPY_INTERVAL=1s", "STARLING_TOMBSTONES_MIN_AGE=0s",
 }
 
-// convergence is the answer of GET /v1/convergence.
+// convergence is the response of GET /v1/convergence.
 type convergence struct {
 	Converged         bool
 	Oldest            *float64 `json:"oldest_proof_seconds"`
@@ -29,7 +28,7 @@ type convergence struct {
 	Tombstones, Hints int64
 }
 
-// pair is what is known of two owners of a partition.
+// pair is the comparison state of two owners of a partition.
 type pair struct {
 	Partition uint32
 	A, B      string
@@ -50,7 +49,7 @@ func (c *cluster) convergence(i int) (v convergence, err error) {
 	return v, err
 }
 
-// awaitConvergence waits until node i says so, and more.
+// awaitConvergence waits until node i reports convergence and the optional condition holds.
 func (c *cluster) awaitConvergence(i int, condition func(convergence) bool) convergence {
 	c.t.Helper()
 	var v convergence
@@ -66,7 +65,7 @@ func (c *cluster) awaitConvergence(i int, condition func(convergence) bool) conv
 	return v
 }
 
-// fill puts keys through the nodes in turn, in as few requests as that takes.
+// fill writes keys in as few requests as possible, rotating through the nodes.
 func (c *cluster) fill(nodes []int, names []string, value func(key string) string) {
 	c.t.Helper()
 	for n, node := range nodes {
@@ -108,8 +107,7 @@ func (c *cluster) wantValues(names []string, query string, value func(key string
 	}
 }
 
-// metric is the sum of the samples of a metric at a node whose line has all
-// the parts.
+// metric sums a node's samples of a metric, counting only lines that contain all the given parts.
 func (c *cluster) metric(i int, name string, parts ...string) (sum float64) {
 	c.t.Helper()
 	a := c.do(200, "GET", i, "/metrics", "")
@@ -126,8 +124,8 @@ func (c *cluster) metric(i int, name string, parts ...string) (sum float64) {
 	return sum
 }
 
-// A node that missed writes gets exactly those, with no read, no hint and
-// nobody asking; and after that nothing is shipped.
+// A node receives exactly the writes that it missed, without read repair, hints or a manual repair.
+// Nothing more is sent afterwards.
 func TestAntiEntropySendsOnlyMissingKeys(t *testing.T) {
 	simulate(t, 5, exchangeOnly, func(t *testing.T, c *cluster) {
 		const down, changed = 2, 200
@@ -149,7 +147,7 @@ func TestAntiEntropySendsOnlyMissingKeys(t *testing.T) {
 			seen := c.doKey(200, "GET", at, key, "", "")
 			c.doKey(204, "PUT", at, key, "", "new", "X-Starling-Context", seen.context())
 		}
-		waittest.Eventually(c.t, "status names who is away", func() bool {
+		waittest.Eventually(c.t, "status to name the node that is down", func() bool {
 			v, err := c.convergence(1)
 			return err == nil && !v.Converged && slices.Contains(v.Unreachable, fmt.Sprint("n", down))
 		}, waittest.Reason(func() string { v, err := c.convergence(1); return fmt.Sprintf("%+v %v", v.Unreachable, err) }))
@@ -165,22 +163,22 @@ func TestAntiEntropySendsOnlyMissingKeys(t *testing.T) {
 			}
 		}
 		got := c.countRepairedKeys() - before
-		// Each shipment is counted by the node that began it.
+		// Each transfer is counted by the node that started it.
 		if got != changed {
 			t.Errorf("%v objects were shipped, want %d", got, changed)
 		}
 		previous, since := c.countRepairedKeys(), time.Now()
-		c.awaitConvergence(1, func(v convergence) bool { // everything was compared once more
+		c.awaitConvergence(1, func(v convergence) bool { // Wait for another full comparison.
 			return v.Oldest != nil && *v.Oldest < time.Since(since).Seconds()
 		})
 		if now := c.countRepairedKeys(); now != previous {
-			t.Errorf("%v objects were shipped with nothing to do", now-previous)
+			t.Errorf("%v objects were sent between equal replicas", now-previous)
 		}
 	})
 }
 
-// A deleted key is purged when nobody can bring it back, and not before: one
-// node that is away blocks it, and is named.
+// A deleted key is purged only when no node can resurrect it. A node that is down blocks the purge
+// and is reported as the cause.
 func TestDeletesStayDeleted(t *testing.T) {
 	t.Parallel()
 	for name, hints := range map[string]string{"with hints": "true", "by exchange": "false"} {
@@ -199,7 +197,7 @@ func TestDeletesStayDeleted(t *testing.T) {
 				}
 				var v convergence
 				var err error
-				waittest.Eventually(c.t, "the purge is blocked, and by whom", func() bool {
+				waittest.Eventually(c.t, "the purge's blocker to be reported", func() bool {
 					v, err = c.convergence(live[0])
 					return err == nil && v.Tombstones > 0 && slices.ContainsFunc(v.Blockers, func(b blocker) bool {
 						return b.Node == fmt.Sprint("n", down) && b.Reason != ""
@@ -214,7 +212,7 @@ func TestDeletesStayDeleted(t *testing.T) {
 						t.Errorf("%s left a trace: %s\n%s", key, a.text(), e)
 					}
 				}
-				// What is written anew lives.
+				// Keys that are written again stay readable.
 				c.fill(c.others(nil), some, func(key string) string { return "again " + key })
 				c.awaitConvergence(live[0], nil)
 				for _, key := range some {
@@ -232,7 +230,7 @@ func TestConvergesWithClockSkew(t *testing.T) {
 			c.run("stop", fmt.Sprint(i))
 			c.runWith([]string{"STARLING_TEST_CLOCK_OFFSET=" + offset}, "start", fmt.Sprint(i))
 		}
-		c.awaitConvergence(3, nil) // all see each other
+		c.awaitConvergence(3, nil) // All nodes can reach each other.
 		var all []string
 		for k := range 60 {
 			all = append(all, fmt.Sprint("key-", k))
@@ -242,7 +240,7 @@ func TestConvergesWithClockSkew(t *testing.T) {
 			at := 1 + n%3
 			seen := c.doKey(200, "GET", at, key, "", "")
 			c.doKey(204, "DELETE", at, key, "", "", "X-Starling-Context", seen.context())
-			if n%2 == 0 { // a delete that has seen nothing of it loses to this
+			if n%2 == 0 { // This write survives a concurrent delete.
 				c.doKey(204, "PUT", 1+(n+1)%3, key, "", "value of "+key)
 			}
 		}
@@ -268,7 +266,7 @@ func TestDamagedFileHeals(t *testing.T) {
 	}
 	c.fill([]int{1, 2, 3}, all, func(key string) string { return strings.Repeat(key, 20) })
 	c.awaitConvergence(1, nil)
-	c.run("stop", "2") // which writes its tables
+	c.run("stop", "2") // Stopping flushes the memtables.
 	tables, err := filepath.Glob(filepath.Join(c.home, "n2", "data", "*", "*.sst"))
 	if err != nil || len(tables) == 0 {
 		tables, err = filepath.Glob(filepath.Join(c.home, "n2", "data", "*.sst"))

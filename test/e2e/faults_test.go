@@ -19,17 +19,16 @@ import (
 	"starling/tools/load"
 )
 
-// handoffOnly are settings under which a copy comes to its owner by the write
-// itself or by a hint, and in no other way.
+// handoffOnly holds settings under which an owner receives a write only directly or through a hint.
 var handoffOnly = []string{"STARLING_READ_REPAIR_ENABLED=false", "STARLING_ANTIENTROPY_ENABLED=false"}
 
-// onEach calls a verb for several nodes at once.
+// onEach runs a cluster.sh subcommand for several nodes concurrently.
 func (c *cluster) onEach(verb string, nodes ...int) {
 	c.t.Helper()
 	done := make(chan struct{})
 	for _, i := range nodes {
 		go func() {
-			defer func() { done <- struct{}{} }() // a verb that fails ends its goroutine
+			defer func() { done <- struct{}{} }() // A failing subcommand exits the goroutine.
 			c.run(verb, fmt.Sprint(i))
 		}()
 	}
@@ -41,7 +40,7 @@ func (c *cluster) onEach(verb string, nodes ...int) {
 	}
 }
 
-// others are the nodes that are not in the list.
+// others returns the nodes that are not in the list.
 func (c *cluster) others(nodes []int) []int {
 	var rest []int
 	for i := 1; i <= c.n; i++ {
@@ -69,7 +68,7 @@ func (c *cluster) keysWithSameOwners(n int) (keys []string, owners []int) {
 	return keys, owners
 }
 
-// hints is the answer of GET /v1/hints.
+// hints is the response of GET /v1/hints.
 type hints struct {
 	Node         string
 	Hints, Bytes int64
@@ -90,7 +89,7 @@ func (c *cluster) hints(i int) (h hints, err error) {
 	return h, err
 }
 
-// hintsAt are the hints that a node holds for others.
+// hintsAt returns the hints that a node holds for other nodes.
 func (c *cluster) hintsAt(i int) hints {
 	c.t.Helper()
 	h, err := c.hints(i)
@@ -115,7 +114,7 @@ func (c *cluster) awaitNoHints() {
 	}, waittest.Reason(func() string { return strings.Join(last, "\n") }))
 }
 
-// wantAtOwners waits until each owner's own copy of a key is this one value.
+// wantAtOwners waits until every owner's replica of a key holds exactly the given value.
 func (c *cluster) wantAtOwners(key, value string, owners ...int) {
 	c.t.Helper()
 	var last string
@@ -131,7 +130,7 @@ func (c *cluster) wantAtOwners(key, value string, owners ...int) {
 	}, waittest.Reason(func() string { return last + "\n" + c.explain("b", key) }))
 }
 
-// text is the answer for a message.
+// text formats the response for a failure message.
 func (a response) text() string {
 	if a.Response == nil {
 		return "no answer"
@@ -139,7 +138,7 @@ func (a response) text() string {
 	return fmt.Sprintf("status %d: %s", a.StatusCode, bytes.TrimSpace(tail(a.body, 600)))
 }
 
-// explain is what the first node that answers tells of a key.
+// explain returns the explanation of a key from the first node that responds.
 func (c *cluster) explain(bucket, key string) string {
 	ctx, cancel := context.WithTimeout(context.Background(), 10*time.Second)
 	defer cancel()
@@ -152,7 +151,7 @@ func (c *cluster) explain(bucket, key string) string {
 		a, err := c.send(req)
 		if err == nil && a.StatusCode == 200 {
 			var pretty bytes.Buffer
-			_ = json.Indent(&pretty, a.body, "", "  ") // what is no JSON is shown as nothing
+			_ = json.Indent(&pretty, a.body, "", "  ") // Invalid JSON yields an empty string.
 			return pretty.String()
 		}
 		errs = append(errs, cmp.Or(err, fmt.Errorf("n%d: %s", i, a.text())))
@@ -171,7 +170,7 @@ func (c *cluster) doKey(want int, method string, i int, key, query, body string,
 	return a
 }
 
-// receipt is the answer to a put that prefers a representation.
+// receipt is the response to a put with "Prefer: return=representation".
 type receipt struct {
 	Dot                     string
 	Acked, Hinted, Required int
@@ -200,7 +199,7 @@ func (c *cluster) wantRejected(a response, kinds ...string) {
 	}
 }
 
-// clients are the load generator's clients for all nodes.
+// clients returns the load generator's clients for all nodes.
 func (c *cluster) clients(o load.ClientOptions) *load.Clients {
 	c.t.Helper()
 	for i := 1; i <= c.n; i++ {
@@ -219,7 +218,7 @@ func (c *cluster) clients(o load.ClientOptions) *load.Clients {
 	return clients
 }
 
-// startClients runs clients until stop is called, at the latest by the test's end.
+// startClients runs clients until stop is called or the test ends.
 func startClients(t *testing.T, clients *load.Clients) (stop func()) {
 	ctx, cancel := context.WithCancel(context.Background())
 	ended := make(chan struct{})
@@ -235,15 +234,15 @@ func startClients(t *testing.T, clients *load.Clients) (stop func()) {
 	return stop
 }
 
-// awaitRequests waits until so many more requests have ended.
+// awaitRequests waits until the given number of additional requests have completed.
 func awaitRequests(t *testing.T, clients *load.Clients, n int64) {
 	t.Helper()
 	target := clients.Done() + n
 	waittest.Eventually(t, fmt.Sprintf("%d more requests", n), func() bool { return clients.Done() >= target })
 }
 
-// wantAllAcknowledged checks every acknowledged put at all owners. What a
-// coordinator was still sending when the clients ended may arrive later.
+// wantAllAcknowledged checks that all owners have every acknowledged put. Writes that were still
+// being replicated when the clients stopped may arrive late.
 func (c *cluster) wantAllAcknowledged(clients *load.Clients) {
 	c.t.Helper()
 	var check load.Check
@@ -265,7 +264,7 @@ func (c *cluster) wantAllAcknowledged(clients *load.Clients) {
 	c.t.Logf("%d keys, %d copies, %d of them with siblings", check.Keys, check.Replicas, check.Siblings)
 }
 
-// logOf is the log of a node.
+// logOf returns a node's log.
 func (c *cluster) logOf(i int) string {
 	c.t.Helper()
 	if c.sim != nil {

@@ -10,9 +10,8 @@ import (
 	"starling/internal/waittest"
 )
 
-// With two owners of a key down, and then with all three, the other nodes
-// stand in for them unless the caller wants none of that; and the owners get
-// everything when they are back.
+// With two and then all three owners of a key down, fallback nodes accept writes unless the caller
+// forbids that. The owners receive every write when they return.
 func TestTwoOwnersDown(t *testing.T) {
 	simulate(t, 5, handoffOnly, func(t *testing.T, c *cluster) {
 		some, owners := c.keysWithSameOwners(6)
@@ -55,7 +54,7 @@ func TestTwoOwnersDown(t *testing.T) {
 			c.wantAtOwners(key, value, owners...)
 		}
 		c.awaitNoHints()
-		for _, o := range owners { // a write that was refused may have been applied, as one value at most
+		for _, o := range owners { // A rejected write may have been applied, but at most once.
 			if a, err := c.try("GET", o, keys+strict, ""); err != nil || a.StatusCode == http.StatusMultipleChoices {
 				t.Errorf("%s at n%d: %v, %s\n%s", strict, o, err, a.text(), c.explain("b", strict))
 			}
@@ -63,8 +62,8 @@ func TestTwoOwnersDown(t *testing.T) {
 	})
 }
 
-// wantFallbacks checks the receipt of a put that found two owners down: live
-// nodes that are no owners hold hints for them.
+// wantFallbacks checks the receipt of a put that found two owners down. Live nodes other than the
+// owners must hold the hints.
 func (c *cluster) wantFallbacks(r receipt, down, live []int) {
 	c.t.Helper()
 	hinted := 0
@@ -92,7 +91,7 @@ func (c *cluster) wantFallbacks(r receipt, down, live []int) {
 	}
 }
 
-// Hints outlive their holder's kill -9, and arrive once.
+// Hints survive a kill -9 of their holder, and are delivered once.
 func TestHintHolderKilled(t *testing.T) {
 	simulate(t, 5, handoffOnly, func(t *testing.T, c *cluster) {
 		some, owners := c.keysWithSameOwners(40)
@@ -114,7 +113,7 @@ func TestHintHolderKilled(t *testing.T) {
 			}
 		}
 		if holder == 0 {
-			t.Fatal("nobody holds a hint")
+			t.Fatal("no node holds a hint")
 		}
 		c.run("kill", fmt.Sprint(holder))
 		c.run("start", fmt.Sprint(holder))

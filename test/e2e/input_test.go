@@ -37,7 +37,7 @@ func (c *cluster) raw(method, target string, body io.Reader, header ...string) r
 // chunkedBody hides a body's length, so that it is sent in chunks.
 type chunkedBody struct{ io.Reader }
 
-// Each bad input has its documented answer, and stores nothing.
+// Each invalid request gets its documented response and stores nothing.
 func TestInvalidInputIsRejectedAndNotStored(t *testing.T) {
 	t.Parallel()
 	c := sharedCluster(t)
@@ -77,7 +77,7 @@ func TestInvalidInputIsRejectedAndNotStored(t *testing.T) {
 			t.Errorf("%s: problem %+v, want the status and %q in the detail", tt.name, p, tt.wantText)
 		}
 	}
-	// What is no HTTP at all never reaches a handler: net/http answers itself.
+	// A malformed request never reaches a handler, because net/http rejects it.
 	if a := c.raw("PUT", keys+"bad%zz", nil); a.StatusCode != 400 {
 		t.Errorf("bad escape: status %d, want 400: %s", a.StatusCode, a.body)
 	}
@@ -88,7 +88,7 @@ func TestInvalidInputIsRejectedAndNotStored(t *testing.T) {
 	}
 }
 
-// Unusual keys and values arrive and come back exactly.
+// Unusual keys and values round-trip unchanged.
 func TestUnusualKeysAndValues(t *testing.T) {
 	t.Parallel()
 	c := sharedCluster(t)
@@ -121,8 +121,8 @@ func TestUnusualKeysAndValues(t *testing.T) {
 	}
 }
 
-// A stale context and that of somebody who has seen nothing are good input: they
-// make siblings. A put without a context replaces them all.
+// Stale and empty contexts are valid, and create siblings. A put without a context replaces all
+// siblings.
 func TestOnlyContextsMakeSiblings(t *testing.T) {
 	t.Parallel()
 	c := sharedCluster(t)
@@ -147,7 +147,7 @@ func TestOnlyContextsMakeSiblings(t *testing.T) {
 		value := fmt.Sprint("plain ", i)
 		c.do(204, "PUT", 1+i%c.n, keys+"k", value)
 		if a := c.do(200, "GET", 1+(i+1)%c.n, keys+"k", ""); string(a.body) != value {
-			t.Errorf("after a plain put of %q: %q", value, a.body)
+			t.Errorf("after a blind write of %q: %q", value, a.body)
 		}
 	}
 }

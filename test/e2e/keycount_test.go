@@ -51,7 +51,7 @@ func TestBucketKeyCounts(t *testing.T) {
 			}
 			c.run("kill", victim)
 		}
-		c.do(503, "GET", 1, "/v1/buckets?count=exact", "") // rather than too few
+		c.do(503, "GET", 1, "/v1/buckets?count=exact", "") // It fails instead of undercounting.
 		c.do(200, "GET", 1, "/v1/buckets", "")
 	})
 }

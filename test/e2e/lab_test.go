@@ -128,7 +128,7 @@ func TestLabPage(t *testing.T) {
 func TestLabChaos(t *testing.T) {
 	dir := t.TempDir()
 	wantOutput(t, labCommand(t, dir, "", "lab", "chaos", "--duration=15s", "--nodes=3", "--faults=cut,kill", "--rate=40", "--seed=1", "--keep=kept"),
-		`healed.* [1-9]\d* failed calls?\.\nCLEAN`) // faults that do nothing would be clean too
+		`healed.* [1-9]\d* failed calls?\.\nCLEAN`) // Ineffective faults would also be CLEAN.
 	wantOutput(t, labCommand(t, dir, "", "lab", "check", "kept"), "\nCLEAN")
 }
 
@@ -167,9 +167,9 @@ func TestLabButtons(t *testing.T) {
 	press := func(command, selector, shows string) {
 		t.Helper()
 		b.click(fmt.Sprintf("#lab button[title=%q]", command))
-		b.waitFor("what comes of "+command, text(selector, shows))
+		b.waitFor("the result of "+command, text(selector, shows))
 	}
-	press("kill n1", "#headline", "n1 is down") // by the word of another node
+	press("kill n1", "#headline", "n1 is down") // as reported by another node
 	press("pause n4", ".lab-map", "paused")
 	press("cut n5", ".lab-map", "cut off")
 	press("put demo/hello world", ".lab-way", "client → n2")

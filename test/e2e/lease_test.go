@@ -33,12 +33,12 @@ func TestLeases(t *testing.T) {
 		const key = "/v1/buckets/locks/keys/k"
 		ctx, all := t.Context(), c.dial(1, 2, 3)
 		if _, err := all.Lock(ctx, "locks", "k", nil); err == nil {
-			t.Fatal("a lease in an ordinary bucket")
+			t.Fatal("a lease was granted in a bucket that is not linearizable")
 		}
 		c.do(200, "PUT", 1, "/v1/buckets/locks", linearizable)
 
 		ada := c.lock(c.dial(1), "ada", 0)
-		c.do(204, "PUT", 2, key+"?ttl=4s", string(c.do(200, "GET", 2, key, "").body)) // like a renewal that was not answered
+		c.do(204, "PUT", 2, key+"?ttl=4s", string(c.do(200, "GET", 2, key, "").body)) // like a renewal whose response was lost
 		time.Sleep(2 * leaseTTL)
 		_, err := all.Lock(ctx, "locks", "k", &client.LockOptions{NoWait: true})
 		wantError(t, "while it is renewed", err, client.ErrLocked)

@@ -23,7 +23,7 @@ func (a response) fence() uint64 {
 	return n
 }
 
-// dial is a client of some nodes, and of no others.
+// dial returns a client that uses only the given nodes.
 func (c *cluster) dial(nodes ...int) *client.Client {
 	o := client.Options{HTTPClient: c.http, DisableRing: true}
 	for _, i := range nodes {

@@ -33,13 +33,13 @@ func (c *cluster) listAll(i int, query string) (keys []string, pages int) {
 			return keys, pages + 1
 		}
 		if page.Next <= after {
-			c.t.Fatalf("a page behind %q goes on at %q", after, page.Next)
+			c.t.Fatalf("cursor did not advance: after=%q, next=%q", after, page.Next)
 		}
 		after = page.Next
 	}
 }
 
-// lines gives the keys of a stream, and its last line if that is an error.
+// lines returns the keys of a streamed listing, and its last line if that line is an error.
 func lines(t *testing.T, body []byte) (keys []string, failed string) {
 	t.Helper()
 	for line := range strings.Lines(string(body)) {
@@ -58,8 +58,8 @@ func lines(t *testing.T, body []byte) (keys []string, failed string) {
 	return keys, ""
 }
 
-// 2000 keys, some of them deleted, are all listed in order, by every node, also
-// with one node dead.
+// After 2000 keys are written and some are deleted, every node lists the rest in order, even with
+// one node down.
 func TestListingWithANodeDown(t *testing.T) {
 	t.Parallel()
 	c := startCluster(t, 5)

@@ -10,7 +10,7 @@ import (
 	"starling/internal/waittest"
 )
 
-// partitionOf is the partition of a key, as node i sees it.
+// partitionOf returns the partition of a key, according to node i.
 func (c *cluster) partitionOf(i int, key string) int {
 	c.t.Helper()
 	var doc struct{ Partition int }
@@ -20,8 +20,7 @@ func (c *cluster) partitionOf(i int, key string) int {
 	return doc.Partition
 }
 
-// putAll writes a value of its own to each key, in place of what is read there,
-// and wants all to be taken.
+// putAll reads each key and overwrites it with a distinct value. Every write must succeed.
 func (c *cluster) putAll(i int, names []string, value string) {
 	c.t.Helper()
 	for _, key := range names {
@@ -33,7 +32,7 @@ func (c *cluster) putAll(i int, names []string, value string) {
 	}
 }
 
-// wantAll wants the values of putAll at each of the nodes.
+// wantAll checks that each of the nodes returns the values that putAll wrote.
 func (c *cluster) wantAll(names []string, value string, nodes ...int) {
 	c.t.Helper()
 	for _, i := range nodes {
@@ -62,13 +61,13 @@ func (c *cluster) partitionsLostWith(i int, node string) []int {
 	}
 	a := c.do(409, "POST", i, "/v1/cluster/remove", `{"node":"`+node+`"}`, "Content-Type", "application/json")
 	if err := json.Unmarshal(a.body, &doc); err != nil || len(doc.Lost) == 0 {
-		c.t.Fatalf("nothing is lost with %s: %v, %s", node, err, a.body)
+		c.t.Fatalf("removing %s reports no lost partitions: %v, %s", node, err, a.body)
 	}
 	return doc.Lost
 }
 
-// With one copy of everything a node is lost for good: its partitions are empty
-// after it was removed by force, and take requests again.
+// A node is lost permanently in a cluster with one replica per key. After its forced removal, its
+// partitions are empty and serve requests again.
 func TestPartitionsServeRequestsAfterForcedRemoval(t *testing.T) {
 	t.Parallel()
 	c := startCluster(t, 3, "STARLING_REPLICAS=1", "STARLING_PARTITIONS=64")
@@ -86,7 +85,7 @@ func TestPartitionsServeRequestsAfterForcedRemoval(t *testing.T) {
 		}
 	}
 	if len(lostKeys) == 0 || len(kept) == 0 {
-		t.Fatalf("%d keys are lost, %d are kept: the test is empty", len(lostKeys), len(kept))
+		t.Fatalf("vacuous test: %d keys are lost and %d are kept", len(lostKeys), len(kept))
 	}
 	c.do(503, "PUT", 1, keys+lostKeys[0]+"?sloppy=false", "refused")
 	c.starling(5, 1, "cluster", "remove", "n2", "--yes")
@@ -100,21 +99,21 @@ func TestPartitionsServeRequestsAfterForcedRemoval(t *testing.T) {
 	c.wantAll(kept, "before ", 1, 3)
 	c.putAll(3, all, "after ")
 	c.wantAll(all, "after ", 1, 3)
-	// Nothing is lost any more.
+	// This removal loses no further data.
 	c.starling(0, 3, "cluster", "remove", "n2", "--force", "--yes")
 	c.wantAll(all, "after ", 1, 3)
 }
 
-// The only owner of much is lost while two others are filled. What was
-// acknowledged meanwhile is at these, and all of it is read again; but not before
-// both are there.
+// The only owner of many partitions is lost while two other nodes are bootstrapping. Those nodes
+// hold the writes that were acknowledged during the bootstrap. All of these writes become readable
+// again, but only once both nodes are up.
 func TestWritesOnPendingNodesSurviveLossOfOnlyOwner(t *testing.T) {
 	simulate(t, 1, []string{"STARLING_REPLICAS=2", "STARLING_PARTITIONS=16", "STARLING_TRANSFER_BYTES_PER_SECOND=64KiB"}, func(t *testing.T, c *cluster) {
 		big := names("big", 96)
-		c.putAll(1, big, strings.Repeat("x", 64<<10)) // take a minute to copy
+		c.putAll(1, big, strings.Repeat("x", 64<<10)) // These values take a minute to transfer.
 		for n := 2; n <= 3; n++ {
 			c.sim.Join()
-			waittest.Eventually(c.t, "it has joined", func() bool {
+			waittest.Eventually(c.t, "the node to join", func() bool {
 				a, err := c.try("GET", n, "/v1/cluster", "")
 				return err == nil && a.StatusCode == 200 && len(c.membersAt(1)) == n && len(c.membersAt(2)) == n && len(c.membersAt(n)) == n
 			}, waittest.Reason(func() string { return fmt.Sprint(c.membersAt(1)) }))
@@ -126,12 +125,12 @@ func TestWritesOnPendingNodesSurviveLossOfOnlyOwner(t *testing.T) {
 		lost := c.partitionsLostWith(2, "n1")
 		i := slices.IndexFunc(small, func(key string) bool { return slices.Contains(lost, c.partitionOf(2, key)) })
 		if i < 0 {
-			t.Fatalf("no key is in the partitions %v: the test is empty", lost)
+			t.Fatalf("vacuous test: no key is in the partitions %v", lost)
 		}
 		c.do(202, "POST", 2, "/v1/cluster/remove", `{"node":"n1","force":true}`, "Content-Type", "application/json")
 		c.do(503, "PUT", 2, keys+small[i]+"?sloppy=false", "n3 is not there, and may know more")
 		if n := c.membersAt(2)["n2"].Pending; n < len(lost) {
-			t.Errorf("n2 has settled partitions without n3: %d are pending, %d were lost", n, len(lost))
+			t.Errorf("n2 marked partitions in sync without n3: %d are pending, %d were lost", n, len(lost))
 		}
 		c.runWith([]string{"STARLING_TRANSFER_BYTES_PER_SECOND=64MiB"}, "start", "3")
 		c.awaitInSync(2)
@@ -141,7 +140,7 @@ func TestWritesOnPendingNodesSurviveLossOfOnlyOwner(t *testing.T) {
 		c.putAll(3, all, "after ")
 		c.wantAll(all, "after ", 2, 3)
 		if log := c.logOf(2) + c.logOf(3); !strings.Contains(log, "recreated partitions that lost all owners") {
-			t.Error("no log tells that partitions began again")
+			t.Error("no log reports that the partitions restarted empty")
 		}
 	})
 }

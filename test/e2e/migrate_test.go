@@ -29,7 +29,7 @@ func (rs records) Read(_ context.Context, emit func(source.Record) error) (err e
 	return err
 }
 
-// record is a key in a bucket that is named after its mode.
+// record returns the record of a key in a bucket that is named after its mode.
 func record(mode, key string, values ...string) source.Record {
 	r := source.Record{Bucket: source.Bucket{Origin: mode, Name: mode, Mode: mode}, Key: key}
 	for _, v := range values {

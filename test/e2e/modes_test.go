@@ -14,7 +14,7 @@ import (
 	"starling/internal/waittest"
 )
 
-// declare gives a bucket its properties, and waits until every node goes by them.
+// declare sets a bucket's properties, and waits until every node applies them.
 func (c *cluster) declare(bucket, properties string) {
 	c.t.Helper()
 	c.do(200, "PUT", 1, "/v1/buckets/"+bucket, properties, "Content-Type", "application/json")
@@ -39,16 +39,16 @@ func (c *cluster) doUntilApplied(rng *rand.Rand, nodes []int, method, path, body
 		switch {
 		case err == nil && a.StatusCode/100 == 2:
 			return nil
-		case err == nil && a.StatusCode != 503 && a.StatusCode != 504: // the outcome of these is found out by asking again
+		case err == nil && a.StatusCode != 503 && a.StatusCode != 504: // A retry resolves the outcome of a 503 or 504.
 			return fmt.Errorf("%s %s at n%d: %s", method, path, at, a.text())
 		case time.Now().After(deadline):
 			return fmt.Errorf("%s %s at n%d, after a minute: %v, %s", method, path, at, err, a.text())
 		}
-		time.Sleep(time.Duration(rng.IntN(50)) * time.Millisecond) // a client that waits before it asks again
+		time.Sleep(time.Duration(rng.IntN(50)) * time.Millisecond) // The client backs off before it retries.
 	}
 }
 
-// counts are what the nodes read of a counter.
+// counts returns the value of a counter as read through each node.
 func (c *cluster) counts(nodes []int, query string) (counts []string) {
 	c.t.Helper()
 	for _, i := range nodes {
@@ -58,7 +58,7 @@ func (c *cluster) counts(nodes []int, query string) (counts []string) {
 	return counts
 }
 
-// wantCount wants a counter to be the same number at all of some nodes.
+// wantCount checks that each of the given nodes returns the expected value of a counter.
 func (c *cluster) wantCount(nodes []int, query string, want int64) {
 	c.t.Helper()
 	for k, got := range c.counts(nodes, query) {
@@ -68,11 +68,10 @@ func (c *cluster) wantCount(nodes []int, query string, want int64) {
 	}
 }
 
-// 100 clients add 1 a hundred times each, at any node, and ask again with the same
-// Idempotency-Key at another: always if a request fails, and now and then though
-// it was done. An owner is killed in the middle of it, and started again while it
-// goes on. Each increment counts once, for every node, also while the owner is
-// down, and in each owner's own copy in the end.
+// 100 clients each increment a counter 100 times through random nodes. They retry on another node
+// with the same Idempotency-Key after every failure, and sometimes after a success. An owner is
+// killed and restarted during the run. Every node must count each increment once, even while the
+// owner is down, and so must each owner's replica at the end.
 func TestACounterIsExact(t *testing.T) {
 	t.Parallel()
 	const clients, adds, whileDown = 100, 100, 20
@@ -122,10 +121,10 @@ func TestACounterIsExact(t *testing.T) {
 	for _, i := range owners {
 		c.wantAtOwners("counter", fmt.Sprint(clients*adds), i)
 	}
-	// What is remembered to tell retries is bounded.
+	// The state kept to detect retries is bounded.
 	for _, h := range c.replicaStates(1, "counter") {
 		if limit := int64(8192 * 20); h.Role == "owner" && h.bytes() > limit {
-			t.Errorf("%s holds %d bytes of a counter, at most %d", h.Node, h.bytes(), limit)
+			t.Errorf("%s holds %d bytes of a counter, want at most %d", h.Node, h.bytes(), limit)
 		}
 	}
 	c.do(200, "POST", down, keys+"counter/add", `{"delta":-9999}`)
@@ -139,9 +138,9 @@ func (h replicaState) bytes() (n int64) {
 	return n
 }
 
-// What a client writes that has read wins over what it read, through whichever
-// node, though the clock of one is an hour behind. What is written by nobody who
-// has read goes by the stamps, and what lost is found.
+// A write with a context supersedes the value that was read, through any node, although one node's
+// clock is an hour behind. Blind writes are ordered by timestamp, and the losing value can still be
+// retrieved.
 func TestLastWriteWinsWithAClockBehind(t *testing.T) {
 	t.Parallel()
 	c := startCluster(t, 5)
@@ -168,7 +167,7 @@ func TestLastWriteWinsWithAClockBehind(t *testing.T) {
 				}
 			}
 			if lost := c.previous(reader, key); len(lost) > 0 {
-				t.Fatalf("%s: %v lost, which its writer had seen", value, lost)
+				t.Fatalf("%s: %v is listed as a losing value, although the writer had seen it", value, lost)
 			}
 		}
 	}
@@ -192,20 +191,20 @@ func TestLastWriteWinsWithAClockBehind(t *testing.T) {
 		}
 		slices.SortFunc(values, func(a, b timestampedValue) int { return strings.Compare(b.Modified, a.Modified) })
 		if values[0].Modified == values[1].Modified || values[0].at(t).Before(time.Now().Add(-time.Minute)) {
-			continue // no winner by the stamp, or one whose loser is not kept any more by the right time
+			continue // The timestamps picked no winner, or the loser's retention has expired.
 		}
 		raced++
 		for i := 1; i <= c.n; i++ {
 			a := c.doKey(200, "GET", i, key, "", "")
 			if lost := c.previous(i, key); string(a.body) != values[0].Value || len(lost) != 1 || lost[0] != values[1] {
-				t.Errorf("n%d reads %s and of %v that it lost, of %v\n%s", i, a.body, lost, values, c.explain("b", key))
+				t.Errorf("n%d reads %s with the losing values %v; the writes were %v\n%s", i, a.body, lost, values, c.explain("b", key))
 			}
 		}
 	}
 	if raced < 10 {
-		t.Errorf("only %d keys had a race that tells anything", raced)
+		t.Errorf("only %d keys had a conclusive race", raced)
 	}
-	// The doctor sees it, and why.
+	// The doctor command reports the problem and its cause.
 	for _, wantText := range []string{"is 1 h 00 min behind the others", "test_clock_offset is -1h "} {
 		if out := c.starling(4, 1, "doctor"); !strings.Contains(out, wantText) {
 			t.Errorf("starling doctor does not say %q:\n%s", wantText, out)
@@ -225,7 +224,7 @@ func (s timestampedValue) at(t *testing.T) time.Time {
 	return at
 }
 
-// previous are the values of a key that lost.
+// previous returns the values of a key that lost a conflict.
 func (c *cluster) previous(i int, key string) []timestampedValue {
 	c.t.Helper()
 	a := c.doKey(200, "GET", i, key, "?previous=true", "")
@@ -236,17 +235,16 @@ func (c *cluster) previous(i int, key string) []timestampedValue {
 	return doc.Previous
 }
 
-// Writers at all nodes, one of which is down for a part of the time, know nothing
-// of each other. In the end every node, asked for whatever single copy, answers
-// what the mode makes of all writes.
+// Independent writers use all nodes, one of which is down for a while. Eventually a single-replica
+// read through any node returns the merge of all writes under the bucket's mode.
 func TestMergesUnderConcurrency(t *testing.T) {
 	const writers, writes, keyCount, down = 10, 6, 3, 4
 	simulate(t, 5, []string{"STARLING_ANTIENTROPY_INTERVAL=1s"}, func(t *testing.T, c *cluster) {
 		number := func(w, n int) string { return fmt.Sprint((w*writes+n)*37%(writers*writes) - 20) }
 		modes := []struct {
 			name  string
-			value func(w, n int) string // of write n of a writer
-			want  string                // what all of them come to
+			value func(w, n int) string // returns the nth value of writer w
+			want  string                // the merge of all writes
 		}{
 			{"max", number, fmt.Sprint(writers*writes - 21)},
 			{"min", number, "-20"},

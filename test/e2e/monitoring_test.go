@@ -15,9 +15,8 @@ import (
 // rateWindow replaces Grafana's rate interval in queries.
 const rateWindow = "10s"
 
-// A cluster under load, a node that is killed and comes back: the panels show
-// it, the alert about it fires and clears, and every query has had data, whichever
-// kind of histogram is scraped.
+// A node is killed and restarted under load. The panels show the outage, its alert fires and
+// clears, and every query returns data with either kind of histogram.
 func TestPrometheusObservesFault(t *testing.T) {
 	t.Parallel()
 	needsPrometheus(t)
@@ -58,8 +57,7 @@ func TestPrometheusObservesFault(t *testing.T) {
 	native.wantData(begun)
 }
 
-// wantData asks every panel's queries and every recording rule for the time of
-// the test.
+// wantData checks that every panel query and recording rule has data for the period of the test.
 func (p *prometheus) wantData(begun time.Time) {
 	p.t.Helper()
 	now, queried := time.Now(), 0
@@ -84,7 +82,7 @@ func (p *prometheus) wantData(begun time.Time) {
 	}
 }
 
-// startBackgroundLoad has clients read and write at all nodes but one until the test ends.
+// startBackgroundLoad reads and writes through all nodes but one until the test ends.
 func (c *cluster) startBackgroundLoad(except int) {
 	stop := make(chan struct{})
 	var clients sync.WaitGroup
@@ -111,20 +109,19 @@ func (c *cluster) startBackgroundLoad(except int) {
 				if method == http.MethodPut {
 					body = strings.Repeat("v", 512)
 				}
-				_, _ = c.try(method, i+1, path, body) // some fail while a node goes
+				_, _ = c.try(method, i+1, path, body) // Some requests fail while a node goes down.
 			}
 		})
 	}
 }
 
-// The script starts Prometheus on the cluster where it is installed, and ends
-// it with the cluster.
+// If Prometheus is installed, the script starts and stops it with the cluster.
 func TestClusterWithMonitoring(t *testing.T) {
 	t.Parallel()
 	needsPrometheus(t)
 	c := startCluster(t, 1)
 	address := fmt.Sprintf("http://127.0.0.1:%d", c.base+99)
-	for range 2 { // every verb can be repeated
+	for range 2 { // Every subcommand is idempotent.
 		if out := c.runWith([]string{"MONITORING=1"}, "up", "1"); !strings.Contains(out, "prometheus "+address) {
 			t.Fatalf("up does not say where Prometheus is: %s", out)
 		}

@@ -9,8 +9,8 @@ import (
 	"testing"
 )
 
-// Five nodes and a client, each in a network namespace, on a bridge whose traffic is captured.
-// The insecure run shows that the search finds what there is to find.
+// Five nodes and a client run in separate network namespaces, on a bridge whose traffic is
+// captured. The insecure run proves that the search detects plaintext.
 func TestNothingCanBeReadOnTheNetwork(t *testing.T) {
 	for _, mode := range []string{"secure", "insecure"} {
 		t.Run(mode, func(t *testing.T) {
@@ -53,8 +53,8 @@ func TestNothingCanBeReadOnTheNetwork(t *testing.T) {
 	}
 }
 
-// namespaces makes the hosts 10.47.0.1 to n, on a bridge in a namespace of its own, number 0.
-// It returns the words that run a command in one of them.
+// namespaces creates the hosts 10.47.0.1 to n, on a bridge in a namespace of its own, number 0. It
+// returns the prefix that runs a command in one of them.
 func namespaces(s *shell, name string, n int) (in func(i int) string) {
 	space := func(i int) string { return fmt.Sprintf("starling-%d-%s-%d", os.Getpid(), name, i) }
 	for i := range n + 1 {

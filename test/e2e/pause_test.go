@@ -9,8 +9,8 @@ import (
 	"starling/internal/waittest"
 )
 
-// What a node finds in its sockets when it goes on after a pause does not come
-// back: its clients have done it elsewhere, and written over it.
+// A node that resumes after a pause must discard the requests queued in its sockets. Their clients
+// have since retried on other nodes and overwritten the values.
 func TestPausedNodeDiscardsStaleRequests(t *testing.T) {
 	t.Parallel()
 	c := startCluster(t, 5, handoffOnly...)
@@ -23,13 +23,13 @@ func TestPausedNodeDiscardsStaleRequests(t *testing.T) {
 		if n%2 == 0 {
 			c.putWithoutWaiting(paused, key, "superseded", idempotency)
 		}
-		// Where it was not sent, it may be forwarded to the paused node.
+		// A request to another node may still be forwarded to the paused node.
 		at := live[n%len(live)]
 		c.put(at, key, "?timeout=20s", "superseded", idempotency...)
 		seen := c.doKey(200, "GET", at, key, "", "")
 		c.doKey(204, "PUT", at, key, "", "current", "X-Starling-Context", seen.context())
 	}
-	// The paused node does not know of this drop when it is asked for the next.
+	// The paused node has missed this drop when it receives the next drop request.
 	const bucket, secret = "/v1/buckets/dropped", "/v1/buckets/dropped/keys/k"
 	c.do(204, "PUT", live[0], secret, "older")
 	c.do(200, "DELETE", live[0], bucket+"?confirm=dropped", "")
@@ -46,12 +46,12 @@ func TestPausedNodeDiscardsStaleRequests(t *testing.T) {
 	for i := range c.n {
 		c.do(404, "GET", i+1, secret, "")
 	}
-	waittest.Eventually(c.t, "the node takes puts again", func() bool {
+	waittest.Eventually(c.t, "the node to accept puts again", func() bool {
 		a, err := c.try("PUT", paused, keys+fresh, "fresh")
 		return err == nil && a.StatusCode == 204
 	}, waittest.Reason(func() string { return c.logOf(paused) }))
 	if !strings.Contains(c.logOf(paused), "process was paused") {
-		t.Errorf("n%d does not say that it stood still", paused)
+		t.Errorf("n%d does not report its process pause", paused)
 	}
 	c.awaitNoHints()
 	for _, key := range some[1:] {

@@ -18,14 +18,14 @@ import (
 	"starling/tools/monitoring"
 )
 
-// prometheus is a real one that scrapes the nodes of a cluster.
+// prometheus is a real Prometheus server that scrapes the nodes of a cluster.
 type prometheus struct {
 	t    *testing.T
 	url  string
 	http *http.Client
 }
 
-// needsPrometheus skips the test where there is none.
+// needsPrometheus skips the test if Prometheus is not installed.
 func needsPrometheus(t *testing.T) string {
 	t.Helper()
 	path, err := exec.LookPath("prometheus")
@@ -35,9 +35,8 @@ func needsPrometheus(t *testing.T) string {
 	return path
 }
 
-// watch starts Prometheus with the rules of the repository, faster than they
-// are there, on the first n nodes. It ends with the test. There may be one with a flag
-// beside one without.
+// watch runs Prometheus against the first n nodes until the test ends. It uses the repository's
+// rules with shorter intervals. One instance with a flag and one without can run at the same time.
 func (c *cluster) watch(timing monitoring.Timing, n int, flags ...string) *prometheus {
 	c.t.Helper()
 	path, dir := needsPrometheus(c.t), c.t.TempDir()
@@ -57,7 +56,7 @@ func (c *cluster) watch(timing monitoring.Timing, n int, flags ...string) *prome
 	if err != nil {
 		c.t.Fatal(err)
 	}
-	defer log.Close() // the process has its own
+	defer log.Close() // The child process has its own descriptor.
 	cmd := exec.Command(path, "--config.file="+file, "--storage.tsdb.path="+filepath.Join(dir, "data"), "--web.listen-address="+address)
 	cmd.Args = append(cmd.Args, flags...)
 	cmd.Stdout, cmd.Stderr = log, log
@@ -65,8 +64,8 @@ func (c *cluster) watch(timing monitoring.Timing, n int, flags ...string) *prome
 		c.t.Fatal(err)
 	}
 	c.t.Cleanup(func() {
-		_ = cmd.Process.Kill() // its data goes with the test's directory
-		_ = cmd.Wait()         // says that it was killed
+		_ = cmd.Process.Kill() // Its data is removed with the test's directory.
+		_ = cmd.Wait()         // The error only reports the kill.
 		if c.t.Failed() {
 			text, _ := os.ReadFile(log.Name())
 			c.t.Logf("Prometheus:\n%s", tail(text, 4000))
@@ -107,7 +106,7 @@ func (p *prometheus) get(path string, query url.Values, into any) {
 	}
 }
 
-// sample is a value as the API writes it: its time, and its number as a text.
+// sample is a value in the API's format: a timestamp, and a number encoded as a string.
 type sample [2]any
 
 func (s sample) value() float64 {
@@ -119,7 +118,7 @@ func (s sample) value() float64 {
 	return v
 }
 
-// numbers counts the samples of a query between two times that are numbers.
+// numbers counts the numeric samples that a query returns between two times.
 func (p *prometheus) numbers(query string, from, to time.Time) (n int) {
 	p.t.Helper()
 	var data struct{ Result []struct{ Values []sample } }

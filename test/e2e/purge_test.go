@@ -25,7 +25,7 @@ const purgeInterval = 500 * time.Millisecond
 // replicaState is the state of a key on one node.
 type replicaState struct {
 	Node, Role, Hash, Error string
-	Hinted                  bool // what is told is a hint, not a copy
+	Hinted                  bool // The state describes a hint, not a replica.
 	Vector                  map[string]uint64
 	Siblings                []replicaValue
 	Hints                   int
@@ -49,8 +49,8 @@ func (c *cluster) replicaStates(at int, key string) []replicaState {
 	return e.Replicas
 }
 
-// wantNoTrace wants a 404 from each of the nodes, and that no node but those
-// that are gone has a row or a hint of the key.
+// wantNoTrace checks that each of the nodes returns 404, and that no remaining node has a row or a
+// hint for the key.
 func (c *cluster) wantNoTrace(key string, lost ...int) {
 	c.t.Helper()
 	live := c.others(lost)
@@ -68,7 +68,7 @@ func (c *cluster) wantNoTrace(key string, lost ...int) {
 		}
 	}
 	if queried != len(live) {
-		c.t.Errorf("%s: %d nodes told what they hold, want %d", key, queried, len(live))
+		c.t.Errorf("%s: %d nodes reported their state, want %d", key, queried, len(live))
 	}
 }
 
@@ -82,7 +82,7 @@ func (c *cluster) deleteAll(nodes []int, names []string) {
 	}
 }
 
-// hintHolder is the node that keeps most hints of the keys, and the keys.
+// hintHolder returns the node that holds the most hints for the keys, and the keys of those hints.
 func (c *cluster) hintHolder(at int, names []string) (holder int, hinted []string) {
 	c.t.Helper()
 	of := make(map[string][]string)
@@ -104,18 +104,17 @@ func (c *cluster) hintHolder(at int, names []string) (holder int, hinted []strin
 	return holder, hinted
 }
 
-// awaitRounds waits until the failure detector has given a node up, and the
-// others have compared everything for two intervals since: were that node no
-// matter any more, a purge would have been tried.
+// awaitRounds waits until the failure detector marks a node as down, and then for two full
+// anti-entropy intervals. A purge would have been attempted by then, unless that node blocks it.
 func (c *cluster) awaitRounds(at, lost int) {
 	c.t.Helper()
 	name := fmt.Sprint("n", lost)
-	waittest.Eventually(c.t, name+" is given up", func() bool { return !c.membersAt(at)[name].Alive })
+	waittest.Eventually(c.t, name+" to be marked as down", func() bool { return !c.membersAt(at)[name].Alive })
 	const rounds = 2 * purgeInterval
 	since := time.Now()
 	var v convergence
 	var err error
-	waittest.Eventually(c.t, "everything is compared anew", func() bool {
+	waittest.Eventually(c.t, "another full comparison", func() bool {
 		v, err = c.convergence(at)
 		until := time.Since(since) - rounds
 		return err == nil && !slices.ContainsFunc(v.Pairs, func(p pair) bool {
@@ -124,9 +123,8 @@ func (c *cluster) awaitRounds(at, lost int) {
 	}, waittest.Reason(func() string { return fmt.Sprintf("%v, %v", v.Oldest, err) }))
 }
 
-// restart kills a node and starts it again. The kernel closes the ports of a
-// killed process a moment after its command line is gone, by which cluster.sh
-// goes, so they are waited for.
+// restart kills a node and starts it again. It waits for the node's ports, because cluster.sh only
+// watches the process's command line, which disappears shortly before the ports close.
 func (c *cluster) restart(i int) {
 	c.t.Helper()
 	c.run("kill", fmt.Sprint(i))
@@ -143,9 +141,8 @@ func (c *cluster) restart(i int) {
 	c.run("start", fmt.Sprint(i))
 }
 
-// A delete that an owner missed is kept for it as a hint. While the node that
-// keeps it is down nothing is purged, though every owner has the tombstone by
-// then: that node might have anything.
+// A delete that an owner missed is stored as a hint. Nothing is purged while the hint's holder is
+// down, even once every owner has the tombstone, because the holder might have older values.
 func TestPurgeWaitsForHintHolder(t *testing.T) {
 	simulate(t, 5, fastPurgeSettings, func(t *testing.T, c *cluster) {
 		some, owners := c.keysWithSameOwners(12)
@@ -173,7 +170,7 @@ func TestPurgeWaitsForHintHolder(t *testing.T) {
 
 		c.run("start", fmt.Sprint(down))
 		c.awaitRounds(at, holder)
-		waittest.Eventually(c.t, "every owner has every tombstone, and the purge is blocked by who keeps hints", func() bool {
+		waittest.Eventually(c.t, "every owner to have every tombstone, and the hint holder to block the purge", func() bool {
 			v, err = c.convergence(at)
 			return err == nil && v.Tombstones == copies && !slices.Contains(v.Unreachable, fmt.Sprint("n", down)) && names(holder)
 		}, waittest.Reason(func() string { return fmt.Sprintf("%+v %d tombstones, %v", v.Blockers, v.Tombstones, err) }))
@@ -196,12 +193,10 @@ func TestPurgeWaitsForHintHolder(t *testing.T) {
 	})
 }
 
-// A member that is lost for good, and its disk with it, brings nothing back;
-// nor do the nodes that come after it and start with nothing: one that joins
-// beside it, and one that takes its place. What was deleted and purged before
-// has no trace anywhere. What was deleted since keeps its tombstones, at the
-// new owners too, as long as the lost member is still one, and blocks all
-// purging; once it is replaced they are purged.
+// Deleted keys are not resurrected when a member and its disk are lost, when an empty node joins,
+// or when another node replaces the lost member. Keys purged before the loss leave no trace. Keys
+// deleted later keep their tombstones, on the new owners too, because the lost member blocks
+// purging until it is replaced.
 func TestDeletedKeysStayDeletedAfterMemberLoss(t *testing.T) {
 	simulate(t, 5, fastPurgeSettings, func(t *testing.T, c *cluster) {
 		var purged, late, kept []string
@@ -253,7 +248,7 @@ func TestDeletedKeysStayDeletedAfterMemberLoss(t *testing.T) {
 		}
 		var v convergence
 		var err error
-		waittest.Eventually(c.t, "the purge names who is lost", func() bool {
+		waittest.Eventually(c.t, "the lost member to be reported as the purge's blocker", func() bool {
 			v, err = c.convergence(c.n)
 			return err == nil && v.Tombstones > 0 && slices.ContainsFunc(v.Blockers, func(b blocker) bool { return b.Node == fmt.Sprint("n", lost) })
 		}, waittest.Reason(func() string { return fmt.Sprintf("%+v %d tombstones, %v", v.Blockers, v.Tombstones, err) }))
@@ -284,14 +279,13 @@ func TestDeletedKeysStayDeletedAfterMemberLoss(t *testing.T) {
 	})
 }
 
-// Each start after a kill mints a new actor. A key that is written through many
-// of them does not carry them all for ever: once every member answers, its
-// vector loses those that mint no more, and the value stays.
+// Each restart after a kill creates a new actor. Once every member is reachable, retired actors are
+// pruned from a key's version vector, and the value is unchanged.
 func TestRetiredActorsArePrunedFromVectors(t *testing.T) {
 	const key, down, restarts, pruneLimit = "old", 3, 10, 8
 	simulate(t, 3, append(slices.Clone(fastPurgeSettings), "STARLING_HINTS_ENABLED=false"), func(t *testing.T, c *cluster) {
 		c.doKey(204, "PUT", 1, key, "?consistency=all", "first")
-		// One member is away, so that nothing is purged until it is back.
+		// One member is down, so that nothing is purged until it is back.
 		c.run("kill", fmt.Sprint(down))
 		var old response
 		value := ""
@@ -334,7 +328,7 @@ func TestRetiredActorsArePrunedFromVectors(t *testing.T) {
 			return len(now) == 3 && slices.Min(now) > 0 && slices.Max(now) <= 3
 		}, waittest.Reason(func() string { return fmt.Sprint(now, "\n", c.explain("b", key)) }))
 		c.wantAtOwners(key, value, 1, 2, 3)
-		// Contexts from before name actors that are gone, and work all the same.
+		// Older contexts still work, although they name pruned actors.
 		c.doKey(204, "PUT", down, key, "?consistency=all", "last", "X-Starling-Context", old.context())
 		seen := c.doKey(300, "GET", 1, key, "?consistency=all", "", "Accept", "application/json")
 		if text := string(seen.body); !strings.Contains(text, value) || !strings.Contains(text, "last") {
@@ -343,8 +337,8 @@ func TestRetiredActorsArePrunedFromVectors(t *testing.T) {
 	})
 }
 
-// A directory that was copied and is put back later lacks what its node
-// acknowledged since. It is not served, and the log says what to do.
+// A data directory that is restored from an old copy lacks acknowledged writes. The node does not
+// serve it, and logs what to do.
 func TestStaleDataDirectoryIsRejected(t *testing.T) {
 	t.Parallel()
 	c := startCluster(t, 3, fastPurgeSettings...)

@@ -39,7 +39,7 @@ func (c *cluster) dialRedis(i int) *load.RedisConn {
 	return load.NewRedisConn(conn, time.Minute)
 }
 
-// redis sends one command to node i, and wants it to succeed.
+// redis sends one command to node i, and fails the test on an error.
 func (c *cluster) redis(i int, args ...string) any {
 	c.t.Helper()
 	conn := c.dialRedis(i)
@@ -138,7 +138,8 @@ func testProtocolsShareKeys(t *testing.T, c *cluster) {
 	}
 }
 
-// HTTP takes the hashes that Redis clients can make, and no larger ones.
+// The HTTP API accepts hashes up to the size that Redis clients can create, and rejects larger
+// ones.
 func testLargeHashRoundTrip(t *testing.T, c *cluster) {
 	const key = "/v1/buckets/redis/keys/large"
 	half := strings.Repeat("\xff", 600<<10)
@@ -180,8 +181,8 @@ func testScanMovesBetweenNodes(t *testing.T, c *cluster) {
 }
 
 // testIncrWhileANodeDies has 32 clients increment one key through all nodes, and kills the owner
-// that counts for them. So many calls are answered before that, while it is dead, and after its
-// return.
+// that applies the increments. The given number of calls complete before the kill, during the
+// outage, and after the restart.
 func testIncrWhileANodeDies(t *testing.T, c *cluster, calls int64) {
 	const clients = 32
 	victim := c.owners(1, "redis", "hits")[0]

@@ -118,7 +118,7 @@ func TestRedisApps(t *testing.T) {
 		apps = append(apps, a)
 	}
 	start("Express", "node", "app.mjs")
-	// Express has one connection. The kill is to hit the node at its other end.
+	// Express has one connection. Kill the node at its other end.
 	victim := c.maxRedisConnections(0)
 	start("PHP", "php")
 	start("Django", cmp.Or(os.Getenv("PYTHON"), "python3"), "app.py")
@@ -135,7 +135,7 @@ func TestRedisApps(t *testing.T) {
 	phase := func(name string) {
 		for _, a := range apps {
 			goal := a.served.Load() + 40*usersPerApp
-			waittest.Eventually(t, a.name+" goes on serving", func() bool { return a.served.Load() >= goal })
+			waittest.Eventually(t, a.name+" to keep serving", func() bool { return a.served.Load() >= goal })
 		}
 		for _, a := range apps {
 			failed := a.failed.Swap(0)
@@ -214,7 +214,7 @@ func (a *webApp) visit(browser *http.Client, query string) (body string, ok bool
 	return string(b), err == nil && resp.StatusCode == http.StatusOK
 }
 
-// browse is one user, who saves a higher number with every fourth request.
+// browse simulates one user, who saves a higher number with every fourth request.
 func (a *webApp) browse(t *testing.T, over *atomic.Bool) {
 	jar, _ := cookiejar.New(nil) // it never fails
 	browser := &http.Client{Jar: jar, Timeout: 30 * time.Second}

@@ -8,7 +8,8 @@ import (
 	"starling/internal/waittest"
 )
 
-// A member that is gone leaves no series, and nothing to a successor with its name.
+// A removed member's metric series are deleted, and a successor with the same name does not inherit
+// them.
 func TestRemovedMembersLeaveNoSeries(t *testing.T) {
 	simulate(t, 3, []string{"STARLING_PARTITIONS=16"}, func(t *testing.T, c *cluster) {
 		exposes := func(text string) bool {

@@ -7,8 +7,7 @@ import (
 	"time"
 )
 
-// No request outlives the timeout that it asked for, and each says what may
-// have become of it.
+// No request outlasts its timeout, and each error says whether the request may have been applied.
 func TestDeadlines(t *testing.T) {
 	const (
 		streams, each = 4, 25
@@ -51,8 +50,8 @@ func TestDeadlines(t *testing.T) {
 	})
 }
 
-// A put that is repeated with its idempotency key is the same put, through
-// whichever node it comes, and also once another write has superseded it.
+// A retry with the same idempotency key is recognized through any node, even after another write
+// has superseded the put.
 func TestIdempotentRetryThroughAnotherNode(t *testing.T) {
 	t.Parallel()
 	c := sharedCluster(t)
@@ -62,7 +61,7 @@ func TestIdempotentRetryThroughAnotherNode(t *testing.T) {
 		first, _ := c.put(1, key, query, "one", idempotency...)
 		for i := 2; i <= c.n; i++ {
 			retry, _ := c.put(i, key, query, "one", idempotency...)
-			// A quorum need not have reached the replica that is asked now.
+			// A quorum write may not have reached the replica that handles the retry.
 			if level == "all" && retry.Dot != first.Dot {
 				t.Errorf("through n%d: %+v, and at first %+v\n%s", i, retry, first, c.explain("b", key))
 			}
@@ -75,7 +74,7 @@ func TestIdempotentRetryThroughAnotherNode(t *testing.T) {
 		for i := 1; i <= c.n; i++ {
 			retry, _ := c.put(i, key, query, "one", idempotency...)
 			if a := c.doKey(200, "GET", i, key, "?consistency=all", ""); string(a.body) != "two" {
-				t.Errorf("a retry of what was superseded, through n%d: %+v, then %s\n%s", i, retry, a.text(), c.explain("b", key))
+				t.Errorf("a retry of a superseded put through n%d: %+v, then %s\n%s", i, retry, a.text(), c.explain("b", key))
 			}
 		}
 	}

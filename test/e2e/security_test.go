@@ -41,7 +41,7 @@ func (s *shell) command(line string) *exec.Cmd {
 	return cmd
 }
 
-// want runs a line, and wants an exit code and some words in its output.
+// want runs a command line, and checks its exit code and that its output contains the given words.
 func (s *shell) want(code int, line string, words ...string) {
 	s.t.Helper()
 	cmd := s.command(line)
@@ -92,8 +92,8 @@ func (s *shell) read(name string) string {
 
 const password = "correct hörse battery"
 
-// secureNode starts a node with the users alice, an operator with a password, and shop, whose
-// token is in the file "token". The shell's commands are those of the admin.
+// secureNode starts a node with the users alice, an operator with a password, and shop, whose token
+// is in the file "token". The shell runs commands as the admin.
 func secureNode(t *testing.T, env ...string) (s *shell, addr string, node *os.Process, stop func()) {
 	base := freeBase(t) + 10
 	s, addr = newShell(t), fmt.Sprint("127.0.0.1:", base)
@@ -193,12 +193,12 @@ func testConsoleSignIn(b *browser) {
 	b.fill("#user", "alice")
 	b.fill("#secret", "not her password")
 	b.click("#sign-in button")
-	b.waitFor("that it is wrong", text(".refusal", "is incorrect"))
+	b.waitFor("the sign-in error", text(".refusal", "is incorrect"))
 	b.inspect("sign-in")
 	b.fill("#secret", password)
 	b.click("#sign-in button")
 	b.waitFor("the cluster", text(".ring .heart", "1 of 1"))
-	b.waitFor("who she is, and nothing that a script could steal", text("#account", "alice")+" && !document.cookie && !localStorage.length && !sessionStorage.length")
+	b.waitFor("the user's name, with no credential readable by scripts", text("#account", "alice")+" && !document.cookie && !localStorage.length && !sessionStorage.length")
 	b.inspect("signed-in")
 	b.wantNoConsoleErrors("401", "certificate")
 	testPageOfAnotherOrigin(b, origin, addr, strings.TrimSpace(s.read("token")))

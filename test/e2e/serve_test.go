@@ -24,7 +24,7 @@ func TestAnyNodeServesAnyKeyWithOneNodeDown(t *testing.T) {
 			for i := 1; i <= 5; i++ {
 				path := fmt.Sprintf("%sk-%s-%d?consistency=%s", keys, level, i, level)
 				c.do(204, "PUT", i, path, level)
-				// A get at one may ask a replica that the put has not reached yet.
+				// A get at consistency one may read a replica that the put has not reached yet.
 				waittest.Eventually(t, "the value at "+level, func() bool {
 					a, err := c.try("GET", i%5+1, path, "")
 					if level != "one" && (err != nil || a.StatusCode != 200) {
@@ -76,7 +76,8 @@ func TestQuorumErrorReportsRequiredAndReceived(t *testing.T) {
 					t.Errorf("%s at n%d: %+v, want 3 required, how many answered, and whether it may have been applied", method, i, p)
 					continue
 				}
-				// Who knows that an owner is down does not begin a write in vain.
+				// A coordinator that knows that an owner is down rejects the write without starting
+				// it.
 				begun := *p.Received == 2
 				if !begun && (method == "GET" || *p.Received != 0) || *p.MaybeApplied != (begun && method == "PUT") {
 					t.Errorf("%s at n%d: %d of 3, maybe applied: %v: %s", method, i, *p.Received, *p.MaybeApplied, p.Detail)
@@ -135,7 +136,7 @@ func TestSiblingCreationAndResolution(t *testing.T) {
 	c.do(204, "DELETE", 3, path, "")
 	deleted := c.do(404, "GET", 1, path, "")
 	if deleted.context() == "" {
-		t.Fatal("the 404 of a deleted key bears no context")
+		t.Fatal("the 404 of a deleted key has no context")
 	}
 	c.do(204, "PUT", 2, path, "again", "X-Starling-Context", deleted.context())
 	if a := c.do(200, "GET", 3, path, ""); string(a.body) != "again" {
@@ -150,7 +151,6 @@ func wantBoth(t *testing.T, form string, values []string) {
 	}
 }
 
-// every acknowledged write survives a kill -9 of all nodes at once.
 func TestKillOfAllNodesLosesNoAcknowledgedWrite(t *testing.T) {
 	t.Parallel()
 	const writes, together, connections = 4000, 50, 16
@@ -192,7 +192,7 @@ func TestKillOfAllNodesLosesNoAcknowledgedWrite(t *testing.T) {
 		}
 	}
 	each(func(from int) error {
-		if from%(5*together) == 0 { // a fifth comes alone
+		if from%(5*together) == 0 { // A fifth of the groups use single requests.
 			for k := from; k < from+together; k++ {
 				a, err := c.try("PUT", k%5+1, fmt.Sprint(keys, k), value(k))
 				if err != nil || a.StatusCode != 204 {
@@ -224,8 +224,8 @@ func TestKillOfAllNodesLosesNoAcknowledgedWrite(t *testing.T) {
 	})
 }
 
-// A node added to a loaded cluster gets what it is to own, and so do nodes
-// added at once; afterwards each owner alone answers every key it owns.
+// Nodes that join a cluster with data receive their partitions, whether they join singly or
+// together. Afterwards each owner can serve all of its keys from its own replica.
 func TestAddedNodesReceiveTheirPartitions(t *testing.T) {
 	const count = 300
 	simulate(t, 3, nil, func(t *testing.T, c *cluster) {
@@ -266,7 +266,7 @@ func TestAddedNodesReceiveTheirPartitions(t *testing.T) {
 			}
 		}
 		if moved < count/2 {
-			t.Fatalf("the new nodes own %d of %d copies: the ring did not take them in", moved, 3*count)
+			t.Fatalf("the new nodes own only %d of %d replicas", moved, 3*count)
 		}
 	})
 }

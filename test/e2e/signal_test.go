@@ -17,7 +17,7 @@ import (
 	"starling/internal/waittest"
 )
 
-// process is a node that the test started itself, to see how it ends.
+// process is a node that the test starts directly, in order to observe its exit.
 type process struct {
 	t     *testing.T
 	cmd   *exec.Cmd
@@ -41,7 +41,7 @@ func startSingleNode(t *testing.T) *process {
 	}
 	go func() { p.ended <- p.cmd.Wait() }()
 	t.Cleanup(func() {
-		_ = p.cmd.Process.Kill() // mostly it has ended
+		_ = p.cmd.Process.Kill() // It has usually exited already.
 		if err, ok := <-p.ended; ok && t.Failed() {
 			t.Logf("the node ended with %v:\n%s", err, p.log.Bytes())
 		}
@@ -59,8 +59,7 @@ func (p *process) ready() bool {
 	return resp.StatusCode == 200
 }
 
-// begin sends a put but for the end of its body, and returns once the node
-// has asked for that.
+// begin sends a put without the end of its body, and returns once the node has requested the body.
 func (p *process) begin() net.Conn {
 	p.t.Helper()
 	conn, err := net.Dial("tcp", fmt.Sprint("127.0.0.1:", p.ports))
@@ -75,7 +74,7 @@ func (p *process) begin() net.Conn {
 		_, err = io.ReadFull(conn, resp)
 	}
 	if err != nil || string(resp) != proceed {
-		p.t.Fatalf("%q, %v: want to be told to go on", resp, err)
+		p.t.Fatalf("got %q, %v; want 100 Continue", resp, err)
 	}
 	if _, err := fmt.Fprint(conn, "val"); err != nil {
 		p.t.Fatal(err)
@@ -90,7 +89,7 @@ func (p *process) signal() {
 	}
 }
 
-// wait is how the process ends, which it has to do soon.
+// wait returns the process's exit status, and fails the test unless it exits soon.
 func (p *process) wait() error {
 	p.t.Helper()
 	select {
@@ -98,13 +97,13 @@ func (p *process) wait() error {
 		close(p.ended)
 		return err
 	case <-time.After(20 * time.Second):
-		p.t.Fatal("the node does not end")
+		p.t.Fatal("the node did not exit")
 		return nil
 	}
 }
 
-// After SIGTERM a node is not ready, answers what it has begun, and ends
-// with code 0.
+// After SIGTERM, a node reports that it is not ready, completes in-flight requests and exits with
+// code 0.
 func TestStopFinishesInFlightRequests(t *testing.T) {
 	t.Parallel()
 	p := startSingleNode(t)
@@ -122,7 +121,7 @@ func TestStopFinishesInFlightRequests(t *testing.T) {
 	_ = conn.SetReadDeadline(time.Now().Add(20 * time.Second))
 	resp, err := http.ReadResponse(bufio.NewReader(conn), nil)
 	if err != nil || resp.StatusCode != 204 {
-		t.Fatalf("the request that was begun: %v, %+v", err, resp)
+		t.Fatalf("the in-flight request: %v, %+v", err, resp)
 	}
 	_ = resp.Body.Close()
 	if err := p.wait(); err != nil {
@@ -130,7 +129,6 @@ func TestStopFinishesInFlightRequests(t *testing.T) {
 	}
 }
 
-// A second signal ends a node at once.
 func TestSecondSignalExitsImmediately(t *testing.T) {
 	t.Parallel()
 	p := startSingleNode(t)
@@ -140,6 +138,6 @@ func TestSecondSignalExitsImmediately(t *testing.T) {
 	p.signal()
 	var exit *exec.ExitError
 	if err := p.wait(); !errors.As(err, &exit) || exit.ExitCode() == 0 {
-		t.Errorf("the node ended with %v, want not to have finished", err)
+		t.Errorf("the node exited with %v, want an unclean exit", err)
 	}
 }

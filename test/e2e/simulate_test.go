@@ -12,14 +12,14 @@ import (
 	"starling/test/sim"
 )
 
-// simulated is a cluster whose nodes run in this process and in virtual time, where
-// nobody waits. It knows the verbs of cluster.sh that change nodes.
+// simulated is a cluster whose nodes run in this process in virtual time, so waiting takes no real
+// time. It supports the cluster.sh subcommands that act on nodes.
 type simulated struct {
 	*sim.Cluster
 	logs map[int]*log
 }
 
-// log is what a node has logged.
+// log collects a node's log output.
 type log struct {
 	mu   sync.Mutex
 	text bytes.Buffer
@@ -37,8 +37,9 @@ func (l *log) String() string {
 	return l.text.String()
 }
 
-// simulate tells a story of n nodes whose point is what they do together: not their
-// processes, sockets and disks. env has further STARLING_ settings for all of them.
+// simulate runs a test against n simulated nodes. Use it to test how nodes interact, when real
+// processes, sockets and disks do not matter. env holds additional STARLING_ settings for every
+// node.
 func simulate(t *testing.T, n int, env []string, test func(t *testing.T, c *cluster)) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -59,7 +60,7 @@ func simulate(t *testing.T, n int, env []string, test func(t *testing.T, c *clus
 	})
 }
 
-// run carries out one verb.
+// run simulates one cluster.sh subcommand.
 func (s *simulated) run(settings []string, verb string, node ...string) error {
 	if verb == "add" {
 		s.Add(settings...)

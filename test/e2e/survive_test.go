@@ -14,12 +14,12 @@ import (
 	"starling/tools/load"
 )
 
-// With any fault of a single node requests through the others succeed, and what was
-// acknowledged meanwhile comes to all owners, by hints alone. Unlike make bench NAME=faults this
-// judges nothing by time: clients are patient, and have to succeed from the fault on.
+// During any fault of a single node, requests through the other nodes succeed, and hints suffice to
+// deliver all acknowledged writes to all owners. Unlike make bench NAME=faults, this test ignores
+// latency: clients have long timeouts, and must succeed from the start of the fault.
 func TestSingleFaults(t *testing.T) {
 	t.Parallel()
-	var next atomic.Int64 // of the faults; the first cluster that is free makes it
+	var next atomic.Int64 // the index of the next fault, which the first idle cluster takes
 	for k := range 2 {
 		t.Run(fmt.Sprint(k), func(t *testing.T) {
 			t.Parallel()
@@ -50,7 +50,7 @@ func TestSingleFaults(t *testing.T) {
 	}
 }
 
-// Nobody waits for a replica that is slow while others are not.
+// Requests do not wait for a slow replica while the other replicas are fast.
 func TestSlowNode(t *testing.T) {
 	const slow, delay = 3, 300 * time.Millisecond
 	c := startCluster(t, 5, handoffOnly...)
@@ -78,7 +78,7 @@ func TestSlowNode(t *testing.T) {
 	}
 	for i, n := range endpoints {
 		if n == 0 {
-			t.Errorf("n%d was not asked", i+1)
+			t.Errorf("n%d received no requests", i+1)
 		}
 	}
 	if waited*100 > len(requests) {
@@ -92,9 +92,8 @@ type fault struct {
 	injected, repaired time.Time
 }
 
-// A node that is stopped, or leaves, finishes what it has begun. Clients who keep
-// their connections lose none of them with a request on it, and those of the other
-// nodes notice nothing.
+// A node that stops or leaves completes its in-flight requests. It closes no persistent connection
+// during a request, and clients of the other nodes are unaffected.
 func TestGracefulStopAndLeave(t *testing.T) {
 	t.Parallel()
 	c := startCluster(t, 4, handoffOnly...)
@@ -109,7 +108,7 @@ func TestGracefulStopAndLeave(t *testing.T) {
 		f := fault{description: fmt.Sprint("stop n", i), injected: time.Now()}
 		c.run("stop", fmt.Sprint(i))
 		if after := strings.Count(c.logOf(i), "msg=stopped"); after != before+1 {
-			t.Errorf("n%d ended without a word of having stopped", i)
+			t.Errorf("n%d exited without logging its shutdown", i)
 		}
 		awaitRequests(t, clients, 300)
 		c.run("start", fmt.Sprint(i))
@@ -138,7 +137,7 @@ func TestGracefulStopAndLeave(t *testing.T) {
 	c.n = 3
 	trace := clients.Trace()
 	for i, f := range stops {
-		// What was under way when the node was told to stop, and what came later.
+		// The window covers requests that were in flight at the stop, and later requests.
 		while := load.Window{From: f.injected.Add(-3 * time.Second), Until: f.repaired}
 		at := func(here bool) load.Summary {
 			while.Filter = func(r load.Request) bool {
@@ -151,14 +150,14 @@ func TestGracefulStopAndLeave(t *testing.T) {
 		if elsewhere.Failed > 0 || elsewhere.Requests < 300 {
 			t.Errorf("%s: %d of %d requests at other nodes failed", f.description, elsewhere.Failed, elsewhere.Requests)
 		}
-		// A connection that the node closes may carry a request that was on its
-		// way; the next one of that client goes elsewhere.
+		// The node may close a connection while a request is in transit. That client sends its next
+		// request to another node.
 		if here.Failed > 4 {
 			t.Errorf("%s: %d requests of its own 4 clients failed", f.description, here.Failed)
 		}
 	}
-	// Who was asked under the old ring refused, and is no replica to keep a hint for:
-	// anti-entropy brings that, which is switched off here.
+	// A former replica rejects writes sent under the old ring, and no hint is stored for it.
+	// Background anti-entropy would repair these writes, but it is disabled here.
 	c.starling(0, 1, "repair", "start", "--wait")
 	c.wantAllAcknowledged(clients)
 }

@@ -12,18 +12,18 @@ import (
 	"starling/internal/waittest"
 )
 
-// Five hundred keys that live for five seconds, and some that their bucket gives
-// as long: they are read until then, and by no node after it. They are purged,
-// and then there is nothing more to do.
+// 500 keys have a TTL of five seconds, and some more inherit that TTL from their bucket. They are
+// readable until they expire, and through no node afterwards. Once they are purged, anti-entropy
+// has nothing to repair.
 func TestKeysExpire(t *testing.T) {
 	const n, atOnce, ttl = 500, 50, 5 * time.Second
 	simulate(t, 5, []string{"STARLING_ANTIENTROPY_INTERVAL=1s", "STARLING_TOMBSTONES_MIN_AGE=0s"}, func(t *testing.T, c *cluster) {
 		c.declare("mortal", fmt.Sprintf(`{"ttl":%q}`, ttl))
 		name := func(k int) string { return fmt.Sprintf("key-%05d", k) }
-		// A tenth is read back while it has to be there, and with it when it goes.
+		// Read back a tenth of the keys before they expire, and check their expiry times.
 		readBack := func(i int, keys []map[string]any, written time.Time) int {
 			results := c.batch(i, "", keys...)
-			if time.Since(written) >= ttl { // it took too long to tell anything
+			if time.Since(written) >= ttl { // The read was too slow to be conclusive.
 				return 0
 			}
 			for k, r := range results {
@@ -71,12 +71,12 @@ func TestKeysExpire(t *testing.T) {
 		c.do(204, "PUT", 1, "/v1/buckets/mortal/keys/longer?ttl=1h", "by its own time")
 		last := time.Now()
 		if a := c.do(200, "GET", 2, "/v1/buckets/mortal/keys/"+name(49), ""); a.Header.Get("Starling-Expires-At") == "" {
-			t.Errorf("a read does not say when the value goes: %v", a.Header)
+			t.Errorf("a read does not report the expiry time: %v", a.Header)
 		}
 		if seen == 0 {
-			t.Error("no key was read while it was there")
+			t.Error("no key was read before it expired")
 		}
-		time.Sleep(time.Until(last.Add(ttl))) // which is what the keys are given, not what the test waits for
+		time.Sleep(time.Until(last.Add(ttl))) // Let the keys' TTL elapse.
 		c.wantExpired(n, name)
 		for i := 1; i <= c.n; i++ {
 			for k := range 50 {
@@ -85,7 +85,7 @@ func TestKeysExpire(t *testing.T) {
 		}
 
 		var purged float64
-		waittest.Eventually(c.t, "all of them to be purged", func() bool {
+		waittest.Eventually(c.t, "all keys to be purged", func() bool {
 			purged = 0
 			for i := range c.n {
 				purged += c.metric(i+1, "starling_purge_keys_total", `"deleted"`)
@@ -110,16 +110,16 @@ func TestKeysExpire(t *testing.T) {
 		}
 
 		previous, since := c.countRepairedKeys(), time.Now()
-		c.awaitConvergence(1, func(v convergence) bool { // everything was compared once more
+		c.awaitConvergence(1, func(v convergence) bool { // Wait for another full comparison.
 			return v.Oldest != nil && *v.Oldest < time.Since(since).Seconds()
 		})
 		if now := c.countRepairedKeys(); now != previous {
-			t.Errorf("%v objects were shipped with nothing to do", now-previous)
+			t.Errorf("%v objects were sent between equal replicas", now-previous)
 		}
 	})
 }
 
-// wantExpired wants all nodes to read none of n keys, from a single copy.
+// wantExpired checks that single-replica reads find none of the n keys through any node.
 func (c *cluster) wantExpired(n int, name func(int) string) {
 	c.t.Helper()
 	for i := 1; i <= c.n; i++ {

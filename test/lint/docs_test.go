@@ -61,7 +61,7 @@ func read(t *testing.T, name string) string {
 	return string(b)
 }
 
-// anchor is what a heading is called in a link.
+// anchor returns the link fragment for a heading.
 func anchor(heading string) string {
 	var b strings.Builder
 	for _, r := range strings.ToLower(heading) {
@@ -75,13 +75,12 @@ func anchor(heading string) string {
 	return b.String()
 }
 
-// checkLinks says which links of a page lead nowhere. load gives the text of
-// another page or file.
+// checkLinks reports the broken links of a page. load returns the text of another page or file.
 func checkLinks(page, text string, load func(name string) (string, error)) []string {
 	var bad []string
 	for _, m := range link.FindAllStringSubmatch(fence.ReplaceAllString(text, ""), -1) {
 		if strings.Contains(m[1], "://") {
-			continue // the network is not part of a test
+			continue // Tests do not use the network.
 		}
 		file, part, _ := strings.Cut(m[1], "#")
 		there := text
@@ -103,8 +102,8 @@ func checkLinks(page, text string, load func(name string) (string, error)) []str
 	return bad
 }
 
-// checkFunctions says which functions, linked to the files that have them, are not
-// there: "[`Type.Method`](file.go)". A file that is missing is a matter of checkLinks.
+// checkFunctions reports links of the form "[`Type.Method`](file.go)" whose file lacks the
+// function. checkLinks reports missing files.
 func checkFunctions(page, text string, load func(name string) (string, error)) []string {
 	var bad []string
 	for _, m := range function.FindAllStringSubmatch(text, -1) {
@@ -140,7 +139,7 @@ func checkTargets(page, text, makefile string) []string {
 	return bad
 }
 
-// checkMetrics says which metrics of a page the catalogue does not have.
+// checkMetrics reports the metrics in a page that are not in the catalogue.
 func checkMetrics(page, text string, has func(name string) bool) []string {
 	var bad []string
 	for _, m := range metric.FindAllStringSubmatch(text, -1) {

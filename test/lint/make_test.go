@@ -25,7 +25,7 @@ func makeVariable(t *testing.T, name string) string {
 
 func TestHelpFitsOneScreen(t *testing.T) {
 	help := exec.Command("make", "-s", "-C", root, "help")
-	help.Env = append(os.Environ(), "MAKEFLAGS=") // it is not a job of the make that runs the tests
+	help.Env = append(os.Environ(), "MAKEFLAGS=") // Do not inherit the parent make's job server.
 	out, err := help.Output()
 	if err != nil {
 		t.Fatal(err)

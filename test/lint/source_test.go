@@ -45,7 +45,7 @@ func parse(name, text string) (source, error) {
 	return source{pkg: path.Dir(name), name: name, test: strings.HasSuffix(name, "_test.go"), file: file, set: set}, err
 }
 
-// sources are all Go files below the root, parsed once.
+// sources returns all Go files below the root, parsed once.
 func sources(t *testing.T) []source {
 	t.Helper()
 	all, err := parseAll()
@@ -111,7 +111,7 @@ func checkPure(s source) []string {
 	return bad
 }
 
-// localName is the name of an import in a file; "" when it is not there.
+// localName returns the name under which a file imports a path, or "" if it does not.
 func localName(f *ast.File, importPath string) string {
 	for _, spec := range f.Imports {
 		if spec.Path.Value != strconv.Quote(importPath) {

@@ -133,7 +133,7 @@ func (c *Cluster) keyOwnedBy(isWanted func(owners []int) bool) string {
 	}
 }
 
-// feedState is what a feedReader has received.
+// feedState holds the events that a feedReader has received.
 type feedState struct {
 	// values mirrors the bucket, and events lists the puts as "key=value" and the deletes as "key".
 	values map[string]string

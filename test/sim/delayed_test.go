@@ -62,8 +62,8 @@ func (c *Cluster) ownersOf(bucket, key string) (owners []int, other int) {
 	return owners, other
 }
 
-// A forwarded write is slow to reach an owner. If another owner acknowledged it meanwhile, it would undo the
-// client's next write when it arrives.
+// A forwarded write is slow to reach an owner. If another owner acknowledged it first, it would
+// undo the client's next write when it arrives.
 func TestDelayedForwardDoesNotUndoRedisWrite(t *testing.T) {
 	withCluster(t, 3, func(c *Cluster) {
 		c.awaitStatus(200, 1, "PUT", "/v1/buckets/redis", `{"conflicts":"redis"}`)

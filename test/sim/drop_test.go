@@ -58,7 +58,7 @@ func (c *Cluster) drop(i int, bucket string) clients.Response {
 	return c.request(i, "DELETE", "/v1/buckets/"+bucket+"?confirm="+bucket, "")
 }
 
-// awaitStatus repeats a request until the response is no 5xx, and checks its status.
+// awaitStatus repeats a request until the response is not a 5xx, and checks its status.
 func (c *Cluster) awaitStatus(want, i int, method, path, body string) {
 	c.t.Helper()
 	c.await("a node responds", func() error {

@@ -30,7 +30,8 @@ type faultState struct {
 	// removed is set once the node is no longer a member, hidden while clients must not use it, and
 	// flipped if its disk may have a flipped bit.
 	removed, hidden, leaving, flipped atomic.Bool
-	// stalls counts what keeps the node from serving, and stalledUntil is when the last of that ended.
+	// stalls counts the faults that keep the node from serving. stalledUntil is when the last one
+	// ended.
 	stalls, stalledUntil atomic.Int64
 }
 
@@ -166,7 +167,7 @@ func (r *run) injectExclusiveFault(i int, f scenario.Fault) bool {
 	return true
 }
 
-// withoutLock releases lifecycleMu while wait runs, so that the node can crash meanwhile.
+// withoutLock releases lifecycleMu while wait runs, so that the node can crash during the wait.
 func (s *faultState) withoutLock(wait func()) {
 	s.lifecycleMu.Unlock()
 	wait()
@@ -250,7 +251,7 @@ func (r *run) restartWithPowerLoss(i int, disk *vfs.MemFS) {
 		go func() {
 			if s, err := store.Open(store.Options{Dir: dataDir, FS: opening, CacheBytes: 1 << 20}); err == nil {
 				time.Sleep(time.Second)
-				_ = s.Close() // too late for the copy
+				_ = s.Close() // The disk has already been copied.
 			}
 		}()
 		time.Sleep(rand.N(12 * syncTime))
@@ -318,14 +319,14 @@ func (r *run) remove(id ring.NodeID) {
 	r.eventually("a dead node is removed", r.adminRequest("POST", "/v1/cluster/remove", fmt.Sprintf(`{"node":"%v"}`, id)))
 }
 
-// leave has a node leave, and starts it again if it ends before it is through.
+// leave makes a node leave, and restarts it if it exits before the leave is complete.
 func (r *run) leave(i int) {
 	s := &r.faultStates[i]
 	s.leaving.Store(true)
 	r.eventually("a node has left", func() (err error) {
 		report := r.adminRequest("POST", "/v1/cluster/leave", fmt.Sprintf(`{"node":"%v"}`, r.member(i).node.ID()))
 		s.withoutLock(func() {
-			err = report() // again and again, for the node that was told may lose its disk
+			err = report() // Repeat the request, because the node that received it may lose its disk.
 			time.Sleep(3 * time.Second)
 		})
 		switch m := r.member(i); {
@@ -368,7 +369,7 @@ func (r *run) restore(i int, age time.Duration) {
 	outdated := disk.CrashClone(vfs.CrashCloneCfg{})
 	r.restart(i, disk)
 	if time.Sleep(age); r.member(i).disk != disk || r.checkRestartPropagated(i) != nil || !r.restoring.TryLock() {
-		return // somebody might take the copy for the latest, and rightly so
+		return // A peer might legitimately accept the copy as current.
 	}
 	defer r.restoring.Unlock()
 	r.faultStates[i].hidden.Store(true)
@@ -385,8 +386,8 @@ func (r *run) restore(i int, age time.Duration) {
 	r.restart(i, disk)
 }
 
-// rollBack has a node go on from a snapshot of its disk. That is accepted unless the cluster
-// has heard anything new of the node since; then it is replaced.
+// rollBack resumes a node from a snapshot of its disk. If the node has published anything since the
+// snapshot, the cluster rejects it and it is replaced.
 func (r *run) rollBack(i int, age time.Duration) {
 	snapshot := r.member(i).disk.CrashClone(vfs.CrashCloneCfg{})
 	time.Sleep(age)

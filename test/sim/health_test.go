@@ -17,7 +17,7 @@ import (
 	api "starling/client"
 )
 
-var normalOperationTime = flag.Duration("ordinary", 3*time.Minute, "how long TestNormalOperationReportsNoFaults goes on, in virtual time")
+var normalOperationTime = flag.Duration("ordinary", 3*time.Minute, "the duration of TestNormalOperationReportsNoFaults, in virtual time")
 
 func getDocument[T any](c *Cluster, i int, path string) (doc T) {
 	c.t.Helper()
@@ -29,8 +29,8 @@ func getDocument[T any](c *Cluster, i int, path string) (doc T) {
 
 var findingSeries = regexp.MustCompile(`(?m)^starling_finding\{finding="(\w+)",severity="(?:critical|warning|planned)",subject="(.*)"\}`)
 
-// wantFindings holds a node's metrics, and then its answer, against findings that are given
-// worst first. Notes do not count.
+// wantFindings compares a node's metrics and then its health response with the given findings,
+// worst first. Notes are ignored.
 func (c *Cluster) wantFindings(i int, want ...string) {
 	c.t.Helper()
 	var exposed, responded []string
@@ -47,7 +47,7 @@ func (c *Cluster) wantFindings(i int, want ...string) {
 	}
 }
 
-// Without clients, and without anybody asking, a fault is named within 15 s.
+// A fault is diagnosed within 15 s, even without client traffic or health requests.
 func TestFaultsAreDiagnosed(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := New(t, Options{Nodes: 4})
@@ -64,7 +64,7 @@ func TestFaultsAreDiagnosed(t *testing.T) {
 		for _, f := range []struct {
 			want           []string
 			inject, repair func()
-			safe           bool // to stop n2
+			safe           bool // whether n2 is safe to stop
 		}{
 			{[]string{"NodeDown n3"}, func() { c.Kill(3) }, start, false},
 			{[]string{"NodeStopped n3"}, func() { c.Stop(3) }, start, false},
@@ -75,7 +75,7 @@ func TestFaultsAreDiagnosed(t *testing.T) {
 			{[]string{"NodeDown n3"}, func() { cut(1, 2, 4) }, func() {
 				c.wantFindings(3, "NodeIsolated n3")
 				if s := getDocument[api.Safety](c, 3, "/v1/cluster/safe-to-stop?node=n2"); s.Safe {
-					t.Errorf("n3 takes n2, which serves, for down: %+v", s)
+					t.Errorf("n3 reports n2 as down, although n2 is serving: %+v", s)
 				}
 				c.net.heal()
 			}, false},

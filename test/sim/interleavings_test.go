@@ -14,7 +14,7 @@ import (
 	"starling/tools/check/clients"
 )
 
-// Stories that a search has once found, told by themselves.
+// These tests replay interleavings that the random search has found.
 
 // keyFixture is a cluster and the owners of one key.
 type keyFixture struct {
@@ -24,7 +24,7 @@ type keyFixture struct {
 
 const (
 	fixtureKeyPath = "/v1/buckets/b/keys/k"
-	// strict has every read meet every write that was acknowledged before it.
+	// strict makes every read see every previously acknowledged write.
 	strict = "?consistency=quorum&sloppy=false&timeout=3s"
 	// emptyContext is the context of a client that has not read the key.
 	emptyContext = ""
@@ -55,7 +55,7 @@ func (s *keyFixture) isolateExcept(a int, others ...int) {
 	}
 }
 
-// do asks node i with a context, and gives the one of the answer.
+// do sends a request with a context to node i, and returns the response's context.
 func (s *keyFixture) do(i int, method, value, context string, want int, header ...string) string {
 	s.t.Helper()
 	a := s.request(i, method, fixtureKeyPath+strict, value, append(header, "X-Starling-Context", context)...)
@@ -100,8 +100,8 @@ func (s *keyFixture) reroutedRequests(i int) string {
 	return number
 }
 
-// A client deletes its own value through a replica that has heard neither of that
-// value nor of the one beside it, which the client has not seen.
+// A client deletes its own value through a replica that has received neither that value nor its
+// sibling, which the client has not seen.
 func TestDeleteThroughStaleReplica(t *testing.T) {
 	withKeyFixture(t, func(s *keyFixture) {
 		first, second, behind := s.owners[0], s.owners[1], s.owners[2]
@@ -113,8 +113,8 @@ func TestDeleteThroughStaleReplica(t *testing.T) {
 	})
 }
 
-// A put reaches one owner, which cannot pass it on. The client repeats it at
-// another, and who reads it there deletes it.
+// A put reaches one owner, which cannot replicate it. The client retries at another owner, where
+// the value is then read and deleted.
 func TestRetriedPutStaysDeleted(t *testing.T) {
 	withKeyFixture(t, func(s *keyFixture) {
 		isolated, other, third := s.owners[0], s.owners[1], s.owners[2]
@@ -129,14 +129,13 @@ func TestRetriedPutStaysDeleted(t *testing.T) {
 	})
 }
 
-// Writes are on their way when the ring changes, and reach their owners after that.
-// These refuse what was placed by the old ring; the node that sent it learns the
-// present one from them, and places the writes anew.
+// The ring changes while writes are in flight. The owners reject the old placement, so the sender
+// fetches the new ring from them and reroutes the writes.
 func TestWritesInFlightDuringRingChange(t *testing.T) {
 	withKeyFixture(t, func(s *keyFixture) {
 		const far, witness, keys = 2, 3, 100
 		before := s.reroutedRequests(far)
-		s.isolateExcept(far) // what it sends arrives when the links are healed
+		s.isolateExcept(far) // Its messages arrive when the links are healed.
 		var writes sync.WaitGroup
 		for k := range keys {
 			writes.Go(func() {
@@ -149,7 +148,7 @@ func TestWritesInFlightDuringRingChange(t *testing.T) {
 			})
 		}
 		s.Join()
-		s.await("others know who joins", func() error {
+		s.await("the other nodes know of the joining node", func() error {
 			ring, err := s.ring(witness)
 			if err == nil && len(ring.Members) < len(s.members)-1 {
 				err = errors.New("it does not")
@@ -159,7 +158,7 @@ func TestWritesInFlightDuringRingChange(t *testing.T) {
 		s.net.heal()
 		writes.Wait()
 		if s.reroutedRequests(far) == before {
-			t.Error("no write was placed anew")
+			t.Error("no write was rerouted")
 		}
 		s.await("all nodes hold what they own", s.checkInSync)
 		for k := range keys {

@@ -29,7 +29,7 @@ func TestLargeCluster(t *testing.T) {
 		partitions := max(1024, ring.PartitionsFor(n)) // at least the default
 		c := New(t, Options{Settings: []string{fmt.Sprint("STARLING_PARTITIONS=", partitions), "STARLING_JOIN=" + ip(1) + ":4701"}})
 		defer c.StopAll()
-		t.Logf("%d whole nodes, %d partitions; all costs are those of one node", n, partitions)
+		t.Logf("%d whole nodes, %d partitions; all costs are per node", n, partitions)
 		c.measure("all start at once", func() {
 			c.startPreassigned(n, partitions)
 			time.Sleep(40 * time.Second)
@@ -57,7 +57,7 @@ func TestLargeCluster(t *testing.T) {
 			c.poll(time.Second, "nothing moves", func() error { return c.checkMetricsContain(1, "\nstarling_ring_moving_partitions 0\n") })
 		})
 		if events := fmt.Sprint(getDocument[api.Events](c, 2, "/v1/events")); strings.Contains(events, "do not get through") {
-			t.Errorf("a link was taken for broken: %s", events)
+			t.Errorf("a link was wrongly reported as broken: %s", events)
 		}
 		if reads := getDocument[api.History](c, 1, "/v1/history").Nodes["n2"].Reads; len(reads) == 0 || slices.Contains(reads[len(reads)-8:][:4], nil) {
 			t.Error("the history has gaps")
@@ -101,7 +101,7 @@ func (c *Cluster) checkMetricsContain(i int, text string) error {
 	return nil
 }
 
-// measure logs what the mean node spends during do, and returns the bytes it sent a second.
+// measure logs the average cost per node during do, and returns the bytes sent per node and second.
 func (c *Cluster) measure(description string, do func()) (rate float64) {
 	start, cpu, sent, writes := time.Now(), cpuTime(), c.net.sent.Load(), c.net.writes.Load()
 	do()

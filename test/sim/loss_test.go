@@ -28,7 +28,7 @@ func TestALostLogAndALostDiskAreReported(t *testing.T) {
 		c.start(1, c.members[1].disk, "STARLING_REPLACE=n1")
 		c.await("health reports the loss", func() error {
 			if a := c.request(3, "GET", fixtureKeyPath+strict, ""); a.Status == http.StatusNotFound {
-				t.Fatal("an acknowledged key is not found, and nobody has accepted its loss")
+				t.Fatal("an acknowledged key is not found, although its loss was not accepted")
 			}
 			if a := c.request(3, "GET", "/v1/health", ""); !strings.Contains(string(a.Body), "WritesLost") {
 				return fmt.Errorf("%s", a.Body)

@@ -43,8 +43,9 @@ const dailyScenario = `
 // growth.
 var resourceTolerance = map[string]int64{"heap KiB": 1024, "goroutines": 5, "descriptors": 5, "disk KiB": 256}
 
-// Three nodes run for a month, n1 without a restart. In a busy one every day is judged as any
-// scenario is, and its keys are deleted at night. What the nodes hold at midnight must level off.
+// Three nodes run for a month, n1 without a restart. In a busy month, each day is checked like a
+// scenario, and its keys are deleted at night. The nodes' resource usage at midnight must level
+// off.
 func TestMonth(t *testing.T) {
 	if *month != "idle" && *month != "busy" || *days < 1 {
 		t.Fatal("a month is idle or busy, and has a day or more")
@@ -60,7 +61,7 @@ func TestMonth(t *testing.T) {
 				r.runScenario(s)
 				r.deleteAll()
 			} else if day == 1 {
-				r.runScenario(scenario.Scenario{}) // the ballast alone
+				r.runScenario(scenario.Scenario{}) // only the ballast
 			}
 			time.Sleep(time.Duration(day)*24*time.Hour - r.now())
 			held := r.resources()
@@ -98,7 +99,7 @@ func (r *run) deleteAll() {
 	r.ledger, r.receipts = nil, nil
 }
 
-// resources are those of all nodes together. The heap includes their disks.
+// resources returns the total usage of all nodes. The heap includes their disks.
 func (r *run) resources() map[string]int64 {
 	runtime.GC()
 	runtime.GC() // empties the pools

@@ -20,8 +20,9 @@ import (
 	"starling/tools/fault"
 )
 
-// A replica that acknowledges too early is mostly covered by the others, and repaired before
-// a read can tell. So after a crash its disk is held against the receipts that name it.
+// If a replica acknowledges too early, the other replicas usually mask the loss and repair it
+// before a read notices. After a crash, its disk is therefore checked against the receipts that
+// name it.
 
 // receipt says that a node has a write on its disk.
 type receipt struct {
@@ -39,7 +40,7 @@ type receipts struct {
 
 func (l *receipts) keep(c *oracle.Call, a clients.Response) {
 	var doc client.Receipt
-	_ = json.Unmarshal(a.Body, &doc) // any other answer has no dot
+	_ = json.Unmarshal(a.Body, &doc) // Other responses have no dot.
 	x := receipt{call: c.ID, ref: object.Ref{Bucket: c.Bucket, Key: c.Key}, at: time.Now()}
 	if _, err := fmt.Sscanf(doc.Dot, "%x:%d", &x.dot.Actor, &x.dot.Seq); err != nil || x.dot.Seq == 0 || c.Bucket == scenario.Scratch {
 		return // nothing was written, or it is stored under another name
@@ -53,10 +54,11 @@ func (l *receipts) keep(c *oracle.Call, a clients.Response) {
 	}
 }
 
-// checkReceipts wants the disk of a node that has just crashed to hold what it acknowledged in its last second.
+// checkReceipts checks that a crashed node's disk holds the writes that it acknowledged in its last
+// second.
 func (r *run) checkReceipts(i int, disk *vfs.MemFS) {
 	if r.s.LosesDiskData() || r.s.Count(fault.Join, fault.Leave, fault.Behind) > 0 {
-		return // it may have given the write up since, or purged it
+		return // The node may have handed over or purged the write since.
 	}
 	r.receipts.mu.Lock()
 	receipts := slices.DeleteFunc(slices.Clone(r.receipts.all), func(x receipt) bool {
@@ -65,7 +67,7 @@ func (r *run) checkReceipts(i int, disk *vfs.MemFS) {
 	r.receipts.mu.Unlock()
 	s, err := store.Open(store.Options{Dir: "/data", FS: disk.CrashClone(vfs.CrashCloneCfg{}), CacheBytes: 1 << 20})
 	if err != nil {
-		return // nor will the node start, which is reported then
+		return // The node will also fail to start, which is reported then.
 	}
 	defer s.Close()
 	r.Count("receipts checked", len(receipts))

@@ -56,13 +56,13 @@ func TestScenarioOnStandardRuntime(t *testing.T) {
 	})
 }
 
-// run is whole nodes that play scenarios.
+// run is a cluster of complete nodes that executes scenarios.
 type run struct {
 	*Cluster
 	*scenario.Recorder
 	began       time.Time
 	faultStates [scenario.MaxNodes + 1]faultState // by number
-	// restoring is held while an outdated copy runs: two of them might believe each other.
+	// restoring is held while a stale copy runs, because two stale copies might verify each other.
 	restoring sync.Mutex
 	// changed is when a fault last began or ended.
 	changed atomic.Int64
@@ -91,7 +91,7 @@ func simulate(t *testing.T, s scenario.Scenario, timeline io.Writer, use func(*r
 	cryptotest.SetGlobalRandom(t, s.Seed)
 	synctest.Test(t, func(t *testing.T) {
 		seedRuntime(s.Seed)
-		// The timeline is to agree with the scenario, so the cluster is made before time 0.
+		// The cluster is created before time 0, so that the timeline matches the scenario's times.
 		r := &run{began: time.Now().Add(setUpTime), backupTarget: backupTarget}
 		if s.Link != nil || s.Networks > 0 { // Nodes that are not on loopback wait before they create a cluster.
 			r.began = r.began.Add(2 * setUpTime)
@@ -280,7 +280,7 @@ func (r *run) countMapWrites() {
 func (r *run) anyNode() int {
 	nodes := slices.DeleteFunc(r.remainingNodes(), func(i int) bool { return r.faultStates[i].hidden.Load() })
 	if len(nodes) == 0 {
-		return 0 // nobody
+		return 0 // no node
 	}
 	return nodes[rand.N(len(nodes))]
 }
@@ -293,10 +293,10 @@ func (r *run) callBallastKeys(kind oracle.Kind, level oracle.Level, node func() 
 	}
 }
 
-// healTime is how long anything may take once the faults are over.
+// healTime limits each wait after the faults have ended.
 const healTime = 5 * time.Minute
 
-// eventually waits for a condition, and reports a violation if it does not come.
+// eventually waits for a condition, and reports a violation on a timeout.
 func (r *run) eventually(description string, check func() error) bool {
 	return r.eventuallyWithin(healTime, description, check)
 }
@@ -375,7 +375,7 @@ func (r *run) checkHealed() error {
 	return nil
 }
 
-// end stops the nodes, each of which must give back all that it took.
+// end stops the nodes, each of which must release all its resources.
 func (r *run) end() {
 	r.http.CloseIdleConnections()
 	if r.second != nil {
@@ -387,7 +387,7 @@ func (r *run) end() {
 	for _, i := range r.remainingNodes() {
 		r.stop(i)
 	}
-	time.Sleep(15 * time.Second) // memberlist's last goroutines
+	time.Sleep(15 * time.Second) // Let memberlist's goroutines exit.
 	for i := 1; i <= r.size(); i++ {
 		if m := r.member(i); m.descriptors()+m.process.Goroutines() > 0 {
 			r.Violatef(oracle.Leak, "n%d has ended, and left %d goroutines, %d files and %d connections", i, m.process.Goroutines(), m.drive.files.Load(), m.host.conns.Load())

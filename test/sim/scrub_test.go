@@ -15,7 +15,7 @@ import (
 	api "starling/client"
 )
 
-// Each of three replicas has damage in a different key, which nobody reads. The background scrub
+// Each of three replicas has damage in a different key, which no client reads. The background scrub
 // alone has to find and repair it within its interval.
 func TestScrubRepairsColdDamage(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {

@@ -18,8 +18,8 @@ var (
 	timeline = flag.Bool("timeline", false, "write the timeline to the standard error")
 )
 
-// TestPlay is what package search runs, because only a test can have virtual time. It reads
-// scenarios from the standard input and writes their results, all in JSON.
+// Package search runs TestPlay, because only a test can have virtual time. It reads scenarios from
+// the standard input and writes their results, all in JSON.
 func TestPlay(t *testing.T) {
 	var scenarios []scenario.Scenario
 	if err := json.NewDecoder(os.Stdin).Decode(&scenarios); err != nil {
@@ -29,7 +29,7 @@ func TestPlay(t *testing.T) {
 	if *timeline {
 		out = os.Stderr
 	}
-	report := func(r scenario.Result) { _ = json.NewEncoder(os.Stdout).Encode(r) } // the reader tells if it is missing
+	report := func(r scenario.Result) { _ = json.NewEncoder(os.Stdout).Encode(r) } // The reader reports a missing result.
 	for _, s := range scenarios {
 		if *layer == "cores" {
 			report(cores.Run(s, out))

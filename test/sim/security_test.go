@@ -64,7 +64,8 @@ func (c *secureCluster) settingsAt(i int, level certs.Level) []string {
 	return []string{"STARLING_CERTS_DIR=" + c.dir(fmt.Sprint("n", i)), "STARLING_SECURITY=" + level.String()}
 }
 
-// client asks some nodes in turn, each at most once for a call. Without a directory it uses plain HTTP.
+// client returns a client that tries each of the given nodes at most once per call. Without a
+// directory it uses plain HTTP.
 func (c *secureCluster) client(dir, token string, nodes ...int) *api.Client {
 	transport, scheme := c.http.Transport.(*http.Transport).Clone(), "http"
 	if dir != "" {
@@ -79,7 +80,7 @@ func (c *secureCluster) client(dir, token string, nodes ...int) *api.Client {
 
 func (c *secureCluster) admin(i int) *api.Client { return c.client(c.dir(api.FirstAdmin), "", i) }
 
-// token is one for the user app, who may write the bucket b.
+// token creates a token for the user app, who may write the bucket b.
 func (c *secureCluster) token(i int) *api.Token {
 	admin, ctx := c.admin(i), c.t.Context()
 	must(admin.CreateUser(ctx, "app"))
@@ -121,7 +122,7 @@ func (c *secureCluster) checkConnected(cl *api.Client, i int) error {
 
 func (c *secureCluster) wantAudited(words string) {
 	c.t.Helper()
-	time.Sleep(100 * time.Millisecond) // of virtual time, in which the other end hears of it
+	time.Sleep(100 * time.Millisecond) // Let the other end notice, in virtual time.
 	if text := string(must(os.ReadFile(c.audit))); !strings.Contains(text, words) {
 		c.t.Errorf("the audit log does not say %q:\n%s", words, text)
 	}
@@ -228,8 +229,8 @@ func TestOfflineMembersCatchUp(t *testing.T) {
 		c.net.cut(link{ip(3), ip(1)}, link{ip(1), ip(3)}, link{ip(3), ip(2)}, link{ip(2), ip(3)})
 		must(admin.RotateGossipKey(ctx))
 		must(admin.RemoveUser(ctx, "app"))
-		later := c.token(3).Secret  // which does not know of that
-		time.Sleep(2 * time.Minute) // by which time each side holds the other for dead
+		later := c.token(3).Secret  // n3 has not received that change.
+		time.Sleep(2 * time.Minute) // Each side now considers the other dead.
 		if apart, together := must(c.client(c.ca.Dir, later, 3).Session(ctx)).AgeSeconds, must(admin.Session(ctx)).AgeSeconds; apart < 120 || together > 3 {
 			t.Errorf("the node that is cut off says that its knowledge is %d s old, and another %d s", apart, together)
 		}
@@ -268,7 +269,7 @@ func TestRevokedNodeIsRejected(t *testing.T) {
 		c.Stop(2)
 		must(admin.RevokeCertificate(ctx, certs.Fingerprint(must(certs.Read(filepath.Join(c.dir("n3"), certs.CertFile)))[0])))
 		injected := c.token(3).Secret
-		c.Start(2, c.settingsAt(2, certs.Require)...) // which has not heard of the revocation
+		c.Start(2, c.settingsAt(2, certs.Require)...) // n2 has missed the revocation.
 		time.Sleep(10 * time.Second)
 		if got := status(c.client(c.ca.Dir, injected, 1).Session(ctx)); got != 401 {
 			t.Errorf("a token that the revoked node has made gets %d at another", got)
@@ -309,7 +310,7 @@ func TestUntrustedPeersOnRPCPort(t *testing.T) {
 		rejected(as(other.Node("n2", certs.Require), ring.NodeID{9}), state.Map{}, "unknown authority")
 		c.wantAudited("bad certificate")
 
-		// These trust the cluster, so it is the node that has to refuse.
+		// These clients trust the cluster's CA, so the rejection must come from the node.
 		foreign := must(api.LoadTLS(other.Make(certs.Node, "n2")))
 		foreign.RootCAs, foreign.ServerName = c.ca.Client("").RootCAs, "localhost"
 		for words, config := range map[string]*tls.Config{"unknown authority": foreign, "is not a node certificate": c.ca.Client("alice"), "didn't provide a certificate": c.ca.Client("")} {

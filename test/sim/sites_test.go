@@ -94,7 +94,7 @@ func (r *run) setUpSites(s scenario.Scenario) {
 
 // addLinks links the scenario's buckets. It retries until the faults that prevent this have ended.
 func (r *run) addLinks(s scenario.Scenario) {
-	// The URLs include those of nodes that may join, because all of the initial nodes may leave.
+	// The URLs also cover the nodes that may join, because all of the initial nodes may leave.
 	urls := func(site *run, s scenario.Scenario) (list []string) {
 		for i := 1; i <= s.Nodes+s.Count(fault.Join); i++ {
 			list = append(list, site.URL(i))

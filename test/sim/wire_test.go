@@ -12,7 +12,7 @@ import (
 	"time"
 )
 
-// pair is a connection between two hosts of a new network.
+// pair returns a connection between two hosts of a new network.
 func pair(t *testing.T) (n *network, near, far net.Conn) {
 	t.Helper()
 	n = newNetwork(1)

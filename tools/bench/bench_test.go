@@ -32,7 +32,7 @@ func TestReport(t *testing.T) {
 	}
 }
 
-// A node that was down before counts from its start.
+// The counter of a node that was down at the first sample is counted from zero.
 func TestCounterIncrease(t *testing.T) {
 	const sent, received = `starling_rpc_bytes_total{direction="out"}`, `starling_rpc_bytes_total{direction="in"}`
 	s := span{before: snapshot{{sent: 100, received: 1}, nil}, after: snapshot{{sent: 150, received: 5}, {sent: 10}}}
@@ -67,7 +67,7 @@ ok  	starling/server	60.1s
 	}
 }
 
-// A metric that nodes do not have counts as 0, and many a goal would be reached for ever.
+// A missing metric reads as 0, which would make many checks pass vacuously.
 func TestMetricsThatAreReadExist(t *testing.T) {
 	quoted := regexp.MustCompile(`"((starling|process)_[a-z_]+)"`)
 	found := 0

@@ -19,9 +19,8 @@ import (
 	"starling/tools/load"
 )
 
-// What is measured: three nodes that own everything, under a load that has more
-// to ask than they can answer. Durability is not sync, so that CPU is what
-// bounds them.
+// The benchmark saturates three nodes that each own every partition. Writes are not synced, so that
+// the nodes are CPU-bound.
 const (
 	costRecords    = 20_000
 	costClients    = 32
@@ -29,22 +28,20 @@ const (
 	costWindow     = time.Second
 	costWarmUp     = 200 * time.Millisecond
 	costMinPairs   = 20
-	// costInterval is as much longer than the default as two windows are longer
-	// than the measured part of one: what becomes due in both is done there.
+	// costInterval scales the default interval by the ratio of two windows to the measured part of
+	// one, because the exchanges of both windows run in that part.
 	costInterval = antientropy.DefaultInterval * (2 * (costWarmUp + costWindow) / time.Millisecond) / (costWindow / time.Millisecond)
 )
 
-// BenchmarkExchangeCost compares the throughput of a converged cluster while its
-// exchanges run and while they are held, window by window in turns: what else
-// the machine does then meets both alike. One op is a pair of windows, so give
-// -benchtime 20x or more:
+// BenchmarkExchangeCost compares the throughput of a converged cluster while its exchanges run and
+// while they are paused. The windows alternate, so that other load on the machine affects both
+// equally. One op is a pair of windows, so give -benchtime 20x or more:
 //
 //	go test -run '^$' -bench ExchangeCost -benchtime 40x -cpuprofile cpu.out ./tools/bench
 //	go tool pprof -top -focus 'starling/antientropy' bench.test cpu.out
 //
-// Exchanges that become due in a window without are made up for in the next one
-// with them. The interval is so long that these have as many comparisons a second
-// as there are by default; comparisons/s tells.
+// Exchanges that become due in a paused window run in the next window. The interval is chosen so
+// that active windows have the default rate of comparisons, which is reported as comparisons/s.
 func BenchmarkExchangeCost(b *testing.B) {
 	c := startCostCluster(b)
 	l := c.load()
@@ -62,16 +59,16 @@ func BenchmarkExchangeCost(b *testing.B) {
 		with, without, compared = append(with, on), append(without, off), compared+some
 	}
 	if len(with) < costMinPairs {
-		b.Logf("%d pairs of windows say little: give -benchtime %dx or more", len(with), costMinPairs)
+		b.Logf("%d pairs of windows are too few: use -benchtime %dx or more", len(with), costMinPairs)
 	}
 	ratios := make([]float64, len(with))
 	for i := range with {
-		ratios[i] = with[i] / ((without[i] + without[i+1]) / 2) // of both neighbours, so that a trend is none
+		ratios[i] = with[i] / ((without[i] + without[i+1]) / 2) // Averaging both neighbors cancels a trend.
 	}
 	slices.Sort(ratios)
 	slices.Sort(without)
 	quantile := func(of []float64, q float64) float64 { return of[int(q*float64(len(of)-1)+0.5)] }
-	b.ReportMetric(0, "ns/op") // always the two windows
+	b.ReportMetric(0, "ns/op") // An op always takes two windows.
 	b.ReportMetric(quantile(ratios, 0.5), "throughput-ratio")
 	b.ReportMetric(quantile(ratios, 0.25), "ratio-p25")
 	b.ReportMetric(quantile(ratios, 0.75), "ratio-p75")
@@ -86,10 +83,10 @@ type costCluster struct {
 	all   []uint32 // partitions
 }
 
-// startCostCluster runs three nodes in this process, on loopback, until the end.
+// startCostCluster runs three nodes in this process, on loopback, until the benchmark ends.
 func startCostCluster(b *testing.B) *costCluster {
 	c := &costCluster{b: b}
-	dir := b.TempDir() // before what is cleaned up first: the nodes' end
+	dir := b.TempDir() // created first, so that it is removed after the nodes stop
 	ctx, stop := context.WithCancel(context.Background())
 	var running sync.WaitGroup
 	var mu sync.Mutex
@@ -131,7 +128,7 @@ func startCostCluster(b *testing.B) *costCluster {
 	return c
 }
 
-// load makes the clients, and the records.
+// load creates the clients and writes the records.
 func (c *costCluster) load() *load.Load {
 	o := load.Options{Connections: costClients, Records: costRecords, Seed: 1}
 	for _, n := range c.nodes {
@@ -154,7 +151,7 @@ func (c *costCluster) awaitEqual() {
 	c.b.Helper()
 	since := time.Now()
 	for _, n := range c.nodes {
-		if _, err := n.Exchanger().Repair(antientropy.RepairRequest{}); err != nil { // sooner than the interval
+		if _, err := n.Exchanger().Repair(antientropy.RepairRequest{}); err != nil { // Do not wait for the interval.
 			c.b.Fatal(err)
 		}
 	}
@@ -164,8 +161,8 @@ func (c *costCluster) awaitEqual() {
 	}, waittest.Within(2*time.Minute), waittest.Every(100*time.Millisecond))
 }
 
-// window measures the requests a second of a time in which exchanges run, or
-// are held at all nodes, and counts the comparisons in it.
+// window measures the request rate while exchanges are running or paused on all nodes, and counts
+// the comparisons.
 func (c *costCluster) window(l *load.Load, hold bool) (perSecond, compared float64) {
 	c.b.Helper()
 	if hold {
@@ -206,7 +203,7 @@ func (c *costCluster) pauseExchanges() (release func()) {
 		repeat := time.NewTicker(costWarmUp / 8)
 		defer repeat.Stop()
 		for ctx.Err() == nil {
-			keep(costWarmUp) // for a window that lasts longer
+			keep(costWarmUp) // in case the window overruns
 			select {
 			case <-repeat.C:
 			case <-ctx.Done():
@@ -219,15 +216,13 @@ func (c *costCluster) pauseExchanges() (release func()) {
 	}
 }
 
-// comparisons counts those that all nodes have begun, but for those that were
-// given up because the partition is held: a turn that was begun before goes
-// through its list.
+// comparisons counts the comparisons that all nodes have started. It excludes those skipped for a
+// held partition, which a pass that started earlier still visits.
 func (c *costCluster) comparisons() float64 {
 	return c.metric("starling_antientropy_exchanges_total", "busy")
 }
 
-// metric adds up a counter or gauge of all nodes, but for what has one of the
-// labels.
+// metric sums a counter or gauge over all nodes, excluding series with one of the given labels.
 func (c *costCluster) metric(name string, without ...string) (sum float64) {
 	c.b.Helper()
 	for _, n := range c.nodes {
@@ -243,7 +238,7 @@ func (c *costCluster) metric(name string, without ...string) (sum float64) {
 				if slices.ContainsFunc(m.GetLabel(), func(l *dto.LabelPair) bool { return slices.Contains(without, l.GetValue()) }) {
 					continue
 				}
-				sum += m.GetCounter().GetValue() + m.GetGauge().GetValue() // one of them is not there, and 0
+				sum += m.GetCounter().GetValue() + m.GetGauge().GetValue() // The absent type reads as 0.
 			}
 		}
 	}

@@ -12,7 +12,7 @@ func TestMissedGoals(t *testing.T) {
 		return Window{load.Window{Name: name}, load.Summary{Requests: requests, Failed: failed}, name == "onset"}
 	}
 	for _, tt := range []struct {
-		onset, then, repaired int // failed, of 3,000 each
+		onset, then, repaired int // the failed calls, out of 3,000 each
 		findings              []load.Finding
 		want                  string
 	}{

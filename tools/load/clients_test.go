@@ -82,14 +82,14 @@ func newClients(t *testing.T, o ClientOptions) *Clients {
 	return c
 }
 
-// runFor drives clients until enough has happened.
+// runFor runs clients until a condition holds.
 func (c *Clients) runFor(t *testing.T, enough func() bool) Trace {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(context.Background(), 20*time.Second)
 	var wg sync.WaitGroup
 	wg.Go(func() { c.Run(ctx) })
 	for !enough() && ctx.Err() == nil {
-		time.Sleep(time.Millisecond) // what the clients do can only be asked
+		time.Sleep(time.Millisecond) // The clients' progress can only be polled.
 	}
 	timedOut := ctx.Err() != nil
 	cancel()
@@ -197,7 +197,7 @@ func TestClientsFailOver(t *testing.T) {
 			moved++
 		}
 	}
-	// Two clients are at home at each.
+	// Each endpoint is the first choice of two clients.
 	if failed != 2 || moved != 2 || hung.Load() != 2 {
 		t.Errorf("%d failed, %d moved, %d hung, want 2 each: %q", failed, moved, hung.Load(), c.Failures())
 	}
@@ -209,8 +209,8 @@ func TestClientsFailOver(t *testing.T) {
 	c.runFor(t, func() bool { return more() && hung.Load() >= 4 })
 }
 
-// At a fixed rate an endpoint that hangs for a while is asked as often as before, and the
-// time that requests waited for a free client is theirs.
+// At a fixed rate, a stall does not reduce the number of requests, and the time spent waiting for a
+// free client counts as latency.
 func TestRateIsMaintainedDuringStall(t *testing.T) {
 	const rate, stall = 500, 300 * time.Millisecond
 	all := newRecorder()
@@ -241,13 +241,13 @@ func TestRateIsMaintainedDuringStall(t *testing.T) {
 	if want := 1 + int((last-first+time.Microsecond).Seconds()*rate); len(trace.Requests) != want {
 		t.Errorf("%d requests in %v, want %d", len(trace.Requests), last-first, want)
 	}
-	// With four clients alone in a closed loop it would be four.
+	// Four clients in a closed loop would report only four late requests.
 	if lower := int(stall.Seconds() / 2 * rate); late < lower*9/10 {
 		t.Errorf("%d requests took more than half the stall, want about %d", late, lower)
 	}
 }
 
-// Without an endpoint that answers every request fails, slowly.
+// If no endpoint responds, every request fails and the clients back off.
 func TestClientsBackOff(t *testing.T) {
 	var requests atomic.Int64
 	reject := serve(t, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
@@ -340,13 +340,13 @@ func TestLedgerCheck(t *testing.T) {
 		{"a", nil, false},
 		{"aa", []int{1}, false},
 		{"aa", []int{2}, true},
-		{"aa", []int{1, 2}, true}, // stamped twice, and only one of them superseded
+		{"aa", []int{1, 2}, true}, // The put was applied twice, and only one attempt was superseded.
 		{"a?", []int{1}, true},
-		{"a?", []int{2}, true}, // it supersedes what was acknowledged
+		{"a?", []int{2}, true}, // Put 2 supersedes the acknowledged put.
 		{"a??", []int{2, 3}, true},
 		{"a?a", []int{3}, true},
 		{"a?a", []int{2, 3}, true},
-		{"a?a", []int{2}, false}, // it never knew of put 3
+		{"a?a", []int{2}, false}, // Put 2 cannot supersede put 3.
 		{"ar", []int{1}, true},
 		{"ar", []int{2}, false},
 		{"ar", []int{1, 2}, false},
@@ -397,7 +397,7 @@ func TestValuesEncodePutNumber(t *testing.T) {
 	}
 	for _, v := range []string{"", "k put", "k put x ", "j put 1 .", "k put 1", value(1) + ".", value(1)[:99], value(1)[:99] + "x", " " + value(1)} {
 		if numbers, err := numbersOf("k", []string{v}, 100); err == nil {
-			t.Errorf("%q is taken for put %v", v, numbers)
+			t.Errorf("%q is parsed as put %v", v, numbers)
 		}
 	}
 }
@@ -406,7 +406,7 @@ func TestWindows(t *testing.T) {
 	epoch := time.Now()
 	at := func(ms int) time.Time { return epoch.Add(time.Duration(ms) * time.Millisecond) }
 	trace := Trace{Epoch: epoch}
-	for i := range 100 { // one begins each 10 ms and takes i+1 ms
+	for i := range 100 { // A request starts every 10 ms and takes i+1 ms.
 		trace.Requests = append(trace.Requests, Request{
 			Start: time.Duration(10*i) * time.Millisecond, Took: time.Duration(i+1) * time.Millisecond,
 			Failed: i%50 == 0, Stale: i == 3, Put: i%2 == 0,

@@ -28,7 +28,7 @@ func TestCompare(t *testing.T) {
 		},
 	}
 	c, err := Compare(t.Context(), o)
-	for err != nil && o.RoundDuration < 10*time.Second { // a busy machine answers nothing in so short a round
+	for err != nil && o.RoundDuration < 10*time.Second { // A busy machine may complete no request in a short round.
 		parts, o.RoundDuration = nil, 4*o.RoundDuration
 		c, err = Compare(t.Context(), o)
 	}

@@ -37,7 +37,7 @@ func TestFill(t *testing.T) {
 	if last.Done != 1 || last.Ops != 50 {
 		t.Errorf("progress ended as %+v", last)
 	}
-	// Again: nothing is written, but for a record of another size.
+	// A second load rewrites only the record with the wrong size.
 	s.values["/v1/buckets/b/keys/user000000000007"] = []byte("short")
 	l = newLoad(t, l.opts)
 	if err := l.Fill(context.Background(), nil); err != nil {
@@ -144,8 +144,7 @@ func TestPutsCarryContexts(t *testing.T) {
 	}
 }
 
-// A read-modify-write gives the context of its own read, whatever else was
-// learnt of the record.
+// A read-modify-write sends the context of its own read, even if a newer context is known.
 func TestReadModifyWriteUsesItsRead(t *testing.T) {
 	var wrong atomic.Int64
 	h := func(w http.ResponseWriter, r *http.Request) {
@@ -208,12 +207,12 @@ func TestErrorsByStatus(t *testing.T) {
 		t.Errorf("%+v", part)
 	}
 	if r.FirstError == "" {
-		t.Error("the transport's error is not told")
+		t.Error("the transport's error is not reported")
 	}
 }
 
-// Connections are spread over the endpoints in turn, and those of one that is
-// down go to the others.
+// Connections are assigned to endpoints round-robin, and move to another endpoint if theirs is
+// down.
 func TestEndpoints(t *testing.T) {
 	var a, b, c *recorder
 	servers := []**recorder{&a, &b, &c}
@@ -256,7 +255,7 @@ func TestEndpoints(t *testing.T) {
 	}
 }
 
-// An answer that comes after the time is waited for and counted.
+// A response that arrives after the end of the run is awaited and counted.
 func TestAStallAtTheEndCounts(t *testing.T) {
 	const stall = 200 * time.Millisecond
 	h := func(w http.ResponseWriter, r *http.Request) { time.Sleep(stall) }
@@ -340,8 +339,8 @@ func TestCancel(t *testing.T) {
 	}
 }
 
-// A server that answers before it has read the body leaves the transport
-// reading it: the next request must not touch it. The race detector judges.
+// If a server responds before reading the body, the transport may still be reading it, so the next
+// request must not reuse the buffer. The race detector checks this.
 func TestResponseBeforeBodyIsRead(t *testing.T) {
 	h := func(w http.ResponseWriter, r *http.Request) { w.WriteHeader(http.StatusServiceUnavailable) }
 	l := newLoad(t, Options{Target: Target{Endpoints: []string{serve(t, http.HandlerFunc(h))}}, Connections: 2, Records: 1, ValueBytes: 1 << 20})
@@ -368,7 +367,7 @@ func TestOptions(t *testing.T) {
 	}
 	l := newLoad(t, good)
 	if _, err := l.Run(context.Background(), Phase{Workload: Gets}); err == nil {
-		t.Error("a run of no time")
+		t.Error("a run with a zero duration was accepted")
 	}
 }
 
@@ -394,8 +393,8 @@ type recorder struct {
 	queries     map[string]bool
 	stale       int // puts whose context is not the last one
 	busy        int
-	maxInFlight int // requests under way at once
-	// before, if it answers true, has answered the request.
+	maxInFlight int // the peak number of concurrent requests
+	// before returns true if it has handled the request.
 	before func(w http.ResponseWriter, r *http.Request) bool
 }
 
@@ -482,8 +481,8 @@ func mustRun(t *testing.T, l *Load, w Workload) Result {
 	return r
 }
 
-// runUntil repeats short runs until enough has happened: how many operations
-// one of them does depends on the machine.
+// runUntil repeats short runs until a condition holds, because the number of operations per run
+// depends on the machine.
 func runUntil(t *testing.T, l *Load, w Workload, enough func(Result) bool) Result {
 	t.Helper()
 	for range 50 {

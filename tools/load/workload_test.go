@@ -18,8 +18,8 @@ func TestScatterIsFNV1a(t *testing.T) {
 	}
 }
 
-// The drawn frequencies are those of the distribution: exactly for the two
-// most popular ranks, and within a few percent for the first hundred.
+// The drawn frequencies match the distribution: exactly for the two most popular ranks, and within
+// a few percent for the first hundred.
 func TestZipfianFrequencies(t *testing.T) {
 	const n, draws = 1000, 500_000
 	zeta := zetaSum(n)

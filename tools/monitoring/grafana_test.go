@@ -35,7 +35,7 @@ func TestGrafanaSchema(t *testing.T) {
 	}
 }
 
-// validateDashboard checks the whole, and then what only each kind of panel knows.
+// validateDashboard validates the dashboard, and then each panel against the schema for its type.
 func validateDashboard(schema *jsonschema.Schema, text []byte) error {
 	var whole any
 	var parts struct {

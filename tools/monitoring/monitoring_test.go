@@ -21,7 +21,7 @@ const root = "../.."
 
 var update = flag.Bool("update", false, "write the rendered files")
 
-// The repository has what this package renders, and nothing that it once did.
+// The checked-in files match this package's output, and no obsolete files remain.
 func TestFilesAreRendered(t *testing.T) {
 	files, err := Files()
 	if err != nil {
@@ -44,7 +44,7 @@ func TestFilesAreRendered(t *testing.T) {
 			text, err := os.ReadFile(path)
 			rel, relErr := filepath.Rel(root, path)
 			if files[filepath.ToSlash(rel)] == nil && bytes.Contains(text, []byte(generatedNotice)) {
-				t.Errorf("%s is rendered no more: remove it", rel)
+				t.Errorf("%s is no longer rendered: remove it", rel)
 			}
 			return errors.Join(err, relErr)
 		})
@@ -54,8 +54,8 @@ func TestFilesAreRendered(t *testing.T) {
 	}
 }
 
-// Each alert has a page, each page an alert, and what a page says of the rule is true. The steps
-// name panels that there are.
+// Alerts and runbooks correspond one to one. Each runbook describes its rule correctly, and names
+// only existing panels.
 func TestRunbooks(t *testing.T) {
 	pages, err := filepath.Glob(filepath.Join(root, "docs/runbooks/*.md"))
 	if err != nil {
@@ -72,7 +72,7 @@ func TestRunbooks(t *testing.T) {
 		name := strings.TrimSuffix(filepath.Base(page), ".md")
 		i := slices.IndexFunc(alerts, func(a Alert) bool { return a.Name == name })
 		if i < 0 && name != "README" {
-			t.Errorf("%s is about no alert", page)
+			t.Errorf("%s has no matching alert", page)
 		}
 	}
 	for _, a := range alerts {
@@ -92,7 +92,7 @@ func TestRunbooks(t *testing.T) {
 	}
 }
 
-// checkRunbook says what is wrong with the page of an alert, and counts the panels that it names
+// checkRunbook reports the errors in an alert's runbook, and counts the panels that it names
 // between asterisks.
 func checkRunbook(a Alert, text string, titles []string) (wrong []string, panels int) {
 	wait := "at once"
@@ -123,7 +123,7 @@ func checkRunbook(a Alert, text string, titles []string) (wrong []string, panels
 	return wrong, panels
 }
 
-// The checker finds what it is there for.
+// checkRunbook detects each kind of error.
 func TestCheckRunbook(t *testing.T) {
 	a := Alert{Name: "A", Severity: Warning, For: time.Minute, Expr: "up == 0", Summary: "{{ $labels.instance }} is down"}
 	const good = "# A\n\n*instance* is down. Severity: **warning**; it fires after 1m.\n\n## What it means\n\nIt is.\n\n" +
@@ -143,7 +143,7 @@ func TestCheckRunbook(t *testing.T) {
 	}
 }
 
-// A summary for every alert, words on every panel, and a unit.
+// Every alert has a summary, and every panel has a description and a unit.
 func TestAlertsAndPanelsHaveDescriptions(t *testing.T) {
 	alerts := Alerts()
 	if len(alerts) < 14 {
@@ -183,7 +183,7 @@ func TestAlertsAndPanelsHaveDescriptions(t *testing.T) {
 	}
 }
 
-// What nobody asks for is not recorded.
+// Every recording rule is used by some query.
 func TestEveryRecordIsUsed(t *testing.T) {
 	var queries []string
 	for _, a := range Alerts() {
@@ -203,7 +203,7 @@ func TestEveryRecordIsUsed(t *testing.T) {
 	}
 }
 
-// Grafana's form, as far as it matters here.
+// TestDashboardJSON checks the parts of Grafana's format that the dashboards rely on.
 func TestDashboardJSON(t *testing.T) {
 	for _, d := range Dashboards() {
 		text, err := d.JSON()
@@ -233,7 +233,7 @@ func TestDashboardJSON(t *testing.T) {
 			for x := p.GridPos.X; x < p.GridPos.X+p.GridPos.W; x++ {
 				for y := p.GridPos.Y; y < p.GridPos.Y+p.GridPos.H; y++ {
 					if other := taken[[2]int{x, y}]; other != "" || x >= 24 {
-						t.Fatalf("%s: %q lies on %q, or beyond the edge", d.UID, p.Title, other)
+						t.Fatalf("%s: %q overlaps %q, or exceeds the grid", d.UID, p.Title, other)
 					}
 					taken[[2]int{x, y}] = p.Title
 				}

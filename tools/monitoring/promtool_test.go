@@ -12,7 +12,7 @@ import (
 	"starling/internal/skiptest"
 )
 
-// promtool runs the tool of Prometheus in a directory.
+// promtool runs Prometheus's promtool in a directory.
 func promtool(t *testing.T, dir string, args ...string) (string, error) {
 	t.Helper()
 	path, err := exec.LookPath("promtool")
@@ -27,7 +27,8 @@ func promtool(t *testing.T, dir string, args ...string) (string, error) {
 	return string(out), err
 }
 
-// workdir has the files of Prometheus, and the nodes that an operator would write.
+// workdir returns a directory with the Prometheus files, and a list of nodes as an operator would
+// write it.
 func workdir(t *testing.T) string {
 	t.Helper()
 	dir := t.TempDir()
@@ -68,8 +69,7 @@ func TestPromtoolChecks(t *testing.T) {
 	}
 }
 
-// Every alert fires in its one case, with these words, and is silent in the
-// other.
+// Every alert fires with the expected text in its firing case, and stays silent in its quiet case.
 func TestPromtoolTestsEveryAlert(t *testing.T) {
 	t.Parallel()
 	dir := workdir(t)
@@ -78,8 +78,7 @@ func TestPromtoolTestsEveryAlert(t *testing.T) {
 	}
 }
 
-// Were promtool to find nothing wrong with anything, the test before would not
-// say much: the cases the other way round must all fail.
+// The inverted cases must all fail, which proves that the previous test can detect errors.
 func TestPromtoolRejectsInvertedCases(t *testing.T) {
 	t.Parallel()
 	dir := workdir(t)

@@ -42,8 +42,8 @@ func credential(id string) Credential {
 	return Credential{ID: id, Hash: "hash", Expires: now.Add(time.Hour)}
 }
 
-// history is the dumb twin of a registry: every operation that a node knows of, with all that
-// the operation's author knew.
+// history is the reference model of a registry. It holds every operation that a node has received,
+// each with its causal history.
 type history map[int]operation
 
 type operation struct {
@@ -90,7 +90,7 @@ func TestRevocationWinsAndMergeIsAJoin(t *testing.T) {
 			} else if next, err := try(nodes[i], version.Actor(i), now.Add(-time.Duration(rng.Int64N(int64(time.Hour)))), edit); err == nil {
 				nodes[i], twins[i][step] = next, operation{name, maps.Clone(twins[i])}
 			}
-			// A revocation from a user that was removed is not about the next user of that name.
+			// A revocation for a removed user does not affect a later user with the same name.
 			h := maps.Clone(twins[i])
 			maps.DeleteFunc(h, func(_ int, op operation) bool { return op.name == "revoke" && !twins[i].survives(op, "remove") })
 			r := nodes[i]

@@ -27,7 +27,7 @@ import (
 	"starling/store/version"
 )
 
-var update = flag.Bool("update", false, "write testdata/v2 anew, which is a change of the format")
+var update = flag.Bool("update", false, "rewrite testdata/v2, which changes the format")
 
 var (
 	oldKey, newKey = strings.Repeat("01", 32), strings.Repeat("02", 32)
@@ -100,7 +100,7 @@ func inMemory(t *testing.T, files map[string][]byte, keys string) *Archive {
 	return a
 }
 
-// backUp makes the n-th backup: all that it can inherit, and the key "secret-n".
+// backUp takes the nth backup, which inherits every part that it can and adds the key "secret-n".
 func backUp(a *Archive, n int) error {
 	ctx, began := context.Background(), client.Time{Time: epoch.Add(time.Duration(n) * time.Second)}
 	m := Manifest{Backup: client.Backup{ID: NewID(began.Time), Cluster: "c", Began: began, Updated: began},
@@ -163,7 +163,7 @@ func contents(a *Archive) (text string, err error) {
 	return text, err
 }
 
-// prune removes the backups that are doomed, and all garbage.
+// prune removes the backups that are selected for deletion, and all garbage.
 func prune(a *Archive, doomed func(client.Backup) bool) {
 	ctx := context.Background()
 	all, _ := a.List(ctx)
@@ -239,7 +239,7 @@ func TestKeys(t *testing.T) {
 	}
 	a := inMemory(t, files, newKey+"\n"+oldKey+"\nnone\n")
 	if got, err := contents(a); got != "lww secret-2=v secret-3=v;lww secret-2=v;lww secret-1=v;lww secret-0=v;" {
-		t.Errorf("want parts inherited under the same key alone: %q, %v", got, err)
+		t.Errorf("want parts inherited only under the same key: %q, %v", got, err)
 	}
 	for _, keys := range []string{"none", newKey + " none", newKey + " " + oldKey} {
 		if _, err := inMemory(t, files, keys).FindGarbage(t.Context(), false, nil); !errors.Is(err, ErrUnreadable) {
@@ -306,7 +306,7 @@ func TestS3Errors(t *testing.T) {
 	ended, cancel := context.WithCancel(t.Context())
 	cancel()
 	if _, err := a.storage.list(ended, "backups"); err == nil {
-		t.Error("a listing that was cut short passes for whole")
+		t.Error("a truncated listing was accepted as complete")
 	}
 }
 
@@ -360,8 +360,8 @@ func TestUnreadableRunIsAbandoned(t *testing.T) {
 	}
 }
 
-// Two runs and two prunes take turns at random. One prune removes the
-// backup that the runs build on, and in some rounds gives a run up although it lives.
+// Two backups and two prunes are interleaved at random. One prune removes the base of the backups,
+// and in some rounds abandons a backup that is still running.
 func TestPruneConcurrentWithRuns(t *testing.T) {
 	start := map[string][]byte{}
 	a := inMemory(t, start, "none")
@@ -408,7 +408,8 @@ func TestPruneConcurrentWithRuns(t *testing.T) {
 	}
 }
 
-// Chance rarely finds this: between two steps of a prune a run begins, and its base is removed.
+// The random test rarely finds this schedule: a backup starts between two steps of a prune, and its
+// base is removed.
 func TestBaseRemovedDuringPrune(t *testing.T) {
 	for step := 1; step <= 5; step++ {
 		files, left := map[string][]byte{}, step
@@ -422,7 +423,7 @@ func TestBaseRemovedDuringPrune(t *testing.T) {
 			}
 		}}
 		if g, err := pruner.FindGarbage(t.Context(), false, nil); err != nil || len(g.Files) > 0 {
-			t.Errorf("before step %d: %v would go, %v", step, g.Files, err)
+			t.Errorf("before step %d: %v would be deleted, %v", step, g.Files, err)
 		}
 	}
 }

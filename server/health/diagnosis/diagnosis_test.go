@@ -25,11 +25,11 @@ type world struct {
 	now   time.Time
 	m     state.Map
 	nodes [6]*machine
-	// probes says how asking goes, from the first node to the second, where not as usual.
+	// probes overrides the result of probes from the first node to the second.
 	probes   map[[2]int]Probe
 	noGossip int
 	links    []client.Link
-	// gossiping is a node that the failure detector considers alive although it is away.
+	// gossiping is a node that the failure detector considers alive although it is down.
 	gossiping int
 }
 
@@ -81,7 +81,7 @@ func (w *world) edit(i int, change func(*state.Member)) {
 	w.m = w.m.With(m)
 }
 
-// pass lets time go by in rounds, and calls before each.
+// pass advances the time in rounds, and calls before ahead of each round.
 func (w *world) pass(d time.Duration, before func(*world, *machine)) {
 	interval := max(3*time.Second, d/20)
 	for range d / interval {
@@ -158,7 +158,8 @@ func brief(h client.Health) string {
 
 const soon = 15 * time.Second
 
-// situations go on for a time, mostly at n3. Then every node that runs has exactly these findings.
+// Each situation lasts for a while, and usually affects n3. Every running node must then report
+// exactly the listed findings.
 var situations = []struct {
 	what  string
 	lasts time.Duration
@@ -434,7 +435,7 @@ func TestHistorySurvivesRollingRestart(t *testing.T) {
 func TestExitNoticeAppliesToOneBoot(t *testing.T) {
 	w := newWorld(t)
 	w.pass(soon, stopped)
-	w.nodes[5].tracker.RecordRequest(w.now, id(3), 2) // and it crashes at once
+	w.nodes[5].tracker.RecordRequest(w.now, id(3), 2) // The node crashes right afterwards.
 	if w.pass(3*time.Second, nil); brief(w.nodes[1].health) != "NodeDown n3" {
 		t.Error(brief(w.nodes[1].health))
 	}

@@ -32,7 +32,8 @@ func newCrowd(t testing.TB, members int) *crowd {
 	return c
 }
 
-// round hears everybody after a while, each with these links, and returns the names of the findings.
+// round advances the time, receives a report with the given links from every member, and returns
+// the names of the findings.
 func (c *crowd) round(after time.Duration, links ...Link) (found []string) {
 	c.now = c.now.Add(after)
 	c.Begin()
@@ -62,26 +63,26 @@ func TestHistorySpansInfrequentRounds(t *testing.T) {
 		}
 	}
 	if len(past.Nodes) > 0 {
-		t.Errorf("the histories of %d nodes are handed on", len(past.Nodes))
+		t.Errorf("the histories of %d nodes are passed on", len(past.Nodes))
 	}
 	if later := c.now.Add(2 * interval); c.History(later, later).Cluster.Reads[steps-1] != nil {
-		t.Error("the history goes on without reports")
+		t.Error("the history continues without reports")
 	}
 	if longest := Interval(ring.MaxMembers); longest >= actionRetention {
 		t.Errorf("rounds %v apart miss actions", longest)
 	}
 }
 
-// A member has come back, and the others have not looked yet.
+// A member has returned, and the others have not probed it yet.
 func TestStaleLinksInALargeCluster(t *testing.T) {
 	c := newCrowd(t, 100)
 	stale, alive := Link{Peer: c.Map.Members[7].ID, State: Refused}, func(ring.NodeID) bool { return true }
 	c.round(Recheck, stale)
 	if got := len(c.Disputes()); got != maxWitnesses {
-		t.Errorf("%d peers are to look again, want %d", got, maxWitnesses)
+		t.Errorf("%d peers are due for another probe, want %d", got, maxWitnesses)
 	}
 	if found := c.round(Recheck, stale); len(found) > 0 || !c.NeedsRecheck(c.now, alive) {
-		t.Errorf("before all had time to look: found %q, in doubt: %v", found, c.NeedsRecheck(c.now, alive))
+		t.Errorf("before all members have probed: found %q, in doubt: %v", found, c.NeedsRecheck(c.now, alive))
 	}
 	if found := c.round(time.Minute, stale); len(found) != 1 || found[0] != peerUnreachable.Name || c.NeedsRecheck(c.now, alive) {
 		t.Errorf("a minute later: found %q, in doubt: %v", found, c.NeedsRecheck(c.now, alive))

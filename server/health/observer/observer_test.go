@@ -15,9 +15,9 @@ func TestRoundIntervalInLargeCluster(t *testing.T) {
 		dead, kick bool
 		want       time.Duration
 	}{
-		"all is well":     {want: 90 * time.Second},
-		"a peer has died": {dead: true, want: diagnosis.Recheck},
-		"somebody asks":   {kick: true, want: 3 * time.Second},
+		"all is well":         {want: 90 * time.Second},
+		"a peer has died":     {dead: true, want: diagnosis.Recheck},
+		"health is requested": {kick: true, want: 3 * time.Second},
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			o, start := New(Options{Alive: func(ring.NodeID) bool { return !tc.dead }}), time.Now()

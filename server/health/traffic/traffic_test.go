@@ -8,7 +8,7 @@ import (
 	"time"
 )
 
-// The twin keeps every duration and sorts them.
+// The reference implementation keeps every duration and sorts them.
 func TestQuantileMatchesSortedSamples(t *testing.T) {
 	rng := rand.New(rand.NewPCG(1, 2))
 	for range 100 {

@@ -92,18 +92,18 @@ func TestConcurrentEdits(t *testing.T) {
 		before, a, b edits
 		want         string
 	}{
-		"a touch does not undo a save":     {edits{set("old")}, edits{set("new")}, edits{expire(900)}, "string new"},
-		"a touch does not undo a logout":   {edits{set("old")}, edits{del()}, edits{expire(900)}, "none"},
-		"an increment keeps a new expiry":  {edits{incr(1)}, edits{expire(900)}, edits{incr(1)}, "string 2 until 900"},
-		"increments add to a SET":          {edits{set("10")}, edits{incr(1)}, edits{incr(2)}, "string 13"},
-		"a SET resets the count":           {edits{incr(5)}, edits{set("0")}, edits{incr(1)}, "string 0"},
-		"both create a counter":            {nil, edits{incr(1)}, edits{incr(2)}, "string 3"},
-		"both create it after a delete":    {edits{incr(9), del()}, edits{incr(1)}, edits{incr(2)}, "string 3"},
-		"both create it after its expiry":  {edits{incr(9), expire(1)}, edits{incr(1)}, edits{incr(2)}, "string 3"},
-		"an addition wins over a removal":  {edits{sadd("x")}, edits{srem("x")}, edits{sadd("x")}, "set x"},
-		"a removed member stays removed":   {edits{sadd("x")}, edits{srem("x")}, edits{sadd("y")}, "set y"},
-		"a set is emptied and filled":      {edits{sadd("x")}, edits{srem("x"), sadd("z")}, edits{sadd("y")}, "set y z"},
-		"the fields of a hash merge apart": {edits{hset("n", "1")}, edits{hset("a", "1"), hincr("n")}, edits{hincr("n")}, "hash a1 n3"},
+		"a touch does not undo a save":             {edits{set("old")}, edits{set("new")}, edits{expire(900)}, "string new"},
+		"a touch does not undo a logout":           {edits{set("old")}, edits{del()}, edits{expire(900)}, "none"},
+		"an increment keeps a new expiry":          {edits{incr(1)}, edits{expire(900)}, edits{incr(1)}, "string 2 until 900"},
+		"increments add to a SET":                  {edits{set("10")}, edits{incr(1)}, edits{incr(2)}, "string 13"},
+		"a SET resets the count":                   {edits{incr(5)}, edits{set("0")}, edits{incr(1)}, "string 0"},
+		"both create a counter":                    {nil, edits{incr(1)}, edits{incr(2)}, "string 3"},
+		"both create it after a delete":            {edits{incr(9), del()}, edits{incr(1)}, edits{incr(2)}, "string 3"},
+		"both create it after its expiry":          {edits{incr(9), expire(1)}, edits{incr(1)}, edits{incr(2)}, "string 3"},
+		"an addition wins over a removal":          {edits{sadd("x")}, edits{srem("x")}, edits{sadd("x")}, "set x"},
+		"a removed member stays removed":           {edits{sadd("x")}, edits{srem("x")}, edits{sadd("y")}, "set y"},
+		"a set is emptied and filled":              {edits{sadd("x")}, edits{srem("x"), sadd("z")}, edits{sadd("y")}, "set y z"},
+		"the fields of a hash merge independently": {edits{hset("n", "1")}, edits{hset("a", "1"), hincr("n")}, edits{hincr("n")}, "hash a1 n3"},
 	} {
 		for _, clocks := range [][]int64{{100, 100, 100}, {100, 200, 300}, {100, 300, 200}, {300, 100, 200}} {
 			rs := replicas(clocks...)
@@ -137,7 +137,7 @@ func TestJoinLaws(t *testing.T) {
 				r.hear(other)
 				same("what objects merge to", stateOf(r.Object), join(before, stateOf(other.Object)))
 			} else {
-				_, _ = r.apply(randomEdit(rng, r.nowMS)) // refusals are part of it
+				_, _ = r.apply(randomEdit(rng, r.nowMS)) // Some edits are expected to be rejected.
 				same("moving up", stateOf(r.Object), join(before, stateOf(r.Object)))
 			}
 			a, b, c := stateOf(r.Object), pick(rng, cells...), pick(rng, cells...)
@@ -149,16 +149,16 @@ func TestJoinLaws(t *testing.T) {
 	}
 }
 
-// twin is a key on a single server.
-type twin struct {
+// modelKey is the reference model: a key on a single server.
+type modelKey struct {
 	kind      Kind
 	fields    map[string]string
 	expiresMS int64
 }
 
-func (w *twin) apply(e Edit) (n int64, err error) {
+func (w *modelKey) apply(e Edit) (n int64, err error) {
 	if w.kind == None {
-		*w = twin{kind: e.Kind, fields: map[string]string{}}
+		*w = modelKey{kind: e.Kind, fields: map[string]string{}}
 	}
 	if e.Kind != None && e.Kind != w.kind {
 		return 0, ErrWrongKind
@@ -166,10 +166,10 @@ func (w *twin) apply(e Edit) (n int64, err error) {
 	had := len(w.fields)
 	switch e.Verb {
 	case Assign:
-		*w = twin{kind: String, fields: map[string]string{"": string(e.Value)}}
+		*w = modelKey{kind: String, fields: map[string]string{"": string(e.Value)}}
 		return 1, nil
 	case Delete:
-		*w = twin{}
+		*w = modelKey{}
 	case Expire:
 		w.expiresMS = e.ExpiresMS
 	case Increment:
@@ -188,9 +188,9 @@ func (w *twin) apply(e Edit) (n int64, err error) {
 	return int64(min(had, 1)), nil
 }
 
-func (w *twin) at(nowMS int64) string {
+func (w *modelKey) at(nowMS int64) string {
 	if len(w.fields) == 0 || w.expiresMS != 0 && w.expiresMS <= nowMS {
-		*w = twin{}
+		*w = modelKey{}
 	}
 	text := w.kind.String()
 	for _, name := range slices.Sorted(maps.Keys(w.fields)) {
@@ -205,7 +205,7 @@ func (w *twin) at(nowMS int64) string {
 func TestEditsInSequenceMatchASingleServer(t *testing.T) {
 	rng := rand.New(rand.NewPCG(1, 0))
 	rs := replicas(100, 100, 100)
-	last, w := rs[0], twin{}
+	last, w := rs[0], modelKey{}
 	for step := range 20_000 {
 		r := pick(rng, rs...)
 		r.hear(last)

@@ -64,7 +64,8 @@ func (k *key) propose(p *Proposer) Proposal {
 	return next
 }
 
-// want checks the answer to a change: "version/fence", perhaps with "refused" or the value read.
+// want checks the result of a change, formatted as "version/fence" with an optional "refused" or
+// value.
 func (k *key) want(c Change, want string) {
 	k.t.Helper()
 	next := k.propose(&Proposer{Change: c, BeganMS: k.nowMS})
@@ -178,12 +179,12 @@ func TestBallots(t *testing.T) {
 	}
 }
 
-// network is three acceptors, and messages that arrive late, twice or never.
+// network holds three acceptors, and delivers their messages late, twice or never.
 type network struct {
 	rng       *rand.Rand
 	acceptors [3]object.Object
 	underWay  []func()
-	proposals map[Ballot]string // all that any acceptor has held
+	proposals map[Ballot]string // every proposal that any acceptor has held
 	t         *testing.T
 }
 

@@ -9,7 +9,7 @@ import (
 	"starling/tools/check/scenario"
 )
 
-// make sim goes through thousands.
+// This test runs a few seeds. make sim runs thousands.
 func TestSomeSeeds(t *testing.T) {
 	counts := map[string]int{}
 	for seed := range uint64(30) {

@@ -8,9 +8,9 @@ import (
 	"time"
 )
 
-// history reads calls about one key, which are numbered from 1 and come ten seconds apart. They are
-// strict and acknowledged unless a word says otherwise. "@2" is the context of call 2, and
-// numbers are what a get shows.
+// history parses calls on one key, which are numbered from 1 and come ten seconds apart. They are
+// strict and acknowledged unless a word says otherwise. "@2" is the context of call 2, and numbers
+// are what a get shows.
 func history(t *testing.T, text string) *History {
 	h := &History{Timeout: time.Second}
 	for step := range strings.SplitSeq(text, ", ") {
@@ -83,7 +83,7 @@ func TestCheck(t *testing.T) {
 		"get 2, put":                 Invented,
 		"put, delete @1, get 2":      Invented,
 
-		// What replaces a value must be accounted for in its turn.
+		// The write that supersedes a value must itself be accounted for.
 		"put, put unknown @1, get":                          Stale,
 		"put, put unknown @1, put, get 3":                   Stale,
 		"put one, put one @1, put one, get one @1 3":        Session,
@@ -93,7 +93,7 @@ func TestCheck(t *testing.T) {
 		"put plain overlaps, put plain, get final":          Lost,
 		"put, put unknown @1, get 2, put unknown @3, get 4": "",
 
-		// Who has seen a value has seen what that replaced.
+		// Seeing a value implies having seen the values that it superseded.
 		"put, put unknown @1, get 2, delete @3, get 1": Stale,
 		"put, put unknown @1, get one 1 2":             Siblings,
 		"add, add, get 1 2":                            "",

@@ -70,7 +70,7 @@ func TestRedisVersions(t *testing.T) {
 	})
 }
 
-// dumpWithoutChecksum is a dump without a checksum.
+// dumpWithoutChecksum returns a dump without a checksum.
 func dumpWithoutChecksum(t *testing.T, content string) Redis {
 	return Redis{temp(t, []byte(content+"\xff\x00\x00\x00\x00\x00\x00\x00\x00")), "b"}
 }

@@ -16,7 +16,8 @@ import (
 	"starling/client"
 )
 
-// replayRiak serves what a real cluster answered to the very same requests, unless instead returns an answer.
+// replayRiak replays a real cluster's responses to the same requests, unless instead returns a
+// response.
 func replayRiak(t *testing.T, instead func(code byte, req message) []byte, buckets ...string) Riak {
 	recording := map[string]string{}
 	for line := range strings.Lines(string(sample("riak/recording.txt"))) {

@@ -53,7 +53,7 @@ func readAll(t *testing.T, s Source) map[string]Record {
 			name = r.Bucket.Name
 		}
 		if all[name].Values != nil {
-			t.Errorf("%q comes twice", name)
+			t.Errorf("%q occurs twice", name)
 		}
 		all[name] = r
 		return nil

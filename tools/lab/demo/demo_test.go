@@ -10,7 +10,7 @@ import (
 	"starling/tools/lab"
 )
 
-// newIdleDemo has nodes, but no processes.
+// newIdleDemo returns a demo whose nodes have no processes.
 func newIdleDemo() *Demo {
 	d := newDemo(&lab.Cluster{})
 	d.nodes = []node{{Number: 1, State: running}, {Number: 2, State: killed}, {Number: 3, State: stateGone}}

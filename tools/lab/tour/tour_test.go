@@ -29,7 +29,7 @@ func TestEveryLessonIsComplete(t *testing.T) {
 			if s.question != "" && (s.correct < 0 || len(l.steps[i+1].assertions) == 0) {
 				t.Errorf("%s: nothing checks the answer to %q", l.Name, s.question)
 			}
-			// A request that fails is no error of its command.
+			// A failed request does not make its command fail.
 			if verb, _, _ := strings.Cut(s.command, " "); slices.Contains([]string{"get", "put", "patch", "add", "delete"}, verb) && len(s.assertions) == 0 {
 				t.Errorf("%s: nothing checks %q", l.Name, s.command)
 			}

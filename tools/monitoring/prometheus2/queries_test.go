@@ -13,14 +13,14 @@ import (
 	"starling/tools/monitoring"
 )
 
-// target are the labels that every scraped series has, by the configuration.
+// target lists the labels that the scrape configuration adds to every series.
 var target = []string{"cluster", "instance", "job"}
 
-// ranges are the functions that make a rate, or a change, of a counter.
+// ranges lists the functions that compute a counter's rate or change.
 var ranges = []string{"rate", "increase", "irate", "changes", "resets"}
 
-// Every query is one, and goes by what the catalogue has.
-func TestQueriesGoByTheCatalogue(t *testing.T) {
+// Every query parses, and uses only metrics and labels from the catalogue.
+func TestQueriesMatchCatalogue(t *testing.T) {
 	n := 0
 	check := func(owner, expr string) {
 		n++
@@ -49,7 +49,7 @@ func TestQueriesGoByTheCatalogue(t *testing.T) {
 	}
 }
 
-// The checker finds what it is there for.
+// checkQuery detects each kind of error.
 func TestCheckQuery(t *testing.T) {
 	for expr, want := range map[string]string{
 		`sum by (op) (rate(starling_http_requests_total{op!="admin"}[5m]))`:                     "",
@@ -72,7 +72,7 @@ func TestCheckQuery(t *testing.T) {
 	}
 }
 
-// checkQuery says what is wrong with a query.
+// checkQuery reports the errors in a query.
 func checkQuery(expr string) (bad []string) {
 	e, err := parser.ParseExpr(expr)
 	if err != nil {
@@ -120,8 +120,7 @@ func checkSelector(s *parser.VectorSelector, path []parser.Node) (bad []string) 
 	return bad
 }
 
-// labelsOf is what labels a series has, and its type; that of a recorded one is
-// gauge.
+// labelsOf returns the labels and type of a series. A recorded series is a gauge.
 func labelsOf(name string) (have []string, kind string) {
 	if i := slices.IndexFunc(monitoring.Records(), func(r monitoring.Record) bool { return r.Name == name }); i >= 0 {
 		e, err := parser.ParseExpr(monitoring.Records()[i].Expr)
@@ -141,8 +140,8 @@ func labelsOf(name string) (have []string, kind string) {
 	return have, m.Type
 }
 
-// resultLabels are those of an expression's result: of its outermost
-// aggregations, or of what it selects.
+// resultLabels returns the labels of an expression's result, which come from its outermost
+// aggregations or its selectors.
 func resultLabels(e parser.Expr) (have []string) {
 	parser.Inspect(e, func(n parser.Node, path []parser.Node) error {
 		for _, above := range path {
@@ -162,7 +161,7 @@ func resultLabels(e parser.Expr) (have []string) {
 	return have
 }
 
-// labelsIn are the labels that an operand of an aggregation can have.
+// labelsIn returns the labels that an operand of an aggregation can have.
 func labelsIn(e parser.Expr) []string {
 	have := resultLabels(e)
 	parser.Inspect(e, func(n parser.Node, _ []parser.Node) error {
@@ -176,11 +175,11 @@ func labelsIn(e parser.Expr) []string {
 	return have
 }
 
-// checkLegend says which labels of a legend the result does not have.
+// checkLegend reports the labels in a legend that the query's result lacks.
 func checkLegend(legend, expr string) (bad []string) {
 	e, err := parser.ParseExpr(expr)
 	if err != nil {
-		return nil // said already
+		return nil // checkQuery has reported the error.
 	}
 	for _, part := range strings.Split(legend, "{{")[1:] {
 		name, _, _ := strings.Cut(part, "}}")

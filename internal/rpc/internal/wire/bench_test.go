@@ -122,7 +122,7 @@ func benchmarkNetRPC(b *testing.B, callers int) {
 	serving.Wait()
 }
 
-// measure runs call from so many goroutines and reports CPU time.
+// measure runs call from the given number of goroutines and reports CPU time.
 func measure(b *testing.B, callers int, call func() error) {
 	if err := call(); err != nil {
 		b.Fatal(err)

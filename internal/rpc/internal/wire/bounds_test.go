@@ -99,8 +99,8 @@ func TestRejectsRequestsBeyondInFlightLimits(t *testing.T) {
 	}
 }
 
-// A client that does not read its replies gets an error for those that do not
-// fit, and what it makes the server hold stays bounded.
+// If a client does not read its replies, those that overflow the queue become errors, so the
+// server's memory stays bounded.
 func TestReplyQueueBound(t *testing.T) {
 	bubble(t, func(t *testing.T) {
 		r := newRig(t, func(_ context.Context, _ uint8, _ []byte, reply *Buffer) error {
@@ -137,11 +137,10 @@ func TestReplyQueueBound(t *testing.T) {
 	})
 }
 
-// crowd is connections to one server, each with requests that run until the
-// gate opens.
+// crowd is a set of connections to one server, each with requests that run until the gate opens.
 type crowd struct {
 	r    *rig
-	open func() // the gate
+	open func() // opens the gate
 	wg   sync.WaitGroup
 	ran  atomic.Int64
 }
@@ -160,7 +159,7 @@ func newCrowd(t *testing.T, bound func(o *Options)) *crowd {
 	return c
 }
 
-// conn is a connection of its own.
+// conn opens a separate connection.
 func (c *crowd) conn() *Conn {
 	c.r.t.Helper()
 	pool, err := NewPool(c.r.opts)
@@ -175,7 +174,7 @@ func (c *crowd) conn() *Conn {
 	return conn
 }
 
-// add makes calls one after the other, which all must get in.
+// add starts calls one after another, all of which must be admitted.
 func (c *crowd) add(conn *Conn, calls, size int) {
 	c.r.t.Helper()
 	before := c.ran.Load()
@@ -192,7 +191,7 @@ func (c *crowd) add(conn *Conn, calls, size int) {
 	}
 }
 
-// refused makes a call that must not get in.
+// refused makes a call that must be rejected.
 func (c *crowd) refused(conn *Conn, size int) {
 	c.r.t.Helper()
 	before := c.ran.Load()
@@ -203,11 +202,11 @@ func (c *crowd) refused(conn *Conn, size int) {
 		c.r.t.Fatalf("refused with %q", got)
 	}
 	if c.ran.Load() != before {
-		c.r.t.Fatal("it ran all the same")
+		c.r.t.Fatal("the rejected request ran")
 	}
 }
 
-// end lets all of it finish, after which nothing is booked any more.
+// end lets all calls finish, and checks that they have released their capacity.
 func (c *crowd) end() {
 	c.r.t.Helper()
 	c.open()
@@ -215,12 +214,12 @@ func (c *crowd) end() {
 	synctest.Wait()
 	l := &c.r.server.load
 	if requests, bytes := l.requests.Load(), l.bytes.Load(); requests != 0 || bytes != 0 {
-		c.r.t.Fatalf("%d requests of %d bytes are still booked", requests, bytes)
+		c.r.t.Fatalf("%d requests of %d bytes are still counted", requests, bytes)
 	}
 }
 
-// One connection takes all that the server has; what the others are sure of is
-// left to them, and no more.
+// When one connection uses the server's whole capacity, the others still get their guaranteed
+// share, but no more.
 func TestServerRequestLimit(t *testing.T) {
 	bubble(t, func(t *testing.T) {
 		const each = 3
@@ -249,13 +248,13 @@ func TestServerByteLimit(t *testing.T) {
 		c.add(modest, 10, part/10)
 		c.refused(modest, 1)
 		large := c.conn()
-		c.add(large, 1, 50*part) // a connection that runs nothing takes any
+		c.add(large, 1, 50*part) // An idle connection may run a request of any size.
 		c.refused(large, 1)
 		c.end()
 	})
 }
 
-// A bound of less than one request for each connection still lets each run one.
+// Each connection can run one request, however small the server's limit is.
 func TestSmallServerBound(t *testing.T) {
 	bubble(t, func(t *testing.T) {
 		c := newCrowd(t, func(o *Options) { o.MaxServerInFlight, o.MaxServerInFlightBytes = 2, 10 })

@@ -105,7 +105,7 @@ func TestNoDeadline(t *testing.T) {
 	bubble(t, func(t *testing.T) {
 		r := newRig(t, func(ctx context.Context, _ uint8, _ []byte, reply *Buffer) error {
 			if _, ok := ctx.Deadline(); ok || ctx.Err() != nil {
-				return errors.New("a deadline that nobody set")
+				return errors.New("unexpected deadline")
 			}
 			return nil
 		})
@@ -116,7 +116,7 @@ func TestNoDeadline(t *testing.T) {
 	})
 }
 
-// A request that arrives too late, or waits too long for its turn, does not run.
+// A request that arrives too late, or waits too long in the queue, does not run.
 func TestExpiredRequestDoesNotRun(t *testing.T) {
 	ran := false
 	r := newRig(t, func(context.Context, uint8, []byte, *Buffer) error {
@@ -151,7 +151,7 @@ func TestExpiredRequestDoesNotRun(t *testing.T) {
 		t.Fatalf("answered %q", got)
 	}
 	if len(c.running) != 0 {
-		t.Fatal("still booked as running")
+		t.Fatal("the request is still counted as running")
 	}
 }
 
@@ -216,7 +216,7 @@ func TestConnectionLossCancelsHandler(t *testing.T) {
 	})
 }
 
-// What a failed call leaves open, for every way in which it can fail.
+// For each way in which a call can fail, the error says whether the call may have run.
 func TestOutcomeClassification(t *testing.T) {
 	half := func() (context.Context, context.CancelFunc) { return within(time.Second / 2) }
 	for _, c := range []struct {
@@ -272,7 +272,7 @@ func TestOutcomeClassification(t *testing.T) {
 	}
 }
 
-// A call behind one that the socket does not take was never sent.
+// A call that is queued behind a blocked write is reported as not sent.
 func TestQueuedCallIsNotReportedAsLost(t *testing.T) {
 	for _, lost := range []bool{false, true} {
 		t.Run(fmt.Sprintf("connection lost %v", lost), func(t *testing.T) {

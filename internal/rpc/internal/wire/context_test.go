@@ -8,10 +8,10 @@ import (
 	"time"
 )
 
-// The lazy context behaves as a real one, whenever it is first looked at.
+// The lazy context behaves like a standard context, whenever it is first used.
 func TestRequestContext(t *testing.T) {
 	type key struct{}
-	for _, early := range []bool{true, false} { // asked for Done before it ends
+	for _, early := range []bool{true, false} { // whether Done is called before the context ends
 		for _, how := range []string{"canceled", "late", "derived canceled", "derived late"} {
 			synctest.Test(t, func(t *testing.T) {
 				c := &requestContext{deadline: time.Now().Add(time.Second)}

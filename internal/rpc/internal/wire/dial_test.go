@@ -25,15 +25,14 @@ func TestFailedDialBacksOff(t *testing.T) {
 			certain(t, err)
 			time.Sleep(time.Millisecond)
 		}
-		// 20, 40, 80, 160, then every 250 ms.
+		// The backoff is 20, 40, 80 and 160 ms, and then stays at 250 ms.
 		if got := r.net.dialled(); got < 40 || got > 44 {
 			t.Fatalf("%d dials in 10 s", got)
 		}
 	})
 }
 
-// A node on the address of one that died is dialled at once, and has a backoff
-// of its own.
+// A new node at a dead node's address is dialed immediately, with its own backoff.
 func TestNewNodeAtSameAddressResetsBackoff(t *testing.T) {
 	bubble(t, func(t *testing.T) {
 		r := newRig(t, echo)
@@ -44,7 +43,7 @@ func TestNewNodeAtSameAddressResetsBackoff(t *testing.T) {
 			_, err := r.pool.Get(t.Context(), "srv", node, Interactive)
 			return err
 		}
-		for range 5 { // until the backoff is the longest
+		for range 5 { // until the backoff reaches its maximum
 			wantErr(t, get(dead), ErrDown)
 			time.Sleep(maxBackoff)
 		}
@@ -92,9 +91,9 @@ func TestCallerWaitsForDialWithinItsContext(t *testing.T) {
 		_, err = r.call(t.Context(), "")
 		wantErr(t, err, ErrDown)
 		if took := time.Since(start); took != DefaultDialTimeout {
-			t.Fatalf("a black hole was given %v", took)
+			t.Fatalf("the dial to a black hole took %v", took)
 		}
-		// Now it is known to be slow: nobody waits for it any more.
+		// The peer is now known to be slow, so calls no longer wait for the dial.
 		for range 100 {
 			start = time.Now()
 			_, err = r.call(t.Context(), "")
@@ -200,7 +199,7 @@ func TestPrefaceTimeout(t *testing.T) {
 		_, err := r.pool.Get(t.Context(), "silent", anyone, Interactive)
 		wantErr(t, err, ErrDown)
 		if took := time.Since(start); took != DefaultPrefaceTimeout {
-			t.Errorf("a silent server was given %v", took)
+			t.Errorf("waited %v for a silent server", took)
 		}
 		silent.Close()
 
@@ -211,7 +210,7 @@ func TestPrefaceTimeout(t *testing.T) {
 		start = time.Now()
 		nc.Read(make([]byte, 1))
 		if took := time.Since(start); took != DefaultPrefaceTimeout {
-			t.Errorf("a silent client was given %v", took)
+			t.Errorf("waited %v for a silent client", took)
 		}
 		nc.Close()
 	})
@@ -234,7 +233,7 @@ func TestCloseCancelsDial(t *testing.T) {
 			_, err := r.pool.Get(t.Context(), "srv", anyone, Interactive)
 			got <- err
 		}()
-		(<-accepted).Read(make([]byte, 1)) // it is in the preface
+		(<-accepted).Read(make([]byte, 1)) // The dialer is sending its preface.
 		start := time.Now()
 		r.pool.Close()
 		if err := <-got; !errors.Is(err, ErrDown) {

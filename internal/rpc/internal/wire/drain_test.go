@@ -51,7 +51,7 @@ func TestGoAwayDrains(t *testing.T) {
 		<-stopped
 		wg.Wait()
 		if took := time.Since(start); took != 0 {
-			t.Fatalf("the drain went on for %v", took)
+			t.Fatalf("the drain took %v", took)
 		}
 	})
 }
@@ -71,7 +71,7 @@ func TestIdleConnectionsDoNotDelayDrain(t *testing.T) {
 	})
 }
 
-// A request that crosses the goaway is refused, not lost.
+// A request that races with the goaway frame is rejected, not lost.
 func TestRequestAfterGoAwayIsRejected(t *testing.T) {
 	bubble(t, func(t *testing.T) {
 		r := newRig(t, echo)
@@ -101,7 +101,7 @@ func TestRequestAfterGoAwayIsRejected(t *testing.T) {
 			t.Fatalf("got %v", err)
 		}
 		if took := time.Since(start); took != r.srv.DrainTimeout {
-			t.Fatalf("a client that stays was given %v", took)
+			t.Fatalf("waited %v for a client that stays connected", took)
 		}
 		nc.Close()
 	})
@@ -150,8 +150,8 @@ func TestStopDuringPreface(t *testing.T) {
 	})
 }
 
-// Callers go on calling while the server stops: whatever ran is answered, and
-// the rest is refused; nobody is left in doubt.
+// The server stops under load. Every call either runs and gets its reply or is rejected, so no
+// outcome is unknown.
 func TestStopUnderLoad(t *testing.T) {
 	for range 5 {
 		stopUnderLoad(t)

@@ -61,7 +61,7 @@ func TestFrameTooLarge(t *testing.T) {
 	wantErr(t, err, ErrCorrupt)
 }
 
-// A length that is declared and not delivered must not cost its memory.
+// The reader must not allocate a declared length before the data arrives.
 func TestDeclaredLengthAllocatesLittle(t *testing.T) {
 	head := frame(header{kind: kindRequest}, "")
 	head[7] = 0x03 // little-endian length: 48 MiB
@@ -96,7 +96,7 @@ func TestBudget(t *testing.T) {
 	}
 }
 
-// golden compares bytes with those of an earlier build.
+// golden compares bytes with a golden file.
 func golden(t *testing.T, name string, got []byte) {
 	t.Helper()
 	path := filepath.Join("testdata", "golden", name+".hex")
@@ -132,8 +132,7 @@ func TestGolden(t *testing.T) {
 	}))
 }
 
-// FuzzFrames feeds a stream: whatever is taken for a frame is what sealing it
-// again gives.
+// FuzzFrames checks that every frame parsed from a stream encodes back to the same bytes.
 func FuzzFrames(f *testing.F) {
 	f.Add(frame(header{id: 1, kind: kindRequest, method: 1, budget: 5}, "body"))
 	f.Add(append(frame(header{kind: kindPing}, ""), frame(header{id: 2, kind: kindError}, "x")...))

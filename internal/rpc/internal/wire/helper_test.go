@@ -31,7 +31,7 @@ type pipeListener struct {
 
 type pipeAddr string
 
-// anyone may be at an address.
+// anyone is the zero ID, which matches any node at an address.
 var anyone [16]byte
 
 func (pipeAddr) Network() string  { return "pipe" }
@@ -116,15 +116,14 @@ type rig struct {
 	opts   Options // of the pool
 	srv    Options
 	handle handler
-	hang   *hang // stops the server's process; nil: it runs on
+	hang   *hang // if set, can pause the server
 
 	pool   *Pool
 	server *Server
-	stop   func() // the server
+	stop   func() // stops the server
 }
 
-// start completes a rig. Within a bubble a goroutine that it leaks fails the
-// test.
+// start starts a rig. Under synctest, a leaked goroutine fails the test.
 func (r *rig) start() {
 	r.t.Helper()
 	r.serve()
@@ -175,11 +174,11 @@ func (r *rig) serveOn(ln net.Listener) {
 	}
 }
 
-// hang stands in for a process that is stopped for a while: it accepts and
-// reads what its socket has taken already, and does nothing with it.
+// hang simulates a paused process. Its socket still accepts connections and data, but nothing is
+// processed.
 type hang struct {
 	mu   sync.Mutex
-	gate chan struct{} // nil: it runs
+	gate chan struct{} // nil while the process runs
 }
 
 func (h *hang) stop() {
@@ -268,7 +267,7 @@ func message(body string) *Buffer {
 	return b
 }
 
-// remoteText is the text of an error frame.
+// remoteText returns the text of an error frame.
 func remoteText(t *testing.T, err error) string {
 	t.Helper()
 	var remote *RemoteError
@@ -285,11 +284,11 @@ func wantErr(t *testing.T, err, want error) {
 	}
 }
 
-// certain checks that an error says that nothing happened.
+// certain checks that an error guarantees that the call did not run.
 func certain(t *testing.T, err error) {
 	t.Helper()
 	if err == nil || errors.Is(err, ErrLost) {
-		t.Fatalf("got %v, want an error that leaves nothing open", err)
+		t.Fatalf("got %v, want an error with a known outcome", err)
 	}
 }
 

@@ -11,8 +11,8 @@ import (
 	"time"
 )
 
-// A peer that takes all that is sent and says nothing is pinged, and given up
-// soon, if a call waits for it.
+// If a call is waiting, a peer that accepts data but never responds is pinged and soon declared
+// dead.
 func TestDetectsHungPeer(t *testing.T) {
 	for _, c := range []struct {
 		name  string
@@ -34,7 +34,7 @@ func TestDetectsHungPeer(t *testing.T) {
 					})
 				})
 				r.get(t.Context())
-				time.Sleep(700 * time.Millisecond) // amid two looks at an idle peer
+				time.Sleep(700 * time.Millisecond) // between two idle checks
 				start := time.Now()
 				_, err := r.call(t.Context(), "")
 				wantErr(t, err, ErrLost)
@@ -50,7 +50,7 @@ func TestDetectsHungPeer(t *testing.T) {
 	}
 }
 
-// A call that comes while the peer is watched already has its own time.
+// A call that starts while the peer is already being monitored gets the full timeout.
 func TestLaterCallGetsFullLivenessTimeout(t *testing.T) {
 	bubble(t, func(t *testing.T) {
 		r := newRig(t, nil)
@@ -70,7 +70,7 @@ func TestLaterCallGetsFullLivenessTimeout(t *testing.T) {
 				t.Error(err)
 			}
 		})
-		time.Sleep(230 * time.Millisecond) // the answer is there, the look at it is not
+		time.Sleep(230 * time.Millisecond) // The reply has arrived, but the next check has not run.
 		start := time.Now()
 		_, err := callConn(t.Context(), conn, "")
 		wantErr(t, err, ErrDead)
@@ -80,7 +80,7 @@ func TestLaterCallGetsFullLivenessTimeout(t *testing.T) {
 	})
 }
 
-// Callers that give up early do not keep a hung peer from being noticed.
+// A hung peer is detected even if all callers time out early.
 func TestDetectsHungPeerDespiteShortTimeouts(t *testing.T) {
 	for _, calls := range []int{1, 30} {
 		bubble(t, func(t *testing.T) {
@@ -105,7 +105,7 @@ func TestDetectsHungPeerDespiteShortTimeouts(t *testing.T) {
 	}
 }
 
-// Its reader answers pings, whatever its handlers do.
+// The server's reader responds to pings even while its handlers are blocked.
 func TestSlowHandlerIsNotDead(t *testing.T) {
 	bubble(t, func(t *testing.T) {
 		r := newRig(t, func(ctx context.Context, m uint8, payload []byte, reply *Buffer) error {
@@ -124,7 +124,7 @@ func TestSlowHandlerIsNotDead(t *testing.T) {
 	})
 }
 
-// The peer is looked at often only while it owes something.
+// The peer is checked frequently only while a reply is outstanding.
 func TestIdleConnectionLeavesBusyMode(t *testing.T) {
 	bubble(t, func(t *testing.T) {
 		r := newRig(t, func(ctx context.Context, m uint8, payload []byte, reply *Buffer) error {
@@ -157,7 +157,7 @@ func TestIdleConnectionLeavesBusyMode(t *testing.T) {
 	})
 }
 
-// Without calls there is no hurry.
+// Without calls, a dead peer is detected more slowly.
 func TestDetectsDeadPeerWithoutCalls(t *testing.T) {
 	bubble(t, func(t *testing.T) {
 		r := newRig(t, nil)
@@ -170,8 +170,8 @@ func TestDetectsDeadPeerWithoutCalls(t *testing.T) {
 	})
 }
 
-// A hung peer costs one call its time, or those that wait with it. After that
-// calls fail at once, and it is reached again soon after it goes on.
+// Only the calls in flight wait for a hung peer. Later calls fail immediately, and succeed again
+// soon after the peer resumes.
 func TestReconnectsAfterHungPeerRecovers(t *testing.T) {
 	for _, every := range []time.Duration{250 * time.Millisecond, time.Second} {
 		for _, atLeast := range []time.Duration{1200 * time.Millisecond, 20 * time.Second} {
@@ -211,11 +211,11 @@ func testComeback(t *testing.T, every, hung time.Duration) {
 		}
 	}
 	if late := time.Since(start) - hung; late < 0 || late > every {
-		t.Fatalf("asked every %v, a peer that was hung for %v is back after another %v", every, hung, late)
+		t.Fatalf("with a call every %v, a peer that hung for %v is reachable after another %v", every, hung, late)
 	}
 }
 
-// A peer that sends and never reads is noticed by the write that stands still.
+// A peer that sends but never reads is detected by the stalled write.
 func TestDetectsStalledWrite(t *testing.T) {
 	bubble(t, func(t *testing.T) {
 		r := newRig(t, nil)
@@ -280,7 +280,7 @@ func TestIdleConnectionStaysOpen(t *testing.T) {
 	})
 }
 
-// A frame that trickles in is no dead peer.
+// A peer whose frame arrives slowly is not declared dead.
 func TestSlowFrameIsNotDead(t *testing.T) {
 	bubble(t, func(t *testing.T) {
 		r := newRig(t, nil)

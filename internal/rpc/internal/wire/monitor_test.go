@@ -5,17 +5,17 @@ import (
 	"time"
 )
 
-// glance is one look in a story: after how long it comes, what has gone on
-// since the one before, and what it must lead to.
-type glance struct {
+// monitorStep is one check of the monitor: its delay, the events since the previous check, and the
+// expected result.
+type monitorStep struct {
 	after  time.Duration
 	reads  bool // something was read
 	writes bool // a write call returned
 	want   action
 }
 
-// tell plays a story against a watch with the default times.
-func tell(t *testing.T, w livenessMonitor, s activity, story []glance) {
+// tell runs a sequence of checks against a monitor with the default timeouts.
+func tell(t *testing.T, w livenessMonitor, s activity, story []monitorStep) {
 	t.Helper()
 	now := w.lastCheck
 	for i, g := range story {
@@ -27,7 +27,7 @@ func tell(t *testing.T, w livenessMonitor, s activity, story []glance) {
 			s.writes++
 		}
 		if got := w.check(now, s); got != g.want {
-			t.Fatalf("look %d, %v after the start: verdict %d, want %d", i, now.Sub(time.Time{}), got, g.want)
+			t.Fatalf("check %d, %v after the start: result %d, want %d", i, now.Sub(time.Time{}), got, g.want)
 		}
 	}
 }
@@ -49,24 +49,24 @@ const (
 	seldom = DefaultPingInterval / 4
 )
 
-// repeat is n times the same glance.
-func repeat(n int, g glance) []glance {
-	story := make([]glance, n)
+// repeat returns n copies of a monitorStep.
+func repeat(n int, g monitorStep) []monitorStep {
+	story := make([]monitorStep, n)
 	for i := range story {
 		story[i] = g
 	}
 	return story
 }
 
-func join(parts ...[]glance) (story []glance) {
+func join(parts ...[]monitorStep) (story []monitorStep) {
 	for _, p := range parts {
 		story = append(story, p...)
 	}
 	return story
 }
 
-// unheard is a second without a sign of life, up to the look before the last.
-var unheard = []glance{
+// silentSecond is one second of checks without any traffic from the peer, except for the final check.
+var silentSecond = []monitorStep{
 	{after: often}, {after: often, want: actionPing},
 	{after: often}, {after: often, want: actionPing},
 	{after: often}, {after: often, want: actionPing},
@@ -74,51 +74,51 @@ var unheard = []glance{
 }
 
 func TestMonitorDeclaresPeerDeadInBusyMode(t *testing.T) {
-	last := []glance{{after: often, want: actionClose}}
-	tell(t, testWatch(t, true), activity{}, join(unheard, last))
+	last := []monitorStep{{after: often, want: actionClose}}
+	tell(t, testWatch(t, true), activity{}, join(silentSecond, last))
 }
 
 func TestMonitorResetsOnRead(t *testing.T) {
-	heard := []glance{{after: often, reads: true}}
-	last := []glance{{after: often, want: actionClose}}
-	tell(t, testWatch(t, true), activity{}, join(unheard, heard, unheard, heard, unheard, last))
+	heard := []monitorStep{{after: often, reads: true}}
+	last := []monitorStep{{after: often, want: actionClose}}
+	tell(t, testWatch(t, true), activity{}, join(silentSecond, heard, silentSecond, heard, silentSecond, last))
 }
 
 func TestMonitorUsesLongerTimeoutWhenIdle(t *testing.T) {
-	quiet := repeat(3, glance{after: seldom})
-	ping := []glance{{after: seldom, want: actionPing}}
-	dead := []glance{{after: seldom, want: actionClose}}
+	quiet := repeat(3, monitorStep{after: seldom})
+	ping := []monitorStep{{after: seldom, want: actionPing}}
+	dead := []monitorStep{{after: seldom, want: actionClose}}
 	tell(t, testWatch(t, false), activity{}, join(quiet, ping, quiet, dead))
 }
 
-// A process that was stopped, or slept, gives its peers all their time again:
-// what they answered may be unread yet.
+// After a process pause, peers get their full timeout again, because their replies may still be
+// unread.
 func TestMonitorResetsAfterProcessPause(t *testing.T) {
-	asleep := []glance{{after: 20 * time.Second}}
-	last := []glance{{after: often, want: actionClose}}
-	tell(t, testWatch(t, true), activity{}, join(unheard, asleep, unheard, asleep, unheard, last))
-	idle := join(repeat(3, glance{after: seldom}), []glance{{after: seldom, want: actionPing}}, repeat(3, glance{after: seldom}))
-	tell(t, testWatch(t, false), activity{}, join(idle, asleep, idle, []glance{{after: seldom, want: actionClose}}))
+	asleep := []monitorStep{{after: 20 * time.Second}}
+	last := []monitorStep{{after: often, want: actionClose}}
+	tell(t, testWatch(t, true), activity{}, join(silentSecond, asleep, silentSecond, asleep, silentSecond, last))
+	idle := join(repeat(3, monitorStep{after: seldom}), []monitorStep{{after: seldom, want: actionPing}}, repeat(3, monitorStep{after: seldom}))
+	tell(t, testWatch(t, false), activity{}, join(idle, asleep, idle, []monitorStep{{after: seldom, want: actionClose}}))
 }
 
-// However late the looks are, the peer has as many of them to be heard at.
+// However late the checks run, the peer gets the same number of checks to respond in.
 func TestMonitorCountsLateCheckAsOneInterval(t *testing.T) {
-	late := make([]glance, len(unheard))
-	for i, g := range unheard {
-		late[i] = glance{after: 4 * often, want: g.want}
+	late := make([]monitorStep, len(silentSecond))
+	for i, g := range silentSecond {
+		late[i] = monitorStep{after: 4 * often, want: g.want}
 	}
-	tell(t, testWatch(t, true), activity{}, join(late, []glance{{after: 4 * often, want: actionClose}}))
+	tell(t, testWatch(t, true), activity{}, join(late, []monitorStep{{after: 4 * often, want: actionClose}}))
 }
 
-// A ping that waits behind a large batch cannot be answered; one behind many
-// small ones can.
+// A ping that is queued behind one large write cannot get a reply in time, unlike a ping behind
+// many small writes.
 func TestMonitorToleratesLongWrite(t *testing.T) {
 	s := activity{flushing: true, flushers: 1}
 	w := testWatch(t, true)
 	w.check(w.lastCheck, s)
-	tell(t, w, s, repeat(39, glance{after: often, writes: true}))
+	tell(t, w, s, repeat(39, monitorStep{after: often, writes: true}))
 
-	stuck := join(unheard, []glance{{after: often, want: actionClose}})
+	stuck := join(silentSecond, []monitorStep{{after: often, want: actionClose}})
 	tell(t, w, s, stuck)
 
 	w = testWatch(t, true)
@@ -128,12 +128,12 @@ func TestMonitorToleratesLongWrite(t *testing.T) {
 		s.writes++
 		s.flushers++
 		if got := w.check(now, s); got != g.want {
-			t.Fatalf("flusher after flusher, look %d: verdict %d, want %d", i, got, g.want)
+			t.Fatalf("with consecutive flushes, check %d: result %d, want %d", i, got, g.want)
 		}
 	}
 }
 
-// A peer that sends and does not read is given up by the write.
+// A peer that sends but does not read is declared dead when a write stalls.
 func TestMonitorDetectsStalledWrite(t *testing.T) {
 	s := activity{flushing: true, flushers: 1}
 	for _, c := range []struct {
@@ -141,8 +141,8 @@ func TestMonitorDetectsStalledWrite(t *testing.T) {
 		interval time.Duration
 		looks    int
 	}{{false, seldom, 8}, {true, often, 80}} {
-		heard := repeat(c.looks-1, glance{after: c.interval, reads: true})
-		tell(t, testWatch(t, c.busy), s, join(heard, []glance{{after: c.interval, reads: true, want: actionClose}}))
+		heard := repeat(c.looks-1, monitorStep{after: c.interval, reads: true})
+		tell(t, testWatch(t, c.busy), s, join(heard, []monitorStep{{after: c.interval, reads: true, want: actionClose}}))
 	}
 }
 
@@ -150,8 +150,8 @@ func TestMonitorIntervalGrowsWithConnections(t *testing.T) {
 	idle, busy := testWatch(t, false), testWatch(t, true)
 	idle.conns, busy.conns = 10*maxFullRateConns, 10*maxFullRateConns
 	if idle.interval() != 10*seldom || busy.interval() != often {
-		t.Fatalf("looks are %v apart when idle, and %v when busy", idle.interval(), busy.interval())
+		t.Fatalf("checks are %v apart when idle, and %v when busy", idle.interval(), busy.interval())
 	}
-	look := glance{after: 10 * seldom}
-	tell(t, idle, activity{}, []glance{look, look, look, {after: look.after, want: actionPing}, look, look, look, {after: look.after, want: actionClose}})
+	look := monitorStep{after: 10 * seldom}
+	tell(t, idle, activity{}, []monitorStep{look, look, look, {after: look.after, want: actionPing}, look, look, look, {after: look.after, want: actionClose}})
 }

@@ -50,7 +50,7 @@ func TestClassesHaveTheirOwnConnections(t *testing.T) {
 	})
 }
 
-// The next version talks to this one, and this one to the one before.
+// This protocol version interoperates with the next and the previous version.
 func TestAdjacentProtocolVersions(t *testing.T) {
 	for _, c := range []struct {
 		client, server Versions
@@ -84,13 +84,13 @@ func TestUnjoined(t *testing.T) {
 	for _, c := range []struct {
 		name           string
 		client, server [16]byte
-		open, closed   string // the error frames; "": none
+		open, closed   string // the expected error frames, or empty for none
 	}{
 		{"joined", testCluster, testCluster, "", ""},
 		{"new client", none, testCluster, "", ErrNotJoined.Error()},
 		{"new server", testCluster, none, "", ErrNotJoined.Error()},
 		{"both new", none, none, "", ErrNotJoined.Error()},
-		{"server joined another cluster meanwhile", testCluster, other, ErrWrongCluster.Error(), ErrWrongCluster.Error()},
+		{"server has since joined another cluster", testCluster, other, ErrWrongCluster.Error(), ErrWrongCluster.Error()},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			bubble(t, func(t *testing.T) {
@@ -120,8 +120,8 @@ func TestUnjoined(t *testing.T) {
 	}
 }
 
-// After joining, a node shows its cluster: connections from before are
-// replaced, and calls on them end in peace.
+// After joining, a node identifies its cluster on new connections. Older connections are replaced,
+// and their calls complete normally.
 func TestRejoin(t *testing.T) {
 	bubble(t, func(t *testing.T) {
 		var cluster atomic.Pointer[[16]byte]
@@ -162,8 +162,8 @@ func TestRejoin(t *testing.T) {
 	})
 }
 
-// A connection that was being opened when the node joined says that it has not:
-// it is not used, and the next call opens another.
+// A connection that was being opened during the join lacks the cluster ID. It is discarded, and the
+// next call opens a new one.
 func TestJoiningDuringADial(t *testing.T) {
 	bubble(t, func(t *testing.T) {
 		var cluster atomic.Pointer[[16]byte]
@@ -195,7 +195,7 @@ func (c joinsOnWrite) Write(p []byte) (int, error) {
 	return c.Conn.Write(p)
 }
 
-// Who hears that a connection has ended, and tries again, gets another one.
+// A caller that retries after a connection failure gets a new connection.
 func TestPoolDropsConnectionBeforeCallsFail(t *testing.T) {
 	bubble(t, func(t *testing.T) {
 		r := newRig(t, echo)
@@ -208,14 +208,14 @@ func TestPoolDropsConnectionBeforeCallsFail(t *testing.T) {
 		drop, dropped := conn.onRetire, false
 		conn.onRetire = func(reason error) {
 			if len(w) > 0 {
-				t.Error("the call heard first")
+				t.Error("the call failed before the pool was notified")
 			}
 			dropped = true
 			drop(reason)
 		}
 		conn.fail(ErrDead)
 		if <-w; !dropped {
-			t.Error("the pool was not told")
+			t.Error("the pool was not notified")
 		}
 	})
 }
@@ -241,7 +241,7 @@ func TestPoolEvictsDeadPeers(t *testing.T) {
 			t.Fatalf("%d peers", n)
 		}
 		if _, err := r.call(t.Context(), ""); err != nil {
-			t.Fatalf("the live one was forgotten: %v", err)
+			t.Fatalf("the live connection was dropped: %v", err)
 		}
 	})
 }

@@ -75,7 +75,7 @@ func TestNegotiate(t *testing.T) {
 		{"too new", Preface{Versions: Versions{1, 1}}, Preface{Versions: Versions{2, 3}}, 0, ErrVersion},
 		{"too old", Preface{Versions: Versions{3, 4}}, Preface{Versions: Versions{1, 2}}, 0, ErrVersion},
 		{"we have not joined", Preface{Versions: Versions{1, 1}}, Preface{Versions: Versions{1, 1}, Cluster: a}, 1, nil},
-		{"they have not", Preface{Versions: Versions{1, 1}, Cluster: a}, Preface{Versions: Versions{1, 1}}, 1, nil},
+		{"they have not joined", Preface{Versions: Versions{1, 1}, Cluster: a}, Preface{Versions: Versions{1, 1}}, 1, nil},
 		{"two clusters", Preface{Versions: Versions{1, 1}, Cluster: a}, Preface{Versions: Versions{1, 1}, Cluster: b}, 0, ErrWrongCluster},
 	} {
 		v, err := negotiate(c.ours, c.theirs)
@@ -120,7 +120,7 @@ func TestIsMisdirected(t *testing.T) {
 	}{
 		{"looks for another member", Preface{Cluster: id(2), Node: id(20), Callee: id(21)}, true},
 		{"looks for a copy of itself", Preface{Cluster: id(2), Node: id(20), Callee: id(20)}, false},
-		{"looks for whoever is here", Preface{Cluster: id(2), Node: id(20)}, false},
+		{"accepts any node", Preface{Cluster: id(2), Node: id(20)}, false},
 		{"knows this node from another cluster", Preface{Cluster: id(2), Node: id(20), Callee: id(10)}, false},
 		{"is of the same cluster", Preface{Cluster: id(1), Node: id(20), Callee: id(21)}, false},
 		{"has no cluster", Preface{Node: id(20), Callee: id(21)}, false},

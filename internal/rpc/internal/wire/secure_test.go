@@ -13,7 +13,8 @@ import (
 	"starling/internal/certs/certstest"
 )
 
-// Neighbouring levels work together, only the last refuses plain traffic, and at none does a secret travel in the clear.
+// Adjacent security levels interoperate, only the highest rejects plaintext, and no level sends a
+// secret in plaintext.
 func TestLevels(t *testing.T) {
 	const ordinary, secret = 1, 2
 	ca := certstest.New(t)
@@ -57,7 +58,7 @@ func TestLevels(t *testing.T) {
 			encrypts := calling >= certs.Prefer
 			try(Interactive, ordinary, encrypts && serving != certs.Off || !encrypts && serving != certs.Require)
 			try(Secret, secret, calling != certs.Off && serving != certs.Off)
-			if serving != certs.Off { // which has no secrets
+			if serving != certs.Off { // Level Off has no secrets.
 				try(Bulk, secret, encrypts)
 			}
 			pool.Close()

@@ -74,7 +74,7 @@ func TestOptionsAreChecked(t *testing.T) {
 	}
 }
 
-// On real sockets too, nothing is left running.
+// No goroutines leak with real sockets either.
 func TestNoGoroutineLeak(t *testing.T) {
 	before := runtime.NumGoroutine()
 	ln, err := net.Listen("tcp", "127.0.0.1:0")

@@ -17,7 +17,7 @@ func holding(releases chan<- func(error)) func(context.Context, uint8, []byte, *
 	}
 }
 
-// However a started call ends, its receiver hears of it once, and of nothing that comes later.
+// However a started call ends, its receiver is called exactly once.
 func TestStartCallsReceiverOnce(t *testing.T) {
 	type call struct {
 		*Conn
@@ -48,15 +48,15 @@ func TestStartCallsReceiverOnce(t *testing.T) {
 				conn, heard := r.get(t.Context()), make(waiter, 2)
 				id := conn.Start(time.Now().Add(time.Second/2), 1, message("x"), heard)
 				if synctest.Wait(); len(heard) > 0 {
-					t.Fatal("a reply that is held has come")
+					t.Fatal("a held reply has arrived")
 				}
 				c.end(call{conn, id, <-releases})
 				if o := <-heard; !c.want(o) {
-					t.Errorf("it ended with %q, %v", o.payload, o.err)
+					t.Errorf("the call ended with %q, %v", o.payload, o.err)
 				}
 				conn.Stop(id, context.Canceled)
 				if time.Sleep(time.Second); len(heard) > 0 {
-					t.Errorf("it ended again: %v", (<-heard).err)
+					t.Errorf("the call ended a second time: %v", (<-heard).err)
 				}
 			})
 		})

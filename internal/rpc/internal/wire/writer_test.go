@@ -43,13 +43,13 @@ func newTestWriter(t *testing.T, s *gatedSocket, bound int) (*writer, *sync.Wait
 	return w, wg
 }
 
-// bodies are the payloads of the frames that were written.
+// bodies returns the payloads of the frames that were written.
 func (s *gatedSocket) bodies(t *testing.T) []string {
 	t.Helper()
 	var out []string
 	frames(&s.bytes, func(_ header, payload []byte) { out = append(out, string(payload)) })
 	if s.bytes.Len() > 0 {
-		t.Fatalf("%d bytes left that are no frame", s.bytes.Len())
+		t.Fatalf("%d trailing bytes are not a frame", s.bytes.Len())
 	}
 	return out
 }
@@ -81,7 +81,7 @@ func TestWriterCoalesces(t *testing.T) {
 	}
 }
 
-// Large frames are not copied, in the order in which they were queued.
+// Large frames are written without copying, and all frames keep their order.
 func TestWriterMixesSizes(t *testing.T) {
 	s := newGatedSocket()
 	w, wg := newTestWriter(t, s, 64<<20)
@@ -146,13 +146,13 @@ func TestWriterWithdraw(t *testing.T) {
 	second, _ := w.send(message("second"))
 	third, _ := w.send(message("third"))
 	if w.withdraw(first) || !w.wasDequeued(first) {
-		t.Fatal("took back a frame that is being written")
+		t.Fatal("withdrew a frame that is being written")
 	}
 	if w.wasDequeued(second) || !w.withdraw(second) {
-		t.Fatal("could not take back a frame that waits")
+		t.Fatal("could not withdraw a queued frame")
 	}
 	if w.wasDequeued(third) {
-		t.Fatal("a frame that waits passes for handed over")
+		t.Fatal("a queued frame is reported as written")
 	}
 	close(s.gate)
 	wg.Wait()
@@ -160,7 +160,7 @@ func TestWriterWithdraw(t *testing.T) {
 		t.Fatalf("wrote %s", got)
 	}
 	if !w.wasDequeued(third) || w.withdraw(third) {
-		t.Fatal("a frame that was written passes for waiting")
+		t.Fatal("a written frame is reported as queued")
 	}
 	if w.bytes != 0 {
 		t.Fatalf("%d bytes left", w.bytes)
