@@ -131,18 +131,13 @@ func codeReplicateRequest(c *rpc.Codec, q *ReplicateRequest) {
 
 func codeReplicateReply(c *rpc.Codec, a *ReplicateReply) { c.Object(1, &a.Concurrent) }
 
-// codeForwardRequest encodes or decodes a ForwardRequest, with the sibling's fields inline. Like
-// codePutResult, it avoids rpc.List and rpc.Optional, which would allocate on every put.
+// codeForwardRequest encodes or decodes a ForwardRequest, with the sibling's fields inline.
 func codeForwardRequest(c *rpc.Codec, q *ForwardRequest) {
 	s := &q.Sibling
 	c.Text(2, &q.Bucket, rpc.MaxName)
 	c.Text(3, &q.Key, rpc.MaxName)
 	c.Fixed(4, &q.PlacementHash)
-	if c.NonEmpty(5, q.Consistency != (Consistency{})) {
-		in := c.Open(5)
-		codeConsistency(c, &q.Consistency)
-		c.Close(in)
-	}
+	rpc.Optional(c, 5, &q.Consistency, codeConsistency)
 	c.Vector(6, &q.Context)
 	c.Flag(7, &q.SupersedeRead)
 	codeSibling(c, s)
@@ -151,11 +146,7 @@ func codeForwardRequest(c *rpc.Codec, q *ForwardRequest) {
 	c.Flag(18, &q.SupersedeStored)
 	rpc.Number(c, 19, &s.Attempt, uint64(object.AttemptRetry))
 	rpc.Number(c, 20, &q.Age, math.MaxInt64) // nanoseconds
-	if c.NonEmpty(21, q.Trace != (trace.Parent{})) {
-		in := c.Open(21)
-		trace.CodeParent(c, &q.Trace)
-		c.Close(in)
-	}
+	rpc.Optional(c, 21, &q.Trace, trace.CodeParent)
 	rpc.Pointer(c, 22, &q.Edit, codeEdit)
 	c.Flag(23, &q.MayBeRetried)
 	c.Flag(24, &q.Patch)
@@ -209,12 +200,10 @@ func codeSibling(c *rpc.Codec, s *object.Sibling) {
 	c.ID(8, (*ring.NodeID)(&s.Op))
 	c.Flag(9, &s.Tombstone)
 	c.Text(10, &s.ContentType, maxTextBytes)
-	for i := 0; rpc.More(c, 11, &s.Meta, i, object.MaxFields); i++ {
-		in := c.Open(11)
-		c.Text(1, &s.Meta[i].Name, maxTextBytes)
-		c.Text(2, &s.Meta[i].Value, maxTextBytes)
-		c.Close(in)
-	}
+	rpc.List(c, 11, &s.Meta, object.MaxFields, func(c *rpc.Codec, f *object.Field) {
+		c.Text(1, &f.Name, maxTextBytes)
+		c.Text(2, &f.Value, maxTextBytes)
+	})
 	rpc.Number(c, 12, &s.ModifiedMS, math.MaxUint64)
 	rpc.Number(c, 13, &s.ExpiresMS, math.MaxUint64)
 	c.Dot(14, &s.Dot)
@@ -334,13 +323,11 @@ func codePutResult(c *rpc.Codec, a *PutResult) {
 	rpc.Number(c, 5, &a.Hinted, rpc.MaxReplicas)
 	rpc.Number(c, 6, &a.Required, rpc.MaxReplicas)
 	c.ID(7, &a.Coordinator)
-	for i := 0; rpc.More(c, 8, &a.Replicas, i, rpc.MaxReplicas); i++ {
-		in, r := c.Open(8), &a.Replicas[i]
+	rpc.List(c, 8, &a.Replicas, rpc.MaxReplicas, func(c *rpc.Codec, r *Receipt) {
 		c.ID(1, &r.Node)
 		rpc.Number(c, 2, &r.Outcome, uint64(OutcomeHinted))
 		c.ID(3, &r.Holder)
-		c.Close(in)
-	}
+	})
 	c.Signed(9, &a.Count)
 	c.Signed(10, &a.Edited.N)
 	c.Flag(11, &a.Edited.Existed)

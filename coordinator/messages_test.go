@@ -272,11 +272,16 @@ func BenchmarkMessages(b *testing.B) { rpctest.Bench(b, messages()) }
 
 // The messages of puts and gets are encoded without allocating.
 func TestAppendingDoesNotAllocate(t *testing.T) {
-	hot := []string{"read-request-durable", "read-reply", "replicate-request-hint", "forward-reply-edit"}
-	for _, m := range append(messages(), partialMessages()...) {
-		if !slices.Contains(hot, m.Name) {
-			continue
+	all := slices.Concat(messages(), partialMessages())
+	for _, name := range []string{
+		"read-request-durable", "read-reply", "replicate-request-hint", "forward-request", "forward-reply-edit",
+	} {
+		i := slices.IndexFunc(all, func(m rpctest.Message) bool { return m.Name == name })
+		if i < 0 {
+			t.Fatalf("there is no message %s", name)
 		}
+
+		m := all[i]
 		b := make([]byte, 0, 4<<10)
 		if n := testing.AllocsPerRun(100, func() { m.Append(b, m.Full) }); n > 0 {
 			t.Errorf("%s: %v allocations", m.Name, n)

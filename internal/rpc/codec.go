@@ -7,6 +7,7 @@ import (
 	"math"
 	"math/bits"
 	"slices"
+	"sync"
 
 	"google.golang.org/protobuf/encoding/protowire"
 
@@ -39,9 +40,6 @@ func Malformed(format string, args ...any) error {
 // the last listed field are assumed to come from a newer version and are skipped. When encoding,
 // the function must not modify any data that the message points to, because other goroutines may be
 // reading it.
-//
-// Arguments passed to List, One, Pointer and Optional escape to the heap. The messages on the put
-// and get paths avoid this by using More, NonEmpty, Open and Close instead.
 type Codec struct {
 	b       []byte // output so far when encoding; remaining input when decoding
 	reading bool
@@ -64,19 +62,37 @@ type Encoding[T any] struct {
 	Decode func(b []byte) (T, error)
 }
 
-// Message returns the Encoding defined by describe. Message is small enough to be inlined, so if
-// describe is a named function, the Codec and the message stay on the stack.
+// Message returns the Encoding defined by describe, which must not retain either of its arguments.
 func Message[T any](describe func(*Codec, *T)) Encoding[T] {
+	// The arguments of describe escape to the heap, so they are pooled. Inlining Message is no
+	// alternative, because they escape even then in Go 1.27.
+	type arguments struct {
+		codec   Codec
+		message T
+	}
+	pool := &sync.Pool{New: func() any { return new(arguments) }}
+	release := func(a *arguments) {
+		*a = arguments{}
+		pool.Put(a)
+	}
+
 	return Encoding[T]{
 		Append: func(dst []byte, x T) []byte {
-			c := Codec{b: dst}
-			describe(&c, &x)
-			return c.b
+			a := pool.Get().(*arguments)
+			defer release(a)
+
+			a.codec.b = dst
+			a.message = x
+			describe(&a.codec, &a.message)
+			return a.codec.b
 		},
-		Decode: func(b []byte) (x T, err error) {
-			c := Codec{b: b, reading: true}
-			describe(&c, &x)
-			return x, c.end()
+		Decode: func(b []byte) (T, error) {
+			a := pool.Get().(*arguments)
+			defer release(a)
+
+			a.codec = Codec{b: b, reading: true}
+			describe(&a.codec, &a.message)
+			return a.message, a.codec.end()
 		},
 	}
 }
@@ -484,8 +500,7 @@ func List[T any](c *Codec, num protowire.Number, xs *[]T, limit int, message fun
 
 // More reports whether a repeated field has an element at index i. When decoding, it appends a zero
 // element to xs for the caller to fill in, and fails if there are more than limit elements. The
-// caller processes the element between Open and Close. Messages that must not allocate use More
-// instead of List.
+// caller processes the element between Open and Close.
 func More[T any](c *Codec, num protowire.Number, xs *[]T, i, limit int) bool {
 	if !c.reading {
 		return i < len(*xs)
